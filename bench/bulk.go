@@ -6,13 +6,14 @@ import (
 	"path/filepath"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // P6: the limit of a round works on the bytes that Runnel has written in it.
 
 func produceBulk(_ context.Context, e *env, w *workload) (*job, error) {
-	b := &bulkWork{asyncWork: asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}}
+	b := &bulkWork{asyncWork: asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}}
 	return &job{
 		sides: []side{
 			{runnelLabel, b.runnel},
@@ -67,7 +68,7 @@ func (b *bulkWork) limit(context.Context) (_ sample, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	n := b.w.records(b.e)
-	c := startStopwatch()
+	c := harness.Start(b.e.counters)
 	for _, log := range source.logs {
 		for len(log) > 0 {
 			m, err := f.Write(log[:min(len(log), bulkWrite)])
@@ -80,7 +81,7 @@ func (b *bulkWork) limit(context.Context) (_ sample, err error) {
 	if err := machine.Datasync(f); err != nil {
 		return sample{}, err
 	}
-	taken := c.stop(n)
+	taken := sample{Sample: c.Stop(n)}
 	taken.how = how
 	written, unmap, err := machine.MapFile(f.Name())
 	if err != nil {

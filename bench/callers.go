@@ -1,10 +1,10 @@
 package main
 
 import (
-	"errors"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
 // A call sends one record and returns its offset when its level is reached.
@@ -15,12 +15,13 @@ type call func(key, value []byte) (offset int64, err error)
 type callers struct {
 	gen      *dataset.Generator
 	calls    []call
+	counters harness.Counters
 	receipts [][]int64 // the offsets in each shard's receipts
 }
 
 // newCallers creates as many callers as calls; each has room for n receipts.
-func newCallers(g *dataset.Generator, calls []call, n int) *callers {
-	c := &callers{gen: g, calls: calls, receipts: make([][]int64, len(calls))}
+func (e *env) newCallers(g *dataset.Generator, calls []call, n int) *callers {
+	c := &callers{gen: g, counters: e.counters, calls: calls, receipts: make([][]int64, len(calls))}
 	for shard := range c.receipts {
 		c.receipts[shard] = make([]int64, 0, n)
 	}
@@ -29,25 +30,23 @@ func newCallers(g *dataset.Generator, calls []call, n int) *callers {
 
 // run has each caller send its next n records. Single calls are timed only if each is set.
 func (c *callers) run(n int, each bool) (sample, error) {
-	errs := make([]error, len(c.calls))
 	took := make([]time.Duration, 0)
 	if each {
 		took = make([]time.Duration, n*len(c.calls))
 	}
-	clock := startStopwatch()
-	eachShard(len(c.calls), func(shard int) {
+	clock := harness.Start(c.counters)
+	err := harness.Parallel(len(c.calls), func(shard int) error {
 		if each {
-			errs[shard] = c.sendTimed(shard, took[shard*n:][:n])
-		} else {
-			errs[shard] = c.send(shard, n)
+			return c.sendTimed(shard, took[shard*n:][:n])
 		}
+		return c.send(shard, n)
 	})
-	taken := clock.stop(n * len(c.calls))
-	if err := errors.Join(errs...); err != nil {
+	taken := sample{Sample: clock.Stop(n * len(c.calls))}
+	if err != nil {
 		return sample{}, err
 	}
 	if each {
-		taken.percentiles(took)
+		taken.SetLatencies(took)
 	}
 	return taken, nil
 }

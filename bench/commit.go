@@ -13,17 +13,11 @@ import (
 // after each record in turn. Both sides read each commit back at once, and the last positions again after closing and
 // reopening.
 
-// commitGroups has each caller commit with a consumer, and a group, of its own.
-func commitGroups(_ context.Context, e *env, w *workload) (*job, error) {
-	return newCommitJob(e, w, w.shards)
-}
-
-// commitOne has them share one.
-func commitOne(_ context.Context, e *env, w *workload) (*job, error) {
-	return newCommitJob(e, w, 1)
-}
-
-func newCommitJob(e *env, w *workload, groups int) (*job, error) {
+func newCommitJob(_ context.Context, e *env, w *workload) (*job, error) {
+	groups := w.Clients
+	if w.OneGroup {
+		groups = 1
+	}
 	c := &commitWork{e: e, w: w, gen: dataset.NewGenerator(100), groups: groups}
 	return &job{
 		sides: []side{{runnelLabel, c.runnel}, {"pebble: Set with Sync of keys and values of the same sizes, Get", c.pebble}},
@@ -115,7 +109,7 @@ func commitCall(ctx context.Context, consumer stream.Consumer, tp stream.TopicPa
 // run has the callers commit, and checks the offsets that they read back.
 func (c *commitWork) run(calls []call) (sample, error) {
 	n := c.w.perShard(c.e)
-	callers := newCallers(c.gen, calls, n)
+	callers := c.e.newCallers(c.gen, calls, n)
 	taken, err := callers.run(n, true)
 	if err != nil {
 		return sample{}, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -13,16 +14,8 @@ import (
 // P7 and P8: partitions are filled once; each round reads them from the start. A timed pass keeps a tally, and is
 // followed by one that compares every byte.
 
-func consumeOwned(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newConsumeJob(ctx, e, w, false)
-}
-
-func consumeBorrowed(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newConsumeJob(ctx, e, w, true)
-}
-
-func newConsumeJob(ctx context.Context, e *env, w *workload, borrow bool) (*job, error) {
-	c, err := newConsumeWork(ctx, e, w, borrow)
+func newConsumeJob(ctx context.Context, e *env, w *workload) (*job, error) {
+	c, err := newConsumeWork(ctx, e, w, w.Borrow)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +34,7 @@ type consumeWork struct {
 
 // newConsumeWork fills as many partitions as the workload has shards.
 func newConsumeWork(ctx context.Context, e *env, w *workload, borrow bool) (_ *consumeWork, err error) {
-	c := &consumeWork{w: w, e: e, gen: dataset.NewGenerator(w.valueSize), borrow: borrow}
+	c := &consumeWork{w: w, e: e, gen: dataset.NewGenerator(w.Size), borrow: borrow}
 	if c.session, err = e.start(ctx, w.shards); err != nil {
 		return nil, err
 	}
@@ -71,8 +64,8 @@ func (c *consumeWork) job(runnel func(ctx context.Context) (sample, error)) *job
 	if c.borrow {
 		label = "decode of the same bytes"
 	}
-	if c.w.members > 1 {
-		label += fmt.Sprintf(", %d goroutines", c.w.members)
+	if c.w.Clients > 1 {
+		label += fmt.Sprintf(", %d goroutines", c.w.Clients)
 	}
 	return &job{
 		sides: []side{
@@ -138,12 +131,12 @@ func (c *consumeWork) runnel(ctx context.Context) (_ sample, err error) {
 	n := c.w.records(c.e)
 	dst := make([]stream.Record, pollSize)
 	var got dataset.Tally
-	clock := startStopwatch()
+	clock := harness.Start(c.e.counters)
 	err = pollN(ctx, consumer, dst, n, func(rs []stream.Record) error {
 		got.AddAll(rs)
 		return nil
 	})
-	taken := clock.stop(n)
+	taken := sample{Sample: clock.Stop(n)}
 	if err == nil {
 		err = checkAtEnd(ctx, consumer, dst)
 	}
@@ -171,16 +164,16 @@ func (c *consumeWork) checkTallies(got []dataset.Tally) error {
 // limit decodes every batch, by as many goroutines as the group has members.
 func (c *consumeWork) limit(checksums bool) (sample, error) {
 	got := make([]dataset.Tally, len(c.files))
-	readers := max(1, c.w.members)
-	errs := make([]error, readers)
-	clock := startStopwatch()
-	eachShard(readers, func(reader int) {
-		for p := reader; p < len(c.files) && errs[reader] == nil; p += readers {
-			got[p], errs[reader] = c.decodeAll(p, checksums)
+	readers := max(1, c.w.Clients)
+	clock := harness.Start(c.e.counters)
+	err := harness.Parallel(readers, func(reader int) (err error) {
+		for p := reader; p < len(c.files) && err == nil; p += readers {
+			got[p], err = c.decodeAll(p, checksums)
 		}
+		return err
 	})
-	taken := clock.stop(c.w.records(c.e))
-	if err := errors.Join(errs...); err != nil {
+	taken := sample{Sample: clock.Stop(c.w.records(c.e))}
+	if err != nil {
 		return sample{}, err
 	}
 	if err := c.checkTallies(got); err != nil {

@@ -9,16 +9,8 @@ import (
 
 // P7/g and P8/g: as P7 and P8, but each pass is read by a group of its own, whose members join while the clock runs.
 
-func consumeGroupOwned(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newGroupJob(ctx, e, w, false)
-}
-
-func consumeGroupBorrowed(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newGroupJob(ctx, e, w, true)
-}
-
-func newGroupJob(ctx context.Context, e *env, w *workload, borrow bool) (*job, error) {
-	c, err := newConsumeWork(ctx, e, w, borrow)
+func newGroupJob(ctx context.Context, e *env, w *workload) (*job, error) {
+	c, err := newConsumeWork(ctx, e, w, w.Borrow)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +36,7 @@ func (g *groupWork) runnel(ctx context.Context) (sample, error) {
 	for p := range tallied {
 		tallied[p] = &partitionReader{end: end, take: tallying(&got[p])}
 	}
-	taken, err := g.group(tallied).read(ctx, g.w.members)
+	taken, err := g.group(tallied).read(ctx, g.w.Clients)
 	if err == nil {
 		err = g.checkTallies(got)
 	}
@@ -57,7 +49,7 @@ func (g *groupWork) runnel(ctx context.Context) (sample, error) {
 		checks[p] = dataset.NewChecker(g.gen, p, 1)
 		compared[p] = &partitionReader{end: end, take: checking(checks[p])}
 	}
-	if _, err := g.group(compared).read(ctx, g.w.members); err != nil {
+	if _, err := g.group(compared).read(ctx, g.w.Clients); err != nil {
 		return sample{}, err
 	}
 	for _, c := range checks {

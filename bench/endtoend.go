@@ -18,7 +18,7 @@ import (
 // its records in PollInto.
 
 func endToEnd(_ context.Context, e *env, w *workload) (*job, error) {
-	t := &endToEndWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
+	t := &endToEndWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}
 	return &job{
 		sides: []side{
 			{runnelLabel, t.runnel},
@@ -51,7 +51,7 @@ func (w *endToEndWork) runnel(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: w.w.acks, Partitioner: stream.ManualPartitioner()})
+	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: w.w.acks(), Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return sample{}, err
 	}

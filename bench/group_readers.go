@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -34,12 +35,12 @@ type groupReaders struct {
 	config stream.ConsumerConfig
 	parts  []*partitionReader
 
-	records int           // of all partitions
-	left    atomic.Int32  // partitions not yet read to the end
-	moved   atomic.Int64  // when records last came, since clock.begin
-	clock   stopwatch     // starts when the members join
-	taken   sample        // until the last record; set by the member that got it
-	failed  chan struct{} // closed when a member has failed
+	records int               // of all partitions
+	left    atomic.Int32      // partitions not yet read to the end
+	moved   atomic.Int64      // when records last came, since clock.Begin
+	clock   harness.Stopwatch // starts when the members join
+	taken   sample            // until the last record; set by the member that got it
+	failed  chan struct{}     // closed when a member has failed
 	once    sync.Once
 }
 
@@ -59,14 +60,15 @@ func newGroupReaders(client stream.Client, group string, borrow bool, parts []*p
 
 // read returns when the members have read everything, found no more, and left. The group has then committed everything.
 func (g *groupReaders) read(ctx context.Context, members int) (sample, error) {
-	errs := make([]error, members)
-	g.clock = startStopwatch()
-	eachShard(members, func(i int) {
-		if errs[i] = g.runMember(ctx); errs[i] != nil {
+	g.clock = harness.Start(harness.Counters{})
+	err := harness.Parallel(members, func(int) error {
+		err := g.runMember(ctx)
+		if err != nil {
 			g.once.Do(func() { close(g.failed) })
 		}
+		return err
 	})
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return sample{}, err
 	}
 	return g.taken, g.checkCommitted(ctx)
@@ -93,7 +95,7 @@ func (g *groupReaders) runMember(ctx context.Context) (err error) {
 			return nil
 		default:
 		}
-		if n == 0 && time.Since(g.clock.begin)-time.Duration(g.moved.Load()) > stallTimeout {
+		if n == 0 && time.Since(g.clock.Begin)-time.Duration(g.moved.Load()) > stallTimeout {
 			return fmt.Errorf("no records for %v, and %d of %d partitions are not at their ends",
 				stallTimeout, g.left.Load(), len(g.parts))
 		}
@@ -129,13 +131,13 @@ func (g *groupReaders) dispatchPartition(partition int, rs []stream.Record) erro
 	if err := p.take(partition, rs); err != nil {
 		return fmt.Errorf("partition %d: %w", partition, err)
 	}
-	g.moved.Store(int64(time.Since(g.clock.begin)))
+	g.moved.Store(int64(time.Since(g.clock.Begin)))
 	if rs[len(rs)-1].Offset+1 < p.end {
 		return nil
 	}
 	p.done = true
 	if g.left.Add(-1) == 0 {
-		g.taken = g.clock.stop(g.records)
+		g.taken = sample{Sample: g.clock.Stop(g.records)}
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
@@ -34,7 +35,7 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	gen := dataset.NewGenerator(syncedBlock)
 	took := make([]time.Duration, n)
-	c := startStopwatch()
+	c := harness.Start(e.counters)
 	for i := range took {
 		begin := time.Now()
 		for b := range row {
@@ -47,8 +48,8 @@ func (e *env) syncedBlocks(n, row int) (_ sample, err error) {
 		}
 		took[i] = time.Since(begin)
 	}
-	taken := c.stop(n)
-	taken.percentiles(took)
+	taken := sample{Sample: c.Stop(n)}
+	taken.SetLatencies(took)
 	taken.how = how
 	written, err := os.ReadFile(f.Name())
 	if err != nil {

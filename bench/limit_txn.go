@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
@@ -28,13 +29,13 @@ type txnLog struct {
 
 // commit writes the batches that are not empty, and then the decision.
 func (l *txnLog) commit(batches []machine.CommitGroup) error {
-	errs := make([]error, len(batches))
-	eachShard(len(batches), func(p int) {
-		if batches[p].Count > 0 {
-			errs[p] = l.write(p, &batches[p])
+	err := harness.Parallel(len(batches), func(p int) error {
+		if batches[p].Count == 0 {
+			return nil
 		}
+		return l.write(p, &batches[p])
 	})
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return err
 	}
 	if _, err := l.decisions.Write(l.decision[:]); err != nil {
@@ -69,7 +70,7 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	}
 	for shard := range t.w.shards {
 		l.parts = append(l.parts, open(fmt.Sprint(shard), machine.LogSize(t.perShard(), dataset.KeySize+t.gen.Size,
-			max(1, t.w.each/t.w.shards))))
+			max(1, t.w.PerStep/t.w.shards))))
 	}
 	l.decisions = open("decisions", t.w.records(t.e)*decisionSize)
 	for _, f := range append(l.parts, l.decisions) {
@@ -81,7 +82,7 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 	batches := make([]machine.CommitGroup, t.w.shards)
 	var key [dataset.KeySize]byte
 	taken, err := t.run(func(i int) error {
-		for k := range t.w.each {
+		for k := range t.w.PerStep {
 			shard, number := t.locate(i, k)
 			t.gen.Key(&key, shard, number)
 			batches[shard].Add(key[:], t.gen.Value(shard, number))
@@ -104,6 +105,6 @@ func (t *txnWork) limit(context.Context) (_ sample, err error) {
 		}
 		read += t.perShard()
 	}
-	taken.read = read / t.w.each
+	taken.read = read / t.w.PerStep
 	return taken, nil
 }

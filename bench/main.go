@@ -12,27 +12,21 @@
 //
 // # Structure
 //
-// A workload is a line of the table in workload.go. Its prepare returns a job: sides, the first of which is Runnel,
-// each a function that does the work once, from a clean start, and says how long that took and how many records it has
-// verified. measure.go lets them take turns and compares that number; result.go and print.go are the output. Records
-// come from one generator and are compared by one checker (internal/dataset), and neither knows which side wrote them.
-// The limits' logs are in internal/machine. The module in peers compares Runnel with other systems.
+// The rows are defined in internal/catalog, and internal/harness takes and prints the figures. Each kind of work has a
+// file here, which prepares a job: sides, the first of which is Runnel. Records come from one generator and are compared
+// by one checker (internal/dataset). The limits' logs are in internal/machine. The module in peers compares Runnel with
+// other systems.
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
-	"syscall"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/stream"
 )
 
 func main() {
-	// The first Ctrl-C stops the run cleanly and removes its files; the second one exits at once.
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr, openEngine))
+	os.Exit(run(harness.Interruptible(), os.Args[1:], os.Stdout, os.Stderr, openEngine))
 }
 
 func openEngine(dir string) (stream.Client, error) { return stream.Open(dir, nil) }

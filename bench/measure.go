@@ -1,24 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"runtime"
-	"runtime/pprof"
-	"slices"
-	"time"
+	"strings"
 
-	"github.com/runnelmq/runnel/bench/internal/stats"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
 // A sample is the measurement of one side of a workload in one round.
 type sample struct {
-	seconds  float64
-	read     int           // records that were read back and found to be what was sent
-	allocs   float64       // per record, of the whole process while the clock ran
-	p50, p99 time.Duration // of single calls, or of single records on their way; 0: not measured
-	perSync  float64       // bytes that the disk wrote for each sync; 0: not measured
-	how      string        // what a limit has been given to work with
+	harness.Sample
+	read int    // records that were read back and found to be what was sent
+	how  string // what a limit has been given to work with
 }
 
 // runnelLabel is the label of the first side.
@@ -31,28 +27,6 @@ type side struct {
 	run   func(ctx context.Context) (sample, error)
 }
 
-// A stopwatch runs from start to stop, and counts allocations.
-type stopwatch struct {
-	begin   time.Time
-	mallocs uint64
-}
-
-// startStopwatch collects garbage first, so that no side pays for earlier work.
-func startStopwatch() stopwatch {
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return stopwatch{time.Now(), m.Mallocs}
-}
-
-// stop returns the time and the allocations of n records.
-func (c stopwatch) stop(n int) sample {
-	took := time.Since(c.begin)
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return sample{seconds: took.Seconds(), allocs: float64(m.Mallocs-c.mallocs) / float64(n)}
-}
-
 // measure lets the sides of a workload alternate, rounds times. The first side is Runnel.
 func measure(ctx context.Context, e *env, w *workload, rounds int) (_ *result, err error) {
 	job, err := w.prepare(ctx, e, w)
@@ -60,67 +34,52 @@ func measure(ctx context.Context, e *env, w *workload, rounds int) (_ *result, e
 		return nil, err
 	}
 	defer func() {
-		if failed := job.close(); err == nil {
+		failed := job.close()
+		if err == nil {
 			err = failed
 		}
 	}()
-	samples := make([][]sample, len(job.sides))
-	for round := range rounds {
-		for i, s := range job.sides {
-			var one sample
-			var err error
-			pprof.Do(ctx, pprof.Labels("workload", w.name, "side", s.label), func(ctx context.Context) {
-				one, err = s.run(ctx)
-			})
-			if err == nil {
-				err = ctx.Err()
-			}
-			if want := w.written(e); err == nil && one.read != want {
-				err = fmt.Errorf("%d records read back of %d", one.read, want)
-			}
-			if err != nil {
-				return nil, fmt.Errorf("round %d, %s: %w", round+1, s.label, err)
-			}
-			samples[i] = append(samples[i], one)
-		}
+	e.counters = harness.Counters{}
+	if w.Synced { // other writes reach the disk at any time
+		e.counters.Dir = e.dir
 	}
-	all := make([]figures, len(job.sides))
+	sides := make([]harness.Side, len(job.sides))
+	labels := make([]string, len(job.sides))
 	for i, s := range job.sides {
-		label := s.label
-		if how := samples[i][0].how; how != "" {
-			label += "; " + how
-		}
-		all[i] = summarize(label, samples[i], w.records(e))
+		sides[i] = harness.Side{Label: s.label, Run: func(ctx context.Context) (harness.Sample, error) {
+			taken, err := s.run(ctx)
+			if err != nil {
+				return nil, err
+			}
+			if want := w.written(e); taken.read != want {
+				return nil, fmt.Errorf("%d records read back of %d", taken.read, want)
+			}
+			labels[i] = strings.TrimSuffix(s.label+"; "+taken.how, "; ")
+			taken.Sample[harness.Verified] = float64(taken.read)
+			return taken.Sample, nil
+		}}
+	}
+	outcomes, err := harness.Rounds{Count: rounds}.Run(ctx, w.Name, sides)
+	if err != nil {
+		return nil, err
+	}
+	all := make([]figures, len(outcomes))
+	for i, outcome := range outcomes {
+		all[i] = summarize(labels[i], outcome.Series, w.records(e))
 	}
 	return newResult(e, w, all), nil
 }
 
 // summarize computes a side's figures from its rounds.
-func summarize(label string, samples []sample, records int) figures {
-	of := func(get func(sample) float64) []float64 {
-		all := make([]float64, len(samples))
-		for i, s := range samples {
-			all[i] = get(s)
-		}
-		return all
-	}
+func summarize(label string, rounds harness.Series, records int) figures {
+	medians := rounds.Median()
 	f := figures{
-		Label:   label,
-		Seconds: of(func(s sample) float64 { return s.seconds }),
-		Allocs:  stats.Median(of(func(s sample) float64 { return s.allocs })),
-		PerSync: stats.Median(of(func(s sample) float64 { return s.perSync })),
-		P50:     stats.Median(of(func(s sample) float64 { return float64(s.p50) })),
-		P99:     stats.Median(of(func(s sample) float64 { return float64(s.p99) })),
+		Label: label, Seconds: rounds.Values(harness.Seconds), Median: medians[harness.Seconds],
+		Allocs: medians[harness.Allocs], PerSync: medians[harness.DiskPerSync],
+		P50: medians[harness.P50], P99: cmp.Or(medians[harness.P99], medians[harness.Slowest]), All: medians,
 	}
-	f.Median = stats.Median(f.Seconds)
 	f.Spread = stats.Spread(f.Seconds)
 	f.Rate = float64(records) / f.Median
 	f.Each = f.Median / float64(records) * 1e9
 	return f
-}
-
-// percentiles sets the times of single calls.
-func (s *sample) percentiles(took []time.Duration) {
-	slices.Sort(took)
-	s.p50, s.p99 = stats.Percentile(took, 0.50), stats.Percentile(took, 0.99)
 }

@@ -3,55 +3,17 @@ package main
 import (
 	"errors"
 	"testing"
-	"time"
 
-	"github.com/runnelmq/runnel/bench/internal/stats"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// median and spread are correct for odd and even counts, and do not reorder their input.
-func TestMedianAndSpread(t *testing.T) {
-	for _, c := range []struct {
-		values         []float64
-		median, spread float64
-	}{
-		{[]float64{2}, 2, 1},
-		{[]float64{4, 2}, 3, 2},
-		{[]float64{9, 1, 3}, 3, 9},
-		{[]float64{8, 2, 4, 6}, 5, 4},
-		{[]float64{5, 5, 1, 5, 10}, 5, 10},
-	} {
-		before := append([]float64(nil), c.values...)
-		if m, s := stats.Median(c.values), stats.Spread(c.values); m != c.median || s != c.spread {
-			t.Errorf("%v: median %v, spread %v", c.values, m, s)
-		}
-		for i, v := range before { // the rounds stay in order
-			if c.values[i] != v {
-				t.Errorf("%v has become %v", before, c.values)
-			}
-		}
-	}
-}
-
-// percentile picks the right sample, including at 0 and 1.
-func TestPercentile(t *testing.T) {
-	values := make([]time.Duration, 100)
-	for i := range values {
-		values[i] = time.Duration(i)
-	}
-	for p, want := range map[float64]time.Duration{0: 0, 0.5: 50, 0.99: 99, 1: 99} {
-		if got := stats.Percentile(values, p); got != want {
-			t.Errorf("%v: %d, want %d", p, got, want)
-		}
-	}
-}
-
 // Each record counts once, however the rounds divide them. A figure that no round measured is omitted.
 func TestSummarize(t *testing.T) {
-	f := summarize("x", []sample{
-		{seconds: 2, allocs: 1, p50: 10, p99: 40},
-		{seconds: 4, allocs: 2, p50: 20, p99: 50},
-		{seconds: 1, allocs: 9, p50: 30, p99: 90},
+	f := summarize("x", harness.Series{
+		{harness.Seconds: 2, harness.Allocs: 1, harness.P50: 10, harness.P99: 40},
+		{harness.Seconds: 4, harness.Allocs: 2, harness.P50: 20, harness.P99: 50},
+		{harness.Seconds: 1, harness.Allocs: 9, harness.P50: 30, harness.P99: 90},
 	}, 1000)
 	if f.Label != "x" || f.Median != 2 || f.Spread != 4 || f.Rate != 500 || f.Each != 2e6 || f.Allocs != 2 ||
 		f.P50 != 20 || f.P99 != 50 {

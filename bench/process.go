@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,7 +18,7 @@ import (
 const copies = "copies"
 
 func processCopies(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &processWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
+	p := &processWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}
 	loop := func(acks stream.Acks) func(context.Context) (sample, error) {
 		return func(ctx context.Context) (sample, error) {
 			return p.runCopy(ctx, func(ctx context.Context, s *session, told *receiptLog) (sample, error) {
@@ -121,18 +122,19 @@ func (p *processWork) exactlyOnce(ctx context.Context, s *session, told *receipt
 	}
 	defer func() { err = errors.Join(err, extra.Close(ctx)) }()
 	e, promise := p.ends(), told.promise
-	c := startStopwatch()
+	c := harness.Start(p.e.counters)
 	err = s.client.Process(ctx, stream.ProcessConfig{
 		Producer:   stream.ProducerConfig{TransactionalID: copies, Partitioner: stream.ManualPartitioner()},
 		Consumer:   p.consumer(),
 		MaxRecords: pollSize,
 	}, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 		if rs[0].Offset > e.last {
-			taken = c.stop(p.w.records(p.e))
+			taken = sample{Sample: c.Stop(p.w.records(p.e))}
 			return errCopied
 		}
 		send(ctx, tx, rs, promise)
-		if e.observe(rs); len(e.came) < p.w.shards {
+		e.observe(rs)
+		if len(e.came) < p.w.shards {
 			return nil
 		}
 		_, err := extra.ProduceSync(ctx, &stream.Record{Topic: topic})
@@ -156,7 +158,7 @@ func (p *processWork) atLeastOnce(
 	ctx context.Context, s *session, told *receiptLog, acks stream.Acks,
 ) (_ sample, err error) {
 	e, promise := p.ends(), told.promise
-	c := startStopwatch()
+	c := harness.Start(p.e.counters)
 	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: acks, Partitioner: stream.ManualPartitioner()})
 	if err != nil {
 		return sample{}, err
@@ -187,5 +189,5 @@ func (p *processWork) atLeastOnce(
 			return sample{}, err
 		}
 	}
-	return c.stop(p.w.records(p.e)), nil
+	return sample{Sample: c.Stop(p.w.records(p.e))}, nil
 }

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"sync"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -15,7 +15,7 @@ import (
 // P1 to P3: every shard is a producer with a partition of its own.
 
 func produceAsync(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
+	p := &asyncWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}
 	return &job{
 		sides: []side{
 			{runnelLabel, p.runnel}, {
@@ -74,20 +74,19 @@ func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
 	for shard := range producers {
 		var err error
 		producers[shard], err = s.client.NewProducer(ctx, stream.ProducerConfig{
-			Acks: p.w.acks, Partitioner: stream.ManualPartitioner(),
+			Acks: p.w.acks(), Partitioner: stream.ManualPartitioner(),
 		})
 		if err != nil {
 			return sample{}, err
 		}
 	}
-	errs := make([]error, p.w.shards)
-	c := startStopwatch()
-	eachShard(p.w.shards, func(shard int) { errs[shard] = sendAsync(ctx, producers[shard], p.gen, shard, n) })
-	taken := c.stop(n * p.w.shards)
+	c := harness.Start(p.e.counters)
+	err := harness.Parallel(p.w.shards, func(shard int) error { return sendAsync(ctx, producers[shard], p.gen, shard, n) })
+	taken := sample{Sample: c.Stop(n * p.w.shards)}
 	for _, producer := range producers {
-		errs = append(errs, producer.Close(ctx))
+		err = errors.Join(err, producer.Close(ctx))
 	}
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return sample{}, err
 	}
 	for shard := range p.w.shards {
@@ -98,15 +97,6 @@ func (p *asyncWork) produce(ctx context.Context, s *session) (sample, error) {
 		taken.read += read
 	}
 	return taken, nil
-}
-
-// eachShard runs work for every shard at once, and waits.
-func eachShard(n int, work func(shard int)) {
-	var wg sync.WaitGroup
-	for shard := range n {
-		wg.Go(func() { work(shard) })
-	}
-	wg.Wait()
 }
 
 // sendAsync sends the first n records of a shard to the partition of the same number, and waits for their callbacks.
@@ -145,12 +135,11 @@ func (p *asyncWork) limit(context.Context) (_ sample, err error) {
 		defer func() { err = errors.Join(err, s.Close()) }()
 		logs[shard] = machine.NewLog(s)
 	}
-	errs := make([]error, p.w.shards)
-	c := startStopwatch()
-	eachShard(p.w.shards, func(shard int) { errs[shard] = appendAsync(logs[shard], p.gen, shard, n) })
-	taken := c.stop(n * p.w.shards)
+	c := harness.Start(p.e.counters)
+	err = harness.Parallel(p.w.shards, func(shard int) error { return appendAsync(logs[shard], p.gen, shard, n) })
+	taken := sample{Sample: c.Stop(n * p.w.shards)}
 	taken.how = logs[0].Space.How
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return sample{}, err
 	}
 	for shard, l := range logs {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,7 +23,7 @@ type syncWork struct {
 // produceSync is P4. A call is so short that reading the clock would be a good part of it: the clock is read for single
 // calls in a second part.
 func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
+	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}
 	return &job{
 		sides: []side{
 			{runnelLabel, p.runnel}, {"encode + clock + CRC32C + store + publish of a batch of one record", p.limitWritten},
@@ -33,7 +34,7 @@ func produceSync(_ context.Context, e *env, w *workload) (*job, error) {
 
 // produceSynced is P5.
 func produceSynced(_ context.Context, e *env, w *workload) (*job, error) {
-	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.valueSize)}
+	p := &syncWork{e: e, w: w, gen: dataset.NewGenerator(w.Size)}
 	return &job{
 		sides: []side{
 			{runnelLabel, p.runnel},
@@ -52,16 +53,10 @@ func (p *syncWork) run(c *callers) (sample, error) {
 		return taken, err
 	}
 	single, err := c.run(extra, true)
-	taken.p50, taken.p99 = single.p50, single.p99
-	return taken, err
-}
-
-// runCounted is run, with the bytes written per sync if the workload is synced.
-func (p *syncWork) runCounted(c *callers, syncs func() int64) (sample, error) {
-	written, before := machine.DiskWritten(p.e.dir), syncs()
-	taken, err := p.run(c)
-	if n := syncs() - before; n > 0 && p.w.acks == stream.AcksSynced {
-		taken.perSync = float64(machine.DiskWritten(p.e.dir)-written) / float64(n)
+	for _, m := range []harness.Metric{harness.P50, harness.P99, harness.P999, harness.Slowest} {
+		if value, ok := single.Sample[m]; ok {
+			taken.Sample[m] = value
+		}
 	}
 	return taken, err
 }
@@ -75,7 +70,7 @@ func (p *syncWork) runnel(ctx context.Context) (_ sample, err error) {
 		return sample{}, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: p.w.acks})
+	producer, err := s.client.NewProducer(ctx, stream.ProducerConfig{Acks: p.w.acks()})
 	if err != nil {
 		return sample{}, err
 	}
@@ -88,8 +83,8 @@ func (p *syncWork) runnel(ctx context.Context) (_ sample, err error) {
 			return receipt.Offset, err
 		}
 	}
-	c := newCallers(p.gen, calls, p.perShard())
-	taken, err := p.runCounted(c, s.syncs)
+	c := p.e.newCallers(p.gen, calls, p.perShard())
+	taken, err := p.run(c)
 	if err = errors.Join(err, producer.Close(ctx)); err != nil {
 		return sample{}, err
 	}
@@ -112,7 +107,7 @@ func (p *syncWork) limitWritten(context.Context) (_ sample, err error) {
 	defer func() { err = errors.Join(err, s.Close()) }()
 	l := machine.NewLog(s)
 	var a machine.Appender = l
-	c := newCallers(p.gen, []call{a.AppendOne}, p.perShard())
+	c := p.e.newCallers(p.gen, []call{a.AppendOne}, p.perShard())
 	taken, err := p.run(c)
 	if err != nil {
 		return sample{}, err
@@ -140,8 +135,8 @@ func (p *syncWork) limitSynced(context.Context) (_ sample, err error) {
 	for shard := range calls {
 		calls[shard] = l.AppendOne
 	}
-	c := newCallers(p.gen, calls, p.perShard())
-	taken, err := p.runCounted(c, l.Syncs)
+	c := p.e.newCallers(p.gen, calls, p.perShard())
+	taken, err := p.run(c)
 	if err != nil {
 		return sample{}, err
 	}

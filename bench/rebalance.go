@@ -7,33 +7,22 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 )
 
 // REBALANCE: members of one group poll an empty topic. One more member joins and leaves. Either the join or the leave
 // is timed, until every partition has an owner again.
 
-// sharedPartitions is how many partitions the members share.
-const sharedPartitions = 100
-
-func rebalanceJoin(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newRebalanceJob(ctx, e, w, false)
-}
-
-func rebalanceLeave(ctx context.Context, e *env, w *workload) (*job, error) {
-	return newRebalanceJob(ctx, e, w, true)
-}
-
-func newRebalanceJob(ctx context.Context, e *env, w *workload, leaving bool) (_ *job, err error) {
-	r := &rebalanceWork{e: e, w: w, leaving: leaving, owners: newOwners(sharedPartitions)}
-	if r.session, err = e.start(ctx, sharedPartitions); err != nil {
+func newRebalanceJob(ctx context.Context, e *env, w *workload) (_ *job, err error) {
+	r := &rebalanceWork{e: e, w: w, leaving: w.Kind == catalog.Leave, owners: newOwners(w.Partitions)}
+	if r.session, err = e.start(ctx, w.Partitions); err != nil {
 		return nil, err
 	}
-	others := w.members - 1
+	others := w.Clients - 1
 	_, err = r.await(ctx, others, func() error {
-		errs := make([]error, others)
-		eachShard(others, func(i int) { errs[i] = r.join(ctx) })
-		return errors.Join(errs...)
+		return harness.Parallel(others, func(int) error { return r.join(ctx) })
 	})
 	if err != nil {
 		return nil, errors.Join(err, r.close())
@@ -71,7 +60,7 @@ func (r *rebalanceWork) close() error {
 // members agree.
 func (r *rebalanceWork) await(ctx context.Context, members int, change func() error) (sample, error) {
 	settled := r.owners.expect(members)
-	c := startStopwatch()
+	c := harness.Start(r.e.counters)
 	err := change()
 	if err != nil {
 		return sample{}, err
@@ -80,8 +69,8 @@ func (r *rebalanceWork) await(ctx context.Context, members int, change func() er
 	defer cancel()
 	select {
 	case m := <-settled:
-		taken := c.stop(1)
-		taken.seconds = m.at.Sub(c.begin).Seconds()
+		taken := sample{Sample: c.Stop(1)}
+		taken.SetRate(1, m.at.Sub(c.Begin))
 		if m.err != nil {
 			return sample{}, m.err
 		}
@@ -93,15 +82,16 @@ func (r *rebalanceWork) await(ctx context.Context, members int, change func() er
 
 func (r *rebalanceWork) runnel(ctx context.Context) (sample, error) {
 	n := r.w.records(r.e)
-	var all sample
+	all := sample{Sample: harness.Sample{}}
+	var total time.Duration
 	took := make([]time.Duration, 0, n)
 	before := r.generation()
 	for range n {
-		joining, err := r.await(ctx, r.w.members, func() error { return r.join(ctx) })
+		joining, err := r.await(ctx, r.w.Clients, func() error { return r.join(ctx) })
 		if err != nil {
 			return sample{}, err
 		}
-		leaving, err := r.await(ctx, r.w.members-1, func() error { return r.leave(ctx) })
+		leaving, err := r.await(ctx, r.w.Clients-1, func() error { return r.leave(ctx) })
 		if err != nil {
 			return sample{}, err
 		}
@@ -109,12 +99,14 @@ func (r *rebalanceWork) runnel(ctx context.Context) (sample, error) {
 		if r.leaving {
 			one = leaving
 		}
-		all.seconds += one.seconds
-		all.allocs += one.allocs / float64(n)
-		took = append(took, time.Duration(one.seconds*float64(time.Second)))
+		elapsed := time.Duration(one.Sample[harness.PerRecord])
+		total += elapsed
+		took = append(took, elapsed)
+		all.Sample[harness.Allocs] += one.Sample[harness.Allocs] / float64(n)
 		all.read++
 	}
-	all.percentiles(took)
+	all.SetRate(n, total)
+	all.SetLatencies(took)
 	all.how = fmt.Sprintf("%.1f generations for joining and leaving", float64(r.generation()-before)/float64(n))
 	return all, nil
 }

@@ -1,8 +1,9 @@
 package main
 
 import (
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // figures are what was measured of one side of a workload. Times of single calls are medians of the rounds'
@@ -18,6 +19,8 @@ type figures struct {
 	P50     float64   `json:"p50_ns,omitempty"`
 	P99     float64   `json:"p99_ns,omitempty"`
 	PerSync float64   `json:"bytes_per_sync,omitempty"` // written by the block device
+
+	All harness.Sample `json:"medians"` // of every figure that was measured
 }
 
 // A result is one line of output. The figures at its top are Runnel's.
@@ -44,19 +47,17 @@ type result struct {
 // newResult puts the figures of a workload's sides together; only those that were verified come here.
 func newResult(e *env, w *workload, sides []figures) *result {
 	r := &result{
-		Name: w.name, Description: w.description,
+		Name: w.Name, Description: w.Title,
 		Records: w.records(e), Bytes: w.bytes(e),
 		figures: sides[0], Limits: sides[1:],
 		LimitMedian: sides[1].Median, RatioOf: "rate",
 		Verified: true, ReadBack: w.written(e), Environment: e.about,
 	}
-	if w.ratioOfP50 {
+	if w.Kind == catalog.Transit {
 		r.RatioOf = "p50"
 	}
 	r.Ratio = r.ratio(r.Limits[0])
-	if w.acks != stream.AcksDefault {
-		r.Acks = w.acks.String()
-	}
+	r.Acks = w.Durability()
 	return r
 }
 
@@ -71,7 +72,7 @@ func (r *result) ratio(limit figures) float64 {
 // setRatioTo sets the ratio to the workload that w names, if it has run.
 func (r *result) setRatioTo(w *workload, earlier []*result) {
 	for _, other := range earlier {
-		if other.Name == w.ratioTo {
+		if other.Name == w.Counted.RatioTo {
 			r.RatioTo, r.RateRatio = other.Name, r.Rate/other.Rate
 		}
 	}

@@ -8,30 +8,21 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
-	"runtime/pprof"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Exit statuses.
-const (
-	exitOK     = 0
-	exitFailed = 1
-	exitUsage  = 2
-)
-
 // config is what the command line says.
 type config struct {
-	chosen     []*workload
-	rounds     int
-	factor     float64
-	json       bool
-	dir        string
-	cpuprofile string
-	memprofile string
+	chosen   []*workload
+	rounds   int
+	factor   float64
+	json     bool
+	dir      string
+	profiles harness.Profiles
 }
 
 // parse reads the command line. Errors have been written to stderr.
@@ -44,7 +35,7 @@ func parse(args []string, stderr io.Writer) (*config, error) {
 		fs.PrintDefaults()
 		fmt.Fprintln(stderr, "workloads:")
 		for _, w := range workloads {
-			fmt.Fprintf(stderr, "  %-19s %s\n", w.name, w.description)
+			fmt.Fprintf(stderr, "  %-19s %s\n", w.Name, w.Title)
 		}
 	}
 	expr := fs.String("run", "", "run the workloads whose names match this `regexp`")
@@ -53,9 +44,9 @@ func parse(args []string, stderr io.Writer) (*config, error) {
 	fs.BoolVar(&c.json, "json", false, "print one JSON object a line")
 	fs.StringVar(&c.dir, "dir", "",
 		"`directory` to work in, which decides the file system (default: that for temporary files); what is made there is removed")
-	fs.StringVar(&c.cpuprofile, "cpuprofile", "",
+	fs.StringVar(&c.profiles.CPU, "cpuprofile", "",
 		"write a CPU profile to this `file`; its samples have the labels workload and side")
-	fs.StringVar(&c.memprofile, "memprofile", "", "write a profile of allocations to this `file`")
+	fs.StringVar(&c.profiles.Allocations, "memprofile", "", "write a profile of allocations to this `file`")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
@@ -81,15 +72,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer, open func
 	c, err := parse(args, stderr)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
-		return exitOK
+		return harness.ExitOK
 	case err != nil:
-		return exitUsage
+		return harness.ExitUsage
 	}
 	if err := c.bench(ctx, stdout, stderr, open); err != nil {
 		fmt.Fprintln(stderr, "bench:", err)
-		return exitFailed
+		return harness.ExitFailed
 	}
-	return exitOK
+	return harness.ExitOK
 }
 
 // bench runs the chosen workloads, and prints those that were verified, also if a later one fails.
@@ -104,7 +95,7 @@ func (c *config) bench(
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
-	stop, err := c.profile()
+	stop, err := c.profiles.Start()
 	if err != nil {
 		return err
 	}
@@ -119,7 +110,7 @@ func (c *config) bench(
 		begun := time.Now()
 		r, err := measure(ctx, e, w, c.rounds)
 		if err != nil {
-			return fmt.Errorf("%s: %w", w.name, err)
+			return fmt.Errorf("%s: %w", w.Name, err)
 		}
 		r.setRatioTo(w, results)
 		results = append(results, r)
@@ -129,37 +120,7 @@ func (c *config) bench(
 			}
 			continue
 		}
-		fmt.Fprintf(stderr, "%s: %s, %s\n", r.Name, rate(r.Rate), time.Since(begun).Round(100*time.Millisecond))
+		fmt.Fprintf(stderr, "%s: %s, %s\n", r.Name, harness.Rate.Format(r.Rate), time.Since(begun).Round(100*time.Millisecond))
 	}
 	return nil
-}
-
-// profile begins what the flags ask for, and returns what writes it.
-func (c *config) profile() (stop func() error, err error) {
-	if c.cpuprofile == "" {
-		return c.writeMemory, nil
-	}
-	f, err := os.Create(c.cpuprofile)
-	if err != nil {
-		return nil, err
-	}
-	if err := pprof.StartCPUProfile(f); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return func() error {
-		pprof.StopCPUProfile()
-		return errors.Join(f.Close(), c.writeMemory())
-	}, nil
-}
-
-func (c *config) writeMemory() error {
-	if c.memprofile == "" {
-		return nil
-	}
-	f, err := os.Create(c.memprofile)
-	if err != nil {
-		return err
-	}
-	runtime.GC() // so that all of it is counted
-	return errors.Join(pprof.Lookup("allocs").WriteTo(f, 0), f.Close())
 }

@@ -13,8 +13,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/dataset"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -49,7 +51,7 @@ var singleTimes = regexp.MustCompile("^(P[459]|REBALANCE|COMMIT|TXN)")
 // Every workload runs on the real engine, is verified, and prints one JSON line with all that a comparison needs. It
 // removes its files before the next one starts.
 func TestEveryWorkload(t *testing.T) {
-	testkit.LongOnly(t, "workloads of groups give up after 10 s of real time")
+	kit.LongOnly(t, "workloads of groups give up after 10 s of real time")
 	dir := t.TempDir()
 	open := func(dir string) (stream.Client, error) {
 		if left, err := os.ReadDir(filepath.Dir(dir)); err != nil || len(left) != 1 {
@@ -58,7 +60,7 @@ func TestEveryWorkload(t *testing.T) {
 		return openEngine(dir)
 	}
 	status, out, _ := bench(t, dir, open, "-json", "-n", tiny, "-rounds", "2")
-	if status != exitOK {
+	if status != harness.ExitOK {
 		t.Fatalf("exit status %d", status)
 	}
 	wantEmpty(t, dir)
@@ -67,40 +69,39 @@ func TestEveryWorkload(t *testing.T) {
 	for _, w := range workloads {
 		var r result
 		if err := d.Decode(&r); err != nil {
-			t.Fatalf("the line of %s: %v", w.name, err)
+			t.Fatalf("the line of %s: %v", w.Name, err)
 		}
-		if r.Name != w.name || r.Description != w.description || !r.Verified {
-			t.Errorf("%s: name %q, description %q, verified %v", w.name, r.Name, r.Description, r.Verified)
+		if r.Name != w.Name || r.Description != w.Title || !r.Verified {
+			t.Errorf("%s: name %q, description %q, verified %v", w.Name, r.Name, r.Description, r.Verified)
 		}
 		if r.Records < w.shards || r.ReadBack < r.Records ||
-			w.valueSize > 0 && r.Bytes != r.Records*(dataset.KeySize+w.valueSize) ||
-			w.valueSize == 0 && r.Bytes != 0 {
-			t.Errorf("%s: %d records, %d read back, %d bytes", w.name, r.Records, r.ReadBack, r.Bytes)
+			r.Bytes != 0 && r.Bytes != r.Records*(dataset.KeySize+w.Size) {
+			t.Errorf("%s: %d records, %d read back, %d bytes", w.Name, r.Records, r.ReadBack, r.Bytes)
 		}
 		if len(r.Limits) == 0 || r.Limits[0].Median != r.LimitMedian || r.Ratio <= 0 {
-			t.Fatalf("%s: ratio %v, median of the limit %v, limits %+v", w.name, r.Ratio, r.LimitMedian, r.Limits)
+			t.Fatalf("%s: ratio %v, median of the limit %v, limits %+v", w.Name, r.Ratio, r.LimitMedian, r.Limits)
 		}
 		want := r.Rate / r.Limits[0].Rate
-		if w.ratioOfP50 {
+		if w.Kind == catalog.Transit {
 			want = r.Limits[0].P50 / r.P50
 		}
-		if r.Ratio != want || r.RatioOf != map[bool]string{false: "rate", true: "p50"}[w.ratioOfP50] {
-			t.Errorf("%s: ratio %v of %s, want %v", w.name, r.Ratio, r.RatioOf, want)
+		if r.Ratio != want || r.RatioOf != map[bool]string{false: "rate", true: "p50"}[w.Kind == catalog.Transit] {
+			t.Errorf("%s: ratio %v of %s, want %v", w.Name, r.Ratio, r.RatioOf, want)
 		}
 		for _, f := range append(slices.Clone(r.Limits), r.figures) {
 			if f.Label == "" || len(f.Seconds) != 2 || f.Spread < 1 || f.Median < slices.Min(f.Seconds) ||
 				f.Median > slices.Max(f.Seconds) {
-				t.Errorf("%s: %+v", w.name, f)
+				t.Errorf("%s: %+v", w.Name, f)
 			}
-			if single := singleTimes.MatchString(w.name); single != (f.P50 > 0) || f.P99 < f.P50 {
-				t.Errorf("%s, %s: p50 %v, p99 %v", w.name, f.Label, f.P50, f.P99)
+			if single := singleTimes.MatchString(w.Name); single != (f.P50 > 0) || f.P99 < f.P50 {
+				t.Errorf("%s, %s: p50 %v, p99 %v", w.Name, f.Label, f.P50, f.P99)
 			}
 		}
-		if got := r.RatioTo; got != w.ratioTo || got != "" && r.RateRatio <= 0 {
-			t.Errorf("%s: ratio to %q is %v", w.name, got, r.RateRatio)
+		if got := r.RatioTo; got != w.Counted.RatioTo || got != "" && r.RateRatio <= 0 {
+			t.Errorf("%s: ratio to %q is %v", w.Name, got, r.RateRatio)
 		}
 		if e := r.Environment; e.Go == "" || e.OS == "" || e.Arch == "" || e.GOMAXPROCS < 1 || e.Dir != dir {
-			t.Errorf("%s: environment %+v", w.name, e)
+			t.Errorf("%s: environment %+v", w.Name, e)
 		}
 	}
 	if err := d.Decode(new(result)); err != io.EOF {
@@ -111,10 +112,10 @@ func TestEveryWorkload(t *testing.T) {
 // The table lists only the selected workloads, with the durability that was measured.
 func TestChosenWorkloads(t *testing.T) {
 	status, out, _ := bench(t, t.TempDir(), openEngine, "-n", tiny, "-rounds", "1", "-run", "^P(4|5/16)$")
-	if status != exitOK {
+	if status != harness.ExitOK {
 		t.Fatalf("exit status %d", status)
 	}
-	for _, want := range []string{"P4 ", "written", "P5/16 ", "synced", "limit: ", "medians of 1 rounds"} {
+	for _, want := range []string{"P4 ", "written", "P5/16 ", "synced", "## Limits", "produce and wait, 16 callers", "medians of 1 rounds"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%q is not in\n%s", want, out)
 		}
@@ -140,14 +141,14 @@ func TestFlagErrors(t *testing.T) {
 		{[]string{"P1"}, "unexpected argument"},
 	} {
 		status, out, errs := bench(t, t.TempDir(), openEngine, c.args...)
-		if status != exitUsage || out != "" || !strings.Contains(errs, c.want) {
+		if status != harness.ExitUsage || out != "" || !strings.Contains(errs, c.want) {
 			t.Errorf("%q: status %d, output %q; %q has to be in what is said", c.args, status, out, c.want)
 		}
 	}
-	if status, _, errs := bench(t, t.TempDir(), openEngine, "-h"); status != exitOK || !strings.Contains(errs, "P5/64") {
+	if status, _, errs := bench(t, t.TempDir(), openEngine, "-h"); status != harness.ExitOK || !strings.Contains(errs, "P5/64") {
 		t.Errorf("-h: status %d", status)
 	}
-	if status, _, _ := bench(t, filepath.Join(t.TempDir(), "missing"), openEngine); status != exitFailed {
+	if status, _, _ := bench(t, filepath.Join(t.TempDir(), "missing"), openEngine); status != harness.ExitFailed {
 		t.Errorf("a directory that is not there: status %d", status)
 	}
 }
@@ -158,7 +159,7 @@ func TestProfiles(t *testing.T) {
 	names := []string{filepath.Join(dir, "cpu"), filepath.Join(dir, "mem")}
 	status, _, _ := bench(t, t.TempDir(), openEngine, "-n", tiny, "-rounds", "1", "-run", "P4", "-cpuprofile", names[0],
 		"-memprofile", names[1])
-	if status != exitOK {
+	if status != harness.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 	for _, name := range names {
@@ -181,7 +182,7 @@ func TestInterrupted(t *testing.T) {
 		}
 		return openEngine(dir)
 	})
-	if status != exitFailed || out.Len() > 0 {
+	if status != harness.ExitFailed || out.Len() > 0 {
 		t.Errorf("status %d, output %q", status, out.String())
 	}
 	wantEmpty(t, dir)
@@ -191,11 +192,12 @@ func TestInterrupted(t *testing.T) {
 func TestUnverifiedIsNoResult(t *testing.T) {
 	for _, read := range []int{0, 9, 11} {
 		fake := &job{
-			sides: []side{{"Runnel", func(context.Context) (sample, error) { return sample{seconds: 1, read: read}, nil }}},
+			sides: []side{{"Runnel", func(context.Context) (sample, error) { return sample{read: read}, nil }}},
 			close: noClose,
 		}
 		w := &workload{
-			name: "X", shards: 1, count: 10, prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil },
+			Row: catalog.Row{Counted: catalog.Counted{Count: 10}}, shards: 1,
+			prepare: func(context.Context, *env, *workload) (*job, error) { return fake, nil },
 		}
 		r, err := measure(t.Context(), &env{factor: 1}, w, 1)
 		if want := fmt.Sprintf("%d records read back of 10", read); r != nil || err == nil ||

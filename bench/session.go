@@ -154,11 +154,3 @@ func compare(rs []stream.Record, tp stream.TopicPartition, c *dataset.Checker) e
 	}
 	return nil
 }
-
-// syncs returns the engine's count of segment syncs, or 0 if the client is not an engine.
-func (s *session) syncs() int64 {
-	if e, ok := s.client.(*stream.Engine); ok {
-		return e.Metrics().Syncs
-	}
-	return 0
-}

@@ -1,13 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
 // Records are sent in bursts, on ticks that are due at fixed times: between them the sender sleeps, and a timer is good
@@ -85,7 +88,7 @@ func (t *transit) run(ctx context.Context, l link) (sample, error) {
 		case <-ended:
 		}
 	}
-	c := startStopwatch()
+	c := harness.Start(harness.Counters{})
 	if sent == nil {
 		sent = t.send(ctx, l.send, t.warm, len(t.sent))
 	}
@@ -94,14 +97,14 @@ func (t *transit) run(ctx context.Context, l link) (sample, error) {
 	}
 	l.close()
 	<-ended
-	taken := c.stop(len(t.sent) - t.warm)
+	taken := sample{Sample: c.Stop(len(t.sent) - t.warm)}
 	if err := errors.Join(received, sent); err != nil {
 		return sample{}, err
 	}
 	if !t.allArrived() {
 		return sample{}, fmt.Errorf("%d records of %d have arrived", len(t.took), len(t.sent))
 	}
-	taken.percentiles(t.took[t.warm:])
+	taken.SetLatencies(t.took[t.warm:])
 	return taken, nil
 }
 
@@ -136,19 +139,22 @@ func (t *transit) send(ctx context.Context, send call, from, to int) error {
 
 // runAll runs transits concurrently. The times are those of all their records.
 func runAll(ctx context.Context, ts []*transit, to func(shard int) link) (sample, error) {
-	samples, errs := make([]sample, len(ts)), make([]error, len(ts))
-	eachShard(len(ts), func(shard int) {
-		samples[shard], errs[shard] = ts[shard].run(ctx, to(shard))
+	samples := make([]sample, len(ts))
+	err := harness.Parallel(len(ts), func(shard int) (err error) {
+		samples[shard], err = ts[shard].run(ctx, to(shard))
+		return err
 	})
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return sample{}, err
 	}
-	all := samples[0]
+	all := slices.MaxFunc(samples, func(a, b sample) int { // the slowest ends the run
+		return cmp.Compare(a.Sample[harness.Seconds], b.Sample[harness.Seconds])
+	})
 	var took []time.Duration
-	for i, t := range ts {
-		all.seconds, all.allocs = max(all.seconds, samples[i].seconds), max(all.allocs, samples[i].allocs)
+	for _, t := range ts {
 		took = append(took, t.took[t.warm:]...)
 	}
-	all.percentiles(took)
+	all.SetRate(len(took), time.Duration(all.Sample[harness.Seconds]*float64(time.Second)))
+	all.SetLatencies(took)
 	return all, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
 // A linkRecord is a record in a link of the tests.
@@ -62,10 +63,11 @@ func TestTransit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if taken.p50 != delay || taken.p99 != delay {
-			t.Errorf("p50 %v, p99 %v, want %v", taken.p50, taken.p99, delay)
+		p50, p99 := time.Duration(taken.Sample[harness.P50]), time.Duration(taken.Sample[harness.P99])
+		if p50 != delay || p99 != delay {
+			t.Errorf("p50 %v, p99 %v, want %v", p50, p99, delay)
 		}
-		if got, want := taken.seconds, (9*tick + delay).Seconds(); got != want {
+		if got, want := taken.Sample[harness.Seconds], (9*tick + delay).Seconds(); got != want {
 			t.Errorf("%v seconds, want %v", got, want)
 		}
 	})
@@ -85,11 +87,12 @@ func TestTransitCatchesUp(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, want := taken.seconds, (9 * tick).Seconds(); got != want {
+		if got, want := taken.Sample[harness.Seconds], (9 * tick).Seconds(); got != want {
 			t.Errorf("%v seconds, want %v", got, want)
 		}
-		if taken.p50 != 0 || taken.p99 != 5*tick {
-			t.Errorf("p50 %v, p99 %v, want 0 and %v", taken.p50, taken.p99, 5*tick)
+		p50, p99 := time.Duration(taken.Sample[harness.P50]), time.Duration(taken.Sample[harness.P99])
+		if p50 != 0 || p99 != 5*tick {
+			t.Errorf("p50 %v, p99 %v, want 0 and %v", p50, p99, 5*tick)
 		}
 	})
 }

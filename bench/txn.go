@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -36,11 +37,11 @@ type txnWork struct {
 }
 
 // perShard is how many records a shard has.
-func (t *txnWork) perShard() int { return t.w.perShard(t.e) * t.w.each }
+func (t *txnWork) perShard() int { return t.w.perShard(t.e) * t.w.PerStep }
 
 // locate says which shard, and which number there, record k of transaction i has.
 func (t *txnWork) locate(i, k int) (shard, number int) {
-	n := i*t.w.each + k
+	n := i*t.w.PerStep + k
 	return n % t.w.shards, n / t.w.shards
 }
 
@@ -48,7 +49,7 @@ func (t *txnWork) locate(i, k int) (shard, number int) {
 func (t *txnWork) run(transaction func(i int) error) (sample, error) {
 	n := t.w.records(t.e)
 	took := make([]time.Duration, n)
-	c := startStopwatch()
+	c := harness.Start(t.e.counters)
 	last := time.Now()
 	for i := range took {
 		if err := transaction(i); err != nil {
@@ -57,8 +58,8 @@ func (t *txnWork) run(transaction func(i int) error) (sample, error) {
 		now := time.Now()
 		took[i], last = now.Sub(last), now
 	}
-	taken := c.stop(n)
-	taken.percentiles(took)
+	taken := sample{Sample: c.Stop(n)}
+	taken.SetLatencies(took)
 	return taken, nil
 }
 
@@ -83,7 +84,7 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 		if err != nil {
 			return err
 		}
-		for k := range t.w.each {
+		for k := range t.w.PerStep {
 			shard, number := t.locate(i, k)
 			t.gen.Key(&key, shard, number)
 			r.Partition, r.Value = int32(shard), t.gen.Value(shard, number)
@@ -104,7 +105,7 @@ func (t *txnWork) runnel(ctx context.Context) (_ sample, err error) {
 		}
 		read += n
 	}
-	taken.read = read / t.w.each
+	taken.read = read / t.w.PerStep
 	return taken, nil
 }
 

@@ -41,6 +41,7 @@ var builtins = map[string]Assignor{
 	"cooperative-sticky": CooperativeSticky(),
 }
 
+// isBuiltin reports whether a is one of this package's assignors, and not an application's of the same name.
 func isBuiltin(a Assignor) bool { return a == builtins[a.Name()] }
 
 // onlyBalances reports whether any subscriber is as good an owner of a partition as any other.
@@ -57,41 +58,42 @@ type userDataCodec interface {
 
 // Assign runs an assignor for the leader of a classic group. If it is cooperative, Assign withholds the partitions that
 // must be revoked first. A partition that two members own goes to a third only after both have revoked it.
-func Assign(a Assignor, members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
+func Assign(assignor Assignor, members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
 	members = slices.Clone(members)
 	sortMembers(members)
-	if u, ok := a.(userDataCodec); ok {
+	if codec, ok := assignor.(userDataCodec); ok {
 		for i := range members {
-			u.decodeUserData(&members[i])
+			codec.decodeUserData(&members[i])
 		}
 	}
+
 	owners := dropConflicts(members, partitions)
-	out := a.Assign(members, partitions)
-	if !a.Cooperative() {
-		return out
+	assignment := assignor.Assign(members, partitions)
+	if !assignor.Cooperative() {
+		return assignment
 	}
-	for id, tps := range out {
-		out[id] = slices.DeleteFunc(slices.Clone(tps), func(tp kafka.TopicPartition) bool {
-			givesUp := func(owner string) bool { return !slices.Contains(out[owner], tp) }
-			return !slices.Contains(owners[tp], id) && slices.ContainsFunc(owners[tp], givesUp)
+
+	for id, tps := range assignment {
+		assignment[id] = slices.DeleteFunc(slices.Clone(tps), func(tp kafka.TopicPartition) bool {
+			alreadyOwned := slices.Contains(owners[tp], id)
+			mustRevoke := func(owner string) bool { return !slices.Contains(assignment[owner], tp) }
+			return !alreadyOwned && slices.ContainsFunc(owners[tp], mustRevoke)
 		})
 	}
-	return out
+	return assignment
 }
 
 // sortMembers puts static members first, by instance id, then the others by member id.
 func sortMembers(members []Member) {
 	slices.SortFunc(members, func(a, b Member) int {
-		if a.InstanceID != "" && b.InstanceID != "" {
-			return cmp.Or(strings.Compare(a.InstanceID, b.InstanceID), strings.Compare(a.ID, b.ID))
-		}
-		if (a.InstanceID != "") != (b.InstanceID != "") {
-			if a.InstanceID != "" {
-				return -1
-			}
+		aStatic, bStatic := a.InstanceID != "", b.InstanceID != ""
+		switch {
+		case aStatic && !bStatic:
+			return -1
+		case bStatic && !aStatic:
 			return 1
 		}
-		return strings.Compare(a.ID, b.ID)
+		return cmp.Or(strings.Compare(a.InstanceID, b.InstanceID), strings.Compare(a.ID, b.ID))
 	})
 }
 
@@ -99,25 +101,32 @@ func sortMembers(members []Member) {
 // drops tied claims, and claims to missing partitions or unsubscribed topics. It returns the current owners, including
 // tied ones.
 func dropConflicts(members []Member, partitions map[string]int32) (owners map[kafka.TopicPartition][]string) {
-	claims := map[kafka.TopicPartition][]string{} // of the highest generation
-	since := map[kafka.TopicPartition]int32{}
+	claims := map[kafka.TopicPartition][]string{} // ids of the members that claim it in its newest generation
+	newest := map[kafka.TopicPartition]int32{}
 	for _, m := range members {
 		for _, tp := range m.Owned {
 			switch {
-			case claims[tp] == nil || m.Generation > since[tp]:
-				claims[tp], since[tp] = []string{m.ID}, m.Generation
-			case m.Generation == since[tp] && !slices.Contains(claims[tp], m.ID):
+			case claims[tp] == nil || m.Generation > newest[tp]:
+				claims[tp] = []string{m.ID}
+				newest[tp] = m.Generation
+			case m.Generation == newest[tp] && !slices.Contains(claims[tp], m.ID):
 				claims[tp] = append(claims[tp], m.ID)
 			}
 		}
 	}
+
 	owners = map[kafka.TopicPartition][]string{}
 	for i := range members {
 		m := &members[i]
 		var owned []kafka.TopicPartition
 		for _, tp := range m.Owned {
-			if tp.Partition < 0 || tp.Partition >= partitions[tp.Topic] || !slices.Contains(m.Topics, tp.Topic) ||
-				!slices.Contains(claims[tp], m.ID) || slices.Contains(owners[tp], m.ID) {
+			exists := tp.Partition >= 0 && tp.Partition < partitions[tp.Topic]
+			if !exists || !slices.Contains(m.Topics, tp.Topic) {
+				continue
+			}
+			outdated := !slices.Contains(claims[tp], m.ID)
+			listedTwice := slices.Contains(owners[tp], m.ID)
+			if outdated || listedTwice {
 				continue
 			}
 			owners[tp] = append(owners[tp], m.ID)
@@ -132,15 +141,15 @@ func dropConflicts(members []Member, partitions map[string]int32) (owners map[ka
 
 // subscribers returns the indexes of the subscribed members for each topic that exists.
 func subscribers(members []Member, partitions map[string]int32) map[string][]int {
-	out := map[string][]int{}
+	byTopic := map[string][]int{}
 	for i, m := range members {
-		for t := range toSet(m.Topics) {
-			if partitions[t] > 0 {
-				out[t] = append(out[t], i)
+		for topic := range toSet(m.Topics) {
+			if partitions[topic] > 0 {
+				byTopic[topic] = append(byTopic[topic], i)
 			}
 		}
 	}
-	return out
+	return byTopic
 }
 
 func toSet[T comparable](values []T) map[T]bool {
@@ -172,25 +181,27 @@ func (rangeAssignor) Name() string      { return "range" }
 func (rangeAssignor) Cooperative() bool { return false }
 
 func (rangeAssignor) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
-	out := emptyAssignment(members)
-	subs := subscribers(members, partitions)
-	for _, topic := range sortedTopics(subs) {
-		ms := subs[topic]
-		n, each := partitions[topic], partitions[topic]/int32(len(ms))
+	assignment := emptyAssignment(members)
+	byTopic := subscribers(members, partitions)
+	for _, topic := range sortedTopics(byTopic) {
+		readers := byTopic[topic]
+		share := partitions[topic] / int32(len(readers))
+		extra := partitions[topic] % int32(len(readers))
+
 		next := int32(0)
-		for i, m := range ms {
-			take := each
-			if int32(i) < n%int32(len(ms)) {
+		for i, m := range readers {
+			take := share
+			if int32(i) < extra {
 				take++
 			}
 			id := members[m].ID
 			for range take {
-				out[id] = append(out[id], kafka.TopicPartition{Topic: topic, Partition: next})
+				assignment[id] = append(assignment[id], kafka.TopicPartition{Topic: topic, Partition: next})
 				next++
 			}
 		}
 	}
-	return out
+	return assignment
 }
 
 // RoundRobin returns Kafka's RoundRobinAssignor. It deals all partitions, sorted by topic and number, to the members in
@@ -203,18 +214,18 @@ func (roundRobin) Name() string      { return "roundrobin" }
 func (roundRobin) Cooperative() bool { return false }
 
 func (roundRobin) Assign(members []Member, partitions map[string]int32) map[string][]kafka.TopicPartition {
-	out := emptyAssignment(members)
-	subs := subscribers(members, partitions)
+	assignment := emptyAssignment(members)
+	byTopic := subscribers(members, partitions)
 	turn := 0
-	for _, topic := range sortedTopics(subs) {
+	for _, topic := range sortedTopics(byTopic) {
 		for p := range partitions[topic] {
-			for !slices.Contains(subs[topic], turn%len(members)) {
+			for !slices.Contains(byTopic[topic], turn%len(members)) {
 				turn++
 			}
 			id := members[turn%len(members)].ID
-			out[id] = append(out[id], kafka.TopicPartition{Topic: topic, Partition: p})
+			assignment[id] = append(assignment[id], kafka.TopicPartition{Topic: topic, Partition: p})
 			turn++
 		}
 	}
-	return out
+	return assignment
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Assignments stay valid over a chain of rebalances with random joins, leaves, subscriptions and claims (E1):
@@ -191,13 +191,13 @@ func TestAssignShared(t *testing.T) {
 	}
 }
 
-var assignments = testkit.SizeFlag("assignments", 100, 500,
-	"seeds of each random test of the assignors: 1 and so on; with -seed it is that one only")
+// assignments is the number of seeds of each random test of the assignors, unless -seed names one.
+func assignments() int { return kit.Rounds(100, 500) }
 
 // eachSeed runs f with a random source for each seed, and reports the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	first, last := uint64(1), uint64(*assignments)
-	if s := testkit.SeedOr(0); s != 0 {
+	first, last := uint64(1), uint64(assignments())
+	if s := kit.SeedOr(0); s != 0 {
 		first, last = s, s
 	}
 	for s := first; s <= last; s++ {
@@ -282,7 +282,8 @@ func (top *topology) own(rng *rand.Rand) {
 	case 0:
 		for _, t := range slices.Sorted(maps.Keys(top.partitions)) {
 			for p := range top.partitions[t] {
-				if m := &top.members[rng.IntN(len(top.members))]; rng.IntN(4) > 0 {
+				m := &top.members[rng.IntN(len(top.members))]
+				if rng.IntN(4) > 0 {
 					m.Owned = append(m.Owned, kafka.TopicPartition{Topic: t, Partition: p})
 					m.Generation = 7
 				}

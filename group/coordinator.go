@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -40,14 +41,23 @@ type Options struct {
 	// CheckName, if set, is called with the group locked before a join, and before a commit without a member. Its error
 	// refuses them.
 	CheckName func(group string) error
+	// LeaderEpoch, if set, returns the engine's leader epoch, for JoinedIn.
+	LeaderEpoch func() int32
 }
 
 // Coordinator manages consumer groups. Its methods are safe for concurrent use. Callbacks run with no lock held, on the
 // goroutine of the call or timer that triggers them.
 type Coordinator struct {
-	o       Options
-	opening atomic.Bool
-	mu      struct {
+	*registry
+	ctx context.Context // see WithContext
+}
+
+// registry holds the groups of a coordinator. All views that WithContext returns share it.
+type registry struct {
+	options   Options
+	largeFrom int         // largeGroup, except in tests
+	opening   atomic.Bool // set while New loads the groups
+	mu        struct {
 		sync.Mutex
 		groups map[string]*group // groups with members or with unsaved state
 		closed bool
@@ -55,20 +65,26 @@ type Coordinator struct {
 }
 
 // New returns a coordinator with the groups in the store. It removes dynamic local members, which ended with their
-// process. All other members have their session timeout to come back.
-func New(o Options) (*Coordinator, error) {
-	c := &Coordinator{o: o}
+// process. All other members, static local ones included, have their session timeout to come back.
+func New(options Options) (*Coordinator, error) {
+	if options.LeaderEpoch == nil {
+		options.LeaderEpoch = func() int32 { return 0 }
+	}
+
+	c := &Coordinator{registry: &registry{options: options, largeFrom: largeGroup}, ctx: context.Background()}
 	c.mu.groups = map[string]*group{}
 	c.opening.Store(true)
 	defer c.opening.Store(false)
-	all, err := o.Store.Groups()
+
+	groups, err := options.Store.Groups()
 	if err != nil {
 		return nil, err
 	}
-	for name, r := range all {
-		if len(r.Members) > 0 || r.Reserved > 0 {
+	for name, stored := range groups {
+		// A group with reserved epochs had dynamic local members. Loading it records that they are gone.
+		if len(stored.Members) > 0 || stored.Reserved > 0 {
 			c.mu.Lock()
-			g := c.restore(name, r)
+			g := c.restore(name, stored)
 			c.mu.Unlock()
 			g.mu.Lock()
 			g.evictIfEmpty()
@@ -78,6 +94,12 @@ func New(o Options) (*Coordinator, error) {
 	return c, nil
 }
 
+// WithContext returns a view of the coordinator whose calls stop waiting for their group when ctx ends. Such a call has
+// no effect, and fails with ctx's error.
+func (c *Coordinator) WithContext(ctx context.Context) *Coordinator {
+	return &Coordinator{registry: c.registry, ctx: ctx}
+}
+
 // Close stops the coordinator. Waiting and later calls get kafka.ErrClosed.
 func (c *Coordinator) Close() {
 	c.mu.Lock()
@@ -85,6 +107,7 @@ func (c *Coordinator) Close() {
 	groups := c.mu.groups
 	c.mu.groups = nil
 	c.mu.Unlock()
+
 	for _, g := range groups {
 		g.mu.Lock()
 		g.close()
@@ -103,7 +126,9 @@ func (c *Coordinator) lockGroup(name string, create bool) (*group, error) {
 		if g == nil || err != nil {
 			return nil, err
 		}
-		g.mu.Lock()
+		if err := g.mu.lockUnlessDone(c.ctx); err != nil {
+			return nil, err
+		}
 		if !g.evicted {
 			return g, nil
 		}
@@ -111,40 +136,43 @@ func (c *Coordinator) lockGroup(name string, create bool) (*group, error) {
 	}
 }
 
-func (c *Coordinator) find(name string, create bool) (*group, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.closed {
+// find is lockGroup without the lock. The group may be evicted by the time that the caller has locked it.
+func (r *registry) find(name string, create bool) (*group, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.closed {
 		return nil, kafka.ErrClosed
 	}
-	if g := c.mu.groups[name]; g != nil || !create {
+	if g := r.mu.groups[name]; g != nil || !create {
 		return g, nil
 	}
-	r, _, err := c.o.Store.Group(name)
+
+	stored, _, err := r.options.Store.Group(name)
 	if err != nil {
 		return nil, err
 	}
-	return c.restore(name, r), nil
+	return r.restore(name, stored), nil
 }
 
-// restore builds a group from its stored record and adds it to the map. c.mu is held.
-func (c *Coordinator) restore(name string, r meta.Group) *group {
-	g := newGroup(c, name)
+// restore builds a group from its stored record and adds it to the map. r.mu is held.
+func (r *registry) restore(name string, stored meta.Group) *group {
+	g := newGroup(r, name)
 	g.mu.Lock() // against the timers that load starts
-	g.load(r)
+	g.load(stored)
 	g.mu.Unlock()
-	c.mu.groups[name] = g
+	r.mu.groups[name] = g
 	return g
 }
 
 // evict removes an empty group from the map. g.mu is held.
-func (c *Coordinator) evict(g *group) {
+func (r *registry) evict(g *group) {
 	g.evicted = true
-	g.timer.cancel()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.groups[g.name] == g {
-		delete(c.mu.groups, g.name)
+	g.phaseTimer.cancel()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.groups[g.name] == g {
+		delete(r.mu.groups, g.name)
 	}
 }
 
@@ -157,41 +185,45 @@ func NewMemberID(prefix string) string {
 
 // deadline is a timer that can be extended without touching the wheel. If it fires early, it reschedules itself.
 type deadline struct {
-	w  *wheel.Wheel
-	t  wheel.Timer
-	at time.Time // zero: off
+	wheel *wheel.Wheel
+	timer wheel.Timer
+	at    time.Time // when it is due; zero: off
 }
 
 // init sets the function that runs at the deadline. lock guards the deadline and is held while fn runs.
-func (a *deadline) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
-	a.w = w
-	a.t.Init(func() {
+func (d *deadline) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
+	d.wheel = w
+	d.timer.Init(func() {
 		lock.Lock()
 		defer lock.Unlock()
-		if a.at.IsZero() {
+		if !d.isSet() {
 			return
 		}
-		if left := time.Until(a.at); left > 0 {
-			a.w.Schedule(&a.t, left)
+		if left := time.Until(d.at); left > 0 {
+			d.wheel.Schedule(&d.timer, left)
 			return
 		}
-		a.at = time.Time{}
+		d.at = time.Time{}
 		fn()
 	})
 }
 
-// set moves the deadline to d from now.
-func (a *deadline) set(d time.Duration) {
-	earlier := a.at.IsZero() || time.Now().Add(d).Before(a.at)
-	a.at = time.Now().Add(d)
+// isSet reports whether the deadline is running.
+func (d *deadline) isSet() bool { return !d.at.IsZero() }
+
+// set moves the deadline to delay from now.
+func (d *deadline) set(delay time.Duration) {
+	at := time.Now().Add(delay)
+	earlier := !d.isSet() || at.Before(d.at)
+	d.at = at
 	if earlier { // otherwise the pending timer reschedules itself
-		a.w.Schedule(&a.t, d)
+		d.wheel.Schedule(&d.timer, delay)
 	}
 }
 
-func (a *deadline) cancel() {
-	if !a.at.IsZero() {
-		a.at = time.Time{}
-		a.w.Cancel(&a.t)
+func (d *deadline) cancel() {
+	if d.isSet() {
+		d.at = time.Time{}
+		d.wheel.Cancel(&d.timer)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A history is a sequential run of several players in one group.
@@ -40,9 +40,9 @@ type history struct {
 // join, commit, pause, crash, leave and return, and the coordinator restarts. Once all members behave, the group ends
 // up stable or empty (E1, E2, E6).
 func TestHistories(t *testing.T) {
-	start := testkit.Seed(t)
+	start := kit.Seed(t)
 	counts := map[string]int{}
-	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
+	for s := start; s < start+uint64(histories()) && !t.Failed(); s++ {
 		bubble(t, Options{InitialDelay: time.Duration(s%2) * 3 * time.Second}, func(b *fixture) {
 			h := newHistory(b, s, counts)
 			if err := h.run(); err != nil {
@@ -54,13 +54,13 @@ func TestHistories(t *testing.T) {
 		})
 	}
 	t.Log(counts)
-	if *histories < 500 {
+	if histories() < 500 {
 		return // a few histories need not reach every case
 	}
 	for what, least := range map[string]int{
 		"generation": 3, "restart": 1, "accepted": 10, "refused": 10,
 	} {
-		if n := counts[what]; n <= least**histories/2 && !t.Failed() {
+		if n := counts[what]; n <= least*histories()/2 && !t.Failed() {
 			t.Errorf("%s: only %d", what, n)
 		}
 	}
@@ -330,9 +330,9 @@ var ownership = porcupine.Model{
 // With concurrent members, a partition accepts commits from one member per generation, and their periods do not overlap
 // (E1).
 func TestPartitionsHaveOneOwner(t *testing.T) {
-	start := testkit.Seed(t)
+	start := kit.Seed(t)
 	ops, accepted := 0, 0
-	for s := start; s < start+uint64(*histories) && !t.Failed(); s++ {
+	for s := start; s < start+uint64(histories()) && !t.Failed(); s++ {
 		bubble(t, Options{}, func(b *fixture) {
 			h := &lockHistory{b: b, l: newLedger(func() *Coordinator { return b.c })}
 			if err := h.run(s); err != nil {
@@ -353,7 +353,7 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 		})
 	}
 	t.Logf("%d commits, %d accepted", ops, accepted)
-	if *histories > 1 && min(accepted, ops-accepted) < *histories*2 && !t.Failed() {
+	if histories() > 1 && min(accepted, ops-accepted) < histories()*2 && !t.Failed() {
 		t.Error("too few to prove anything")
 	}
 }
@@ -640,7 +640,8 @@ func (p *player) onJoined() {
 		p.l.violated("generation %d has leaders %s and %s", p.number, was, p.name)
 	}
 	p.l.mu.leaders[p.number] = p.name
-	if p.shares = nil; !j.SkipAssignment {
+	p.shares = nil
+	if !j.SkipAssignment {
 		p.shares = p.l.assign(j, p.r)
 	}
 }
@@ -728,7 +729,8 @@ func (p *player) handleError(err error) {
 
 // commit commits something of what x owns, and says in which partition; -1: it owns nothing.
 func (l *ledger) commit(x *past, r *rand.Rand) (partition int, err error) {
-	if partition = -1; len(x.owns) > 0 {
+	partition = -1
+	if len(x.owns) > 0 {
 		partition = x.owns[r.IntN(len(x.owns))]
 	}
 	return partition, l.c().Fence(x.Identity, nil, func() error {

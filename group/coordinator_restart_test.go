@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // eachStop runs fn for every way in which a process ends.
@@ -33,8 +33,8 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 			}
 			b.advance(session - moment)
 			for _, a := range []*actor{leader, f, s} {
-				testkit.Check(b, a.heartbeat())
-				testkit.Check(b, a.fence())
+				kit.Check(b, a.heartbeat())
+				kit.Check(b, a.fence())
 				if y := a.sync().answer(); string(y.Assignment) != string(share(before.Generation, a.r.MemberID)) ||
 					y.Protocol != "range" || y.ProtocolType != ConsumerProtocol {
 					b.Fatalf("%+v", y)
@@ -60,7 +60,7 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 func (b *fixture) storeAsLocal(as ...*actor) {
 	b.Helper()
 	r, _, err := b.store.Group(groupName)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	for i, m := range r.Members {
 		r.Members[i].Local = slices.ContainsFunc(as, func(a *actor) bool { return a.r.MemberID == m.ID })
 	}
@@ -71,8 +71,8 @@ func (b *fixture) storeAsLocal(as ...*actor) {
 func (b *fixture) put(r meta.Group) {
 	b.Helper()
 	batch := b.store.NewBatch()
-	testkit.Check(b, batch.SetGroup(groupName, r))
-	testkit.Check(b, batch.Commit(true))
+	kit.Check(b, batch.SetGroup(groupName, r))
+	kit.Check(b, batch.Commit(true))
 }
 
 // A restart removes the dynamic local members of an earlier release. The group becomes empty, or the others rebalance.
@@ -90,7 +90,7 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 			}
 			b.wantErr(a.heartbeat(), unknown)
 			b.wantErr(a.fence(), unknown)
-			testkit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
+			kit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
 			next := b.steady("next")
 			b.stable(next)
 			if d := b.describe(); d.Generation <= generation+1 {
@@ -106,7 +106,7 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 			b.wantState(PreparingRebalance, f, g)
 			b.wantErr(a.heartbeat(), unknown)
 			b.wantErr(f.heartbeat(), again)
-			testkit.Check(b, g.fence())
+			kit.Check(b, g.fence())
 			joins := []*call[Joined]{f.join(), g.join()}
 			for _, j := range joins {
 				if a := j.answer(); a.Err != nil || a.Generation <= generation || a.Leader != f.r.MemberID {
@@ -185,7 +185,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			n.r.MemberID = ""
 			joins := []*call[Joined]{n.join(), leader.join(), f.join(), s.join()}
 			for _, j := range joins {
-				testkit.Check(b, j.answer().Err)
+				kit.Check(b, j.answer().Err)
 			}
 			b.wantState(CompletingRebalance, leader, f, s, n)
 			sync := f.sync()
@@ -198,7 +198,7 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			b.wantErr(f.fence(), illegal)
 			b.wantErr(leader.sync().answer().Err, illegal)
 			b.wantErr(n.fence(), unknown)
-			testkit.Check(b, b.fence(old))
+			kit.Check(b, b.fence(old))
 			joins = []*call[Joined]{leader.join(), f.join(), s.join()}
 			for _, j := range joins {
 				if a := j.answer(); a.Generation <= stable.Generation {
@@ -223,7 +223,7 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 			b.wantErr(f.heartbeat(), unknown)
 			b.wantErr(s.fence(), unknown)
 			next := s.nextInstance()
-			testkit.Check(b, next.join().answer().Err)
+			kit.Check(b, next.join().answer().Err)
 		})
 	})
 }
@@ -235,7 +235,7 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 			f := b.remote("f")
 			b.stable(f)
 			generation := f.joined().Generation
-			testkit.Check(b, f.leave())
+			kit.Check(b, f.leave())
 			before := b.describe()
 			b.restart(how)
 			after := b.describe()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -37,7 +37,7 @@ func (b *fixture) failStore() {
 func (b *fixture) repairStore() {
 	b.Helper()
 	b.disk.Inject(nil)
-	testkit.Check(b, b.store.Recover(b.store.Err()))
+	kit.Check(b, b.store.Recover(b.store.Err()))
 }
 
 // No member gets an assignment that cannot be saved. Every Sync gets the error, and the group rebalances as often as
@@ -135,10 +135,10 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 			b.advance(session - moment)
 			b.repairStore()
 			next.r.MemberID = ""
-			testkit.Check(b, next.join().answer().Err)
-			testkit.Check(b, next.sync().answer().Err)
+			kit.Check(b, next.join().answer().Err)
+			kit.Check(b, next.sync().answer().Err)
 			b.wantState(Stable, leader, next)
-			testkit.Check(b, next.fence())
+			kit.Check(b, next.fence())
 		})
 	})
 	t.Run("returns no id", func(t *testing.T) {
@@ -184,8 +184,8 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 				a, f := b.steady("a"), b.remote("f")
 				b.stable(a, f)
 				b.failStore()
-				testkit.Check(b, f.leave())
-				testkit.Check(b, a.leave())
+				kit.Check(b, f.leave())
+				kit.Check(b, a.leave())
 				b.wantState(Empty)
 				last := b.describe().Generation
 				then(b)
@@ -228,7 +228,7 @@ var endings = map[string]func(b *fixture) (end func()){
 	"it leaves": func(b *fixture) func() {
 		f := b.remote("f")
 		b.stable(f)
-		return func() { testkit.Check(b, f.leave()) }
+		return func() { kit.Check(b, f.leave()) }
 	},
 	"its session ends": func(b *fixture) func() {
 		b.stable(b.remote("f"))
@@ -238,14 +238,14 @@ var endings = map[string]func(b *fixture) (end func()){
 		a, n := b.steady("a"), b.steady("n")
 		b.stable(a)
 		n.join()
-		testkit.Check(b, n.leave()) // the rebalance that it has begun waits for a
+		kit.Check(b, n.leave()) // the rebalance that it has begun waits for a
 		return func() { b.advance(rebalance) }
 	},
 	"it goes into a rebalance and leaves": func(b *fixture) func() {
 		a, f := b.steady("a"), b.remote("f")
 		b.stable(a, f)
-		testkit.Check(b, a.leave())
-		return func() { testkit.Check(b, f.leave()) }
+		kit.Check(b, a.leave())
+		return func() { kit.Check(b, f.leave()) }
 	},
 }
 
@@ -288,7 +288,8 @@ func TestEmptinessThatTheStoreLoses(t *testing.T) {
 		b.wantState(Empty)
 		n := b.steady("n")
 		j := n.join().answer()
-		if testkit.Check(b, j.Err); j.Generation <= last || len(j.Members) != 1 {
+		kit.Check(b, j.Err)
+		if j.Generation <= last || len(j.Members) != 1 {
 			b.Fatalf("%+v after %d", j, last)
 		}
 		b.syncAll(n)
@@ -302,13 +303,13 @@ func TestStartDoesNotSyncEachGroup(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			batch := b.store.NewBatch()
 			for i := range groups {
-				testkit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range",
+				kit.Check(b, batch.SetGroup(fmt.Sprint("g", i), meta.Group{Type: ConsumerProtocol, Protocol: "range",
 					Generation: 7, Leader: "m",
 					Members: []meta.GroupMember{
 						{ID: "m", Local: true, RebalanceTimeout: rebalance.Milliseconds(), SessionTimeout: session.Milliseconds()},
 					}}))
 			}
-			testkit.Check(b, batch.Commit(true))
+			kit.Check(b, batch.Commit(true))
 			b.end()
 			b.disk = b.disk.Cut(vfs.Cut{})
 			var count atomic.Int32
@@ -323,7 +324,8 @@ func TestStartDoesNotSyncEachGroup(t *testing.T) {
 			for range 2 {
 				for i := range groups {
 					d, err := b.c.Describe(fmt.Sprint("g", i))
-					if testkit.Check(b, err); d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
+					kit.Check(b, err)
+					if d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
 						b.Fatalf("%+v", d)
 					}
 				}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A silent remote member is removed exactly at its session timeout, and the others are told. Every heartbeat, join,
@@ -46,7 +46,7 @@ func TestSessionBeginsWithTheGeneration(t *testing.T) {
 		j := f.join()
 		b.advance(session / 2)
 		slow.join()
-		testkit.Check(b, j.answer().Err)
+		kit.Check(b, j.answer().Err)
 		b.wantAfter(session, "f is out", func() bool { return !b.has(f) })
 		b.wantState(PreparingRebalance, slow)
 	})
@@ -76,7 +76,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		a, slow := b.remote("a"), b.steady("slow")
 		b.stable(slow, a)
 		waiting := a.join() // unchanged, and a follower: at once
-		testkit.Check(b, waiting.answer().Err)
+		kit.Check(b, waiting.answer().Err)
 		n := b.remote("n")
 		joins := []*call[Joined]{n.join(), a.join()}
 		b.advance(rebalance - moment) // of six sessions
@@ -86,7 +86,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		b.wantState(PreparingRebalance, slow, a, n)
 		joins = append(joins, slow.join())
 		for _, c := range joins {
-			testkit.Check(b, c.answer().Err)
+			kit.Check(b, c.answer().Err)
 		}
 		syncs := []*call[Synced]{a.sync(), n.sync()}
 		b.advance(rebalance - moment)
@@ -95,7 +95,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		}
 		syncs = append(syncs, slow.sync())
 		for _, c := range syncs {
-			testkit.Check(b, c.answer().Err)
+			kit.Check(b, c.answer().Err)
 		}
 		b.wantAfter(session, "a and n are out", func() bool { return !b.has(a) && !b.has(n) })
 	})
@@ -112,7 +112,7 @@ func TestJoinPhaseEnds(t *testing.T) {
 			x.r.SessionTimeout = 10 * rebalance // so that it is not this one
 		}
 		b.stable(a, late, gone, static, patient)
-		testkit.Check(b, patient.leave())
+		kit.Check(b, patient.leave())
 		a.r.RebalanceTimeout = 90 * time.Second
 		joined := a.join()
 		b.wantAfter(rebalance, "generation begins", joined.answered) // the others' time; a's own counts from the next one on
@@ -150,7 +150,7 @@ func TestSyncPhaseEnds(t *testing.T) {
 			b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
 			b.wantState(PreparingRebalance, a)
 			b.wantErr(leader.sync().answer().Err, kafka.ErrUnknownMember)
-			testkit.Check(b, a.join().answer().Err)
+			kit.Check(b, a.join().answer().Err)
 			b.syncAll(a)
 		})
 	})
@@ -159,10 +159,10 @@ func TestSyncPhaseEnds(t *testing.T) {
 			leader, a, f := b.steady("leader"), b.steady("a"), b.remote("f")
 			f.r.SessionTimeout = 10 * rebalance
 			b.joinAll(leader, a, f)
-			testkit.Check(b, leader.sync().answer().Err)
+			kit.Check(b, leader.sync().answer().Err)
 			b.advance(rebalance - moment)
 			b.wantState(Stable, leader, a, f)
-			testkit.Check(b, f.sync().answer().Err)
+			kit.Check(b, f.sync().answer().Err)
 			b.wantAfter(moment, "a is out", func() bool { return !b.has(a) })
 			b.wantState(PreparingRebalance, leader, f)
 			b.wantErr(f.heartbeat(), kafka.ErrRebalance)
@@ -172,9 +172,9 @@ func TestSyncPhaseEnds(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			leader, a := b.steady("leader"), b.steady("a")
 			b.joinAll(leader, a)
-			testkit.Check(b, leader.sync().answer().Err)
+			kit.Check(b, leader.sync().answer().Err)
 			b.advance(rebalance - moment)
-			testkit.Check(b, a.sync().answer().Err)
+			kit.Check(b, a.sync().answer().Err)
 			b.advance(10 * rebalance)
 			b.wantState(Stable, leader, a)
 		})
@@ -232,10 +232,10 @@ func TestInitialDelay(t *testing.T) {
 			a := b.remote("a")
 			a.join()
 			b.advance(delay)
-			testkit.Check(b, a.sync().answer().Err)
+			kit.Check(b, a.sync().answer().Err)
 			n := b.remote("n").join()
 			a.join()
-			testkit.Check(b, n.answer().Err)
+			kit.Check(b, n.answer().Err)
 		})
 	})
 	t.Run("again when it was empty", func(t *testing.T) {
@@ -243,7 +243,7 @@ func TestInitialDelay(t *testing.T) {
 			a := b.remote("a")
 			a.join()
 			b.advance(delay)
-			testkit.Check(b, a.leave())
+			kit.Check(b, a.leave())
 			j := b.remote("b").join()
 			b.wantAfter(delay, "generation begins", j.answered)
 		})
@@ -252,7 +252,7 @@ func TestInitialDelay(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			a := b.remote("a")
 			j := a.join()
-			testkit.Check(b, a.leave())
+			kit.Check(b, a.leave())
 			b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
 			b.wantState(Empty)
 			b.wantAfter(delay, "generation begins", b.remote("n").join().answered)

@@ -50,16 +50,22 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 		return Description{}, err
 	}
 	if g == nil {
-		r, ok, err := c.o.Store.Group(name)
-		d := Description{Group: name, State: Dead}
-		if ok {
-			d = Description{Group: name, State: Empty, ProtocolType: r.Type, Generation: r.Generation, EmptySince: r.EmptySince}
-			d.Incremental, d.TargetEpoch = r.Incremental, r.Generation
-		}
-		return d, err
+		return c.describeStored(name)
 	}
 	defer g.unlock()
 	return g.describe(), nil
+}
+
+// describeStored describes a group that is not in memory, and so has no members.
+func (r *registry) describeStored(name string) (Description, error) {
+	stored, ok, err := r.options.Store.Group(name)
+	if !ok {
+		return Description{Group: name, State: Dead}, err
+	}
+	return Description{
+		Group: name, State: Empty, ProtocolType: stored.Type, Generation: stored.Generation,
+		EmptySince: stored.EmptySince, Incremental: stored.Incremental, TargetEpoch: stored.Generation,
+	}, err
 }
 
 func (g *group) describe() Description {
@@ -70,17 +76,21 @@ func (g *group) describe() Description {
 	for _, m := range g.members {
 		d.Members = append(d.Members, g.describeMember(m))
 	}
-	if !g.incremental || len(g.members) == 0 {
+	if !g.runsIncrementally() {
 		return d
 	}
-	d.TargetEpoch, d.Topics = g.targetEpoch, g.topics
+
+	d.TargetEpoch = g.targetEpoch
+	d.Topics = g.topics
 	if g.assigning != nil {
 		d.Assigning = g.assigning.caller.id
 	}
+
+	// An incremental group has no phases. Its state is derived from how far its members have got.
 	switch {
-	case g.needsTarget() || slices.ContainsFunc(g.members, func(m *member) bool { return m.surplus > 0 }):
+	case g.needsTarget() || g.anyMember(func(m *member) bool { return m.surplus > 0 }):
 		d.State = PreparingRebalance
-	case slices.ContainsFunc(g.members, func(m *member) bool { return !m.atTarget() }):
+	case g.anyMember(func(m *member) bool { return !m.atTarget() }):
 		d.State = CompletingRebalance
 	}
 	return d
@@ -88,39 +98,50 @@ func (g *group) describe() Description {
 
 func (g *group) describeMember(m *member) MemberDescription {
 	d := MemberDescription{
-		ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.kind == kindLocal,
-		Metadata: g.metadata(m, m.topics), Assignment: m.assignment, Waiting: m.joining != nil, Classic: m.kind == kindClassic,
+		ID: m.id, InstanceID: m.instanceID, ClientID: m.clientID, Host: m.host,
+		Local: m.kind == kindLocal, Classic: m.kind == kindClassic, Waiting: m.waitingJoin != nil,
+		Metadata: g.metadata(m, m.topics), Assignment: m.assignment,
 	}
 	if !g.incremental {
 		return d
 	}
-	d.Epoch, d.Away, d.Rack, d.Regexp, d.Topics = m.epoch, m.away, m.rack, m.regexp(), slices.Clone(m.named)
-	d.Owned, d.Target, d.Surplus = m.partitions(isHeld), slices.Clone(m.target), map[kafka.TopicPartition]time.Time{}
-	d.Assignment, d.Missing = AppendAssignment(nil, d.Owned), maps.Clone(m.missing)
+
+	d.Epoch = m.epoch
+	d.Away = m.away
+	d.Rack = m.rack
+	d.Regexp = m.regexp()
+	d.Topics = slices.Clone(m.namedTopics)
+	d.Owned = m.partitions(isHeld)
+	d.Target = slices.Clone(m.target)
+	d.Assignment = AppendAssignment(nil, d.Owned)
+	d.Missing = maps.Clone(m.missing)
+	d.Surplus = map[kafka.TopicPartition]time.Time{}
 	for _, tp := range m.partitions(isSurplus) {
-		d.Surplus[tp] = m.held[tp].due
+		d.Surplus[tp] = m.held[tp].surplusSince
 	}
 	return d
 }
 
 // Names returns the groups that are stored or have members, unordered.
 func (c *Coordinator) Names() ([]string, error) {
-	all, err := c.o.Store.Groups()
+	stored, err := c.options.Store.Groups()
 	if err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed {
 		return nil, kafka.ErrClosed
 	}
+
 	var names []string
-	for n := range all {
-		names = append(names, n)
+	for name := range stored {
+		names = append(names, name)
 	}
-	for n := range c.mu.groups {
-		if _, both := all[n]; !both {
-			names = append(names, n)
+	for name := range c.mu.groups {
+		if _, listed := stored[name]; !listed {
+			names = append(names, name)
 		}
 	}
 	return names, nil
@@ -137,9 +158,10 @@ func (c *Coordinator) Hold(name string, fn func(d Description) (removed bool, er
 	}
 	defer g.unlock()
 	defer g.evictIfEmpty()
+
 	removed, err := fn(g.describe())
 	if removed && err == nil {
-		g.dirty = false
+		g.dirty = false // or the eviction would store the group again
 	}
 	return err
 }

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Before the first generation selects a protocol, Describe reports each member's metadata for its preferred protocol.
@@ -37,8 +37,9 @@ func TestHold(t *testing.T) {
 			before := s.describe()
 			ran := 0
 			hold := func() (removed bool) {
-				testkit.Check(s, s.c.Hold(groupName, func(d Description) (bool, error) {
-					if ran++; before.State != Dead && !reflect.DeepEqual(d, before) {
+				kit.Check(s, s.c.Hold(groupName, func(d Description) (bool, error) {
+					ran++
+					if before.State != Dead && !reflect.DeepEqual(d, before) {
 						s.Fatalf("%+v, it was %+v", d, before)
 					}
 					if removed = len(d.Members) == 0; !removed {
@@ -66,7 +67,7 @@ func TestHold(t *testing.T) {
 			p.r.MemberID = p.join().answer().MemberID
 			before = s.describe()
 			hold()
-			testkit.Check(s, p.join().answer().Err)
+			kit.Check(s, p.join().answer().Err)
 		})
 	}
 }
@@ -83,13 +84,13 @@ func TestNamesAndDescriptions(t *testing.T) {
 		past.r.Group = "past"
 		past.join()
 		past.sync()
-		testkit.Check(b, past.leave())
+		kit.Check(b, past.leave())
 		names, err := b.c.Names()
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		got := map[string]State{}
 		for _, n := range names {
 			d, err := b.c.Describe(n)
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			got[n] = d.State
 		}
 		if want := map[string]State{

@@ -14,6 +14,9 @@
 // in this process. They send one only when they are notified or have changed, and the consumer's poll timeout detects
 // one that is stuck.
 //
+// A large group computes one target for all changes of a short time, and saves only the members that have changed
+// (large.go).
+//
 // # Classic groups
 //
 // A group whose members all send Join and Sync follows Kafka's classic protocol.
@@ -34,6 +37,12 @@
 // The first member of another kind makes the group incremental, and the coordinator translates for the classic ones.
 // The group is classic again after the last such member has left. Generation and group epoch are one counter. A classic
 // member has its rebalance timeout for each Join or Sync that the group needs of it.
+//
+// # Static members
+//
+// A member with an instance id is static (KIP-345). It keeps its place and its partitions for its session timeout after
+// it has closed, and over a restart of the coordinator (store.go). A new instance takes them over and fences the old
+// one. Dynamic local members are transient: they end with the process, and are never stored.
 //
 // # Invariants
 //

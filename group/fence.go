@@ -3,7 +3,6 @@ package group
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -39,15 +38,21 @@ func (c *Coordinator) FenceRemoteTxn(id Identity, tps []kafka.TopicPartition, fn
 }
 
 func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn bool, fn func() error) error {
+	// An outsider commits without being a member, as a consumer that assigns its own partitions does.
 	outsider := id.Generation < 0 && (id.MemberID == "" || remoteTxn)
 	g, err := c.lockGroup(id.Group, outsider)
 	if g == nil {
 		return cmp.Or(err, unknownMember(id.MemberID))
 	}
 	defer g.unlock()
-	outsider = outsider && (id.MemberID == "" || len(g.members) == 0)
+
+	hasMembers := len(g.members) > 0
+	if hasMembers && id.MemberID != "" {
+		outsider = false // its id is checked like any member's
+	}
+	mayBypassMembers := remoteTxn && id.InstanceID == ""
 	switch {
-	case outsider && len(g.members) > 0 && (!remoteTxn || id.InstanceID != ""):
+	case outsider && hasMembers && !mayBypassMembers:
 		return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
 	case outsider:
 		defer g.evictIfEmpty()
@@ -63,6 +68,7 @@ func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn b
 	return fn()
 }
 
+// checkClassicCommit checks a commit in a classic group. As in Kafka, a commit also counts as a heartbeat.
 func (g *group) checkClassicCommit(id Identity, remoteTxn bool) error {
 	m, err := g.validateMember(id)
 	if err != nil {
@@ -85,6 +91,7 @@ func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bo
 	if m.away {
 		return unknownMember(id.MemberID)
 	}
+
 	stale := kafka.ErrIllegalGeneration
 	if m.kind == kindRemote && !remoteTxn {
 		stale = kafka.ErrStaleEpoch
@@ -92,16 +99,24 @@ func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bo
 	if id.Generation > m.epoch || id.Generation < JoinEpoch {
 		return fmt.Errorf("%w: %d, the member is in epoch %d", stale, id.Generation, m.epoch)
 	}
+
 	for _, tp := range tps {
 		if h := m.held[tp]; h != nil && id.Generation >= h.epoch {
 			continue
 		}
-		if m.kind == kindLocal || id.Generation < m.seen || len(g.owners[tp]) > 0 ||
-			slices.ContainsFunc(g.members, func(x *member) bool { return x != m && x.targets(tp) }) {
+		if !g.mayCommitUnowned(m, id.Generation, tp) {
 			return fmt.Errorf("%w: the member has not owned %s since epoch %d", stale, tp, id.Generation)
 		}
 	}
 	return nil
+}
+
+// mayCommitUnowned reports whether m may commit in tp although it has not owned it since epoch.
+func (g *group) mayCommitUnowned(m *member, epoch int32, tp kafka.TopicPartition) bool {
+	if m.kind == kindLocal || epoch < m.seenEpoch || len(g.owners[tp]) > 0 {
+		return false
+	}
+	return !g.anyMember(func(other *member) bool { return other != m && other.targets(tp) })
 }
 
 // CheckReader checks a member that asks for committed offsets (OffsetFetch). Only an incremental group with members
@@ -114,23 +129,45 @@ func (c *Coordinator) CheckReader(id Identity) error {
 		return err
 	}
 	defer g.unlock()
-	if !g.incremental || len(g.members) == 0 {
+
+	if !g.runsIncrementally() {
 		return nil
 	}
 	m, err := g.identify(id)
-	if err == nil && m.kind != kindClassic && (m.away || id.Generation < m.seen || id.Generation > m.epoch) {
+	if err != nil {
+		return err
+	}
+	if m.kind != kindClassic && (m.away || !m.mayBeInEpoch(id.Generation)) {
 		return fmt.Errorf("%w: %d, the member is in epoch %d", kafka.ErrStaleEpoch, id.Generation, m.epoch)
 	}
-	return err
+	return nil
 }
 
-// identify checks the instance id and the member id.
+// JoinedIn returns Options.LeaderEpoch as it was when a member joined, or when its instance took over. The member has
+// read nothing for the group before.
+//
+// Errors: kafka.ErrUnknownMember, ErrFencedInstance, ErrInvalidGroup, ErrClosed.
+func (c *Coordinator) JoinedIn(id Identity) (leaderEpoch int32, err error) {
+	g, err := c.lockGroup(id.Group, false)
+	if g == nil {
+		return 0, cmp.Or(err, unknownMember(id.MemberID))
+	}
+	defer g.unlock()
+
+	m, err := g.identify(id)
+	if err != nil {
+		return 0, err
+	}
+	return m.joinedIn, nil
+}
+
+// identify returns the sender of a request. A static member whose instance id has passed to another member id is fenced.
 func (g *group) identify(id Identity) (*member, error) {
-	if s := g.byInstance(id.InstanceID); s != nil && s.id != id.MemberID {
+	if static := g.byInstance(id.InstanceID); static != nil && static.id != id.MemberID {
 		return nil, fencedInstance(id.InstanceID)
 	}
 	m := g.byID(id.MemberID)
-	if m == nil || id.InstanceID != "" && m.instance != id.InstanceID {
+	if m == nil || !m.matchesInstance(id.InstanceID) {
 		return nil, unknownMember(id.MemberID)
 	}
 	return m, nil
@@ -145,23 +182,29 @@ func (g *group) validateMember(id Identity) (*member, error) {
 	if m.kind != kindClassic {
 		return nil, unknownMember(id.MemberID)
 	}
+
 	current := id.Generation == g.generation && !m.isNew
 	if g.incremental {
-		current = m.seen <= id.Generation && id.Generation <= m.epoch
+		current = m.mayBeInEpoch(id.Generation)
 	}
 	if !current && !sabotage.On(sabotage.AnyGeneration) {
-		return nil, fmt.Errorf("%w: %d, the group is in generation %d", kafka.ErrIllegalGeneration, id.Generation, g.generation)
+		return nil, fmt.Errorf("%w: %d, the group is in generation %d",
+			kafka.ErrIllegalGeneration, id.Generation, g.generation)
 	}
 	return m, nil
 }
 
 // fenceInstance tells the current instance of a static member that another one takes its place, with a new id.
-func (g *group) fenceInstance(m *member, id string) {
-	g.answerJoin(m, Joined{Err: fencedInstance(m.instance), MemberID: m.id, Generation: -1})
-	g.answerSync(m, Synced{Err: fencedInstance(m.instance)})
+func (g *group) fenceInstance(m *member, newID string) {
+	g.failJoin(m, fencedInstance(m.instanceID))
+	g.answerSync(m, Synced{Err: fencedInstance(m.instanceID)})
 	g.notify(m)
-	delete(g.ids, m.id)
-	m.id, g.ids[id] = id, m
+	g.markChanged(m) // under its old id
+
+	delete(g.membersByID, m.id)
+	m.id = newID
+	g.membersByID[newID] = m
+	m.joinedIn = g.options.LeaderEpoch()
 }
 
 func fencedInstance(instance string) error {

@@ -57,7 +57,7 @@ type HeartbeatResponse struct {
 	// Assignment is what the member may use, sorted. It must give up all else, and report that in Owned.
 	Assignment []kafka.TopicPartition
 	Changed    bool             // Assignment or Epoch may be new to the member
-	Waiting    bool             // the member has not reached its target yet
+	Waiting    bool             // the member has not reached its target yet, or a small group waits for one
 	Topics     map[string]Topic // the topics that the names in Assignment stand for
 	Since      map[string]int64 // by topic, the earliest HeartbeatRequest.Since in the group
 }
@@ -69,49 +69,56 @@ type HeartbeatResponse struct {
 // request); ErrFencedInstance, ErrUnreleasedInstance, ErrUnsupportedAssignor, ErrInvalidRegexp, ErrInvalidGroup,
 // ErrGroupFull, ErrClosed; ErrInconsistentProtocol if the group is not one of consumers, if local members have no
 // assignor in common, or if the member's own assignor panics.
-func (c *Coordinator) ConsumerHeartbeat(r HeartbeatRequest) (resp HeartbeatResponse, err error) {
-	pattern, err := r.check()
+func (c *Coordinator) ConsumerHeartbeat(req HeartbeatRequest) (resp HeartbeatResponse, err error) {
+	pattern, err := req.check()
 	if err != nil {
 		return resp, err
 	}
-	g, err := c.lockGroup(r.Group, r.Generation == JoinEpoch)
+
+	g, err := c.lockGroup(req.Group, req.Generation == JoinEpoch)
 	if g == nil {
-		return resp, cmp.Or(err, unknownMember(r.MemberID))
+		return resp, cmp.Or(err, unknownMember(req.MemberID))
 	}
 	defer g.unlock()
-	if r.Generation < JoinEpoch {
-		return HeartbeatResponse{MemberID: r.MemberID, Epoch: r.Generation}, g.leaveByHeartbeat(r.Identity)
+
+	if req.Generation < JoinEpoch {
+		return HeartbeatResponse{MemberID: req.MemberID, Epoch: req.Generation}, g.leaveByHeartbeat(req.Identity)
 	}
+
 	var m *member
-	if r.Generation == JoinEpoch {
-		m, err = g.joinByHeartbeat(&r)
+	if req.Generation == JoinEpoch {
+		m, err = g.joinByHeartbeat(&req)
 	} else {
-		m, err = g.checkEpoch(r.Identity, r.Local != nil)
+		m, err = g.checkEpoch(req.Identity, req.Local != nil)
 	}
 	if err != nil {
 		g.evictIfEmpty()
 		return resp, err
 	}
-	g.applyHeartbeat(m, &r, pattern)
-	id := m.id
-	if err := g.step(m, r.Owned); err != nil {
-		if r.MemberID == "" && g.byID(id) == m { // it has not learnt its id, so it cannot come back with it
-			g.leaveOrDetach(m, m.instance != "")
+
+	g.applyHeartbeat(m, &req, pattern)
+	id := m.id // advance may release the lock, and another instance may then take m over
+	if err := g.advance(m, req.Owned); err != nil {
+		// A member that has not learnt its id cannot come back with it.
+		if req.MemberID == "" && g.byID(id) == m {
+			g.leaveOrDetach(m, m.isStatic())
 		}
 		return resp, err
 	}
+
 	resp = HeartbeatResponse{
 		MemberID: m.id, Epoch: m.epoch, Assignment: m.usable(), Topics: g.topics, Since: g.since,
-		Changed: m.untold || r.Generation != m.epoch, Waiting: !m.atTarget() || g.needsTarget(),
+		Changed: m.mustBeTold || req.Generation != m.epoch,
+		Waiting: !m.atTarget() || (g.needsTarget() && !g.isLarge()),
 	}
-	m.untold = false
+	m.mustBeTold = false
 	return resp, nil
 }
 
 // check validates what does not depend on the group, and compiles the regular expression.
 func (r *HeartbeatRequest) check() (*regexp.Regexp, error) {
-	if a := r.ServerAssignor; a != "" && a != Uniform().Name() && a != Range().Name() {
-		return nil, fmt.Errorf("%w: %s; there are uniform and range", kafka.ErrUnsupportedAssignor, kafka.Printable(a))
+	if vote := r.ServerAssignor; vote != "" && vote != Uniform().Name() && vote != Range().Name() {
+		return nil, fmt.Errorf("%w: %s; there are uniform and range", kafka.ErrUnsupportedAssignor, kafka.Printable(vote))
 	}
 	if r.Regexp == nil {
 		return nil, nil
@@ -120,28 +127,34 @@ func (r *HeartbeatRequest) check() (*regexp.Regexp, error) {
 }
 
 // joinByHeartbeat returns the member that a join stands for: a new one, a static one, or one that starts over.
-func (g *group) joinByHeartbeat(r *HeartbeatRequest) (*member, error) {
+func (g *group) joinByHeartbeat(req *HeartbeatRequest) (*member, error) {
 	if err := g.checkName(); err != nil {
 		return nil, err
 	}
-	k := kindRemote
-	if r.Local != nil {
-		k = kindLocal
+	joinsAs := kindRemote
+	if req.Local != nil {
+		joinsAs = kindLocal
 	}
-	m := g.byID(r.MemberID)
-	if m != nil && (m.kind != k || m.instance != r.InstanceID) {
+
+	m := g.byID(req.MemberID)
+	if m != nil && (m.kind != joinsAs || m.instanceID != req.InstanceID) {
 		return nil, fmt.Errorf("%w: the id %s is another member's", kafka.ErrUnknownMember, kafka.Printable(m.id))
 	}
 	if m == nil {
-		m = g.byInstance(r.InstanceID)
-		if m != nil && k == kindRemote && m.kind != kindClassic && !m.away {
-			return nil, fmt.Errorf("%w: %s", kafka.ErrUnreleasedInstance, kafka.Printable(m.instance))
+		m = g.byInstance(req.InstanceID)
+		// A remote instance must wait until the earlier one has left (KIP-848). A local one fences it, and so does any
+		// instance that replaces a classic one.
+		if m != nil && joinsAs == kindRemote && m.kind != kindClassic && !m.away {
+			return nil, fmt.Errorf("%w: %s", kafka.ErrUnreleasedInstance, kafka.Printable(m.instanceID))
 		}
 	}
-	if err := g.checkSize(r.MaxSize); m == nil && err != nil {
-		return nil, err
+
+	if m == nil {
+		if err := g.checkSize(req.MaxSize); err != nil {
+			return nil, err
+		}
 	}
-	if err := g.checkAssignors(r.Local, m); err != nil {
+	if err := g.checkAssignors(req.Local, m); err != nil {
 		return nil, err
 	}
 	if err := g.upgrade(); err != nil {
@@ -150,27 +163,35 @@ func (g *group) joinByHeartbeat(r *HeartbeatRequest) (*member, error) {
 	if m != nil && m.isNew { // the upgrade has removed it
 		m = nil
 	}
-	id := r.MemberID
+
+	id := req.MemberID
 	if id == "" {
-		id = NewMemberID(cmp.Or(r.InstanceID, r.ClientID, g.name))
+		id = NewMemberID(cmp.Or(req.InstanceID, req.ClientID, g.name))
 	}
-	m = g.seat(m, id, r.InstanceID, k)
-	m.local, m.protocols, m.rack, m.named, m.pattern = r.Local, nil, "", nil, nil
-	if r.Local != nil {
-		for _, a := range r.Local.Assignors {
+	m = g.addOrReplace(m, id, req.InstanceID, joinsAs)
+
+	// A join carries the member's whole state, so nothing of an earlier instance's subscription stays.
+	m.local = req.Local
+	m.protocols = nil
+	m.rack = ""
+	m.namedTopics = nil
+	m.pattern = nil
+	if req.Local != nil {
+		g.mayBeBusy = true
+		for _, a := range req.Local.Assignors {
 			m.protocols = append(m.protocols, Protocol{Name: a.Name()})
 		}
 	}
-	r.Owned = []kafka.TopicPartition{}
+	req.Owned = []kafka.TopicPartition{} // it owns nothing; nil would mean "unchanged"
 	return m, nil
 }
 
-// seat adds a member if m is nil. Otherwise the caller takes the place of m, with its partitions; an earlier instance
-// is fenced.
-func (g *group) seat(m *member, id, instance string, k kind) *member {
+// addOrReplace adds a member if m is nil. Otherwise the caller takes the place of m, with its partitions. If that
+// changes the id, m is a static member, and its earlier instance is fenced.
+func (g *group) addOrReplace(m *member, id, instanceID string, joinsAs kind) *member {
 	g.forgetPending(id)
 	if m == nil {
-		m = g.newMember(id, instance)
+		m = g.newMember(id, instanceID)
 		g.add(m)
 		g.outdateTarget()
 	} else if m.id != id {
@@ -179,12 +200,16 @@ func (g *group) seat(m *member, id, instance string, k kind) *member {
 		if g.assigning != nil { // its result will name the old id
 			g.outdateTarget()
 		}
-		m.revocation.cancel()
+		m.revokeTimer.cancel()
 	}
-	m.kind, m.local, m.away, m.untold = k, nil, false, true
-	m.session.cancel()
-	m.rejoin.cancel()
-	g.touch(m)
+
+	m.kind = joinsAs
+	m.local = nil
+	m.away = false
+	m.mustBeTold = true
+	m.sessionTimer.cancel()
+	m.rejoinTimer.cancel()
+	g.markChanged(m)
 	return m
 }
 
@@ -197,38 +222,46 @@ func (g *group) checkEpoch(id Identity, local bool) (*member, error) {
 		return nil, err
 	case m.kind == kindClassic || m.away || local != isLocal(m):
 		return nil, unknownMember(id.MemberID)
-	case id.Generation < m.seen || id.Generation > m.epoch:
+	case !m.mayBeInEpoch(id.Generation):
 		return nil, fmt.Errorf("%w: %d, the member is in epoch %d", kafka.ErrFencedEpoch, id.Generation, m.epoch)
 	}
 	return m, nil
 }
 
 // applyHeartbeat copies what has changed to the member.
-func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.Regexp) {
-	m.seen = max(m.seen, r.Generation)
-	m.client, m.host, m.rack = cmp.Or(r.ClientID, m.client), cmp.Or(r.Host, m.host), cmp.Or(r.Rack, m.rack)
-	m.sessionTimeout = cmp.Or(r.SessionTimeout, m.sessionTimeout)
-	m.rebalanceTimeout = cmp.Or(r.RebalanceTimeout, m.rebalanceTimeout)
+func (g *group) applyHeartbeat(m *member, req *HeartbeatRequest, pattern *regexp.Regexp) {
+	m.seenEpoch = max(m.seenEpoch, req.Generation)
+	m.clientID = cmp.Or(req.ClientID, m.clientID)
+	m.host = cmp.Or(req.Host, m.host)
+	m.rack = cmp.Or(req.Rack, m.rack)
+	m.sessionTimeout = cmp.Or(req.SessionTimeout, m.sessionTimeout)
+	m.rebalanceTimeout = cmp.Or(req.RebalanceTimeout, m.rebalanceTimeout)
 	g.renewSession(m)
-	g.mergeSince(r.Since)
-	changed := r.Generation == JoinEpoch
-	if topics := sortedSet(r.Topics); r.Topics != nil && !slices.Equal(topics, m.named) {
-		m.named, changed = topics, true
+	g.mergeSince(req.Since)
+
+	changed := req.Generation == JoinEpoch
+	if topics := sortedSet(req.Topics); req.Topics != nil && !slices.Equal(topics, m.namedTopics) {
+		m.namedTopics = topics
+		changed = true
 	}
-	if r.Regexp != nil && *r.Regexp != m.regexp() {
-		m.pattern, changed = pattern, true
+	if req.Regexp != nil && *req.Regexp != m.regexp() {
+		m.pattern = pattern
+		changed = true
 	}
-	if m.kind == kindRemote && r.ServerAssignor != "" && m.protocol(r.ServerAssignor) == nil {
-		m.protocols, changed = []Protocol{{Name: r.ServerAssignor}}, true
+	if m.kind == kindRemote && req.ServerAssignor != "" && m.protocol(req.ServerAssignor) == nil {
+		m.protocols = []Protocol{{Name: req.ServerAssignor}}
+		changed = true
 	}
 	if changed {
 		g.onSubscribed(m)
 	}
-	if r.Rebalance {
+
+	if req.Rebalance {
 		g.outdateTarget()
 	}
-	if r.NewEpoch && r.Generation == g.targetEpoch {
-		outdated := g.needsTarget() // the member must not wait for the assignor, so the old target gets the epoch
+	if req.NewEpoch && req.Generation == g.targetEpoch {
+		// The member must not wait for the assignor, so the old target gets the new epoch.
+		outdated := g.needsTarget()
 		g.generation++
 		g.announceTarget()
 		if outdated {
@@ -237,22 +270,24 @@ func (g *group) applyHeartbeat(m *member, r *HeartbeatRequest, pattern *regexp.R
 	}
 }
 
-// step brings the target up to date, reconciles m, and saves what a response would reveal. It may release the lock
+// advance brings the target up to date, reconciles m, and saves what a response would reveal. It may release the lock
 // meanwhile.
-func (g *group) step(m *member, owned []kafka.TopicPartition) error {
-	m.steps++
+func (g *group) advance(m *member, owned []kafka.TopicPartition) error {
+	m.requests++
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
 	g.settleLoans(m)
 	g.reconcile(m, owned)
+
 	err := g.saveIfDue()
 	if err != nil {
-		m.revocation.cancel() // it cannot be told what to give up
+		m.revokeTimer.cancel() // it cannot be told what to give up
 	}
 	return err
 }
 
+// leaveByHeartbeat handles a heartbeat with LeaveEpoch or StaticLeaveEpoch.
 func (g *group) leaveByHeartbeat(id Identity) error {
 	m, err := g.identify(id)
 	if err != nil {
@@ -261,22 +296,27 @@ func (g *group) leaveByHeartbeat(id Identity) error {
 	if m.kind == kindClassic {
 		return unknownMember(id.MemberID)
 	}
-	g.leaveOrDetach(m, id.Generation == StaticLeaveEpoch && m.instance != "")
+	g.leaveOrDetach(m, id.Generation == StaticLeaveEpoch && m.isStatic())
 	return nil
 }
 
-// leaveOrDetach ends a membership at the member's own request. With detach, its place and the partitions of its target
-// wait for the next instance.
+// leaveOrDetach ends a membership at the member's own request. With detach, a static member is only marked as away: its
+// place and the partitions of its target wait for the next instance, until its session times out.
 func (g *group) leaveOrDetach(m *member, detach bool) {
 	m.local = nil
 	if !detach {
 		g.removeAndRebalance(m, kafka.ErrUnknownMember)
 		return
 	}
+
 	m.away = true
-	g.dirty = g.dirty || m.kind == kindRemote // a local member is away after a restart anyway
+	g.mayBeBusy = true
+	if m.kind == kindRemote { // a local member is away after a restart anyway
+		g.markChanged(m)
+	}
 	g.abandonAssignor(m)
 	g.renewSession(m)
+
 	g.release(m, m.partitions(isSurplus))
 	g.lendOrphans()
 	g.trySave()
@@ -290,6 +330,7 @@ func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus [
 		return nil
 	}
 	defer g.unlock()
+
 	m, err := g.checkEpoch(id, true)
 	if err != nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -42,7 +42,7 @@ func TestHeartbeatAdmission(t *testing.T) {
 			tc.change(&r)
 			_, err := b.c.ConsumerHeartbeat(r)
 			b.wantErr(err, tc.want)
-			testkit.Eq(b, "group", b.describe(), before)
+			kit.Eq(b, "group", b.describe(), before)
 		}
 	})
 }
@@ -87,15 +87,15 @@ func TestSince(t *testing.T) {
 		join := func(p *peer, s since) since {
 			r := p.request()
 			r.Since = s
-			return testkit.Must(b.c.ConsumerHeartbeat(r))(b).Since
+			return kit.Must(b.c.ConsumerHeartbeat(r))(b).Since
 		}
 		a, n := b.peer("a", local), b.peer("n", local)
 		first := join(a, since{"x": 7, "y": 8})
-		testkit.Eq(b, "second", join(n, since{"x": 9, "y": 5}), since{"x": 7, "y": 5})
-		testkit.Eq(b, "first", first, since{"x": 7, "y": 8})
+		kit.Eq(b, "second", join(n, since{"x": 9, "y": 5}), since{"x": 7, "y": 5})
+		kit.Eq(b, "first", first, since{"x": 7, "y": 8})
 		a.close()
 		n.close()
-		testkit.Eq(b, "afresh", join(a, since{"x": 9}), since{"x": 9})
+		kit.Eq(b, "afresh", join(a, since{"x": 9}), since{"x": 9})
 	})
 }
 
@@ -108,22 +108,22 @@ type crowd struct {
 
 // newCrowd returns a settled group with 20 000 partitions.
 func newCrowd(b *testing.B, s style, members, topics int) *crowd {
-	store := testkit.Must(meta.Open(meta.Options{FS: vfs.NewMemory(), Dir: "/meta", Create: true}))(b)
+	store := kit.Must(meta.Open(meta.Options{FS: vfs.NewMemory(), Dir: "/meta", Create: true}))(b)
 	w, all := wheel.New(wheel.Options{}), &fakeTopics{}
 	for i := range topics {
 		all.grow(fmt.Sprint(i), int32(20_000/topics))
 	}
-	c := &crowd{B: b, c: testkit.Must(New(Options{
+	c := &crowd{B: b, c: kit.Must(New(Options{
 		Store: store, Wheel: w, Topics: all, Logger: slog.New(slog.DiscardHandler), Now: func() int64 { return 1 },
 	}))(b)}
 	b.Cleanup(func() { c.c.Close(); w.Close(); _ = store.Close() })
-	g := testkit.Must(c.c.lockGroup(groupName, true))(b) // all join at once, which saves time
+	g := kit.Must(c.c.lockGroup(groupName, true))(b) // all join at once, which saves time
 	for i := range members {
 		r := crowdMember(s, fmt.Sprint(i%topics))
-		g.applyHeartbeat(testkit.Must(g.joinByHeartbeat(r))(b), r, nil)
+		g.applyHeartbeat(kit.Must(g.joinByHeartbeat(r))(b), r, nil)
 		c.members = append(c.members, r)
 	}
-	testkit.Check(b, g.updateTarget(nil))
+	kit.Check(b, g.updateTarget(nil))
 	for i, m := range g.members {
 		g.reconcile(m, nil)
 		c.members[i].Generation = m.epoch

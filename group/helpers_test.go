@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"slices"
@@ -13,14 +14,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-var (
-	histories = testkit.SizeFlag("histories", 40, 1000, "random histories of a coordinator's members")
-)
+// histories is the number of random histories of a coordinator's members.
+func histories() int { return kit.Rounds(40, 1000) }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -38,6 +38,7 @@ type fixture struct {
 	disk   *vfs.Sim
 	store  *meta.Store
 	c      *Coordinator
+	large  int // if not 0, replaces largeGroup
 	calls  []interface{ times() int }
 	topics fakeTopics       // at first t, with 6 partitions
 	grants map[grant]string // see peer.record
@@ -60,7 +61,7 @@ func (b *fixture) open() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	o := b.o
 	o.Store, o.Wheel, o.Logger = b.store, wheel.New(wheel.Options{}), slog.New(slog.DiscardHandler)
 	if o.Now == nil {
@@ -72,6 +73,7 @@ func (b *fixture) open() {
 		b.Fatal(err)
 	}
 	b.o.Wheel = o.Wheel
+	b.c.largeFrom = cmp.Or(b.large, largeGroup)
 }
 
 // end stops what open has started.
@@ -300,7 +302,7 @@ func (b *fixture) joinAll(as ...*actor) {
 			calls = append(calls, a.join())
 		}
 		for _, c := range calls {
-			testkit.Check(b, c.answer().Err)
+			kit.Check(b, c.answer().Err)
 		}
 	}
 }
@@ -321,7 +323,7 @@ func (b *fixture) syncAll(as ...*actor) {
 		calls = append(calls, leader.sync())
 	}
 	for _, c := range calls {
-		testkit.Check(b, c.answer().Err)
+		kit.Check(b, c.answer().Err)
 	}
 	b.wantState(Stable, as...)
 }
@@ -337,7 +339,7 @@ func (b *fixture) describe() Description {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(groupName)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	return d
 }
 

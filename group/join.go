@@ -59,239 +59,266 @@ type JoinedMember struct {
 //
 // Errors: kafka.ErrInvalidGroup, ErrSessionTimeout, ErrInconsistentProtocol, ErrMemberIDRequired, ErrUnknownMember,
 // ErrFencedInstance (with ErrFenced), ErrGroupFull, ErrMetaFailed, ErrClosed.
-func (c *Coordinator) Join(r JoinRequest, done func(Joined)) (memberID string) {
-	g, err := c.lockGroup(r.Group, true)
+func (c *Coordinator) Join(req JoinRequest, done func(Joined)) (memberID string) {
+	g, err := c.lockGroup(req.Group, true)
 	if err != nil {
-		done(Joined{Err: err, MemberID: r.MemberID, Generation: -1})
+		done(Joined{Err: err, MemberID: req.MemberID, Generation: -1})
 		return ""
 	}
 	defer g.unlock()
-	memberID, err = g.join(&r, done)
+
+	memberID, err = g.join(&req, done)
 	if err != nil {
-		j := Joined{Err: err, MemberID: r.MemberID, Generation: -1}
-		g.callbacks = append(g.callbacks, func() { done(j) })
+		answer := Joined{Err: err, MemberID: req.MemberID, Generation: -1}
+		g.afterUnlock(func() { done(answer) })
 		g.evictIfEmpty()
 	}
 	return memberID
 }
 
+// checkName asks Options.CheckName whether the group may be used.
 func (g *group) checkName() error {
-	if g.c.o.CheckName == nil {
+	if g.options.CheckName == nil {
 		return nil
 	}
-	return g.c.o.CheckName(g.name)
+	return g.options.CheckName(g.name)
 }
 
-func (g *group) join(r *JoinRequest, done func(Joined)) (memberID string, err error) {
+// join is Join with the group locked. After an error the caller answers done.
+func (g *group) join(req *JoinRequest, done func(Joined)) (memberID string, err error) {
 	if err := g.checkName(); err != nil {
 		return "", err
 	}
-	if r.SessionTimeout < MinSessionTimeout || r.SessionTimeout > MaxSessionTimeout {
+	if req.SessionTimeout < MinSessionTimeout || req.SessionTimeout > MaxSessionTimeout {
 		return "", fmt.Errorf("%w: %v is not between %v and %v",
-			kafka.ErrSessionTimeout, r.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)
+			kafka.ErrSessionTimeout, req.SessionTimeout, MinSessionTimeout, MaxSessionTimeout)
 	}
-	m := g.byID(r.MemberID)
-	static := g.byInstance(r.InstanceID)
-	if static != nil && r.MemberID == "" {
+
+	m := g.byID(req.MemberID)
+	static := g.byInstance(req.InstanceID)
+	if static != nil && req.MemberID == "" {
 		m = static // a new instance of the static member
 	}
-	if r.ProtocolType == "" || len(r.Protocols) == 0 || !g.compatible(r.ProtocolType, r.Protocols, m) {
+	if req.ProtocolType == "" || len(req.Protocols) == 0 || !g.compatible(req.ProtocolType, req.Protocols, m) {
 		return "", fmt.Errorf("%w: %s %v",
-			kafka.ErrInconsistentProtocol, kafka.Printable(r.ProtocolType), protocolNames(r.Protocols))
+			kafka.ErrInconsistentProtocol, kafka.Printable(req.ProtocolType), protocolNames(req.Protocols))
 	}
+
 	switch {
-	case m != nil && r.MemberID == "":
-	case m != nil && m.kind == kindClassic && (m.instance == r.InstanceID || r.InstanceID == ""):
-	case static != nil:
-		return "", fencedInstance(r.InstanceID)
+	case m != nil && req.MemberID == "": // it will replace the static member's earlier instance
+	case m != nil && m.kind == kindClassic && m.matchesInstance(req.InstanceID): // a known member joins again
+	case static != nil: // the instance id has passed to another member
+		return "", fencedInstance(req.InstanceID)
 	case m != nil:
 		return "", fmt.Errorf("%w: %s is no classic member with the instance id %q",
-			kafka.ErrUnknownMember, kafka.Printable(r.MemberID), r.InstanceID)
+			kafka.ErrUnknownMember, kafka.Printable(req.MemberID), req.InstanceID)
 	default:
-		if err := g.admit(r); err != nil {
+		if err := g.admit(req); err != nil {
 			return "", err
 		}
 	}
+
 	switch {
-	case g.incremental && len(g.members) > 0:
-		return g.joinMixed(m, r, done)
+	case g.runsIncrementally():
+		return g.joinMixed(m, req, done)
 	case m == nil:
-		g.addMember(r, done)
-	case r.MemberID == "":
-		return g.replaceStatic(m, r, done), nil
+		g.addMember(req, done)
+	case req.MemberID == "":
+		return g.replaceStatic(m, req, done), nil
 	default:
-		g.rejoin(m, r, done)
+		g.rejoin(m, req, done)
 	}
-	return r.MemberID, nil
+	return req.MemberID, nil
 }
 
 // forgetPending withdraws a member id that was issued, and reports whether there was one.
 func (g *group) forgetPending(id string) bool {
-	a := g.pending[id]
-	if a != nil {
-		a.cancel()
-		delete(g.pending, id)
+	expiry := g.pendingIDs[id]
+	if expiry == nil {
+		return false
 	}
-	return a != nil
+	expiry.cancel()
+	delete(g.pendingIDs, id)
+	return true
 }
 
 // checkSize checks that there is room for one more member. A limit of 0 stands for that of Options.
 func (g *group) checkSize(limit int) error {
-	if n := cmp.Or(limit, g.c.o.MaxSize); n > 0 && len(g.members)+len(g.pending) >= n {
-		return fmt.Errorf("%w: %d", kafka.ErrGroupFull, n)
+	maxSize := cmp.Or(limit, g.options.MaxSize)
+	if maxSize > 0 && len(g.members)+len(g.pendingIDs) >= maxSize {
+		return fmt.Errorf("%w: %d", kafka.ErrGroupFull, maxSize)
 	}
 	return nil
 }
 
-// admit checks that a new member may join and gives it an id.
-func (g *group) admit(r *JoinRequest) error {
-	if r.MemberID != "" {
-		if g.pending[r.MemberID] == nil {
-			return unknownMember(r.MemberID)
+// admit checks that a new member may join, and sets req.MemberID if it is empty. With RequireMemberID, a dynamic member
+// must repeat its Join with that id (KIP-394), which stays pending for its session timeout.
+func (g *group) admit(req *JoinRequest) error {
+	if req.MemberID != "" {
+		if g.pendingIDs[req.MemberID] == nil {
+			return unknownMember(req.MemberID)
 		}
 		return nil
 	}
-	if err := g.checkSize(r.MaxSize); err != nil {
+
+	if err := g.checkSize(req.MaxSize); err != nil {
 		return err
 	}
-	r.MemberID = NewMemberID(cmp.Or(r.InstanceID, r.ClientID, g.name))
-	if !r.RequireMemberID || r.InstanceID != "" {
+	req.MemberID = NewMemberID(cmp.Or(req.InstanceID, req.ClientID, g.name))
+	if !req.RequireMemberID || req.InstanceID != "" {
 		return nil
 	}
-	a := &deadline{}
-	id := r.MemberID
-	a.init(g.c.o.Wheel, g.locker(), func() {
-		if g.pending[id] == a {
-			delete(g.pending, id)
+
+	expiry := &deadline{}
+	id := req.MemberID
+	g.initTimer(expiry, func() {
+		if g.pendingIDs[id] == expiry {
+			delete(g.pendingIDs, id)
 			g.tryCompleteJoin()
 			g.evictIfEmpty()
 		}
 	})
-	a.set(r.SessionTimeout)
-	g.pending[id] = a
+	expiry.set(req.SessionTimeout)
+	g.pendingIDs[id] = expiry
 	return fmt.Errorf("%w: %s", kafka.ErrMemberIDRequired, kafka.Printable(id))
 }
 
-func protocolNames(ps []Protocol) (names []string) {
-	for _, p := range ps {
+// protocolNames returns the names in a form that is safe to print.
+func protocolNames(protocols []Protocol) (names []string) {
+	for _, p := range protocols {
 		names = append(names, kafka.Printable(p.Name))
 	}
 	return names
 }
 
 // addMember adds a new member and rebalances.
-func (g *group) addMember(r *JoinRequest, done func(Joined)) {
-	g.forgetPending(r.MemberID)
-	m := g.newMember(r.MemberID, r.InstanceID)
+func (g *group) addMember(req *JoinRequest, done func(Joined)) {
+	g.forgetPending(req.MemberID)
+	m := g.newMember(req.MemberID, req.InstanceID)
 	m.isNew = true
-	if len(g.members) == 0 {
-		g.protocolType, g.emptySince, g.incremental = r.ProtocolType, 0, false
-		g.initialDelay = cmp.Or(r.InitialDelay, g.c.o.InitialDelay)
+	if len(g.members) == 0 { // the first member sets the group up
+		g.protocolType = req.ProtocolType
+		g.emptySince = 0
+		g.incremental = false
+		g.initialDelay = cmp.Or(req.InitialDelay, g.options.InitialDelay)
 	}
+
 	g.add(m)
-	g.arrived = true
-	g.updateMember(m, r)
-	m.joining = done
-	m.session.set(newMemberTimeout)
+	g.newArrival = true
+	g.updateMember(m, req)
+	m.waitingJoin = done
+	m.sessionTimer.set(newMemberTimeout)
 	g.rebalance()
 }
 
 // updateMember copies a request's settings to the member.
-func (g *group) updateMember(m *member, r *JoinRequest) {
-	m.client, m.host = r.ClientID, r.Host
-	m.rebalanceTimeout, m.sessionTimeout = r.RebalanceTimeout, r.SessionTimeout
-	m.protocols = r.Protocols
+func (g *group) updateMember(m *member, req *JoinRequest) {
+	m.clientID = req.ClientID
+	m.host = req.Host
+	m.rebalanceTimeout = req.RebalanceTimeout
+	m.sessionTimeout = req.SessionTimeout
+	m.protocols = req.Protocols
 }
 
 // rejoin handles a Join from an existing member.
-func (g *group) rejoin(m *member, r *JoinRequest, done func(Joined)) {
-	changed := !sameProtocols(m.protocols, r.Protocols)
+func (g *group) rejoin(m *member, req *JoinRequest, done func(Joined)) {
+	changed := !sameProtocols(m.protocols, req.Protocols)
 	// The leader of a stable group always causes a rebalance. It may have seen a change that its request does not show,
 	// such as new partitions.
-	keepGeneration := !changed && (g.state == CompletingRebalance || g.state == Stable && m.id != g.leader)
-	// Fail the earlier Join that this one replaces.
-	g.answerJoin(m, Joined{Err: kafka.ErrRebalance, MemberID: m.id, Generation: -1})
-	g.updateMember(m, r)
+	stableFollower := g.state == Stable && m.id != g.leader
+	keepGeneration := !changed && (g.state == CompletingRebalance || stableFollower)
+
+	g.failJoin(m, kafka.ErrRebalance) // an earlier Join, which this one replaces
+	g.updateMember(m, req)
 	if keepGeneration {
 		g.answerSync(m, Synced{Err: kafka.ErrRebalance})
-		m.joining = done
+		m.waitingJoin = done
 		g.enterGeneration(m, g.joinResponse(m))
 		return
 	}
-	if !m.isNew {
-		m.session.cancel()
+
+	if !m.isNew { // for a new member, newMemberTimeout runs on
+		m.sessionTimer.cancel()
 	}
-	m.joining = done
+	m.waitingJoin = done
 	g.rebalance()
 }
 
 func sameProtocols(a, b []Protocol) bool {
-	return slices.EqualFunc(a, b, func(x, y Protocol) bool { return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata) })
+	return slices.EqualFunc(a, b, func(x, y Protocol) bool {
+		return x.Name == y.Name && bytes.Equal(x.Metadata, y.Metadata)
+	})
 }
 
 // replaceStatic handles a Join from a new instance of a static member and fences the old instance. In a stable group
 // the member keeps its assignment without a rebalance, unless its topics or the selected protocol change. Topics are
 // compared instead of bytes, because the generation in the subscription differs after a restart.
-func (g *group) replaceStatic(m *member, r *JoinRequest, done func(Joined)) (memberID string) {
-	old, subscribed := m.id, m.subscribed(g.protocol)
-	g.fenceInstance(m, NewMemberID(m.instance))
-	leads := g.leader == old
+func (g *group) replaceStatic(m *member, req *JoinRequest, done func(Joined)) (memberID string) {
+	leads := g.leader == m.id
+	oldTopics := m.subscribedTopics(g.protocol)
+	g.fenceInstance(m, NewMemberID(m.instanceID))
 	if leads {
 		g.leader = m.id
 	}
-	g.updateMember(m, r)
-	m.joining = done
-	m.session.cancel()
-	if g.state != Stable || g.selectProtocol() != g.protocol || !slices.Equal(subscribed, m.subscribed(g.protocol)) {
+	g.updateMember(m, req)
+	m.waitingJoin = done
+	m.sessionTimer.cancel()
+
+	sameTopics := slices.Equal(oldTopics, m.subscribedTopics(g.protocol))
+	if g.state != Stable || g.selectProtocol() != g.protocol || !sameTopics {
 		g.rebalance()
 		return m.id
 	}
-	if err := g.save(true); err != nil { // unsaved, the old id would be valid again after a restart
+
+	// The new id must be saved first, or the old one would be valid again after a restart.
+	g.markChanged(m)
+	if err := g.saveIfDue(); err != nil {
 		g.answerJoin(m, Joined{Err: err, Generation: -1})
 		g.renewSession(m)
 		return ""
 	}
-	j := g.joinResponse(m)
-	j.SkipAssignment = leads
-	g.enterGeneration(m, j)
+
+	answer := g.joinResponse(m)
+	answer.SkipAssignment = leads
+	g.enterGeneration(m, answer)
 	return m.id
 }
 
-// enterGeneration answers a Join.
-func (g *group) enterGeneration(m *member, j Joined) {
-	g.answerJoin(m, j)
+// enterGeneration answers a member's waiting Join. Its session runs again from now.
+func (g *group) enterGeneration(m *member, answer Joined) {
+	g.answerJoin(m, answer)
 	g.renewSession(m)
 }
 
-// subscribed returns a member's sorted topics, or its raw metadata if that does not parse.
-func (m *member) subscribed(protocol string) []string {
+// subscribedTopics returns a member's sorted topics, or its raw metadata if that does not parse.
+func (m *member) subscribedTopics(protocol string) []string {
 	p := m.protocol(protocol)
 	if p == nil {
 		return nil
 	}
-	s, err := ParseSubscription(p.Metadata)
+	subscription, err := ParseSubscription(p.Metadata)
 	if err != nil {
 		return []string{string(p.Metadata)}
 	}
-	slices.Sort(s.Topics)
-	return slices.Compact(s.Topics)
+	slices.Sort(subscription.Topics)
+	return slices.Compact(subscription.Topics)
 }
 
 // joinResponse returns the response to a Join in the current generation.
 func (g *group) joinResponse(m *member) Joined {
-	j := Joined{
+	answer := Joined{
 		MemberID: m.id, Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader,
 	}
 	if m.id == g.leader {
-		for _, x := range g.members {
-			jm := JoinedMember{ID: x.id, InstanceID: x.instance}
-			if p := x.protocol(g.protocol); p != nil {
-				jm.Metadata = p.Metadata
+		for _, other := range g.members {
+			described := JoinedMember{ID: other.id, InstanceID: other.instanceID}
+			if p := other.protocol(g.protocol); p != nil {
+				described.Metadata = p.Metadata
 			}
-			j.Members = append(j.Members, jm)
+			answer.Members = append(answer.Members, described)
 		}
 	}
-	return j
+	return answer
 }
 
 // rebalance starts a rebalance after a Join, or advances the current one.
@@ -305,35 +332,40 @@ func (g *group) rebalance() {
 
 // prepareRebalance starts the join phase. The phase ends at once if there is no member to wait for.
 func (g *group) prepareRebalance() {
-	if g.state == CompletingRebalance {
+	if g.state == CompletingRebalance { // the generation is given up before it has an assignment
 		for _, m := range g.members {
 			m.assignment = nil
 			g.answerSync(m, Synced{Err: kafka.ErrRebalance})
-			if m.joining == nil {
+			if m.waitingJoin == nil {
 				g.renewSession(m)
 			}
 		}
 	}
+
 	first := g.state == Empty
 	g.state = PreparingRebalance
 	limit := g.maxRebalanceTimeout()
 	g.inInitialDelay = false
 	if delay := g.initialDelay; first && delay > 0 && len(g.members) > 0 {
-		g.inInitialDelay, g.arrived, g.delayLeft = true, false, max(limit-delay, 0)
+		g.inInitialDelay = true
+		g.newArrival = false
+		g.delayLeft = max(limit-delay, 0)
 		limit = min(delay, limit)
 	}
-	g.timer.set(limit)
+
+	g.phaseTimer.set(limit)
 	g.tryCompleteJoin()
 }
 
-// onPhaseTimeout runs when the group's timer fires.
+// onPhaseTimeout runs when the initial delay, the join phase or the sync phase of a classic group has had its time.
 func (g *group) onPhaseTimeout() {
 	switch {
 	case g.state == PreparingRebalance && g.inInitialDelay:
-		if more := min(g.initialDelay, g.delayLeft); g.arrived && more > 0 {
-			g.arrived = false
+		// The delay is repeated as long as members keep arriving, up to the rebalance timeout.
+		if more := min(g.initialDelay, g.delayLeft); g.newArrival && more > 0 {
+			g.newArrival = false
 			g.delayLeft -= more
-			g.timer.set(more)
+			g.phaseTimer.set(more)
 			return
 		}
 		g.inInitialDelay = false
@@ -347,13 +379,12 @@ func (g *group) onPhaseTimeout() {
 
 // tryCompleteJoin ends the join phase if all members have joined.
 func (g *group) tryCompleteJoin() {
-	if g.state != PreparingRebalance || g.inInitialDelay && len(g.members) > 0 || len(g.pending) > 0 {
+	if g.state != PreparingRebalance {
 		return
 	}
-	for _, m := range g.members {
-		if m.joining == nil {
-			return
-		}
+	expectsMore := len(g.pendingIDs) > 0 || (g.inInitialDelay && len(g.members) > 0)
+	if expectsMore || g.anyMember(func(m *member) bool { return m.waitingJoin == nil }) {
+		return
 	}
 	g.completeJoin()
 }
@@ -362,9 +393,9 @@ func (g *group) tryCompleteJoin() {
 // until its session expires.
 func (g *group) completeJoin() {
 	for _, m := range slices.Clone(g.members) {
-		if m.joining == nil && m.instance == "" {
-			g.c.o.Logger.Info("removing consumer group member: it did not rejoin within the rebalance timeout", "group",
-				g.name, "member", m.id)
+		if m.waitingJoin == nil && !m.isStatic() {
+			g.options.Logger.Info("removing consumer group member: it did not rejoin within the rebalance timeout",
+				"group", g.name, "member", m.id)
 			g.remove(m, kafka.ErrUnknownMember)
 		}
 	}
@@ -372,18 +403,21 @@ func (g *group) completeJoin() {
 		g.becomeEmpty()
 		return
 	}
+
 	leader := g.nextLeader()
 	if leader == nil { // only absent static members are left
-		g.timer.set(g.maxRebalanceTimeout())
+		g.phaseTimer.set(g.maxRebalanceTimeout())
 		return
 	}
+
 	g.leader = leader.id
 	g.generation++
 	g.protocol = g.selectProtocol()
 	g.state = CompletingRebalance
-	g.timer.set(g.maxRebalanceTimeout())
+	g.phaseTimer.set(g.maxRebalanceTimeout())
 	for _, m := range g.members {
-		m.isNew, m.synced = false, m.joining == nil // an absent static member is left to its session timeout
+		m.isNew = false
+		m.synced = m.waitingJoin == nil // an absent static member owes no Sync: it is left to its session timeout
 		g.enterGeneration(m, g.joinResponse(m))
 	}
 }
@@ -391,10 +425,10 @@ func (g *group) completeJoin() {
 // nextLeader picks the next leader among the members that have joined, or nil if none has. The previous leader stays,
 // as in Kafka, or the oldest member takes over.
 func (g *group) nextLeader() *member {
-	if l := g.byID(g.leader); l != nil && l.joining != nil {
-		return l
+	if previous := g.byID(g.leader); previous != nil && previous.waitingJoin != nil {
+		return previous
 	}
-	if i := slices.IndexFunc(g.members, func(m *member) bool { return m.joining != nil }); i >= 0 {
+	if i := slices.IndexFunc(g.members, func(m *member) bool { return m.waitingJoin != nil }); i >= 0 {
 		return g.members[i]
 	}
 	return nil

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A restarted static member gets its assignment back without a rebalance. The old instance is fenced in every call
@@ -47,7 +47,7 @@ func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 		b.wantState(PreparingRebalance, leader, next)
 		joins = append(joins, leader.join())
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		sync := next.sync()
 		third := next.nextInstance()
@@ -55,7 +55,7 @@ func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 		b.wantErr(sync.answer().Err, fenced)
 		b.wantState(PreparingRebalance, leader, third)
 		leader.join()
-		testkit.Check(b, joins[0].answer().Err)
+		kit.Check(b, joins[0].answer().Err)
 		b.syncAll(leader, third)
 	})
 }
@@ -120,7 +120,7 @@ func TestStaticMemberComesBackChanged(t *testing.T) {
 				}
 				b.wantState(PreparingRebalance, leader, next)
 				leader.join()
-				testkit.Check(b, j.answer().Err)
+				kit.Check(b, j.answer().Err)
 				b.syncAll(leader, next)
 			})
 		})
@@ -144,7 +144,7 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			j := next.join()
 			j.waits()
 			leader.join()
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 			b.syncAll(leader, next)
 		})
 	})
@@ -152,8 +152,8 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 		gone(t, func(b *fixture, leader, s *actor) {
 			b.advance(session - moment)
 			next := s.nextInstance()
-			testkit.Check(b, next.join().answer().Err)
-			testkit.Check(b, next.sync().answer().Err)
+			kit.Check(b, next.join().answer().Err)
+			kit.Check(b, next.sync().answer().Err)
 			b.wantState(Stable, leader, next)
 			b.wantAfter(session, "it is out", func() bool { return !b.has(next) })
 		})
@@ -167,13 +167,13 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			b.advance(session / 2)
 			joins = append(joins, s.nextInstance().join())
 			for _, j := range joins {
-				testkit.Check(b, j.answer().Err)
+				kit.Check(b, j.answer().Err)
 			}
 		})
 	})
 	t.Run("removed", func(t *testing.T) {
 		gone(t, func(b *fixture, leader, s *actor) {
-			testkit.Check(b, b.c.Leave(groupName, "", "i"))
+			kit.Check(b, b.c.Leave(groupName, "", "i"))
 			b.wantState(PreparingRebalance, leader)
 		})
 	})
@@ -193,8 +193,8 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		b.wantErr(s.heartbeat(), illegal) // it has to join
-		testkit.Check(b, leader.sync().answer().Err)
-		testkit.Check(b, n.sync().answer().Err)
+		kit.Check(b, leader.sync().answer().Err)
+		kit.Check(b, n.sync().answer().Err)
 		b.advance(rebalance) // nor is it out for not having asked for its assignment
 		b.wantState(Stable, leader, s, n)
 		next := s.nextInstance()
@@ -202,7 +202,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		if j.Err != nil || j.Generation != leader.joined().Generation {
 			b.Fatalf("%+v", j)
 		}
-		testkit.Check(b, next.sync().answer().Err)
+		kit.Check(b, next.sync().answer().Err)
 		b.wantState(Stable, leader, next, n)
 	})
 	bubble(t, Options{}, func(b *fixture) {
@@ -211,7 +211,7 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		b.stable(s1, s2)
 		n := b.steady("n")
 		j := n.join()
-		testkit.Check(b, n.leave())
+		kit.Check(b, n.leave())
 		b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
 		b.advance(3*rebalance - moment)
 		b.wantState(PreparingRebalance, s1, s2)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A generation uses the protocol that most members prefer among those that all support.
@@ -72,11 +72,11 @@ func TestProtocolsChange(t *testing.T) {
 		a.r.Protocols = protocols("x")
 		b.wantErr(a.join().answer().Err, kafka.ErrInconsistentProtocol)
 		b.wantState(CompletingRebalance, a, f) // refused, but still a member
-		testkit.Check(b, f.leave())
+		kit.Check(b, f.leave())
 		if j := a.join().answer(); j.Err != nil || j.Protocol != "x" {
 			b.Fatalf("%+v", j)
 		}
-		testkit.Check(b, a.leave())
+		kit.Check(b, a.leave())
 		c := b.steady("c")
 		c.r.ProtocolType, c.r.Protocols = "connect", protocols("eager")
 		if j := c.join().answer(); j.Err != nil || j.ProtocolType != "connect" || j.Protocol != "eager" {
@@ -92,8 +92,8 @@ func TestProtocolTypeOfAGroupThatAMemberIsAboutToJoin(t *testing.T) {
 		b.stable(a, slow)
 		p.r.RequireMemberID, p.r.ProtocolType = true, ConsumerProtocol
 		p.r.MemberID = p.join().answer().MemberID
-		testkit.Check(b, a.leave())
-		testkit.Check(b, slow.leave()) // the last one; the rebalance waits for p
+		kit.Check(b, a.leave())
+		kit.Check(b, slow.leave()) // the last one; the rebalance waits for p
 		p.r.ProtocolType = "connect"
 		j := p.join()
 		b.advance(rebalance)
@@ -115,13 +115,13 @@ func TestGroupSize(t *testing.T) {
 		}
 		b.wantState(Stable, a, s)
 		next := s.nextInstance() // reuses a slot
-		testkit.Check(b, next.join().answer().Err)
+		kit.Check(b, next.join().answer().Err)
 		joins := []*call[Joined]{p.join(), a.join(), next.join()}
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err) // members of a full group go on
+			kit.Check(b, j.answer().Err) // members of a full group go on
 		}
 		b.wantErr(b.steady("more").join().answer().Err, kafka.ErrGroupFull)
-		testkit.Check(b, a.leave())
+		kit.Check(b, a.leave())
 		n := b.steady("n")
 		n.join()
 		if !b.has(n) {
@@ -156,10 +156,10 @@ func TestLeader(t *testing.T) {
 		}
 		b.stable(as...)
 		leads(as[0], as...)
-		testkit.Check(b, as[0].leave())
+		kit.Check(b, as[0].leave())
 		joins := []*call[Joined]{as[3].join(), as[2].join(), as[1].join()}
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		leads(as[1], as[1:]...)
 		b.syncAll(as[1:]...)
@@ -167,14 +167,14 @@ func TestLeader(t *testing.T) {
 		joins = []*call[Joined]{as[3].join(), as[2].join()}
 		b.advance(rebalance) // the leader does not come
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		leads(as[2], as[2:]...)
 		n, m := b.steady("n"), b.steady("m")
 		as = append(as[2:], n, m)
 		joins = []*call[Joined]{n.join(), m.join(), as[0].join(), as[1].join()}
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		leads(as[0], as...)
 	})
@@ -262,15 +262,15 @@ func TestDuplicates(t *testing.T) {
 		b.wantState(PreparingRebalance, leader, f, n)
 		leader.join()
 		for _, j := range joins[3:] {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		syncs := []*call[Synced]{f.sync(), f.sync(), n.sync()}
 		b.wantErr(syncs[0].answer().Err, kafka.ErrRebalance)
-		testkit.Check(b, leader.sync().answer().Err)
+		kit.Check(b, leader.sync().answer().Err)
 		for _, s := range syncs[1:] {
-			testkit.Check(b, s.answer().Err)
+			kit.Check(b, s.answer().Err)
 		}
-		testkit.Check(b, f.sync().answer().Err) // once more
+		kit.Check(b, f.sync().answer().Err) // once more
 		b.wantState(Stable, leader, f, n)
 	})
 }
@@ -287,8 +287,8 @@ func TestGenerationsRise(t *testing.T) {
 				}
 				last = j.Generation
 			}
-			testkit.Check(b, a.leave())
-			testkit.Check(b, f.leave())
+			kit.Check(b, a.leave())
+			kit.Check(b, f.leave())
 			d := b.describe()
 			if d.State != Empty || d.Generation <= last || d.EmptySince != time.Now().UnixMilli() {
 				b.Fatalf("%+v", d)
@@ -318,7 +318,8 @@ func TestPendingMember(t *testing.T) {
 			b.advance(session - moment)
 			id := p.r.MemberID
 			j := p.join().answer()
-			if testkit.Check(b, j.Err); j.MemberID != id {
+			kit.Check(b, j.Err)
+			if j.MemberID != id {
 				b.Fatalf("%+v, want %s", j, id)
 			}
 			b.advance(session - moment)
@@ -348,7 +349,7 @@ func TestPendingMember(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			a := b.steady("a")
 			b.stable(a)
-			testkit.Check(b, pend(b).leave())
+			kit.Check(b, pend(b).leave())
 			b.wantState(Stable, a)
 		})
 	})
@@ -381,8 +382,8 @@ func TestPendingMember(t *testing.T) {
 			p := pend(b)
 			calls := []*call[Joined]{n.join(), a.join()}
 			calls[0].waits()
-			testkit.Check(b, p.leave())
-			testkit.Check(b, calls[0].answer().Err)
+			kit.Check(b, p.leave())
+			kit.Check(b, calls[0].answer().Err)
 			b.wantState(CompletingRebalance, a, n)
 		})
 	})
@@ -404,7 +405,7 @@ func TestPendingMember(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			s := b.remote("s").withInstanceID("i")
 			s.r.RequireMemberID = true
-			testkit.Check(b, s.join().answer().Err)
+			kit.Check(b, s.join().answer().Err)
 		})
 	})
 }
@@ -484,8 +485,8 @@ func TestSessionTimeoutBounds(t *testing.T) {
 		for _, d := range []time.Duration{MinSessionTimeout, MaxSessionTimeout} {
 			a := b.remote("a")
 			a.r.SessionTimeout = d
-			testkit.Check(b, a.join().answer().Err)
-			testkit.Check(b, a.leave())
+			kit.Check(b, a.join().answer().Err)
+			kit.Check(b, a.leave())
 		}
 	})
 }

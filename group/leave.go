@@ -17,19 +17,21 @@ func (c *Coordinator) Leave(group, memberID, instanceID string) error {
 		return unknownMember(memberID)
 	}
 	defer g.unlock()
+
 	if g.forgetPending(memberID) {
 		g.tryCompleteJoin()
 		g.evictIfEmpty()
 		return nil
 	}
+
 	m := g.byID(memberID)
-	if s := g.byInstance(instanceID); s != nil {
-		if memberID != "" && s.id != memberID {
+	if static := g.byInstance(instanceID); static != nil {
+		if memberID != "" && static.id != memberID {
 			return fencedInstance(instanceID)
 		}
-		m = s
+		m = static
 	}
-	if m == nil || instanceID != "" && m.instance != instanceID {
+	if m == nil || !m.matchesInstance(instanceID) {
 		return unknownMember(memberID)
 	}
 	g.removeAndRebalance(m, kafka.ErrUnknownMember)

@@ -16,99 +16,121 @@ const busyAfter = 100 * time.Millisecond
 // Only a new result of the assignor leads to loans. A partition that is on its way between two members is not lent, or
 // two members that poll in turn would pass it back and forth for ever.
 type lending struct {
-	loans     map[kafka.TopicPartition]loan
-	orphans   map[kafka.TopicPartition]*member // without an owner since the assignor ran, and whose target they are in
-	lendTimer deadline                         // runs while an orphan waits for a member that may turn out to be busy
+	loans map[kafka.TopicPartition]loan // partitions that are not in the target that the assignor chose
+	// orphans have had no owner since the assignor ran. The value is the member whose target has the partition.
+	orphans   map[kafka.TopicPartition]*member
+	lendTimer deadline // runs while an orphan waits for a member that may turn out to be busy
+	mayBeBusy bool     // false: no member is local or away
 }
 
+// loan is the move of a partition from one member's target to another's.
 type loan struct{ from, to *member }
 
-func (m *member) isBusy() bool { return m.away || m.local != nil && m.local.Busy() >= busyAfter }
+// isBusy reports whether a partition would have to wait for m: it is a static member that is away, or a local one that
+// has been in the application's code for busyAfter.
+func (m *member) isBusy() bool { return m.away || (isLocal(m) && m.local.Busy() >= busyAfter) }
 
 // planLoans adjusts a new target. Only balancing assignors allow it: with the others it matters which member gets which
 // partition.
-func (g *group) planLoans(a Assignor) {
-	g.loans, g.orphans = map[kafka.TopicPartition]loan{}, map[kafka.TopicPartition]*member{}
-	if !onlyBalances(a) {
+func (g *group) planLoans(assignor Assignor) {
+	g.loans = map[kafka.TopicPartition]loan{}
+	g.orphans = map[kafka.TopicPartition]*member{}
+	g.mayBeBusy = g.anyMember(func(m *member) bool { return m.away || isLocal(m) })
+	if !onlyBalances(assignor) {
 		return
 	}
-	mv := moves{}
+
+	planned := moves{}
 	for _, m := range g.members {
 		for _, tp := range m.target {
 			if m.held[tp] != nil {
 				continue
 			}
-			owners := g.owners[tp]
-			switch {
-			case len(owners) == 0:
+			if len(g.owners[tp]) == 0 {
 				g.orphans[tp] = m
-			case isUsable(owners[0].held[tp]) && owners[0].subscribes(tp.Topic) && !owners[0].away && m.isBusy():
-				g.lend(mv, tp, m, owners[0])
+				continue
+			}
+			// The present owner keeps a partition that a busy member could not take now.
+			owner := g.owners[tp][0]
+			canKeep := isUsable(owner.held[tp]) && owner.subscribes(tp.Topic) && !owner.away
+			if canKeep && m.isBusy() {
+				g.lend(planned, tp, m, owner)
 			}
 		}
 	}
-	mv.apply()
+	planned.apply()
 	g.moveOrphans()
 }
 
 // moveOrphans lends the orphans of busy members to the least loaded subscribers that are not busy.
 func (g *group) moveOrphans() (moved bool) {
+	if !g.mayBeBusy {
+		return false
+	}
+
 	var waiting []kafka.TopicPartition
 	for tp, m := range g.orphans {
 		if m.isBusy() {
 			waiting = append(waiting, tp)
 		} else {
-			g.watch(m)
+			g.recheckWhenBusy(m)
 		}
 	}
 	if len(waiting) == 0 {
 		return false
 	}
+
+	// Sorted, so that the takers are listed once for each topic.
 	slices.SortFunc(waiting, kafka.TopicPartition.Compare)
-	ready, mv := slices.DeleteFunc(slices.Clone(g.members), (*member).isBusy), moves{}
-	var takers []*member
-	var loads []int
-	gained := map[*member]int{}
+	ready := slices.DeleteFunc(slices.Clone(g.members), (*member).isBusy)
+	planned := moves{}
+	var takers []*member        // the ready subscribers of the current topic
+	var loads []int             // by taker: the size of its target, with what it has gained
+	gained := map[*member]int{} // partitions lent to it in this call
 	for i, tp := range waiting {
 		if i == 0 || tp.Topic != waiting[i-1].Topic {
 			takers, loads = takers[:0], loads[:0]
 			for _, m := range ready {
 				if m.subscribes(tp.Topic) {
-					takers, loads = append(takers, m), append(loads, len(m.target)+gained[m])
+					takers = append(takers, m)
+					loads = append(loads, len(m.target)+gained[m])
 				}
 			}
 		}
 		if len(takers) > 0 {
-			k := slices.Index(loads, slices.Min(loads))
-			g.lend(mv, tp, g.orphans[tp], takers[k])
-			g.watch(takers[k])
-			loads[k]++
-			gained[takers[k]]++
+			lightest := slices.Index(loads, slices.Min(loads))
+			g.lend(planned, tp, g.orphans[tp], takers[lightest])
+			g.recheckWhenBusy(takers[lightest])
+			loads[lightest]++
+			gained[takers[lightest]]++
 		}
 	}
-	return mv.apply()
+	return planned.apply()
 }
 
-// watch looks at the orphans again when m can turn out to be busy.
-func (g *group) watch(m *member) {
+// recheckWhenBusy sets the timer to look at the orphans again by the time that m can turn out to be busy.
+func (g *group) recheckWhenBusy(m *member) {
 	if !isLocal(m) {
 		return
 	}
-	if left := busyAfter - m.local.Busy(); g.lendTimer.at.IsZero() || left < time.Until(g.lendTimer.at) {
+	left := busyAfter - m.local.Busy()
+	if !g.lendTimer.isSet() || left < time.Until(g.lendTimer.at) {
 		g.lendTimer.set(left)
 	}
 }
 
-// lend adds a move to mv. A move back to the member that the assignor chose ends the loan.
-func (g *group) lend(mv moves, tp kafka.TopicPartition, from, to *member) {
-	mv[tp] = loan{from, to}
+// lend plans a move and records the loan. A move back to the member that the assignor chose ends the loan.
+func (g *group) lend(planned moves, tp kafka.TopicPartition, from, to *member) {
+	planned[tp] = loan{from, to}
 	if g.orphans[tp] != nil {
 		g.orphans[tp] = to
 	}
-	if l, ok := g.loans[tp]; ok {
-		from = l.from
+
+	if earlier, ok := g.loans[tp]; ok {
+		from = earlier.from // it is still owed to the member that the assignor chose
 	}
-	if g.loans[tp] = (loan{from, to}); from == to {
+	g.loans[tp] = loan{from, to}
+	if from == to {
 		delete(g.loans, tp)
 	}
 }
@@ -116,12 +138,15 @@ func (g *group) lend(mv moves, tp kafka.TopicPartition, from, to *member) {
 // moves collects changes of targets, so that each target is rewritten once.
 type moves map[kafka.TopicPartition]loan
 
+// apply rewrites the targets, and reports whether there was any move.
 func (mv moves) apply() (moved bool) {
 	changed := map[*member]bool{}
-	for tp, l := range mv {
-		l.to.target = append(l.to.target, tp)
-		changed[l.from], changed[l.to] = true, true
+	for tp, move := range mv {
+		move.to.target = append(move.to.target, tp)
+		changed[move.from] = true
+		changed[move.to] = true
 	}
+
 	for m := range changed {
 		m.target = slices.DeleteFunc(m.target, func(tp kafka.TopicPartition) bool {
 			return mv[tp].from == m && mv[tp].to != m
@@ -132,7 +157,8 @@ func (mv moves) apply() (moved bool) {
 	return len(mv) > 0
 }
 
-// lendOrphans is for when a member may have become busy. If all subscribers are, the first to poll takes the orphans.
+// lendOrphans runs when a member may have become busy. If orphans are left, it notifies the busy members, so that the
+// first of them to poll takes them.
 func (g *group) lendOrphans() {
 	g.settleLoans(nil)
 	if len(g.orphans) == 0 {
@@ -145,18 +171,22 @@ func (g *group) lendOrphans() {
 	}
 }
 
-// settleLoans returns to m what was lent from it, and lends the orphans that can be lent now.
+// settleLoans returns to m what was lent from it, and lends the orphans that can be lent now. m may be nil. A change of
+// targets starts a new group epoch.
 func (g *group) settleLoans(m *member) {
 	if g.needsTarget() { // the next target replaces all loans
 		return
 	}
-	mv := moves{}
+
+	planned := moves{}
 	for tp, l := range g.loans {
 		if l.from == m {
-			g.lend(mv, tp, l.to, m)
+			g.lend(planned, tp, l.to, m)
 		}
 	}
-	if returned := mv.apply(); g.moveOrphans() || returned {
+	returned := planned.apply()
+	lent := g.moveOrphans()
+	if returned || lent {
 		g.generation++
 		g.announceTarget()
 	}

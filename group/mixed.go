@@ -13,9 +13,11 @@ import (
 
 // upgrade makes the group incremental. Classic members keep their partitions.
 func (g *group) upgrade() error {
-	if g.incremental && len(g.members) > 0 {
+	if g.runsIncrementally() {
 		return nil
 	}
+
+	// Refuse before anything changes if the coordinator cannot read what a classic member has sent.
 	for _, m := range g.members {
 		if _, err := subscriptionOf(g.protocolType, m.protocols); err != nil {
 			return err
@@ -24,19 +26,24 @@ func (g *group) upgrade() error {
 			return err
 		}
 	}
+
 	stable := g.state == Stable
-	g.timer.cancel()
+	g.phaseTimer.cancel()
 	g.dirty = true
-	for _, m := range slices.Clone(g.members) { // those that wait join again
+	// Members that wait in Join or Sync are told to join again.
+	for _, m := range slices.Clone(g.members) {
 		if m.isNew { // it may not know its id, and owns nothing
 			g.remove(m, kafka.ErrUnknownMember)
 			continue
 		}
-		m.epoch, m.seen, m.untold = g.generation, g.generation, !stable
-		g.answerJoin(m, Joined{Err: kafka.ErrRebalance, MemberID: m.id, Generation: -1})
+		m.epoch = g.generation
+		m.seenEpoch = g.generation
+		m.mustBeTold = !stable
+		g.failJoin(m, kafka.ErrRebalance)
 		g.answerSync(m, Synced{Err: kafka.ErrRebalance})
 		g.renewSession(m)
 	}
+
 	g.adoptAssignments(g.unassignedClaims)
 	if !stable {
 		g.outdateTarget()
@@ -47,108 +54,139 @@ func (g *group) upgrade() error {
 // unassignedClaims returns the partitions that a cooperative member owned at its last Join and may still be revoking.
 // If several members claim one, it waits for all of them.
 func (g *group) unassignedClaims(m *member) []kafka.TopicPartition {
-	s, _ := subscriptionOf(ConsumerProtocol, m.protocols)
-	return slices.DeleteFunc(s.Owned, func(tp kafka.TopicPartition) bool {
-		return slices.ContainsFunc(g.owners[tp], func(x *member) bool { return x.targets(tp) })
+	subscription, _ := subscriptionOf(ConsumerProtocol, m.protocols)
+	return slices.DeleteFunc(subscription.Owned, func(tp kafka.TopicPartition) bool {
+		return slices.ContainsFunc(g.owners[tp], func(owner *member) bool { return owner.targets(tp) })
 	})
 }
 
 // adoptAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments.
 // These become the target, unless a partition is left over, shared, or with a member that does not subscribe to it.
+// revoking returns the partitions that a member owns beside its assignment, and is giving up.
 func (g *group) adoptAssignments(revoking func(*member) []kafka.TopicPartition) {
-	g.incremental, g.state, g.protocolType, g.leader, g.emptySince = true, Stable, ConsumerProtocol, "", 0
-	g.targetEpoch, g.changes = g.generation, g.c.o.Topics.Changes()
+	g.incremental = true
+	g.state = Stable
+	g.protocolType = ConsumerProtocol
+	g.leader = ""
+	g.emptySince = 0
+	g.targetEpoch = g.generation
+	g.topicChanges = g.options.Topics.Changes()
+
 	hold := func(m *member, tps []kafka.TopicPartition, revoking bool) {
 		for _, tp := range tps {
-			if t, _ := g.c.o.Topics.Topic(tp.Topic); tp.Partition >= 0 && tp.Partition < t.Partitions {
-				g.hold(m, tp, &holding{epoch: m.seen, revoking: revoking})
+			topic, _ := g.options.Topics.Topic(tp.Topic) // a missing topic has no partitions
+			if tp.Partition >= 0 && tp.Partition < topic.Partitions {
+				g.hold(m, tp, &holding{epoch: m.seenEpoch, revoking: revoking})
 			}
 		}
 	}
 	for _, m := range g.members {
 		if m.kind == kindClassic {
-			s, _ := subscriptionOf(ConsumerProtocol, m.protocols)
-			m.named, m.rack = sortedSet(s.Topics), s.Rack
+			subscription, _ := subscriptionOf(ConsumerProtocol, m.protocols)
+			m.namedTopics = sortedSet(subscription.Topics)
+			m.rack = subscription.Rack
 		}
-		m.resolve(g.c.o.Topics)
+		m.resolve(g.options.Topics)
 		tps, _ := ParseAssignment(m.assignment)
 		hold(m, tps, false)
-		m.target, m.assignment = m.partitions(isHeld), nil
+		m.target = m.partitions(isHeld)
+		m.assignment = nil
 	}
-	total, valid := 0, true
+
+	assigned := 0
+	valid := true
 	for _, m := range g.members {
 		if !m.away {
 			hold(m, revoking(m), true)
 		}
-		g.compare(m)
-		total += len(m.target)
-		valid = valid && !slices.ContainsFunc(m.target, func(tp kafka.TopicPartition) bool {
-			return len(g.owners[tp]) > 1 || !m.subscribes(tp.Topic)
-		})
+		g.compareWithTarget(m)
+		assigned += len(m.target)
+		misplaced := func(tp kafka.TopicPartition) bool { return len(g.owners[tp]) > 1 || !m.subscribes(tp.Topic) }
+		if slices.ContainsFunc(m.target, misplaced) {
+			valid = false
+		}
 	}
+
 	g.topics = g.lookUpTopics()
-	for _, t := range g.topics {
-		total -= int(t.Partitions)
+	existing := 0
+	for _, topic := range g.topics {
+		existing += int(topic.Partitions)
 	}
-	if total != 0 || !valid {
+	if assigned != existing || !valid {
 		g.outdateTarget()
 	}
 }
 
 // subscriptionOf parses the metadata of a classic member's first protocol. All its protocols have the same topics.
-func subscriptionOf(protocolType string, ps []Protocol) (Subscription, error) {
+func subscriptionOf(protocolType string, protocols []Protocol) (Subscription, error) {
 	if protocolType != ConsumerProtocol {
 		return Subscription{}, fmt.Errorf("%w: the protocol type is %s",
 			kafka.ErrInconsistentProtocol, kafka.Printable(protocolType))
 	}
-	s, err := ParseSubscription(ps[0].Metadata)
-	for _, p := range ps[1:] { // some clients list their partitions only for cooperative protocols
-		if more, _ := ParseSubscription(p.Metadata); len(s.Owned) == 0 {
-			s.Owned = more.Owned
+
+	subscription, err := ParseSubscription(protocols[0].Metadata)
+	for _, p := range protocols[1:] { // some clients list their partitions only for cooperative protocols
+		other, _ := ParseSubscription(p.Metadata)
+		if len(subscription.Owned) == 0 {
+			subscription.Owned = other.Owned
 		}
 	}
-	return s, err
+	return subscription, err
 }
 
 // joinMixed answers a Join at once. The member is a follower, and its epoch is its generation. m is nil if it is new.
-func (g *group) joinMixed(m *member, r *JoinRequest, done func(Joined)) (memberID string, err error) {
-	s, err := subscriptionOf(r.ProtocolType, r.Protocols)
+func (g *group) joinMixed(m *member, req *JoinRequest, done func(Joined)) (memberID string, err error) {
+	subscription, err := subscriptionOf(req.ProtocolType, req.Protocols)
 	if err != nil {
 		return "", err
 	}
 	isNew := m == nil
-	if isNew || r.MemberID == "" {
-		s.Owned = nil
+	if isNew || req.MemberID == "" { // a new member, or a new instance of a static one, owns nothing yet
+		subscription.Owned = nil
 	}
-	m = g.seat(m, cmp.Or(r.MemberID, NewMemberID(r.InstanceID)), r.InstanceID, kindClassic)
-	g.updateMember(m, r)
-	m.named, m.pattern, m.rack, m.synced = sortedSet(s.Topics), nil, s.Rack, false
+
+	m = g.addOrReplace(m, cmp.Or(req.MemberID, NewMemberID(req.InstanceID)), req.InstanceID, kindClassic)
+	g.updateMember(m, req)
+	m.namedTopics = sortedSet(subscription.Topics)
+	m.pattern = nil
+	m.rack = subscription.Rack
+	m.synced = false
 	g.renewSession(m)
 	g.onSubscribed(m)
-	if err := g.step(m, append([]kafka.TopicPartition{}, s.Owned...)); err != nil {
-		if isNew && m.steps == 1 && g.byID(m.id) == m { // it may come back with another id
+
+	owned := append([]kafka.TopicPartition{}, subscription.Owned...) // not nil, which would mean "unchanged"
+	if err := g.advance(m, owned); err != nil {
+		// A new member may come back with another id. Remove it, unless a later request has found it meanwhile.
+		if isNew && m.requests == 1 && g.byID(m.id) == m {
 			g.removeAndRebalance(m, err)
 		}
 		return "", err
 	}
-	m.seen, m.untold = m.epoch, false
-	j := Joined{MemberID: m.id, Generation: m.epoch, ProtocolType: ConsumerProtocol, Protocol: m.protocols[0].Name}
-	g.callbacks = append(g.callbacks, func() { done(j) })
+
+	m.seenEpoch = m.epoch
+	m.mustBeTold = false
+	answer := Joined{MemberID: m.id, Generation: m.epoch, ProtocolType: ConsumerProtocol, Protocol: m.protocols[0].Name}
+	g.afterUnlock(func() { done(answer) })
 	return m.id, nil
 }
 
-func (g *group) syncMixed(m *member, r *SyncRequest) Synced {
+// syncMixed answers a Sync with the partitions that the member may use. If they have changed since its Join, it must
+// join again.
+func (g *group) syncMixed(m *member, req *SyncRequest) Synced {
 	g.renewSession(m)
-	protocol := cmp.Or(r.Protocol, m.protocols[0].Name)
-	if r.ProtocolType != "" && r.ProtocolType != ConsumerProtocol || m.protocol(protocol) == nil {
-		return Synced{Err: fmt.Errorf("%w: %q %q", kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol)}
+	protocol := cmp.Or(req.Protocol, m.protocols[0].Name)
+	wrongType := req.ProtocolType != "" && req.ProtocolType != ConsumerProtocol
+	if wrongType || m.protocol(protocol) == nil {
+		return Synced{Err: fmt.Errorf("%w: %q %q", kafka.ErrInconsistentProtocol, req.ProtocolType, req.Protocol)}
 	}
+
 	_ = g.updateTarget(nil) // a topic may be gone since the Join
-	if m.untold {
+	if m.mustBeTold {
 		return Synced{Err: kafka.ErrRebalance}
 	}
+
 	m.synced = true
-	m.rejoin.cancel()
+	m.rejoinTimer.cancel()
 	return Synced{
 		ProtocolType: ConsumerProtocol, Protocol: protocol, Assignment: AppendAssignment(nil, m.usable()),
 	}
@@ -159,16 +197,22 @@ func (g *group) heartbeatMixed(m *member) error {
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
-	allClassic := !slices.ContainsFunc(g.members, func(x *member) bool { return x.kind != kindClassic })
+
+	allClassic := !g.anyMember(func(other *member) bool { return other.kind != kindClassic })
 	// An eager member stops for a Join, so a new epoch alone is no reason for one. But a leader trusts only the claims
 	// of the latest generation, so all members reach the same one before a downgrade.
-	mustJoin := m.untold || m.surplus > 0 || g.canTake(m) || allClassic && m.seen != g.generation
+	mustCatchUp := allClassic && m.seenEpoch != g.generation
+	mustJoin := m.mustBeTold || m.surplus > 0 || g.canTake(m) || mustCatchUp
 	if !mustJoin && m.synced {
-		m.rejoin.cancel()
-	} else if m.rejoin.at.IsZero() {
-		m.rejoin.set(m.rebalanceTimeout)
+		m.rejoinTimer.cancel()
+	} else if !m.rejoinTimer.isSet() {
+		m.rejoinTimer.set(m.rebalanceTimeout)
 	}
-	if mustJoin || allClassic && g.tryDowngrade() {
+
+	if mustJoin {
+		return kafka.ErrRebalance
+	}
+	if allClassic && g.tryDowngrade() {
 		return kafka.ErrRebalance
 	}
 	return nil
@@ -177,18 +221,24 @@ func (g *group) heartbeatMixed(m *member) error {
 // tryDowngrade returns a group of classic members to their protocol once all have the current target. The rebalance
 // then gives them a leader, and their own assignor.
 func (g *group) tryDowngrade() bool {
-	if slices.ContainsFunc(g.members, func(m *member) bool {
-		return m.seen != g.generation || !m.atTarget() || !m.synced || m.untold
-	}) {
+	isBehind := func(m *member) bool {
+		return m.seenEpoch != g.generation || !m.atTarget() || !m.synced || m.mustBeTold
+	}
+	if g.anyMember(isBehind) {
 		return false
 	}
+
 	for _, m := range g.members {
-		m.assignment, m.target = AppendAssignment(nil, m.target), nil
+		m.assignment = AppendAssignment(nil, m.target)
+		m.target = nil
 		clear(m.held)
-		m.rejoin.cancel()
+		m.rejoinTimer.cancel()
 	}
 	clear(g.owners)
-	g.incremental, g.protocol, g.loans, g.orphans = false, g.selectProtocol(), nil, nil
+	g.protocol = g.selectProtocol()
+	g.incremental = false
+	g.loans = nil
+	g.orphans = nil
 	g.prepareRebalance()
 	return true
 }

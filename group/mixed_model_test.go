@@ -12,20 +12,24 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-var mixedHistories = testkit.SizeFlag("mixedhistories", 4, 200, "random histories of a group with all kinds of members")
+// mixedHistories is the number of random histories of a group with all kinds of members.
+func mixedHistories() int { return kit.Rounds(4, 200) }
 
 // At most one member reads or may commit in a partition, and no epoch gives it to two, whatever kinds of members share
 // the group. They lose responses, revoke slowly, fall silent and come back as another kind, while topics change, the
 // store fails and the power is cut. Once all behave, the group converges, and then it writes nothing (E1, E2, E6).
 func TestMixedGroupAsAModel(t *testing.T) {
-	start := testkit.Seed(t)
+	start := kit.Seed(t)
 	counts := map[string]int{}
-	for s := start; s < start+uint64(*mixedHistories) && !t.Failed(); s++ {
+	for s := start; s < start+uint64(mixedHistories()) && !t.Failed(); s++ {
 		bubble(t, Options{}, func(b *fixture) {
+			if s%2 == 0 { // half of the groups postpone targets and amend their stored state
+				b.large, b.c.largeFrom = 2, 2
+			}
 			h := &mixedHistory{fixture: b, r: rand.New(rand.NewPCG(s, 9)), counts: counts, silent: map[*peer]time.Time{}}
 			defer func() {
 				if b.Failed() {
@@ -40,7 +44,7 @@ func TestMixedGroupAsAModel(t *testing.T) {
 		"upgrade from Stable", "upgrade from PreparingRebalance", "upgrade from CompletingRebalance", "downgrade",
 		"restart", "commit", "request during Assign", errLost.Error(), errMetaFailed.Error(),
 	} {
-		if *mixedHistories >= 200 && counts[what] == 0 && !t.Failed() {
+		if mixedHistories() >= 200 && counts[what] == 0 && !t.Failed() {
 			t.Errorf("never happened: %s", what)
 		}
 	}
@@ -341,7 +345,8 @@ func (h *mixedHistory) converge() {
 				p.due.Store(true)
 			}
 		}
-		if good++; !h.isSettled() {
+		good++
+		if !h.isSettled() {
 			good = 0
 		}
 		if round > 100 {
@@ -392,15 +397,16 @@ func (h *mixedHistory) checkIdle() {
 			if p.style == remote {
 				p.due.Store(true)
 			}
-			testkit.Check(h, p.poll())
+			kit.Check(h, p.poll())
 		}
 	})
-	if h.check(); !h.isSettled() || h.last.Generation != generation || writes.Load() > 0 {
+	h.check()
+	if !h.isSettled() || h.last.Generation != generation || writes.Load() > 0 {
 		h.Fatalf("%d writes since generation %d: %+v", writes.Load(), generation, h.last)
 	}
-	g := testkit.Must(h.c.lockGroup(groupName, false))(h)
+	g := kit.Must(h.c.lockGroup(groupName, false))(h)
 	defer g.unlock()
-	if !g.timer.at.IsZero() || !g.lendTimer.at.IsZero() {
+	if !g.phaseTimer.at.IsZero() || !g.lendTimer.at.IsZero() {
 		h.Fatal("a timer is left")
 	}
 }

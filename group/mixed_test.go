@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A classic member that only sends heartbeats is removed at its rebalance timeout if partitions wait for its Join or
@@ -61,7 +61,7 @@ func TestUpgradeAndDowngrade(t *testing.T) {
 			ps[2].close()
 			b.pollAll(ps[:2]...)
 			b.wantReads(map[*peer]int{ps[0]: 3, ps[1]: 3})
-			testkit.Eq(b, "leader", b.describe().Leader, ps[0].id)
+			kit.Eq(b, "leader", b.describe().Leader, ps[0].id)
 			ps[0].close()
 			ps[1].close()
 		}
@@ -97,7 +97,7 @@ func TestUpgradeIsRefused(t *testing.T) {
 	onScene(t, Stable, func(s *scene) {
 		before := s.describe()
 		s.wantErr(s.peer("l", local).poll(), kafka.ErrInconsistentProtocol)
-		testkit.Eq(s, "group", s.describe(), before)
+		kit.Eq(s, "group", s.describe(), before)
 	})
 }
 

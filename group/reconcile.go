@@ -8,31 +8,35 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// progress is a member's way to its target, in an incremental group.
+// progress is how far a member of an incremental group has got towards its target.
 type progress struct {
-	epoch   int32                  // the latest target that it had nothing to give up for
-	seen    int32                  // the latest epoch that the member is known to have
-	target  []kafka.TopicPartition // sorted
-	held    map[kafka.TopicPartition]*holding
+	epoch     int32 // the member epoch: that of the latest target for which it had nothing to give up
+	seenEpoch int32 // the latest epoch that the member is known to have received
+
+	target  []kafka.TopicPartition             // what it should own, sorted
+	held    map[kafka.TopicPartition]*holding  // what it owns
 	missing map[kafka.TopicPartition]time.Time // in target and not held, and since when
-	surplus int                                // partitions that it has to give up
-	untold  bool                               // held has changed since the last response
-	steps   int                                // counts its requests that report partitions
-	// revocation limits the time in which a remote member gives up partitions. A local one has its poll timeout.
-	revocation deadline
+	surplus int                                // number of held partitions that it has to give up
+
+	mustBeTold bool // held has changed since the last response
+	requests   int  // counts its requests that report partitions, to notice one that was overtaken
+	// revokeTimer limits the time in which a remote member gives up partitions. A local one has its poll timeout.
+	revokeTimer deadline
 }
 
 // holding is a member's ownership of a partition.
 type holding struct {
-	epoch    int32     // the member epoch in which it began
-	due      time.Time // since when it has to end; zero: it stays
-	revoking bool      // the member has been told. It then ends even if the target changes back.
+	epoch        int32     // the member epoch in which it began
+	surplusSince time.Time // since when the member has to give the partition up; zero: it keeps it
+	revoking     bool      // the member has been told. It then ends even if the target changes back.
 }
+
+// These are filters for progress.partitions.
 
 func isHeld(*holding) bool       { return true }
 func isUsable(h *holding) bool   { return !h.revoking }
 func isRevoking(h *holding) bool { return h.revoking }
-func isSurplus(h *holding) bool  { return !h.due.IsZero() }
+func isSurplus(h *holding) bool  { return !h.surplusSince.IsZero() }
 
 // partitions returns the held partitions that match, sorted.
 func (p *progress) partitions(match func(*holding) bool) (tps []kafka.TopicPartition) {
@@ -53,36 +57,46 @@ func (p *progress) usable() []kafka.TopicPartition {
 	return p.partitions(isUsable)
 }
 
+// atTarget reports whether the member owns its target and nothing else.
 func (p *progress) atTarget() bool { return p.surplus == 0 && len(p.missing) == 0 }
 
+// mayBeInEpoch reports whether the member can believe that it is in this epoch. It may not have received the latest.
+func (p *progress) mayBeInEpoch(epoch int32) bool { return p.seenEpoch <= epoch && epoch <= p.epoch }
+
+// targets reports whether tp is in the member's target.
 func (p *progress) targets(tp kafka.TopicPartition) bool {
 	_, ok := slices.BinarySearchFunc(p.target, tp, kafka.TopicPartition.Compare)
 	return ok
 }
 
-// compare finds what a member lacks and what it has to give up. Without a surplus it enters the target's epoch.
-func (g *group) compare(m *member) {
-	maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool { return m.held[tp] != nil || !m.targets(tp) })
-	m.surplus = 0
+// compareWithTarget updates what a member lacks and what it has to give up. Without a surplus it enters the target's
+// epoch.
+func (g *group) compareWithTarget(m *member) {
+	maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool {
+		return m.held[tp] != nil || !m.targets(tp)
+	})
 	for _, tp := range m.target {
 		if m.held[tp] == nil && m.missing[tp].IsZero() {
 			m.missing[tp] = time.Now()
 		}
 	}
-	allTargeted := len(m.target)-len(m.missing) == len(m.held)
+
+	m.surplus = 0
+	allTargeted := len(m.target)-len(m.missing) == len(m.held) // saves a search for each partition
 	for tp, h := range m.held {
 		if !h.revoking && (allTargeted || m.targets(tp)) {
-			h.due = time.Time{}
+			h.surplusSince = time.Time{}
 			continue
 		}
 		m.surplus++
-		if h.due.IsZero() {
-			h.due = time.Now()
+		if h.surplusSince.IsZero() {
+			h.surplusSince = time.Now()
 		}
 	}
+
 	if m.surplus == 0 {
-		m.epoch = max(g.targetEpoch, JoinEpoch+1)
-		m.revocation.cancel()
+		m.epoch = max(g.targetEpoch, JoinEpoch+1) // a heartbeat with JoinEpoch would be taken for a join
+		m.revokeTimer.cancel()
 	}
 }
 
@@ -90,8 +104,8 @@ func (g *group) compare(m *member) {
 func (g *group) announceTarget() {
 	g.targetEpoch = g.generation
 	for _, m := range g.members {
-		g.compare(m)
-		if m.away && m.surplus > 0 { // it reads nothing
+		g.compareWithTarget(m)
+		if m.away && m.surplus > 0 { // an absent static member reads nothing, so it gives them up at once
 			g.drop(m, m.partitions(isSurplus))
 		}
 		g.notify(m)
@@ -105,45 +119,54 @@ func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	if m.atTarget() && m.epoch == g.targetEpoch && m.epoch != JoinEpoch {
 		return
 	}
+
 	if m.surplus > 0 {
 		g.revoke(m, owned)
 	}
 	if m.surplus > 0 {
 		return
 	}
+
 	for tp := range m.missing {
 		if g.isFree(tp) {
 			g.hold(m, tp, &holding{epoch: m.epoch})
-			m.untold = true
-			g.touch(m)
+			m.mustBeTold = true
+			g.markChanged(m)
 		}
 	}
-	g.compare(m)
+	g.compareWithTarget(m)
 }
 
+// revoke marks the surplus of m as being revoked, and releases the part of it that is no longer in owned. A remote
+// member has its rebalance timeout for the rest.
 func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 	var released []kafka.TopicPartition
-	still := toSet(owned)
+	stillOwned := toSet(owned)
 	for _, tp := range m.partitions(isSurplus) {
 		if h := m.held[tp]; !h.revoking {
-			h.revoking, m.untold = true, true
-			g.dirty = g.dirty || m.kind != kindLocal // a local member does not outlive the process
+			h.revoking = true
+			m.mustBeTold = true
+			if m.kind != kindLocal { // a local member does not outlive the process
+				g.markChanged(m)
+			}
 		}
-		if owned != nil && !still[tp] {
+		if owned != nil && !stillOwned[tp] {
 			released = append(released, tp)
 		}
 	}
+
 	if len(released) > 0 {
-		m.revocation.cancel() // what is left may have been asked for later
+		m.revokeTimer.cancel() // what is left may have been asked for later
 	}
 	g.release(m, released)
-	if m.surplus > 0 && m.kind != kindLocal && m.revocation.at.IsZero() {
-		m.revocation.set(m.rebalanceTimeout)
+	if m.surplus > 0 && m.kind != kindLocal && !m.revokeTimer.isSet() {
+		m.revokeTimer.set(m.rebalanceTimeout)
 	}
 }
 
+// onRebalanceTimeout removes a member of an incremental group that has not done its duty in time.
 func (g *group) onRebalanceTimeout(m *member, duty string) {
-	g.c.o.Logger.Info("removing consumer group member: it did not "+duty+" within the rebalance timeout",
+	g.options.Logger.Info("removing consumer group member: it did not "+duty+" within the rebalance timeout",
 		"group", g.name, "member", m.id)
 	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 }
@@ -164,13 +187,17 @@ func (g *group) canTake(m *member) bool {
 	return false
 }
 
+// hold makes m an owner of tp, unless it is one.
 func (g *group) hold(m *member, tp kafka.TopicPartition, h *holding) {
-	if m.held[tp] == nil {
-		m.held[tp] = h
-		g.owners[tp] = append(g.owners[tp], m)
-		if delete(g.orphans, tp); len(g.orphans) == 0 {
-			g.lendTimer.cancel()
-		}
+	if m.held[tp] != nil {
+		return
+	}
+	m.held[tp] = h
+	g.owners[tp] = append(g.owners[tp], m)
+
+	delete(g.orphans, tp)
+	if len(g.orphans) == 0 {
+		g.lendTimer.cancel()
 	}
 }
 
@@ -180,6 +207,9 @@ func (g *group) release(m *member, tps []kafka.TopicPartition) {
 		return
 	}
 	g.drop(m, tps)
+	if !g.mayBeBusy { // then there is no local member to notify
+		return
+	}
 	for _, next := range g.members {
 		if next.local != nil && g.canTake(next) {
 			g.notify(next)
@@ -187,20 +217,26 @@ func (g *group) release(m *member, tps []kafka.TopicPartition) {
 	}
 }
 
+// drop is release without the notifications.
 func (g *group) drop(m *member, tps []kafka.TopicPartition) {
 	for _, tp := range tps {
 		delete(m.held, tp)
-		if g.owners[tp] = slices.DeleteFunc(g.owners[tp], m.is); len(g.owners[tp]) == 0 {
+		g.owners[tp] = slices.DeleteFunc(g.owners[tp], m.is)
+		if len(g.owners[tp]) == 0 {
 			delete(g.owners, tp)
 		}
 	}
-	g.touch(m)
-	g.compare(m)
+	g.markChanged(m)
+	g.compareWithTarget(m)
 }
 
 // notify asks a local member for a heartbeat.
 func (g *group) notify(m *member) {
-	if l, surplus := m.local, m.surplus > 0; l != nil {
-		g.callbacks = append(g.callbacks, func() { l.Notify(surplus) })
+	if m.local == nil {
+		return
 	}
+	// The callback runs without the lock, so it must not read the member.
+	local := m.local
+	hasSurplus := m.surplus > 0
+	g.afterUnlock(func() { local.Notify(hasSurplus) })
 }

@@ -1,8 +1,8 @@
 package group
 
 import (
+	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -25,6 +25,7 @@ const (
 	Dead
 )
 
+// String returns Kafka's name for the state.
 func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}[s]
 }
@@ -33,47 +34,66 @@ func (s State) String() string {
 // goroutine waits for it.
 type chanMutex chan struct{}
 
-func (g chanMutex) Lock()   { g <- struct{}{} }
-func (g chanMutex) Unlock() { <-g }
+func (mu chanMutex) Lock()   { mu <- struct{}{} }
+func (mu chanMutex) Unlock() { <-mu }
+
+// lockUnlessDone is Lock, but waits only until ctx ends.
+func (mu chanMutex) lockUnlessDone(ctx context.Context) error {
+	select { // a free lock is taken even if ctx has ended
+	case mu <- struct{}{}:
+		return nil
+	default:
+	}
+	select {
+	case mu <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}
 
 // group is the in-memory state of one consumer group.
 type group struct {
-	c    *Coordinator
-	name string
+	registry *registry
+	options  *Options // the registry's
+	name     string
 
-	mu           chanMutex
-	callbacks    []func()             // run after mu is released
-	evicted      bool                 // removed from the coordinator's map
-	state        State                // Empty or Stable in an incremental group
-	protocolType string               // "" until the first member joins
-	protocol     string               // the assignor of this generation
-	generation   int32                // or the group epoch
-	members      []*member            // in order of arrival
-	ids          map[string]*member   // members by id
-	instances    map[string]*member   // static members by instance id
-	pending      map[string]*deadline // member ids that were issued and have not joined yet
-	dirty        bool                 // there is a change to save
-	emptySince   int64                // ms; 0: not empty
-	since        map[string]int64     // see HeartbeatResponse.Since; copy on write
-	incremental  bool                 // it follows KIP-848, or did before it became empty
+	mu            chanMutex            // guards all that follows, and the members
+	callbacks     []func()             // run after mu is released
+	evicted       bool                 // removed from the coordinator's map
+	state         State                // Empty or Stable in an incremental group
+	protocolType  string               // "" until the first member joins
+	protocol      string               // the assignor of this generation
+	generation    int32                // or the group epoch
+	members       []*member            // in order of arrival
+	membersByID   map[string]*member   // members by id
+	staticMembers map[string]*member   // static members by instance id
+	pendingIDs    map[string]*deadline // member ids that were issued and have not joined yet
+	dirty         bool                 // there is a change for which the whole group must be saved
+	emptySince    int64                // ms; 0: not empty
+	since         map[string]int64     // see HeartbeatResponse.Since; copy on write
+	incremental   bool                 // it follows KIP-848, or did before it became empty
+	amendments
 
 	// In an incremental group:
-	targetEpoch int32 // the group epoch that the members' targets are for
-	reserved    int32 // after a restart, new epochs are above this one
-	assigning   *assignorRun
-	owners      map[kafka.TopicPartition][]*member
-	topics      map[string]Topic // see lookUpTopics; replaced, never changed
-	changes     int64            // Topics.Changes when topics was read
+	targetEpoch   int32                              // the group epoch that the members' targets are for
+	reservedEpoch int32                              // after a restart, new epochs are above this one
+	assigning     *assignorRun                       // set while an application's assignor runs
+	owners        map[kafka.TopicPartition][]*member // only an application's assignor or an upgrade gives several
+	topics        map[string]Topic                   // see lookUpTopics; replaced, never changed
+	topicChanges  int64                              // Topics.Changes when topics was read
+	targetTime    time.Time                          // when the last target was set
+	targetTimer   deadline                           // runs while the target is postponed
 	lending
 
 	// In a classic group:
-	leader string
-	timer  deadline // bounds the current phase of a rebalance
+	leader     string   // member id
+	phaseTimer deadline // bounds the current phase of a rebalance
 	// inInitialDelay is set while the first rebalance waits for more members. The wait can grow by delayLeft.
 	inInitialDelay bool
 	initialDelay   time.Duration
 	delayLeft      time.Duration
-	arrived        bool // a member has joined since the timer was set
+	newArrival     bool // a member has joined since the timer was set
 }
 
 // kind says how a member talks to the coordinator.
@@ -87,12 +107,18 @@ const (
 
 // member is a member of a group.
 type member struct {
-	id, instance, client, host, rack string
-	kind                             kind
-	rebalanceTimeout                 time.Duration
-	sessionTimeout                   time.Duration
-	protocols                        []Protocol // only those of a classic member have metadata
-	session                          deadline   // off while local is set
+	id         string
+	instanceID string // of a static member; "" for a dynamic one
+	clientID   string
+	host       string
+	rack       string
+	kind       kind
+	protocols  []Protocol // its assignors, preferred first; only those of a classic member have metadata
+	joinedIn   int32      // see Coordinator.JoinedIn
+
+	rebalanceTimeout time.Duration
+	sessionTimeout   time.Duration
+	sessionTimer     deadline // off while local is set
 
 	// In an incremental group:
 	local *Local // set while a local member is not away
@@ -101,34 +127,54 @@ type member struct {
 	progress
 
 	// Of a classic member:
-	assignment []byte       // in a classic group
-	isNew      bool         // it has not been in a generation yet
-	synced     bool         // it has asked for the assignment of this generation
-	joining    func(Joined) // the callback of its waiting Join
-	syncing    func(Synced) // the callback of its waiting Sync
-	rejoin     deadline     // in an incremental group: for the Join or Sync that it owes
+	assignment  []byte       // in a classic group
+	isNew       bool         // it has not been in a generation yet
+	synced      bool         // it has asked for the assignment of this generation
+	waitingJoin func(Joined) // the callback of its waiting Join
+	waitingSync func(Synced) // the callback of its waiting Sync
+	rejoinTimer deadline     // in an incremental group: for the Join or Sync that it owes
 }
 
-func (m *member) is(x *member) bool { return m == x }
+func (m *member) is(other *member) bool { return m == other }
 
-func newGroup(c *Coordinator, name string) *group {
+// isStatic reports whether the member has an instance id, by which a later instance can take its place.
+func (m *member) isStatic() bool { return m.instanceID != "" }
+
+// matchesInstance reports whether a request with this instance id can be for m. A request need not carry one.
+func (m *member) matchesInstance(instanceID string) bool {
+	return instanceID == "" || instanceID == m.instanceID
+}
+
+func newGroup(r *registry, name string) *group {
 	g := &group{
-		c: c, name: name, mu: make(chanMutex, 1), pending: map[string]*deadline{},
-		owners: map[kafka.TopicPartition][]*member{}, ids: map[string]*member{}, instances: map[string]*member{},
+		registry:      r,
+		options:       &r.options,
+		name:          name,
+		mu:            make(chanMutex, 1),
+		membersByID:   map[string]*member{},
+		staticMembers: map[string]*member{},
+		pendingIDs:    map[string]*deadline{},
+		owners:        map[kafka.TopicPartition][]*member{},
 	}
-	g.timer.init(c.o.Wheel, g.locker(), g.onPhaseTimeout)
-	g.lendTimer.init(c.o.Wheel, g.locker(), g.lendOrphans)
+	g.initTimer(&g.phaseTimer, g.onPhaseTimeout)
+	g.initTimer(&g.lendTimer, g.lendOrphans)
+	g.initTimer(&g.targetTimer, g.onTargetDue)
 	return g
 }
 
-func (g *group) newMember(id, instance string) *member {
-	m := &member{id: id, instance: instance}
-	m.held, m.missing = map[kafka.TopicPartition]*holding{}, map[kafka.TopicPartition]time.Time{}
-	m.session.init(g.c.o.Wheel, g.locker(), func() { g.expire(m) })
-	m.revocation.init(g.c.o.Wheel, g.locker(), func() { g.onRebalanceTimeout(m, "give up partitions") })
-	m.rejoin.init(g.c.o.Wheel, g.locker(), func() { g.onRebalanceTimeout(m, "rejoin") })
+// newMember returns a classic member that is not in the group yet; see add.
+func (g *group) newMember(id, instanceID string) *member {
+	m := &member{id: id, instanceID: instanceID, joinedIn: g.options.LeaderEpoch()}
+	m.held = map[kafka.TopicPartition]*holding{}
+	m.missing = map[kafka.TopicPartition]time.Time{}
+	g.initTimer(&m.sessionTimer, func() { g.expire(m) })
+	g.initTimer(&m.revokeTimer, func() { g.onRebalanceTimeout(m, "give up partitions") })
+	g.initTimer(&m.rejoinTimer, func() { g.onRebalanceTimeout(m, "rejoin") })
 	return m
 }
+
+// afterUnlock queues a callback, which may then call the coordinator.
+func (g *group) afterUnlock(fn func()) { g.callbacks = append(g.callbacks, fn) }
 
 // unlock releases the lock, then runs the queued callbacks.
 func (g *group) unlock() {
@@ -140,36 +186,54 @@ func (g *group) unlock() {
 	}
 }
 
-// locker returns the group's lock as a sync.Locker, for timers.
-func (g *group) locker() sync.Locker { return groupLocker{g} }
+// initTimer makes fn run at the deadline, with the group locked.
+func (g *group) initTimer(d *deadline, fn func()) { d.init(g.options.Wheel, groupLocker{g}, fn) }
 
-type groupLocker struct{ g *group }
+// groupLocker is the group's lock as a sync.Locker. Its Unlock runs the queued callbacks.
+type groupLocker struct{ group *group }
 
-func (l groupLocker) Lock()   { l.g.mu.Lock() }
-func (l groupLocker) Unlock() { l.g.unlock() }
+func (l groupLocker) Lock()   { l.group.mu.Lock() }
+func (l groupLocker) Unlock() { l.group.unlock() }
 
-func (g *group) byID(id string) *member             { return g.ids[id] }
-func (g *group) byInstance(instance string) *member { return g.instances[instance] }
+// byID returns the member with this id, or nil.
+func (g *group) byID(id string) *member { return g.membersByID[id] }
 
+// byInstance returns the static member with this instance id, or nil.
+func (g *group) byInstance(instanceID string) *member { return g.staticMembers[instanceID] }
+
+// anyMember reports whether at least one member matches.
+func (g *group) anyMember(match func(*member) bool) bool {
+	return slices.ContainsFunc(g.members, match)
+}
+
+// runsIncrementally reports whether the group follows KIP-848 now. In an empty group, the next member decides.
+func (g *group) runsIncrementally() bool { return g.incremental && len(g.members) > 0 }
+
+// add lists a member. The caller starts the rebalance.
 func (g *group) add(m *member) {
-	g.members, g.ids[m.id] = append(g.members, m), m
-	if m.instance != "" {
-		g.instances[m.instance] = m
+	g.members = append(g.members, m)
+	g.membersByID[m.id] = m
+	if m.isStatic() {
+		g.staticMembers[m.instanceID] = m
 	}
 }
 
-// remove removes a member. Its waiting calls get err.
+// remove removes a member, and starts no rebalance. Its waiting calls get err.
 func (g *group) remove(m *member, err error) {
-	m.session.cancel()
-	m.rejoin.cancel()
-	g.answerJoin(m, Joined{Err: err, MemberID: m.id, Generation: -1})
+	m.sessionTimer.cancel()
+	m.rejoinTimer.cancel()
+	g.failJoin(m, err)
 	g.answerSync(m, Synced{Err: err})
-	g.members = slices.DeleteFunc(g.members, m.is)
-	delete(g.ids, m.id)
-	delete(g.instances, m.instance)
+
+	if i := slices.Index(g.members, m); i >= 0 {
+		g.members = slices.Delete(g.members, i, i+1)
+	}
+	delete(g.membersByID, m.id)
+	delete(g.staticMembers, m.instanceID)
 	if g.leader == m.id {
 		g.leader = ""
 	}
+
 	if g.incremental {
 		m.target = nil
 		g.drop(m, m.partitions(isHeld))
@@ -178,24 +242,31 @@ func (g *group) remove(m *member, err error) {
 	}
 }
 
-func (g *group) answerJoin(m *member, j Joined) {
-	if done := m.joining; done != nil {
-		m.joining = nil
-		g.callbacks = append(g.callbacks, func() { done(j) })
+// answerJoin answers the member's waiting Join, if it has one.
+func (g *group) answerJoin(m *member, answer Joined) {
+	if done := m.waitingJoin; done != nil {
+		m.waitingJoin = nil
+		g.afterUnlock(func() { done(answer) })
 	}
 }
 
-func (g *group) answerSync(m *member, s Synced) {
-	if done := m.syncing; done != nil {
-		m.syncing = nil
-		g.callbacks = append(g.callbacks, func() { done(s) })
+// failJoin answers the member's waiting Join with an error, if it has one.
+func (g *group) failJoin(m *member, err error) {
+	g.answerJoin(m, Joined{Err: err, MemberID: m.id, Generation: -1})
+}
+
+// answerSync answers the member's waiting Sync, if it has one.
+func (g *group) answerSync(m *member, answer Synced) {
+	if done := m.waitingSync; done != nil {
+		m.waitingSync = nil
+		g.afterUnlock(func() { done(answer) })
 	}
 }
 
 // renewSession restarts a member's session timeout, unless it is local or waits in Join or Sync.
 func (g *group) renewSession(m *member) {
-	if m.local == nil && m.joining == nil && m.syncing == nil {
-		m.session.set(m.sessionTimeout)
+	if m.local == nil && m.waitingJoin == nil && m.waitingSync == nil {
+		m.sessionTimer.set(m.sessionTimeout)
 	}
 }
 
@@ -204,11 +275,12 @@ func (g *group) expire(m *member) {
 	if g.byID(m.id) != m {
 		return
 	}
-	if m.syncing != nil || m.joining != nil && !m.isNew {
+	// A member that waits for the group sends no heartbeats. Only the wait for a first generation has a limit.
+	if m.waitingSync != nil || (m.waitingJoin != nil && !m.isNew) {
 		return
 	}
-	g.c.o.Logger.Info("removing consumer group member: session timed out", "group", g.name, "member", m.id, "instance",
-		m.instance)
+	g.options.Logger.Info("removing consumer group member: session timed out",
+		"group", g.name, "member", m.id, "instance", m.instanceID)
 	g.removeAndRebalance(m, kafka.ErrUnknownMember)
 }
 
@@ -225,9 +297,11 @@ func (g *group) onMemberRemoved() {
 		g.becomeEmpty()
 	case g.incremental:
 		g.outdateTarget()
-		_ = g.updateTarget(nil)
-		// Without transient members, give up the reserved epochs. A restart then changes nothing.
-		g.dirty = g.dirty || !slices.ContainsFunc(g.members, (*member).isTransient)
+		_ = g.updateTarget(nil) // without a caller there is no error
+		// Once the last transient member has gone, give up the reserved epochs. A restart then changes nothing.
+		if g.savedHeader.transient && !g.anyMember((*member).isTransient) {
+			g.dirty = true
+		}
 		g.trySave()
 	case g.state == PreparingRebalance:
 		g.tryCompleteJoin()
@@ -242,25 +316,34 @@ func (g *group) becomeEmpty() {
 	g.evictIfEmpty()
 }
 
+// setEmpty is becomeEmpty without the eviction. As in Kafka, the empty group has a generation of its own.
 func (g *group) setEmpty() {
-	g.state, g.protocol, g.leader, g.since, g.loans, g.orphans = Empty, "", "", nil, nil, nil
+	g.state = Empty
+	g.protocol = ""
+	g.leader = ""
+	g.since = nil
+	g.loans = nil
+	g.orphans = nil
 	g.generation++
-	g.emptySince = g.c.o.Now()
+	g.emptySince = g.options.Now()
 	g.dirty = true
-	g.timer.cancel()
+
+	g.phaseTimer.cancel()
 	g.lendTimer.cancel()
+	g.targetTimer.cancel()
 }
 
 // selectProtocol returns the protocol that most members of a classic group prefer among those that all support.
 func (g *group) selectProtocol() string { return g.voteAmong(func(*member) bool { return true }) }
 
-// compatible reports whether the protocol type matches and all classic members but except support one of ps.
-func (g *group) compatible(protocolType string, ps []Protocol, except *member) bool {
+// compatible reports whether a classic member may join: the protocol type matches, and one of its protocols is supported
+// by all classic members other than except.
+func (g *group) compatible(protocolType string, protocols []Protocol, except *member) bool {
 	if len(g.members) > 0 && g.protocolType != protocolType {
 		return false
 	}
-	for _, p := range ps {
-		if g.supported(p.Name, func(m *member) bool { return m != except && m.kind == kindClassic }) {
+	for _, p := range protocols {
+		if g.allSupport(p.Name, func(m *member) bool { return m != except && m.kind == kindClassic }) {
 			return true
 		}
 	}
@@ -278,11 +361,11 @@ func (m *member) protocol(name string) *Protocol {
 }
 
 // maxRebalanceTimeout is how long a phase of a rebalance may take.
-func (g *group) maxRebalanceTimeout() (d time.Duration) {
+func (g *group) maxRebalanceTimeout() (longest time.Duration) {
 	for _, m := range g.members {
-		d = max(d, m.rebalanceTimeout)
+		longest = max(longest, m.rebalanceTimeout)
 	}
-	return d
+	return longest
 }
 
 // close fails all waiting calls and stops the timers.
@@ -290,11 +373,12 @@ func (g *group) close() {
 	for len(g.members) > 0 {
 		g.remove(g.members[0], kafka.ErrClosed)
 	}
-	for id := range g.pending {
+	for id := range g.pendingIDs {
 		g.forgetPending(id)
 	}
 	g.lendTimer.cancel()
-	g.timer.cancel()
+	g.targetTimer.cancel()
+	g.phaseTimer.cancel()
 	g.evicted = true
 	g.state = Dead
 }

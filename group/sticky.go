@@ -35,14 +35,15 @@ func (sticky) Assign(members []Member, partitions map[string]int32) map[string][
 	if len(members) == 0 {
 		return emptyAssignment(members)
 	}
+
 	b := newBalancer(members, partitions)
 	b.keepOwned()
-	if classes := b.classes(); classes != nil {
+	if classes := b.classes(); classes != nil { // each topic is read by one class alone
 		for _, c := range classes {
 			b.trim(c)
 		}
 		b.assignRest()
-	} else {
+	} else { // subscriptions overlap
 		b.assignRest()
 		b.level()
 		if len(members) <= maxOptimized {
@@ -62,13 +63,15 @@ func (sticky) decodeUserData(m *Member) {
 	if len(m.Owned) > 0 || len(m.UserData) == 0 {
 		return
 	}
-	r := reader{b: m.UserData}
-	owned, generation := r.partitions(), int32(-1)
-	if len(r.b) >= 4 {
+	r := reader{rest: m.UserData}
+	owned := r.partitions()
+	generation := int32(-1) // the first version of the user data has none
+	if len(r.rest) >= 4 {
 		generation = r.int32()
 	}
-	if !r.bad { // malformed user data claims nothing
-		m.Owned, m.Generation = owned, generation
+	if !r.malformed { // malformed user data claims nothing
+		m.Owned = owned
+		m.Generation = generation
 	}
 }
 
@@ -83,7 +86,8 @@ func (cooperativeSticky) encodeUserData(_ []kafka.TopicPartition, generation int
 }
 
 func (cooperativeSticky) decodeUserData(m *Member) {
-	if r := (reader{b: m.UserData}); m.Generation < 0 && len(r.b) == 4 {
+	if m.Generation < 0 && len(m.UserData) == 4 {
+		r := reader{rest: m.UserData}
 		m.Generation = r.int32()
 	}
 }
@@ -94,37 +98,42 @@ func (cooperativeSticky) Assign(members []Member, partitions map[string]int32) m
 
 // balancer builds a sticky assignment. It refers to members and topics by index.
 type balancer struct {
-	topics    []string
-	count     []int32          // partitions of each topic
-	subs      [][]int          // subscribers of each topic
-	owned     [][]partitionRef // by member: the partitions that it claims
-	prevOwner [][]int          // by topic and partition; -1: none
-	assigned  [][]partitionRef // by member: the assignment so far
-	taken     [][]bool         // by topic and partition
+	topics          []string         // those that exist and have subscribers, sorted
+	partitionCounts []int32          // partitions of each topic
+	subscribers     [][]int          // subscribers of each topic
+	owned           [][]partitionRef // by member: the partitions that it claims
+	prevOwner       [][]int          // by topic and partition; -1: none
+	assigned        [][]partitionRef // by member: the assignment so far
+	taken           [][]bool         // by topic and partition
 }
 
 // partitionRef is a topic index and a partition.
 type partitionRef struct{ topic, partition int }
 
 func newBalancer(members []Member, partitions map[string]int32) *balancer {
-	b := &balancer{assigned: make([][]partitionRef, len(members)), owned: make([][]partitionRef, len(members))}
-	subs := subscribers(members, partitions)
-	number := map[string]int{}
-	for _, t := range sortedTopics(subs) {
-		number[t] = len(b.topics)
-		b.topics = append(b.topics, t)
-		b.count = append(b.count, partitions[t])
-		b.subs = append(b.subs, subs[t])
-		home := make([]int, partitions[t])
-		for i := range home {
-			home[i] = -1
-		}
-		b.prevOwner = append(b.prevOwner, home)
-		b.taken = append(b.taken, make([]bool, partitions[t]))
+	b := &balancer{
+		assigned: make([][]partitionRef, len(members)),
+		owned:    make([][]partitionRef, len(members)),
 	}
+
+	byTopic := subscribers(members, partitions)
+	topicIndex := map[string]int{}
+	for _, topic := range sortedTopics(byTopic) {
+		topicIndex[topic] = len(b.topics)
+		b.topics = append(b.topics, topic)
+		b.partitionCounts = append(b.partitionCounts, partitions[topic])
+		b.subscribers = append(b.subscribers, byTopic[topic])
+		owners := make([]int, partitions[topic])
+		for i := range owners {
+			owners[i] = -1
+		}
+		b.prevOwner = append(b.prevOwner, owners)
+		b.taken = append(b.taken, make([]bool, partitions[topic]))
+	}
+
 	for i, m := range members {
 		for _, tp := range m.Owned {
-			p := partitionRef{number[tp.Topic], int(tp.Partition)}
+			p := partitionRef{topicIndex[tp.Topic], int(tp.Partition)}
 			b.owned[i] = append(b.owned[i], p)
 			b.prevOwner[p.topic][p.partition] = i
 		}
@@ -140,15 +149,15 @@ func compareRefs(a, b partitionRef) int {
 // class is a set of members with the same topics.
 type class struct {
 	members    []int
-	partitions int
+	partitions int // of all its topics
 }
 
 // classes groups the members by their topics. It returns nil if two classes would share a topic. Otherwise trim and
 // assignRest alone are optimal.
 func (b *balancer) classes() (all []*class) {
-	of := make([]*class, len(b.assigned)) // by member
-	for t, members := range b.subs {
-		c := of[members[0]]
+	classOf := make([]*class, len(b.assigned)) // by member
+	for topic, members := range b.subscribers {
+		c := classOf[members[0]]
 		if c == nil {
 			c = &class{members: members}
 			all = append(all, c)
@@ -157,18 +166,19 @@ func (b *balancer) classes() (all []*class) {
 			return nil
 		}
 		for _, m := range members {
-			if of[m] != nil && of[m] != c {
+			if classOf[m] != nil && classOf[m] != c {
 				return nil
 			}
-			of[m] = c
+			classOf[m] = c
 		}
-		c.partitions += int(b.count[t])
+		c.partitions += int(b.partitionCounts[topic])
 	}
 	return all
 }
 
+// total returns the number of partitions to assign.
 func (b *balancer) total() (n int) {
-	for _, c := range b.count {
+	for _, c := range b.partitionCounts {
 		n += int(c)
 	}
 	return n
@@ -176,9 +186,9 @@ func (b *balancer) total() (n int) {
 
 // keepOwned gives each member the partitions that it owns.
 func (b *balancer) keepOwned() {
-	for i, ps := range b.owned {
-		b.assigned[i] = slices.Clone(ps)
-		for _, p := range ps {
+	for i, owned := range b.owned {
+		b.assigned[i] = slices.Clone(owned)
+		for _, p := range owned {
 			b.taken[p.topic][p.partition] = true
 		}
 	}
@@ -187,12 +197,13 @@ func (b *balancer) keepOwned() {
 // trim cuts each member of a class down to an equal share. If the split is uneven, the first members that are above the
 // share keep one partition more.
 func (b *balancer) trim(c *class) {
-	each, more := c.partitions/len(c.members), c.partitions%len(c.members)
+	share := c.partitions / len(c.members)
+	extra := c.partitions % len(c.members)
 	for _, i := range c.members {
-		quota := each
-		if more > 0 && len(b.assigned[i]) > each {
+		quota := share
+		if extra > 0 && len(b.assigned[i]) > share {
 			quota++
-			more--
+			extra--
 		}
 		for len(b.assigned[i]) > quota {
 			last := b.assigned[i][len(b.assigned[i])-1]
@@ -204,12 +215,12 @@ func (b *balancer) trim(c *class) {
 
 // assignRest gives each unassigned partition to the least loaded subscriber.
 func (b *balancer) assignRest() {
-	for t := range b.topics {
-		for p, taken := range b.taken[t] {
+	for topic := range b.topics {
+		for partition, taken := range b.taken[topic] {
 			if !taken {
-				m := b.leastLoaded(t)
-				b.assigned[m] = append(b.assigned[m], partitionRef{t, p})
-				b.taken[t][p] = true
+				m := b.leastLoaded(topic)
+				b.assigned[m] = append(b.assigned[m], partitionRef{topic, partition})
+				b.taken[topic][partition] = true
 			}
 		}
 	}
@@ -217,19 +228,19 @@ func (b *balancer) assignRest() {
 
 // leastLoaded returns the subscriber of a topic with the fewest partitions.
 func (b *balancer) leastLoaded(topic int) int {
-	return slices.MinFunc(b.subs[topic], func(x, y int) int { return len(b.assigned[x]) - len(b.assigned[y]) })
+	return slices.MinFunc(b.subscribers[topic], func(x, y int) int { return len(b.assigned[x]) - len(b.assigned[y]) })
 }
 
 // level moves partitions directly to subscribers that have at least two fewer, until no such move is left.
 func (b *balancer) level() {
 	for moved := true; moved; {
 		moved = false
-		for a := range b.assigned {
-			for i := len(b.assigned[a]) - 1; i >= 0; i-- {
-				p := b.assigned[a][i]
+		for from := range b.assigned {
+			for i := len(b.assigned[from]) - 1; i >= 0; i-- {
+				p := b.assigned[from][i]
 				to := b.leastLoaded(p.topic)
-				if len(b.assigned[to])+1 < len(b.assigned[a]) {
-					b.assigned[a] = slices.Delete(b.assigned[a], i, i+1)
+				if len(b.assigned[to])+1 < len(b.assigned[from]) {
+					b.assigned[from] = slices.Delete(b.assigned[from], i, i+1)
 					b.assigned[to] = append(b.assigned[to], p)
 					moved = true
 				}
@@ -238,11 +249,12 @@ func (b *balancer) level() {
 	}
 }
 
+// assignment translates the result from indexes to member ids and topic names.
 func (b *balancer) assignment(members []Member) map[string][]kafka.TopicPartition {
 	out := emptyAssignment(members)
-	for i, ps := range b.assigned {
-		slices.SortFunc(ps, compareRefs)
-		for _, p := range ps {
+	for i, assigned := range b.assigned {
+		slices.SortFunc(assigned, compareRefs)
+		for _, p := range assigned {
 			out[members[i].ID] = append(out[members[i].ID], kafka.TopicPartition{
 				Topic: b.topics[p.topic], Partition: int32(p.partition),
 			})

@@ -18,10 +18,11 @@ func (b *balancer) optimize() {
 		if cycle == nil {
 			return
 		}
+
 		for i, from := range cycle {
 			to := cycle[(i+1)%len(cycle)]
 			if from != g.outside() && to != g.outside() {
-				b.move(from, to, g.edges[from][to].p)
+				b.move(from, to, g.edges[from][to].partition)
 			}
 		}
 	}
@@ -35,9 +36,9 @@ func (b *balancer) move(from, to int, p partitionRef) {
 
 // edge is the cheapest way to move a partition from one member to another.
 type edge struct {
-	exists bool
-	cost   int64
-	p      partitionRef
+	exists    bool
+	cost      int64
+	partition partitionRef
 }
 
 // graph has the members as nodes, and the outside as the last one.
@@ -45,22 +46,26 @@ type graph struct{ edges [][]edge }
 
 func (g *graph) outside() int { return len(g.edges) - 1 }
 
+// graph builds the graph that optimize describes, for the assignment so far.
 func (b *balancer) graph() *graph {
-	n := len(b.assigned)
-	g := &graph{edges: make([][]edge, n+1)}
+	outside := len(b.assigned)
+	g := &graph{edges: make([][]edge, outside+1)}
 	for i := range g.edges {
-		g.edges[i] = make([]edge, n+1)
+		g.edges[i] = make([]edge, outside+1)
 	}
+
 	loadWeight := int64(b.total() + 1) // one unit of the sum of squares outweighs all moves
-	for from, ps := range b.assigned {
-		load := int64(len(ps))
+	for from, assigned := range b.assigned {
+		// The square of a load changes by 1-2*load if it falls by one, and by 1+2*load if it rises.
+		load := int64(len(assigned))
 		if load > 0 {
-			g.edges[n][from] = edge{exists: true, cost: loadWeight * (1 - 2*load)}
+			g.edges[outside][from] = edge{exists: true, cost: loadWeight * (1 - 2*load)}
 		}
-		g.edges[from][n] = edge{exists: true, cost: loadWeight * (1 + 2*load)}
-		for _, p := range ps {
+		g.edges[from][outside] = edge{exists: true, cost: loadWeight * (1 + 2*load)}
+
+		for _, p := range assigned {
 			owner := b.prevOwner[p.topic][p.partition]
-			for _, to := range b.subs[p.topic] {
+			for _, to := range b.subscribers[p.topic] {
 				if to == from {
 					continue
 				}
@@ -72,7 +77,7 @@ func (b *balancer) graph() *graph {
 					cost = -1
 				}
 				if e := &g.edges[from][to]; !e.exists || cost < e.cost {
-					*e = edge{true, cost, p}
+					*e = edge{exists: true, cost: cost, partition: p}
 				}
 			}
 		}
@@ -84,10 +89,12 @@ func (b *balancer) graph() *graph {
 // after each round, since any cycle among them is negative.
 func (g *graph) negativeCycle() []int {
 	n := len(g.edges)
-	dist, prev := make([]int64, n), make([]int, n)
+	dist := make([]int64, n)
+	prev := make([]int, n) // the node before, on the shortest path so far; -1: none
 	for i := range prev {
 		prev[i] = -1
 	}
+
 	for changed := true; changed; {
 		changed = false
 		for from := range n {
@@ -115,9 +122,10 @@ func findCycle(prev []int) []int {
 			seen[at] = start + 1
 			at = prev[at]
 		}
-		if at < 0 || seen[at] != start+1 {
+		if at < 0 || seen[at] != start+1 { // the walk has ended, or has run into an earlier one
 			continue
 		}
+
 		cycle := []int{at}
 		for next := prev[at]; next != at; next = prev[next] {
 			cycle = append(cycle, next)

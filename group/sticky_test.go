@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // noOwner marks a partition that no member claims, or that several do.
@@ -221,7 +221,7 @@ func TestOracle(t *testing.T) {
 			}
 		}
 	})
-	if testkit.SeedOr(0) == 0 && *assignments > 100 && (tried < 20 || uniform < 20) {
+	if kit.SeedOr(0) == 0 && assignments() > 100 && (tried < 20 || uniform < 20) {
 		t.Errorf("only %d of all tried, %d uniform", tried, uniform)
 	}
 }

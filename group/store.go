@@ -8,6 +8,9 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
+// This file keeps groups over a restart. It stores every member that can outlive the process: remote members, classic
+// ones, and static local ones, which come back under their instance id.
+
 // epochReserve is how many epochs one write sets aside, so that transient members come and go without the disk. A
 // crash skips those that are left.
 const epochReserve = 256
@@ -15,16 +18,29 @@ const epochReserve = 256
 // lastEpoch is where a stored group starts over, because clients take a negative epoch for a leave.
 const lastEpoch = math.MaxInt32 - 1<<20
 
-// isTransient reports whether the member ends with this process. Such a member is not stored.
-func (m *member) isTransient() bool { return m.kind == kindLocal && m.instance == "" }
+// isTransient reports whether the member ends with this process: it is local and not static. Such a member is not stored.
+func (m *member) isTransient() bool { return m.kind == kindLocal && !m.isStatic() }
 
-// touch notes that a member has changed.
-func (g *group) touch(m *member) { g.dirty = g.dirty || !m.isTransient() }
+// markChanged notes for the next save that a member has changed, or is about to go.
+func (g *group) markChanged(m *member) {
+	switch {
+	case m.isTransient(): // the store does not know it
+	case g.amendable:
+		g.changedIDs[m.id] = struct{}{}
+	default:
+		g.dirty = true
+	}
+}
 
-// saveIfDue saves an incremental group if a stored member has changed, or if a restart could repeat its epoch.
+// saveIfDue saves a group if a stored member has changed, or if a restart could repeat its epoch.
 func (g *group) saveIfDue() error {
-	if !g.dirty && g.generation <= g.reserved {
+	switch {
+	case g.dirty || g.generation > g.reservedEpoch:
+		return g.save(true)
+	case len(g.changedIDs) == 0:
 		return nil
+	case g.canAmend():
+		return g.amend()
 	}
 	return g.save(true)
 }
@@ -32,59 +48,103 @@ func (g *group) saveIfDue() error {
 // trySave is saveIfDue for changes that no response reveals yet. The next heartbeat tries again.
 func (g *group) trySave() {
 	if err := g.saveIfDue(); err != nil {
-		g.c.o.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
+		g.options.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
 	}
 }
 
-// save writes the group to the store, durably if sync is set.
-func (g *group) save(sync bool) error {
-	r := meta.Group{
-		Type: g.protocolType, Protocol: g.protocol, Generation: g.generation, Leader: g.leader, EmptySince: g.emptySince,
-		Incremental: g.incremental,
+// header is what the store keeps of a group beside its members.
+type header struct {
+	protocol, leader string
+	generation       int32
+	incremental      bool
+	transient        bool // it has transient members
+	unsettled        bool // see meta.Group
+}
+
+// header returns the header that a save would write now.
+func (g *group) header() header {
+	h := header{protocol: g.protocol, leader: g.leader, generation: g.generation, incremental: g.incremental}
+	if !g.incremental {
+		return h
 	}
+
+	moving := g.needsTarget() || len(g.loans) > 0
 	for _, m := range g.members {
 		if m.isTransient() {
-			r.Reserved = g.generation + epochReserve
-			continue
+			h.transient = true
+		} else if !h.unsettled {
+			h.unsettled = moving || !m.atTarget()
 		}
-		r.Members = append(r.Members, g.storedMember(m))
-		r.Unsettled = r.Unsettled || g.incremental && (!m.atTarget() || g.needsTarget() || len(g.loans) > 0)
 	}
-	b := g.c.o.Store.NewBatch()
-	if err := b.SetGroup(g.name, r); err != nil {
+	return h
+}
+
+// save writes the whole group to the store, durably if sync is set.
+func (g *group) save(sync bool) error {
+	head := g.header()
+	stored := meta.Group{
+		Type: g.protocolType, Protocol: head.protocol, Generation: head.generation, Leader: head.leader,
+		EmptySince: g.emptySince, Incremental: head.incremental, Unsettled: head.unsettled,
+	}
+	if head.transient {
+		stored.Reserved = g.generation + epochReserve
+	}
+	for _, m := range g.members {
+		if !m.isTransient() {
+			stored.Members = append(stored.Members, g.storedMember(m))
+		}
+	}
+	stored.Amendable = len(stored.Members) > 0 && g.isLarge()
+
+	batch := g.options.Store.NewBatch()
+	if g.amendable && !stored.Amendable {
+		batch.DropAmendments(g.name)
+	}
+	if err := batch.SetGroup(g.name, stored); err != nil {
 		return err
 	}
-	if err := b.Commit(sync); err != nil {
+	if err := batch.Commit(sync); err != nil {
+		g.savedHeader.generation = -1 // the outcome may be unknown, so there is nothing to amend
 		return err
 	}
-	g.dirty, g.reserved = false, max(r.Generation, r.Reserved)
+
+	g.dirty = false
+	g.reservedEpoch = max(stored.Generation, stored.Reserved)
+	g.amendments = newAmendments(head, stored.Amendable)
 	return nil
 }
 
+// storedMember returns what the store keeps of m. loadMember is its inverse.
 func (g *group) storedMember(m *member) meta.GroupMember {
-	w := meta.GroupMember{
-		ID: m.id, InstanceID: m.instance, ClientID: m.client, Host: m.host, Local: m.kind == kindLocal,
+	stored := meta.GroupMember{
+		ID: m.id, InstanceID: m.instanceID, ClientID: m.clientID, Host: m.host, Local: m.kind == kindLocal,
 		RebalanceTimeout: m.rebalanceTimeout.Milliseconds(), SessionTimeout: m.sessionTimeout.Milliseconds(),
-		Metadata: g.metadata(m, m.named), Assignment: m.assignment,
+		Metadata: g.metadata(m, m.namedTopics), Assignment: m.assignment, Incarnation: m.joinedIn,
 	}
 	if !g.incremental {
-		return w
+		return stored
 	}
-	w.Classic, w.Away, w.Epoch, w.Seen, w.Regexp = m.kind == kindClassic, m.away, m.epoch, m.seen, m.regexp()
-	w.Assignment = AppendAssignment(nil, m.usable())
+
+	stored.Classic = m.kind == kindClassic
+	stored.Away = m.away
+	stored.Epoch = m.epoch
+	stored.Seen = m.seenEpoch
+	stored.Regexp = m.regexp()
+	stored.Assignment = AppendAssignment(nil, m.usable())
 	if tps := m.partitions(isRevoking); len(tps) > 0 {
-		w.Revoking = AppendAssignment(nil, tps)
+		stored.Revoking = AppendAssignment(nil, tps)
 	}
 	for _, p := range m.protocols {
-		w.Protocols = append(w.Protocols, []byte(p.Name))
+		stored.Protocols = append(stored.Protocols, []byte(p.Name))
 	}
-	return w
+	return stored
 }
 
 // metadata returns what a classic member has joined with. For another member it encodes a subscription to topics.
 func (g *group) metadata(m *member, topics []string) []byte {
 	if m.kind != kindClassic {
-		return (&Subscription{Topics: topics, Generation: -1, Rack: m.rack}).Append(nil)
+		subscription := Subscription{Topics: topics, Generation: -1, Rack: m.rack}
+		return subscription.Append(nil)
 	}
 	if p := m.protocol(g.protocol); p != nil && !g.incremental {
 		return p.Metadata
@@ -92,76 +152,105 @@ func (g *group) metadata(m *member, topics []string) []byte {
 	return m.protocols[0].Metadata
 }
 
-// load initializes the group from its stored record. Members have their session timeout to come back. Local members of
-// earlier releases used the classic protocol; their groups become incremental.
-func (g *group) load(r meta.Group) {
-	g.protocolType, g.protocol, g.leader, g.emptySince = r.Type, r.Protocol, r.Leader, r.EmptySince
-	g.generation, g.incremental = max(r.Generation, r.Reserved), r.Incremental
+// load initializes the group from its stored record. Members have their session timeout to come back. Until then a
+// static local member is away, and keeps its partitions. Local members of earlier releases used the classic protocol;
+// their groups become incremental.
+func (g *group) load(stored meta.Group) {
+	g.protocolType = stored.Type
+	g.protocol = stored.Protocol
+	g.leader = stored.Leader
+	g.emptySince = stored.EmptySince
+	g.incremental = stored.Incremental
+	g.generation = max(stored.Generation, stored.Reserved)
 	if g.generation < 0 || g.generation > lastEpoch {
 		g.generation = 0
 	}
-	g.reserved = g.generation
-	shrunk := r.Reserved > 0
-	revoking := map[*member][]byte{}
-	for _, w := range r.Members {
-		m := g.loadMember(&r, w)
-		if m.isTransient() || m.id == "" || g.byID(m.id) != nil || g.byInstance(m.instance) != nil {
-			shrunk = true
-		} else {
-			g.add(m)
-			g.state, revoking[m] = Stable, w.Revoking
-			g.incremental = g.incremental || w.Local
-			g.renewSession(m)
+	g.reservedEpoch = g.generation
+	g.amendments = newAmendments(header{generation: -1}, stored.Amendable) // the first save is of the whole group
+
+	lostMembers := stored.Reserved > 0 // it had transient members, which were not stored
+	revoking := map[*member][]byte{}   // encoded as an assignment
+	for _, storedMember := range stored.Members {
+		m := g.loadMember(&stored, storedMember)
+		duplicate := g.byID(m.id) != nil || g.byInstance(m.instanceID) != nil
+		if m.isTransient() || m.id == "" || duplicate {
+			lostMembers = true
+			continue
 		}
+		g.add(m)
+		g.state = Stable
+		revoking[m] = storedMember.Revoking
+		if storedMember.Local {
+			g.incremental = true
+		}
+		g.renewSession(m)
 	}
+
 	switch {
-	case g.incremental && len(g.members) > 0:
+	case g.runsIncrementally():
 		g.adoptAssignments(func(m *member) []kafka.TopicPartition {
-			if !r.Incremental {
+			if !stored.Incremental {
 				return g.unassignedClaims(m)
 			}
 			tps, _ := ParseAssignment(revoking[m])
 			return tps
 		})
-		if shrunk || r.Unsettled {
+		if lostMembers || stored.Unsettled {
 			g.outdateTarget()
 		}
-	case shrunk && len(g.members) == 0:
+	case lostMembers && len(g.members) == 0:
 		g.setEmpty()
-	case shrunk:
+	case lostMembers:
 		g.prepareRebalance()
 	}
 }
 
-func (g *group) loadMember(r *meta.Group, w meta.GroupMember) *member {
-	m := g.newMember(w.ID, w.InstanceID)
-	m.client, m.host, m.assignment, m.synced, m.away = w.ClientID, w.Host, w.Assignment, true, w.Local
-	m.rebalanceTimeout = time.Duration(w.RebalanceTimeout) * time.Millisecond
-	m.sessionTimeout = time.Duration(w.SessionTimeout) * time.Millisecond
-	m.epoch, m.seen = r.Generation, r.Generation
-	if r.Incremental {
-		m.epoch, m.seen, m.untold = w.Epoch, w.Seen, true // its last response may be lost
+// loadMember rebuilds a member from its stored record. It does not add it to the group.
+func (g *group) loadMember(storedGroup *meta.Group, stored meta.GroupMember) *member {
+	m := g.newMember(stored.ID, stored.InstanceID)
+	m.clientID = stored.ClientID
+	m.host = stored.Host
+	m.assignment = stored.Assignment
+	m.synced = true
+	m.away = stored.Local // a static local member has closed with its process, and may come back
+	m.rebalanceTimeout = time.Duration(stored.RebalanceTimeout) * time.Millisecond
+	m.sessionTimeout = time.Duration(stored.SessionTimeout) * time.Millisecond
+	m.joinedIn = stored.Incarnation
+
+	m.epoch = storedGroup.Generation
+	m.seenEpoch = storedGroup.Generation
+	if storedGroup.Incremental {
+		m.epoch = stored.Epoch
+		m.seenEpoch = stored.Seen
+		m.mustBeTold = true // its last response may be lost
 	}
-	m.epoch = min(m.epoch, g.generation)
-	m.seen = min(m.seen, m.epoch)
-	if w.Local {
+	m.epoch = min(m.epoch, g.generation) // the group may have started over; see lastEpoch
+	m.seenEpoch = min(m.seenEpoch, m.epoch)
+
+	if stored.Local {
 		m.kind = kindLocal
-	} else if r.Incremental && !w.Classic {
-		m.kind, m.away = kindRemote, w.Away
+	} else if storedGroup.Incremental && !stored.Classic {
+		m.kind = kindRemote
+		m.away = stored.Away
 	}
-	for _, name := range w.Protocols {
-		m.protocols = append(m.protocols, Protocol{string(name), w.Metadata})
+
+	for _, name := range stored.Protocols {
+		m.protocols = append(m.protocols, Protocol{Name: string(name), Metadata: stored.Metadata})
 	}
 	if len(m.protocols) == 0 && m.kind != kindRemote {
-		m.protocols = []Protocol{{r.Protocol, w.Metadata}}
+		m.protocols = []Protocol{{Name: storedGroup.Protocol, Metadata: stored.Metadata}}
 	}
+
 	// What does not parse subscribes to nothing, until the member joins again.
-	s, _ := ParseSubscription(w.Metadata)
-	m.pattern, _ = compilePattern(w.Regexp)
-	m.named, m.rack = sortedSet(s.Topics), s.Rack
+	subscription, _ := ParseSubscription(stored.Metadata)
+	m.pattern, _ = compilePattern(stored.Regexp)
+	m.namedTopics = sortedSet(subscription.Topics)
+	m.rack = subscription.Rack
+
+	// The time of the subscription is not stored, so it counts from now.
 	since := map[string]int64{}
-	for _, t := range m.named {
-		since[t] = g.c.o.Topics.Changes()
+	for _, topic := range m.namedTopics {
+		since[topic] = g.options.Topics.Changes()
 	}
 	g.mergeSince(since)
 	return m
@@ -169,17 +258,18 @@ func (g *group) loadMember(r *meta.Group, w meta.GroupMember) *member {
 
 // evictIfEmpty saves an empty group without pending members and drops it from memory.
 func (g *group) evictIfEmpty() {
-	if g.evicted || g.state != Empty || len(g.members) > 0 || len(g.pending) > 0 {
+	if g.evicted || g.state != Empty || len(g.members) > 0 || len(g.pendingIDs) > 0 {
 		return
 	}
 	if g.dirty {
 		// Sync before evicting. If a store failure lost this write, the group would be read back with members that are
 		// gone. Startup needs no sync: the next start would remove the same members and reach the same generation.
-		if err := g.save(!g.c.opening.Load()); err != nil {
-			// it stays in memory, so that no generation is used twice
-			g.c.o.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
+		sync := !g.registry.opening.Load()
+		if err := g.save(sync); err != nil {
+			// The group stays in memory, so that no generation is used twice.
+			g.options.Logger.Warn("cannot save consumer group state", "group", g.name, "error", err)
 			return
 		}
 	}
-	g.c.evict(g)
+	g.registry.evict(g)
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Epochs rise across a power cut, on both sides of the end of a reserve (E2).
@@ -17,7 +17,7 @@ func TestEpochsRiseAcrossCuts(t *testing.T) {
 			for range epochs {
 				r := p.request()
 				r.Rebalance = true
-				if p.epoch = testkit.Must(b.c.ConsumerHeartbeat(r))(b).Epoch; p.epoch <= last {
+				if p.epoch = kit.Must(b.c.ConsumerHeartbeat(r))(b).Epoch; p.epoch <= last {
 					b.Fatalf("epoch %d after %d", p.epoch, last)
 				}
 				last = p.epoch
@@ -35,11 +35,11 @@ func TestOldRecordWithAStaticLocalMember(t *testing.T) {
 		b.storeAsLocal(&actor{r: JoinRequest{MemberID: s.id}})
 		b.restart(power)
 		b.wantErr(c.poll(), nil)
-		testkit.Eq(b, "incremental", b.describe().Incremental, true)
+		kit.Eq(b, "incremental", b.describe().Incremental, true)
 		next := b.peer("s", local).static()
 		b.wantErr(next.poll(), nil)
-		testkit.Eq(b, "partitions", next.assigned, s.assigned)
-		testkit.Eq(b, "epoch", next.epoch, s.epoch)
+		kit.Eq(b, "partitions", next.assigned, s.assigned)
+		kit.Eq(b, "epoch", next.epoch, s.epoch)
 		b.wantErr(c.poll(), nil)
 		b.wantErr(b.fence(c.identity(), c.reads...), nil)
 	})
@@ -65,7 +65,7 @@ func TestDamagedRecord(t *testing.T) {
 				r, c := b.peer("r", remote), b.peer("c", eager)
 				b.pollAll(r, c)
 				g, _, err := b.store.Group(groupName)
-				testkit.Check(b, err)
+				kit.Check(b, err)
 				damage(&g, &g.Members[0], &g.Members[1])
 				b.put(g)
 				b.restart(inOrder)
@@ -79,7 +79,7 @@ func TestDamagedRecord(t *testing.T) {
 				b.wantReads(map[*peer]int{r: 3, c: 3})
 				b.wantErr(r.poll(), nil)
 				b.wantErr(b.fence(r.identity(), r.reads...), nil)
-				testkit.Eq(b, "members", len(b.describe().Members), 2)
+				kit.Eq(b, "members", len(b.describe().Members), 2)
 			})
 		})
 	}

@@ -27,8 +27,8 @@ const subscriptionVersion = 3
 // NewSubscription returns the subscription of a member that uses assignor a.
 func NewSubscription(a Assignor, topics []string, owned []kafka.TopicPartition, generation int32) Subscription {
 	s := Subscription{Topics: topics, Owned: owned, Generation: generation}
-	if u, ok := a.(userDataCodec); ok {
-		s.UserData = u.encodeUserData(owned, generation)
+	if codec, ok := a.(userDataCodec); ok {
+		s.UserData = codec.encodeUserData(owned, generation)
 	}
 	return s
 }
@@ -44,21 +44,23 @@ func (s *Subscription) Append(dst []byte) []byte {
 	dst = appendPartitions(dst, s.Owned)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(s.Generation))
 	if s.Rack == "" {
-		return binary.BigEndian.AppendUint16(dst, 0xffff)
+		return binary.BigEndian.AppendUint16(dst, 0xffff) // null
 	}
 	return appendString(dst, s.Rack)
 }
 
 // ParseSubscription reads a subscription of any version. The error matches kafka.ErrInconsistentProtocol.
 func ParseSubscription(b []byte) (s Subscription, err error) {
-	r := reader{b: b}
+	r := reader{rest: b}
 	version := r.int16()
-	for range r.count(2) {
+	for range r.count(2) { // a name takes at least the 2 bytes of its length
 		s.Topics = append(s.Topics, r.string())
 	}
 	s.UserData = r.bytes()
 	s.Generation = -1
-	if version > 1 || version == 1 && len(r.b) > 0 { // kafka-go writes version 1 with the fields of version 0
+
+	// kafka-go writes version 1 with the fields of version 0.
+	if version > 1 || (version == 1 && len(r.rest) > 0) {
 		s.Owned = r.partitions()
 	}
 	if version >= 2 {
@@ -67,6 +69,7 @@ func ParseSubscription(b []byte) (s Subscription, err error) {
 	if version >= 3 {
 		s.Rack = r.string()
 	}
+
 	if err := r.err("subscription"); err != nil {
 		return Subscription{}, err
 	}
@@ -75,9 +78,9 @@ func ParseSubscription(b []byte) (s Subscription, err error) {
 
 // AppendAssignment appends a member's assignment in Kafka's encoding (ConsumerProtocolAssignment).
 func AppendAssignment(dst []byte, tps []kafka.TopicPartition) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, 0)
+	dst = binary.BigEndian.AppendUint16(dst, 0) // version
 	dst = appendPartitions(dst, tps)
-	return appendBytes(dst, nil)
+	return appendBytes(dst, nil) // user data
 }
 
 // ParseAssignment reads an assignment of any version. Empty input is an empty assignment. The error matches
@@ -86,10 +89,10 @@ func ParseAssignment(b []byte) ([]kafka.TopicPartition, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
-	r := reader{b: b}
-	r.int16()
+	r := reader{rest: b}
+	r.int16() // version
 	tps := r.partitions()
-	r.bytes()
+	r.bytes() // user data
 	if err := r.err("assignment"); err != nil {
 		return nil, err
 	}
@@ -101,6 +104,7 @@ func appendString(dst []byte, s string) []byte {
 	return append(dst, s...)
 }
 
+// appendBytes appends b with its length; nil is null.
 func appendBytes(dst, b []byte) []byte {
 	if b == nil {
 		return binary.BigEndian.AppendUint32(dst, 0xffffffff)
@@ -111,17 +115,18 @@ func appendBytes(dst, b []byte) []byte {
 
 // appendPartitions appends partitions by topic, in order.
 func appendPartitions(dst []byte, tps []kafka.TopicPartition) []byte {
-	by := map[string][]int32{}
+	byTopic := map[string][]int32{}
 	for _, tp := range tps {
-		by[tp.Topic] = append(by[tp.Topic], tp.Partition)
+		byTopic[tp.Topic] = append(byTopic[tp.Topic], tp.Partition)
 	}
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(by)))
-	for _, topic := range sortedTopics(by) {
+
+	dst = binary.BigEndian.AppendUint32(dst, uint32(len(byTopic)))
+	for _, topic := range sortedTopics(byTopic) {
 		dst = appendString(dst, topic)
-		ps := by[topic]
-		slices.Sort(ps)
-		dst = binary.BigEndian.AppendUint32(dst, uint32(len(ps)))
-		for _, p := range ps {
+		partitions := byTopic[topic]
+		slices.Sort(partitions)
+		dst = binary.BigEndian.AppendUint32(dst, uint32(len(partitions)))
+		for _, p := range partitions {
 			dst = binary.BigEndian.AppendUint32(dst, uint32(p))
 		}
 	}
@@ -130,24 +135,26 @@ func appendPartitions(dst []byte, tps []kafka.TopicPartition) []byte {
 
 // reader decodes Kafka's primitive types. After the first error it returns zero values.
 type reader struct {
-	b   []byte
-	bad bool
+	rest      []byte // what has not been read yet
+	malformed bool
 }
 
+// err returns an error if a read has failed. what names the message.
 func (r *reader) err(what string) error {
-	if r.bad {
+	if r.malformed {
 		return fmt.Errorf("%w: malformed consumer %s", kafka.ErrInconsistentProtocol, what)
 	}
 	return nil
 }
 
+// next returns the next n bytes, which alias the input, or nil if there are not that many.
 func (r *reader) next(n int) []byte {
-	if r.bad || n < 0 || n > len(r.b) {
-		r.bad = true
+	if r.malformed || n < 0 || n > len(r.rest) {
+		r.malformed = true
 		return nil
 	}
-	b := r.b[:n:n]
-	r.b = r.b[n:]
+	b := r.rest[:n:n]
+	r.rest = r.rest[n:]
 	return b
 }
 
@@ -171,8 +178,8 @@ func (r *reader) count(minSize int) int {
 	if n < 0 {
 		return 0
 	}
-	if n > len(r.b)/minSize {
-		r.bad = true
+	if n > len(r.rest)/minSize {
+		r.malformed = true
 		return 0
 	}
 	return n
@@ -187,6 +194,7 @@ func (r *reader) string() string {
 	return string(r.next(int(n)))
 }
 
+// bytes reads a byte string, which aliases the input; null is nil.
 func (r *reader) bytes() []byte {
 	n := r.int32()
 	if n < 0 {
@@ -195,8 +203,9 @@ func (r *reader) bytes() []byte {
 	return r.next(int(n))
 }
 
+// partitions reads what appendPartitions writes.
 func (r *reader) partitions() (tps []kafka.TopicPartition) {
-	for range r.count(6) {
+	for range r.count(6) { // a topic takes at least the length of its name and the number of its partitions
 		topic := r.string()
 		for range r.count(4) {
 			tps = append(tps, kafka.TopicPartition{Topic: topic, Partition: r.int32()})

@@ -26,46 +26,53 @@ type Synced struct {
 //
 // Errors: kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrInconsistentProtocol, ErrRebalance (join
 // again), ErrMetaFailed (join again), ErrClosed.
-func (c *Coordinator) Sync(r SyncRequest, done func(Synced)) {
-	g, m, err := c.lockMember(r.Identity)
+func (c *Coordinator) Sync(req SyncRequest, done func(Synced)) {
+	g, m, err := c.lockMember(req.Identity)
 	if err != nil {
 		done(Synced{Err: err})
 		return
 	}
 	defer g.unlock()
-	answer := func(s Synced) { g.callbacks = append(g.callbacks, func() { done(s) }) }
+
+	answer := func(s Synced) { g.afterUnlock(func() { done(s) }) }
 	if g.incremental {
-		answer(g.syncMixed(m, &r))
+		answer(g.syncMixed(m, &req))
 		return
 	}
-	if err := g.checkProtocol(&r); err != nil {
+	if err := g.checkProtocol(&req); err != nil {
 		answer(Synced{Err: err})
 		return
 	}
+
 	switch g.state {
 	case PreparingRebalance:
 		answer(Synced{Err: kafka.ErrRebalance})
 	case Stable:
-		m.syncing, m.synced = done, true
+		m.waitingSync = done
+		m.synced = true
 		g.giveAssignment(m)
 		g.stopTimerIfSynced()
 		g.renewSession(m)
 	case CompletingRebalance:
 		g.answerSync(m, Synced{Err: kafka.ErrRebalance}) // an earlier Sync, which this one replaces
-		m.syncing, m.synced = done, true
-		m.session.cancel()
+		m.waitingSync = done
+		m.synced = true
+		m.sessionTimer.cancel()
 		if m.id == g.leader {
-			g.storeAssignment(r.Assignments)
+			g.storeAssignment(req.Assignments)
 		}
 	default:
 		answer(Synced{Err: kafka.ErrUnknownMember})
 	}
 }
 
-func (g *group) checkProtocol(r *SyncRequest) error {
-	if r.ProtocolType != "" && r.ProtocolType != g.protocolType || r.Protocol != "" && r.Protocol != g.protocol {
+// checkProtocol compares the protocol type and the protocol of a Sync, where it has them, with the group's.
+func (g *group) checkProtocol(req *SyncRequest) error {
+	wrongType := req.ProtocolType != "" && req.ProtocolType != g.protocolType
+	wrongProtocol := req.Protocol != "" && req.Protocol != g.protocol
+	if wrongType || wrongProtocol {
 		return fmt.Errorf("%w: %q %q, the group has %q %q",
-			kafka.ErrInconsistentProtocol, r.ProtocolType, r.Protocol, g.protocolType, g.protocol)
+			kafka.ErrInconsistentProtocol, req.ProtocolType, req.Protocol, g.protocolType, g.protocol)
 	}
 	return nil
 }
@@ -82,9 +89,10 @@ func (g *group) storeAssignment(assignments map[string][]byte) {
 		g.prepareRebalance()
 		return
 	}
+
 	g.state = Stable
 	for _, m := range g.members {
-		if m.syncing != nil {
+		if m.waitingSync != nil {
 			g.giveAssignment(m)
 			g.renewSession(m)
 		}
@@ -99,23 +107,23 @@ func (g *group) giveAssignment(m *member) {
 
 // stopTimerIfSynced stops the timer of a stable group once every member has its assignment.
 func (g *group) stopTimerIfSynced() {
-	if !slices.ContainsFunc(g.members, func(m *member) bool { return !m.synced }) {
-		g.timer.cancel()
+	if !g.anyMember(func(m *member) bool { return !m.synced }) {
+		g.phaseTimer.cancel()
 	}
 }
 
 // dropUnsynced removes the members that joined the generation but did not sync. It rebalances if it removed any, or if
 // the leader's assignment is missing.
 func (g *group) dropUnsynced() {
-	n := len(g.members)
+	before := len(g.members)
 	for _, m := range slices.Clone(g.members) {
 		if !m.synced {
-			g.c.o.Logger.Info("removing consumer group member: it did not sync within the rebalance timeout", "group", g.name,
-				"member", m.id)
+			g.options.Logger.Info("removing consumer group member: it did not sync within the rebalance timeout",
+				"group", g.name, "member", m.id)
 			g.remove(m, kafka.ErrUnknownMember)
 		}
 	}
-	if len(g.members) < n || g.state == CompletingRebalance {
+	if len(g.members) < before || g.state == CompletingRebalance {
 		g.prepareRebalance()
 	}
 }
@@ -130,6 +138,7 @@ func (c *Coordinator) Heartbeat(id Identity) error {
 		return err
 	}
 	defer g.unlock()
+
 	g.renewSession(m)
 	if g.incremental {
 		return g.heartbeatMixed(m)

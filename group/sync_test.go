@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A scene is a group in some state: a leader, a dynamic follower and a static one.
@@ -27,7 +27,7 @@ var scenes = []struct {
 	{Empty, func(s *scene) {
 		s.stable(s.leader, s.remote, s.static)
 		for _, a := range []*actor{s.leader, s.remote, s.static} {
-			testkit.Check(s, a.leave())
+			kit.Check(s, a.leave())
 		}
 	}},
 	{PreparingRebalance, func(s *scene) {
@@ -108,6 +108,7 @@ var allUnknown = []*kafka.Error{
 // A stale generation, an unknown member or a fenced instance cannot heartbeat, sync or commit in any state. A refused
 // request changes nothing (E2).
 func TestWhichMembersAreAnswered(t *testing.T) {
+	kit.Slow(t)
 	for _, verb := range []struct {
 		name string
 		ask  func(s *scene, id Identity) error // kafka.ErrTimeout: no answer yet
@@ -212,10 +213,10 @@ func TestFenceOfRemoteTransactions(t *testing.T) {
 			onScene(t, state, func(s *scene) {
 				ran := 0
 				fence := func(id Identity) error { return s.c.FenceRemoteTxn(id, nil, func() error { ran++; return nil }) }
-				testkit.Check(s, fence(Identity{Group: groupName, Generation: -1}))
+				kit.Check(s, fence(Identity{Group: groupName, Generation: -1}))
 				want := 1
 				if state == CompletingRebalance || state == Stable {
-					testkit.Check(s, fence(s.of(s.remote)))
+					kit.Check(s, fence(s.of(s.remote)))
 					want++
 					old := s.of(s.remote)
 					old.Generation--
@@ -286,12 +287,12 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 			joins = append(joins, x.join())
 		}
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
-		testkit.Check(b, a.sync().answer().Err)
+		kit.Check(b, a.sync().answer().Err)
 		b.wantState(Stable, a, f, n, m)
 		b.wantErr(b.fence(before), illegal)
-		testkit.Check(b, a.sync().answer().Err)
+		kit.Check(b, a.sync().answer().Err)
 		b.wantErr(a.fence(), nil)
 	})
 }
@@ -304,17 +305,17 @@ func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 		before := slow.identity()
 		joins := []*call[Joined]{n.join(), slow.join(), lead.join()}
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
-		testkit.Check(b, lead.sync().answer().Err)
-		testkit.Check(b, n.sync().answer().Err)
+		kit.Check(b, lead.sync().answer().Err)
+		kit.Check(b, n.sync().answer().Err)
 		b.wantErr(n.fence(), nil)
 		b.wantErr(b.fence(before), illegal)
 		// And the one after it begins, without slow having asked for its assignment.
 		joins = []*call[Joined]{lead.join(), n.join(), slow.join()}
 		b.wantErr(b.fence(before), illegal)
 		for _, j := range joins {
-			testkit.Check(b, j.answer().Err)
+			kit.Check(b, j.answer().Err)
 		}
 		b.wantState(CompletingRebalance, lead, slow, n)
 		b.wantErr(b.fence(before), illegal)
@@ -353,7 +354,7 @@ func TestNothingHappensWhileFenceRuns(t *testing.T) {
 					}
 					return nil
 				})
-				testkit.Check(s, err)
+				kit.Check(s, err)
 				<-entered
 				synctest.Wait()
 			})

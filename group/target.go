@@ -4,44 +4,57 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// outdateTarget starts a new group epoch, unless the current one has no target and none is being computed.
+// outdateTarget asks for a new target, by starting a new group epoch. If the current epoch has no target yet it will do,
+// unless an assignor is already at work on the state before the change.
 func (g *group) outdateTarget() {
 	if !g.needsTarget() || g.assigning != nil {
 		g.generation++
 	}
 }
 
+// needsTarget reports whether the members' targets are those of an earlier group epoch.
 func (g *group) needsTarget() bool { return g.targetEpoch != g.generation }
 
 // updateTarget computes the target of the group epoch if it is missing. An application's assignor may block or call the
 // engine, so it runs without the lock, and only in the request of a member, the caller. The others go on with the old
 // target meanwhile. Without a caller there is no error.
 func (g *group) updateTarget(caller *member) error {
-	for g.refreshTopics(); g.needsTarget() && g.assigning == nil; g.refreshTopics() {
-		a := g.selectAssignor(caller)
-		switch {
-		case a == nil:
+	if g.postponeTarget() {
+		return nil
+	}
+
+	for {
+		g.refreshTopics()
+		if !g.needsTarget() || g.assigning != nil {
 			return nil
-		case onlyBalances(a):
-			g.setTarget(a, g.balanceAroundBusy(a))
-		case isBuiltin(a):
-			g.setTarget(a, a.Assign(g.assignorInput(a.Name())))
+		}
+
+		assignor := g.selectAssignor(caller)
+		switch {
+		case assignor == nil: // all members are away
+			return nil
+		case onlyBalances(assignor):
+			g.setTarget(assignor, g.balanceAroundBusy(assignor))
+		case isBuiltin(assignor):
+			members, counts := g.assignorInput(assignor.Name())
+			g.setTarget(assignor, assignor.Assign(members, counts))
 		case caller == nil:
-			g.notifyAll()
+			g.notifyAll() // the next heartbeat runs the application's assignor
 			return nil
 		default:
-			if ok, err := g.assignUnlocked(a, caller); !ok {
+			if ok, err := g.assignUnlocked(assignor, caller); !ok {
 				return err
 			}
 		}
 	}
-	return nil
 }
 
+// notifyAll asks all local members for a heartbeat.
 func (g *group) notifyAll() {
 	for _, m := range g.members {
 		g.notify(m)
@@ -55,56 +68,69 @@ type assignorRun struct {
 }
 
 // assignUnlocked runs an application's assignor. The result counts only if the group has not changed meanwhile. The
-// request fails if a later one of the caller has overtaken it, because what it reports is out of date.
-func (g *group) assignUnlocked(a Assignor, caller *member) (ok bool, err error) {
-	id, epoch, steps := Identity{MemberID: caller.id, InstanceID: caller.instance}, g.generation, caller.steps
-	target, err := g.runAssignor(a, &assignorRun{caller, g.assignorOwner(caller)})
+// request fails if a later one of the caller has overtaken it, because what it reports is out of date. ok says that the
+// caller may go on to compute targets.
+func (g *group) assignUnlocked(assignor Assignor, caller *member) (ok bool, err error) {
+	id := Identity{MemberID: caller.id, InstanceID: caller.instanceID}
+	epoch := g.generation
+	requests := caller.requests
+
+	run := &assignorRun{caller: caller, owner: g.assignorOwner(caller)}
+	target, err := g.runAssignor(assignor, run)
 	if target != nil && g.generation == epoch {
-		g.setTarget(a, target)
+		g.setTarget(assignor, target)
 	}
-	switch m, gone := g.identify(id); {
+
+	// The lock was released, so anything may have happened to the caller.
+	m, gone := g.identify(id)
+	switch {
 	case g.state == Dead:
 		return false, kafka.ErrClosed
 	case gone != nil:
 		return false, gone
 	case m != caller || m.away:
 		return false, unknownMember(id.MemberID)
-	case m.steps != steps || !g.incremental:
+	case m.requests != requests || !g.incremental:
 		g.notifyAll() // the target may still be missing
 		if m.kind == kindClassic {
 			return false, kafka.ErrRebalance
 		}
 		return false, fmt.Errorf("%w: the member has sent a later request", kafka.ErrFencedEpoch)
-	case err != nil && m.kind != kindLocal:
-		g.c.o.Logger.Warn("cannot assign partitions", "group", g.name, "error", err)
+	case err != nil && m.kind != kindLocal: // the assignor is not this member's, so its request does not fail
+		g.options.Logger.Warn("cannot assign partitions", "group", g.name, "error", err)
 		return false, nil
 	}
 	return err == nil, err
 }
 
 // runAssignor calls Assign without the lock. The target is nil after a panic, or if the run was abandoned.
-func (g *group) runAssignor(a Assignor, run *assignorRun) (target map[string][]kafka.TopicPartition, err error) {
-	members, counts := g.assignorInput(a.Name())
+func (g *group) runAssignor(assignor Assignor, run *assignorRun) (target map[string][]kafka.TopicPartition, err error) {
+	members, counts := g.assignorInput(assignor.Name())
 	g.assigning = run
 	g.unlock()
+
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("%w: assignor %s panicked: %v", kafka.ErrInconsistentProtocol, kafka.Printable(a.Name()), v)
+			err = fmt.Errorf("%w: assignor %s panicked: %v",
+				kafka.ErrInconsistentProtocol, kafka.Printable(assignor.Name()), v)
 		}
+
 		g.mu.Lock()
 		switch {
-		case g.assigning != run:
+		case g.assigning != run: // abandoned
 			target = nil
-		case target == nil:
+		case target == nil: // Assign did not return
 			g.abandonAssignor(run.caller)
 		default:
 			g.assigning = nil
 		}
 	}()
-	return maps.Collect(maps.All(a.Assign(members, counts))), nil // never nil
+	result := assignor.Assign(members, counts)
+	return maps.Collect(maps.All(result)), nil // a copy, which is not nil even if result is
 }
 
-// abandonAssignor lets other members compute the target if m's request or m's assignor is still at it.
+// abandonAssignor gives up the running call of an assignor if m's request made it or the assignor is m's. Another member
+// then computes the target.
 func (g *group) abandonAssignor(m *member) {
 	if run := g.assigning; run != nil && (run.caller == m || run.owner == m) {
 		g.assigning = nil
@@ -117,20 +143,21 @@ func (g *group) abandonAssignor(m *member) {
 func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 	members := make([]Member, len(g.members))
 	for i, m := range g.members {
-		x := Member{ID: m.id, InstanceID: m.instance, Topics: slices.Clone(m.topics), Generation: -1}
-		x.Owned = slices.DeleteFunc(m.usable(), func(tp kafka.TopicPartition) bool {
-			return !m.subscribes(tp.Topic) || !g.exists(tp) || len(g.owners[tp]) > 1
+		input := Member{ID: m.id, InstanceID: m.instanceID, Topics: slices.Clone(m.topics), Generation: -1}
+		input.Owned = slices.DeleteFunc(m.usable(), func(tp kafka.TopicPartition) bool {
+			return !m.subscribes(tp.Topic) || !g.partitionExists(tp) || len(g.owners[tp]) > 1
 		})
 		if m.epoch != JoinEpoch {
-			x.Generation = m.epoch
+			input.Generation = m.epoch
 		}
 		if p := m.protocol(assignor); p != nil && m.kind == kindClassic {
-			s, _ := ParseSubscription(p.Metadata) // if it is malformed, there is no user data
-			x.UserData = slices.Clone(s.UserData)
+			subscription, _ := ParseSubscription(p.Metadata) // if it is malformed, there is no user data
+			input.UserData = slices.Clone(subscription.UserData)
 		}
-		members[i] = x
+		members[i] = input
 	}
 	sortMembers(members)
+
 	counts := map[string]int32{}
 	for _, m := range g.members {
 		for _, name := range m.topics {
@@ -143,25 +170,34 @@ func (g *group) assignorInput(assignor string) ([]Member, map[string]int32) {
 }
 
 // setTarget installs an assignor's result, without members and partitions that do not exist.
-func (g *group) setTarget(a Assignor, target map[string][]kafka.TopicPartition) {
-	g.protocol = a.Name()
+func (g *group) setTarget(assignor Assignor, target map[string][]kafka.TopicPartition) {
+	g.protocol = assignor.Name()
+	g.targetTime = time.Now()
+
+	// The members' epochs change, and the group's may have been saved before, so an amendment is not enough.
+	if g.amendable {
+		g.dirty = true
+	}
 	for _, m := range g.members {
-		tps := slices.DeleteFunc(slices.Clone(target[m.id]), func(tp kafka.TopicPartition) bool { return !g.exists(tp) })
+		tps := slices.DeleteFunc(slices.Clone(target[m.id]), func(tp kafka.TopicPartition) bool {
+			return !g.partitionExists(tp)
+		})
 		slices.SortFunc(tps, kafka.TopicPartition.Compare)
 		m.target = slices.Compact(tps)
 	}
-	g.planLoans(a)
+
+	g.planLoans(assignor)
 	g.announceTarget()
 }
 
 // checkAssignors refuses a local member that has no assignor in common with the other local members.
-func (g *group) checkAssignors(l *Local, except *member) error {
-	if l == nil {
+func (g *group) checkAssignors(local *Local, except *member) error {
+	if local == nil {
 		return nil
 	}
 	var names []string
-	for _, a := range l.Assignors {
-		if g.supported(a.Name(), func(m *member) bool { return m.local != nil && m != except }) {
+	for _, a := range local.Assignors {
+		if g.allSupport(a.Name(), func(m *member) bool { return m.local != nil && m != except }) {
 			return nil
 		}
 		names = append(names, kafka.Printable(a.Name()))
@@ -172,24 +208,30 @@ func (g *group) checkAssignors(l *Local, except *member) error {
 // selectAssignor returns the assignor that most members prefer, or nil if all members are away. Local members must all
 // support it, and if possible the others do too. It is the caller's own value if the caller has one.
 func (g *group) selectAssignor(caller *member) Assignor {
-	if !slices.ContainsFunc(g.members, func(m *member) bool { return !m.away }) {
+	if !g.anyMember(func(m *member) bool { return !m.away }) {
 		return nil
 	}
+
 	owner := g.assignorOwner(caller)
-	if owner == nil { // as in Kafka, classic members have no vote
+	if owner == nil {
+		// Without a local member only built-in assignors are at hand. As in Kafka, classic members have no vote.
 		name := g.vote(func(m *member, name string) bool { return m.kind != kindClassic && builtins[name] != nil })
 		if name == "" {
 			return Uniform()
 		}
 		return builtins[name]
 	}
+
 	name := g.voteAmong(func(m *member) bool { return len(m.protocols) > 0 })
 	if name == "" {
 		name = g.voteAmong(isLocal)
 	}
-	return owner.local.Assignors[slices.IndexFunc(owner.protocols, func(p Protocol) bool { return p.Name == name })]
+	// The protocols of a local member are its assignors, in the same order.
+	i := slices.IndexFunc(owner.protocols, func(p Protocol) bool { return p.Name == name })
+	return owner.local.Assignors[i]
 }
 
+// isLocal reports whether m runs in this process now. A static member that is away has kindLocal, but is not local.
 func isLocal(m *member) bool { return m.local != nil }
 
 // assignorOwner returns the local member whose assignors a request uses, or nil if there is none.
@@ -205,16 +247,17 @@ func (g *group) assignorOwner(caller *member) *member {
 
 // voteAmong is vote for the protocols that all matching members support.
 func (g *group) voteAmong(match func(*member) bool) string {
-	supported := map[string]bool{}
+	supported := map[string]bool{} // remembers allSupport, which reads all members
 	return g.vote(func(_ *member, name string) bool {
 		if _, ok := supported[name]; !ok {
-			supported[name] = g.supported(name, match)
+			supported[name] = g.allSupport(name, match)
 		}
 		return supported[name]
 	})
 }
 
-// vote returns the protocol that is the first valid one of most members, or "". The oldest member breaks a tie.
+// vote returns the protocol with the most votes, or "". Each member votes for the first of its protocols that is valid.
+// The oldest member breaks a tie.
 func (g *group) vote(valid func(m *member, name string) bool) (best string) {
 	votes := map[string]int{}
 	for _, m := range g.members {
@@ -222,6 +265,7 @@ func (g *group) vote(valid func(m *member, name string) bool) (best string) {
 			votes[m.protocols[i].Name]++
 		}
 	}
+
 	for _, m := range g.members {
 		for _, p := range m.protocols {
 			if votes[p.Name] > votes[best] {
@@ -232,7 +276,7 @@ func (g *group) vote(valid func(m *member, name string) bool) (best string) {
 	return best
 }
 
-// supported reports whether all matching members support a protocol.
-func (g *group) supported(name string, match func(*member) bool) bool {
-	return !slices.ContainsFunc(g.members, func(m *member) bool { return match(m) && m.protocol(name) == nil })
+// allSupport reports whether all matching members support a protocol.
+func (g *group) allSupport(name string, match func(*member) bool) bool {
+	return !g.anyMember(func(m *member) bool { return match(m) && m.protocol(name) == nil })
 }

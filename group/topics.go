@@ -15,7 +15,9 @@ import (
 type Topics interface {
 	// Changes is a counter that rises after topics or partitions were created or deleted.
 	Changes() int64
+	// Topic returns a topic, if it exists.
 	Topic(name string) (t Topic, ok bool)
+	// Names returns the names of all topics, in a slice that the caller may change.
 	Names() []string
 }
 
@@ -27,35 +29,38 @@ type Topic struct {
 
 // interest is what a member of an incremental group subscribes to.
 type interest struct {
-	named   []string       // sorted
-	pattern *regexp.Regexp // of a remote member; a local one resolves its own
-	topics  []string       // named and matching ones, sorted
+	namedTopics []string       // sorted
+	pattern     *regexp.Regexp // of a remote member; a local one resolves its own
+	topics      []string       // named and matching ones, sorted
 }
 
-func (s *interest) subscribes(topic string) bool {
-	_, ok := slices.BinarySearch(s.topics, topic)
+func (in *interest) subscribes(topic string) bool {
+	_, ok := slices.BinarySearch(in.topics, topic)
 	return ok
 }
 
-func (s *interest) regexp() string {
-	if s.pattern == nil {
+// regexp returns the source of the pattern, or "".
+func (in *interest) regexp() string {
+	if in.pattern == nil {
 		return ""
 	}
-	return s.pattern.String()
+	return in.pattern.String()
 }
 
-// resolve updates s.topics and reports whether it has changed.
-func (s *interest) resolve(all Topics) (changed bool) {
-	old := s.topics
-	s.topics = s.named
-	if s.pattern != nil {
-		matching := slices.DeleteFunc(all.Names(), func(name string) bool { return s.pattern.FindString(name) != name })
-		s.topics = sortedSet(append(matching, s.named...))
+// resolve matches the pattern against the topics that exist. It updates in.topics and reports whether they have changed.
+func (in *interest) resolve(catalog Topics) (changed bool) {
+	old := in.topics
+	in.topics = in.namedTopics
+	if in.pattern != nil {
+		matching := slices.DeleteFunc(catalog.Names(), func(name string) bool {
+			return in.pattern.FindString(name) != name
+		})
+		in.topics = sortedSet(append(matching, in.namedTopics...))
 	}
-	return !slices.Equal(old, s.topics)
+	return !slices.Equal(old, in.topics)
 }
 
-// compilePattern returns nil for "".
+// compilePattern compiles a subscription's regular expression. It returns nil for "".
 func compilePattern(expr string) (*regexp.Regexp, error) {
 	if expr == "" {
 		return nil, nil
@@ -68,17 +73,36 @@ func compilePattern(expr string) (*regexp.Regexp, error) {
 	return re, nil
 }
 
+// sortedSet returns a sorted copy of names without duplicates.
 func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
 // onSubscribed starts a new group epoch if the topics of m or the group's assignor have changed.
 func (g *group) onSubscribed(m *member) {
-	g.touch(m)
-	if m.resolve(g.c.o.Topics) || !g.needsTarget() && m.kind != kindClassic && g.selectAssignor(m).Name() != g.protocol {
+	g.markChanged(m)
+	topicsChanged := m.resolve(g.options.Topics)
+	if topicsChanged || g.changesAssignor(m) {
 		g.outdateTarget()
 	}
 }
 
-func (g *group) exists(tp kafka.TopicPartition) bool {
+// changesAssignor reports whether the group prefers another assignor, now that m has voted.
+func (g *group) changesAssignor(m *member) bool {
+	if g.needsTarget() || m.kind == kindClassic {
+		return false
+	}
+
+	preferred := Uniform().Name()
+	if len(m.protocols) > 0 {
+		preferred = m.protocols[0].Name
+	}
+	if g.isLarge() && preferred == g.protocol { // not worth a count of all votes
+		return false
+	}
+	return g.selectAssignor(m).Name() != g.protocol
+}
+
+// partitionExists reports whether tp existed when the group last looked its topics up.
+func (g *group) partitionExists(tp kafka.TopicPartition) bool {
 	return tp.Partition >= 0 && tp.Partition < g.topics[tp.Topic].Partitions
 }
 
@@ -89,10 +113,11 @@ func (g *group) lookUpTopics() map[string]Topic {
 		if _, ok := topics[name]; ok {
 			return
 		}
-		if t, ok := g.c.o.Topics.Topic(name); ok {
+		if t, ok := g.options.Topics.Topic(name); ok {
 			topics[name] = t
 		}
 	}
+
 	for _, m := range g.members {
 		for _, name := range m.topics {
 			add(name)
@@ -107,23 +132,28 @@ func (g *group) lookUpTopics() map[string]Topic {
 // refreshTopics starts a new group epoch if the members' topics have changed. The partitions of a deleted topic are
 // lost at once, even if there is a new topic of that name.
 func (g *group) refreshTopics() {
-	changes := g.c.o.Topics.Changes() // read before the topics, so that a concurrent change is seen next time
-	if changes == g.changes && !g.needsTarget() {
+	changes := g.options.Topics.Changes() // read before the topics, so that a concurrent change is seen next time
+	if changes == g.topicChanges && !g.needsTarget() {
 		return
 	}
-	old := g.topics
-	for _, m := range g.members {
-		if changes != g.changes && m.resolve(g.c.o.Topics) {
-			g.outdateTarget()
+
+	if changes != g.topicChanges { // a pattern may match other topics now
+		for _, m := range g.members {
+			if m.resolve(g.options.Topics) {
+				g.outdateTarget()
+			}
 		}
 	}
+
+	old := g.topics
 	g.topics = g.lookUpTopics()
 	for _, m := range g.members {
 		if slices.ContainsFunc(m.topics, func(name string) bool { return old[name] != g.topics[name] }) {
 			g.outdateTarget()
 		}
 	}
-	g.changes = changes
+	g.topicChanges = changes
+
 	for name, t := range old {
 		if g.topics[name].ID != t.ID {
 			g.forgetTopic(name)
@@ -133,18 +163,19 @@ func (g *group) refreshTopics() {
 
 // forgetTopic removes a topic from all targets and assignments.
 func (g *group) forgetTopic(name string) {
-	in := func(tp kafka.TopicPartition) bool { return tp.Topic == name }
+	inTopic := func(tp kafka.TopicPartition) bool { return tp.Topic == name }
 	for _, m := range g.members {
-		m.target = slices.DeleteFunc(m.target, in)
-		maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool { return in(tp) })
+		m.target = slices.DeleteFunc(m.target, inTopic)
+		maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool { return inTopic(tp) })
+
 		var lost []kafka.TopicPartition
 		for tp := range m.held {
-			if in(tp) {
+			if inTopic(tp) {
 				lost = append(lost, tp)
 			}
 		}
 		if len(lost) > 0 {
-			m.untold = true
+			m.mustBeTold = true
 			g.drop(m, lost)
 		}
 	}
@@ -152,13 +183,14 @@ func (g *group) forgetTopic(name string) {
 
 // mergeSince keeps the earliest subscription time of each topic.
 func (g *group) mergeSince(since map[string]int64) {
-	shared := true // with earlier responses
+	shared := true // earlier responses refer to the map, so the first change copies it
 	for topic, at := range since {
 		if have, ok := g.since[topic]; ok && have <= at {
 			continue
 		}
 		if shared {
-			g.since, shared = maps.Collect(maps.All(g.since)), false
+			g.since = maps.Collect(maps.All(g.since))
+			shared = false
 		}
 		g.since[topic] = at
 	}

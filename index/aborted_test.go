@@ -24,7 +24,8 @@ func randomHistory(rng *rand.Rand) *history {
 	h := &history{bases: []int64{0}, segments: []*Aborted{NewAborted(0)}}
 	open := map[int64]int64{} // producer to first offset
 	for range rng.IntN(300) {
-		switch pid := rng.Int64N(6); {
+		pid := rng.Int64N(6)
+		switch {
 		case rng.IntN(15) == 0 && h.end > h.bases[len(h.bases)-1]:
 			h.bases = append(h.bases, h.end)
 			h.segments = append(h.segments, NewAborted(h.end))

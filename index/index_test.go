@@ -13,21 +13,21 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-var (
-	rewrite = flag.Bool("rewrite", false, "write the golden files anew")
-	rounds  = testkit.SizeFlag("rounds", 100, 300, "number of seeds of the model tests")
-)
+var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+
+// rounds is the number of seeds of the model tests.
+func rounds() int { return kit.Rounds(100, 300) }
 
 // eachSeed runs f with a random source for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
+	for s := kit.SeedOr(1); s < kit.SeedOr(1)+uint64(rounds()) && !t.Failed(); s++ {
 		func() {
 			defer func() {
 				if t.Failed() {
-					t.Logf("seed %d: repeat with -seed %d -rounds 1", s, s)
+					t.Logf("seed %d: repeat with -seed %d -scale 0", s, s)
 				}
 			}()
 			f(t, rand.New(rand.NewPCG(s, 0)))

@@ -72,7 +72,8 @@ func (d *AbortFilter) Aborted(c *Cursor, b batch.Batch, limit int64) (aborted bo
 			return false, c.outOfRange(c.l.end.Load())
 		}
 		d.aborted.fill(d.all)
-		if d.replaced = nil; !c.l.segments.Load().has(c.s) {
+		d.replaced = nil
+		if !c.l.segments.Load().has(c.s) {
 			d.replaced = c.s
 		}
 	}

@@ -28,7 +28,11 @@ type Appended struct {
 // An error means that nothing was appended, unless it matches kafka.ErrOutcomeUnknown. Errors of the producer are
 // kafka.ErrOutOfOrderSequence, kafka.ErrFenced and those of Options.MayBegin. kafka.ErrDiskFull ends when there is
 // space.
-func (l *Log) Append(b batch.Batch) (Appended, error) {
+func (l *Log) Append(b batch.Batch) (Appended, error) { return l.AppendAfterLoss(b, 0) }
+
+// AppendAfterLoss is Append for a log that has lost acknowledged records from offset lostFrom on. A producer that has
+// appended nothing since may skip the sequences of its lost batches.
+func (l *Log) AppendAfterLoss(b batch.Batch, lostFrom int64) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.writable(); err != nil {
@@ -36,7 +40,7 @@ func (l *Log) Append(b batch.Batch) (Appended, error) {
 	}
 	p := l.producer(b.ProducerID())
 	dup, err := p.checkSequence(b)
-	if err != nil {
+	if err != nil && !(errors.Is(err, kafka.ErrOutOfOrderSequence) && p.skipsLostBatches(b, lostFrom)) {
 		return Appended{}, err
 	}
 	if dup != nil {
@@ -196,6 +200,7 @@ func (l *Log) markDirty() error {
 	if err := l.o.Checkpoints.MarkDirty(l.o.Epoch, l.end.Load()); err != nil {
 		return err
 	}
+	l.protectJournal()
 	l.mu.marked = true
 	return nil
 }
@@ -223,7 +228,11 @@ func (l *Log) makeDir() error {
 	if err != nil {
 		return err
 	}
-	if string(have) != text {
+	used, err := HasFiles(fsys, dir)
+	if err != nil {
+		return err
+	}
+	if string(have) != text || !used { // before the first segment, the file's sync may have failed or never happened
 		if err := writeFile(fsys, name, []byte(text), true); err != nil {
 			return err
 		}

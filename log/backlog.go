@@ -10,13 +10,15 @@ import (
 
 // Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
 // committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted
-// batches, which may have holes, and all batches if the log has markers. The rest is counted by offsets.
+// batches, which may have holes, and all batches if the log has markers; but only once, see stretch. The rest is counted
+// by offsets.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
 	oldest = kafka.NoTimestamp
 	var decided AbortFilter
 	dense := !l.hasMarkers.Load()
+	walk := stretchWalk{key: stretchKey{committed: committed}}
 	for {
 		at := c.Offset()
 		b, err := c.Next(to)
@@ -25,6 +27,16 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 		}
 		if records > 0 && dense && b.BaseOffset() >= l.cleaned.Load() {
 			return records + to - b.BaseOffset(), oldest, nil
+		}
+		if base := b.BaseOffset(); base >= at && beginsStretch(base, b.LastOffset()) {
+			walk.reach(c.s, base, records)
+			known := c.s.stretches.from(walk.key, to)
+			if known.next > base && (records > 0 || known.records == 0) { // the first record has to be read for its time
+				records += known.records
+				walk.segment = nil
+				c.MoveTo(known.next)
+				continue
+			}
 		}
 		if committed {
 			if gone, err := decided.Aborted(c, b, to); err != nil {
@@ -54,23 +66,16 @@ func (l *Log) recordsIn(f vfs.File, b batch.Batch, from, to int64, read bool) (n
 	if !read && b.BaseOffset() >= from && b.LastOffset() < to {
 		return int64(b.Count()), 0, nil
 	}
-	var buf []byte
-	plain, err := new(batch.Decompressor).Decompress(b, &buf, MaxDecompressed)
-	if err != nil {
-		return 0, 0, err
-	}
-	it := plain.Iter()
-	var r batch.Record
-	for it.Next(&r) && r.Offset < to {
-		if r.Offset < from {
-			continue
+	_, err = new(batch.Decompressor).EachRecord(b, new([]byte), MaxDecompressed, func(r *batch.Record) bool {
+		if from <= r.Offset && r.Offset < to {
+			if n == 0 {
+				first = r.Timestamp
+			}
+			n++
 		}
-		if n == 0 {
-			first = r.Timestamp
-		}
-		n++
-	}
-	return n, first, it.Err()
+		return r.Offset < to
+	})
+	return n, first, err
 }
 
 // BytesFrom returns the bytes from the batch that holds offset to the log end; math.MaxInt64 in a sealed segment.

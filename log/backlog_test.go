@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Backlog's count and first timestamp match the records that a reader gets between two offsets. Markers and compaction
 // holes do not count, nor do aborted records when reading committed. (B2)
 func TestBacklogOfTransactionsAsAModel(t *testing.T) {
-	n := max(*txnHistories/4, 20)
-	s := testkit.Seed(t)
+	n := max(txnHistories()/4, 20)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 11)))

@@ -4,12 +4,12 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A batch counts as verified only if it was, and large ones are remembered in any order.
 func TestCheckedSet(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	starts := []int64{0}
 	for i := range 2000 {
 		starts = append(starts, starts[i]+61+r.Int64N(2*checkedBlock))

@@ -28,6 +28,7 @@ type cleaner struct {
 	gap, due int64
 	epoch    int32 // of the last removed batch
 	filler   []byte
+	sources  []string // the names of the group's files
 
 	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again
 	removedAborts []int64        // offsets of the abort markers that were removed, ascending
@@ -37,7 +38,9 @@ const cleanerBuffer = 256 << 10
 
 // rewriteGroup writes the surviving records of a group and swaps them in. A segment that loses nothing is not written.
 func (p *pass) rewriteGroup(group []*segment) (err error) {
-	l, first, last := p.l, group[0], group[len(group)-1]
+	l := p.l
+	first := group[0]
+	last := group[len(group)-1]
 	c := &cleaner{p: p, t: l.newSegment(first.base), gap: first.base, due: first.base}
 	c.needsMarker = maps.Clone(p.needsMarker)
 	c.t.indexes.Store(newIndexes(first.base))
@@ -70,6 +73,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		if i == 0 {
 			c.src = f
 		}
+		c.sources = append(c.sources, s.name(suffixLog))
 		c.size += s.sealedSize.Load()
 	}
 	if len(group) > 1 {
@@ -119,7 +123,8 @@ func (l *Log) mergeAborted(group []*segment, t *segment, removed []int64) error 
 		}
 	}
 	sum := sumOf(all)
-	if t.txns.Store(&sum); sum.Entries > 0 {
+	t.txns.Store(&sum)
+	if sum.Entries > 0 {
 		t.aborted.Store(all)
 	}
 	return l.o.Checkpoints.SetTxnIndex(t.base, sum, true)
@@ -140,6 +145,7 @@ func (c *cleaner) createFile() (err error) {
 	if c.f, err = c.p.l.createCleaned(c.t.name(suffixCleaned)); err != nil {
 		return err
 	}
+	keepPrivate(c.p.l.o.FS, c.t.name(suffixCleaned), c.sources...)
 	if c.pos == 0 {
 		return nil
 	}
@@ -372,8 +378,8 @@ func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 	if err := fsys.SyncDir(dir); err != nil {
 		return err
 	}
-	if err := fsys.Rename(fileName(dir, first, suffixSwap), fileName(dir, first, suffixLog)); err != nil &&
-		!errors.Is(err, fs.ErrNotExist) {
+	err := renameOver(fsys, fileName(dir, first, suffixSwap), fileName(dir, first, suffixLog))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return fsys.SyncDir(dir)

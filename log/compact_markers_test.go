@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // markerLog is a log whose markers stay for an hour.
@@ -33,20 +33,20 @@ func (m *markerLog) roll() {
 	mustAppend(m.t, m.l, plain(record{value: []byte("-"), ts: 1000}))
 	m.l.mu.Lock()
 	defer m.l.mu.Unlock()
-	testkit.Check(m.t, m.l.rollNow(m.l.segments.Load().active))
+	kit.Check(m.t, m.l.rollNow(m.l.segments.Load().active))
 }
 
 func (m *markerLog) compactAt(times ...time.Duration) {
 	for _, at := range times {
 		m.roll()
 		c := Compaction{Now: at.Milliseconds(), DeleteRetention: time.Hour, MapBytes: 1 << 16}
-		testkit.Must(m.l.Compact(m.t.Context(), c))(m.t)
+		kit.Must(m.l.Compact(m.t.Context(), c))(m.t)
 	}
 }
 
 func (m *markerLog) markers() int {
 	_, markers, err := (&txnRun{l: m.l}).contents(0)
-	testkit.Check(m.t, err)
+	kit.Check(m.t, err)
 	return len(markers)
 }
 
@@ -59,19 +59,19 @@ func TestCompactRemovesMarkers(t *testing.T) {
 		m.txn(epoch, "k", epoch%2 == 0)
 	}
 	m.compactAt(0, time.Hour-time.Millisecond)
-	testkit.Eq(t, "markers before the horizon", m.markers(), 100)
+	kit.Eq(t, "markers before the horizon", m.markers(), 100)
 	m.compactAt(time.Hour)
-	testkit.Eq(t, "markers at the horizon", m.markers(), 3)
-	testkit.Eq(t, "index entries", len(testkit.Must(m.l.Aborted(nil, 0, m.l.EndOffset()))(t)), 1)
+	kit.Eq(t, "markers at the horizon", m.markers(), 3)
+	kit.Eq(t, "index entries", len(kit.Must(m.l.Aborted(nil, 0, m.l.EndOffset()))(t)), 1)
 	if size := m.l.segments.Load().first().sealedSize.Load(); size > 600 {
 		t.Errorf("%d bytes are left", size)
 	}
 	m.close(m.l)
 	m.l = m.open()
 	m.compactAt(ProducerExpiry + time.Hour)
-	testkit.Eq(t, "markers of an expired producer", m.markers(), 2)
-	testkit.Eq(t, "index entries", len(testkit.Must(m.l.Aborted(nil, 0, m.l.EndOffset()))(t)), 0)
-	testkit.Eq(t, "rebuilt indexes", m.built, 0)
+	kit.Eq(t, "markers of an expired producer", m.markers(), 2)
+	kit.Eq(t, "index entries", len(kit.Must(m.l.Aborted(nil, 0, m.l.EndOffset()))(t)), 0)
+	kit.Eq(t, "rebuilt indexes", m.built, 0)
 	wantValues(t, m.l, "0", "98")
 }
 
@@ -86,11 +86,11 @@ func TestSlowReaderOutlivesAbortMarker(t *testing.T) {
 	end := m.l.EndOffset()
 	c := m.l.NewCursor(0)
 	defer c.Close()
-	testkit.Must(c.Next(end))(t)
+	kit.Must(c.Next(end))(t)
 	m.compactAt(0, time.Hour)
-	testkit.Eq(t, "markers", m.markers(), 2)
-	got := testkit.Must(readBy(c, new(AbortFilter), end))(t)
-	testkit.Eq(t, "records", got, []committed{{3, kv("b", "1")}, {7, kv("d", "3")}})
+	kit.Eq(t, "markers", m.markers(), 2)
+	got := kit.Must(readBy(c, new(AbortFilter), end))(t)
+	kit.Eq(t, "records", got, []committed{{3, kv("b", "1")}, {7, kv("d", "3")}})
 }
 
 // A marker stays if its transaction may have records in a segment that cannot be read. (B2)
@@ -125,12 +125,12 @@ func TestMarkerStaysForOlderSnapshot(t *testing.T) {
 	m.roll()
 	older := m.l.EndOffset()
 	mustMark(t, m.l, ending(1, 0, false))
-	testkit.Check(t, m.l.TrimTo(t.Context(), older))
+	kit.Check(t, m.l.TrimTo(t.Context(), older))
 	m.close(m.l)
 	m.l = m.open()
 	m.compactAt(2*ProducerExpiry, 3*ProducerExpiry)
 	m.l.Abandon()
-	testkit.Check(t, m.fs.Remove(fileName(m.l.o.Dir, m.l.EndOffset(), suffixSnapshot)))
+	kit.Check(t, m.fs.Remove(fileName(m.l.o.Dir, m.l.EndOffset(), suffixSnapshot)))
 	m.l = m.open()
-	testkit.Eq(t, "last stable offset", m.l.LastStableOffset(), m.l.EndOffset())
+	kit.Eq(t, "last stable offset", m.l.LastStableOffset(), m.l.EndOffset())
 }

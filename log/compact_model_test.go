@@ -235,7 +235,8 @@ func (c *cleanRun) predict(to int64) {
 		}
 	}
 	for _, rec := range c.recs[:to] {
-		if b := c.sent[rec.batch].BaseOffset(); !rec.gone && rec.value == nil {
+		b := c.sent[rec.batch].BaseOffset()
+		if !rec.gone && rec.value == nil {
 			if _, dated := c.horizon[b]; !dated {
 				c.horizon[b] = c.now + c.retain.Milliseconds()
 			}

@@ -14,18 +14,19 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-var cleanLogs = testkit.SizeFlag("cleanlogs", 100, 10_000, "random logs that TestCompactAsAModel compacts")
+// cleanLogs is the number of random logs that TestCompactAsAModel compacts.
+func cleanLogs() int { return kit.Rounds(100, 10_000) }
 
 // Random logs match a model through compaction and reopening. Only superseded records, records without a key and
 // expired tombstones are removed; the rest keep their offsets and contents. Retries are still detected, even after a
 // kill without a snapshot and with the log start inside a segment. A lookup by time respects a limit inside a batch.
 // (A12, C1, C3, A13)
 func TestCompactAsAModel(t *testing.T) {
-	n := *cleanLogs
-	s := testkit.Seed(t)
+	n := cleanLogs()
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 1)))
@@ -38,8 +39,8 @@ func TestCompactAsAModel(t *testing.T) {
 // With a key map that is too small, several passes give the result of one full pass. After a pass that ends inside a
 // segment, max.compaction.lag.ms counts from the first uncompacted batch. (A12)
 func TestCompactWithASmallMap(t *testing.T) {
-	n := testkit.Size(2, 4)
-	s := testkit.Seed(t)
+	n := kit.Size(2, 4)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 2)))
@@ -97,7 +98,7 @@ func (c *cleanRun) narrow() error {
 // Trimming at any point of a pass fails neither the pass nor the log, and is not reported as damage. (A10, A12)
 func TestCompactBesideTrim(t *testing.T) {
 	n := 60
-	s := testkit.Seed(t)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		c := newCleanRun(t, rand.New(rand.NewPCG(r.Uint64(), 3)))
@@ -152,7 +153,8 @@ func (c *cleanRun) beside(moment int) error {
 	have := map[string]int64{}
 	recs, err := c.scan(start)
 	for o := range recs {
-		if k := string(c.recs[o].key); c.recs[o].key != nil {
+		k := string(c.recs[o].key)
+		if c.recs[o].key != nil {
 			have[k] = max(have[k], o)
 		}
 	}

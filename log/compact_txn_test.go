@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -16,9 +16,9 @@ import (
 // keeps markers and open transactions, and acts only on durable markers. Committed records read as before. The logs
 // have interleaved transactions that span segments, and crash at every disk and metadata operation. (A12, B2, D1)
 func TestCompactTransactionsAsAModel(t *testing.T) {
-	testkit.Slow(t)
-	n := max(*txnHistories/25, 8)
-	s := testkit.Seed(t)
+	kit.Slow(t)
+	n := max(txnHistories()/25, 8)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 10)))

@@ -81,6 +81,9 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 	if err := c.l.Err(); err != nil {
 		// After a failed sync, cached pages may differ from the disk, and the kernel may drop them at any time.
 		limit = min(limit, c.l.durable.Load())
+		if c.Check == CheckOnce { // it would not notice
+			limit = min(limit, c.l.intactAfterFailure())
+		}
 		if c.next >= limit {
 			return nil, err
 		}
@@ -114,7 +117,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		if c.next < c.l.start.Load() { // the wanted offset was removed during the read
 			return nil, c.outOfRange(c.l.end.Load())
 		}
-		if ferr := c.l.Err(); ferr != nil && c.next >= c.l.durable.Load() {
+		if ferr := c.l.Err(); ferr != nil && c.next >= c.l.intactAfterFailure() {
 			return nil, ferr // the log failed during the read, and may be truncated by now
 		}
 	}
@@ -213,7 +216,9 @@ func (c *Cursor) openSegment(s *segment) error {
 		return errMoved
 	}
 	c.releaseSegment()
-	c.s, c.pos, c.due = s, 0, s.base
+	c.s = s
+	c.pos = 0
+	c.due = s.base
 	f, err := s.open()
 	if err != nil {
 		if !c.l.segments.Load().has(s) {

@@ -27,7 +27,9 @@ func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 	if err != nil || checkPlace(p, c.due, c.l.o.Epoch) != nil {
 		return nil
 	}
-	end, due, epoch := 0, c.due, batch.Batch(p).LeaderEpoch()
+	end := 0
+	due := c.due
+	epoch := batch.Batch(p).LeaderEpoch()
 	for len(p)-end >= batch.HeaderSize {
 		b := batch.Batch(p[end:])
 		n, err := batch.Peek(b)
@@ -35,8 +37,28 @@ func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 			b.BaseOffset() != due || b.LastOffset() >= limit || b.Count() < 1 || int(b.Count()) > records {
 			break
 		}
-		end, due, records = end+n, b.LastOffset()+1, records-int(b.Count())
+		end = end + n
+		due = b.LastOffset() + 1
+		records = records - int(b.Count())
 	}
-	c.pos, c.due, c.next = c.pos+int64(end), due, due
+	c.pos = c.pos + int64(end)
+	c.due = due
+	c.next = due
 	return p[:end:end]
+}
+
+// Prefetch starts to load the first n bytes after the last batch into the processor's cache, as far as it has not done
+// so yet. Checking a batch that comes from main memory takes several times as long as checking a cached one. A reader
+// hides that wait if it calls Prefetch now and then with its position in the last batch.
+func (c *Cursor) Prefetch(n int) {
+	const (
+		atOnce = 4 << 10  // the processor would stall on more
+		inAll  = 64 << 10 // more would push the last batch out of the cache
+	)
+	from := max(c.w.prefetched, c.pos)
+	to := min(c.pos+min(int64(n), inAll), from+atOnce, c.w.limit)
+	if from < to && !c.w.copied {
+		vfs.Prefetch(c.w.win, int(from-c.w.at), int(to-from))
+		c.w.prefetched = to
+	}
 }

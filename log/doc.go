@@ -3,15 +3,18 @@
 //
 // # Invariants
 //
-//   - recovery point ≤ durable end ≤ log end offset. The checkpoints know the recovery point, a completed fdatasync has
-//     covered the durable end, and readers may see up to the log end offset.
+//   - recovery point ≤ synced end ≤ durable end ≤ log end offset. The checkpoints know the recovery point. A completed
+//     fdatasync of the segment has covered the synced end, and one of the segment or of the journal the durable end.
+//     Readers may see up to the log end offset.
+//   - A record that has been staged in the journal keeps its offset and its position, whatever fails: see WriteBack.
+//     A segment is synced before it is sealed or its file is closed.
 //   - A batch is published whole or not at all. Its bytes and its index entry are in place before one atomic store of
 //     the log end offset, and readers never look past that.
 //   - Offsets are assigned without gaps. An offset below the durable end is never given to another record.
 //   - Each batch begins at the offset after the previous one, also across segments. Compaction leaves holes only within
 //     batches, so indexes, cursors and committed offsets do not notice it. No checksum covers a base offset; this rule
 //     finds a wrong one.
-//   - The log start offset never goes back, is durable before anything is removed, and never exceeds the durable end.
+//   - The log start offset never goes back, is durable before anything is removed, and never exceeds the synced end.
 //   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
 //     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
 //     markers. A marker outlives every batch of its transaction.
@@ -87,7 +90,8 @@
 // # Locks
 //
 // The order is Log.compactMu (a pass of compaction), Log.segmentsMu (removing or swapping segments), Log.mu (appends,
-// producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone.
+// producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone, and
+// staging.mu comes before the journal's lock.
 //
 // To close a file of another log, its Log.mu is tried and never waited for. Sealing a segment holds Log.mu while it
 // waits for its turn to sync, and leaders of a group commit take no lock during theirs. Readers take a lock only to
@@ -95,6 +99,6 @@
 //
 // # Not promised
 //
-// The package has no background goroutine and no timer. Only Flush, WaitDurable and Close flush. Only Retain, TrimTo
+// The package has no background goroutine and no timer. Only Flush, the waits and Close flush. Only Retain, TrimTo
 // and Compact remove records.
 package log

@@ -188,7 +188,9 @@ func validPrefix(p []byte, due, limit int64, maxEpoch int32) (size int, next int
 		if err := errors.Join(batch.Check(b), checkPlace(b, due, maxEpoch)); err != nil {
 			return size, due, hasEmpty, err
 		}
-		size, due, hasEmpty = size+n, b.LastOffset()+1, hasEmpty || b.Empty()
+		size = size + n
+		due = b.LastOffset() + 1
+		hasEmpty = hasEmpty || b.Empty()
 	}
 	return size, due, hasEmpty, nil
 }
@@ -198,7 +200,8 @@ func dropEmpty(p []byte, limit int64) []byte {
 	kept := p[:0]
 	for len(p) > 0 {
 		b := batch.Batch(p[:batch.Batch(p).Size()])
-		if p = p[len(b):]; !b.Empty() || b.LastOffset()+1 >= limit {
+		p = p[len(b):]
+		if !b.Empty() || b.LastOffset()+1 >= limit {
 			kept = append(kept, b...)
 		}
 	}

@@ -143,7 +143,7 @@ func (f *FileBudget) victims(n int) []victim {
 		if s.used.Swap(false) {
 			v.cost += costUsed
 		}
-		if s.sealedSize.Load() < 0 && l.durable.Load() < l.end.Load() {
+		if s.sealedSize.Load() < 0 && l.synced.Load() < l.end.Load() {
 			v.cost += costUnsynced
 		}
 		if vs = append(vs, v); len(vs) == n {
@@ -167,7 +167,7 @@ func (l *Log) closeIdle(s *segment) bool {
 	if f == nil || l.mu.closed || l.segments.Load().active != s || l.Err() != nil {
 		return false
 	}
-	if !l.o.ReadOnly && l.durable.Load() < l.end.Load() && l.syncExclusive(*f) != nil {
+	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncExclusive(*f) != nil {
 		return false
 	}
 	return s.closeIdle()

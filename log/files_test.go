@@ -123,7 +123,8 @@ func TestSyncedFilesAreClosedFirst(t *testing.T) {
 		e.opts = func(o *Options) { o.Files = files }
 		l := e.open()
 		defer l.Abandon()
-		if mustAppend(t, l, plain(val(0, 10))); i%2 == 0 {
+		mustAppend(t, l, plain(val(0, 10)))
+		if i%2 == 0 {
 			wait(t, l)
 		}
 		logs = append(logs, l)
@@ -136,7 +137,8 @@ func TestSyncedFilesAreClosedFirst(t *testing.T) {
 			t.Fatalf("log %d: synced %t, closed %t", i, i%2 == 0, closed)
 		}
 	}
-	if files.evict(1); files.Count() != 7 {
+	files.evict(1)
+	if files.Count() != 7 {
 		t.Fatalf("%d files: an unsynced one was not closed", files.Count())
 	}
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
@@ -19,10 +19,8 @@ type groupCommit struct {
 	// running is held while the file is synced, by the leader of a round or by syncExclusive. It is a channel because it
 	// is held across a wait.
 	running chan struct{}
-	// expected is how many callers waited when the last sync ended, and took how long it ran. The holder of running owns
-	// both.
-	expected int32
-	took     time.Duration
+	// gatherer belongs to the holder of running.
+	gatherer journal.Gatherer
 	// leaders counts the unfinished rounds; Close waits for them.
 	leaders sync.WaitGroup
 	mu      struct {
@@ -40,11 +38,11 @@ type round struct {
 	err     error
 }
 
-// WaitDurable returns nil once a sync has covered every offset below upto. It leads the next group commit or joins it.
-// An upto after the log end is kafka.ErrOffsetOutOfRange. If ctx ends first, the records may still become durable. A
-// sync cannot be interrupted, so with a ctx that can end it runs on another goroutine.
-func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
-	if l.durable.Load() >= upto {
+// WaitSynced returns nil once a sync of the segments has covered every offset below upto. It leads the next group
+// commit or joins it. An upto after the log end is kafka.ErrOffsetOutOfRange. If ctx ends first, the records may still
+// become durable. A sync cannot be interrupted, so with a ctx that can end it runs on another goroutine.
+func (l *Log) WaitSynced(ctx context.Context, upto int64) error {
+	if l.synced.Load() >= upto {
 		return nil
 	}
 	fl := &l.flush
@@ -85,9 +83,9 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	return r.err
 }
 
-// waitResultAfterClose is the result of WaitDurable on a closed log: nil if Close has made the records durable.
+// waitResultAfterClose is the result of WaitSynced on a closed log: nil if Close has synced the records.
 func (l *Log) waitResultAfterClose(upto int64) error {
-	if l.durable.Load() >= upto {
+	if l.synced.Load() >= upto {
 		return nil
 	}
 	return l.closedErr()
@@ -108,7 +106,7 @@ func (l *Log) lead(r *round) {
 	fl := &l.flush
 	defer fl.leaders.Done()
 	fl.running <- struct{}{}
-	fl.gather(r)
+	fl.gatherer.Gather(&r.callers, nil)
 	fl.mu.Lock()
 	fl.mu.next = nil
 	fl.mu.current = r
@@ -118,34 +116,14 @@ func (l *Log) lead(r *round) {
 	r.err = l.sync(r.target)
 	fl.mu.Lock()
 	fl.mu.current = nil
-	fl.expected, fl.took = r.callers.Load(), time.Since(began)
+	waiting := r.callers.Load()
 	if next := fl.mu.next; next != nil {
-		fl.expected += next.callers.Load()
+		waiting += next.callers.Load()
 	}
+	fl.gatherer.Synced(waiting, time.Since(began))
 	fl.mu.Unlock()
 	close(r.done)
 	<-fl.running
-}
-
-// maxIdleYields ends gather if no caller joins. A time limit alone would never be reached in virtual time.
-const maxIdleYields = 256
-
-// gather yields while the last round's callers, which have just been woken, append again and join r. Otherwise they
-// would split into two groups that take turns, and each would wait for two syncs.
-//
-// After a round of one, it does not yield. That would wake a second thread for each sync, which costs context switches
-// and, under a CPU quota, stalls of 10 ms.
-func (fl *groupCommit) gather(r *round) {
-	began := time.Now()
-	for n, idle := r.callers.Load(), 0; n < fl.expected && idle < maxIdleYields; idle++ {
-		runtime.Gosched()
-		if time.Since(began) > 2*fl.took {
-			return
-		}
-		if now := r.callers.Load(); now > n {
-			n, idle = now, 0
-		}
-	}
 }
 
 // sync makes everything below target durable. target was published before the call, so it is in the active segment or
@@ -154,7 +132,7 @@ func (l *Log) sync(target int64) error {
 	if err := l.Err(); err != nil {
 		return err
 	}
-	if l.durable.Load() >= target {
+	if l.synced.Load() >= target {
 		return nil
 	}
 	s := l.segments.Load().active
@@ -164,8 +142,9 @@ func (l *Log) sync(target int64) error {
 	defer s.release()
 	f := s.file.Load()
 	if f == nil {
-		return nil // a file is closed only once it is durable
+		return nil // a file is closed only once it is synced
 	}
+	size := s.written.Load()
 	if !sabotage.On(sabotage.NoSync) {
 		if err := l.syncFile(*f); err != nil {
 			return l.failSync(err)
@@ -174,7 +153,8 @@ func (l *Log) sync(target int64) error {
 	if sabotage.On(sabotage.SyncBeforeWrite) {
 		target = l.end.Load()
 	}
-	l.advance(target)
+	s.syncedSize.Store(size)
+	l.onSynced(target)
 	return nil
 }
 
@@ -200,6 +180,14 @@ func (l *Log) Fail(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_ = l.fail(cause)
+}
+
+// onSynced notes that the segments are synced up to end, and frees those records in the journal.
+func (l *Log) onSynced(end int64) {
+	l.advance(end)
+	if storeMax(&l.synced, end) && l.staging.writer != nil {
+		l.staging.writer.Synced(end)
+	}
 }
 
 // advance moves the durable end, which never goes back.
@@ -237,11 +225,11 @@ func storeMax(a *atomic.Int64, v int64) bool {
 	}
 }
 
-// Flush makes everything published so far durable, then updates the checkpoints and index files without syncing them.
-// It is meant for background flushes: it shortens recovery and is not needed for durability.
+// Flush syncs everything published so far, then updates the checkpoints and index files without syncing them. It is
+// meant for background flushes: it frees the journal, shortens recovery and is not needed for durability.
 func (l *Log) Flush(ctx context.Context) error {
 	snap := l.dueSnapshot()
-	if err := l.WaitDurable(ctx, snap.end); err != nil {
+	if err := l.WaitSynced(ctx, snap.end); err != nil {
 		return err
 	}
 	if err := l.checkpoint(snap.end, false); err != nil {

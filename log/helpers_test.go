@@ -15,9 +15,14 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
+	goleak.VerifyTestMain(m)
+}
 
 var testTP = kafka.TopicPartition{Topic: "t", Partition: 0}
 

@@ -1,10 +1,15 @@
 package log
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
 	"path"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
+	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // Gate pauses the appends of many logs. An append passes it just before its bytes are written, after any roll or sync,
@@ -38,6 +43,7 @@ type Image struct {
 	segments *segmentList
 	indexes  *indexes // of the active segment
 	size     int64    // of the active segment
+	start    int64
 	end      int64
 }
 
@@ -64,11 +70,17 @@ func (m *Image) Release() {
 // Capture makes the present the image's instant. It takes no lock.
 func (m *Image) Capture() {
 	m.end = m.l.end.Load() // first: it is published last
+	m.start = m.l.start.Load()
 	m.segments = m.l.segments.Load()
 	if s := m.segments.active; s != nil {
-		m.end, m.size, m.indexes = max(m.end, s.base), s.written.Load(), s.indexes.Load()
+		m.end = max(m.end, s.base)
+		m.size = s.written.Load()
+		m.indexes = s.indexes.Load()
 	}
 }
+
+// Start is the log start offset.
+func (m *Image) Start() int64 { return m.start }
 
 // End is the log end offset. The files may hold one more batch, which was being published.
 func (m *Image) End() int64 { return m.end }
@@ -96,10 +108,46 @@ type ImageFile struct {
 	Size   int64         // bytes at the start of Path that belong to the image
 	Sealed bool          // Path has Size bytes and will not change in place, so it may be linked
 	Hint   bool          // it can be rebuilt, and Path may be removed or rewritten at any time
+	// A segment has the offsets [Base, End).
+	Base, End int64
 }
 
-// Files lists the files of the image. Call it before Release. Errors: kafka.ErrClosed; that of a failed log; those of
-// the file system.
+// FileMetadata is the name of the file that has the id of a log's topic.
+const FileMetadata = fileMetadata
+
+// IsSegment reports whether the file holds batches.
+func (f ImageFile) IsSegment() bool { return path.Ext(f.Name) == suffixLog }
+
+// VerifyCopy reads the batches and records in a copy of a segment, from the batch at byte pos on. It returns an error
+// unless they are intact and reach the segment's end. pace is called with the size of each batch.
+func (f ImageFile) VerifyCopy(ctx context.Context, fsys vfs.FS, name string, pos int64, pace func(n int)) (err error) {
+	file, err := fsys.OpenRead(name)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	due := f.Base
+	if pos > 0 {
+		due = -1 // a wrong offset shows at the end
+	}
+	var checker batchChecker
+	for w := (&walker{f: file, limit: f.Size}); pos < f.Size; {
+		b, err := checker.check(w, pos, due, math.MaxInt32)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		pace(len(b))
+		pos += int64(len(b))
+		due = b.LastOffset() + 1
+	}
+	if due != f.End { // also if the file has the batch that was being published
+		return fmt.Errorf("%s ends at offset %d, not at %d", name, due, f.End)
+	}
+	return nil
+}
+
+// Files lists the files of the image, FileMetadata first and segments in order. Call it before Release. Errors:
+// kafka.ErrClosed; that of a failed log; those of the file system.
 func (m *Image) Files() ([]ImageFile, error) {
 	l, active := m.l, m.segments.active
 	if l.closing.Load() {
@@ -139,7 +187,9 @@ func (m *Image) Files() ([]ImageFile, error) {
 
 func (m *Image) segmentFile(s *segment, fileSize int64) ImageFile {
 	f := ImageFile{Name: fileName("", s.base, suffixLog), Path: s.name(suffixLog), Size: m.size}
+	f.Base, f.End = s.base, m.end
 	if s != m.segments.active {
+		f.End = s.next
 		f.Size = s.written.Load()
 		f.Sealed = f.Size == fileSize
 	}
@@ -162,9 +212,11 @@ func (m *Image) encodedFiles() []ImageFile {
 	}
 	return append(files, ImageFile{
 		Name:   fileName("", base, suffixIndex),
+		Hint:   true,
 		Encode: func() []byte { return x.offsets.AppendTo(nil, 0)[:offsets*index.OffsetEntrySize] },
 	}, ImageFile{
 		Name:   fileName("", base, suffixTimeIndex),
+		Hint:   true,
 		Encode: func() []byte { return x.times.AppendTo(nil, 0)[:times*index.TimeEntrySize] },
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"path"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // randomTime draws timestamps as clients send them: mostly rising, some backwards, some equal, some from the far
@@ -45,7 +45,7 @@ func history(t testing.TB, e *env, rng *rand.Rand, n int) []record {
 
 // The offset for a time is that of the first record at or after it, in offset order. (A13)
 func TestOffsetForTimeIsALinearScan(t *testing.T) {
-	rng := testkit.Rand(t)
+	rng := kit.Rand(t)
 	for range 20 {
 		e := memEnv(t)
 		all := history(t, e, rng, 400)
@@ -116,8 +116,8 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 
 // Lookups return the same results however an index file is damaged. (A14)
 func TestIndexesAreHints(t *testing.T) {
-	rng := testkit.Rand(t)
-	rounds := testkit.Size(10, 60)
+	rng := kit.Rand(t)
+	rounds := kit.Size(10, 60)
 	for range rounds {
 		e := memEnv(t)
 		all := history(t, e, rng, 300)
@@ -204,7 +204,7 @@ func (e *env) has(name string) bool {
 
 // Recovery after a crash does not trust the index files of the recovered segment either. (A14)
 func TestIndexesAreHintsInRecovery(t *testing.T) {
-	rng := testkit.Rand(t)
+	rng := kit.Rand(t)
 	for range 60 {
 		e := memEnv(t)
 		all := history(t, e, rng, 120)
@@ -237,7 +237,7 @@ func TestIndexesAreHintsInRecovery(t *testing.T) {
 // Producer state is the same whether it comes from snapshots or from the records (C3). Retries get their original
 // result (C1), and sequence gaps and old epochs are refused (C2).
 func TestProducerState(t *testing.T) {
-	rng := testkit.Rand(t)
+	rng := kit.Rand(t)
 	for range 30 {
 		e := memEnv(t)
 		e.opts = func(o *Options) { o.SegmentBytes = 2 << 10 }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/runnelmq/runnel/index"
+	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -101,6 +102,8 @@ type Options struct {
 	Syncs chan struct{}
 	// Files bounds the files that are open; shared by the logs of an engine. nil: no bound.
 	Files *FileBudget
+	// Journal lets the log share syncs with other files; shared by the logs of an engine. It may be nil.
+	Journal *journal.Journal
 	// Advanced is called after the durable end has moved. It must not call back into the log.
 	Advanced func()
 	// Gate pauses appends; shared by the logs of an engine. It may be nil.
@@ -158,6 +161,8 @@ type Log struct {
 	// end is the log end offset; storing it publishes a batch to readers. durable is the durable end.
 	end, durable atomic.Int64
 	start        atomic.Int64
+	// synced is the offset up to which the segments themselves are synced. The journal has the rest up to durable.
+	synced atomic.Int64
 	// firstUnstable is the first offset of the oldest open transaction; see LastStableOffset.
 	firstUnstable atomic.Int64
 	hasMarkers    atomic.Bool // the log has or had markers
@@ -204,6 +209,7 @@ type Log struct {
 		hasOrphans    bool // there may be files of segments that were taken out of the segment list
 	}
 	flush     groupCommit
+	staging   staging
 	forgotten forgottenProducers
 	resolved  resolvedTxns
 }
@@ -240,6 +246,15 @@ func (l *Log) fail(err error) error {
 func (l *Log) failSync(err error) error {
 	l.syncFailed.Store(true)
 	return l.fail(err)
+}
+
+// intactAfterFailure is the offset up to which the file of a failed log is whole. After a failed sync, the kernel may
+// drop the pages of later records at any time, also of those that the journal has.
+func (l *Log) intactAfterFailure() int64 {
+	if l.syncFailed.Load() {
+		return l.synced.Load()
+	}
+	return l.durable.Load()
 }
 
 // Quiesce waits for the append, sync and change of segments that may be running in a failed log. No new ones start.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -20,7 +20,7 @@ func TestReadersFollowTheEnd(t *testing.T) {
 	onAll(t, func(t *testing.T, e *env) {
 		e.opts = func(o *Options) { o.SegmentBytes = 32 << 10; o.IndexInterval = 500 }
 		l := e.open()
-		n := testkit.Size(1500, 6000)
+		n := kit.Size(1500, 6000)
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Add(1)

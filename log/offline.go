@@ -45,7 +45,9 @@ func (w *walker) span(pos, due, to int64, sparse bool) (Span, error) {
 		return Span{}, bad
 	}
 	if bad == nil {
-		base, last, size := b.BaseOffset(), b.LastOffset(), int64(len(b))
+		base := b.BaseOffset()
+		last := b.LastOffset()
+		size := int64(len(b))
 		if base == due && last < to {
 			return Span{Pos: pos, Size: size, From: due, To: last + 1, Batch: b}, nil
 		}
@@ -132,7 +134,8 @@ func (x *Indexer) Seal() (files map[string][]byte, txns *TxnIndex) {
 	if a := s.aborted.Load(); a != nil {
 		files[fileName("", s.base, suffixTxnIndex)] = a.AppendTo(nil, 0)
 	}
-	if t := sumOf(s.aborted.Load()); s.hasMarkers {
+	t := sumOf(s.aborted.Load())
+	if s.hasMarkers {
 		txns = &t
 	}
 	return files, txns

@@ -105,6 +105,15 @@ func (p *producer) checkSequence(b batch.Batch) (dup *batchMetadata, err error) 
 	return nil, nil
 }
 
+// skipsLostBatches reports whether b is ahead of the producer's last batch, and that lies below offset lostFrom.
+func (p *producer) skipsLostBatches(b batch.Batch, lostFrom int64) bool {
+	if p.n == 0 || p.last().lastOffset >= lostFrom {
+		return false
+	}
+	distance := (b.BaseSequence() - p.last().lastSequence) & math.MaxInt32 // sequences wrap
+	return b.ProducerEpoch() > p.epoch || distance > 0 && distance < math.MaxInt32/2
+}
+
 // update updates the state with a batch that is in the log, also during recovery, and checks no sequences. p is its
 // producer, nil if unknown. It returns the producer, nil for a batch without one, and the change to its transaction.
 func (ps producers) update(p *producer, b batch.Batch) (*producer, txnChange) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // producerModel applies Kafka's sequence rules to three producers.
@@ -287,5 +287,5 @@ func TestForgetProducerBesideAWriter(t *testing.T) {
 	e.close(l)
 	l = e.open()
 	defer l.Abandon()
-	testkit.Eq(t, "last offsets", []int64{l.LastOffset(1), l.LastOffset(2)}, []int64{0, -1})
+	kit.Eq(t, "last offsets", []int64{l.LastOffset(1), l.LastOffset(2)}, []int64{0, -1})
 }

@@ -37,7 +37,8 @@ type BatchCount struct {
 func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	f, end := *s.file.Load(), l.end.Load()
 	if tail {
-		if err := l.cutTail(s, f); err != nil {
+		neverDurable := l.o.TrustedEnd != nil || l.o.DurableEndKnown
+		if err := l.cutTail(s, f, Cut{End: end, Pos: s.written.Load()}, neverDurable); err != nil {
 			return err
 		}
 	}
@@ -57,16 +58,17 @@ func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	if err := l.syncFile(f); err != nil {
 		return err
 	}
-	l.durable.Store(end)
+	l.recoverAsSynced(end)
 	return nil
 }
 
-func (l *Log) cutTail(s *segment, f vfs.File) (err error) {
-	pos := s.written.Load()
-	c := Cut{End: l.end.Load(), File: s.name(suffixLog), Pos: pos, Bytes: f.Size() - pos}
+// cutTail moves the bytes of s from c.Pos on to the quarantine. c.End is the offset there.
+func (l *Log) cutTail(s *segment, f vfs.File, c Cut, neverDurable bool) (err error) {
+	pos := c.Pos
+	c.File, c.Bytes = s.name(suffixLog), f.Size()-pos
 	c.BatchCount, _ = countWhole(f, pos, c.End) // as far as it can be read
 	// Bytes that were never durable are copied if the disk allows it. They must not keep the partition offline.
-	if c.Quarantine, err = l.copyTail(f, c); err != nil && l.o.TrustedEnd == nil && !l.o.DurableEndKnown {
+	if c.Quarantine, err = l.copyTail(f, c); err != nil && !neverDurable {
 		return err
 	}
 	if !sabotage.On(sabotage.KeepTail) {
@@ -117,6 +119,7 @@ func (l *Log) copyTail(f vfs.File, c Cut) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	keepPrivate(l.o.FS, name, f.Name())
 	err = copyReadable(out, f, c.Pos, c.BatchCount.end)
 	if err == nil {
 		err = out.Sync()
@@ -138,6 +141,7 @@ func (l *Log) makeQuarantine() error {
 	if err := l.o.FS.Mkdir(l.o.Quarantine); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+	keepPrivate(l.o.FS, l.o.Quarantine, l.o.Dir, path.Dir(l.o.Dir))
 	return l.o.FS.SyncDir(path.Dir(l.o.Quarantine))
 }
 
@@ -188,7 +192,7 @@ func (l *Log) moveAway(base, end int64) error {
 		}
 	}
 	if !dirty {
-		return l.o.FS.Remove(name)
+		return removeFile(l.o.FS, name)
 	}
 	if c.Quarantine, err = l.setAside(name, base); err != nil {
 		return err
@@ -275,7 +279,8 @@ func ListQuarantine(ctx context.Context, fsys vfs.FS, dir string, fn func(Quaran
 			q.BatchCount, err = countWhole(f, 0, q.Offset)
 			err = errors.Join(err, f.Close())
 		}
-		if q.Err = err; !errors.Is(err, fs.ErrNotExist) {
+		q.Err = err
+		if !errors.Is(err, fs.ErrNotExist) {
 			fn(q)
 		}
 	}

@@ -96,6 +96,7 @@ func (l *Log) loadReadOnly(c contents) error {
 	l.segments.Store(r)
 	storeMax(&l.end, end)
 	storeMax(&l.durable, end)
+	storeMax(&l.synced, end)
 	old.each(func(s *segment) {
 		if !r.has(s) {
 			if s.sealedSize.Load() < 0 {
@@ -125,7 +126,7 @@ func (l *Log) readOnlySegments(old *segmentList, c contents) (*segmentList, erro
 		}
 		unchecked := old.active == nil && l.o.LogStart != UnknownStart && next > l.o.RecoveryPoint
 		if last || s.indexes.Load() != nil || unchecked { // it is or was the last segment, or recovery would scan it
-			if err := l.follow(s, c.bases[i+1:]); err != nil {
+			if err := l.follow(s, c.bases[i+1:], c.snapshots); err != nil {
 				return r, err
 			}
 		} else {
@@ -178,8 +179,9 @@ func (l *Log) checkSameFile(s *segment) error {
 	return nil
 }
 
-// follow resumes the scan of a segment. later holds the base offsets of the segments after it.
-func (l *Log) follow(s *segment, later []int64) error {
+// follow resumes the scan of a segment. later holds the base offsets of the segments after it, and snapshots the
+// offsets of all producer snapshots. Like recovery, the first scan passes over what lies below the recovery point.
+func (l *Log) follow(s *segment, later, snapshots []int64) error {
 	s.acquire()
 	defer s.release()
 	f, err := s.open()
@@ -187,7 +189,15 @@ func (l *Log) follow(s *segment, later []int64) error {
 		return err
 	}
 	sc := l.newScanner(s, f, s.written.Load(), s.at, later)
-	if sc.following = s.indexes.Load() != nil; !sc.following {
+	sc.following = s.indexes.Load() != nil
+	switch {
+	case sc.following:
+	case l.o.RecoveryPoint > s.base:
+		sc.pos, sc.next, err = l.scanStart(s, f, f.Size(), l.readTimeBound(s, snapshots))
+		if err != nil {
+			return err
+		}
+	default:
 		s.indexes.Store(newIndexes(s.base))
 	}
 	if err = sc.scanBatches(); err == nil && !sc.following && len(later) > 0 {

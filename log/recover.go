@@ -48,6 +48,7 @@ func Open(o Options) (*Log, error) {
 	l.cleaned.Store(o.Cleaned)
 	l.setSkips(slices.Clone(o.Skips))
 	l.flush.running = make(chan struct{}, 1)
+	l.joinJournal()
 	l.segments.Store(newSegmentList())
 	if o.ReadOnly {
 		if err := l.Refresh(); err != nil {
@@ -220,9 +221,9 @@ func (l *Log) load(c contents) error {
 	if l.o.Dirty {
 		// Records after the recovery point may be in the page cache only. Syncing them may take a gigabyte of writes, so
 		// they wait for the next sync like new ones. Sealed segments were synced before the next one was created.
-		storeMax(&l.durable, max(min(rp, l.end.Load()), l.segments.Load().active.base))
+		l.recoverAsSynced(max(min(rp, l.end.Load()), l.segments.Load().active.base))
 	} else {
-		l.durable.Store(l.end.Load())
+		l.recoverAsSynced(l.end.Load())
 	}
 	l.mu.hasOrphans = c.orphans
 	_ = l.removeOrphans() // the log does not depend on these files; retention tries again
@@ -236,6 +237,15 @@ func (l *Log) load(c contents) error {
 	}
 	l.reportDamage(damage)
 	return nil
+}
+
+// recoverAsSynced notes that recovery has found or made the segments synced up to end.
+func (l *Log) recoverAsSynced(end int64) {
+	storeMax(&l.durable, end)
+	storeMax(&l.synced, end)
+	if s := l.segments.Load().active; s != nil && end == l.end.Load() {
+		s.syncedSize.Store(s.written.Load())
+	}
 }
 
 // trustTxnIndex gives a segment below the recovery point the checksum that the checkpoints know.
@@ -270,7 +280,7 @@ func (l *Log) adopt(base int64) error {
 	if err := l.makeDir(); err != nil {
 		return err
 	}
-	l.durable.Store(l.end.Load())
+	l.recoverAsSynced(l.end.Load())
 	return l.checkpoint(l.end.Load(), true)
 }
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -62,7 +62,7 @@ func TestOpenReadsOnlyWhatIsNew(t *testing.T) {
 			r.ts += step
 			mustAppend(t, l, plain(r))
 			if i == 795 {
-				testkit.Check(t, l.Flush(t.Context()))
+				kit.Check(t, l.Flush(t.Context()))
 			}
 		}
 		l.Abandon()
@@ -88,16 +88,17 @@ func TestOpenNoticesShortTimeIndex(t *testing.T) {
 			if i == peak {
 				r.ts = 2000
 			}
-			if mustAppend(t, l, plain(r)); i == 150 || i == 169 {
-				testkit.Check(t, l.Flush(t.Context()))
+			mustAppend(t, l, plain(r))
+			if i == 150 || i == 169 {
+				kit.Check(t, l.Flush(t.Context()))
 			}
 		}
 		l.Abandon()
 		name := fileName(l.o.Dir, 0, suffixTimeIndex)
-		entries := testkit.Must(readFile(e.fs, name))(t)
-		testkit.Check(t, writeFile(e.fs, name, entries[:len(entries)/2], true))
+		entries := kit.Must(readFile(e.fs, name))(t)
+		kit.Check(t, writeFile(e.fs, name, entries[:len(entries)/2], true))
 		l = e.open()
-		testkit.Eq(t, "offset of the greatest timestamp", l.segments.Load().active.maxTime.Offset, peak)
+		kit.Eq(t, "offset of the greatest timestamp", l.segments.Load().active.maxTime.Offset, peak)
 		l.Abandon()
 	}
 }
@@ -109,9 +110,9 @@ func TestSpareSnapshot(t *testing.T) {
 	for i, want := range [][]int64{{1}, {2}, {2, 3}, {2, 4}, {4, 5}} {
 		mustAppend(t, l, plain(kv("k", "v")))
 		l.mu.snapshot = int64(i) * snapshotEvery / 2 // as if so much had been written
-		testkit.Check(t, l.saveHints(l.takeSnapshot(l.segments.Load().active, true)))
-		testkit.Eq(t, "snapshots", testkit.Must(l.list())(t).snapshots, want)
+		kit.Check(t, l.saveHints(l.takeSnapshot(l.segments.Load().active, true)))
+		kit.Eq(t, "snapshots", kit.Must(l.list())(t).snapshots, want)
 	}
 	e.close(l)
-	testkit.Eq(t, "snapshots", testkit.Must(l.list())(t).snapshots, []int64{5})
+	kit.Eq(t, "snapshots", kit.Must(l.list())(t).snapshots, []int64{5})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -135,7 +135,8 @@ func TestEpochRises(t *testing.T) {
 	l = e.open()
 	defer l.Abandon()
 	added := plain(val(1, 10))
-	if mustAppend(t, l, added); added.LeaderEpoch() != 7 {
+	mustAppend(t, l, added)
+	if added.LeaderEpoch() != 7 {
 		t.Fatalf("epoch %d", added.LeaderEpoch())
 	}
 	c := l.NewCursor(0)
@@ -154,7 +155,7 @@ func TestEpochRises(t *testing.T) {
 // Damage below the recovery point is reported, with its location, only to the batch's readers. That holds for every
 // field, including the base offset, which has no checksum. The bytes stay, and the other batches are readable. (A8)
 func TestDamageBelowTheRecoveryPoint(t *testing.T) {
-	rng := testkit.Rand(t)
+	rng := kit.Rand(t)
 	const n = 300
 	build := func(t *testing.T) (*env, []record, []byte) {
 		e := memEnv(t)
@@ -386,7 +387,7 @@ func TestQuarantineOfALongName(t *testing.T) {
 // If the metadata is older than the segments, as in a directory assembled from copies, recovery rescans them all.
 // Lookups by time cover the segments that it seals. (A13)
 func TestRecoveryOverSeveralSegments(t *testing.T) {
-	rng := testkit.Rand(t)
+	rng := kit.Rand(t)
 	for range 10 {
 		e := memEnv(t)
 		all := history(t, e, rng, 300)

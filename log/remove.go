@@ -45,7 +45,8 @@ func Remove(fsys vfs.FS, dir, topicID string) (left []string, err error) {
 		return left, fmt.Errorf("%s: %w", dir, ErrStray)
 	}
 	for _, name := range files {
-		if rerr := removeFile(fsys, path.Join(dir, name)); err == nil {
+		rerr := removeFile(fsys, path.Join(dir, name))
+		if err == nil {
 			err = rerr
 		}
 	}

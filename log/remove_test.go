@@ -169,7 +169,8 @@ func TestRemove(t *testing.T) {
 	slices.Sort(foreign)
 	want := append(slices.Clone(foreign), logs[1], fileMetadata)
 	slices.Sort(want)
-	if slices.Sort(left); !slices.Equal(left, foreign) || !slices.Equal(e.names(), want) {
+	slices.Sort(left)
+	if !slices.Equal(left, foreign) || !slices.Equal(e.names(), want) {
 		t.Fatalf("not its own are %v, left are %v", left, e.names())
 	}
 	for range 2 {

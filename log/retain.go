@@ -112,7 +112,7 @@ func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	if offset <= l.start.Load() {
 		return nil
 	}
-	if err := l.WaitDurable(ctx, offset); err != nil {
+	if err := l.WaitSynced(ctx, offset); err != nil {
 		return err
 	}
 	l.segmentsMu.Lock()
@@ -314,7 +314,9 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 // removeOrphans removes files that belong to no segment any more, if there may be some. segmentsMu is held.
 func (l *Log) removeOrphans() error {
 	l.mu.Lock()
-	due, extra, r := l.mu.hasOrphans, l.mu.lastSnapshot, l.segments.Load()
+	due := l.mu.hasOrphans
+	extra := l.mu.lastSnapshot
+	r := l.segments.Load()
 	l.mu.Unlock()
 	if !due || r.active == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -421,8 +421,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 // Retention and trimming of random logs match a model. The log start never goes back, the remaining records survive
 // every kind of reopening, and a second run at the same time removes nothing. (A11)
 func TestRetainAsAModel(t *testing.T) {
-	n := testkit.Size(100, 400)
-	s := testkit.Seed(t)
+	n := kit.Size(100, 400)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		if err := retainRun(t, r); err != nil {

@@ -31,6 +31,7 @@ func (l *Log) roll(old *segment, size int64) (*segment, error) {
 		return nil, l.storageError(err)
 	}
 	s.setFile(f)
+	s.syncedSize.Store(0)
 	l.o.Files.opened(s, l)
 	s.indexes.Store(newIndexes(end))
 	if !sabotage.On(sabotage.NoDirSync) {
@@ -102,7 +103,7 @@ func (s *segment) sealTimeIndex() {
 }
 
 // syncExclusive syncs the active segment, never at the same time as a group commit. Of two concurrent syncs the kernel
-// reports an error to only one, and a sync after a failed one proves nothing.
+// reports an error to only one, and a sync after a failed one proves nothing. mu is held.
 func (l *Log) syncExclusive(f vfs.File) error {
 	l.flush.running <- struct{}{}
 	defer func() { <-l.flush.running }()
@@ -112,7 +113,9 @@ func (l *Log) syncExclusive(f vfs.File) error {
 	if err := l.syncFile(f); err != nil {
 		return l.failSync(err)
 	}
-	l.advance(l.end.Load())
+	s := l.segments.Load().active
+	s.syncedSize.Store(s.written.Load())
+	l.onSynced(l.end.Load())
 	return nil
 }
 
@@ -160,7 +163,7 @@ func (s *segment) writeIndexes(fsys vfs.FS, sync bool) error {
 func writeTail(fsys vfs.FS, name string, encode func(dst []byte, from int) []byte, saved, size int, sync bool) (err error) {
 	var f vfs.File
 	if saved > 0 {
-		if err = unshare(fsys, name, int64(saved*size)); err == nil {
+		if err = Unshare(fsys, name, int64(saved*size)); err == nil {
 			f, err = fsys.Open(name, 0)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

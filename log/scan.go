@@ -41,7 +41,7 @@ func (l *Log) newScanner(s *segment, f vfs.File, pos, next int64, later []int64)
 // the bases of the segments after s, and snapshots the offsets of all producer snapshots.
 func (l *Log) scan(s *segment, later, snapshots []int64) (*scanner, error) {
 	l.pin(s)
-	if err := unshare(l.o.FS, s.name(suffixLog), math.MaxInt64); err != nil { // it may once have been sealed
+	if err := Unshare(l.o.FS, s.name(suffixLog), math.MaxInt64); err != nil { // it may once have been sealed
 		return nil, err
 	}
 	f, err := s.open()
@@ -159,7 +159,8 @@ func (sc *scanner) lastDurableSize() (int64, error) {
 // way.
 func (sc *scanner) skipMisplaced(b batch.Batch, reason error) error {
 	base, epoch := b.BaseOffset(), b.LeaderEpoch()
-	for at, next, n := sc.pos, sc.next, 1; sc.l.o.Dirty; n++ {
+	at, next := sc.pos, sc.next
+	for n := 1; sc.l.o.Dirty; n++ {
 		at, next = at+int64(len(b)), next+int64(b.LastOffsetDelta())+1
 		var err error
 		if b, err = sc.w.whole(at); err != nil && !isDamage(err) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -112,10 +112,10 @@ func TestLengthOfTheLastDurableBatch(t *testing.T) {
 		e.cp.dirty, e.cp.recoveryPoint = true, 2
 		for range 2 {
 			l := e.open()
-			testkit.Eq(t, "damage", unreadable(t, l), []Range{{1, 2}})
+			kit.Eq(t, "damage", unreadable(t, l), []Range{{1, 2}})
 			e.close(l)
 		}
-		testkit.Eq(t, "cuts", e.cuts, nil)
+		kit.Eq(t, "cuts", e.cuts, nil)
 	}
 }
 
@@ -128,9 +128,9 @@ func TestDamageInNeighbours(t *testing.T) {
 		e := withSegments(t, map[int64][]byte{0: slices.Concat(placed(0, 0), a, b, placed(3, 0), placed(4, 0))})
 		for range 2 {
 			l, _ := e.afterKill(false)
-			rest := testkit.Must(readAll(l, 3))(t)
+			rest := kit.Must(readAll(l, 3))(t)
 			l.Abandon()
-			testkit.Eq(t, fmt.Sprint("records after damage in bytes ", at), rest, []record{val(3, 20), val(4, 20)})
+			kit.Eq(t, fmt.Sprint("records after damage in bytes ", at), rest, []record{val(3, 20), val(4, 20)})
 		}
 	}
 }
@@ -323,12 +323,12 @@ func TestRuinedMarker(t *testing.T) {
 			var filter AbortFilter
 			for offset := int64(0); offset < 6; offset += 2 {
 				c := l.NewCursor(offset)
-				if b, err := c.Next(6); err == nil && !testkit.Must(filter.Aborted(c, b, 6))(t) {
+				if b, err := c.Next(6); err == nil && !kit.Must(filter.Aborted(c, b, 6))(t) {
 					committed = append(committed, offset)
 				}
 				c.Close()
 			}
-			testkit.Eq(t, "committed offsets", fmt.Sprint(committed), want)
+			kit.Eq(t, "committed offsets", fmt.Sprint(committed), want)
 			e.close(l)
 		}
 	}

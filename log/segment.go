@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"math"
+	"path"
 	"sync"
 	"sync/atomic"
 
@@ -27,12 +28,16 @@ type segment struct {
 	next int64
 	// written is the position after the last published batch; stored before the log end.
 	written atomic.Int64
+	// syncedSize is the position up to which the active segment is synced; -1: unknown, after recovery.
+	syncedSize atomic.Int64
+
 	indexes atomic.Pointer[indexes]
 	aborted atomic.Pointer[index.Aborted] // nil: not read, or empty
 	txns    atomic.Pointer[TxnIndex]      // checksum of aborted, once sealed; nil: unknown
 	checked checkedSet
 
 	fetchHints fetchHints
+	stretches  stretches
 
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.
@@ -73,6 +78,7 @@ func (l *Log) newSegment(base int64) *segment {
 	s := &segment{l: l, dir: l.o.Dir, base: base}
 	s.refs.Store(1)
 	s.sealedSize.Store(-1)
+	s.syncedSize.Store(-1)
 	s.sealedAt = -1
 	s.maxTime = index.TimeEntry{Timestamp: -1, Offset: base}
 	s.firstTime = -1
@@ -266,7 +272,7 @@ func createEmpty(fsys vfs.FS, name string) (vfs.File, error) {
 	if !errors.Is(err, fs.ErrExist) {
 		return f, err
 	}
-	if err := unshare(fsys, name, 0); err != nil {
+	if err := Unshare(fsys, name, 0); err != nil {
 		return nil, err
 	}
 	if f, err = fsys.Open(name, 0); err != nil {
@@ -294,10 +300,26 @@ func writeFile(fsys vfs.FS, name string, b []byte, sync bool) (err error) {
 	return nil
 }
 
-// removeFile removes a file that may be missing.
+// removeFile removes a file of a log, which may be missing or open. On Windows an open one waits beside the log's
+// directory until it is closed; the owner of the logs calls vfs.Sweep there.
 func removeFile(fsys vfs.FS, name string) error {
-	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	err := vfs.RemoveOpen(fsys, name, path.Join(path.Dir(name), ".."))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
-	return nil
+	return err
+}
+
+// renameOver gives a file the name of another, which may be open. On Windows that takes two steps, and a crash between
+// them leaves no file of that name.
+func renameOver(fsys vfs.FS, from, to string) error {
+	if vfs.HasWindowsRules(fsys) {
+		if _, err := fsys.Stat(from); err != nil {
+			return err
+		}
+		if err := removeFile(fsys, to); err != nil {
+			return err
+		}
+	}
+	return fsys.Rename(from, to)
 }

@@ -148,7 +148,8 @@ func decodeProducers(b []byte) (ps producers, ms markers, owner []byte, err erro
 		}
 		older = older[n*snapshotOlder:]
 		q := readBatchMetadata(e[10:])
-		if p.time = q.timestamp; q.lastSequence != kafka.NoSequence {
+		p.time = q.timestamp
+		if q.lastSequence != kafka.NoSequence {
 			p.remember(q)
 			p.at = q.lastOffset
 		}
@@ -266,7 +267,9 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 				return 0, err
 			}
 			if ps, ms, owner, err := decodeProducers(b); err == nil && bytes.Equal(owner, l.owner(at)) {
-				l.mu.producers, l.mu.lastSnapshot, from = ps, at, at
+				l.mu.producers = ps
+				l.mu.lastSnapshot = at
+				from = at
 				l.restoreTxns(ms)
 				kept = 1
 				continue

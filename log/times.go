@@ -58,6 +58,9 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bo
 	}
 	defer c.Close()
 	if sealed := s.sealedSize.Load() >= 0; sealed {
+		if l.o.ReadOnly && s.indexes.Load() == nil && l.endsBefore(s, c.w.f, t) {
+			return TimeOffset{}, false, nil
+		}
 		x, err := l.loadIndexes(s, c.w.f)
 		if err != nil {
 			return TimeOffset{}, false, err
@@ -81,6 +84,43 @@ func (l *Log) timeInSegment(s *segment, t, limit int64) (found TimeOffset, ok bo
 			return found, ok, err
 		}
 	}
+}
+
+// tailEntries is how many entries at the end of each index endsBefore reads.
+const tailEntries = 64
+
+// endsBefore reports whether the ends of a sealed segment's indexes show, and the log confirms, that all its records
+// are older than t. It spares a read-only log, which is often opened for one lookup, the loading of all indexes.
+func (l *Log) endsBefore(s *segment, f vfs.File, t int64) bool {
+	offsetBytes, offsetsErr := readTail(l.o.FS, s.name(suffixIndex), tailEntries*index.OffsetEntrySize)
+	timeBytes, timesErr := readTail(l.o.FS, s.name(suffixTimeIndex), tailEntries*index.TimeEntrySize)
+	if offsetsErr != nil || timesErr != nil {
+		return false
+	}
+	offsets, offsetsErr := index.LoadOffsets(s.base, offsetBytes)
+	times, timesErr := index.LoadTimes(s.base, timeBytes)
+	if offsetsErr != nil || timesErr != nil {
+		return false
+	}
+	x := &indexes{offsets: offsets, times: times}
+	_, covered := offsets.Lookup(greatest(x).Offset - 1) // or the check would walk the whole segment
+	if !covered || greatest(x).Timestamp >= t {
+		return false
+	}
+	end, err := completeTimes(f, x, s.written.Load())
+	return err == nil && end == s.next
+}
+
+// readTail returns the last n bytes of a file, or all of a shorter one.
+func readTail(fsys vfs.FS, name string, n int64) (b []byte, err error) {
+	f, err := fsys.OpenRead(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	b = make([]byte, min(n, f.Size()))
+	_, err = f.ReadAt(b, f.Size()-int64(len(b)))
+	return b, err
 }
 
 // greatest returns the last entry of a sealed segment's time index: its greatest timestamp. An empty index means
@@ -112,17 +152,15 @@ func firstAt(f vfs.File, b batch.Batch, t, start, limit int64) (found TimeOffset
 	if b.MaxTimestamp() < t || b.Control() {
 		return TimeOffset{}, false, nil
 	}
-	var buf []byte
-	plain, err := new(batch.Decompressor).Decompress(b, &buf, MaxDecompressed)
-	if err != nil {
-		return TimeOffset{}, false, err
-	}
-	it := plain.Iter()
-	var r batch.Record
-	for it.Next(&r) && r.Offset < limit {
-		if r.Timestamp >= t && r.Offset >= start {
-			return TimeOffset{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
+	_, err = new(batch.Decompressor).EachRecord(b, new([]byte), MaxDecompressed, func(r *batch.Record) bool {
+		if r.Offset >= limit {
+			return false
 		}
-	}
-	return TimeOffset{}, false, it.Err()
+		if r.Timestamp >= t && r.Offset >= start {
+			found = TimeOffset{r.Offset, r.Timestamp, b.LeaderEpoch()}
+			ok = true
+		}
+		return !ok
+	})
+	return found, ok, err
 }

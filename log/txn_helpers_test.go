@@ -173,7 +173,8 @@ func (m *txnMarks) DropTxnIndexes(base int64) error {
 func fill(t testing.TB, l *Log) {
 	t.Helper()
 	for n, i := l.Segments(), 0; l.Segments() == n; i++ {
-		if mustAppend(t, l, plain(kv("fill", strconv.Itoa(i)))); i > 10000 {
+		mustAppend(t, l, plain(kv("fill", strconv.Itoa(i))))
+		if i > 10000 {
 			t.Fatal("it never rolls")
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -224,7 +224,8 @@ func (h *txnRun) readOn(k *txnKnown) error {
 	if from >= upTo {
 		return nil
 	}
-	if upTo = from + 1 + h.r.Int64N(upTo-from); h.r.IntN(2) == 0 {
+	upTo = from + 1 + h.r.Int64N(upTo-from)
+	if h.r.IntN(2) == 0 {
 		upTo = h.stable
 	}
 	got, err := readBy(r.c, &r.d, upTo)
@@ -269,15 +270,15 @@ func (h *txnRun) checkProducers(k *txnKnown) error {
 	return nil
 }
 
-var txnHistories = testkit.SizeFlag("txnhistories", 100, 10_000,
-	"random histories of transactions that TestTransactionsAsAModel plays")
+// txnHistories is the number of random histories of transactions that TestTransactionsAsAModel plays.
+func txnHistories() int { return kit.Rounds(100, 10_000) }
 
 // The last stable offset, aborted and open transactions, producer state and committed reads match a model at every
 // step. Up to eight transactional producers and some plain ones interleave batches, commits and aborts, through rolls,
 // flushes, trims, clean shutdowns, kills and power cuts. (B2, C3, A2)
 func TestTransactionsAsAModel(t *testing.T) {
-	n := *txnHistories
-	s := testkit.Seed(t)
+	n := txnHistories()
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 7)))
@@ -448,7 +449,8 @@ func (h *txnRun) mark(c *txnClient) error {
 	if !c.bumps {
 		return nil
 	}
-	if c.epoch, c.seq = e.MarkerEpoch, 0; h.r.IntN(4) == 0 {
+	c.epoch, c.seq = e.MarkerEpoch, 0
+	if h.r.IntN(4) == 0 {
 		if a, err := h.l.AppendMarker(e); err != nil || !a.Duplicate || a.Last < w.last {
 			return fmt.Errorf("a second time: %+v, %w", a, err)
 		}
@@ -468,7 +470,8 @@ func (h *txnRun) flush() error {
 }
 
 func (h *txnRun) trim() error {
-	if h.step = "trim"; h.keep {
+	h.step = "trim"
+	if h.keep {
 		return nil
 	}
 	at := h.l.StartOffset()
@@ -558,7 +561,8 @@ func (h *txnRun) openImage(i *txnImage) error {
 	for j := range h.clients {
 		c := &h.clients[j]
 		p, ok := k.producers[c.id]
-		if c.epoch, c.seq = 0, 0; ok {
+		c.epoch, c.seq = 0, 0
+		if ok {
 			c.epoch, c.seq = p.Epoch, p.LastSequence+1
 		}
 	}

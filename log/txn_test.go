@@ -76,7 +76,8 @@ func TestLateBatchOfAnEndedTransaction(t *testing.T) {
 			}
 			mustAppend(t, l, txnBatch(1, 4, 0, kv("k", "b")))
 			mustMark(t, l, ending(1, 4, true))
-			if want := []string{"a", "b"}; commit {
+			want := []string{"a", "b"}
+			if commit {
 				wantValues(t, l, want...)
 			} else {
 				wantValues(t, l, want[1:]...)
@@ -256,7 +257,8 @@ func TestMarkOnAFullDisk(t *testing.T) {
 	for err = nil; err == nil && id < n; id++ {
 		_, err = l.AppendMarker(ending(id, 0, true))
 	}
-	if id--; !errors.Is(err, kafka.ErrDiskFull) || !kafka.IsRetriable(err) || l.Err() != nil {
+	id--
+	if !errors.Is(err, kafka.ErrDiskFull) || !kafka.IsRetriable(err) || l.Err() != nil {
 		t.Fatal(err, l.Err())
 	}
 	sim.SetFree(2 << 20)

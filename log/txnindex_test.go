@@ -12,7 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -126,8 +126,8 @@ func (c *countTxnIndexes) OpenRead(name string) (vfs.File, error) {
 // Results do not change when transaction indexes and producer snapshots of a closed log are damaged, or unsynced
 // metadata is lost. A changed index is rebuilt once, and that is reported. (A14, C3)
 func TestTxnIndexesAreHints(t *testing.T) {
-	n := testkit.Size(20, 400)
-	s := testkit.Seed(t)
+	n := kit.Size(20, 400)
+	s := kit.Seed(t)
 	r := rand.New(rand.NewPCG(s, 0))
 	for i := range n {
 		h := newTxnRun(t, rand.New(rand.NewPCG(r.Uint64(), 9)))
@@ -235,7 +235,8 @@ func (h *txnRun) sameAnswers(hit map[int64]bool) error {
 	built := map[int64]int{}
 	o := h.e.options()
 	o.Events.IndexRebuilt = func(_ kafka.TopicPartition, base int64, reason error) {
-		if built[base]++; reason != nil && !errors.Is(reason, errRefuted) && !errors.Is(reason, index.ErrBroken) {
+		built[base]++
+		if reason != nil && !errors.Is(reason, errRefuted) && !errors.Is(reason, index.ErrBroken) {
 			h.e.t.Errorf("index of %d made anew: %v", base, reason)
 		}
 	}

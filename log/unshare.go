@@ -4,13 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// unshare prepares a file for changes in place. If a backup may share it by a hard link, a copy of its first keep bytes
+// Unshare prepares a file for changes in place. If a backup may share it by a hard link, a copy of its first keep bytes
 // durably takes its name. Each file that existed before is passed here before it is opened for writing.
-func unshare(fsys vfs.FS, name string, keep int64) error {
+func Unshare(fsys vfs.FS, name string, keep int64) error {
 	if shared, err := vfs.Shared(fsys, name); !shared {
 		return err
 	}
@@ -20,12 +21,32 @@ func unshare(fsys vfs.FS, name string, keep int64) error {
 		err = copyHead(fsys, tmp, name, keep)
 	}
 	if err == nil {
-		err = fsys.Rename(tmp, name)
+		err = replaceByCopy(fsys, tmp, name)
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("copy %s, which has another hard link: %w", name, err), removeFile(fsys, tmp))
 	}
 	return fsys.SyncDir(path.Dir(name))
+}
+
+// replaceByCopy renames tmp over name. Windows refuses that while the file is open, as it is in a failed log that still
+// serves reads. A segment then goes the way of a compaction's result, which recovery finishes. A hint may get lost.
+func replaceByCopy(fsys vfs.FS, tmp, name string) error {
+	err := fsys.Rename(tmp, name)
+	if err == nil || !vfs.HasWindowsRules(fsys) {
+		return err
+	}
+	stem, isSegment := strings.CutSuffix(name, suffixLog)
+	if !isSegment {
+		return renameOver(fsys, tmp, name)
+	}
+	if err := fsys.Rename(tmp, stem+suffixSwap); err != nil {
+		return err
+	}
+	if err := fsys.SyncDir(path.Dir(name)); err != nil {
+		return err
+	}
+	return renameOver(fsys, stem+suffixSwap, name)
 }
 
 // copyHead creates and syncs a file with up to n first bytes of another, and with its modification time.
@@ -44,9 +65,16 @@ func copyHead(fsys vfs.FS, to, from string, n int64) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, dst.Close()) }()
+	keepPrivate(fsys, to, from)
 	if err := copyRange(dst, src, 0, min(n, info.Size)); err != nil {
 		return err
 	}
 	_ = fsys.SetModTime(to, info.ModTime) // a later time only delays retention
 	return dst.Sync()
+}
+
+// keepPrivate makes a new file or directory as private as those whose bytes it gets. That fails only on a file system
+// without permissions, and for a directory that another user has provided.
+func keepPrivate(fsys vfs.FS, name string, originals ...string) {
+	_ = vfs.Restrict(fsys, name, vfs.PrivacyOf(fsys, originals...))
 }

@@ -52,14 +52,13 @@ func (l *Log) Verify(ctx context.Context, report func(*kafka.CorruptError)) erro
 }
 
 type verifier struct {
-	l            *Log
-	ctx          context.Context
-	report       func(*kafka.CorruptError)
-	due, to      int64
-	plain        []byte
-	decompressor batch.Decompressor
-	pending      []*kafka.CorruptError // found in one segment
-	err          error                 // ends Verify
+	l       *Log
+	ctx     context.Context
+	report  func(*kafka.CorruptError)
+	due, to int64
+	checker batchChecker
+	pending []*kafka.CorruptError // found in one segment
+	err     error                 // ends Verify
 }
 
 // reportPending reports the findings in s, or in r if s is nil. If those segments were removed meanwhile, it drops the
@@ -136,7 +135,7 @@ func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err e
 		if v.ctx.Err() != nil {
 			return false, kafka.ContextError(v.ctx)
 		}
-		b, err := v.batch(&w, pos, due)
+		b, err := v.checker.check(&w, pos, due, v.l.o.Epoch)
 		if err == nil {
 			v.l.o.pace(len(b))
 			pos += int64(len(b))
@@ -156,13 +155,19 @@ func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err e
 	return whole, nil
 }
 
-// batch checks the batch at pos and its records.
-func (v *verifier) batch(w *walker, pos, due int64) (b batch.Batch, err error) {
+// batchChecker keeps the buffers for checking one batch after another.
+type batchChecker struct {
+	plain        []byte
+	decompressor batch.Decompressor
+}
+
+// check is walker.wholeAt, and also reads the batch's records.
+func (c *batchChecker) check(w *walker, pos, due int64, maxEpoch int32) (b batch.Batch, err error) {
 	defer vfs.Catch(vfs.Arm(), w.f, &err)
-	if b, err = w.wholeAt(pos, due, v.l.o.Epoch); err != nil {
+	if b, err = w.wholeAt(pos, due, maxEpoch); err != nil {
 		return nil, err
 	}
-	plain, err := v.decompressor.Decompress(b, &v.plain, MaxDecompressed)
+	plain, err := c.decompressor.Decompress(b, &c.plain, MaxDecompressed)
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,8 @@ type walker struct {
 	at     int64
 	buf    []byte
 	copied bool // the last window was read into buf: ask for more at a time
+
+	prefetched int64 // see Cursor.Prefetch
 }
 
 // readAhead is how much is read at once where the file is not mapped.

@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Admin returns the client that manages topics and groups.
@@ -18,6 +18,7 @@ func (e *Engine) Admin() Admin { return admin{e} }
 type admin struct{ e *Engine }
 
 func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -28,6 +29,7 @@ func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) erro
 }
 
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -35,6 +37,7 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 }
 
 func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -42,27 +45,18 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 }
 
 func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	ts, err := a.e.b.Topics()
+	ts, err := a.e.b.Topics(names...)
 	if err != nil {
 		return nil, err
-	}
-	if len(names) > 0 {
-		ts = ts[:0]
-		for _, n := range names {
-			t, err := a.e.b.Topic(n)
-			if err != nil {
-				return nil, err
-			}
-			ts = append(ts, t)
-		}
 	}
 	out := make([]TopicInfo, 0, len(ts))
 	for _, t := range ts {
 		out = append(out, TopicInfo{
-			Name: t.Name(), ID: t.ID(), Partitions: len(t.Partitions()), Config: maps.Clone(t.Config()),
+			Name: t.Name(), ID: t.ID(), Partitions: t.PartitionCount(), Config: maps.Clone(t.Config()),
 		})
 	}
 	return out, nil
@@ -92,25 +86,45 @@ func (a admin) collectOffsets(
 	return out, nil
 }
 
-// listOffsets is collectOffsets, but covers all partitions if tps is empty.
+// allTopics returns the topics for a call that goes through their used partitions.
+func (a admin) allTopics() ([]*broker.Topic, error) {
+	topics, err := a.e.b.Topics()
+	if err != nil {
+		return nil, err
+	}
+	return topics, a.e.b.FindNewLogs()
+}
+
+// listOffsets is collectOffsets, but covers all partitions if tps is empty. It opens no unused partition then: those
+// get the offset ifUnused, or are omitted if that is nil.
 func (a admin) listOffsets(
-	ctx context.Context, tps []TopicPartition, fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
+	ctx context.Context, tps []TopicPartition, ifUnused *OffsetMetadata,
+	fn func(p *broker.Partition) (o OffsetMetadata, ok bool, err error),
 ) (Offsets, error) {
 	if len(tps) > 0 {
 		return a.collectOffsets(ctx, tps, fn)
 	}
-	ts, err := a.e.b.Topics()
+	ts, err := a.allTopics()
 	if err != nil {
 		return nil, err
 	}
 	out := Offsets{}
 	for _, t := range ts {
-		for _, p := range t.Partitions() {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		count := int32(t.PartitionCount())
+		for n := int32(0); ifUnused != nil && n < count; n++ {
+			out[TopicPartition{Topic: t.Name(), Partition: n}] = *ifUnused
+		}
+		for _, p := range t.UsedPartitions() {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}
-			switch o, ok, err := fn(p); {
+			o, ok, err := fn(p)
+			switch {
 			case t.Deleted(): // since it was listed
+				delete(out, p.TopicPartition())
 			case err != nil:
 				return nil, err
 			case ok:
@@ -122,55 +136,41 @@ func (a admin) listOffsets(
 }
 
 func (a admin) StartOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	ctx = usercode.OrBackground(ctx)
+	return a.listOffsets(ctx, tps, &OffsetMetadata{LeaderEpoch: -1}, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, _, _, err := p.Bounds()
 		return OffsetMetadata{Offset: start, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) EndOffsets(ctx context.Context, tps ...TopicPartition) (Offsets, error) {
-	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	ctx = usercode.OrBackground(ctx)
+	return a.listOffsets(ctx, tps, &OffsetMetadata{LeaderEpoch: -1}, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		_, end, _, err := p.Bounds()
 		return OffsetMetadata{Offset: end, LeaderEpoch: -1}, true, err
 	})
 }
 
 func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...TopicPartition) (Offsets, error) {
-	return a.listOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
+	ctx = usercode.OrBackground(ctx)
+	return a.listOffsets(ctx, tps, nil, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		f, ok, err := p.OffsetForTime(kafka.Millis(t))
 		return OffsetMetadata{Offset: f.Offset, LeaderEpoch: f.LeaderEpoch}, ok, err
 	})
 }
 
-// allPartitions lists the partitions of all topics.
-func (a admin) allPartitions() (tps []TopicPartition, err error) {
-	ts, err := a.e.b.Topics()
-	for _, t := range ts {
-		for _, p := range t.Partitions() {
-			tps = append(tps, p.TopicPartition())
-		}
-	}
-	return tps, err
-}
-
 func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error) {
-	all := len(tps) == 0
-	if all {
-		var err error
-		if tps, err = a.allPartitions(); err != nil {
-			return nil, err
-		}
+	ctx = usercode.OrBackground(ctx)
+	if len(tps) == 0 {
+		return a.healthOfAll(ctx)
 	}
-	deleting := a.e.b.Deleting()
+	deleting := a.e.b.FailedDeletions()
 	out := make([]PartitionHealth, 0, len(tps))
 	for _, tp := range tps {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		p, err := a.e.b.Partition(tp)
-		if err != nil && all {
-			continue // deleted meanwhile
-		}
 		if err != nil {
 			if deleting[tp] == nil {
 				return nil, err
@@ -181,19 +181,37 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 		s, why := p.Health()
 		out = append(out, PartitionHealth{tp, s, why})
 	}
-	if all {
-		live := len(out)
-		for tp, why := range deleting {
-			out = append(out, PartitionHealth{tp, PartitionDeleting, why})
+	return out, nil
+}
+
+// healthOfAll is Health without partitions.
+func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
+	topics, err := a.e.b.Topics()
+	if err != nil {
+		return nil, err
+	}
+	out := make([]PartitionHealth, 0, a.e.b.Counts().Partitions)
+	for _, t := range topics {
+		if err := ctx.Err(); err != nil {
+			return nil, err
 		}
-		slices.SortFunc(out[live:], func(x, y PartitionHealth) int {
-			return cmp.Or(cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
-		})
+		for n := range int32(t.PartitionCount()) {
+			health := PartitionHealth{TopicPartition: TopicPartition{Topic: t.Name(), Partition: n}, State: PartitionOK}
+			if p := t.UsedPartition(n); p != nil {
+				health.State, health.Err = p.Health()
+			}
+			out = append(out, health)
+		}
+	}
+	deleting := a.e.b.FailedDeletions()
+	for _, tp := range slices.SortedFunc(maps.Keys(deleting), TopicPartition.Compare) {
+		out = append(out, PartitionHealth{tp, PartitionDeleting, deleting[tp]})
 	}
 	return out, nil
 }
 
 func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -201,6 +219,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 }
 
 func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error {
+	ctx = usercode.OrBackground(ctx)
 	var errs []error
 	for tp, offset := range before {
 		if err := ctx.Err(); err != nil {

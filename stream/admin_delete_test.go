@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,7 +22,7 @@ import (
 // createWithSmallSegments creates a topic with segments of 1 KiB.
 func createWithSmallSegments(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic,
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), topic,
 		stream.TopicConfig{Partitions: partitions, SegmentBytes: 1 << 10}))
 }
 
@@ -47,12 +47,12 @@ func TestDeleteRecords(t *testing.T) {
 		for _, step := range []struct{ ask, want int64 }{
 			{0, 0}, {1, 1}, {57, 57}, {30, 57}, {57, 57}, {99, 99}, {100, 100}, {123, 123}, {0, 123},
 		} {
-			testkit.Check(t, trim(eng, a, step.ask))
-			testkit.Check(t, trim(eng, a, step.ask))
+			kit.Check(t, trim(eng, a, step.ask))
+			kit.Check(t, trim(eng, a, step.ask))
 			start = step.want
-			testkit.Eq(t, "log start", startOf(t, eng, a), start)
-			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), 140))
-			testkit.Eq(t, "end", endOf(t, eng, a), 140)
+			kit.Eq(t, "log start", startOf(t, eng, a), start)
+			kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), 140))
+			kit.Eq(t, "end", endOf(t, eng, a), 140)
 		}
 		for _, bad := range []int64{141, 1 << 40, -2, -1 << 40} {
 			wantErr(t, trim(eng, a, bad), stream.ErrOffsetOutOfRange)
@@ -60,22 +60,22 @@ func TestDeleteRecords(t *testing.T) {
 		wantErr(t, trim(eng, tp("a", 7), 0), stream.ErrUnknownTopic)
 		wantErr(t, trim(eng, tp("b", 0), 0), stream.ErrUnknownTopic)
 		eng = g.reopen()
-		testkit.Eq(t, "log start", startOf(t, eng, a), 123)
-		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
+		kit.Eq(t, "log start", startOf(t, eng, a), 123)
+		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
 
 		// Deleting up to the log end removes every record permanently. Offsets continue from there.
-		testkit.Check(t, trim(eng, a, -1))
-		testkit.Check(t, trim(eng, a, -1))
-		testkit.Check(t, trim(eng, a, 140))
-		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
-		testkit.Eq(t, "records", len(readAll(t, eng, a)), 0)
+		kit.Check(t, trim(eng, a, -1))
+		kit.Check(t, trim(eng, a, -1))
+		kit.Check(t, trim(eng, a, 140))
+		kit.Eq(t, "log start", startOf(t, eng, a), 140)
+		kit.Eq(t, "records", len(readAll(t, eng, a)), 0)
 		eng = g.reopen()
-		testkit.Eq(t, "log start", startOf(t, eng, a), 140)
+		kit.Eq(t, "log start", startOf(t, eng, a), 140)
 		fill(t, eng, a, 140, 150)
-		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
 		eng = g.reopen()
-		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
-		testkit.Eq(t, "records of the other", values(readAll(t, eng, tp("a", 1))), numbers(0, 50))
+		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(140, 150))
+		kit.Eq(t, "records of the other", values(readAll(t, eng, tp("a", 1))), numbers(0, 50))
 		for _, base := range g.segments(a)[:1] {
 			if base < 100 {
 				t.Errorf("segments %v are left", g.segments(a))
@@ -99,31 +99,31 @@ func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
 	wantErr(t, err, stream.ErrUnknownTopic)
 	containsAll(t, err, "a-1", "a-9", "gone")
 	for i, want := range []int64{20, 0, 60, 0} {
-		testkit.Eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
+		kit.Eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
 	}
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
 	wantErr(t, eng.Admin().DeleteRecords(gone, map[stream.TopicPartition]int64{tp("a", 3): 5}), context.Canceled)
-	testkit.Eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
-	testkit.Check(t, eng.Admin().DeleteRecords(ctx, nil))
-	testkit.Check(t, eng.Close())
+	kit.Eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
+	kit.Check(t, eng.Admin().DeleteRecords(ctx, nil))
+	kit.Check(t, eng.Close())
 	wantErr(t, trim(eng, tp("a", 0), 30), stream.ErrClosed)
 }
 
 func openMemory(t *testing.T) *stream.Engine {
 	t.Helper()
-	eng := testkit.Must(stream.OpenMemory(nil))(t)
-	t.Cleanup(func() { testkit.Check(t, eng.Close()) })
+	eng := kit.Must(stream.OpenMemory(nil))(t)
+	t.Cleanup(func() { kit.Check(t, eng.Close()) })
 	return eng
 }
 
 // A completed DeleteRecords survives a power cut, even if the records were never synced. The log start never exceeds
 // the log end (A11, A2).
 func TestDeleteRecordsIsDurable(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	for range 20 {
 		sim := vfs.NewSim(r.Uint64())
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		createWithSmallSegments(t, eng, "a", 1)
 		a := tp("a", 0)
 		n, start := 0, int64(0)
@@ -132,33 +132,33 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 			fill(t, eng, a, n, n+more) // AcksWritten
 			n += more
 			start = r.Int64N(int64(n) + 1)
-			testkit.Check(t, trim(eng, a, start))
+			kit.Check(t, trim(eng, a, start))
 		}
 		start = startOf(t, eng, a)
 		next := sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: []float64{0, -1}[r.IntN(2)]})
-		testkit.Check(t, eng.Close())
-		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
-		testkit.Eq(t, "log start", startOf(t, eng, a), start)
+		kit.Check(t, eng.Close())
+		eng = kit.Must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
+		kit.Eq(t, "log start", startOf(t, eng, a), start)
 		end := endOf(t, eng, a)
 		if end < start {
 			t.Fatalf("the log starts at %d and ends at %d", start, end)
 		}
-		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)))
+		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)))
 		fill(t, eng, a, int(end), int(end)+3)
-		testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)+3))
-		testkit.Check(t, eng.Close())
+		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start), int(end)+3))
+		kit.Check(t, eng.Close())
 	}
 }
 
 // Records are deleted continuously while producers and consumers (copying and borrowing) run. No reader sees a wrong
 // byte, an error, or a gap other than a deletion (B1, A11).
 func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		createWithSmallSegments(t, eng, "a", 1)
 		a := tp("a", 0)
-		total := testkit.Size(600, 3000)
+		total := kit.Size(600, 3000)
 		if g.disk {
 			total = 300
 		}
@@ -240,7 +240,7 @@ func TestDeleteRecordsUnderLiveReadersAndWriters(t *testing.T) {
 		writers.Wait()
 		end.Store(true)
 		all.Wait()
-		testkit.Eq(t, "end", endOf(t, eng, a), int64(2*total))
+		kit.Eq(t, "end", endOf(t, eng, a), int64(2*total))
 	})
 }
 
@@ -253,7 +253,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 		for i := range 100 {
 			fill(t, eng, a, i, i+1)
 		}
-		testkit.Check(t, trim(eng, a, 5)) // durable up to there
+		kit.Check(t, trim(eng, a, 5)) // durable up to there
 		for _, kind := range []vfs.OpKind{vfs.OpRemove, vfs.OpSyncDir} {
 			start := startOf(t, eng, a)
 			g.sim.Inject(func(op vfs.Op) error {
@@ -271,10 +271,10 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 			if now != start && now != start+30 {
 				t.Fatalf("the log starts at %d, before at %d", now, start)
 			}
-			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(now), 100))
-			testkit.Check(t, trim(eng, a, start+30))
+			kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(now), 100))
+			kit.Check(t, trim(eng, a, start+30))
 			eng = g.reopen()
-			testkit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start)+30, 100))
+			kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(int(start)+30, 100))
 		}
 		if n := len(g.segments(a)); n > 60 {
 			t.Error(fmt.Sprint(n, " segments are left"))
@@ -285,7 +285,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 // directories returns the names in topics/.
 func directories(t testing.TB, g *testDir) (names []string) {
 	t.Helper()
-	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics")))(t) {
+	for _, i := range kit.Must(g.fs.List(path.Join(g.dir, "topics")))(t) {
 		names = append(names, i.Name)
 	}
 	return names
@@ -304,38 +304,38 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 		lives := 4
 		var old []stream.Consumer
 		for life := range lives {
-			testkit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2,
+			kit.Check(t, admin.CreateTopic(ctx, "a", stream.TopicConfig{SegmentBytes: 1 << 10, Partitions: 2,
 				Cleanup: stream.CleanupCompact,
 				Config:  map[string]string{"min.cleanable.dirty.ratio": []string{"0", "1"}[life%2]}}))
-			testkit.Eq(t, "log start", startOf(t, eng, a), 0)
-			testkit.Eq(t, "log end", endOf(t, eng, a), 0)
+			kit.Eq(t, "log start", startOf(t, eng, a), 0)
+			kit.Eq(t, "log end", endOf(t, eng, a), 0)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
-			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, a))(t), 0)
+			kit.Eq(t, "last sequence", kit.Must(p.LastSequence(ctx, a))(t), 0)
 			group := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, ManualCommit: true})
-			testkit.Check(t, group.Assign(a))
-			testkit.Eq(t, "committed", committed(t, group, a), -1)
+			kit.Check(t, group.Assign(a))
+			kit.Eq(t, "committed", committed(t, group, a), -1)
 			for i := range 40 {
-				rc := testkit.Must(p.ProduceSync(ctx, &stream.Record{
+				rc := kit.Must(p.ProduceSync(ctx, &stream.Record{
 					Topic: "a", Key: fmt.Append(nil, i%3), Value: fmt.Appendf(nil, "life %d %d", life, i), Sequence: int64(i) + 1,
 					Acks: stream.AcksWritten,
 				}))(t)
-				testkit.Eq(t, "offset", rc.Offset, int64(i))
-				testkit.Eq(t, "duplicate", rc.Duplicate, false)
+				kit.Eq(t, "offset", rc.Offset, int64(i))
+				kit.Eq(t, "duplicate", rc.Duplicate, false)
 			}
 			for _, r := range readAll(t, eng, a) {
-				testkit.Eq(t, "value", string(r.Value), fmt.Sprintf("life %d %d", life, r.Offset))
+				kit.Eq(t, "value", string(r.Value), fmt.Sprintf("life %d %d", life, r.Offset))
 			}
-			testkit.Check(t, group.CommitOffsets(ctx, stream.Offsets{a: {Offset: 17 + int64(life), LeaderEpoch: -1}}))
-			testkit.Check(t, group.Close(ctx))
-			testkit.Check(t, trim(eng, a, 20+int64(life)))
+			kit.Check(t, group.CommitOffsets(ctx, stream.Offsets{a: {Offset: 17 + int64(life), LeaderEpoch: -1}}))
+			kit.Check(t, group.Close(ctx))
+			kit.Check(t, trim(eng, a, 20+int64(life)))
 			for _, borrow := range []bool{false, true} {
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
-				testkit.Check(t, c.Assign(a))
-				testkit.Must(c.Poll(ctx, 2))(t)
+				kit.Check(t, c.Assign(a))
+				kit.Must(c.Poll(ctx, 2))(t)
 				old = append(old, c)
 			}
 			if life < lives-1 {
-				testkit.Check(t, admin.DeleteTopic(ctx, "a"))
+				kit.Check(t, admin.DeleteTopic(ctx, "a"))
 				for _, name := range directories(t, g) {
 					if strings.HasPrefix(name, "a-") {
 						t.Errorf("%s is left", name)
@@ -347,10 +347,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 				wantErr(t, eng.SkipCorrupt(ctx, a, 0, 5), stream.ErrUnknownTopic)
 				wantErr(t, admin.AlterTopic(ctx, "a", nil), stream.ErrUnknownTopic)
 			}
-			testkit.Check(t, p.Close(ctx))
+			kit.Check(t, p.Close(ctx))
 			if life == 2 {
 				for _, c := range old {
-					testkit.Check(t, c.Close(ctx))
+					kit.Check(t, c.Close(ctx))
 				}
 				old = nil
 				eng = g.reopen(options)
@@ -369,10 +369,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 					}
 				}
 			}
-			testkit.Check(t, c.Close(ctx))
+			kit.Check(t, c.Close(ctx))
 		}
-		testkit.Eq(t, "damage", len(seen.damages()), 0)
-		testkit.Eq(t, "failures", len(seen.failed), 0)
+		kit.Eq(t, "damage", len(seen.damages()), 0)
+		kit.Eq(t, "failures", len(seen.failed), 0)
 	})
 }
 
@@ -386,11 +386,11 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		lives, each := 12, 80
-		if g.disk || !testkit.Long() {
+		if g.disk || !kit.Long() {
 			lives, each = 4, 40
 		}
 		make := func() {
-			testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+			kit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
 				SegmentBytes: 1 << 10, RetentionBytes: 6000, Cleanup: stream.CleanupCompactDelete,
 				Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
 			}))
@@ -436,22 +436,22 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		}
 		for range lives {
 			for from := sent.Load(); sent.Load() < from+int64(each) && !t.Failed(); {
-				testkit.Must(eng.Admin().Topics(ctx))(t)
+				kit.Must(eng.Admin().Topics(ctx))(t)
 			}
 			turn.Lock()
-			testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+			kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 			life.Add(1)
 			make()
 			turn.Unlock()
 		}
 		cancel()
 		wg.Wait()
-		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
-		testkit.Eq(t, "directories", len(directories(t, g)), 0)
-		testkit.Eq(t, "damage", seen.damages(), nil)
-		testkit.Eq(t, "failures", seen.failed, nil)
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		kit.Eq(t, "directories", len(directories(t, g)), 0)
+		kit.Eq(t, "damage", seen.damages(), nil)
+		kit.Eq(t, "failures", seen.failed, nil)
 		g.reopen()
-		testkit.Eq(t, "directories", len(directories(t, g)), 0)
+		kit.Eq(t, "directories", len(directories(t, g)), 0)
 	})
 }
 
@@ -504,34 +504,34 @@ func TestHealthOfAPendingDeletion(t *testing.T) {
 	inBubble(t, logging, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *states) {
 		ctx, a := t.Context(), tp("a", 0)
 		all := func() (list []string) {
-			for _, h := range testkit.Must(eng.Admin().Health(ctx))(t) {
+			for _, h := range kit.Must(eng.Admin().Health(ctx))(t) {
 				list = append(list, fmt.Sprint(h.TopicPartition, h.State))
 			}
 			return list
 		}
 		create(t, eng, "a", 2)
 		fill(t, eng, a, 0, 3)
-		id := testkit.Must(eng.Admin().Topics(ctx))(t)[0].ID
-		testkit.Check(t, sim.Mkdir("/data/topics/a-0/@eaDir"))
-		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		id := kit.Must(eng.Admin().Topics(ctx))(t)[0].ID
+		kit.Check(t, sim.Mkdir("/data/topics/a-0/@eaDir"))
+		kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 		synctest.Wait()
-		testkit.Eq(t, "events", seen.take(), "a-0 deleting")
-		testkit.Eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
-		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
+		kit.Eq(t, "events", seen.take(), "a-0 deleting")
+		kit.Eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
+		kit.Eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
 		containsAll(t, health(t, eng, a).Err, "@eaDir")
 		_, err := eng.Admin().Health(ctx, tp("a", 1))
 		wantErr(t, err, stream.ErrUnknownTopic)
 
 		create(t, eng, "a", 1)
 		fill(t, eng, a, 0, 1)
-		testkit.Eq(t, "state", health(t, eng, a).State, stream.PartitionOK)
-		testkit.Eq(t, "all", all(), []string{"a-0 ok", "a-0 deleting"})
+		kit.Eq(t, "state", health(t, eng, a).State, stream.PartitionOK)
+		kit.Eq(t, "all", all(), []string{"a-0 ok", "a-0 deleting"})
 
-		testkit.Check(t, sim.Remove(fmt.Sprintf("/data/topics/a-0.%x-delete/@eaDir", id)))
+		kit.Check(t, sim.Remove(fmt.Sprintf("/data/topics/a-0.%x-delete/@eaDir", id)))
 		time.Sleep(11 * time.Second)
-		testkit.Eq(t, "events", seen.take(), "a-0 ok")
-		testkit.Eq(t, "all", all(), []string{"a-0 ok"})
-		testkit.Eq(t, "records", len(readAll(t, eng, a)), 1)
+		kit.Eq(t, "events", seen.take(), "a-0 ok")
+		kit.Eq(t, "all", all(), []string{"a-0 ok"})
+		kit.Eq(t, "records", len(readAll(t, eng, a)), 1)
 	})
 }
 
@@ -548,11 +548,11 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 			g.keyed(a, 300, 10)
 			g.wait(time.Duration(1+7*life) * time.Second)
 			at := time.Now()
-			testkit.Check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
+			kit.Check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
 			if d := time.Since(at); d > time.Second {
 				t.Errorf("DeleteTopic took %v", d)
 			}
-			testkit.Eq(t, "directories", len(testkit.Must(g.fs.List("/data/topics"))(t)), 0)
+			kit.Eq(t, "directories", len(kit.Must(g.fs.List("/data/topics"))(t)), 0)
 		}
 		gone := time.Now()
 		g.topic("b", config)
@@ -561,7 +561,7 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 		g.wait(10 * time.Minute)
 		g.keyed(b, 300, 10)
 		g.wait(10 * time.Minute)
-		testkit.Eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
+		kit.Eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
 		if n := len(readAll(t, g.eng, b)); n > 30 {
 			t.Errorf("%d records of another topic are left", n)
 		}

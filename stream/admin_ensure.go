@@ -4,6 +4,8 @@ import (
 	"context"
 	"maps"
 	"slices"
+
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // TopicChange says what Admin.EnsureTopic did. The zero value means that the topic was already as requested.
@@ -23,6 +25,7 @@ type SettingChange struct {
 }
 
 func (a admin) EnsureTopic(ctx context.Context, name string, c TopicConfig) (TopicChange, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return TopicChange{}, err
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -46,16 +46,16 @@ func TestEnsureTopic(t *testing.T) {
 			if !isA(err, step.err) {
 				t.Fatalf("%+v: %v", step, err)
 			}
-			testkit.Eq(t, "change", got, step.want)
-			testkit.Eq(t, "Changed", got.Changed(), step.want.PartitionsAdded > 0)
+			kit.Eq(t, "change", got, step.want)
+			kit.Eq(t, "Changed", got.Changed(), step.want.PartitionsAdded > 0)
 		}
-		info := testkit.Must(a.Topics(t.Context(), "a"))(t)[0]
-		testkit.Eq(t, "partitions", info.Partitions, 3)
-		testkit.Eq(t, "settings", info.Config,
+		info := kit.Must(a.Topics(t.Context(), "a"))(t)[0]
+		kit.Eq(t, "partitions", info.Partitions, 3)
+		kit.Eq(t, "settings", info.Config,
 			settings{"cleanup.policy": "compact", "max.compaction.lag.ms": "5", "retention.ms": "7"})
 
 		a = g.reopen(func(o *stream.Options) { o.ReadOnly = true }).Admin()
-		testkit.Eq(t, "after a restart", testkit.Must(a.Topics(t.Context(), "a"))(t)[0], info)
+		kit.Eq(t, "after a restart", kit.Must(a.Topics(t.Context(), "a"))(t)[0], info)
 		if _, err := a.EnsureTopic(t.Context(), "a", stream.TopicConfig{}); !isA(err, stream.ErrReadOnly) {
 			t.Errorf("read-only: %v", err)
 		}
@@ -77,5 +77,5 @@ func TestEnsureTopicConcurrently(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	testkit.Eq(t, "calls that changed something", changed.Load(), 1)
+	kit.Eq(t, "calls that changed something", changed.Load(), 1)
 }

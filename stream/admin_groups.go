@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // consumerGroups is Groups without queues.
@@ -74,6 +75,7 @@ func memberAssignment(d group.Description, m group.MemberDescription) []TopicPar
 }
 
 func (a admin) DeleteGroup(ctx context.Context, group string) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -88,6 +90,7 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 }
 
 func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -102,6 +105,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 }
 
 func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -121,6 +125,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 }
 
 func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
 	d, err := a.e.b.DescribeGroup(group)
 	if err != nil && (len(tps) == 0 || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -18,46 +18,46 @@ func TestGroupsShowAssignments(t *testing.T) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 5)
 		fill(t, eng, tp("a", 1), 0, 4)
-		testkit.Eq(t, "groups", len(testkit.Must(admin.Groups(t.Context()))(t)), 0)
+		kit.Eq(t, "groups", len(kit.Must(admin.Groups(t.Context()))(t)), 0)
 		_, err := admin.Groups(t.Context(), "g")
 		wantErr(t, err, stream.ErrUnknownGroup)
 		x := newMember(t, eng, stream.ConsumerConfig{InstanceID: "x"})
 		y := newMember(t, eng, stream.ConsumerConfig{})
 		time.Sleep(3 * time.Second)
 		g := groupOf(t, eng)
-		testkit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 2, 2})
+		kit.Eq(t, "state", []any{g.State, g.Generation, len(g.Members)}, []any{"PreparingRebalance", 2, 2})
 		pollUntilStable(t, eng, x, y)
-		testkit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
+		kit.Check(t, x.CommitOffsets(t.Context(), stream.Offsets{x.Assignment()[0]: {Offset: 1, Metadata: "m"}}))
 		g = groupOf(t, eng)
-		testkit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation},
+		kit.Eq(t, "group", []any{g.Group, g.State, g.Assignor, g.Generation},
 			[]any{"g", "Stable", "cooperative-sticky", x.Group().Generation})
 		if g.Leader != x.Group().MemberID && g.Leader != y.Group().MemberID {
 			t.Errorf("leader is %s", g.Leader)
 		}
-		testkit.Eq(t, "members", len(g.Members), 2)
+		kit.Eq(t, "members", len(g.Members), 2)
 		for _, mi := range g.Members {
 			m := y
 			if mi.InstanceID == "x" {
 				m = x
 			}
-			testkit.Eq(t, "member", mi, stream.MemberInfo{
+			kit.Eq(t, "member", mi, stream.MemberInfo{
 				MemberID: m.Group().MemberID, InstanceID: m.Group().InstanceID, ClientID: "g", Assignment: m.Assignment(),
 			})
 		}
 		mine, other := x.Assignment()[0], y.Assignment()[0]
-		testkit.Eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
-		testkit.Eq(t, "lag", g.Lag[mine], stream.Lag{Records: endOf(t, eng, mine) - 1, Time: 3 * time.Second})
-		testkit.Eq(t, "lag without an offset", g.Lag[other].Records+g.Offsets[other].Offset, endOf(t, eng, other))
-		testkit.Check(t, x.Close(t.Context()))
-		testkit.Check(t, y.Close(t.Context()))
+		kit.Eq(t, "offset", g.Offsets[mine], stream.OffsetMetadata{Offset: 1, Metadata: "m"})
+		kit.Eq(t, "lag", g.Lag[mine], stream.Lag{Records: endOf(t, eng, mine) - 1, Time: 3 * time.Second})
+		kit.Eq(t, "lag without an offset", g.Lag[other].Records+g.Offsets[other].Offset, endOf(t, eng, other))
+		kit.Check(t, x.Close(t.Context()))
+		kit.Check(t, y.Close(t.Context()))
 		time.Sleep(time.Minute) // x was static
-		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(),
+		kit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "b"}).CommitOffsets(t.Context(),
 			stream.Offsets{tp("a", 0): {Offset: 2}}))
-		all := testkit.Must(admin.Groups(t.Context()))(t)
-		testkit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State},
+		all := kit.Must(admin.Groups(t.Context()))(t)
+		kit.Eq(t, "groups", []string{all[0].Group, all[0].State, all[1].Group, all[1].State},
 			[]string{"b", "Empty", "g", "Empty"})
-		testkit.Eq(t, "members", len(all[1].Members), 0)
-		testkit.Eq(t, "named", testkit.Must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
+		kit.Eq(t, "members", len(all[1].Members), 0)
+		kit.Eq(t, "named", kit.Must(admin.Groups(t.Context(), "g", "b"))(t), []stream.GroupInfo{all[1], all[0]})
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		_, err = admin.Groups(ended)
@@ -76,7 +76,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		begin := time.Now().Add(-10 * time.Second)
-		testkit.Check(t, g.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 2}))
+		kit.Check(t, g.eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("a", 0): 2}))
 		offsets := func() map[stream.TopicPartition]int64 {
 			out := map[stream.TopicPartition]int64{}
 			for p, o := range groupOf(t, g.eng).Offsets {
@@ -85,8 +85,8 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			return out
 		}
 		p, q := tp("a", 0), tp("a", 1)
-		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
-		testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // rewind
+		kit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 6}, q: {}, tp("b", 0): {}}))
+		kit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}})) // rewind
 		for name, tc := range map[string]struct {
 			to   stream.OffsetSpec
 			want int64
@@ -98,19 +98,19 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			"earlier": {stream.ToTime(begin.Add(-time.Hour)), 2}, "shift": {stream.ToShift(3), 8},
 			"back": {stream.ToShift(-2), 3}, "too far back": {stream.ToShift(-20), 2}, "too far": {stream.ToShift(20), 10},
 		} {
-			testkit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
-			got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
-			testkit.Eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
-			testkit.Eq(t, name+", committed", offsets()[p], tc.want)
+			kit.Check(t, g.eng.Admin().SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 5}}))
+			got := kit.Must(g.eng.Admin().ResetOffsets(ctx, "g", tc.to, p))(t)
+			kit.Eq(t, name, got, stream.Offsets{p: {Offset: tc.want, LeaderEpoch: -1}})
+			kit.Eq(t, name+", committed", offsets()[p], tc.want)
 		}
-		got := testkit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all of its offsets
-		testkit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
-		testkit.Eq(t, "of a new group",
-			testkit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
+		got := kit.Must(g.eng.Admin().ResetOffsets(ctx, "g", stream.ToEnd()))(t) // all of its offsets
+		kit.Eq(t, "all", []int64{int64(len(got)), got[p].Offset, got[q].Offset}, []int64{3, 10, 0})
+		kit.Eq(t, "of a new group",
+			kit.Must(g.eng.Admin().ResetOffsets(ctx, "new", stream.ToShift(3), p))(t)[p].Offset, 5)
 
 		g.reopen()
 		admin := g.eng.Admin()
-		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
+		kit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
 		before := offsets()
 		wantErr(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
@@ -118,10 +118,10 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		wantErr(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 		wantErr(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
-		testkit.Eq(t, "nothing has changed", offsets(), before)
-		testkit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // has no subscriber
-		testkit.Check(t, m.Close(ctx))
-		testkit.Eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+		kit.Eq(t, "nothing has changed", offsets(), before)
+		kit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // has no subscriber
+		kit.Check(t, m.Close(ctx))
+		kit.Eq(t, "deleted", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
 
 		for what, tc := range map[string]struct {
 			err  error
@@ -139,23 +139,24 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			"delete a group, none":   {admin.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup},
 			"explain, no such group": {errOf(admin.Explain(ctx, "none")), stream.ErrUnknownGroup},
 		} {
-			if wantErr(t, tc.err, tc.want); tc.err == nil {
+			wantErr(t, tc.err, tc.want)
+			if tc.err == nil {
 				t.Errorf("%s: no error", what)
 			}
 		}
-		testkit.Eq(t, "nothing has changed", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
-		testkit.Check(t, admin.DeleteOffsets(ctx, "g", q, q))
+		kit.Eq(t, "nothing has changed", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0})
+		kit.Check(t, admin.DeleteOffsets(ctx, "g", q, q))
 		g.reopen()
-		testkit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
-		testkit.Check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
+		kit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
+		kit.Check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
 		wantErr(t, g.eng.Admin().DeleteGroup(ctx, "g"), stream.ErrUnknownGroup)
 		g.reopen()
-		testkit.Eq(t, "groups", len(testkit.Must(g.eng.Admin().Groups(ctx))(t)), 1)
+		kit.Eq(t, "groups", len(kit.Must(g.eng.Admin().Groups(ctx))(t)), 1)
 		_, err := g.eng.Admin().Groups(ctx, "g")
 		wantErr(t, err, stream.ErrUnknownGroup)
 		m = newMember(t, g.eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "a new group begins anew", len(m.pollOnce(t)), 8)
-		testkit.Check(t, m.Close(ctx))
+		kit.Eq(t, "a new group begins anew", len(m.pollOnce(t)), 8)
+		kit.Check(t, m.Close(ctx))
 	})
 }
 
@@ -175,7 +176,7 @@ func TestGenerationsRiseAcrossRestarts(t *testing.T) {
 			}
 			last = m.Group().Generation
 			if round%2 == 0 {
-				testkit.Check(t, m.Close(t.Context()))
+				kit.Check(t, m.Close(t.Context()))
 				g.reopen()
 			} else {
 				g.crash(round == 3, 1)
@@ -204,26 +205,26 @@ func TestOffsetsExpire(t *testing.T) {
 				commit := func(group string, topics ...string) {
 					c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
 					for _, topic := range topics {
-						testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp(topic, 0): {}}))
+						kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp(topic, 0): {}}))
 					}
-					testkit.Check(t, c.Close(t.Context()))
+					kit.Check(t, c.Close(t.Context()))
 				}
 				member := func(group, topic string) stream.Consumer {
 					c := newConsumer(t, eng, stream.ConsumerConfig{
 						Group: group, Topics: []string{topic}, MaxPollInterval: 1000 * day,
 					})
-					testkit.Must(c.Poll(t.Context(), 1))(t)
+					kit.Must(c.Poll(t.Context(), 1))(t)
 					return c
 				}
 				commit("simple", "a")
 				commit("reads b", "a", "b")
 				member("reads b", "b")
 				left := member("left", "a")
-				testkit.Check(t, left.Commit(t.Context()))
-				testkit.Check(t, left.Close(t.Context()))
+				kit.Check(t, left.Commit(t.Context()))
+				kit.Check(t, left.Close(t.Context()))
 				back := member("comes back", "a")
-				testkit.Check(t, back.Commit(t.Context()))
-				testkit.Check(t, back.Close(t.Context()))
+				kit.Check(t, back.Commit(t.Context()))
+				kit.Check(t, back.Close(t.Context()))
 
 				time.Sleep(day - time.Hour)
 				member("comes back", "a")
@@ -234,10 +235,10 @@ func TestOffsetsExpire(t *testing.T) {
 				}
 				time.Sleep(day)
 				got := map[string][]string{}
-				for _, g := range testkit.Must(eng.Admin().Groups(t.Context()))(t) {
+				for _, g := range kit.Must(eng.Admin().Groups(t.Context()))(t) {
 					got[g.Group] = groupTopics(t, eng, g.Group)
 				}
-				testkit.Eq(t, "offsets", got, tc.want)
+				kit.Eq(t, "offsets", got, tc.want)
 			})
 		})
 	}
@@ -245,7 +246,7 @@ func TestOffsetsExpire(t *testing.T) {
 
 // groupTopics lists the topics in which a group has an offset in partition 0.
 func groupTopics(t *testing.T, eng *stream.Engine, group string) (topics []string) {
-	for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), group))(t) {
+	for _, g := range kit.Must(eng.Admin().Groups(t.Context(), group))(t) {
 		for _, topic := range []string{"a", "b"} {
 			if _, ok := g.Offsets[tp(topic, 0)]; ok {
 				topics = append(topics, topic)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -17,8 +17,8 @@ func TestOffsetsWithoutPartitionsMeanAll(t *testing.T) {
 		create(t, eng, "b", 1)
 		fill(t, eng, tp("a", 1), 0, 3)
 		all := append(partitionsOf("a", 0, 2), tp("b", 0))
-		testkit.Eq(t, "start", testkit.Must(a.StartOffsets(ctx))(t), testkit.Must(a.StartOffsets(ctx, all...))(t))
-		testkit.Eq(t, "end", testkit.Must(a.EndOffsets(ctx))(t), testkit.Must(a.EndOffsets(ctx, all...))(t))
-		testkit.Eq(t, "by time", len(testkit.Must(a.OffsetsForTime(ctx, time.Unix(1, 0)))(t)), 1)
+		kit.Eq(t, "start", kit.Must(a.StartOffsets(ctx))(t), kit.Must(a.StartOffsets(ctx, all...))(t))
+		kit.Eq(t, "end", kit.Must(a.EndOffsets(ctx))(t), kit.Must(a.EndOffsets(ctx, all...))(t))
+		kit.Eq(t, "by time", len(kit.Must(a.OffsetsForTime(ctx, time.Unix(1, 0)))(t)), 1)
 	})
 }

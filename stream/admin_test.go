@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -19,31 +19,31 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		ctx := t.Context()
-		testkit.Eq(t, "no topics", testkit.Must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
-		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
-		testkit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
+		kit.Eq(t, "no topics", kit.Must(eng.Admin().Topics(ctx))(t), []stream.TopicInfo{})
+		kit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		kit.Check(t, eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{
 			Partitions: 3, SegmentBytes: 4096, Config: map[string]string{"max.message.bytes": "1000"},
 		}))
-		before := testkit.Must(eng.Admin().Topics(ctx))(t)
-		testkit.Eq(t, "topics", len(before), 2)
-		testkit.Eq(t, "by name", before[0].Name+before[1].Name, "ab")
-		testkit.Eq(t, "partitions", []int{before[0].Partitions, before[1].Partitions}, []int{3, 1})
-		testkit.Eq(t, "config", before[0].Config, map[string]string{"max.message.bytes": "1000", "segment.bytes": "4096"})
+		before := kit.Must(eng.Admin().Topics(ctx))(t)
+		kit.Eq(t, "topics", len(before), 2)
+		kit.Eq(t, "by name", before[0].Name+before[1].Name, "ab")
+		kit.Eq(t, "partitions", []int{before[0].Partitions, before[1].Partitions}, []int{3, 1})
+		kit.Eq(t, "config", before[0].Config, map[string]string{"max.message.bytes": "1000", "segment.bytes": "4096"})
 		if before[0].ID == before[1].ID || before[0].ID == [16]byte{} {
 			t.Fatalf("ids %x and %x", before[0].ID, before[1].ID)
 		}
 		// Topics returns a copy.
 		before[0].Config["segment.bytes"] = "1"
-		testkit.Eq(t, "config after the caller changed its copy",
-			testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
+		kit.Eq(t, "config after the caller changed its copy",
+			kit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Config["segment.bytes"], "4096")
 		before[0].Config["segment.bytes"] = "4096"
 
-		testkit.Eq(t, "named topics, in the order of the names", testkit.Must(eng.Admin().Topics(ctx, "b", "a"))(t),
+		kit.Eq(t, "named topics, in the order of the names", kit.Must(eng.Admin().Topics(ctx, "b", "a"))(t),
 			[]stream.TopicInfo{before[1], before[0]})
 		_, err := eng.Admin().Topics(ctx, "a", "c")
 		wantErr(t, err, stream.ErrUnknownTopic)
 		eng = g.reopen()
-		testkit.Eq(t, "topics after reopening", testkit.Must(eng.Admin().Topics(ctx))(t), before)
+		kit.Eq(t, "topics after reopening", kit.Must(eng.Admin().Topics(ctx))(t), before)
 	})
 }
 
@@ -62,7 +62,7 @@ func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		for _, name := range []string{"a", "A.b_c-9", "...", "-", "con-1", "console", "com", "lpt10", "acon", "nul_", long} {
-			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
+			kit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{}))
 			fill(t, eng, tp(name, 0), 0, 1)
 		}
 		for _, name := range []string{"", ".", "..", "a b", "a/b", `a\b`, "ä", "a\x00", "a\n", "a:b", long + "x",
@@ -82,8 +82,8 @@ func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
 			}
 		}
 		eng = g.reopen()
-		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 11)
-		testkit.Eq(t, "record", values(readAll(t, eng, tp(long, 0))), numbers(0, 1))
+		kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 11)
+		kit.Eq(t, "record", values(readAll(t, eng, tp(long, 0))), numbers(0, 1))
 	})
 }
 
@@ -112,7 +112,7 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 		wantErr(t, create(stream.TopicConfig{
 			Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"},
 		}), stream.ErrInvalidConfig)
-		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
+		kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 	})
 }
 
@@ -123,23 +123,23 @@ func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1})
 		wantErr(t, err, stream.ErrUnknownTopic)
-		testkit.Eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
+		kit.Eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
 
 		for _, total := range []int{-1, 0, 1} {
 			wantErr(t, eng.Admin().AddPartitions(ctx, "a", total), stream.ErrInvalidPartitions)
 		}
 		wantErr(t, eng.Admin().AddPartitions(ctx, "b", 3), stream.ErrUnknownTopic)
-		testkit.Check(t, eng.Admin().AddPartitions(ctx, "a", 3))
+		kit.Check(t, eng.Admin().AddPartitions(ctx, "a", 3))
 		wantErr(t, eng.Admin().AddPartitions(ctx, "a", 2), stream.ErrInvalidPartitions)
 
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
-		testkit.Eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
+		kit.Eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
 		eng = g.reopen()
-		testkit.Eq(t, "partitions", testkit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Partitions, 3)
-		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0), tp("a", 1), tp("a", 2))), numbers(0, 2))
+		kit.Eq(t, "partitions", kit.Must(eng.Admin().Topics(ctx, "a"))(t)[0].Partitions, 3)
+		kit.Eq(t, "records", values(readAll(t, eng, tp("a", 0), tp("a", 1), tp("a", 2))), numbers(0, 2))
 	})
 }
 
@@ -149,45 +149,47 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		eng := g.open()
 		ctx := t.Context()
 		create(t, eng, "a", 2)
-		old := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
+		old := kit.Must(eng.Admin().Topics(ctx))(t)[0]
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
-		testkit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.Assign(tp("a", 0)))
 		for i := range 5 {
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: int64(i + 1)}))(t)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: int64(i + 1)}))(t)
 		}
-		testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
-		testkit.Check(t, c.Commit(ctx))
+		kit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+		kit.Check(t, c.Commit(ctx))
 
-		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 		wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrUnknownTopic)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
 		wantErr(t, err, stream.ErrUnknownTopic)
 		_, err = eng.Admin().EndOffsets(ctx, tp("a", 0))
 		wantErr(t, err, stream.ErrUnknownTopic)
-		if infos, err := g.fs.List(g.dir + "/topics"); err != nil || len(infos) != 0 {
-			t.Fatalf("left on the disk: %v, %v", infos, err)
+		for _, i := range kit.Must(g.fs.List(g.dir + "/topics"))(t) {
+			if !vfs.IsRemoved(i.Name) { // on Windows, until the consumer lets go of it
+				t.Fatalf("left on the disk: %v", i)
+			}
 		}
 
 		create(t, eng, "a", 1)
 		again := func(eng *stream.Engine) {
 			t.Helper()
-			info := testkit.Must(eng.Admin().Topics(ctx))(t)[0]
+			info := kit.Must(eng.Admin().Topics(ctx))(t)[0]
 			if info.ID == old.ID || info.Partitions != 1 {
 				t.Fatalf("%v after %v", info, old)
 			}
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-			testkit.Eq(t, "last sequence", testkit.Must(p.LastSequence(ctx, tp("a", 0)))(t), 0)
+			kit.Eq(t, "last sequence", kit.Must(p.LastSequence(ctx, tp("a", 0)))(t), 0)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+			kit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
 		}
 		again(eng)
 		again(g.reopen())
 		// Producers created before the deletion continue with the new topic. The named producer's first record has offset
 		// 0.
 		p = newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
-		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
+		kit.Eq(t, "offset", kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1}))(t).Offset, 0)
 	})
 }
 
@@ -202,11 +204,11 @@ func TestReaderOfADeletedTopicHearsOfIt(t *testing.T) {
 					fill(t, eng, tp("a", 0), i, i+1)
 				}
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-				testkit.Check(t, c.Assign(tp("a", 0)))
+				kit.Check(t, c.Assign(tp("a", 0)))
 				if read > 0 {
-					testkit.Eq(t, "polled", poll(t, c, read), numbers(0, read))
+					kit.Eq(t, "polled", poll(t, c, read), numbers(0, read))
 				}
-				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+				kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 				rs, err := c.Poll(t.Context(), 10)
 				if len(rs) != 0 || !errors.Is(err, stream.ErrUnknownTopic) {
 					t.Fatalf("%v, %v", values(rs), err)
@@ -223,15 +225,15 @@ func TestProducerAndSubscriptionFollowATopicThatIsMadeAgain(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("old")}))(t)
-		testkit.Eq(t, "old", poll(t, c, 3), []string{"old"})
-		testkit.Check(t, c.Commit(ctx))
-		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
-		testkit.Eq(t, "between", poll(t, c, 3), []string{})
-		testkit.Eq(t, "assigned between", c.Assignment(), []stream.TopicPartition(nil))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("old")}))(t)
+		kit.Eq(t, "old", poll(t, c, 3), []string{"old"})
+		kit.Check(t, c.Commit(ctx))
+		kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		kit.Eq(t, "between", poll(t, c, 3), []string{})
+		kit.Eq(t, "assigned between", c.Assignment(), []stream.TopicPartition(nil))
 		create(t, eng, "a", 1)
-		testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t).Offset, 0)
-		testkit.Eq(t, "new", poll(t, c, 3), []string{"new"})
+		kit.Eq(t, "offset", kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t).Offset, 0)
+		kit.Eq(t, "new", poll(t, c, 3), []string{"new"})
 	})
 }
 
@@ -249,10 +251,10 @@ func TestTopicWithTheLongestNameCanBeDeleted(t *testing.T) {
 				if err := eng.Admin().DeleteTopic(t.Context(), name); err != nil {
 					t.Errorf("delete: %v", err)
 				}
-				testkit.Check(t, eng.Close())
+				kit.Check(t, eng.Close())
 				g.eng = nil
 				eng = g.open()
-				testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
+				kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 			})
 		})
 	}
@@ -267,29 +269,29 @@ func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
 		wantErr(t, err, stream.ErrUnknownTopic)
 		c := newConsumer(t, eng, stream.ConsumerConfig{})
 		wantErr(t, c.Assign(tp("a", 0)), stream.ErrUnknownTopic)
-		testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(ctx))(t)), 0)
+		kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(ctx))(t)), 0)
 
 		eng = g.reopen(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{Partitions: 2} })
 		p = newProducer(t, eng, stream.ProducerConfig{})
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "con"})
 		wantErr(t, err, stream.ErrInvalidTopic)
 		c = newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"subscribed"}})
-		testkit.Eq(t, "assigned", len(c.Assignment()), 2)
-		testkit.Check(t, c.Assign(tp("assigned", 1)))
+		kit.Eq(t, "assigned", len(c.Assignment()), 2)
+		kit.Check(t, c.Assign(tp("assigned", 1)))
 		names := ""
-		for _, i := range testkit.Must(eng.Admin().Topics(ctx))(t) {
+		for _, i := range kit.Must(eng.Admin().Topics(ctx))(t) {
 			names += i.Name + " "
-			testkit.Eq(t, "partitions", i.Partitions, 2)
+			kit.Eq(t, "partitions", i.Partitions, 2)
 		}
-		testkit.Eq(t, "names", names, "assigned produced subscribed ")
+		kit.Eq(t, "names", names, "assigned produced subscribed ")
 	})
 }
 
 // configOf returns the settings that differ from the defaults.
 func (g *timedDir) configOf(topic string) map[string]string {
 	g.t.Helper()
-	return testkit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
+	return kit.Must(g.eng.Admin().Topics(g.t.Context(), topic))(g.t)[0].Config
 }
 
 // AlterTopic reports all invalid settings together and changes nothing, even after a reopen.
@@ -298,7 +300,7 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		ctx, admin := t.Context(), g.eng.Admin()
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, Config: map[string]string{"min.compaction.lag.ms": "500"}})
 		was := map[string]string{"retention.ms": "3600000", "segment.bytes": "1024", "min.compaction.lag.ms": "500"}
-		testkit.Eq(t, "config", g.configOf("a"), was)
+		kit.Eq(t, "config", g.configOf("a"), was)
 		bad := map[string]string{
 			"retention.ms": "-2", "retention.bytes": "many", "cleanup.policy": "burn", "delete.retention.ms": "-1",
 			"min.compaction.lag.ms": "1h",
@@ -325,16 +327,16 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
 		wantErr(t, err, stream.ErrInvalidConfig)
 		containsAll(t, err, "retention.ms", "nonsense")
-		testkit.Eq(t, "config", g.configOf("a"), was)
+		kit.Eq(t, "config", g.configOf("a"), was)
 		g.crash(true, 1)
-		testkit.Eq(t, "config", g.configOf("a"), was)
+		kit.Eq(t, "config", g.configOf("a"), was)
 
 		// Later changes to the caller's map have no effect.
 		set := map[string]string{"retention.bytes": "77"}
 		g.alter("a", set)
 		set["retention.bytes"] = "78"
 		g.configOf("a")["retention.bytes"] = "79"
-		testkit.Eq(t, "retention.bytes", g.configOf("a")["retention.bytes"], "77")
+		kit.Eq(t, "retention.bytes", g.configOf("a")["retention.bytes"], "77")
 	})
 }
 
@@ -366,7 +368,7 @@ func TestTopicConfigReportsAllFaults(t *testing.T) {
 			},
 		},
 	} {
-		testkit.Check(t, c.Validate())
+		kit.Check(t, c.Validate())
 	}
 }
 
@@ -390,7 +392,7 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.crash(true, 5)
-		testkit.Eq(t, "config", g.configOf("a"), map[string]string{
+		kit.Eq(t, "config", g.configOf("a"), map[string]string{
 			"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000",
 		})
 		g.wait(15 * time.Minute)
@@ -399,23 +401,23 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.alter("a", nil, "retention.ms", "retention.bytes", "max.message.bytes")
-		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		kit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
 		g.wait(1000 * time.Hour)
-		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
+		kit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		g.reopen()
-		testkit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
+		kit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
 		g.wait(1000 * time.Hour)
-		testkit.Eq(t, "log start", startOf(t, g.eng, a), now)
+		kit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		// No new segment is needed once segment.bytes is raised or unset.
 		g.alter("a", map[string]string{"segment.bytes": "1000000"})
 		g.write(a, 1, 0) // the active segment is old enough to roll
 		before := g.segmentsOf(a)
 		g.write(a, 199, 0)
-		testkit.Eq(t, "segments", g.segmentsOf(a), before)
+		kit.Eq(t, "segments", g.segmentsOf(a), before)
 		g.alter("a", nil, "segment.bytes")
 		g.write(a, 200, 0)
-		testkit.Eq(t, "segments", g.segmentsOf(a), before)
-		testkit.Eq(t, "end", g.bounds(a)[1], 500)
+		kit.Eq(t, "segments", g.segmentsOf(a), before)
+		kit.Eq(t, "end", g.bounds(a)[1], 500)
 	})
 }
 
@@ -437,9 +439,9 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				})
 				err := g.eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"retention.ms": "60000"})
 				wantErr(t, err, stream.ErrMetaFailed)
-				testkit.Eq(t, "config", g.configOf("a"), was)
+				kit.Eq(t, "config", g.configOf("a"), was)
 				g.wait(time.Minute)
-				testkit.Eq(t, "log start", startOf(t, g.eng, a), 0)
+				kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 				g.sim().Inject(nil)
 				g.wait(time.Hour)
 				is := maps.Clone(g.configOf("a"))
@@ -452,11 +454,11 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				}
 				g.seen.failed = nil
 				g.reopen()
-				testkit.Eq(t, "config", g.configOf("a"), is)
+				kit.Eq(t, "config", g.configOf("a"), is)
 				g.alter("a", map[string]string{"retention.ms": "60000"})
 				synctest.Wait()
 				g.wait(2 * time.Minute)
-				testkit.Eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
+				kit.Eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
 			})
 		})
 	}
@@ -466,15 +468,15 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 // (A13).
 func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
-		r := testkit.Rand(t)
+		r := kit.Rand(t)
 		rounds := 12
-		if !testkit.Long() || g.disk {
+		if !kit.Long() || g.disk {
 			rounds = 4
 		}
 		for round := range rounds {
 			eng := g.reopen()
 			name := string(rune('a' + round))
-			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
+			kit.Check(t, eng.Admin().CreateTopic(t.Context(), name, stream.TopicConfig{
 				SegmentBytes: 1024 << r.IntN(5),
 				Config:       map[string]string{"index.interval.bytes": []string{"0", "100", "1000", "4096"}[r.IntN(4)]},
 			}))
@@ -500,7 +502,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 					stamps = append(stamps, ms)
 					rs = append(rs, stream.Record{Topic: name, Timestamp: time.UnixMilli(ms), Value: make([]byte, r.IntN(40))})
 				}
-				testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+				kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 			}
 			ask := []int64{-1, 0, 1, math.MaxInt64 - 3, math.MaxInt64 - 1, math.MaxInt64}
 			for range 150 {
@@ -516,7 +518,7 @@ func TestOffsetsForTimeIsWhatAScanFinds(t *testing.T) {
 						}
 					}
 					got := int64(-1)
-					if o, ok := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name,
+					if o, ok := kit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), tp(name, 0)))(t)[tp(name,
 						0)]; ok {
 						got = o.Offset
 					}
@@ -536,19 +538,19 @@ func TestOffsetsForTimeLeavesOutPartitionsWithoutSuchARecord(t *testing.T) {
 		eng := g.open()
 		create(t, eng, "a", 3)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(10)}))(t)
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 2, Timestamp: time.UnixMilli(20)}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(10)}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 2, Timestamp: time.UnixMilli(20)}))(t)
 		all := []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("a", 2)}
 		at := func(ms int64) stream.Offsets {
-			return testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), all...))(t)
+			return kit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(ms), all...))(t)
 		}
-		testkit.Eq(t, "at 10", at(10), stream.Offsets{tp("a", 1): {}, tp("a", 2): {}})
-		testkit.Eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
-		testkit.Eq(t, "at 21", at(21), stream.Offsets{})
+		kit.Eq(t, "at 10", at(10), stream.Offsets{tp("a", 1): {}, tp("a", 2): {}})
+		kit.Eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
+		kit.Eq(t, "at 21", at(21), stream.Offsets{})
 		_, err := eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 3))
 		wantErr(t, err, stream.ErrUnknownTopic)
-		testkit.Eq(t, "starts", testkit.Must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
-		testkit.Eq(t, "ends", testkit.Must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
-		testkit.Eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)
+		kit.Eq(t, "starts", kit.Must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
+		kit.Eq(t, "ends", kit.Must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
+		kit.Eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)
 	})
 }

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/log"
 )
 
 func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -36,12 +38,18 @@ func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
 }
 
 func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]ProducerInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	var out []ProducerInfo
 	all := len(tps) == 0
 	if all {
-		var err error
-		if tps, err = a.allPartitions(); err != nil {
+		topics, err := a.allTopics()
+		if err != nil {
 			return nil, err
+		}
+		for _, t := range topics {
+			for _, p := range t.UsedPartitions() {
+				tps = append(tps, p.TopicPartition())
+			}
 		}
 	}
 	for _, tp := range tps {
@@ -71,6 +79,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 }
 
 func (a admin) AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error {
+	ctx = usercode.OrBackground(ctx)
 	p, err := a.e.b.Partition(tp)
 	if err != nil {
 		return err

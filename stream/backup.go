@@ -7,8 +7,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -20,6 +21,9 @@ type BackupOptions struct {
 	// NoHardLinks gives the backup files of its own even on the source's file system, so that a program that overwrites
 	// a file cannot damage both. Restore always does that. Reflinks are still used.
 	NoHardLinks bool
+	// Reread makes an update compare and verify every byte of the source and of the older backup, and replace what the
+	// backup's disk has damaged. By default an update reads only what has changed since the older backup.
+	Reread bool
 	// Progress is called often, on the caller's goroutine. It must not call the engine. It may be nil.
 	Progress func(BackupProgress)
 }
@@ -48,8 +52,9 @@ const defaultBackupRate = 128 << 20
 //
 // dir must be missing, empty, or an older backup of this engine, which is then updated. After an error or a crash it
 // holds the older backup or the new one, whole; an unfinished first backup cannot be opened. On the engine's file
-// system, sealed segments are hard links. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls
-// take turns, and Close cancels them.
+// system, sealed segments are hard links. An update reads and writes only what has changed. The backup is as private
+// as the data directory. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls take turns, and
+// Close cancels them.
 //
 // Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
 // opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
@@ -62,6 +67,7 @@ func (e *Engine) Backup(ctx context.Context, dir string) error {
 
 // BackupWith is Backup with options and a result.
 func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (BackupInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	info, err := e.copyTo(ctx, dir, o, false)
 	if err != nil {
 		return info, fmt.Errorf("back up to %s: %w", dir, err)
@@ -71,10 +77,12 @@ func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (B
 
 // Restore creates the data directory dir from a backup, and verifies it. dir must be missing, empty, or left by an
 // interrupted Restore, which Open refuses. The backup is not changed, and may be on a read-only file system. Any closed
-// data directory can serve as one.
+// data directory can serve as one. Of a backup, only the files that it lists are restored; one that is missing or has
+// another checksum is ErrCorrupt.
 //
 // Errors: those of Open for the backup, and those of Engine.Backup.
 func Restore(ctx context.Context, backup, dir string, o BackupOptions) (info BackupInfo, err error) {
+	ctx = usercode.OrBackground(ctx)
 	e, err := Open(backup, &Options{ReadOnly: true})
 	if err == nil {
 		info, err = e.copyTo(ctx, dir, o, true)
@@ -90,14 +98,15 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	if dir == "" {
 		return BackupInfo{}, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
-	toDisk := e.fs != nil || e.b.Harness.Owner != nil // otherwise dir lies on the caller's Options.FS
+	toDisk := e.fs != nil || e.b.Injection.Injector != nil // otherwise dir lies on the caller's Options.FS
 	if toDisk {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return BackupInfo{}, err
 		}
 	}
-	to := broker.BackupOptions{
-		Dir: filepath.ToSlash(filepath.Clean(dir)), Rate: o.Rate, NoLinks: o.NoHardLinks || restore, Restore: restore,
+	to := backup.Options{
+		Dir: vfs.NameOf(filepath.Clean(dir)), Rate: o.Rate, NoLinks: o.NoHardLinks || restore, Restore: restore,
+		Reread: o.Reread,
 	}
 	if o.Rate == 0 && !e.o.ReadOnly {
 		to.Rate = defaultBackupRate
@@ -108,7 +117,7 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	}
 	if o.Progress != nil {
 		to.Progress = func(verifying bool, done, total int64) {
-			e.callRecovering(func() { o.Progress(BackupProgress{verifying, done, total}) })
+			e.callUnlessClosing(func() { o.Progress(BackupProgress{verifying, done, total}) })
 		}
 	}
 	info, err := e.b.Backup(ctx, to)

@@ -6,11 +6,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -23,7 +24,7 @@ const (
 
 func openUntilCleanup(t *testing.T, dir string, o stream.Options) *stream.Engine {
 	t.Helper()
-	eng := testkit.Must(stream.Open(dir, &o))(t)
+	eng := kit.Must(stream.Open(dir, &o))(t)
 	t.Cleanup(func() { _ = eng.Close() })
 	return eng
 }
@@ -31,28 +32,33 @@ func openUntilCleanup(t *testing.T, dir string, o stream.Options) *stream.Engine
 // backupSource opens an engine whose topic "a" has some sealed segments.
 func backupSource(t *testing.T, dir string, o stream.Options) *stream.Engine {
 	eng := openUntilCleanup(t, dir, o)
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+	fillSealedSegments(t, eng, backupRecords)
+	return eng
+}
+
+// fillSealedSegments creates topic "a" with small segments, and appends records one by one.
+func fillSealedSegments(t *testing.T, eng *stream.Engine, records int) {
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
 		Partitions: 1, SegmentBytes: 1 << 10, Config: map[string]string{"index.interval.bytes": "100"},
 	}))
 	p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
-	for _, v := range numbers(0, backupRecords) {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+	for _, v := range numbers(0, records) {
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 	}
-	return eng
 }
 
 func wantBackup(t *testing.T, fsys vfs.FS, dir string, records int) {
 	t.Helper()
 	eng := openUntilCleanup(t, dir, stream.Options{FS: fsys, ReadOnly: true})
-	testkit.Eq(t, "records in "+dir, values(readAll(t, eng, tp("a", 0))), numbers(0, records))
+	kit.Eq(t, "records in "+dir, values(readAll(t, eng, tp("a", 0))), numbers(0, records))
 }
 
 // filesUnder returns the contents of all files by name.
 func filesUnder(t *testing.T, dir string) map[string]string {
 	all := map[string]string{}
-	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() && d.Name() != "BALLAST" {
-			all[name] = string(testkit.Must(os.ReadFile(name))(t))
+	kit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && d.Name() != "BALLAST" && !strings.HasSuffix(filepath.ToSlash(name), "meta/LOCK") {
+			all[name] = string(kit.Must(os.ReadFile(name))(t))
 		}
 		return err
 	}))
@@ -60,25 +66,25 @@ func filesUnder(t *testing.T, dir string) map[string]string {
 }
 
 func overwriteAt(t *testing.T, fsys vfs.FS, name string, pos int64) {
-	f := testkit.Must(fsys.Open(name, 0))(t)
-	testkit.Must(f.WriteAt([]byte("damage"), pos))(t)
-	testkit.Check(t, f.Close())
+	f := kit.Must(fsys.Open(name, 0))(t)
+	kit.Must(f.WriteAt([]byte("damage"), pos))(t)
+	kit.Check(t, f.Close())
 }
 
 // A destination that is not ours to replace is refused with the reason, and stays as it is. (H2)
 func TestBackupRefusesOtherDestinations(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ctx, eng := t.Context(), backupSource(t, "data", stream.Options{})
-	testkit.Check(t, errors.Join(os.MkdirAll("x/photos", 0o755), os.WriteFile("x/photos/cat", nil, 0o644),
+	kit.Check(t, errors.Join(os.MkdirAll("x/photos", 0o755), os.WriteFile("x/photos/cat", nil, 0o644),
 		eng.Backup(ctx, "x/used"), streamtest.New(t).Backup(ctx, "x/other"),
 		openUntilCleanup(t, "x/plain", stream.Options{}).Close()))
-	label := testkit.Must(os.ReadFile("x/used/BACKUP"))(t)
+	label := kit.Must(os.ReadFile("x/used/BACKUP"))(t)
 	used := openUntilCleanup(t, "x/used", stream.Options{})
 	wantErr(t, eng.Backup(ctx, "x/used"), stream.ErrLocked)
 	_, err := stream.Restore(ctx, "x/used", "new", stream.BackupOptions{})
 	wantErr(t, err, stream.ErrLocked)
-	testkit.Check(t, used.Close())
-	testkit.Check(t, os.WriteFile("x/used/BACKUP", label, 0o644)) // as an older version leaves it
+	kit.Check(t, used.Close())
+	kit.Check(t, os.WriteFile("x/used/BACKUP", label, 0o644)) // as an older version leaves it
 	reasons := map[string]string{
 		"": "empty", "x/photos": `holds "cat"`, "x/photos/cat": "not a directory", "x/plain": "a data directory",
 		"x/other": "another engine", "x/used": "opened for writing",
@@ -95,7 +101,7 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 	}
 	_, err = stream.Restore(ctx, "x/used", "x/other", stream.BackupOptions{})
 	wantErr(t, err, stream.ErrInvalidConfig)
-	testkit.Eq(t, "files", filesUnder(t, "x"), before)
+	kit.Eq(t, "files", filesUnder(t, "x"), before)
 }
 
 // Only sealed files are linked, foreign files stay out, and a restored directory shares nothing and goes on with the
@@ -103,41 +109,41 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 func TestBackupLinksSealedFilesOnly(t *testing.T) {
 	t.Chdir(t.TempDir())
 	eng := backupSource(t, "data", stream.Options{})
-	testkit.Check(t, errors.Join(os.WriteFile("data/inspect.path", nil, 0o600), eng.Backup(t.Context(), "backup")))
-	testkit.Eq(t, "entries", testkit.Must(fs.Glob(os.DirFS("backup"), "*"))(t),
+	kit.Check(t, errors.Join(os.WriteFile("data/inspect.path", nil, 0o600), eng.Backup(t.Context(), "backup")))
+	kit.Eq(t, "entries", kit.Must(fs.Glob(os.DirFS("backup"), "*"))(t),
 		[]string{"BACKUP", "LOCK", "RUNNEL", "meta", "topics"})
-	testkit.Must(stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{}))(t)
-	names := testkit.Must(fs.Glob(os.DirFS("data"), "topics/a-0/*.log"))(t)
+	kit.Must(stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{}))(t)
+	names := kit.Must(fs.Glob(os.DirFS("data"), "topics/a-0/*.log"))(t)
 	for i, name := range names {
-		stat := func(dir string) fs.FileInfo { return testkit.Must(os.Stat(dir + "/" + name))(t) }
-		testkit.Eq(t, name+" is linked", os.SameFile(stat("data"), stat("backup")), i < len(names)-1)
-		testkit.Eq(t, name+" is restored as a link", os.SameFile(stat("restored"), stat("backup")), false)
-		testkit.Eq(t, "time of "+name, stat("restored").ModTime(), stat("data").ModTime())
+		stat := func(dir string) fs.FileInfo { return kit.Must(os.Stat(dir + "/" + name))(t) }
+		kit.Eq(t, name+" is linked", os.SameFile(stat("data"), stat("backup")), i < len(names)-1)
+		kit.Eq(t, name+" is restored as a link", os.SameFile(stat("restored"), stat("backup")), false)
+		kit.Eq(t, "time of "+name, stat("restored").ModTime(), stat("data").ModTime())
 	}
 	restored := openUntilCleanup(t, "restored", stream.Options{})
 	fill(t, restored, tp("a", 0), backupRecords, 50)
-	testkit.Check(t, restored.Backup(t.Context(), "backup"))
+	kit.Check(t, restored.Backup(t.Context(), "backup"))
 	wantBackup(t, nil, "backup", 50)
 }
 
 // An engine never changes a file that has a second name: not by recovery, rebuilds, appends or Close. (H3)
 func TestSharedFilesAreNeverChanged(t *testing.T) {
 	t.Chdir(t.TempDir())
-	testkit.Check(t, errors.Join(backupSource(t, "data", stream.Options{}).Backup(t.Context(), "backup"),
-		os.Mkdir("links", 0o755)))
-	disk, logs := vfs.NewDisk(), testkit.Must(filepath.Glob("backup/topics/a-0/*.log"))(t)
+	kit.Check(t, errors.Join(backupSource(t, "data", stream.Options{}).Backup(t.Context(), "backup"),
+		os.Mkdir("links", 0o755), os.Remove("backup/BACKUP")))
+	disk, logs := vfs.NewDisk(), kit.Must(filepath.Glob("backup/topics/a-0/*.log"))(t)
 	last := logs[len(logs)-1]
-	overwriteAt(t, disk, last, testkit.Must(os.Stat(last))(t).Size()) // a torn tail
+	overwriteAt(t, disk, last, kit.Must(os.Stat(last))(t).Size()) // a torn tail
 	overwriteAt(t, disk, "backup"+segmentZero+".timeindex", 0)
 	for name := range filesUnder(t, "backup/topics") {
-		testkit.Check(t, os.Link(name, "links/"+filepath.Base(name)))
+		kit.Check(t, os.Link(name, "links/"+filepath.Base(name)))
 	}
 	before := filesUnder(t, "links")
 	eng := openUntilCleanup(t, "backup", stream.Options{})
-	testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1), tp("a", 0)))(t)
+	kit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1), tp("a", 0)))(t)
 	fill(t, eng, tp("a", 0), backupRecords, 45)
-	testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Error(d) }))
-	testkit.Check(t, errors.Join(eng.Close(), disk.Close()))
+	kit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Error(d) }))
+	kit.Check(t, errors.Join(eng.Close(), disk.Close()))
 	for name, now := range filesUnder(t, "links") {
 		if now != before[name] {
 			t.Errorf("%s was changed in place", name)
@@ -151,21 +157,22 @@ func TestSharedFilesAreNeverChanged(t *testing.T) {
 func TestBackupUpdateAndDamage(t *testing.T) {
 	disk, ctx, o := vfs.NewSim(1), t.Context(), stream.BackupOptions{NoHardLinks: true}
 	eng := backupSource(t, "/data", stream.Options{FS: disk})
-	linked := testkit.Must(eng.BackupWith(ctx, "/backup", stream.BackupOptions{}))(t)
-	copied := testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
-	again := testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
-	if linked.Linked == 0 || copied.Copied != linked.Copied+linked.Linked || again.Reused != linked.Linked {
+	linked := kit.Must(eng.BackupWith(ctx, "/backup", stream.BackupOptions{}))(t)
+	copied := kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	again := kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	if linked.Linked == 0 || copied.Copied != linked.Linked || again.Copied != 0 ||
+		again.Reused != linked.Copied+linked.Linked {
 		t.Fatalf("linked %+v, copied %+v, again %+v", linked, copied, again)
 	}
 	overwriteAt(t, disk, "/backup"+segmentZero+".log", 30)
-	testkit.Must(eng.BackupWith(ctx, "/backup", o))(t)
+	kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
 	overwriteAt(t, disk, "/data"+segmentZero+".log", 30)
 	var d *stream.CorruptError
 	if err := eng.Backup(ctx, "/backup"); !errors.As(err, &d) || d.File != "/data"+segmentZero+".log" {
 		t.Fatalf("backup of a damaged engine: %v", err)
 	}
 	wantBackup(t, disk, "/backup", backupRecords)
-	testkit.Check(t, errors.Join(eng.SkipCorrupt(ctx, d.TopicPartition, d.From, d.To), eng.Backup(ctx, "/backup")))
+	kit.Check(t, errors.Join(eng.SkipCorrupt(ctx, d.TopicPartition, d.From, d.To), eng.Backup(ctx, "/backup")))
 }
 
 // Skipped damage in a log's last batch stops neither a backup, nor its readers, nor its restore. No offset is reused.
@@ -174,27 +181,27 @@ func TestBackupWithASkippedLastBatch(t *testing.T) {
 	eng := openUntilCleanup(t, "/data", stream.Options{FS: disk})
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 1)
-	pos := testkit.Must(testkit.Must(eng.Broker().Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
+	pos := kit.Must(kit.Must(eng.Broker().Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
 	fill(t, eng, tp("a", 0), 1, 2)
 	overwriteAt(t, disk, "/data"+segmentZero+".log", pos+22)
 	wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
-	testkit.Check(t, errors.Join(eng.SkipCorrupt(ctx, tp("a", 0), 1, 2), eng.Backup(ctx, "/backup")))
+	kit.Check(t, errors.Join(eng.SkipCorrupt(ctx, tp("a", 0), 1, 2), eng.Backup(ctx, "/backup")))
 	wantBackup(t, disk, "/backup", 1)
-	testkit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}).Backup(ctx, "/restored"))
+	kit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}).Backup(ctx, "/restored"))
 	eng = openUntilCleanup(t, "/restored", stream.Options{FS: disk})
 	fill(t, eng, tp("a", 0), 1, 2)
 	got := readAll(t, eng, tp("a", 0))
-	testkit.Eq(t, "records", values(got), numbers(0, 2))
-	testkit.Eq(t, "last offset", got[len(got)-1].Offset, 2)
+	kit.Eq(t, "records", values(got), numbers(0, 2))
+	kit.Eq(t, "last offset", got[len(got)-1].Offset, 2)
 }
 
 // A restored engine does not issue the producer ids that Kafka clients got after the backup, and may still use. (C4)
 func TestBackupSkipsProducerIDs(t *testing.T) {
 	o := stream.Options{FS: vfs.NewSim(1)}
 	eng := openUntilCleanup(t, "/data", o)
-	testkit.Check(t, eng.Backup(t.Context(), "/backup"))
-	used := testkit.Must(eng.Broker().NewProducerID())(t)
-	if id := testkit.Must(openUntilCleanup(t, "/backup", o).Broker().NewProducerID())(t); id <= used {
+	kit.Check(t, eng.Backup(t.Context(), "/backup"))
+	used := kit.Must(eng.Broker().NewProducerID())(t)
+	if id := kit.Must(openUntilCleanup(t, "/backup", o).Broker().NewProducerID())(t); id <= used {
 		t.Errorf("id %d after %d", id, used)
 	}
 }
@@ -205,7 +212,7 @@ func TestRestoreNoticesAShortBackup(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 3)
-	testkit.Check(t, errors.Join(eng.Backup(t.Context(), "backup"), os.Truncate("backup"+segmentZero+".log", 20)))
+	kit.Check(t, errors.Join(eng.Backup(t.Context(), "backup"), os.Truncate("backup"+segmentZero+".log", 20)))
 	_, err := stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{})
 	wantErr(t, err, stream.ErrCorrupt)
 	_, err = stream.Open("restored", nil)
@@ -230,11 +237,11 @@ func TestSlowBackup(t *testing.T) {
 		began := time.Now()
 		start(ctx)
 		fill(t, eng, tp("a", 0), backupRecords, 50)
-		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
+		kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
-		testkit.Eq(t, "seconds that writers took", time.Since(began)/time.Second, 0)
-		testkit.Check(t, <-done)
+		kit.Eq(t, "seconds that writers took", time.Since(began)/time.Second, 0)
+		kit.Check(t, <-done)
 		if took := time.Since(began); !last.Verifying || last.Done != last.Total || took.Seconds() < float64(last.Total/100) {
 			t.Errorf("%+v after %v", last, took)
 		}
@@ -243,7 +250,7 @@ func TestSlowBackup(t *testing.T) {
 		cancel()
 		wantErr(t, <-done, context.Canceled)
 		start(ctx)
-		testkit.Check(t, eng.Close())
+		kit.Check(t, eng.Close())
 		wantErr(t, <-done, stream.ErrClosed)
 		wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrClosed)
 		wantBackup(t, disk, "/backup", backupRecords)
@@ -256,7 +263,7 @@ func TestCrashDuringBackup(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 3)
-		testkit.Check(t, eng.Backup(t.Context(), dir))
+		kit.Check(t, eng.Backup(t.Context(), dir))
 		fill(t, eng, tp("a", 0), 3, 5)
 		done := make(chan error)
 		go func() {
@@ -267,7 +274,7 @@ func TestCrashDuringBackup(t *testing.T) {
 		next := streamtest.Restart(t, eng)
 		wantErr(t, <-done, stream.ErrClosed)
 		wantBackup(t, nil, dir, 3)
-		testkit.Check(t, next.Backup(t.Context(), dir))
+		kit.Check(t, next.Backup(t.Context(), dir))
 		wantBackup(t, nil, dir, 5)
 	})
 }
@@ -282,11 +289,11 @@ func TestBackupOnALimitedFileSystem(t *testing.T) {
 		return nil
 	})
 	eng := backupSource(t, "/data", stream.Options{FS: disk, MinFree: 1 << 20})
-	testkit.Check(t, errors.Join(eng.Backup(t.Context(), "/backup"), eng.Backup(t.Context(), "/backup")))
+	kit.Check(t, errors.Join(eng.Backup(t.Context(), "/backup"), eng.Backup(t.Context(), "/backup")))
 	disk.SetFree(2<<20 + 1000)
 	wantErr(t, eng.Backup(t.Context(), "/backup"), stream.ErrDiskFull)
 	fill(t, eng, tp("a", 0), backupRecords, 50)
-	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+	kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 	wantBackup(t, disk, "/backup", backupRecords)
 }
 
@@ -295,19 +302,19 @@ func TestReadOnlyEngineNoticesALaterWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, ctx := vfs.NewSim(1), t.Context()
 		config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Topics: []string{"a"}, Reset: stream.ResetEarliest}
-		testkit.Check(t, backupSource(t, "/data", stream.Options{FS: disk}).Close())
+		kit.Check(t, backupSource(t, "/data", stream.Options{FS: disk}).Close())
 		reader := openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true})
 		c := newConsumer(t, reader, config)
-		testkit.Eq(t, "records", poll(t, c, 0), numbers(0, backupRecords))
+		kit.Eq(t, "records", poll(t, c, 0), numbers(0, backupRecords))
 		writer := openUntilCleanup(t, "/data", stream.Options{FS: disk})
-		tx := testkit.Must(newProducer(t, writer, stream.ProducerConfig{TransactionalID: "t"}).Begin(ctx))(t)
-		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		tx := kit.Must(newProducer(t, writer, stream.ProducerConfig{TransactionalID: "t"}).Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		time.Sleep(time.Second) // until the reader looks for new records
 		_, err := c.Poll(ctx, 0)
 		wantErr(t, err, stream.ErrLocked)
 		_, err = openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true}).NewConsumer(ctx, config)
 		wantErr(t, err, stream.ErrLocked)
-		testkit.Check(t, writer.Close())
+		kit.Check(t, writer.Close())
 		wantErr(t, reader.Backup(ctx, "/backup"), stream.ErrLocked)
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -48,7 +48,7 @@ func benchmarked(b *testing.B, ground string) (eng *stream.Engine) {
 	} else {
 		eng, err = stream.OpenMemory(nil)
 	}
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	create(b, eng, "a", 1)
 	return eng
 }
@@ -60,7 +60,7 @@ func BenchmarkProduceSync(b *testing.B) {
 			eng := benchmarked(b, ground)
 			defer eng.Close()
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
 			b.ReportAllocs()
 			for b.Loop() {
@@ -81,7 +81,7 @@ func BenchmarkProduce(b *testing.B) {
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{
 				Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 			})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
 			acked := 0
 			promise := func(_ stream.Receipt, err error) {
@@ -96,7 +96,7 @@ func BenchmarkProduce(b *testing.B) {
 				p.Produce(ctx, r, promise)
 				n++
 			}
-			testkit.Check(b, p.Flush(ctx))
+			kit.Check(b, p.Flush(ctx))
 			if acked != n {
 				b.Fatalf("%d of %d", acked, n)
 			}
@@ -109,11 +109,11 @@ func BenchmarkProduceSynced(b *testing.B) {
 	for _, callers := range []int{1, 16, 64} {
 		b.Run(strconv.Itoa(callers), func(b *testing.B) {
 			eng, err := stream.Open(b.TempDir(), nil)
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			var left atomic.Int64
 			left.Store(int64(b.N))
 			var wg sync.WaitGroup
@@ -175,7 +175,7 @@ func medianQuantile(rounds [][]time.Duration, q float64) float64 {
 
 func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Duration {
 	dir, err := os.MkdirTemp(b.TempDir(), "")
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	defer os.RemoveAll(dir)
 	fillToClean(b, dir)
 
@@ -183,13 +183,13 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 	eng, err := stream.Open(dir, &stream.Options{Events: stream.Events{
 		Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { compacted.Add(1) },
 	}})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	defer eng.Close()
 	create(b, eng, "p", 1)
 	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: acks})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	if clean {
-		testkit.Check(b, eng.Admin().AlterTopic(b.Context(), "c", map[string]string{"cleanup.policy": "compact"}))
+		kit.Check(b, eng.Admin().AlterTopic(b.Context(), "c", map[string]string{"cleanup.policy": "compact"}))
 		awaitCleaned(b, filepath.Join(dir, "topics", "c-0"))
 	}
 	took := produceTimed(b, p, acks)
@@ -204,10 +204,10 @@ func produceWhileCleaning(b *testing.B, acks stream.Acks, clean bool) []time.Dur
 // closed, so all of it is on the disk.
 func fillToClean(b *testing.B, dir string) {
 	eng, err := stream.Open(dir, nil)
-	testkit.Check(b, err)
-	testkit.Check(b, eng.Admin().CreateTopic(b.Context(), "c", stream.TopicConfig{SegmentBytes: 16 << 20}))
+	kit.Check(b, err)
+	kit.Check(b, eng.Admin().CreateTopic(b.Context(), "c", stream.TopicConfig{SegmentBytes: 16 << 20}))
 	p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	r := rand.New(rand.NewPCG(1, 1))
 	rs := make([]stream.Record, 1000)
 	var out []stream.Result
@@ -217,9 +217,9 @@ func fillToClean(b *testing.B, dir string) {
 			rs[i] = stream.Record{Topic: "c", Key: key, Value: value}
 		}
 		out, err = p.ProduceAll(b.Context(), rs, out)
-		testkit.Check(b, err)
+		kit.Check(b, err)
 	}
-	testkit.Check(b, eng.Close())
+	kit.Check(b, eng.Close())
 }
 
 // awaitCleaned waits until compaction has begun to rewrite segments.
@@ -230,7 +230,7 @@ func awaitCleaned(b *testing.B, dir string) {
 	defer look.Stop()
 	for {
 		found, err := filepath.Glob(filepath.Join(dir, "*.cleaned"))
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		if len(found) > 0 {
 			return
 		}
@@ -252,7 +252,7 @@ func produceTimed(b *testing.B, p stream.Producer, acks stream.Acks) (took []tim
 		now := time.Now()
 		_, err := p.ProduceSync(ctx, rec)
 		took = append(took, time.Since(now))
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		for due := at + 10*time.Microsecond; ; {
 			if at = time.Since(begin); acks == stream.AcksSynced || at >= due {
 				break
@@ -267,13 +267,13 @@ func wantProduced(b *testing.B, eng *stream.Engine, n int) {
 	c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{
 		Topics: []string{"p"}, Reset: stream.ResetEarliest, MaxWait: -1,
 	})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	rs := make([]stream.Record, 1000)
 	var key, value []byte
 	at := 0
 	for k := len(rs); k > 0; at += k {
 		k, err = c.PollInto(b.Context(), rs)
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		for i := range rs[:k] {
 			key, value = randomRecord(key, value, int64(at+i))
 			if !bytes.Equal(rs[i].Key, key) || !bytes.Equal(rs[i].Value, value) {
@@ -284,7 +284,7 @@ func wantProduced(b *testing.B, eng *stream.Engine, n int) {
 	if at != n {
 		b.Fatalf("%d records of %d", at, n)
 	}
-	testkit.Check(b, c.Close(b.Context()))
+	kit.Check(b, c.Close(b.Context()))
 }
 
 // BenchmarkProduceCompressed sends text-like records by Produce with each codec, and in the same rounds compresses the
@@ -296,11 +296,11 @@ func BenchmarkProduceCompressed(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			eng, err := stream.OpenMemory(nil)
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten, Compression: codec})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			const records = 100_000
 			values := textLike(records)
 			// The batches, as the producer builds them.
@@ -328,12 +328,12 @@ func BenchmarkProduceCompressed(b *testing.B) {
 					r.Value = v
 					p.Produce(context.Background(), r, nil)
 				}
-				testkit.Check(b, p.Flush(b.Context()))
+				kit.Check(b, p.Flush(b.Context()))
 				took = append(took, time.Since(begin))
 				begin = time.Now()
 				for _, bt := range plain {
 					packed, err := c.Compress(buf, bt)
-					testkit.Check(b, err)
+					kit.Check(b, err)
 					buf = packed[:0]
 				}
 				bare = append(bare, time.Since(begin))
@@ -378,13 +378,13 @@ func BenchmarkReadRandom(b *testing.B) {
 	}{{"async", fillAsync}, {"16KiB", fillAll}} {
 		b.Run(fill.name, func(b *testing.B) {
 			eng, err := stream.Open(b.TempDir(), nil)
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			defer eng.Close()
 			create(b, eng, "a", 1)
 			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			total := fill.fn(b, p)
-			testkit.Check(b, p.Close(b.Context()))
+			kit.Check(b, p.Close(b.Context()))
 			readRandom(b, eng, total)
 		})
 	}
@@ -394,10 +394,10 @@ func readRandom(b *testing.B, eng *stream.Engine, total int64) {
 	for _, borrow := range []bool{false, true} {
 		b.Run(fmt.Sprintf("borrow=%t", borrow), func(b *testing.B) {
 			c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Borrow: borrow})
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			defer c.Close(b.Context())
 			tp := stream.TopicPartition{Topic: "a"}
-			testkit.Check(b, c.Assign(tp))
+			kit.Check(b, c.Assign(tp))
 			readEverything(b, c, tp, total)
 			r := rand.New(rand.NewPCG(1, 1))
 			var one [1]stream.Record
@@ -449,7 +449,7 @@ func fillAll(b *testing.B, p stream.Producer) (total int64) {
 		}
 		var err error
 		out, err = p.ProduceAll(b.Context(), rs, out)
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		total += int64(len(rs))
 	}
 	return total
@@ -468,7 +468,7 @@ func fillAsync(b *testing.B, p stream.Producer) (total int64) {
 		r.Key, r.Value = randomRecord(r.Key, r.Value, total)
 		p.Produce(b.Context(), r, promise)
 	}
-	testkit.Check(b, p.Flush(b.Context()))
+	kit.Check(b, p.Flush(b.Context()))
 	if err := failed.Load(); err != nil {
 		b.Fatal(*err)
 	}
@@ -477,11 +477,11 @@ func fillAsync(b *testing.B, p stream.Producer) (total int64) {
 
 // readEverything reads the log once, so that it is in memory.
 func readEverything(b *testing.B, c stream.Consumer, tp stream.TopicPartition, total int64) {
-	testkit.Check(b, c.Seek(tp, 0))
+	kit.Check(b, c.Seek(tp, 0))
 	rs := make([]stream.Record, 1000)
 	for n := int64(0); n < total; {
 		k, err := c.PollInto(b.Context(), rs)
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		n += int64(k)
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Client is the interface to a stream: an *Engine in this process, or a cluster. It may gain methods.
-// docs/cluster.md lists the promises that are weaker, stronger or different on a cluster.
+// Client is the interface to a stream: an *Engine in this process, or a cluster.
+// docs/guides/cluster.md lists the promises that are weaker, stronger or different on a cluster.
+//
+// In all calls of a client and of the values that it returns, a nil context counts as context.Background.
 type Client interface {
 	// NewProducer returns a producer. It fences an older producer with the same Name or TransactionalID.
 	NewProducer(ctx context.Context, c ProducerConfig) (Producer, error)
@@ -39,8 +41,9 @@ type Sender interface {
 	// before the record is appended to the log, the record fails. On a cluster, a topic's first record also waits for
 	// metadata, and a batch that has been sent cannot be recalled.
 	//
-	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. They
-	// must not call Flush, Close, ProduceSync or ProduceAll. They may call Produce, which then fails with ErrBufferFull
+	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. One
+	// that blocks holds up the later ones, and the memory of their records. In a callback, Flush and Txn.Commit return
+	// ErrUnsupported, Close does not wait for callbacks, and a record that finds no memory fails with ErrBufferFull
 	// instead of blocking. A panic in a callback is recovered and logged.
 	Produce(ctx context.Context, r *Record, callback func(Receipt, error))
 	// ProduceSync sends a record and waits until it is as durable as its Acks requires. If the error matches
@@ -68,7 +71,8 @@ type Producer interface {
 	Begin(ctx context.Context) (Txn, error)
 	// Metrics returns a snapshot of the producer's counters.
 	Metrics() ProducerMetrics
-	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed. It is
+	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and
+	// callbacks get one more second. Those that have not run by then run after Close has returned ErrClosed. It is
 	// idempotent.
 	Close(ctx context.Context) error
 }
@@ -173,6 +177,9 @@ type Consumer interface {
 	// Records of the last poll count as processed, so call Close only when they are. A record of Records whose loop body
 	// ended in break, return or a panic counts as unfinished: Close does not commit it, but Commit does. If ctx has
 	// already ended, nothing is committed and the records are read again: use context.WithoutCancel.
+	//
+	// A deferred Close that runs because its goroutine panics, or calls runtime.Goexit, does not commit the last poll.
+	// Nor does such a call of Unsubscribe or Client.Close. It cannot know of a panic that was recovered before it ran.
 	Close(ctx context.Context) error
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,18 +28,18 @@ func roundTrip[T any](t *testing.T, c stream.Codec[T], bytes string, vs ...T) {
 		Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true,
 	}), stream.StringCodec(), c)
 	for _, v := range vs {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, T]{Topic: "a", Key: "k", Value: v}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, T]{Topic: "a", Key: "k", Value: v}))(t)
 	}
-	testkit.Eq(t, "bytes", string(testkit.Must(raw.Poll(t.Context(), 1))(t)[0].Value), bytes)
+	kit.Eq(t, "bytes", string(kit.Must(raw.Poll(t.Context(), 1))(t)[0].Value), bytes)
 	var got []T
 	for len(got) < len(vs) {
-		for _, r := range testkit.Must(typed.Poll(t.Context(), 10))(t) {
-			testkit.Eq(t, "key", r.Key, "k")
+		for _, r := range kit.Must(typed.Poll(t.Context(), 10))(t) {
+			kit.Eq(t, "key", r.Key, "k")
 			got = append(got, r.Value)
 		}
 	}
-	testkit.Check(t, typed.Close(t.Context())) // decoded values outlive the borrowed bytes
-	testkit.Eq(t, "values", got, vs)
+	kit.Check(t, typed.Close(t.Context())) // decoded values outlive the borrowed bytes
+	kit.Eq(t, "values", got, vs)
 }
 
 func TestCodecsBringValuesBack(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -37,6 +37,7 @@ var (
 	_ func(context.Context, string, string, stream.BackupOptions) (stream.BackupInfo, error) = stream.Restore
 
 	_ = stream.BackupOptions{Rate: int64(1), NoHardLinks: true, Progress: func(stream.BackupProgress) {}}
+	_ = stream.BackupOptions{Reread: true}
 	_ = stream.BackupProgress{Verifying: true, Done: int64(1), Total: int64(1)}
 	_ = stream.BackupInfo{
 		Time: time.Time{}, Topics: int(1), Partitions: int(1), Copied: int64(1), Linked: int64(1), Reused: int64(1),
@@ -44,6 +45,8 @@ var (
 	_ func() stream.Assignor = stream.UniformAssignor
 
 	_ = stream.ProcessConfig{DrainTimeout: time.Second}
+	_ = stream.ProcessConfig{OnTxnEnd: func(stream.TxnOutcome) {}}
+	_ = []string{stream.TxnAborted.String(), stream.TxnCommitted.String(), stream.TxnUnknown.String()}
 	_ = stream.ConsumerConfig{Reuse: true}
 	_ = stream.Options{LockTimeout: time.Second}
 	_ = stream.Events{PollTimeout: func(group, member string, tp stream.TopicPartition, at int64, d time.Duration) {}}
@@ -55,5 +58,5 @@ func TestPartitionStatesAreStable(t *testing.T) {
 		stream.PartitionOK, stream.PartitionDiskFull, stream.PartitionDamaged, stream.PartitionFailed,
 		stream.PartitionDeleting,
 	}
-	testkit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
+	kit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -37,42 +38,51 @@ type consumer struct {
 	hasSurplus           atomic.Bool                    // there may be work for releaseIdle
 	inHand               atomic.Pointer[TopicPartition] // of the last record of the running loop body
 	created              time.Time
-	busySince            atomic.Int64 // ns after created at which the application took over; notBusy while it polls
-	listenerGoroutine    atomic.Int64 // the goroutine inside the listener; 0: none
-	interceptorGoroutine atomic.Int64 // the holder of polling while inside an interceptor; 0: none
-	changing             atomic.Int32 // replaceSubscription calls that wait for or hold polling
-	queuedPolls          atomic.Int32 // polls that wait for polling
+	busySince            atomic.Int64  // ns after created at which the application took over; notBusy while it polls
+	inListener           usercode.Mark // the goroutine inside the listener
+	inInterceptor        usercode.Mark // the holder of polling while inside an interceptor
+	changing             atomic.Int32  // replaceSubscription calls that wait for or hold polling
+	queuedPolls          atomic.Int32  // polls that wait for polling
 	commitQueue          commitQueue
+	commitTimer          wheel.Timer // sets commitDue, and wakes the poll
+	commitDue            atomic.Bool // CommitInterval has passed, and records have been delivered
+	closedByPanic        atomic.Bool // a Close of the consumer or the engine runs because of a panic
 	resetUncommitted     atomic.Bool // ResetLatest set a position that is not committed yet
 
 	mu struct {
 		sync.Mutex
-		closing       bool // Close has begun; polls fail
-		closed        bool
-		sub           subscription
-		changes       int64 // the broker's topic change counter at the last refreshAssignment
-		member        membership
-		activity      pollActivity
-		inBody        bool                 // a loop body runs, and has not asked for the assignment
-		releasing     bool                 // releaseIdle holds polling
-		unassigned    []*partitionConsumer // removed since the last poll; their records may still be borrowed
-		partitions    []*partitionConsumer // assigned, sorted by topic and partition
-		byTP          map[TopicPartition]*partitionConsumer
-		nextPartition int // index at which the next poll starts
-		lastCommit    time.Time
+		closing        bool // Close has begun; polls fail
+		closed         bool
+		sub            subscription
+		changes        int64 // the broker's topic change counter at the last refreshAssignment
+		member         membership
+		activity       pollActivity
+		inBody         bool                 // a loop body runs, and has not asked for the assignment
+		releasing      bool                 // releaseIdle holds polling
+		unassigned     []*partitionConsumer // removed since the last poll; their records may still be borrowed
+		partitions     []*partitionConsumer // assigned, sorted by topic and partition
+		byTP           map[TopicPartition]*partitionConsumer
+		nextPartition  int // index at which the next poll starts
+		lastCommit     time.Time
+		commitArmed    bool // commitTimer is scheduled
+		crashed        bool // see abandonLastPoll
+		subscribedEnds subscribedEnds
 	}
-	spans []batch.Span // see decodeRecords; guarded by polling
-	arena []byte       // see copyBytes; guarded by polling
+	spans  []batch.Span // see decodeSpans; guarded by polling
+	series batch.Series // see decodeSeries; guarded by polling
+	arena  []byte       // see copyBytes; guarded by polling
 	// decompressor is guarded by polling. It is not pooled: a zstd decoder holds a channel, and using one across the
 	// border of a synctest bubble is fatal.
 	decompressor batch.Decompressor
 	scratch      []Record             // Poll's buffer; guarded by polling
 	watching     []*partitionConsumer // partitions that the waiting poll watches; guarded by polling
+	room         int                  // what is left of MaxBytes in the running poll; guarded by polling
 	runs         []fetchedRun         // result of the last readPartitions; guarded by polling
 }
 
 // NewConsumer returns a consumer of this engine.
 func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error) {
+	ctx = usercode.OrBackground(ctx)
 	return e.newConsumer(ctx, c, false)
 }
 
@@ -86,21 +96,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	if err := e.b.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {
 		return nil, err
 	}
-	if c.CommitInterval == 0 {
-		c.CommitInterval = defaultCommitInterval
-	}
-	if c.MaxWait == 0 {
-		c.MaxWait = defaultMaxWait
-	}
-	if c.MaxBytes == 0 {
-		c.MaxBytes = defaultMaxBytes
-	}
-	if c.MaxPollInterval == 0 {
-		c.MaxPollInterval = defaultPollInterval
-	}
-	if c.SessionTimeout == 0 {
-		c.SessionTimeout = defaultSessionTimeout
-	}
+	c.setDefaults()
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, waiter: broker.NewWaiter(),
 		polling: make(chan struct{}, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
@@ -108,6 +104,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	co.waitTimer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.checkPollTimeout)
 	co.backoffTimer.Init(co.waiter.Wake)
+	co.commitTimer.Init(co.checkCommitInterval)
 	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
 	co.releasesInBackground = (co.autoCommitEnabled() || forProcess) && c.Listener == nil && len(c.Interceptors) == 0
 	if co.releasesInBackground {
@@ -197,13 +194,26 @@ func (c *consumer) Group() GroupMetadata {
 }
 
 func (c *consumer) Close(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := c.commitQueue.checkNotInCallback(); err != nil {
 		return err
 	}
+	if usercode.Unwinding() {
+		c.closedByPanic.Store(true)
+	}
+	return c.close(ctx)
+}
+
+func (c *consumer) insideCallback() bool {
+	return c.inCallback() || c.commitQueue.callbacks.IsCurrent()
+}
+
+// close is Close, but is also allowed in a callback of CommitAsync.
+func (c *consumer) close(ctx context.Context) error {
 	c.mu.Lock()
 	if c.mu.closing {
 		c.mu.Unlock()
-		if c.inCallback() { // the first Close waits for this callback
+		if c.insideCallback() { // the first Close waits for this callback
 			return nil
 		}
 		return cmp.Or(waitFor(ctx, c.ended), c.e.errIfKilled())
@@ -214,26 +224,55 @@ func (c *consumer) Close(ctx context.Context) error {
 	c.waiter.Wake()
 	c.mu.Unlock()
 	err := c.stopPolling(ctx)
+	defer c.release(err == nil) // even if the listener calls runtime.Goexit
+	if c.closedByPanic.Load() {
+		c.abandonLastPoll() // only now, because another goroutine may have polled meanwhile
+	}
 	if err == nil {
 		err = errors.Join(c.waitForCommits(ctx), c.commitBeforeRevoke(ctx))
+		err = cmp.Or(err, c.commitQueue.callbacks.Flush(ctx))
 	}
-	c.mu.Lock()
-	revoked := c.assigned()
-	inGroup := c.mu.member.id != ""
-	c.mu.Unlock()
 	_ = c.notifyLost(ctx)
-	if inGroup {
-		c.callListener(RebalanceListener.Revoked, revoked)
-	}
+	c.notifyGivingUpAll()
+	return err
+}
+
+// release leaves the group and frees what the consumer holds. Unless pollEnded, an interceptor may still be reading
+// borrowed records, which must stay mapped until it returns.
+func (c *consumer) release(pollEnded bool) {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()
 	c.mu.closed = true
 	c.e.b.Wheel().Cancel(&c.backoffTimer)
+	c.e.b.Wheel().Cancel(&c.commitTimer)
 	c.leaveGroup()
 	c.setAssignment(nil)
-	c.releaseUnassigned()
+	if pollEnded || !c.c.Borrow {
+		c.releaseUnassigned()
+	} else {
+		go c.releaseAfterPoll()
+	}
 	c.e.unregister(c)
-	return err
+}
+
+func (c *consumer) releaseAfterPoll() {
+	c.polling <- struct{}{}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.releaseUnassigned()
+}
+
+// abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count
+// as unfinished, so no automatic commit covers them.
+func (c *consumer) abandonLastPoll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.crashed = true
+	for _, pc := range c.mu.partitions {
+		if pc.processing < 0 {
+			pc.processing = pc.lastPolled
+		}
+	}
 }
 
 // stopPolling waits for the running poll to deliver its records and blocks further polls. In a callback of that poll it

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -27,13 +27,13 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both}),
 		}
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
+		kit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
 		owners(t, ms, 4, 4)
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: both[1:2]})
 		ms = append(ms, late)
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "roundrobin")
-		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 12)
+		kit.Eq(t, "assignor", groupOf(t, eng).Assignor, "roundrobin")
+		kit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 12)
 
 		stranger := newMember(t, eng, stream.ConsumerConfig{Assignors: both[2:], MaxWait: time.Minute})
 		for range 2 {
@@ -42,14 +42,14 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 			pollUntilStable(t, eng, ms...)
 			owners(t, ms, 3, 3)
 		}
-		testkit.Check(t, ms[1].Close(t.Context()))
-		testkit.Check(t, late.Close(t.Context()))
+		kit.Check(t, ms[1].Close(t.Context()))
+		kit.Check(t, late.Close(t.Context()))
 		ms = []*member{ms[0], ms[2]}
 		pollUntilStable(t, eng, ms...)
 		ms = append(ms, stranger) // now all members share an assignor
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "range")
-		testkit.Eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
+		kit.Eq(t, "assignor", groupOf(t, eng).Assignor, "range")
+		kit.Eq(t, "owned", len(owners(t, ms, 4, 4)), 12)
 	})
 }
 
@@ -94,18 +94,18 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 				for _, m := range ms {
 					m.pollOnce(t) // all members are processing records when one leaves
 				}
-				testkit.Check(t, ms[i].Close(t.Context()))
+				kit.Check(t, ms[i].Close(t.Context()))
 				start(i, to)
 				write()
 				pollUntilStable(t, eng, ms...)
 				owners(t, ms, 3, 3)
 				for p, vs := range byPartition(all) {
-					testkit.Eq(t, p.String(), vs, numbers(0, n))
+					kit.Eq(t, p.String(), vs, numbers(0, n))
 				}
 			}
 		}
-		testkit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
-		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
+		kit.Eq(t, "assignor", groupOf(t, eng).Assignor, "cooperative-sticky")
+		kit.Eq(t, "time that has passed", time.Since(begin), 0)
 		// Now no member revokes a partition that it keeps.
 		late := newMember(t, eng, stream.ConsumerConfig{Assignors: steps[2]})
 		before := ms[0].Assignment()
@@ -138,14 +138,14 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 					fill(t, eng, tp("a", 0), i, i+1)
 					pollUntilStable(t, eng, ms...)
 					for _, m := range ms {
-						testkit.Eq(t, "assignment", m.Assignment(), partitionsOf("a", 0, 2))
+						kit.Eq(t, "assignment", m.Assignment(), partitionsOf("a", 0, 2))
 					}
 				}
 				if cooperative {
 					// Nothing was revoked, so nothing was read twice.
 					for i, m := range ms {
-						testkit.Eq(t, fmt.Sprint("heard by ", i), m.listenerEvents(), []string{"assigned [a-0 a-1]"})
-						testkit.Eq(t, fmt.Sprint("read by ", i), m.read(), numbers(0, 3))
+						kit.Eq(t, fmt.Sprint("heard by ", i), m.listenerEvents(), []string{"assigned [a-0 a-1]"})
+						kit.Eq(t, fmt.Sprint("read by ", i), m.read(), numbers(0, 3))
 					}
 				}
 			})
@@ -173,8 +173,8 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 				}}
 				m := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own, stream.RangeAssignor()}})
 				pollUntilStable(t, eng, m)
-				testkit.Eq(t, "assignment", len(m.Assignment()), 0)
-				testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
+				kit.Eq(t, "assignment", len(m.Assignment()), 0)
+				kit.Eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
 				better := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 				pollUntilStable(t, eng, m, better)
 				owners(t, []*member{m, better}, 1, 1)
@@ -214,7 +214,7 @@ func TestAssignorThatPanics(t *testing.T) {
 		bad = false
 		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 2, 2)
-		testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
+		kit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), numbers(0, 3))
 		// A group that works continues when the assignor panics later.
 		bad = true
 		third := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{own}})
@@ -226,7 +226,7 @@ func TestAssignorThatPanics(t *testing.T) {
 		}
 		bad = false
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "owned", len(owners(t, ms, 1, 2)), 4)
+		kit.Eq(t, "owned", len(owners(t, ms, 1, 2)), 4)
 	})
 }
 
@@ -260,32 +260,32 @@ func TestMemberWhoseAssignorFailsIsOut(t *testing.T) {
 				}
 				failing := newListener(t, eng, own(true))
 				pollUntilStable(t, eng, failing)
-				testkit.Eq(t, "heard", failing.listenerEvents(), []string{"assigned [a-0 a-1 a-2 a-3]"})
+				kit.Eq(t, "heard", failing.listenerEvents(), []string{"assigned [a-0 a-1 a-2 a-3]"})
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 0, 5)
 				}
-				testkit.Eq(t, "read", len(failing.pollOnce(t)), 20)
+				kit.Eq(t, "read", len(failing.pollOnce(t)), 20)
 				bad = true
 				other := newMember(t, eng, own(false))
-				testkit.Check(t, failing.Subscribe("a", "b")) // its next poll runs the assignor
-				testkit.Eq(t, "the other one has", other.Assignment(), nil)
+				kit.Check(t, failing.Subscribe("a", "b")) // its next poll runs the assignor
+				kit.Eq(t, "the other one has", other.Assignment(), nil)
 				_, err := failing.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrInconsistentProtocol)
 				containsAll(t, err, "on purpose")
-				testkit.Eq(t, "it has", failing.Assignment(), nil)
-				testkit.Eq(t, "member", failing.Group().MemberID, "")
+				kit.Eq(t, "it has", failing.Assignment(), nil)
+				kit.Eq(t, "member", failing.Group().MemberID, "")
 				wantErr(t, failing.Commit(t.Context()), stream.ErrUnknownMember)
 				pollUntilStable(t, eng, other)
-				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
-				testkit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed
+				kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
+				kit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed
 				bad = false
 				for _, p := range partitionsOf("a", 0, 4) {
 					fill(t, eng, p, 5, 6)
 				}
 				rs, err := failing.Poll(t.Context(), 0) // joins again
-				testkit.Check(t, err)
-				testkit.Eq(t, "read by the member without partitions", values(rs), []string{})
-				testkit.Eq(t, "heard", failing.listenerEvents(), []string{"lost [a-0 a-1 a-2 a-3]"})
+				kit.Check(t, err)
+				kit.Eq(t, "read by the member without partitions", values(rs), []string{})
+				kit.Eq(t, "heard", failing.listenerEvents(), []string{"lost [a-0 a-1 a-2 a-3]"})
 				pollUntilStable(t, eng, failing, other)
 				owners(t, []*member{failing, other}, 2, 2)
 			})
@@ -314,7 +314,7 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 					for _, m := range append(ms, leave[i+1:]...) {
 						m.pollOnce(t)
 					}
-					testkit.Check(t, x.Close(t.Context()))
+					kit.Check(t, x.Close(t.Context()))
 					ms = append(ms, sticky())
 				}
 				pollUntilStable(t, eng, ms...)
@@ -327,7 +327,7 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 							kept++
 						}
 					}
-					testkit.Eq(t, fmt.Sprint("kept by ", i), kept, share)
+					kit.Eq(t, fmt.Sprint("kept by ", i), kept, share)
 				}
 			})
 		})

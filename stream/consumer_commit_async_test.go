@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -48,12 +48,12 @@ func TestAsynchronousCommitsAreMadeTogether(t *testing.T) {
 			want = append(want, fmt.Sprint(i, " ", 2*i+1, " <nil>"))
 		}
 		synctest.Wait()
-		testkit.Eq(t, "answers while the disk is busy", len(a.said()), 0)
+		kit.Eq(t, "answers while the disk is busy", len(a.said()), 0)
 		synced()
 		release()
 		synctest.Wait()
-		testkit.Eq(t, "answers", a.said(), want)
-		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 999)
+		kit.Eq(t, "answers", a.said(), want)
+		kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 999)
 		if n := synced(); n > 4 {
 			t.Errorf("the store was synced %d times", n)
 		}
@@ -93,16 +93,16 @@ func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
 					last := int64(0)
 					for i := range cap(answers) {
 						s := <-answers
-						testkit.Eq(t, "number", s.n, i)
-						testkit.Eq(t, "offsets", s.o, os[i])
+						kit.Eq(t, "number", s.n, i)
+						kit.Eq(t, "offsets", s.o, os[i])
 						if i == bad {
 							wantErr(t, s.err, wrong.err)
 							continue
 						}
-						testkit.Check(t, s.err)
+						kit.Check(t, s.err)
 						last = int64(10 + i)
 					}
-					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), last)
+					kit.Eq(t, "committed", committed(t, c, tp("a", 0)), last)
 				})
 			})
 		}
@@ -125,10 +125,10 @@ func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 				c.CommitAsync(at(3), a.done("last"))
 				synctest.Wait()
 				release()
-				testkit.Check(t, <-ended)
+				kit.Check(t, <-ended)
 				synctest.Wait()
-				testkit.Eq(t, "answers", len(a.said()), before+2)
-				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+				kit.Eq(t, "answers", len(a.said()), before+2)
+				kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 			})
 		})
 	}
@@ -152,7 +152,7 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
-				testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+				kit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
 				time.Sleep(time.Second)
 				release := d.hang()
 				defer release()
@@ -165,9 +165,9 @@ func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
 				ended := commit(t, m)
 				synctest.Wait()
 				release()
-				testkit.Check(t, <-ended)
-				testkit.Check(t, <-polled)
-				testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 8)
+				kit.Check(t, <-ended)
+				kit.Check(t, <-polled)
+				kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 8)
 			})
 		})
 	}
@@ -180,7 +180,7 @@ func TestAsynchronousCommitsSayThatTheirOutcomeIsUnknown(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 		m.pollOnce(t)
-		failing(d.Sim, "/meta/", vfs.OpSync)
+		failing(eng, d.Sim, "/meta/", vfs.OpSync)
 		errs := make(chan error, 3)
 		for i := range 3 {
 			m.CommitAsync(at(int64(5+i)), func(_ stream.Offsets, err error) { errs <- err })
@@ -219,26 +219,26 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 			c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 6}}, func(stream.Offsets, error) { panic("on purpose") })
 		})
 		synctest.Wait()
-		testkit.Eq(t, "answers while the disk hangs", len(a.said()), 0)
-		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
+		kit.Eq(t, "answers while the disk hangs", len(a.said()), 0)
+		kit.Eq(t, "committed", committed(t, c, tp("a", 0)), -1)
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantDuration(t, "a commit with a deadline", time.Second, func() {
 			wantErr(t, c.Commit(short), context.DeadlineExceeded)
 		})
 		time.AfterFunc(time.Second, release)
-		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
-		testkit.Eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
+		kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+		kit.Eq(t, "committed in the end", committed(t, c, tp("a", 0)), 5)
 		said := a.said()
-		testkit.Eq(t, "answers", len(said), 4)
-		testkit.Eq(t, "first", said[0], "1 8 <nil>")
-		testkit.Eq(t, "third", said[2], "3 3 <nil>")
+		kit.Eq(t, "answers", len(said), 4)
+		kit.Eq(t, "first", said[0], "1 8 <nil>")
+		kit.Eq(t, "third", said[2], "3 3 <nil>")
 		for i, want := range map[int]error{1: stream.ErrOffsetOutOfRange, 3: stream.ErrUnknownTopic} {
 			if !strings.HasPrefix(said[i], fmt.Sprint(i+1)) || !strings.Contains(said[i], want.Error()) {
 				t.Errorf("answer %d: %s", i+1, said[i])
 			}
 		}
-		testkit.Check(t, c.Close(t.Context()))
+		kit.Check(t, c.Close(t.Context()))
 		c.CommitAsync(nil, a.done("5"))
 		synctest.Wait()
 		if said := a.said(); len(said) != 5 || !strings.Contains(said[4], stream.ErrClosed.Error()) {
@@ -254,7 +254,7 @@ func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
 		})
-		testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
+		kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 10}})) // durable up to here
 		fill(t, eng, tp("a", 0), 10, 20)
 		release := d.hang()
 		defer release()
@@ -264,9 +264,9 @@ func TestAsynchronousCommitDoesNotOvertake(t *testing.T) {
 		c.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 3}}, nil)
 		synctest.Wait()
 		release()
-		testkit.Check(t, <-done)
+		kit.Check(t, <-done)
 		synctest.Wait()
-		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+		kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 	})
 }
 
@@ -281,9 +281,9 @@ func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
 		a := &answered{}
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 4}}, a.done("1"))
 		time.AfterFunc(time.Second, release)
-		wantDuration(t, "close", time.Second, func() { testkit.Check(t, m.Close(t.Context())) })
-		testkit.Eq(t, "answers", a.said(), []string{"1 4 <nil>"})
-		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
+		wantDuration(t, "close", time.Second, func() { kit.Check(t, m.Close(t.Context())) })
+		kit.Eq(t, "answers", a.said(), []string{"1 4 <nil>"})
+		kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 10)
 	})
 }
 
@@ -294,21 +294,21 @@ func TestAutomaticCommitDoesNotGoBackBehindAnAsynchronousOne(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
-				testkit.Eq(t, "polled", poll(t, m, 8), numbers(0, 8))
+				kit.Eq(t, "polled", poll(t, m, 8), numbers(0, 8))
 				release := d.hang()
 				defer release()
 				m.CommitAsync(nil, nil) // 8, which waits for the disk
-				testkit.Check(t, m.Seek(tp("a", 0), 2))
-				testkit.Eq(t, "polled", poll(t, m, 1), numbers(2, 3))
+				kit.Check(t, m.Seek(tp("a", 0), 2))
+				kit.Eq(t, "polled", poll(t, m, 1), numbers(2, 3))
 				time.Sleep(2 * time.Second)
 				time.AfterFunc(time.Second, release)
 				if how == "poll" {
 					poll(t, m, 1)
 				} else {
-					testkit.Check(t, m.Close(t.Context()))
+					kit.Check(t, m.Close(t.Context()))
 				}
 				synctest.Wait()
-				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+				kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
 			})
 		})
 	}
@@ -322,7 +322,7 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		errs := make(chan error, 3)
 		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // this callback blocks the others
 			report(t, err)
-			failing(d.Sim, "/meta/", vfs.OpWrite)
+			failing(eng, d.Sim, "/meta/", vfs.OpWrite)
 			for i := range cap(errs) {
 				c.CommitAsync(at(int64(2+i)), func(_ stream.Offsets, err error) { errs <- err })
 			}
@@ -330,7 +330,7 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		time.Sleep(time.Second)
 		d.Inject(nil)
 		time.Sleep(time.Minute)
-		testkit.Eq(t, "callbacks", len(errs), cap(errs))
+		kit.Eq(t, "callbacks", len(errs), cap(errs))
 		for range cap(errs) {
 			wantErr(t, <-errs, stream.ErrOutcomeUnknown)
 		}

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -59,17 +59,17 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 				for round := range 12 {
 					for _, m := range ms {
 						for range 3 {
-							_ = testkit.Must(m.Poll(t.Context(), 3))(t)
+							_ = kit.Must(m.Poll(t.Context(), 3))(t)
 							rises()
 							time.Sleep(700 * time.Millisecond)
 						}
 						if tps := m.Assignment(); len(tps) > 0 && round%2 == 0 {
-							testkit.Check(t, m.Seek(tps[0], int64(round)))
+							kit.Check(t, m.Seek(tps[0], int64(round)))
 						}
 						rises()
 					}
 					if round%4 == 3 {
-						testkit.Check(t, ms[0].Close(t.Context()))
+						kit.Check(t, ms[0].Close(t.Context()))
 						ms = ms[1:]
 					} else {
 						ms = append(ms, newMember(t, eng, c))
@@ -80,8 +80,8 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 				}
 				p := tp("a", 0)
 				m := owners(t, ms, 0, 4)[p]
-				testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: 1}}))
-				testkit.Eq(t, "explicitly", committed(t, m, p), 1)
+				kit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: 1}}))
+				kit.Eq(t, "explicitly", committed(t, m, p), 1)
 			})
 		})
 	}
@@ -96,13 +96,13 @@ func TestCommitOfNoMember(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 5)
 		c := stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second}
 		simple := newConsumer(t, eng, c)
-		testkit.Check(t, simple.Assign(tp("a", 0)))
+		kit.Check(t, simple.Assign(tp("a", 0)))
 		poll(t, simple, 2)
-		testkit.Check(t, simple.Commit(t.Context()))
-		testkit.Eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
+		kit.Check(t, simple.Commit(t.Context()))
+		kit.Eq(t, "generation", simple.Group(), stream.GroupMetadata{Group: "g", Generation: -1})
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "the member goes on there", len(m.pollOnce(t)), 8)
-		testkit.Check(t, m.Commit(t.Context()))
+		kit.Eq(t, "the member goes on there", len(m.pollOnce(t)), 8)
+		kit.Check(t, m.Commit(t.Context()))
 		poll(t, simple, 1)
 		for _, err := range []error{
 			simple.Commit(t.Context()), simple.CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
@@ -114,16 +114,16 @@ func TestCommitOfNoMember(t *testing.T) {
 		simple.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
 		wantErr(t, <-done, stream.ErrUnknownMember)
 		time.Sleep(2 * time.Second)
-		testkit.Eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
-		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
-		testkit.Check(t, m.Close(t.Context()))
-		testkit.Check(t, simple.Seek(tp("a", 0), 2))
-		testkit.Check(t, simple.Commit(t.Context()))
-		testkit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
+		kit.Eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
+		kit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
+		kit.Check(t, m.Close(t.Context()))
+		kit.Check(t, simple.Seek(tp("a", 0), 2))
+		kit.Check(t, simple.Commit(t.Context()))
+		kit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 2)
 		m = newMember(t, eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "the next member", len(m.pollOnce(t)), 3)
-		testkit.Check(t, simple.Close(t.Context()))
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		kit.Eq(t, "the next member", len(m.pollOnce(t)), 3)
+		kit.Check(t, simple.Close(t.Context()))
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 	})
 }
 
@@ -150,9 +150,9 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 				pollUntilStable(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				synctest.Wait()
-				testkit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
+				kit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
 				for p, vs := range byPartition(all) {
-					testkit.Eq(t, p.String(), vs, numbers(0, 6))
+					kit.Eq(t, p.String(), vs, numbers(0, 6))
 				}
 			})
 		})
@@ -185,12 +185,12 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				wantDuration(t, "rebalance", 0, func() { pollUntilStable(t, eng, a, b) })
 				owners(t, []*member{a, b}, 1, 1)
 				p := b.Assignment()[0]
-				testkit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // needs no log sync
+				kit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // needs no log sync
 				release()
 				if err := <-ended; !errors.Is(err, stream.ErrIllegalGeneration) && !errors.Is(err, stream.ErrRebalance) {
 					t.Errorf("error %v", err)
 				}
-				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[p].Offset, 0)
+				kit.Eq(t, "committed", groupOf(t, eng).Offsets[p].Offset, 0)
 			})
 		})
 	}
@@ -216,7 +216,7 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 				late = r
 			}
 		}
-		testkit.Eq(t, "the late record", late.Offset, 9)
+		kit.Eq(t, "the late record", late.Offset, 9)
 		wantErr(t, a.CommitRecords(t.Context(), late), stream.ErrNotAssigned)
 		wantErr(t, a.CommitOffsets(t.Context(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		told := make(chan error)
@@ -227,10 +227,10 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 		put(t, tx, tp("out", 0), "from a record of another member")
 		wantAbort(t, tx.SendOffsets(t.Context(), a.Group(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrNotAssigned)
-		testkit.Check(t, tx.Abort(t.Context()))
-		testkit.Eq(t, "committed", committed(t, b, moved), -1)
-		testkit.Check(t, a.CommitOffsets(t.Context(), offsetAt(a.Assignment()[0], 10)))
-		testkit.Check(t, b.CommitOffsets(t.Context(), offsetAt(moved, 10)))
+		kit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "committed", committed(t, b, moved), -1)
+		kit.Check(t, a.CommitOffsets(t.Context(), offsetAt(a.Assignment()[0], 10)))
+		kit.Check(t, b.CommitOffsets(t.Context(), offsetAt(moved, 10)))
 	})
 }
 
@@ -243,16 +243,16 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 		fill(t, eng, tp("b", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, ManualCommit: true})
 		rs := m.pollOnce(t)
-		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 10, 20)
 		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
-		testkit.Check(t, m.Commit(t.Context())) // of existing records
-		testkit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, m.Commit(t.Context())) // of existing records
+		kit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
+		kit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}})
-		testkit.Eq(t, "the new topic", poll(t, m, 0), numbers(10, 20))
+		kit.Eq(t, "the new topic", poll(t, m, 0), numbers(10, 20))
 	})
 }
 
@@ -270,8 +270,8 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 				a, b := newListener(t, eng, c), newListener(t, eng, c)
 				a.all, b.all = &all, &all
 				pollUntilStable(t, eng, a)
-				testkit.Eq(t, "read", len(all), 20)
-				testkit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]"})
+				kit.Eq(t, "read", len(all), 20)
+				kit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]"})
 				revoked := 0
 				a.on = func(what string, tps []stream.TopicPartition) {
 					if what != "revoked" {
@@ -279,7 +279,7 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 					}
 					revoked += len(tps)
 					for _, p := range tps {
-						testkit.Eq(t, "committed", committed(t, a, p), 10)
+						kit.Eq(t, "committed", committed(t, a, p), 10)
 					}
 				}
 				b.pollOnce(t)
@@ -297,23 +297,23 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 								return
 							}
 							_, err := b.Poll(t.Context(), 0)
-							testkit.Check(t, err)
+							kit.Check(t, err)
 						}
 					})
-					testkit.Eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))
-					testkit.Eq(t, "the other one has", len(b.Assignment()), 0)
-					testkit.Eq(t, "revoked", revoked, 0)
+					kit.Eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))
+					kit.Eq(t, "the other one has", len(b.Assignment()), 0)
+					kit.Eq(t, "revoked", revoked, 0)
 				}
 				release()
 				pollUntilStable(t, eng, a, b)
 				owners(t, []*member{a, b}, 1, 1)
 				for p, vs := range byPartition(all) {
-					testkit.Eq(t, p.String(), vs, numbers(0, 10))
+					kit.Eq(t, p.String(), vs, numbers(0, 10))
 				}
 				if name == "cooperative sticky" {
-					testkit.Eq(t, "revoked", revoked, 1)
+					kit.Eq(t, "revoked", revoked, 1)
 				} else {
-					testkit.Eq(t, "revoked", revoked, 2)
+					kit.Eq(t, "revoked", revoked, 2)
 				}
 			})
 		})
@@ -333,9 +333,9 @@ func TestRevocationCommitsTheLatestPoll(t *testing.T) {
 			create(t, eng, "b", 1)
 			fill(t, eng, tp("a", 0), 0, 5)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-			testkit.Eq(t, "polled", len(poll(t, c, 3)), 3)
-			testkit.Check(t, giveUp(c))
-			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
+			kit.Eq(t, "polled", len(poll(t, c, 3)), 3)
+			kit.Check(t, giveUp(c))
+			kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 3)
 		})
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -23,25 +23,25 @@ func TestCommitCoversWhatPollReturned(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 5)
 		conf := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true}
 		c := newConsumer(t, eng, conf)
-		testkit.Eq(t, "nothing committed", len(testkit.Must(c.Committed(ctx))(t)), 0)
-		testkit.Eq(t, "polled", len(poll(t, c, 7)), 7)
-		testkit.Eq(t, "polling commits nothing", len(testkit.Must(c.Committed(ctx))(t)), 0)
-		testkit.Check(t, c.Commit(ctx))
-		before := testkit.Must(c.Committed(ctx))(t)
-		testkit.Eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
-		testkit.Eq(t, "named partition", testkit.Must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
+		kit.Eq(t, "nothing committed", len(kit.Must(c.Committed(ctx))(t)), 0)
+		kit.Eq(t, "polled", len(poll(t, c, 7)), 7)
+		kit.Eq(t, "polling commits nothing", len(kit.Must(c.Committed(ctx))(t)), 0)
+		kit.Check(t, c.Commit(ctx))
+		before := kit.Must(c.Committed(ctx))(t)
+		kit.Eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
+		kit.Eq(t, "named partition", kit.Must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
 		_, err := c.Committed(ctx, tp("a", 2))
 		wantErr(t, err, stream.ErrUnknownTopic)
-		testkit.Eq(t, "polled", len(poll(t, c, 2)), 2)
-		testkit.Check(t, c.Close(ctx)) // ManualCommit: commits nothing
+		kit.Eq(t, "polled", len(poll(t, c, 2)), 2)
+		kit.Check(t, c.Close(ctx)) // ManualCommit: commits nothing
 
 		eng = g.reopen()
 		c = newConsumer(t, eng, conf)
-		testkit.Eq(t, "committed after reopening", testkit.Must(c.Committed(ctx))(t), before)
+		kit.Eq(t, "committed after reopening", kit.Must(c.Committed(ctx))(t), before)
 		for p, o := range before {
-			testkit.Eq(t, "position", testkit.Must(c.Position(p))(t), o.Offset)
+			kit.Eq(t, "position", kit.Must(c.Position(p))(t), o.Offset)
 		}
-		testkit.Eq(t, "rest", len(poll(t, c, 10)), 3)
+		kit.Eq(t, "rest", len(poll(t, c, 10)), 3)
 	})
 }
 
@@ -54,20 +54,20 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, ManualCommit: true,
 		})
-		rs := testkit.Must(c.Poll(t.Context(), 10))(t)
+		rs := kit.Must(c.Poll(t.Context(), 10))(t)
 		want := map[stream.TopicPartition]int64{tp("a", 0): -1, tp("a", 1): -1}
 		// The order of the arguments does not matter.
-		testkit.Check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
+		kit.Check(t, c.CommitRecords(t.Context(), rs[6], rs[5], rs[1], rs[3], rs[2]))
 		for _, r := range []stream.Record{rs[6], rs[5], rs[1], rs[3], rs[2]} {
 			p := tp(r.Topic, r.Partition)
 			want[p] = max(want[p], r.Offset+1)
 		}
 		for p, o := range want {
-			testkit.Eq(t, p.String(), committed(t, c, p), o)
+			kit.Eq(t, p.String(), committed(t, c, p), o)
 		}
-		testkit.Check(t, c.CommitRecords(t.Context()))
-		testkit.Check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
-		testkit.Eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
+		kit.Check(t, c.CommitRecords(t.Context()))
+		kit.Check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
+		kit.Eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
 		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a", Offset: 5}), stream.ErrOffsetOutOfRange)
 		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "b"}), stream.ErrUnknownTopic)
 	})
@@ -86,8 +86,8 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		for _, o := range []stream.OffsetMetadata{
 			{Offset: 5, LeaderEpoch: 3, Metadata: longest}, {Offset: 0, LeaderEpoch: -1}, {Offset: 3, Metadata: "ä\x00"},
 		} {
-			testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
-			testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
+			kit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): o}))
+			kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)], o)
 		}
 		for name, tc := range map[string]struct {
 			o    stream.Offsets
@@ -108,12 +108,12 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
 		wantErr(t, c.CommitOffsets(ended, stream.Offsets{tp("a", 1): {}}), context.Canceled)
-		testkit.Check(t, c.CommitOffsets(ctx, nil))
+		kit.Check(t, c.CommitOffsets(ctx, nil))
 		eng = g.reopen()
 		c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t),
+		kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0), tp("a", 1)))(t),
 			stream.Offsets{tp("a", 0): {Offset: 3, Metadata: "ä\x00"}})
-		testkit.Eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
+		kit.Eq(t, "another group", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "h"}), tp("a", 0)), -1)
 	})
 }
 
@@ -127,10 +127,10 @@ func TestCommitMakesTheLogDurableFirst(t *testing.T) {
 		durable := newConsumer(t, eng, stream.ConsumerConfig{
 			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
 		})
-		testkit.Eq(t, "polled", poll(t, c, 5), numbers(0, 5))
-		testkit.Eq(t, "not durable yet", poll(t, durable, 5), []string{})
-		testkit.Check(t, c.Commit(t.Context()))
-		testkit.Eq(t, "durable", poll(t, durable, 5), numbers(0, 5))
+		kit.Eq(t, "polled", poll(t, c, 5), numbers(0, 5))
+		kit.Eq(t, "not durable yet", poll(t, durable, 5), []string{})
+		kit.Check(t, c.Commit(t.Context()))
+		kit.Eq(t, "durable", poll(t, durable, 5), numbers(0, 5))
 	})
 }
 
@@ -158,12 +158,12 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 				poll(t, c, 3)
 				poll(t, c, 1)
 				if how == "consumer" {
-					testkit.Check(t, c.Close(t.Context()))
+					kit.Check(t, c.Close(t.Context()))
 				}
 				eng = g.reopen()
 				c = newConsumer(t, eng, conf)
-				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
-				testkit.Eq(t, "next", poll(t, c, 1), numbers(4, 5))
+				kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
+				kit.Eq(t, "next", poll(t, c, 1), numbers(4, 5))
 			})
 		})
 	}
@@ -173,26 +173,26 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 	for name, rewind := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer{
 		"Seek by the same consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			testkit.Check(t, c.Seek(tp("a", 0), 2))
+			kit.Check(t, c.Seek(tp("a", 0), 2))
 			return c
 		},
 		"Seek by the next consumer": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 			c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-			testkit.Check(t, c.Seek(tp("a", 0), 2))
+			kit.Check(t, c.Seek(tp("a", 0), 2))
 			return c
 		},
 		"Seek after Assign": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			testkit.Check(t, c.Unsubscribe())
-			testkit.Check(t, c.Assign(tp("a", 0)))
-			testkit.Check(t, c.SeekToStart())
+			kit.Check(t, c.Unsubscribe())
+			kit.Check(t, c.Assign(tp("a", 0)))
+			kit.Check(t, c.SeekToStart())
 			return c
 		},
 		"Position, then Seek": func(t *testing.T, eng *stream.Engine, c stream.Consumer) stream.Consumer {
-			testkit.Check(t, c.Unsubscribe())
-			testkit.Check(t, c.Assign(tp("a", 0)))
-			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 6)
-			testkit.Check(t, c.SeekToStart())
+			kit.Check(t, c.Unsubscribe())
+			kit.Check(t, c.Assign(tp("a", 0)))
+			kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 6)
+			kit.Check(t, c.SeekToStart())
 			return c
 		},
 	} {
@@ -202,14 +202,14 @@ func TestAutomaticCommitsNeverGoBack(t *testing.T) {
 			fill(t, eng, tp("a", 0), 0, 9)
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 			poll(t, c, 6)
-			testkit.Check(t, c.Commit(t.Context()))
+			kit.Check(t, c.Commit(t.Context()))
 			c = rewind(t, eng, c)
 			if got := poll(t, c, 2); len(got) != 2 || got[0] > "2" {
 				t.Fatalf("after going back: %v", got)
 			}
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			testkit.Eq(t, "committed", committed(t, look, tp("a", 0)), 6)
+			kit.Eq(t, "committed", committed(t, look, tp("a", 0)), 6)
 		})
 	}
 }
@@ -221,12 +221,12 @@ func TestSeekAndCommitGoesBack(t *testing.T) {
 	fill(t, eng, tp("a", 0), 0, 9)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	poll(t, c, 6)
-	testkit.Check(t, c.Commit(t.Context()))
-	testkit.Check(t, c.Seek(tp("a", 0), 2))
-	testkit.Check(t, c.Commit(t.Context()))
-	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 2)
-	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}))
-	testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
+	kit.Check(t, c.Commit(t.Context()))
+	kit.Check(t, c.Seek(tp("a", 0), 2))
+	kit.Check(t, c.Commit(t.Context()))
+	kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 2)
+	kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}))
+	kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 1)
 }
 
 // The reset policy handles a position past the log end at the next poll. Neither Poll nor Close fails.
@@ -240,14 +240,14 @@ func TestSeekAfterTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 			c := newConsumer(t, eng, stream.ConsumerConfig{
 				Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
 			})
-			testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
-			testkit.Check(t, c.Seek(tp("a", 0), 100))
+			kit.Eq(t, "polled", len(poll(t, c, 10)), 10)
+			kit.Check(t, c.Seek(tp("a", 0), 100))
 			if then == "poll" {
-				testkit.Eq(t, "polled", poll(t, c, 10), numbers(0, 5))
+				kit.Eq(t, "polled", poll(t, c, 10), numbers(0, 5))
 			}
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 			look := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-			testkit.Eq(t, "committed in the other partition", committed(t, look, tp("a", 1)), 5)
+			kit.Eq(t, "committed in the other partition", committed(t, look, tp("a", 1)), 5)
 		})
 	}
 }
@@ -264,7 +264,7 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
 		})
-		testkit.Eq(t, "polled", len(poll(t, c, 10)), 10)
+		kit.Eq(t, "polled", len(poll(t, c, 10)), 10)
 		g.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
 				return errors.New("injected")
@@ -281,8 +281,8 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 			}
 			got = append(got, values(rs)...)
 		}
-		testkit.Eq(t, "the other partition", got, numbers(5, 6))
-		testkit.Eq(t, "its commit", committed(t, c, tp("a", 1)) >= 5, true)
+		kit.Eq(t, "the other partition", got, numbers(5, 6))
+		kit.Eq(t, "its commit", committed(t, c, tp("a", 1)) >= 5, true)
 	})
 }
 
@@ -294,12 +294,13 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 			var fails func() // when the commit reaches the partition, which has lost records since it was read
 			events := func(o *stream.Options) {
 				o.Events.OffsetClamped = func(string, stream.TopicPartition, int64, int64) { fails() }
+				o.Events.PartitionState = nil // it would wait for fails, which has only a second
 			}
 			inBubble(t, events, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
 				create(t, eng, "a", 2)
 				p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 				fail := func() {
-					failing(sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
+					failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
 					_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
 					wantErr(t, err, stream.ErrPartitionFailed)
 				}
@@ -308,37 +309,37 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 					met++
 					fail()
 					synctest.Wait() // no attempt to open it is under way
-					for _, f := range testkit.Must(sim.List("/data/topics/a-0"))(t) {
-						testkit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
+					for _, f := range kit.Must(sim.List("/data/topics/a-0"))(t) {
+						kit.Check(t, sim.Remove("/data/topics/a-0/"+f.Name))
 					}
 					sim.Inject(nil)
-					time.Sleep(15 * time.Second) // it reopens with durable records missing
+					time.Sleep(900 * time.Millisecond) // it reopens with durable records missing
 				}
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				fill(t, eng, tp("a", 0), 1, 5)
 				fill(t, eng, tp("a", 1), 0, 5)
 				c := newConsumer(t, eng, stream.ConsumerConfig{
 					Group: "g", Reset: stream.ResetEarliest, CommitInterval: time.Second,
 				})
-				testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
-				testkit.Eq(t, "polled", len(poll(t, c, 99)), 10)
+				kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+				kit.Eq(t, "polled", len(poll(t, c, 99)), 10)
 				fail()
 				sim.Inject(nil)
 				time.Sleep(15 * time.Second) // it is online again
 				fill(t, eng, tp("a", 1), 5, 6)
 				if then == "close" {
-					testkit.Check(t, c.Close(t.Context()))
+					kit.Check(t, c.Close(t.Context()))
 				} else {
 					_, err := c.Poll(t.Context(), 99)
 					var part *stream.PartitionError
 					if !errors.As(err, &part) || part.TopicPartition != tp("a", 0) {
 						t.Errorf("error %v", err)
 					}
-					testkit.Eq(t, "read on", poll(t, c, 99), numbers(5, 6))
+					kit.Eq(t, "read on", poll(t, c, 99), numbers(5, 6))
 				}
-				testkit.Eq(t, "met", met, 1)
+				kit.Eq(t, "met", met, 1)
 				offsets := groupOf(t, eng).Offsets
-				testkit.Eq(t, "committed", offsets[tp("a", 1)].Offset, 5)
+				kit.Eq(t, "committed", offsets[tp("a", 1)].Offset, 5)
 				if o, ok := offsets[tp("a", 0)]; ok {
 					t.Errorf("of the failed one %d is committed", o.Offset)
 				}
@@ -366,24 +367,24 @@ func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 				onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 					fill(t, eng, tp("a", 0), 0, 10)
 					m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: 3 * time.Minute})
-					testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-					testkit.Check(t, m.Commit(t.Context()))
-					testkit.Eq(t, "polled", poll(t, m, 6), numbers(2, 8))
-					failing(d.Sim, "/meta/", vfs.OpSync)
+					kit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+					kit.Check(t, m.Commit(t.Context()))
+					kit.Eq(t, "polled", poll(t, m, 6), numbers(2, 8))
+					failing(eng, d.Sim, "/meta/", vfs.OpSync)
 					wantErr(t, commit(t, m), stream.ErrOutcomeUnknown)
 					d.Inject(nil)
 					time.Sleep(time.Minute)
-					testkit.Eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
-					testkit.Check(t, m.Seek(tp("a", 0), 4))
-					testkit.Eq(t, "polled", poll(t, m, 1), numbers(4, 5))
+					kit.Eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
+					kit.Check(t, m.Seek(tp("a", 0), 4))
+					kit.Eq(t, "polled", poll(t, m, 1), numbers(4, 5))
 					if then == "poll" {
 						time.Sleep(3 * time.Minute)
-						testkit.Eq(t, "polled", poll(t, m, 1), numbers(5, 6))
-						testkit.Eq(t, "committed by a poll", committed(t, m, tp("a", 0)), 8)
+						kit.Eq(t, "polled", poll(t, m, 1), numbers(5, 6))
+						kit.Eq(t, "committed by a poll", committed(t, m, tp("a", 0)), 8)
 					}
-					testkit.Check(t, m.Close(t.Context()))
+					kit.Check(t, m.Close(t.Context()))
 					synctest.Wait()
-					testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
+					kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 8)
 				})
 			})
 		}
@@ -395,14 +396,14 @@ func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
-		testkit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
-		failing(d.Sim, "/meta/", vfs.OpSync)
+		kit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
+		failing(eng, d.Sim, "/meta/", vfs.OpSync)
 		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}), stream.ErrOutcomeUnknown)
 		d.Inject(nil)
 		for n := range 3 {
 			time.Sleep(2 * time.Minute)
-			testkit.Eq(t, "polled", poll(t, m, 1), numbers(5+n, 6+n))
-			testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), int64(5+n))
+			kit.Eq(t, "polled", poll(t, m, 1), numbers(5+n, 6+n))
+			kit.Eq(t, "committed", committed(t, m, tp("a", 0)), int64(5+n))
 		}
 	})
 }
@@ -415,20 +416,20 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				fill(t, eng, tp("a", 0), 0, 10)
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
-				testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-				testkit.Check(t, m.Commit(t.Context()))
-				testkit.Eq(t, "polled", poll(t, m, 8), numbers(2, 10))
-				failing(d.Sim, "/meta/", vfs.OpWrite)
+				kit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+				kit.Check(t, m.Commit(t.Context()))
+				kit.Eq(t, "polled", poll(t, m, 8), numbers(2, 10))
+				failing(eng, d.Sim, "/meta/", vfs.OpWrite)
 				wantErr(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(2 * time.Minute)
-				testkit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
+				kit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
 				if then == "poll" {
-					testkit.Eq(t, "polled", poll(t, m, 1), nil)
+					kit.Eq(t, "polled", poll(t, m, 1), nil)
 				} else {
-					testkit.Check(t, m.Close(t.Context()))
+					kit.Check(t, m.Close(t.Context()))
 				}
-				testkit.Eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
+				kit.Eq(t, "offset after the next automatic commit", offsetOf(t, eng, tp("a", 0)), 10)
 			})
 		})
 	}
@@ -440,8 +441,8 @@ var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
 		time.Sleep(time.Minute)
 		m.pollOnce(t)
 	},
-	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Close(t.Context())) },
-	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { testkit.Check(t, m.Unsubscribe()) },
+	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { kit.Check(t, m.Close(t.Context())) },
+	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { kit.Check(t, m.Unsubscribe()) },
 	"rebalance": func(t *testing.T, eng *stream.Engine, m *member) {
 		newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 		_, _ = m.Poll(t.Context(), 1) // revokes all; hits the damage again if it gets that partition back
@@ -481,11 +482,11 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				w.write(paused, 20, 30)
 				w.write(good, 20, 30)
 				m.pollOnce(t)
-				testkit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
-				testkit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
+				kit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
+				kit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
 				commit(t, eng, m)
 				for p, want := range map[stream.TopicPartition]int64{damaged: 37, paused: 20, good: 30} {
-					testkit.Eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)
+					kit.Eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)
 				}
 			})
 		})
@@ -510,7 +511,7 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 					t.Helper()
 					time.Sleep(d)
 					poll(t, c, 10)
-					testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), wantCommitted)
+					kit.Eq(t, "committed", committed(t, c, tp("a", 0)), wantCommitted)
 				}
 				step(0, -1)
 				step(want-1, -1)
@@ -519,10 +520,10 @@ func TestAutomaticCommitsByInterval(t *testing.T) {
 				step(want-1, 20)
 				step(1, 50)
 				// A long pause causes only one commit. Seeking back causes none.
-				testkit.Check(t, c.Seek(tp("a", 0), 5))
+				kit.Check(t, c.Seek(tp("a", 0), 5))
 				step(10*want, 50)
 				step(want, 50)
-				testkit.Check(t, c.Close(t.Context()))
+				kit.Check(t, c.Close(t.Context()))
 			})
 		})
 	}
@@ -544,12 +545,12 @@ func TestLoopCommitsByInterval(t *testing.T) {
 			fill(t, eng, tp("a", 0), 1, 2)
 		}()
 		for r, err := range c.Records(t.Context()) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if r.Offset == 1 {
-				testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), 1)
+				kit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), 1)
 				break
 			}
-			testkit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), -1)
+			kit.Eq(t, "committed in the body", committed(t, c, tp("a", 0)), -1)
 		}
 		<-done
 	})
@@ -563,20 +564,20 @@ func TestEmptyAutomaticCommit(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{
 			CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{commits},
 		})
-		testkit.Check(t, m.Commit(t.Context())) // an empty commit
+		kit.Check(t, m.Commit(t.Context())) // an empty commit
 		for range 5 {
 			m.pollOnce(t)
 			time.Sleep(2 * time.Second)
 		}
-		testkit.Eq(t, "commits", len(commits.all), 0)
+		kit.Eq(t, "commits", len(commits.all), 0)
 		fill(t, eng, tp("a", 0), 0, 3)
 		m.pollOnce(t)
 		for range 5 {
 			time.Sleep(2 * time.Second)
 			m.pollOnce(t)
 		}
-		testkit.Eq(t, "commits", len(commits.all), 1)
-		testkit.Eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
+		kit.Eq(t, "commits", len(commits.all), 1)
+		kit.Eq(t, "committed", commits.all[0][tp("a", 0)].Offset, 3)
 	})
 }
 
@@ -588,19 +589,19 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 6)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 		ctx, cancel := context.WithCancel(t.Context())
-		testkit.Eq(t, "polled", len(testkit.Must(m.Poll(ctx, 2))(t)), 2)
-		testkit.Check(t, m.Commit(ctx))
-		rs := testkit.Must(m.Poll(ctx, 2))(t)
+		kit.Eq(t, "polled", len(kit.Must(m.Poll(ctx, 2))(t)), 2)
+		kit.Check(t, m.Commit(ctx))
+		rs := kit.Must(m.Poll(ctx, 2))(t)
 		cancel()
 		for _, err := range []error{
 			m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}}),
 		} {
 			wantErr(t, err, context.Canceled)
 		}
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
-		testkit.Eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
-		testkit.Check(t, m.Close(t.Context()))
-		testkit.Eq(t, "next member", poll(t, newMember(t, eng, stream.ConsumerConfig{}), 9), numbers(2, 6))
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		kit.Eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
+		kit.Check(t, m.Close(t.Context()))
+		kit.Eq(t, "next member", poll(t, newMember(t, eng, stream.ConsumerConfig{}), 9), numbers(2, 6))
 	})
 }
 
@@ -611,7 +612,7 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxPollInterval: limit})
 		fill(t, eng, tp("a", 0), 0, 9)
 		poll(t, m, 2)
-		testkit.Check(t, m.Commit(t.Context()))
+		kit.Check(t, m.Commit(t.Context()))
 		fill(t, eng, tp("a", 0), 9, 12)
 		poll(t, m, 8) // the last one is not durable
 		release := d.hang()
@@ -619,26 +620,26 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantErr(t, m.Commit(ctx), context.DeadlineExceeded)
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
-		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 10)
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		kit.Eq(t, "position", kit.Must(m.Position(tp("a", 0)))(t), 10)
 		release()
-		testkit.Eq(t, "polled", poll(t, m, 1), numbers(10, 11))
+		kit.Eq(t, "polled", poll(t, m, 1), numbers(10, 11))
 		time.Sleep(2 * limit)
 		wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 		_, err := m.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
-		testkit.Eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
-		testkit.Check(t, m.Commit(t.Context()))
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 12)
+		kit.Eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
+		kit.Check(t, m.Commit(t.Context()))
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 12)
 	})
 }
 
 // A committed offset is durable, and so is the log up to it. After a power cut no committed offset is past the log end,
 // and the next member misses nothing. Unsynced, uncommitted records may be lost (E3).
 func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
-	rnd := testkit.Rand(t)
-	rounds := testkit.Size(10, 40)
+	rnd := kit.Rand(t)
+	rounds := kit.Size(10, 40)
 	for range rounds {
 		seed := rnd.Uint64()
 		synctest.Test(t, func(t *testing.T) {
@@ -648,7 +649,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 				FS: sim, MinFree: -1, SyncInterval: forever,
 				Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }},
 			}
-			eng := testkit.Must(stream.Open("/data", &o))(t)
+			eng := kit.Must(stream.Open("/data", &o))(t)
 			create(t, eng, "a", 2)
 			ms := []*member{
 				newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}),
@@ -663,7 +664,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 				m.pollOnce(t)
 				switch step % 5 {
 				case 1:
-					testkit.Check(t, m.Commit(t.Context()))
+					kit.Check(t, m.Commit(t.Context()))
 				case 3:
 					m.CommitAsync(nil, nil)
 				}
@@ -676,10 +677,10 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 					cut = sim.Cut(vfs.Cut{Seed: seed, Keep: -1})
 				}
 			}
-			testkit.Check(t, eng.Close())
+			kit.Check(t, eng.Close())
 			o.FS = cut
-			eng = testkit.Must(stream.Open("/data", &o))(t)
-			defer func() { testkit.Check(t, eng.Close()) }()
+			eng = kit.Must(stream.Open("/data", &o))(t)
+			defer func() { kit.Check(t, eng.Close()) }()
 			m := newMember(t, eng, stream.ConsumerConfig{})
 			for _, p := range partitionsOf("a", 0, 2) {
 				got, end := max(0, committed(t, m, p)), endOf(t, eng, p)

@@ -1,22 +1,13 @@
 package stream
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-)
-
-// Defaults of ConsumerConfig.
-const (
-	defaultCommitInterval = 5 * time.Second
-	defaultMaxWait        = 500 * time.Millisecond
-	defaultMaxBytes       = 50 << 20
-	defaultPollInterval   = 5 * time.Minute
-	defaultSessionTimeout = 45 * time.Second
-	defaultMaxRecords     = 500    // max.poll.records
-	maxRecords            = 10_000 // upper limit for one Poll
 )
 
 // Reset selects where to start in a partition that has no committed offset, and where to continue when the position is
@@ -24,9 +15,9 @@ const (
 type Reset int8
 
 const (
-	// ResetLatest starts at the log end as it was when the consumer got the partition: in NewConsumer, Subscribe or
-	// Assign, or in a poll if the member has a Listener or must wait for its owner. A partition created after the
-	// consumer, or another member of its group, subscribed to the topic is read from its first record.
+	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. A partition that a member gets
+	// more than MaxPollInterval after it joined starts at its end at that time. A partition created after the consumer,
+	// or another member of its group, subscribed to the topic is read from its first record.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
 	ResetEarliest
@@ -82,7 +73,8 @@ type ConsumerConfig struct {
 	Reuse bool
 	// ManualCommit turns automatic commits off (enable.auto.commit=false).
 	ManualCommit bool
-	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). Polls check it. The default is 5 s.
+	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). They happen when a poll begins,
+	// while it waits, and between two records of Records. The default is 5 s.
 	CommitInterval time.Duration
 	// MaxPollInterval is the longest time between polls before a member is removed from its group (max.poll.interval.ms).
 	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.
@@ -100,8 +92,9 @@ type ConsumerConfig struct {
 	MaxWait time.Duration
 	// MinBytes is how many bytes of log a poll waits for, up to MaxWait (fetch.min.bytes). The default is one record.
 	MinBytes int
-	// MaxBytes limits the bytes of keys and values that a poll returns (fetch.max.bytes). The first record is returned
-	// whatever its size. The default is 50 MiB.
+	// MaxBytes limits the bytes of keys, values and headers that a poll returns, or that a loop fetches at a time
+	// (fetch.max.bytes). Each header counts 40 bytes more, which is the memory that it takes. The first record is
+	// returned whatever its size. The default is 50 MiB.
 	MaxBytes int
 	// Assignors lists the supported assignment strategies in order of preference (partition.assignment.strategy). The
 	// default is CooperativeStickyAssignor. A group uses one that all members support. Unless all in the list are
@@ -113,6 +106,14 @@ type ConsumerConfig struct {
 	Listener RebalanceListener
 	// Interceptors are called in this order with records and commits (interceptor.classes).
 	Interceptors []ConsumerInterceptor
+}
+
+func (c *ConsumerConfig) setDefaults() {
+	c.CommitInterval = cmp.Or(c.CommitInterval, client.DefaultCommitInterval)
+	c.MaxWait = cmp.Or(c.MaxWait, client.DefaultMaxWait)
+	c.MaxBytes = cmp.Or(c.MaxBytes, client.DefaultMaxBytes)
+	c.MaxPollInterval = cmp.Or(c.MaxPollInterval, client.DefaultMaxPollInterval)
+	c.SessionTimeout = cmp.Or(c.SessionTimeout, client.DefaultSessionTimeout)
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.

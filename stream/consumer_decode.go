@@ -11,8 +11,8 @@ import (
 )
 
 // loadBatch makes b the current batch, positioned at pc.next. It skips control batches and aborted batches. It reports
-// whether b is valid.
-func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool) (valid bool, err error) {
+// whether b is valid. wanted is the number of records that the poll still takes.
+func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool, wanted int) (valid bool, err error) {
 	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
 	if aborted || b.Control() {
 		if batch.Check(b) != nil {
@@ -25,11 +25,15 @@ func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool)
 	if cap(pc.buf) > maxReusedBuffer {
 		pc.buf = nil
 	}
+	sought := pc.sought
+	pc.sought = false
 	switch {
 	case b.Codec() != batch.None:
 		return pc.loadCompressed(b, &c.decompressor)
 	case c.c.Borrow:
 		pc.copied = false // the cursor has checked it
+	case sought && b.WorthExcerpt(wanted):
+		return pc.loadExcerpt(b, wanted, &c.e.outlines), nil
 	case !c.c.Reuse && pc.next <= b.BaseOffset() && len(b) <= arenaSize:
 		b, pc.callerOwned = c.copyBytes(b), true
 	default:
@@ -52,6 +56,23 @@ func (pc *partitionConsumer) setBatch(b batch.Batch) {
 	}
 }
 
+// loadExcerpt makes a checked copy of the wanted records of b the current batch, and reports whether they are valid. It
+// takes all of b if that has no outline yet.
+func (pc *partitionConsumer) loadExcerpt(b batch.Batch, wanted int, outlines *batch.Outlines) (valid bool) {
+	if excerpt := outlines.Excerpt(b, pc.next, wanted, &pc.buf); excerpt != nil {
+		pc.setBatch(excerpt)
+		pc.cur.MoveTo(excerpt.LastOffset() + 1)
+		return true
+	}
+	pc.buf = append(pc.buf[:0], b...)
+	if batch.Check(pc.buf) != nil {
+		return false
+	}
+	outlines.Add(pc.buf)
+	pc.setBatch(pc.buf)
+	return true
+}
+
 // loadCompressed checks b, decompresses it into pc.buf and makes the result the current batch.
 func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.Decompressor) (valid bool, err error) {
 	if batch.Check(b) != nil {
@@ -72,25 +93,19 @@ func (pc *partitionConsumer) loadCompressed(b batch.Batch, decompressor *batch.D
 // in mapped memory, so the whole function is guarded against faults.
 func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int) (n int, err error) {
 	defer vfs.Catch(vfs.Arm(), pc.cur.File(), &err)
+	trySeries := true
 	for n < len(dst) && (n == 0 || *room > 0) && !pc.it.Done() {
-		spans := c.spanBuffer(len(dst) - n)
-		spans = spans[:pc.it.Spans(spans, min(max(*room, 1), arenaSize))]
-		for len(spans) > 0 && spans[0].Offset < pc.next {
-			spans = spans[1:]
+		if trySeries {
+			k := c.decodeSeries(pc, dst[n:], room)
+			n += k
+			trySeries = k >= minSeries
+		} else {
+			n += c.decodeSpans(pc, dst[n:], room)
+			trySeries = true
 		}
-		if len(spans) == 0 {
-			continue
+		if n < len(dst) { // a reader of single records may not come for the next batch
+			pc.cur.Prefetch(pc.it.Pos())
 		}
-		last := &spans[len(spans)-1]
-		from, epoch := spans[0].Start(), pc.batch.LeaderEpoch()
-		p := pc.batch[from:last.End()]
-		if !c.c.Borrow && !pc.callerOwned {
-			p = c.copyBytes(p)
-		}
-		pc.setPlaces(dst[n:], spans, epoch)
-		*room -= setBytes(dst[n:], spans, p, from)
-		n += len(spans) // only now, so that a fault omits the records
-		pc.next, pc.nextEpoch = last.Offset+1, epoch
 	}
 	if !pc.it.Done() {
 		return n, nil
@@ -102,6 +117,84 @@ func (c *consumer) decodeRecords(pc *partitionConsumer, dst []Record, room *int)
 	pc.batch = nil
 	return n, nil
 }
+
+// minSeries is the number of records from which a series is quicker than their spans.
+const minSeries = 4
+
+// decodeSeries decodes the series that begins at the next record, and returns the number of its records.
+func (c *consumer) decodeSeries(pc *partitionConsumer, dst []Record, room *int) int {
+	fields := pc.it.Series(&c.series, len(dst), stepBytes(*room))
+	unwanted := min(max(pc.next-c.series.Offset, 0), int64(len(fields)))
+	fields = fields[unwanted:]
+	if len(fields) == 0 {
+		return 0
+	}
+	from := fields[0].Start()
+	p := c.deliverable(pc, pc.batch[from:fields[len(fields)-1].End()])
+	first := Record{
+		Topic: pc.tp.Topic, Partition: pc.tp.Partition, Timestamp: time.UnixMilli(c.series.Timestamp),
+		Offset: c.series.Offset + unwanted, LeaderEpoch: pc.batch.LeaderEpoch(),
+	}
+	*room -= setSeries(dst, &first, fields, p, from)
+	pc.next, pc.nextEpoch = first.Offset+int64(len(fields)), first.LeaderEpoch
+	return len(fields)
+}
+
+// setSeries sets a record of dst for each of the fields, and returns their size as MaxBytes counts it. They follow the
+// pattern of first. p holds the batch from position from on.
+func setSeries(dst []Record, first *Record, fields []batch.Fields, p []byte, from int) (size int) {
+	dst = dst[:len(fields)]
+	p = p[:len(p):len(p)] // frees a register
+	for i := range fields {
+		f, d := &fields[i], &dst[i]
+		key := f.Key(p, from)
+		d.Key = key
+		size += len(key)
+		value := f.Value(p, from)
+		d.Value = value
+		size += len(value)
+		d.Topic, d.Timestamp = first.Topic, first.Timestamp
+		d.Partition = first.Partition
+		d.Offset = first.Offset + int64(i)
+		d.LeaderEpoch = first.LeaderEpoch
+		d.Acks = 0
+		d.Sequence = 0
+		if d.Headers != nil {
+			d.Headers = nil
+		}
+	}
+	return size
+}
+
+// decodeSpans decodes the next records, whatever their form, and returns their number.
+func (c *consumer) decodeSpans(pc *partitionConsumer, dst []Record, room *int) int {
+	spans := c.spanBuffer(len(dst))
+	spans = spans[:pc.it.Spans(spans, stepBytes(*room))]
+	for len(spans) > 0 && spans[0].Offset < pc.next {
+		spans = spans[1:]
+	}
+	if len(spans) == 0 {
+		return 0
+	}
+	last := &spans[len(spans)-1]
+	from, epoch := spans[0].Start(), pc.batch.LeaderEpoch()
+	p := c.deliverable(pc, pc.batch[from:last.End()])
+	pc.setPlaces(dst, spans, epoch)
+	*room -= setBytes(dst, spans, p, from)
+	pc.next, pc.nextEpoch = last.Offset+1, epoch
+	return len(spans)
+}
+
+// deliverable returns p, a part of the current batch, in memory that the poll's records may alias.
+func (c *consumer) deliverable(pc *partitionConsumer, p []byte) []byte {
+	if c.c.Borrow || pc.callerOwned {
+		return p
+	}
+	return c.copyBytes(p)
+}
+
+// stepBytes returns the bytes after which one step of decoding stops. It takes at least one record.
+func stepBytes(room int) int { return min(max(room, 1), arenaSize) }
 
 // maxSpans is how many records are located at a time.
 const maxSpans = 64
@@ -156,13 +249,17 @@ func (pc *partitionConsumer) setPlaces(dst []Record, spans []batch.Span, epoch i
 		ms := spans[i].Timestamp
 		for at := time.UnixMilli(ms); i < len(spans) && spans[i].Timestamp == ms; i++ {
 			d := &dst[i]
-			d.Partition, d.Offset, d.LeaderEpoch, d.Acks, d.Sequence = pc.tp.Partition, spans[i].Offset, epoch, 0, 0
+			d.Partition = pc.tp.Partition
+			d.Offset = spans[i].Offset
+			d.LeaderEpoch = epoch
+			d.Acks = 0
+			d.Sequence = 0
 			d.Topic, d.Timestamp = pc.tp.Topic, at
 		}
 	}
 }
 
-// setBytes sets key, value and headers, and returns the size of keys and values. p holds the batch from position from
+// setBytes sets key, value and headers, and returns their size as MaxBytes counts it. p holds the batch from position from
 // on. In one loop with setPlaces, or with a call in it, the variables would not fit in registers.
 func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
 	dst = dst[:len(spans)]
@@ -178,6 +275,7 @@ func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
 	}
 	for i := 0; headers && i < len(spans); i++ {
 		dst[i].Headers = decodeHeaders(&spans[i], p, from)
+		size += kafka.HeadersSize(dst[i].Headers)
 	}
 	return size
 }
@@ -185,7 +283,8 @@ func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
 // decodeHeaders returns a record's headers, or nil. Their values alias p.
 func decodeHeaders(s *batch.Span, p []byte, from int) []Header {
 	var r batch.Record
-	if s.Decode(&r, p, from); r.HeaderCount() == 0 {
+	s.Decode(&r, p, from)
+	if r.HeaderCount() == 0 {
 		return nil
 	}
 	return r.AppendHeaders(make([]Header, 0, r.HeaderCount()))

@@ -4,14 +4,16 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -37,7 +39,7 @@ func writeMixed(t *testing.T, r *rand.Rand, eng *stream.Engine) (all []stream.Re
 				rs[i].Headers = []stream.Header{{Key: "h", Value: field()}}
 			}
 		}
-		for i, res := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
+		for i, res := range kit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
 			rec := res.Receipt
 			rs[i].Offset, rs[i].LeaderEpoch, rs[i].Timestamp = rec.Offset, rec.LeaderEpoch, rec.Timestamp
 		}
@@ -49,7 +51,7 @@ func writeMixed(t *testing.T, r *rand.Rand, eng *stream.Engine) (all []stream.Re
 // Owned, reused and borrowed records are the ones written, from any offset and within any limits. Owned ones stay so.
 func TestEveryModeReadsTheSameRecords(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
-		r, eng := testkit.Rand(t), g.open()
+		r, eng := kit.Rand(t), g.open()
 		create(t, eng, "a", 1)
 		want := writeMixed(t, r, eng)
 		check := func(rs []stream.Record) {
@@ -63,22 +65,23 @@ func TestEveryModeReadsTheSameRecords(t *testing.T) {
 			{MaxBytes: 1 << 20}, {MaxBytes: 500}, {Reuse: true, MaxBytes: 1 << 20}, {Borrow: true, MaxBytes: 3000},
 		} {
 			c := newConsumer(t, eng, config)
-			testkit.Check(t, c.Assign(tp("a", 0)))
+			kit.Check(t, c.Assign(tp("a", 0)))
 			var kept []stream.Record
 			buf, next := make([]stream.Record, 100), len(want)
 			for range 100 {
 				if next == len(want) || r.IntN(5) == 0 {
 					next = r.IntN(len(want))
-					testkit.Check(t, c.Seek(tp("a", 0), int64(next)))
+					kit.Check(t, c.Seek(tp("a", 0), int64(next)))
 				}
-				rs, size := buf[:testkit.Must(c.PollInto(t.Context(), buf[:1+r.IntN(100)]))(t)], 0
-				testkit.Eq(t, "the poll has records", len(rs) > 0, true)
+				rs, size := buf[:kit.Must(c.PollInto(t.Context(), buf[:1+r.IntN(100)]))(t)], 0
+				kit.Eq(t, "the poll has records", len(rs) > 0, true)
 				for _, got := range rs {
-					testkit.Eq(t, "offset", got.Offset, int64(next))
-					testkit.Eq(t, "below MaxBytes before this record", size < config.MaxBytes, true)
+					kit.Eq(t, "offset", got.Offset, int64(next))
+					kit.Eq(t, "below MaxBytes before this record", size < config.MaxBytes, true)
 					next, size = next+1, size+len(got.Key)+len(got.Value)
 				}
-				if check(rs); !config.Reuse && !config.Borrow {
+				check(rs)
+				if !config.Reuse && !config.Borrow {
 					kept = append(kept, rs...)
 				}
 			}
@@ -94,13 +97,13 @@ func TestSmallBatchesStopAtTheDurableEnd(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		for _, v := range numbers(0, 5) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 		}
 		fill(t, eng, tp("a", 0), 5, 7)
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
 		})
-		testkit.Eq(t, "records", poll(t, c, 100), numbers(0, 5))
+		kit.Eq(t, "records", poll(t, c, 100), numbers(0, 5))
 	})
 }
 
@@ -112,11 +115,11 @@ func TestReuseKeepsItsMemory(t *testing.T) {
 		fill(t, eng, tp("a", 0), 10, 40)
 		config := stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Reuse: true}
 		c := newConsumer(t, eng, config)
-		first := testkit.Must(c.Poll(t.Context(), 10))(t)[0].Value
-		testkit.Eq(t, "second poll", poll(t, c, 10), numbers(20, 30))
-		testkit.Eq(t, "the first value after it", string(first), "20")
+		first := kit.Must(c.Poll(t.Context(), 10))(t)[0].Value
+		kit.Eq(t, "second poll", poll(t, c, 10), numbers(20, 30))
+		kit.Eq(t, "the first value after it", string(first), "20")
 		config.Borrow = true
-		testkit.Eq(t, "Borrow is refused", errors.Is(config.Validate(), stream.ErrInvalidConfig), true)
+		kit.Eq(t, "Borrow is refused", errors.Is(config.Validate(), stream.ErrInvalidConfig), true)
 	})
 }
 
@@ -126,13 +129,13 @@ func TestBorrowingPollAfterForeignTruncate(t *testing.T) {
 	create(t, w.open(), "a", 1)
 	fill(t, w.eng, a, 0, 10)
 	c := newConsumer(t, w.reopen(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: true})
-	testkit.Check(t, c.Assign(a))
-	testkit.Eq(t, "first poll", poll(t, c, 1), numbers(0, 1))
+	kit.Check(t, c.Assign(a))
+	kit.Eq(t, "first poll", poll(t, c, 1), numbers(0, 1))
 	if err := os.Truncate(w.files(a, ".log")[0], 0); err != nil {
 		t.Skipf("this system protects the file: %v", err)
 	}
 	if rs, err := c.Poll(t.Context(), 1); err == nil { // the file is not mapped
-		testkit.Eq(t, "second poll", values(rs), numbers(1, 2))
+		kit.Eq(t, "second poll", values(rs), numbers(1, 2))
 	}
 }
 
@@ -152,8 +155,8 @@ func TestUnreadableBatchAfterRecordsIsReported(t *testing.T) {
 	})
 	w.open()
 	got := w.read(a)
-	testkit.Eq(t, "records", got.values, []string{"0", "1", "3"})
-	testkit.Eq(t, "errors", len(got.errs), 1)
+	kit.Eq(t, "records", got.values, []string{"0", "1", "3"})
+	kit.Eq(t, "errors", len(got.errs), 1)
 }
 
 // With Reuse, large polls of one size soon stop allocating, even if their last record is what outgrew the memory.
@@ -164,16 +167,16 @@ func TestReuseKeepsItsMemoryForLargePolls(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for range records {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 20<<10)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 20<<10)}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reuse: true})
-		testkit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.Assign(tp("a", 0)))
 		var first [3]*byte
 		for i := range first {
-			testkit.Check(t, c.Seek(tp("a", 0), 0))
-			first[i] = &testkit.Must(c.Poll(t.Context(), records))(t)[0].Value[0]
+			kit.Check(t, c.Seek(tp("a", 0), 0))
+			first[i] = &kit.Must(c.Poll(t.Context(), records))(t)[0].Value[0]
 		}
-		testkit.Eq(t, "the third poll has the memory of the second", first[2] == first[1], true)
+		kit.Eq(t, "the third poll has the memory of the second", first[2] == first[1], true)
 	})
 }
 
@@ -183,12 +186,12 @@ func TestSmallBatchesStopAtDamageAndTransactions(t *testing.T) {
 	create(t, w.open(), "a", 1)
 	w.write(a, 0, 12)
 	p := newProducer(t, w.eng, stream.ProducerConfig{TransactionalID: "x"})
-	tx := testkit.Must(p.Begin(t.Context()))(t)
-	testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("aborted")}))(t)
-	testkit.Check(t, tx.Abort(t.Context()))
+	tx := kit.Must(p.Begin(t.Context()))(t)
+	kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("aborted")}))(t)
+	kit.Check(t, tx.Abort(t.Context()))
 	c := newConsumer(t, w.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-	testkit.Check(t, c.Assign(a))
-	testkit.Eq(t, "committed records", poll(t, c, 100), numbers(0, 12))
+	kit.Check(t, c.Assign(a))
+	kit.Eq(t, "committed records", poll(t, c, 100), numbers(0, 12))
 	w.close()
 	bs := w.batches(a)
 	w.change(bs[0].file, func(file []byte) []byte {
@@ -200,6 +203,114 @@ func TestSmallBatchesStopAtDamageAndTransactions(t *testing.T) {
 	})
 	w.open()
 	got := w.read(a)
-	testkit.Eq(t, "records", got.values, []string{"0", "1", "3", "4", "6", "8", "9", "11", "aborted"})
-	testkit.Eq(t, "errors", len(got.errs), 4)
+	kit.Eq(t, "records", got.values, []string{"0", "1", "3", "4", "6", "8", "9", "11", "aborted"})
+	kit.Eq(t, "errors", len(got.errs), 4)
+}
+
+// writeBulk appends n records without headers to a-0 in full batches, and returns them as they are read. Now and then
+// the timestamp changes, or a key or value is null.
+func writeBulk(t *testing.T, r *rand.Rand, eng *stream.Engine, n int) []stream.Record {
+	rs := make([]stream.Record, n)
+	at := time.UnixMilli(1_700_000_000_000)
+	for i := range rs {
+		if r.IntN(40) == 0 {
+			at = at.Add(time.Duration(r.IntN(200)) * time.Millisecond)
+		}
+		value := fmt.Appendf(nil, "<%d>%s", i, bytes.Repeat([]byte{'v'}, r.IntN(120)))
+		rs[i] = stream.Record{Topic: "a", Key: fmt.Append(nil, i), Value: value, Timestamp: at}
+		switch r.IntN(60) {
+		case 0:
+			rs[i].Key = nil
+		case 1:
+			rs[i].Value = nil
+		}
+	}
+	p := newProducer(t, eng, stream.ProducerConfig{})
+	for i, res := range kit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
+		rs[i].Offset, rs[i].LeaderEpoch = res.Receipt.Offset, res.Receipt.LeaderEpoch
+	}
+	return rs
+}
+
+// After a seek, polls of a few records get those from the offset on, also past the end of an excerpt or a batch. Nothing
+// stays of what the caller's slice held.
+func TestShortPollsAfterSeeks(t *testing.T) {
+	onSim(t, func(t *testing.T, g *testDir) {
+		r, eng := kit.Rand(t), g.open()
+		create(t, eng, "a", 1)
+		want := writeBulk(t, r, eng, 700)
+		for _, config := range []stream.ConsumerConfig{{}, {MaxBytes: 300}, {Reuse: true}, {Borrow: true}} {
+			c := newConsumer(t, eng, config)
+			kit.Check(t, c.Assign(tp("a", 0)))
+			var kept []stream.Record
+			next := len(want)
+			for range kit.Rounds(100, 3000) {
+				if next == len(want) || r.IntN(3) == 0 {
+					next = r.IntN(len(want))
+					kit.Check(t, c.Seek(tp("a", 0), int64(next)))
+				}
+				used := stream.Record{Partition: 1, Headers: []stream.Header{{}}, Acks: stream.AcksNone, Sequence: 1}
+				rs := slices.Repeat([]stream.Record{used}, 1+r.IntN(20))
+				rs = rs[:kit.Must(c.PollInto(t.Context(), rs))(t)]
+				kit.Eq(t, "the poll has records", len(rs) > 0, true)
+				kit.Eq(t, "records", rs, want[next:next+len(rs)])
+				size := 0
+				for _, got := range rs[:len(rs)-1] {
+					size += len(got.Key) + len(got.Value)
+				}
+				kit.Eq(t, "below MaxBytes before the last record", config.MaxBytes == 0 || size < config.MaxBytes, true)
+				next += len(rs)
+				if !config.Reuse && !config.Borrow {
+					kept = append(kept, rs...)
+				}
+			}
+			for _, got := range kept {
+				kit.Eq(t, "a record that was kept", got, want[got.Offset])
+			}
+		}
+	})
+}
+
+// A random read checks what it returns each time, but of a batch that it knows no more than that. Damage anywhere is
+// reported to the first reader of the batch, and to a reader of all of it (A8, B1).
+func TestRandomReadsOfABatchThatIsDamagedMeanwhile(t *testing.T) {
+	w, a := newDamagedDir(t), tp("a", 0)
+	create(t, w.open(), "a", 1)
+	want := writeBulk(t, rand.New(rand.NewPCG(1, 1)), w.eng, 500)
+	read := func(offset int64, records int) ([]stream.Record, error) {
+		c := newConsumer(t, w.eng, stream.ConsumerConfig{})
+		kit.Check(t, c.Assign(a))
+		kit.Check(t, c.Seek(a, offset))
+		return c.Poll(t.Context(), records)
+	}
+	refused := func(what string, offset int64, records int) {
+		t.Helper()
+		rs, err := read(offset, records)
+		kit.Eq(t, what+": records", len(rs), 0)
+		kit.Eq(t, what+": start of the damage", w.corrupt(err).From, w.batch(a, offset).base)
+	}
+	first, second := w.batches(a)[0], w.batches(a)[1]
+	file := kit.Must(os.OpenFile(first.file, os.O_RDWR, 0))(t)
+	defer file.Close()
+	flip := func(pos int64) {
+		var b [1]byte
+		kit.Must(file.ReadAt(b[:], pos))(t)
+		kit.Must(file.WriteAt([]byte{b[0] ^ 1}, pos))(t)
+	}
+	kit.Must(read(1, 1))(t)
+
+	flip(first.pos + first.size - 2)
+	kit.Eq(t, "far from the damage", kit.Must(read(1, 1))(t), want[1:2])
+	refused("the damaged record", first.next-1, 1)
+	refused("the whole batch", 1, 500)
+	flip(first.pos + first.size - 2)
+
+	const baseTimestamp = 34
+	flip(first.pos + baseTimestamp)
+	refused("a damaged header", 1, 1)
+	flip(first.pos + baseTimestamp)
+
+	flip(second.pos + second.size - 2)
+	refused("a batch that was never read", second.base, 1)
+	refused("the same again", second.base, 1)
 }

@@ -141,6 +141,7 @@ func (c *consumer) heartbeatRequest() group.HeartbeatRequest {
 		m.id = group.NewMemberID(cmp.Or(c.c.InstanceID, c.c.Group))
 		c.startPollTimer()
 	}
+	c.mu.subscribedEnds.expireAfter(c.c.MaxPollInterval)
 	r := group.HeartbeatRequest{
 		Identity: c.identity(), ClientID: c.c.Group, Local: &c.local, Rebalance: m.revokeAll, NewEpoch: m.rewound,
 		SessionTimeout: c.c.SessionTimeout, RebalanceTimeout: c.c.MaxPollInterval,
@@ -173,7 +174,8 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 	var added []TopicPartition
 	for _, tp := range resp.Assignment {
 		if p, err := c.e.b.Partition(tp); err == nil && p.Topic().ID() == resp.Topics[tp.Topic].ID {
-			if want[tp] = p; c.mu.byTP[tp] == nil {
+			want[tp] = p
+			if c.mu.byTP[tp] == nil {
 				added = append(added, tp)
 			}
 		}
@@ -192,7 +194,9 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 		since, ok := resp.Since[tp.Topic]
 		pc.fromStart = ok && pc.p.CreatedAtChange() > since
 	}
-	m.epoch, m.rewound, m.unreadEnds = resp.Epoch, false, nil
+	m.epoch = resp.Epoch
+	m.rewound = false
+	m.unreadEnds = nil
 	c.mu.Unlock()
 	c.callListener(RebalanceListener.Assigned, added)
 	return nil
@@ -325,7 +329,11 @@ func (c *consumer) loseAndLeaveGroup() {
 // resetMembership returns to the unjoined state; c.mu is held.
 func (c *consumer) resetMembership() {
 	m := &c.mu.member
-	m.id, m.epoch, m.rewound, m.unreadEnds, m.released = "", -1, false, nil, nil
+	m.id = ""
+	m.epoch = -1
+	m.rewound = false
+	m.unreadEnds = nil
+	m.released = nil
 	c.stopPollTimer()
 }
 

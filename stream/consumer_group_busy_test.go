@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -71,8 +71,8 @@ func timeToFirstRecord(t testing.TB, eng *stream.Engine, topic string) time.Dura
 	m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{topic}, MaxWait: time.Minute, ManualCommit: true})
 	got := poll(t, m, 1)
 	took := time.Since(begin)
-	testkit.Eq(t, "read", got, []string{"0"})
-	testkit.Check(t, m.Close(t.Context()))
+	kit.Eq(t, "read", got, []string{"0"})
+	kit.Check(t, m.Close(t.Context()))
 	return took
 }
 
@@ -83,7 +83,7 @@ func TestJoinDoesNotWaitForBusyMembers(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				busyGroup(t, eng, n)
 				for _, topic := range []string{"a", "b", "a"} {
-					testkit.Eq(t, "wait for "+topic, timeToFirstRecord(t, eng, topic), 0)
+					kit.Eq(t, "wait for "+topic, timeToFirstRecord(t, eng, topic), 0)
 					time.Sleep(time.Minute)
 				}
 			})
@@ -95,7 +95,7 @@ func TestJoinDoesNotWaitForBusyMembers(t *testing.T) {
 func BenchmarkJoin(b *testing.B) {
 	for _, n := range []int{2, 10, 100} {
 		b.Run(fmt.Sprint(n, " members"), func(b *testing.B) {
-			eng := testkit.Must(stream.Open(b.TempDir(), nil))(b)
+			eng := kit.Must(stream.Open(b.TempDir(), nil))(b)
 			defer eng.Close()
 			busyGroup(b, eng, n)
 			var times []time.Duration
@@ -126,9 +126,9 @@ func TestLongJobHoldsUpOnlyItsPartition(t *testing.T) {
 				}
 				synctest.Wait()
 			}
-			testkit.Eq(t, "done at once", done.Load(), 15+15+2)
+			kit.Eq(t, "done at once", done.Load(), 15+15+2)
 			time.Sleep(time.Hour + time.Second)
-			testkit.Eq(t, "done in the end", done.Load(), 45)
+			kit.Eq(t, "done in the end", done.Load(), 45)
 		})
 	}
 }
@@ -154,10 +154,10 @@ func TestBusyMemberKeepsWhatItMayRelyOn(t *testing.T) {
 				next := work(t, eng, stream.ConsumerConfig{}, nil)
 				time.Sleep(2 * time.Second)
 				work(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}, nil) // a new target does not restart the clock
-				testkit.Eq(t, "explained", explained(t, eng, tp("a", 1), map[string]stream.Consumer{"x": busy, "y": next}),
+				kit.Eq(t, "explained", explained(t, eng, tp("a", 1), map[string]stream.Consumer{"x": busy, "y": next}),
 					"it has waited 2s for member x (last poll 3s ago, limit 2h0m0s) to give it up for member y; caught up")
 				time.Sleep(time.Hour)
-				testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 1, 2))
+				kit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 1, 2))
 			})
 		})
 	}
@@ -173,7 +173,7 @@ func TestBusyBatchKeepsItsPartitions(t *testing.T) {
 			c.InstanceID = "y"
 			next := work(t, eng, c, func(stream.Consumer, stream.Record) {})
 			synctest.Wait()
-			testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 3, 4))
+			kit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 3, 4))
 			break
 		}
 	})
@@ -196,10 +196,10 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 			}
 			settle(busy, gone)
 			time.Sleep(busyFor)
-			testkit.Check(t, gone.Close(t.Context()))
+			kit.Check(t, gone.Close(t.Context()))
 			time.Sleep(wait)
 			synctest.Wait()
-			testkit.Eq(t, "partitions of the polling member", len(ready.Assignment()), 4)
+			kit.Eq(t, "partitions of the polling member", len(ready.Assignment()), 4)
 			settle(busy)
 			owners(t, []*member{busy, ready}, 3, 3)
 		})
@@ -238,7 +238,7 @@ func TestJoinMovesOnlyItsShare(t *testing.T) {
 		}
 		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 5, 5)
-		testkit.Eq(t, "moved", moved, map[string]int{"assigned": 5, "revoked": 5})
+		kit.Eq(t, "moved", moved, map[string]int{"assigned": 5, "revoked": 5})
 	})
 }
 
@@ -246,7 +246,7 @@ func TestJoinMovesOnlyItsShare(t *testing.T) {
 func TestIdleGroupCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer eng.Close()
 		create(t, eng, "a", 20)
 		for i := range 10 {
@@ -255,10 +255,10 @@ func TestIdleGroupCostsNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		var ops atomic.Int64
 		sim.OnOp(func(vfs.Op) { ops.Add(1) })
-		testkit.Check(t, newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}).Close(t.Context()))
+		kit.Check(t, newMember(t, eng, stream.ConsumerConfig{Topics: []string{"b"}}).Close(t.Context()))
 		time.Sleep(time.Hour)
-		testkit.Eq(t, "disk operations", ops.Load(), 0)
-		testkit.Eq(t, "no timer runs", eng.Broker().Wheel().Idle(), true)
+		kit.Eq(t, "disk operations", ops.Load(), 0)
+		kit.Eq(t, "no timer runs", eng.Broker().Wheel().Idle(), true)
 	})
 }
 
@@ -282,7 +282,7 @@ func TestAssignorThatHangs(t *testing.T) {
 		b := work(t, eng, healthy, nil)
 		fill(t, eng, tp("a", 0), 0, 1)
 		synctest.Wait()
-		testkit.Eq(t, "committed", committed(t, a, tp("a", 0)), 1)
+		kit.Eq(t, "committed", committed(t, a, tp("a", 0)), 1)
 		time.Sleep(limit + time.Second)
 		owners(t, []*member{a, b}, 1, 1)
 	})
@@ -306,7 +306,7 @@ func TestEagerMemberDoesNotWaitForAnAssignor(t *testing.T) {
 		synctest.Wait()
 		streamtest.Rebalance(t, eng, "g")
 		m.pollOnce(t)
-		testkit.Eq(t, "partitions", m.Assignment(), partitionsOf("a", 0, 3))
-		testkit.Eq(t, "in a new generation", m.Group().Generation > before, true)
+		kit.Eq(t, "partitions", m.Assignment(), partitionsOf("a", 0, 3))
+		kit.Eq(t, "in a new generation", m.Group().Generation > before, true)
 	})
 }

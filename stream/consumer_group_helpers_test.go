@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -83,7 +83,7 @@ func (m *member) listenerEvents() []string {
 // pollOnce polls once.
 func (m *member) pollOnce(t testing.TB) []stream.Record {
 	t.Helper()
-	rs := testkit.Must(m.Poll(t.Context(), 0))(t)
+	rs := kit.Must(m.Poll(t.Context(), 0))(t)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.got = append(m.got, rs...)
@@ -126,7 +126,7 @@ func pollUntilStable(t testing.TB, eng *stream.Engine, ms ...*member) {
 // groupOf describes group "g".
 func groupOf(t testing.TB, eng *stream.Engine) stream.GroupInfo {
 	t.Helper()
-	return testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
+	return kit.Must(eng.Admin().Groups(t.Context(), "g"))(t)[0]
 }
 
 // owners returns the owner of each partition. It fails the test if a partition has two, or if a member's share is not
@@ -160,7 +160,7 @@ func partitionsOf(topic string, from, to int32) (tps []stream.TopicPartition) {
 // explained returns Explain's text for a partition of group "g", with member ids replaced by names.
 func explained(t testing.TB, eng *stream.Engine, p stream.TopicPartition, names map[string]stream.Consumer) string {
 	t.Helper()
-	for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
+	for _, x := range kit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 		if x.TopicPartition == p {
 			text := x.Text
 			for name, c := range names {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Another goroutine may end a membership between any two steps of a poll, even when the poll is about to handle a
@@ -25,8 +25,8 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 						e, c := groupOfOne(t)
 						if again {
 							_, err := c.Poll(t.Context(), 1)
-							testkit.Check(t, err)
-							testkit.Check(t, c.Subscribe("a", "b"))
+							kit.Check(t, err)
+							kit.Check(t, c.Subscribe("a", "b"))
 						}
 						ended := make(chan error, 1)
 						called := false
@@ -38,18 +38,18 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 						if !called || err != nil && !errors.Is(err, kafka.ErrNoSubscription) {
 							t.Errorf("before step %d: called %v, error %v", at, called, err)
 						}
-						testkit.Check(t, <-ended)
+						kit.Check(t, <-ended)
 						if n := memberCount(t, e); n != 0 || c.Group().MemberID != "" || len(c.Assignment()) > 0 {
 							t.Errorf("before step %d: the group has %d members, and this one is %q and has %v",
 								at, n, c.Group().MemberID, c.Assignment())
 						}
-						testkit.Check(t, c.Subscribe("a"))
+						kit.Check(t, c.Subscribe("a"))
 						_, err = c.Poll(t.Context(), 1)
-						testkit.Check(t, err)
+						kit.Check(t, err)
 						if n := memberCount(t, e); n != 1 || len(c.Assignment()) != 2 {
 							t.Errorf("before step %d: later the group has %d members, and this one has %v", at, n, c.Assignment())
 						}
-						testkit.Check(t, e.Close())
+						kit.Check(t, e.Close())
 					})
 				}
 			})
@@ -68,12 +68,12 @@ func (noopListener) Lost([]TopicPartition)     {}
 func groupOfOne(t *testing.T) (*Engine, *consumer) {
 	t.Helper()
 	e, err := OpenMemory(nil)
-	testkit.Check(t, err)
-	testkit.Check(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
+	kit.Check(t, err)
+	kit.Check(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
 	c, err := e.NewConsumer(t.Context(), ConsumerConfig{
 		Group: "g", Topics: []string{"a"}, Listener: noopListener{}, MaxWait: -1,
 	})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return e, c.(*consumer)
 }
 
@@ -107,6 +107,6 @@ func memberCount(t *testing.T, e *Engine) int {
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		return 0
 	}
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return len(gs[0].Members)
 }

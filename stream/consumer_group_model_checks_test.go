@@ -115,7 +115,8 @@ func (v stepView) checkHandover(p stream.TopicPartition, part *stepPart) {
 			v.fail("%s gives up %v at %d, and %d is committed", m.name, p, m.finished[part], at)
 		}
 	}
-	if _, stays := v.shares[part.owner]; owner != "" {
+	_, stays := v.shares[part.owner]
+	if owner != "" {
 		part.orphaned = time.Time{}
 	} else if m := v.byID[part.owner]; m != nil && !stays && m.config.InstanceID == "" {
 		part.orphaned = time.Now()

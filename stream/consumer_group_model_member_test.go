@@ -97,7 +97,8 @@ func (g *stepModel) start(topics []string) {
 	if r.IntN(10) == 0 {
 		c.Interceptors = []stream.ConsumerInterceptor{m}
 	}
-	if id := fmt.Sprint("static", r.IntN(3)); r.IntN(5) < 2 {
+	id := fmt.Sprint("static", r.IntN(3))
+	if r.IntN(5) < 2 {
 		c.InstanceID = id
 		for _, o := range g.members {
 			if o.config.InstanceID == id {
@@ -154,7 +155,8 @@ func (m *stepMember) releases(part *stepPart) bool {
 func (m *stepMember) pass(at stepPlace) {
 	var wake chan struct{}
 	m.g.locked(func() {
-		if m.moved = true; m.trap == at {
+		m.moved = true
+		if m.trap == at {
 			m.g.tell("%s hangs %s", m.name, at)
 			wake = make(chan struct{})
 			m.at, m.trap, m.since, m.wake = at, inPoll, time.Now(), wake
@@ -298,7 +300,8 @@ func (m *stepMember) work(rs []stream.Record, err error) {
 			return
 		}
 		if m.allow("SendOffsets", txn.SendOffsets(ctx, id, o)) {
-			if m.pass(inTransaction); m.allow("Commit of a transaction", txn.Commit(ctx), stream.ErrUnknownTopic) {
+			m.pass(inTransaction)
+			if m.allow("Commit of a transaction", txn.Commit(ctx), stream.ErrUnknownTopic) {
 				return
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -189,7 +189,7 @@ func (g *stepModel) produce() {
 			}
 		}
 	})
-	testkit.Must(g.producer.ProduceAll(g.t.Context(), rs, nil))(g.t)
+	kit.Must(g.producer.ProduceAll(g.t.Context(), rs, nil))(g.t)
 }
 
 func (g *stepModel) partitions() (tps []stream.TopicPartition) {
@@ -217,7 +217,7 @@ func (g *stepModel) grow(topic string) {
 	if from == 0 {
 		create(g.t, g.eng, topic, int(to))
 	} else {
-		testkit.Check(g.t, g.eng.Admin().AddPartitions(g.t.Context(), topic, int(to)))
+		kit.Check(g.t, g.eng.Admin().AddPartitions(g.t.Context(), topic, int(to)))
 	}
 }
 
@@ -232,8 +232,9 @@ func (g *stepModel) deleteTopic(topic string) {
 		}
 		delete(g.topics, topic)
 	})
-	testkit.Check(g.t, g.eng.Admin().DeleteTopic(g.t.Context(), topic))
-	if g.check(); g.rnd.IntN(2) == 0 {
+	kit.Check(g.t, g.eng.Admin().DeleteTopic(g.t.Context(), topic))
+	g.check()
+	if g.rnd.IntN(2) == 0 {
 		g.grow(topic)
 	}
 }
@@ -266,7 +267,7 @@ func (g *stepModel) restart() {
 	restart := streamtest.Restart
 	switch how {
 	case "close":
-		testkit.Check(g.t, g.eng.Close())
+		kit.Check(g.t, g.eng.Close())
 	case "power cut":
 		restart = streamtest.PowerCut
 	}
@@ -315,7 +316,7 @@ func (g *stepModel) converge() {
 // describe waits until all goroutines are blocked, and describes the group.
 func (g *stepModel) describe() stream.GroupInfo {
 	synctest.Wait()
-	if gs := testkit.Must(g.eng.Admin().Groups(g.t.Context()))(g.t); len(gs) > 0 {
+	if gs := kit.Must(g.eng.Admin().Groups(g.t.Context()))(g.t); len(gs) > 0 {
 		return gs[0]
 	}
 	return stream.GroupInfo{}
@@ -345,9 +346,9 @@ func (g *stepModel) probe() {
 		})
 	}
 	inTxn := func(id stream.GroupMetadata, must bool) {
-		txn := testkit.Must(g.prober.Begin(ctx))(g.t)
+		txn := kit.Must(g.prober.Begin(ctx))(g.t)
 		err := txn.SendOffsets(ctx, id, o)
-		testkit.Check(g.t, txn.Abort(ctx))
+		kit.Check(g.t, txn.Abort(ctx))
 		judge("transaction", id, must, err)
 	}
 	for _, m := range slices.Clone(g.members) {

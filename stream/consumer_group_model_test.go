@@ -12,11 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var groupHistories = testkit.SizeFlag("grouphistories", 6, 70, "stepwise histories of TestGroupsAsAModel")
+// groupHistories is the number of stepwise histories of TestGroupsAsAModel.
+func groupHistories() int { return kit.Rounds(6, 70) }
 
 // Consumers join, leave, pause, seek, stall, commit in every way and close inside loops, while two topics get new
 // records and partitions. In every history:
@@ -35,19 +36,19 @@ var groupHistories = testkit.SizeFlag("grouphistories", 6, 70, "stepwise histori
 //   - A member that polls has all that is due to it and that no busy member holds (E6).
 //   - If all members poll, the group is stable and balanced.
 func TestGroupsAsAModel(t *testing.T) {
-	t.Run("free", func(t *testing.T) { runGroupHistories(t, (*groupHistories+1)/2, runFreeModel) })
-	t.Run("steps", func(t *testing.T) { runGroupHistories(t, *groupHistories, runStepModel) })
+	t.Run("free", func(t *testing.T) { runGroupHistories(t, (groupHistories()+1)/2, runFreeModel) })
+	t.Run("steps", func(t *testing.T) { runGroupHistories(t, groupHistories(), runStepModel) })
 }
 
 func runGroupHistories(t *testing.T, histories int, run func(t *testing.T, seed uint64)) {
-	rnd := testkit.Rand(t)
+	rnd := kit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if testkit.SeedOr(0) != 0 && *groupHistories == 1 { // replay of a failed seed
-			seed = testkit.SeedOr(0)
+		if kit.SeedOr(0) != 0 && groupHistories() == 1 { // replay of a failed seed
+			seed = kit.SeedOr(0)
 		}
 		if !t.Run(fmt.Sprint(i), func(t *testing.T) { run(t, seed) }) {
-			t.Fatalf("history %d (repeat with -args -seed=%d -grouphistories=1)", i, seed)
+			t.Fatalf("history %d (repeat with -args -seed=%d -scale=0)", i, seed)
 		}
 	}
 }
@@ -106,7 +107,7 @@ const modelLimit = 10 * time.Second
 
 func (g *groupModel) run(rnd *rand.Rand) {
 	t := g.t
-	testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 2+rnd.IntN(4)))
+	kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 2+rnd.IntN(4)))
 	create(t, g.eng, "b", 1+rnd.IntN(4))
 	var wg sync.WaitGroup
 	stop := make(chan struct{})
@@ -117,7 +118,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 				select {
 				case <-stop:
 					return
-				case <-time.After(time.Duration(r.IntN(5000)) * time.Millisecond):
+				case <-time.After(time.Duration(1+r.IntN(5000)) * time.Millisecond):
 				}
 				g.live(fmt.Sprint(i, ".", n), i, r, stop)
 			}
@@ -130,7 +131,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 		n := g.partitions(topic)
 		if rnd.IntN(10) == 0 && n < 8 {
 			n++
-			testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), topic, n))
+			kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), topic, n))
 		}
 		var rs []stream.Record
 		for range rnd.IntN(20) {
@@ -141,7 +142,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 			g.part(tp(topic, r.Partition)).written++
 		}
 		g.mu.Unlock()
-		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 	}
 	close(stop)
 	wg.Wait()
@@ -150,7 +151,7 @@ func (g *groupModel) run(rnd *rand.Rand) {
 
 // partitions returns the total number of partitions of topics.
 func (g *groupModel) partitions(topics ...string) (n int) {
-	for _, t := range testkit.Must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
+	for _, t := range kit.Must(g.eng.Admin().Topics(g.t.Context(), topics...))(g.t) {
 		n += t.Partitions
 	}
 	return n
@@ -186,7 +187,7 @@ func (g *groupModel) drain() {
 			}
 		}
 	}
-	testkit.Check(g.t, m.Close(g.t.Context()))
+	kit.Check(g.t, m.Close(g.t.Context()))
 }
 
 // tell adds to the trace that is printed if a partition's check fails. The caller holds g.mu.
@@ -236,7 +237,7 @@ func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{
 	for range 5 + r.IntN(40) {
 		select {
 		case <-stop:
-		case <-time.After(time.Duration(r.IntN(1000)) * time.Millisecond):
+		case <-time.After(time.Duration(1+r.IntN(1000)) * time.Millisecond):
 		}
 		if !m.act() {
 			break
@@ -382,7 +383,8 @@ func (m *modelMember) loop(n int, leave bool) {
 		rs := []stream.Record{r}
 		m.markDelivered(rs)
 		m.begin(rs)
-		if m.work(tp(r.Topic, r.Partition)); n <= 0 {
+		m.work(tp(r.Topic, r.Partition))
+		if n <= 0 {
 			if leave {
 				return // unfinished: it is read again
 			}
@@ -407,7 +409,8 @@ func (m *modelMember) batches(n int, leave bool) {
 		}
 		m.markDelivered(rs)
 		m.begin(rs)
-		if m.work(tp(rs[0].Topic, rs[0].Partition)); n <= 0 {
+		m.work(tp(rs[0].Topic, rs[0].Partition))
+		if n <= 0 {
 			if leave {
 				return
 			}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -34,7 +34,7 @@ func TestStaticMemberComesBack(t *testing.T) {
 							ms[1-i] = static([]string{"y", "x"}[i])
 							ms[1-i].pollOnce(t)
 						} else {
-							testkit.Check(t, ms[i].Close(t.Context()))
+							kit.Check(t, ms[i].Close(t.Context()))
 							time.Sleep(59 * time.Second)
 						}
 						for _, p := range mine {
@@ -42,20 +42,20 @@ func TestStaticMemberComesBack(t *testing.T) {
 						}
 						ms[i] = static(id)
 						ms[i].pollOnce(t)
-						testkit.Eq(t, "assignment", ms[i].Assignment(), mine)
-						testkit.Eq(t, "read", len(ms[i].read()), len(mine))
-						testkit.Eq(t, "heard", ms[i].listenerEvents(), []string{fmt.Sprint("assigned ", mine)})
+						kit.Eq(t, "assignment", ms[i].Assignment(), mine)
+						kit.Eq(t, "read", len(ms[i].read()), len(mine))
+						kit.Eq(t, "heard", ms[i].listenerEvents(), []string{fmt.Sprint("assigned ", mine)})
 						ms[1-i].pollOnce(t)
 						if !restart {
-							testkit.Eq(t, "the other one hears", ms[1-i].listenerEvents(), nil)
+							kit.Eq(t, "the other one hears", ms[1-i].listenerEvents(), nil)
 						}
 						after := groupOf(t, g.eng)
-						testkit.Eq(t, "generation", after.Generation, before.Generation)
-						testkit.Eq(t, "state", after.State, "Stable")
+						kit.Eq(t, "generation", after.Generation, before.Generation)
+						kit.Eq(t, "state", after.State, "Stable")
 						if ms[i].Group().MemberID == oldID {
 							t.Error("the id has not changed")
 						}
-						testkit.Eq(t, "instance", ms[i].Group().InstanceID, id)
+						kit.Eq(t, "instance", ms[i].Group().InstanceID, id)
 						if restart {
 							pollUntilStable(t, g.eng, ms...)
 						}
@@ -82,15 +82,15 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 					g.reopen()
 					x = static("x")
 				} else {
-					testkit.Check(t, y.Close(t.Context()))
+					kit.Check(t, y.Close(t.Context()))
 				}
 				g.wait(time.Minute - time.Millisecond)
 				x.pollOnce(t)
 				x.pollOnce(t)
-				testkit.Eq(t, "before", len(x.Assignment()), 2)
+				kit.Eq(t, "before", len(x.Assignment()), 2)
 				g.wait(2 * time.Millisecond)
 				pollUntilStable(t, g.eng, x)
-				testkit.Eq(t, "after", len(x.Assignment()), 4)
+				kit.Eq(t, "after", len(x.Assignment()), 4)
 				y = static("y")
 				pollUntilStable(t, g.eng, x, y)
 				owners(t, []*member{x, y}, 2, 2)
@@ -112,11 +112,11 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 		other.read()
 		mine := first.Assignment()
 		fill(t, eng, mine[0], 3, 6)
-		rs := testkit.Must(first.Poll(t.Context(), 0))(t)
+		rs := kit.Must(first.Poll(t.Context(), 0))(t)
 		first.listenerEvents()
 		second := newListener(t, eng, c)
 		second.pollOnce(t)
-		testkit.Eq(t, "the second has", second.Assignment(), mine)
+		kit.Eq(t, "the second has", second.Assignment(), mine)
 		wantErr(t, first.Commit(t.Context()), stream.ErrFenced)
 		wantErr(t, first.CommitRecords(t.Context(), rs...), stream.ErrFenced)
 		for range 3 {
@@ -126,15 +126,15 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 				t.Errorf("%v is not fatal", err)
 			}
 		}
-		testkit.Eq(t, "heard", first.listenerEvents(), []string{fmt.Sprint("lost ", mine)})
+		kit.Eq(t, "heard", first.listenerEvents(), []string{fmt.Sprint("lost ", mine)})
 		for _, err := range first.Records(t.Context()) { // ends with it
 			wantErr(t, err, stream.ErrFenced)
 		}
-		testkit.Check(t, first.Close(t.Context()))
+		kit.Check(t, first.Close(t.Context()))
 		second.pollOnce(t)
 		other.pollOnce(t)
-		testkit.Eq(t, "the second keeps", second.Assignment(), mine)
-		testkit.Check(t, second.Commit(t.Context()))
+		kit.Eq(t, "the second keeps", second.Assignment(), mine)
+		kit.Check(t, second.Commit(t.Context()))
 	})
 }
 
@@ -150,7 +150,7 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 		wantDuration(t, "fencing", 0, func() {
 			second := newMember(t, eng, c)
 			wantErr(t, <-ended, stream.ErrFenced)
-			testkit.Eq(t, "second", len(second.Assignment()), 1)
+			kit.Eq(t, "second", len(second.Assignment()), 1)
 		})
 	})
 }
@@ -172,12 +172,12 @@ func TestStaticMemberThatIsBackSeesNewPartitions(t *testing.T) {
 					g.reopen()
 					other = static("other")
 				} else {
-					testkit.Check(t, first.Close(t.Context()))
+					kit.Check(t, first.Close(t.Context()))
 				}
 				first = static("first")
 				pollUntilStable(t, g.eng, first, other)
-				testkit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
-				testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
+				kit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
+				kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
 				pollUntilStable(t, g.eng, first, other)
 				owners(t, []*member{first, other}, 2, 2)
 			})
@@ -195,10 +195,10 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 	}{
 		"nothing": {func(*testing.T, *stream.Engine) {}, nil},
 		"partitions of its own topic": {func(t *testing.T, eng *stream.Engine) {
-			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 4))
+			kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 4))
 		}, partitionsOf("a", 2, 4)},
 		"partitions of a topic of another member": {func(t *testing.T, eng *stream.Engine) {
-			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "b", 3))
+			kit.Check(t, eng.Admin().AddPartitions(t.Context(), "b", 3))
 		}, partitionsOf("b", 1, 3)},
 		"a topic of another member": {
 			func(t *testing.T, eng *stream.Engine) { create(t, eng, "c", 2) }, partitionsOf("c", 0, 2),
@@ -222,7 +222,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 						g.reopen()
 						other = static("y", "a", "b", "c")
 					} else {
-						testkit.Check(t, first.Close(t.Context()))
+						kit.Check(t, first.Close(t.Context()))
 					}
 					tc.add(t, g.eng)
 					for _, p := range tc.added {
@@ -230,7 +230,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					}
 					for range 3 {
 						other.pollOnce(t)
-						testkit.Check(t, other.Commit(t.Context())) // it stands in for the absent member
+						kit.Check(t, other.Commit(t.Context())) // it stands in for the absent member
 						time.Sleep(10 * time.Second)
 					}
 					first = static("x", "a")
@@ -241,13 +241,13 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					pollUntilStable(t, g.eng, ms...)
 					after := groupOf(t, g.eng)
 					if len(tc.added) == 0 {
-						testkit.Eq(t, "generation", after.Generation, before.Generation)
+						kit.Eq(t, "generation", after.Generation, before.Generation)
 					}
-					testkit.Eq(t, "owned", len(owners(t, ms, 1, 5)), 3+len(tc.added))
+					kit.Eq(t, "owned", len(owners(t, ms, 1, 5)), 3+len(tc.added))
 					read := byPartition(append(first.got, other.got...))
-					testkit.Eq(t, "partitions read", len(read), len(tc.added))
+					kit.Eq(t, "partitions read", len(read), len(tc.added))
 					for p, vs := range read {
-						testkit.Eq(t, p.String(), vs, numbers(0, 3))
+						kit.Eq(t, p.String(), vs, numbers(0, 3))
 					}
 				})
 			})
@@ -263,10 +263,10 @@ func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
 		c := stream.ConsumerConfig{InstanceID: "x", Reset: fromTheEnd, ManualCommit: true}
 		pollUntilStable(t, g.eng, newMember(t, g.eng, c))
 		g.reopen()
-		testkit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 3))
+		kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 3))
 		fill(t, g.eng, tp("a", 2), 0, 3)
 		m := newMember(t, g.eng, c)
 		pollUntilStable(t, g.eng, m)
-		testkit.Eq(t, "read", m.read(), numbers(0, 3))
+		kit.Eq(t, "read", m.read(), numbers(0, 3))
 	})
 }

@@ -13,7 +13,7 @@ import (
 
 	pebble "github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -32,21 +32,21 @@ func TestPausedPartitionThatIsLostAndComesBack(t *testing.T) {
 		b := newMember(t, eng, stream.ConsumerConfig{})
 		pollUntilStable(t, eng, a, b)
 		kept, gone := a.Assignment()[0], b.Assignment()[0]
-		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		kit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(gone) // not its own: ignored
 		fill(t, eng, kept, 4, 6)
 		fill(t, eng, gone, 4, 6)
 		pollUntilStable(t, eng, a, b)
-		testkit.Eq(t, "read by the other", b.read(), numbers(4, 6))
-		testkit.Check(t, b.Close(t.Context()))
+		kit.Eq(t, "read by the other", b.read(), numbers(4, 6))
+		kit.Check(t, b.Close(t.Context()))
 		a.read()
 		fill(t, eng, gone, 6, 8)
 		pollUntilStable(t, eng, a)
-		testkit.Eq(t, "read of what came back", a.read(), numbers(6, 8))
-		testkit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
+		kit.Eq(t, "read of what came back", a.read(), numbers(6, 8))
+		kit.Eq(t, "paused", a.Paused(), []stream.TopicPartition{kept})
 		a.Resume(kept)
 		pollUntilStable(t, eng, a)
-		testkit.Eq(t, "read of what stayed", a.read(), numbers(4, 6))
+		kit.Eq(t, "read of what stayed", a.read(), numbers(4, 6))
 	})
 }
 
@@ -72,18 +72,18 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 			a.pollOnce(t)
 			b.pollOnce(t)
 		}
-		testkit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
+		kit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
 		_, err := late.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrTimeout)
 		for range 4 {
 			late.pollOnce(t)
-			testkit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
+			kit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
 		}
 		a.listenerEvents()
 		b.listenerEvents()
 		pollUntilStable(t, eng, late, a, b)
 		owners(t, []*member{late, a, b}, 1, 2)
-		testkit.Eq(t, "revoked partitions", len(a.listenerEvents())+len(b.listenerEvents()), 1)
+		kit.Eq(t, "revoked partitions", len(a.listenerEvents())+len(b.listenerEvents()), 1)
 	})
 }
 
@@ -104,15 +104,15 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 					for _, m := range ms {
 						m.read()
 					}
-					testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
+					kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", int(n)+1))
 					fill(t, eng, tp("a", n), 0, 3)
 					pollUntilStable(t, eng, ms...)
-					testkit.Eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
+					kit.Eq(t, "owned", len(owners(t, ms, 0, 8)), int(n)+1)
 					var got []string
 					for _, m := range ms {
 						got = append(got, m.read()...)
 					}
-					testkit.Eq(t, fmt.Sprint("read of partition ", n), got, numbers(0, 3))
+					kit.Eq(t, fmt.Sprint("read of partition ", n), got, numbers(0, 3))
 				}
 			})
 		})
@@ -141,7 +141,7 @@ func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 				}
 				pollUntilStable(t, eng, a, b)
 				want := numbers(before, before+1)
-				testkit.Eq(t, "read", append(a.read(), b.read()...), append(want, want...))
+				kit.Eq(t, "read", append(a.read(), b.read()...), append(want, want...))
 			})
 		})
 	}
@@ -155,7 +155,7 @@ func TestMatchingTopicsJoin(t *testing.T) {
 		var ms []*member
 		for range 2 {
 			c := newMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: fromTheEnd})
-			testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
+			kit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
 			ms = append(ms, c)
 		}
 		pollUntilStable(t, eng, ms...)
@@ -165,11 +165,11 @@ func TestMatchingTopicsJoin(t *testing.T) {
 		create(t, eng, "aa3", 4)
 		fill(t, eng, tp("a2", 0), 0, 3)
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
-		testkit.Eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
-		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
+		kit.Eq(t, "owned", len(owners(t, ms, 3, 3)), 6)
+		kit.Eq(t, "read", append(ms[0].read(), ms[1].read()...), numbers(0, 3))
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a1"))
 		pollUntilStable(t, eng, ms...)
-		testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+		kit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
 	})
 }
 
@@ -190,26 +190,26 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 					}
 					pollUntilStable(t, eng, ms...)
 					for _, m := range ms {
-						testkit.Check(t, m.Commit(t.Context()))
+						kit.Check(t, m.Commit(t.Context()))
 						m.read()
 						m.listenerEvents()
 					}
-					testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+					kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 					if seen {
 						pollUntilStable(t, eng, ms...)
-						testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
+						kit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 2)
 					}
 					create(t, eng, "a", 2)
 					fill(t, eng, tp("a", 0), 10, 13)
 					fill(t, eng, tp("a", 1), 20, 23)
 					pollUntilStable(t, eng, ms...)
-					testkit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
-					testkit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
+					kit.Eq(t, "owned", len(owners(t, ms, 2, 2)), 4)
+					kit.Eq(t, "read", sortedValues(ms[0].read(), ms[1].read()), append(numbers(10, 13), numbers(20, 23)...))
 					for _, m := range ms {
-						testkit.Check(t, m.Commit(t.Context()))
+						kit.Check(t, m.Commit(t.Context()))
 					}
 					o := groupOf(t, eng).Offsets
-					testkit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset},
+					kit.Eq(t, "offsets", []int64{o[tp("a", 0)].Offset, o[tp("a", 1)].Offset, o[tp("b", 0)].Offset},
 						[]int64{3, 3, 5})
 					lost := 0
 					for _, m := range ms {
@@ -234,30 +234,30 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
-		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 5}}))
+		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 5}}))
 		m := newMember(t, eng, stream.ConsumerConfig{})
-		testkit.Eq(t, "at the end", poll(t, m, 9), []string{})
-		testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 5)
-		testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context()))(t)[tp("a", 0)].Records, 0)
+		kit.Eq(t, "at the end", poll(t, m, 9), []string{})
+		kit.Eq(t, "position", kit.Must(m.Position(tp("a", 0)))(t), 5)
+		kit.Eq(t, "lag", kit.Must(m.Lag(t.Context()))(t)[tp("a", 0)].Records, 0)
 		fill(t, eng, tp("a", 0), 5, 6)
-		testkit.Eq(t, "then", poll(t, m, 9), numbers(5, 6))
-		testkit.Check(t, m.Seek(tp("a", 0), 6))
-		testkit.Check(t, m.Commit(t.Context()))
-		testkit.Check(t, m.Seek(tp("a", 0), 7))
+		kit.Eq(t, "then", poll(t, m, 9), numbers(5, 6))
+		kit.Check(t, m.Seek(tp("a", 0), 6))
+		kit.Check(t, m.Commit(t.Context()))
+		kit.Check(t, m.Seek(tp("a", 0), 7))
 		wantErr(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
-		testkit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
+		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
 		b := newMember(t, eng, stream.ConsumerConfig{})
 		pollUntilStable(t, eng, b, m) // the position past the end blocks no member
-		testkit.Check(t, m.Close(t.Context()))
-		testkit.Check(t, b.Close(t.Context()))
-		testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
+		kit.Check(t, m.Close(t.Context()))
+		kit.Check(t, b.Close(t.Context()))
+		kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, 6)
 		// The records at the offset are deleted.
-		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
-		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
+		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("a", 0): {Offset: 1}}))
+		kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 3}))
 		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: numbers(3, 6), fromTheEnd: {}} {
 			m := newMember(t, eng, stream.ConsumerConfig{Reset: reset, ManualCommit: true})
-			testkit.Eq(t, "before the start", poll(t, m, 9), want)
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Eq(t, "before the start", poll(t, m, 9), want)
+			kit.Check(t, m.Close(t.Context()))
 		}
 	})
 }
@@ -273,13 +273,13 @@ func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 		a.pollOnce(t)
 		fill(t, eng, tp("a", 0), 3, 4)
 		a.pollOnce(t)
-		testkit.Eq(t, "in hand", a.read(), numbers(3, 4))
+		kit.Eq(t, "in hand", a.read(), numbers(3, 4))
 		c.MaxPollInterval = forever
 		b := newMember(t, eng, c)
 		fill(t, eng, tp("a", 0), 4, 7)
 		time.Sleep(2 * limit)
 		pollUntilStable(t, eng, b)
-		testkit.Eq(t, "read by the next owner", b.read(), numbers(3, 7))
+		kit.Eq(t, "read by the next owner", b.read(), numbers(3, 7))
 	})
 }
 
@@ -292,11 +292,11 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		}
 		named := newMember(t, eng, stream.ConsumerConfig{Reset: fromTheEnd, MaxPollInterval: limit})
 		matching := newConsumer(t, eng, stream.ConsumerConfig{Group: "p", MaxPollInterval: limit})
-		testkit.Check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
+		kit.Check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
 		for _, c := range []stream.Consumer{named, matching} {
-			testkit.Eq(t, "at the end", poll(t, c, 0), []string{})
+			kit.Eq(t, "at the end", poll(t, c, 0), []string{})
 		}
-		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+		kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
 		create(t, eng, "b.1", 1)
 		fill(t, eng, tp("a", 1), 0, 5)
 		fill(t, eng, tp("b.1", 0), 0, 5)
@@ -304,7 +304,7 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		for _, c := range []stream.Consumer{named, matching} {
 			_, err := c.Poll(t.Context(), 0)
 			wantErr(t, err, stream.ErrTimeout)
-			testkit.Eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
+			kit.Eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
 		}
 	})
 }
@@ -319,11 +319,11 @@ func TestLatestOfATopicThatWasThere(t *testing.T) {
 		create(t, eng, "b", 1)
 		fill(t, eng, tp("b", 0), 0, 10)
 		m.pollOnce(t)
-		testkit.Check(t, m.Subscribe("a", "b"))
+		kit.Check(t, m.Subscribe("a", "b"))
 		pollUntilStable(t, eng, m)
 		fill(t, eng, tp("b", 0), 10, 12)
 		m.pollOnce(t)
-		testkit.Eq(t, "read", m.read(), numbers(10, 12))
+		kit.Eq(t, "read", m.read(), numbers(10, 12))
 	})
 }
 
@@ -337,10 +337,10 @@ func TestCloseFromAnywhere(t *testing.T) {
 				errs = append(errs, err)
 				continue
 			}
-			testkit.Check(t, m.Close(t.Context()))
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 		}
-		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
+		kit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
 	batches := func(t *testing.T, m *member) {
 		var errs []error
@@ -349,9 +349,9 @@ func TestCloseFromAnywhere(t *testing.T) {
 				errs = append(errs, err)
 				continue
 			}
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 		}
-		testkit.Eq(t, "errors", errs, []error{stream.ErrClosed})
+		kit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
 	from := func(when string) func(t *testing.T, m *member) {
 		return func(t *testing.T, m *member) {
@@ -359,7 +359,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 			m.on = func(what string, _ []stream.TopicPartition) {
 				if what == when {
 					closed++
-					testkit.Check(t, m.Close(t.Context()))
+					kit.Check(t, m.Close(t.Context()))
 				}
 			}
 			for range 10 {
@@ -420,11 +420,11 @@ func TestCloseFromAnywhere(t *testing.T) {
 						}
 					})
 					closing(t, m)
-					testkit.Check(t, m.Close(t.Context()))
+					kit.Check(t, m.Close(t.Context()))
 					close(stop)
 					time.Sleep(time.Second)
-					testkit.Eq(t, "the other one has", len(other.Assignment()), 2)
-					testkit.Check(t, other.Close(t.Context()))
+					kit.Eq(t, "the other one has", len(other.Assignment()), 2)
+					kit.Check(t, other.Close(t.Context()))
 					wg.Wait()
 				})
 			})
@@ -435,7 +435,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 // Closing the engine stops members in any state.
 func TestEngineCloseEndsMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		eng := testkit.Must(stream.OpenMemory(nil))(t)
+		eng := kit.Must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 10)
 		var wg sync.WaitGroup
 		for i := range 20 {
@@ -459,7 +459,7 @@ func TestEngineCloseEndsMembers(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		testkit.Check(t, eng.Close())
+		kit.Check(t, eng.Close())
 		wg.Wait()
 	})
 }
@@ -469,7 +469,7 @@ func TestEngineCloseEndsMembers(t *testing.T) {
 func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer eng.Close()
 		create(t, eng, "a", 4)
 		var ms []stream.Consumer
@@ -492,10 +492,10 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		testkit.Eq(t, "partitions", len(ms[0].Assignment())+len(ms[1].Assignment())+len(leaves.Assignment()), 4)
+		kit.Eq(t, "partitions", len(ms[0].Assignment())+len(ms[1].Assignment())+len(leaves.Assignment()), 4)
 		before := groupOf(t, eng).Generation
-		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
-		testkit.Check(t, leaves.Close(t.Context()))
+		failing(eng, sim, "/meta/", vfs.OpSync, vfs.OpCreate)
+		kit.Check(t, leaves.Close(t.Context()))
 		<-stop
 		time.Sleep(time.Minute)
 		if len(ms[0].Assignment())+len(ms[1].Assignment()) == 4 {
@@ -504,12 +504,12 @@ func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 		sim.Inject(nil)
 		time.Sleep(time.Minute)
 		g := groupOf(t, eng)
-		testkit.Eq(t, "state", g.State, "Stable")
-		testkit.Eq(t, "generation", g.Generation, before+1)
-		testkit.Eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
-		testkit.Eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
-		testkit.Check(t, ms[0].Close(t.Context()))
-		testkit.Check(t, ms[1].Close(t.Context()))
+		kit.Eq(t, "state", g.State, "Stable")
+		kit.Eq(t, "generation", g.Generation, before+1)
+		kit.Eq(t, "partitions of the first", len(ms[0].Assignment()), 2)
+		kit.Eq(t, "partitions of the second", len(ms[1].Assignment()), 2)
+		kit.Check(t, ms[0].Close(t.Context()))
+		kit.Check(t, ms[1].Close(t.Context()))
 	})
 }
 
@@ -561,8 +561,8 @@ func (f slowStoreFile) SyncData() error {
 func TestGroupsOnASlowStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
-		defer func() { testkit.Check(t, eng.Close()) }()
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
+		defer func() { kit.Check(t, eng.Close()) }()
 		create(t, eng, "a", 4)
 		fill(t, eng, tp("a", 0), 0, 3)
 		const sync = 100 * time.Millisecond
@@ -603,29 +603,29 @@ func TestGroupOfOne(t *testing.T) {
 		ctx := t.Context()
 		create(t, eng, "a", 2)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-		testkit.Eq(t, "assignment", c.Assignment(), []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+		kit.Eq(t, "assignment", c.Assignment(), []stream.TopicPartition{tp("a", 0), tp("a", 1)})
 		if m := c.Group(); m.Group != "g" || m.MemberID == "" || m.Generation < 0 {
 			t.Fatalf("%+v", m)
 		}
 		second := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
-		testkit.Eq(t, "group without a subscription", second.Group().MemberID, "")
-		testkit.Check(t, second.Assign(tp("a", 0))) // as in Kafka: no membership
-		testkit.Eq(t, "group after Assign", second.Group().MemberID, "")
-		testkit.Check(t, second.Unsubscribe())
+		kit.Eq(t, "group without a subscription", second.Group().MemberID, "")
+		kit.Check(t, second.Assign(tp("a", 0))) // as in Kafka: no membership
+		kit.Eq(t, "group after Assign", second.Group().MemberID, "")
+		kit.Check(t, second.Unsubscribe())
 		newConsumer(t, eng, stream.ConsumerConfig{Group: "h", Topics: []string{"a"}})
-		testkit.Eq(t, "generation", c.Group().Generation, 1)
+		kit.Eq(t, "generation", c.Group().Generation, 1)
 
 		// The next member gets everything at once after Unsubscribe, Assign and Close.
-		testkit.Check(t, c.Unsubscribe())
-		testkit.Check(t, second.Subscribe("a"))
-		testkit.Eq(t, "assignment after Unsubscribe", len(second.Assignment()), 2)
-		testkit.Check(t, second.Assign(tp("a", 0)))
-		testkit.Check(t, c.Subscribe("a"))
-		testkit.Eq(t, "assignment after Assign", len(c.Assignment()), 2)
-		testkit.Check(t, c.Close(ctx))
-		testkit.Check(t, second.Subscribe("a"))
-		testkit.Eq(t, "assignment after Close", len(second.Assignment()), 2)
-		testkit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(),
+		kit.Check(t, c.Unsubscribe())
+		kit.Check(t, second.Subscribe("a"))
+		kit.Eq(t, "assignment after Unsubscribe", len(second.Assignment()), 2)
+		kit.Check(t, second.Assign(tp("a", 0)))
+		kit.Check(t, c.Subscribe("a"))
+		kit.Eq(t, "assignment after Assign", len(c.Assignment()), 2)
+		kit.Check(t, c.Close(ctx))
+		kit.Check(t, second.Subscribe("a"))
+		kit.Eq(t, "assignment after Close", len(second.Assignment()), 2)
+		kit.Eq(t, "group without a group", newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}}).Group(),
 			stream.GroupMetadata{Generation: -1})
 	})
 }
@@ -644,8 +644,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					shared := func() {
 						t.Helper()
 						pollUntilStable(t, eng, ms...)
-						testkit.Eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
-						testkit.Eq(t, "members", len(groupOf(t, eng).Members), len(ms))
+						kit.Eq(t, "owned", len(owners(t, ms, 100/len(ms), (99+len(ms))/len(ms))), 100)
+						kit.Eq(t, "members", len(groupOf(t, eng).Members), len(ms))
 					}
 					for range n {
 						ms = append(ms, newMember(t, eng, c))
@@ -654,8 +654,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					ms[0].Pause(ms[0].Assignment()...)
 					ms = append(ms, newMember(t, eng, c), newListener(t, eng, c))
 					shared()
-					testkit.Check(t, ms[1].Close(t.Context()))
-					testkit.Check(t, ms[n].Unsubscribe())
+					kit.Check(t, ms[1].Close(t.Context()))
+					kit.Check(t, ms[n].Unsubscribe())
 					ms = append(ms[:1], append(ms[2:n], ms[n+1:]...)...)
 					shared()
 					for _, p := range partitionsOf("a", 0, 100) {
@@ -667,8 +667,8 @@ func TestMembersSharePartitions(t *testing.T) {
 					for _, m := range ms {
 						read = append(read, m.read()...)
 					}
-					testkit.Eq(t, "records, once each", len(read), 100)
-					testkit.Eq(t, "time that has passed", time.Since(begin), 0)
+					kit.Eq(t, "records, once each", len(read), 100)
+					kit.Eq(t, "time that has passed", time.Since(begin), 0)
 				})
 			})
 		}
@@ -702,26 +702,26 @@ func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 			run(m)
 		}
 		synctest.Wait()
-		testkit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 100)
+		kit.Eq(t, "owned", len(owners(t, ms, 1, 1)), 100)
 		for i, m := range ms[:90] { // frees its partition at once
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			if i%30 == 29 {
 				synctest.Wait()
 			}
 		}
 		synctest.Wait()
 		ms = ms[90:]
-		testkit.Eq(t, "owned", len(owners(t, ms, 10, 10)), 100)
+		kit.Eq(t, "owned", len(owners(t, ms, 10, 10)), 100)
 		for _, p := range partitionsOf("a", 0, 100) {
 			fill(t, eng, p, 0, 2)
 		}
 		synctest.Wait()
 		for _, m := range ms {
-			testkit.Eq(t, "read", len(m.read()), 20)
+			kit.Eq(t, "read", len(m.read()), 20)
 		}
-		testkit.Eq(t, "time that has passed", time.Since(begin), 0)
+		kit.Eq(t, "time that has passed", time.Since(begin), 0)
 		for _, m := range ms {
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 		}
 		wg.Wait()
 	})
@@ -748,11 +748,11 @@ func TestRecordsDuringRejoinBackoff(t *testing.T) {
 				}
 			})},
 		}
-		c := testkit.Must(eng.NewConsumer(ctx, config))(t)
-		testkit.Check(t, c.SeekToStart())
+		c := kit.Must(eng.NewConsumer(ctx, config))(t)
+		kit.Check(t, c.SeekToStart())
 		defer streamtest.FailMetadata(t, eng)()
 		config.InstanceID = "stored"
-		testkit.Must(eng.NewConsumer(ctx, config))(t)
+		kit.Must(eng.NewConsumer(ctx, config))(t)
 		if _, err := c.Poll(ctx, 1); !errors.Is(err, stream.ErrMetaFailed) {
 			t.Fatalf("poll during the rebalance: %v", err)
 		}

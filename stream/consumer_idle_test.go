@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -55,12 +55,12 @@ func TestIdleLoopsDoNotWake(t *testing.T) {
 				for n := int64(1); n <= 2; n++ {
 					fill(t, eng, tp("a", 0), 0, 1)
 					synctest.Wait()
-					testkit.Eq(t, "records", got.Load(), n)
+					kit.Eq(t, "records", got.Load(), n)
 					time.Sleep(7 * time.Second)
-					testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, n)
+					kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, n)
 					ctx.waits.Store(0)
 					time.Sleep(time.Minute)
-					testkit.Eq(t, "wakeups in a minute", ctx.waits.Load(), 0)
+					kit.Eq(t, "wakeups in a minute", ctx.waits.Load(), 0)
 				}
 			})
 		})
@@ -76,29 +76,29 @@ func TestIdleLoopWakes(t *testing.T) {
 	}
 	for name, fn := range map[string]func(t *testing.T, l loop){
 		"another poll": func(t *testing.T, l loop) { poll(t, l, 1) },
-		"Unsubscribe":  func(t *testing.T, l loop) { testkit.Check(t, l.Unsubscribe()) },
-		"Close":        func(t *testing.T, l loop) { testkit.Check(t, l.Close(t.Context())) },
+		"Unsubscribe":  func(t *testing.T, l loop) { kit.Check(t, l.Unsubscribe()) },
+		"Close":        func(t *testing.T, l loop) { kit.Check(t, l.Close(t.Context())) },
 		"Seek": func(t *testing.T, l loop) {
-			testkit.Check(t, l.SeekToStart())
+			kit.Check(t, l.SeekToStart())
 			<-l.got
 		},
 		"a new partition": func(t *testing.T, l loop) {
-			testkit.Check(t, l.eng.Admin().AddPartitions(t.Context(), "a", 2))
+			kit.Check(t, l.eng.Admin().AddPartitions(t.Context(), "a", 2))
 			fill(t, l.eng, tp("a", 1), 0, 1)
 			<-l.got
 		},
 		"a commit marker": func(t *testing.T, l loop) {
 			p := newProducer(t, l.eng, stream.ProducerConfig{TransactionalID: "x"})
-			tx := testkit.Must(p.Begin(t.Context()))(t)
-			testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			tx := kit.Must(p.Begin(t.Context()))(t)
+			kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			time.Sleep(10 * time.Second)
-			testkit.Check(t, tx.Commit(t.Context()))
+			kit.Check(t, tx.Commit(t.Context()))
 			<-l.got
 		},
 		"a record whose loop body exceeds MaxPollInterval": func(t *testing.T, l loop) {
 			fill(t, l.eng, tp("a", 0), 0, 1)
 			time.Sleep(10 * time.Second)
-			testkit.Eq(t, "members", len(groupOf(t, l.eng).Members), 0)
+			kit.Eq(t, "members", len(groupOf(t, l.eng).Members), 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestIdleLoopWakes(t *testing.T) {
 				}()
 				time.Sleep(10 * time.Second)
 				fn(t, l)
-				testkit.Check(t, ctx.Err())
+				kit.Check(t, ctx.Err())
 			})
 		})
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -35,10 +35,10 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				fill(t, eng, mine, 0, 1)
 				begin := time.Now()
 				m.pollOnce(t)
-				testkit.Eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
-				testkit.Eq(t, "read within the interval", m.read(), numbers(0, 1))
-				testkit.Check(t, m.Commit(t.Context()))
-				testkit.Eq(t, "heard", m.listenerEvents(), nil)
+				kit.Eq(t, "it takes", time.Since(begin), limit-time.Millisecond)
+				kit.Eq(t, "read within the interval", m.read(), numbers(0, 1))
+				kit.Check(t, m.Commit(t.Context()))
+				kit.Eq(t, "heard", m.listenerEvents(), nil)
 
 				slow.takes = 3 * limit
 				fill(t, eng, mine, 1, 2)
@@ -63,11 +63,11 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				}()
 				time.Sleep(limit - time.Millisecond)
 				pollUntilStable(t, eng, other)
-				testkit.Eq(t, "the other one has before", len(other.Assignment()), 1)
+				kit.Eq(t, "the other one has before", len(other.Assignment()), 1)
 				time.Sleep(limit / 8) // Records may notice this later
 				pollUntilStable(t, eng, other)
-				testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
-				testkit.Eq(t, "it reads", other.read(), numbers(1, 2))
+				kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
+				kit.Eq(t, "it reads", other.read(), numbers(1, 2))
 				wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
 				var late *stream.PollTimeoutError
 				if err := <-ended; !errors.As(err, &late) { // and not the record, which belongs to the other member
@@ -109,7 +109,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		m.pollOnce(t) // the automatic commit
-		testkit.Eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
+		kit.Eq(t, "commits", []int64{seen[0][tp("a", 0)].Offset, seen[1][tp("a", 0)].Offset}, []int64{5, 4})
 		told := make(chan error, 3)
 		m.CommitAsync(nil, func(stream.Offsets, error) {
 			told <- m.Commit(t.Context())
@@ -118,7 +118,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		})
 		wantErr(t, <-told, stream.ErrUnsupported)
 		wantErr(t, <-told, stream.ErrUnsupported)
-		testkit.Check(t, <-told)
+		kit.Check(t, <-told)
 		h.consume = func([]stream.Record) {
 			_, err := m.Poll(t.Context(), 0)
 			if err == nil {
@@ -129,8 +129,8 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		fill(t, eng, tp("a", 0), 5, 6)
 		rs, err := m.Poll(t.Context(), 0)
 		wantErr(t, err, stream.ErrClosed)
-		testkit.Eq(t, "records of a consumer that is closed", len(rs), 0)
-		testkit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
+		kit.Eq(t, "records of a consumer that is closed", len(rs), 0)
+		kit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
 
 		h.consume = func([]stream.Record) {}
 		other := newMember(t, eng, stream.ConsumerConfig{
@@ -148,12 +148,12 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 // contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
-		"Poll": func(t *testing.T, m *member) []stream.Record { return testkit.Must(m.Poll(t.Context(), 0))(t) },
+		"Poll": func(t *testing.T, m *member) []stream.Record { return kit.Must(m.Poll(t.Context(), 0))(t) },
 		"Records": func(t *testing.T, m *member) (rs []stream.Record) {
 			for r, err := range m.Records(t.Context()) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 				if rs = append(rs, r); len(rs) == 3 {
-					testkit.Check(t, m.Commit(t.Context()))
+					kit.Check(t, m.Commit(t.Context()))
 					break
 				}
 			}
@@ -161,8 +161,8 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 		},
 		"Batches": func(t *testing.T, m *member) (rs []stream.Record) {
 			for b, err := range m.Batches(t.Context(), 3, 0) {
-				testkit.Check(t, err)
-				testkit.Check(t, m.Commit(t.Context()))
+				kit.Check(t, err)
+				kit.Check(t, m.Commit(t.Context()))
 				return b
 			}
 			return nil
@@ -188,11 +188,11 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 					}, commit: func(stream.Offsets) { panic("on purpose") }},
 				}})
 				rs := read(t, m)
-				testkit.Eq(t, "values", values(rs), []string{"yx", "yx", "yx"})
-				testkit.Eq(t, "seen", seen, 3)
-				testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 3)
-				testkit.Check(t, m.Close(t.Context()))
-				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)], stream.OffsetMetadata{Offset: 3})
+				kit.Eq(t, "values", values(rs), []string{"yx", "yx", "yx"})
+				kit.Eq(t, "seen", seen, 3)
+				kit.Eq(t, "position", kit.Must(m.Position(tp("a", 0)))(t), 3)
+				kit.Check(t, m.Close(t.Context()))
+				kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)], stream.OffsetMetadata{Offset: 3})
 			})
 		})
 	}
@@ -209,10 +209,10 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 				heard = append(heard, fmt.Sprint(o[tp("a", 0)].Offset, o[tp("a", 0)].Metadata))
 			}},
 		}})
-		rs := testkit.Must(m.Poll(t.Context(), 2))(t)
-		testkit.Check(t, m.Commit(t.Context()))
-		testkit.Check(t, m.CommitRecords(t.Context(), rs[0]))
-		testkit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
+		rs := kit.Must(m.Poll(t.Context(), 2))(t)
+		kit.Check(t, m.Commit(t.Context()))
+		kit.Check(t, m.CommitRecords(t.Context(), rs[0]))
+		kit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
 		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 70}}), stream.ErrOffsetOutOfRange)
 		done := make(chan struct{})
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 1}}, func(stream.Offsets, error) { close(done) })
@@ -221,7 +221,7 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 		poll(t, m, 4) // commits 2
 		time.Sleep(2 * time.Second)
 		poll(t, m, 1)
-		testkit.Check(t, m.Close(t.Context()))
-		testkit.Eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
+		kit.Check(t, m.Close(t.Context()))
+		kit.Eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
 	})
 }

@@ -9,9 +9,10 @@ import (
 )
 
 // RebalanceListener is notified when the group changes a consumer's assignment (ConsumerRebalanceListener). It runs
-// inside a poll, Subscribe, Assign, Unsubscribe or Close, on the calling goroutine. It may use the consumer but must
-// not poll. Other goroutines that change or close the consumer wait for it. A callback that exceeds MaxPollInterval
-// removes the member from its group. A panic is recovered and logged.
+// inside a poll, Subscribe, Assign, Unsubscribe or Close of the consumer, on the calling goroutine. Client.Close runs it
+// on another one. It may use the consumer but must not poll. Other goroutines wait for it: to close the consumer until
+// their context ends, and to change it for up to MaxPollInterval. A callback that exceeds MaxPollInterval removes the
+// member from its group. A panic is recovered and logged.
 type RebalanceListener interface {
 	// Assigned is called after partitions are added to the assignment. Unlike in Kafka, it is not called if a rebalance
 	// adds none.
@@ -19,7 +20,8 @@ type RebalanceListener interface {
 	// Revoked is called before partitions are removed. The consumer owns them until it returns, so it can still commit.
 	Revoked(tps []TopicPartition)
 	// Lost is called when the consumer no longer owns partitions: it exceeded MaxPollInterval, another instance fenced
-	// it, or their topic was deleted. Their offsets can no longer be committed.
+	// it, or their topic was deleted. Their offsets can no longer be committed. A Close that runs because of a panic
+	// also calls Lost, in place of Revoked.
 	Lost(tps []TopicPartition)
 }
 
@@ -33,14 +35,30 @@ func (c *consumer) notifyLost(context.Context) error {
 	return nil
 }
 
+// notifyGivingUpAll tells the listener of a member that all its partitions are about to go. After a panic they are lost
+// rather than revoked, because many listeners commit in Revoked.
+func (c *consumer) notifyGivingUpAll() {
+	c.mu.Lock()
+	tps := c.assigned()
+	inGroup := c.mu.member.id != ""
+	crashed := c.mu.crashed
+	c.mu.Unlock()
+	switch {
+	case !inGroup:
+	case crashed:
+		c.callListener(RebalanceListener.Lost, tps)
+	default:
+		c.callListener(RebalanceListener.Revoked, tps)
+	}
+}
+
 // callListener calls a method of the listener. No lock is held except c.polling, and not even that if Close timed out
 // waiting for it. Nested calls, caused by the listener itself, do nothing.
 func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPartition), tps []TopicPartition) {
-	if c.c.Listener == nil || len(tps) == 0 || c.e.killed.Load() ||
-		!c.listenerGoroutine.CompareAndSwap(0, goroutineID()) {
+	if c.c.Listener == nil || len(tps) == 0 || c.e.killed.Load() || !c.inListener.TrySet() {
 		return
 	}
-	defer c.listenerGoroutine.Store(0)
+	defer c.inListener.Clear()
 	defer func() {
 		if v := recover(); v != nil {
 			c.e.o.Logger.Error("rebalance listener panicked", "group", c.c.Group, "panic", v)
@@ -52,7 +70,7 @@ func (c *consumer) callListener(method func(l RebalanceListener, tps []TopicPart
 
 // inCallback reports whether this goroutine is inside a listener or interceptor call of a poll.
 func (c *consumer) inCallback() bool {
-	return isCurrentGoroutine(&c.listenerGoroutine) || isCurrentGoroutine(&c.interceptorGoroutine)
+	return c.inListener.IsCurrent() || c.inInterceptor.IsCurrent()
 }
 
 // pollActivity is the state that enforces MaxPollInterval. A poll only reads the clock once; the timer computes the
@@ -73,7 +91,9 @@ const checksPerPollInterval = 8
 // startPollTimer starts enforcing MaxPollInterval; c.mu is held.
 func (c *consumer) startPollTimer() {
 	if p := &c.mu.activity; !p.on {
-		p.on, p.last, p.seen = true, time.Now(), p.progress
+		p.on = true
+		p.last = time.Now()
+		p.seen = p.progress
 		c.e.b.Wheel().Schedule(&c.pollTimer, c.c.MaxPollInterval/checksPerPollInterval)
 	}
 }
@@ -132,6 +152,7 @@ func (c *consumer) checkPollTimeout() {
 	if !p.on {
 		return
 	}
+	c.mu.subscribedEnds.dropIfExpired()
 	if c.isPolling() || p.progress != p.seen { // polling, or making progress
 		p.last, p.seen = time.Now(), p.progress
 	}

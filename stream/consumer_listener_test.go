@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -40,25 +40,25 @@ func TestListenerHearsWhatComesAndGoes(t *testing.T) {
 				// The range assignor sorts by member id, which static members can choose.
 				c := stream.ConsumerConfig{Assignors: []stream.Assignor{tc.assignor}}
 				a := newListener(t, eng, c)
-				testkit.Eq(t, "before the first poll", a.listenerEvents(), nil)
+				kit.Eq(t, "before the first poll", a.listenerEvents(), nil)
 				pollUntilStable(t, eng, a)
-				testkit.Eq(t, "alone", a.listenerEvents(), tc.first[0])
+				kit.Eq(t, "alone", a.listenerEvents(), tc.first[0])
 				b := newListener(t, eng, c)
 				pollUntilStable(t, eng, a, b)
 				if name == "eager" && a.Group().MemberID > b.Group().MemberID {
 					return // the random ids sort in the opposite order
 				}
-				testkit.Eq(t, "first, with two", a.listenerEvents(), tc.first[1])
-				testkit.Eq(t, "second, with two", b.listenerEvents(), tc.second[0])
-				testkit.Check(t, b.Close(t.Context()))
-				testkit.Eq(t, "second, closed", b.listenerEvents(), tc.second[1])
-				testkit.Eq(t, "first hears of it in its own poll", a.listenerEvents(), nil)
+				kit.Eq(t, "first, with two", a.listenerEvents(), tc.first[1])
+				kit.Eq(t, "second, with two", b.listenerEvents(), tc.second[0])
+				kit.Check(t, b.Close(t.Context()))
+				kit.Eq(t, "second, closed", b.listenerEvents(), tc.second[1])
+				kit.Eq(t, "first hears of it in its own poll", a.listenerEvents(), nil)
 				pollUntilStable(t, eng, a)
-				testkit.Eq(t, "first, alone again", a.listenerEvents(), tc.first[2])
-				testkit.Check(t, a.Unsubscribe())
-				testkit.Eq(t, "first, unsubscribed", a.listenerEvents(), tc.first[3])
-				testkit.Check(t, a.Close(t.Context()))
-				testkit.Eq(t, "closed without an assignment", a.listenerEvents(), nil)
+				kit.Eq(t, "first, alone again", a.listenerEvents(), tc.first[2])
+				kit.Check(t, a.Unsubscribe())
+				kit.Eq(t, "first, unsubscribed", a.listenerEvents(), tc.first[3])
+				kit.Check(t, a.Close(t.Context()))
+				kit.Eq(t, "closed without an assignment", a.listenerEvents(), nil)
 			})
 		})
 	}
@@ -93,10 +93,10 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 			b.pollOnce(t)
 		}
 		owners(t, []*member{a, b}, 1, 1)
-		testkit.Check(t, b.Close(t.Context()))
+		kit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
 		turn()
-		testkit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
+		kit.Eq(t, "heard", a.listenerEvents(), []string{"assigned [a-0 a-1]", "revoked [a-1]", "assigned [a-1]"})
 	})
 }
 
@@ -134,24 +134,24 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 								report(t, commit(t, m))
 							}
 							for _, p := range tps {
-								testkit.Eq(t, "committed", committed(t, m, p), testkit.Must(m.Position(p))(t))
+								kit.Eq(t, "committed", committed(t, m, p), kit.Must(m.Position(p))(t))
 							}
 						}
 					}
 					pollUntilStable(t, eng, a)
-					testkit.Eq(t, "read", len(a.got), 20)
+					kit.Eq(t, "read", len(a.got), 20)
 					pollUntilStable(t, eng, a, b)
 					for _, p := range partitionsOf("a", 0, 4) {
 						fill(t, eng, p, 5, 8)
 					}
 					pollUntilStable(t, eng, a, b)
-					testkit.Check(t, a.Close(t.Context()))
+					kit.Check(t, a.Close(t.Context()))
 					pollUntilStable(t, eng, b)
 					if revoked == 0 {
 						t.Error("nothing was revoked")
 					}
 					for p, vs := range byPartition(all) {
-						testkit.Eq(t, p.String(), vs, numbers(0, 8))
+						kit.Eq(t, p.String(), vs, numbers(0, 8))
 					}
 				})
 			})
@@ -185,13 +185,13 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 			for range 3 {
 				fill(t, eng, mine, n, n+2)
 				a.pollOnce(t)
-				testkit.Eq(t, "read while "+state, a.read(), numbers(n, n+2))
+				kit.Eq(t, "read while "+state, a.read(), numbers(n, n+2))
 				n += 2
-				testkit.Check(t, a.Commit(t.Context()))
-				testkit.Eq(t, "committed", committed(t, a, mine), int64(n))
-				testkit.Eq(t, "heard", a.listenerEvents(), nil)
+				kit.Check(t, a.Commit(t.Context()))
+				kit.Eq(t, "committed", committed(t, a, mine), int64(n))
+				kit.Eq(t, "heard", a.listenerEvents(), nil)
 			}
-			testkit.Eq(t, "state", groupOf(t, eng).State, state)
+			kit.Eq(t, "state", groupOf(t, eng).State, state)
 		}
 		late.pollOnce(t)
 		goesOn("PreparingRebalance") // waits for the slow one
@@ -222,11 +222,11 @@ func TestListenerThatPanics(t *testing.T) {
 		pollUntilStable(t, eng, a)
 		pollUntilStable(t, eng, a, b)
 		owners(t, []*member{a, b}, 1, 1)
-		testkit.Eq(t, "read", a.read(), numbers(0, 3))
-		testkit.Check(t, a.Unsubscribe())
-		testkit.Check(t, a.Close(t.Context()))
+		kit.Eq(t, "read", a.read(), numbers(0, 3))
+		kit.Check(t, a.Unsubscribe())
+		kit.Check(t, a.Close(t.Context()))
 		pollUntilStable(t, eng, b)
-		testkit.Eq(t, "owned", len(b.Assignment()), 2)
+		kit.Eq(t, "owned", len(b.Assignment()), 2)
 	})
 }
 
@@ -262,16 +262,16 @@ func TestListenerDoesNotPoll(t *testing.T) {
 						break
 					}
 					if what == "assigned" && tps[0] == tp("a", 0) {
-						testkit.Check(t, m.Seek(tp("a", 0), 1))
+						kit.Check(t, m.Seek(tp("a", 0), 1))
 						m.Pause(tp("a", 1))
-						testkit.Eq(t, "assignment", m.Assignment(), tps)
-						testkit.Eq(t, "lag", testkit.Must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
+						kit.Eq(t, "assignment", m.Assignment(), tps)
+						kit.Eq(t, "lag", kit.Must(m.Lag(t.Context(), tp("a", 0)))(t)[tp("a", 0)].Records, 2)
 					}
 				}
 				wantDuration(t, "first poll", 0, func() { m.pollOnce(t) })
-				testkit.Eq(t, "read", m.read(), numbers(1, 3))
-				testkit.Eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
-				wantDuration(t, name, 0, func() { testkit.Check(t, call(t, m)) })
+				kit.Eq(t, "read", m.read(), numbers(1, 3))
+				kit.Eq(t, "paused", m.Paused(), []stream.TopicPartition{tp("a", 1)})
+				wantDuration(t, name, 0, func() { kit.Check(t, call(t, m)) })
 				if name == "Subscribe" {
 					_, _ = m.Poll(t.Context(), 1)
 				}
@@ -299,13 +299,13 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 				m.on = func(what string, _ []stream.TopicPartition) {
 					if what == "revoked" {
 						if calls++; calls < 5 { // else the stack overflows
-							testkit.Check(t, call(m))
+							kit.Check(t, call(m))
 						}
 					}
 				}
 				m.pollOnce(t)
-				testkit.Check(t, m.Unsubscribe())
-				testkit.Eq(t, "calls", calls, 1)
+				kit.Check(t, m.Unsubscribe())
+				kit.Eq(t, "calls", calls, 1)
 			})
 		})
 	}
@@ -322,8 +322,8 @@ func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 			m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
 			m.pollOnce(t)
 			time.Sleep(2 * limit)
-			testkit.Check(t, end(m))
-			testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
+			kit.Check(t, end(m))
+			kit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
 		}
 	})
 }
@@ -397,7 +397,7 @@ func (b *busyMember) begin(t *testing.T, start func()) (polled chan error) {
 	}
 	if b.event != "assigned" {
 		for range 3 {
-			testkit.Check(t, b.poll(t))
+			kit.Check(t, b.poll(t))
 		}
 		start()
 		synctest.Wait()
@@ -462,10 +462,10 @@ func onBusy(
 		var wg sync.WaitGroup
 		var read []stream.Record
 		other := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{assignor}, MaxWait: forever})
-		testkit.Check(t, other.Unsubscribe())
+		kit.Check(t, other.Unsubscribe())
 		b := newBusy(t, eng, event, assignor, other, within)
 		polled := b.begin(t, func() {
-			testkit.Check(t, other.Subscribe("a"))
+			kit.Check(t, other.Subscribe("a"))
 			wg.Go(func() {
 				for r, err := range other.Records(t.Context()) {
 					if err != nil {
@@ -481,21 +481,21 @@ func onBusy(
 			b.on = nil // it commits no more, and there is nothing left to commit
 			if stays {
 				for range 5 {
-					testkit.Check(t, b.poll(t))
+					kit.Check(t, b.poll(t))
 					synctest.Wait()
 				}
 				owners(t, []*member{b.member, other}, 2, 2)
-				testkit.Check(t, b.Commit(t.Context()))
+				kit.Check(t, b.Commit(t.Context()))
 				return
 			}
 			synctest.Wait()
-			testkit.Eq(t, "members", len(groupOf(t, eng).Members), 1)
-			testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
+			kit.Eq(t, "members", len(groupOf(t, eng).Members), 1)
+			kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
 		})
-		testkit.Check(t, b.Close(t.Context()))
+		kit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
-		testkit.Eq(t, "the other one has in the end", other.Assignment(), partitionsOf("a", 0, 4))
-		testkit.Check(t, other.Close(t.Context()))
+		kit.Eq(t, "the other one has in the end", other.Assignment(), partitionsOf("a", 0, 4))
+		kit.Check(t, other.Close(t.Context()))
 		wg.Wait()
 		for p, told := range b.life {
 			for i, what := range told {
@@ -506,7 +506,7 @@ func onBusy(
 		}
 		if event != "lost" { // otherwise uncommitted records are read again
 			for p, vs := range byPartition(append(b.got, read...)) {
-				testkit.Eq(t, p.String(), sortedValues(vs), numbers(0, 5))
+				kit.Eq(t, p.String(), sortedValues(vs), numbers(0, 5))
 			}
 		}
 	})
@@ -524,7 +524,7 @@ func TestCallsWaitForTheListener(t *testing.T) {
 					if change.waits {
 						took = atIt - time.Second
 					}
-					wantDuration(t, name, took, func() { testkit.Check(t, change.call(t, b)) })
+					wantDuration(t, name, took, func() { kit.Check(t, change.call(t, b)) })
 					<-polled
 					settled(change.stays)
 				})
@@ -533,21 +533,23 @@ func TestCallsWaitForTheListener(t *testing.T) {
 	})
 }
 
-// A poll on another goroutine waits until the listener returns or the poll's context ends (B4).
+// A poll on another goroutine waits for the listener no longer than MaxWait, and a loop until its context ends (B4).
 func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 	onEvents(t, func(t *testing.T, event string, assignor stream.Assignor) {
 		onBusy(t, event, assignor, nothing, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {
+			wantDuration(t, "a poll that does not wait for records", time.Millisecond, func() {
+				kit.Eq(t, "records", len(kit.Must(b.Poll(t.Context(), 1))(t)), 0)
+			})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			wantDuration(t, "a poll that has less time", time.Second, func() {
-				_, err := b.Poll(ctx, 1)
-				wantErr(t, err, context.DeadlineExceeded)
+			wantDuration(t, "a loop", time.Second, func() {
+				for _, err := range b.Records(ctx) {
+					wantErr(t, err, context.DeadlineExceeded)
+				}
 			})
-			wantDuration(t, "the poll", atIt-time.Second, func() {
-				testkit.Check(t, b.poll(t))
-			})
-			if err := <-polled; event != "lost" {
-				testkit.Check(t, err)
+			err := <-polled
+			if event != "lost" {
+				kit.Check(t, err)
 			}
 			settled(true)
 		})
@@ -562,9 +564,9 @@ func TestCallsFromWithinTheListener(t *testing.T) {
 				within := func(t *testing.T, b *busyMember) {
 					_, err := b.Poll(t.Context(), 1)
 					wantErr(t, err, stream.ErrRebalance)
-					wantDuration(t, name, 0, func() { testkit.Check(t, change.call(t, b)) })
+					wantDuration(t, name, 0, func() { kit.Check(t, change.call(t, b)) })
 					if name == "Close" {
-						wantDuration(t, "Close again", 0, func() { testkit.Check(t, b.Close(t.Context())) })
+						wantDuration(t, "Close again", 0, func() { kit.Check(t, b.Close(t.Context())) })
 					}
 				}
 				onBusy(t, event, assignor, within, func(t *testing.T, b *busyMember, polled chan error, settled func(bool)) {
@@ -590,16 +592,16 @@ func TestEagerMemberRewindsOnlyInANewGeneration(t *testing.T) {
 		busy := newMember(t, eng, c)
 		var h streamtest.History
 		c.Group, c.Topics, c.Reset, c.Listener = "g", []string{"a", "b"}, stream.ResetEarliest, &member{}
-		m := testkit.Must(h.Wrap(eng).NewConsumer(t.Context(), c))(t)
-		testkit.Eq(t, "read", poll(t, m, 10), numbers(0, 1))
+		m := kit.Must(h.Wrap(eng).NewConsumer(t.Context(), c))(t)
+		kit.Eq(t, "read", poll(t, m, 10), numbers(0, 1))
 		fill(t, eng, tp("b", 0), 1, 2)
-		testkit.Eq(t, "read", poll(t, m, 10), numbers(1, 2))
+		kit.Eq(t, "read", poll(t, m, 10), numbers(1, 2))
 		before := m.Group()
 		busy.pollOnce(t)
-		testkit.Eq(t, "read again", poll(t, m, 10), numbers(0, 2))
+		kit.Eq(t, "read again", poll(t, m, 10), numbers(0, 2))
 		report(t, h.Check(t.Context(), eng))
-		p := testkit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x"}))(t)
-		tx := testkit.Must(p.Begin(t.Context()))(t)
+		p := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x"}))(t)
+		tx := kit.Must(p.Begin(t.Context()))(t)
 		wantErr(t, tx.SendOffsets(t.Context(), before, stream.Offsets{tp("b", 0): {Offset: 2}}), stream.ErrIllegalGeneration)
 	})
 }
@@ -622,6 +624,6 @@ func TestRebalanceWhileAnotherMemberAssigns(t *testing.T) {
 		streamtest.Rebalance(t, eng, "g")
 		m.pollOnce(t)
 		time.Sleep(time.Minute)
-		testkit.Eq(t, "the generation has risen", m.Group().Generation > before, true)
+		kit.Eq(t, "the generation has risen", m.Group().Generation > before, true)
 	})
 }

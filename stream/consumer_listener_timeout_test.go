@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -20,18 +20,18 @@ type handler func(t *testing.T, m *member, work func(rs []stream.Record)) (late 
 
 var handlers = map[string]handler{
 	"Poll": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
-		work(testkit.Must(m.Poll(t.Context(), 2))(t))
+		work(kit.Must(m.Poll(t.Context(), 2))(t))
 		return 0
 	},
 	"PollInto": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		rs := make([]stream.Record, 2)
-		testkit.Eq(t, "polled", testkit.Must(m.PollInto(t.Context(), rs))(t), 2)
+		kit.Eq(t, "polled", kit.Must(m.PollInto(t.Context(), rs))(t), 2)
 		work(rs)
 		return 0
 	},
 	"Records": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		for r, err := range m.Records(t.Context()) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if r.Offset == 1 { // the first one has been processed in no time
 				work([]stream.Record{r})
 				break
@@ -41,7 +41,7 @@ var handlers = map[string]handler{
 	},
 	"Batches": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
 		for rs, err := range m.Batches(t.Context(), 2, 0) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			work(rs)
 			break
 		}
@@ -61,13 +61,13 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					fill(t, eng, tp("a", 0), 0, 6) // all in one partition, so that the member has the other one too
 					c := stream.ConsumerConfig{MaxPollInterval: limit, Borrow: borrow, CommitInterval: forever}
 					slow := newListener(t, eng, c)
-					_ = testkit.Must(slow.Poll(t.Context(), 1))(t)
-					testkit.Check(t, slow.Seek(tp("a", 0), 0))
+					_ = kit.Must(slow.Poll(t.Context(), 1))(t)
+					kit.Check(t, slow.Seek(tp("a", 0), 0))
 					slow.listenerEvents()
 					id := slow.Group().MemberID
 					c.MaxWait = forever
 					var other *member
-					defer func() { testkit.Check(t, other.Close(context.Background())) }()
+					defer func() { kit.Check(t, other.Close(context.Background())) }()
 					// The other member gets nothing until the slow one is evicted.
 					var out time.Duration
 					begin := time.Now()
@@ -75,20 +75,20 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 						other = newMember(t, eng, c)
 						go other.pollAll(t)
 						time.Sleep(limit - 1)
-						testkit.Eq(t, "has", slow.Assignment(), partitionsOf("a", 0, 2))
+						kit.Eq(t, "has", slow.Assignment(), partitionsOf("a", 0, 2))
 						for len(slow.Assignment()) > 0 && time.Since(begin) < 3*limit {
 							time.Sleep(time.Millisecond)
 						}
 						out = time.Since(begin).Truncate(time.Millisecond)
 						time.Sleep(time.Nanosecond)
-						testkit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
-						testkit.Eq(t, "and has read", other.read(), numbers(0, 6)) // nothing was committed
-						testkit.Eq(t, "what is in hand", string(rs[len(rs)-1].Value), "1")
+						kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
+						kit.Eq(t, "and has read", other.read(), numbers(0, 6)) // nothing was committed
+						kit.Eq(t, "what is in hand", string(rs[len(rs)-1].Value), "1")
 						for _, err := range []error{slow.Commit(t.Context()), slow.CommitRecords(t.Context(), rs...)} {
 							wantErr(t, err, stream.ErrUnknownMember)
 						}
-						testkit.Eq(t, "committed", committed(t, other, tp("a", 0)), -1)
-						testkit.Eq(t, "heard while it does not poll", slow.listenerEvents(), nil)
+						kit.Eq(t, "committed", committed(t, other, tp("a", 0)), -1)
+						kit.Eq(t, "heard while it does not poll", slow.listenerEvents(), nil)
 					})
 					if out < limit || out > limit+late {
 						t.Fatalf("out after %v, want %v and up to %v more", out, limit, late)
@@ -98,20 +98,20 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					if !errors.As(err, &e) || !errors.Is(err, stream.ErrTimeout) || stream.IsFatal(err) {
 						t.Fatalf("%v", err)
 					}
-					testkit.Eq(t, "error", *e, stream.PollTimeoutError{
+					kit.Eq(t, "error", *e, stream.PollTimeoutError{
 						Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: e.Elapsed, Limit: limit,
 					})
 					if e.Elapsed < limit || e.Elapsed > limit+late {
 						t.Errorf("elapsed %v", e.Elapsed)
 					}
-					testkit.Eq(t, "heard", slow.listenerEvents(), []string{"lost [a-0 a-1]"})
-					testkit.Eq(t, "group", slow.Group().Generation, -1)
+					kit.Eq(t, "heard", slow.listenerEvents(), []string{"lost [a-0 a-1]"})
+					kit.Eq(t, "group", slow.Group().Generation, -1)
 
 					for range 5 { // the other one gives up one of the two
 						slow.pollOnce(t)
 						time.Sleep(time.Nanosecond)
 					}
-					testkit.Eq(t, "joined again", len(slow.Assignment()), 1)
+					kit.Eq(t, "joined again", len(slow.Assignment()), 1)
 					if slow.Group().MemberID == id {
 						t.Errorf("%s is back", id)
 					}
@@ -119,7 +119,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					fill(t, eng, tp("a", 1), 6, 7)
 					time.Sleep(time.Nanosecond)
 					slow.pollOnce(t)
-					testkit.Eq(t, "read", sortedValues(slow.read(), other.read()), []string{"6", "6"})
+					kit.Eq(t, "read", sortedValues(slow.read(), other.read()), []string{"6", "6"})
 				})
 			})
 		}
@@ -161,8 +161,8 @@ func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 				break
 			}
 		}
-		testkit.Eq(t, "yielded", got, []string{"0", "1", "2", "error", "0", "1", "2", "3"})
-		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
+		kit.Eq(t, "yielded", got, []string{"0", "1", "2", "error", "0", "1", "2", "3"})
+		kit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]", "assigned [a-0]"})
 	})
 }
 
@@ -175,15 +175,15 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, MaxWait: 10 * limit})
 		begin, n := time.Now(), 0
 		for _, err := range m.Records(t.Context()) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			time.Sleep(limit - time.Millisecond)
 			if n++; n == 50 {
 				break
 			}
 		}
-		testkit.Eq(t, "time", time.Since(begin), 50*(limit-time.Millisecond))
+		kit.Eq(t, "time", time.Since(begin), 50*(limit-time.Millisecond))
 		for _, err := range m.Batches(t.Context(), 10, 0) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			time.Sleep(limit - time.Millisecond)
 			if n += 10; n >= 90 {
 				break
@@ -192,27 +192,27 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 		for len(m.pollOnce(t)) > 0 {
 		}
 		wantDuration(t, "poll", 10*limit, func() { m.pollOnce(t) })
-		testkit.Eq(t, "generation", m.Group().Generation, 1)
+		kit.Eq(t, "generation", m.Group().Generation, 1)
 		l := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, m.Close(t.Context()))
 		l.on = func(string, []stream.TopicPartition) { time.Sleep(limit - time.Millisecond) }
 		l.pollOnce(t)
 		time.Sleep(limit - time.Millisecond)
 		l.pollOnce(t)
-		testkit.Eq(t, "has", len(l.Assignment()), 1)
+		kit.Eq(t, "has", len(l.Assignment()), 1)
 		l.on = func(what string, _ []stream.TopicPartition) {
 			if what == "assigned" {
 				time.Sleep(2 * limit)
 			}
 		}
-		testkit.Check(t, l.Unsubscribe())
-		testkit.Check(t, l.Subscribe("a"))
+		kit.Check(t, l.Unsubscribe())
+		kit.Check(t, l.Subscribe("a"))
 		_, err := l.Poll(t.Context(), 1)
 		var late *stream.PollTimeoutError
 		if !errors.As(err, &late) {
 			t.Fatalf("error %v after a listener that hung", err)
 		}
-		testkit.Eq(t, "has", len(l.Assignment()), 0)
+		kit.Eq(t, "has", len(l.Assignment()), 0)
 		l.on = nil
 	})
 }
@@ -237,7 +237,7 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 		"Seek": {func(t *testing.T, eng *stream.Engine, m *member) {
 			fill(t, eng, tp("a", 2), 0, 3)
 			m.pollOnce(t)
-			testkit.Check(t, m.Seek(tp("a", 2), 0))
+			kit.Check(t, m.Seek(tp("a", 2), 0))
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 2), Offset: 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -252,10 +252,10 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 				if !errors.As(err, &e) {
 					t.Fatalf("%v", err)
 				}
-				testkit.Eq(t, "error", *e, tc.want)
+				kit.Eq(t, "error", *e, tc.want)
 				containsAll(t, err, e.Member, "16s")
 				m.pollOnce(t)
-				testkit.Eq(t, "is in again", len(m.Assignment()), 3)
+				kit.Eq(t, "is in again", len(m.Assignment()), 3)
 			})
 		})
 	}
@@ -263,7 +263,7 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 
 // A joining member waits for a busy one, at most for the busy member's poll interval (E6).
 func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
-	testkit.LongOnly(t, "takes over a second of CPU time")
+	kit.LongOnly(t, "takes over a second of CPU time")
 	for name, assignor := range assignors {
 		for _, work := range []time.Duration{limit / 2, limit - 1, limit, 10 * limit} {
 			t.Run(name+" "+work.String(), func(t *testing.T) {
@@ -306,30 +306,30 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 // Borrowed records stay valid until the next poll, even if the member is evicted and its partitions are reassigned.
 func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) *stream.Engine{
-		"memory": func(t *testing.T) *stream.Engine { return testkit.Must(stream.OpenMemory(nil))(t) },
+		"memory": func(t *testing.T) *stream.Engine { return kit.Must(stream.OpenMemory(nil))(t) },
 		"disk": func(t *testing.T) *stream.Engine {
-			return testkit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1}))(t)
+			return kit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1}))(t)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				eng := open(t)
-				defer func() { testkit.Check(t, eng.Close()) }()
+				defer func() { kit.Check(t, eng.Close()) }()
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 3)
 				m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, Borrow: true})
-				rs := testkit.Must(m.Poll(t.Context(), 0))(t)
+				rs := kit.Must(m.Poll(t.Context(), 0))(t)
 				other := newMember(t, eng, stream.ConsumerConfig{})
 				time.Sleep(2 * limit)
 				pollUntilStable(t, eng, other)
-				testkit.Eq(t, "read by the other", other.read(), numbers(0, 3))
-				testkit.Check(t, other.Commit(t.Context()))
-				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a")) // and its files
+				kit.Eq(t, "read by the other", other.read(), numbers(0, 3))
+				kit.Check(t, other.Commit(t.Context()))
+				kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a")) // and its files
 				pollUntilStable(t, eng, other)
-				testkit.Eq(t, "borrowed", values(rs), numbers(0, 3))
+				kit.Eq(t, "borrowed", values(rs), numbers(0, 3))
 				_, err := m.Poll(t.Context(), 0)
 				wantErr(t, err, stream.ErrTimeout)
-				testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
+				kit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
 			})
 		})
 	}
@@ -366,7 +366,7 @@ func TestLoopThatStopsIsOut(t *testing.T) {
 				t.Errorf("the other one has them after %v", d)
 			}
 		}
-		testkit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
+		kit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0 a-1]", "lost [a-0 a-1]"})
 	})
 }
 
@@ -383,6 +383,6 @@ func TestPollsWithAnEndedContextDoNotHoldUpARebalance(t *testing.T) {
 			wantErr(t, err, context.Canceled)
 			time.Sleep(limit / 3)
 		}
-		testkit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 0, 2))
+		kit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 0, 2))
 	})
 }

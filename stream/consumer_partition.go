@@ -25,6 +25,7 @@ type partitionConsumer struct {
 	// committed caches the group's committed offset; -1: none, unknownOffset: not looked up yet.
 	committed    int64
 	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
+	lastPolled   int64 // position before the records that the last Poll returned; -1: it returned none
 	fromStart    bool  // created after the subscription: start at the first record
 	pinned       bool  // the application has read or set the position since the last poll; releaseIdle leaves it
 	paused       bool
@@ -50,6 +51,7 @@ type partitionConsumer struct {
 	// checkAlways is set when the file changed under the reader. The cursor then checks every batch and reports the
 	// damage.
 	checkAlways bool
+	sought      bool // no batch has been loaded since the application set the position: it may be reading at random
 }
 
 // unknownOffset marks a committed offset that has not been looked up.
@@ -58,7 +60,7 @@ const unknownOffset = -2
 func newPartitionConsumer(p *broker.Partition) *partitionConsumer {
 	return &partitionConsumer{
 		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1,
-		committed: unknownOffset,
+		committed: unknownOffset, lastPolled: -1,
 	}
 }
 
@@ -74,11 +76,15 @@ func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
 	pc.failure, pc.pinned = nil, true
 	pc.seeks++
+	pc.sought = true
 	pc.handle = nil // the position is not tied to a log handle until the next read
 }
 
 // advancePosition marks all fetched records as delivered.
-func (pc *partitionConsumer) advancePosition() { pc.position, pc.epoch = pc.next, pc.nextEpoch }
+func (pc *partitionConsumer) advancePosition() {
+	pc.lastPolled = pc.position
+	pc.position, pc.epoch = pc.next, pc.nextEpoch
+}
 
 // suspended reports whether polls skip the partition until the application resumes it.
 func (pc *partitionConsumer) suspended() bool { return pc.paused || pc.failure != nil }
@@ -226,7 +232,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 				n, inRuns = n+k, k > 0
 				continue
 			}
-			if err := c.nextBatch(pc); err != nil {
+			if err := c.nextBatch(pc, len(dst)-n); err != nil {
 				pc.closeCursor() // it may be past the batch that failed
 				return n, err
 			}
@@ -274,7 +280,7 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	pc.closeCursor()
 	if pc.handle != nil {
 		if validEnd := handle.ValidUpTo(pc.handle); pc.position > validEnd {
-			c.e.b.Clamped(c.c.Group, pc.tp, pc.position, validEnd)
+			c.e.b.ReportClamped(c.c.Group, pc.tp, pc.position, validEnd)
 			pc.lost.from, pc.lost.to = validEnd, pc.position
 			pc.moveTo(validEnd, -1)
 			pc.seeks++ // invalidates records that a loop fetched but has not yielded
@@ -283,12 +289,14 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 			pc.seeks++
 		}
 	}
-	pc.handle, pc.checkAlways, pc.aborts = handle, false, log.AbortFilter{}
+	pc.handle = handle
+	pc.checkAlways = false
+	pc.aborts = log.AbortFilter{}
 	return nil
 }
 
-// nextBatch loads the next visible batch that holds records, if there is one.
-func (c *consumer) nextBatch(pc *partitionConsumer) error {
+// nextBatch loads the next visible batch that holds records, if there is one. The poll takes up to wanted records.
+func (c *consumer) nextBatch(pc *partitionConsumer, wanted int) error {
 	limit := c.visibleEndOf(pc.handle)
 	for pc.next != limit {
 		if pc.cur == nil {
@@ -316,7 +324,7 @@ func (c *consumer) nextBatch(pc *partitionConsumer) error {
 				return pc.handle.ReadError(err)
 			}
 		}
-		valid, err := c.loadBatch(pc, b, aborted)
+		valid, err := c.loadBatch(pc, b, aborted, wanted)
 		if err != nil || pc.batch != nil {
 			return pc.handle.ReadError(err)
 		}

@@ -8,20 +8,20 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (c *consumer) Poll(ctx context.Context, max int) ([]Record, error) {
+	ctx = usercode.OrBackground(ctx)
 	return c.pollSlice(ctx, max, false)
 }
 
 // pollSlice implements Poll. With inLoop it waits as pollInLoop does.
 func (c *consumer) pollSlice(ctx context.Context, max int, inLoop bool) ([]Record, error) {
-	if max < 1 {
-		max = defaultMaxRecords
-	}
-	max = min(max, maxRecords)
-	if err := c.beginPoll(ctx); err != nil {
+	max = client.PollLimit(max)
+	if began, err := c.beginPoll(ctx, inLoop); !began {
 		return nil, err
 	}
 	defer c.endPoll()
@@ -38,39 +38,60 @@ func (c *consumer) pollSlice(ctx context.Context, max int, inLoop bool) ([]Recor
 }
 
 func (c *consumer) PollInto(ctx context.Context, dst []Record) (int, error) {
-	if err := c.beginPoll(ctx); err != nil {
+	ctx = usercode.OrBackground(ctx)
+	if began, err := c.beginPoll(ctx, false); !began {
 		return 0, err
 	}
 	defer c.endPoll()
 	return c.pollInto(ctx, dst, false)
 }
 
-// beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting.
-func (c *consumer) beginPoll(ctx context.Context) error {
+// beginPoll acquires c.polling. That is a channel, not a mutex, because it is held while waiting. Outside a loop it gives
+// up without an error if the holder is in a callback when MaxWait has passed.
+func (c *consumer) beginPoll(ctx context.Context, inLoop bool) (began bool, err error) {
 	select {
 	case <-c.closing:
-		return kafka.ErrClosed
+		return false, kafka.ErrClosed
 	default:
 	}
 	if c.inCallback() {
-		return fmt.Errorf("%w: a listener or interceptor must not poll", kafka.ErrRebalance)
+		return false, fmt.Errorf("%w: a listener or interceptor must not poll", kafka.ErrRebalance)
 	}
 	select {
 	case c.polling <- struct{}{}:
-		return nil
+		return true, nil
 	default:
 	}
 	c.queuedPolls.Add(1)
 	defer c.queuedPolls.Add(-1)
 	c.waiter.Wake() // the running poll may be in sleepWhileIdle
-	select {
-	case c.polling <- struct{}{}:
-		return nil
-	case <-c.closing:
-		return kafka.ErrClosed
-	case <-ctx.Done():
-		return ctx.Err()
+	var ticks <-chan time.Time
+	if !inLoop {
+		ticker := time.NewTicker(max(c.c.MaxWait, time.Millisecond))
+		defer ticker.Stop()
+		ticks = ticker.C
 	}
+	for {
+		select {
+		case c.polling <- struct{}{}:
+			return true, nil
+		case <-c.closing:
+			return false, kafka.ErrClosed
+		case <-ctx.Done():
+			return false, ctx.Err()
+		case <-ticks:
+			if c.holderInCallback() {
+				return false, nil
+			}
+		}
+	}
+}
+
+// holderInCallback reports whether the holder of c.polling is running the application's code.
+func (c *consumer) holderInCallback() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.activity.inCallback || c.inInterceptor.IsSet()
 }
 
 // endPoll releases c.polling. A poll that failed before it came to a due heartbeat does not count for MaxPollInterval,
@@ -107,6 +128,7 @@ func (c *consumer) pollInto(ctx context.Context, dst []Record, inLoop bool) (n i
 func (c *consumer) advancePositions(rs []Record) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.armCommitTimer()
 	at := 0
 	for _, r := range c.runs {
 		if r.n > 0 && c.isCurrentRun(r) {
@@ -125,7 +147,7 @@ func (c *consumer) advancePositions(rs []Record) (n int) {
 // loopWait returns how long each poll of Records, Batches and Process waits.
 func (c *consumer) loopWait() time.Duration {
 	if c.c.MaxWait < 0 { // the loop would spin
-		return defaultMaxWait
+		return client.DefaultMaxWait
 	}
 	return c.c.MaxWait
 }
@@ -140,8 +162,8 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 	}
 	for _, pc := range c.mu.partitions {
 		pc.pinned = false
-		pc.processing = -1          // polling again means that the previous records are processed
-		if pc.next != pc.position { // an enclosing loop fetched ahead: read again what it has not yielded
+		pc.processing, pc.lastPolled = -1, -1 // polling again means that the previous records are processed
+		if pc.next != pc.position {           // an enclosing loop fetched ahead: read again what it has not yielded
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
 		}
@@ -149,8 +171,9 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 		pc.releaseAtFileLimit()
 	}
 	c.releaseUnassigned()
-	c.mu.inBody = false
+	c.mu.inBody, c.mu.crashed = false, false
 	c.mu.Unlock()
+	c.room = c.c.MaxBytes
 	if c.c.Reuse {
 		c.reuseArena()
 	}
@@ -223,7 +246,7 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 	if len(partitions) == 0 && c.mu.sub.empty() {
 		return 0, kafka.ErrNoSubscription
 	}
-	n, room := 0, c.c.MaxBytes
+	n := 0
 	var transientErr error // returned only if no other partition has records
 	c.runs = c.runs[:0]
 	for i := range partitions {
@@ -231,7 +254,7 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 		if !partitions[k].fetchable() {
 			continue
 		}
-		m, err := c.readOrReset(partitions[k], dst[n:], &room, n == 0)
+		m, err := c.readOrReset(partitions[k], dst[n:], &c.room, n == 0)
 		n += m
 		c.runs = append(c.runs, fetchedRun{partitions[k], partitions[k].seeks, m})
 		if isTransient(err) && m == 0 {
@@ -244,7 +267,7 @@ func (c *consumer) readPartitions(dst []Record) (int, error) {
 		if err != nil && n == 0 {
 			return 0, err
 		}
-		if err != nil || n == len(dst) || room <= 0 || n > 0 && c.c.Borrow && partitions[k].handle.AtFileLimit() {
+		if err != nil || n == len(dst) || c.room <= 0 || n > 0 && c.c.Borrow && partitions[k].handle.AtFileLimit() {
 			// The next poll starts at the next partition, so that a busy one cannot starve the others. After an error it
 			// starts at the failed one, to report the error.
 			c.mu.nextPartition = k + 1
@@ -290,6 +313,11 @@ func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.D
 		if n > 0 || err != nil {
 			return n, err
 		}
+		if c.commitDue.Load() {
+			if err := c.maybeAutoCommit(ctx); err != nil {
+				return 0, err
+			}
+		}
 		late := !time.Now().Before(deadline) || c.changing.Load() > 0
 		if n, err := c.pollOnce(ctx, dst, late); n > 0 || err != nil && !isTransient(err) || late {
 			return n, err
@@ -329,6 +357,7 @@ func (c *consumer) unwatchPartitions(watched []*partitionConsumer) {
 const recordsPerFetch = 256
 
 func (c *consumer) Records(ctx context.Context) iter.Seq2[Record, error] {
+	ctx = usercode.OrBackground(ctx)
 	return func(yield func(Record, error) bool) {
 		var buf [recordsPerFetch]Record
 		for {
@@ -339,7 +368,7 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[Record, error] {
 				}
 				continue
 			}
-			if !c.yieldRecords(buf[:], intercepted, runs, yield) {
+			if !c.yieldRecords(ctx, buf[:], intercepted, runs, yield) {
 				return
 			}
 		}
@@ -361,7 +390,7 @@ type fetchedRun struct {
 
 // fetch is like PollInto but does not advance the positions. intercepted holds the records to yield.
 func (c *consumer) fetch(ctx context.Context, dst []Record) (runs []fetchedRun, intercepted []Record, err error) {
-	if err := c.beginPoll(ctx); err != nil {
+	if began, err := c.beginPoll(ctx, true); !began {
 		return nil, nil, err
 	}
 	defer c.endPoll()
@@ -377,12 +406,20 @@ func (c *consumer) isCurrentRun(r fetchedRun) bool {
 // yieldRecords yields fetched records and reports whether the loop continues. The position moves past each record just
 // before it is yielded, so a commit in the loop body covers it and nothing later. Records that are not yielded are read
 // again.
-func (c *consumer) yieldRecords(rs, intercepted []Record, runs []fetchedRun, yield func(Record, error) bool) bool {
+func (c *consumer) yieldRecords(
+	ctx context.Context, rs, intercepted []Record, runs []fetchedRun, yield func(Record, error) bool,
+) bool {
 	defer c.rewind(runs)
 	for _, r := range runs {
 		fetched, toYield := rs[:r.n], intercepted[:r.n]
 		rs, intercepted = rs[r.n:], intercepted[r.n:]
 		for i := range fetched {
+			if c.commitDue.Load() {
+				c.commitBetweenRecords(ctx)
+			}
+			if ctx.Err() != nil {
+				return true // the next fetch yields the error
+			}
 			c.mu.Lock()
 			// Stop this run if the loop body repositioned, paused or unassigned the partition, or if the group has changed.
 			if !c.isCurrentRun(r) || !r.pc.fetchable() || c.heartbeatDue() {
@@ -423,11 +460,9 @@ func (c *consumer) rewind(runs []fetchedRun) {
 }
 
 func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) iter.Seq2[[]Record, error] {
+	ctx = usercode.OrBackground(ctx)
 	return func(yield func([]Record, error) bool) {
-		if max < 1 {
-			max = defaultMaxRecords
-		}
-		buf := make([]Record, min(max, maxRecords))
+		buf := make([]Record, client.PollLimit(max))
 		for {
 			runs, intercepted, err := c.fetchBatch(ctx, buf, wait)
 			if len(runs) > 0 && !c.yieldBatch(buf, intercepted, runs, yield) {
@@ -445,7 +480,7 @@ func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) ite
 func (c *consumer) fetchBatch(
 	ctx context.Context, dst []Record, wait time.Duration,
 ) (runs []fetchedRun, intercepted []Record, err error) {
-	if err := c.beginPoll(ctx); err != nil {
+	if began, err := c.beginPoll(ctx, true); !began {
 		return nil, nil, err
 	}
 	defer c.endPoll()
@@ -455,7 +490,7 @@ func (c *consumer) fetchBatch(
 	}
 	runs = slices.Clone(c.runs)
 	deadline := time.Now().Add(wait)
-	for n < len(dst) && !c.c.Borrow { // another fetch would invalidate borrowed records
+	for n < len(dst) && c.room > 0 && !c.c.Borrow { // another fetch would invalidate borrowed records
 		left := time.Until(deadline)
 		if left <= 0 {
 			break
@@ -517,7 +552,7 @@ type ConsumerInterceptor interface {
 	// Batches to yield. It may modify the records but not the bytes that they point to; automatic commits use the
 	// original offsets. Records that a loop did not yield are passed again when they are read again. It must not poll.
 	OnConsume(rs []Record)
-	// OnCommit is called with offsets that have been committed.
+	// OnCommit is called with offsets that have been committed, by the consumer or by a transaction of Process.
 	OnCommit(o Offsets)
 }
 
@@ -536,8 +571,7 @@ func (c *consumer) interceptConsume(rs []Record) {
 	if len(c.c.Interceptors) == 0 {
 		return
 	}
-	c.interceptorGoroutine.Store(goroutineID())
-	defer c.interceptorGoroutine.Store(0)
+	defer c.inInterceptor.Set()()
 	defer c.beginUserCallback()()
 	for _, i := range c.c.Interceptors {
 		c.e.callRecovering(func() { i.OnConsume(rs) })

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -34,29 +34,29 @@ func TestBatchesGather(t *testing.T) {
 		}()
 		var got []string
 		for rs, err := range m.Batches(t.Context(), 10, 5*time.Second) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			got = append(got, fmt.Sprint(time.Since(begin), " ", strings.Join(values(rs), ",")))
 			if len(got) == 4 {
 				break
 			}
 		}
 		<-done
-		testkit.Eq(t, "batches", strings.Join(got, "\n"), strings.Join([]string{
+		kit.Eq(t, "batches", strings.Join(got, "\n"), strings.Join([]string{
 			"5s 0,1,2,3,4,5,6", "18s 7,8", "1m17.999s " + strings.Join(numbers(9, 19), ","),
 			"1m17.999s " + strings.Join(numbers(19, 29), ","),
 		}, "\n"))
-		testkit.Eq(t, "and then", poll(t, m, 9), numbers(29, 30))
+		kit.Eq(t, "and then", poll(t, m, 9), numbers(29, 30))
 		// Without a wait, it yields the available records.
 		fill(t, eng, tp("a", 1), 0, 600)
 		var sizes []int
 		for rs, err := range m.Batches(t.Context(), 0, 0) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			sizes = append(sizes, len(rs))
 			if len(sizes) == 2 {
 				break
 			}
 		}
-		testkit.Eq(t, "sizes", sizes, []int{500, 100})
+		kit.Eq(t, "sizes", sizes, []int{500, 100})
 	})
 }
 
@@ -77,26 +77,26 @@ func TestCommitsAroundABatch(t *testing.T) {
 				m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Second})
 				n := 0
 				for rs, err := range m.Batches(t.Context(), 3, 0) {
-					testkit.Check(t, err)
+					kit.Check(t, err)
 					if n++; n == 1 {
 						time.Sleep(2 * time.Second)
 						continue
 					}
-					testkit.Eq(t, "second", values(rs), numbers(3, 6))
-					testkit.Eq(t, "committed before", committed(t, m, tp("a", 0)), 3)
-					testkit.Eq(t, "position", testkit.Must(m.Position(tp("a", 0)))(t), 6)
+					kit.Eq(t, "second", values(rs), numbers(3, 6))
+					kit.Eq(t, "committed before", committed(t, m, tp("a", 0)), 3)
+					kit.Eq(t, "position", kit.Must(m.Position(tp("a", 0)))(t), 6)
 					if tc.inside {
-						testkit.Check(t, m.Commit(t.Context()))
+						kit.Check(t, m.Commit(t.Context()))
 					}
 					break
 				}
 				if tc.after {
-					testkit.Check(t, m.Commit(t.Context()))
+					kit.Check(t, m.Commit(t.Context()))
 				}
-				testkit.Check(t, m.Close(t.Context()))
+				kit.Check(t, m.Close(t.Context()))
 				next := newMember(t, eng, stream.ConsumerConfig{})
-				testkit.Eq(t, "committed", committed(t, next, tp("a", 0)), tc.want)
-				testkit.Eq(t, "the next member", poll(t, next, 99), numbers(int(tc.want), 10))
+				kit.Eq(t, "committed", committed(t, next, tp("a", 0)), tc.want)
+				kit.Eq(t, "the next member", poll(t, next, 99), numbers(int(tc.want), 10))
 			})
 		})
 	}
@@ -106,8 +106,8 @@ func TestCommitsAroundABatch(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{})
 		for _, want := range [][]string{numbers(0, 3), numbers(3, 6)} {
 			for rs, err := range m.Batches(t.Context(), 3, 0) {
-				testkit.Check(t, err)
-				testkit.Eq(t, "batch", values(rs), want)
+				kit.Check(t, err)
+				kit.Eq(t, "batch", values(rs), want)
 				break
 			}
 		}
@@ -121,9 +121,9 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 3)
 		fill(t, eng, tp("a", 1), 0, 3)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: time.Second})
-		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
-		testkit.Check(t, c.Seek(tp("a", 0), 0))
-		testkit.Check(t, c.Seek(tp("a", 1), 100))
+		kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		kit.Check(t, c.Seek(tp("a", 0), 0))
+		kit.Check(t, c.Seek(tp("a", 1), 100))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var got []string
@@ -135,7 +135,7 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 				fill(t, eng, tp("a", 0), 3, 4)
 			}
 		}
-		testkit.Eq(t, "values and errors", got, []string{"0", "1", "2", "a-1", "3"})
+		kit.Eq(t, "values and errors", got, []string{"0", "1", "2", "a-1", "3"})
 	})
 }
 
@@ -168,14 +168,14 @@ func TestBatchesThatEndWhileTheyGather(t *testing.T) {
 						errs = append(errs, err)
 					}
 				}
-				testkit.Eq(t, "ended after", time.Since(begin), time.Second)
-				testkit.Check(t, <-closed)
-				testkit.Eq(t, "errors", errs, []error{
+				kit.Eq(t, "ended after", time.Since(begin), time.Second)
+				kit.Check(t, <-closed)
+				kit.Eq(t, "errors", errs, []error{
 					map[string]error{"context": context.Canceled, "Close": stream.ErrClosed}[how],
 				})
-				testkit.Check(t, m.Close(t.Context()))
+				kit.Check(t, m.Close(t.Context()))
 				next := newMember(t, eng, stream.ConsumerConfig{})
-				testkit.Eq(t, "read by both", append(got, poll(t, next, 9)...), numbers(0, 3))
+				kit.Eq(t, "read by both", append(got, poll(t, next, 9)...), numbers(0, 3))
 			})
 		})
 	}
@@ -192,15 +192,15 @@ func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 		late := make(chan *member, 1)
 		time.AfterFunc(time.Second, func() { late <- newMember(t, eng, stream.ConsumerConfig{}) })
 		for rs, err := range a.Batches(t.Context(), 99, 5*time.Second) {
-			testkit.Check(t, err)
-			testkit.Eq(t, "yielded", values(rs), numbers(0, 3))
+			kit.Check(t, err)
+			kit.Eq(t, "yielded", values(rs), numbers(0, 3))
 			p := a.Assignment()
-			testkit.Eq(t, "assignment", p, []stream.TopicPartition{tp(rs[0].Topic, rs[0].Partition)})
+			kit.Eq(t, "assignment", p, []stream.TopicPartition{tp(rs[0].Topic, rs[0].Partition)})
 			break
 		}
 		b := <-late
 		pollUntilStable(t, eng, b, a)
-		testkit.Eq(t, "read by the other", b.read(), numbers(0, 3))
+		kit.Eq(t, "read by the other", b.read(), numbers(0, 3))
 	})
 }
 

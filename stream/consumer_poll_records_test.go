@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -27,7 +27,7 @@ func loopConsumer(t *testing.T, eng *stream.Engine, c stream.ConsumerConfig) str
 func takeValues(t *testing.T, c stream.Consumer, n int) (got []string) {
 	t.Helper()
 	for r, err := range c.Records(t.Context()) {
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if got = append(got, string(r.Value)); len(got) == n {
 			break
 		}
@@ -38,19 +38,19 @@ func takeValues(t *testing.T, c stream.Consumer, n int) (got []string) {
 func TestLoopThatIsLeftGoesOnWithTheNextRecord(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		c := loopConsumer(t, g.open(), stream.ConsumerConfig{})
-		testkit.Eq(t, "first loop", takeValues(t, c, 3), numbers(0, 3))
-		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
-		testkit.Eq(t, "second loop", takeValues(t, c, 2), numbers(3, 5))
-		testkit.Eq(t, "poll", poll(t, c, 2), numbers(5, 7))
+		kit.Eq(t, "first loop", takeValues(t, c, 3), numbers(0, 3))
+		kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 3)
+		kit.Eq(t, "second loop", takeValues(t, c, 2), numbers(3, 5))
+		kit.Eq(t, "poll", poll(t, c, 2), numbers(5, 7))
 		records := c.Records(t.Context())
 		for range 2 { // an iterator can be used again
 			for r, err := range records {
-				testkit.Check(t, err)
-				testkit.Eq(t, "position in the body", testkit.Must(c.Position(tp("a", 0)))(t), r.Offset+1)
+				kit.Check(t, err)
+				kit.Eq(t, "position in the body", kit.Must(c.Position(tp("a", 0)))(t), r.Offset+1)
 				break
 			}
 		}
-		testkit.Eq(t, "rest", takeValues(t, c, 1), numbers(9, 10))
+		kit.Eq(t, "rest", takeValues(t, c, 1), numbers(9, 10))
 	})
 }
 
@@ -58,11 +58,11 @@ func TestCommitInTheBodyCoversThisRecordAndNoneBehind(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		c := loopConsumer(t, g.open(), stream.ConsumerConfig{ManualCommit: true})
 		for r, err := range c.Records(t.Context()) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if r.Offset%2 == 0 {
-				testkit.Check(t, c.Commit(t.Context()))
+				kit.Check(t, c.Commit(t.Context()))
 			}
-			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), r.Offset/2*2+1)
+			kit.Eq(t, "committed", committed(t, c, tp("a", 0)), r.Offset/2*2+1)
 			if r.Offset == 9 {
 				break
 			}
@@ -75,21 +75,21 @@ func TestSeekInTheBodyIsObeyedAtOnce(t *testing.T) {
 		c := loopConsumer(t, g.open(), stream.ConsumerConfig{})
 		var got []string
 		for r, err := range c.Records(t.Context()) {
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			got = append(got, string(r.Value))
 			switch len(got) {
 			case 2:
-				testkit.Check(t, c.Seek(tp("a", 0), 8))
+				kit.Check(t, c.Seek(tp("a", 0), 8))
 			case 4:
-				testkit.Check(t, c.SeekToStart())
-				testkit.Check(t, c.Commit(t.Context()))
-				testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 0)
+				kit.Check(t, c.SeekToStart())
+				kit.Check(t, c.Commit(t.Context()))
+				kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 0)
 			}
 			if len(got) == 5 {
 				break
 			}
 		}
-		testkit.Eq(t, "values", got, []string{"0", "1", "8", "9", "0"})
+		kit.Eq(t, "values", got, []string{"0", "1", "8", "9", "0"})
 	})
 }
 
@@ -102,14 +102,14 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 			create(t, eng, "b", 1)
 			var got []string
 			for r, err := range c.Records(t.Context()) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 				got = append(got, r.Topic+string(r.Value))
 				if len(got) == 1 {
 					if how == "Pause" {
-						testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
+						kit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
 						c.Pause(tp("a", 0))
 					} else {
-						testkit.Check(t, c.Assign(tp("b", 0)))
+						kit.Check(t, c.Assign(tp("b", 0)))
 					}
 					fill(t, eng, tp("b", 0), 0, 1)
 				}
@@ -117,10 +117,10 @@ func TestPauseAndAssignInTheBodyAreObeyedAtOnce(t *testing.T) {
 					break
 				}
 			}
-			testkit.Eq(t, "values", got, []string{"a0", "b0"})
+			kit.Eq(t, "values", got, []string{"a0", "b0"})
 			if how == "Pause" {
 				c.Resume(tp("a", 0))
-				testkit.Eq(t, "resumed", poll(t, c, 1), []string{"1"})
+				kit.Eq(t, "resumed", poll(t, c, 1), []string{"1"})
 			}
 		})
 	}
@@ -142,8 +142,8 @@ func TestLoopEndsWithItsContext(t *testing.T) {
 			cancel()
 		}
 	}
-	testkit.Eq(t, "values", got, numbers(0, 10))
-	testkit.Eq(t, "errors", errs, []error{context.Canceled})
+	kit.Eq(t, "values", got, numbers(0, 10))
+	kit.Eq(t, "errors", errs, []error{context.Canceled})
 }
 
 func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
@@ -153,7 +153,8 @@ func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
 		var last error
 		closed := make(chan error, 1)
 		for _, err := range c.Records(t.Context()) {
-			if last = err; err != nil {
+			last = err
+			if err != nil {
 				continue
 			}
 			if n++; n == 10 {
@@ -161,8 +162,8 @@ func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
 			}
 		}
 		wantErr(t, last, stream.ErrClosed)
-		testkit.Check(t, <-closed)
-		testkit.Eq(t, "records", n, 10)
+		kit.Check(t, <-closed)
+		kit.Eq(t, "records", n, 10)
 	})
 }
 
@@ -171,15 +172,15 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 	create(t, eng, "a", 2)
 	fill(t, eng, tp("a", 0), 0, 3)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: forever})
-	testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
-	testkit.Check(t, c.Seek(tp("a", 0), 0))
+	kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+	kit.Check(t, c.Seek(tp("a", 0), 0))
 	var got []string
 	failures := 0
 	for r, err := range c.Records(t.Context()) {
 		var part *stream.PartitionError
 		switch {
 		case errors.As(err, &part):
-			testkit.Eq(t, "partition", part.TopicPartition, tp("a", 1))
+			kit.Eq(t, "partition", part.TopicPartition, tp("a", 1))
 			wantErr(t, err, stream.ErrNoOffset)
 			failures++
 		case err != nil:
@@ -191,7 +192,7 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 			break
 		}
 	}
-	testkit.Eq(t, "values", got, numbers(0, 3))
+	kit.Eq(t, "values", got, numbers(0, 3))
 }
 
 // Close commits only processed records. It excludes those fetched but not yielded, and the one whose loop body did not
@@ -204,7 +205,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 					break
 				}
 				if r.Offset == 4 {
-					testkit.Check(t, c.Close(t.Context()))
+					kit.Check(t, c.Close(t.Context()))
 				}
 			}
 		},
@@ -216,14 +217,14 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 				if r.Offset == 4 {
 					done := make(chan error)
 					go func() { done <- c.Close(context.Background()) }()
-					testkit.Check(t, <-done)
+					kit.Check(t, <-done)
 				}
 			}
 		},
 		"return from the body": func(t *testing.T, c stream.Consumer) {
 			_ = func() error {
 				for r, err := range c.Records(t.Context()) {
-					testkit.Check(t, err)
+					kit.Check(t, err)
 					if r.Offset == 4 {
 						return errors.New("the handler failed")
 					}
@@ -234,7 +235,7 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 		"panic in the body": func(t *testing.T, c stream.Consumer) {
 			defer func() { _ = recover() }()
 			for r, err := range c.Records(t.Context()) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 				if r.Offset == 4 {
 					panic("the handler failed")
 				}
@@ -245,10 +246,10 @@ func TestCloseDoesNotCommitAnUnfinishedBody(t *testing.T) {
 			eng := streamtest.New(t)
 			c := loopConsumer(t, eng, stream.ConsumerConfig{})
 			leave(t, c)
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 			next := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-			testkit.Eq(t, "committed", committed(t, next, tp("a", 0)), 4)
-			testkit.Eq(t, "the next member", poll(t, next, 1), []string{"4"})
+			kit.Eq(t, "committed", committed(t, next, tp("a", 0)), 4)
+			kit.Eq(t, "the next member", poll(t, next, 1), []string{"4"})
 		})
 	}
 }
@@ -258,14 +259,14 @@ func TestCommitInTheBodyThenCloseKeepsIt(t *testing.T) {
 	eng := streamtest.New(t)
 	c := loopConsumer(t, eng, stream.ConsumerConfig{})
 	for r, err := range c.Records(t.Context()) {
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if r.Offset == 4 {
-			testkit.Check(t, c.Commit(t.Context()))
+			kit.Check(t, c.Commit(t.Context()))
 			break
 		}
 	}
-	testkit.Check(t, c.Close(t.Context()))
-	testkit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
+	kit.Check(t, c.Close(t.Context()))
+	kit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
 }
 
 func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
@@ -279,8 +280,8 @@ func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
 		var next [4]int
 		n := 0
 		for r, err := range c.Records(t.Context()) {
-			testkit.Check(t, err)
-			testkit.Eq(t, "value", string(r.Value), strconv.Itoa(next[r.Partition]))
+			kit.Check(t, err)
+			kit.Eq(t, "value", string(r.Value), strconv.Itoa(next[r.Partition]))
 			next[r.Partition]++
 			if n++; n == 1600 {
 				break
@@ -317,8 +318,8 @@ func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
 		}
 	}()
 	for range 20_000 {
-		testkit.Check(t, c.Assign(tp("a", 0)))
-		testkit.Check(t, c.Unsubscribe())
+		kit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.Unsubscribe())
 	}
 	close(stop)
 	<-ended
@@ -330,7 +331,7 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 		create(t, eng, "a", 1)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever})
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var mu sync.Mutex
 		firsts := 0 // how often the loop has yielded the first record
@@ -354,8 +355,8 @@ func TestSeekBesideALoopIsNotLost(t *testing.T) {
 			before := firsts
 			mu.Unlock()
 			// The record wakes the loop, so that the Seek races with its fetch.
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-			testkit.Check(t, c.Seek(tp("a", 0), 0))
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			kit.Check(t, c.Seek(tp("a", 0), 0))
 			synctest.Wait()
 			mu.Lock()
 			if firsts == before {
@@ -398,13 +399,13 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 					}
 					if got = append(got, string(r.Value)); len(got) == yielded {
 						loseUnsynced(t, d.Sim, eng)
-						testkit.Eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
+						kit.Eq(t, "log end after the failure", endOf(t, eng, tp("a", 0)), durable)
 						fill(t, eng, tp("a", 0), 100, 105)
-						testkit.Check(t, m.Commit(ctx)) // the consumer learns of the loss
+						kit.Check(t, m.Commit(ctx)) // the consumer learns of the loss
 					}
 				}
 				want := append(numbers(0, max(yielded, durable)), numbers(100, 105)...)
-				testkit.Eq(t, "records yielded when 2 to 5 are lost during the loop", got, want)
+				kit.Eq(t, "records yielded when 2 to 5 are lost during the loop", got, want)
 			})
 		})
 	}
@@ -416,27 +417,27 @@ func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		t.Run(map[bool]string{true: "segment deleted", false: "segment there"}[deleted], func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				eng := testkit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1, CleanInterval: time.Second}))(t)
-				defer func() { testkit.Check(t, eng.Close()) }()
-				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 12}))
+				eng := kit.Must(stream.Open(t.TempDir(), &stream.Options{MinFree: -1, CleanInterval: time.Second}))(t)
+				defer func() { kit.Check(t, eng.Close()) }()
+				kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 1 << 12}))
 				fill(t, eng, tp("a", 0), 0, 5000)
 				c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true})
 				var got []stream.Record
 				for r, err := range c.Records(t.Context()) {
-					testkit.Check(t, err)
+					kit.Check(t, err)
 					if got = append(got, r); len(got) == 3 {
 						break
 					}
 				}
 				next := numbers(3, 4)
 				if deleted {
-					testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
+					kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
 					next = numbers(4999, 5000)
 				}
 				time.Sleep(time.Minute)
 				synctest.Wait()
-				testkit.Eq(t, "yielded", values(got), numbers(0, 3))
-				testkit.Eq(t, "polled", poll(t, c, 1), next)
+				kit.Eq(t, "yielded", values(got), numbers(0, 3))
+				kit.Eq(t, "polled", poll(t, c, 1), next)
 			})
 		})
 	}
@@ -451,16 +452,16 @@ func TestPollInTheBodyOfALoop(t *testing.T) {
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	var got []string
 	for r, err := range c.Records(t.Context()) {
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		got = append(got, string(r.Value))
 		switch len(got) {
 		case 1:
-			got = append(got, values(testkit.Must(c.Poll(t.Context(), 10))(t))...)
-			testkit.Check(t, c.Commit(t.Context()))
-			testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 11)
+			got = append(got, values(kit.Must(c.Poll(t.Context(), 10))(t))...)
+			kit.Check(t, c.Commit(t.Context()))
+			kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 11)
 		case 20:
 			for r, err := range c.Records(t.Context()) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 				got = append(got, string(r.Value))
 				if len(got) == 30 {
 					break
@@ -472,6 +473,6 @@ func TestPollInTheBodyOfALoop(t *testing.T) {
 		}
 	}
 	for i, v := range got {
-		testkit.Eq(t, "record", v, strconv.Itoa(i))
+		kit.Eq(t, "record", v, strconv.Itoa(i))
 	}
 }

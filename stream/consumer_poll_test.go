@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,14 +28,14 @@ func wantDuration(t *testing.T, what string, d time.Duration, f func()) {
 // A poll that finds nothing lasts MaxWait, to the millisecond, whatever it waits for (B4).
 func TestPollWaitsMaxWait(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, eng *stream.Engine, c stream.Consumer){
-		"at the end": func(t *testing.T, _ *stream.Engine, c stream.Consumer) { testkit.Check(t, c.Subscribe("a")) },
+		"at the end": func(t *testing.T, _ *stream.Engine, c stream.Consumer) { kit.Check(t, c.Subscribe("a")) },
 		"for a topic that is missing": func(t *testing.T, _ *stream.Engine, c stream.Consumer) {
-			testkit.Check(t, c.Subscribe("b"))
+			kit.Check(t, c.Subscribe("b"))
 		},
 		"with every partition paused": func(t *testing.T, eng *stream.Engine, c stream.Consumer) {
-			testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+			kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 			fill(t, eng, tp("a", 0), 0, 1)
-			testkit.Check(t, c.SeekToStart())
+			kit.Check(t, c.SeekToStart())
 			c.Pause(tp("a", 0), tp("a", 1))
 		},
 	} {
@@ -46,10 +46,10 @@ func TestPollWaitsMaxWait(t *testing.T) {
 					0: 500 * time.Millisecond, -1: 0, time.Millisecond: time.Millisecond,
 					499 * time.Millisecond: 499 * time.Millisecond, time.Hour: time.Hour,
 				} {
-					c := testkit.Must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
+					c := kit.Must(eng.NewConsumer(t.Context(), stream.ConsumerConfig{MaxWait: set}))(t)
 					prepare(t, eng, c)
 					for range 3 {
-						wantDuration(t, "poll", want, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 0) })
+						wantDuration(t, "poll", want, func() { kit.Eq(t, "records", len(poll(t, c, 9)), 0) })
 					}
 				}
 			})
@@ -75,8 +75,8 @@ func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 			got := poll(t, c, 9)
 			took := time.Since(begin)
 			<-done
-			testkit.Eq(t, "records", got, numbers(i, i+1))
-			testkit.Eq(t, "time", took, after)
+			kit.Eq(t, "records", got, numbers(i, i+1))
+			kit.Eq(t, "time", took, after)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -95,7 +95,7 @@ func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 			return tp("b", 0)
 		},
 		"partition": func(t *testing.T, eng *stream.Engine) stream.TopicPartition {
-			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+			kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
 			return tp("a", 1)
 		},
 	} {
@@ -112,8 +112,8 @@ func TestPollThatWaitsTakesInWhatIsMade(t *testing.T) {
 				got := poll(t, c, 9)
 				took := time.Since(begin)
 				<-done
-				testkit.Eq(t, "records", got, numbers(0, 1))
-				testkit.Eq(t, "time", took, time.Second)
+				kit.Eq(t, "records", got, numbers(0, 1))
+				kit.Eq(t, "time", took, time.Second)
 			})
 		})
 	}
@@ -132,7 +132,7 @@ func TestTimeoutOfOnePollDoesNotEndTheNext(t *testing.T) {
 			go func() {
 				defer close(done)
 				<-produced.C
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			}()
 			poll(t, c, 9) // with or without the record
 			for {
@@ -168,14 +168,14 @@ func TestDurableReaderSeesWrittenRecordsAfterSyncInterval(t *testing.T) {
 					fill(t, eng, tp("a", 0), round, round+1)
 					var got []string
 					wantDuration(t, "poll", want-want/2, func() { got = poll(t, c, 9) })
-					testkit.Eq(t, "records", len(got), 2)
+					kit.Eq(t, "records", len(got), 2)
 					time.Sleep(want * 3 / 2)
 				}
 				// An explicit sync covers earlier writes.
 				fill(t, eng, tp("a", 0), 0, 5)
 				p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-				wantDuration(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 6) })
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				wantDuration(t, "poll", 0, func() { kit.Eq(t, "records", len(poll(t, c, 9)), 6) })
 			}, streamtest.WithOptions(stream.Options{SyncInterval: interval}))
 		})
 	}
@@ -189,16 +189,16 @@ func TestManyUnsyncedBytesAreSyncedEarlier(t *testing.T) {
 		})
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		send := func(n int) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, n)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, n)}))(t)
 		}
 		for range 3 {
 			send(9000)
 			send(9000)
-			wantDuration(t, "poll", 0, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 2) })
+			wantDuration(t, "poll", 0, func() { kit.Eq(t, "records", len(poll(t, c, 9)), 2) })
 			synctest.Wait()
 		}
 		send(9000)
-		wantDuration(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 9)), 1) })
+		wantDuration(t, "poll", time.Minute, func() { kit.Eq(t, "records", len(poll(t, c, 9)), 1) })
 	}, streamtest.WithOptions(stream.Options{SyncInterval: time.Minute, SyncBytes: 10_000}))
 }
 
@@ -209,22 +209,22 @@ func TestControlRecordsAtTheEnd(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 2)
 		tx := begin(t, txnProducer(t, eng, "x"))
 		put(t, tx, tp("a", 0), "2")
-		testkit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, tx.Commit(t.Context()))
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: time.Second,
 		})
-		testkit.Eq(t, "values", poll(t, c, 10), numbers(0, 3))
-		testkit.Eq(t, "nothing more", len(poll(t, c, 10)), 0)
-		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 4)
-		testkit.Check(t, c.Commit(t.Context()))
-		testkit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
+		kit.Eq(t, "values", poll(t, c, 10), numbers(0, 3))
+		kit.Eq(t, "nothing more", len(poll(t, c, 10)), 0)
+		kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 4)
+		kit.Check(t, c.Commit(t.Context()))
+		kit.Eq(t, "committed", committed(t, c, tp("a", 0)), 4)
 		for _, at := range []int64{3, 4} { // at the marker, and at the end
-			testkit.Check(t, c.Seek(tp("a", 0), at))
-			testkit.Eq(t, "nothing", len(poll(t, c, 10)), 0)
-			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 4)
+			kit.Check(t, c.Seek(tp("a", 0), at))
+			kit.Eq(t, "nothing", len(poll(t, c, 10)), 0)
+			kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 4)
 		}
 		fill(t, eng, tp("a", 0), 3, 5)
-		testkit.Eq(t, "values behind it", poll(t, c, 10), numbers(3, 5))
+		kit.Eq(t, "values behind it", poll(t, c, 10), numbers(3, 5))
 	})
 }
 
@@ -232,15 +232,15 @@ func TestControlRecordsAtTheEnd(t *testing.T) {
 func TestBorrowedRecordsOfOnePoll(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 16 << 10}))
+		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 16 << 10}))
 		value := func(i int) []byte { return fmt.Appendf(nil, "%03d%0*d", i, 5000, i) }
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for i := range 60 {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: value(i)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: value(i)}))(t)
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true})
 		for next := 0; next < 60; {
-			rs := testkit.Must(c.Poll(t.Context(), 40))(t)
+			rs := kit.Must(c.Poll(t.Context(), 40))(t)
 			for _, r := range rs {
 				if string(r.Value) != string(value(next)) {
 					t.Fatalf("record %d is another", next)
@@ -267,9 +267,9 @@ func TestPollWaitsForAnotherNoLongerThanItsContext(t *testing.T) {
 		defer cancel()
 		_, err := c.Poll(ctx, 1)
 		wantErr(t, err, context.DeadlineExceeded)
-		testkit.Eq(t, "the second poll took", time.Since(begin), time.Second)
-		testkit.Check(t, <-first)
-		testkit.Eq(t, "the first poll took", time.Since(begin), time.Hour)
+		kit.Eq(t, "the second poll took", time.Since(begin), time.Second)
+		kit.Check(t, <-first)
+		kit.Eq(t, "the first poll took", time.Since(begin), time.Hour)
 	})
 }
 
@@ -278,7 +278,7 @@ func TestPollOfAsManyAsThereAre(t *testing.T) {
 	create(t, eng, "a", 1)
 	fill(t, eng, tp("a", 0), 0, 5)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), math.MaxInt))(t)), 5)
+	kit.Eq(t, "records", len(kit.Must(c.Poll(t.Context(), math.MaxInt))(t)), 5)
 }
 
 func TestPollTakesUpToItsLimit(t *testing.T) {
@@ -288,16 +288,16 @@ func TestPollTakesUpToItsLimit(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 1200)
 		for _, borrow := range []bool{false, true} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow})
-			testkit.Eq(t, "one", poll(t, c, 1), numbers(0, 1))
-			testkit.Eq(t, "two", poll(t, c, 2), numbers(1, 3))
-			testkit.Eq(t, "max 0 is 500", poll(t, c, 0), numbers(3, 503))
-			testkit.Eq(t, "max -1 is 500", poll(t, c, -1), numbers(503, 1003))
+			kit.Eq(t, "one", poll(t, c, 1), numbers(0, 1))
+			kit.Eq(t, "two", poll(t, c, 2), numbers(1, 3))
+			kit.Eq(t, "max 0 is 500", poll(t, c, 0), numbers(3, 503))
+			kit.Eq(t, "max -1 is 500", poll(t, c, -1), numbers(503, 1003))
 			buf := make([]stream.Record, 100)
-			n := testkit.Must(c.PollInto(t.Context(), buf))(t)
-			testkit.Eq(t, "PollInto", values(buf[:n]), numbers(1003, 1103))
-			testkit.Eq(t, "into nothing", testkit.Must(c.PollInto(t.Context(), nil))(t), 0)
-			testkit.Eq(t, "rest", poll(t, c, 1000), numbers(1103, 1200))
-			testkit.Eq(t, "no more", poll(t, c, 1000), []string{})
+			n := kit.Must(c.PollInto(t.Context(), buf))(t)
+			kit.Eq(t, "PollInto", values(buf[:n]), numbers(1003, 1103))
+			kit.Eq(t, "into nothing", kit.Must(c.PollInto(t.Context(), nil))(t), 0)
+			kit.Eq(t, "rest", poll(t, c, 1000), numbers(1103, 1200))
+			kit.Eq(t, "no more", poll(t, c, 1000), []string{})
 		}
 	})
 }
@@ -312,11 +312,11 @@ func TestPollTakesPartitionsInTurn(t *testing.T) {
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 	seen := map[int32]int{}
 	for range 3 {
-		for _, r := range testkit.Must(c.Poll(t.Context(), 10))(t) {
+		for _, r := range kit.Must(c.Poll(t.Context(), 10))(t) {
 			seen[r.Partition]++
 		}
 	}
-	testkit.Eq(t, "records", seen, map[int32]int{0: 10, 1: 10, 2: 10})
+	kit.Eq(t, "records", seen, map[int32]int{0: 10, 1: 10, 2: 10})
 }
 
 // PollInto overwrites every field of the records in dst.
@@ -337,10 +337,10 @@ func TestPollIntoWritesWholeRecords(t *testing.T) {
 	for _, borrow := range []bool{false, true} {
 		read := func(dst []stream.Record) stream.Record {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow})
-			testkit.Eq(t, "records", testkit.Must(c.PollInto(t.Context(), dst))(t), 1)
+			kit.Eq(t, "records", kit.Must(c.PollInto(t.Context(), dst))(t), 1)
 			return dst[0]
 		}
-		testkit.Eq(t, "record", read([]stream.Record{old}), read(make([]stream.Record, 1)))
+		kit.Eq(t, "record", read([]stream.Record{old}), read(make([]stream.Record, 1)))
 	}
 }
 
@@ -349,14 +349,14 @@ func TestPollBoundsBytesButReturnsARecordOfAnySize(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	for range 6 {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 			Topic: "a", Key: make([]byte, 400), Value: make([]byte, 600),
 		}))(t)
 	}
 	for maxBytes, want := range map[int]int{1: 1, 1000: 1, 1001: 2, 2000: 2, 2001: 3} {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxBytes: maxBytes})
 		// The bound is not exceeded by more than one record.
-		if got := len(testkit.Must(c.Poll(t.Context(), 10))(t)); got < 1 || got > want {
+		if got := len(kit.Must(c.Poll(t.Context(), 10))(t)); got < 1 || got > want {
 			t.Errorf("MaxBytes %d: %d records", maxBytes, got)
 		}
 	}
@@ -375,8 +375,8 @@ func TestPollEndsWithItsContext(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 1)
 		_, err := c.Poll(ctx, 1)
 		wantErr(t, err, context.Canceled) // although there is a record
-		testkit.Eq(t, "a failed poll moved no position", testkit.Must(c.Position(tp("a", 0)))(t), 0)
-		testkit.Eq(t, "the record", poll(t, c, 1), numbers(0, 1))
+		kit.Eq(t, "a failed poll moved no position", kit.Must(c.Position(tp("a", 0)))(t), 0)
+		kit.Eq(t, "the record", poll(t, c, 1), numbers(0, 1))
 	})
 }
 
@@ -389,8 +389,8 @@ func TestPollIsWokenByARecord(t *testing.T) {
 		for i := range 200 {
 			got := make(chan []stream.Record)
 			go func() { rs, err := c.Poll(t.Context(), 1); report(t, err); got <- rs }()
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(strconv.Itoa(i))}))(t)
-			testkit.Eq(t, "polled", values(<-got), numbers(i, i+1))
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(strconv.Itoa(i))}))(t)
+			kit.Eq(t, "polled", values(<-got), numbers(i, i+1))
 		}
 	})
 }
@@ -406,11 +406,11 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			report(t, err)
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000, MaxWait: 10 * time.Second})
-		wantDuration(t, "nothing", 10*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 0) })
+		wantDuration(t, "nothing", 10*time.Second, func() { kit.Eq(t, "records", len(m.pollOnce(t)), 0) })
 		write(0, 1000)
-		wantDuration(t, "too little", 10*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
+		wantDuration(t, "too little", 10*time.Second, func() { kit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		write(0, 4000)
-		wantDuration(t, "enough", 0, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
+		wantDuration(t, "enough", 0, func() { kit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -419,7 +419,7 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 				write(int32(i), 1000)
 			}
 		}()
-		wantDuration(t, "together", 6*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 3) })
+		wantDuration(t, "together", 6*time.Second, func() { kit.Eq(t, "records", len(m.pollOnce(t)), 3) })
 		<-done
 		// Paused partitions do not count, and Resume wakes the poll.
 		m.Pause(tp("a", 1))
@@ -428,16 +428,16 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			m.Resume(tp("a", 1))
 		}()
-		wantDuration(t, "resumed", 3*time.Second, func() { testkit.Eq(t, "records", len(m.pollOnce(t)), 1) })
+		wantDuration(t, "resumed", 3*time.Second, func() { kit.Eq(t, "records", len(m.pollOnce(t)), 1) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantDuration(t, "a deadline", time.Second, func() {
 			_, err := m.Poll(ctx, 1)
 			wantErr(t, err, context.DeadlineExceeded)
 		})
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, m.Close(t.Context()))
 		none := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000})
 		write(0, 10)
-		wantDuration(t, "no wait", 0, func() { testkit.Eq(t, "records", len(none.pollOnce(t)), 1) })
+		wantDuration(t, "no wait", 0, func() { kit.Eq(t, "records", len(none.pollOnce(t)), 1) })
 	})
 }

@@ -10,6 +10,7 @@ import (
 // beginBody notes that a body of Records or Batches is about to run; c.mu is held.
 func (c *consumer) beginBody() {
 	c.mu.inBody = true
+	c.armCommitTimer()
 	if pc := c.mu.activity.lastPartition; pc != nil && c.inHand.Load() != &pc.tp {
 		c.inHand.Store(&pc.tp)
 	}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,7 +21,8 @@ func duringRelease(t *testing.T, syncTime time.Duration, body func(t *testing.T,
 		d.onSync(func(string) { time.Sleep(syncTime) })
 		m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
 		for r, err := range m.Records(t.Context()) {
-			if testkit.Check(t, err); r.Partition == 1 {
+			kit.Check(t, err)
+			if r.Partition == 1 {
 				next := newMember(t, eng, stream.ConsumerConfig{})
 				synctest.Wait()
 				body(t, eng, m, next)
@@ -50,11 +51,11 @@ func TestCallsDuringARelease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
-				testkit.Check(t, tc.call(m))
+				kit.Check(t, tc.call(m))
 				synctest.Wait()
-				testkit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 1)].Offset, tc.committed)
-				testkit.Eq(t, "read again", len(byPartition(next.pollOnce(t))[tp("a", 0)]), 0)
-				testkit.Eq(t, "position", testkit.Must(next.Position(tp("a", 0)))(t), 1)
+				kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 1)].Offset, tc.committed)
+				kit.Eq(t, "read again", len(byPartition(next.pollOnce(t))[tp("a", 0)]), 0)
+				kit.Eq(t, "position", kit.Must(next.Position(tp("a", 0)))(t), 1)
 			})
 		})
 	}
@@ -64,10 +65,10 @@ func TestCallsDuringARelease(t *testing.T) {
 func TestEvictionDuringARelease(t *testing.T) {
 	duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
 		streamtest.Evict(t, eng, "g", m.Group().MemberID)
-		testkit.Eq(t, "read", len(next.pollOnce(t)), 2)
+		kit.Eq(t, "read", len(next.pollOnce(t)), 2)
 		time.Sleep(2 * time.Second)
-		testkit.Eq(t, "offsets", len(groupOf(t, eng).Offsets), 0)
-		testkit.Check(t, next.Commit(t.Context()))
+		kit.Eq(t, "offsets", len(groupOf(t, eng).Offsets), 0)
+		kit.Check(t, next.Commit(t.Context()))
 	})
 }
 
@@ -89,12 +90,12 @@ func TestReleaseLeavesWhatTheBodySeeksIn(t *testing.T) {
 				fill(t, eng, tp("a", 1), 0, 3)
 				m := newMember(t, eng, stream.ConsumerConfig{})
 				for range m.Records(t.Context()) {
-					testkit.Check(t, touch(m))
+					kit.Check(t, touch(m))
 					next := newMember(t, eng, stream.ConsumerConfig{})
 					synctest.Wait()
 					report(t, m.Seek(tp("a", 1), 0))
 					pollUntilStable(t, eng, m, next)
-					testkit.Eq(t, "read by the next owner", next.read(), numbers(0, 3))
+					kit.Eq(t, "read by the next owner", next.read(), numbers(0, 3))
 					break
 				}
 			})
@@ -129,8 +130,8 @@ func TestLongTransactionHoldsUpOnlyItsPartition(t *testing.T) {
 			}
 			atOnce := done.Load()
 			time.Sleep(time.Minute)
-			testkit.Eq(t, "done at once", atOnce, 15+15+2)
-			testkit.Eq(t, "done in the end", done.Load(), 45)
+			kit.Eq(t, "done at once", atOnce, 15+15+2)
+			kit.Eq(t, "done in the end", done.Load(), 45)
 		})
 	}
 }

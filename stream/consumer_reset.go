@@ -1,11 +1,82 @@
 package stream
 
-import "github.com/runnelmq/runnel/internal/broker"
+import (
+	"slices"
+	"time"
 
-// assignedEnd is a partition's visible end when it was assigned, which is where ResetLatest starts.
+	"github.com/runnelmq/runnel/internal/broker"
+)
+
+// assignedEnd is a partition's visible end when it was subscribed to or assigned, which is where ResetLatest starts.
 type assignedEnd struct {
 	handle *broker.LogHandle // the log that offset refers to; nil: there is no such end
 	offset int64
+}
+
+// subscribedEnds holds the ends that a member's partitions had when it subscribed. It gets them only later if it has a
+// listener, or must wait for their owner, and the records in between must not be missed.
+//
+// The ends expire once that wait must be over. A group that never commits would otherwise go back to them at a rebalance
+// days later.
+type subscribedEnds struct {
+	topics  map[*broker.Topic]bool            // their partitions that are not in ends were empty
+	ends    map[*broker.Partition]assignedEnd // zero: it is unknown, or has been taken
+	expires time.Time                         // zero until the group has heard of the subscription
+}
+
+// expireAfter starts the time limit, unless it is running.
+func (s *subscribedEnds) expireAfter(limit time.Duration) {
+	if s.expires.IsZero() {
+		s.expires = time.Now().Add(limit)
+	}
+}
+
+func (s *subscribedEnds) dropIfExpired() {
+	if !s.expires.IsZero() && time.Now().After(s.expires) {
+		s.topics, s.ends = nil, nil
+	}
+}
+
+// take returns a partition's end, once.
+func (s *subscribedEnds) take(p *broker.Partition) (assignedEnd, bool) {
+	s.dropIfExpired()
+	if !s.topics[p.Topic()] {
+		return assignedEnd{}, false
+	}
+	end, known := s.ends[p]
+	if !known {
+		end.handle, _ = p.Log() // a poll reports the error
+	}
+	s.ends[p] = assignedEnd{}
+	return end, end.handle != nil
+}
+
+// markSubscribedEnds records the ends in the member's topics, except for those that it subscribed to earlier; c.mu is
+// held.
+func (c *consumer) markSubscribedEnds(earlier []string) {
+	if c.c.Reset != ResetLatest {
+		return
+	}
+	s := &c.mu.subscribedEnds
+	s.dropIfExpired()
+	s.expires = time.Time{}
+	if s.ends == nil {
+		s.topics, s.ends = map[*broker.Topic]bool{}, map[*broker.Partition]assignedEnd{}
+	}
+	for _, name := range c.mu.member.topics {
+		_, known := slices.BinarySearch(earlier, name)
+		topic, err := c.e.b.Topic(name)
+		if known || err != nil { // a topic that is created later is read from its start
+			continue
+		}
+		s.topics[topic] = true
+		for _, p := range topic.UsedPartitions() {
+			s.ends[p] = assignedEnd{}
+			if handle, err := p.Log(); err == nil {
+				s.ends[p] = assignedEnd{handle, c.visibleEndOf(handle)}
+			}
+		}
+	}
 }
 
 // markAssignedEnd records the end of a newly assigned partition; c.mu is held. If the log cannot be opened, a poll
@@ -15,6 +86,8 @@ func (c *consumer) markAssignedEnd(pc *partitionConsumer) {
 		return
 	}
 	if end, ok := c.mu.member.unreadEnds[pc.p]; ok {
+		pc.assignedEnd = end
+	} else if end, ok := c.mu.subscribedEnds.take(pc.p); ok {
 		pc.assignedEnd = end
 	} else if handle, err := pc.p.Log(); err == nil {
 		pc.assignedEnd = assignedEnd{handle, c.visibleEndOf(handle)}

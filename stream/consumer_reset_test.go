@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -20,19 +20,19 @@ func TestResetLatestCountsFromTheAssignment(t *testing.T) {
 		overtaken := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
 		member := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
 		assigned := newConsumer(t, eng, stream.ConsumerConfig{})
-		testkit.Check(t, assigned.Assign(a))
+		kit.Check(t, assigned.Assign(a))
 		resumed := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
-		testkit.Check(t, resumed.Assign(a))
-		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "h", stream.Offsets{a: {Offset: 1}}))
+		kit.Check(t, resumed.Assign(a))
+		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "h", stream.Offsets{a: {Offset: 1}}))
 		fill(t, eng, a, 2, 5)
 
-		testkit.Eq(t, "subscriber", poll(t, subscriber, 0), numbers(2, 5))
-		testkit.Eq(t, "member", poll(t, member, 0), numbers(2, 5))
-		testkit.Eq(t, "its commit", committed(t, member, a), 2)
-		testkit.Eq(t, "assigned", poll(t, assigned, 0), numbers(2, 5))
-		testkit.Eq(t, "resumed", poll(t, resumed, 0), numbers(1, 5))
-		testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: 3}))
-		testkit.Eq(t, "overtaken", poll(t, overtaken, 0), numbers(3, 5))
+		kit.Eq(t, "subscriber", poll(t, subscriber, 0), numbers(2, 5))
+		kit.Eq(t, "member", poll(t, member, 0), numbers(2, 5))
+		kit.Eq(t, "its commit", committed(t, member, a), 2)
+		kit.Eq(t, "assigned", poll(t, assigned, 0), numbers(2, 5))
+		kit.Eq(t, "resumed", poll(t, resumed, 0), numbers(1, 5))
+		kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: 3}))
+		kit.Eq(t, "overtaken", poll(t, overtaken, 0), numbers(3, 5))
 	})
 }
 
@@ -46,7 +46,7 @@ func TestResetLatestSurvivesARebalance(t *testing.T) {
 			fill(t, eng, tp("a", 0), 0, 1)
 			fill(t, eng, tp("a", 1), 1, 2)
 			pollUntilStable(t, eng, first, second)
-			testkit.Eq(t, a.Name(), sortedValues(first.read(), second.read()), numbers(0, 2))
+			kit.Eq(t, a.Name(), sortedValues(first.read(), second.read()), numbers(0, 2))
 		})
 	}
 }
@@ -60,8 +60,8 @@ func TestResetLatestSurvivesARebalanceWithoutCommits(t *testing.T) {
 			Group: "g", Topics: []string{"a"}, ManualCommit: true, Assignors: []stream.Assignor{stream.RangeAssignor()},
 		})
 		fill(t, eng, tp("a", 0), 1, 3)
-		testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
-		testkit.Eq(t, "records", poll(t, c, 0), numbers(1, 3))
+		kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
+		kit.Eq(t, "records", poll(t, c, 0), numbers(1, 3))
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (c *consumer) Seek(tp TopicPartition, offset int64) error {
@@ -64,6 +65,7 @@ func (c *consumer) SeekToEnd(tps ...TopicPartition) error {
 }
 
 func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPartition) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -93,6 +95,7 @@ func (c *consumer) Position(tp TopicPartition) (int64, error) {
 }
 
 func (c *consumer) Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPartition]Lag, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := c.lockIfOpen(); err != nil {
 		return nil, err
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -15,7 +15,7 @@ func TestSeekMovesThePosition(t *testing.T) {
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for i, v := range numbers(0, 9) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 				Topic: "a", Value: []byte(v), Timestamp: time.UnixMilli(int64(i) * 10),
 			}))(t)
 		}
@@ -23,41 +23,41 @@ func TestSeekMovesThePosition(t *testing.T) {
 		zero, one := tp("a", 0), tp("a", 1)
 		pos := func(want0, want1 int64) {
 			t.Helper()
-			testkit.Eq(t, "positions", []int64{testkit.Must(c.Position(zero))(t), testkit.Must(c.Position(one))(t)},
+			kit.Eq(t, "positions", []int64{kit.Must(c.Position(zero))(t), kit.Must(c.Position(one))(t)},
 				[]int64{want0, want1})
 		}
 		pos(9, 0) // ResetLatest
-		testkit.Check(t, c.SeekToStart())
+		kit.Check(t, c.SeekToStart())
 		pos(0, 0)
-		testkit.Eq(t, "polled", poll(t, c, 2), numbers(0, 2))
+		kit.Eq(t, "polled", poll(t, c, 2), numbers(0, 2))
 		pos(2, 0)
-		testkit.Check(t, c.Seek(zero, 7))
+		kit.Check(t, c.Seek(zero, 7))
 		pos(7, 0)
-		testkit.Eq(t, "polled", poll(t, c, 1), numbers(7, 8))
-		testkit.Check(t, c.Seek(zero, 7)) // within the current batch
-		testkit.Eq(t, "polled", poll(t, c, 9), numbers(7, 9))
-		testkit.Check(t, c.SeekToEnd(one))
+		kit.Eq(t, "polled", poll(t, c, 1), numbers(7, 8))
+		kit.Check(t, c.Seek(zero, 7)) // within the current batch
+		kit.Eq(t, "polled", poll(t, c, 9), numbers(7, 9))
+		kit.Check(t, c.SeekToEnd(one))
 		pos(9, 0)
-		testkit.Check(t, c.SeekToStart(zero))
-		testkit.Check(t, c.SeekToEnd(zero))
+		kit.Check(t, c.SeekToStart(zero))
+		kit.Check(t, c.SeekToEnd(zero))
 		pos(9, 0)
 		wantErr(t, c.Seek(zero, -1), stream.ErrOffsetOutOfRange)
 		pos(9, 0)
 
 		for at, want := range map[int64]int64{-5: 0, 0: 0, 1: 1, 10: 1, 79: 8, 80: 8, 81: 9} {
-			testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(at)))
+			kit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(at)))
 			pos(want, 0) // the other partition has no such record: its end
 		}
-		testkit.Check(t, c.SeekToStart(zero))
-		testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(30), one))
+		kit.Check(t, c.SeekToStart(zero))
+		kit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(30), one))
 		pos(0, 0)
 		// A batch's records are found one by one.
 		var rs []stream.Record
 		for i := range 5 {
 			rs = append(rs, stream.Record{Topic: "a", Partition: 1, Timestamp: time.UnixMilli(int64(i) * 10)})
 		}
-		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
-		testkit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(25)))
+		kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		kit.Check(t, c.SeekToTime(t.Context(), time.UnixMilli(25)))
 		pos(3, 3)
 	})
 }
@@ -68,7 +68,7 @@ func TestSeekEndsAtTheDurableEndForDurableReaders(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		send := func(acks stream.Acks) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Acks: acks, Timestamp: time.UnixMilli(5)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Acks: acks, Timestamp: time.UnixMilli(5)}))(t)
 		}
 		send(stream.AcksSynced)
 		send(stream.AcksWritten)
@@ -76,21 +76,21 @@ func TestSeekEndsAtTheDurableEndForDurableReaders(t *testing.T) {
 		durable := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Visibility: stream.Durable})
 		published := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
 		for _, c := range []stream.Consumer{durable, published} {
-			testkit.Check(t, c.SeekToEnd())
+			kit.Check(t, c.SeekToEnd())
 		}
-		testkit.Eq(t, "ends", []int64{
-			testkit.Must(durable.Position(tp("a", 0)))(t), testkit.Must(published.Position(tp("a", 0)))(t),
+		kit.Eq(t, "ends", []int64{
+			kit.Must(durable.Position(tp("a", 0)))(t), kit.Must(published.Position(tp("a", 0)))(t),
 		}, []int64{1, 3})
-		testkit.Check(t, durable.SeekToTime(t.Context(), time.UnixMilli(6)))
-		testkit.Eq(t, "no such time", testkit.Must(durable.Position(tp("a", 0)))(t), 1)
-		testkit.Check(t, durable.SeekToStart())
-		testkit.Eq(t, "durable", len(poll(t, durable, 9)), 1)
-		testkit.Check(t, durable.Seek(tp("a", 0), 2)) // published but not yet durable: the consumer waits
-		testkit.Eq(t, "not durable", len(poll(t, durable, 9)), 0)
-		testkit.Eq(t, "position", testkit.Must(durable.Position(tp("a", 0)))(t), 2)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
+		kit.Check(t, durable.SeekToTime(t.Context(), time.UnixMilli(6)))
+		kit.Eq(t, "no such time", kit.Must(durable.Position(tp("a", 0)))(t), 1)
+		kit.Check(t, durable.SeekToStart())
+		kit.Eq(t, "durable", len(poll(t, durable, 9)), 1)
+		kit.Check(t, durable.Seek(tp("a", 0), 2)) // published but not yet durable: the consumer waits
+		kit.Eq(t, "not durable", len(poll(t, durable, 9)), 0)
+		kit.Eq(t, "position", kit.Must(durable.Position(tp("a", 0)))(t), 2)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
 		send(stream.AcksSynced)
-		testkit.Eq(t, "durable", len(poll(t, durable, 9)), 2)
+		kit.Eq(t, "durable", len(poll(t, durable, 9)), 2)
 	})
 }
 
@@ -130,31 +130,31 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 					c := newConsumer(t, eng, stream.ConsumerConfig{
 						Reset: tc.reset, Group: "g", ManualCommit: true, Visibility: visibility,
 					})
-					testkit.Check(t, c.CommitOffsets(t.Context(), nil))
+					kit.Check(t, c.CommitOffsets(t.Context(), nil))
 					if visibility == stream.Durable {
 						p := newProducer(t, eng, stream.ProducerConfig{}) // syncs the log without using an offset
-						testkit.Must(p.ProduceAll(t.Context(), nil, nil))(t)
+						kit.Must(p.ProduceAll(t.Context(), nil, nil))(t)
 						other := newConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
-						testkit.Check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
+						kit.Check(t, other.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
 					}
-					testkit.Check(t, c.Assign(tp("a", 0)))
+					kit.Check(t, c.Assign(tp("a", 0)))
 					if tc.seek != none {
-						testkit.Check(t, c.Seek(tp("a", 0), tc.seek))
-						testkit.Eq(t, "Seek takes any offset", testkit.Must(c.Position(tp("a", 0)))(t), tc.seek)
+						kit.Check(t, c.Seek(tp("a", 0), tc.seek))
+						kit.Eq(t, "Seek takes any offset", kit.Must(c.Position(tp("a", 0)))(t), tc.seek)
 					}
 					rs, err := c.Poll(t.Context(), 1)
 					if tc.err != nil {
 						wantErr(t, err, tc.err)
 						continue
 					}
-					testkit.Check(t, err)
+					kit.Check(t, err)
 					if tc.record {
-						testkit.Eq(t, "records", len(rs), 1)
-						testkit.Eq(t, "offset", rs[0].Offset, tc.want-1)
+						kit.Eq(t, "records", len(rs), 1)
+						kit.Eq(t, "offset", rs[0].Offset, tc.want-1)
 					} else {
-						testkit.Eq(t, "records", len(rs), 0)
+						kit.Eq(t, "records", len(rs), 0)
 					}
-					testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), tc.want)
+					kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), tc.want)
 				}
 			})
 		})
@@ -168,10 +168,10 @@ func TestCommittedOffsetComesBeforeTheResetPolicy(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		for _, reset := range []stream.Reset{stream.ResetEarliest, stream.ResetLatest, stream.ResetNone} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: reset, ManualCommit: true})
-			testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
-			testkit.Check(t, c.Assign(tp("a", 0)))
-			testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 3)
-			testkit.Eq(t, "polled", poll(t, c, 9), numbers(3, 5))
+			kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 3}}))
+			kit.Check(t, c.Assign(tp("a", 0)))
+			kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 3)
+			kit.Eq(t, "polled", poll(t, c, 9), numbers(3, 5))
 		}
 	})
 }

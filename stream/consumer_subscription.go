@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // subscription is a list of topics or a pattern, from which the assignment is derived.
@@ -123,11 +125,16 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 		c.setAssignment(nil) // drop a manual assignment
 	}
 	s.inheritSince(&c.mu.sub, c.e.b.Changes())
+	earlier := c.mu.member.topics
+	if c.mu.sub.empty() {
+		earlier = nil
+	}
 	c.mu.sub = s
 	for _, pc := range c.mu.partitions { // they stay assigned until the next rebalance
 		pc.unsubscribed = !s.matches(pc.tp.Topic)
 	}
 	c.resolveSubscription()
+	c.markSubscribedEnds(earlier)
 	c.mu.Unlock()
 	c.waiter.Wake()
 	if c.c.Listener != nil {
@@ -158,13 +165,9 @@ func (c *consumer) refreshAssignment(first bool) error {
 	if c.mu.sub.empty() || !first && changes == c.mu.changes {
 		return nil
 	}
-	topics, err := c.e.b.Topics()
-	if err != nil {
-		return err
-	}
 	var ps []*broker.Partition
-	for _, t := range topics {
-		if c.mu.sub.matches(t.Name()) {
+	for _, name := range c.subscribedTopics() {
+		if t, err := c.e.b.Topic(name); err == nil { // a subscription waits for a missing topic
 			ps = append(ps, t.Partitions()...)
 		}
 	}
@@ -185,32 +188,42 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 	if !c.inCallback() {
 		c.changing.Add(1)
 		defer c.changing.Add(-1)
-		c.waiter.Wake()
-		select {
-		case c.polling <- struct{}{}:
-			defer c.endPoll()
-		case <-c.closing:
-			return kafka.ErrClosed
+		if err := c.interruptPoll(); err != nil {
+			return err
 		}
+		defer c.endPoll()
+	}
+	if usercode.Unwinding() {
+		c.abandonLastPoll()
 	}
 	if err := c.commitBeforeRevoke(context.Background()); err != nil {
 		return err
 	}
-	c.mu.Lock()
-	inGroup := c.mu.member.id != ""
-	revoked := c.assigned()
-	c.mu.Unlock()
-	if inGroup {
-		c.callListener(RebalanceListener.Revoked, revoked)
-	}
+	c.notifyGivingUpAll()
 	if err := c.lockIfOpen(); err != nil {
 		return err
 	}
 	defer c.unlockAndSendLeaves()
 	c.mu.sub = s
+	c.mu.subscribedEnds = subscribedEnds{}
 	c.leaveGroup()
 	c.setAssignment(ps)
 	return nil
+}
+
+// interruptPoll acquires c.polling for replaceSubscription. A running poll returns at once, unless it is in a callback.
+func (c *consumer) interruptPoll() error {
+	c.waiter.Wake()
+	limit := time.NewTimer(c.c.MaxPollInterval)
+	defer limit.Stop()
+	select {
+	case c.polling <- struct{}{}:
+		return nil
+	case <-c.closing:
+		return kafka.ErrClosed
+	case <-limit.C:
+		return fmt.Errorf("%w: another goroutine's poll has been in one for MaxPollInterval", usercode.ErrBlocked)
+	}
 }
 
 // subscribedTopics returns the sorted topics that the subscription currently covers; c.mu is held.

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -29,14 +29,14 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		wantErr(t, c.Assign(tp("a", -1)), stream.ErrUnknownTopic)
 		wantErr(t, c.Assign(tp("c", 0)), stream.ErrUnknownTopic)
 
-		testkit.Check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
-		testkit.Eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
-		testkit.Eq(t, "polled", len(poll(t, c, 20)), 10)
+		kit.Check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
+		kit.Eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
+		kit.Eq(t, "polled", len(poll(t, c, 20)), 10)
 		fill(t, eng, tp("b", 0), 5, 6)
-		testkit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
-		got := values(testkit.Must(c.Poll(t.Context(), 20))(t))
+		kit.Check(t, c.Assign(tp("a", 0), tp("b", 0)))
+		got := values(kit.Must(c.Poll(t.Context(), 20))(t))
 		slices.Sort(got)
-		testkit.Eq(t, "polled", got, numbers(0, 6))
+		kit.Eq(t, "polled", got, numbers(0, 6))
 		_, err = c.Position(tp("a", 1))
 		wantErr(t, err, stream.ErrNotAssigned)
 		wantErr(t, c.Seek(tp("a", 1), 0), stream.ErrNotAssigned)
@@ -44,7 +44,7 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		wantErr(t, c.SeekToEnd(tp("a", 1)), stream.ErrNotAssigned)
 		wantErr(t, c.SeekToTime(t.Context(), time.Unix(0, 0), tp("a", 1)), stream.ErrNotAssigned)
 
-		testkit.Check(t, c.Unsubscribe())
+		kit.Check(t, c.Unsubscribe())
 		_, err = c.Poll(t.Context(), 1)
 		wantErr(t, err, stream.ErrNoSubscription)
 	})
@@ -63,7 +63,7 @@ func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 			if reset == stream.ResetNone {
 				group = "g" // gives the existing partitions an offset
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: group})
-				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+				kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
 			named := newConsumer(t, eng, stream.ConsumerConfig{
 				Group: group, Reset: reset, Topics: []string{"there" + suffix, "grows" + suffix, "later" + suffix},
@@ -71,20 +71,20 @@ func TestSubscriptionTakesInWhatIsMadeLater(t *testing.T) {
 			pattern := newConsumer(t, eng, stream.ConsumerConfig{Reset: reset})
 			if reset == stream.ResetNone {
 				pattern = newConsumer(t, eng, stream.ConsumerConfig{Group: "g2", Reset: reset})
-				testkit.Check(t, pattern.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
+				kit.Check(t, pattern.CommitOffsets(t.Context(), stream.Offsets{tp("there2", 0): {}, tp("grows2", 0): {}}))
 			}
-			testkit.Check(t, pattern.SubscribeRegexp(regexp.MustCompile("[a-z]+"+suffix)))
+			kit.Check(t, pattern.SubscribeRegexp(regexp.MustCompile("[a-z]+"+suffix)))
 			for _, c := range []stream.Consumer{named, pattern} {
-				testkit.Eq(t, "nothing yet", poll(t, c, 10), []string{})
+				kit.Eq(t, "nothing yet", poll(t, c, 10), []string{})
 			}
-			testkit.Check(t, eng.Admin().AddPartitions(t.Context(), "grows"+suffix, 2))
+			kit.Check(t, eng.Admin().AddPartitions(t.Context(), "grows"+suffix, 2))
 			create(t, eng, "later"+suffix, 1)
 			fill(t, eng, tp("grows"+suffix, 1), 0, 1)
 			fill(t, eng, tp("later"+suffix, 0), 1, 2)
 			for _, c := range []stream.Consumer{named, pattern} {
 				got := poll(t, c, 10)
 				slices.Sort(got)
-				testkit.Eq(t, "what was made later", got, numbers(0, 2))
+				kit.Eq(t, "what was made later", got, numbers(0, 2))
 			}
 		}
 	})
@@ -112,7 +112,7 @@ func TestSubscribeRegexpMatchesWholeNames(t *testing.T) {
 		{"(a|ab)(c|bcd|b)?", []string{"a", "ab", "abc"}},
 		{"a.*?", []string{"a", "ab", "abc"}},
 	} {
-		testkit.Check(t, c.SubscribeRegexp(regexp.MustCompile(tc.re)))
+		kit.Check(t, c.SubscribeRegexp(regexp.MustCompile(tc.re)))
 		var got []string
 		for _, a := range c.Assignment() {
 			got = append(got, a.Topic)
@@ -180,16 +180,16 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 						synctest.Wait()
 						wantDuration(t, to, 0, func() {
 							if to == "Assign" {
-								testkit.Check(t, c.Assign(tp("b", 0)))
-								testkit.Check(t, <-ended)
+								kit.Check(t, c.Assign(tp("b", 0)))
+								kit.Check(t, <-ended)
 								return
 							}
-							testkit.Check(t, c.Unsubscribe())
+							kit.Check(t, c.Unsubscribe())
 							if err := <-ended; !errors.Is(err, stream.ErrNoSubscription) {
 								t.Errorf("error %v", err)
 							}
 						})
-						testkit.Check(t, c.Close(t.Context()))
+						kit.Check(t, c.Close(t.Context()))
 					})
 				})
 			}
@@ -209,23 +209,23 @@ func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
 				create(t, eng, "b", 1)
 				fill(t, eng, tp("a", 0), 0, 3)
 				m := open(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, CommitInterval: forever})
-				testkit.Must(m.Poll(t.Context(), 2))(t)
+				kit.Must(m.Poll(t.Context(), 2))(t)
 				id := m.Group().MemberID
 				time.Sleep(2 * limit)
 				for _, topics := range [][]string{{"a"}, {"a", "b"}, {"a"}} {
-					testkit.Check(t, m.Subscribe(topics...))
+					kit.Check(t, m.Subscribe(topics...))
 				}
 				_, err := m.Poll(t.Context(), 1)
 				var late *stream.PollTimeoutError
 				if !errors.As(err, &late) {
 					t.Fatalf("error %v", err)
 				}
-				testkit.Eq(t, "error", *late, stream.PollTimeoutError{
+				kit.Eq(t, "error", *late, stream.PollTimeoutError{
 					Member: id, TopicPartition: tp("a", 0), Offset: 1, Elapsed: late.Elapsed, Limit: limit,
 				})
 				pollUntilStable(t, eng, m)
-				testkit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
-				testkit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
+				kit.Eq(t, "assignment", m.Assignment(), []stream.TopicPartition{tp("a", 0)})
+				kit.Eq(t, "read", m.read(), numbers(0, 3)) // nothing was committed
 			})
 		})
 	}
@@ -261,15 +261,15 @@ func TestNothingOfWhatIsNotSubscribedToAnyMore(t *testing.T) {
 		if m.Assignment()[0].Topic == "a" {
 			keep = "b"
 		}
-		testkit.Check(t, m.Subscribe(keep))
+		kit.Check(t, m.Subscribe(keep))
 		for range 3 {
 			for _, r := range m.pollOnce(t) {
-				testkit.Eq(t, "topic", r.Topic, keep)
+				kit.Eq(t, "topic", r.Topic, keep)
 			}
 		}
-		testkit.Eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
-		testkit.Check(t, m.Subscribe("a", "b"))
+		kit.Eq(t, "state", groupOf(t, eng).State, "PreparingRebalance")
+		kit.Check(t, m.Subscribe("a", "b"))
 		pollUntilStable(t, eng, m, other, late)
-		testkit.Eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
+		kit.Eq(t, "read in the end", len(m.read())+len(other.read())+len(late.read()), 4)
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,8 +21,8 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 		fill(t, eng, a, 6, 10)
 		time.Sleep(time.Second)
 		m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
-		testkit.Check(t, m.Commit(t.Context()))
+		kit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+		kit.Check(t, m.Commit(t.Context()))
 		for _, tc := range []struct {
 			start int64
 			want  stream.Lag
@@ -30,14 +30,14 @@ func TestLagBeforeTheLogStart(t *testing.T) {
 			{6, stream.Lag{Records: 4, Time: time.Second}},
 			{10, stream.Lag{}},
 		} {
-			testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: tc.start}))
+			kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{a: tc.start}))
 			got, err := m.Lag(t.Context())
 			if err != nil {
 				t.Fatalf("Lag at position 2 of a log that starts at %d: %v", tc.start, err)
 			}
 			want := map[stream.TopicPartition]stream.Lag{a: tc.want}
-			testkit.Eq(t, "lag of the consumer", got, want)
-			testkit.Eq(t, "lag of the group", groupOf(t, eng).Lag, want)
+			kit.Eq(t, "lag of the consumer", got, want)
+			kit.Eq(t, "lag of the group", groupOf(t, eng).Lag, want)
 		}
 	})
 }
@@ -62,32 +62,32 @@ func TestLagIsExactOverHoles(t *testing.T) {
 			t.Fatalf("%d records", len(all))
 		}
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
-		lag := func(p int32) stream.Lag { return testkit.Must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
+		lag := func(p int32) stream.Lag { return kit.Must(m.Lag(t.Context(), tp("a", p)))(t)[tp("a", p)] }
 		for i, r := range all {
-			testkit.Eq(t, "lag", lag(0), stream.Lag{
+			kit.Eq(t, "lag", lag(0), stream.Lag{
 				Records: int64(len(all) - i), Time: begun.Sub(r.Timestamp).Truncate(time.Millisecond),
 			})
-			testkit.Check(t, m.Seek(tp("a", 0), r.Offset))
-			testkit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
+			kit.Check(t, m.Seek(tp("a", 0), r.Offset))
+			kit.Eq(t, "lag at the record", lag(0).Records, int64(len(all)-i))
 			if i > 0 && all[i-1].Offset < r.Offset-1 {
-				testkit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a gap
-				testkit.Eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
+				kit.Check(t, m.Seek(tp("a", 0), r.Offset-1)) // in a gap
+				kit.Eq(t, "lag in a hole", lag(0).Records, int64(len(all)-i))
 			}
 			m.Pause(tp("a", 0))
-			testkit.Eq(t, "lag while it is paused", lag(0).Records, int64(len(all)-i))
+			kit.Eq(t, "lag while it is paused", lag(0).Records, int64(len(all)-i))
 			m.Resume(tp("a", 0))
-			testkit.Eq(t, "next", testkit.Must(m.Poll(t.Context(), 1))(t)[0].Offset, r.Offset)
+			kit.Eq(t, "next", kit.Must(m.Poll(t.Context(), 1))(t)[0].Offset, r.Offset)
 		}
-		testkit.Eq(t, "at the end", lag(0), stream.Lag{})
-		testkit.Eq(t, "empty", lag(1), stream.Lag{})
-		testkit.Eq(t, "without names", len(testkit.Must(m.Lag(t.Context()))(t)), 2)
+		kit.Eq(t, "at the end", lag(0), stream.Lag{})
+		kit.Eq(t, "empty", lag(1), stream.Lag{})
+		kit.Eq(t, "without names", len(kit.Must(m.Lag(t.Context()))(t)), 2)
 		_, err := m.Lag(t.Context(), tp("a", 2))
 		wantErr(t, err, stream.ErrNotAssigned)
 		time.Sleep(time.Minute)
 		g.write2(tp("a", 1))
 		time.Sleep(90 * time.Second)
-		testkit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
+		kit.Check(t, m.Close(t.Context()))
 		_, err = m.Lag(t.Context())
 		wantErr(t, err, stream.ErrClosed)
 	})
@@ -100,16 +100,16 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 		fill(t, eng, tp("a", n), int(n), int(n)+1)
 	}
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
-	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition(nil))
+	kit.Eq(t, "paused", c.Paused(), []stream.TopicPartition(nil))
 	c.Pause(tp("a", 2), tp("a", 0), tp("a", 2), tp("b", 0))
-	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0), tp("a", 2)})
-	testkit.Eq(t, "polled", poll(t, c, 10), []string{"1"})
-	testkit.Eq(t, "position of a paused one", testkit.Must(c.Position(tp("a", 0)))(t), 0)
-	testkit.Check(t, c.Seek(tp("a", 2), 0)) // Seek does not resume what the caller paused
-	testkit.Eq(t, "polled", poll(t, c, 10), []string{})
+	kit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0), tp("a", 2)})
+	kit.Eq(t, "polled", poll(t, c, 10), []string{"1"})
+	kit.Eq(t, "position of a paused one", kit.Must(c.Position(tp("a", 0)))(t), 0)
+	kit.Check(t, c.Seek(tp("a", 2), 0)) // Seek does not resume what the caller paused
+	kit.Eq(t, "polled", poll(t, c, 10), []string{})
 	c.Resume(tp("a", 2))
-	testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
-	testkit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
+	kit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+	kit.Eq(t, "polled", poll(t, c, 10), []string{"2"})
 
 	// A waiting poll is woken by Resume.
 	blocked := newConsumer(t, eng, stream.ConsumerConfig{
@@ -119,7 +119,7 @@ func TestPauseKeepsRecordsBackAndResumeGivesThem(t *testing.T) {
 	got := make(chan []stream.Record)
 	go func() { rs, err := blocked.Poll(t.Context(), 1); report(t, err); got <- rs }()
 	blocked.Resume(tp("a", 1))
-	testkit.Eq(t, "resumed", values(<-got), []string{"1"})
+	kit.Eq(t, "resumed", values(<-got), []string{"1"})
 }
 
 // One partition that cannot be read does not stop the others; it is skipped until Seek or Resume.
@@ -131,9 +131,9 @@ func TestPartitionErrorStopsOnePartition(t *testing.T) {
 		fill(t, eng, tp("a", 1), 1, 2)
 		for _, way := range []string{"Seek", "Resume"} {
 			c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
-			testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
-			testkit.Check(t, c.Seek(tp("a", 0), 9))
-			testkit.Check(t, c.Seek(tp("a", 1), 0))
+			kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+			kit.Check(t, c.Seek(tp("a", 0), 9))
+			kit.Check(t, c.Seek(tp("a", 1), 0))
 			var got []string
 			var part *stream.PartitionError
 			for range 2 {
@@ -146,13 +146,13 @@ func TestPartitionErrorStopsOnePartition(t *testing.T) {
 					t.Fatalf("%v, %v", rs, err)
 				}
 			}
-			testkit.Eq(t, "the good partition", got, []string{"1"})
-			testkit.Eq(t, "facts", []any{part.TopicPartition, part.Offset}, []any{tp("a", 0), 9})
-			testkit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
-			testkit.Eq(t, "passed over", poll(t, c, 10), []string{})
+			kit.Eq(t, "the good partition", got, []string{"1"})
+			kit.Eq(t, "facts", []any{part.TopicPartition, part.Offset}, []any{tp("a", 0), 9})
+			kit.Eq(t, "paused", c.Paused(), []stream.TopicPartition{tp("a", 0)})
+			kit.Eq(t, "passed over", poll(t, c, 10), []string{})
 			if way == "Seek" {
-				testkit.Check(t, c.Seek(tp("a", 0), 0))
-				testkit.Eq(t, "after Seek", poll(t, c, 10), []string{"0"})
+				kit.Check(t, c.Seek(tp("a", 0), 0))
+				kit.Eq(t, "after Seek", poll(t, c, 10), []string{"0"})
 			} else {
 				c.Resume(tp("a", 0))
 				_, err := c.Poll(t.Context(), 10)

@@ -1,26 +1,38 @@
-// Package stream is Runnel's public API: a streaming engine inside one Go process. Topics, partitions, producers,
-// consumer groups and idempotence work as in Kafka. Storage is a directory, as SQLite's is a file.
+// Package stream is a durable queue and streaming engine inside one Go process. It has Kafka's model: a topic is a list
+// of records, producers append to it, and queues and consumer groups read it. Storage is a directory, as SQLite's is a
+// file. docs/tutorial.md builds a job service with it, and docs/concepts.md explains the terms.
 //
 //	eng, err := stream.Open("data", nil)
-//	_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{Partitions: 4})
+//	_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})
 //	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
-//	receipt, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: key, Value: value})
-//	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-//		Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest,
-//	})
-//	for r, err := range c.Records(ctx) { ... }
+//	receipt, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: value})
+//	q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "shipping", Topics: []string{"orders"}, Workers: 8})
+//	err = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error { ... })
+//
+// # Where to start
+//
+//   - Jobs with retries, in any order: [Engine.NewQueue] and [Queue].
+//   - Events in order: [Engine.NewConsumer] and [Consumer].
+//   - Atomic writes: [Txn]. Reading, transforming and writing exactly once: [Engine.Process].
+//   - Backups of a running engine: [Engine.Backup] and [Restore].
+//   - Tests with virtual time, faults and crashes: [github.com/runnelmq/runnel/stream/streamtest].
+//   - Serving Kafka clients: [github.com/runnelmq/runnel/stream/wire].
+//   - The same program on Apache Kafka: [Client] and [github.com/runnelmq/runnel/stream/cluster].
+//   - The command runnel beside a running program: [github.com/runnelmq/runnel/stream/inspect].
 //
 // # Durability
 //
 // AcksSynced, the default, acknowledges a record after an fdatasync: it survives a power cut. AcksWritten acknowledges
-// it once it is in the page cache: it survives a crash or kill -9 of the process, and a background sync follows within
-// a second or 64 MiB. AcksNone guarantees nothing.
+// it once it is in the page cache: it survives a crash or kill -9 of the process, and a background sync starts after
+// Options.SyncInterval, by default a second. AcksNone guarantees nothing.
 //
 // # Producing
 //
 // ProduceSync sends one record and waits. It appends on the caller's goroutine, and concurrent callers share a sync.
 // Produce copies the record into a batch and returns; a callback receives the outcome. ProduceAll sends a slice and
 // waits once. A producer is meant to be shared: any number of goroutines may call all three.
+//
+// The key chooses a record's partition. Record.Partition is ignored unless the producer has [ManualPartitioner].
 //
 // A batch is sent when it is full (BatchSize), when its first record has waited for Linger, or when a caller waits for
 // one of its records. With Linger 0 it is sent as soon as a goroutine is free. Larger batches cost less per record and
@@ -69,6 +81,6 @@
 // # Concurrency
 //
 // Engine, Producer and Admin are safe for concurrent use. Callbacks run one at a time per producer, in offset order
-// within a partition. They may call Produce, but not Flush, Close, ProduceSync or ProduceAll. A Consumer's methods may
+// within a partition. They may call Produce and Close, but not Flush or Txn.Commit. A Consumer's methods may
 // be called from any goroutine, but only one may poll at a time. Order is kept per partition.
 package stream

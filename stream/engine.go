@@ -6,18 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"path"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/vfs"
-	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 // Defaults of Options.
@@ -38,8 +38,10 @@ type Engine struct {
 	b  *broker.Broker
 	fs vfs.FS // to be closed with the engine; nil if it is the caller's
 
+	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
-	killed       atomic.Bool // see harness.Kill
+	outlines     batch.Outlines // of the batches that consumers have read at random
+	killed       atomic.Bool    // see harness.Kill
 
 	mu struct {
 		sync.Mutex
@@ -47,12 +49,8 @@ type Engine struct {
 		clients map[closer]struct{}        // open producers and consumers
 		past    map[string]ProducerMetrics // of producers that have been closed, by name
 	}
-	ended chan struct{} // closed when Close has ended
-}
-
-type closer interface {
-	Close(ctx context.Context) error
-	kill()
+	closing chan struct{} // closed when Close has begun
+	ended   chan struct{} // closed when Close has ended
 }
 
 var _ Client = (*Engine)(nil)
@@ -77,10 +75,10 @@ func Open(dir string, o *Options) (*Engine, error) {
 		opts = *o
 	}
 	if opts.FS != nil {
-		return open(opts, filepath.ToSlash(dir), nil)
+		return open(opts, vfs.NameOf(dir), nil)
 	}
 	opts.FS = vfs.NewDisk()
-	return open(opts, filepath.ToSlash(abs), opts.FS)
+	return open(opts, vfs.NameOf(abs), opts.FS)
 }
 
 // OpenMemory opens the same engine with its storage on the heap. Close discards all data. Use it for tests and for
@@ -109,8 +107,13 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	o.Logger = slog.New(escapingHandler{o.Logger.Handler()})
-	o.Events.recoverPanics(o.Logger)
+	events, logs := new(usercode.Queue), new(usercode.Queue)
+	o.Logger = usercode.Logger(escapingHandler{o.Logger.Handler()}, logs)
+	o.Events.runOn(events, o.Logger)
+	defer func() { // programs look at what recovery has reported as soon as Open returns
+		usercode.AwaitFor(cmp.Or(o.CloseTimeout, defaultCloseTimeout), events.Done())
+		logs.Settle()
+	}()
 	if o.SyncInterval == 0 {
 		o.SyncInterval = defaultSyncInterval
 	}
@@ -140,13 +143,15 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,
+		CloseTimeout: o.CloseTimeout,
 	})
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{o: o, b: b, fs: own, ended: make(chan struct{})}
+	e := &Engine{o: o, b: b, fs: own, events: events, logs: logs}
+	e.closing, e.ended = make(chan struct{}), make(chan struct{})
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
-	b.Harness.Clients = harness{e}
+	b.Injection.Clients = harness{e}
 	return e, nil
 }
 
@@ -164,52 +169,9 @@ func minFree(fsys vfs.FS, dir string) int64 {
 	}
 }
 
-// Broker returns the engine's server half, for other packages of this module.
+// Broker is not for users. It gives other packages of this module the engine's server half, and may change in any
+// release.
 func (e *Engine) Broker() *broker.Broker { return e.b }
-
-// Close flushes producers for up to Options.CloseTimeout and fails the rest of their records with ErrClosed, aborts
-// open transactions, closes consumers, makes everything durable and unlocks the directory. It is idempotent and waits
-// for calls that are running. An error means that the next Open has to recover.
-//
-// Before all that it closes the queues, whose handlers get up to another CloseTimeout.
-func (e *Engine) Close() error {
-	e.mu.Lock()
-	if e.mu.closed {
-		e.mu.Unlock()
-		<-e.ended
-		return e.errIfKilled()
-	}
-	defer close(e.ended)
-	e.mu.closed = true
-	clients := slices.Collect(maps.Keys(e.mu.clients))
-	e.mu.Unlock()
-
-	e.closeQueues(clients)
-	ctx, cancel := context.WithCancelCause(context.Background())
-	defer cancel(nil)
-	timeout := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)) })
-	e.b.Wheel().Schedule(timeout, e.o.CloseTimeout)
-	defer e.b.Wheel().Cancel(timeout)
-	var errs []error
-	for _, c := range clients {
-		errs = append(errs, c.Close(ctx))
-	}
-	errs = append(errs, e.b.Close())
-	if e.fs != nil {
-		errs = append(errs, e.fs.Close())
-	}
-	return errors.Join(errs...)
-}
-
-// waitFor waits for a Close that is already running.
-func waitFor(ctx context.Context, ended chan struct{}) error {
-	select {
-	case <-ended:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
-}
 
 // register adds a producer or consumer that Close has to close.
 func (e *Engine) register(c closer) error {
@@ -258,6 +220,7 @@ func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.TopicOrC
 // Errors: ErrUnknownTopic; ErrOffsetOutOfRange for an invalid range; the partition's error if it cannot be opened for
 // another reason.
 func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to int64) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -279,15 +242,12 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 //
 // Verify also logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
+	ctx = usercode.OrBackground(ctx)
+	if report == nil {
+		return fmt.Errorf("%w: the report function is nil", kafka.ErrInvalidConfig)
+	}
 	return kafka.Storage(e.b.Verify(ctx, report))
 }
 
 // callRecovering calls fn, which is user code, and logs a panic instead of propagating it.
-func (e *Engine) callRecovering(fn func()) {
-	defer func() {
-		if v := recover(); v != nil {
-			e.o.Logger.Error("interceptor or callback panicked", "panic", v)
-		}
-	}()
-	fn()
-}
+func (e *Engine) callRecovering(fn func()) { client.CallRecovering(e.o.Logger, fn) }

@@ -3,6 +3,7 @@ package stream_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"regexp"
 	"runtime"
@@ -10,12 +11,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -35,7 +38,8 @@ func consumerCalls(c stream.Consumer) []call {
 		{"PollInto nothing", func(ctx context.Context) error { _, err := c.PollInto(ctx, nil); return err }},
 		{"Records", func(ctx context.Context) (last error) {
 			for _, err := range c.Records(ctx) {
-				if last = err; err == nil {
+				last = err
+				if err == nil {
 					break
 				}
 			}
@@ -137,7 +141,7 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 5)
 		open := func() (p stream.Producer, c stream.Consumer) {
 			p = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 			poll(t, c, 1)
 			return p, c
@@ -152,23 +156,23 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 		}
 		p, c := open()
 		for range 3 {
-			testkit.Check(t, p.Close(t.Context()))
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, p.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 		}
 		closed("producer", producerCalls(p))
 		closed("consumer", consumerCalls(c))
-		testkit.Eq(t, "assignment", len(c.Assignment()), 0)
+		kit.Eq(t, "assignment", len(c.Assignment()), 0)
 
 		p, c = open()
 		for range 3 {
-			testkit.Check(t, eng.Close())
+			kit.Check(t, eng.Close())
 		}
 		closed("producer of a closed engine", producerCalls(p))
 		closed("consumer of a closed engine", consumerCalls(c))
 		closed("engine", engineCalls(eng))
-		testkit.Check(t, p.Close(t.Context()))
-		testkit.Check(t, c.Close(t.Context()))
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
+		kit.Check(t, c.Close(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		goleak.VerifyNone(t)
 	})
 }
@@ -236,8 +240,8 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 			if !ended {
 				t.Errorf("the second Close returned (%v) while the first waited for a promise", err)
 			}
-			testkit.Check(t, err)
-			testkit.Check(t, <-first)
+			kit.Check(t, err)
+			kit.Check(t, <-first)
 		})
 	}
 }
@@ -258,11 +262,11 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
-		testkit.Eq(t, "polled", len(poll(t, c, 5)), 5)
+		kit.Eq(t, "polled", len(poll(t, c, 5)), 5)
 		syncing, release := make(chan struct{}), make(chan struct{})
 		var once sync.Once
 		g.sim.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") && strings.Contains(op.Name, "/a-0/") {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "JOURNAL") {
 				once.Do(func() { close(syncing) })
 				<-release
 			}
@@ -277,25 +281,25 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 		if err := <-first; err != nil {
 			t.Errorf("the consumer's Close: %v", err)
 		}
-		testkit.Check(t, <-closed)
+		kit.Check(t, <-closed)
 		g.sim.Inject(nil)
 		eng = g.reopen()
-		testkit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
+		kit.Eq(t, "committed", committed(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 5)
 	})
 }
 
 // Close races with every call, a hundred times. Nothing panics, hangs or leaks, and the only error is ErrClosed (F1).
 func TestCloseRacesWithAllCalls(t *testing.T) {
-	testkit.Slow(t)
-	rounds := testkit.Size(4, 100)
+	kit.Slow(t)
+	rounds := kit.Size(4, 100)
 	for range rounds {
-		eng := testkit.Must(stream.OpenMemory(nil))(t)
+		eng := kit.Must(stream.OpenMemory(nil))(t)
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "own", Acks: stream.AcksWritten})
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: forever, CommitInterval: 1,
 		})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		var wg sync.WaitGroup
 		begin := make(chan struct{})
 		all := append(append(engineCalls(eng), producerCalls(p)...), consumerCalls(c)...)
@@ -335,13 +339,14 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 		}
 		close(begin)
 		wg.Wait()
-		testkit.Check(t, eng.Close())
+		kit.Check(t, eng.Close())
 	}
 	goleak.VerifyNone(t)
 }
 
 // A record whose error does not match ErrOutcomeUnknown is not in the log; one that is acknowledged is.
 func TestErrorsDuringCloseTellWhatBecameOfTheRecord(t *testing.T) {
+	kit.Slow(t)
 	onSim(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create(t, eng, "a", 1)
@@ -369,7 +374,7 @@ func TestErrorsDuringCloseTellWhatBecameOfTheRecord(t *testing.T) {
 				})
 			}
 			<-begun
-			testkit.Check(t, eng.Close())
+			kit.Check(t, eng.Close())
 			wg.Wait()
 			eng = g.open()
 			there := map[string]bool{}
@@ -385,5 +390,195 @@ func TestErrorsDuringCloseTellWhatBecameOfTheRecord(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// An engine that is closed because its goroutine panics gives the last poll to the next run (E4).
+func TestEngineClosedByAPanic(t *testing.T) {
+	onSim(t, func(t *testing.T, g *testDir) {
+		config := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest}
+		eng := g.open()
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 100)
+		func() {
+			defer func() { kit.Eq(t, "the panic goes on", recover(), "a bug") }()
+			defer eng.Close()
+			kit.Eq(t, "the first run", poll(t, newConsumer(t, eng, config), 100), numbers(0, 100))
+			panic("a bug")
+		}()
+		kit.Eq(t, "the second run", poll(t, newConsumer(t, g.reopen(), config), 100), numbers(0, 100))
+		kit.Eq(t, "after an orderly Close", poll(t, newConsumer(t, g.reopen(), config), 100), nil)
+	})
+}
+
+// Close commits no input while the output cannot be written (E4).
+func TestCloseFlushesBeforeItCommits(t *testing.T) {
+	for range 8 { // clients are kept in a map, which has no order
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			config := stream.ConsumerConfig{Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest}
+			streamtest.Produce(t, eng, "in", "1")
+			create(t, eng, "out", 1)
+			poll(t, newConsumer(t, eng, config), 1)
+			lift := streamtest.FillDisk(t, eng)
+			newProducer(t, eng, stream.ProducerConfig{Retries: -1}).Produce(t.Context(), &stream.Record{Topic: "out"}, nil)
+			wantErr(t, eng.Close(), stream.ErrClosed)
+			lift()
+			kit.Eq(t, "read again", poll(t, newConsumer(t, streamtest.Restart(t, eng), config), 1), []string{"1"})
+		})
+	}
+}
+
+// writerFunc is an io.Writer that calls a function.
+type writerFunc func()
+
+func (w writerFunc) Write(p []byte) (int, error) {
+	w()
+	return len(p), nil
+}
+
+// Code of the application that only an engine calls holds up neither its work nor its Close (F17).
+func TestBlockedEngineCallbacks(t *testing.T) {
+	damage := func(t *testing.T, eng *stream.Engine, _ func()) {
+		streamtest.FlipBit(t, eng, "a", 0, 0)
+		kit.Check(t, eng.Verify(t.Context(), func(*stream.CorruptError) {}))
+	}
+	for name, c := range map[string]struct {
+		options func(o *stream.Options, block func())
+		reach   func(t *testing.T, eng *stream.Engine, block func())
+	}{
+		"event": {
+			options: func(o *stream.Options, block func()) { o.Events.Corrupt = func(*stream.CorruptError) { block() } },
+			reach:   damage,
+		},
+		"logger": {
+			options: func(o *stream.Options, block func()) {
+				o.Logger = slog.New(slog.NewTextHandler(writerFunc(block), nil))
+			},
+			reach: damage,
+		},
+		"report of Verify": {reach: func(t *testing.T, eng *stream.Engine, block func()) {
+			streamtest.FlipBit(t, eng, "a", 0, 0)
+			go eng.Verify(t.Context(), func(*stream.CorruptError) { block() })
+		}},
+		"progress of a backup": {reach: func(t *testing.T, eng *stream.Engine, block func()) {
+			go eng.BackupWith(t.Context(), t.TempDir(), stream.BackupOptions{Progress: func(stream.BackupProgress) { block() }})
+		}},
+		"backoff of a queue": {reach: func(t *testing.T, eng *stream.Engine, block func()) {
+			q := kit.Must(eng.NewQueue(t.Context(), stream.QueueConfig{
+				Group: "q", Topics: []string{"a"}, MaxRunTime: time.Second, DrainTimeout: time.Second,
+				Backoff: func(int) time.Duration { block(); return 0 },
+			}))(t)
+			go q.Run(t.Context(), func(context.Context, *stream.Delivery) error { <-t.Context().Done(); return nil })
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var reached atomic.Bool
+				block := func() {
+					reached.Store(true)
+					<-t.Context().Done()
+				}
+				var o stream.Options
+				if c.options != nil {
+					c.options(&o, block)
+				}
+				eng := streamtest.New(t, streamtest.WithOptions(o))
+				streamtest.Produce(t, eng, "a", "1")
+				start := time.Now()
+				c.reach(t, eng, block)
+				time.Sleep(5 * time.Second)
+				kit.Eq(t, "the callback was reached", reached.Load(), true)
+				streamtest.Produce(t, eng, "a", "2")
+				kit.Check(t, eng.Close())
+				if took := time.Since(start); took > 40*time.Second {
+					t.Errorf("it took %v", took)
+				}
+			})
+		})
+	}
+}
+
+// A panic leaves out the poll that is the last when its consumer closes, though another goroutine has made it after
+// Close began (E4).
+func TestEngineClosedByAPanicBesideAWorker(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 30)
+		config := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest}
+		worker := newConsumer(t, eng, config)
+		poll(t, worker, 10)
+		q := kit.Must(eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"a"}}))(t)
+		go q.Run(t.Context(), func(context.Context, *stream.Delivery) error {
+			time.Sleep(time.Second) // Close waits for this
+			poll(t, worker, 10)
+			return nil
+		})
+		synctest.Wait()
+		func() {
+			defer func() { _ = recover() }()
+			defer eng.Close()
+			panic("a bug")
+		}()
+		kit.Eq(t, "the next run", poll(t, newConsumer(t, streamtest.Restart(t, eng), config), 30), numbers(10, 30))
+	})
+}
+
+// revokedFunc is a listener that calls a function in Revoked.
+type revokedFunc func()
+
+func (revokedFunc) Assigned([]stream.TopicPartition)  {}
+func (revokedFunc) Lost([]stream.TopicPartition)      {}
+func (f revokedFunc) Revoked([]stream.TopicPartition) { f() }
+
+// Close calls listeners one at a time. One that blocks takes no time from the records that the others produce (F17).
+func TestCloseCallsListenersInTurn(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.Produce(t, eng, "a", "1")
+		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour})
+		var inside atomic.Int32
+		farewell := revokedFunc(func() {
+			if inside.Add(1) > 1 {
+				t.Error("two listeners run at once")
+			}
+			defer inside.Add(-1)
+			time.Sleep(100 * time.Millisecond)
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("bye")}, func(_ stream.Receipt, err error) {
+				report(t, err)
+			})
+		})
+		for i, listener := range []revokedFunc{farewell, farewell, func() { <-t.Context().Done() }} {
+			poll(t, newConsumer(t, eng, stream.ConsumerConfig{
+				Group: strconv.Itoa(i), Topics: []string{"a"}, Reset: stream.ResetEarliest, Listener: listener,
+			}), 1)
+		}
+		wantErr(t, eng.Close(), stream.ErrTimeout)
+		streamtest.RequireValues(t, streamtest.ReadAll(t, streamtest.Restart(t, eng), "a"), "1", "bye", "bye")
+	})
+}
+
+// consumeFunc is an interceptor that calls a function in OnConsume.
+type consumeFunc func([]stream.Record)
+
+func (f consumeFunc) OnConsume(rs []stream.Record) { f(rs) }
+func (consumeFunc) OnCommit(stream.Offsets)        {}
+
+// Borrowed records stay mapped for an interceptor that Close has left behind (F17).
+func TestInterceptorOutlivesClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		eng := kit.Must(stream.Open(t.TempDir(), nil))(t)
+		create(t, eng, "a", 1)
+		fill(t, eng, tp("a", 0), 0, 1)
+		read := make(chan string)
+		c := newConsumer(t, eng, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: true,
+			Interceptors: []stream.ConsumerInterceptor{consumeFunc(func(rs []stream.Record) {
+				time.Sleep(time.Hour)
+				read <- string(rs[0].Value)
+			})},
+		})
+		go c.Poll(t.Context(), 1)
+		synctest.Wait()
+		wantErr(t, eng.Close(), stream.ErrTimeout)
+		kit.Eq(t, "the value", <-read, "0")
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -61,22 +61,24 @@ func inBubble(
 		if change != nil {
 			change(&o)
 		}
-		eng := testkit.Must(stream.Open("/data", &o))(t)
+		eng := kit.Must(stream.Open("/data", &o))(t)
 		fn(t, sim, eng, seen)
 		sim.Inject(nil)
-		testkit.Check(t, eng.Close())
+		kit.Check(t, eng.Close())
 	})
 }
 
 func health(t *testing.T, eng *stream.Engine, part stream.TopicPartition) stream.PartitionHealth {
 	t.Helper()
-	hs := testkit.Must(eng.Admin().Health(t.Context(), part))(t)
-	testkit.Eq(t, "partitions", len(hs), 1)
+	hs := kit.Must(eng.Admin().Health(t.Context(), part))(t)
+	kit.Eq(t, "partitions", len(hs), 1)
 	return hs[0]
 }
 
-// failing makes operations of these kinds on files that have part in their name fail.
-func failing(sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
+// failing makes operations of these kinds on files that have part in their name fail. The engine does without its
+// journal from then on, so that the next call meets the failure.
+func failing(eng *stream.Engine, sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
+	eng.Broker().SuspendJournal(true)
 	sim.Inject(func(op vfs.Op) error {
 		for _, k := range kinds {
 			if op.Kind == k && strings.Contains(op.Name, part) {
@@ -98,20 +100,20 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		manual.Name = "n"
 		named := newProducer(t, eng, manual)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
-		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
 		ctx := t.Context()
 		for i := range 3 {
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
-			testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+			kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept"), Sequence: int64(i + 1)}))(t)
 		}
-		testkit.Must(named.ProduceSync(ctx, &stream.Record{
+		kit.Must(named.ProduceSync(ctx, &stream.Record{
 			Topic: "a", Value: []byte("written"), Sequence: 4, Acks: stream.AcksWritten,
 		}))(t)
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
-		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 100))(t)), 8)
-		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 100))(t)), 8)
+		kit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 
-		failing(sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
+		failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("lost")})
 		wantErr(t, err, stream.ErrPartitionFailed)
 		wantErr(t, err, stream.ErrOutcomeUnknown)
@@ -122,11 +124,11 @@ func TestFailedPartitionComesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		h := health(t, eng, tp("a", 0))
-		testkit.Eq(t, "health", h.State, stream.PartitionFailed)
+		kit.Eq(t, "health", h.State, stream.PartitionFailed)
 		wantErr(t, h.Err, stream.ErrPartitionFailed)
-		testkit.Eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
-		testkit.Eq(t, "events", seen.take(), "a-0 failed")
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		kit.Eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
+		kit.Eq(t, "events", seen.take(), "a-0 failed")
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 
 		// The record whose sync failed was published, but is no longer visible.
 		_, err = c.Poll(ctx, 100)
@@ -135,34 +137,34 @@ func TestFailedPartitionComesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantErr(t, err, stream.ErrPartitionFailed)
-		testkit.Eq(t, "the other partition", len(testkit.Must(c.Poll(ctx, 100))(t)), 1)
+		kit.Eq(t, "the other partition", len(kit.Must(c.Poll(ctx, 100))(t)), 1)
 		wantErr(t, c.Commit(ctx), stream.ErrPartitionFailed) // it would cover what is not durable
 
 		sim.Inject(nil)
 		time.Sleep(10 * time.Second)
-		testkit.Eq(t, "events", seen.take(), "a-0 ok")
-		testkit.Eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
+		kit.Eq(t, "events", seen.take(), "a-0 ok")
+		kit.Eq(t, "health", health(t, eng, tp("a", 0)), stream.PartitionHealth{TopicPartition: tp("a", 0)})
 		end := endOf(t, eng, tp("a", 0))
-		testkit.Eq(t, "end", end, 6) // the simulation drops the data lost in the failed sync
-		testkit.Eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
-		rec := testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
-		testkit.Eq(t, "offset", rec.Offset, end)
+		kit.Eq(t, "end", end, 6) // the simulation drops the data lost in the failed sync
+		kit.Eq(t, "last sequence", lastSequence(t, named, tp("a", 0)) >= 3, true)
+		rec := kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+		kit.Eq(t, "offset", rec.Offset, end)
 		if rec.LeaderEpoch == 0 {
 			t.Fatal("the leader epoch has not risen")
 		}
-		rec = testkit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
-		testkit.Eq(t, "duplicate", rec.Duplicate, false)
+		rec = kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
+		kit.Eq(t, "duplicate", rec.Duplicate, false)
 		c.Resume(tp("a", 0))
-		got := testkit.Must(c.Poll(ctx, 100))(t)
+		got := kit.Must(c.Poll(ctx, 100))(t)
 		if len(got) != 2 || string(got[0].Value) != "new" || got[0].Offset != end {
 			t.Fatalf("%v", got)
 		}
-		testkit.Eq(t, "events", seen.take(), "a-0 clamped 8 to 6")
-		testkit.Check(t, c.Commit(ctx))
+		kit.Eq(t, "events", seen.take(), "a-0 clamped 8 to 6")
+		kit.Check(t, c.Commit(ctx))
 		all := readAll(t, eng, tp("a", 0))
-		testkit.Eq(t, "records", int64(len(all)), end+2)
+		kit.Eq(t, "records", int64(len(all)), end+2)
 		for _, r := range all[:6] {
-			testkit.Eq(t, "value", string(r.Value), "kept")
+			kit.Eq(t, "value", string(r.Value), "kept")
 		}
 	})
 }
@@ -177,13 +179,13 @@ func TestMetadataStoreComesBack(t *testing.T) {
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1,
 		})
 		ctx := t.Context()
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
-		testkit.Check(t, c.Commit(ctx))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
+		kit.Check(t, c.Commit(ctx))
 
-		failing(sim, "/meta/", vfs.OpSync, vfs.OpCreate)
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		failing(eng, sim, "/meta/", vfs.OpSync, vfs.OpCreate)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 		err := c.Commit(ctx)
 		wantErr(t, err, stream.ErrMetaFailed)
 		wantErr(t, err, stream.ErrOutcomeUnknown)
@@ -192,17 +194,17 @@ func TestMetadataStoreComesBack(t *testing.T) {
 			wantErr(t, c.Commit(ctx), stream.ErrMetaFailed)
 			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
 			wantErr(t, eng.Admin().DeleteTopic(ctx, "c"), stream.ErrUnknownTopic)
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 		}
-		testkit.Eq(t, "events", seen.take(), "meta failed")
+		kit.Eq(t, "events", seen.take(), "meta failed")
 		sim.Inject(nil)
 		time.Sleep(10 * time.Second)
-		testkit.Eq(t, "events", seen.take(), "meta recovered")
-		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset >= 1, true)
-		testkit.Check(t, c.Commit(ctx))
-		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
-		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		kit.Eq(t, "events", seen.take(), "meta recovered")
+		kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset >= 1, true)
+		kit.Check(t, c.Commit(ctx))
+		kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
+		kit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
 	})
 }
 
@@ -214,26 +216,26 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 			ctx := t.Context()
 			create(t, eng, "a", 1)
 			p := newProducer(t, eng, stream.ProducerConfig{})
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-			failing(sim, "/meta/", kind)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			failing(eng, sim, "/meta/", kind)
 			wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrOutcomeUnknown)
 			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
 			wantErr(t, err, stream.ErrUnknownTopic)
 			sim.Inject(nil)
 			time.Sleep(time.Second)
-			failing(sim, "/meta/", kind)
+			failing(eng, sim, "/meta/", kind)
 			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(time.Second)
-			testkit.Eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
+			kit.Eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
 			// Deleted for good, also on the disk.
-			dirs := testkit.Must(sim.List("/data/topics"))(t)
-			testkit.Eq(t, "directories", len(dirs), 0)
-			before := testkit.Must(eng.Admin().Topics(ctx))(t)
-			testkit.Check(t, eng.Close())
-			eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-			testkit.Eq(t, "topics", fmt.Sprint(testkit.Must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
-			testkit.Check(t, eng.Close())
+			dirs := kit.Must(sim.List("/data/topics"))(t)
+			kit.Eq(t, "directories", len(dirs), 0)
+			before := kit.Must(eng.Admin().Topics(ctx))(t)
+			kit.Check(t, eng.Close())
+			eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+			kit.Eq(t, "topics", fmt.Sprint(kit.Must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
+			kit.Check(t, eng.Close())
 		})
 	}
 }
@@ -259,20 +261,20 @@ func TestFullDiskPasses(t *testing.T) {
 			}
 		}
 		wantErr(t, err, stream.ErrDiskFull)
-		testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
-		testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
-		testkit.Eq(t, "events", seen.take(), "a-0 disk full")
-		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 1000))(t)), n)
-		testkit.Check(t, c.Commit(ctx))
-		testkit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
-		testkit.Check(t, eng.Admin().DeleteTopic(ctx, "b"))
+		kit.Eq(t, "retriable", stream.IsRetriable(err), true)
+		kit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
+		kit.Eq(t, "events", seen.take(), "a-0 disk full")
+		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 1000))(t)), n)
+		kit.Check(t, c.Commit(ctx))
+		kit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+		kit.Check(t, eng.Admin().DeleteTopic(ctx, "b"))
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
 		wantErr(t, err, stream.ErrDiskFull)
-		testkit.Eq(t, "events", seen.take(), "")
+		kit.Eq(t, "events", seen.take(), "")
 		sim.SetFree(2 * free)
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
-		testkit.Eq(t, "events", seen.take(), "a-0 ok")
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(n+1))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
+		kit.Eq(t, "events", seen.take(), "a-0 ok")
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(n+1))
 	})
 }
 
@@ -287,7 +289,7 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: -1})
-		testkit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.Assign(tp("a", 0)))
 		var err error
 		for size := 64 << 10; size > 0; size /= 2 {
 			for err = nil; err == nil; {
@@ -314,11 +316,11 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 		t.Logf("%d commits on the full disk", commits)
 		sim.SetFree(2 * free)
 		time.Sleep(11 * time.Second)
-		o := testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)]
+		o := kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)]
 		if o.Offset != acked && o.Offset != (acked+1)%(end+1) {
 			t.Fatalf("committed %d, acknowledged %d", o.Offset, acked)
 		}
-		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 1}}))
+		kit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 1}}))
 		if _, err := sim.Stat("/data/BALLAST"); err != nil {
 			t.Fatalf("nothing is held back again: %v", err)
 		}
@@ -329,12 +331,12 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 func loseUnsynced(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	t.Helper()
 	p := newProducer(t, eng, stream.ProducerConfig{})
-	failing(sim, "topics/a-0", vfs.OpSync)
+	failing(eng, sim, "topics/a-0", vfs.OpSync)
 	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
 	wantErr(t, err, stream.ErrPartitionFailed)
 	sim.Inject(nil)
 	time.Sleep(11 * time.Second)
-	testkit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
+	kit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
 }
 
 // A consumer that has read records which a failed partition then lost commits only up to the surviving ones, by any
@@ -348,27 +350,27 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 			config := stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1}
 			c := newConsumer(t, eng, config)
 			for range 2 {
-				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
+				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("kept")}))(t)
 			}
 			for range 2 {
-				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
+				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("written"), Acks: stream.AcksWritten}))(t)
 			}
-			read := testkit.Must(c.Poll(ctx, 100))(t)
-			testkit.Eq(t, "read", len(read), 4)
+			read := kit.Must(c.Poll(ctx, 100))(t)
+			kit.Eq(t, "read", len(read), 4)
 			loseUnsynced(t, sim, eng)
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 2)
 			for range 4 {
-				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
+				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")}))(t)
 			}
 			switch verb {
 			case "Commit":
-				testkit.Check(t, c.Commit(ctx))
+				kit.Check(t, c.Commit(ctx))
 			case "CommitRecords":
 				wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 			}
-			testkit.Check(t, c.Close(ctx))
+			kit.Check(t, c.Close(ctx))
 			c = newConsumer(t, eng, config)
-			got := testkit.Must(c.Poll(ctx, 100))(t)
+			got := kit.Must(c.Poll(ctx, 100))(t)
 			if len(got) < 4 || string(got[len(got)-4].Value) != "new" {
 				t.Fatalf("%s: the group gets %d records", verb, len(got))
 			}
@@ -386,22 +388,22 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, MaxWait: -1, ManualCommit: true,
 		})
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		for range 3 {
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Acks: stream.AcksWritten}))(t)
 		}
-		read := testkit.Must(c.Poll(ctx, 10))(t)
+		read := kit.Must(c.Poll(ctx, 10))(t)
 		for range 2 {
 			loseUnsynced(t, sim, eng)
 			for range 5 {
-				testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			}
 			wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 		}
-		testkit.Check(t, c.CommitRecords(ctx, read[0]))
-		testkit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
-		testkit.Check(t, c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 9}))
-		testkit.Eq(t, "committed", testkit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 10)
+		kit.Check(t, c.CommitRecords(ctx, read[0]))
+		kit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
+		kit.Check(t, c.CommitRecords(ctx, stream.Record{Topic: "a", Offset: 9}))
+		kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 10)
 	})
 }
 
@@ -412,16 +414,16 @@ func TestSeekAfterAPartitionFailed(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: -1})
-		testkit.Check(t, c.Assign(tp("a", 0)))
-		testkit.Check(t, c.SeekToStart())
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+		kit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.SeekToStart())
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 		loseUnsynced(t, sim, eng)
 		for range 5 {
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		}
-		testkit.Check(t, c.Seek(tp("a", 0), 4))
-		testkit.Eq(t, "offset", testkit.Must(c.Poll(ctx, 10))(t)[0].Offset, 4)
+		kit.Check(t, c.Seek(tp("a", 0), 4))
+		kit.Eq(t, "offset", kit.Must(c.Poll(ctx, 10))(t)[0].Offset, 4)
 	})
 }
 
@@ -433,20 +435,20 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		c := newConsumer(t, eng, stream.ConsumerConfig{MaxWait: time.Second, Reset: stream.ResetNone}) // opens no log
-		testkit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
-		testkit.Check(t, c.Seek(tp("a", 0), 0))
-		testkit.Check(t, c.Seek(tp("a", 1), 0))
-		testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
-		failing(sim, "/meta/", vfs.OpSync, vfs.OpWrite, vfs.OpCreate)
+		kit.Check(t, c.Assign(tp("a", 0), tp("a", 1)))
+		kit.Check(t, c.Seek(tp("a", 0), 0))
+		kit.Check(t, c.Seek(tp("a", 1), 0))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+		failing(eng, sim, "/meta/", vfs.OpSync, vfs.OpWrite, vfs.OpCreate)
 		wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
 		synctest.Wait()
 		for range 4 {
-			testkit.Eq(t, "read", len(testkit.Must(c.Poll(ctx, 10))(t)), 1)
+			kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 			begin := time.Now()
 			_, err := c.Poll(ctx, 10)
 			wantErr(t, err, stream.ErrMetaFailed)
-			testkit.Eq(t, "waited", time.Since(begin), time.Second)
-			testkit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
+			kit.Eq(t, "waited", time.Since(begin), time.Second)
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 		}
 	})
 }
@@ -455,11 +457,11 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 // sector with later ones (A2, F4).
 func TestSyncFailsAfterALossOfPower(t *testing.T) {
 	for _, appended := range []int{0, 1, 3} { // written but not synced before the power cut
-		for cut := range testkit.Size[uint64](10, 30) {
+		for cut := range kit.Size[uint64](10, 30) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
 				open := func() *stream.Engine {
-					return testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+					return kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
 				}
 				eng := open()
 				defer func() {
@@ -470,16 +472,16 @@ func TestSyncFailsAfterALossOfPower(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{})
 				synced := 0
 				for i := range 7 {
-					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}))(t)
+					kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}))(t)
 					synced++
 				}
 				for i := range appended {
-					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+					kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 						Topic: "a", Value: fmt.Append(nil, synced+i), Acks: stream.AcksWritten,
 					}))(t)
 				}
 				image := sim.Cut(vfs.Cut{Seed: cut, Keep: -1})
-				testkit.Check(t, eng.Close())
+				kit.Check(t, eng.Close())
 				sim = image
 				eng = open()
 				there := len(readAll(t, eng, tp("a", 0)))
@@ -487,7 +489,7 @@ func TestSyncFailsAfterALossOfPower(t *testing.T) {
 					t.Fatalf("cut %d: %d records after the loss of power", cut, there)
 				}
 				p = newProducer(t, eng, stream.ProducerConfig{})
-				failing(sim, "topics/a-0", vfs.OpSync)
+				failing(eng, sim, "topics/a-0", vfs.OpSync)
 				_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
 				wantErr(t, err, stream.ErrPartitionFailed)
 				sim.Inject(nil)

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,7 +17,7 @@ func TestLockTimeout(t *testing.T) {
 		open := func(timeout time.Duration) (*stream.Engine, error) {
 			return stream.Open("/data", &stream.Options{FS: fsys, LockTimeout: timeout})
 		}
-		old := testkit.Must(open(time.Hour))(t)
+		old := kit.Must(open(time.Hour))(t)
 		defer old.Close()
 		_, err := open(-1)
 		wantErr(t, err, stream.ErrInvalidConfig)
@@ -25,11 +25,11 @@ func TestLockTimeout(t *testing.T) {
 			begin := time.Now()
 			_, err := open(timeout)
 			wantErr(t, err, stream.ErrLocked)
-			testkit.Eq(t, "wait", time.Since(begin), timeout)
+			kit.Eq(t, "wait", time.Since(begin), timeout)
 		}
 		begin := time.Now()
 		time.AfterFunc(time.Second, func() { _ = old.Close() })
-		defer testkit.Must(open(1<<63 - 1))(t).Close()
-		testkit.Eq(t, "wait", time.Since(begin).Truncate(100*time.Millisecond), time.Second)
+		defer kit.Must(open(1<<63 - 1))(t).Close()
+		kit.Eq(t, "wait", time.Since(begin).Truncate(100*time.Millisecond), time.Second)
 	})
 }

@@ -11,7 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/crash"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,13 +20,13 @@ import (
 func snapshotDir(t testing.TB, dir string) string {
 	t.Helper()
 	var b strings.Builder
-	testkit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
+	kit.Check(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			fmt.Fprintln(&b, name)
 			return err
 		}
-		info := testkit.Must(d.Info())(t)
-		fmt.Fprintln(&b, name, info.Size(), info.ModTime().UnixNano(), sha256.Sum256(testkit.Must(os.ReadFile(name))(t)))
+		info := kit.Must(os.Stat(name))(t) // on Windows d.Info may be out of date
+		fmt.Fprintln(&b, name, info.Size(), info.ModTime().UnixNano(), sha256.Sum256(kit.Must(os.ReadFile(name))(t)))
 		return nil
 	}))
 	return b.String()
@@ -35,13 +36,13 @@ func snapshotDir(t testing.TB, dir string) string {
 func copyTree(t testing.TB, dir string) string {
 	t.Helper()
 	to := t.TempDir()
-	testkit.Check(t, os.CopyFS(to, os.DirFS(dir)))
+	kit.Check(t, crash.CopyLiveDir(to, dir))
 	return to
 }
 
 func openReadOnly(t testing.TB, dir string) *stream.Engine {
 	t.Helper()
-	eng := testkit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+	eng := kit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
 	t.Cleanup(func() { report(t, eng.Close()) })
 	return eng
 }
@@ -49,24 +50,24 @@ func openReadOnly(t testing.TB, dir string) *stream.Engine {
 // A read-only open shows the records and committed offsets and changes no byte, after a clean or unclean shutdown (F5).
 func TestReadOnlyWritesNothing(t *testing.T) {
 	dir := t.TempDir()
-	eng := testkit.Must(stream.Open(dir, nil))(t)
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 2, SegmentBytes: 1024}))
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "gone", stream.TopicConfig{}))
+	eng := kit.Must(stream.Open(dir, nil))(t)
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 2, SegmentBytes: 1024}))
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "gone", stream.TopicConfig{}))
 	fill(t, eng, tp("a", 0), 0, 100)
 	fill(t, eng, tp("gone", 0), 0, 10)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, Topics: []string{"a"}})
-	testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 40}}))
-	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "gone"))
+	kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 40}}))
+	kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "gone"))
 	killed := copyTree(t, dir)
-	testkit.Check(t, eng.Close())
+	kit.Check(t, eng.Close())
 	for what, dir := range map[string]string{"closed": dir, "killed": killed} {
 		before := snapshotDir(t, dir)
 		eng := openReadOnly(t, dir)
-		testkit.Eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
+		kit.Eq(t, what, values(readAll(t, eng, tp("a", 0))), numbers(0, 100))
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
-		testkit.Eq(t, what+": committed", committed(t, c, tp("a", 0)), 40)
-		testkit.Eq(t, what+": from the committed offset on", poll(t, c, 1000), numbers(40, 100))
-		testkit.Eq(t, what+": topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
+		kit.Eq(t, what+": committed", committed(t, c, tp("a", 0)), 40)
+		kit.Eq(t, what+": from the committed offset on", poll(t, c, 1000), numbers(40, 100))
+		kit.Eq(t, what+": topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
 		a := eng.Admin()
 		_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{})
 		for name, err := range map[string]error{
@@ -76,14 +77,15 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 			"DeleteRecords": a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 1}),
 			"SkipCorrupt":   eng.SkipCorrupt(t.Context(), tp("a", 0), 0, 1),
 		} {
-			if wantErr(t, err, stream.ErrReadOnly); err == nil {
+			wantErr(t, err, stream.ErrReadOnly)
+			if err == nil {
 				t.Error(name)
 			}
 		}
-		testkit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
-		testkit.Check(t, c.Close(t.Context()))
-		testkit.Check(t, eng.Close())
-		testkit.Eq(t, what+": directory", snapshotDir(t, dir), before)
+		kit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("%s: %v", what, d) }))
+		kit.Check(t, c.Close(t.Context()))
+		kit.Check(t, eng.Close())
+		kit.Eq(t, what+": directory", snapshotDir(t, dir), before)
 	}
 }
 
@@ -91,33 +93,33 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 // that need the metadata store return ErrLocked.
 func TestReadOnlyBesideAWriter(t *testing.T) {
 	dir := t.TempDir()
-	eng := testkit.Must(stream.Open(dir, nil))(t)
+	eng := kit.Must(stream.Open(dir, nil))(t)
 	defer eng.Close()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 3, SegmentBytes: 1024}))
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{Partitions: 3, SegmentBytes: 1024}))
 	fill(t, eng, tp("a", 1), 0, 50)
 	ro := openReadOnly(t, dir)
 	c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: 10 * time.Millisecond})
-	testkit.Check(t, c.Assign(tp("a", 1)))
+	kit.Check(t, c.Assign(tp("a", 1)))
 	var got []string
 	for next := 50; next <= 500; next += 50 {
 		for len(got) < next {
 			got = append(got, poll(t, c, 1000)...)
 		}
-		testkit.Eq(t, "records", got, numbers(0, next))
+		kit.Eq(t, "records", got, numbers(0, next))
 		fill(t, eng, tp("a", 1), next, next+50)
 	}
-	testkit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 1): 500}))
+	kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 1): 500}))
 	for len(got) < 550 {
 		got = append(got, poll(t, c, 1000)...)
 	}
-	testkit.Eq(t, "records", got, numbers(0, 550))
-	testkit.Check(t, c.Seek(tp("a", 1), 0))
-	testkit.Eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
+	kit.Eq(t, "records", got, numbers(0, 550))
+	kit.Check(t, c.Seek(tp("a", 1), 0))
+	kit.Eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
 	g := newConsumer(t, ro, stream.ConsumerConfig{Group: "g"})
 	_, err := g.Committed(t.Context(), tp("a", 1))
 	wantErr(t, err, stream.ErrLocked)
-	testkit.Check(t, g.Close(t.Context()))
-	testkit.Check(t, c.Close(t.Context()))
+	kit.Check(t, g.Close(t.Context()))
+	kit.Check(t, c.Close(t.Context()))
 }
 
 // A read-only open creates nothing if the directory is missing or holds no engine.
@@ -128,21 +130,21 @@ func TestReadOnlyMakesNothing(t *testing.T) {
 			t.Fatal("it could be opened")
 		}
 	}
-	testkit.Eq(t, "files", len(testkit.Must(os.ReadDir(dir))(t)), 0)
+	kit.Eq(t, "files", len(kit.Must(os.ReadDir(dir))(t)), 0)
 }
 
 // A read-only engine lists the same transactions and producers as the writer did, even after kill -9, and changes no
 // byte. While the writer runs, producers are listed from the logs, and listing transactional ids returns ErrLocked.
 func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	dir := t.TempDir()
-	eng := testkit.Must(stream.Open(dir, nil))(t)
+	eng := kit.Must(stream.Open(dir, nil))(t)
 	create(t, eng, "a", 3)
 	fill(t, eng, tp("a", 2), 0, 3)
 	tx := begin(t, txnProducer(t, eng, "done"))
 	put(t, tx, tp("a", 1), "committed")
-	testkit.Check(t, tx.Commit(t.Context()))
-	testkit.Check(t, eng.Close())
-	eng = testkit.Must(stream.Open(dir, nil))(t)
+	kit.Check(t, tx.Commit(t.Context()))
+	kit.Check(t, eng.Close())
+	eng = kit.Must(stream.Open(dir, nil))(t)
 	defer eng.Close()
 	tx = begin(t, txnProducer(t, eng, "open"))
 	put(t, tx, tp("a", 0), "open")
@@ -151,33 +153,33 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 
 	// ignore times that the writer measures with its own clock
 	transactions := func(eng *stream.Engine) []stream.TxnInfo {
-		all := testkit.Must(eng.Admin().Transactions(t.Context()))(t)
+		all := kit.Must(eng.Admin().Transactions(t.Context()))(t)
 		for i := range all {
-			testkit.Eq(t, all[i].State+" has a start", !all[i].Started.IsZero(), all[i].State == "Ongoing")
+			kit.Eq(t, all[i].State+" has a start", !all[i].Started.IsZero(), all[i].State == "Ongoing")
 			all[i].Started = time.Time{}
 		}
 		return all
 	}
 	producers := func(eng *stream.Engine) []stream.ProducerInfo {
-		return testkit.Must(eng.Admin().Producers(t.Context()))(t)
+		return kit.Must(eng.Admin().Producers(t.Context()))(t)
 	}
 	ids, writers := transactions(eng), producers(eng)
-	testkit.Eq(t, "open transactions", ids[1].Partitions, []stream.TopicPartition{tp("a", 0), tp("a", 1)})
-	testkit.Eq(t, "producers", len(writers), 4)
+	kit.Eq(t, "open transactions", ids[1].Partitions, []stream.TopicPartition{tp("a", 0), tp("a", 1)})
+	kit.Eq(t, "producers", len(writers), 4)
 
 	beside := openReadOnly(t, dir)
-	testkit.Eq(t, "producers, beside the engine", producers(beside), writers)
+	kit.Eq(t, "producers, beside the engine", producers(beside), writers)
 	_, err := beside.Admin().Transactions(t.Context())
 	wantErr(t, err, stream.ErrLocked)
 
 	killed := copyTree(t, dir)
 	before := snapshotDir(t, killed)
 	after := openReadOnly(t, killed)
-	testkit.Eq(t, "transactions", transactions(after), ids)
-	testkit.Eq(t, "producers", producers(after), writers)
-	testkit.Eq(t, "producers of one partition", testkit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t),
+	kit.Eq(t, "transactions", transactions(after), ids)
+	kit.Eq(t, "producers", producers(after), writers)
+	kit.Eq(t, "producers of one partition", kit.Must(after.Admin().Producers(t.Context(), tp("a", 0)))(t),
 		writers[:1])
-	testkit.Eq(t, "directory", snapshotDir(t, killed), before)
+	kit.Eq(t, "directory", snapshotDir(t, killed), before)
 }
 
 // A long poll of a read-only engine sees soon what another engine appends (F5).
@@ -186,10 +188,10 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{})
 		g.write(a, 1, 0)
-		ro := testkit.Must(stream.Open("/data", &stream.Options{FS: g.fs, ReadOnly: true}))(t)
+		ro := kit.Must(stream.Open("/data", &stream.Options{FS: g.fs, ReadOnly: true}))(t)
 		c := newConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Hour})
-		testkit.Check(t, c.Assign(a))
-		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
+		kit.Check(t, c.Assign(a))
+		kit.Eq(t, "records", len(kit.Must(c.Poll(t.Context(), 10))(t)), 1)
 		written := make(chan struct{})
 		from := time.Now()
 		go func() {
@@ -197,13 +199,13 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 			time.Sleep(time.Minute)
 			g.write(a, 1, 0)
 		}()
-		testkit.Eq(t, "records", len(testkit.Must(c.Poll(t.Context(), 10))(t)), 1)
+		kit.Eq(t, "records", len(kit.Must(c.Poll(t.Context(), 10))(t)), 1)
 		if d := time.Since(from); d > 61*time.Second {
 			t.Errorf("what was appended after a minute was seen after %v", d)
 		}
 		<-written
-		testkit.Check(t, c.Close(t.Context()))
-		testkit.Check(t, ro.Close())
+		kit.Check(t, c.Close(t.Context()))
+		kit.Check(t, ro.Close())
 	})
 }
 
@@ -214,7 +216,7 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour})
 		g.write(a, 30, 0)
-		testkit.Check(t, trim(g.eng, a, 10))
+		kit.Check(t, trim(g.eng, a, 10))
 		g.close()
 		time.Sleep(20 * 24 * time.Hour)
 		ops := g.sim().Ops()
@@ -222,12 +224,12 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 		g.open(func(o *stream.Options) {
 			o.ReadOnly, o.Logger = true, slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
-		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		kit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
 		g.wait(10 * time.Minute)
-		testkit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
+		kit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
 		g.close()
-		testkit.Eq(t, "warnings", out.String(), "")
-		testkit.Eq(t, "events", len(g.seen.jumps), 0)
-		testkit.Eq(t, "changes of the disk", g.sim().Ops()-ops, 0)
+		kit.Eq(t, "warnings", out.String(), "")
+		kit.Eq(t, "events", len(g.seen.jumps), 0)
+		kit.Eq(t, "changes of the disk", g.sim().Ops()-ops, 0)
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -30,15 +30,15 @@ func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 	create(t, w.open(func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }), "t", 1)
 	p := newProducer(t, w.eng, stream.ProducerConfig{})
 	for _, v := range numbers(0, 300) {
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
 	}
 	killed := sim.Crash()
-	f := testkit.Must(killed.Open(firstSegment, 0))(t)
+	f := kit.Must(killed.Open(firstSegment, 0))(t)
 	b := make([]byte, f.Size())
-	testkit.Must(f.ReadAt(b, 0))(t)
-	testkit.Must(f.WriteAt([]byte("K"), int64(bytes.Index(b, []byte("key 239")))))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, f.Close())
+	kit.Must(f.ReadAt(b, 0))(t)
+	kit.Must(f.WriteAt([]byte("K"), int64(bytes.Index(b, []byte("key 239")))))(t)
+	kit.Check(t, f.Sync())
+	kit.Check(t, f.Close())
 	return killed
 }
 
@@ -48,17 +48,17 @@ func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
 	w.dir = "/data"
 	onDisk := func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }
 	w.open(onDisk)
-	testkit.Eq(t, "events at open", len(w.seen.corrupt), 1)
-	testkit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.seen.corrupt[0])})
+	kit.Eq(t, "events at open", len(w.seen.corrupt), 1)
+	kit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.seen.corrupt[0])})
 	got := w.read(tp("t", 0))
-	testkit.Eq(t, "records", got.values, without(300, 239, 240))
-	testkit.Eq(t, "errors", len(got.errs), 1)
+	kit.Eq(t, "records", got.values, without(300, 239, 240))
+	kit.Eq(t, "errors", len(got.errs), 1)
 
 	p := newProducer(t, w.eng, stream.ProducerConfig{})
-	testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("300")}))(t)
+	kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("300")}))(t)
 	sim = sim.Cut(vfs.Cut{})
-	testkit.Check(t, w.reopen(onDisk).SkipCorrupt(t.Context(), tp("t", 0), 239, 240))
-	testkit.Eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
+	kit.Check(t, w.reopen(onDisk).SkipCorrupt(t.Context(), tp("t", 0), 239, 240))
+	kit.Eq(t, "after a loss of power", values(readAll(t, w.eng, tp("t", 0))), without(301, 239, 240))
 }
 
 // Where pages may have been lost, a bad batch ends the log. Events, the logger and Verify report the intact data after
@@ -67,7 +67,7 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 	for name, losePages := range map[string]func(*testing.T, *vfs.Sim) *vfs.Sim{
 		"loss of power": func(_ *testing.T, sim *vfs.Sim) *vfs.Sim { return sim.Cut(vfs.Cut{}) },
 		"failed sync": func(t *testing.T, sim *vfs.Sim) *vfs.Sim {
-			f := testkit.Must(sim.Open(firstSegment, 0))(t)
+			f := kit.Must(sim.Open(firstSegment, 0))(t)
 			sim.Inject(func(vfs.Op) error { return syscall.EIO })
 			wantErr(t, f.Sync(), syscall.EIO)
 			return sim.Crash()
@@ -86,18 +86,18 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 					cut = append(cut, end, batches, records)
 				}
 			})
-			testkit.Eq(t, "records", values(readAll(t, w.eng, tp("t", 0))), numbers(0, 239))
-			testkit.Eq(t, "end, batches, records", cut, []int64{239, 60, 60})
-			testkit.Eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
-			testkit.Eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
-			testkit.Check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
+			kit.Eq(t, "records", values(readAll(t, w.eng, tp("t", 0))), numbers(0, 239))
+			kit.Eq(t, "end, batches, records", cut, []int64{239, 60, 60})
+			kit.Eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
+			kit.Eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
+			kit.Check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
 				wantErr(t, e, stream.ErrQuarantined)
 				containsAll(t, e, "60 whole batches")
 			}))
-			testkit.Check(t, sim.Remove(file))
-			testkit.Eq(t, "Verify without the file", len(w.verify()), 0)
+			kit.Check(t, sim.Remove(file))
+			kit.Eq(t, "Verify without the file", len(w.verify()), 0)
 			w.close()
-			testkit.Eq(t, logged.String(), strings.Contains(logged.String(), "whole_batches=60"), true)
+			kit.Eq(t, logged.String(), strings.Contains(logged.String(), "whole_batches=60"), true)
 		})
 	}
 }
@@ -117,9 +117,9 @@ func withBrokerFiles(t *testing.T, files map[string][]byte) *damagedDir {
 	w := newDamagedDir(t)
 	create(t, w.open(), "t", 2)
 	w.close()
-	testkit.Check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
+	kit.Check(t, os.Mkdir(w.path(tp("t", 0), ""), 0o700))
 	for name, b := range files {
-		testkit.Check(t, os.WriteFile(w.path(tp("t", 0), name), b, 0o600))
+		kit.Check(t, os.WriteFile(w.path(tp("t", 0), name), b, 0o600))
 	}
 	return w
 }
@@ -136,10 +136,10 @@ func TestBrokerFilesAreRefused(t *testing.T) {
 		_, err := w.open().Admin().EndOffsets(t.Context(), tp("t", 0))
 		wantErr(t, err, stream.ErrUnsupported)
 		containsAll(t, err, reason, name)
-		testkit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.corrupt(err))})
+		kit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.corrupt(err))})
 		w.write(tp("t", 1), 0, 1)
 		w.close()
-		testkit.Eq(t, "the file", testkit.Must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
+		kit.Eq(t, "the file", kit.Must(os.ReadFile(w.path(tp("t", 0), name)))(t), segment)
 	}
 }
 
@@ -157,9 +157,9 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 	})
 	for range 2 {
 		c := newConsumer(t, w.reopen(), stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-		testkit.Check(t, c.Assign(tp("t", 0)))
-		testkit.Eq(t, "committed records", poll(t, c, 0), []string{"2"})
-		testkit.Eq(t, "Verify", len(w.verify()), 0)
+		kit.Check(t, c.Assign(tp("t", 0)))
+		kit.Eq(t, "committed records", poll(t, c, 0), []string{"2"})
+		kit.Eq(t, "Verify", len(w.verify()), 0)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestBrokerSnapshotHidesNoAbort(t *testing.T) {
 func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
 	sim, w := killedWithFlippedBit(t), newDamagedDir(t)
 	w.dir = "/data"
-	testkit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
+	kit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
 	_, err := w.open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), tp("t", 0))
 	containsAll(t, w.corrupt(err), "directory is missing")
 }

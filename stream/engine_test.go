@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -67,15 +67,15 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 		dir := t.TempDir()
 		child := exec.CommandContext(t.Context(), os.Args[0])
 		child.Env = append(os.Environ(), lockChild+"="+dir)
-		in := testkit.Must(child.StdinPipe())(t)
-		out := bufio.NewReader(testkit.Must(child.StdoutPipe())(t))
-		testkit.Check(t, child.Start())
-		testkit.Eq(t, "child", testkit.Must(out.ReadString('\n'))(t), "open\n")
+		in := kit.Must(child.StdinPipe())(t)
+		out := bufio.NewReader(kit.Must(child.StdoutPipe())(t))
+		kit.Check(t, child.Start())
+		kit.Eq(t, "child", kit.Must(out.ReadString('\n'))(t), "open\n")
 		_, err := stream.Open(dir, nil)
 		locked(t, err, child.Process.Pid)
-		testkit.Check(t, in.Close())
-		testkit.Check(t, child.Wait())
-		testkit.Check(t, testkit.Must(stream.Open(dir, nil))(t).Close())
+		kit.Check(t, in.Close())
+		kit.Check(t, child.Wait())
+		kit.Check(t, kit.Must(stream.Open(dir, nil))(t).Close())
 	})
 	goleak.VerifyNone(t)
 }
@@ -85,21 +85,21 @@ func TestReopenFindsEverything(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		g.open()
 		create(t, g.eng, "a", 2)
-		testkit.Check(t, g.eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{SegmentBytes: 1024}))
+		kit.Check(t, g.eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{SegmentBytes: 1024}))
 		parts := []stream.TopicPartition{tp("a", 0), tp("a", 1), tp("small", 0)}
 		for round := range 4 {
 			eng := g.reopen()
 			for i, p := range parts {
-				testkit.Eq(t, "end", endOf(t, eng, p), int64(round*100))
-				testkit.Eq(t, "records", values(readAll(t, eng, p)), numbers(0, round*100))
+				kit.Eq(t, "end", endOf(t, eng, p), int64(round*100))
+				kit.Eq(t, "records", values(readAll(t, eng, p)), numbers(0, round*100))
 				fill(t, eng, p, round*100, round*100+100)
 				c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g" + strconv.Itoa(i)})
 				want := int64(-1)
 				if round > 0 {
 					want = int64(round * 10)
 				}
-				testkit.Eq(t, "committed", committed(t, c, p), want)
-				testkit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: int64(round+1) * 10}}))
+				kit.Eq(t, "committed", committed(t, c, p), want)
+				kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{p: {Offset: int64(round+1) * 10}}))
 			}
 		}
 	})
@@ -114,7 +114,7 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 			if create != nil {
 				wantErr(t, create, stream.ErrTopicExists)
 			}
-			rec := testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(),
+			rec := kit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(),
 				&stream.Record{Topic: "a"}))(t)
 			epochs = append(epochs, rec.LeaderEpoch)
 		}
@@ -123,34 +123,34 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
 		for range 2 { // the crash, and a clean shutdown after it
-			eng := testkit.Must(stream.Open(g.dir, &o))(t)
+			eng := kit.Must(stream.Open(g.dir, &o))(t)
 			send(eng)
 			var read []int32
 			for _, r := range readAll(t, eng, tp("a", 0)) {
 				read = append(read, r.LeaderEpoch)
 			}
-			testkit.Eq(t, "epochs of records", read, epochs)
-			testkit.Check(t, eng.Close())
+			kit.Eq(t, "epochs of records", read, epochs)
+			kit.Check(t, eng.Close())
 		}
-		testkit.Eq(t, "epochs", epochs, []int32{0, 0, 1, 1})
+		kit.Eq(t, "epochs", epochs, []int32{0, 0, 1, 1})
 	})
 }
 
 func TestOpenMakesTheDirectoryAndItsParents(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b", "c")
-	eng := testkit.Must(stream.Open(dir, nil))(t)
+	eng := kit.Must(stream.Open(dir, nil))(t)
 	create(t, eng, "a", 1)
-	testkit.Check(t, eng.Close())
+	kit.Check(t, eng.Close())
 	t.Chdir(filepath.Dir(dir))
-	eng = testkit.Must(stream.Open("c", &stream.Options{}))(t) // relative paths too
-	testkit.Eq(t, "topics", len(testkit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
-	testkit.Check(t, eng.Close())
+	eng = kit.Must(stream.Open("c", &stream.Options{}))(t) // relative paths too
+	kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
+	kit.Check(t, eng.Close())
 	goleak.VerifyNone(t)
 }
 
 func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
-	testkit.Check(t, os.WriteFile(file, nil, 0o600))
+	kit.Check(t, os.WriteFile(file, nil, 0o600))
 	for name, open := range map[string]func() (*stream.Engine, error){
 		"the directory is a file": func() (*stream.Engine, error) { return stream.Open(file, nil) },
 		"a parent is a file":      func() (*stream.Engine, error) { return stream.Open(filepath.Join(file, "x"), nil) },
@@ -171,7 +171,8 @@ func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 	}
 	_, err := stream.OpenMemory(&stream.Options{SyncInterval: -1, CloseTimeout: -1})
 	for _, name := range []string{"SyncInterval", "CloseTimeout"} {
-		if wantErr(t, err, stream.ErrInvalidConfig); !strings.Contains(err.Error(), name) {
+		wantErr(t, err, stream.ErrInvalidConfig)
+		if !strings.Contains(err.Error(), name) {
 			t.Fatalf("%q does not name %s", err, name)
 		}
 	}
@@ -180,11 +181,11 @@ func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 }
 
 func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
-	a, b := testkit.Must(stream.OpenMemory(nil))(t), testkit.Must(stream.OpenMemory(nil))(t)
+	a, b := kit.Must(stream.OpenMemory(nil))(t), kit.Must(stream.OpenMemory(nil))(t)
 	create(t, a, "a", 1)
-	testkit.Eq(t, "topics", len(testkit.Must(b.Admin().Topics(t.Context()))(t)), 0)
-	testkit.Check(t, a.Close())
-	testkit.Check(t, b.Close())
+	kit.Eq(t, "topics", len(kit.Must(b.Admin().Topics(t.Context()))(t)), 0)
+	kit.Check(t, a.Close())
+	kit.Check(t, b.Close())
 }
 
 // Closing the engine waits CloseTimeout for producers. Unfinished records fail with ErrClosed and an unknown outcome,
@@ -195,7 +196,7 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		g.eng = nil
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		syncing, release := make(chan struct{}, 9), make(chan struct{})
 		g.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") && strings.Contains(op.Name, "/a-0/") {
@@ -214,7 +215,7 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		wantErr(t, <-closed, stream.ErrClosed)
 		g.sim.Inject(nil)
 		eng = g.open()
-		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)
+		kit.Eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)
 	})
 }
 
@@ -227,9 +228,9 @@ func TestCodecsInTwoBubbles(t *testing.T) {
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Compression: codec})
 				for range 3 {
-					testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}}, nil))(t)
+					kit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: []byte(value)}}, nil))(t)
 				}
-				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value, value})
+				kit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value, value})
 			})
 		}
 	}
@@ -252,13 +253,13 @@ func TestEngineInTwoBubbles(t *testing.T) {
 					}
 				})
 			}
-			testkit.Check(t, p.Flush(t.Context()))
+			kit.Check(t, p.Flush(t.Context()))
 			n := 0
 			for n < 100 {
 				n += len(poll(t, c, 7))
 			}
-			testkit.Check(t, c.Commit(t.Context()))
-			wantDuration(t, "poll", time.Minute, func() { testkit.Eq(t, "records", len(poll(t, c, 7)), 0) })
+			kit.Check(t, c.Commit(t.Context()))
+			wantDuration(t, "poll", time.Minute, func() { kit.Eq(t, "records", len(poll(t, c, 7)), 0) })
 		})
 	}
 }

@@ -29,7 +29,8 @@ var (
 	ErrInvalidRecord error = kafka.ErrInvalidRecord
 	// ErrInvalidGroup: the group's name is empty.
 	ErrInvalidGroup error = kafka.ErrInvalidGroup
-	// ErrOffsetOutOfRange: the log does not hold the offset, and the reset policy is ResetNone.
+	// ErrOffsetOutOfRange: the log does not hold the offset. Commits and Admin calls return it, and polls if the reset
+	// policy is ResetNone.
 	ErrOffsetOutOfRange error = kafka.ErrOffsetOutOfRange
 	// ErrNoOffset: the group has committed nothing, and the reset policy is ResetNone.
 	ErrNoOffset error = kafka.ErrNoOffset

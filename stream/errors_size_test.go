@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,7 +21,7 @@ func TestRecordTooLargeNamesTheLimit(t *testing.T) {
 			{5000, "600", "own; max.message.bytes of topic a is 600"},
 			{500, "600", "own; ProducerConfig.MaxMessageBytes is 500; max.message.bytes of topic a is 600"},
 		} {
-			testkit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"max.message.bytes": c.topic}))
+			kit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"max.message.bytes": c.topic}))
 			p := newProducer(t, eng, stream.ProducerConfig{MaxMessageBytes: c.producer})
 			_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1000)})
 			if !isA(err, stream.ErrRecordTooLarge) || !strings.HasSuffix(err.Error(), c.want) {

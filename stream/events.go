@@ -3,11 +3,17 @@ package stream
 import (
 	"log/slog"
 	"reflect"
+	"slices"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
-// Events tells the program what happened to its data. Nil funcs are skipped. The funcs must return quickly and must not
-// call the engine. A panic in one is recovered and logged.
+// Events tells the program what happened to its data. Nil funcs are skipped. A panic in one is recovered and logged.
+//
+// The funcs run one at a time, in order, on a goroutine of the engine. The work that caused an event waits for it, often
+// with locks held, so a func should return quickly and not call the engine. If it takes more than a second, that work
+// goes on, and up to 100 000 later events wait their turn. Open waits up to Options.CloseTimeout for those of recovery.
 type Events struct {
 	// TailCut: after an unclean shutdown or a failed sync, recovery found the log's end at offset end. The n bytes after
 	// it, including reserved space, were moved to the file quarantine, which is "" if a failing disk prevented the copy.
@@ -56,22 +62,29 @@ type Events struct {
 	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
 }
 
-// recoverPanics wraps each function so that it logs a panic. Most of them run on the engine's goroutines, under locks.
-func (e *Events) recoverPanics(logger *slog.Logger) {
+// runOn wraps each function so that it runs on queue, and logs a panic. Most events happen under locks.
+func (e *Events) runOn(queue *usercode.Queue, logger *slog.Logger) {
 	fields := reflect.ValueOf(e).Elem()
 	for i := range fields.NumField() {
-		field := fields.Field(i)
+		field, name := fields.Field(i), fields.Type().Field(i).Name
 		if field.IsNil() {
 			continue
 		}
 		fn := reflect.ValueOf(field.Interface())
 		field.Set(reflect.MakeFunc(fn.Type(), func(args []reflect.Value) []reflect.Value {
-			defer func() {
-				if v := recover(); v != nil {
-					logger.Error("event callback panicked", "event", fields.Type().Field(i).Name, "panic", v)
-				}
-			}()
-			return fn.Call(args)
+			args = slices.Clone(args) // the call may come after this one has returned
+			queued := queue.Notify(func() {
+				defer func() {
+					if v := recover(); v != nil {
+						logger.Error("event callback panicked", "event", name, "panic", v)
+					}
+				}()
+				fn.Call(args)
+			})
+			if !queued {
+				logger.Error("event dropped: an earlier event callback has not returned", "event", name)
+			}
+			return nil
 		}))
 	}
 }

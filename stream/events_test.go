@@ -3,7 +3,7 @@ package stream_test
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -16,8 +16,8 @@ func TestEventPanicIsRecovered(t *testing.T) {
 		calls++
 		panic("a bug in the program")
 	}
-	testkit.Check(t, testkit.Must(stream.Open("/d", o))(t).Close())
-	testkit.Check(t, o.FS.Mkdir("/d/topics/unknown-0"))
-	testkit.Check(t, testkit.Must(stream.Open("/d", o))(t).Close())
-	testkit.Eq(t, "calls", calls, 1)
+	kit.Check(t, kit.Must(stream.Open("/d", o))(t).Close())
+	kit.Check(t, o.FS.Mkdir("/d/topics/unknown-0"))
+	kit.Check(t, kit.Must(stream.Open("/d", o))(t).Close())
+	kit.Eq(t, "calls", calls, 1)
 }

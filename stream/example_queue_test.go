@@ -10,6 +10,35 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+func ExampleEngine_NewQueue() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	eng := memory() // has the topic "orders"
+	defer eng.Close()
+	order(eng, "tea")
+
+	q, err := eng.NewQueue(ctx, stream.QueueConfig{
+		Group: "shipping", Topics: []string{"orders"}, Workers: 8,
+		Backoff: func(attempt int) time.Duration { return time.Duration(attempt) * time.Millisecond },
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+		fmt.Printf("shipping %s, attempt %d\n", d.Value, d.Attempt)
+		if d.Attempt == 1 {
+			return errors.New("the van is full") // the job comes again after the backoff
+		}
+		stop() // a service would keep running
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// shipping tea, attempt 1
+	// shipping tea, attempt 2
+	// context canceled
+}
+
 func ExampleTypedHandler() {
 	check := func(err error) {
 		if err != nil {

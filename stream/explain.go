@@ -11,9 +11,11 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -71,6 +73,9 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 			}
 		}
 	}
+	if len(d.Members) == 0 && len(x.standalone) == 0 {
+		addUncommitted(ps, d.Offsets)
+	}
 	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)
 	for tp, t := range x.timeouts {
 		if p, err := a.e.b.Partition(tp); err == nil && p.Topic().ID() == t.topicID {
@@ -87,6 +92,21 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 		out = append(out, x.explain(tp, ps[tp])...)
 	}
 	return out, nil
+}
+
+// addUncommitted adds the partitions of a stopped group's topics that hold records. It may never have committed in some.
+func addUncommitted(ps map[TopicPartition]*broker.Partition, offsets []broker.GroupOffset) {
+	topics := map[*broker.Topic]bool{}
+	for _, o := range offsets {
+		topics[o.Partition.Topic()] = true
+	}
+	for t := range topics {
+		for _, p := range t.UsedPartitions() {
+			if start, end, _, err := p.Bounds(); err != nil || start < end {
+				ps[p.TopicPartition()] = p
+			}
+		}
+	}
 }
 
 // consumerSnapshot is the state of a local consumer, as Explain needs it.
@@ -226,8 +246,10 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 			x.ago(t.pausedSince), at, x.backlog(p, at))
 	}
 	if _, end, durable, err := p.Bounds(); err == nil && t.durable && at >= durable && at < end {
-		return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet",
-			subject, durable, end-at)
+		if unsynced, err := x.e.lag(p, at, end, ReadUncommitted); err == nil && unsynced.Records > 0 {
+			return fmt.Sprintf("%s has read everything that is durable, up to offset %d; %d records are not synced yet",
+				subject, durable, unsynced.Records)
+		}
 	}
 	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
 		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands",

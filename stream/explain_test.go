@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -28,7 +28,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "member m is caught up at offset 5"},
 		"behind": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
+			_ = kit.Must(m.Poll(t.Context(), 2))(t)
 			time.Sleep(1500 * time.Millisecond)
 			return nil
 		}, "member m is at offset 2 and has not asked for more (last poll 1.5s ago, limit 16s); 3 records wait, the first for 1.5s"},
@@ -39,12 +39,12 @@ func TestExplainSaysWhy(t *testing.T) {
 		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			y := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Minute})
 			time.Sleep(time.Second)
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(2 * time.Second)
 			return map[string]stream.Consumer{"y": y}
 		}, "it has waited 2s for member y (last poll 3s ago, limit 1m0s) to take it; 5 records wait, the first for 3s"},
 		"paused": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = testkit.Must(m.Poll(t.Context(), 1))(t)
+			_ = kit.Must(m.Poll(t.Context(), 1))(t)
 			m.Pause(tp("a", 0))
 			time.Sleep(3 * time.Second)
 			m.Pause(tp("a", 0)) // it was already
@@ -52,31 +52,31 @@ func TestExplainSaysWhy(t *testing.T) {
 			return nil
 		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
 		"no member": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
-			testkit.Check(t, m.Close(t.Context()))
+			_ = kit.Must(m.Poll(t.Context(), 2))(t)
+			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Minute)
 			return nil
 		}, "the group has no member; 3 records wait, the first for 1m0s"},
 		"unassigned": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			_ = testkit.Must(m.Poll(t.Context(), 2))(t)
-			testkit.Check(t, m.Commit(t.Context()))
-			testkit.Check(t, m.Subscribe("b"))
+			_ = kit.Must(m.Poll(t.Context(), 2))(t)
+			kit.Check(t, m.Commit(t.Context()))
+			kit.Check(t, m.Subscribe("b"))
 			m.pollOnce(t)
 			return nil
 		}, "no member has it; 3 records wait, the first for 0s"},
 		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{
 				Group: "g", Topics: []string{"a"}, InstanceID: "s", Reset: stream.ResetEarliest,
 			})
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			return nil
 		}, "static member * has closed and has not come back; 5 records wait, the first for 2s"},
 		"reading": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
 			ctx, cancel := context.WithCancel(t.Context())
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{MinBytes: 1 << 20, MaxWait: forever})
 			done := make(chan struct{})
 			go func() {
@@ -88,7 +88,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			return map[string]stream.Consumer{"x": x}
 		}, "member x is reading at offset 0; 5 records wait, the first for 1s"},
 		"stopped": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
 			_, err := x.Poll(t.Context(), 1)
 			wantErr(t, err, stream.ErrNoOffset)
@@ -112,7 +112,7 @@ func TestExplainSaysWhy(t *testing.T) {
 						text = strings.ReplaceAll(text, mi.MemberID, "*")
 					}
 				}
-				testkit.Eq(t, "explained", text, tc.want)
+				kit.Eq(t, "explained", text, tc.want)
 			})
 		})
 	}
@@ -126,14 +126,14 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{Visibility: stream.Durable, ManualCommit: true})
 		m.pollOnce(t)
 		names := map[string]stream.Consumer{"m": m}
-		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names),
+		kit.Eq(t, "explained", explained(t, eng, tp("a", 0), names),
 			"member m has read everything that is durable, up to offset 0; 3 records are not synced yet")
-		testkit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(),
+		kit.Check(t, newConsumer(t, eng, stream.ConsumerConfig{Group: "other"}).CommitOffsets(t.Context(),
 			stream.Offsets{tp("a", 0): {Offset: 3}}))
 		m.pollOnce(t)
-		testkit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
-		xs := testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
-		testkit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
+		kit.Eq(t, "explained", explained(t, eng, tp("a", 0), names), "member m is caught up at offset 3")
+		xs := kit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
+		kit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
 
 		d.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
@@ -149,7 +149,7 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		}
 		d.Inject(nil)
 		time.Sleep(time.Minute)
-		testkit.Eq(t, "state", testkit.Must(eng.Admin().Health(t.Context(), tp("a", 0)))(t)[0].State, stream.PartitionOK)
+		kit.Eq(t, "state", kit.Must(eng.Admin().Health(t.Context(), tp("a", 0)))(t)[0].State, stream.PartitionOK)
 	})
 }
 
@@ -159,20 +159,20 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 11)
 		create(t, eng, "b", 2)
-		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
+		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
 		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
 		pollUntilStable(t, eng, ms...)
 		var got []stream.TopicPartition
 		owner := owners(t, ms, 5, 6)
-		for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
+		for _, x := range kit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 			got = append(got, x.TopicPartition)
 			id := ""
 			if m := owner[x.TopicPartition]; m != nil {
 				id = m.Group().MemberID
 			}
-			testkit.Eq(t, fmt.Sprint(x.TopicPartition), x.Member, id)
+			kit.Eq(t, fmt.Sprint(x.TopicPartition), x.Member, id)
 		}
-		testkit.Eq(t, "partitions", got, slices.Concat(partitionsOf("a", 0, 11), partitionsOf("b", 1, 2)))
+		kit.Eq(t, "partitions", got, slices.Concat(partitionsOf("a", 0, 11), partitionsOf("b", 1, 2)))
 	})
 }
 
@@ -182,18 +182,18 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 5)
 		texts := func() (all []string) {
-			for _, x := range testkit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
+			for _, x := range kit.Must(eng.Admin().Explain(t.Context(), "g"))(t) {
 				all = append(all, strings.ReplaceAll(x.String(), "member "+x.Member, "it"))
 			}
 			return all
 		}
 		alone := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest})
-		testkit.Check(t, alone.Assign(tp("a", 0)))
-		_ = testkit.Must(alone.Poll(t.Context(), 2))(t)
-		testkit.Eq(t, "before the first commit", texts(), []string{
+		kit.Check(t, alone.Assign(tp("a", 0)))
+		_ = kit.Must(alone.Poll(t.Context(), 2))(t)
+		kit.Eq(t, "before the first commit", texts(), []string{
 			"a-0: a consumer that has chosen it by Assign is reading at offset 2; 3 records wait, the first for 0s",
 		})
-		testkit.Check(t, alone.Close(t.Context()))
+		kit.Check(t, alone.Close(t.Context()))
 		toAll := []stream.Assignor{ownAssignor{false,
 			func(ms []stream.GroupMember, _ map[string]int32) map[string][]stream.TopicPartition {
 				out := map[string][]stream.TopicPartition{}
@@ -208,7 +208,7 @@ func TestExplainOfSeveralReaders(t *testing.T) {
 		y.Pause(tp("a", 0))
 		all := texts()
 		slices.Sort(all)
-		testkit.Eq(t, "explained", all, []string{
+		kit.Eq(t, "explained", all, []string{
 			"a-0: it is caught up at offset 5",
 			"a-0: paused by the application for 0s at offset 5; caught up",
 			"mistyped-0: it is subscribed to, and there is no topic of this name",
@@ -225,7 +225,7 @@ func TestExplainHeldReaders(t *testing.T) {
 		tx := begin(t, txnProducer(t, eng, "payments"))
 		put(t, tx, tp("a", 0), "open")
 		fill(t, eng, tp("a", 0), 3, 5)
-		testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
+		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
 		say := func(when string, m *member, want ...string) {
 			t.Helper()
 			text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"m": m})
@@ -238,21 +238,21 @@ func TestExplainHeldReaders(t *testing.T) {
 		nonMember := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
 		say("without members", nonMember, "no member", "at offset 2 by the open transaction payments of producer")
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 2))
+		kit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 2))
 		time.Sleep(7 * time.Second)
-		info := testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
+		info := kit.Must(eng.Admin().Transactions(t.Context()))(t)[0]
 		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+
 			fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-		testkit.Eq(t, "polled", len(m.pollOnce(t)), 5)
+		kit.Eq(t, "polled", len(m.pollOnce(t)), 5)
 		if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
 			t.Errorf("read-uncommitted consumer: %s", text)
 		}
-		testkit.Check(t, tx.Commit(t.Context()))
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, m.Close(t.Context()))
 		m = newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", len(m.pollOnce(t)), 5)
+		kit.Eq(t, "polled", len(m.pollOnce(t)), 5)
 		m.pollOnce(t)
 		say("at the end, behind a marker", m, "caught up at offset 6")
 	})

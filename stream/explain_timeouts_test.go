@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -32,24 +32,24 @@ func TestSlowHandlerIsVisible(t *testing.T) {
 			id := m.Group().MemberID
 			time.Sleep(2 * time.Second)
 			says(want)
-			testkit.Eq(t, "events", len(events), 1)
-			testkit.Eq(t, "event", <-events, "g "+id+" a-0 0 1s")
-			testkit.Check(t, m.Close(t.Context()))
+			kit.Eq(t, "events", len(events), 1)
+			kit.Eq(t, "event", <-events, "g "+id+" a-0 0 1s")
+			kit.Check(t, m.Close(t.Context()))
 			m = newMember(t, eng, config)
-			testkit.Eq(t, "delivered again", values(m.pollOnce(t)), numbers(0, 1))
+			kit.Eq(t, "delivered again", values(m.pollOnce(t)), numbers(0, 1))
 			says(want)
 		}
 		names := map[string]stream.Consumer{"M": m}
-		testkit.Eq(t, "other partition", explained(t, eng, tp("a", 1), names), "member M is caught up at offset 0")
-		testkit.Check(t, m.Commit(t.Context()))
-		testkit.Eq(t, "after the commit", explained(t, eng, a, names), "member M is caught up at offset 1")
+		kit.Eq(t, "other partition", explained(t, eng, tp("a", 1), names), "member M is caught up at offset 0")
+		kit.Check(t, m.Commit(t.Context()))
+		kit.Eq(t, "after the commit", explained(t, eng, a, names), "member M is caught up at offset 1")
 
 		fill(t, eng, a, 1, 2)
 		time.Sleep(2 * time.Second)
 		says("MaxPollInterval") // nothing repeats, but the member is still out
 
-		testkit.Must(eng.Admin().ResetOffsets(t.Context(), "g", stream.ToStart()))(t)
-		testkit.Eq(t, "blamed for a rewind", strings.Contains(explained(t, eng, a, nil), "MaxPollInterval"), false)
+		kit.Must(eng.Admin().ResetOffsets(t.Context(), "g", stream.ToStart()))(t)
+		kit.Eq(t, "blamed for a rewind", strings.Contains(explained(t, eng, a, nil), "MaxPollInterval"), false)
 	}, streamtest.WithOptions(stream.Options{Events: stream.Events{
 		PollTimeout: func(group, member string, tp stream.TopicPartition, offset int64, elapsed time.Duration) {
 			events <- fmt.Sprintf("%s %s %s %d %v", group, member, tp, offset, elapsed)
@@ -69,18 +69,18 @@ func TestOldPollTimeoutIsNotBlamed(t *testing.T) {
 				m := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Second})
 				m.pollOnce(t)
 				if how == "DeleteOffsets" {
-					testkit.Check(t, m.Commit(ctx))
+					kit.Check(t, m.Commit(ctx))
 				}
 				time.Sleep(2 * time.Second)
-				testkit.Check(t, m.Close(ctx))
+				kit.Check(t, m.Close(ctx))
 				if how == "DeleteOffsets" {
-					testkit.Check(t, eng.Admin().DeleteOffsets(ctx, "g", a))
+					kit.Check(t, eng.Admin().DeleteOffsets(ctx, "g", a))
 				}
 				m = newMember(t, eng, stream.ConsumerConfig{})
 				m.pollOnce(t)
 				if how == "CommitOffsets" {
-					testkit.Check(t, m.Commit(ctx))
-					testkit.Check(t, m.CommitOffsets(ctx, stream.Offsets{a: {LeaderEpoch: -1}}))
+					kit.Check(t, m.Commit(ctx))
+					kit.Check(t, m.CommitOffsets(ctx, stream.Offsets{a: {LeaderEpoch: -1}}))
 				}
 				if s := explained(t, eng, a, nil); strings.Contains(s, "MaxPollInterval") {
 					t.Error(s)

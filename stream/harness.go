@@ -15,6 +15,7 @@ func (h harness) Kill() {
 	e := h.e
 	e.mu.Lock()
 	if !e.mu.closed {
+		close(e.closing)
 		defer close(e.ended)
 	}
 	e.mu.closed = true
@@ -62,11 +63,9 @@ func (c *consumer) kill() {
 
 // kill ends Run without a drain.
 func (q *queueClient) kill() {
-	q.mu.Lock()
-	q.beginClose()
-	q.mu.Unlock()
-	q.abort()
-	q.m.StopAcquiring()
+	q.life.BeginClose()
+	q.life.Abort()
+	q.member.StopAcquiring()
 }
 
 func (h harness) Rebalance(group string) int {
@@ -97,6 +96,18 @@ func (h harness) eachMember(group string, ids []string, fn func(c *consumer)) (n
 	return n
 }
 
+func (h harness) Groups() (groups []string) {
+	h.e.mu.Lock()
+	defer h.e.mu.Unlock()
+	for client := range h.e.mu.clients {
+		if c, ok := client.(*consumer); ok && c.c.Group != "" {
+			groups = append(groups, c.c.Group)
+		}
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups)
+}
+
 func (h harness) Topics(group string) (topics []string) {
 	for _, c := range h.e.consumers(group) {
 		c.mu.Lock()
@@ -113,7 +124,7 @@ func (a admin) Broker() *broker.Broker { return a.e.b }
 
 // mayHold reports whether ProduceSync must go through the buffer, where holdBack sees its record.
 func (p *producer) mayHold(pp *partitionProducer) bool {
-	return p.e.b.Harness.Faults.MayHold(pp.p.TopicPartition().Topic)
+	return p.e.b.Injection.Faults.MayHold(pp.p.TopicPartition().Topic)
 }
 
 // holdBack reports whether a fault delays the next batch. It then waits as before a retry: no lock is held meanwhile,
@@ -125,6 +136,6 @@ func (p *producer) holdBack(pp *partitionProducer) bool {
 		return false
 	}
 	b.offered = true
-	a.backingOff = p.e.b.Harness.Faults.Hold(pp.p.TopicPartition().Topic, int(b.b.Count()), func() { p.retryNow(pp) })
+	a.backingOff = p.e.b.Injection.Faults.Hold(pp.p.TopicPartition().Topic, int(b.b.Count()), func() { p.retryNow(pp) })
 	return a.backingOff
 }

@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"flag"
 	"os"
 	"path"
 	"runtime/debug"
@@ -16,17 +15,17 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
 	if dir := os.Getenv(lockChild); dir != "" {
 		holdEngine(dir)
 	}
-	flag.Parse()
-	if !testkit.Long() {
+	if kit.ShortForm() {
 		debug.SetGCPercent(400) // the heap is small, so at the default the collector takes a third of the time
 	}
 	goleak.VerifyTestMain(m)
@@ -42,13 +41,18 @@ type testDir struct {
 	eng  *stream.Engine
 }
 
-// onFileSystems runs fn on the heap, on a simulated disk and, with -long, on a real one.
+// onFileSystems runs fn on the heap, on a simulated disk and, with -long, under Windows' rules and on a real one.
 func onFileSystems(t *testing.T, fn func(t *testing.T, g *testDir)) {
 	t.Helper()
 	t.Run("memory", func(t *testing.T) { (&testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}).stand(fn) })
 	t.Run("simulation", func(t *testing.T) { onSim(t, fn) })
+	t.Run("windows", func(t *testing.T) {
+		kit.Slow(t)
+		sim := vfs.NewSim(1).UseWindowsRules()
+		(&testDir{t: t, fs: sim, sim: sim, dir: "/data"}).stand(fn)
+	})
 	t.Run("disk", func(t *testing.T) {
-		testkit.Slow(t)
+		kit.Slow(t)
 		(&testDir{t: t, fs: vfs.NewDisk(), disk: true, dir: t.TempDir()}).stand(fn)
 	})
 }
@@ -64,7 +68,7 @@ func (g *testDir) stand(fn func(t *testing.T, g *testDir)) {
 	g.t.Helper()
 	g.t.Cleanup(func() {
 		g.close()
-		testkit.Check(g.t, g.fs.Close())
+		kit.Check(g.t, g.fs.Close())
 	})
 	fn(g.t, g)
 }
@@ -79,7 +83,7 @@ func (g *testDir) open(change ...func(*stream.Options)) *stream.Engine {
 	for _, f := range change {
 		f(&o)
 	}
-	g.eng = testkit.Must(stream.Open(g.dir, &o))(g.t)
+	g.eng = kit.Must(stream.Open(g.dir, &o))(g.t)
 	return g.eng
 }
 
@@ -89,7 +93,7 @@ func (g *testDir) close() {
 	if g.eng == nil {
 		return
 	}
-	testkit.Check(g.t, g.eng.Close())
+	kit.Check(g.t, g.eng.Close())
 	g.eng = nil
 	goleak.VerifyNone(g.t)
 }
@@ -103,16 +107,16 @@ func (g *testDir) reopen(change ...func(*stream.Options)) *stream.Engine {
 // segments returns the base offsets of a partition's segments.
 func (g *testDir) segments(tp stream.TopicPartition) (bases []int64) {
 	g.t.Helper()
-	for _, i := range testkit.Must(g.fs.List(path.Join(g.dir, "topics", tp.String())))(g.t) {
+	for _, i := range kit.Must(g.fs.List(path.Join(g.dir, "topics", tp.String())))(g.t) {
 		if base, ok := strings.CutSuffix(i.Name, ".log"); ok {
-			bases = append(bases, testkit.Must(strconv.ParseInt(base, 10, 64))(g.t))
+			bases = append(bases, kit.Must(strconv.ParseInt(base, 10, 64))(g.t))
 		}
 	}
 	slices.Sort(bases)
 	return bases
 }
 
-// report is testkit.Check for goroutines other than the test's own.
+// report is kit.Check for goroutines other than the test's own.
 func report(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -126,12 +130,12 @@ func tp(topic string, partition int32) stream.TopicPartition {
 
 func create(t testing.TB, eng *stream.Engine, topic string, partitions int) {
 	t.Helper()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
 }
 
 func newProducer(t testing.TB, eng *stream.Engine, c stream.ProducerConfig) stream.Producer {
 	t.Helper()
-	return testkit.Must(eng.NewProducer(t.Context(), c))(t)
+	return kit.Must(eng.NewProducer(t.Context(), c))(t)
 }
 
 // newConsumer returns a consumer that does not wait for records unless c sets MaxWait.
@@ -140,7 +144,7 @@ func newConsumer(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) stre
 	if c.MaxWait == 0 {
 		c.MaxWait = -1
 	}
-	return testkit.Must(eng.NewConsumer(t.Context(), c))(t)
+	return kit.Must(eng.NewConsumer(t.Context(), c))(t)
 }
 
 // fill appends records with the values from, from+1, … to-1 to a partition.
@@ -151,14 +155,14 @@ func fill(t testing.TB, eng *stream.Engine, to stream.TopicPartition, first, end
 	for i := first; i < end; i++ {
 		rs = append(rs, stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strconv.Itoa(i))})
 	}
-	testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
-	testkit.Check(t, p.Close(t.Context()))
+	kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	kit.Check(t, p.Close(t.Context()))
 }
 
 // poll returns the values of one Poll.
 func poll(t testing.TB, c stream.Consumer, max int) []string {
 	t.Helper()
-	return values(testkit.Must(c.Poll(t.Context(), max))(t))
+	return values(kit.Must(c.Poll(t.Context(), max))(t))
 }
 
 func values(rs []stream.Record) []string {
@@ -173,11 +177,11 @@ func values(rs []stream.Record) []string {
 func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (all []stream.Record) {
 	t.Helper()
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-	testkit.Check(t, c.Assign(tps...))
+	kit.Check(t, c.Assign(tps...))
 	for {
-		rs := testkit.Must(c.Poll(t.Context(), 0))(t)
+		rs := kit.Must(c.Poll(t.Context(), 0))(t)
 		if len(rs) == 0 {
-			testkit.Check(t, c.Close(t.Context()))
+			kit.Check(t, c.Close(t.Context()))
 			return all
 		}
 		all = append(all, rs...)
@@ -187,13 +191,13 @@ func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (al
 // endOf returns the log end offset of a partition.
 func endOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	t.Helper()
-	return testkit.Must(eng.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
+	return kit.Must(eng.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
 }
 
 // committed returns the offset that c's group has committed, -1 if none.
 func committed(t testing.TB, c stream.Consumer, p stream.TopicPartition) int64 {
 	t.Helper()
-	o, ok := testkit.Must(c.Committed(context.Background(), p))(t)[p]
+	o, ok := kit.Must(c.Committed(context.Background(), p))(t)[p]
 	if !ok {
 		return -1
 	}
@@ -278,13 +282,14 @@ func (d *slowDisk) hang() (release func()) {
 }
 
 // onSlowDisk runs fn in virtual time with an engine on a slowDisk, without background syncs, and with a topic "a" that
-// has some partitions.
+// has some partitions. Each log takes its own syncs, as it does for large ends.
 func onSlowDisk(t *testing.T, partitions int, fn func(t *testing.T, d *slowDisk, eng *stream.Engine)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
 		d := &slowDisk{Sim: vfs.NewSim(1)}
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng.Broker().SuspendJournal(true)
 		defer func() {
 			d.onSync(nil)
 			d.Inject(nil)

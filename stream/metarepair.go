@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // MetadataLoss says what Engine.SkipCorruptMetadata has given up. Damage hides which keys it held, so the fields name
@@ -46,6 +47,7 @@ type MetadataLoss struct {
 // what to do: a partition has lost its recovery point and its last segment has invalid bytes, or an open transaction
 // may have lost its decision. With an error the result says what has been given up so far.
 func (e *Engine) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return MetadataLoss{}, err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -46,7 +46,7 @@ func withMetaFixture(t *testing.T, fn func(f *metaFixture)) {
 				fill(t, f.eng, p, i, i+1)
 			}
 			f.commitAll(p, 5)
-			id := testkit.Must(f.eng.Broker().Topic(p.Topic))(t).ID()
+			id := kit.Must(f.eng.Broker().Topic(p.Topic))(t).ID()
 			f.prefix[p] = "\x02" + string(id[:]) + "\x00\x00\x00\x00"
 		}
 		if f.prefix[f.a] > f.prefix[f.b] {
@@ -60,7 +60,7 @@ func withMetaFixture(t *testing.T, fn func(f *metaFixture)) {
 func (f *metaFixture) commitAll(p stream.TopicPartition, offset int64) {
 	for g := range metaGroups {
 		o := stream.Offsets{p: {Offset: offset, Metadata: strings.Repeat("m", 700)}}
-		testkit.Check(f, f.eng.Admin().SetOffsets(f.Context(), metaGroup(g), o))
+		kit.Check(f, f.eng.Admin().SetOffsets(f.Context(), metaGroup(g), o))
 	}
 }
 
@@ -76,18 +76,18 @@ func (f *metaFixture) open(change ...func(*stream.Options)) {
 	for _, c := range change {
 		c(&o)
 	}
-	f.eng = testkit.Must(stream.Open("/data", &o))(f)
+	f.eng = kit.Must(stream.Open("/data", &o))(f)
 }
 
 func (f *metaFixture) close() {
 	if eng := f.eng; eng != nil {
 		f.eng = nil
-		testkit.Check(f, eng.Close())
+		kit.Check(f, eng.Close())
 	}
 }
 
 func (f *metaFixture) files(dir, suffix string) (names []string) {
-	for _, i := range testkit.Must(f.sim.List(dir))(f) {
+	for _, i := range kit.Must(f.sim.List(dir))(f) {
 		if strings.HasSuffix(i.Name, suffix) {
 			names = append(names, path.Join(dir, i.Name))
 		}
@@ -96,10 +96,10 @@ func (f *metaFixture) files(dir, suffix string) (names []string) {
 }
 
 func (f *metaFixture) flip(name string, pos int64, mask byte) {
-	file, b := testkit.Must(f.sim.Open(name, 0))(f), []byte{0}
-	testkit.Must(file.ReadAt(b, pos))(f)
-	testkit.Must(file.WriteAt([]byte{b[0] ^ mask}, pos))(f)
-	testkit.Check(f, errors.Join(file.Sync(), file.Close()))
+	file, b := kit.Must(f.sim.Open(name, 0))(f), []byte{0}
+	kit.Must(file.ReadAt(b, pos))(f)
+	kit.Must(file.WriteAt([]byte{b[0] ^ mask}, pos))(f)
+	kit.Check(f, errors.Join(file.Sync(), file.Close()))
 }
 
 // damage flips bits in the block that holds the newest version of a key.
@@ -108,13 +108,13 @@ func (f *metaFixture) damage(key string, mask byte) {
 	o := &pebble.Options{}
 	o.EnsureDefaults()
 	for _, name := range slices.Backward(f.files("/data/meta", ".sst")) {
-		file := testkit.Must(sstable.NewSimpleReadable(testkit.Must(f.sim.Pebble().Open(name))(f)))(f)
-		r := testkit.Must(sstable.NewReader(f.Context(), file, o.MakeReaderOptions()))(f)
-		it := testkit.Must(r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles))(f)
+		file := kit.Must(sstable.NewSimpleReadable(kit.Must(f.sim.Pebble().Open(name))(f)))(f)
+		r := kit.Must(sstable.NewReader(f.Context(), file, o.MakeReaderOptions()))(f)
+		it := kit.Must(r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles))(f)
 		kv := it.SeekGE([]byte(key), 0)
 		found := kv != nil && bytes.Equal(kv.K.UserKey, []byte(key))
-		blockEnd := testkit.Must(r.EstimateDiskUsage([]byte{0}, []byte(key), sstable.NoReadEnv))(f)
-		testkit.Check(f, errors.Join(it.Close(), r.Close()))
+		blockEnd := kit.Must(r.EstimateDiskUsage([]byte{0}, []byte(key), sstable.NoReadEnv))(f)
+		kit.Check(f, errors.Join(it.Close(), r.Close()))
 		if found {
 			f.flip(name, int64(blockEnd)-20, mask)
 			return
@@ -126,11 +126,11 @@ func (f *metaFixture) damage(key string, mask byte) {
 // withStore changes the closed store through pebble, without compactions, and leaves the change in a new table.
 func (f *metaFixture) withStore(fn func(db *pebble.DB)) {
 	f.close()
-	db := testkit.Must(pebble.Open("/data/meta", &pebble.Options{
+	db := kit.Must(pebble.Open("/data/meta", &pebble.Options{
 		FS: f.sim.Pebble(), DisableAutomaticCompactions: true, Logger: quietPebble{f},
 	}))(f)
 	fn(db)
-	testkit.Check(f, errors.Join(db.Flush(), db.Close()))
+	kit.Check(f, errors.Join(db.Flush(), db.Close()))
 }
 
 type quietPebble struct{ testing.TB }
@@ -140,14 +140,14 @@ func (quietPebble) Infof(string, ...any) {}
 // lose closes the engine and destroys a newer version of the keys from first to last. Their older values stay.
 func (f *metaFixture) lose(first, last string) {
 	f.withStore(func(db *pebble.DB) {
-		testkit.Check(f, errors.Join(db.Set([]byte(first), nil, nil), db.Set([]byte(last), nil, nil)))
+		kit.Check(f, errors.Join(db.Set([]byte(first), nil, nil), db.Set([]byte(last), nil, nil)))
 	})
 	f.damage(first, 0xff)
 }
 
 // offset returns a committed offset, -1 if there is none.
 func (f *metaFixture) offset(group string, p stream.TopicPartition) (int64, error) {
-	c := testkit.Must(f.eng.NewConsumer(f.Context(), stream.ConsumerConfig{Group: group}))(f)
+	c := kit.Must(f.eng.NewConsumer(f.Context(), stream.ConsumerConfig{Group: group}))(f)
 	defer c.Close(f.Context())
 	all, err := c.Committed(f.Context(), p)
 	if o, ok := all[p]; ok {
@@ -158,14 +158,14 @@ func (f *metaFixture) offset(group string, p stream.TopicPartition) (int64, erro
 
 func (f *metaFixture) verify() (found []*stream.CorruptError) {
 	f.Helper()
-	testkit.Check(f, f.eng.Verify(f.Context(), func(e *stream.CorruptError) { found = append(found, e) }))
+	kit.Check(f, f.eng.Verify(f.Context(), func(e *stream.CorruptError) { found = append(found, e) }))
 	return found
 }
 
 func (f *metaFixture) skip() stream.MetadataLoss {
 	f.Helper()
-	loss := testkit.Must(f.eng.SkipCorruptMetadata(f.Context()))(f)
-	testkit.Eq(f, "damage after giving up", f.verify(), nil)
+	loss := kit.Must(f.eng.SkipCorruptMetadata(f.Context()))(f)
+	kit.Eq(f, "damage after giving up", f.verify(), nil)
 	return loss
 }
 
@@ -188,13 +188,13 @@ func TestFlippedBitInMetadata(t *testing.T) {
 			}
 			for range 2 {
 				f.open()
-				testkit.Eq(f, "offset", testkit.Must(f.offset("g15", f.a))(f), 5)
+				kit.Eq(f, "offset", kit.Must(f.offset("g15", f.a))(f), 5)
 				f.commitAll(f.b, 6)
-				testkit.Eq(f, "events", f.events.Load(), 1)
-				testkit.Eq(f, "damaged places", len(f.verify()), 1)
+				kit.Eq(f, "events", f.events.Load(), 1)
+				kit.Eq(f, "damaged places", len(f.verify()), 1)
 			}
 			loss := f.skip()
-			testkit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1]})
+			kit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1]})
 		})
 	}
 }
@@ -207,31 +207,31 @@ func TestLostOffsets(t *testing.T) {
 		f.close()
 		f.damage(f.prefix[f.a]+"og15", 0xff)
 		f.open(func(o *stream.Options) { o.ReadOnly = true })
-		testkit.Eq(f, "damaged directory", path.Dir(f.verify()[0].File), "/data/meta")
+		kit.Eq(f, "damaged directory", path.Dir(f.verify()[0].File), "/data/meta")
 		_, err := f.eng.SkipCorruptMetadata(ctx)
 		wantErr(f, err, stream.ErrReadOnly)
 		for range 3 {
 			f.open()
-			testkit.Eq(f, "groups", len(testkit.Must(f.eng.Admin().Groups(ctx))(f)), metaGroups)
+			kit.Eq(f, "groups", len(kit.Must(f.eng.Admin().Groups(ctx))(f)), metaGroups)
 			f.wantCorrupt(f.offset("g15", f.a))
 			f.wantCorrupt(f.eng.Admin().ResetOffsets(ctx, "g15", stream.ToShift(1), f.a))
 			f.wantCorrupt(f.eng.Admin().ResetOffsets(ctx, "g15", stream.ToEnd()))
 			f.commitAll(f.b, 6)
-			testkit.Eq(f, "records", values(readAll(f, f.eng, f.a)), numbers(0, 20))
-			testkit.Eq(f, "events", f.events.Load(), 1)
-			testkit.Eq(f, "damaged places", len(f.verify()), 1)
+			kit.Eq(f, "records", values(readAll(f, f.eng, f.a)), numbers(0, 20))
+			kit.Eq(f, "events", f.events.Load(), 1)
+			kit.Eq(f, "damaged places", len(f.verify()), 1)
 		}
 		c := newConsumer(f, f.eng, stream.ConsumerConfig{Group: "g15", Reset: stream.ResetEarliest, ManualCommit: true})
-		testkit.Check(f, c.Assign(f.a))
+		kit.Check(f, c.Assign(f.a))
 		f.wantCorrupt(c.Poll(ctx, 1))
 		loss := f.skip()
-		testkit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1], Offsets: []stream.TopicPartition{f.a}})
-		testkit.Eq(f, "poll", poll(f, c, 1), numbers(0, 1))
+		kit.Eq(f, "loss", loss, stream.MetadataLoss{Damage: loss.Damage[:1], Offsets: []stream.TopicPartition{f.a}})
+		kit.Eq(f, "poll", poll(f, c, 1), numbers(0, 1))
 		f.open()
 		for g, want := range map[string]int64{"g09": 5, "g15": -1, "g21": 5} {
-			testkit.Eq(f, g, testkit.Must(f.offset(g, f.a))(f), want)
+			kit.Eq(f, g, kit.Must(f.offset(g, f.a))(f), want)
 		}
-		testkit.Eq(f, "second loss", f.skip(), stream.MetadataLoss{})
+		kit.Eq(f, "second loss", f.skip(), stream.MetadataLoss{})
 	})
 }
 
@@ -241,7 +241,7 @@ func TestOffsetRetentionBesideLostOffsets(t *testing.T) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
 		f.open(func(o *stream.Options) { o.OffsetRetention = time.Minute })
 		time.Sleep(11 * time.Minute)
-		testkit.Eq(f, "expired offset", testkit.Must(f.offset("g11", f.b))(f), -1)
+		kit.Eq(f, "expired offset", kit.Must(f.offset("g11", f.b))(f), -1)
 	})
 }
 
@@ -251,11 +251,11 @@ func TestOlderOffsets(t *testing.T) {
 		f.lose(f.prefix[f.a]+"og10", f.prefix[f.a]+"og12")
 		f.open()
 		f.wantCorrupt(f.offset("g10", f.a))
-		testkit.Must(f.eng.Admin().ResetOffsets(f.Context(), "g11", stream.ToOffset(2), f.a))(f)
-		testkit.Check(f, f.eng.Admin().DeleteGroup(f.Context(), "g12"))
-		testkit.Eq(f, "older offsets", f.skip().OlderOffsets, map[string][]stream.TopicPartition{"g10": {f.a}})
+		kit.Must(f.eng.Admin().ResetOffsets(f.Context(), "g11", stream.ToOffset(2), f.a))(f)
+		kit.Check(f, f.eng.Admin().DeleteGroup(f.Context(), "g12"))
+		kit.Eq(f, "older offsets", f.skip().OlderOffsets, map[string][]stream.TopicPartition{"g10": {f.a}})
 		for g, want := range map[string]int64{"g10": 5, "g11": 2, "g12": -1} {
-			testkit.Eq(f, g, testkit.Must(f.offset(g, f.a))(f), want)
+			kit.Eq(f, g, kit.Must(f.offset(g, f.a))(f), want)
 		}
 	})
 }
@@ -272,12 +272,12 @@ func TestPowerCutWhileGivingUpMetadata(t *testing.T) {
 		sim.OnOp(nil)
 		f.sim = sim.Cut(vfs.Cut{})
 		f.open()
-		testkit.Eq(f, "damage after the call has returned", f.verify(), nil)
+		kit.Eq(f, "damage after the call has returned", f.verify(), nil)
 		for _, f.sim = range images {
 			f.open()
 			f.skip()
-			testkit.Eq(f, "readable offset", testkit.Must(f.offset("g21", f.a))(f), 5)
-			testkit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
+			kit.Eq(f, "readable offset", kit.Must(f.offset("g21", f.a))(f), 5)
+			kit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
 		}
 	})
 }
@@ -288,25 +288,25 @@ func TestLostCheckpoints(t *testing.T) {
 		withMetaFixture(t, func(f *metaFixture) {
 			tx := begin(f, txnProducer(f, f.eng, "t"))
 			put(f, tx, f.a, "aborted")
-			testkit.Check(f, tx.Abort(f.Context()))
+			kit.Check(f, tx.Abort(f.Context()))
 			for i := 20; i < 60; i++ {
 				fill(f, f.eng, f.a, i, i+1)
 				fill(f, f.eng, f.b, i, i+1)
 			}
-			testkit.Check(f, f.eng.Admin().DeleteRecords(f.Context(), map[stream.TopicPartition]int64{f.b: 50}))
+			kit.Check(f, f.eng.Admin().DeleteRecords(f.Context(), map[stream.TopicPartition]int64{f.b: 50}))
 			time.Sleep(time.Minute)
-			f.withStore(func(db *pebble.DB) { testkit.Check(f, db.DeleteRange([]byte{2}, []byte(upTo), nil)) })
+			f.withStore(func(db *pebble.DB) { kit.Check(f, db.DeleteRange([]byte{2}, []byte(upTo), nil)) })
 			f.lose("\x02", upTo)
 			f.open()
 			f.wantCorrupt(f.eng.Admin().EndOffsets(f.Context(), f.a))
 			create(f, f.eng, "new", 1)
 			fill(f, f.eng, tp("new", 0), 0, 1)
-			testkit.Check(f, f.eng.Admin().SetOffsets(f.Context(), "g", offsetAt(tp("new", 0), 1)))
-			testkit.Eq(f, "checkpoints", f.skip().Checkpoints, []stream.TopicPartition{tp("x", 0), tp("y", 0)})
+			kit.Check(f, f.eng.Admin().SetOffsets(f.Context(), "g", offsetAt(tp("new", 0), 1)))
+			kit.Eq(f, "checkpoints", f.skip().Checkpoints, []stream.TopicPartition{tp("x", 0), tp("y", 0)})
 			for range 2 {
-				testkit.Eq(f, "committed records", seen(f, f.eng, stream.ReadCommitted, f.a), numbers(0, 60))
+				kit.Eq(f, "committed records", seen(f, f.eng, stream.ReadCommitted, f.a), numbers(0, 60))
 				got := values(readAll(f, f.eng, f.b))
-				testkit.Eq(f, "records", got, numbers(min(max(60-len(got), 1), 50), 60))
+				kit.Eq(f, "records", got, numbers(min(max(60-len(got), 1), 50), 60))
 				f.open()
 			}
 		})
@@ -320,7 +320,7 @@ func TestLostRecoveryPointOfADamagedLog(t *testing.T) {
 		f.flip(slices.Max(f.files("/data/topics/"+f.a.String(), ".log")), 30, 1)
 		f.open()
 		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
-		testkit.Check(f, f.eng.Admin().DeleteTopic(f.Context(), f.a.Topic))
+		kit.Check(f, f.eng.Admin().DeleteTopic(f.Context(), f.a.Topic))
 		f.skip()
 	})
 }
@@ -330,21 +330,21 @@ func TestLostTransactionDecision(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		tx := begin(f, txnProducer(f, f.eng, "t"))
 		put(f, tx, f.a, "20")
-		testkit.Check(f, tx.Commit(f.Context()))
+		kit.Check(f, tx.Commit(f.Context()))
 		f.sim = f.sim.Cut(vfs.Cut{}) // the marker is not durable yet
 		f.lose("\x06t", "\x06t")
 		f.open()
 		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
 		f.open()
-		testkit.Eq(f, "end", endOf(f, f.eng, f.a), 21)
-		testkit.Check(f, f.eng.Admin().AbortTransaction(f.Context(), f.a, f.newestProducer().ProducerID))
-		testkit.Eq(f, "transactions given up", f.skip().Transactions, true)
+		kit.Eq(f, "end", endOf(f, f.eng, f.a), 21)
+		kit.Check(f, f.eng.Admin().AbortTransaction(f.Context(), f.a, f.newestProducer().ProducerID))
+		kit.Eq(f, "transactions given up", f.skip().Transactions, true)
 		wantNextTxnCommits(f, f.eng, txnProducer(f, f.eng, "t"), f.a)
 	})
 }
 
 func (f *metaFixture) newestProducer() stream.ProducerInfo {
-	all := testkit.Must(f.eng.Admin().Producers(f.Context(), f.a))(f)
+	all := kit.Must(f.eng.Admin().Producers(f.Context(), f.a))(f)
 	return slices.MaxFunc(all, func(a, b stream.ProducerInfo) int { return int(a.ProducerID - b.ProducerID) })
 }
 
@@ -354,15 +354,15 @@ func TestLostProducerName(t *testing.T) {
 		config := stream.ProducerConfig{Name: "n"}
 		produce := func(sequence int64) int64 {
 			p := newProducer(f, f.eng, config)
-			testkit.Eq(f, "sequence", testkit.Must(p.LastSequence(f.Context(), f.a))(f), sequence-1)
-			testkit.Must(p.ProduceSync(f.Context(), &stream.Record{Topic: f.a.Topic, Sequence: sequence}))(f)
+			kit.Eq(f, "sequence", kit.Must(p.LastSequence(f.Context(), f.a))(f), sequence-1)
+			kit.Must(p.ProduceSync(f.Context(), &stream.Record{Topic: f.a.Topic, Sequence: sequence}))(f)
 			return f.newestProducer().ProducerID
 		}
 		first := produce(1)
 		f.lose("\x03n", "\x03n")
 		f.open()
 		f.wantCorrupt(f.eng.NewProducer(f.Context(), config))
-		testkit.Eq(f, "names given up", f.skip().NamedProducers, true)
+		kit.Eq(f, "names given up", f.skip().NamedProducers, true)
 		if second := produce(2); first < 1<<40 || second <= first {
 			f.Fatalf("producer ids %d and %d", first, second)
 		}
@@ -376,7 +376,7 @@ func TestOpenWithoutVitalMetadata(t *testing.T) {
 			f.lose(key, key)
 			tables := f.files("/data/meta", ".sst")
 			f.wantCorrupt(stream.Open("/data", &stream.Options{FS: f.sim}))
-			testkit.Eq(f, "tables", f.files("/data/meta", ".sst"), tables)
+			kit.Eq(f, "tables", f.files("/data/meta", ".sst"), tables)
 		})
 	}
 }
@@ -394,14 +394,14 @@ func TestVitalMetadataLostWhileOpen(t *testing.T) {
 		for _, name := range f.files("/data/meta", ".sst") {
 			f.flip(name, 20, 0xff)
 		}
-		testkit.Eq(f, "damage is found", len(f.verify()) > 0, true)
+		kit.Eq(f, "damage is found", len(f.verify()) > 0, true)
 		f.open()
 		f.skip()
 		fill(f, f.eng, f.a, 20, 21)
 		records := readAll(f, f.eng, f.a)
-		testkit.Eq(f, "records", values(records), numbers(0, 21))
-		testkit.Eq(f, "leader epoch", records[20].LeaderEpoch, 1)
-		testkit.Eq(f, "new producer id", f.newestProducer().ProducerID > before, true)
+		kit.Eq(f, "records", values(records), numbers(0, 21))
+		kit.Eq(f, "leader epoch", records[20].LeaderEpoch, 1)
+		kit.Eq(f, "new producer id", f.newestProducer().ProducerID > before, true)
 	})
 }
 
@@ -410,11 +410,11 @@ func TestLostRecoveryPointOfAMissingLog(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {
 		f.lose(f.prefix[f.a]+"r", f.prefix[f.a]+"r")
 		dir := "/data/topics/" + f.a.String()
-		testkit.Check(f, f.sim.Rename(dir, "/away"))
+		kit.Check(f, f.sim.Rename(dir, "/away"))
 		f.open()
 		f.wantCorrupt(f.eng.SkipCorruptMetadata(f.Context()))
-		testkit.Check(f, f.sim.Rename("/away", dir))
+		kit.Check(f, f.sim.Rename("/away", dir))
 		f.skip()
-		testkit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
+		kit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
 	})
 }

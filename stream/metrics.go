@@ -19,7 +19,7 @@ type Metrics struct {
 	Topics, Partitions int
 	// Totals that producers have appended to the log. Bytes are counted after compression.
 	AppendedBatches, AppendedRecords, AppendedBytes int64
-	// The number and total duration of segment syncs, including time spent queued.
+	// The number and total duration of the syncs of segments and of the journal, including time spent queued.
 	Syncs    int64
 	SyncTime time.Duration
 	// OffsetsClamped counts offsets past a log's end that were moved to the end; see Events.OffsetClamped.
@@ -145,10 +145,10 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 	one("runnel_log_append_batches_total", "counter", "Batches appended to the log.", float64(m.AppendedBatches))
 	one("runnel_log_append_records_total", "counter", "Records appended to the log.", float64(m.AppendedRecords))
 	one("runnel_log_append_bytes_total", "counter", "Bytes appended to the log.", float64(m.AppendedBytes))
-	one("runnel_log_syncs_total", "counter", "Syncs of segment files.", float64(m.Syncs))
+	one("runnel_log_syncs_total", "counter", "Syncs of segment files and the journal.", float64(m.Syncs))
 	one("runnel_offsets_clamped_total", "counter", "Offsets past a log's end that were moved to the end.",
 		float64(m.OffsetsClamped))
-	one("runnel_log_sync_seconds_total", "counter", "Time of syncs of segment files, waiting included.", m.SyncTime.Seconds())
+	one("runnel_log_sync_seconds_total", "counter", "Time of those syncs, waiting included.", m.SyncTime.Seconds())
 	names := slices.Sorted(maps.Keys(m.Producers))
 	for _, row := range producerRows {
 		writeMetricHeader(out, row.name, row.kind, row.help)

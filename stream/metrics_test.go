@@ -3,13 +3,14 @@ package stream_test
 import (
 	"bufio"
 	"context"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -22,7 +23,7 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	zip := newProducer(t, eng, stream.ProducerConfig{Name: `zi"p`, Compression: stream.CompressionLZ4})
 	plain := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
 	for range 10 {
-		testkit.Must(plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}))(t)
+		kit.Must(plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}))(t)
 	}
 	for range 1000 {
 		plain.Produce(context.Background(), &stream.Record{Topic: "a", Value: make([]byte, 50)}, nil)
@@ -32,19 +33,20 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	wantErr(t, err, stream.ErrRecordTooLarge)
 	_, err = plain.ProduceSync(t.Context(), &stream.Record{Topic: "missing"})
 	wantErr(t, err, stream.ErrUnknownTopic)
-	testkit.Check(t, plain.Flush(t.Context()))
-	testkit.Check(t, zip.Flush(t.Context()))
+	kit.Check(t, plain.Flush(t.Context()))
+	kit.Check(t, zip.Flush(t.Context()))
 
 	m := plain.Metrics()
-	testkit.Eq(t, "records", m.Records, 1010)
-	testkit.Eq(t, "failed", m.Failed, 2)
-	testkit.Eq(t, "bytes in the log", m.WrittenBytes, m.Bytes)
-	testkit.Eq(t, "buffer in use", m.BufferBytes, 0)
-	if m.Batches < 11 || m.Batches > 1010 || m.QueuedBatches != m.Batches-10 || m.AckedBatches == 0 || m.AckTime <= 0 {
+	kit.Eq(t, "records", m.Records, 1010)
+	kit.Eq(t, "failed", m.Failed, 2)
+	kit.Eq(t, "bytes in the log", m.WrittenBytes, m.Bytes)
+	kit.Eq(t, "buffer in use", m.BufferBytes, 0)
+	if m.Batches < 11 || m.Batches > 1010 || m.QueuedBatches != m.Batches-10 || m.AckedBatches == 0 ||
+		m.AckTime < 0 || m.AckTime == 0 && runtime.GOOS != "windows" { // whose clock may not have moved
 		t.Errorf("%+v", m)
 	}
 	z := zip.Metrics()
-	testkit.Eq(t, "records", z.Records, 1000)
+	kit.Eq(t, "records", z.Records, 1000)
 	if z.WrittenBytes*10 > z.Bytes {
 		t.Errorf("%d bytes of zeros have become %d", z.Bytes, z.WrittenBytes)
 	}
@@ -53,29 +55,29 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	}
 	then := z
 	then.At, then.Records, then.Failed = then.At.Add(-2*time.Second), 0, 0
-	testkit.Eq(t, "rate", z.Since(then).RecordsPerSecond, 500)
+	kit.Eq(t, "rate", z.Since(then).RecordsPerSecond, 500)
 
 	all := eng.Metrics()
-	testkit.Eq(t, "producers", len(all.Producers), 2)
-	testkit.Eq(t, "appended records", all.AppendedRecords-before.AppendedRecords, 2010)
-	testkit.Eq(t, "appended batches", all.AppendedBatches, m.Batches+z.Batches)
-	testkit.Eq(t, "appended bytes", all.AppendedBytes, m.WrittenBytes+z.WrittenBytes)
+	kit.Eq(t, "producers", len(all.Producers), 2)
+	kit.Eq(t, "appended records", all.AppendedRecords-before.AppendedRecords, 2010)
+	kit.Eq(t, "appended batches", all.AppendedBatches, m.Batches+z.Batches)
+	kit.Eq(t, "appended bytes", all.AppendedBytes, m.WrittenBytes+z.WrittenBytes)
 	if all.Syncs == 0 || all.Topics != 1 || all.Partitions != 2 {
 		t.Errorf("%+v", all)
 	}
 
 	// Counters remain after their source has been closed.
-	testkit.Check(t, plain.Close(t.Context()))
-	testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+	kit.Check(t, plain.Close(t.Context()))
+	kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 	after := eng.Metrics()
-	testkit.Eq(t, "records of closed producers", after.Producers[""].Records, 1010)
-	testkit.Eq(t, "appended records", after.AppendedRecords, all.AppendedRecords)
-	testkit.Eq(t, "appended bytes", after.AppendedBytes, all.AppendedBytes)
+	kit.Eq(t, "records of closed producers", after.Producers[""].Records, 1010)
+	kit.Eq(t, "appended records", after.AppendedRecords, all.AppendedRecords)
+	kit.Eq(t, "appended bytes", after.AppendedBytes, all.AppendedBytes)
 
 	values := exposition(t, after)
-	testkit.Eq(t, "records", values[`runnel_producer_records_total{producer=""}`], 1010)
-	testkit.Eq(t, "records", values[`runnel_producer_records_total{producer="zi\"p"}`], 1000)
-	testkit.Eq(t, "appended", values["runnel_log_append_records_total"], 2010)
+	kit.Eq(t, "records", values[`runnel_producer_records_total{producer=""}`], 1010)
+	kit.Eq(t, "records", values[`runnel_producer_records_total{producer="zi\"p"}`], 1000)
+	kit.Eq(t, "appended", values["runnel_log_append_records_total"], 2010)
 }
 
 // The engine's buffer memory is that of its open producers. A closed producer leaves only its counters.
@@ -83,18 +85,18 @@ func TestMetricsDropTheBufferOfAClosedProducer(t *testing.T) {
 	eng := streamtest.New(t)
 	first := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 1 << 20})
 	second := newProducer(t, eng, stream.ProducerConfig{BufferMemory: 2 << 20})
-	testkit.Eq(t, "buffer memory of two producers", eng.Metrics().Producers[""].BufferMemory, 3<<20)
-	testkit.Check(t, first.Close(t.Context()))
-	testkit.Eq(t, "buffer memory after one has closed", eng.Metrics().Producers[""].BufferMemory, 2<<20)
-	testkit.Check(t, second.Close(t.Context()))
-	testkit.Eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
+	kit.Eq(t, "buffer memory of two producers", eng.Metrics().Producers[""].BufferMemory, 3<<20)
+	kit.Check(t, first.Close(t.Context()))
+	kit.Eq(t, "buffer memory after one has closed", eng.Metrics().Producers[""].BufferMemory, 2<<20)
+	kit.Check(t, second.Close(t.Context()))
+	kit.Eq(t, "buffer memory after both have closed", eng.Metrics().Producers[""].BufferMemory, 0)
 }
 
 // exposition parses the subset of Prometheus's text format in use. HELP and TYPE lines must precede every metric.
 func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 	t.Helper()
 	var text strings.Builder
-	testkit.Check(t, m.WritePrometheus(&text))
+	kit.Check(t, m.WritePrometheus(&text))
 	values := map[string]float64{}
 	var help, typed string
 	for lines := bufio.NewScanner(strings.NewReader(text.String())); lines.Scan(); {
@@ -114,7 +116,7 @@ func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 			if _, twice := values[series]; twice {
 				t.Errorf("%s is there twice", series)
 			}
-			values[series] = testkit.Must(strconv.ParseFloat(lines.Text()[at+1:], 64))(t)
+			values[series] = kit.Must(strconv.ParseFloat(lines.Text()[at+1:], 64))(t)
 		}
 	}
 	return values
@@ -135,9 +137,9 @@ func TestMetricsCountAFailedRecordOnce(t *testing.T) {
 		}
 		cancel()
 		synctest.Wait()
-		testkit.Eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
+		kit.Eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
 		time.Sleep(2 * time.Minute)
-		testkit.Eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
+		kit.Eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
 	})
 }
 
@@ -148,12 +150,12 @@ func TestMetricsCountAFailedSync(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				p := newProducer(t, eng, stream.ProducerConfig{})
 				put(t, p, tp("a", 0), "opens the log")
-				failing(d.Sim, "topics/a-0", vfs.OpSync)
+				failing(eng, d.Sim, "topics/a-0", vfs.OpSync)
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a"})
 				wantErr(t, err, stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(time.Minute) // the partition recovers
-				testkit.Eq(t, "failed records", p.Metrics().Failed, 1)
+				kit.Eq(t, "failed records", p.Metrics().Failed, 1)
 			})
 		})
 	}

@@ -1,15 +1,17 @@
 package stream
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
+// toCommit converts an offset that the application has given.
 func (at OffsetMetadata) toCommit(p *broker.Partition) broker.Commit {
-	return broker.Commit{Partition: p, Offset: at.Offset, LeaderEpoch: at.LeaderEpoch, Metadata: at.Metadata}
+	return broker.Commit{
+		Partition: p, Offset: at.Offset, LeaderEpoch: at.LeaderEpoch, EpochUnset: at.LeaderEpoch == 0, Metadata: at.Metadata,
+	}
 }
 
 // commitsAs resolves offsets committed on behalf of g. If g is a local member, the partitions must be assigned to it.
@@ -39,19 +41,6 @@ func (e *Engine) resolveCommits(o Offsets) ([]broker.Commit, error) {
 		cs = append(cs, at.toCommit(p))
 	}
 	return cs, nil
-}
-
-// isCommitRejected reports whether a commit was rejected because the member is not in the group's current generation or
-// does not own the partition.
-func isCommitRejected(err error) bool {
-	for _, e := range []error{
-		kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced, kafka.ErrNotAssigned,
-	} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
 }
 
 // lag returns the lag between offsets at and end for a reader with isolation i.

@@ -36,10 +36,12 @@ func ToOffset(offset int64) OffsetSpec { return OffsetSpec{kind: specOffset, n: 
 func ToTime(t time.Time) OffsetSpec { return OffsetSpec{kind: specTime, t: t} }
 
 // ToShift is the committed offset plus by, which may be negative. Without a committed offset it counts from the log
-// start.
+// start. As in Kafka it counts offsets, and transactions and compaction leave offsets without a record. To skip a
+// certain record, use ToOffset with its offset plus one.
 func ToShift(by int64) OffsetSpec { return OffsetSpec{kind: specShift, n: by} }
 
-// Resolve returns the offset that s describes, clamped to the log's start and end. committed is the group's committed
+// Resolve is not for users; both clients of this module call it. It returns the offset that s describes,
+// clamped to the log's start and end. committed is the group's committed
 // offset, or -1. atTime finds the first record at or after a time.
 func (s OffsetSpec) Resolve(
 	committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error),
@@ -57,7 +59,8 @@ func (s OffsetSpec) Resolve(
 		if err != nil {
 			return 0, err
 		}
-		if at = end; ok {
+		at = end
+		if ok {
 			at = offset
 		}
 	}

@@ -15,10 +15,10 @@ import (
 
 // Options configures an engine. The zero value is valid.
 type Options struct {
-	// FS is the file system; nil: the operating system's. Usable only inside this module.
+	// FS is not for users; leave it nil. It gives this module's tests a simulated disk, and may change in any release.
 	FS vfs.FS
-	// Logger gets state transitions, and a queue's dead records and panics; nil: silent. Its handler
-	// must not call the engine.
+	// Logger gets state transitions, and a queue's dead records and panics; nil: silent. Its handler runs as the
+	// functions of Events do: one that blocks, or calls the engine, delays the engine by a second.
 	Logger *slog.Logger
 	// Events are called when something happened that an operator should know.
 	Events Events
@@ -35,6 +35,7 @@ type Options struct {
 	// ErrUnknownTopic.
 	AutoCreate *TopicConfig
 	// SyncInterval is the time from the first unsynced append to the background sync that covers it; 0: 1 s (flush.ms).
+	// It comes earlier if the journal, through which partitions share syncs, is half full.
 	SyncInterval time.Duration
 	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier. 0: 64 MiB, but
 	// only if the last background sync covered as much. So a burst after light traffic waits for SyncInterval, unless
@@ -57,7 +58,7 @@ type Options struct {
 	// bytes, and a quarter as much memory again is used for offsets. If the keys do not fit, compaction makes several
 	// passes.
 	CleanMemory int64
-	// CloseTimeout is how long Close waits for producers to flush and queues to drain; 0: 30 s.
+	// CloseTimeout limits each step of Engine.Close: queues, consumers, producers; 0: 30 s.
 	CloseTimeout time.Duration
 	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked; 0: it
 	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits.
@@ -130,8 +131,8 @@ type TopicConfig struct {
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig or ErrInvalidPartitions.
 func (c *TopicConfig) Validate() error {
 	var errs []error
-	if c.Partitions < 0 || c.Partitions > broker.MaxPartitions {
-		errs = append(errs, fmt.Errorf("%w: %d", kafka.ErrInvalidPartitions, c.Partitions))
+	if c.Partitions != 0 {
+		errs = append(errs, broker.CheckPartitionCount(c.Partitions))
 	}
 	if c.Cleanup < CleanupDelete || c.Cleanup > CleanupCompactDelete {
 		errs = append(errs, fmt.Errorf("%w: Cleanup is %d", kafka.ErrInvalidConfig, c.Cleanup))

@@ -1,13 +1,15 @@
 package stream
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -19,53 +21,40 @@ import (
 // transaction, and the records of the partitions that the member still owns are read again. That includes an
 // eviction, a transaction timeout, and an error from fn for which IsRetriable is true.
 //
+// State in memory must follow the transactions: see ProcessConfig.OnTxnEnd.
+//
 // The consumer uses ReadCommitted and ManualCommit. To share the work, several programs or goroutines use one Group,
 // each with its own TransactionalID.
 func (e *Engine) Process(
 	ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error,
 ) (err error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	c.Consumer.ManualCommit, c.Consumer.Isolation = true, ReadCommitted
+	if fn == nil {
+		return client.ErrNilFunction
+	}
+	c.Consumer.ManualCommit = true
+	c.Consumer.Isolation = ReadCommitted
+
 	p, err := e.NewProducer(ctx, c.Producer)
 	if err != nil {
 		return err
 	}
-	x := process{e: e, max: c.MaxRecords, drains: c.DrainTimeout > 0, fn: fn, p: p.(*producer)}
-	defer func() { err = errors.Join(err, x.close(ctx)) }()
+	driver := &processDriver{engine: e, maxRecords: c.MaxRecords, fn: fn, producer: p.(*producer)}
+	defer func() { err = errors.Join(err, driver.close(ctx)) }()
 	co, err := e.newConsumer(ctx, c.Consumer, true)
 	if err != nil {
 		return err
 	}
-	x.c = co.(*consumer)
-	txnCtx, cancel := drainContext(ctx, c.DrainTimeout)
-	defer cancel()
-	for {
-		if err := x.runOnce(ctx, txnCtx); err != nil {
-			return err
-		}
-	}
-}
+	driver.consumer = co.(*consumer)
 
-// drainContext returns a context that ends timeout after ctx. Its timer is not on the wheel, so that it also fires if
-// the engine closes meanwhile.
-func drainContext(ctx context.Context, timeout time.Duration) (context.Context, func()) {
-	if timeout == 0 {
-		return ctx, func() {}
+	loop := client.Process{
+		Driver: driver, DrainTimeout: c.DrainTimeout, OnTxnEnd: c.OnTxnEnd,
+		Logger: e.o.Logger, ID: c.Producer.TransactionalID,
 	}
-	drain, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(timeout):
-			cancel(fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, timeout))
-		case <-drain.Done():
-		}
-	})
-	return drain, func() {
-		stop()
-		cancel(nil)
-	}
+	return loop.Run(ctx)
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
@@ -83,71 +72,49 @@ func (c *ProcessConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// process is one call of Process.
-type process struct {
-	e        *Engine
-	max      int
-	drains   bool // DrainTimeout is set
-	fn       func(ctx context.Context, tx Txn, rs []Record) error
-	p        *producer
-	c        *consumer // nil until created
-	failures int       // consecutive failures
+// processDriver implements client.ProcessDriver on an engine. The loop is in internal/client.
+type processDriver struct {
+	engine     *Engine
+	maxRecords int
+	fn         func(ctx context.Context, tx Txn, rs []Record) error
+	producer   *producer
+	consumer   *consumer // nil until created
+
+	// The current input and its transaction.
+	records []Record
+	from    map[TopicPartition]int64 // the positions before the records
+	to      Offsets                  // and after them
+	commits []broker.Commit          // to, as the transaction has it
+	txn     *transaction
 }
 
 // close closes the producer, which ends any open transaction, and then the consumer.
-func (x *process) close(ctx context.Context) error {
-	ctx, cancel := x.closeContext(ctx)
+func (d *processDriver) close(ctx context.Context) error {
+	ctx, cancel := d.CloseContext(ctx)
 	defer cancel()
-	err := x.p.Close(ctx)
-	if x.c != nil {
-		err = errors.Join(err, x.c.Close(ctx))
+	err := d.producer.Close(ctx)
+	if d.consumer != nil {
+		err = errors.Join(err, d.consumer.Close(ctx))
 	}
 	return err
 }
 
-// closeContext returns a context that outlives ctx and ends after Options.CloseTimeout.
-func (x *process) closeContext(ctx context.Context) (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	timeout := wheel.NewTimer(func() { cancel(fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)) })
-	x.e.b.Wheel().Schedule(timeout, x.e.o.CloseTimeout)
-	return ctx, func() {
-		x.e.b.Wheel().Cancel(timeout)
-		cancel(nil)
+func (d *processDriver) Poll(ctx context.Context) (got bool, err error) {
+	records, err := d.consumer.pollSlice(ctx, d.maxRecords, true)
+	if _, evicted := errors.AsType[*PollTimeoutError](err); evicted {
+		return false, ctx.Err() // the next poll joins again
 	}
-}
+	if failed, ok := errors.AsType[*PartitionError](err); ok && IsRetriable(failed.Err) {
+		d.consumer.Resume(failed.TopicPartition)
+	}
+	if err != nil || len(records) == 0 {
+		return false, err
+	}
 
-// runOnce polls and processes the records in one transaction, which runs under txnCtx. An error ends the loop.
-func (x *process) runOnce(ctx, txnCtx context.Context) error {
-	rs, err := x.c.pollSlice(ctx, x.max, true)
-	if err != nil {
-		return x.handlePollError(ctx, err)
-	}
-	if len(rs) == 0 {
-		return nil
-	}
-	from, to := offsetRanges(rs) // before fn can modify rs
-	x.c.beginTransform(from)
-	defer x.c.rewind(nil)
-	tx, err := x.beginTxn(ctx)
-	if err != nil {
-		x.seekBack(from)
-		return x.retryOrFail(ctx, err)
-	}
-	if err = x.transform(txnCtx, tx, rs, to); err == nil {
-		err = x.commitTxn(txnCtx, tx)
-	}
-	if err == nil {
-		x.failures = 0
-		return nil
-	}
-	if x.drains && ctx.Err() != nil { // closing the producer aborts
-		return errors.Join(ctx.Err(), cmp.Or(context.Cause(txnCtx), err))
-	}
-	if aerr := x.abortTxn(ctx, tx); aerr != nil {
-		return errors.Join(err, aerr)
-	}
-	x.seekBack(from)
-	return x.retryOrFail(ctx, err)
+	d.records = records
+	d.from, d.to = offsetRanges(records) // before fn can modify the records
+	d.consumer.beginTransform(d.from)
+	return true, nil
 }
 
 // offsetRanges returns each partition's position before and after rs.
@@ -163,135 +130,79 @@ func offsetRanges(rs []Record) (from map[TopicPartition]int64, to Offsets) {
 	return from, to
 }
 
-func (x *process) beginTxn(ctx context.Context) (*transaction, error) {
-	tx, err := x.p.Begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return tx.(*transaction), nil
-}
-
-// handlePollError returns nil if the loop can continue after a failed poll.
-func (x *process) handlePollError(ctx context.Context, err error) error {
-	var late *PollTimeoutError
-	var failed *PartitionError
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case errors.As(err, &late):
-		return nil // the next poll joins again
-	case errors.As(err, &failed) && IsRetriable(failed.Err):
-		x.c.Resume(failed.TopicPartition)
-	}
-	return x.retryOrFail(ctx, err)
-}
-
-// processTxn is the transaction that fn gets.
-type processTxn struct{ *transaction }
-
-func (processTxn) Commit(context.Context) error {
-	return fmt.Errorf("Commit inside Process, which commits the transaction itself: %w", kafka.ErrUnsupported)
-}
-
-func (processTxn) Abort(context.Context) error {
-	return fmt.Errorf("Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
-}
-
-// transform calls fn and adds the offsets after rs to the transaction.
-func (x *process) transform(ctx context.Context, tx *transaction, rs []Record, to Offsets) error {
-	if err := x.fn(ctx, processTxn{tx}, rs); err != nil {
-		return err
-	}
-	id, cs, err := x.c.commitsOf(to)
+func (d *processDriver) Begin(ctx context.Context) error {
+	tx, err := d.producer.Begin(ctx)
 	if err != nil {
 		return err
 	}
-	if id.notMember {
+	d.txn = tx.(*transaction)
+	return nil
+}
+
+func (d *processDriver) Transform(ctx context.Context) error {
+	if err := d.fn(ctx, processTxn{d.txn}, d.records); err != nil {
+		return err
+	}
+
+	member, commits, err := d.consumer.commitsOf(d.to)
+	if err != nil {
+		return err
+	}
+	if member.notMember {
 		return fmt.Errorf("%w: the consumer is not currently a member of group %s",
-			kafka.ErrUnknownMember, kafka.Printable(x.c.c.Group))
+			kafka.ErrUnknownMember, kafka.Printable(d.group()))
 	}
-	return tx.sendOffsets(ctx, id.Identity, cs)
+	d.commits = commits
+	return d.txn.sendOffsets(ctx, member.Identity, commits)
 }
 
-// commitTxn commits, and retries until the outcome is known.
-func (x *process) commitTxn(ctx context.Context, tx *transaction) error {
-	err := tx.Commit(ctx)
-	for !NeedsAbort(err) && (errors.Is(err, kafka.ErrOutcomeUnknown) || errors.Is(err, kafka.ErrMetaFailed)) {
-		if werr := x.backOff(ctx); werr != nil {
-			return err
-		}
-		err = tx.Commit(ctx)
-	}
-	return err
+func (d *processDriver) group() string { return d.consumer.c.Group }
+
+func (d *processDriver) Commit(ctx context.Context) error { return d.txn.Commit(ctx) }
+func (d *processDriver) Abort(ctx context.Context) error  { return d.txn.Abort(ctx) }
+
+func (d *processDriver) InterceptCommit() {
+	d.engine.pollTimeouts.onCommit(d.group(), d.commits)
+	d.consumer.interceptCommit(d.commits)
 }
 
-// abortTxn aborts, and retries while the metadata store is down. If ctx ends, closing the producer finishes the abort.
-func (x *process) abortTxn(ctx context.Context, tx *transaction) error {
-	err := tx.Abort(ctx)
-	for ctx.Err() == nil && (IsRetriable(err) || errors.Is(err, kafka.ErrOutcomeUnknown)) {
-		if werr := x.backOff(ctx); werr != nil {
-			return err
-		}
-		err = tx.Abort(ctx)
-	}
-	if ctx.Err() != nil || errors.Is(err, kafka.ErrTxnDone) { // the engine's Close aborted it
-		return nil
-	}
-	return err
-}
-
-// seekBack rewinds the partitions that the member still owns.
-func (x *process) seekBack(from map[TopicPartition]int64) {
-	for tp, offset := range from {
-		_ = x.c.Seek(tp, offset) // if the partition has moved, its new owner starts at the committed offset
+func (d *processDriver) SeekBack() {
+	for tp, offset := range d.from {
+		_ = d.consumer.Seek(tp, offset) // if the partition has moved, its new owner starts at the committed offset
 	}
 }
 
-// retryOrFail backs off before the next attempt, or returns the error if it is permanent.
-func (x *process) retryOrFail(ctx context.Context, err error) error {
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case !canRetryProcess(err):
-		return err
-	}
-	x.e.o.Logger.Warn("processing failed; will retry in a new transaction", "id", x.p.c.TransactionalID, "error", err)
-	return x.backOff(ctx)
+func (d *processDriver) DropInput() {
+	d.consumer.rewind(nil)
+	d.records = nil // an idle loop must not keep them in memory
+	d.commits = nil
 }
 
-// canRetryProcess reports whether a new transaction may succeed after err.
-func canRetryProcess(err error) bool {
-	if IsFatal(err) {
-		return false
-	}
-	for _, permanent := range []error{
-		kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic, kafka.ErrUnknownTopic, kafka.ErrCorrupt,
-		context.Canceled, context.DeadlineExceeded,
-	} {
-		if errors.Is(err, permanent) {
-			return false
-		}
-	}
-	// An unknown outcome here is that of a record, and its transaction has been aborted.
-	return IsRetriable(err) || NeedsAbort(err) || isCommitRejected(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
-}
-
-// backOff waits before a retry, longer after each consecutive failure.
-func (x *process) backOff(ctx context.Context) error {
+func (d *processDriver) Sleep(ctx context.Context, delay time.Duration) error {
 	over := make(chan struct{})
-	t := wheel.NewTimer(func() { close(over) })
-	x.e.b.Wheel().Schedule(t, min(retryBackoff<<min(x.failures, 10), retryBackoffMax))
-	defer x.e.b.Wheel().Cancel(t)
-	x.failures++
+	timer := wheel.NewTimer(func() { close(over) })
+	timers := d.engine.b.Wheel()
+	timers.Schedule(timer, delay)
+	defer timers.Cancel(timer)
 	select {
 	case <-over:
 		return nil
-	case <-x.c.closing:
+	case <-d.consumer.closing:
 		return kafka.ErrClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
+
+func (d *processDriver) CloseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return d.engine.closeContext(ctx)
+}
+
+// processTxn is the transaction that fn gets, which it may not end.
+type processTxn struct{ *transaction }
+
+func (processTxn) Commit(context.Context) error { return client.ErrCommitInProcess }
+func (processTxn) Abort(context.Context) error  { return client.ErrAbortInProcess }
 
 // ProcessConfig configures Client.Process. Producer needs a TransactionalID, Consumer a Group.
 type ProcessConfig struct {
@@ -303,4 +214,24 @@ type ProcessConfig struct {
 	// context's error, joined with ErrTimeout or another cause if the transaction did not finish. The default,
 	// 0, aborts at once.
 	DrainTimeout time.Duration
+	// OnTxnEnd, if not nil, is called once after each call of the function, with the outcome of its transaction. It runs
+	// on the same goroutine, before the next call and before Process returns. A function that keeps state in memory
+	// collects its changes, and OnTxnEnd applies them after TxnCommitted and drops them otherwise. A panic in it is not
+	// recovered, since that state would be wrong.
+	OnTxnEnd func(TxnOutcome)
 }
+
+// TxnOutcome says how a transaction of Process has ended. It is an int8 with one method:
+//
+//	func (o TxnOutcome) String() string // "aborted", "committed" or "unknown"
+type TxnOutcome = client.TxnOutcome
+
+const (
+	// TxnAborted means that nothing has taken effect. The records are read again, by this member or another.
+	TxnAborted = client.TxnAborted
+	// TxnCommitted means that the output and the offsets are durable.
+	TxnCommitted = client.TxnCommitted
+	// TxnUnknown means that the storage or the cluster failed during the commit, and could not tell afterwards. Process
+	// then returns an error. State in memory has to be loaded again from what is committed.
+	TxnUnknown = client.TxnUnknown
+)

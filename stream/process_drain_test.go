@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -41,7 +41,7 @@ func TestProcessDrains(t *testing.T) {
 					Consumer:   stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest},
 					MaxRecords: 1, DrainTimeout: c.drain,
 				}, func(ctx context.Context, tx stream.Txn, _ []stream.Record) error {
-					testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "out"}))(t)
+					kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "out"}))(t)
 					time.Sleep(6 * time.Second) // does not count yet
 					cancel()
 					ended = time.Now()
@@ -54,9 +54,9 @@ func TestProcessDrains(t *testing.T) {
 				if !isA(err, context.Canceled) || c.also != nil && !isA(err, c.also) {
 					t.Errorf("Process: %v", err)
 				}
-				testkit.Eq(t, "time", time.Since(ended).Round(time.Second), c.took)
-				testkit.Eq(t, "output", len(poll(t, out, 0)), c.committed)
-				testkit.Eq(t, "offset", groupOf(t, eng).Offsets[tp("a", 0)].Offset, int64(c.committed))
+				kit.Eq(t, "time", time.Since(ended).Round(time.Second), c.took)
+				kit.Eq(t, "output", len(poll(t, out, 0)), c.committed)
+				kit.Eq(t, "offset", groupOf(t, eng).Offsets[tp("a", 0)].Offset, int64(c.committed))
 			})
 		})
 	}

@@ -3,7 +3,6 @@ package stream_test
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -13,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -67,14 +66,14 @@ func wantOnce(t testing.TB, eng *stream.Engine, partitions, n int) {
 				half = append(half, v)
 			}
 		}
-		testkit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))),
+		kit.Eq(t, fmt.Sprint("out ", p), seen(t, eng, stream.ReadCommitted, tp("out", int32(p))),
 			append([]string{}, want...))
-		testkit.Eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
+		kit.Eq(t, fmt.Sprint("offset ", p), offsetOf(t, eng, tp("in", int32(p))), int64(n))
 	}
 	got := seen(t, eng, stream.ReadCommitted, tp("half", 0))
 	slices.Sort(got)
 	slices.Sort(half)
-	testkit.Eq(t, "half", got, half)
+	kit.Eq(t, "half", got, half)
 }
 
 // A runningProcess is a Process call in the background.
@@ -109,7 +108,7 @@ func (r *runningProcess) stop(t testing.TB) {
 // retriable errors. Otherwise it aborts the iteration and returns the error, and the next Process resumes at the
 // committed offsets (E5).
 func TestProcessThroughTrouble(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	boom := errors.New("boom")
 	type turn struct {
 		t      *testing.T
@@ -145,8 +144,8 @@ func TestProcessThroughTrouble(t *testing.T) {
 			return err
 		}, nil},
 		"the operator": {func(x turn) error {
-			for _, i := range testkit.Must(x.eng.Admin().Transactions(x.ctx))(x.t) {
-				testkit.Check(x.t, x.eng.Admin().AbortTransaction(x.ctx, tp("half", 0), i.ProducerID))
+			for _, i := range kit.Must(x.eng.Admin().Transactions(x.ctx))(x.t) {
+				kit.Check(x.t, x.eng.Admin().AbortTransaction(x.ctx, tp("half", 0), i.ProducerID))
 			}
 			return nil
 		}, nil},
@@ -226,7 +225,7 @@ func TestProcessThroughTrouble(t *testing.T) {
 						default:
 							t.Fatal("Process goes on")
 						}
-						testkit.Eq(t, "turns", turns, 3)
+						kit.Eq(t, "turns", turns, 3)
 						r = start(t, eng, processConfig("x"), forwardRecords)
 						time.Sleep(time.Minute)
 					} else if turns < 4 {
@@ -251,14 +250,14 @@ func TestProcessAndAPanic(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		createProcessTopics(t, eng, 1, 10)
 		func() {
-			defer func() { testkit.Eq(t, "recovered", recover(), any("boom")) }()
+			defer func() { kit.Eq(t, "recovered", recover(), any("boom")) }()
 			_ = eng.Process(t.Context(), processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 				report(t, forwardRecords(ctx, tx, rs))
 				panic("boom")
 			})
 		}()
-		testkit.Eq(t, "members", len(groupOf(t, eng).Members), 0)
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+		kit.Eq(t, "members", len(groupOf(t, eng).Members), 0)
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
 		r := start(t, eng, processConfig("y"), forwardRecords)
 		synctest.Wait()
 		r.stop(t)
@@ -272,7 +271,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
-				eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 				createProcessTopics(t, eng, 2, 20)
 				turns := 0
 				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
@@ -286,15 +285,15 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 				})
 				synctest.Wait()
 				if !inFn {
-					testkit.Check(t, eng.Close())
+					kit.Check(t, eng.Close())
 				}
 				wantErr(t, <-r.ended, stream.ErrClosed)
-				eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 				r = start(t, eng, processConfig("x"), forwardRecords)
 				synctest.Wait()
 				r.stop(t)
 				wantOnce(t, eng, 2, 20)
-				testkit.Check(t, eng.Close())
+				kit.Check(t, eng.Close())
 			})
 		})
 	}
@@ -316,7 +315,7 @@ func TestProcessThroughStorageErrors(t *testing.T) {
 					r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 						if turns++; turns%5 == 0 && turns <= 30 {
 							// without a limit, each failure would occur before the recovery from the previous one
-							failing(sim, where, kind)
+							failing(eng, sim, where, kind)
 							go func() {
 								time.Sleep(3 * time.Second)
 								sim.Inject(nil)
@@ -352,7 +351,7 @@ func TestProcessEndsInCommit(t *testing.T) {
 		t.Run(after.String(), func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				createProcessTopics(t, eng, 1, 20)
-				testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				turns := 0
 				release := func() {}
 				defer func() { release() }()
@@ -397,7 +396,7 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		r.stop(t)
-		testkit.Eq(t, "turns", len(kept), 4)
+		kit.Eq(t, "turns", len(kept), 4)
 		for _, tx := range kept {
 			_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
 			wantErr(t, err, stream.ErrTxnDone)
@@ -407,30 +406,27 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 	})
 }
 
-var processHistories = flag.Int("processhistories", 40,
-	"random histories of TestProcessesShareAGroup, a tenth without -long; NIGHT: 5000")
+// processHistories is the number of random histories of TestProcessesShareAGroup.
+func processHistories() int { return kit.Rounds(4, 40) }
 
 // Three Process loops with separate transactional ids share a group with members that join and leave. While records are
 // written, the loops restart, are fenced or evicted, return errors, time out and have their transactions aborted.
 // Read-committed consumers must see each input forwarded exactly once and in order, and the group must commit all input
 // (E5).
 func TestProcessesShareAGroup(t *testing.T) {
-	testkit.Slow(t)
-	histories := *processHistories
-	if !testkit.Long() {
-		histories = (histories + 9) / 10
-	}
-	rnd := testkit.Rand(t)
+	kit.Slow(t)
+	histories := processHistories()
+	rnd := kit.Rand(t)
 	for i := range histories {
 		seed := rnd.Uint64()
-		if testkit.SeedOr(0) != 0 && histories == 1 { // replay of a failed seed
-			seed = testkit.SeedOr(0)
+		if kit.SeedOr(0) != 0 && histories == 1 { // replay of a failed seed
+			seed = kit.SeedOr(0)
 		}
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			shareAGroup(t, eng, rand.New(rand.NewPCG(seed, 5)))
 		})
 		if t.Failed() {
-			t.Fatalf("history %d (repeat with -args -seed=%d -processhistories=1)", i, seed)
+			t.Fatalf("history %d (repeat with -args -seed=%d -scale=0)", i, seed)
 		}
 	}
 }
@@ -493,7 +489,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 		case 0:
 			loops[i].cancel()
 		case 1:
-			testkit.Check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
+			kit.Check(t, txnProducer(t, eng, fmt.Sprint("x", i)).Close(t.Context()))
 		case 2:
 			c := newConsumer(t, eng, stream.ConsumerConfig{
 				Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true, MaxPollInterval: time.Minute,
@@ -504,11 +500,11 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 			guests = append(guests, c) // until it is evicted, or closes
 		case 3:
 			if len(guests) > 0 {
-				testkit.Check(t, guests[0].Close(t.Context()))
+				kit.Check(t, guests[0].Close(t.Context()))
 				guests = guests[1:]
 			}
 		case 4:
-			for _, info := range testkit.Must(eng.Admin().Transactions(t.Context()))(t) {
+			for _, info := range kit.Must(eng.Admin().Transactions(t.Context()))(t) {
 				if len(info.Partitions) > 0 {
 					err := eng.Admin().AbortTransaction(t.Context(), info.Partitions[0], info.ProducerID)
 					if err != nil && !errors.Is(err, stream.ErrNoTxn) && !errors.Is(err, stream.ErrInvalidTxnState) {
@@ -524,7 +520,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 		}
 	}
 	for _, g := range guests {
-		testkit.Check(t, g.Close(t.Context()))
+		kit.Check(t, g.Close(t.Context()))
 	}
 	for range 20 { // to its end
 		time.Sleep(5 * time.Minute)
@@ -558,13 +554,13 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eng, err := stream.OpenMemory(nil)
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			defer eng.Close()
 			create(t, eng, "in", 2)
 			create(t, eng, "a", 1)
 			in := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			for i := range 20 {
-				testkit.Must(in.ProduceSync(t.Context(), &stream.Record{
+				kit.Must(in.ProduceSync(t.Context(), &stream.Record{
 					Topic: "in", Partition: int32(i % 2), Value: []byte(fmt.Sprint(i)),
 				}))(t)
 			}
@@ -599,7 +595,7 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 				got[v]++
 			}
 			committed := int64(0)
-			for _, g := range testkit.Must(eng.Admin().Groups(t.Context(), "g"))(t) {
+			for _, g := range kit.Must(eng.Admin().Groups(t.Context(), "g"))(t) {
 				for _, o := range g.Offsets {
 					committed += o.Offset
 				}
@@ -620,19 +616,19 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 func TestProcessResumesARecoveredPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 		defer func() { report(t, eng.Close()) }()
 		createProcessTopics(t, eng, 2, 10)
-		testkit.Check(t, eng.Close())
-		eng = testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
-		failing(sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
+		kit.Check(t, eng.Close())
+		eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		failing(eng, sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
 		r := start(t, eng, processConfig("x"), forwardRecords)
 		time.Sleep(5 * time.Second)
-		testkit.Eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
+		kit.Eq(t, "state of the unreadable partition", health(t, eng, tp("in", 0)).State, stream.PartitionFailed)
 		sim.Inject(nil)
 		time.Sleep(time.Minute)
 		r.stop(t)
-		testkit.Eq(t, "committed offset a minute after the partition recovered", offsetOf(t, eng, tp("in", 0)), 10)
+		kit.Eq(t, "committed offset a minute after the partition recovered", offsetOf(t, eng, tp("in", 0)), 10)
 		wantOnce(t, eng, 2, 10)
 	})
 }
@@ -655,7 +651,7 @@ func TestProcessBackoff(t *testing.T) {
 		for i := 1; i < len(calls); i++ {
 			pauses = append(pauses, calls[i].Sub(calls[i-1]).Milliseconds())
 		}
-		testkit.Eq(t, "pauses in ms after six failures, a commit and two failures",
+		kit.Eq(t, "pauses in ms after six failures, a commit and two failures",
 			pauses, []int64{100, 200, 400, 800, 1000, 1000, 0, 100, 200})
 		wantOnce(t, eng, 1, 10)
 	})
@@ -671,7 +667,7 @@ func TestProcessResolvesAnUnknownCommit(t *testing.T) {
 				calls := 0
 				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					if calls++; calls == 2 {
-						failing(d.Sim, "/meta/", kind)
+						failing(eng, d.Sim, "/meta/", kind)
 					}
 					return forwardRecords(ctx, tx, rs)
 				}
@@ -680,8 +676,8 @@ func TestProcessResolvesAnUnknownCommit(t *testing.T) {
 				d.Inject(nil)
 				time.Sleep(time.Minute)
 				r.stop(t)
-				testkit.Eq(t, "committed offset after the store recovered", offsetOf(t, eng, tp("in", 0)), 10)
-				testkit.Eq(t, "calls", calls, 2)
+				kit.Eq(t, "committed offset after the store recovered", offsetOf(t, eng, tp("in", 0)), 10)
+				kit.Eq(t, "calls", calls, 2)
 				wantOnce(t, eng, 1, 10)
 			})
 		})
@@ -699,7 +695,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 				fn := func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					switch calls++; calls {
 					case 2:
-						testkit.Check(t, eng.Admin().DeleteTopic(ctx, topic))
+						kit.Check(t, eng.Admin().DeleteTopic(ctx, topic))
 					case 3:
 						return errors.New("retried although the output topic is gone")
 					}
@@ -708,7 +704,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				wantErr(t, eng.Process(ctx, processConfig("x"), fn), stream.ErrUnknownTopic)
-				testkit.Eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
+				kit.Eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
 			})
 		})
 	}
@@ -738,4 +734,29 @@ func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The outcome that OnTxnEnd hears is the true one, also if the context ends while a commit's outcome is unknown (D5).
+func TestProcessResolvesUnknownOutcomes(t *testing.T) {
+	for applied, want := range map[bool]stream.TxnOutcome{true: stream.TxnCommitted, false: stream.TxnAborted} {
+		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+			streamtest.Produce(t, eng, "a", "1")
+			create(t, eng, "out", 1)
+			streamtest.UnknownNextCommit(t, eng, applied)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond) // before the commit is tried again
+			defer cancel()
+			var outcomes []stream.TxnOutcome
+			err := eng.Process(ctx, stream.ProcessConfig{
+				Producer: stream.ProducerConfig{TransactionalID: "x"},
+				Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest},
+				OnTxnEnd: func(o stream.TxnOutcome) { outcomes = append(outcomes, o) },
+			}, func(ctx context.Context, tx stream.Txn, _ []stream.Record) error {
+				tx.Produce(ctx, &stream.Record{Topic: "out"}, nil)
+				return nil
+			})
+			wantErr(t, err, context.DeadlineExceeded)
+			kit.Eq(t, "outcomes", outcomes, []stream.TxnOutcome{want})
+			kit.Eq(t, "there is output", len(streamtest.ReadAll(t, eng, "out")) == 1, applied)
+		})
+	}
 }

@@ -12,7 +12,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // producer implements Producer on an engine. A record of Produce or ProduceAll takes these steps:
@@ -31,12 +33,15 @@ type producer struct {
 	maxRecordBytes int                          // of a record in a batch of its own
 	// syncTimeout is true if DeliveryTimeout was set explicitly. It then applies to ProduceSync too.
 	syncTimeout bool
+	manual      bool // the partitioner is ManualPartitioner
 	sticky      bool // the partitioner is KeyPartitioner
+
+	partitionWarning client.PartitionWarning
 
 	txn            atomic.Pointer[transaction] // the open transaction, or nil
 	closed         atomic.Bool
 	forceClose     atomic.Bool                   // Close has stopped waiting for batches
-	ended          chan struct{}                 // closed when Close has ended
+	ended          chan struct{}                 // closed when shutDown has ended
 	lastTopic      atomic.Pointer[topicProducer] // the topic of the last record
 	topics         sync.Map                      // topic name → *topicProducer
 	topicsMu       sync.Mutex                    // held to change topics; guards the next two fields
@@ -45,11 +50,14 @@ type producer struct {
 	rejected       atomic.Int64                  // failed records that no partitionStats has counted
 
 	pool        bufferPool
-	buffers     sync.Pool  // *[]byte of BatchSize
-	batches     sync.Pool  // *producerBatch
-	compressors sync.Pool  // *compressor
-	senders     workerPool // append the batches that callers do not
-	ackers      workerPool // wait for syncs
+	buffers     sync.Pool    // *[]byte of BatchSize
+	large       sync.Pool    // *[]byte above BatchSize, each for a batch of one record
+	batches     sync.Pool    // *producerBatch
+	compressors sync.Pool    // *compressor
+	senders     workerPool   // append the batches that callers do not
+	ackers      workerPool   // wait for syncs
+	acking      atomic.Int32 // partitions that wait for a sync; see accumulator.acking
+	unsynced    atomic.Int64 // bytes of the batches in flight
 	ctx         context.Context
 	cancel      context.CancelCauseFunc // ends the waits of ackers
 	callbacks   callbacks
@@ -57,6 +65,7 @@ type producer struct {
 
 // NewProducer returns a producer of this engine.
 func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
@@ -74,6 +83,7 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	p.callbacks.p = p
 	p.callbacks.timer.Init(p.callbacks.startNow)
 	_, p.sticky = c.Partitioner.(*keyPartitioner)
+	_, p.manual = c.Partitioner.(manualPartitioner)
 	var id txn.Producer
 	var err error
 	switch {
@@ -99,6 +109,7 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 func (p *producer) identity() txn.Producer { return *p.id.Load() }
 
 func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
+	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID != "" {
 		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, errNeedsTxn)
 		return
@@ -110,8 +121,9 @@ func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, erro
 	r = p.interceptSend(r)
 	pp, err := p.partitionFor(ctx, r)
 	if err == nil {
+		done := ctx.Done()
 		pp.mu.Lock()
-		if !p.putFast(ctx, pp, r, fn) {
+		if !p.putFast(done, pp, r, fn) {
 			err = p.bufferLocked(ctx, pp, r, batchEntry{fn: fn})
 		}
 		pp.mu.Unlock()
@@ -131,6 +143,10 @@ var errNeedsTxn = fmt.Errorf("%w: a transactional producer must use the Txn that
 
 // Flush sends all buffered records and waits for their callbacks.
 func (p *producer) Flush(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	if p.insideCallback() {
+		return errInProduceCallback
+	}
 	if p.closed.Load() {
 		if err := waitFor(ctx, p.ended); err != nil {
 			return err
@@ -139,13 +155,22 @@ func (p *producer) Flush(ctx context.Context) error {
 	return cmp.Or(p.flush(ctx), p.e.errIfKilled())
 }
 
+var errInProduceCallback = fmt.Errorf("%w: a produce callback cannot wait for callbacks", kafka.ErrUnsupported)
+
+func (p *producer) insideCallback() bool { return p.callbacks.runner.IsCurrent() }
+
 func (p *producer) flush(ctx context.Context) error {
-	var c syncCall
-	p.eachPartition(func(pp *partitionProducer) { p.flushPartition(pp, &c) })
-	if err := c.wait(ctx); err != nil {
+	if err := p.awaitBatches(ctx); err != nil {
 		return err
 	}
-	return p.callbacks.flush(ctx)
+	return waitFor(ctx, p.callbacks.done())
+}
+
+// awaitBatches sends all buffered records and waits for their outcomes, but not for their callbacks.
+func (p *producer) awaitBatches(ctx context.Context) error {
+	var c syncCall
+	p.eachPartition(func(pp *partitionProducer) { p.flushPartition(pp, &c) })
+	return c.wait(ctx)
 }
 
 // flushPartition sends the partition's buffered batches. If c is not nil, it will wait for all unacknowledged ones.
@@ -170,13 +195,30 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 }
 
 func (p *producer) Close(ctx context.Context) error {
-	if p.closed.Swap(true) {
-		return cmp.Or(waitFor(ctx, p.ended), p.e.errIfKilled())
+	ctx = usercode.OrBackground(ctx)
+	first := !p.closed.Swap(true)
+	var err error
+	switch {
+	case first:
+		err = p.shutDown(ctx)
+	case !p.insideCallback():
+		err = waitFor(ctx, p.ended)
 	}
+	if !p.insideCallback() && !p.e.killed.Load() && !usercode.Await(ctx, p.callbacks.idle()) {
+		err = errors.Join(err, fmt.Errorf("%w: %w", kafka.ErrClosed, usercode.ErrBlocked))
+	}
+	if first {
+		p.e.unregister(p)
+	}
+	return errors.Join(err, p.e.errIfKilled())
+}
+
+// shutDown gives every record its outcome, and ends all goroutines but that of the callbacks, which cannot hold it up.
+func (p *producer) shutDown(ctx context.Context) error {
 	defer close(p.ended)
 	p.pool.disable(kafka.ErrClosed)
-	terr := p.closeTxn(ctx)
-	err := p.flush(ctx)
+	txnErr := p.closeTxn(ctx)
+	err := p.awaitBatches(ctx)
 	if err != nil {
 		err = kafka.ErrClosed
 		p.forceClose.Store(true)
@@ -190,10 +232,9 @@ func (p *producer) Close(ctx context.Context) error {
 		p.eachPartition(func(pp *partitionProducer) { pp.p.ForgetProducer(p.identity().ID) })
 	}
 	p.e.b.Wheel().Cancel(&p.callbacks.timer)
-	p.callbacks.wait()
+	p.callbacks.startNow()
 	p.cancel(nil)
-	p.e.unregister(p)
-	return errors.Join(err, terr, p.e.errIfKilled())
+	return errors.Join(err, txnErr)
 }
 
 // failAll fails the partition's batches with kafka.ErrClosed. Close calls it when its context has ended.

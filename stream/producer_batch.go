@@ -29,9 +29,10 @@ type batchEntry struct {
 type producerBatch struct {
 	pp         *partitionProducer
 	b          batch.Builder
-	buf        *[]byte // the builder's pooled buffer; nil for an oversized batch
+	buf        *[]byte // the builder's buffer; see takeBuffer
 	maxBytes   int     // size at which it is full
 	maxRecords int     // record count at which it is full
+	maxPlain   int     // maxRecords, or 0 if putFast must not add records
 	bulk       bool    // one of a series of large, full batches
 	// Most records need only a callback and share the batch's clock and acks. While all do, they are stored in plain and
 	// entries is empty. With entries alone, bulk producing is an eighth slower.
@@ -53,13 +54,14 @@ type producerBatch struct {
 	slot       int64       // MaxInFlight slot; see sharesSlot
 
 	// The outcome.
-	log     *broker.LogHandle // the log that it was appended to
-	err     error
-	base    int64 // offset of the first record
-	epoch   int32
-	time    int64 // log append time in ms; 0 if the records keep their timestamps
-	written int64 // bytes in the log
-	upto    int64 // the log must be synced up to here before the callbacks run; 0: no wait
+	log      *broker.LogHandle // the log that it was appended to
+	err      error
+	base     int64 // offset of the first record
+	epoch    int32
+	time     int64 // log append time in ms; 0 if the records keep their timestamps
+	written  int64 // bytes in the log
+	unsynced int64 // its part of producer.unsynced
+	upto     int64 // the log must be synced up to here before the callbacks run; 0: no wait
 }
 
 // count is the number of records.
@@ -72,6 +74,7 @@ func (b *producerBatch) expand() {
 	}
 	clear(b.plain)
 	b.plain = b.plain[:0]
+	b.maxPlain = 0
 }
 
 // add tracks a record whose bytes, if any, are already in the builder.
@@ -80,6 +83,9 @@ func (b *producerBatch) add(ctx context.Context, e batchEntry) {
 		b.acks, b.needsSync = e.acks, e.acks == AcksSynced
 	}
 	b.contexts.add(ctx, b.count())
+	if len(b.contexts.each) > 0 {
+		b.maxPlain = 0
+	}
 	if len(b.entries) == 0 && e.call == nil && e.sequence == 0 && e.encoded && !e.reported && e.ms == b.clock &&
 		e.acks == b.acks {
 		b.plain = append(b.plain, e.fn)
@@ -136,7 +142,10 @@ func (b *producerBatch) prune() error {
 		}
 	}
 	clear(b.entries[len(kept):])
-	b.entries, b.contexts.each, b.b, b.dropped = kept, ctxs, others, 0
+	b.entries = kept
+	b.contexts.each = ctxs
+	b.b = others
+	b.dropped = 0
 	return nil
 }
 
@@ -179,7 +188,9 @@ func (b *producerBatch) receipt(e *batchEntry, offset int64) Receipt {
 	}
 	switch {
 	case !e.encoded:
-		rec.LeaderEpoch, rec.Offset, rec.Duplicate = -1, -1, true
+		rec.LeaderEpoch = -1
+		rec.Offset = -1
+		rec.Duplicate = true
 	case e.acks == AcksNone:
 		rec.Offset = -1
 	}

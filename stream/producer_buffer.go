@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -74,7 +73,7 @@ func (m *bufferPool) acquire(ctx context.Context, n int64, limit time.Duration, 
 		m.mu.Unlock()
 		onFull() // free memory for the next call
 		return m.fullError("and the call does not wait")
-	case inCallback():
+	case inAnyCallback():
 		m.mu.Unlock()
 		onFull()
 		return m.fullError("and a callback cannot wait")
@@ -165,24 +164,39 @@ func (m *bufferPool) enable(err error) {
 	}
 }
 
-// inCallback reports whether the caller runs inside a produce callback. It must not wait there, because later callbacks
-// may hold the memory. Inspecting the stack takes a few microseconds, so it is done only before a wait.
-func inCallback() bool {
-	pcs := make([]uintptr, 64)
-	for skip := 1; ; skip += len(pcs) {
-		n := runtime.Callers(skip, pcs)
-		if n == 0 {
-			return false
-		}
-		frames := runtime.CallersFrames(pcs[:n])
-		for {
-			f, more := frames.Next()
-			if strings.HasSuffix(f.Function, callbackRunner) {
-				return true
-			}
-			if !more {
-				break
-			}
+// inAnyCallback reports whether the caller runs inside a callback of any producer. It must not wait there, because later
+// callbacks may hold the memory. Inspecting the stack takes a few microseconds, so it is done only before a wait.
+func inAnyCallback() bool { return usercode.CalledBy(callbackRunner) }
+
+// surplusShare says that a reused buffer may exceed its batch by a sixteenth of BufferMemory, and by its size.
+const surplusShare = 16
+
+// takeBuffer gives a new batch a buffer for the bytes that it holds. A new one for each large record would have to be
+// cleared, and would keep the garbage collector running. So such a record takes the buffer of an earlier one, if that is
+// large enough and the batch can hold the surplus too.
+func (p *producer) takeBuffer(b *producerBatch) {
+	if b.held == int64(p.c.BatchSize) {
+		b.buf = p.buffers.Get().(*[]byte)
+		return
+	}
+	if used, ok := p.large.Get().(*[]byte); ok {
+		surplus := int64(cap(*used)) - b.held
+		if surplus >= 0 && surplus <= min(b.held, p.pool.total/surplusShare) && p.pool.tryAcquire(surplus) {
+			b.buf = used
+			b.held += surplus
+			return
 		}
 	}
+	fresh := make([]byte, 0, b.held)
+	b.buf = &fresh
+}
+
+// returnBuffer keeps the buffer of a batch that will not be appended again.
+func (p *producer) returnBuffer(b *producerBatch) {
+	if cap(*b.buf) == p.c.BatchSize {
+		p.buffers.Put(b.buf)
+	} else {
+		p.large.Put(b.buf)
+	}
+	b.buf = nil
 }

@@ -1,9 +1,9 @@
 package stream_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"runtime"
@@ -18,7 +18,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -33,11 +33,11 @@ const (
 // everythingFits proves that the whole buffer is free: a record that needs all of it goes through at once.
 func everythingFits(t *testing.T, p stream.Producer) {
 	t.Helper()
-	testkit.Check(t, p.Flush(t.Context()))
+	kit.Check(t, p.Flush(t.Context()))
 	for range 3 {
 		begin := time.Now()
-		testkit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: make([]byte, wholeValue)}}, nil))(t)
-		testkit.Eq(t, "time that it took", time.Since(begin), 0)
+		kit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: make([]byte, wholeValue)}}, nil))(t)
+		kit.Eq(t, "time that it took", time.Since(begin), 0)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 						BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: block, DeliveryTimeout: time.Hour,
 						Partitioner: stream.ManualPartitioner(),
 					})
-					testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+					kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 					release := d.hang()
 					defer release()
 					a := newAnswers(t)
@@ -69,7 +69,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 					if block == 0 {
 						want = time.Minute
 					}
-					testkit.Eq(t, "Produce waited", took, max(want, 0))
+					kit.Eq(t, "Produce waited", took, max(want, 0))
 					wantErr(t, a.next().err, stream.ErrBufferFull)
 					// In the other partition nothing is in flight, and yet there is no memory. A ProduceSync needs none there.
 					for n := range int32(2) {
@@ -79,17 +79,17 @@ func TestMaxBlockIsExact(t *testing.T) {
 						begin := time.Now()
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Partition: n, Value: make([]byte, 400)})
 						wantErr(t, err, stream.ErrBufferFull)
-						testkit.Eq(t, "retriable", stream.IsRetriable(err), true)
-						testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
-						testkit.Eq(t, name+" waited", time.Since(begin), max(want, 0))
+						kit.Eq(t, "retriable", stream.IsRetriable(err), true)
+						kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+						kit.Eq(t, name+" waited", time.Since(begin), max(want, 0))
 					}
 					release()
 					for i, got := range a.some(filled) {
-						testkit.Check(t, got.err)
-						testkit.Eq(t, "order", got.n, i)
+						kit.Check(t, got.err)
+						kit.Eq(t, "order", got.n, i)
 					}
-					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(1+filled))
-					testkit.Eq(t, "end of the other", endOf(t, eng, tp("a", 1)), 0)
+					kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), int64(1+filled))
+					kit.Eq(t, "end of the other", endOf(t, eng, tp("a", 1)), 0)
 					everythingFits(t, p)
 				})
 			})
@@ -105,7 +105,7 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{
 					BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour,
 				})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				a := newAnswers(t)
@@ -136,14 +136,14 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 					p.Produce(fill, &stream.Record{Topic: "a", Value: make([]byte, 400)}, b.promise(n))
 					n++
 				}
-				testkit.Eq(t, "Produce ended after", time.Since(b.begin), time.Second)
+				kit.Eq(t, "Produce ended after", time.Since(b.begin), time.Second)
 				begin := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
 				defer cancel()
 				_, err := produce(p, ctx, &stream.Record{Topic: "a", Value: make([]byte, wholeValue)})
 				wantErr(t, err, context.DeadlineExceeded)
-				testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
-				testkit.Eq(t, "waited", time.Since(begin), 11*time.Second)
+				kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+				kit.Eq(t, "waited", time.Since(begin), 11*time.Second)
 				release()
 				everythingFits(t, p)
 			})
@@ -159,7 +159,7 @@ func TestLargeRecordIsNotStarvedBySmallOnes(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{
 					BufferMemory: smallBuffer, BatchSize: 256, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 3 * time.Hour,
 				})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				var wg sync.WaitGroup
@@ -208,13 +208,13 @@ func TestFullBufferEndsLingering(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100)}, a.promise(i))
 		}
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, wholeValue)}, a.promise(200))
-		testkit.Eq(t, "waited", time.Since(a.begin), 0)
+		kit.Eq(t, "waited", time.Since(a.begin), 0)
 		synctest.Wait()
 		if len(a.list) < 180 {
 			t.Fatalf("%d of 200 records have gone", len(a.list))
 		}
 		for _, got := range a.some(201) {
-			testkit.Check(t, got.err)
+			kit.Check(t, got.err)
 			if got.at != 0 && got.at != time.Hour {
 				t.Fatalf("answered after %v", got.at)
 			}
@@ -230,7 +230,7 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 			BufferMemory: smallBuffer, BatchSize: 512, MaxInFlight: 1, MaxBlock: time.Hour, DeliveryTimeout: 2 * time.Hour,
 			Partitioner: stream.ManualPartitioner(),
 		})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		inner, outer := newAnswers(t), newAnswers(t)
@@ -261,8 +261,8 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 		wantErr(t, outer.next().err, context.Canceled)
 		for i, got := range inner.some(3) {
 			wantErr(t, got.err, stream.ErrBufferFull)
-			testkit.Eq(t, "order", got.n, i)
-			testkit.Eq(t, "answered after", got.at, time.Second)
+			kit.Eq(t, "order", got.n, i)
+			kit.Eq(t, "answered after", got.at, time.Second)
 		}
 		stop()
 		wg.Wait()
@@ -307,7 +307,7 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 				}
 				release()
 				wantErr(t, <-large, tc.want)
-				testkit.Check(t, <-small)
+				kit.Check(t, <-small)
 				everythingFits(t, p)
 			})
 		})
@@ -317,7 +317,7 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 // 64 goroutines share a small buffer by all methods, with records of all sizes: each gets its turn, nothing fails
 // (F14).
 func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	for _, c := range []stream.ProducerConfig{
 		{BatchSize: 1}, {BatchSize: 512}, {BatchSize: smallBuffer},
 		{BatchSize: 300, Linger: time.Hour, DeliveryTimeout: 9 * time.Hour},
@@ -359,13 +359,13 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			testkit.Check(t, p.Flush(t.Context()))
-			testkit.Eq(t, "answers", promised.Load(), 64*each)
+			kit.Check(t, p.Flush(t.Context()))
+			kit.Eq(t, "answers", promised.Load(), 64*each)
 			total := int64(0)
 			for n := range int32(5) {
 				total += endOf(t, eng, tp("a", n))
 			}
-			testkit.Eq(t, "records", total, 64*each)
+			kit.Eq(t, "records", total, 64*each)
 			d.onSync(nil)
 			everythingFits(t, p)
 		})
@@ -375,7 +375,7 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 // No failure leaks buffer memory: cancelled or refused records, a full disk, failed syncs, timeouts, a deleted topic or
 // abandoned waits (F14).
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	for round := range 20 {
 		seed := r.Uint64()
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
@@ -454,8 +454,8 @@ func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
 			})
 			wg.Wait()
 			time.Sleep(15 * time.Second) // partitions that failed are reopened
-			testkit.Check(t, p.Flush(t.Context()))
-			testkit.Eq(t, fmt.Sprintf("round %d, seed %d: answers", round, seed), answered.Load(), sent.Load())
+			kit.Check(t, p.Flush(t.Context()))
+			kit.Eq(t, fmt.Sprintf("round %d, seed %d: answers", round, seed), answered.Load(), sent.Load())
 			d.onSync(nil)
 			everythingFits(t, p)
 		})
@@ -475,28 +475,25 @@ func TestRecordLargerThanTheBuffer(t *testing.T) {
 					if !errors.Is(err, stream.ErrBufferFull) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatal(err)
 					}
-					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+					kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 				}
-				testkit.Eq(t, "waited", time.Since(begin), 0)
+				kit.Eq(t, "waited", time.Since(begin), 0)
 				everythingFits(t, p)
 			})
 		})
 	}
 }
 
-var flatBytes = flag.Uint64("flatbytes", 300<<20,
-	"how much TestProducingKeepsMemoryFlat produces; NIGHT: 20000000000, with GOMEMLIMIT=256MiB")
+// flatMebibytes is the number of mebibytes that TestProducingKeepsMemoryFlat produces.
+func flatMebibytes() int { return kit.Rounds(30, 300) }
 
 // BufferMemory bounds the heap for any volume of records, however slow the callbacks are (F14).
 func TestProducingKeepsMemoryFlat(t *testing.T) {
-	total := *flatBytes
-	if !testkit.Long() {
-		total /= 10
-	}
+	total := uint64(flatMebibytes()) << 20
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(256 << 20))
-	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
+	eng := kit.Must(stream.Open(t.TempDir(), nil))(t)
 	defer eng.Close()
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
 		Partitions: 4, SegmentBytes: 64 << 20, RetentionBytes: 256 << 20,
 	}))
 	const buffer = 16 << 20
@@ -527,8 +524,8 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 			most = max(most, heap)
 		}
 	}
-	testkit.Check(t, p.Flush(t.Context()))
-	testkit.Eq(t, "promises", acked, n)
+	kit.Check(t, p.Flush(t.Context()))
+	kit.Eq(t, "promises", acked, n)
 	runtime.GC()
 	runtime.ReadMemStats(&stats)
 	t.Logf("%s in %d records; heap at most %s, %s afterwards, %s of memory from the system", humanize.Bytes(total),
@@ -542,7 +539,7 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
 		defer func() { report(t, eng.Close()) }()
 		create(t, eng, "a", 7)
 		const size = 1000
@@ -551,7 +548,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 			Partitioner: stream.ManualPartitioner(),
 		})
 		for n := 4; n < 7; n++ {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: int32(n)}))(t)
 		}
 		free := make(chan struct{})
 		d.wait.Store(&free)
@@ -566,7 +563,7 @@ func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go p.Produce(ctx, &stream.Record{Topic: "a", Partition: 6}, a.promise(6)) // waits
 		synctest.Wait()
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 4}))(t) // frees memory for 5
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 4}))(t) // frees memory for 5
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
@@ -599,9 +596,9 @@ func TestMemoryOfBatchesThatASenderLeaves(t *testing.T) {
 		began := time.Now()
 		// needs the memory of the queued batches
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 16000)}, a.promise(101))
-		testkit.Eq(t, "blocked", time.Since(began) < time.Minute, true)
+		kit.Eq(t, "blocked", time.Since(began) < time.Minute, true)
 		for range 102 {
-			testkit.Check(t, a.next().err)
+			kit.Check(t, a.next().err)
 		}
 	})
 }
@@ -613,7 +610,7 @@ func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 			Name: "n", BatchSize: 1000, BufferMemory: 4200, Partitioner: stream.ManualPartitioner(),
 		})
 		for n := range int32(2) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}
 		release := d.hang()
 		defer release()
@@ -622,13 +619,51 @@ func TestMemoryOfACallThatBecameADuplicate(t *testing.T) {
 		synctest.Wait()
 		go p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 5, Value: make([]byte, 4000)}, a.promise(1))
 		synctest.Wait()
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 6, Acks: stream.AcksWritten}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 6, Acks: stream.AcksWritten}))(t)
 		release()
 		for range 2 {
 			a.next()
 		}
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		synctest.Wait()
-		testkit.Eq(t, "memory in use", p.Metrics().BufferBytes, 0)
+		kit.Eq(t, "memory in use", p.Metrics().BufferBytes, 0)
+	})
+}
+
+// Records above BatchSize share their buffers, whatever their sizes, and arrive as they were sent.
+func TestLargeRecordsShareBuffers(t *testing.T) {
+	const records, most = 100, 100 << 10
+	w, r := newDamagedDir(t), kit.Rand(t) // on the disk, whose writes allocate nothing
+	create(t, w.open(), "a", 1)
+	p := newProducer(t, w.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+	source := []byte(strings.Repeat("0123456789", most/5))
+	var sent [records][]byte
+	var before, after runtime.MemStats
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // a sync.Pool has a buffer for each processor
+	runtime.ReadMemStats(&before)
+	for i := range sent {
+		sent[i] = source[i:][:most-min(i, 1)*r.IntN(most/4)]
+		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: sent[i]}, nil)
+		kit.Check(t, p.Flush(t.Context()))
+	}
+	runtime.ReadMemStats(&after)
+	// Under the race detector a sync.Pool drops a quarter of its buffers.
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > records*most*4/5 {
+		t.Errorf("%d records allocated %s", records, humanize.IBytes(allocated))
+	}
+	for i, got := range readAll(t, w.eng, tp("a", 0)) {
+		kit.Eq(t, "the value is the one sent", bytes.Equal(got.Value, sent[i]), true)
+	}
+	kit.Eq(t, "end", endOf(t, w.eng, tp("a", 0)), records)
+}
+
+// The surplus of a reused buffer comes back with the rest (F14).
+func TestSurplusOfAReusedBufferComesBack(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, _ *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{BufferMemory: smallBuffer, BatchSize: 512})
+		for i := range 8 {
+			kit.Must(p.ProduceAll(t.Context(), []stream.Record{{Topic: "a", Value: make([]byte, 1000-25*i)}}, nil))(t)
+		}
+		everythingFits(t, p)
 	})
 }

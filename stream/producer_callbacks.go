@@ -1,10 +1,9 @@
 package stream
 
 import (
-	"context"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -19,8 +18,9 @@ type callbacks struct {
 		queue   []callback
 		running bool
 		armed   bool          // timer is scheduled
-		ended   chan struct{} // closed when the goroutine exits; created by wait
+		ended   chan struct{} // closed when the goroutine exits; created by idle
 	}
+	runner usercode.Mark  // the goroutine
 	timer  wheel.Timer    // starts the goroutine
 	cursor callbackCursor // owned by the goroutine
 }
@@ -31,7 +31,7 @@ type callback struct {
 	fn      func(Receipt, error)
 	rec     Receipt
 	err     error
-	barrier func() // runs after all earlier items; see flush
+	barrier func() // runs after all earlier items; see done
 }
 
 // bulkBatches is how many bulk batches are collected before the goroutine starts. Starting it for each would take
@@ -77,8 +77,9 @@ type callbackCursor struct {
 	offset int64 // the entry's offset, relative to the batch's base offset
 }
 
-// run is the callback goroutine. inCallback looks for its name on the stack.
+// run is the callback goroutine. inAnyCallback looks for its name on the stack.
 func (q *callbacks) run() {
+	q.runner.Set()
 	r := &q.cursor
 	ended := false
 	defer func() {
@@ -94,6 +95,7 @@ func (q *callbacks) run() {
 		r.work, r.i = r.work[:0], 0
 		q.mu.Lock()
 		if len(q.mu.queue) == 0 {
+			q.runner.Clear()
 			q.mu.running = false
 			if q.mu.ended != nil {
 				close(q.mu.ended)
@@ -108,8 +110,8 @@ func (q *callbacks) run() {
 	}
 }
 
-// callbackRunner is the suffix of run's name in a stack trace.
-const callbackRunner = "/stream.(*callbacks).run"
+// callbackRunner is run's name in a stack trace.
+const callbackRunner = "github.com/runnelmq/runnel/stream.(*callbacks).run"
 
 // runNext runs the callbacks of the item at the cursor, until they are done or one panics.
 func (q *callbacks) runNext(r *callbackCursor) {
@@ -147,7 +149,9 @@ func (q *callbacks) runNext(r *callbackCursor) {
 			q.invoke(e.fn, b.receipt(e, offset), b.err)
 		}
 	}
-	r.i, r.entry, r.offset = r.i+1, 0, 0
+	r.i = r.i + 1
+	r.entry = 0
+	r.offset = 0
 	q.p.recycle(b)
 }
 
@@ -182,30 +186,28 @@ func (q *callbacks) invoke(fn func(Receipt, error), rec Receipt, err error) {
 	}
 }
 
-// flush waits until everything added before has run.
-func (q *callbacks) flush(ctx context.Context) error {
+// done returns a channel that is closed when everything added before has run.
+func (q *callbacks) done() chan struct{} {
 	done := make(chan struct{})
 	q.enqueue(callback{barrier: func() { close(done) }})
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
+	return done
 }
 
-// wait blocks until the goroutine has exited. Close calls it, when only rejected records can still be queued.
-func (q *callbacks) wait() {
+// idle returns a channel that is closed when the goroutine has exited. Close calls it, when only rejected records can
+// still be queued.
+func (q *callbacks) idle() <-chan struct{} {
 	q.mu.Lock()
+	defer q.mu.Unlock()
 	q.startLocked()
 	if !q.mu.running {
-		q.mu.Unlock()
-		return
+		closed := make(chan struct{})
+		close(closed)
+		return closed
 	}
-	ended := make(chan struct{})
-	q.mu.ended = ended
-	q.mu.Unlock()
-	<-ended
+	if q.mu.ended == nil {
+		q.mu.ended = make(chan struct{})
+	}
+	return q.mu.ended
 }
 
 // recycle releases a batch and its buffer memory after all its records have been reported.

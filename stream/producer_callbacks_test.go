@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,8 +21,8 @@ import (
 func TestCallbacksOfASlowPartitionHoldBackNoOther(t *testing.T) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Partitioner: stream.ManualPartitioner(), MaxInFlight: 5})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1}))(t)
 		d.onSync(func(name string) {
 			if name == "/data/topics/a-0/00000000000000000000.log" {
 				time.Sleep(time.Second)
@@ -33,14 +33,14 @@ func TestCallbacksOfASlowPartitionHoldBackNoOther(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: int32(i % 2)}, a.promise(i))
 		}
 		synctest.Wait()
-		testkit.Eq(t, "answers of the fast one at once", len(a.list), 4)
+		kit.Eq(t, "answers of the fast one at once", len(a.list), 4)
 		next := [2]int64{1, 1}
 		for _, got := range a.some(8) {
-			testkit.Check(t, got.err)
-			testkit.Eq(t, "offset", got.rec.Offset, next[got.rec.Partition])
+			kit.Check(t, got.err)
+			kit.Eq(t, "offset", got.rec.Offset, next[got.rec.Partition])
 			next[got.rec.Partition]++
 			if got.n%2 == 1 {
-				testkit.Eq(t, "answered after", got.at, 0)
+				kit.Eq(t, "answered after", got.at, 0)
 			}
 		}
 	})
@@ -54,12 +54,12 @@ func TestAcksNoneIsAnsweredWhenItIsBuffered(t *testing.T) {
 				p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Hour, DeliveryTimeout: 2 * time.Hour})
 				begin := time.Now()
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, nil) // a batch that lingers
-				rec := testkit.Must(produce(p, t.Context(),
+				rec := kit.Must(produce(p, t.Context(),
 					&stream.Record{Topic: "a", Value: []byte("1"), Acks: stream.AcksNone}))(t)
-				testkit.Eq(t, "waited", time.Since(begin), 0)
-				testkit.Eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
-				testkit.Check(t, p.Flush(t.Context()))
-				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+				kit.Eq(t, "waited", time.Since(begin), 0)
+				kit.Eq(t, "receipt", []any{rec.Offset, rec.Acks, rec.Partition, rec.Topic}, []any{-1, stream.AcksNone, 0, "a"})
+				kit.Check(t, p.Flush(t.Context()))
+				kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
 			})
 		})
 	}
@@ -92,7 +92,7 @@ func TestCallbacksThatPanicAndExit(t *testing.T) {
 				})
 		}
 		cancel()
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		last := -1
 		for _, i := range order {
 			if i <= last {
@@ -100,9 +100,9 @@ func TestCallbacksThatPanicAndExit(t *testing.T) {
 			}
 			last = i
 		}
-		testkit.Eq(t, "records", endOf(t, eng, tp("a", 0)), int64(len(order)))
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Eq(t, "records", endOf(t, eng, tp("a", 0)), int64(len(order)))
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -120,10 +120,10 @@ func TestCallbackThatEndsItsGoroutine(t *testing.T) {
 			}
 		})
 	}
-	testkit.Check(t, p.Flush(t.Context()))
-	testkit.Eq(t, "promises", len(got), 20)
+	kit.Check(t, p.Flush(t.Context()))
+	kit.Eq(t, "promises", len(got), 20)
 	for i, n := range got {
-		testkit.Eq(t, "order", n, i)
+		kit.Eq(t, "order", n, i)
 	}
 }
 
@@ -132,7 +132,7 @@ func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
-	testkit.Check(t, p.Close(t.Context()))
+	kit.Check(t, p.Close(t.Context()))
 	var running, ran atomic.Int32
 	done := make(chan struct{}, 100)
 	for range 100 {
@@ -149,7 +149,7 @@ func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 	for range 100 {
 		<-done
 	}
-	testkit.Eq(t, "promises", ran.Load(), 100)
+	kit.Eq(t, "promises", ran.Load(), 100)
 }
 
 // Callbacks run once each, one at a time, in offset order within a partition. Flush waits for all of them.
@@ -188,7 +188,7 @@ func TestCallbacksRunOnceInOffsetOrder(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		for i, n := range runs {
 			if n != 1 {
 				t.Fatalf("promise %d ran %d times", i, n)
@@ -218,10 +218,10 @@ func TestCallbackMayPanicAndMayProduce(t *testing.T) {
 			})
 			panic(errors.New("in a promise"))
 		})
-		testkit.Eq(t, "order", []int64{<-order, <-order}, []int64{0, 1})
-		testkit.Check(t, p.Flush(t.Context()))
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 4)
+		kit.Eq(t, "order", []int64{<-order, <-order}, []int64{0, 1})
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 4)
 	})
 }
 
@@ -235,7 +235,7 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 					if how.want == stream.ErrBufferFull {
 						how.ctx, how.want = refusals()[0].ctx, context.Canceled // there is room now
 					}
-					testkit.Check(t, p.Flush(t.Context()))
+					kit.Check(t, p.Flush(t.Context()))
 					begin := time.Now()
 					ran := false
 					p.Produce(how.ctx, &stream.Record{Topic: "a", Value: make([]byte, how.size)}, func(_ stream.Receipt, err error) {
@@ -243,9 +243,9 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 						ran = true
 						wantErr(t, err, how.want)
 					})
-					testkit.Check(t, p.Flush(t.Context()))
-					testkit.Eq(t, "Flush waited", time.Since(begin), time.Second)
-					testkit.Eq(t, "ran", ran, true)
+					kit.Check(t, p.Flush(t.Context()))
+					kit.Eq(t, "Flush waited", time.Since(begin), time.Second)
+					kit.Eq(t, "ran", ran, true)
 				})
 			})
 		}
@@ -265,12 +265,12 @@ func TestFlushWaitsForTheCallbacksOfCancelledRecords(t *testing.T) {
 		cancel()
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 3}, slow)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, slow)
-		testkit.Check(t, p.Flush(t.Context()))
-		testkit.Eq(t, "promises", ran, 4)
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "promises", ran, 4)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 4}, slow)
-		testkit.Check(t, p.Flush(t.Context()))
-		testkit.Eq(t, "promises", ran, 5)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "promises", ran, 5)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 	})
 }
 
@@ -285,7 +285,7 @@ func TestFlushWaitsForTheCallbacksOrItsContext(t *testing.T) {
 	cancel()
 	wantErr(t, p.Flush(ctx), context.Canceled)
 	close(release)
-	testkit.Check(t, p.Flush(t.Context()))
+	kit.Check(t, p.Flush(t.Context()))
 	if !ran {
 		t.Fatal("Flush returned before the promise had run")
 	}

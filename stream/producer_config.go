@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -9,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -38,7 +39,8 @@ type ProducerConfig struct {
 	// Acks applies to records that do not set their own (acks). The default is AcksSynced. For a transactional producer
 	// it is AcksWritten, because the commit makes all records durable.
 	Acks Acks
-	// Partitioner chooses partitions; nil: KeyPartitioner (partitioner.class).
+	// Partitioner chooses partitions; nil: KeyPartitioner (partitioner.class). Record.Partition counts only with
+	// ManualPartitioner.
 	Partitioner Partitioner
 	// Linger is how long a batch of Produce waits for more records (linger.ms). With 0 it is sent as soon as a goroutine
 	// is free: within microseconds, or up to 2 ms while batches keep filling up. A record that a caller waits for is sent
@@ -71,7 +73,7 @@ type ProducerConfig struct {
 	// (max.request.size). The topic's max.message.bytes applies too.
 	MaxMessageBytes int
 	// BufferMemory limits the buffered bytes; 0: 32 MiB; at least BatchSize (buffer.memory). Each batch counts as
-	// BatchSize until it is appended.
+	// BatchSize until it is appended. A larger record counts as its buffer, which is at most twice its size.
 	BufferMemory int64
 	// Compression is the codec for batches. CompressionLevel is its level; 0: the codec's default
 	// (compression.gzip.level, compression.lz4.level, compression.zstd.level). A batch that does not shrink is stored
@@ -82,13 +84,10 @@ type ProducerConfig struct {
 	Interceptors []ProducerInterceptor
 }
 
-// Defaults of ProducerConfig.
+// Defaults of ProducerConfig that are the engine's own. Those that a cluster shares are in internal/client.
 const (
-	defaultBatchSize       = 16 << 10
-	defaultMaxBlock        = 60 * time.Second
-	defaultDeliveryTimeout = 120 * time.Second
-	defaultMaxInFlight     = 5
-	defaultBufferMemory    = 32 << 20
+	defaultBatchSize   = 16 << 10
+	defaultMaxInFlight = 5
 )
 
 // withDefaults returns the configuration with defaults filled in.
@@ -102,25 +101,12 @@ func (c ProducerConfig) withDefaults() ProducerConfig {
 	if c.Partitioner == nil {
 		c.Partitioner = KeyPartitioner()
 	}
-	if c.BatchSize == 0 {
-		c.BatchSize = defaultBatchSize
-	}
-	if c.MaxMessageBytes == 0 {
-		c.MaxMessageBytes = broker.DefaultMaxMessageBytes
-	}
-	c.BatchSize = min(c.BatchSize, c.MaxMessageBytes) // no batch is larger
-	if c.MaxBlock == 0 {
-		c.MaxBlock = defaultMaxBlock
-	}
-	if c.DeliveryTimeout == 0 {
-		c.DeliveryTimeout = kafka.SaturatingAdd(c.Linger, defaultDeliveryTimeout)
-	}
-	if c.MaxInFlight == 0 {
-		c.MaxInFlight = defaultMaxInFlight
-	}
-	if c.BufferMemory == 0 {
-		c.BufferMemory = max(defaultBufferMemory, int64(c.BatchSize))
-	}
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, client.DefaultMaxMessageBytes)
+	c.BatchSize = min(cmp.Or(c.BatchSize, defaultBatchSize), c.MaxMessageBytes) // no batch is larger
+	c.BufferMemory = client.BufferMemory(c.BufferMemory, c.BatchSize)
+	c.MaxBlock = cmp.Or(c.MaxBlock, client.DefaultMaxBlock)
+	c.DeliveryTimeout = client.DeliveryTimeout(c.DeliveryTimeout, c.Linger)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, defaultMaxInFlight)
 	return c
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -74,19 +74,19 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 				wantErr(t, err, stream.ErrInvalidConfig)
 				return
 			}
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			for name, produce := range verbs {
 				for range 3 {
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 10)})
 					if s.record == nil || name == "ProduceSync" && err == nil {
 						// a call bypasses the buffer if nothing is buffered
-						testkit.Check(t, err)
+						kit.Check(t, err)
 					} else if !errors.Is(err, s.record) && !errors.Is(err, stream.ErrRecordTooLarge) {
 						t.Fatalf("%s: %v", name, err)
 					}
 				}
 			}
-			testkit.Check(t, p.Close(t.Context()))
+			kit.Check(t, p.Close(t.Context()))
 		})
 	}
 }
@@ -127,11 +127,11 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 					return
 				}
 				value := strings.Repeat("what is said twice is compressed. ", 200)
-				out := testkit.Must(p.ProduceAll(t.Context(), []stream.Record{
+				out := kit.Must(p.ProduceAll(t.Context(), []stream.Record{
 					{Topic: "a", Value: []byte(value)}, {Topic: "a", Value: []byte(value)},
 				}, nil))(t)
-				testkit.Eq(t, "results", len(out), 2)
-				testkit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value})
+				kit.Eq(t, "results", len(out), 2)
+				kit.Eq(t, "values", values(readAll(t, eng, tp("a", 0))), []string{value, value})
 			})
 		}
 	}
@@ -153,19 +153,19 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 					} else {
 						c.MaxMessageBytes = greatest
 					}
-					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", topic))
+					kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", topic))
 					p := newProducer(t, eng, c)
 					random := make([]byte, value+1) // compresses badly; the topic's limit applies to the stored size
 					for i := range random {
 						random[i] = byte(i * i * 40503 >> 7)
 					}
-					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: random[:value]}))(t)
+					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: random[:value]}))(t)
 					if whose == "producer" || codec == stream.CompressionNone {
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: random})
 						wantErr(t, err, stream.ErrRecordTooLarge)
-						testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+						kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 					}
-					testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+					kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 				})
 			}
 		}
@@ -175,7 +175,7 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 // Batching never causes individually valid records to be refused (F9).
 func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 	eng := streamtest.New(t)
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
 		stream.TopicConfig{Config: map[string]string{"max.message.bytes": "300"}}))
 	p := newProducer(t, eng, stream.ProducerConfig{Linger: 20 * time.Millisecond})
 	for range 200 {
@@ -183,9 +183,9 @@ func TestSmallRecordsOfATopicWithASmallLimit(t *testing.T) {
 			report(t, err)
 		})
 	}
-	testkit.Must(p.ProduceAll(t.Context(), make200(), nil))(t)
-	testkit.Check(t, p.Flush(t.Context()))
-	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 400)
+	kit.Must(p.ProduceAll(t.Context(), make200(), nil))(t)
+	kit.Check(t, p.Flush(t.Context()))
+	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 400)
 }
 
 func make200() (rs []stream.Record) {
@@ -222,12 +222,12 @@ func TestRecordsRoundTripThroughEveryCodec(t *testing.T) {
 				for i := range rs {
 					p.Produce(t.Context(), &rs[i], nil)
 				}
-				testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+				kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 				for i := range rs {
-					testkit.Must(p.ProduceSync(t.Context(), &rs[i]))(t)
+					kit.Must(p.ProduceSync(t.Context(), &rs[i]))(t)
 				}
 				got := readAll(t, eng, tp("a", 0))
-				testkit.Eq(t, "records", len(got), 3*len(rs))
+				kit.Eq(t, "records", len(got), 3*len(rs))
 				for i, r := range got {
 					want := rs[i%len(rs)]
 					if !bytes.Equal(r.Key, want.Key) || (r.Key == nil) != (want.Key == nil) ||

@@ -3,7 +3,7 @@ package stream_test
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -12,16 +12,16 @@ func TestClosedProducersDoNotPileUp(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		ctx := t.Context()
 		create(t, g.eng, "a", 1)
-		states := func() int { return len(testkit.Must(g.eng.Admin().Producers(ctx))(t)) }
+		states := func() int { return len(kit.Must(g.eng.Admin().Producers(ctx))(t)) }
 		for _, name := range [50]string{"named"} {
 			p := newProducer(t, g.eng, stream.ProducerConfig{Name: name})
 			p.Produce(ctx, &stream.Record{Topic: "a"}, nil)
-			testkit.Check(t, p.Close(ctx))
+			kit.Check(t, p.Close(ctx))
 		}
-		testkit.Eq(t, "states", states(), 17)
-		testkit.Must(newProducer(t, g.eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "states with an open producer", states(), 18)
+		kit.Eq(t, "states", states(), 17)
+		kit.Must(newProducer(t, g.eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "states with an open producer", states(), 18)
 		g.reopen()
-		testkit.Eq(t, "states after a restart", states(), 17)
+		kit.Eq(t, "states after a restart", states(), 17)
 	})
 }

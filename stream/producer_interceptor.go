@@ -13,7 +13,7 @@ type ProducerInterceptor interface {
 
 // interceptSend runs OnSend and returns the record to send in place of r.
 func (p *producer) interceptSend(r *Record) *Record {
-	if len(p.c.Interceptors) == 0 {
+	if len(p.c.Interceptors) == 0 || r == nil {
 		return r
 	}
 	return p.runOnSend(*r)

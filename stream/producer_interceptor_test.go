@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -80,12 +80,12 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 		offset := 0
 		for verb, produce := range verbs {
 			r := stream.Record{Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1, 5)}
-			rec := testkit.Must(produce(p, t.Context(), &r))(t)
-			testkit.Eq(t, "receipt", []any{rec.Partition, rec.Offset}, []any{1, offset})
-			testkit.Eq(t, verb, ns.take(), []string{
+			rec := kit.Must(produce(p, t.Context(), &r))(t)
+			kit.Eq(t, "receipt", []any{rec.Partition, rec.Offset}, []any{1, offset})
+			kit.Eq(t, verb, ns.take(), []string{
 				"1 sends " + verb, "2 sends changed " + verb, fmt.Sprint("1 hears ", offset), fmt.Sprint("2 hears ", offset),
 			})
-			testkit.Eq(t, "the caller's record", r, stream.Record{
+			kit.Eq(t, "the caller's record", r, stream.Record{
 				Topic: "a", Value: []byte(verb), Headers: make([]stream.Header, 1),
 			})
 			if h := r.Headers[:2][1]; h.Key != "" {
@@ -100,7 +100,7 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 		}
 		// Records are validated after the interceptors have changed them.
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: -1})
-		testkit.Check(t, err)
+		kit.Check(t, err)
 	})
 }
 
@@ -132,13 +132,13 @@ func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 				{"closed", t.Context(), stream.Record{Topic: "a"}, "error"},
 			} {
 				if tc.what == "closed" {
-					testkit.Check(t, p.Close(t.Context()))
+					kit.Check(t, p.Close(t.Context()))
 				}
 				_, err := produce(p, tc.ctx, &tc.r)
-				testkit.Eq(t, tc.what+": failed", err != nil, tc.want == "error")
+				kit.Eq(t, tc.what+": failed", err != nil, tc.want == "error")
 				heard := ns.take()
-				testkit.Eq(t, tc.what+": notes", len(heard), 2)
-				testkit.Eq(t, tc.what, heard[1], "i hears "+tc.want)
+				kit.Eq(t, tc.what+": notes", len(heard), 2)
+				kit.Eq(t, tc.what, heard[1], "i hears "+tc.want)
 			}
 		})
 	}
@@ -155,8 +155,8 @@ func TestInterceptorThatPanics(t *testing.T) {
 			&spy{name: "bad", notes: ns, panics: true, change: func(r *stream.Record) { r.Value = []byte("changed") }},
 			&spy{name: "good", notes: ns},
 		}})
-		testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("v")}))(t)
-		testkit.Eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})
+		kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("v")}))(t)
+		kit.Eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})
 		for _, s := range []string{"bad in OnSend", "bad in OnAcknowledgement"} {
 			if !strings.Contains(log.String(), s) {
 				t.Errorf("%s: the log does not say %q: %s", verb, s, log.String())

@@ -27,7 +27,7 @@ func (p *producer) Metrics() ProducerMetrics {
 
 // addMetrics adds the topic's counters to m.
 func (topic *topicProducer) addMetrics(m *ProducerMetrics) {
-	for _, pp := range *topic.partitions.Load() {
+	for pp := range topic.partitions.Load().used {
 		pp.mu.Lock()
 		m.add(pp.mu.stats.ProducerMetrics())
 		pp.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -107,7 +107,8 @@ func (m *producerModel) send(verb string, ctx context.Context, its ...*item) {
 	defer m.mu.Unlock()
 	for _, it := range its {
 		it.tell("%s, ctx %v", verb, ctx.Err())
-		if it.sends++; !m.dead {
+		it.sends++
+		if !m.dead {
 			it.inFlight++
 		}
 	}
@@ -296,296 +297,26 @@ func (m *producerModel) present(name string) (n int) {
 	return n
 }
 
-// A driver is one goroutine with a producer of its own.
-type driver struct {
-	m     *producerModel
-	r     *rand.Rand
-	p     stream.Producer
-	acks  stream.Acks // of the producer
-	name  string      // of its chains
-	parts int
-	quiet bool // no ctx ends
-	life  context.Context
-
-	// Per-partition state of a named producer.
-	named  bool
-	next   []int
-	broken []int // the first that has failed, or -1; guarded by m.mu
-	again  []int // resends of the failed record without calling LastSequence
-}
-
-func (d *driver) one(n int) bool { return d.r.IntN(n) == 0 }
-
-// context returns the context for one attempt to send the items.
-func (d *driver) context(its ...*item) context.Context {
-	if d.quiet || !d.one(6) {
-		return context.Background()
-	}
-	d.m.mu.Lock()
-	d.m.faults["cancel"] = true
-	for _, it := range its {
-		it.cancels = true
-	}
-	d.m.mu.Unlock()
-	ctx, cancel := context.WithCancel(context.Background())
-	after := time.Duration(d.r.IntN(40)) * time.Millisecond
-	if after == 0 {
-		cancel()
-		return ctx
-	}
-	time.AfterFunc(after, cancel)
-	return ctx
-}
-
-// record returns the next item, its record, and the acks level at which to record its result.
-func (d *driver) record() (*item, stream.Record, stream.Acks) {
-	part := d.r.IntN(d.parts)
-	padding := d.r.IntN(60)
-	if d.one(12) {
-		padding = d.r.IntN(900)
-	}
-	r := stream.Record{Topic: "a", Partition: int32(part), Acks: stream.Acks(d.r.IntN(4))}
-	if d.one(2) {
-		r.Acks = stream.AcksDefault
-	}
-	var it *item
-	if d.named && !d.one(8) {
-		if r.Acks == stream.AcksNone {
-			r.Acks = stream.AcksSynced
-		}
-		chain := fmt.Sprintf("%s:%d", d.name, part)
-		if d.m.mu.Lock(); d.m.chains[chain] != nil && d.next[part] < len(d.m.chains[chain].items) {
-			it = d.m.chains[chain].items[d.next[part]]
-		}
-		d.m.mu.Unlock()
-		if it == nil {
-			it = d.m.add(chain, true, int32(part), padding)
-		}
-		d.next[part]++
-		r.Sequence = int64(it.n + 1)
-	} else {
-		it = d.m.add(d.name+"-", false, int32(part), padding)
-	}
-	r.Value = []byte(it.value)
-	acks := r.Acks
-	if acks == stream.AcksDefault {
-		acks = d.acks
-	}
-	return it, r, acks
-}
-
-// answered records a result. A failed sequence must be resent before later ones.
-func (d *driver) answered(it *item, acks stream.Acks, rec stream.Receipt, err error) {
-	d.m.answer(it, acks, rec, err)
-	if d.named && err != nil && d.m.chainOf(it).named {
-		d.m.mu.Lock()
-		if b := &d.broken[it.part]; *b < 0 || it.n < *b {
-			*b = it.n
-		}
-		d.m.mu.Unlock()
-	}
-}
-
-func (m *producerModel) chainOf(it *item) *chain {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.chains[it.chain]
-}
-
-// repair rewinds after a failure. It either calls LastSequence or blindly resends the failed record.
-func (d *driver) repair(part int) {
-	d.m.mu.Lock()
-	failed := d.broken[part]
-	d.m.mu.Unlock()
-	if failed < 0 {
-		return
-	}
-	if d.p.Flush(d.life) != nil {
-		return
-	}
-	d.m.mu.Lock()
-	failed = d.broken[part]
-	d.m.mu.Unlock()
-	if d.again[part]++; d.again[part]%3 == 1 {
-		d.next[part] = failed
-	} else {
-		last, err := d.p.LastSequence(d.life, tp("a", int32(part)))
-		if err != nil {
-			time.Sleep(100 * time.Millisecond)
-			return
-		}
-		d.next[part] = int(last)
-	}
-	d.m.mu.Lock()
-	d.broken[part] = -1
-	d.m.mu.Unlock()
-}
-
-// start gets a named producer's last sequence, which must match the log.
-func (d *driver) start(t *testing.T) {
-	if !d.named {
-		return
-	}
-	for part := range d.parts {
-		last := testkit.Must(d.p.LastSequence(context.Background(), tp("a", int32(part))))(t)
-		if want := int64(d.m.present(fmt.Sprintf("%s:%d", d.name, part))); last != want {
-			t.Errorf("seed %d: last sequence of %s in partition %d: %d, the log has %d", d.m.seed, d.name, part, last, want)
-		}
-		d.next, d.broken, d.again = append(d.next, int(last)), append(d.broken, -1), append(d.again, 0)
-	}
-}
-
-// run makes calls until there have been n, or until the run ends.
-func (d *driver) run(n int) {
-	for range n {
-		if d.life.Err() != nil {
-			return
-		}
-		if d.named {
-			for part := range d.parts {
-				d.repair(part)
-			}
-		}
-		switch k := d.r.IntN(100); {
-		case k < 60:
-			d.produce()
-		case k < 70:
-			it, r, acks := d.record()
-			ctx := d.context(it)
-			d.m.send("ProduceSync", ctx, it)
-			rec, err := d.p.ProduceSync(ctx, &r)
-			d.answered(it, acks, rec, err)
-		case k < 77:
-			d.produceAll()
-		case k < 82:
-			d.flush()
-		case k < 98:
-			time.Sleep(time.Duration(d.r.IntN(20)) * time.Millisecond)
-		default:
-			time.Sleep(time.Duration(d.r.IntN(1500)) * time.Millisecond)
-		}
-	}
-}
-
-func (d *driver) produce() {
-	it, r, acks := d.record()
-	inner := d.one(15)
-	ctx := d.context(it)
-	d.m.send("Produce", ctx, it)
-	d.p.Produce(ctx, &r, func(rec stream.Receipt, err error) {
-		d.answered(it, acks, rec, err)
-		if inner {
-			next := d.m.add(d.name+"!", false, it.part, 10)
-			d.m.send("Produce in a promise", context.Background(), next)
-			d.p.Produce(context.Background(), &stream.Record{
-				Topic: "a", Partition: it.part, Value: []byte(next.value), Acks: stream.AcksSynced,
-			}, func(rec stream.Receipt, err error) {
-				d.m.answer(next, stream.AcksSynced, rec, err)
-			})
-		}
-	})
-}
-
-func (d *driver) produceAll() {
-	var its []*item
-	var rs []stream.Record
-	var acks []stream.Acks
-	for range 1 + d.r.IntN(8) {
-		it, r, a := d.record()
-		its, rs, acks = append(its, it), append(rs, r), append(acks, a)
-	}
-	ctx := d.context(its...)
-	d.m.send("ProduceAll", ctx, its...)
-	out, first := d.p.ProduceAll(ctx, rs, nil)
-	var want error
-	for i, res := range out {
-		d.answered(its[i], acks[i], res.Receipt, res.Err)
-		if want == nil {
-			want = res.Err
-		}
-	}
-	d.m.mu.Lock()
-	defer d.m.mu.Unlock()
-	if len(out) != len(rs) || first != want {
-		d.m.fail("ProduceAll of %d records: %d results, error %v, the first is %v", len(rs), len(out), first, want)
-	}
-}
-
-// flush checks that every record this goroutine has sent has a result.
-func (d *driver) flush() {
-	ctx := context.Background()
-	if !d.quiet && d.one(3) {
-		c, cancel := context.WithTimeout(ctx, time.Duration(d.r.IntN(30))*time.Millisecond)
-		defer cancel()
-		ctx = c
-	}
-	err := d.p.Flush(ctx)
-	d.m.mu.Lock()
-	defer d.m.mu.Unlock()
-	switch {
-	case d.m.faults["closing"], d.m.dead:
-	case err != nil && ctx.Err() == nil:
-		d.m.fail("Flush: %v", err)
-	case err == nil:
-		for name, c := range d.m.chains {
-			if !d.owns(name) {
-				continue
-			}
-			for _, it := range c.items {
-				if it.inFlight > 0 {
-					d.m.fail("no answer after Flush: %v\nnow %s", it, time.Now().Format("4:05.000"))
-				}
-			}
-		}
-	}
-}
-
-// owns reports whether this goroutine, rather than a callback, sends a chain's records.
-func (d *driver) owns(chain string) bool {
-	return chain == d.name+"-" || len(chain) > len(d.name) && chain[:len(d.name)+1] == d.name+":"
-}
-
-// finish resends a named producer's records until all are in the log.
-func (d *driver) finish(t *testing.T) {
-	for part := range d.parts {
-		chain := fmt.Sprintf("%s:%d", d.name, part)
-		d.m.mu.Lock()
-		c := d.m.chains[chain]
-		d.m.mu.Unlock()
-		if c == nil {
-			continue
-		}
-		for i := d.next[part]; i < len(c.items); i++ {
-			it := c.items[i]
-			d.m.send("ProduceSync", context.Background(), it)
-			rec, err := d.p.ProduceSync(context.Background(), &stream.Record{
-				Topic: "a", Partition: int32(part), Value: []byte(it.value), Sequence: int64(it.n + 1), Acks: stream.AcksSynced,
-			})
-			d.m.answer(it, stream.AcksSynced, rec, err)
-			testkit.Check(t, err)
-		}
-	}
-}
-
-var producerHistories = testkit.SizeFlag("producerhistories", 20, 300, "random histories of TestProducersAsAModel")
+// producerHistories is the number of random histories of TestProducersAsAModel.
+func producerHistories() int { return kit.Rounds(20, 300) }
 
 // Producers keep their guarantees through any calls, failures and shutdowns. Acknowledged records survive at the
 // requested level, refused ones are absent, none is duplicated, order is kept and receipts are correct. A named
 // producer that resends unanswered records, or resumes at LastSequence, has each record once in the end (A1, A2, C1,
 // F2, F4).
 func TestProducersAsAModel(t *testing.T) {
-	first := testkit.Rand(t).Uint64() >> 1
-	if testkit.SeedOr(0) != 0 {
-		first = testkit.SeedOr(0)
+	first := kit.Rand(t).Uint64() >> 1
+	if kit.SeedOr(0) != 0 {
+		first = kit.SeedOr(0)
 	}
-	n := *producerHistories
+	n := producerHistories()
 	for i := range n {
 		seed := first + uint64(i)
 		synctest.Test(t, func(t *testing.T) {
 			(&producerHistory{t: t, r: rand.New(rand.NewPCG(seed, 7)), m: newProducerModel(t, seed)}).run()
 		})
 		if t.Failed() {
-			t.Fatalf("history %d of %d; repeat with -args -producerhistories=1 -seed=%d", i, n, seed)
+			t.Fatalf("history %d of %d; repeat with -args -scale=0 -seed=%d", i, n, seed)
 		}
 	}
 }
@@ -614,7 +345,7 @@ func (h *producerHistory) run() {
 	if h.rolls {
 		c.SegmentBytes = 4096
 	}
-	testkit.Check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
+	kit.Check(h.t, h.eng.Admin().CreateTopic(context.Background(), "a", c))
 	lives := 1 + h.r.IntN(4)
 	for life := range lives {
 		h.runProcess(life)
@@ -624,11 +355,11 @@ func (h *producerHistory) run() {
 		if d.named {
 			d.finish(h.t)
 		}
-		testkit.Check(h.t, d.p.Close(context.Background()))
+		kit.Check(h.t, d.p.Close(context.Background()))
 	}
 	h.m.closed()
 	h.m.check(h.eng, h.parts)
-	testkit.Check(h.t, h.eng.Close())
+	kit.Check(h.t, h.eng.Close())
 	h.m.mu.Lock()
 	defer h.m.mu.Unlock()
 	for name, c := range h.m.chains {
@@ -642,7 +373,7 @@ func (h *producerHistory) run() {
 
 func (h *producerHistory) open() *stream.Engine {
 	h.d.SetWriteBack(0.2)
-	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1,
+	h.eng = kit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1,
 		SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
 			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
 				if s == stream.PartitionOK {
@@ -683,7 +414,7 @@ func (h *producerHistory) drivers(life int) (ds []*driver) {
 				c.Acks, d.acks = stream.AcksWritten, stream.AcksWritten
 			}
 		}
-		d.p = testkit.Must(h.eng.NewProducer(context.Background(), c))(h.t)
+		d.p = kit.Must(h.eng.NewProducer(context.Background(), c))(h.t)
 		d.start(h.t)
 		ds = append(ds, d)
 	}
@@ -709,7 +440,8 @@ func (h *producerHistory) runProcess(number int) {
 		time.Sleep(time.Duration(h.r.IntN(1+calls*15)) * time.Millisecond)
 		var image *vfs.Sim
 		h.m.die(how == 0, func() {
-			if image = h.d.Crash(); how == 0 {
+			image = h.d.Crash()
+			if how == 0 {
 				image = h.d.Cut(vfs.Cut{Seed: h.r.Uint64(), Keep: -1})
 			}
 		})
@@ -743,7 +475,7 @@ func (h *producerHistory) runProcess(number int) {
 	working.Wait()
 	h.heal()
 	time.Sleep(15 * time.Second)
-	testkit.Check(h.t, h.eng.Close())
+	kit.Check(h.t, h.eng.Close())
 	synctest.Wait()
 	h.m.closed()
 }
@@ -767,7 +499,8 @@ func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 	}
 	d := h.d
 	for ctx.Err() == nil && kind != "" {
-		if wait(ctx, time.Duration(r.IntN(300))*time.Millisecond); ctx.Err() != nil {
+		wait(ctx, time.Duration(r.IntN(300))*time.Millisecond)
+		if ctx.Err() != nil {
 			return
 		}
 		part := r.IntN(h.parts)
@@ -806,6 +539,9 @@ func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 
 // wait sleeps for d, or until ctx ends.
 func wait(ctx context.Context, d time.Duration) {
+	if d <= 0 { // no timer that is due: see "Timers in virtual time" in docs/dev/testing.md
+		return
+	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

@@ -122,21 +122,22 @@ func (p *producer) acks(r *Record) Acks {
 	return r.Acks
 }
 
-// putFast is the fast path of put: an unnamed producer, an open batch with room, and a short record without headers,
-// timestamp or a context of its own. It reports whether it added the record.
-func (p *producer) putFast(ctx context.Context, pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
+// putFast is the fast path of put: an open batch that takes short records, and one without headers, timestamp or a
+// context of its own. It reports whether it added the record. The context may have ended: the record then fails with the
+// batch's others, which share it.
+func (p *producer) putFast(done <-chan struct{}, pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
 	a := pp.mu.acc
 	if a == nil || a.open == nil {
 		return false
 	}
-	b := a.open
-	switch {
-	case len(b.plain) >= b.maxRecords, r.Key == nil && pp.p.Topic().Compacted(),
-		len(r.Headers) > 0, !r.Timestamp.IsZero(), r.Sequence != 0, p.acks(r) != b.acks, len(b.entries) > 0,
-		p.named != nil, len(b.contexts.each) > 0, p.closed.Load(), pp.p.Topic().Deleted():
+	b, topic := a.open, pp.p.Topic()
+	if len(b.plain) >= b.maxPlain || done != b.contexts.done || p.acks(r) != b.acks {
 		return false
 	}
-	if done := ctx.Done(); done != b.contexts.done || done != nil && ctx.Err() != nil {
+	if len(r.Headers) > 0 || !r.Timestamp.IsZero() || r.Sequence != 0 || r.Key == nil && topic.Compacted() {
+		return false
+	}
+	if p.closed.Load() || topic.Deleted() {
 		return false
 	}
 	const margin = 22 // leaves a record that may fill the batch to put, which closes it
@@ -199,7 +200,8 @@ func (p *producer) put(
 	if err != nil || need > 0 {
 		return need, err
 	}
-	if e.ms = b.clock; !r.Timestamp.IsZero() {
+	e.ms = b.clock
+	if !r.Timestamp.IsZero() {
 		e.ms = r.Timestamp.UnixMilli()
 	}
 	if e.encoded {
@@ -209,7 +211,9 @@ func (p *producer) put(
 	if e.acks == AcksNone {
 		b.epoch = p.e.b.Epoch()
 		p.reportRecord(&e, b.receipt(&e, -1), nil)
-		e.call, e.fn, e.reported = nil, nil, true
+		e.call = nil
+		e.fn = nil
+		e.reported = true
 	}
 	b.add(ctx, e)
 	if a.backingOff || p.c.Linger > 0 {
@@ -320,14 +324,16 @@ func (p *producer) batchLimit(pp *partitionProducer) int {
 // openBatch opens a batch that owns held bytes of buffer memory.
 func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 	b := p.batches.Get().(*producerBatch)
-	if held == int64(p.c.BatchSize) {
-		b.buf = p.buffers.Get().(*[]byte)
-		b.b.Reset(*b.buf)
-	} else {
-		b.b.Reset(make([]byte, 0, held))
-	}
-	b.pp, b.held, b.clock, b.opened = pp, held, p.e.b.NowMillis(), time.Now()
+	b.pp = pp
+	b.held = held
+	p.takeBuffer(b)
+	b.b.Reset(*b.buf)
+	b.clock = p.e.b.NowMillis()
+	b.opened = time.Now()
 	b.maxBytes, b.maxRecords = p.batchLimit(pp), max(1, p.c.BatchSize/minRecordBytes)
+	if p.named == nil {
+		b.maxPlain = b.maxRecords
+	}
 	pp.mu.acc.open = b
 	return b
 }

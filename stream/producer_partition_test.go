@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -21,7 +21,7 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 	for _, linger := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 7 * time.Second, time.Hour} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{Linger: linger, DeliveryTimeout: 2*linger + time.Minute})
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			a := newAnswers(t)
 			for i := range 4 {
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(i))
@@ -29,18 +29,18 @@ func TestLingerIsCountedFromTheFirstRecordOfABatch(t *testing.T) {
 			}
 			synctest.Wait()
 			a.none("before Linger has passed")
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 			for i, got := range a.some(4) {
-				testkit.Check(t, got.err)
-				testkit.Eq(t, "order", got.n, i)
-				testkit.Eq(t, "offset", got.rec.Offset, int64(1+i))
-				testkit.Eq(t, "answered after", got.at, linger)
+				kit.Check(t, got.err)
+				kit.Eq(t, "order", got.n, i)
+				kit.Eq(t, "offset", got.rec.Offset, int64(1+i))
+				kit.Eq(t, "answered after", got.at, linger)
 			}
 			// The next batch has its own deadline.
 			time.Sleep(3 * linger)
 			a = newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
-			testkit.Eq(t, "answered after", a.next().at, linger)
+			kit.Eq(t, "answered after", a.next().at, linger)
 		})
 	}
 }
@@ -55,8 +55,8 @@ func TestLingerAboveTheDefaultDeliveryTimeout(t *testing.T) {
 			a := newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			got := a.next()
-			testkit.Check(t, got.err)
-			testkit.Eq(t, "answered after", got.at, linger)
+			kit.Check(t, got.err)
+			kit.Eq(t, "answered after", got.at, linger)
 		})
 	}
 }
@@ -90,12 +90,12 @@ func TestLingeringBatchGoesWithAWaitingCaller(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				a.none("lingering")
-				testkit.Check(t, hurry(p, t.Context()))
-				testkit.Eq(t, "waited", time.Since(a.begin), time.Minute)
+				kit.Check(t, hurry(p, t.Context()))
+				kit.Eq(t, "waited", time.Since(a.begin), time.Minute)
 				for i, got := range a.some(10) {
-					testkit.Check(t, got.err)
-					testkit.Eq(t, "order", got.n, i)
-					testkit.Eq(t, "answered after", got.at, time.Minute)
+					kit.Check(t, got.err)
+					kit.Eq(t, "order", got.n, i)
+					kit.Eq(t, "answered after", got.at, time.Minute)
 				}
 			})
 		})
@@ -117,13 +117,13 @@ func TestFullBatchDoesNotLinger(t *testing.T) {
 			t.Fatalf("%d of %d records went at once", went, n)
 		}
 		for i, got := range a.some(n) {
-			testkit.Check(t, got.err)
-			testkit.Eq(t, "order", got.n, i)
+			kit.Check(t, got.err)
+			kit.Eq(t, "order", got.n, i)
 			want := time.Duration(0)
 			if i >= went {
 				want = time.Hour
 			}
-			testkit.Eq(t, "answered after", got.at, want)
+			kit.Eq(t, "answered after", got.at, want)
 		}
 	})
 }
@@ -138,9 +138,9 @@ func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, size)}, a.promise(1))
 				for i, got := range a.some(2) {
-					testkit.Check(t, got.err)
-					testkit.Eq(t, "order", got.n, i)
-					testkit.Eq(t, fmt.Sprintf("record %d, %d bytes, answered after", i, size), got.at, 0)
+					kit.Check(t, got.err)
+					kit.Eq(t, "order", got.n, i)
+					kit.Eq(t, fmt.Sprintf("record %d, %d bytes, answered after", i, size), got.at, 0)
 				}
 			})
 		})
@@ -171,22 +171,22 @@ func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 			a.none("lingering")
 			cancel(cause)
 			synctest.Wait()
-			testkit.Eq(t, "answers at once", len(a.list), len(which))
+			kit.Eq(t, "answers at once", len(a.list), len(which))
 			for _, got := range a.some(len(which)) {
 				wantErr(t, got.err, context.Canceled)
 				if errors.Is(got.err, stream.ErrOutcomeUnknown) {
 					t.Fatal(got.err)
 				}
-				testkit.Eq(t, "answered after", got.at, time.Minute)
+				kit.Eq(t, "answered after", got.at, time.Minute)
 			}
 			for i, got := range a.some(10 - len(which)) {
-				testkit.Check(t, got.err)
-				testkit.Eq(t, "answered after", got.at, time.Hour)
-				testkit.Eq(t, "offset", got.rec.Offset, end+int64(i))
+				kit.Check(t, got.err)
+				kit.Eq(t, "answered after", got.at, time.Hour)
+				kit.Eq(t, "offset", got.rec.Offset, end+int64(i))
 			}
-			testkit.Check(t, p.Flush(t.Context()))
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing remains
+			kit.Check(t, p.Flush(t.Context()))
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end+int64(10-len(which)))
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing remains
 		}
 	})
 }
@@ -201,10 +201,10 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(0))
 		got := a.next()
 		wantErr(t, got.err, context.DeadlineExceeded)
-		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-		testkit.Eq(t, "answered after", got.at, 17*time.Second)
+		kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		kit.Eq(t, "answered after", got.at, 17*time.Second)
 		time.Sleep(2 * time.Hour)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 	})
 }
 
@@ -224,7 +224,7 @@ func fillDisk(sim *vfs.Sim) (space func()) {
 func TestRecordsGatherAfterTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1, BufferMemory: 20 << 14, MaxBlock: -1})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -233,11 +233,11 @@ func TestRecordsGatherAfterTheWindow(t *testing.T) {
 			synctest.Wait()
 		}
 		release()
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		for _, got := range a.some(100) {
-			testkit.Check(t, got.err)
+			kit.Check(t, got.err)
 		}
-		testkit.Eq(t, "batches", p.(interface{ Metrics() stream.ProducerMetrics }).Metrics().Batches, 3)
+		kit.Eq(t, "batches", p.(interface{ Metrics() stream.ProducerMetrics }).Metrics().Batches, 3)
 	})
 }
 
@@ -248,7 +248,7 @@ func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 			MaxInFlight: 1, DeliveryTimeout: 10 * time.Second, Partitioner: stream.ManualPartitioner(),
 		})
 		for n := range int32(5) {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 		}
 		release := d.hang()
 		defer release()
@@ -266,8 +266,8 @@ func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 		wantErr(t, got.err, stream.ErrOutcomeUnknown)
 		release() // at 11 s
 		got = a.next()
-		testkit.Eq(t, "answered after", got.at, 11*time.Second)
-		testkit.Check(t, got.err)
+		kit.Eq(t, "answered after", got.at, 11*time.Second)
+		kit.Check(t, got.err)
 	})
 }
 
@@ -296,7 +296,7 @@ func TestFullBatchesThatASenderLeavesDoNotLinger(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		space()
 		for i, got := range a.some(200) {
-			testkit.Check(t, got.err)
+			kit.Check(t, got.err)
 			if got.at > 4*time.Second {
 				t.Fatalf("answer %d of a full batch after %v", i, got.at)
 			}
@@ -310,7 +310,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, Linger: time.Minute})
 		a := newAnswers(t)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
-		testkit.Eq(t, "after", a.next().at, 0)
+		kit.Eq(t, "after", a.next().at, 0)
 	})
 }
 
@@ -318,7 +318,7 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 func TestCancelledAfterTheWindow(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -329,7 +329,37 @@ func TestCancelledAfterTheWindow(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
-		testkit.Eq(t, "answers", len(a.list), 1)
+		kit.Eq(t, "answers", len(a.list), 1)
 		wantErr(t, a.next().err, context.Canceled)
+	})
+}
+
+// A record whose context has ended is not written, even if it joins an open batch. Its neighbours with other contexts
+// are.
+func TestEndedContextInAnOpenBatch(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, _ *slowDisk, eng *stream.Engine) {
+		p := newProducer(t, eng, stream.ProducerConfig{Linger: time.Minute})
+		failed := map[string]bool{}
+		produce := func(ctx context.Context, value string) {
+			p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte(value)}, func(_ stream.Receipt, err error) {
+				if errors.Is(err, context.Canceled) {
+					failed[value] = true
+				}
+			})
+		}
+		shared, cancel := context.WithCancel(t.Context())
+		produce(shared, "before")
+		cancel()
+		produce(shared, "after")
+		kit.Check(t, p.Flush(t.Context()))
+
+		mixed, cancel := context.WithCancel(t.Context())
+		produce(mixed, "first")
+		produce(t.Context(), "other")
+		produce(mixed, "third")
+		cancel()
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "failed", failed, map[string]bool{"before": true, "after": true, "first": true, "third": true})
+		kit.Eq(t, "written", values(readAll(t, eng, tp("a", 0))), []string{"other"})
 	})
 }

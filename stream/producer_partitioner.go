@@ -59,15 +59,23 @@ func (s *stickyPartition) pick(r *Record, full int, next func(last uint64) uint6
 
 // chooseSticky returns the partition for a record without a key. It switches to the following partition, or to a random
 // one if that has a shorter backlog. Two choices are enough to avoid slow partitions.
-func (topic *topicProducer) chooseSticky(r *Record, full int, pps []*partitionProducer) int32 {
+func (topic *topicProducer) chooseSticky(r *Record, full int, pps partitionSlots) int32 {
 	n := uint64(len(pps))
 	return int32(topic.sticky.pick(r, full, func(last uint64) uint64 {
 		next, other := (last+1)%n, rand.Uint64N(n)
-		if pps[other].waiting.Load() < pps[next].waiting.Load() {
+		if waitingIn(pps[other].Load()) < waitingIn(pps[next].Load()) {
 			return other
 		}
 		return next
 	}) % n)
+}
+
+// waitingIn returns partitionProducer.waiting, which is 0 for an unused partition.
+func waitingIn(pp *partitionProducer) int32 {
+	if pp == nil {
+		return 0
+	}
+	return pp.waiting.Load()
 }
 
 // RoundRobinPartitioner gives each record to the next partition, with or without a key.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -75,7 +75,7 @@ func TestRecordsWithoutAKeyStickAndMoveOn(t *testing.T) {
 	// An empty key is a key.
 	empty := p.Partition(&stream.Record{Key: []byte{}}, 1000)
 	for range 100 {
-		testkit.Eq(t, "empty key", p.Partition(&stream.Record{Key: []byte{}, Value: make([]byte, 9999)}, 1000), empty)
+		kit.Eq(t, "empty key", p.Partition(&stream.Record{Key: []byte{}, Value: make([]byte, 9999)}, 1000), empty)
 	}
 }
 
@@ -84,14 +84,14 @@ func TestPartitionersReadWhatTheySayTheyRead(t *testing.T) {
 	create(t, eng, "a", 4)
 	// Partition is for ManualPartitioner only.
 	p := newProducer(t, eng, stream.ProducerConfig{})
-	rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21"), Partition: 99}))(t)
-	testkit.Eq(t, "partition", rec.Partition, int32((int64(-973932308)&math.MaxInt32)%4))
+	rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21"), Partition: 99}))(t)
+	kit.Eq(t, "partition", rec.Partition, int32((int64(-973932308)&math.MaxInt32)%4))
 	p = newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
 	var got []int32
 	for range 8 {
-		got = append(got, testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21")}))(t).Partition)
+		got = append(got, kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("21")}))(t).Partition)
 	}
-	testkit.Eq(t, "in turn", got, []int32{0, 1, 2, 3, 0, 1, 2, 3})
+	kit.Eq(t, "in turn", got, []int32{0, 1, 2, 3, 0, 1, 2, 3})
 }
 
 // Records without a key avoid a partition with a slow disk (KIP-794), and are otherwise spread evenly.
@@ -99,7 +99,7 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 	for _, slow := range []bool{false, true} {
 		onSlowDisk(t, 4, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			for n := range int32(4) { // its first file
-				testkit.Must(newProducer(t, eng, stream.ProducerConfig{
+				kit.Must(newProducer(t, eng, stream.ProducerConfig{
 					Partitioner: stream.ManualPartitioner(),
 				}).ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: n}))(t)
 			}
@@ -121,7 +121,7 @@ func TestRecordsWithoutAKeyLeanAwayFromASlowPartition(t *testing.T) {
 					})
 				time.Sleep(200 * time.Microsecond)
 			}
-			testkit.Check(t, p.Flush(t.Context()))
+			kit.Check(t, p.Flush(t.Context()))
 			for n, k := range got {
 				least, most := 850, 1150
 				if slow {

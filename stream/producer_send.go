@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -31,7 +32,7 @@ func (p *producer) drain(pp *partitionProducer, limit int) {
 	left := limit
 	for n := p.readyBatches(a); n > 0 && left > 0; n = p.readyBatches(a) {
 		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.backingOff; n-- {
-			if p.e.b.Harness.Faults != nil && p.holdBack(pp) {
+			if p.e.b.Injection.Faults != nil && p.holdBack(pp) {
 				break
 			}
 			left--
@@ -109,7 +110,9 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		return err
 	}
 	defer p.endAppend(pp)
-	b.log, b.epoch, b.upto = pp.mu.log, pp.mu.log.Epoch(), 0
+	b.log = pp.mu.log
+	b.epoch = pp.mu.log.Epoch()
+	b.upto = 0
 	var first, last int64
 	if p.named != nil {
 		b.dropMissed(p, pp.mu.state.LastSequence())
@@ -123,7 +126,10 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		if err != nil {
 			return err
 		}
-		b.base, b.epoch, b.written, b.time = a.base, a.epoch, a.bytes, a.time
+		b.base = a.base
+		b.epoch = a.epoch
+		b.written = a.bytes
+		b.time = a.time
 		if b.needsSync {
 			b.upto = a.base + int64(b.b.Count())
 		}
@@ -281,12 +287,6 @@ func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error
 	}
 }
 
-// The initial and maximum delay before a retry (retry.backoff.ms, retry.backoff.max.ms).
-const (
-	retryBackoff    = 100 * time.Millisecond
-	retryBackoffMax = time.Second
-)
-
 // scheduleRetry requeues a failed batch if it may be retried, and reports whether it did. The batch keeps its place, so
 // later ones wait.
 func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err error) bool {
@@ -305,7 +305,7 @@ func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err er
 	b.contexts.allWatched = false
 	p.watchBatch(pp, b)
 	a.backingOff = true
-	p.e.b.Wheel().Schedule(&a.retry, min(retryBackoff<<min(b.tries-1, 10), retryBackoffMax, left))
+	p.e.b.Wheel().Schedule(&a.retry, min(client.RetryDelay(b.tries), left))
 	return true
 }
 
@@ -337,10 +337,7 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 		defer p.dropMissed(pp) // report those records after b
 	}
 	b.b = batch.Builder{}
-	if b.buf != nil {
-		p.buffers.Put(b.buf)
-		b.buf = nil
-	}
+	p.returnBuffer(b)
 	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.held {
 		p.pool.release(b.held - least)
 		b.held = least
@@ -362,10 +359,38 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 		}
 	}
 	a.inflight.push(b)
+	b.unsynced = b.written
+	p.unsynced.Add(b.unsynced)
+	// There are few ackers, so the partitions that queue for one would miss the journal's next round.
+	if b.err == nil && b.upto > 0 && !p.inBulk(b) && p.waitsForOthers(a) {
+		b.log.StageAhead(b.upto)
+	}
 	if !a.acking {
 		a.acking = true
+		p.acking.Add(1)
 		p.ackers.enqueue(pp)
 	}
+}
+
+// A producer writes in bulk if it is this many bytes ahead of the disk: in all, and for each partition that waits.
+const (
+	bulkInFlight     = 64 << 10
+	bulkPerPartition = 4 << 10
+)
+
+// inBulk reports whether a batch should stay out of the journal. Over many partitions, bulk comes in small batches too.
+// It shows in what is in flight, while no caller waits for the batch.
+func (p *producer) inBulk(b *producerBatch) bool {
+	least := max(bulkInFlight, bulkPerPartition*int64(p.acking.Load()))
+	return b.bulk || !b.hasCall && p.unsynced.Load() >= least
+}
+
+// waitsForOthers reports whether another partition than that of a is waiting for a sync. pp.mu is held.
+func (p *producer) waitsForOthers(a *accumulator) bool {
+	if a.acking {
+		return p.acking.Load() > 1
+	}
+	return p.acking.Load() > 0
 }
 
 // awaitSync waits until the partition's oldest batch in flight is durable, then acknowledges all durable batches. It
@@ -374,17 +399,24 @@ func (p *producer) awaitSync(pp *partitionProducer) {
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
 	a := pp.mu.acc
-	if p.acknowledgeUpTo(pp, nil, 0, nil); a.inflight.len() > 0 {
+	p.acknowledgeUpTo(pp, nil, 0, nil)
+	if a.inflight.len() > 0 {
 		first := a.inflight.all()[0]
 		handle, upto := first.log, first.upto
+		wait := handle.WaitDurable
+		if p.inBulk(first) {
+			wait = handle.WaitSynced // its bytes are not written twice
+		}
 		pp.mu.Unlock()
-		err := handle.WaitDurable(p.ctx, upto)
+		err := wait(p.ctx, upto)
 		pp.mu.Lock()
 		p.acknowledgeUpTo(pp, handle, upto, err)
 	}
 	p.drain(pp, senderBatches)
 	if a.acking = a.inflight.len() > 0; a.acking {
 		p.ackers.enqueue(pp)
+	} else {
+		p.acking.Add(-1)
 	}
 }
 
@@ -409,6 +441,10 @@ func (p *producer) acknowledgeUpTo(pp *partitionProducer, handle *broker.LogHand
 // acknowledge reports a batch's outcome to waiting callers and queues its callbacks. pp.mu is held.
 func (p *producer) acknowledge(b *producerBatch) {
 	b.pp.waiting.Add(-1)
+	if b.unsynced > 0 {
+		p.unsynced.Add(-b.unsynced)
+		b.unsynced = 0
+	}
 	b.err = p.failTxn(b.err)
 	b.pp.mu.stats.countOutcome(b)
 	flushes := b.flushes

@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -46,18 +46,18 @@ func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 			}
 			for i, got := range a.some(25) {
 				wantErr(t, got.err, stream.ErrTimeout)
-				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-				testkit.Eq(t, "retriable", stream.IsRetriable(got.err), true)
+				kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+				kit.Eq(t, "retriable", stream.IsRetriable(got.err), true)
 				want := 10 * time.Second
 				if i >= 20 {
 					want = 13 * time.Second
 				}
-				testkit.Eq(t, fmt.Sprintf("answer %d, record %d, after", i, got.n), got.at, want)
+				kit.Eq(t, fmt.Sprintf("answer %d, record %d, after", i, got.n), got.at, want)
 			}
 			space()
-			testkit.Check(t, p.Flush(t.Context()))
+			kit.Check(t, p.Flush(t.Context()))
 			time.Sleep(time.Minute)
-			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+			kit.Eq(t, "offset", kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
 		})
 	}
 }
@@ -86,14 +86,14 @@ func TestRetriesSendEverythingInOrderWhenThereIsSpace(t *testing.T) {
 					send(50 + i)
 				}
 				for i, got := range a.some(60) {
-					testkit.Check(t, got.err)
-					testkit.Eq(t, "order", got.n, i)
-					testkit.Eq(t, "offset", got.rec.Offset, int64(i))
+					kit.Check(t, got.err)
+					kit.Eq(t, "order", got.n, i)
+					kit.Eq(t, "offset", got.rec.Offset, int64(i))
 					if got.at > 6*time.Second+time.Millisecond { // 5 s plus the longest backoff
 						t.Fatalf("answered after %v", got.at)
 					}
 				}
-				testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 60))
+				kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 60))
 			})
 		}
 	}
@@ -109,10 +109,10 @@ func TestRetriesAreCounted(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			got := a.next()
 			wantErr(t, got.err, stream.ErrDiskFull)
-			testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+			kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 			switch {
 			case retries == 0:
-				testkit.Eq(t, "answered after", got.at, 0)
+				kit.Eq(t, "answered after", got.at, 0)
 			case retries == 1:
 				first = got.at
 				if first < 50*time.Millisecond || first > 200*time.Millisecond {
@@ -122,7 +122,7 @@ func TestRetriesAreCounted(t *testing.T) {
 				t.Fatalf("%d retries took %v", retries, got.at)
 			}
 			space()
-			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
+			kit.Eq(t, "offset", kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset, 0)
 		})
 	}
 }
@@ -156,26 +156,26 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 			ends <- err
 		}()
 		time.Sleep(2500 * time.Millisecond)
-		testkit.Eq(t, "calls that have ended", len(ends), 0)
+		kit.Eq(t, "calls that have ended", len(ends), 0)
 		a.none("behind a retry")
 		cancel()
 		synctest.Wait()
 		got := a.next()
 		wantErr(t, got.err, context.Canceled)
-		testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-		testkit.Eq(t, "answered after", got.at, 2500*time.Millisecond)
+		kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
+		kit.Eq(t, "answered after", got.at, 2500*time.Millisecond)
 		space()
-		testkit.Check(t, a.next().err)
-		testkit.Check(t, <-ends)
-		testkit.Check(t, <-ends)
-		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 4))
+		kit.Check(t, a.next().err)
+		kit.Check(t, <-ends)
+		kit.Check(t, <-ends)
+		kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 4))
 	})
 }
 
 func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, eng *stream.Engine)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: forever}))(t)
 		defer func() { report(t, eng.Close()) }()
 		create(t, eng, "a", partitions)
 		fn(t, d, eng)
@@ -208,7 +208,7 @@ func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 // logHandleOf returns the current log handle of a partition.
 func logHandleOf(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
 	t.Helper()
-	return testkit.Must(testkit.Must(eng.Broker().Partition(tp))(t).Log())(t)
+	return kit.Must(kit.Must(eng.Broker().Partition(tp))(t).Log())(t)
 }
 
 // batches returns the batches of a partition.
@@ -218,7 +218,7 @@ func batches(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) (bs []b
 	c := f.NewCursor(0)
 	defer c.Close()
 	for {
-		b := testkit.Must(c.Next(f.EndOffset()))(t)
+		b := kit.Must(c.Next(f.EndOffset()))(t)
 		if b == nil {
 			return bs
 		}
@@ -233,28 +233,28 @@ func TestSequencesGoAroundTheirEnd(t *testing.T) {
 		eng := g.open()
 		create(t, eng, "a", 2)
 		p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), BatchSize: 200})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		id := batches(t, eng, tp("a", 0))[0].ProducerID()
 		// In the other partition the producer's sequence is near its end already.
 		var b batch.Builder
 		b.Reset(nil)
 		b.Append(1, nil, []byte("first"), nil)
 		first := b.Seal(batch.Stamp{ProducerID: id, BaseSequence: math.MaxInt32 - 5})
-		testkit.Must(logHandleOf(t, eng, tp("a", 1)).Append(first))(t)
+		kit.Must(logHandleOf(t, eng, tp("a", 1)).Append(first))(t)
 		want := int32(math.MaxInt32 - 4)
 		for n := range 10 {
 			rs := make([]stream.Record, 1+n%3)
 			for i := range rs {
 				rs[i] = stream.Record{Topic: "a", Partition: 1, Value: make([]byte, 10)}
 			}
-			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+			kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		}
 		check := func(eng *stream.Engine) {
 			t.Helper()
 			next := want
 			around := 0
 			for i, b := range batches(t, eng, tp("a", 1))[1:] {
-				testkit.Eq(t, "sequence", b.BaseSequence(), next)
+				kit.Eq(t, "sequence", b.BaseSequence(), next)
 				next = (b.LastSequence() + 1) & math.MaxInt32
 				if b.LastSequence() < b.BaseSequence() {
 					around++
@@ -263,13 +263,13 @@ func TestSequencesGoAroundTheirEnd(t *testing.T) {
 					continue
 				}
 				// One of the last five batches, resent.
-				a := testkit.Must(logHandleOf(t, eng, tp("a", 1)).Append(append(batch.Batch(nil), b...)))(t)
+				a := kit.Must(logHandleOf(t, eng, tp("a", 1)).Append(append(batch.Batch(nil), b...)))(t)
 				if !a.Duplicate || a.Base != b.BaseOffset() {
 					t.Errorf("a batch at offset %d that is repeated: %+v", b.BaseOffset(), a)
 				}
 			}
-			testkit.Eq(t, "batches over the end", around, 1)
-			testkit.Eq(t, "sequences", next, (want+19)&math.MaxInt32)
+			kit.Eq(t, "batches over the end", around, 1)
+			kit.Eq(t, "sequences", next, (want+19)&math.MaxInt32)
 		}
 		check(eng)
 		check(g.reopen())
@@ -298,7 +298,7 @@ func TestTopicMadeAgainUnderAProducer(t *testing.T) {
 		if err := eng.Admin().DeleteTopic(t.Context(), "a"); err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
 			t.Error(err)
 		}
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b"}))(t) // the others have their turn
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b"}))(t) // the others have their turn
 	}
 	stop.Store(true)
 	wg.Wait()
@@ -310,17 +310,17 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 				p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 				release := d.hang()
 				defer release()
 				begin := time.Now()
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
 				wantErr(t, err, stream.ErrTimeout, stream.ErrOutcomeUnknown)
-				testkit.Eq(t, "retriable", stream.IsRetriable(err), false)
-				testkit.Eq(t, "answered after", time.Since(begin), 3*time.Second)
+				kit.Eq(t, "retriable", stream.IsRetriable(err), false)
+				kit.Eq(t, "answered after", time.Since(begin), 3*time.Second)
 				release()
-				rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-				testkit.Eq(t, "offset", rec.Offset, 2)
+				rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Eq(t, "offset", rec.Offset, 2)
 			})
 		})
 	}
@@ -332,7 +332,7 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 	for inFlight := 1; inFlight <= 3; inFlight++ {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{DeliveryTimeout: 3 * time.Second, BatchSize: 1, MaxInFlight: inFlight})
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("first")}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("first")}))(t)
 			release := d.hang()
 			defer release()
 			a := newAnswers(t)
@@ -340,19 +340,19 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
 				synctest.Wait()
 			}
-			testkit.Eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
+			kit.Eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
 			unknown := 0
 			for _, got := range a.some(6) {
 				wantErr(t, got.err, stream.ErrTimeout)
-				testkit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
+				kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
 				if got.n < inFlight {
 					unknown++
 				}
-				testkit.Eq(t, "answered after", got.at, 3*time.Second)
+				kit.Eq(t, "answered after", got.at, 3*time.Second)
 			}
-			testkit.Eq(t, "unknown", unknown, inFlight)
+			kit.Eq(t, "unknown", unknown, inFlight)
 			release()
-			testkit.Eq(t, "offset", testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset,
+			kit.Eq(t, "offset", kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t).Offset,
 				int64(1+inFlight))
 		})
 	}

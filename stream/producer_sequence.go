@@ -9,9 +9,11 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, error) {
+	ctx = usercode.OrBackground(ctx)
 	if p.closed.Load() {
 		return 0, kafka.ErrClosed
 	}

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -20,7 +20,7 @@ import (
 
 func lastSequence(t testing.TB, p stream.Producer, part stream.TopicPartition) int64 {
 	t.Helper()
-	return testkit.Must(p.LastSequence(t.Context(), part))(t)
+	return kit.Must(p.LastSequence(t.Context(), part))(t)
 }
 
 // No method appends a record unless its sequence exceeds the named producer's last one in the partition, even after a
@@ -31,45 +31,45 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 		create(t, eng, "a", 2)
 		name := stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()}
 		p := newProducer(t, eng, name)
-		testkit.Eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
+		kit.Eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
 		_, err := p.LastSequence(t.Context(), tp("a", 2))
 		wantErr(t, err, stream.ErrUnknownTopic)
 		end := int64(0)
 		for _, s := range []int64{1, 2, 5, 100} { // with gaps
 			for _, produce := range verbs {
-				rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: s}))(t)
+				rec := kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: s}))(t)
 				if duplicate := endOf(t, eng, tp("a", 0)) == end; rec.Duplicate != duplicate {
 					t.Fatalf("sequence %d: %+v, end %d, was %d", s, rec, endOf(t, eng, tp("a", 0)), end)
 				}
 				if !rec.Duplicate {
-					testkit.Eq(t, "offset", rec.Offset, end)
+					kit.Eq(t, "offset", rec.Offset, end)
 					end++
 				}
 			}
-			testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
+			kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), s)
 		}
-		testkit.Eq(t, "end", end, 4)
+		kit.Eq(t, "end", end, 4)
 		// Records without a sequence are always appended and do not change the last sequence.
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
-		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 100)
 		// Each partition has its own sequence.
-		testkit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
-		testkit.Eq(t, "other partition",
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
+		kit.Eq(t, "last of the other partition", lastSequence(t, p, tp("a", 1)), 0)
+		kit.Eq(t, "other partition",
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1, Sequence: 3}))(t).Duplicate, false)
 
 		for range 3 {
 			eng = g.reopen()
 			p = newProducer(t, eng, name)
-			testkit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))},
+			kit.Eq(t, "last after reopening", []int64{lastSequence(t, p, tp("a", 0)), lastSequence(t, p, tp("a", 1))},
 				[]int64{100, 3})
-			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
-			testkit.Eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
+			rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 100}))(t)
+			kit.Eq(t, "receipt of a duplicate", []any{rec.Duplicate, rec.Offset}, []any{true, -1})
 		}
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 5)
 		other := newProducer(t, eng, stream.ProducerConfig{Name: "m", Partitioner: stream.ManualPartitioner()})
-		testkit.Eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
-		testkit.Eq(t, "another name",
-			testkit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
+		kit.Eq(t, "last of another name", lastSequence(t, other, tp("a", 0)), 0)
+		kit.Eq(t, "another name",
+			kit.Must(other.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t).Duplicate, false)
 	})
 }
 
@@ -82,15 +82,15 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 		for _, s := range []int64{1, 1, 3, 2, 0, 3, 4, 0, 4, 10, 9, 11} {
 			rs = append(rs, stream.Record{Topic: "a", Sequence: s, Value: []byte(strconv.FormatInt(s, 10))})
 		}
-		out := testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		out := kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		var duplicates []bool
 		for _, r := range out {
 			duplicates = append(duplicates, r.Receipt.Duplicate)
 		}
-		testkit.Eq(t, "duplicates", duplicates, []bool{
+		kit.Eq(t, "duplicates", duplicates, []bool{
 			false, true, false, true, false, true, false, false, true, false, true, false,
 		})
-		testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
+		kit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "3", "0", "4", "0", "10", "11"})
 	})
 }
 
@@ -111,9 +111,9 @@ func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 			}
 		}
 		g.sim.SetFree(-1)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
-		out = testkit.Must(p.ProduceAll(t.Context(), rs, out))(t)
-		testkit.Eq(t, "offset", out[0].Receipt.Offset, 0)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+		out = kit.Must(p.ProduceAll(t.Context(), rs, out))(t)
+		kit.Eq(t, "offset", out[0].Receipt.Offset, 0)
 	})
 }
 
@@ -125,20 +125,20 @@ func TestDuplicateWaitsForTheDurabilityThatItAsksFor(t *testing.T) {
 				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
 				rs := []stream.Record{
 					{Topic: "a", Sequence: 2, Acks: stream.AcksWritten}, {Topic: "a", Sequence: 2, Acks: stream.AcksSynced},
 				}
 				if together {
-					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
+					kit.Eq(t, "duplicate", kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)[1].Receipt.Duplicate, true)
 				} else {
-					testkit.Must(p.ProduceSync(t.Context(), &rs[0]))(t)
-					testkit.Eq(t, "duplicate", testkit.Must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
+					kit.Must(p.ProduceSync(t.Context(), &rs[0]))(t)
+					kit.Eq(t, "duplicate", kit.Must(p.ProduceSync(t.Context(), &rs[1]))(t).Duplicate, true)
 				}
 				durable := newConsumer(t, eng, stream.ConsumerConfig{
 					Topics: []string{"a"}, Reset: stream.ResetEarliest, Visibility: stream.Durable,
 				})
-				testkit.Eq(t, "durable records", len(poll(t, durable, 9)), 2)
+				kit.Eq(t, "durable records", len(poll(t, durable, 9)), 2)
 			})
 		})
 	}
@@ -152,7 +152,7 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 		create(t, eng, "a", 1)
 		conf := stream.ProducerConfig{Name: "n"}
 		first := newProducer(t, eng, conf)
-		testkit.Must(first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		kit.Must(first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
 		bystander := newProducer(t, eng, stream.ProducerConfig{Name: "m"})
 		second := newProducer(t, eng, conf)
 		for name, produce := range verbs {
@@ -168,15 +168,15 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 		}
 		_, err := first.LastSequence(t.Context(), tp("a", 0))
 		wantErr(t, err, stream.ErrFenced)
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
-		testkit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
-		testkit.Eq(t, "offset",
-			testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
+		kit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
+		kit.Eq(t, "offset",
+			kit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
 		_, err = first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9})
 		wantErr(t, err, stream.ErrFenced)
-		testkit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
-		testkit.Check(t, first.Close(t.Context()))
-		testkit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
+		kit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
+		kit.Check(t, first.Close(t.Context()))
+		kit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
 	})
 }
 
@@ -188,7 +188,7 @@ func TestSequencesAreForNamedProducers(t *testing.T) {
 	wantErr(t, err, stream.ErrUnsupported)
 	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1})
 	wantErr(t, err, stream.ErrInvalidRecord)
-	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
 // A runnel.seq header on a forwarded record is not mistaken for this producer's sequence.
@@ -200,11 +200,11 @@ func TestForwardedSequenceHeaderIsNotTheProducersOwn(t *testing.T) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: own, Headers: forwarded}))(t)
-				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), own)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: own, Headers: forwarded}))(t)
+				kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), own)
 				eng = g.reopen()
 				p = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-				testkit.Eq(t, "last after reopening", lastSequence(t, p, tp("a", 0)), own)
+				kit.Eq(t, "last after reopening", lastSequence(t, p, tp("a", 0)), own)
 			})
 		})
 	}
@@ -217,23 +217,23 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 		create(t, eng, "a", 1)
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Acks: stream.AcksWritten})
 		for i := range 50 {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
 			}))(t)
 		}
 		crashed := g.sim.Crash()
 		o := stream.Options{FS: crashed, MinFree: -1}
-		after := testkit.Must(stream.Open(g.dir, &o))(t)
-		defer func() { testkit.Check(t, after.Close()) }()
+		after := kit.Must(stream.Open(g.dir, &o))(t)
+		defer func() { kit.Check(t, after.Close()) }()
 		p = newProducer(t, after, stream.ProducerConfig{Name: "n"})
-		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
+		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 50)
 		for i := 40; i < 60; i++ {
-			rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 				Topic: "a", Sequence: int64(i + 1), Value: []byte(strconv.Itoa(i)),
 			}))(t)
-			testkit.Eq(t, "duplicate", rec.Duplicate, i < 50)
+			kit.Eq(t, "duplicate", rec.Duplicate, i < 50)
 		}
-		testkit.Eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))
+		kit.Eq(t, "records", values(readAll(t, after, tp("a", 0))), numbers(0, 60))
 	})
 }
 
@@ -253,7 +253,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			for i := range rs {
 				p.Produce(t.Context(), &rs[i], func(_ stream.Receipt, err error) { errs = append(errs, err) })
 			}
-			testkit.Check(t, p.Flush(t.Context()))
+			kit.Check(t, p.Flush(t.Context()))
 			return errs
 		},
 		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) (errs []error) {
@@ -267,12 +267,12 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 	for name, send := range sends {
 		t.Run(name, func(t *testing.T) {
 			sim := vfs.NewSim(1)
-			eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
+			eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
 			defer eng.Close()
 			create(t, eng, "a", 2)
 			p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
 			for n := range int32(2) {
-				testkit.Must(p.ProduceSync(t.Context(),
+				kit.Must(p.ProduceSync(t.Context(),
 					&stream.Record{Topic: "a", Partition: n, Sequence: 1, Value: []byte("1")}))(t)
 			}
 			sim.SetFree(32 << 20)
@@ -287,16 +287,16 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				}
 			}
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Value: []byte("without")}}) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 			}
 			// Sent again in order.
 			sim.SetFree(-1)
 			for _, err := range send(t, p, []stream.Record{
 				{Topic: "a", Sequence: 2, Value: []byte("2")}, {Topic: "a", Sequence: 3, Value: []byte("3")},
 			}) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 			}
-			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
+			kit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3"})
 			// Or abandoned, by calling LastSequence.
 			sim.SetFree(32 << 20)
 			errs = send(t, p, []stream.Record{{Topic: "a", Sequence: 4, Value: big}, {Topic: "a", Sequence: 5}})
@@ -304,9 +304,9 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 				t.Fatal("5 was written behind 4 that was not")
 			}
 			sim.SetFree(-1)
-			testkit.Eq(t, "last", testkit.Must(p.LastSequence(t.Context(), tp("a", 0)))(t), 3)
+			kit.Eq(t, "last", kit.Must(p.LastSequence(t.Context(), tp("a", 0)))(t), 3)
 			for _, err := range send(t, p, []stream.Record{{Topic: "a", Sequence: 5, Value: []byte("5")}}) {
-				testkit.Check(t, err)
+				kit.Check(t, err)
 			}
 			// A record that can never be written leaves a gap.
 			errs = send(t, p, []stream.Record{
@@ -315,7 +315,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 			if !errors.Is(errs[0], stream.ErrRecordTooLarge) || errs[1] != nil {
 				t.Fatal(errs)
 			}
-			testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3", "5", "7"})
+			kit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), []string{"1", "without", "2", "3", "5", "7"})
 		})
 	}
 }
@@ -335,7 +335,7 @@ func failSyncs(d *slowDisk) (heal func()) {
 func TestDuplicateOfALostSequence(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n", Retries: -1, MaxInFlight: 1})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		a := newAnswers(t)
 		release := d.hang()
 		defer release()
@@ -356,7 +356,7 @@ func TestDuplicateOfALostSequence(t *testing.T) {
 			got := a.next()
 			t.Log(got.n, got.rec.Offset, got.rec.Duplicate, got.err)
 			if got.n == 11 && got.err == nil {
-				testkit.Eq(t, "log", len(readAll(t, eng, tp("a", 0))), 2)
+				kit.Eq(t, "log", len(readAll(t, eng, tp("a", 0))), 2)
 			}
 		}
 		t.Log(values(readAll(t, eng, tp("a", 0))))
@@ -371,31 +371,31 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	eng := g.open()
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-	testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 7, Value: []byte("7")}))(t)
+	kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 7, Value: []byte("7")}))(t)
 	first := batches(t, eng, tp("a", 0))[0]
 	var epoch int16
 	for n := 0; epoch < math.MaxInt16-1; n++ {
 		_, id, e, err := eng.Broker().OpenNamedProducer("n")
-		testkit.Check(t, err)
-		testkit.Eq(t, "producer id", id, first.ProducerID())
+		kit.Check(t, err)
+		kit.Eq(t, "producer id", id, first.ProducerID())
 		epoch = e
 	}
 	last := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-	testkit.Must(last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8, Value: []byte("8")}))(t)
+	kit.Must(last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8, Value: []byte("8")}))(t)
 	next := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 	_, err := last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("fenced")})
 	wantErr(t, err, stream.ErrFenced)
 	for range 2 {
-		testkit.Eq(t, "last sequence", testkit.Must(next.LastSequence(t.Context(), tp("a", 0)))(t), 8)
-		testkit.Eq(t, "duplicate",
-			testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8}))(t).Duplicate, true)
+		kit.Eq(t, "last sequence", kit.Must(next.LastSequence(t.Context(), tp("a", 0)))(t), 8)
+		kit.Eq(t, "duplicate",
+			kit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8}))(t).Duplicate, true)
 		eng = g.reopen()
 		next = newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 	}
-	testkit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("9")}))(t)
+	kit.Must(next.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("9")}))(t)
 	bs := batches(t, eng, tp("a", 0))
-	testkit.Eq(t, "batches", len(bs), 3)
-	testkit.Eq(t, "epoch of the last instance", bs[1].ProducerEpoch(), math.MaxInt16)
+	kit.Eq(t, "batches", len(bs), 3)
+	kit.Eq(t, "epoch of the last instance", bs[1].ProducerEpoch(), math.MaxInt16)
 	if bs[2].ProducerID() == first.ProducerID() || bs[2].ProducerEpoch() > 2 {
 		t.Errorf("the next one has id %d, epoch %d; the first had id %d",
 			bs[2].ProducerID(), bs[2].ProducerEpoch(), first.ProducerID())
@@ -427,7 +427,7 @@ func onFullBuffer(t *testing.T, name string, fn func(t *testing.T, eng *stream.E
 		p := newProducer(t, eng, stream.ProducerConfig{
 			Name: name, BufferMemory: smallBuffer, BatchSize: 1000, MaxBlock: -1, MaxInFlight: 1, MaxMessageBytes: 20_000,
 		})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		for range 4 { // one batch is in flight, one is open
@@ -449,21 +449,21 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 			onFullBuffer(t, "n", func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
 				if how.want != stream.ErrBufferFull {
 					release()
-					testkit.Check(t, p.Flush(t.Context()))
+					kit.Check(t, p.Flush(t.Context()))
 				}
 				a := newAnswers(t)
 				p.Produce(how.ctx, &stream.Record{Topic: "a", Sequence: 1, Value: make([]byte, how.size)}, a.promise(1))
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
 				release()
-				testkit.Check(t, p.Flush(t.Context()))
+				kit.Check(t, p.Flush(t.Context()))
 				for i, got := range a.some(2) {
 					wantErr(t, got.err, how.want)
-					testkit.Eq(t, "order", got.n, i+1)
+					kit.Eq(t, "order", got.n, i+1)
 				}
-				testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+				kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
 				for s := range int64(2) {
-					testkit.Eq(t, "duplicate",
-						testkit.Must(p.ProduceSync(t.Context(),
+					kit.Eq(t, "duplicate",
+						kit.Must(p.ProduceSync(t.Context(),
 							&stream.Record{Topic: "a", Sequence: s + 1, Value: fmt.Append(nil, s+1)}))(t).Duplicate, false)
 				}
 			})
@@ -491,19 +491,19 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 					send(t.Context(), 1)
 					send(ended, 2)
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")})
-					testkit.Check(t, p.Flush(t.Context()))
+					kit.Check(t, p.Flush(t.Context()))
 					for _, got := range a.some(2) {
 						if got.n == 1 {
-							testkit.Check(t, got.err)
+							kit.Check(t, got.err)
 						} else {
 							wantErr(t, got.err, context.Canceled)
 						}
 					}
 					wantErr(t, err, context.Canceled)
-					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
-					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
-					testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
-					testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(1, 4))
+					kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
+					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
+					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
+					kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(1, 4))
 				})
 			})
 		}
@@ -520,13 +520,13 @@ func TestSequenceCancelledInItsBatch(t *testing.T) {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
 		cancel()
 		synctest.Wait()
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		for range 2 {
 			a.next()
 		}
 		rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")})
-		testkit.Check(t, err)
-		testkit.Eq(t, "duplicate", rec.Duplicate, false)
+		kit.Check(t, err)
+		kit.Eq(t, "duplicate", rec.Duplicate, false)
 	})
 }
 
@@ -540,7 +540,7 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
 		got := a.next()
-		testkit.Eq(t, "n", got.n, 1)
+		kit.Eq(t, "n", got.n, 1)
 		wantErr(t, got.err, stream.ErrTimeout)
 		space()
 		got = a.next()
@@ -563,11 +563,11 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 				Topic: "a", Value: fmt.Append(nil, sequence), Sequence: sequence, Acks: acks,
 			})
 		}
-		testkit.Must(send(10, stream.AcksSynced))(t)
+		kit.Must(send(10, stream.AcksSynced))(t)
 		for _, s := range []int64{20, 21, 30} { // with gaps
-			testkit.Must(send(s, stream.AcksWritten))(t)
+			kit.Must(send(s, stream.AcksWritten))(t)
 		}
-		failing(sim, "topics/a-0", vfs.OpSync)
+		failing(eng, sim, "topics/a-0", vfs.OpSync)
 		errs := make(chan error, 1)
 		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("40"), Sequence: 40}, func(_ stream.Receipt, err error) {
 			errs <- err
@@ -581,13 +581,13 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 		_, err = send(50, stream.AcksSynced)
 		wantErr(t, err, stream.ErrPartitionFailed)
 		for _, s := range []int64{20, 21, 30, 40, 50} {
-			testkit.Eq(t, "duplicate", testkit.Must(send(s, stream.AcksSynced))(t).Duplicate, false)
+			kit.Eq(t, "duplicate", kit.Must(send(s, stream.AcksSynced))(t).Duplicate, false)
 		}
 		var values []string
 		for _, r := range readAll(t, eng, tp("a", 0)) {
 			values = append(values, string(r.Value))
 		}
-		testkit.Eq(t, "log", strings.Join(values, " "), "10 20 21 30 40 50")
+		kit.Eq(t, "log", strings.Join(values, " "), "10 20 21 30 40 50")
 	})
 }
 
@@ -605,18 +605,18 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 		}
 		earlier := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		for s := int64(1); s <= 5; s++ {
-			testkit.Check(t, send(earlier, s))
+			kit.Check(t, send(earlier, s))
 		}
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
-		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
-		failing(sim, "topics/a-0", vfs.OpSync)
+		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
+		failing(eng, sim, "topics/a-0", vfs.OpSync)
 		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"})
 		wantErr(t, err, stream.ErrPartitionFailed)
 		wantErr(t, send(p, 5), stream.ErrPartitionFailed)
 		sim.Inject(nil)
 		time.Sleep(11 * time.Second)
 		wantErr(t, send(p, 6), stream.ErrPartitionFailed)
-		testkit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
-		testkit.Check(t, send(p, 1))
+		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
+		kit.Check(t, send(p, 1))
 	})
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
 func (p *producer) ProduceSync(ctx context.Context, r *Record) (rec Receipt, err error) {
+	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID != "" {
 		return Receipt{}, errNeedsTxn
 	}
@@ -40,7 +42,7 @@ func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error 
 		return p.rejectRecord(err)
 	}
 	pp.mu.Lock()
-	if a := pp.mu.acc; a != nil && !a.idle() || p.e.b.Harness.Faults != nil && p.mayHold(pp) {
+	if a := pp.mu.acc; a != nil && !a.idle() || p.e.b.Injection.Faults != nil && p.mayHold(pp) {
 		pp.mu.Unlock()
 		*rec, err = p.sendBuffered(ctx, pp, r)
 		return err
@@ -82,7 +84,11 @@ func (p *producer) appendDirect(
 		last = pp.mu.state.LastSequence()
 	}
 	tp := pp.p.TopicPartition()
-	rec.Topic, rec.Partition, rec.LeaderEpoch, rec.Offset, rec.Acks = tp.Topic, tp.Partition, -1, -1, p.acks(r)
+	rec.Topic = tp.Topic
+	rec.Partition = tp.Partition
+	rec.LeaderEpoch = -1
+	rec.Offset = -1
+	rec.Acks = p.acks(r)
 	var ms int64
 	if r.Timestamp.IsZero() {
 		ms = p.e.b.NowMillis()
@@ -180,6 +186,7 @@ func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, up
 }
 
 func (p *producer) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
+	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID != "" {
 		return allFailed(rs, out, errNeedsTxn), errNeedsTxn
 	}

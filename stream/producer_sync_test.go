@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,20 +32,20 @@ func TestReceiptSaysWhereTheRecordWentAndWhatWasWaitedFor(t *testing.T) {
 					want = stream.AcksSynced
 				}
 				for name, produce := range verbs {
-					rec := testkit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Partition: 2, Acks: own}))(t)
-					testkit.Check(t, p.Flush(t.Context())) // AcksNone does not wait for the log
+					rec := kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Partition: 2, Acks: own}))(t)
+					kit.Check(t, p.Flush(t.Context())) // AcksNone does not wait for the log
 					offset := next
 					if want == stream.AcksNone {
 						offset = -1
 					}
-					testkit.Eq(t, fmt.Sprintf("%s, producer %v, record %v", name, level, own), rec, stream.Receipt{
+					kit.Eq(t, fmt.Sprintf("%s, producer %v, record %v", name, level, own), rec, stream.Receipt{
 						Topic: "a", Partition: 2, Offset: offset, Timestamp: now.Truncate(time.Millisecond), Acks: want,
 					})
 					next++
 				}
 			}
 		}
-		testkit.Eq(t, "records", len(readAll(t, eng, tp("a", 2))), int(next))
+		kit.Eq(t, "records", len(readAll(t, eng, tp("a", 2))), int(next))
 	})
 }
 
@@ -60,7 +60,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 				eng := g.open()
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{})
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
 				syncing, release := make(chan struct{}, 1), make(chan struct{})
 				g.sim.Inject(func(op vfs.Op) error {
 					if op.Kind == vfs.OpSync && strings.HasSuffix(op.Name, ".log") {
@@ -84,7 +84,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 				}
 				g.sim.Inject(nil)
 				close(release)
-				testkit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
+				kit.Eq(t, "records", values(readAll(t, eng, tp("a", 0))), numbers(0, 2))
 			})
 		})
 	}
@@ -137,7 +137,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 		for n := range int32(3) {
 			last := -1
 			for _, r := range readAll(t, eng, tp("a", n)) {
-				v := testkit.Must(strconv.Atoi(string(r.Value)))(t)
+				v := kit.Must(strconv.Atoi(string(r.Value)))(t)
 				if v <= last || v%3 != int(n) {
 					t.Fatalf("partition %d: %d after %d", n, v, last)
 				}
@@ -145,11 +145,11 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 			}
 		}
 		out, err = p.ProduceAll(t.Context(), nil, out)
-		testkit.Eq(t, "results of no records", len(out), 0)
-		testkit.Check(t, err)
+		kit.Eq(t, "results of no records", len(out), 0)
+		kit.Check(t, err)
 		out, err = p.ProduceAll(t.Context(), rs[:1], nil)
-		testkit.Eq(t, "results in a slice that had to grow", len(out), 1)
-		testkit.Check(t, err)
+		kit.Eq(t, "results in a slice that had to grow", len(out), 1)
+		kit.Check(t, err)
 	})
 }
 
@@ -157,7 +157,7 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 func TestCallbackBesideACallThatWasGivenUp(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		a := newAnswers(t)
@@ -174,9 +174,9 @@ func TestCallbackBesideACallThatWasGivenUp(t *testing.T) {
 		cancel()
 		wantErr(t, <-ended, context.Canceled)
 		release()
-		testkit.Check(t, p.Flush(t.Context()))
-		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
-		testkit.Eq(t, "promises run", len(a.list), 2)
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
+		kit.Eq(t, "promises run", len(a.list), 2)
 	})
 }
 
@@ -184,7 +184,7 @@ func TestCallbackBesideACallThatWasGivenUp(t *testing.T) {
 func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		release := d.hang()
 		defer release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -195,7 +195,7 @@ func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 		defer cancel2()
 		time.AfterFunc(time.Second, release)
 		out, err = p.ProduceAll(ctx2, []stream.Record{{Topic: "a", Value: []byte("2")}}, out)
-		testkit.Check(t, err)
-		testkit.Eq(t, "offset", out[0].Receipt.Offset, 2)
+		kit.Check(t, err)
+		kit.Eq(t, "offset", out[0].Receipt.Offset, 2)
 	})
 }

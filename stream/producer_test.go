@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -80,14 +80,14 @@ func TestRefusedRecordTakesNoOffset(t *testing.T) {
 			create(t, eng, "a", 1)
 			p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			good := stream.Record{Topic: "a"}
-			testkit.Must(p.ProduceSync(t.Context(), &good))(t)
+			kit.Must(p.ProduceSync(t.Context(), &good))(t)
 			for name, produce := range verbs {
 				rec, err := produce(p, tc.ctx, &tc.r)
 				if !errors.Is(err, tc.want) || errors.Is(err, stream.ErrOutcomeUnknown) {
 					t.Errorf("%s: %v, %v", name, rec, err)
 				}
 			}
-			testkit.Eq(t, "next offset", testkit.Must(p.ProduceSync(t.Context(), &good))(t).Offset, 1)
+			kit.Eq(t, "next offset", kit.Must(p.ProduceSync(t.Context(), &good))(t).Offset, 1)
 		})
 	}
 }
@@ -121,22 +121,22 @@ func TestRecordIsTheCallersWhenTheCallReturns(t *testing.T) {
 					t.Errorf("%v, %v", rec, err)
 				}
 			})
-			testkit.Eq(t, "record after Produce", r, stream.Record{
+			kit.Eq(t, "record after Produce", r, stream.Record{
 				Topic: "a", Key: key, Value: value, Headers: headers, Timestamp: time.Unix(1000, 0),
 			})
 			overwrite()
 			restore()
-			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
+			kit.Must(p.ProduceSync(t.Context(), &r))(t)
 			overwrite()
 			restore()
 			rs := []stream.Record{r, r}
-			testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+			kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 			clear(rs)
 			overwrite()
 		}
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		got := readAll(t, eng, tp("a", 0))
-		testkit.Eq(t, "records", len(got), 80)
+		kit.Eq(t, "records", len(got), 80)
 		for _, r := range got {
 			if string(r.Key) != "key" || string(r.Value) != "value" || r.Headers[0].Key != "h" ||
 				string(r.Headers[0].Value) != "header" {
@@ -155,28 +155,29 @@ func TestProducerCloseFlushes(t *testing.T) {
 		ran := 0
 		for range 50 {
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
-				if ran++; err != nil {
+				ran++
+				if err != nil {
 					t.Error(err)
 				}
 			})
 		}
-		testkit.Check(t, p.Close(t.Context()))
-		testkit.Eq(t, "promises", ran, 50)
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
+		kit.Eq(t, "promises", ran, 50)
+		kit.Check(t, p.Close(t.Context()))
 		for name, produce := range verbs {
 			if _, err := produce(p, t.Context(), &stream.Record{Topic: "a"}); !errors.Is(err, stream.ErrClosed) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 50)
+		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 50)
 	})
 }
 
 // Close races with many producing goroutines, with a live or expired context. Every record gets one result, and no
 // success is reported after Close returns (F1).
 func TestCloseWhileGoroutinesProduce(t *testing.T) {
-	r := testkit.Rand(t)
-	for round := range testkit.Size(48, 200) {
+	r := kit.Rand(t)
+	for round := range kit.Size(48, 200) {
 		onSlowDisk(t, 3, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			var slow sync.Mutex
 			some := func(most time.Duration) time.Duration {
@@ -189,7 +190,7 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 				Partitioner: stream.RoundRobinPartitioner(),
 			})
 			for range 3 { // their first files
-				testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			}
 			d.onSync(func(string) { time.Sleep(some(3 * time.Millisecond)) })
 			var closed atomic.Bool
@@ -216,8 +217,8 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 			cancel()
 			wg.Wait()
 			synctest.Wait()
-			testkit.Eq(t, "answers", answered.Load(), sent.Load())
-			testkit.Eq(t, "successes after Close", late.Load(), 0)
+			kit.Eq(t, "answers", answered.Load(), sent.Load())
+			kit.Eq(t, "successes after Close", late.Load(), 0)
 		})
 	}
 }
@@ -226,17 +227,17 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := testkit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
-		t.Cleanup(func() { testkit.Check(t, eng.Close()) })
+		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: forever}))(t)
+		t.Cleanup(func() { kit.Check(t, eng.Close()) })
 		create(t, eng, "a", 1)
-		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		for round := range 200 {
 			p := newProducer(t, eng, stream.ProducerConfig{})
 			if round%2 == 1 { // the second goroutine that runs callbacks
 				p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
-				testkit.Check(t, p.Flush(t.Context()))
+				kit.Check(t, p.Flush(t.Context()))
 				synctest.Wait()
 			}
 			sim.Inject(func(op vfs.Op) error {
@@ -293,7 +294,7 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 		flushers.Wait()
 		stop.Store(true)
 		wg.Wait()
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
 	})
 }
 
@@ -301,17 +302,17 @@ func TestFlushAmongManyThatProduce(t *testing.T) {
 func TestFlushAfterClose(t *testing.T) {
 	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
 		ran := false
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
 			time.Sleep(time.Second)
 			wantErr(t, err, stream.ErrClosed)
 			ran = true
 		})
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		early := !ran
 		time.Sleep(time.Minute)
-		testkit.Eq(t, "Flush returned before the promise had run", early, false)
+		kit.Eq(t, "Flush returned before the promise had run", early, false)
 	})
 }
 
@@ -323,7 +324,7 @@ func TestCloseWithoutTime(t *testing.T) {
 	for _, timeout := range []time.Duration{0, 1500 * time.Millisecond} {
 		onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: 1, MaxInFlight: 2})
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 			release := d.hang()
 			defer release()
 			a := newAnswers(t)
@@ -344,20 +345,20 @@ func TestCloseWithoutTime(t *testing.T) {
 				ctx = c
 			}
 			_ = p.Close(ctx)
-			testkit.Eq(t, "Close took", time.Since(a.begin), timeout)
+			kit.Eq(t, "Close took", time.Since(a.begin), timeout)
 			synctest.Wait()
-			testkit.Eq(t, "answers when Close has returned", len(a.list), 5)
+			kit.Eq(t, "answers when Close has returned", len(a.list), 5)
 			for i, got := range a.some(5) {
-				testkit.Eq(t, "order", got.n, i)
+				kit.Eq(t, "order", got.n, i)
 				wantErr(t, got.err, stream.ErrClosed)
-				testkit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
-				testkit.Eq(t, "answered after", got.at, timeout)
+				kit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
+				kit.Eq(t, "answered after", got.at, timeout)
 			}
 			err := <-call
 			wantErr(t, err, stream.ErrClosed)
-			testkit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+			kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 			release()
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)
 		})
 	}
 }
@@ -374,15 +375,15 @@ func TestCloseWithTimeSendsEverything(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
 		}
 		time.AfterFunc(10*time.Second, space)
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
 		if took := time.Since(a.begin); took < 10*time.Second || took > 12*time.Second {
 			t.Fatalf("Close took %v", took)
 		}
 		for i, got := range a.some(20) {
-			testkit.Check(t, got.err)
-			testkit.Eq(t, "offset", got.rec.Offset, int64(i))
+			kit.Check(t, got.err)
+			kit.Eq(t, "offset", got.rec.Offset, int64(i))
 		}
-		testkit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 20))
+		kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), numbers(0, 20))
 	})
 }
 
@@ -395,13 +396,13 @@ func TestFlushKnowsADeletedTopic(t *testing.T) {
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			time.Sleep(time.Second)
 			space()
-			testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+			kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 			create(t, eng, "a", 1)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(1))
 			if how == "flush" {
-				testkit.Check(t, p.Flush(t.Context()))
+				kit.Check(t, p.Flush(t.Context()))
 			} else {
-				testkit.Check(t, p.Close(t.Context()))
+				kit.Check(t, p.Close(t.Context()))
 			}
 			n := len(a.list)
 			time.Sleep(time.Minute)

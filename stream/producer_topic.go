@@ -8,14 +8,28 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // topicProducer holds one producer's state for one topic.
 type topicProducer struct {
 	t          *broker.Topic
-	partitions atomic.Pointer[[]*partitionProducer]
+	partitions atomic.Pointer[partitionSlots]
 	sticky     stickyPartition // for records without a key
+}
+
+// partitionSlots has an entry for each partition of a topic, which is nil until the producer uses that partition.
+// Entries are set with producer.topicsMu held.
+type partitionSlots []atomic.Pointer[partitionProducer]
+
+// used yields the entries that are set.
+func (slots partitionSlots) used(yield func(*partitionProducer) bool) {
+	for i := range slots {
+		if pp := slots[i].Load(); pp != nil && !yield(pp) {
+			return
+		}
+	}
 }
 
 // partitionFor chooses a record's partition and adds it to the open transaction, if there is one.
@@ -23,6 +37,11 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
+	if r == nil {
+		return nil, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
+	}
+
+	// Most records go to the topic of the one before, which spares the lookup.
 	topic := p.lastTopic.Load()
 	if topic == nil || topic.t.Name() != r.Topic || topic.t.Deleted() {
 		var err error
@@ -32,11 +51,14 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 		p.lastTopic.Store(topic)
 	}
 	pps := *topic.partitions.Load()
-	if n := len(topic.t.Partitions()); n != len(pps) {
+	if topic.t.PartitionCount() != len(pps) {
 		pps = p.growPartitions(topic)
 	}
+
 	var n int32
 	switch {
+	case p.manual:
+		n = r.Partition
 	case p.sticky && len(pps) == 1: // no need to hash the key
 	case p.sticky && r.Key == nil:
 		n = topic.chooseSticky(r, p.c.BatchSize, pps)
@@ -46,10 +68,26 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	if n < 0 || int(n) >= len(pps) {
 		return nil, fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(pps))
 	}
-	if tx := p.txn.Load(); tx != nil {
-		return pps[n], tx.addPartition(ctx, pps[n].p)
+	if client.IgnoresPartition(r.Partition, n) {
+		p.warnOfIgnoredPartition(r, n)
 	}
-	return pps[n], nil
+
+	pp := pps[n].Load()
+	if pp == nil {
+		pp = p.usePartition(topic, n)
+	}
+	if tx := p.txn.Load(); tx != nil {
+		return pp, tx.addPartition(ctx, pp.p)
+	}
+	return pp, nil
+}
+
+// warnOfIgnoredPartition is apart from partitionFor to keep that function, which every record passes, small.
+func (p *producer) warnOfIgnoredPartition(r *Record, chosen int32) {
+	p.partitionWarning.Consider(p.e.o.Logger, client.Rerouted{
+		Topic: r.Topic, Requested: r.Partition, Chosen: chosen,
+		Offset: r.Offset, LeaderEpoch: r.LeaderEpoch, Timestamp: r.Timestamp,
+	})
 }
 
 // lookupPartition returns the partitionProducer for bp.
@@ -58,11 +96,11 @@ func (p *producer) lookupPartition(bp *broker.Partition) (*partitionProducer, er
 	if err != nil {
 		return nil, err
 	}
-	pps := *topic.partitions.Load()
-	if n := bp.TopicPartition().Partition; int(n) >= len(pps) {
-		pps = p.growPartitions(topic)
+	n := bp.TopicPartition().Partition
+	if int(n) >= len(p.growPartitions(topic)) {
+		return nil, bp.DeletedError() // and a smaller topic has taken its name
 	}
-	return pps[bp.TopicPartition().Partition], nil
+	return p.usePartition(topic, n), nil
 }
 
 // topicFor returns the topicProducer for a topic name. There is exactly one per topic id: a second would restart the
@@ -93,31 +131,45 @@ func (p *producer) addTopic(t *broker.Topic) *topicProducer {
 		return nil
 	}
 	topic := &topicProducer{t: t}
-	topic.sticky.state.Store(rand.Uint64N(uint64(len(t.Partitions()))) << stickyBits)
-	topic.partitions.Store(&[]*partitionProducer{})
+	topic.sticky.state.Store(rand.Uint64N(uint64(t.PartitionCount())) << stickyBits)
+	topic.partitions.Store(&partitionSlots{})
 	if old, ok := p.topics.Swap(t.Name(), topic); ok {
 		p.retireTopic(old.(*topicProducer))
 	}
 	return topic
 }
 
-// growPartitions creates partitionProducers for the topic's new partitions and returns the full list.
-func (p *producer) growPartitions(topic *topicProducer) []*partitionProducer {
+// growPartitions adds slots for the topic's new partitions and returns all slots.
+func (p *producer) growPartitions(topic *topicProducer) partitionSlots {
 	p.topicsMu.Lock()
 	defer p.topicsMu.Unlock()
-	parts := topic.t.Partitions()
-	pps := append([]*partitionProducer(nil), *topic.partitions.Load()...)
-	for _, bp := range parts[min(len(pps), len(parts)):] {
-		pps = append(pps, &partitionProducer{p: bp})
+	old, count := *topic.partitions.Load(), topic.t.PartitionCount()
+	if len(old) == count {
+		return old
 	}
-	topic.partitions.Store(&pps)
-	return pps
+	slots := make(partitionSlots, count)
+	for i := range old {
+		slots[i].Store(old[i].Load())
+	}
+	topic.partitions.Store(&slots)
+	return slots
+}
+
+// usePartition returns the partitionProducer in slot n, and creates it if needed.
+func (p *producer) usePartition(topic *topicProducer, n int32) *partitionProducer {
+	p.topicsMu.Lock()
+	defer p.topicsMu.Unlock()
+	slot := &(*topic.partitions.Load())[n]
+	if slot.Load() == nil {
+		slot.Store(&partitionProducer{p: topic.t.Partition(n)})
+	}
+	return slot.Load()
 }
 
 // retireTopic fails the buffered batches of a deleted topic. The topic stays in p.retired until its other batches have
 // been acknowledged. topicsMu is held.
 func (p *producer) retireTopic(topic *topicProducer) {
-	for _, pp := range *topic.partitions.Load() {
+	for pp := range topic.partitions.Load().used {
 		pp.mu.Lock()
 		if pp.mu.acc != nil {
 			p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error {
@@ -137,12 +189,16 @@ func (p *producer) retireTopic(topic *topicProducer) {
 
 // idle reports whether the topic has no unacknowledged batches.
 func (topic *topicProducer) idle() bool {
-	return !slices.ContainsFunc(*topic.partitions.Load(), func(pp *partitionProducer) bool {
+	for pp := range topic.partitions.Load().used {
 		pp.mu.Lock()
-		defer pp.mu.Unlock()
 		a := pp.mu.acc
-		return a != nil && (!a.idle() || a.inflight.len() > 0)
-	})
+		busy := a != nil && (!a.idle() || a.inflight.len() > 0)
+		pp.mu.Unlock()
+		if busy {
+			return false
+		}
+	}
+	return true
 }
 
 // eachPartition calls fn for every existing partitionProducer, including those of retired topics.
@@ -155,7 +211,7 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 		return true
 	})
 	for _, topic := range all {
-		for _, pp := range *topic.partitions.Load() {
+		for pp := range topic.partitions.Load().used {
 			fn(pp)
 		}
 	}

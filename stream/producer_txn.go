@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // transaction implements Txn. Its records take the producer's normal path, except that each partition is registered
@@ -35,6 +38,7 @@ type transaction struct {
 
 // Begin opens a transaction.
 func (p *producer) Begin(ctx context.Context) (Txn, error) {
+	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID == "" {
 		return nil, fmt.Errorf("%w: ProducerConfig.TransactionalID is empty", kafka.ErrInvalidTxnState)
 	}
@@ -89,14 +93,13 @@ func (tx *transaction) blockSends(ctx context.Context, interrupt func()) error {
 	if err := tx.p.e.errIfKilled(); err != nil {
 		return err
 	}
-	select {
-	case tx.ending <- struct{}{}:
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
+	if err := tx.beginEnding(ctx); err != nil {
+		return err
 	}
 	tx.mu.Lock()
 	done, idle := tx.mu.done, make(chan struct{})
-	if tx.mu.stopped = true; tx.mu.senders > 0 {
+	tx.mu.stopped = true
+	if tx.mu.senders > 0 {
 		tx.mu.idle = idle
 	} else {
 		close(idle)
@@ -118,6 +121,24 @@ func (tx *transaction) blockSends(ctx context.Context, interrupt func()) error {
 	}
 }
 
+// beginEnding acquires tx.ending. A callback does not wait for it, because the holder may be waiting for the callback.
+func (tx *transaction) beginEnding(ctx context.Context) error {
+	if tx.p.insideCallback() {
+		select {
+		case tx.ending <- struct{}{}:
+			return nil
+		default:
+			return errInProduceCallback
+		}
+	}
+	select {
+	case tx.ending <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}
+
 func (tx *transaction) unblockSends() {
 	tx.mu.Lock()
 	tx.mu.stopped, tx.mu.idle = false, nil
@@ -126,6 +147,7 @@ func (tx *transaction) unblockSends() {
 }
 
 func (tx *transaction) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
+	ctx = usercode.OrBackground(ctx)
 	if err := tx.beginSend(); err != nil {
 		tx.p.reportRecord(&batchEntry{fn: fn}, Receipt{}, err)
 		return
@@ -135,6 +157,7 @@ func (tx *transaction) Produce(ctx context.Context, r *Record, fn func(Receipt, 
 }
 
 func (tx *transaction) ProduceSync(ctx context.Context, r *Record) (Receipt, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := tx.beginSend(); err != nil {
 		return Receipt{}, err
 	}
@@ -145,6 +168,7 @@ func (tx *transaction) ProduceSync(ctx context.Context, r *Record) (Receipt, err
 }
 
 func (tx *transaction) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := tx.beginSend(); err != nil {
 		return allFailed(rs, out, err), err
 	}
@@ -210,6 +234,7 @@ func (p *producer) failTxn(err error) error {
 }
 
 func (tx *transaction) SendOffsets(ctx context.Context, g GroupMetadata, o Offsets) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return kafka.ContextError(ctx)
 	}
@@ -245,7 +270,7 @@ func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []
 // offsetsError returns the error for offsets that could not be added. If another member may own their partitions now,
 // the transaction becomes abort-only.
 func (tx *transaction) offsetsError(err error) error {
-	if !isCommitRejected(err) || errors.Is(err, kafka.ErrFenced) {
+	if !client.IsCommitRejected(err) || errors.Is(err, kafka.ErrFenced) {
 		return err
 	}
 	tx.markAbortOnly(err)
@@ -253,6 +278,10 @@ func (tx *transaction) offsetsError(err error) error {
 }
 
 func (tx *transaction) Commit(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	if tx.p.insideCallback() {
+		return errInProduceCallback
+	}
 	if err := tx.blockSends(ctx, nil); err != nil {
 		return err
 	}
@@ -270,6 +299,16 @@ func (tx *transaction) Commit(ctx context.Context) error {
 }
 
 func (tx *transaction) Abort(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	err := tx.abort(ctx)
+	if err == nil && !tx.p.insideCallback() {
+		_ = waitFor(ctx, tx.p.callbacks.done()) // the transaction has ended, and an error would say that it has not
+	}
+	return err
+}
+
+// abort is Abort without the long wait for callbacks.
+func (tx *transaction) abort(ctx context.Context) error {
 	aborted := fmt.Errorf("%w: by Abort", kafka.ErrTxnAborted)
 	err := tx.blockSends(ctx, func() {
 		tx.markAbortOnly(aborted)
@@ -287,8 +326,15 @@ func (tx *transaction) Abort(ctx context.Context) error {
 			tx.p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error { return aborted })
 		}
 	})
-	if err := tx.p.flush(ctx); err != nil {
+	if err := tx.p.awaitBatches(ctx); err != nil {
 		return err
+	}
+	if !tx.p.insideCallback() { // callbacks usually run before the end, as in Commit, but cannot prevent it
+		select {
+		case <-tx.p.callbacks.done():
+		case <-time.After(usercode.Patience):
+		case <-ctx.Done():
+		}
 	}
 	return tx.endTxn(ctx, false)
 }
@@ -356,8 +402,13 @@ func (p *producer) closeTxn(ctx context.Context) error {
 	}
 	var err error
 	if tx := p.txn.Load(); tx != nil {
-		if err = tx.Abort(ctx); errors.Is(err, kafka.ErrTxnDone) || errors.Is(err, kafka.ErrInvalidTxnState) {
+		err = tx.abort(ctx)
+		switch {
+		case errors.Is(err, kafka.ErrTxnDone), errors.Is(err, kafka.ErrInvalidTxnState):
 			err = nil // it has ended, perhaps in a Commit whose outcome was not known
+		case errors.Is(err, errInProduceCallback): // a Commit waits for the caller, and must fail; LeaveTxn aborts
+			tx.markAbortOnly(kafka.ErrClosed)
+			err = nil
 		}
 	}
 	if err = errors.Join(err, p.e.b.LeaveTxn(ctx, p.c.TransactionalID, p.identity())); errors.Is(err, kafka.ErrFenced) {

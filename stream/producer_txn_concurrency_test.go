@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -41,22 +41,22 @@ func TestManyGoroutinesInOneTxn(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		testkit.Eq(t, "seen before", len(seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)), turn*workers*each)
-		testkit.Check(t, tx.Commit(t.Context()))
+		kit.Eq(t, "seen before", len(seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)), turn*workers*each)
+		kit.Check(t, tx.Commit(t.Context()))
 	}
 	all := seen(t, eng, stream.ReadCommitted, partitionsOf("a", 0, 3)...)
-	testkit.Eq(t, "seen", len(all), 3*workers*each)
+	kit.Eq(t, "seen", len(all), 3*workers*each)
 	for turn := range 3 {
 		for w := range workers {
 			prefix := fmt.Sprintf("%d.%d.", turn, w)
 			n := 0
 			for _, v := range all {
 				if len(v) >= len(prefix) && v[:len(prefix)] == prefix {
-					testkit.Eq(t, "order", v, fmt.Sprint(prefix, n))
+					kit.Eq(t, "order", v, fmt.Sprint(prefix, n))
 					n++
 				}
 			}
-			testkit.Eq(t, "of one goroutine", n, each)
+			kit.Eq(t, "of one goroutine", n, each)
 		}
 	}
 }
@@ -89,7 +89,8 @@ func TestProduceRacesCommit(t *testing.T) {
 							mu.Lock()
 							defer mu.Unlock()
 							defer close(told)
-							if answers++; err == nil {
+							answers++
+							if err == nil {
 								in = append(in, v)
 							} else if !errors.Is(err, stream.ErrInvalidTxnState) && !errors.Is(err, stream.ErrTxnDone) &&
 								(commit || !errors.Is(err, stream.ErrTxnAborted)) {
@@ -115,15 +116,15 @@ func TestProduceRacesCommit(t *testing.T) {
 		}
 		close(start)
 		wg.Wait()
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 		one, other := <-ends, <-ends
 		if one != nil {
 			one, other = other, one
 		}
-		testkit.Check(t, one)
+		kit.Check(t, one)
 		wantErr(t, other, stream.ErrTxnDone)
 		mu.Lock()
-		testkit.Eq(t, "answers", answers, senders*each)
+		kit.Eq(t, "answers", answers, senders*each)
 		if commit {
 			want = append(want, in...)
 		}
@@ -132,7 +133,7 @@ func TestProduceRacesCommit(t *testing.T) {
 	got := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
 	slices.Sort(got)
 	slices.Sort(want)
-	testkit.Eq(t, "seen", got, want)
+	kit.Eq(t, "seen", got, want)
 }
 
 // Several transactional producers and readers run concurrently. A waiting read-committed consumer sees only whole
@@ -144,7 +145,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	create(t, eng, "a", parts)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // guards against a hang
 	defer cancel()
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	var wg sync.WaitGroup
 	committed := make([][]int, makers)
 	for m := range makers {
@@ -185,7 +186,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 	for i, c := range []stream.ConsumerConfig{{}, {Borrow: true}, {Visibility: stream.Durable}} {
 		c.Isolation, c.Reset, c.MaxWait = stream.ReadCommitted, stream.ResetEarliest, time.Minute
 		co := newConsumer(t, eng, c)
-		testkit.Check(t, co.Assign(partitionsOf("a", 0, parts)...))
+		kit.Check(t, co.Assign(partitionsOf("a", 0, parts)...))
 		wg.Go(func() {
 			for last := 0; last < parts*makers; {
 				rs, err := co.Poll(ctx, 50)
@@ -212,7 +213,7 @@ func TestReadersWakeUpAtCommits(t *testing.T) {
 		want = append(want, fmt.Sprintf("%d last 0", m))
 		for i := range read {
 			for part := range parts {
-				testkit.Eq(t, fmt.Sprintf("reader %d, partition %d, producer %d", i, part, m), read[i][part][m], want)
+				kit.Eq(t, fmt.Sprintf("reader %d, partition %d, producer %d", i, part, m), read[i][part][m], want)
 			}
 		}
 	}
@@ -227,7 +228,7 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		})
 		tx := begin(t, p)
 		put(t, tx, tp("a", 0), "first")
-		failing(sim, "topics/a-0", vfs.OpSync, vfs.OpWrite, vfs.OpRead, vfs.OpCreate)
+		failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpWrite, vfs.OpRead, vfs.OpCreate)
 		other := newProducer(t, eng, stream.ProducerConfig{})
 		_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
 		wantErr(t, err, stream.ErrPartitionFailed)
@@ -245,7 +246,7 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		default:
 		}
 		began := time.Now()
-		testkit.Check(t, tx.Abort(t.Context()))
+		kit.Check(t, tx.Abort(t.Context()))
 		if took := time.Since(began); took > 2*time.Second { // for the records in flight
 			t.Errorf("Abort took %v", took)
 		}
@@ -310,12 +311,12 @@ func TestCallbackProducesDuringCommit(t *testing.T) {
 			}()
 			synctest.Wait()
 			release()
-			testkit.Check(t, <-ended)
-			testkit.Check(t, p.Flush(t.Context()))
+			kit.Check(t, <-ended)
+			kit.Check(t, p.Flush(t.Context()))
 			wantErr(t, *late.Load(), stream.ErrInvalidTxnState)
 			wantErr(t, *other.Load(), stream.ErrInvalidTxnState)
-			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
-			testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
+			kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,8 +26,8 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "never")
 				put(t, tx, tp("a", 1), "never")
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
-				failing(sim, "topics/a-0", vfs.OpSync)
+				kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				failing(eng, sim, "topics/a-0", vfs.OpSync)
 				_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
 				wantErr(t, err, stream.ErrPartitionFailed)
 				if back {
@@ -36,24 +36,24 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				}
 				wantAbort(t, tx.Commit(t.Context()), stream.ErrPartitionFailed)
 				wantAbort(t, tx.Commit(t.Context()))
-				testkit.Check(t, tx.Abort(t.Context()))
+				kit.Check(t, tx.Abort(t.Context()))
 				if !back {
 					// The markers were lost or are pending. Both transactions get theirs when the partition recovers. Other
 					// partitions are not blocked.
-					testkit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
+					kit.Eq(t, "seen in the other one", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"goes on"})
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second)
 				}
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "goes on"})
-				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
+				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on", "goes on"})
+				kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), -1)
 				tx = begin(t, p)
 				put(t, tx, tp("a", 0), "again")
 				put(t, tx, tp("a", 1), "again")
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
-				testkit.Check(t, tx.Commit(t.Context()))
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)),
+				kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
+				kit.Check(t, tx.Commit(t.Context()))
+				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)),
 					[]string{"goes on", "again", "goes on", "again"})
-				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
+				kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), 1)
 			})
 		})
 	}
@@ -72,8 +72,8 @@ func TestStoreFailsInCommit(t *testing.T) {
 					tx := begin(t, p)
 					put(t, tx, tp("a", 0), "one")
 					put(t, tx, tp("a", 1), "one")
-					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
-					failing(sim, "/meta/", kind, vfs.OpCreate)
+					kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+					failing(eng, sim, "/meta/", kind, vfs.OpCreate)
 					err := tx.Commit(t.Context())
 					if !errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrMetaFailed) ||
 						stream.NeedsAbort(err) || stream.IsFatal(err) {
@@ -89,7 +89,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					count := -1
 					switch then {
 					case "Commit", "Commit at once":
-						testkit.Check(t, tx.Commit(t.Context()))
+						kit.Check(t, tx.Commit(t.Context()))
 						count = 1
 						wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 					case "Abort":
@@ -104,7 +104,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 					case "new instance":
 						wantNextTxnCommits(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					case "Close":
-						testkit.Check(t, p.Close(t.Context())) // it has ended one way or the other
+						kit.Check(t, p.Close(t.Context())) // it has ended one way or the other
 						wantNextTxnCommits(t, eng, txnProducer(t, eng, "x"), tp("a", 0), tp("a", 1))
 					}
 					vs := seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1))
@@ -112,11 +112,11 @@ func TestStoreFailsInCommit(t *testing.T) {
 					if len(vs) == 4 {
 						want = []string{"one", "goes on", "one", "goes on"}
 					}
-					testkit.Eq(t, "seen", vs, want)
+					kit.Eq(t, "seen", vs, want)
 					if n := len(vs)/2 - 1; count >= 0 && n != count {
 						t.Errorf("there %d times, want %d", n, count)
 					}
-					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), []int64{-1, 0}[len(vs)/2-1])
+					kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), []int64{-1, 0}[len(vs)/2-1])
 				})
 			})
 		}
@@ -140,13 +140,13 @@ func TestDiskFullDuringATxn(t *testing.T) {
 		}
 		wantErr(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
-		testkit.Check(t, tx.Abort(t.Context()))
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+		kit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 		tx = begin(t, p)
 		_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
 		wantErr(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
-		testkit.Check(t, tx.Abort(t.Context()))
+		kit.Check(t, tx.Abort(t.Context()))
 		sim.SetFree(3 * free)
 		wantNextTxnCommits(t, eng, p, tp("a", 0))
 	})
@@ -164,13 +164,13 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "one")
 				put(t, tx, tp("b", 0), "one")
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{
+				kit.Check(t, tx.SendOffsets(t.Context(), noMember, stream.Offsets{
 					tp("a", 0): {LeaderEpoch: -1}, tp("b", 0): {LeaderEpoch: -1},
 				}))
 				if with == "a record that lingers" {
 					tx.Produce(t.Context(), &stream.Record{Topic: "b"}, nil)
 				}
-				testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "b"))
+				kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "b"))
 				synctest.Wait()
 				switch with {
 				case "a record later":
@@ -182,21 +182,21 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				}
 				if with == "a record later" || with == "a record that lingers" {
 					wantAbort(t, tx.Commit(t.Context()), stream.ErrUnknownTopic)
-					testkit.Check(t, tx.Abort(t.Context()))
-					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
-					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					kit.Check(t, tx.Abort(t.Context()))
+					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+					kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 					wantNextTxnCommits(t, eng, p, tp("a", 0))
 					return
 				}
-				testkit.Check(t, tx.Commit(t.Context()))
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one"})
-				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 0)
+				kit.Check(t, tx.Commit(t.Context()))
+				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one"})
+				kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 0)
 				if with == "nothing" {
 					create(t, eng, "b", 1)
 				} else {
-					testkit.Eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
+					kit.Eq(t, "seen in the new topic", seen(t, eng, stream.ReadCommitted, tp("b", 0)), []string{"new"})
 				}
-				testkit.Eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
+				kit.Eq(t, "offset in the new topic", offsetOf(t, eng, tp("b", 0)), -1)
 				wantNextTxnCommits(t, eng, p, tp("a", 0), tp("b", 0))
 			})
 		})
@@ -228,10 +228,10 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 					wantErr(t, err, stream.ErrFenced)
 				} else {
 					wantAbort(t, err)
-					testkit.Check(t, tx.Abort(t.Context()))
+					kit.Check(t, tx.Abort(t.Context()))
 				}
 				wantNextTxnCommits(t, eng, p, tp("a", 0))
-				testkit.Eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
+				kit.Eq(t, "seen", len(seen(t, eng, stream.ReadCommitted, tp("a", 0))), 31)
 			})
 		})
 	}
@@ -246,8 +246,8 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 			tx := begin(t, txnProducer(t, eng, "x"))
 			put(t, tx, tp("a", 0), "v")
 			put(t, tx, tp("a", 1), "v")
-			testkit.Check(t, tx.Commit(t.Context()))
-			failing(sim, "topics/a-0", vfs.OpSync)
+			kit.Check(t, tx.Commit(t.Context()))
+			failing(eng, sim, "topics/a-0", vfs.OpSync)
 			other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
 			wantErr(t, err, stream.ErrPartitionFailed)
@@ -256,7 +256,7 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 			for health(t, eng, tp("a", 0)).State != stream.PartitionOK {
 				time.Sleep(time.Millisecond)
 			}
-			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"v", "v"})
+			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"v", "v"})
 		})
 	}
 }
@@ -268,7 +268,7 @@ func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("a", 0), "v")
-		testkit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, tx.Commit(t.Context()))
 		over := make(chan struct{})
 		d.onSync(func(name string) {
 			if strings.Contains(name, "a-0/") {
@@ -279,7 +279,7 @@ func TestTxnsBesideAPartitionThatHangs(t *testing.T) {
 			began := time.Now()
 			tx := begin(t, p)
 			put(t, tx, tp("a", 1), "v")
-			testkit.Check(t, tx.Commit(t.Context()))
+			kit.Check(t, tx.Commit(t.Context()))
 			most := 20 * time.Millisecond
 			if i == 0 {
 				most = time.Second

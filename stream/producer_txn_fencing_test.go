@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -25,7 +25,7 @@ func TestZombieDoesNothing(t *testing.T) {
 		},
 		"offsets": func(t *testing.T, p stream.Producer) stream.Txn {
 			tx := begin(t, p)
-			testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+			kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 			return tx
 		},
 		"records that linger": func(t *testing.T, p stream.Producer) stream.Txn {
@@ -40,7 +40,7 @@ func TestZombieDoesNothing(t *testing.T) {
 		"a transaction after one that was committed": func(t *testing.T, p stream.Producer) stream.Txn {
 			tx := begin(t, p)
 			put(t, tx, tp("a", 0), "before")
-			testkit.Check(t, tx.Commit(t.Context()))
+			kit.Check(t, tx.Commit(t.Context()))
 			return begin(t, p)
 		},
 	} {
@@ -64,39 +64,39 @@ func TestZombieDoesNothing(t *testing.T) {
 			}
 			everything := func(when string) {
 				t.Helper()
-				testkit.Check(t, old.Flush(t.Context()))
+				kit.Check(t, old.Flush(t.Context()))
 				for _, to := range both {
 					everyCall(t, tx, to, func(call string, err error) { fenced(when+", "+call, err) })
 				}
 				if again, err := old.Begin(t.Context()); err == nil {
 					everyCall(t, again, tp("a", 1), func(call string, err error) { fenced(when+", new transaction, "+call, err) })
 				}
-				testkit.Eq(t, when+", seen", seen(t, eng, stream.ReadCommitted, both...), before)
-				testkit.Eq(t, when+", offset", offsetOf(t, eng, tp("a", 0)), -1)
+				kit.Eq(t, when+", seen", seen(t, eng, stream.ReadCommitted, both...), before)
+				kit.Eq(t, when+", offset", offsetOf(t, eng, tp("a", 0)), -1)
 			}
 			everything("while nothing is open")
 			end := endOf(t, eng, tp("a", 0))
 			everything("again")
-			testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end)
+			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), end)
 
 			ntx := begin(t, next)
 			put(t, ntx, tp("a", 0), "new")
 			everything("beside the newer one's transaction")
 			put(t, ntx, tp("a", 1), "new")
-			testkit.Check(t, ntx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
+			kit.Check(t, ntx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 0)))
 			everything("beside more of it")
-			testkit.Check(t, ntx.Commit(t.Context()))
+			kit.Check(t, ntx.Commit(t.Context()))
 			after := []string{"new", "new"}
 			if len(before) > 0 {
 				after = []string{"before", "new", "new"}
 			}
 			before = after
 			everything("after the newer one's transaction")
-			testkit.Check(t, old.Close(t.Context()))
+			kit.Check(t, old.Close(t.Context()))
 			wantErr(t, old.Flush(t.Context()))
-			testkit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
+			kit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
 			wantNextTxnCommits(t, eng, next, both...)
-			testkit.Check(t, next.Close(t.Context()))
+			kit.Check(t, next.Close(t.Context()))
 		})
 	}
 }
@@ -114,14 +114,14 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 				p := txnProducer(t, eng, "x")
 				all = append(all, p)
 				if n == 2 {
-					testkit.Check(t, p.Close(t.Context()))
+					kit.Check(t, p.Close(t.Context()))
 					continue
 				}
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "of an older one")
 				open = append(open, tx)
 				if n == 1 {
-					testkit.Check(t, p.Close(t.Context()))
+					kit.Check(t, p.Close(t.Context()))
 				}
 			}
 			for i, tx := range open[:len(open)-1] {
@@ -132,15 +132,15 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 					wantErr(t, err, stream.ErrFenced)
 				}
 			}
-			testkit.Check(t, open[len(open)-1].Commit(t.Context()))
+			kit.Check(t, open[len(open)-1].Commit(t.Context()))
 			want = append(want, "of an older one")
 			for _, p := range all {
 				if life == 1 {
-					testkit.Check(t, p.Close(t.Context()))
+					kit.Check(t, p.Close(t.Context()))
 				}
 			}
 			eng = g.reopen()
-			testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 		}
 	})
 }
@@ -214,8 +214,8 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 	}
 	first := seen(t, eng, stream.ReadCommitted, tp("a", 0))
 	second := seen(t, eng, stream.ReadCommitted, tp("a", 1))[500:]
-	testkit.Eq(t, "the same in both", second, first)
-	testkit.Eq(t, "as many as were committed", len(first), len(committedOnes))
+	kit.Eq(t, "the same in both", second, first)
+	kit.Eq(t, "as many as were committed", len(first), len(committedOnes))
 	for _, v := range first {
 		if _, ok := byValue[v]; !ok {
 			t.Errorf("%s is seen and was not committed", v)
@@ -224,5 +224,5 @@ func TestInstancesThatFenceEachOther(t *testing.T) {
 	if len(first) == 0 {
 		t.Fatal("none was committed")
 	}
-	testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), byValue[first[len(first)-1]])
+	kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 1)), byValue[first[len(first)-1]])
 }

@@ -10,29 +10,30 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-var txnHistories = testkit.SizeFlag("txnhistories", 20, 300, "random histories of TestTxnsAsAModel")
+// txnHistories is the number of random histories of TestTxnsAsAModel.
+func txnHistories() int { return kit.Rounds(20, 300) }
 
 // Plain and transactional producers, some sharing an id, act and end transactions in random order. Read-committed
 // consumers see exactly the committed records, in offset order, up to the first open transaction. Other consumers see
 // the whole log. Positions, lags and end offsets are correct, even after markers. Committed offsets move if and only if
 // their transaction commits. Every record gets one correct result (B2, D1, D4, D5).
 func TestTxnsAsAModel(t *testing.T) {
-	first := testkit.Rand(t).Uint64() >> 1
-	if testkit.SeedOr(0) != 0 {
-		first = testkit.SeedOr(0)
+	first := kit.Rand(t).Uint64() >> 1
+	if kit.SeedOr(0) != 0 {
+		first = kit.SeedOr(0)
 	}
-	n := *txnHistories
+	n := txnHistories()
 	for i := range n {
 		seed := first + uint64(i)
 		synctest.Test(t, func(t *testing.T) {
 			defer func() {
 				if t.Failed() {
-					t.Logf("history %d of %d; repeat with -args -txnhistories=1 -seed=%d", i, n, seed)
+					t.Logf("history %d of %d; repeat with -args -scale=0 -seed=%d", i, n, seed)
 				}
 			}()
 			(&txnHistory{
@@ -139,7 +140,7 @@ func (h *txnHistory) run() {
 
 func (h *txnHistory) open() {
 	every := []time.Duration{100 * time.Millisecond, forever}[h.r.IntN(2)]
-	h.eng = testkit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
+	h.eng = kit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
 }
 
 // live sets up an engine run, except for the transactional producers.
@@ -336,7 +337,7 @@ func (m *txnIDModel) step() {
 		}
 		m.n++
 		h.tell("%s begins %d (fenced %t)", m.id, m.n, i.fenced)
-		i.tx = testkit.Must(i.p.Begin(h.t.Context()))(h.t)
+		i.tx = kit.Must(i.p.Begin(h.t.Context()))(h.t)
 		i.st = &txnState{
 			maker: m, n: m.n, open: true, timeout: i.timeout, parts: map[stream.TopicPartition]bool{},
 			offsets: map[string]map[stream.TopicPartition]int64{},
@@ -375,7 +376,7 @@ func (m *txnIDModel) newInstance() {
 	h := m.h
 	h.tell("%s is taken over", m.id)
 	timeout := time.Duration(1+h.r.IntN(20)) * time.Second
-	p := testkit.Must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
+	p := kit.Must(h.eng.NewProducer(h.t.Context(), stream.ProducerConfig{
 		TransactionalID: m.id, TransactionTimeout: timeout, Partitioner: stream.ManualPartitioner(), Linger: h.linger(),
 		BatchSize: []int{1, 100, 0}[h.r.IntN(3)], Compression: stream.Compression(h.r.IntN(5)),
 	}))(h.t)
@@ -392,7 +393,7 @@ func (m *txnIDModel) newInstance() {
 // operator aborts the transaction through Admin, if it has written a record.
 func (m *txnIDModel) operator(i *txnInstance) {
 	h := m.h
-	for _, info := range testkit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
+	for _, info := range kit.Must(h.eng.Admin().Transactions(h.t.Context()))(h.t) {
 		if info.TransactionalID != m.id || i.fenced || !i.st.open {
 			continue
 		}
@@ -464,182 +465,6 @@ func (i *txnInstance) end(h *txnHistory, commit bool) {
 		h.end(st, commit)
 	}
 	i.tx, i.st = nil, nil
-}
-
-// A txnReader is a consumer of all partitions.
-type txnReader struct {
-	h *txnHistory
-	c stream.ConsumerConfig
-	stream.Consumer
-	pos    map[stream.TopicPartition]int64 // at or before the next record
-	paused map[stream.TopicPartition]bool
-}
-
-func (r *txnReader) open() {
-	r.Consumer = newConsumer(r.h.t, r.h.eng, r.c)
-	r.h.check(r.Assign(r.h.tps...))
-	for p, at := range r.pos {
-		r.h.check(r.Seek(p, at))
-	}
-	for p, yes := range r.paused {
-		if yes {
-			r.Pause(p)
-		}
-	}
-}
-
-// step takes one random action.
-func (r *txnReader) step() {
-	h := r.h
-	p := h.anyPartition()
-	switch h.r.IntN(12) {
-	case 0:
-		at := h.r.Int64N(int64(len(h.logs[p].entries)) + 1)
-		h.tell("seek %v to %d", p, at)
-		h.check(r.Seek(p, at))
-		r.pos[p] = at
-	case 1:
-		h.check(r.SeekToStart(p))
-		r.pos[p] = 0
-	case 2:
-		if h.check(r.SeekToEnd(p)); r.c.Visibility == stream.Durable {
-			r.pos[p] = testkit.Must(r.Position(p))(h.t)
-			return
-		}
-		r.pos[p] = h.logs[p].limit(r.c.Isolation)
-		testkit.Eq(h.t, "at the end", testkit.Must(r.Position(p))(h.t), r.pos[p])
-	case 3:
-		r.pause(&p)
-	case 4:
-		r.lag()
-	case 5, 6, 7:
-		r.some()
-	default:
-		r.drain()
-	}
-}
-
-// pause pauses a partition, or resumes it; nil resumes all.
-func (r *txnReader) pause(p *stream.TopicPartition) {
-	if p == nil {
-		r.Resume(r.h.tps...)
-		clear(r.paused)
-	} else if r.paused[*p] = !r.paused[*p]; r.paused[*p] {
-		r.Pause(*p)
-	} else {
-		r.Resume(*p)
-	}
-}
-
-// checkRecords compares records with the ones expected next.
-func (r *txnReader) checkRecords(rs []stream.Record) {
-	for i := range rs {
-		p := tp(rs[i].Topic, rs[i].Partition)
-		view := r.h.logs[p].view(r.c.Isolation, r.pos[p])
-		switch {
-		case r.paused[p]:
-			r.h.fatal("%v is paused", p)
-		case len(view) == 0:
-			r.h.fatal("%+v: %v offset %d: %q is read, and nothing has to come behind %d",
-				r.c, p, rs[i].Offset, rs[i].Value, r.pos[p])
-		case view[0].offset != rs[i].Offset || view[0].value != string(rs[i].Value):
-			r.h.fatal("%+v: %v offset %d: %q is read, not %q at %d",
-				r.c, p, rs[i].Offset, rs[i].Value, view[0].value, view[0].offset)
-		}
-		r.pos[p] = rs[i].Offset + 1
-	}
-}
-
-// some reads a few records by one of the read methods. No time passes, because loops exit before they block.
-func (r *txnReader) some() {
-	h := r.h
-	n := 1 + h.r.IntN(5)
-	ready := 0
-	for _, p := range h.tps {
-		if !r.paused[p] && r.c.Visibility == stream.Published {
-			ready += len(h.logs[p].view(r.c.Isolation, r.pos[p]))
-		}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond) // stops a reader that gets no records
-	defer cancel()
-	switch way := h.r.IntN(4); {
-	case way == 0:
-		dst := make([]stream.Record, n)
-		n = testkit.Must(r.PollInto(h.t.Context(), dst))(h.t)
-		r.checkRecords(dst[:n])
-	case way == 1 && ready > 0:
-		n = min(n, ready)
-		for rec, err := range r.Records(ctx) {
-			h.check(err)
-			r.checkRecords([]stream.Record{rec})
-			if n--; n == 0 {
-				break
-			}
-		}
-	case way == 2 && ready > 0:
-		for rs, err := range r.Batches(ctx, n, 0) {
-			h.check(err)
-			if len(rs) > n {
-				h.fatal("%d records of %d", len(rs), n)
-			}
-			r.checkRecords(rs)
-			break
-		}
-	default:
-		rs := testkit.Must(r.Poll(h.t.Context(), n))(h.t)
-		r.checkRecords(rs)
-	}
-	r.positions(false)
-}
-
-// drain reads until nothing comes.
-func (r *txnReader) drain() {
-	for n := 1; n > 0; {
-		rs := testkit.Must(r.Poll(r.h.t.Context(), 1+r.h.r.IntN(20)))(r.h.t)
-		r.checkRecords(rs)
-		n = len(rs)
-	}
-	for _, p := range r.h.tps {
-		l := r.h.logs[p]
-		if r.paused[p] {
-			continue
-		}
-		for _, it := range l.view(r.c.Isolation, r.pos[p]) {
-			if r.c.Visibility == stream.Published || it.offset < l.durable {
-				r.h.fatal("%+v: %q at %v %d is not read", r.c, it.value, p, it.offset)
-			}
-		}
-	}
-	r.positions(true)
-}
-
-// positions compares positions. A drained reader is at its limit, after markers and aborted records.
-func (r *txnReader) positions(drained bool) {
-	for _, p := range r.h.tps {
-		l := r.h.logs[p]
-		at := testkit.Must(r.Position(p))(r.h.t)
-		limit := l.limit(r.c.Isolation)
-		view := l.view(r.c.Isolation, r.pos[p])
-		if at < r.pos[p] || at > max(limit, r.pos[p]) || len(view) > 0 && at > view[0].offset {
-			r.h.fatal("%+v: position of %v is %d, the last record is before %d, the limit is %d", r.c, p, at, r.pos[p], limit)
-		}
-		if drained && !r.paused[p] && r.c.Visibility == stream.Published && at != max(limit, r.pos[p]) {
-			r.h.fatal("%+v: position of %v is %d, and it has read everything up to %d", r.c, p, at, limit)
-		}
-	}
-}
-
-// lag compares lags.
-func (r *txnReader) lag() {
-	if r.c.Visibility == stream.Durable {
-		return
-	}
-	lags := testkit.Must(r.Lag(r.h.t.Context()))(r.h.t)
-	for _, p := range r.h.tps {
-		if got, want := lags[p].Records, len(r.h.logs[p].view(r.c.Isolation, r.pos[p])); int(got) != want {
-			r.h.fatal("%+v: lag of %v is %d, want %d", r.c, p, got, want)
-		}
-	}
 }
 
 // A txnItem is a record.
@@ -748,7 +573,8 @@ func (h *txnHistory) end(st *txnState, commit bool) {
 			continue
 		}
 		written[it.tp] = true
-		if l := h.logs[it.tp]; commit {
+		l := h.logs[it.tp]
+		if commit {
 			l.durable = max(l.durable, it.offset+1)
 		}
 	}
@@ -808,7 +634,7 @@ func (h *txnHistory) fillUp(p stream.TopicPartition, offset int64) {
 func (h *txnHistory) checkAll() {
 	h.t.Helper()
 	h.find()
-	ends := testkit.Must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
+	ends := kit.Must(h.eng.Admin().EndOffsets(h.t.Context(), h.tps...))(h.t)
 	for _, p := range h.tps {
 		l := h.logs[p]
 		h.fillUp(p, ends[p].Offset)
@@ -823,7 +649,7 @@ func (h *txnHistory) checkAll() {
 		}
 	}
 	for g, c := range h.groups {
-		o := testkit.Must(c.Committed(h.t.Context(), h.tps...))(h.t)
+		o := kit.Must(c.Committed(h.t.Context(), h.tps...))(h.t)
 		for _, p := range h.tps {
 			want, ok := h.offsets[g][p]
 			if got, has := o[p]; has != ok || got.Offset != want {

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -19,11 +19,11 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 	for name, decide := range map[string]func(t *testing.T, eng *stream.Engine, p stream.Producer,
 		tx stream.Txn) (committed bool){
 		"Commit": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
-			testkit.Check(t, tx.Commit(t.Context()))
+			kit.Check(t, tx.Commit(t.Context()))
 			return true
 		},
 		"Abort": func(t *testing.T, _ *stream.Engine, _ stream.Producer, tx stream.Txn) bool {
-			testkit.Check(t, tx.Abort(t.Context()))
+			kit.Check(t, tx.Abort(t.Context()))
 			return false
 		},
 		"the timeout": func(*testing.T, *stream.Engine, stream.Producer, stream.Txn) bool {
@@ -31,7 +31,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 			return false
 		},
 		"Close": func(t *testing.T, _ *stream.Engine, p stream.Producer, _ stream.Txn) bool {
-			testkit.Check(t, p.Close(t.Context()))
+			kit.Check(t, p.Close(t.Context()))
 			return false
 		},
 		"a new instance": func(t *testing.T, eng *stream.Engine, _ stream.Producer, _ stream.Txn) bool {
@@ -45,18 +45,18 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					create(t, eng, "a", 2)
 					fill(t, eng, tp("a", 0), 0, 9)
 					if before >= 0 {
-						testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
+						kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), before)))
 					}
 					first := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 					pollUntilStable(t, eng, first)
 					p := txnProducer(t, eng, "x")
 					tx := begin(t, p)
-					testkit.Check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
-					testkit.Check(t, first.Close(t.Context()))
+					kit.Check(t, tx.SendOffsets(t.Context(), first.Group(), offsetAt(tp("a", 0), 5)))
+					kit.Check(t, first.Close(t.Context()))
 
 					next := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true, MaxWait: time.Hour})
 					fill(t, eng, tp("a", 1), 100, 101)
-					testkit.Eq(t, "read of the other partition", poll(t, next, 9), numbers(100, 101))
+					kit.Eq(t, "read of the other partition", poll(t, next, 9), numbers(100, 101))
 					text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"next": next})
 					if !strings.Contains(text, "next") || !strings.Contains(text, "transaction x") {
 						t.Errorf("explained: %s", text)
@@ -70,7 +70,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					default:
 					}
 					if before >= 0 {
-						testkit.Eq(t, "offset while it is pending", offsetOf(t, eng, tp("a", 0)), before)
+						kit.Eq(t, "offset while it is pending", offsetOf(t, eng, tp("a", 0)), before)
 					}
 					from := max(0, int(before))
 					if decide(t, eng, p, tx) {
@@ -79,7 +79,7 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					synctest.Wait()
 					select {
 					case vs := <-polled:
-						testkit.Eq(t, "read", vs, numbers(from, 9))
+						kit.Eq(t, "read", vs, numbers(from, 9))
 					default:
 						t.Error("the poll does not wake up")
 						fill(t, eng, tp("a", 1), 101, 102)
@@ -88,8 +88,8 @@ func TestReaderWaitsForAPendingOffset(t *testing.T) {
 					if text := explained(t, eng, tp("a", 0), nil); strings.Contains(text, "transaction") {
 						t.Errorf("explained: %s", text)
 					}
-					testkit.Check(t, next.Commit(t.Context()))
-					testkit.Eq(t, "offset", committed(t, next, tp("a", 0)), 9)
+					kit.Check(t, next.Commit(t.Context()))
+					kit.Eq(t, "offset", committed(t, next, tp("a", 0)), 9)
 				})
 			})
 		}
@@ -102,16 +102,16 @@ func TestPollOfAPendingOffsetReturnsNothing(t *testing.T) {
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 0, 3)
 		tx := begin(t, txnProducer(t, eng, "x"))
-		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
+		kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Second})
-		testkit.Check(t, c.Assign(tp("a", 0)))
+		kit.Check(t, c.Assign(tp("a", 0)))
 		began := time.Now()
-		testkit.Eq(t, "polled", poll(t, c, 9), []string{})
+		kit.Eq(t, "polled", poll(t, c, 9), []string{})
 		if took := time.Since(began).Round(time.Millisecond); took < time.Second || took > 1010*time.Millisecond {
 			t.Errorf("the poll took %v", took)
 		}
-		testkit.Check(t, tx.Commit(t.Context()))
-		testkit.Eq(t, "polled", poll(t, c, 9), numbers(2, 3))
+		kit.Check(t, tx.Commit(t.Context()))
+		kit.Eq(t, "polled", poll(t, c, 9), numbers(2, 3))
 	})
 }
 
@@ -128,18 +128,18 @@ func TestAutomaticCommitsBesideTxns(t *testing.T) {
 				pollUntilStable(t, eng, m)
 				m.read()
 				tx := begin(t, txnProducer(t, eng, "x"))
-				testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))
+				kit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 7)))
 				time.Sleep(11 * time.Second)
-				testkit.Eq(t, "polled", poll(t, m, 9), []string{})
-				testkit.Eq(t, "offset of the other partition", committed(t, m, tp("a", 1)), 10)
+				kit.Eq(t, "polled", poll(t, m, 9), []string{})
+				kit.Eq(t, "offset of the other partition", committed(t, m, tp("a", 1)), 10)
 				if commit {
-					testkit.Check(t, tx.Commit(t.Context()))
+					kit.Check(t, tx.Commit(t.Context()))
 				} else {
 					before := committed(t, m, tp("a", 0))
-					testkit.Check(t, tx.Abort(t.Context()))
-					testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), before)
+					kit.Check(t, tx.Abort(t.Context()))
+					kit.Eq(t, "offset", committed(t, m, tp("a", 0)), before)
 				}
-				testkit.Check(t, m.Close(t.Context()))
+				kit.Check(t, m.Close(t.Context()))
 				if o := offsetOf(t, eng, tp("a", 0)); o != 10 && (!commit || o != 7) {
 					t.Errorf("offset %d in the end", o)
 				}

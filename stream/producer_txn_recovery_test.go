@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -25,38 +25,38 @@ func TestEngineClosesWithOpenTxns(t *testing.T) {
 			tx := begin(t, p)
 			put(t, tx, tp("a", 1), "never")
 			if id == "x" {
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
+				kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 2)))
 			}
 			tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("never")}, nil)
 		}
 		eng = g.reopen()
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{})
-		testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
-		for _, i := range testkit.Must(eng.Admin().Transactions(t.Context()))(t) {
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{})
+		kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+		for _, i := range kit.Must(eng.Admin().Transactions(t.Context()))(t) {
 			if i.State != "CompleteAbort" {
 				t.Errorf("%s is %s", i.TransactionalID, i.State)
 			}
 		}
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
-		testkit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 3))
+		kit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 3))
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("a", 1), "once")
-		testkit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 3)))
-		testkit.Check(t, tx.Commit(t.Context()))
-		testkit.Check(t, m.Close(t.Context()))
+		kit.Check(t, tx.SendOffsets(t.Context(), m.Group(), offsetAt(tp("a", 0), 3)))
+		kit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, m.Close(t.Context()))
 		eng = g.reopen()
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"once"})
-		testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 3)
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 1)), []string{"once"})
+		kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), 3)
 	})
 }
 
 // Once Commit returns, the whole transaction survives a power cut, with any acks and compression, even if other data is
 // unsynced (C1, D1).
 func TestPowerCutAfterCommit(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	for _, acks := range []stream.Acks{stream.AcksDefault, stream.AcksNone, stream.AcksWritten, stream.AcksSynced} {
-		for n := range testkit.Size(4, 10) {
+		for n := range kit.Size(4, 10) {
 			codec, turns := stream.Compression(n/2), 1+n%2*2
 			t.Run(fmt.Sprint(acks, " ", codec, " ", turns), func(t *testing.T) {
 				g := &testDir{t: t, sim: vfs.NewSim(1), dir: "/data"}
@@ -78,25 +78,25 @@ func TestPowerCutAfterCommit(t *testing.T) {
 						}
 					}
 					if n > 0 {
-						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), int64(n))))
+						kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), int64(n))))
 					}
 					if n%2 == 0 {
-						testkit.Check(t, tx.Commit(t.Context()))
+						kit.Check(t, tx.Commit(t.Context()))
 					} else {
-						testkit.Check(t, tx.Abort(t.Context()))
+						kit.Check(t, tx.Abort(t.Context()))
 					}
 				}
 				begin(t, p).Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("open")}, nil)
-				testkit.Check(t, p.Flush(t.Context()))
+				kit.Check(t, p.Flush(t.Context()))
 				image := g.sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})
 				g.close() // a crashed process
-				after := testkit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
+				after := kit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
 				for part := range int32(2) {
-					testkit.Eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
+					kit.Eq(t, "seen", seen(t, after, stream.ReadCommitted, tp("a", part)), want)
 				}
-				testkit.Eq(t, "offset", offsetOf(t, after, tp("a", 0)), []int64{-1, 0, 2}[turns-1])
+				kit.Eq(t, "offset", offsetOf(t, after, tp("a", 0)), []int64{-1, 0, 2}[turns-1])
 				wantNextTxnCommits(t, after, txnProducer(t, after, "x"), tp("a", 0), tp("a", 1))
-				testkit.Check(t, after.Close())
+				kit.Check(t, after.Close())
 			})
 		}
 	}
@@ -106,8 +106,8 @@ func TestPowerCutAfterCommit(t *testing.T) {
 // and never read past the first open one (B2).
 func TestManyInterleavedTxns(t *testing.T) {
 	eng := streamtest.New(t)
-	testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
-	r := testkit.Rand(t)
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 8 << 10}))
+	r := kit.Rand(t)
 	const ids, turns = 150, 600
 	type open struct {
 		stream.Txn
@@ -123,7 +123,7 @@ func TestManyInterleavedTxns(t *testing.T) {
 	ended := map[*open]bool{}
 	all := map[int]*open{}
 	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted})
-	testkit.Check(t, c.Assign(tp("a", 0)))
+	kit.Check(t, c.Assign(tp("a", 0)))
 	var got, want []string
 	pos := 0
 	look := func() {
@@ -139,15 +139,15 @@ func TestManyInterleavedTxns(t *testing.T) {
 			}
 			got = append(got, vs...)
 		}
-		testkit.Eq(t, "seen", got, want)
-		testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), int64(pos))
+		kit.Eq(t, "seen", got, want)
+		kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), int64(pos))
 	}
 	end := func(i int) {
 		o := all[i]
 		if o.commit = r.IntN(3) == 0; o.commit {
-			testkit.Check(t, o.Commit(t.Context()))
+			kit.Check(t, o.Commit(t.Context()))
 		} else {
-			testkit.Check(t, o.Abort(t.Context()))
+			kit.Check(t, o.Abort(t.Context()))
 		}
 		ended[o] = true
 		delete(all, i)
@@ -182,7 +182,7 @@ func TestManyInterleavedTxns(t *testing.T) {
 		}
 	}
 	look()
-	testkit.Eq(t, "end", pos, len(log))
+	kit.Eq(t, "end", pos, len(log))
 }
 
 // A producer's sequences restart in each partition with every transaction. This holds however many transactions skipped
@@ -192,7 +192,7 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 		eng := g.open()
 		const parts = 5
 		create(t, eng, "a", parts)
-		r := testkit.Rand(t)
+		r := kit.Rand(t)
 		p := txnProducer(t, eng, "x")
 		want := make([][]string, parts)
 		for n := range 60 {
@@ -204,13 +204,14 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 				}
 				for k := range 1 + r.IntN(4) {
 					v := fmt.Sprint(n, " ", k)
-					if tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: part, Value: []byte(v)},
+					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: part, Value: []byte(v)},
 						func(_ stream.Receipt, err error) {
 							if commit || !errors.Is(err, stream.ErrTxnAborted) {
 								report(t, err)
 							}
-						}); k%2 == 0 {
-						testkit.Check(t, p.Flush(t.Context()))
+						})
+					if k%2 == 0 {
+						kit.Check(t, p.Flush(t.Context()))
 					}
 					if commit {
 						want[part] = append(want[part], v)
@@ -218,9 +219,9 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 				}
 			}
 			if commit {
-				testkit.Check(t, tx.Commit(t.Context()))
+				kit.Check(t, tx.Commit(t.Context()))
 			} else {
-				testkit.Check(t, tx.Abort(t.Context()))
+				kit.Check(t, tx.Abort(t.Context()))
 			}
 			if n%20 == 19 {
 				eng = g.reopen()
@@ -228,7 +229,7 @@ func TestSequencesInPartitionsThatStayIdle(t *testing.T) {
 			}
 		}
 		for part := range int32(parts) {
-			testkit.Eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)),
+			kit.Eq(t, fmt.Sprint("partition ", part), seen(t, eng, stream.ReadCommitted, tp("a", part)),
 				append([]string{}, want[part]...))
 		}
 	})

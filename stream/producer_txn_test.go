@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -25,13 +25,13 @@ func txnProducer(t testing.TB, eng *stream.Engine, id string, change ...func(*st
 
 func begin(t testing.TB, p stream.Producer) stream.Txn {
 	t.Helper()
-	return testkit.Must(p.Begin(t.Context()))(t)
+	return kit.Must(p.Begin(t.Context()))(t)
 }
 
 // put sends a value and waits for it.
 func put(t testing.TB, s stream.Sender, to stream.TopicPartition, value string) {
 	t.Helper()
-	testkit.Must(s.ProduceSync(t.Context(), &stream.Record{
+	kit.Must(s.ProduceSync(t.Context(), &stream.Record{
 		Topic: to.Topic, Partition: to.Partition, Value: []byte(value),
 	}))(t)
 }
@@ -42,7 +42,7 @@ func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.To
 	vs := []string{}
 	for _, p := range tps {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: i})
-		testkit.Check(t, c.Assign(p))
+		kit.Check(t, c.Assign(p))
 		for {
 			got := poll(t, c, 0)
 			if len(got) == 0 {
@@ -50,7 +50,7 @@ func seen(t testing.TB, eng *stream.Engine, i stream.Isolation, tps ...stream.To
 			}
 			vs = append(vs, got...)
 		}
-		testkit.Check(t, c.Close(t.Context()))
+		kit.Check(t, c.Close(t.Context()))
 	}
 	return vs
 }
@@ -60,7 +60,7 @@ func offsetOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
 	t.Helper()
 	c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
 	o := committed(t, c, p)
-	testkit.Check(t, c.Close(t.Context()))
+	kit.Check(t, c.Close(t.Context()))
 	return o
 }
 
@@ -92,13 +92,13 @@ func wantNextTxnCommits(t testing.TB, eng *stream.Engine, p stream.Producer, to 
 	for _, to := range to {
 		put(t, tx, to, "goes on")
 	}
-	testkit.Check(t, tx.Commit(t.Context()))
+	kit.Check(t, tx.Commit(t.Context()))
 	for _, to := range to {
 		vs := seen(t, eng, stream.ReadCommitted, to)
-		testkit.Eq(t, "the last record", vs[len(vs)-1], "goes on")
+		kit.Eq(t, "the last record", vs[len(vs)-1], "goes on")
 		after = append(after, vs[:len(vs)-1]...)
 	}
-	testkit.Eq(t, "those before", after, before)
+	kit.Eq(t, "those before", after, before)
 }
 
 // everyCall calls every method of a transaction, with a record for partition to, and passes each error to judge.
@@ -113,7 +113,7 @@ func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func
 	judge("ProduceSync", err)
 	out, err := tx.ProduceAll(ctx, []stream.Record{r, r}, nil)
 	judge("ProduceAll", err)
-	testkit.Eq(t, "results", len(out), 2)
+	kit.Eq(t, "results", len(out), 2)
 	judge("ProduceAll's first", out[0].Err)
 	judge("ProduceAll's second", out[1].Err)
 	judge("SendOffsets", tx.SendOffsets(ctx, noMember, offsetAt(to, 0)))
@@ -125,13 +125,13 @@ func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func
 // Read-uncommitted consumers see them immediately (D1, B2).
 func TestTransaction(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	defer eng.Close()
 	create(t, eng, "a", 3)
 	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
 		TransactionalID: "x", Partitioner: stream.ManualPartitioner(),
 	})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("outside")}); !errors.Is(err,
 		stream.ErrNoTxn) {
 		t.Fatal(err)
@@ -140,30 +140,30 @@ func TestTransaction(t *testing.T) {
 	var want []string
 	for i, commit := range []bool{true, false, true, true, false} {
 		tx, err := p.Begin(t.Context())
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		var sent []string
 		for n := range int32(3) {
 			v := fmt.Sprint("tx", i, "-", n)
 			tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: n, Value: []byte(v)}, nil)
 			sent = append(sent, v)
 		}
-		testkit.Check(t, p.Flush(t.Context()))
-		testkit.Eq(t, "open, committed reader", drained(t, committed), nil)
-		testkit.Eq(t, "open, other reader", drained(t, all), sent)
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "open, committed reader", drained(t, committed), nil)
+		kit.Eq(t, "open, other reader", drained(t, all), sent)
 		if commit {
-			testkit.Check(t, tx.Commit(t.Context()))
+			kit.Check(t, tx.Commit(t.Context()))
 			want = sent
 		} else {
-			testkit.Check(t, tx.Abort(t.Context()))
+			kit.Check(t, tx.Abort(t.Context()))
 			want = nil
 		}
-		testkit.Eq(t, "ended, committed reader", drained(t, committed), want)
-		testkit.Eq(t, "ended, other reader", drained(t, all), nil)
+		kit.Eq(t, "ended, committed reader", drained(t, committed), want)
+		kit.Eq(t, "ended, other reader", drained(t, all), nil)
 		if err := tx.Commit(t.Context()); !errors.Is(err, stream.ErrTxnDone) {
 			t.Fatal(err)
 		}
 	}
-	testkit.Check(t, p.Close(t.Context()))
+	kit.Check(t, p.Close(t.Context()))
 }
 
 // reader reads all of topic a from its start.
@@ -171,7 +171,7 @@ func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consume
 	c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{
 		Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: i, MaxWait: -1,
 	})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return c
 }
 
@@ -179,7 +179,7 @@ func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consume
 func drained(t *testing.T, c stream.Consumer) (vs []string) {
 	for {
 		rs, err := c.Poll(context.Background(), 100)
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if len(rs) == 0 {
 			return vs
 		}
@@ -208,19 +208,19 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 		wantErr(t, err, stream.ErrNoTxn)
 		wantErr(t, out[0].Err, stream.ErrNoTxn)
 		wantErr(t, out[1].Err, stream.ErrNoTxn)
-		testkit.Check(t, p.Flush(t.Context()))
+		kit.Check(t, p.Flush(t.Context()))
 	}
 	outside("before the first transaction")
-	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 	tx := begin(t, p)
 	put(t, tx, tp("a", 0), "one")
 	_, err := p.Begin(t.Context())
 	wantErr(t, err, stream.ErrInvalidTxnState)
 	outside("beside a transaction")
 	put(t, tx, tp("a", 0), "two")
-	testkit.Check(t, tx.Commit(t.Context()))
+	kit.Check(t, tx.Commit(t.Context()))
 	outside("after a transaction")
-	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one", "two"})
+	kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"one", "two"})
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -229,7 +229,7 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 	_, err = p.LastSequence(t.Context(), tp("a", 0))
 	wantErr(t, err, stream.ErrUnsupported)
 	wantNextTxnCommits(t, eng, p, tp("a", 0))
-	testkit.Check(t, p.Close(t.Context()))
+	kit.Check(t, p.Close(t.Context()))
 	_, err = p.Begin(t.Context())
 	wantErr(t, err, stream.ErrClosed)
 
@@ -268,9 +268,9 @@ func TestTxnConfigIsChecked(t *testing.T) {
 // Every call on a committed or aborted transaction returns ErrTxnDone and changes nothing.
 func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, p stream.Producer, tx stream.Txn){
-		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Commit(t.Context())) },
-		"Abort":  func(t *testing.T, _ stream.Producer, tx stream.Txn) { testkit.Check(t, tx.Abort(t.Context())) },
-		"Close":  func(t *testing.T, p stream.Producer, _ stream.Txn) { testkit.Check(t, p.Close(t.Context())) },
+		"Commit": func(t *testing.T, _ stream.Producer, tx stream.Txn) { kit.Check(t, tx.Commit(t.Context())) },
+		"Abort":  func(t *testing.T, _ stream.Producer, tx stream.Txn) { kit.Check(t, tx.Abort(t.Context())) },
+		"Close":  func(t *testing.T, p stream.Producer, _ stream.Txn) { kit.Check(t, p.Close(t.Context())) },
 	} {
 		for _, used := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, used %t", name, used), func(t *testing.T) {
@@ -288,13 +288,13 @@ func TestTxnIsDoneAfterItsEnd(t *testing.T) {
 						t.Errorf("%s: %v", call, err)
 					}
 				})
-				testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), before)
-				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+				kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), before)
+				kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 				want := []string{}
 				if used && name == "Commit" {
 					want = append(want, "in time")
 				}
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 			})
 		}
 	}
@@ -306,17 +306,17 @@ func TestTxnOfNothing(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := txnProducer(t, eng, "x")
 	for range 3 {
-		testkit.Check(t, begin(t, p).Commit(t.Context()))
-		testkit.Check(t, begin(t, p).Abort(t.Context()))
+		kit.Check(t, begin(t, p).Commit(t.Context()))
+		kit.Check(t, begin(t, p).Abort(t.Context()))
 		tx := begin(t, p)
 		out, err := tx.ProduceAll(t.Context(), nil, nil)
-		testkit.Check(t, err)
-		testkit.Eq(t, "results", len(out), 0)
-		testkit.Check(t, tx.SendOffsets(t.Context(), noMember, nil))
-		testkit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, err)
+		kit.Eq(t, "results", len(out), 0)
+		kit.Check(t, tx.SendOffsets(t.Context(), noMember, nil))
+		kit.Check(t, tx.Commit(t.Context()))
 	}
-	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
-	testkit.Eq(t, "transactions", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
+	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	kit.Eq(t, "transactions", kit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "Empty")
 	wantNextTxnCommits(t, eng, p, tp("a", 0))
 }
 
@@ -353,15 +353,15 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 				case "a record":
 					put(t, tx, tp("a", 0), "2")
 				case "other offsets":
-					testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
+					kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
 				}
 				wantErr(t, tx.SendOffsets(refused.ctx, refused.g, refused.o), refused.want)
-				testkit.Check(t, tx.Commit(t.Context()))
+				kit.Check(t, tx.Commit(t.Context()))
 				want := int64(-1)
 				if with == "other offsets" {
 					want = 1
 				}
-				testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
+				kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), want)
 				wantNextTxnCommits(t, eng, p, tp("a", 0))
 			})
 		}
@@ -376,7 +376,7 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 	create(t, eng, "out", 1)
 	fill(t, eng, tp("a", 0), 0, 3)
 	m := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
-	testkit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
+	kit.Eq(t, "polled", poll(t, m, 2), numbers(0, 2))
 	p := txnProducer(t, eng, "x")
 	now := m.Group()
 	old, stranger := now, now
@@ -392,17 +392,17 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 		wantAbort(t, tx.Commit(t.Context()), g.want)
 		_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
 		wantAbort(t, err, g.want)
-		testkit.Check(t, tx.Abort(t.Context()))
-		testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), -1)
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
+		kit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "offset", committed(t, m, tp("a", 0)), -1)
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{})
 	}
 	tx := begin(t, p)
 	put(t, tx, tp("out", 0), "once")
-	testkit.Check(t, tx.SendOffsets(t.Context(), now, offsetAt(tp("a", 0), 2)))
-	testkit.Eq(t, "offset while it is open", committed(t, m, tp("a", 0)), -1)
-	testkit.Check(t, tx.Commit(t.Context()))
-	testkit.Eq(t, "offset", committed(t, m, tp("a", 0)), 2)
-	testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
+	kit.Check(t, tx.SendOffsets(t.Context(), now, offsetAt(tp("a", 0), 2)))
+	kit.Eq(t, "offset while it is open", committed(t, m, tp("a", 0)), -1)
+	kit.Check(t, tx.Commit(t.Context()))
+	kit.Eq(t, "offset", committed(t, m, tp("a", 0)), 2)
+	kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("out", 0)), []string{"once"})
 }
 
 // If a record fails, for any reason and with any method, its transaction can only be aborted. The producer then
@@ -449,10 +449,10 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 				t.Run(name+", "+verb, func(t *testing.T) {
 					eng := streamtest.New(t)
 					create(t, eng, "a", 2)
-					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{
+					kit.Check(t, eng.Admin().CreateTopic(t.Context(), "small", stream.TopicConfig{
 						Partitions: 1, Config: map[string]string{"max.message.bytes": "300"},
 					}))
-					testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted",
+					kit.Check(t, eng.Admin().CreateTopic(t.Context(), "compacted",
 						stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}))
 					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.MaxMessageBytes = 1000 })
 					wantNextTxnCommits(t, eng, p, tp("a", 0))
@@ -462,7 +462,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 					}
 					if send == nil {
 						tx.Produce(c.ctx, &c.r, nil)
-						testkit.Check(t, p.Flush(t.Context()))
+						kit.Check(t, p.Flush(t.Context()))
 					} else {
 						wantErr(t, send(c.ctx, tx, c.r), c.want)
 					}
@@ -478,9 +478,9 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 							t.Errorf("%v: committing again does not help", err)
 						}
 					}
-					testkit.Check(t, tx.Abort(t.Context()))
+					kit.Check(t, tx.Abort(t.Context()))
 					wantErr(t, tx.Abort(t.Context()), stream.ErrTxnDone)
-					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
+					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
 					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 				})
 			}
@@ -517,7 +517,7 @@ func TestErrorsOfRecordsInATxn(t *testing.T) {
 				tx := begin(t, p)
 				wantAbort(t, send(tx), bad.why)
 				wantAbort(t, tx.Commit(t.Context()), bad.why)
-				testkit.Check(t, tx.Abort(t.Context()))
+				kit.Check(t, tx.Abort(t.Context()))
 			})
 		}
 	}
@@ -534,15 +534,15 @@ func TestTypedProducerInATxn(t *testing.T) {
 		c := stream.NewTypedConsumer(newConsumer(t, eng, stream.ConsumerConfig{
 			Topics: []string{"a"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
 		}), stream.StringCodec(), stream.JSONCodec[map[string]any]())
-		defer func() { testkit.Check(t, c.Close(t.Context())) }()
-		for _, r := range testkit.Must(c.Poll(t.Context(), 0))(t) {
+		defer func() { kit.Check(t, c.Close(t.Context())) }()
+		for _, r := range kit.Must(c.Poll(t.Context(), 0))(t) {
 			ns = append(ns, int(r.Value["n"].(float64)))
 		}
 		return ns
 	}
 	send := func(tx stream.Txn, n int) {
 		typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
-		testkit.Must(typed.ProduceSync(t.Context(),
+		kit.Must(typed.ProduceSync(t.Context(),
 			&stream.TypedRecord[string, map[string]any]{Topic: "a", Key: "k", Value: map[string]any{"n": n}}))(t)
 		typed.Produce(t.Context(), &stream.TypedRecord[string, map[string]any]{
 			Topic: "a", Key: "k", Value: map[string]any{"n": n + 1},
@@ -555,16 +555,16 @@ func TestTypedProducerInATxn(t *testing.T) {
 	}
 	tx := begin(t, p)
 	send(tx, 1)
-	testkit.Eq(t, "open", read(), nil)
-	testkit.Check(t, tx.Commit(t.Context()))
-	testkit.Eq(t, "committed", read(), []int{1, 2})
+	kit.Eq(t, "open", read(), nil)
+	kit.Check(t, tx.Commit(t.Context()))
+	kit.Eq(t, "committed", read(), []int{1, 2})
 	tx = begin(t, p)
 	send(tx, 3)
-	testkit.Check(t, tx.Abort(t.Context()))
+	kit.Check(t, tx.Abort(t.Context()))
 	typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
 	_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a"})
 	wantErr(t, err, stream.ErrTxnDone)
-	testkit.Eq(t, "aborted", read(), []int{1, 2})
+	kit.Eq(t, "aborted", read(), []int{1, 2})
 }
 
 // Close aborts the open transaction as far as its context allows. Readers continue, offsets are released, unsent
@@ -577,7 +577,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Linger = time.Hour })
 				tx := begin(t, p)
 				put(t, tx, tp("a", 0), "never")
-				testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+				kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 				fill(t, eng, tp("a", 0), 0, 1)
 				answers := newAnswers(t)
 				release := d.hang()
@@ -600,7 +600,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 						t.Errorf("error %v after %v", err, time.Since(began))
 					}
 				} else {
-					testkit.Check(t, err)
+					kit.Check(t, err)
 				}
 				a := answers.next()
 				if !errors.Is(a.err, stream.ErrTxnAborted) && !(hung && errors.Is(a.err, stream.ErrClosed)) {
@@ -610,16 +610,16 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				wantErr(t, err, stream.ErrClosed)
 				release()
 				next := txnProducer(t, eng, "x")
-				testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
 				c := newConsumer(t, eng, stream.ConsumerConfig{
 					Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
 				})
-				testkit.Check(t, c.Assign(tp("a", 0)))
-				testkit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
-				testkit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
-				testkit.Check(t, c.Close(t.Context()))
+				kit.Check(t, c.Assign(tp("a", 0)))
+				kit.Eq(t, "polled", poll(t, c, 9), numbers(0, 1))
+				kit.Eq(t, "offset", committed(t, c, tp("a", 0)), -1)
+				kit.Check(t, c.Close(t.Context()))
 				wantNextTxnCommits(t, eng, next, tp("a", 0))
-				testkit.Check(t, p.Close(t.Context()))
+				kit.Check(t, p.Close(t.Context()))
 			})
 		})
 	}

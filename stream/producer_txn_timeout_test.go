@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -52,14 +52,14 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 					if with == "a record" {
 						put(t, tx, tp("a", 0), "late")
 					} else {
-						testkit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
+						kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 0)))
 					}
 					fill(t, eng, tp("a", 0), 0, 1)
 					c := newConsumer(t, eng, stream.ConsumerConfig{
 						Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: time.Hour,
 					})
-					testkit.Check(t, c.Assign(tp("a", 0)))
-					testkit.Eq(t, "read", poll(t, c, 9), numbers(0, 1))
+					kit.Check(t, c.Assign(tp("a", 0)))
+					kit.Eq(t, "read", poll(t, c, 9), numbers(0, 1))
 					if waited := time.Since(began); waited < 10*time.Second || waited > 10*time.Second+5*time.Millisecond {
 						t.Errorf("the reader was held for %v", waited)
 					}
@@ -67,10 +67,10 @@ func TestTxnThatTakesTooLong(t *testing.T) {
 					wantAbort(t, tx.Commit(t.Context()))
 					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("later")})
 					wantAbort(t, err)
-					testkit.Check(t, tx.Abort(t.Context()))
+					kit.Check(t, tx.Abort(t.Context()))
 					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
-					testkit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
-					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
+					kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
+					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"0", "goes on"})
 				})
 			})
 		}
@@ -86,8 +86,8 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		tx := begin(t, p)
 		put(t, tx, tp("a", 0), "late")
 		time.Sleep(65 * time.Second) // the default is a minute
-		testkit.Eq(t, "state", testkit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
-		testkit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "state", kit.Must(eng.Admin().Transactions(t.Context()))(t)[0].State, "CompleteAbort")
+		kit.Check(t, tx.Abort(t.Context()))
 		wantNextTxnCommits(t, eng, p, tp("a", 0))
 		tx = begin(t, p)
 		put(t, tx, tp("a", 0), "late")
@@ -95,7 +95,7 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		next := txnProducer(t, eng, "x")
 		wantErr(t, tx.Commit(t.Context()), stream.ErrFenced)
 		wantNextTxnCommits(t, eng, next, tp("a", 0))
-		testkit.Check(t, p.Close(t.Context()))
+		kit.Check(t, p.Close(t.Context()))
 		wantNextTxnCommits(t, eng, next, tp("a", 0))
 	})
 }
@@ -132,10 +132,10 @@ func TestLateSendsRaceTheTimeout(t *testing.T) {
 							want = append(want, sent...)
 						} else {
 							wantAbort(t, err)
-							testkit.Check(t, tx.Abort(t.Context()))
+							kit.Check(t, tx.Abort(t.Context()))
 						}
 					}
-					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
+					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), want)
 					if n := len(seen(t, eng, stream.ReadCommitted, tp("a", 1))); busy && n != len(want)/2*3 {
 						t.Errorf("%d records of %d transactions", n, len(want)/2)
 					}
@@ -169,18 +169,18 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 						if stream.NeedsAbort(err) || stream.IsFatal(err) {
 							t.Fatal(err)
 						}
-						testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
+						kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 					}
 					tx.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 1, Value: []byte("two")}, answers.promise(1))
 					release()
 					want := []string{"one", "two"}
 					if then == "Abort" {
-						testkit.Check(t, tx.Abort(t.Context()))
+						kit.Check(t, tx.Abort(t.Context()))
 						want = []string{}
 					} else {
-						testkit.Check(t, tx.Commit(t.Context()))
+						kit.Check(t, tx.Commit(t.Context()))
 					}
-					testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), want)
+					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), want)
 					synctest.Wait()
 					for range 2 {
 						if a := answers.next(); a.err != nil && then == "Commit" {
@@ -214,8 +214,8 @@ func TestCommitOnAHungDiskEndsWithTheTimeout(t *testing.T) {
 		time.Sleep(time.Second)
 		wantAbort(t, tx.Commit(t.Context()))
 		fill(t, eng, tp("a", 0), 0, 1)
-		testkit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
-		testkit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))
+		kit.Check(t, tx.Abort(t.Context()))
 		release()
 		wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 	})

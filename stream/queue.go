@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // ErrLeaseLost: the delivery has been answered already, or its lease has run out (INVALID_RECORD_STATE).
@@ -64,42 +67,37 @@ type Delivery struct {
 	lease *queue.Lease
 }
 
-// queueClient implements Queue.
+// queueClient implements Queue. The state of the records is in internal/queue, and all values of one name share it.
 type queueClient struct {
-	e *Engine
-	c QueueConfig
-	m *queue.Member
-
-	closing, aborted    context.Context // end when Close begins, and when its ctx ends
-	beginClose, abort   context.CancelFunc
-	mu                  sync.Mutex // orders additions to runs before the end of closing
-	runs                sync.WaitGroup
-	handlerInterceptors []HandlerInterceptor
+	engine  *Engine
+	config  QueueConfig
+	logger  *slog.Logger
+	member  *queue.Member
+	life    *client.QueueLife
+	backoff client.JobBackoff
 }
 
 // NewQueue opens a queue, and creates it durably if it is new. Errors: ErrInvalidConfig; ErrInconsistentProtocol if the
 // name is a consumer group's; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed; ErrClosed.
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := e.checkQueue(ctx, &c); err != nil {
 		return nil, err
 	}
 	c.setDefaults()
-	m, err := e.b.Queues().Join(ctx, c.Group, meta.Queue{
+
+	member, err := e.b.Queues().Join(ctx, c.Group, meta.Queue{
 		MaxAttempts: int32(c.MaxAttempts), Lease: c.Lease, DeadLetter: c.DeadLetter, Topics: c.Topics,
 	})
 	if err != nil {
 		return nil, err
 	}
-	q := &queueClient{e: e, c: c, m: m}
-	q.closing, q.beginClose = context.WithCancel(context.Background())
-	q.aborted, q.abort = context.WithCancel(context.Background())
-	for _, i := range c.Interceptors {
-		if h, ok := i.(HandlerInterceptor); ok {
-			q.handlerInterceptors = append(q.handlerInterceptors, h)
-		}
+	q := &queueClient{
+		engine: e, config: c, logger: e.o.Logger, member: member, life: client.NewQueueLife(),
+		backoff: client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group},
 	}
 	if err := e.register(q); err != nil {
-		m.Leave()
+		member.Leave()
 		return nil, err
 	}
 	return q, nil
@@ -130,29 +128,27 @@ func (e *Engine) checkQueue(ctx context.Context, c *QueueConfig) error {
 	return nil
 }
 
-const defaultReceive, maxReceive = 500, 10_000
-
 func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error) {
-	if q.closing.Err() != nil {
+	ctx = usercode.OrBackground(ctx)
+	if q.life.IsClosing() {
 		return nil, kafka.ErrClosed
 	}
-	if max < 1 {
-		max = defaultReceive
-	}
-	ls, err := q.m.Acquire(ctx, queue.Request{Max: min(max, maxReceive)})
+	leases, err := q.member.Acquire(ctx, queue.Request{Max: client.PollLimit(max)})
 	if err != nil {
 		return nil, err
 	}
-	ds := make([]*Delivery, len(ls))
-	for i, l := range ls {
+	ds := make([]*Delivery, len(leases))
+	for i, l := range leases {
 		ds[i] = newDelivery(l)
 	}
 	q.interceptConsume(ds...)
 	return ds, nil
 }
 
-func newDelivery(l *queue.Lease) *Delivery {
-	return &Delivery{ownRecord(new(l.TakeRecord())), int(l.Attempt), l.FirstDeadline, l}
+// newDelivery takes the record out of a lease, so it is called once for each.
+func newDelivery(lease *queue.Lease) *Delivery {
+	record := lease.TakeRecord()
+	return &Delivery{Record: ownRecord(&record), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline, lease: lease}
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.
@@ -161,6 +157,8 @@ func ownRecord(r *queue.Record) Record {
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.Batch.LeaderEpoch(),
 		Timestamp: time.UnixMilli(r.Timestamp), Headers: r.AppendHeaders(nil),
 	}
+
+	// One allocation holds all bytes. A nil slice stays nil: it is a tombstone, or no key.
 	size := len(r.Key) + len(r.Value)
 	for _, h := range out.Headers {
 		size += len(h.Value)
@@ -189,6 +187,7 @@ func (d *Delivery) leaseOrNil() *queue.Lease {
 }
 
 func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := q.answer(ctx, queue.Answer{Verdict: queue.Accept}, ds); err != nil {
 		return err
 	}
@@ -199,10 +198,12 @@ func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 }
 
 func (q *queueClient) Release(ctx context.Context, after time.Duration, ds ...*Delivery) error {
-	return q.answer(ctx, queue.Answer{Verdict: queue.Release, Delay: after, Reason: "released at its last attempt"}, ds)
+	ctx = usercode.OrBackground(ctx)
+	return q.answer(ctx, queue.Answer{Verdict: queue.Release, Delay: after, Reason: client.ReasonLastRelease}, ds)
 }
 
 func (q *queueClient) Reject(ctx context.Context, reason error, ds ...*Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	return q.answer(ctx, queue.Answer{Verdict: queue.Reject, Reason: Reject(reason).Error()}, ds)
 }
 
@@ -211,45 +212,38 @@ func (q *queueClient) answer(ctx context.Context, a queue.Answer, ds []*Delivery
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	as := make([]queue.Answer, len(ds))
+	answers := make([]queue.Answer, len(ds))
 	for i, d := range ds {
 		a.Lease = d.leaseOrNil()
-		if as[i] = a; a.Delay < 0 && a.Lease != nil {
-			as[i].Delay = q.backoff(int(a.Lease.Attempt))
+		answers[i] = a
+		if a.Delay < 0 && a.Lease != nil {
+			answers[i].Delay = q.backoff.Delay(int(a.Lease.Attempt))
 		}
 	}
-	commit, err := q.m.Answer(as...)
+	commit, err := q.member.Answer(answers...)
 	if err != nil {
 		return err
 	}
-	shared := q.m.Queue()
+
+	// Only an accept cannot make a record dead, which takes a copy in the dead-letter topic.
+	shared := q.member.Queue()
 	if a.Verdict == queue.Accept {
 		shared.Hurry(commit)
 		return commit.Wait(ctx)
 	}
-	return errors.Join(shared.AwaitCopies(ctx, as), shared.Flush(ctx))
-}
-
-// backoff calls QueueConfig.Backoff. If that panics, the default applies.
-func (q *queueClient) backoff(attempt int) (d time.Duration) {
-	defer func() {
-		if v := recover(); v != nil {
-			q.e.o.Logger.Error("queue backoff panicked; using the default", "queue", q.c.Group, "panic", v)
-			d = defaultQueueBackoff(attempt)
-		}
-	}()
-	return q.c.Backoff(attempt)
+	return errors.Join(shared.AwaitCopies(ctx, answers), shared.Flush(ctx))
 }
 
 func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	ls := make([]*queue.Lease, len(ds))
+	leases := make([]*queue.Lease, len(ds))
 	for i, d := range ds {
-		ls[i] = d.leaseOrNil()
+		leases[i] = d.leaseOrNil()
 	}
-	deadlines, err := q.m.Renew(ls...)
+	deadlines, err := q.member.Renew(leases...)
 	for i, t := range deadlines {
 		ds[i].Deadline = t
 	}
@@ -257,31 +251,33 @@ func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
 }
 
 func (q *queueClient) Close(ctx context.Context) error {
-	q.mu.Lock()
-	first := q.closing.Err() == nil
-	q.beginClose()
-	q.mu.Unlock()
-	q.m.StopAcquiring()
-	defer context.AfterFunc(ctx, q.abort)()
-	q.runs.Wait()
-	q.m.Leave()
-	defer q.e.unregister(q)
-	if err := q.m.Queue().Drain(ctx); first {
+	ctx = usercode.OrBackground(ctx)
+	first := q.life.BeginClose()
+	q.member.StopAcquiring()
+	stopAborting := context.AfterFunc(ctx, q.life.Abort)
+	defer stopAborting()
+	q.life.AwaitRuns()
+
+	q.member.Leave()
+	defer q.engine.unregister(q)
+	err := q.member.Queue().Drain(ctx)
+	if first {
 		return err
 	}
-	return q.e.errIfKilled()
+	return q.engine.errIfKilled()
 }
 
-// closeQueues closes the queues among clients, all at once. It comes first in Engine.Close, because handlers may still
-// need their producers.
-func (e *Engine) closeQueues(clients []closer) {
-	ctx, cancel := context.WithTimeout(context.Background(), e.o.CloseTimeout)
+// insideCallback is false, because Close waits for a handler no longer than DrainTimeout.
+func (q *queueClient) insideCallback() bool { return false }
+
+// closeQueues closes queues, all at once. It comes first in Engine.Close, because handlers may still need their
+// producers.
+func (e *Engine) closeQueues(queues []*queueClient) {
+	ctx, cancel := e.closeContext(context.Background())
 	defer cancel()
 	var all sync.WaitGroup
-	for _, c := range clients {
-		if q, ok := c.(*queueClient); ok {
-			all.Go(func() { _ = q.Close(ctx) }) // the broker stores the rest, and reports if it cannot
-		}
+	for _, q := range queues {
+		all.Go(func() { _ = q.Close(ctx) }) // the broker stores the rest, and reports if it cannot
 	}
 	all.Wait()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // DeadLetter is a record that a queue has given up. Its bytes belong to the caller.
@@ -78,6 +79,7 @@ func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
 }
 
 func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLetter, error] {
+	ctx = usercode.OrBackground(ctx)
 	return func(yield func(DeadLetter, error) bool) {
 		q, err := a.queue(ctx, name)
 		if err != nil {
@@ -97,6 +99,7 @@ func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLette
 }
 
 func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) bool) (int, error) {
+	ctx = usercode.OrBackground(ctx)
 	q, err := a.queue(ctx, name)
 	if err != nil {
 		return 0, err
@@ -109,36 +112,47 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 	return int(n), err
 }
 
-func (a admin) Groups(ctx context.Context, names ...string) (out []GroupInfo, err error) {
-	all, queues := len(names) == 0, map[string]GroupInfo{}
+func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error) {
+	ctx = usercode.OrBackground(ctx)
+	if len(names) == 0 {
+		return a.allGroups(ctx)
+	}
+	out := make([]GroupInfo, len(names))
+	for i, name := range names {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if q := a.e.b.Queues().Queue(name); q != nil {
+			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
+			if d, err := q.Describe(); err == nil {
+				out[i] = a.queueInfo(name, d)
+				continue
+			}
+		}
+		found, err := a.consumerGroups(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		out[i] = found[0]
+	}
+	return out, nil
+}
+
+// allGroups is Groups without names.
+func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
+	out, err := a.consumerGroups(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for _, q := range a.e.b.Queues().Queues() {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if all || slices.Contains(names, q.Name()) {
-			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
-			if d, err := q.Describe(); err == nil {
-				queues[q.Name()] = a.queueInfo(q.Name(), d)
-			}
+		if d, err := q.Describe(); err == nil { // or it has been deleted meanwhile
+			out = append(out, a.queueInfo(q.Name(), d))
 		}
 	}
-	isQueue := func(name string) bool { return queues[name].Queue != nil }
-	if rest := slices.DeleteFunc(slices.Clone(names), isQueue); all || len(rest) > 0 {
-		if out, err = a.consumerGroups(ctx, rest...); err != nil {
-			return nil, err
-		}
-	}
-	for i, name := range names {
-		if isQueue(name) {
-			out = slices.Insert(out, i, queues[name])
-		}
-	}
-	if all {
-		for _, g := range queues {
-			out = append(out, g)
-		}
-		slices.SortStableFunc(out, func(x, y GroupInfo) int { return strings.Compare(x.Group, y.Group) })
-	}
+	slices.SortStableFunc(out, func(x, y GroupInfo) int { return strings.Compare(x.Group, y.Group) })
 	return out, nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,7 +23,7 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.powerCut()
 		r.dead("0#1 bad", "1#1 bad", "2#1 bad", "3#1 \uFFFD"+strings.Repeat("é", 509)+"...")
-		testkit.Eq(t, "redriven", testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
+		kit.Eq(t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
 			r.metrics() // no lock is held
 			return d.Offset == 1 && d.Time.Equal(died)
 		}))(t), 1)
@@ -31,9 +31,9 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		q = r.queue(stream.QueueConfig{})
 		r.receive(q, 0, "1#1")
 		r.receive(q, 0, "")
-		testkit.Eq(t, "redriven", testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t), 3)
+		kit.Eq(t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t), 3)
 		r.receive(q, 0, "0#1 2#1 3#1")
-		testkit.Eq(t, "log end", endOf(t, r.eng, jobs0), 4)
+		kit.Eq(t, "log end", endOf(t, r.eng, jobs0), 4)
 	})
 }
 
@@ -52,13 +52,14 @@ func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 		r.ok(q.Reject(r.ctx, errors.New("bad"), ds...))
 		r.sim.OnOp(nil)
 		for _, image := range images {
-			if r.restartOn(image); r.metrics().Ready == 1 {
+			r.restartOn(image)
+			if r.metrics().Ready == 1 {
 				continue
 			}
 			time.Sleep(time.Millisecond)
-			testkit.Eq(t, "copied", endOf(t, r.eng, tp("dlq", 0)) > 1, true)
+			kit.Eq(t, "copied", endOf(t, r.eng, tp("dlq", 0)) > 1, true)
 			c := readAll(t, r.eng, tp("dlq", 0))[1]
-			testkit.Eq(t, "copy", fmt.Sprintf("%s %s %s", c.Key, c.Value, c.Headers), strings.ReplaceAll(
+			kit.Eq(t, "copy", fmt.Sprintf("%s %s %s", c.Key, c.Value, c.Headers), strings.ReplaceAll(
 				"k v [{h x} {*topic jobs} {*partition 0} {*offset 0} {*group q} {*delivery.count 1} {*message bad}]",
 				"*", "__dlq.errors."))
 		}
@@ -82,7 +83,7 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		time.Sleep(time.Minute)
 		create(t, r.eng, "dlq", 1)
 		time.Sleep(11 * time.Second)
-		testkit.Eq(t, "copies", values(readAll(t, r.eng, tp("dlq", 0))), []string{"0"})
+		kit.Eq(t, "copies", values(readAll(t, r.eng, tp("dlq", 0))), []string{"0"})
 		r.dead("0#1 rejected", "v#1 rejected")
 	})
 }
@@ -104,21 +105,21 @@ func TestQueueIsDescribed(t *testing.T) {
 		r.ok(r.eng.Admin().SetOffsets(r.ctx, "z", stream.Offsets{jobs0: {}}))
 		time.Sleep(time.Minute)
 		for _, names := range [][]string{nil, {"q", "z", "\xff"}} {
-			gs := testkit.Must(r.eng.Admin().Groups(r.ctx, names...))(t)
-			testkit.Eq(t, "names", gs[0].Group+gs[1].Group+gs[2].Group, "qz\xff")
-			testkit.Eq(t, "lag", gs[0].Lag[jobs0], stream.Lag{Records: 4, Time: time.Minute})
-			testkit.Eq(t, "waiting", time.Until(gs[0].Queue.WaitingUntil), 59*time.Minute)
+			gs := kit.Must(r.eng.Admin().Groups(r.ctx, names...))(t)
+			kit.Eq(t, "names", gs[0].Group+gs[1].Group+gs[2].Group, "qz\xff")
+			kit.Eq(t, "lag", gs[0].Lag[jobs0], stream.Lag{Records: 4, Time: time.Minute})
+			kit.Eq(t, "waiting", time.Until(gs[0].Queue.WaitingUntil), 59*time.Minute)
 		}
 		r.explains("no worker is free; 2 ready, 1 in work, 1 waiting until 2000-01-01T01:00:00", "1 dead", "1m0s old")
 		var page strings.Builder
 		r.ok(r.eng.Metrics().WritePrometheus(&page))
 		containsAll(t, errors.New(page.String()), `runnel_queue_ready_records{queue="q"} 2`,
 			`runnel_queue_oldest_seconds{queue="q"} 60`, `runnel_queue_delivered_total{queue="q"} 4`)
-		testkit.Eq(t, "UTF-8", utf8.ValidString(page.String()), true)
+		kit.Eq(t, "UTF-8", utf8.ValidString(page.String()), true)
 		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
 
 		r.o.ReadOnly = true
-		beside := testkit.Must(stream.Open("/data", &r.o))(t)
+		beside := kit.Must(stream.Open("/data", &r.o))(t)
 		_, err := beside.Admin().Redrive(r.ctx, "q", nil)
 		r.ok(beside.Close())
 		r.is(err, stream.ErrLocked)
@@ -145,7 +146,8 @@ func TestQueueRemovedRecords(t *testing.T) {
 	for _, how := range []string{"DeleteRecords", "retention", "compaction"} {
 		withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
 			q, inWork := r.inEveryState()
-			switch admin := r.eng.Admin(); how {
+			admin := r.eng.Admin()
+			switch how {
 			case "DeleteRecords":
 				r.ok(admin.DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: -1}))
 			case "retention":
@@ -154,16 +156,16 @@ func TestQueueRemovedRecords(t *testing.T) {
 				r.ok(admin.AlterTopic(r.ctx, "jobs", map[string]string{"cleanup.policy": "compact", "segment.ms": "1"}))
 			}
 			time.Sleep(10 * time.Minute)
-			testkit.Eq(t, how+" is reported unasked", r.removed.Load() >= 3, true)
+			kit.Eq(t, how+" is reported unasked", r.removed.Load() >= 3, true)
 			r.ok(q.Release(r.ctx, 0, inWork))
 			r.counts(0, 0, 0, 0)
 			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("new")})
 			r.receive(q, 0, "new#1")
-			testkit.Eq(t, how, r.metrics().Removed, 5)
+			kit.Eq(t, how, r.metrics().Removed, 5)
 			r.receive(r.queue(stream.QueueConfig{Group: "later"}), 0, "new#1")
 			r.powerCut()
 			r.counts(1, 0, 0, 0)
-			testkit.Eq(t, how, r.removed.Load(), 5)
+			kit.Eq(t, how, r.removed.Load(), 5)
 		})
 	}
 }
@@ -190,7 +192,7 @@ func TestQueueReportsRemovalsInUnseenPartitions(t *testing.T) {
 		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("later", 0): 3}))
 		r.counts(2, 0, 0, 0)
 		r.receive(r.queue(stream.QueueConfig{Group: "new", Topics: []string{"later"}}), 0, "3#1 4#1")
-		testkit.Eq(t, "removed", r.removed.Load(), 3)
+		kit.Eq(t, "removed", r.removed.Load(), 3)
 	})
 }
 
@@ -211,8 +213,9 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
 		for i := range 6 {
-			tx, v := testkit.Must(p.Begin(r.ctx))(t), fmt.Append(nil, i)
-			if r.send(tx, stream.Record{Key: v, Value: v}); i%2 == 0 {
+			tx, v := kit.Must(p.Begin(r.ctx))(t), fmt.Append(nil, i)
+			r.send(tx, stream.Record{Key: v, Value: v})
+			if i%2 == 0 {
 				r.ok(tx.Abort(r.ctx))
 			} else {
 				r.ok(tx.Commit(r.ctx))
@@ -226,13 +229,13 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("last")})
 			time.Sleep(10 * time.Minute)
 		}
-		f := testkit.Must(testkit.Must(r.eng.Broker().Partition(jobs0))(t).Log())(t)
+		f := kit.Must(kit.Must(r.eng.Broker().Partition(jobs0))(t).Log())(t)
 		marker := f.NewCursor(1)
-		testkit.Eq(t, "the first marker is gone", testkit.Must(marker.Next(2))(t).Empty(), true)
+		kit.Eq(t, "the first marker is gone", kit.Must(marker.Next(2))(t).Empty(), true)
 		marker.Close()
 		r.dead("1#1 rejected", "3#1 rejected")
-		testkit.Eq(t, "removed", r.removed.Load(), 0)
-		testkit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
+		kit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
 	})
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
@@ -56,14 +56,7 @@ type QueueConfig struct {
 	Interceptors []ConsumerInterceptor
 }
 
-// Defaults and limits of QueueConfig.
-const (
-	defaultMaxAttempts  = 10
-	defaultLease        = 30 * time.Second
-	defaultMaxRunTime   = time.Hour
-	defaultDrainTimeout = 30 * time.Second
-	maxQueueWorkers     = 100_000
-)
+const maxQueueWorkers = 100_000
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig, and for a bad name also
 // ErrInvalidGroup or ErrInvalidTopic.
@@ -103,18 +96,11 @@ func (c *QueueConfig) Validate() error {
 }
 
 func (c *QueueConfig) setDefaults() {
-	c.Workers = max(c.Workers, 1)
-	c.MaxAttempts = min(max(cmp.Or(c.MaxAttempts, defaultMaxAttempts), -1), math.MaxInt32)
-	c.Lease = cmp.Or(c.Lease, defaultLease)
-	c.MaxRunTime = cmp.Or(c.MaxRunTime, defaultMaxRunTime)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, defaultDrainTimeout)
+	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, client.DefaultMaxAttempts)
+	c.MaxAttempts = min(max(c.MaxAttempts, -1), math.MaxInt32) // it is stored as an int32
+	c.Lease = cmp.Or(c.Lease, client.DefaultLease)
+	c.MaxRunTime = cmp.Or(c.MaxRunTime, client.DefaultMaxRunTime)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, client.DefaultDrainTimeout)
 	c.Interceptors = slices.Clone(c.Interceptors)
-	if c.Backoff == nil {
-		c.Backoff = defaultQueueBackoff
-	}
-}
-
-func defaultQueueBackoff(attempt int) time.Duration {
-	d := min(float64(time.Second)*math.Pow(3, float64(attempt-1)), float64(time.Hour))
-	return time.Duration(d * (0.8 + 0.4*rand.Float64()))
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // failOps makes operations of a kind fail on files whose path has part.
 func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
+	r.eng.Broker().SuspendJournal(true)
 	r.sim.Inject(func(op vfs.Op) error {
 		if op.Kind == kind && strings.Contains(op.Name, part) {
 			return err
@@ -32,7 +33,8 @@ func TestQueueOutlastsFailedStore(t *testing.T) {
 			withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 				q := r.queue(stream.QueueConfig{Lease: time.Hour})
 				ds := r.receive(q, 2, "0#1 1#1")
-				if r.failOps(kind, "/meta/", cause); !answerFirst {
+				r.failOps(kind, "/meta/", cause)
+				if !answerFirst {
 					r.receive(q, 0, "")
 				}
 				r.is(q.Reject(r.ctx, nil, ds[0]), stream.ErrOutcomeUnknown)
@@ -78,7 +80,7 @@ func TestQueueRetriesFailedReads(t *testing.T) {
 			r.explains("held back")
 			time.AfterFunc(time.Minute, func() { r.sim.Inject(nil) })
 			r.receiveWithin(2*time.Minute, q, 0, want)
-			if text := testkit.Must(r.eng.Admin().Explain(r.ctx, "q"))(t)[0].Text; strings.Contains(text, "held back") {
+			if text := kit.Must(r.eng.Admin().Explain(r.ctx, "q"))(t)[0].Text; strings.Contains(text, "held back") {
 				t.Error(text)
 			}
 		}
@@ -95,9 +97,9 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		q := r.queue(stream.QueueConfig{})
 		r.ok(q.Reject(r.ctx, nil, r.receive(q, 2, "0#1 1#1")...))
 		r.ok(r.eng.Close())
-		f := testkit.Must(r.sim.Open("/data/topics/jobs-0/00000000000000000000.log", 0))(t)
+		f := kit.Must(r.sim.Open("/data/topics/jobs-0/00000000000000000000.log", 0))(t)
 		for _, offset := range []int64{0, 3} {
-			testkit.Must(f.WriteAt([]byte("x"), (offset+1)*batchSize-2))(t)
+			kit.Must(f.WriteAt([]byte("x"), (offset+1)*batchSize-2))(t)
 		}
 		r.ok(errors.Join(f.Sync(), f.Close()))
 		r.start(r.sim)
@@ -108,7 +110,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		r.explains("offsets [3,4) are corrupt")
 		n, err := r.eng.Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
 		r.is(err, stream.ErrCorrupt)
-		testkit.Eq(t, "redriven", n, 1)
+		kit.Eq(t, "redriven", n, 1)
 		r.ok(r.eng.SkipCorrupt(r.ctx, jobs0, 0, 5))
 		r.counts(1, 0, 0, 0)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
@@ -126,7 +128,7 @@ func TestQueueWithLostKeys(t *testing.T) {
 		f.lose("\x08", "\x09\xff\xff\xff\xff\xff")
 		f.open()
 		r.eng = f.eng
-		testkit.Eq(f, "damaged places", len(f.verify()), 1)
+		kit.Eq(f, "damaged places", len(f.verify()), 1)
 		f.wantCorrupt(f.eng.Admin().Redrive(r.ctx, "q", nil))
 		q = r.queue(c)
 		r.receive(q, 0, "")
@@ -134,7 +136,7 @@ func TestQueueWithLostKeys(t *testing.T) {
 		create(f, f.eng, "jobs", 1)
 		r.fill(jobs0, 0, 1)
 		r.receive(r.queue(stream.QueueConfig{Group: "new topic"}), 0, "0#1")
-		testkit.Eq(f, "queues", f.skip().Queues, true)
+		kit.Eq(f, "queues", f.skip().Queues, true)
 		r.receive(q, 2, "1#1 3#1")
 	})
 }
@@ -152,12 +154,12 @@ func TestQueueWithForeignState(t *testing.T) {
 		setFloor([]byte{7: 99, 15: 0})
 		r.fill(f.a, 20, 21)
 		r.receive(r.queue(c), 0, "20#1")
-		testkit.Eq(f, "clamped", f.eng.Metrics().OffsetsClamped, 1)
+		kit.Eq(f, "clamped", f.eng.Metrics().OffsetsClamped, 1)
 		setFloor([]byte("short"))
-		testkit.Eq(f, "reports", len(f.verify()), 1)
+		kit.Eq(f, "reports", len(f.verify()), 1)
 		r.explains("corrupt")
 		r.ok(f.eng.Admin().DeleteGroup(r.ctx, "q"))
-		testkit.Eq(f, "reports", len(f.verify()), 0)
+		kit.Eq(f, "reports", len(f.verify()), 0)
 	})
 }
 
@@ -191,6 +193,6 @@ func TestQueueRunReportsFailedLastStore(t *testing.T) {
 		r.sim.Inject(nil)
 		time.Sleep(time.Minute)
 		r.is(err, stream.ErrOutcomeUnknown)
-		testkit.Eq(t, "matches context.Canceled", errors.Is(err, context.Canceled), false)
+		kit.Eq(t, "matches context.Canceled", errors.Is(err, context.Canceled), false)
 	})
 }

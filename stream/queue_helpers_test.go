@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -48,14 +48,14 @@ func withQueueRig(t *testing.T, records int, fn func(t *testing.T, r *queueRig))
 func (r *queueRig) start(sim *vfs.Sim) {
 	r.t.Helper()
 	r.sim, r.o.FS = sim, sim
-	r.eng = testkit.Must(stream.Open("/data", &r.o))(r.t)
+	r.eng = kit.Must(stream.Open("/data", &r.o))(r.t)
 	synctest.Wait() // recovered records count as durable after a sync in the background
 }
 
 // restartOn closes the engine and opens one on this disk.
 func (r *queueRig) restartOn(sim *vfs.Sim) {
 	r.t.Helper()
-	testkit.Check(r.t, r.eng.Close())
+	kit.Check(r.t, r.eng.Close())
 	r.start(sim)
 }
 
@@ -70,7 +70,7 @@ func (r *queueRig) queue(c stream.QueueConfig) stream.Queue {
 	if c.Topics == nil {
 		c.Topics = []string{"jobs"}
 	}
-	return testkit.Must(r.eng.NewQueue(r.ctx, c))(r.t)
+	return kit.Must(r.eng.NewQueue(r.ctx, c))(r.t)
 }
 
 // receive checks what one Receive returns within 10 ms, written as "value#attempt ...".
@@ -85,13 +85,13 @@ func (r *queueRig) receiveWithin(d time.Duration, q stream.Queue, max int, want 
 	defer cancel()
 	ds, err := q.Receive(ctx, max)
 	if !errors.Is(err, context.DeadlineExceeded) {
-		testkit.Check(r.t, err)
+		kit.Check(r.t, err)
 	}
 	var got []string
 	for _, d := range ds {
 		got = append(got, fmt.Sprintf("%s#%d", d.Value, d.Attempt))
 	}
-	testkit.Eq(r.t, "deliveries", strings.Join(got, " "), want)
+	kit.Eq(r.t, "deliveries", strings.Join(got, " "), want)
 	return ds
 }
 
@@ -112,7 +112,7 @@ func (r *queueRig) metrics() stream.QueueMetrics { return r.eng.Metrics().Queues
 func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 	r.t.Helper()
 	m := r.metrics()
-	testkit.Eq(r.t, "ready, in work, waiting, dead",
+	kit.Eq(r.t, "ready, in work, waiting, dead",
 		[]int64{m.Ready, m.InWork, m.Waiting, m.Dead}, []int64{ready, inWork, waiting, dead})
 }
 
@@ -121,20 +121,20 @@ func (r *queueRig) dead(want ...string) {
 	r.t.Helper()
 	var got []string
 	for d, err := range r.eng.Admin().DeadLetters(r.ctx, "q") {
-		testkit.Check(r.t, err)
+		kit.Check(r.t, err)
 		got = append(got, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.Reason))
 	}
-	testkit.Eq(r.t, "dead letters", got, want)
+	kit.Eq(r.t, "dead letters", got, want)
 }
 
 func (r *queueRig) explains(texts ...string) {
 	r.t.Helper()
-	containsAll(r.t, fmt.Errorf("%v", testkit.Must(r.eng.Admin().Explain(r.ctx, "q"))(r.t)), texts...)
+	containsAll(r.t, fmt.Errorf("%v", kit.Must(r.eng.Admin().Explain(r.ctx, "q"))(r.t)), texts...)
 }
 
 func (r *queueRig) ok(err error) {
 	r.t.Helper()
-	testkit.Check(r.t, err)
+	kit.Check(r.t, err)
 }
 
 func (r *queueRig) is(err, want error) {
@@ -148,7 +148,7 @@ func (r *queueRig) is(err, want error) {
 func (r *queueRig) send(s stream.Sender, rec stream.Record) {
 	r.t.Helper()
 	rec.Topic = "jobs"
-	testkit.Must(s.ProduceSync(r.ctx, &rec))(r.t)
+	kit.Must(s.ProduceSync(r.ctx, &rec))(r.t)
 }
 
 func (r *queueRig) producer() stream.Producer {
@@ -159,6 +159,6 @@ func (r *queueRig) producer() stream.Producer {
 func (r *queueRig) fill(to stream.TopicPartition, first, end int) {
 	r.t.Helper()
 	fill(r.t, r.eng, to, first, end)
-	f := testkit.Must(testkit.Must(r.eng.Broker().Partition(to))(r.t).Log())(r.t)
+	f := kit.Must(kit.Must(r.eng.Broker().Partition(to))(r.t).Log())(r.t)
 	r.ok(f.WaitDurable(r.ctx, f.EndOffset()))
 }

@@ -2,7 +2,8 @@ package stream
 
 import (
 	"context"
-	"slices"
+
+	"github.com/runnelmq/runnel/internal/client"
 
 	"github.com/runnelmq/runnel/internal/queue"
 )
@@ -17,46 +18,16 @@ type HandlerInterceptor interface {
 	OnHandle(ctx context.Context, d *Delivery) (context.Context, func(err error))
 }
 
-func (q *queueClient) interceptConsume(ds ...*Delivery) {
-	if len(q.c.Interceptors) == 0 {
-		return
-	}
-	rs := make([]Record, len(ds))
-	for i, d := range ds {
-		rs[i] = d.Record
-	}
-	for _, i := range q.c.Interceptors {
-		q.e.callRecovering(func() { i.OnConsume(rs) })
-	}
-	for i, d := range ds {
-		d.Record = rs[i]
-	}
+// interceptConsume calls OnConsume, which may change the records of the deliveries.
+func (q *queueClient) interceptConsume(deliveries ...*Delivery) {
+	recordOf := func(d *Delivery) *Record { return &d.Record }
+	client.InterceptDeliveries(q.logger, q.config.Interceptors, deliveries, recordOf)
 }
 
-func (q *queueClient) interceptHandle(ctx context.Context, d *Delivery) (_ context.Context, ends []func(error)) {
-	for _, i := range q.handlerInterceptors {
-		q.e.callRecovering(func() {
-			derived, end := i.OnHandle(ctx, d)
-			if derived != nil {
-				ctx = derived
-			}
-			if end != nil {
-				ends = append(ends, end)
-			}
-		})
-	}
-	return ctx, ends
-}
-
-func (q *queueClient) interceptEnd(ends []func(error), err error) {
-	for _, end := range slices.Backward(ends) {
-		q.e.callRecovering(func() { end(err) })
-	}
-}
-
-func (q *queueClient) interceptAccept(l *queue.Lease) {
-	for _, i := range q.c.Interceptors {
-		o := Offsets{l.TopicPartition: {Offset: l.Offset + 1, LeaderEpoch: l.LeaderEpoch}}
-		q.e.callRecovering(func() { i.OnCommit(o) })
+// interceptAccept calls OnCommit for an accept that is durable. Each interceptor gets a map of its own.
+func (q *queueClient) interceptAccept(lease *queue.Lease) {
+	for _, interceptor := range q.config.Interceptors {
+		after := Offsets{lease.TopicPartition: {Offset: lease.Offset + 1, LeaderEpoch: lease.LeaderEpoch}}
+		client.CallRecovering(q.logger, func() { interceptor.OnCommit(after) })
 	}
 }

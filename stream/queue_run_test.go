@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -123,7 +123,7 @@ func TestQueueDrains(t *testing.T) {
 				r.ok(r.eng.Close())
 			}
 			r.is(stop(), want)
-			testkit.Eq(t, how, time.Since(began), 10100*time.Millisecond)
+			kit.Eq(t, how, time.Since(began), 10100*time.Millisecond)
 			r.powerCut()
 			r.receive(r.queue(stream.QueueConfig{}), 0, "1#1 2#1 3#1 next#1")
 		})
@@ -139,8 +139,8 @@ func TestQueueSyncsOncePerJob(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 		ops := r.sim.Ops()
 		time.Sleep(10 * time.Minute)
-		testkit.Eq(t, "syncs", r.metrics().Syncs-before, 51)
-		testkit.Eq(t, "disk operations", r.sim.Ops(), ops)
+		kit.Eq(t, "syncs", r.metrics().Syncs-before, 51)
+		kit.Eq(t, "disk operations", r.sim.Ops(), ops)
 		r.powerCut()
 		r.counts(0, 0, 0, 0)
 	})
@@ -157,7 +157,7 @@ func TestQueueTypedHandler(t *testing.T) {
 				return nil
 			}))
 		r.is(stop(), context.Canceled)
-		testkit.Eq(t, "sum", sum, 3)
+		kit.Eq(t, "sum", sum, 3)
 		r.counts(0, 0, 0, 1)
 		for d := range r.eng.Admin().DeadLetters(r.ctx, "q") {
 			containsAll(t, errors.New(d.Reason), "value", "JSON")
@@ -195,14 +195,15 @@ func TestQueueInterceptors(t *testing.T) {
 		q := r.queue(stream.QueueConfig{Interceptors: []stream.ConsumerInterceptor{j}})
 		r.ok(q.Accept(r.ctx, r.receive(q, 1, "seen#1")...))
 		stop := r.run(q, func(ctx context.Context, d *stream.Delivery) error {
-			if j.note(string(d.Value), ctx.Value(j)); d.Attempt == 1 {
+			j.note(string(d.Value), ctx.Value(j))
+			if d.Attempt == 1 {
 				panic("boom")
 			}
 			return nil
 		})
 		time.Sleep(time.Minute)
 		r.is(stop(), context.Canceled)
-		testkit.Eq(t, "calls", j.calls,
+		kit.Eq(t, "calls", j.calls,
 			[]string{"commit 1", "seen1", "end the handler panicked: boom", "seen2", "end <nil>", "commit 2"})
 	})
 }

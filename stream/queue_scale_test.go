@@ -15,7 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,13 +24,13 @@ import (
 // poison record at the head of each partition.
 func TestQueueCostFollowsOpenRecords(t *testing.T) {
 	const partitions, holes = 4, 250 // in each partition
-	each := testkit.Size(2500, 2_500_000)
+	each := 2500 * kit.Rounds(1, 20) // ten million records with -long -scale 50
 	g := &testDir{t: t, fs: vfs.NewMemory(), dir: "/data"}
-	if testkit.Long() {
+	if kit.Long() {
 		g.fs, g.disk, g.dir = vfs.NewDisk(), true, t.TempDir()
 	}
 	g.stand(func(t *testing.T, g *testDir) {
-		r, rng := &queueRig{t: t, ctx: t.Context(), eng: g.open()}, testkit.Rand(t)
+		r, rng := &queueRig{t: t, ctx: t.Context(), eng: g.open()}, kit.Rand(t)
 		create(t, r.eng, "jobs", partitions)
 		for i := range partitions * 10 {
 			r.fill(tp("jobs", int32(i%partitions)), 0, each/10)
@@ -38,7 +38,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), liveHeap(), time.Now()
 		var quarters []time.Duration
 		for done := 0; done < partitions*each; {
-			ds := testkit.Must(q.Receive(r.ctx, 2500))(t)
+			ds := kit.Must(q.Receive(r.ctx, 2500))(t)
 			done += len(ds)
 			var dead, waiting []*stream.Delivery
 			ds = slices.DeleteFunc(ds, func(d *stream.Delivery) bool {
@@ -63,15 +63,15 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		grown := liveHeap() - before
 		g.close()
 
-		db := testkit.Must(pebble.Open(g.dir+"/meta",
+		db := kit.Must(pebble.Open(g.dir+"/meta",
 			&pebble.Options{FS: g.fs.Pebble(), ReadOnly: true, Logger: quietPebble{}}))(t)
-		it := testkit.Must(db.NewIter(&pebble.IterOptions{LowerBound: []byte{9}, UpperBound: []byte{10}}))(t)
+		it := kit.Must(db.NewIter(&pebble.IterOptions{LowerBound: []byte{9}, UpperBound: []byte{10}}))(t)
 		keys := 0
 		for ok := it.First(); ok; ok = it.Next() {
 			keys++
 		}
 		var entries uint64 // of the whole store, with tombstones and older values
-		for _, table := range slices.Concat(testkit.Must(db.SSTables(pebble.WithProperties()))(t)...) {
+		for _, table := range slices.Concat(kit.Must(db.SSTables(pebble.WithProperties()))(t)...) {
 			entries += table.Properties.NumEntries
 		}
 		r.ok(errors.Join(it.Close(), db.Close()))
@@ -81,7 +81,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		r.counts(0, 0, partitions*holes/2, partitions*holes/2)
 		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
 			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
-		testkit.Eq(t, "keys", keys, partitions*(1+2*holes))
+		kit.Eq(t, "keys", keys, partitions*(1+2*holes))
 		if grown > 8<<20 || entries > 100_000 {
 			t.Error("the heap or the store has grown with the finished records")
 		}
@@ -100,13 +100,13 @@ func TestQueueDecodesBatchOnce(t *testing.T) {
 			p.Produce(r.ctx, &rec, nil)
 		}
 		r.ok(p.Flush(r.ctx))
-		testkit.Eq(t, "batches", p.Metrics().Batches, 1)
-		q, rng := r.queue(stream.QueueConfig{}), testkit.Rand(t)
+		kit.Eq(t, "batches", p.Metrics().Batches, 1)
+		q, rng := r.queue(stream.QueueConfig{}), kit.Rand(t)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		for range 2 * n {
-			d := testkit.Must(q.Receive(r.ctx, 1))(t)[0]
-			testkit.Eq(t, "value", string(d.Value), fmt.Sprint(d.Offset))
+			d := kit.Must(q.Receive(r.ctx, 1))(t)[0]
+			kit.Eq(t, "value", string(d.Value), fmt.Sprint(d.Offset))
 			r.ok(q.Release(r.ctx, time.Duration(1+rng.IntN(1000))*time.Millisecond, d))
 		}
 		runtime.ReadMemStats(&after)
@@ -127,7 +127,7 @@ func liveHeap() int64 {
 // One Receive reads a bounded number of bytes, whichever part of a batch holds them. Its deliveries keep no batch in
 // memory.
 func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		const n, size = 40, 1_000_000
 		p := newProducer(t, r.eng, stream.ProducerConfig{Compression: stream.CompressionLZ4})
@@ -136,11 +136,11 @@ func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 			r.send(p, rec)
 		}
 		q, before := r.queue(stream.QueueConfig{}), liveHeap()
-		ds := testkit.Must(q.Receive(r.ctx, n))(t)
+		ds := kit.Must(q.Receive(r.ctx, n))(t)
 		if len(ds) == n {
 			t.Errorf("one Receive has read %d bytes", n*size)
 		} else {
-			testkit.Eq(t, "the rest", len(testkit.Must(q.Receive(r.ctx, n))(t)), n-len(ds))
+			kit.Eq(t, "the rest", len(kit.Must(q.Receive(r.ctx, n))(t)), n-len(ds))
 		}
 		for _, d := range ds {
 			d.Headers = nil
@@ -163,13 +163,13 @@ func BenchmarkQueue(b *testing.B) {
 }
 
 func benchmarkQueue(b *testing.B, load string, workers int) {
-	eng := testkit.Must(stream.Open(b.TempDir(), nil))(b)
+	eng := kit.Must(stream.Open(b.TempDir(), nil))(b)
 	defer eng.Close()
 	create(b, eng, "jobs", 1)
 	create(b, eng, "dlq", 1)
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
-	q := testkit.Must(eng.NewQueue(ctx, stream.QueueConfig{
+	q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{
 		Group: "q", Topics: []string{"jobs"}, Workers: workers, MaxAttempts: 2, DeadLetter: "dlq",
 		Backoff: func(int) time.Duration { return 10 * time.Millisecond },
 	}))(b)
@@ -208,17 +208,17 @@ func benchmarkQueue(b *testing.B, load string, workers int) {
 
 // BenchmarkQueueStop stops a Run that has the greatest number of workers, all idle.
 func BenchmarkQueueStop(b *testing.B) {
-	eng := testkit.Must(stream.Open("/data", &stream.Options{FS: vfs.NewSim(1), MinFree: -1}))(b)
+	eng := kit.Must(stream.Open("/data", &stream.Options{FS: vfs.NewSim(1), MinFree: -1}))(b)
 	defer eng.Close()
 	create(b, eng, "jobs", 1)
 	c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 100_000}
-	q := testkit.Must(eng.NewQueue(b.Context(), c))(b)
+	q := kit.Must(eng.NewQueue(b.Context(), c))(b)
 	for b.Loop() {
 		b.StopTimer()
 		ctx, cancel := context.WithCancel(b.Context())
 		var run sync.WaitGroup
 		run.Go(func() { _ = q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil }) })
-		for testkit.Must(eng.Broker().Queues().Queue("q").Describe())(b).Partitions[0].Requests < c.Workers {
+		for kit.Must(eng.Broker().Queues().Queue("q").Describe())(b).Partitions[0].Requests < c.Workers {
 			runtime.Gosched()
 		}
 		b.StartTimer()

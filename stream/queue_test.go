@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -28,7 +28,7 @@ func TestQueueBeginsAtLogStart(t *testing.T) {
 		for _, name := range names {
 			r.receive(r.queue(stream.QueueConfig{Group: name}), 0, "2#2")
 		}
-		testkit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Eq(t, "removed", r.removed.Load(), 0)
 	})
 }
 
@@ -60,20 +60,20 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 func TestQueueDeliversCommittedRecords(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
-		tx := testkit.Must(p.Begin(r.ctx))(t)
+		tx := kit.Must(p.Begin(r.ctx))(t)
 		r.send(tx, stream.Record{Value: []byte("aborted")})
 		r.fill(jobs0, 1, 2)
 		r.receive(q, 0, "")
 		r.explains("open transaction x")
 		r.ok(tx.Abort(r.ctx))
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
-		tx = testkit.Must(p.Begin(r.ctx))(t)
+		tx = kit.Must(p.Begin(r.ctx))(t)
 		r.send(tx, stream.Record{Value: []byte("committed")})
 		time.AfterFunc(time.Millisecond, func() { report(t, tx.Commit(r.ctx)) })
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "committed#1")...))
 		r.receive(q, 0, "")
-		testkit.Eq(t, "floor", testkit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
-		testkit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Eq(t, "floor", kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
+		kit.Eq(t, "removed", r.removed.Load(), 0)
 	})
 }
 
@@ -85,9 +85,9 @@ func TestQueueAcceptFollowsTheLog(t *testing.T) {
 		r.send(r.producer(), stream.Record{Value: []byte("1"), Acks: stream.AcksWritten})
 		began := time.Now()
 		r.ok(q.Accept(r.ctx, r.receive(q, 1, "1#1")...))
-		testkit.Eq(t, "time", time.Since(began), 0)
+		kit.Eq(t, "time", time.Since(began), 0)
 		r.powerCut()
-		testkit.Eq(t, "log end", endOf(t, r.eng, jobs0), 2)
+		kit.Eq(t, "log end", endOf(t, r.eng, jobs0), 2)
 		r.receive(r.queue(stream.QueueConfig{}), 0, "")
 	})
 }
@@ -100,9 +100,9 @@ func TestQueueLease(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		r.skew.Store(int64(time.Hour))
 		r.ok(q.Renew(r.ctx, ds[1]))
-		testkit.Eq(t, "renewed for", time.Until(ds[1].Deadline), 30*time.Second)
+		kit.Eq(t, "renewed for", time.Until(ds[1].Deadline), 30*time.Second)
 		r.receiveWithin(time.Minute, q, 0, "0#2")
-		testkit.Eq(t, "late by", time.Since(ds[0].Deadline), 0)
+		kit.Eq(t, "late by", time.Since(ds[0].Deadline), 0)
 		foreign := r.receive(r.queue(stream.QueueConfig{Group: "other"}), 1, "0#1")[0]
 		for _, d := range []*stream.Delivery{ds[0], foreign, {}, nil} {
 			r.is(q.Accept(r.ctx, ds[1], d), stream.ErrLeaseLost)
@@ -177,13 +177,14 @@ func TestQueueDelayAndClockSteps(t *testing.T) {
 			r.ok(q.Release(r.ctx, time.Minute, ds[0]))
 			r.ok(q.Release(r.ctx, math.MaxInt64, ds[1]))
 			time.Sleep(20 * time.Second)
-			if r.skew.Store(int64(c.step)); c.restart {
+			r.skew.Store(int64(c.step))
+			if c.restart {
 				r.powerCut()
 				q = r.queue(stream.QueueConfig{})
 			}
 			began := time.Now()
 			r.receiveWithin(time.Hour, q, 0, "0#2")
-			testkit.Eq(t, fmt.Sprint(c), time.Since(began), c.left)
+			kit.Eq(t, fmt.Sprint(c), time.Since(began), c.left)
 		})
 	}
 }
@@ -199,15 +200,15 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 			Topics: []string{"more"}, MaxAttempts: 2, Lease: time.Hour, DeadLetter: "dlq",
 		})
 		ds := r.receive(first, 0, "0#1")
-		testkit.Eq(t, "lease", time.Until(ds[0].Deadline), time.Hour)
+		kit.Eq(t, "lease", time.Until(ds[0].Deadline), time.Hour)
 		r.ok(first.Release(r.ctx, -1, ds...))
 		r.receive(last, 0, "7#1")
 		r.ok(first.Release(r.ctx, -1, r.receive(first, 0, "0#2")...))
 		r.powerCut()
 		r.dead("0#2 released at its last attempt")
-		testkit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
-		i := testkit.Must(r.eng.Admin().Groups(r.ctx))(t)[0].Queue
-		testkit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics),
+		kit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
+		i := kit.Must(r.eng.Admin().Groups(r.ctx))(t)[0].Queue
+		kit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics),
 			"2 1h0m0s dlq [jobs more]\n")
 	})
 }
@@ -237,13 +238,13 @@ func TestQueueFollowsTopics(t *testing.T) {
 func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		rec := stream.Record{Topic: "jobs", Key: []byte{}, Value: []byte("v"), Headers: []stream.Header{{Key: "h"}}}
-		testkit.Must(r.producer().ProduceAll(r.ctx, []stream.Record{rec, rec}, nil))(t)
+		kit.Must(r.producer().ProduceAll(r.ctx, []stream.Record{rec, rec}, nil))(t)
 		q := r.queue(stream.QueueConfig{})
 		d := r.receive(q, 1, "v#1")[0]
 		d.Value[0], d.Offset = 'x', 1
 		r.ok(q.Release(r.ctx, 0, d))
 		d = r.receive(q, 1, "v#2")[0]
-		testkit.Eq(t, "offset, nil key, nil header", fmt.Sprint(d.Offset, d.Key == nil, d.Headers[0].Value == nil),
+		kit.Eq(t, "offset, nil key, nil header", fmt.Sprint(d.Offset, d.Key == nil, d.Headers[0].Value == nil),
 			"0 false true")
 	})
 }

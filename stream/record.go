@@ -50,8 +50,12 @@ func (a Acks) String() string {
 
 // Record is what is produced and consumed.
 type Record struct {
-	Topic      string
-	Partition  int32  // producing: read only with ManualPartitioner
+	Topic string
+	// Partition is the partition that a delivered record is from. When producing it is IGNORED, unless
+	// ProducerConfig.Partitioner is ManualPartitioner: by default the Key chooses. A producer logs a warning the first
+	// time that it overrules a Partition above 0, unless the record seems to come from a consumer: it has an Offset, a
+	// LeaderEpoch, or a Timestamp in whole milliseconds.
+	Partition  int32
 	Key, Value []byte // nil and empty are different; a nil Value is a tombstone
 	Headers    []Header
 	Timestamp  time.Time // stored in milliseconds; zero: the time at which its batch was opened
@@ -83,8 +87,10 @@ type Result struct {
 
 // OffsetMetadata is a position: Offset is that of the next record to be read.
 type OffsetMetadata struct {
-	Offset      int64
-	LeaderEpoch int32  // of the record before; -1 if not known
+	Offset int64
+	// LeaderEpoch is that of the record before; -1 if not known. It may be left out: a 0 that is passed to a commit is -1
+	// for Kafka clients and on a cluster.
+	LeaderEpoch int32
 	Metadata    string // free text kept with a commit, at most 4096 bytes
 }
 

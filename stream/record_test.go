@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -73,16 +73,16 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 		for i, r := range shapes {
 			r.Topic, r.Timestamp = "a", at.Add(time.Duration(i)*time.Second)
 			rs = append(rs, r)
-			testkit.Must(p.ProduceSync(t.Context(), &r))(t)
+			kit.Must(p.ProduceSync(t.Context(), &r))(t)
 		}
-		testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		for range 2 {
 			for _, borrow := range []bool{false, true} {
 				c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
-				testkit.Check(t, c.Assign(tp("a", 0)))
+				kit.Check(t, c.Assign(tp("a", 0)))
 				var got []stream.Record
 				for len(got) < 2*len(rs) {
-					polled := testkit.Must(c.Poll(t.Context(), 3))(t)
+					polled := kit.Must(c.Poll(t.Context(), 3))(t)
 					if len(polled) == 0 {
 						t.Fatalf("%d records", len(got))
 					}
@@ -95,7 +95,7 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 					}
 					got = append(got, polled...)
 				}
-				testkit.Check(t, c.Close(t.Context()))
+				kit.Check(t, c.Close(t.Context()))
 			}
 			eng = g.reopen()
 		}
@@ -117,26 +117,27 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 		var rs []stream.Record
 		var want []int64
 		for _, at := range stamps {
-			if rs = append(rs, stream.Record{Topic: "a", Timestamp: at}); at.IsZero() {
+			rs = append(rs, stream.Record{Topic: "a", Timestamp: at})
+			if at.IsZero() {
 				at = clock
 			}
 			want = append(want, at.UnixMilli())
 		}
 		var receipts []int64
 		for i := range rs {
-			receipts = append(receipts, testkit.Must(p.ProduceSync(t.Context(), &rs[i]))(t).Timestamp.UnixMilli())
+			receipts = append(receipts, kit.Must(p.ProduceSync(t.Context(), &rs[i]))(t).Timestamp.UnixMilli())
 		}
-		for _, res := range testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
+		for _, res := range kit.Must(p.ProduceAll(t.Context(), rs, nil))(t) {
 			receipts = append(receipts, res.Receipt.Timestamp.UnixMilli())
 		}
 		want = append(want, want...)
-		testkit.Eq(t, "receipts", receipts, want)
+		kit.Eq(t, "receipts", receipts, want)
 		for range 2 {
 			var got []int64
 			for _, r := range readAll(t, eng, tp("a", 0)) {
 				got = append(got, r.Timestamp.UnixMilli())
 			}
-			testkit.Eq(t, "records", got, want)
+			kit.Eq(t, "records", got, want)
 			eng = g.reopen()
 		}
 	})
@@ -144,7 +145,7 @@ func TestTimestampsComeBackInMilliseconds(t *testing.T) {
 
 // A record of the maximum size is accepted. One byte more is refused and uses no offset or sequence (F9).
 func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	const usual = 1<<20 + 12
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
@@ -166,19 +167,19 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 			if tc.topic != "" {
 				c.Config = map[string]string{"max.message.bytes": tc.topic}
 			}
-			testkit.Check(t, eng.Admin().CreateTopic(t.Context(), name, c))
+			kit.Check(t, eng.Admin().CreateTopic(t.Context(), name, c))
 			p := newProducer(t, eng, stream.ProducerConfig{MaxMessageBytes: tc.producer})
 			next := int64(0)
 			for _, produce := range verbs {
 				_, err := produce(p, t.Context(), ofSize(t, name, tc.limit+1))
 				wantErr(t, err, stream.ErrRecordTooLarge)
-				rec := testkit.Must(produce(p, t.Context(), ofSize(t, name, tc.limit)))(t)
-				testkit.Eq(t, "offset", rec.Offset, next)
+				rec := kit.Must(produce(p, t.Context(), ofSize(t, name, tc.limit)))(t)
+				kit.Eq(t, "offset", rec.Offset, next)
 				next++
 			}
 			got := readAll(t, eng, tp(name, 0))
-			testkit.Eq(t, "records", len(got), 3)
-			testkit.Eq(t, "size", sizeOf(&got[2]), tc.limit)
+			kit.Eq(t, "records", len(got), 3)
+			kit.Eq(t, "size", sizeOf(&got[2]), tc.limit)
 		}
 	})
 }
@@ -187,7 +188,7 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
+		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a",
 			stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
 		for _, batchSize := range []int{0, 1, 100_000} {
 			p := newProducer(t, eng, stream.ProducerConfig{BatchSize: batchSize})
@@ -202,11 +203,11 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 				t.Errorf("BatchSize %d: %v", batchSize, err)
 			}
 		}
-		part := testkit.Must(eng.Broker().Partition(tp("a", 0)))(t)
-		c := testkit.Must(part.Log())(t).NewCursor(0)
+		part := kit.Must(eng.Broker().Partition(tp("a", 0)))(t)
+		c := kit.Must(part.Log())(t).NewCursor(0)
 		defer c.Close()
 		for {
-			b := testkit.Must(c.Next(math.MaxInt64))(t)
+			b := kit.Must(c.Next(math.MaxInt64))(t)
 			if b == nil {
 				break
 			}
@@ -236,18 +237,18 @@ func TestSegmentsRollAtTheirSize(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			onFileSystems(t, func(t *testing.T, g *testDir) {
 				eng := g.open()
-				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: limit}))
+				kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: limit}))
 				p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 				for _, size := range tc.sizes {
-					testkit.Must(p.ProduceSync(t.Context(), ofSize(t, "a", size)))(t)
+					kit.Must(p.ProduceSync(t.Context(), ofSize(t, "a", size)))(t)
 				}
-				testkit.Eq(t, "segments", g.segments(tp("a", 0)), tc.want)
+				kit.Eq(t, "segments", g.segments(tp("a", 0)), tc.want)
 				for range 2 {
 					var got []int
 					for _, r := range readAll(t, eng, tp("a", 0)) {
 						got = append(got, sizeOf(&r))
 					}
-					testkit.Eq(t, "sizes", got, tc.sizes)
+					kit.Eq(t, "sizes", got, tc.sizes)
 					eng = g.reopen()
 				}
 			})
@@ -263,11 +264,11 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 		sequences := []int64{1, 2, 1000, math.MaxInt64}
 		for _, s := range sequences {
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 				Topic: "a", Sequence: s, Headers: []stream.Header{{Key: "own", Value: []byte("x")}},
 			}))(t)
 		}
-		testkit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		kit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 		got := readAll(t, eng, tp("a", 0))
 		for i, s := range sequences {
 			h := got[i].Headers
@@ -275,9 +276,9 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 				int64(binary.BigEndian.Uint64(h[1].Value)) != s {
 				t.Fatalf("sequence %d: %v", s, h)
 			}
-			testkit.Eq(t, "Sequence is for producing only", got[i].Sequence, 0)
+			kit.Eq(t, "Sequence is for producing only", got[i].Sequence, 0)
 		}
-		testkit.Eq(t, "headers without a name", len(got[len(sequences)].Headers), 0)
+		kit.Eq(t, "headers without a name", len(got[len(sequences)].Headers), 0)
 	})
 }
 
@@ -285,11 +286,11 @@ func TestSequenceTravelsAsAHeader(t *testing.T) {
 func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4096}))
+		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: 4096}))
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		for i := range 300 {
 			s := []byte(strconv.Itoa(i))
-			testkit.Must(p.ProduceSync(t.Context(), &stream.Record{
+			kit.Must(p.ProduceSync(t.Context(), &stream.Record{
 				Topic: "a", Key: s, Value: bytes.Repeat(s, i), Headers: []stream.Header{{Key: string(s), Value: s}},
 			}))(t)
 		}
@@ -297,7 +298,7 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 		var all []stream.Record
 		buf := make([]stream.Record, 7)
 		for len(all) < 300 {
-			n := testkit.Must(c.PollInto(t.Context(), buf))(t)
+			n := kit.Must(c.PollInto(t.Context(), buf))(t)
 			all = append(all, buf[:n]...)
 		}
 		// Records may share an allocation but never overlap. Appending to one does not overwrite the next.
@@ -305,8 +306,8 @@ func TestOwnedRecordsAreTheCallersForEver(t *testing.T) {
 			_ = append(all[i].Key, "overwritten"...)
 			_ = append(all[i].Value, "overwritten"...)
 		}
-		testkit.Check(t, c.Close(t.Context()))
-		testkit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
+		kit.Check(t, c.Close(t.Context()))
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 		g.close()
 		for i, r := range all {
 			s := []byte(strconv.Itoa(i))
@@ -326,7 +327,7 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		now.Store(1_700_000_000_000)
 		clock := func(o *stream.Options) { o.WallClock = func() time.Time { return time.UnixMilli(now.Load()) } }
 		eng := g.open(clock)
-		testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
 			Config: map[string]string{"message.timestamp.type": "LogAppendTime"},
 		}))
 		var want []int64
@@ -336,10 +337,10 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 			defer p.Close(context.Background())
 			for name, produce := range verbs {
 				own := time.UnixMilli(1_000_000_000_000) // long ago
-				rec := testkit.Must(produce(p, t.Context(), &stream.Record{
+				rec := kit.Must(produce(p, t.Context(), &stream.Record{
 					Topic: "a", Key: []byte("k"), Value: make([]byte, 300), Timestamp: own,
 				}))(t)
-				testkit.Eq(t, name, rec.Timestamp.UnixMilli(), at)
+				kit.Eq(t, name, rec.Timestamp.UnixMilli(), at)
 				want = append(want, at)
 			}
 		}
@@ -356,14 +357,14 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		for _, r := range readAll(t, eng, tp("a", 0)) {
 			got = append(got, r.Timestamp.UnixMilli())
 		}
-		testkit.Eq(t, "timestamps", got, want)
-		o := testkit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1_700_000_000_001), tp("a", 0)))(t)
-		testkit.Eq(t, "offset for a time", o[tp("a", 0)].Offset, int64(len(verbs)))
+		kit.Eq(t, "timestamps", got, want)
+		o := kit.Must(eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(1_700_000_000_001), tp("a", 0)))(t)
+		kit.Eq(t, "offset for a time", o[tp("a", 0)].Offset, int64(len(verbs)))
 		// Switch back to the records' own timestamps.
-		testkit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "CreateTime"}))
+		kit.Check(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "CreateTime"}))
 		p := newProducer(t, eng, stream.ProducerConfig{})
-		rec := testkit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
-		testkit.Eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
+		rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
+		kit.Eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
 		wantErr(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}),
 			stream.ErrInvalidConfig)
 	})

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"iter"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // Codec turns values into bytes and back. It is used by several goroutines.
@@ -74,6 +76,7 @@ func notNil(b []byte) []byte {
 
 // Produce is Sender.Produce. An encoding error is passed to the callback like any other.
 func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V], callback func(Receipt, error)) {
+	ctx = usercode.OrBackground(ctx)
 	rec, err := p.encode(r)
 	if err == nil {
 		p.s.Produce(ctx, &rec, callback)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -72,20 +72,20 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			{Topic: "a", Key: 3, Tombstone: true, Timestamp: at},
 			{Topic: "a", Key: 0, Value: "no key bytes", Timestamp: at},
 		}
-		testkit.Must(p.ProduceSync(ctx, &sent[0]))(t)
+		kit.Must(p.ProduceSync(ctx, &sent[0]))(t)
 		done := make(chan error, 1)
 		p.Produce(ctx, &sent[1], func(_ stream.Receipt, err error) { done <- err })
-		testkit.Check(t, <-done)
-		out := testkit.Must(p.ProduceAll(ctx, sent[2:], make([]stream.Result, 9)))(t)
-		testkit.Eq(t, "results", len(out), 2)
-		testkit.Eq(t, "tombstone", testkit.Must(p.Tombstone(ctx, "a", 4))(t).Offset, 4)
+		kit.Check(t, <-done)
+		out := kit.Must(p.ProduceAll(ctx, sent[2:], make([]stream.Result, 9)))(t)
+		kit.Eq(t, "results", len(out), 2)
+		kit.Eq(t, "tombstone", kit.Must(p.Tombstone(ctx, "a", 4))(t).Offset, 4)
 
-		got := testkit.Must(c.Poll(ctx, 10))(t)
+		got := kit.Must(c.Poll(ctx, 10))(t)
 		for i := range sent {
 			sent[i].Offset = int64(i)
-			testkit.Eq(t, "record "+strconv.Itoa(i), got[i], sent[i])
+			kit.Eq(t, "record "+strconv.Itoa(i), got[i], sent[i])
 		}
-		testkit.Eq(t, "tombstone", []any{got[4].Key, got[4].Value, got[4].Tombstone}, []any{4, "", true})
+		kit.Eq(t, "tombstone", []any{got[4].Key, got[4].Value, got[4].Tombstone}, []any{4, "", true})
 
 		// In the raw records, an empty value is empty, a tombstone has no value, and an empty key is still a key.
 		raw := readAll(t, eng, tp("a", 0))
@@ -99,16 +99,16 @@ func TestTypedRecordsComeBackAsTheyWere(t *testing.T) {
 			t.Errorf("key of no bytes: %#v", k)
 		}
 		n := 0
-		testkit.Check(t, c.SeekToStart()) // the untyped methods are available
+		kit.Check(t, c.SeekToStart()) // the untyped methods are available
 		for r, err := range c.Records(ctx) {
-			testkit.Check(t, err)
-			testkit.Eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])
+			kit.Check(t, err)
+			kit.Eq(t, "key", r.Key, []int{1, 2, 3, 0, 4}[n])
 			if n++; n == 5 {
 				break
 			}
 		}
-		testkit.Check(t, c.Commit(ctx))
-		testkit.Eq(t, "committed", committed(t, c.Consumer, tp("a", 0)), 5)
+		kit.Check(t, c.Commit(ctx))
+		kit.Eq(t, "committed", committed(t, c.Consumer, tp("a", 0)), 5)
 	})
 }
 
@@ -125,11 +125,11 @@ func TestTypedProducerSendsNothingThatItCannotEncode(t *testing.T) {
 	p.Produce(t.Context(), &bad, nil)
 	out, err := p.ProduceAll(t.Context(), []stream.TypedRecord[int, string]{{Topic: "a"}, bad, {Topic: "a"}}, nil)
 	wantErr(t, err, errBad)
-	testkit.Eq(t, "results", len(out), 3)
+	kit.Eq(t, "results", len(out), 3)
 	for _, r := range out {
 		wantErr(t, r.Err, errBad)
 	}
-	testkit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
+	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
 func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
@@ -138,9 +138,9 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 	_, c := typedPair(t, eng)
 	raw := newProducer(t, eng, stream.ProducerConfig{})
 	for _, v := range []string{"x", "bad", "y"} {
-		testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+		kit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 	}
-	testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("no number"), Value: []byte("z")}))(t)
+	kit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Key: []byte("no number"), Value: []byte("z")}))(t)
 	var got []string
 	for r, err := range c.Records(t.Context()) {
 		var d *stream.DecodeError
@@ -156,7 +156,7 @@ func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
 			break
 		}
 	}
-	testkit.Eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
+	kit.Eq(t, "yielded", got, []string{"x", "error at 1", "y", "error at 3"})
 }
 
 // After a DecodeError the next poll continues with the following record, and no commit covers undelivered records.
@@ -166,16 +166,16 @@ func TestTypedPollGoesOnBehindWhatItCannotDecode(t *testing.T) {
 	_, c := typedPair(t, eng)
 	raw := newProducer(t, eng, stream.ProducerConfig{})
 	for _, v := range []string{"x", "bad", "y", "z"} {
-		testkit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
+		kit.Must(raw.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte(v)}))(t)
 	}
 	rs, err := c.Poll(t.Context(), 10)
 	var d *stream.DecodeError
 	if !errors.As(err, &d) || d.Record.Offset != 1 || len(rs) != 1 || rs[0].Value != "x" {
 		t.Fatalf("%v, %v", rs, err)
 	}
-	testkit.Eq(t, "position", testkit.Must(c.Position(tp("a", 0)))(t), 2)
-	rs = testkit.Must(c.Poll(t.Context(), 10))(t)
-	testkit.Eq(t, "rest", len(rs), 2)
+	kit.Eq(t, "position", kit.Must(c.Position(tp("a", 0)))(t), 2)
+	rs = kit.Must(c.Poll(t.Context(), 10))(t)
+	kit.Eq(t, "rest", len(rs), 2)
 }
 
 // deletingCodec runs a function and then fails to decode.
@@ -192,22 +192,22 @@ func (c deletingCodec) Decode([]byte) (string, error) {
 // The borrowed record of a DecodeError stays mapped until the next poll, even if its segment is deleted meanwhile.
 func TestDecodeErrorKeepsBorrowedRecord(t *testing.T) {
 	ctx := t.Context()
-	eng := testkit.Must(stream.Open(t.TempDir(), nil))(t)
+	eng := kit.Must(stream.Open(t.TempDir(), nil))(t)
 	defer eng.Close()
-	testkit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
-	p := testkit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Linger: time.Hour}))(t)
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
+	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Linger: time.Hour}))(t)
 	for range 2 {
 		p.Produce(ctx, &stream.Record{Topic: "t", Value: []byte("value")}, nil)
 	}
-	testkit.Check(t, p.Flush(ctx))
-	c := testkit.Must(eng.NewConsumer(ctx, stream.ConsumerConfig{
+	kit.Check(t, p.Flush(ctx))
+	c := kit.Must(eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Topics: []string{"t"}, Reset: stream.ResetEarliest, Borrow: true,
 	}))(t)
-	codec := deletingCodec{delete: func() { testkit.Check(t, eng.Admin().DeleteTopic(ctx, "t")) }}
+	codec := deletingCodec{delete: func() { kit.Check(t, eng.Admin().DeleteTopic(ctx, "t")) }}
 	_, err := stream.NewTypedConsumer(c, text{}, codec).Poll(ctx, 2)
 	bad, ok := errors.AsType[*stream.DecodeError](err)
 	if !ok {
 		t.Fatalf("got %v, want a DecodeError", err)
 	}
-	testkit.Eq(t, "value", string(bad.Record.Value), "value")
+	kit.Eq(t, "value", string(bad.Record.Value), "value")
 }

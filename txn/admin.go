@@ -39,9 +39,11 @@ func (c *Coordinator) Describe(id string) (Description, error) {
 func (t *txn) describe() Description {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	d := describe(t.name, t.mu.rec)
-	if d.State = t.mu.state; d.State == Ongoing {
-		d.Started, d.Partitions = t.mu.started, slices.Clone(t.mu.parts)
+	d := describe(t.name, t.mu.stored)
+	d.State = t.mu.state
+	if d.State == Ongoing { // the store knows nothing of a local producer's open transaction
+		d.Started = t.mu.started
+		d.Partitions = slices.Clone(t.mu.partitions)
 	}
 	for o := range t.mu.offsets {
 		d.Offsets = append(d.Offsets, o)
@@ -58,11 +60,12 @@ func describe(id string, r meta.Txn) Description {
 
 // List describes all ids, in order.
 func (c *Coordinator) List() ([]Description, error) {
-	stored, err := Stored(c.o.Store)
+	stored, err := Stored(c.options.Store)
 	if err != nil {
 		return nil, err
 	}
-	byID := map[string]Description{}
+
+	byID := map[string]Description{} // what is in memory replaces what is stored
 	for _, d := range stored {
 		byID[d.ID] = d
 	}
@@ -71,12 +74,13 @@ func (c *Coordinator) List() ([]Description, error) {
 			byID[d.ID] = d
 		}
 	}
-	ds := make([]Description, 0, len(byID))
+
+	all := make([]Description, 0, len(byID))
 	for _, d := range byID {
-		ds = append(ds, d)
+		all = append(all, d)
 	}
-	slices.SortFunc(ds, func(a, b Description) int { return cmp.Compare(a.ID, b.ID) })
-	return ds, nil
+	slices.SortFunc(all, func(a, b Description) int { return cmp.Compare(a.ID, b.ID) })
+	return all, nil
 }
 
 // Stored describes all ids in the store, in order. Open transactions of local producers are not stored.
@@ -95,7 +99,9 @@ func (d *Description) AddOpenPartition(in meta.PartitionID, time int64) {
 		return
 	}
 	if d.State.ended() {
-		d.State, d.Started, d.Partitions = Ongoing, time, nil
+		d.State = Ongoing
+		d.Started = time
+		d.Partitions = nil
 	}
 	d.Started = min(d.Started, time)
 	if !slices.Contains(d.Partitions, in) {
@@ -111,16 +117,18 @@ func (c *Coordinator) ownerTxn(p Producer) *txn {
 	if t == nil {
 		return nil
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := t.mu.rec
-	if t.mu.state == Ongoing && p == (Producer{r.ProducerID, r.Epoch}) {
+	stored := t.mu.stored
+	if t.mu.state == Ongoing && p == (Producer{stored.ProducerID, stored.Epoch}) {
 		return t
 	}
-	if r.Last != nil && State(r.State).prepared() && p == (Producer{r.Last.ProducerID, r.Last.Epoch}) {
+	if stored.Last != nil && State(stored.State).prepared() && p == (Producer{stored.Last.ProducerID, stored.Last.Epoch}) {
 		return t
 	}
-	if slices.ContainsFunc(r.Unfinished, func(u meta.TxnUnfinished) bool { return p == (Producer{u.ProducerID, u.Epoch}) }) {
+	isOfProducer := func(u meta.TxnUnfinished) bool { return p == Producer{u.ProducerID, u.Epoch} }
+	if slices.ContainsFunc(stored.Unfinished, isOfProducer) {
 		return t
 	}
 	return nil
@@ -132,7 +140,8 @@ func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 	if t := c.ownerTxn(p); t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.mu.state == Ongoing && p == (Producer{t.mu.rec.ProducerID, t.mu.rec.Epoch}) && slices.Contains(t.mu.parts, part) {
+		isCurrent := p == Producer{t.mu.stored.ProducerID, t.mu.stored.Epoch}
+		if t.mu.state == Ongoing && isCurrent && slices.Contains(t.mu.partitions, part) {
 			return nil
 		}
 	}
@@ -141,22 +150,22 @@ func (c *Coordinator) Verify(part meta.PartitionID, p Producer) error {
 
 // Decided returns the marker for p's open transaction in a partition. ok is true if the transaction is decided and the
 // marker is not known to be durable.
-func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (e Marker, ok bool) {
+func (c *Coordinator) Decided(part meta.PartitionID, p Producer) (marker Marker, ok bool) {
 	t := c.ownerTxn(p)
 	if t == nil {
-		return e, false
+		return marker, false
 	}
-	r := t.record()
-	ends := r.Unfinished
-	if State(r.State).prepared() {
-		ends = append(slices.Clone(ends), meta.TxnUnfinished{TxnEnd: *r.Last, Partitions: r.Partitions})
+	stored := t.record()
+	ends := stored.Unfinished
+	if State(stored.State).prepared() {
+		ends = append(slices.Clone(ends), meta.TxnUnfinished{TxnEnd: *stored.Last, Partitions: stored.Partitions})
 	}
 	for _, u := range ends {
 		if p == (Producer{u.ProducerID, u.Epoch}) && slices.Contains(u.Partitions, part) {
 			return t.markerFor(u.TxnEnd), true
 		}
 	}
-	return e, false
+	return marker, false
 }
 
 // Abort aborts a producer's open transaction. The producer gets the same error as after a timeout. known is false if no
@@ -171,14 +180,14 @@ func (c *Coordinator) Abort(ctx context.Context, p Producer) (known bool, err er
 			return fmt.Errorf("%w: %s is already committed or aborted",
 				kafka.ErrInvalidTxnState, kafka.Printable(t.name))
 		}
-		return t.end(ctx, false, true)
+		return t.abort(ctx)
 	})
 }
 
 // orphan is the abort marker for a transaction without an owner in one partition.
 type orphan struct {
-	p meta.PartitionID
-	e Marker
+	partition meta.PartitionID
+	marker    Marker
 }
 
 // Owner returns the id that has a transaction of p that is open or awaits markers, or "".
@@ -192,43 +201,46 @@ func (c *Coordinator) Owner(p Producer) string {
 // AbortOrphan aborts a transaction that is open in a log and has no Owner, because its process has ended. The marker is
 // written as soon as the log accepts it.
 func (c *Coordinator) AbortOrphan(part meta.PartitionID, p Producer) {
-	s := orphan{part, Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.o.Epoch()}}
+	marker := Marker{ProducerID: p.ID, Epoch: p.Epoch, MarkerEpoch: p.Epoch, CoordinatorEpoch: c.options.Epoch()}
 	c.mu.Lock()
-	c.mu.orphans[s] = struct{}{}
+	c.mu.orphans[orphan{partition: part, marker: marker}] = struct{}{}
 	c.mu.Unlock()
-	c.o.Wheel.Schedule(&c.orphanTimer, 0)
+	c.options.Wheel.Schedule(&c.orphanTimer, 0)
 }
 
-func (c *Coordinator) dropOrphan(s orphan) {
+func (c *Coordinator) dropOrphan(o orphan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.orphans, s)
+	delete(c.mu.orphans, o)
 }
 
 // abortOrphans writes the markers of orphans and schedules a retry for those that fail.
 func (c *Coordinator) abortOrphans() {
 	c.mu.Lock()
 	orphans := make([]orphan, 0, len(c.mu.orphans))
-	for s := range c.mu.orphans {
-		orphans = append(orphans, s)
+	for o := range c.mu.orphans {
+		orphans = append(orphans, o)
 	}
 	c.mu.Unlock()
+
 	left := false
-	for _, s := range orphans {
-		if c.ownerTxn(Producer{s.e.ProducerID, s.e.Epoch}) != nil { // it has an owner again
-			c.dropOrphan(s)
+	for _, o := range orphans {
+		if c.ownerTxn(Producer{o.marker.ProducerID, o.marker.Epoch}) != nil { // it has an owner again
+			c.dropOrphan(o)
 			continue
 		}
-		if _, err := c.o.Logs.AppendMarker(s.p, s.e); err != nil && !errors.Is(err, kafka.ErrFenced) {
-			// ErrFenced needs no retry: the log has already seen a later epoch.
-			c.o.Logger.Warn("cannot write abort marker of orphaned transaction; will retry", "producer", s.e.ProducerID,
-				"error", err)
+
+		// ErrFenced needs no retry: the log has already seen a later epoch.
+		_, err := c.options.Logs.AppendMarker(o.partition, o.marker)
+		if err != nil && !errors.Is(err, kafka.ErrFenced) {
+			c.options.Logger.Warn("cannot write abort marker of orphaned transaction; will retry",
+				"producer", o.marker.ProducerID, "error", err)
 			left = true
 			continue
 		}
-		c.dropOrphan(s)
+		c.dropOrphan(o)
 	}
 	if left {
-		c.o.Wheel.Schedule(&c.orphanTimer, time.Second)
+		c.options.Wheel.Schedule(&c.orphanTimer, time.Second)
 	}
 }

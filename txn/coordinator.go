@@ -33,8 +33,10 @@ type Options struct {
 	NewProducerID func() (int64, error)
 	// Epoch returns the coordinator epoch for markers. It rises after every unclean shutdown and failed log.
 	Epoch func() int32
-	// Unclean reports an unclean shutdown, which may have lost records of open remote transactions.
+	// Unclean reports an unclean shutdown, which may have lost the records that were not durable.
 	Unclean bool
+	// FirstProducerID is the first producer id since the directory was restored from a backup; 0 if it never was.
+	FirstProducerID int64
 	// Decided is called after a transaction with offsets is decided, to wake readers that wait for pending offsets.
 	Decided func()
 }
@@ -53,6 +55,12 @@ type Logs interface {
 type Log interface {
 	EndOffset() int64
 	WaitDurable(ctx context.Context, upto int64) error
+}
+
+// StagingLog is a Log whose records can share the sync of the decision.
+type StagingLog interface {
+	// Precede reports whether the records below upto will be durable no later than a batch that has the condition.
+	Precede(upto int64) (condition meta.Condition, ok bool)
 }
 
 // Marker ends a transaction in one partition.
@@ -74,12 +82,14 @@ func (p Producer) String() string { return fmt.Sprintf("producer %d epoch %d", p
 // Coordinator manages transactional ids. Its methods are safe for concurrent use. Those with a context wait for the
 // disk and for other calls on the same id.
 type Coordinator struct {
-	o  Options
-	mu struct {
+	options Options
+	mu      struct {
 		sync.Mutex
 		closed bool
 		ids    map[string]*txn // ids in use or with unfinished work
 		owners map[int64]*txn  // by the producer id of a transaction that is open, or has markers to be written
+		// evictions counts the transactional ids that have been dropped from memory.
+		evictions uint64
 		// pendingOffsets lists the open transactions that include each offset.
 		pendingOffsets map[Offset][]*txn
 		// orphans holds the unwritten abort markers of transactions without an owner.
@@ -96,7 +106,7 @@ type Offset struct {
 
 // New returns a coordinator loaded from the store. Call Recover to write the markers of decided transactions.
 func New(o Options) (*Coordinator, error) {
-	c := &Coordinator{o: o}
+	c := &Coordinator{options: o}
 	c.mu.ids = map[string]*txn{}
 	c.mu.owners = map[int64]*txn{}
 	c.mu.pendingOffsets = map[Offset][]*txn{}
@@ -110,15 +120,15 @@ func New(o Options) (*Coordinator, error) {
 	})
 }
 
-// Recover writes the markers of transactions decided before the last shutdown. It retries failed writes in the
-// background. Call it once, when logs can be opened.
+// Recover aborts the open transactions that may have lost records, and writes the markers of those decided before the
+// last shutdown. It retries failed markers in the background. Call it once, when logs can be opened.
 func (c *Coordinator) Recover() {
 	for _, t := range c.all() {
 		_ = t.exclusive(context.Background(), func() error {
 			if t.state() == Ongoing {
 				t.resume()
 			}
-			c.o.Wheel.Schedule(&t.finishTimer, finishAfter)
+			c.options.Wheel.Schedule(&t.finishTimer, finishAfter)
 			t.writeMarkers()
 			return nil
 		})
@@ -137,22 +147,24 @@ func (c *Coordinator) Close(ctx context.Context) {
 			}
 			t.stopTimers()
 			if t.state() == Ongoing && !t.remote {
-				if err := t.end(ctx, false, true); err != nil {
+				if err := t.abort(ctx); err != nil {
 					return err
 				}
 			}
 			return t.finish(ctx, ctx)
 		})
 		if err != nil && err != errEvicted {
-			c.o.Logger.Warn("cannot finish transaction; will retry at the next start", "id", t.name, "error", err)
+			c.options.Logger.Warn("cannot finish transaction; will retry at the next start", "id", t.name, "error", err)
 		}
 	}
+
 	c.mu.Lock()
 	c.mu.closed = true
 	c.mu.Unlock()
-	c.o.Wheel.Cancel(&c.orphanTimer)
+	c.options.Wheel.Cancel(&c.orphanTimer)
 }
 
+// all returns the ids that are in memory.
 func (c *Coordinator) all() (ts []*txn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,7 +176,7 @@ func (c *Coordinator) all() (ts []*txn) {
 
 // add creates the txn of an id. c.mu is held, or c is not shared yet.
 func (c *Coordinator) add(id string) *txn {
-	t := &txn{c: c, name: id, busy: make(chan struct{}, 1)}
+	t := &txn{coordinator: c, options: &c.options, name: id, busy: make(chan struct{}, 1)}
 	t.timeoutTimer.Init(t.onTimeout)
 	t.finishTimer.Init(t.onFinishTimer)
 	c.mu.ids[id] = t
@@ -176,8 +188,20 @@ func (c *Coordinator) find(id string, create bool) (*txn, error) {
 	if id == "" {
 		return nil, fmt.Errorf("%w: the transactional id is empty", kafka.ErrUnknownTxnID)
 	}
+
+	for {
+		t, err := c.findOnce(id, create)
+		if err != errEvicted {
+			return t, err
+		}
+	}
+}
+
+// findOnce is find, but returns errEvicted if what it has read from the store may be out of date.
+func (c *Coordinator) findOnce(id string, create bool) (*txn, error) {
 	c.mu.Lock()
 	t, closed := c.mu.ids[id], c.mu.closed
+	evictions := c.mu.evictions
 	c.mu.Unlock()
 	if closed {
 		return nil, kafka.ErrClosed
@@ -185,21 +209,27 @@ func (c *Coordinator) find(id string, create bool) (*txn, error) {
 	if t != nil {
 		return t, nil
 	}
-	r, ok, err := c.o.Store.Txn(id)
+
+	stored, ok, err := c.options.Store.Txn(id)
 	if err != nil {
 		return nil, err
 	}
 	if !ok && !create {
 		return nil, unknownID(id)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if t := c.mu.ids[id]; t != nil {
+	if t := c.mu.ids[id]; t != nil { // another call has loaded it meanwhile
 		return t, nil
+	}
+	// Since the read, another call may have loaded the id, raised its epoch and dropped it again.
+	if c.mu.evictions != evictions {
+		return nil, errEvicted
 	}
 	t = c.add(id)
 	if ok {
-		t.load(r)
+		t.load(stored)
 	}
 	return t, nil
 }
@@ -240,6 +270,17 @@ func (c *Coordinator) withTxn(ctx context.Context, id string, create bool, fn fu
 	}
 }
 
+// withProducer is withTxn for a request of p. The id must exist, unless a restore may have taken it.
+func (c *Coordinator) withProducer(ctx context.Context, id string, p Producer, fn func(t *txn) error) error {
+	return c.withTxn(ctx, id, c.predatesRestore(p.ID), func(t *txn) error {
+		err := fn(t)
+		if t.state() == none && t.inDoubt == nil {
+			t.evict()
+		}
+		return err
+	})
+}
+
 // InitRequest asks for a producer of an id (InitProducerId).
 type InitRequest struct {
 	ID      string
@@ -254,16 +295,17 @@ type InitRequest struct {
 // instances, aborts their open transaction and finishes decided ones.
 //
 // Errors: kafka.ErrUnknownTxnID for an empty id, ErrTxnTimeout, ErrFenced, ErrMetaFailed, ctx's, ErrClosed.
-func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err error) {
-	if r.Timeout == 0 {
-		r.Timeout = DefaultTimeout
+func (c *Coordinator) Init(ctx context.Context, req InitRequest) (p Producer, err error) {
+	if req.Timeout == 0 {
+		req.Timeout = DefaultTimeout
 	}
-	if r.Timeout < time.Millisecond || r.Timeout > MaxTimeout {
-		return Producer{}, fmt.Errorf("%w: %v is not between 1 ms and %v", kafka.ErrTxnTimeout, r.Timeout, MaxTimeout)
+	if req.Timeout < time.Millisecond || req.Timeout > MaxTimeout {
+		return Producer{}, fmt.Errorf("%w: %v is not between 1 ms and %v", kafka.ErrTxnTimeout, req.Timeout, MaxTimeout)
 	}
-	err = c.withTxn(ctx, r.ID, true, func(t *txn) error {
-		if p, err = t.init(ctx, r.Timeout, r.Own); err == nil {
-			t.inUse, t.remote = r.Local, !r.Local
+	err = c.withTxn(ctx, req.ID, true, func(t *txn) error {
+		if p, err = t.init(ctx, req.Timeout, req.Own); err == nil {
+			t.inUse = req.Local
+			t.remote = !req.Local
 		} else if t.state() == none && t.inDoubt == nil {
 			t.evict()
 		}
@@ -272,34 +314,41 @@ func (c *Coordinator) Init(ctx context.Context, r InitRequest) (p Producer, err 
 	return p, err
 }
 
+// init is Init with t.busy held. own is InitRequest.Own.
 func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (Producer, error) {
-	r := t.record()
-	now := Producer{r.ProducerID, r.Epoch}
-	if own != nil && *own != now && State(r.State) != none {
-		before := r.Before != nil && *own == (Producer{r.Before.ProducerID, r.Before.Epoch})
-		if last, _, ok := t.lastEnded(); before || ok && *own == last {
-			return now, nil // the caller missed the last response
+	stored := t.record()
+	current := Producer{stored.ProducerID, stored.Epoch}
+	if own != nil && *own != current && State(stored.State) != none && !t.survivedRestore(*own) {
+		last, _, ok := t.lastEnded()
+		if t.initializedBy(*own) || (ok && *own == last) {
+			return current, nil // the caller missed the last response
 		}
 		return Producer{}, t.fenced(*own)
 	}
+
 	if t.state() == Ongoing {
-		if err := t.end(ctx, false, true); err != nil {
+		if err := t.abort(ctx); err != nil {
 			return Producer{}, err
 		}
-		r = t.record()
+		stored = t.record()
 	}
 	if err := t.flushMarkers(ctx); err != nil {
 		return Producer{}, err
 	}
-	next := meta.Txn{State: string(Empty), ProducerID: r.ProducerID, Epoch: r.Epoch + 1}
-	if State(r.State) == none || r.Epoch >= math.MaxInt16-1 {
-		id, err := t.c.o.NewProducerID()
+
+	next := meta.Txn{State: string(Empty), ProducerID: stored.ProducerID, Epoch: stored.Epoch + 1}
+	// A new producer id is due at first use, when the epochs run out, and after a restore.
+	if State(stored.State) == none || stored.Epoch >= math.MaxInt16-1 || t.coordinator.predatesRestore(stored.ProducerID) {
+		id, err := t.options.NewProducerID()
 		if err != nil {
 			return Producer{}, err
 		}
-		next.ProducerID, next.Epoch = id, 0
+		next.ProducerID = id
+		next.Epoch = 0
 	}
-	next.Timeout, next.Updated, next.Unfinished = timeout.Milliseconds(), t.c.o.Now(), unfinished(t.markers)
+	next.Timeout = timeout.Milliseconds()
+	next.Updated = t.options.Now()
+	next.Unfinished = unfinished(t.markers)
 	if own != nil {
 		next.Before = &meta.TxnProducer{ProducerID: own.ID, Epoch: own.Epoch}
 	}
@@ -316,11 +365,12 @@ func (c *Coordinator) Leave(ctx context.Context, id string, p Producer) error {
 			return err
 		}
 		if t.state() == Ongoing {
-			if err := t.end(ctx, false, true); err != nil {
+			if err := t.abort(ctx); err != nil {
 				return err
 			}
 		}
-		if t.inUse = false; t.finish(ctx, ctx) == nil { // otherwise finishTimer retries
+		t.inUse = false
+		if t.finish(ctx, ctx) == nil { // otherwise finishTimer retries
 			t.evict()
 		}
 		return nil
@@ -332,9 +382,9 @@ func isComplete(r meta.Txn) bool { return State(r.State).ended() && len(r.Unfini
 
 // Expire deletes ids that have been unused for Expiry. left reports whether any ids remain.
 func (c *Coordinator) Expire(ctx context.Context) (left bool, err error) {
-	before := c.o.Now() - Expiry.Milliseconds()
+	before := c.options.Now() - Expiry.Milliseconds()
 	var old []string
-	if err := c.o.Store.Txns(func(id string, r meta.Txn) error {
+	if err := c.options.Store.Txns(func(id string, r meta.Txn) error {
 		if r.Updated < before && isComplete(r) {
 			old = append(old, id)
 		} else {
@@ -344,13 +394,15 @@ func (c *Coordinator) Expire(ctx context.Context) (left bool, err error) {
 	}); err != nil {
 		return true, err
 	}
+
 	for _, id := range old {
 		err := c.withTxn(ctx, id, false, func(t *txn) error {
+			// Check again, now that the id is locked: a producer may have used it since the scan.
 			if t.inUse || !t.state().ended() || !isComplete(t.record()) || t.record().Updated >= before {
 				left = true
 				return nil
 			}
-			b := c.o.Store.NewBatch()
+			b := c.options.Store.NewBatch()
 			b.DeleteTxn(id)
 			if err := b.Commit(true); err != nil {
 				t.inDoubt = &meta.Txn{}

@@ -7,14 +7,14 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // ids lists the known transactional ids.
 func (b *fixture) ids() (ids []string) {
 	b.Helper()
 	ds, err := b.c.List()
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	for _, d := range ds {
 		ids = append(ids, d.ID)
 	}
@@ -24,7 +24,7 @@ func (b *fixture) ids() (ids []string) {
 func (b *fixture) expire(left bool, want ...string) {
 	b.Helper()
 	got, err := b.c.Expire(context.Background())
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	if got != left {
 		b.Fatalf("left %v, want %v", got, left)
 	}
@@ -75,7 +75,7 @@ func TestExpireInUse(t *testing.T) {
 		p.commit()
 		b.advance(Expiry + 2*finishAfter)
 		b.expire(true, "x")
-		testkit.Check(b, p.leave())
+		kit.Check(b, p.leave())
 		b.expire(false)
 	})
 }
@@ -113,7 +113,7 @@ func TestExpireInDoubt(t *testing.T) {
 					b.Fatal(p.now)
 				}
 			} else {
-				testkit.Check(b, err)
+				kit.Check(b, err)
 			}
 			p.wrote("a", p0)
 			p.commit()
@@ -130,7 +130,7 @@ func TestInitOfAnExpiredProducer(t *testing.T) {
 		old := p.now
 		b.advance(Expiry + moment)
 		b.expire(true, "first")
-		testkit.Check(b, p.initAs(&old))
+		kit.Check(b, p.initAs(&old))
 		if p.now.ID == old.ID || p.now.Epoch != 0 {
 			b.Fatalf("%v after %v", p.now, old)
 		}
@@ -161,7 +161,7 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 				var left bool
 				done := make(chan error, 1)
 				// Expire takes the ids in order, so it waits for "idle" after its scan.
-				testkit.Check(b, b.c.withTxn(bg, "idle", false, func(*txn) error {
+				kit.Check(b, b.c.withTxn(bg, "idle", false, func(*txn) error {
 					go func() {
 						var err error
 						left, err = b.c.Expire(bg)
@@ -171,7 +171,7 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 					use(p)
 					return nil
 				}))
-				testkit.Check(b, <-done)
+				kit.Check(b, <-done)
 				if ids := b.ids(); !left || !slices.Equal(ids, []string{"used"}) {
 					b.Fatalf("Expire kept %q and reported left=%t, want only the id that was used meanwhile", ids, left)
 				}
@@ -192,7 +192,7 @@ func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
 		b.repairStore()
 		b.wantState("x", Ongoing, p.now)
 		_, err := b.c.Expire(bg)
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		if err := p.write("v", p0); err != nil {
 			b.Fatalf("the open transaction cannot go on after Expire: %v", err)
 		}

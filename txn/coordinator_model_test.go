@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A message is a request of a producer's first transaction, which commits, or of its second, which aborts.
@@ -125,7 +125,7 @@ func (m *model) deliver(b *fixture, p *producer, x message, n int) {
 				b.Fatalf("%v was appended outside of its transaction", q.now)
 			}
 			if mayBe {
-				testkit.Check(b, got)
+				kit.Check(b, got)
 			}
 		}
 		if mayBe {
@@ -140,13 +140,14 @@ func (m *model) deliver(b *fixture, p *producer, x message, n int) {
 		var next Producer
 		commit := x.txn == 0
 		next, got = q.endAs(q.now, commit)
-		if want = m.end(epoch, commit); got == nil && next != m.first.later(m.epoch) {
+		want = m.end(epoch, commit)
+		if got == nil && next != m.first.later(m.epoch) {
 			b.Fatalf("the next is %v", next)
 		}
 	}
 	is(b, got, want)
 	d, err := b.c.Describe(p.id)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	if d.Producer != m.first.later(m.epoch) || (d.State == Ongoing) != m.open {
 		b.Fatalf("%v %v, want epoch %d, open %v", d.State, d.Producer, m.epoch, m.open)
 	}
@@ -172,10 +173,10 @@ func sent(rng *rand.Rand, wild bool) (order []message) {
 // Late, repeated and reordered messages of two transactions are either refused or become part of the transaction that
 // they were sent for. If the producer keeps its epoch, they become part of the open one (D4).
 func TestReorderedMessages(t *testing.T) {
-	first := testkit.Seed(t)
+	first := kit.Seed(t)
 	bubble(t, func(b *fixture) {
 		saw := map[error]int{}
-		n := *interleavings
+		n := interleavings()
 		for s := range uint64(n) {
 			rng := rand.New(rand.NewPCG(first, s))
 			id := fmt.Sprint("x", s)
@@ -215,7 +216,7 @@ func TestReorderedMessages(t *testing.T) {
 				saw[m.owned(0)]++
 			}()
 			p.mustInit() // what is open is no more
-			testkit.Check(b, p.leave())
+			kit.Check(b, p.leave())
 			for _, at := range []meta.PartitionID{p0, p1} {
 				b.logs.at(at, func(l *fakeLog) { l.entries, l.durable = nil, 0 })
 			}
@@ -320,7 +321,7 @@ func (c *crowd) may(err error, kinds ...error) {
 // With concurrent instances and failures, each transaction has the outcome reported to its producer in all of its
 // partitions. No producer id and epoch is issued twice. In the end nothing is open or pending (D2, D4, D5).
 func TestCrowd(t *testing.T) {
-	first := testkit.Seed(t)
+	first := kit.Seed(t)
 	for name, trouble := range map[string]func(c *crowd, rng *rand.Rand){
 		"nothing": func(c *crowd, rng *rand.Rand) {},
 		"markers": func(c *crowd, rng *rand.Rand) {
@@ -372,7 +373,7 @@ func TestCrowd(t *testing.T) {
 						select {
 						case <-done:
 							return
-						case <-time.After(time.Duration(rng.IntN(2000)) * time.Millisecond):
+						case <-time.After(time.Duration(1+rng.IntN(2000)) * time.Millisecond):
 							trouble(c, rng)
 						}
 					}

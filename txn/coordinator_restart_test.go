@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -78,7 +78,7 @@ func (s *play) txn(p *producer, value string, o int64, end bool, parts ...meta.P
 	if o > 0 {
 		p.offsets("g", p2, o)
 	}
-	testkit.Check(s.b, p.end(end))
+	kit.Check(s.b, p.end(end))
 	s.note(func() {
 		s.had[p.id] = p.now
 		s.told[value] = map[bool]outcome{true: committed, false: aborted}[end]
@@ -123,7 +123,7 @@ var scripts = []script{
 		s.write(p, "t1", p0, p1)
 		p = s.began(s.b.local("n"))
 		s.txn(p, "t2", 2, true, p0, p1)
-		testkit.Check(s.b, p.leave())
+		kit.Check(s.b, p.leave())
 		s.txn(s.began(s.b.remote("n")), "t3", 3, true, p0, p1)
 	}},
 	{"two", func(s *play) {
@@ -160,12 +160,12 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 // its producer, in all partitions and for its offsets. After the restart decided transactions finish, open local ones
 // are aborted at once, and remote ones continue. No epoch is issued twice (D1, D3, D5).
 func TestStopAnywhere(t *testing.T) {
-	first := testkit.Seed(t)
+	first := kit.Seed(t)
 	for _, sc := range scripts {
 		t.Run(sc.name, func(t *testing.T) {
 			n := 0
 			shares := []float64{0, 0.5, 1}
-			if !testkit.Long() {
+			if !kit.Long() {
 				shares = shares[1:2]
 			}
 			for i, share := range shares {
@@ -200,7 +200,7 @@ func (b *fixture) recovers(im image) {
 	b.Helper()
 	remote := map[string]Description{}
 	ds, err := b.c.List()
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	for _, d := range ds {
 		if d.State == Ongoing {
 			remote[d.ID] = d
@@ -222,7 +222,7 @@ func (b *fixture) recovers(im image) {
 		}
 		p := b.remote(d.ID)
 		p.now = d.Producer
-		testkit.Check(b, p.add(p0))
+		kit.Check(b, p.add(p0))
 	}
 	b.advance(timeout + 2*finishAfter)
 	outcomes := b.agrees()
@@ -274,7 +274,7 @@ func TestManyAreFinished(t *testing.T) {
 		for i := range n {
 			p := b.local(fmt.Sprint("x", i)).mustInit()
 			p.wrote(p.id, p0, part(int32(1+i%2)))
-			testkit.Check(b, p.end(i%3 != 1))
+			kit.Check(b, p.end(i%3 != 1))
 		}
 		disk, logs = b.disk.Cut(vfs.Cut{}), b.logs.cut(0)
 	})
@@ -333,8 +333,8 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 // The guarantees of TestStopAnywhere hold for random work of several producers, over many restarts at random moments
 // (D1, D3, D5).
 func TestStopOftenAtRandom(t *testing.T) {
-	first := testkit.Seed(t)
-	for s := range testkit.Size[uint64](4, 20) {
+	first := kit.Seed(t)
+	for s := range kit.Size[uint64](4, 20) {
 		rng := rand.New(rand.NewPCG(first, s))
 		bubble(t, func(b *fixture) {
 			told := map[string]outcome{}
@@ -348,7 +348,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 				}
 				end := func(p *producer, commit bool) {
 					b.Helper()
-					testkit.Check(b, p.end(commit))
+					kit.Check(b, p.end(commit))
 					for _, v := range writes[p] {
 						told[v] = map[bool]outcome{true: committed, false: aborted}[commit]
 					}

@@ -2,12 +2,13 @@ package txn
 
 import (
 	"math"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // next is the producer after the end of a transaction of p.
@@ -60,16 +61,16 @@ func TestInitOfAResumingProducer(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
 		first := p.now
-		testkit.Check(b, p.initAs(&first))
+		kit.Check(b, p.initAs(&first))
 		second := p.now
 		if second != first.later(1) {
 			b.Fatalf("%v", second)
 		}
-		testkit.Check(b, p.initAs(&first))
+		kit.Check(b, p.initAs(&first))
 		if p.now != second {
 			b.Fatalf("%v, the answer was %v", p.now, second)
 		}
-		testkit.Check(b, p.initAs(&second))
+		kit.Check(b, p.initAs(&second))
 		if p.now != first.later(2) {
 			b.Fatalf("%v", p.now)
 		}
@@ -90,7 +91,7 @@ func TestInitOfAProducerThatMissedTheEnd(t *testing.T) {
 		old := p.now
 		p.commit()
 		told := p.now
-		testkit.Check(b, p.initAs(&old))
+		kit.Check(b, p.initAs(&old))
 		if p.now != told {
 			b.Fatalf("%v, want %v", p.now, told)
 		}
@@ -108,7 +109,7 @@ func TestInitOfAResumingProducerWithATransaction(t *testing.T) {
 		p.mustInit()
 		p.wrote("a", p0)
 		was := p.now
-		testkit.Check(b, p.initAs(&was))
+		kit.Check(b, p.initAs(&was))
 		if p.now != was.later(2) {
 			b.Fatalf("%v after %v", p.now, was)
 		}
@@ -127,7 +128,8 @@ func TestInitTimeouts(t *testing.T) {
 			p := b.local(d.String())
 			p.timeout = d
 			is(b, p.init(), want)
-			if _, err := b.c.Describe(p.id); want != nil {
+			_, err := b.c.Describe(p.id)
+			if want != nil {
 				is(b, err, kafka.ErrUnknownTxnID)
 			}
 		}
@@ -178,11 +180,11 @@ func (b *fixture) storeEpoch(id string, epoch int16) Producer {
 	b.Helper()
 	b.local(id).mustInit()
 	r, _, err := b.store.Txn(id)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	r.Epoch = epoch
 	batch := b.store.NewBatch()
-	testkit.Check(b, batch.SetTxn(id, r))
-	testkit.Check(b, batch.Commit(true))
+	kit.Check(b, batch.SetTxn(id, r))
+	kit.Check(b, batch.Commit(true))
 	b.restart(unclean)
 	return Producer{r.ProducerID, epoch}
 }
@@ -200,14 +202,15 @@ func TestEpochsRunOut(t *testing.T) {
 			old := p.now // epoch 32766
 			p.wrote("a", p0, p1)
 			p.offsets("g", p2, 7)
-			testkit.Check(b, p.end(commit))
+			kit.Check(b, p.end(commit))
 			b.wantMarkers(p0, Producer{old.ID, math.MaxInt16}.String()+
 				map[bool]string{true: " commit=true", false: " commit=false"}[commit])
 			if p.now.ID == old.ID || p.now.Epoch != 0 {
 				b.Fatalf("%v after %v", p.now, old)
 			}
 			next, err := p.endAs(old, commit)
-			if testkit.Check(b, err); next != p.now {
+			kit.Check(b, err)
+			if next != p.now {
 				b.Fatalf("%v, the answer was %v", next, p.now)
 			}
 			is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
@@ -236,7 +239,7 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 		"init":    func(p *producer) { p.mustInit() },
 		"restart": func(p *producer) {
 			p.b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
-			testkit.Check(p.b, p.end(false))
+			kit.Check(p.b, p.end(false))
 			p.b.restart(power)
 			p.mustInit()
 		},
@@ -247,7 +250,7 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 				p := b.local("x").mustInit()
 				old := p.now
 				p.wrote("a", p0)
-				testkit.Check(b, b.logs.hookless(func() error {
+				kit.Check(b, b.logs.hookless(func() error {
 					handle, _ := b.logs.Log(p0)
 					return handle.WaitDurable(bg, handle.EndOffset())
 				}))
@@ -283,7 +286,7 @@ func TestLeave(t *testing.T) {
 		p.mustInit()
 		p.wrote("a", p0)
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
-		testkit.Check(b, p.leave()) // the marker comes later
+		kit.Check(b, p.leave()) // the marker comes later
 		b.logs.setHook(nil)
 		q := *p
 		if err := p.leave(); err != nil { // its epoch is not current any more
@@ -295,11 +298,36 @@ func TestLeave(t *testing.T) {
 		if p.now.Epoch <= q.now.Epoch {
 			b.Fatal(p.now)
 		}
-		testkit.Check(b, p.leave())
-		testkit.Check(b, p.leave())
+		kit.Check(b, p.leave())
+		kit.Check(b, p.leave())
 		is(b, q.leave(), kafka.ErrFenced)
 		p.wrote("b", p0)
 		p.commit()
+	})
+}
+
+// An id that is loaded while other instances come and go is loaded as they left it, so no epoch is issued twice. (C4)
+func TestInstancesComeAndGoAtOnce(t *testing.T) {
+	bubble(t, func(b *fixture) {
+		var issued sync.Map
+		var instances sync.WaitGroup
+		for range 16 {
+			instances.Go(func() {
+				for range kit.Rounds(50, 2000) {
+					p, err := b.c.Init(bg, InitRequest{ID: "id", Local: true})
+					if err != nil {
+						b.Error(err)
+						return
+					}
+					if _, twice := issued.LoadOrStore(p, true); twice {
+						b.Errorf("%v was issued twice", p)
+						return
+					}
+					_ = b.c.Leave(bg, "id", p) // fails if another instance has fenced this one
+				}
+			})
+		}
+		instances.Wait()
 	})
 }
 
@@ -328,7 +356,7 @@ func TestClose(t *testing.T) {
 		b.advance(time.Hour)
 		b.wantOutcome("f", open, p0, p1)
 		states := map[string]State{}
-		testkit.Check(b, b.store.Txns(func(id string, r meta.Txn) error {
+		kit.Check(b, b.store.Txns(func(id string, r meta.Txn) error {
 			states[id] = State(r.State)
 			return nil
 		}))

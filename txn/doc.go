@@ -17,9 +17,10 @@
 //
 //	T1  each partition is added before the first write to it, with the current handle of its log
 //	T2  the producer appends, and waits until all records are in the logs
-//	T3  the records become durable, and so do the previous transaction's markers, except in offline partitions
+//	T3  the records are staged in the journal, or else synced; so are the previous transaction's markers, except in
+//	    offline partitions
 //	T4  the commit point: one synced store batch holds the decision, the partitions, the group offsets and the
-//	    earlier markers that are still missing
+//	    earlier markers that are still missing; its sync covers what is staged
 //	T5  a marker is appended to each partition; Commit returns, and readers see the whole transaction
 //	T6  the markers become durable
 //	T7  the store records that the transaction is complete
@@ -29,13 +30,14 @@
 //
 // A local producer's transaction ends with the process, so nothing about it is stored before T4. If it is still open
 // when its log is reopened, no decision can come and it is aborted (AbortOrphan). A remote producer may outlive the
-// process, so its partitions and offsets are synced to the store before the call that adds them returns. After an
-// unclean shutdown its open transaction can only be aborted.
+// process, so its partitions and offsets are synced to the store before the call that adds them returns. Its
+// open transaction goes on after a restart, even after a crash, if every acknowledged record was durable. Otherwise,
+// and after a restore, Recover aborts it (restart.go).
 //
 // Every commit and abort bumps the producer's epoch (KIP-890). The markers carry the new epoch, so a late append or End
 // of that transaction is refused. Remote clients of older protocols keep their epoch, and get Kafka's weaker guarantee.
 //
-// Invariants
+// # Invariants
 //
 //   - Data is durable before the decision, the decision before any marker: no marker without a decision.
 //   - A decision is never changed, and reaches every partition that still exists.

@@ -35,33 +35,45 @@ type EndRequest struct {
 //
 // Errors: kafka.ErrFenced; ErrTxnAborted; ErrInvalidTxnState (none is open, or it ended with the opposite outcome, in
 // which case the next producer is returned too); ErrMetaFailed; ctx's, before the decision; ErrClosed.
-func (c *Coordinator) End(ctx context.Context, r EndRequest) (next Producer, err error) {
-	err = c.withTxn(ctx, r.ID, false, func(t *txn) error {
-		if last, commit, ok := t.lastEnded(); ok && r.Producer == last && (r.Producer != t.current() || t.state() != Ongoing) {
-			// A repeated request.
-			if commit != r.Commit {
-				if err := t.checkProducer(r.Producer); err != nil && !commit {
+func (c *Coordinator) End(ctx context.Context, req EndRequest) (next Producer, err error) {
+	err = c.withProducer(ctx, req.ID, req.Producer, func(t *txn) error {
+		if t.survivedRestore(req.Producer) {
+			next, err = t.endAfterRestore(ctx, req)
+			return err
+		}
+		if !req.Commit && c.predatesRestore(req.Producer.ID) && t.initializedBy(req.Producer) {
+			next = t.current() // the caller has missed the answer of endAfterRestore
+			return nil
+		}
+
+		last, commit, ok := t.lastEnded()
+		hasBegunAnother := req.Producer == t.current() && t.state() == Ongoing // with an epoch that stays
+		if ok && req.Producer == last && !hasBegunAnother {                    // a repeated request
+			if commit != req.Commit {
+				if err := t.checkProducer(req.Producer); err != nil && !commit {
 					return err
 				}
 				next = t.current()
 				return fmt.Errorf("%w: %s has already ended with the opposite outcome",
-					kafka.ErrInvalidTxnState, kafka.Printable(r.ID))
+					kafka.ErrInvalidTxnState, kafka.Printable(req.ID))
 			}
-			if next = t.current(); t.state().prepared() {
+			next = t.current()
+			if t.state().prepared() {
 				t.writeMarkers()
 			}
 			return nil
 		}
-		if err := t.checkProducer(r.Producer); err != nil {
+
+		if err := t.checkProducer(req.Producer); err != nil {
 			return err
 		}
 		if t.state() != Ongoing {
-			if r.Commit || r.KeepEpoch {
-				return fmt.Errorf("%w: %s is %s", kafka.ErrInvalidTxnState, kafka.Printable(r.ID), t.state())
+			if req.Commit || req.KeepEpoch {
+				return fmt.Errorf("%w: %s is %s", kafka.ErrInvalidTxnState, kafka.Printable(req.ID), t.state())
 			}
 			t.begin() // an empty transaction still bumps the epoch
 		}
-		if err := t.end(ctx, r.Commit, !r.KeepEpoch); err != nil {
+		if err := t.end(ctx, req.Commit, !req.KeepEpoch); err != nil {
 			return err
 		}
 		next = t.current()
@@ -80,49 +92,65 @@ func (c *Coordinator) AwaitCalls(ctx context.Context) error {
 	return nil
 }
 
-// end decides the open transaction and writes its markers.
+// abort aborts the open transaction, and bumps the epoch.
+func (t *txn) abort(ctx context.Context) error { return t.end(ctx, false, true) }
+
+// end decides the open transaction and writes its markers. With bump, the producer gets its next epoch.
 func (t *txn) end(ctx context.Context, commit, bump bool) error {
+	batch := t.options.Store.NewBatch()
 	if commit {
-		if err := t.prepareCommit(ctx); err != nil {
+		if err := t.prepareCommit(ctx, batch); err != nil {
 			return err
 		}
 	}
+	decided := false
+	t.stageMarkers(batch)
+	defer func() {
+		if !decided {
+			t.unstageMarkers()
+		}
+	}()
 	if err := t.flushMarkers(ctx); err != nil {
 		return err
 	}
+
 	next, err := t.decision(commit, bump)
 	if err != nil {
 		return err
 	}
 	if sabotage.On(sabotage.MarkerFirst) {
 		for _, p := range next.Partitions {
-			_, _ = t.c.o.Logs.AppendMarker(p, t.markerFor(*next.Last))
+			_, _ = t.options.Logs.AppendMarker(p, t.markerFor(*next.Last))
 		}
 	}
+
 	var offsets map[Offset]meta.Offset
 	if commit {
 		t.mu.Lock()
 		offsets = t.mu.offsets
 		t.mu.Unlock()
 	}
-	// The commit point: the decision and the offsets become durable in one synced batch.
-	if err := t.write(next, offsets, !sabotage.On(sabotage.DecisionNoSync)); err != nil {
+	// The commit point: the decision and the offsets become durable in one synced batch, and what is staged with them.
+	if err := t.writeIn(batch, next, offsets, !sabotage.On(sabotage.DecisionNoSync)); err != nil {
 		return err
 	}
+	decided = true
+	t.markers = slices.DeleteFunc(t.markers, func(m pendingMarker) bool { return m.staged })
 	t.onDecided()
 	return nil
 }
 
-// prepareCommit makes the transaction's records durable. It waits only until the transaction times out, so that a hung
-// disk cannot block the abort.
-func (t *txn) prepareCommit(ctx context.Context) error {
+// prepareCommit makes sure that the transaction's records are durable no later than the batch of its decision. It waits
+// only until the transaction times out, so that a hung disk cannot block the abort.
+func (t *txn) prepareCommit(ctx context.Context, decision *meta.Batch) error {
 	t.mu.Lock()
 	left := t.timeout() - time.Since(t.mu.began)
 	t.mu.Unlock()
 	bounded, cancel := t.withTimeout(ctx, left)
 	defer cancel()
+
 	if t.abortCause == nil {
-		err := t.syncLogs(bounded)
+		err := t.prepareLogs(bounded, decision)
 		switch { // err says nothing about the logs once a context has ended
 		case ctx.Err() != nil:
 			return kafka.ContextError(ctx)
@@ -143,9 +171,9 @@ func (t *txn) withTimeout(ctx context.Context, d time.Duration) (context.Context
 	late := wheel.NewTimer(func() {
 		cancel(fmt.Errorf("%w: transactional id %s", kafka.ErrTimeout, kafka.Printable(t.name)))
 	})
-	t.c.o.Wheel.Schedule(late, d)
+	t.options.Wheel.Schedule(late, d)
 	return ctx, func() {
-		t.c.o.Wheel.Cancel(late)
+		t.options.Wheel.Cancel(late)
 		cancel(nil)
 	}
 }
@@ -153,11 +181,19 @@ func (t *txn) withTimeout(ctx context.Context, d time.Duration) (context.Context
 // decision builds the store record that commits or aborts the transaction.
 func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	t.mu.Lock()
-	next := t.mu.rec
-	next.Partitions, next.Started = slices.Clone(t.mu.parts), t.mu.started
+	next := t.mu.stored
+	next.Partitions = slices.Clone(t.mu.partitions)
+	next.Started = t.mu.started
 	t.mu.Unlock()
-	next.State, next.Updated, next.Offsets, next.Before = string(PrepareAbort), t.c.o.Now(), nil, nil
-	next.Unfinished, next.Incarnation = unfinished(t.markers), 0
+
+	next.State = string(PrepareAbort)
+	next.Updated = t.options.Now()
+	next.Offsets = nil
+	next.Before = nil
+	next.Unfinished = unfinished(t.markers)
+	next.Incarnation = 0
+	next.Synced = false
+	next.Lost = errors.Is(t.abortCause, ErrRecordsLost)
 	if commit {
 		next.State = string(PrepareCommit)
 	}
@@ -165,52 +201,99 @@ func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	if !bump {
 		return next, nil
 	}
+
 	next.Epoch++
 	next.Last.MarkerEpoch = next.Epoch
-	if next.Epoch == math.MaxInt16 {
-		id, err := t.c.o.NewProducerID()
+	if next.Epoch == math.MaxInt16 { // the epochs of this producer id are used up
+		id, err := t.options.NewProducerID()
 		if err != nil {
 			return next, err
 		}
-		next.ProducerID, next.Epoch = id, 0
+		next.ProducerID = id
+		next.Epoch = 0
 	}
 	return next, nil
 }
 
 // onDecided releases the offsets and writes the markers, once the decision is stored.
 func (t *txn) onDecided() {
-	t.c.o.Wheel.Cancel(&t.timeoutTimer)
+	t.options.Wheel.Cancel(&t.timeoutTimer)
 	if t.releaseOffsets() {
-		t.c.o.Decided()
+		t.options.Decided()
 	}
+
 	t.mu.Lock()
-	t.mu.state = State(t.mu.rec.State)
-	t.markers = append(t.markers, markersOf(*t.mu.rec.Last, t.mu.rec.Partitions)...)
+	t.mu.state = State(t.mu.stored.State)
+	t.markers = append(t.markers, markersOf(*t.mu.stored.Last, t.mu.stored.Partitions)...)
 	t.mu.Unlock()
-	t.abortCause, t.backoff = nil, 0
-	t.c.o.Wheel.Schedule(&t.finishTimer, finishAfter)
+
+	t.abortCause = nil
+	t.backoff = 0
+	t.options.Wheel.Schedule(&t.finishTimer, finishAfter)
 	t.writeMarkers()
 }
 
-// syncLogs waits until the transaction's records are durable. It fails if a log was reopened after its partition was
-// added, since records may be lost.
-func (t *txn) syncLogs(ctx context.Context) error {
+// logEnd is an offset up to which a log has to be durable.
+type logEnd struct {
+	log  Log
+	upto int64
+}
+
+// precede reports whether the log is durable that far when the batch is, without a sync of its own.
+func (e logEnd) precede(b *meta.Batch) bool {
+	staging, ok := e.log.(StagingLog)
+	if !ok {
+		return false
+	}
+	condition, ok := staging.Precede(e.upto)
+	b.After(condition)
+	return ok
+}
+
+// prepareLogs stages what a commit refers to, and waits for the logs that cannot be staged.
+func (t *txn) prepareLogs(ctx context.Context, decision *meta.Batch) error {
+	ends, err := t.neededEnds()
+	if err != nil {
+		return err
+	}
+	ends = slices.DeleteFunc(ends, func(e logEnd) bool { return e.precede(decision) })
+	return forEachParallel(ends, func(e logEnd) error { return e.log.WaitDurable(ctx, e.upto) })
+}
+
+// neededEnds returns the ends of the transaction's records, and its offsets. It fails if a log was reopened after its
+// partition was added, since records may be lost.
+func (t *txn) neededEnds() (ends []logEnd, err error) {
 	t.mu.Lock()
-	parts := t.mu.parts
+	parts := t.mu.partitions
+	offsets := t.mu.offsets
 	t.mu.Unlock()
-	return forEachParallel(parts, func(p meta.PartitionID) error {
-		now, err := t.c.o.Logs.Log(p)
+
+	for _, p := range parts {
+		current, err := t.options.Logs.Log(p)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
-			return nil // the topic was deleted with its records
+			continue // the topic was deleted with its records
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if then, ok := t.logs[p]; ok && then != now {
-			return fmt.Errorf("%w since the transaction wrote to it", kafka.ErrPartitionFailed)
+		if original, ok := t.logs[p]; ok && original != current {
+			return nil, fmt.Errorf("%w since the transaction wrote to it", kafka.ErrPartitionFailed)
 		}
-		return now.WaitDurable(ctx, now.EndOffset())
-	})
+		ends = append(ends, logEnd{current, current.EndOffset()})
+	}
+	if t.remote {
+		return ends, nil // its offsets were stored when it added them
+	}
+	// These records were durable or staged when the offsets were added, so any later opening of their log has them.
+	for key, o := range offsets {
+		if slices.Contains(parts, key.Partition) {
+			continue
+		}
+		if current, err := t.options.Logs.Log(key.Partition); err == nil {
+			ends = append(ends, logEnd{current, min(o.Offset, current.EndOffset())})
+		}
+	}
+	return ends, nil
 }
 
 // forEachParallel calls fn concurrently for all of xs and joins the errors.
@@ -227,18 +310,23 @@ func forEachParallel[E any](xs []E, fn func(x E) error) error {
 	return errors.Join(errs...)
 }
 
-// write stores r and the offsets atomically.
+// write stores r and the offsets atomically. If the outcome is unknown, it sets t.inDoubt.
 func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error {
-	b := t.c.o.Store.NewBatch()
+	return t.writeIn(t.options.Store.NewBatch(), r, offsets, sync)
+}
+
+// writeIn is write with a batch that may have conditions.
+func (t *txn) writeIn(b *meta.Batch, r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error {
 	if err := b.SetTxn(t.name, r); err != nil {
 		return err
 	}
 	for k, o := range offsets {
-		if _, err := t.c.o.Logs.Log(k.Partition); errors.Is(err, kafka.ErrUnknownTopic) {
+		if _, err := t.options.Logs.Log(k.Partition); errors.Is(err, kafka.ErrUnknownTopic) {
 			continue // the keys of a deleted topic would never be removed
 		}
 		b.SetOffset(k.Partition, k.Group, o)
 	}
+
 	if err := b.Commit(sync); err != nil {
 		if errors.Is(err, kafka.ErrOutcomeUnknown) {
 			t.inDoubt = &r
@@ -246,9 +334,10 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 		}
 		return err
 	}
+
 	t.mu.Lock()
-	old := t.mu.rec
-	t.mu.rec = r
+	old := t.mu.stored
+	t.mu.stored = r
 	if t.mu.state != Ongoing {
 		t.mu.state = State(r.State)
 	}
@@ -262,11 +351,12 @@ func (t *txn) resolveDoubt() error {
 	if t.inDoubt == nil {
 		return nil
 	}
-	r, ok, err := t.c.o.Store.Txn(t.name)
+	stored, ok, err := t.options.Store.Txn(t.name)
 	if err != nil {
 		return err
 	}
-	landed := ok && sameRecord(r, *t.inDoubt)
+
+	landed := ok && sameRecord(stored, *t.inDoubt)
 	t.inDoubt = nil
 	if !ok {
 		if State(t.record().State) != none {
@@ -275,13 +365,14 @@ func (t *txn) resolveDoubt() error {
 		}
 		return nil
 	}
+
 	t.mu.Lock()
-	old := t.mu.rec
-	t.mu.rec = r
+	old := t.mu.stored
+	t.mu.stored = stored
 	open := t.mu.state == Ongoing
-	decided := open && landed && State(r.State).prepared()
+	decided := open && landed && State(stored.State).prepared()
 	if !open {
-		t.mu.state = State(r.State)
+		t.mu.state = State(stored.State)
 	}
 	t.mu.Unlock()
 	t.dropOwners(old)
@@ -306,20 +397,22 @@ func (t *txn) onTimeout() {
 		}
 		err := t.resolveDoubt()
 		t.mu.Lock()
-		open, left := t.mu.state == Ongoing, t.timeout()-time.Since(t.mu.began)
+		open := t.mu.state == Ongoing
+		left := t.timeout() - time.Since(t.mu.began)
 		t.mu.Unlock()
 		if err == errEvicted || !open {
 			return nil
 		}
+
 		if err == nil && left <= 0 {
-			t.c.o.Logger.Warn("transaction timed out, aborting", "id", t.name, "timeout", t.timeout())
+			t.options.Logger.Warn("transaction timed out, aborting", "id", t.name, "timeout", t.timeout())
 			err = t.end(context.Background(), false, true)
 		}
 		if err != nil {
 			left = max(left, time.Second)
 		}
 		if left > 0 && !errors.Is(err, kafka.ErrClosed) {
-			t.c.o.Wheel.Schedule(&t.timeoutTimer, left)
+			t.options.Wheel.Schedule(&t.timeoutTimer, left)
 		}
 		return nil
 	})

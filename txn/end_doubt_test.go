@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -74,7 +74,7 @@ func TestCommitInDoubt(t *testing.T) {
 					if h.landed {
 						is(b, err, kafka.ErrInvalidTxnState)
 					} else {
-						testkit.Check(b, err)
+						kit.Check(b, err)
 					}
 				case "nothing":
 					b.advance(timeout) // it is resolved or aborted
@@ -82,7 +82,7 @@ func TestCommitInDoubt(t *testing.T) {
 					err := p.add(p2)
 					switch {
 					case !h.landed || p.keep:
-						testkit.Check(b, err)
+						kit.Check(b, err)
 					default:
 						is(b, err, kafka.ErrFenced)
 					}
@@ -92,21 +92,15 @@ func TestCommitInDoubt(t *testing.T) {
 				case "init":
 					p.mustInit()
 				case "close":
-					if !p.local && !h.landed {
-						want = open // a remote producer outlives the process
-					}
 					b.c.Close(bg)
 					b.crash()
 					b.start()
-					if !h.landed && p.local { // it ended cleanly
+					if !h.landed { // a remote producer's records may be lost, since there is no clean mark
 						b.wantOutcome("a", aborted, p0, p1)
 					}
 				}
 				b.advance(2 * finishAfter)
 				b.wantOutcome("a", want, p0, p1)
-				if want == open {
-					return
-				}
 				b.wantPending("g", p2, "")
 				b.wantOffset("g", p2, map[outcome]int64{committed: 7, aborted: -1}[want])
 				if n := len(b.markers(p0)); n != 1 {
@@ -129,7 +123,7 @@ func TestAnswerOfCommitInDoubt(t *testing.T) {
 			want := p.next()
 			b.failNextWrite(h, func() error { return p.end(commit) })
 			b.repairStore()
-			testkit.Check(b, p.end(commit))
+			kit.Check(b, p.end(commit))
 			if p.now != want {
 				b.Fatalf("%v, want %v", p.now, want)
 			}
@@ -179,7 +173,7 @@ func TestInitInDoubt(t *testing.T) {
 		first := p.now
 		b.failNextWrite(h, p.init)
 		b.repairStore()
-		testkit.Check(b, p.init())
+		kit.Check(b, p.init())
 		want := first.later(1)
 		if h.landed {
 			want = first.later(2)
@@ -190,7 +184,7 @@ func TestInitInDoubt(t *testing.T) {
 		first = p.now
 		b.failNextWrite(h, func() error { return p.initAs(&first) })
 		b.repairStore()
-		testkit.Check(b, p.initAs(&first))
+		kit.Check(b, p.initAs(&first))
 		if p.now != first.later(1) {
 			b.Fatalf("%v after %v", p.now, first)
 		}
@@ -226,16 +220,16 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 		p.wrote("a", p0)
 		p.commit()
 		before, _, err := b.store.Txn("x")
-		testkit.Check(b, err)
+		kit.Check(b, err)
 		b.advance(2 * finishAfter)
 		b.wantState("x", CompleteCommit, p.now)
 		p.offsets("g", p2, 7)
 		b.failNextWrite(hows[0], func() error { return p.end(true) })
 		b.repairStore()
 		batch := b.store.NewBatch() // the end of the first was not synced
-		testkit.Check(b, batch.SetTxn("x", before))
-		testkit.Check(b, batch.Commit(true))
-		testkit.Check(b, p.end(true))
+		kit.Check(b, batch.SetTxn("x", before))
+		kit.Check(b, batch.Commit(true))
+		kit.Check(b, p.end(true))
 		b.wantOffset("g", p2, 7)
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -165,7 +165,7 @@ func TestNoMarkerBeforeData(t *testing.T) {
 			go func() { done <- p.end(true) }()
 			b.advance(timeout / 2)
 			before, _, err := b.store.Txn("x")
-			testkit.Check(b, err)
+			kit.Check(b, err)
 			if State(before.State).prepared() {
 				b.Fatal("decided")
 			}
@@ -200,10 +200,10 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				}
 				marks++
 				s, err := meta.Open(meta.Options{FS: b.disk.Cut(vfs.Cut{}), Dir: "/meta"})
-				testkit.Check(b, err)
+				kit.Check(b, err)
 				defer s.Close()
 				r, _, err := s.Txn("x")
-				testkit.Check(b, err)
+				kit.Check(b, err)
 				if !State(r.State).prepared() || r.Last.ProducerID != prod.ID || r.Last.Epoch != prod.Epoch ||
 					r.Last.Commit != commit {
 					b.Errorf("%s: the store has %+v", step, r)
@@ -213,7 +213,7 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 				}
 				return nil
 			})
-			testkit.Check(b, p.end(commit))
+			kit.Check(b, p.end(commit))
 			b.logs.setHook(nil)
 			if marks != 2 {
 				b.Fatalf("%d markers", marks)
@@ -234,7 +234,7 @@ func TestEnd(t *testing.T) {
 			value := string(rune('a' + i))
 			p.wrote(value, p0, p1)
 			old, want := p.now, p.next()
-			testkit.Check(b, p.end(commit))
+			kit.Check(b, p.end(commit))
 			if p.now != want {
 				b.Fatalf("%v after %v", p.now, old)
 			}
@@ -242,11 +242,13 @@ func TestEnd(t *testing.T) {
 				b.advance(wait)
 				for range 2 {
 					next, err := p.endAs(old, commit)
-					if testkit.Check(b, err); next != want {
+					kit.Check(b, err)
+					if next != want {
 						b.Fatalf("%v, the answer was %v", next, want)
 					}
 					_, err = p.endAs(old, !commit)
-					if kind := kafka.ErrInvalidTxnState; commit || p.keep {
+					kind := kafka.ErrInvalidTxnState
+					if commit || p.keep {
 						is(b, err, kind)
 					} else {
 						is(b, err, kafka.ErrTxnAborted) // what a commit is told of a transaction that was aborted
@@ -273,7 +275,8 @@ func (p *producer) endsNothing(commit bool) {
 		is(p.b, err, kafka.ErrInvalidTxnState)
 		return
 	}
-	if testkit.Check(p.b, err); next != p.now.later(1) {
+	kit.Check(p.b, err)
+	if next != p.now.later(1) {
 		p.b.Fatalf("%v after %v", next, p.now)
 	}
 	p.now = next
@@ -283,7 +286,7 @@ func (p *producer) endsNothing(commit bool) {
 func TestEndOfNothing(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
-		testkit.Check(b, p.add())
+		kit.Check(b, p.add())
 		b.wantState("x", Ongoing, p.now)
 		p.commit()
 		p.offsets("g", p2, 3)
@@ -306,12 +309,12 @@ func TestEndComesLate(t *testing.T) {
 				p.mustInit()
 				p.wrote("a", p0)
 				old := p.now
-				testkit.Check(b, p.end(first))
+				kit.Check(b, p.end(first))
 				p.wrote("b", p0, p1)
 				p.offsets("g", p2, 1)
 				next, err := p.endAs(old, late)
 				if p.keep {
-					testkit.Check(b, err)
+					kit.Check(b, err)
 					b.wantOutcome("b", map[bool]outcome{true: committed, false: aborted}[late], p0, p1)
 					return
 				}
@@ -384,7 +387,7 @@ func TestLogWasReopened(t *testing.T) {
 			}
 			b.logs.reopen(b.c, p0, b.epoch)
 			for range 2 {
-				testkit.Check(b, p.add(p0))
+				kit.Check(b, p.add(p0))
 				is(b, p.end(true), kafka.ErrTxnAborted)
 			}
 			b.advance(time.Second)
@@ -430,7 +433,7 @@ func TestLogWasReopenedSinceTheRestart(t *testing.T) {
 			if again {
 				p.wrote("b", p0)
 			} else {
-				testkit.Check(b, b.logs.append(p0, p.now, "b"))
+				kit.Check(b, b.logs.append(p0, p.now, "b"))
 			}
 			b.logs.fail(p0, 0)
 			b.logs.reopen(b.c, p0, b.epoch)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A transaction is aborted exactly one timeout after it began, regardless of activity. The epoch rises: late batches
@@ -66,7 +66,7 @@ func TestTimeoutOfTheNext(t *testing.T) {
 			p.wrote("a", p0)
 			b.advance(timeout - moment)
 			b.wantState("x", Ongoing, p.now)
-			testkit.Check(b, p.end(i%2 == 0))
+			kit.Check(b, p.end(i%2 == 0))
 		}
 		p.timeout = time.Second
 		p.mustInit()
@@ -90,7 +90,7 @@ func TestTimeoutWhileACommitWaits(t *testing.T) {
 		b.advance(timeout - moment)
 		b.wantOutcome("a", open, p0, p1)
 		letGo()
-		testkit.Check(b, <-done)
+		kit.Check(b, <-done)
 		b.wantOutcome("a", committed, p0, p1)
 		b.advance(2 * finishAfter)
 		p.wrote("b", p0, p1)

@@ -17,15 +17,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-var (
-	interleavings = testkit.SizeFlag("interleavings", 1000, 10_000,
-		"orders in which messages of two transactions arrive")
-)
+// interleavings is the number of orders in which messages of two transactions arrive.
+func interleavings() int { return kit.Rounds(1000, 10_000) }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -100,10 +98,10 @@ func (b *fixture) load() {
 	b.Helper()
 	var err error
 	b.store, err = meta.Open(meta.Options{FS: b.disk, Dir: "/meta", Create: true})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	var clean bool
 	clean, b.epoch, err = b.store.MarkOpen()
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	b.wheel = wheel.New(wheel.Options{})
 	ids := b.store.ProducerIDs()
 	b.c, err = New(Options{
@@ -114,7 +112,7 @@ func (b *fixture) load() {
 		Unclean:       !clean,
 		Decided:       func() { b.decided.Add(1) },
 	})
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	for p, l := range b.logs.logs {
 		if l.handle == nil && !l.deleted {
 			b.logs.reopen(b.c, p, b.epoch)
@@ -207,7 +205,7 @@ func (b *fixture) failStore() {
 func (b *fixture) repairStore() {
 	b.Helper()
 	b.disk.Inject(nil)
-	testkit.Check(b, b.store.Recover(b.store.Err()))
+	kit.Check(b, b.store.Recover(b.store.Err()))
 }
 
 // A producer is an instance of a transactional id that a test drives.
@@ -234,7 +232,7 @@ func (p *producer) keepingEpoch() *producer {
 // mustInit initializes the producer or fails the test.
 func (p *producer) mustInit() *producer {
 	p.b.Helper()
-	testkit.Check(p.b, p.init())
+	kit.Check(p.b, p.init())
 	return p
 }
 
@@ -279,7 +277,7 @@ func (p *producer) write(value string, parts ...meta.PartitionID) error {
 
 func (p *producer) wrote(value string, parts ...meta.PartitionID) {
 	p.b.Helper()
-	testkit.Check(p.b, p.write(value, parts...))
+	kit.Check(p.b, p.write(value, parts...))
 }
 
 // offset has it commit an offset of a group.
@@ -290,7 +288,7 @@ func (p *producer) offset(group string, x meta.PartitionID, o int64) error {
 
 func (p *producer) offsets(group string, x meta.PartitionID, o int64) {
 	p.b.Helper()
-	testkit.Check(p.b, p.offset(group, x, o))
+	kit.Check(p.b, p.offset(group, x, o))
 }
 
 // end ends the transaction and adopts the returned producer.
@@ -306,8 +304,8 @@ func (p *producer) endAs(prod Producer, commit bool) (Producer, error) {
 	return p.b.c.End(bg, EndRequest{ID: p.id, Producer: prod, Commit: commit, KeepEpoch: p.keep})
 }
 
-func (p *producer) commit() { p.b.Helper(); testkit.Check(p.b, p.end(true)) }
-func (p *producer) abort()  { p.b.Helper(); testkit.Check(p.b, p.end(false)) }
+func (p *producer) commit() { p.b.Helper(); kit.Check(p.b, p.end(true)) }
+func (p *producer) abort()  { p.b.Helper(); kit.Check(p.b, p.end(false)) }
 
 func (p *producer) leave() error { return p.b.c.Leave(bg, p.id, p.now) }
 
@@ -319,7 +317,7 @@ func (b *fixture) wantState(id string, s State, now Producer) {
 	b.Helper()
 	synctest.Wait()
 	d, err := b.c.Describe(id)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	if d.State != s || d.Producer != now {
 		b.Fatalf("%s: %v %v, want %v %v", id, d.State, d.Producer, s, now)
 	}
@@ -346,7 +344,7 @@ func (b *fixture) wantOffset(group string, p meta.PartitionID, want int64) {
 func (b *fixture) offsetOf(group string, p meta.PartitionID) int64 {
 	b.Helper()
 	o, ok, err := b.store.Offset(p, group)
-	testkit.Check(b, err)
+	kit.Check(b, err)
 	if !ok {
 		return -1
 	}

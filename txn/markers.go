@@ -13,51 +13,58 @@ import (
 
 // pendingMarker tracks one partition's marker from the decision until it is known to be durable.
 type pendingMarker struct {
-	p      meta.PartitionID
-	end    meta.TxnEnd
-	wait   func(ctx context.Context) error // returns when it is durable; nil: it has not been written
-	logged bool                            // a failed write has been logged
-	slow   bool                            // a wait for it has timed out
+	partition meta.PartitionID
+	end       meta.TxnEnd
+	wait      func(ctx context.Context) error // returns when it is durable; nil: it has not been written
+	log       Log                             // as it was before the write; nil if unknown
+	staged    bool                            // it becomes durable with the decision that is being written
+	logged    bool                            // a failed write has been logged
+	slow      bool                            // a wait for it has timed out
 }
 
-func markersOf(end meta.TxnEnd, ps []meta.PartitionID) []pendingMarker {
-	ms := make([]pendingMarker, len(ps))
-	for i, p := range ps {
-		ms[i] = pendingMarker{p: p, end: end}
+// markersOf returns the unwritten markers of a decision.
+func markersOf(end meta.TxnEnd, partitions []meta.PartitionID) []pendingMarker {
+	markers := make([]pendingMarker, len(partitions))
+	for i, p := range partitions {
+		markers[i] = pendingMarker{partition: p, end: end}
 	}
-	return ms
+	return markers
 }
 
 // unfinished converts pending markers to their stored form.
-func unfinished(ms []pendingMarker) (us []meta.TxnUnfinished) {
-	for _, m := range ms {
-		i := slices.IndexFunc(us, func(u meta.TxnUnfinished) bool { return u.TxnEnd == m.end })
-		if i < 0 {
-			i = len(us)
-			us = append(us, meta.TxnUnfinished{TxnEnd: m.end})
+func unfinished(markers []pendingMarker) (stored []meta.TxnUnfinished) {
+	for _, m := range markers {
+		if m.staged {
+			continue
 		}
-		us[i].Partitions = append(us[i].Partitions, m.p)
+		i := slices.IndexFunc(stored, func(u meta.TxnUnfinished) bool { return u.TxnEnd == m.end })
+		if i < 0 {
+			i = len(stored)
+			stored = append(stored, meta.TxnUnfinished{TxnEnd: m.end})
+		}
+		stored[i].Partitions = append(stored[i].Partitions, m.partition)
 	}
-	return us
+	return stored
 }
 
 // writeMarkers appends the missing markers, in decision order within each partition. Failed writes are retried later.
 func (t *txn) writeMarkers() {
-	missing := map[meta.PartitionID]bool{}
+	missing := map[meta.PartitionID]bool{} // partitions in which an earlier marker is still unwritten
 	left := t.markers[:0]
 	for _, m := range t.markers {
-		if m.wait == nil && !missing[m.p] {
-			wait, err := t.c.o.Logs.AppendMarker(m.p, t.markerFor(m.end))
+		if m.wait == nil && !missing[m.partition] {
+			m.log = t.currentLog(m.partition)
+			wait, err := t.options.Logs.AppendMarker(m.partition, t.markerFor(m.end))
 			if err == nil && wait == nil {
 				continue // the partition is gone
 			}
 			if err != nil && !m.logged {
 				m.logged = true
-				t.c.o.Logger.Warn("cannot write transaction marker; will retry", "id", t.name, "error", err)
+				t.options.Logger.Warn("cannot write transaction marker; will retry", "id", t.name, "error", err)
 			}
 			m.wait = wait
 		}
-		missing[m.p] = missing[m.p] || m.wait == nil
+		missing[m.partition] = missing[m.partition] || m.wait == nil
 		left = append(left, m)
 	}
 	clear(t.markers[len(left):])
@@ -67,9 +74,37 @@ func (t *txn) writeMarkers() {
 	}
 }
 
+// currentLog returns the handle of a partition's log, or nil if it has none.
+func (t *txn) currentLog(p meta.PartitionID) Log {
+	current, err := t.options.Logs.Log(p)
+	if err != nil {
+		return nil
+	}
+	return current
+}
+
+// stageMarkers lets the written markers of earlier transactions share the sync of the next decision.
+func (t *txn) stageMarkers(decision *meta.Batch) {
+	for i := range t.markers {
+		m := &t.markers[i]
+		if m.wait != nil && m.log != nil && m.log == t.currentLog(m.partition) {
+			m.staged = logEnd{m.log, m.log.EndOffset()}.precede(decision)
+		}
+	}
+}
+
+// unstageMarkers undoes stageMarkers, if the decision may not have been stored.
+func (t *txn) unstageMarkers() {
+	for i := range t.markers {
+		t.markers[i].staged = false
+	}
+}
+
+// markerFor returns the marker of a decision, with the present coordinator epoch.
 func (t *txn) markerFor(e meta.TxnEnd) Marker {
 	return Marker{
-		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit, CoordinatorEpoch: t.c.o.Epoch(),
+		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch, Commit: e.Commit,
+		CoordinatorEpoch: t.options.Epoch(),
 	}
 }
 
@@ -77,29 +112,32 @@ func (t *txn) markerFor(e meta.TxnEnd) Marker {
 // uses slow instead, and skips them if slow is nil. A marker that a failure has lost becomes unwritten again.
 func (t *txn) awaitMarkers(ctx, slow context.Context) {
 	done := make([]bool, len(t.markers))
-	at := make([]int, len(t.markers))
-	for i := range at {
-		at[i] = i
+	indexes := make([]int, len(t.markers))
+	for i := range indexes {
+		indexes[i] = i
 	}
-	_ = forEachParallel(at, func(i int) error {
+
+	_ = forEachParallel(indexes, func(i int) error {
 		m := &t.markers[i]
 		ctx := ctx
 		if m.slow {
 			ctx = slow
 		}
-		if m.wait == nil || ctx == nil {
+		if m.wait == nil || m.staged || ctx == nil {
 			return nil
 		}
 		switch err := m.wait(ctx); {
 		case err == nil:
 			done[i] = true
-		case ctx.Err() == nil:
-			m.wait, m.slow = nil, false
-		default:
+		case ctx.Err() == nil: // the log has failed
+			m.wait = nil
+			m.slow = false
+		default: // the wait has timed out
 			m.slow = true
 		}
 		return nil
 	})
+
 	left := t.markers[:0]
 	for i, m := range t.markers {
 		if !done[i] {
@@ -114,13 +152,14 @@ func (t *txn) awaitMarkers(ctx, slow context.Context) {
 // causes no delay, and a hung one causes the full delay only once. The caller's next store record must list the markers
 // that remain.
 func (t *txn) flushMarkers(ctx context.Context) error {
-	if len(t.markers) == 0 {
+	if !slices.ContainsFunc(t.markers, func(m pendingMarker) bool { return !m.staged }) {
 		return nil
 	}
 	bounded, cancel := t.withTimeout(ctx, finishAfter)
 	defer cancel()
 	t.writeMarkers()
-	slow := context.Context(nil)
+
+	var slow context.Context
 	if t.remote { // the next transaction may need it to be durable
 		probe, cancel := t.withTimeout(ctx, probeTimeout)
 		defer cancel()
@@ -138,7 +177,7 @@ func (t *txn) flushMarkers(ctx context.Context) error {
 // producer keeps its epoch they must be durable: rewritten later, they would end the new transaction.
 func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
 	waits := func(m pendingMarker) bool {
-		return m.p == p && (m.wait == nil || t.remote || m.end.MarkerEpoch == m.end.Epoch)
+		return m.partition == p && (m.wait == nil || t.remote || m.end.MarkerEpoch == m.end.Epoch)
 	}
 	if slices.ContainsFunc(t.markers, waits) {
 		if err := t.flushMarkers(ctx); err != nil {
@@ -155,27 +194,32 @@ func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
 func (t *txn) finish(ctx, slow context.Context) error {
 	t.writeMarkers()
 	t.awaitMarkers(ctx, slow)
-	if t.writeMarkers(); len(t.markers) > 0 {
+	t.writeMarkers()
+	if len(t.markers) > 0 {
 		if ctx.Err() != nil {
 			return kafka.ContextError(ctx)
 		}
 		return fmt.Errorf("%w: %d markers are not durable yet", kafka.ErrConcurrentTxns, len(t.markers))
 	}
-	r := t.record()
-	if t.state() == Ongoing || !State(r.State).prepared() && len(r.Unfinished) == 0 {
+
+	next := t.record()
+	nothingToRecord := !State(next.State).prepared() && len(next.Unfinished) == 0
+	if t.state() == Ongoing || nothingToRecord {
 		return nil
 	}
-	if State(r.State).prepared() {
-		r.Partitions, r.Started = nil, 0
-		if r.State = string(CompleteAbort); r.Last.Commit {
-			r.State = string(CompleteCommit)
+	if State(next.State).prepared() {
+		next.Partitions = nil
+		next.Started = 0
+		next.State = string(CompleteAbort)
+		if next.Last.Commit {
+			next.State = string(CompleteCommit)
 		}
 	}
-	r.Unfinished = nil
-	if err := t.write(r, nil, false); err != nil {
+	next.Unfinished = nil
+	if err := t.write(next, nil, false); err != nil {
 		return err
 	}
-	t.c.o.Wheel.Cancel(&t.finishTimer)
+	t.options.Wheel.Cancel(&t.finishTimer)
 	return nil
 }
 
@@ -191,9 +235,10 @@ const (
 	maxBackoff = 10 * time.Second
 )
 
+// retryFinish schedules onFinishTimer, with a delay that doubles up to maxBackoff.
 func (t *txn) retryFinish() {
 	t.backoff = min(max(2*t.backoff, minBackoff), maxBackoff)
-	t.c.o.Wheel.Schedule(&t.finishTimer, t.backoff)
+	t.options.Wheel.Schedule(&t.finishTimer, t.backoff)
 }
 
 // onFinishTimer finishes decided transactions in the background.

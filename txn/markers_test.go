@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A marker lost in a log failure is rewritten by the end of the next transaction. All partitions get the same outcome
@@ -101,7 +101,7 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 			p.mustInit()
 			p.wrote("a", p0, p1)
 			tries := b.offline(p0)
-			testkit.Check(b, p.end(commit)) // it is decided
+			kit.Check(b, p.end(commit)) // it is decided
 			want := map[bool]outcome{true: committed, false: aborted}[commit]
 			b.wantOutcome("a", open, p0)
 			b.wantOutcome("a", want, p1)
@@ -142,12 +142,12 @@ func TestMarkerCannotBeWrittenInThisRun(t *testing.T) {
 			eachKind(t, func(b *fixture, p *producer) {
 				p.mustInit()
 				p.wrote("a", p0, p1)
-				testkit.Check(b, b.logs.hookless(func() error {
+				kit.Check(b, b.logs.hookless(func() error {
 					handle, _ := b.logs.Log(p0)
 					return handle.WaitDurable(bg, handle.EndOffset())
 				}))
 				b.offline(p0)
-				testkit.Check(b, p.end(commit))
+				kit.Check(b, p.end(commit))
 				p.wrote("b", p1)
 				p.commit()
 				p.mustInit()
@@ -214,7 +214,7 @@ func TestPartitionIsDeleted(t *testing.T) {
 		is(b, p.add(p1), kafka.ErrConcurrentTxns)
 		b.logs.remove(p1)
 		b.logs.setHook(nil)
-		testkit.Check(b, p.add(p2))
+		kit.Check(b, p.add(p2))
 		b.wantOutcome("b", committed, p2)
 		p.abort()
 	})
@@ -224,8 +224,8 @@ func TestPartitionIsDeleted(t *testing.T) {
 func TestStray(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		orphaned := Producer{4711, 3}
-		testkit.Check(b, b.logs.append(p0, orphaned, "a"))
-		testkit.Check(b, b.logs.append(p1, orphaned, "b"))
+		kit.Check(b, b.logs.append(p0, orphaned, "a"))
+		kit.Check(b, b.logs.append(p1, orphaned, "b"))
 		b.c.AbortOrphan(p0, orphaned)
 		b.advance(moment)
 		b.wantOutcome("a", aborted, p0)
@@ -249,7 +249,7 @@ func TestOrphanHasAnOwnerAgain(t *testing.T) {
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.AbortOrphan(p0, p.now)
 		b.advance(time.Minute)
-		testkit.Check(b, p.add(p0, p1))
+		kit.Check(b, p.add(p0, p1))
 		b.logs.setHook(nil)
 		p.wrote("a", p0, p1)
 		b.advance(timeout / 2)

@@ -9,10 +9,12 @@ import (
 // dropOwners removes the entries of the owners map that the record old needed and the current record does not. The
 // caller holds t.busy but not t.mu.
 func (t *txn) dropOwners(old meta.Txn) {
-	now, open := t.record(), t.state() == Ongoing
+	current := t.record()
+	open := t.state() == Ongoing
 	drop := func(id int64) {
-		if needed := open && id == now.ProducerID || awaitsMarkers(now, id); !needed {
-			t.c.setOwner(id, nil)
+		needed := (open && id == current.ProducerID) || awaitsMarkers(current, id)
+		if !needed {
+			t.coordinator.setOwner(id, nil)
 		}
 	}
 	if State(old.State).prepared() {
@@ -25,6 +27,6 @@ func (t *txn) dropOwners(old meta.Txn) {
 
 // awaitsMarkers reports whether r has a decision for this producer id whose markers may not be durable yet.
 func awaitsMarkers(r meta.Txn, id int64) bool {
-	return State(r.State).prepared() && r.Last.ProducerID == id ||
+	return (State(r.State).prepared() && r.Last.ProducerID == id) ||
 		slices.ContainsFunc(r.Unfinished, func(u meta.TxnUnfinished) bool { return u.ProducerID == id })
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // owners returns the producer ids in the map of transaction owners.
@@ -23,7 +23,7 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 		"commit":       (*producer).commit,
 		"abort":        (*producer).abort,
 		"timeout":      func(p *producer) { p.b.advance(timeout) },
-		"leave":        func(p *producer) { testkit.Check(p.b, p.leave()) },
+		"leave":        func(p *producer) { kit.Check(p.b, p.leave()) },
 		"new instance": func(p *producer) { p.mustInit() },
 		"commit and new instance": func(p *producer) {
 			p.commit()

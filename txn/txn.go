@@ -36,32 +36,34 @@ var errEvicted = errors.New("transactional id was evicted from memory")
 
 // txn is a transactional id that is in use.
 type txn struct {
-	c    *Coordinator
-	name string
-	busy chan struct{} // a lock that serializes calls; see exclusive
+	coordinator *Coordinator
+	options     *Options      // the coordinator's
+	name        string        // the transactional id
+	busy        chan struct{} // a lock that serializes calls; see exclusive
 
 	// Guarded by busy.
-	evicted bool      // removed from the coordinator's map
-	inDoubt *meta.Txn // a store write with unknown outcome, or nil
-	inUse   bool      // a local producer has the id
-	remote  bool      // the producer may outlive the process
-	backoff time.Duration
+	evicted bool          // removed from the coordinator's map
+	inDoubt *meta.Txn     // a store write with unknown outcome, or nil
+	inUse   bool          // a local producer has the id
+	remote  bool          // the producer may outlive the process
+	backoff time.Duration // the last delay of retryFinish
 	// logs holds the handle of each log from when its partition was added. For a transaction loaded from the store it is
 	// nil until resume.
 	logs       map[meta.PartitionID]Log
 	markers    []pendingMarker // not known to be durable, in decision order
 	abortCause error           // why the transaction can only be aborted
 	beganIn    int32           // Options.Epoch when the transaction began
+	resumed    bool            // the open transaction is from before the restart
 
 	// mu is held only briefly, so readers can take it without busy.
 	mu struct {
 		sync.Mutex
-		state   State    // current
-		rec     meta.Txn // as stored
-		parts   []meta.PartitionID
-		offsets map[Offset]meta.Offset
-		began   time.Time
-		started int64 // ms
+		state      State                  // current
+		stored     meta.Txn               // as in the store
+		partitions []meta.PartitionID     // of the open transaction
+		offsets    map[Offset]meta.Offset // that it will commit
+		began      time.Time              // its timeout counts from here; a restart resets it
+		started    int64                  // its start by the wall clock, in ms
 	}
 	timeoutTimer wheel.Timer // runs onTimeout
 	finishTimer  wheel.Timer // runs onFinishTimer
@@ -88,35 +90,41 @@ func (t *txn) state() State {
 	return t.mu.state
 }
 
+// record returns the id's record as it is in the store.
 func (t *txn) record() meta.Txn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.mu.rec
+	return t.mu.stored
 }
 
 // load initializes t from its stored record. t is not shared yet, or the caller holds t.busy.
-func (t *txn) load(r meta.Txn) {
+func (t *txn) load(stored meta.Txn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.rec, t.mu.state = r, State(r.State)
+	t.mu.stored = stored
+	t.mu.state = State(stored.State)
 	t.remote = true // until a local producer calls Init
-	for _, u := range r.Unfinished {
+	for _, u := range stored.Unfinished {
 		t.markers = append(t.markers, markersOf(u.TxnEnd, u.Partitions)...)
-		t.c.setOwnerLocked(u.ProducerID, t)
+		t.coordinator.setOwnerLocked(u.ProducerID, t)
 	}
+
 	switch {
 	case t.mu.state == Ongoing:
-		t.mu.parts, t.beganIn = r.Partitions, r.Incarnation
-		t.mu.began, t.mu.started = time.Now(), r.Started
-		t.c.o.Wheel.Schedule(&t.timeoutTimer, t.timeout())
-		t.c.setOwnerLocked(r.ProducerID, t)
+		t.mu.partitions = stored.Partitions
+		t.beganIn = stored.Incarnation
+		t.mu.began = time.Now()
+		t.mu.started = stored.Started
+		t.options.Wheel.Schedule(&t.timeoutTimer, t.timeout())
+		t.coordinator.setOwnerLocked(stored.ProducerID, t)
 	case t.mu.state.prepared():
-		t.markers = append(t.markers, markersOf(*r.Last, r.Partitions)...)
-		t.c.setOwnerLocked(r.Last.ProducerID, t)
+		t.markers = append(t.markers, markersOf(*stored.Last, stored.Partitions)...)
+		t.coordinator.setOwnerLocked(stored.Last.ProducerID, t)
 	}
 }
 
-func (t *txn) timeout() time.Duration { return time.Duration(t.mu.rec.Timeout) * time.Millisecond }
+// timeout returns the timeout of the id's transactions. t.busy or t.mu is held.
+func (t *txn) timeout() time.Duration { return time.Duration(t.mu.stored.Timeout) * time.Millisecond }
 
 // setOwnerLocked maps a producer id to t, or removes the entry if t is nil. c.mu is held, or c is not shared yet.
 func (c *Coordinator) setOwnerLocked(producerID int64, t *txn) {
@@ -138,19 +146,21 @@ func (t *txn) evict() {
 	t.evicted = true
 	t.stopTimers()
 	t.releaseOffsets()
-	c := t.c
+	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.ids[t.name] == t {
 		delete(c.mu.ids, t.name)
+		c.mu.evictions++
 	}
 }
 
 func (t *txn) stopTimers() {
-	t.c.o.Wheel.Cancel(&t.timeoutTimer)
-	t.c.o.Wheel.Cancel(&t.finishTimer)
+	t.options.Wheel.Cancel(&t.timeoutTimer)
+	t.options.Wheel.Cancel(&t.finishTimer)
 }
 
+// fenced returns the error for a producer that is not the current one.
 func (t *txn) fenced(p Producer) error {
 	err := fmt.Errorf("%w: transactional id %s has %v now, the caller %v",
 		kafka.ErrFenced, kafka.Printable(t.name), t.current(), p)
@@ -176,10 +186,16 @@ func (t *txn) lastEnded() (p Producer, commit, ok bool) {
 
 // checkProducer returns an error unless p is the current producer.
 func (t *txn) checkProducer(p Producer) error {
+	if t.survivedRestore(p) {
+		return recordsLost("a restore")
+	}
 	if p == t.current() {
 		return nil
 	}
 	if last, commit, ok := t.lastEnded(); ok && p == last && !commit {
+		if t.record().Lost {
+			return recordsLost("a crash, a storage error or a repair")
+		}
 		return fmt.Errorf("%w: it took longer than %v, or another call aborted it", kafka.ErrTxnAborted, t.timeout())
 	}
 	return t.fenced(p)
@@ -189,7 +205,7 @@ func (t *txn) checkProducer(p Producer) error {
 //
 // Errors: kafka.ErrNoTxn; ErrFenced; ErrTxnAborted (timed out); ErrProducerIDMapping; ErrMetaFailed; ctx's; ErrClosed.
 func (c *Coordinator) CheckOpen(ctx context.Context, id string, p Producer) error {
-	return c.withTxn(ctx, id, false, func(t *txn) error {
+	return c.withProducer(ctx, id, p, func(t *txn) error {
 		if err := t.checkProducer(p); err != nil || t.state() == Ongoing {
 			return err
 		}
@@ -202,13 +218,21 @@ func (t *txn) begin() {
 	if t.state() == Ongoing {
 		return
 	}
-	t.logs, t.abortCause, t.beganIn = map[meta.PartitionID]Log{}, nil, t.c.o.Epoch()
-	t.c.setOwner(t.current().ID, t)
+
+	t.logs = map[meta.PartitionID]Log{}
+	t.abortCause = nil
+	t.beganIn = t.options.Epoch()
+	t.resumed = false
+	t.coordinator.setOwner(t.current().ID, t)
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.mu.state, t.mu.parts, t.mu.offsets = Ongoing, nil, nil
-	t.mu.began, t.mu.started = time.Now(), t.c.o.Now()
-	t.c.o.Wheel.Schedule(&t.timeoutTimer, t.timeout())
+	t.mu.state = Ongoing
+	t.mu.partitions = nil
+	t.mu.offsets = nil
+	t.mu.began = time.Now()
+	t.mu.started = t.options.Now()
+	t.options.Wheel.Schedule(&t.timeoutTimer, t.timeout())
 }
 
 // AddPartitions adds partitions to the id's transaction and opens one if needed. Call it before the first append to
@@ -217,12 +241,32 @@ func (t *txn) begin() {
 // Errors: kafka.ErrFenced; ErrTxnAborted (timed out); ErrConcurrentTxns (a partition lacks the marker of an earlier
 // transaction); ErrUnknownTopic; ErrMetaFailed; ctx's; ErrClosed.
 func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
-	return c.withTxn(ctx, id, false, func(t *txn) error {
+	return c.addPartitions(ctx, id, p, parts, false)
+}
+
+// AddSyncedPartitions is AddPartitions for a caller that acknowledges records only once they are durable. A remote
+// producer's transaction can commit after a crash unless AddPartitions was called for it. So call that before the first
+// record that is acknowledged earlier; it need not name a partition.
+func (c *Coordinator) AddSyncedPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
+	return c.addPartitions(ctx, id, p, parts, true)
+}
+
+// Synced reports whether p has an open transaction that could commit after a crash.
+func (c *Coordinator) Synced(p Producer) bool {
+	t := c.ownerTxn(p)
+	return t != nil && t.record().Synced
+}
+
+func (c *Coordinator) addPartitions(
+	ctx context.Context, id string, p Producer, parts []meta.PartitionID, synced bool,
+) error {
+	return c.withProducer(ctx, id, p, func(t *txn) error {
 		if err := t.checkProducer(p); err != nil {
 			return err
 		}
+
 		t.begin()
-		all := slices.Clone(t.mu.parts)
+		all := slices.Clone(t.mu.partitions)
 		for _, part := range parts {
 			if slices.Contains(all, part) {
 				continue
@@ -230,62 +274,56 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 			if err := t.requireMarkers(ctx, part); err != nil {
 				return err
 			}
-			handle, err := c.o.Logs.Log(part)
+			handle, err := c.options.Logs.Log(part)
 			if err != nil {
 				return err
 			}
 			t.logs[part] = handle
 			all = append(all, part)
 		}
-		if len(all) > len(t.mu.parts) || State(t.record().State) != Ongoing {
-			if err := t.saveOngoing(all); err != nil {
+
+		stored := t.record()
+		grown := len(all) > len(t.mu.partitions)
+		noLongerSynced := stored.Synced && !synced
+		if grown || State(stored.State) != Ongoing || noLongerSynced {
+			if err := t.saveOngoing(all, synced); err != nil {
 				return err
 			}
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.mu.parts = all
+		t.mu.partitions = all
 		return nil
 	})
 }
 
-// saveOngoing stores the partitions and offsets of a remote producer's open transaction.
-func (t *txn) saveOngoing(parts []meta.PartitionID) error {
+// saveOngoing stores the partitions and offsets of a remote producer's open transaction. Once it has been saved
+// without synced, it stays so.
+func (t *txn) saveOngoing(parts []meta.PartitionID, synced bool) error {
 	if !t.remote {
 		return nil
 	}
-	r := t.record()
-	r.State, r.Started, r.Updated = string(Ongoing), t.mu.started, t.c.o.Now()
-	r.Partitions, r.Offsets, r.Before, r.Incarnation = parts, nil, nil, t.beganIn
-	if r.Unfinished = unfinished(t.markers); r.Last != nil && r.Last.MarkerEpoch == r.Last.Epoch {
-		r.Last = nil // it has the same epoch and could be mistaken for this transaction
+
+	next := t.record()
+	next.Synced = synced && (next.Synced || State(next.State) != Ongoing)
+	next.State = string(Ongoing)
+	next.Started = t.mu.started
+	next.Updated = t.options.Now()
+	next.Partitions = parts
+	next.Offsets = nil
+	next.Before = nil
+	next.Incarnation = t.beganIn
+	next.Unfinished = unfinished(t.markers)
+	if next.Last != nil && next.Last.MarkerEpoch == next.Last.Epoch {
+		next.Last = nil // it has the same epoch and could be mistaken for this transaction
 	}
 	for k, o := range t.mu.offsets {
-		r.Offsets = append(r.Offsets, meta.TxnOffset{
-			Group: k.Group, Partition: k.Partition, Offset: o.Offset, Epoch: o.LeaderEpoch, Time: o.Time, Metadata: o.Metadata,
+		next.Offsets = append(next.Offsets, meta.TxnOffset{
+			Group: k.Group, Partition: k.Partition,
+			Offset: o.Offset, Epoch: o.LeaderEpoch, Time: o.Time, Metadata: o.Metadata,
 		})
 	}
-	return t.write(r, nil, true)
-}
-
-// resume continues a transaction that was open at the last shutdown.
-func (t *txn) resume() {
-	t.logs = map[meta.PartitionID]Log{}
-	for _, o := range t.record().Offsets {
-		t.holdOffsets(o.Group, map[meta.PartitionID]meta.Offset{
-			o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata},
-		})
-	}
-	if t.c.o.Unclean || t.beganIn != t.c.o.Epoch() {
-		t.abortCause = errors.New("it was open during an unclean shutdown or a storage error, and its records may be lost")
-	}
-	for _, p := range t.mu.parts {
-		handle, err := t.c.o.Logs.Log(p)
-		if err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
-			t.abortCause = err
-		}
-		t.logs[p] = handle
-	}
+	return t.write(next, nil, true)
 }
 
 // CommitOffsets adds a group's offsets to the transaction. The logs must be durable up to them. fence calls hold if the
@@ -297,7 +335,7 @@ func (c *Coordinator) CommitOffsets(
 	ctx context.Context, id string, p Producer, group string, offsets map[meta.PartitionID]meta.Offset,
 	fence func(remote bool, hold func() error) error,
 ) error {
-	return c.withTxn(ctx, id, false, func(t *txn) error {
+	return c.withProducer(ctx, id, p, func(t *txn) error {
 		if err := t.checkProducer(p); err != nil {
 			return err
 		}
@@ -308,12 +346,13 @@ func (c *Coordinator) CommitOffsets(
 		}); err != nil {
 			return err
 		}
-		return t.saveOngoing(t.mu.parts)
+		return t.saveOngoing(t.mu.partitions, true)
 	})
 }
 
+// holdOffsets adds offsets to the open transaction, and makes them Pending.
 func (t *txn) holdOffsets(group string, offsets map[meta.PartitionID]meta.Offset) {
-	c := t.c
+	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t.mu.Lock()
@@ -332,7 +371,7 @@ func (t *txn) holdOffsets(group string, offsets map[meta.PartitionID]meta.Offset
 
 // releaseOffsets undoes holdOffsets and reports whether any offsets were pending.
 func (t *txn) releaseOffsets() bool {
-	c := t.c
+	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t.mu.Lock()

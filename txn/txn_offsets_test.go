@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // All offsets become visible with the commit, and none before. They are pending until the decision, which wakes waiting
@@ -51,11 +51,11 @@ func TestOffsetsAreReleased(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"abort":   func(p *producer) { p.abort() },
 		"timeout": func(p *producer) { p.b.advance(timeout + moment) },
-		"leave":   func(p *producer) { testkit.Check(p.b, p.leave()) },
+		"leave":   func(p *producer) { kit.Check(p.b, p.leave()) },
 		"init":    func(p *producer) { p.mustInit() },
 		"operator": func(p *producer) {
 			known, err := p.b.c.Abort(bg, p.now)
-			testkit.Check(p.b, err)
+			kit.Check(p.b, err)
 			if !known {
 				p.b.Fatal("unknown")
 			}
@@ -102,7 +102,7 @@ func TestOffsetsAreFenced(t *testing.T) {
 			})
 		is(b, err, refused)
 		b.wantPending("g", p2, "")
-		testkit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}},
+		kit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}},
 			func(_ bool, hold func() error) error {
 				err := hold()
 				b.wantPending("g", p1, "x")
@@ -122,7 +122,7 @@ func TestOffsetOfTwo(t *testing.T) {
 			x.offsets("g", p2, 1)
 			y.offsets("g", p2, 2)
 			b.wantPending("g", p2, "x")
-			testkit.Check(b, x.end(first))
+			kit.Check(b, x.end(first))
 			b.wantPending("g", p2, "y")
 			b.wantOffset("g", p2, map[bool]int64{true: 1, false: -1}[first])
 			y.commit()
@@ -162,7 +162,7 @@ func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	})
 }
 
-// A restart discards a local producer's pending offsets. A remote producer's stay pending until it continues (D5).
+// A restart discards a local producer's pending offsets. A remote producer's stay pending if it can go on (D5).
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
 		eachKind(t, func(b *fixture, p *producer) {
@@ -170,7 +170,7 @@ func TestOffsetsAfterRestart(t *testing.T) {
 			p.wrote("a", p0)
 			p.offsets("g", p2, 7)
 			b.restart(how)
-			b.wantPending("g", p2, map[bool]string{true: "", false: "x"}[p.local])
+			b.wantPending("g", p2, map[bool]string{true: "x", false: ""}[!p.local && how.clean])
 			b.wantOffset("g", p2, -1)
 			p.mustInit()
 			b.wantPending("g", p2, "")

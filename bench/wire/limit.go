@@ -39,7 +39,9 @@ func leastBroker(pipes bool) starter {
 		listen, addr := net.Listen, "127.0.0.1:0"
 		if pipes {
 			var network kfake.VirtualNetwork
-			listen, addr, e.dial = network.Listen, pipeAddress, network.DialContext
+			listen = network.Listen
+			addr = pipeAddress
+			e.dial = network.DialContext
 		}
 		ln, err := listen("tcp", addr)
 		if err != nil {
@@ -71,8 +73,12 @@ func (l *limit) serve(c net.Conn) {
 			return
 		}
 		r := kbin.Reader{Src: frame[4:]}
-		req, version, id, _ := kmsg.RequestForKey(r.Int16()), r.Int16(), r.Int32(), r.NullableString()
-		if req.SetVersion(version); !req.IsFlexible() && req.ReadFrom(r.Src) != nil {
+		req := kmsg.RequestForKey(r.Int16())
+		version := r.Int16()
+		id := r.Int32()
+		_ = r.NullableString()
+		req.SetVersion(version)
+		if !req.IsFlexible() && req.ReadFrom(r.Src) != nil {
 			return
 		}
 		resp := req.ResponseKind()
@@ -105,7 +111,9 @@ func (l *limit) answer(req kmsg.Request, resp kmsg.Response) []byte {
 		}
 	case *kmsg.CreateTopicsResponse:
 		l.topic = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic
-		l.log, l.offsets, l.starts = l.log[:0], []int64{0}, []int{0}
+		l.log = l.log[:0]
+		l.offsets = []int64{0}
+		l.starts = []int{0}
 		r.Topics = []kmsg.CreateTopicsResponseTopic{{Topic: l.topic}}
 	case *kmsg.DeleteTopicsResponse:
 		r.Topics, l.topic = []kmsg.DeleteTopicsResponseTopic{{Topic: new(l.topic)}}, ""

@@ -16,23 +16,18 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"regexp"
 	"runtime"
-	"runtime/pprof"
 	"slices"
-	"syscall"
-	"text/tabwriter"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
-	"github.com/runnelmq/runnel/bench/internal/stats"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
 func main() {
 	serveIfChild()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	exit(run(ctx, os.Args[1:], os.Stdout))
+	exit(run(harness.Interruptible(), os.Args[1:], os.Stdout))
 }
 
 func exit(err error) {
@@ -73,22 +68,16 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return errors.New("-run or -brokers matches nothing")
 	}
 	defer runtime.KeepAlive(make([]byte, *ballast<<20))
-	if *profile != "" {
-		f, err := os.Create(*profile)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		if err := pprof.StartCPUProfile(f); err != nil {
-			return err
-		}
-		defer pprof.StopCPUProfile()
+	stopProfile, err := harness.Profiles{CPU: *profile}.Start()
+	if err != nil {
+		return err
 	}
+	defer func() { err = errors.Join(err, stopProfile()) }()
 	if o.dir, err = os.MkdirTemp(o.dir, "runnel-bench-"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.dir)
-	fmt.Fprintf(out, "%+v\n", machine.Describe(o.dir))
+	fmt.Fprintf(out, "%v\n\n", machine.Describe(o.dir))
 	for _, w := range work {
 		got, err := measure(ctx, w, bs, o)
 		if err != nil {
@@ -101,55 +90,42 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	return nil
 }
 
-// samples holds the figure of each round.
-type samples map[series][]float64
-
-type series struct {
-	broker string
-	metric int
-}
-
-func measure(ctx context.Context, w workload, bs []*broker, o options) (_ samples, err error) {
+// measure starts the brokers, and returns the outcome of each.
+func measure(ctx context.Context, w workload, bs []*broker, o options) (_ []harness.Outcome, err error) {
 	for _, b := range bs {
 		if b.endpoint, err = b.start(o.dir); err != nil {
 			return nil, fmt.Errorf("start %s: %w", b.name, err)
 		}
 		defer func() { err = errors.Join(err, b.stop()) }()
 	}
-	got := samples{}
-	for round := range 1 + o.rounds {
-		for i := range bs {
-			b := bs[(round+i)%len(bs)]
-			figures, err := runTrial(ctx, b.endpoint, w, max(1, int(o.scale*float64(w.records))))
-			if err != nil {
-				return nil, fmt.Errorf("%s on %s: %w", w.name, b.name, err)
-			}
-			for m, f := range figures {
-				if s := (series{b.name, m}); round > 0 {
-					got[s] = append(got[s], f)
-				}
-			}
-		}
+	var sides []harness.Side
+	for _, b := range bs {
+		sides = append(sides, harness.Side{Label: b.name, Run: func(ctx context.Context) (harness.Sample, error) {
+			return runTrial(ctx, b.endpoint, w, max(1, int(o.scale*float64(w.records))))
+		}})
 	}
-	return got, nil
+	return harness.Rounds{Count: o.rounds, WarmUp: 1, Rotate: true}.Run(ctx, w.name, sides)
 }
 
-func report(out io.Writer, w workload, bs []*broker, got samples) error {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	for i, m := range w.metrics {
-		fmt.Fprintf(table, "\n%s: %s\tmedian\tmin\tmax\tspeed\n", w.name, m.name)
-		for _, b := range bs {
-			own := got[series{b.name, i}]
-			fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.1f\t", b.name, stats.Median(own), slices.Min(own), slices.Max(own))
-			if other := got[series{b.rival, i}]; other != nil {
-				speed := stats.Median(own) / stats.Median(other)
-				if m.duration {
-					speed = 1 / speed
-				}
-				fmt.Fprintf(table, "%.2f × %s", speed, b.rival)
+// report prints a table for each metric of the workload.
+func report(out io.Writer, w workload, bs []*broker, got []harness.Outcome) error {
+	for _, m := range w.metrics {
+		table := harness.Table{
+			Title: fmt.Sprintf("%s (%s)", m.name, w.name), Head: []string{"Broker", "Median", "Least", "Greatest", "Speed"},
+		}
+		for i, b := range bs {
+			own := got[i].Series.Values(m.key())
+			speed := ""
+			if rival := slices.IndexFunc(bs, func(other *broker) bool { return other.name == b.rival }); rival >= 0 {
+				speedup := m.unit.Speedup(stats.Median(own), got[rival].Series.Median()[m.key()])
+				speed = fmt.Sprintf("%.2f × %s", speedup, b.rival)
 			}
-			fmt.Fprintln(table)
+			show := m.unit.Format
+			table.Add(b.name, show(stats.Median(own)), show(slices.Min(own)), show(slices.Max(own)), speed)
+		}
+		if _, err := fmt.Fprint(out, &table); err != nil {
+			return err
 		}
 	}
-	return table.Flush()
+	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 func TestMain(m *testing.M) {
@@ -20,25 +20,25 @@ func TestMain(m *testing.M) {
 func TestEveryWorkloadRuns(t *testing.T) {
 	dir := t.TempDir()
 	args, ratios := []string{"-dir", dir, "-n", "0.001", "-rounds", "1", "-ballast", "0", "-brokers", "pipe"}, 2
-	if testkit.Long() {
+	if kit.Long() {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Skipf("no loopback: %v", err)
 		}
-		testkit.Check(t, ln.Close())
-		kafka := testkit.Must(fake(false)(dir))(t)
+		kit.Check(t, ln.Close())
+		kafka := kit.Must(fake(false)(dir))(t)
 		defer kafka.stop()
 		args, ratios = append(args, "-brokers", "", "-kafka", kafka.addr), 6
 	}
 	var out strings.Builder
-	testkit.Check(t, run(t.Context(), args, &out))
-	testkit.Eq(t, "ratios", strings.Count(out.String(), "×"), 6*ratios)
-	testkit.Eq(t, "files left", len(testkit.Must(os.ReadDir(dir))(t)), 0)
+	kit.Check(t, run(t.Context(), args, &out))
+	kit.Eq(t, "ratios", strings.Count(out.String(), "×"), 6*ratios)
+	kit.Eq(t, "files left", len(kit.Must(os.ReadDir(dir))(t)), 0)
 }
 
 // A lost or changed record is an error.
 func TestWrongRecordIsNoticed(t *testing.T) {
-	e := testkit.Must(inMemory(true)(""))(t)
+	e := kit.Must(inMemory(true)(""))(t)
 	defer e.stop()
 	for want, fault := range map[string]func(*trial, int) (float64, error){
 		"where 2 were sent": func(t *trial, _ int) (float64, error) { t.sent++; return 0, nil },

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
 const (
@@ -32,7 +33,7 @@ type trial struct {
 }
 
 // runTrial returns a figure for each metric of w, measured with n records.
-func runTrial(ctx context.Context, e endpoint, w workload, n int) (figures []float64, err error) {
+func runTrial(ctx context.Context, e endpoint, w workload, n int) (figures harness.Sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	t := &trial{ctx: ctx, topic: "runnel-bench-" + rand.Text(), gen: dataset.NewGenerator(w.size)}
@@ -53,12 +54,13 @@ func runTrial(ctx context.Context, e endpoint, w workload, n int) (figures []flo
 	if err := t.produceOne(); err != nil { // connects, and gets a producer id
 		return nil, err
 	}
+	figures = harness.Sample{}
 	for _, m := range w.metrics {
 		f, err := m.measure(t, n)
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, f)
+		figures[m.key()] = f
 	}
 	check := dataset.NewChecker(t.gen, 0, 1)
 	var wrong error

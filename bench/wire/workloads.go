@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
-	"github.com/runnelmq/runnel/bench/internal/stats"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
 type workload struct {
@@ -22,24 +23,25 @@ type workload struct {
 }
 
 type metric struct {
-	name     string
-	duration bool // less is better
-	measure  func(t *trial, n int) (float64, error)
+	name    string
+	unit    harness.Metric
+	measure func(t *trial, n int) (float64, error)
 }
 
-var bulk = []metric{{"produce, k/s", false, (*trial).produce}, {"consume, k/s", false, (*trial).consume}}
+// key tells the metrics of one trial apart.
+func (m metric) key() harness.Metric { return harness.Metric(m.name) }
+
+var bulk = []metric{{"produce", harness.Rate, (*trial).produce}, {"consume", harness.Rate, (*trial).consume}}
 
 var workloads = []workload{
 	{"100B", 100, 300_000, nil, bulk},
 	{"1KiB", 1024, 50_000, nil, bulk},
 	{"latency", 100, 1000, []kgo.Opt{kgo.ProducerLinger(0)}, []metric{
-		{"one at a time, k/s", false, (*trial).oneAtATime}, {"end to end, p50 in µs", true, (*trial).endToEnd},
+		{"one at a time", harness.Rate, (*trial).oneAtATime}, {"end to end, p50", harness.P50, (*trial).endToEnd},
 	}},
 }
 
 var errTally = errors.New("the consumer got other records than were sent")
-
-func thousandsPerSecond(n int, d time.Duration) float64 { return float64(n) / d.Seconds() / 1000 }
 
 func (t *trial) produce(n int) (float64, error) {
 	var failure error
@@ -48,15 +50,14 @@ func (t *trial) produce(n int) (float64, error) {
 			failure = err
 		}
 	}
-	runtime.GC()
-	began := time.Now()
+	stopwatch := harness.Start(harness.Counters{})
 	for range n {
 		t.producer.Produce(t.ctx, t.nextRecord(), promise)
 	}
 	if err := t.producer.Flush(t.ctx); err != nil {
 		return 0, err
 	}
-	return thousandsPerSecond(n, time.Since(began)), failure
+	return stopwatch.Stop(n)[harness.Rate], failure
 }
 
 // onFetch is a hook that is called when a Fetch request has been written.
@@ -79,7 +80,7 @@ func (t *trial) consume(int) (float64, error) {
 	defer consumer.Close()
 	var got dataset.Tally
 	err = t.readToEnd(consumer, func(r *kgo.Record) { got.Add(r.Key, r.Value, r.Offset) })
-	rate := thousandsPerSecond(t.sent, time.Since(began()))
+	rate := float64(t.sent) / time.Since(began()).Seconds()
 	return rate, cmp.Or(err, t.compare(got))
 }
 
@@ -91,14 +92,13 @@ func (t *trial) compare(got dataset.Tally) error {
 }
 
 func (t *trial) oneAtATime(n int) (float64, error) {
-	runtime.GC()
-	began := time.Now()
+	stopwatch := harness.Start(harness.Counters{})
 	for range n {
 		if err := t.produceOne(); err != nil {
 			return 0, err
 		}
 	}
-	return thousandsPerSecond(n, time.Since(began)), nil
+	return stopwatch.Stop(n)[harness.Rate], nil
 }
 
 // endToEnd times each record until it is acknowledged and a second client has polled it. Then it sends the next one.
@@ -113,8 +113,8 @@ func (t *trial) endToEnd(n int) (float64, error) {
 	if err := t.readToEnd(consumer, visit); err != nil {
 		return 0, err
 	}
-	micros := make([]float64, n)
-	for i := range micros {
+	nanos := make([]float64, n)
+	for i := range nanos {
 		began := time.Now()
 		if err := t.produceOne(); err != nil {
 			return 0, err
@@ -122,7 +122,7 @@ func (t *trial) endToEnd(n int) (float64, error) {
 		if err := t.readToEnd(consumer, visit); err != nil {
 			return 0, err
 		}
-		micros[i] = time.Since(began).Seconds() * 1e6
+		nanos[i] = float64(time.Since(began))
 	}
-	return stats.Median(micros), t.compare(got)
+	return stats.Median(nanos), t.compare(got)
 }

@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"runtime"
 	"slices"
 	"syscall"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -61,7 +62,11 @@ func (a *app) execute(args []string) int {
 		a.out.message("error", "interrupted")
 		return exitInterrupted
 	}
-	a.out.message("error", err.Error())
+	text := flagsForFields.Replace(err.Error())
+	if len(args) > 0 && commandHints[args[0]] != "" {
+		text = fmt.Sprintf("unknown command %q; %s", args[0], commandHints[args[0]])
+	}
+	a.out.message("error", text)
 	if errors.Is(err, stream.ErrCorrupt) {
 		return exitDamage
 	}

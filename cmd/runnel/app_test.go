@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -51,7 +51,7 @@ func TestExamplesParse(t *testing.T) {
 func TestReadersLeaveNoTrace(t *testing.T) {
 	f := newFixture(t, closed, fillQueue)
 	files := func() (all string) {
-		testkit.Check(t, filepath.Walk(f.tmp, func(name string, info fs.FileInfo, err error) error {
+		kit.Check(t, filepath.Walk(f.tmp, func(name string, info fs.FileInfo, err error) error {
 			all += fmt.Sprintf("%s %v %d\n", name, info.ModTime(), info.Size())
 			return err
 		}))
@@ -63,17 +63,17 @@ func TestReadersLeaveNoTrace(t *testing.T) {
 		"queues", "queues dead-letters --group mail", "txns", "consume --topic orders --from-group billing",
 	} {
 		_, _, status := f.run(line+" $DIR", "")
-		testkit.Eq(t, line, status, 0)
+		kit.Eq(t, line, status, 0)
 	}
-	testkit.Eq(t, "files", files(), before)
+	kit.Eq(t, "files", files(), before)
 
 	next, interrupt := f.background("consume $DIR --topic orders --last 1 --follow", nil)
 	defer interrupt()
 	next()
-	e := testkit.Must(stream.Open(f.dir, nil))(t)
+	e := kit.Must(stream.Open(f.dir, nil))(t)
 	defer e.Close()
 	openTxn(t, e, "new")
-	testkit.Eq(t, "the program's record", next(), "new")
+	kit.Eq(t, "the program's record", next(), "new")
 }
 
 type brokenWriter struct{ err error }
@@ -87,14 +87,14 @@ func TestOutputFails(t *testing.T) {
 	for err, want := range map[error]string{syscall.EPIPE: "141 ", syscall.ENOSPC: "2 error: no space left on device\n"} {
 		var errs strings.Builder
 		status := f.execute(follow, "", brokenWriter{err}, &errs)
-		testkit.Eq(t, "outcome", fmt.Sprint(status, " ", errs.String()), want)
+		kit.Eq(t, "outcome", fmt.Sprint(status, " ", errs.String()), want)
 	}
 	if runtime.GOOS == "linux" {
 		r, w, err := os.Pipe()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		defer w.Close()
 		go func() { _, _ = r.Read(make([]byte, 100)); r.Close() }()
-		testkit.Eq(t, "status without another write", f.execute(follow, "", w, io.Discard), exitPipeClosed)
+		kit.Eq(t, "status without another write", f.execute(follow, "", w, io.Discard), exitPipeClosed)
 	}
 }
 
@@ -108,11 +108,11 @@ func TestProgress(t *testing.T) {
 		time.Sleep(progressDelay)
 		o.Progress(ops.Progress{What: "read", Done: 1 << 20, Total: 4 << 20, Bytes: true})
 		o.Progress(ops.Progress{What: "too soon"})
-		testkit.Check(t, o.textf("done"))
+		kit.Check(t, o.textf("done"))
 		time.Sleep(2 * flushDelay)
-		testkit.Check(t, o.close())
+		kit.Check(t, o.close())
 		const line = "read: 1.0 MiB of 4.0 MiB (25%)"
-		testkit.Eq(t, "screen", screen.String(), "\r"+line+"\r"+strings.Repeat(" ", len(line))+"\rdone\n")
+		kit.Eq(t, "screen", screen.String(), "\r"+line+"\r"+strings.Repeat(" ", len(line))+"\rdone\n")
 	})
 }
 
@@ -125,6 +125,6 @@ func TestRawOnTerminal(t *testing.T) {
 		a := newApp(t.Context(), nil, &out, &out)
 		a.out.terminal = terminal
 		a.execute(f.args("consume $DIR --topic orders --last 1 --raw"))
-		testkit.Eq(t, "output", out.String(), want+"\n")
+		kit.Eq(t, "output", out.String(), want+"\n")
 	}
 }

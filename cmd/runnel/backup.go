@@ -10,7 +10,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 func init() { register((*app).backupCommand, (*app).restoreCommand) }
@@ -20,6 +20,7 @@ func (a *app) backupCommand() *cobra.Command {
 	c := dirCommand("backup", `Make or update a verified backup
 
 BACKUP must be missing, empty, or an older backup of DIR. An interrupted update keeps the older one.
+An update reads only what has changed. Use --reread now and then, to notice a disk that has gone bad.
 A running program writes the backup itself, with its own permissions, at 128 MiB/s by default.
 On the same file system, sealed segments are hard links, which do not protect against a bad disk.`,
 		"runnel backup ./data /mnt/backups/data\nrunnel backup ./data /mnt/backups/data --throttle 20MiB",
@@ -27,6 +28,7 @@ On the same file system, sealed segments are hard links, which do not protect ag
 			return run(a, dir, ops.Backup, req, func(r ops.Copied) error { return a.showCopied("backed up", r) })
 		})
 	c.Flags().BoolVar(&req.NoHardLinks, "no-hard-links", false, "share no file with DIR")
+	c.Flags().BoolVar(&req.Reread, "reread", false, "compare and verify everything, not only what has changed")
 	return withDestination(c, "DIR BACKUP", &req)
 }
 
@@ -60,7 +62,8 @@ func withDestination(c *cobra.Command, arguments string, req *ops.BackupRequest)
 	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
 	c.Flags().Func("throttle", "`bytes` a second, such as 50MiB; -1: no limit", func(s string) error {
 		n, err := humanize.ParseBytes(strings.TrimSuffix(s, "/s"))
-		if req.Rate = int64(n); s == "-1" {
+		req.Rate = int64(n)
+		if s == "-1" {
 			req.Rate = -1
 		} else if err != nil || n == 0 || n > math.MaxInt64 {
 			return errors.New("want a size above 0, such as 50MiB, or -1")

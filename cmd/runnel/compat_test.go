@@ -6,15 +6,15 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // What an earlier version's import, repair, serve and backup have written stays readable and writable. The server was
 // killed while librdkafka had a static member and an open transaction. Never regenerate the archive. (F15)
 func TestOldDirectoryAndBackup(t *testing.T) {
 	f := newFixture(t, closed, nil)
-	archive := testkit.Must(zip.OpenReader("testdata/v1-tools.zip"))(t)
+	archive := kit.Must(zip.OpenReader("testdata/v1-tools.zip"))(t)
 	defer archive.Close()
-	testkit.Check(t, os.CopyFS(filepath.Join(f.tmp, "old"), archive))
+	kit.Check(t, os.CopyFS(filepath.Join(f.tmp, "old"), archive))
 	f.transcript("v1-tools")
 }

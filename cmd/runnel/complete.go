@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 // completionTimeout keeps a stuck program from freezing the shell.

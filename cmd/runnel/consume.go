@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 func init() { register(consumeCommand) }
@@ -38,8 +38,7 @@ runnel consume ./data --topic orders --partition 2 --offset 1500 --max-messages 
 	f := c.Flags()
 	topicFlag(c, &r.req.Topic)
 	numberFlag(c, &r.req.Partition, "partition", 0, "only the partition with this `number`")
-	choiceFlag(c, &r.req.Committed, "isolation-level", map[string]bool{"read_uncommitted": false, "read_committed": true},
-		"the `level`: read_uncommitted (default), or read_committed to hide aborted and open transactions")
+	isolationFlag(c, &r.req.Committed, "to hide aborted and open transactions")
 
 	f.BoolVar(&r.fromBeginning, "from-beginning", false, "start at the log start, also with --follow")
 	f.Func("offset", "start at this `offset`, or at earliest or latest", r.setOffset)
@@ -120,7 +119,8 @@ func (r *consoleConsumer) print(records []ops.Record) (err error) {
 			_, err = out.Write(r.line)
 		}
 	}
-	if r.printed += int64(len(records)); !out.terminal {
+	r.printed += int64(len(records))
+	if !out.terminal {
 		out.Progress(ops.Progress{What: "records", Done: r.printed})
 	}
 	return err

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Every start and end selects the same records on a closed directory and through the socket.
@@ -19,8 +19,8 @@ func TestConsume(t *testing.T) { transcripts(t, "consume", fillOrders) }
 func TestConsumeDamaged(t *testing.T) {
 	f := newFixture(t, closed, fillGroups)
 	segment := filepath.Join(f.dir, "topics", "orders-0", "00000000000000000000.log")
-	b := testkit.Must(os.ReadFile(segment))(t)
-	testkit.Check(t, os.WriteFile(segment, bytes.Replace(b, []byte("order 4"), []byte("order X"), 1), 0o600))
+	b := kit.Must(os.ReadFile(segment))(t)
+	kit.Check(t, os.WriteFile(segment, bytes.Replace(b, []byte("order 4"), []byte("order X"), 1), 0o600))
 	f.mask(`\b(0x)?[0-9a-f]{8}\b`, "CRC")
 	f.transcript("damaged")
 }
@@ -48,9 +48,9 @@ func TestConsumeFollows(t *testing.T) {
 	for _, m := range []mode{beside, socket} {
 		f := newFixture(t, m, fillOrders)
 		next, interrupt := f.background("consume $DIR --topic orders --last 1 --follow", nil)
-		testkit.Eq(t, "old record", next(), "order 9")
+		kit.Eq(t, "old record", next(), "order 9")
 		openTxn(t, f.engine, "new")
-		testkit.Eq(t, "new record", next(), "new")
-		testkit.Eq(t, "status", interrupt(), exitInterrupted)
+		kit.Eq(t, "new record", next(), "new")
+		kit.Eq(t, "status", interrupt(), exitInterrupted)
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -10,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/offline"
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/offline"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -62,7 +61,7 @@ func (a *app) dump(o dumpOptions) error {
 		d.Record = func(r *batch.Record) error { return a.printEntry(recordEntry(r, o.data)) }
 	}
 	for _, name := range o.files {
-		n, err := d.Dump(a.ctx, filepath.ToSlash(name), func(topic string, partition int32) bool {
+		n, err := d.Dump(a.ctx, vfs.NameOf(name), func(topic string, partition int32) bool {
 			return (len(o.topics) == 0 || slices.Contains(o.topics, topic)) && (o.partition < 0 || partition == o.partition)
 		})
 		if err != nil {
@@ -98,9 +97,13 @@ func recordEntry(r *batch.Record, data bool) offline.Entry {
 
 // printEntry prints the fields in their order. The values are JSON in both forms.
 func (a *app) printEntry(e offline.Entry) error {
-	begin, field, end := "%s", " %s=%v", "\n"
+	begin := "%s"
+	field := " %s=%v"
+	end := "\n"
 	if a.out.json {
-		begin, field, end = `{"type":%q`, ",%q:%v", "}\n"
+		begin = `{"type":%q`
+		field = ",%q:%v"
+		end = "}\n"
 	} else if e.Type == "record" {
 		begin = "  %s"
 	}

@@ -40,7 +40,8 @@ func nameFlag[T ~string](c *cobra.Command, p *T, name, usage string) {
 		if *p != "" {
 			return errors.New("the flag is given twice")
 		}
-		if *p = T(s); s == "" {
+		*p = T(s)
+		if s == "" {
 			return errors.New("it is empty")
 		}
 		return nil
@@ -68,6 +69,17 @@ func choiceFlag[T any](c *cobra.Command, p *T, name string, choices map[string]T
 		return nil
 	})
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp))
+}
+
+// isolationFlag adds --isolation-level. purpose says what read_committed is for.
+func isolationFlag(c *cobra.Command, committed *bool, purpose string) {
+	choiceFlag(c, committed, "isolation-level", map[string]bool{"read_uncommitted": false, "read_committed": true},
+		"the `level`: read_uncommitted (default), or read_committed "+purpose)
+}
+
+// dryRunFlag adds --dry-run to a command that changes something unless it is given.
+func dryRunFlag(c *cobra.Command, dryRun *bool) {
+	c.Flags().BoolVar(dryRun, "dry-run", false, "only say what the change would destroy")
 }
 
 // propertyFlag adds --property and its synonym, as in Kafka's console tools. A property a.b sets the flag --a-b.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 func init() { register(groupsCommand) }
@@ -65,7 +65,8 @@ func groupsDescribe(a *app) *cobra.Command {
 	var members bool
 	c := dirCommand("describe", `Show committed offsets and lag by partition
 
-It covers the partitions that are assigned to a member or have a committed offset.`,
+It covers all partitions of the topics in which the group has a member or a committed offset.
+Without an offset, lag counts from the log start.`,
 		`runnel groups describe ./data --group billing
 runnel groups describe ./data --group billing --members`,
 		func(dir string) error {
@@ -131,14 +132,20 @@ func groupsExplain(a *app, k groupKind) *cobra.Command {
 
 func groupsDelete(a *app, k groupKind) *cobra.Command {
 	req := ops.GroupRequest{Queue: k.queue}
+	var dryRun bool
 	c := dirCommand("delete", "Delete a "+k.noun+" that is not in use, and forget which records it has finished",
 		fmt.Sprintf("runnel %ss delete ./data --group %s", k.noun, k.example),
 		func(dir string) error {
-			return run(a, dir, ops.DeleteGroup, req, func(r ops.GroupChanged) error {
+			op := ops.DeleteGroup
+			if dryRun {
+				op = ops.PlanDeleteGroup
+			}
+			return run(a, dir, op, req, func(r ops.GroupChanged) error {
 				return a.out.result(r, "%s %s %s", k.noun, r.Group, r.Action)
 			})
 		})
 	k.flag(c, &req.Group, true)
+	dryRunFlag(c, &dryRun)
 	return c
 }
 
@@ -166,11 +173,12 @@ runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
 		return addPartitions(req.Topics, s)
 	})
 	completeTopics(c)
-	f.Bool("all-topics", false, "all partitions in which the group has offsets")
+	f.Bool("all-topics", false, "all topics in which the group has offsets")
 	f.BoolVar(&earliest, "to-earliest", false, "to the log start")
 	f.BoolVar(&latest, "to-latest", false, "to the log end")
 	numberFlag(c, &req.Offset, "to-offset", 0, "to this `offset`")
-	numberFlag(c, &req.Shift, "shift-by", math.MinInt64, "by `n` offsets; backwards if it is negative")
+	numberFlag(c, &req.Shift, "shift-by", math.MinInt64, "by `n` records; backwards if it is negative")
+	isolationFlag(c, &req.Committed, "to count only committed records")
 	f.Func("to-datetime", "to the first record at or after this `time`; UTC unless it has a zone", func(s string) error {
 		ms, err := parseTime(s)
 		req.Time = &ms
@@ -198,14 +206,25 @@ func (a *app) resetOffsets(dir string, req ops.ResetRequest, execute bool) error
 	if execute {
 		op = ops.ResetOffsets
 	}
-	table := a.out.table("GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET")
-	err := run(a, dir, op, req, func(r ops.OffsetReset) error {
-		return table.row(r, r.Group, r.Topic, r.Partition, r.Old, r.New)
-	})
+	err := run(a, dir, op, req, a.resetPrinter(req))
 	if err == nil && !execute {
 		a.out.Notef("nothing was changed; add --execute")
 	}
 	return err
+}
+
+// resetPrinter returns the function that prints each move of a reset.
+func (a *app) resetPrinter(req ops.ResetRequest) func(ops.OffsetReset) error {
+	table := a.out.table("GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET")
+	noted := false
+	return func(r ops.OffsetReset) error {
+		if req.Shift != nil && r.Records == nil && !noted {
+			noted = true
+			a.out.Notef("the records were not counted: a program with an older Runnel shifts by offsets, " +
+				"of which transaction markers and gaps take some; check with 'consume --from-group'")
+		}
+		return table.row(r, r.Group, r.Topic, r.Partition, r.Old, r.New)
+	}
 }
 
 // addPartitions parses "topic" or "topic:0,1".

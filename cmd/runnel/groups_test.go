@@ -1,18 +1,21 @@
 package main
 
 import (
+	"encoding/json"
+	"io"
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
 func fillGroups(t *testing.T, e *stream.Engine) {
 	fillOrders(t, e)
 	first, second := stream.TopicPartition{Topic: "orders"}, stream.TopicPartition{Topic: "orders", Partition: 1}
-	testkit.Check(t, e.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{first: {Offset: 2}, second: {Offset: 5}}))
-	testkit.Check(t, e.Admin().SetOffsets(t.Context(), "odd\xff\x1b[2J", stream.Offsets{second: {Offset: 0}}))
+	kit.Check(t, e.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{first: {Offset: 2}, second: {Offset: 5}}))
+	kit.Check(t, e.Admin().SetOffsets(t.Context(), "odd\xff\x1b[2J", stream.Offsets{second: {Offset: 0}}))
 }
 
 // Lag, resets and names of any bytes are the same on a closed directory and through the socket.
@@ -21,10 +24,10 @@ func TestGroups(t *testing.T) { transcripts(t, "groups", fillGroups) }
 // The socket shows a group's members, and their offsets cannot be changed under them.
 func TestGroupsWithMembers(t *testing.T) {
 	f := newFixture(t, socket, fillGroups)
-	c := testkit.Must(f.engine.NewConsumer(t.Context(), stream.ConsumerConfig{
+	c := kit.Must(f.engine.NewConsumer(t.Context(), stream.ConsumerConfig{
 		Group: "billing", Topics: []string{"orders"}, ManualCommit: true,
 	}))(t)
-	testkit.Must(c.Poll(t.Context(), 1))(t)
+	kit.Must(c.Poll(t.Context(), 1))(t)
 	f.mask(c.Group().MemberID, "MEMBER")
 	f.mask(`poll \S+ ago`, "poll TIME ago")
 	f.transcript("groups.live")
@@ -35,10 +38,10 @@ func TestGroupsWithStoredMembers(t *testing.T) {
 	f := newFixture(t, closed, func(t *testing.T, e *stream.Engine) {
 		fillGroups(t, e)
 		for _, name := range []string{"billing", "audit"} {
-			c := testkit.Must(e.NewConsumer(t.Context(), stream.ConsumerConfig{
+			c := kit.Must(e.NewConsumer(t.Context(), stream.ConsumerConfig{
 				Group: name, InstanceID: "static", Topics: []string{"orders"}, ManualCommit: true,
 			}))(t)
-			testkit.Must(c.Poll(t.Context(), 1))(t)
+			kit.Must(c.Poll(t.Context(), 1))(t)
 		}
 	})
 	for _, c := range [][2]string{
@@ -53,4 +56,94 @@ func TestGroupsWithStoredMembers(t *testing.T) {
 			t.Errorf("%s: want %q in:\n%s", c[0], c[1], got)
 		}
 	}
+}
+
+// fillTransactions leaves in t-0: first, a marker, undone, an abort marker, bad, a marker, last, a marker. The group
+// billing has committed after the first record.
+func fillTransactions(t *testing.T, e *stream.Engine) {
+	ctx := t.Context()
+	kit.Check(t, e.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
+	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "shop"}))(t)
+	for _, value := range []string{"first", "undone", "bad", "last"} {
+		tx := kit.Must(p.Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(value)}))(t)
+		if value == "undone" {
+			kit.Check(t, tx.Abort(ctx))
+		} else {
+			kit.Check(t, tx.Commit(ctx))
+		}
+	}
+	kit.Check(t, p.Close(ctx))
+	kit.Check(t, e.Admin().SetOffsets(ctx, "billing", stream.Offsets{{Topic: "t"}: {Offset: 1}}))
+}
+
+// --shift-by skips the record that consume shows as the group's next, whatever markers lie before it.
+func TestGroupsShiftCountsRecords(t *testing.T) {
+	ownedTranscripts(t, "groups.shift", fillTransactions)
+}
+
+// Lag and resets cover the partitions in which a stopped group has never committed.
+func TestGroupsSeeAllPartitions(t *testing.T) {
+	ownedTranscripts(t, "groups.partitions", func(t *testing.T, e *stream.Engine) {
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 4}))
+		fillPartitions(t, e, "t", 4, 1000)
+		kit.Check(t, e.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{{Topic: "t"}: {Offset: 10}}))
+	})
+}
+
+// A reset sets the unused partitions of a large topic too. Of a huge one it says how many it leaves out.
+func TestGroupsResetUnusedPartitions(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	const reset = "groups reset $DIR --to-earliest --execute "
+	for _, c := range []struct {
+		command, want string
+		rows          int
+	}{
+		{"topics create $DIR --topic large --partitions 10001", "", 0},
+		{reset + "--group g --topic large", "", 10_001},
+		{reset + "--group h --topic large:7", "", 1},
+		{"groups describe $DIR --group h", "10,000 unused partitions", -1},
+		{reset + "--group h --all-topics", "", 10_001},
+		{"topics create $DIR --topic huge --partitions 100001", "", 0},
+		{reset + "--group i --topic huge", "error: no offset would move", 0},
+		{reset + "--group i --topic huge:7", "", 1},
+		{reset + "--group i --all-topics", "100,000 unused partitions", 1},
+	} {
+		out, notes, status := f.run(c.command, "")
+		rows := max(0, strings.Count(out, "\n")-1)
+		failed := status != 0
+		if !strings.Contains(notes, c.want) || c.rows >= 0 && rows != c.rows || failed != strings.HasPrefix(c.want, "error") {
+			t.Errorf("%s: status %d, %d rows, %q; want %d rows, %q", c.command, status, rows, notes, c.rows, c.want)
+		}
+	}
+}
+
+// A program of release 4e8685a shifts by offsets, and its replies have no count of records. That is noted once.
+func TestGroupsShiftInOlderProgram(t *testing.T) {
+	for _, c := range []struct {
+		shift *int64
+		reply string
+		notes int
+	}{
+		{new(int64(1)), `{"group":"g","topic":"t","partition":0,"old_offset":1,"new_offset":2,"executed":true}`, 1},
+		{new(int64(1)), `{"group":"g","topic":"t","new_offset":2,"records":0}`, 0},
+		{nil, `{"group":"g","topic":"t","new_offset":2}`, 0},
+	} {
+		var move ops.OffsetReset
+		kit.Check(t, json.Unmarshal([]byte(c.reply), &move))
+		var notes strings.Builder
+		printMove := newApp(t.Context(), nil, io.Discard, &notes).resetPrinter(ops.ResetRequest{Shift: c.shift})
+		kit.Check(t, printMove(move))
+		kit.Check(t, printMove(move))
+		kit.Eq(t, c.reply, strings.Count(notes.String(), "shifts by offsets"), c.notes)
+	}
+}
+
+// A reset opens no log of an unused partition.
+func TestGroupsResetOpensNoLogs(t *testing.T) {
+	f := newFixture(t, socket, nil)
+	f.run("topics create $DIR --topic t --partitions 3", "")
+	out, _, _ := f.run("groups reset $DIR --group g --topic t --to-latest --execute --json", "")
+	kit.Eq(t, "moves", strings.Count(out, `"new_offset":0,"records":0,"executed":true`), 3)
+	kit.Eq(t, "used partitions", len(kit.Must(f.engine.Broker().Topic("t"))(t).UsedPartitions()), 0)
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/offline"
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/offline"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -57,7 +57,7 @@ func (a *app) importTopics(paths []string, o importOptions) error {
 		if err != nil {
 			return err
 		}
-		paths[i] = filepath.ToSlash(abs)
+		paths[i] = vfs.NameOf(abs)
 	}
 	disk := vfs.NewDisk()
 	defer disk.Close()

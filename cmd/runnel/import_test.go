@@ -5,13 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A real broker's files can be dumped and imported.
 func TestImportAndDump(t *testing.T) {
 	f := newFixture(t, closed, nil)
-	testkit.Check(t, os.CopyFS(filepath.Join(f.tmp, "kafka"), os.DirFS("../../internal/offline/testdata/kafka")))
+	kit.Check(t, os.CopyFS(filepath.Join(f.tmp, "kafka"), os.DirFS("../../internal/tool/offline/testdata/kafka")))
 	f.transcript("dump")
 	f.transcript("import")
 }

@@ -12,7 +12,11 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 const (
@@ -21,10 +25,53 @@ const (
 	rawHint       = "convert it to UTF-8 lines, or keep its bytes with --raw"
 )
 
+// inputSyntax is the value of --format.
+type inputSyntax int
+
+const (
+	linesSyntax inputSyntax = iota
+	jsonSyntax
+	csvSyntax
+)
+
 // inputFormat says how produce reads records.
 type inputFormat struct {
+	syntax inputSyntax
 	lineFormat
-	json bool
+	csv      csvOptions
+	encoding *charmap.Charmap // nil: UTF-8, or what a byte order mark says
+
+	maxRecordBytes int // the topic's max.message.bytes
+}
+
+// lineLimit is the length from which a line or a row is refused, without reading the rest of it.
+type lineLimit struct {
+	bytes          int
+	maxRecordBytes int
+}
+
+// lineLimit returns the length of the longest line that can hold a record which the topic takes.
+func (f *inputFormat) lineLimit() lineLimit {
+	var growth int // how much longer than a record its text can be
+	switch {
+	case f.syntax == jsonSyntax:
+		growth = 12 // {"key":"","value":null}, is a header of two bytes
+	case f.syntax == csvSyntax, f.raw:
+		growth = 1 // a quote doubles in CSV, but in the value's JSON too
+	default:
+		growth = 4 // \xff
+	}
+	const slack = 64 << 10 // for names, spaces and empty cells
+	return lineLimit{int(min(int64(growth)*int64(f.maxRecordBytes)+slack, maxLineBytes)), f.maxRecordBytes}
+}
+
+// exceeded returns the error for a line or a row that is too long.
+func (l lineLimit) exceeded(what string) error {
+	if l.bytes == maxLineBytes {
+		return fmt.Errorf("the %s is longer than %s", what, formatSize(maxLineBytes))
+	}
+	return fmt.Errorf("the %s is longer than %s, too long for the topic's max.message.bytes of %d",
+		what, formatSize(int64(l.bytes)), l.maxRecordBytes)
 }
 
 // inputRecord is the record of a line, or the error that ends the input there.
@@ -34,51 +81,98 @@ type inputRecord struct {
 	err  error
 }
 
-// records yields each record as soon as its line is complete. An empty line is a record only where lines are plain
-// values, and then not at the end of the input, unless it is raw.
+// records yields each record as soon as its line is complete, and ends after the first error.
 func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[inputRecord] {
-	parse := f.parse
-	if f.json {
-		parse = parseJSONRecord
-	}
 	return func(yield func(inputRecord) bool) {
-		lines := lineReader{r: bufio.NewReaderSize(r, 64<<10), raw: f.raw, notef: notef}
-		for n, empty := 1, 0; ; n++ {
-			line, err := lines.next()
-			switch {
-			case err == io.EOF:
-				return
-			case err != nil:
-			case (f.json || f.key && !bytes.Contains(line, []byte(f.separator))) && len(bytes.TrimSpace(line)) == 0:
-				continue
-			case len(line) == 0 && !f.raw:
-				empty++
-				continue
-			case n == 1 && !f.json && consumedJSON.Match(line):
-				notef("each line is stored as a value; --json reads the output of 'consume --json' as records")
-			}
-			for ; empty > 0; empty-- {
-				if rec, _ := parse([]byte{}); !yield(inputRecord{rec, n - empty, nil}) {
-					return
-				}
-			}
-			var rec ops.Record
-			if err == nil {
-				rec, err = parse(line)
-			}
-			if !yield(inputRecord{rec, n, err}) || err != nil {
+		notes := &inputNotes{notef: notef, given: map[string]bool{}}
+		if f.encoding != nil {
+			r = transform.NewReader(&utf8Watcher{r: r, notes: notes}, unicode.BOMOverride(f.encoding.NewDecoder()))
+		}
+		lines := &lineReader{r: bufio.NewReaderSize(r, 64<<10), raw: f.raw, limit: f.lineLimit(), notef: notef}
+		next := (&lineRecords{format: f, lines: lines, notes: notes}).next
+		if f.syntax == csvSyntax {
+			next = newCSVTable(f.csv, lines, notes).next
+		}
+		for {
+			record := next()
+			if record.err == io.EOF || !yield(record) || record.err != nil {
 				return
 			}
 		}
 	}
 }
 
-var consumedJSON = regexp.MustCompile(`^\{"topic":"[^"]*","partition":\d+,"offset":`)
+// lineRecords reads a record from each line. An empty line is a record only where lines are plain values, and then not
+// at the end of the input, unless it is raw.
+type lineRecords struct {
+	format *inputFormat
+	lines  *lineReader
+	notes  *inputNotes
+
+	number int          // of the last line read
+	empty  int          // empty lines before it that are not returned yet
+	held   *inputRecord // its record, which follows those
+}
+
+// next returns the next record, or an error, which is io.EOF at the end.
+func (l *lineRecords) next() inputRecord {
+	if l.held == nil {
+		l.held = new(l.nextWithText())
+	}
+	if l.empty > 0 && l.held.err != io.EOF {
+		line := l.number - l.empty
+		l.empty--
+		return inputRecord{Record: ops.Record{Partition: -1, Timestamp: -1, Value: []byte{}}, line: line}
+	}
+	record := *l.held
+	l.held = nil
+	return record
+}
+
+// nextWithText returns the record of the next line that is not empty, and counts the empty values before it.
+func (l *lineRecords) nextWithText() inputRecord {
+	f := l.format
+	for {
+		line, err := l.lines.next()
+		l.number++
+		needsText := f.syntax == jsonSyntax || f.key && !bytes.Contains(line, []byte(f.separator))
+		switch {
+		case err != nil:
+			return inputRecord{line: l.number, err: err}
+		case needsText && len(bytes.TrimSpace(line)) == 0:
+		case len(line) == 0 && !f.raw:
+			l.empty++
+		default:
+			record, err := l.parse(line)
+			return inputRecord{record, l.number, err}
+		}
+	}
+}
+
+func (l *lineRecords) parse(line []byte) (ops.Record, error) {
+	f := l.format
+	if f.syntax == jsonSyntax {
+		record, err := parseJSONRecord(line, f.maxRecordBytes)
+		if err == nil {
+			l.notes.noteTimestamp(l.number, &record)
+		}
+		return record, err
+	}
+	if l.number == 1 {
+		l.notes.noteFirstLine(line)
+	}
+	record, err := f.parse(line)
+	if err == nil && !f.raw {
+		f.noteLine(l.notes, l.number, line, &record)
+	}
+	return record, err
+}
 
 // lineReader splits text into lines. Unless it is raw, it drops byte order marks and the CR of CRLF, and converts UTF-16.
 type lineReader struct {
 	r            *bufio.Reader
 	raw          bool
+	limit        lineLimit
 	notef        func(string, ...any)
 	begun, ended bool
 	utf16        binary.ByteOrder // nil: bytes
@@ -86,22 +180,20 @@ type lineReader struct {
 
 // next returns a line that belongs to the caller, or io.EOF.
 func (l *lineReader) next() (line []byte, err error) {
-	first := !l.begun && !l.raw
-	if l.begun = true; first {
-		err = l.detectEncoding()
-	}
-	for err == nil && !l.ended && !bytes.HasSuffix(line, []byte("\n")) {
-		if line, err = l.readMore(line); len(line) > maxLineBytes {
-			err = fmt.Errorf("the line is longer than %s", formatSize(maxLineBytes))
+	first := !l.begun
+	for err == nil && !bytes.HasSuffix(line, []byte("\n")) {
+		line, err = l.readMore(line)
+		if len(line) > l.limit.bytes {
+			err = l.limit.exceeded("line")
 		}
 	}
-	l.ended = l.ended || err == io.EOF // a terminal can be read on after its end
 	if err != nil && err != io.EOF {
 		return nil, err
 	} else if len(line) == 0 {
 		return nil, io.EOF
 	}
-	if line = bytes.TrimSuffix(line, []byte("\n")); l.raw {
+	line = bytes.TrimSuffix(line, []byte("\n"))
+	if l.raw {
 		return line, nil
 	}
 	// Files that were joined have a byte order mark in the middle.
@@ -139,14 +231,37 @@ func (l *lineReader) detectEncoding() error {
 	return nil
 }
 
-// readMore appends a part of the current line.
-func (l *lineReader) readMore(line []byte) ([]byte, error) {
+// readMore appends a part of the current line. It may do so also when it returns io.EOF.
+func (l *lineReader) readMore(line []byte) (_ []byte, err error) {
+	if l.ended {
+		return line, io.EOF // a terminal can be read on after its end
+	}
+	if !l.begun && !l.raw {
+		err = l.detectEncoding()
+	}
+	l.begun = true
+	if err == nil {
+		line, err = l.decodeMore(line)
+	}
+	l.ended = err == io.EOF
+	return line, err
+}
+
+// reserve makes room for n more bytes. It doubles, where append would copy a long line again for each quarter.
+func reserve(b []byte, n int) []byte {
+	if len(b)+n <= cap(b) {
+		return b
+	}
+	return append(make([]byte, 0, max(len(b)+n, 2*len(b))), b...)
+}
+
+func (l *lineReader) decodeMore(line []byte) ([]byte, error) {
 	if l.utf16 == nil {
 		part, err := l.r.ReadSlice('\n')
 		if err == bufio.ErrBufferFull {
 			err = nil
 		}
-		return append(line, part...), err
+		return append(reserve(line, len(part)), part...), err
 	}
 	r, err := l.readUnit()
 	if err == nil && utf16.IsSurrogate(r) {
@@ -158,7 +273,7 @@ func (l *lineReader) readMore(line []byte) ([]byte, error) {
 	if err != nil {
 		return line, err
 	}
-	return utf8.AppendRune(line, r), nil
+	return utf8.AppendRune(reserve(line, utf8.UTFMax), r), nil
 }
 
 var errHalfCharacter = errors.New("the input has half a UTF-16 character; " + rawHint)

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
+	"io"
 	"reflect"
 	"slices"
 	"strings"
@@ -10,18 +13,24 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/ops"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"golang.org/x/text/encoding/charmap"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 var (
 	valueInput = inputFormat{}
 	keyInput   = inputFormat{lineFormat: lineFormat{key: true, separator: "\t"}}
 	rawInput   = inputFormat{lineFormat: lineFormat{raw: true}}
-	jsonInput  = inputFormat{json: true}
+	jsonInput  = inputFormat{syntax: jsonSyntax}
+	commaInput = inputFormat{lineFormat: lineFormat{key: true, separator: ","}}
+	csvInput   = inputFormat{syntax: csvSyntax}
 )
 
 func readInput(f inputFormat, text string) []inputRecord {
+	f.maxRecordBytes = maxLineBytes
 	return slices.Collect(f.records(iotest.OneByteReader(strings.NewReader(text)), func(string, ...any) {}))
 }
 
@@ -56,6 +65,16 @@ var inputCases = []struct {
 	{jsonInput, `{"value":1,"timestamp":1772334000}`, `[]`, `1: "timestamp": the number is too small`},
 	{jsonInput, `{"value":1,"partition":4294967296}`, `[]`, `1: "partition": the number is too large`},
 	{jsonInput, `{"value":1,"headers":[{"a":"b"}]}`, `[]`, `1: "headers": want`},
+	{jsonInput, `{"value":1,"timestamp":1772593200000000}`, `[]`, `1: "timestamp": the number is too large: it means the year 58141`},
+	{jsonInput, `{"value":1,"timestamp":"1772593200000000000"}`, `[]`, `1: "timestamp": the number is too large`},
+	{jsonInput, `{"value":1,"timestamp":202603010300}`, `[]`, `1: "timestamp": the number means the year 1976`},
+	{jsonInput, `{"value":1,"timestamp":20260301030000}`, `[]`, `1: "timestamp": the number is too large`},
+	{jsonInput, `{ "headers" : null , "value" : {"base64":"YQ==","b":[":,}\""]} }`, `["{\"base64\":\"YQ==\",\"b\":[\":,}\\\"\"]}"]`, ""},
+	{commaInput, `a,1` + "\n" + `"Smith, Ann","2 apples"`, `["1"]`, `2: the key would be "\"Smith"`},
+	{keyInput, "\"5 disk\tsays \"hi\"", `["says \"hi\""]`, ""},
+	{commaInput, `"5,disk`, `["disk"]`, ""},
+	{inputFormat{encoding: charmap.Windows1252}, "K\xf6ln \x80", `["Köln €"]`, ""},
+	{inputFormat{encoding: charmap.Windows1252}, "\ufeffKöln", `["Köln"]`, ""},
 }
 
 // Input as editors and other tools save it gives the right values, or an error with the line and the cause.
@@ -76,20 +95,167 @@ func TestInput(t *testing.T) {
 	}
 }
 
+// notesOf returns the notes about an input, one on each line.
+func notesOf(f inputFormat, text string) (notes string) {
+	f.maxRecordBytes = broker.DefaultMaxMessageBytes
+	notef := func(format string, args ...any) { notes += fmt.Sprintf(format+"\n", args...) }
+	for range f.records(strings.NewReader(text), notef) {
+	}
+	return notes
+}
+
+// Input that is stored, but was probably meant otherwise, gets one note. Other input gets none.
+func TestInputNotes(t *testing.T) {
+	colonInput := inputFormat{lineFormat: lineFormat{key: true, separator: ":"}}
+	keyed := inputFormat{syntax: csvSyntax, csv: csvOptions{keyColumn: "a"}}
+	western := inputFormat{encoding: charmap.Windows1252}
+	for _, c := range []struct {
+		format     inputFormat
+		text, note string
+	}{
+		{commaInput, "\"Smith\",2\n\"Jones\",3", "line 1: quotes are stored"},
+		{commaInput, "a,1\nb,\"x, y\"", "line 2: quotes are stored"},
+		{keyInput, "k\t\"a JSON string\"", ""},
+		{colonInput, `{"id":1}:{"a":2}`, `line 1: the key "{\"id\"" ends`},
+		{colonInput, `k:{"a":2}`, ""},
+		{valueInput, "{\n \"a\": 1\n}", "each line is stored as a value, also where JSON"},
+		{valueInput, "sep=;\na;b", "each line is stored as a value; --format csv"},
+		{rawInput, "PK\x03\x04", "the input is a zip archive"},
+		{valueInput, "a\nK\xf6ln\nM\xfcnchen", "line 2 is not UTF-8"},
+		{jsonInput, `{"topic":"t","partition":0,"offset":0,"timestamp":1772593200000000,"value":1}`, "line 1: the timestamp is in the year 58141"},
+		{csvInput, "Ann,apples\nBob,pears", `line 1 names the columns ["Ann" "apples"]`},
+		{keyed, "a,b\nx,1\ny,2", ""},
+		{keyed, "Report\na,b\nx,1", "line 2 names the columns"},
+		{keyed, "a,b\n,(kg)\nx,1\ny,2", "line 2 is stored, but has no number"},
+		{keyed, "a,b\nx,1\nTotal,1\n", "line 3 is stored, but looks like a total"},
+		{keyed, "a,b\nx,1\n\ufeffa,b\ny,2\na,b", "line 3 repeats the header"},
+		{keyed, "a,name\n1,x\n\n\na,city\n2,Rome", "line 5 is stored, but may be the header of a second table"},
+		{keyed, "a,name\n1,x\n\nzip,city\n2,Rome", "line 4 is stored, but may be the header of a second table"},
+		{keyed, "a,b,c\nx,y,z\n,,\nSource: CRM,,\nPage one,,", "line 4 is stored, but looks like a footer"},
+		{keyed, "a,b,c\n1,y,z\nSource: CRM,,", "line 3 is stored, but looks like a footer"},
+		{keyed, "a,b,c\n1,\"y\ny\",z\nx,,\n2,y,z\n\n3,y,z\n\n4,,", ""},
+		{keyInput, "\"5 disk\tsays \"hi\"", `line 1: the key "\"5 disk" ends within quotes`},
+		{western, "a\nKöln\nMünchen\n", "line 2 is valid UTF-8"},
+		{western, "”", "line 1 is valid UTF-8"},
+		{western, "K\xf6ln \xc3\xa9\n\xc3\xa9\xe9\nplain\n\xc3\xa9\xe9", ""},
+		{western, "\ufeffKöln\nKöln", ""},
+	} {
+		got := notesOf(c.format, c.text)
+		if !strings.HasPrefix(got, c.note) || strings.Count(got, "\n") != min(1, len(c.note)) {
+			t.Errorf("%q: got the notes %q, want %q", c.text, got, c.note)
+		}
+	}
+}
+
+// endless repeats a text, and counts the bytes that are read.
+type endless struct {
+	text string
+	read int
+}
+
+func (e *endless) Read(b []byte) (int, error) {
+	for i := range b {
+		b[i] = e.text[(e.read+i)%len(e.text)]
+	}
+	e.read += len(b)
+	return len(b), nil
+}
+
+// A line or a row that cannot fit into the topic is refused while it is read, and one that is merely crowded takes no
+// more than a multiple of its size.
+func TestInputTooLong(t *testing.T) {
+	const maxRecordBytes = 100_000
+	for _, c := range []struct {
+		format            inputFormat
+		start, text, last string // the text repeats without end, unless last is set
+		err               string
+	}{
+		{valueInput, "", "x", "", "too long for the topic's max.message.bytes"},
+		{valueInput, "\xff\xfe", "x\x00", "", "too long for the topic's max.message.bytes"},
+		{jsonInput, `{"headers":[`, `{"key":"","value":""},`, "", "too long for the topic's max.message.bytes"},
+		{csvInput, "a,b\n", "x,", "", "too long for the topic's max.message.bytes"},
+		{csvInput, "a,b\n1,\"", "x\n", "", "a quote is not closed"},
+		{jsonInput, `{"value":1,"headers":{`, `"":0,`, `"":0}}`, "the headers alone exceed"},
+		{jsonInput, `{"value":1,"headers":[`, `{},`, `{}]}`, `"headers": want`},
+		{csvInput, "a,b\n", ",", "x", "more than 65536 cells"},
+	} {
+		c.format.maxRecordBytes = maxRecordBytes
+		limit := c.format.lineLimit().bytes
+		filler := &endless{text: c.text}
+		length := 100 * limit
+		if c.last != "" {
+			length = (limit - 100) / len(c.text) * len(c.text)
+		}
+		input := io.MultiReader(strings.NewReader(c.start), io.LimitReader(filler, int64(length)), strings.NewReader(c.last))
+		var err error
+		memory := allocated(func() {
+			for r := range c.format.records(input, func(string, ...any) {}) {
+				err = r.err
+			}
+		})
+		if !strings.Contains(fmt.Sprint(err), c.err) || filler.read > 2*limit+128<<10 || memory > 16*uint64(limit) {
+			t.Errorf("%q: %v after %d bytes, with %d allocated; the limit is %d", c.start+c.text, err, filler.read, memory, limit)
+		}
+	}
+}
+
+// Headers that exceed the topic's limit are refused before any of them takes memory.
+func TestInputTooManyHeaders(t *testing.T) {
+	const headers = 100_000
+	for _, line := range [][]byte{
+		[]byte(`{"value":"a","headers":{` + strings.Repeat(`"":0,`, headers) + `"":0}}`),
+		[]byte(`{"value":"a","headers":[` + strings.Repeat(`{"key":"","value":0},`, headers) + `{"key":"","value":0}]}`),
+	} {
+		var err error
+		memory := allocated(func() { _, err = parseJSONRecord(line, 3*headers) })
+		if !strings.Contains(fmt.Sprint(err), "the headers alone exceed") || memory > uint64(len(line)) {
+			t.Errorf("%.40s: %v, with %d bytes allocated for a line of %d", line, err, memory, len(line))
+		}
+	}
+}
+
+// The parts of any valid array or object are those that encoding/json finds.
+func FuzzJSONParts(f *testing.F) {
+	for _, s := range []string{`[]`, `{ }`, `[1, [2,{"a":"]"}] ,"\\",",\""]`, `{"a" : {"b":[]}, ":":null}`} {
+		f.Add([]byte(s))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		text = bytes.TrimSpace(text)
+		if !json.Valid(text) || text[0] != '[' && text[0] != '{' {
+			return
+		}
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		kit.Must(decoder.Token())(t)
+		parts := slices.Collect(jsonParts(text))
+		for ; decoder.More(); parts = parts[1:] {
+			if text[0] == '{' {
+				var name string
+				kit.Check(t, json.Unmarshal(parts[0], &name))
+				kit.Eq(t, "name", json.Token(name), kit.Must(decoder.Token())(t))
+				parts = parts[1:]
+			}
+			var value json.RawMessage
+			kit.Check(t, decoder.Decode(&value))
+			kit.Eq(t, "value", string(parts[0]), string(value))
+		}
+		kit.Eq(t, "parts left", len(parts), 0)
+	})
+}
+
 // No input makes a parser panic, and raw input keeps every byte.
 func FuzzInput(f *testing.F) {
 	for _, c := range inputCases {
 		f.Add(c.text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, format := range []inputFormat{valueInput, keyInput, jsonInput} {
+		for _, format := range []inputFormat{valueInput, keyInput, jsonInput, commaInput} {
 			readInput(format, text)
 		}
 		var all []byte
 		for _, r := range readInput(rawInput, text+"\n") {
 			all = rawInput.append(all, &r.Record)
 		}
-		testkit.Eq(t, "raw", string(all), text+"\n")
+		kit.Eq(t, "raw", string(all), text+"\n")
 	})
 }
 
@@ -97,7 +263,7 @@ func FuzzInput(f *testing.F) {
 func FuzzRoundTrip(f *testing.F) {
 	for i, s := range []string{
 		"", " ", `\N`, "null", "$'a'", "a\r", "a\nb", "\ufeffa", "\xff\xfe", "a:", "\x1b]0;\a", "\u009b\u202e\x7f", "'\\\t\n",
-		`{"base64":""}`, "\ufffd\n",
+		`{"base64":""}`, "\ufffd\n", `"a`, `"a"`,
 	} {
 		f.Add(s, s, "::", int64(1)<<(4*i), false)
 		f.Add(s, s, "\t", int64(0), i == 1)
@@ -119,12 +285,13 @@ func FuzzRoundTrip(f *testing.F) {
 		}
 		r := ops.Record{Partition: -1, Timestamp: -1, Value: v}
 		check(valueInput, string(valueInput.append(nil, &r)), r)
-		if r.Key = k; checkSeparator(separator) == nil {
+		r.Key = k
+		if checkSeparator(separator) == nil {
 			format := inputFormat{lineFormat: lineFormat{key: true, separator: separator}}
 			check(format, string(format.append(nil, &r)), r)
 		}
 		header := ops.Header{Key: []byte(key), Value: v}
 		r.Partition, r.Timestamp, r.Headers = 3, max(ms, -1), []ops.Header{header, header}
-		check(jsonInput, testkit.Must(jsonLine(toJSON("t", &r)))(t), r)
+		check(jsonInput, kit.Must(jsonLine(toJSON("t", &r)))(t), r)
 	})
 }

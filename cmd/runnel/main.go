@@ -1,5 +1,5 @@
-// Runnel looks inside a data directory and changes it, whether or not a program has it open. See docs/cli.md, or run
-// runnel --help.
+// Runnel looks inside a data directory and changes it, whether or not a program has it open.
+// See docs/operating/cli.md, or run runnel --help.
 package main
 
 import (

@@ -32,7 +32,8 @@ func (f *clusterFlags) add(c *cobra.Command) {
 	f.options.TopicDefaults = map[string]string{}
 	c.Flags().Func("config", "a further `name=value` for new topics, such as min.insync.replicas=2", func(s string) error {
 		name, value, _ := strings.Cut(s, "=")
-		if f.options.TopicDefaults[name] = value; name == "" || value == "" {
+		f.options.TopicDefaults[name] = withoutUnit(name, value)
+		if name == "" || value == "" {
 			return errors.New("want name=value")
 		}
 		return nil
@@ -90,7 +91,8 @@ func (f *clusterFlags) sasl() (none cluster.SASL, _ error) {
 	withPassword := map[string]func(user, password string) cluster.SASL{
 		"plain": cluster.Plain, "scram-sha-256": cluster.ScramSHA256, "scram-sha-512": cluster.ScramSHA512,
 	}[name]
-	switch secret, err := f.secret(); {
+	secret, err := f.secret()
+	switch {
 	case name == "oauthbearer": // read for each connection, because a move can outlast a token
 		return cluster.OAuthBearer(func(context.Context) (string, error) { return f.secret() }), err
 	case withPassword == nil:

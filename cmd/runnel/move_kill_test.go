@@ -21,8 +21,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/runnelmq/runnel/internal/realkafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -53,25 +53,25 @@ func newRealMove(t *testing.T) *realMove {
 	}
 	ctx, m := t.Context(), &realMove{fixture: newFixture(t, socket, nil)}
 	m.binary = filepath.Join(m.tmp, "runnel")
-	testkit.Check(t, exec.CommandContext(ctx, "go", "build", "-o", m.binary, ".").Run())
+	kit.Check(t, exec.CommandContext(ctx, "go", "build", "-o", m.binary, ".").Run())
 	// The records are old, so the broker forgets their producer at each check. By default that is every 10 minutes.
 	o := realkafka.Options{Brokers: *moveBrokers, Tools: true, Settings: []string{
 		"producer.id.expiration.check.interval.ms=1000", "log.initial.task.delay.ms=0", "log.segment.delete.delay.ms=100",
 	}}
 	t.Setenv("_JAVA_OPTIONS", "-XX:TieredStopAtLevel=4") // a slow broker would flatter the move
-	m.kafka = testkit.Must(realkafka.Start(ctx, o))(t)
-	t.Cleanup(func() { testkit.Check(t, m.kafka.Close()) })
-	m.broker, m.client = strings.Join(m.kafka.Addrs, ","), testkit.Must(cluster.Connect(ctx, m.kafka.Addrs, nil))(t)
-	t.Cleanup(func() { testkit.Check(t, m.client.Close()) })
-	testkit.Check(t, m.engine.Admin().CreateTopic(ctx, "load", stream.TopicConfig{Partitions: movePartitions}))
-	m.producer = testkit.Must(m.engine.NewProducer(ctx, stream.ProducerConfig{
+	m.kafka = kit.Must(realkafka.Start(ctx, o))(t)
+	t.Cleanup(func() { kit.Check(t, m.kafka.Close()) })
+	m.broker, m.client = strings.Join(m.kafka.Addrs, ","), kit.Must(cluster.Connect(ctx, m.kafka.Addrs, nil))(t)
+	t.Cleanup(func() { kit.Check(t, m.client.Close()) })
+	kit.Check(t, m.engine.Admin().CreateTopic(ctx, "load", stream.TopicConfig{Partitions: movePartitions}))
+	m.producer = kit.Must(m.engine.NewProducer(ctx, stream.ProducerConfig{
 		TransactionalID: "load", Partitioner: stream.ManualPartitioner(), TransactionTimeout: 15 * time.Minute,
 	}))(t)
 	for i := range m.sums {
 		m.sums[i] = sha256.New()
 	}
 	for left := *moveMB; left > 0; left -= 10 {
-		testkit.Check(t, m.write(min(left, 10)*1000, true))
+		kit.Check(t, m.write(min(left, 10)*1000, true))
 	}
 	return m
 }
@@ -99,7 +99,8 @@ func (m *realMove) produce(to stream.Sender, n int, commit bool) {
 		}
 		r.Partition, r.Headers[0].Value = int32(m.records%movePartitions), r.Key
 		r.Timestamp = time.UnixMilli(1e12 + int64(m.records))
-		if to.Produce(m.t.Context(), &r, nil); commit {
+		to.Produce(m.t.Context(), &r, nil)
+		if commit {
 			m.records++
 			fmt.Fprintf(m.sums[r.Partition], "CreateTime:%d\tPartition:%d\th:%s\t%[3]s\t%s",
 				r.Timestamp.UnixMilli(), r.Partition, r.Key, r.Value)
@@ -123,7 +124,7 @@ func (m *realMove) command(ctx context.Context, flags string) (killed bool) {
 		<-time.After(5 * time.Second)
 		return m.command(ctx, flags)
 	}
-	testkit.Check(m.t, err)
+	kit.Check(m.t, err)
 	return false
 }
 
@@ -169,7 +170,7 @@ func (m *realMove) killBroker(ctx context.Context, id int) {
 // A move under load that is killed again and again ends with the committed records on Kafka, once and in order, even
 // for a consumer that reads uncommitted ones. Three times a broker is killed too.
 func TestMoveKilled(t *testing.T) {
-	m, rand := newRealMove(t), testkit.Rand(t)
+	m, rand := newRealMove(t), kit.Rand(t)
 	load, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -209,17 +210,17 @@ func TestMoveKilled(t *testing.T) {
 	wg.Wait()
 	// The group stands at a record that was written under load.
 	ctx, tp, at := t.Context(), stream.TopicPartition{Topic: "load"}, time.UnixMilli(1e12+int64(m.records-100))
-	offsets := testkit.Must(m.engine.Admin().OffsetsForTime(ctx, at, tp))(t)
-	testkit.Check(t, m.engine.Admin().SetOffsets(ctx, "g", offsets))
-	testkit.Check(t, m.engine.Close())
+	offsets := kit.Must(m.engine.Admin().OffsetsForTime(ctx, at, tp))(t)
+	kit.Check(t, m.engine.Admin().SetOffsets(ctx, "g", offsets))
+	kit.Check(t, m.engine.Close())
 	m.command(ctx, "--switch")
 	want := int64(m.records-100) / movePartitions
-	testkit.Eq(t, "the group's offset", testkit.Must(m.client.Admin().Groups(ctx, "g"))(t)[0].Offsets[tp].Offset, want)
-	testkit.Eq(t, "seek by time", testkit.Must(m.client.Admin().OffsetsForTime(ctx, at, tp))(t)[tp].Offset, want)
+	kit.Eq(t, "the group's offset", kit.Must(m.client.Admin().Groups(ctx, "g"))(t)[0].Offsets[tp].Offset, want)
+	kit.Eq(t, "seek by time", kit.Must(m.client.Admin().OffsetsForTime(ctx, at, tp))(t)[tp].Offset, want)
 	// The program goes on. Its records end the partitions, so the consumer meets any surplus before them.
-	p := testkit.Must(m.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+	p := kit.Must(m.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
 	m.produce(p, movePartitions, true)
-	testkit.Check(t, p.Close(ctx))
+	kit.Check(t, p.Close(ctx))
 	m.compare()
 }
 
@@ -231,12 +232,12 @@ func (m *realMove) compare() {
 		args = append(args, "--formatter-property", "print."+field+"=true")
 	}
 	cmd := m.kafka.Tool(t.Context(), "consumer.ConsoleConsumer", args...)
-	launcher := testkit.Must(filepath.Abs("testdata/BufferedTool.java"))(t)
+	launcher := kit.Must(filepath.Abs("testdata/BufferedTool.java"))(t)
 	cmd.Args = slices.Insert(cmd.Args, len(cmd.Args)-len(args)-1, launcher)
 	cmd.Stderr = os.Stderr
-	lines := bufio.NewScanner(testkit.Must(cmd.StdoutPipe())(t))
+	lines := bufio.NewScanner(kit.Must(cmd.StdoutPipe())(t))
 	lines.Buffer(make([]byte, 1<<16), 1<<16)
-	testkit.Check(t, cmd.Start())
+	kit.Check(t, cmd.Start())
 	var want [movePartitions][]byte
 	for i, sum := range m.sums {
 		want[i] = sum.Sum(nil)
@@ -249,10 +250,10 @@ func (m *realMove) compare() {
 			records++
 		}
 	}
-	testkit.Check(t, cmp.Or(lines.Err(), cmd.Wait()))
-	testkit.Eq(t, "records", records, m.records)
+	kit.Check(t, cmp.Or(lines.Err(), cmd.Wait()))
+	kit.Eq(t, "records", records, m.records)
 	for i, sum := range m.sums {
-		testkit.Eq(t, fmt.Sprint("SHA-256 of partition ", i), sum.Sum(nil), want[i])
+		kit.Eq(t, fmt.Sprint("SHA-256 of partition ", i), sum.Sum(nil), want[i])
 	}
 }
 
@@ -260,7 +261,7 @@ func (m *realMove) compare() {
 // records from memory. Both are idempotent and wait for all replicas. The first round warms the broker up.
 func TestMoveSpeed(t *testing.T) {
 	m, ctx := newRealMove(t), t.Context()
-	cl := testkit.Must(kgo.NewClient(kgo.SeedBrokers(m.kafka.Addrs...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	cl := kit.Must(kgo.NewClient(kgo.SeedBrokers(m.kafka.Addrs...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression())))(t)
 	defer cl.Close()
 	key, value := make([]byte, 10), make([]byte, 980)
@@ -269,22 +270,22 @@ func TestMoveSpeed(t *testing.T) {
 		began := time.Now()
 		write()
 		took := time.Since(began)
-		testkit.Check(t, m.client.Admin().DeleteTopic(ctx, topic))
+		kit.Check(t, m.client.Admin().DeleteTopic(ctx, topic))
 		<-time.After(time.Second) // until the files are gone
 		return float64(*moveMB) / took.Seconds()
 	}
 	var alone, moved []float64
 	for round := range 6 {
 		topic := fmt.Sprint("alone", round)
-		testkit.Check(t, m.client.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: movePartitions}))
-		testkit.Check(t, cl.ProduceSync(ctx, &kgo.Record{Topic: topic}).FirstErr())
+		kit.Check(t, m.client.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: movePartitions}))
+		kit.Check(t, cl.ProduceSync(ctx, &kgo.Record{Topic: topic}).FirstErr())
 		alone = append(alone, speed(topic, func() {
 			first := kgo.AbortingFirstErrPromise(cl)
 			for i := range m.records {
 				r := &kgo.Record{Topic: topic, Partition: int32(i % movePartitions), Key: key, Value: value, Headers: headers}
 				cl.Produce(ctx, r, first.Promise())
 			}
-			testkit.Check(t, cmp.Or(cl.Flush(ctx), first.Err()))
+			kit.Check(t, cmp.Or(cl.Flush(ctx), first.Err()))
 			cl.PurgeTopicsFromClient(topic)
 		}))
 		moved = append(moved, speed("load", func() { m.command(ctx, "") }))

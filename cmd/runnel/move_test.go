@@ -15,42 +15,42 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // A move copies through the socket, and switches only when the program has stopped.
 func TestMove(t *testing.T) {
-	testkit.LongOnly(t, "needs loopback TCP")
+	kit.LongOnly(t, "needs loopback TCP")
 	t.Setenv(passwordVariable, "")
 	f, to := newFixture(t, socket, fillOrders), streamtest.Kafka(t)
 	f.broker = to.Addr
 	f.transcript("move.live")
 	streamtest.Produce(t, f.engine, "orders", "late")
-	testkit.Check(t, f.engine.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{{Topic: "orders"}: {Offset: 3}}))
-	testkit.Check(t, f.engine.Close())
+	kit.Check(t, f.engine.Admin().SetOffsets(t.Context(), "billing", stream.Offsets{{Topic: "orders"}: {Offset: 3}}))
+	kit.Check(t, f.engine.Close())
 	f.transcript("move")
-	testkit.Eq(t, "records", len(streamtest.ReadAll(t, to.Engine, "orders")), 11)
+	kit.Eq(t, "records", len(streamtest.ReadAll(t, to.Engine, "orders")), 11)
 }
 
 // The flags for TLS and SASL reach a broker that demands a client certificate and a password.
 func TestMoveAuthenticates(t *testing.T) {
-	testkit.LongOnly(t, "needs loopback TCP")
+	kit.LongOnly(t, "needs loopback TCP")
 	f := newFixture(t, closed, nil)
 	public, private, err := ed25519.GenerateKey(nil)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	self := &x509.Certificate{IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().Add(time.Hour)}
-	cert := testkit.Must(x509.CreateCertificate(rand.Reader, self, self, public, private))(t)
-	key := testkit.Must(x509.MarshalPKCS8PrivateKey(private))(t)
+	cert := kit.Must(x509.CreateCertificate(rand.Reader, self, self, public, private))(t)
+	key := kit.Must(x509.MarshalPKCS8PrivateKey(private))(t)
 	for name, text := range map[string][]byte{
 		"cert":   pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
 		"key":    pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
 		"secret": []byte("right\n"),
 	} {
-		testkit.Check(t, os.WriteFile(filepath.Join(f.tmp, name), text, 0o600))
+		kit.Check(t, os.WriteFile(filepath.Join(f.tmp, name), text, 0o600))
 	}
-	k := testkit.Must(kfake.NewCluster(kfake.NumBrokers(1), kfake.EnableSASL(),
+	k := kit.Must(kfake.NewCluster(kfake.NumBrokers(1), kfake.EnableSASL(),
 		kfake.Superuser("SCRAM-SHA-256", "u", "right"),
 		kfake.TLS(&tls.Config{
 			Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: private}},
@@ -64,5 +64,5 @@ func TestMoveAuthenticates(t *testing.T) {
 		t.Errorf("with an untrusted broker: %q", stderr)
 	}
 	_, stderr, _ := f.run(line+" --tls-ca $TMP/cert", "")
-	testkit.Eq(t, "errors", stderr, "")
+	kit.Eq(t, "errors", stderr, "")
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/charmap"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -36,29 +38,53 @@ func produceCommand(a *app) *cobra.Command {
 
 Each line is a value, or with --parse-key a key and a value. \N is null, and $'a\nb' is quoted as in a shell.
 With --json each line is an object with value, and optionally key, headers, timestamp and partition.
+With --format csv each row below the header becomes a JSON object, with a string for each column.
 
 It stops at the first bad line. The records before it are stored and synced.`,
 		`echo hello | runnel produce ./data --topic orders
 runnel produce ./data --topic prices --parse-key --key-separator : < prices.txt
+runnel produce ./data --topic customers --format csv --key-column id < customers.csv
 runnel consume ./old --topic orders --json | runnel produce ./data --topic orders --json`,
 		func(dir string) error {
-			if !c.Flags().Changed("format") {
-				p.format.json = a.out.json && !p.format.key && !p.format.raw
-			} else if p.format.json && (p.format.key || p.format.raw) {
-				return usageError(c, "--parse-key, --key-separator and --raw are for --format lines")
+			if err := p.checkFormat(c); err != nil {
+				return err
 			}
 			return a.withTarget(dir, ops.Produce.Access, p.run)
 		})
 	topicFlag(c, &p.req.Topic)
 	numberFlag(c, &p.partition, "partition", -1, "the partition's `number` for all records; -1: by key, also in JSON")
-	choiceFlag(c, &p.format.json, "format", map[string]bool{"lines": false, "json": true},
-		"the input's `format`: lines, or json, which is the default with --json")
+	choiceFlag(c, &p.format.syntax, "format",
+		map[string]inputSyntax{"lines": linesSyntax, "json": jsonSyntax, "csv": csvSyntax},
+		"the input's `format`: lines, csv, or json, which is the default with --json")
+	p.format.csv.addFlags(c)
+	choiceFlag(c, &p.format.encoding, "encoding", map[string]*charmap.Charmap{
+		"utf-8": nil, "windows-1250": charmap.Windows1250, "windows-1251": charmap.Windows1251,
+		"windows-1252": charmap.Windows1252, "iso-8859-1": charmap.ISO8859_1, "macintosh": charmap.Macintosh,
+	}, "the `name` of the input's encoding, such as windows-1252, to store it as UTF-8")
 	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
 	p.format.separatorFlag(c)
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
 	compressionFlag(c, &p.req.Compression, "compression-codec")
 	propertyFlag(c, "reader-property", "parse.key", "key.separator")
 	return c
+}
+
+// checkFormat settles the input's format, and refuses flags of another one.
+func (p *consoleProducer) checkFormat(c *cobra.Command) error {
+	f := &p.format
+	linesOnly := f.key || f.raw
+	if !c.Flags().Changed("format") && p.a.out.json && !linesOnly {
+		f.syntax = jsonSyntax
+	}
+	switch {
+	case linesOnly && f.syntax != linesSyntax:
+		return usageError(c, "--parse-key, --key-separator and --raw are for --format lines")
+	case slices.ContainsFunc(csvFlags, c.Flags().Changed) && f.syntax != csvSyntax:
+		return usageError(c, "--key-column, --delimiter, --header-line and --columns are for --format csv")
+	case f.raw && f.encoding != nil:
+		return usageError(c, "--raw keeps all bytes, so it takes no --encoding")
+	}
+	return nil
 }
 
 func compressionFlag(c *cobra.Command, p *stream.Compression, name string) {
@@ -69,8 +95,11 @@ func compressionFlag(c *cobra.Command, p *stream.Compression, name string) {
 }
 
 func (p *consoleProducer) run(t *ops.Target) error {
-	// Without records this checks the topic, before any input is taken.
-	err := ops.Produce.Run(p.a.ctx, t, p.req, func(ops.Produced) error { return nil })
+	// This also checks the topic, before any input is taken.
+	err := ops.ListTopics.Run(p.a.ctx, t, ops.TopicsRequest{Topics: []string{p.req.Topic}}, func(topic ops.Topic) error {
+		p.format.maxRecordBytes = topic.MaxMessageBytes()
+		return nil
+	})
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		return fmt.Errorf("%w; 'runnel topics create' creates it", err)
 	} else if err != nil {
@@ -101,10 +130,16 @@ func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 	input := make(chan inputRecord, 32)
 	go func() {
 		for r := range p.format.records(p.a.stdin, p.a.out.Notef) {
+			if r.err == nil {
+				r.err = r.CheckSize(p.req.Topic, p.format.maxRecordBytes) // so that no oversized ones queue up
+			}
 			select {
 			case input <- r:
 			case <-ctx.Done():
 				return
+			}
+			if r.err != nil {
+				break
 			}
 		}
 		close(input)
@@ -132,7 +167,8 @@ func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err erro
 				r.Partition = *p.partition
 			}
 			p.req.Records, p.lines = append(p.req.Records, r.Record), append(p.lines, r.line)
-			if weight += r.Weight(); due == nil {
+			weight += r.Weight()
+			if due == nil {
 				due = time.After(produceLinger)
 			}
 		}
@@ -151,7 +187,8 @@ func (p *consoleProducer) send(t *ops.Target) error {
 		p.produced += d.Records
 		return nil
 	})
-	switch last := p.lines[len(p.lines)-1]; {
+	last := p.lines[len(p.lines)-1]
+	switch {
 	case err == nil || done != nil && done.Prefix >= len(p.lines):
 		return err
 	case done == nil:

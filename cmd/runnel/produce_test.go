@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,23 +21,23 @@ func TestProduceDoesNotWaitForTheEnd(t *testing.T) {
 	_, interrupt := f.background("produce $DIR --topic prices --parse-key", r)
 	fmt.Fprint(w, "\tv\n")
 	got, _, _ := f.run("consume $DIR --topic prices --from-beginning --follow --max-messages 1", "")
-	testkit.Eq(t, "record", got, "v\n")
-	testkit.Eq(t, "status", interrupt(), exitInterrupted)
+	kit.Eq(t, "record", got, "v\n")
+	kit.Eq(t, "status", interrupt(), exitInterrupted)
 }
 
 // Input of many requests, and a record above the default size limit, pass the socket whole and in order.
 func TestProduceMuch(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	f := newFixture(t, socket, nil)
 	config := stream.TopicConfig{Config: map[string]string{"max.message.bytes": "4000000"}}
-	testkit.Check(t, f.engine.Admin().CreateTopic(t.Context(), "t", config))
+	kit.Check(t, f.engine.Admin().CreateTopic(t.Context(), "t", config))
 	var in strings.Builder
 	for i := range 50_000 {
 		fmt.Fprintln(&in, i)
 	}
 	fmt.Fprintln(&in, strings.Repeat(",", 3<<20))
 	out, errs, _ := f.run("produce $DIR --topic t", in.String())
-	testkit.Eq(t, "output", out+errs, "50,001 records produced to t\n")
+	kit.Eq(t, "output", out+errs, "50,001 records produced to t\n")
 	out, _, _ = f.run("consume $DIR --topic t", "")
-	testkit.Eq(t, "read back", out == in.String(), true)
+	kit.Eq(t, "read back", out == in.String(), true)
 }

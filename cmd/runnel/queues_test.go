@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -12,15 +12,16 @@ import (
 func fillQueue(t *testing.T, e *stream.Engine) {
 	fillGroups(t, e) // its commits make the records durable
 	ctx := t.Context()
-	q := testkit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"orders"}}))(t)
+	q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"orders"}}))(t)
 	for n := 0; n < 10; {
-		for _, d := range testkit.Must(q.Receive(ctx, 10))(t) {
-			if n++; string(d.Value) < "order 3" {
-				testkit.Check(t, q.Reject(ctx, fmt.Errorf("cannot send %s\n\x1b[2J", d.Value), d))
+		for _, d := range kit.Must(q.Receive(ctx, 10))(t) {
+			n++
+			if string(d.Value) < "order 3" {
+				kit.Check(t, q.Reject(ctx, fmt.Errorf("cannot send %s\n\x1b[2J", d.Value), d))
 			}
 		}
 	}
-	testkit.Check(t, q.Close(ctx))
+	kit.Check(t, q.Close(ctx))
 }
 
 // Dead letters are shown safely, and only the selected ones are redriven.

@@ -5,13 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // jsonRecord is a record as a line of JSON. Bytes are null, or as ops.Text has them.
@@ -53,8 +55,9 @@ func jsonBytes(b []byte) any {
 	return ops.Text(b)
 }
 
-// parseJSONRecord reads a line of JSON. It refuses what encoding/json would silently drop or replace.
-func parseJSONRecord(line []byte) (ops.Record, error) {
+// parseJSONRecord reads a line of JSON. It refuses what encoding/json would silently drop or replace. It stops at
+// headers that take more than maxBytes.
+func parseJSONRecord(line []byte, maxBytes int) (ops.Record, error) {
 	r := ops.Record{Partition: -1, Timestamp: -1}
 	if !utf8.Valid(line) {
 		return r, errors.New(`the line is not UTF-8; convert the file, or write bytes as {"base64": "…"}`)
@@ -63,15 +66,19 @@ func parseJSONRecord(line []byte) (ops.Record, error) {
 		return r, errors.New("want one JSON object per line, not an array; jq -c '.[]' converts it")
 	}
 	if !json.Valid(line) {
-		return r, fmt.Errorf("want one JSON object per line: %w", json.Unmarshal(line, new(any)))
+		return r, fmt.Errorf("want one JSON object per line: %w", json.Unmarshal(line, new(json.RawMessage)))
 	}
 	var seen []string
-	err := eachMember(line, func(name string, v []byte) error {
+	err := eachMember(line, func(member, v []byte) error {
+		name := string(member)
 		if slices.Contains(seen, name) {
 			return errors.New("it is given twice")
 		}
 		seen = append(seen, name)
-		return setMember(&r, name, v)
+		if name == "timestamp" {
+			return setTimestamp(&r, v, line)
+		}
+		return setMember(&r, name, v, maxBytes)
 	})
 	if err == nil && !slices.Contains(seen, "value") {
 		err = errors.New(`"value" is missing; a tombstone has "value": null`)
@@ -79,22 +86,30 @@ func parseJSONRecord(line []byte) (ops.Record, error) {
 	return r, err
 }
 
-func setMember(r *ops.Record, name string, v []byte) (err error) {
-	null := string(v) == "null"
+// setTimestamp reads the timestamp v of a line. In consume's own output a number is in ms, however unlikely it is.
+func setTimestamp(r *ops.Record, v, line []byte) error {
+	text, err := parseJSONBytes(v)
+	if err != nil || text == nil {
+		return err
+	}
+	r.Timestamp, err = parseTime(string(text))
+	if r.Timestamp >= maxLikelyMillis && consumedJSON.Match(line) {
+		return nil
+	}
+	return err
+}
+
+func setMember(r *ops.Record, name string, v []byte, maxBytes int) (err error) {
 	switch name {
 	case "key":
 		r.Key, err = parseJSONBytes(v)
 	case "value":
 		r.Value, err = parseJSONBytes(v)
 	case "headers":
-		r.Headers, err = parseJSONHeaders(v)
+		r.Headers, err = parseJSONHeaders(v, maxBytes)
 	case "partition":
-		if !null {
+		if string(v) != "null" {
 			r.Partition, err = parseNumber(strings.TrimSuffix(strings.Trim(string(v), `"`), ".0"), int32(-1))
-		}
-	case "timestamp":
-		if v, err = parseJSONBytes(v); err == nil && !null {
-			r.Timestamp, err = parseTime(string(v))
 		}
 	case "topic", "offset", "attempts", "failed_at", "reason": // printed by consume and dead-letters
 	default:
@@ -104,85 +119,191 @@ func setMember(r *ops.Record, name string, v []byte) (err error) {
 	return err
 }
 
-// eachMember calls fn for the members of an object, in order. The JSON is valid.
-func eachMember(object []byte, fn func(name string, v []byte) error) error {
+// eachMember calls fn for the members of an object, in order. The JSON is valid, and name and v may alias it.
+func eachMember(object []byte, fn func(name, v []byte) error) error {
 	if object[0] != '{' {
 		return fmt.Errorf("want a JSON object, not %.20s", object)
 	}
-	d := json.NewDecoder(bytes.NewReader(object))
-	for _, _ = d.Token(); d.More(); {
-		token, _ := d.Token()
-		name, _ := token.(string)
-		var v json.RawMessage
-		err := d.Decode(&v)
+	var name []byte
+	for part := range jsonParts(object) {
+		if name == nil {
+			name = part
+			continue
+		}
+		text, err := parseJSONString(name)
 		if err == nil {
-			err = fn(name, v)
+			err = fn(text, part)
 		}
 		if err != nil {
-			return fmt.Errorf("%.40q: %w", name, err)
+			return fmt.Errorf("%.40q: %w", text, err)
 		}
+		name = nil
 	}
 	return nil
 }
 
-// jsonEscapes matches the escapes of a JSON string. Its group is a surrogate without its other half.
-var jsonEscapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
-
-// parseJSONBytes undoes jsonBytes. Any other JSON value stands for its own text.
-func parseJSONBytes(v []byte) ([]byte, error) {
-	switch v[0] {
-	case 'n':
-		return nil, nil
-	case '"':
-		if bytes.IndexByte(v, '\\') < 0 {
-			return v[1 : len(v)-1], nil
-		}
-		var s string
-		err := json.Unmarshal(v, &s)
-		if strings.ContainsRune(s, utf8.RuneError) {
-			for _, m := range jsonEscapes.FindAllSubmatch(v, -1) {
-				if m[1] != nil {
-					return nil, fmt.Errorf(`%s is half a character; write bytes as {"base64": "…"}`, m[1])
+// jsonParts yields the elements of a valid array, or in turn the names and values of a valid object. Unlike a
+// json.Decoder it copies nothing, so a long line takes no more memory than its own.
+func jsonParts(container []byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		depth, start := 0, 1
+		inString := false
+		for i := 1; i < len(container); i++ {
+			switch c := container[i]; {
+			case inString && c == '\\':
+				i++
+			case c == '"':
+				inString = !inString
+			case inString:
+			case c == '{' || c == '[':
+				depth++
+			case depth > 0 && (c == '}' || c == ']'):
+				depth--
+			case depth == 0 && (c == ',' || c == ':' || c == '}' || c == ']'):
+				part := bytes.TrimSpace(container[start:i])
+				start = i + 1
+				if len(part) > 0 && !yield(part) {
+					return
 				}
 			}
 		}
-		return []byte(s), err
-	case '{':
-		var members map[string]json.RawMessage
-		if json.Unmarshal(v, &members) == nil && len(members) == 1 && members["base64"] != nil {
-			var t ops.Text
-			err := t.UnmarshalJSON(v)
-			return []byte(t), err
-		}
+	}
+}
+
+// parseJSONBytes undoes jsonBytes. Any other JSON value stands for its own text. The result may alias v.
+func parseJSONBytes(v []byte) ([]byte, error) {
+	switch {
+	case v[0] == 'n':
+		return nil, nil
+	case v[0] == '"':
+		return parseJSONString(v)
+	case v[0] == '{' && isBase64Object(v):
+		var t ops.Text
+		err := t.UnmarshalJSON(v)
+		return []byte(t), err
 	}
 	return v, nil
 }
 
-// parseJSONHeaders reads a list of keys and values, or an object.
-func parseJSONHeaders(v []byte) (headers []ops.Header, err error) {
-	if v[0] == '{' {
-		err = eachMember(v, func(name string, v []byte) error {
+// isBase64Object reports whether base64 is the only member of an object.
+func isBase64Object(object []byte) bool {
+	parts := 0
+	for part := range jsonParts(object) {
+		parts++
+		if parts > 2 || parts == 1 && string(part) != `"base64"` {
+			return false
+		}
+	}
+	return parts == 2
+}
+
+// parseJSONString returns the bytes of a valid string. They may alias it.
+func parseJSONString(v []byte) ([]byte, error) {
+	if bytes.IndexByte(v, '\\') < 0 {
+		return v[1 : len(v)-1], nil
+	}
+	var s string
+	err := json.Unmarshal(v, &s)
+	if strings.ContainsRune(s, utf8.RuneError) {
+		if half := loneSurrogate(v); half != nil {
+			return nil, fmt.Errorf(`%s is half a character; write bytes as {"base64": "…"}`, half)
+		}
+	}
+	return []byte(s), err
+}
+
+// jsonEscape matches an escape of a JSON string. Its group is a surrogate without its other half.
+var jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
+
+// loneSurrogate returns the first escape in a string that is half a character, or nil.
+func loneSurrogate(v []byte) []byte {
+	for {
+		at := jsonEscape.FindSubmatchIndex(v)
+		if at == nil {
+			return nil
+		}
+		if at[2] >= 0 {
+			return v[at[2]:at[3]]
+		}
+		v = v[at[1]:]
+	}
+}
+
+var errJSONHeaders = errors.New(`want [{"key": …, "value": …}] or {"name": "value"}`)
+
+// parseJSONHeaders reads a list of keys and values, or an object. It fails if they take more than maxBytes in a record.
+// It measures them before it keeps any, since a header takes many times its size in memory.
+func parseJSONHeaders(v []byte, maxBytes int) ([]ops.Header, error) {
+	count, size := 0, 0
+	err := eachJSONHeader(v, func(h ops.Header) error {
+		const lengths = 2 // of key and value, at least a byte each
+		count++
+		size += lengths + len(h.Key) + len(h.Value)
+		if size > maxBytes {
+			return fmt.Errorf("%w: the headers alone exceed the topic's max.message.bytes of %d",
+				stream.ErrRecordTooLarge, maxBytes)
+		}
+		return nil
+	})
+	if err != nil || count == 0 {
+		return nil, err
+	}
+	headers := make([]ops.Header, 0, count)
+	err = eachJSONHeader(v, func(h ops.Header) error {
+		headers = append(headers, h)
+		return nil
+	})
+	return headers, err
+}
+
+// eachJSONHeader calls fn for the headers in v, which they may alias.
+func eachJSONHeader(v []byte, fn func(ops.Header) error) error {
+	switch v[0] {
+	case 'n':
+		return nil
+	case '{':
+		return eachMember(v, func(name, v []byte) error {
 			value, err := parseJSONBytes(v)
-			headers = append(headers, ops.Header{Key: []byte(name), Value: value})
-			return err
+			if err != nil {
+				return err
+			}
+			return fn(ops.Header{Key: name, Value: value})
 		})
-		return headers, err
-	}
-	invalid := errors.New(`want [{"key": …, "value": …}] or {"name": "value"}`)
-	var items []map[string]json.RawMessage
-	if json.Unmarshal(v, &items) != nil {
-		return nil, invalid
-	}
-	for _, item := range items {
-		if len(item) != 2 || item["key"] == nil || item["value"] == nil || item["key"][0] == 'n' {
-			return nil, invalid
+	case '[':
+		for item := range jsonParts(v) {
+			h, err := parseJSONHeader(item)
+			if err == nil {
+				err = fn(h)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		key, keyErr := parseJSONBytes(item["key"])
-		value, err := parseJSONBytes(item["value"])
-		if err = errors.Join(keyErr, err); err != nil {
-			return nil, err
-		}
-		headers = append(headers, ops.Header{Key: key, Value: value})
+		return nil
 	}
-	return headers, nil
+	return errJSONHeaders
+}
+
+// parseJSONHeader reads an object with a key and a value.
+func parseJSONHeader(item []byte) (h ops.Header, err error) {
+	var key, value []byte
+	err = eachMember(item, func(name, v []byte) error {
+		switch {
+		case string(name) == "key" && key == nil:
+			key = v
+		case string(name) == "value" && value == nil:
+			value = v
+		default:
+			return errJSONHeaders
+		}
+		return nil
+	})
+	if err != nil || key == nil || value == nil || key[0] == 'n' {
+		return h, errJSONHeaders
+	}
+	if h.Key, err = parseJSONBytes(key); err != nil {
+		return h, err
+	}
+	h.Value, err = parseJSONBytes(value)
+	return h, err
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
 // In a line, a key or value stands as it is if that is safe and reads back the same. Otherwise it is quoted as in a
@@ -90,6 +90,7 @@ func appendField(b, field []byte, separator string) []byte {
 	switch {
 	case field == nil:
 		return append(b, nullField...)
+	case suggestsCSV(separator) && opensQuote(field): // checkKey would take it for CSV
 	case s != "" && s != nullField && !strings.HasPrefix(s, quoteOpen) && !strings.HasPrefix(s, byteOrderMark) &&
 		!strings.ContainsAny(s, separator) && escapeExcept(s, "\t") == s:
 		return append(b, s...)
@@ -121,10 +122,12 @@ func (f *lineFormat) parse(line []byte) (ops.Record, error) {
 			return r, fmt.Errorf("no key separator %q in %.40q; see --key-separator", f.separator, line)
 		}
 	}
-	if !f.raw {
-		r.Key, r.Value = parseField(r.Key), parseField(r.Value)
+	if f.raw {
+		return r, nil
 	}
-	return r, nil
+	err := checkKey(r.Key, r.Value, f.separator)
+	r.Key, r.Value = parseField(r.Key), parseField(r.Value)
+	return r, err
 }
 
 // parseField undoes appendField. Text that is not quoted correctly stands for itself.
@@ -141,7 +144,8 @@ func parseField(field []byte) []byte {
 		if err != nil {
 			return field
 		}
-		if s = rest; multibyte {
+		s = rest
+		if multibyte {
 			out = utf8.AppendRune(out, r)
 		} else {
 			out = append(out, byte(r))

@@ -36,12 +36,13 @@ Exit status: 0 for success, 1 if damage was found, 2 for other errors.`,
 	}
 	root.SetOut(a.out)
 	root.SetErr(a.out.stderr)
-	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return usageError(c, "%v", err) })
+	root.SetFlagErrorFunc(flagError)
 	root.PersistentFlags().BoolVar(&a.out.json, "json", false, "print one JSON object per line")
 	root.PersistentFlags().BoolVar(&a.noSocket, "no-socket", false, "do not ask the program that has the directory open")
 	for _, build := range commands {
 		root.AddCommand(build(a))
 	}
+	acceptSynonyms(root)
 	return root
 }
 
@@ -61,7 +62,7 @@ func dirCommand(name, help, example string, fn func(dir string) error) *cobra.Co
 			case len(args) > 1 && c.HasSubCommands():
 				return usageError(c, "neither %q nor %q is a command", args[0], args[1])
 			case len(args) > 1:
-				return usageError(c, "unexpected argument %q after the data directory", args[1])
+				return takeBareName(c, args)
 			}
 			return nil
 		},

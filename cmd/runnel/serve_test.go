@@ -21,17 +21,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // writeCertificate writes a self-signed certificate for loopback and its key to one file, and returns it as a root.
 func writeCertificate(t *testing.T, file string) *x509.CertPool {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	c := &x509.Certificate{IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().AddDate(1, 0, 0)}
-	der := testkit.Must(x509.CreateCertificate(rand.Reader, c, c, key.Public(), key))(t)
+	der := kit.Must(x509.CreateCertificate(rand.Reader, c, c, key.Public(), key))(t)
 	certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testkit.Must(x509.MarshalPKCS8PrivateKey(key))(t)})
-	testkit.Check(t, os.WriteFile(file, append(keyPEM, certPEM...), 0o600))
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: kit.Must(x509.MarshalPKCS8PrivateKey(key))(t)})
+	kit.Check(t, os.WriteFile(file, append(keyPEM, certPEM...), 0o600))
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(certPEM)
 	return roots
@@ -55,13 +55,13 @@ func TestServe(t *testing.T) {
 	}()
 	defer func() {
 		interrupt()
-		testkit.Eq(t, "exit status", <-status, 0)
+		kit.Eq(t, "exit status", <-status, 0)
 	}()
 	var started struct{ Address string }
-	testkit.Check(t, json.NewDecoder(r).Decode(&started))
+	kit.Check(t, json.NewDecoder(r).Decode(&started))
 
 	client := func(password string) *kgo.Client {
-		c := testkit.Must(kgo.NewClient(kgo.SeedBrokers(started.Address), kgo.AllowAutoTopicCreation(),
+		c := kit.Must(kgo.NewClient(kgo.SeedBrokers(started.Address), kgo.AllowAutoTopicCreation(),
 			kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(plain.Auth{User: "app", Pass: password}.AsMechanism())))(t)
 		t.Cleanup(c.Close)
 		return c
@@ -69,7 +69,7 @@ func TestServe(t *testing.T) {
 	if err := client("guess").Ping(ctx); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 		t.Fatalf("with a wrong password: %v", err)
 	}
-	testkit.Check(t, client("secret").ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("tea")}).FirstErr())
+	kit.Check(t, client("secret").ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("tea")}).FirstErr())
 	t.Setenv(passwordVariable, "")
 	f.transcript("serve")
 }

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A row does not wait for slow ones after it.
@@ -17,11 +17,11 @@ func TestSlowTablePrintsAsItGoes(t *testing.T) {
 		table := newOutput(&got, io.Discard, nil).table("A", "B")
 		want := "A  B\n"
 		for range 2 {
-			testkit.Check(t, table.row(nil, 1, 2))
+			kit.Check(t, table.row(nil, 1, 2))
 			time.Sleep(time.Second)
 			synctest.Wait()
 			want += "1  2\n"
-			testkit.Eq(t, "output", got.String(), want)
+			kit.Eq(t, "output", got.String(), want)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
@@ -10,13 +11,33 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
+// The range of numbers that are taken for milliseconds since 1970: from March 1973 to November 2286. Today's time in any
+// other unit lies outside it.
+const (
+	minLikelyMillis = 1e11
+	maxLikelyMillis = 1e13
+)
+
+// checkMillis refuses a number that is more likely a time in another unit, or a date without dashes.
+func checkMillis(ms int64) error {
+	const hint = "write milliseconds since 1970, or a time like 2026-03-01T03:00:00Z"
+	_, notADate := time.Parse("200601021504", strconv.FormatInt(ms, 10))
+	year := time.UnixMilli(ms).UTC().Year()
+	switch {
+	case ms != 0 && ms < minLikelyMillis:
+		return errors.New("the number is too small for milliseconds since 1970; write 2026-03-01T03:00:00Z")
+	case ms >= maxLikelyMillis:
+		return fmt.Errorf("the number is too large: it means the year %d, and may be in micro- or nanoseconds; %s", year, hint)
+	case notADate == nil && ms/1e10 == 20:
+		return fmt.Errorf("the number means the year %d, but looks like a date without dashes; %s", year, hint)
+	}
+	return nil
+}
+
 // parseTime returns the ms since 1970 of an ISO 8601 time, or of such a number. Without a zone a time is in UTC.
 func parseTime(s string) (int64, error) {
 	if ms, err := strconv.ParseInt(s, 10, 64); err == nil {
-		if ms != 0 && ms < 1e11 { // before March 1973: probably seconds, or a date without dashes
-			return 0, errors.New("the number is too small for milliseconds since 1970; write 2026-03-01T03:00:00Z")
-		}
-		return ms, nil
+		return ms, checkMillis(ms)
 	}
 	s = strings.Replace(strings.ToUpper(s), " ", "T", 1)
 	for _, clock := range []string{"T15:04:05", "T15:04", ""} {

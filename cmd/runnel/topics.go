@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -71,6 +71,7 @@ runnel topics create ./data --topic prices --config cleanup.policy=compact --if-
 		})
 	topicFlag(c, &req.Topic)
 	partitionsFlag(c, &req, "the `number` of partitions (default 1)")
+	replicationFlag(c)
 	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
 	c.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do nothing if the topic exists")
 	return c
@@ -78,32 +79,44 @@ runnel topics create ./data --topic prices --config cleanup.policy=compact --if-
 
 func topicsAlter(a *app) *cobra.Command {
 	req := ops.TopicChange{Config: settings{}}
-	var ifExists bool
-	c := dirCommand("alter", "Change a topic's settings, or add partitions",
+	var ifExists, dryRun bool
+	c := dirCommand("alter", `Change a topic's settings, or add partitions
+
+It says how many records, open jobs and dead letters a shorter retention or compaction removes.`,
 		`runnel topics alter ./data --topic orders --config retention.ms=86400000
 runnel topics alter ./data --topic orders --partitions 8 --delete-config retention.ms`,
 		func(dir string) error {
-			return a.changeTopic(dir, ops.AlterTopic, req, ifExists, stream.ErrUnknownTopic)
+			op := ops.AlterTopic
+			if dryRun {
+				op = ops.PlanAlterTopic
+			}
+			return a.changeTopic(dir, op, req, ifExists, stream.ErrUnknownTopic)
 		})
 	topicFlag(c, &req.Topic)
 	partitionsFlag(c, &req, "the new `number` of partitions; keys may move to other partitions")
 	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
 	namesFlag(c, &req.DeleteConfig, "delete-config", "`names` of settings that return to their defaults")
 	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
+	dryRunFlag(c, &dryRun)
 	c.MarkFlagsOneRequired("partitions", "config", "delete-config")
 	return c
 }
 
 func topicsDelete(a *app) *cobra.Command {
 	var req ops.TopicChange
-	var ifExists bool
+	var ifExists, dryRun bool
 	c := dirCommand("delete", "Delete a topic, with its records and committed offsets",
 		"runnel topics delete ./data --topic orders",
 		func(dir string) error {
-			return a.changeTopic(dir, ops.DeleteTopic, req, ifExists, stream.ErrUnknownTopic)
+			op := ops.DeleteTopic
+			if dryRun {
+				op = ops.PlanDeleteTopic
+			}
+			return a.changeTopic(dir, op, req, ifExists, stream.ErrUnknownTopic)
 		})
 	topicFlag(c, &req.Topic)
 	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
+	dryRunFlag(c, &dryRun)
 	return c
 }
 
@@ -152,7 +165,7 @@ func (s settings) Set(text string) error {
 	if !ok {
 		return errors.New("want name=value")
 	}
-	s[name] = value
+	s[name] = withoutUnit(name, value)
 	return nil
 }
 

@@ -1,13 +1,18 @@
 package main
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
+	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/inspect"
 )
@@ -21,7 +26,7 @@ func TestTopicsSize(t *testing.T) {
 	f.run("topics create $DIR --topic t --config segment.bytes=1024 --config max.message.bytes=1000", "")
 	f.run("produce $DIR --topic t", strings.Repeat(strings.Repeat("x", 930)+"\n", 3))
 	out, _, _ := f.run("topics describe $DIR --json", "")
-	testkit.Eq(t, out, strings.Contains(out, `"bytes":3000,`), true)
+	kit.Eq(t, out, strings.Contains(out, `"bytes":3000,`), true)
 }
 
 var benchTopics = flag.Int("topics", 100, "topics among which BenchmarkTopics divides its partitions")
@@ -29,25 +34,122 @@ var benchTopics = flag.Int("topics", 100, "topics among which BenchmarkTopics di
 // BenchmarkTopics lists 10 000 partitions that have a record each. The goal is 100 ms.
 func BenchmarkTopics(b *testing.B) {
 	ctx, dir := b.Context(), b.TempDir()
-	e := testkit.Must(stream.Open(dir, nil))(b)
+	e := kit.Must(stream.Open(dir, nil))(b)
 	defer e.Close()
-	p := testkit.Must(e.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(b)
+	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(b)
 	rs := make([]stream.Record, 10_000 / *benchTopics)
 	for i := range *benchTopics {
 		for j := range rs {
 			rs[j] = stream.Record{Topic: fmt.Sprint("t", i), Partition: int32(j)}
 		}
-		testkit.Check(b, e.Admin().CreateTopic(ctx, rs[0].Topic, stream.TopicConfig{Partitions: len(rs)}))
-		testkit.Must(p.ProduceAll(ctx, rs, nil))(b)
+		kit.Check(b, e.Admin().CreateTopic(ctx, rs[0].Topic, stream.TopicConfig{Partitions: len(rs)}))
+		kit.Must(p.ProduceAll(ctx, rs, nil))(b)
 	}
 	measure := func(b *testing.B) {
 		for b.Loop() {
-			testkit.Eq(b, "status", newApp(ctx, nil, io.Discard, io.Discard).execute([]string{"topics", dir}), 0)
+			kit.Eq(b, "status", newApp(ctx, nil, io.Discard, io.Discard).execute([]string{"topics", dir}), 0)
 		}
 	}
 	b.Run(string(beside), measure)
-	testkit.Check(b, inspect.Serve(e))
+	kit.Check(b, inspect.Serve(e))
 	b.Run(string(socket), measure)
-	testkit.Check(b, e.Close())
+	kit.Check(b, e.Close())
 	b.Run(string(closed), measure)
+}
+
+// fillJobs leaves the topic jobs with ten records an hour apart, each in a segment of its own. Their keys are a, b, c, a,
+// and so on. The queue mail has accepted the first and given up the second, and the group audit has read three.
+func fillJobs(t *testing.T, e *stream.Engine) {
+	ctx := t.Context()
+	config := stream.TopicConfig{Config: map[string]string{"segment.bytes": "1024", "max.message.bytes": "1000"}}
+	kit.Check(t, e.Admin().CreateTopic(ctx, "jobs", config))
+	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{}))(t)
+	for i := range 10 {
+		kit.Must(p.ProduceSync(ctx, &stream.Record{
+			Topic: "jobs", Key: []byte{"abc"[i%3]}, Value: make([]byte, 600),
+			Timestamp: testTime.Add(time.Duration(i-10) * time.Hour),
+		}))(t)
+	}
+	kit.Check(t, e.Admin().SetOffsets(ctx, "audit", stream.Offsets{{Topic: "jobs"}: {Offset: 3}}))
+	q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"jobs"}}))(t)
+	kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
+	kit.Check(t, q.Reject(ctx, io.EOF, kit.Must(q.Receive(ctx, 1))(t)...))
+	kit.Check(t, q.Close(ctx))
+}
+
+// A change says which records, open jobs and dead letters it destroys, and a dry run changes nothing.
+func TestTopicsSayWhatIsDestroyed(t *testing.T) { ownedTranscripts(t, "topics.loss", fillJobs) }
+
+// What alter announces is what retention and the queue then report.
+func TestTopicsAlterIsRight(t *testing.T) {
+	for _, setting := range []string{"retention.ms=1", "retention.ms=19800000", "retention.bytes=2000"} {
+		f := newFixture(t, closed, fillJobs)
+		out, _, _ := f.run("topics alter $DIR --topic jobs --json --config "+setting, "")
+		var announced ops.TopicChanged
+		kit.Check(t, json.Unmarshal([]byte(out), &announced))
+		synctest.Test(t, func(t *testing.T) {
+			e := kit.Must(stream.Open(f.dir, &stream.Options{WallClock: testClock}))(t)
+			defer e.Close()
+			synctest.Wait()
+			start := kit.Must(e.Admin().StartOffsets(t.Context()))(t)[stream.TopicPartition{Topic: "jobs"}].Offset
+			left := e.Metrics().Queues["mail"]
+			want := ops.Loss{Records: start, Unread: start - 3, OpenJobs: 8 - left.Ready, DeadLetters: 1 - left.Dead}
+			kit.Eq(t, setting, announced.Loss, want)
+		})
+	}
+}
+
+// Records that are younger than min.compaction.lag.ms are not removed, and replace no older ones.
+func TestTopicsAlterCountsCompactionLag(t *testing.T) {
+	f := newFixture(t, closed, fillJobs)
+	const alter = "topics alter $DIR --topic jobs --dry-run --config cleanup.policy=compact --config min.compaction.lag.ms="
+	for lag, want := range map[time.Duration]string{
+		time.Minute:       "removes 7 of the 10",
+		330 * time.Minute: "removes 2 of the 10",
+		24 * time.Hour:    "removes 0 of the 10",
+	} {
+		got := f.record(fmt.Sprint(alter, lag.Milliseconds()), "")
+		if !strings.Contains(got, want) || strings.Contains(got, "may remove more later") != (lag > time.Hour) {
+			t.Errorf("%v: want %q in:\n%s", lag, want, got)
+		}
+	}
+}
+
+// allocated returns the bytes that the process allocates while fn runs.
+func allocated(fn func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	fn()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+// No command takes memory for the unused partitions of a topic, and the error for too many names the limit.
+func TestMillionPartitions(t *testing.T) {
+	for _, m := range []mode{closed, socket} {
+		f := newFixture(t, m, nil)
+		for _, c := range []struct{ command, stdin, want string }{
+			{"topics create $DIR --topic t --partitions 1000001", "", "a topic has 1 to 1000000"},
+			{"topics create $DIR --topic t --partitions 1000000 --config retention.ms=60000", "", "created"},
+			{"consume $DIR --topic t --follow --timeout-ms 1", "", ""},
+			{"produce $DIR --topic t --partition 999999", "a\nb\n", "2 records"},
+			{"consume $DIR --topic t", "", "a\nb\n"},
+			{"consume $DIR --topic t --last 1 --follow --max-messages 1", "", "b\n"},
+			{"groups reset $DIR --group g --topic t --to-earliest --execute", "", "999999"},
+			{"groups $DIR --json", "", `"lag":2,`},
+			{"groups explain $DIR", "", "2 records wait"},
+			{"txns $DIR", "", "no transactional ids"},
+			{"verify $DIR", "", "no damage"},
+			{"backup $DIR $TMP/backup", "", ""},
+			{"topics alter $DIR --topic t --config retention.ms=50000", "", "altered"},
+			{"topics delete $DIR --topic t", "", "destroys 2 records"},
+		} {
+			var got string
+			bytes := allocated(func() { got = f.record(c.command, c.stdin) })
+			failed := strings.Contains(got, "exit status") != strings.Contains(c.command, "1000001")
+			if failed || !strings.Contains(got, c.want) || bytes > 64<<20 {
+				t.Fatalf("%s, %s: allocated %d MB, want %q in:\n%s", m, c.command, bytes>>20, c.want, got)
+			}
+		}
+	}
 }

@@ -3,15 +3,15 @@ package main
 import (
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // openTxn leaves a transaction open, with its id as a record in orders-0.
 func openTxn(t *testing.T, e *stream.Engine, id string) stream.Txn {
 	config := stream.ProducerConfig{TransactionalID: id, Partitioner: stream.ManualPartitioner()}
-	tx := testkit.Must(testkit.Must(e.NewProducer(t.Context(), config))(t).Begin(t.Context()))(t)
-	testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "orders", Value: []byte(id)}))(t)
+	tx := kit.Must(kit.Must(e.NewProducer(t.Context(), config))(t).Begin(t.Context()))(t)
+	kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "orders", Value: []byte(id)}))(t)
 	return tx
 }
 
@@ -19,10 +19,10 @@ func openTxn(t *testing.T, e *stream.Engine, id string) stream.Txn {
 func TestTxns(t *testing.T) {
 	transcripts(t, "txns", func(t *testing.T, e *stream.Engine) {
 		fillOrders(t, e)
-		testkit.Check(t, openTxn(t, e, "paid").Commit(t.Context()))
-		testkit.Check(t, openTxn(t, e, "failed").Abort(t.Context()))
+		kit.Check(t, openTxn(t, e, "paid").Commit(t.Context()))
+		kit.Check(t, openTxn(t, e, "failed").Abort(t.Context()))
 		for _, id := range []string{"paid", "failed"} { // otherwise the states stay Prepare… for a second
-			testkit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: id}))(t)
+			kit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: id}))(t)
 		}
 	})
 }
@@ -31,7 +31,7 @@ func TestTxns(t *testing.T) {
 func TestTxnsAbort(t *testing.T) {
 	f := newFixture(t, socket, fillOrders)
 	stuck := openTxn(t, f.engine, "stuck")
-	testkit.Check(t, openTxn(t, f.engine, "paid").Commit(t.Context()))
+	kit.Check(t, openTxn(t, f.engine, "paid").Commit(t.Context()))
 	f.transcript("txns.live")
-	testkit.Eq(t, "the producer must abort", stream.NeedsAbort(stuck.Commit(t.Context())), true)
+	kit.Eq(t, "the producer must abort", stream.NeedsAbort(stuck.Commit(t.Context())), true)
 }

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/offline"
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/offline"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -99,7 +98,7 @@ func (a *app) survey(
 	disk := vfs.NewDisk()
 	defer disk.Close()
 	return tool(a.ctx, offline.Options{
-		FS: disk, Dir: filepath.ToSlash(dir), Progress: a.bytesRead(),
+		FS: disk, Dir: vfs.NameOf(dir), Progress: a.bytesRead(),
 		Report: func(f offline.Finding) {
 			out := ops.Finding{
 				Damage: f.Damage, Topic: f.Topic, File: ops.Text(f.File),
@@ -142,7 +141,9 @@ func (a *app) printFinding(f ops.Finding) error {
 func (a *app) printSummary(s offline.Summary) error {
 	fields, text := map[string]any{"damaged": s.Damage}, "The running program has checked its directory"
 	if s.Partitions >= 0 {
-		fields["partitions"], fields["records"], fields["bytes"] = s.Partitions, s.Records, s.Bytes
+		fields["partitions"] = s.Partitions
+		fields["records"] = s.Records
+		fields["bytes"] = s.Bytes
 		text = fmt.Sprintf("Checked %s with %s %s (%s)", english.Plural(s.Partitions, "partition", ""),
 			humanize.Comma(s.Records), english.PluralWord(int(min(s.Records, 2)), "record", ""), formatSize(s.Bytes))
 	}

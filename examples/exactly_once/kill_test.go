@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-
-	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 // With childEnv set, the test binary and its child processes act as the program.
@@ -42,9 +40,9 @@ func program(args ...string) (cmd *exec.Cmd, stdout, stderr *bytes.Buffer) {
 // After a kill at any moment, the committed balances follow from the opening balances and the transfers that the group
 // has committed, at every step. The next run continues from there (D1, D5).
 func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
-	kills := testkit.Size(4, 12)
+	kills := size(4, 12)
 	cmd, stdout, stderr := program("-dir", filepath.Join(t.TempDir(), "bank"), "-kills", fmt.Sprint(kills), "-seed",
-		fmt.Sprint(testkit.Rand(t).Uint64()))
+		fmt.Sprint(newRand(t).Uint64()))
 	err := cmd.Run()
 	t.Logf("%v, standard error %q, standard output:\n%s", err, stderr, stdout)
 	if err != nil {
@@ -67,7 +65,7 @@ func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 
 // An interrupted run exits and leaves the bank consistent.
 func TestInterrupt(t *testing.T) {
-	testkit.LongOnly(t, "needs a quiet machine: the program must start within 300 ms")
+	longOnly(t, "needs a quiet machine: the program must start within 300 ms")
 	if runtime.GOOS == "windows" {
 		t.Skip("a process cannot be interrupted by another there")
 	}
@@ -78,7 +76,7 @@ func TestInterrupt(t *testing.T) {
 			t.Fatal(err)
 		}
 		var sent atomic.Bool
-		timer := time.AfterFunc(time.Duration(300+testkit.Rand(t).IntN(300))*time.Millisecond, func() {
+		timer := time.AfterFunc(time.Duration(300+newRand(t).IntN(300))*time.Millisecond, func() {
 			sent.Store(true)
 			cmd.Process.Signal(os.Interrupt)
 		})
@@ -113,7 +111,7 @@ func TestFlagErrors(t *testing.T) {
 // The temporary directory is removed unless there is a failure to look into. An inconsistent bank fails the audit, with
 // or without kills.
 func TestVerdictAndDirectory(t *testing.T) {
-	testkit.LongOnly(t, "runs the program at its full size")
+	longOnly(t, "runs the program at its full size")
 	tmp := t.TempDir()
 	for _, args := range [][]string{nil, {"-kills", "1"}} {
 		cmd, stdout, stderr := program(args...)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -128,7 +127,7 @@ func (c *flakyClient) Process(
 
 // The transfers of an aborted transaction are redelivered, and its balance changes are discarded (D1, D5).
 func TestAbortedTransactionsChangeNothing(t *testing.T) {
-	testkit.Slow(t)
+	longOnly(t, "slow")
 	dir := filepath.Join(t.TempDir(), "bank")
 	with(t, dir, func(eng *stream.Engine) {
 		c := &flakyClient{Client: eng}
@@ -177,7 +176,7 @@ func TestOpenTransactionIsNotSeen(t *testing.T) {
 
 // An audit of the directory finds forged records.
 func TestForgedRecordsAreFound(t *testing.T) {
-	testkit.Slow(t)
+	longOnly(t, "slow")
 	tmp := t.TempDir()
 	for name, r := range map[string]stream.Record{
 		"a balance":                     balanceRecord(accountOf(1), openingBalance),

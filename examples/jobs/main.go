@@ -1,4 +1,4 @@
-// Jobs is an HTTP service that stores each POST /jobs in a durable queue and works it off. See docs/queue.md.
+// Jobs is an HTTP service that stores each POST /jobs in a durable queue and works it off. See docs/guides/queue.md.
 package main
 
 import (

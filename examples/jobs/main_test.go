@@ -5,65 +5,70 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // A good job is accepted, a failing one is dead after three attempts, and an empty one after the first.
 func TestJobsAreRetriedAndSetAside(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := start(t, vfs.NewSim(1))
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		s := start(t, eng)
 		for _, job := range []string{"fail", "", "hello"} {
 			s.post(job, http.StatusAccepted)
 		}
 		time.Sleep(time.Minute)
 		var dead []string
-		for d, err := range s.eng.Admin().DeadLetters(t.Context(), "pool") {
-			testkit.Check(t, err)
+		for d, err := range eng.Admin().DeadLetters(t.Context(), "pool") {
+			if err != nil {
+				t.Fatal(err)
+			}
 			dead = append(dead, fmt.Sprint(d.Attempts, " ", d.Reason))
 		}
-		testkit.Eq(t, "dead jobs", dead, []string{"3 failed on request", "1 empty job"})
+		if want := []string{"3 failed on request", "1 empty job"}; !slices.Equal(dead, want) {
+			t.Fatalf("dead jobs: got %q, want %q", dead, want)
+		}
 		s.wantAccepted(1)
 	})
 }
 
 // A job that is too large, or that the disk has no room for, gets an error and does not run.
 func TestRefusedJobsDoNotRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewSim(1)
-		s := start(t, disk)
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		s := start(t, eng)
 		s.post(strings.Repeat("x", 64<<10+1), http.StatusBadRequest)
-		disk.SetFree(0)
+		makeRoom := streamtest.FillDisk(t, eng)
 		s.post("hello", http.StatusServiceUnavailable)
-		disk.SetFree(1 << 40)
+		makeRoom()
 		time.Sleep(time.Minute)
 		s.wantAccepted(0)
 	})
 }
 
-// A shutdown finishes the running jobs and leaves the rest for the next start. After a crash all of them run.
-func TestJobsOutliveTheService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewSim(1)
-		s := start(t, disk)
-		for range 10 {
-			s.post("hello", http.StatusAccepted)
-		}
-		time.Sleep(time.Second / 2)
-		crashed := disk.Crash()
+// A shutdown finishes the running jobs, and leaves the rest for the next start.
+func TestShutdownFinishesRunningJobs(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		s := startBusy(t, eng)
 		s.stop()
 		s.wantAccepted(8)
 
-		afterShutdown, afterCrash := start(t, disk.Crash()), start(t, crashed)
+		s = start(t, streamtest.PowerCut(t, eng))
 		time.Sleep(time.Minute)
-		afterShutdown.wantAccepted(2)
-		afterCrash.wantAccepted(10)
+		s.wantAccepted(2)
+	})
+}
+
+// After a power cut, the jobs that were running and those that waited all run.
+func TestJobsSurviveAPowerCut(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		startBusy(t, eng)
+		s := start(t, streamtest.PowerCut(t, eng))
+		time.Sleep(time.Minute)
+		s.wantAccepted(10)
 	})
 }
 
@@ -74,32 +79,42 @@ type service struct {
 	stop   func() // returns when serve has returned
 }
 
-func start(t *testing.T, disk *vfs.Sim) *service {
-	eng := testkit.Must(stream.Open("/data", &stream.Options{FS: disk}))(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	ln, done := make(pipeListener), make(chan struct{})
-	go func() {
-		defer close(done)
-		serve(ctx, eng, ln)
-	}()
-	s := &service{t, eng, http.Client{Transport: &http.Transport{DialContext: ln.dial}}, func() { cancel(); <-done }}
-	t.Cleanup(func() {
-		s.stop()
-		testkit.Check(t, eng.Close())
+func start(t *testing.T, eng *stream.Engine) *service {
+	listener := make(pipeListener)
+	stop := streamtest.Go(t, func(ctx context.Context) error {
+		serve(ctx, eng, listener)
+		return nil
 	})
+	return &service{t, eng, http.Client{Transport: &http.Transport{DialContext: listener.dial}}, stop}
+}
+
+// startBusy starts a service whose 8 workers are in the middle of a job, while 2 more jobs wait.
+func startBusy(t *testing.T, eng *stream.Engine) *service {
+	s := start(t, eng)
+	for range 10 {
+		s.post("hello", http.StatusAccepted)
+	}
+	time.Sleep(time.Second / 2)
 	return s
 }
 
 func (s *service) post(job string, wantStatus int) {
 	s.t.Helper()
-	resp := testkit.Must(s.client.Post("http://jobs.invalid/jobs", "text/plain", strings.NewReader(job)))(s.t)
+	resp, err := s.client.Post("http://jobs.invalid/jobs", "text/plain", strings.NewReader(job))
+	if err != nil {
+		s.t.Fatal(err)
+	}
 	defer resp.Body.Close()
-	testkit.Eq(s.t, "status", resp.StatusCode, wantStatus)
+	if resp.StatusCode != wantStatus {
+		s.t.Fatalf("status %d, want %d", resp.StatusCode, wantStatus)
+	}
 }
 
-func (s *service) wantAccepted(n int64) {
+func (s *service) wantAccepted(want int64) {
 	s.t.Helper()
-	testkit.Eq(s.t, "accepted jobs", s.eng.Metrics().Queues["pool"].Accepted, n)
+	if got := s.eng.Metrics().Queues["pool"].Accepted; got != want {
+		s.t.Fatalf("%d jobs accepted, want %d", got, want)
+	}
 }
 
 // pipeListener is a listener in memory. A socket would keep virtual time from advancing.

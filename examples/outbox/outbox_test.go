@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/runnelmq/runnel/internal/testkit"
 )
 
 const killAt = "OUTBOX_KILL_AT"
@@ -46,16 +44,16 @@ func TestBothOrNeither(t *testing.T) {
 	} {
 		t.Run(c.step, func(t *testing.T) {
 			dir := t.TempDir()
-			testkit.Check(t, run(t.Context(), dir, "a"))
+			require(t, run(t.Context(), dir, "a"))
 
-			child := exec.CommandContext(t.Context(), testkit.Must(os.Executable())(t), "-dir", dir, "b")
+			child := exec.CommandContext(t.Context(), os.Args[0], "-dir", dir, "b")
 			child.Env = append(os.Environ(), killAt+"="+c.step)
 			if out, err := child.CombinedOutput(); err == nil || string(out) != "killed" {
 				t.Fatalf("the program was not killed at the step: %v\n%s", err, out)
 			}
 			wantTables(t, dir, c.orders, c.outbox, c.shipments)
 
-			testkit.Check(t, run(t.Context(), dir, "c"))
+			require(t, run(t.Context(), dir, "c"))
 			wantTables(t, dir, c.orders+"c", "", c.orders+"c")
 		})
 	}
@@ -67,19 +65,29 @@ func TestRefusedOrder(t *testing.T) {
 	if run(t.Context(), dir, strings.Repeat("x", 2<<20)) == nil {
 		t.Fatal("the order was not refused")
 	}
-	testkit.Check(t, run(t.Context(), dir, "a", "", "a"))
+	require(t, run(t.Context(), dir, "a", "", "a"))
 	wantTables(t, dir, "aa", "", "aa")
 }
 
 // wantTables checks the items of three tables, each sorted and joined.
 func wantTables(t *testing.T, dir, orders, outbox, shipments string) {
 	t.Helper()
-	db := testkit.Must(openDB(dir))(t)
+	db, err := openDB(dir)
+	require(t, err)
 	defer db.Close()
 	var got [3]string
-	testkit.Check(t, db.QueryRow(`SELECT
+	require(t, db.QueryRow(`SELECT
 		(SELECT ifnull(group_concat(item, '' ORDER BY item), '') FROM orders),
 		(SELECT ifnull(group_concat(job, '' ORDER BY job), '') FROM outbox),
 		(SELECT ifnull(group_concat(item, '' ORDER BY item), '') FROM shipments)`).Scan(&got[0], &got[1], &got[2]))
-	testkit.Eq(t, "orders, outbox and shipments", got, [3]string{orders, outbox, shipments})
+	if want := [3]string{orders, outbox, shipments}; got != want {
+		t.Fatalf("orders, outbox and shipments: got %q, want %q", got, want)
+	}
+}
+
+func require(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -79,7 +79,10 @@ func (in *input) open() error {
 		f.Close()
 		return errors.Join(err, fmt.Errorf("%s is not a file that can be read again: give it on standard input", name))
 	}
-	in.files, in.name, in.f, in.line = in.files[1:], name, f, 0
+	in.files = in.files[1:]
+	in.name = name
+	in.f = f
+	in.line = 0
 	in.r.Reset(f)
 	return nil
 }

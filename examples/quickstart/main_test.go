@@ -15,7 +15,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -118,7 +117,7 @@ func randomLines(rnd *rand.Rand, n int) string {
 
 // Lines of any content and allowed length are stored and counted once, even if the run is repeated.
 func TestLinesOfFilesAreCounted(t *testing.T) {
-	testkit.Slow(t)
+	longOnly(t, "slow")
 	tmp := t.TempDir()
 	for _, tc := range []struct {
 		name  string
@@ -231,9 +230,9 @@ func TestInputThatCannotBeReadAgainIsRefused(t *testing.T) {
 
 // A run resumes after a power cut has left each partition a different prefix of its lines.
 func TestPartitionsThatStoppedAtDifferentLinesGoOn(t *testing.T) {
-	rnd := testkit.Rand(t)
+	rnd := newRand(t)
 	tmp := t.TempDir()
-	for i := range testkit.Size(3, 20) {
+	for i := range size(3, 20) {
 		text := randomLines(rnd, 1+rnd.IntN(2000))
 		dir, f := filepath.Join(tmp, fmt.Sprint("data", i)), write(t, filepath.Join(tmp, "f"), text)
 		var stops [partitions]int64

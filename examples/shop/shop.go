@@ -1,4 +1,4 @@
-// Package shop is a small program with the tests of docs/testing.md. It turns orders into invoices.
+// Package shop is a small program with the tests of docs/guides/testing.md. It turns orders into invoices.
 package shop
 
 import (

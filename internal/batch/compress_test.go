@@ -14,20 +14,19 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-var (
-	rounds = testkit.SizeFlag("rounds", 20, 60, "number of seeds of the random tests")
-)
+// rounds is the number of seeds of the random tests.
+func rounds() int { return kit.Rounds(20, 60) }
 
 // eachSeed runs f with a random source for each seed, and names the seed of a failure.
 func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := testkit.SeedOr(1); s < testkit.SeedOr(1)+uint64(*rounds) && !t.Failed(); s++ {
+	for s := kit.SeedOr(1); s < kit.SeedOr(1)+uint64(rounds()) && !t.Failed(); s++ {
 		func() {
 			defer func() {
 				if t.Failed() {
-					t.Logf("seed %d: repeat with -seed %d -rounds 1", s, s)
+					t.Logf("seed %d: repeat with -seed %d -scale 0", s, s)
 				}
 			}()
 			f(t, rand.New(rand.NewPCG(s, 0)))

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A batch that is copied record by record, and stamped by its header alone, equals one that is built anew.
 func TestCopyAndStamp(t *testing.T) {
-	rand := testkit.Rand(t)
+	rand := kit.Rand(t)
 	field := func() []byte { return [][]byte{nil, {}, []byte("x"), make([]byte, rand.IntN(1<<14))}[rand.IntN(4)] }
 	for range 50 {
 		var original, copied Builder
@@ -26,8 +26,8 @@ func TestCopyAndStamp(t *testing.T) {
 		}
 		got := copied.Seal(NoProducer())
 		got.SetProducer(want.ProducerID(), 2, 3)
-		testkit.Eq(t, "batch", got, want)
-		testkit.Eq(t, "checksum", got.RecordsCRC(), crc32.Checksum(want[HeaderSize:], castagnoli))
-		testkit.Eq(t, "added beyond the limit", copied.AppendRecord(&r, len(want)), want.Empty())
+		kit.Eq(t, "batch", got, want)
+		kit.Eq(t, "checksum", got.RecordsCRC(), crc32.Checksum(want[HeaderSize:], castagnoli))
+		kit.Eq(t, "added beyond the limit", copied.AppendRecord(&r, len(want)), want.Empty())
 	}
 }

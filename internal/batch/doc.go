@@ -12,6 +12,8 @@
 //   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
 //   - What Filter makes of a batch has the records that were kept, at their offsets and with their timestamps, and
 //     takes the same offsets as before; Filler takes the place of batches that are gone. Both pass Check.
+//   - A Series holds the records that Spans would find. An excerpt holds only bytes that are as they were when their
+//     batch passed Check.
 //   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
 //     records alias the batch). What Decompress returns aliases its buffer, what Filter.Apply returns the filter.
 //

@@ -203,7 +203,8 @@ func FuzzRunSpans(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, p []byte) {
 		spans := make([]Span, len(p))
-		if RunSpans(spans, p); len(p) < HeaderSize {
+		RunSpans(spans, p)
+		if len(p) < HeaderSize {
 			return
 		}
 		p = reseal(bytes.Clone(p))
@@ -225,7 +226,8 @@ func FuzzRunSpans(f *testing.F) {
 		if len(want) > 0 && RunSpans(spans[:2*len(want)-1], run) != 0 {
 			t.Fatal("more records than spans")
 		}
-		if run[len(run)-1] ^= 1; RunSpans(spans, run) != 0 {
+		run[len(run)-1] ^= 1
+		if RunSpans(spans, run) != 0 {
 			t.Fatal("the second batch was not checked")
 		}
 	})

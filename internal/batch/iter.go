@@ -123,8 +123,12 @@ func (b Batch) Iter() Iter {
 // reset puts the iterator before the first record of the batch p[at:].
 func (it *Iter) reset(p []byte, at int) {
 	b := Batch(p[at:])
-	it.b, it.pos, it.left = p, at+HeaderSize, int(b.Count())
-	it.base, it.lastDelta, it.maxDelta = b.BaseOffset(), -1, int(b.LastOffsetDelta())
+	it.b = p
+	it.pos = at + HeaderSize
+	it.left = int(b.Count())
+	it.base = b.BaseOffset()
+	it.lastDelta = -1
+	it.maxDelta = int(b.LastOffsetDelta())
 	it.timestamp, it.mask = b.BaseTimestamp(), -1
 	if b.LogAppendTime() {
 		it.timestamp, it.mask = b.MaxTimestamp(), 0
@@ -187,7 +191,9 @@ func (it *Iter) nextSlow(s *Span) bool {
 	it.pos = i
 	it.left--
 	it.lastDelta = offset
-	s.Offset, s.Timestamp, s.end = it.base+int64(offset), it.timestamp+unzigzag(delta)&it.mask, int32(i)
+	s.Offset = it.base + int64(offset)
+	s.Timestamp = it.timestamp + unzigzag(delta)&it.mask
+	s.end = int32(i)
 	return true
 }
 
@@ -227,6 +233,9 @@ func (it *Iter) SkipCold(n int) {
 	for ; n > 0 && it.Skip(); n-- {
 	}
 }
+
+// Pos returns the position in the batch of the next record.
+func (it *Iter) Pos() int { return it.pos }
 
 // Done reports whether no record is left. Err then tells the end of the batch from malformed bytes.
 func (it *Iter) Done() bool { return it.left <= 0 && !it.checkEnd() }

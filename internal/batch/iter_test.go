@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // wantBothPathsAgree fails unless the fast path and the general one read the same from b.
@@ -285,7 +285,7 @@ func TestIterOverlongVarints(t *testing.T) {
 // The fast path agrees with the general one on wide, overlong and negative varints; misjudging a length would invent
 // records. A valid record follows each case, so that there are enough bytes for the fast path.
 func TestIterBothPathsAgreeOnOddVarints(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	alphabet := []byte{0, 0, 0, 1, 1, 2, 2, 4, 0x80, 0x80, 0x81, 0x82, 0x84}
 	good := build(NoProducer(), rec{}, rec{value: make([]byte, 20)})
 	tail := good[HeaderSize+7:] // the second record

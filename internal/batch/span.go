@@ -46,7 +46,10 @@ func (s *Span) MayHaveHeaders() bool { return s.end-s.value.end > 1 }
 
 // Decode sets r to the whole record, which aliases p.
 func (s *Span) Decode(r *Record, p []byte, from int) {
-	r.Offset, r.Timestamp, r.Key, r.Value = s.Offset, s.Timestamp, s.Key(p, from), s.Value(p, from)
+	r.Offset = s.Offset
+	r.Timestamp = s.Timestamp
+	r.Key = s.Key(p, from)
+	r.Value = s.Value(p, from)
 	r.headers, r.headerCount = nil, 0
 	if s.MayHaveHeaders() {
 		p = p[:s.End()-from]
@@ -82,7 +85,8 @@ func RunSpans(dst []Span, p []byte) (n int) {
 		if it.left > len(dst)-n {
 			return 0
 		}
-		if n += it.Spans(dst[n:n+it.left], size); it.err != nil || it.pos != at+size {
+		n += it.Spans(dst[n:n+it.left], size)
+		if it.err != nil || it.pos != at+size {
 			return 0
 		}
 	}
@@ -97,9 +101,13 @@ func (it *Iter) shortSpans(dst []Span, stop int) (n int) {
 	for ; n < len(dst) && next < stop; n++ {
 		head := (*[10]byte)(b[next:])
 		// w holds the bytes from the timestamp delta on: the attributes say nothing.
-		length, w, pos := uint64(head[0]), binary.LittleEndian.Uint64(head[2:]), next+1
+		length := uint64(head[0])
+		w := binary.LittleEndian.Uint64(head[2:])
+		pos := next + 1
 		if length >= 0x80 {
-			length, w, pos = length&0x7f|uint64(head[1])<<7, w>>8, pos+1
+			length = length&0x7f | uint64(head[1])<<7
+			w = w >> 8
+			pos = pos + 1
 		}
 		end := pos + int(length>>1)
 		if length&negativeOrWide != 0 || end > len(b) {

@@ -40,7 +40,8 @@ func FuzzVarint(f *testing.F) {
 		if u, next := uvarint(out[:end], 0, 64); unzigzag(u) != v || next != end {
 			t.Fatalf("%d reads back as %d, next %d of %d", v, unzigzag(u), next, end)
 		}
-		if w := binary.LittleEndian.Uint64(append(out, 0, 0)[:8]); end <= 2 {
+		w := binary.LittleEndian.Uint64(append(out, 0, 0)[:8])
+		if end <= 2 {
 			if u, _, size := takeShort(w, 0); u >= wide || size != end || unzigzag(u) != v {
 				t.Fatalf("%d reads short as %d, %d bytes", v, unzigzag(u), size)
 			}

@@ -10,7 +10,7 @@
 //     all offsets committed in it are gone, even if the name is reused.
 //   - A directory is removed only for a deletion that the metadata store knows of (delete.go). A directory that cannot
 //     be removed or set aside is reported and retried, and never fails Open.
-//   - A committed offset is durable only after the log is durable up to it.
+//   - A committed offset is never durable before the log is durable up to it.
 //   - A transaction that can no longer be decided is aborted when its log is opened, before any append.
 //   - A failed or damaged partition affects neither other partitions nor the host process.
 //   - A failed partition or metadata store is reopened in the same process, with retries until it works (retrier).
@@ -18,8 +18,9 @@
 //   - A named producer's sequence is durably checkpointed before the records that carry it are removed.
 //   - An append, wait or read uses one LogHandle, and never gets its result from a later one.
 //
-// Open does the following, in order: take the lock, read RUNNEL, open the metadata, remove the clean mark, finish
-// interrupted deletions, set aside stray directories, recover dirty partitions. Other partitions open on first use.
+// Open does the following, in order: take the lock, read RUNNEL, write back the journal, open the metadata, remove the
+// clean mark, finish interrupted deletions, set aside stray directories, recover dirty partitions. Other partitions
+// open on first use.
 //
 // Goroutines: the wheel's clock and its workers for timers and repairs, the flusher and its helpers, the cleaner, and
 // the leaders of syncs whose callers may return early. Close waits for all of them.
@@ -36,6 +37,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -58,12 +61,13 @@ type Options struct {
 	// OffsetRetention is how long unused committed offsets are kept; 0: forever.
 	OffsetRetention time.Duration
 	LockTimeout     time.Duration // how long Open waits for another engine to close; 0: not at all
+	CloseTimeout    time.Duration // how long Close waits for the servers in front of the broker; 0: no limit
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
 	Events          Events
 	AutoCreate      *TopicTemplate // nil: topics are not created on first use
 
-	staged []string    // see findStagedParts
+	staged []string    // see datadir.Dir.Staged
 	pace   func(n int) // becomes log.Options.Pace
 }
 
@@ -72,12 +76,17 @@ const maxSyncs = 4
 
 // Broker is an open directory. All methods are safe for concurrent use and return kafka.ErrClosed after Close.
 type Broker struct {
-	o     Options
-	lock  io.Closer
-	meta  *meta.Store
-	ids   *meta.ProducerIDs
-	wheel *wheel.Wheel
-	epoch atomic.Int32
+	o    Options
+	lock io.Closer
+	meta *meta.Store
+	ids  *meta.ProducerIDs
+	// journal is nil in a read-only broker and in plain memory.
+	journal  *journal.Journal
+	recovery recovery // only during Open
+	wheel    *wheel.Wheel
+	epoch    atomic.Int32
+	// restored describes the last restore. It does not change after Open.
+	restored meta.Restored
 	// epochMu is held to raise the epoch, in meta and here.
 	epochMu     sync.Mutex
 	metaRetrier *retrier // runs recoverMeta
@@ -99,6 +108,7 @@ type Broker struct {
 	// Only a read-only broker has these: Options.stamp from before the metadata was copied, and readOutcomes, once.
 	stamp    string
 	outcomes func() (map[txnPart]log.Outcome, error)
+	survey   *backup.Survey // nil unless the directory is a backup that lists its files
 
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
 	// lifecycle is held for reading by every call that uses meta, and for writing by Close.
@@ -111,20 +121,24 @@ type Broker struct {
 	admin  sync.Mutex
 	topics struct {
 		sync.RWMutex
-		byName        map[string]*Topic // exact names
-		byID          map[meta.TopicID]*Topic
-		deletedCounts Counts       // of topics that have been deleted
-		changes       atomic.Int64 // raised after a change
-		watchers      watchers
+		byName      map[string]*Topic // exact names
+		byLowerName map[string]*Topic
+		byID        map[meta.TopicID]*Topic
+		partitions  int          // of all topics
+		changes     atomic.Int64 // raised after a change
+		watchers    watchers
 	}
-	cleanup cleanup
-	names   namedProducers
-	clamped atomic.Int64
-	groups  *group.Coordinator
-	queues  *queue.Coordinator
-	txns    *txn.Coordinator // nil in a read-only broker
+	withoutDirectory []*Partition // only during Open; see findStoredPartitions
 
-	Harness Harness
+	cleanup   cleanup
+	names     namedProducers
+	clamped   atomic.Int64
+	logCounts logCounts
+	groups    *group.Coordinator
+	queues    *queue.Coordinator
+	txns      *txn.Coordinator // nil in a read-only broker
+
+	Injection Injection
 }
 
 func newBroker(o Options) *Broker {
@@ -142,7 +156,7 @@ func Open(o Options) (_ *Broker, err error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
 	}
-	lock, err := o.lockDir()
+	lock, err := o.dataDir().Lock(o.LockTimeout, o.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -159,14 +173,14 @@ func Open(o Options) (_ *Broker, err error) {
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
-	if b.meta, err = o.openMeta(b.metaRetrier.request); err != nil {
+	if err := b.openStore(); err != nil {
 		return nil, err
 	}
 	clean, epoch, err := b.meta.MarkOpen()
 	if err != nil {
 		return nil, err
 	}
-	b.removePins()
+	backup.RemovePins(o.dataDir(), o.Logger)
 	b.epoch.Store(epoch)
 	b.ids = b.meta.ProducerIDs()
 	if err := b.openQueues(); err != nil {
@@ -175,6 +189,9 @@ func Open(o Options) (_ *Broker, err error) {
 	b.flusher.start(b)
 	b.cleaner.start(b)
 	if err := b.loadTopics(); err != nil {
+		return nil, err
+	}
+	if err := b.finishReplay(); err != nil {
 		return nil, err
 	}
 	if !clean {
@@ -187,6 +204,9 @@ func Open(o Options) (_ *Broker, err error) {
 		return nil, err
 	}
 	b.cleaner.wake()
+	if err := b.noteLostEnds(); err != nil {
+		return nil, err
+	}
 	if err := b.recoverPartitions(); err != nil {
 		return nil, err
 	}
@@ -202,7 +222,7 @@ func (b *Broker) undoOpen() error {
 		b.queues.Close()
 	}
 	for _, t := range b.topics.byName {
-		for _, p := range t.Partitions() {
+		for _, p := range t.loadedPartitions() {
 			p.abandon()
 		}
 	}
@@ -210,6 +230,9 @@ func (b *Broker) undoOpen() error {
 	var err error
 	if b.meta != nil {
 		err = b.meta.Close()
+	}
+	if b.journal != nil {
+		b.journal.Abandon()
 	}
 	b.fileShare.Close()
 	return errors.Join(err, b.lock.Close())
@@ -234,7 +257,7 @@ func (b *Broker) stop() {
 // error means that something could not be made durable; the next Open then runs recovery.
 func (b *Broker) Close() error {
 	b.cleaner.stop() // first: it may be in a long compaction
-	b.frontEnds.close()
+	b.closeFrontEnds()
 	b.queues.Close()
 	b.lifecycle.Lock()
 	if b.lifecycle.closed {
@@ -257,7 +280,7 @@ func (b *Broker) Close() error {
 	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
 	for _, t := range b.sortedTopics() {
-		ps = append(ps, t.Partitions()...)
+		ps = append(ps, t.loadedPartitions()...)
 	}
 	forEachParallel(ps, func(p *Partition) {
 		end, dirty, err := p.close()
@@ -271,21 +294,23 @@ func (b *Broker) Close() error {
 			clean[p.id] = end
 		}
 	})
-	errs = append(errs, b.meta.MarkClean(clean, all), b.meta.Close(), b.lock.Close())
+	errs = append(errs, b.meta.MarkClean(clean, all), b.meta.Close())
+	b.closeJournal()
+	errs = append(errs, b.lock.Close())
 	b.fileShare.Close()
 	return errors.Join(errs...)
 }
 
-// forEachParallel calls fn for every partition, up to maxSyncs at a time.
-func forEachParallel(ps []*Partition, fn func(p *Partition)) {
+// forEachParallel calls fn for every element, up to maxSyncs at a time.
+func forEachParallel[E any](elements []E, fn func(E)) {
 	var next atomic.Int64
 	work := func() {
-		for i := next.Add(1) - 1; i < int64(len(ps)); i = next.Add(1) - 1 {
-			fn(ps[i])
+		for i := next.Add(1) - 1; i < int64(len(elements)); i = next.Add(1) - 1 {
+			fn(elements[i])
 		}
 	}
 	var helpers sync.WaitGroup
-	for range min(len(ps), maxSyncs) - 1 {
+	for range min(len(elements), maxSyncs) - 1 {
 		helpers.Go(work)
 	}
 	work()

@@ -12,11 +12,14 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
+	goleak.VerifyTestMain(m)
+}
 
 const root = "/data"
 
@@ -29,7 +32,7 @@ func tryOpen(sim *vfs.Sim, ev Events) (*Broker, error) {
 func open(t testing.TB, sim *vfs.Sim) *Broker {
 	t.Helper()
 	b, err := tryOpen(sim, Events{})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return b
 }
 
@@ -37,25 +40,25 @@ func open(t testing.TB, sim *vfs.Sim) *Broker {
 func put(t testing.TB, b *Broker, tp kafka.TopicPartition, n int) {
 	t.Helper()
 	p, err := b.Partition(tp)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	for i := range n {
 		var bt batch.Builder
 		bt.Reset(nil)
 		bt.Append(1, nil, fmt.Append(nil, i), nil)
 		f, err := p.Log()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		a, err := f.Append(bt.Seal(batch.NoProducer()))
-		testkit.Check(t, err)
-		testkit.Check(t, f.WaitDurable(context.Background(), a.Last+1))
+		kit.Check(t, err)
+		kit.Check(t, f.WaitDurable(context.Background(), a.Last+1))
 	}
 }
 
 func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	t.Helper()
 	p, err := b.Partition(tp)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	_, end, _, err := p.Bounds()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return end
 }
 
@@ -80,17 +83,17 @@ func images(sim *vfs.Sim, fn func(step func())) (all []image) {
 
 // Open completes a directory whose creation a crash interrupted, and an acknowledged topic survives (A10).
 func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	sim := vfs.NewSim(1)
 	tp := kafka.TopicPartition{Topic: "a"}
 	all := images(sim, func(step func()) {
 		b := open(t, sim)
 		step()
-		testkit.Check(t, b.CreateTopic("a", 1, nil))
+		kit.Check(t, b.CreateTopic("a", 1, nil))
 		step()
 		put(t, b, tp, 1)
 		step()
-		testkit.Check(t, b.Close())
+		kit.Check(t, b.Close())
 		step()
 	})
 	for _, im := range all {
@@ -103,12 +106,12 @@ func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
 			t.Fatalf("after %v: %v", im.op, err)
 		}
 		if err != nil {
-			testkit.Check(t, b.CreateTopic("a", 1, nil))
+			kit.Check(t, b.CreateTopic("a", 1, nil))
 		}
 		if n := end(t, b, tp); im.done >= 3 && n != 1 {
 			t.Fatalf("after %v: the log ends at %d", im.op, n)
 		}
 		put(t, b, tp, 1)
-		testkit.Check(t, b.Close())
+		kit.Check(t, b.Close())
 	}
 }

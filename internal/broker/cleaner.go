@@ -2,12 +2,14 @@ package broker
 
 import (
 	"context"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -25,8 +27,9 @@ const NoCleaning = time.Duration(math.MinInt64)
 // doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
 const doubtfulInterval = 5 * time.Minute
 
-// cleaner runs retention and compaction on one background goroutine. It runs a round when a segment is sealed, when
-// settings change, and every Interval while a topic has a policy. Retention also runs during a compaction.
+// cleaner runs retention and compaction on one background goroutine. It runs a round for one topic when a segment is
+// sealed or settings change, and for all topics every Interval while one has a policy. Retention also runs during a
+// compaction.
 type cleaner struct {
 	b      *Broker
 	timer  wheel.Timer
@@ -36,6 +39,12 @@ type cleaner struct {
 	done   chan struct{}
 	once   sync.Once
 
+	// requested is what the next round covers. No other lock is taken under it.
+	requested struct {
+		sync.Mutex
+		all    bool
+		topics map[*Topic]struct{}
+	}
 	txnsLeft atomic.Bool // transactional ids may have to expire
 
 	// Only the cleaner's goroutine uses these.
@@ -43,7 +52,7 @@ type cleaner struct {
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported
 	roundOwed                   bool // a compaction took a request for a round, and ran only retention
-	limiter                     rateLimiter
+	limiter                     vfs.RateLimiter
 }
 
 // cleanerState is the cleaner's state for one partition.
@@ -65,7 +74,7 @@ func (c *cleaner) start(b *Broker) {
 	c.b = b
 	c.kick, c.done = make(chan struct{}, 1), make(chan struct{})
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.limiter = rateLimiter{rate: b.o.Clean.Rate}
+	c.limiter = vfs.RateLimiter{Rate: b.o.Clean.Rate}
 	c.timer.Init(c.wake)
 	go c.run()
 }
@@ -81,55 +90,102 @@ func (c *cleaner) stop() {
 	})
 }
 
-// wake requests a round. It does nothing in a read-only broker, or with NoCleaning.
+// enabled reports whether rounds run at all: not in a read-only broker, or with NoCleaning.
+func (c *cleaner) enabled() bool { return !c.b.o.ReadOnly && c.b.o.Clean.Interval != NoCleaning }
+
+// wake requests a round for all topics.
 func (c *cleaner) wake() {
-	if c.b.o.ReadOnly || c.b.o.Clean.Interval == NoCleaning {
+	if !c.enabled() {
 		return
 	}
+	c.requested.Lock()
+	defer c.requested.Unlock()
+	c.requested.all = true
+	c.signal()
+}
+
+// wakeFor requests a round for one topic, whose cost does not depend on the others.
+func (c *cleaner) wakeFor(t *Topic) {
+	if !c.enabled() {
+		return
+	}
+	c.requested.Lock()
+	defer c.requested.Unlock()
+	if c.requested.topics == nil {
+		c.requested.topics = map[*Topic]struct{}{}
+	}
+	c.requested.topics[t] = struct{}{}
+	c.signal()
+}
+
+func (c *cleaner) signal() {
 	select {
 	case c.kick <- struct{}{}:
 	default:
 	}
 }
 
+// takeRequests returns the topics of the next round, by name, and whether they are all.
+func (c *cleaner) takeRequests() (topics []*Topic, all bool) {
+	c.requested.Lock()
+	all, some := c.requested.all, c.requested.topics
+	c.requested.all = false
+	c.requested.topics = nil
+	c.requested.Unlock()
+	if all {
+		return c.b.sortedTopics(), true
+	}
+	return slices.SortedFunc(maps.Keys(some), compareTopics), false
+}
+
 // onRoll is called, with the log locked, when a segment of p has been sealed.
 func (c *cleaner) onRoll(p *Partition) {
 	if cfg := p.t.config.Load(); cfg.Expires() || cfg.Compact || p.clean.trimmed.Load() {
 		p.clean.markPending()
-		c.wake()
+		c.wakeFor(p.t)
 	}
 }
 
 func (c *cleaner) run() {
 	defer close(c.done)
+	scheduled := false
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-c.kick:
 		}
-		if c.runRound() {
+		topics, all := c.takeRequests()
+		if all {
+			scheduled = false
+		}
+		again := c.runRound(topics)
+		if again && !scheduled { // rounds for single topics must not put off the one for all
 			c.b.wheel.Schedule(&c.timer, max(c.b.o.Clean.Interval, time.Second))
+			scheduled = true
 		}
 	}
 }
 
 // runRound runs each task once and reports whether a later round is needed.
-func (c *cleaner) runRound() bool {
+func (c *cleaner) runRound(topics []*Topic) bool {
 	offsets := c.expireOffsets()
 	txns := c.expireTxns()
-	expires := c.applyRetention()
-	compacts := c.ctx.Err() == nil && c.compact()
+	expires := c.applyRetention(topics)
+	compacts := c.ctx.Err() == nil && c.compact(topics)
 	return offsets || txns || expires || compacts
 }
 
-// forEachPartition calls fn for the partitions that match policy or were trimmed, until the cleaner stops. It reports
-// whether a later round is needed.
-func (c *cleaner) forEachPartition(policy func(cfg *topicConfig) bool, fn func(p *Partition)) (any bool) {
-	for _, t := range c.b.sortedTopics() {
+// forEachPartition calls fn for the used partitions that match policy or were trimmed, until the cleaner stops. It
+// reports whether a later round is needed.
+func (c *cleaner) forEachPartition(topics []*Topic, policy func(*topicConfig) bool, fn func(p *Partition)) (any bool) {
+	for _, t := range topics {
+		if t.Deleted() {
+			continue
+		}
 		has := policy(t.config.Load())
 		any = any || has
-		for _, p := range t.Partitions() {
+		for _, p := range t.UsedPartitions() {
 			if c.ctx.Err() != nil {
 				return true
 			}
@@ -142,36 +198,5 @@ func (c *cleaner) forEachPartition(policy func(cfg *topicConfig) bool, fn func(p
 	return any
 }
 
-// rateLimiter limits the I/O rate of compaction.
-type rateLimiter struct {
-	rate  int64     // bytes a second; 0: no limit
-	ready time.Time // when the bytes admitted so far are within the rate
-}
-
-// maxBurst is how far work may run ahead of the rate. Timers are not more precise than this.
-const maxBurst = 20 * time.Millisecond
-
-// wait accounts for n bytes, and sleeps if they exceed the rate.
-func (p *rateLimiter) wait(ctx context.Context, n int) error {
-	if p.rate <= 0 {
-		return nil
-	}
-	cost := time.Duration(float64(n) / float64(p.rate) * float64(time.Second))
-	now := time.Now()
-	if p.ready.Before(now) {
-		p.ready = now
-	}
-	p.ready = p.ready.Add(cost)
-	ahead := p.ready.Sub(now)
-	if ahead < maxBurst {
-		return nil
-	}
-	t := time.NewTimer(ahead)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return kafka.ErrClosed
-	}
-}
+// Cleans reports whether retention and compaction run.
+func (b *Broker) Cleans() bool { return !b.o.ReadOnly && b.o.Clean.Interval != NoCleaning }

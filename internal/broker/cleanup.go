@@ -89,8 +89,8 @@ func (b *Broker) retryCleanup() error {
 	return nil
 }
 
-// Deleting returns the partitions of deleted topics whose directories could not be removed, each with the reason.
-func (b *Broker) Deleting() map[kafka.TopicPartition]error {
+// FailedDeletions returns the partitions of deleted topics whose directories could not be removed, and why.
+func (b *Broker) FailedDeletions() map[kafka.TopicPartition]error {
 	all := map[kafka.TopicPartition]error{}
 	for _, d := range b.cleanup.pending() {
 		if a := d.last.Load(); a != nil {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // The clock matches the wall clock to the millisecond, however often it is read.
@@ -28,7 +28,8 @@ func TestClockFollowsTheWallClock(t *testing.T) {
 	at := time.UnixMilli(5)
 	stepped := clock{wall: func() time.Time { return at }}
 	for _, ms := range []int64{5, 4, 1 << 40} {
-		if at = time.UnixMilli(ms); stepped.millis() != ms {
+		at = time.UnixMilli(ms)
+		if stepped.millis() != ms {
 			t.Fatalf("%d, want %d", stepped.millis(), ms)
 		}
 	}
@@ -42,18 +43,18 @@ func TestSleepIsNoClockJump(t *testing.T) {
 		before := c.b.clock.timeAsleep()
 		c.b.clock.asleep = func() time.Duration { return before + time.Duration(asleep.Load()) }
 		week := map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}
-		testkit.Check(c.T, c.b.AlterTopic("a", week, nil))
+		kit.Check(c.T, c.b.AlterTopic("a", week, nil))
 		c.set("k", []byte("v"))
 		for day := 1; day <= 7; day++ {
 			advance(time.Second)
 			asleep.Add(int64(24 * time.Hour))
 			c.ahead.Add(int64(24 * time.Hour))
 			advance(cleanInterval)
-			testkit.Eq(c.T, "expired", c.handle.Load().l.StartOffset() > 0, day == 7)
+			kit.Eq(c.T, "expired", c.handle.Load().l.StartOffset() > 0, day == 7)
 		}
 		asleep.Add(int64(8 * time.Hour))
 		c.ahead.Add(int64(10 * time.Hour))
 		advance(cleanInterval)
-		testkit.Eq(c.T, "jump", c.b.cleaner.clock.Ahead, 2*time.Hour)
+		kit.Eq(c.T, "jump", c.b.cleaner.clock.Ahead, 2*time.Hour)
 	})
 }

@@ -21,10 +21,10 @@ type dirtyPartition struct {
 }
 
 // compact compacts the partitions that are due, dirtiest first. It reports whether any topic is compacted.
-func (c *cleaner) compact() bool {
+func (c *cleaner) compact(topics []*Topic) bool {
 	var work []dirtyPartition
 	now := c.trustedNow()
-	any := c.forEachPartition(func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
+	any := c.forEachPartition(topics, func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
 		rolled := p.clean.rolled.Swap(false)
 		cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
 		timed := cfg.MinLag > 0 || cfg.MaxLag < forever
@@ -129,9 +129,15 @@ func (c *cleaner) throttleCompaction(n int) error {
 	select {
 	case <-c.kick:
 		c.roundOwed = true
-		c.applyRetention()
+		c.applyRetention(c.b.sortedTopics())
 		c.b.wheel.Schedule(&c.timer, c.b.o.Clean.Interval)
 	default:
 	}
-	return c.limiter.wait(c.ctx, n)
+	return c.limiter.Wait(c.ctx, n)
+}
+
+// CleanerPoint returns the offset up to which the partition has been compacted.
+func (p *Partition) CleanerPoint() (int64, error) {
+	st, err := p.storedState()
+	return st.Cleaned, err
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -38,14 +38,14 @@ func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 			WallClock: func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) },
 			Events:    Events{Compacted: func(kafka.TopicPartition, int64, int64, int64, int64) { c.passes.Add(1) }},
 		})
-		testkit.Check(t, err)
-		defer func() { testkit.Check(t, b.Close()) }()
-		testkit.Check(t, b.CreateTopic("a", 1, map[string]string{
+		kit.Check(t, err)
+		defer func() { kit.Check(t, b.Close()) }()
+		kit.Check(t, b.CreateTopic("a", 1, map[string]string{
 			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0",
 			"delete.retention.ms": "3600000",
 		}))
 		c.Partition, err = b.Partition(kafka.TopicPartition{Topic: "a"})
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		fn(c)
 	})
 }
@@ -54,12 +54,12 @@ func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 func (c *compactingBroker) set(key string, value []byte) {
 	c.Helper()
 	f, err := c.Partition.Log()
-	testkit.Check(c.T, err)
+	kit.Check(c.T, err)
 	var bt batch.Builder
 	bt.Reset(nil)
 	bt.Append(time.Now().UnixMilli(), []byte(key), value, nil)
 	_, err = f.Append(bt.Seal(batch.NoProducer()))
-	testkit.Check(c.T, err)
+	kit.Check(c.T, err)
 }
 
 // roll fills a segment, which seals the existing records, and lets the cleaner run.
@@ -74,12 +74,12 @@ func (c *compactingBroker) roll() {
 func (c *compactingBroker) keys() (keys []string) {
 	c.Helper()
 	f, err := c.Partition.Log()
-	testkit.Check(c.T, err)
+	kit.Check(c.T, err)
 	cur := f.NewCursor(0)
 	defer cur.Close()
 	for {
 		b, err := cur.Next(f.EndOffset())
-		testkit.Check(c.T, err)
+		kit.Check(c.T, err)
 		if b == nil {
 			return keys
 		}
@@ -87,7 +87,7 @@ func (c *compactingBroker) keys() (keys []string) {
 		for r := (batch.Record{}); it.Next(&r); {
 			keys = append(keys, string(r.Key))
 		}
-		testkit.Check(c.T, it.Err())
+		kit.Check(c.T, it.Err())
 	}
 }
 
@@ -101,7 +101,8 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 		there := func() bool { return slices.Contains(c.keys(), "gone") }
 		for minutes := 0; minutes < 60; minutes += 20 {
 			before := c.passes.Load()
-			if c.roll(); c.passes.Load() == before {
+			c.roll()
+			if c.passes.Load() == before {
 				c.Fatal("nothing has been compacted")
 			}
 			if !there() {
@@ -110,7 +111,8 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 			advance(19 * time.Minute)
 		}
 		advance(5 * time.Minute)
-		if c.roll(); there() {
+		c.roll()
+		if there() {
 			c.Fatal("the tombstone is there after more than an hour")
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -30,7 +30,7 @@ func TestConfigDefaults(t *testing.T) {
 		DirtyRatio:      0.5,
 	}
 	got, err := ParseConfig(nil)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if got != want {
 		t.Fatalf("the defaults are\n%+v, want\n%+v", got, want)
 	}

@@ -1,38 +1,54 @@
 package broker
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/log"
+)
 
 // Counts holds totals over all partitions since the engine was opened.
 type Counts struct {
 	Topics, Partitions      int
 	Batches, Records, Bytes int64 // appended
-	Syncs                   int64 // of segment files
+	Syncs                   int64 // of segment files and of the journal
 	SyncTime                time.Duration
-	Clamped                 int64 // offsets past the log end; see Broker.Clamped
+	Clamped                 int64 // offsets past the log end; see Broker.ReportClamped
 }
 
-// accumulate adds the counters of a partition.
-func (c *Counts) accumulate(p *Partition) {
-	c.Batches += p.counts.Batches.Load()
-	c.Records += p.counts.Records.Load()
-	c.Bytes += p.counts.Bytes.Load()
-	c.Syncs += p.counts.Syncs.Load()
-	c.SyncTime += time.Duration(p.counts.SyncNanos.Load())
+// logCounts holds the counters of all logs. They share a fixed number of stripes: the sum then costs the same for any
+// number of partitions, and two busy logs rarely write to one cache line.
+type logCounts struct {
+	turn    atomic.Uint32
+	stripes [64]struct {
+		log.Counts
+		_ [64]byte
+	}
+}
+
+// next returns the stripe for a log that is being opened.
+func (c *logCounts) next() *log.Counts {
+	return &c.stripes[c.turn.Add(1)%uint32(len(c.stripes))].Counts
 }
 
 // Counts returns the current totals.
 func (b *Broker) Counts() Counts {
+	c := Counts{Clamped: b.clamped.Load()}
+	for i := range b.logCounts.stripes {
+		stripe := &b.logCounts.stripes[i]
+		c.Batches += stripe.Batches.Load()
+		c.Records += stripe.Records.Load()
+		c.Bytes += stripe.Bytes.Load()
+		c.Syncs += stripe.Syncs.Load()
+		c.SyncTime += time.Duration(stripe.SyncNanos.Load())
+	}
+	if b.journal != nil {
+		c.Syncs += b.journal.Syncs.Load()
+		c.SyncTime += time.Duration(b.journal.SyncNanos.Load())
+	}
 	b.topics.RLock()
 	defer b.topics.RUnlock()
-	c := b.topics.deletedCounts
-	c.Clamped = b.clamped.Load()
 	c.Topics = len(b.topics.byName)
-	for _, t := range b.topics.byName {
-		ps := t.Partitions()
-		c.Partitions += len(ps)
-		for _, p := range ps {
-			c.accumulate(p)
-		}
-	}
+	c.Partitions = b.topics.partitions
 	return c
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -29,8 +30,10 @@ import (
 type deletion struct {
 	topic       meta.Topic
 	recorded    bool                            // step 1 is known to be durable
+	partitions  []*Partition                    // until then, the journal keeps their records
 	keysDropped bool                            // ahead of step 4
 	last        atomic.Pointer[deletionAttempt] // nil before the first
+	lookedUp    []vfs.Info                      // if not nil, it stands for a listing of topics/ in the next attempt
 }
 
 // deletionAttempt is the result of steps 2 and 3, by partition number. It does not change once it is published.
@@ -90,21 +93,17 @@ func (b *Broker) deleteTopic(t *Topic) error {
 	err := b.recordDeletions([]*deletion{d})
 	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
 	t.deleted.Store(true)
-	b.topics.Lock()
-	delete(b.topics.byName, t.Name())
-	delete(b.topics.byID, t.ID())
-	for _, p := range t.Partitions() {
-		b.topics.deletedCounts.accumulate(p)
-	}
-	b.topics.Unlock()
-	b.notifyTopicsChanged()
-	for _, p := range t.Partitions() {
+	b.unregister(t)
+	b.notifyTopicChanged(t.Name())
+	d.partitions = t.loadedPartitions()
+	for _, p := range d.partitions {
 		p.abandon()
 	}
 	if err != nil {
 		b.cleanup.retry.request()
 		return kafka.OutcomeUnknown(err)
 	}
+	d.lookedUp = b.lookUpDirs(t)
 	if err := b.finishDeletion(d); err != nil {
 		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", t.Name(), kafka.Storage(err))
 	}
@@ -144,6 +143,10 @@ func (b *Broker) finishDeletion(d *deletion) error {
 	if err := b.recordDeletions(b.cleanup.named(d.topic.Name)); err != nil {
 		return err
 	}
+	for _, p := range d.partitions {
+		p.leaveJournal()
+	}
+	d.partitions = nil
 	dirs, a := b.findDeletedDirs(d)
 	b.removeDirs(d, dirs, a)
 	b.publishAttempt(d, a)
@@ -173,7 +176,7 @@ func (b *Broker) inspectDeletion(d *deletion) {
 // findDeletedDirs begins an attempt: it returns the directories of the deleted topic.
 func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAttempt) {
 	a = &deletionAttempt{failed: map[int32]error{}}
-	infos, err := b.o.FS.List(b.inTopics(""))
+	infos, err := b.listForDeletion(d)
 	if err != nil {
 		if last := d.last.Load(); last != nil {
 			a.failed, a.occupied = maps.Clone(last.failed), last.occupied
@@ -207,6 +210,43 @@ func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAtt
 	return dirs, a
 }
 
+// maxLookups is the number of partitions up to which a deletion looks for their directories one by one.
+const maxLookups = 1024
+
+// lookUpDirs returns the entries of topics/ that are named after the partitions of a topic that has just been deleted.
+// Unlike a listing, it costs the same among any number of other topics. It returns nil if only a listing can tell.
+func (b *Broker) lookUpDirs(t *Topic) []vfs.Info {
+	// Where names ignore case, a lookup may find a directory that another deletion or a stray has left.
+	leftovers := len(b.cleanup.named(t.Name())) > 1 || len(b.cleanup.strays) > 0
+	if leftovers || t.PartitionCount() > maxLookups {
+		return nil
+	}
+	found := []vfs.Info{}
+	for n := range int32(t.PartitionCount()) {
+		name := kafka.TopicPartition{Topic: t.Name(), Partition: n}.String()
+		_, err := b.o.FS.Stat(b.inTopics(name))
+		p := t.loadedPartition(n)
+		switch {
+		case err == nil:
+			found = append(found, vfs.Info{Name: name})
+		case !errors.Is(err, fs.ErrNotExist):
+			return nil
+		case p != nil && p.hasFiles():
+			return nil // it may be a link that leads nowhere
+		}
+	}
+	return found
+}
+
+// listForDeletion returns entries of topics/ that include all those of a deleted topic.
+func (b *Broker) listForDeletion(d *deletion) ([]vfs.Info, error) {
+	if infos := d.lookedUp; infos != nil {
+		d.lookedUp = nil // the attempt will rename them
+		return infos, nil
+	}
+	return b.o.FS.List(b.inTopics(""))
+}
+
 // owns reports whether the directory named tp is the deleted topic's. successor is the live topic of that name, or nil.
 func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (bool, error) {
 	n := tp.Partition
@@ -216,14 +256,14 @@ func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (b
 	if id, err := log.ReadTopicID(b.o.FS, b.inTopics(tp.String())); err == nil {
 		return id == d.topic.ID.String(), nil
 	}
-	if successor == nil || int(n) >= len(successor.Partitions()) {
+	if successor == nil || int(n) >= successor.PartitionCount() {
 		return true, nil
 	}
 	// There is no id. The successor may be writing it right now, or may have lost it to damage.
 	if !d.occupies(n) {
 		return false, nil
 	}
-	st, err := b.meta.Partition(successor.Partitions()[n].id)
+	st, err := b.meta.Partition(meta.PartitionID{Topic: successor.ID(), Partition: n})
 	return err == nil && !written(st), err
 }
 
@@ -234,7 +274,9 @@ func (b *Broker) removeDirs(d *deletion, dirs []deletedDir, a *deletionAttempt) 
 		// A long name loses the end of the topic, not the number that tells its directories apart.
 		to := vfs.FitName(d.topic.Name, fmt.Sprintf("-%d%s", dir.partition, d.suffix()))
 		if !dir.renamed && b.o.FS.Rename(b.inTopics(dir.name), b.inTopics(to)) == nil {
-			dirs[i].name, dirs[i].renamed, moved = to, true, true
+			dirs[i].name = to
+			dirs[i].renamed = true
+			moved = true
 			delete(a.occupied, dir.partition)
 		}
 	}
@@ -308,7 +350,7 @@ func (b *Broker) publishAttempt(d *deletion, a *deletionAttempt) {
 			b.o.Events.PartitionState(tp, kafka.PartitionDeleting, err)
 		}
 	}
-	deleting := b.Deleting()
+	deleting := b.FailedDeletions()
 	for _, n := range slices.Sorted(maps.Keys(before)) {
 		if tp := d.topicPartition(n); deleting[tp] == nil {
 			b.reportDeleted(tp)

@@ -16,9 +16,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -43,11 +44,11 @@ func withTopicA(t *testing.T, fn func(x *dirTest)) {
 	})
 }
 
-func topicsPath(names ...string) string { return path.Join(root, dirTopics, path.Join(names...)) }
+func topicsPath(names ...string) string { return path.Join(root, datadir.Topics, path.Join(names...)) }
 
 func (x *dirTest) close() {
 	if x.b != nil {
-		testkit.Check(x, x.b.Close())
+		kit.Check(x, x.b.Close())
 	}
 }
 
@@ -69,7 +70,7 @@ func (x *dirTest) reopen(readOnly bool) {
 			StrayDirectory: func(_, to string) { note("stray", path.Base(to)) },
 		},
 	})
-	testkit.Check(x, err)
+	kit.Check(x, err)
 }
 
 // crash ends the broker as the end of the process would.
@@ -80,9 +81,9 @@ func (x *dirTest) crash() {
 
 func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 	x.Helper()
-	testkit.Check(x, x.b.CreateTopic(name, partitions, nil))
+	kit.Check(x, x.b.CreateTopic(name, partitions, nil))
 	t, err := x.b.Topic(name)
-	testkit.Check(x, err)
+	kit.Check(x, err)
 	for _, p := range t.Partitions() {
 		put(x, x.b, p.tp, records)
 	}
@@ -92,7 +93,7 @@ func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 // refuse makes operations of these kinds fail on paths that end in suffix.
 func (x *dirTest) refuse(suffix string, kinds ...vfs.OpKind) {
 	x.sim.Inject(func(op vfs.Op) error {
-		if slices.Contains(kinds, op.Kind) && strings.Contains(op.Name, dirTopics) && strings.HasSuffix(op.Name, suffix) {
+		if slices.Contains(kinds, op.Kind) && strings.Contains(op.Name, datadir.Topics) && strings.HasSuffix(op.Name, suffix) {
 			return fs.ErrPermission
 		}
 		return nil
@@ -125,7 +126,7 @@ func (x *dirTest) wantEvents(want ...string) {
 func (x *dirTest) wantEntries(dir string, want ...string) {
 	x.Helper()
 	infos, err := x.sim.List(topicsPath(dir))
-	testkit.Check(x, err)
+	kit.Check(x, err)
 	if !slices.EqualFunc(infos, want, func(i vfs.Info, name string) bool { return i.Name == name }) {
 		x.Fatalf("topics/%s has %v, want %q", dir, infos, want)
 	}
@@ -141,7 +142,7 @@ func (x *dirTest) wantEnd(partition string, want int64) {
 func (x *dirTest) wantRefused(partition string, want error) {
 	x.Helper()
 	p, err := x.b.Partition(parseDir(partition))
-	testkit.Check(x, err)
+	kit.Check(x, err)
 	_, err = p.Log()
 	x.wantErr(err, want)
 }
@@ -150,9 +151,9 @@ func (x *dirTest) wantRefused(partition string, want error) {
 func (x *dirTest) wantPending(want int) {
 	x.Helper()
 	ds, err := x.b.meta.Deletions()
-	testkit.Check(x, err)
+	kit.Check(x, err)
 	st, err := x.b.meta.Partition(meta.PartitionID{Topic: x.old.ID})
-	testkit.Check(x, err)
+	kit.Check(x, err)
 	if len(ds) != want || st != (meta.Partition{}) {
 		x.Fatalf("pending deletions %v, want %d; the old partition has %+v", ds, want, st)
 	}
@@ -171,7 +172,7 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 				if withID {
 					name = x.doomed("a-0")
 				}
-				testkit.Check(x, x.sim.Rename(topicsPath("a-0"), topicsPath(name)))
+				kit.Check(x, x.sim.Rename(topicsPath("a-0"), topicsPath(name)))
 				x.reopen(true)
 				x.wantEvents("a-0 damaged")
 				x.reopen(false)
@@ -179,7 +180,7 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 				x.wantRefused("a-0", kafka.ErrCorrupt)
 				x.wantEnd("a-1", 3)
 				x.close()
-				testkit.Check(x, x.sim.Rename(topicsPath(name+".0-stray"), topicsPath("a-0")))
+				kit.Check(x, x.sim.Rename(topicsPath(name+".0-stray"), topicsPath("a-0")))
 				x.reopen(false)
 				x.wantEnd("a-0", 3)
 				x.wantEvents()
@@ -192,13 +193,13 @@ func TestRenamedDirectoryIsKept(t *testing.T) {
 func TestDeletionChecksTheID(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.create("b", 1, 2)
-		testkit.Check(x, x.b.meta.BeginDeletion(x.old))
+		kit.Check(x, x.b.meta.BeginDeletion(x.old))
 		x.close()
-		testkit.Check(x, x.sim.Rename(topicsPath("b-0"), topicsPath(x.doomed("a-7"))))
+		kit.Check(x, x.sim.Rename(topicsPath("b-0"), topicsPath(x.doomed("a-7"))))
 		x.reopen(false)
 		x.wantPending(0)
 		x.close()
-		testkit.Check(x, x.sim.Rename(topicsPath(x.doomed("a-7")+".0-stray"), topicsPath("b-0")))
+		kit.Check(x, x.sim.Rename(topicsPath(x.doomed("a-7")+".0-stray"), topicsPath("b-0")))
 		x.reopen(false)
 		x.wantEnd("b-0", 2)
 		x.wantEntries("", "b-0")
@@ -235,9 +236,9 @@ func TestDeletionIsRetried(t *testing.T) {
 // A mount point is emptied in place, and a new partition of that name takes it over.
 func TestDeletionInAMountPoint(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
-		testkit.Check(x, x.sim.Mkdir(topicsPath("a-0", "lost+found")))
+		kit.Check(x, x.sim.Mkdir(topicsPath("a-0", "lost+found")))
 		x.refuse("/a-0", vfs.OpRename, vfs.OpRemove)
-		testkit.Check(x, x.b.DeleteTopic("a"))
+		kit.Check(x, x.b.DeleteTopic("a"))
 		x.wantEntries("a-0", "lost+found")
 		x.reopen(false)
 		x.wantEvents("a-0 deleting")
@@ -255,7 +256,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 		withTopicA(t, func(x *dirTest) {
 			want := []string{"a-0"}
 			if loseID {
-				testkit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
+				kit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
 				want = append(want, x.doomed("a-0")+".0-stray")
 			}
 			x.refuse("", vfs.OpRename, vfs.OpRemove)
@@ -296,7 +297,7 @@ func TestRetryKeepsNewRecords(t *testing.T) {
 		x.create("a", 2, 1)
 		x.close()
 		x.allow()
-		testkit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
+		kit.Check(x, x.sim.Remove(topicsPath("a-0", "partition.metadata")))
 		x.reopen(false)
 		x.wantEntries("", "a-0", "a-1")
 		x.wantEnd("a-0", 1)
@@ -308,9 +309,9 @@ func TestRetryKeepsNewRecords(t *testing.T) {
 func TestStrayThatCannotBeMoved(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.close()
-		testkit.Check(x, x.sim.Mkdir(topicsPath("mount")))
-		testkit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath("b-0")))
-		testkit.Check(x, x.sim.Remove(topicsPath("b-0", "partition.metadata")))
+		kit.Check(x, x.sim.Mkdir(topicsPath("mount")))
+		kit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath("b-0")))
+		kit.Check(x, x.sim.Remove(topicsPath("b-0", "partition.metadata")))
 		x.refuse("", vfs.OpRename)
 		x.reopen(false)
 		x.create("b", 1, 0)
@@ -328,7 +329,7 @@ func TestDeletionOfALongName(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		name := strings.Repeat("n", 249)
 		x.old = x.create(name, 3, 1)
-		testkit.Check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
+		kit.Check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
 		x.refuse(".log", vfs.OpRemove)
 		x.wantErr(x.b.DeleteTopic(name), kafka.ErrStorage)
 		x.reopen(false)
@@ -366,13 +367,13 @@ func TestDeletionOfUnknownOutcome(t *testing.T) {
 // A deletion that an older version has left under the topic's name is converted and finished, with a stop after any
 // storage operation. A new topic moves into a mount point of the old one meanwhile.
 func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	for _, stop := range []func(*dirTest){(*dirTest).close, (*dirTest).crash} {
 		withTopicA(t, func(x *dirTest) {
 			x.old.State = meta.Deleting
-			testkit.Check(x, x.b.meta.PutTopic(x.old))
+			kit.Check(x, x.b.meta.PutTopic(x.old))
 			stop(x)
-			testkit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath(x.doomed("a-1"))))
+			kit.Check(x, x.sim.Rename(topicsPath("a-1"), topicsPath(x.doomed("a-1"))))
 			x.reopen(true)
 			x.wantEvents("a-0 deleting", "a-1 deleting")
 			x.refuse("/a-0", vfs.OpRename, vfs.OpRemove)
@@ -390,7 +391,7 @@ func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
 				x.wantPending(0)
 				x.wantEvents()
 				infos, err := x.b.meta.Topics()
-				testkit.Check(x, err)
+				kit.Check(x, err)
 				switch {
 				case im.done > 0:
 					x.wantEnd("a-0", 1)
@@ -410,23 +411,23 @@ func TestDeletionThroughASymlink(t *testing.T) {
 	defer disk.Close()
 	o := Options{FS: disk, Dir: dir, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30}
 	b, err := Open(o)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	defer b.Close()
 	tp := parseDir("a-0")
-	testkit.Check(t, os.Mkdir(target, 0o755))
-	if err := os.Symlink(target, path.Join(dir, dirTopics, "a-0")); err != nil {
+	kit.Check(t, os.Mkdir(target, 0o755))
+	if err := os.Symlink(target, path.Join(dir, datadir.Topics, "a-0")); err != nil {
 		t.Skip(err)
 	}
-	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 2)
-	testkit.Check(t, os.Rename(target, target+".away"))
-	if err := b.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.Deleting()[tp] == nil {
-		t.Fatalf("error %v, deleting %v", err, b.Deleting())
+	kit.Check(t, os.Rename(target, target+".away"))
+	if err := b.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.FailedDeletions()[tp] == nil {
+		t.Fatalf("error %v, deleting %v", err, b.FailedDeletions())
 	}
-	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
-	testkit.Check(t, os.Rename(target+".away", target))
-	testkit.Check(t, b.retryCleanup())
+	kit.Check(t, os.Rename(target+".away", target))
+	kit.Check(t, b.retryCleanup())
 	if left, err := os.ReadDir(target); err != nil || len(left) > 0 || end(t, b, tp) != 1 {
 		t.Fatalf("the target has %v (%v), the new partition ends at %d", left, err, end(t, b, tp))
 	}
@@ -436,24 +437,24 @@ func TestDeletionThroughASymlink(t *testing.T) {
 func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	sim := vfs.NewSim(2)
 	b := open(t, sim)
-	testkit.Check(t, b.CreateTopic("a", 3, nil))
-	testkit.Check(t, b.CreateTopic("b", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 3, nil))
+	kit.Check(t, b.CreateTopic("b", 1, nil))
 	for n := range int32(2) {
 		put(t, b, kafka.TopicPartition{Topic: "a", Partition: n}, 3)
 	}
 	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-	testkit.Check(t, err)
-	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+	kit.Check(t, err)
+	kit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 2}}))
 	all := images(sim, func(step func()) {
-		testkit.Check(t, b.DeleteTopic("a"))
+		kit.Check(t, b.DeleteTopic("a"))
 		step()
 	})
 	if infos, err := b.meta.Topics(); err != nil || len(infos) != 1 {
 		t.Fatalf("the metadata knows %v, %v", infos, err)
 	}
-	testkit.Check(t, b.Close())
+	kit.Check(t, b.Close())
 	if len(all) < 20 {
 		t.Fatalf("%d images", len(all))
 	}
@@ -477,21 +478,21 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 			t.Fatalf("after %v: the deleted topic is there", im.op)
 		default:
 			gone++
-			infos, err := im.sim.List(path.Join(root, dirTopics))
-			testkit.Check(t, err)
+			infos, err := im.sim.List(path.Join(root, datadir.Topics))
+			kit.Check(t, err)
 			for _, i := range infos {
 				if strings.HasPrefix(i.Name, "a") {
 					t.Fatalf("after %v: %s is left", im.op, i.Name)
 				}
 			}
-			testkit.Check(t, b.CreateTopic("a", 1, nil))
+			kit.Check(t, b.CreateTopic("a", 1, nil))
 			p, err = b.Partition(kafka.TopicPartition{Topic: "a"})
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if _, ok, err := b.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
 				t.Fatalf("after %v: the new topic knows the old one: %v %v", im.op, ok, err)
 			}
 		}
-		testkit.Check(t, b.Close())
+		kit.Check(t, b.Close())
 	}
 	if kept == 0 || gone == 0 {
 		t.Fatalf("%d times kept, %d times gone", kept, gone)

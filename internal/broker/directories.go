@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/log"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -18,18 +19,15 @@ import (
 // This file matches the directories in topics/ with the partitions in meta. It removes nothing.
 
 // inTopics returns the path of an entry of topics/, or of topics/ itself for "".
-func (b *Broker) inTopics(name string) string { return path.Join(b.o.part(dirTopics), name) }
+func (b *Broker) inTopics(name string) string {
+	return path.Join(b.o.dataDir().Part(datadir.Topics), name)
+}
 
 // topicIgnoringCase returns the live topic with this name in any case, or nil.
 func (b *Broker) topicIgnoringCase(name string) *Topic {
 	b.topics.RLock()
 	defer b.topics.RUnlock()
-	for have, t := range b.topics.byName {
-		if strings.EqualFold(have, name) {
-			return t
-		}
-	}
-	return nil
+	return b.topics.byLowerName[strings.ToLower(name)]
 }
 
 // listed reports whether a result of List has exactly this name.
@@ -100,8 +98,8 @@ func (b *Broker) partitionOf(name string, infos []vfs.Info) *Partition {
 		return p
 	}
 	// On a file system that ignores case, the partition reaches the directory by a name that is not listed.
-	if t := b.topicIgnoringCase(tp.Topic); t != nil && int(tp.Partition) < len(t.Partitions()) {
-		if p := t.Partitions()[tp.Partition]; !listed(infos, p.tp.String()) && !p.dirMissing() {
+	if t := b.topicIgnoringCase(tp.Topic); t != nil {
+		if p := t.Partition(tp.Partition); p != nil && !listed(infos, p.tp.String()) && !p.dirMissing() {
 			return p
 		}
 	}
@@ -127,38 +125,60 @@ func (b *Broker) setAside(name string) error {
 	}
 }
 
-// reportMissingDirs opens the partitions that have been appended to and have no directory, which reports the loss.
-func (b *Broker) reportMissingDirs() {
+// findStoredPartitions marks, at Open, the partitions that have a directory or have had records. It keeps those that
+// lack their directory for reportMissingDirs.
+func (b *Broker) findStoredPartitions() {
 	infos, err := b.o.FS.List(b.inTopics(""))
 	if err != nil {
-		return // each partition reports its own error when it is used
+		for _, t := range b.sortedTopics() {
+			t.assumeStored() // each partition reports its own error when it is used
+		}
+		return
 	}
-	names := make(map[string]bool, len(infos))
-	for _, i := range infos {
-		names[i.Name] = true
-	}
-	missing := func(p *Partition) bool { return !names[p.tp.String()] }
+	b.markStored(infos)
 	for _, t := range b.sortedTopics() {
-		if !slices.ContainsFunc(t.Partitions(), missing) {
+		if len(t.loadedPartitions()) == t.PartitionCount() {
 			continue
 		}
-		ns, err := b.meta.WrittenPartitions(t.ID())
+		numbers, err := b.meta.WrittenPartitions(t.ID())
 		if err != nil {
 			b.o.Logger.Warn("cannot look for missing partition directories", "topic", t.Name(), "error", err)
+			t.assumeStored()
 		}
-		for _, n := range ns {
-			if p := b.partition(meta.PartitionID{Topic: t.ID(), Partition: n}); p != nil && missing(p) {
-				if _, err := p.ensureOpen(); err != nil {
-					b.o.Logger.Error("partition directory is missing", "dir", b.inTopics(p.tp.String()))
-				}
+		for _, n := range numbers {
+			if p := t.Partition(n); p != nil && !listed(infos, p.tp.String()) {
+				p.stored.Store(true)
+				b.withoutDirectory = append(b.withoutDirectory, p)
 			}
 		}
 	}
 }
 
+// markStored marks the partitions that have an entry in infos, which lists topics/.
+func (b *Broker) markStored(infos []vfs.Info) {
+	for _, i := range infos {
+		if p := b.partitionOf(i.Name, infos); p != nil {
+			p.stored.Store(true)
+		}
+	}
+}
+
+// reportMissingDirs opens the partitions that have had records and have no directory, which reports the loss.
+func (b *Broker) reportMissingDirs() {
+	for _, p := range b.withoutDirectory {
+		if _, err := p.ensureOpen(); err != nil {
+			b.o.Logger.Error("partition directory is missing", "dir", p.dir())
+		}
+	}
+	b.withoutDirectory = nil
+}
+
 // checkDir runs before the log is opened. It refuses a directory that may hold another topic's records, and a missing
 // one that the log would take for an empty partition. skipped says that SkipCorrupt has been called.
 func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
+	if err := p.b.survey.CheckPartition(p.tp); err != nil {
+		return err
+	}
 	b, name := p.b, p.tp.String()
 	dir := b.inTopics(name)
 	if written(st) {

@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -15,29 +16,29 @@ import (
 func TestStrayDirectories(t *testing.T) {
 	sim := vfs.NewSim(4)
 	b := open(t, sim)
-	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, kafka.TopicPartition{Topic: "a"}, 2)
-	testkit.Check(t, b.Close())
-	topics := path.Join(root, dirTopics)
+	kit.Check(t, b.Close())
+	topics := path.Join(root, datadir.Topics)
 	for _, name := range []string{"a-1", "b-0", "notes", "a-00", "a--1"} {
-		testkit.Check(t, sim.Mkdir(path.Join(topics, name)))
+		kit.Check(t, sim.Mkdir(path.Join(topics, name)))
 		f, err := sim.Create(path.Join(topics, name, "keep"), 0)
-		testkit.Check(t, err)
-		testkit.Check(t, f.Close())
+		kit.Check(t, err)
+		kit.Check(t, f.Close())
 	}
 	// A partition of ours with another topic's id.
 	f, err := sim.Open(path.Join(topics, "a-0", "partition.metadata"), 0)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	_, err = f.WriteAt([]byte("AAAA"), int64(len("version: 0\ntopic_id: ")))
-	testkit.Check(t, err)
-	testkit.Check(t, f.Close())
+	kit.Check(t, err)
+	kit.Check(t, f.Close())
 
 	var moved []string
 	b, err = tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	defer b.Close()
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	// Its own records are not there: that is a loss, and not an empty log.
 	if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {
 		t.Fatal(err)
@@ -46,7 +47,7 @@ func TestStrayDirectories(t *testing.T) {
 		t.Fatalf("moved %v", moved)
 	}
 	infos, err := sim.List(topics)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	strays := 0
 	for _, i := range infos {
 		if strings.HasSuffix(i.Name, suffixStray) {

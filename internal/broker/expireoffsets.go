@@ -44,7 +44,7 @@ func (b *Broker) expireOffsetsBefore(before int64) error {
 	err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
 		kept[g]++
 		if o.Time < before {
-			old[g] = append(old[g], oldOffset{id, b.topicByID(id.Topic)})
+			old[g] = append(old[g], oldOffset{id, b.TopicByID(id.Topic)})
 		}
 		return nil
 	})

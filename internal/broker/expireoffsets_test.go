@@ -13,7 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -32,12 +32,12 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 		b, err := Open(Options{
 			FS: vfs.NewSim(1), Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour, SyncBytes: 1 << 30,
 		})
-		testkit.Check(t, err)
-		defer func() { testkit.Check(t, b.Close()) }()
+		kit.Check(t, err)
+		defer func() { kit.Check(t, b.Close()) }()
 		a := &agingBroker{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
-			testkit.Check(t, b.CreateTopic(topic, 1, nil))
-			testkit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+			kit.Check(t, b.CreateTopic(topic, 1, nil))
+			kit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
 				[]Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
 		}
 		fn(a)
@@ -47,7 +47,7 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 func (a *agingBroker) partition(topic string) *Partition {
 	a.Helper()
 	p, err := a.Partition(kafka.TopicPartition{Topic: topic})
-	testkit.Check(a, err)
+	kit.Check(a, err)
 	return p
 }
 
@@ -55,18 +55,18 @@ func (a *agingBroker) partition(topic string) *Partition {
 func (a *agingBroker) state() group.State {
 	a.Helper()
 	d, err := a.DescribeGroup("g")
-	testkit.Check(a, err)
+	kit.Check(a, err)
 	return d.State
 }
 
 // expireAndCheck runs expiry and requires that the offsets of these topics remain.
 func (a *agingBroker) expireAndCheck(when string, want ...string) {
 	a.Helper()
-	testkit.Check(a, a.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
+	kit.Check(a, a.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
 	got := []string{}
 	for _, topic := range a.topics {
 		_, ok, err := a.CommittedOffset("g", a.partition(topic))
-		testkit.Check(a, err)
+		kit.Check(a, err)
 		if ok {
 			got = append(got, topic)
 		}
@@ -104,7 +104,7 @@ func (m *joiner) join() *joiner {
 
 // sync requests the assignment. A leader assigns nothing.
 func (m *joiner) sync() {
-	m.a.Groups().Sync(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { testkit.Check(m.a, s.Err) })
+	m.a.Groups().Sync(group.SyncRequest{Identity: m.identity()}, func(s group.Synced) { kit.Check(m.a, s.Err) })
 }
 
 func (m *joiner) identity() group.Identity {
@@ -153,7 +153,7 @@ func TestOffsetsDoNotExpireWhileMembersJoin(t *testing.T) {
 func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 	withAgingBroker(t, func(a *agingBroker) {
 		for _, topic := range []string{"a", "b"} {
-			testkit.Must(a.Groups().ConsumerHeartbeat(group.HeartbeatRequest{
+			kit.Must(a.Groups().ConsumerHeartbeat(group.HeartbeatRequest{
 				Identity: group.Identity{Group: "g", MemberID: topic}, Topics: []string{topic},
 				Local: &group.Local{
 					Assignors: []group.Assignor{group.Range()}, Notify: func(bool) {}, Busy: func() time.Duration { return 0 },
@@ -168,7 +168,7 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 			t.Fatalf("state %v", s)
 		}
 		for _, id := range []string{"b", "a"} {
-			testkit.Check(t, a.Groups().Leave("g", id, ""))
+			kit.Check(t, a.Groups().Leave("g", id, ""))
 		}
 		time.Sleep(retention)
 		a.expireAndCheck("empty for so long", "a", "b")
@@ -200,11 +200,11 @@ func newManualClockBroker(t *testing.T) *manualClockBroker {
 		FS: vfs.NewMemory(), Dir: root, SyncInterval: time.Hour, SyncBytes: 1 << 30,
 		WallClock: func() time.Time { return time.UnixMilli(d.now.Load()) },
 	})
-	testkit.Check(t, err)
-	t.Cleanup(func() { testkit.Check(t, b.Close()) })
+	kit.Check(t, err)
+	t.Cleanup(func() { kit.Check(t, b.Close()) })
 	d.Broker = b
 	for _, topic := range []string{"a", "b"} {
-		testkit.Check(t, b.CreateTopic(topic, 1, nil))
+		kit.Check(t, b.CreateTopic(topic, 1, nil))
 	}
 	return d
 }
@@ -212,7 +212,7 @@ func newManualClockBroker(t *testing.T) *manualClockBroker {
 func (d *manualClockBroker) partition(topic string) *Partition {
 	d.Helper()
 	p, err := d.Partition(kafka.TopicPartition{Topic: topic})
-	testkit.Check(d, err)
+	kit.Check(d, err)
 	return p
 }
 
@@ -221,7 +221,7 @@ func (d *manualClockBroker) commit(at int64, id group.Identity, topics ...string
 	d.Helper()
 	d.now.Store(at)
 	for _, topic := range topics {
-		testkit.Check(d, d.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
+		kit.Check(d, d.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
 	}
 }
 
@@ -235,10 +235,10 @@ func (d *manualClockBroker) join() group.Identity {
 		Protocols: []group.Protocol{{Name: "range", Metadata: s.Append(nil)}},
 	}, func(j group.Joined) { joined <- j })
 	j := <-joined
-	testkit.Check(d, j.Err)
+	kit.Check(d, j.Err)
 	id := group.Identity{Group: "g", MemberID: j.MemberID, Generation: j.Generation}
 	d.Groups().Sync(group.SyncRequest{Identity: id}, func(s group.Synced) { synced <- s.Err })
-	testkit.Check(d, <-synced)
+	kit.Check(d, <-synced)
 	return id
 }
 
@@ -246,7 +246,7 @@ func (d *manualClockBroker) join() group.Identity {
 func (d *manualClockBroker) has(topic string) bool {
 	d.Helper()
 	_, ok, err := d.CommittedOffset("g", d.partition(topic))
-	testkit.Check(d, err)
+	kit.Check(d, err)
 	return ok
 }
 
@@ -279,7 +279,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 				old = append(old, oldOffset{p.id, p.t})
 			}
 			d.commit(late, id, tc.fresh...)
-			testkit.Check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
+			kit.Check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
 				removed, err := d.expireGroup(g, old, len(old), since)
 				if removed != (tc.want == nil) {
 					t.Errorf("removed %v", removed)
@@ -298,7 +298,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 
 // runConcurrently calls during in a loop while fn runs n times.
 func runConcurrently(t *testing.T, n int, during func() error, fn func()) {
-	if !testkit.Long() {
+	if !kit.Long() {
 		n /= 10
 	}
 	var over atomic.Bool
@@ -314,7 +314,8 @@ func runConcurrently(t *testing.T, n int, during func() error, fn func()) {
 	defer wg.Wait()
 	defer over.Store(true)
 	for range n {
-		if fn(); t.Failed() {
+		fn()
+		if t.Failed() {
 			return
 		}
 	}
@@ -350,6 +351,6 @@ func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
 		if !d.has("a") {
 			t.Error("an offset of a topic that a member subscribes to is gone")
 		}
-		testkit.Check(t, d.Groups().Leave(id.Group, id.MemberID, ""))
+		kit.Check(t, d.Groups().Leave(id.Group, id.MemberID, ""))
 	})
 }

@@ -13,8 +13,8 @@ func (f *LogHandle) Fetch(r log.FetchRequest) (log.Fetched, error) {
 	return got, f.ReadError(err)
 }
 
-// LeaderEpoch is the leader epoch of the partition's next batch. It never falls, and does not open the log.
-func (p *Partition) LeaderEpoch() int32 {
+// leaderEpoch is the leader epoch of the partition's next batch. It never falls, and does not open the log.
+func (p *Partition) leaderEpoch() int32 {
 	if f := p.handle.Load(); f != nil {
 		return f.epoch
 	}

@@ -2,6 +2,8 @@ package broker
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +14,9 @@ import (
 // flusher syncs appends that no caller waits for: SyncInterval after the first one, or when a partition has SyncBytes
 // unsynced. It is one goroutine, which sleeps on kick while everything is synced. It also closes files that other
 // engines of the process need, because that may take a sync.
+//
+// Partitions that use the journal are durable already, and there may be hundreds. Their own syncs are postponed until
+// the journal needs the space, or for journalRest.
 type flusher struct {
 	b     *Broker
 	timer wheel.Timer
@@ -22,12 +27,20 @@ type flusher struct {
 		sync.Mutex
 		queue []*Partition
 	}
+	postponed struct {
+		partitions map[*Partition]struct{} // only run uses it
+		timer      wheel.Timer
+		due        atomic.Bool
+	}
 	trim struct {
 		timer     wheel.Timer
 		scheduled atomic.Bool
 		due       chan struct{} // capacity 1; scheduled keeps it from blocking
 	}
 }
+
+// journalRest is how long the sync of a partition is postponed at most. It bounds what Open has to write back.
+const journalRest = 10 * time.Second
 
 // trimInterval is how often an engine with many open files checks whether its share has shrunk.
 const trimInterval = time.Second
@@ -41,8 +54,12 @@ func (f *flusher) scheduleTrim() {
 
 func (f *flusher) start(b *Broker) {
 	f.b = b
-	f.kick, f.quit, f.done = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
+	f.kick = make(chan struct{}, 1)
+	f.quit = make(chan struct{})
+	f.done = make(chan struct{})
 	f.timer.Init(f.wake)
+	f.postponed.partitions = map[*Partition]struct{}{}
+	f.postponed.timer.Init(f.freeJournal)
 	f.trim.due = make(chan struct{}, 1)
 	f.trim.timer.Init(func() { f.trim.due <- struct{}{} })
 	go f.run()
@@ -64,6 +81,12 @@ func (f *flusher) wake() {
 	case f.kick <- struct{}{}:
 	default:
 	}
+}
+
+// freeJournal starts a round at once that includes the postponed partitions.
+func (f *flusher) freeJournal() {
+	f.postponed.due.Store(true)
+	f.wake()
 }
 
 // enqueue queues a partition that has been appended to; urgent does not wait for the interval.
@@ -100,8 +123,52 @@ func (f *flusher) run() {
 		queue := f.mu.queue
 		f.mu.queue = nil
 		f.mu.Unlock()
+		if f.postponed.due.Swap(false) {
+			queue = f.withPostponed(queue)
+		} else {
+			queue = f.postponeJournalled(queue)
+		}
 		f.flushAll(queue)
 	}
+}
+
+// withPostponed adds the postponed partitions to a round's.
+func (f *flusher) withPostponed(queue []*Partition) []*Partition {
+	f.b.wheel.Cancel(&f.postponed.timer)
+	for _, p := range queue {
+		delete(f.postponed.partitions, p)
+	}
+	queue = slices.AppendSeq(queue, maps.Keys(f.postponed.partitions))
+	clear(f.postponed.partitions)
+	return queue
+}
+
+// postponeJournalled makes the partitions that use the journal durable with one sync of that, and returns the others.
+func (f *flusher) postponeJournalled(queue []*Partition) (others []*Partition) {
+	ends := map[*LogHandle]int64{}
+	for _, p := range queue {
+		handle := p.handle.Load()
+		if handle == nil || !handle.l.Journalled() {
+			others = append(others, p)
+			continue
+		}
+		p.queued.Store(false) // appends from here on queue the partition again
+		end := handle.EndOffset()
+		if !handle.Stage(end) {
+			others = append(others, p)
+			continue
+		}
+		p.unsynced.Store(0)
+		ends[handle] = end
+		if len(f.postponed.partitions) == 0 {
+			f.b.wheel.Schedule(&f.postponed.timer, journalRest)
+		}
+		f.postponed.partitions[p] = struct{}{}
+	}
+	for handle, end := range ends {
+		_ = handle.WaitDurable(context.Background(), end) // an error has taken the partition offline
+	}
+	return others
 }
 
 // flushAll flushes partitions.
@@ -117,10 +184,13 @@ func (f *flusher) flushAll(queue []*Partition) {
 	})
 	// One sync covers all recovery points of the round. Unsynced, they would stay in the store's buffer and be lost with
 	// the process, and recovery would reread data that has long been durable.
-	if moved.Load() {
-		if err := f.b.meta.Sync(); err != nil {
+	if moved.Load() || f.b.meta.Journalled() {
+		if err := f.b.meta.SyncOwnFile(); err != nil {
 			f.b.o.Logger.Warn("cannot sync recovery points", "error", err)
 		}
+	}
+	if f.b.journal != nil {
+		f.b.journal.Tidy()
 	}
 }
 

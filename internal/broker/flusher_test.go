@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -51,19 +52,19 @@ func withFlusher(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition, 
 		b, err := Open(Options{
 			FS: d, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
 		})
-		testkit.Check(t, err)
-		defer func() { testkit.Check(t, b.Close()) }()
-		testkit.Check(t, b.CreateTopic("a", 1, nil))
+		kit.Check(t, err)
+		defer func() { kit.Check(t, b.Close()) }()
+		kit.Check(t, b.CreateTopic("a", 1, nil))
 		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		f, err := p.Log()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		fn(t, d, p, func() {
 			var bt batch.Builder
 			bt.Reset(nil)
 			bt.Append(1, nil, []byte("v"), nil)
 			_, err := f.Append(bt.Seal(batch.NoProducer()))
-			testkit.Check(t, err)
+			kit.Check(t, err)
 		})
 	})
 }
@@ -94,9 +95,9 @@ func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		write()
 		advance(time.Minute)
-		s, err := meta.Open(meta.Options{FS: d.Cut(vfs.Cut{}), Dir: path.Join(root, dirMeta)})
-		testkit.Check(t, err)
-		defer func() { testkit.Check(t, s.Close()) }()
+		s, err := meta.Open(meta.Options{FS: d.Cut(vfs.Cut{}), Dir: path.Join(root, datadir.Meta)})
+		kit.Check(t, err)
+		defer func() { kit.Check(t, s.Close()) }()
 		if st, err := s.Partition(p.id); err != nil || st.RecoveryPoint != 1 {
 			t.Fatalf("A9: the log was synced up to offset 1 a minute before the power cut, recovery begins at %d, %v",
 				st.RecoveryPoint, err)

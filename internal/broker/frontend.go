@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // frontEnds holds the protocol servers in front of a broker.
@@ -16,9 +17,9 @@ type frontEnds struct {
 	open   map[io.Closer]struct{}
 }
 
-// Attach makes Close close c first, while the broker still works. A read-only broker refuses: it has no
+// AttachServer makes Close close c first, while the broker still works. A read-only broker refuses: it has no
 // coordinators, and cannot tell committed records from others.
-func (b *Broker) Attach(c io.Closer) error {
+func (b *Broker) AttachServer(c io.Closer) error {
 	if b.o.ReadOnly {
 		return kafka.ErrReadOnly
 	}
@@ -35,28 +36,37 @@ func (b *Broker) Attach(c io.Closer) error {
 	return nil
 }
 
-// Detach undoes Attach.
-func (b *Broker) Detach(c io.Closer) {
+// DetachServer undoes AttachServer.
+func (b *Broker) DetachServer(c io.Closer) {
 	b.frontEnds.Lock()
 	defer b.frontEnds.Unlock()
 	delete(b.frontEnds.open, c)
 }
 
-func (f *frontEnds) close() {
+// closeFrontEnds closes the servers. One of their requests may be blocked in the application's code, such as a check of a
+// password or an assignor. It is left behind, and finds the broker closed if it goes on.
+func (b *Broker) closeFrontEnds() {
+	f := &b.frontEnds
 	f.Lock()
 	open := f.open
 	f.closed, f.open = true, nil
 	f.Unlock()
+	if len(open) == 0 {
+		return
+	}
+	var all sync.WaitGroup
 	for c := range open {
-		_ = c.Close() // no data depends on it
+		all.Go(func() { _ = c.Close() }) // no data depends on it
+	}
+	if b.o.CloseTimeout == 0 {
+		all.Wait()
+	} else if !usercode.AwaitFor(b.o.CloseTimeout, usercode.Go(all.Wait)) {
+		b.o.Logger.Warn("a request to a server has not ended within CloseTimeout; closing without it")
 	}
 }
 
 // Logger returns the engine's logger.
 func (b *Broker) Logger() *slog.Logger { return b.o.Logger }
-
-// TopicByID returns the topic with this id, nil if there is none.
-func (b *Broker) TopicByID(id [16]byte) *Topic { return b.topicByID(id) }
 
 // TopicTemplate describes the topics that are created on first use.
 type TopicTemplate struct {

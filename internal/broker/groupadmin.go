@@ -32,8 +32,8 @@ func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
 	return b.describeGroups(names, false)
 }
 
-// LookupGroups describes the named groups, in that order. One that is unknown has the state Dead.
-func (b *Broker) LookupGroups(names []string) ([]DescribedGroup, error) {
+// DescribeGroupsOrDead describes the named groups, in that order. One that is unknown has the state Dead.
+func (b *Broker) DescribeGroupsOrDead(names []string) ([]DescribedGroup, error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -45,22 +45,12 @@ func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup
 		return nil, err
 	}
 	defer b.endCall()
-	offsets := map[string][]GroupOffset{}
-	wanted := map[string]bool{}
-	for _, n := range names {
-		wanted[n] = true
-	}
-	if err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
-		if p := b.partition(id); p != nil && (len(names) == 0 || wanted[g]) {
-			offsets[g] = append(offsets[g], GroupOffset{p, o})
-		}
-		return nil
-	}); err != nil {
+	offsets, err := b.offsetsByGroup(names)
+	if err != nil {
 		return nil, err
 	}
 	all := len(names) == 0
 	if all {
-		var err error
 		if names, err = b.groups.Names(); err != nil {
 			return nil, err
 		}
@@ -94,6 +84,54 @@ func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup
 		out = append(out, DescribedGroup{d, offsets[n]})
 	}
 	return out, nil
+}
+
+// offsetsByGroup returns the committed offsets of the named groups; without names, of all.
+func (b *Broker) offsetsByGroup(names []string) (map[string][]GroupOffset, error) {
+	offsets := map[string][]GroupOffset{}
+	if len(names) == 0 {
+		return offsets, b.meta.Offsets(b.collectOffsets(offsets))
+	}
+	for _, name := range names {
+		found, err := b.offsetsOf(name)
+		if err != nil {
+			return nil, err
+		}
+		offsets[name] = found
+	}
+	return offsets, nil
+}
+
+// collectOffsets returns a callback for meta that adds the offsets in live topics to byGroup.
+func (b *Broker) collectOffsets(byGroup map[string][]GroupOffset) func(meta.PartitionID, string, meta.Offset) error {
+	return func(id meta.PartitionID, group string, o meta.Offset) error {
+		if p := b.partition(id); p != nil {
+			byGroup[group] = append(byGroup[group], GroupOffset{p, o.AsGiven()})
+		}
+		return nil
+	}
+}
+
+// offsetsOf returns a group's committed offsets in live topics.
+func (b *Broker) offsetsOf(group string) ([]GroupOffset, error) {
+	stored, err := b.meta.OffsetsOf(group)
+	var offsets []GroupOffset
+	for _, o := range stored {
+		if p := b.partition(o.Partition); p != nil {
+			offsets = append(offsets, GroupOffset{p, o.Offset.AsGiven()})
+		}
+	}
+	return offsets, err
+}
+
+// TopicOffsets returns the committed offsets in a topic, by group.
+func (b *Broker) TopicOffsets(t *Topic) (map[string][]GroupOffset, error) {
+	if err := b.beginGroupRead(); err != nil {
+		return nil, err
+	}
+	defer b.endCall()
+	offsets := map[string][]GroupOffset{}
+	return offsets, b.meta.TopicOffsets(t.ID(), b.collectOffsets(offsets))
 }
 
 // DescribeGroup is DescribeGroups for one.
@@ -135,16 +173,14 @@ func (b *Broker) DeleteGroup(name string) error {
 		if err != nil {
 			return false, err
 		}
-		batch := b.meta.NewBatch()
-		err = b.meta.Offsets(func(id meta.PartitionID, g string, _ meta.Offset) error {
-			if g == name {
-				known = true
-				batch.DeleteOffset(id, g)
-			}
-			return nil
-		})
+		offsets, err := b.meta.OffsetsOf(name)
 		if err != nil {
 			return false, err
+		}
+		batch := b.meta.NewBatch()
+		for _, o := range offsets {
+			known = true
+			batch.DeleteOffset(o.Partition, name)
 		}
 		for _, p := range b.lostOffsets(name) {
 			known = true
@@ -158,8 +194,13 @@ func (b *Broker) DeleteGroup(name string) error {
 	})
 }
 
-// SetOffsets is CommitOffsets for a group without members. With members it is kafka.ErrGroupNotEmpty.
+// SetOffsets is CommitOffsets for a group without members. With members it is kafka.ErrGroupNotEmpty. It opens no
+// log to set an unused partition to its start.
 func (b *Broker) SetOffsets(ctx context.Context, name string, cs []Commit) error {
+	for i, c := range cs {
+		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.Remote
+		cs[i].needsNoLog = plainStart && c.Partition.t.UsedPartition(c.Partition.tp.Partition) == nil
+	}
 	return notEmpty(name, b.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs))
 }
 

@@ -15,7 +15,7 @@ import (
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
 		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b},
-		CheckName: b.CheckNotQueue,
+		CheckName: b.CheckNotQueue, LeaderEpoch: b.epoch.Load,
 	})
 }
 
@@ -27,7 +27,7 @@ func (b groupTopics) Topic(name string) (group.Topic, bool) {
 	if err != nil {
 		return group.Topic{}, false
 	}
-	return group.Topic{ID: t.ID(), Partitions: int32(len(t.Partitions()))}, true
+	return group.Topic{ID: t.ID(), Partitions: int32(t.PartitionCount())}, true
 }
 
 func (b groupTopics) Names() (names []string) {
@@ -46,22 +46,26 @@ type Commit struct {
 	Partition   *Partition
 	Offset      int64 // of the next record to be read
 	LeaderEpoch int32 // of the record before, -1 if it is not known
+	EpochUnset  bool  // see meta.UnsetEpoch
 	Metadata    string
 	Log         *LogHandle // the handle that the offset was read through; nil: the current one
-	// Remote accepts any offset, as Kafka does. One past the log end is kept until the log is next opened. A negative
-	// one removes the committed offset, and has no effect in a transaction.
+	// Remote accepts any offset, as Kafka does, but see lowerIfLost. One past the log end is kept until the log is next
+	// opened. A negative one removes the committed offset, and has no effect in a transaction.
 	Remote bool
+
+	needsNoLog bool           // the offset is 0 in an unused partition: valid and durable whatever is appended
+	condition  meta.Condition // set by PrepareLogs if the log is only staged up to the offset
 }
 
 // MaxMetadata is the greatest length of an offset's metadata in bytes (offset.metadata.max.bytes).
 const MaxMetadata = 4096
 
-// CommitOffsets commits a group's offsets durably and atomically. It syncs the logs up to the offsets first, so a
+// CommitOffsets commits a group's offsets durably and atomically. The logs are durable up to them no later, so a
 // committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
 // member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See
 // Commit.Remote for the offsets of Kafka clients.
 func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
-	if err := checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
+	if err := b.checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
 	}
 	if err := b.beginWriteCall(); err != nil {
@@ -75,13 +79,14 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 			// Written keys of a deleted topic would stay forever.
 			continue
 		}
+		batch.After(c.condition)
 		if c.Offset < 0 {
 			batch.DeleteOffset(c.Partition.id, id.Group)
 		} else {
 			batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 		}
 	}
-	return b.Harness.commit("", func() error { return b.commitFenced(id, cs, batch) })
+	return b.Injection.commit("", func() error { return b.commitFenced(ctx, id, cs, batch) })
 }
 
 // partitionsOf returns the partitions of the commits, without those of deleted topics.
@@ -97,23 +102,34 @@ func partitionsOf(cs []Commit) []kafka.TopicPartition {
 
 // toMeta returns the stored form of the offset.
 func (c *Commit) toMeta(now int64) meta.Offset {
-	return meta.Offset{Offset: c.Offset, LeaderEpoch: c.LeaderEpoch, Time: now, Metadata: c.Metadata}
+	epoch := max(c.LeaderEpoch, -1)
+	if c.EpochUnset {
+		epoch = meta.UnsetEpoch
+	}
+	return meta.Offset{Offset: c.Offset, LeaderEpoch: epoch, Time: now, Metadata: c.Metadata}
 }
 
-// checkCommits checks offsets that a group is to commit, and waits until the logs are durable up to them.
-func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
+// checkCommits checks offsets that a group is to commit, and prepares their logs.
+func (b *Broker) checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 	if id.Group == "" {
 		return fmt.Errorf("%w: the name is empty", kafka.ErrInvalidGroup)
 	}
+	if err := b.expelIfAhead(ctx, id, cs); err != nil {
+		return err
+	}
 	for i := range cs {
-		if err := cs[i].check(); err != nil {
+		err := cs[i].check()
+		if err == nil && cs[i].Remote {
+			err = b.lowerIfLost(ctx, id, &cs[i])
+		}
+		if err != nil {
 			return err
 		}
 	}
 	if sabotage.On(sabotage.CommitAhead) {
 		return nil
 	}
-	for _, err := range WaitDurable(ctx, cs) {
+	for _, err := range PrepareLogs(ctx, cs) {
 		if err != nil {
 			return err
 		}
@@ -123,9 +139,9 @@ func checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 
 // commitFenced commits a batch unless the member is fenced. The batch is visible before the generation can change, and
 // durable on return. The group is not locked during the sync.
-func (b *Broker) commitFenced(id group.Identity, cs []Commit, batch *meta.Batch) error {
+func (b *Broker) commitFenced(ctx context.Context, id group.Identity, cs []Commit, batch *meta.Batch) error {
 	var wait func() error
-	if err := b.groups.Fence(id, partitionsOf(cs), func() (err error) {
+	if err := b.groups.WithContext(ctx).Fence(id, partitionsOf(cs), func() (err error) {
 		wait, err = batch.CommitNoWait()
 		return err
 	}); err != nil {
@@ -134,17 +150,34 @@ func (b *Broker) commitFenced(id group.Identity, cs []Commit, batch *meta.Batch)
 	return wait()
 }
 
-// WaitDurable waits in parallel until the logs are durable up to the offsets. It returns one result per commit.
-func WaitDurable(ctx context.Context, cs []Commit) []error {
+// PrepareLogs makes sure that the logs can be durable up to the offsets when those are. It stages small ends in the
+// journal, and waits in parallel for the syncs of the others. It returns one result per commit.
+func PrepareLogs(ctx context.Context, cs []Commit) []error {
 	errs := make([]error, len(cs))
-	var wait sync.WaitGroup
-	for i := 1; i < len(cs); i++ {
-		wait.Go(func() { errs[i] = cs[i].waitDurable(ctx) })
+	var unstaged []int
+	for i := range cs {
+		c := &cs[i]
+		if c.needsNoLog {
+			continue
+		}
+		if errs[i] = c.bindLog(); errs[i] != nil {
+			continue
+		}
+		var staged bool
+		if c.condition, staged = c.Log.Precede(c.neededEnd()); !staged {
+			unstaged = append(unstaged, i)
+		}
 	}
-	if len(cs) > 0 {
-		errs[0] = cs[0].waitDurable(ctx)
+
+	await := func(i int) { errs[i] = cs[i].Log.WaitDurable(ctx, cs[i].neededEnd()) }
+	if len(unstaged) > 0 {
+		var others sync.WaitGroup
+		for _, i := range unstaged[1:] {
+			others.Go(func() { await(i) })
+		}
+		await(unstaged[0])
+		others.Wait()
 	}
-	wait.Wait()
 	return errs
 }
 
@@ -163,17 +196,18 @@ func (c *Commit) bindLog() error {
 	return nil
 }
 
-func (c *Commit) waitDurable(ctx context.Context) error {
-	if err := c.bindLog(); err != nil {
-		return err
-	}
+// neededEnd is the offset up to which the log must be durable. c is bound to its log.
+func (c *Commit) neededEnd() int64 {
 	if c.Remote {
-		return c.Log.WaitDurable(ctx, min(c.Offset, c.Log.EndOffset()))
+		return min(c.Offset, c.Log.EndOffset())
 	}
-	return c.Log.WaitDurable(ctx, c.Offset)
+	return c.Offset
 }
 
 func (c *Commit) check() error {
+	if c.needsNoLog {
+		return nil
+	}
 	bound := c.Log != nil
 	if err := c.bindLog(); err != nil {
 		return err
@@ -184,10 +218,6 @@ func (c *Commit) check() error {
 	}
 	end := c.Log.EndOffset()
 	if c.Remote {
-		// The client has read records that a crash took. Its offset would skip those that replace them.
-		if kept := c.Log.epochEndOffset(c.LeaderEpoch); c.LeaderEpoch >= 0 && c.Offset > end {
-			c.Offset = min(c.Offset, kept)
-		}
 		return nil
 	}
 	if c.Offset < 0 || c.Offset > end {
@@ -203,6 +233,20 @@ func (c *Commit) check() error {
 
 // CommittedOffset returns the offset that a group has committed in p, if any.
 func (b *Broker) CommittedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
+	o, ok, err = b.storedOffset(group, p)
+	return o.AsGiven(), ok, err
+}
+
+// OffsetWithSafeEpoch is CommittedOffset for a Kafka client; see safeEpoch.
+func (b *Broker) OffsetWithSafeEpoch(group string, p *Partition) (o meta.Offset, ok bool, err error) {
+	o, ok, err = b.storedOffset(group, p)
+	if ok && err == nil {
+		o.LeaderEpoch = p.safeEpoch(o)
+	}
+	return o, ok, err
+}
+
+func (b *Broker) storedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
 	if err := b.beginCall(); err != nil {
 		return o, false, err
 	}
@@ -237,13 +281,13 @@ func (p *Partition) clampOffsets(end int64) error {
 		return err
 	}
 	for group, offset := range pastEnd {
-		p.b.Clamped(group, p.tp, offset, end)
+		p.b.ReportClamped(group, p.tp, offset, end)
 	}
 	return asDefiniteFailure(batch.Commit(true))
 }
 
-// Clamped reports that an offset past the log end was replaced by the log end.
-func (b *Broker) Clamped(group string, tp kafka.TopicPartition, offset, end int64) {
+// ReportClamped reports that an offset past the log end was replaced by the log end.
+func (b *Broker) ReportClamped(group string, tp kafka.TopicPartition, offset, end int64) {
 	b.clamped.Add(1)
 	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset,
 		"end", end)

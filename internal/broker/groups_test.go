@@ -9,8 +9,9 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -20,33 +21,33 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}
-	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 5)
 	p, err := b.Partition(tp)
-	testkit.Check(t, err)
-	testkit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+	kit.Check(t, err)
+	kit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
-	testkit.Check(t, b.Close())
-	testkit.Check(t, editMetadata(t, sim, func(b *Broker, p *Partition) error {
+	kit.Check(t, b.Close())
+	kit.Check(t, editMetadata(t, sim, func(b *Broker, p *Partition) error {
 		return b.meta.SetRecoveryPoint(p.id, 0, true)
 	}))
-	name := path.Join(root, dirTopics, "a-0", strings.Repeat("0", 20)+".log")
+	name := path.Join(root, datadir.Topics, "a-0", strings.Repeat("0", 20)+".log")
 	f, err := sim.Open(name, 0)
-	testkit.Check(t, err)
-	testkit.Check(t, f.Truncate(f.Size()-10))
-	testkit.Check(t, f.Close())
+	kit.Check(t, err)
+	kit.Check(t, f.Truncate(f.Size()-10))
+	kit.Check(t, f.Close())
 
 	var clamped string
 	b, err = tryOpen(sim, Events{OffsetClamped: func(group string, tp kafka.TopicPartition, from, to int64) {
 		clamped = fmt.Sprint(group, tp, from, to)
 	}})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	defer b.Close()
 	p, err = b.Partition(tp)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	put(t, b, tp, 5)
 	o, ok, err := b.CommittedOffset("g", p)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if !ok || o.Offset != 4 || o.Metadata != "m" || clamped != fmt.Sprint("g", tp, 5, 4) || b.Counts().Clamped != 1 {
 		t.Fatalf("%+v %v, reported %q", o, ok, clamped)
 	}

@@ -157,6 +157,9 @@ func (p *Partition) reopen() error {
 		return err
 	}
 	old.l.Quiesce()
+	if err := old.l.WriteBack(); err != nil {
+		return fmt.Errorf("%s: %w: write back the journal: %v", p.tp, kafka.ErrPartitionFailed, err)
+	}
 	if old.l.NeedsReread() {
 		old.l.Abandon()
 		if !old.l.Released() {
@@ -170,7 +173,7 @@ func (p *Partition) reopen() error {
 		p.markDamaged(err)
 	} else if err != nil {
 		return err
-	} else if err := f.l.ProbeSync(); err != nil {
+	} else if err := errors.Join(f.l.ProbeSync(), p.noteShorterLog(old, f)); err != nil {
 		f.l.Abandon()
 		return err
 	}

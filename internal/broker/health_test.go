@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A partition stays damaged until the damage is given up. Recovery from a failure does not clear the state, whether the
@@ -32,7 +33,7 @@ func TestDamageOutlastsAFailure(t *testing.T) {
 				}
 				l.failing(p)
 				f, err := p.Log()
-				testkit.Check(l, err)
+				kit.Check(l, err)
 				if f.l.ProbeSync() == nil {
 					l.Fatal("the sync has not failed")
 				}
@@ -59,22 +60,22 @@ func (l *txnBroker) wantState(p *Partition, want kafka.PartitionState) {
 }
 
 func firstSegment(p *Partition) string {
-	return path.Join(root, dirTopics, p.tp.String(), strings.Repeat("0", 20)+".log")
+	return path.Join(root, datadir.Topics, p.tp.String(), strings.Repeat("0", 20)+".log")
 }
 
 // findsDamage damages a byte of the partition's first batch, and reads it.
 func (l *txnBroker) findsDamage(p *Partition) {
 	l.Helper()
 	file, err := l.sim.Open(firstSegment(p), 0)
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	at := int64(batch.HeaderSize)
 	was := make([]byte, 1)
 	_, err = file.ReadAt(was, at)
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	_, err = file.WriteAt([]byte{^was[0]}, at)
-	testkit.Check(l, errors.Join(err, file.Close()))
+	kit.Check(l, errors.Join(err, file.Close()))
 	f, err := p.Log()
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	c := f.NewCursor(0)
 	defer c.Close()
 	if _, err := c.Next(1); !errors.Is(f.ReadError(err), kafka.ErrCorrupt) {
@@ -87,6 +88,6 @@ func (l *txnBroker) losesItsFile(p *Partition) {
 	l.Helper()
 	l.sim.Inject(nil)
 	file, err := l.sim.Open(firstSegment(p), 0)
-	testkit.Check(l, err)
-	testkit.Check(l, errors.Join(file.Truncate(0), file.Close()))
+	kit.Check(l, err)
+	kit.Check(l, errors.Join(file.Truncate(0), file.Close()))
 }

@@ -39,13 +39,16 @@ func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
 }
 
 // Append appends a sealed batch; see log.Log.Append. It is synced in the background; WaitDurable waits for that.
-func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) {
+func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) { return f.append(bt, 0) }
+
+// append is Append with the lostFrom of log.Log.AppendAfterLoss.
+func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error) {
 	p := f.p
 	if p.b.closed.Load() {
 		return log.Appended{}, kafka.ErrClosed
 	}
 	n := int64(len(bt))
-	a, err := f.l.Append(bt)
+	a, err := f.l.AppendAfterLoss(bt, lostFrom)
 	if err != nil {
 		if errors.Is(err, kafka.ErrDiskFull) {
 			p.refusedBytes.Store(n)
@@ -77,6 +80,11 @@ func (f *LogHandle) onAppended(a log.Appended, n int64) {
 // WaitDurable waits until everything below offset upto is durable; see log.Log.WaitDurable.
 func (f *LogHandle) WaitDurable(ctx context.Context, upto int64) error {
 	return f.explainClosed(f.l.WaitDurable(ctx, upto))
+}
+
+// WaitSynced is WaitDurable without the journal, for records that come in bulk; see log.Log.WaitSynced.
+func (f *LogHandle) WaitSynced(ctx context.Context, upto int64) error {
+	return f.explainClosed(f.l.WaitSynced(ctx, upto))
 }
 
 // NextSequence is the sequence that follows the last batch of a producer in this epoch.
@@ -171,4 +179,10 @@ func (f *LogHandle) explainClosed(err error) error {
 // DeletedError is the error of a partition whose topic was deleted.
 func (p *Partition) DeletedError() error {
 	return fmt.Errorf("%w: %q was deleted", kafka.ErrUnknownTopic, p.tp.Topic)
+}
+
+// BatchBytes is log.Log.BatchBytes.
+func (f *LogHandle) BatchBytes() int64 {
+	f.refresh()
+	return f.l.BatchBytes()
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -28,9 +28,9 @@ func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 			var bt batch.Builder
 			bt.Reset(nil)
 			bt.Append(1, nil, []byte("v"), nil)
-			f := testkit.Must(p.Log())(t)
-			a := testkit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
-			testkit.Eq(t, "the sync fails", f.WaitDurable(t.Context(), a.Last+1) != nil, true)
+			f := kit.Must(p.Log())(t)
+			a := kit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
+			kit.Eq(t, "the sync fails", f.WaitDurable(t.Context(), a.Last+1) != nil, true)
 			return f
 		}
 		write()
@@ -38,13 +38,13 @@ func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 		fail()
 		advance(time.Minute)
 		second := fail()
-		testkit.Check(t, d.Remove(segment))
+		kit.Check(t, d.Remove(segment))
 		advance(time.Minute)
 		var lost *kafka.CorruptError
 		if _, err := p.Log(); !errors.As(err, &lost) {
 			t.Fatalf("without its segment the partition reports %v", err)
 		}
-		testkit.Check(t, p.SkipCorrupt(lost.From, lost.To))
-		testkit.Eq(t, "valid up to", testkit.Must(p.Log())(t).ValidUpTo(second), 1)
+		kit.Check(t, p.SkipCorrupt(lost.From, lost.To))
+		kit.Eq(t, "valid up to", kit.Must(p.Log())(t).ValidUpTo(second), 1)
 	})
 }

@@ -101,6 +101,11 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	if loss.Queues, err = r.Queues(); err != nil {
 		return MetadataLoss{}, err
 	}
+	if loss.Groups {
+		if err := b.groups.SaveAmended(); err != nil {
+			return MetadataLoss{}, err
+		}
+	}
 	// Transactions come last: checking them needs the logs, and opening those needs the other keys.
 	if err := r.CommitExceptTxns(); err != nil {
 		return MetadataLoss{}, err
@@ -326,9 +331,8 @@ func (b *Broker) resyncTopic(info meta.Topic) error {
 	switch {
 	case err != nil:
 		return b.addTopic(info)
-	case t.info.ID == info.ID && len(t.Partitions()) < info.Partitions:
-		t.grow(b, info.Partitions)
-		b.notifyTopicsChanged()
+	case t.info.ID == info.ID && t.PartitionCount() < info.Partitions:
+		b.growTopic(t, info.Partitions)
 	}
 	t.inert.Store(&info.Inert)
 	return t.configure(info.Config)

@@ -92,7 +92,7 @@ func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epo
 // checkpointProducer checkpoints a named producer in every partition.
 func (b *Broker) checkpointProducer(name string, id int64) error {
 	for _, t := range b.sortedTopics() {
-		for _, p := range t.Partitions() {
+		for _, p := range t.UsedPartitions() {
 			if err := p.checkpointProducer(name, id); err != nil {
 				return err
 			}
@@ -260,7 +260,9 @@ func (p *Partition) readState(f *LogHandle, name string, id int64, onDamage func
 	st := &NamedProducerState{f: f, last: cp.Sequence, next: max(cp.Next, l.StartOffset())}
 	end := l.LastOffset(id) + 1
 	if cp.Next > l.EndOffset() { // the log has lost its end: replay all that is left
-		st.last, st.next, end = 0, l.StartOffset(), l.EndOffset()
+		st.last = 0
+		st.next = l.StartOffset()
+		end = l.EndOffset()
 	}
 	if err := st.replay(l, id, end, onDamage); err != nil {
 		return nil, err
@@ -328,19 +330,13 @@ func (s *NamedProducerState) replayBatch(
 	if b.ProducerID() != id {
 		return nil
 	}
-	var buf []byte
-	plain, err := decompressor.Decompress(b, &buf, log.MaxDecompressed)
-	if err != nil {
-		return err
-	}
-	it := plain.Iter()
-	var r batch.Record
-	for it.Next(&r) {
+	_, err = decompressor.EachRecord(b, new([]byte), log.MaxDecompressed, func(r *batch.Record) bool {
 		if v, ok := r.Header(SequenceHeader); ok && len(v) == 8 {
 			s.last = max(s.last, int64(binary.BigEndian.Uint64(v)))
 		}
-	}
-	return it.Err()
+		return true
+	})
+	return err
 }
 
 type savedState struct {
@@ -375,4 +371,31 @@ func (p *Partition) saveNamed(states []savedState) error {
 		b.SetSequence(p.id, s.name, s.seq)
 	}
 	return b.Commit(false)
+}
+
+// LastSequences returns the last sequence of each named producer that has one in the partition. It fences none.
+func (p *Partition) LastSequences() (map[string]int64, error) {
+	if err := p.b.beginWriteCall(); err != nil {
+		return nil, err
+	}
+	defer p.b.endCall()
+	f, err := p.ensureOpen()
+	if err != nil {
+		return nil, err
+	}
+	names, err := p.b.meta.Names()
+	if err != nil {
+		return nil, err
+	}
+	last := map[string]int64{}
+	for _, n := range names {
+		st, err := p.readState(f, n.Name, n.ProducerID, nil)
+		if err != nil {
+			return nil, f.explainClosed(err)
+		}
+		if st.last > 0 {
+			last[n.Name] = st.last
+		}
+	}
+	return last, nil
 }

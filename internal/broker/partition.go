@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/log"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
@@ -28,7 +29,6 @@ type Partition struct {
 	watchers     watchers
 	state        atomic.Int32 // kafka.PartitionState; changed with health locked
 	refusedBytes atomic.Int64 // bytes of the batch for which there was no space
-	counts       log.Counts
 	health       health
 
 	mu struct {
@@ -38,19 +38,22 @@ type Partition struct {
 		offline int // calls of TakeOffline that are not released
 		// epochStarts is that of the last handle. It outlives a handle that has no successor until SkipCorrupt.
 		epochStarts []epochStart
+		unwritten   []unwritten
 	}
 	clean cleanerState
+	// stored is set if the partition has been found to have a directory, or to have had records.
+	stored atomic.Bool
 	// appended is set once the partition is marked dirty in meta.
 	appended atomic.Bool
 	named    namedStates
 }
 
-func newPartition(b *Broker, t *Topic, n int32) *Partition {
+func newPartition(t *Topic, n int32, createdAt int64) *Partition {
 	return &Partition{
-		b: b, t: t,
+		b: t.b, t: t,
 		tp:        kafka.TopicPartition{Topic: t.info.Name, Partition: n},
 		id:        meta.PartitionID{Topic: t.info.ID, Partition: n},
-		createdAt: b.Changes() + 1,
+		createdAt: createdAt,
 	}
 }
 
@@ -145,7 +148,7 @@ func (p *Partition) installLog(f *LogHandle) {
 	p.clean.markPending()
 	if f.l.StartOffset() > 0 {
 		p.clean.trimmed.Store(true)
-		p.b.cleaner.wake()
+		p.b.cleaner.wakeFor(p.t)
 	}
 }
 
@@ -153,6 +156,9 @@ func (p *Partition) installLog(f *LogHandle) {
 // the rest can be trusted.
 func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	b := p.b
+	if err := p.writeBackUnwritten(); err != nil {
+		return nil, err
+	}
 	st, err := b.meta.Partition(p.id)
 	if err != nil {
 		return nil, err
@@ -174,7 +180,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	o := log.Options{
 		FS:             b.o.FS,
 		Dir:            p.dir(),
-		Quarantine:     path.Join(b.o.Dir, dirQuarantine),
+		Quarantine:     path.Join(b.o.Dir, datadir.Quarantine),
 		TopicPartition: p.tp,
 		TopicID:        meta.TopicID(p.id.Topic).String(),
 		Checkpoints:    checkpoints{p},
@@ -190,15 +196,17 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		Settings:       p.t.config.Load().Settings,
 		MinFree:        b.o.MinFree,
 		Syncs:          b.syncs,
-		Counts:         &p.counts,
+		Counts:         b.logCounts.next(),
 		Now:            b.clock.millis,
 		Files:          b.files,
+		Journal:        b.journal,
 		Advanced:       p.watchers.wake,
 		MayBegin:       p.verifyTxn,
 		Gate:           &b.gate,
 		Pace:           b.o.pace,
 	}
-	if o.ReadOnly = b.o.ReadOnly; b.lockedByOther {
+	o.ReadOnly = b.o.ReadOnly
+	if b.lockedByOther {
 		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	} else if o.ReadOnly {
@@ -226,6 +234,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 			return nil, err
 		}
 	}
+	p.releaseUnwritten()
 	f.l = l
 	if len(l.Producers()) <= maxSparedProducers {
 		f.lastExpiry.Store(b.clock.millis())
@@ -367,4 +376,16 @@ func (p *Partition) abandon() {
 		f.l.Abandon()
 	}
 	p.watchers.wake()
+}
+
+// storedState returns kafka.ErrLocked in a read-only broker whose copy of the metadata may be out of date.
+func (p *Partition) storedState() (meta.Partition, error) {
+	if err := p.b.beginCall(); err != nil {
+		return meta.Partition{}, err
+	}
+	defer p.b.endCall()
+	if err := p.b.checkUnchanged(); err != nil {
+		return meta.Partition{}, err
+	}
+	return p.b.meta.Partition(p.id)
 }

@@ -7,30 +7,33 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 )
 
-// queueLog implements queue.Log. A queue reads only durable records, so its offsets hold in every later LogHandle.
+// queueLog implements queue.Log. A queue reads only durable and staged records, so its offsets hold in every later
+// LogHandle.
 type queueLog struct {
-	p      *Partition
-	waiter Waiter
-	handle *LogHandle // as of the last Bounds
-	cur    *log.Cursor
-	aborts log.AbortFilter
+	partition *Partition
+	waiter    Waiter
+	handle    *LogHandle // as of the last Bounds
+
+	committedReader // its cursor is nil after Release
 }
 
 func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
-	if r.p.t.Deleted() {
-		return 0, 0, 0, r.p.DeletedError()
+	if r.partition.t.Deleted() {
+		return 0, 0, 0, r.partition.DeletedError()
 	}
-	f, err := r.p.Log()
+	f, err := r.partition.Log()
 	if err != nil {
 		return 0, 0, 0, err
 	}
 	if f != r.handle {
 		r.Release()
-		r.handle, r.aborts = f, log.AbortFilter{}
+		r.handle = f
+		r.aborts = log.AbortFilter{}
 	}
 	start, _, durable = f.Bounds()
 	return start, durable, f.LastStableOffset(), nil
@@ -40,13 +43,14 @@ func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
 var errChecksum = errors.New("a batch changed while it was read")
 
 func (r *queueLog) Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error) {
-	if r.cur == nil {
-		r.cur = r.handle.NewCursor(offset)
+	if r.cursor == nil {
+		r.cursor = r.handle.NewCursor(offset)
 	}
-	r.cur.Check = log.CheckLater
-	if b, next, err = r.read(offset, limit, d); errors.Is(err, errChecksum) {
-		r.cur.Close()
-		r.cur.Check = log.CheckAlways // so that the cursor reports or skips the damage
+	r.cursor.Check = log.CheckLater // read checks the copy, which cannot change afterwards
+	b, next, err = r.read(offset, limit, d)
+	if errors.Is(err, errChecksum) {
+		r.cursor.Close()
+		r.cursor.Check = log.CheckAlways // so that the cursor reports or skips the damage
 		b, next, err = r.read(offset, limit, d)
 	}
 	if err != nil || r.handle.AtFileLimit() {
@@ -55,10 +59,11 @@ func (r *queueLog) Read(offset, limit int64, d *batch.Decompressor) (b batch.Bat
 	return b, next, r.handle.ReadError(err)
 }
 
+// read is one attempt of Read.
 func (r *queueLog) read(offset, limit int64, d *batch.Decompressor) (_ batch.Batch, next int64, err error) {
-	r.cur.MoveTo(offset)
-	mapped, err := r.cur.Next(limit)
-	next = r.cur.Offset()
+	r.cursor.MoveTo(offset)
+	mapped, err := r.cursor.Next(limit)
+	next = r.cursor.Offset()
 	switch {
 	case mapped == nil && next > offset: // damage that has been given up
 		return nil, next, nil
@@ -67,57 +72,60 @@ func (r *queueLog) read(offset, limit int64, d *batch.Decompressor) (_ batch.Bat
 	case mapped == nil:
 		return nil, 0, kafka.ErrOffsetOutOfRange
 	}
-	defer vfs.Catch(vfs.Arm(), r.cur.File(), &err)
+
+	defer vfs.Catch(vfs.Arm(), r.cursor.File(), &err)
 	b := batch.Batch(bytes.Clone(mapped))
 	switch {
 	case batch.Check(b) != nil:
 		return nil, 0, errChecksum
 	case b.BaseOffset() > offset: // after damage that has been given up
 		return nil, b.BaseOffset(), nil
-	case b.Control():
-		return nil, next, nil
 	}
-	if aborted, err := r.aborts.Aborted(r.cur, b, limit); aborted || err != nil {
-		return nil, next, err
-	}
-	plain, err := d.Decompress(b, new([]byte), log.MaxDecompressed)
-	if err == nil {
-		it := plain.Iter()
-		for rec := new(batch.Record); it.Next(rec); {
-		}
-		err = it.Err()
-	}
-	if err != nil {
-		return nil, next, r.cur.Unreadable(b, err)
-	}
-	return plain, next, nil
+	plain, err := r.decode(b, limit, d, new([]byte), nil)
+	return plain, next, err
 }
 
 func (r *queueLog) Release() {
-	if r.cur != nil {
-		r.cur.Close()
-		r.cur = nil
+	if r.cursor != nil {
+		r.cursor.Close()
+		r.cursor = nil
 	}
 }
 
 func (r *queueLog) Watch(on bool) {
 	if on {
-		r.p.Watch(&r.waiter)
+		r.partition.Watch(&r.waiter)
 	} else {
-		r.p.Unwatch(&r.waiter)
+		r.partition.Unwatch(&r.waiter)
 	}
 }
 
+// current returns the partition's log. One that is open is returned while the broker closes too, which saves the queues.
+func (r *queueLog) current() (*LogHandle, error) {
+	if f := r.partition.handle.Load(); f != nil {
+		return f, nil
+	}
+	return r.partition.Log()
+}
+
 func (r *queueLog) Sync(upTo int64) error {
-	f, err := r.p.Log()
+	f, err := r.current()
 	if err != nil {
 		return err
 	}
 	return f.WaitDurable(context.Background(), upTo)
 }
 
+func (r *queueLog) Precede(upTo int64) (meta.Condition, bool) {
+	f, err := r.current()
+	if err != nil {
+		return nil, false
+	}
+	return f.Precede(upTo)
+}
+
 func (r *queueLog) Count(from, to int64) (records, first int64, err error) {
-	f, err := r.p.Log()
+	f, err := r.partition.Log()
 	if err != nil {
 		return 0, kafka.NoTimestamp, err
 	}

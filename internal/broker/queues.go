@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
@@ -24,7 +25,7 @@ func (b *Broker) openQueues() (err error) {
 
 // dropStrayQueueState removes the state of queues in deleted topics, once the topics are loaded.
 func (b *Broker) dropStrayQueueState() {
-	if err := b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return b.topicByID(id) != nil }); err != nil {
+	if err := b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return b.TopicByID(id) != nil }); err != nil {
 		b.o.Logger.Warn("cannot remove the queue state of deleted topics", "error", err)
 	}
 }
@@ -64,7 +65,7 @@ func (b *Broker) CheckNotQueue(name string) error {
 func (p *Partition) clampQueues(end int64) error {
 	reached, err := p.b.meta.ClampQueues(p.id, end)
 	for name, offset := range reached {
-		p.b.Clamped(name, p.tp, offset, end)
+		p.b.ReportClamped(name, p.tp, offset, end)
 	}
 	return asDefiniteFailure(err)
 }
@@ -77,7 +78,7 @@ func (h queueHost) Topic(name string) (meta.TopicID, int) {
 	if err != nil {
 		return meta.TopicID{}, 0
 	}
-	return t.ID(), len(t.Partitions())
+	return t.ID(), t.PartitionCount()
 }
 
 func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
@@ -85,7 +86,7 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
 	if p == nil {
 		return nil
 	}
-	return &queueLog{p: p, waiter: Waiter{notify: wake}}
+	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
 func (h queueHost) Claim(name string, register func()) error {
@@ -99,18 +100,12 @@ func (h queueHost) Claim(name string, register func()) error {
 		if err != nil {
 			return false, err
 		}
-		for _, t := range b.sortedTopics() { // before the offsets, which these turn into
-			for _, p := range t.Partitions() {
-				used = used || b.PendingOffsetTxn(name, p) != ""
-			}
-		}
-		if err := b.meta.Offsets(func(id meta.PartitionID, g string, _ meta.Offset) error {
-			used = used || g == name && b.partition(id) != nil
-			return nil
-		}); err != nil {
+		used = used || b.txns.HasPending(name) // before the offsets, which these turn into
+		offsets, err := b.offsetsOf(name)
+		if err != nil {
 			return false, err
 		}
-		if used || len(d.Members) > 0 {
+		if used || len(offsets) > 0 || len(d.Members) > 0 {
 			return false, NotAQueue(name)
 		}
 		register()
@@ -120,13 +115,18 @@ func (h queueHost) Claim(name string, register func()) error {
 
 func (h queueHost) Copy(topic string, cs []queue.Copy) []error {
 	t, err := h.b.Topic(topic)
-	errs, logs := make([]error, len(cs)), make([]*LogHandle, len(cs))
+	if err != nil {
+		return slices.Repeat([]error{err}, len(cs))
+	}
+
+	// All are appended before the first wait, so that those of one partition share a sync.
+	errs := make([]error, len(cs))
+	logs := make([]*LogHandle, len(cs))
 	ends := map[*LogHandle]int64{}
 	for i, c := range cs {
-		if errs[i] = err; err == nil {
-			if logs[i], errs[i] = h.appendCopy(t, c); errs[i] == nil {
-				ends[logs[i]] = logs[i].EndOffset()
-			}
+		logs[i], errs[i] = h.appendCopy(t, c)
+		if errs[i] == nil {
+			ends[logs[i]] = logs[i].EndOffset()
 		}
 	}
 	for i, f := range logs {
@@ -149,8 +149,7 @@ func (h queueHost) appendCopy(t *Topic, c queue.Copy) (*LogHandle, error) {
 	if c.Key == nil && t.Compacted() {
 		return nil, fmt.Errorf("%w: the topic is compacted, and the record has no key", kafka.ErrInvalidRecord)
 	}
-	ps := t.Partitions()
-	f, err := ps[int(c.Partition)%len(ps)].Log()
+	f, err := t.Partition(c.Partition % int32(t.PartitionCount())).Log()
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math"
 	"path"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -29,8 +31,8 @@ const anyEpoch = math.MaxInt32
 const copyTries = 3
 
 func openReadOnly(o Options) (_ *Broker, err error) {
-	o.findStagedParts()
-	made, err := o.runnelIsMade()
+	o.staged = o.dataDir().WithStagedParts().Staged
+	made, err := o.dataDir().IsMade()
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +52,13 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	b.outcomes = sync.OnceValues(b.readOutcomes)
 	if made {
 		b.stamp, _ = o.stamp() // copyMeta reports the error
-		b.meta, err = o.copyMeta(memFS, b.metaRetrier.request)
+		if err := b.viewBackup(); err != nil {
+			return nil, err
+		}
+		if err := b.viewJournal(); err != nil {
+			return nil, err
+		}
+		b.meta, err = b.o.copyMeta(memFS, b.metaRetrier.request)
 	}
 	if errors.Is(err, kafka.ErrLocked) {
 		b.lockedByOther, err = true, nil
@@ -82,19 +90,6 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	return b, err
 }
 
-// runnelIsMade reports whether RUNNEL says that the store exists. It does not create the file.
-func (o *Options) runnelIsMade() (bool, error) {
-	text, err := readText(o.FS, o.part(fileRunnel))
-	if err != nil {
-		return false, fmt.Errorf("read only: %w", err)
-	}
-	made, known, err := parseRunnel(text)
-	if err == nil && !known {
-		err = fmt.Errorf("%w: %s is damaged", kafka.ErrCorrupt, fileRunnel)
-	}
-	return made, err
-}
-
 const dirCopy = "/meta"
 
 func emptyMeta(memFS vfs.FS, needsRecovery func()) (*meta.Store, error) {
@@ -102,14 +97,14 @@ func emptyMeta(memFS vfs.FS, needsRecovery func()) (*meta.Store, error) {
 		return nil, err
 	}
 	return meta.Open(meta.Options{
-		FS: memFS, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + fileBallast, NeedsRecovery: needsRecovery,
+		FS: memFS, Dir: dirCopy + ".empty", Create: true, Ballast: "/" + datadir.FileBallast, NeedsRecovery: needsRecovery,
 	})
 }
 
 // copyMeta opens a copy of the metadata store. It returns kafka.ErrLocked if another engine holds the lock.
 func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, err error) {
 	for i := range copyTries {
-		held, pid, lerr := o.FS.Locked(path.Join(o.Dir, fileLock))
+		held, pid, lerr := o.FS.Locked(path.Join(o.Dir, datadir.FileLock))
 		if lerr != nil && !errors.Is(lerr, vfs.ErrNoLocks) { // without locks, no engine can open it for writing
 			return nil, lerr
 		}
@@ -118,14 +113,15 @@ func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, e
 		}
 		dir := fmt.Sprint(dirCopy, i)
 		if err = copyDir(memFS, dir, o.FS, o.metaDir()); errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w: %s is there, but the metadata in %s is missing: %w", kafka.ErrCorrupt, fileRunnel, dirMeta, err)
+			err = fmt.Errorf("%w: %s is there, but the metadata in %s is missing: %w", kafka.ErrCorrupt,
+				datadir.FileRunnel, datadir.Meta, err)
 		}
 		if err != nil {
 			continue
 		}
 		s, err = meta.Open(meta.Options{
-			FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + fileBallast,
-			NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt,
+			FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + datadir.FileBallast,
+			NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt, NoCompactions: true,
 		})
 		if err == nil {
 			return s, nil
@@ -142,12 +138,38 @@ func copyDir(dst vfs.FS, to string, src vfs.FS, from string) error {
 	if err := dst.Mkdir(to); err != nil {
 		return err
 	}
+	borrowed := 0
 	for _, i := range infos {
-		if err := copyFile(dst, path.Join(to, i.Name), src, path.Join(from, i.Name)); err != nil && !i.Dir {
+		if i.Dir || i.Name == datadir.FileLock { // on Windows, reading the lock would keep an engine from taking it
+			continue
+		}
+		take := copyFile
+		if worthBorrowing(src, i, borrowed) {
+			take = borrowFile
+			borrowed++
+		}
+		if err := take(dst, path.Join(to, i.Name), src, path.Join(from, i.Name)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// worthBorrowing reports whether a file of the store is better kept open than copied, after so many others. A table
+// never changes, and stays readable when an engine removes it. On Windows that removal would not finish.
+func worthBorrowing(fsys vfs.FS, file vfs.Info, others int) bool {
+	const leastBytes, shareOfFiles = 64 << 10, 16
+	limit := fsys.MaxOpen()
+	return path.Ext(file.Name) == ".sst" && file.Size >= leastBytes && !vfs.HasWindowsRules(fsys) &&
+		(limit == 0 || others < limit/shareOfFiles)
+}
+
+func borrowFile(dst vfs.FS, to string, src vfs.FS, from string) error {
+	f, err := src.OpenRead(from)
+	if err != nil {
+		return err
+	}
+	return vfs.Borrow(dst, to, io.NewSectionReader(f, 0, f.Size()), f)
 }
 
 func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
@@ -200,7 +222,25 @@ func (b *Broker) findTopics() error {
 		}
 		found = append(found, t)
 	}
-	return b.setTopics(found)
+	if err := b.setTopics(found); err != nil {
+		return err
+	}
+	b.markStored(infos)
+	return nil
+}
+
+// FindNewLogs lets a read-only broker notice the partitions to which another engine has begun to write. It lists
+// topics/. Any other broker knows them anyway.
+func (b *Broker) FindNewLogs() error {
+	if !b.o.ReadOnly {
+		return nil
+	}
+	infos, err := b.o.FS.List(b.inTopics(""))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	b.markStored(infos)
+	return kafka.Storage(err)
 }
 
 // txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next
@@ -218,7 +258,7 @@ func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
 		byProducer[ds[i].Producer] = &ds[i]
 	}
 	for _, t := range b.sortedTopics() {
-		for _, p := range t.Partitions() {
+		for _, p := range t.UsedPartitions() {
 			if err := p.findTxns(byProducer); err != nil { // Health says what is wrong
 				b.o.Logger.Warn("cannot read the partition's transactions", "partition", p.tp, "error", err)
 			}
@@ -272,3 +312,7 @@ func (f *LogHandle) refresh() {
 		f.p.b.o.Logger.Warn("cannot refresh read-only partition", "partition", f.p.tp, "error", err)
 	}
 }
+
+// LockedByOther reports whether this broker is read-only and lacks the metadata, because another engine had the
+// directory open first.
+func (b *Broker) LockedByOther() bool { return b.lockedByOther }

@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
@@ -20,7 +21,7 @@ func (b *Broker) CheckReadCommitted() error {
 // stamp returns a text that changes when an engine opens the directory for writing, or a backup replaces it.
 func (o *Options) stamp() (string, error) {
 	generation, err := meta.Generation(o.FS, o.metaDir())
-	label, _ := readText(o.FS, o.part(fileBackup)) // most directories have none
+	label, _ := datadir.ReadText(o.FS, o.dataDir().Part(datadir.FileBackup)) // most directories have none
 	return generation + label, err
 }
 

@@ -28,22 +28,28 @@ func (c *cleaner) loadClock(now int64) {
 }
 
 // applyRetention removes expired segments, and reports whether a later round is needed.
-func (c *cleaner) applyRetention() bool {
+func (c *cleaner) applyRetention(topics []*Topic) bool {
+	hasPolicy := func(cfg *topicConfig) bool { return cfg.Expires() || cfg.Compact }
 	looked := false
 	var doubt time.Duration
-	return c.forEachPartition(func(cfg *topicConfig) bool { return cfg.Expires() || cfg.Compact }, func(p *Partition) {
+	again := c.forEachPartition(topics, hasPolicy, func(p *Partition) {
 		now := c.b.clock.millis() // read again: earlier partitions may have taken long
 		if !looked {
 			looked, doubt = true, c.checkClock(now)
 		}
 		c.expirePartition(p, now, doubt)
 	})
+	if again && !looked {
+		c.checkClock(c.b.clock.millis()) // a jump must be noticed also before the first record
+	}
+	return again
 }
 
 // checkClock returns how far the wall clock may be ahead, and reports a jump once.
 func (c *cleaner) checkClock(now int64) time.Duration {
 	if c.clock.at.IsZero() {
-		if c.loadClock(now); c.clock.at.IsZero() {
+		c.loadClock(now)
+		if c.clock.at.IsZero() {
 			return forever
 		}
 	}
@@ -76,10 +82,8 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 		return
 	}
 	cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
-	r := log.Retention{Now: now, Age: -1, Bytes: -1, Doubt: doubt}
-	if cfg.Delete {
-		r.Age, r.Bytes = cfg.Retention, cfg.RetentionBytes
-	}
+	r := cfg.retention(now)
+	r.Doubt = doubt
 	if doubt == 0 {
 		p.clean.lastDoubtful = time.Time{}
 	}
@@ -146,6 +150,6 @@ func (p *Partition) DeleteRecords(ctx context.Context, offset int64) error {
 	p.b.queues.LogChanged(p.tp, 0)
 	p.clean.trimmed.Store(true)
 	p.clean.pending.Store(true)
-	p.b.cleaner.wake()
+	p.b.cleaner.wakeFor(p.t)
 	return kafka.Storage(err)
 }

@@ -21,11 +21,13 @@ const MaxPartitions = 1_000_000
 
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
+	b       *Broker
 	info    meta.Topic // its Partitions, Config and Inert may be stale; see toMeta
 	config  atomic.Pointer[topicConfig]
 	inert   atomic.Pointer[map[string]string] // see TopicSpec.Inert
-	parts   atomic.Pointer[[]*Partition]
 	deleted atomic.Bool
+
+	partitions partitionTable
 }
 
 // topicConfig holds a topic's settings, both as given and parsed.
@@ -43,9 +45,6 @@ func (t *Topic) ID() [16]byte { return t.info.ID }
 // Config returns the settings that override the defaults, by Kafka's names. The caller must not change the map.
 func (t *Topic) Config() map[string]string { return t.config.Load().given }
 
-// Partitions returns the partitions by number. The caller must not change the slice.
-func (t *Topic) Partitions() []*Partition { return *t.parts.Load() }
-
 // Deleted reports whether the topic has been deleted.
 func (t *Topic) Deleted() bool { return t.deleted.Load() }
 
@@ -60,31 +59,19 @@ func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
 	if err != nil {
 		return nil, fmt.Errorf("topic %s: %w", info.Name, err)
 	}
-	t := &Topic{info: info}
+	t := &Topic{b: b, info: info}
 	t.config.Store(&topicConfig{info.Config, c})
 	t.inert.Store(&info.Inert)
-	t.grow(b, info.Partitions)
+	t.grow(info.Partitions)
 	return t, nil
 }
 
 // toMeta returns the stored form of the topic.
 func (t *Topic) toMeta() meta.Topic {
 	info := t.info
-	info.Partitions = len(t.Partitions())
+	info.Partitions = t.PartitionCount()
 	info.Config, info.Inert = t.Config(), *t.inert.Load()
 	return info
-}
-
-// grow gives the topic total partitions.
-func (t *Topic) grow(b *Broker, total int) {
-	var ps []*Partition
-	if old := t.parts.Load(); old != nil {
-		ps = slices.Clone(*old)
-	}
-	for i := len(ps); i < total; i++ {
-		ps = append(ps, newPartition(b, t, int32(i)))
-	}
-	t.parts.Store(&ps)
 }
 
 // Topic returns the topic of that name, or an error that matches kafka.ErrUnknownTopic.
@@ -98,8 +85,8 @@ func (b *Broker) Topic(name string) (*Topic, error) {
 	return t, nil
 }
 
-// topicByID returns the topic with this id, nil if there is none.
-func (b *Broker) topicByID(id meta.TopicID) *Topic {
+// TopicByID returns the topic with this id, nil if there is none.
+func (b *Broker) TopicByID(id meta.TopicID) *Topic {
 	b.topics.RLock()
 	defer b.topics.RUnlock()
 	return b.topics.byID[id]
@@ -107,10 +94,8 @@ func (b *Broker) topicByID(id meta.TopicID) *Topic {
 
 // partition returns the partition with this id, nil if there is none.
 func (b *Broker) partition(id meta.PartitionID) *Partition {
-	if t := b.topicByID(id.Topic); t != nil {
-		if ps := t.Partitions(); int(id.Partition) < len(ps) {
-			return ps[id.Partition]
-		}
+	if t := b.TopicByID(id.Topic); t != nil {
+		return t.Partition(id.Partition)
 	}
 	return nil
 }
@@ -121,33 +106,44 @@ func (b *Broker) Partition(tp kafka.TopicPartition) (*Partition, error) {
 	if err != nil {
 		return nil, err
 	}
-	ps := t.Partitions()
-	if tp.Partition < 0 || int(tp.Partition) >= len(ps) {
-		return nil, fmt.Errorf("%w: %s, the topic has %d partitions", kafka.ErrUnknownTopic, tp, len(ps))
+	p := t.Partition(tp.Partition)
+	if p == nil {
+		return nil, fmt.Errorf("%w: %s, the topic has %d partitions", kafka.ErrUnknownTopic, tp, t.PartitionCount())
 	}
-	return ps[tp.Partition], nil
+	return p, nil
 }
 
 // Changes is a counter that rises whenever topics or partitions are created or deleted.
 func (b *Broker) Changes() int64 { return b.topics.changes.Load() }
 
-func (b *Broker) notifyTopicsChanged() {
+func (b *Broker) notifyTopicChanged(name string) {
 	b.topics.changes.Add(1)
 	b.topics.watchers.wake()
-	b.queues.TopicsChanged()
+	b.queues.TopicChanged(name)
 }
 
 // Watch makes w wake when topics or partitions are created or deleted; Unwatch undoes it.
 func (b *Broker) Watch(w *Waiter)   { b.topics.watchers.add(w) }
 func (b *Broker) Unwatch(w *Waiter) { b.topics.watchers.remove(w) }
 
-// Topics returns all topics by name.
-func (b *Broker) Topics() ([]*Topic, error) {
+// Topics returns the named topics; without names, all topics by name.
+func (b *Broker) Topics(names ...string) ([]*Topic, error) {
 	if err := b.beginCall(); err != nil {
 		return nil, err
 	}
 	defer b.endCall()
-	return b.sortedTopics(), nil
+	if len(names) == 0 {
+		return b.sortedTopics(), nil
+	}
+	topics := make([]*Topic, len(names))
+	for i, name := range names {
+		t, err := b.Topic(name)
+		if err != nil {
+			return nil, err
+		}
+		topics[i] = t
+	}
+	return topics, nil
 }
 
 func (b *Broker) sortedTopics() []*Topic {
@@ -157,9 +153,11 @@ func (b *Broker) sortedTopics() []*Topic {
 	for _, t := range b.topics.byName {
 		ts = append(ts, t)
 	}
-	slices.SortFunc(ts, func(x, y *Topic) int { return strings.Compare(x.info.Name, y.info.Name) })
+	slices.SortFunc(ts, compareTopics)
 	return ts
 }
+
+func compareTopics(x, y *Topic) int { return strings.Compare(x.Name(), y.Name()) }
 
 // CreateTopic durably creates a topic. Names are compared ignoring case.
 func (b *Broker) CreateTopic(name string, partitions int, config map[string]string) error {
@@ -241,7 +239,6 @@ func (b *Broker) createTopic(name string, s TopicSpec) error {
 	for _, d := range earlier {
 		_ = b.finishDeletion(d) // a failure is reported and retried
 	}
-	b.cleaner.wake()
 	return nil
 }
 
@@ -251,18 +248,53 @@ func (b *Broker) addTopic(info meta.Topic) error {
 	if err != nil {
 		return err
 	}
+	b.register(t)
+	b.notifyTopicChanged(t.Name())
+	b.cleaner.wakeFor(t)
+	return nil
+}
+
+// register makes a topic known by its name and its id.
+func (b *Broker) register(t *Topic) {
 	b.topics.Lock()
-	b.topics.byName[info.Name] = t
-	b.topics.byID[info.ID] = t
+	defer b.topics.Unlock()
+	b.topics.byName[t.Name()] = t
+	b.topics.byLowerName[strings.ToLower(t.Name())] = t
+	b.topics.byID[t.ID()] = t
+	b.topics.partitions += t.PartitionCount()
+}
+
+// unregister undoes register.
+func (b *Broker) unregister(t *Topic) {
+	b.topics.Lock()
+	defer b.topics.Unlock()
+	delete(b.topics.byName, t.Name())
+	delete(b.topics.byLowerName, strings.ToLower(t.Name()))
+	delete(b.topics.byID, t.ID())
+	b.topics.partitions -= t.PartitionCount()
+}
+
+// growTopic gives a registered topic total partitions, which are already stored in meta.
+func (b *Broker) growTopic(t *Topic, total int) {
+	b.topics.Lock()
+	b.topics.partitions += total - t.PartitionCount()
+	t.grow(total)
 	b.topics.Unlock()
-	b.notifyTopicsChanged()
+	b.notifyTopicChanged(t.Name())
+}
+
+// CheckPartitionCount returns kafka.ErrInvalidPartitions, with the limit, unless a topic can have n partitions.
+func CheckPartitionCount(n int) error {
+	if n < 1 || n > MaxPartitions {
+		return fmt.Errorf("%w: %d, a topic has 1 to %d", kafka.ErrInvalidPartitions, n, MaxPartitions)
+	}
 	return nil
 }
 
 // checkPartitions validates a partition count. The last partition's directory name must not be too long.
 func checkPartitions(topic string, n int) error {
-	if n < 1 || n > MaxPartitions {
-		return fmt.Errorf("%w: %d", kafka.ErrInvalidPartitions, n)
+	if err := CheckPartitionCount(n); err != nil {
+		return err
 	}
 	last := kafka.TopicPartition{Topic: topic, Partition: int32(n - 1)}
 	if dir := last.String(); vfs.FitName(dir, "") != dir {
@@ -292,7 +324,7 @@ func (b *Broker) AddPartitions(name string, total int) error {
 }
 
 func (b *Broker) addPartitions(t *Topic, total int) error {
-	if total <= len(t.Partitions()) {
+	if total <= t.PartitionCount() {
 		return t.tooFewPartitions(total)
 	}
 	if err := checkPartitions(t.Name(), total); err != nil {
@@ -303,7 +335,7 @@ func (b *Broker) addPartitions(t *Topic, total int) error {
 
 func (t *Topic) tooFewPartitions(requested int) error {
 	return fmt.Errorf("%w: topic %s has %d partitions, %d requested",
-		kafka.ErrInvalidPartitions, t.Name(), len(t.Partitions()), requested)
+		kafka.ErrInvalidPartitions, t.Name(), t.PartitionCount(), requested)
 }
 
 // updateTopic stores and applies a valid partition count and valid settings; b.admin is held.
@@ -314,7 +346,9 @@ func (b *Broker) updateTopic(t *Topic, partitions int, config map[string]string)
 // applySpec is updateTopic with the inert settings.
 func (b *Broker) applySpec(t *Topic, s TopicSpec) error {
 	info := t.toMeta()
-	info.Partitions, info.Config, info.Inert = s.Partitions, s.Config, s.Inert
+	info.Partitions = s.Partitions
+	info.Config = s.Config
+	info.Inert = s.Inert
 	if err := b.meta.PutTopic(info); err != nil {
 		return err
 	}
@@ -322,11 +356,10 @@ func (b *Broker) applySpec(t *Topic, s TopicSpec) error {
 	if err := t.configure(s.Config); err != nil {
 		return err
 	}
-	if s.Partitions > len(t.Partitions()) {
-		t.grow(b, s.Partitions)
-		b.notifyTopicsChanged()
+	if s.Partitions > t.PartitionCount() {
+		b.growTopic(t, s.Partitions)
 	}
-	b.cleaner.wake()
+	b.cleaner.wakeFor(t)
 	return nil
 }
 
@@ -339,13 +372,16 @@ func (b *Broker) loadTopics() error {
 	if err := b.setTopics(infos); err != nil {
 		return err
 	}
+	b.findStoredPartitions()
 	b.startCleanup()
 	return nil
 }
 
 // setTopics registers the topics that exist at open.
 func (b *Broker) setTopics(infos []meta.Topic) error {
-	b.topics.byName, b.topics.byID = make(map[string]*Topic, len(infos)), make(map[meta.TopicID]*Topic, len(infos))
+	b.topics.byName = make(map[string]*Topic, len(infos))
+	b.topics.byLowerName = make(map[string]*Topic, len(infos))
+	b.topics.byID = make(map[meta.TopicID]*Topic, len(infos))
 	for _, info := range infos {
 		if info.State == meta.Deleting {
 			b.cleanup.add(&deletion{topic: info}) // written by an older version
@@ -355,8 +391,7 @@ func (b *Broker) setTopics(infos []meta.Topic) error {
 		if err != nil {
 			return err
 		}
-		b.topics.byName[info.Name] = t
-		b.topics.byID[info.ID] = t
+		b.register(t)
 	}
 	b.topics.changes.Store(1) // topics loaded at open are older than any group's first member
 	return nil
@@ -391,7 +426,7 @@ func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) err
 	if err != nil {
 		return err
 	}
-	return b.updateTopic(t, len(t.Partitions()), config)
+	return b.updateTopic(t, t.PartitionCount(), config)
 }
 
 // configWith returns a copy of the topic's settings with these changes, if the result is valid.
@@ -424,7 +459,7 @@ func (t *Topic) configure(given map[string]string) error {
 		return fmt.Errorf("topic %s: %w", t.Name(), err)
 	}
 	t.config.Store(&topicConfig{given, c})
-	for _, p := range t.Partitions() {
+	for _, p := range t.loadedPartitions() {
 		if f := p.handle.Load(); f != nil {
 			f.l.Configure(c.Settings)
 		}

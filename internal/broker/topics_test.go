@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -15,13 +15,13 @@ func TestSettingsChangeWhileALogOpens(t *testing.T) {
 	sim := vfs.NewSim(1)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}
-	testkit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
-	testkit.Check(t, b.Close())
+	kit.Check(t, b.Close())
 	b = open(t, sim)
-	defer func() { testkit.Check(t, b.Close()) }()
+	defer func() { kit.Check(t, b.Close()) }()
 	p, err := b.Partition(tp)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	var changed atomic.Bool
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpRead && strings.Contains(op.Name, "/a-0/") && !changed.Swap(true) {
@@ -30,7 +30,7 @@ func TestSettingsChangeWhileALogOpens(t *testing.T) {
 		return nil
 	})
 	f, err := p.Log()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	sim.Inject(nil)
 	if !changed.Load() {
 		t.Fatal("opening the log has read nothing: this test needs a change meanwhile")

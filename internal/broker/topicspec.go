@@ -15,7 +15,7 @@ type TopicSpec struct {
 
 // Spec returns a copy that the caller may change. Its maps are not nil.
 func (t *Topic) Spec() TopicSpec {
-	s := TopicSpec{len(t.Partitions()), map[string]string{}, map[string]string{}}
+	s := TopicSpec{t.PartitionCount(), map[string]string{}, map[string]string{}}
 	maps.Copy(s.Config, t.Config())
 	maps.Copy(s.Inert, *t.inert.Load())
 	return s
@@ -50,7 +50,7 @@ func (b *Broker) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) err
 		if err := edit(&s); err != nil {
 			return err
 		}
-		if s.Partitions < len(t.Partitions()) {
+		if s.Partitions < t.PartitionCount() {
 			return t.tooFewPartitions(s.Partitions)
 		}
 		if _, err := ParseConfig(s.Config); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/group"
@@ -19,7 +20,8 @@ import (
 func (b *Broker) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
 		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Logs: txnLogs{b}, Now: b.clock.millis, NewProducerID: b.ids.Next,
-		Epoch: b.epoch.Load, Unclean: unclean, Decided: b.topics.watchers.wake,
+		Epoch: b.epoch.Load, Unclean: unclean, FirstProducerID: b.restored.FirstProducerID,
+		Decided: b.topics.watchers.wake,
 	})
 }
 
@@ -125,15 +127,42 @@ func (b *Broker) AddToTxn(ctx context.Context, id string, producer txn.Producer,
 		return err
 	}
 	defer b.endCall()
+	return b.txns.AddPartitions(ctx, id, producer, partitionIDs(ps)...)
+}
+
+// AddSyncedToTxn is txn.Coordinator.AddSyncedPartitions.
+func (b *Broker) AddSyncedToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
+	if err := b.beginWriteCall(); err != nil {
+		return err
+	}
+	defer b.endCall()
+	return b.txns.AddSyncedPartitions(ctx, id, producer, partitionIDs(ps)...)
+}
+
+func partitionIDs(ps []*Partition) []meta.PartitionID {
 	ids := make([]meta.PartitionID, len(ps))
 	for i, p := range ps {
 		ids[i] = p.id
 	}
-	return b.txns.AddPartitions(ctx, id, producer, ids...)
+	return ids
 }
 
-// CheckTxn is txn.Coordinator.CheckOpen.
-func (b *Broker) CheckTxn(ctx context.Context, id string, producer txn.Producer) error {
+// TxnSynced is txn.Coordinator.Synced.
+func (b *Broker) TxnSynced(producer txn.Producer) bool { return b.txns.Synced(producer) }
+
+// abortCutTxns aborts the open transactions of Kafka clients that may have records below an offset. Their producers
+// would not learn that those are given up.
+func (p *Partition) abortCutTxns(below int64) error {
+	return p.b.txns.AbortCut(context.Background(), p.id, func(producer txn.Producer) bool {
+		f := p.handle.Load()
+		return f == nil || slices.ContainsFunc(f.l.OpenTxns(), func(t log.OpenTxn) bool {
+			return t.ProducerID == producer.ID && t.First < below
+		})
+	})
+}
+
+// CheckTxnOpen is txn.Coordinator.CheckOpen.
+func (b *Broker) CheckTxnOpen(ctx context.Context, id string, producer txn.Producer) error {
 	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
@@ -151,8 +180,16 @@ func (p *Partition) InTxn(producer txn.Producer) bool {
 func (b *Broker) CommitOffsetsInTxn(
 	ctx context.Context, id string, producer txn.Producer, member group.Identity, cs []Commit,
 ) error {
-	if err := checkCommits(ctx, member, cs); err != nil {
+	if err := b.checkCommits(ctx, member, cs); err != nil {
 		return err
+	}
+	// A Kafka client's offsets are stored at once. Those of a local producer wait for the decision, and so can their logs.
+	for _, c := range cs {
+		if c.Remote && c.condition != nil {
+			if err := c.Log.WaitDurable(ctx, c.neededEnd()); err != nil {
+				return err
+			}
+		}
 	}
 	if err := b.beginWriteCall(); err != nil {
 		return err
@@ -167,9 +204,9 @@ func (b *Broker) CommitOffsetsInTxn(
 	}
 	return b.txns.CommitOffsets(ctx, id, producer, member.Group, offsets, func(remote bool, hold func() error) error {
 		if remote {
-			return b.groups.FenceRemoteTxn(member, partitionsOf(cs), hold)
+			return b.groups.WithContext(ctx).FenceRemoteTxn(member, partitionsOf(cs), hold)
 		}
-		return b.groups.Fence(member, partitionsOf(cs), hold)
+		return b.groups.WithContext(ctx).Fence(member, partitionsOf(cs), hold)
 	})
 }
 
@@ -178,7 +215,7 @@ func (b *Broker) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Produce
 	if !r.Commit {
 		return b.endTxn(ctx, r)
 	}
-	err = b.Harness.commit(r.ID, func() (err error) {
+	err = b.Injection.commit(r.ID, func() (err error) {
 		next, err = b.endTxn(ctx, r)
 		return err
 	})
@@ -241,7 +278,8 @@ func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 	if len(open) == 0 {
 		return t, "", false
 	}
-	if t = open[0]; b.txns != nil {
+	t = open[0]
+	if b.txns != nil {
 		id = b.txns.Owner(txn.Producer{ID: t.ProducerID, Epoch: t.Epoch})
 	}
 	return t, id, true

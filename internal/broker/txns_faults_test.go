@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -82,7 +83,7 @@ func (f *faults) pause(rng *rand.Rand) { time.Sleep(time.Duration(rng.IntN(400))
 func (f *faults) fail(rng *rand.Rand) {
 	what := fmt.Sprintf("/out-%d/", rng.IntN(3))
 	if rng.IntN(3) == 0 {
-		what = "/" + dirMeta + "/"
+		what = "/" + datadir.Meta + "/"
 	}
 	after := rng.IntN(6)
 	only := vfs.OpKind(0)
@@ -131,9 +132,9 @@ func (f *faults) verify(seed uint64) {
 
 // Transactions stay atomic while logs and the metadata store fail and recover, and after a power cut (D1, D2, D5).
 func TestTransactionsAmongFailures(t *testing.T) {
-	first := testkit.Seed(t)
+	first := kit.Seed(t)
 	committed, of, seeds := 0, 0, uint64(40)
-	if !testkit.Long() {
+	if !kit.Long() {
 		seeds = 10
 	}
 	for s := first; s < first+seeds; s++ {

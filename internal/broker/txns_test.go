@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
@@ -35,8 +35,8 @@ func withTxnBroker(t *testing.T, fn func(l *txnBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := openTxnBroker(t, vfs.NewSim(1))
-		testkit.Check(t, l.CreateTopic("out", 3, nil))
-		testkit.Check(t, l.CreateTopic("in", 1, nil))
+		kit.Check(t, l.CreateTopic("out", 3, nil))
+		kit.Check(t, l.CreateTopic("in", 1, nil))
 		put(t, l.Broker, kafka.TopicPartition{Topic: "in"}, 9)
 		defer func() { _ = l.Close() }() // Close may report an injected failure
 		fn(l)
@@ -49,7 +49,7 @@ func openTxnBroker(t testing.TB, sim *vfs.Sim) *txnBroker {
 		FS: sim, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Second, SyncBytes: 1 << 30,
 		Clean: CleanOptions{Interval: time.Hour},
 	})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return &txnBroker{t, b, sim, map[string]int32{}}
 }
 
@@ -64,7 +64,7 @@ func (l *txnBroker) next(sim *vfs.Sim) *txnBroker {
 func (l *txnBroker) part(topic string, n int32) *Partition {
 	l.Helper()
 	p, err := l.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	return p
 }
 
@@ -95,7 +95,7 @@ func (w *writer) begin() {
 	w.l.Helper()
 	var err error
 	w.producer, err = w.tryBegin()
-	testkit.Check(w.l, err)
+	kit.Check(w.l, err)
 }
 
 func (w *writer) tryBegin() (txn.Producer, error) {
@@ -135,13 +135,13 @@ func (w *writer) append(value string, p *Partition) error {
 
 func (w *writer) wrote(value string, ps ...*Partition) {
 	w.l.Helper()
-	testkit.Check(w.l, w.write(value, ps...))
+	kit.Check(w.l, w.write(value, ps...))
 }
 
 // offset adds an offset of group "g" in the input topic to the transaction.
 func (w *writer) offset(o int64) {
 	w.l.Helper()
-	testkit.Check(w.l, w.offsetOf("g", o))
+	kit.Check(w.l, w.offsetOf("g", o))
 }
 
 func (w *writer) offsetOf(name string, o int64) error {
@@ -166,7 +166,7 @@ func (l *txnBroker) offset() int64 {
 func (l *txnBroker) offsetOf(name string) int64 {
 	l.Helper()
 	o, ok, err := l.CommittedOffset(name, l.part("in", 0))
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	if !ok {
 		return -1
 	}
@@ -177,14 +177,14 @@ func (l *txnBroker) offsetOf(name string) int64 {
 func (l *txnBroker) readCommitted(p *Partition) (values string, all bool) {
 	l.Helper()
 	f, err := p.Log()
-	testkit.Check(l, err)
+	kit.Check(l, err)
 	limit := f.LastStableOffset()
 	c := f.NewCursor(f.l.StartOffset())
 	defer c.Close()
 	var d log.AbortFilter
 	for {
 		b, err := c.Next(limit)
-		testkit.Check(l, err)
+		kit.Check(l, err)
 		if b == nil {
 			return values, limit == f.EndOffset()
 		}
@@ -192,7 +192,7 @@ func (l *txnBroker) readCommitted(p *Partition) (values string, all bool) {
 			continue
 		}
 		gone, err := d.Aborted(c, b, limit)
-		testkit.Check(l, err)
+		kit.Check(l, err)
 		if gone {
 			continue
 		}
@@ -200,7 +200,7 @@ func (l *txnBroker) readCommitted(p *Partition) (values string, all bool) {
 		for r := (batch.Record{}); it.Next(&r); {
 			values += string(r.Value)
 		}
-		testkit.Check(l, it.Err())
+		kit.Check(l, it.Err())
 	}
 }
 
@@ -238,7 +238,7 @@ func TestTransaction(t *testing.T) {
 				l.Fatal(l.offset())
 			}
 			old := *w
-			testkit.Check(t, w.end(true))
+			kit.Check(t, w.end(true))
 			l.wantCommitted("a", "a", "a")
 			if l.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
 				l.Fatal(l.offset())
@@ -248,10 +248,10 @@ func TestTransaction(t *testing.T) {
 			}
 			w.wrote("b", l.out(0, 1)...)
 			w.offset(6)
-			testkit.Check(t, w.end(false))
+			kit.Check(t, w.end(false))
 			l.wantCommitted("a", "a", "a")
 			w.wrote("c", l.out(1)...)
-			testkit.Check(t, w.end(true))
+			kit.Check(t, w.end(true))
 			l.wantCommitted("a", "ac", "a")
 			if l.offset() != 5 {
 				l.Fatal(l.offset())
@@ -275,15 +275,16 @@ func TestTransactionTakesTooLong(t *testing.T) {
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		testkit.Check(t, w.end(false))
+		kit.Check(t, w.end(false))
 		w.wrote("b", l.out(0)...)
-		testkit.Check(t, w.end(true))
+		kit.Check(t, w.end(true))
 		l.wantCommitted("b", "", "")
 	})
 }
 
 // failing makes writes and syncs of one partition's files fail.
 func (l *txnBroker) failing(p *Partition) {
+	l.SuspendJournal(true)
 	l.sim.Inject(func(op vfs.Op) error {
 		if strings.Contains(op.Name, "/"+p.tp.String()+"/") && op.Kind == vfs.OpSync {
 			return syscall.EIO
@@ -306,14 +307,14 @@ func TestPartitionFailsInATransaction(t *testing.T) {
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		testkit.Check(t, w.end(false))
+		kit.Check(t, w.end(false))
 		advance(time.Minute)
 		l.wantCommitted("", "", "")
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
 		w.wrote("b", l.out(0, 1, 2)...)
-		testkit.Check(t, w.end(true))
+		kit.Check(t, w.end(true))
 		l.wantCommitted("b", "b", "b")
 	})
 }
@@ -324,14 +325,14 @@ func TestMarkerIsLost(t *testing.T) {
 		withTxnBroker(t, func(l *txnBroker) {
 			w := l.writer("x", true)
 			w.wrote("a", l.out(0, 1, 2)...)
-			testkit.Check(t, w.end(true))
+			kit.Check(t, w.end(true))
 			if next {
 				w.wrote("b", l.out(0)...)
 			}
 			p := l.part("out", 1)
 			l.failing(p)
 			f, err := p.Log()
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if f.WaitDurable(l.ctx(), f.EndOffset()) == nil {
 				t.Fatal("the sync has not failed")
 			}
@@ -341,7 +342,7 @@ func TestMarkerIsLost(t *testing.T) {
 				t.Fatalf("next %v: %q, %v", next, values, all)
 			}
 			if next {
-				testkit.Check(t, w.end(true))
+				kit.Check(t, w.end(true))
 			}
 			advance(5 * time.Second)
 			sim := l.sim.Cut(vfs.Cut{})
@@ -355,20 +356,20 @@ func TestMarkerIsLost(t *testing.T) {
 // If a topic is deleted during a transaction, the commit covers the remaining topics.
 func TestTopicOfATransactionIsDeleted(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
-		testkit.Check(t, l.CreateTopic("gone", 1, nil))
+		kit.Check(t, l.CreateTopic("gone", 1, nil))
 		w := l.writer("x", true)
 		w.wrote("a", append(l.out(0), l.part("gone", 0))...)
 		w.offset(5)
-		testkit.Check(t, l.DeleteTopic("gone"))
-		testkit.Check(t, l.DeleteTopic("in"))
-		testkit.Check(t, w.end(true))
-		testkit.Check(t, l.CreateTopic("in", 1, nil))
+		kit.Check(t, l.DeleteTopic("gone"))
+		kit.Check(t, l.DeleteTopic("in"))
+		kit.Check(t, w.end(true))
+		kit.Check(t, l.CreateTopic("in", 1, nil))
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}
 		l.wantCommitted("a", "", "")
 		w.wrote("b", l.out(0)...)
-		testkit.Check(t, w.end(true))
+		kit.Check(t, w.end(true))
 		l.wantCommitted("ab", "", "")
 	})
 }
@@ -381,18 +382,18 @@ func TestAbortTxn(t *testing.T) {
 			l.Fatal(err)
 		}
 		w.wrote("a", l.out(0, 1)...)
-		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
+		kit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
 		l.wantCommitted("", "", "")
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
 		}
-		testkit.Check(t, w.end(false))
+		kit.Check(t, w.end(false))
 		hung := l.writer("h", true)
 		hung.wrote("h", l.out(2)...)
 		fresh, err := l.newTxnCoordinator(false) // knows of no transaction
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		fresh, l.txns = l.txns, fresh
-		testkit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
+		kit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
 		l.txns = fresh
 		l.wantCommitted("", "", "")
 	})
@@ -404,13 +405,13 @@ func TestCloseInATransaction(t *testing.T) {
 		w, f := l.writer("x", true), l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
 		f.wrote("f", l.out(2)...)
-		testkit.Check(t, l.Close())
+		kit.Check(t, l.Close())
 		if err := w.end(true); !errors.Is(err, kafka.ErrClosed) {
 			t.Fatal(err)
 		}
 		l.next(l.sim)
 		ds, err := l.Txns()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if len(ds) != 2 || ds[0].State != txn.Ongoing || ds[1].State != txn.CompleteAbort {
 			t.Fatalf("%+v", ds)
 		}
@@ -419,7 +420,7 @@ func TestCloseInATransaction(t *testing.T) {
 			t.Fatal(id, ok)
 		}
 		f.l = l
-		testkit.Check(t, f.end(true))
+		kit.Check(t, f.end(true))
 		l.wantCommitted("", "", "f")
 	})
 }
@@ -430,18 +431,18 @@ func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 		w := l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
 		f, err := l.part("out", 0).Log()
-		testkit.Check(t, err)
-		testkit.Check(t, f.WaitDurable(l.ctx(), f.EndOffset())) // one of two
+		kit.Check(t, err)
+		kit.Check(t, f.WaitDurable(l.ctx(), f.EndOffset())) // one of two
 		sim := l.sim.Cut(vfs.Cut{})
-		testkit.Check(t, l.Close())
+		kit.Check(t, l.Close())
 		l.next(sim)
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			t.Fatal(err)
 		}
-		testkit.Check(t, w.end(false))
+		kit.Check(t, w.end(false))
 		l.wantCommitted("", "", "")
 		w.wrote("b", l.out(0, 1)...)
-		testkit.Check(t, w.end(true))
+		kit.Check(t, w.end(true))
 		l.wantCommitted("b", "b", "")
 	})
 }
@@ -465,16 +466,16 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				w := l.writer("x", local)
 				w.wrote("a", l.out(0, 1, 2)...)
 				w.offset(1)
-				testkit.Check(t, w.end(true))
+				kit.Check(t, w.end(true))
 				note("a", "committed")
 				w.wrote("b", l.out(0, 1, 2)...)
 				w.offset(2)
-				testkit.Check(t, w.end(false))
+				kit.Check(t, w.end(false))
 				note("b", "aborted")
 				advance(3 * time.Second)
 				w.wrote("c", l.out(0, 1, 2)...)
 				w.offset(3)
-				testkit.Check(t, w.end(true))
+				kit.Check(t, w.end(true))
 				note("c", "committed")
 				w.wrote("d", l.out(0, 1, 2)...)
 				advance(2 * time.Second)
@@ -484,12 +485,12 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 			if !local && i%3 != i/3%3 {
 				continue // one of the three that each operation has
 			}
-			if !testkit.Long() && i%7 != 0 {
+			if !kit.Long() && i%7 != 0 {
 				continue
 			}
 			synctest.Test(t, func(t *testing.T) {
 				l := openTxnBroker(t, im.sim)
-				defer func() { testkit.Check(t, l.Close()) }()
+				defer func() { kit.Check(t, l.Close()) }()
 				if local {
 					l.wantAtomic(im, tells[im.done])
 				}
@@ -497,7 +498,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				l.wantAtomic(im, tells[im.done])
 				w := l.writer("x", local)
 				w.wrote("z", l.out(0, 1, 2)...)
-				testkit.Check(t, w.end(true))
+				kit.Check(t, w.end(true))
 			})
 		}
 		t.Logf("%d images", len(all))
@@ -552,7 +553,7 @@ func TestCloseBesideTransactions(t *testing.T) {
 			}()
 		}
 		time.Sleep(20 * time.Millisecond)
-		testkit.Check(t, l.Close())
+		kit.Check(t, l.Close())
 		for range n {
 			<-done
 		}
@@ -576,13 +577,13 @@ func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 			Protocols: []group.Protocol{{Name: "range"}},
 		},
 			func(j group.Joined) { joined <- j })
-		testkit.Check(l, (<-joined).Err)
+		kit.Check(l, (<-joined).Err)
 		if err := l.writer("local", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {
 			l.Fatal(err)
 		}
 		w := l.writer("remote", false)
 		w.offset(5)
-		testkit.Check(l, w.end(true))
+		kit.Check(l, w.end(true))
 		if l.offset() != 5 {
 			l.Fatal(l.offset())
 		}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
@@ -28,6 +29,9 @@ func (p *Partition) SkipCorrupt(from, to int64) error {
 	defer p.b.endCall()
 	if p.t.Deleted() {
 		return p.DeletedError()
+	}
+	if err := p.abortCutTxns(to); err != nil {
+		return err
 	}
 	if err := p.skip(meta.Range{From: from, To: to}); err != nil {
 		return err
@@ -73,13 +77,13 @@ func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) e
 		return err
 	}
 	for _, t := range b.sortedTopics() {
-		for _, p := range t.Partitions() {
+		for _, p := range t.UsedPartitions() {
 			if err := p.verify(ctx, report); err != nil && !t.Deleted() {
 				return err
 			}
 		}
 	}
-	return errors.Join(b.verifyQuarantine(ctx, report), locked)
+	return errors.Join(b.verifyBackup(ctx, report), b.verifyQuarantine(ctx, report), locked)
 }
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {
@@ -106,28 +110,33 @@ func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)
 }
 
 func (b *Broker) verifyMeta(ctx context.Context, report func(*kafka.CorruptError)) error {
+	found, err := b.findMetaDamage(ctx)
+	for _, damage := range found {
+		report(damage)
+	}
+	return err
+}
+
+// findMetaDamage calls no code of the application, because Close waits for it.
+func (b *Broker) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, error) {
 	if err := b.beginCall(); err != nil {
-		return err
+		return nil, err
 	}
 	defer b.endCall()
 	found, err := b.meta.Verify(ctx)
 	if err == nil {
 		err = b.restoreMeta()
 	}
-	for _, d := range found {
-		report(d)
-	}
 	if errors.Is(err, kafka.ErrCorrupt) {
-		report(&kafka.CorruptError{From: -1, To: -1, File: b.o.metaDir(), Reason: err})
-		return nil
+		return append(found, &kafka.CorruptError{From: -1, To: -1, File: b.o.metaDir(), Reason: err}), nil
 	}
-	return err
+	return found, err
 }
 
 // verifyQuarantine logs every file in the quarantine, and reports those that may hold records. A torn batch alone is
 // what any crash leaves, and programs take each report for damage.
 func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.CorruptError)) error {
-	return log.ListQuarantine(ctx, b.o.FS, path.Join(b.o.Dir, dirQuarantine), func(q log.Quarantined) {
+	return log.ListQuarantine(ctx, b.o.FS, path.Join(b.o.Dir, datadir.Quarantine), func(q log.Quarantined) {
 		b.o.Logger.Info("file in quarantine", "file", q.File, "whole_batches", q.Batches, "records", q.Records)
 		reason := fmt.Errorf("%w: %d whole batches with %d records", kafka.ErrQuarantined, q.Batches, q.Records)
 		if q.Err != nil {
@@ -141,8 +150,8 @@ func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.Corrup
 	})
 }
 
-// Relative returns the path of a file within the engine's directory.
-func (b *Broker) Relative(file string) string {
+// RelativePath returns the path of a file within the engine's directory.
+func (b *Broker) RelativePath(file string) string {
 	return strings.TrimPrefix(file, path.Clean(b.o.Dir)+"/")
 }
 

@@ -30,6 +30,20 @@ type Header struct {
 	Value []byte
 }
 
+// headerOverhead is the size of a Header without its bytes, on a 64-bit system. In a batch it takes as little as two.
+const headerOverhead = 40
+
+// HeadersSize returns the memory that decoded headers take, in bytes.
+func HeadersSize(headers []Header) (size int) {
+	for i := range headers {
+		size += HeaderSize(headers[i])
+	}
+	return size
+}
+
+// HeaderSize is HeadersSize for one header.
+func HeaderSize(h Header) int { return headerOverhead + len(h.Key) + len(h.Value) }
+
 // Offset sentinels, as in Kafka's ListOffsets.
 const (
 	NoOffset    int64 = -1

@@ -7,13 +7,13 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Harmless names are shown as they are.
 func TestPrintableKeepsHarmlessNames(t *testing.T) {
 	for _, name := range []string{"", "billing", "caf\u00e9 1", `a\xff`, `"quoted"`, `"`, "\ufffd", "a\u200db"} {
-		testkit.Eq(t, "name", Printable(name), name)
+		kit.Eq(t, "name", Printable(name), name)
 	}
 }
 
@@ -27,7 +27,7 @@ func FuzzPrintable(f *testing.F) {
 		if !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) || strings.Contains(s, "\u202e") {
 			t.Fatalf("%q is shown as %q", name, s)
 		}
-		if s != name && (testkit.Must(strconv.Unquote(s))(t) != name || Printable(s) == s) {
+		if s != name && (kit.Must(strconv.Unquote(s))(t) != name || Printable(s) == s) {
 			t.Fatalf("%q is shown like another name: %q", name, s)
 		}
 	})

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -14,7 +14,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 	sim := vfs.NewSim(13)
 	sim.SetFree(1 << 20)
 	b := ballast{fs: sim, name: "/BALLAST"}
-	testkit.Check(t, b.fill())
+	kit.Check(t, b.fill())
 	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.release() }, onFailure: func() {}}
 	var met, done sync.WaitGroup
 	met.Add(2)
@@ -32,7 +32,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 		})
 	}
 	done.Wait()
-	testkit.Check(t, g.err())
+	kit.Check(t, g.err())
 }
 
 // The ballast of the previous process lets the store open on a full disk (F2).
@@ -40,10 +40,10 @@ func TestBallastOfTheLastProcess(t *testing.T) {
 	sim := vfs.NewSim(14)
 	sim.SetFree(64 << 20)
 	s := open(t, sim)
-	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
+	kit.Check(t, s.Close())
 	sim.SetFree(0)
 	s = open(t, sim)
-	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 2}))
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.SetName("n", ProducerIdentity{1, 2}))
+	kit.Check(t, s.Close())
 }

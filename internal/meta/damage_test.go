@@ -16,23 +16,23 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // newestTable returns the name and the bytes of the table that was written last.
 func newestTable(t *testing.T, sim *vfs.Sim) (name string, data []byte) {
 	infos, err := sim.List(dir)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	for _, i := range infos {
 		if strings.HasSuffix(i.Name, ".sst") && !strings.HasPrefix(i.Name, prefixDamaged) {
 			name, data = path.Join(dir, i.Name), make([]byte, i.Size)
 		}
 	}
 	f, err := sim.OpenRead(name)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	_, err = f.ReadAt(data, 0)
-	testkit.Check(t, errors.Join(err, f.Close()))
+	kit.Check(t, errors.Join(err, f.Close()))
 	return name, data
 }
 
@@ -41,9 +41,9 @@ func flipBits(t *testing.T, sim *vfs.Sim, pos int, mask byte) {
 	name, data := newestTable(t, sim)
 	data[(pos+len(data))%len(data)] ^= mask
 	f, err := sim.Open(name, 0)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	_, err = f.WriteAt(data, 0)
-	testkit.Check(t, errors.Join(err, f.Sync(), f.Close()))
+	kit.Check(t, errors.Join(err, f.Sync(), f.Close()))
 }
 
 func setOffsets(t *testing.T, s *Store, groups int, offset int64) {
@@ -51,7 +51,7 @@ func setOffsets(t *testing.T, s *Store, groups int, offset int64) {
 	for g := range groups {
 		b.SetOffset(id(1, 0), fmt.Sprintf("g%03d", g), Offset{Offset: offset})
 	}
-	testkit.Check(t, b.Commit(true))
+	kit.Check(t, b.Commit(true))
 }
 
 // offsetStore returns a disk with a table of offsets and a range deletion.
@@ -59,14 +59,14 @@ func offsetStore(t *testing.T, groups int) *vfs.Sim {
 	sim := vfs.NewSim(1)
 	s := open(t, sim)
 	setOffsets(t, s, groups, 1)
-	testkit.Check(t, s.DropTxnIndexes(id(1, 0), 5))
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.DropTxnIndexes(id(1, 0), 5))
+	kit.Check(t, s.Close())
 	return sim
 }
 
 // Damage in any byte of a table is found. A flipped bit loses nothing; a flipped byte loses only what is listed.
 func TestDamageInEveryByteOfATable(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	_, data := newestTable(t, offsetStore(t, 170))
 	want := readTable(bytes.Clone(data), allKeys)
 	if len(want.points) != 170 || len(want.deletions) != 1 || len(want.damage) != 0 {
@@ -109,7 +109,7 @@ func TestReadWithDamagedFooter(t *testing.T) {
 		if _, ok, err := s.Offset(id(1, 0), "g001"); !ok || !s.Damaged() {
 			t.Errorf("byte %d: found %v, damaged %v, error %v", pos, ok, s.Damaged(), err)
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -124,14 +124,14 @@ func TestCompactionMeetsDamage(t *testing.T) {
 				panic("the compaction is retried without a pause")
 			}
 		}})
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		defer s.Close()
 		for i := range 30 {
 			setOffsets(t, s, 2, int64(i))
-			testkit.Check(t, s.current.db.Flush())
+			kit.Check(t, s.current.db.Flush())
 			synctest.Wait()
-			testkit.Check(t, s.Err())
-			testkit.Check(t, s.Recover(nil))
+			kit.Check(t, s.Err())
+			kit.Check(t, s.Recover(nil))
 		}
 		if n := s.current.db.Metrics().Levels[0].TablesCount; n > 8 || !s.Damaged() || requests.Load() == 0 {
 			t.Fatalf("%d tables in level 0, damaged %v, %d recovery requests", n, s.Damaged(), requests.Load())
@@ -161,15 +161,15 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 					want[n] = fmt.Sprint(r.Uint64(), r.Uint64())
 					b.set(key(n), []byte(want[n]))
 				}
-				testkit.Check(t, b.Commit(false))
+				kit.Check(t, b.Commit(false))
 			}
-			testkit.Check(t, s.current.db.Flush())
+			kit.Check(t, s.current.db.Flush())
 			if round == int(seed%4) || round == 3 {
 				flipBits(t, sim, r.IntN(5000), 0xff)
 			}
 			if round == 1 { // the second damage meets what the first has left
 				_, err := s.Verify(t.Context())
-				testkit.Check(t, err)
+				kit.Check(t, err)
 				s.current.compactions.pause()
 			}
 		}
@@ -180,7 +180,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 				t.Errorf("seed %d, key %d: %q, error %v, want %q", seed, n, got, err, want[n])
 			}
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -202,12 +202,12 @@ func TestIsolationOnAFailingDisk(t *testing.T) {
 		sim.Inject(nil)
 		reached = n.Load() >= at
 		_ = s.read(func(db *pebble.DB) error { db.TestOnlyWaitForCleaning(); return nil })
-		testkit.Check(t, s.Recover(s.Err()))
+		kit.Check(t, s.Recover(s.Err()))
 		_, _, lost := s.Offset(id(1, 0), "g000")
 		if _, ok, err := s.Offset(id(1, 0), "g499"); !ok || !errors.Is(lost, kafka.ErrCorrupt) {
 			t.Errorf("operation %d: readable key: %v, lost key: %v", at, err, lost)
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -221,9 +221,9 @@ func TestWritesBesideIsolation(t *testing.T) {
 	go func() { _, err := s.Verify(t.Context()); done <- err }()
 	n := 0
 	for ; len(done) == 0; n++ {
-		testkit.Check(t, s.SetName(fmt.Sprint(n), ProducerIdentity{}))
+		kit.Check(t, s.SetName(fmt.Sprint(n), ProducerIdentity{}))
 	}
-	testkit.Check(t, <-done)
+	kit.Check(t, <-done)
 	if names, err := s.Names(); len(names) != n {
 		t.Fatalf("%d of %d names, error %v", len(names), n, err)
 	}

@@ -3,8 +3,9 @@
 //
 // Invariants
 //
-//   - A synced write returns only after pebble's write-ahead log is on the disk; the others are visible
-//     at once and durable with the next synced write or flush, in order: if one is lost, so are all later ones.
+//   - A synced write returns only after pebble's write-ahead log is on the disk, or in the engine's journal
+//     (journal.go). The others are visible at once and durable with the next synced write or flush, in order: if one
+//     is lost, so are all later ones.
 //   - Every key but those of the engine, of topics, of groups, of transactions and of the names of producers and queues
 //     begins with a topic's id and a partition number, so that dropping a topic is one range deletion in each key
 //     space, and a topic recreated under the same name sees nothing of the old one.
@@ -27,6 +28,8 @@
 //	| 0x00 | "incarnation"                            | int32, the leader epoch of new batches           |
 //	| 0x00 | "producer-id"                            | int64, first producer id never handed out        |
 //	| 0x00 | "clock"                                  | int64 ms, the wall clock, last trusted           |
+//	| 0x00 | "outdated"                               | int64 ms: no engine has run on this backup       |
+//	| 0x00 | "restored"                               | leader epoch i32, time i64 ms, producer id i64   |
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x01 | topic name in lower case                 | JSON: name, id, partitions, config, state        |
 //	+------+----------+---------------+-----+---------+--------------------------------------------------+
@@ -36,6 +39,7 @@
 //	| 0x02 | topic id | partition i32 | 'c' |         | int64, cleaner point: compacted up to there      |
 //	| 0x02 | topic id | partition i32 | 'k' | from    | int64: damage in [from, this) is given up (i64)  |
 //	| 0x02 | topic id | partition i32 | 'e' | epoch   | int64, first offset of that leader epoch (i32)   |
+//	| 0x02 | topic id | partition i32 | 'l' |         | last loss of the end: epoch i32, time i64 ms     |
 //	| 0x02 | topic id | partition i32 | 'o' | group   | committed offset: offset i64, leader epoch i32,  |
 //	|      |          |               |     |         | commit time i64 in ms, metadata                  |
 //	| 0x02 | topic id | partition i32 | 'n' | name    | named producer: sequence i64, next offset i64    |
@@ -59,6 +63,8 @@
 //	|      | queue                                    | point when the queue began, i64                  |
 //	| 0x09 | the same, then the first offset i64      | run: end i64, state u8, crashes u8, attempts     |
 //	|      |                                          | i32, time i64 ms, delay i64 ms, reason           |
+//	+------+------------------------------------------+--------------------------------------------------+
+//	| 0x0a | length u32, group, member id             | JSON: a member that has changed; empty: it left  |
 //	+------+------------------------------------------+--------------------------------------------------+
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close

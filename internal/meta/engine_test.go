@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -15,8 +15,8 @@ func TestCleanMark(t *testing.T) {
 		t.Helper()
 		s := open(t, sim)
 		clean, incarnation, err := s.MarkOpen()
-		testkit.Check(t, err)
-		testkit.Check(t, s.Close())
+		kit.Check(t, err)
+		kit.Check(t, s.Close())
 		return clean, incarnation
 	}
 	wantLife := func(wantClean bool, want int32) {
@@ -29,15 +29,15 @@ func TestCleanMark(t *testing.T) {
 	wantLife(false, 1)
 	s := open(t, sim)
 	_, _, err := s.MarkOpen()
-	testkit.Check(t, err)
-	testkit.Check(t, s.MarkClean(nil, false)) // a partition failed
-	testkit.Check(t, s.Close())
+	kit.Check(t, err)
+	kit.Check(t, s.MarkClean(nil, false)) // a partition failed
+	kit.Check(t, s.Close())
 	wantLife(false, 3)
 	s = open(t, sim)
 	_, _, err = s.MarkOpen()
-	testkit.Check(t, err)
-	testkit.Check(t, s.MarkClean(nil, true))
-	testkit.Check(t, s.Close())
+	kit.Check(t, err)
+	kit.Check(t, s.MarkClean(nil, true))
+	kit.Check(t, s.Close())
 	wantLife(true, 4)
 	wantLife(false, 5)
 }
@@ -47,12 +47,12 @@ func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	sim := vfs.NewSim(2)
 	s := open(t, sim)
 	_, _, err := s.MarkOpen()
-	testkit.Check(t, err)
-	testkit.Check(t, s.MarkClean(nil, true))
-	testkit.Check(t, s.Close())
+	kit.Check(t, err)
+	kit.Check(t, s.MarkClean(nil, true))
+	kit.Check(t, s.Close())
 	s = open(t, sim)
 	clean, _, err := s.MarkOpen()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if !clean {
 		t.Fatal("not clean")
 	}
@@ -60,15 +60,15 @@ func TestCleanMarkIsGoneBeforeBeginReturns(t *testing.T) {
 	for seed := range uint64(50) {
 		images = append(images, sim.Cut(vfs.Cut{Seed: seed, Keep: -1}), sim.Cut(vfs.Cut{Seed: seed, Keep: 0}))
 	}
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.Close())
 	for i, image := range images {
 		s := open(t, image)
 		clean, n, err := s.MarkOpen()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if clean || n != 1 {
 			t.Fatalf("image %d: clean %v, incarnation %d", i, clean, n)
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -91,7 +91,7 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 		ids := s.ProducerIDs()
 		for range idBlock + 3 + run {
 			n, err := ids.Next()
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			if given[n] {
 				t.Fatalf("%d again", n)
 			}
@@ -99,24 +99,24 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 			order = append(order, n)
 			count.Add(1)
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 		s = open(t, sim)
 	}
 	sim.OnOp(nil)
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.Close())
 	if len(images) < 20 {
 		t.Fatalf("%d images", len(images))
 	}
 	for i, im := range images {
 		s := open(t, im.sim)
 		n, err := s.ProducerIDs().Next()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		for _, old := range order[:im.given] {
 			if old == n {
 				t.Fatalf("image %d gives out %d again", i, n)
 			}
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -125,18 +125,18 @@ func TestFirstProducerID(t *testing.T) {
 	for _, want := range []int64{1 << 40, 0, 3000} {
 		s := open(t, vfs.NewSim(1))
 		if want != 1<<40 {
-			testkit.Check(t, s.set(keyIncarnation, make([]byte, 4), true))
+			kit.Check(t, s.set(keyIncarnation, make([]byte, 4), true))
 		}
 		if want == 3000 {
-			testkit.Check(t, s.set(keyProducerID, putInt64(want), true))
+			kit.Check(t, s.set(keyProducerID, putInt64(want), true))
 		}
 		for range 2 {
 			_, _, err := s.MarkOpen()
-			testkit.Check(t, err)
+			kit.Check(t, err)
 		}
 		if got, err := s.ProducerIDs().Next(); got != want || err != nil {
 			t.Errorf("first id %d, error %v, want %d", got, err, want)
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 }

@@ -21,6 +21,8 @@ type Group struct {
 	// Reserved is set if the group also has members that are not stored. They may have seen epochs up to this one.
 	Reserved  int32 `json:"reserved,omitempty"`
 	Unsettled bool  `json:"unsettled,omitempty"` // the members' assignments are not the assignor's target
+	// Amendable says that members may have changed since, in keys of their own; see Batch.AmendGroup.
+	Amendable bool `json:"amendable,omitempty"`
 }
 
 // GroupMember is the stored state of a member.
@@ -34,6 +36,8 @@ type GroupMember struct {
 	SessionTimeout   int64  `json:"sessionMs"`
 	Metadata         []byte `json:"metadata,omitempty"` // of the protocol
 	Assignment       []byte `json:"assignment,omitempty"`
+	// Incarnation is the one in which this instance of the member joined.
+	Incarnation int32 `json:"incarnation,omitempty"`
 
 	// In an incremental group:
 	Classic   bool     `json:"classic,omitempty"` // it uses the classic protocol
@@ -50,6 +54,9 @@ func groupKey(name string) []byte { return append([]byte{spaceGroup}, name...) }
 // Group returns a group, if it was ever written.
 func (s *Store) Group(name string) (g Group, ok bool, err error) {
 	ok, err = s.get(groupKey(name), func(v []byte) error { return decodeGroup(v, &g) })
+	if err == nil && g.Amendable {
+		g, err = s.amended(name, g)
+	}
 	return g, ok, err
 }
 
@@ -64,6 +71,11 @@ func (s *Store) Groups() (map[string]Group, error) {
 		all[string(name)] = g
 		return nil
 	})
+	for name, g := range all {
+		if err == nil && g.Amendable {
+			all[name], err = s.amended(name, g)
+		}
+	}
 	return all, err
 }
 
@@ -74,13 +86,16 @@ func decodeGroup(v []byte, g *Group) error {
 	return nil
 }
 
-// SetGroup adds a group to the batch.
+// SetGroup adds a group to the batch. Earlier amendments no longer count.
 func (b *Batch) SetGroup(name string, g Group) error {
 	v, err := json.Marshal(g)
 	if err != nil {
 		return err
 	}
 	b.set(groupKey(name), v)
+	if g.Amendable {
+		b.DropAmendments(name)
+	}
 	return nil
 }
 
@@ -98,8 +113,20 @@ func (b *Batch) DeleteOffset(p PartitionID, group string) {
 
 // Offsets calls fn with every committed offset, of all groups. It goes through the keys of all partitions.
 func (s *Store) Offsets(fn func(p PartitionID, group string, o Offset) error) error {
-	return s.scan([]byte{spacePartition}, func(k, v []byte) error {
-		p, kind, suffix, ok := splitPartitionKey(k)
+	return s.offsetsUnder(nil, fn)
+}
+
+// TopicOffsets calls fn with the committed offsets of all groups in one topic.
+func (s *Store) TopicOffsets(id TopicID, fn func(p PartitionID, group string, o Offset) error) error {
+	return s.offsetsUnder(id[:], fn)
+}
+
+// offsetsUnder calls fn with the offsets in the topics whose ids begin with prefix.
+func (s *Store) offsetsUnder(prefix []byte, fn func(p PartitionID, group string, o Offset) error) error {
+	var key []byte
+	return s.scan(append([]byte{spacePartition}, prefix...), func(rest, v []byte) error {
+		key = append(append(key[:0], prefix...), rest...)
+		p, kind, suffix, ok := splitPartitionKey(key)
 		if !ok || kind != kindOffset {
 			return nil
 		}

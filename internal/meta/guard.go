@@ -30,6 +30,9 @@ type guardFS struct {
 	onFailure   func() // called once, at the first failure; other goroutines may see frozen earlier
 	frozen      atomic.Pointer[error]
 	errorHidden atomic.Bool // pebble was told that a failed operation succeeded
+
+	journalling *journalling // nil in a guard without a store
+	conditions  conditions
 }
 
 // err is the first failure, or nil.
@@ -79,7 +82,7 @@ func (g *guardFS) filterError(err error) error {
 }
 
 // openForWrite opens a file for writing. Here a missing directory is a failure too.
-func (g *guardFS) openForWrite(op func() (pebblevfs.File, error)) (pebblevfs.File, error) {
+func (g *guardFS) openForWrite(name string, op func() (pebblevfs.File, error)) (pebblevfs.File, error) {
 	f := pebblevfs.File(discardFile{})
 	if err := g.mutate(func() error {
 		opened, err := op()
@@ -91,11 +94,11 @@ func (g *guardFS) openForWrite(op func() (pebblevfs.File, error)) (pebblevfs.Fil
 		g.errorHidden.Store(true)
 		g.freeze(err)
 	}
-	return &guardFile{f, g}, nil
+	return g.journalling.wrap(g, name, &guardFile{f, g}), nil
 }
 
 func (g *guardFS) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	return g.openForWrite(func() (pebblevfs.File, error) {
+	return g.openForWrite(name, func() (pebblevfs.File, error) {
 		f, err := g.FS.Create(name, c)
 		if err == nil && strings.HasSuffix(name, ".log") {
 			f = &walFile{File: f}
@@ -105,13 +108,13 @@ func (g *guardFS) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.
 }
 
 func (g *guardFS) ReuseForWrite(old, name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
-	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.ReuseForWrite(old, name, c) })
+	return g.openForWrite(name, func() (pebblevfs.File, error) { return g.FS.ReuseForWrite(old, name, c) })
 }
 
 func (g *guardFS) OpenReadWrite(
 	name string, c pebblevfs.DiskWriteCategory, opts ...pebblevfs.OpenOption,
 ) (pebblevfs.File, error) {
-	return g.openForWrite(func() (pebblevfs.File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
+	return g.openForWrite(name, func() (pebblevfs.File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
 }
 
 // OpenDir opens a directory to sync it.

@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -68,12 +69,12 @@ func TestFailureAtEveryOperation(t *testing.T) {
 	s := open(t, sim)
 	w := newWorkload(s)
 	for range steps {
-		testkit.Check(t, w.step())
+		kit.Check(t, w.step())
 	}
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.Close())
 	t.Logf("%d operations", count)
 	stride := 1
-	if !testkit.Long() {
+	if !kit.Long() {
 		stride = 13
 	}
 	for _, reason := range []error{syscall.EIO, syscall.ENOSPC} {
@@ -89,8 +90,8 @@ func TestFailureAtEveryOperation(t *testing.T) {
 
 func failAt(at int, forever bool, reason error, steps int) (err error) {
 	sim := vfs.NewSim(11)
-	requests := 0
-	o := Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { requests++ }}
+	var requests atomic.Int32 // also from a compaction
+	o := Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { requests.Add(1) }}
 	n := 0
 	var hit vfs.Op
 	sim.Inject(func(op vfs.Op) error {
@@ -138,7 +139,7 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 			_ = s.Recover(s.Err())
 		}
 	}
-	if failed != nil && requests == 0 {
+	if failed != nil && requests.Load() == 0 {
 		return errors.New("NeedsRecovery was not called")
 	}
 	sim.Inject(nil)
@@ -171,7 +172,7 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		sim := vfs.NewSim(15)
 		told := 0
 		s, err := Open(Options{FS: sim, Dir: dir, Create: true, NeedsRecovery: func() { told++ }})
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		held := make(chan struct{})
 		g := s.guard.Load()
 		tell := g.onFailure
@@ -194,12 +195,12 @@ func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
 		}
 		close(held)
 		sim.Inject(nil)
-		testkit.Check(t, s.Recover(s.Err()))
+		kit.Check(t, s.Recover(s.Err()))
 		if told == 0 {
 			t.Errorf("%v: NeedsRecovery was not called", kind)
 		}
-		testkit.Check(t, w.verify())
-		testkit.Check(t, w.step())
-		testkit.Check(t, s.Close())
+		kit.Check(t, w.verify())
+		kit.Check(t, w.step())
+		kit.Check(t, s.Close())
 	}
 }

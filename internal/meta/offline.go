@@ -41,15 +41,15 @@ const idMargin = 1 << 32
 // Distrust makes a store safe in which any value may be outdated, by the rules of Repair. epoch and producerID are the
 // highest known to be used. New ones begin well above them, since others may have left no trace.
 func (s *Store) Distrust(epoch int32, producerID int64) error {
-	const epochMargin = 1000
 	b := s.NewBatch()
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(epoch+epochMargin)))
 	b.set(keyProducerID, putInt64(max(producerID, firstProducerID)+idMargin))
 	b.set(keyClock, lostClock.encode())
+	b.set(keyOutdated, putInt64(0))
 	b.delete(keyClean)
 	if err := s.scan(nil, func(k, v []byte) error {
 		switch k[0] {
-		case spaceGroup, spaceTxn:
+		case spaceGroup, spaceAmendment, spaceTxn:
 			b.delete(k)
 		case spaceName:
 			b.set(k, binary.BigEndian.AppendUint16(append([]byte(nil), v[:min(len(v), 8)]...), math.MaxInt16))
@@ -68,6 +68,9 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 
 // MarkUnclean makes the next engine start as after a crash.
 func (b *Batch) MarkUnclean() { b.delete(keyClean) }
+
+// MarkDirty makes the next engine recover p's log.
+func (b *Batch) MarkDirty(p PartitionID) { b.set(p.dirtyKey(), nil) }
 
 // ClosedLog describes a log that is durable, has no damage and needs no recovery.
 type ClosedLog struct {
@@ -99,4 +102,21 @@ func (b *Batch) PublishTopic(t Topic) {
 	v, _ := json.Marshal(t) // strings and numbers cannot fail
 	b.set(topicKey(t.Name), v)
 	b.delete(deletionKey(t.ID))
+}
+
+// PartitionsWithKeys returns the partitions that have any key, or nil if damage may have taken keys.
+func (s *Store) PartitionsWithKeys() (map[PartitionID]bool, error) {
+	found := map[PartitionID]bool{}
+	for _, space := range []byte{spacePartition, spaceDirty, spaceQueueState} {
+		err := s.scan([]byte{space}, func(k, _ []byte) error {
+			if len(k) >= partitionPrefix-1 {
+				found[PartitionID{TopicID(k), int32(binary.BigEndian.Uint32(k[len(TopicID{}):]))}] = true
+			}
+			return nil
+		})
+		if err != nil || s.KeysLost() {
+			return nil, err
+		}
+	}
+	return found, nil
 }

@@ -15,6 +15,7 @@ type PartitionID struct {
 const (
 	kindCleaned  = 'c'
 	kindEpoch    = 'e'
+	kindLoss     = 'l'
 	kindName     = 'n'
 	kindOffset   = 'o'
 	kindCacheID  = 'p'
@@ -237,12 +238,24 @@ type Offset struct {
 	Metadata    string
 }
 
+// UnsetEpoch is stored for a leader epoch of 0 that may be only the zero value of a field that was left out.
+const UnsetEpoch = -2
+
+// AsGiven returns the offset as the application has given it, with 0 for UnsetEpoch.
+func (o Offset) AsGiven() Offset {
+	if o.LeaderEpoch == UnsetEpoch {
+		o.LeaderEpoch = 0
+	}
+	return o
+}
+
 // SetOffset adds the committed offset of a group in p to the batch.
 func (b *Batch) SetOffset(p PartitionID, group string, o Offset) {
 	v := binary.BigEndian.AppendUint64(nil, uint64(o.Offset))
 	v = binary.BigEndian.AppendUint32(v, uint32(o.LeaderEpoch))
 	v = binary.BigEndian.AppendUint64(v, uint64(o.Time))
 	b.set(p.key(kindOffset, group), append(v, o.Metadata...))
+	b.offsets = append(b.offsets, offsetKey{p, group})
 }
 
 // Offset returns the offset that group has committed in p, if any.

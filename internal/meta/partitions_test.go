@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -18,20 +18,20 @@ func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 	for _, run := range []string{"the first run", "a run after a clean shutdown"} {
 		s := open(t, sim)
 		_, epoch, err := s.MarkOpen()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if epoch != 0 {
 			t.Fatalf("%s has epoch %d: this test needs a clean shutdown before it", run, epoch)
 		}
-		testkit.Check(t, s.MarkDirty(p, epoch, 0))
+		kit.Check(t, s.MarkDirty(p, epoch, 0))
 		after := open(t, sim.Cut(vfs.Cut{}))
 		dirty, err := after.DirtyPartitions()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if !slices.Contains(dirty, p) {
 			t.Errorf("A9: in %s a power cut after MarkDirty leaves the partition marked clean", run)
 		}
-		testkit.Check(t, after.Close())
-		testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))
-		testkit.Check(t, s.Close())
+		kit.Check(t, after.Close())
+		kit.Check(t, s.MarkClean(map[PartitionID]int64{p: 1}, true))
+		kit.Check(t, s.Close())
 	}
 }
 
@@ -41,33 +41,33 @@ func TestPartitionState(t *testing.T) {
 	defer s.Close()
 	p := id(1, 7)
 	st, err := s.Partition(p)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if st != (Partition{}) {
 		t.Fatalf("%+v", st)
 	}
-	testkit.Check(t, s.MarkDirty(p, 3, 100))
-	testkit.Check(t, s.MarkDirty(p, 3, 200)) // a later run with the same epoch keeps its start
-	testkit.Check(t, s.MarkDirty(p, 5, 300))
-	testkit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
-	testkit.Check(t, s.SetRecoveryPoint(p, 42, false))
+	kit.Check(t, s.MarkDirty(p, 3, 100))
+	kit.Check(t, s.MarkDirty(p, 3, 200)) // a later run with the same epoch keeps its start
+	kit.Check(t, s.MarkDirty(p, 5, 300))
+	kit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
+	kit.Check(t, s.SetRecoveryPoint(p, 42, false))
 	st, err = s.Partition(p)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if st != (Partition{Dirty: true, RecoveryPoint: 42}) {
 		t.Fatalf("%+v", st)
 	}
 	es, err := s.Epochs(p)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if fmt.Sprint(es) != "[{3 100} {5 300}]" {
 		t.Fatalf("epochs %v", es)
 	}
-	testkit.Check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
+	kit.Check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
 	st, err = s.Partition(p)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if st != (Partition{RecoveryPoint: 50}) {
 		t.Fatalf("%+v", st)
 	}
 	dirty, err := s.DirtyPartitions()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if fmt.Sprint(dirty) != fmt.Sprint([]PartitionID{id(1, 8)}) {
 		t.Fatalf("dirty %v", dirty)
 	}

@@ -7,17 +7,17 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// The stored bytes are those of docs/format.md.
+// The stored bytes are those of docs/reference/format.md.
 func TestQueueFormat(t *testing.T) {
 	p := PartitionID{TopicID{15: 1}, 2}
 	r := QueueRun{3, 5, RecordStatus{Dead, 1, 6, 7, 8, "r"}}
-	testkit.Eq(t, "key", fmt.Sprintf("%x", p.runKey("q", 3)), fmt.Sprintf("09%032x%08x0171%016x", 1, 2, 3))
-	testkit.Eq(t, "run", fmt.Sprintf("%x", r.encode()), fmt.Sprintf("%016x0401%08x%016x%016x72", 5, 6, 7, 8))
-	testkit.Eq(t, "floor", fmt.Sprintf("%x", QueueFloor{1, 2}.encode()), fmt.Sprintf("%016x%016x", 1, 2))
+	kit.Eq(t, "key", fmt.Sprintf("%x", p.runKey("q", 3)), fmt.Sprintf("09%032x%08x0171%016x", 1, 2, 3))
+	kit.Eq(t, "run", fmt.Sprintf("%x", r.encode()), fmt.Sprintf("%016x0401%08x%016x%016x72", 5, 6, 7, 8))
+	kit.Eq(t, "floor", fmt.Sprintf("%x", QueueFloor{1, 2}.encode()), fmt.Sprintf("%016x%016x", 1, 2))
 }
 
 // The state of a queue and a transaction's decision in one batch survive a power cut together or not at all.
@@ -28,15 +28,15 @@ func TestQueueStateSharesBatchWithDecision(t *testing.T) {
 	sim.OnOp(func(op vfs.Op) { images = append(images, sim.Cut(vfs.Cut{Seed: uint64(op.N), Keep: 0.5})) })
 	b := s.NewBatch()
 	b.SetQueueFloor(id(1, 0), "q", QueueFloor{Offset: 1})
-	testkit.Check(t, errors.Join(b.SetTxn("x", Txn{}), b.Commit(true)))
+	kit.Check(t, errors.Join(b.SetTxn("x", Txn{}), b.Commit(true)))
 	sim.OnOp(nil)
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.Close())
 	for _, image := range images {
 		s := open(t, image)
 		floor, _, err := s.QueueState(id(1, 0), "q")
 		decided, terr := s.get([]byte{spaceTxn, 'x'}, func([]byte) error { return nil })
-		testkit.Check(t, errors.Join(err, terr, s.Close()))
-		testkit.Eq(t, "accepted", floor != nil, decided)
+		kit.Check(t, errors.Join(err, terr, s.Close()))
+		kit.Eq(t, "accepted", floor != nil, decided)
 	}
 }
 
@@ -49,13 +49,13 @@ func TestQueueStateIsDropped(t *testing.T) {
 		b.SetQueueRun(id(topic, 0), "q", QueueRun{From: 0, To: 5})
 		b.SetQueueRun(id(topic, 0), "q", QueueRun{From: 5, To: 9})
 	}
-	testkit.Check(t, errors.Join(b.Commit(false), s.DropPartitions(id(0, 0).Topic),
+	kit.Check(t, errors.Join(b.Commit(false), s.DropPartitions(id(0, 0).Topic),
 		s.DropStrayQueueState(func(topic TopicID) bool { return topic != id(2, 0).Topic })))
-	testkit.Eq(t, "clamped", testkit.Must(s.ClampQueues(id(1, 0), 3))(t), map[string]int64{"q": 9})
+	kit.Eq(t, "clamped", kit.Must(s.ClampQueues(id(1, 0), 3))(t), map[string]int64{"q": 9})
 	for topic, want := range [][]QueueRun{nil, {{To: 3}}, nil, {{To: 5}, {From: 5, To: 9}}} {
 		_, runs, err := s.QueueState(id(byte(topic), 0), "q")
-		testkit.Check(t, err)
-		testkit.Eq(t, "runs", runs, want)
+		kit.Check(t, err)
+		kit.Eq(t, "runs", runs, want)
 	}
 }
 

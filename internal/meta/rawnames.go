@@ -45,19 +45,35 @@ func (g *Group) names() nameFields {
 	return nameFields{"type": &g.Type, "protocol": &g.Protocol, "leader": &g.Leader}
 }
 
-// MarshalJSON adds rawNames.
-func (g Group) MarshalJSON() ([]byte, error) {
-	type plain Group
-	return json.Marshal(struct {
-		plain
-		rawNames
-	}{plain(g), g.names().raw()})
+// plainGroup is a Group without its JSON methods.
+type plainGroup Group
+
+// storedGroup is the JSON of a group. The members of an amendable one have a field of their own. A release that ignores
+// amendments then finds the group empty, and not with members whose partitions have moved since.
+type storedGroup struct {
+	plainGroup
+	BeforeAmendments []GroupMember `json:"beforeAmendments,omitempty"`
+	rawNames
 }
 
-// UnmarshalJSON applies rawNames.
+// MarshalJSON writes a storedGroup.
+func (g Group) MarshalJSON() ([]byte, error) {
+	stored := storedGroup{plainGroup: plainGroup(g), rawNames: g.names().raw()}
+	if g.Amendable {
+		stored.Members, stored.BeforeAmendments = nil, g.Members
+	}
+	return json.Marshal(stored)
+}
+
+// UnmarshalJSON reads a storedGroup.
 func (g *Group) UnmarshalJSON(data []byte) error {
-	type plain Group
-	return g.names().unmarshal(data, (*plain)(g))
+	var stored storedGroup
+	err := (*Group)(&stored.plainGroup).names().unmarshal(data, &stored)
+	*g = Group(stored.plainGroup)
+	if g.Amendable {
+		g.Members = stored.BeforeAmendments
+	}
+	return err
 }
 
 func (m *GroupMember) names() nameFields {

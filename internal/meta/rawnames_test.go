@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Every name in a group or a transaction is stored byte for byte, and no stored value makes the decoder panic.
@@ -19,12 +19,12 @@ func FuzzStoredNames(f *testing.F) {
 			{ID: s + "m", InstanceID: s + "i", ClientID: s + "c", Host: s + "h"}, {ID: "other"},
 		}}
 		var g Group
-		testkit.Check(t, decodeGroup(testkit.Must(json.Marshal(group))(t), &g))
-		testkit.Eq(t, "group", g, group)
+		kit.Check(t, decodeGroup(kit.Must(json.Marshal(group))(t), &g))
+		kit.Eq(t, "group", g, group)
 
 		txn := Txn{Offsets: []TxnOffset{{Group: s + "g", Offset: 7, Metadata: s}}}
 		var x Txn
-		testkit.Check(t, decodeTxn(testkit.Must(json.Marshal(txn))(t), &x))
-		testkit.Eq(t, "transaction", x, txn)
+		kit.Check(t, decodeTxn(kit.Must(json.Marshal(txn))(t), &x))
+		kit.Eq(t, "transaction", x, txn)
 	})
 }

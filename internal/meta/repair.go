@@ -36,6 +36,7 @@ func (r *Repair) propose(k, v []byte) {
 // commit writes the values and the remaining damage in one synced batch.
 func (r *Repair) commit(rest damageList) error {
 	s := r.s
+	defer s.offsetIndex.drop()
 	return s.readIsolating(func(db *pebble.DB) error {
 		s.writes.Lock()
 		defer s.writes.Unlock()
@@ -199,7 +200,9 @@ func (r *Repair) Names(open map[string]ProducerIdentity) (lost bool, err error) 
 }
 
 // Groups reports whether the state of groups may be lost. Older states are dropped: their members are gone.
-func (r *Repair) Groups() bool { return r.damage.find(prefixSpan(spaceGroup)) != nil }
+func (r *Repair) Groups() bool {
+	return r.damage.find(prefixSpan(spaceGroup)) != nil || r.damage.find(prefixSpan(spaceAmendment)) != nil
+}
 
 // Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
 // older floors and finished runs, which stay true. The records of all other lost runs are available again.

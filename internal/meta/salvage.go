@@ -74,7 +74,9 @@ type walChunk struct {
 func findChunks(data []byte, number uint32) (chunks []walChunk, synced uint64) {
 	le := binary.LittleEndian
 	for pos := 0; pos+shortHeader <= len(data); pos++ {
-		c, kind, header := data[pos:], data[pos+6], shortHeader
+		c := data[pos:]
+		kind := data[pos+6]
+		header := shortHeader
 		if kind < 5 || kind > 12 || le.Uint32(c[7:]) != number {
 			continue
 		}
@@ -117,14 +119,16 @@ func (t *table) readWAL(data []byte, number uint32) (damaged int) {
 			if synced <= uint64(due) && (c.header == chunkHeader || lostSector(data, due, c.pos+c.header)) {
 				break
 			}
-			if record = nil; damaged < 0 {
+			record = nil
+			if damaged < 0 {
 				damaged = due
 			}
 		}
 		if c.first {
 			record = []byte{}
 		}
-		if due = c.end; record != nil {
+		due = c.end
+		if record != nil {
 			record = append(record, data[c.pos+c.header:c.end]...)
 		}
 		if c.last {

@@ -5,26 +5,26 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // walOf returns the write-ahead log of a store in which each value was synced under its first byte.
 func walOf(t testing.TB, reopened bool, values ...string) (name string, data []byte) {
 	fsys := vfs.NewMemory()
-	s := testkit.Must(Open(Options{FS: fsys, Dir: "meta", Create: true}))(t)
+	s := kit.Must(Open(Options{FS: fsys, Dir: "meta", Create: true}))(t)
 	if reopened {
-		testkit.Check(t, s.Close())
-		s = testkit.Must(Open(Options{FS: fsys, Dir: "meta"}))(t)
+		kit.Check(t, s.Close())
+		s = kit.Must(Open(Options{FS: fsys, Dir: "meta"}))(t)
 	}
 	defer s.Close()
 	for _, v := range values {
-		testkit.Check(t, s.set([]byte(v[:1]), []byte(v), true))
+		kit.Check(t, s.set([]byte(v[:1]), []byte(v), true))
 	}
-	for _, i := range testkit.Must(fsys.List("meta"))(t) {
+	for _, i := range kit.Must(fsys.List("meta"))(t) {
 		if strings.HasSuffix(i.Name, ".log") {
 			name, data = i.Name, make([]byte, i.Size)
-			testkit.Must(testkit.Must(fsys.OpenRead("meta/"+name))(t).ReadAt(data, 0))(t)
+			kit.Must(kit.Must(fsys.OpenRead("meta/"+name))(t).ReadAt(data, 0))(t)
 		}
 	}
 	return name, data
@@ -37,9 +37,9 @@ func TestSalvageWAL(t *testing.T) {
 		name, data := walOf(t, reopened, "first", "second", long, "last")
 		for word, places := range map[string]int{"second": 1, "last": 0} {
 			c, found := Salvage(map[string][]byte{name: bytes.Replace(data, []byte(word), make([]byte, len(word)), 1)})
-			testkit.Eq(t, "damage", len(found), places)
-			testkit.Eq(t, "keys", len(c), 3)
-			testkit.Eq(t, "a value of several blocks", string(c["x"]) == long, true)
+			kit.Eq(t, "damage", len(found), places)
+			kit.Eq(t, "keys", len(c), 3)
+			kit.Eq(t, "a value of several blocks", string(c["x"]) == long, true)
 		}
 	}
 }

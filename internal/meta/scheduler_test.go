@@ -4,11 +4,12 @@ import (
 	"errors"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -22,20 +23,20 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 		s := open(t, sim)
 		w := newWorkload(s)
 		for range 20 {
-			testkit.Check(t, w.step())
+			kit.Check(t, w.step())
 		}
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 	}
 	disk := sim.Crash()
 	failed := 0
-	for at := 1; ; at++ {
+	for at := int64(1); ; at++ {
 		sim := disk.Crash()
-		n := 0
+		var reads atomic.Int64 // compactions read too
 		sim.Inject(func(op vfs.Op) error {
 			if op.Kind != vfs.OpRead || !strings.HasPrefix(op.Name, "meta/") {
 				return nil
 			}
-			if n++; n == at {
+			if reads.Add(1) == at {
 				return syscall.EIO
 			}
 			return nil
@@ -43,8 +44,8 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 		s, err := Open(Options{FS: sim, Dir: dir})
 		sim.Inject(nil) // compactions may go on reading
 		if err == nil {
-			if n < at {
-				testkit.Check(t, s.Close())
+			if reads.Load() < at {
+				kit.Check(t, s.Close())
 				break
 			}
 			_ = s.Close()
@@ -64,13 +65,13 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 // A store that is restarted many times, cleanly or not, is still compacted. Otherwise its tables pile up until Close
 // hangs (F1).
 func TestManyRestarts(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	for _, orderly := range []bool{true, false} {
 		sim := vfs.NewSim(15)
 		most := 0
 		for run := range 150 {
 			s := open(t, sim)
-			testkit.Check(t, s.SetName("n", ProducerIdentity{int64(run), 1}))
+			kit.Check(t, s.SetName("n", ProducerIdentity{int64(run), 1}))
 			tables := func() int { return int(s.current.db.Metrics().Levels[0].TablesCount) }
 			for i := 0; i < 100_000 && tables() > 20; i++ { // stay open long enough for a compaction
 				runtime.Gosched()
@@ -80,7 +81,7 @@ func TestManyRestarts(t *testing.T) {
 			if !orderly {
 				next = sim.Crash()
 			}
-			testkit.Check(t, s.Close())
+			kit.Check(t, s.Close())
 			sim = next
 		}
 		if most > 40 {

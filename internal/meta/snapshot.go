@@ -2,22 +2,32 @@ package meta
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"fmt"
+	"io"
+	"path"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage"
+	"github.com/cockroachdb/pebble/v2/sstable"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Snapshot is the contents of a store at one instant, for a backup. It keeps them in memory.
-type Snapshot struct{ b Batch }
-
-// Snapshot fixes an instant without waiting for the disk. read returns the contents as of then. It must be called, and
-// soon: a failed store is not reopened before.
+// Snapshot is the contents of a store at one instant, for a backup.
 //
 // The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the cache ids.
-func (s *Store) Snapshot() (read func() (*Snapshot, error), err error) {
+type Snapshot struct {
+	source *Store
+	it     *pebble.Iterator // nil after Close
+}
+
+// Snapshot fixes an instant without waiting for the disk. Call Create or Close soon: a failed store is not reopened
+// before.
+func (s *Store) Snapshot() (*Snapshot, error) {
 	if err := s.acquireDB(); err != nil {
 		return nil, err
 	}
@@ -26,30 +36,98 @@ func (s *Store) Snapshot() (read func() (*Snapshot, error), err error) {
 		s.releaseDB()
 		return nil, readError(err)
 	}
-	return func() (*Snapshot, error) {
-		defer s.releaseDB()
-		snap := new(Snapshot)
-		for ok := it.First(); ok; ok = it.Next() {
-			if k := it.Key(); !bytes.Equal(k, keyClean) && partitionKind(k) != kindCacheID {
-				snap.b.set(k, it.Value())
-			}
-		}
-		return snap, errors.Join(readError(it.Close()), s.Err())
-	}, nil
+	return &Snapshot{source: s, it: it}, nil
 }
 
-// Create creates a store with the snapshot's contents in an empty directory. It has no ballast. Call Create only once.
-func (snap *Snapshot) Create(fsys vfs.FS, dir string) (*Store, error) {
-	s, err := Open(Options{FS: fsys, Dir: dir, Create: true})
+// Close gives up the snapshot. It returns the error that has ended reading it. A second call does nothing.
+func (snap *Snapshot) Close() error {
+	if snap.it == nil {
+		return nil
+	}
+	defer snap.source.releaseDB()
+	err := snap.it.Close()
+	snap.it = nil
+	return errors.Join(readError(err), snap.source.Err())
+}
+
+// snapshotTableBytes is how many bytes of keys and values go into one table. Verify holds a whole table in memory.
+const snapshotTableBytes = 1 << 20
+
+// writeTables writes the contents to out, as tables one after the other, and closes the snapshot.
+func (snap *Snapshot) writeTables(out vfs.File, format sstable.TableFormat) (tables []*io.SectionReader, err error) {
+	defer func() { err = errors.Join(err, snap.Close()) }()
+	var pos int64
+	for snap.it.First(); snap.it.Valid() && snap.source.Err() == nil; {
+		var table objstorage.MemObj
+		w := sstable.NewWriter(&table, tableOptions().MakeWriterOptions(0, format))
+		size, err := snap.fillTable(w)
+		if err := errors.Join(err, w.Close()); err != nil || size == 0 {
+			return tables, err
+		}
+		n, err := out.WriteAt(table.Data(), pos)
+		if err != nil {
+			return nil, err
+		}
+		tables = append(tables, io.NewSectionReader(out, pos, int64(n)))
+		pos += int64(n)
+	}
+	return tables, nil
+}
+
+// fillTable writes the next keys, and returns their size.
+func (snap *Snapshot) fillTable(w *sstable.Writer) (size int, err error) {
+	for it := snap.it; it.Valid() && size < snapshotTableBytes; it.Next() {
+		key := it.Key()
+		if bytes.Equal(key, keyClean) || partitionKind(key) == kindCacheID {
+			continue
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return 0, readError(err)
+		}
+		if err := w.Set(key, value); err != nil {
+			return 0, err
+		}
+		size += len(key) + len(value)
+	}
+	return size, nil
+}
+
+// load gives the empty store s, which is in memory, the contents of the snapshot. They stay in spill.
+func (snap *Snapshot) load(s *Store, spill vfs.File) error {
+	return s.read(func(db *pebble.DB) error {
+		tables, err := snap.writeTables(spill, db.TableFormat())
+		if err != nil || len(tables) == 0 {
+			return err
+		}
+		names := make([]string, len(tables))
+		for i, table := range tables {
+			names[i] = path.Join(s.o.Dir, fmt.Sprint("snapshot-", i))
+			if err := vfs.Borrow(s.o.FS, names[i], table, nil); err != nil {
+				return err
+			}
+		}
+		return db.Ingest(context.Background(), names)
+	})
+}
+
+// Create creates a store with the snapshot's contents in an empty directory of memory, which came from vfs.NewMemory.
+// The contents themselves go to the empty file spill, which must stay open while the store's files are used. The store
+// has no ballast. Call Create only once.
+func (snap *Snapshot) Create(memory vfs.FS, dir string, spill vfs.File) (*Store, error) {
+	s, err := Open(Options{FS: memory, Dir: dir, Create: true, NoCompactions: true})
 	if err != nil {
 		return nil, err
 	}
-	if err := s.write(func(db *pebble.DB) error { return db.Apply(&snap.b.b, pebble.NoSync) }); err != nil {
+	if err := snap.load(s, spill); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	next, err := s.nextProducerID()
 	if err == nil { // the source goes on issuing ids, and remote producers keep them across a restore
 		err = s.set(keyProducerID, putInt64(next+idMargin), false)
+	}
+	if err == nil {
+		err = s.markOutdated(time.Now())
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

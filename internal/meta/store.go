@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
+	"github.com/runnelmq/runnel/internal/journal"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -32,6 +33,10 @@ type Options struct {
 	Corrupt func(*kafka.CorruptError)
 	// Origin is the directory that errors name, if Dir is a copy of it. Default: Dir.
 	Origin string
+	// NoCompactions is for a copy in memory that takes few writes: a compaction would read borrowed tables into memory.
+	NoCompactions bool
+	// Journal lets commits share their syncs with records. It may be nil; Batch.After must not be used then.
+	Journal *journal.Journal
 }
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
@@ -56,12 +61,16 @@ type Store struct {
 
 	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
 	unclaimedID atomic.Int64 // no producer id from here on has been handed out
+
+	offsetIndex offsetIndex
+	journalling journalling
 }
 
 // Open opens the store.
 func Open(o Options) (*Store, error) {
 	s := &Store{o: o, ballast: ballast{fs: o.FS, name: o.Ballast}}
 	s.o.Origin = cmp.Or(o.Origin, o.Dir)
+	s.journalling.journal = o.Journal
 	s.damage.Store(new(damageList))
 	if err := s.ballast.fill(); err != nil {
 		s.requestRecovery() // the store itself may fit
@@ -81,6 +90,8 @@ func (s *Store) open(create bool) (err error) {
 		return err
 	}
 	g := &guardFS{FS: s.o.FS.Pebble(), onFull: s.releaseBallast, onFailure: s.requestRecovery}
+	g.journalling = &s.journalling
+	leftLogs := s.journalling.unsynced()
 	l := &logger{g}
 	defer func() {
 		// pebble.Open may panic on a failing disk or a damaged file. No other goroutine needs the locks that it leaves
@@ -109,15 +120,23 @@ func (s *Store) open(create bool) (err error) {
 		// Both thresholds are out of reach: a commit must fail, not stall, when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
+	o.DisableAutomaticCompactions = s.o.NoCompactions
 	o.Experimental.CompactionScheduler = compactions
 	db, err := pebble.Open(s.o.Dir, o)
 	if err == nil {
-		if err = g.err(); err != nil {
+		if len(leftLogs) > 0 {
+			// A failed round of the journal may come back into one of those after a crash. From here on pebble ignores them.
+			err = db.Flush()
+		}
+		if err = cmp.Or(g.err(), err); err != nil {
 			_ = db.Close()
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", g.classifyOpenError(err), err)
+	}
+	for _, f := range leftLogs {
+		s.journalling.forget(f)
 	}
 	compactions.resume()
 	s.current.db, s.current.compactions = db, compactions
@@ -173,7 +192,7 @@ const maxOpenFiles = 64
 
 // PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with
 // could write: an older release of Runnel, with its older pebble, can still read what this one writes. It rises only
-// together with the version in RUNNEL (docs/format.md, "Changing the format").
+// together with the version in RUNNEL (docs/reference/format.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
 // checkFormat refuses a store with a format above PebbleFormat, even if this program's pebble could open it.
@@ -245,8 +264,12 @@ func (s *Store) reopen() error {
 	s.current.Lock()
 	defer s.current.Unlock()
 	s.closeDB()
+	s.offsetIndex.drop()
 	if _, err := s.o.FS.Stat(s.o.Dir); err != nil {
 		return err // if the directory was removed, pebble would start to recreate it
+	}
+	if err := s.writeBackLogs(); err != nil {
+		return fmt.Errorf("%w: %w", kafka.ErrMetaFailed, err)
 	}
 	return s.open(false)
 }
@@ -383,7 +406,8 @@ func getFrom(db *pebble.DB, k []byte, fn func(v []byte) error) (found bool, err 
 		return false, readError(err)
 	}
 	err = fn(v)
-	if cerr := c.Close(); err == nil {
+	cerr := c.Close()
+	if err == nil {
 		err = readError(cerr)
 	}
 	return true, err
@@ -432,6 +456,9 @@ func prefixEnd(prefix []byte) []byte {
 type Batch struct {
 	s *Store
 	b pebble.Batch // not bound to a database: the store may be reopened before the commit
+
+	offsets    []offsetKey // those that it sets
+	conditions []Condition
 }
 
 // NewBatch begins a batch. It ends with Commit.
@@ -439,17 +466,23 @@ func (s *Store) NewBatch() *Batch { return &Batch{s: s} }
 
 // Commit applies the batch; with sync it is durable when Commit returns nil.
 func (b *Batch) Commit(sync bool) error {
-	return b.s.write(func(db *pebble.DB) error { return db.Apply(&b.b, writeOptions(sync)) })
+	defer b.s.offsetIndex.written(b.offsets)
+	return b.s.write(func(db *pebble.DB) error {
+		b.s.guard.Load().conditions.add(b.conditions)
+		return db.Apply(&b.b, writeOptions(sync))
+	})
 }
 
 // CommitNoWait is the first half of Commit(true): when it returns nil, the batch is visible, and will be durable before
 // every batch that begins later. wait is the second half, and must be called, by the same goroutine.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
+	defer b.s.offsetIndex.written(b.offsets)
 	if err := b.s.acquireDB(); err != nil {
 		return nil, err
 	}
 	b.s.writes.RLock()
 	defer b.s.writes.RUnlock()
+	b.s.guard.Load().conditions.add(b.conditions)
 	if err := b.s.writeError(b.s.current.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
 		b.s.releaseDB()
 		return nil, err

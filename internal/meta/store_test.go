@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -43,7 +43,7 @@ func TestDamagedValues(t *testing.T) {
 		p.key(kindEpoch, "abcd"), p.key(kindOffset, "g"), p.key(kindName, "n"), nameKey("n"),
 		append([]byte{spaceDirty}, "short"...),
 	} {
-		testkit.Check(t, s.set(k, []byte("x"), false))
+		kit.Check(t, s.set(k, []byte("x"), false))
 	}
 	for name, fn := range map[string]func() error{
 		"begin":       func() error { _, _, err := s.MarkOpen(); return err },
@@ -76,19 +76,19 @@ func TestPebbleFormatIsPinned(t *testing.T) {
 func TestStoreOfANewerPebble(t *testing.T) {
 	sim := vfs.NewSim(1)
 	s := open(t, sim)
-	testkit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
-	testkit.Check(t, s.Close())
+	kit.Check(t, s.SetName("n", ProducerIdentity{1, 1}))
+	kit.Check(t, s.Close())
 	m, v, err := atomicfs.LocateMarker(sim.Pebble(), dir, "format-version")
-	testkit.Check(t, err)
-	testkit.Check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
+	kit.Check(t, err)
+	kit.Check(t, m.Move(fmt.Sprintf("%03d", PebbleFormat+1)))
 	for range 2 {
 		if _, err := Open(Options{FS: sim, Dir: dir}); !errors.Is(err, kafka.ErrUnsupported) ||
 			errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatalf("error %v", err)
 		}
 	}
-	testkit.Check(t, m.Move(v))
-	testkit.Check(t, m.Close())
+	kit.Check(t, m.Move(v))
+	kit.Check(t, m.Close())
 	s = open(t, sim)
 	defer s.Close()
 	if n, ok, err := s.Name("n"); err != nil || !ok || n != (ProducerIdentity{1, 1}) {
@@ -108,7 +108,7 @@ func hold(t *testing.T) *heldStore {
 	t.Helper()
 	sim := vfs.NewSim(15)
 	h := &heldStore{Store: open(t, sim), recovered: make(chan error, 1)}
-	testkit.Check(t, h.SetName("n", ProducerIdentity{1, 1}))
+	kit.Check(t, h.SetName("n", ProducerIdentity{1, 1}))
 	fails := make(chan struct{})
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind != vfs.OpSync {
@@ -121,7 +121,7 @@ func hold(t *testing.T) *heldStore {
 	b := h.NewBatch()
 	b.SetOffset(id(1, 0), "g", Offset{Offset: 7})
 	wait, err := b.CommitNoWait()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	h.wait = wait
 	go func() {
 		func() {
@@ -159,13 +159,14 @@ func (h *heldStore) finish(t *testing.T) {
 	if err := h.wait(); !errors.Is(err, kafka.ErrOutcomeUnknown) {
 		t.Fatalf("error %v", err)
 	}
-	testkit.Check(t, <-h.recovered)
+	kit.Check(t, <-h.recovered)
 	o, ok, err := h.Offset(id(1, 0), "g")
-	if testkit.Check(t, err); !ok || o.Offset != 7 {
+	kit.Check(t, err)
+	if !ok || o.Offset != 7 {
 		t.Fatalf("offset %+v, %v", o, ok)
 	}
-	testkit.Check(t, h.SetName("n", ProducerIdentity{1, 2}))
-	testkit.Check(t, h.Close())
+	kit.Check(t, h.SetName("n", ProducerIdentity{1, 2}))
+	kit.Check(t, h.Close())
 }
 
 // A goroutine that has pinned the database may call the store while a reopen waits for it. The call returns an error
@@ -251,20 +252,21 @@ func FuzzMetaValues(f *testing.F) {
 		keys := [][]byte{
 			keyClean, keyIncarnation, keyProducerID, topicKey(string(suffix)), nameKey(string(suffix)), p.dirtyKey(),
 			p.key(kindRecovery, ""), p.key(kindStart, ""), p.key(kindEpoch, string(suffix)),
-			p.key(kindOffset, string(suffix)), p.key(kindName, string(suffix)),
+			p.key(kindOffset, string(suffix)), p.key(kindName, string(suffix)), p.key(kindLoss, ""), keyRestored,
+			append(amendmentPrefix("g"), suffix...),
 		}
 		for space := range byte(6) {
 			keys = append(keys, append([]byte{space}, suffix...))
 		}
 		for _, k := range keys {
-			testkit.Check(t, s.set(k, v, false))
+			kit.Check(t, s.set(k, v, false))
 		}
 		defer func() {
 			b := s.NewBatch()
 			for _, k := range keys {
-				testkit.Check(t, b.b.Delete(k, nil))
+				kit.Check(t, b.b.Delete(k, nil))
 			}
-			testkit.Check(t, b.Commit(false))
+			kit.Check(t, b.Commit(false))
 		}()
 		readValues(t, s, p, string(suffix))
 	})
@@ -281,12 +283,18 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 	}
 	commit := func(b *Batch) {
 		t.Helper()
-		testkit.Check(t, b.Commit(false))
+		kit.Check(t, b.Commit(false))
 	}
+	_, err := s.Loss(p)
+	typed("loss", err)
+	_, err = s.Restored()
+	typed("restored", err)
+	_, err = s.amended("g", Group{})
+	typed("amendments", err)
 	topics, err := s.Topics()
 	if typed("topics", err) {
 		for _, topic := range topics {
-			testkit.Check(t, s.PutTopic(topic))
+			kit.Check(t, s.PutTopic(topic))
 		}
 		again, err := s.Topics()
 		if !typed("topics again", err) || len(again) < len(topics) {
@@ -294,7 +302,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		}
 		for _, topic := range topics {
 			b := s.NewBatch()
-			testkit.Check(t, b.b.Delete(topicKey(topic.Name), nil))
+			kit.Check(t, b.b.Delete(topicKey(topic.Name), nil))
 			commit(b)
 		}
 	}
@@ -315,7 +323,7 @@ func readValues(t *testing.T, s *Store, p PartitionID, suffix string) {
 		}
 	}
 	if n, ok, err := s.Name(suffix); typed("name", err) && ok {
-		testkit.Check(t, s.SetName(suffix, n))
+		kit.Check(t, s.SetName(suffix, n))
 		if again, _, err := s.Name(suffix); err != nil || again != n {
 			t.Fatalf("name %+v, then %+v, %v", n, again, err)
 		}

@@ -96,7 +96,9 @@ func deletionKey(id TopicID) []byte { return append([]byte{spaceDeletion}, id[:]
 // BeginDeletion replaces the topic's entry by a pending deletion, durably and atomically. The name is free afterwards.
 // The call may be repeated until another topic takes the name.
 func (s *Store) BeginDeletion(t Topic) error {
-	t.State, t.Config, t.Inert = Deleting, nil, nil
+	t.State = Deleting
+	t.Config = nil
+	t.Inert = nil
 	v, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", t.Name, err)
@@ -126,10 +128,10 @@ func (s *Store) dropPartitions(id TopicID) *Batch {
 	return b
 }
 
-// WrittenPartitions returns the numbers of the topic's partitions that have been appended to, in order.
+// WrittenPartitions returns the numbers of the topic's partitions that have had records, in order.
 func (s *Store) WrittenPartitions(id TopicID) (ns []int32, err error) {
 	err = s.scan(append([]byte{spacePartition}, id[:]...), func(suffix, _ []byte) error {
-		if len(suffix) > 4 && suffix[4] == kindEpoch {
+		if len(suffix) > 4 && (suffix[4] == kindEpoch || suffix[4] == kindRecovery) {
 			ns = append(ns, int32(binary.BigEndian.Uint32(suffix)))
 		}
 		return nil

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -23,33 +23,33 @@ func TestDropTopicDropsAllOfItAndNothingElse(t *testing.T) {
 		topics[2].ID[i] = 0xff
 	}
 	for _, topic := range topics {
-		testkit.Check(t, s.PutTopic(topic))
+		kit.Check(t, s.PutTopic(topic))
 		for n := range int32(2) {
 			p := PartitionID{topic.ID, n}
-			testkit.Check(t, s.MarkDirty(p, 0, 0))
-			testkit.Check(t, s.SetRecoveryPoint(p, 1, false))
+			kit.Check(t, s.MarkDirty(p, 0, 0))
+			kit.Check(t, s.SetRecoveryPoint(p, 1, false))
 			b := s.NewBatch()
 			b.SetOffset(p, "g", Offset{Offset: 9, LeaderEpoch: 2, Time: 77, Metadata: "m"})
 			b.SetSequence(p, "n", Sequence{Sequence: 5, Next: 6})
-			testkit.Check(t, b.Commit(true))
+			kit.Check(t, b.Commit(true))
 		}
 	}
 	for k, dropped := range topics {
-		testkit.Check(t, s.BeginDeletion(dropped))
-		testkit.Check(t, s.DropTopic(dropped))
+		kit.Check(t, s.BeginDeletion(dropped))
+		kit.Check(t, s.DropTopic(dropped))
 		left, err := s.Topics()
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if len(left) != len(topics)-k-1 {
 			t.Fatalf("%d topics left", len(left))
 		}
 		for i, topic := range topics {
 			p := PartitionID{topic.ID, 1}
 			o, ok, err := s.Offset(p, "g")
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			q, err := s.Sequence(p, "n")
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			st, err := s.Partition(p)
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			gone := i <= k
 			if ok == gone || (q == Sequence{}) != gone || (st == Partition{}) != gone {
 				t.Fatalf("after dropping %q: %q has %+v %+v %+v", dropped.Name, topic.Name, o, q, st)
@@ -68,9 +68,9 @@ func TestTopicsComeBackAsTheyWere(t *testing.T) {
 	want := Topic{
 		Name: "Orders", ID: TopicID{1, 2, 3}, Partitions: 4, State: Deleting, Config: map[string]string{"segment.ms": "1"},
 	}
-	testkit.Check(t, s.PutTopic(want))
+	kit.Check(t, s.PutTopic(want))
 	got, err := s.Topics()
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	if len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(want) {
 		t.Fatalf("%v", got)
 	}

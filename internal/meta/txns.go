@@ -21,6 +21,10 @@ type Txn struct {
 	Offsets    []TxnOffset   `json:"offsets,omitempty"` // pending offsets of the open transaction
 	// Incarnation is that in which the open transaction began.
 	Incarnation int32 `json:"incarnation,omitempty"`
+	// Synced says that the open transaction's records are acknowledged only once they are durable.
+	Synced bool `json:"synced,omitempty"`
+	// Lost says that Last was aborted because it may have lost records.
+	Lost bool `json:"lost,omitempty"`
 	// Unfinished are transactions before Last whose markers may not all be durable.
 	Unfinished []TxnUnfinished `json:"unfinished,omitempty"`
 }

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -30,7 +30,7 @@ func TestVerifyClosesUnreadableTables(t *testing.T) {
 			t.Errorf("%s: nothing was reported", name)
 		}
 		sim.Inject(nil)
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 		sim.SetMaxOpen(1)
 		if _, err := sim.Create("/only", 0); err != nil {
 			t.Errorf("%s: a file is still open: %v", name, err)

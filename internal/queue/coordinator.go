@@ -25,7 +25,7 @@ type Host interface {
 	// Claim calls register unless the name is a consumer group's. No group can take the name during the call.
 	Claim(name string, register func()) error
 	// Copy appends records to a topic, waits until they are durable, and returns a result for each.
-	Copy(topic string, cs []Copy) []error
+	Copy(topic string, copies []Copy) []error
 }
 
 // Log is a queue's view of one partition. Sync and Count may run at the same time as other calls.
@@ -41,6 +41,9 @@ type Log interface {
 	Watch(on bool)
 	// Sync waits until the log is durable up to the offset.
 	Sync(upTo int64) error
+	// Precede reports whether the log will be durable up to the offset no later than a batch that has the condition.
+	// Those records then keep their offsets, even if the log fails.
+	Precede(upTo int64) (condition meta.Condition, ok bool)
 	// Count returns the number of committed records in [from, to) and the first one's timestamp in ms.
 	Count(from, to int64) (records, first int64, err error)
 }
@@ -59,26 +62,29 @@ type Options struct {
 
 // Coordinator holds the queues of an engine. All methods are safe for concurrent use.
 type Coordinator struct {
-	o     Options
-	began time.Time
-	admin chan struct{} // a lock, held to create, delete and close queues
-	mu    struct {
+	options Options
+	clock   clock
+	admin   chan struct{} // a lock, held to create, delete and close queues
+	mu      struct {
 		sync.Mutex
-		queues map[string]*Queue
-		closed bool
+		queues  map[string]*Queue
+		byTopic map[string]map[string]*Queue // by the name of a topic that they work on, then by their own
+		closed  bool
 	}
 }
 
 // New reads the settings of all queues. Their state is read on first use.
 func New(o Options) (*Coordinator, error) {
-	c := &Coordinator{o: o, began: time.Now(), admin: make(chan struct{}, 1)}
+	c := &Coordinator{options: o, admin: make(chan struct{}, 1)}
+	c.clock = clock{began: time.Now(), wall: o.Now, wheel: o.Wheel}
 	c.mu.queues = map[string]*Queue{}
+	c.mu.byTopic = map[string]map[string]*Queue{}
 	return c, c.loadQueues()
 }
 
 // loadQueues adds the stored queues that are not known yet.
 func (c *Coordinator) loadQueues() error {
-	stored, err := c.o.Store.Queues()
+	stored, err := c.options.Store.Queues()
 	for name, settings := range stored {
 		if !c.Has(name) {
 			c.add(name, settings)
@@ -87,16 +93,47 @@ func (c *Coordinator) loadQueues() error {
 	return err
 }
 
+// add registers a queue in memory. It replaces a stopped one of that name.
 func (c *Coordinator) add(name string, settings meta.Queue) *Queue {
 	q := newQueue(c, name, settings)
+	c.follow(q, settings.Topics)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.queues[name] = q
 	return q
 }
 
-// elapsed is the monotonic clock in ms.
-func (c *Coordinator) elapsed() int64 { return time.Since(c.began).Milliseconds() }
+// follow makes q learn of changes to the topics.
+func (c *Coordinator) follow(q *Queue, topics []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, topic := range topics {
+		if c.mu.byTopic[topic] == nil {
+			c.mu.byTopic[topic] = map[string]*Queue{}
+		}
+		c.mu.byTopic[topic][q.name] = q
+	}
+}
+
+// remove forgets a queue that has stopped.
+func (c *Coordinator) remove(q *Queue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.mu.queues, q.name)
+	for _, topic := range q.settings.Topics {
+		delete(c.mu.byTopic[topic], q.name)
+		if len(c.mu.byTopic[topic]) == 0 {
+			delete(c.mu.byTopic, topic)
+		}
+	}
+}
+
+// QueuesOf returns the queues that work on a topic, in no order. It may be called under any lock.
+func (c *Coordinator) QueuesOf(topic string) []*Queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.mu.byTopic[topic]))
+}
 
 // Queue returns the queue of that name, or nil.
 func (c *Coordinator) Queue(name string) *Queue {
@@ -117,7 +154,7 @@ func (c *Coordinator) Queues() []*Queue {
 
 // change runs fn with c.admin held, unless the coordinator is read-only or closed.
 func (c *Coordinator) change(ctx context.Context, fn func() error) error {
-	if c.o.ReadOnly {
+	if c.options.ReadOnly {
 		return kafka.ErrReadOnly
 	}
 	select {
@@ -126,10 +163,11 @@ func (c *Coordinator) change(ctx context.Context, fn func() error) error {
 	case <-ctx.Done():
 		return kafka.ContextError(ctx)
 	}
+
 	if c.mu.closed { // it changes under both locks
 		return kafka.ErrClosed
 	}
-	if err := c.o.Store.Err(); err != nil {
+	if err := c.options.Store.Err(); err != nil {
 		return err
 	}
 	return fn()
@@ -140,18 +178,21 @@ func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue
 	if name == "" || len(name) > meta.MaxQueueName {
 		return nil, fmt.Errorf("%w: the name of a queue has 1 to %d bytes", kafka.ErrInvalidGroup, meta.MaxQueueName)
 	}
-	if err := c.change(ctx, func() error {
+
+	err = c.change(ctx, func() error {
 		if !c.Has(name) {
-			if err := c.o.Host.Claim(name, func() { c.add(name, meta.Queue{}) }); err != nil {
+			if err := c.options.Host.Claim(name, func() { c.add(name, meta.Queue{}) }); err != nil {
 				return err
 			}
 		}
 		m, err = c.Queue(name).join(settings)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
-	if err := m.q.Flush(ctx); err != nil {
+
+	if err := m.queue.Flush(ctx); err != nil {
 		m.Leave()
 		return nil, err
 	}
@@ -161,7 +202,8 @@ func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue
 // Delete durably removes a queue and its state. Errors: kafka.ErrUnknownGroup, ErrGroupNotEmpty.
 func (c *Coordinator) Delete(ctx context.Context, name string) error {
 	return c.change(ctx, func() error {
-		q, unknown := c.Queue(name), fmt.Errorf("%w: %q", kafka.ErrUnknownGroup, name)
+		q := c.Queue(name)
+		unknown := fmt.Errorf("%w: %q", kafka.ErrUnknownGroup, name)
 		if q == nil {
 			return unknown
 		}
@@ -171,24 +213,23 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 		if err := q.Flush(ctx); err != nil {
 			return kafka.Certain(err)
 		}
+
 		_ = q.stop(unknown) // a failed store fails the deletion too
-		if err := c.o.Store.DeleteQueue(name); err != nil {
+		if err := c.options.Store.DeleteQueue(name); err != nil {
 			c.add(name, q.settings).rewrite() // it goes on with the state that the store turns out to have
 			return err
 		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.mu.queues, name)
+		c.remove(q)
 		return nil
 	})
 }
 
-// TopicsChanged tells the queues that topics or partitions were created or deleted. It may be called under any lock.
-func (c *Coordinator) TopicsChanged() {
-	for _, q := range c.Queues() {
+// TopicChanged tells its queues that a topic was created, has grown or was deleted. It may be called under any lock.
+func (c *Coordinator) TopicChanged(topic string) {
+	for _, q := range c.QueuesOf(topic) {
 		q.post(func(in *inbox) bool {
 			in.topicsChanged = true
-			return in.running
+			return in.running // an idle queue applies its inbox at the next call
 		})
 	}
 }
@@ -196,13 +237,10 @@ func (c *Coordinator) TopicsChanged() {
 // LogChanged tells the queues that records have left a log: at its start, or below compacted if that is not 0. It may
 // be called under any lock.
 func (c *Coordinator) LogChanged(tp kafka.TopicPartition, compacted int64) {
-	for _, q := range c.Queues() {
+	for _, q := range c.QueuesOf(tp.Topic) {
 		q.post(func(in *inbox) bool {
-			_, reads := slices.BinarySearch(in.topics, tp.Topic)
-			if reads {
-				in.removals = append(in.removals, removal{tp, compacted})
-			}
-			return reads
+			in.removals = append(in.removals, removal{tp, compacted})
+			return true
 		})
 	}
 }
@@ -224,10 +262,11 @@ func (c *Coordinator) Close() {
 	c.admin <- struct{}{}
 	defer func() { <-c.admin }()
 	c.mu.Lock()
-	closed := c.mu.closed
+	wasClosed := c.mu.closed
 	c.mu.closed = true
 	c.mu.Unlock()
-	if !closed {
+
+	if !wasClosed {
 		for _, q := range c.Queues() {
 			_ = q.stop(kafka.ErrClosed) // Save tries again
 		}

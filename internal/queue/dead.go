@@ -17,7 +17,7 @@ const MaxReason = 1024
 type DeadRecord struct {
 	Record
 	meta.RecordStatus
-	p *partition
+	partition *partition
 }
 
 // shorten returns the reason as valid UTF-8 of at most MaxReason bytes, in memory of its own.
@@ -34,26 +34,30 @@ func shorten(reason string) string {
 // kill makes the records in [from, to) dead, or dying if they need a copy.
 func (p *partition) kill(from, to int64, attempts int32, reason string, wall int64) {
 	st := meta.RecordStatus{State: meta.Dying, Attempts: attempts, Time: wall, Reason: shorten(reason)}
-	if p.q.settings.DeadLetter == "" {
+	if p.queue.settings.DeadLetter == "" {
 		p.setDead(from, to, st)
 		return
 	}
 	p.set(from, to, status{RecordStatus: st})
-	p.q.copyFrom(p)
+	p.queue.copyFrom(p)
 }
 
+// setDead ends the way of the records in [from, to). They keep their runs, for DeadRecords and Redrive.
 func (p *partition) setDead(from, to int64, st meta.RecordStatus) {
 	st.State = meta.Dead
 	p.set(from, to, status{RecordStatus: st})
-	p.q.counts.Died += to - from
-	p.q.c.o.Logger.Warn("record is dead", "queue", p.q.name, "partition", p.tp, "offset", from, "records", to-from,
+
+	q := p.queue
+	q.counts.Died += to - from
+	q.logger.Warn("record is dead", "queue", q.name, "partition", p.tp, "offset", from, "records", to-from,
 		"attempts", st.Attempts, "reason", st.Reason)
 }
 
 // unchanged reports whether the record still has the status with which it was read.
 func (d *DeadRecord) unchanged() bool {
-	r := d.p.runs.at(d.Offset)
-	return !d.p.deleted && r != nil && r.RecordStatus == d.RecordStatus
+	p := d.partition
+	r := p.runs.at(d.Offset)
+	return !p.deleted && r != nil && r.RecordStatus == d.RecordStatus
 }
 
 // DeadRecords yields the dead records by topic, partition and offset. It yields an error for what it cannot read, and
@@ -64,7 +68,7 @@ func (q *Queue) DeadRecords(ctx context.Context) iter.Seq2[DeadRecord, error] {
 			yield(DeadRecord{}, err)
 			return
 		}
-		ps := q.partitions()
+		partitions := q.partitions()
 		q.listings++
 		q.unlock()
 		defer func() {
@@ -73,7 +77,8 @@ func (q *Queue) DeadRecords(ctx context.Context) iter.Seq2[DeadRecord, error] {
 			q.listings--
 			q.trimCache()
 		}()
-		for _, p := range ps {
+
+		for _, p := range partitions {
 			for at := int64(0); at != never; {
 				err := kafka.ContextError(ctx)
 				if err == nil {
@@ -83,10 +88,13 @@ func (q *Queue) DeadRecords(ctx context.Context) iter.Seq2[DeadRecord, error] {
 					yield(DeadRecord{}, err)
 					return
 				}
+
 				var d DeadRecord
 				d, at, err = p.nextDead(at)
 				q.unlock()
-				if (d.p != nil || err != nil) && !yield(d, err) {
+
+				found := d.partition != nil
+				if (found || err != nil) && !yield(d, err) {
 					return
 				}
 			}
@@ -102,6 +110,7 @@ func (p *partition) nextDead(at int64) (d DeadRecord, next int64, err error) {
 	if !p.refresh() {
 		return d, never, fmt.Errorf("%s: %w", p.tp, p.failure.err)
 	}
+
 	for r := range p.runs.from(at) {
 		if r.State != meta.Dead {
 			continue
@@ -111,7 +120,7 @@ func (p *partition) nextDead(at int64) (d DeadRecord, next int64, err error) {
 		case ok:
 			return DeadRecord{rec, r.RecordStatus, p}, next + 1, nil
 		case err == nil || p.refresh() && p.runs.floor > r.from:
-			return d, next, nil
+			return d, next, nil // compaction or retention has removed it
 		case damageEnd(r, err) > r.from:
 			return d, damageEnd(r, err), err
 		}
@@ -123,19 +132,22 @@ func (p *partition) nextDead(at int64) (d DeadRecord, next int64, err error) {
 // Redrive durably makes dead records available, with no attempts used, and returns their number. only selects them;
 // nil selects all. It is called without locks. Redrive goes on after what it cannot read, and returns the first error.
 func (q *Queue) Redrive(ctx context.Context, only func(DeadRecord) bool) (n int64, first error) {
-	if q.c.o.ReadOnly {
+	if q.readOnly {
 		return 0, kafka.ErrReadOnly
 	}
 	note := func(revived int64, err error) {
-		if n += revived; first == nil {
+		n += revived
+		if first == nil {
 			first = err
 		}
 	}
+
 	if only == nil {
 		note(q.redriveAll())
 	} else {
 		for d, err := range q.DeadRecords(ctx) {
-			if note(0, err); err == nil && only(d) {
+			note(0, err)
+			if err == nil && only(d) {
 				note(q.redriveOne(d))
 			}
 		}
@@ -144,6 +156,7 @@ func (q *Queue) Redrive(ctx context.Context, only func(DeadRecord) bool) (n int6
 	return n, first
 }
 
+// redriveAll works on runs and reads no record, so damage does not stop it.
 func (q *Queue) redriveAll() (n int64, err error) {
 	if err := q.lock(); err != nil {
 		return 0, err
@@ -163,6 +176,7 @@ func (q *Queue) redriveAll() (n int64, err error) {
 	return n, err
 }
 
+// redriveOne revives a record, unless it has changed since it was listed.
 func (q *Queue) redriveOne(d DeadRecord) (int64, error) {
 	if err := q.lock(); err != nil {
 		return 0, err
@@ -171,12 +185,13 @@ func (q *Queue) redriveOne(d DeadRecord) (int64, error) {
 	if !d.unchanged() {
 		return 0, nil
 	}
-	return d.p.revive(d.Offset, d.Offset+1), nil
+	return d.partition.revive(d.Offset, d.Offset+1), nil
 }
 
+// revive makes the records in [from, to) available as if they were new, and returns their number.
 func (p *partition) revive(from, to int64) int64 {
 	p.set(from, to, status{})
 	p.wake()
-	p.q.counts.Redriven += to - from
+	p.queue.counts.Redriven += to - from
 	return to - from
 }

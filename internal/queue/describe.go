@@ -1,8 +1,6 @@
 package queue
 
 import (
-	"slices"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
@@ -32,8 +30,11 @@ type PartitionDescription struct {
 	Members, Requests            int   // for its topic
 	Err                          error // what holds records back
 
-	log                     Log
-	firstOpen, next, stable int64
+	// For readLog, which runs without the lock.
+	log       Log
+	firstOpen int64 // among the runs; never if none is open
+	next      int64 // see runSet
+	stable    int64
 }
 
 // FirstOpen returns the offset below which all records are finished or dead.
@@ -47,35 +48,44 @@ func (q *Queue) Describe() (Description, error) {
 		defer q.mu.Unlock()
 		return Description{Counts: q.counts}, err
 	}
+
 	d := Description{Settings: q.settings, Members: len(q.members), Alone: q.alone}
 	for _, name := range q.settings.Topics {
-		t, members, requests := q.topics[name], 0, 0
-		for m := range q.members {
-			if slices.Contains(m.topics, t) {
-				members++
-			}
-		}
-		for _, r := range q.requests {
-			if slices.Contains(r.m.topics, t) {
-				requests++
-			}
-		}
+		t := q.topics[name]
+		members, requests := q.demandFor(t)
 		if members > 0 && len(t.partitions) == 0 {
 			d.Missing = append(d.Missing, name)
 		}
 		for _, p := range t.partitions {
-			pd := p.describe()
-			pd.Members, pd.Requests = members, requests
-			d.Partitions = append(d.Partitions, pd)
+			described := p.describe()
+			described.Members = members
+			described.Requests = requests
+			d.Partitions = append(d.Partitions, described)
 			d.Alone = d.Alone || requests > 0 && p.suspect
 		}
 	}
 	d.Counts = q.counts
 	q.unlock()
+
 	for i := range d.Partitions {
 		d.Partitions[i].readLog()
 	}
 	return d, nil
+}
+
+// demandFor counts the members that work on a topic, and their waiting requests.
+func (q *Queue) demandFor(t *topic) (members, requests int) {
+	for m := range q.members {
+		if m.worksOn(t) {
+			members++
+		}
+	}
+	for _, r := range q.requests {
+		if r.member.worksOn(t) {
+			requests++
+		}
+	}
+	return members, requests
 }
 
 // obstacle returns an error that keeps records of the partition from being read, or nil.
@@ -88,10 +98,11 @@ func (p *partition) obstacle() error {
 			return p.damage.err
 		}
 	}
-	p.damage = fault{}
+	p.damage = fault{} // all damaged records have been read or removed since
 	return nil
 }
 
+// describe counts the records that have a run. readLog adds those that have never been delivered.
 func (p *partition) describe() PartitionDescription {
 	p.refresh()
 	d := PartitionDescription{
@@ -104,12 +115,20 @@ func (p *partition) describe() PartitionDescription {
 		d.Err = p.copyFailure.err
 	}
 	if d.Err == nil {
-		d.Err = p.q.store.err
+		d.Err = p.queue.storeFailure.err
 	}
-	d.log, d.Floor, d.firstOpen, d.next, d.stable = p.log, p.runs.floor, never, p.runs.next, p.stable
-	now, due := p.q.c.elapsed(), int64(never)
+
+	d.log = p.log
+	d.Floor = p.runs.floor
+	d.firstOpen = never
+	d.next = p.runs.next
+	d.stable = p.stable
+
+	now := p.elapsed()
+	due := int64(never)
 	p.runs.byOffset.Ascend(func(r *run) bool {
-		switch n := r.to - r.from; {
+		n := r.to - r.from
+		switch {
 		case r.State == meta.Finished:
 			return true
 		case r.State == meta.Dead:
@@ -127,7 +146,7 @@ func (p *partition) describe() PartitionDescription {
 		return true
 	})
 	if due != never {
-		d.Due = p.q.c.o.Now() + due - now
+		d.Due = p.queue.clock.wall() + due - now
 	}
 	return d
 }
@@ -137,9 +156,11 @@ func (d *PartitionDescription) readLog() {
 	if d.next < d.stable {
 		n, first, err := d.log.Count(d.next, d.stable)
 		if err != nil {
-			n = d.stable - d.next
+			n = d.stable - d.next // an upper bound
 		}
-		if d.Ready, d.Oldest = d.Ready+n, first; d.Err == nil {
+		d.Ready += n
+		d.Oldest = first
+		if d.Err == nil {
 			d.Err = err
 		}
 	}

@@ -10,87 +10,115 @@ import (
 
 // dispatch runs rounds until the queue has neither members nor notifications.
 func (q *Queue) dispatch() {
-	for running := true; running; {
+	for {
 		<-q.inbox.signal
-		if !q.round() {
-			q.post(func(in *inbox) bool {
-				running = len(in.signal) > 0 && !in.stopped
-				in.running = running
-				return false
-			})
+		var hasMembers bool
+		q.store.WhilePreparing(func() { hasMembers = q.round() })
+		if !hasMembers && q.inbox.retireDispatcher() {
+			return
 		}
 	}
 }
 
+// retireDispatcher reports whether the dispatcher may end. It decides under the lock of post, so a notification either
+// is seen here or starts a new dispatcher.
+func (in *inbox) retireDispatcher() bool {
+	in.Lock()
+	defer in.Unlock()
+	in.running = len(in.signal) > 0 && !in.stopped
+	return !in.running
+}
+
 // round gives records to the waiting requests, stores their attempts and all other changes with one sync, and then
 // hands them out. It reports whether the queue has members.
-func (q *Queue) round() (members bool) {
-	if q.lock() != nil {
+func (q *Queue) round() (hasMembers bool) {
+	if err := q.lock(); err != nil {
 		return false
 	}
 	served := q.assign()
+
 	began := time.Now()
+	hasAttempts := len(served) > 0 && !sabotage.On(sabotage.AttemptLate)
+	commitIsDue := !q.commitAt.IsZero() && !began.Before(q.commitAt)
 	var err error
-	if len(served) > 0 && !sabotage.On(sabotage.AttemptLate) || !q.commitAt.IsZero() && !began.Before(q.commitAt) {
+	if hasAttempts || commitIsDue {
 		err = q.commit()
 	}
+
+	// The commit has released mu, so requests may have been cancelled and answers may have come.
 	served = slices.DeleteFunc(served, func(r *request) bool { return r.ended })
 	if err != nil {
+		// No record is delivered without a durable attempt. The requests wait on, at the front.
 		for _, r := range served {
 			r.returnLeases()
 		}
-		q.requests, served = append(served, q.requests...), nil
+		q.requests = append(served, q.requests...)
+		served = nil
 	}
 	if q.hasUnsaved() {
 		q.commitWithin(commitDelay)
 	}
-	now, expected := time.Now(), q.arrivals.Load()+int64(len(served))
+
+	now := time.Now()
+	expectedArrivals := q.arrivals.Load() + int64(len(served))
 	for _, r := range served {
 		r.handOut(now)
 	}
 	q.trimCache()
-	members, crowded := len(q.members) > 0, len(served)+len(q.requests) > 1
+	hasMembers = len(q.members) > 0
+	severalWorkers := len(served)+len(q.requests) > 1
 	q.unlock()
-	if crowded {
-		q.gather(expected, now.Sub(began))
+
+	if severalWorkers {
+		q.gather(expectedArrivals, now.Sub(began))
 	}
-	return members
+	return hasMembers
 }
 
 // gather lets the workers of the last round run, so that those with quick jobs are all in the next one. Otherwise the
 // first to finish would start a sync for itself. It ends when no more arrive, and takes no longer than a sync.
 func (q *Queue) gather(expected int64, limit time.Duration) {
 	const patience = 100 // yields without an arrival
-	began, last := time.Now(), q.arrivals.Load()
+	began := time.Now()
+	last := q.arrivals.Load()
 	for idle := 0; last < expected && idle < patience && time.Since(began) <= limit; idle++ {
 		runtime.Gosched()
 		if n := q.arrivals.Load(); n != last {
-			last, idle = n, 0
+			last = n
+			idle = 0
 		}
 	}
 }
 
 // assign creates leases for the waiting requests, and returns the requests that have got some.
 func (q *Queue) assign() (served []*request) {
-	if len(q.requests) == 0 || q.alone || q.store.err != nil && q.c.o.Store.Err() != nil {
+	if len(q.requests) == 0 || q.alone {
 		return nil
 	}
-	now := q.c.elapsed()
+	if q.storeFailure.err != nil && q.store.Err() != nil {
+		return nil // their attempts could not be stored
+	}
+
+	now := q.clock.elapsed()
 	exclusive := q.assignAlone(now)
 	q.readBytes = 0
-	var drained *Member
+	roundIsFull := func() bool { return len(served) > 0 && q.readBytes >= maxReadBytes }
+	var drained *Member // it has just found nothing, so its next requests need not look
 	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
-		if !exclusive && r.m != drained && r.ctx.Err() == nil && (len(served) == 0 || q.readBytes < maxReadBytes) {
-			if r.fill(now); len(r.leases) == 0 {
-				drained = r.m
+		if !exclusive && r.member != drained && r.ctx.Err() == nil && !roundIsFull() {
+			r.fill(now)
+			if len(r.leases) == 0 {
+				drained = r.member
 			}
 		}
-		if len(r.leases) > 0 {
-			served = append(served, r)
+		if len(r.leases) == 0 {
+			return false
 		}
-		return len(r.leases) > 0
+		served = append(served, r)
+		return true
 	})
-	if q.readBytes >= maxReadBytes && len(served) > 0 {
+
+	if roundIsFull() {
 		q.wake() // for the other requests
 	}
 	return served
@@ -102,8 +130,9 @@ func (q *Queue) assignAlone(now int64) bool {
 		p.suspect = !p.deleted && p.runs.first(deliverAlone) != nil
 		return !p.suspect
 	})
+
 	for _, p := range q.suspects {
-		i := slices.IndexFunc(q.requests, func(r *request) bool { return slices.Contains(r.m.topics, p.topic) })
+		i := slices.IndexFunc(q.requests, func(r *request) bool { return r.member.worksOn(p.topic) })
 		if i < 0 || !p.refresh() {
 			continue
 		}
@@ -127,27 +156,39 @@ const (
 
 // fill leases records to the request. Topics take turns, and so do the partitions of each.
 func (r *request) fill(now int64) {
-	m := r.m
-	for empty := 0; empty < len(m.topics) && len(r.leases) < r.Max; {
-		if len(r.leases) > 0 && m.q.readBytes >= maxReadBytes {
+	m := r.member
+	emptyTopics := 0 // in a row
+	for emptyTopics < len(m.topics) && len(r.leases) < r.Max {
+		if len(r.leases) > 0 && m.queue.readBytes >= maxReadBytes {
 			return
 		}
 		t := m.topics[m.turn]
 		m.turn = (m.turn + 1) % len(m.topics)
-		empty++
-		for len(t.active) > 0 && empty > 0 {
-			p := t.active[0]
-			rec, st, ok := p.nextRecord(now)
-			if !ok {
-				t.active = t.active[1:]
-				p.park(now)
-				continue
-			}
-			r.lease(p, rec, st)
-			empty = 0
-			if len(t.active) > 1 && (p.current == nil || m.q.heldBytes <= maxHeldBytes) {
-				t.active = append(t.active[1:], p)
-			}
+		if r.leaseFrom(t, now) {
+			emptyTopics = 0
+		} else {
+			emptyTopics++
 		}
 	}
+}
+
+// leaseFrom leases one record of the topic, and reports whether there was one. It parks the partitions that have none.
+func (r *request) leaseFrom(t *topic, now int64) bool {
+	for len(t.active) > 0 {
+		p := t.active[0]
+		rec, st, ok := p.nextRecord(now)
+		if !ok {
+			t.active = t.active[1:]
+			p.park(now)
+			continue
+		}
+
+		r.lease(p, rec, st)
+		keepsTurn := p.current != nil && p.queue.heldBytes > maxHeldBytes
+		if len(t.active) > 1 && !keepsTurn {
+			t.active = append(t.active[1:], p)
+		}
+		return true
+	}
+	return false
 }

@@ -10,10 +10,18 @@
 //	  |                       |
 //	  +------- Redrive ----- Dead
 //
+// Terms
+//
+//   - A run is a range of offsets with one status (runs.go). All offsets below the floor are finished.
+//   - A round is one pass of the dispatcher: lease records, store their attempts with one sync, hand them out.
+//   - A suspect is a record that was in work during repeated crashes: perhaps a poison message. It is delivered alone,
+//     with no other lease in the queue, so that one more crash convicts it and no other record.
+//
 // Invariants
 //
-//   - Only offsets below the durable end and the last stable offset have a state. So no stored state leads its log,
-//     and a partition that is reopened without its end invalidates none.
+//   - Only offsets below the last stable offset have a state, and only if they are durable or staged in the journal.
+//     Staged ones become durable with the batch that has their state. So no stored state leads its log, and a
+//     partition that is reopened without its end invalidates none.
 //   - A lease reaches its caller after its attempt is durable. A record has at most one lease.
 //   - Memory holds the truth and the store follows, one atomic batch at a time. What a failed batch held is part of
 //     the next one.

@@ -14,13 +14,13 @@ import (
 
 // Member takes records of some of a queue's topics. Its methods are safe for concurrent use.
 type Member struct {
-	q        *Queue
-	names    []string
-	topics   []*topic
-	turn     int // index of the topic that is asked next
-	leases   map[*Lease]struct{}
-	left     bool
-	draining bool // it acquires no more
+	queue      *Queue
+	topicNames []string // sorted
+	topics     []*topic // in the same order
+	turn       int      // index of the topic that is asked next
+	leases     map[*Lease]struct{}
+	left       bool // Leave has been called
+	draining   bool // it acquires no more
 }
 
 // Request says what Acquire is to lease.
@@ -38,21 +38,22 @@ type Request struct {
 type request struct {
 	Request
 	ctx    context.Context
-	m      *Member
+	member *Member
 	leases []*Lease
-	ended  bool
+	ended  bool          // its leases have been handed out, or it was cancelled
 	done   chan struct{} // closed when it ends
 
 	unlisted bool // see unlist
 }
 
 // Queue returns the member's queue.
-func (m *Member) Queue() *Queue { return m.q }
+func (m *Member) Queue() *Queue { return m.queue }
 
 // Acquire waits for records and returns their leases, once their attempts are durable. It waits through storage
 // errors. Errors: kafka.ErrClosed; ctx's, together with any error that holds records back.
 func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
-	q, r := m.q, &request{Request: want, ctx: ctx, m: m, done: make(chan struct{})}
+	q := m.queue
+	r := &request{Request: want, ctx: ctx, member: m, done: make(chan struct{})}
 	q.mu.Lock()
 	if m.draining {
 		q.mu.Unlock()
@@ -62,18 +63,12 @@ func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
 	q.arrivals.Add(1)
 	q.mu.Unlock()
 	q.wake()
+
 	select {
 	case <-r.done:
 	case <-ctx.Done():
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		if !r.ended {
-			r.unlist()
-			r.cancel()
-			if err := m.obstacle(); err != nil {
-				return nil, fmt.Errorf("%w; records are held back: %w", kafka.ContextError(ctx), err)
-			}
-			return nil, kafka.ContextError(ctx)
+		if err := r.giveUp(); err != nil {
+			return nil, err
 		}
 	}
 	if len(r.leases) == 0 {
@@ -82,9 +77,30 @@ func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
 	return r.leases, nil
 }
 
+// giveUp ends a request whose context has ended, and returns the error for its caller. It returns nil if the request
+// has ended first: leases that were handed out must reach the caller.
+func (r *request) giveUp() error {
+	q := r.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if r.ended {
+		return nil
+	}
+
+	r.unlist()
+	r.cancel()
+	if err := r.member.obstacle(); err != nil {
+		return fmt.Errorf("%w; records are held back: %w", kafka.ContextError(r.ctx), err)
+	}
+	return kafka.ContextError(r.ctx)
+}
+
+// worksOn reports whether the member takes records of the topic.
+func (m *Member) worksOn(t *topic) bool { return slices.Contains(m.topics, t) }
+
 // obstacle returns an error that keeps records from the member, or nil.
 func (m *Member) obstacle() error {
-	err := m.q.store.err
+	err := m.queue.storeFailure.err
 	for _, t := range m.topics {
 		for _, p := range t.partitions {
 			if err == nil {
@@ -95,24 +111,24 @@ func (m *Member) obstacle() error {
 	return err
 }
 
-// lease puts a record into work for the request. was is its status so far.
-func (r *request) lease(p *partition, rec Record, was status) {
-	attempt := min(was.Attempts, math.MaxInt32-1) + 1
+// lease puts a record into work for the request. before is its status so far.
+func (r *request) lease(p *partition, rec Record, before status) {
+	attempt := min(before.Attempts, math.MaxInt32-1) + 1
 	l := &Lease{
 		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(), Attempt: attempt,
-		record: rec, r: r, p: p, was: was,
+		record: rec, request: r, partition: p, before: before,
 	}
-	p.set(rec.Offset, rec.Offset+1, status{RecordStatus: meta.RecordStatus{
-		State: meta.InWork, Attempts: attempt, Crashes: was.Crashes,
-	}})
+	inWork := meta.RecordStatus{State: meta.InWork, Attempts: attempt, Crashes: before.Crashes}
+	p.set(rec.Offset, rec.Offset+1, status{RecordStatus: inWork})
+
 	r.leases = append(r.leases, l)
-	r.m.leases[l] = struct{}{}
-	p.q.leases++
+	r.member.leases[l] = struct{}{}
+	p.queue.leases++
 }
 
 // handOut starts the leases and ends the request.
 func (r *request) handOut(now time.Time) {
-	q := r.m.q
+	q := r.member.queue
 	for _, l := range r.leases {
 		l.timer.Init(l.expire)
 		l.extend(now, cmp.Or(r.RunTime, q.settings.Lease))
@@ -134,17 +150,18 @@ func (r *request) returnLeases() {
 // unlist takes a request whose context has ended out of the waiting ones. Those that share the context go with it, so
 // that stopping n workers does not take n passes.
 func (r *request) unlist() {
-	if q := r.m.q; !r.unlisted {
-		q.requests = slices.DeleteFunc(q.requests, func(o *request) bool {
-			o.unlisted = o.ctx.Done() == r.ctx.Done()
-			return o.unlisted
+	q := r.member.queue
+	if !r.unlisted {
+		q.requests = slices.DeleteFunc(q.requests, func(other *request) bool {
+			other.unlisted = other.ctx.Done() == r.ctx.Done()
+			return other.unlisted
 		})
 	}
 }
 
 // cancel ends the request without records. The caller takes it out of Queue.requests.
 func (r *request) cancel() {
-	q := r.m.q
+	q := r.member.queue
 	if len(q.suspects) > 0 {
 		q.wake() // other members may have waited for this request to run alone
 	}
@@ -155,35 +172,37 @@ func (r *request) cancel() {
 
 // StopAcquiring makes waiting and later calls of Acquire return kafka.ErrClosed. Leases stay.
 func (m *Member) StopAcquiring() {
-	m.q.mu.Lock()
-	defer m.q.mu.Unlock()
+	m.queue.mu.Lock()
+	defer m.queue.mu.Unlock()
 	m.stopAcquiring()
 }
 
 func (m *Member) stopAcquiring() {
 	m.draining = true
 	var others []*request
-	for _, r := range m.q.requests {
-		if r.m == m {
+	for _, r := range m.queue.requests {
+		if r.member == m {
 			r.cancel()
 		} else {
 			others = append(others, r)
 		}
 	}
-	m.q.requests = others
+	m.queue.requests = others
+
+	// Requests whose attempts are being committed are in no list. Their leases lead to them.
 	for l := range m.leases {
-		if !l.r.ended {
-			l.r.cancel()
+		if !l.request.ended {
+			l.request.cancel()
 		}
 	}
 }
 
 // ReturnAll returns the leases that requests with this Owner have got.
 func (m *Member) ReturnAll(owner any) {
-	m.q.mu.Lock()
-	defer m.q.mu.Unlock()
+	m.queue.mu.Lock()
+	defer m.queue.mu.Unlock()
 	for l := range m.leases {
-		if l.r.Owner == owner && l.r.ended {
+		if l.request.Owner == owner && l.request.ended {
 			l.giveBack()
 		}
 	}
@@ -191,21 +210,23 @@ func (m *Member) ReturnAll(owner any) {
 
 // Leave ends the member's requests and returns its leases. Queue.Flush makes that durable. It is idempotent.
 func (m *Member) Leave() {
-	m.q.mu.Lock()
-	defer m.q.mu.Unlock()
+	m.queue.mu.Lock()
+	defer m.queue.mu.Unlock()
 	if !m.left {
 		m.leave()
 	}
 }
 
 func (m *Member) leave() {
-	q := m.q
+	q := m.queue
 	m.stopAcquiring()
 	m.left = true
 	for l := range m.leases {
 		l.giveBack()
 	}
-	if delete(q.members, m); len(q.members) == 0 {
+	delete(q.members, m)
+
+	if len(q.members) == 0 { // an idle queue watches no log and holds no batch
 		for _, p := range q.partitions() {
 			p.watch(false)
 			p.dropBatches()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -15,45 +14,61 @@ import (
 // partition is a queue's state in one partition. It is active, and has turns to deliver, or it is parked until its
 // log or its timer wakes it. Queue.mu guards it.
 type partition struct {
-	q     *Queue
-	topic *topic
-	tp    kafka.TopicPartition
-	id    meta.PartitionID
-	log   Log
-	timer wheel.Timer
-	armed atomic.Int64 // when the timer fires, by Coordinator.elapsed; 0: it is not set
-	woken atomic.Bool  // it is in the inbox
+	queue   *Queue
+	topic   *topic
+	tp      kafka.TopicPartition
+	id      meta.PartitionID
+	log     Log
+	timer   wheel.Timer
+	timerAt atomic.Int64 // when the timer fires, by clock.elapsed; 0: it is not set
+	woken   atomic.Bool  // it is in the inbox
 
-	runs          *runSet // nil until it is loaded
-	limit, stable int64   // the end of what may be delivered, and the last stable offset, as of refresh
-	cleanedBefore int64   // see meta.QueueFloor
-	compacted     int64   // if not 0, runs below it may have lost records
-	removed       int64   // unfinished records that have left the log and are not reported yet
-	current       *indexedBatch
-	older         bool // it existed when this process added its topic to the queue
-	retried       bool // the last delivery was not of a new record
+	runs          *runSet       // nil until it is loaded
+	limit         int64         // the end of what may be delivered, as of refresh
+	stable        int64         // the last stable offset, as of refresh
+	staged        int64         // if not 0, records below it are not durable yet, and become so with the next commit
+	cleanedBefore int64         // see meta.QueueFloor
+	compacted     int64         // if not 0, runs below it may have lost records
+	removed       int64         // unfinished records that have left the log and are not reported yet
+	current       *indexedBatch // where new records come from; see hold
+	predatesQueue bool          // it existed when this process added its topic to the queue
+	retried       bool          // the last delivery was not of a new record
 
-	failure, damage, copyFailure fault
-	failedAt                     int64 // the offset of failure, which ends when that is read
+	failure     fault // the log or the stored state cannot be read
+	failedAt    int64 // the offset of failure, which ends when that is read
+	damage      fault // some records cannot be read; the others are delivered
+	copyFailure fault // the dead-letter topic refuses copies
 
-	deleted, watching, syncing               bool
-	active, suspect, dying, unsaved, reading bool // it is in that list of its topic or queue
+	deleted  bool
+	watching bool // the log wakes it
+	syncing  bool // a goroutine waits for the log's sync
+
+	// Each of these says that it is in a list; see enlist.
+	active  bool // topic.active
+	suspect bool // Queue.suspects
+	dying   bool // Queue.dying
+	unsaved bool // Queue.unsaved
+	reading bool // Queue.reading
 }
 
+// newPartition returns a partition whose log is nil if the topic has been deleted meanwhile.
 func newPartition(q *Queue, t *topic, tp kafka.TopicPartition) *partition {
-	p := &partition{q: q, topic: t, tp: tp, id: meta.PartitionID{Topic: t.id, Partition: tp.Partition}}
-	p.log = q.c.o.Host.Log(p.id, p.wake)
+	p := &partition{queue: q, topic: t, tp: tp, id: meta.PartitionID{Topic: t.id, Partition: tp.Partition}}
+	p.log = q.host.Log(p.id, p.wake)
 	p.timer.Init(func() {
-		p.armed.Store(0)
+		p.timerAt.Store(0)
 		p.wake()
 	})
 	return p
 }
 
+// elapsed is clock.elapsed.
+func (p *partition) elapsed() int64 { return p.queue.clock.elapsed() }
+
 // wake has the dispatcher resume the partition. It needs no lock.
 func (p *partition) wake() {
 	if !p.woken.Swap(true) {
-		p.q.post(func(in *inbox) bool {
+		p.queue.post(func(in *inbox) bool {
 			in.woken = append(in.woken, p)
 			return true
 		})
@@ -63,11 +78,12 @@ func (p *partition) wake() {
 // enlist adds p to a list, unless its flag for that list is set.
 func (p *partition) enlist(list *[]*partition, listed *bool) {
 	if !*listed {
-		*list, *listed = append(*list, p), true
+		*list = append(*list, p)
+		*listed = true
 	}
 }
 
-func (p *partition) markUnsaved() { p.enlist(&p.q.unsaved, &p.unsaved) }
+func (p *partition) markUnsaved() { p.enlist(&p.queue.unsaved, &p.unsaved) }
 
 // set changes the status of the offsets [from, to).
 func (p *partition) set(from, to int64, st status) {
@@ -93,13 +109,14 @@ func (p *partition) schedule() {
 		return
 	}
 	if p.runs.first(deliverAlone) != nil {
-		p.enlist(&p.q.suspects, &p.suspect)
+		p.enlist(&p.queue.suspects, &p.suspect)
 	}
 	if p.runs.first(copyDead) != nil {
-		p.q.copyFrom(p)
+		p.queue.copyFrom(p)
 	}
 }
 
+// watch turns on or off that the log wakes the partition. Only a parked one needs that, and appends pay for it.
 func (p *partition) watch(on bool) {
 	if p.watching != on {
 		p.watching = on
@@ -111,11 +128,13 @@ func (p *partition) watch(on bool) {
 func (p *partition) park(now int64) {
 	p.active = false
 	p.watch(true)
-	if limit := p.limit; p.refresh() { // the log may have moved before it was watched
-		if p.limit > limit {
+
+	oldLimit := p.limit
+	if p.refresh() { // the log may have moved before it was watched
+		if p.limit > oldLimit {
 			p.schedule()
 		} else if p.limit < p.stable {
-			p.startSync()
+			p.reachUnsynced()
 		}
 	}
 	p.arm(now)
@@ -136,17 +155,27 @@ func (p *partition) arm(now int64) {
 
 // wakeAt has the partition woken by that time. It never puts the timer off, since another task may depend on it.
 func (p *partition) wakeAt(at int64) {
-	if c, armed := p.q.c, p.armed.Load(); armed == 0 || at < armed {
-		p.armed.Store(at)
-		c.o.Wheel.Schedule(&p.timer, time.Duration(at)*time.Millisecond-time.Since(c.began))
+	if current := p.timerAt.Load(); current == 0 || at < current {
+		p.timerAt.Store(at)
+		p.queue.clock.scheduleAt(&p.timer, at)
 	}
 }
 
 // suspend drops all that only deliveries need.
 func (p *partition) suspend() {
 	p.watch(false)
-	p.q.c.o.Wheel.Cancel(&p.timer)
+	p.queue.clock.cancel(&p.timer)
 	p.dropBatches()
+}
+
+// reachUnsynced gets at records that are only written. If they are few, they share the sync of their first attempt.
+func (p *partition) reachUnsynced() {
+	if _, ok := p.log.Precede(p.stable); !ok {
+		p.startSync()
+		return
+	}
+	p.staged = p.stable
+	p.schedule()
 }
 
 // startSync makes the records durable that a worker is waiting for.
@@ -156,15 +185,16 @@ func (p *partition) startSync() {
 	}
 	p.syncing = true
 	upTo := p.stable
-	p.q.goroutines.Go(func() {
+	p.queue.goroutines.Go(func() {
 		err := p.log.Sync(upTo)
-		p.q.mu.Lock()
-		defer p.q.mu.Unlock()
-		if p.syncing = false; err == nil {
+		p.queue.mu.Lock()
+		defer p.queue.mu.Unlock()
+		p.syncing = false
+		if err == nil {
 			p.wake()
 		} else {
 			// The partition reports its failure itself, and may have been reopened already.
-			p.wakeAt(p.q.c.elapsed() + minPause)
+			p.wakeAt(p.elapsed() + minPause)
 		}
 	})
 }
@@ -172,11 +202,12 @@ func (p *partition) startSync() {
 // fail notes that the partition cannot be read at an offset for now; -1: not at all.
 func (p *partition) fail(offset int64, err error) {
 	p.failedAt = offset
-	if p.failure.note(err, p.q.c.elapsed()) && !errors.Is(err, kafka.ErrUnknownTopic) {
-		p.q.c.o.Logger.Error("queue cannot read partition; will retry", "queue", p.q.name, "partition", p.tp,
+	first := p.failure.note(err, p.elapsed())
+	if first && !errors.Is(err, kafka.ErrUnknownTopic) {
+		p.queue.logger.Error("queue cannot read partition; will retry", "queue", p.queue.name, "partition", p.tp,
 			"error", err)
 	}
-	if len(p.q.members) > 0 {
+	if len(p.queue.members) > 0 {
 		p.wakeAt(p.failure.retryAt)
 	}
 }
@@ -199,10 +230,16 @@ func (p *partition) refresh() bool {
 		p.fail(-1, err)
 		return false
 	}
-	p.limit, p.stable = min(durable, stable), stable
+
+	p.stable = stable
+	if p.staged <= durable {
+		p.staged = 0
+	}
+	p.limit = min(max(durable, p.staged), stable)
 	if sabotage.On(sabotage.AcceptAhead) {
 		p.limit = stable
 	}
+
 	if start > p.runs.floor {
 		p.trim(start)
 	}
@@ -219,22 +256,28 @@ func (p *partition) refresh() bool {
 // load reads the stored state. Without one the queue begins at start, or at 0 in a partition that is younger than
 // the queue: what has left that log was the queue's work.
 func (p *partition) load(start int64) error {
-	c := p.q.c
-	floor, stored, err := c.o.Store.QueueState(p.id, p.q.name)
+	q := p.queue
+	floor, stored, err := q.store.QueueState(p.id, q.name)
 	if err != nil {
 		return err
 	}
+
 	// The cleaner point only refines the count of removed records, so the queue does without it.
-	known, _ := c.o.Store.Partition(p.id)
+	known, _ := q.store.Partition(p.id)
 	if floor == nil {
-		if floor = new(meta.QueueFloor); p.older {
-			floor.Offset, floor.Cleaned = start, known.Cleaned
+		floor = new(meta.QueueFloor)
+		if p.predatesQueue {
+			floor.Offset = start
+			floor.Cleaned = known.Cleaned
 		}
 		p.markUnsaved()
 	}
-	wall, now := c.o.Now(), c.elapsed()
-	p.runs = loadRunSet(floor.Offset, stored, func(s meta.RecordStatus) status { return p.q.restore(s, wall, now) })
-	p.cleanedBefore, p.compacted = floor.Cleaned, max(p.compacted, known.Cleaned)
+
+	wall := q.clock.wall()
+	now := q.clock.elapsed()
+	p.runs = loadRunSet(floor.Offset, stored, func(s meta.RecordStatus) status { return q.restore(s, wall, now) })
+	p.cleanedBefore = floor.Cleaned
+	p.compacted = max(p.compacted, known.Cleaned)
 	p.schedule()
 	return nil
 }
@@ -246,11 +289,14 @@ func (q *Queue) restore(s meta.RecordStatus, wall, now int64) status {
 	case meta.Finished:
 		return finished
 	case meta.InWork:
-		st.State, st.Crashes = meta.Available, min(s.Crashes, aloneAfter)+1
+		// A clean close returns all leases, so the process has crashed during this attempt.
+		st.State = meta.Available
+		st.Crashes = min(s.Crashes, aloneAfter) + 1
 		if q.exhausted(s.Attempts) { // another record may have caused the crash
 			st.Crashes = max(st.Crashes, aloneAfter)
 		}
 	case meta.Available:
+		// A wall clock that was set back must not make the delay longer.
 		if left := s.Delay - max(wall-s.Time, 0); left > 0 {
 			st.due = now + min(left, maxDelay.Milliseconds())
 		}
@@ -269,10 +315,14 @@ func (p *partition) nextRecord(now int64) (rec Record, st status, ok bool) {
 	if !p.refresh() {
 		return rec, st, false
 	}
-	if r := p.runs.first(deliver); r != nil && r.Attempts > 1 && p.retried {
+
+	retry := p.runs.first(deliver)
+	keepsFailing := retry != nil && retry.Attempts > 1
+	if keepsFailing && p.retried {
 		rec, ok = p.nextNew()
 	}
-	if p.retried = false; !ok {
+	p.retried = false
+	if !ok {
 		rec, st, ok = p.nextDue(deliver, now)
 		p.retried = ok
 	}
@@ -287,21 +337,25 @@ func (p *partition) nextRecord(now int64) (rec Record, st status, ok bool) {
 func (p *partition) nextNew() (Record, bool) {
 	for p.runs.next < p.limit {
 		rec, ok, _, err := p.seek(p.runs.next, p.limit)
-		if ok || err != nil && !p.passOver(run{from: p.runs.next, to: p.limit}, err) {
-			return rec, ok
+		if ok {
+			return rec, true
+		}
+		if err != nil && !p.passOver(run{from: p.runs.next, to: p.limit}, err) {
+			break
 		}
 	}
 	return Record{}, false
 }
 
-// nextDue finds the first record for which a task is due.
+// nextDue finds the first record for which a task is due. On the way, records die that have no attempt left.
 func (p *partition) nextDue(t task, now int64) (Record, status, bool) {
 	for p.runs.due(t) <= now {
 		r := *p.runs.first(t)
-		if reason := p.q.causeOfDeath(r.status); reason != "" {
-			p.kill(r.from, r.to, r.Attempts, reason, p.q.c.o.Now())
+		if reason := p.queue.causeOfDeath(r.status); reason != "" {
+			p.kill(r.from, r.to, r.Attempts, reason, p.queue.clock.wall())
 			continue
 		}
+
 		rec, ok, _, err := p.seek(r.from, r.to)
 		if ok {
 			r.unreadable = false
@@ -318,28 +372,32 @@ func (p *partition) nextDue(t task, now int64) (Record, status, bool) {
 func (q *Queue) causeOfDeath(st status) string {
 	switch {
 	case st.State != meta.Available || !q.exhausted(st.Attempts):
+		return ""
 	case st.Crashes > aloneAfter:
 		return "the process crashed while only this record was in work"
 	case st.Crashes < aloneAfter:
 		return fmt.Sprintf("MaxAttempts was lowered to %d", q.settings.MaxAttempts)
 	}
-	return ""
+	return "" // a suspect gets one more attempt, alone
 }
 
 // passOver handles an error in reading the start of r, and reports whether reading can go on. Damaged records stay
 // open and are tried again later, so they hold up no others.
 func (p *partition) passOver(r run, err error) bool {
 	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && p.runs.floor > r.from {
-		return true
+		return true // retention has removed it meanwhile
 	}
+
 	end := damageEnd(r, err)
 	if end == r.from {
 		p.fail(r.from, err)
 		return false
 	}
+
 	p.endFailure(r.from, end)
-	p.damage.note(err, p.q.c.elapsed())
-	r.due, r.unreadable = p.damage.retryAt, true
+	p.damage.note(err, p.elapsed())
+	r.due = p.damage.retryAt
+	r.unreadable = true
 	p.set(r.from, end, r.status)
 	return true
 }
@@ -352,9 +410,9 @@ func damageEnd(r run, err error) int64 {
 	return r.from
 }
 
-// trim finishes the records below the log start.
+// trim finishes the records below the log start, which retention or DeleteRecords has removed.
 func (p *partition) trim(start int64) {
-	p.removed += max(start-p.runs.next, 0)
+	p.removed += max(start-p.runs.next, 0) // never delivered
 	for r := range p.runs.from(0) {
 		if r.from >= start {
 			break
@@ -376,7 +434,8 @@ func (p *partition) dropCompacted() {
 		}
 		for r.State != meta.Finished && r.from < r.to {
 			_, ok, next, err := p.seek(r.from, r.to)
-			if r.from = next; ok {
+			r.from = next
+			if ok {
 				r.from++
 			} else if err != nil {
 				break
@@ -387,17 +446,20 @@ func (p *partition) dropCompacted() {
 	p.dropBatches()
 }
 
+// reportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
 func (p *partition) reportRemoved() {
-	q, n := p.q, p.removed
+	q := p.queue
+	n := p.removed
 	if n == 0 {
 		return
 	}
 	p.removed = 0
 	q.counts.Removed += n
 	q.commitWithin(commitDelay)
-	q.c.o.Logger.Warn("unfinished records of a queue were removed from the log", "queue", q.name, "partition", p.tp,
+
+	q.logger.Warn("unfinished records of a queue were removed from the log", "queue", q.name, "partition", p.tp,
 		"records", n)
-	if q.c.o.Removed != nil {
-		q.c.o.Removed(q.name, p.tp, n)
+	if q.onRemoved != nil {
+		q.onRemoved(q.name, p.tp, n)
 	}
 }

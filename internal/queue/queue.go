@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,23 +17,34 @@ import (
 // Queue is the state that all members of one name share. Exported methods are safe for concurrent use. The others
 // need mu, unless they take it.
 type Queue struct {
-	c          *Coordinator
-	name       string
+	name        string
+	coordinator *Coordinator
+	clock       *clock
+	// These are the coordinator's Options.
+	store     *meta.Store
+	host      Host
+	logger    *slog.Logger
+	readOnly  bool
+	onRemoved func(queue string, tp kafka.TopicPartition, records int64)
+
 	inbox      inbox
 	goroutines sync.WaitGroup
 	arrivals   atomic.Int64 // calls of Acquire; see gather
 
-	mu       sync.Mutex
-	stopped  error // why it takes no more calls
+	mu       sync.Mutex // guards all below, and the queue's partitions, members, requests and leases
+	stopped  error      // why it takes no more calls
 	settings meta.Queue
 	topics   map[string]*topic
 	members  map[*Member]struct{}
-	requests []*request // waiting, oldest first
-	leases   int
-	alone    bool         // the only lease excludes all others
-	suspects []*partition // those that may have a record to deliver alone
 	counts   Counts
 
+	// Delivering; see dispatch.go.
+	requests []*request   // waiting, oldest first
+	leases   int          // that have not ended
+	alone    bool         // the only lease excludes all others
+	suspects []*partition // those that may have a record to deliver alone
+
+	// Reading; see read.go.
 	decompressor batch.Decompressor
 	reading      []*partition // those that hold a segment; empty while mu is free
 	heldBytes    int          // of the partitions' current batches
@@ -40,16 +52,19 @@ type Queue struct {
 	cache        batchCache
 	listings     int // running calls of DeadRecords
 
+	// Storing; see commit.go.
 	unsaved         []*partition
 	settingsUnsaved bool
-	next, running   *Commit   // nil: none is awaited, or running
+	nextCommit      *Commit   // nil: none is awaited
+	runningCommit   *Commit   // nil: none is running
 	commitAt        time.Time // when to commit even without a new lease; zero: no need
 	commitTimer     wheel.Timer
-	store           fault
+	storeFailure    fault
 
-	dying   []*partition  // those that may have a record to copy
-	copying chan struct{} // closed after the copier's current step; nil: there is no copier
-	copyNow chan struct{} // capacity 1; see hurryCopier
+	// Copying to the dead-letter topic; see copier.go.
+	dying        []*partition  // those that may have a record to copy
+	copyStepDone chan struct{} // closed after the copier's current step; nil: there is no copier
+	copyNow      chan struct{} // capacity 1; see hurryCopier
 }
 
 // topic is a topic name that the queue works on.
@@ -59,15 +74,17 @@ type topic struct {
 	active     []*partition // those that may have a record to deliver, in the order of their turns
 }
 
-// inbox holds notifications for the dispatcher.
+// inbox holds notifications for the dispatcher. It has a lock of its own, because the broker and the timers notify
+// under locks that come after Queue.mu.
 type inbox struct {
 	sync.Mutex
-	signal           chan struct{} // capacity 1
-	running, stopped bool
-	topics           []string // copy of the settings'
-	topicsChanged    bool
-	woken            []*partition
-	removals         []removal
+	signal  chan struct{} // capacity 1; asks for a round
+	running bool          // there is a dispatcher
+	stopped bool          // none may be started
+
+	topicsChanged bool
+	woken         []*partition
+	removals      []removal
 }
 
 // removal is a call of Coordinator.LogChanged.
@@ -80,15 +97,20 @@ type removal struct {
 type fault struct {
 	err     error
 	pause   int64 // ms
-	retryAt int64 // by Coordinator.elapsed
+	retryAt int64 // by clock.elapsed
 }
 
-const minPause, maxPause = 100, 10_000 // ms
+// The backoff of a fault, in ms.
+const (
+	minPause = 100
+	maxPause = 10_000
+)
 
 // note records a failure at the time now, and reports whether it is the first in a row.
 func (f *fault) note(err error, now int64) (first bool) {
-	first, f.err = f.err == nil, err
-	if now >= f.retryAt {
+	first = f.err == nil
+	f.err = err
+	if now >= f.retryAt { // failures within one pause count once
 		f.pause = min(max(2*f.pause, minPause), maxPause)
 		f.retryAt = now + f.pause
 	}
@@ -96,9 +118,21 @@ func (f *fault) note(err error, now int64) (first bool) {
 }
 
 func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
-	q := &Queue{c: c, name: name, settings: settings, topics: map[string]*topic{}, members: map[*Member]struct{}{}}
-	q.inbox = inbox{signal: make(chan struct{}, 1), topics: settings.Topics, topicsChanged: true, stopped: c.o.ReadOnly}
-	q.copyNow = make(chan struct{}, 1)
+	q := &Queue{
+		name:        name,
+		coordinator: c,
+		clock:       &c.clock,
+		store:       c.options.Store,
+		host:        c.options.Host,
+		logger:      c.options.Logger,
+		readOnly:    c.options.ReadOnly,
+		onRemoved:   c.options.Removed,
+		settings:    settings,
+		topics:      map[string]*topic{},
+		members:     map[*Member]struct{}{},
+		copyNow:     make(chan struct{}, 1),
+	}
+	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
 	q.commitTimer.Init(q.wake)
 	return q
 }
@@ -114,6 +148,7 @@ func (q *Queue) post(fn func(in *inbox) bool) {
 	if !fn(in) {
 		return
 	}
+
 	select {
 	case in.signal <- struct{}{}:
 	default:
@@ -148,12 +183,18 @@ func (q *Queue) unlock() {
 	q.mu.Unlock()
 }
 
+// applyInbox empties the inbox, and resumes the partitions that it names.
 func (q *Queue) applyInbox() {
 	in := &q.inbox
 	in.Lock()
-	changed, woken, removals := in.topicsChanged, in.woken, in.removals
-	in.topicsChanged, in.woken, in.removals = false, nil, nil
+	changed := in.topicsChanged
+	woken := in.woken
+	removals := in.removals
+	in.topicsChanged = false
+	in.woken = nil
+	in.removals = nil
 	in.Unlock()
+
 	if changed {
 		q.resolveTopics(q.settings.Topics)
 	}
@@ -179,63 +220,69 @@ func (q *Queue) resolveTopics(known []string) {
 			t = new(topic)
 			q.topics[name] = t
 		}
-		id, n := q.c.o.Host.Topic(name)
-		if id != t.id {
+
+		id, count := q.host.Topic(name)
+		if id != t.id { // created, deleted, or both
 			for _, p := range t.partitions {
 				p.deleted = true
 				p.suspend()
 			}
 			*t = topic{id: id}
 		}
-		for i := int32(len(t.partitions)); int(i) < n; i++ {
+
+		for i := int32(len(t.partitions)); int(i) < count; i++ {
 			p := newPartition(q, t, kafka.TopicPartition{Topic: name, Partition: i})
 			if p.log == nil {
 				break // deleted meanwhile
 			}
 			_, isKnown := slices.BinarySearch(known, name)
-			t.partitions, p.older = append(t.partitions, p), !isKnown
+			p.predatesQueue = !isKnown
+			t.partitions = append(t.partitions, p)
 			p.resume()
 		}
 	}
 }
 
 // partitions returns all partitions, by topic and number.
-func (q *Queue) partitions() (ps []*partition) {
+func (q *Queue) partitions() (partitions []*partition) {
 	for _, name := range q.settings.Topics {
 		if t := q.topics[name]; t != nil {
-			ps = append(ps, t.partitions...)
+			partitions = append(partitions, t.partitions...)
 		}
 	}
-	return ps
+	return partitions
 }
 
+// sortedSet returns the names of all lists, sorted and without duplicates.
 func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
+// join adds a member. Its settings replace the queue's, except that topics are only ever added.
 func (q *Queue) join(settings meta.Queue) (*Member, error) {
 	q.mu.Lock()
 	defer q.unlock()
 	for m := range q.members {
-		if slices.Contains(m.names, settings.DeadLetter) { // each copy could die and be copied again
+		if slices.Contains(m.topicNames, settings.DeadLetter) { // each copy could die and be copied again
 			return nil, fmt.Errorf("%w: queue %q is open on its DeadLetter %q", kafka.ErrInvalidConfig, q.name,
 				settings.DeadLetter)
 		}
 	}
-	m := &Member{q: q, names: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
+
+	m := &Member{queue: q, topicNames: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
 	q.members[m] = struct{}{}
 	known := q.settings.Topics
-	settings.Topics = sortedSet(known, m.names)
-	q.settings, q.settingsUnsaved = settings, true
-	q.post(func(in *inbox) bool {
-		in.topics = settings.Topics
-		return true
-	})
+	settings.Topics = sortedSet(known, m.topicNames)
+	q.settings = settings
+	q.settingsUnsaved = true
+
+	q.coordinator.follow(q, m.topicNames) // before the topics are looked up, so that no change falls in between
+	q.wake()
 	q.resolveTopics(known)
 	for _, p := range q.partitions() {
 		p.resume()
 	}
-	for _, name := range m.names {
+	for _, name := range m.topicNames {
 		m.topics = append(m.topics, q.topics[name])
 	}
 	return m, nil
@@ -254,9 +301,7 @@ func (q *Queue) rewrite() {
 	q.settingsUnsaved = true
 	for _, p := range q.partitions() {
 		if p.runs != nil {
-			for r := range p.runs.from(0) {
-				p.runs.changed[r.from] = true
-			}
+			p.runs.markAllUnsaved()
 			p.markUnsaved()
 		}
 		p.wake()
@@ -271,12 +316,14 @@ func (q *Queue) stop(why error) error {
 	}
 	q.stopped = why
 	q.mu.Unlock()
+
 	q.post(func(in *inbox) bool {
 		in.stopped = true
 		return true
 	})
 	q.hurryCopier()
 	q.goroutines.Wait()
+
 	q.mu.Lock()
 	defer q.unlock()
 	for _, p := range q.partitions() {

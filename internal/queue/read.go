@@ -23,29 +23,35 @@ func (p *partition) seek(from, to int64) (rec Record, ok bool, next int64, err e
 	if err != nil {
 		return rec, false, from, err
 	}
+
 	p.endFailure(from, next)
 	next = min(next, to)
 	if b != nil {
 		rec = Record{TopicPartition: p.tp, Batch: b.Batch}
-		if ok = b.find(from, &rec.Record) && rec.Offset < to; ok {
+		ok = b.find(from, &rec.Record) && rec.Offset < to
+		if ok {
 			next = rec.Offset
 		}
+
+		// Offsets without a record inside a batch are compaction's work. What it had removed before the queue began was
+		// never the queue's.
 		if isNew {
 			p.removed += max(next-max(from, p.cleanedBefore), 0)
 		} else {
 			p.removed += next - from
 		}
 		if isNew && next >= b.LastOffset() {
-			p.hold(nil)
+			p.hold(nil) // the batch is used up
 		}
 	}
 	p.set(from, next, finished)
 	return rec, ok, next, nil
 }
 
-// batchAt is Log.Read through the batches that the queue has in memory.
+// batchAt is Log.Read through the batches that the queue has in memory. isNew says that the offset has never been
+// delivered.
 func (p *partition) batchAt(offset int64, isNew bool) (b *indexedBatch, next int64, err error) {
-	q := p.q
+	q := p.queue
 	if p.current != nil && p.current.holds(offset) {
 		b = p.current
 	} else if !isNew {
@@ -54,14 +60,16 @@ func (p *partition) batchAt(offset int64, isNew bool) (b *indexedBatch, next int
 	if b != nil {
 		return b, b.LastOffset() + 1, nil
 	}
+
 	p.enlist(&q.reading, &p.reading)
 	// What has a state was durable and decided, even if a log that has just recovered does not know that yet.
 	raw, next, err := p.log.Read(offset, max(p.limit, p.runs.next), &q.decompressor)
 	if raw == nil || err != nil {
 		return nil, next, err
 	}
+
 	q.readBytes += len(raw)
-	b = &indexedBatch{Batch: raw, p: p, at: position{raw.BaseOffset(), raw.Iter()}}
+	b = &indexedBatch{Batch: raw, partition: p, at: position{raw.BaseOffset(), raw.Iter()}}
 	if isNew {
 		p.hold(b)
 	} else if raw.Count() > 1 {
@@ -73,32 +81,35 @@ func (p *partition) batchAt(offset int64, isNew bool) (b *indexedBatch, next int
 // hold makes b, which may be nil, the batch that new records come from.
 func (p *partition) hold(b *indexedBatch) {
 	if p.current != nil {
-		p.q.heldBytes -= len(p.current.Batch)
+		p.queue.heldBytes -= len(p.current.Batch)
 	}
-	if p.current = b; b != nil {
-		p.q.heldBytes += len(b.Batch)
+	p.current = b
+	if b != nil {
+		p.queue.heldBytes += len(b.Batch)
 	}
 }
 
+// dropBatches forgets the partition's batches: they are not needed, or may hold records that have left the log.
 func (p *partition) dropBatches() {
 	p.hold(nil)
-	p.q.cache.drop(p)
+	p.queue.cache.drop(p)
 }
 
 // indexedBatch finds the records of a batch by offset, without decoding it from its start each time.
 type indexedBatch struct {
 	batch.Batch
-	p     *partition
-	at    position   // after the last record found
-	marks []position // every markInterval offsets, as far as the batch has been read
+	partition *partition
+	at        position   // after the last record found
+	marks     []position // every markInterval offsets, as far as the batch has been read
 }
 
 // position is an iterator whose next record is the first at or after offset.
 type position struct {
 	offset int64
-	it     batch.Iter
+	iter   batch.Iter
 }
 
+// markInterval bounds the records that find decodes to go back in a batch.
 const markInterval = 64
 
 func (b *indexedBatch) holds(offset int64) bool {
@@ -111,15 +122,19 @@ func (b *indexedBatch) find(offset int64, r *batch.Record) bool {
 	if len(b.marks) > 0 {
 		marked = b.marks[len(b.marks)-1].offset
 	}
-	if offset != b.at.offset {
+
+	if offset != b.at.offset { // start again at the last mark that is not after it
 		b.at = position{b.BaseOffset(), b.Iter()}
 		if i := sort.Search(len(b.marks), func(i int) bool { return b.marks[i].offset > offset }); i > 0 {
 			b.at = b.marks[i-1]
 		}
 	}
-	for b.at.it.Next(r) {
-		if b.at.offset = r.Offset + 1; b.at.offset >= marked+markInterval {
-			b.marks, marked = append(b.marks, b.at), b.at.offset
+
+	for b.at.iter.Next(r) {
+		b.at.offset = r.Offset + 1
+		if b.at.offset >= marked+markInterval {
+			b.marks = append(b.marks, b.at)
+			marked = b.at.offset
 		}
 		if r.Offset >= offset {
 			return true
@@ -131,11 +146,15 @@ func (b *indexedBatch) find(offset int64, r *batch.Record) bool {
 // batchCache holds the batches that were last read for retries and dead records, the latest last.
 type batchCache []*indexedBatch
 
-const maxCachedBatches, maxCachedBytes = 256, 32 << 20
+const (
+	maxCachedBatches = 256
+	maxCachedBytes   = 32 << 20
+)
 
+// get returns the batch that holds offset, and makes it the latest. It returns nil if there is none.
 func (c *batchCache) get(p *partition, offset int64) *indexedBatch {
 	for i, b := range slices.Backward(*c) {
-		if b.p == p && b.holds(offset) {
+		if b.partition == p && b.holds(offset) {
 			*c = append(slices.Delete(*c, i, i+1), b)
 			return b
 		}
@@ -143,11 +162,12 @@ func (c *batchCache) get(p *partition, offset int64) *indexedBatch {
 	return nil
 }
 
-// add keeps b whatever its size.
+// add keeps b whatever its size, and evicts the least recently used batches that no longer fit.
 func (c *batchCache) add(b *indexedBatch) {
 	bytes := len(b.Batch)
 	for i, old := range slices.Backward(*c) {
-		if bytes += len(old.Batch); bytes > maxCachedBytes || len(*c)-i >= maxCachedBatches {
+		bytes += len(old.Batch)
+		if bytes > maxCachedBytes || len(*c)-i >= maxCachedBatches {
 			*c = slices.Delete(*c, 0, i+1)
 			break
 		}
@@ -158,10 +178,12 @@ func (c *batchCache) add(b *indexedBatch) {
 // trimCache drops the batches of partitions without retries, if the queue is idle.
 func (q *Queue) trimCache() {
 	if q.leases == 0 && q.listings == 0 && len(q.dying) == 0 {
-		q.cache = slices.DeleteFunc(q.cache, func(b *indexedBatch) bool { return b.p.runs.first(deliver) == nil })
+		q.cache = slices.DeleteFunc(q.cache, func(b *indexedBatch) bool { return !b.partition.hasRetries() })
 	}
 }
 
+func (p *partition) hasRetries() bool { return p.runs.first(deliver) != nil }
+
 func (c *batchCache) drop(p *partition) {
-	*c = slices.DeleteFunc(*c, func(b *indexedBatch) bool { return b.p == p })
+	*c = slices.DeleteFunc(*c, func(b *indexedBatch) bool { return b.partition == p })
 }

@@ -11,7 +11,7 @@ import (
 // status is what a queue knows of a record.
 type status struct {
 	meta.RecordStatus
-	due        int64 // of the next delivery or copy, by Coordinator.elapsed
+	due        int64 // of the next delivery or copy, by clock.elapsed
 	unreadable bool  // due was put off because of damage
 }
 
@@ -31,10 +31,10 @@ func (r *run) stored() meta.QueueRun {
 type task int8
 
 const (
-	noTask task = iota
-	deliver
-	deliverAlone
-	copyDead
+	noTask       task = iota // in work, finished or dead
+	deliver                  // available
+	deliverAlone             // available, and a suspect
+	copyDead                 // dying
 )
 
 // aloneAfter is the number of crashes in a row after which a record is delivered alone.
@@ -77,11 +77,13 @@ func newRunSet(floor int64) *runSet {
 func loadRunSet(floor int64, stored []meta.QueueRun, restore func(meta.RecordStatus) status) *runSet {
 	s := newRunSet(floor)
 	for _, r := range stored {
-		s.set(s.next, r.From, status{})
+		s.set(s.next, r.From, status{}) // a gap is available
 		s.set(s.next, r.To, restore(r.RecordStatus))
 	}
+
+	// Only runs that loading has changed need to be written.
 	for _, r := range stored {
-		if now := s.at(r.From); now != nil && now.stored() == r {
+		if loaded := s.at(r.From); loaded != nil && loaded.stored() == r {
 			delete(s.changed, r.From)
 		} else {
 			s.changed[r.From] = true
@@ -108,7 +110,8 @@ func (s *runSet) from(offset int64) func(yield func(run) bool) {
 	return func(yield func(run) bool) {
 		for offset = max(offset, s.floor); offset < s.next; offset = max(offset, s.floor) {
 			r := *s.at(offset)
-			r.from, offset = offset, r.to
+			r.from = offset
+			offset = r.to
 			if !yield(r) {
 				return
 			}
@@ -137,9 +140,12 @@ func (s *runSet) due(t task) int64 {
 
 // set gives the offsets [from, to) a status, as far as they are not below the floor. from must not exceed s.next.
 func (s *runSet) set(from, to int64, st status) {
-	if from = max(from, s.floor); from >= to {
+	from = max(from, s.floor)
+	if from >= to {
 		return
 	}
+
+	// Clear the range. Runs that reach out of it are cut, and one on the right with the same status is taken in.
 	left := s.at(from - 1)
 	for at := from; at <= to && at < s.next; {
 		r := s.at(at)
@@ -160,6 +166,8 @@ func (s *runSet) set(from, to int64, st status) {
 		at = end
 	}
 	s.next = max(s.next, to)
+
+	// Fill it, by moving the floor or growing the left neighbour if possible.
 	switch {
 	case left == nil && st.State == meta.Finished:
 		s.floor = to
@@ -170,6 +178,7 @@ func (s *runSet) set(from, to int64, st status) {
 	}
 }
 
+// insert adds a run to the trees. It overlaps no other.
 func (s *runSet) insert(r *run) {
 	s.touch(r.from, false)
 	s.byOffset.ReplaceOrInsert(r)
@@ -186,8 +195,9 @@ func (s *runSet) insert(r *run) {
 }
 
 func (s *runSet) remove(r *run) {
-	if !s.touch(r.from, true) {
-		delete(s.changed, r.from)
+	stored := s.touch(r.from, true)
+	if !stored {
+		delete(s.changed, r.from) // it needs no tombstone
 	}
 	s.byOffset.Delete(r)
 	if t := r.task(); t != noTask {
@@ -227,5 +237,12 @@ func (s *runSet) takeChanges(put func(meta.QueueRun), remove func(from int64)) m
 func (s *runSet) markUnsaved(keys map[int64]bool) {
 	for from := range keys {
 		s.changed[from] = true
+	}
+}
+
+// markAllUnsaved has the next commit write every run.
+func (s *runSet) markAllUnsaved() {
+	for r := range s.from(0) {
+		s.changed[r.from] = true
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // storedRuns stands for the keys of one queue in one partition.
@@ -25,8 +25,8 @@ func asStored(s meta.RecordStatus) status { return status{RecordStatus: s} }
 
 // The stored runs are the fewest that describe each record, also after commits that failed and after a restart.
 func TestRunsAgainstModel(t *testing.T) {
-	rng := testkit.Rand(t)
-	for range testkit.Size(100, 10_000) {
+	rng := kit.Rand(t)
+	for range kit.Size(100, 10_000) {
 		s, store := newRunSet(0), storedRuns{}
 		var model []meta.RecordStatus
 		for range 100 {
@@ -61,10 +61,10 @@ func TestRunsAgainstModel(t *testing.T) {
 			if r := s.first(deliver); r != nil {
 				first = int(r.from)
 			}
-			testkit.Eq(t, "first available", first, slices.Index(model, meta.RecordStatus{}))
+			kit.Eq(t, "first available", first, slices.Index(model, meta.RecordStatus{}))
 			if rng.IntN(10) == 0 {
 				s = loadRunSet(s.floor, want, asStored)
-				testkit.Eq(t, "changed by loading", len(s.changed), 0)
+				kit.Eq(t, "changed by loading", len(s.changed), 0)
 			}
 		}
 	}
@@ -76,6 +76,6 @@ func TestLoadRepairedRuns(t *testing.T) {
 	store := storedRuns{0: done(0, 1), 1: done(1, 4), 6: done(6, 9), 7: done(7, 8), 8: done(8, 12)}
 	s := loadRunSet(2, store.sorted(), asStored)
 	store.save(s)
-	testkit.Eq(t, "floor", s.floor, 4)
-	testkit.Eq(t, "runs", store.sorted(), []meta.QueueRun{{From: 4, To: 6}, done(6, 12)})
+	kit.Eq(t, "floor", s.floor, 4)
+	kit.Eq(t, "runs", store.sorted(), []meta.QueueRun{{From: 4, To: 6}, done(6, 12)})
 }

@@ -2,7 +2,7 @@
 // in binaries built with the tag sabotage, and there only what the environment variable RUNNEL_SABOTAGE names; in all
 // others On is the constant false, and what it guards is not compiled.
 //
-// TestSabotage in internal/crashtest lists and runs the test and seed that catch each switch.
+// TestSabotage in internal/test/crash lists and runs the test and seed that catch each switch.
 package sabotage
 
 // Switch names a guarantee that is broken.
@@ -41,10 +41,19 @@ const (
 	AttemptLate Switch = "attempt-stored-after-handler"
 	// AcceptAhead lets a queue deliver and accept records that the log does not hold durably.
 	AcceptAhead Switch = "accept-ahead-of-durable"
+	// JournalNoSync acknowledges a round of the journal that is only written.
+	JournalNoSync Switch = "ack-before-journal-sync"
+	// JournalFreedEarly overwrites a file of the journal before its targets are synced.
+	JournalFreedEarly Switch = "journal-freed-before-segments"
+	// ReplayAnyTopic writes the journal's records of a deleted topic into a new one of the same name.
+	ReplayAnyTopic Switch = "replay-into-new-topic"
+	// MetadataFirst lets a commit reach the disk without the staged records that it refers to.
+	MetadataFirst Switch = "metadata-ahead-of-staged"
 )
 
 // All are the switches.
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
-	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead,
+	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
+	ReplayAnyTopic, MetadataFirst,
 }

@@ -4,7 +4,10 @@ import "sync/atomic"
 
 // process counts what all engines of this process hold. It has only atomic numbers: engines may run in different
 // testing/synctest bubbles, which cannot share a channel or a timer.
-var process struct{ files, maps, addresses atomic.Int64 }
+var process struct {
+	files, maps, addresses atomic.Int64
+	skipSyncs              atomic.Bool // see SkipSyncs
+}
 
 // share is what one engine holds of a resource of the process.
 type share struct {
@@ -24,7 +27,8 @@ func (s *share) add(n int64) {
 
 // tryAdd adds n unless that would exceed the limit.
 func (s *share) tryAdd(n, alone int64) bool {
-	if s.add(n); s.held.Load() > s.limit(alone) {
+	s.add(n)
+	if s.held.Load() > s.limit(alone) {
 		s.add(-n)
 		return false
 	}
@@ -78,7 +82,8 @@ func maxFiles(limit int) int {
 
 // Add counts n segment files as opened, or as closed if n is negative.
 func (s *FileShare) Add(n int) {
-	if s.files.add(int64(n)); n > 0 && s.opens.Add(1)%checkEvery == 0 {
+	s.files.add(int64(n))
+	if n > 0 && s.opens.Add(1)%checkEvery == 0 {
 		s.CheckHost()
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"path"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A directory's cache id outlives the process that wrote there, and changes with each failed sync in it.
@@ -18,9 +18,9 @@ func TestCacheIDChangesWithAFailedSync(t *testing.T) {
 		t.Skip("this kernel or file system has no cache id")
 	}
 	f, err := d.Create(path.Join(dir, "f"), 0)
-	testkit.Check(t, err)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, f.Close())
+	kit.Check(t, err)
+	kit.Check(t, f.Sync())
+	kit.Check(t, f.Close())
 	if got := next.CacheID(dir); got != id || id == otherID {
 		t.Fatalf("%q, after a good sync %q, of another directory %q", id, got, otherID)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Asleep sees the time by which the kernel's boot clock leads. A time namespace stands in for a night's sleep.
@@ -17,13 +17,13 @@ func TestAsleep(t *testing.T) {
 		fmt.Println(int64(Asleep()))
 		return
 	}
-	testkit.LongOnly(t, "needs root for a time namespace")
+	kit.LongOnly(t, "needs root for a time namespace")
 	if out, err := exec.Command("unshare", "--time", "--fork", "true").CombinedOutput(); err != nil {
 		t.Skipf("cannot create a time namespace: %v: %s", err, out)
 	}
 	cmd := exec.Command("unshare", "--time", "--fork", "--boottime=28800", os.Args[0], "-test.run=^TestAsleep$")
 	cmd.Env = append(os.Environ(), child+"=1")
 	var after time.Duration
-	testkit.Must(fmt.Sscan(string(testkit.Must(cmd.Output())(t)), &after))(t)
-	testkit.Eq(t, "time asleep", (after - Asleep()).Round(time.Minute), 8*time.Hour)
+	kit.Must(fmt.Sscan(string(kit.Must(cmd.Output())(t)), &after))(t)
+	kit.Eq(t, "time asleep", (after - Asleep()).Round(time.Minute), 8*time.Hour)
 }

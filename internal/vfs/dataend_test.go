@@ -4,7 +4,7 @@ import (
 	"path"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // DataEnd never lies before a written byte, even one that is not synced and follows unwritten space.
@@ -12,11 +12,11 @@ func TestDataEndCoversAllWrites(t *testing.T) {
 	const size = 64 << 20
 	fsys := NewDisk()
 	defer fsys.Close()
-	f := testkit.Must(fsys.Create(path.Join(t.TempDir(), "f"), size))(t)
+	f := kit.Must(fsys.Create(path.Join(t.TempDir(), "f"), size))(t)
 	defer f.Close()
-	testkit.Check(t, f.Reserve(size))
+	kit.Check(t, f.Reserve(size))
 	for _, at := range []int64{0, size / 2, size - 1} {
-		testkit.Must(f.WriteAt([]byte{1}, at))(t)
+		kit.Must(f.WriteAt([]byte{1}, at))(t)
 		if end := DataEnd(f, 0); end <= at || end > size {
 			t.Errorf("byte %d is written, and the data ends at %d", at, end)
 		}

@@ -111,7 +111,7 @@ func (d *disk) List(dir string) ([]Info, error) {
 			infos = append(infos, Info{Name: e.Name(), Dir: true})
 			continue
 		}
-		st, err := e.Info()
+		st, err := entryInfo(dir, e)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // removed since the directory was read
 		}
@@ -131,8 +131,6 @@ func infoOf(st fs.FileInfo) Info {
 	return Info{Name: st.Name(), Size: st.Size(), ModTime: st.ModTime()}
 }
 
-func (d *disk) SyncDir(dir string) error { return syncDir(dir) }
-
 // maxOpenCap stands for a limit that is infinite, or too large to mean anything.
 const maxOpenCap = 1 << 20
 
@@ -149,8 +147,6 @@ func (d *disk) Free(dir string) (free, total int64, err error) {
 	}
 	return int64(u.AvailBytes), int64(u.TotalBytes), nil
 }
-
-func (d *disk) Pebble() pebblevfs.FS { return pebblevfs.Default }
 
 func (d *disk) Close() error {
 	d.ahead.stop()

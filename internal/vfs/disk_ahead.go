@@ -45,7 +45,9 @@ func (f *diskFile) repopulate(end int64) {
 // requestAhead moves the target and wakes the helper.
 func (f *diskFile) requestAhead(end int64) {
 	a := &f.ahead
-	from, done, window := end, a.done.Load(), f.pace.window()
+	from := end
+	done := a.done.Load()
+	window := f.pace.window()
 	if done < end {
 		from += min(window/4, aheadStep) // the writer has overtaken it: in its way the helper would only be one more fault
 	}

@@ -68,7 +68,8 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 		f.pace.restart(n)
 		f.repopulate(end)
 	}
-	if f.pace.count(int64(len(p)), end, f.syncing.Load()); f.pace.synced {
+	f.pace.count(int64(len(p)), end, f.syncing.Load())
+	if f.pace.synced {
 		return f.writeSynced(p, off)
 	}
 	if off < f.low || off >= f.high || end > f.high {
@@ -219,7 +220,7 @@ func (f *diskFile) Sync() error {
 	f.syncing.Store(true)
 	defer f.syncing.Store(false)
 	f.unpopulateWritten()
-	if err := datasync(f.osf); err != nil {
+	if err := syncFile(f.osf); err != nil {
 		noteFailedSync(f.name)
 		return spaceError(pathError("sync", f.name, err))
 	}

@@ -12,13 +12,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // mount mounts a small file system for the test.
 func mount(t *testing.T, kind, options string) string {
 	t.Helper()
-	testkit.LongOnly(t, "mounts file systems")
+	kit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}
@@ -26,19 +26,19 @@ func mount(t *testing.T, kind, options string) string {
 	if err := unix.Mount("none", dir, kind, 0, options); err != nil {
 		t.Skipf("cannot mount %s: %v", kind, err)
 	}
-	t.Cleanup(func() { testkit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	t.Cleanup(func() { kit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dir
 }
 
 func testDisk(t *testing.T) *disk {
 	d := newDisk()
-	t.Cleanup(func() { testkit.Check(t, d.Close()) })
+	t.Cleanup(func() { kit.Check(t, d.Close()) })
 	return d
 }
 
 func newDiskFile(t *testing.T, d *disk, limit int64) *diskFile {
 	t.Helper()
-	f := testkit.Must(d.Create(filepath.Join(t.TempDir(), "f"), limit))(t).(*diskFile)
+	f := kit.Must(d.Create(filepath.Join(t.TempDir(), "f"), limit))(t).(*diskFile)
 	t.Cleanup(func() { _ = f.Close() })
 	return f
 }
@@ -58,14 +58,14 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 	d := testDisk(t)
 	d.ahead.off.Store(true)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Reserve(1<<20))
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 1<<20), 0))(t)
+	kit.Check(t, f.Reserve(1<<20))
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 1<<20), 0))(t)
 	var buf []byte
-	w := testkit.Must(f.Window(0, 1<<20, &buf))(t)
+	w := kit.Must(f.Window(0, 1<<20, &buf))(t)
 	if buf != nil {
 		t.Fatal("the window is not mapped")
 	}
-	testkit.Check(t, os.Truncate(f.name, 0))
+	kit.Check(t, os.Truncate(f.name, 0))
 
 	touch := func(at int) (b byte, err error) {
 		defer Catch(Arm(), f, &err)
@@ -90,9 +90,9 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 		defer Catch(Arm(), other, &err)
 		t.Log(w[20_000])
 	}()
-	testkit.Check(t, os.Truncate(f.name, 1<<20))
-	testkit.Must(f.WriteAt([]byte("back"), 8192))(t)
-	if b := testkit.Must(touch(8192))(t); b != 'b' {
+	kit.Check(t, os.Truncate(f.name, 1<<20))
+	kit.Must(f.WriteAt([]byte("back"), 8192))(t)
+	if b := kit.Must(touch(8192))(t); b != 'b' {
 		t.Fatalf("byte %q", b)
 	}
 }
@@ -108,7 +108,7 @@ func wantFault(t *testing.T, err error, name string, off int64) {
 
 // Catch propagates panics that are not faults in its file, and restores the setting that Arm changed.
 func TestCatchLetsOtherPanicsGo(t *testing.T) {
-	f := testkit.Must(NewMemory().Create("f", 0))(t)
+	f := kit.Must(NewMemory().Create("f", 0))(t)
 	panicking := func(do func()) (r any, err error) {
 		defer func() { r = recover() }()
 		func() {
@@ -134,22 +134,22 @@ func TestCatchLetsOtherPanicsGo(t *testing.T) {
 func TestDiskMappedAndPositionedAgree(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Reserve(1<<20))
-	testkit.Must(f.WriteAt([]byte("mapped"), 70_000))(t)
-	o := testkit.Must(os.OpenFile(f.name, os.O_RDWR, 0))(t)
+	kit.Check(t, f.Reserve(1<<20))
+	kit.Must(f.WriteAt([]byte("mapped"), 70_000))(t)
+	o := kit.Must(os.OpenFile(f.name, os.O_RDWR, 0))(t)
 	defer o.Close()
 	p := make([]byte, 6)
-	testkit.Must(o.ReadAt(p, 70_000))(t)
+	kit.Must(o.ReadAt(p, 70_000))(t)
 	if string(p) != "mapped" {
 		t.Fatalf("pread sees %q", p)
 	}
 	var buf []byte
-	w := testkit.Must(f.Window(70_000, 6, &buf))(t)
-	testkit.Must(o.WriteAt([]byte("pwrite"), 70_000))(t)
+	w := kit.Must(f.Window(70_000, 6, &buf))(t)
+	kit.Must(o.WriteAt([]byte("pwrite"), 70_000))(t)
 	if string(w) != "pwrite" || buf != nil {
 		t.Fatalf("the window shows %q", w)
 	}
-	testkit.Must(f.WriteAt([]byte("stored"), 70_000))(t)
+	kit.Must(f.WriteAt([]byte("stored"), 70_000))(t)
 	if string(w) != "stored" {
 		t.Fatalf("the window shows %q", w)
 	}
@@ -174,31 +174,31 @@ func TestDiskFullLeavesTheOldSize(t *testing.T) {
 // mountExt4 makes and mounts an ext4 of 16 MiB.
 func mountExt4(t *testing.T) string {
 	t.Helper()
-	testkit.LongOnly(t, "mounts file systems")
+	kit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}
 	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
 	put(t, testDisk(t), image, "")
-	testkit.Check(t, os.Truncate(image, 16<<20))
+	kit.Check(t, os.Truncate(image, 16<<20))
 	for _, command := range [][]string{{"mkfs.ext4", "-q", image}, {"mount", "-o", "loop", image, dir}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Skipf("%s: %v %s", command[0], err, out)
 		}
 	}
-	t.Cleanup(func() { testkit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	t.Cleanup(func() { kit.Check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return dir
 }
 
 func testDiskFull(t *testing.T, dir string) {
 	for _, limit := range []int64{0, 64 << 20} {
 		d := testDisk(t)
-		f := testkit.Must(d.Create(filepath.Join(dir, "f"), limit))(t)
-		testkit.Check(t, f.Reserve(100_000))
-		testkit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 100_000), 0))(t)
+		f := kit.Must(d.Create(filepath.Join(dir, "f"), limit))(t)
+		kit.Check(t, f.Reserve(100_000))
+		kit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 100_000), 0))(t)
 		wantIs(t, f.Reserve(64<<20), ErrNoSpace)
 		wantIs(t, f.Reserve(64<<20), syscall.ENOSPC)
-		if st := testkit.Must(d.Stat(f.Name()))(t); st.Size != 100_000 || f.Size() != 100_000 {
+		if st := kit.Must(d.Stat(f.Name()))(t); st.Size != 100_000 || f.Size() != 100_000 {
 			t.Fatalf("size %d (%d)", st.Size, f.Size())
 		}
 		if free, total, err := d.Free(dir); err != nil || free < total/4 {
@@ -206,13 +206,13 @@ func testDiskFull(t *testing.T, dir string) {
 		}
 		_, err := f.WriteAt(make([]byte, 32<<20), 100_000)
 		wantIs(t, err, ErrNoSpace)
-		testkit.Check(t, f.Truncate(100_000))
-		testkit.Check(t, f.Reserve(200_000))
+		kit.Check(t, f.Truncate(100_000))
+		kit.Check(t, f.Reserve(200_000))
 		if w := window(t, f, 0, 200_000); len(bytes.Trim(w, "\x00")) != 100_000 {
 			t.Fatal("content differs")
 		}
-		testkit.Check(t, f.Close())
-		testkit.Check(t, d.Remove(f.Name()))
+		kit.Check(t, f.Close())
+		kit.Check(t, d.Remove(f.Name()))
 	}
 }
 
@@ -220,27 +220,27 @@ func testDiskFull(t *testing.T, dir string) {
 func TestDiskWithoutFallocate(t *testing.T) {
 	dir := mount(t, "ramfs", "")
 	d := testDisk(t)
-	f := testkit.Must(d.Create(filepath.Join(dir, "f"), 1<<20))(t).(*diskFile)
-	testkit.Check(t, f.Reserve(1000))
+	f := kit.Must(d.Create(filepath.Join(dir, "f"), 1<<20))(t).(*diskFile)
+	kit.Check(t, f.Reserve(1000))
 	if !f.noReserve || f.writer.Load() != nil || f.reader.Load() != nil {
 		t.Fatal("a file without reservations is mapped")
 	}
-	testkit.Check(t, f.Close())
+	kit.Check(t, f.Close())
 	testFS(t, d, dir)
 }
 
 // The fault-ahead helper ignores small files, adapts its window to the writer, and stays within reserved space.
 func TestDiskFaultAhead(t *testing.T) {
-	testkit.LongOnly(t, "needs a kernel with MADV_POPULATE_WRITE")
+	kit.LongOnly(t, "needs a kernel with MADV_POPULATE_WRITE")
 	synctest.Test(t, func(t *testing.T) {
 		d := testDisk(t)
 		f := mapped(t, d, 64<<20)
 		defer d.Close()
 		defer f.Close()
-		testkit.Check(t, f.Reserve(16<<20))
+		kit.Check(t, f.Reserve(16<<20))
 		var off int64
 		write := func(n int) {
-			testkit.Must(f.WriteAt(make([]byte, n), off))(t)
+			kit.Must(f.WriteAt(make([]byte, n), off))(t)
 			off += int64(n)
 		}
 		write(1000)
@@ -259,10 +259,10 @@ func TestDiskFaultAhead(t *testing.T) {
 		// The window grows with what is written, but not beyond the reserved space.
 		write(8 << 20)
 		synctest.Wait()
-		testkit.Eq(t, "populated ahead", f.ahead.done.Load()-off, off/8)
+		kit.Eq(t, "populated ahead", f.ahead.done.Load()-off, off/8)
 		write(int(f.high-off) - 1000)
 		synctest.Wait()
-		testkit.Check(t, f.Reserve(32<<20))
+		kit.Check(t, f.Reserve(32<<20))
 		write(1)
 		synctest.Wait()
 		if f.ahead.done.Load() <= 16<<20 {
@@ -270,26 +270,26 @@ func TestDiskFaultAhead(t *testing.T) {
 		}
 		// It is small again when the file is synced often.
 		for range 3 {
-			testkit.Check(t, f.Sync())
+			kit.Check(t, f.Sync())
 			for range 4 {
 				write(minWindow / 4)
 				synctest.Wait()
 			}
 		}
-		testkit.Eq(t, "window of a writer that syncs", f.pace.window(), minWindow)
+		kit.Eq(t, "window of a writer that syncs", f.pace.window(), minWindow)
 		if f.ahead.off.Load() {
 			t.Fatal("the helper was sent where it could not go")
 		}
-		testkit.Check(t, f.Truncate(100))
+		kit.Check(t, f.Truncate(100))
 		if done := f.ahead.done.Load(); done > 100 {
 			t.Fatalf("populated up to %d of 100", done)
 		}
-		testkit.Check(t, f.Close())
+		kit.Check(t, f.Close())
 		if f.populateStep() {
 			t.Fatal("work on a closed file")
 		}
-		testkit.Check(t, d.Close())
-		testkit.Check(t, d.Close())
+		kit.Check(t, d.Close())
+		kit.Check(t, d.Close())
 		f.fs.ahead.kick(f)
 	})
 }
@@ -307,9 +307,9 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	d := NewDisk()
 	defer d.Close()
 	f, err := d.Create(filepath.Join(t.TempDir(), "x"), 16<<20)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	defer f.Close()
-	testkit.Check(t, f.Reserve(8<<20))
+	kit.Check(t, f.Reserve(8<<20))
 	want := make([]byte, 0, 8<<20)
 	piece := make([]byte, 60_000)
 	for n := 0; len(want)+len(piece) <= 8<<20; n++ {
@@ -317,48 +317,48 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 			piece[i] = byte(n + i*7)
 		}
 		_, err := f.WriteAt(piece, int64(len(want)))
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		want = append(want, piece...)
 		if n == 80 {
-			testkit.Check(t, f.Sync())
+			kit.Check(t, f.Sync())
 		}
 	}
-	testkit.Check(t, f.Sync())
+	kit.Check(t, f.Sync())
 	if kept := f.(*diskFile).mu.kept; f.(*diskFile).writer.Load() != nil && kept < 4<<20 {
 		t.Fatalf("only %d bytes were let go", kept)
 	}
 	_, err = f.WriteAt([]byte("again"), 12345)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	copy(want[12345:], "again")
-	testkit.Check(t, f.Sync())
+	kit.Check(t, f.Sync())
 	for range 2 {
 		got := make([]byte, len(want))
 		_, err := f.ReadAt(got, 0)
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		var buf []byte
 		w, err := f.Window(0, len(want), &buf)
-		testkit.Check(t, err)
+		kit.Check(t, err)
 		if !bytes.Equal(got, want) || !bytes.Equal(w, want) {
 			t.Fatal("the file holds something else")
 		}
-		testkit.Check(t, f.DropCache(0))
+		kit.Check(t, f.DropCache(0))
 	}
 }
 
 // The limit is the one the process runs under, and never infinite (F11).
 func TestDiskMaxOpen(t *testing.T) {
 	var old unix.Rlimit
-	testkit.Check(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &old))
-	t.Cleanup(func() { testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old)) })
+	kit.Check(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &old))
+	t.Cleanup(func() { kit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old)) })
 	d := testDisk(t)
-	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 256, Max: old.Max}))
+	kit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 256, Max: old.Max}))
 	if n := d.MaxOpen(); n != 256 {
 		t.Fatalf("limit %d under one of 256", n)
 	}
 	name := filepath.Join(t.TempDir(), "f")
-	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 3, Max: old.Max}))
+	kit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 3, Max: old.Max}))
 	_, err := d.Create(name, 0)
-	testkit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old))
+	kit.Check(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &old))
 	wantFull(t, err)
 	if n := openLimit(unix.Rlimit{Cur: unix.RLIM_INFINITY}); n != maxOpenCap {
 		t.Fatalf("limit %d where there is none", n)
@@ -369,8 +369,8 @@ func TestDiskMaxOpen(t *testing.T) {
 func TestDiskRefusedTruncateKeepsFaultAhead(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Reserve(1<<20))
-	testkit.Must(f.WriteAt(make([]byte, 4*aheadAfter), 0))(t)
+	kit.Check(t, f.Reserve(1<<20))
+	kit.Must(f.WriteAt(make([]byte, 4*aheadAfter), 0))(t)
 	positions := func() [3]int64 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -390,12 +390,12 @@ func TestDiskIDIsNotReused(t *testing.T) {
 	d, name := testDisk(t), filepath.Join(mountExt4(t), "f")
 	seen := map[uint64]bool{}
 	for range 20 {
-		testkit.Check(t, os.WriteFile(name, nil, 0o644))
-		id := testkit.Must(d.Stat(name))(t).ID
-		testkit.Eq(t, "an earlier file had the ID", seen[id], false)
+		kit.Check(t, os.WriteFile(name, nil, 0o644))
+		id := kit.Must(d.Stat(name))(t).ID
+		kit.Eq(t, "an earlier file had the ID", seen[id], false)
 		seen[id] = true
-		testkit.Check(t, errors.Join(os.Truncate(name, 1), d.Rename(name, name+"2")))
-		testkit.Eq(t, "ID after a change", testkit.Must(d.Stat(name+"2"))(t).ID, id)
-		testkit.Check(t, d.Remove(name+"2"))
+		kit.Check(t, errors.Join(os.Truncate(name, 1), d.Rename(name, name+"2")))
+		kit.Eq(t, "ID after a change", kit.Must(d.Stat(name+"2"))(t).ID, id)
+		kit.Check(t, d.Remove(name+"2"))
 	}
 }

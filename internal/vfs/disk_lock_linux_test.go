@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Another process's lock is reported with its PID, and is released when that process is killed.
@@ -20,9 +20,9 @@ func TestDiskLockAcrossProcesses(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), lockChild+"="+name)
-	in := testkit.Must(child.StdinPipe())(t)
-	out := testkit.Must(child.StdoutPipe())(t)
-	testkit.Check(t, child.Start())
+	in := kit.Must(child.StdinPipe())(t)
+	out := kit.Must(child.StdoutPipe())(t)
+	kit.Check(t, child.Start())
 	if line, _ := bufio.NewReader(out).ReadString('\n'); line != "locked\n" {
 		t.Fatalf("the child says %q", line)
 	}
@@ -35,14 +35,14 @@ func TestDiskLockAcrossProcesses(t *testing.T) {
 	if held, pid, err := d.Locked(name); !held || pid != child.Process.Pid || err != nil {
 		t.Fatalf("held %v by %d (%v), want the process %d", held, pid, err, child.Process.Pid)
 	}
-	testkit.Check(t, child.Process.Kill())
+	kit.Check(t, child.Process.Kill())
 	_ = child.Wait()
 	_ = in.Close()
 	if held, _, err := d.Locked(name); held || err != nil {
 		t.Fatalf("held %v by a process that is dead (%v)", held, err)
 	}
-	l := testkit.Must(d.Lock(name))(t)
-	testkit.Check(t, l.Close())
+	l := kit.Must(d.Lock(name))(t)
+	kit.Check(t, l.Close())
 }
 
 // Locked works where nothing can be written: on a read-only mount, and on a disk that is full (F5, F6).
@@ -50,12 +50,12 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	d := testDisk(t)
 	rw := mount(t, "tmpfs", "size=64k")
 	ro := t.TempDir()
-	testkit.Check(t, unix.Mount(rw, ro, "", unix.MS_BIND, ""))
-	t.Cleanup(func() { testkit.Check(t, unix.Unmount(ro, unix.MNT_DETACH)) })
-	testkit.Check(t, unix.Mount("", ro, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
-	testkit.Check(t, testkit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t).Close())
+	kit.Check(t, unix.Mount(rw, ro, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { kit.Check(t, unix.Unmount(ro, unix.MNT_DETACH)) })
+	kit.Check(t, unix.Mount("", ro, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
+	kit.Check(t, kit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t).Close())
 
-	full := testkit.Must(d.Create(filepath.Join(rw, "full"), 0))(t)
+	full := kit.Must(d.Create(filepath.Join(rw, "full"), 0))(t)
 	defer full.Close()
 	_, err := full.WriteAt(make([]byte, 1<<20), 0)
 	wantIs(t, err, ErrNoSpace)
@@ -73,9 +73,9 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 		}
 	}
 	want(false)
-	l := testkit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t)
+	l := kit.Must(d.Lock(filepath.Join(rw, "LOCK")))(t)
 	want(true)
-	testkit.Check(t, l.Close())
+	kit.Check(t, l.Close())
 	want(false)
 }
 
@@ -83,8 +83,8 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
-	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
-	f := testkit.Must(os.Open(name))(t)
+	kit.Check(t, kit.Must(d.Lock(name))(t).Close())
+	f := kit.Must(os.Open(name))(t)
 	if ok, err := flock(f, false); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
@@ -93,40 +93,40 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	if !errors.As(err, &locked) || locked.PID != 0 {
 		t.Fatalf("error %v, want one that names no holder", err)
 	}
-	testkit.Check(t, f.Close())
-	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
+	kit.Check(t, f.Close())
+	kit.Check(t, kit.Must(d.Lock(name))(t).Close())
 }
 
 // A forked child shares the lock file until it calls exec. That must not keep the lock held (F6).
 func TestDiskLockIsGivenBackAtOnce(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
-	l := testkit.Must(d.Lock(name))(t)
-	child := testkit.Must(unix.Dup(int(l.(diskLock).f.Fd())))(t)
+	l := kit.Must(d.Lock(name))(t)
+	child := kit.Must(unix.Dup(int(l.(diskLock).f.Fd())))(t)
 	defer unix.Close(child)
-	testkit.Check(t, l.Close())
+	kit.Check(t, l.Close())
 	if held, _, err := d.Locked(name); held || err != nil {
 		t.Fatalf("held %v after Close (%v)", held, err)
 	}
-	testkit.Check(t, testkit.Must(d.Lock(name))(t).Close())
+	kit.Check(t, kit.Must(d.Lock(name))(t).Close())
 }
 
 // The lock must be on the file that currently has the name: a lock on an unlinked file excludes no other process.
 func TestDiskLockOfARemovedFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "LOCK")
-	f := testkit.Must(os.Create(name))(t)
+	f := kit.Must(os.Create(name))(t)
 	defer f.Close()
-	testkit.Check(t, os.Remove(name))
+	kit.Check(t, os.Remove(name))
 	if ok, err := lockFile(f, name); ok || err != nil {
 		t.Fatalf("a removed file was locked: %v, %v", ok, err)
 	}
 	put(t, testDisk(t), name, "")
-	g := testkit.Must(os.Open(name))(t)
+	g := kit.Must(os.Open(name))(t)
 	defer g.Close()
 	if ok, err := lockFile(f, name); ok || err != nil {
 		t.Fatalf("a file that was replaced was locked: %v, %v", ok, err)
 	}
-	l := testkit.Must(testDisk(t).Lock(name))(t)
-	testkit.Check(t, l.Close())
-	testkit.Must(io.ReadAll(g))(t)
+	l := kit.Must(testDisk(t).Lock(name))(t)
+	kit.Check(t, l.Close())
+	kit.Must(io.ReadAll(g))(t)
 }

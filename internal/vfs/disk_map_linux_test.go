@@ -10,7 +10,7 @@ import (
 	"github.com/edsrzf/mmap-go"
 	"golang.org/x/sys/unix"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A mapped file keeps working when its file system turns out not to support reservations.
@@ -19,8 +19,8 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 	f := mapped(t, d, 1<<20)
 	f.dropWriter()
 	f.noReserve = true
-	testkit.Check(t, f.Reserve(100_000))
-	testkit.Must(f.WriteAt([]byte("x"), 50_000))(t)
+	kit.Check(t, f.Reserve(100_000))
+	kit.Must(f.WriteAt([]byte("x"), 50_000))(t)
 	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.held.Load() != 0 {
 		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.held.Load())
 	}
@@ -41,13 +41,13 @@ func TestDiskMapBudget(t *testing.T) {
 	}
 	use := func(f *diskFile, write, read bool) {
 		t.Helper()
-		testkit.Check(t, f.Reserve(1<<20))
-		testkit.Must(f.WriteAt([]byte("content"), 1000))(t)
+		kit.Check(t, f.Reserve(1<<20))
+		kit.Must(f.WriteAt([]byte("content"), 1000))(t)
 		var buf []byte
-		if w := testkit.Must(f.Window(1000, 7, &buf))(t); string(w) != "content" {
+		if w := kit.Must(f.Window(1000, 7, &buf))(t); string(w) != "content" {
 			t.Fatalf("window %q", w)
 		}
-		testkit.Check(t, f.Sync())
+		kit.Check(t, f.Sync())
 		if (f.writer.Load() != nil) != write || (buf == nil) != read {
 			t.Fatalf("mapped for writing %v, for reading %v", f.writer.Load() != nil, buf == nil)
 		}
@@ -60,14 +60,14 @@ func TestDiskMapBudget(t *testing.T) {
 		use(f, i < 3, false)
 	}
 	maps(3)
-	testkit.Check(t, files[0].Close())
+	kit.Check(t, files[0].Close())
 	maps(2)
 	use(newDiskFile(t, d, 1<<20), true, false)
-	testkit.Check(t, files[1].Close())
-	testkit.Check(t, files[2].Close())
+	kit.Check(t, files[1].Close())
+	kit.Check(t, files[2].Close())
 	use(newDiskFile(t, d, 1<<20), true, true)
 	maps(3)
-	testkit.Check(t, files[3].Close())
+	kit.Check(t, files[3].Close())
 	maps(3)
 }
 
@@ -75,11 +75,11 @@ func TestDiskMapBudget(t *testing.T) {
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 0)
-	testkit.Check(t, f.Reserve(1<<20))
+	kit.Check(t, f.Reserve(1<<20))
 	if d.mapFile(f, 1<<60, mmap.RDWR) != nil || d.addresses.held.Load() != 0 {
 		t.Fatalf("%d bytes are counted as mapped", d.addresses.held.Load())
 	}
-	testkit.Must(f.WriteAt([]byte("content"), 1000))(t)
+	kit.Must(f.WriteAt([]byte("content"), 1000))(t)
 	if got := string(window(t, f, 1000, 7)); got != "content" {
 		t.Fatalf("content %q", got)
 	}
@@ -91,7 +91,7 @@ func TestDiskMapRefused(t *testing.T) {
 // The mapping budget is a quarter of the kernel's limit, read when the file system is created. The test leaves the
 // machine's limit alone and shows one thread a different file (F12).
 func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
-	testkit.LongOnly(t, "mounts file systems")
+	kit.LongOnly(t, "mounts file systems")
 	if os.Getuid() != 0 {
 		t.Skip("mounting takes root")
 	}
@@ -138,22 +138,22 @@ func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Close())
-	testkit.Check(t, os.Truncate(f.name, 1<<20)) // holes all over
-	f = testkit.Must(d.Open(f.name, 1<<20))(t).(*diskFile)
+	kit.Check(t, f.Close())
+	kit.Check(t, os.Truncate(f.name, 1<<20)) // holes all over
+	f = kit.Must(d.Open(f.name, 1<<20))(t).(*diskFile)
 	defer f.Close()
 	p := make([]byte, 100_000)
 	for i := range 3 {
 		if f.writer.Load() != nil {
 			t.Fatalf("mapped after %d writes", i)
 		}
-		testkit.Must(f.WriteAt(p, int64(i)*100_000))(t)
+		kit.Must(f.WriteAt(p, int64(i)*100_000))(t)
 	}
 	if f.writer.Load() == nil || f.low != 300_000 || f.high != 1<<20 {
 		t.Fatalf("not mapped, or wrongly: from %d to %d", f.low, f.high)
 	}
 	var st unix.Stat_t
-	testkit.Check(t, unix.Stat(f.name, &st))
+	kit.Check(t, unix.Stat(f.name, &st))
 	if st.Blocks*512 < 1<<20 {
 		t.Fatalf("%d bytes allocated: a store could need a block", st.Blocks*512)
 	}
@@ -166,26 +166,26 @@ func TestDiskMappingsGrowWithTheFile(t *testing.T) {
 	f := mapped(t, d, 1<<30)
 	var windows [][]byte
 	for size := int64(minMapSize); size <= 8*minMapSize; size *= 2 {
-		testkit.Check(t, f.Reserve(size))
-		testkit.Must(f.WriteAt([]byte("end"), size-3))(t)
+		kit.Check(t, f.Reserve(size))
+		kit.Must(f.WriteAt([]byte("end"), size-3))(t)
 		var buf []byte
-		windows = append(windows, testkit.Must(f.Window(size-3, 3, &buf))(t))
+		windows = append(windows, kit.Must(f.Window(size-3, 3, &buf))(t))
 		if n := d.addresses.held.Load(); buf != nil || f.high != size || n > 5*size {
 			t.Fatalf("size %d: %d bytes mapped, stores up to %d, window copied: %t", size, n, f.high, buf != nil)
 		}
 	}
 	for _, w := range windows {
-		testkit.Eq(t, "window", string(w), "end")
+		kit.Eq(t, "window", string(w), "end")
 	}
-	testkit.Check(t, os.Truncate(f.name, 0))
+	kit.Check(t, os.Truncate(f.name, 0))
 	err := func() (err error) {
 		defer Catch(Arm(), f, &err)
 		t.Log(windows[0][0])
 		return nil
 	}()
 	wantFault(t, err, f.name, minMapSize-3)
-	testkit.Check(t, f.Close())
-	testkit.Eq(t, "mappings and their bytes", []int64{d.maps.held.Load(), d.addresses.held.Load()}, []int64{0, 0})
+	kit.Check(t, f.Close())
+	kit.Eq(t, "mappings and their bytes", []int64{d.maps.held.Load(), d.addresses.held.Load()}, []int64{0, 0})
 }
 
 // Disks of one process share the mapping budget, and the first leaves some for the next (F12).
@@ -200,5 +200,5 @@ func TestDisksShareTheMapBudget(t *testing.T) {
 		}
 		got = append(got, UsageOf(d).Maps)
 	}
-	testkit.Eq(t, "mappings", got, []int{12, 3, 1})
+	kit.Eq(t, "mappings", got, []int{12, 3, 1})
 }

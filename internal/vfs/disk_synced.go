@@ -68,7 +68,11 @@ func (w *writePace) restart(syncs uint32) {
 	now := time.Now()
 	rare := w.writes >= rareWrites && now.Sub(w.since) >= rareSync
 	w.synced, w.since = w.writes > 0 && !w.bulk() && !rare, now
-	w.syncs, w.before, w.bytes, w.writes, w.overlap = syncs, w.bytes, 0, 0, 0
+	w.syncs = syncs
+	w.before = w.bytes
+	w.bytes = 0
+	w.writes = 0
+	w.overlap = 0
 }
 
 // writeSynced is WriteAt for a file that is synced often.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 const segmentSize = 64 << 20
@@ -49,31 +49,31 @@ func benchmarkFresh(b *testing.B, fs FS, dir string, size int, limit int64) {
 		if f == nil || off+int64(size) > segmentSize {
 			b.StopTimer()
 			if f != nil {
-				testkit.Check(b, f.Close())
-				testkit.Check(b, fs.Remove(f.Name()))
+				kit.Check(b, f.Close())
+				kit.Check(b, fs.Remove(f.Name()))
 			}
-			f = testkit.Must(fs.Create(filepath.Join(dir, fmt.Sprint(n)), limit))(b)
+			f = kit.Must(fs.Create(filepath.Join(dir, fmt.Sprint(n)), limit))(b)
 			off, reserved = 0, 0
 			b.StartTimer()
 		}
 		if off+int64(size) > reserved {
 			reserved = min(max(64<<10, 2*reserved, off+int64(size)), segmentSize)
-			testkit.Check(b, f.Reserve(reserved))
+			kit.Check(b, f.Reserve(reserved))
 		}
 		if _, err := f.WriteAt(p, off); err != nil {
 			b.Fatal(err)
 		}
 		off += int64(size)
 	}
-	testkit.Check(b, f.Close())
+	kit.Check(b, f.Close())
 }
 
 func benchmarkCached(b *testing.B, d *disk, size int) {
 	name := filepath.Join(b.TempDir(), "f")
-	f := testkit.Must(d.Create(name, 0))(b).(*diskFile)
-	testkit.Check(b, f.Reserve(segmentSize))
+	f := kit.Must(d.Create(name, 0))(b).(*diskFile)
+	kit.Check(b, f.Reserve(segmentSize))
 	for off := range int64(segmentSize >> 16) { // small writes: the kernel makes large folios of large ones
-		testkit.Must(f.WriteAt(make([]byte, 1<<16), off<<16))(b)
+		kit.Must(f.WriteAt(make([]byte, 1<<16), off<<16))(b)
 	}
 	p := make([]byte, size)
 	b.SetBytes(int64(size))
@@ -81,8 +81,8 @@ func benchmarkCached(b *testing.B, d *disk, size int) {
 	for off := int64(segmentSize); b.Loop(); off += int64(size) {
 		if off+int64(size) > segmentSize { // map it anew
 			b.StopTimer()
-			testkit.Check(b, f.Close())
-			f = testkit.Must(d.Open(name, segmentSize))(b).(*diskFile)
+			kit.Check(b, f.Close())
+			f = kit.Must(d.Open(name, segmentSize))(b).(*diskFile)
 			f.mapLate(0)
 			off = 0
 			b.StartTimer()
@@ -91,5 +91,5 @@ func benchmarkCached(b *testing.B, d *disk, size int) {
 			b.Fatal(err)
 		}
 	}
-	testkit.Check(b, f.Close())
+	kit.Check(b, f.Close())
 }

@@ -61,3 +61,7 @@ func syncDir(name string) error {
 	}
 	return errors.Join(d.Sync(), d.Close())
 }
+
+func entryInfo(_ string, e fs.DirEntry) (fs.FileInfo, error) { return e.Info() }
+
+func groupOf(st fs.FileInfo) uint32 { return st.Sys().(*syscall.Stat_t).Gid }

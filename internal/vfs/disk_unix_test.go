@@ -16,22 +16,22 @@ import (
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // After a directory is deleted, its open files keep working, mapped or not. Access by name returns a clear error, and
 // nothing raises a signal (B1, F7).
 func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	d := newDisk()
-	t.Cleanup(func() { testkit.Check(t, d.Close()) })
+	t.Cleanup(func() { kit.Check(t, d.Close()) })
 	dir := filepath.Join(t.TempDir(), "data")
-	testkit.Check(t, d.Mkdir(dir))
+	kit.Check(t, d.Mkdir(dir))
 	in := func(name string) string { return filepath.Join(dir, name) }
 	put(t, d, in("other"), "other")
-	l := testkit.Must(d.Lock(in("LOCK")))(t)
+	l := kit.Must(d.Lock(in("LOCK")))(t)
 
 	const piece, pieces, before = 1000, 2000, 500
-	files := []File{testkit.Must(d.Create(in("mapped"), 4<<20))(t), testkit.Must(d.Create(in("unmapped"), 0))(t)}
+	files := []File{kit.Must(d.Create(in("mapped"), 4<<20))(t), kit.Must(d.Create(in("unmapped"), 0))(t)}
 	ends := make([]atomic.Int64, len(files))
 	var half, all sync.WaitGroup
 	half.Add(len(files))
@@ -73,7 +73,7 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 		})
 	}
 	half.Wait()
-	testkit.Check(t, os.RemoveAll(dir))
+	kit.Check(t, os.RemoveAll(dir))
 	gone := func() {
 		t.Helper()
 		_, err1 := d.Create(in("new"), 1<<20)
@@ -99,16 +99,16 @@ func TestDiskDirectoryDeletedUnderOpenFiles(t *testing.T) {
 	all.Wait()
 	gone()
 	for _, f := range files {
-		testkit.Check(t, f.DropCache(0))
-		testkit.Check(t, f.Truncate(pieces*piece))
-		testkit.Check(t, f.Sync())
+		kit.Check(t, f.DropCache(0))
+		kit.Check(t, f.Truncate(pieces*piece))
+		kit.Check(t, f.Sync())
 		var buf []byte
 		for at := int64(0); at < pieces*piece; at += piece {
-			testkit.Check(t, checkPiece(f, at, piece, &buf))
+			kit.Check(t, checkPiece(f, at, piece, &buf))
 		}
-		testkit.Check(t, f.Close())
+		kit.Check(t, f.Close())
 	}
-	testkit.Check(t, l.Close())
+	kit.Check(t, l.Close())
 }
 
 // checkPiece verifies n bytes at off, whose values encode their position, under the engine's fault guard.

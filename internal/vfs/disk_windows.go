@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"golang.org/x/sys/windows"
@@ -11,12 +12,13 @@ import (
 
 const (
 	maxMapSize = int64(^uint(0) >> 1)
+	shareAll   = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 )
 
 // mayMap: a mapped file on Windows can be neither truncated nor renamed nor removed, so nothing is mapped.
 func mayMap(*os.File) (read, write bool) { return false, false }
 
-// fileID: to know it, Windows has to open the file.
+// fileID: to know it, Windows has to open the file, which generation does.
 func fileID(fs.FileInfo) uint64 { return 0 }
 
 // openFile differs from os.OpenFile in that an open file may be renamed and removed, as everywhere else.
@@ -35,8 +37,7 @@ func openFile(name string, flag int) (*os.File, error) {
 	case flag&os.O_CREATE != 0:
 		mode = windows.OPEN_ALWAYS
 	}
-	share := uint32(windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE)
-	h, err := windows.CreateFile(path, access, share, nil, mode, windows.FILE_ATTRIBUTE_NORMAL, 0)
+	h, err := windows.CreateFile(path, access, shareAll, nil, mode, windows.FILE_ATTRIBUTE_NORMAL, 0)
 	if err != nil {
 		return nil, pathError("open", name, err)
 	}
@@ -71,3 +72,14 @@ func syncDir(name string) error {
 	_, err := os.Stat(name)
 	return err
 }
+
+// entryInfo asks the file itself: NTFS lets the size and time in a directory lag behind.
+func entryInfo(dir string, e fs.DirEntry) (fs.FileInfo, error) {
+	info, err := os.Lstat(filepath.Join(dir, e.Name()))
+	if errors.Is(err, fs.ErrPermission) {
+		return e.Info() // it is removed once it is closed
+	}
+	return info, err
+}
+
+func groupOf(fs.FileInfo) uint32 { return 0 }

@@ -1,7 +1,7 @@
 // Package vfs is where Runnel meets the file system: files that can be reserved, mapped, synced and locked. There are
 // three file systems with one behaviour: Disk (this machine's file system), Memory (nothing survives the process) and
 // Sim (a disk whose power can be cut after any operation and whose operations fail on demand). Pebble runs on the same
-// file system, so it and Runnel see each other's files. ReadOnly is a view of any of them that changes nothing.
+// file system, so it and Runnel see each other's files. ReadOnly is a view of any of them that refuses writes.
 //
 // Nothing above this package imports mmap-go, x/sys, unsafe or the file functions of os.
 //
@@ -33,13 +33,22 @@
 //
 // Sim gives no more than this and draws the rest from a seed.
 //
+// # Windows
+//
+// Nothing is mapped, and SyncDir does nothing. Depending on the version and the file system, these rules hold for open
+// files. Sim.UseWindowsRules applies them all.
+//
+//  1. Rename cannot replace an open file, nor move a directory with an open file under it.
+//  2. Remove of an open file takes effect when the file is closed. Until then its name is listed, but can be neither
+//     opened nor reused, and a crash keeps it. RemoveOpen and RemoveTree free the name at once.
+//  3. A file that pebble has open can be neither renamed nor removed.
+//
 // # Not guaranteed
 //
 //   - After a failed Sync nothing is known about the file: a second Sync may report success without having written
 //     anything, and reads may show bytes that the disk does not have. DropCache shows the truth where it can: pages
 //     that any process has mapped stay in memory, and look clean.
 //   - Where the file system cannot reserve (no fallocate), Reserve only sets the size; ENOSPC then comes from WriteAt.
-//   - On Windows an open file cannot be replaced by Rename, and SyncDir does nothing.
 //   - Using a file, or a window of it, after Close is a bug of the caller. Built with -tags invariants, a late touch of
 //     mapped memory faults with a stack instead of reading whatever was mapped there next, as long as the range is
 //     among the last 256 that were released.

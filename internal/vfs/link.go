@@ -83,3 +83,9 @@ func Within(fsys FS, name, dir string) bool {
 		}
 	}
 }
+
+// IsVolatile reports whether fsys is plain memory, which no crash is meant to leave behind.
+func IsVolatile(fsys FS) bool {
+	_, ok := tree(fsys).(*memory)
+	return ok
+}

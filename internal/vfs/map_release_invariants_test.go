@@ -13,7 +13,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // addresses are [from, to).
@@ -26,12 +26,12 @@ func addressesOf(b []byte) addresses { return addresses{addrOf(b), addrOf(b) + u
 // inaccessible reports which of the ranges the process keeps mapped without access rights.
 func inaccessible(t *testing.T, ranges []addresses) []bool {
 	t.Helper()
-	f := testkit.Must(os.Open("/proc/self/maps"))(t)
+	f := kit.Must(os.Open("/proc/self/maps"))(t)
 	defer f.Close()
 	found := make([]bool, len(ranges))
 	for sc := bufio.NewScanner(f); sc.Scan(); {
 		var m addresses
-		testkit.Must(fmt.Sscanf(sc.Text(), "%x-%x", &m.from, &m.to))(t)
+		kit.Must(fmt.Sscanf(sc.Text(), "%x-%x", &m.from, &m.to))(t)
 		if strings.Fields(sc.Text())[1] != "---p" {
 			continue
 		}
@@ -66,26 +66,26 @@ func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b
 func TestLateTouchFaults(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Reserve(1<<20))
-	testkit.Must(f.WriteAt([]byte("content"), 0))(t)
-	r := testkit.Must(d.OpenRead(f.name))(t)
+	kit.Check(t, f.Reserve(1<<20))
+	kit.Must(f.WriteAt([]byte("content"), 0))(t)
+	r := kit.Must(d.OpenRead(f.name))(t)
 	var buf []byte
 	late := map[string][]byte{
-		"window of the writer": testkit.Must(f.Window(0, 7, &buf))(t),
-		"window of the reader": testkit.Must(r.Window(0, 7, &buf))(t),
+		"window of the writer": kit.Must(f.Window(0, 7, &buf))(t),
+		"window of the reader": kit.Must(r.Window(0, 7, &buf))(t),
 		"writer's mapping":     f.writer.Load().data,
 	}
 	if buf != nil {
 		t.Fatal("a window is not mapped")
 	}
-	testkit.Check(t, f.Close())
-	testkit.Check(t, r.Close())
+	kit.Check(t, f.Close())
+	kit.Check(t, r.Close())
 	for i := range 8 { // that would take the same addresses
-		g := testkit.Must(d.Create(filepath.Join(t.TempDir(), fmt.Sprint(i)), 1<<20))(t)
+		g := kit.Must(d.Create(filepath.Join(t.TempDir(), fmt.Sprint(i)), 1<<20))(t)
 		defer g.Close()
-		testkit.Check(t, g.Reserve(1<<20))
-		testkit.Must(g.WriteAt([]byte("another"), 0))(t)
-		testkit.Must(g.Window(0, 7, &buf))(t)
+		kit.Check(t, g.Reserve(1<<20))
+		kit.Must(g.WriteAt([]byte("another"), 0))(t)
+		kit.Must(g.Window(0, 7, &buf))(t)
 	}
 	for name, b := range late {
 		for _, write := range []bool{false, true} {
@@ -106,14 +106,14 @@ func TestLateTouchFaults(t *testing.T) {
 func TestFewRangesAreKept(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
-	testkit.Check(t, f.Reserve(1<<20))
+	kit.Check(t, f.Reserve(1<<20))
 	var released []addresses
 	for range 8 * keptRanges {
-		r := testkit.Must(d.OpenRead(f.name))(t)
+		r := kit.Must(d.OpenRead(f.name))(t)
 		var buf []byte
-		testkit.Must(r.Window(0, 1, &buf))(t)
+		kit.Must(r.Window(0, 1, &buf))(t)
 		released = append(released, addressesOf(r.(*diskFile).reader.Load().data))
-		testkit.Check(t, r.Close())
+		kit.Check(t, r.Close())
 	}
 	n := 0
 	for i, there := range inaccessible(t, released) {

@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"errors"
 	"io"
 	"io/fs"
 	"maps"
@@ -19,8 +20,9 @@ type memory struct {
 	openFiles
 	mu struct {
 		sync.Mutex
-		root   *memDir
-		locked map[string]bool
+		root    *memDir
+		locked  map[string]bool
+		lenders []io.Closer // see Borrow
 	}
 }
 
@@ -117,6 +119,9 @@ func (m *memory) open(name string, write bool) (File, error) {
 	}
 	if err := m.mayOpen("open", name); err != nil {
 		return nil, err
+	}
+	if d.borrowed != nil {
+		return m.openBorrowed(d, name, write)
 	}
 	return m.handle(d, name, write), nil
 }
@@ -311,7 +316,15 @@ func (m *memory) Free(string) (free, total int64, err error) { return Unlimited,
 
 func (m *memory) Pebble() pebblevfs.FS { return pebbleFS{m} }
 
-func (m *memory) Close() error { return nil }
+func (m *memory) Close() (err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, lender := range m.mu.lenders {
+		err = errors.Join(err, lender.Close())
+	}
+	m.mu.lenders = nil
+	return err
+}
 
 // CacheID never changes: the heap loses nothing.
 func (m *memory) CacheID(string) string { return "memory" }

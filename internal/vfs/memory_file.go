@@ -35,7 +35,8 @@ func chunkOf(off int64) (i int, start, size int64) {
 // Truncate puts a copy in its place, so the windows that readers hold keep what they show. The bytes themselves are
 // not synchronised here; readers stay below an end that the engine publishes atomically after the write.
 type memData struct {
-	linked bool // it has had a second name; guarded by memory.mu
+	linked   bool              // it has had a second name; guarded by memory.mu
+	borrowed *io.SectionReader // has the bytes in place of table; see Borrow
 
 	id      uint64
 	size    atomic.Int64

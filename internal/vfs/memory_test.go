@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Concurrent readers see everything below the end that a writer has published. The race detector covers the chunks, but
@@ -18,9 +18,9 @@ func TestMemoryConcurrentUse(t *testing.T) { appendAndRead(t, NewMemory(), "/f")
 func TestSimConcurrentUse(t *testing.T) { appendAndRead(t, NewSim(1), "/f") }
 
 func appendAndRead(t *testing.T, v FS, name string) {
-	f := testkit.Must(v.Create(name, 4<<20))(t)
+	f := kit.Must(v.Create(name, 4<<20))(t)
 	const size = 24
-	entries := testkit.Size[int64](4000, 20_000)
+	entries := kit.Size[int64](4000, 20_000)
 	var end atomic.Int64
 	var wg sync.WaitGroup
 	for range 3 {
@@ -68,17 +68,17 @@ func appendAndRead(t *testing.T, v FS, name string) {
 		end.Store(i + 1)
 	}
 	wg.Wait()
-	testkit.Check(t, f.Close())
+	kit.Check(t, f.Close())
 }
 
 // Windows that readers hold keep their bytes when the file is cut and written again.
 func TestMemoryWindowSurvivesTruncate(t *testing.T) {
-	f := testkit.Must(NewMemory().Create("f", 0))(t)
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 200_000), 0))(t)
+	f := kit.Must(NewMemory().Create("f", 0))(t)
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 200_000), 0))(t)
 	var windows [][]byte
 	var buf []byte
 	for _, off := range []int64{0, 5000, 70_000, 150_000} {
-		windows = append(windows, testkit.Must(f.Window(off, 1000, &buf))(t))
+		windows = append(windows, kit.Must(f.Window(off, 1000, &buf))(t))
 	}
 	if buf != nil {
 		t.Fatal("a window within a chunk was copied")
@@ -92,8 +92,8 @@ func TestMemoryWindowSurvivesTruncate(t *testing.T) {
 			}
 		}
 	}()
-	testkit.Check(t, f.Truncate(5500))
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 200_000), 5500))(t)
+	kit.Check(t, f.Truncate(5500))
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 200_000), 5500))(t)
 	<-done
 	if got := window(t, f, 5499, 2); string(got) != "ab" {
 		t.Fatalf("content %q", got)
@@ -114,9 +114,9 @@ func TestMemoryChunks(t *testing.T) {
 			t.Fatalf("offset %d: chunk %d from %d, %d bytes", off, i, start, size)
 		}
 	}
-	f := testkit.Must(NewMemory().Create("f", 0))(t).(*memFile)
-	testkit.Check(t, f.Reserve(1<<30))
-	testkit.Must(f.WriteAt([]byte("x"), 1<<29))(t)
+	f := kit.Must(NewMemory().Create("f", 0))(t).(*memFile)
+	kit.Check(t, f.Reserve(1<<30))
+	kit.Must(f.WriteAt([]byte("x"), 1<<29))(t)
 	for i := range *f.data.table.Load() {
 		if c := f.data.chunk(i); c != nil && len(c) > 1<<maxChunkBits {
 			t.Fatalf("a chunk of %d bytes", len(c))

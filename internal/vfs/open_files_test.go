@@ -5,7 +5,7 @@ import (
 	"path"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Beyond SetMaxOpen opening and creating fail and leave nothing behind, and a close makes room (F11).
@@ -20,9 +20,9 @@ func TestMaxOpenIsCounted(t *testing.T) {
 			if n := v.MaxOpen(); n != 3 {
 				t.Fatalf("limit %d, set were 3", n)
 			}
-			r := testkit.Must(v.OpenRead("f"))(t)
-			w := testkit.Must(v.Open("f", 0))(t)
-			c := testkit.Must(v.Create("c", 0))(t)
+			r := kit.Must(v.OpenRead("f"))(t)
+			w := kit.Must(v.Open("f", 0))(t)
+			c := kit.Must(v.Create("c", 0))(t)
 			full := func() {
 				t.Helper()
 				_, err := v.OpenRead("f")
@@ -31,22 +31,22 @@ func TestMaxOpenIsCounted(t *testing.T) {
 				wantFull(t, err)
 				_, err = v.Create("d", 0)
 				wantFull(t, err)
-				if n := len(testkit.Must(v.List("/"))(t)); n != 2 {
+				if n := len(kit.Must(v.List("/"))(t)); n != 2 {
 					t.Fatalf("%d files", n)
 				}
 			}
 			full()
 			for _, f := range []File{r, w, c} {
-				testkit.Check(t, f.Close())
+				kit.Check(t, f.Close())
 				if f.Close() == nil {
 					t.Fatal("closed twice")
 				}
-				testkit.Must(v.OpenRead("f"))(t)
+				kit.Must(v.OpenRead("f"))(t)
 				full()
 			}
 			v.(interface{ SetMaxOpen(int) }).SetMaxOpen(0)
 			for i := range 10 {
-				testkit.Must(v.Create(path.Join("/", fmt.Sprint(i)), 0))(t)
+				kit.Must(v.Create(path.Join("/", fmt.Sprint(i)), 0))(t)
 			}
 		})
 	}

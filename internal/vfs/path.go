@@ -3,8 +3,41 @@ package vfs
 import (
 	"path"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
+
+// NameOf turns a path of the operating system into a name for a disk, on which package path can work.
+func NameOf(systemPath string) string {
+	if runtime.GOOS == "windows" {
+		return windowsName(systemPath)
+	}
+	return systemPath
+}
+
+// windowsName uses slashes, except in the volume of a path such as \\server\share\dir. Package path would take its two
+// leading slashes for one, and its server for a directory.
+func windowsName(systemPath string) string {
+	name := strings.ReplaceAll(systemPath, `\`, "/")
+	rest, ok := strings.CutPrefix(name, "//")
+	if !ok {
+		return name
+	}
+	// Windows accepts no slash after the prefix \\?\, so another form of the same path is needed.
+	if strings.HasPrefix(rest, "?/") || strings.HasPrefix(rest, "./") {
+		device := rest[2:]
+		first, after, _ := strings.Cut(device, "/")
+		switch {
+		case len(first) == 2 && first[1] == ':':
+			return device
+		case strings.EqualFold(first, "UNC"):
+			rest = after
+		default:
+			rest = "./" + device
+		}
+	}
+	return `\\` + strings.Replace(rest, "/", `\`, 1)
+}
 
 // split gives the elements of a name for the file systems that keep their own tree. There is one root, and every name,
 // with a leading slash or without, is looked up from it.

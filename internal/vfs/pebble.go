@@ -37,7 +37,7 @@ func (p pebbleFS) Create(name string, _ pebblevfs.DiskWriteCategory) (pebblevfs.
 	if err != nil {
 		return nil, err
 	}
-	return &pebbleFile{File: f, write: true}, nil
+	return opened(f, true, nil, nil)
 }
 
 func (p pebbleFS) Link(oldname, newname string) error { return p.fs.link(oldname, newname) }
@@ -64,6 +64,9 @@ func (p pebbleFS) OpenReadWrite(
 func opened(f File, write bool, err error, opts []pebblevfs.OpenOption) (pebblevfs.File, error) {
 	if err != nil {
 		return nil, err
+	}
+	if h, ok := f.(*simHandle); ok {
+		h.forbidMoves()
 	}
 	pf := &pebbleFile{File: f, write: write}
 	for _, o := range opts {

@@ -10,8 +10,8 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ReadOnly returns a view of fsys that changes nothing: whatever would, Lock and Open included, fails with an error
-// that matches fs.ErrPermission. Reading, OpenRead and Locked among it, goes through; so does Close.
+// ReadOnly returns a view of fsys that refuses every call that writes, including Lock and Open, with an error that
+// matches fs.ErrPermission. Calls that only read, such as OpenRead and Locked, go through, and so does Close.
 func ReadOnly(fsys FS) FS { return readOnly{fsys} }
 
 type readOnly struct{ FS }

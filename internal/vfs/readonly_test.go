@@ -10,15 +10,15 @@ import (
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // The read-only view refuses all writes and allows all reads (F5).
 func testReadOnlyView(t *testing.T, v FS, dir string) {
 	f, g, sub := path.Join(dir, "f"), path.Join(dir, "g"), path.Join(dir, "sub")
 	put(t, v, f, "content")
-	testkit.Check(t, v.Mkdir(sub))
-	before := testkit.Must(v.List(dir))(t)
+	kit.Check(t, v.Mkdir(sub))
+	before := kit.Must(v.List(dir))(t)
 	ro := ReadOnly(v)
 	refused := func(name string, err error) {
 		t.Helper()
@@ -57,42 +57,43 @@ func testReadOnlyView(t *testing.T, v FS, dir string) {
 	if p.Unwrap() != v.Pebble() {
 		t.Fatal("pebble does not find what is below the view")
 	}
-	d := testkit.Must(p.OpenDir(dir))(t)
+	d := kit.Must(p.OpenDir(dir))(t)
 	refused(dir, d.Sync())
 	refused(dir, d.SyncData())
-	testkit.Check(t, d.Close())
-	pf := testkit.Must(p.Open(f))(t)
+	kit.Check(t, d.Close())
+	pf := kit.Must(p.Open(f))(t)
 	if _, err := pf.Write([]byte("x")); err == nil {
 		t.Fatal("pebble could write")
 	}
 	b := make([]byte, 7)
-	if testkit.Must(pf.ReadAt(b, 0))(t); string(b) != "content" {
+	kit.Must(pf.ReadAt(b, 0))(t)
+	if string(b) != "content" {
 		t.Fatalf("pebble reads %q", b)
 	}
-	testkit.Check(t, pf.Close())
+	kit.Check(t, pf.Close())
 
-	r := testkit.Must(ro.OpenRead(f))(t)
+	r := kit.Must(ro.OpenRead(f))(t)
 	_, err = r.WriteAt([]byte("x"), 0)
 	for _, err := range []error{err, r.Reserve(100), r.Truncate(0), r.Sync()} {
 		if err == nil {
 			t.Fatal("a file of the view was written")
 		}
 	}
-	testkit.Check(t, r.Close())
+	kit.Check(t, r.Close())
 	if got := get(t, ro, f); got != "content" {
 		t.Fatalf("content %q", got)
 	}
-	if got := testkit.Must(ro.List(dir))(t); !slices.Equal(got, before) {
+	if got := kit.Must(ro.List(dir))(t); !slices.Equal(got, before) {
 		t.Fatalf("the directory is %v, and was %v", got, before)
 	}
 	if _, _, err := ro.Free(dir); err != nil || ro.MaxOpen() != v.MaxOpen() || UsageOf(ro) != UsageOf(v) {
 		t.Fatal("the view counts otherwise")
 	}
-	l := testkit.Must(v.Lock(f))(t)
+	l := kit.Must(v.Lock(f))(t)
 	if held, _, err := ro.Locked(f); !held || err != nil {
 		t.Fatalf("held %v, %v", held, err)
 	}
-	testkit.Check(t, l.Close())
+	kit.Check(t, l.Close())
 }
 
 // Every new method of FS or pebble's FS must be classified as mutating or not.

@@ -142,7 +142,8 @@ func (s *Sim) Halt(err error) {
 func (s *Sim) SetFree(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.limit = -1; bytes >= 0 {
+	s.mu.limit = -1
+	if bytes >= 0 {
 		s.mu.limit = s.mu.used + bytes
 	}
 }
@@ -151,7 +152,8 @@ func (s *Sim) SetFree(bytes int64) {
 func (s *Sim) ReportFree(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.reported = nil; bytes >= 0 {
+	s.mu.reported = nil
+	if bytes >= 0 {
 		s.mu.reported = &bytes
 	}
 }

@@ -18,6 +18,8 @@ type simState struct {
 	busy   []*simNode // files with something pending, and some that had
 	used   int64      // sum of the sizes of files that are linked or open
 	limit  int64      // what used may grow to, -1 for no limit
+
+	windows bool // see UseWindowsRules
 }
 
 // simDirOp is one operation on one directory, or a rename between two; all its edits happen, or none.
@@ -70,6 +72,9 @@ func (st *simState) find(op, name string) (*simNode, error) {
 	if err != nil || base == "" {
 		return dir, err
 	}
+	if st.isDoomed(dir, base) {
+		return nil, pathError(op, name, errInUse)
+	}
 	if n := dir.live[base]; n != nil {
 		return n, nil
 	}
@@ -90,6 +95,9 @@ func (st *simState) add(op, name string, dir bool) (*simNode, error) {
 	if err != nil {
 		return nil, err
 	}
+	if st.isDoomed(in, base) {
+		return nil, pathError(op, name, errInUse)
+	}
 	if base == "" || in.live[base] != nil {
 		return nil, pathError(op, name, fs.ErrExist)
 	}
@@ -105,6 +113,9 @@ func (st *simState) remove(op, name string) error {
 	}
 	if n == st.root || n.dir && len(n.live) > 0 {
 		return pathError(op, name, syscall.ENOTEMPTY)
+	}
+	if st.windows && n.opens > 0 {
+		return st.removeAtClose(op, name, n)
 	}
 	in, base, _ := st.parent(op, name)
 	st.perform(simEdit{in, base, nil})
@@ -126,6 +137,9 @@ func (st *simState) rename(oldname, newname string) error {
 	}
 	if err := mayReplace(oldname, newname, n.dir, there != nil, there != nil && there.dir); err != nil {
 		return err
+	}
+	if st.windows && !mayRenameOnWindows(n, there) {
+		return pathError("rename", oldname, errInUse)
 	}
 	from, oldbase, _ := st.parent("rename", oldname)
 	st.perform(simEdit{from, oldbase, nil}, simEdit{to, newbase, n})

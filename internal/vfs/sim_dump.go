@@ -19,6 +19,7 @@ type simDump struct {
 	NextID    uint64
 	Boot      uint64
 	Limit     int64
+	Windows   bool
 	RNG       []byte
 	WriteBack float64
 	Nodes     []dumpNode // the root first
@@ -61,6 +62,7 @@ func (s *Sim) Dump(w io.Writer) error {
 	c := s.Crash()
 	st := c.mu.simState
 	d := simDump{Version: dumpVersion, NextID: st.nextID, Boot: st.boot, Limit: st.limit, WriteBack: c.mu.writeBack}
+	d.Windows = st.windows
 	var err error
 	if d.RNG, err = c.mu.rng.MarshalBinary(); err != nil {
 		return err
@@ -165,7 +167,7 @@ func LoadSim(r io.Reader) (s *Sim, err error) {
 			s, err = nil, fmt.Errorf("image: %v", r)
 		}
 	}()
-	st := &simState{nextID: d.NextID, boot: d.Boot, limit: d.Limit, owner: new(simOwner)}
+	st := &simState{nextID: d.NextID, boot: d.Boot, limit: d.Limit, windows: d.Windows, owner: new(simOwner)}
 	nodes := make([]*simNode, len(d.Nodes))
 	for i := range nodes {
 		nodes[i] = new(simNode)
@@ -211,8 +213,15 @@ func LoadSim(r io.Reader) (s *Sim, err error) {
 }
 
 func (n *simNode) load(d dumpNode, at func(int) *simNode) {
-	n.id, n.parent, n.name, n.dir = d.ID, at(d.Parent), d.Name, d.Dir
-	n.size, n.durableSize, n.dirty, n.lost, n.changed = d.Size, d.DurableSize, d.Dirty, d.Lost, d.Changed
+	n.id = d.ID
+	n.parent = at(d.Parent)
+	n.name = d.Name
+	n.dir = d.Dir
+	n.size = d.Size
+	n.durableSize = d.DurableSize
+	n.dirty = d.Dirty
+	n.lost = d.Lost
+	n.changed = d.Changed
 	if n.dir {
 		n.failedSyncs = d.FailedSyncs
 		n.live = loadEntries(d.Live, at)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 var errInjected = errors.New("injected")
@@ -14,11 +14,11 @@ var errInjected = errors.New("injected")
 // The pages of a failed sync do not become durable, even though the next sync returns nil.
 func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Check(t, s.SyncDir("/"))
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 2048), 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 1024), 0))(t)
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Check(t, s.SyncDir("/"))
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 2048), 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 1024), 0))(t)
 	s.Inject(func(op Op) error {
 		if op.Kind == OpSync {
 			return errInjected
@@ -27,7 +27,7 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	})
 	wantIs(t, f.Sync(), errInjected)
 	s.Inject(nil)
-	testkit.Check(t, f.Sync())
+	kit.Check(t, f.Sync())
 	want := func(what, got, pattern string) {
 		t.Helper()
 		var sectors string
@@ -42,10 +42,10 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 	want("cut", get(t, s.Cut(Cut{Keep: 1}), "f"), "aaaa")
 	want("crash and cut", get(t, s.Crash().Cut(Cut{Keep: 1}), "f"), "aaaa")
 	// Only rewritten data becomes durable again.
-	testkit.Must(f.WriteAt([]byte("c"), 512))(t)
-	testkit.Check(t, f.Sync())
+	kit.Must(f.WriteAt([]byte("c"), 512))(t)
+	kit.Check(t, f.Sync())
 	want("rewritten", get(t, s.Cut(Cut{Keep: 0}), "f"), "acaa")
-	testkit.Check(t, f.DropCache(0))
+	kit.Check(t, f.DropCache(0))
 	want("dropped", get(t, s, "f"), "acaa")
 }
 
@@ -55,9 +55,9 @@ func TestSimInjection(t *testing.T) {
 	var fail func(Op) error
 	s.Inject(func(op Op) error { return fail(op) })
 	fail = func(Op) error { return nil }
-	testkit.Check(t, s.Mkdir("d"))
-	f := testkit.Must(s.Create("d/f", 0))(t)
-	testkit.Must(f.WriteAt([]byte("0123"), 0))(t)
+	kit.Check(t, s.Mkdir("d"))
+	f := kit.Must(s.Create("d/f", 0))(t)
+	kit.Must(f.WriteAt([]byte("0123"), 0))(t)
 
 	var seen []string
 	fail = func(op Op) error {
@@ -94,8 +94,8 @@ func TestSimInjection(t *testing.T) {
 // A full Sim refuses growth but allows writes to reserved space, and frees a removed file at its last Close.
 func TestSimFullDisk(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Check(t, f.Reserve(1000))
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Check(t, f.Reserve(1000))
 	s.SetFree(500)
 	wantIs(t, f.Reserve(1501), ErrNoSpace)
 	_, err := f.WriteAt(make([]byte, 1501), 0)
@@ -103,17 +103,17 @@ func TestSimFullDisk(t *testing.T) {
 	if f.Size() != 1000 {
 		t.Fatalf("size %d after a failed Reserve", f.Size())
 	}
-	testkit.Must(f.WriteAt(make([]byte, 1000), 0))(t) // reserved space is there
-	testkit.Check(t, f.Reserve(1500))
+	kit.Must(f.WriteAt(make([]byte, 1000), 0))(t) // reserved space is there
+	kit.Check(t, f.Reserve(1500))
 	if free, total, _ := s.Free(""); free != 0 || total != 1500 {
 		t.Fatalf("free %d of %d", free, total)
 	}
-	wantIs(t, testkit.Must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
-	testkit.Check(t, s.Remove("f"))
+	wantIs(t, kit.Must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
+	kit.Check(t, s.Remove("f"))
 	if free, _, _ := s.Free(""); free != 0 {
 		t.Fatalf("free %d while the file is open", free)
 	}
-	testkit.Check(t, f.Close())
+	kit.Check(t, f.Close())
 	if free, _, _ := s.Free(""); free != 1500 {
 		t.Fatalf("free %d after the last close", free)
 	}
@@ -122,30 +122,30 @@ func TestSimFullDisk(t *testing.T) {
 // Halt inside an operation fails it without effect. A flipped bit is on the disk, and not in an earlier image.
 func TestSimHaltAndFlipBit(t *testing.T) {
 	s, halted := NewSim(1), errors.New("halted")
-	f := testkit.Must(s.Create("f", 0))(t)
+	f := kit.Must(s.Create("f", 0))(t)
 	defer f.Close()
-	testkit.Must(f.WriteAt([]byte("b"), 0))(t)
-	testkit.Check(t, errors.Join(f.Sync(), s.SyncDir("/")))
+	kit.Must(f.WriteAt([]byte("b"), 0))(t)
+	kit.Check(t, errors.Join(f.Sync(), s.SyncDir("/")))
 	before := s.Crash()
-	testkit.Check(t, s.FlipBit("f", 0))
+	kit.Check(t, s.FlipBit("f", 0))
 	s.Inject(func(Op) error {
 		s.Halt(halted)
 		return nil
 	})
 	_, err := f.WriteAt([]byte("x"), 0)
-	testkit.Eq(t, "error", err, halted)
+	kit.Eq(t, "error", err, halted)
 	for image, want := range map[*Sim]string{before: "b", s.Crash(): "c", s.Cut(Cut{}): "c"} {
-		got := testkit.Must(testkit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
-		testkit.Eq(t, "byte", string(got), want)
+		got := kit.Must(kit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
+		kit.Eq(t, "byte", string(got), want)
 	}
 }
 
 // Writes and syncs within a page allocate nothing, and change neither an earlier image nor the durable bytes.
 func TestSimReusesPages(t *testing.T) {
 	s, b := NewSim(1), []byte{0}
-	f := testkit.Must(s.Create("f", 0))(t)
+	f := kit.Must(s.Create("f", 0))(t)
 	defer f.Close()
-	testkit.Check(t, s.SyncDir("/"))
+	kit.Check(t, s.SyncDir("/"))
 	step := func() {
 		b[0]++
 		_ = f.Sync()
@@ -153,7 +153,7 @@ func TestSimReusesPages(t *testing.T) {
 	}
 	images := map[*Sim]byte{}
 	for i := range 5 {
-		testkit.Eq(t, "allocations", testing.AllocsPerRun(20, step), 0)
+		kit.Eq(t, "allocations", testing.AllocsPerRun(20, step), 0)
 		if i%2 == 0 {
 			images[s.Cut(Cut{})] = b[0] - 1
 		} else {
@@ -161,7 +161,7 @@ func TestSimReusesPages(t *testing.T) {
 		}
 	}
 	for image, want := range images {
-		got := testkit.Must(testkit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
-		testkit.Eq(t, "byte", got[0], want)
+		got := kit.Must(kit.Must(image.OpenRead("f"))(t).Window(0, 1, new([]byte)))(t)
+		kit.Eq(t, "byte", got[0], want)
 	}
 }

@@ -14,6 +14,8 @@ type simHandle struct {
 	name   string
 	write  bool
 	closed bool
+
+	immovable bool // see forbidMoves
 }
 
 func (h *simHandle) Name() string { return h.name }
@@ -161,8 +163,7 @@ func (h *simHandle) Close() error {
 		return err
 	}
 	h.closed = true
-	h.node.opens--
 	h.fs.openFiles.open.Add(-1)
-	h.fs.mu.free(h.node)
+	h.fs.mu.closed(h)
 	return nil
 }

@@ -22,6 +22,7 @@ func (s *Sim) Cut(c Cut) *Sim {
 	im := &image{from: s.mu.simState, seed: c.Seed, share: share, entries: make(map[*simNode]map[string]*simNode),
 		nodes: make(map[*simNode]*simNode)}
 	im.to = &simState{nextID: im.from.nextID, boot: hash(im.from.boot, c.Seed), limit: im.from.limit, owner: new(simOwner)}
+	im.to.windows = im.from.windows
 	im.cutDirs()
 	im.to.root = im.cut(im.from.root)
 	return newSim(im.to, c.Seed)
@@ -61,7 +62,8 @@ func (im *image) cutDirs() {
 			happens = happens && count[d] > 0
 		}
 		for _, d := range op.dirs() {
-			if count[d]--; !happens {
+			count[d]--
+			if !happens {
 				count[d] = 0
 			}
 		}
@@ -160,7 +162,8 @@ func (s *Sim) Crash() *Sim {
 	from := s.mu.simState
 	im := &image{from: from, nodes: make(map[*simNode]*simNode)}
 	im.to = &simState{nextID: from.nextID, boot: from.boot, limit: from.limit, owner: new(simOwner)}
-	from.owner = new(simOwner) // all live pages are shared now
+	im.to.windows = from.windows
+	from.sharePages()
 	im.to.root = im.copy(from.root)
 	for _, op := range from.queue {
 		edits := make([]simEdit, len(op.edits))
@@ -196,7 +199,9 @@ func (im *image) copy(n *simNode) *simNode {
 	}
 	c := new(simNode)
 	im.nodes[n] = c
-	n.shared, n.durableShared, n.recent = true, true, recentPages{}
+	n.shared = true
+	n.durableShared = true
+	n.recent = recentPages{}
 	*c = *n
 	c.busy, c.opens = false, 0
 	c.dirty, c.lost = maps.Clone(n.dirty), maps.Clone(n.lost)

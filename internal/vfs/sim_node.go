@@ -19,8 +19,16 @@ type simPage struct {
 	data  [simPageSize]byte
 }
 
-// simOwner is a token that marks pages of a disk since its last image. It has a size, so that each has an address.
-type simOwner struct{ _ byte }
+// simOwner is a token that marks pages of a disk since its last image.
+type simOwner struct {
+	retired bool // an image has been taken, so other disks may be reading its pages
+}
+
+// sharePages makes all live pages immutable, before an image gets them.
+func (st *simState) sharePages() {
+	st.owner.retired = true
+	st.owner = new(simOwner)
+}
 
 // simNode is a file or a directory. A nil page is one of zeros.
 type simNode struct {
@@ -31,6 +39,10 @@ type simNode struct {
 	busy   bool // in simState.busy
 	links  int  // names that live directories have for it
 	opens  int
+
+	// Under Windows' rules.
+	immovable int       // opens that forbid renaming and removing
+	doomed    []simEdit // removals that wait for the last close
 
 	// A directory. durable is nil if nothing is pending: then it is what live is.
 	live, durable map[string]*simNode
@@ -211,7 +223,7 @@ func (n *simNode) flush(i int32, mask uint8) {
 func (n *simNode) merge(i int32, mask uint8) *simPage {
 	live, durable := pageAt(n.pages, i), pageAt(n.durablePages, i)
 	if (n.dirty[i]|n.lost[i])&^mask == 0 { // nothing else differs
-		if live != nil {
+		if live != nil && live.owner != nil && !live.owner.retired {
 			live.owner = nil // immutable from now on
 		}
 		return live

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // silent keeps pebble's chatter out of the tests. Fatalf must not return here: the disk does not fail.
@@ -21,14 +21,14 @@ func openPebble(t testing.TB, v FS) *pebble.DB { return openPebbleIn(t, v, "/met
 
 func openPebbleIn(t testing.TB, v FS, dir string) *pebble.DB {
 	t.Helper()
-	return testkit.Must(pebble.Open(dir, &pebble.Options{FS: v.Pebble(), Logger: silent{t}, MemTableSize: 16 << 10,
+	return kit.Must(pebble.Open(dir, &pebble.Options{FS: v.Pebble(), Logger: silent{t}, MemTableSize: 16 << 10,
 		FormatMajorVersion: pebble.FormatNewest}))(t)
 }
 
 // Pebble on the adaptor loses no synced key, whatever survives of the rest, through two cuts in a row.
 func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 	seeds := uint64(200)
-	if !testkit.Long() || raceEnabled {
+	if !kit.Long() || raceEnabled {
 		seeds = 20
 	}
 	for seed := range seeds {
@@ -43,7 +43,7 @@ func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 				if err != nil || string(got) != v {
 					t.Fatalf("seed %d, life %d: %s is %q (%v), want %q", seed, life, k, got, err, v)
 				}
-				testkit.Check(t, c.Close())
+				kit.Check(t, c.Close())
 			}
 			cutAt, cut := r.IntN(60), (*Sim)(nil)
 			for i := range 60 {
@@ -54,14 +54,14 @@ func TestSimPebbleLosesNoSyncedKey(t *testing.T) {
 				k, v := fmt.Sprintf("k%02d", r.IntN(30)), fmt.Sprint(life, i)
 				switch r.IntN(20) {
 				case 0:
-					testkit.Check(t, db.Flush())
+					kit.Check(t, db.Flush())
 				default:
 					v += string(make([]byte, r.IntN(1500)))
-					testkit.Check(t, db.Set([]byte(k), []byte(v), pebble.Sync))
+					kit.Check(t, db.Set([]byte(k), []byte(v), pebble.Sync))
 					synced[k] = v
 				}
 			}
-			testkit.Check(t, db.Close())
+			kit.Check(t, db.Close())
 			s = cut
 		}
 	}
@@ -79,13 +79,13 @@ func TestSimPebbleAfterEveryOperation(t *testing.T) {
 	})
 	db := openPebble(t, s)
 	for i := range 8 {
-		testkit.Check(t, db.Set(fmt.Appendf(nil, "k%d", i), []byte("v"), pebble.Sync))
+		kit.Check(t, db.Set(fmt.Appendf(nil, "k%d", i), []byte("v"), pebble.Sync))
 		n++
 		if i == 4 {
-			testkit.Check(t, db.Flush())
+			kit.Check(t, db.Flush())
 		}
 	}
-	testkit.Check(t, db.Close())
+	kit.Check(t, db.Close())
 	s.OnOp(nil)
 	for i, im := range images {
 		if _, err := im.Stat("/meta"); err != nil && acked[i] == 0 {
@@ -97,8 +97,8 @@ func TestSimPebbleAfterEveryOperation(t *testing.T) {
 			if err != nil {
 				t.Fatalf("image %d: key %d: %v", i, k, err)
 			}
-			testkit.Check(t, c.Close())
+			kit.Check(t, c.Close())
 		}
-		testkit.Check(t, db.Close())
+		kit.Check(t, db.Close())
 	}
 }

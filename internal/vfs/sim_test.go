@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // render lists a disk for comparison.
@@ -20,7 +20,7 @@ func render(t testing.TB, s FS) string {
 	var b strings.Builder
 	var walk func(dir string)
 	walk = func(dir string) {
-		for _, i := range testkit.Must(s.List(dir))(t) {
+		for _, i := range kit.Must(s.List(dir))(t) {
 			name := path.Join(dir, i.Name)
 			if i.Dir {
 				fmt.Fprintf(&b, "%s/\n", name)
@@ -36,25 +36,25 @@ func render(t testing.TB, s FS) string {
 
 // After a power cut, each sector holds its synced contents or a later version.
 func TestSimKeepsWhatIsSynced(t *testing.T) {
-	for seed := range testkit.Size[uint64](60, 300) {
+	for seed := range kit.Size[uint64](60, 300) {
 		s := NewSim(seed)
 		s.SetWriteBack(float64(seed%3) / 3)
 		r := rand.New(rand.NewPCG(seed, 1))
-		testkit.Check(t, s.Mkdir("d"))
-		testkit.Check(t, s.SyncDir(""))
-		f := testkit.Must(s.Create("d/f", 0))(t)
-		testkit.Check(t, s.SyncDir("d"))
-		testkit.Check(t, f.Reserve(20_000))
+		kit.Check(t, s.Mkdir("d"))
+		kit.Check(t, s.SyncDir(""))
+		f := kit.Must(s.Create("d/f", 0))(t)
+		kit.Check(t, s.SyncDir("d"))
+		kit.Check(t, f.Reserve(20_000))
 		live := make([]byte, 20_000)
 		versions := [][]byte{nil} // what the file held at the last sync, and what it has held since
 		for i := range 30 {
 			if r.IntN(4) == 0 {
-				testkit.Check(t, f.Sync())
+				kit.Check(t, f.Sync())
 				versions = nil
 			} else {
 				off, n := r.IntN(19_000), 1+r.IntN(1000)
 				p := bytes.Repeat([]byte{byte(i + 1)}, n)
-				testkit.Must(f.WriteAt(p, int64(off)))(t)
+				kit.Must(f.WriteAt(p, int64(off)))(t)
 				copy(live[off:], p)
 			}
 			versions = append(versions, bytes.Clone(live))
@@ -86,13 +86,13 @@ func checkCut(t *testing.T, seed uint64, got []byte, versions [][]byte) {
 // Power cuts vary which unsynced sectors, file sizes and prefixes of directory operations survive.
 func TestSimCutDrawsSectorsSizesAndPrefixes(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Check(t, s.SyncDir("/"))
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Check(t, s.SyncDir("/"))
 	old := bytes.Repeat([]byte("o"), 8*simSectorSize)
-	testkit.Must(f.WriteAt(old, 0))(t)
-	testkit.Check(t, f.Sync())
+	kit.Must(f.WriteAt(old, 0))(t)
+	kit.Check(t, f.Sync())
 	fresh := bytes.Repeat([]byte("n"), 2*len(old))
-	testkit.Must(f.WriteAt(fresh, 0))(t)
+	kit.Must(f.WriteAt(fresh, 0))(t)
 	for _, n := range []string{"a", "b", "c"} {
 		put(t, s, n, "")
 	}
@@ -115,7 +115,7 @@ func TestSimCutDrawsSectorsSizesAndPrefixes(t *testing.T) {
 		}
 		sectors[string(mask)]++
 		var names string
-		for _, i := range testkit.Must(c.List("/"))(t) {
+		for _, i := range kit.Must(c.List("/"))(t) {
 			names += i.Name
 		}
 		entries[names]++
@@ -134,17 +134,17 @@ func TestSimCutDrawsSectorsSizesAndPrefixes(t *testing.T) {
 // A power cut can undo a truncation until it is synced; afterwards the old bytes never return.
 func TestSimTruncateIsPendingToo(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Check(t, s.SyncDir("/"))
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Check(t, s.SyncDir("/"))
 	content := bytes.Repeat([]byte("x"), 3*simPageSize)
-	testkit.Must(f.WriteAt(content, 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, f.Truncate(100))
+	kit.Must(f.WriteAt(content, 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Check(t, f.Truncate(100))
 	if got := get(t, s.Cut(Cut{Keep: 0}), "f"); got != string(content) {
 		t.Fatal("the cut-off bytes are gone before the sync")
 	}
-	testkit.Check(t, f.Reserve(3*simPageSize))
-	testkit.Check(t, f.Sync())
+	kit.Check(t, f.Reserve(3*simPageSize))
+	kit.Check(t, f.Sync())
 	want := "x" + strings.Repeat("x", 99) + strings.Repeat("\x00", 3*simPageSize-100)
 	if got := get(t, s.Cut(Cut{Seed: 3, Keep: 0.5}), "f"); got != want {
 		t.Fatal("cut-off bytes survive truncation, growth and sync")
@@ -154,22 +154,22 @@ func TestSimTruncateIsPendingToo(t *testing.T) {
 // What is beyond the size that survived does not come back when the file grows again.
 func TestSimCutEndsAtTheSize(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Check(t, s.SyncDir("/"))
-	testkit.Must(f.WriteAt([]byte("short"), 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 10_000), 5))(t)
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Check(t, s.SyncDir("/"))
+	kit.Must(f.WriteAt([]byte("short"), 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 10_000), 5))(t)
 	tested := false
 	for seed := range uint64(50) {
-		g := testkit.Must(s.Cut(Cut{Seed: seed, Keep: 0.9}).Open("f", 0))(t)
+		g := kit.Must(s.Cut(Cut{Seed: seed, Keep: 0.9}).Open("f", 0))(t)
 		if g.Size() == 5 {
 			tested = true
-			testkit.Check(t, g.Reserve(10_005))
+			kit.Check(t, g.Reserve(10_005))
 			if w := window(t, g, 5, 10_000); len(bytes.Trim(w, "\x00")) != 0 {
 				t.Fatalf("seed %d: bytes beyond the end are back", seed)
 			}
 		}
-		testkit.Check(t, g.Close())
+		kit.Check(t, g.Close())
 	}
 	if !tested {
 		t.Fatal("no seed kept the old size")
@@ -180,9 +180,9 @@ func TestSimCutEndsAtTheSize(t *testing.T) {
 func TestSimWritesBackByItself(t *testing.T) {
 	s := NewSim(1)
 	s.SetWriteBack(1)
-	f := testkit.Must(s.Create("f", 0))(t)
+	f := kit.Must(s.Create("f", 0))(t)
 	for i := range 100 {
-		testkit.Must(f.WriteAt(make([]byte, 1+i), 1000*int64(i)))(t)
+		kit.Must(f.WriteAt(make([]byte, 1+i), 1000*int64(i)))(t)
 	}
 	c := s.Cut(Cut{Keep: 0})
 	if st, err := c.Stat("f"); err != nil || st.Size == 0 || len(s.mu.busy[0].dirty) == 100 {
@@ -196,9 +196,9 @@ func TestSimDirectoriesKeepAPrefix(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		s := NewSim(seed)
 		s.SetWriteBack(float64(seed%2) / 4)
-		testkit.Check(t, s.Mkdir("a"))
-		testkit.Check(t, s.Mkdir("b"))
-		testkit.Check(t, s.SyncDir("/"))
+		kit.Check(t, s.Mkdir("a"))
+		kit.Check(t, s.Mkdir("b"))
+		kit.Check(t, s.SyncDir("/"))
 		// history[d][i] is what d held after its i-th operation; synced[d] is where its last SyncDir was.
 		history, synced := map[string][]string{"a": {""}, "b": {""}}, map[string]int{}
 		record := func(dirs ...string) {
@@ -209,17 +209,17 @@ func TestSimDirectoriesKeepAPrefix(t *testing.T) {
 		for i := range 12 {
 			d := []string{"a", "b"}[r.IntN(2)]
 			other := map[string]string{"a": "b", "b": "a"}[d]
-			files := testkit.Must(s.List(d))(t)
+			files := kit.Must(s.List(d))(t)
 			switch k := r.IntN(5); {
 			case k == 0:
-				testkit.Check(t, s.SyncDir(d))
+				kit.Check(t, s.SyncDir(d))
 				synced[d] = len(history[d]) - 1
 			case k == 1 && len(files) > 0:
-				testkit.Check(t, s.Remove(path.Join(d, files[r.IntN(len(files))].Name)))
+				kit.Check(t, s.Remove(path.Join(d, files[r.IntN(len(files))].Name)))
 				record(d)
 			case k == 2 && len(files) > 0:
 				n := files[r.IntN(len(files))].Name
-				testkit.Check(t, s.Rename(path.Join(d, n), path.Join(other, n)))
+				kit.Check(t, s.Rename(path.Join(d, n), path.Join(other, n)))
 				record(d, other)
 			default:
 				put(t, s, path.Join(d, string(rune('A'+i))), "")
@@ -244,7 +244,7 @@ func TestSimDirectoriesKeepAPrefix(t *testing.T) {
 
 func names(t testing.TB, s *Sim, dir string) (all string) {
 	t.Helper()
-	for _, i := range testkit.Must(s.List(dir))(t) {
+	for _, i := range kit.Must(s.List(dir))(t) {
 		all += i.Name
 	}
 	return all
@@ -253,15 +253,15 @@ func names(t testing.TB, s *Sim, dir string) (all string) {
 // A rename between directories becomes durable in both at once.
 func TestSimRenameBetweenDirectoriesIsOneStep(t *testing.T) {
 	s := NewSim(1)
-	testkit.Check(t, s.Mkdir("a"))
-	testkit.Check(t, s.Mkdir("b"))
-	testkit.Check(t, s.SyncDir("/"))
+	kit.Check(t, s.Mkdir("a"))
+	kit.Check(t, s.Mkdir("b"))
+	kit.Check(t, s.SyncDir("/"))
 	put(t, s, "a/f", "")
-	testkit.Check(t, s.SyncDir("a"))
+	kit.Check(t, s.SyncDir("a"))
 	put(t, s, "b/before", "")
-	testkit.Check(t, s.Rename("a/f", "b/f"))
+	kit.Check(t, s.Rename("a/f", "b/f"))
 	put(t, s, "b/after", "")
-	testkit.Check(t, s.SyncDir("a")) // also makes b durable up to the rename
+	kit.Check(t, s.SyncDir("a")) // also makes b durable up to the rename
 	c := s.Cut(Cut{Keep: 0})
 	if a, b := names(t, c, "a"), names(t, c, "b"); a != "" || b != "beforef" {
 		t.Fatalf("a %q, b %q", a, b)
@@ -272,13 +272,13 @@ func TestSimRenameBetweenDirectoriesIsOneStep(t *testing.T) {
 func TestSimForgetsRemovedDirectories(t *testing.T) {
 	s := NewSim(1)
 	for range 3 {
-		testkit.Check(t, s.Mkdir("d"))
-		testkit.Check(t, s.Mkdir("d/e"))
+		kit.Check(t, s.Mkdir("d"))
+		kit.Check(t, s.Mkdir("d/e"))
 		put(t, s, "d/e/f", "x")
-		testkit.Check(t, s.Remove("d/e/f"))
-		testkit.Check(t, s.Remove("d/e"))
-		testkit.Check(t, s.Remove("d"))
-		testkit.Check(t, s.SyncDir("/"))
+		kit.Check(t, s.Remove("d/e/f"))
+		kit.Check(t, s.Remove("d/e"))
+		kit.Check(t, s.Remove("d"))
+		kit.Check(t, s.SyncDir("/"))
 	}
 	if n := len(s.mu.queue) + len(s.mu.busy); n != 0 || s.mu.used != 0 {
 		t.Fatalf("%d left over, %d bytes used", n, s.mu.used)
@@ -295,7 +295,7 @@ func run(t testing.TB, seed uint64) (seen string) {
 	s.OnOp(func(op Op) {
 		cuts.WriteString(render(t, s.Cut(Cut{Seed: uint64(op.N), Keep: -1})))
 	})
-	testkit.Check(t, s.Mkdir("d"))
+	kit.Check(t, s.Mkdir("d"))
 	for i := range 25 {
 		name := fmt.Sprintf("d/%d", r.IntN(4))
 		switch r.IntN(4) {
@@ -304,14 +304,14 @@ func run(t testing.TB, seed uint64) (seen string) {
 		case 1:
 			_ = s.Rename(name, fmt.Sprintf("d/%d", r.IntN(4)))
 		case 2:
-			testkit.Check(t, s.SyncDir("d"))
+			kit.Check(t, s.SyncDir("d"))
 		default:
 			if f, err := s.Create(name, 0); err == nil {
-				testkit.Must(f.WriteAt(bytes.Repeat([]byte{byte(i)}, 1+r.IntN(3000)), 0))(t)
+				kit.Must(f.WriteAt(bytes.Repeat([]byte{byte(i)}, 1+r.IntN(3000)), 0))(t)
 				if r.IntN(2) == 0 {
-					testkit.Check(t, f.Sync())
+					kit.Check(t, f.Sync())
 				}
-				testkit.Check(t, f.Close())
+				kit.Check(t, f.Close())
 			}
 		}
 	}
@@ -334,25 +334,25 @@ func TestSimRepeatsFromItsSeed(t *testing.T) {
 // A process crash releases locks and keeps unsynced data, which a later power cut can still lose.
 func TestSimCrashKeepsEverythingAndItsPendings(t *testing.T) {
 	s := NewSim(1)
-	l := testkit.Must(s.Lock("LOCK"))(t)
-	testkit.Check(t, s.SyncDir("/"))
+	l := kit.Must(s.Lock("LOCK"))(t)
+	kit.Check(t, s.SyncDir("/"))
 	put(t, s, "f", "unsynced")
-	open := testkit.Must(s.Create("open", 0))(t)
-	testkit.Must(open.WriteAt([]byte("0"), 0))(t)
+	open := kit.Must(s.Create("open", 0))(t)
+	kit.Must(open.WriteAt([]byte("0"), 0))(t)
 	c := s.Crash()
-	testkit.Must(open.WriteAt([]byte("1"), 0))(t)
+	kit.Must(open.WriteAt([]byte("1"), 0))(t)
 	if got := render(t, c); got != "/LOCK \"\"\n/f \"unsynced\"\n/open \"0\"\n" {
 		t.Fatalf("after the crash:\n%s", got)
 	}
 	if got := render(t, c.Cut(Cut{Keep: 0})); got != "/LOCK \"\"\n" {
 		t.Fatalf("after a crash and then a cut:\n%s", got)
 	}
-	testkit.Check(t, testkit.Must(c.Lock("LOCK"))(t).Close())
-	testkit.Check(t, l.Close())
-	f := testkit.Must(c.Open("f", 0))(t)
-	testkit.Must(f.WriteAt([]byte("U"), 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, c.SyncDir("/"))
+	kit.Check(t, kit.Must(c.Lock("LOCK"))(t).Close())
+	kit.Check(t, l.Close())
+	f := kit.Must(c.Open("f", 0))(t)
+	kit.Must(f.WriteAt([]byte("U"), 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Check(t, c.SyncDir("/"))
 	if got := get(t, c.Cut(Cut{Keep: 0}), "f"); got != "Unsynced" {
 		t.Fatalf("synced after the crash, and cut: %q", got)
 	}
@@ -364,21 +364,21 @@ func TestSimCrashKeepsEverythingAndItsPendings(t *testing.T) {
 // Changes to a Sim or to one of its images do not affect the others.
 func TestSimImagesAreIndependent(t *testing.T) {
 	s := NewSim(1)
-	f := testkit.Must(s.Create("f", 0))(t)
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("s"), 2*simPageSize), 0))(t)
+	f := kit.Must(s.Create("f", 0))(t)
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("s"), 2*simPageSize), 0))(t)
 	images := map[string]*Sim{"kept": s.Cut(Cut{Keep: 1}), "crashed": s.Crash()}
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, s.SyncDir("/"))
+	kit.Check(t, f.Sync())
+	kit.Check(t, s.SyncDir("/"))
 	images["synced"] = s.Cut(Cut{Keep: 0})
 	for name, c := range images {
-		g := testkit.Must(c.Open("f", 0))(t)
-		testkit.Must(g.WriteAt([]byte(name), 4090))(t)
-		testkit.Check(t, g.Truncate(8000))
-		testkit.Check(t, c.Mkdir("only "+name))
+		g := kit.Must(c.Open("f", 0))(t)
+		kit.Must(g.WriteAt([]byte(name), 4090))(t)
+		kit.Check(t, g.Truncate(8000))
+		kit.Check(t, c.Mkdir("only "+name))
 	}
-	testkit.Must(f.WriteAt([]byte("mine"), 0))(t)
+	kit.Must(f.WriteAt([]byte("mine"), 0))(t)
 	before := s.Cut(Cut{Keep: 0})
-	testkit.Check(t, f.Sync())
+	kit.Check(t, f.Sync())
 	if got := get(t, before, "f"); got != strings.Repeat("s", 2*simPageSize) {
 		t.Error("a sync of the original reached into its image")
 	}
@@ -406,16 +406,16 @@ func TestSimTraceAndHook(t *testing.T) {
 		s.Crash()
 		hooked = append(hooked, op.String())
 	})
-	testkit.Check(t, s.Mkdir("d"))
-	f := testkit.Must(s.Create("/d/x", 0))(t)
-	testkit.Check(t, f.Reserve(1<<20))
-	testkit.Must(f.WriteAt(make([]byte, 512), 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, s.SyncDir("d"))
-	testkit.Check(t, s.Rename("d/x", "d/y"))
-	testkit.Check(t, f.Truncate(512))
+	kit.Check(t, s.Mkdir("d"))
+	f := kit.Must(s.Create("/d/x", 0))(t)
+	kit.Check(t, f.Reserve(1<<20))
+	kit.Must(f.WriteAt(make([]byte, 512), 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Check(t, s.SyncDir("d"))
+	kit.Check(t, s.Rename("d/x", "d/y"))
+	kit.Check(t, f.Truncate(512))
 	get(t, s, "d/y")
-	testkit.Check(t, s.Remove("d/y"))
+	kit.Check(t, s.Remove("d/y"))
 	wantIs(t, s.Remove("d/y"), fs.ErrNotExist)
 	want := []string{"mkdir d", "create d/x", "reserve d/x 1048576", "write d/x 0+512", "sync d/x", "syncdir d",
 		"rename d/x d/y", "truncate d/y 512", "remove d/y", "remove d/y: remove d/y: file does not exist"}
@@ -433,19 +433,19 @@ func TestSimDumpAndLoad(t *testing.T) {
 	s := NewSim(9)
 	s.SetFree(1 << 20)
 	s.SetWriteBack(0.2)
-	testkit.Check(t, s.Mkdir("d"))
-	f := testkit.Must(s.Create("d/f", 0))(t)
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 10_000), 0))(t)
-	testkit.Check(t, f.Sync())
-	testkit.Check(t, s.SyncDir("/"))
-	testkit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 3000), 3000))(t)
+	kit.Check(t, s.Mkdir("d"))
+	f := kit.Must(s.Create("d/f", 0))(t)
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("a"), 10_000), 0))(t)
+	kit.Check(t, f.Sync())
+	kit.Check(t, s.SyncDir("/"))
+	kit.Must(f.WriteAt(bytes.Repeat([]byte("b"), 3000), 3000))(t)
 	put(t, s, "d/g", "g")
-	testkit.Check(t, s.Rename("d/g", "h"))
-	testkit.Check(t, s.Remove("d/f"))
+	kit.Check(t, s.Rename("d/g", "h"))
+	kit.Check(t, s.Remove("d/f"))
 
 	var b, again bytes.Buffer
-	testkit.Check(t, s.Dump(&b))
-	l := testkit.Must(LoadSim(bytes.NewReader(b.Bytes())))(t)
+	kit.Check(t, s.Dump(&b))
+	l := kit.Must(LoadSim(bytes.NewReader(b.Bytes())))(t)
 	if render(t, l) != render(t, s.Crash()) {
 		t.Fatal("the loaded image differs")
 	}
@@ -455,7 +455,7 @@ func TestSimDumpAndLoad(t *testing.T) {
 			t.Fatalf("seed %d: cutting the loaded image gives\n%s, want\n%s", seed, got, want)
 		}
 	}
-	testkit.Check(t, l.Dump(&again))
+	kit.Check(t, l.Dump(&again))
 	if again.Len() != b.Len() {
 		t.Fatalf("dumped again it has %d bytes, and had %d", again.Len(), b.Len())
 	}

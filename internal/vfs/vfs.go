@@ -10,8 +10,8 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is a file system. All methods are safe for concurrent use. Names are slash-separated paths; errors of missing and
-// existing files match fs.ErrNotExist and fs.ErrExist, errors of a full disk match ErrNoSpace.
+// FS is a file system. All methods are safe for concurrent use. Names are slash-separated paths, as NameOf returns
+// them. Errors of missing and existing files match fs.ErrNotExist and fs.ErrExist, those of a full disk ErrNoSpace.
 type FS interface {
 	// Create creates a new empty file for reading and writing; it fails with fs.ErrExist if name is there. limit is
 	// the size in bytes that the file is not expected to outgrow: mappings grow with the file up to it.

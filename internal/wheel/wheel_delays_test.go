@@ -11,12 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-var delayStep = testkit.SizeFlag("delaystep", 256, 32,
-	"one in so many of the delays of the highest level of TestFiresAtEveryDelay (3) "+
-		"and of TestFiresAtEveryDelayAlone (2) is tried; 1: all of them")
+// delayStep is the step between the delays that are tried on the highest level.
+func delayStep() int { return kit.OneIn(256, 32) }
 
 // A trackedTimer is a timer that records its firings.
 type trackedTimer struct {
@@ -142,8 +141,8 @@ func fireAlone(t *testing.T, now time.Duration, delays []time.Duration, idle boo
 
 // Every delay from zero to twice a level's span fires once, at its tick.
 func TestFiresAtEveryDelay(t *testing.T) {
-	r := testkit.Rand(t)
-	for level, step := range []int64{1, 1, 1, int64(*delayStep)} {
+	r := kit.Rand(t)
+	for level, step := range []int64{1, 1, 1, int64(delayStep())} {
 		t.Run(fmt.Sprintf("level=%d", level), func(t *testing.T) {
 			fireTogether(t, phases(r, level), func() []time.Duration { return delays(r, level, step) })
 		})
@@ -152,8 +151,8 @@ func TestFiresAtEveryDelay(t *testing.T) {
 
 // Every delay fires once, at its tick, when no other timer wakes the clock.
 func TestFiresAtEveryDelayAlone(t *testing.T) {
-	r := testkit.Rand(t)
-	for level, step := range []int64{1, 1, int64(*delayStep)} {
+	r := kit.Rand(t)
+	for level, step := range []int64{1, 1, int64(delayStep())} {
 		for _, idle := range []bool{false, true} {
 			t.Run(fmt.Sprintf("level=%d/idle=%v", level, idle), func(t *testing.T) {
 				for _, now := range phases(r, level) {
@@ -167,7 +166,7 @@ func TestFiresAtEveryDelayAlone(t *testing.T) {
 // Timers fire on time at the boundaries of all levels up to the one that spans 15 days, alone and among others.
 // Boundaries count both from tick 0 and from the time of arming.
 func TestFiresAtEveryBorder(t *testing.T) {
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	for level := range 7 {
 		t.Run(fmt.Sprintf("phases of level=%d", level), func(t *testing.T) {
 			all := phases(r, level)

@@ -8,13 +8,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Under random operations the wheel behaves like a list that is sorted by time.
 func TestModel(t *testing.T) {
-	r := testkit.Rand(t)
-	rounds := testkit.Size(5, 25)
+	r := kit.Rand(t)
+	rounds := kit.Size(5, 25)
 	for range rounds {
 		bubble(t, func(t *testing.T, w *Wheel) { model(t, w, r) })
 	}

@@ -1,7 +1,6 @@
 package wheel
 
 import (
-	"flag"
 	"math"
 	"math/rand/v2"
 	"runtime"
@@ -12,12 +11,11 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-var manyTimers = flag.Int("timers", 1_000_000,
-	"timers of TestManyTimers, without -long or with the race detector at most 200 000; "+
-		"a tenth of them is pending at once")
+// manyTimers is the number of timers of TestManyTimers. A tenth of them is pending at once.
+func manyTimers() int { return kit.Rounds(200_000, 1_000_000) }
 
 // stress is the state of a test that arms and cancels many timers in real time.
 type stress struct {
@@ -111,8 +109,8 @@ func (s *stress) run(r *rand.Rand, self, n int, longest time.Duration) {
 // Each timer either fires once and not early, or is cancelled by exactly one successful Cancel. Many goroutines arm and
 // cancel millions of timers in real time, and the wheel ends up empty.
 func TestManyTimers(t *testing.T) {
-	n := *manyTimers
-	if !testkit.Long() || raceEnabled {
+	n := manyTimers()
+	if raceEnabled {
 		n = min(n, 200_000)
 	}
 	n -= n % stormThreads
@@ -120,7 +118,7 @@ func TestManyTimers(t *testing.T) {
 	// cancelled.
 	longest := max(100*time.Millisecond, time.Duration(n)*400*time.Nanosecond)
 
-	r := testkit.Rand(t)
+	r := kit.Rand(t)
 	s := &stress{w: New(Options{OnPanic: func(v any) { t.Errorf("panic: %v", v) }}), begin: time.Now()}
 	defer s.w.Close()
 	s.live = make([]atomic.Pointer[stressTimer], n/10)

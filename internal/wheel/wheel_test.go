@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // bubble runs f with a wheel in virtual time.
@@ -406,7 +406,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // When Cancel races with the firing, exactly one of them wins.
 func TestEitherFiresOrIsCancelled(t *testing.T) {
 	w := New(Options{})
-	n := testkit.Size(1_000, 5_000)
+	n := kit.Size(1_000, 5_000)
 	var wg sync.WaitGroup
 	var cancelled, fired atomic.Int64
 	for g := range 4 {

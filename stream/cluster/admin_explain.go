@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Explain tells what the brokers know. They do not see a member's position, its pauses or its last poll.
 func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanation, err error) {
+	ctx = usercode.OrBackground(ctx)
 	g, err := a.group(ctx, group)
 	if err != nil {
 		return nil, err
@@ -21,8 +23,9 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	if err != nil {
 		return nil, err
 	}
+
 	topics := append([]string{}, slices.Compact(slices.Sorted(slices.Values(g.topics)))...)
-	subscribed, err := a.c.conn.metadata(ctx, topics)
+	subscribed, err := a.conn.metadata(ctx, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -30,6 +33,7 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	for _, tp := range append(subscribed.partitions(), partitionsOf(groupPositions(g.GroupInfo))...) {
 		texts[tp] = g.explain(tp) + explainTransactions(txns, tp)
 	}
+
 	for _, topic := range topics {
 		if subscribed.check(partition(topic, 0)) != nil {
 			texts[partition(topic, 0)] = "there is no topic of this name"
@@ -47,6 +51,7 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	return out, nil
 }
 
+// owners returns the members that have a partition. Only in a share group can there be several.
 func (g *groupReport) owners(tp stream.TopicPartition) (ids []string) {
 	for _, m := range g.Members {
 		if slices.Contains(m.Assignment, tp) {
@@ -56,6 +61,7 @@ func (g *groupReport) owners(tp stream.TopicPartition) (ids []string) {
 	return ids
 }
 
+// explain returns the sentence of Admin.Explain for a partition.
 func (g *groupReport) explain(tp stream.TopicPartition) string {
 	if g.Queue != nil {
 		return g.explainQueue(tp)
@@ -67,6 +73,7 @@ func (g *groupReport) explain(tp stream.TopicPartition) string {
 			return text + "nothing is committed"
 		}
 	}
+
 	if lag, readable := g.Lag[tp]; !readable {
 		return text + "the partition has no leader"
 	} else if lag.Records > 0 {
@@ -84,6 +91,7 @@ func (g *groupReport) explainQueue(tp stream.TopicPartition) (text string) {
 	if g.Queue.Open == 0 {
 		text = "the queue has no worker; "
 	}
+
 	if g.Lag[tp].Records == 0 {
 		return text + "all records are finished"
 	}
@@ -95,6 +103,7 @@ func (g *groupReport) explainQueue(tp stream.TopicPartition) (text string) {
 		g.Lag[tp].Records, s.Oldest.Round(time.Millisecond), s.InWork, s.Waiting)
 }
 
+// explainTransactions returns a clause for each open transaction that holds up the partition.
 func explainTransactions(txns []stream.TxnInfo, tp stream.TopicPartition) (text string) {
 	for _, t := range txns {
 		if slices.Contains(t.Partitions, tp) {

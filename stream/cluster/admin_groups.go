@@ -12,7 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,6 +24,7 @@ type groupDescription struct {
 	topics []string // to which members subscribe by name; may repeat
 }
 
+// describer describes one type of group.
 type describer func(ctx context.Context, name string) (groupDescription, error)
 
 // describeBy tries the requests in order. Each knows one type of group, and calls the others unknown.
@@ -45,7 +48,7 @@ func (c *conn) describeGroup(ctx context.Context, name string) (stream.GroupInfo
 // describe describes a consumer group or a queue. Some brokers show a group of KIP-848 as a classic one too, with less
 // detail.
 func (a admin) describe(ctx context.Context, name string) (groupDescription, error) {
-	c := a.c.conn
+	c := a.conn
 	return describeBy(ctx, name, c.describeConsumerGroup, c.describeClassicGroup, c.describeShareGroup)
 }
 
@@ -80,6 +83,7 @@ func (c *conn) describeClassicGroup(ctx context.Context, name string) (info grou
 
 // describeConsumerGroup describes a group of KIP-848.
 func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info groupDescription, err error) {
+	// The states get the names of the classic protocol, which GroupInfo.State uses.
 	states := map[string]string{"Assigning": "PreparingRebalance", "Reconciling": "CompletingRebalance"}
 	req := &kmsg.ConsumerGroupDescribeRequest{Groups: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.ConsumerGroupDescribeResponse) error {
@@ -100,17 +104,20 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 				}
 			}
 			slices.SortFunc(member.Assignment, stream.TopicPartition.Compare)
-			info.Members, info.topics = append(info.Members, member), append(info.topics, m.SubscribedTopics...)
+			info.Members = append(info.Members, member)
+			info.topics = append(info.topics, m.SubscribedTopics...)
 		}
 		return codeError(g.ErrorCode, name, nil)
 	})
 	return info, err
 }
 
+// Groups without names leaves out the groups that it cannot describe. With names, each must be described.
 func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupInfo, err error) {
+	ctx = usercode.OrBackground(ctx)
 	all := len(names) == 0
 	if all {
-		err := query(ctx, a.c.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
+		err := query(ctx, a.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
 			names = nil
 			for _, g := range resp.Groups {
 				names = append(names, g.Group)
@@ -122,6 +129,7 @@ func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupI
 		}
 		names = slices.Compact(slices.Sorted(slices.Values(names)))
 	}
+
 	for _, name := range names {
 		switch g, err := a.group(ctx, name); {
 		case all && isAny(err, kafka.ErrUnknownGroup, ErrAccessDenied): // deleted, of another type, or another tenant's
@@ -143,6 +151,7 @@ type groupReport struct {
 	ends     stream.Offsets // the last stable offsets
 }
 
+// group describes a consumer group or a queue, with its offsets and lag. Partitions without a leader have no lag.
 func (a admin) group(ctx context.Context, name string) (g groupReport, err error) {
 	if g.groupDescription, err = a.describe(ctx, name); err != nil {
 		return g, err
@@ -151,17 +160,18 @@ func (a admin) group(ctx context.Context, name string) (g groupReport, err error
 		err = a.measureQueue(ctx, &g)
 		return g, err
 	}
+
 	slices.SortFunc(g.Members, func(x, y stream.MemberInfo) int { return cmp.Compare(x.MemberID, y.MemberID) })
-	if g.Offsets, err = a.c.conn.committed(ctx, name, nil, false); err != nil {
+	if g.Offsets, err = a.conn.committed(ctx, name, nil, false); err != nil {
 		return g, err
 	}
 	positions := groupPositions(g.GroupInfo)
-	m, err := a.c.conn.metadata(ctx, topicsOf(partitionsOf(positions)))
+	m, err := a.conn.metadata(ctx, topicsOf(partitionsOf(positions)))
 	if err != nil {
 		return g, err
 	}
 	maps.DeleteFunc(positions, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool { return m.leader(tp) < 0 })
-	g.Lag, err = a.c.lag(ctx, positions, stream.ReadUncommitted)
+	g.Lag, err = a.client.lag(ctx, positions, stream.ReadUncommitted)
 	return g, err
 }
 
@@ -177,11 +187,12 @@ func groupPositions(g stream.GroupInfo) stream.Offsets {
 }
 
 func (a admin) DeleteGroup(ctx context.Context, group string) error {
+	ctx = usercode.OrBackground(ctx)
 	if checkLength("the group", group) != nil {
 		return kafka.ErrUnknownGroup
 	}
 	req := &kmsg.DeleteGroupsRequest{Groups: []string{group}}
-	return update(ctx, a.c.conn, req, func(resp *kmsg.DeleteGroupsResponse) error {
+	return update(ctx, a.conn, req, func(resp *kmsg.DeleteGroupsResponse) error {
 		for _, g := range resp.Groups {
 			return codeError(g.ErrorCode, group, nil)
 		}
@@ -203,27 +214,32 @@ func (a admin) idleGroup(ctx context.Context, name string) (g groupDescription, 
 	return g, err
 }
 
+// SetOffsets commits from outside the group, which Kafka allows only while it has no members.
 func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
+	ctx = usercode.OrBackground(ctx)
 	g, err := a.idleGroup(ctx, group)
 	if err == nil {
-		err = a.c.conn.checkOffsets(ctx, o)
+		err = a.conn.checkOffsets(ctx, o)
 	}
 	if err != nil || len(o) == 0 {
 		return err
 	}
 	if g.Queue != nil {
-		return a.c.conn.setQueueStart(ctx, group, o)
+		return a.conn.setQueueStart(ctx, group, o)
 	}
-	err = a.c.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, o)
-	if isCommitRejected(err) {
+
+	err = a.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, withoutUnsetEpochs(o))
+	if client.IsCommitRejected(err) {
 		return fmt.Errorf("%w: %w", kafka.ErrGroupNotEmpty, err)
 	}
 	return err
 }
 
+// ResetOffsets resolves the new offsets from the old ones and the ends of the logs, and then sets them.
 func (a admin) ResetOffsets(
 	ctx context.Context, group string, to stream.OffsetSpec, tps ...stream.TopicPartition,
 ) (stream.Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
 	var old stream.Offsets
 	g, err := a.idleGroup(ctx, group)
 	switch {
@@ -235,21 +251,24 @@ func (a admin) ResetOffsets(
 		err = a.measureQueue(ctx, &report)
 		old = report.Offsets
 	default:
-		old, err = a.c.conn.committed(ctx, group, nil, false)
+		old, err = a.conn.committed(ctx, group, nil, false)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	if len(tps) == 0 {
 		tps = partitionsOf(old)
 	}
-	starts, ends, err := a.c.conn.bounds(ctx, stream.ReadUncommitted, tps)
+	starts, ends, err := a.conn.bounds(ctx, stream.ReadUncommitted, tps)
 	if err != nil {
 		return nil, err
 	}
+
 	o := stream.Offsets{}
 	for _, tp := range tps {
-		start, end := starts[tp].Offset, ends[tp].Offset
+		start := starts[tp].Offset
+		end := ends[tp].Offset
 		offset, err := to.Resolve(old[tp].Offset, start, end, func(t time.Time) (int64, bool, error) {
 			found, err := a.OffsetsForTime(ctx, t, tp)
 			return found[tp].Offset, len(found) > 0, err
@@ -259,6 +278,7 @@ func (a admin) ResetOffsets(
 		}
 		o[tp] = stream.OffsetMetadata{Offset: offset, LeaderEpoch: -1}
 	}
+
 	if err := a.SetOffsets(ctx, group, o); err != nil {
 		return nil, err
 	}
@@ -266,7 +286,8 @@ func (a admin) ResetOffsets(
 }
 
 func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.TopicPartition) error {
-	_, err := a.c.conn.lookup(ctx, tps...)
+	ctx = usercode.OrBackground(ctx)
+	_, err := a.conn.lookup(ctx, tps...)
 	if err = cmp.Or(err, checkLength("the group", group)); err != nil {
 		return err
 	}
@@ -277,6 +298,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 	} else if slices.ContainsFunc(topicsOf(tps), func(topic string) bool { return slices.Contains(g.topics, topic) }) {
 		return fmt.Errorf("%w: %q", kafka.ErrGroupSubscribed, group) // Kafka would delete those of the other topics
 	}
+
 	req := &kmsg.OffsetDeleteRequest{Group: group}
 	for topic, ps := range byTopic(tps) {
 		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}
@@ -285,7 +307,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	return update(ctx, a.c.conn, req, func(resp *kmsg.OffsetDeleteResponse) error {
+	return update(ctx, a.conn, req, func(resp *kmsg.OffsetDeleteResponse) error {
 		err := codeError(resp.ErrorCode, group, nil)
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {

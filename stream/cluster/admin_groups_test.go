@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -16,7 +16,7 @@ import (
 func administer(t *testing.T, c stream.Client, leave func()) {
 	ctx, a, at := t.Context(), c.Admin(), tp("t", 0)
 	eventually(t, "the member has its partition", func() bool {
-		gs := testkit.Must(a.Groups(ctx))(t)
+		gs := kit.Must(a.Groups(ctx))(t)
 		return len(gs) == 1 && gs[0].State == "Stable" && len(gs[0].Members[0].Assignment) == 1
 	})
 	requireExplained(t, c, "g", tp("missing", 0), "no topic")
@@ -26,10 +26,10 @@ func administer(t *testing.T, c stream.Client, leave func()) {
 	is(t, "DeleteOffsets", a.DeleteOffsets(ctx, "g", at), stream.ErrGroupSubscribed)
 	is(t, "DeleteGroup", a.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 	leave()
-	testkit.Check(t, a.SetOffsets(ctx, "g", stream.Offsets{at: {}}))
+	kit.Check(t, a.SetOffsets(ctx, "g", stream.Offsets{at: {}}))
 	requireExplained(t, c, "g", at, "no member")
-	testkit.Check(t, a.DeleteOffsets(ctx, "g", at))
-	testkit.Check(t, a.DeleteGroup(ctx, "g"))
+	kit.Check(t, a.DeleteOffsets(ctx, "g", at))
+	kit.Check(t, a.DeleteGroup(ctx, "g"))
 	for _, name := range []string{"g", strings.Repeat("g", 40_000)} {
 		_, err = a.Groups(ctx, name)
 		is(t, "Groups", err, stream.ErrUnknownGroup)
@@ -42,7 +42,7 @@ func TestAdminOfClassicGroup(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 1)
 		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t", "missing"}, ManualCommit: true})
-		administer(t, c, func() { testkit.Check(t, co.Close(t.Context())) })
+		administer(t, c, func() { kit.Check(t, co.Close(t.Context())) })
 	})
 }
 
@@ -50,7 +50,7 @@ func TestAdminOfClassicGroup(t *testing.T) {
 func TestAdminOfNewProtocolGroup(t *testing.T) {
 	run := func(t *testing.T, c stream.Client, opts ...kgo.Opt) {
 		create(t, c, "t", 1)
-		member := testkit.Must(kgo.NewClient(append(opts, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t", "missing"),
+		member := kit.Must(kgo.NewClient(append(opts, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t", "missing"),
 			kgo.ServerSideBalancer(), kgo.DisableAutoCommit())...))(t)
 		defer member.Close()
 		administer(t, c, member.LeaveGroup)

@@ -10,16 +10,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // resolve checks that the partitions exist. Without tps it returns all.
 func (a admin) resolve(ctx context.Context, tps []stream.TopicPartition) ([]stream.TopicPartition, metadata, error) {
 	if len(tps) > 0 {
-		m, err := a.c.conn.lookup(ctx, tps...)
+		m, err := a.conn.lookup(ctx, tps...)
 		return tps, m, err
 	}
-	m, err := a.c.conn.metadata(ctx, nil)
+	m, err := a.conn.metadata(ctx, nil)
 	return m.partitions(), m, err
 }
 
@@ -28,23 +29,28 @@ func (a admin) listOffsets(ctx context.Context, at int64, tps []stream.TopicPart
 	if err != nil {
 		return nil, err
 	}
-	return a.c.conn.listOffsets(ctx, at, stream.ReadUncommitted, tps)
+	return a.conn.listOffsets(ctx, at, stream.ReadUncommitted, tps)
 }
 
 func (a admin) StartOffsets(ctx context.Context, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
 	return a.listOffsets(ctx, atStart, tps)
 }
 
 func (a admin) EndOffsets(ctx context.Context, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
 	return a.listOffsets(ctx, atEnd, tps)
 }
 
 func (a admin) OffsetsForTime(ctx context.Context, t time.Time, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
 	return a.listOffsets(ctx, atTime(t), tps)
 }
 
+// DeleteRecords raises each offset to its log start, so that a repeated call succeeds.
 func (a admin) DeleteRecords(ctx context.Context, before map[stream.TopicPartition]int64) error {
-	starts, err := a.c.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(before))
+	ctx = usercode.OrBackground(ctx)
+	starts, err := a.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(before))
 	if err != nil || len(before) == 0 {
 		return err
 	}
@@ -60,7 +66,7 @@ func (a admin) DeleteRecords(ctx context.Context, before map[stream.TopicPartiti
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	return update(ctx, a.c.conn, req, func(resp *kmsg.DeleteRecordsResponse) (err error) {
+	return update(ctx, a.conn, req, func(resp *kmsg.DeleteRecordsResponse) (err error) {
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				var hint *string
@@ -76,19 +82,23 @@ func (a admin) DeleteRecords(ctx context.Context, before map[stream.TopicPartiti
 
 // Health reports a partition without a leader as failed. A cluster does not show full disks or damage to clients.
 func (a admin) Health(ctx context.Context, tps ...stream.TopicPartition) ([]stream.PartitionHealth, error) {
+	ctx = usercode.OrBackground(ctx)
 	tps, m, err := a.resolve(ctx, tps)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]stream.PartitionHealth, len(tps))
 	for i, tp := range tps {
-		if out[i].TopicPartition = tp; m.leader(tp) < 0 {
-			out[i].State, out[i].Err = stream.PartitionFailed, errNoLeader(tp)
+		out[i].TopicPartition = tp
+		if m.leader(tp) < 0 {
+			out[i].State = stream.PartitionFailed
+			out[i].Err = errNoLeader(tp)
 		}
 	}
 	return out, nil
 }
 
+// errNoLeader makes a partition without a leader look like a failed one of the engine.
 func errNoLeader(tp stream.TopicPartition) error {
 	return fmt.Errorf("%w: %s: %w", kafka.ErrPartitionFailed, tp, kerr.LeaderNotAvailable)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// describeShareGroup describes a queue. Its members count as open Queue values.
 func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupDescription, err error) {
 	req := &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}}
 	err = query(ctx, c, req, func(resp *kmsg.ShareGroupDescribeResponse) error {
@@ -20,7 +21,9 @@ func (c *conn) describeShareGroup(ctx context.Context, name string) (info groupD
 			return errNoResponse
 		}
 		g := resp.Groups[0]
-		info.Group, info.State, info.Queue = name, g.GroupState, &stream.QueueInfo{Open: len(g.Members)}
+		info.Group = name
+		info.State = g.GroupState
+		info.Queue = &stream.QueueInfo{Open: len(g.Members)}
 		for _, m := range g.Members {
 			info.topics = append(info.topics, m.SubscribedTopicNames...)
 		}
@@ -36,8 +39,10 @@ type sharePosition struct {
 	err   error
 }
 
+// sharePositions returns a queue's stored state in each partition that it has one for.
 func (c *conn) sharePositions(ctx context.Context, name string) (map[stream.TopicPartition]sharePosition, error) {
-	out, req := map[stream.TopicPartition]sharePosition{}, kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	out := map[stream.TopicPartition]sharePosition{}
+	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}
 	return out, query(ctx, c, req, func(resp *kmsg.DescribeShareGroupOffsetsResponse) (err error) {
 		for _, g := range resp.Groups {
@@ -55,28 +60,34 @@ func (c *conn) sharePositions(ctx context.Context, name string) (map[stream.Topi
 
 // measureQueue adds the settings and figures to a queue's description. It omits unreadable partitions.
 func (a admin) measureQueue(ctx context.Context, g *groupReport) (err error) {
-	c, info := a.c.conn, g.Queue
+	c, info := a.conn, g.Queue
 	all, _, err := c.settings(ctx, groupResource(g.Group))
 	if err != nil && !errors.Is(err, ErrAccessDenied) {
 		return err
 	}
 	g.settings = parseShareSettings(all)
-	info.MaxAttempts, info.Lease, info.DeadLetter = g.settings.maxAttempts, g.settings.lease, g.settings.deadLetter
+	info.MaxAttempts = g.settings.maxAttempts
+	info.Lease = g.settings.lease
+	info.DeadLetter = g.settings.deadLetter
 	if g.stored, err = c.sharePositions(ctx, g.Group); err != nil {
 		return err
 	}
+
 	g.topics = append(topicsOf(partitionsOf(g.stored)), g.topics...)
 	info.Topics = slices.Compact(slices.Sorted(slices.Values(g.topics)))
 	m, err := c.metadata(ctx, append([]string{}, info.Topics...))
 	if err != nil {
 		return err
 	}
+
 	tps := slices.DeleteFunc(m.partitions(), func(tp stream.TopicPartition) bool {
 		return m.leader(tp) < 0 || g.stored[tp].err != nil
 	})
 	if g.Offsets, g.ends, err = c.bounds(ctx, stream.ReadCommitted, tps); err != nil {
 		return err
 	}
+
+	// The queue is at its stored start, unless retention has removed that offset.
 	for tp, start := range g.Offsets {
 		if p, ok := g.stored[tp]; ok && p.start > start.Offset {
 			g.Offsets[tp] = stream.OffsetMetadata{Offset: p.start, LeaderEpoch: -1}
@@ -88,12 +99,12 @@ func (a admin) measureQueue(ctx context.Context, g *groupReport) (err error) {
 // countQueue sets a queue's lag and figures. Brokers do not show leases, so all unfinished records count as ready
 // except those that this client holds.
 func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
-	if g.Lag, err = a.c.lag(ctx, g.Offsets, stream.ReadCommitted); err != nil {
+	if g.Lag, err = a.client.lag(ctx, g.Offsets, stream.ReadCommitted); err != nil {
 		return err
 	}
 	// The stored start is one answer behind, so its record may have been finished days ago. The age is taken from the
 	// last offset at which the first unfinished record can be.
-	held, firstHeld := a.c.heldRecords(g.Group)
+	held, firstHeld := a.client.heldRecords(g.Group)
 	later := stream.Offsets{}
 	for tp, start := range g.Offsets {
 		offset := g.ends[tp].Offset - g.stored[tp].lag
@@ -104,9 +115,11 @@ func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
 			later[tp] = stream.OffsetMetadata{Offset: offset}
 		}
 	}
-	ages, err := a.c.lag(ctx, later, stream.ReadCommitted)
+
+	ages, err := a.client.lag(ctx, later, stream.ReadCommitted)
 	g.Queue.Partitions = map[stream.TopicPartition]stream.QueueStats{}
 	for tp, lag := range g.Lag {
+		// The broker's lag leaves out the finished records after the start, so it is the closer bound.
 		if p, ok := g.stored[tp]; ok && p.lag >= 0 {
 			lag.Records = min(lag.Records, p.lag)
 		}
@@ -114,32 +127,39 @@ func (a admin) countQueue(ctx context.Context, g *groupReport) (err error) {
 			lag.Time = age.Time
 		}
 		s := held[tp]
-		s.Ready, s.Oldest = max(lag.Records-s.InWork-s.Waiting, 0), lag.Time
-		g.Lag[tp], g.Queue.Partitions[tp], g.Queue.QueueStats = lag, s, addStats(g.Queue.QueueStats, s)
+		s.Ready = max(lag.Records-s.InWork-s.Waiting, 0)
+		s.Oldest = lag.Time
+		g.Lag[tp] = lag
+		g.Queue.Partitions[tp] = s
+		g.Queue.QueueStats = addStats(g.Queue.QueueStats, s)
 	}
 	return err
 }
 
+// addStats sums two partitions' figures. It keeps the earliest end of a delay and the greatest age.
 func addStats(s, o stream.QueueStats) stream.QueueStats {
 	if s.Waiting == 0 || o.Waiting > 0 && o.WaitingUntil.Before(s.WaitingUntil) {
 		s.WaitingUntil = o.WaitingUntil
 	}
-	s.Ready, s.InWork, s.Waiting = s.Ready+o.Ready, s.InWork+o.InWork, s.Waiting+o.Waiting
+	s.Ready += o.Ready
+	s.InWork += o.InWork
+	s.Waiting += o.Waiting
 	s.Oldest = max(s.Oldest, o.Oldest)
 	return s
 }
 
 // heldRecords counts the records that this client's Queue values of a name have in work or delay, and finds each
 // partition's first.
-func (c *client) heldRecords(
+func (c *clusterClient) heldRecords(
 	name string,
 ) (held map[stream.TopicPartition]stream.QueueStats, first map[stream.TopicPartition]int64) {
 	c.mu.Lock()
 	open := maps.Clone(c.mu.open)
 	c.mu.Unlock()
-	held, first = map[stream.TopicPartition]stream.QueueStats{}, map[stream.TopicPartition]int64{}
+	held = map[stream.TopicPartition]stream.QueueStats{}
+	first = map[stream.TopicPartition]int64{}
 	for ch := range open {
-		if q, ok := ch.(*queue); ok && q.cfg.Group == name {
+		if q, ok := ch.(*queue); ok && q.config.Group == name {
 			q.mu.Lock()
 			for _, l := range q.mu.leases {
 				if offset, ok := first[l.tp]; !ok || l.offset < offset {
@@ -148,7 +168,8 @@ func (c *client) heldRecords(
 				if q.mu.delivered[l.delivery] != nil {
 					held[l.tp] = addStats(held[l.tp], stream.QueueStats{InWork: 1})
 				} else if l.answered && !l.isDue() {
-					held[l.tp] = addStats(held[l.tp], stream.QueueStats{Waiting: l.last - l.offset + 1, WaitingUntil: l.due})
+					delayed := stream.QueueStats{Waiting: l.lastOffset - l.offset + 1, WaitingUntil: l.due}
+					held[l.tp] = addStats(held[l.tp], delayed)
 				}
 			}
 			q.mu.Unlock()

@@ -14,11 +14,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // admin implements stream.Admin.
-type admin struct{ c *client }
+type admin struct {
+	client *clusterClient
+	conn   *conn // the client's
+}
 
 // engineDefaults are set on every new topic, because a cluster's defaults would delete or refuse records that the
 // engine keeps.
@@ -39,28 +43,35 @@ func namedSettings(c stream.TopicConfig) map[string]string {
 			m[name] = strconv.FormatInt(n, 10)
 		}
 	}
+
 	policies := map[stream.Cleanup]string{stream.CleanupCompact: "compact", stream.CleanupCompactDelete: "compact,delete"}
+
+	// The default policy is not named, so that EnsureTopic leaves a topic's own alone.
 	if policy, ok := policies[c.Cleanup]; ok {
 		m["cleanup.policy"] = policy
 	}
 	return m
 }
 
+// CreateTopic returns when all brokers show the topic, so that the next call finds it whichever broker it asks.
 func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := cmp.Or(c.Validate(), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
 	t := kmsg.CreateTopicsRequestTopic{
-		Topic: name, NumPartitions: int32(max(c.Partitions, 1)), ReplicationFactor: int16(a.c.o.ReplicationFactor),
+		Topic: name, NumPartitions: int32(max(c.Partitions, 1)),
+		ReplicationFactor: int16(a.client.options.ReplicationFactor),
 	}
-	settings := maps.Clone(a.c.o.TopicDefaults)
+
+	settings := maps.Clone(a.client.options.TopicDefaults)
 	maps.Copy(settings, namedSettings(c))
 	for k, v := range settings {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, t)
-	err := update(ctx, a.c.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
+	err := update(ctx, a.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
 		for _, t := range resp.Topics {
 			return codeError(t.ErrorCode, name, t.ErrorMessage)
 		}
@@ -76,11 +87,11 @@ func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfi
 func (a admin) awaitBrokers(
 	ctx context.Context, topic string, shows func(context.Context, kmsg.Requestor) (bool, error),
 ) error {
-	defer a.c.topicChanged(topic)
-	err := a.c.conn.retry(ctx, func(ctx context.Context) error {
-		brokers, err := a.c.conn.brokers(ctx)
+	defer a.client.topicChanged(topic)
+	err := a.conn.retry(ctx, func(ctx context.Context) error {
+		brokers, err := a.conn.brokers(ctx)
 		for _, b := range brokers {
-			if ok, err := shows(ctx, a.c.conn.Broker(int(b.NodeID))); (!ok || err != nil) && !errors.Is(err, errConnect) {
+			if ok, err := shows(ctx, a.conn.Broker(int(b.NodeID))); (!ok || err != nil) && !errors.Is(err, errConnect) {
 				return cmp.Or(err, errNotYet)
 			}
 		}
@@ -92,6 +103,7 @@ func (a admin) awaitBrokers(
 	return nil
 }
 
+// awaitPartitions waits until the brokers show at least n partitions of a topic.
 func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 	return a.awaitBrokers(ctx, topic, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
 		m, err := readMetadata(ctx, broker, []string{topic})
@@ -102,13 +114,15 @@ func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 	})
 }
 
+// EnsureTopic takes several requests, so another client may create or grow the topic between them. That is no error.
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
+	ctx = usercode.OrBackground(ctx)
 	var none stream.TopicChange
 	if err := c.Validate(); err != nil {
 		return none, err
 	}
 	set := namedSettings(c)
-	m, err := a.c.conn.lookup(ctx, partition(name, 0))
+	m, err := a.conn.lookup(ctx, partition(name, 0))
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		if err = a.CreateTopic(ctx, name, c); err == nil {
 			return stream.TopicChange{
@@ -116,28 +130,32 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 			}, nil
 		}
 		if errors.Is(err, kafka.ErrTopicExists) && a.awaitPartitions(ctx, name, 1) == nil { // another client was faster
-			m, err = a.c.conn.lookup(ctx, partition(name, 0))
+			m, err = a.conn.lookup(ctx, partition(name, 0))
 		}
 	}
 	if err != nil {
 		return none, err
 	}
+
 	have := len(m[name].leaders)
 	if c.Partitions != 0 && c.Partitions < have {
 		return none, fmt.Errorf("%w: %s has %d, not %d", kafka.ErrInvalidPartitions, name, have, c.Partitions)
 	}
 	var own map[string]string
 	if len(set) > 0 { // reading them takes a right of its own
-		if _, own, err = a.c.conn.settings(ctx, topicResource(name)); err != nil {
+		if _, own, err = a.conn.settings(ctx, topicResource(name)); err != nil {
 			return none, err
 		}
 	}
+
 	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
 	if len(change.Settings) > 0 {
 		if err := a.AlterTopic(ctx, name, set); err != nil {
 			return none, err
 		}
 	}
+
+	// If this step fails after the settings have changed, the call has had a part of its effect.
 	if change.PartitionsAdded > 0 {
 		err := a.AddPartitions(ctx, name, c.Partitions)
 		if errors.Is(err, kafka.ErrInvalidPartitions) && a.awaitPartitions(ctx, name, c.Partitions) == nil {
@@ -151,6 +169,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 	return change, nil
 }
 
+// settingChanges returns the settings of set that differ from old, by name.
 func settingChanges(old, set map[string]string) (changes []stream.SettingChange) {
 	shown := withoutDefaults(old)
 	for _, k := range slices.Sorted(maps.Keys(set)) {
@@ -168,20 +187,24 @@ func sameSetting(a, b string) bool {
 	return errX == nil && errY == nil && x == y || strings.ReplaceAll(a, " ", "") == strings.ReplaceAll(b, " ", "")
 }
 
+// withoutDefaults hides engineDefaults, so that a topic shows the same settings as on the engine.
 func withoutDefaults(settings map[string]string) map[string]string {
 	m := maps.Clone(settings)
 	maps.DeleteFunc(m, func(k, v string) bool { return engineDefaults[k] == v })
 	return m
 }
 
+// DeleteTopic waits until no broker shows the old topic id. The name may be in use again by then.
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
-	old, err := a.c.conn.lookup(ctx, partition(name, 0))
+	ctx = usercode.OrBackground(ctx)
+	old, err := a.conn.lookup(ctx, partition(name, 0))
 	if err != nil {
 		return err
 	}
 	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TopicNames, req.Topics = []string{name}, []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}
-	err = update(ctx, a.c.conn, req, func(resp *kmsg.DeleteTopicsResponse) error {
+	req.TopicNames = []string{name}
+	req.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}
+	err = update(ctx, a.conn, req, func(resp *kmsg.DeleteTopicsResponse) error {
 		for _, t := range resp.Topics {
 			return codeError(t.ErrorCode, name, t.ErrorMessage)
 		}
@@ -197,14 +220,16 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 }
 
 func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	all := len(names) == 0
 	if all {
 		names = nil
 	}
-	m, err := a.c.conn.metadata(ctx, names)
+	m, err := a.conn.metadata(ctx, names)
 	if err != nil {
 		return nil, err
 	}
+
 	if all {
 		names = slices.Sorted(maps.Keys(m))
 	}
@@ -213,7 +238,7 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		if err := m.check(partition(name, 0)); err != nil {
 			return nil, err
 		}
-		switch _, own, err := a.c.conn.settings(ctx, topicResource(name)); {
+		switch _, own, err := a.conn.settings(ctx, topicResource(name)); {
 		case all && errors.Is(err, kafka.ErrUnknownTopic): // deleted meanwhile
 		case all && errors.Is(err, ErrAccessDenied):
 			out = append(out, stream.TopicInfo{Name: name, ID: m[name].id, Partitions: len(m[name].leaders)})
@@ -229,19 +254,21 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 }
 
 func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := (&stream.TopicConfig{Partitions: total}).Validate(); err != nil {
 		return err
 	}
-	m, err := a.c.conn.lookup(ctx, partition(topic, 0))
+	m, err := a.conn.lookup(ctx, partition(topic, 0))
 	if err != nil {
 		return err
 	}
 	if have := len(m[topic].leaders); total <= have {
 		return fmt.Errorf("%w: topic %s has %d partitions, %d requested", kafka.ErrInvalidPartitions, topic, have, total)
 	}
+
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: int32(total)}}
-	err = update(ctx, a.c.conn, req, func(resp *kmsg.CreatePartitionsResponse) error {
+	err = update(ctx, a.conn, req, func(resp *kmsg.CreatePartitionsResponse) error {
 		for _, t := range resp.Topics {
 			return codeError(t.ErrorCode, topic, t.ErrorMessage)
 		}
@@ -253,8 +280,10 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 	return a.awaitPartitions(ctx, topic, total)
 }
 
+// AlterTopic returns an unset setting to Options.TopicDefaults, if that has it, and not to the cluster's default.
 func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]string, unset ...string) error {
-	if _, err := a.c.conn.lookup(ctx, partition(topic, 0)); err != nil {
+	ctx = usercode.OrBackground(ctx)
+	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
 	}
 	errs := []error{(&stream.TopicConfig{Config: set}).Validate()} // Kafka reports only the first fault
@@ -264,8 +293,9 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 		if _, both := set[k]; both {
 			errs = append(errs, fmt.Errorf("%w: %s is both set and unset", kafka.ErrInvalidConfig, kafka.Printable(k)))
 		}
-		want[k] = a.c.o.TopicDefaults[k]
+		want[k] = a.client.options.TopicDefaults[k]
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -282,9 +312,10 @@ func (a admin) alterSettings(ctx context.Context, of resource, want map[string]s
 		}
 		r.Configs = append(r.Configs, change)
 	}
+
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, r)
-	err := update(ctx, a.c.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
+	err := update(ctx, a.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
 		for _, r := range resp.Resources {
 			return codeError(r.ErrorCode, of.name, r.ErrorMessage)
 		}

@@ -12,10 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 func (a admin) Transactions(ctx context.Context) ([]stream.TxnInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	return a.transactions(ctx)
 }
 
@@ -24,7 +26,7 @@ func (a admin) transactions(ctx context.Context, states ...string) (out []stream
 	var ids []string
 	list := kmsg.NewPtrListTransactionsRequest()
 	list.StateFilters = states
-	err = query(ctx, a.c.conn, list, func(resp *kmsg.ListTransactionsResponse) error {
+	err = query(ctx, a.conn, list, func(resp *kmsg.ListTransactionsResponse) error {
 		for _, t := range resp.TransactionStates {
 			ids = append(ids, t.TransactionalID)
 		}
@@ -33,9 +35,10 @@ func (a admin) transactions(ctx context.Context, states ...string) (out []stream
 	if err != nil || len(ids) == 0 {
 		return nil, err
 	}
+
 	slices.Sort(ids)
 	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: slices.Compact(ids)}
-	err = query(ctx, a.c.conn, req, func(resp *kmsg.DescribeTransactionsResponse) error {
+	err = query(ctx, a.conn, req, func(resp *kmsg.DescribeTransactionsResponse) error {
 		out = nil
 		for _, t := range resp.TransactionStates {
 			if t.ErrorCode == 0 {
@@ -50,6 +53,8 @@ func (a admin) transactions(ctx context.Context, states ...string) (out []stream
 	return out, err
 }
 
+// toTxnInfo converts a coordinator's description. It hides the partitions of __consumer_offsets, which the engine does
+// not have.
 func toTxnInfo(t kmsg.DescribeTransactionsResponseTransactionState) stream.TxnInfo {
 	info := stream.TxnInfo{
 		TransactionalID: t.TransactionalID, State: t.State, ProducerID: t.ProducerID, ProducerEpoch: t.ProducerEpoch,
@@ -58,6 +63,7 @@ func toTxnInfo(t kmsg.DescribeTransactionsResponseTransactionState) stream.TxnIn
 	if t.State != "Ongoing" && !strings.HasPrefix(t.State, "Prepare") {
 		return info // Kafka still shows the start of the last transaction
 	}
+
 	info.Started = time.UnixMilli(t.StartTimestamp)
 	for _, topic := range t.Topics {
 		for _, n := range topic.Partitions {
@@ -70,7 +76,9 @@ func toTxnInfo(t kmsg.DescribeTransactionsResponseTransactionState) stream.TxnIn
 	return info
 }
 
+// Producers without tps leaves out the partitions that have no leader.
 func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) (out []stream.ProducerInfo, err error) {
+	ctx = usercode.OrBackground(ctx)
 	all := len(tps) == 0
 	tps, m, err := a.resolve(ctx, tps)
 	if all {
@@ -79,11 +87,12 @@ func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) (out
 	if err != nil || len(tps) == 0 {
 		return nil, err
 	}
+
 	req := kmsg.NewPtrDescribeProducersRequest()
 	for topic, ps := range byTopic(tps) {
 		req.Topics = append(req.Topics, kmsg.DescribeProducersRequestTopic{Topic: topic, Partitions: ps})
 	}
-	err = query(ctx, a.c.conn, req, func(resp *kmsg.DescribeProducersResponse) (err error) {
+	err = query(ctx, a.conn, req, func(resp *kmsg.DescribeProducersResponse) (err error) {
 		out = nil
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
@@ -96,6 +105,7 @@ func (a admin) Producers(ctx context.Context, tps ...stream.TopicPartition) (out
 		}
 		return err
 	})
+
 	slices.SortFunc(out, func(x, y stream.ProducerInfo) int {
 		return cmp.Or(x.Compare(y.TopicPartition), cmp.Compare(x.ProducerID, y.ProducerID))
 	})
@@ -109,6 +119,7 @@ func toProducerInfo(
 		TopicPartition: tp, ProducerID: p.ProducerID, Epoch: int16(p.ProducerEpoch), LastSequence: p.LastSequence,
 		CoordinatorEpoch: p.CoordinatorEpoch, TxnStart: p.CurrentTxnStartOffset,
 	}
+
 	if p.LastTimestamp >= 0 {
 		info.LastTimestamp = time.UnixMilli(p.LastTimestamp)
 	}
@@ -118,6 +129,7 @@ func toProducerInfo(
 // AbortTransaction asks the coordinator for a new epoch on the producer's behalf. It never writes a marker itself: if a
 // coordinator that this client cannot see knew the transaction, its commit would succeed without the records.
 func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, id int64) error {
+	ctx = usercode.OrBackground(ctx)
 	ps, err := a.Producers(ctx, tp)
 	if err != nil {
 		return err
@@ -125,6 +137,7 @@ func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, i
 	if !slices.ContainsFunc(ps, func(p stream.ProducerInfo) bool { return p.ProducerID == id && p.TxnStart >= 0 }) {
 		return fmt.Errorf("%w: producer %d in %s", kafka.ErrNoTxn, id, tp)
 	}
+
 	ts, err := a.Transactions(ctx)
 	if err != nil {
 		return err
@@ -134,14 +147,15 @@ func (a admin) AbortTransaction(ctx context.Context, tp stream.TopicPartition, i
 		return fmt.Errorf("%w: no coordinator lists producer %d; if its transaction hangs, use kafka-transactions.sh abort",
 			kafka.ErrUnsupported, id)
 	}
+
 	t := ts[i]
 	if t.State != "Ongoing" || !slices.Contains(t.Partitions, tp) {
 		return fmt.Errorf("%w: the coordinator has no open transaction of %s in %s; its state is %s",
 			kafka.ErrInvalidTxnState, kafka.Printable(t.TransactionalID), tp, t.State)
 	}
-	_, err = a.c.conn.initProducerID(ctx, t.TransactionalID, t.Timeout, producerID{id, t.ProducerEpoch})
+	_, err = a.conn.initProducerID(ctx, t.TransactionalID, t.Timeout, producerID{id, t.ProducerEpoch})
 	if err != nil && !isStaleProducer(err) { // the abort itself outdates the epoch
 		return err
 	}
-	return a.c.conn.awaitMarkers(ctx, t.TransactionalID)
+	return a.conn.awaitMarkers(ctx, t.TransactionalID)
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -48,7 +48,7 @@ func BenchmarkProduce(b *testing.B) {
 	for range 1 + rounds { // the first warms the broker up
 		for i, write := range writers {
 			start := time.Now()
-			testkit.Check(b, write("t"))
+			kit.Check(b, write("t"))
 			rates[i] = append(rates[i], records/time.Since(start).Seconds())
 			requireValues(b, co, data, size)
 		}
@@ -72,7 +72,7 @@ func requireValues(b *testing.B, co stream.Consumer, data []byte, size int) {
 			seen[i] = true
 		}
 	}
-	for _, lag := range testkit.Must(co.Lag(b.Context()))(b) {
-		testkit.Eq(b, "further records", lag.Records, 0)
+	for _, lag := range kit.Must(co.Lag(b.Context()))(b) {
+		kit.Eq(b, "further records", lag.Records, 0)
 	}
 }

@@ -15,7 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -23,6 +25,7 @@ import (
 // nil. ctx limits only this call, which fails unless a seed responds. Later the client reconnects by itself. It is safe
 // for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
+	ctx = usercode.OrBackground(ctx)
 	full, err := o.withDefaults()
 	malformed := func(seed string) bool { return seed == "" || strings.ContainsAny(seed, ", /") }
 	if len(seeds) == 0 || slices.ContainsFunc(seeds, malformed) {
@@ -32,12 +35,19 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	if err != nil {
 		return nil, err
 	}
-	c := &client{o: full, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
+
+	c := &clusterClient{
+		options: full, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()},
+	}
+	c.options.Logger = usercode.Logger(full.Logger.Handler(), &c.logs)
 	c.mu.open = map[child]struct{}{}
-	c.mu.producers, c.mu.queues = map[string]stream.ProducerMetrics{}, map[string]stream.QueueMetrics{}
+	c.mu.producers = map[string]stream.ProducerMetrics{}
+	c.mu.queues = map[string]stream.QueueMetrics{}
 	if c.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
+
+	// franz-go connects on first use. A wrong address or password should fail here, and not in some later call.
 	ctx, cancel := context.WithTimeout(ctx, full.RequestTimeout)
 	defer cancel()
 	if err := c.conn.Ping(ctx); err != nil {
@@ -60,11 +70,14 @@ func (o *Options) connectError(err error) error {
 	return err
 }
 
-// client implements stream.Client.
-type client struct {
-	o            Options
+// clusterClient implements stream.Client. It keeps what its producers, consumers and queues share: the options, a cache
+// of topics, and connections for short requests. Each of them has connections of its own for requests that wait. The
+// types producer, consumer and queue describe their files; conn.go has the retries that all use.
+type clusterClient struct {
+	options      Options
 	seeds        []string
-	conn         *conn // for requests that a broker answers without waiting
+	conn         *conn          // for requests that a broker answers without waiting
+	logs         usercode.Queue // runs the calls of Options.Logger
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	topicChanges atomic.Int64 // counts this client's changes, which its consumers follow at once
@@ -81,9 +94,12 @@ type client struct {
 // child is a producer, a consumer or a queue.
 type child interface {
 	Close(ctx context.Context) error
+	// insideCallback reports whether the caller runs in a callback that Close would wait for.
+	insideCallback() bool
 }
 
-func (c *client) register(ch child) error {
+// register has Close close a child. It fails once Close has begun.
+func (c *clusterClient) register(ch child) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed != nil {
@@ -93,7 +109,8 @@ func (c *client) register(ch child) error {
 	return nil
 }
 
-func (c *client) unregister(ch child) {
+// unregister forgets a closed child, but keeps its counters, so that those of Metrics never go down.
+func (c *clusterClient) unregister(ch child) {
 	addTo := countersOf(ch, false)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,45 +120,60 @@ func (c *client) unregister(ch child) {
 	}
 }
 
-func (c *client) Close() error {
+// Close closes queues, producers and consumers, in that order. A second call waits for the first.
+func (c *clusterClient) Close() error {
 	c.mu.Lock()
-	if closed := c.mu.closed; closed != nil {
-		c.mu.Unlock()
-		<-closed
-		return nil
+	first := c.mu.closed == nil
+	if first {
+		c.mu.closed = make(chan struct{})
 	}
-	c.mu.closed = make(chan struct{})
-	defer close(c.mu.closed)
+	closed := c.mu.closed
 	open := slices.Collect(maps.Keys(c.mu.open))
 	c.mu.Unlock()
+
+	// A deferred Close during a panic must not commit the records that caused the panic.
+	if usercode.Unwinding() {
+		for _, co := range childrenOfType[*consumer](open) {
+			co.closedByPanic.Store(true)
+		}
+	}
+
+	if !first {
+		// The first Close waits for callbacks and the logger, so they must not wait for it.
+		if !c.logs.IsCurrent() && !slices.ContainsFunc(open, child.insideCallback) {
+			<-closed
+		}
+		return nil
+	}
+	defer close(closed)
+	defer c.logs.Settle()
 	defer c.conn.Close()
 	// Handlers may need their producers, and output is flushed before its input is committed.
-	return errors.Join(closeAll[*queue](c, open), closeAll[*producer](c, open), closeAll[*consumer](c, open))
+	queuesErr := closeAll(c, open, (*queue).Close)
+	producersErr := closeAll(c, open, (*producer).Close)
+	consumersErr := closeAll(c, open, (*consumer).close)
+	return errors.Join(queuesErr, producersErr, consumersErr)
+}
+
+func childrenOfType[T child](open []child) (found []T) {
+	for _, ch := range open {
+		if typed, ok := ch.(T); ok {
+			found = append(found, typed)
+		}
+	}
+	return found
 }
 
 // closeAll closes the children of one type, all at once.
-func closeAll[T child](c *client, open []child) error {
-	ctx, cancel := context.WithTimeout(context.Background(), c.o.RequestTimeout)
+func closeAll[T child](c *clusterClient, open []child, closeOne func(T, context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), c.options.RequestTimeout)
 	defer cancel()
-	errs := make([]error, len(open))
-	var all sync.WaitGroup
-	for i, ch := range open {
-		if _, ok := ch.(T); ok {
-			all.Go(func() { errs[i] = ch.Close(ctx) })
-		}
-	}
-	all.Wait()
-	return errors.Join(errs...)
+	return usercode.CloseAll(ctx, childrenOfType[T](open), T.insideCallback, closeOne)
 }
 
-func (c *client) Admin() stream.Admin { return admin{c} }
+func (c *clusterClient) Admin() stream.Admin { return c.admin() }
+
+func (c *clusterClient) admin() admin { return admin{client: c, conn: c.conn} }
 
 // callRecovering runs application code, and logs a panic in it.
-func (c *client) callRecovering(fn func()) {
-	defer func() {
-		if v := recover(); v != nil {
-			c.o.Logger.Error("callback panicked", "panic", v)
-		}
-	}()
-	fn()
-}
+func (c *clusterClient) callRecovering(fn func()) { client.CallRecovering(c.options.Logger, fn) }

@@ -34,38 +34,43 @@ var maxVersions = map[kmsg.Key]int16{
 	kmsg.ShareFetch: 2, kmsg.ShareAcknowledge: 2,
 }
 
-func (c *client) newConn(opts ...kgo.Opt) (*conn, error) {
+// newConn returns a set of connections, which are opened on first use. opts come before the client's own.
+func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
+	// franz-go would otherwise pick the newest version that the broker knows.
 	versions := kversion.Stable()
 	for key, v := range maxVersions {
 		versions.SetMaxKeyVersion(int16(key), v)
 	}
-	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.o.ClientID), kgo.Dialer(c.dial),
+	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
 		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10*time.Millisecond),
 		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1<<30))
-	if m := c.o.SASL.mechanism; m != nil {
+	if m := c.options.SASL.mechanism; m != nil {
 		opts = append(opts, kgo.SASL(m))
 	}
+
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}
-	return &conn{cl, c.o.RequestTimeout, new(sync.Map), new(sync.Map)}, nil
+	return &conn{Client: cl, timeout: c.options.RequestTimeout, leaders: new(sync.Map), coordinators: new(sync.Map)}, nil
 }
 
 // dial returns the only type of error after which franz-go tries another broker, whatever Options.Dial has returned.
-func (c *client) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	nc, err := c.o.dial(ctx, network, address)
+func (c *clusterClient) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	nc, err := c.options.dial(ctx, network, address)
 	if op, ok := errors.AsType[*net.OpError](err); err != nil && (!ok || op.Op != "dial") {
 		err = &net.OpError{Op: "dial", Net: network, Err: err}
 	}
 	return nc, err
 }
 
-// backoff is the pause after a number of failed attempts.
+// backoff is the pause after a number of failed requests: 2 ms, doubling up to 512 ms. It is shorter than
+// client.RetryDelay, because most of these failures only mean that a leader or a coordinator has moved.
 func backoff(failures int) time.Duration { return 2 * time.Millisecond << min(failures, 8) }
 
 // retry repeats attempt while its error is transient, until ctx ends or RequestTimeout passes.
 func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) error) error {
+	// The end of ctx is the caller's error, and the end of limited is ErrTimeout with the last failure as its cause.
 	limited, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	last := errNoResponse
@@ -83,11 +88,13 @@ func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) erro
 		if isAny(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable) {
 			c.coordinators.Clear()
 		}
-		if last = err; errors.Is(err, kerr.ConcurrentTransactions) {
+		last = err
+		if errors.Is(err, kerr.ConcurrentTransactions) {
 			failures = min(failures, 3) // a takeover must hit the pause between two transactions of the older instance
 		}
 		sleep(limited, backoff(failures))
 	}
+
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
@@ -107,12 +114,14 @@ func query[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, hand
 
 // update is query for a request that changes the cluster. Without a final response its outcome is unknown.
 func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, handle func(R) error) error {
+	// Before the first request the outcome is certain: nothing has changed.
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
 	if c.Context().Err() != nil {
 		return kafka.ErrClosed
 	}
+
 	err := query(ctx, c, req, handle)
 	if isAny(err, kafka.ErrTimeout, kafka.ErrClosed) || err != nil && errors.Is(err, ctx.Err()) {
 		return kafka.OutcomeUnknown(err)
@@ -123,6 +132,7 @@ func update[R kmsg.Response](ctx context.Context, c *conn, req kmsg.Request, han
 // millis converts a timeout for a request, rounding up.
 func millis(d time.Duration) int32 { return int32(min(ceilMillis(d), math.MaxInt32)) }
 
+// ceilMillis rounds up, because 0 means "not set" or "do not wait" to a broker.
 func ceilMillis(d time.Duration) int64 {
 	return kafka.SaturatingAdd(d, time.Millisecond-1).Milliseconds()
 }

@@ -30,6 +30,7 @@ func (c *conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, er
 	if len(names) != 1 {
 		return c.Client.Request(ctx, req)
 	}
+
 	key := coordinatorKey{kind, names[0]}
 	id, err := c.coordinator(ctx, key)
 	if err != nil {
@@ -38,6 +39,8 @@ func (c *conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, er
 	return c.askCoordinator(ctx, id, req)
 }
 
+// askCoordinator sends a request once. After a lost connection it forgets the coordinators, so that the retry looks for
+// them again.
 func (c *conn) askCoordinator(ctx context.Context, id int, req kmsg.Request) (kmsg.Response, error) {
 	resp, err := c.Broker(id).Request(ctx, req)
 	if isTransient(requestError(err)) {
@@ -78,13 +81,15 @@ func (c *conn) describeTransactions(ctx context.Context, ids []string) (kmsg.Res
 		}
 		byBroker[at.NodeID] = append(byBroker[at.NodeID], at.Key)
 	}
+
 	all := &kmsg.DescribeTransactionsResponse{}
 	for id, ids := range byBroker {
 		resp, err := c.askCoordinator(ctx, int(id), &kmsg.DescribeTransactionsRequest{TransactionalIDs: ids})
 		if err != nil {
 			return nil, err
 		}
-		all.TransactionStates = append(all.TransactionStates, resp.(*kmsg.DescribeTransactionsResponse).TransactionStates...)
+		states := resp.(*kmsg.DescribeTransactionsResponse).TransactionStates
+		all.TransactionStates = append(all.TransactionStates, states...)
 	}
 	return all, nil
 }

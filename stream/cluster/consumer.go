@@ -7,38 +7,47 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // consumer implements stream.Consumer. Fetches, joins and heartbeats run in the background and leave their results
 // under mu. Polls apply them, so the group changes the assignment only inside a call, unless the member is lost.
 type consumer struct {
-	c        *client
-	cfg      stream.ConsumerConfig
-	conn     *conn
-	turn     semaphore     // held to change the assignment, and by a poll except while it waits; taken before mu
-	callback goroutineMark // the holder of turn, while it is in a listener or in OnConsume
-	commits  serialQueue
-	ended    chan struct{} // closed when Close has finished
+	client    *clusterClient
+	config    stream.ConsumerConfig
+	conn      *conn
+	turn      semaphore      // held to change the assignment, and by a poll except while it waits; taken before mu
+	callback  usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
+	commits   usercode.Queue // sends the commits, one at a time and in order
+	callbacks usercode.Queue // tells of the commits' outcomes; it is separate, so that a slow callback holds up no commit
+	ended     chan struct{}  // closed when Close has finished
+
+	closedByPanic atomic.Bool // a Close of the consumer or the client runs because of a panic
 
 	mu struct {
 		sync.Mutex
-		closing, closed bool
-		changed         signal        // wakes polls
-		subscription    *subscription // nil: there is none, and no assignment
-		member          *member       // nil outside the group
-		fenced          error
-		failures        []error                 // that polls have yet to return
-		lost            []stream.TopicPartition // that the listener has yet to hear of
+		closing      bool                    // Close has begun
+		closed       bool                    // and has left the group
+		changed      signal                  // wakes polls
+		subscription *subscription           // nil: there is none, and no assignment
+		member       *member                 // nil outside the group
+		fenced       error                   // another instance of the static member has joined
+		failures     []error                 // that polls have yet to return
+		lost         []stream.TopicPartition // that the listener has yet to hear of
 
-		partitions map[stream.TopicPartition]*partitionConsumer
-		ready      []*partitionConsumer // those with buffered records
-		unfinished []*partitionConsumer // those with records in a loop body
-		unplaced   bool                 // some may have no position
-		fetching   map[int32]bool       // by leader
+		partitions     map[stream.TopicPartition]*partitionConsumer
+		ready          []*partitionConsumer         // those with buffered records
+		unfinished     []*partitionConsumer         // those with records in a loop body
+		lastPolled     map[*partitionConsumer]int64 // the first offsets that the last Poll returned
+		crashed        bool                         // see abandonLastPoll
+		needsPositions bool                         // some may have no position
+		fetching       map[int32]bool               // by leader
 
 		polls         int // that are running
 		lastPoll      time.Time
@@ -48,22 +57,22 @@ type consumer struct {
 	}
 }
 
-const defaultMaxWait = 500 * time.Millisecond
-
 func consumerDefaults(c stream.ConsumerConfig) stream.ConsumerConfig {
-	c.CommitInterval = cmp.Or(c.CommitInterval, 5*time.Second)
-	c.MaxPollInterval = cmp.Or(c.MaxPollInterval, 5*time.Minute)
-	c.SessionTimeout = cmp.Or(c.SessionTimeout, 45*time.Second)
-	c.MaxWait = cmp.Or(c.MaxWait, defaultMaxWait)
-	c.MaxBytes = cmp.Or(c.MaxBytes, 50<<20)
-	c.Assignors, c.Interceptors = slices.Clone(c.Assignors), slices.Clone(c.Interceptors)
+	c.CommitInterval = cmp.Or(c.CommitInterval, client.DefaultCommitInterval)
+	c.MaxPollInterval = cmp.Or(c.MaxPollInterval, client.DefaultMaxPollInterval)
+	c.SessionTimeout = cmp.Or(c.SessionTimeout, client.DefaultSessionTimeout)
+	c.MaxWait = cmp.Or(c.MaxWait, client.DefaultMaxWait)
+	c.MaxBytes = cmp.Or(c.MaxBytes, client.DefaultMaxBytes)
+	c.Assignors = slices.Clone(c.Assignors)
+	c.Interceptors = slices.Clone(c.Interceptors)
 	if len(c.Assignors) == 0 {
 		c.Assignors = []stream.Assignor{stream.CooperativeStickyAssignor()}
 	}
 	return c
 }
 
-func (c *client) NewConsumer(ctx context.Context, cfg stream.ConsumerConfig) (stream.Consumer, error) {
+func (c *clusterClient) NewConsumer(ctx context.Context, cfg stream.ConsumerConfig) (stream.Consumer, error) {
+	ctx = usercode.OrBackground(ctx)
 	err := errors.Join(ctx.Err(), cfg.Validate(), checkLength("Group or InstanceID", cfg.Group, cfg.InstanceID))
 	if err != nil {
 		return nil, err
@@ -72,12 +81,18 @@ func (c *client) NewConsumer(ctx context.Context, cfg stream.ConsumerConfig) (st
 		return nil, fmt.Errorf("%w: Visibility is Durable, but a cluster shows a record once it is replicated, not synced",
 			kafka.ErrUnsupported)
 	}
-	co := &consumer{c: c, cfg: consumerDefaults(cfg), turn: make(semaphore, 1), ended: make(chan struct{})}
-	co.mu.partitions, co.mu.fetching = map[stream.TopicPartition]*partitionConsumer{}, map[int32]bool{}
-	co.mu.lastCommit, co.mu.lastOffset = time.Now(), -1
+
+	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(semaphore, 1), ended: make(chan struct{})}
+	co.mu.partitions = map[stream.TopicPartition]*partitionConsumer{}
+	co.mu.fetching = map[int32]bool{}
+	co.mu.lastPolled = map[*partitionConsumer]int64{}
+	co.mu.lastCommit = time.Now()
+	co.mu.lastOffset = -1
 	if co.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
+
+	// From here on Close cleans up, also if the subscription fails.
 	if err = c.register(co); err == nil && len(cfg.Topics) > 0 {
 		err = co.subscribe(ctx, cfg.Topics)
 	}
@@ -90,12 +105,20 @@ func (c *client) NewConsumer(ctx context.Context, cfg stream.ConsumerConfig) (st
 
 // withTurn runs fn with turn and mu held. A callback already has the turn.
 func (c *consumer) withTurn(ctx context.Context, fn func() error) error {
-	if !c.callback.isCurrent() {
-		if err := c.turn.acquire(ctx); err != nil {
-			return err
-		}
-		defer c.turn.release()
+	if c.callback.IsCurrent() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return fn()
 	}
+	if err := c.turn.acquire(ctx); err != nil {
+		return err
+	}
+	return c.finishTurn(fn)
+}
+
+// finishTurn runs fn with mu held, and then releases the turn, which the caller has acquired.
+func (c *consumer) finishTurn(fn func() error) error {
+	defer c.turn.release()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fn()
@@ -118,13 +141,13 @@ func (c *consumer) awaitState(ctx context.Context, holds func() bool) {
 
 // callApplication runs a listener or OnConsume; turn and mu are held. A nested call does nothing.
 func (c *consumer) callApplication(fn func()) {
-	if c.callback.isCurrent() {
+	if c.callback.IsCurrent() {
 		return
 	}
-	c.callback.set()
-	defer c.callback.clear()
+	unmark := c.callback.Set()
+	defer unmark()
 	c.mu.lastPoll = time.Now()
-	c.unlocked(func() { c.c.callRecovering(fn) })
+	c.unlocked(func() { c.client.callRecovering(fn) })
 }
 
 // report queues an error for a poll; mu is held.
@@ -139,6 +162,7 @@ func (c *consumer) Assignment() []stream.TopicPartition {
 	return partitionsOf(c.mu.partitions)
 }
 
+// orAssignment returns tps, or all assigned partitions if there are none.
 func (c *consumer) orAssignment(tps []stream.TopicPartition) []stream.TopicPartition {
 	if len(tps) == 0 {
 		return c.Assignment()
@@ -146,30 +170,70 @@ func (c *consumer) orAssignment(tps []stream.TopicPartition) []stream.TopicParti
 	return tps
 }
 
+// Close commits, calls the listener and leaves the group. During a panic it does not commit the last poll.
 func (c *consumer) Close(ctx context.Context) error {
-	if c.commits.runner.isCurrent() {
+	ctx = usercode.OrBackground(ctx)
+	if c.callbacks.IsCurrent() {
 		return errInCallback
 	}
+	if usercode.Unwinding() {
+		c.closedByPanic.Store(true)
+	}
+	return c.close(ctx)
+}
+
+func (c *consumer) insideCallback() bool { return c.callback.IsCurrent() || c.callbacks.IsCurrent() }
+
+// close is Close, but is also allowed in a callback of CommitAsync.
+func (c *consumer) close(ctx context.Context) error {
 	c.mu.Lock()
 	closing := c.mu.closing
 	c.mu.closing = true
 	c.mu.changed.broadcast()
 	c.mu.Unlock()
-	if closing && c.callback.isCurrent() {
+	if closing && c.insideCallback() { // the first Close waits for this callback
 		return nil
 	}
 	if closing {
 		return await(ctx, c.ended)
 	}
+	defer c.release() // even if the listener calls runtime.Goexit
+	err := c.withTurn(ctx, func() error {
+		if c.closedByPanic.Load() {
+			c.abandonLastPoll() // only now, because another goroutine may have polled meanwhile
+		}
+		return c.revoke(ctx, partitionsOf(c.mu.partitions))
+	})
+	return cmp.Or(err, c.commits.Flush(ctx), c.callbacks.Flush(ctx))
+}
+
+// release leaves the group and frees what the consumer holds.
+func (c *consumer) release() {
 	defer close(c.ended)
-	defer c.c.unregister(c)
+	defer c.client.unregister(c)
 	defer c.conn.Close()
-	err := c.withTurn(ctx, func() error { return c.revoke(ctx, partitionsOf(c.mu.partitions)) })
-	err = cmp.Or(err, c.commits.flush(ctx))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.closed = true
 	c.remove(partitionsOf(c.mu.partitions))
-	c.leave(c.cfg.InstanceID == "")
-	return err
+
+	// A static member leaves unannounced, so that it finds its partitions after a restart without a rebalance.
+	c.leave(c.config.InstanceID == "")
+}
+
+// abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count
+// as unfinished, so no automatic commit covers them. turn and mu are held.
+func (c *consumer) abandonLastPoll() {
+	c.mu.crashed = true
+	for pc, offset := range c.mu.lastPolled {
+		c.markUnfinished(pc, offset)
+	}
+}
+
+// markUnfinished keeps automatic commits from passing offset until the next poll; mu is held.
+func (c *consumer) markUnfinished(pc *partitionConsumer, offset int64) {
+	if pc.unfinished < 0 {
+		pc.unfinished = offset
+		c.mu.unfinished = append(c.mu.unfinished, pc)
+	}
 }

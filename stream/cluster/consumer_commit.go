@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,9 +24,10 @@ type commitCall struct {
 
 // newCommit returns a commit of o, or of the positions if o is nil; mu is held.
 func (c *consumer) newCommit(o stream.Offsets) commitCall {
-	call := commitCall{offsets: maps.Clone(o), owners: maps.Clone(c.mu.partitions)}
+	call := commitCall{offsets: withoutUnsetEpochs(o), owners: maps.Clone(c.mu.partitions)}
 	if o == nil {
-		call.offsets, call.verified = stream.Offsets{}, true
+		call.offsets = stream.Offsets{}
+		call.verified = true
 		for tp, pc := range c.mu.partitions {
 			if pc.position >= 0 && !pc.deleted {
 				call.offsets[tp] = stream.OffsetMetadata{Offset: pc.position, LeaderEpoch: pc.epoch}
@@ -36,6 +39,7 @@ func (c *consumer) newCommit(o stream.Offsets) commitCall {
 }
 
 func (c *consumer) Commit(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.commitAndWait(ctx, c.newCommit(nil))
@@ -46,6 +50,7 @@ func (c *consumer) CommitRecords(ctx context.Context, rs ...stream.Record) error
 }
 
 func (c *consumer) CommitOffsets(ctx context.Context, o stream.Offsets) error {
+	ctx = usercode.OrBackground(ctx)
 	if o == nil {
 		o = stream.Offsets{}
 	}
@@ -54,39 +59,50 @@ func (c *consumer) CommitOffsets(ctx context.Context, o stream.Offsets) error {
 	return c.commitAndWait(ctx, c.newCommit(o))
 }
 
+// CommitAsync takes the positions now, and sends them behind all earlier commits.
 func (c *consumer) CommitAsync(o stream.Offsets, done func(stream.Offsets, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	call := c.newCommit(o)
-	c.commits.add(func() {
-		if err := c.sendCommit(context.Background(), call); done != nil {
-			c.c.callRecovering(func() { done(call.offsets, err) })
-		} else {
+	c.commits.Add(func() {
+		err := c.sendCommit(context.Background(), call)
+		if done == nil {
 			c.logCommit(err)
+			return
 		}
+		c.callbacks.Add(func() { c.client.callRecovering(func() { done(call.offsets, err) }) })
 	})
 }
 
 // commitAndWait queues a commit behind the earlier ones. mu is held, and released meanwhile.
 func (c *consumer) commitAndWait(ctx context.Context, call commitCall) (err error) {
-	if c.commits.runner.isCurrent() {
+	if c.callbacks.IsCurrent() && !call.automatic {
 		return errInCallback
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
+	// The commit stays in the queue if ctx ends, so its outcome is then unknown.
 	result := make(chan error, 1)
-	c.commits.add(func() { result <- c.sendCommit(ctx, call) })
+	c.commits.Add(func() { result <- c.sendCommit(ctx, call) })
 	c.unlocked(func() {
 		select {
 		case err = <-result:
 		case <-ctx.Done():
 			err = kafka.OutcomeUnknown(ctx.Err())
+			return
+		}
+		if call.automatic { // a poll must not outlast its limit
+			c.callbacks.Settle()
+		} else {
+			_ = c.callbacks.Flush(ctx) // the outcome of the commit stands
 		}
 	})
 	return err
 }
 
+// sendCommit checks a commit and sends it. It runs in c.commits, one at a time.
 func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 	g, err := c.committer(call)
 	if err == nil {
@@ -102,16 +118,26 @@ func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 		return err
 	}
 	err = c.conn.commit(ctx, g, call.offsets)
+
+	// Kafka refuses commits during a rebalance. The repetition checks that the member still owns the partitions.
 	if isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration) && c.awaitGenerationAfter(ctx, g) {
 		return c.sendCommit(ctx, call)
 	}
 	if err != nil {
 		return err
 	}
-	for _, i := range c.cfg.Interceptors {
-		c.c.callRecovering(func() { i.OnCommit(maps.Clone(call.offsets)) })
+
+	if len(c.config.Interceptors) > 0 {
+		c.callbacks.Add(func() { c.interceptCommit(call.offsets) })
 	}
 	return nil
+}
+
+// interceptCommit calls OnCommit. Each interceptor gets a map of its own.
+func (c *consumer) interceptCommit(o stream.Offsets) {
+	for _, i := range c.config.Interceptors {
+		c.client.callRecovering(func() { i.OnCommit(maps.Clone(o)) })
+	}
 }
 
 // checkTopics refuses positions in a deleted topic: commits go by name, and a new topic may have that name. An automatic
@@ -135,13 +161,17 @@ func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
 
 // dropBackwards removes the offsets that the group has passed, unless its own lie beyond the log end.
 func (c *consumer) dropBackwards(ctx context.Context, o stream.Offsets) error {
-	old, err := c.conn.committed(ctx, c.cfg.Group, partitionsOf(o), true)
+	old, err := c.conn.committed(ctx, c.config.Group, partitionsOf(o), true)
 	if err != nil {
 		return err
 	}
+
+	// A committed offset beyond the log end is left from a log that was cut or replaced. Keeping it would block every
+	// automatic commit.
 	ahead := slices.DeleteFunc(partitionsOf(o), func(tp stream.TopicPartition) bool {
 		return old[tp].Offset <= o[tp].Offset
 	})
+
 	ends, err := c.conn.listOffsets(ctx, atEnd, stream.ReadUncommitted, ahead)
 	for tp, at := range old {
 		end, isAhead := ends[tp]
@@ -170,7 +200,8 @@ func (c *consumer) awaitGenerationAfter(ctx context.Context, g stream.GroupMetad
 func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	g, grouped := c.identity(), c.usesGroup(c.mu.subscription)
+	g := c.identity()
+	grouped := c.usesGroup(c.mu.subscription)
 	switch {
 	case c.mu.closed:
 		return g, kafka.ErrClosed
@@ -181,6 +212,7 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 	case grouped && g.Generation < 0 && (len(call.offsets) > 0 || c.mu.lastOffset >= 0):
 		return g, fmt.Errorf("%w: the consumer is not in group %s now", kafka.ErrUnknownMember, kafka.Printable(g.Group))
 	}
+
 	for tp := range call.offsets {
 		switch pc := c.mu.partitions[tp]; {
 		case grouped && (pc == nil || pc != call.owners[tp]):
@@ -193,7 +225,7 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 }
 
 // checkOwner returns an error if g is a consumer of this client that lacks a partition of o, or reads a deleted topic.
-func (c *client) checkOwner(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
+func (c *clusterClient) checkOwner(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
 	c.mu.Lock()
 	open := slices.Collect(maps.Keys(c.mu.open))
 	c.mu.Unlock()
@@ -214,10 +246,12 @@ func (c *client) checkOwner(ctx context.Context, g stream.GroupMetadata, o strea
 // autoCommit commits the finished records, unless commits are manual. mu is held, and released meanwhile.
 func (c *consumer) autoCommit(ctx context.Context) (err error) {
 	c.mu.lastCommit = time.Now()
-	if c.cfg.Group == "" || c.cfg.ManualCommit {
+	if c.config.Group == "" || c.config.ManualCommit {
 		return nil
 	}
 	call := c.newCommit(nil)
+
+	// A loop body's record is not finished yet. A position from Seek may lie beyond the log end, and is then left out.
 	var sought []stream.TopicPartition
 	for tp, at := range call.offsets {
 		if pc := c.mu.partitions[tp]; pc.unfinished >= 0 && pc.unfinished < at.Offset {
@@ -226,6 +260,7 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 			sought = append(sought, tp)
 		}
 	}
+
 	if len(sought) > 0 {
 		var ends stream.Offsets
 		c.unlocked(func() { ends, err = c.conn.listOffsets(ctx, atEnd, stream.ReadUncommitted, sought) })
@@ -235,36 +270,45 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 			}
 		}
 	}
-	if call.automatic, call.verified = true, true; len(call.offsets) == 0 {
+
+	call.automatic = true
+	call.verified = true
+	if len(call.offsets) == 0 {
 		return err
 	}
 	return cmp.Or(c.commitAndWait(ctx, call), err)
 }
 
+// commitIfDue is the automatic commit of a poll, once in a CommitInterval; mu is held.
 func (c *consumer) commitIfDue(ctx context.Context) error {
-	if time.Since(c.mu.lastCommit) < c.cfg.CommitInterval {
+	if time.Since(c.mu.lastCommit) < c.config.CommitInterval {
 		return nil
 	}
-	if err := c.autoCommit(ctx); !isCommitRejected(err) && !isAny(err, kafka.ErrUnknownTopic) {
+	// A poll goes on after a rebalance or a deleted topic, but not after another instance has fenced the member.
+	err := c.autoCommit(ctx)
+	passing := client.IsCommitRejected(err) || isAny(err, kafka.ErrUnknownTopic)
+	if !passing || kafka.IsFatal(err) {
 		return kafka.Certain(err)
 	}
 	return nil
 }
 
+// logCommit logs the error of a commit that no caller waits for.
 func (c *consumer) logCommit(err error) {
 	if err != nil {
-		c.c.o.Logger.Warn("cannot commit offsets; records may be delivered again",
-			"group", kafka.Printable(c.cfg.Group), "error", err)
+		c.client.options.Logger.Warn("cannot commit offsets; records may be delivered again",
+			"group", kafka.Printable(c.config.Group), "error", err)
 	}
 }
 
 func (c *consumer) Committed(ctx context.Context, tps ...stream.TopicPartition) (stream.Offsets, error) {
-	if c.cfg.Group == "" {
+	ctx = usercode.OrBackground(ctx)
+	if c.config.Group == "" {
 		return nil, errNoGroup
 	}
 	tps = c.orAssignment(tps)
 	if _, err := c.conn.lookup(ctx, tps...); err != nil || len(tps) == 0 {
 		return stream.Offsets{}, err
 	}
-	return c.conn.committed(ctx, c.cfg.Group, tps, false)
+	return c.conn.committed(ctx, c.config.Group, tps, false)
 }

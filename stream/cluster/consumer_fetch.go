@@ -39,23 +39,33 @@ func (c *consumer) startFetches() {
 	}
 }
 
+// startFetch fetches partitions from their leader in the background; mu is held. The result for a partition is dropped
+// if its version has changed meanwhile, as by a Seek.
 func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 	rand.Shuffle(len(pcs), func(i, j int) { pcs[i], pcs[j] = pcs[j], pcs[i] }) // the first ones may fill the response
-	parts, versions := make([]*partitionFetch, len(pcs)), make([]int, len(pcs))
+	parts := make([]*partitionFetch, len(pcs))
+	versions := make([]int, len(pcs))
 	for i, pc := range pcs {
-		parts[i], versions[i] = &partitionFetch{tp: pc.tp, topicID: pc.topicID, offset: pc.next}, pc.version
+		parts[i] = &partitionFetch{tp: pc.tp, topicID: pc.topicID, offset: pc.next}
+		versions[i] = pc.version
 	}
+
 	o := fetchOptions{
-		isolation: c.cfg.Isolation, wait: fetchWait, minBytes: 1,
-		maxBytes: int32(min(max(c.cfg.MaxBytes, partitionFetchBytes), maxFetchBytes)),
+		isolation: c.config.Isolation, wait: fetchWait, minBytes: 1,
+		maxBytes: int32(min(max(c.config.MaxBytes, partitionFetchBytes), maxFetchBytes)),
 	}
-	if c.cfg.MinBytes > 1 && c.cfg.MaxWait > 0 {
-		o.wait, o.minBytes = c.cfg.MaxWait, int32(min(c.cfg.MinBytes, int(o.maxBytes)))
+
+	// Only a consumer that asks for MinBytes lets the broker hold a fetch for all of MaxWait.
+	if c.config.MinBytes > 1 && c.config.MaxWait > 0 {
+		o.wait = c.config.MaxWait
+		o.minBytes = int32(min(c.config.MinBytes, int(o.maxBytes)))
 	}
+
 	c.mu.fetching[leader] = true
 	go func() {
-		ctx, start := c.conn.Context(), time.Now()
-		c.c.fetch(ctx, c.conn.Broker(int(leader)), o, parts...)
+		ctx := c.conn.Context()
+		start := time.Now()
+		c.client.fetch(ctx, c.conn.Broker(int(leader)), o, parts...)
 		c.confirmOutOfRange(ctx, parts)
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -83,6 +93,7 @@ func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetc
 			refused[f.tp] = f
 		}
 	}
+
 	if len(refused) == 0 {
 		return
 	}
@@ -103,7 +114,7 @@ func (c *consumer) logOutage(pc *partitionConsumer, err error) {
 		pc.failingSince = time.Now()
 	case time.Since(pc.failingSince) >= c.conn.timeout:
 		pc.failingSince = time.Now()
-		c.c.o.Logger.Warn("cannot fetch records; will retry", "partition", pc.tp, "error", err)
+		c.client.options.Logger.Warn("cannot fetch records; will retry", "partition", pc.tp, "error", err)
 	}
 }
 
@@ -120,14 +131,17 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		if len(pc.buffered) == 0 && len(f.records) > 0 {
 			c.mu.ready = append(c.mu.ready, pc)
 		}
-		pc.buffered, pc.next, pc.verified = append(pc.buffered, f.records...), f.offset, true
+		pc.buffered = append(pc.buffered, f.records...)
+		pc.next = f.offset
+		pc.verified = true
 		if len(pc.buffered) == 0 { // only markers and aborted records
 			pc.position = pc.next
 		}
 	case isTransient(f.err) || isAny(f.err, kafka.ErrUnknownTopic, kerr.InconsistentTopicID):
+		// The leader has moved or the topic is gone. The next poll finds out which.
 		c.mu.subscription.expireIn(0)
 	case len(pc.buffered) > 0: // the error returns when they have been delivered
-	case errors.Is(f.err, kafka.ErrOffsetOutOfRange) && c.cfg.Reset != stream.ResetNone:
+	case errors.Is(f.err, kafka.ErrOffsetOutOfRange) && c.config.Reset != stream.ResetNone:
 		c.moveTo(pc, -1, false)
 		pc.outOfRange = true
 	default:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,7 +23,7 @@ type member struct {
 	generation int32
 	lastHeard  time.Time // when the coordinator last confirmed the membership
 
-	rejoin  bool
+	rejoin  bool     // the next poll starts a rebalance
 	joining bool     // a goroutine is joining
 	synced  bool     // assignment has not been applied yet
 	topics  []string // of the last join
@@ -41,10 +42,12 @@ func (c *consumer) Group() stream.GroupMetadata {
 	return c.identity()
 }
 
+// identity is Group for a caller that holds mu. Outside the group the generation is -1.
 func (c *consumer) identity() stream.GroupMetadata {
-	g := stream.GroupMetadata{Group: c.cfg.Group, InstanceID: c.cfg.InstanceID, Generation: -1}
+	g := stream.GroupMetadata{Group: c.config.Group, InstanceID: c.config.InstanceID, Generation: -1}
 	if m := c.mu.member; m != nil {
-		g.MemberID, g.Generation = m.id, m.generation
+		g.MemberID = m.id
+		g.Generation = m.generation
 	}
 	return g
 }
@@ -54,33 +57,48 @@ func (c *consumer) pollCoordinator(ctx context.Context) error {
 	if !c.usesGroup(c.mu.subscription) || c.mu.fenced != nil || c.mu.closing {
 		return c.mu.fenced
 	}
+
+	// The first poll, or the first after the member was lost, starts a new membership.
 	if c.mu.member == nil {
 		m := &member{generation: -1, rejoin: true}
 		m.ctx, m.cancel = context.WithCancel(c.conn.Context())
-		c.mu.member, c.mu.lastPoll = m, time.Now()
+		c.mu.member = m
+		c.mu.lastPoll = time.Now()
 		go c.heartbeats(m)
 	}
+
 	m := c.mu.member
 	if m.synced {
 		if err := c.applyAssignment(ctx, m); err != nil {
 			return err
 		}
 	}
+
+	// A join is due if the group is rebalancing or the subscription has changed. Each step that releases mu may lose
+	// the member, so c.mu.member is compared again after it.
 	if c.mu.member != m || m.joining || !m.rejoin && slices.Equal(m.topics, c.mu.subscription.topics) {
 		return nil
 	}
-	if slices.ContainsFunc(c.cfg.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() }) &&
+
+	// An eager assignor expects every member to have given up all partitions before it joins.
+	if slices.ContainsFunc(c.config.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() }) &&
 		len(c.mu.partitions) > 0 {
 		m.revoked = maps.Clone(c.mu.partitions)
 		c.logCommit(c.revoke(ctx, partitionsOf(c.mu.partitions)))
 	}
+
 	if c.mu.member == m {
-		m.joining, m.rejoin, m.topics = true, false, c.mu.subscription.topics
+		c.mu.subscription.startJoin(c.config.MaxPollInterval)
+		m.joining = true
+		m.rejoin = false
+		m.topics = c.mu.subscription.topics
 		go c.join(m, c.joinRequest(m))
 	}
 	return nil
 }
 
+// applyAssignment makes the result of a rebalance the consumer's own: it revokes what has moved away, and adds what is
+// new; turn is held.
 func (c *consumer) applyAssignment(ctx context.Context, m *member) error {
 	c.mu.subscription.expireIn(0) // the leader may know newer partitions
 	if err := c.followTopics(ctx); err != nil {
@@ -91,16 +109,21 @@ func (c *consumer) applyAssignment(ctx context.Context, m *member) error {
 		m.rejoin = true // a second rebalance gives them to their new owners
 		c.logCommit(c.revoke(ctx, moved))
 	}
-	if _ = c.notifyLost(ctx); c.mu.member != m {
+
+	_ = c.notifyLost(ctx)
+	if c.mu.member != m {
 		return nil
 	}
+
+	// Partitions that this consumer's metadata does not show yet are added later, by followTopics.
 	unknown := without(m.assignment, c.mu.subscription.partitions())
 	added := c.add(without(m.assignment, unknown))
 	m.unknown = unknown
 	maps.DeleteFunc(m.revoked, func(tp stream.TopicPartition, old *partitionConsumer) bool {
 		return c.mu.partitions[tp] == nil || old.position < 0
 	})
-	if c.cfg.Reset == stream.ResetLatest {
+
+	if c.config.Reset == stream.ResetLatest {
 		_ = c.initPositions(ctx) // before the listener can produce; the poll tries again
 	}
 	if c.mu.member == m {
@@ -112,16 +135,23 @@ func (c *consumer) applyAssignment(ctx context.Context, m *member) error {
 // joinIfAlone starts to join, and waits for the assignment unless other members must poll first; turn is held.
 func (c *consumer) joinIfAlone(ctx context.Context) (err error) {
 	var g stream.GroupInfo
-	c.unlocked(func() { g, err = c.conn.describeGroup(ctx, c.cfg.Group) })
+	c.unlocked(func() { g, err = c.conn.describeGroup(ctx, c.config.Group) })
 	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
 		return err
 	}
+
+	// An earlier instance of a static member does not count: this one replaces it.
 	self := c.identity()
 	alone := !slices.ContainsFunc(g.Members, func(m stream.MemberInfo) bool {
 		return m.MemberID != self.MemberID && (m.InstanceID == "" || m.InstanceID != self.InstanceID)
 	})
+
+	// The wait counts as a poll, so that MaxPollInterval does not run out.
 	c.mu.polls++
-	defer func() { c.mu.polls, c.mu.lastPoll = c.mu.polls-1, time.Now() }()
+	defer func() {
+		c.mu.polls--
+		c.mu.lastPoll = time.Now()
+	}()
 	// Kafka holds an empty group's first join for 3 s. A longer wait means that another member has come.
 	for deadline := time.Now().Add(5 * time.Second); ; {
 		changed := c.mu.changed.next()
@@ -140,25 +170,35 @@ func (c *consumer) joinIfAlone(ctx context.Context) (err error) {
 
 // revoke gives up partitions in order: commit, listener, removal. It returns the commit's error; turn is held.
 func (c *consumer) revoke(ctx context.Context, tps []stream.TopicPartition) (err error) {
-	if _ = c.notifyLost(ctx); len(tps) == 0 {
+	_ = c.notifyLost(ctx)
+	if len(tps) == 0 {
 		return nil
 	}
 	err = c.autoCommit(ctx)
-	if c.mu.member != nil {
+	switch {
+	case c.mu.member == nil:
+	case c.mu.crashed: // many listeners commit in Revoked
+		c.notify(stream.RebalanceListener.Lost, tps)
+	default:
 		c.notify(stream.RebalanceListener.Revoked, tps)
 	}
-	c.unlocked(func() { _ = c.commits.flush(ctx) })
+
+	// The listener may have called CommitAsync. That commit must leave while the partitions are still owned.
+	c.unlocked(func() { _ = c.commits.Flush(ctx) })
 	c.remove(tps)
 	return err
 }
 
+// notify calls a method of the listener, if there is one and tps is not empty; turn is held.
 func (c *consumer) notify(method func(stream.RebalanceListener, []stream.TopicPartition), tps []stream.TopicPartition) {
-	if c.cfg.Listener != nil && len(tps) > 0 {
+	if c.config.Listener != nil && len(tps) > 0 {
 		sorted := slices.SortedFunc(slices.Values(tps), stream.TopicPartition.Compare)
-		c.callApplication(func() { method(c.cfg.Listener, sorted) })
+		c.callApplication(func() { method(c.config.Listener, sorted) })
 	}
 }
 
+// notifyLost tells the listener of partitions that were lost in the background. It has the signature of a step of
+// pollOnce, and never fails.
 func (c *consumer) notifyLost(context.Context) error {
 	lost := c.mu.lost
 	c.mu.lost = nil
@@ -180,15 +220,17 @@ func (c *consumer) leave(announce bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	// The coordinator may have reserved an id, and would make the next rebalance wait for it.
-	c.awaitState(ctx, func() bool { return !m.joining || m.id != "" || c.cfg.InstanceID != "" })
-	if m.cancel(); !announce || m.id == "" {
+	c.awaitState(ctx, func() bool { return !m.joining || m.id != "" || c.config.InstanceID != "" })
+	m.cancel()
+	if !announce || m.id == "" {
 		return
 	}
-	req := &kmsg.LeaveGroupRequest{Group: c.cfg.Group, Members: []kmsg.LeaveGroupRequestMember{
-		{MemberID: m.id, InstanceID: nullable(c.cfg.InstanceID)},
+
+	req := &kmsg.LeaveGroupRequest{Group: c.config.Group, Members: []kmsg.LeaveGroupRequestMember{
+		{MemberID: m.id, InstanceID: nullable(c.config.InstanceID)},
 	}}
 	c.unlocked(func() {
-		_ = query(ctx, c.c.conn, req, func(resp *kmsg.LeaveGroupResponse) error {
+		_ = query(ctx, c.client.conn, req, func(resp *kmsg.LeaveGroupResponse) error {
 			return codeError(resp.ErrorCode, req.Group, nil)
 		})
 	})
@@ -199,10 +241,10 @@ func (c *consumer) lose(cause error) {
 	tps := partitionsOf(c.mu.partitions)
 	c.mu.lost = append(c.mu.lost, tps...)
 	c.remove(tps)
-	c.leave(c.cfg.InstanceID == "")
+	c.leave(c.config.InstanceID == "")
 	c.unlocked(func() {
-		c.c.o.Logger.Warn("member lost its place in the consumer group", "group", kafka.Printable(c.cfg.Group),
-			"error", cause)
+		c.client.options.Logger.Warn("member lost its place in the consumer group",
+			"group", kafka.Printable(c.config.Group), "error", cause)
 	})
 }
 
@@ -215,7 +257,7 @@ func (c *consumer) handleGroupError(m *member, err error) {
 		return
 	case errors.Is(err, kafka.ErrFenced):
 		c.mu.fenced = err
-	case !isCommitRejected(err):
+	case !client.IsCommitRejected(err):
 		c.report(err)
 	}
 	c.lose(err)
@@ -223,19 +265,22 @@ func (c *consumer) handleGroupError(m *member, err error) {
 
 // heartbeats keeps a membership alive, and enforces MaxPollInterval. It takes mu.
 func (c *consumer) heartbeats(m *member) {
-	interval := max(min(c.cfg.SessionTimeout/3, c.cfg.MaxPollInterval/8, 500*time.Millisecond), time.Millisecond)
+	// A heartbeat is also how a member learns of a rebalance, so it is sent far more often than the session needs.
+	interval := max(min(c.config.SessionTimeout/3, c.config.MaxPollInterval/8, 500*time.Millisecond), time.Millisecond)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
 		c.unlocked(func() { sleep(m.ctx, interval) })
-		polling := c.mu.polls > 0 && c.callback.id.Load() == nil
+
+		// Time in a listener or in OnConsume counts towards MaxPollInterval, although a poll is running.
+		polling := c.mu.polls > 0 && !c.callback.IsSet()
 		switch idle := time.Since(c.mu.lastPoll); {
 		case m.ctx.Err() != nil || c.mu.member != m:
 			return
-		case !polling && idle >= c.cfg.MaxPollInterval:
+		case !polling && idle >= c.config.MaxPollInterval:
 			c.handleGroupError(m, &stream.PollTimeoutError{
 				Member: m.id, TopicPartition: c.mu.lastPartition, Offset: c.mu.lastOffset,
-				Elapsed: idle, Limit: c.cfg.MaxPollInterval,
+				Elapsed: idle, Limit: c.config.MaxPollInterval,
 			})
 		case !m.joining && m.generation >= 0:
 			c.heartbeat(m)
@@ -243,11 +288,13 @@ func (c *consumer) heartbeats(m *member) {
 	}
 }
 
+// heartbeat sends one heartbeat, with retries until the session is over. Its result is dropped if a rebalance has come
+// between.
 func (c *consumer) heartbeat(m *member) {
 	req := &kmsg.HeartbeatRequest{
-		Group: c.cfg.Group, MemberID: m.id, Generation: m.generation, InstanceID: nullable(c.cfg.InstanceID),
+		Group: c.config.Group, MemberID: m.id, Generation: m.generation, InstanceID: nullable(c.config.InstanceID),
 	}
-	session, cancel := context.WithTimeout(m.ctx, c.cfg.SessionTimeout-time.Since(m.lastHeard))
+	session, cancel := context.WithTimeout(m.ctx, c.config.SessionTimeout-time.Since(m.lastHeard))
 	defer cancel()
 	var err error
 	c.unlocked(func() {
@@ -255,6 +302,7 @@ func (c *consumer) heartbeat(m *member) {
 			return codeError(resp.ErrorCode, req.Group, nil)
 		})
 	})
+
 	switch {
 	case c.mu.member != m || m.joining || m.generation != req.Generation:
 	case err != nil && session.Err() != nil:

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -38,9 +38,9 @@ func TestCommitDuringRebalance(t *testing.T) {
 		co := newConsumer(t, c, memberConfig())
 		gather(t, co, 2)
 		delay()
-		testkit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))
-		testkit.Must(co.Poll(t.Context(), 0))(t)
-		testkit.Check(t, co.Commit(t.Context()))
+		kit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))
+		kit.Must(co.Poll(t.Context(), 0))(t)
+		kit.Check(t, co.Commit(t.Context()))
 	})
 }
 
@@ -55,7 +55,7 @@ func TestCloseDuringFirstJoin(t *testing.T) {
 		delay()
 		brief := newConsumer(t, c, cfg)
 		synctest.Wait()
-		testkit.Check(t, brief.Close(t.Context()))
+		kit.Check(t, brief.Close(t.Context()))
 		share(t, 1, first, newConsumer(t, c, cfg))
 	})
 }
@@ -67,20 +67,20 @@ func TestCommittedOffsetBeyondTheEnd(t *testing.T) {
 		fill(t, c, tp("t", 0), 0, 2)
 		req, at := kmsg.NewPtrOffsetCommitRequest(), tp("t", 0)
 		req.Group, req.Topics = "g", []kmsg.OffsetCommitRequestTopic{{
-			Topic: "t", TopicID: testkit.Must(c.Admin().Topics(t.Context(), "t"))(t)[0].ID,
+			Topic: "t", TopicID: kit.Must(c.Admin().Topics(t.Context(), "t"))(t)[0].ID,
 			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 100}},
 		}}
 		observer := newConsumer(t, c, stream.ConsumerConfig{Group: "g"})
-		committed := func() int64 { return testkit.Must(observer.Committed(t.Context(), at))(t)[at].Offset }
-		testkit.Eq(t, "at first", committed(), 0)
-		testkit.Must(req.RequestWith(t.Context(), franz(t)))(t)
-		testkit.Eq(t, "planted", committed(), 100)
+		committed := func() int64 { return kit.Must(observer.Committed(t.Context(), at))(t)[at].Offset }
+		kit.Eq(t, "at first", committed(), 0)
+		kit.Must(req.RequestWith(t.Context(), franz(t)))(t)
+		kit.Eq(t, "planted", committed(), 100)
 		cfg := memberConfig()
 		cfg.ManualCommit = false
 		co := newConsumer(t, c, cfg)
 		gather(t, co, 2)
-		testkit.Check(t, co.Close(t.Context()))
-		testkit.Eq(t, "after Close", committed(), 2)
+		kit.Check(t, co.Close(t.Context()))
+		kit.Eq(t, "after Close", committed(), 2)
 	})
 }
 
@@ -95,8 +95,8 @@ func TestRevocationCommits(t *testing.T) {
 		one := newConsumer(t, c, cfg)
 		gather(t, one, 4)
 		two := newConsumer(t, c, cfg)
-		testkit.Eq(t, "records read twice", len(share(t, 1, one, two)), 0)
-		testkit.Eq(t, "position", testkit.Must(two.Position(two.Assignment()[0]))(t), 2)
+		kit.Eq(t, "records read twice", len(share(t, 1, one, two)), 0)
+		kit.Eq(t, "position", kit.Must(two.Position(two.Assignment()[0]))(t), 2)
 	})
 }
 

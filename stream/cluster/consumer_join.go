@@ -18,10 +18,10 @@ import (
 // joinRequest describes the member to its group; mu is held.
 func (c *consumer) joinRequest(m *member) *kmsg.JoinGroupRequest {
 	req := &kmsg.JoinGroupRequest{
-		Group: c.cfg.Group, MemberID: m.id, InstanceID: nullable(c.cfg.InstanceID), ProtocolType: "consumer",
-		SessionTimeoutMillis: millis(c.cfg.SessionTimeout), RebalanceTimeoutMillis: millis(c.cfg.MaxPollInterval),
+		Group: c.config.Group, MemberID: m.id, InstanceID: nullable(c.config.InstanceID), ProtocolType: "consumer",
+		SessionTimeoutMillis: millis(c.config.SessionTimeout), RebalanceTimeoutMillis: millis(c.config.MaxPollInterval),
 	}
-	for _, a := range c.cfg.Assignors {
+	for _, a := range c.config.Assignors {
 		s := group.NewSubscription(toGroupAssignor(a), m.topics, m.assignment, m.generation)
 		s.Owned = partitionsOf(c.mu.partitions)
 		req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: a.Name(), Metadata: s.Append(nil)})
@@ -33,20 +33,26 @@ func (c *consumer) joinRequest(m *member) *kmsg.JoinGroupRequest {
 func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 	// The coordinator answers when the slowest member has polled.
 	patient := new(*c.conn)
-	patient.timeout = kafka.SaturatingAdd(c.cfg.MaxPollInterval, c.conn.timeout)
+	patient.timeout = kafka.SaturatingAdd(c.config.MaxPollInterval, c.conn.timeout)
 	var joined *kmsg.JoinGroupResponse
 	err := query(m.ctx, patient, req, func(resp *kmsg.JoinGroupResponse) error {
-		if joined = resp; resp.ErrorCode != 0 && resp.ErrorCode != kerr.MemberIDRequired.Code {
+		joined = resp
+		if resp.ErrorCode != 0 && resp.ErrorCode != kerr.MemberIDRequired.Code {
 			return codeError(resp.ErrorCode, req.Group, nil)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.mu.changed.broadcast()
-		if m.id, req.MemberID = resp.MemberID, resp.MemberID; resp.ErrorCode != 0 {
+		m.id = resp.MemberID
+		req.MemberID = resp.MemberID
+
+		// MEMBER_ID_REQUIRED: the coordinator has given out an id, and wants the join again with it (KIP-394).
+		if resp.ErrorCode != 0 {
 			return errNotYet
 		}
 		return nil
 	})
+
 	var assignment []stream.TopicPartition
 	var counts map[string]int32
 	if err == nil {
@@ -54,12 +60,17 @@ func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.joining, m.lastHeard = false, time.Now()
+	m.joining = false
+	m.lastHeard = time.Now()
 	c.mu.changed.broadcast()
 	if err == nil {
-		m.generation, m.assignment, m.counts, m.synced = joined.Generation, assignment, counts, true
+		m.generation = joined.Generation
+		m.assignment = assignment
+		m.counts = counts
+		m.synced = true
 		return
 	}
+
 	if joined != nil && joined.ErrorCode == 0 && errors.Is(err, kafka.ErrRebalance) {
 		m.generation = joined.Generation // heartbeats and commits need it
 	}
@@ -68,13 +79,16 @@ func (c *consumer) join(m *member, req *kmsg.JoinGroupRequest) {
 	}
 }
 
+// syncGroup is the second half of a rebalance: the leader sends everyone's assignment, and each member receives its
+// own. counts is nil except on the leader.
 func (c *consumer) syncGroup(
 	ctx context.Context, patient *conn, joined *kmsg.JoinGroupResponse,
 ) (assignment []stream.TopicPartition, counts map[string]int32, err error) {
 	req := &kmsg.SyncGroupRequest{
-		Group: c.cfg.Group, MemberID: joined.MemberID, Generation: joined.Generation,
-		InstanceID: nullable(c.cfg.InstanceID), ProtocolType: new("consumer"), Protocol: joined.Protocol,
+		Group: c.config.Group, MemberID: joined.MemberID, Generation: joined.Generation,
+		InstanceID: nullable(c.config.InstanceID), ProtocolType: new("consumer"), Protocol: joined.Protocol,
 	}
+
 	if joined.LeaderID == joined.MemberID {
 		if counts, err = c.assign(ctx, joined, req); err != nil {
 			return nil, nil, err
@@ -105,6 +119,8 @@ func (c *consumer) assign(
 	}
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
+
+	// A static leader has restarted, and the group keeps its assignment (KIP-814).
 	if joined.SkipAssignment {
 		return c.assignedCounts(ctx, topics)
 	}
@@ -112,17 +128,21 @@ func (c *consumer) assign(
 	if err != nil {
 		return nil, err
 	}
+
 	counts, existing := map[string]int32{}, map[string]int32{}
 	for _, t := range topics {
-		if counts[t] = int32(len(known[t].leaders)); counts[t] > 0 {
+		counts[t] = int32(len(known[t].leaders))
+		if counts[t] > 0 {
 			existing[t] = counts[t]
 		}
 	}
+
+	// The error stands unless the assignor is found and returns.
 	name := orEmpty(joined.Protocol)
 	err = fmt.Errorf("%w: assignor %s is unknown or has panicked", kafka.ErrInconsistentProtocol, kafka.Printable(name))
-	if i := slices.IndexFunc(c.cfg.Assignors, func(a stream.Assignor) bool { return a.Name() == name }); i >= 0 {
-		c.c.callRecovering(func() {
-			plan := group.Assign(toGroupAssignor(c.cfg.Assignors[i]), members, existing)
+	if i := slices.IndexFunc(c.config.Assignors, func(a stream.Assignor) bool { return a.Name() == name }); i >= 0 {
+		c.client.callRecovering(func() {
+			plan := group.Assign(toGroupAssignor(c.config.Assignors[i]), members, existing)
 			for _, m := range members {
 				req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{
 					MemberID: m.ID, MemberAssignment: group.AppendAssignment(nil, plan[m.ID]),
@@ -137,7 +157,7 @@ func (c *consumer) assign(
 // assignedCounts returns the partition counts in the assignment that a static leader finds after its restart. It thus
 // notices partitions that were added while it was away.
 func (c *consumer) assignedCounts(ctx context.Context, topics []string) (map[string]int32, error) {
-	g, err := c.conn.describeGroup(ctx, c.cfg.Group)
+	g, err := c.conn.describeGroup(ctx, c.config.Group)
 	counts := map[string]int32{}
 	for _, t := range topics {
 		counts[t] = 0
@@ -161,6 +181,7 @@ func toGroupAssignor(a stream.Assignor) group.Assignor {
 	return assignor{a}
 }
 
+// assignor adapts an application's assignor to package group.
 type assignor struct{ stream.Assignor }
 
 func (a assignor) Assign(members []group.Member, counts map[string]int32) map[string][]stream.TopicPartition {

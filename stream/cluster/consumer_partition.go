@@ -17,36 +17,47 @@ type partitionConsumer struct {
 	tp      stream.TopicPartition
 	topicID [16]byte
 
-	position   int64 // -1: not known yet
-	epoch      int32 // of the record before position
-	outOfRange bool  // the reset policy decides the position, not the committed offset
-	verified   bool  // position is known to lie in the log
-	unfinished int64 // the first offset in a loop body, or -1
+	position      int64 // -1: not known yet
+	epoch         int32 // of the record before position
+	outOfRange    bool  // the reset policy decides the position, not the committed offset
+	verified      bool  // position is known to lie in the log
+	unfinished    int64 // the first offset in a loop body, or -1
+	subscribedEnd int64 // from subscription.ends, or -1
 
-	buffered []*kgo.Record
-	next     int64 // where the next fetch starts
-	version  int   // changes when requests in flight become useless
+	buffered []*kgo.Record // fetched, but not delivered
+	next     int64         // where the next fetch starts
+	version  int           // changes when requests in flight become useless
 
 	failingSince time.Time // of fetches, or of the last log message about them
 
-	paused, failed, deleted bool
+	paused  bool // by Pause
+	failed  bool // paused by an error, which a poll reports once
+	deleted bool // its topic is gone, but Assign has named it
 }
 
+// stopped reports whether the partition waits for Resume.
 func (pc *partitionConsumer) stopped() bool { return pc.paused || pc.failed }
 
 // add assigns partitions, and returns those that are new.
 func (c *consumer) add(tps []stream.TopicPartition) (added []stream.TopicPartition) {
 	for _, tp := range tps {
 		if c.mu.partitions[tp] == nil && !c.mu.closed {
-			c.mu.partitions[tp] = &partitionConsumer{
+			pc := &partitionConsumer{
 				tp: tp, topicID: c.mu.subscription.metadata[tp.Topic].id, position: -1, epoch: -1, unfinished: -1,
+				subscribedEnd: -1,
 			}
-			c.mu.unplaced, added = true, append(added, tp)
+			if end, ok := c.mu.subscription.takeEnd(tp); ok {
+				pc.subscribedEnd = end.Offset
+			}
+			c.mu.partitions[tp] = pc
+			c.mu.needsPositions = true
+			added = append(added, tp)
 		}
 	}
 	return added
 }
 
+// remove unassigns partitions, without a commit and without the listener.
 func (c *consumer) remove(tps []stream.TopicPartition) {
 	for _, tp := range tps {
 		if pc := c.mu.partitions[tp]; pc != nil {
@@ -62,12 +73,17 @@ func (c *consumer) discard(pc *partitionConsumer) {
 	if len(pc.buffered) > 0 {
 		c.mu.ready = slices.DeleteFunc(c.mu.ready, func(other *partitionConsumer) bool { return other == pc })
 	}
-	pc.buffered, pc.next = nil, pc.position
+	pc.buffered = nil
+	pc.next = pc.position
 	pc.version++
 }
 
+// moveTo sets the position. With -1, the next poll looks one up. verified says that offset is known to lie in the log.
 func (c *consumer) moveTo(pc *partitionConsumer, offset int64, verified bool) {
-	pc.position, pc.epoch, pc.verified, pc.outOfRange = offset, -1, verified, false
+	pc.position = offset
+	pc.epoch = -1
+	pc.verified = verified
+	pc.outOfRange = false
 	c.discard(pc)
 	c.clearFailure(pc)
 }
@@ -81,9 +97,10 @@ func (c *consumer) fail(pc *partitionConsumer, err error) {
 	}
 }
 
+// clearFailure undoes fail, and withdraws the error if no poll has returned it yet.
 func (c *consumer) clearFailure(pc *partitionConsumer) {
 	pc.failed = false
-	c.mu.unplaced = c.mu.unplaced || pc.position < 0
+	c.mu.needsPositions = c.mu.needsPositions || pc.position < 0
 	c.mu.failures = slices.DeleteFunc(c.mu.failures, func(err error) bool {
 		failure, ok := errors.AsType[*stream.PartitionError](err)
 		return ok && failure.TopicPartition == pc.tp
@@ -94,23 +111,30 @@ func (c *consumer) clearFailure(pc *partitionConsumer) {
 // initPositions sets missing positions from the committed offsets or the reset policy. A partition whose offset a
 // transaction holds, or that has no leader, stays without one. It releases mu meanwhile.
 func (c *consumer) initPositions(ctx context.Context) (err error) {
-	if !c.mu.unplaced {
+	if !c.mu.needsPositions {
 		return nil
 	}
+
+	// A Seek or a revocation may come while mu is released. The versions show that, and it then wins.
 	versions := map[*partitionConsumer]int{}
 	var tps []stream.TopicPartition
 	for tp, pc := range c.mu.partitions {
 		if pc.position < 0 && !pc.failed {
-			versions[pc], tps = pc.version, append(tps, tp)
+			versions[pc] = pc.version
+			tps = append(tps, tp)
 		}
 	}
-	c.mu.unplaced = len(tps) > 0
+
+	c.mu.needsPositions = len(tps) > 0
 	var committed stream.Offsets
-	if c.cfg.Group != "" && len(tps) > 0 {
-		if c.unlocked(func() { committed, err = c.conn.committed(ctx, c.cfg.Group, tps, true) }); err != nil {
+	if c.config.Group != "" && len(tps) > 0 {
+		c.unlocked(func() { committed, err = c.conn.committed(ctx, c.config.Group, tps, true) })
+		if err != nil {
 			return err
 		}
 	}
+
+	// Committed offsets come first. The other partitions need one ListOffsets for each end of the log.
 	resets := map[int64][]stream.TopicPartition{}
 	for pc, version := range versions {
 		switch at, ok := committed[pc.tp]; {
@@ -122,9 +146,10 @@ func (c *consumer) initPositions(ctx context.Context) (err error) {
 			c.planReset(pc, resets)
 		}
 	}
+
 	for to, tps := range resets {
 		var found stream.Offsets
-		c.unlocked(func() { found, err = c.conn.listOffsets(ctx, to, c.cfg.Isolation, tps) })
+		c.unlocked(func() { found, err = c.conn.listOffsets(ctx, to, c.config.Isolation, tps) })
 		if errors.Is(err, kafka.ErrUnknownTopic) {
 			c.mu.subscription.expireIn(0)
 		} else if err != nil {
@@ -141,17 +166,24 @@ func (c *consumer) initPositions(ctx context.Context) (err error) {
 
 // planReset applies the reset policy, or lists the partition under the end of the log that it needs.
 func (c *consumer) planReset(pc *partitionConsumer, resets map[int64][]stream.TopicPartition) {
-	s, m, tp := c.mu.subscription, c.mu.member, pc.tp
+	s := c.mu.subscription
+	m := c.mu.member
+	tp := pc.tp
+
+	// ResetLatest must not skip records that came after the subscription. So a partition that is newer than it is read
+	// from its start, and another from where it was revoked or ended then.
 	isNew := s.initial.check(tp) != nil || s.initial[tp.Topic].id != pc.topicID
 	switch {
-	case c.cfg.Reset == stream.ResetNone:
+	case c.config.Reset == stream.ResetNone:
 		c.fail(pc, kafka.ErrNoOffset)
 	case s.metadata.leader(tp) < 0:
 		s.expireIn(retryInterval)
-	case c.cfg.Reset == stream.ResetEarliest || isNew && !pc.outOfRange:
+	case c.config.Reset == stream.ResetEarliest || isNew && !pc.outOfRange:
 		resets[atStart] = append(resets[atStart], tp)
 	case m != nil && m.revoked[tp] != nil && !pc.outOfRange:
 		c.moveTo(pc, m.revoked[tp].position, false)
+	case pc.subscribedEnd >= 0 && !pc.outOfRange:
+		c.moveTo(pc, pc.subscribedEnd, false)
 	default:
 		resets[atEnd] = append(resets[atEnd], tp)
 	}

@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,23 +32,19 @@ type pollCall struct {
 	changed <-chan struct{}
 }
 
-func pollLimit(n int) int {
-	if n < 1 {
-		return 500
-	}
-	return min(n, 10_000)
-}
-
 func (c *consumer) Poll(ctx context.Context, max int) ([]stream.Record, error) {
-	return c.poll(ctx, pollCall{max: pollLimit(max), wait: c.cfg.MaxWait})
+	ctx = usercode.OrBackground(ctx)
+	return c.poll(ctx, pollCall{max: client.PollLimit(max), wait: c.config.MaxWait})
 }
 
 func (c *consumer) PollInto(ctx context.Context, dst []stream.Record) (int, error) {
-	rs, err := c.poll(ctx, pollCall{max: len(dst), wait: c.cfg.MaxWait, records: dst[:0]})
+	ctx = usercode.OrBackground(ctx)
+	rs, err := c.poll(ctx, pollCall{max: len(dst), wait: c.config.MaxWait, records: dst[:0]})
 	return len(rs), err
 }
 
 func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] {
+	ctx = usercode.OrBackground(ctx)
 	return func(yield func(stream.Record, error) bool) {
 		var one [1]stream.Record
 		c.loop(ctx, pollCall{max: 1, records: one[:0]}, func(rs []stream.Record, err error) bool {
@@ -58,19 +57,25 @@ func (c *consumer) Records(ctx context.Context) iter.Seq2[stream.Record, error] 
 }
 
 func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) iter.Seq2[[]stream.Record, error] {
-	if c.cfg.Borrow {
+	ctx = usercode.OrBackground(ctx)
+
+	// As on the engine, a consumer that borrows does not wait for a batch to fill.
+	if c.config.Borrow {
 		wait = 0
 	}
 	return func(yield func([]stream.Record, error) bool) {
-		c.loop(ctx, pollCall{max: pollLimit(max), linger: wait}, yield)
+		c.loop(ctx, pollCall{max: client.PollLimit(max), linger: wait}, yield)
 	}
 }
 
+// loop polls for Records and Batches. It yields errors too, and goes on after those that a later poll may not have.
 func (c *consumer) loop(ctx context.Context, call pollCall, yield func([]stream.Record, error) bool) {
-	call.wait, call.inLoop = forever, true
+	call.wait = forever
+	call.inLoop = true
 	for {
 		rs, err := c.poll(ctx, call)
-		last := err != nil && (ctx.Err() != nil || kafka.IsFatal(err) || isAny(err, kafka.ErrNoSubscription, errNestedPoll))
+		permanent := kafka.IsFatal(err) || isAny(err, kafka.ErrNoSubscription, errNestedPoll)
+		last := err != nil && (permanent || ctx.Err() != nil)
 		if last && ctx.Err() != nil {
 			err = ctx.Err()
 		}
@@ -85,14 +90,19 @@ func (c *consumer) loop(ctx context.Context, call pollCall, yield func([]stream.
 
 var errNestedPoll = fmt.Errorf("a callback cannot poll: %w", kafka.ErrUnsupported)
 
+// poll alternates between pollOnce and waiting. It waits without the turn, so that other goroutines can change the
+// subscription or close the consumer.
 func (c *consumer) poll(ctx context.Context, call pollCall) ([]stream.Record, error) {
-	if c.callback.isCurrent() || c.commits.runner.isCurrent() {
+	if c.callback.IsCurrent() || c.callbacks.IsCurrent() {
 		return nil, errNestedPoll
 	}
 	c.beginPoll()
 	defer c.endPoll()
 	for start := time.Now(); ; {
-		if err := c.withTurn(ctx, func() error { return c.pollOnce(ctx, &call) }); err != nil {
+		if turn, err := c.awaitTurn(ctx, call.wait-time.Since(start)); !turn {
+			return nil, err
+		}
+		if err := c.finishTurn(func() error { return c.pollOnce(ctx, &call) }); err != nil {
 			return nil, err
 		}
 		left := max(call.wait, 0) - time.Since(start)
@@ -102,10 +112,33 @@ func (c *consumer) poll(ctx context.Context, call pollCall) ([]stream.Record, er
 		if !call.first.IsZero() {
 			left = call.linger - time.Since(call.first)
 		}
+
+		// Automatic commits and looks at the metadata fall due without a signal, so the wait is short.
 		awaitFor(ctx, call.changed, min(left, retryInterval))
 	}
 }
 
+// awaitTurn acquires the turn for a poll. After limit it gives up without an error if the holder is in a callback.
+func (c *consumer) awaitTurn(ctx context.Context, limit time.Duration) (bool, error) {
+	for !c.turn.tryAcquire() {
+		select {
+		case c.turn <- struct{}{}:
+			return true, nil
+		case <-ctx.Done():
+			return false, kafka.ContextError(ctx)
+		case <-c.ended:
+			return false, kafka.ErrClosed
+		case <-time.After(max(limit, time.Millisecond)):
+			if c.callback.IsSet() {
+				return false, nil
+			}
+			limit = retryInterval
+		}
+	}
+	return true, nil
+}
+
+// beginPoll marks the records of the last poll as finished, so that automatic commits may cover them.
 func (c *consumer) beginPoll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,8 +147,11 @@ func (c *consumer) beginPoll() {
 		pc.unfinished = -1
 	}
 	c.mu.unfinished = c.mu.unfinished[:0]
+	c.mu.crashed = false
+	clear(c.mu.lastPolled)
 }
 
+// endPoll starts the MaxPollInterval.
 func (c *consumer) endPoll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,6 +194,8 @@ func (c *consumer) pollOnce(ctx context.Context, call *pollCall) error {
 	if c.hasEnough(call) {
 		c.take(call)
 	}
+
+	// Fetch ahead only when the buffers are empty or too short for a batch, which bounds their memory.
 	if len(c.mu.ready) == 0 || len(call.records) == 0 && call.max > 0 {
 		c.startFetches()
 	}
@@ -165,13 +203,15 @@ func (c *consumer) pollOnce(ctx context.Context, call *pollCall) error {
 		if call.onTake != nil {
 			call.onTake(rs)
 		}
-		for _, i := range c.cfg.Interceptors {
+		for _, i := range c.config.Interceptors {
 			c.callApplication(func() { i.OnConsume(rs) })
 		}
 	}
 	return nil
 }
 
+// hasEnough reports whether a poll should return now: it has a record, and is full or has lingered long enough; mu is
+// held.
 func (c *consumer) hasEnough(call *pollCall) bool {
 	if len(c.mu.ready) == 0 || call.linger <= 0 {
 		call.first = time.Time{}
@@ -180,10 +220,13 @@ func (c *consumer) hasEnough(call *pollCall) bool {
 	if call.first.IsZero() {
 		call.first = time.Now()
 	}
+
 	records, bytes := 0, 0
 	for _, pc := range c.mu.ready {
 		for _, r := range pc.buffered {
-			if records, bytes = records+1, bytes+len(r.Key)+len(r.Value); records >= call.max || bytes >= c.cfg.MaxBytes {
+			records++
+			bytes += recordSize(r)
+			if records >= call.max || bytes >= c.config.MaxBytes {
 				return true
 			}
 		}
@@ -196,29 +239,54 @@ func (c *consumer) take(call *pollCall) {
 	if call.records == nil {
 		call.records = make([]stream.Record, 0, min(call.max, len(c.mu.ready[0].buffered)))
 	}
+	var previous *partitionConsumer // a partition's records are taken in one piece
 	for bytes := 0; len(c.mu.ready) > 0 && len(call.records) < call.max; {
 		pc := c.mu.ready[0]
 		r := pc.buffered[0]
-		if bytes += len(r.Key) + len(r.Value); bytes > c.cfg.MaxBytes && len(call.records) > 0 {
+		bytes += recordSize(r)
+
+		// The first record is returned whatever its size, or a large one would stop the partition.
+		if bytes > c.config.MaxBytes && len(call.records) > 0 {
 			return
 		}
-		if call.inLoop && pc.unfinished < 0 {
-			pc.unfinished, c.mu.unfinished = r.Offset, append(c.mu.unfinished, pc)
+		if call.inLoop {
+			c.markUnfinished(pc, r.Offset)
+		} else if pc != previous {
+			c.mu.lastPolled[pc] = r.Offset
 		}
+		previous = pc
 		call.records = append(call.records, toRecord(r))
-		pc.buffered, pc.position, pc.epoch = pc.buffered[1:], r.Offset+1, r.LeaderEpoch
-		c.mu.lastPartition, c.mu.lastOffset = pc.tp, r.Offset
+		pc.buffered[0] = nil
+		pc.buffered = pc.buffered[1:]
+		pc.position = r.Offset + 1
+		pc.epoch = r.LeaderEpoch
+		c.mu.lastPartition = pc.tp
+		c.mu.lastOffset = r.Offset
 		if len(pc.buffered) == 0 {
-			pc.buffered, pc.position, c.mu.ready = nil, pc.next, c.mu.ready[1:]
+			// The position also passes the markers and aborted records after the last record.
+			pc.buffered = nil
+			pc.position = pc.next
+			c.mu.ready = c.mu.ready[1:]
 		}
 	}
 }
 
+// recordSize returns what a record counts towards MaxBytes.
+func recordSize(r *kgo.Record) int {
+	size := len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += kafka.HeaderSize(stream.Header(h))
+	}
+	return size
+}
+
+// toRecord converts a fetched record. It shares the bytes of the response.
 func toRecord(k *kgo.Record) stream.Record {
 	r := stream.Record{
 		Topic: k.Topic, Partition: k.Partition, Key: k.Key, Value: k.Value, Timestamp: k.Timestamp, Offset: k.Offset,
 		LeaderEpoch: k.LeaderEpoch,
 	}
+	r.Headers = slices.Grow(r.Headers, len(k.Headers))
 	for _, h := range k.Headers {
 		r.Headers = append(r.Headers, stream.Header(h))
 	}

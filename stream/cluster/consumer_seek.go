@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -31,6 +32,7 @@ func (c *consumer) Seek(tp stream.TopicPartition, offset int64) error {
 	return c.seek(stream.Offsets{tp: {Offset: offset}}, false)
 }
 
+// seek moves all partitions, or none if one is not assigned. verified says that the offsets lie in their logs.
 func (c *consumer) seek(o stream.Offsets, verified bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,8 +49,10 @@ func (c *consumer) seek(o stream.Offsets, verified bool) error {
 func (c *consumer) seekTo(ctx context.Context, at int64, tps []stream.TopicPartition) error {
 	tps = c.orAssignment(tps)
 	to := stream.Offsets{}
+
+	// The ends come first. The offsets for the timestamp then replace them where there is one.
 	for _, at := range slices.Compact([]int64{atEnd, at}) {
-		found, err := c.conn.listOffsets(ctx, at, c.cfg.Isolation, tps)
+		found, err := c.conn.listOffsets(ctx, at, c.config.Isolation, tps)
 		if err != nil {
 			return err
 		}
@@ -58,6 +62,7 @@ func (c *consumer) seekTo(ctx context.Context, at int64, tps []stream.TopicParti
 }
 
 func (c *consumer) SeekToTime(ctx context.Context, t time.Time, tps ...stream.TopicPartition) error {
+	ctx = usercode.OrBackground(ctx)
 	return c.seekTo(ctx, atTime(t), tps)
 }
 
@@ -74,6 +79,8 @@ func (c *consumer) Position(tp stream.TopicPartition) (int64, error) {
 	return o[tp].Offset, err
 }
 
+// positions returns the offsets of the next records, and looks up those that no poll has needed yet. The error says why
+// a partition has none.
 func (c *consumer) positions(ctx context.Context, tps ...stream.TopicPartition) (stream.Offsets, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -83,6 +90,7 @@ func (c *consumer) positions(ctx context.Context, tps ...stream.TopicPartition) 
 	if err := c.checkAssigned(tps...); err != nil {
 		return nil, err
 	}
+
 	o := stream.Offsets{}
 	for _, tp := range tps {
 		switch pc := c.mu.partitions[tp]; {
@@ -104,16 +112,18 @@ func (c *consumer) positions(ctx context.Context, tps ...stream.TopicPartition) 
 func (c *consumer) Lag(
 	ctx context.Context, tps ...stream.TopicPartition,
 ) (map[stream.TopicPartition]stream.Lag, error) {
+	ctx = usercode.OrBackground(ctx)
 	o, err := c.positions(ctx, c.orAssignment(tps)...)
 	if err != nil {
 		return nil, err
 	}
-	return c.c.lag(ctx, o, c.cfg.Isolation)
+	return c.client.lag(ctx, o, c.config.Isolation)
 }
 
 func (c *consumer) Pause(tps ...stream.TopicPartition)  { c.setPaused(tps, true, c.discard) }
 func (c *consumer) Resume(tps ...stream.TopicPartition) { c.setPaused(tps, false, c.clearFailure) }
 
+// setPaused pauses or resumes those of tps that are assigned, and calls then for each with mu held.
 func (c *consumer) setPaused(tps []stream.TopicPartition, paused bool, then func(*partitionConsumer)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

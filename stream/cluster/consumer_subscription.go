@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,10 +19,16 @@ type subscription struct {
 	pattern *regexp.Regexp // leftmost-longest
 	manual  bool           // made by Assign
 
+	// ends holds the log ends at the time of the subscription, where ResetLatest starts in a group. They hold until
+	// endsExpire, which is zero before the first join. A group that never commits would otherwise go back to them at a
+	// rebalance days later.
+	ends       stream.Offsets
+	endsExpire time.Time
+
 	initial  metadata // ResetLatest reads partitions that came later from their start
 	metadata metadata
 	expires  time.Time
-	changes  int64 // client.topicChanges when metadata was read
+	changes  int64 // clusterClient.topicChanges when metadata was read
 }
 
 func (c *consumer) Subscribe(topics ...string) error { return c.subscribe(c.conn.Context(), topics) }
@@ -42,6 +49,8 @@ func (c *consumer) SubscribeRegexp(re *regexp.Regexp) error {
 	if re == nil {
 		return c.Unsubscribe()
 	}
+
+	// A pattern must match a whole name. With the leftmost-longest rule, FindString returns the whole name if it can.
 	longest := *re
 	longest.Longest()
 	return c.replace(c.conn.Context(), &subscription{pattern: &longest}, nil)
@@ -57,16 +66,24 @@ func (c *consumer) Assign(tps ...stream.TopicPartition) error {
 func (c *consumer) Unsubscribe() error { return c.replace(c.conn.Context(), nil, nil) }
 
 // usesGroup reports whether the group assigns the partitions of s.
-func (c *consumer) usesGroup(s *subscription) bool { return s != nil && !s.manual && c.cfg.Group != "" }
+func (c *consumer) usesGroup(s *subscription) bool {
+	return s != nil && !s.manual && c.config.Group != ""
+}
 
-// replace changes the subscription. tps are the partitions of a manual one.
+// replace changes the subscription; nil ends it. tps are the partitions of a manual one. It loads the metadata first,
+// so that an error there leaves the old subscription in place.
 func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.TopicPartition) error {
-	if c.commits.runner.isCurrent() {
+	if c.callbacks.IsCurrent() {
 		return errInCallback
 	}
-	return c.withTurn(ctx, func() error {
+	return c.withTurnToChange(ctx, func() error {
 		if c.mu.closing {
 			return kafka.ErrClosed
+		}
+
+		// A deferred Unsubscribe during a panic must not commit the records that caused the panic.
+		if usercode.Unwinding() {
+			c.abandonLastPoll()
 		}
 		if s != nil {
 			if err := c.loadMetadata(ctx, s); err != nil {
@@ -75,16 +92,22 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 			if err := s.metadata.check(tps...); err != nil {
 				return err
 			}
-			if s.initial = s.metadata; !s.manual {
+			s.initial = s.metadata
+			if !s.manual {
 				tps = s.partitions()
 			}
+			c.markEnds(ctx, s)
 		}
+
+		// Partitions that stay keep their positions. A consumer that is about to join a group keeps none: the group
+		// assigns them.
 		keep := tps
 		if c.usesGroup(s) && c.mu.member == nil {
 			keep = nil
 		}
 		dropped := without(partitionsOf(c.mu.partitions), keep)
-		if c.logCommit(c.revoke(ctx, dropped)); len(dropped) > 0 && c.mu.member != nil {
+		c.logCommit(c.revoke(ctx, dropped))
+		if len(dropped) > 0 && c.mu.member != nil {
 			c.mu.member.rejoin = true // even if the old topics are back by the next poll
 		}
 		c.mu.subscription = s
@@ -95,16 +118,72 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 		if !c.usesGroup(s) {
 			c.add(tps)
 			c.leave(true)
-		} else if c.cfg.Listener == nil {
+		} else if c.config.Listener == nil {
 			if err := c.joinIfAlone(ctx); err != nil {
 				return err
 			}
 		}
-		if c.cfg.Reset == stream.ResetLatest { // the end counts as it is now
+		if c.config.Reset == stream.ResetLatest { // the end counts as it is now
 			return c.initPositions(ctx)
 		}
 		return nil
 	})
+}
+
+// withTurnToChange is withTurn for calls that have no context of their own. It waits no longer than MaxPollInterval for a
+// callback.
+func (c *consumer) withTurnToChange(ctx context.Context, fn func() error) error {
+	if c.callback.IsCurrent() {
+		return c.withTurn(ctx, fn)
+	}
+	turn, err := c.awaitTurn(ctx, c.config.MaxPollInterval)
+	switch {
+	case err != nil:
+		return err
+	case !turn:
+		return fmt.Errorf("%w: another goroutine's poll has been in one for MaxPollInterval", usercode.ErrBlocked)
+	}
+	return c.finishTurn(fn)
+}
+
+// markEnds fills s.ends for a member, which gets its partitions only later; turn and mu are held.
+func (c *consumer) markEnds(ctx context.Context, s *subscription) {
+	if !c.usesGroup(s) || c.config.Reset != stream.ResetLatest {
+		return
+	}
+	s.ends = stream.Offsets{}
+	old := c.mu.subscription
+	byLeader := map[int32][]stream.TopicPartition{}
+	for _, tp := range s.partitions() {
+		// A topic that stays keeps the end from its first subscription, or the records since then would be skipped.
+		if c.usesGroup(old) && old.metadata[tp.Topic].id == s.metadata[tp.Topic].id {
+			if end, ok := old.takeEnd(tp); ok {
+				s.ends[tp] = end
+			}
+		} else if leader := s.metadata.leader(tp); leader >= 0 {
+			byLeader[leader] = append(byLeader[leader], tp)
+		}
+	}
+	var found stream.Offsets
+	c.unlocked(func() { found = c.conn.reachableEnds(ctx, c.config.Isolation, byLeader) })
+	maps.Copy(s.ends, found)
+}
+
+// startJoin starts the time for which s.ends holds, unless that is running.
+func (s *subscription) startJoin(limit time.Duration) {
+	if s != nil && s.endsExpire.IsZero() {
+		s.endsExpire = time.Now().Add(limit)
+	}
+}
+
+// takeEnd removes and returns a partition's entry in s.ends.
+func (s *subscription) takeEnd(tp stream.TopicPartition) (stream.OffsetMetadata, bool) {
+	if !s.endsExpire.IsZero() && time.Now().After(s.endsExpire) {
+		s.ends = nil
+	}
+	end, ok := s.ends[tp]
+	delete(s.ends, tp)
+	return end, ok
 }
 
 // partitions returns the existing partitions of the subscribed topics.
@@ -120,17 +199,23 @@ func (s *subscription) partitions() []stream.TopicPartition {
 func (c *consumer) loadMetadata(ctx context.Context, s *subscription) (err error) {
 	var names []string
 	if s.pattern == nil {
-		if names = slices.Clone(s.topics); c.mu.member != nil {
+		names = slices.Clone(s.topics)
+		if c.mu.member != nil {
 			names = slices.AppendSeq(names, maps.Keys(c.mu.member.counts))
 		}
 		slices.Sort(names)
 	}
+
 	var m metadata
-	changes := c.c.topicChanges.Load()
-	if c.unlocked(func() { m, err = c.conn.metadata(ctx, slices.Compact(names)) }); err != nil {
+	changes := c.client.topicChanges.Load()
+	c.unlocked(func() { m, err = c.conn.metadata(ctx, slices.Compact(names)) })
+	if err != nil {
 		return err
 	}
-	s.metadata, s.changes, s.expires = m, changes, time.Now().Add(c.c.o.MetadataMaxAge)
+
+	s.metadata = m
+	s.changes = changes
+	s.expires = time.Now().Add(c.client.options.MetadataMaxAge)
 	if s.pattern != nil {
 		s.topics = slices.DeleteFunc(slices.Sorted(maps.Keys(m)), func(name string) bool {
 			return s.pattern.FindString(name) != name
@@ -142,21 +227,24 @@ func (c *consumer) loadMetadata(ctx context.Context, s *subscription) (err error
 // followTopics applies changes of topics and leaders, if a look at them is due; turn and mu are held.
 func (c *consumer) followTopics(ctx context.Context) error {
 	s := c.mu.subscription
-	if time.Now().Before(s.expires) && s.changes == c.c.topicChanges.Load() {
+	if time.Now().Before(s.expires) && s.changes == c.client.topicChanges.Load() {
 		return nil
 	}
 	if err := c.loadMetadata(ctx, s); err != nil {
 		return err
 	}
+
 	c.dropDeleted(s, s.manual)
 	if m := c.mu.member; m != nil {
 		if !m.joining && !m.rejoin && len(without(m.unknown, s.partitions())) < len(m.unknown) {
 			m.synced = true // apply the assignment again
 		}
+
+		// The leader starts a rebalance when a topic of any member has gained partitions, or has come or gone.
 		for topic, n := range m.counts {
 			m.rejoin = m.rejoin || int(n) != len(s.metadata[topic].leaders)
 		}
-	} else if !s.manual && c.cfg.Group == "" {
+	} else if !s.manual && c.config.Group == "" {
 		c.add(s.partitions())
 	}
 	return nil
@@ -173,7 +261,8 @@ func (c *consumer) dropDeleted(s *subscription, fail bool) {
 		default:
 			c.remove([]stream.TopicPartition{tp})
 			if m := c.mu.member; m != nil {
-				m.rejoin, c.mu.lost = true, append(c.mu.lost, tp)
+				m.rejoin = true
+				c.mu.lost = append(c.mu.lost, tp)
 			}
 		}
 	}

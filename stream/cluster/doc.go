@@ -1,7 +1,7 @@
 // Package cluster implements stream.Client on an Apache Kafka cluster. A program that has outgrown one machine replaces
 // stream.Open with Connect.
 //
-// The doc comments of package stream apply, with these main differences. docs/cluster.md lists them all.
+// The doc comments of package stream apply, with these main differences. docs/guides/cluster.md lists them all.
 //
 //   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk.
 //   - A named producer writes in transactions. Only ReadCommitted consumers see each of its records once.
@@ -16,4 +16,5 @@
 // franz-go provides connections, authentication, request routing and the decoding of fetches. Batching, transactions
 // and group membership are implemented here, because package stream specifies them differently: a listener runs inside
 // a poll, any group's offsets can join a transaction, and an error says whether the record may have been written.
+// The defaults, the loop of Process and the loop of a queue's handlers are the engine's own code.
 package cluster

@@ -98,14 +98,10 @@ func isTransient(err error) bool {
 		kerr.IsRetriable(err) && !isAny(err, kafka.ErrUnknownTopic, kafka.ErrCorrupt)
 }
 
-// isCommitRejected reports whether the group has moved on without the member.
-func isCommitRejected(err error) bool {
-	return isAny(err, kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrNotAssigned)
-}
-
 // isUnwritable reports whether a record can never be written.
 func isUnwritable(err error) bool { return isAny(err, kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord) }
 
+// isAny reports whether err matches one of the targets.
 func isAny(err error, targets ...error) bool {
 	return err != nil && slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }

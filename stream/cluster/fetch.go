@@ -22,6 +22,7 @@ import (
 // partitionFetchBytes limits what one fetch reads of a partition (max.partition.fetch.bytes).
 const partitionFetchBytes = 1 << 20
 
+// fetchOptions are the settings of one Fetch request.
 type fetchOptions struct {
 	isolation          stream.Isolation
 	markers            bool // return transaction markers too
@@ -39,68 +40,100 @@ type partitionFetch struct {
 }
 
 // fetch sends one Fetch request, and stores the results in parts.
-func (c *client) fetch(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts ...*partitionFetch) {
+func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts ...*partitionFetch) {
 	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel, req.SessionEpoch = int8(o.isolation), -1
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = millis(o.wait), o.minBytes, o.maxBytes
-	names, index := map[[16]byte]string{}, map[stream.TopicPartition]*partitionFetch{}
+	req.IsolationLevel = int8(o.isolation)
+	req.SessionEpoch = -1
+	req.MaxWaitMillis = millis(o.wait)
+	req.MinBytes = o.minBytes
+	req.MaxBytes = o.maxBytes
+	names := map[[16]byte]string{}
+	index := map[stream.TopicPartition]*partitionFetch{}
 	for _, f := range parts {
-		names[f.topicID], index[f.tp] = f.tp.Topic, f
+		names[f.topicID] = f.tp.Topic
+		index[f.tp] = f
 		i := slices.IndexFunc(req.Topics, func(t kmsg.FetchRequestTopic) bool { return t.Topic == f.tp.Topic })
 		if i < 0 {
 			i = len(req.Topics)
 			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: f.tp.Topic, TopicID: f.topicID})
 		}
 		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = f.tp.Partition, f.offset, max(partitionFetchBytes, o.minBytes)
+		p.Partition = f.tp.Partition
+		p.FetchOffset = f.offset
+		p.PartitionMaxBytes = max(partitionFetchBytes, o.minBytes)
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
+
 	resp, err := req.RequestWith(ctx, leader)
 	if err = requestError(err); err == nil {
 		err = codeError(resp.ErrorCode, "fetch", nil)
 	}
+
+	// An error of the request is that of every partition. One that the response leaves out has no records.
 	for _, f := range parts {
-		f.records, f.err = nil, err
+		f.records = nil
+		f.err = err
 	}
 	if err != nil {
 		return
 	}
+
+	// All partitions share one budget of decoded bytes. Newer versions of the response name topics only by id.
+	room := decodeFactor * int64(o.maxBytes)
 	for _, t := range resp.Topics {
 		if t.Topic == "" {
 			t.Topic = names[t.TopicID]
 		}
 		for i := range t.Partitions {
 			if f := index[partition(t.Topic, t.Partitions[i].Partition)]; f != nil {
-				c.decode(f, &t.Partitions[i], o)
+				c.decode(f, &t.Partitions[i], o, &room)
 			}
 		}
 	}
 }
 
-// decode reads a partition's batches. Damage is reported only once the records before it have been read.
-func (c *client) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPartition, o fetchOptions) {
+// decodeFactor is how many times its limit a response may take once it is decoded. Compression and empty headers can make
+// that thousands. What is beyond is fetched again.
+const decodeFactor = 4
+
+// decode reads a partition's batches while there is room, in bytes of decoded records. Damage is reported only once the
+// records before it have been read.
+func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPartition, o fetchOptions, room *int64) {
 	if f.err = codeError(p.ErrorCode, f.tp, nil); f.err != nil {
 		return
 	}
-	opts := kgo.ProcessFetchPartitionOpts{
-		Topic: f.tp.Topic, Partition: f.tp.Partition, Offset: f.offset, KeepControlRecords: o.markers,
-	}
+	opts := kgo.ProcessFetchPartitionOpts{Topic: f.tp.Topic, Partition: f.tp.Partition, KeepControlRecords: o.markers}
 	if o.isolation == stream.ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
-	switch got, next := c.readBatches(opts, p); {
-	case got.Err == nil:
-		f.records, f.offset = got.Records, next
-	case len(got.Records) > 0:
-		f.records, f.offset = got.Records, got.Records[len(got.Records)-1].Offset+1
-	default:
-		f.err = fmt.Errorf("%w: %w", kafka.ErrCorrupt, got.Err)
+
+	for piece := range pieces(p) {
+		if *room <= 0 {
+			return
+		}
+		opts.Offset = f.offset
+		got, next := c.readBatches(opts, piece)
+		f.records = append(f.records, got.Records...)
+		if got.Err != nil && len(f.records) == 0 {
+			f.err = fmt.Errorf("%w: %w", kafka.ErrCorrupt, got.Err)
+			return
+		}
+
+		// The next fetch starts at the damage, and then reports it.
+		if got.Err != nil {
+			f.offset = f.records[len(f.records)-1].Offset + 1
+			return
+		}
+		f.offset = next
+		for _, r := range got.Records {
+			*room -= int64(recordSize(r))
+		}
 	}
 }
 
 // readBatches returns the records of a response, and the offset after them. franz-go converts timestamps through int64
 // nanoseconds, so batches that reach beyond the year 2262 are read a second time.
-func (c *client) readBatches(
+func (c *clusterClient) readBatches(
 	opts kgo.ProcessFetchPartitionOpts, p *kmsg.FetchResponseTopicPartition,
 ) (kgo.FetchPartition, int64) {
 	got, next := kgo.ProcessFetchPartition(opts, p, c.decompressor, nil)
@@ -139,6 +172,7 @@ type decompressor struct {
 	zstd   sync.Pool
 }
 
+// Decompress implements kgo.Decompressor. A concurrency of 1 keeps the decoder from starting goroutines.
 func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_ []byte, err error) {
 	if codec != kgo.CodecZstd {
 		return d.others.Decompress(src, codec)
@@ -154,7 +188,7 @@ func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_
 }
 
 // scan visits the records at offsets from up to end, until visit returns false.
-func (c *client) scan(
+func (c *clusterClient) scan(
 	ctx context.Context, tp stream.TopicPartition, from, end int64, o fetchOptions, visit func(*kgo.Record) bool,
 ) error {
 	for f := (partitionFetch{tp: tp, offset: from}); f.offset < end; {
@@ -168,7 +202,10 @@ func (c *client) scan(
 			}
 			before := f.offset
 			f.topicID = m[tp.Topic].id
-			if c.fetch(ctx, c.conn.Broker(int(m.leader(tp))), o, &f); f.err == nil && f.offset == before {
+			c.fetch(ctx, c.conn.Broker(int(m.leader(tp))), o, &f)
+
+			// A new leader may not show all records yet. Without an error, the loop would spin.
+			if f.err == nil && f.offset == before {
 				return fmt.Errorf("%w: %s has nothing at offset %d", errNotYet, tp, before)
 			}
 			return f.err
@@ -186,17 +223,19 @@ func (c *client) scan(
 }
 
 // lag measures from the first visible record at or after each position. It is 0 exactly if there is none.
-func (c *client) lag(
+func (c *clusterClient) lag(
 	ctx context.Context, positions stream.Offsets, iso stream.Isolation,
 ) (map[stream.TopicPartition]stream.Lag, error) {
 	starts, ends, err := c.conn.bounds(ctx, iso, partitionsOf(positions))
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[stream.TopicPartition]stream.Lag{}
 	for tp, at := range positions {
 		var lag stream.Lag
-		from, end := max(at.Offset, starts[tp].Offset), ends[tp].Offset
+		from := max(at.Offset, starts[tp].Offset)
+		end := ends[tp].Offset
 		err := c.scan(ctx, tp, from, end, fetchOptions{isolation: iso, maxBytes: 16 << 10}, func(r *kgo.Record) bool {
 			lag = stream.Lag{Records: end - r.Offset, Time: max(time.Since(r.Timestamp), 0)}
 			return false

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,17 +25,17 @@ func tp(topic string, partition int32) stream.TopicPartition {
 
 func create(t testing.TB, c stream.Client, topic string, partitions int) {
 	t.Helper()
-	testkit.Check(t, c.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
+	kit.Check(t, c.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
 }
 
 func newProducer(t testing.TB, c stream.Client, cfg stream.ProducerConfig) stream.Producer {
 	t.Helper()
-	return testkit.Must(c.NewProducer(t.Context(), cfg))(t)
+	return kit.Must(c.NewProducer(t.Context(), cfg))(t)
 }
 
 func newConsumer(t testing.TB, c stream.Client, cfg stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
-	return testkit.Must(c.NewConsumer(t.Context(), cfg))(t)
+	return kit.Must(c.NewConsumer(t.Context(), cfg))(t)
 }
 
 // fill appends records with the values first, first+1, … end-1 to a partition.
@@ -46,8 +46,8 @@ func fill(t testing.TB, c stream.Client, to stream.TopicPartition, first, end in
 	for i := first; i < end; i++ {
 		rs = append(rs, stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strconv.Itoa(i))})
 	}
-	testkit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
-	testkit.Check(t, p.Close(t.Context()))
+	kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	kit.Check(t, p.Close(t.Context()))
 }
 
 // hang is the timeout after which a wait counts as hung.
@@ -74,14 +74,14 @@ func drain(t testing.TB, cl stream.Client, iso stream.Isolation, tps ...stream.T
 	c := newConsumer(t, cl, stream.ConsumerConfig{
 		Reset: stream.ResetEarliest, Isolation: iso, MaxWait: 50 * time.Millisecond,
 	})
-	testkit.Check(t, c.Assign(tps...))
+	kit.Check(t, c.Assign(tps...))
 	var rs []stream.Record
 	for _, at := range tps {
-		for testkit.Must(c.Lag(t.Context(), at))(t)[at].Records > 0 {
-			rs = append(rs, testkit.Must(c.Poll(t.Context(), 10_000))(t)...)
+		for kit.Must(c.Lag(t.Context(), at))(t)[at].Records > 0 {
+			rs = append(rs, kit.Must(c.Poll(t.Context(), 10_000))(t)...)
 		}
 	}
-	testkit.Check(t, c.Close(t.Context()))
+	kit.Check(t, c.Close(t.Context()))
 	return rs
 }
 

@@ -48,6 +48,7 @@ func (m metadata) leader(tp stream.TopicPartition) int32 {
 	return m[tp.Topic].leaders[tp.Partition]
 }
 
+// partitions returns all partitions, by topic and number.
 func (m metadata) partitions() (tps []stream.TopicPartition) {
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		for i := range m[name].leaders {
@@ -59,12 +60,16 @@ func (m metadata) partitions() (tps []stream.TopicPartition) {
 
 // readMetadata asks once for the named topics. With nil it asks for all but the internal ones.
 func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (metadata, error) {
-	req, m := kmsg.NewPtrMetadataRequest(), metadata{}
+	req := kmsg.NewPtrMetadataRequest()
+	m := metadata{}
+
+	// Names that no topic can have are not sent. A request without names would ask for all topics.
 	for _, name := range names {
 		if name != "" && len(name) <= math.MaxUint8 {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 		}
 	}
+
 	if names != nil && req.Topics == nil {
 		return m, nil
 	}
@@ -72,6 +77,7 @@ func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (met
 	if err != nil {
 		return nil, requestError(err)
 	}
+
 	for _, t := range resp.Topics {
 		name := orEmpty(t.Topic)
 		err := codeError(t.ErrorCode, name, nil)
@@ -82,6 +88,8 @@ func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (met
 		if err != nil {
 			return nil, err
 		}
+
+		// A partition with an error counts as one without a leader, so that the others stay usable.
 		leaders := slices.Repeat([]int32{-1}, len(t.Partitions))
 		for _, p := range t.Partitions {
 			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(leaders) {
@@ -115,6 +123,7 @@ func (c *conn) confirmMissing(ctx context.Context, names []string, m metadata) e
 			}
 		}
 	}
+
 	for _, name := range names {
 		leader, known := c.leaders.Load(name)
 		if !known || m[name].leaders != nil {
@@ -129,6 +138,8 @@ func (c *conn) confirmMissing(ctx context.Context, names []string, m metadata) e
 			c.leaders.Delete(name)
 		}
 	}
+
+	// Remember which broker to ask if one of these topics seems to be gone next time.
 	for name, t := range m {
 		if i := slices.IndexFunc(t.leaders, func(id int32) bool { return id >= 0 }); i >= 0 {
 			c.leaders.Store(name, t.leaders[i])
@@ -164,6 +175,7 @@ func readSettings(ctx context.Context, from kmsg.Requestor, of resource) (all, o
 	if err != nil {
 		return nil, nil, requestError(err)
 	}
+
 	all, own = map[string]string{}, map[string]string{}
 	for _, r := range resp.Resources {
 		err = cmp.Or(err, codeError(r.ErrorCode, of.name, r.ErrorMessage))
@@ -198,16 +210,16 @@ type cachedTopic struct {
 }
 
 // cached returns a topic from the cache, or nil. An old entry is refreshed in the background.
-func (c *client) cached(name string, now time.Time) *cachedTopic {
+func (c *clusterClient) cached(name string, now time.Time) *cachedTopic {
 	v, ok := c.topics.Load(name)
 	if !ok {
 		return nil
 	}
 	t := v.(*cachedTopic)
-	if now.Sub(t.loaded) > c.o.MetadataMaxAge && !t.refreshing.Swap(true) {
+	if now.Sub(t.loaded) > c.options.MetadataMaxAge && !t.refreshing.Swap(true) {
 		go func() {
 			if _, err := c.loadTopic(c.conn.Context(), name); err != nil {
-				sleep(c.conn.Context(), c.o.MetadataMaxAge)
+				sleep(c.conn.Context(), c.options.MetadataMaxAge)
 			}
 			t.refreshing.Store(false)
 		}()
@@ -216,20 +228,23 @@ func (c *client) cached(name string, now time.Time) *cachedTopic {
 }
 
 // topicAfter returns an entry other than stale, which may be nil. Partitions that fail together share one request.
-func (c *client) topicAfter(ctx context.Context, name string, stale *cachedTopic) (*cachedTopic, error) {
+func (c *clusterClient) topicAfter(ctx context.Context, name string, stale *cachedTopic) (*cachedTopic, error) {
 	if stale != nil {
 		if err := stale.reloading.acquire(ctx); err != nil {
 			return nil, err
 		}
 		defer stale.reloading.release()
 	}
+
 	if t := c.cached(name, time.Now()); t != nil && t != stale {
 		return t, nil
 	}
 	return c.loadTopic(ctx, name)
 }
 
-func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, error) {
+// loadTopic reads a topic's leaders and limits from the cluster, and caches them. A limit that cannot be read does not
+// apply here; the broker still enforces it.
+func (c *clusterClient) loadTopic(ctx context.Context, name string) (*cachedTopic, error) {
 	changes := c.topicChanges.Load()
 	m, err := c.conn.lookup(ctx, partition(name, 0))
 	if errors.Is(err, kafka.ErrUnknownTopic) {
@@ -238,24 +253,32 @@ func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, erro
 	if err != nil {
 		return nil, err
 	}
+
 	all, _, err := c.conn.settings(ctx, topicResource(name))
 	if err != nil && !errors.Is(err, ErrAccessDenied) { // the right to write does not include DescribeConfigs
 		return nil, err
 	}
+
+	// A batch must also fit into one segment, so segment.bytes limits it too.
 	limit := func(name string) int64 {
 		if n, err := strconv.ParseInt(all[name], 10, 64); err == nil {
 			return n
 		}
 		return math.MaxInt64
 	}
+
 	t := &cachedTopic{
 		topicMetadata: m[name], maxBytes: int(min(limit("max.message.bytes"), limit("segment.bytes"), math.MaxInt32)),
 		compacted: strings.Contains(all["cleanup.policy"], "compact"), loaded: time.Now(),
 		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, reloading: make(semaphore, 1),
 	}
+
+	// With LogAppendTime the broker replaces the timestamps, and does not check them.
 	if all["message.timestamp.type"] != "LogAppendTime" {
-		t.maxAhead, t.maxBehind = limit("message.timestamp.after.max.ms"), limit("message.timestamp.before.max.ms")
+		t.maxAhead = limit("message.timestamp.after.max.ms")
+		t.maxBehind = limit("message.timestamp.before.max.ms")
 	}
+
 	c.topics.Store(name, t)
 	if c.topicChanges.Load() != changes { // t may predate the change
 		c.topics.Delete(name)
@@ -264,7 +287,7 @@ func (c *client) loadTopic(ctx context.Context, name string) (*cachedTopic, erro
 }
 
 // topicChanged makes this client's producers and consumers look at a topic again.
-func (c *client) topicChanged(name string) {
+func (c *clusterClient) topicChanged(name string) {
 	c.topicChanges.Add(1)
 	c.topics.Delete(name)
 }
@@ -273,6 +296,7 @@ func partition(topic string, n int32) stream.TopicPartition {
 	return stream.TopicPartition{Topic: topic, Partition: n}
 }
 
+// byTopic groups partitions as Kafka's requests do. Each topic's numbers are sorted, without repeats.
 func byTopic(tps []stream.TopicPartition) map[string][]int32 {
 	m := map[string][]int32{}
 	for _, tp := range slices.Compact(slices.SortedFunc(slices.Values(tps), stream.TopicPartition.Compare)) {

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,8 +28,8 @@ func TestLaggingBroker(t *testing.T) {
 				fill(t, c, tp("t", 0), 0, 3)
 				<-time.After(6 * time.Second) // MetadataMaxAge
 				h := k.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Topic: "t", Err: code, Count: 1})
-				testkit.Eq(t, "records", values(gather(t, co, 3)), numbers(0, 3))
-				testkit.Eq(t, "faults", h.Hits(), 1)
+				kit.Eq(t, "records", values(gather(t, co, 3)), numbers(0, 3))
+				kit.Eq(t, "faults", h.Hits(), 1)
 			})
 		})
 	}
@@ -50,7 +50,7 @@ func TestCommitAfterTopicCreatedAgain(t *testing.T) {
 			if runs++; runs > 1 {
 				return errBoom
 			}
-			testkit.Check(t, other.Admin().DeleteTopic(ctx, "t"))
+			kit.Check(t, other.Admin().DeleteTopic(ctx, "t"))
 			create(t, other, "t", 1)
 			fill(t, other, at, 0, 5)
 			return nil
@@ -61,10 +61,10 @@ func TestCommitAfterTopicCreatedAgain(t *testing.T) {
 		if err := co.Commit(ctx); err != nil {
 			is(t, "Commit", err, stream.ErrUnknownTopic)
 		}
-		testkit.Check(t, co.Close(ctx))
+		kit.Check(t, co.Close(ctx))
 		for _, group := range []string{"g", "h"} {
-			o := testkit.Must(newConsumer(t, c, stream.ConsumerConfig{Group: group}).Committed(ctx, at))(t)
-			testkit.Eq(t, "offset of "+group, o[at].Offset, 0)
+			o := kit.Must(newConsumer(t, c, stream.ConsumerConfig{Group: group}).Committed(ctx, at))(t)
+			kit.Eq(t, "offset of "+group, o[at].Offset, 0)
 		}
 	})
 }
@@ -75,8 +75,8 @@ func TestTransactionInTopicCreatedAgain(t *testing.T) {
 		p, other := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}), dial()
 		for range 2 {
 			create(t, other, "t", 1)
-			testkit.Check(t, begin(t, p).Commit(t.Context()))
-			testkit.Check(t, other.Admin().DeleteTopic(t.Context(), "t"))
+			kit.Check(t, begin(t, p).Commit(t.Context()))
+			kit.Check(t, other.Admin().DeleteTopic(t.Context(), "t"))
 		}
 	})
 }
@@ -93,7 +93,7 @@ func TestProduceWithoutMetadata(t *testing.T) {
 			out, _ := p.ProduceAll(t.Context(), []stream.Record{{Topic: "t"}, {Topic: "t"}}, nil)
 			down.Store(false)
 			is(t, "the second record", out[1].Err, stream.ErrTimeout)
-			testkit.Eq(t, "time", time.Since(start), limit)
+			kit.Eq(t, "time", time.Since(start), limit)
 		}
 	})
 }

@@ -16,13 +16,14 @@ const metricsTimeout = 2 * time.Second
 
 // Metrics covers the producers and queues that this client has opened. Topics, partitions and syncs are the brokers' to
 // count.
-func (c *client) Metrics() stream.Metrics {
+func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()
 	var requests sync.WaitGroup
 	for name := range c.counters().Queues {
 		requests.Go(func() { c.refreshQueueStats(ctx, name) })
 	}
+
 	requests.Wait()
 	m := c.counters()
 	for name, p := range m.Producers {
@@ -36,22 +37,24 @@ func (c *client) Metrics() stream.Metrics {
 }
 
 // refreshQueueStats keeps the last figures after an error, since zeros would look like an empty queue.
-func (c *client) refreshQueueStats(ctx context.Context, name string) {
-	g, err := admin{c}.group(ctx, name)
+func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
+	g, err := c.admin().group(ctx, name)
 	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
-		c.o.Logger.Warn("cannot read the queue's backlog", "queue", kafka.Printable(name), "error", err)
+		c.options.Logger.Warn("cannot read the queue's backlog", "queue", kafka.Printable(name), "error", err)
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.mu.queues[name]
-	if m.QueueStats = (stream.QueueStats{}); g.Queue != nil {
+	m.QueueStats = stream.QueueStats{}
+	if g.Queue != nil {
 		m.QueueStats = g.Queue.QueueStats
 	}
 	c.mu.queues[name] = m
 }
 
-func (c *client) counters() stream.Metrics {
+// counters adds the counters of open producers and queues to those of closed ones. It sends no request.
+func (c *clusterClient) counters() stream.Metrics {
 	c.mu.Lock()
 	m := stream.Metrics{At: time.Now(), Producers: maps.Clone(c.mu.producers), Queues: maps.Clone(c.mu.queues)}
 	open := maps.Clone(c.mu.open)
@@ -68,14 +71,17 @@ func countersOf(ch child, open bool) (addTo func(sums stream.Metrics)) {
 	case *producer:
 		m := ch.Metrics()
 		if !open {
-			m.BufferBytes, m.BufferMemory = 0, 0
+			m.BufferBytes = 0
+			m.BufferMemory = 0
 		}
-		return func(sums stream.Metrics) { sums.Producers[ch.cfg.Name] = addProducer(sums.Producers[ch.cfg.Name], m) }
+		return func(sums stream.Metrics) {
+			sums.Producers[ch.config.Name] = addProducer(sums.Producers[ch.config.Name], m)
+		}
 	case *queue:
 		ch.mu.Lock()
 		defer ch.mu.Unlock()
 		m := ch.mu.counts
-		return func(sums stream.Metrics) { sums.Queues[ch.cfg.Group] = addQueue(sums.Queues[ch.cfg.Group], m) }
+		return func(sums stream.Metrics) { sums.Queues[ch.config.Group] = addQueue(sums.Queues[ch.config.Group], m) }
 	}
 	return func(stream.Metrics) {}
 }
@@ -92,6 +98,7 @@ func addProducer(a, b stream.ProducerMetrics) stream.ProducerMetrics {
 	}
 }
 
+// addQueue sums the counters. The backlog stays that of a, since all Queue values of a name share one.
 func addQueue(a, b stream.QueueMetrics) stream.QueueMetrics {
 	return stream.QueueMetrics{
 		QueueStats: a.QueueStats, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,

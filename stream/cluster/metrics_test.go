@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -20,18 +20,18 @@ func TestClientMetrics(t *testing.T) {
 		ctx := t.Context()
 		fill(t, c, tp("t", 0), 0, 2)
 		fill(t, c, tp("t", 0), 2, 6)
-		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
-		testkit.Check(t, q.Accept(ctx, receive(t, q, "0", 1)))
-		testkit.Check(t, q.Close(ctx))
-		q = testkit.Must(c.NewQueue(ctx, cfg))(t)
-		testkit.Check(t, q.Reject(ctx, nil, receive(t, q, "1", 1)))
-		testkit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "2", 1)))
+		q := kit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Check(t, q.Accept(ctx, receive(t, q, "0", 1)))
+		kit.Check(t, q.Close(ctx))
+		q = kit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Check(t, q.Reject(ctx, nil, receive(t, q, "1", 1)))
+		kit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "2", 1)))
 		receive(t, q, "3", 1)
 		eventually(t, "the backlog is known", func() bool { return c.Metrics().Queues[cfg.Group].Ready == 2 })
 		m := c.Metrics()
 		p, s := m.Producers[""], m.Queues[cfg.Group]
-		testkit.Eq(t, "producers", []int64{m.AppendedRecords, p.Records, p.BufferMemory}, []int64{6, 6, 0})
-		testkit.Eq(t, "queue", []int64{s.Delivered, s.Accepted, s.Died, s.Released, s.Expired, s.InWork, s.Waiting},
+		kit.Eq(t, "producers", []int64{m.AppendedRecords, p.Records, p.BufferMemory}, []int64{6, 6, 0})
+		kit.Eq(t, "queue", []int64{s.Delivered, s.Accepted, s.Died, s.Released, s.Expired, s.InWork, s.Waiting},
 			[]int64{4, 1, 1, 1, 0, 1, 1})
 	})
 }
@@ -43,7 +43,7 @@ func TestClientMetricsInAnOutage(t *testing.T) {
 		q.c.Metrics()
 		q.k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.LeaderNotAvailable, Count: -1})
 		start := time.Now()
-		testkit.Eq(t, "ready", q.c.Metrics().Queues["q"].Ready, 3)
-		testkit.Eq(t, "time", time.Since(start), 2*time.Second)
+		kit.Eq(t, "ready", q.c.Metrics().Queues["q"].Ready, 3)
+		kit.Eq(t, "time", time.Since(start), 2*time.Second)
 	})
 }

@@ -4,7 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/internal/tool/move"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -53,11 +54,12 @@ type MoveInfo struct {
 //
 // Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
 // up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes
-// no record twice. The state is in the cluster's topic _runnel_move. See docs/move.md.
+// no record twice. The state is in the cluster's topic _runnel_move. See docs/operating/move.md.
 //
 // Errors: ErrMoveConflict; ErrMoveBusy; stream.ErrFenced if another move to the cluster has started; stream.ErrCorrupt
 // for damage in the engine; stream.ErrUnsupported; stream.ErrInvalidConfig; those of the engine and the client.
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
+	ctx = usercode.OrBackground(ctx)
 	if eng == nil || client == nil {
 		return MoveInfo{}, fmt.Errorf("%w: Move needs an engine and a client", stream.ErrInvalidConfig)
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,6 +32,7 @@ type leasedConn struct {
 	checked time.Time
 }
 
+// Write first checks that the move is not fenced, unless it has done so within moveLease.
 func (c *leasedConn) Write(p []byte) (int, error) {
 	// The monotonic clock stops while the machine sleeps.
 	if now := time.Now(); max(now.Sub(c.checked), now.Round(0).Sub(c.checked)) > moveLease {
@@ -43,10 +44,11 @@ func (c *leasedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func (c *client) newLeasedConn(check func() error) (*conn, error) {
-	leased := client{o: c.o, seeds: c.seeds}
-	leased.o.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		nc, err := c.o.Dial(ctx, network, address)
+// newLeasedConn returns connections that write only while check succeeds.
+func (c *clusterClient) newLeasedConn(check func() error) (*conn, error) {
+	leased := clusterClient{options: c.options, seeds: c.seeds}
+	leased.options.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := c.options.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -60,11 +62,12 @@ func (m *moveTarget) locate(ctx context.Context, tp stream.TopicPartition) (lead
 	cached, _ := m.topics.Load(tp.Topic)
 	topics, _ := cached.(metadata)
 	if topics == nil || topics.check(tp) != nil {
-		if topics, err = m.p.conn.lookup(ctx, tp); err != nil {
+		if topics, err = m.producer.conn.lookup(ctx, tp); err != nil {
 			return 0, id, err
 		}
 		m.topics.Store(tp.Topic, topics)
 	}
+
 	if topics.leader(tp) < 0 {
 		err = codeError(kerr.LeaderNotAvailable.Code, tp, nil)
 	}
@@ -73,7 +76,7 @@ func (m *moveTarget) locate(ctx context.Context, tp stream.TopicPartition) (lead
 
 // retry is c.retry, and looks up leaders and their addresses again after each failure.
 func (m *moveTarget) retry(ctx context.Context, c *conn, attempt func(context.Context) error) error {
-	return m.p.conn.retry(ctx, func(ctx context.Context) error {
+	return m.producer.conn.retry(ctx, func(ctx context.Context) error {
 		err := attempt(ctx)
 		if isTransient(err) {
 			m.topics.Clear()
@@ -83,22 +86,28 @@ func (m *moveTarget) retry(ctx context.Context, c *conn, attempt func(context.Co
 	})
 }
 
+// Append writes batches, to all leaders at once, and stores each result in its Write. It repeats only those that are
+// certainly not in the log.
 func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 	var wg sync.WaitGroup
 	for _, w := range ws {
-		if w.Batch.SetProducer(w.Stamp.ID, w.Stamp.Epoch, w.Stamp.Sequence); m.p.cfg.Compression != stream.CompressionNone {
-			wg.Go(func() { w.Batch = m.p.compress(w.Batch) })
+		w.Batch.SetProducer(w.Stamp.ID, w.Stamp.Epoch, w.Stamp.Sequence)
+		if m.producer.config.Compression != stream.CompressionNone {
+			wg.Go(func() { w.Batch = m.producer.compress(w.Batch) })
 		}
 	}
 	wg.Wait()
 	ws = slices.Clone(ws)
+
+	// Each call has connections of its own while it runs, so that two calls overlap.
 	c := <-m.leased
 	defer func() { m.leased <- c }()
 	err := m.retry(ctx, c, func(ctx context.Context) error {
 		byLeader := map[int][]*move.Write{}
 		for _, w := range ws {
 			leader, _, err := m.locate(ctx, w.To)
-			if w.Err = err; err == nil {
+			w.Err = err
+			if err == nil {
 				byLeader[leader] = append(byLeader[leader], w)
 			}
 		}
@@ -106,7 +115,8 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 			wg.Go(func() { produceOnce(ctx, c.Broker(leader), ws) })
 		}
 		wg.Wait()
-		if ws = slices.DeleteFunc(ws, func(w *move.Write) bool { return !isTransient(w.Err) }); len(ws) > 0 {
+		ws = slices.DeleteFunc(ws, func(w *move.Write) bool { return !isTransient(w.Err) })
+		if len(ws) > 0 {
 			return ws[0].Err
 		}
 		return nil
@@ -116,16 +126,20 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 	}
 }
 
+// produceOnce sends batches to their leader without a retry, in several requests if they exceed requestBytes.
 func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
-	req, size := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}, 0
+	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
+	size := 0
 	sent := map[stream.TopicPartition]*move.Write{}
 	for i, w := range ws {
-		if size += len(w.Batch); i > 0 && size > requestBytes {
+		size += len(w.Batch)
+		if i > 0 && size > requestBytes {
 			produceOnce(ctx, leader, ws[i:])
 			break
 		}
 		sent[w.To] = w
 	}
+
 	for topic, ps := range byTopic(partitionsOf(sent)) {
 		t := kmsg.ProduceRequestTopic{Topic: topic}
 		for _, n := range ps {
@@ -134,11 +148,13 @@ func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
 		}
 		req.Topics = append(req.Topics, t)
 	}
+
 	resp, err := req.RequestWith(ctx, leader)
 	for i := 0; err == nil && i < len(resp.Topics); i++ {
 		for _, p := range resp.Topics[i].Partitions {
 			if w := sent[partition(resp.Topics[i].Topic, p.Partition)]; w != nil {
-				w.Base, w.Err = p.BaseOffset, appendError(codeError(p.ErrorCode, w.To, p.ErrorMessage))
+				w.Base = p.BaseOffset
+				w.Err = appendError(codeError(p.ErrorCode, w.To, p.ErrorMessage))
 				delete(sent, w.To)
 			}
 		}
@@ -165,6 +181,7 @@ func appendError(err error) error {
 	return err
 }
 
+// Scan visits the batches from offset from up to to, checked and decompressed. It skips markers and empty batches.
 func (m *moveTarget) Scan(
 	ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error,
 ) error {
@@ -195,7 +212,8 @@ func (m *moveTarget) Scan(
 					return err
 				}
 			}
-			from, data = b.LastOffset()+1, data[size:]
+			from = b.LastOffset() + 1
+			data = data[size:]
 		}
 	}
 	return nil
@@ -203,17 +221,20 @@ func (m *moveTarget) Scan(
 
 // fetch returns at least one batch, as it is stored.
 func (m *moveTarget) fetch(ctx context.Context, tp stream.TopicPartition, from int64) (data []byte, err error) {
-	err = m.retry(ctx, m.p.conn, func(ctx context.Context) error {
+	err = m.retry(ctx, m.producer.conn, func(ctx context.Context) error {
 		leader, topicID, err := m.locate(ctx, tp)
 		if err != nil {
 			return err
 		}
-		req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = tp.Partition, from, move.ScanBytes
+		req := kmsg.NewPtrFetchRequest()
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition = tp.Partition
+		p.FetchOffset = from
+		p.PartitionMaxBytes = move.ScanBytes
 		req.Topics = []kmsg.FetchRequestTopic{
 			{Topic: tp.Topic, TopicID: topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 		}
-		resp, err := req.RequestWith(ctx, m.p.conn.Broker(leader))
+		resp, err := req.RequestWith(ctx, m.producer.conn.Broker(leader))
 		if err != nil {
 			return requestError(err)
 		}
@@ -221,7 +242,8 @@ func (m *moveTarget) fetch(ctx context.Context, tp stream.TopicPartition, from i
 			return cmp.Or(codeError(resp.ErrorCode, tp, nil), errNoResponse)
 		}
 		got := resp.Topics[0].Partitions[0]
-		if data = got.RecordBatches; got.ErrorCode == 0 && len(data) == 0 {
+		data = got.RecordBatches
+		if got.ErrorCode == 0 && len(data) == 0 {
 			return fmt.Errorf("%w: %s has nothing at offset %d", errNotYet, tp, from)
 		}
 		return codeError(got.ErrorCode, tp, nil)

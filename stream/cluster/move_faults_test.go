@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -33,7 +33,7 @@ func onFaultyMoves(t *testing.T, fn func(m *faultyMove)) {
 		m.client = connect(t, seeds, cluster.Options{Dial: dial})
 		create(t, m.engine, "old", 1)
 		fn(m)
-		testkit.Eq(t, "records", values(drain(t, m.client, stream.ReadUncommitted, tp("old", 0))), m.written)
+		kit.Eq(t, "records", values(drain(t, m.client, stream.ReadUncommitted, tp("old", 0))), m.written)
 	}
 	t.Run("wire", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -84,10 +84,10 @@ func TestMoveKeepsSeekByTime(t *testing.T) {
 	onFaultyMoves(t, func(m *faultyMove) {
 		for i, value := range []string{"1st value", "2nd value", "3rd value"} {
 			m.write(value)
-			testkit.Check(m, m.move(i == 2, func(c net.Conn, p []byte) (int, error) { return len(p), c.Close() }))
+			kit.Check(m, m.move(i == 2, func(c net.Conn, p []byte) (int, error) { return len(p), c.Close() }))
 		}
-		at := testkit.Must(m.client.Admin().OffsetsForTime(m.Context(), time.Unix(3, 0), tp("old", 0)))(m)
-		testkit.Eq(m, "offset", at[tp("old", 0)].Offset, 2)
+		at := kit.Must(m.client.Admin().OffsetsForTime(m.Context(), time.Unix(3, 0), tp("old", 0)))(m)
+		kit.Eq(m, "offset", at[tp("old", 0)].Offset, 2)
 	})
 }
 
@@ -95,7 +95,7 @@ func TestMoveKeepsSeekByTime(t *testing.T) {
 func TestMoveLosesAResponse(t *testing.T) {
 	onFaultyMoves(t, func(m *faultyMove) {
 		m.write("1st value")
-		testkit.Check(m, m.move(true, func(c net.Conn, request []byte) (int, error) {
+		kit.Check(m, m.move(true, func(c net.Conn, request []byte) (int, error) {
 			defer c.Close()
 			defer awaitProducerExpiry()
 			return c.Write(request)
@@ -120,7 +120,7 @@ func TestMoveSuspended(t *testing.T) {
 
 // One run copies partitions with different leaders, while these change.
 func TestMoveFollowsLeaders(t *testing.T) {
-	testkit.LongOnly(t, "needs three fake brokers")
+	kit.LongOnly(t, "needs three fake brokers")
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		e, c := streamtest.New(t), connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
 		topics := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
@@ -129,9 +129,9 @@ func TestMoveFollowsLeaders(t *testing.T) {
 			streamtest.Produce(t, e, topic, topic)
 		}
 		o := cluster.MoveOptions{Switch: true, Progress: func(_, _ int64) { k.ShufflePartitionLeaders() }}
-		testkit.Must(cluster.Move(t.Context(), e, c, o))(t)
+		kit.Must(cluster.Move(t.Context(), e, c, o))(t)
 		for _, topic := range topics {
-			testkit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tp(topic, 0))), []string{topic})
+			kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tp(topic, 0))), []string{topic})
 		}
 	})
 }

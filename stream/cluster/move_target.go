@@ -11,7 +11,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/move"
+	"github.com/runnelmq/runnel/internal/tool/move"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,21 +22,22 @@ const moveID = "runnel.move"
 // moveTarget implements move.Target. Its batches are idempotent, but not transactional. Its fence is the marker of an
 // empty transaction, after which a partition refuses batches of lower epochs.
 type moveTarget struct {
-	p      *producer
-	id     producerID
-	leased chan *conn // idle; a broker serves a connection's requests one by one
-	topics sync.Map   // name → metadata
+	producer *producer
+	id       producerID
+	leased   chan *conn // idle; a broker serves a connection's requests one by one
+	topics   sync.Map   // name → metadata
 }
 
 // OpenMove implements move.Opener.
 func (a admin) OpenMove(ctx context.Context, c stream.Compression) (move.Target, error) {
-	p, err := a.c.NewProducer(ctx, stream.ProducerConfig{TransactionalID: moveID, Compression: c})
+	ctx = usercode.OrBackground(ctx)
+	p, err := a.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: moveID, Compression: c})
 	if err != nil {
 		return nil, err
 	}
-	m := &moveTarget{p: p.(*producer), id: p.(*producer).session.id, leased: make(chan *conn, 2)}
+	m := &moveTarget{producer: p.(*producer), id: p.(*producer).session.id, leased: make(chan *conn, 2)}
 	for range cap(m.leased) {
-		leased, err := a.c.newLeasedConn(func() error { return m.Check(ctx) })
+		leased, err := a.client.newLeasedConn(func() error { return m.Check(ctx) })
 		if err != nil {
 			m.Close()
 			return nil, err
@@ -46,7 +48,7 @@ func (a admin) OpenMove(ctx context.Context, c stream.Compression) (move.Target,
 }
 
 func (m *moveTarget) Close() {
-	_ = m.p.Close(context.Background()) // it buffers nothing
+	_ = m.producer.Close(context.Background()) // it buffers nothing
 	for len(m.leased) > 0 {
 		(<-m.leased).Close()
 	}
@@ -54,9 +56,10 @@ func (m *moveTarget) Close() {
 
 func (m *moveTarget) Stamp() move.Stamp { return move.Stamp{ID: m.id.id, Epoch: m.id.epoch} }
 
+// Check returns ErrFenced if another move has started, which has raised the epoch of moveID.
 func (m *moveTarget) Check(ctx context.Context) error {
 	req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{moveID}}
-	return query(ctx, m.p.conn, req, func(resp *kmsg.DescribeTransactionsResponse) error {
+	return query(ctx, m.producer.conn, req, func(resp *kmsg.DescribeTransactionsResponse) error {
 		if len(resp.TransactionStates) == 0 {
 			return errNoResponse
 		}
@@ -65,16 +68,17 @@ func (m *moveTarget) Check(ctx context.Context) error {
 			return errMoveExpired
 		}
 		if t.ErrorCode == 0 && (producerID{t.ProducerID, t.ProducerEpoch}) != m.id {
-			m.p.session.fenced.Store(true)
+			m.producer.session.fenced.Store(true)
 		}
-		return cmp.Or(m.p.session.checkFenced(), codeError(t.ErrorCode, moveID, nil))
+		return cmp.Or(m.producer.session.checkFenced(), codeError(t.ErrorCode, moveID, nil))
 	})
 }
 
 var errMoveExpired = fmt.Errorf("%w: the epoch of transactional id %s has expired", move.ErrInterrupted, moveID)
 
+// Fence commits an empty transaction in the partitions. Its markers make them refuse the batches of earlier runs.
 func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) error {
-	t := m.p.newTransaction()
+	t := m.producer.newTransaction()
 	id, err := t.addPartitions(ctx, tps...)
 	if err != nil {
 		return err
@@ -86,8 +90,9 @@ func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) err
 	return err
 }
 
+// SetSequences writes named producers' sequences to sequencesTopic, where they look for them on the cluster.
 func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error {
-	s := newSequences(m.p)
+	s := newSequences(m.producer)
 	store, stamp := s.store.tp, m.Stamp()
 	if err := s.ensureTopic(ctx); err != nil {
 		return err
@@ -95,8 +100,9 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 	if err := m.Fence(ctx, []stream.TopicPartition{store}); err != nil {
 		return err
 	}
+
 	for name, last := range byName {
-		topics, err := m.p.conn.lookup(ctx, partitionsOf(last)...)
+		topics, err := m.producer.conn.lookup(ctx, partitionsOf(last)...)
 		if err != nil {
 			return err
 		}
@@ -106,7 +112,8 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 		}
 		for _, b := range s.encode(name, next) {
 			w := move.Write{To: store, Stamp: stamp, Batch: b.builder.Seal(batch.NoProducer())}
-			if m.Append(ctx, &w); w.Err != nil {
+			m.Append(ctx, &w)
+			if w.Err != nil {
 				return w.Err
 			}
 			stamp = stamp.After(int64(b.builder.Count()))
@@ -115,10 +122,12 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 	return nil
 }
 
+// CheckQueues returns ErrUnsupported unless the cluster has share groups.
 func (m *moveTarget) CheckQueues(ctx context.Context) error {
 	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "runnel", "1"
-	return query(ctx, m.p.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
+	req.ClientSoftwareName = "runnel"
+	req.ClientSoftwareVersion = "1"
+	return query(ctx, m.producer.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
 		for _, f := range resp.FinalizedFeatures {
 			if f.Name == "share.version" && f.MaxVersionLevel > 0 {
 				return nil
@@ -130,5 +139,5 @@ func (m *moveTarget) CheckQueues(ctx context.Context) error {
 }
 
 func (m *moveTarget) SetQueueStart(ctx context.Context, queue string, o stream.Offsets) error {
-	return m.p.conn.setQueueStart(ctx, queue, o)
+	return m.producer.conn.setQueueStart(ctx, queue, o)
 }

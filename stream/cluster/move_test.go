@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/move"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -46,7 +46,7 @@ func TestMove(t *testing.T) {
 	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, e, at := t.Context(), streamtest.New(t), tp("moved", 0)
 		config := stream.TopicConfig{SegmentBytes: 1024, Config: map[string]string{"max.message.bytes": "3000000"}}
-		testkit.Check(t, e.Admin().CreateTopic(ctx, "moved", config))
+		kit.Check(t, e.Admin().CreateTopic(ctx, "moved", config))
 		p := newProducer(t, e, stream.ProducerConfig{Name: "mover", MaxMessageBytes: 3e6})
 		for i, r := range []stream.Record{
 			{Key: []byte{}, Timestamp: time.UnixMilli(1)},
@@ -54,18 +54,18 @@ func TestMove(t *testing.T) {
 			{Value: []byte("next"), Headers: []stream.Header{{Key: "\xff"}, {Key: "", Value: []byte{}}}},
 		} {
 			r.Topic, r.Sequence = "moved", int64(i+1)
-			testkit.Must(p.ProduceSync(ctx, &r))(t)
+			kit.Must(p.ProduceSync(ctx, &r))(t)
 			o := cluster.MoveOptions{Compression: []stream.Compression{2: stream.CompressionLZ4}[i]}
-			testkit.Eq(t, "copied", testkit.Must(cluster.Move(ctx, e, c, o))(t).Copied, 1)
+			kit.Eq(t, "copied", kit.Must(cluster.Move(ctx, e, c, o))(t).Copied, 1)
 		}
-		testkit.Check(t, e.Admin().SetOffsets(ctx, "moved", stream.Offsets{at: {Offset: 2}}))
-		info := testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t)
-		testkit.Eq(t, "result", info, cluster.MoveInfo{Topics: 1, Partitions: 1, Records: 3, Groups: 1, Producers: 1})
-		testkit.Eq(t, "records", len(drain(t, c, stream.ReadUncommitted, at)), 3)
+		kit.Check(t, e.Admin().SetOffsets(ctx, "moved", stream.Offsets{at: {Offset: 2}}))
+		info := kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t)
+		kit.Eq(t, "result", info, cluster.MoveInfo{Topics: 1, Partitions: 1, Records: 3, Groups: 1, Producers: 1})
+		kit.Eq(t, "records", len(drain(t, c, stream.ReadUncommitted, at)), 3)
 		member := newConsumer(t, c, stream.ConsumerConfig{Group: "moved", Topics: []string{"moved"}})
-		testkit.Eq(t, "the group's next", values(gather(t, member, 1)), []string{"next"})
+		kit.Eq(t, "the group's next", values(gather(t, member, 1)), []string{"next"})
 		p = newProducer(t, c, stream.ProducerConfig{Name: "mover"})
-		testkit.Eq(t, "sequence", testkit.Must(p.LastSequence(ctx, at))(t), 3)
+		kit.Eq(t, "sequence", kit.Must(p.LastSequence(ctx, at))(t), 3)
 	})
 }
 
@@ -75,7 +75,7 @@ func TestMoveFences(t *testing.T) {
 		create(t, c, "fenced", 1)
 		ctx, tps := t.Context(), []stream.TopicPartition{tp("fenced", 0)}
 		open := func() move.Target {
-			target := testkit.Must(c.Admin().(move.Opener).OpenMove(ctx, stream.CompressionNone))(t)
+			target := kit.Must(c.Admin().(move.Opener).OpenMove(ctx, stream.CompressionNone))(t)
 			t.Cleanup(target.Close)
 			return target
 		}
@@ -88,15 +88,15 @@ func TestMoveFences(t *testing.T) {
 			return w.Err
 		}
 		old := open()
-		testkit.Check(t, write(old, 0, "old"))
+		kit.Check(t, write(old, 0, "old"))
 		current := open()
 		<-time.After(1100 * time.Millisecond) // the lease
 		for range 2 {
 			is(t, "late batch", write(old, 1, "late"), stream.ErrFenced)
 		}
 		is(t, "late fence", old.Fence(ctx, tps), stream.ErrFenced)
-		testkit.Check(t, write(current, 0, "new"))
-		testkit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tps...)), []string{"old", "new"})
+		kit.Check(t, write(current, 0, "new"))
+		kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tps...)), []string{"old", "new"})
 	})
 }
 
@@ -109,17 +109,17 @@ func TestMoveQueue(t *testing.T) {
 		create(t, e, "jobs", 1)
 		streamtest.Produce(t, e, "jobs", "done", "open")
 		config := stream.QueueConfig{Group: "moved-queue", Topics: []string{"jobs"}}
-		q := testkit.Must(e.NewQueue(ctx, config))(t)
-		testkit.Check(t, errors.Join(q.Accept(ctx, testkit.Must(q.Receive(ctx, 1))(t)...), q.Close(ctx)))
+		q := kit.Must(e.NewQueue(ctx, config))(t)
+		kit.Check(t, errors.Join(q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...), q.Close(ctx)))
 		_, err := cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true})
 		if on(t, "wire") || *kafkaVersion != "" && err != nil {
 			is(t, "switch", err, stream.ErrUnsupported)
-			testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
+			kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
 			return
 		}
-		testkit.Check(t, err)
-		q = testkit.Must(c.NewQueue(ctx, config))(t)
-		testkit.Eq(t, "first job", string(testkit.Must(q.Receive(ctx, 1))(t)[0].Value), "open")
+		kit.Check(t, err)
+		q = kit.Must(c.NewQueue(ctx, config))(t)
+		kit.Eq(t, "first job", string(kit.Must(q.Receive(ctx, 1))(t)[0].Value), "open")
 	})
 }
 
@@ -138,7 +138,7 @@ func TestMoveToAPreparedTopic(t *testing.T) {
 		if _, err := cluster.Move(ctx, e, c, cluster.MoveOptions{}); !strings.Contains(fmt.Sprint(err), limit) {
 			t.Fatal(err)
 		}
-		testkit.Check(t, c.Admin().AlterTopic(ctx, "prepared", nil, limit))
-		testkit.Eq(t, "records", testkit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t).Records, 3)
+		kit.Check(t, c.Admin().AlterTopic(ctx, "prepared", nil, limit))
+		kit.Eq(t, "records", kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t).Records, 3)
 	})
 }

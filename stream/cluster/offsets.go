@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -32,6 +33,8 @@ func (c *conn) listOffsets(
 		if err != nil {
 			return err
 		}
+
+		// Each attempt groups the partitions anew, because leaders may have moved.
 		byLeader := map[int32][]stream.TopicPartition{}
 		for _, tp := range tps {
 			byLeader[m.leader(tp)] = append(byLeader[m.leader(tp)], tp)
@@ -52,7 +55,35 @@ func (c *conn) listOffsets(
 	return out, nil
 }
 
-// readOffsets sends one ListOffsets request, and adds the offsets to out.
+// reachableTimeout is how long reachableEnds waits for a leader.
+const reachableTimeout = 2 * time.Second
+
+// reachableEnds returns the visible log ends that the leaders give at once. It leaves out the others, so that an outage
+// of one partition does not fail the caller.
+func (c *conn) reachableEnds(
+	ctx context.Context, iso stream.Isolation, byLeader map[int32][]stream.TopicPartition,
+) stream.Offsets {
+	ctx, cancel := context.WithTimeout(ctx, reachableTimeout)
+	defer cancel()
+	results := make(chan stream.Offsets)
+	for leader, tps := range byLeader {
+		go func() {
+			found := stream.Offsets{}
+			_ = c.retry(ctx, func(ctx context.Context) error {
+				return readOffsets(ctx, c.Broker(int(leader)), atEnd, iso, tps, found)
+			})
+			results <- found
+		}()
+	}
+
+	ends := stream.Offsets{}
+	for range byLeader {
+		maps.Copy(ends, <-results)
+	}
+	return ends
+}
+
+// readOffsets sends one ListOffsets request, and adds the offsets to out. It returns the first error of a partition.
 func readOffsets(
 	ctx context.Context, leader kmsg.Requestor, at int64, iso stream.Isolation, tps []stream.TopicPartition,
 	out stream.Offsets,
@@ -67,6 +98,7 @@ func readOffsets(
 		}
 		req.Topics = append(req.Topics, t)
 	}
+
 	resp, err := req.RequestWith(ctx, leader)
 	if err != nil {
 		return requestError(err)
@@ -76,9 +108,9 @@ func readOffsets(
 			tp := partition(t.Topic, p.Partition)
 			switch {
 			case p.ErrorCode == kerr.UnknownTopicOrPartition.Code: // the next lookup decides
-				return fmt.Errorf("%w: the leader does not know %s", errNotYet, tp)
+				err = cmp.Or(err, fmt.Errorf("%w: the leader does not know %s", errNotYet, tp))
 			case p.ErrorCode != 0:
-				return codeError(p.ErrorCode, tp, nil)
+				err = cmp.Or(err, codeError(p.ErrorCode, tp, nil))
 			case at < 0:
 				out[tp] = stream.OffsetMetadata{Offset: p.Offset, LeaderEpoch: -1}
 			case p.Offset >= 0:
@@ -86,7 +118,7 @@ func readOffsets(
 			}
 		}
 	}
-	return nil
+	return err
 }
 
 // bounds returns the log starts and the visible log ends.
@@ -110,10 +142,14 @@ func (c *conn) committed(
 		return nil, errNoGroup
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group, req.RequireStable = group, requireStable
+	req.Group = group
+	req.RequireStable = requireStable
+
+	// Without partitions, Topics stays nil, which asks for all of the group's offsets.
 	for topic, ps := range byTopic(tps) {
 		req.Topics = append(req.Topics, kmsg.OffsetFetchRequestTopic{Topic: topic, Partitions: ps})
 	}
+
 	err = query(ctx, c, req, func(resp *kmsg.OffsetFetchResponse) error {
 		out = stream.Offsets{}
 		if resp.ErrorCode == kerr.GroupIDNotFound.Code {
@@ -121,7 +157,8 @@ func (c *conn) committed(
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				switch tp := partition(t.Topic, p.Partition); {
+				tp := partition(t.Topic, p.Partition)
+				switch {
 				case p.ErrorCode == kerr.UnstableOffsetCommit.Code:
 					out[tp] = stream.OffsetMetadata{Offset: unstable}
 				case p.ErrorCode != 0:
@@ -164,7 +201,10 @@ func (c *conn) commit(ctx context.Context, g stream.GroupMetadata, o stream.Offs
 		return ctx.Err()
 	}
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.MemberID, req.Generation, req.InstanceID = g.Group, g.MemberID, g.Generation, instanceOf(g)
+	req.Group = g.Group
+	req.MemberID = g.MemberID
+	req.Generation = g.Generation
+	req.InstanceID = instanceOf(g)
 	for topic, ps := range byTopic(partitionsOf(o)) {
 		t := kmsg.OffsetCommitRequestTopic{Topic: topic}
 		for _, n := range ps {
@@ -200,6 +240,19 @@ func offsetsAfter(rs []stream.Record) stream.Offsets {
 		tp := partition(rs[i].Topic, rs[i].Partition)
 		if at, ok := o[tp]; !ok || rs[i].Offset >= at.Offset {
 			o[tp] = stream.OffsetMetadata{Offset: rs[i].Offset + 1, LeaderEpoch: rs[i].LeaderEpoch}
+		}
+	}
+	return o
+}
+
+// withoutUnsetEpochs returns a copy of offsets that the application has given, with -1 for each leader epoch of 0. That
+// is the value of a field that was left out, and Kafka's consumers would go back to where epoch 0 ends.
+func withoutUnsetEpochs(given stream.Offsets) stream.Offsets {
+	o := maps.Clone(given)
+	for tp, at := range o {
+		if at.LeaderEpoch == 0 {
+			at.LeaderEpoch = -1
+			o[tp] = at
 		}
 	}
 	return o

@@ -91,6 +91,7 @@ func (o *Options) withDefaults() (Options, error) {
 	if d.ReplicationFactor < 0 || d.ReplicationFactor > math.MaxInt16 {
 		errs = append(errs, fmt.Errorf("%w: ReplicationFactor is %d", kafka.ErrInvalidConfig, d.ReplicationFactor))
 	}
+
 	if d.RequestTimeout < 0 || d.MetadataMaxAge < 0 {
 		errs = append(errs, fmt.Errorf("%w: RequestTimeout or MetadataMaxAge is negative", kafka.ErrInvalidConfig))
 	}
@@ -102,6 +103,8 @@ func (o *Options) withDefaults() (Options, error) {
 	if d.Dial == nil {
 		d.Dial = new(net.Dialer).DialContext
 	}
+
+	// The program's defaults win over those that make a topic behave as on the engine.
 	defaults := maps.Clone(engineDefaults)
 	maps.Copy(defaults, d.TopicDefaults)
 	d.TopicDefaults = defaults
@@ -122,6 +125,7 @@ func (o *Options) dial(ctx context.Context, network, address string) (net.Conn, 
 	if o.TLS == nil {
 		return nc, nil
 	}
+
 	config := o.TLS.Clone()
 	if config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(address)

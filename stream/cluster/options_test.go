@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -38,7 +38,7 @@ func TestConnectErrors(t *testing.T) {
 
 		b := streamtest.Kafka(t)
 		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, RequestTimeout: time.Second})
-		testkit.Check(t, b.Engine.Close())
+		kit.Check(t, b.Engine.Close())
 		_, err = c.Admin().Topics(t.Context())
 		is(t, "outage", err, stream.ErrTimeout)
 		is(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
@@ -47,13 +47,13 @@ func TestConnectErrors(t *testing.T) {
 
 // TLS verifies the broker, and each mechanism accepts only the right password.
 func TestTLSAndPasswords(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	template := &x509.Certificate{DNSNames: []string{"broker"}, NotAfter: time.Now()}
-	der := testkit.Must(x509.CreateCertificate(strings.NewReader(strings.Repeat("x", 99)),
+	der := kit.Must(x509.CreateCertificate(strings.NewReader(strings.Repeat("x", 99)),
 		template, template, key.Public(), key))(t)
 	trusting := &tls.Config{ServerName: "broker", RootCAs: x509.NewCertPool()}
-	trusting.RootCAs.AddCert(testkit.Must(x509.ParseCertificate(der))(t))
+	trusting.RootCAs.AddCert(kit.Must(x509.ParseCertificate(der))(t))
 	server := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
 	for name, mechanism := range map[string]func(user, password string) cluster.SASL{
 		"PLAIN": cluster.Plain, "SCRAM-SHA-256": cluster.ScramSHA256, "SCRAM-SHA-512": cluster.ScramSHA512,
@@ -63,7 +63,7 @@ func TestTLSAndPasswords(t *testing.T) {
 			create(t, connect(t, k.ListenAddrs(), o), "t", 1)
 			o.SASL = mechanism("user", "wrong")
 			_, err := cluster.Connect(t.Context(), k.ListenAddrs(), &o)
-			testkit.Eq(t, "refused", err != nil, true)
+			kit.Eq(t, "refused", err != nil, true)
 			o.TLS = &tls.Config{RootCAs: trusting.RootCAs}
 			_, err = cluster.Connect(t.Context(), k.ListenAddrs()[:1], &o)
 			if _, ok := errors.AsType[x509.HostnameError](err); !ok {
@@ -94,7 +94,7 @@ func TestOAuthBearer(t *testing.T) {
 		is(t, "a wrong token", err, cluster.ErrAccessDenied)
 		panics := cluster.OAuthBearer(func(context.Context) (string, error) { panic(errBoom) })
 		_, err = cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{Dial: dial, SASL: panics})
-		testkit.Eq(t, "a panic is reported", strings.Contains(err.Error(), errBoom.Error()), true)
+		kit.Eq(t, "a panic is reported", strings.Contains(err.Error(), errBoom.Error()), true)
 	})
 }
 
@@ -104,9 +104,9 @@ func TestOptions(t *testing.T) {
 		o := cluster.Options{Dial: dial, ClientID: "shop", TopicDefaults: map[string]string{"min.insync.replicas": "2"}}
 		c := connect(t, k.ListenAddrs(), o)
 		create(t, c, "t", 1)
-		testkit.Eq(t, "settings", testkit.Must(c.Admin().Topics(t.Context()))(t)[0].Config, o.TopicDefaults)
+		kit.Eq(t, "settings", kit.Must(c.Admin().Topics(t.Context()))(t)[0].Config, o.TopicDefaults)
 		newConsumer(t, c, memberConfig())
-		testkit.Eq(t, "client id", testkit.Must(c.Admin().Groups(t.Context()))(t)[0].Members[0].ClientID, "shop")
+		kit.Eq(t, "client id", kit.Must(c.Admin().Groups(t.Context()))(t)[0].Members[0].ClientID, "shop")
 		o.ReplicationFactor = 4
 		err := connect(t, k.ListenAddrs(), o).Admin().CreateTopic(t.Context(), "u", stream.TopicConfig{})
 		is(t, "more replicas than brokers", err, stream.ErrInvalidConfig)
@@ -119,6 +119,6 @@ func TestSecurityOnAPlainListener(t *testing.T) {
 		_, err := cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{SASL: cluster.Plain("user", "right")})
 		is(t, "SASL", err, stream.ErrInvalidConfig)
 		_, err = cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{TLS: &tls.Config{}})
-		testkit.Eq(t, err.Error(), strings.Contains(err.Error(), "listener uses TLS"), true)
+		kit.Eq(t, err.Error(), strings.Contains(err.Error(), "listener uses TLS"), true)
 	})
 }

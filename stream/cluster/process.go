@@ -1,150 +1,148 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 type processFunc = func(ctx context.Context, tx stream.Txn, rs []stream.Record) error
 
-// process is one call of Process.
-type process struct {
-	cfg stream.ProcessConfig
-	fn  processFunc
-	p   *producer
-	c   *consumer
-}
-
-func (c *client) Process(ctx context.Context, cfg stream.ProcessConfig, fn processFunc) (err error) {
+func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, fn processFunc) (err error) {
+	ctx = usercode.OrBackground(ctx)
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	cfg.Consumer.ManualCommit, cfg.Consumer.Isolation = true, stream.ReadCommitted
+	if fn == nil {
+		return client.ErrNilFunction
+	}
+	cfg.Consumer.ManualCommit = true
+	cfg.Consumer.Isolation = stream.ReadCommitted
+
 	p, err := c.NewProducer(ctx, cfg.Producer)
 	if err != nil {
 		return err
 	}
+	driver := &processDriver{maxRecords: client.PollLimit(cfg.MaxRecords), fn: fn, producer: p.(*producer)}
+	defer func() { err = errors.Join(err, driver.close(ctx)) }()
 	co, err := c.NewConsumer(ctx, cfg.Consumer)
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.o.RequestTimeout)
-		defer cancel()
-		if err = errors.Join(err, p.Close(ctx)); co != nil { // the transaction ends before the partitions move
-			err = errors.Join(err, co.Close(ctx))
-		}
-	}()
 	if err != nil {
 		return err
 	}
-	return (&process{cfg, fn, p.(*producer), co.(*consumer)}).run(ctx)
+	driver.consumer = co.(*consumer)
+
+	loop := client.Process{
+		Driver: driver, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
+		Permanent: []error{ErrAccessDenied, kafka.ErrUnsupported},
+		Remote:    true,
+		Logger:    c.options.Logger, ID: kafka.Printable(cfg.Producer.TransactionalID),
+	}
+	return loop.Run(ctx)
 }
 
-func (x *process) run(ctx context.Context) error {
-	txnCtx := ctx
-	if d := x.cfg.DrainTimeout; d > 0 {
-		drain, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-		defer cancel(nil)
-		defer context.AfterFunc(ctx, func() {
-			sleep(drain, d)
-			cancel(fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, d))
-		})()
-		txnCtx = drain
-	}
-	for failures := 0; ; {
-		switch err := x.runOnce(ctx, txnCtx); {
-		case ctx.Err() != nil && txnCtx != ctx && err != nil:
-			return errors.Join(ctx.Err(), cmp.Or(context.Cause(txnCtx), err))
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case err == nil:
-			failures = 0
-		case !canRetryProcess(err):
-			return err
-		default:
-			x.p.c.o.Logger.Warn("processing failed; will retry in a new transaction",
-				"id", kafka.Printable(x.p.session.name), "error", err)
-			failures++
-			sleep(ctx, retryInterval+backoff(failures))
-		}
-	}
+// processDriver implements client.ProcessDriver on a cluster. The loop is in internal/client.
+type processDriver struct {
+	maxRecords int
+	fn         processFunc
+	producer   *producer
+	consumer   *consumer // nil until created
+
+	// The current input and its transaction.
+	records []stream.Record
+	from    map[stream.TopicPartition]int64 // the positions before the records
+	commit  commitCall                      // the positions after them
+	txn     *transaction
 }
 
-// runOnce polls, and processes the records in one transaction, which runs under txnCtx. After an error that allows a
-// retry, the transaction is aborted and the records will be read again.
-func (x *process) runOnce(ctx, txnCtx context.Context) error {
-	from := map[stream.TopicPartition]int64{}
-	var input commitCall
-	rs, err := x.c.poll(ctx, pollCall{max: pollLimit(x.cfg.MaxRecords), wait: forever, onTake: func(rs []stream.Record) {
-		input = x.c.newCommit(offsetsAfter(rs))
-		for _, r := range slices.Backward(rs) {
-			from[partition(r.Topic, r.Partition)] = r.Offset
-		}
-	}})
-	if failed, ok := errors.AsType[*stream.PartitionError](err); ok {
-		x.c.Resume(failed.TopicPartition)
-	}
-	if err != nil {
-		return err
-	}
-	tx, err := x.p.Begin(txnCtx)
-	if err != nil {
-		return err
-	}
-	if err = x.transform(txnCtx, tx.(*transaction), rs, input); err == nil || !canRetryProcess(err) {
-		return err
-	}
-	if aborted := untilDecided(ctx, tx.Abort); aborted != nil && !errors.Is(aborted, kafka.ErrTxnDone) {
-		return aborted
-	}
-	for tp, offset := range from {
-		_ = x.c.Seek(tp, offset) // if the partition is lost, its next owner starts at the committed offset
+// close closes the producer first, so that the transaction ends before the partitions move.
+func (d *processDriver) close(ctx context.Context) error {
+	ctx, cancel := d.CloseContext(ctx)
+	defer cancel()
+	err := d.producer.Close(ctx)
+	if d.consumer != nil {
+		err = errors.Join(err, d.consumer.Close(ctx))
 	}
 	return err
 }
 
-func (x *process) transform(ctx context.Context, tx *transaction, rs []stream.Record, input commitCall) error {
-	if err := x.fn(ctx, processTxn{tx}, rs); err != nil {
-		return err
+func (d *processDriver) Poll(ctx context.Context) (got bool, err error) {
+	d.records, err = d.consumer.poll(ctx, pollCall{max: d.maxRecords, wait: forever, onTake: d.notePositions})
+	if _, evicted := errors.AsType[*stream.PollTimeoutError](err); evicted {
+		return false, ctx.Err() // the next poll joins again
 	}
-	if err := x.c.checkTopics(ctx, input); err != nil {
-		return err
+	if failed, ok := errors.AsType[*stream.PartitionError](err); ok && kafka.IsRetriable(failed.Err) {
+		d.consumer.Resume(failed.TopicPartition)
 	}
-	g, err := x.c.committer(input)
+	return len(d.records) > 0, err
+}
+
+// notePositions runs inside the poll, before an interceptor can change the records or a rebalance their owner.
+func (d *processDriver) notePositions(records []stream.Record) {
+	d.commit = d.consumer.newCommit(offsetsAfter(records))
+	d.from = map[stream.TopicPartition]int64{}
+	for _, r := range slices.Backward(records) {
+		d.from[partition(r.Topic, r.Partition)] = r.Offset
+	}
+}
+
+func (d *processDriver) Begin(ctx context.Context) error {
+	tx, err := d.producer.Begin(ctx)
 	if err != nil {
 		return err
 	}
-	if err := tx.sendOffsets(ctx, g, input.offsets); err != nil {
+	d.txn = tx.(*transaction)
+	return nil
+}
+
+func (d *processDriver) Transform(ctx context.Context) error {
+	if err := d.fn(ctx, processTxn{d.txn}, d.records); err != nil {
 		return err
 	}
-	return untilDecided(ctx, tx.Commit)
+
+	if err := d.consumer.checkTopics(ctx, d.commit); err != nil {
+		return err
+	}
+	member, err := d.consumer.committer(d.commit)
+	if err != nil {
+		return err
+	}
+	return d.txn.sendOffsets(ctx, member, d.commit.offsets)
 }
 
-// untilDecided repeats Commit or Abort while the cluster does not respond.
-func untilDecided(ctx context.Context, end func(context.Context) error) error {
-	for {
-		if err := end(ctx); ctx.Err() != nil || !kafka.IsRetriable(kafka.Certain(err)) {
-			return err
-		}
-		sleep(ctx, retryInterval)
+func (d *processDriver) Commit(ctx context.Context) error { return d.txn.Commit(ctx) }
+func (d *processDriver) Abort(ctx context.Context) error  { return d.txn.Abort(ctx) }
+func (d *processDriver) InterceptCommit()                 { d.consumer.interceptCommit(d.commit.offsets) }
+func (d *processDriver) DropInput()                       { d.records = nil }
+
+func (d *processDriver) SeekBack() {
+	for tp, offset := range d.from {
+		_ = d.consumer.Seek(tp, offset) // if the partition is lost, its next owner starts at the committed offset
 	}
 }
 
-// canRetryProcess reports whether a new transaction may succeed after err.
-func canRetryProcess(err error) bool {
-	permanent := kafka.IsFatal(err) || isUnwritable(err) || isAny(err, kafka.ErrInvalidTopic, kafka.ErrUnknownTopic,
-		kafka.ErrCorrupt, kafka.ErrUnsupported, ErrAccessDenied, context.Canceled, context.DeadlineExceeded)
-	return !permanent && (kafka.IsRetriable(kafka.Certain(err)) || kafka.NeedsAbort(err) || isCommitRejected(err))
+func (d *processDriver) Sleep(ctx context.Context, delay time.Duration) error {
+	select {
+	case <-time.After(delay):
+		return nil
+	case <-d.consumer.ended:
+		return kafka.ErrClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
-// processTxn is the transaction that fn gets.
+func (d *processDriver) CloseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), d.producer.conn.timeout)
+}
+
+// processTxn is the transaction that fn gets, which it may not end.
 type processTxn struct{ *transaction }
 
-var errProcessEnds = fmt.Errorf("%w: Process ends the transaction; return nil or an error", kafka.ErrUnsupported)
-
-func (processTxn) Commit(context.Context) error { return errProcessEnds }
-func (processTxn) Abort(context.Context) error  { return errProcessEnds }
+func (processTxn) Commit(context.Context) error { return client.ErrCommitInProcess }
+func (processTxn) Abort(context.Context) error  { return client.ErrAbortInProcess }

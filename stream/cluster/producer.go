@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,16 +23,18 @@ import (
 // that sends them one at a time (producer_send.go). A named producer has one for all partitions (producer_sequence.go).
 type producer struct {
 	sender
-	c           *client
-	cfg         stream.ProducerConfig
+	client      *clusterClient
+	config      stream.ProducerConfig
 	conn        *conn
 	session     *txnSession // nil without a Name or TransactionalID
 	sequences   *sequences  // nil without a Name
-	callbacks   serialQueue
+	callbacks   usercode.Queue
 	compressors sync.Pool
 	ctx         context.Context // ends when Close gives up
 	cancel      context.CancelCauseFunc
 	ended       chan struct{} // closed when Close has finished
+
+	partitionWarning client.PartitionWarning
 
 	mu struct {
 		sync.Mutex
@@ -45,39 +49,47 @@ type producer struct {
 	}
 }
 
+// producerDefaults fills in the defaults. Batches are larger than the engine's, because each costs a round trip.
 func producerDefaults(c stream.ProducerConfig) stream.ProducerConfig {
 	if c.Partitioner == nil {
 		c.Partitioner = stream.KeyPartitioner()
 	}
 	c.Interceptors = slices.Clone(c.Interceptors)
-	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20+12)
-	c.BufferMemory = cmp.Or(c.BufferMemory, max(32<<20, int64(c.BatchSize)))
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, client.DefaultMaxMessageBytes)
+	c.BufferMemory = client.BufferMemory(c.BufferMemory, c.BatchSize)
 	c.BatchSize = min(cmp.Or(c.BatchSize, 1_000_000), c.MaxMessageBytes)
-	c.MaxBlock = cmp.Or(c.MaxBlock, time.Minute)
-	c.DeliveryTimeout = cmp.Or(c.DeliveryTimeout, kafka.SaturatingAdd(c.Linger, 2*time.Minute))
+	c.MaxBlock = cmp.Or(c.MaxBlock, client.DefaultMaxBlock)
+	c.DeliveryTimeout = client.DeliveryTimeout(c.DeliveryTimeout, c.Linger)
 	c.TransactionTimeout = cmp.Or(c.TransactionTimeout, time.Minute)
 	return c
 }
 
-func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (stream.Producer, error) {
+func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (stream.Producer, error) {
+	ctx = usercode.OrBackground(ctx)
 	err := errors.Join(cfg.Validate(), checkLength("Name or TransactionalID", cfg.Name, cfg.TransactionalID))
 	if err != nil {
 		return nil, err
 	}
-	p := &producer{c: c, cfg: producerDefaults(cfg), ended: make(chan struct{})}
-	p.sender.p = p
-	p.mu.partitions, p.mu.requests = map[stream.TopicPartition]*partitionProducer{}, map[int32][]*produceCall{}
+	p := &producer{client: c, config: producerDefaults(cfg), ended: make(chan struct{})}
+	p.sender.producer = p
+	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
+	p.mu.requests = map[int32][]*produceCall{}
 	p.compressors.New = func() any { return batch.NewCompressor(batch.Codec(cfg.Compression), cfg.CompressionLevel) }
+
+	// A named producer is a transactional one to Kafka, whose epochs fence its older instances.
 	id := cfg.TransactionalID
 	if cfg.Name != "" {
-		id, p.sequences = namePrefix+cfg.Name, newSequences(p)
+		id = namePrefix + cfg.Name
+		p.sequences = newSequences(p)
 	}
+
 	if id != "" {
-		p.session = &txnSession{p: p, name: id, id: noProducerID, busy: make(semaphore, 1)}
+		p.session = &txnSession{producer: p, name: id, id: noProducerID, busy: make(semaphore, 1)}
 	}
 	if p.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
+
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	if err = p.init(ctx); err == nil {
 		err = c.register(p)
@@ -92,27 +104,30 @@ func (c *client) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (st
 // init obtains the producer id, which fences an older instance.
 func (p *producer) init(ctx context.Context) (err error) {
 	switch {
-	case p.c.conn.Context().Err() != nil:
+	case p.client.conn.Context().Err() != nil:
 		return kafka.ErrClosed
 	case p.sequences != nil:
 		return p.sequences.load(ctx)
 	case p.session != nil:
 		return p.session.renew(ctx)
 	}
-	p.mu.id, err = p.c.conn.initProducerID(ctx, "", 0, noProducerID)
+	p.mu.id, err = p.client.conn.initProducerID(ctx, "", 0, noProducerID)
 	return err
 }
 
 // sender implements stream.Sender for a producer, or for one of its transactions.
 type sender struct {
-	p   *producer
-	txn *transaction
+	producer *producer
+	txn      *transaction
 }
 
+// Produce reports even an immediate error through the queue of callbacks, so that they never run concurrently or on the
+// caller's goroutine.
 func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
+	ctx = usercode.OrBackground(ctx)
 	e := entry{ctx: ctx, callback: callback}
 	if _, _, err := s.buffer(r, &e, nil); err != nil {
-		s.p.callbacks.add(func() { s.p.acknowledge(callback, stream.Result{Err: err}) })
+		s.producer.callbacks.Add(func() { s.producer.acknowledge(callback, stream.Result{Err: err}) })
 	}
 }
 
@@ -124,24 +139,34 @@ func (s sender) ProduceSync(ctx context.Context, r *stream.Record) (stream.Recei
 	return out[0].Receipt, err
 }
 
+// ProduceAll buffers all records before it waits for any, so that they share batches and requests.
 func (s sender) ProduceAll(
 	ctx context.Context, rs []stream.Record, out []stream.Result,
 ) (_ []stream.Result, first error) {
+	ctx = usercode.OrBackground(ctx)
 	type slot struct {
 		batch *producerBatch
 		index int
 	}
-	p, slots, missing := s.p, make([]slot, len(rs)), map[string]error{}
+
+	p := s.producer
+	slots := make([]slot, len(rs))
+
+	// A topic that cannot be loaded is waited for once, and not once for each of its records.
+	missing := map[string]error{}
 	out = slices.Grow(out[:0], len(rs))[:len(rs)]
 	for i := range rs {
 		e := entry{ctx: ctx, awaited: true}
 		b, index, err := s.buffer(&rs[i], &e, missing)
-		if out[i] = (stream.Result{Err: err}); err == nil && e.detached {
-			out[i].Receipt = e.receipt(b.pp.tp)
+		out[i] = stream.Result{Err: err}
+		if err == nil && e.detached {
+			out[i].Receipt = e.receipt(b.topicPartition())
 		} else {
 			slots[i] = slot{b, index}
 		}
 	}
+
+	// The caller is about to wait and adds nothing more, so lingering would gain nothing.
 	p.stopLingering()
 	for i, at := range slots {
 		if at.batch != nil {
@@ -159,11 +184,11 @@ func (s sender) ProduceAll(
 
 // acknowledge passes a record's outcome to the interceptors and to its callback, which may be nil.
 func (p *producer) acknowledge(callback func(stream.Receipt, error), r stream.Result) {
-	for _, i := range p.cfg.Interceptors {
-		p.c.callRecovering(func() { i.OnAcknowledgement(r.Receipt, r.Err) })
+	for _, i := range p.config.Interceptors {
+		p.client.callRecovering(func() { i.OnAcknowledgement(r.Receipt, r.Err) })
 	}
 	if callback != nil {
-		p.c.callRecovering(func() { callback(r.Receipt, r.Err) })
+		p.client.callRecovering(func() { callback(r.Receipt, r.Err) })
 	}
 }
 
@@ -177,14 +202,16 @@ func (p *producer) awaitBatches(ctx context.Context) error {
 	return nil
 }
 
+// Flush waits for the outcomes of the buffered records, and then for their callbacks.
 func (p *producer) Flush(ctx context.Context) error {
-	if p.callbacks.runner.isCurrent() {
+	ctx = usercode.OrBackground(ctx)
+	if p.callbacks.IsCurrent() {
 		return errInCallback
 	}
 	if err := p.awaitBatches(ctx); err != nil {
 		return err
 	}
-	return p.callbacks.flush(ctx)
+	return p.callbacks.Flush(ctx)
 }
 
 var errInCallback = fmt.Errorf("a callback cannot wait for callbacks: %w", kafka.ErrUnsupported)
@@ -193,35 +220,55 @@ func (p *producer) Metrics() stream.ProducerMetrics {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := p.mu.metrics
-	m.At, m.BufferMemory = time.Now(), p.cfg.BufferMemory
+	m.At = time.Now()
+	m.BufferMemory = p.config.BufferMemory
 	return m
 }
 
+func (p *producer) insideCallback() bool { return p.callbacks.IsCurrent() }
+
+// Close sends what is buffered, and aborts the open transaction. A second call waits for the first, unless it comes
+// from a callback.
 func (p *producer) Close(ctx context.Context) error {
-	if p.callbacks.runner.isCurrent() {
-		return errInCallback
-	}
+	ctx = usercode.OrBackground(ctx)
 	p.mu.Lock()
-	closed, txn := p.mu.closed, p.mu.txn
+	first, txn := !p.mu.closed, p.mu.txn
 	p.mu.closed = true
 	p.mu.freed.broadcast()
 	p.mu.Unlock()
-	if closed {
-		return await(ctx, p.ended)
+	var err error
+	switch {
+	case first:
+		defer p.client.unregister(p)
+		err = p.shutDown(ctx, txn)
+	case !p.insideCallback():
+		err = await(ctx, p.ended)
 	}
+
+	if !usercode.Await(ctx, p.callbacks.Done()) {
+		err = errors.Join(err, fmt.Errorf("%w: %w", kafka.ErrClosed, usercode.ErrBlocked))
+	}
+	return err
+}
+
+// shutDown gives every record its outcome, and aborts txn, which may be nil. It waits for no callback.
+func (p *producer) shutDown(ctx context.Context, txn *transaction) error {
 	defer close(p.ended)
-	defer p.c.unregister(p)
-	err := p.Flush(ctx)
+	err := p.awaitBatches(ctx)
 	if txn != nil && err == nil {
-		if err = txn.Abort(ctx); isAny(err, kafka.ErrTxnDone, kafka.ErrFenced, kafka.ErrInvalidTxnState) {
+		err = txn.Abort(ctx)
+
+		// After these errors the transaction has ended too, which is all that Close wants.
+		if isAny(err, kafka.ErrTxnDone, kafka.ErrFenced, kafka.ErrInvalidTxnState) {
 			err = nil
 		}
 	}
+
+	// From here on, batches that are left fail instead of being retried.
 	p.cancel(kafka.ErrClosed)
-	// The remaining records fail at once, but a callback may be stuck.
-	grace, cancel := context.WithTimeout(context.Background(), time.Second)
+	failing, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = p.Flush(grace)
+	_ = p.awaitBatches(failing) // the remaining records fail at once
 	p.conn.Close()
 	if err != nil {
 		return fmt.Errorf("%w before the producer had finished: %w", kafka.ErrClosed, err)

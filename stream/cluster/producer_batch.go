@@ -13,20 +13,24 @@ import (
 // producerBatch holds records of one partition. The producer's lock guards it until it is sealed. The goroutine that
 // sends then owns it, and once done is closed it no longer changes.
 type producerBatch struct {
-	pp            *partitionProducer
-	txn           *transaction // nil outside a transaction
-	builder       batch.Builder
-	entries       []entry
-	memory        int // its share of BufferMemory
-	ready, sealed bool
-	opened, sent  time.Time
-	done          chan struct{}
+	partition    *partitionProducer
+	txn          *transaction // nil outside a transaction
+	builder      batch.Builder
+	entries      []entry
+	memory       int  // its share of BufferMemory
+	ready        bool // it lingers no longer
+	sealed       bool // it takes no further record
+	opened, sent time.Time
+	done         chan struct{}
 
 	dropped            map[int]error // entries that were taken out, by index; nil for a duplicate
-	written, retries   int
+	written            int           // bytes sent, after compression
+	retries            int
 	offset, appendTime int64 // from the broker; appendTime is -1 unless the topic uses LogAppendTime
 	err                error
 }
+
+func (b *producerBatch) topicPartition() stream.TopicPartition { return b.partition.tp }
 
 // entry is what a batch keeps of a record beside its bytes.
 type entry struct {
@@ -71,6 +75,8 @@ func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
 	if len(b.dropped) == 0 {
 		return
 	}
+
+	// Records are encoded relative to the first, so the batch is built again from those that stay.
 	it := b.builder.Seal(batch.NoProducer()).Iter()
 	b.builder.Reset(nil)
 	var r batch.Record
@@ -88,8 +94,11 @@ func (b *producerBatch) result(i int) stream.Result {
 		return stream.Result{Err: err}
 	}
 	e := &b.entries[i]
-	r := e.receipt(b.pp.tp)
-	if r.Duplicate = dropped; !dropped && !e.noAck {
+	r := e.receipt(b.topicPartition())
+
+	// A record that was dropped without an error is one that a named producer had written before.
+	r.Duplicate = dropped
+	if !dropped && !e.noAck {
 		r.Offset = b.offset + int64(e.delta)
 		if b.appendTime > 0 {
 			r.Timestamp = time.UnixMilli(b.appendTime)
@@ -101,38 +110,63 @@ func (b *producerBatch) result(i int) stream.Result {
 // finish publishes the outcome of a partition's oldest batch; p.mu is held.
 func (p *producer) finish(b *producerBatch, err error) {
 	b.err = err
-	pp, m := b.pp, &p.mu.metrics
+	pp := b.partition
+	m := &p.mu.metrics
 	pp.batches[0] = nil
-	pp.batches, pp.lastSize = pp.batches[1:], len(b.entries)
+	pp.batches = pp.batches[1:]
+	pp.lastSize = len(b.entries)
 	m.BufferBytes -= int64(b.memory)
 	m.Retries += int64(b.retries)
 	if n := b.builder.Count(); err == nil && n > 0 {
-		m.Records, m.Batches = m.Records+int64(n), m.Batches+1
-		m.Bytes, m.WrittenBytes = m.Bytes+int64(b.builder.Len()), m.WrittenBytes+int64(b.written)
-		m.QueueTime, m.QueuedBatches = m.QueueTime+b.sent.Sub(b.opened), m.QueuedBatches+1
-		m.AckTime, m.AckedBatches = m.AckTime+time.Since(b.sent), m.AckedBatches+1
+		m.Records += int64(n)
+		m.Batches++
+		m.Bytes += int64(b.builder.Len())
+		m.WrittenBytes += int64(b.written)
+		m.QueueTime += b.sent.Sub(b.opened)
+		m.QueuedBatches++
+		m.AckTime += time.Since(b.sent)
+		m.AckedBatches++
 	}
-	if pp.spare = nil; err == nil && len(pp.batches) > 0 { // after an error a request may still refer to the memory
-		pp.spare = b.builder.Buffer(2 * p.cfg.BatchSize)
+
+	pp.spare = nil
+	if err == nil && len(pp.batches) > 0 { // after an error a request may still refer to the memory
+		pp.spare = b.builder.Buffer(2 * p.config.BatchSize)
 	}
 	b.builder = batch.Builder{} // slow callbacks must not hold memory beyond BufferMemory
 	if err != nil || len(b.dropped) > 0 {
 		p.countFailures(b)
 	}
-	p.callbacks.add(func() {
+
+	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
+	p.callbacks.Add(func() {
 		if err != nil {
-			p.c.o.Logger.Warn("cannot write batch", "partition", pp.tp, "records", len(b.entries), "error", err)
+			p.client.options.Logger.Warn("cannot write batch",
+				"partition", pp.tp, "records", len(b.entries), "error", err)
 		}
-		for i := range b.entries {
-			if e := &b.entries[i]; !e.awaited && (e.callback != nil || len(p.cfg.Interceptors) > 0) {
-				p.acknowledge(e.callback, b.result(i))
-			}
-		}
+		p.runCallbacks(b, 0)
 	})
 	close(b.done)
 	p.mu.freed.broadcast()
 }
 
+// runCallbacks reports the outcomes of a batch's records from index next on.
+func (p *producer) runCallbacks(b *producerBatch, next int) {
+	defer func() {
+		if next < len(b.entries) { // a callback has called runtime.Goexit
+			p.runCallbacks(b, next)
+		}
+	}()
+	for next < len(b.entries) {
+		i := next
+		next++
+		if e := &b.entries[i]; !e.awaited && (e.callback != nil || len(p.config.Interceptors) > 0) {
+			p.acknowledge(e.callback, b.result(i))
+		}
+	}
+}
+
+// countFailures counts the failed records of a batch, and lets them block later sequences or the commit of their
+// transaction; p.mu is held.
 func (p *producer) countFailures(b *producerBatch) {
 	for i := range b.entries {
 		err := b.result(i).Err
@@ -141,7 +175,7 @@ func (p *producer) countFailures(b *producerBatch) {
 		}
 		p.mu.metrics.Failed++
 		if p.sequences != nil && b.dropped[i] == nil { // deduplicate has recorded the others, which may be resent by now
-			p.sequences.recordFailed(b.pp.tp, b.entries[i].sequence, err)
+			p.sequences.recordFailed(b.topicPartition(), b.entries[i].sequence, err)
 		} else if p.sequences == nil && b.txn != nil {
 			b.txn.recordFailed(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -45,18 +46,25 @@ var errNilRecord = fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 func (s sender) buffer(
 	record *stream.Record, e *entry, missing map[string]error,
 ) (b *producerBatch, index int, err error) {
-	p := s.p
+	p := s.producer
+
+	// Interceptors, the partitioner and a request for metadata may be slow, so they come before the lock.
 	r := pendingRecord{now: time.Now(), missing: missing}
-	if err = errNilRecord; record != nil {
+	err = errNilRecord
+	if record != nil {
 		r.Record = p.interceptSend(record)
 		r.tp = partition(r.Topic, -1)
 		err = p.prepare(&r, e)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err = cmp.Or(s.checkOpen(), err); err == nil {
 		err = s.awaitMemory(e.ctx, r.size+batch.HeaderSize)
 	}
+
+	// A refused record counts like one that failed later: its transaction cannot commit, and higher sequences are
+	// blocked.
 	if err != nil {
 		p.mu.metrics.Failed++
 		if s.txn != nil {
@@ -67,23 +75,27 @@ func (s sender) buffer(
 		}
 		return nil, 0, err
 	}
+
+	// With AcksNone, ProduceAll does not wait for the batch. A named producer's does, to learn of duplicates.
 	e.detached = e.awaited && e.noAck && p.sequences == nil
 	b = s.batchFor(&r)
 	b.builder.Append(e.timestamp, r.Key, r.Value, r.headers)
 	b.entries = append(b.entries, *e)
 	p.mu.metrics.BufferBytes += int64(b.builder.Len() - b.memory)
-	if b.memory = b.builder.Len(); b.memory >= r.limit {
+	b.memory = b.builder.Len()
+	if b.memory >= r.limit {
 		p.markReady(b)
 	}
 	return b, len(b.entries) - 1, nil
 }
 
+// interceptSend runs OnSend on a copy, so that the caller's record stays as it is.
 func (p *producer) interceptSend(r *stream.Record) *stream.Record {
-	if len(p.cfg.Interceptors) > 0 {
+	if len(p.config.Interceptors) > 0 {
 		r = new(*r)
 	}
-	for _, i := range p.cfg.Interceptors {
-		p.c.callRecovering(func() { i.OnSend(r) })
+	for _, i := range p.config.Interceptors {
+		p.client.callRecovering(func() { i.OnSend(r) })
 	}
 	return r
 }
@@ -93,9 +105,9 @@ func (s sender) checkOpen() error {
 	switch {
 	case s.txn != nil:
 		return s.txn.checkActive()
-	case s.p.mu.closed:
+	case s.producer.mu.closed:
 		return kafka.ErrClosed
-	case s.p.cfg.TransactionalID != "":
+	case s.producer.config.TransactionalID != "":
 		return kafka.ErrNoTxn
 	}
 	return nil
@@ -104,10 +116,13 @@ func (s sender) checkOpen() error {
 // prepare chooses a record's partition, and refuses it if the broker would.
 func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	now := r.now.UnixMilli()
-	e.sequence, e.timestamp, e.noAck = r.Sequence, now, cmp.Or(r.Acks, p.cfg.Acks) == stream.AcksNone
+	e.sequence = r.Sequence
+	e.timestamp = now
+	e.noAck = cmp.Or(r.Acks, p.config.Acks) == stream.AcksNone
 	if !r.Timestamp.IsZero() {
 		e.timestamp = kafka.Millis(r.Timestamp)
 	}
+
 	t, err := p.choosePartition(e.ctx, r)
 	switch {
 	case err != nil:
@@ -124,27 +139,41 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	case t.compacted && r.Key == nil:
 		return fmt.Errorf("%w: topic %s is compacted, and the record has no key", kafka.ErrInvalidRecord, r.Topic)
 	}
-	if r.headers = r.Headers; r.Sequence > 0 {
+
+	// The sequence travels in a header. Clip keeps append from writing into the caller's slice.
+	r.headers = r.Headers
+	if r.Sequence > 0 {
 		r.headers = append(slices.Clip(r.Headers),
 			stream.Header{Key: sequenceHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(r.Sequence))})
 	}
-	r.size, r.limit = batch.SizeBound(r.Key, r.Value, r.headers), min(p.cfg.BatchSize, t.maxBytes)
-	if limit := min(p.cfg.MaxMessageBytes, t.maxBytes); batch.HeaderSize+r.size > limit {
+	r.size = batch.SizeBound(r.Key, r.Value, r.headers)
+	r.limit = min(p.config.BatchSize, t.maxBytes)
+
+	// r.size is only an upper bound. The exact size is computed for the few records that it does not clear.
+	if limit := min(p.config.MaxMessageBytes, t.maxBytes); batch.HeaderSize+r.size > limit {
 		if size := batch.HeaderSize + new(batch.Builder).SizeOf(0, r.Key, r.Value, r.headers); size > limit {
 			return fmt.Errorf("%w: %d bytes in a batch of its own; MaxMessageBytes is %d, and topic %s accepts %d",
-				kafka.ErrRecordTooLarge, size, p.cfg.MaxMessageBytes, r.Topic, t.maxBytes)
+				kafka.ErrRecordTooLarge, size, p.config.MaxMessageBytes, r.Topic, t.maxBytes)
 		}
 	}
 	return nil
 }
 
+// choosePartition asks the partitioner, and sets r.tp. It returns the topic, whose limits the record must meet.
 func (p *producer) choosePartition(ctx context.Context, r *pendingRecord) (t *cachedTopic, err error) {
-	if t = p.c.cached(r.Topic, r.now); t == nil {
+	if t = p.client.cached(r.Topic, r.now); t == nil {
 		if t, err = p.awaitTopic(ctx, r); err != nil {
 			return nil, err
 		}
 	}
-	r.tp.Partition = p.cfg.Partitioner.Partition(r.Record, len(t.leaders))
+	r.tp.Partition = p.config.Partitioner.Partition(r.Record, len(t.leaders))
+	if client.IgnoresPartition(r.Partition, r.tp.Partition) {
+		p.partitionWarning.Consider(p.client.options.Logger, client.Rerouted{
+			Topic: r.Topic, Requested: r.Partition, Chosen: r.tp.Partition,
+			Offset: r.Offset, LeaderEpoch: r.LeaderEpoch, Timestamp: r.Timestamp,
+		})
+	}
+
 	if r.tp.Partition >= 0 && int(r.tp.Partition) < len(t.leaders) {
 		return t, nil
 	}
@@ -159,13 +188,14 @@ func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTop
 	if err := r.missing[r.Topic]; err != nil {
 		return nil, err
 	}
-	limit := p.cfg.DeliveryTimeout
-	if p.cfg.MaxBlock > 0 {
-		limit = min(limit, p.cfg.MaxBlock)
+	limit := p.config.DeliveryTimeout
+	if p.config.MaxBlock > 0 {
+		limit = min(limit, p.config.MaxBlock)
 	}
+
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	t, err := p.c.loadTopic(limited, r.Topic)
+	t, err := p.client.loadTopic(limited, r.Topic)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: no metadata of topic %s within MaxBlock or DeliveryTimeout, %v",
 			kafka.ErrTimeout, kafka.Printable(r.Topic), limit)
@@ -178,27 +208,34 @@ func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTop
 
 // awaitMemory waits until size bytes fit into the buffer, or it is empty. p.mu is held, and released meanwhile.
 func (s sender) awaitMemory(ctx context.Context, size int) error {
-	p, m := s.p, &s.p.mu.metrics
+	p := s.producer
+	m := &s.producer.mu.metrics
 	var waited time.Duration
 	for first := true; ; first = false {
 		switch {
 		case ctx.Err() != nil:
 			return kafka.ContextError(ctx)
-		case m.BufferBytes == 0 || m.BufferBytes+int64(size) <= p.cfg.BufferMemory:
+		case m.BufferBytes == 0 || m.BufferBytes+int64(size) <= p.config.BufferMemory:
 			return nil
 		}
+
+		// Only batches that are sent free memory. A callback never waits, because it would hold up the other callbacks.
 		p.markAllReady()
-		if waited >= p.cfg.MaxBlock || p.callbacks.runner.isCurrent() {
-			return fmt.Errorf("%w: BufferMemory is %d bytes; waited %v", kafka.ErrBufferFull, p.cfg.BufferMemory, waited)
+		if waited >= p.config.MaxBlock || p.callbacks.IsCurrent() {
+			return fmt.Errorf("%w: BufferMemory is %d bytes; waited %v",
+				kafka.ErrBufferFull, p.config.BufferMemory, waited)
 		}
 		if first {
 			m.Waits++
 		}
-		freed, start := p.mu.freed.next(), time.Now()
+		freed := p.mu.freed.next()
+		start := time.Now()
 		p.mu.Unlock()
-		awaitFor(ctx, freed, p.cfg.MaxBlock-waited)
+		awaitFor(ctx, freed, p.config.MaxBlock-waited)
 		p.mu.Lock()
-		waited, m.WaitTime = waited+time.Since(start), m.WaitTime+time.Since(start)
+		took := time.Since(start)
+		waited += took
+		m.WaitTime += took
 		if err := s.checkOpen(); err != nil {
 			return err
 		}
@@ -207,12 +244,13 @@ func (s sender) awaitMemory(ctx context.Context, size int) error {
 
 // batchFor returns a batch with room for r, and makes sure that a goroutine will send it; p.mu is held.
 func (s sender) batchFor(r *pendingRecord) *producerBatch {
-	p := s.p
+	p := s.producer
 	pp := p.mu.partitions[r.tp]
 	if pp == nil {
 		pp = &partitionProducer{tp: r.tp, id: p.mu.id}
 		p.mu.partitions[r.tp] = pp
 	}
+
 	if n := len(pp.batches); n > 0 {
 		last := pp.batches[n-1]
 		if !last.sealed && last.builder.Len()+r.size <= r.limit {
@@ -220,11 +258,15 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 		}
 		p.markReady(last)
 	}
+
 	b := &producerBatch{
-		pp: pp, txn: s.txn, opened: time.Now(), done: make(chan struct{}), entries: make([]entry, 0, pp.lastSize),
+		partition: pp, txn: s.txn, opened: time.Now(), done: make(chan struct{}), entries: make([]entry, 0, pp.lastSize),
 	}
 	b.builder.Reset(pp.spare)
-	pp.batches, pp.spare = append(pp.batches, b), nil
+	pp.batches = append(pp.batches, b)
+	pp.spare = nil
+
+	// A named producer sends all partitions together, in one transaction. Otherwise each has its own goroutine.
 	if p.sequences != nil {
 		p.sequences.enqueue(b)
 	} else if !pp.draining {
@@ -253,6 +295,7 @@ func (p *producer) markAllReady() (last []*producerBatch) {
 	return last
 }
 
+// stopLingering is markAllReady for a caller that does not hold p.mu.
 func (p *producer) stopLingering() (last []*producerBatch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -261,10 +304,10 @@ func (p *producer) stopLingering() (last []*producerBatch) {
 
 // linger waits until b is due. p.mu is held, and released meanwhile.
 func (p *producer) linger(b *producerBatch) {
-	for !b.ready && p.ctx.Err() == nil && time.Since(b.opened) < p.cfg.Linger {
+	for !b.ready && p.ctx.Err() == nil && time.Since(b.opened) < p.config.Linger {
 		ready := p.mu.ready.next()
 		p.mu.Unlock()
-		awaitFor(p.ctx, ready, p.cfg.Linger-time.Since(b.opened))
+		awaitFor(p.ctx, ready, p.config.Linger-time.Since(b.opened))
 		p.mu.Lock()
 	}
 }

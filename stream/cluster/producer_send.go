@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -40,7 +41,7 @@ func (p *producer) drain(pp *partitionProducer) {
 
 // deliveryContext returns a context that ends at a batch's DeliveryTimeout.
 func (p *producer) deliveryContext(ctx context.Context, b *producerBatch) (context.Context, func()) {
-	return context.WithTimeoutCause(ctx, p.cfg.DeliveryTimeout-time.Since(b.opened), errDeliveryTimeout)
+	return context.WithTimeoutCause(ctx, p.config.DeliveryTimeout-time.Since(b.opened), errDeliveryTimeout)
 }
 
 var errDeliveryTimeout = fmt.Errorf("%w: ProducerConfig.DeliveryTimeout has passed", kafka.ErrTimeout)
@@ -50,26 +51,31 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	if b.builder.Count() == 0 {
 		return nil
 	}
+
+	// Abort ends the transaction's context, and with it the retries of its batches.
 	parent := p.ctx
 	if b.txn != nil {
 		parent = b.txn.ctx
 	}
+
 	ctx, cancel := p.deliveryContext(parent, b)
 	defer cancel()
 	b.sent = time.Now()
-	d := delivery{p: p, b: b}
+	d := delivery{producer: p, batch: b}
 	err := d.run(ctx)
 	if err == nil {
-		b.pp.topicID = d.topic.id
-		b.pp.sequence = (b.pp.sequence + int32(b.builder.Count())) & math.MaxInt32
+		b.partition.topicID = d.topic.id
+		b.partition.sequence = (b.partition.sequence + int32(b.builder.Count())) & math.MaxInt32
 		return nil
 	}
+
 	// The broker might take the next batch for a retry of this one, so that one needs a new id or epoch.
 	if b.txn != nil {
 		err = b.txn.batchFailed(ctx, err)
 	} else if d.data != nil {
-		b.pp.id = noProducerID
+		b.partition.id = noProducerID
 	}
+
 	if d.uncertain {
 		return kafka.OutcomeUnknown(err)
 	}
@@ -78,57 +84,73 @@ func (p *producer) sendBatch(b *producerBatch) error {
 
 // delivery is the state of one sendBatch.
 type delivery struct {
-	p         *producer
-	b         *producerBatch
+	producer  *producer
+	batch     *producerBatch
 	data      []byte       // the encoded batch; nil until it has a producer id
 	topic     *cachedTopic // at the last attempt
 	uncertain bool         // an attempt may have written it
 }
 
+// run makes attempts until one succeeds, an error is final, or ctx ends. A retry sends the same bytes with the same
+// sequence, by which the broker recognizes a duplicate.
 func (d *delivery) run(ctx context.Context) error {
-	p, b := d.p, d.b
+	p, b := d.producer, d.batch
 	last, storageErrors := errNoResponse, 0
 	for ; ctx.Err() == nil; b.retries++ {
 		err := d.attempt(ctx)
+		pause := backoff(b.retries)
+		outOfSequence := isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber)
 		switch {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
 			continue
-		case errors.Is(err, kerr.KafkaStorageError):
-			if storageErrors++; p.cfg.Retries >= 0 && storageErrors > p.cfg.Retries {
+		case errors.Is(err, kerr.KafkaStorageError): // the only error that ProducerConfig.Retries is about
+			storageErrors++
+			pause = client.RetryDelay(storageErrors)
+			if p.config.Retries >= 0 && storageErrors > p.config.Retries {
 				return err
 			}
-		case isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber) && b.txn == nil &&
-			(!d.uncertain || d.topic.id != b.pp.topicID):
+		case outOfSequence && b.txn == nil && (!d.uncertain || d.topic.id != b.partition.topicID):
 			// The broker has forgotten the producer, or the topic is a new one.
-			b.pp.id, b.pp.topicID, d.data, d.uncertain = noProducerID, d.topic.id, nil, false
-		case isAny(err, kerr.UnknownProducerID, kerr.OutOfOrderSequenceNumber) && b.pp.sequence > 0 && d.topicIsNew(ctx):
-			b.pp.sequence, d.data, d.uncertain = 0, nil, false
+			b.partition.id = noProducerID
+			b.partition.topicID = d.topic.id
+			d.data = nil
+			d.uncertain = false
+		case outOfSequence && b.partition.sequence > 0 && d.topicIsNew(ctx):
+			// In a topic that was deleted and created again, the sequences start over.
+			b.partition.sequence = 0
+			d.data = nil
+			d.uncertain = false
 		case isUnwritable(err):
-			p.c.topics.Delete(b.pp.tp.Topic) // its limits have changed
+			p.client.topics.Delete(b.topicPartition().Topic) // its limits have changed
 			return err
 		case !isTransient(err) && !isAny(err, kafka.ErrTimeout, kerr.UnknownTopicOrPartition):
 			return err
 		}
 		last = err
-		sleep(ctx, backoff(b.retries))
+		sleep(ctx, pause)
 	}
-	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.pp.tp, last)
+	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)
 }
 
 // topicIsNew reports whether the topic was created again since the partition's last batch.
 func (d *delivery) topicIsNew(ctx context.Context) bool {
-	t, err := d.p.c.loadTopic(ctx, d.b.pp.tp.Topic)
-	return err == nil && t.id != d.b.pp.topicID
+	p, b := d.producer, d.batch
+	topic, err := p.client.loadTopic(ctx, b.topicPartition().Topic)
+	return err == nil && topic.id != b.partition.topicID
 }
 
+// attempt sends the batch to its partition's leader once. A retry first reloads the topic, since the leader may have
+// moved.
 func (d *delivery) attempt(ctx context.Context) error {
-	p, b, tp := d.p, d.b, d.b.pp.tp
-	t, err := p.c.topicAfter(ctx, tp.Topic, d.topic)
+	p, b := d.producer, d.batch
+	tp := b.topicPartition()
+	t, err := p.client.topicAfter(ctx, tp.Topic, d.topic)
 	if err != nil {
 		return err
 	}
+
 	d.topic = t
 	m := metadata{tp.Topic: t.topicMetadata}
 	if err := m.check(tp); err != nil {
@@ -137,15 +159,20 @@ func (d *delivery) attempt(ctx context.Context) error {
 	if m.leader(tp) < 0 {
 		return codeError(kerr.LeaderNotAvailable.Code, tp, nil)
 	}
+
 	if d.data == nil {
 		if err := d.encode(ctx); err != nil {
 			return err
 		}
 	}
+
+	// Once a request has left, only a definite refusal shows that the batch is not in the log.
 	call := &produceCall{tp: tp, data: d.data, done: make(chan struct{})}
 	sent, err := p.submit(ctx, m.leader(tp), call)
 	if err == nil {
-		b.offset, b.appendTime, b.written = call.offset, call.appendTime, len(d.data)
+		b.offset = call.offset
+		b.appendTime = call.appendTime
+		b.written = len(d.data)
 	} else if sent && !isRefusal(err) {
 		d.uncertain = true
 	}
@@ -162,8 +189,10 @@ func isRefusal(err error) bool {
 
 // encode gives the batch its producer id and sequence, and compresses it.
 func (d *delivery) encode(ctx context.Context) (err error) {
-	p, b, pp := d.p, d.b, d.b.pp
-	id, stamp := pp.id, batch.Stamp{LeaderEpoch: -1}
+	p, b := d.producer, d.batch
+	pp := b.partition
+	id := pp.id
+	stamp := batch.Stamp{LeaderEpoch: -1}
 	if b.txn != nil {
 		stamp.Attributes = batch.AttrTransactional
 		id, err = b.txn.addPartitions(ctx, pp.tp)
@@ -173,17 +202,22 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
+	// Sequences count from 0 for each producer id and epoch.
 	if id != pp.id {
-		pp.id, pp.sequence = id, 0
+		pp.id = id
+		pp.sequence = 0
 	}
-	stamp.ProducerID, stamp.ProducerEpoch, stamp.BaseSequence = id.id, id.epoch, pp.sequence
+	stamp.ProducerID = id.id
+	stamp.ProducerEpoch = id.epoch
+	stamp.BaseSequence = pp.sequence
 	d.data = p.compress(b.builder.Seal(stamp))
 	return nil
 }
 
 // compress returns b in the producer's codec, unless that is no smaller.
 func (p *producer) compress(b batch.Batch) batch.Batch {
-	if p.cfg.Compression != stream.CompressionNone {
+	if p.config.Compression != stream.CompressionNone {
 		compressor := p.compressors.Get().(*batch.Compressor)
 		defer p.compressors.Put(compressor)
 		if small, err := compressor.Compress(nil, b); err == nil && len(small) < len(b) {
@@ -214,6 +248,8 @@ func (p *producer) submit(ctx context.Context, leader int32, call *produceCall) 
 	if err = await(ctx, call.done); err == nil {
 		return true, call.err
 	}
+
+	// ctx has ended. A batch that is still queued is taken back, and is then certainly not written.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.Index(p.mu.requests[leader], call)
@@ -247,6 +283,7 @@ func (p *producer) sendRequests(leader int32) {
 
 // sendRequest completes and removes the calls that the leader answers. It returns the error of the others.
 func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*produceCall) error {
+	// Acks -1 is acks=all, which an idempotent producer must use.
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
 	if p.session != nil {
 		req.TransactionID = &p.session.name
@@ -259,17 +296,20 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 		}
 		req.Topics = append(req.Topics, t)
 	}
+
 	resp, err := req.RequestWith(p.ctx, p.conn.Broker(int(leader)))
 	if err != nil {
 		// The broker may have a new address, which franz-go learns from any metadata on these connections.
 		_, _ = p.conn.brokers(p.ctx)
 		return requestError(err)
 	}
+
 	for _, t := range resp.Topics {
 		for _, r := range t.Partitions {
 			if call := calls[partition(t.Topic, r.Partition)]; call != nil {
 				delete(calls, call.tp)
-				call.offset, call.appendTime = r.BaseOffset, r.LogAppendTime
+				call.offset = r.BaseOffset
+				call.appendTime = r.LogAppendTime
 				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
 				close(call.done)
 			}

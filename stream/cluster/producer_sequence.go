@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,7 +22,7 @@ const (
 // sequences is the state of a named producer. It writes in rounds: one transaction holds all buffered batches, and a
 // record in sequencesTopic for each of their partitions.
 type sequences struct {
-	p *producer
+	producer *producer
 
 	busy   semaphore                                // held during a round; guards the next three fields
 	last   map[stream.TopicPartition]storedSequence // nil: must be loaded
@@ -42,12 +43,15 @@ type gap struct {
 
 func newSequences(p *producer) *sequences {
 	return &sequences{
-		p: p, busy: make(semaphore, 1), gaps: map[stream.TopicPartition]*gap{},
+		producer: p, busy: make(semaphore, 1), gaps: map[stream.TopicPartition]*gap{},
 		store: partitionProducer{tp: partition(sequencesTopic, 0)},
 	}
 }
 
+// LastSequence waits for the buffered records. It also lifts the block of failed sequences, because the caller now
+// knows where to resume.
 func (p *producer) LastSequence(ctx context.Context, tp stream.TopicPartition) (int64, error) {
+	ctx = usercode.OrBackground(ctx)
 	s := p.sequences
 	if s == nil {
 		return 0, fmt.Errorf("LastSequence of a producer without a name: %w", kafka.ErrUnsupported)
@@ -66,6 +70,7 @@ func (p *producer) LastSequence(ctx context.Context, tp stream.TopicPartition) (
 	if err := s.load(ctx); err != nil {
 		return 0, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(s.gaps, tp)
@@ -78,6 +83,8 @@ func (s *sequences) recordFailed(tp stream.TopicPartition, sequence int64, err e
 	if sequence <= 0 || kafka.IsFatal(err) {
 		return
 	}
+
+	// Sending this record again is useless, so it must not block the later ones.
 	if isUnwritable(err) {
 		_ = s.admit(tp, sequence)
 		return
@@ -85,13 +92,15 @@ func (s *sequences) recordFailed(tp stream.TopicPartition, sequence int64, err e
 	if s.gaps[tp] == nil {
 		s.gaps[tp] = &gap{err: kafka.Certain(err)}
 	}
+
 	g := s.gaps[tp]
 	if i, found := slices.BinarySearch(g.sequences, sequence); !found {
 		g.sequences = slices.Insert(g.sequences, i, sequence)
 	}
 }
 
-// admit returns the error of a lower sequence that has not been resent; p.mu is held.
+// admit returns the error of a lower sequence that has not been resent; p.mu is held. Writing past such a gap would
+// make the missing record a duplicate for ever. The lowest failed sequence passes, and closes its part of the gap.
 func (s *sequences) admit(tp stream.TopicPartition, sequence int64) error {
 	for _, key := range []stream.TopicPartition{partition(tp.Topic, -1), tp} {
 		switch g := s.gaps[key]; {
@@ -116,8 +125,9 @@ func (s *sequences) enqueue(b *producerBatch) {
 	}
 }
 
+// drain writes rounds until no batch is left. Batches that open during a round share the next.
 func (s *sequences) drain() {
-	p := s.p
+	p := s.producer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(s.queue) > 0 {
@@ -166,17 +176,20 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	if err := s.load(ctx); err != nil {
 		return err
 	}
+
 	var tps []stream.TopicPartition
 	for _, b := range round {
-		tps = append(tps, b.pp.tp)
+		tps = append(tps, b.topicPartition())
 	}
-	m, err := s.p.conn.metadata(ctx, topicsOf(tps)) // not cached: a new topic of the same name starts at 0
+	m, err := s.producer.conn.metadata(ctx, topicsOf(tps)) // not cached: a new topic of the same name starts at 0
 	if err != nil {
 		return err
 	}
-	t := s.p.newTransaction()
+
+	// Partitions of deleted topics stay out of the transaction. deduplicate fails their records.
+	t := s.producer.newTransaction()
 	tps = slices.DeleteFunc(tps, func(tp stream.TopicPartition) bool { return m.check(tp) != nil })
-	before := s.p.session.id
+	before := s.producer.session.id
 	id, err := t.addPartitions(ctx, append(tps, s.store.tp)...)
 	if err == nil && id.id != before.id { // the id had expired, so another instance may have written unnoticed
 		err = s.read(ctx)
@@ -184,10 +197,13 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	if err == nil {
 		next := s.deduplicate(round, m)
 		maps.Copy(s.last, next)
-		err = s.commit(ctx, t, slices.Concat(round, s.encode(s.p.cfg.Name, next)))
+
+		// The records and their sequences are in one transaction, so neither is kept without the other.
+		err = s.commit(ctx, t, slices.Concat(round, s.encode(s.producer.config.Name, next)))
 	}
 	if err != nil {
-		s.last, s.failed = nil, t
+		s.last = nil
+		s.failed = t
 		t.inDoubt = false // the stored sequences tell the outcome, even after the id has expired
 		_ = s.load(ctx)   // aborts now, so that readers need not wait; the next round tries again
 	}
@@ -196,11 +212,11 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 
 // deduplicate removes the records that must not be written, and returns the sequences after the others.
 func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.TopicPartition]storedSequence {
-	s.p.mu.Lock()
-	defer s.p.mu.Unlock()
+	s.producer.mu.Lock()
+	defer s.producer.mu.Unlock()
 	next := map[stream.TopicPartition]storedSequence{}
 	for _, b := range round {
-		tp := b.pp.tp
+		tp := b.topicPartition()
 		topic, missing := m[tp.Topic], m.check(tp)
 		stored := s.last[tp].in(topic)
 		last := max(stored, next[tp].sequence)
@@ -213,6 +229,8 @@ func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.T
 				s.recordFailed(tp, e.sequence, err)
 				return false, err
 			}
+
+			// Records without a sequence are never duplicates.
 			keep := e.sequence == 0 || e.sequence > last
 			last = max(last, e.sequence)
 			return keep, nil
@@ -228,15 +246,17 @@ func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.T
 func (s *sequences) commit(ctx context.Context, t *transaction, batches []*producerBatch) error {
 	byPartition := map[stream.TopicPartition][]*producerBatch{}
 	for _, b := range batches {
-		if b.txn = t; b.builder.Count() > 0 {
-			byPartition[b.pp.tp] = append(byPartition[b.pp.tp], b)
+		b.txn = t
+		if b.builder.Count() > 0 {
+			byPartition[b.topicPartition()] = append(byPartition[b.topicPartition()], b)
 		}
 	}
+
 	var wg sync.WaitGroup
 	for _, batches := range byPartition {
 		wg.Go(func() {
 			for _, b := range batches {
-				if s.p.sendBatch(b) != nil {
+				if s.producer.sendBatch(b) != nil {
 					return
 				}
 			}
@@ -247,4 +267,14 @@ func (s *sequences) commit(ctx context.Context, t *transaction, batches []*produ
 		return err
 	}
 	return t.coordinate(ctx, func(*txnSession) error { return untilDecided(ctx, t.commit) })
+}
+
+// untilDecided repeats a commit while the cluster does not respond.
+func untilDecided(ctx context.Context, commit func(context.Context) error) error {
+	for {
+		if err := commit(ctx); ctx.Err() != nil || !kafka.IsRetriable(kafka.Certain(err)) {
+			return err
+		}
+		sleep(ctx, retryInterval)
+	}
 }

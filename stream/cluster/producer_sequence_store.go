@@ -24,6 +24,8 @@ import (
 //	value  topic id (16 bytes), sequence (int64, big-endian); later versions may append to it
 const sequencesTopic = "_runnel_sequences"
 
+// storedSequence is the last sequence that a name has written to a partition. The topic id ties it to one incarnation
+// of the topic.
 type storedSequence struct {
 	topicID  [16]byte
 	sequence int64
@@ -37,6 +39,7 @@ func (s storedSequence) in(t topicMetadata) int64 {
 	return s.sequence
 }
 
+// encodeSequence returns a record of sequencesTopic. The name comes last, because only it can contain a slash.
 func encodeSequence(name string, tp stream.TopicPartition, s storedSequence) (key, value []byte) {
 	return fmt.Appendf(nil, "%s/%d/%s", tp.Topic, tp.Partition, name),
 		binary.BigEndian.AppendUint64(s.topicID[:], uint64(s.sequence))
@@ -58,7 +61,7 @@ func (s *sequences) encode(name string, next map[stream.TopicPartition]storedSeq
 	var b *producerBatch
 	for tp, stored := range next {
 		if b == nil || b.builder.Len() > 64<<10 {
-			b = &producerBatch{pp: &s.store, opened: time.Now()}
+			b = &producerBatch{partition: &s.store, opened: time.Now()}
 			b.builder.Reset(nil)
 			batches = append(batches, b)
 		}
@@ -80,8 +83,9 @@ func (s *sequences) load(ctx context.Context) error {
 		}
 		s.failed = nil
 	}
+
 	// Kafka grants the new epoch only when the last transaction's markers are written.
-	if err := s.p.session.renew(ctx); err != nil {
+	if err := s.producer.session.renew(ctx); err != nil {
 		return err
 	}
 	err := s.ensureTopic(ctx)
@@ -94,9 +98,10 @@ func (s *sequences) load(ctx context.Context) error {
 	return nil
 }
 
+// ensureTopic creates sequencesTopic if it is missing, and refuses one whose records would expire.
 func (s *sequences) ensureTopic(ctx context.Context) error {
-	a := admin{s.p.c}
-	_, err := a.c.conn.lookup(ctx, s.store.tp)
+	a := s.producer.client.admin()
+	_, err := a.conn.lookup(ctx, s.store.tp)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		err = a.CreateTopic(ctx, sequencesTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 4 << 20})
 	}
@@ -106,7 +111,8 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all, _, err := a.c.conn.settings(ctx, topicResource(sequencesTopic))
+
+	all, _, err := a.conn.settings(ctx, topicResource(sequencesTopic))
 	if policy := all["cleanup.policy"]; err == nil && policy != "compact" {
 		return fmt.Errorf("%w: cleanup.policy is %q, so sequences would expire", kafka.ErrInvalidConfig, policy)
 	}
@@ -115,13 +121,17 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 
 // read follows the transaction markers itself. ReadCommitted would stop at the open transaction of any other name.
 func (s *sequences) read(ctx context.Context) error {
-	c, store := s.p.c, s.store.tp
+	c := s.producer.client
+	store := s.store.tp
 	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, []stream.TopicPartition{store})
 	if err != nil {
 		return err
 	}
+
+	// A transaction's records wait in open, by producer id, until its marker says whether they count.
 	type table = map[stream.TopicPartition]storedSequence
-	last, open := table{}, map[int64]table{}
+	last := table{}
+	open := map[int64]table{}
 	var damage error
 	o := fetchOptions{markers: true, maxBytes: partitionFetchBytes}
 	err = c.scan(ctx, store, starts[store].Offset, ends[store].Offset, o, func(r *kgo.Record) bool {
@@ -133,7 +143,7 @@ func (s *sequences) read(ctx context.Context) error {
 			return true
 		}
 		switch name, tp, stored, ok := parseSequence(r.Key, r.Value); {
-		case name != s.p.cfg.Name:
+		case name != s.producer.config.Name:
 		case !ok:
 			damage = fmt.Errorf("%w: the record at offset %d is not a sequence", kafka.ErrCorrupt, r.Offset)
 		case !r.Attrs.IsTransactional():
@@ -145,6 +155,7 @@ func (s *sequences) read(ctx context.Context) error {
 		}
 		return damage == nil
 	})
+
 	if err = errors.Join(err, damage); err == nil {
 		s.last = last
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
+// producerID is what Kafka knows a producer by. A higher epoch of the same id fences the lower ones.
 type producerID struct {
 	id    int64
 	epoch int16
@@ -75,15 +76,19 @@ func (c *conn) readTxnState(ctx context.Context, name string) (txnState, error) 
 	if t.ErrorCode == kerr.TransactionalIDNotFound.Code {
 		return txnState{}, nil
 	}
-	return txnState{producerID{t.ProducerID, t.ProducerEpoch}, t.State, time.Duration(t.TimeoutMillis) * time.Millisecond},
-		codeError(t.ErrorCode, name, nil)
+	state := txnState{
+		producerID: producerID{t.ProducerID, t.ProducerEpoch},
+		state:      t.State,
+		timeout:    time.Duration(t.TimeoutMillis) * time.Millisecond,
+	}
+	return state, codeError(t.ErrorCode, name, nil)
 }
 
 // txnSession is a producer's hold on a transactional id.
 type txnSession struct {
-	p      *producer
-	name   string
-	fenced atomic.Bool
+	producer *producer
+	name     string
+	fenced   atomic.Bool
 	// stale means that the next transaction needs a new epoch. Otherwise a request of the last one that is still in the
 	// network could become part of it.
 	stale atomic.Bool
@@ -92,6 +97,7 @@ type txnSession struct {
 	id   producerID
 }
 
+// checkFenced returns ErrFenced once another producer has taken the transactional id.
 func (s *txnSession) checkFenced() error {
 	if s.fenced.Load() {
 		return fmt.Errorf("%w: transactional id %s", kafka.ErrFenced, kafka.Printable(s.name))
@@ -104,7 +110,7 @@ func (s *txnSession) renew(ctx context.Context) error {
 	if err := s.checkFenced(); err != nil {
 		return err
 	}
-	err := s.p.conn.retry(ctx, s.requestEpoch)
+	err := s.producer.conn.retry(ctx, s.requestEpoch)
 	s.stale.Store(err != nil)
 	s.fenced.Store(isStaleProducer(err))
 	return cmp.Or(s.checkFenced(), err)
@@ -120,13 +126,17 @@ func (s *txnSession) requestEpoch(ctx context.Context) error {
 		return err
 	}
 	const even = 2 * time.Millisecond
-	c, timeout := s.p.conn, max(s.p.cfg.TransactionTimeout.Round(even), even)
+	c := s.producer.conn
+	timeout := max(s.producer.config.TransactionTimeout.Round(even), even)
 	renewal := s.id != noProducerID
 	if renewal {
 		timeout -= time.Millisecond
 	}
+
 	id, err := c.requestProducerID(ctx, s.name, timeout, s.id)
 	if renewal && isStaleProducer(err) {
+		// The response to an earlier attempt may have been lost. If the next epoch has this timeout, it is this
+		// producer's.
 		t, unknown := c.readTxnState(ctx, s.name)
 		id = producerID{s.id.id, s.id.epoch + 1}
 		if unknown != nil || t == (txnState{id, "Empty", timeout}) {
@@ -144,7 +154,7 @@ func (s *txnSession) checkHolder(ctx context.Context) error {
 	if s.id == noProducerID {
 		return nil
 	}
-	switch t, err := s.p.conn.readTxnState(ctx, s.name); {
+	switch t, err := s.producer.conn.readTxnState(ctx, s.name); {
 	case err != nil:
 		return err
 	case t.state == "": // Kafka would replace the expired id, but refuse a retry

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -22,8 +22,8 @@ import (
 // begin opens a transaction with one record in topic t.
 func begin(t *testing.T, p stream.Producer) stream.Txn {
 	t.Helper()
-	tx := testkit.Must(p.Begin(t.Context()))(t)
-	testkit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
+	tx := kit.Must(p.Begin(t.Context()))(t)
+	kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
 	return tx
 }
 
@@ -33,16 +33,16 @@ func TestFencedProducerDoesNoHarm(t *testing.T) {
 		ctx, cfg := t.Context(), stream.ProducerConfig{TransactionalID: "replaced"}
 		create(t, c, "t", 1)
 		older := newProducer(t, c, cfg)
-		testkit.Check(t, begin(t, older).Commit(ctx))
+		kit.Check(t, begin(t, older).Commit(ctx))
 		for _, busy := range []bool{true, false} {
-			late, newer := testkit.Must(older.Begin(ctx))(t), newProducer(t, dial(), cfg)
-			tx := testkit.Must(newer.Begin(ctx))(t)
+			late, newer := kit.Must(older.Begin(ctx))(t), newProducer(t, dial(), cfg)
+			tx := kit.Must(newer.Begin(ctx))(t)
 			if busy {
-				testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+				kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
 			}
 			_, err := late.ProduceSync(ctx, &stream.Record{Topic: "t"})
 			is(t, "the older instance", err, stream.ErrFenced)
-			testkit.Check(t, tx.Commit(ctx))
+			kit.Check(t, tx.Commit(ctx))
 			older = newer
 		}
 	})
@@ -64,9 +64,9 @@ func TestTakeOverFromBusyProducer(t *testing.T) {
 			ended <- err
 		}()
 		eventually(t, "it writes", func() bool { return older.Metrics().Records > 2 })
-		last := testkit.Must(newProducer(t, dial(), cfg).LastSequence(ctx, tp("t", 0)))(t)
+		last := kit.Must(newProducer(t, dial(), cfg).LastSequence(ctx, tp("t", 0)))(t)
 		is(t, "the older instance", <-ended, stream.ErrFenced)
-		testkit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), int(last))
+		kit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), int(last))
 	})
 }
 
@@ -76,10 +76,10 @@ func changeEpoch(t *testing.T, c stream.Client, armed *atomic.Bool) {
 	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "renewed"})
 	tx, stranger := begin(t, p), stream.GroupMetadata{Group: "none", MemberID: "m", Generation: 7}
 	is(t, "SendOffsets", tx.SendOffsets(t.Context(), stranger, stream.Offsets{tp("t", 0): {}}), stream.ErrTxnAborted)
-	testkit.Check(t, tx.Abort(t.Context()))
+	kit.Check(t, tx.Abort(t.Context()))
 	armed.Store(true)
-	testkit.Check(t, begin(t, p).Commit(t.Context()))
-	testkit.Eq(t, "the fault is still armed", armed.Load(), false)
+	kit.Check(t, begin(t, p).Commit(t.Context()))
+	kit.Eq(t, "the fault is still armed", armed.Load(), false)
 }
 
 // refusingConn turns the next response to InitProducerID into PRODUCER_FENCED, once it is armed.
@@ -165,6 +165,6 @@ func TestCommitWithServerError(t *testing.T) {
 		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}))
 		k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Err: kerr.UnknownServerError})
 		is(t, "Commit", tx.Commit(t.Context()), stream.ErrOutcomeUnknown)
-		testkit.Check(t, tx.Commit(t.Context()))
+		kit.Check(t, tx.Commit(t.Context()))
 	})
 }

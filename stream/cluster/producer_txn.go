@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,8 +22,9 @@ type transaction struct {
 	cancel context.CancelCauseFunc
 
 	// The producer's lock guards these.
-	ending, done bool
-	failed       error // why it cannot commit
+	ending bool  // Commit has begun, so it accepts nothing more
+	done   bool  // it is committed or aborted
+	failed error // why it cannot commit
 
 	// The session's semaphore guards these.
 	started    bool // the coordinator may know of it
@@ -39,13 +41,15 @@ func (p *producer) newTransaction() *transaction {
 	return t
 }
 
+// Begin sends no request. The coordinator learns of the transaction with its first partition or offsets.
 func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {
+	ctx = usercode.OrBackground(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case p.mu.closed:
 		return nil, kafka.ErrClosed
-	case p.cfg.TransactionalID == "":
+	case p.config.TransactionalID == "":
 		return nil, fmt.Errorf("%w: the producer has no TransactionalID", kafka.ErrInvalidTxnState)
 	case p.session.fenced.Load() || ctx.Err() != nil:
 		return nil, cmp.Or(p.session.checkFenced(), ctx.Err())
@@ -59,7 +63,7 @@ func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {
 // checkCommittable returns why the transaction cannot commit; p.mu is held.
 func (t *transaction) checkCommittable() error {
 	switch {
-	case t.p.mu.closed:
+	case t.producer.mu.closed:
 		return kafka.ErrClosed
 	case t.done:
 		return kafka.ErrTxnDone
@@ -80,21 +84,22 @@ func (t *transaction) recordFailed(err error) {
 	if t.failed != nil || errors.Is(err, kafka.ErrInvalidTxnState) { // that record came too late to be part of it
 		return
 	}
-	if t.failed = kafka.Certain(err); !isAny(err, kafka.ErrFenced, kafka.ErrTxnAborted) {
+	t.failed = kafka.Certain(err)
+	if !isAny(err, kafka.ErrFenced, kafka.ErrTxnAborted) {
 		t.failed = fmt.Errorf("%w: %w", kafka.ErrTxnAborted, t.failed)
 	}
 }
 
 // locked runs fn under the producer's lock.
 func (t *transaction) locked(fn func() error) error {
-	t.p.mu.Lock()
-	defer t.p.mu.Unlock()
+	t.producer.mu.Lock()
+	defer t.producer.mu.Unlock()
 	return fn()
 }
 
 // coordinate runs fn with the session's semaphore.
 func (t *transaction) coordinate(ctx context.Context, fn func(s *txnSession) error) error {
-	s := t.p.session
+	s := t.producer.session
 	if err := s.busy.acquire(ctx); err != nil {
 		return err
 	}
@@ -111,26 +116,28 @@ func (t *transaction) explain(ctx context.Context, err error) error {
 	if t.lost != nil {
 		return t.lost
 	}
-	s := t.p.session
+
+	s := t.producer.session
 	if unknown := s.renew(ctx); unknown != nil && t.inDoubt { // it may have committed before it was fenced
 		return unknown
 	}
 	t.lost = cmp.Or(s.checkFenced(), fmt.Errorf(
 		"%w: the cluster ended it, after TransactionTimeout (%v) or on request: %v",
-		kafka.ErrTxnAborted, t.p.cfg.TransactionTimeout, err))
+		kafka.ErrTxnAborted, t.producer.config.TransactionTimeout, err))
 	return t.lost
 }
 
 // batchFailed returns the error for the records of a failed batch. The transaction sends no further batch, because the
 // broker could take it for a retry of this one.
 func (t *transaction) batchFailed(ctx context.Context, err error) error {
-	t.p.session.stale.Store(true)
+	t.producer.session.stale.Store(true)
 	if isStaleProducer(err) {
-		_ = t.coordinate(t.p.ctx, func(*txnSession) error {
+		_ = t.coordinate(t.producer.ctx, func(*txnSession) error {
 			err = t.explain(ctx, err)
 			return nil
 		})
 	}
+
 	t.cancel(t.locked(func() error {
 		t.recordFailed(err)
 		return t.failed
@@ -140,15 +147,19 @@ func (t *transaction) batchFailed(ctx context.Context, err error) error {
 
 // extend runs a request that adds something to the transaction. The session's semaphore is held.
 func (t *transaction) extend(ctx context.Context, request func() error) error {
-	s, first := t.p.session, !t.started
+	s := t.producer.session
+	first := !t.started
 	if err := cmp.Or(t.lost, s.checkFenced()); err != nil {
 		return err
 	}
+
+	// A new epoch aborts the open transaction, so it can be fetched only before the first request.
 	if first && s.stale.Load() {
 		if err := s.renew(ctx); err != nil {
 			return err
 		}
 	}
+
 	t.started = true
 	err := request()
 	if first && isStaleProducer(err) { // the id may have expired while the producer was idle
@@ -176,9 +187,9 @@ func (t *transaction) addPartitions(ctx context.Context, tps ...stream.TopicPart
 
 // waiting returns the partitions whose batches are about to need addPartitions, so that one request serves them all.
 func (t *transaction) waiting() (tps []stream.TopicPartition) {
-	t.p.mu.Lock()
-	defer t.p.mu.Unlock()
-	for tp, pp := range t.p.mu.partitions {
+	t.producer.mu.Lock()
+	defer t.producer.mu.Unlock()
+	for tp, pp := range t.producer.mu.partitions {
 		if len(pp.batches) > 0 && pp.batches[0].txn == t && !t.partitions[tp] {
 			tps = append(tps, tp)
 		}
@@ -186,17 +197,20 @@ func (t *transaction) waiting() (tps []stream.TopicPartition) {
 	return tps
 }
 
+// requestPartitions sends AddPartitionsToTxn. If one partition fails, the others have OPERATION_NOT_ATTEMPTED, which
+// would hide the cause.
 func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicPartition) error {
-	s := t.p.session
+	s := t.producer.session
 	req := &kmsg.AddPartitionsToTxnRequest{TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch}
 	for topic, ps := range byTopic(tps) {
 		req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: topic, Partitions: ps})
 	}
-	return query(ctx, t.p.conn, req, func(resp *kmsg.AddPartitionsToTxnResponse) (err error) {
+	return query(ctx, t.producer.conn, req, func(resp *kmsg.AddPartitionsToTxnResponse) (err error) {
 		for _, rt := range resp.Topics {
 			for _, p := range rt.Partitions {
 				tp := partition(rt.Topic, p.Partition)
-				if t.partitions[tp] = p.ErrorCode == 0; p.ErrorCode != kerr.OperationNotAttempted.Code {
+				t.partitions[tp] = p.ErrorCode == 0
+				if p.ErrorCode != kerr.OperationNotAttempted.Code {
 					err = cmp.Or(err, codeError(p.ErrorCode, tp, nil))
 				}
 			}
@@ -205,20 +219,22 @@ func (t *transaction) requestPartitions(ctx context.Context, tps []stream.TopicP
 	})
 }
 
+// SendOffsets checks ownership and range first, as the engine does. Kafka would accept such offsets.
 func (t *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := t.locked(t.checkActive); err != nil {
 		return err
 	}
 	if g.Group == "" {
 		return errNoGroup
 	}
-	if err := t.p.c.checkOwner(ctx, g, o); err != nil {
+	if err := t.producer.client.checkOwner(ctx, g, o); err != nil {
 		return t.fail(err)
 	}
-	if err := t.p.conn.checkOffsets(ctx, o); err != nil {
+	if err := t.producer.conn.checkOffsets(ctx, o); err != nil {
 		return t.fail(err)
 	}
-	return t.sendOffsets(ctx, g, o)
+	return t.sendOffsets(ctx, g, withoutUnsetEpochs(o))
 }
 
 // fail keeps the transaction from committing, and returns the reason.
@@ -235,11 +251,14 @@ func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o
 		if err := t.locked(t.checkActive); err != nil || len(o) == 0 {
 			return err
 		}
+
+		// Offsets take two requests: one tells the transaction's coordinator of the group, and one gives the group's
+		// coordinator the offsets.
 		err := t.extend(ctx, func() error {
 			req := &kmsg.AddOffsetsToTxnRequest{
 				TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch, Group: g.Group,
 			}
-			return query(ctx, t.p.conn, req, func(resp *kmsg.AddOffsetsToTxnResponse) error {
+			return query(ctx, t.producer.conn, req, func(resp *kmsg.AddOffsetsToTxnResponse) error {
 				return codeError(resp.ErrorCode, g.Group, nil)
 			})
 		})
@@ -253,8 +272,9 @@ func (t *transaction) sendOffsets(ctx context.Context, g stream.GroupMetadata, o
 	})
 }
 
+// requestOffsets sends TxnOffsetCommit to the group's coordinator, which refuses a member of an old generation.
 func (t *transaction) requestOffsets(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
-	s := t.p.session
+	s := t.producer.session
 	req := &kmsg.TxnOffsetCommitRequest{
 		TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch,
 		Group: g.Group, MemberID: g.MemberID, Generation: g.Generation, InstanceID: instanceOf(g),
@@ -263,12 +283,13 @@ func (t *transaction) requestOffsets(ctx context.Context, g stream.GroupMetadata
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != tp.Topic {
 			req.Topics = append(req.Topics, kmsg.TxnOffsetCommitRequestTopic{Topic: tp.Topic})
 		}
-		rt, at := &req.Topics[len(req.Topics)-1], o[tp]
+		rt := &req.Topics[len(req.Topics)-1]
+		at := o[tp]
 		rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
 			Partition: tp.Partition, Offset: at.Offset, LeaderEpoch: at.LeaderEpoch, Metadata: &at.Metadata,
 		})
 	}
-	return query(ctx, t.p.conn, req, func(resp *kmsg.TxnOffsetCommitResponse) (err error) {
+	return query(ctx, t.producer.conn, req, func(resp *kmsg.TxnOffsetCommitResponse) (err error) {
 		for _, rt := range resp.Topics {
 			for _, p := range rt.Partitions {
 				err = cmp.Or(err, codeError(p.ErrorCode, partition(rt.Topic, p.Partition), nil))
@@ -278,20 +299,25 @@ func (t *transaction) requestOffsets(ctx context.Context, g stream.GroupMetadata
 	})
 }
 
+// Commit flushes twice: once while callbacks may still add records, and once more after the transaction has stopped
+// accepting them.
 func (t *transaction) Commit(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
 	if err := t.locked(t.checkCommittable); err != nil {
 		return err
 	}
-	if err := t.p.Flush(ctx); err != nil { // callbacks may add records
+	if err := t.producer.Flush(ctx); err != nil { // callbacks may add records
 		return err
 	}
-	t.p.mu.Lock()
+
+	t.producer.mu.Lock()
 	t.ending = true
-	t.p.mu.Unlock()
-	if err := t.p.Flush(ctx); err != nil {
+	t.producer.mu.Unlock()
+	if err := t.producer.Flush(ctx); err != nil {
 		return err
 	}
 	return t.coordinate(ctx, func(*txnSession) error {
+		// A record may have failed during the flush. If an earlier Commit is in doubt, that error proves no abort.
 		if err := t.locked(t.checkCommittable); err != nil {
 			if t.inDoubt && !errors.Is(err, kafka.ErrTxnDone) {
 				return kafka.OutcomeUnknown(err)
@@ -306,9 +332,12 @@ func (t *transaction) Commit(ctx context.Context) error {
 func (t *transaction) commit(ctx context.Context) error {
 	err := t.requestEnd(ctx, true)
 	if err == nil && t.started {
-		t.committed, t.inDoubt = true, true
-		err = t.p.conn.awaitMarkers(ctx, t.p.session.name)
+		// The commit is decided, but Commit promises visible records. If that wait fails, a repeated Commit resumes it.
+		t.committed = true
+		t.inDoubt = true
+		err = t.producer.conn.awaitMarkers(ctx, t.producer.session.name)
 	}
+
 	switch {
 	case err == nil:
 		t.close()
@@ -320,16 +349,17 @@ func (t *transaction) commit(ctx context.Context) error {
 
 // requestEnd sends EndTxn, unless the coordinator has nothing to end. The session's semaphore is held.
 func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
-	s := t.p.session
+	s := t.producer.session
 	if t.committed {
 		return nil
 	}
 	if err := cmp.Or(s.checkFenced(), t.lost); err != nil || !t.started {
 		return err
 	}
+
 	req := &kmsg.EndTxnRequest{TransactionalID: s.name, ProducerID: s.id.id, ProducerEpoch: s.id.epoch, Commit: commit}
-	err := t.p.conn.retry(ctx, func(ctx context.Context) error {
-		resp, err := req.RequestWith(ctx, t.p.conn)
+	err := t.producer.conn.retry(ctx, func(ctx context.Context) error {
+		resp, err := req.RequestWith(ctx, t.producer.conn)
 		if err = requestError(err); err == nil {
 			err = codeError(resp.ErrorCode, s.name, nil)
 		}
@@ -339,6 +369,8 @@ func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 		}
 		return err
 	})
+
+	// The coordinator refuses to abort what it has committed, which settles the doubt.
 	if !commit && t.inDoubt && errors.Is(err, kerr.InvalidTxnState) {
 		t.committed = true
 		return nil
@@ -349,7 +381,9 @@ func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 	return t.explain(ctx, err)
 }
 
+// Abort fails the buffered records, and waits for those in flight, so that none arrives after the marker.
 func (t *transaction) Abort(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
 	err := t.locked(func() error {
 		if t.done {
 			return kafka.ErrTxnDone
@@ -360,8 +394,9 @@ func (t *transaction) Abort(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	t.cancel(kafka.ErrTxnAborted)
-	if err := t.p.awaitBatches(ctx); err != nil {
+	if err := t.producer.awaitBatches(ctx); err != nil {
 		return err
 	}
 	return t.coordinate(ctx, func(*txnSession) error { return t.abort(ctx) })
@@ -375,18 +410,22 @@ func (t *transaction) abort(ctx context.Context) error {
 	if err := t.requestEnd(ctx, false); err != nil && !errors.Is(err, kafka.ErrTxnAborted) {
 		return err
 	}
+
 	if t.started {
-		_ = t.p.conn.awaitMarkers(ctx, t.p.session.name) // the outcome is decided
+		_ = t.producer.conn.awaitMarkers(ctx, t.producer.session.name) // the outcome is decided
 	}
-	if t.close(); t.committed {
+	t.close()
+	if t.committed {
 		return fmt.Errorf("%w: an earlier Commit succeeded", kafka.ErrInvalidTxnState)
 	}
 	return nil
 }
 
+// close lets the producer begin the next transaction.
 func (t *transaction) close() {
 	t.cancel(kafka.ErrTxnDone)
-	t.p.mu.Lock()
-	defer t.p.mu.Unlock()
-	t.done, t.p.mu.txn = true, nil
+	t.producer.mu.Lock()
+	defer t.producer.mu.Unlock()
+	t.done = true
+	t.producer.mu.txn = nil
 }

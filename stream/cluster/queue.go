@@ -12,24 +12,26 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // queue implements stream.Queue as a member of a share group (KIP-932). Calls change leases under mu. The sessions
 // (queue_session.go) fetch as many records as callers wait for, send the answers, and renew the brokers' locks.
 type queue struct {
-	c        *client
-	cfg      stream.QueueConfig
+	client   *clusterClient
+	config   stream.QueueConfig
 	conn     *conn
 	memberID string
-	events   serialQueue   // OnCommit calls and log messages, which must not run under mu
-	arrived  chan struct{} // wakes one caller that waits for a ready record
+	events   usercode.Queue // OnCommit calls and log messages, which must not run under mu
+	arrived  chan struct{}  // wakes one caller that waits for a ready record
 
-	closing, aborted  context.Context // end when Close begins, and when it stops waiting
-	beginClose, abort func()
-	runs, background  sync.WaitGroup
-	ended             chan struct{} // closed when Close has finished
+	life       *client.QueueLife
+	backoff    client.JobBackoff
+	background sync.WaitGroup // the membership and the sessions
+	ended      chan struct{}  // closed when Close has finished
 
 	mu struct {
 		sync.Mutex
@@ -48,11 +50,13 @@ type queue struct {
 	}
 }
 
+// sharePartition names a partition by topic id too, as the requests of a share group do.
 type sharePartition struct {
 	topicID [16]byte
 	tp      stream.TopicPartition
 }
 
+// leaseKey is the first offset of a lease.
 type leaseKey struct {
 	sharePartition
 	offset int64
@@ -71,48 +75,59 @@ const (
 // until the caller gives one, a release at the deadline.
 type lease struct {
 	leaseKey
-	last                int64 // offset
-	leader, leaderEpoch int32
-	attempt             int
-	delivery            *stream.Delivery
-	run                 *queueRun // nil with Receive
+	lastOffset  int64 // above offset only for a run without records
+	leader      int32 // the broker that holds the lock
+	leaderEpoch int32 // of the record
+	attempt     int
+	delivery    *stream.Delivery
+	run         *runDriver // nil with Receive
+	runDeadline time.Time  // the end of MaxRunTime; unlike Delivery.Deadline, the handler cannot change it
 
 	answer            int8
 	answered          bool      // the answer is final
 	reason            error     // of a release or rejection
 	due               time.Time // zero while a handler of Run has it, or its last attempt waits for a caller
 	acquired, renewed time.Time
-	done              chan struct{}
+	done              chan struct{} // closed when the broker has the answer, or the lease is lost
 	err               error
 }
 
-func (c *client) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
+// NewQueue stores the settings with the share group, and joins it.
+func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
+	ctx = usercode.OrBackground(ctx)
 	var settings shareSettings
 	cfg, err := queueDefaults(cfg)
 	if err == nil {
-		settings, err = admin{c}.configureShareGroup(ctx, cfg)
+		settings, err = c.admin().configureShareGroup(ctx, cfg)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	var id [16]byte
 	_, _ = rand.Read(id[:])
-	q := &queue{c: c, cfg: cfg, memberID: base64.RawURLEncoding.EncodeToString(id[:]), ended: make(chan struct{})}
-	q.mu.leases, q.mu.delivered = map[leaseKey]*lease{}, map[*stream.Delivery]*lease{}
-	q.mu.fetched, q.mu.problems = map[sharePartition]fetchState{}, map[string]error{}
-	q.mu.settings, q.arrived = settings, make(chan struct{}, 1)
+	q := &queue{client: c, config: cfg, memberID: base64.RawURLEncoding.EncodeToString(id[:]), ended: make(chan struct{})}
+	q.mu.leases = map[leaseKey]*lease{}
+	q.mu.delivered = map[*stream.Delivery]*lease{}
+	q.mu.fetched = map[sharePartition]fetchState{}
+	q.mu.problems = map[string]error{}
+	q.mu.settings = settings
+	q.arrived = make(chan struct{}, 1)
 	if q.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
-	q.closing, q.beginClose = context.WithCancel(context.Background())
-	q.aborted, q.abort = context.WithCancel(context.Background())
-	m := &shareMember{q: q, settingsRead: time.Now()}
+	q.life = client.NewQueueLife()
+	q.backoff = client.JobBackoff{Custom: cfg.Backoff, Logger: c.options.Logger, Queue: kafka.Printable(cfg.Group)}
+
+	// The first heartbeat shows whether the group accepts the member. It leaves only after the sessions have sent the
+	// last answers.
+	m := &shareMember{queue: q, settingsRead: time.Now()}
 	if err = m.heartbeat(ctx); err == nil {
-		membership, leave := context.WithCancel(q.aborted)
+		membership, leave := context.WithCancel(q.life.Aborted)
 		q.background.Go(func() { m.run(membership) })
 		q.background.Go(func() {
 			defer leave()
-			(&shareSessions{q: q, all: map[int32]*shareSession{}}).run()
+			(&shareSessions{queue: q, all: map[int32]*shareSession{}}).run()
 		})
 		err = c.register(q)
 	}
@@ -124,7 +139,8 @@ func (c *client) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Q
 }
 
 func (q *queue) Receive(ctx context.Context, max int) ([]*stream.Delivery, error) {
-	ls, err := q.acquire(ctx, pollLimit(max), nil)
+	ctx = usercode.OrBackground(ctx)
+	ls, err := q.acquire(ctx, client.PollLimit(max), nil)
 	var ds []*stream.Delivery
 	for _, l := range ls {
 		ds = append(ds, l.delivery)
@@ -133,55 +149,56 @@ func (q *queue) Receive(ctx context.Context, max int) ([]*stream.Delivery, error
 	return ds, err
 }
 
-func (q *queue) interceptConsume(ds ...*stream.Delivery) {
-	if len(ds) == 0 || len(q.cfg.Interceptors) == 0 {
-		return
-	}
-	var rs []stream.Record
-	for _, d := range ds {
-		rs = append(rs, d.Record)
-	}
-	for _, i := range q.cfg.Interceptors {
-		q.c.callRecovering(func() { i.OnConsume(rs) })
-	}
-	for i := range rs {
-		ds[i].Record = rs[i]
-	}
+// interceptConsume calls OnConsume, which may change the records of the deliveries.
+func (q *queue) interceptConsume(deliveries ...*stream.Delivery) {
+	recordOf := func(d *stream.Delivery) *stream.Record { return &d.Record }
+	client.InterceptDeliveries(q.client.options.Logger, q.config.Interceptors, deliveries, recordOf)
 }
 
-func (q *queue) acquire(ctx context.Context, n int, run *queueRun) (ls []*lease, err error) {
+// acquire waits for records, and starts the leases of up to n. run is nil for Receive. Records are fetched only while a
+// caller waits here, because each fetched record uses an attempt.
+func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer q.wakeCaller()
 	q.mu.wanted += n
 	q.mu.changed.broadcast()
-	for len(q.mu.ready) == 0 && ctx.Err() == nil && q.closing.Err() == nil {
+	for len(q.mu.ready) == 0 && ctx.Err() == nil && !q.life.IsClosing() {
 		q.mu.Unlock()
 		select {
 		case <-q.arrived:
 		case <-ctx.Done():
-		case <-q.closing.Done():
+		case <-q.life.Closing.Done():
 		}
 		q.mu.Lock()
 	}
-	if q.mu.wanted -= n; q.closing.Err() != nil {
+
+	q.mu.wanted -= n
+	if q.life.IsClosing() {
 		return nil, kafka.ErrClosed
 	}
 	if err := kafka.ContextError(ctx); err != nil {
+		// Name what has held the records back, or the caller would take the queue for empty.
 		for _, source := range slices.Sorted(maps.Keys(q.mu.problems)) {
 			err = fmt.Errorf("%w; %w", err, q.mu.problems[source])
 		}
 		return nil, err
 	}
-	for ; len(q.mu.ready) > 0 && len(ls) < n; q.mu.ready = q.mu.ready[1:] {
+
+	for len(q.mu.ready) > 0 && len(ls) < n {
 		l := q.mu.ready[0]
-		if l.run = run; run != nil { // Run enforces MaxRunTime
-			l.due, l.delivery.Deadline = time.Time{}, time.Now().Add(q.cfg.MaxRunTime)
+		q.mu.ready = q.mu.ready[1:]
+		l.run = run
+		if run != nil { // Run enforces MaxRunTime
+			l.due = time.Time{}
+			l.runDeadline = time.Now().Add(q.config.MaxRunTime)
+			l.delivery.Deadline = l.runDeadline
 		} else {
 			l.due = time.Now().Add(q.mu.settings.lease)
 			l.delivery.Deadline = l.due
 		}
-		q.mu.delivered[l.delivery], ls = l, append(ls, l)
+		q.mu.delivered[l.delivery] = l
+		ls = append(ls, l)
 		q.mu.counts.Delivered++
 	}
 	return ls, nil
@@ -204,12 +221,16 @@ func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
+
+	// All deliveries are checked before any is changed. A lease that is due may be on its way to the broker already.
 	ls := make([]*lease, len(ds))
 	for i, d := range ds {
-		if ls[i] = q.mu.delivered[d]; ls[i] == nil || ls[i].isDue() {
+		ls[i] = q.mu.delivered[d]
+		if ls[i] == nil || ls[i].isDue() {
 			return kafka.ErrLeaseLost
 		}
 	}
+
 	for i, l := range ls {
 		fn(i, l)
 	}
@@ -217,6 +238,7 @@ func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i
 	return nil
 }
 
+// isDue reports whether the lease's answer is to be sent now.
 func (l *lease) isDue() bool { return !l.due.IsZero() && time.Until(l.due) <= 0 }
 
 // decide records an answer, and returns the leases for which it is sent at once. Kafka has no delays, so the record
@@ -224,17 +246,21 @@ func (l *lease) isDue() bool { return !l.due.IsZero() && time.Until(l.due) <= 0 
 func (q *queue) decide(
 	ctx context.Context, answer int8, delay time.Duration, reason error, ds ...*stream.Delivery,
 ) (sent []*lease, err error) {
-	attempts, delays := make([]int, len(ds)), slices.Repeat([]time.Duration{delay}, len(ds))
+	// QueueConfig.Backoff is the application's code, so it runs between two turns of the lock.
+	attempts := make([]int, len(ds))
+	delays := slices.Repeat([]time.Duration{delay}, len(ds))
 	if delay < 0 {
 		if err := q.withLeases(ctx, ds, func(i int, l *lease) { attempts[i] = l.attempt }); err != nil {
 			return nil, err
 		}
 		for i := range ds {
-			delays[i] = q.backoff(attempts[i])
+			delays[i] = q.backoff.Delay(attempts[i])
 		}
 	}
+
 	err = q.withLeases(ctx, ds, func(i int, l *lease) {
-		if q.setAnswer(l, answer, delays[i], reason); l.isDue() {
+		q.setAnswer(l, answer, delays[i], reason)
+		if l.isDue() {
 			sent = append(sent, l)
 		}
 	})
@@ -243,15 +269,22 @@ func (q *queue) decide(
 
 // setAnswer makes a lease's answer final; mu is held.
 func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason error) {
+	// The broker would give the record up after the delay anyway. A rejection does that at once, and is logged as a
+	// death.
 	if answer == ackRelease && q.isLastAttempt(l) {
 		answer, delay = ackReject, 0
 	} else if answer == ackRelease && q.mu.delivered[l.delivery] != nil {
 		q.mu.counts.Released++
 	}
-	l.answer, l.answered, l.reason, l.due = answer, true, reason, time.Now().Add(delay)
+
+	l.answer = answer
+	l.answered = true
+	l.reason = reason
+	l.due = time.Now().Add(delay)
 	q.withdraw(l)
 }
 
+// isLastAttempt reports whether a release would make the record dead; mu is held.
 func (q *queue) isLastAttempt(l *lease) bool { return l.attempt >= q.mu.settings.maxAttempts }
 
 // Reasons for a release that no caller has asked for.
@@ -271,31 +304,35 @@ func awaitAnswers(ctx context.Context, ls []*lease) (first error) {
 	return first
 }
 
+// answer decides, and waits for the broker and for OnCommit. It does not wait for a release with a delay.
 func (q *queue) answer(ctx context.Context, kind int8, delay time.Duration, reason error, ds []*stream.Delivery) error {
 	defer q.flushEvents(ctx)
 	sent, err := q.decide(ctx, kind, delay, reason, ds...)
 	return cmp.Or(err, awaitAnswers(ctx, sent))
 }
 
-func (q *queue) flushEvents(ctx context.Context) {
-	if !q.events.runner.isCurrent() {
-		_ = q.events.flush(ctx)
-	}
-}
+// flushEvents waits for the OnCommit calls and log messages so far, so that they seem part of the call that caused
+// them.
+func (q *queue) flushEvents(ctx context.Context) { _ = q.events.Flush(ctx) }
 
 func (q *queue) Accept(ctx context.Context, ds ...*stream.Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	return q.answer(ctx, ackAccept, 0, nil, ds)
 }
 
 func (q *queue) Release(ctx context.Context, after time.Duration, ds ...*stream.Delivery) error {
-	return q.answer(ctx, ackRelease, after, errors.New("released at its last attempt"), ds)
+	ctx = usercode.OrBackground(ctx)
+	return q.answer(ctx, ackRelease, after, errors.New(client.ReasonLastRelease), ds)
 }
 
 func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	return q.answer(ctx, ackReject, 0, kafka.Reject(reason), ds)
 }
 
+// Renew only moves the deadline that this client keeps. The sessions renew the broker's lock by themselves.
 func (q *queue) Renew(ctx context.Context, ds ...*stream.Delivery) error {
+	ctx = usercode.OrBackground(ctx)
 	return q.withLeases(ctx, ds, func(i int, l *lease) {
 		if l.run == nil {
 			l.due = time.Now().Add(q.mu.settings.lease)
@@ -312,25 +349,27 @@ func (q *queue) withdraw(l *lease) {
 
 // finish ends a lease; mu is held.
 func (q *queue) finish(l *lease, err error) {
+	// The lease may have ended already, and a newer one may have its offset.
 	if q.mu.leases[l.leaseKey] != l {
 		return
 	}
 	delete(q.mu.leases, l.leaseKey)
 	q.withdraw(l)
-	switch l.err = err; {
+	l.err = err
+	switch {
 	case err != nil && l.delivery != nil && q.isLastAttempt(l):
 		q.warn("lease lost at the last attempt; the record may be dead",
 			"partition", l.tp, "offset", l.offset, "error", err)
 	case err != nil:
 	case l.answer == ackReject: // Kafka does not keep the reason
-		q.mu.counts.Died += l.last - l.offset + 1
-		q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.last-l.offset+1,
+		q.mu.counts.Died += l.lastOffset - l.offset + 1
+		q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.lastOffset-l.offset+1,
 			"attempts", l.attempt, "reason", l.reason)
 	case l.answer == ackAccept:
 		q.mu.counts.Accepted++
-		for _, i := range q.cfg.Interceptors {
+		for _, i := range q.config.Interceptors {
 			o := stream.Offsets{l.tp: {Offset: l.offset + 1, LeaderEpoch: l.leaderEpoch}}
-			q.events.add(func() { q.c.callRecovering(func() { i.OnCommit(o) }) })
+			q.events.Add(func() { q.client.callRecovering(func() { i.OnCommit(o) }) })
 		}
 	}
 	close(l.done)
@@ -338,33 +377,43 @@ func (q *queue) finish(l *lease, err error) {
 
 // warn logs a message; mu may be held.
 func (q *queue) warn(message string, args ...any) {
-	q.events.add(func() { q.c.o.Logger.With("queue", kafka.Printable(q.cfg.Group)).Warn(message, args...) })
+	q.events.Add(func() { q.client.options.Logger.With("queue", kafka.Printable(q.config.Group)).Warn(message, args...) })
 }
 
 // setProblem keeps an error for Receive, and logs it unless it repeats the source's last one. nil ends the problem. mu
 // is held.
 func (q *queue) setProblem(source string, err error) {
-	if last := q.mu.problems[source]; err == nil {
+	last := q.mu.problems[source]
+	if err == nil {
 		delete(q.mu.problems, source)
-	} else if q.mu.problems[source] = err; last == nil || last.Error() != err.Error() {
+		return
+	}
+	q.mu.problems[source] = err
+	if last == nil || last.Error() != err.Error() {
 		q.warn("records of the queue are held back", "error", err)
 	}
 }
 
+func (q *queue) insideCallback() bool { return q.events.IsCurrent() }
+
+// Close stops Run, sends the answers, releases all other records, and leaves the group.
 func (q *queue) Close(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	first := q.life.BeginClose()
 	q.mu.Lock()
-	first := q.closing.Err() == nil
-	q.beginClose()
 	q.mu.changed.broadcast()
 	q.mu.Unlock()
-	defer context.AfterFunc(ctx, q.abort)()
+	stopAborting := context.AfterFunc(ctx, q.life.Abort)
+	defer stopAborting()
 	if !first {
 		return await(ctx, q.ended)
 	}
 	defer close(q.ended)
-	defer q.c.unregister(q)
+	defer q.client.unregister(q)
 	defer q.conn.Close()
-	q.runs.Wait()
+	q.life.AwaitRuns()
+
+	// Close fails if a record that counts as finished may come again. A lost release only costs time.
 	q.mu.Lock()
 	var final []*lease
 	for _, l := range q.mu.leases {
@@ -372,6 +421,7 @@ func (q *queue) Close(ctx context.Context) error {
 			final = append(final, l)
 		}
 	}
+
 	q.mu.stopping = true
 	q.mu.changed.broadcast()
 	q.mu.Unlock()

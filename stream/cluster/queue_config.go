@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -39,6 +39,7 @@ type shareSettings struct {
 
 func groupResource(name string) resource { return resource{kmsg.ConfigResourceTypeGroupConfig, name} }
 
+// parseShareSettings reads a group's settings. Those that are missing or malformed are zero.
 func parseShareSettings(all map[string]string) shareSettings {
 	attempts, _ := strconv.Atoi(all[attemptsSetting])
 	lease, _ := time.ParseDuration(all[leaseSetting] + "ms")
@@ -58,28 +59,22 @@ func (s shareSettings) heldBack(unfinished, end int64) string {
 // queueDefaults validates c against the limits of a share group, and fills in the defaults.
 func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 	errs := []error{c.Validate()}
-	c.Topics, c.Interceptors = slices.Compact(slices.Sorted(slices.Values(c.Topics))), slices.Clone(c.Interceptors)
-	c.Workers, c.MaxRunTime = max(c.Workers, 1), cmp.Or(c.MaxRunTime, time.Hour)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, 30*time.Second)
-	if c.MaxAttempts = cmp.Or(c.MaxAttempts, 10); c.MaxAttempts < 2 || c.MaxAttempts > 10 {
+	c.Topics = slices.Compact(slices.Sorted(slices.Values(c.Topics)))
+	c.Interceptors = slices.Clone(c.Interceptors)
+	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
+	c.MaxAttempts = cmp.Or(c.MaxAttempts, client.DefaultMaxAttempts)
+	c.Lease = cmp.Or(c.Lease, client.DefaultLease)
+	c.MaxRunTime = cmp.Or(c.MaxRunTime, client.DefaultMaxRunTime)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, client.DefaultDrainTimeout)
+
+	// These are the ranges that a broker allows a group by default.
+	if c.MaxAttempts < 2 || c.MaxAttempts > 10 {
 		errs = append(errs, fmt.Errorf("%w: on a cluster, MaxAttempts is from 2 to 10", kafka.ErrInvalidConfig))
 	}
-	if c.Lease = cmp.Or(c.Lease, 30*time.Second); c.Lease < minLease || c.Lease > time.Minute {
+	if c.Lease < minLease || c.Lease > time.Minute {
 		errs = append(errs, fmt.Errorf("%w: on a cluster, Lease is from 15 s to 60 s", kafka.ErrInvalidConfig))
 	}
 	return c, errors.Join(errs...)
-}
-
-// backoff calls QueueConfig.Backoff. If that is nil or panics, the default applies.
-func (q *queue) backoff(attempt int) time.Duration {
-	d := time.Second
-	for range attempt - 1 {
-		d = min(3*d, time.Hour)
-	}
-	if d = d*4/5 + rand.N(d*2/5); q.cfg.Backoff != nil {
-		q.c.callRecovering(func() { d = q.cfg.Backoff(attempt) })
-	}
-	return d
 }
 
 // configureShareGroup stores a queue's settings. With Kafka's defaults it would skip existing records, and deliver
@@ -97,11 +92,12 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 	case slices.Contains(g.topics, cfg.DeadLetter):
 		return s, fmt.Errorf("%w: the queue reads its DeadLetter %q", kafka.ErrInvalidConfig, cfg.DeadLetter)
 	}
+
 	want := map[string]string{
 		"share.auto.offset.reset": "earliest", "share.isolation.level": "read_committed",
 		attemptsSetting: strconv.Itoa(cfg.MaxAttempts), leaseSetting: strconv.Itoa(int(millis(cfg.Lease))),
 	}
-	all, own, err := a.c.conn.settings(ctx, groupResource(cfg.Group))
+	all, own, err := a.conn.settings(ctx, groupResource(cfg.Group))
 	if err == nil && cfg.DeadLetter != "" {
 		want["errors.deadletterqueue.copy.record.enable"] = "true"
 		err = a.checkDeadLetter(ctx, cfg.DeadLetter)
@@ -109,6 +105,7 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 	if err != nil {
 		return s, err
 	}
+
 	// Older brokers do not know these two.
 	if own[deadLetterSetting] != cfg.DeadLetter {
 		want[deadLetterSetting] = cfg.DeadLetter
@@ -116,6 +113,8 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 	if renew := "share.renew.acknowledge.enable"; all[renew] == "false" {
 		want[renew] = "true"
 	}
+
+	// Writing takes a right of its own, which a program whose settings are in place does not need.
 	if len(settingChanges(own, want)) > 0 {
 		err = a.alterSettings(ctx, groupResource(cfg.Group), want)
 	}
@@ -123,9 +122,11 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 	return parseShareSettings(all), err
 }
 
+// checkShareSupport refuses a cluster whose share groups lack a feature that the queue needs. Without renewals
+// (KIP-1222), neither a delay nor a long handler could keep its record.
 func (a admin) checkShareSupport(ctx context.Context, cfg stream.QueueConfig) error {
 	req := &kmsg.ApiVersionsRequest{ClientSoftwareName: "runnel", ClientSoftwareVersion: "1"}
-	return query(ctx, a.c.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
+	return query(ctx, a.conn, req, func(resp *kmsg.ApiVersionsResponse) error {
 		renews := slices.ContainsFunc(resp.ApiKeys, func(api kmsg.ApiVersionsResponseApiKey) bool {
 			return api.ApiKey == int16(kmsg.ShareAcknowledge) && api.MaxVersion >= 2
 		})
@@ -145,7 +146,7 @@ func (a admin) checkShareSupport(ctx context.Context, cfg stream.QueueConfig) er
 // checkDeadLetter refuses a topic to which Kafka would silently not copy dead records.
 func (a admin) checkDeadLetter(ctx context.Context, topic string) error {
 	const enable, prefix = "errors.deadletterqueue.group.enable", "errors.deadletterqueue.topic.name.prefix"
-	m, err := a.c.conn.lookup(ctx, partition(topic, 0))
+	m, err := a.conn.lookup(ctx, partition(topic, 0))
 	if err != nil {
 		return fmt.Errorf("dead-letter topic: %w", err)
 	}
@@ -153,13 +154,15 @@ func (a admin) checkDeadLetter(ctx context.Context, topic string) error {
 	if leader < 0 {
 		return errNoLeader(partition(topic, 0))
 	}
-	broker, _, err := a.c.conn.settings(ctx, resource{kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(leader))})
+
+	broker, _, err := a.conn.settings(ctx, resource{kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(leader))})
 	if errors.Is(err, ErrAccessDenied) {
 		broker = map[string]string{prefix: "dlq."}
 	} else if err != nil {
 		return err
 	}
-	all, _, err := a.c.conn.settings(ctx, topicResource(topic))
+
+	all, _, err := a.conn.settings(ctx, topicResource(topic))
 	if err == nil && (all[enable] != "true" || !strings.HasPrefix(topic, broker[prefix])) {
 		return fmt.Errorf("%w: the DeadLetter topic needs a name that begins with %q, and the setting %s=true",
 			kafka.ErrInvalidConfig, broker[prefix], enable)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,16 +25,18 @@ type fetchState struct {
 
 // demand is the number of records to fetch; mu is held.
 func (q *queue) demand() int {
-	if q.closing.Err() != nil {
+	if q.life.IsClosing() {
 		return 0
 	}
 	return q.mu.wanted - len(q.mu.ready)
 }
 
+// fetchRequest returns the session's next ShareFetch, for parts, which are grouped by topic. The broker remembers a
+// session's partitions, so the request also names those to forget.
 func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequest {
 	const recordLimit = 1 // acquire no more than MaxRecords, even within a batch
 	req := &kmsg.ShareFetchRequest{
-		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: s.nextEpoch(),
+		GroupID: &s.queue.config.Group, MemberID: &s.queue.memberID, ShareSessionEpoch: s.nextEpoch(),
 		MinBytes: 1, MaxBytes: partitionFetchBytes, ShareAcquireMode: recordLimit,
 	}
 	for i, p := range parts {
@@ -43,6 +46,7 @@ func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequ
 		t := &req.Topics[len(req.Topics)-1]
 		t.Partitions = append(t.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p.tp.Partition})
 	}
+
 	changed := !slices.Equal(s.partitions, parts)
 	for _, p := range s.partitions {
 		if changed && !slices.Contains(parts, p) {
@@ -56,28 +60,39 @@ func (s *shareSession) fetchRequest(parts []sharePartition) *kmsg.ShareFetchRequ
 
 // fetch asks for the records that callers wait for, and reports whether it got any.
 func (s *shareSession) fetch() (got bool) {
-	q, start := s.q, time.Now()
+	q, start := s.queue, time.Now()
 	q.mu.Lock()
-	n, parts, assigned, leaders := q.demand(), q.mu.partitions[s.leader], q.mu.assigned, len(q.mu.partitions)
+	n := q.demand()
+	parts := q.mu.partitions[s.leader]
+	assigned := q.mu.assigned
+	leaders := len(q.mu.partitions)
 	q.mu.Unlock()
 	if n <= 0 || len(parts) == 0 {
 		return false
 	}
-	req, wait := s.fetchRequest(parts), fetchWait/time.Duration(min(leaders, 10))
-	req.MaxWaitMillis, req.MaxRecords, req.BatchSize = millis(wait), int32(pollLimit(n)), int32(pollLimit(n))
+
+	// The leaders take turns, so they share the wait: a round over idle ones stays short.
+	req := s.fetchRequest(parts)
+	wait := fetchWait / time.Duration(min(leaders, 10))
+	req.MaxWaitMillis = millis(wait)
+	req.MaxRecords = int32(client.PollLimit(n))
+	req.BatchSize = int32(client.PollLimit(n))
 	raw, err := s.request(req)
 	resp, _ := raw.(*kmsg.ShareFetchResponse)
 	if err == nil {
-		err = codeError(resp.ErrorCode, q.cfg.Group, resp.ErrorMessage)
+		err = codeError(resp.ErrorCode, q.config.Group, resp.ErrorMessage)
 	}
+
 	var problem error
 	if err == nil {
 		got, problem = s.onFetched(resp, assigned)
 	} else if !isAny(err, kerr.ShareSessionNotFound) { // a session ends with its idle connection
 		problem = err
 	}
+
 	q.mu.Lock()
-	if s.setProblem(problem); err != nil {
+	s.setProblem(problem)
+	if err != nil {
 		s.warnOfLost(s.reset(err), err)
 	}
 	for _, p := range parts {
@@ -85,7 +100,7 @@ func (s *shareSession) fetch() (got bool) {
 	}
 	q.mu.Unlock()
 	if !got {
-		sleep(q.closing, wait-time.Since(start)) // errors come back at once
+		sleep(q.life.Closing, wait-time.Since(start)) // errors come back at once
 	}
 	return got
 }
@@ -100,11 +115,13 @@ func (s *shareSession) onFetched(
 			results[sharePartition{t.TopicID, partition("", p.Partition)}] = &t.Partitions[i]
 		}
 	}
+
 	for _, at := range s.partitions {
 		switch p := results[sharePartition{at.topicID, partition("", at.tp.Partition)}]; {
 		case p == nil:
 		case len(p.AcquiredRecords) > 0:
-			got, err = true, cmp.Or(err, s.q.onAcquired(s.leader, at, p))
+			got = true
+			err = cmp.Or(err, s.queue.onAcquired(s.leader, at, p))
 		case assigned[at]:
 			err = cmp.Or(err, codeError(p.ErrorCode, at.tp, p.ErrorMessage))
 		}
@@ -115,7 +132,8 @@ func (s *shareSession) onFetched(
 // ownRecord copies a record. Each response has the whole batch, which a delayed record must not keep in memory.
 func ownRecord(k *kgo.Record) stream.Record {
 	r := toRecord(k)
-	r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+	r.Key = bytes.Clone(r.Key)
+	r.Value = bytes.Clone(r.Value)
 	for i, h := range r.Headers {
 		r.Headers[i] = stream.Header{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)}
 	}
@@ -124,7 +142,7 @@ func ownRecord(k *kgo.Record) stream.Record {
 
 // onAcquired makes leases of the acquired offsets. The batches may hold other records too.
 func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
-	read, _ := q.c.readBatches(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
+	read, _ := q.client.readBatches(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
 		&kmsg.FetchResponseTopicPartition{Partition: p.Partition, RecordBatches: p.Records})
 	if read.Err != nil {
 		err = fmt.Errorf("%w: %s: %w", kafka.ErrCorrupt, at.tp, read.Err)
@@ -136,19 +154,22 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 		q.mu.fetched[at] = fetchState{end: max(q.mu.fetched[at].end, acquired.LastOffset+1)}
 		for offset := acquired.FirstOffset; offset <= acquired.LastOffset; {
 			l := &lease{
-				leaseKey: leaseKey{at, offset}, last: acquired.LastOffset, leader: leader, answer: ackRelease,
+				leaseKey: leaseKey{at, offset}, lastOffset: acquired.LastOffset, leader: leader, answer: ackRelease,
 				attempt: int(acquired.DeliveryCount), acquired: now, renewed: now, done: make(chan struct{}),
 			}
+
+			// A record gets a lease of its own. Offsets without one share a lease, up to the next record.
 			i, found := slices.BinarySearchFunc(read.Records, offset, func(r *kgo.Record, offset int64) int {
 				return cmp.Compare(r.Offset, offset)
 			})
 			if i < len(read.Records) {
-				l.last = min(l.last, max(read.Records[i].Offset-1, offset))
+				l.lastOffset = min(l.lastOffset, max(read.Records[i].Offset-1, offset))
 			}
 			switch {
 			case found:
 				l.delivery = &stream.Delivery{Record: ownRecord(read.Records[i]), Attempt: l.attempt}
-				l.leaderEpoch, q.mu.ready = l.delivery.LeaderEpoch, append(q.mu.ready, l)
+				l.leaderEpoch = l.delivery.LeaderEpoch
+				q.mu.ready = append(q.mu.ready, l)
 				if !q.isLastAttempt(l) { // its caller may have left
 					l.due = now.Add(q.mu.settings.lease)
 				}
@@ -157,10 +178,13 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 			default: // markers, and what compaction has removed
 				q.setAnswer(l, ackGap, 0, nil)
 			}
+
+			// The broker has given the record out again, so its earlier lock has run out.
 			if old := q.mu.leases[l.leaseKey]; old != nil {
 				q.finish(old, kafka.ErrLeaseLost)
 			}
-			q.mu.leases[l.leaseKey], offset = l, l.last+1
+			q.mu.leases[l.leaseKey] = l
+			offset = l.lastOffset + 1
 		}
 	}
 	q.wakeCaller()

@@ -17,7 +17,7 @@ import (
 
 // shareMember keeps a queue in its share group, and its view of leaders and settings current.
 type shareMember struct {
-	q            *queue
+	queue        *queue
 	epoch        int32
 	assigned     []kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition // q.mu guards it
 	settingsRead time.Time
@@ -25,7 +25,7 @@ type shareMember struct {
 
 // run leaves the group when ctx ends.
 func (m *shareMember) run(ctx context.Context) {
-	q := m.q
+	q := m.queue
 	q.background.Go(func() { // a missing coordinator must not hide new leaders
 		everySecond(ctx, func() {
 			m.step(ctx, "leaders", m.findLeaders)
@@ -34,8 +34,10 @@ func (m *shareMember) run(ctx context.Context) {
 		})
 	})
 	everySecond(ctx, func() { m.step(ctx, "group", m.heartbeat) })
-	leaveCtx, cancel := context.WithTimeout(q.aborted, 5*time.Second)
+	leaveCtx, cancel := context.WithTimeout(q.life.Aborted, 5*time.Second)
 	defer cancel()
+
+	// A heartbeat with epoch -1 leaves the group, and one with 0 joins it.
 	m.epoch = -1
 	_ = m.heartbeat(leaveCtx) // or the session times out
 }
@@ -48,24 +50,27 @@ func everySecond(ctx context.Context, fn func()) {
 	}
 }
 
+// step runs one of the recurring tasks. Its error stands as a problem of the queue until that task succeeds.
 func (m *shareMember) step(ctx context.Context, name string, fn func(context.Context) error) {
-	if err := fn(ctx); ctx.Err() == nil {
-		m.q.mu.Lock()
-		defer m.q.mu.Unlock()
-		m.q.setProblem(name, err)
+	err := fn(ctx)
+	if ctx.Err() == nil {
+		m.queue.mu.Lock()
+		defer m.queue.mu.Unlock()
+		m.queue.setProblem(name, err)
 	}
 }
 
 // heartbeat joins, stays in or leaves the group.
 func (m *shareMember) heartbeat(ctx context.Context) error {
-	q := m.q
+	q := m.queue
 	req := &kmsg.ShareGroupHeartbeatRequest{
-		GroupID: q.cfg.Group, MemberID: q.memberID, MemberEpoch: m.epoch, SubscribedTopicNames: q.cfg.Topics,
+		GroupID: q.config.Group, MemberID: q.memberID, MemberEpoch: m.epoch, SubscribedTopicNames: q.config.Topics,
 	}
 	return query(ctx, q.conn, req, func(resp *kmsg.ShareGroupHeartbeatResponse) error {
 		err := codeError(resp.ErrorCode, req.GroupID, resp.ErrorMessage)
 		if err == nil {
-			if m.epoch = resp.MemberEpoch; resp.Assignment != nil {
+			m.epoch = resp.MemberEpoch
+			if resp.Assignment != nil {
 				q.mu.Lock()
 				m.assigned = resp.Assignment.TopicPartitions
 				q.mu.Unlock()
@@ -80,28 +85,35 @@ func (m *shareMember) heartbeat(ctx context.Context) error {
 // findLeaders publishes the partitions to fetch: all, not only the assigned ones. Kafka assigns partitions regardless
 // of free workers, even to a member that has crashed, but lets every member fetch any of them.
 func (m *shareMember) findLeaders(ctx context.Context) error {
-	q := m.q
-	known, err := q.conn.metadata(ctx, q.cfg.Topics)
+	q := m.queue
+	known, err := q.conn.metadata(ctx, q.config.Topics)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if err != nil || len(m.assigned) == 0 && len(known) > 0 { // the group's state is not set up yet
 		return err
 	}
-	names, byLeader, assigned := map[[16]byte]string{}, map[int32][]sharePartition{}, map[sharePartition]bool{}
+
+	names := map[[16]byte]string{}
+	byLeader := map[int32][]sharePartition{}
+	assigned := map[sharePartition]bool{}
 	for _, tp := range known.partitions() {
-		id, leader := known[tp.Topic].id, known.leader(tp)
-		if names[id] = tp.Topic; leader < 0 {
+		id := known[tp.Topic].id
+		leader := known.leader(tp)
+		names[id] = tp.Topic
+		if leader < 0 {
 			err = cmp.Or(err, errNoLeader(tp))
 		} else {
 			byLeader[leader] = append(byLeader[leader], sharePartition{id, tp})
 		}
 	}
+
 	for _, t := range m.assigned {
 		for _, n := range t.Partitions {
 			assigned[sharePartition{t.TopicID, partition(names[t.TopicID], n)}] = true
 		}
 	}
-	q.mu.partitions, q.mu.assigned = byLeader, assigned
+	q.mu.partitions = byLeader
+	q.mu.assigned = assigned
 	maps.DeleteFunc(q.mu.fetched, func(p sharePartition, _ fetchState) bool { return names[p.topicID] == "" })
 	q.mu.changed.broadcast()
 	return err
@@ -109,12 +121,12 @@ func (m *shareMember) findLeaders(ctx context.Context) error {
 
 // readSettings follows a later NewQueue of the same name.
 func (m *shareMember) readSettings(ctx context.Context) {
-	q := m.q
-	if time.Since(m.settingsRead) < q.c.o.MetadataMaxAge {
+	q := m.queue
+	if time.Since(m.settingsRead) < q.client.options.MetadataMaxAge {
 		return
 	}
 	m.settingsRead = time.Now()
-	all, _, _ := readSettings(ctx, q.conn, groupResource(q.cfg.Group)) // after an error the old ones stay
+	all, _, _ := readSettings(ctx, q.conn, groupResource(q.config.Group)) // after an error the old ones stay
 	if s := parseShareSettings(all); s.maxAttempts > 0 && s.lease > 0 {
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -124,7 +136,8 @@ func (m *shareMember) readSettings(ctx context.Context) {
 
 // checkWindows reports the partitions that deliver nothing because this queue has a slow or delayed record there.
 func (m *shareMember) checkWindows(ctx context.Context) error {
-	q, first := m.q, map[stream.TopicPartition]int64{}
+	q := m.queue
+	first := map[stream.TopicPartition]int64{}
 	q.mu.Lock()
 	s := q.mu.settings
 	for _, l := range q.mu.leases {
@@ -138,6 +151,7 @@ func (m *shareMember) checkWindows(ctx context.Context) error {
 	if len(first) == 0 || s.window == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a dead leader must not delay findLeaders
 	defer cancel()
 	ends, _ := q.conn.listOffsets(ctx, atEnd, stream.ReadCommitted, partitionsOf(first))

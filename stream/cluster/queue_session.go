@@ -19,7 +19,7 @@ import (
 // shareSessions schedules a queue's requests; q.mu guards it. It fetches from one broker at a time, because every
 // record that it fetches uses an attempt, whether or not a worker is free. Answers go to all brokers at once.
 type shareSessions struct {
-	q         *queue
+	queue     *queue
 	all       map[int32]*shareSession // by leader
 	turn      int32                   // the leader to fetch from
 	turnBegan time.Time
@@ -34,26 +34,30 @@ const (
 
 // shareSession is a queue's session with one broker. It has one exchange at a time, which owns epoch and partitions.
 type shareSession struct {
-	q          *queue
+	queue      *queue
 	leader     int32
 	busySince  time.Time // zero between exchanges; q.mu guards it
 	epoch      int32     // of the next request; 0 opens a session
 	partitions []sharePartition
 }
 
+// nextEpoch returns the epoch for a request. It wraps around to 1, because 0 would open a new session.
 func (s *shareSession) nextEpoch() int32 {
 	epoch := s.epoch
 	s.epoch = epoch%math.MaxInt32 + 1
 	return epoch
 }
 
+// acknowledgement is a lease's answer, or its renewal, on the way to the broker.
 type acknowledgement struct {
 	*lease
 	kind int8
 }
 
+// run starts exchanges until the queue has stopped and all answers are sent. It also looks at intervals, because leases
+// fall due without a signal.
 func (s *shareSessions) run() {
-	q := s.q
+	q := s.queue
 	q.mu.Lock()
 	for s.startExchanges() || !q.mu.stopping {
 		changed := q.mu.changed.next()
@@ -62,10 +66,12 @@ func (s *shareSessions) run() {
 		q.mu.Lock()
 	}
 	q.mu.Unlock()
+
+	// Epoch -1 closes a session, upon which the broker releases whatever it still holds for this member.
 	var closing sync.WaitGroup
 	for _, session := range s.all {
 		if session.epoch != 0 {
-			req := &kmsg.ShareAcknowledgeRequest{GroupID: &q.cfg.Group, MemberID: &q.memberID, ShareSessionEpoch: -1}
+			req := &kmsg.ShareAcknowledgeRequest{GroupID: &q.config.Group, MemberID: &q.memberID, ShareSessionEpoch: -1}
 			closing.Go(func() { _, _ = session.request(req) })
 		}
 	}
@@ -74,13 +80,14 @@ func (s *shareSessions) run() {
 
 // startExchanges gives each idle session its work, and reports whether any session is busy.
 func (s *shareSessions) startExchanges() (busy bool) {
-	acks, fetcher := s.dueAcknowledgements(), s.nextFetcher()
+	acks := s.dueAcknowledgements()
+	fetcher := s.nextFetcher()
 	for leader, session := range s.all {
 		if len(acks[leader]) > 0 || session == fetcher {
 			session.busySince = time.Now()
 			go s.exchange(session, acks[leader], session == fetcher)
 		}
-		if s.q.mu.partitions[leader] == nil {
+		if s.queue.mu.partitions[leader] == nil {
 			session.setProblem(nil)
 		}
 		busy = busy || !session.busySince.IsZero()
@@ -90,16 +97,19 @@ func (s *shareSessions) startExchanges() (busy bool) {
 
 // nextFetcher returns the idle session that should fetch now, or nil.
 func (s *shareSessions) nextFetcher() *shareSession {
-	if s.q.demand() <= 0 || len(s.q.mu.partitions) == 0 {
+	if s.queue.demand() <= 0 || len(s.queue.mu.partitions) == 0 {
 		return nil
 	}
-	if s.q.mu.partitions[s.turn] == nil {
+	if s.queue.mu.partitions[s.turn] == nil {
 		s.passTurn()
 	}
-	for range s.q.mu.partitions {
+
+	for range s.queue.mu.partitions {
 		if s.all[s.turn] == nil {
-			s.all[s.turn] = &shareSession{q: s.q, leader: s.turn}
+			s.all[s.turn] = &shareSession{queue: s.queue, leader: s.turn}
 		}
+
+		// A busy leader keeps its turn for maxTurn. After that it may hang, and must not starve the others.
 		if since := s.all[s.turn].busySince; since.IsZero() {
 			return s.all[s.turn]
 		} else if time.Since(since) < maxTurn {
@@ -110,30 +120,35 @@ func (s *shareSessions) nextFetcher() *shareSession {
 	return nil
 }
 
+// passTurn moves the fetching on to the leader with the next higher id, or to the first.
 func (s *shareSessions) passTurn() {
-	if leaders := slices.Sorted(maps.Keys(s.q.mu.partitions)); len(leaders) > 0 {
+	if leaders := slices.Sorted(maps.Keys(s.queue.mu.partitions)); len(leaders) > 0 {
 		i, _ := slices.BinarySearch(leaders, s.turn+1)
-		s.turn, s.turnBegan = leaders[i%len(leaders)], time.Now()
+		s.turn = leaders[i%len(leaders)]
+		s.turnBegan = time.Now()
 	}
 }
 
+// exchange is one session's turn, on a goroutine of its own. Answers go first: they may open the partition's window for
+// the fetch.
 func (s *shareSessions) exchange(session *shareSession, acks []acknowledgement, fetch bool) {
 	if len(acks) > 0 {
 		session.acknowledge(acks)
 	}
 	got := fetch && session.fetch()
-	s.q.mu.Lock()
-	defer s.q.mu.Unlock()
+	s.queue.mu.Lock()
+	defer s.queue.mu.Unlock()
 	if fetch && s.turn == session.leader && (!got || time.Since(s.turnBegan) > maxTurn) {
 		s.passTurn()
 	}
 	session.busySince = time.Time{}
-	s.q.mu.changed.broadcast()
+	s.queue.mu.changed.broadcast()
 }
 
 // dueAcknowledgements returns the answers and renewals for the idle sessions, by leader.
 func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
-	q, acks := s.q, map[int32][]acknowledgement{}
+	q := s.queue
+	acks := map[int32][]acknowledgement{}
 	for _, l := range q.mu.leases {
 		switch {
 		case !s.all[l.leader].busySince.IsZero():
@@ -155,10 +170,11 @@ func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 	return acks
 }
 
+// request sends a request once. It cannot be repeated, because the session's epoch has moved on.
 func (s *shareSession) request(req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(s.q.aborted, s.q.conn.timeout)
+	ctx, cancel := context.WithTimeout(s.queue.life.Aborted, s.queue.conn.timeout)
 	defer cancel()
-	resp, err := s.q.conn.Broker(int(s.leader)).Request(ctx, req)
+	resp, err := s.queue.conn.Broker(int(s.leader)).Request(ctx, req)
 	if err = requestError(err); errors.Is(err, ErrAccessDenied) {
 		return nil, err
 	} else if err != nil { // must not match a caller's context error
@@ -167,14 +183,17 @@ func (s *shareSession) request(req kmsg.Request) (kmsg.Response, error) {
 	return resp, nil
 }
 
-func (s *shareSession) setProblem(err error) { s.q.setProblem(fmt.Sprint("broker ", s.leader), err) }
+func (s *shareSession) setProblem(err error) {
+	s.queue.setProblem(fmt.Sprint("broker ", s.leader), err)
+}
 
 // reset gives up the session and its leases; q.mu is held. The broker delivers their records again.
 func (s *shareSession) reset(cause error) (lost int) {
-	s.epoch, s.partitions = 0, nil
-	for _, l := range s.q.mu.leases {
+	s.epoch = 0
+	s.partitions = nil
+	for _, l := range s.queue.mu.leases {
 		if l.leader == s.leader {
-			s.q.finish(l, fmt.Errorf("%w: %w", kafka.ErrLeaseLost, cause))
+			s.queue.finish(l, fmt.Errorf("%w: %w", kafka.ErrLeaseLost, cause))
 			lost++
 		}
 	}
@@ -183,17 +202,19 @@ func (s *shareSession) reset(cause error) (lost int) {
 
 func (s *shareSession) warnOfLost(leases int, cause error) {
 	if leases > 0 {
-		s.q.warn("leases lost; their records may be delivered again", "leases", leases, "error", cause)
+		s.queue.warn("leases lost; their records may be delivered again", "leases", leases, "error", cause)
 	}
 }
 
+// acknowledgeRequest sorts acks, because the broker wants each partition's offsets in ascending order.
 func (s *shareSession) acknowledgeRequest(acks []acknowledgement) *kmsg.ShareAcknowledgeRequest {
 	req := &kmsg.ShareAcknowledgeRequest{
-		GroupID: &s.q.cfg.Group, MemberID: &s.q.memberID, ShareSessionEpoch: s.nextEpoch(),
+		GroupID: &s.queue.config.Group, MemberID: &s.queue.memberID, ShareSessionEpoch: s.nextEpoch(),
 	}
 	slices.SortFunc(acks, func(a, b acknowledgement) int {
 		return cmp.Or(slices.Compare(a.topicID[:], b.topicID[:]), a.tp.Compare(b.tp), cmp.Compare(a.offset, b.offset))
 	})
+
 	for i, a := range acks {
 		if i == 0 || a.topicID != acks[i-1].topicID {
 			req.Topics = append(req.Topics, kmsg.ShareAcknowledgeRequestTopic{TopicID: a.topicID})
@@ -204,20 +225,23 @@ func (s *shareSession) acknowledgeRequest(acks []acknowledgement) *kmsg.ShareAck
 		}
 		batches := &t.Partitions[len(t.Partitions)-1].AcknowledgementBatches
 		*batches = append(*batches, kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{
-			FirstOffset: a.offset, LastOffset: a.last, AcknowledgeTypes: []int8{a.kind},
+			FirstOffset: a.offset, LastOffset: a.lastOffset, AcknowledgeTypes: []int8{a.kind},
 		})
 		req.IsRenewAck = req.IsRenewAck || a.kind == ackRenew
 	}
 	return req
 }
 
+// acknowledge sends answers and renewals. It ends each lease except those that were renewed. An answer without a
+// response may have been applied, so its outcome is unknown.
 func (s *shareSession) acknowledge(acks []acknowledgement) {
-	q := s.q
+	q := s.queue
 	raw, err := s.request(s.acknowledgeRequest(acks))
 	resp, _ := raw.(*kmsg.ShareAcknowledgeResponse)
 	if err == nil {
-		err = codeError(resp.ErrorCode, q.cfg.Group, resp.ErrorMessage)
+		err = codeError(resp.ErrorCode, q.config.Group, resp.ErrorMessage)
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lost, cause := 0, err
@@ -245,6 +269,7 @@ func (s *shareSession) acknowledge(acks []acknowledgement) {
 	s.warnOfLost(lost, cause)
 }
 
+// acknowledgeError returns the broker's result for one partition.
 func acknowledgeError(resp *kmsg.ShareAcknowledgeResponse, at sharePartition) error {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {

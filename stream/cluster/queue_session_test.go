@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -56,9 +56,9 @@ func onFakeQueue(t *testing.T, fn func(t *testing.T, q *fakeQueue)) {
 		q.c = connect(t, addrs, cluster.Options{Dial: muting, Logger: q.log.logger()})
 		create(t, q.c, "t", 2)
 		for i := range int32(2) {
-			testkit.Check(t, k.MoveTopicPartition("t", i, i))
+			kit.Check(t, k.MoveTopicPartition("t", i, i))
 		}
-		q.Queue = testkit.Must(q.c.NewQueue(t.Context(), q.cfg))(t)
+		q.Queue = kit.Must(q.c.NewQueue(t.Context(), q.cfg))(t)
 		fn(t, q)
 	})
 }
@@ -71,9 +71,9 @@ func TestQueueBesideAHangingBroker(t *testing.T) {
 		q.mute.Store(true)
 		requireEmpty(t, q)
 		start := time.Now()
-		testkit.Check(t, q.Release(t.Context(), 0, d))
+		kit.Check(t, q.Release(t.Context(), 0, d))
 		receive(t, q, "0", 2)
-		testkit.Eq(t, "prompt", time.Since(start) < 2*time.Second, true)
+		kit.Eq(t, "prompt", time.Since(start) < 2*time.Second, true)
 	})
 }
 
@@ -85,9 +85,9 @@ func TestQueueWithoutItsCoordinator(t *testing.T) {
 			Keys: []kmsg.Key{kmsg.ShareGroupHeartbeat}, Err: kerr.CoordinatorNotAvailable, Count: -1,
 		}).Remove()
 		start := <-time.After(2 * time.Second)
-		testkit.Check(t, q.k.MoveTopicPartition("t", 0, 2))
+		kit.Check(t, q.k.MoveTopicPartition("t", 0, 2))
 		receive(t, q, "0", 1)
-		testkit.Eq(t, "prompt", time.Since(start) < 2*time.Second, true)
+		kit.Eq(t, "prompt", time.Since(start) < 2*time.Second, true)
 	})
 }
 
@@ -98,7 +98,7 @@ func TestQueueFollowsItsCoordinator(t *testing.T) {
 			q.k.RehashCoordinators()
 		}
 		<-time.After(50 * time.Second)
-		testkit.Eq(t, "open", testkit.Must(q.c.Admin().Groups(t.Context(), "q"))(t)[0].Queue.Open, 1)
+		kit.Eq(t, "open", kit.Must(q.c.Admin().Groups(t.Context(), "q"))(t)[0].Queue.Open, 1)
 	})
 }
 
@@ -111,9 +111,9 @@ func TestQueueReportsAProblemOnce(t *testing.T) {
 		for range 4 {
 			is(t, "Receive", tryReceive(t, q), stream.ErrPartitionFailed)
 		}
-		testkit.Eq(t, "log lines", q.log.count("\n"), 1)
+		kit.Eq(t, "log lines", q.log.count("\n"), 1)
 		fault.Remove()
-		testkit.Eq(t, "afterwards", tryReceive(t, q), context.DeadlineExceeded)
+		kit.Eq(t, "afterwards", tryReceive(t, q), context.DeadlineExceeded)
 	})
 }
 
@@ -141,12 +141,14 @@ func TestQueueLogsEveryDeath(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
 		for i, wait := range []time.Duration{31 * time.Second, 0} {
 			fill(t, q.c, tp("t", 0), i, i+1)
-			testkit.Check(t, q.Release(t.Context(), 0, receive(t, q, strconv.Itoa(i), 1)))
+			kit.Check(t, q.Release(t.Context(), 0, receive(t, q, strconv.Itoa(i), 1)))
 			receive(t, q, strconv.Itoa(i), 2)
-			<-time.After(wait)
+			if wait > 0 {
+				<-time.After(wait)
+			}
 		}
-		testkit.Check(t, q.Close(t.Context()))
-		testkit.Eq(t, "deaths", q.log.count("record is dead"), 2)
+		kit.Check(t, q.Close(t.Context()))
+		kit.Eq(t, "deaths", q.log.count("record is dead"), 2)
 	})
 }
 
@@ -154,7 +156,7 @@ func TestQueueLogsEveryDeath(t *testing.T) {
 func TestQueueKeepsAnUnseenLastAttempt(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
 		fill(t, q.c, tp("t", 0), 0, 1)
-		testkit.Check(t, q.Release(t.Context(), 0, receive(t, q, "0", 1)))
+		kit.Check(t, q.Release(t.Context(), 0, receive(t, q, "0", 1)))
 		ctx, cancel := context.WithCancel(t.Context())
 		q.k.ControlKey(int16(kmsg.ShareFetch), func(kmsg.Request) (kmsg.Response, error, bool) {
 			if q.k.CurrentNode() == 0 {
@@ -173,13 +175,13 @@ func TestQueueKeepsAnUnseenLastAttempt(t *testing.T) {
 func TestQueueFollowsTheLastSettings(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
 		q.cfg.MaxAttempts, q.cfg.Lease = 3, 20*time.Second
-		testkit.Check(t, testkit.Must(q.c.NewQueue(t.Context(), q.cfg))(t).Close(t.Context()))
+		kit.Check(t, kit.Must(q.c.NewQueue(t.Context(), q.cfg))(t).Close(t.Context()))
 		<-time.After(7 * time.Second)
 		fill(t, q.c, tp("t", 0), 0, 1)
 		for attempt := 1; attempt <= 3; attempt++ {
 			d := receive(t, q, "0", attempt)
-			testkit.Eq(t, "lease", time.Until(d.Deadline), q.cfg.Lease)
-			testkit.Check(t, q.Release(t.Context(), 0, d))
+			kit.Eq(t, "lease", time.Until(d.Deadline), q.cfg.Lease)
+			kit.Check(t, q.Release(t.Context(), 0, d))
 		}
 	})
 }
@@ -201,13 +203,13 @@ func TestQueueOnAnOldShareVersion(t *testing.T) {
 
 // A delivery does not keep the whole response in memory that it came in.
 func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
 		rs := make([]stream.Record, 100)
 		for i := range rs {
 			rs[i] = stream.Record{Topic: "t", Key: []byte("k"), Value: make([]byte, 8000)}
 		}
-		testkit.Must(newProducer(t, q.c, stream.ProducerConfig{Linger: time.Second}).ProduceAll(t.Context(), rs, nil))(t)
+		kit.Must(newProducer(t, q.c, stream.ProducerConfig{Linger: time.Second}).ProduceAll(t.Context(), rs, nil))(t)
 		heap := func() int64 {
 			var m runtime.MemStats
 			runtime.GC()
@@ -216,7 +218,7 @@ func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
 		}
 		before := heap()
 		for range rs {
-			testkit.Must(q.Receive(t.Context(), 1))(t)
+			kit.Must(q.Receive(t.Context(), 1))(t)
 		}
 		if grown := heap() - before; grown > 20<<20 {
 			t.Errorf("800 kB of records hold %d bytes", grown)
@@ -236,7 +238,8 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 		var done sync.Map
 		var distinct, repeats atomic.Int64
 		work := func(ctx context.Context, d *stream.Delivery) error {
-			if <-time.After(50 * time.Millisecond); ctx.Err() != nil || d.Offset%5 == 0 && d.Attempt == 1 {
+			<-time.After(50 * time.Millisecond)
+			if ctx.Err() != nil || d.Offset%5 == 0 && d.Attempt == 1 {
 				return errBoom
 			}
 			if _, again := done.LoadOrStore(string(d.Value), true); again {
@@ -251,7 +254,7 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		for range 2 {
-			q := testkit.Must(dial().NewQueue(ctx, cfg))(t)
+			q := kit.Must(dial().NewQueue(ctx, cfg))(t)
 			runs.Go(func() { _ = q.Run(ctx, work) })
 		}
 		jobs := 0
@@ -276,7 +279,7 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 			})
 			t.Logf("broker %d killed with %d jobs open; after %v: %d done, %d repeats",
 				id, open, time.Since(killed), jobs, repeats.Load())
-			testkit.Check(t, kafka.Revive(ctx))
+			kit.Check(t, kafka.Revive(ctx))
 			awaitReplicas(t)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -35,8 +35,8 @@ func receive(t *testing.T, q stream.Queue, value string, attempt int) *stream.De
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), hang)
 	defer cancel()
-	d := testkit.Must(q.Receive(ctx, 1))(t)[0]
-	testkit.Eq(t, "delivery", []any{string(d.Value), d.Attempt}, []any{value, attempt})
+	d := kit.Must(q.Receive(ctx, 1))(t)[0]
+	kit.Eq(t, "delivery", []any{string(d.Value), d.Attempt}, []any{value, attempt})
 	return d
 }
 
@@ -78,22 +78,22 @@ func TestQueueAnswers(t *testing.T) {
 	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
 		ctx := t.Context()
 		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx", Partitioner: stream.ManualPartitioner()})
-		tx := testkit.Must(p.Begin(ctx))(t)
-		testkit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
-		testkit.Check(t, tx.Abort(ctx))
+		tx := kit.Must(p.Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+		kit.Check(t, tx.Abort(ctx))
 		fill(t, c, tp("t", 0), 0, 3)
-		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
+		q := kit.Must(c.NewQueue(ctx, cfg))(t)
 		d := receive(t, q, "0", 1)
-		testkit.Check(t, q.Accept(ctx, d))
+		kit.Check(t, q.Accept(ctx, d))
 		is(t, "a second answer", q.Accept(ctx, d), stream.ErrLeaseLost)
-		testkit.Check(t, q.Reject(ctx, errBoom, receive(t, q, "1", 1)))
+		kit.Check(t, q.Reject(ctx, errBoom, receive(t, q, "1", 1)))
 		d, start := receive(t, q, "2", 1), time.Now()
-		testkit.Check(t, q.Release(ctx, time.Second, d))
+		kit.Check(t, q.Release(ctx, time.Second, d))
 		receive(t, q, "2", 2)
-		testkit.Eq(t, "delayed", time.Since(start) >= time.Second, true)
-		testkit.Check(t, q.Close(ctx))
-		q = testkit.Must(c.NewQueue(ctx, cfg))(t)
-		testkit.Check(t, q.Accept(ctx, receive(t, q, "2", either(c, 2, 3)))) // on Kafka, Close uses the attempt
+		kit.Eq(t, "delayed", time.Since(start) >= time.Second, true)
+		kit.Check(t, q.Close(ctx))
+		q = kit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Check(t, q.Accept(ctx, receive(t, q, "2", either(c, 2, 3)))) // on Kafka, Close uses the attempt
 		requireEmpty(t, q)
 	})
 }
@@ -105,14 +105,14 @@ func TestQueueLeases(t *testing.T) {
 			t.Skip("waits 15 s of real time; needs -kafka 3")
 		}
 		fill(t, c, tp("t", 0), 0, 2)
-		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
+		q := kit.Must(c.NewQueue(t.Context(), cfg))(t)
 		kept, lost := receive(t, q, "0", 1), receive(t, q, "1", 1)
 		<-time.After(cfg.Lease * 2 / 3)
-		testkit.Check(t, q.Renew(t.Context(), kept))
+		kit.Check(t, q.Renew(t.Context(), kept))
 		receive(t, q, "1", 2)
 		requireEmpty(t, q)
 		is(t, "with a lost lease", q.Accept(t.Context(), kept, lost), stream.ErrLeaseLost)
-		testkit.Check(t, q.Accept(t.Context(), kept))
+		kit.Check(t, q.Accept(t.Context(), kept))
 	})
 }
 
@@ -122,7 +122,7 @@ func TestQueueRun(t *testing.T) {
 		fill(t, c, tp("t", 0), 0, 3)
 		fill(t, c, tp("t", 1), 3, 6)
 		cfg.Workers, cfg.MaxRunTime = 3, time.Second
-		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
+		q := kit.Must(c.NewQueue(t.Context(), cfg))(t)
 		want := strings.Fields("0.1 1.1 1.2 1.3 2.1 3.1 3.2 4.1 4.2 5.1 5.2")
 		var mu sync.Mutex
 		var got []string
@@ -150,7 +150,7 @@ func TestQueueRun(t *testing.T) {
 			}
 			return nil
 		})
-		testkit.Eq(t, "attempts", slices.Sorted(slices.Values(got)), want)
+		kit.Eq(t, "attempts", slices.Sorted(slices.Values(got)), want)
 		is(t, "Run", err, context.Canceled)
 		requireEmpty(t, q)
 	})
@@ -166,7 +166,7 @@ func TestQueueRefusals(t *testing.T) {
 			_, err := c.NewQueue(ctx, bad)
 			is(t, "NewQueue", err, either(c, nil, stream.ErrInvalidConfig))
 		}
-		testkit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Must(c.NewQueue(ctx, cfg))(t)
 		var errs []error
 		for _, err := range c.Admin().DeadLetters(ctx, cfg.Group) {
 			errs = append(errs, err)
@@ -197,13 +197,13 @@ func TestQueueDeadLetter(t *testing.T) {
 		_, err := c.NewQueue(t.Context(), cfg)
 		is(t, "without the prefix", err, stream.ErrInvalidConfig)
 		cfg.DeadLetter = "dlq.t"
-		q := testkit.Must(c.NewQueue(t.Context(), cfg))(t)
-		testkit.Check(t, q.Reject(t.Context(), nil, receive(t, q, "0", 1)))
+		q := kit.Must(c.NewQueue(t.Context(), cfg))(t)
+		kit.Check(t, q.Reject(t.Context(), nil, receive(t, q, "0", 1)))
 		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"dlq.t"}, Reset: stream.ResetEarliest})
-		testkit.Eq(t, "copies", values(gather(t, co, 1)), numbers(0, 1))
+		kit.Eq(t, "copies", values(gather(t, co, 1)), numbers(0, 1))
 
 		create(t, enabling, "dlq.u", 1)
-		testkit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: cfg.Group, Topics: []string{"dlq.u"}}))(t)
+		kit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: cfg.Group, Topics: []string{"dlq.u"}}))(t)
 		cfg.DeadLetter = "dlq.u"
 		_, err = c.NewQueue(t.Context(), cfg)
 		is(t, "a loop", err, stream.ErrInvalidConfig)
@@ -222,11 +222,11 @@ func TestQueueWindow(t *testing.T) {
 			fill(t, c, tp("t", 0), i, i+500)
 		}
 		cfg := stream.QueueConfig{Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}}
-		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
-		testkit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "0", 1)))
+		q := kit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "0", 1)))
 		for n := 1; n < 2000; {
-			ds := testkit.Must(q.Receive(ctx, 2000-n))(t)
-			testkit.Check(t, q.Accept(ctx, ds...))
+			ds := kit.Must(q.Receive(ctx, 2000-n))(t)
+			kit.Check(t, q.Accept(ctx, ds...))
 			n += len(ds)
 		}
 		const want = "offsets from 2000 wait until offset 0 is finished"
@@ -244,8 +244,8 @@ func TestQueueReachesAllPartitions(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), hang)
 		defer cancel()
 		cfg.Topics = []string{"t", "later"}
-		testkit.Must(c.NewQueue(ctx, cfg))(t)
-		q := testkit.Must(c.NewQueue(ctx, cfg))(t)
+		kit.Must(c.NewQueue(ctx, cfg))(t)
+		q := kit.Must(c.NewQueue(ctx, cfg))(t)
 		reach := func(each int, tps ...stream.TopicPartition) {
 			for _, at := range tps {
 				fill(t, c, at, 0, each)
@@ -256,7 +256,7 @@ func TestQueueReachesAllPartitions(t *testing.T) {
 					t.Fatalf("got %v of %v: %v", seen, tps, err)
 				}
 				d := ds[0]
-				testkit.Check(t, q.Accept(ctx, d))
+				kit.Check(t, q.Accept(ctx, d))
 				if seen[tp(d.Topic, d.Partition)]++; each > 1 && seen[tp(d.Topic, d.Partition)] == each {
 					t.Fatalf("a partition starves: %v", seen)
 				}

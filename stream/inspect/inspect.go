@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/ops"
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,7 +28,7 @@ import (
 // engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.
 func Serve(eng *stream.Engine) error {
 	b := eng.Broker()
-	dir, ok := b.OwnedDir()
+	dir, ok := b.LockedDirOnDisk()
 	if !ok {
 		return fmt.Errorf("inspect: %w for a read-only or in-memory engine", stream.ErrUnsupported)
 	}
@@ -36,12 +36,12 @@ func Serve(eng *stream.Engine) error {
 	a := &attachment{}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := b.Attach(a); err != nil {
+	if err := b.AttachServer(a); err != nil {
 		return fmt.Errorf("inspect: the engine is %w", err)
 	}
 	l, err := ops.Listen(filepath.FromSlash(dir))
 	if err != nil {
-		b.Detach(a)
+		b.DetachServer(a)
 		return fmt.Errorf("inspect: cannot create the socket: %w", err)
 	}
 	a.server = ops.NewServer(eng, l)

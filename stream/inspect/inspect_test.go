@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/inspect"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -24,22 +24,22 @@ func TestServe(t *testing.T) {
 	}
 	t.Cleanup(func() { goleak.VerifyNone(t) })
 	dir := t.TempDir()
-	files := func() int { return len(testkit.Must(filepath.Glob(filepath.Join(dir, "inspect.*")))(t)) }
-	e := testkit.Must(stream.Open(dir, nil))(t)
+	files := func() int { return len(kit.Must(filepath.Glob(filepath.Join(dir, "inspect.*")))(t)) }
+	e := kit.Must(stream.Open(dir, nil))(t)
 	defer e.Close()
 	if runtime.GOOS == "windows" {
 		refuses(e, stream.ErrUnsupported)
 		return
 	}
-	testkit.Check(t, inspect.Serve(e))
+	kit.Check(t, inspect.Serve(e))
 	refuses(e, stream.ErrInvalidConfig)
-	reader := testkit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+	reader := kit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
 	defer reader.Close()
 	refuses(reader, stream.ErrUnsupported)
 	refuses(streamtest.New(t), stream.ErrUnsupported)
-	testkit.Eq(t, "files", files(), 1)
+	kit.Eq(t, "files", files(), 1)
 
-	testkit.Check(t, e.Close())
+	kit.Check(t, e.Close())
 	refuses(e, stream.ErrClosed)
-	testkit.Eq(t, "files after Close", files(), 0)
+	kit.Eq(t, "files after Close", files(), 0)
 }

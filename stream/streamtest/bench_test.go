@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -37,13 +37,13 @@ func BenchmarkNew(b *testing.B) {
 func BenchmarkProduceSync(b *testing.B) {
 	for name, open := range map[string]func(b *testing.B) *stream.Engine{
 		"New":        func(b *testing.B) *stream.Engine { return streamtest.New(b) },
-		"OpenMemory": func(b *testing.B) *stream.Engine { return testkit.Must(stream.OpenMemory(nil))(b) },
+		"OpenMemory": func(b *testing.B) *stream.Engine { return kit.Must(stream.OpenMemory(nil))(b) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			eng, r := open(b), &stream.Record{Topic: "t", Value: make([]byte, 100)}
 			defer eng.Close()
 			streamtest.CreateTopic(b, eng, "t", 1)
-			p := testkit.Must(eng.NewProducer(b.Context(), stream.ProducerConfig{}))(b)
+			p := kit.Must(eng.NewProducer(b.Context(), stream.ProducerConfig{}))(b)
 			for b.Loop() {
 				if _, err := p.ProduceSync(b.Context(), r); err != nil {
 					b.Fatal(err)

@@ -35,4 +35,6 @@ var (
 	_ func(testing.TB, *stream.Engine, string, int32, int64) func()       = streamtest.FlipBit
 
 	_, _ func(testing.TB, *stream.Engine) *stream.Engine = streamtest.Restart, streamtest.PowerCut
+
+	_ func() streamtest.Option = streamtest.WithFaults
 )

@@ -58,7 +58,7 @@ const staleEngine = "the engine has been stopped; use the one that Restart or Po
 func instanceOf(t testing.TB, eng *stream.Engine) *instance {
 	t.Helper()
 	if eng != nil {
-		if in, ok := eng.Broker().Harness.Owner.(*instance); ok {
+		if in, ok := eng.Broker().Injection.Injector.(*instance); ok {
 			return in
 		}
 	}

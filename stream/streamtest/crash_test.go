@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -26,7 +26,7 @@ func TestWhatSurvivesACrash(t *testing.T) {
 		streamtest.ProduceRecords(f, f.eng, "in", written)
 		f.eng = streamtest.PowerCut(f, f.eng)
 		f.polls(f.consumer(stream.ConsumerConfig{CommitInterval: time.Hour}), "synced")
-		testkit.Must(f.queue().Receive(f.ctx, 1))(f)
+		kit.Must(f.queue().Receive(f.ctx, 1))(f)
 		f.begin("out", "open")
 		streamtest.ProduceRecords(f, f.eng, "in", written)
 		outcome := make(chan error, 1)
@@ -36,7 +36,7 @@ func TestWhatSurvivesACrash(t *testing.T) {
 		f.eng = streamtest.Restart(f, f.eng)
 		f.is(<-outcome, stream.ErrClosed)
 		f.polls(f.member(), "synced", "written")
-		testkit.Eq(f, "attempt", testkit.Must(f.queue().Receive(f.ctx, 1))(f)[0].Attempt, 2)
+		kit.Eq(f, "attempt", kit.Must(f.queue().Receive(f.ctx, 1))(f)[0].Attempt, 2)
 		streamtest.ProduceRecords(f, f.eng, "out", written)
 		f.ok(f.eng.Close())
 		f.eng = streamtest.PowerCut(f, f.eng)
@@ -58,8 +58,8 @@ func TestOldHandlesAreClosed(t *testing.T) {
 	ctx, p, tx := f.ctx, f.producer(stream.ProducerConfig{}), f.begin("out", "x")
 	c, q := f.consumer(stream.ConsumerConfig{Listener: &heard}), f.queue()
 	f.polls(c, "a")
-	ds := testkit.Must(q.Receive(ctx, 1))(t)
-	empty := testkit.Must(f.producer(stream.ProducerConfig{TransactionalID: "empty"}).Begin(ctx))(t)
+	ds := kit.Must(q.Receive(ctx, 1))(t)
+	empty := kit.Must(f.producer(stream.ProducerConfig{TransactionalID: "empty"}).Begin(ctx))(t)
 	streamtest.Restart(t, f.eng)
 	async := make(chan error, 1)
 	c.CommitAsync(nil, func(_ stream.Offsets, err error) { async <- err })
@@ -75,8 +75,8 @@ func TestOldHandlesAreClosed(t *testing.T) {
 			t.Errorf("call %d: %v", i, err)
 		}
 	}
-	testkit.Eq(t, "listener", heard.text, "assigned ")
-	testkit.Eq(t, "log", logged.String(), "")
+	kit.Eq(t, "listener", heard.text, "assigned ")
+	kit.Eq(t, "log", logged.String(), "")
 }
 
 // A crash does not wait for a handler, a callback or a listener, nor for a Close that waits for them.
@@ -106,7 +106,7 @@ func TestCrashWaitsForNoHandler(t *testing.T) {
 			began := time.Now()
 			streamtest.Restart(f, f.eng)
 			<-handler.Done()
-			testkit.Eq(f, "waited", time.Since(began), 0)
+			kit.Eq(f, "waited", time.Since(began), 0)
 		})
 	}
 }
@@ -116,8 +116,8 @@ func TestCrashAmidCalls(t *testing.T) {
 	inBothTimes(t, func(f *fixture) {
 		var acked sync.Map
 		var next atomic.Int64
-		r := testkit.Rand(f)
-		for round := range testkit.Size(2, 20) {
+		r := kit.Rand(f)
+		for round := range kit.Size(2, 20) {
 			var all sync.WaitGroup
 			steps, crashed := make(chan struct{}, 8), make(chan struct{})
 			for i, step := range f.busySteps(&acked) {

@@ -17,14 +17,20 @@ import (
 // commit does not count, nor does a queue's answer. Several faults for the next commit take one each, in order.
 func FailNextCommit(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, &fault{commit: &commitFault{err: errStoreFailed}})
+	return setFault(t, eng, failedCommit())
 }
+
+func failedCommit() *fault { return &fault{commit: &commitFault{err: errStoreFailed}} }
 
 // UnknownNextCommit is like FailNextCommit, but the error also matches ErrOutcomeUnknown. applied says whether the
 // commit takes effect all the same. A program has to be right in both cases.
 func UnknownNextCommit(t testing.TB, eng *stream.Engine, applied bool) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, &fault{commit: &commitFault{run: applied, err: kafka.OutcomeUnknown(errStoreFailed)}})
+	return setFault(t, eng, unknownCommit(applied))
+}
+
+func unknownCommit(applied bool) *fault {
+	return &fault{commit: &commitFault{run: applied, err: kafka.OutcomeUnknown(errStoreFailed)}}
 }
 
 // FenceNextTxn has another producer take the transactional id of the next transaction, just before it commits. The

@@ -41,13 +41,22 @@ func FailNextSync(t testing.TB, eng *stream.Engine, topic string) (lift func()) 
 	if topic == "" {
 		t.Fatalf("streamtest: FailNextSync needs a topic")
 	}
+	return setFault(t, eng, failedSync(topic))
+}
+
+// failedSync fails the next sync of a segment of topic, or of any if topic is empty.
+func failedSync(topic string) *fault {
 	var used atomic.Bool
-	return setFault(t, eng, &fault{rule: func(op vfs.Op) error {
-		if op.Kind == vfs.OpSync && topicOf(op) == topic && !used.Swap(true) {
+	return &fault{rule: func(op vfs.Op) error {
+		if op.Kind != vfs.OpSync {
+			return nil
+		}
+		synced := topicOf(op)
+		if synced != "" && (topic == "" || synced == topic) && !used.Swap(true) {
 			return errDisk
 		}
 		return nil
-	}})
+	}}
 }
 
 // topicOf returns the topic whose segment op works on, or "" for any other file.
@@ -111,7 +120,7 @@ type flippedBit struct {
 }
 
 func (f *flippedBit) flip(in *instance) error {
-	if f.damaged != nil {
+	if f.damaged != nil && !f.mended(in.disk) {
 		return nil // the disk has kept it
 	}
 	p, err := in.eng.Broker().Partition(f.tp)
@@ -134,13 +143,23 @@ func (f *flippedBit) flip(in *instance) error {
 	return in.disk.FlipBit(name, end-1)
 }
 
+// mended reports whether the batch is whole again. Recovery mends one that the engine's journal still has.
+func (f *flippedBit) mended(disk *vfs.Sim) bool {
+	_, _, b := f.find(disk)
+	if b == nil {
+		return false
+	}
+	b[len(b)-1] ^= 1
+	return bytes.Equal(b, f.damaged)
+}
+
 func (f *flippedBit) restore(in *instance) {
 	name, end, b := f.find(in.disk)
 	if b == nil || !bytes.Equal(b, f.damaged) || in.disk.FlipBit(name, end-1) != nil {
 		return // the batch has been removed
 	}
 	if p, err := in.eng.Broker().Partition(f.tp); err == nil {
-		p.Mended()
+		p.ResumeAfterDamage()
 	}
 }
 
@@ -169,7 +188,8 @@ func findBatch(disk *vfs.Sim, name string, offset int64) (end int64, b batch.Bat
 		if _, err := file.ReadAt(h, pos); err != nil || h.Size() < len(h) || h.BaseOffset() > offset {
 			return 0, nil
 		}
-		if end = pos + int64(h.Size()); h.LastOffset() >= offset {
+		end = pos + int64(h.Size())
+		if h.LastOffset() >= offset {
 			b = make(batch.Batch, h.Size())
 			if _, err := file.ReadAt(b, pos); err != nil {
 				return 0, nil

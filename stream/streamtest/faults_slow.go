@@ -73,7 +73,8 @@ func (s *slowRecord) count(records int, resume func()) bool {
 	if s.left -= records; s.left > 0 {
 		return false
 	}
-	s.timer, s.resume = time.AfterFunc(s.delay, resume), resume
+	// In a synctest bubble, a timer that is due at once can crash the race detector.
+	s.timer, s.resume = time.AfterFunc(max(s.delay, time.Nanosecond), resume), resume
 	return true
 }
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -22,9 +22,9 @@ func TestFailNextCommit(t *testing.T) {
 		f.polls(c, "a")
 		for _, err := range []error{c.Commit(f.ctx), tx.Commit(f.ctx)} {
 			f.is(err, stream.ErrMetaFailed)
-			testkit.Eq(f, "retriable", stream.IsRetriable(err), true)
+			kit.Eq(f, "retriable", stream.IsRetriable(err), true)
 		}
-		testkit.Eq(f, "offsets", len(testkit.Must(c.Committed(f.ctx))(f)), 0)
+		kit.Eq(f, "offsets", len(kit.Must(c.Committed(f.ctx))(f)), 0)
 		f.holds("out")
 		f.ok(errors.Join(c.Commit(f.ctx), tx.Commit(f.ctx)))
 		streamtest.WaitCaughtUp(f, f.eng, "g")
@@ -44,15 +44,15 @@ func TestUnknownNextCommit(t *testing.T) {
 			c := f.member()
 			f.polls(c, "a")
 			unknown(c.Commit)
-			testkit.Eq(f, "committed", testkit.Must(c.Committed(f.ctx))(f)[in0].Offset == 1, applied)
+			kit.Eq(f, "committed", kit.Must(c.Committed(f.ctx))(f)[in0].Offset == 1, applied)
 			tx := f.begin("out", "b")
 			unknown(tx.Commit)
 			f.ok(tx.Commit(f.ctx))
 			f.holds("out", "b")
 			tx = f.begin("out", "c")
 			unknown(tx.Commit)
-			testkit.Eq(f, "too late", errors.Is(tx.Abort(f.ctx), stream.ErrInvalidTxnState), applied)
-			testkit.Eq(f, "visible", len(streamtest.ReadAll(f, f.eng, "out")) == 2, applied)
+			kit.Eq(f, "too late", errors.Is(tx.Abort(f.ctx), stream.ErrInvalidTxnState), applied)
+			kit.Eq(f, "visible", len(streamtest.ReadAll(f, f.eng, "out")) == 2, applied)
 		})
 	}
 }
@@ -80,7 +80,7 @@ func TestSlowRecordTakesItsTime(t *testing.T) {
 			for _, want := range []time.Duration{0, 0, time.Minute, 0} {
 				began := time.Now()
 				f.ok(errors.Join(f.send(p, "out", "x"), f.send(p, "in", "x")))
-				testkit.Eq(f, "delay", time.Since(began), want)
+				kit.Eq(f, "delay", time.Since(began), want)
 			}
 			streamtest.SlowRecord(f, f.eng, "in", 1, time.Hour)
 			f.is(f.send(p, "in", "late"), stream.ErrTimeout)
@@ -152,12 +152,12 @@ func TestFailMetadata(t *testing.T) {
 		streamtest.Produce(f, f.eng, "in", "a")
 		c, q := f.member(), f.queue()
 		f.polls(c, "a")
-		ds := testkit.Must(q.Receive(f.ctx, 1))(f)
+		ds := kit.Must(q.Receive(f.ctx, 1))(f)
 		streamtest.UnknownNextCommit(f, f.eng, false)
 		streamtest.FailNextCommit(f, f.eng)
 		want := errors.Join(c.Commit(f.ctx), c.Commit(f.ctx)).Error()
 		lift := streamtest.FailMetadata(f, f.eng)
-		testkit.Eq(f, "errors", errors.Join(c.Commit(f.ctx), c.Commit(f.ctx)).Error(), want)
+		kit.Eq(f, "errors", errors.Join(c.Commit(f.ctx), c.Commit(f.ctx)).Error(), want)
 		f.is(q.Accept(f.ctx, ds...), stream.ErrMetaFailed)
 		streamtest.Produce(f, f.eng, "in", "b")
 		lift()
@@ -172,7 +172,7 @@ func TestFirstAppendMeetsAFailingStore(t *testing.T) {
 	virtually(t, func(f *fixture) {
 		p := f.producer(stream.ProducerConfig{})
 		streamtest.FailMetadata(f, f.eng)
-		testkit.Eq(f, "error", f.send(p, "in", "x").Error(),
+		kit.Eq(f, "error", f.send(p, "in", "x").Error(),
 			"metadata store failed: input/output error (injected by streamtest)")
 	})
 }
@@ -196,7 +196,7 @@ func TestTakeOffline(t *testing.T) {
 			f.ok(f.send(p, "in", "a"))
 		}
 		rs := streamtest.ReadAll(f, f.eng, "in")
-		testkit.Eq(f, "the epoch has risen", rs[1].LeaderEpoch > rs[0].LeaderEpoch, true)
+		kit.Eq(f, "the epoch has risen", rs[1].LeaderEpoch > rs[0].LeaderEpoch, true)
 	})
 }
 
@@ -302,7 +302,7 @@ func TestFaultsCatchCarelessPrograms(t *testing.T) {
 // A call that cannot work fails the test and names the cause.
 func TestMisuseIsExplained(t *testing.T) {
 	virtually(t, func(f *fixture) {
-		foreign := testkit.Must(stream.OpenMemory(nil))(f)
+		foreign := kit.Must(stream.OpenMemory(nil))(f)
 		defer foreign.Close()
 		eng := streamtest.Restart(f, f.eng)
 		streamtest.Produce(f, eng, "in", "a")
@@ -325,6 +325,21 @@ func TestMisuseIsExplained(t *testing.T) {
 			"only 0 of the members": func(t testing.TB) { streamtest.Evict(t, eng, "g", "m") },
 		} {
 			failsWith(f, want, fn)
+		}
+	})
+}
+
+// The damage outlasts a crash, although recovery writes back the copy that the engine's journal has.
+func TestFlipBitOfAJournalledRecord(t *testing.T) {
+	inBothTimes(t, func(f *fixture) {
+		p := kit.Must(f.eng.NewProducer(f.ctx, stream.ProducerConfig{TransactionalID: "x"}))(f)
+		tx := kit.Must(p.Begin(f.ctx))(f)
+		tx.Produce(f.ctx, &stream.Record{Topic: "in", Value: []byte("a")}, nil)
+		kit.Check(f, tx.Commit(f.ctx))
+		streamtest.FlipBit(f, f.eng, "in", 0, 0)
+		f.eng = streamtest.PowerCut(f, f.eng)
+		if err := errorOf(f.member().Poll(f.ctx, 0)); !errors.Is(err, stream.ErrCorrupt) {
+			f.Fatal(err)
 		}
 	})
 }

@@ -48,6 +48,13 @@ func setFault(t testing.TB, eng *stream.Engine, f *fault) (lift func()) {
 	return func() { fs.lift(f) }
 }
 
+// add sets a fault that has no begin function.
+func (fs *faults) add(f *fault) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.publish(append(slices.Clone(fs.all()), f))
+}
+
 func (fs *faults) all() []*fault {
 	if list := fs.list.Load(); list != nil {
 		return *list
@@ -60,7 +67,7 @@ func (fs *faults) attach(in *instance) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.in.Store(in)
-	in.faults, in.eng.Broker().Harness.Faults = fs, fs
+	in.faults, in.eng.Broker().Injection.Faults = fs, fs
 	list := fs.all()
 	for _, f := range list {
 		if f.begin != nil {
@@ -79,6 +86,7 @@ func (fs *faults) publish(list []*fault) {
 	if slices.ContainsFunc(list, func(f *fault) bool { return f.full }) {
 		free = in.minFree
 	}
+	in.eng.Broker().SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil }))
 	in.disk.ReportFree(free)
 	in.disk.Inject(func(op vfs.Op) error {
 		for _, f := range list {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -27,7 +27,7 @@ func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) 
 	t.Helper()
 	if len(memberIDs) == 0 {
 		withMembers(t, eng, group, func(c broker.Clients) int { return c.Evict(group, nil) })
-	} else if n := eng.Broker().Harness.Clients.Evict(group, memberIDs); n < len(memberIDs) {
+	} else if n := eng.Broker().Injection.Clients.Evict(group, memberIDs); n < len(memberIDs) {
 		t.Fatalf("streamtest: group %q has only %d of the members %q", group, n, memberIDs)
 	}
 }
@@ -42,7 +42,7 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 		if _, err := eng.Broker().Topics(); err != nil { // the engine is closed
 			return err
 		}
-		if act(eng.Broker().Harness.Clients) == 0 {
+		if act(eng.Broker().Injection.Clients) == 0 {
 			return errors.New("it has no member")
 		}
 		return nil
@@ -135,7 +135,7 @@ func (w groupWatch) partitions(ctx context.Context, g stream.GroupInfo) (all []s
 		case g.Queue != nil:
 			topics = slices.Clone(g.Queue.Topics)
 		case w.b != nil:
-			topics = w.b.Harness.Clients.Topics(w.group)
+			topics = w.b.Injection.Clients.Topics(w.group)
 		case len(g.Members) > 0 && g.State != "Stable":
 			return nil, fmt.Errorf("its state is %s", g.State)
 		}

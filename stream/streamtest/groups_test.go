@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -21,7 +21,8 @@ func (l *rebalanceLog) Revoked([]stream.TopicPartition) { l.text += "revoked " }
 func (l *rebalanceLog) Lost([]stream.TopicPartition)    { l.text += "lost " }
 
 func (l *rebalanceLog) Assigned([]stream.TopicPartition) {
-	if l.text += "assigned "; l.wait != nil {
+	l.text += "assigned "
+	if l.wait != nil {
 		<-l.wait
 	}
 }
@@ -43,8 +44,8 @@ func TestRebalance(t *testing.T) {
 				streamtest.Rebalance(f, f.eng, "g")
 			}
 			streamtest.RequireValues(f, got, "a", second)
-			testkit.Eq(f, "listener", heard.text, "assigned revoked assigned ")
-			testkit.Eq(f, "generation", c.Group().Generation, 2)
+			kit.Eq(f, "listener", heard.text, "assigned revoked assigned ")
+			kit.Eq(f, "generation", c.Group().Generation, 2)
 		})
 	}
 }
@@ -59,9 +60,9 @@ func TestEvict(t *testing.T) {
 			f.polls(c, "a")
 			streamtest.Evict(f, f.eng, "g", c.Group().MemberID)
 			f.is(c.Commit(f.ctx), stream.ErrUnknownMember)
-			testkit.Eq(f, "timeout", errors.As(errorOf(c.Poll(f.ctx, 1)), new(*stream.PollTimeoutError)), true)
+			kit.Eq(f, "timeout", errors.As(errorOf(c.Poll(f.ctx, 1)), new(*stream.PollTimeoutError)), true)
 			f.polls(c, "a")
-			testkit.Eq(f, "listener", heard.text, "assigned lost assigned ")
+			kit.Eq(f, "listener", heard.text, "assigned lost assigned ")
 		})
 	}
 }
@@ -81,8 +82,9 @@ func TestDisturbedGroupCatchesUp(t *testing.T) {
 				return nil
 			})
 		}
-		for r, i := testkit.Rand(f), 0; i < 8; i++ {
-			if streamtest.Produce(f, f.eng, "in", "a", "b", "c"); r.IntN(2) == 0 {
+		for r, i := kit.Rand(f), 0; i < 8; i++ {
+			streamtest.Produce(f, f.eng, "in", "a", "b", "c")
+			if r.IntN(2) == 0 {
 				streamtest.Evict(f, f.eng, "g")
 			} else {
 				streamtest.Rebalance(f, f.eng, "g")
@@ -158,7 +160,7 @@ func TestGoReportsErrors(t *testing.T) {
 			streamtest.Go(t, func(context.Context) error { return errors.New("broken") })()
 			streamtest.WaitCaughtUp(t, f.eng, "g")
 		})
-		testkit.Eq(f, "gave up early", time.Since(began) < time.Hour, true)
+		kit.Eq(f, "gave up early", time.Since(began) < time.Hour, true)
 	})
 }
 

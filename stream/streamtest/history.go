@@ -4,13 +4,23 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // History records what clients send, deliver and commit, and checks it against the log. It uses only the interfaces of
 // package stream, so it works on an engine, on a cluster and across restarts. It keeps every record in memory.
 // The zero value is ready to use. It is safe for concurrent use and must not be copied.
+//
+// Equal records, unknown outcomes, redelivery, retention and compaction raise no alarm. A client other than an engine
+// counts as having no more records after 2 s without one. History leaves out what it cannot judge:
+//
+//   - records below the log start, and those of deleted topics;
+//   - the bytes from a producer with interceptors, and the order of delivery to a consumer with interceptors;
+//   - the commits of a group that may have moved back on purpose, as after Seek, Assign or SetOffsets;
+//   - ownership inside Process, with a custom assignor, or between readers with a Wrap between their creation, which
+//     counts as a restart;
+//   - outside Torture, offsets that are missing altogether or belong to a transaction, because they may have expired.
 type History struct{ h history.History }
 
 // Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that

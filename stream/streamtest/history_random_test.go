@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -47,20 +47,23 @@ func (rewriter) OnAcknowledgement(stream.Receipt, error) {}
 func (rewriter) OnCommit(stream.Offsets)                 {}
 
 func (w rewriter) OnSend(r *stream.Record) {
-	if r.Value = []byte{}; w.moves {
+	r.Value = []byte{}
+	if w.moves {
 		r.Topic, r.Key, r.Value = "compacted", []byte("a"), nil
 	}
 }
 
 func (w rewriter) OnConsume(rs []stream.Record) {
-	if rs[0].Value = []byte("changed"); w.moves {
+	rs[0].Value = []byte("changed")
+	if w.moves {
 		rs[0].Topic = "renamed"
 	}
 }
 
 func (u randomUser) send(s stream.Sender, sequence int64) {
 	r := u.record()
-	switch r.Sequence = sequence; u.IntN(5) {
+	r.Sequence = sequence
+	switch u.IntN(5) {
 	case 0:
 		s.Produce(u.ctx, &r, nil)
 	case 1:
@@ -94,10 +97,12 @@ func (u randomUser) transact() {
 		if tx, err = p.Begin(u.ctx); err != nil {
 			return
 		}
-		if u.send(tx, 0); !u.again() {
+		u.send(tx, 0)
+		if !u.again() {
 			return
 		}
-		if u.send(tx, 0); u.IntN(3) > 0 {
+		u.send(tx, 0)
+		if u.IntN(3) > 0 {
 			_ = tx.Commit(u.ctx)
 		}
 		_ = tx.Abort(u.ctx)
@@ -153,7 +158,8 @@ func (u randomUser) process() {
 		Producer: stream.ProducerConfig{TransactionalID: oneOf(u, "p1", "p2", "p3")},
 		Consumer: stream.ConsumerConfig{Group: "p", Topics: randomTopics, Reset: stream.ResetEarliest}, MaxRecords: 3,
 	}, func(_ context.Context, tx stream.Txn, _ []stream.Record) error {
-		if u.send(tx, 0); !u.again() {
+		u.send(tx, 0)
+		if !u.again() {
 			return oneOf(u, stream.ErrDiskFull, errors.New("permanent"))
 		}
 		return nil
@@ -245,7 +251,7 @@ var withQuickCleaner = streamtest.WithOptions(stream.Options{CleanInterval: time
 
 // The built-in checks raise no false alarm, whatever a program does before and after a crash.
 func TestTorturePassesRandomPrograms(t *testing.T) {
-	streamtest.Torture(t, *tortureRuns, func(t *shopTrial, c stream.Client) error {
+	streamtest.Torture(t, tortureRuns(), func(t *shopTrial, c stream.Client) error {
 		useAtRandom(t.Context(), c, t.Rand())
 		return nil
 	}, resumeOnly, withQuickCleaner)
@@ -253,8 +259,8 @@ func TestTorturePassesRandomPrograms(t *testing.T) {
 
 // Nor do they if the workload sets faults, whose helpers may meet the crash.
 func TestTorturePassesRandomProgramsWithFaults(t *testing.T) {
-	testkit.Slow(t)
-	streamtest.Torture(t, *tortureRuns, func(t *shopTrial, c stream.Client) error {
+	kit.Slow(t)
+	streamtest.Torture(t, tortureRuns(), func(t *shopTrial, c stream.Client) error {
 		t.Go(func() error { useAtRandom(t.Context(), c, t.Rand()); return nil })
 		for u := (randomUser{Rand: t.Rand()}); u.IntN(6) > 0; {
 			time.Sleep(501 * time.Millisecond)
@@ -271,8 +277,8 @@ func TestTorturePassesRandomProgramsWithFaults(t *testing.T) {
 
 // Nor do they while the program is running, or across several restarts that History is not told of.
 func TestHistoryPassesRandomPrograms(t *testing.T) {
-	rng := testkit.Rand(t)
-	for range 1 + *tortureRuns/5 {
+	rng := kit.Rand(t)
+	for range 1 + tortureRuns()/5 {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			var h streamtest.History
 			var all sync.WaitGroup
@@ -282,9 +288,10 @@ func TestHistoryPassesRandomPrograms(t *testing.T) {
 				all.Go(func() { useAtRandom(t.Context(), c, own) })
 				time.Sleep(time.Duration(rng.IntN(4)) * time.Second)
 				if err := h.Check(t.Context(), c); !errors.Is(err, stream.ErrUnknownTopic) { // deleted while it was read
-					testkit.Check(t, err)
+					kit.Check(t, err)
 				}
-				if time.Sleep(time.Second); rng.IntN(2) == 0 {
+				time.Sleep(time.Second)
+				if rng.IntN(2) == 0 {
 					eng = streamtest.Restart(t, eng)
 				} else {
 					eng = streamtest.PowerCut(t, eng)
@@ -292,7 +299,7 @@ func TestHistoryPassesRandomPrograms(t *testing.T) {
 				}
 			}
 			all.Wait()
-			testkit.Check(t, h.Check(t.Context(), eng))
+			kit.Check(t, h.Check(t.Context(), eng))
 		}, withQuickCleaner)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -59,7 +59,8 @@ type lyingProducer struct {
 
 func (p lyingProducer) Produce(ctx context.Context, r *stream.Record, fn func(stream.Receipt, error)) {
 	receipt, err := p.Producer.ProduceSync(ctx, r)
-	if fn(receipt, err); p.l.lie == "calls back twice" {
+	fn(receipt, err)
+	if p.l.lie == "calls back twice" {
 		fn(receipt, err)
 	}
 }
@@ -169,28 +170,28 @@ func (q *lyingQueue) Receive(ctx context.Context, max int) ([]*stream.Delivery, 
 // useEverything is a correct program. It leaves two equal records in the topic "in", and copies that to "out".
 func useEverything(t *testing.T, c stream.Client) {
 	ctx := t.Context()
-	p := testkit.Must(c.NewProducer(ctx, stream.ProducerConfig{}))(t)
-	testkit.Must(p.ProduceAll(ctx, []stream.Record{*orderRecord("in", 0), *orderRecord("in", 1)}, nil))(t)
+	p := kit.Must(c.NewProducer(ctx, stream.ProducerConfig{}))(t)
+	kit.Must(p.ProduceAll(ctx, []stream.Record{*orderRecord("in", 0), *orderRecord("in", 1)}, nil))(t)
 	p.Produce(ctx, orderRecord("in", 1), nil)
 	_, _ = p.ProduceSync(ctx, orderRecord("in", 2))
-	p = testkit.Must(c.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "t"}))(t)
+	p = kit.Must(c.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "t"}))(t)
 	for _, end := range []func(stream.Txn, context.Context) error{stream.Txn.Abort, stream.Txn.Commit} {
-		tx := testkit.Must(p.Begin(ctx))(t)
-		testkit.Must(tx.ProduceSync(ctx, orderRecord("in", 3)))(t)
-		testkit.Must(tx.ProduceSync(ctx, orderRecord("in", 4)))(t)
-		testkit.Check(t, end(tx, ctx))
+		tx := kit.Must(p.Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, orderRecord("in", 3)))(t)
+		kit.Must(tx.ProduceSync(ctx, orderRecord("in", 4)))(t)
+		kit.Check(t, end(tx, ctx))
 	}
-	testkit.Check(t, p.Close(ctx))
+	kit.Check(t, p.Close(ctx))
 	for range 2 {
-		p = testkit.Must(c.NewProducer(ctx, stream.ProducerConfig{Name: "n"}))(t)
-		testkit.Must(p.ProduceAll(ctx, []stream.Record{{Topic: "in", Value: []byte("5"), Sequence: 1}}, nil))(t)
+		p = kit.Must(c.NewProducer(ctx, stream.ProducerConfig{Name: "n"}))(t)
+		kit.Must(p.ProduceAll(ctx, []stream.Record{{Topic: "in", Value: []byte("5"), Sequence: 1}}, nil))(t)
 		config := shopGroup()
 		config.Isolation = stream.ReadCommitted
-		co := testkit.Must(c.NewConsumer(ctx, config))(t)
-		for len(testkit.Must(co.Poll(ctx, 2))(t)) > 0 {
-			testkit.Check(t, co.Commit(ctx))
+		co := kit.Must(c.NewConsumer(ctx, config))(t)
+		for len(kit.Must(co.Poll(ctx, 2))(t)) > 0 {
+			kit.Check(t, co.Commit(ctx))
 		}
-		testkit.Check(t, co.Close(ctx))
+		kit.Check(t, co.Close(ctx))
 
 		config.Group = "copy"
 		limited, cancel := context.WithTimeout(ctx, time.Second)
@@ -200,15 +201,16 @@ func useEverything(t *testing.T, c stream.Client) {
 				tx.Produce(ctx, orderRecord("out", len(rs)), nil)
 				return nil
 			})
-		if cancel(); !errors.Is(err, context.DeadlineExceeded) {
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
 	}
-	q := testkit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(t)
-	first := testkit.Must(q.Receive(ctx, 1))(t)
-	testkit.Must(q.Receive(ctx, 1))(t)
-	testkit.Check(t, q.Accept(ctx, first...))
-	testkit.Must(q.Receive(ctx, 1))(t)
+	q := kit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(t)
+	first := kit.Must(q.Receive(ctx, 1))(t)
+	kit.Must(q.Receive(ctx, 1))(t)
+	kit.Check(t, q.Accept(ctx, first...))
+	kit.Must(q.Receive(ctx, 1))(t)
 }
 
 func requireFinding(t *testing.T, err error, want string) {
@@ -243,8 +245,8 @@ func TestHistoryCatchesALyingClient(t *testing.T) {
 	} {
 		t.Run(lie, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-				testkit.Check(t, eng.Admin().CreateTopic(t.Context(), "in", stream.TopicConfig{}))
-				testkit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{{Topic: "in"}: {}}))
+				kit.Check(t, eng.Admin().CreateTopic(t.Context(), "in", stream.TopicConfig{}))
+				kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{{Topic: "in"}: {}}))
 				var h streamtest.History
 				useEverything(t, h.Wrap(liar{eng, lie}))
 				requireFinding(t, h.Check(t.Context(), eng, streamtest.ExactlyOnce("copy")), want)
@@ -258,9 +260,9 @@ func TestHistoryRules(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		var h streamtest.History
 		ctx, c := t.Context(), h.Wrap(h.Wrap(liar{eng, ""}))
-		testkit.Check(t, h.Check(ctx, c))
+		kit.Check(t, h.Check(ctx, c))
 		useEverything(t, c)
-		testkit.Check(t, h.Check(ctx, c, streamtest.Rule{},
+		kit.Check(t, h.Check(ctx, c, streamtest.Rule{},
 			streamtest.AtLeastOnce("g"), streamtest.ExactlyOnce("copy"), streamtest.NoDuplicates("out")))
 		for want, rule := range map[string]streamtest.Rule{
 			"at in-0 offset 2 is also at in-0 offset 1": streamtest.NoDuplicates("in"),
@@ -271,7 +273,7 @@ func TestHistoryRules(t *testing.T) {
 		} {
 			requireFinding(t, h.Check(ctx, c, rule), want)
 		}
-		testkit.Check(t, c.Close())
+		kit.Check(t, c.Close())
 		if err := h.Check(ctx, c); !errors.Is(err, stream.ErrClosed) {
 			t.Errorf("Check of a closed client: %v", err)
 		}
@@ -283,15 +285,15 @@ func TestHistoryAcrossAPowerCut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		var h streamtest.History
 		write := func() {
-			p := testkit.Must(h.Wrap(eng).NewProducer(t.Context(), stream.ProducerConfig{Acks: stream.AcksWritten}))(t)
-			testkit.Must(p.ProduceSync(t.Context(), orderRecord("in", 0)))(t)
+			p := kit.Must(h.Wrap(eng).NewProducer(t.Context(), stream.ProducerConfig{Acks: stream.AcksWritten}))(t)
+			kit.Must(p.ProduceSync(t.Context(), orderRecord("in", 0)))(t)
 		}
 		write()
 		eng = streamtest.PowerCut(t, eng)
 		requireFinding(t, h.Check(t.Context(), eng), "call History.AllowUnsyncedLoss")
 		h.AllowUnsyncedLoss()
 		write()
-		testkit.Check(t, h.Check(t.Context(), eng))
+		kit.Check(t, h.Check(t.Context(), eng))
 		requireFinding(t, h.Check(t.Context(), streamtest.PowerCut(t, eng)), "loss")
 	}, withAnyTopic)
 }

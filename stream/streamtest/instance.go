@@ -41,7 +41,7 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	if in.eng, err = stream.Open(dataDir, &o); err != nil {
 		return nil, err
 	}
-	in.eng.Broker().Harness.Owner = in
+	in.eng.Broker().Injection.Injector = in
 	new(faults).attach(in)
 	return in, nil
 }
@@ -56,7 +56,7 @@ func (in *instance) halt() {
 // kill halts the engine and ends its calls and goroutines. disk.Crash and disk.Cut then give what is left.
 func (in *instance) kill() {
 	in.halt()
-	in.eng.Broker().Harness.Clients.Kill()
+	in.eng.Broker().Injection.Clients.Kill()
 }
 
 // mutedHandler drops records while muted is set.

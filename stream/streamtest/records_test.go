@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -20,8 +20,8 @@ func TestProduceAndReadAll(t *testing.T) {
 		f.holds("wide", "a", "", "b", "c")
 		keyed := stream.Record{Key: []byte("k"), Headers: []stream.Header{{Key: "h"}}}
 		got := streamtest.ProduceRecords(f, c, "wide", keyed, stream.Record{Partition: 1})
-		testkit.Eq(f, "by key", got[0].Partition, stream.KeyPartitioner().Partition(&keyed, 3))
-		testkit.Eq(f, "by number", got[1].Partition, 1)
+		kit.Eq(f, "by key", got[0].Partition, stream.KeyPartitioner().Partition(&keyed, 3))
+		kit.Eq(f, "by number", got[1].Partition, 1)
 
 		many := slices.Repeat([]stream.Record{keyed}, 501)
 		streamtest.ProduceRecords(f, c, "new", many...)

@@ -1,5 +1,5 @@
 // Package streamtest gives tests an engine: in memory, closed when the test ends, and in virtual time if the test
-// wants that. It also has helpers, faults and crashes. docs/testing.md shows them in use.
+// wants that. It also has helpers, faults and crashes. docs/guides/testing.md shows them in use.
 //
 // New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, in which waiting costs
 // nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use t.Context, channels and
@@ -22,22 +22,24 @@
 // Faults that are left are lifted before the engine is closed at the end of the test.
 //
 // Restart and PowerCut crash an engine and return its successor. Torture crashes a whole program at random moments, and
-// History checks the calls on any client against the log; see docs/torture.md.
+// History checks the calls on any client against the log; see docs/guides/torture.md.
 package streamtest
 
 import (
 	"log/slog"
 	"testing"
-	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Option changes how the engine is opened.
+// Option changes how the engine is opened, or what Torture does to it.
 type Option func(*config)
 
-type config struct{ o stream.Options }
+type config struct {
+	o      stream.Options
+	faults bool // see WithFaults
+}
 
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
 func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
@@ -47,7 +49,11 @@ func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 // unless Options.Logger is set.
 func New(t testing.TB, opts ...Option) *stream.Engine {
 	t.Helper()
-	o := engineOptions(opts)
+	c := newConfig(opts)
+	if c.faults {
+		t.Fatalf("streamtest: WithFaults is an option of Torture; set single faults with FailNextCommit and its kin")
+	}
+	o := c.o
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
@@ -64,21 +70,25 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 	return eng
 }
 
-// engineOptions applies opts.
-func engineOptions(opts []Option) stream.Options {
-	var c config
+func newConfig(opts []Option) (c config) {
 	for _, o := range opts {
 		o(&c)
 	}
-	return c.o
+	return c
 }
 
 // Run calls fn in a testing/synctest bubble with a new engine. It returns after fn has returned, the engine is closed
 // and every goroutine of the bubble has ended.
+//
+// Virtual time stands still while a goroutine waits for a socket or a mutex. After 30 real seconds of that, Run fails
+// the test and shows the goroutine. Use New for code that needs real I/O.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	stall := inBubble(t, stallLimit, func(t *testing.T) {
 		t.Helper()
 		fn(t, New(t, opts...))
 	})
+	if stall != "" {
+		t.Fatalf("streamtest: %s", stall)
+	}
 }

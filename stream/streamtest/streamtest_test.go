@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	_ "github.com/runnelmq/runnel/internal/testkit" // accepts -long
+	_ "github.com/runnelmq/runnel/internal/test/kit" // accepts -long
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -63,6 +63,7 @@ func TestNewFailsTheTestWhenCloseFails(t *testing.T) {
 		if r.errors != 1 {
 			t.Fatalf("%d errors, want 1", r.errors)
 		}
+		time.Sleep(time.Minute) // for the callback to end
 	})
 }
 

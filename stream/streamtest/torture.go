@@ -24,6 +24,8 @@ import (
 //  3. The engine is opened again, and History.Check judges all that the workload did.
 //  4. check, which may be nil, judges the engine and the state s. It may call Trial.Resume. History.Check follows.
 //
+// A crash wipes the program's memory. To test what it keeps there through aborts and errors, pass WithFaults.
+//
 // The first run counts the steps, and crashes only after the workload has ended. No run has more than 5000 steps.
 //
 // A failure names the crash, the likely cause and a seed. With that seed in the environment variable
@@ -128,9 +130,9 @@ const (
 
 // campaign is one call of Torture.
 type campaign struct {
-	options stream.Options
-	bind    func() (workload, check func(*program) error) // to a new state
-	replay  uint64                                        // the seed of all runs; 0: random ones
+	config config
+	bind   func() (workload, check func(*program) error) // to a new state
+	replay uint64                                        // the seed of all runs; 0: random ones
 
 	steps, busySteps int // the most of any run: all, and those up to its last progress
 }
@@ -138,7 +140,7 @@ type campaign struct {
 func newCampaign[S any](
 	workload func(*Trial[S], stream.Client) error, check func(*Trial[S], stream.Client, *S), opts []Option,
 ) *campaign {
-	return &campaign{options: engineOptions(opts), bind: func() (_, _ func(*program) error) {
+	return &campaign{config: newConfig(opts), bind: func() (_, _ func(*program) error) {
 		s := new(S)
 		trial := func(p *program) *Trial[S] {
 			return &Trial[S]{p.tb, p, s, &lockedSource{Source: rand.NewPCG(p.run.seed, 1)}}
@@ -170,7 +172,9 @@ func (c *campaign) nextSeed(first bool) uint64 {
 // run returns the report of the first run that fails, or "".
 func (c *campaign) run(t *testing.T, runs int) string {
 	t.Helper()
-	leaks, skips, failedBefore := 0, 0, t.Failed()
+	leaks := 0
+	skips := 0
+	failedBefore := t.Failed()
 	for i := range runs {
 		r := newTortureRun(c, c.nextSeed(i == 0))
 		r.inBubble(t)

@@ -3,7 +3,6 @@ package streamtest_test
 import (
 	"context"
 	"errors"
-	"flag"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,15 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-var (
-	tortureRuns  = testkit.SizeFlag("tortureruns", 2, 20, "runs of each correct program under Torture")
-	tortureFinds = flag.Int("torturefinds", 1, "how often each planted bug is found and replayed")
-)
+// tortureFinds is how often each planted bug is found and replayed.
+func tortureFinds() int { return kit.Rounds(1, 1) }
+
+// tortureRuns is the number of runs of each correct program under Torture.
+func tortureRuns() int { return kit.Rounds(2, 20) }
 
 const orderCount = 6
 
@@ -53,10 +53,10 @@ func orderRecord(topic string, n int) *stream.Record {
 
 func orderNumber(r stream.Record) int { return int(r.Value[0] - '0') }
 
-func (s shop) ok(err error) { s.Helper(); testkit.Check(s, err) }
+func (s shop) ok(err error) { s.Helper(); kit.Check(s, err) }
 
 func (s shop) producer(c stream.ProducerConfig) stream.Producer {
-	return testkit.Must(s.c.NewProducer(s.ctx, c))(s)
+	return kit.Must(s.c.NewProducer(s.ctx, c))(s)
 }
 
 // feed puts each order into the topic "in" once, however often the program starts.
@@ -66,7 +66,7 @@ func (s shop) feed() {
 		rs[i] = *orderRecord("in", i)
 		rs[i].Sequence = int64(i + 1)
 	}
-	testkit.Must(s.producer(stream.ProducerConfig{Name: "feed"}).ProduceAll(s.ctx, rs, nil))(s)
+	kit.Must(s.producer(stream.ProducerConfig{Name: "feed"}).ProduceAll(s.ctx, rs, nil))(s)
 }
 
 func shopGroup() stream.ConsumerConfig {
@@ -76,7 +76,7 @@ func shopGroup() stream.ConsumerConfig {
 // polls calls fn with up to max records, until there are no more.
 func (s shop) polls(co stream.Consumer, max int, fn func([]stream.Record)) {
 	for {
-		rs := testkit.Must(co.Poll(s.ctx, max))(s)
+		rs := kit.Must(co.Poll(s.ctx, max))(s)
 		if len(rs) == 0 {
 			return
 		}
@@ -85,7 +85,7 @@ func (s shop) polls(co stream.Consumer, max int, fn func([]stream.Record)) {
 }
 
 func (s shop) consumer(c stream.ConsumerConfig) stream.Consumer {
-	return testkit.Must(s.c.NewConsumer(s.ctx, c))(s)
+	return kit.Must(s.c.NewConsumer(s.ctx, c))(s)
 }
 
 // each feeds the orders and calls fn for each one that the group has not committed.
@@ -117,13 +117,13 @@ func (s shop) outbox(c stream.ProducerConfig, send func(stream.Producer, *stream
 	s.ok(p.Close(s.ctx))
 }
 
-func (s shop) send(p stream.Producer, r *stream.Record) { testkit.Must(p.ProduceSync(s.ctx, r))(s) }
+func (s shop) send(p stream.Producer, r *stream.Record) { kit.Must(p.ProduceSync(s.ctx, r))(s) }
 
 // copyInTxn copies each order in a transaction, which end finishes.
 func (s shop) copyInTxn(end func(stream.Consumer, stream.Txn, stream.Record)) {
 	p := s.producer(stream.ProducerConfig{TransactionalID: "copy"})
 	s.each(func(co stream.Consumer, r stream.Record) {
-		tx := testkit.Must(p.Begin(s.ctx))(s)
+		tx := kit.Must(p.Begin(s.ctx))(s)
 		tx.Produce(s.ctx, orderRecord("out", orderNumber(r)), nil)
 		end(co, tx, r)
 	})
@@ -151,7 +151,7 @@ func storeOffset(db *shopDB, r stream.Record) { db.next = int(r.Offset) + 1 }
 
 func shippedOnce(t *shopTrial, _ stream.Client, db *shopDB) {
 	t.Resume()
-	testkit.Eq(t, "shipped", db.shipped, [orderCount]int{1, 1, 1, 1, 1, 1})
+	kit.Eq(t, "shipped", db.shipped, [orderCount]int{1, 1, 1, 1, 1, 1})
 }
 
 func ordersIn(t *shopTrial, c stream.Client, topic string) (n [orderCount]int) {
@@ -169,11 +169,12 @@ func ordersIn(t *shopTrial, c stream.Client, topic string) (n [orderCount]int) {
 
 func sentOnce(t *shopTrial, c stream.Client, _ *shopDB) {
 	t.Resume()
-	testkit.Eq(t, "sent", ordersIn(t, c, "out"), [orderCount]int{1, 1, 1, 1, 1, 1})
+	kit.Eq(t, "sent", ordersIn(t, c, "out"), [orderCount]int{1, 1, 1, 1, 1, 1})
 }
 
 func copiedOnce(t *shopTrial, c stream.Client, db *shopDB) {
-	if sentOnce(t, c, db); !db.bug { // the rule would find the bug without a crash
+	sentOnce(t, c, db)
+	if !db.bug { // the rule would find the bug without a crash
 		t.Expect(streamtest.ExactlyOnce("g"), streamtest.NoDuplicates("out"))
 	}
 }
@@ -217,7 +218,8 @@ var plantedBugs = []plantedBug{
 		co := s.consumer(shopGroup())
 		s.polls(co, 3, func(rs []stream.Record) {
 			for _, r := range rs {
-				if s.ship(r); s.bug {
+				s.ship(r)
+				if s.bug {
 					s.ok(co.Commit(s.ctx))
 				} else {
 					s.ok(co.CommitRecords(s.ctx, r))
@@ -231,7 +233,8 @@ var plantedBugs = []plantedBug{
 		config.ManualCommit, config.CommitInterval = false, time.Millisecond
 		s.polls(s.consumer(config), 1, func(rs []stream.Record) {
 			work := func() error { time.Sleep(time.Second); s.ship(rs[0]); return nil }
-			if time.Sleep(time.Millisecond); s.bug {
+			time.Sleep(time.Millisecond)
+			if s.bug {
 				s.Go(work)
 			} else {
 				s.ok(work())
@@ -255,7 +258,7 @@ var plantedBugs = []plantedBug{
 	}},
 	{"job accepted first", "commit before the work", shippedOnce, func(s shop) {
 		s.feed()
-		q := testkit.Must(s.c.NewQueue(s.ctx, stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(s)
+		q := kit.Must(s.c.NewQueue(s.ctx, stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(s)
 		s.Go(func() error {
 			return q.Run(s.ctx, func(ctx context.Context, d *stream.Delivery) error {
 				if s.bug {
@@ -303,7 +306,8 @@ var plantedBugs = []plantedBug{
 			if !s.bug {
 				s.ok(tx.SendOffsets(s.ctx, co.Group(), stream.Offsets{{Topic: "in"}: {Offset: r.Offset + 1}}))
 			}
-			if s.ok(tx.Commit(s.ctx)); s.bug {
+			s.ok(tx.Commit(s.ctx))
+			if s.bug {
 				s.ok(co.Commit(s.ctx))
 			}
 		})
@@ -330,8 +334,8 @@ var plantedBugs = []plantedBug{
 		config.Isolation, config.Visibility = ifBug(s, stream.ReadUncommitted, stream.ReadCommitted), stream.Durable
 		co, p := s.consumer(config), s.producer(stream.ProducerConfig{TransactionalID: "feed", Acks: stream.AcksSynced})
 		for i := range orderCount {
-			tx := testkit.Must(p.Begin(s.ctx))(s)
-			testkit.Must(tx.ProduceSync(s.ctx, orderRecord("in", i)))(s)
+			tx := kit.Must(p.Begin(s.ctx))(s)
+			kit.Must(tx.ProduceSync(s.ctx, orderRecord("in", i)))(s)
 			s.polls(co, 1, func(rs []stream.Record) { s.ship(rs[0]) })
 			s.ok(tx.Commit(s.ctx))
 		}
@@ -348,7 +352,7 @@ var plantedBugs = []plantedBug{
 }
 
 // someBugs returns the bugs that this form of the tests has time for.
-func someBugs() []plantedBug { return testkit.Size(plantedBugs[:2], plantedBugs) }
+func someBugs() []plantedBug { return kit.Size(plantedBugs[:2], plantedBugs) }
 
 // numberAfter returns the number that follows a text in a report, or 0.
 func numberAfter(report, text string) (n uint64) {
@@ -364,7 +368,7 @@ func TestTortureFindsPlantedBugs(t *testing.T) {
 	var needed []uint64
 	var atOnce, inTheEnd int
 	var longest time.Duration
-	for _, b := range slices.Repeat(someBugs(), *tortureFinds) {
+	for _, b := range slices.Repeat(someBugs(), tortureFinds()) {
 		began := time.Now()
 		report := streamtest.TortureReport(t, 1000, 0, b.workload(true), b.check, withAnyTopic)
 		needed, longest = append(needed, numberAfter(report, "run ")), max(longest, time.Since(began))
@@ -382,7 +386,8 @@ func TestTortureFindsPlantedBugs(t *testing.T) {
 	slices.Sort(needed)
 	n := len(needed)
 	t.Logf("%d finds took a median of %d runs, at most %d runs and %v", n, needed[n/2], needed[n-1], longest)
-	if t.Logf("%d came back in the first run of a replay, and %d within 100", atOnce, inTheEnd); inTheEnd < n/2 {
+	t.Logf("%d came back in the first run of a replay, and %d within 100", atOnce, inTheEnd)
+	if inTheEnd < n/2 {
 		t.Fail()
 	}
 }
@@ -390,7 +395,7 @@ func TestTortureFindsPlantedBugs(t *testing.T) {
 // The corrected twins of the planted bugs raise no alarm.
 func TestTorturePassesCorrectedTwins(t *testing.T) {
 	for _, b := range someBugs() {
-		t.Run(b.name, func(t *testing.T) { streamtest.Torture(t, *tortureRuns, b.workload(false), b.check, withAnyTopic) })
+		t.Run(b.name, func(t *testing.T) { streamtest.Torture(t, tortureRuns(), b.workload(false), b.check, withAnyTopic) })
 	}
 }
 

@@ -38,7 +38,7 @@ func writeInvoices(ctx context.Context, c stream.Client) error {
 
 // The manual's first example of Torture passes.
 func TestTortureExampleOfAConsumer(t *testing.T) {
-	runs := *tortureRuns
+	runs := tortureRuns()
 	type database struct{ shipped [3]bool }
 	streamtest.Torture(t, runs, func(t *streamtest.Trial[database], c stream.Client) error {
 		ctx := t.Context()
@@ -67,7 +67,7 @@ func TestTortureExampleOfAConsumer(t *testing.T) {
 
 // The manual's example of rules passes.
 func TestTortureExampleOfRules(t *testing.T) {
-	runs := *tortureRuns
+	runs := tortureRuns()
 	streamtest.Torture(t, runs, func(t *streamtest.Trial[any], c stream.Client) error {
 		t.Go(func() error { return placeOrders(t.Context(), c) })
 		return writeInvoices(t.Context(), c)

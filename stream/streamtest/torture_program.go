@@ -8,13 +8,14 @@ import (
 	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/internal/test/history"
 )
 
 // The roles of a program, as reports name them.
@@ -49,6 +50,7 @@ type program struct {
 	parts       atomic.Int64 // running goroutines
 	resuming    atomic.Int64
 	failed      atomic.Bool
+	faulted     atomic.Bool   // it has had a fault of WithFaults, after which it may give up
 	aborted     atomic.Bool   // there is no point in waiting for the other parts
 	wake        chan struct{} // tells the supervisor that something has changed
 	unblock     chan struct{} // closed when the calls of a stopped program may go on to fail
@@ -74,7 +76,8 @@ func (r *tortureRun) newProgram(role string) *program {
 	p.instance.Store(r.current.Load())
 	p.client = r.history.h.Wrap(p.instance.Load().eng)
 	p.client.OnCall, p.client.Observer = p.onCall, role == roleCheck
-	if p.setIdleTimeout(workloadIdle); role == roleCheck {
+	p.setIdleTimeout(workloadIdle)
+	if role == roleCheck {
 		p.setIdleTimeout(checkIdle)
 	}
 	return p
@@ -101,7 +104,7 @@ func (p *program) abort() {
 func (p *program) excused() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.stopped || p.place != ""
+	return p.stopped || p.place != "" || p.faulted.Load()
 }
 
 func (p *program) fail(format string, args ...any) {
@@ -166,7 +169,9 @@ func (p *program) supervise(fn func(*program) error) {
 			break
 		}
 	}
-	if p.cancel(); !p.await(hangTimeout, p.aborted.Load) {
+	p.cancel()
+	if !p.await(hangTimeout, p.aborted.Load) {
+		p.faulted.Store(false) // no fault excuses that
 		p.fail("%s hangs: it has not returned %v after its context ended\n%s", p.role, hangTimeout, programStacks())
 		p.abort()
 	}
@@ -227,7 +232,8 @@ func (p *program) step(place func() string) {
 	if p.steps < cmp.Or(int(p.run.seed%stepModulus), maxSteps) {
 		return
 	}
-	if p.place = place(); p.run.crash != diskFailure {
+	p.place = place()
+	if p.run.crash != diskFailure {
 		p.stopLocked()
 		return
 	}
@@ -253,13 +259,14 @@ func (p *program) useState(changes bool, fn func()) error {
 	if stopped {
 		return errKilled
 	}
-	if fn(); changes {
+	fn()
+	if changes {
 		p.step(func() string { return "after Do (" + p.tb.caller() + ")" })
 	}
 	return nil
 }
 
-// onCall deals with loops that would never end, or never let virtual time pass.
+// onCall deals with loops that would never end, or never let virtual time pass. It also sets the faults of WithFaults.
 func (p *program) onCall() {
 	p.mu.Lock()
 	if p.stopped || p.place != "" {
@@ -267,7 +274,9 @@ func (p *program) onCall() {
 			p.stopLocked()
 		}
 	}
-	stopped, late, progress := p.stopped, p.lateCalls, p.progress()
+	stopped := p.stopped
+	late := p.lateCalls
+	progress := p.progress()
 	if progress != p.spin.progress || time.Now().After(p.spin.at) {
 		p.spin.calls, p.spin.progress = 0, progress
 	}
@@ -289,23 +298,14 @@ func (p *program) onCall() {
 		p.stop()
 	case pause > 0:
 		time.Sleep(pause)
+	case p.role == roleWorkload && p.run.faults != nil:
+		p.run.faults.onCall(p)
 	}
 }
 
-var (
-	bubbleName  = regexp.MustCompile(`synctest bubble \d+\b`)
-	libraryOnly = regexp.MustCompile(`created by (github.com/(runnelmq/runnel/internal|cockroachdb)|testing|runtime)`)
-)
+var libraryOnly = regexp.MustCompile(`created by (github.com/(runnelmq/runnel/internal|cockroachdb)|testing|runtime)`)
 
 // programStacks returns the stacks of this bubble's goroutines, without the engine's own.
 func programStacks() string {
-	buf := make([]byte, 4<<20)
-	all := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
-	var stacks []string
-	for _, stack := range all[1:] {
-		if bubbleName.FindString(stack) == bubbleName.FindString(all[0]) && !libraryOnly.MatchString(stack) {
-			stacks = append(stacks, stack)
-		}
-	}
-	return strings.Join(stacks, "\n\n")
+	return strings.Join(slices.DeleteFunc(bubbleStacks(currentBubble()), libraryOnly.MatchString), "\n\n")
 }

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/history"
+	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -42,6 +42,7 @@ type tortureRun struct {
 	crash           crashKind
 	options         stream.Options
 	workload, check func(*program) error
+	faults          *randomFaults // nil: the run has none
 
 	t         *testing.T // of the bubble
 	history   History
@@ -58,7 +59,10 @@ type tortureRun struct {
 
 func newTortureRun(c *campaign, seed uint64) *tortureRun {
 	kinds := []crashKind{processKill, processKill, powerCut, powerCut, diskFailure}
-	r := &tortureRun{seed: seed, crash: kinds[rand.New(rand.NewPCG(seed, 0)).IntN(len(kinds))], options: c.options}
+	r := &tortureRun{seed: seed, crash: kinds[rand.New(rand.NewPCG(seed, 0)).IntN(len(kinds))], options: c.config.o}
+	if c.config.faults && seed%stepModulus != 0 {
+		r.faults = newRandomFaults(seed)
+	}
 	r.workload, r.check = c.bind()
 	r.history.h.KeepsOffsets = r.options.OffsetRetention == 0
 	if r.options.Logger == nil {
@@ -68,7 +72,7 @@ func newTortureRun(c *campaign, seed uint64) *tortureRun {
 		if s == stream.PartitionFailed { // a fault may hit a background sync, and so no call
 			r.history.AllowUnsyncedLoss()
 		}
-		if event := c.options.Events.PartitionState; event != nil {
+		if event := c.config.o.Events.PartitionState; event != nil {
 			event(tp, s, err)
 		}
 	}
@@ -78,8 +82,8 @@ func newTortureRun(c *campaign, seed uint64) *tortureRun {
 // inBubble performs the run. It prints the seed itself in the cases in which it does not return.
 func (r *tortureRun) inBubble(t *testing.T) {
 	watchdog := time.AfterFunc(stuckAfter, func() {
-		fmt.Fprintf(os.Stderr, "Torture: a run has taken %v. Virtual time stands still while a goroutine spins, "+
-			"or waits for a mutex or for I/O.\n%s\n", stuckAfter, replayLine(t, r.seed))
+		fmt.Fprintf(os.Stderr, "Torture: a run has taken %v. Virtual time stands still while a goroutine spins.\n%s\n",
+			stuckAfter, replayLine(t, r.seed))
 	})
 	defer watchdog.Stop()
 	returned := false
@@ -91,16 +95,20 @@ func (r *tortureRun) inBubble(t *testing.T) {
 		if strings.Contains(fmt.Sprint(v), "within a synctest bubble") {
 			t.Fatal("streamtest: Torture makes its own bubbles; call it outside of Run and synctest.Test")
 		}
-		if t.Log(replayLine(t, r.seed)); v != nil { // otherwise the race detector has failed the test
+		t.Log(replayLine(t, r.seed))
+		if v != nil { // otherwise the race detector has failed the test
 			panic(v)
 		}
 	}()
-	synctest.Test(t, func(t *testing.T) {
+	stall := inBubble(t, stallLimit, func(t *testing.T) {
 		r.t, r.stateLock = t, make(chan struct{}, 1)
 		r.perform()
 		time.Sleep(exitGrace)
 	})
 	returned = true
+	if stall != "" {
+		t.Fatalf("Torture: %s\n%s", stall, replayLine(t, r.seed))
+	}
 }
 
 func (r *tortureRun) perform() {
@@ -236,6 +244,9 @@ func (r *tortureRun) report() string {
 		list("crash", "kill after the workload had ended")
 	default:
 		list("crash", fmt.Sprintf("%s after the workload had ended", r.crash))
+	}
+	if r.faults != nil {
+		list("fault", r.faults.descriptions()...)
 	}
 	list("failure", r.failures...)
 	list("likely cause", r.causes...)

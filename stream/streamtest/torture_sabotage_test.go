@@ -13,8 +13,9 @@ import (
 func TestSabotageUnderTorture(t *testing.T) {
 	finding := regexp.MustCompile(`(?s)run \d+ of.*?failure: (loss|transaction|wrong|duplication|cannot check)[^\n]*`)
 	for _, s := range []sabotage.Switch{sabotage.NoSync, sabotage.NoDirSync, sabotage.MarkerFirst, sabotage.AcceptAhead} {
-		out := tortureChild("TestTorturePassesRandomPrograms", sabotage.Variable+"="+string(s), "-tortureruns", "5000")
-		if t.Logf("%s: %s", s, finding.FindString(out)); !finding.MatchString(out) {
+		out := tortureChild("TestTorturePassesRandomPrograms", sabotage.Variable+"="+string(s), "-scale", "250")
+		t.Logf("%s: %s", s, finding.FindString(out))
+		if !finding.MatchString(out) {
 			t.Errorf("%s is not noticed:\n%s", s, out)
 		}
 	}

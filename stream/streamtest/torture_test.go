@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -76,7 +76,7 @@ func TestTortureReportsFailingPrograms(t *testing.T) {
 		}},
 		"has committed, but not its offset": {program: func(s shop) {
 			s.feed()
-			tx := testkit.Must(s.producer(stream.ProducerConfig{TransactionalID: "t"}).Begin(s.ctx))(s)
+			tx := kit.Must(s.producer(stream.ProducerConfig{TransactionalID: "t"}).Begin(s.ctx))(s)
 			s.ok(tx.SendOffsets(s.ctx, stream.GroupMetadata{Group: "g", Generation: -1},
 				stream.Offsets{{Topic: "in"}: {Offset: 1}}))
 			s.ok(errors.Join(tx.Commit(s.ctx), s.Engine().Admin().DeleteGroup(s.ctx, "g")))
@@ -113,7 +113,7 @@ func TestTorturePassesUnusualPrograms(t *testing.T) {
 				_ = s.Do(func(db *shopDB) { db.next++ })
 			}
 		}, check: func(t *shopTrial, _ stream.Client, db *shopDB) {
-			testkit.Eq(t, "within the steps", db.next < 3000, true)
+			kit.Eq(t, "within the steps", db.next < 3000, true)
 		}},
 		"leaves a fault set": {check: resumeOnly, program: func(s shop) {
 			s.feed()
@@ -141,7 +141,7 @@ func TestTorturePassesUnusualPrograms(t *testing.T) {
 			sentOnce(t, c, db)
 		}},
 	} {
-		t.Run(name, func(t *testing.T) { streamtest.Torture(t, *tortureRuns, b.workload(false), b.check, withAnyTopic) })
+		t.Run(name, func(t *testing.T) { streamtest.Torture(t, tortureRuns(), b.workload(false), b.check, withAnyTopic) })
 	}
 }
 
@@ -158,7 +158,7 @@ func TestTortureRecoversPanicsUnderGo(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		}, nil)
-		testkit.Eq(t, "reported", strings.Contains(report, "the workload panicked: boom"), early)
+		kit.Eq(t, "reported", strings.Contains(report, "the workload panicked: boom"), early)
 	}
 }
 
@@ -171,7 +171,7 @@ func TestTortureFreezesTheState(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		return nil
-	}, func(t *streamtest.Trial[int], _ stream.Client, n *int) { testkit.Eq(t, "state", *n, 2) })
+	}, func(t *streamtest.Trial[int], _ stream.Client, n *int) { kit.Eq(t, "state", *n, 2) })
 }
 
 // tortureChild runs a test in a new process, and returns its output.
@@ -184,7 +184,7 @@ func tortureChild(test, env string, args ...string) string {
 
 // Misuse, and goroutines that never end, give a message and no panic. They need a process of their own.
 func TestTortureSurvivesMisuse(t *testing.T) {
-	testkit.LongOnly(t, "starts several processes")
+	kit.LongOnly(t, "starts several processes")
 	const variable = "RUNNEL_TEST_MISUSE"
 	run := func(t *testing.T, runs int, fn func(shop)) {
 		streamtest.Torture(t, runs, plantedBug{program: fn}.workload(true), resumeOnly)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -19,6 +20,8 @@ type PublisherConfig struct {
 	Topic stream.TopicConfig
 	// Key returns a message's record key. Messages with equal keys stay in order. The default is no key.
 	Key func(topic string, m *message.Message) ([]byte, error)
+	// CloseTimeout is how long Close waits for running calls of Publish. The default is 5 s.
+	CloseTimeout time.Duration
 }
 
 // Publisher implements message.Publisher. It is safe for concurrent use.
@@ -26,6 +29,9 @@ type Publisher struct {
 	c        PublisherConfig
 	admin    stream.Admin
 	producer stream.Producer
+
+	open   context.Context // ends when Close has given up or finished
+	cancel context.CancelCauseFunc
 }
 
 // NewPublisher returns a publisher. Errors: those of stream.Client.NewProducer.
@@ -33,18 +39,24 @@ func NewPublisher(client stream.Client, c PublisherConfig) (*Publisher, error) {
 	if c.Producer.TransactionalID != "" {
 		return nil, fmt.Errorf("%w: a publisher cannot have a TransactionalID", stream.ErrInvalidConfig)
 	}
-	p, err := client.NewProducer(context.Background(), c.Producer)
-	if err != nil {
+	var err error
+	if c.CloseTimeout, err = closeTimeout(c.CloseTimeout); err != nil {
 		return nil, err
 	}
-	return &Publisher{c: c, admin: client.Admin(), producer: p}, nil
+	p := &Publisher{c: c, admin: client.Admin()}
+	if p.producer, err = client.NewProducer(context.Background(), c.Producer); err != nil {
+		return nil, err
+	}
+	p.open, p.cancel = context.WithCancelCause(context.Background())
+	return p, nil
 }
 
 // Publish writes messages one by one, and creates the topic if it is missing. It stops at the first error, which is one
 // of stream.Sender.ProduceSync or of Key. It does not keep the messages.
 //
-// A message's context passes its values to interceptors, but does not cancel the write: the context of a received
-// message ends with its Ack, and the message can still be forwarded.
+// The deadline of a message's context limits its write. Cancelling that context does not: the context of a received
+// message ends with its Ack, and the message can still be forwarded. Nor does a deadline that a received message has
+// already missed, so that one whose handler timed out reaches the poison queue.
 func (p *Publisher) Publish(topic string, ms ...*message.Message) error {
 	for _, m := range ms {
 		if err := p.publish(topic, m); err != nil {
@@ -62,7 +74,8 @@ func (p *Publisher) publish(topic string, m *message.Message) error {
 	if err != nil {
 		return err
 	}
-	ctx := context.WithoutCancel(m.Context())
+	ctx, cancel := p.writeContext(m)
+	defer cancel()
 	if _, err = p.producer.ProduceSync(ctx, r); !errors.Is(err, stream.ErrUnknownTopic) {
 		return err
 	}
@@ -73,5 +86,34 @@ func (p *Publisher) publish(topic string, m *message.Message) error {
 	return err
 }
 
-// Close flushes and closes the producer. The client stays open. It is idempotent.
-func (p *Publisher) Close() error { return p.producer.Close(context.Background()) }
+// writeContext returns the context for writing m. It has the values of the message's, and also ends with Close.
+func (p *Publisher) writeContext(m *message.Message) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(m.Context()))
+	detach := context.AfterFunc(p.open, func() { cancel(stream.ErrClosed) })
+	stopTimer := func() {}
+	if deadline, ok := m.Context().Deadline(); ok && !isSpent(m) {
+		ctx, stopTimer = context.WithDeadline(ctx, deadline)
+	}
+	return ctx, func() {
+		stopTimer()
+		detach()
+		cancel(nil)
+	}
+}
+
+// isSpent reports whether m has been received, and the time for handling it is over.
+func isSpent(m *message.Message) bool {
+	_, fromSubscriber := RecordOf(m)
+	fromRouter := message.SubscribeTopicFromCtx(m.Context()) != ""
+	return (fromSubscriber || fromRouter) && m.Context().Err() != nil
+}
+
+// Close closes the producer. Calls of Publish that have not finished after CloseTimeout fail. The client stays open. It
+// is idempotent.
+func (p *Publisher) Close() error {
+	defer p.cancel(stream.ErrClosed)
+	ctx, cancel := context.WithTimeout(context.Background(), p.c.CloseTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { p.cancel(stream.ErrClosed) })()
+	return p.producer.Close(ctx)
+}

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -18,6 +19,17 @@ import (
 )
 
 const uuidHeader = "_watermill_message_uuid"
+
+// closeTimeout checks a configured CloseTimeout, and applies the default. A router gives everything 30 s.
+func closeTimeout(configured time.Duration) (time.Duration, error) {
+	switch {
+	case configured < 0:
+		return 0, fmt.Errorf("%w: CloseTimeout is negative", stream.ErrInvalidConfig)
+	case configured == 0:
+		return 5 * time.Second, nil
+	}
+	return configured, nil
+}
 
 func toRecord(topic string, m *message.Message) (*stream.Record, error) {
 	if _, ok := m.Metadata[uuidHeader]; ok {

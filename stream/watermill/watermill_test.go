@@ -10,7 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/tests"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/watermill"
@@ -23,28 +23,31 @@ var (
 )
 
 func inGroup(group string) watermill.SubscriberConfig {
-	return watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Group: group, Reset: stream.ResetEarliest}}
+	return watermill.SubscriberConfig{
+		Consumer:     stream.ConsumerConfig{Group: group, Reset: stream.ResetEarliest},
+		CloseTimeout: 2 * time.Second, // several tests leave a message unanswered, in real time
+	}
 }
 
-func subscriber(t *testing.T, eng *stream.Engine, c watermill.SubscriberConfig) *watermill.Subscriber {
+func subscriber(t *testing.T, eng stream.Client, c watermill.SubscriberConfig) *watermill.Subscriber {
 	s, err := watermill.NewSubscriber(eng, c)
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
 
 func subscribe(t *testing.T, s *watermill.Subscriber) <-chan *message.Message {
 	ms, err := s.Subscribe(t.Context(), "t")
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return ms
 }
 
 // publisher uses payloads as keys.
-func publisher(t *testing.T, eng *stream.Engine) *watermill.Publisher {
+func publisher(t *testing.T, eng stream.Client) *watermill.Publisher {
 	p, err := watermill.NewPublisher(eng, watermill.PublisherConfig{
 		Key: func(_ string, m *message.Message) ([]byte, error) { return m.Payload, nil },
 	})
-	testkit.Check(t, err)
+	kit.Check(t, err)
 	return p
 }
 
@@ -76,48 +79,49 @@ func TestOnlyAcknowledgedMessagesAreCommitted(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			dir, want := t.TempDir(), "b"
 			eng, err := stream.Open(dir, nil)
-			testkit.Check(t, err)
-			testkit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
+			kit.Check(t, err)
+			kit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
 			s := subscriber(t, eng, inGroup("g"))
 			ms := subscribe(t, s)
 			(<-ms).Ack()
-			switch m := <-ms; how {
+			m := <-ms
+			switch how {
 			case "nacked":
 				m.Nack()
 			case "acked":
 				m.Ack()
 				want = "c"
 			case "engine closed":
-				testkit.Check(t, eng.Close())
+				kit.Check(t, eng.Close())
 			}
-			testkit.Check(t, errors.Join(s.Close(), eng.Close()))
+			kit.Check(t, errors.Join(s.Close(), eng.Close()))
 
 			eng, err = stream.Open(dir, nil)
-			testkit.Check(t, err)
+			kit.Check(t, err)
 			defer eng.Close()
-			testkit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
+			kit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
 		})
 	}
 }
 
-// A message that keeps failing comes back unchanged after each NackDelay, also once its member has been evicted.
+// A message that keeps failing comes back unchanged after each NackDelay, also after an hour in its handler.
 func TestNackRepeats(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		testkit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b")))
+		kit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b")))
 		c := inGroup("g")
 		c.NackDelay = time.Minute
 		ms, start := subscribe(t, subscriber(t, eng, c)), time.Now()
 		for i := range 20 {
 			m := <-ms
-			testkit.Eq(t, "payload", string(m.Payload), "a")
-			testkit.Eq(t, "time", time.Since(start), time.Duration(i)*time.Minute)
+			kit.Eq(t, "payload", string(m.Payload), "a")
+			kit.Eq(t, "time", time.Since(start), time.Duration(i)*time.Minute)
 			m.Payload[0] = 'x'
 			m.Nack()
 		}
 		m := <-ms
 		time.Sleep(time.Hour)
 		m.Nack()
-		testkit.Eq(t, "message after the eviction", (<-ms).UUID, "a")
+		kit.Eq(t, "message after an hour", (<-ms).UUID, "a")
 	})
 }
 
@@ -127,17 +131,17 @@ func TestPublish(t *testing.T) {
 		p, bad := publisher(t, eng), msg("bad")
 		bad.Metadata.Set("_watermill_message_uuid", "x")
 		err := p.Publish("t", msg("a"), bad, msg("c"))
-		testkit.Eq(t, "the error names the message", errors.Is(err, stream.ErrInvalidRecord) && strings.Contains(err.Error(), `"bad"`), true)
-		testkit.Eq(t, "a name that differs in case is refused", errors.Is(p.Publish("T", msg("a")), stream.ErrTopicExists), true)
+		kit.Eq(t, "the error names the message", errors.Is(err, stream.ErrInvalidRecord) && strings.Contains(err.Error(), `"bad"`), true)
+		kit.Eq(t, "a name that differs in case is refused", errors.Is(p.Publish("T", msg("a")), stream.ErrTopicExists), true)
 
 		ms := subscribe(t, subscriber(t, eng, inGroup("")))
 		m := <-ms
 		m.Ack()
 		synctest.Wait()
-		testkit.Check(t, p.Publish("t", m))
+		kit.Check(t, p.Publish("t", m))
 		r, _ := watermill.RecordOf(<-ms)
-		testkit.Eq(t, "key", string(r.Key), "a")
-		testkit.Eq(t, "offset", r.Offset, 1)
+		kit.Eq(t, "key", string(r.Key), "a")
+		kit.Eq(t, "offset", r.Offset, 1)
 	})
 }
 
@@ -145,13 +149,13 @@ func TestPublish(t *testing.T) {
 func TestClosed(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		s := subscriber(t, eng, inGroup("g"))
-		testkit.Check(t, s.Close())
+		kit.Check(t, s.Close())
 		_, err := s.Subscribe(t.Context(), "t")
-		testkit.Eq(t, "Subscribe is refused", errors.Is(err, stream.ErrClosed), true)
+		kit.Eq(t, "Subscribe is refused", errors.Is(err, stream.ErrClosed), true)
 
 		ms := subscribe(t, subscriber(t, eng, inGroup("g")))
-		testkit.Check(t, eng.Close())
-		testkit.Eq(t, "message", <-ms, nil)
+		kit.Check(t, eng.Close())
+		kit.Eq(t, "message", <-ms, nil)
 	})
 }
 
@@ -163,7 +167,7 @@ func TestSubscriptionOutlivesAFailedPartition(t *testing.T) {
 		ms := subscribe(t, subscriber(t, eng, inGroup("g")))
 		time.Sleep(250 * time.Millisecond)
 		lift()
-		testkit.Check(t, publisher(t, eng).Publish("t", msg("b")))
+		kit.Check(t, publisher(t, eng).Publish("t", msg("b")))
 		select {
 		case <-ms:
 		case <-time.After(time.Minute):

@@ -12,10 +12,10 @@ import (
 )
 
 var adminAPIs = []api{
-	handler(0, 7, (*conn).createTopics),
-	handler(0, 6, (*conn).deleteTopics),
-	handler(0, 3, (*conn).createPartitions),
-	handler(0, 2, (*conn).deleteRecords),
+	inTurn(topicTurns, handler(0, 7, (*conn).createTopics)),
+	inTurn(topicTurns, handler(0, 6, (*conn).deleteTopics)),
+	inTurn(topicTurns, handler(0, 3, (*conn).createPartitions)),
+	inTurn(topicTurns, handler(0, 2, (*conn).deleteRecords)),
 	handler(0, 2, (*conn).describeCluster),
 	handler(0, 4, (*conn).describeLogDirs),
 	handler(0, 0, (*conn).describeTopicPartitions),
@@ -64,7 +64,10 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		if err = cmp.Or(err, invalid, budget.spend(spec.Partitions)); err == nil {
 			out.TopicID, err = c.b.CreateTopicFrom(t.Topic, spec, req.ValidateOnly)
 		}
-		if out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, errorCode(err), errorMessage(err); err == nil {
+		out.Topic = t.Topic
+		out.ErrorCode = errorCode(err)
+		out.ErrorMessage = errorMessage(err)
+		if err == nil {
 			out.NumPartitions, out.ReplicationFactor = int32(spec.Partitions), 1
 			for _, e := range topicEntries(spec) {
 				out.Configs = append(out.Configs, kmsg.CreateTopicsResponseTopicConfig{
@@ -170,7 +173,9 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 		out := kmsg.DeleteTopicsResponseTopic{Topic: r.Topic, TopicID: r.TopicID}
 		t, unknown := c.topicToDelete(r)
 		if err = cmp.Or(err, unknown); err == nil {
-			out.Topic, out.TopicID, err = new(t.Name()), t.ID(), c.b.DeleteExactTopic(t)
+			out.Topic = new(t.Name())
+			out.TopicID = t.ID()
+			err = c.b.DeleteExactTopic(t)
 		}
 		out.ErrorCode, out.ErrorMessage = errorCode(err), errorMessage(err)
 		resp.Topics = append(resp.Topics, out)
@@ -189,7 +194,9 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRe
 		out := make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
 		for i, p := range t.Partitions {
 			start, err := c.deleteBefore(t.Topic, p.Partition, p.Offset)
-			out[i].Partition, out[i].LowWatermark, out[i].ErrorCode = p.Partition, start, errorCode(err)
+			out[i].Partition = p.Partition
+			out[i].LowWatermark = start
+			out[i].ErrorCode = errorCode(err)
 		}
 		resp.Topics = append(resp.Topics, kmsg.DeleteRecordsResponseTopic{Topic: t.Topic, Partitions: out})
 	}

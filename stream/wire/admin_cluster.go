@@ -27,25 +27,27 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.Desc
 
 // describeLogDirs leaves out partitions that are unknown or offline. Null topics mean all.
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
-	wanted := map[*broker.Partition]bool{}
+	wanted := map[kafka.TopicPartition]bool{}
 	for _, t := range req.Topics {
 		for _, n := range t.Partitions {
 			if p, err := c.partitionNamed(t.Topic, n); err == nil {
-				wanted[p] = true
+				wanted[p.TopicPartition()] = true
 			}
 		}
 	}
 	topics, err := c.b.Topics()
 	dir := kmsg.DescribeLogDirsResponseDir{ErrorCode: errorCode(err)}
-	dir.Dir, dir.UsableBytes, dir.TotalBytes = c.b.LogDir()
+	dir.Dir, dir.UsableBytes, dir.TotalBytes = c.b.DiskSpace()
 	for _, t := range topics {
 		var out []kmsg.DescribeLogDirsResponseDirTopicPartition
-		for n, p := range t.Partitions() {
-			if req.Topics != nil && !wanted[p] {
+		for n := range int32(t.PartitionCount()) {
+			if req.Topics != nil && !wanted[kafka.TopicPartition{Topic: t.Name(), Partition: n}] {
 				continue
 			}
-			if l, err := p.Log(); err == nil {
-				out = append(out, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: int32(n), Size: l.BatchBytes()})
+			if p := t.UsedPartition(n); p == nil {
+				out = append(out, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: n})
+			} else if l, err := p.Log(); err == nil {
+				out = append(out, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: n, Size: l.BatchBytes()})
 			}
 		}
 		if out != nil {
@@ -89,15 +91,17 @@ func (c *conn) describeTopicPartitions(
 			Topic: &name, ErrorCode: errorCode(err), AuthorizedOperations: allOnTopic,
 		}
 		if err == nil {
-			ps := t.Partitions()
+			first, end := 0, t.PartitionCount()
 			if name == from.Topic {
-				ps = ps[min(int(from.Partition), len(ps)):]
+				first = min(int(from.Partition), end)
 			}
-			if len(ps) > room {
-				next := ps[room].TopicPartition().Partition
-				ps, resp.NextCursor = ps[:room], &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name, Partition: next}
+			if end-first > room {
+				end = first + room
+				resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name, Partition: int32(end)}
 			}
-			out.TopicID, out.Partitions, room = t.ID(), c.describedPartitions(ps), room-len(ps)
+			out.TopicID = t.ID()
+			out.Partitions = describedPartitions(t, int32(first), int32(end))
+			room -= end - first
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
@@ -112,11 +116,11 @@ func (c *conn) topicNames() (names []string) {
 	return names
 }
 
-func (c *conn) describedPartitions(ps []*broker.Partition) (out []kmsg.DescribeTopicPartitionsResponseTopicPartition) {
+func describedPartitions(t *broker.Topic, first, end int32) (out []kmsg.DescribeTopicPartitionsResponseTopicPartition) {
 	self, none := []int32{nodeID}, []int32{}
-	for _, p := range ps {
+	for n := first; n < end; n++ {
 		out = append(out, kmsg.DescribeTopicPartitionsResponseTopicPartition{
-			Partition: p.TopicPartition().Partition, LeaderID: nodeID, LeaderEpoch: p.LeaderEpoch(),
+			Partition: n, LeaderID: nodeID, LeaderEpoch: t.LeaderEpoch(n),
 			Replicas: self, ISR: self, EligibleLeaderReplicas: none, LastKnownELR: none,
 		})
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 func topicOf(name string, partitions int32, replicas int16) kmsg.CreateTopicsRequestTopic {
@@ -65,7 +65,7 @@ func TestRefusedTopics(t *testing.T) {
 		}
 		s.o.ClampReplication = true
 		s.restartOn(s.disk)
-		testkit.Eq(t, "replicas", s.create(7, false, topicOf("b", 1, 3))[0].ReplicationFactor, 1)
+		kit.Eq(t, "replicas", s.create(7, false, topicOf("b", 1, 3))[0].ReplicationFactor, 1)
 	})
 }
 
@@ -75,13 +75,13 @@ func TestDeleteRecordsAndLogDirs(t *testing.T) {
 		s.write(5)
 		dir := call[*kmsg.DescribeLogDirsResponse](s.raw, &kmsg.DescribeLogDirsRequest{Version: 4}).Dirs[0]
 		ps := dir.Topics[0].Partitions
-		testkit.Eq(t, "directory and sizes", []any{dir.Dir, ps[0].Size, ps[1].Size}, []any{"/d", 5 * (61 + 8), 0})
+		kit.Eq(t, "directory and sizes", []any{dir.Dir, ps[0].Size, ps[1].Size}, []any{"/d", 5 * (61 + 8), 0})
 		trim := func(offset int64) kmsg.DeleteRecordsResponseTopicPartition {
 			return call[*kmsg.DeleteRecordsResponse](s.raw, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{
 				Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: offset}},
 			}}}).Topics[0].Partitions[0]
 		}
-		testkit.Eq(t, "starts", []int64{trim(3).LowWatermark, trim(1).LowWatermark, trim(-1).LowWatermark}, []int64{3, 3, 5})
+		kit.Eq(t, "starts", []int64{trim(3).LowWatermark, trim(1).LowWatermark, trim(-1).LowWatermark}, []int64{3, 3, 5})
 		s.is("past the end", trim(6).ErrorCode, kerr.OffsetOutOfRange)
 		s.alter(kmsg.IncrementalAlterConfigOpSet, "cleanup.policy", "compact")
 		s.is("compacted", trim(5).ErrorCode, kerr.PolicyViolation)
@@ -103,7 +103,7 @@ func TestDescribeTopicPartitionsPages(t *testing.T) {
 				}
 				req.Cursor = (*kmsg.DescribeTopicPartitionsRequestCursor)(resp.NextCursor)
 			}
-			testkit.Eq(t, "partitions and pages", []any{got, pages}, []any{"a0a1t0t1t2t3z0", 6/max(limit, 1) + 1})
+			kit.Eq(t, "partitions and pages", []any{got, pages}, []any{"a0a1t0t1t2t3z0", 6/max(limit, 1) + 1})
 		}
 	})
 }

@@ -31,7 +31,8 @@ type header struct {
 func decodeRequest(req kmsg.Request, version int16, body []byte) error {
 	req.SetVersion(version)
 	d := decoder{kbin.Reader{Src: body}, req.IsFlexible()}
-	if d.skipTags(); !d.Ok() {
+	d.skipTags()
+	if !d.Ok() {
 		return kbin.ErrNotEnoughData
 	}
 	if err := req.ReadFrom(d.Src); err != nil {

@@ -132,7 +132,9 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 		standard := configSynonym{Name: s.atBroker, Value: &s.standard, Source: kmsg.ConfigSourceDefaultConfig}
 		e := configEntry{Name: name, Value: standard.Value, IsDefault: true, Source: standard.Source, ConfigType: s.kind}
 		if v, set := s.home(&spec)[name]; set {
-			e.Value, e.IsDefault, e.Source = &v, false, kmsg.ConfigSourceDynamicTopicConfig
+			e.Value = &v
+			e.IsDefault = false
+			e.Source = kmsg.ConfigSourceDynamicTopicConfig
 			e.ConfigSynonyms = []configSynonym{{Name: name, Value: e.Value, Source: e.Source}}
 		}
 		if s.atBroker != "" {
@@ -172,7 +174,7 @@ func (c *conn) brokerEntries() (out []configEntry) {
 	add("transactional.id.expiration.ms", anInt, txn.Expiry.Milliseconds())
 
 	source = kmsg.ConfigSourceStaticBrokerConfig
-	dir, _, _ := c.b.LogDir()
+	dir, _, _ := c.b.DiskSpace()
 	add("auto.create.topics.enable", aBool, c.b.AutoCreate() != nil)
 	add("broker.id", anInt, nodeID)
 	add("connections.max.idle.ms", aLong, c.o.IdleTimeout.Milliseconds())

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // alter changes the settings of "t", given as names and values in turn.
@@ -48,18 +48,18 @@ func TestTopicSettings(t *testing.T) {
 		} {
 			s.is(name, s.alter(set, "preallocate", "true", "segment.ms", "5", name, v), kerr.InvalidConfig)
 		}
-		testkit.Check(t, s.eng.Admin().AlterTopic(t.Context(), "t", map[string]string{"retention.ms": "7"}))
+		kit.Check(t, s.eng.Admin().AlterTopic(t.Context(), "t", map[string]string{"retention.ms": "7"}))
 		s.restartOn(s.disk.Crash())
 		for v := range int16(5) {
-			testkit.Eq(t, "settings", s.overrides(v, topic, "t"),
+			kit.Eq(t, "settings", s.overrides(v, topic, "t"),
 				"cleanup.policy=compact max.message.bytes=1073741824 min.insync.replicas=2 retention.ms=7")
 		}
 		call[*kmsg.AlterConfigsResponse](s.raw, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 			ResourceType: topic, ResourceName: "t",
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("9")}},
 		}}})
-		testkit.Eq(t, "replaced", s.overrides(4, topic, "t"), "segment.ms=9")
-		testkit.Eq(t, "broker", s.overrides(4, kmsg.ConfigResourceTypeBroker, "1", "log.dirs"), "log.dirs=/d")
+		kit.Eq(t, "replaced", s.overrides(4, topic, "t"), "segment.ms=9")
+		kit.Eq(t, "broker", s.overrides(4, kmsg.ConfigResourceTypeBroker, "1", "log.dirs"), "log.dirs=/d")
 	})
 }
 
@@ -67,9 +67,9 @@ func TestTopicSettings(t *testing.T) {
 func TestShownDefaults(t *testing.T) {
 	spec := broker.TopicSpec{Config: map[string]string{}, Inert: map[string]string{}}
 	for _, e := range topicEntries(spec) {
-		testkit.Check(t, editSetting(&spec, settingEdit{Name: e.Name, Value: e.Value}))
+		kit.Check(t, editSetting(&spec, settingEdit{Name: e.Name, Value: e.Value}))
 	}
-	testkit.Eq(t, "settings", testkit.Must(broker.ParseConfig(spec.Config))(t), testkit.Must(broker.ParseConfig(nil))(t))
+	kit.Eq(t, "settings", kit.Must(broker.ParseConfig(spec.Config))(t), kit.Must(broker.ParseConfig(nil))(t))
 }
 
 // No change of a setting panics, or stores an unknown name or an overlong value.

@@ -18,6 +18,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/group"
 )
 
 const (
@@ -31,10 +33,11 @@ const (
 // answers that wait for a sync are left to the acker.
 type conn struct {
 	*Server
-	ctx        context.Context // ends when the connection is lost or the server closes
-	clientID   string          // of the current request
-	clientHost string          // in Kafka's form: "/127.0.0.1"
-	host       string          // the address to advertise
+	ctx        context.Context    // ends when the connection is lost or the server closes
+	groups     *group.Coordinator // its calls end with ctx
+	clientID   string             // of the current request
+	clientHost string             // in Kafka's form: "/127.0.0.1"
+	host       string             // the address to advertise
 	port       int32
 
 	nc     net.Conn
@@ -134,10 +137,20 @@ func (c *conn) serveRequest() error {
 	}
 	c.releaseFrame()
 	if err == nil && c.pause > 0 {
-		sleep(c.ctx, min(c.pause, c.o.IdleTimeout))
+		c.sitOut(min(c.pause, c.o.IdleTimeout))
 		c.pause = 0
 	}
 	return cmp.Or(err, c.ctx.Err())
+}
+
+// sitOut waits for d. It ends early if the client hangs up and has sent nothing more: what it has sent may be a Produce
+// that needs no answer.
+func (c *conn) sitOut(d time.Duration) {
+	end := time.Now().Add(d)
+	c.readWithin(d)
+	if _, err := c.in.Peek(1); err == nil {
+		sleep(c.ctx, time.Until(end))
+	}
 }
 
 func (c *conn) frameBuffered() bool {
@@ -198,6 +211,8 @@ func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	if _, err := io.ReadFull(c.in, p[copy(p, head):]); err != nil || key == keyProduce {
 		return p, err
 	}
+	c.watch() // the whole request has been read, so a hang-up shows
+	defer c.unwatch()
 	if err := c.reserve(&c.decodeMemory, size*decodedFactor); err != nil {
 		return nil, err
 	}
@@ -232,7 +247,8 @@ func (c *conn) releaseFrame() {
 func (c *conn) dispatch(frame []byte) error {
 	d := decoder{Reader: kbin.Reader{Src: frame}}
 	h := header{key: d.Int16(), version: d.Int16(), id: d.Int32()}
-	if c.clientID = d.text(c.clientID); !d.Ok() {
+	c.clientID = d.text(c.clientID)
+	if !d.Ok() {
 		return errors.New("the request header is incomplete")
 	}
 	if err := c.handle(h, d.Src); err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // What is not served gets UNSUPPORTED_VERSION if its response can say so. Otherwise the connection closes.
@@ -18,14 +18,14 @@ func TestUnsupportedRequests(t *testing.T) {
 		r := newRig(t, rigConfig{})
 		r.send(&kmsg.ApiVersionsRequest{Version: 99})
 		versions := r.receive(&kmsg.ApiVersionsRequest{}).(*kmsg.ApiVersionsResponse)
-		testkit.Eq(t, "code", versions.ErrorCode, 35)
-		testkit.Eq(t, "keys", versions.ApiKeys, []kmsg.ApiVersionsResponseApiKey{{ApiKey: 18, MaxVersion: 4}})
+		kit.Eq(t, "code", versions.ErrorCode, 35)
+		kit.Eq(t, "keys", versions.ApiKeys, []kmsg.ApiVersionsResponseApiKey{{ApiKey: 18, MaxVersion: 4}})
 		versions = call[*kmsg.ApiVersionsResponse](r.rawClient, &kmsg.ApiVersionsRequest{Version: 4})
-		testkit.Eq(t, "Produce", versions.ApiKeys[0], kmsg.ApiVersionsResponseApiKey{MaxVersion: 13})
+		kit.Eq(t, "Produce", versions.ApiKeys[0], kmsg.ApiVersionsResponseApiKey{MaxVersion: 13})
 		beat := call[*kmsg.ShareGroupHeartbeatResponse](r.rawClient, &kmsg.ShareGroupHeartbeatRequest{})
-		testkit.Eq(t, "code", beat.ErrorCode, 35)
+		kit.Eq(t, "code", beat.ErrorCode, 35)
 		r.send(&kmsg.FetchRequest{Version: 3})
-		testkit.Eq(t, "closed after", r.awaitClose(), 0)
+		kit.Eq(t, "closed after", r.awaitClose(), 0)
 	})
 }
 
@@ -46,7 +46,7 @@ func TestMalformedRequests(t *testing.T) {
 			c, first := r.another(), r.produceRequest(sizedBatch(1), 0)
 			c.Write(append(frameOf(first, 1), p...))
 			c.receive(first)
-			testkit.Eq(t, fmt.Sprint("input ", i, " closed after"), c.awaitClose(), 0)
+			kit.Eq(t, fmt.Sprint("input ", i, " closed after"), c.awaitClose(), 0)
 		}
 		r.put(sizedBatch(1), 0)
 	})
@@ -76,10 +76,10 @@ func TestSlowConnections(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			slow.Write([]byte{0})
 			r.fetched(r.fetchRequest(0, 1))
-			testkit.Eq(t, "small request", time.Since(start), 20*time.Second)
+			kit.Eq(t, "small request", time.Since(start), 20*time.Second)
 			call[kmsg.Response](r.rawClient, req)
-			testkit.Eq(t, "large request", time.Since(start), 30*time.Second)
+			kit.Eq(t, "large request", time.Since(start), 30*time.Second)
 		}
-		testkit.Eq(t, "idle", r.awaitClose(), 10*time.Minute)
+		kit.Eq(t, "idle", r.awaitClose(), 10*time.Minute)
 	})
 }

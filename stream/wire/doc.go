@@ -11,7 +11,8 @@
 //
 //	client, err := kgo.NewClient(kgo.Dialer(wire.Dialer(eng)))
 //
-// Both end when the engine closes. See docs/wire.md for the limits, and docs/wire-differences.md for the APIs.
+// Both end when the engine closes. See docs/guides/wire.md for the limits, and
+// docs/reference/wire-differences.md for the APIs.
 //
 // Invariants
 //

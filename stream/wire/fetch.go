@@ -47,7 +47,9 @@ func (c *conn) fetch(h header, body []byte) error {
 		c.out.response(h, &kmsg.FetchResponse{Version: h.version, ErrorCode: errorCode(err)})
 		return nil
 	}
-	f.req.Topics, f.req.ForgottenTopics, f.req.UnknownTags = nil, nil, kmsg.Tags{}
+	f.req.Topics = nil
+	f.req.ForgottenTopics = nil
+	f.req.UnknownTags = kmsg.Tags{}
 	if !c.fetchReady() && f.req.MaxWaitMillis > 0 {
 		c.releaseFrame()
 		c.longPoll(min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, c.o.IdleTimeout))
@@ -67,10 +69,7 @@ func (c *conn) paceFailures(size int) {
 	again := f.failed
 	f.failed = size == 0 && slices.ContainsFunc(f.answered, func(p *fetchPartition) bool { return p.err != nil })
 	if again && f.failed {
-		select {
-		case <-time.After(min(failurePause, time.Duration(f.req.MaxWaitMillis)*time.Millisecond)):
-		case <-c.ctx.Done():
-		}
+		sleep(c.ctx, min(failurePause, time.Duration(f.req.MaxWaitMillis)*time.Millisecond))
 	}
 }
 
@@ -205,7 +204,7 @@ func (c *conn) lease(l *fetchLease, n int) []byte {
 	c.endLease(l)
 	f := &c.fetcher
 	if size := bufferSize(n); f.leased+size > freeFetchBytes {
-		if c.fetchMemory.tryAcquire(size) != nil && (f.leased > 0 || c.fetchMemory.acquire(c.ctx, size) != nil) {
+		if c.fetchMemory.tryAcquire(size) != nil && (f.leased > 0 || c.awaitFetchMemory(size) != nil) {
 			return nil
 		}
 		l.charged = size
@@ -213,6 +212,12 @@ func (c *conn) lease(l *fetchLease, n int) []byte {
 	l.buf = getBuffer(n)
 	f.leased += len(*l.buf)
 	return (*l.buf)[:n]
+}
+
+func (c *conn) awaitFetchMemory(size int) error {
+	c.watch()
+	defer c.unwatch()
+	return c.fetchMemory.acquire(c.ctx, size)
 }
 
 func (c *conn) endLease(l *fetchLease) {

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // keyedBatch has one record. Its key is unique if survives, and otherwise shared.
@@ -27,7 +27,7 @@ func keyedBatch(i int32, survives bool, size int) batch.Batch {
 }
 
 func (r *rig) compact(segmentBytes string) {
-	testkit.Check(r.t, r.s.b.AlterTopic("t", map[string]string{
+	kit.Check(r.t, r.s.b.AlterTopic("t", map[string]string{
 		"cleanup.policy": "compact", "segment.bytes": segmentBytes, "min.cleanable.dirty.ratio": "0.01",
 	}, nil))
 }
@@ -48,17 +48,17 @@ func TestFetchLeavesOutEmptyBatches(t *testing.T) {
 				req := r.fetchRequest(next, 0)
 				req.MaxBytes = maxBytes
 				p := r.fetched(req)[0]
-				testkit.Eq(t, "records of the first batch", batch.Batch(p.RecordBatches).Count(), 1)
+				kit.Eq(t, "records of the first batch", batch.Batch(p.RecordBatches).Count(), 1)
 				got = append(got, r.bases(p)...)
 			}
-			testkit.Eq(t, "batches", got, []int64{41, 43, 59, 60})
+			kit.Eq(t, "batches", got, []int64{41, 43, 59, 60})
 		}
 	})
 }
 
 // Fetches miss no record and get no damage while segments are compacted, trimmed and deleted with their topic.
 func TestFetchBesideCleanup(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	for _, c := range []rigConfig{{}, {tcp: true, dir: t.TempDir()}} {
 		c.cleanInterval, c.AckBeforeSync = time.Millisecond, true
 		r := newRig(t, c)
@@ -67,14 +67,14 @@ func TestFetchBesideCleanup(t *testing.T) {
 		for range 2 {
 			readers.Go(r.another().rereadUntilDeleted)
 		}
-		p := testkit.Must(r.s.b.Topic("t"))(t).Partitions()[0]
+		p := kit.Must(r.s.b.Topic("t"))(t).Partitions()[0]
 		for i := range int32(150) {
 			r.put(keyedBatch(i, i%3 == 0, 5000), 0)
 			if i%50 == 49 {
-				testkit.Check(t, p.DeleteRecords(t.Context(), int64(i/2)))
+				kit.Check(t, p.DeleteRecords(t.Context(), int64(i/2)))
 			}
 		}
-		testkit.Check(t, r.s.b.DeleteTopic("t"))
+		kit.Check(t, r.s.b.DeleteTopic("t"))
 		readers.Wait()
 	}
 }

@@ -20,7 +20,9 @@ func (c *conn) writeFetch(h header, throttleMillis int32) error {
 	}
 	e.length(topics)
 
-	vector, cut, outside := f.vector[:0], 0, 0 // vector alternates between pieces of e.buf and records
+	vector := f.vector[:0]
+	cut := 0
+	outside := 0 // vector alternates between pieces of e.buf and records
 	for ps := f.answered; len(ps) > 0; {
 		n := sameTopic(ps)
 		e.topic(&ps[0].topic)
@@ -46,7 +48,8 @@ func (c *conn) writeFetch(h header, throttleMillis int32) error {
 	vector[0] = e.buf[:len(vector[0])] // the buffer may have moved before it got its size
 	vector = append(vector, e.buf[cut:])
 	err := c.beginWrite()
-	if f.vector = vector; err == nil {
+	f.vector = vector
+	if err == nil {
 		_, err = f.vector.WriteTo(c.nc)
 	}
 	f.vector = vector

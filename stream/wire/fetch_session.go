@@ -93,7 +93,9 @@ func (s *fetchSession) update(req *kmsg.FetchRequest, server *Server) error {
 				s.index[key], s.parts = i, append(s.parts, fetchPartition{fetchKey: key, told: unknownBounds})
 			}
 			fp := &s.parts[i]
-			fp.offset, fp.epoch, fp.maxBytes = p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes
+			fp.offset = p.FetchOffset
+			fp.epoch = p.CurrentLeaderEpoch
+			fp.maxBytes = p.PartitionMaxBytes
 		}
 	}
 	if req.SessionEpoch > 0 && len(req.ForgottenTopics) > 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,18 +26,18 @@ func TestFetchVersions(t *testing.T) {
 			req := r.fetchRequest(0, 0, 1, 2, 3)
 			req.Version = v
 			ps := r.another().fetched(req)
-			testkit.Eq(t, "batches", [][]int64{r.bases(ps[0]), r.bases(ps[1]), r.bases(ps[2])},
+			kit.Eq(t, "batches", [][]int64{r.bases(ps[0]), r.bases(ps[1]), r.bases(ps[2])},
 				[][]int64{{0, 1}, {0}, {0, 1}})
-			testkit.Eq(t, "ends", []int64{ps[1].HighWatermark, ps[2].LastStableOffset}, []int64{1, 2})
-			testkit.Eq(t, "code", ps[3].ErrorCode, kerr.UnknownTopicOrPartition.Code)
+			kit.Eq(t, "ends", []int64{ps[1].HighWatermark, ps[2].LastStableOffset}, []int64{1, 2})
+			kit.Eq(t, "code", ps[3].ErrorCode, kerr.UnknownTopicOrPartition.Code)
 		}
 	}
 }
 
 // A fetch from any offset begins with that offset's batch, has no gap, and exceeds its limit only by a first batch.
 func TestFetchFromAnyOffset(t *testing.T) {
-	r, rng := newRig(t, rigConfig{}), testkit.Rand(t)
-	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"segment.bytes": "20000"}, nil))
+	r, rng := newRig(t, rigConfig{}), kit.Rand(t)
+	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"segment.bytes": "20000"}, nil))
 	for range 100 {
 		r.put(stampedBatch(batch.NoProducer(), rng.IntN(1000), 1, 1), 0)
 	}
@@ -51,11 +51,11 @@ func TestFetchFromAnyOffset(t *testing.T) {
 			t.Fatalf("%d batches of %d bytes for a limit of %d", len(got), len(p.RecordBatches), req.MaxBytes)
 		}
 		for i, base := range got {
-			testkit.Eq(t, "base offset", base, from&^1+2*int64(i))
+			kit.Eq(t, "base offset", base, from&^1+2*int64(i))
 		}
 	}
 	for _, from := range []int64{-1, 201} {
-		testkit.Eq(t, "code", r.fetched(r.fetchRequest(from, 0))[0].ErrorCode, kerr.OffsetOutOfRange.Code)
+		kit.Eq(t, "code", r.fetched(r.fetchRequest(from, 0))[0].ErrorCode, kerr.OffsetOutOfRange.Code)
 	}
 }
 
@@ -77,14 +77,14 @@ func TestLongPoll(t *testing.T) {
 			}
 			r.receive(req)
 			r.receive(next)
-			testkit.Eq(t, "wait", time.Since(start), want)
+			kit.Eq(t, "wait", time.Since(start), want)
 			synctest.Wait()
 		}
 		put := func() { writer.another().put(sizedBatch(1000), 0, 1) }
 		waits(0, 1, time.Minute)
 		waits(0, 1, time.Second, put)
 		waits(1, 5000, 3*time.Second, put, put, put)
-		waits(4, 1, time.Second, func() { testkit.Check(t, r.s.b.DeleteTopic("t")) })
+		waits(4, 1, time.Second, func() { kit.Check(t, r.s.b.DeleteTopic("t")) })
 	})
 }
 
@@ -95,8 +95,8 @@ func TestRepeatedFailureTakesTime(t *testing.T) {
 		req, start := r.fetchRequest(7, 0), time.Now()
 		req.MaxWaitMillis = 500
 		for i := range time.Duration(3) {
-			testkit.Eq(t, "code", r.fetched(req)[0].ErrorCode, kerr.OffsetOutOfRange.Code)
-			testkit.Eq(t, "time", time.Since(start), i*failurePause)
+			kit.Eq(t, "code", r.fetched(req)[0].ErrorCode, kerr.OffsetOutOfRange.Code)
+			kit.Eq(t, "time", time.Since(start), i*failurePause)
 		}
 	})
 }
@@ -110,18 +110,18 @@ func TestFetchCommitted(t *testing.T) {
 	stamp := batch.Stamp{ProducerID: id.ProducerID, ProducerEpoch: id.ProducerEpoch, Attributes: batch.AttrTransactional}
 	write := r.produceRequest(stampedBatch(stamp, 1, 1), 0)
 	write.TransactionID = new("x")
-	testkit.Eq(t, "offset", r.produced(write).BaseOffset, 1)
+	kit.Eq(t, "offset", r.produced(write).BaseOffset, 1)
 
 	req := r.fetchRequest(0, 0)
-	testkit.Eq(t, "uncommitted", r.bases(r.fetched(req)[0]), []int64{0, 1})
+	kit.Eq(t, "uncommitted", r.bases(r.fetched(req)[0]), []int64{0, 1})
 	req.IsolationLevel = readCommitted
-	testkit.Eq(t, "committed", r.bases(r.fetched(req)[0]), []int64{0})
-	testkit.Eq(t, "latest", r.listed(listLatest, readCommitted).Offset, 1)
+	kit.Eq(t, "committed", r.bases(r.fetched(req)[0]), []int64{0})
+	kit.Eq(t, "latest", r.listed(listLatest, readCommitted).Offset, 1)
 	call[*kmsg.EndTxnResponse](r.rawClient,
 		&kmsg.EndTxnRequest{Version: 5, TransactionalID: "x", ProducerID: id.ProducerID, ProducerEpoch: id.ProducerEpoch})
 	p := r.fetched(req)[0]
-	testkit.Eq(t, "after the abort", r.bases(p), []int64{0, 1, 2})
-	testkit.Eq(t, "aborted", p.AbortedTransactions,
+	kit.Eq(t, "after the abort", r.bases(p), []int64{0, 1, 2})
+	kit.Eq(t, "aborted", p.AbortedTransactions,
 		[]kmsg.FetchResponseTopicPartitionAbortedTransaction{{ProducerID: id.ProducerID, FirstOffset: 1}})
 }
 
@@ -138,7 +138,7 @@ func TestFetchSession(t *testing.T) {
 		for _, p := range r.fetched(req) {
 			got = append(got, p.Partition)
 		}
-		testkit.Eq(t, "partitions", got, want)
+		kit.Eq(t, "partitions", got, want)
 	}
 	next()
 	r.put(sizedBatch(1), 0, 2)
@@ -150,8 +150,8 @@ func TestFetchSession(t *testing.T) {
 	req.Topics = r.fetchRequest(1, 2).Topics
 	next()
 	code := func(r *rig) int16 { return call[*kmsg.FetchResponse](r.rawClient, req).ErrorCode }
-	testkit.Eq(t, "old epoch", code(r), kerr.InvalidFetchSessionEpoch.Code)
-	testkit.Eq(t, "other connection", code(r.another()), kerr.FetchSessionIDNotFound.Code)
+	kit.Eq(t, "old epoch", code(r), kerr.InvalidFetchSessionEpoch.Code)
+	kit.Eq(t, "other connection", code(r.another()), kerr.FetchSessionIDNotFound.Code)
 }
 
 // Damage is never sent, even in a batch that was read before. A truncated file does not fault the host (B1).
@@ -166,26 +166,26 @@ func TestFetchOfDamage(t *testing.T) {
 			r.put(b, 0)
 		}
 		from := func(offset int64) kmsg.FetchResponseTopicPartition { return r.fetched(r.fetchRequest(offset, 0))[0] }
-		testkit.Eq(t, "whole", r.bases(from(0)), []int64{0, 1, 2, 3})
-		f := testkit.Must(os.OpenFile(dir+"/topics/t-0/00000000000000000000.log", os.O_RDWR, 0))(t)
+		kit.Eq(t, "whole", r.bases(from(0)), []int64{0, 1, 2, 3})
+		f := kit.Must(os.OpenFile(dir+"/topics/t-0/00000000000000000000.log", os.O_RDWR, 0))(t)
 		defer f.Close()
 		for _, i := range []int{1, 3} {
-			testkit.Must(f.WriteAt([]byte{0}, int64(i*len(b)+500)))(t)
+			kit.Must(f.WriteAt([]byte{0}, int64(i*len(b)+500)))(t)
 		}
-		testkit.Eq(t, "before the damage", r.bases(from(0)), []int64{0})
-		testkit.Eq(t, "at the damage", from(1).ErrorCode, kerr.CorruptMessage.Code)
-		testkit.Check(t, r.s.eng.SkipCorrupt(t.Context(), stream.TopicPartition{Topic: "t"}, 1, 4))
-		testkit.Eq(t, "skipped", r.bases(from(1)), []int64{2})
-		testkit.Eq(t, "skipped at the end", batch.Batch(from(3).RecordBatches).Empty(), true)
+		kit.Eq(t, "before the damage", r.bases(from(0)), []int64{0})
+		kit.Eq(t, "at the damage", from(1).ErrorCode, kerr.CorruptMessage.Code)
+		kit.Check(t, r.s.eng.SkipCorrupt(t.Context(), stream.TopicPartition{Topic: "t"}, 1, 4))
+		kit.Eq(t, "skipped", r.bases(from(1)), []int64{2})
+		kit.Eq(t, "skipped at the end", batch.Batch(from(3).RecordBatches).Empty(), true)
 
-		testkit.Check(t, f.Truncate(int64(len(b)+100)))
-		testkit.Eq(t, "before the cut", r.bases(from(0)), []int64{0})
-		testkit.Eq(t, "after the cut", from(2).ErrorCode, kerr.KafkaStorageError.Code)
+		kit.Check(t, f.Truncate(int64(len(b)+100)))
+		kit.Eq(t, "before the cut", r.bases(from(0)), []int64{0})
+		kit.Eq(t, "after the cut", from(2).ErrorCode, kerr.KafkaStorageError.Code)
 
 		req := r.fetchRequest(0, 0) // the file goes while the response is on its way
 		r.send(req)
-		testkit.Must(r.Read(make([]byte, 1)))(t)
-		testkit.Check(t, f.Truncate(0))
+		kit.Must(r.Read(make([]byte, 1)))(t)
+		kit.Check(t, f.Truncate(0))
 		_, _ = io.CopyN(io.Discard, r, int64(len(b)))
 		r.another().put(b, 1)
 	}

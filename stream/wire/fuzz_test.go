@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // fillSample gives each list of a request one entry, and each name the value "t".
@@ -77,8 +77,8 @@ func survive(t *testing.T, o Options, p []byte) {
 		go r.Write(p)
 		io.Copy(io.Discard, r)
 		call[kmsg.Response](r.another().rawClient, &kmsg.ApiVersionsRequest{})
-		testkit.Check(t, r.s.Close())
-		testkit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
+		kit.Check(t, r.s.Close())
+		kit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
 	})
 }
 
@@ -102,7 +102,7 @@ func FuzzFrames(f *testing.F) {
 // No request in a valid frame harms the server, even when it is repeated (F16).
 func FuzzRequest(f *testing.F) {
 	reqs := sampleRequests()
-	if !testkit.Long() && flag.Lookup("test.fuzz").Value.String() == "" {
+	if !kit.Long() && flag.Lookup("test.fuzz").Value.String() == "" {
 		reqs = reqs[:2]
 	}
 	for _, req := range reqs {
@@ -113,7 +113,7 @@ func FuzzRequest(f *testing.F) {
 
 // No count, at any place of any request, makes kmsg take more memory than is reserved for it.
 func TestDecodingIsBounded(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	const size = 24 << 10
 	var tails [][]byte
 	for _, n := range []uint32{size / 6, size / 4, size / 3, size / 2, size, math.MaxInt32} {
@@ -141,7 +141,8 @@ func TestDecodingIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("at most %d bytes for each byte", worst); worst > decodedFactor {
+	t.Logf("at most %d bytes for each byte", worst)
+	if worst > decodedFactor {
 		t.Fail()
 	}
 }

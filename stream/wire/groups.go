@@ -21,9 +21,9 @@ var groupAPIs = []api{
 	handler(0, 5, (*conn).syncGroup),
 	handler(0, 4, (*conn).heartbeat),
 	handler(0, 5, (*conn).leaveGroup),
-	handler(0, 6, (*conn).describeGroups),
-	handler(0, 5, (*conn).listGroups),
-	handler(0, 2, (*conn).deleteGroups),
+	inTurn(groupTurns, handler(0, 6, (*conn).describeGroups)),
+	inTurn(groupTurns, handler(0, 5, (*conn).listGroups)),
+	inTurn(groupTurns, handler(0, 2, (*conn).deleteGroups)),
 	handler(0, 1, (*conn).consumerGroupHeartbeat),
 	handler(0, 1, (*conn).consumerGroupDescribe),
 }
@@ -66,9 +66,13 @@ func (c *conn) memberName() string {
 }
 
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	resp.NodeID, resp.Host, resp.Port = nodeID, c.host, c.port
+	resp.NodeID = nodeID
+	resp.Host = c.host
+	resp.Port = c.port
 	if t := req.CoordinatorType; t != 0 && t != 1 {
-		resp.NodeID, resp.Host, resp.Port = -1, "", -1
+		resp.NodeID = -1
+		resp.Host = ""
+		resp.Port = -1
 		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, new("only groups and transactions have a coordinator")
 	}
 	for _, key := range req.CoordinatorKeys {
@@ -88,8 +92,13 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		// An older client skips the assignment only if it takes itself for a follower.
 		j.Leader, j.Members = j.Leader+"-before", nil
 	}
-	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = coordinatorCode(j.Err), j.Generation, j.MemberID, j.Leader
-	resp.ProtocolType, resp.Protocol, resp.SkipAssignment = orNull(j.ProtocolType), orNull(j.Protocol), j.SkipAssignment
+	resp.ErrorCode = coordinatorCode(j.Err)
+	resp.Generation = j.Generation
+	resp.MemberID = j.MemberID
+	resp.LeaderID = j.Leader
+	resp.ProtocolType = orNull(j.ProtocolType)
+	resp.Protocol = orNull(j.Protocol)
+	resp.SkipAssignment = j.SkipAssignment
 	for _, m := range j.Members {
 		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{
 			MemberID: m.ID, InstanceID: orNull(m.InstanceID), ProtocolMetadata: m.Metadata,
@@ -130,7 +139,7 @@ func (c *conn) joinRequest(req *kmsg.JoinGroupRequest) group.JoinRequest {
 // may go on over another connection. One that has not learnt its id cannot, and leaves at once.
 func (c *conn) awaitJoin(r group.JoinRequest) group.Joined {
 	done := make(chan group.Joined, 1)
-	id := c.b.Groups().Join(r, func(j group.Joined) { done <- j })
+	id := c.groups.Join(r, func(j group.Joined) { done <- j })
 	select {
 	case j := <-done:
 		return j
@@ -151,7 +160,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	done := make(chan group.Synced, 1)
-	c.b.Groups().Sync(r, func(s group.Synced) { done <- s })
+	c.groups.Sync(r, func(s group.Synced) { done <- s })
 	select {
 	case s := <-done:
 		resp.ErrorCode, resp.MemberAssignment = coordinatorCode(s.Err), s.Assignment
@@ -162,15 +171,15 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 }
 
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
-	resp.ErrorCode = coordinatorCode(c.b.Groups().Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
+	resp.ErrorCode = coordinatorCode(c.groups.Heartbeat(memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)))
 }
 
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	if req.Version < 3 {
-		resp.ErrorCode = coordinatorCode(c.b.Groups().Leave(req.Group, req.MemberID, ""))
+		resp.ErrorCode = coordinatorCode(c.groups.Leave(req.Group, req.MemberID, ""))
 	}
 	for _, m := range req.Members {
-		err := c.b.Groups().Leave(req.Group, m.MemberID, orEmpty(m.InstanceID))
+		err := c.groups.Leave(req.Group, m.MemberID, orEmpty(m.InstanceID))
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) && !errors.Is(err, kafka.ErrFencedInstance) {
 			resp.ErrorCode, resp.Members = coordinatorCode(err), nil
 			return

@@ -12,7 +12,7 @@ import (
 
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
 	names := distinct(req.Groups)
-	ds, err := c.b.LookupGroups(names)
+	ds, err := c.b.DescribeGroupsOrDead(names)
 	for i, name := range names {
 		g := kmsg.DescribeGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err), ErrorMessage: errorMessage(err)}
 		if err == nil {
@@ -35,7 +35,9 @@ func describedGroup(d group.Description) kmsg.DescribeGroupsResponseGroup {
 			MemberID: m.ID, InstanceID: orNull(m.InstanceID), ClientID: m.ClientID, ClientHost: m.Host,
 		}
 		if d.State == group.Stable || d.Incremental {
-			g.Protocol, out.ProtocolMetadata, out.MemberAssignment = d.Protocol, m.Metadata, m.Assignment
+			g.Protocol = d.Protocol
+			out.ProtocolMetadata = m.Metadata
+			out.MemberAssignment = m.Assignment
 		}
 		g.Members = append(g.Members, out)
 	}
@@ -44,7 +46,7 @@ func describedGroup(d group.Description) kmsg.DescribeGroupsResponseGroup {
 
 func (c *conn) consumerGroupDescribe(req *kmsg.ConsumerGroupDescribeRequest, resp *kmsg.ConsumerGroupDescribeResponse) {
 	for _, name := range distinct(req.Groups) {
-		d, err := c.b.Groups().Describe(name)
+		d, err := c.groups.Describe(name)
 		if err == nil && !d.Incremental { // clients then try DescribeGroups
 			err = refusef(kerr.GroupIDNotFound, "Group %s not found, or it is a classic group.", name)
 		}
@@ -53,7 +55,9 @@ func (c *conn) consumerGroupDescribe(req *kmsg.ConsumerGroupDescribeRequest, res
 			AuthorizedOperations: operationsIf(req.IncludeAuthorizedOperations && err == nil, allOnGroup),
 		}
 		if err == nil {
-			g.State, g.Epoch, g.AssignmentEpoch = consumerState(d), d.Generation, d.TargetEpoch
+			g.State = consumerState(d)
+			g.Epoch = d.Generation
+			g.AssignmentEpoch = d.TargetEpoch
 			g.AssignorName = cmp.Or(d.Protocol, group.Uniform().Name())
 			for _, m := range d.Members {
 				g.Members = append(g.Members, describedConsumer(m, d.Topics))

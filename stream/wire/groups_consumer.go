@@ -28,22 +28,38 @@ func (o *Options) heartbeatInterval() time.Duration {
 // waitingInterval is the heartbeat interval of a member that has partitions to give up or to take.
 const waitingInterval = 100 * time.Millisecond
 
-// consumerGroupHeartbeat serves the members that speak KIP-848.
+// consumerGroupHeartbeat serves the members that speak KIP-848. docs/reference/wire-differences.md lists the main
+// differences from Kafka 4.4. These are the others:
+//
+//   - A group's first epoch is 1, not 2. A member with nothing to give up is advanced to a new epoch at once, not in
+//     its next heartbeat. A response that changes only the epoch repeats the assignment.
+//   - A member that joins with a regular expression gets the matching topics at once, not in a later heartbeat.
+//   - A classic member is asked to rejoin only if its partitions change. If only classic members are left, the group
+//     becomes classic once they have reached their targets, not at once.
+//   - A group can be Stable while a static member is away. A heartbeat of that member gets UNKNOWN_MEMBER_ID, not
+//     FENCED_MEMBER_EPOCH. A static member may repeat its join with the same member id, and leave without its instance
+//     id.
+//   - A join without a rebalance timeout and partitions gets FENCED_MEMBER_EPOCH, not INVALID_REQUEST.
+//   - A member's heartbeat or commit for an unknown group gets UNKNOWN_MEMBER_ID, not GROUP_ID_NOT_FOUND.
+//   - A member may commit before OffsetCommit 9, and OffsetFetch may name a member of an empty group.
+//   - ListGroups also finds a group in a handover under the classic names of its state.
 func (c *conn) consumerGroupHeartbeat(
 	req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
 ) {
 	var got group.HeartbeatResponse
 	err := cmp.Or(checkHeartbeat(req), checkRegexp(orEmpty(req.SubscribedTopicRegex)))
 	if err == nil {
-		got, err = c.b.Groups().ConsumerHeartbeat(c.heartbeatRequest(req))
+		got, err = c.groups.ConsumerHeartbeat(c.heartbeatRequest(req))
 	}
 	if errors.Is(err, kafka.ErrInconsistentProtocol) {
 		err = refusef(kerr.GroupIDNotFound, "not a consumer group: %v", err)
 	}
-	if resp.ErrorCode, resp.ErrorMessage = coordinatorCode(err), errorMessage(err); err != nil {
+	resp.ErrorCode, resp.ErrorMessage = coordinatorCode(err), errorMessage(err)
+	if err != nil {
 		return
 	}
-	if resp.MemberID, resp.MemberEpoch = &got.MemberID, got.Epoch; req.MemberEpoch < group.JoinEpoch {
+	resp.MemberID, resp.MemberEpoch = &got.MemberID, got.Epoch
+	if req.MemberEpoch < group.JoinEpoch {
 		return
 	}
 	interval := c.o.heartbeatInterval()

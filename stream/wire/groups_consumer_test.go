@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/txn"
 )
@@ -44,7 +44,7 @@ func onEitherBroker(t *testing.T, fn func(d *dialogue)) {
 		onSite(t, func(_ *testing.T, s *site) { fn(s.dialogue()) })
 		return
 	}
-	c := &rawClient{Conn: testkit.Must(net.Dial("tcp", *kafkaAddr))(t), t: t}
+	c := &rawClient{Conn: kit.Must(net.Dial("tcp", *kafkaAddr))(t), t: t}
 	defer c.Close()
 	d := &dialogue{rawClient: c, group: rand.Text(), epochs: map[string]int32{}, isKafka: true}
 	call[kmsg.Response](c, &kmsg.CreateTopicsRequest{Version: 7, TimeoutMillis: 60_000,
@@ -91,7 +91,7 @@ func (d *dialogue) beat(member string, edits ...func(*beatRequest)) string {
 	}
 	var ps []int32
 	for _, t := range d.last.Assignment.Topics {
-		testkit.Eq(d.t, "topic id", t.TopicID, d.topic)
+		kit.Eq(d.t, "topic id", t.TopicID, d.topic)
 		ps = append(ps, t.Partitions...)
 	}
 	slices.Sort(ps)
@@ -173,7 +173,7 @@ func (d *dialogue) describe() string {
 		for _, a := range []kmsg.Assignment{m.Assignment, m.TargetAssignment} {
 			var ps []int32
 			for _, t := range a.TopicPartitions {
-				testkit.Eq(d.t, "topic", []any{t.Topic, t.TopicID}, []any{"t", d.topic})
+				kit.Eq(d.t, "topic", []any{t.Topic, t.TopicID}, []any{"t", d.topic})
 				ps = slices.Sorted(slices.Values(t.Partitions))
 			}
 			words[i] += fmt.Sprint(ps)
@@ -188,7 +188,7 @@ func (d *dialogue) describeClassic() string {
 	g := call[*kmsg.DescribeGroupsResponse](d.rawClient, req).Groups[0]
 	text := codeName(g.ErrorCode) + " " + g.State
 	for _, m := range g.Members {
-		text += fmt.Sprint(" ", len(testkit.Must(group.ParseAssignment(m.MemberAssignment))(d.t)))
+		text += fmt.Sprint(" ", len(kit.Must(group.ParseAssignment(m.MemberAssignment))(d.t)))
 	}
 	return text
 }
@@ -356,7 +356,7 @@ func TestAnswersToClassicMembers(t *testing.T) {
 		d.want(fmt.Sprintf("%q %s %d", j.LeaderID, *j.Protocol, len(j.Members)), `"" range 0`)
 		call[kmsg.Response](d.rawClient, &kmsg.SyncGroupRequest{Group: d.group, MemberID: j.MemberID, Generation: j.Generation})
 		for _, m := range d.described().Members {
-			testkit.Eq(d.t, "has the classic type", m.MemberType == 0, m.MemberID == j.MemberID)
+			kit.Eq(d.t, "has the classic type", m.MemberType == 0, m.MemberID == j.MemberID)
 		}
 		d.want(beat(j.MemberID, j.Generation), "ok")
 		d.want(beat(j.MemberID, 99), "ILLEGAL_GENERATION")
@@ -388,7 +388,7 @@ func TestHeartbeatLimits(t *testing.T) {
 		for _, expr := range []string{strings.Repeat("x", maxRegexp+1), strings.Repeat("(x{30}y){30}", 100), "\xff"} {
 			d.want(d.join("a", byRegexp(expr)), "INVALID_REGULAR_EXPRESSION")
 		}
-		testkit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "g", Topics: []string{"t"}}))(t)
+		kit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "g", Topics: []string{"t"}}))(t)
 		d.want(d.join("a")+d.list(5, "", ""), "GROUP_ID_NOT_FOUND")
 	})
 }
@@ -397,10 +397,10 @@ func TestHeartbeatLimits(t *testing.T) {
 func TestHeartbeatFollowsTopics(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		d, admin := s.dialogue(), s.eng.Admin()
-		testkit.Check(t, admin.CreateTopic(t.Context(), "tt", stream.TopicConfig{}))
+		kit.Check(t, admin.CreateTopic(t.Context(), "tt", stream.TopicConfig{}))
 		d.want(d.join("a", byRegexp(`t|x[\w.-]{1,248}`)), "[0 1 2 3]")
-		testkit.Check(t, admin.DeleteTopic(t.Context(), "t"))
-		testkit.Check(t, admin.CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: sitePartitions}))
+		kit.Check(t, admin.DeleteTopic(t.Context(), "t"))
+		kit.Check(t, admin.CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: sitePartitions}))
 		before := *d
 		d.topic = s.topicID()
 		d.want(d.beat("a", before.owning(0, 1, 2, 3)), "[0 1 2 3]")
@@ -423,7 +423,7 @@ func TestHeartbeatTimeouts(t *testing.T) {
 			return fmt.Sprint(got, " ", time.Since(start))
 		}
 		d.share()
-		testkit.Eq(t, "interval", d.last.HeartbeatIntervalMillis, 500)
+		kit.Eq(t, "interval", d.last.HeartbeatIntervalMillis, 500)
 		d.want(untilChange("a"), "[0 1 2 3] 2.1s")
 		d.want(d.join("b")+d.beat("a"), "[][0 1]")
 		d.want(untilChange("a"), "UNKNOWN_MEMBER_ID 20.3s")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -38,13 +38,13 @@ func (s *site) checkShares(in *inbox, n int) {
 		partitions, readers[d.to] = append(partitions, d.Partition), true
 		d.to.commit(d.Partition, d.Offset+1)
 	}
-	testkit.Eq(s.t, "partitions and readers", fmt.Sprint(partitions, len(readers)), fmt.Sprint([]int{0, 1, 2, 3}, n))
+	kit.Eq(s.t, "partitions and readers", fmt.Sprint(partitions, len(readers)), fmt.Sprint([]int{0, 1, 2, 3}, n))
 }
 
 // Members of all kinds share a group through its upgrade and downgrade, and through crashes of the engine.
 func TestGroupChangesProtocol(t *testing.T) {
 	// A letter makes a member join or leave: c and d are classic, k speaks KIP-848, n is native. ! is a crash.
-	for _, script := range []string{"cknn!k", "kcd!nkn!ncd", "nkcknck", "cd!k!k!"}[:testkit.Size(1, 4)] {
+	for _, script := range []string{"cknn!k", "kcd!nkn!ncd", "nkcknck", "cd!k!k!"}[:kit.Size(1, 4)] {
 		for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
 			onSite(t, func(t *testing.T, s *site) {
 				classic := kgoSide{s, []kgo.Opt{kgo.Dialer(s.dial), kgo.Balancers(balancer)}}
@@ -73,7 +73,7 @@ func TestGroupChangesProtocol(t *testing.T) {
 					if members['k'] == nil && members['n'] == nil {
 						want = "classic Stable"
 					}
-					testkit.Eq(t, "group", s.dialogue().list(5, "", ""), want)
+					kit.Eq(t, "group", s.dialogue().list(5, "", ""), want)
 				}
 				for _, m := range members {
 					m.leave()
@@ -92,20 +92,20 @@ func TestBusyRemoteMember(t *testing.T) {
 		defer s.kip848().join(&in).leave()
 		time.Sleep(settleTime)
 		s.writeEverywhere()
-		testkit.Check(t, busy.PollFetches(t.Context()).Err())
+		kit.Check(t, busy.PollFetches(t.Context()).Err())
 		defer s.kip848().join(&in).leave()
 		defer nativeSide{s, stream.CooperativeStickyAssignor()}.join(&in).leave()
 		shares := func() (ns []int) {
 			time.Sleep(3 * time.Second)
-			for _, m := range testkit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0].Members {
+			for _, m := range kit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0].Members {
 				ns = append(ns, len(m.Assignment))
 			}
 			slices.Sort(ns)
 			return ns
 		}
-		testkit.Eq(t, "shares while it is busy", shares(), []int{0, 1, 1, 2})
+		kit.Eq(t, "shares while it is busy", shares(), []int{0, 1, 1, 2})
 		busy.AllowRebalance()
-		testkit.Eq(t, "shares afterwards", shares(), []int{1, 1, 1, 1})
+		kit.Eq(t, "shares afterwards", shares(), []int{1, 1, 1, 1})
 	})
 }
 
@@ -117,7 +117,7 @@ func TestStaticConsumerReturns(t *testing.T) {
 			m := s.kip848(kgo.InstanceID("i")).join(&in)
 			s.checkShares(&in, 1)
 			m.leave()
-			testkit.Eq(t, "epoch", s.dialogue().described().Epoch, 1)
+			kit.Eq(t, "epoch", s.dialogue().described().Epoch, 1)
 		}
 	})
 }
@@ -125,9 +125,9 @@ func TestStaticConsumerReturns(t *testing.T) {
 // KIP-848 members that copy records in transactions copy each once, while others join and leave.
 func TestTransactionsDuringHandover(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
-		testkit.Check(t, s.eng.Admin().CreateTopic(t.Context(), "out", stream.TopicConfig{}))
+		kit.Check(t, s.eng.Admin().CreateTopic(t.Context(), "out", stream.TopicConfig{}))
 		copier := func(id string) *sideMember {
-			session := testkit.Must(kgo.NewGroupTransactSession(s.kip848(kgo.SeedBrokers(memoryAddress),
+			session := kit.Must(kgo.NewGroupTransactSession(s.kip848(kgo.SeedBrokers(memoryAddress),
 				kgo.TransactionalID(id), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t")).opts...))(t)
 			return s.startMember(new(inbox), func(ctx context.Context) ([]stream.Record, error) {
 				fetches := session.PollRecords(ctx, 2)
@@ -149,24 +149,25 @@ func TestTransactionsDuringHandover(t *testing.T) {
 		var members []*sideMember
 		for i := range rounds {
 			s.writeEverywhere()
-			if members = append(members, copier(fmt.Sprint(i))); i >= 2 {
+			members = append(members, copier(fmt.Sprint(i)))
+			if i >= 2 {
 				members[i-2].leave()
 			}
 			time.Sleep(2 * time.Second)
 		}
 		time.Sleep(3 * settleTime)
-		testkit.Eq(t, "group", s.dialogue().list(5, "", ""), "consumer Stable")
+		kit.Eq(t, "group", s.dialogue().list(5, "", ""), "consumer Stable")
 		for _, m := range members[rounds-2:] {
 			m.leave()
 		}
-		c := testkit.Must(s.eng.NewConsumer(t.Context(), stream.ConsumerConfig{
+		c := kit.Must(s.eng.NewConsumer(t.Context(), stream.ConsumerConfig{
 			Topics: []string{"out"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
 		}))(t)
 		var copies []string
-		for _, r := range testkit.Must(c.Poll(t.Context(), 1000))(t) {
+		for _, r := range kit.Must(c.Poll(t.Context(), 1000))(t) {
 			copies = append(copies, string(r.Value))
 		}
-		testkit.Eq(t, "copies", len(copies), rounds*sitePartitions)
-		testkit.Eq(t, "distinct copies", distinct(copies), copies)
+		kit.Eq(t, "copies", len(copies), rounds*sitePartitions)
+		kit.Eq(t, "distinct copies", distinct(copies), copies)
 	})
 }

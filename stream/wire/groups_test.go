@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -38,14 +38,14 @@ func (s *site) lead(req *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 		Version: upTo(req.Version, kmsg.SyncGroup), Group: "g", MemberID: j.MemberID, Generation: j.Generation,
 		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: j.MemberID, MemberAssignment: []byte("all")}},
 	})
-	testkit.Eq(s.t, "assignment", string(got.MemberAssignment), "all")
+	kit.Eq(s.t, "assignment", string(got.MemberAssignment), "all")
 	return j
 }
 
 func (s *site) describeGroup(v int16) kmsg.DescribeGroupsResponseGroup {
 	req := &kmsg.DescribeGroupsRequest{Version: upTo(v, kmsg.DescribeGroups), Groups: []string{"g", "", "g"}}
 	gs := call[*kmsg.DescribeGroupsResponse](s.raw, req).Groups
-	testkit.Eq(s.t, "groups without the repeat", len(gs), 2)
+	kit.Eq(s.t, "groups without the repeat", len(gs), 2)
 	return gs[0]
 }
 
@@ -58,19 +58,19 @@ func TestGroupInEveryVersion(t *testing.T) {
 				Version: upTo(v, kmsg.Heartbeat), Group: "g", MemberID: j.MemberID, Generation: j.Generation,
 			}).ErrorCode, nil)
 			d := s.describeGroup(v)
-			testkit.Eq(t, "group", []string{d.State, d.Protocol, d.Members[0].ClientID}, []string{"Stable", "range", "test"})
+			kit.Eq(t, "group", []string{d.State, d.Protocol, d.Members[0].ClientID}, []string{"Stable", "range", "test"})
 			list := &kmsg.ListGroupsRequest{Version: upTo(v, kmsg.ListGroups), StatesFilter: []string{"STABLE"}}
-			testkit.Eq(t, "listed", len(call[*kmsg.ListGroupsResponse](s.raw, list).Groups), 1)
+			kit.Eq(t, "listed", len(call[*kmsg.ListGroupsResponse](s.raw, list).Groups), 1)
 			remove := &kmsg.DeleteGroupsRequest{Version: upTo(v, kmsg.DeleteGroups), Groups: []string{"g"}}
 			s.is("delete", call[*kmsg.DeleteGroupsResponse](s.raw, remove).Groups[0].ErrorCode, kerr.NonEmptyGroup)
 			s.is("leave", call[*kmsg.LeaveGroupResponse](s.raw, &kmsg.LeaveGroupRequest{
 				Version: upTo(v, kmsg.LeaveGroup), Group: "g", MemberID: j.MemberID,
 				Members: []kmsg.LeaveGroupRequestMember{{MemberID: "other"}, {MemberID: j.MemberID}},
 			}).ErrorCode, nil)
-			testkit.Eq(t, "filtered out", len(call[*kmsg.ListGroupsResponse](s.raw, list).Groups) == 0, v >= 4)
+			kit.Eq(t, "filtered out", len(call[*kmsg.ListGroupsResponse](s.raw, list).Groups) == 0, v >= 4)
 			s.is("delete", call[*kmsg.DeleteGroupsResponse](s.raw, remove).Groups[0].ErrorCode, nil)
 			d = s.describeGroup(v)
-			testkit.Eq(t, "deleted group", []any{d.State, d.ErrorCode != 0}, []any{"Dead", v >= 6})
+			kit.Eq(t, "deleted group", []any{d.State, d.ErrorCode != 0}, []any{"Dead", v >= 6})
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestStaticLeaderReturns(t *testing.T) {
 		first := s.lead(req)
 		for _, req.Version = range []int16{8, 9} {
 			j := call[*kmsg.JoinGroupResponse](s.raw, req)
-			testkit.Eq(t, "generation, leads, skips", []any{j.Generation, j.LeaderID == j.MemberID, j.SkipAssignment},
+			kit.Eq(t, "generation, leads, skips", []any{j.Generation, j.LeaderID == j.MemberID, j.SkipAssignment},
 				[]any{first.Generation, req.Version == 9, req.Version == 9})
 		}
 	})
@@ -100,13 +100,13 @@ func TestConnectionEndsDuringJoin(t *testing.T) {
 			}
 			c.send(req)
 			time.Sleep(time.Second)
-			testkit.Eq(t, "members before", len(s.describeGroup(0).Members), 2)
-			testkit.Check(t, c.Close())
+			kit.Eq(t, "members before", len(s.describeGroup(0).Members), 2)
+			kit.Check(t, c.Close())
 			synctest.Wait()
-			testkit.Eq(t, "members after", len(s.describeGroup(0).Members), 1+i)
+			kit.Eq(t, "members after", len(s.describeGroup(0).Members), 1+i)
 		}
 		time.Sleep(time.Minute)
-		testkit.Eq(t, "state", s.describeGroup(0).State, "Empty")
+		kit.Eq(t, "state", s.describeGroup(0).State, "Empty")
 	})
 }
 
@@ -117,14 +117,14 @@ func TestInitialRebalanceDelay(t *testing.T) {
 		s.restartOn(s.disk)
 		start := time.Now()
 		call[*kmsg.JoinGroupResponse](s.raw, newJoin(3))
-		testkit.Eq(t, "wait", time.Since(start).Round(time.Second), 3*time.Second)
+		kit.Eq(t, "wait", time.Since(start).Round(time.Second), 3*time.Second)
 	})
 }
 
 // Joins beyond the limits, and those under a queue's name, leave nothing behind.
 func TestRefusedJoins(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
-		testkit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+		kit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
 		type join = kmsg.JoinGroupRequest
 		for i, c := range []struct {
 			spoil func(r *join)
@@ -141,7 +141,7 @@ func TestRefusedJoins(t *testing.T) {
 			s.is(fmt.Sprint("case ", i), call[*kmsg.JoinGroupResponse](s.raw, req).ErrorCode, c.want)
 		}
 		s.is("commit to a queue", s.commit(9, "q", 0, -1), kerr.InconsistentGroupProtocol)
-		testkit.Eq(t, "groups", len(call[*kmsg.ListGroupsResponse](s.raw, &kmsg.ListGroupsRequest{}).Groups), 0)
+		kit.Eq(t, "groups", len(call[*kmsg.ListGroupsResponse](s.raw, &kmsg.ListGroupsRequest{}).Groups), 0)
 		for range maxGroupSize {
 			call[*kmsg.JoinGroupResponse](s.raw, newJoin(9))
 		}
@@ -159,7 +159,7 @@ func TestMixedGroup(t *testing.T) {
 		{stream.RangeAssignor(), kgo.RangeBalancer()},
 		{stream.RoundRobinAssignor(), kgo.RoundRobinBalancer()},
 		{stream.StickyAssignor(), kgo.StickyBalancer()},
-	}[:testkit.Size(2, 4)] {
+	}[:kit.Size(2, 4)] {
 		for _, remoteFirst := range []bool{false, true} {
 			onSite(t, func(t *testing.T, s *site) {
 				var in inbox
@@ -171,10 +171,10 @@ func TestMixedGroup(t *testing.T) {
 					defer side.join(&in).leave()
 					time.Sleep(settleTime)
 				}
-				g := testkit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0]
-				testkit.Eq(t, "members", len(g.Members), 2)
+				g := kit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0]
+				kit.Eq(t, "members", len(g.Members), 2)
 				for _, m := range g.Members {
-					testkit.Eq(t, "share", len(m.Assignment), sitePartitions/2)
+					kit.Eq(t, "share", len(m.Assignment), sitePartitions/2)
 				}
 				w := nativeSide{site: s}.writer("")
 				for p := range int32(sitePartitions) {
@@ -182,7 +182,7 @@ func TestMixedGroup(t *testing.T) {
 				}
 				time.Sleep(settleTime)
 				got := in.take()
-				testkit.Eq(t, "deliveries", len(got), sitePartitions)
+				kit.Eq(t, "deliveries", len(got), sitePartitions)
 				for _, d := range got {
 					d.to.commit(d.Partition, d.Offset+1)
 				}
@@ -201,9 +201,9 @@ func TestMemberOutlivesTheEngine(t *testing.T) {
 			restart()
 			s.write(1)
 			time.Sleep(time.Minute)
-			testkit.Eq(t, "deliveries", len(in.take()), 1)
+			kit.Eq(t, "deliveries", len(in.take()), 1)
 			m.commit(0, int64(i+1))
-			testkit.Eq(t, "generation", testkit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0].Generation, 1)
+			kit.Eq(t, "generation", kit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0].Generation, 1)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -23,14 +23,14 @@ func (r *rig) listed(timestamp int64, isolation int8) kmsg.ListOffsetsResponseTo
 // ListOffsets finds records, not batches, also where timestamps fall.
 func TestListOffsets(t *testing.T) {
 	r := newRig(t, rigConfig{})
-	testkit.Eq(t, "newest of none", r.listed(listMaxTimestamp, 0).Offset, -1)
+	kit.Eq(t, "newest of none", r.listed(listMaxTimestamp, 0).Offset, -1)
 	r.put(stampedBatch(batch.NoProducer(), 1, 10, 30, 20), 0)
 	r.put(stampedBatch(batch.NoProducer(), 1, 49, 50, 50, 5), 0)
 	for ts, want := range map[int64][2]int64{
 		listEarliest: {0, -1}, listLatest: {7, -1}, listMaxTimestamp: {4, 50}, 0: {0, 10}, 20: {1, 30}, 51: {-1, -1},
 	} {
 		got := r.listed(ts, 0)
-		testkit.Eq(t, fmt.Sprint("at ", ts), [2]int64{got.Offset, got.Timestamp}, want)
+		kit.Eq(t, fmt.Sprint("at ", ts), [2]int64{got.Offset, got.Timestamp}, want)
 	}
 }
 
@@ -50,13 +50,13 @@ func TestLeaderEpochShowsLostRecords(t *testing.T) {
 	r.put(sizedBatch(1), 0)
 	req := r.fetchRequest(2, 0)
 	req.Topics[0].Partitions[0].CurrentLeaderEpoch = old
-	testkit.Eq(t, "code", r.fetched(req)[0].ErrorCode, kerr.FencedLeaderEpoch.Code)
-	testkit.Eq(t, "first epoch", r.listed(listEarliest, 0).LeaderEpoch, old)
+	kit.Eq(t, "code", r.fetched(req)[0].ErrorCode, kerr.FencedLeaderEpoch.Code)
+	kit.Eq(t, "first epoch", r.listed(listEarliest, 0).LeaderEpoch, old)
 	for i, want := range []int64{1, 2, 3, -1} {
 		ps := []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: old + 2, LeaderEpoch: old + int32(i)}}
 		resp := call[*kmsg.OffsetForLeaderEpochResponse](r.rawClient, &kmsg.OffsetForLeaderEpochRequest{
 			Version: 4, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: ps}},
 		})
-		testkit.Eq(t, "end of the epoch", resp.Topics[0].Partitions[0].EndOffset, want)
+		kit.Eq(t, "end of the epoch", resp.Topics[0].Partitions[0].EndOffset, want)
 	}
 }

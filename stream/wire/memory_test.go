@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Clients that stall in huge requests, or do not read huge responses, leave memory for ordinary ones.
@@ -29,8 +29,8 @@ func TestStalledClientsLeaveMemory(t *testing.T) {
 			}
 			start := time.Now()
 			r.put(b, 0)
-			testkit.Eq(t, "first batch", r.bases(r.fetched(r.fetchRequest(0, 0))[0])[0], 0)
-			testkit.Eq(t, "wait", time.Since(start), 0)
+			kit.Eq(t, "first batch", r.bases(r.fetched(r.fetchRequest(0, 0))[0])[0], 0)
+			kit.Eq(t, "wait", time.Since(start), 0)
 		})
 	}
 }

@@ -35,7 +35,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			if invalid := kafka.CheckTopicName(ref.name); invalid != nil {
 				err = invalid
 			} else if req.AllowAutoTopicCreation || req.Version < 4 {
-				t, err = c.b.TopicOrCreate(ref.name)
+				t, err = c.autoCreate(ref.name)
 			}
 		}
 		if err == nil {
@@ -43,20 +43,33 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			continue
 		}
 		failed := kmsg.NewMetadataResponseTopic()
-		failed.Topic, failed.TopicID, failed.ErrorCode = asked.Topic, asked.TopicID, errorCode(err)
+		failed.Topic = asked.Topic
+		failed.TopicID = asked.TopicID
+		failed.ErrorCode = errorCode(err)
 		resp.Topics = append(resp.Topics, failed)
 	}
+}
+
+// autoCreate creates a missing topic if the engine does that.
+func (c *conn) autoCreate(name string) (*broker.Topic, error) {
+	if c.b.AutoCreate() != nil {
+		if err := c.takeTurn(topicTurns); err != nil {
+			return nil, err
+		}
+		defer c.endTurn(topicTurns)
+	}
+	return c.b.TopicOrCreate(name)
 }
 
 func topicMetadata(req *kmsg.MetadataRequest, t *broker.Topic) kmsg.MetadataResponseTopic {
 	m := kmsg.NewMetadataResponseTopic()
 	m.Topic, m.TopicID = new(t.Name()), t.ID()
 	m.AuthorizedOperations = operationsIf(req.IncludeTopicAuthorizedOperations, allOnTopic)
-	replicas, ps := []int32{nodeID}, t.Partitions()
-	m.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(ps))
-	for i, p := range ps {
+	replicas := []int32{nodeID}
+	m.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.PartitionCount())
+	for i := range m.Partitions {
 		m.Partitions[i] = kmsg.MetadataResponseTopicPartition{
-			Partition: int32(i), Leader: nodeID, LeaderEpoch: p.LeaderEpoch(), Replicas: replicas, ISR: replicas,
+			Partition: int32(i), Leader: nodeID, LeaderEpoch: t.LeaderEpoch(int32(i)), Replicas: replicas, ISR: replicas,
 		}
 	}
 	return m

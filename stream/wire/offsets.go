@@ -17,7 +17,7 @@ import (
 var offsetAPIs = []api{
 	handler(0, 10, (*conn).offsetCommit),
 	handler(0, 10, (*conn).offsetFetch),
-	handler(0, 0, (*conn).offsetDelete),
+	inTurn(groupTurns, handler(0, 0, (*conn).offsetDelete)),
 }
 
 // commitSet collects the offsets of one request. Of two for a partition, the later counts.
@@ -34,7 +34,8 @@ func (s *commitSet) add(o broker.Commit, err error, code *int16) {
 	if err == nil {
 		_, err = o.Partition.Log()
 	}
-	if *code = coordinatorCode(err); err != nil {
+	*code = coordinatorCode(err)
+	if err != nil {
 		return
 	}
 	if s.offsets == nil {
@@ -121,12 +122,13 @@ func (c *conn) groupOffsets(req *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRequ
 		err = kafka.ErrInvalidGroup
 	}
 	if member := orEmpty(g.MemberID); err == nil && member != "" {
-		err = c.b.Groups().CheckReader(memberOf(g.Group, member, nil, g.MemberEpoch))
+		err = c.groups.CheckReader(memberOf(g.Group, member, nil, g.MemberEpoch))
 	}
 	if err == nil && g.Topics == nil {
 		g.Topics, err = c.committedTopics(g.Group)
 	}
-	if resp.ErrorCode = coordinatorCode(err); err != nil {
+	resp.ErrorCode = coordinatorCode(err)
+	if err != nil {
 		return resp
 	}
 	seen := seenSet[*broker.Partition]{}
@@ -161,16 +163,22 @@ func (c *conn) readOffset(
 	if stable && c.b.PendingOffsetTxn(group, p) != "" {
 		return kafka.ErrUnstableOffset
 	}
-	o, ok, err := c.b.CommittedOffset(group, p)
+	o, ok, err := c.b.OffsetWithSafeEpoch(group, p)
 	if ok && err == nil {
-		out.Offset, out.LeaderEpoch, out.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
+		out.Offset = o.Offset
+		out.LeaderEpoch = o.LeaderEpoch
+		out.Metadata = &o.Metadata
 	}
 	return err
 }
 
 // committedTopics lists the partitions in which a group has offsets.
 func (c *conn) committedTopics(group string) (ts []kmsg.OffsetFetchRequestGroupTopic, err error) {
-	ds, err := c.b.LookupGroups([]string{group})
+	if err := c.takeTurn(groupTurns); err != nil {
+		return nil, err
+	}
+	defer c.endTurn(groupTurns)
+	ds, err := c.b.DescribeGroupsOrDead([]string{group})
 	if err := cmp.Or(err, c.b.CheckOffsets(group)); err != nil {
 		return nil, err
 	}
@@ -189,7 +197,8 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 	if err == nil && len(ds[0].Members) > 0 && ds[0].ProtocolType != group.ConsumerProtocol {
 		err = kafka.ErrGroupNotEmpty // its subscriptions cannot be read
 	}
-	if resp.ErrorCode = coordinatorCode(err); err != nil {
+	resp.ErrorCode = coordinatorCode(err)
+	if err != nil {
 		return
 	}
 	for _, t := range req.Topics {
@@ -197,7 +206,8 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 		var ps []*broker.Partition
 		for i, n := range t.Partitions {
 			p, err := c.partitionNamed(t.Topic, n.Partition)
-			if out[i].Partition, out[i].ErrorCode = n.Partition, coordinatorCode(err); err == nil {
+			out[i].Partition, out[i].ErrorCode = n.Partition, coordinatorCode(err)
+			if err == nil {
 				ps = append(ps, p)
 			}
 		}

@@ -37,8 +37,8 @@ func (t *topicRef) partition(b *broker.Broker, n int32) (*broker.Partition, erro
 	if err != nil {
 		return nil, err
 	}
-	if ps := topic.Partitions(); n >= 0 && int(n) < len(ps) {
-		return ps[n], nil
+	if p := topic.Partition(n); p != nil {
+		return p, nil
 	}
 	return nil, kafka.ErrUnknownTopic
 }

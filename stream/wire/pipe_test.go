@@ -8,12 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A pipe delivers all bytes in order, whatever the sizes of writes and reads, and then its end.
 func TestPipeKeepsBytes(t *testing.T) {
-	rng, want := testkit.Rand(t), make([]byte, 1<<20)
+	rng, want := kit.Rand(t), make([]byte, 1<<20)
 	for i := range want {
 		want[i] = byte(rng.Uint32())
 	}
@@ -25,7 +25,7 @@ func TestPipeKeepsBytes(t *testing.T) {
 			p = p[n:]
 		}
 	}()
-	testkit.Eq(t, "equal", bytes.Equal(testkit.Must(io.ReadAll(b))(t), want), true)
+	kit.Eq(t, "equal", bytes.Equal(kit.Must(io.ReadAll(b))(t), want), true)
 }
 
 // A deadline that is moved while a call waits is exact in virtual time.
@@ -33,15 +33,15 @@ func TestPipeDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newPipe("")
 		defer a.Close()
-		testkit.Must(a.Write(make([]byte, pipeBuffer)))(t)
+		kit.Must(a.Write(make([]byte, pipeBuffer)))(t)
 		for _, op := range []func([]byte) (int, error){a.Read, a.Write} {
 			for _, d := range []time.Duration{2 * time.Second, time.Hour} {
 				start := time.Now()
 				a.SetDeadline(start.Add(time.Minute))
 				time.AfterFunc(time.Second, func() { a.SetDeadline(start.Add(d)) })
 				_, err := op([]byte{0})
-				testkit.Eq(t, "timeout", os.IsTimeout(err), true)
-				testkit.Eq(t, "wait", time.Since(start), d)
+				kit.Eq(t, "timeout", os.IsTimeout(err), true)
+				kit.Eq(t, "wait", time.Since(start), d)
 			}
 		}
 	})

@@ -53,7 +53,10 @@ func (p *produceCall) free() {
 // decode reads the request, and lays out the response. It does not use kmsg: a request may have 100 MiB, so its counts
 // need a tighter bound than its size.
 func (p *produceCall) decode(h header, body []byte) error {
-	p.header, p.batches, p.overhead, p.listed = h, p.batches[:0], len(body), 0
+	p.header = h
+	p.batches = p.batches[:0]
+	p.overhead = len(body)
+	p.listed = 0
 	p.resp = kmsg.ProduceResponse{Version: h.version, Topics: p.resp.Topics[:0]}
 	d := decoder{kbin.Reader{Src: body}, p.resp.IsFlexible()}
 	d.skipTags()
@@ -97,7 +100,9 @@ func (p *produceCall) answer(b *producedBatch) *kmsg.ProduceResponseTopicPartiti
 
 func (p *produceCall) fail(b *producedBatch, err error) {
 	a := p.answer(b)
-	a.BaseOffset, a.LogAppendTime, a.ErrorMessage = -1, -1, errorMessage(err)
+	a.BaseOffset = -1
+	a.LogAppendTime = -1
+	a.ErrorMessage = errorMessage(err)
 	switch {
 	case errors.Is(err, kafka.ErrConcurrentTxns) && p.version < 12: // older clients do not retry that code here
 		err = kerr.NotEnoughReplicas
@@ -155,7 +160,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 			return err
 		}
 	}
-	done, err := f.Append(b.records)
+	done, err := f.AppendAfterRestore(b.records)
 	if err != nil {
 		return kafka.Storage(err)
 	}
@@ -163,8 +168,11 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	if done.Time != 0 {
 		answer.LogAppendTime = done.Time
 	}
-	if call.acks == acksAll && !c.o.AckBeforeSync {
+	if c.syncsFirst(call) {
 		b.unsynced, b.end = f, done.Last+1
 	}
 	return nil
 }
+
+// syncsFirst reports whether the batches of a call are acknowledged only once they are durable.
+func (c *conn) syncsFirst(call *produceCall) bool { return call.acks == acksAll && !c.o.AckBeforeSync }

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,8 @@ type acker struct {
 // acknowledge answers p after the earlier calls, and after the syncs that it needs.
 func (c *conn) acknowledge(p *produceCall) error {
 	a := &c.acker
-	if a.backlog.Load() == 0 && (p.acks != acksAll || c.o.AckBeforeSync || a.quick.Load()) {
+	if a.backlog.Load() == 0 && (!c.syncsFirst(p) || a.quick.Load()) {
+		p.stage()
 		for i := range p.batches {
 			c.awaitSync(p, &p.batches[i])
 		}
@@ -52,6 +54,18 @@ func (c *conn) acknowledge(p *produceCall) error {
 	a.backlog.Add(1)
 	a.queue <- p
 	return nil
+}
+
+// stage lets the batches of a call share one sync, as far as they are small.
+func (p *produceCall) stage() {
+	if len(p.batches) < 2 {
+		return
+	}
+	for i := range p.batches {
+		if b := &p.batches[i]; b.unsynced != nil {
+			b.unsynced.Stage(b.end)
+		}
+	}
 }
 
 func (c *conn) stopAcker() {
@@ -78,7 +92,7 @@ func (c *conn) runAcker() {
 
 func (c *conn) syncAndAnswer(calls []*produceCall) {
 	defer c.catchPanic()
-	c.syncInParallel(calls)
+	c.syncTogether(calls)
 	for _, p := range calls {
 		for i := range p.batches {
 			c.awaitSync(p, &p.batches[i])
@@ -91,8 +105,9 @@ func (c *conn) syncAndAnswer(calls []*produceCall) {
 	}
 }
 
-// syncInParallel waits for the last batch in each log, if the calls have more than one log.
-func (c *conn) syncInParallel(calls []*produceCall) {
+// syncTogether prepares the waits of calls that have more than one log. Small ends are staged, and will share one sync.
+// For the others it waits in parallel.
+func (c *conn) syncTogether(calls []*produceCall) {
 	type job struct {
 		call  *produceCall
 		batch *producedBatch
@@ -108,6 +123,7 @@ func (c *conn) syncInParallel(calls []*produceCall) {
 	if len(last) < 2 {
 		return
 	}
+	maps.DeleteFunc(last, func(f *broker.LogHandle, j job) bool { return f.Stage(j.batch.end) })
 	jobs := make(chan job, len(last))
 	for _, j := range last {
 		jobs <- j
@@ -128,7 +144,8 @@ func (c *conn) syncInParallel(calls []*produceCall) {
 // awaitSync returns when b needs no sync any more, or has failed.
 func (c *conn) awaitSync(p *produceCall, b *producedBatch) {
 	f := b.unsynced
-	if b.unsynced = nil; f == nil || f.DurableEnd() >= b.end {
+	b.unsynced = nil
+	if f == nil || f.DurableEnd() >= b.end {
 		return
 	}
 	began := time.Now()

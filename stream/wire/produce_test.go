@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -30,8 +31,8 @@ func TestProduceVersions(t *testing.T) {
 		if v < 3 {
 			want = []int16{35, 35, 35}
 		}
-		testkit.Eq(t, "codes", []int16{ps[0].ErrorCode, ps[1].ErrorCode, ps[2].ErrorCode}, want)
-		testkit.Eq(t, "offset", ps[0].BaseOffset, max(int64(v)-3, -1))
+		kit.Eq(t, "codes", []int16{ps[0].ErrorCode, ps[1].ErrorCode, ps[2].ErrorCode}, want)
+		kit.Eq(t, "offset", ps[0].BaseOffset, max(int64(v)-3, -1))
 	}
 }
 
@@ -45,10 +46,10 @@ func patchedBatch(b batch.Batch, at int, p ...byte) batch.Batch {
 // An invalid batch gets Kafka's code and leaves the log alone. An unset max timestamp is corrected.
 func TestProduceValidatesBatches(t *testing.T) {
 	r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 100_000}})
-	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
+	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
 	refused := func(what string, b []byte, want *kerr.Error) {
 		t.Helper()
-		testkit.Eq(t, what, r.produced(r.produceRequest(b, 0)).ErrorCode, want.Code)
+		kit.Eq(t, what, r.produced(r.produceRequest(b, 0)).ErrorCode, want.Code)
 	}
 	flipped := sizedBatch(10)
 	flipped[70]++
@@ -63,18 +64,18 @@ func TestProduceValidatesBatches(t *testing.T) {
 	refused("size", sizedBatch(20000), kerr.MessageTooLarge)
 	for codec := batch.Gzip; codec <= batch.Zstd; codec++ {
 		z := batch.NewCompressor(codec, 0)
-		refused("bomb", testkit.Must(z.Compress(nil, sizedBatch(100_000)))(t), kerr.MessageTooLarge)
-		refused("record", testkit.Must(z.Compress(nil, patchedBatch(sizedBatch(500), 61, 2)))(t), kerr.InvalidRecord)
-		r.put(testkit.Must(z.Compress(nil, sizedBatch(500)))(t), 1)
+		refused("bomb", kit.Must(z.Compress(nil, sizedBatch(100_000)))(t), kerr.MessageTooLarge)
+		refused("record", kit.Must(z.Compress(nil, patchedBatch(sizedBatch(500), 61, 2)))(t), kerr.InvalidRecord)
+		r.put(kit.Must(z.Compress(nil, sizedBatch(500)))(t), 1)
 	}
 	r.put(patchedBatch(sizedBatch(1), 35, bytes.Repeat([]byte{0xff}, 8)...), 0)
 
 	got := r.fetched(r.fetchRequest(0, 0))[0]
-	testkit.Eq(t, "batches", r.bases(got), []int64{0})
-	testkit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
+	kit.Eq(t, "batches", r.bases(got), []int64{0})
+	kit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
 
 	// Last, because compaction removes the records above.
-	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
 	refused("no key", sizedBatch(1), kerr.InvalidRecord)
 }
 
@@ -87,9 +88,9 @@ func TestProduceListsInvalidRecords(t *testing.T) {
 		}
 		return places
 	}
-	testkit.Eq(t, "timestamps", listed(stampedBatch(batch.NoProducer(), 1, 5, -2, -1, -3)), []int32{1, 3})
+	kit.Eq(t, "timestamps", listed(stampedBatch(batch.NoProducer(), 1, 5, -2, -1, -3)), []int32{1, 3})
 
-	testkit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
 	var b batch.Builder
 	b.Reset(nil)
 	for _, key := range [][]byte{nil, {'k'}, {}, nil} {
@@ -97,14 +98,14 @@ func TestProduceListsInvalidRecords(t *testing.T) {
 	}
 	mixed := b.Seal(batch.NoProducer())
 	mixed.SetOffset(7, 0)
-	testkit.Eq(t, "keys", listed(mixed), []int32{0, 3})
-	packed := testkit.Must(batch.NewCompressor(batch.Snappy, 0).Compress(nil, mixed))(t)
-	testkit.Eq(t, "compressed", listed(packed), []int32{0, 3})
+	kit.Eq(t, "keys", listed(mixed), []int32{0, 3})
+	packed := kit.Must(batch.NewCompressor(batch.Snappy, 0).Compress(nil, mixed))(t)
+	kit.Eq(t, "compressed", listed(packed), []int32{0, 3})
 
 	many := stampedBatch(batch.NoProducer(), 0, make([]int64, 6000)...)
 	ps := call[*kmsg.ProduceResponse](r.rawClient, r.produceRequest(many, 0, 1)).Topics[0].Partitions
-	testkit.Eq(t, "lengths", []int{len(ps[0].ErrorRecords), len(ps[1].ErrorRecords)}, []int{6000, 0})
-	testkit.Eq(t, "code without a list", ps[1].ErrorCode, kerr.InvalidRecord.Code)
+	kit.Eq(t, "lengths", []int{len(ps[0].ErrorRecords), len(ps[1].ErrorRecords)}, []int{6000, 0})
+	kit.Eq(t, "code without a list", ps[1].ErrorCode, kerr.InvalidRecord.Code)
 }
 
 // acks=0 gets no response, and a failure closes the connection.
@@ -115,10 +116,10 @@ func TestProduceWithoutAcks(t *testing.T) {
 		req.Acks = 0
 		r.send(req)
 		r.received++
-		testkit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
+		kit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
 		req.Topics[0].Topic = "none"
 		r.send(req)
-		testkit.Eq(t, "closed after", r.awaitClose(), 0)
+		kit.Eq(t, "closed after", r.awaitClose(), 0)
 	})
 }
 
@@ -132,26 +133,49 @@ func TestAcksAllIsSynced(t *testing.T) {
 		}
 		after := newRig(t, rigConfig{sim: sim.Cut(vfs.Cut{})})
 		for _, p := range after.fetched(after.fetchRequest(0, 0, 1, 2)) {
-			testkit.Eq(t, "records after the cut", p.HighWatermark, kept)
+			kit.Eq(t, "records after the cut", p.HighWatermark, kept)
 		}
 		sim.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/t-0/") {
+			if op.Kind == vfs.OpSync && (strings.Contains(op.Name, "/t-0/") || strings.Contains(op.Name, "JOURNAL")) {
 				return errors.New("broken disk")
 			}
 			return nil
 		})
 		code := r.produced(r.produceRequest(sizedBatch(1), 0, 1)).ErrorCode
-		testkit.Eq(t, "storage error", code == kerr.KafkaStorageError.Code, !early)
+		kit.Eq(t, "storage error", code == kerr.KafkaStorageError.Code, !early)
 	}
 }
 
-// slowSyncs makes each sync of a segment take a millisecond.
+// A request takes one sync, however many partitions it has. (J11)
+func TestRequestTakesOneSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sim := vfs.NewSim(1)
+		r := newRig(t, rigConfig{sim: sim})
+		r.put(sizedBatch(1), 0, 1, 2) // creates the files
+		var syncs atomic.Int64
+		sim.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "JOURNAL") {
+				syncs.Add(1)
+			}
+		})
+		for range 10 {
+			r.put(sizedBatch(1), 0, 1, 2)
+		}
+		kit.Eq(t, "syncs of the journal", syncs.Load(), 10)
+		after := newRig(t, rigConfig{sim: sim.Cut(vfs.Cut{})})
+		for _, p := range after.fetched(after.fetchRequest(0, 0, 1, 2)) {
+			kit.Eq(t, "records after the cut", p.HighWatermark, 11)
+		}
+	})
+}
+
+// slowSyncs makes each sync of a segment or the journal take a millisecond.
 type slowSyncs struct{ vfs.FS }
 type slowSyncFile struct{ vfs.File }
 
 func (s slowSyncs) Create(name string, limit int64) (vfs.File, error) {
 	f, err := s.FS.Create(name, limit)
-	if err == nil && strings.HasSuffix(name, ".log") {
+	if err == nil && (strings.HasSuffix(name, ".log") || strings.Contains(name, "JOURNAL")) {
 		f = slowSyncFile{f}
 	}
 	return f, err
@@ -162,7 +186,7 @@ func (f slowSyncFile) Sync() error {
 	return f.File.Sync()
 }
 
-// Pipelined requests share syncs, partitions sync in parallel, and requests that need no sync do not overtake.
+// Pipelined requests share syncs, partitions do too, and requests that need no sync do not overtake.
 func TestPipelinedProducesShareSyncs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{sim: slowSyncs{vfs.NewSim(1)}})
@@ -175,7 +199,7 @@ func TestPipelinedProducesShareSyncs(t *testing.T) {
 		}
 		r.send(last)
 		for i := range int64(50) {
-			testkit.Eq(t, "offset", r.receive(req).(*kmsg.ProduceResponse).Topics[0].Partitions[2].BaseOffset, i+1)
+			kit.Eq(t, "offset", r.receive(req).(*kmsg.ProduceResponse).Topics[0].Partitions[2].BaseOffset, i+1)
 		}
 		r.receive(last)
 		if d := time.Since(start); d == 0 || d > 2*time.Millisecond {
@@ -199,7 +223,7 @@ func TestRetryOfOldRecordsAfterReopen(t *testing.T) {
 				reopen(s)
 				s.write(1)
 				time.Sleep(time.Minute)
-				testkit.Eq(t, "offset of the retry", s.rig().produced(s.rig().produceRequest(b, 0)).BaseOffset, 0)
+				kit.Eq(t, "offset of the retry", s.rig().produced(s.rig().produceRequest(b, 0)).BaseOffset, 0)
 			})
 		})
 	}

@@ -54,7 +54,12 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 	if err := c.ctx.Err(); err != nil {
 		return err
 	}
-	v := <-c.validators
+	var v *validator
+	select {
+	case v = <-c.validators:
+	case <-c.ctx.Done():
+		return c.ctx.Err()
+	}
 	defer func() {
 		if cap(v.buf) > maxValidatorBuffer {
 			*v = validator{}

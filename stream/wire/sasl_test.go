@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 func onlyAda(user, password string) bool { return user == "ada" && password == "secret" }
@@ -26,11 +26,11 @@ func onlyAda(user, password string) bool { return user == "ada" && password == "
 func TestAuthentication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{Options: Options{Authenticate: onlyAda}})
-		testkit.Eq(t, "silent client", r.awaitClose(), 30*time.Second)
+		kit.Eq(t, "silent client", r.awaitClose(), 30*time.Second)
 		for _, p := range [][]byte{frameOf(r.produceRequest(sizedBatch(1), 0), 1), {0, 1, 0, 0}} {
 			r = r.another()
 			r.Write(p)
-			testkit.Eq(t, "request without a token", r.awaitClose(), 0)
+			kit.Eq(t, "request without a token", r.awaitClose(), 0)
 		}
 		for token, valid := range map[string]bool{
 			"\x00ada\x00secret": true, "\x00ada\x00wrong": false, "bob\x00ada\x00secret": false, "ada": false,
@@ -43,13 +43,13 @@ func TestAuthentication(t *testing.T) {
 					io.CopyN(io.Discard, r, 4)
 				} else {
 					req := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte(token)}
-					testkit.Eq(t, "let in", call[*kmsg.SASLAuthenticateResponse](r.rawClient, req).ErrorCode == 0, valid)
+					kit.Eq(t, "let in", call[*kmsg.SASLAuthenticateResponse](r.rawClient, req).ErrorCode == 0, valid)
 				}
 				if valid {
 					time.Sleep(time.Minute)
 					r.put(sizedBatch(1), 0)
 				} else {
-					testkit.Eq(t, "bad token", r.awaitClose(), 0)
+					kit.Eq(t, "bad token", r.awaitClose(), 0)
 				}
 			}
 		}
@@ -61,9 +61,9 @@ func TestTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 		cert := &x509.Certificate{DNSNames: []string{"broker"}, NotAfter: time.Now().Add(time.Hour)}
-		der := testkit.Must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))(t)
+		der := kit.Must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))(t)
 		roots := x509.NewCertPool()
-		roots.AddCert(testkit.Must(x509.ParseCertificate(der))(t))
+		roots.AddCert(kit.Must(x509.ParseCertificate(der))(t))
 		r := newRig(t, rigConfig{Options: Options{
 			Authenticate: onlyAda,
 			TLS:          &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}},
@@ -71,15 +71,15 @@ func TestTLS(t *testing.T) {
 		r.send(&kmsg.ApiVersionsRequest{})
 		r.awaitClose()
 
-		client := testkit.Must(kgo.NewClient(
+		client := kit.Must(kgo.NewClient(
 			kgo.ConsumeTopics("t"), kgo.SASL(plain.Auth{User: "ada", Pass: "secret"}.AsMechanism()),
 			kgo.Dialer(func(context.Context, string, string) (net.Conn, error) {
 				return tls.Client(r.dial(), &tls.Config{RootCAs: roots, ServerName: "broker"}), nil
 			})))(t)
 		defer client.Close()
 		time.Sleep(time.Minute)
-		testkit.Check(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
-		testkit.Eq(t, "records", client.PollFetches(t.Context()).NumRecords(), 1)
-		testkit.Eq(t, "warnings", r.logged.count("WARN"), 1)
+		kit.Check(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+		kit.Eq(t, "records", client.PollFetches(t.Context()).NumRecords(), 1)
+		kit.Eq(t, "warnings", r.logged.count("WARN"), 1)
 	})
 }

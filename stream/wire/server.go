@@ -42,6 +42,7 @@ type Server struct {
 
 	validators               chan *validator // one is held for each batch that is being decompressed
 	produceQuota, fetchQuota quota
+	turns                    [turnKinds]chan struct{}
 	sessionIDs               atomic.Int32
 
 	warnings struct {
@@ -89,11 +90,14 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 	}
 	s.produceQuota.rate, s.fetchQuota.rate = s.o.ProduceRate, s.o.FetchRate
 	s.validators = newValidators()
+	for kind := range s.turns {
+		s.turns[kind] = make(chan struct{}, maxTurns)
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.close = sync.OnceValue(s.stop)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.b.Attach(s); err != nil {
+	if err := s.b.AttachServer(s); err != nil {
 		return nil, err
 	}
 	if ln != nil {
@@ -142,12 +146,12 @@ func (s *Server) Addr() string {
 	return s.ln.Addr().String()
 }
 
-// Close closes the listener and all connections, and waits for running requests. The engine stays open. Close is
-// idempotent. Its error is the listener's.
+// Close closes the listener and all connections, and waits for running requests. It drops those that wait for their
+// turn. The engine stays open. Close is idempotent. Its error is the listener's.
 func (s *Server) Close() error {
 	err := s.close()
 	s.running.Wait()
-	s.b.Detach(s)
+	s.b.DetachServer(s)
 	return err
 }
 
@@ -228,6 +232,7 @@ func (s *Server) start(nc net.Conn) error {
 	s.mu.conns++
 	c := &conn{Server: s, nc: nc}
 	c.ctx, c.hangUp = context.WithCancel(s.ctx)
+	c.groups = s.b.Groups().WithContext(c.ctx)
 	c.newcomer = s.mu.unused.PushBack(newcomer{time.Now(), c.hangUp})
 	s.running.Go(func() {
 		defer func() {
@@ -255,6 +260,9 @@ func (s *Server) warn(msg string, args ...any) {
 
 // sleep waits for d, or until ctx ends.
 func sleep(ctx context.Context, d time.Duration) {
+	if d <= 0 { // under synctest, a timer that is already due can crash the race detector
+		return
+	}
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Connections that send nothing, or do not authenticate, cannot keep clients out. Those in use are never displaced.
@@ -24,11 +24,11 @@ func TestUnusedConnectionsGiveWay(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, unused := range []*rig{silent, anonymous} {
 			login(r.another())
-			testkit.Eq(t, "closed after", unused.awaitClose(), 0)
+			kit.Eq(t, "closed after", unused.awaitClose(), 0)
 		}
 		time.Sleep(time.Second)
 		_, err := r.s.Dial(t.Context(), "", "")
-		testkit.Eq(t, "fourth client refused", err != nil, true)
+		kit.Eq(t, "fourth client refused", err != nil, true)
 		r.put(sizedBatch(1), 0)
 	})
 }

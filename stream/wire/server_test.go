@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,7 +32,7 @@ func TestServeRefuses(t *testing.T) {
 			t.Errorf("%+v: error %v, closed %v", o, err, ln.closed)
 		}
 	}
-	testkit.Must(Serve(eng, new(wildcardListener), &Options{AllowRemote: true}))(t)
+	kit.Must(Serve(eng, new(wildcardListener), &Options{AllowRemote: true}))(t)
 }
 
 // Closing the engine ends connections at once, whatever they wait for (F1).
@@ -45,15 +45,15 @@ func TestEngineCloseEndsConnections(t *testing.T) {
 		poll.MaxWaitMillis = math.MaxInt32
 		r.another().send(poll)
 		_, err := r.s.Dial(t.Context(), "", "")
-		testkit.Eq(t, "fourth connection refused", err != nil, true)
+		kit.Eq(t, "fourth connection refused", err != nil, true)
 		time.Sleep(time.Second)
 		start := time.Now()
-		testkit.Check(t, r.s.eng.Close())
-		testkit.Eq(t, "time", time.Since(start), 0)
-		testkit.Eq(t, "connections", r.connections(), 0)
+		kit.Check(t, r.s.eng.Close())
+		kit.Eq(t, "time", time.Since(start), 0)
+		kit.Eq(t, "connections", r.connections(), 0)
 		for _, dial := range []DialFunc{r.s.Dial, Dialer(r.s.eng)} {
 			_, err = dial(t.Context(), "", "")
-			testkit.Eq(t, "closed", errors.Is(err, stream.ErrClosed), true)
+			kit.Eq(t, "closed", errors.Is(err, stream.ErrClosed), true)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func liveMemory() int64 {
 // 10 000 broken connections leave no memory behind and do not flood the log. Another client is served meanwhile.
 func TestBrokenConnections(t *testing.T) {
 	run := func(t *testing.T, tcp bool) {
-		r, rng := newRig(t, rigConfig{tcp: tcp}), testkit.Rand(t)
+		r, rng := newRig(t, rigConfig{tcp: tcp}), kit.Rand(t)
 		r.put(sizedBatch(100_000), 0)
 		poll := r.fetchRequest(0, 1)
 		poll.MaxWaitMillis, poll.SessionEpoch = math.MaxInt32, newSession
@@ -87,7 +87,7 @@ func TestBrokenConnections(t *testing.T) {
 				}
 				nc.Close()
 			}
-			testkit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
+			kit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
 			for start := time.Now(); r.connections() > 1; <-time.After(watchDelay / 5) {
 				if time.Since(start) > time.Minute {
 					t.Fatalf("%d connections stay open", r.connections())
@@ -96,19 +96,19 @@ func TestBrokenConnections(t *testing.T) {
 		}
 		round()
 		before := liveMemory()
-		for range testkit.Size(3, 40) {
+		for range kit.Size(3, 40) {
 			round()
 		}
 		grown := liveMemory() - before
 		t.Logf("TCP %v: the heap grew by %d bytes", tcp, grown)
-		testkit.Check(t, r.s.Close())
-		testkit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
+		kit.Check(t, r.s.Close())
+		kit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
 		if n := r.logged.count("WARN"); grown > 1<<20 || n > 100 {
 			t.Fatalf("%d bytes more, %d warnings", grown, n)
 		}
 	}
 	synctest.Test(t, func(t *testing.T) { run(t, false) })
-	if testkit.Long() {
+	if kit.Long() {
 		run(t, true)
 	}
 }
@@ -126,6 +126,6 @@ func TestServeChecksWrappedListeners(t *testing.T) {
 	eng := newServer(t, nil).eng
 	for addr, refused := range map[pipeAddr]bool{":9092": true, "[::]:9092": true, "[::1]:9092": false, "localhost:1": false} {
 		_, err := Serve(eng, &wrappedListener{addr: addr}, nil)
-		testkit.Eq(t, string(addr)+" refused", errors.Is(err, stream.ErrInvalidConfig), refused)
+		kit.Eq(t, string(addr)+" refused", errors.Is(err, stream.ErrInvalidConfig), refused)
 	}
 }

@@ -35,6 +35,9 @@ type txnDialect struct {
 }
 
 func (d txnDialect) code(err error) int16 {
+	if !d.v2 && errors.Is(err, txn.ErrRecordsLost) {
+		return kerr.UnknownProducerID.Code // on this code older clients abort, and go on with a new epoch (KIP-360)
+	}
 	code := coordinatorCode(err)
 	if code == kerr.TransactionAbortable.Code && !d.v2 {
 		code = kerr.InvalidProducerEpoch.Code
@@ -54,7 +57,8 @@ func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitPr
 		p, err = c.initTxn(req)
 	}
 	resp.ErrorCode = txnDialect{fenced: req.Version >= 4}.code(err)
-	if resp.ProducerID, resp.ProducerEpoch = -1, -1; err == nil {
+	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	if err == nil {
 		resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 	}
 }
@@ -88,7 +92,8 @@ func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kms
 				ps = append(ps, p)
 				_, err = p.Log()
 			}
-			if out[i].Partition, out[i].ErrorCode = n, dialect.code(err); err != nil {
+			out[i].Partition, out[i].ErrorCode = n, dialect.code(err)
+			if err != nil {
 				rest = kerr.OperationNotAttempted
 			}
 		}
@@ -96,7 +101,7 @@ func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kms
 	}
 	if rest == nil {
 		producer := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-		rest = c.b.AddToTxn(c.ctx, req.TransactionalID, producer, distinct(ps)...)
+		rest = c.addToTxn(req.TransactionalID, producer, !c.o.AckBeforeSync, distinct(ps)...)
 	}
 	code := dialect.code(rest)
 	for _, t := range resp.Topics {
@@ -106,24 +111,37 @@ func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kms
 	}
 }
 
+// addToTxn adds partitions to a transaction. synced says that their batches will be acknowledged only once they are
+// durable. If that holds for all batches, the transaction can commit after a crash.
+func (c *conn) addToTxn(id string, producer txn.Producer, synced bool, ps ...*broker.Partition) error {
+	if synced {
+		return c.b.AddSyncedToTxn(c.ctx, id, producer, ps...)
+	}
+	return c.b.AddToTxn(c.ctx, id, producer, ps...)
+}
+
 // enterTxn runs before Produce appends a transactional batch to p. From version 12 on it adds p to the transaction.
 // Older clients must have done that. errorCode turns the error into a code that the version knows.
 func (c *conn) enterTxn(call *produceCall, producer txn.Producer, p *broker.Partition) (err error) {
-	id := call.txnID
+	id, synced := call.txnID, c.syncsFirst(call)
+	added := p.InTxn(producer)
 	switch {
 	case id == "" || len(id) > maxName:
 		return refusef(kerr.TransactionalIDAuthorizationFailed, "a transactional batch needs a valid transactional id")
-	case p.InTxn(producer):
+	case added && (synced || !c.b.TxnSynced(producer)):
 		return nil
-	case call.version >= 12:
-		err = c.b.AddToTxn(c.ctx, id, producer, p)
+	case added || call.version >= 12:
+		err = c.addToTxn(id, producer, synced, p)
 	default:
-		if err = c.b.CheckTxn(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
+		if err = c.b.CheckTxnOpen(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
 			return notInTxn(call.version >= 11)
 		}
 	}
+	if call.version >= 12 && errors.Is(err, txn.ErrRecordsLost) {
+		return refusef(kerr.TransactionAbortable, "%v", err)
+	}
 	switch (txnDialect{}).code(err) {
-	case kerr.InvalidProducerEpoch.Code:
+	case kerr.InvalidProducerEpoch.Code, kerr.UnknownProducerID.Code: // Java's producer may retry the latter here
 		return refusef(kerr.InvalidProducerEpoch, "%v", err)
 	case kerr.ConcurrentTransactions.Code, kerr.CoordinatorNotAvailable.Code:
 		return refusef(kerr.NotEnoughReplicas, "%v", err) // every producer retries this one
@@ -151,7 +169,7 @@ func (c *conn) enterTxnAtOnce(call *produceCall) {
 		}
 	}
 	if len(ps) > 1 {
-		_ = c.b.AddToTxn(c.ctx, call.txnID, producer, distinct(ps)...) // enterTxn finds the error of each partition
+		_ = c.addToTxn(call.txnID, producer, c.syncsFirst(call), distinct(ps)...) // enterTxn finds the error of each partition
 	}
 }
 
@@ -166,7 +184,7 @@ func notInTxn(knowsAbortable bool) error {
 
 // addOffsetsToTxn only opens the transaction: offsets are stored with its decision, and have no partition.
 func (c *conn) addOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest, resp *kmsg.AddOffsetsToTxnResponse) {
-	err := c.b.AddToTxn(c.ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch})
+	err := c.addToTxn(req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, true)
 	resp.ErrorCode = txnDialect{fenced: req.Version >= 2}.code(err)
 }
 
@@ -185,7 +203,7 @@ func (c *conn) txnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnO
 	set.commit(req.Group, func(cs []broker.Commit) int16 {
 		dialect, producer := txnDialect{v2: req.Version >= 5}, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 		// With an epoch that stays, a late request would open a transaction that the producer does not know of.
-		if !dialect.v2 && errors.Is(c.b.CheckTxn(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
+		if !dialect.v2 && errors.Is(c.b.CheckTxnOpen(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
 			return errorCode(notInTxn(req.Version >= 4))
 		}
 		member := memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)
@@ -200,12 +218,11 @@ func (c *conn) endTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) {
 		KeepEpoch: !dialect.v2,
 	}
 	next, err := c.b.EndTxn(c.ctx, r)
-	if !dialect.v2 && errors.Is(err, kafka.ErrTxnAborted) && c.b.CheckTxn(c.ctx, r.ID, r.Producer) == nil {
-		// The transaction is still open, but may have lost records. On this code older clients abort, and go on with a
-		// new epoch (KIP-360).
-		err = kerr.UnknownProducerID
+	if !dialect.v2 && errors.Is(err, kafka.ErrTxnAborted) && c.b.CheckTxnOpen(c.ctx, r.ID, r.Producer) == nil {
+		err = txn.ErrRecordsLost // it is still open, and a partition has failed
 	}
-	if resp.ErrorCode = dialect.code(err); err == nil {
+	resp.ErrorCode = dialect.code(err)
+	if err == nil {
 		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
 	}
 }

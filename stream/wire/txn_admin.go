@@ -24,9 +24,13 @@ func (c *conn) transactions() ([]txn.Description, error) {
 	for i := range ds {
 		switch d := &ds[i]; d.State {
 		case txn.PrepareCommit:
-			d.State, d.Started, d.Partitions = txn.CompleteCommit, 0, nil
+			d.State = txn.CompleteCommit
+			d.Started = 0
+			d.Partitions = nil
 		case txn.PrepareAbort:
-			d.State, d.Started, d.Partitions = txn.CompleteAbort, 0, nil
+			d.State = txn.CompleteAbort
+			d.Started = 0
+			d.Partitions = nil
 		}
 	}
 	return ds, err

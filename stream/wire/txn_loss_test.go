@@ -9,8 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/runnelmq/runnel/internal/batch"
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // rig gives the site's current connection the helpers for Produce and Fetch.
@@ -49,8 +50,7 @@ func TestTxnRemembersLostRecords(t *testing.T) {
 				}
 				write(0)
 				lose(s)
-				testkit.Eq(t, "records left", s.rig().listed(listLatest, 0).Offset, 0)
-				write(1)
+				kit.Eq(t, "records left", len(s.readAll(stream.ReadUncommitted)), 0)
 				s.restartOn(s.disk)
 				s.is("commit", s.endTxn(5, p, true).ErrorCode, kerr.TransactionAbortable)
 				p.Epoch = s.endTxn(5, p, false).ProducerEpoch

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/txn"
@@ -86,14 +86,14 @@ func TestTxnInEveryVersion(t *testing.T) {
 			}
 			s.is("send offset", s.sendOffset(v, p, int64(v)), nil)
 			s.is("stable fetch", s.committed(7, false).ErrorCode, kerr.UnstableOffsetCommit)
-			testkit.Eq(t, "plain fetch", s.committed(6, false).Offset, int64(v-1))
+			kit.Eq(t, "plain fetch", s.committed(6, false).Offset, int64(v-1))
 			for range 2 {
 				s.is("commit", s.endTxn(v, p, true).ErrorCode, nil)
 			}
 			s.is("abort afterwards", s.endTxn(v, p, false).ErrorCode, kerr.InvalidTxnState)
-			testkit.Eq(t, "offset", s.committed(7, false).Offset, int64(v))
+			kit.Eq(t, "offset", s.committed(7, false).Offset, int64(v))
 			d := s.describeTxn()
-			testkit.Eq(t, "state, new epoch", []any{d.State, d.ProducerEpoch > p.Epoch}, []any{"CompleteCommit", v == 5})
+			kit.Eq(t, "state, new epoch", []any{d.State, d.ProducerEpoch > p.Epoch}, []any{"CompleteCommit", v == 5})
 		}
 	})
 }
@@ -112,8 +112,8 @@ func TestCodesAfterTxnTimeout(t *testing.T) {
 			s.is("commit", s.endTxn(v, p, true).ErrorCode, want)
 		}
 		s.is("commit", s.endTxn(5, p, true).ErrorCode, kerr.TransactionAbortable)
-		testkit.Eq(t, "epoch from the abort", s.endTxn(5, p, false).ProducerEpoch, p.Epoch+1)
-		testkit.Eq(t, "epoch from init", s.initTxn(3, p).ProducerEpoch, p.Epoch+1)
+		kit.Eq(t, "epoch from the abort", s.endTxn(5, p, false).ProducerEpoch, p.Epoch+1)
+		kit.Eq(t, "epoch from init", s.initTxn(3, p).ProducerEpoch, p.Epoch+1)
 		s.newInstance(0)
 		s.is("init of a fenced instance", s.initTxn(3, p).ErrorCode, kerr.InvalidProducerEpoch)
 		s.is("init of a fenced instance", s.initTxn(4, p).ErrorCode, kerr.ProducerFenced)
@@ -126,7 +126,7 @@ func TestAddPartitionsAnswersForEach(t *testing.T) {
 		got := s.addPartitions(3, s.newInstance(0), 0, 99)
 		s.is("good partition", got[0].ErrorCode, kerr.OperationNotAttempted)
 		s.is("bad partition", got[1].ErrorCode, kerr.UnknownTopicOrPartition)
-		testkit.Eq(t, "state", s.describeTxn().State, "Empty")
+		kit.Eq(t, "state", s.describeTxn().State, "Empty")
 	})
 }
 
@@ -143,24 +143,24 @@ func TestProduceAddsPartitionsAtOnce(t *testing.T) {
 			}
 		})
 		for round := range 2 { // the first creates the files
-			testkit.Check(t, cl.BeginTransaction())
+			kit.Check(t, cl.BeginTransaction())
 			for p := range int32(sitePartitions) {
 				cl.Produce(t.Context(), &kgo.Record{Topic: "t", Partition: p}, nil)
 			}
 			time.Sleep(settleTime)
 			syncs.Store(0)
-			testkit.Check(t, cl.Flush(t.Context()))
+			kit.Check(t, cl.Flush(t.Context()))
 			if round == 1 {
-				testkit.Eq(t, "syncs", syncs.Load(), 1)
+				kit.Eq(t, "syncs", syncs.Load(), 1)
 			}
-			testkit.Check(t, cl.EndTransaction(t.Context(), kgo.TryCommit))
+			kit.Check(t, cl.EndTransaction(t.Context(), kgo.TryCommit))
 		}
 	})
 }
 
 // An id that is no longer used expires, also on an engine that has nothing else to clean.
 func TestIdleTxnIDExpires(t *testing.T) {
-	testkit.Slow(t)
+	kit.Slow(t)
 	onSite(t, func(t *testing.T, s *site) {
 		time.Sleep(time.Minute)
 		p := s.newInstance(5)
@@ -181,7 +181,8 @@ func TestRestartAfterAddOffsets(t *testing.T) {
 	})
 }
 
-// An open transaction commits after a restart. After a crash or a timeout it aborts, and its producer goes on.
+// An open transaction commits after a restart or a crash. If it may have lost records or has timed out, it aborts, and
+// its producer goes on.
 func TestTxnOutlivesTheEngine(t *testing.T) {
 	for _, versions := range []*kversion.Versions{kversion.Stable(), kversion.V3_6_0()} {
 		onSite(t, func(t *testing.T, s *site) {
@@ -190,28 +191,30 @@ func TestTxnOutlivesTheEngine(t *testing.T) {
 				produce := func() error {
 					return cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte(value)}).FirstErr()
 				}
-				testkit.Check(t, cl.BeginTransaction())
-				testkit.Check(t, produce())
+				kit.Check(t, cl.BeginTransaction())
+				kit.Check(t, produce())
 				during()
 				err := produce()
 				if err == nil {
 					err = cl.EndTransaction(t.Context(), kgo.TryCommit)
 				}
 				if err != nil {
-					testkit.Check(t, cl.EndTransaction(t.Context(), kgo.TryAbort))
+					kit.Check(t, cl.EndTransaction(t.Context(), kgo.TryAbort))
 				}
 				return err
 			}
-			testkit.Check(t, run("a", func() { s.restartOn(s.disk) }))
-			testkit.Eq(t, "failed by the crash", run("b", func() { s.restartOn(s.disk.Crash()) }) != nil, true)
-			testkit.Check(t, run("c", func() {}))
-			testkit.Eq(t, "failed by the timeout", run("d", func() { time.Sleep(2 * time.Minute) }) != nil, true)
-			testkit.Check(t, run("e", func() {}))
+			kit.Check(t, run("a", func() { s.restartOn(s.disk) }))
+			s.o.AckBeforeSync = true // from the next start on
+			kit.Check(t, run("b", func() { s.restartOn(s.disk.Crash()) }))
+			kit.Eq(t, "failed by the crash", run("x", func() { s.restartOn(s.disk.Crash()) }) != nil, true)
+			kit.Check(t, run("c", func() {}))
+			kit.Eq(t, "failed by the timeout", run("d", func() { time.Sleep(2 * time.Minute) }) != nil, true)
+			kit.Check(t, run("e", func() {}))
 			got := ""
 			for _, r := range s.readAll(stream.ReadCommitted) {
 				got += string(r.Value)
 			}
-			testkit.Eq(t, "committed", got, "aaccee")
+			kit.Eq(t, "committed", got, "aabbccee")
 		})
 	}
 }
@@ -226,10 +229,10 @@ func TestOperatorAbortsTxn(t *testing.T) {
 				Version: 2, StateFilters: []string{"Ongoing"}, TransactionalIDPattern: &pattern, DurationFilterMillis: ms,
 			})
 		}
-		testkit.Eq(t, "found", len(list("x|y", 500).TransactionStates), 1)
-		testkit.Eq(t, "filtered", len(list("y*", -1).TransactionStates)+len(list("", 2000).TransactionStates), 0)
+		kit.Eq(t, "found", len(list("x|y", 500).TransactionStates), 1)
+		kit.Eq(t, "filtered", len(list("y*", -1).TransactionStates)+len(list("", 2000).TransactionStates), 0)
 		s.is("bad pattern", list("(", -1).ErrorCode, kerr.InvalidRegularExpression)
-		testkit.Eq(t, "partitions", s.describeTxn().Topics[0].Partitions, []int32{0})
+		kit.Eq(t, "partitions", s.describeTxn().Topics[0].Partitions, []int32{0})
 		p := call[*kmsg.DescribeProducersResponse](s.raw, &kmsg.DescribeProducersRequest{
 			Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}},
 		}).Topics[0].Partitions[0].ActiveProducers[0]
@@ -244,6 +247,6 @@ func TestOperatorAbortsTxn(t *testing.T) {
 		s.is("commit", mark(p.ProducerEpoch, true), kerr.ClusterAuthorizationFailed)
 		s.is("other epoch", mark(p.ProducerEpoch+1, false), kerr.InvalidProducerEpoch)
 		s.is("abort", mark(p.ProducerEpoch, false), nil)
-		testkit.Eq(t, "state", s.describeTxn().State, "CompleteAbort")
+		kit.Eq(t, "state", s.describeTxn().State, "CompleteAbort")
 	})
 }

@@ -84,7 +84,9 @@ func uvarint(b []byte, at int) (v uint, end int) {
 
 // putRecord encodes record number n of a batch at b[at:], with the batch's own timestamp, and returns where it ends.
 func putRecord(b []byte, at, n int, key, value []byte) int {
-	delta, k, v := uint(n)<<1, uint(len(key))<<1, uint(len(value))<<1
+	delta := uint(n) << 1
+	k := uint(len(key)) << 1
+	v := uint(len(value)) << 1
 	body := 3 + uvarintSize(delta) + uvarintSize(k) + len(key) + uvarintSize(v) + len(value)
 	at = putUvarint(b, at, uint(body)<<1)
 	b[at+1] = 0 // difference to the batch's timestamp
@@ -169,7 +171,9 @@ func Decode(b []byte, topic string, partition int32, rs []stream.Record) []strea
 		n = int(v >> 1)
 		r.Value = b[at : at+n : at+n]
 		_, at = uvarint(b, at+n)
-		r.Topic, r.Partition, r.LeaderEpoch = topic, partition, epoch
+		r.Topic = topic
+		r.Partition = partition
+		r.LeaderEpoch = epoch
 	}
 	return rs
 }

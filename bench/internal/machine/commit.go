@@ -17,9 +17,8 @@ type CommitLog struct {
 	}
 	write struct {
 		sync.Mutex
-		at    int64 // where the next batch goes
-		base  int64 // its first offset
-		syncs int64
+		at   int64 // where the next batch goes
+		base int64 // its first offset
 	}
 }
 
@@ -73,7 +72,6 @@ func (l *CommitLog) commit(g *CommitGroup) {
 	}
 	w.at += int64(len(g.Batch))
 	w.base += int64(g.Count)
-	w.syncs++
 	w.Unlock()
 	close(g.done)
 }
@@ -94,11 +92,4 @@ func (l *CommitLog) gather(g *CommitGroup) {
 		before = count
 		runtime.Gosched()
 	}
-}
-
-// Syncs returns the number of syncs so far.
-func (l *CommitLog) Syncs() int64 {
-	l.write.Lock()
-	defer l.write.Unlock()
-	return l.write.syncs
 }

@@ -3,28 +3,71 @@ package machine
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// DiskWritten returns the bytes written so far to the block device of dir, or 0 if it has none. The count includes the
-// file system's journal, and other processes.
-func DiskWritten(dir string) int64 {
+// deviceOf returns the directory in sysfs of the block device that holds dir, or "" if it has none.
+func deviceOf(dir string) string {
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil {
-		return 0
+		return ""
 	}
-	const sectorsWritten, sectorSize = 6, 512
 	dev := uint64(st.Dev)
-	text, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(dev), unix.Minor(dev)))
-	fields := strings.Fields(string(text))
-	if len(fields) <= sectorsWritten {
+	device, _ := filepath.EvalSymlinks(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(dev), unix.Minor(dev)))
+	return device
+}
+
+// statField returns a number from a device's statistics, or 0 if it is missing.
+func statField(device string, index int) int64 {
+	fields := strings.Fields(readText(filepath.Join(device, "stat")))
+	if len(fields) <= index {
 		return 0
 	}
-	sectors, _ := strconv.ParseInt(fields[sectorsWritten], 10, 64)
-	return sectors * sectorSize
+	n, _ := strconv.ParseInt(fields[index], 10, 64)
+	return n
+}
+
+// DiskCounts returns the bytes written so far to the block device of dir, and the flushes of its cache. Both include
+// the file system's journal and other processes, and are 0 if there is no such device.
+func DiskCounts(dir string) (bytes, flushes int64) {
+	// The kernel counts in sectors of 512 bytes, whatever the device's own size.
+	const sectorsWritten, flushRequests, sectorSize = 6, 15, 512
+	device := deviceOf(dir)
+	if device == "" {
+		return 0, 0
+	}
+	disk := device
+	if readText(filepath.Join(device, "partition")) != "" {
+		disk = filepath.Dir(device) // only a whole disk counts flushes
+	}
+	return statField(device, sectorsWritten) * sectorSize, statField(disk, flushRequests)
+}
+
+// describeFileSystem adds to the name of dir's file system what decides the cost of a sync.
+func describeFileSystem(dir string) string {
+	description := fileSystem(dir)
+	device := deviceOf(dir)
+	if device == "" {
+		return description
+	}
+	switch readText(filepath.Join("/sys/fs/ext4", filepath.Base(device), "journal_task")) {
+	case "": // another file system
+	case "<none>":
+		description = "ext4 without a journal"
+	default:
+		description = "ext4 with its journal"
+	}
+	switch readText(filepath.Join(device, "loop", "dio")) {
+	case "0":
+		description += " on a loop device without direct I/O"
+	case "1":
+		description += " on a loop device with direct I/O"
+	}
+	return description
 }
 
 // SyncFileSystem writes the dirty pages of dir's file system, so that the next measurement does not pay for them.

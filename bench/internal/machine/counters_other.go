@@ -2,8 +2,13 @@
 
 package machine
 
-// DiskWritten is not known here.
-func DiskWritten(string) int64 { return 0 }
+// DiskCounts are not known here.
+func DiskCounts(string) (bytes, flushes int64) { return 0, 0 }
+
+// Syncs are not counted here.
+func Syncs() int64 { return 0 }
+
+func describeFileSystem(dir string) string { return fileSystem(dir) }
 
 // SyncFileSystem does nothing here.
 func SyncFileSystem(string) error { return nil }

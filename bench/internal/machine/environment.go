@@ -2,7 +2,11 @@
 // It also describes the host and reads its counters.
 package machine
 
-import "runtime"
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+)
 
 // An Environment holds what is needed to compare the figures of different runs.
 type Environment struct {
@@ -23,6 +27,16 @@ func Describe(dir string) Environment {
 		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Kernel: kernel(), CPU: procField("/proc/cpuinfo", "model name"),
 		CPUs: runtime.NumCPU(), GOMAXPROCS: runtime.GOMAXPROCS(0),
-		Dir: dir, FileSystem: fileSystem(dir),
+		Dir: dir, FileSystem: describeFileSystem(dir),
 	}
+}
+
+// String is the line that stands beside every table of figures.
+func (e Environment) String() string {
+	line := fmt.Sprintf("%d of %d CPUs (%s), %s/%s %s, %s, %s.", e.GOMAXPROCS, e.CPUs, cmp.Or(e.CPU, "unknown"),
+		e.OS, e.Arch, e.Kernel, cmp.Or(e.FileSystem, e.Dir), e.Go)
+	if e.FileSystem == "tmpfs" {
+		line += " **A sync does nothing on tmpfs. Choose a disk with `-dir`.**"
+	}
+	return line
 }

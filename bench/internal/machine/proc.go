@@ -31,7 +31,10 @@ func OpenFiles() int {
 	return len(files)
 }
 
-func kernel() string {
-	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
-	return strings.TrimSpace(string(release))
+func kernel() string { return readText("/proc/sys/kernel/osrelease") }
+
+// readText returns a file's text without surrounding space, or "" if it cannot be read.
+func readText(file string) string {
+	text, _ := os.ReadFile(file)
+	return strings.TrimSpace(string(text))
 }

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -40,15 +40,15 @@ type broker struct {
 // newBroker returns the broker that the flags name, or starts Runnel on loopback ports.
 func newBroker(t *testing.T) broker {
 	if *brokerAddr != "" {
-		return broker{*brokerAddr, *secureAddr, testkit.Must(filepath.Abs(*caFile))(t)}
+		return broker{*brokerAddr, *secureAddr, kit.Must(filepath.Abs(*caFile))(t)}
 	}
 	// The files are on disk, so that fetches are sent from the segments.
-	eng := testkit.Must(stream.Open(t.TempDir(), &stream.Options{AutoCreate: &stream.TopicConfig{},
+	eng := kit.Must(stream.Open(t.TempDir(), &stream.Options{AutoCreate: &stream.TopicConfig{},
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))}))(t)
-	t.Cleanup(func() { testkit.Check(t, eng.Close()) })
+	t.Cleanup(func() { kit.Check(t, eng.Close()) })
 	serve := func(o *wire.Options) string {
-		ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
-		testkit.Must(wire.Serve(eng, ln, o))(t)
+		ln := kit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
+		kit.Must(wire.Serve(eng, ln, o))(t)
 		return ln.Addr().String()
 	}
 	plain := serve(&wire.Options{ConsumerSessionTimeout: sessionTimeout})
@@ -58,17 +58,17 @@ func newBroker(t *testing.T) broker {
 }
 
 func selfSigned(t *testing.T) (cert tls.Certificate, file string) {
-	key := testkit.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
+	key := kit.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "interop"}, IPAddresses: []net.IP{{127, 0, 0, 1}},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 1)}
-	der := testkit.Must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))(t)
+	der := kit.Must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))(t)
 	file = filepath.Join(t.TempDir(), "ca.pem")
-	testkit.Check(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+	kit.Check(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, file
 }
 
 func (r *run) clientTLS() *tls.Config {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(testkit.Must(os.ReadFile(r.caFile))(r))
+	roots.AppendCertsFromPEM(kit.Must(os.ReadFile(r.caFile))(r))
 	return &tls.Config{RootCAs: roots}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 type franzGo struct{}
@@ -24,7 +24,7 @@ func kgoOptions(r *run, more ...kgo.Opt) []kgo.Opt {
 }
 
 func newKgo(r *run, opts ...kgo.Opt) *kgo.Client {
-	cl := testkit.Must(kgo.NewClient(kgoOptions(r, opts...)...))(r)
+	cl := kit.Must(kgo.NewClient(kgoOptions(r, opts...)...))(r)
 	r.Cleanup(cl.Close)
 	return cl
 }
@@ -89,8 +89,8 @@ func (franzGo) consume(ctx context.Context, r *run, c *consumer) error {
 }
 
 func (franzGo) offsetAt(r *run, millis int64) int64 {
-	found := testkit.Must(kadm.NewClient(newKgo(r)).ListOffsetsAfterMilli(r.ctx, millis, r.topic))(r)[r.topic][0]
-	testkit.Check(r, found.Err)
+	found := kit.Must(kadm.NewClient(newKgo(r)).ListOffsetsAfterMilli(r.ctx, millis, r.topic))(r)[r.topic][0]
+	kit.Check(r, found.Err)
 	if found.Timestamp == -1 { // kadm has put the log end in place of -1
 		return -1
 	}
@@ -100,7 +100,7 @@ func (franzGo) offsetAt(r *run, millis int64) int64 {
 func (franzGo) committed(r *run) int64 {
 	adm := kadm.NewClient(newKgo(r))
 	defer adm.Close()
-	return testkit.Must(adm.FetchOffsetsForTopics(r.ctx, r.topic, r.topic))(r)[r.topic][0].At
+	return kit.Must(adm.FetchOffsetsForTopics(r.ctx, r.topic, r.topic))(r)[r.topic][0].At
 }
 
 func (franzGo) errorFor(code int16) error { return kerr.ErrorForCode(code) }
@@ -110,7 +110,7 @@ func (franzGo) txnProducer(r *run, timeout time.Duration) txnProducer {
 	return txnProducer{
 		version2: true,
 		begin: func(value string) error {
-			testkit.Check(r, cl.BeginTransaction())
+			kit.Check(r, cl.BeginTransaction())
 			return cl.ProduceSync(r.ctx, kgo.StringRecord(value)).FirstErr()
 		},
 		end: func(commit bool) error { return cl.EndTransaction(r.ctx, kgo.TransactionEndTry(commit)) },
@@ -118,12 +118,12 @@ func (franzGo) txnProducer(r *run, timeout time.Duration) txnProducer {
 }
 
 func (franzGo) commitOffset(r *run) {
-	s := testkit.Must(kgo.NewGroupTransactSession(
+	s := kit.Must(kgo.NewGroupTransactSession(
 		kgoOptions(r, kgo.TransactionalID(r.topic), kgo.ConsumerGroup(r.topic), kgo.ConsumeTopics(r.topic))...))(r)
 	defer s.Close()
-	testkit.Check(r, s.PollRecords(r.ctx, 1).Err())
-	testkit.Check(r, s.Begin())
-	testkit.Eq(r, "committed", testkit.Must(s.End(r.ctx, kgo.TryCommit))(r), true)
+	kit.Check(r, s.PollRecords(r.ctx, 1).Err())
+	kit.Check(r, s.Begin())
+	kit.Eq(r, "committed", kit.Must(s.End(r.ctx, kgo.TryCommit))(r), true)
 }
 
 func (franzGo) login(r *run, password string) (string, error) {
@@ -134,50 +134,50 @@ func (franzGo) login(r *run, password string) (string, error) {
 	}
 	cl.AddConsumeTopics(r.topic)
 	fetches := cl.PollFetches(r.ctx)
-	testkit.Check(r, fetches.Err())
+	kit.Check(r, fetches.Err())
 	return text(fetches.Records()[0].Value), nil
 }
 
 func (f franzGo) admin(r *run) {
 	adm, ctx, name := kadm.NewClient(newKgo(r)), r.ctx, r.newTopic().topic
-	partitions := func() int { return len(testkit.Must(adm.ListTopics(ctx, name))(r)[name].Partitions) }
-	testkit.Must(adm.CreateTopic(ctx, 1, 1, nil, name))(r)
+	partitions := func() int { return len(kit.Must(adm.ListTopics(ctx, name))(r)[name].Partitions) }
+	kit.Must(adm.CreateTopic(ctx, 1, 1, nil, name))(r)
 	refused(r, f, errorOf(adm.CreateTopic(ctx, 1, 1, nil, name)), kerr.TopicAlreadyExists)
 	refused(r, f, errorOf(adm.CreateTopic(ctx, 1, 1, nil, "a b")), kerr.InvalidTopicException)
-	testkit.Check(r, testkit.Must(adm.UpdatePartitions(ctx, 3, name))(r).Error())
+	kit.Check(r, kit.Must(adm.UpdatePartitions(ctx, 3, name))(r).Error())
 	eventually(r, "partitions", 3, partitions)
 	alter := func(key string) error {
 		change := []kadm.AlterConfig{{Name: key, Value: new("60000")}}
-		return testkit.Must(adm.AlterTopicConfigs(ctx, change, name))(r)[0].Err
+		return kit.Must(adm.AlterTopicConfigs(ctx, change, name))(r)[0].Err
 	}
 	refused(r, f, alter("no.such.setting"), kerr.InvalidConfig)
-	testkit.Check(r, alter("retention.ms"))
+	kit.Check(r, alter("retention.ms"))
 	eventually(r, "retention.ms", "60000 DYNAMIC_TOPIC_CONFIG", func() string {
-		for _, c := range testkit.Must(adm.DescribeTopicConfigs(ctx, name))(r)[0].Configs {
+		for _, c := range kit.Must(adm.DescribeTopicConfigs(ctx, name))(r)[0].Configs {
 			if c.Key == "retention.ms" {
 				return fmt.Sprint(c.MaybeValue(), " ", c.Source)
 			}
 		}
 		return ""
 	})
-	testkit.Must(adm.DeleteTopic(ctx, name))(r)
+	kit.Must(adm.DeleteTopic(ctx, name))(r)
 	eventually(r, "partitions", 0, partitions)
 
 	member, first := startMember(r, f), kadm.TopicsSet{r.topic: {0: {}}}
-	group := testkit.Must(adm.DescribeGroups(ctx, r.topic))(r)[r.topic]
-	testkit.Eq(r, "assignment", group.AssignedPartitions(), kadm.TopicsSet{r.topic: {0: {}, 1: {}}})
-	testkit.Eq(r, "state", testkit.Must(adm.ListGroups(ctx, "Stable"))(r)[r.topic].State, "Stable")
+	group := kit.Must(adm.DescribeGroups(ctx, r.topic))(r)[r.topic]
+	kit.Eq(r, "assignment", group.AssignedPartitions(), kadm.TopicsSet{r.topic: {0: {}, 1: {}}})
+	kit.Eq(r, "state", kit.Must(adm.ListGroups(ctx, "Stable"))(r)[r.topic].State, "Stable")
 	refused(r, f, errorOf(adm.DeleteGroup(ctx, r.topic)), kerr.NonEmptyGroup)
-	refused(r, f, testkit.Must(adm.DeleteOffsets(ctx, r.topic, first))(r)[r.topic][0], kerr.GroupSubscribedToTopic)
+	refused(r, f, kit.Must(adm.DeleteOffsets(ctx, r.topic, first))(r)[r.topic][0], kerr.GroupSubscribedToTopic)
 	member.stop()
-	testkit.Must(adm.DeleteGroup(ctx, r.topic))(r)
-	testkit.Eq(r, "offset of a deleted group", f.committed(r), -1)
+	kit.Must(adm.DeleteGroup(ctx, r.topic))(r)
+	kit.Eq(r, "offset of a deleted group", f.committed(r), -1)
 
 	var epochs kadm.OffsetForLeaderEpochRequest
-	epochs.Add(r.topic, 0, testkit.Must(adm.ListTopics(ctx, r.topic))(r)[r.topic].Partitions[0].LeaderEpoch)
-	testkit.Eq(r, "end of the epoch", testkit.Must(adm.OffsetForLeaderEpoch(ctx, epochs))(r)[r.topic][0].EndOffset, 4)
-	deleted := testkit.Must(adm.DeleteRecords(ctx, kadm.OffsetsList{{Topic: r.topic, At: 2}}.Offsets()))(r)
-	testkit.Eq(r, "log start", deleted[r.topic][0].LowWatermark, 2)
+	epochs.Add(r.topic, 0, kit.Must(adm.ListTopics(ctx, r.topic))(r)[r.topic].Partitions[0].LeaderEpoch)
+	kit.Eq(r, "end of the epoch", kit.Must(adm.OffsetForLeaderEpoch(ctx, epochs))(r)[r.topic][0].EndOffset, 4)
+	deleted := kit.Must(adm.DeleteRecords(ctx, kadm.OffsetsList{{Topic: r.topic, At: 2}}.Offsets()))(r)
+	kit.Eq(r, "log start", deleted[r.topic][0].LowWatermark, 2)
 	start(r, f, &consumer{}).reads(r, "c", "d")
 }
 
@@ -186,8 +186,8 @@ func (f franzGo) unknown(r *run) {
 	adm := kadm.NewClient(cl)
 	refused(r, f, cl.ProduceSync(r.ctx, &kgo.Record{Topic: name}).FirstErr(), kerr.UnknownTopicOrPartition)
 	refused(r, f, errorOf(adm.DeleteTopic(r.ctx, name)), kerr.UnknownTopicOrPartition)
-	testkit.Eq(r, "committed offset", f.committed(r), -1)
-	refused(r, f, testkit.Must(adm.DescribeGroups(r.ctx, name))(r)[name].Err, kerr.GroupIDNotFound)
+	kit.Eq(r, "committed offset", f.committed(r), -1)
+	refused(r, f, kit.Must(adm.DescribeGroups(r.ctx, name))(r)[name].Err, kerr.GroupIDNotFound)
 	refused(r, f, errorOf(adm.DeleteGroup(r.ctx, name)), kerr.GroupIDNotFound)
-	refused(r, f, testkit.Must(adm.DescribeTransactions(r.ctx, name))(r)[name].Err, kerr.TransactionalIDNotFound)
+	refused(r, f, kit.Must(adm.DescribeTransactions(r.ctx, name))(r)[name].Err, kerr.TransactionalIDNotFound)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 var (
@@ -138,7 +138,7 @@ func (s scenario) run(t *testing.T, b broker, topic string, steps func(*run)) {
 func (r *run) createTopic(seeded bool) {
 	cl := newKgo(r, kgo.ManualFlushing())
 	adm := kadm.NewClient(cl)
-	testkit.Must(adm.CreateTopic(r.ctx, 2, 1, map[string]*string{"retention.ms": new("-1")}, r.topic))(r)
+	kit.Must(adm.CreateTopic(r.ctx, 2, 1, map[string]*string{"retention.ms": new("-1")}, r.topic))(r)
 	// Kafka answers before the partitions exist.
 	eventually(r, "partitions are ready", true, func() bool {
 		ends, err := adm.ListEndOffsets(r.ctx, r.topic)
@@ -151,8 +151,8 @@ func (r *run) createTopic(seeded bool) {
 		for i, ms := range []int64{1000, 3000, 2000, 5000} {
 			cl.Produce(r.ctx, &kgo.Record{Value: []byte{"abcd"[i]}, Timestamp: time.UnixMilli(ms)}, first.Promise())
 		}
-		testkit.Check(r, cl.Flush(r.ctx))
-		testkit.Check(r, first.Err())
+		kit.Check(r, cl.Flush(r.ctx))
+		kit.Check(r, first.Err())
 	}
 }
 
@@ -162,7 +162,7 @@ func (r *run) addIdleMember() {
 		Group: r.topic, MemberID: "idle", RebalanceTimeoutMillis: 60_000, ServerAssignor: new("range"),
 		SubscribedTopicNames: []string{}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
 	}
-	testkit.Eq(r, "code of the join", testkit.Must(join.RequestWith(r.ctx, newKgo(r)))(r).ErrorCode, 0)
+	kit.Eq(r, "code of the join", kit.Must(join.RequestWith(r.ctx, newKgo(r)))(r).ErrorCode, 0)
 }
 
 // eventually waits until get returns want.
@@ -180,12 +180,12 @@ func eventually[T comparable](r *run, what string, want T, get func() T) {
 // committedLog returns all committed records of partition 0. It appends a record to find the end.
 func (r *run) committedLog() []*kgo.Record {
 	cl := newKgo(r, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	end := testkit.Must(cl.ProduceSync(r.ctx, kgo.StringRecord("end")).First())(r).Offset
+	end := kit.Must(cl.ProduceSync(r.ctx, kgo.StringRecord("end")).First())(r).Offset
 	cl.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: {0: kgo.NewOffset().AtStart()}})
 	var log []*kgo.Record
 	for len(log) == 0 || log[len(log)-1].Offset < end {
 		fetches := cl.PollFetches(r.ctx)
-		testkit.Check(r, fetches.Err())
+		kit.Check(r, fetches.Err())
 		log = append(log, fetches.Records()...)
 	}
 	return log[:len(log)-1]
@@ -205,17 +205,17 @@ func holds(want string) func(*run) {
 
 func holdsTombstone(r *run) {
 	log := r.committedLog()
-	testkit.Eq(r, "records in the log", len(log), 1)
+	kit.Eq(r, "records in the log", len(log), 1)
 	got := fromKgo(log[0])
 	got.millis = tombstone.millis // command line tools cannot set it
-	testkit.Eq(r, "record in the log", got, tombstone)
+	kit.Eq(r, "record in the log", got, tombstone)
 }
 
 // holdsCompressed checks that each record is stored with the codec that its value names. Clients silently stop
 // compressing if the broker does not advertise the versions that they look for.
 func holdsCompressed(r *run) {
 	log := r.committedLog()
-	testkit.Eq(r, "several codecs were used", len(log) > 1, true)
+	kit.Eq(r, "several codecs were used", len(log) > 1, true)
 	for _, rec := range log {
 		if stored := codecNames[rec.Attrs.CompressionType()]; !strings.HasPrefix(string(rec.Value), stored) {
 			r.Errorf("the record %.12q is stored with the codec %s", rec.Value, stored)

@@ -10,7 +10,7 @@ import (
 	"github.com/segmentio/kafka-go/sasl/plain"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // kafkaGo uses both of kafka-go's protocol stacks: Writer and Client negotiate versions, Reader and Conn use old ones.
@@ -100,17 +100,17 @@ func (kafkaGo) consume(ctx context.Context, r *run, c *consumer) error {
 }
 
 func (kafkaGo) offsetAt(r *run, millis int64) int64 {
-	conn := testkit.Must(kafka.DialLeader(r.ctx, "tcp", r.addr, r.topic, 0))(r)
+	conn := kit.Must(kafka.DialLeader(r.ctx, "tcp", r.addr, r.topic, 0))(r)
 	defer conn.Close()
-	return testkit.Must(conn.ReadOffset(time.UnixMilli(millis)))(r)
+	return kit.Must(conn.ReadOffset(time.UnixMilli(millis)))(r)
 }
 
 func (kafkaGo) committed(r *run) int64 {
 	cl := kafkaGoClient(r)
 	defer cl.Transport.(*kafka.Transport).CloseIdleConnections()
-	resp := testkit.Must(cl.OffsetFetch(r.ctx,
+	resp := kit.Must(cl.OffsetFetch(r.ctx,
 		&kafka.OffsetFetchRequest{GroupID: r.topic, Topics: map[string][]int{r.topic: {0}}}))(r)
-	testkit.Check(r, resp.Error)
+	kit.Check(r, resp.Error)
 	return resp.Topics[r.topic][0].CommittedOffset
 }
 
@@ -129,51 +129,51 @@ func (kafkaGo) login(r *run, password string) (string, error) {
 
 func kafkaGoDeleteGroup(r *run, cl *kafka.Client) error {
 	req := &kafka.DeleteGroupsRequest{GroupIDs: []string{r.topic}}
-	return testkit.Must(cl.DeleteGroups(r.ctx, req))(r).Errors[r.topic]
+	return kit.Must(cl.DeleteGroups(r.ctx, req))(r).Errors[r.topic]
 }
 
 func (k kafkaGo) admin(r *run) {
 	cl, ctx, name := kafkaGoClient(r), r.ctx, r.newTopic().topic
-	conn := testkit.Must(kafka.DialContext(ctx, "tcp", r.addr))(r)
+	conn := kit.Must(kafka.DialContext(ctx, "tcp", r.addr))(r)
 	defer conn.Close()
-	testkit.Eq(r, "controller", testkit.Must(conn.Controller())(r).ID, 1)
+	kit.Eq(r, "controller", kit.Must(conn.Controller())(r).ID, 1)
 	partitions := func() int {
 		cl.Transport.(*kafka.Transport).CloseIdleConnections() // drops the cached metadata
-		return len(testkit.Must(cl.Metadata(ctx, &kafka.MetadataRequest{Topics: []string{name}}))(r).Topics[0].Partitions)
+		return len(kit.Must(cl.Metadata(ctx, &kafka.MetadataRequest{Topics: []string{name}}))(r).Topics[0].Partitions)
 	}
 	topics := []kafka.TopicConfig{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}}
-	testkit.Check(r, conn.CreateTopics(topics...))
-	again := testkit.Must(cl.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: topics}))(r)
+	kit.Check(r, conn.CreateTopics(topics...))
+	again := kit.Must(cl.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: topics}))(r)
 	refused(r, k, again.Errors[name], kerr.TopicAlreadyExists)
-	testkit.Must(cl.CreatePartitions(ctx,
+	kit.Must(cl.CreatePartitions(ctx,
 		&kafka.CreatePartitionsRequest{Topics: []kafka.TopicPartitionsConfig{{Name: name, Count: 3}}}))(r)
 	eventually(r, "partitions", 3, partitions)
-	testkit.Must(cl.AlterConfigs(ctx, &kafka.AlterConfigsRequest{Resources: []kafka.AlterConfigRequestResource{{
+	kit.Must(cl.AlterConfigs(ctx, &kafka.AlterConfigsRequest{Resources: []kafka.AlterConfigRequestResource{{
 		ResourceType: kafka.ResourceTypeTopic, ResourceName: name,
 		Configs: []kafka.AlterConfigRequestConfig{{Name: "retention.ms", Value: "60000"}}}}}))(r)
 	describe := &kafka.DescribeConfigsRequest{Resources: []kafka.DescribeConfigRequestResource{{
 		ResourceType: kafka.ResourceTypeTopic, ResourceName: name, ConfigNames: []string{"retention.ms"}}}}
 	eventually(r, "retention.ms", "60000", func() string {
-		return testkit.Must(cl.DescribeConfigs(ctx, describe))(r).Resources[0].ConfigEntries[0].ConfigValue
+		return kit.Must(cl.DescribeConfigs(ctx, describe))(r).Resources[0].ConfigEntries[0].ConfigValue
 	})
-	testkit.Check(r, conn.DeleteTopics(name))
+	kit.Check(r, conn.DeleteTopics(name))
 	eventually(r, "partitions", 0, partitions)
 
 	member := startMember(r, k)
-	group := testkit.Must(cl.DescribeGroups(ctx, &kafka.DescribeGroupsRequest{GroupIDs: []string{r.topic}}))(r).Groups[0]
-	testkit.Eq(r, "group", []any{group.GroupState, len(group.Members)}, []any{"Stable", 1})
-	listed := slices.ContainsFunc(testkit.Must(cl.ListGroups(ctx, &kafka.ListGroupsRequest{}))(r).Groups,
+	group := kit.Must(cl.DescribeGroups(ctx, &kafka.DescribeGroupsRequest{GroupIDs: []string{r.topic}}))(r).Groups[0]
+	kit.Eq(r, "group", []any{group.GroupState, len(group.Members)}, []any{"Stable", 1})
+	listed := slices.ContainsFunc(kit.Must(cl.ListGroups(ctx, &kafka.ListGroupsRequest{}))(r).Groups,
 		func(g kafka.ListGroupsResponseGroup) bool { return g.GroupID == r.topic })
-	testkit.Eq(r, "the group is listed", listed, true)
+	kit.Eq(r, "the group is listed", listed, true)
 	refused(r, k, kafkaGoDeleteGroup(r, cl), kerr.NonEmptyGroup)
 	member.stop()
-	testkit.Check(r, kafkaGoDeleteGroup(r, cl))
+	kit.Check(r, kafkaGoDeleteGroup(r, cl))
 }
 
 func (k kafkaGo) unknown(r *run) {
 	cl, name := kafkaGoClient(r), r.newTopic().topic
-	deleted := testkit.Must(cl.DeleteTopics(r.ctx, &kafka.DeleteTopicsRequest{Topics: []string{name}}))(r)
+	deleted := kit.Must(cl.DeleteTopics(r.ctx, &kafka.DeleteTopicsRequest{Topics: []string{name}}))(r)
 	refused(r, k, deleted.Errors[name], kerr.UnknownTopicOrPartition)
-	testkit.Eq(r, "committed offset", k.committed(r), -1)
+	kit.Eq(r, "committed offset", k.committed(r), -1)
 	refused(r, k, kafkaGoDeleteGroup(r, cl), kerr.GroupIDNotFound)
 }

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // python names Debian's interpreter, since another one on PATH does not see Debian's packages.
@@ -35,7 +35,7 @@ type program struct {
 }
 
 func (p *program) start(r *run) {
-	dir := testkit.Must(filepath.Abs(*clientsDir))(r)
+	dir := kit.Must(filepath.Abs(*clientsDir))(r)
 	var ctx context.Context
 	ctx, p.cancel = context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, p.command[0], p.command[1:]...)
@@ -44,14 +44,14 @@ func (p *program) start(r *run) {
 	cmd.WaitDelay = 5 * time.Second
 	cmd.Dir = "testdata"
 	// The test cache notices changes only to files that this process has looked at.
-	testkit.Must(os.ReadDir(cmd.Dir))(r)
+	kit.Must(os.ReadDir(cmd.Dir))(r)
 	cmd.Env = append(cmd.Environ(), "BROKER="+r.addr, "SECURE_BROKER="+r.secureAddr, "CA_FILE="+r.caFile,
 		"NODE_PATH="+filepath.Join(dir, "node_modules"), "CLASSPATH="+filepath.Join(dir, "kafka-jars", "*"))
 	p.stderr.Reset()
 	cmd.Stderr = &p.stderr
-	p.stdin = testkit.Must(cmd.StdinPipe())(r)
-	p.stdout = bufio.NewReader(testkit.Must(cmd.StdoutPipe())(r))
-	testkit.Check(r, cmd.Start())
+	p.stdin = kit.Must(cmd.StdinPipe())(r)
+	p.stdout = bufio.NewReader(kit.Must(cmd.StdoutPipe())(r))
+	kit.Check(r, cmd.Start())
 	p.cmd = cmd
 }
 

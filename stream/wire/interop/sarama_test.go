@@ -7,7 +7,7 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 type saramaClient struct{}
@@ -34,13 +34,13 @@ func saramaConfig() *sarama.Config {
 }
 
 func saramaProducer(r *run, config *sarama.Config) sarama.SyncProducer {
-	p := testkit.Must(sarama.NewSyncProducer([]string{r.addr}, config))(r)
+	p := kit.Must(sarama.NewSyncProducer([]string{r.addr}, config))(r)
 	r.Cleanup(func() { p.Close() })
 	return p
 }
 
 func saramaAdmin(r *run) sarama.ClusterAdmin {
-	return testkit.Must(sarama.NewClusterAdmin([]string{r.addr}, saramaConfig()))(r)
+	return kit.Must(sarama.NewClusterAdmin([]string{r.addr}, saramaConfig()))(r)
 }
 
 func (saramaClient) produce(r *run, acks, codec int, rec record) (int64, error) {
@@ -114,15 +114,15 @@ func (h saramaHandler) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.
 }
 
 func (saramaClient) offsetAt(r *run, millis int64) int64 {
-	cl := testkit.Must(sarama.NewClient([]string{r.addr}, saramaConfig()))(r)
+	cl := kit.Must(sarama.NewClient([]string{r.addr}, saramaConfig()))(r)
 	defer cl.Close()
-	return testkit.Must(cl.GetOffset(r.topic, 0, millis))(r)
+	return kit.Must(cl.GetOffset(r.topic, 0, millis))(r)
 }
 
 func (saramaClient) committed(r *run) int64 {
 	adm := saramaAdmin(r)
 	defer adm.Close()
-	offsets := testkit.Must(adm.ListConsumerGroupOffsets(r.topic, map[string][]int32{r.topic: {0}}))(r)
+	offsets := kit.Must(adm.ListConsumerGroupOffsets(r.topic, map[string][]int32{r.topic: {0}}))(r)
 	return offsets.GetBlock(r.topic, 0).Offset
 }
 
@@ -143,7 +143,7 @@ func (saramaClient) txnProducer(r *run, timeout time.Duration) txnProducer {
 	p := saramaTxnProducer(r, timeout)
 	return txnProducer{
 		begin: func(value string) error {
-			testkit.Check(r, p.BeginTxn())
+			kit.Check(r, p.BeginTxn())
 			_, _, err := p.SendMessage(&sarama.ProducerMessage{Topic: r.topic, Value: sarama.StringEncoder(value)})
 			return err
 		},
@@ -158,10 +158,10 @@ func (saramaClient) txnProducer(r *run, timeout time.Duration) txnProducer {
 
 func (saramaClient) commitOffset(r *run) {
 	p := saramaTxnProducer(r, sessionTimeout)
-	testkit.Check(r, p.BeginTxn())
-	testkit.Check(r, p.SendMessages([]*sarama.ProducerMessage{{Topic: r.topic, Partition: 1}}))
-	testkit.Check(r, p.AddMessageToTxn(&sarama.ConsumerMessage{Topic: r.topic}, r.topic, nil))
-	testkit.Check(r, p.CommitTxn())
+	kit.Check(r, p.BeginTxn())
+	kit.Check(r, p.SendMessages([]*sarama.ProducerMessage{{Topic: r.topic, Partition: 1}}))
+	kit.Check(r, p.AddMessageToTxn(&sarama.ConsumerMessage{Topic: r.topic}, r.topic, nil))
+	kit.Check(r, p.CommitTxn())
 }
 
 func (saramaClient) login(r *run, password string) (string, error) {
@@ -174,7 +174,7 @@ func (saramaClient) login(r *run, password string) (string, error) {
 		return "", err
 	}
 	defer parent.Close()
-	partition := testkit.Must(parent.ConsumePartition(r.topic, 0, sarama.OffsetOldest))(r)
+	partition := kit.Must(parent.ConsumePartition(r.topic, 0, sarama.OffsetOldest))(r)
 	defer partition.Close()
 	select {
 	case m := <-partition.Messages():
@@ -187,43 +187,43 @@ func (saramaClient) login(r *run, password string) (string, error) {
 func (s saramaClient) admin(r *run) {
 	adm, name := saramaAdmin(r), r.newTopic().topic
 	defer adm.Close()
-	partitions := func() int { return len(testkit.Must(adm.DescribeTopics([]string{name}))(r)[0].Partitions) }
+	partitions := func() int { return len(kit.Must(adm.DescribeTopics([]string{name}))(r)[0].Partitions) }
 	detail := &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}
-	testkit.Check(r, adm.CreateTopic(name, detail, true))
-	testkit.Check(r, adm.CreateTopic(name, detail, false))
+	kit.Check(r, adm.CreateTopic(name, detail, true))
+	kit.Check(r, adm.CreateTopic(name, detail, false))
 	refused(r, s, adm.CreateTopic(name, detail, false), kerr.TopicAlreadyExists)
-	testkit.Check(r, adm.CreatePartitions(name, 3, nil, false))
+	kit.Check(r, adm.CreatePartitions(name, 3, nil, false))
 	eventually(r, "partitions", 3, partitions)
-	testkit.Check(r, adm.IncrementalAlterConfig(sarama.TopicResource, name,
+	kit.Check(r, adm.IncrementalAlterConfig(sarama.TopicResource, name,
 		map[string]sarama.IncrementalAlterConfigsEntry{"retention.ms": {Value: new("60000")}}, false))
 	eventually(r, "retention.ms is listed", true, func() bool {
 		topics, _ := adm.ListTopics() // can fail while another scenario deletes a topic
 		value := topics[name].ConfigEntries["retention.ms"]
 		return value != nil && *value == "60000"
 	})
-	testkit.Check(r, adm.DeleteTopic(name))
+	kit.Check(r, adm.DeleteTopic(name))
 	eventually(r, "partitions", 0, partitions)
 
 	member := startMember(r, s)
-	group := testkit.Must(adm.DescribeConsumerGroups([]string{r.topic}))(r)[0]
-	testkit.Eq(r, "group", []any{group.State, group.Protocol, len(group.Members)}, []any{"Stable", "range", 1})
-	testkit.Eq(r, "protocol type", testkit.Must(adm.ListConsumerGroups())(r)[r.topic], "consumer")
+	group := kit.Must(adm.DescribeConsumerGroups([]string{r.topic}))(r)[0]
+	kit.Eq(r, "group", []any{group.State, group.Protocol, len(group.Members)}, []any{"Stable", "range", 1})
+	kit.Eq(r, "protocol type", kit.Must(adm.ListConsumerGroups())(r)[r.topic], "consumer")
 	refused(r, s, adm.DeleteConsumerGroup(r.topic), kerr.NonEmptyGroup)
 	member.stop()
-	testkit.Check(r, adm.DeleteConsumerGroupOffset(r.topic, r.topic, 0))
-	testkit.Eq(r, "deleted offset", s.committed(r), -1)
-	testkit.Check(r, adm.DeleteConsumerGroup(r.topic))
+	kit.Check(r, adm.DeleteConsumerGroupOffset(r.topic, r.topic, 0))
+	kit.Eq(r, "deleted offset", s.committed(r), -1)
+	kit.Check(r, adm.DeleteConsumerGroup(r.topic))
 
-	testkit.Check(r, adm.DeleteRecords(r.topic, map[int32]int64{0: 2}))
+	kit.Check(r, adm.DeleteRecords(r.topic, map[int32]int64{0: 2}))
 	start(r, s, &consumer{}).reads(r, "c", "d")
 }
 
 func (s saramaClient) unknown(r *run) {
 	adm, name := saramaAdmin(r), r.newTopic().topic
 	defer adm.Close()
-	refused(r, s, testkit.Must(adm.DescribeTopics([]string{name}))(r)[0].Err, kerr.UnknownTopicOrPartition)
+	refused(r, s, kit.Must(adm.DescribeTopics([]string{name}))(r)[0].Err, kerr.UnknownTopicOrPartition)
 	refused(r, s, adm.DeleteTopic(name), kerr.UnknownTopicOrPartition)
-	testkit.Eq(r, "committed offset", s.committed(r), -1)
-	testkit.Eq(r, "state", testkit.Must(adm.DescribeConsumerGroups([]string{name}))(r)[0].State, "Dead")
+	kit.Eq(r, "committed offset", s.committed(r), -1)
+	kit.Eq(r, "state", kit.Must(adm.DescribeConsumerGroups([]string{name}))(r)[0].State, "Dead")
 	refused(r, s, adm.DeleteConsumerGroup(name), kerr.GroupIDNotFound)
 }

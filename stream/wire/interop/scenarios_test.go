@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/runnelmq/runnel/internal/testkit"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // client is what the scenarios need of a Go client.
@@ -149,7 +149,8 @@ func start(r *run, cl client, c *consumer) *consumer {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := cl.consume(ctx, r, c); ctx.Err() == nil {
+		err := cl.consume(ctx, r, c)
+		if ctx.Err() == nil {
 			r.Errorf("the consumer ended: %v", err)
 		}
 	})
@@ -160,7 +161,7 @@ func start(r *run, cl client, c *consumer) *consumer {
 
 func send(r *run, cl client, partition int32, value string) {
 	r.Helper()
-	testkit.Must(cl.produce(r, -1, 0, record{partition: partition, value: value}))(r)
+	kit.Must(cl.produce(r, -1, 0, record{partition: partition, value: value}))(r)
 }
 
 // refused checks that err carries one of these error codes.
@@ -185,9 +186,9 @@ func acks(r *run, cl client) {
 	var sent []string
 	for i, acks := range []int{0, 1, -1} {
 		sent = append(sent, fmt.Sprint(acks))
-		offset := testkit.Must(cl.produce(r, acks, 0, record{value: sent[i]}))(r)
+		offset := kit.Must(cl.produce(r, acks, 0, record{value: sent[i]}))(r)
 		if acks != 0 {
-			testkit.Eq(r, "offset", offset, int64(i))
+			kit.Eq(r, "offset", offset, int64(i))
 		}
 		c.reads(r, sent...)
 	}
@@ -195,7 +196,7 @@ func acks(r *run, cl client) {
 
 // Key, null value, header and timestamp come back as they were sent.
 func records(r *run, cl client) {
-	testkit.Must(cl.produce(r, -1, 0, tombstone))(r)
+	kit.Must(cl.produce(r, -1, 0, tombstone))(r)
 	c := start(r, cl, &consumer{})
 	eventually(r, "records read", fmt.Sprint([]record{tombstone}), func() string {
 		c.mu.Lock()
@@ -209,7 +210,7 @@ func codecs(r *run, cl client) {
 	var sent []string
 	for i, name := range codecNames {
 		sent = append(sent, strings.Repeat(name, 500))
-		testkit.Must(cl.produce(r, -1, i, record{value: sent[i]}))(r)
+		kit.Must(cl.produce(r, -1, i, record{value: sent[i]}))(r)
 	}
 	start(r, cl, &consumer{}).reads(r, sent...)
 }
@@ -231,7 +232,7 @@ func autocreate(r *run, cl client) {
 // A lookup by time finds the first record that is not older, also inside a batch.
 func times(r *run, cl client) {
 	for millis, want := range map[int64]int64{500: 0, 2000: 1, 3001: 3, 5000: 3, 5001: -1} {
-		testkit.Eq(r, fmt.Sprint("offset at ", millis), cl.offsetAt(r, millis), want)
+		kit.Eq(r, fmt.Sprint("offset at ", millis), cl.offsetAt(r, millis), want)
 	}
 }
 
@@ -257,8 +258,9 @@ func rebalance(cooperative bool) func(*run, client) {
 		b.reads(r, "b")
 		b.stop()
 		a.owns(r, 2)
-		if _, n := a.state(); cooperative {
-			testkit.Eq(r, "partitions revoked", n, 1)
+		_, n := a.state()
+		if cooperative {
+			kit.Eq(r, "partitions revoked", n, 1)
 		}
 	}
 }
@@ -270,8 +272,8 @@ func kip848(r *run, cl client) {
 	b := start(r, cl, &consumer{group: true, cooperative: true, kip848: true, pattern: true})
 	send(r, cl, b.owns(r, 1), "b")
 	b.reads(r, "b")
-	g := testkit.Must(kadm.NewClient(newKgo(r)).DescribeConsumerGroups(r.ctx, r.topic))(r)[r.topic]
-	testkit.Eq(r, "assignor and members", []any{g.AssignorName, len(g.Members)}, []any{"uniform", 2})
+	g := kit.Must(kadm.NewClient(newKgo(r)).DescribeConsumerGroups(r.ctx, r.topic))(r)[r.topic]
+	kit.Eq(r, "assignor and members", []any{g.AssignorName, len(g.Members)}, []any{"uniform", 2})
 	a.stop()
 	send(r.newTopic(), cl, 0, "new")
 	b.reads(r, "b", "new")
@@ -290,7 +292,7 @@ func static(r *run, cl client) {
 	send(r, cl, partition, "b")
 	start(r, cl, &consumer{group: true, instance: "b"}).reads(r, "b")
 	_, after := a.state()
-	testkit.Eq(r, "partitions revoked", after, before)
+	kit.Eq(r, "partitions revoked", after, before)
 }
 
 // A pattern subscription finds a topic that is created later.
@@ -305,8 +307,8 @@ func pattern(r *run, cl client) {
 func transactions(r *run, cl client) {
 	p := cl.(transactional).txnProducer(r, sessionTimeout)
 	for _, value := range []string{"first", "aborted", "last"} {
-		testkit.Check(r, p.begin(value))
-		testkit.Check(r, p.end(value != "aborted"))
+		kit.Check(r, p.begin(value))
+		kit.Check(r, p.end(value != "aborted"))
 	}
 	start(r, cl, &consumer{}).reads(r, "first", "last")
 	start(r, cl, &consumer{uncommitted: true}).reads(r, "first", "aborted", "last")
@@ -317,11 +319,11 @@ func transactions(r *run, cl client) {
 // A new producer with the same transactional id aborts the old one's transaction and fences it.
 func fencing(r *run, cl client) {
 	old := cl.(transactional).txnProducer(r, sessionTimeout)
-	testkit.Check(r, old.begin("old"))
+	kit.Check(r, old.begin("old"))
 	p := cl.(transactional).txnProducer(r, sessionTimeout)
-	testkit.Check(r, p.begin("new"))
+	kit.Check(r, p.begin("new"))
 	refused(r, cl, old.end(true), kerr.ProducerFenced)
-	testkit.Check(r, p.end(true))
+	kit.Check(r, p.end(true))
 	start(r, cl, &consumer{}).reads(r, "new")
 }
 
@@ -342,7 +344,7 @@ func txnTimeout(r *run, cl client) {
 
 // The right password lets a client read over TLS, and a wrong one is refused.
 func sasl(r *run, cl client) {
-	testkit.Eq(r, "first value", testkit.Must(cl.login(r, password))(r), "a")
+	kit.Eq(r, "first value", kit.Must(cl.login(r, password))(r), "a")
 	refused(r, cl, errorOf(cl.login(r, "wrong")), kerr.SaslAuthenticationFailed)
 }
 

@@ -10,7 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type table struct {

@@ -6,7 +6,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 // queue is the least that a durable queue on bbolt does: one put and one delete for each job. Workers get their jobs

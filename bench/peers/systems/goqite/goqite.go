@@ -8,8 +8,8 @@ import (
 
 	"maragu.dev/goqite"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 // schema has the columns and the index that goqite's queries need.

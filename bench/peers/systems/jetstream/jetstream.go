@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 const (
@@ -83,13 +83,13 @@ func (l *log) Close() error {
 }
 
 func (l *log) Append(key, value []byte) error {
-	_, err := l.js.Publish(l.ctx, l.subjects[0], store.Join(key, value))
+	_, err := l.js.Publish(l.ctx, l.subjects[store.PartitionOf(key, len(l.subjects))], store.Join(key, value))
 	return err
 }
 
 func (l *log) Writer() (store.Writer, error) {
 	if l.config.Synced {
-		return &atomicWriter{log: l}, nil
+		return &atomicWriter{log: l, batches: make([][]*nats.Msg, len(l.streams))}, nil
 	}
 	return &fastWriter{log: l, open: make([]jetstreamext.FastPublisher, len(l.streams))}, nil
 }
@@ -97,29 +97,39 @@ func (l *log) Writer() (store.Writer, error) {
 // window returns how many messages may be in flight at once.
 func (l *log) window() int { return min(2000, max(2, 4*store.BatchBytes/l.config.ValueSize)) }
 
-// atomicWriter publishes atomic batches to one stream. The server syncs once for each.
+// atomicWriter publishes atomic batches, each to one stream. The server syncs once for each.
 type atomicWriter struct {
 	*log
-	batch []*nats.Msg
+	batches [][]*nats.Msg // by partition
 }
 
 func (w *atomicWriter) Add(partition int, key, value []byte) error {
 	m := nats.NewMsg(w.subjects[partition])
 	m.Data = store.Join(key, value)
-	w.batch = append(w.batch, m)
-	if len(w.batch) == atomicBatch {
-		return w.Flush()
+	w.batches[partition] = append(w.batches[partition], m)
+	if len(w.batches[partition]) == atomicBatch {
+		return w.publish(partition)
 	}
 	return nil
 }
 
-func (w *atomicWriter) Flush() error {
-	if len(w.batch) == 0 {
+func (w *atomicWriter) publish(partition int) error {
+	batch := w.batches[partition]
+	if len(batch) == 0 {
 		return nil
 	}
-	_, err := jetstreamext.PublishMsgBatch(w.ctx, w.js, w.batch)
-	w.batch = w.batch[:0]
+	w.batches[partition] = batch[:0]
+	_, err := jetstreamext.PublishMsgBatch(w.ctx, w.js, batch)
 	return err
+}
+
+func (w *atomicWriter) Flush() error {
+	for partition := range w.batches {
+		if err := w.publish(partition); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fastWriter uses fast-ingest batches, which share acknowledgements.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type queue struct{ *log }

@@ -1,4 +1,4 @@
-// Package kafka adapts franz-go, with kfake in this process or with an Apache Kafka broker.
+// Package kafka adapts franz-go, with a broker in this process or with Apache Kafka.
 package kafka
 
 import (
@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,15 +14,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type log struct {
-	ctx     context.Context
-	topic   string
-	options []kgo.Opt
-	client  *kgo.Client
-	closes  []func()
+	ctx        context.Context
+	topic      string
+	options    []kgo.Opt
+	client     *kgo.Client
+	closes     []func()
+	partitions int
+	requests   requestCounter
+}
+
+// requestCounter is a hook that counts Produce requests.
+type requestCounter struct{ atomic.Int64 }
+
+func (c *requestCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if kmsg.Key(key) == kmsg.Produce {
+		c.Add(1)
+	}
 }
 
 // Open is a store.Open of kfake, with its data on disk and pipes instead of sockets.
@@ -35,8 +47,13 @@ func Open(ctx context.Context, c store.Config) (store.Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &log{ctx: ctx, topic: "bench", closes: []func(){cluster.Close}}
-	return l.open(c, nil, kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.Dialer(pipes.DialContext))
+	return OpenLocal(ctx, c, cluster.Close, kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.Dialer(pipes.DialContext))
+}
+
+// OpenLocal opens a topic of a broker in this process, which the options reach. Closing the log, or an error, calls stop.
+func OpenLocal(ctx context.Context, c store.Config, stop func(), options ...kgo.Opt) (store.Log, error) {
+	l := &log{ctx: ctx, topic: "bench", closes: []func(){stop}}
+	return l.open(c, nil, options...)
 }
 
 // OpenRemote is a store.Open of a topic at Config.Address. Its name is derived from Config.Dir.
@@ -78,7 +95,8 @@ func (l *log) open(
 	}()
 	l.options = append(options, kgo.DefaultProduceTopic(l.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(50*time.Millisecond),
-		kgo.MaxBufferedRecords(50_000), kgo.MaxBufferedBytes(32<<20))
+		kgo.MaxBufferedRecords(50_000), kgo.MaxBufferedBytes(32<<20), kgo.WithHooks(&l.requests))
+	l.partitions = c.Partitions
 	if c.Callers > 0 {
 		l.options = append(l.options, kgo.ProducerLinger(0))
 	}
@@ -112,8 +130,11 @@ func (l *log) Close() error {
 	return nil
 }
 
+func (l *log) Requests() int64 { return l.requests.Load() }
+
 func (l *log) Append(key, value []byte) error {
-	return l.client.ProduceSync(l.ctx, &kgo.Record{Key: key, Value: value}).FirstErr()
+	r := &kgo.Record{Partition: int32(store.PartitionOf(key, l.partitions)), Key: key, Value: value}
+	return l.client.ProduceSync(l.ctx, r).FirstErr()
 }
 
 type writer struct {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type table struct {

@@ -10,7 +10,7 @@ import (
 
 	_ "modernc.org/sqlite" // the driver
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type table struct {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidwall/wal"
 
-	"github.com/runnelmq/runnel/bench/peers/store"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 type partition struct {
@@ -40,6 +40,9 @@ func (t table) Close() (err error) {
 	}
 	return err
 }
+
+// Divided lets the callers of different partitions sync at once.
+func (table) Divided() {}
 
 func (t table) Write(entries []store.Entry) error {
 	for _, e := range entries {

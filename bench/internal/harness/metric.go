@@ -1,0 +1,125 @@
+package harness
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+)
+
+// A Metric names a figure. It is the figure's key in JSON, and its unit is part of it.
+type Metric string
+
+// The metrics. A "record" is whatever a row counts: also a rebalance, a commit, a transaction or a request.
+const (
+	Seconds       Metric = "seconds"
+	Rate          Metric = "records_per_second"
+	PerRecord     Metric = "ns_per_record"
+	PerRead       Metric = "ns_per_record_read"
+	P50           Metric = "p50_ns"
+	P99           Metric = "p99_ns"
+	P999          Metric = "p999_ns"
+	Slowest       Metric = "max_ns"
+	Allocs        Metric = "allocs_per_record" // of the whole process
+	Syncs         Metric = "syncs_per_record"
+	Flushes       Metric = "flushes_per_record" // of the block device's cache
+	DiskPerByte   Metric = "disk_per_payload"   // bytes by bytes of keys and values
+	DiskPerSync   Metric = "disk_bytes_per_sync"
+	DiskPerRecord Metric = "disk_bytes_per_record"
+	OpenTime      Metric = "open_ns"
+	SetupTime     Metric = "setup_ns"
+	BinaryBytes   Metric = "binary_bytes"
+	Modules       Metric = "modules"
+	Memory        Metric = "memory_bytes"
+	Heap          Metric = "live_heap_bytes"
+	OpenFiles     Metric = "open_files"
+	DiskFiles     Metric = "files_on_disk"
+	Goroutines    Metric = "goroutines"
+	Verified      Metric = "records_verified"
+)
+
+// A Column is a metric as tables show it.
+type Column struct {
+	Metric Metric
+	Title  string
+}
+
+// Columns are the figures that tables show, in their order. A table leaves out those that none of its rows has.
+var Columns = []Column{
+	{Rate, "Rate"},
+	{PerRecord, "Per record"},
+	{PerRead, "Per record read"},
+	{OpenTime, "Open"},
+	{P50, "p50"},
+	{P99, "p99"},
+	{P999, "p99.9"},
+	{Slowest, "Slowest"},
+	{Allocs, "Allocations"},
+	{Syncs, "Syncs per record"},
+	{Flushes, "Flushes per record"},
+	{DiskPerSync, "Disk per sync"},
+	{DiskPerRecord, "Disk per record"},
+	{DiskPerByte, "Disk per byte"},
+	{SetupTime, "Setup"},
+	{BinaryBytes, "Stripped binary"},
+	{Modules, "Modules linked"},
+	{Memory, "Memory"},
+	{Heap, "Live heap"},
+	{OpenFiles, "Open files"},
+	{DiskFiles, "Files on disk"},
+	{Goroutines, "Goroutines"},
+	{Verified, "Verified"},
+}
+
+// Format shows a value of the metric with its unit.
+func (m Metric) Format(value float64) string {
+	name := string(m)
+	switch {
+	case m == Rate:
+		return Scaled(value, 1000, " /s", " k/s", " M/s", " G/s")
+	case strings.HasPrefix(name, "ns_") || strings.HasSuffix(name, "_ns"):
+		return Scaled(value, 1000, " ns", " µs", " ms", " s")
+	case strings.Contains(name, "bytes"):
+		return FormatBytes(value)
+	case m == Syncs || m == Flushes:
+		return formatShare(value)
+	case m == DiskPerByte || strings.HasSuffix(name, "_per_record"):
+		return fmt.Sprintf("%.2f", value)
+	}
+	return FormatCount(value)
+}
+
+// formatShare shows a count for each record. Where many records share one, it says how many.
+func formatShare(value float64) string {
+	if value > 0 && value < 0.01 {
+		return "1 in " + FormatCount(math.Round(1/value))
+	}
+	return fmt.Sprintf("%.3g", value)
+}
+
+// Speedup returns how many times better one value of the metric is than another. Only for a rate is more better.
+func (m Metric) Speedup(value, other float64) float64 {
+	if m == Rate {
+		return value / other
+	}
+	return other / value
+}
+
+// FormatBytes shows a size in binary units.
+func FormatBytes(n float64) string { return Scaled(n, 1024, " B", " KiB", " MiB", " GiB") }
+
+// FormatCount shows a whole number.
+func FormatCount(n float64) string { return humanize.Comma(int64(n)) }
+
+// Scaled shows three digits of a value, in the largest unit that fits. Each unit is step times the one before.
+func Scaled(value, step float64, units ...string) string {
+	for value >= step-0.5 && len(units) > 1 {
+		value /= step
+		units = units[1:]
+	}
+	if value >= 100 {
+		return fmt.Sprintf("%.0f%s", value, units[0])
+	}
+	return fmt.Sprintf("%.3g%s", value, units[0])
+}

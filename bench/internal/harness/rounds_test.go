@@ -1,0 +1,31 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// Sides rotate, warm-up rounds do not count, and a side that fails drops out without figures.
+func TestRounds(t *testing.T) {
+	turns := ""
+	failed := errors.New("failed")
+	side := func(label string) Side {
+		return Side{Label: label, Run: func(context.Context) (Sample, error) {
+			turns += label
+			if label == "c" && len(turns) > 5 {
+				return nil, failed
+			}
+			return Sample{Rate: float64(len(turns))}, nil
+		}}
+	}
+	sides := []Side{side("a"), side("b"), side("c")}
+	outcomes := kit.Must(Rounds{Count: 3, WarmUp: 1, Rotate: true, KeepGoing: true}.Run(t.Context(), "row", sides))(t)
+	kit.Eq(t, "turns", turns, "abc"+"bca"+"cab"+"ab")
+	kit.Eq(t, "the turns of a", outcomes[0].Series.Values(Rate), []float64{6, 8, 10})
+	kit.Eq(t, "the outcome of c", outcomes[2], Outcome{Err: failed})
+	_, err := Rounds{Count: 1}.Run(t.Context(), "row", sides)
+	kit.Eq(t, "without KeepGoing", errors.Is(err, failed), true)
+}

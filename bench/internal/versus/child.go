@@ -1,0 +1,113 @@
+package versus
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/harness"
+)
+
+// Each trial has a process of its own, so that no system inherits the heap or the goroutines of another.
+
+// trialVariable holds a child's trial as JSON.
+const trialVariable = "RUNNEL_PEERS_TRIAL"
+
+// An outcome is what a child prints.
+type outcome struct {
+	Sample       harness.Sample
+	Acknowledged []int // by a trial of kindVictim
+	Error        string
+	Unsupported  bool
+}
+
+// RunTrialIfChild does not return in a process that Run has started. Such a child prints its outcome and waits to be
+// killed. It exits if its parent is gone.
+func RunTrialIfChild(peers []System) {
+	spec := os.Getenv(trialVariable)
+	if spec == "" {
+		return
+	}
+	// A service's context can end, and some systems pay for that. This one ends only with the process.
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		var t trial
+		err := json.Unmarshal([]byte(spec), &t)
+		if err == nil {
+			systems := withOwnSystems(peers)
+			i := slices.IndexFunc(systems, func(s System) bool { return s.Name == t.System })
+			err = t.run(ctx, systems[i])
+		}
+		if err == nil && (t.Reads() || t.Kind == kindFill) { // the log is used again
+			err = t.close()
+		}
+		out := outcome{Sample: t.sample, Acknowledged: t.Acknowledged}
+		if err != nil {
+			out = outcome{Error: err.Error(), Unsupported: errors.Is(err, errors.ErrUnsupported)}
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(out); err != nil {
+			panic(err)
+		}
+	}()
+	_, _ = io.Copy(io.Discard, os.Stdin)
+	os.Exit(1)
+}
+
+// spawn runs the trial in a child, and takes over what the child had acknowledged.
+func (t *trial) spawn(ctx context.Context, program string) (harness.Sample, error) {
+	spec, err := json.Marshal(t)
+	if err != nil {
+		return nil, err
+	}
+	// A system that hangs fails. Each byte of a large log has 200 ns.
+	timeout := 3*time.Minute + 20*t.Time + 200*time.Duration(t.Records)*time.Duration(t.Size)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no result after %v", timeout))
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program)
+	cmd.Env = append(os.Environ(), trialVariable+"="+string(spec))
+	out, err := readAndKill(cmd, func() {})
+	switch {
+	case err != nil:
+		return nil, cmp.Or(context.Cause(ctx), err)
+	case out.Unsupported:
+		return nil, errors.ErrUnsupported
+	case out.Error != "":
+		return nil, errors.New(out.Error)
+	}
+	t.Acknowledged = out.Acknowledged
+	return out.Sample, nil
+}
+
+// readAndKill starts a child, reads its outcome, calls inspect, and ends the child with kill -9.
+func readAndKill(cmd *exec.Cmd, inspect func()) (out outcome, err error) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	if _, err := cmd.StdinPipe(); err != nil {
+		return out, err
+	}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return out, err
+	}
+	if err := cmd.Start(); err != nil {
+		return out, err
+	}
+	if err = json.NewDecoder(stdout).Decode(&out); err == nil {
+		inspect()
+	}
+	_ = cmd.Process.Kill() // it may have ended already
+	status := cmd.Wait()
+	if err != nil {
+		return out, fmt.Errorf("the process gave no result (%v): %.2000s", status, &stderr)
+	}
+	return out, nil
+}

@@ -1,0 +1,131 @@
+package versus
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// options is what the command line says.
+type options struct {
+	rows                     []row
+	systems                  []System
+	commits                  []string
+	rounds, records          int
+	time, sustain            time.Duration
+	log, largeLog            byteSize
+	json, short, reach       bool
+	dir, charts, from, kafka string
+}
+
+// byteSize is a flag such as 30GB.
+type byteSize int64
+
+func (b byteSize) String() string { return humanize.Bytes(uint64(b)) }
+
+func (b *byteSize) Set(text string) error {
+	n, err := humanize.ParseBytes(text)
+	if err != nil || n < 1e5 || n > 1e15 {
+		return errors.New("want a size from 100kB to 1PB")
+	}
+	*b = byteSize(n)
+	return nil
+}
+
+// parse reads the command line. Errors have been written to stderr.
+func parse(systems []System, args []string, stderr io.Writer) (*options, error) {
+	o := &options{log: 1e9, largeLog: 4e9}
+	var rowNames, systemNames regexp.Regexp
+	fs := flag.NewFlagSet("peers", flag.ContinueOnError)
+	fs.SetOutput(stderr)
+	fs.TextVar(&rowNames, "run", regexp.MustCompile(""), "run the rows whose names match this `regexp`")
+	fs.TextVar(&systemNames, "systems", regexp.MustCompile(""), "run the systems whose names match this `regexp`")
+	fs.IntVar(&o.rounds, "rounds", 3, "`rounds` in which the systems take turns")
+	fs.DurationVar(&o.time, "time", 200*time.Millisecond, "`duration` of one measurement")
+	fs.DurationVar(&o.sustain, "sustain", 1200*time.Millisecond,
+		"least `duration` for Runnel in rows of synced calls, so that they include its background sync")
+	fs.IntVar(&o.records, "records", 1_000_000, "`number` of records in the log that is read (P7, P8, P10)")
+	fs.Var(&o.log, "log", "`size` of the log that is opened after a kill (P11, growth/log/small)")
+	fs.Var(&o.largeLog, "large-log", "`size` of the large log that is opened after a kill (growth/log/large)")
+	fs.BoolVar(&o.short, "short", false, "only the main rows, with smaller defaults")
+	fs.BoolVar(&o.reach, "reach", false, "only the rows that show how far one sync reaches")
+	fs.BoolVar(&o.json, "json", false, "print JSON instead of Markdown")
+	fs.StringVar(&o.dir, "dir", os.TempDir(), "`directory` to work in, which decides the file system")
+	fs.StringVar(&o.charts, "charts", "", "write SVG charts to this `directory`")
+	fs.StringVar(&o.from, "from", "", "measure nothing: read the results from this `file`, written by -json")
+	fs.StringVar(&o.kafka, "kafka", "",
+		"also measure the broker at this `address`; creates and deletes topics runnel-peers-*")
+	fs.Func("compare", "measure only Runnel, at the two commits `old,new`", func(text string) error {
+		o.commits = strings.Split(text, ",")
+		if len(o.commits) != 2 || slices.Contains(o.commits, "") {
+			return errors.New("want two commits, such as main,HEAD")
+		}
+		return nil
+	})
+	fs.Usage = func() {
+		fmt.Fprintln(stderr, "usage: peers [flags]")
+		fs.PrintDefaults()
+		fmt.Fprintln(stderr, "rows:")
+		for _, r := range allRows(o) {
+			fmt.Fprintf(stderr, "  %-24s %s\n", r.Name, r.Title)
+		}
+		fmt.Fprintln(stderr, "systems:")
+		for _, s := range systems {
+			fmt.Fprintln(stderr, " ", s.Name)
+		}
+	}
+	err := fs.Parse(args)
+	if err == nil && o.short {
+		o.time = 60 * time.Millisecond
+		o.sustain = 0
+		o.records = 150_000
+		o.log = 50e6
+		err = fs.Parse(args) // flags win over these defaults
+	}
+	if err != nil {
+		return nil, err
+	}
+	o.choose(systems, &rowNames, &systemNames)
+	switch {
+	case fs.NArg() > 0:
+		err = fmt.Errorf("unexpected argument %q", fs.Arg(0))
+	case o.rounds < 1 || o.records < 1 || o.time <= 0:
+		err = errors.New("-rounds, -records and -time must be positive")
+	case o.sustain < 0:
+		err = errors.New("-sustain must not be negative")
+	case len(o.systems) == 0:
+		err = errors.New("-systems matches no system; Kafka needs -kafka, and -compare runs only Runnel")
+	case len(o.rows) == 0:
+		err = errors.New("-run matches no row of these systems; -h lists the rows")
+	}
+	if err != nil {
+		fmt.Fprintln(stderr, "peers:", err)
+	}
+	return o, err
+}
+
+func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp) {
+	for _, s := range systems {
+		if systemNames.MatchString(s.Name) && (!s.remote() || o.kafka != "") &&
+			(o.commits == nil || s.role == roleSubject || s.role == roleVariant) {
+			o.systems = append(o.systems, s)
+		}
+	}
+	for _, r := range allRows(o) {
+		chosen := !r.Timed.OnDemand && (r.Timed.Short || !o.short) && (r.Timed.Reach || !o.reach)
+		if rowNames.String() != "" {
+			chosen = rowNames.MatchString(r.Name)
+		}
+		if chosen && slices.ContainsFunc(o.systems, r.takes) {
+			o.rows = append(o.rows, r)
+		}
+	}
+}

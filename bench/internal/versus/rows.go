@@ -1,0 +1,63 @@
+package versus
+
+import (
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+)
+
+// These trials are no rows.
+const (
+	kindFill   catalog.Kind = "fill"   // writes the log that the reading rows share
+	kindVictim catalog.Kind = "victim" // writes the log of a catalog.Crash, and is killed meanwhile
+)
+
+// A row is a timed row of the catalog.
+type row struct{ catalog.Row }
+
+// allRows returns the rows in the order of the output. Synced rows come first, because that is Runnel's default.
+func allRows(o *options) []row {
+	var synced, others []row
+	for _, r := range catalog.Rows(catalog.Sizes{Records: o.records, Log: int64(o.log), LargeLog: int64(o.largeLog)}) {
+		switch {
+		case r.Timed == nil:
+		case r.Synced:
+			synced = append(synced, row{r})
+		default:
+			others = append(others, row{r})
+		}
+	}
+	return append(synced, others...)
+}
+
+// takes reports whether a system takes part in the row.
+func (r row) takes(s System) bool {
+	switch {
+	case r.Kind == catalog.Requests:
+		return s.Wire
+	case r.Growth() || r.Kind == catalog.Relay: // these call Runnel directly, or are about it alone
+		return s.role == roleSubject && !s.Wire
+	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
+		return s.OpenQueue != nil || s.role == roleLimit && s.Only(r.Row)
+	case (r.Topics || r.Kind == catalog.Crash) && !s.Shares:
+		return false
+	}
+	return s.Open != nil && (s.Only == nil || s.Only(r.Row))
+}
+
+// headline returns the figure by which systems are ranked.
+func (r row) headline() harness.Metric {
+	switch r.Kind {
+	case catalog.Transit, catalog.IdleJob:
+		return harness.P50
+	case catalog.Reopen, catalog.Crash:
+		return harness.OpenTime
+	case catalog.Embed:
+		return harness.BinaryBytes
+	case catalog.Random:
+		return harness.PerRecord
+	}
+	if r.Growth() {
+		return harness.PerRecord
+	}
+	return harness.Rate
+}

@@ -1,0 +1,108 @@
+package versus
+
+import (
+	"context"
+	"runtime/debug"
+	"slices"
+
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/bench/systems/channel"
+	"github.com/runnelmq/runnel/bench/systems/limit"
+	"github.com/runnelmq/runnel/bench/systems/runnel"
+)
+
+// A role is a system's place in the summary.
+type role string
+
+const (
+	roleSubject role = "subject" // is compared with the others
+	roleVariant role = "variant" // the subject with another setting; not in the summary
+	roleLimit   role = "limit"   // what the machine can do
+	rolePeer    role = "peer"    // an alternative
+)
+
+// A System is something that is measured.
+type System struct {
+	Name    string
+	Package string // the import path of its adapter, for the row embed
+	Module  string // its version is reported
+	How     string // its settings, in sentences
+	Written string // its durability in written rows, if that differs
+	Own     bool   // it is Runnel behind another interface, and no alternative
+	Wire    bool   // its Log is a store.Requester
+	Shares  bool   // its callers share syncs; only such systems take part with many topics, and in the kill of callers
+
+	Open      store.Open                                // nil: it is no log
+	OpenQueue store.OpenQueue                           // nil: it is no queue
+	Remove    func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
+	Only      func(catalog.Row) bool                    // the rows of a log that it takes part in; nil: all
+
+	role role
+}
+
+func (s System) remote() bool { return s.Remove != nil }
+
+// withOwnSystems returns all systems of a run, in the order of the output.
+func withOwnSystems(peers []System) []System {
+	all := slices.Clone(ownSystems)
+	for _, peer := range peers {
+		peer.role = rolePeer
+		if peer.Own {
+			peer.role = roleSubject
+		}
+		all = append(all, peer)
+	}
+	return all
+}
+
+const (
+	runnelModule = "github.com/runnelmq/runnel"
+	ownPackages  = runnelModule + "/bench/systems/"
+)
+
+// consumerMode is Runnel in the row of borrowed reads, with another bool field of ConsumerConfig than Borrow.
+func consumerMode(field string) System {
+	return System{
+		Name: "Runnel, " + field, role: roleVariant, Open: runnel.OpenWith(field),
+		Only: func(r catalog.Row) bool { return r.Borrow }, How: "Consumers set `" + field + "`.",
+	}
+}
+
+// ownSystems are Runnel and what the machine can do.
+var ownSystems = []System{
+	{
+		Name: "Runnel", Package: ownPackages + "runnel", role: roleSubject, Open: runnel.Open, OpenQueue: runnel.OpenQueue,
+		Shares: true,
+		How: "Default settings and polls of 500 records. Written: `AcksWritten`. Jobs: `Queue.Run`, which syncs " +
+			"each attempt before the handler. A worker does not wait for the sync of its accept.",
+	},
+	consumerMode("Reuse"),
+	{
+		Name: "machine", role: roleLimit, Open: limit.Open,
+		Only: func(r catalog.Row) bool {
+			return r.Reads() || r.Kind == catalog.Calls && r.Partitions == 1 || r.Kind == catalog.IdleJob ||
+				r.Kind == catalog.Bulk && r.Partitions == r.Clients
+		},
+		How: "Not a usable log. It encodes and checksums batches into a mapped file, and in synced bulk syncs once. " +
+			"For synced callers it does group commit on blocks that were written before. " +
+			"A random read is a lookup and a copy. For an idle worker it is one sync.",
+	},
+	{
+		Name: "Go channel", Package: ownPackages + "channel", role: roleLimit, Open: channel.Open, Written: "memory only",
+		Only: func(r catalog.Row) bool { return r.Kind == catalog.Transit || r.Kind == catalog.Embed },
+		How:  "A buffered channel of copies. It is the limit of the delay to a consumer, and the empty program.",
+	},
+}
+
+// version returns the version of the system's module in this program, or "".
+func (s System) version() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range info.Deps {
+			if m.Path == s.Module {
+				return m.Version
+			}
+		}
+	}
+	return ""
+}

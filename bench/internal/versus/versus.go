@@ -1,0 +1,46 @@
+// Package versus measures the timed rows of the catalog: Runnel beside other systems, and how its cost grows. It is the
+// program bench/peers without the other systems, which a module of their own keeps away from Runnel's users.
+//
+// A System is an adapter to the interfaces of package store. A trial is one row by one system, in a new process and for
+// a fixed time. The systems take turns, and every figure is the median of the rounds.
+//
+// Every record is read back and compared. A system that fails has no figures in that row, and the exit status is 1.
+package versus
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+
+	"github.com/runnelmq/runnel/bench/internal/harness"
+)
+
+// Run is the program. It measures Runnel, the machine and the given peers, and returns the exit status. The program's
+// main function calls RunTrialIfChild first.
+func Run(ctx context.Context, peers []System, args []string, stdout, stderr io.Writer) int {
+	known := withOwnSystems(peers)
+	o, err := parse(known, args, stderr)
+	switch {
+	case errors.Is(err, flag.ErrHelp):
+		return harness.ExitOK
+	case err != nil:
+		return harness.ExitUsage
+	}
+	rep := &report{Args: args, Time: o.time, Sustain: o.sustain}
+	if o.from != "" {
+		err = rep.load(o.from)
+	} else {
+		err = measureAll(ctx, o, rep, stderr)
+	}
+	if len(rep.Results) > 0 {
+		rep.known = known
+		err = errors.Join(err, rep.failures(), rep.write(o, stdout))
+	}
+	if err != nil {
+		fmt.Fprintln(stderr, "peers:", err)
+		return harness.ExitFailed
+	}
+	return harness.ExitOK
+}

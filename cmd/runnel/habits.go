@@ -1,0 +1,161 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// What users of Kafka's tools, kcat and rpk type. A habit that can mean one thing works; any other gets a hint.
+
+func init() { register(versionCommand) }
+
+func versionCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version", Example: "  runnel version", Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			version := c.Root().Version
+			return a.out.result(map[string]string{"version": version}, "runnel version %s", version)
+		},
+	}
+}
+
+// commandHints answer first words that are no command.
+var commandHints = map[string]string{
+	"topic":           "use 'runnel topics', 'runnel consume' or 'runnel produce'",
+	"group":           "use 'runnel groups'",
+	"consumer-groups": "use 'runnel groups'",
+	"configs":         "'runnel topics' shows settings, and 'runnel topics alter' changes them",
+	"-b":              kcatHint, "-C": kcatHint, "-P": kcatHint, "-L": kcatHint,
+}
+
+const kcatHint = "kcat's -C, -P and -L are 'runnel consume', 'runnel produce' and 'runnel topics', on a directory"
+
+// flagSynonyms are other tools' names for the flags of a command.
+var flagSynonyms = map[string]map[string]string{
+	"runnel consume":       {"num": "max-messages"},
+	"runnel produce":       {"compression": "compression-codec"},
+	"runnel topics create": {"topic-config": "config", "replicas": "replication-factor"},
+	"runnel topics alter":  {"add-config": "config", "set": "config"},
+	"runnel move":          {"bootstrap-server": "to", "brokers": "to"},
+}
+
+// acceptSynonyms applies flagSynonyms to a command and to those below it.
+func acceptSynonyms(c *cobra.Command) {
+	if synonyms := flagSynonyms[c.CommandPath()]; synonyms != nil {
+		c.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+			return pflag.NormalizedName(cmp.Or(synonyms[name], name))
+		})
+	}
+	for _, sub := range c.Commands() {
+		acceptSynonyms(sub)
+	}
+}
+
+// meantFlags are the flags that an unknown one may stand for. The first that the command has is suggested.
+var meantFlags = map[string][]string{
+	"t": {"topic"}, "p": {"partition", "partitions"}, "o": {"offset"}, "n": {"max-messages"},
+	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},
+	"K": {"key-separator"}, "z": {"compression-codec"}, "J": {"json"},
+	"group": {"from-group"}, "queue": {"group"}, "entity-name": {"topic"},
+}
+
+// flagError adds a hint to the error about an unknown flag.
+func flagError(c *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	if !errors.As(err, &unknown) {
+		return usageError(c, "%v", err)
+	}
+	name := unknown.GetSpecifiedName()
+	switch name {
+	case "bootstrap-server", "broker-list", "brokers", "zookeeper", "b":
+		return usageError(c, "%v; runnel takes a data directory in place of a broker, as in 'runnel topics ./data'", err)
+	case "C", "P", "L":
+		return usageError(c, "%v; %s", err, kcatHint)
+	}
+	for _, meant := range meantFlags[name] {
+		switch {
+		case c.Flag(meant) == nil:
+		case meant == "from-group":
+			return usageError(c, "%v; consume joins no group, but --from-group starts at a group's offsets", err)
+		default:
+			return usageError(c, "%v; use --%s", err, meant)
+		}
+	}
+	return usageError(c, "%v", err)
+}
+
+// takeBareName treats the argument after the data directory as the topic or group that the command lacks.
+func takeBareName(c *cobra.Command, args []string) error {
+	if info, err := os.Stat(args[1]); err == nil && !info.IsDir() && c.Name() == "produce" {
+		return usageError(c, "produce reads standard input: write < %s, and name the topic with --topic", args[1])
+	}
+	for _, name := range []string{"group", "topic", "transactional-id"} {
+		flag := c.Flag(name)
+		if flag == nil {
+			continue
+		}
+		if flag.Changed {
+			break
+		}
+		// Two names, as in "topics create a b", must not create the directory a.
+		if len(args) > 2 || ops.CheckDir(args[0], ops.ReadAll) != nil {
+			return usageError(c, "unexpected argument %q; give the data directory, and --%s NAME", args[1], name)
+		}
+		return c.Flags().Set(name, args[1])
+	}
+	return usageError(c, "unexpected argument %q after the data directory", args[1])
+}
+
+// replicationFlag accepts the one replication factor that a data directory has. -1 is Kafka's word for the default.
+func replicationFlag(c *cobra.Command) {
+	c.Flags().Func("replication-factor", "the `number` of copies, which can only be 1", func(s string) error {
+		if s != "1" && s != "-1" {
+			return errors.New("a data directory holds one copy; 'runnel backup' makes another")
+		}
+		return nil
+	})
+}
+
+// withoutUnit turns a value such as 7d or 1GiB into the number that the setting takes. It leaves others as they are.
+func withoutUnit(setting, value string) string {
+	if strings.TrimRight(value, "0123456789. ") != value {
+		return value
+	}
+	if strings.Contains(value, ",") { // 1,5GB would be read as 15GB
+		return value
+	}
+	// 6M may mean months, and less than a millisecond would become 0. Either could remove records that should stay.
+	ms, err := parseDuration(value)
+	beforeTime, _, _ := strings.Cut(value, "T") // after ISO 8601's T, M is minutes
+	maybeMonths := strings.Contains(beforeTime, "M")
+	if err == nil && ms > 0 && !maybeMonths && strings.HasSuffix(setting, ".ms") {
+		return fmt.Sprint(ms)
+	}
+	if size, err := humanize.ParseBytes(value); err == nil && strings.HasSuffix(setting, ".bytes") {
+		return fmt.Sprint(size)
+	}
+	return value
+}
+
+// flagsForFields rewrites the errors of the library that name a Go field for which the command has a flag.
+var flagsForFields = strings.NewReplacer(
+	"wire.Options.Advertise", "--advertise",
+	"wire.Options.AllowRemote", "--allow-remote",
+	"ReplicationFactor is", "--replication-factor is",
+	"the seeds are", "--to is",
+	"Options.SASL", "--sasl",
+	"Options.TLS", "--tls",
+	"Options.RequestTimeout", "the time limit of a request",
+	"ProducerConfig.DeliveryTimeout", "the time limit of a record",
+	"ProducerConfig.MaxMessageBytes", "the producer's limit",
+	"Options.CloseTimeout", "the time limit for closing",
+)

@@ -1,0 +1,10 @@
+package main
+
+import "testing"
+
+// What users of other tools type works, or gets a hint.
+func TestHabits(t *testing.T) {
+	f := newFixture(t, closed, fillQueue)
+	f.mask(`runnel version .*`, "runnel version VERSION")
+	f.transcript("habits")
+}

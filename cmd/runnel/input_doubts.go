@@ -1,0 +1,161 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// This file notices input that is stored as it stands, but was probably meant otherwise.
+
+// inputNotes prints each kind of note once, since all lines of a file tend to be alike.
+type inputNotes struct {
+	notef func(string, ...any)
+	given map[string]bool // by format
+}
+
+func (n *inputNotes) once(format string, args ...any) {
+	if !n.given[format] {
+		n.given[format] = true
+		n.notef(format, args...)
+	}
+}
+
+// consumedJSON matches a line that consume --json has printed.
+var consumedJSON = regexp.MustCompile(`^\{"topic":"[^"]*","partition":\d+,"offset":`)
+
+// fileKind names a packed file by its first bytes. It returns "" for all others.
+func fileKind(start []byte) string {
+	switch {
+	case bytes.HasPrefix(start, []byte("PK\x03\x04")):
+		return "a zip archive or a workbook"
+	case bytes.HasPrefix(start, []byte("\xd0\xcf\x11\xe0")):
+		return "a workbook"
+	case bytes.HasPrefix(start, []byte("\x1f\x8b")), bytes.HasPrefix(start, []byte("\x28\xb5\x2f\xfd")):
+		return "a compressed file"
+	}
+	return ""
+}
+
+// noteFirstLine notes an input whose first line shows that it has another format than lines.
+func (n *inputNotes) noteFirstLine(line []byte) {
+	switch text := bytes.TrimSpace(line); {
+	case fileKind(line) != "":
+		n.once("the input is %s, and is stored in pieces as if it were lines", fileKind(line))
+	case consumedJSON.Match(line):
+		n.once("each line is stored as a value; --json reads the output of 'consume --json' as records")
+	case len(text) == 1 && (text[0] == '{' || text[0] == '['):
+		n.once("each line is stored as a value, also where JSON spans several; jq -c prints one object per line")
+	case separatorLine.Match(line):
+		n.once("each line is stored as a value; --format csv reads rows and columns")
+	}
+}
+
+// noteLine notes what is odd about the record r of a line of text.
+func (f *inputFormat) noteLine(notes *inputNotes, number int, line []byte, r *ops.Record) {
+	if !utf8.Valid(line) {
+		notes.once("line %d is not UTF-8, and its bytes are stored as they are; --encoding converts text", number)
+	}
+	if !f.key {
+		return
+	}
+	key, value, _ := bytes.Cut(line, []byte(f.separator))
+	if endsWithinQuotes(key, value) {
+		notes.once("line %d: the key %.40q ends within quotes; --format csv reads quoted cells", number, r.Key)
+	} else if isQuoted(key) || isQuoted(value) && suggestsCSV(f.separator) {
+		notes.once("line %d: quotes are stored as part of the key or value; --format csv removes them", number)
+	}
+	if bytes.Count(key, []byte("{")) > bytes.Count(key, []byte("}")) && bytes.HasPrefix(key, []byte("{")) {
+		notes.once("line %d: the key %.40q ends at the first %q, in the middle of JSON", number, r.Key, f.separator)
+	}
+}
+
+func isQuoted(field []byte) bool {
+	return len(field) >= 2 && field[0] == '"' && field[len(field)-1] == '"'
+}
+
+// opensQuote reports whether a key begins with a quote that it does not close.
+func opensQuote(key []byte) bool {
+	return bytes.HasPrefix(key, []byte(`"`)) && bytes.Count(key, []byte(`"`))%2 == 1
+}
+
+// endsWithinQuotes reports whether the value closes a quote that the key opens.
+func endsWithinQuotes(key, value []byte) bool {
+	return opensQuote(key) && bytes.Contains(value, []byte(`"`))
+}
+
+// suggestsCSV reports whether lines with this key separator are likely to be rows of CSV.
+func suggestsCSV(separator string) bool { return separator == "," || separator == ";" }
+
+// checkKey refuses a key that ends within the quotes of a cell of CSV.
+func checkKey(key, value []byte, separator string) error {
+	if suggestsCSV(separator) && endsWithinQuotes(key, value) {
+		return fmt.Errorf("the key would be %.40q, since the separator lies within quotes; "+
+			"--format csv reads quoted cells, and --raw splits here all the same", key)
+	}
+	return nil
+}
+
+// noteTimestamp notes a timestamp that no record can have by right. Only ISO 8601 and consume's output get this far.
+func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
+	if r.Timestamp >= maxLikelyMillis {
+		n.once("line %d: the timestamp is in the year %d", number, time.UnixMilli(r.Timestamp).UTC().Year())
+	}
+}
+
+// rowDoubts notices rows of a table that are probably no data: a second row of the header, a second table, a footer
+// and a total.
+type rowDoubts struct {
+	rows             int
+	last, beforeLast tableRow
+}
+
+// add takes the next row below the header.
+func (d *rowDoubts) add(notes *inputNotes, row tableRow, columns []string) {
+	d.rows++
+	switch {
+	case d.rows == 2 && !d.last.hasNumber() && row.hasNumber():
+		notes.once("line %d is stored, but has no number as the next row has; it may be a part of the header", d.last.line)
+	case d.rows == 1 || !d.last.isApartFrom(row):
+	case isFooter(row, d.last):
+		notes.once(footerNote, row.line)
+	case !row.hasNumber() && (d.last.hasNumber() || namesColumn(row, columns)):
+		notes.once("line %d is stored, but may be the header of a second table, whose rows get the first one's names", row.line)
+	}
+	d.beforeLast, d.last = d.last, row
+}
+
+const footerNote = "line %d is stored, but looks like a footer or a title"
+
+// isFooter reports whether a row is a single text below a row with several cells.
+func isFooter(row, above tableRow) bool {
+	return row.filled() == 1 && above.filled() > 1 && !row.hasNumber()
+}
+
+// namesColumn reports whether a cell of the row is the name of its own column.
+func namesColumn(row tableRow, columns []string) bool {
+	for i := range min(len(row.cells), len(columns)) {
+		if strings.EqualFold(strings.TrimSpace(row.cells[i]), columns[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+var totalCell = regexp.MustCompile(`(?i)^\s*((grand |sub)?totals?|sum|summe|gesamt|totale|totaal)\s*:?\s*$`)
+
+// noteLast follows the last row.
+func (d *rowDoubts) noteLast(notes *inputNotes) {
+	switch {
+	case d.rows > 1 && slices.ContainsFunc(d.last.cells, totalCell.MatchString):
+		notes.once("line %d is stored, but looks like a total", d.last.line)
+	case isFooter(d.last, d.beforeLast):
+		notes.once(footerNote, d.last.line)
+	}
+}

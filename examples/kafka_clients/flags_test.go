@@ -1,3 +1,0 @@
-package reminders
-
-import _ "github.com/runnelmq/runnel/internal/testkit" // defines -long

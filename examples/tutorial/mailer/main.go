@@ -1,0 +1,61 @@
+// Mailer is the job service of docs/tutorial.md.
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
+	if err != nil {
+		return err
+	}
+	defer eng.Close()
+
+	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{}); err != nil {
+		return err
+	}
+	producer, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	if err != nil {
+		return err
+	}
+	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("ADDR"), "127.0.0.1:8080"))
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	log.Print("listening on ", listener.Addr())
+
+	http.HandleFunc("POST /mails", func(w http.ResponseWriter, r *http.Request) {
+		job := &stream.Record{Topic: "mails", Value: []byte(r.FormValue("to"))}
+		receipt, err := producer.ProduceSync(r.Context(), job)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "queued as", receipt.Offset)
+	})
+	go http.Serve(listener, nil)
+
+	return work(ctx, eng, send)
+}

@@ -1,0 +1,134 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Injection lets faults be injected into a running engine: crashes, rebalances, failed commits and slow records. So
+// package streamtest needs no public names in stream. Its fields are set before the engine has clients, and only calls
+// of clients read them.
+type Injection struct {
+	Clients  Clients // always set
+	Faults   Faults  // nil until a fault is injected
+	Injector any     // the state of the code that injects faults; nil in an ordinary engine
+
+	journalSuspended bool // see Broker.SuspendJournal, whose calls take turns
+}
+
+// Clients is the client half of an engine.
+type Clients interface {
+	// Kill closes all clients and the broker. It neither flushes nor commits, and waits for no code of the program.
+	// The disk must already refuse all changes.
+	Kill()
+	// Rebalance has each member give up its partitions and rejoin at its next poll. It returns their number.
+	Rebalance(group string) int
+	// Evict removes these members, or all if ids is empty, as a poll timeout does. It returns their number.
+	Evict(group string, ids []string) int
+	// Groups returns the groups of the open consumers, sorted.
+	Groups() []string
+	// Topics returns the topics that the group's open consumers subscribe to, with duplicates.
+	Topics(group string) []string
+	// ResumeDamaged resumes the consumers that damage in tp has paused.
+	ResumeDamaged(tp kafka.TopicPartition)
+}
+
+// Faults are those that a disk cannot aim at one call.
+type Faults interface {
+	// Commit is called before a commit of a transaction, or of offsets if txnID is empty. It returns whether the
+	// commit runs, and the error to report unless the commit has one of its own.
+	Commit(txnID string) (run bool, err error)
+	// MayHold reports whether Hold needs to see the topic's records.
+	MayHold(topic string) bool
+	// Hold is called once for each batch before its append. If it returns true, the batch waits until another
+	// goroutine calls resume.
+	Hold(topic string, records int, resume func()) bool
+}
+
+// commit runs fn, as far as the faults allow.
+func (in *Injection) commit(txnID string, fn func() error) error {
+	if in.Faults == nil {
+		return fn()
+	}
+	run, err := in.Faults.Commit(txnID)
+	if run {
+		return cmp.Or(fn(), err)
+	}
+	return err
+}
+
+// RepairNow makes one attempt to reopen a failed store and failed partitions, without waiting for their backoff.
+func (b *Broker) RepairNow() {
+	if b.o.ReadOnly {
+		return
+	}
+	_ = b.metaRetrier.attempt() // the retriers go on after an error
+	for _, t := range b.sortedTopics() {
+		for _, p := range t.loadedPartitions() {
+			if p.state.Load() == int32(kafka.PartitionFailed) {
+				_ = p.retryOpen()
+			}
+		}
+	}
+}
+
+// TakeOffline fails the partition as a failed write does, and keeps it from being reopened until release is called.
+func (p *Partition) TakeOffline(cause error) (release func(), err error) {
+	if _, err := p.Log(); err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.offline++
+	if f := p.handle.Load(); f != nil {
+		f.l.Fail(cause)
+	}
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.mu.offline--
+	}, nil
+}
+
+// Checkpoint durably moves the recovery point to the log end, so that recovery takes no damage for a torn tail.
+func (p *Partition) Checkpoint() error {
+	if err := p.b.beginWriteCall(); err != nil {
+		return err
+	}
+	defer p.b.endCall()
+	f, err := p.ensureOpen()
+	if err != nil {
+		return err
+	}
+	if err := f.l.Flush(context.Background()); err != nil {
+		return err
+	}
+	return p.b.meta.Sync()
+}
+
+// ForgetChecks is log.Log.ForgetChecks, if the log is open.
+func (p *Partition) ForgetChecks() {
+	if f := p.handle.Load(); f != nil {
+		f.l.ForgetChecks()
+	}
+}
+
+// ResumeAfterDamage tells the partition and its readers that damaged bytes are whole again.
+func (p *Partition) ResumeAfterDamage() {
+	p.clearDamage()
+	p.b.Injection.Clients.ResumeDamaged(p.tp)
+}
+
+// AwaitCommits waits until the offsets that are visible now are durable, and their transactions have their markers.
+func (b *Broker) AwaitCommits(ctx context.Context) error {
+	if b.o.ReadOnly {
+		return nil
+	}
+	if err := b.beginCall(); err != nil {
+		return err
+	}
+	defer b.endCall()
+	return cmp.Or(b.txns.AwaitCalls(ctx), b.meta.Sync())
+}

@@ -1,0 +1,45 @@
+package client
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// IgnoresPartition reports whether a partitioner has overruled a Record.Partition. 0 is the value of a field that was
+// left out, and a negative number means "any" in other Kafka clients.
+func IgnoresPartition(requested, chosen int32) bool { return requested > 0 && requested != chosen }
+
+// Rerouted is a record for which IgnoresPartition is true.
+type Rerouted struct {
+	Topic             string
+	Requested, Chosen int32
+	// These fields of the record tell whether a consumer has delivered it.
+	Offset      int64
+	LeaderEpoch int32
+	Timestamp   time.Time
+}
+
+// wasDelivered reports whether the record seems to be forwarded, so that its Partition says where it came from. The
+// first record of a partition may have only its timestamp to show that, which the log keeps in whole milliseconds.
+func (r Rerouted) wasDelivered() bool {
+	stored := !r.Timestamp.IsZero() && r.Timestamp.Nanosecond()%int(time.Millisecond) == 0
+	return r.Offset != 0 || r.LeaderEpoch != 0 || stored
+}
+
+// PartitionWarning tells a program, once for each producer, that it sets Record.Partition in vain. It is no error,
+// because such programs work if they do not mind where records go. The zero value is ready.
+type PartitionWarning struct{ given atomic.Bool }
+
+// Consider logs the warning, unless it has been given or the record is forwarded.
+func (w *PartitionWarning) Consider(logger *slog.Logger, r Rerouted) {
+	if w.given.Load() || r.wasDelivered() {
+		return
+	}
+	if first := w.given.CompareAndSwap(false, true); first {
+		logger.Warn("Record.Partition is ignored; to use it, set ProducerConfig.Partitioner to stream.ManualPartitioner()",
+			"requested", kafka.TopicPartition{Topic: r.Topic, Partition: r.Requested}, "chosen", r.Chosen)
+	}
+}

@@ -1,0 +1,248 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Errors for a program that misuses Process.
+var (
+	ErrNilFunction     = fmt.Errorf("%w: the function is nil", kafka.ErrInvalidConfig)
+	ErrCommitInProcess = fmt.Errorf("Txn.Commit inside Process, which commits the transaction itself: %w",
+		kafka.ErrUnsupported)
+	ErrAbortInProcess = fmt.Errorf("Txn.Abort inside Process; return an error instead: %w", kafka.ErrUnsupported)
+)
+
+// ProcessDriver is the consumer and the transactional producer behind one call of Process. It holds one input, the
+// records of the last Poll, and one transaction at a time. One goroutine calls it.
+type ProcessDriver interface {
+	// Poll waits for the next input. It returns false without an error if it should just be called again, as after an
+	// eviction from the group. After an error of a partition that may pass, the next Poll reads that partition again.
+	Poll(ctx context.Context) (got bool, err error)
+	// Begin opens the transaction.
+	Begin(ctx context.Context) error
+	// Transform calls the application's function, and adds the offsets after the input to the transaction.
+	Transform(ctx context.Context) error
+	// Commit and Abort are one attempt each, with the errors of stream.Txn.
+	Commit(ctx context.Context) error
+	Abort(ctx context.Context) error
+	// InterceptCommit tells the consumer's interceptors that the input is committed.
+	InterceptCommit()
+	// SeekBack has the input read again, in the partitions that the member still owns.
+	SeekBack()
+	// DropInput ends the work on the input.
+	DropInput()
+
+	// Sleep waits for the delay. It returns an error at once if ctx ends or the client closes.
+	Sleep(ctx context.Context, delay time.Duration) error
+	// CloseContext returns a context for cleaning up, which outlasts ctx but has a time limit.
+	CloseContext(ctx context.Context) (context.Context, context.CancelFunc)
+}
+
+// Process is the loop of one call of Client.Process. Set the exported fields, and call Run.
+type Process struct {
+	Driver       ProcessDriver
+	DrainTimeout time.Duration    // 0: the end of the context aborts at once
+	OnTxnEnd     func(TxnOutcome) // may be nil
+	// Permanent lists errors of this backend that no retry cures, beside those of all backends.
+	Permanent []error
+	// Remote says that the coordinator may be out of reach for hours, or answer with errors that this client does not
+	// know. The loop then waits for it only where another attempt can follow.
+	Remote bool
+	Logger *slog.Logger
+	ID     string // the transactional id, for the log
+
+	failures int        // since the last commit
+	outcome  TxnOutcome // of the running transaction
+}
+
+// Run processes one input after the other, until ctx ends or an error is permanent. The caller then closes the producer,
+// which aborts a transaction that is still open.
+func (p *Process) Run(ctx context.Context) error {
+	txnCtx, cancel := drainContext(ctx, p.DrainTimeout)
+	defer cancel()
+	for {
+		if err := p.runOnce(ctx, txnCtx); err != nil {
+			return err
+		}
+	}
+}
+
+// drainContext returns a context that ends timeout after ctx. Its timer is not the driver's, so that it also fires if
+// the client closes meanwhile.
+func drainContext(ctx context.Context, timeout time.Duration) (context.Context, func()) {
+	if timeout == 0 {
+		return ctx, func() {}
+	}
+	drain, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(timeout):
+			cancel(fmt.Errorf("%w: ProcessConfig.DrainTimeout, %v, has passed", kafka.ErrTimeout, timeout))
+		case <-drain.Done():
+		}
+	})
+	return drain, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// runOnce polls, and processes the records in one transaction, which runs under txnCtx. An error ends the loop.
+func (p *Process) runOnce(ctx, txnCtx context.Context) error {
+	got, err := p.Driver.Poll(ctx)
+	if err != nil {
+		return p.retryOrFail(ctx, err)
+	}
+	if !got {
+		return nil
+	}
+	defer p.Driver.DropInput()
+
+	failure := p.Driver.Begin(ctx)
+	if failure == nil {
+		failure, err = p.runTxn(ctx, txnCtx)
+	}
+	switch {
+	case err != nil:
+		return err
+	case failure != nil:
+		p.Driver.SeekBack()
+		return p.retryOrFail(ctx, failure)
+	}
+	p.failures = 0
+	return nil
+}
+
+// runTxn calls the function, and commits or aborts. failure is the reason for an abort. An error ends the loop.
+func (p *Process) runTxn(ctx, txnCtx context.Context) (failure, err error) {
+	p.outcome = TxnAborted
+	defer p.reportOutcome(ctx) // also if the function panics
+
+	failure = p.Driver.Transform(txnCtx)
+	if failure == nil {
+		failure = p.commit(txnCtx)
+	}
+	if failure == nil {
+		return nil, nil
+	}
+
+	if p.DrainTimeout > 0 && ctx.Err() != nil { // the caller must learn that the drain has failed
+		return nil, errors.Join(ctx.Err(), cmp.Or(context.Cause(txnCtx), failure))
+	}
+	if p.Remote && !p.canRetry(failure) { // closing the producer aborts, within a time limit
+		return failure, nil
+	}
+	if err := p.abort(ctx); err != nil {
+		return nil, errors.Join(failure, err)
+	}
+	return failure, nil
+}
+
+// reportOutcome tells the interceptors and OnTxnEnd how the transaction has ended. If ctx has cut a commit short, it
+// first finds that out.
+func (p *Process) reportOutcome(ctx context.Context) {
+	if p.outcome == TxnUnknown {
+		ctx, cancel := p.Driver.CloseContext(ctx)
+		defer cancel()
+		_ = p.abortOnce(ctx) // Process is about to return an error already
+	}
+	if p.outcome == TxnCommitted {
+		p.Driver.InterceptCommit()
+	}
+	if p.OnTxnEnd != nil {
+		p.OnTxnEnd(p.outcome)
+	}
+}
+
+// commit commits, and retries until the outcome is known.
+func (p *Process) commit(ctx context.Context) error {
+	for {
+		err := p.Driver.Commit(ctx)
+		p.outcome = AfterCommit(p.outcome, err)
+		undecided := isAny(err, kafka.ErrOutcomeUnknown, kafka.ErrMetaFailed) && !kafka.NeedsAbort(err)
+		if !undecided || p.isShutOut(err) {
+			return err
+		}
+		if stopped := p.backOff(ctx); stopped != nil {
+			return err
+		}
+	}
+}
+
+// abort aborts, and retries while the coordinator is down. If ctx ends, closing the producer finishes the abort.
+func (p *Process) abort(ctx context.Context) error {
+	for {
+		err := p.abortOnce(ctx)
+		if ctx.Err() != nil || errors.Is(err, kafka.ErrTxnDone) { // the client's Close has aborted it
+			return nil
+		}
+		undecided := kafka.IsRetriable(err) || errors.Is(err, kafka.ErrOutcomeUnknown)
+		if !undecided || p.isShutOut(err) {
+			return err
+		}
+		if stopped := p.backOff(ctx); stopped != nil {
+			return err
+		}
+	}
+}
+
+func (p *Process) abortOnce(ctx context.Context) error {
+	err := p.Driver.Abort(ctx)
+	p.outcome = AfterAbort(p.outcome, err)
+	return err
+}
+
+// isShutOut reports whether the producer can never learn an outcome that is unknown, so that asking again is useless.
+func (p *Process) isShutOut(err error) bool {
+	strangeAnswer := p.Remote && !kafka.IsRetriable(kafka.Certain(err))
+	return strangeAnswer || errors.Is(err, kafka.ErrFenced) || isAny(err, p.Permanent...)
+}
+
+// retryOrFail backs off before the next attempt, or returns the error if it is permanent.
+func (p *Process) retryOrFail(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case !p.canRetry(err):
+		return err
+	}
+	p.Logger.Warn("processing failed; will retry in a new transaction", "id", p.ID, "error", err)
+	return p.backOff(ctx)
+}
+
+// canRetry reports whether a new transaction may succeed after err.
+func (p *Process) canRetry(err error) bool {
+	permanent := isAny(err, kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic,
+		kafka.ErrUnknownTopic, kafka.ErrCorrupt, context.Canceled, context.DeadlineExceeded)
+	if permanent || kafka.IsFatal(err) || isAny(err, p.Permanent...) {
+		return false
+	}
+	// An unknown outcome here is that of a record, and its transaction has been aborted.
+	return kafka.IsRetriable(err) || kafka.NeedsAbort(err) || IsCommitRejected(err) ||
+		errors.Is(err, kafka.ErrOutcomeUnknown)
+}
+
+// backOff waits before a retry, longer after each consecutive failure.
+func (p *Process) backOff(ctx context.Context) error {
+	p.failures++
+	return p.Driver.Sleep(ctx, RetryDelay(p.failures))
+}
+
+// IsCommitRejected reports whether offsets were refused because the group has moved on without the member: it is not in
+// the current generation, has been fenced, or does not own the partition.
+func IsCommitRejected(err error) bool {
+	return isAny(err, kafka.ErrRebalance, kafka.ErrUnknownMember, kafka.ErrIllegalGeneration, kafka.ErrFenced,
+		kafka.ErrNotAssigned)
+}
+
+func isAny(err error, targets ...error) bool {
+	return err != nil && slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}

@@ -1,0 +1,125 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+var (
+	discard  = slog.New(slog.DiscardHandler)
+	errBoom  = errors.New("boom")
+	errNoACL = errors.New("access denied")
+)
+
+// script is a ProcessDriver with one input. It notes its calls, and fails them as told.
+type script struct {
+	errs      map[string][]error // by call, in order
+	calls     []string
+	committed bool
+}
+
+func (s *script) call(name string) error {
+	s.calls = append(s.calls, name)
+	if len(s.errs[name]) == 0 {
+		return nil
+	}
+	err := s.errs[name][0]
+	s.errs[name] = s.errs[name][1:]
+	return err
+}
+
+func (s *script) Poll(context.Context) (bool, error) {
+	if s.committed {
+		return false, kafka.ErrClosed
+	}
+	return true, nil
+}
+
+func (s *script) Begin(context.Context) error     { return s.call("begin") }
+func (s *script) Transform(context.Context) error { return s.call("fn") }
+func (s *script) Commit(context.Context) error    { return s.call("commit") }
+func (s *script) Abort(context.Context) error     { return s.call("abort") }
+func (s *script) InterceptCommit()                { s.committed = true }
+func (s *script) SeekBack()                       { _ = s.call("seek") }
+func (s *script) DropInput()                      {}
+
+func (s *script) Sleep(_ context.Context, delay time.Duration) error { return s.call(delay.String()) }
+
+func (s *script) CloseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithCancel(ctx)
+}
+
+func TestProcessSteps(t *testing.T) {
+	type errs = map[string][]error
+	unknown := kafka.OutcomeUnknown
+	for name, c := range map[string]struct {
+		errs errs
+		want string
+		err  error
+	}{
+		"success":   {nil, "begin fn commit committed", kafka.ErrClosed},
+		"permanent": {errs{"fn": {errBoom}}, "begin fn abort aborted seek", errBoom},
+		"permanent on this backend": {
+			errs{"fn": {fmt.Errorf("%w: %w", kafka.ErrTxnAborted, errNoACL)}}, "begin fn abort aborted seek", errNoACL,
+		},
+		"begin fails": {
+			errs{"begin": {kafka.ErrTimeout}}, "begin seek 100ms begin fn commit committed", kafka.ErrClosed,
+		},
+		"abort is repeated": {
+			errs{"fn": {kafka.ErrRebalance}, "abort": {kafka.ErrTimeout}},
+			"begin fn abort 100ms abort aborted seek 200ms begin fn commit committed", kafka.ErrClosed,
+		},
+		"commit is repeated": {
+			errs{"commit": {unknown(kafka.ErrTimeout), kafka.ErrMetaFailed}},
+			"begin fn commit 100ms commit 200ms commit committed", kafka.ErrClosed,
+		},
+		"fenced while in doubt": {
+			errs{"commit": {unknown(kafka.ErrFenced)}, "abort": {kafka.ErrFenced, kafka.ErrFenced}},
+			"begin fn commit abort abort unknown", kafka.ErrFenced,
+		},
+		"closed while in doubt": {
+			errs{"commit": {unknown(errBoom)}, "100ms": {kafka.ErrClosed}, "abort": {kafka.ErrInvalidTxnState}},
+			"begin fn commit 100ms abort committed", errBoom,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			driver := &script{errs: c.errs}
+			p := Process{
+				Driver: driver, Permanent: []error{errNoACL}, Logger: discard,
+				OnTxnEnd: func(o TxnOutcome) { _ = driver.call(o.String()) },
+			}
+			if err := p.Run(t.Context()); !errors.Is(err, c.err) {
+				t.Errorf("Run returned %v, want %v", err, c.err)
+			}
+			kit.Eq(t, "calls", strings.Join(driver.calls, " "), c.want)
+		})
+	}
+}
+
+// A cluster that is down, or keeps giving a strange answer, does not keep Process from returning an error.
+func TestProcessDoesNotWaitInVainForACluster(t *testing.T) {
+	down := slices.Repeat([]error{kafka.ErrTimeout}, 10)
+	strange := slices.Repeat([]error{kafka.OutcomeUnknown(errBoom)}, 10)
+	for want, errs := range map[string]map[string][]error{
+		"begin fn seek":               {"fn": {errBoom}, "abort": down},
+		"begin fn commit abort abort": {"commit": strange, "abort": strange},
+	} {
+		driver := &script{errs: errs}
+		p := Process{Driver: driver, Remote: true, Logger: discard}
+		if err := p.Run(t.Context()); !errors.Is(err, errBoom) {
+			t.Errorf("Run returned %v, want %v", err, errBoom)
+		}
+		if got := strings.Join(driver.calls, " "); got != want {
+			t.Errorf("calls: %s, want %s", got, want)
+		}
+	}
+}

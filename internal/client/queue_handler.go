@@ -1,0 +1,156 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Job is one attempt at a record.
+type Job struct {
+	Partition kafka.TopicPartition
+	Offset    int64
+	Attempt   int // the first is 1
+}
+
+// Verdict says what becomes of a record after its handler.
+type Verdict int8
+
+const (
+	// Accept finishes the record.
+	Accept Verdict = iota
+	// Release has it delivered again after a delay, or makes it dead if that was its last attempt.
+	Release
+	// Reject makes it dead.
+	Reject
+	// Return gives it back because Run is stopping. That uses no attempt, if the backend allows.
+	Return
+)
+
+// Answer is the result of a job.
+type Answer struct {
+	Verdict Verdict
+	Delay   time.Duration // of a Release; not negative
+	Reason  string        // of a Release or Reject
+}
+
+// ReasonLastRelease is the reason for the death of a record that Queue.Release has released once too often.
+const ReasonLastRelease = "released at its last attempt"
+
+// HandlerInterceptor is the part of stream.HandlerInterceptor that surrounds a handler.
+type HandlerInterceptor[Delivery any] interface {
+	OnHandle(ctx context.Context, d Delivery) (context.Context, func(err error))
+}
+
+// HandlerInterceptors returns those of a queue's interceptors that surround its handler.
+func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []HandlerInterceptor[Delivery]) {
+	for _, interceptor := range all {
+		if h, ok := any(interceptor).(HandlerInterceptor[Delivery]); ok {
+			found = append(found, h)
+		}
+	}
+	return found
+}
+
+// handle runs the handler for a lease, and answers however it ends.
+func (r *QueueRun[Lease, Delivery]) handle(lease Lease) {
+	// If the record and the stop have come together, the job runs only if its attempt would be lost otherwise.
+	stopping := r.taking.Err() != nil || r.Life.IsClosing()
+	if stopping && !r.ReturnUsesAttempt {
+		r.Driver.Answer(lease, Answer{Verdict: Return})
+		return
+	}
+	ctx, cancel := r.Driver.Limit(r.handling, lease)
+	defer cancel()
+
+	var (
+		answer   Answer
+		err      error
+		returned bool
+		ends     []func(error)
+	)
+	defer func() {
+		panicked := recover()
+		if !returned {
+			err = r.reportCrash(lease, panicked)
+			answer = Answer{Verdict: Release, Reason: err.Error()}
+		}
+		defer r.answer(lease, answer) // even if an interceptor calls runtime.Goexit
+		r.interceptEnd(ends, err)
+	}()
+
+	delivery := r.Driver.Deliver(lease)
+	ctx, ends = r.interceptHandle(ctx, delivery)
+	err = r.Handler(ctx, delivery)
+	answer = answerFor(err) // the error's methods may panic too
+	returned = true
+}
+
+// answerFor returns what a handler asks for by returning err.
+func answerFor(err error) Answer {
+	switch {
+	case err == nil:
+		return Answer{Verdict: Accept}
+	case kafka.IsRejection(err):
+		return Answer{Verdict: Reject, Reason: err.Error()}
+	}
+	return Answer{Verdict: Release, Reason: err.Error()}
+}
+
+var errGoexit = errors.New("the handler called runtime.Goexit")
+
+// reportCrash logs a handler that has not returned, and makes an error of it. panicked is nil after runtime.Goexit.
+func (r *QueueRun[Lease, Delivery]) reportCrash(lease Lease, panicked any) error {
+	err := errGoexit
+	if panicked != nil {
+		err = fmt.Errorf("the handler panicked: %v", panicked)
+	}
+	job := r.Driver.Job(lease)
+	r.Logger.Error("queue handler panicked or exited", "queue", r.Queue, "partition", job.Partition,
+		"offset", job.Offset, "attempt", job.Attempt, "error", err, "stack", string(debug.Stack()))
+	return err
+}
+
+// answer gives the driver a handler's answer, with the backoff.
+func (r *QueueRun[Lease, Delivery]) answer(lease Lease, answer Answer) {
+	if r.handling.Err() != nil { // the handler was cut short, so its result says nothing about the record
+		answer.Verdict = Return
+	}
+	// The application's Backoff may call runtime.Goexit. The answer then goes out with the default delay.
+	defer func() { r.Driver.Answer(lease, answer) }()
+	if answer.Verdict == Release {
+		attempt := r.Driver.Job(lease).Attempt
+		answer.Delay = defaultJobDelay(attempt)
+		answer.Delay = r.Backoff.Delay(attempt)
+	}
+}
+
+// interceptHandle calls each OnHandle. It returns the handler's context, and the functions that wait for its result.
+func (r *QueueRun[Lease, Delivery]) interceptHandle(
+	ctx context.Context, delivery Delivery,
+) (_ context.Context, ends []func(error)) {
+	for _, interceptor := range r.Interceptors {
+		CallRecovering(r.Logger, func() {
+			derived, end := interceptor.OnHandle(ctx, delivery)
+			if derived != nil {
+				ctx = derived
+			}
+			if end != nil {
+				ends = append(ends, end)
+			}
+		})
+	}
+	return ctx, ends
+}
+
+// interceptEnd goes backwards, so that the interceptors nest like the spans of a trace.
+func (r *QueueRun[Lease, Delivery]) interceptEnd(ends []func(error), err error) {
+	for _, end := range slices.Backward(ends) {
+		CallRecovering(r.Logger, func() { end(err) })
+	}
+}

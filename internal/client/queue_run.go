@@ -1,0 +1,145 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// handlerGrace is how long Run waits for handlers after it has ended their contexts.
+const handlerGrace = 100 * time.Millisecond
+
+// QueueDriver is the backend of one call of Queue.Run. A Lease is its hold on one record, and a Delivery is what the
+// handler gets. All workers call it at once.
+type QueueDriver[Lease, Delivery any] interface {
+	// Acquire waits for one record. An error ends the worker, so it comes only when ctx has ended or the queue closes.
+	Acquire(ctx context.Context) (Lease, error)
+	// Job names the record and the attempt.
+	Job(Lease) Job
+	// Limit returns the handler's context, which ends with parent, after MaxRunTime, or if the lease is lost. After
+	// MaxRunTime the driver releases the record, with JobBackoff.DelayOnTimer. cancel is called after Answer.
+	Limit(parent context.Context, lease Lease) (ctx context.Context, cancel context.CancelFunc)
+	// Deliver returns the record for the handler, after the interceptors' OnConsume.
+	Deliver(Lease) Delivery
+	// Answer ends the lease without waiting until that is durable. It does nothing if the lease has run out, or the
+	// handler has answered by itself.
+	Answer(Lease, Answer)
+	// Finish returns the records that have no answer, and waits until all answers are durable or ctx ends.
+	Finish(ctx context.Context) error
+}
+
+// QueueRun is one call of Queue.Run. Set the exported fields, and call Run.
+type QueueRun[Lease, Delivery any] struct {
+	Driver       QueueDriver[Lease, Delivery]
+	Life         *QueueLife
+	Handler      func(context.Context, Delivery) error
+	Interceptors []HandlerInterceptor[Delivery]
+	Workers      int
+	DrainTimeout time.Duration
+	Backoff      *JobBackoff
+	Logger       *slog.Logger
+	Queue        string // the name for the log
+	// ReturnUsesAttempt says that the backend counts an attempt even if the record is given back.
+	ReturnUsesAttempt bool
+
+	taking   context.Context // ends when no new record is to be taken
+	handling context.Context // ends when the drain is over
+	busy     atomic.Int64    // goroutines, and one for Run until it drains
+	idle     chan struct{}   // closed when busy reaches 0
+}
+
+// Run calls the handler on Workers goroutines until ctx ends or the queue closes. Then it stops in steps:
+//
+//  1. Workers take no further record.
+//  2. Running handlers have DrainTimeout to finish, unless Close runs out of time.
+//  3. Their contexts end, and they have handlerGrace to return. Whatever they return now, their records go back.
+//  4. The driver takes back the records of handlers that are stuck, and makes all answers durable.
+func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
+	if r.Handler == nil {
+		return fmt.Errorf("%w: the handler is nil", kafka.ErrInvalidConfig)
+	}
+	if admitted := r.Life.admitRun(); !admitted {
+		return kafka.ErrClosed
+	}
+	defer r.Life.runs.Done()
+
+	handling, stopHandlers := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopHandlers()
+	r.taking = ctx
+	r.handling = handling
+	r.idle = make(chan struct{})
+	r.busy.Add(1)
+	for range r.Workers {
+		r.Go(r.work)
+	}
+
+	var why error = kafka.ErrClosed
+	select {
+	case <-ctx.Done():
+		why = kafka.ContextError(ctx)
+	case <-r.Life.Closing.Done():
+	}
+
+	r.done()
+	r.awaitIdle(r.DrainTimeout, r.Life.Aborted.Done())
+	stopHandlers()
+	r.awaitIdle(handlerGrace, nil)
+
+	err := r.Driver.Finish(r.Life.Aborted)
+	switch {
+	case err == nil:
+		return why
+	case why == kafka.ErrClosed:
+		return errors.Join(why, err)
+	}
+	return err // without ctx's error, which callers take for a clean stop
+}
+
+// Go runs fn on a goroutine that the drain waits for, as it does for a handler. A driver may call it inside Answer.
+func (r *QueueRun[Lease, Delivery]) Go(fn func()) {
+	r.busy.Add(1)
+	go func() {
+		defer r.done()
+		fn()
+	}()
+}
+
+func (r *QueueRun[Lease, Delivery]) done() {
+	if left := r.busy.Add(-1); left == 0 {
+		close(r.idle)
+	}
+}
+
+// awaitIdle waits until all goroutines have ended, limit has passed, or abort is closed.
+func (r *QueueRun[Lease, Delivery]) awaitIdle(limit time.Duration, abort <-chan struct{}) {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-r.idle:
+	case <-timer.C:
+	case <-abort:
+	}
+}
+
+// work is one worker. Handlers run on its goroutine, so it starts a successor if one of them calls runtime.Goexit.
+func (r *QueueRun[Lease, Delivery]) work() {
+	stopped := false
+	defer func() {
+		if !stopped {
+			r.Go(r.work)
+		}
+	}()
+	for {
+		lease, err := r.Driver.Acquire(r.taking)
+		if err != nil {
+			stopped = true
+			return
+		}
+		r.handle(lease)
+	}
+}

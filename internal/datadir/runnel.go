@@ -1,0 +1,132 @@
+package datadir
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// RUNNEL has three lines: the format and its version, a random engine id, and whether the metadata store exists. It
+// says "meta new" before the store is created and "meta made" afterwards. So a store that is missing later is known to
+// be lost, while a crash in between only restarts the creation.
+const (
+	FormatLine = "runnel 1\n"
+	metaNew    = "meta new\n"
+	metaMade   = "meta made\n"
+)
+
+// Texts of RUNNEL in the destination of a backup. Versions without backups refuse both as unknown formats.
+const (
+	// RunnelUnfinished: the first backup into the directory, or a restore, has begun. There is nothing to open.
+	RunnelUnfinished = "runnel unfinished copy\n"
+	// RunnelSwitching: the staged backup is verified and durable. Each of its parts is still staged, or in its place.
+	RunnelSwitching = "runnel switching to backup.new\n"
+)
+
+// CheckCopyFinished returns an error if a text of RUNNEL says that a backup or restore into the directory has not
+// finished. Tools that work on the files must leave such a directory alone.
+func CheckCopyFinished(runnel string) error {
+	switch runnel {
+	case RunnelUnfinished:
+		return fmt.Errorf("%w: the directory is a backup or restore that has not finished; run that again", kafka.ErrCorrupt)
+	case RunnelSwitching:
+		return fmt.Errorf("the files of this backup are still partly in %s; restore it, or update it again", Staging)
+	}
+	return nil
+}
+
+// IsMade reports whether RUNNEL says that the store exists. It does not create the file.
+func (d Dir) IsMade() (bool, error) {
+	text, err := ReadText(d.FS, d.Part(FileRunnel))
+	if err != nil {
+		return false, fmt.Errorf("read only: %w", err)
+	}
+	made, known, err := parseRunnel(text)
+	if err == nil && !known {
+		err = fmt.Errorf("%w: %s is damaged", kafka.ErrCorrupt, FileRunnel)
+	}
+	return made, err
+}
+
+// EnsureRunnel reads RUNNEL, writing it if it is missing or if a crash left it torn before there was anything else.
+func (d Dir) EnsureRunnel() (made bool, err error) {
+	text, err := ReadText(d.FS, d.Join(FileRunnel))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	if err == nil {
+		if made, known, err := parseRunnel(text); known || err != nil {
+			return made, err
+		}
+	}
+	for _, name := range []string{Meta, Topics} {
+		if infos, err := d.FS.List(d.Join(name)); err == nil && len(infos) > 0 {
+			return false, fmt.Errorf("%w: %s is missing or damaged, but %s is not empty", kafka.ErrCorrupt, FileRunnel, name)
+		}
+	}
+	return false, d.writeRunnel(metaNew)
+}
+
+// parseRunnel parses the text of RUNNEL. known is false if the text is torn, damaged or something else.
+func parseRunnel(text string) (made, known bool, err error) {
+	_, text = SplitJournal(text)
+	switch ours := strings.HasPrefix(text, FormatLine); {
+	case ours && strings.HasSuffix(text, metaMade):
+		return true, true, nil
+	case ours && strings.HasSuffix(text, metaNew):
+		return false, true, nil
+	case text == RunnelUnfinished:
+		return false, false, CheckCopyFinished(text)
+	case strings.HasPrefix(text, journalFormatLine):
+		return false, false, nil // its next line is damaged
+	case !ours && strings.HasPrefix(text, "runnel "):
+		line, _, _ := strings.Cut(text, "\n")
+		return false, false, UnknownFormat(line)
+	}
+	return false, false, nil
+}
+
+// UnknownFormat is the error for a RUNNEL with this first line.
+func UnknownFormat(line string) error {
+	return fmt.Errorf("%w: the directory has format %q, this version reads %q and %q",
+		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
+}
+
+func (d Dir) writeRunnel(state string) error {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		return err
+	}
+	return d.ReplaceRunnel(FormatLine + "id " + hex.EncodeToString(id[:]) + "\n" + state)
+}
+
+// MarkMade durably notes in RUNNEL that the store exists.
+func (d Dir) MarkMade() error {
+	text, err := ReadText(d.FS, d.Join(FileRunnel))
+	if err != nil {
+		return err
+	}
+	return d.ReplaceRunnel(strings.TrimSuffix(text, metaNew) + metaMade)
+}
+
+// ReplaceRunnel replaces RUNNEL, atomically and durably.
+func (d Dir) ReplaceRunnel(text string) error {
+	tmp := d.Join(FileRunnelNew)
+	if err := d.FS.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := CreateSynced(d.FS, tmp, []byte(text)); err != nil {
+		return err
+	}
+	_ = vfs.Restrict(d.FS, tmp, vfs.PrivacyOf(d.FS, d.Join(FileRunnel))) // it fails only without permissions
+	if err := d.FS.Rename(tmp, d.Join(FileRunnel)); err != nil {
+		return err
+	}
+	return d.FS.SyncDir(d.Path)
+}

@@ -1,0 +1,139 @@
+package journal
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"math"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// Target names a file whose bytes the journal holds.
+type Target struct {
+	// Partition is the name of a partition's directory, and TopicID the id in its partition.metadata. Both are empty for
+	// a write-ahead log of the store.
+	Partition, TopicID string
+	// Number is the number in the file's name: a segment's base offset, or pebble's file number.
+	Number int64
+}
+
+// header begins a round; see docs/reference/format.md.
+type header struct {
+	// id is the journal's. It is random, so the bytes of a record that an earlier generation has left in the file never
+	// pass for a round.
+	id         uint64
+	generation uint32
+	oldest     uint32 // the first generation that is still needed
+}
+
+// The positions of a header's fields, and its size.
+const (
+	atGeneration = 8
+	atOldest     = 12
+	atLength     = 16
+	atChecksum   = 20
+	headerSize   = 24
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(round []byte) uint32 {
+	sum := crc32.Checksum(round[:atChecksum], castagnoli)
+	return crc32.Update(sum, castagnoli, round[headerSize:])
+}
+
+// seal writes the header into the start of a round.
+func (h header) seal(round []byte) {
+	binary.BigEndian.PutUint64(round, h.id)
+	binary.BigEndian.PutUint32(round[atGeneration:], h.generation)
+	binary.BigEndian.PutUint32(round[atOldest:], h.oldest)
+	binary.BigEndian.PutUint32(round[atLength:], uint32(len(round)-headerSize))
+	binary.BigEndian.PutUint32(round[atChecksum:], checksum(round))
+}
+
+// parseRound returns the round at the start of b, or nil if there is no whole one.
+func parseRound(b []byte) (h header, round []byte) {
+	if len(b) < headerSize {
+		return h, nil
+	}
+	size := headerSize + int64(binary.BigEndian.Uint32(b[atLength:]))
+	if size > min(int64(len(b)), maxRound) || checksum(b[:size]) != binary.BigEndian.Uint32(b[atChecksum:]) {
+		return h, nil
+	}
+	h.id = binary.BigEndian.Uint64(b)
+	h.generation = binary.BigEndian.Uint32(b[atGeneration:])
+	h.oldest = binary.BigEndian.Uint32(b[atOldest:])
+	return h, b[:size]
+}
+
+// maxEntryOverhead is the most that an entry adds to its data: two names and five numbers.
+const maxEntryOverhead = 2*maxName + 5*binary.MaxVarintLen64
+
+const maxName = 255
+
+// appendEntry adds a copy of the patch to a round.
+func appendEntry(round []byte, t Target, p vfs.Patch) []byte {
+	round = binary.AppendUvarint(round, uint64(len(t.Partition)))
+	round = append(round, t.Partition...)
+	round = binary.AppendUvarint(round, uint64(len(t.TopicID)))
+	round = append(round, t.TopicID...)
+	round = binary.AppendUvarint(round, uint64(t.Number))
+	round = binary.AppendUvarint(round, uint64(p.Pos))
+	round = binary.AppendUvarint(round, uint64(len(p.Data)))
+	return append(round, p.Data...)
+}
+
+// eachEntry calls fn with the entries of a round, and reports whether all are valid. The patches alias the round.
+func eachEntry(round []byte, fn func(Target, vfs.Patch)) bool {
+	d := entryDecoder{rest: round[headerSize:]}
+	for len(d.rest) > 0 {
+		var t Target
+		t.Partition = string(d.bytes())
+		t.TopicID = string(d.bytes())
+		t.Number = d.number(math.MaxInt64)
+		var p vfs.Patch
+		p.Pos = d.number(math.MaxInt32)
+		p.Data = d.bytes()
+		if d.invalid || !t.valid() {
+			return false
+		}
+		fn(t, p)
+	}
+	return true
+}
+
+// valid reports whether the target leads nowhere outside the data directory.
+func (t Target) valid() bool {
+	if t.Partition == "" {
+		return t.TopicID == ""
+	}
+	return !strings.ContainsAny(t.Partition, "/\\:\x00") && t.Partition != "." && t.Partition != ".."
+}
+
+// entryDecoder reads the fields of entries. After invalid bytes it returns only zero values.
+type entryDecoder struct {
+	rest    []byte
+	invalid bool
+}
+
+func (d *entryDecoder) number(most int64) int64 {
+	n, size := binary.Uvarint(d.rest)
+	if d.invalid || size <= 0 || n > uint64(most) {
+		d.invalid = true
+		return 0
+	}
+	d.rest = d.rest[size:]
+	return int64(n)
+}
+
+func (d *entryDecoder) bytes() []byte {
+	n := d.number(math.MaxInt32)
+	if d.invalid || n > int64(len(d.rest)) {
+		d.invalid = true
+		return nil
+	}
+	b := d.rest[:n]
+	d.rest = d.rest[n:]
+	return b
+}

@@ -1,0 +1,256 @@
+package journal
+
+import (
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+const (
+	// MaxEnd is the size in bytes up to which an unsynced end is worth copying. A larger one costs more to write twice
+	// than its own sync does.
+	MaxEnd = 64 << 10
+	// MaxFileBytes bounds each of the two files. So does a sixty-fourth of the file system.
+	MaxFileBytes = 32 << 20
+
+	// maxRound bounds the bytes of a round, and so the memory.
+	maxRound = 4 << 20
+	// minGeneration is how many bytes a file gets before the other one has its turn.
+	minGeneration = 256 << 10
+	// retryAfter is how long a failed journal is left alone.
+	retryAfter = 10 * time.Second
+)
+
+// Options configures a journal.
+type Options struct {
+	Dir     datadir.Dir
+	Logger  *slog.Logger
+	MinFree int64 // bytes of the file system that the journal leaves free
+	// Filling asks the owner to sync the targets soon, because the journal is half full. It is called with locks held.
+	Filling func()
+	// FileBytes bounds each file; 0: see MaxFileBytes.
+	FileBytes int64
+}
+
+// Journal is the journal of one data directory. It creates its files at the first round. All methods are safe for
+// concurrent use.
+type Journal struct {
+	o         Options
+	fileBytes int64
+
+	// Syncs counts the rounds, and SyncNanos adds up their duration.
+	Syncs, SyncNanos atomic.Int64
+
+	// turn is a channel because it is held across a wait. Its holder owns the three fields after it.
+	turn     chan struct{}
+	disk     *files // nil: not created
+	named    bool   // RUNNEL may name a journal
+	gatherer Gatherer
+
+	announced atomic.Int32   // commits that are being prepared
+	leaders   sync.WaitGroup // of the unfinished rounds; Close waits for them
+
+	mu struct {
+		sync.Mutex
+		generations [2]generation // by file
+		current     int           // the file that takes new rounds
+		open        *Round        // takes entries; nil: none has been staged since the last round began
+		unwritten   []*Round      // open, running and failed rounds
+		spare       []byte        // the buffer of the last round
+		sharing     sharing
+		privacy     vfs.Privacy // of all targets
+
+		refusal   error     // why nothing is staged until the files are removed
+		retryAt   time.Time // nor before this time, if it is set
+		suspended bool
+		closed    bool
+	}
+}
+
+// generation is what one file holds.
+type generation struct {
+	number   uint32 // 0: the file has had none
+	end      int64  // after the last staged byte
+	durable  int64  // after the last round that has succeeded
+	holders  int    // writers that need its bytes
+	obsolete bool   // a durable round says that it is not needed, so a torn overwrite will not pass for damage
+	asked    bool   // Options.Filling has been called
+}
+
+// errLeftOver refuses rounds while the journal of an earlier process is there.
+var errLeftOver = errors.New("the journal of the last run is still needed")
+
+// New returns the journal of a locked directory. leftOver says that RUNNEL names the journal of an earlier run. The
+// caller writes that back, or holds it with Inherit, and then calls Tidy.
+func New(o Options, leftOver bool) *Journal {
+	j := &Journal{o: o, fileBytes: o.FileBytes, turn: make(chan struct{}, 1), named: leftOver}
+	j.gatherer.Rounds = 4
+	if j.fileBytes == 0 {
+		j.fileBytes = MaxFileBytes
+		if _, total, err := o.Dir.FS.Free(o.Dir.Path); err == nil {
+			j.fileBytes = min(MaxFileBytes, total/64)
+		}
+	}
+	j.reset()
+	if leftOver {
+		j.mu.refusal = errLeftOver
+	}
+	return j
+}
+
+// reset makes the journal an empty one. mu is held, and there are no holders.
+func (j *Journal) reset() {
+	j.mu.generations = [2]generation{{number: 1}, {obsolete: true}}
+	j.mu.current = 0
+	j.mu.unwritten = nil
+	j.mu.refusal = nil
+}
+
+// Announce adds n to the number of commits of the store that are being prepared. The next round waits a little for one,
+// which would otherwise miss it and wait for two syncs.
+func (j *Journal) Announce(n int32) { j.announced.Add(n) }
+
+// Protect makes the journal at least as private as p, from the next round on.
+func (j *Journal) Protect(p vfs.Privacy) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.privacy = j.mu.privacy.And(p)
+}
+
+// Suspend makes the journal refuse all bytes, or ends that.
+func (j *Journal) Suspend(on bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.mu.suspended = on
+}
+
+// roundWithRoom returns the open round if it can take n more bytes, and otherwise nil. mu is held.
+func (j *Journal) roundWithRoom(n int) *Round {
+	m := &j.mu
+	if m.refusal != nil || m.suspended || m.closed || !m.retryAt.IsZero() && time.Now().Before(m.retryAt) {
+		return nil
+	}
+	if m.open == nil {
+		j.changeFileIfDue()
+	} else if len(m.open.data)+n > maxRound {
+		return nil
+	}
+
+	current, older := &m.generations[m.current], &m.generations[1-m.current]
+	if older.holders > 0 && current.end >= j.fileBytes/2 && !current.asked {
+		current.asked = true
+		j.o.Filling()
+	}
+	// Without holders, the next round declares the older file obsolete. Refusing that round would block it for ever.
+	if current.end+int64(n) > j.fileBytes && older.holders > 0 {
+		return nil
+	}
+
+	if m.open == nil {
+		m.open = j.newRound()
+		m.unwritten = append(m.unwritten, m.open)
+		current.end += headerSize
+	}
+	return m.open
+}
+
+// changeFileIfDue begins the next generation if the older file is free. mu is held, and no round is open.
+func (j *Journal) changeFileIfDue() {
+	m := &j.mu
+	current, older := &m.generations[m.current], &m.generations[1-m.current]
+	if older.obsolete && current.end >= min(minGeneration, j.fileBytes/4) {
+		*older = generation{number: current.number + 1}
+		m.current = 1 - m.current
+	}
+}
+
+// hasHolders reports whether any writer needs the journal. mu is held.
+func (j *Journal) hasHolders() bool {
+	return j.mu.generations[0].holders+j.mu.generations[1].holders > 0
+}
+
+// Tidy removes a journal that has failed or is left over, once no writer holds it. A new one can then begin.
+func (j *Journal) Tidy() {
+	j.mu.Lock()
+	due := j.mu.refusal != nil && !j.hasHolders()
+	j.mu.Unlock()
+	if due {
+		j.removeIfFree()
+	}
+}
+
+// removeIfFree removes the files unless a writer holds them. It does so only while the journal refuses new bytes.
+func (j *Journal) removeIfFree() {
+	j.turn <- struct{}{}
+	defer func() { <-j.turn }()
+	j.mu.Lock()
+	// A round that still waits for its turn must fail, and not be written to the next journal.
+	free := j.mu.refusal != nil && !j.hasHolders() && (j.mu.open == nil || !j.mu.open.led)
+	if free && j.mu.open != nil {
+		j.mu.open.end(j.mu.refusal)
+		j.mu.open = nil
+	}
+	j.mu.Unlock()
+	if !free {
+		return
+	}
+
+	j.closeFiles()
+	if j.named {
+		if err := Remove(j.o.Dir); err != nil {
+			j.o.Logger.Warn("cannot remove the journal", "error", err)
+			return
+		}
+		j.named = false
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.reset()
+}
+
+func (j *Journal) closeFiles() {
+	if j.disk != nil {
+		j.disk.close()
+		j.disk = nil
+	}
+}
+
+// Close waits for the running rounds. It removes the files unless a writer still holds them: the next engine then
+// writes them back.
+func (j *Journal) Close() {
+	j.mu.Lock()
+	j.mu.closed = true
+	j.mu.Unlock()
+	j.leaders.Wait()
+
+	j.mu.Lock()
+	j.mu.refusal = kafka.ErrClosed
+	j.mu.Unlock()
+	j.removeIfFree()
+
+	j.turn <- struct{}{}
+	defer func() { <-j.turn }()
+	j.closeFiles()
+}
+
+// Abandon is Close for an engine that could not be opened: the files stay as they are.
+func (j *Journal) Abandon() {
+	j.Inherit()
+	j.Close()
+}
+
+// oldestNeeded returns the first generation that recovery must read. mu is held.
+func (j *Journal) oldestNeeded(file int) uint32 {
+	own, older := &j.mu.generations[file], &j.mu.generations[1-file]
+	if older.holders > 0 && !sabotage.On(sabotage.JournalFreedEarly) {
+		return min(older.number, own.number)
+	}
+	return own.number
+}

@@ -1,0 +1,123 @@
+package journal
+
+import (
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// Writer is the owner of one target at a time, such as a log. It counts its progress in marks, which only rise: offsets
+// or bytes. All methods are safe for concurrent use.
+type Writer struct {
+	j         *Journal
+	onDurable func(mark int64)
+
+	// Journal.mu guards the rest.
+	synced int64    // the mark up to which its own file is synced
+	holds  [2]int64 // for each file of the journal, the last mark that it needs there; 0: none
+	round  *Round   // the last one in which it has staged bytes
+	place  int      // in round.writers
+}
+
+// NewWriter returns a writer. onDurable is called with the last staged mark after each of its rounds that succeeds,
+// before the round's waiters return. It must not wait for the journal.
+func (j *Journal) NewWriter(onDurable func(mark int64)) *Writer {
+	return &Writer{j: j, onDurable: onDurable}
+}
+
+// Inherit returns a writer that holds the journal of the last run until it is released.
+func (j *Journal) Inherit() *Writer {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	w := &Writer{j: j}
+	w.hold(0, 1)
+	return w
+}
+
+// Stage copies a patch of the target into the open round, and returns that round. All bytes before the patch must be
+// synced or staged, and mark is the progress after it. Stage returns nil if the journal refuses.
+func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *Round {
+	j := w.j
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	r := j.roundWithRoom(maxEntryOverhead + len(p.Data))
+	if r == nil {
+		return nil
+	}
+
+	r.data = appendEntry(r.data, t, p)
+	j.mu.generations[r.file].end = r.pos + int64(len(r.data))
+	if t.Partition == "" {
+		r.hasStore.Store(true)
+	}
+	if w.round != r {
+		w.round = r
+		w.place = len(r.writers)
+		r.writers = append(r.writers, stagedWriter{w: w})
+	}
+	r.writers[w.place].mark = mark
+	if mark > w.synced {
+		w.hold(r.file, mark)
+	}
+	return r
+}
+
+// hold keeps a file of the journal until the writer is synced up to mark. mu is held.
+func (w *Writer) hold(file int, mark int64) {
+	if w.holds[file] == 0 {
+		w.j.mu.generations[file].holders++
+	}
+	w.holds[file] = mark
+}
+
+// Synced says that the writer's own file is synced up to mark, and frees what it has staged below.
+func (w *Writer) Synced(mark int64) {
+	w.j.mu.Lock()
+	defer w.j.mu.Unlock()
+	w.synced = max(w.synced, mark)
+	for file, held := range w.holds {
+		if held != 0 && held <= mark {
+			w.holds[file] = 0
+			w.j.mu.generations[file].holders--
+		}
+	}
+}
+
+// Release frees all that the writer has staged or will stage: its target is synced for good, or deleted.
+func (w *Writer) Release() { w.Synced(1<<63 - 1) }
+
+// Holds reports whether the journal has bytes of the writer that its own file may lack.
+func (w *Writer) Holds() bool {
+	w.j.mu.Lock()
+	defer w.j.mu.Unlock()
+	return w.holds != [2]int64{}
+}
+
+// Staged returns all bytes of the target that the writer holds, and perhaps earlier ones, for a file whose own copy
+// cannot be trusted. They include those of unfinished and failed rounds. The writer must not stage meanwhile.
+func (w *Writer) Staged(t Target) ([]vfs.Patch, error) {
+	j := w.j
+	var found patchList
+	collect := func(entry Target, p vfs.Patch) {
+		if entry == t {
+			found.add(p)
+		}
+	}
+
+	var sizes [2]int64
+	j.mu.Lock()
+	for _, r := range j.mu.unwritten {
+		eachEntry(r.data, collect)
+	}
+	for file, held := range w.holds {
+		if held != 0 {
+			sizes[file] = j.mu.generations[file].durable
+		}
+	}
+	j.mu.Unlock()
+
+	for file, size := range sizes {
+		if err := readRounds(j.o.Dir, file, size, collect); err != nil {
+			return nil, err
+		}
+	}
+	return found.sorted(), nil
+}

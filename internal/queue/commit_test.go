@@ -1,0 +1,76 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// failStore makes the disk refuse all changes, until repair is called.
+func (f *fixture) failStore() (repair func()) {
+	var broken atomic.Bool
+	broken.Store(true)
+	f.disk.Inject(func(op vfs.Op) error {
+		if broken.Load() && op.Kind < vfs.OpRead {
+			return errors.New("the disk is broken")
+		}
+		return nil
+	})
+	return func() {
+		broken.Store(false)
+		kit.Check(f, f.store.Recover(f.store.Err()))
+	}
+}
+
+func TestNoDeliveryWithoutADurableAttempt(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 1, func(f *fixture) {
+		repair := f.failStore()
+		_, err := f.acquire(Request{Max: 1}, time.Minute)
+		f.wantError(err, context.DeadlineExceeded)
+		f.wantError(err, kafka.ErrMetaFailed)
+
+		repair()
+		f.take("0/1")
+	})
+}
+
+func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 2, func(f *fixture) {
+		leases := f.take("0/1", "1/1")
+		repair := f.failStore()
+		commit := kit.Must(f.member.Answer(Answer{Lease: leases[1]}))(f)
+		f.wantError(commit.Wait(f.Context()), kafka.ErrOutcomeUnknown)
+
+		repair()
+		time.Sleep(2 * time.Second)
+		f.crash()
+		f.take("0/2")
+	})
+}
+
+// The store's keys follow the open records, not the finished ones.
+func TestAnswersAreStoredAsRuns(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
+		var answers []Answer
+		for _, l := range kit.Must(f.acquire(Request{Max: 100}, time.Hour))(f) {
+			answer := Answer{Lease: l}
+			if 10 <= l.Offset && l.Offset < 20 {
+				answer.Verdict = Release
+			}
+			answers = append(answers, answer)
+		}
+		f.answer(answers...)
+
+		floor, runs, err := f.store.QueueState(meta.PartitionID{Topic: meta.TopicID{1}}, "q")
+		kit.Check(f, err)
+		kit.Eq(f, "floor", floor.Offset, 10)
+		kit.Eq(f, "runs", len(runs), 2)
+	})
+}

@@ -1,0 +1,49 @@
+package queue
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// deadLetters returns the values in the dead-letter topic, each with its added headers.
+func (f *fixture) deadLetters() (all []string) {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	for _, c := range f.engine.copies {
+		text := string(c.Value)
+		for _, h := range c.Errors {
+			text += fmt.Sprintf(" %s=%s", strings.TrimPrefix(h.Key, errorHeaders), h.Value)
+		}
+		all = append(all, text)
+	}
+	return all
+}
+
+func TestRecordIsDeadOnlyAfterItsCopy(t *testing.T) {
+	errRefused := errors.New("the topic refuses")
+	for _, crash := range []bool{false, true} {
+		withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 2, func(f *fixture) {
+			f.engine.change(func() { f.engine.copyErr = errRefused })
+			leases := f.take("0/1", "1/1")
+			answers := []Answer{{Lease: leases[0]}, {Lease: leases[1], Verdict: Reject, Reason: "bad"}}
+			f.answer(answers...)
+			f.wantError(f.queue.AwaitCopies(f.Context(), answers), errRefused)
+			kit.Eq(f, "dead", f.dead(), nil)
+
+			if crash {
+				f.crash()
+			}
+			f.engine.change(func() { f.engine.copyErr = nil })
+			time.Sleep(time.Minute)
+			kit.Eq(f, "dead", f.dead(), []string{"1: bad"})
+			kit.Eq(f, "dead letters", f.deadLetters(),
+				[]string{"job 1 topic=jobs partition=0 offset=1 group=q delivery.count=1 message=bad"})
+		})
+	}
+}

@@ -1,0 +1,54 @@
+package queue
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+func TestLeaseRunsOutUnlessRenewed(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 2, func(f *fixture) {
+		leases := f.take("0/1", "1/1")
+		time.Sleep(leaseTime / 2)
+		kit.Must(f.member.Renew(leases[1]))(f)
+
+		f.takeAfter(leaseTime/2, "0/2")
+		f.takeAfter(leaseTime/2, "1/2")
+		kit.Eq(f, "expired", f.describe().Counts.Expired, 2)
+	})
+}
+
+func TestRenewDoesNotExtendARunTime(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 1, func(f *fixture) {
+		backoff := func(int) time.Duration { return time.Minute }
+		leases := kit.Must(f.acquire(Request{Max: 1, RunTime: time.Second, Backoff: backoff}, time.Hour))(f)
+		kit.Must(f.member.Renew(leases...))(f)
+		f.takeAfter(time.Second+time.Minute, "0/2")
+	})
+}
+
+func TestAnswersWithALostLeaseChangeNothing(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 1, func(f *fixture) {
+		lost := f.take("0/1")[0]
+		held := f.takeAfter(leaseTime, "0/2")[0]
+
+		_, err := f.member.Answer(Answer{Lease: held}, Answer{Lease: lost})
+		f.wantError(err, kafka.ErrLeaseLost)
+		kit.Eq(f, "in work", f.describe().Partitions[0].InWork, 1)
+	})
+}
+
+func TestRetriesEndWithTheLastAttempt(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 2}, 1, func(f *fixture) {
+		f.answer(Answer{Lease: f.take("0/1")[0], Verdict: Return})
+		f.answer(Answer{Lease: f.take("0/1")[0], Verdict: Release, Delay: time.Minute})
+		last := f.takeAfter(time.Minute-commitDelay, "0/2")[0]
+
+		f.answer(Answer{Lease: last, Verdict: Release, Reason: "no route"})
+		f.takeNothing()
+		kit.Eq(f, "dead", f.dead(), []string{"0: no route"})
+	})
+}

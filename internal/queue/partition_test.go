@@ -1,0 +1,70 @@
+package queue
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+func TestUnsyncedRecordIsSyncedBeforeItsDelivery(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 0, func(f *fixture) {
+		time.AfterFunc(time.Minute, func() { f.engine.write(1) })
+		record := f.takeAfter(time.Minute, "0/1")[0].TakeRecord()
+		kit.Eq(f, "value", string(record.Value), "job 0")
+		_, durable, _, _ := f.engine.Bounds()
+		kit.Eq(f, "durable end", durable, 1)
+	})
+}
+
+// Closing gives back the attempts of open leases, and keeps those that have failed with what is left of their delays.
+func TestAttemptsAndDelaysSurviveAReopen(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
+		leases := f.take("0/1", "1/1", "2/1")
+		f.answer(Answer{Lease: leases[0]}, Answer{Lease: leases[1], Verdict: Release, Delay: time.Minute})
+
+		f.reopen(50*time.Second - commitDelay)
+		f.take("2/1")
+		f.takeAfter(10*time.Second, "1/2")
+	})
+}
+
+// Records that were in work during two crashes run alone. Only the one that then crashes again dies.
+func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 3}, 2, func(f *fixture) {
+		f.take("0/1", "1/1")
+		f.crash()
+		f.take("0/2", "1/2")
+		f.crash()
+		f.take("0/3")
+		f.crash()
+
+		f.answer(Answer{Lease: f.take("1/3")[0]})
+		kit.Eq(f, "dead", f.dead(), []string{"0: the process crashed while only this record was in work"})
+	})
+}
+
+// A notification is enough: no worker has to ask for a record.
+func TestRetentionReachesAnIdleQueue(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
+		leases := f.take("0/1", "1/1", "2/1")
+		f.answer(Answer{Lease: leases[0], Verdict: Reject}, Answer{Lease: leases[1]})
+		f.member.Leave()
+		time.Sleep(time.Second)
+
+		f.engine.change(func() {
+			f.engine.start = 4
+			f.engine.durable = 5
+			f.engine.end = 5
+		})
+		f.coordinator.LogChanged(jobs, 0)
+		time.Sleep(time.Second)
+
+		floor, runs, err := f.store.QueueState(meta.PartitionID{Topic: meta.TopicID{1}}, "q")
+		kit.Check(f, err)
+		kit.Eq(f, "stored floor", floor.Offset, 4)
+		kit.Eq(f, "stored runs", len(runs), 0)
+		kit.Eq(f, "removed: one dead, one returned, one new", f.describe().Counts.Removed, 3)
+	})
+}

@@ -1,0 +1,58 @@
+package crash
+
+import (
+	"flag"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+var (
+	images = flag.String("images", "", "directory for images of failures; default: the system's")
+	replay = flag.String("replay", "", "image file of a failure that TestReplay checks again")
+)
+
+// hints is the number of damaged index files and snapshots of a log alone.
+func hints() int { return kit.Rounds(500, 50_000) }
+
+// mutations is the number of damaged directories of the whole engine.
+func mutations() int { return kit.Rounds(40, 2000) }
+
+// bankKills is the number of kills -9 of a child process that moves money.
+func bankKills() int { return kit.Rounds(4, 100) }
+
+// kills is the number of kills -9 of a child process.
+func kills() int { return kit.Rounds(4, 300) }
+
+// engineCuts is the number of simulated stops of the whole engine.
+func engineCuts() int { return kit.Rounds(200, 20_000) }
+
+// cuts is the number of simulated stops of the log alone.
+func cuts() int { return kit.Rounds(4000, 150_000) }
+
+// These make this binary the child of a kill loop: seed, round and directory.
+const (
+	killChildEnv = "RUNNEL_CRASHTEST_CHILD"
+	bankChildEnv = "RUNNEL_BANK_CHILD"
+)
+
+func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
+	if env := os.Getenv(killChildEnv); env != "" {
+		runAsChild(env, KillWorkload)
+	}
+	if env := os.Getenv(bankChildEnv); env != "" {
+		runAsChild(env, BankWorkload)
+	}
+	// Campaigns make small allocations from many distinct stacks. The heap profile's table of stacks grows without bound,
+	// and every garbage collection walks it. With a heap of a few MB there would be a hundred collections a second.
+	runtime.MemProfileRate = 0
+	debug.SetGCPercent(800)
+	goleak.VerifyTestMain(m)
+}

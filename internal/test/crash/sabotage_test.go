@@ -1,0 +1,102 @@
+//go:build sabotage
+
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// catches lists for each switch the test that detects it with seed 1, the -scale that this takes, and the start
+// of the failure message.
+var catches = map[sabotage.Switch]struct {
+	test  string
+	scale string
+	says  string
+}{
+	sabotage.NoSync:          {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
+	sabotage.SyncBeforeWrite: {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
+	sabotage.NoDirSync:       {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
+	sabotage.KeepTail:        {"TestLogSurvivesEveryCut", "2.5", "A3/A6"},
+	sabotage.IgnoreCRC:       {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
+	sabotage.TrustProducers:  {"TestLogSurvivesEveryCut", "2.5", "C1"},
+	sabotage.RetrySync:       {"TestLogSurvivesFailingOperations", "8", "A1/A2"},
+	sabotage.Unmap:           {"TestReadersOfSegmentsThatAreTakenAway", "8", "B1"},
+	sabotage.SwapNoSync:      {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
+	sabotage.DirSyncFirst:    {"TestTraces", "1", "A10"},
+	sabotage.AnyGeneration:   {"TestOldGenerationsAreRefused", "1", "E2"},
+	sabotage.CommitAhead:     {"TestEngineSurvivesEveryCut", "5", "A1/A2"},
+	sabotage.MarkerFirst:     {"TestTransactionsSurviveEveryCut", "2", "D"},
+	sabotage.DecisionNoSync:  {"TestTransactionsSurviveEveryCut", "2", "D"},
+	sabotage.AttemptLate:     {"TestQueueAsAModel", "5", "G4"},
+	sabotage.AcceptAhead:     {"TestQueueAsAModel", "5", "G2"},
+
+	sabotage.JournalNoSync:     {"TestJournalSurvivesEveryCut", "4", anyImage},
+	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},
+	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
+	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
+}
+
+// anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.
+const anyImage = "history of"
+
+// detectTimeout is the time limit for detecting a switch.
+const detectTimeout = time.Minute
+
+// Each sabotage switch is detected by its test within a minute, and the same tests pass with no switch on.
+func TestSabotage(t *testing.T) {
+	clean := map[string]bool{}
+	for _, s := range sabotage.All {
+		t.Run(string(s), func(t *testing.T) {
+			c, ok := catches[s]
+			if !ok {
+				t.Fatal("no test is named for it")
+			}
+			args := []string{"-test.run", "^" + c.test + "$", "-seed", "1", "-scale", c.scale, "-txnshare", "0.1"}
+			begin := time.Now()
+			out, err := rerun(t, string(s), args)
+			var exit *exec.ExitError
+			if !errors.As(err, &exit) || !strings.Contains(out, ": "+c.says) {
+				t.Fatalf("not noticed: %v\n%s", err, out)
+			}
+			t.Logf("noticed after %v: %s", time.Since(begin).Round(10*time.Millisecond), line(out, c.says))
+			if key := fmt.Sprint(args); !clean[key] {
+				clean[key] = true
+				if out, err := rerun(t, "", args); err != nil {
+					t.Fatalf("with nothing broken: %v\n%s", err, out)
+				}
+			}
+		})
+	}
+}
+
+// rerun runs this binary with a switch on.
+func rerun(t *testing.T, s string, args []string) (string, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), detectTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), sabotage.Variable+"="+s)
+	out, err := cmd.CombinedOutput()
+	if ctx.Err() != nil {
+		err = ctx.Err()
+	}
+	return string(out), err
+}
+
+// line returns the line of out that contains text.
+func line(out, text string) string {
+	for l := range strings.Lines(out) {
+		if strings.Contains(l, ": "+text) {
+			return strings.TrimSpace(l)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,179 @@
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// checkRecovery also checks that every transactional id can continue.
+func (w *txnModel) checkRecovery(im *image, inner *[]*image) (err error) {
+	x := &txnRun{}
+	x.history = &history{stats: &CampaignStats{}} // the campaign does not count this work
+	x.disk = im.disk
+	x.shape = im.Shape
+	x.depth = im.Depth + 1
+	x.r, x.mu.r = random(im.Seed, 1), random(im.Seed, 2)
+	x.mu.want = w.clone()
+	if im.Depth == 0 {
+		x.mu.rate = 0.001
+	}
+	defer func() {
+		err = errors.Join(err, x.closeEngine())
+		*inner = append(*inner, x.mu.images...)
+	}()
+	if err := x.open(); err != nil {
+		return err
+	}
+	return x.resume(context.Background())
+}
+
+// verify compares what readers see with the model, and reduces the model to what it finds.
+func (w *txnModel) verify(ctx context.Context, eng *stream.Engine, _ bool) error {
+	tps := w.partitions()
+	ends, err := eng.Admin().EndOffsets(ctx, tps...)
+	if err != nil {
+		return fmt.Errorf("A1/A2: end offsets: %w", err)
+	}
+	all, err := readAs(ctx, eng, tps, ends, stream.ReadUncommitted)
+	if err != nil {
+		return err
+	}
+	committed, err := readAs(ctx, eng, tps, ends, stream.ReadCommitted)
+	if err != nil {
+		return err
+	}
+	visible, err := w.checkRecords(all, committed, ends)
+	if err != nil {
+		return err
+	}
+	if err := w.verifyMoves(ctx, eng, visible); err != nil {
+		return err
+	}
+	w.reduceTo(all, ends, visible)
+	return w.verifyIDs(ctx, eng)
+}
+
+// readAs reads partitions. No transaction is open, so the reader must reach the log end. (D3)
+func readAs(
+	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation,
+) (got map[stream.TopicPartition][]stream.Record, err error) {
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: as, MaxWait: -1})
+	if err != nil {
+		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
+	}
+	defer func() { err = errors.Join(err, c.Close(ctx)) }()
+	if err := errors.Join(c.Assign(tps...), c.SeekToStart()); err != nil {
+		return nil, fmt.Errorf("A1/A2: assign: %w", err)
+	}
+	got = map[stream.TopicPartition][]stream.Record{}
+	for {
+		rs, err := c.Poll(ctx, 0)
+		if err != nil {
+			return nil, fmt.Errorf("A1/A2: poll: %w", err)
+		}
+		if len(rs) == 0 {
+			break
+		}
+		for _, r := range rs {
+			tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
+			got[tp] = append(got[tp], r)
+		}
+	}
+	for _, tp := range tps {
+		if at, err := c.Position(tp); err != nil || at != ends[tp].Offset {
+			return nil, fmt.Errorf("D3: a reader (isolation %v) of %v comes to %d, the log ends at %d, error %v",
+				as, tp, at, ends[tp].Offset, err)
+		}
+	}
+	return got, nil
+}
+
+// verifyMoves checks that exactly the visible transactions have moved the offsets. For a transaction without records,
+// the offsets decide whether it is visible. (D5)
+func (w *txnModel) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
+	var open []int // transactions with an unknown outcome
+	for n, t := range w.Txns {
+		if t.Records > 0 || t.Moves == nil {
+			continue
+		}
+		visible[n] = t.State == txnCommitted
+		if t.State == txnCommitting {
+			open = append(open, n)
+		}
+	}
+	is := map[string]map[stream.TopicPartition]int64{}
+	for _, group := range txnGroups {
+		var err error
+		if is[group], err = committedOf(ctx, eng, group, w.partitions()); err != nil {
+			return err
+		}
+	}
+	for mask := range 1 << len(open) {
+		for i, n := range open {
+			visible[n] = mask>>i&1 == 1
+		}
+		fits := true
+		for _, group := range txnGroups {
+			fits = fits && maps.Equal(is[group], w.offsets(group, visible))
+		}
+		if fits {
+			return nil
+		}
+	}
+	for _, group := range txnGroups {
+		if want := w.offsets(group, visible); !maps.Equal(is[group], want) {
+			return fmt.Errorf("D5: group %s stands at %v, with the transactions that are seen it is at %v (%d undecided)",
+				group, is[group], want, len(open))
+		}
+	}
+	return nil
+}
+
+func committedOf(
+	ctx context.Context, eng *stream.Engine, group string, tps []stream.TopicPartition,
+) (m map[stream.TopicPartition]int64, err error) {
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: group, ManualCommit: true, MaxWait: -1})
+	if err != nil {
+		return nil, fmt.Errorf("D5: consumer: %w", err)
+	}
+	defer func() { err = errors.Join(err, c.Close(ctx)) }()
+	got, err := c.Committed(ctx, tps...)
+	if err != nil {
+		return nil, fmt.Errorf("D5: committed: %w", err)
+	}
+	m = map[stream.TopicPartition]int64{}
+	for tp, o := range got {
+		m[tp] = o.Offset
+	}
+	return m, nil
+}
+
+// verifyIDs checks that the transactional ids exist, have not gone back, and have no open transaction. (D3, D4)
+func (w *txnModel) verifyIDs(ctx context.Context, eng *stream.Engine) error {
+	now, err := eng.Admin().Transactions(ctx)
+	if err != nil {
+		return fmt.Errorf("D3: transactions: %w", err)
+	}
+	there := map[string]bool{}
+	for _, i := range now {
+		there[i.TransactionalID] = true
+		was, ok := w.IDs[i.TransactionalID]
+		if ok && i.ProducerID == was.Producer && i.ProducerEpoch < was.Epoch {
+			return fmt.Errorf("D4: id %s has epoch %d of producer %d, it had %d",
+				i.TransactionalID, i.ProducerEpoch, i.ProducerID, was.Epoch)
+		}
+		if i.State == "Ongoing" {
+			return fmt.Errorf("D3: id %s has a transaction open after a stop", i.TransactionalID)
+		}
+	}
+	for id := range w.IDs {
+		if !there[id] {
+			return fmt.Errorf("D4: id %s is not there", id)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,10 @@
+// Package install tests that the README's instructions work for a new user. Nothing imports it.
+//
+// The tests read the commands, the program and its output from the README's section "Use it in your program". The
+// short form runs the program against the working tree. With -long, Runnel is also installed from a git repository and
+// from a module zip, both made from the working tree. That needs git, and no network: dependencies come from the
+// module cache, which "go mod download" fills.
+//
+// The short form also checks the pages under docs/: their Go examples compile, their relative links resolve, and the
+// tests that they cite exist.
+package install

@@ -1,0 +1,101 @@
+package install
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	_ "github.com/runnelmq/runnel/stream" // a change to the library invalidates the cached test result
+)
+
+const (
+	root    = "../../.."
+	heading = "## Use it in your program"
+)
+
+// The README's program compiles as it stands, ends by itself, and prints what the README says in each run.
+func TestReadmeProgram(t *testing.T) {
+	kit.LongOnly(t, "links a program")
+	r, dir := readReadme(t), t.TempDir()
+	source, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "hello.exe")
+	writeFile(t, source, r.program)
+	t.Setenv("GOPROXY", "off")
+	run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, source)
+	for _, want := range r.outputs {
+		wantOutput(t, want, dir, binary)
+	}
+}
+
+// readme holds the instructions of the README. A command is a list of words.
+type readme struct {
+	install    [][]string // commands that create a module and add Runnel to it
+	run        []string   // command that runs the program
+	program    string
+	outputs    []string // of the first and the second run
+	quickstart []string // command that counts the lines of the program
+}
+
+func readReadme(t *testing.T) readme {
+	t.Helper()
+	_, section, _ := strings.Cut(readFile(t, "README.md"), heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	find := func(what, pattern string, n int) (found []string) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(section, -1) {
+			found = append(found, m[1])
+		}
+		if len(found) != n {
+			t.Fatalf("README.md has %d %s under %q, want %d", len(found), what, heading, n)
+		}
+		return found
+	}
+	scripts := find("sh blocks", "(?s)```sh\n(.+?)```", 2)
+	steps := commands(scripts[0])
+	return readme{
+		install:    steps[:len(steps)-1],
+		run:        steps[len(steps)-1],
+		program:    find("go blocks", "(?s)```go\n(.+?)```", 1)[0],
+		outputs:    find("outputs", "`(offset [^`]+)`", 2),
+		quickstart: commands(scripts[1])[0],
+	}
+}
+
+// commands splits a script into lines and words, and drops comments. It does not support quoting.
+func commands(script string) (list [][]string) {
+	for line := range strings.Lines(script) {
+		line, _, _ = strings.Cut(line, "#")
+		if words := strings.Fields(line); len(words) > 0 {
+			list = append(list, words)
+		}
+	}
+	return list
+}
+
+// run runs a command in dir and returns its standard output without surrounding space.
+func run(t *testing.T, dir string, command ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", strings.Join(command, " "), err, out, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+func wantOutput(t *testing.T, want, dir string, command ...string) {
+	t.Helper()
+	if got := run(t, dir, command...); got != want {
+		t.Fatalf("%s printed %q, want %q", strings.Join(command, " "), got, want)
+	}
+}
+
+func writeFile(t *testing.T, name, text string) {
+	t.Helper()
+	kit.Check(t, os.MkdirAll(filepath.Dir(name), 0o755))
+	kit.Check(t, os.WriteFile(name, []byte(text), 0o644))
+}

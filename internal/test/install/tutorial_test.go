@@ -1,0 +1,91 @@
+package install
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"net/url"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// The tutorial shows its programs whole, and they do what it says, through a kill.
+func TestTutorial(t *testing.T) {
+	page := readFile(t, "docs/tutorial.md")
+	for _, file := range []string{"first/main.go", "mailer/main.go", "mailer/work.go", "mailer/work_test.go"} {
+		_, code, _ := strings.Cut(readFile(t, "examples/tutorial/"+file), "package main\n")
+		if !strings.Contains(page, "```go\npackage main\n"+code+"```") {
+			t.Errorf("the tutorial does not show all of %s", file)
+		}
+	}
+	kit.LongOnly(t, "links and runs two programs")
+	dir := t.TempDir()
+	build := func(name string) string {
+		binary := filepath.Join(dir, name+".exe")
+		run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, "./examples/tutorial/"+name)
+		return binary
+	}
+	first, mailer := build("first"), build("mailer")
+	wantOutput(t, "stored at offset 0", dir, first)
+	wantOutput(t, "stored at offset 1", dir, first)
+
+	s := startMailer(t, dir, mailer)
+	kit.Eq(t, "the answer", s.post("bob@example.com"), "queued as 2\n")
+	s.await(`sent to "bob@example.com"`)
+	s.post("eve@example.com")
+	s.await(`sending to "eve@example.com", attempt 1`)
+	s.kill()
+
+	s = startMailer(t, dir, mailer)
+	s.await(`sending to "eve@example.com", attempt 2`)
+	s.post("joe")
+	s.await("record is dead")
+	s.post("joe@mail.invalid")
+	s.await(`sending to "joe@mail.invalid", attempt 3`)
+	s.await("record is dead")
+}
+
+// mailerProcess is the tutorial's running service.
+type mailerProcess struct {
+	t       *testing.T
+	cmd     *exec.Cmd
+	log     *bufio.Scanner
+	address string
+}
+
+func startMailer(t *testing.T, dir, binary string) *mailerProcess {
+	cmd := exec.Command(binary)
+	cmd.Dir, cmd.Env = dir, append(cmd.Environ(), "ADDR=127.0.0.1:0")
+	s := &mailerProcess{t: t, cmd: cmd, log: bufio.NewScanner(kit.Must(cmd.StderrPipe())(t))}
+	kit.Check(t, cmd.Start())
+	t.Cleanup(s.kill)
+	s.address = s.await("listening on ")
+	return s
+}
+
+func (s *mailerProcess) kill() {
+	_ = s.cmd.Process.Kill() // it may have been killed before
+	_ = s.cmd.Wait()
+}
+
+// await reads the log up to a line with text, and returns the rest of that line.
+func (s *mailerProcess) await(text string) string {
+	s.t.Helper()
+	for s.log.Scan() {
+		if _, rest, found := strings.Cut(s.log.Text(), text); found {
+			return rest
+		}
+	}
+	s.t.Fatalf("the service has ended without logging %q", text)
+	return ""
+}
+
+func (s *mailerProcess) post(to string) string {
+	resp := kit.Must(http.PostForm("http://"+s.address+"/mails", url.Values{"to": {to}}))(s.t)
+	defer resp.Body.Close()
+	return string(kit.Must(io.ReadAll(resp.Body))(s.t))
+}

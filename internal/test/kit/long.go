@@ -1,0 +1,63 @@
+package kit
+
+import (
+	"flag"
+	"math"
+	"runtime/debug"
+	"slices"
+	"testing"
+)
+
+var (
+	longForm = flag.Bool("long", false, "run the long form of the tests, and those that need root or a quiet machine")
+	scale    = flag.Float64("scale", 1, "multiply the rounds of the tests by this `factor`; 0: one round of each")
+)
+
+// Long reports whether the tests run with -long. It panics if the flags are not parsed yet.
+func Long() bool {
+	if !flag.Parsed() {
+		panic("kit: Long called before flag.Parse")
+	}
+	return *longForm
+}
+
+// Scale returns the value of -scale, for a test that passes it on to a child process.
+func Scale() float64 { return *scale }
+
+// LongOnly skips the test unless it runs with -long. The reason says what the test needs, such as "needs root".
+func LongOnly(t testing.TB, reason string) {
+	t.Helper()
+	if !Long() {
+		t.Skipf("runs only with -long: %s", reason)
+	}
+}
+
+// Slow skips a test that only takes too long for the short form. It runs with -long, and with the race detector.
+func Slow(t testing.TB) {
+	t.Helper()
+	info, ok := debug.ReadBuildInfo()
+	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		LongOnly(t, "slow")
+	}
+}
+
+// Size returns long if the tests run with -long, and short otherwise. It ignores -scale.
+func Size[T any](short, long T) T {
+	if Long() {
+		return long
+	}
+	return short
+}
+
+// Rounds returns how often a test repeats its work: the Size, multiplied by -scale, and at least 1.
+func Rounds(short, long int) int {
+	return atLeastOne(float64(Size(short, long)) * *scale)
+}
+
+// OneIn returns n for a test that tries one case in n: the Size, divided by -scale, and at least 1. A scale below 1
+// leaves it alone, so that the test still tries something.
+func OneIn(short, long int) int {
+	return atLeastOne(float64(Size(short, long)) / max(*scale, 1))
+}
+
+func atLeastOne(n float64) int { return max(int(math.Round(n)), 1) }

@@ -1,0 +1,47 @@
+// Package lint is a test: it reads every Go file of the module, whatever its build tags, and fails where the layers
+// or one of the rules below are broken. Nothing imports it.
+//
+// The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
+// the packages of each, are listed in rules_test.go; a package that is not placed there is an error. Test files may
+// import stream/streamtest, internal/test/crash and internal/test/realkafka from any layer.
+//
+//	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
+//	    internal/test/lint  internal/test/install
+//	4   stream/streamtest ─> stream/wire, internal/test/history
+//	    stream/inspect ─> internal/tool/ops ─> internal/tool/move
+//	    internal/test/crash ─> internal/tool/offline
+//	    internal/test/realkafka
+//	    stream/cluster ─> internal/tool/move
+//	3   stream ─> internal/broker ─> internal/backup
+//	2   log  group  txn  internal/queue
+//	1   index  internal/client
+//	    internal/meta ─> internal/journal ─> internal/datadir
+//	0   internal/vfs  internal/batch  internal/wheel
+//	    internal/usercode  internal/tool/stats
+//	    internal/kafka  internal/test/kit             base
+//
+// The rules, test files apart:
+//
+//	layers 0 to 3   pebble is imported by internal/meta and internal/vfs only
+//	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
+//	                files are used by internal/vfs only
+//	layers 0 to 4   the standard log is not imported, os.Exit is not called
+//	everywhere      no statement assigns three or more values
+//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and bench/wire only
+//	everywhere      internal/test/kit is imported by internal/test/crash only
+//
+// The rules for all files:
+//
+//	the statement in the header of an if or a switch sets something that is then tested
+//	the module's log is imported without an alias
+//	a test that reaches time.Sleep also reaches synctest.Test, streamtest.Run or Torture, so that its time is virtual
+//	in stream, the files producer*.go and consumer*.go use nothing of each other
+//	comments and messages use no words for persons
+//	testing.Short is not used; every package with tests imports internal/test/kit, which defines -long
+//	the examples are exempt from that, and import nothing internal, so that users can copy them
+//	a test file is named after a file of its package, or after a role such as helpers or example
+//	os, time and path/filepath are not imported by dot, since the rules above go by the name
+//
+// Directories with a go.mod of their own, testdata, and those whose name starts with a dot or an underscore are not
+// read.
+package lint

@@ -1,0 +1,283 @@
+package lint
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const (
+	module  = "github.com/runnelmq/runnel"
+	kitPath = module + "/internal/test/kit"
+
+	moduleRoot = "../../.." // from the directory in which these tests run
+)
+
+const (
+	base     = -1
+	library  = 3 // the topmost layer of what every user links
+	adapters = 4 // the topmost layer of what a user can link
+	program  = 5
+)
+
+// layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
+var layers = map[string]int{
+	"internal/kafka":    base,
+	"internal/sabotage": base,
+	"internal/test/kit": base,
+
+	"internal/usercode":   0,
+	"internal/tool/stats": 0,
+
+	"internal/vfs":   0,
+	"internal/batch": 0,
+	"internal/wheel": 0,
+
+	"index":            1,
+	"internal/meta":    1,
+	"internal/datadir": 1,
+	"internal/journal": 1,
+
+	"internal/client": 1,
+
+	"log":   2,
+	"group": 2,
+	"txn":   2,
+
+	"internal/queue": 2,
+
+	"internal/backup": 3,
+	"internal/broker": 3,
+	"stream":          3,
+
+	"stream/wire":             4,
+	"stream/cluster":          4,
+	"stream/streamtest":       4,
+	"stream/inspect":          4,
+	"internal/test/crash":     4,
+	"internal/test/history":   4,
+	"internal/tool/move":      4,
+	"internal/tool/offline":   4,
+	"internal/tool/ops":       4,
+	"internal/test/realkafka": 4,
+
+	"cmd/…":              program,
+	"bench/…":            program,
+	"examples/…":         program,
+	"internal/test/lint": program,
+
+	"internal/test/install": program,
+}
+
+// sameLayer are the imports between packages on one layer.
+var sameLayer = map[string][]string{
+	"internal/meta":    {"internal/journal"},
+	"internal/journal": {"internal/datadir"},
+
+	"stream":              {"internal/broker", "internal/backup"},
+	"internal/broker":     {"internal/backup"},
+	"internal/test/crash": {"internal/tool/offline"},
+
+	"stream/streamtest": {"stream/wire", "internal/test/history"},
+	"stream/inspect":    {"internal/tool/ops"},
+	"stream/cluster":    {"internal/tool/move"},
+	"internal/tool/ops": {"internal/tool/move"},
+}
+
+// helpers are packages that test files import from any layer.
+var helpers = []string{"stream/streamtest", "internal/test/crash", "internal/test/kit", "internal/test/realkafka"}
+
+// fileFuncs are the functions that touch files.
+var fileFuncs = map[string][]string{
+	"os": {"Chdir", "Chmod", "Chown", "Chtimes", "CopyFS", "Create", "CreateTemp", "DirFS", "Lchown", "Link", "Lstat",
+		"Mkdir", "MkdirAll", "MkdirTemp", "NewFile", "Open", "OpenFile", "OpenInRoot", "OpenRoot", "ReadDir", "ReadFile",
+		"Readlink", "Remove", "RemoveAll", "Rename", "Stat", "Symlink", "Truncate", "WriteFile"},
+	"path/filepath": {"EvalSymlinks", "Glob", "Walk", "WalkDir"},
+}
+
+// layer returns the layer of a package; pkg is its directory below the module's root.
+func layer(pkg string) (int, bool) {
+	if n, ok := layers[pkg]; ok {
+		return n, true
+	}
+	for dir := pkg; dir != "."; dir = path.Dir(dir) {
+		if n, ok := layers[dir+"/…"]; ok {
+			return n, true
+		}
+	}
+	return 0, false
+}
+
+// programOf names the program that a package of layer 5 is part of: bench, or a directory of cmd or examples.
+func programOf(pkg string) string {
+	parts := strings.SplitN(pkg, "/", 3)
+	if len(parts) == 1 || parts[0] == "bench" {
+		return parts[0]
+	}
+	return parts[0] + "/" + parts[1]
+}
+
+// within reports whether an import path is that of a package, or of one below it.
+func within(imp, pkg string) bool { return imp == pkg || strings.HasPrefix(imp, pkg+"/") }
+
+// A file is one source file under inspection.
+type file struct {
+	pkg      string
+	test     bool
+	layer    int
+	fset     *token.FileSet
+	ast      *ast.File
+	findings []string
+}
+
+// check inspects one file; name is its path below the module's root, src as for parser.ParseFile.
+func check(name string, src any) ([]string, error) {
+	f := &file{
+		pkg:  path.Dir(name),
+		test: strings.HasSuffix(name, "_test.go"),
+		fset: token.NewFileSet(),
+	}
+	parsed, err := parser.ParseFile(f.fset, name, src, parser.SkipObjectResolution|parser.ParseComments)
+	if err != nil {
+		return nil, err
+	}
+	f.ast = parsed
+	n, ok := layer(f.pkg)
+	if !ok {
+		f.report(parsed.Package, "package %s is in no layer: place it in internal/test/lint/rules_test.go", f.pkg)
+		return f.findings, nil
+	}
+	f.layer = n
+	for _, spec := range parsed.Imports {
+		imp, err := strconv.Unquote(spec.Path.Value)
+		if err != nil {
+			return nil, err
+		}
+		name := path.Base(imp)
+		if spec.Name != nil {
+			name = spec.Name.Name
+		}
+		f.checkImport(spec, imp, name)
+		f.checkUses(imp, name)
+	}
+	f.checkWords()
+	f.checkHeaders()
+	f.checkAssignments()
+	return f.findings, nil
+}
+
+var persons = regexp.MustCompile(`(?i)\b(wh(o|om|oever)|(no|some|any|every)body|h(e|im|is))\b`)
+
+// checkWords refuses words for persons in comments and messages.
+func (f *file) checkWords() {
+	look := func(pos token.Pos, text string) {
+		if word := persons.FindString(text); word != "" {
+			f.report(pos, "%q: name the caller, goroutine, reader or member", word)
+		}
+	}
+	for _, c := range f.ast.Comments {
+		look(c.Pos(), c.Text())
+	}
+	ast.Inspect(f.ast, func(n ast.Node) bool {
+		if lit, ok := n.(*ast.BasicLit); ok && strings.Contains(lit.Value, " ") {
+			look(lit.Pos(), lit.Value)
+		}
+		return true
+	})
+}
+
+func (f *file) report(pos token.Pos, format string, args ...any) {
+	f.findings = append(f.findings, fmt.Sprintf("%v: ", f.fset.Position(pos))+fmt.Sprintf(format, args...))
+}
+
+func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
+	if imp == module || strings.HasPrefix(imp, module+"/") {
+		f.checkLayers(spec, strings.TrimPrefix(strings.TrimPrefix(imp, module), "/"))
+	}
+	if imp == module+"/log" && name != "log" {
+		f.report(spec.Pos(), "the module's log is imported as log, not %s", name)
+	}
+	if name == "." && (imp == "time" || fileFuncs[imp] != nil) {
+		f.report(spec.Pos(), "%s is imported by dot", imp)
+	}
+	if within(f.pkg, "examples") && within(imp, module+"/internal") {
+		f.report(spec.Pos(), "users copy examples with their tests, and cannot import %s", imp)
+	}
+	if f.test {
+		return
+	}
+	if imp == kitPath && f.pkg != "internal/test/crash" {
+		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
+	}
+	if f.layer <= library {
+		if within(imp, "github.com/cockroachdb/pebble") && f.pkg != "internal/meta" && f.pkg != "internal/vfs" {
+			f.report(spec.Pos(), "pebble is for internal/meta and internal/vfs")
+		}
+		for _, system := range []string{"github.com/edsrzf/mmap-go", "golang.org/x/sys", "syscall", "unsafe", "io/ioutil"} {
+			if within(imp, system) && f.pkg != "internal/vfs" {
+				f.report(spec.Pos(), "%s is for internal/vfs", imp)
+			}
+		}
+	}
+	if f.layer <= adapters && imp == "log" {
+		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
+	}
+	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
+		f.pkg != "examples/kafka_clients" && f.pkg != "bench/wire" {
+		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
+	}
+}
+
+// checkLayers checks an import of one package of the module by another.
+func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
+	n, ok := layer(to)
+	switch {
+	case !ok:
+		f.report(spec.Pos(), "imports %s, which is in no layer", to)
+	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
+	case slices.Contains(sameLayer[f.pkg], to):
+	case f.test && slices.Contains(helpers, to):
+	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
+	case n == f.layer:
+		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)
+	default:
+		f.report(spec.Pos(), "imports %s on layer %d, upwards from layer %d", to, n, f.layer)
+	}
+}
+
+// checkUses checks what is used of an imported package.
+func (f *file) checkUses(imp, name string) {
+	exit := imp == "os" && !f.test && f.layer <= adapters
+	short := imp == "testing"
+	var files []string
+	if !f.test && f.layer <= library && f.pkg != "internal/vfs" {
+		files = fileFuncs[imp]
+	}
+	if !exit && !short && files == nil {
+		return
+	}
+	ast.Inspect(f.ast, func(n ast.Node) bool {
+		sel, ok := n.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		if x, ok := sel.X.(*ast.Ident); !ok || x.Name != name {
+			return true
+		}
+		switch used := sel.Sel.Name; {
+		case short && used == "Short":
+			f.report(sel.Pos(), "the short form is the default: use internal/test/kit, not testing.Short")
+		case exit && used == "Exit":
+			f.report(sel.Pos(), "os.Exit is for programs")
+		case slices.Contains(files, used):
+			f.report(sel.Pos(), "%s.%s is for internal/vfs", imp, used)
+		}
+		return true
+	})
+}

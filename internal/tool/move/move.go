@@ -1,0 +1,222 @@
+package move
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The errors of a move; see package stream/cluster.
+var (
+	ErrConflict = errors.New("source and cluster conflict")
+	ErrBusy     = errors.New("the source is still in use")
+)
+
+// conflictf returns an ErrConflict that says how to start over.
+func conflictf(format string, args ...any) error {
+	return fmt.Errorf("%w: %s; to start this topic over, delete it on the cluster if nothing there needs it",
+		ErrConflict, fmt.Sprintf(format, args...))
+}
+
+// about names the subject of an error, which may be nil.
+func about(subject string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", subject, err)
+}
+
+// Options is cluster.MoveOptions.
+type Options struct {
+	Topics      []string
+	Switch      bool // needs a Local source
+	SkipQueues  bool
+	Compression stream.Compression
+	Progress    func(done, total int64)
+}
+
+// Info is cluster.MoveInfo.
+type Info struct {
+	Topics      int      `json:"topics"`
+	Partitions  int      `json:"partitions"`
+	Records     int64    `json:"records"`
+	Copied      int64    `json:"copied_records"`
+	CopiedBytes int64    `json:"copied_bytes"`
+	Behind      int64    `json:"behind"`
+	Groups      int      `json:"groups"`
+	Queues      int      `json:"queues"`
+	Producers   int      `json:"named_producers"`
+	Notes       []string `json:"-"`
+}
+
+const (
+	maxAttempts = 8           // in a row that are interrupted and copy nothing
+	shortPass   = time.Second // a run ends after a pass that took no longer
+)
+
+// run is one call of Run.
+type run struct {
+	options Options
+	source  Source
+	admin   stream.Admin
+	target  Target
+	journal *journal
+	rounds  rounds
+	stuck   bool // the cluster keeps refusing a rival's stamp
+
+	mu          sync.Mutex // guards the rest while workers run
+	info        Info
+	noted       map[string]bool
+	done, total int64 // source offsets
+}
+
+// Run copies what the target lacks, and switches if o says so. After an error, Info has the notes and what was copied.
+func Run(ctx context.Context, source Source, client stream.Client, o Options) (Info, error) {
+	r := &run{options: o, source: source, admin: client.Admin(), noted: map[string]bool{}}
+	var err error
+	for failures := 0; failures < maxAttempts; failures++ {
+		before := r.info.Copied
+		if err = r.resume(ctx); !errors.Is(err, ErrInterrupted) {
+			break
+		}
+		if r.info.Copied > before { // only attempts in a row without progress count
+			failures = 0
+		}
+
+		r.stuck = failures >= 3 && errors.Is(err, ErrSequence)
+		select {
+		case <-ctx.Done():
+			return r.info, ctx.Err()
+		case <-time.After((20 * time.Millisecond) << failures):
+		}
+	}
+
+	if errors.Is(err, stream.ErrFenced) {
+		err = about("another move to this cluster has taken over", err)
+	}
+	return r.info, err
+}
+
+// resume continues the move from what the journal says.
+func (r *run) resume(ctx context.Context) (err error) {
+	opener, ok := r.admin.(Opener)
+	if !ok {
+		return fmt.Errorf("%w: the target of a move must come from cluster.Connect", stream.ErrUnsupported)
+	}
+	local, ok := r.source.(Local)
+	if r.options.Switch && !ok {
+		return fmt.Errorf("%w: stop the program before the switch", ErrBusy)
+	}
+
+	snapshot, err := r.source.Describe(ctx, r.options.Topics)
+	if err != nil {
+		return err
+	}
+	if r.target, err = opener.OpenMove(ctx, r.options.Compression); err != nil {
+		return err
+	}
+
+	defer r.target.Close()
+	defer func() {
+		if errors.Is(err, ErrConflict) && r.journal != nil { // a newer run's records look foreign to this one
+			err = cmp.Or(r.journal.checkSoleWriter(ctx, r.admin), err)
+		} else if errors.Is(err, ErrInterrupted) { // the next attempt must not take the move back from a newer run
+			err = cmp.Or(r.target.Check(ctx), err)
+		}
+	}()
+
+	if r.journal, err = openJournal(ctx, r.admin, r.target); err != nil {
+		return about("topic "+JournalTopic, err)
+	}
+	if r.options.Switch {
+		return r.switchOver(ctx, local, snapshot)
+	}
+	if snapshot.Queues > 0 && !r.options.SkipQueues {
+		if err := r.target.CheckQueues(ctx); err != nil {
+			r.notef("the switch will fail unless it skips queues: %v", err)
+		}
+	}
+	return r.catchUp(ctx, snapshot)
+}
+
+// catchUp copies in passes, until one is short or the source is no longer being caught up with.
+func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
+	for previous := int64(math.MaxInt64); ; previous = r.info.Behind {
+		topics, err := r.prepare(ctx, snapshot)
+		if err != nil {
+			return err
+		}
+		began := time.Now()
+		if err := r.copyAll(ctx, partsOf(topics)); err != nil {
+			return err
+		}
+
+		if snapshot, err = r.source.Describe(ctx, r.options.Topics); err != nil {
+			return err
+		}
+		r.summarize(snapshot)
+		if r.info.Behind == 0 || r.info.Behind >= previous || time.Since(began) <= shortPass {
+			return nil
+		}
+	}
+}
+
+func partsOf(topics []*topic) (parts []*partition) {
+	for _, t := range topics {
+		parts = append(parts, t.parts...)
+	}
+	return parts
+}
+
+// summarize compares the journal with the source.
+func (r *run) summarize(snapshot Snapshot) {
+	info := &r.info
+	info.Topics = 0
+	info.Partitions = 0
+	info.Records = 0
+	info.Behind = 0
+	for _, t := range snapshot.Topics {
+		if slices.Contains(reserved, t.Name) {
+			continue
+		}
+		info.Topics++
+		for n, source := range t.Partitions {
+			p := &partitionState{}
+			if state := r.journal.topics[t.Name]; state != nil && state.sourceID == t.ID {
+				p = state.partition(int32(n))
+			}
+			info.Partitions++
+			info.Records += p.countFrom(source.Start)
+			info.Behind += max(0, source.End-max(p.nextOffset(), source.Start))
+		}
+	}
+}
+
+// countCopied counts a chunk that covers so many source offsets, and reports the progress.
+func (r *run) countCopied(c *Chunk, offsets int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.info.Copied += c.Count
+	r.info.CopiedBytes += int64(len(c.Batch))
+	r.done += offsets
+	if r.options.Progress != nil {
+		r.options.Progress(r.done, r.total)
+	}
+}
+
+// notef adds a note for the user, unless it is there already.
+func (r *run) notef(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if note := fmt.Sprintf(format, args...); !r.noted[note] {
+		r.noted[note] = true
+		r.info.Notes = append(r.info.Notes, note)
+	}
+}

@@ -1,0 +1,260 @@
+package move
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// switchOver copies the rest of a source that is at rest, and hands the topics to the program. Every step can be
+// repeated until the last entry is in the journal.
+func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) error {
+	topics, err := r.prepare(ctx, snapshot)
+	if err != nil {
+		return err
+	}
+	parts := partsOf(topics)
+	byName := map[stream.TopicPartition]*partition{}
+	for _, p := range parts {
+		byName[p.tp] = p
+	}
+
+	at, err := source.positions(ctx, byName, r.options.SkipQueues)
+	if err != nil {
+		return err
+	}
+	if len(at.queues) > 0 {
+		if err := r.target.CheckQueues(ctx); err != nil {
+			return about("the queues cannot be moved, but can be skipped", err)
+		}
+	}
+
+	steps := []func() error{
+		func() error { return r.copyAll(ctx, parts) },
+		func() error { return r.seal(ctx, parts) },
+		func() error { return r.trim(ctx, parts) },
+		func() error { return r.setPositions(ctx, at, byName) },
+		func() error { return r.checkUnchanged(ctx, source, snapshot, at, byName) },
+		func() error { return r.markTopics(ctx, topics, opRelease) },
+		func() error { return eachTopic(ctx, topics, r.release) },
+		func() error { return r.markTopics(ctx, topics, opSwitched) },
+	}
+	for _, step := range steps {
+		if err := r.target.Check(ctx); err != nil {
+			return err
+		}
+		if err := step(); err != nil {
+			return err
+		}
+	}
+
+	r.summarize(snapshot)
+	r.info.Groups = len(at.groups)
+	r.info.Queues = len(at.queues)
+	r.info.Producers = len(at.sequences)
+	return nil
+}
+
+// seal keeps the batches of earlier runs from arriving after the switch.
+func (r *run) seal(ctx context.Context, parts []*partition) error {
+	if err := r.fence(ctx, parts, func(p *partition) bool { return p.contested }); err != nil {
+		return err
+	}
+	return eachPartition(ctx, parts, r.copyPartition) // a rival may have arrived just before
+}
+
+// trim deletes the copies of records that the source has deleted since.
+func (r *run) trim(ctx context.Context, parts []*partition) error {
+	before := map[stream.TopicPartition]int64{}
+	for _, p := range parts {
+		first := p.translate(p.source.Start)
+		hasObsolete := p.restarted || first > p.translate(0) // an abandoned copy, or records that the source has deleted
+		if first > p.start && hasObsolete {
+			before[p.tp] = first
+			p.start = first
+		}
+	}
+	if len(before) == 0 {
+		return nil
+	}
+	return r.admin.DeleteRecords(ctx, before)
+}
+
+// setPositions gives groups, queues and named producers their positions on the target.
+func (r *run) setPositions(ctx context.Context, at positions, byName map[stream.TopicPartition]*partition) error {
+	translate := func(source stream.Offsets) stream.Offsets {
+		out := stream.Offsets{}
+		for tp, o := range source {
+			o.Offset = max(byName[tp].translate(o.Offset), byName[tp].start)
+			o.LeaderEpoch = -1 // the source's epochs mean nothing there
+			out[tp] = o
+		}
+		return out
+	}
+
+	groups := slices.Sorted(maps.Keys(at.groups))
+	err := forEach(ctx, len(groups), func(ctx context.Context, i int) error {
+		name := groups[i]
+		infos, err := r.admin.Groups(ctx, name)
+		if err == nil && infos[0].Queue != nil { // SetOffsets would set its start
+			return fmt.Errorf("%w: group %q is a queue on the cluster", kafka.ErrInconsistentProtocol, name)
+		}
+		return about("group "+kafka.Printable(name), r.admin.SetOffsets(ctx, name, translate(at.groups[name])))
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(at.queues)) {
+		q := at.queues[name]
+		subject := "queue " + kafka.Printable(name)
+		if err := r.target.SetQueueStart(ctx, name, translate(q.start)); err != nil {
+			return about(subject, err)
+		}
+		// On the target, all records from the start on are open. Those that were not open at the source come again.
+		again := -q.open
+		for tp, o := range q.start {
+			again += byName[tp].countFrom(o.Offset)
+		}
+		if again > 0 {
+			r.notef("%s: finished or dead records after its first unfinished one are delivered again: %d", subject, again)
+		}
+		if q.dead > 0 {
+			r.notef("%s: dead records cannot be listed or redriven on the cluster: %d", subject, q.dead)
+		}
+	}
+
+	if len(at.sequences) == 0 {
+		return nil
+	}
+	return about("named producers", r.target.SetSequences(ctx, at.sequences))
+}
+
+// checkUnchanged returns ErrBusy unless the source is still as it was. Retention and compaction do not count.
+func (r *run) checkUnchanged(
+	ctx context.Context, source Local, was Snapshot, at positions, byName map[stream.TopicPartition]*partition,
+) error {
+	current, err := source.Describe(ctx, r.options.Topics)
+	if err != nil {
+		return err
+	}
+	sameEnd := func(a, b Partition) bool { return a.End == b.End }
+	sameTopic := func(a, b Topic) bool {
+		return a.ID == b.ID && maps.Equal(a.Config, b.Config) && slices.EqualFunc(a.Partitions, b.Partitions, sameEnd)
+	}
+	if !slices.EqualFunc(current.Topics, was.Topics, sameTopic) {
+		return fmt.Errorf("%w: records were written or topics changed during the switch", ErrBusy)
+	}
+
+	now, err := source.positions(ctx, byName, r.options.SkipQueues)
+	if err == nil && !reflect.DeepEqual(now, at) {
+		return fmt.Errorf("%w: a group or a queue advanced during the switch", ErrBusy)
+	}
+	return err
+}
+
+// release gives a topic its final settings, and with them its retention and compaction.
+func (r *run) release(ctx context.Context, t *topic) error {
+	return r.alter(ctx, t, finalSettings(t.Config))
+}
+
+// markTopics writes an entry of kind op for each topic.
+func (r *run) markTopics(ctx context.Context, topics []*topic, op string) error {
+	var entries []entry
+	for _, t := range topics {
+		entries = append(entries, entry{Op: op, Topic: t.Name})
+	}
+	return r.journal.write(ctx, entries...)
+}
+
+// positions is where the source's clients are, by their names.
+type positions struct {
+	groups    map[string]stream.Offsets
+	queues    map[string]queuePosition
+	sequences map[string]map[stream.TopicPartition]int64
+}
+
+type queuePosition struct {
+	start      stream.Offsets // of the first unfinished record in each partition
+	open, dead int64          // records
+}
+
+// positions returns the positions in some partitions. It returns ErrBusy if a transaction or a queue is open in them.
+func (s Local) positions(
+	ctx context.Context, byName map[stream.TopicPartition]*partition, noQueues bool,
+) (positions, error) {
+	b := s.Engine.Broker()
+	at := positions{
+		groups:    map[string]stream.Offsets{},
+		queues:    map[string]queuePosition{},
+		sequences: map[string]map[stream.TopicPartition]int64{},
+	}
+
+	for tp, p := range byName {
+		source, err := b.Partition(tp)
+		if err != nil {
+			return at, err
+		}
+		last, err := source.LastSequences()
+		if err != nil {
+			return at, about(tp.String(), err)
+		}
+		if p.source.Stable < p.source.End {
+			return at, fmt.Errorf("%w: %s has new records or an open transaction at offset %d; see 'runnel txns'",
+				ErrBusy, tp, p.source.Stable)
+		}
+		for name, sequence := range last {
+			if at.sequences[name] == nil {
+				at.sequences[name] = map[stream.TopicPartition]int64{}
+			}
+			at.sequences[name][tp] = sequence
+		}
+	}
+
+	groups, err := s.Engine.Admin().Groups(ctx)
+	for i := 0; err == nil && i < len(groups); i++ {
+		if g := groups[i]; g.Queue == nil {
+			maps.DeleteFunc(g.Offsets, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool {
+				return byName[tp] == nil
+			})
+			err = b.CheckOffsets(g.Group)
+			if len(g.Offsets) > 0 {
+				at.groups[g.Group] = g.Offsets
+			}
+		} else if !noQueues {
+			err = about("queue "+kafka.Printable(g.Group), s.addQueue(at, g.Group, byName))
+		}
+	}
+	return at, err
+}
+
+// addQueue adds a queue's position to at, if it reads any of the partitions.
+func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartition]*partition) error {
+	q, err := s.Engine.Broker().Queue(name)
+	if err != nil {
+		return err
+	}
+	described, err := q.Describe()
+	position := queuePosition{start: stream.Offsets{}}
+	for _, p := range described.Partitions {
+		switch {
+		case byName[p.TopicPartition] == nil:
+			continue
+		case p.Floor < 0:
+			return about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
+		case p.Members > 0:
+			return fmt.Errorf("%w: close the queue before the switch", ErrBusy)
+		}
+		position.start[p.TopicPartition] = stream.OffsetMetadata{Offset: p.FirstOpen()}
+		position.open += p.Ready + p.InWork + p.Waiting
+		position.dead += p.Dead
+		at.queues[name] = position
+	}
+	return err
+}

@@ -1,0 +1,235 @@
+package move
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// reserved are topics that have a meaning of their own on a cluster.
+var reserved = []string{
+	JournalTopic, "_runnel_sequences",
+	"__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata",
+}
+
+// keepAll are the engine's defaults. They keep every record and its timestamp, whatever the cluster's defaults are.
+var keepAll = map[string]string{
+	"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "message.timestamp.type": "CreateTime",
+}
+
+// finalSettings returns a topic's settings after the switch.
+func finalSettings(source map[string]string) map[string]string {
+	settings := maps.Clone(keepAll)
+	settings["max.message.bytes"] = strconv.Itoa(broker.DefaultMaxMessageBytes)
+	maps.Copy(settings, source)
+	// Kafka refuses segments below 1 MiB, and a batch that is larger than a segment.
+	limit, _ := strconv.Atoi(settings["max.message.bytes"])
+	raise(settings, "segment.bytes", max(limit, 1<<20))
+	return settings
+}
+
+// stagedSettings returns a topic's settings until the switch. They admit ordinary chunks, and one of batchBytes.
+func stagedSettings(source map[string]string, batchBytes int) map[string]string {
+	settings := finalSettings(source)
+	maps.Copy(settings, keepAll)
+	raise(settings, "max.message.bytes", max(batchBytes, chunkBytes))
+	raise(settings, "segment.bytes", batchBytes)
+	return settings
+}
+
+// raise gives a setting a least value, if it is present.
+func raise(settings map[string]string, name string, least int) {
+	if n, err := strconv.Atoi(settings[name]); err == nil && n < least {
+		settings[name] = strconv.Itoa(least)
+	}
+}
+
+// topic is a topic during one pass.
+type topic struct {
+	Topic
+	*topicState
+	config broker.Config
+	parts  []*partition
+
+	mu    sync.Mutex
+	limit int // the target accepts batches of this size
+}
+
+// raiseLimit raises the target's limits for a batch. The source may hold it compressed, or have lowered its limit since.
+func (r *run) raiseLimit(ctx context.Context, t *topic, size int) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if size <= t.limit {
+		return nil
+	}
+	t.limit = size
+	return r.alter(ctx, t, stagedSettings(t.Config, size))
+}
+
+// alter sets a topic's settings, and removes those that the source has dropped during the move.
+func (r *run) alter(ctx context.Context, t *topic, set map[string]string) error {
+	if err := r.target.Check(ctx); err != nil { // Kafka fences no change of settings
+		return err
+	}
+	unset := slices.DeleteFunc(slices.Clone(t.settings), func(name string) bool { return set[name] != "" })
+	return r.admin.AlterTopic(ctx, t.Name, set, unset...)
+}
+
+// prepare returns the topics that are still to be moved, ready for records. It checks all before it changes any.
+func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) {
+	var topics []*topic
+	for _, source := range snapshot.Topics {
+		if slices.Contains(reserved, source.Name) {
+			r.notef("topic %s is not moved: its name is reserved on the cluster", source.Name)
+			continue
+		}
+		config, err := broker.ParseConfig(source.Config)
+		if err != nil {
+			return nil, fmt.Errorf("topic %s: %w", source.Name, err)
+		}
+		if snapshot.Cleans && config.Compact && config.DeleteRetention == 0 {
+			return nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
+				stream.ErrInvalidConfig, source.Name)
+		}
+		topics = append(topics, &topic{Topic: source, config: config, limit: max(config.MaxMessageBytes, chunkBytes)})
+	}
+	if err := eachTopic(ctx, topics, r.inspect); err != nil {
+		return nil, err
+	}
+
+	all := len(topics)
+	topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.topicState != nil && t.switched })
+	if len(topics) < all {
+		r.notef("topics that have been switched are left as they are")
+	}
+	if err := eachTopic(ctx, topics, r.stage); err != nil {
+		return nil, err
+	}
+
+	for _, t := range topics {
+		t.topicState = r.journal.topics[t.Name]
+		for n, tp := range partitionsOf(t.Name, len(t.Partitions)) {
+			p := &partition{partitionState: t.partition(int32(n)), tp: tp, topic: t, source: t.Partitions[n]}
+			t.parts = append(t.parts, p)
+		}
+	}
+	return topics, nil
+}
+
+// eachTopic calls fn for all topics, concurrently. An error names its topic.
+func eachTopic(ctx context.Context, topics []*topic, fn func(context.Context, *topic) error) error {
+	return forEach(ctx, len(topics), func(ctx context.Context, i int) error {
+		return about("topic "+topics[i].Name, fn(ctx, topics[i]))
+	})
+}
+
+// inspect refuses a target topic that the move must not write to. It sets t.topicState if the topic is claimed.
+func (r *run) inspect(ctx context.Context, t *topic) error {
+	infos, err := r.admin.Topics(ctx, t.Name)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+
+	info := infos[0]
+	state := r.journal.topics[t.Name]
+	claimed := state != nil && state.targetID == info.ID
+	switch policy := info.Config["cleanup.policy"]; {
+	case info.ID == t.ID:
+		return fmt.Errorf("%w: the cluster serves the source's own topic", stream.ErrInvalidConfig)
+	case claimed && state.sourceID != t.ID:
+		return conflictf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
+	case claimed && state.switched:
+		for n, p := range t.Partitions {
+			if next := state.partition(int32(n)).nextOffset(); p.End > next {
+				return fmt.Errorf("%w: the source was written to after the switch; partition %d from offset %d is not moved",
+					ErrConflict, n, next)
+			}
+		}
+	case info.Partitions > len(t.Partitions):
+		return conflictf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
+	case !claimed:
+		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
+	case !state.released && policy != "" && policy != "delete":
+		return conflictf("its cleanup.policy on the cluster was changed to %s during the move", policy)
+	}
+	t.topicState = state
+	return nil
+}
+
+// checkEmpty refuses partitions of the target that have records. Markers, as from a fence, do not count.
+func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error {
+	starts, ends, err := r.bounds(ctx, tps)
+	for i := 0; err == nil && i < len(tps); i++ {
+		err = r.target.Scan(ctx, tps[i], starts[tps[i]].Offset, ends[tps[i]].Offset, func(batch.Batch) error {
+			return conflictf("it already has records on the cluster")
+		})
+	}
+	return err
+}
+
+// stage creates or adjusts the target topic, and claims it.
+func (r *run) stage(ctx context.Context, t *topic) error {
+	config := stream.TopicConfig{Partitions: len(t.Partitions), Config: stagedSettings(t.Config, 0)}
+	settings := entry{Op: opSettings, Topic: t.Name, Names: slices.Sorted(maps.Keys(t.Config))}
+	if t.topicState != nil {
+		if err := r.restage(ctx, t, settings); err != nil {
+			return err
+		}
+	}
+
+	if err := r.target.Check(ctx); err != nil {
+		return err
+	}
+	if _, err := r.admin.EnsureTopic(ctx, t.Name, config); err != nil || t.topicState != nil {
+		return err
+	}
+
+	if size := config.Config["segment.bytes"]; size != t.Config["segment.bytes"] {
+		r.notef("topic %s: segment.bytes is raised to %s, as Kafka requires", t.Name, size)
+	}
+	infos, err := r.admin.Topics(ctx, t.Name)
+	if err != nil {
+		return err
+	}
+	return r.journal.write(ctx, entry{Op: opClaim, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID}, settings)
+}
+
+// restage follows a source that has gained or dropped settings.
+func (r *run) restage(ctx context.Context, t *topic, settings entry) error {
+	if slices.Equal(t.settings, settings.Names) {
+		return nil
+	}
+	if err := r.alter(ctx, t, stagedSettings(t.Config, 0)); err != nil {
+		return err
+	}
+	return r.journal.write(ctx, settings)
+}
+
+func partitionsOf(topic string, n int) []stream.TopicPartition {
+	tps := make([]stream.TopicPartition, n)
+	for i := range tps {
+		tps[i] = stream.TopicPartition{Topic: topic, Partition: int32(i)}
+	}
+	return tps
+}
+
+// bounds returns the target's log starts and ends.
+func (r *run) bounds(ctx context.Context, tps []stream.TopicPartition) (starts, ends stream.Offsets, err error) {
+	if len(tps) == 0 {
+		return nil, nil, nil
+	}
+	if starts, err = r.admin.StartOffsets(ctx, tps...); err == nil {
+		ends, err = r.admin.EndOffsets(ctx, tps...)
+	}
+	return starts, ends, err
+}

@@ -1,0 +1,97 @@
+package ops
+
+import (
+	"errors"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func produceTo(t *testing.T, e *stream.Engine, records ...Record) {
+	req := ProduceRequest{Topic: "t", Records: records}
+	kit.Check(t, Produce.Run(t.Context(), &Target{engine: e}, req, func(Produced) error { return nil }))
+}
+
+// A follower may pause for long. It says what was removed meanwhile, finds new partitions, and ends with its topic.
+func TestConsumeFollowsChanges(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		ctx, admin, target := t.Context(), e.Admin(), servePipes(t, e)
+		kit.Check(t, admin.CreateTopic(ctx, "t", stream.TopicConfig{}))
+		for range 4 {
+			produceTo(t, e, make([]Record, pollRecords)...)
+		}
+		err := Consume.Run(ctx, target, ConsumeRequest{Topic: "t", Follow: true}, func(rs []Record) error {
+			if rs[0].Partition == 1 {
+				return admin.DeleteTopic(ctx, "t")
+			}
+			if rs[0].Offset == 0 {
+				time.Sleep(2 * replyTimeout)
+				kit.Check(t, admin.DeleteRecords(ctx, map[stream.TopicPartition]int64{{Topic: "t"}: 1900}))
+				kit.Check(t, admin.AddPartitions(ctx, "t", 2))
+				produceTo(t, e, Record{Partition: 1})
+			}
+			return nil
+		})
+		if !errors.Is(err, stream.ErrUnknownTopic) {
+			t.Fatal(err)
+		}
+		want := noteList{"t-0: offsets 1000 to 1899 were removed before they were read"}
+		kit.Eq(t, "notes", *target.observer.(*noteList), want)
+	})
+}
+
+// Last keeps a partition's order when its timestamps go backwards.
+func TestConsumeLastKeepsOrder(t *testing.T) {
+	e := streamtest.New(t)
+	kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 2}))
+	produceTo(t, e, Record{Timestamp: 2}, Record{Timestamp: 9}, Record{Timestamp: 1}, Record{Partition: 1, Timestamp: 5})
+	var times []int64
+	req := ConsumeRequest{Topic: "t", Last: new(int64(3))}
+	kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+		for _, r := range rs {
+			times = append(times, r.Timestamp)
+		}
+		return nil
+	}))
+	kit.Eq(t, "timestamps", times, []int64{5, 9, 1})
+}
+
+// Last merges partitions that alternate in a few reads. A read for each record would decode its whole batch each time.
+func TestConsumeLastReadsInBulk(t *testing.T) {
+	e := streamtest.New(t)
+	kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 3}))
+	var all, got []Record
+	for i := range int64(150) {
+		all = append(all, Record{int32(i % 3), i / 3, i, []byte{}, make([]byte, pollBytes/100), []Header{{Key: []byte("h")}}})
+	}
+	produceTo(t, e, all...)
+	results, req := 0, ConsumeRequest{Topic: "t", Last: new(int64(140)), Max: new(int64(130))}
+	kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+		got, results = append(got, rs...), results+1
+		return nil
+	}))
+	kit.Eq(t, "same records", reflect.DeepEqual(got, all[10:140]), true)
+	kit.Eq(t, "results", results, 2)
+}
+
+// In a topic too large to watch whole, a follower gets the first record of a partition that was unused.
+func TestConsumeFollowsUnusedPartitions(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: maxUnusedPartitions + 1}))
+		time.AfterFunc(time.Minute, func() { produceTo(t, e, Record{Partition: 7}) })
+		var partitions []int32
+		req := ConsumeRequest{Topic: "t", Follow: true, Last: new(int64(0)), Max: new(int64(2))}
+		kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+			if len(rs) > 0 {
+				partitions = append(partitions, rs[0].Partition)
+				produceTo(t, e, Record{Partition: 9})
+			}
+			return nil
+		}))
+		kit.Eq(t, "partitions", partitions, []int32{7, 9})
+	})
+}

@@ -1,0 +1,231 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The operations on consumer groups. All but DescribeGroups serve queues too.
+var (
+	GroupNames     = define("groups.names", ReadAll, groupNames)
+	DescribeGroups = define("groups.describe", ReadAll, describeGroups)
+	ExplainGroups  = define("groups.explain", ReadAll, explainGroups)
+	DeleteGroup    = define("groups.delete", Write, groupDeleter{execute: true}.run)
+	// PlanDeleteGroup only says what DeleteGroup would destroy.
+	PlanDeleteGroup = define("groups.plan_delete", ReadAll, groupDeleter{}.run)
+)
+
+// GroupRequest selects a consumer group or a queue; without a name, all of that kind.
+type GroupRequest struct {
+	Group Text `json:"group,omitzero"`
+	Queue bool `json:"queue,omitzero"`
+}
+
+// names returns the selected names, sorted. It opens no log.
+func (req GroupRequest) names(e *stream.Engine) (names []string, err error) {
+	b, name := e.Broker(), string(req.Group)
+	switch {
+	case name != "" && req.Queue:
+		_, err = b.Queue(name)
+		return []string{name}, err
+	case name != "" && b.Queues().Has(name):
+		return nil, fmt.Errorf("%s is a queue; see 'runnel queues --help'", kafka.Printable(name))
+	case name != "":
+		return []string{name}, nil
+	case req.Queue:
+		for _, q := range b.Queues().Queues() {
+			names = append(names, q.Name())
+		}
+		slices.Sort(names)
+		return names, nil
+	}
+	groups, err := b.DescribeGroups()
+	for _, g := range groups {
+		names = append(names, g.Group)
+	}
+	return names, err
+}
+
+func (req GroupRequest) describe(ctx context.Context, e *stream.Engine) ([]stream.GroupInfo, error) {
+	names, err := req.names(e)
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	return e.Admin().Groups(ctx, names...)
+}
+
+func groupNames(_ context.Context, e *stream.Engine, req GroupRequest, out Out[Text]) error {
+	names, err := req.names(e)
+	for i := 0; err == nil && i < len(names); i++ {
+		err = out.Send(Text(names[i]))
+	}
+	return err
+}
+
+// Group describes a consumer group.
+type Group struct {
+	Group      Text             `json:"group"`
+	State      string           `json:"state"`
+	Lag        *int64           `json:"lag"`    // records; nil if that of a partition is unknown
+	LagMillis  int64            `json:"lag_ms"` // age of the oldest of them
+	Members    []Member         `json:"members"`
+	Partitions []GroupPartition `json:"partitions"`
+}
+
+// Member describes a member of a group.
+type Member struct {
+	ID         Text `json:"member"`
+	InstanceID Text `json:"instance_id,omitzero"`
+	ClientID   Text `json:"client_id,omitzero"`
+	Host       Text `json:"host,omitzero"`
+	Partitions int  `json:"partitions"`
+}
+
+// GroupPartition is a group's position in a partition.
+type GroupPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Committed *int64 `json:"current_offset"` // nil: none
+	End       *int64 `json:"end_offset"`     // nil, like Lag, if the log cannot be read
+	Lag       *int64 `json:"lag"`
+	LagMillis int64  `json:"lag_ms"`
+	Member    Text   `json:"member,omitzero"`
+}
+
+func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Group]) error {
+	infos, err := req.describe(ctx, e)
+	if err != nil {
+		return err
+	}
+	var failed failures
+	for _, info := range infos {
+		if len(info.Members) > 0 && !out.inProgram() {
+			noteStoredMembers(out, info.Group)
+		}
+		failed.add(e.Broker().CheckOffsets(info.Group))
+		if err := out.Send(groupOf(e, info, out, &failed)); err != nil {
+			return err
+		}
+	}
+	return failed.err()
+}
+
+func groupOf(e *stream.Engine, info stream.GroupInfo, observer Observer, failed *failures) Group {
+	g := Group{Text(info.Group), info.State, new(int64), 0, []Member{}, []GroupPartition{}}
+	owners := map[stream.TopicPartition]Text{}
+	for tp := range info.Offsets {
+		owners[tp] = ""
+	}
+	for _, m := range info.Members {
+		id := Text(m.MemberID)
+		g.Members = append(g.Members, Member{id, Text(m.InstanceID), Text(m.ClientID), Text(m.Host), len(m.Assignment)})
+		for _, tp := range m.Assignment {
+			owners[tp] = id
+		}
+	}
+	ps := partitionsOfGroup(e.Broker(), slices.Collect(maps.Keys(owners)), coveredPartitions)
+	for _, left := range leftOut(ps, topicsOf(ps)) {
+		observer.Notef("%s has no offset and no lag in %s of %s, which are not listed",
+			kafka.Printable(info.Group), count(left.partitions, "unused partition"), left.topic)
+	}
+	for _, p := range ps {
+		tp := p.TopicPartition()
+		d, err := describePartition(p.Topic(), tp.Partition)
+		row := GroupPartition{Topic: tp.Topic, Partition: tp.Partition, End: d.End, Member: owners[tp]}
+		if o, ok := info.Offsets[tp]; ok {
+			row.Committed = &o.Offset
+		}
+		lag, known := info.Lag[tp]
+		if _, listed := owners[tp]; !listed {
+			lag, err = lagFromStart(e.Broker(), p)
+			known = err == nil
+		}
+		if known {
+			row.Lag, row.LagMillis = &lag.Records, lag.Time.Milliseconds()
+		} else {
+			g.Lag = nil
+			failed.add(err)
+		}
+		if g.Lag != nil {
+			*g.Lag += *row.Lag
+		}
+		g.LagMillis = max(g.LagMillis, row.LagMillis)
+		g.Partitions = append(g.Partitions, row)
+	}
+	return g
+}
+
+// partitionsOfGroup returns, in order, the partitions in which a group has an offset or a member, and the others of their
+// topics: a group that has stopped may never have committed in some. ofTopic selects those others.
+func partitionsOfGroup(
+	b *broker.Broker, has []stream.TopicPartition, ofTopic func(*broker.Topic) []*broker.Partition,
+) (ps []*broker.Partition) {
+	covered := map[*broker.Topic]bool{}
+	for _, tp := range has {
+		p, err := b.Partition(tp)
+		if err != nil {
+			continue // deleted
+		}
+		ps = append(ps, p)
+		if !covered[p.Topic()] {
+			covered[p.Topic()] = true
+			ps = append(ps, ofTopic(p.Topic())...)
+		}
+	}
+	slices.SortFunc(ps, func(x, y *broker.Partition) int { return x.TopicPartition().Compare(y.TopicPartition()) })
+	return slices.Compact(ps)
+}
+
+// lagFromStart is the lag of a group that has committed nothing in p.
+func lagFromStart(b *broker.Broker, p *broker.Partition) (stream.Lag, error) {
+	handle, err := p.Log()
+	if err != nil {
+		return stream.Lag{}, err
+	}
+	start, end, _ := handle.Bounds()
+	records, oldest, err := handle.Backlog(start, end, false)
+	if err != nil || records == 0 {
+		return stream.Lag{}, err
+	}
+	return stream.Lag{Records: records, Time: max(0, kafka.Elapsed(oldest, b.NowMillis()))}, nil
+}
+
+// Explanation says why records of a partition are or are not being delivered.
+type Explanation struct {
+	Group     Text   `json:"group"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Member    Text   `json:"member,omitzero"`
+	Text      string `json:"text"`
+}
+
+func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Explanation]) error {
+	req.Queue = req.Queue || e.Broker().Queues().Has(string(req.Group))
+	names, err := req.names(e)
+	if err != nil {
+		return err
+	}
+	var failed failures
+	for _, name := range names {
+		xs, err := e.Admin().Explain(ctx, name)
+		failed.add(err)
+		if err == nil && len(xs) == 0 {
+			out.Notef("%s has no assigned partitions and no committed offsets", kafka.Printable(name))
+		}
+		if !out.inProgram() && slices.ContainsFunc(xs, func(x stream.Explanation) bool { return x.Member != "" }) {
+			noteStoredMembers(out, name)
+		}
+		for _, x := range xs {
+			if err := out.Send(Explanation{Text(name), x.Topic, x.Partition, Text(x.Member), x.Text}); err != nil {
+				return err
+			}
+		}
+	}
+	return failed.err()
+}

@@ -1,0 +1,69 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// GroupChanged is the result of DeleteGroup.
+type GroupChanged struct {
+	Group  Text   `json:"group"`
+	Action string `json:"action"` // deleted or unchanged
+}
+
+// groupDeleter says what the deletion of a group or a queue destroys, and then deletes it if execute is set.
+type groupDeleter struct{ execute bool }
+
+func (d groupDeleter) run(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[GroupChanged]) error {
+	name := string(req.Group)
+	if _, err := req.names(e); err != nil {
+		return err
+	}
+	// A group that cannot be described may still be deleted, so only a dry run returns this error.
+	err := noteForgotten(ctx, e, name, out)
+	if !d.execute && err != nil {
+		return err
+	}
+	if !d.execute {
+		return out.Send(GroupChanged{req.Group, "unchanged"})
+	}
+	if !out.inProgram() {
+		if err := removeStoredMembers(e, name); err != nil {
+			return err
+		}
+	}
+	if err := e.Admin().DeleteGroup(ctx, name); err != nil {
+		return err
+	}
+	return out.Send(GroupChanged{req.Group, "deleted"})
+}
+
+// noteForgotten says what a group or a queue knows that its deletion destroys. It fails for one that is in use.
+func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[GroupChanged]) error {
+	infos, err := e.Admin().Groups(ctx, name)
+	if err != nil {
+		return err
+	}
+	info, printable := infos[0], kafka.Printable(name)
+	q := info.Queue
+	if q != nil && q.Open > 0 || len(info.Members) > 0 && out.inProgram() {
+		return fmt.Errorf("%w: %s", stream.ErrGroupNotEmpty, printable)
+	}
+	if q != nil {
+		out.Notef("deleting %s forgets %s and %s; their records stay, and a new queue of this name delivers all records again",
+			printable, count(q.Ready+q.InWork+q.Waiting, "open job"), count(q.Dead, "dead letter"))
+		return nil
+	}
+	if len(info.Offsets) > 0 {
+		var failed failures // an unknown lag is left out
+		text := fmt.Sprintf("deleting %s forgets its offsets in %s", printable, count(len(info.Offsets), "partition"))
+		if lag := groupOf(e, info, out, &failed).Lag; lag != nil {
+			text += ", with " + count(*lag, "unread record") + " behind them"
+		}
+		out.Notef("%s; a new group of this name starts where its reset policy says", text)
+	}
+	return nil
+}

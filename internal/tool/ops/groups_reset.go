@@ -1,0 +1,289 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ResetOffsets moves a group's committed offsets atomically. PlanReset only says where to.
+var (
+	PlanReset    = define("groups.plan_reset", ReadAll, offsetResetter{}.run)
+	ResetOffsets = define("groups.reset", Write, offsetResetter{execute: true}.run)
+)
+
+// ResetRequest says which offsets move, and where to. Positions outside a log are clamped to it.
+type ResetRequest struct {
+	Group Text `json:"group"`
+	// Topics holds the partitions of each topic; none: all. Without topics, all partitions of those in which the group
+	// has offsets move; by Shift, only the partitions with an offset.
+	Topics map[string][]int32 `json:"topics,omitzero"`
+
+	// One of these is set.
+	Offset *int64 `json:"offset,omitzero"`
+	Time   *int64 `json:"time,omitzero"`  // ms since 1970
+	Shift  *int64 `json:"shift,omitzero"` // records
+
+	Committed bool `json:"committed,omitzero"` // aborted records do not count
+}
+
+// OffsetReset is the move in one partition.
+type OffsetReset struct {
+	Group     Text   `json:"group"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Old       *int64 `json:"old_offset"` // nil: none
+	New       int64  `json:"new_offset"`
+	Records   *int64 `json:"records"` // that it skips; negative: that it reads again; nil: unknown
+	Executed  bool   `json:"executed"`
+}
+
+type offsetResetter struct{ execute bool }
+
+func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
+	name := string(req.Group)
+	if e.Broker().Queues().Has(name) {
+		return fmt.Errorf("%s is a queue, which has no offsets to reset: 'runnel queues redrive' runs its dead letters "+
+			"again, and 'runnel queues delete' forgets what it has finished", kafka.Printable(name))
+	}
+	d, err := e.Broker().DescribeGroup(name)
+	switch named := len(req.Topics) > 0; {
+	case named && errors.Is(err, stream.ErrUnknownGroup):
+		out.Notef("group %s does not exist yet", kafka.Printable(name))
+	case named && errors.Is(err, stream.ErrCorrupt): // a reset replaces lost offsets
+	case err != nil:
+		return err
+	case len(d.Members) > 0 && out.inProgram():
+		return fmt.Errorf("%w: close the consumers of %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
+	}
+	moves, err := req.plan(ctx, e, d.Offsets, out)
+	if err == nil && r.execute && !out.inProgram() {
+		err = removeStoredMembers(e, name)
+	}
+	if err == nil && r.execute {
+		offsets := stream.Offsets{}
+		for _, m := range moves {
+			tp := stream.TopicPartition{Topic: m.Topic, Partition: m.Partition}
+			offsets[tp] = stream.OffsetMetadata{Offset: m.New, LeaderEpoch: -1}
+		}
+		err = e.Admin().SetOffsets(ctx, name, offsets)
+	}
+	for i := 0; err == nil && i < len(moves); i++ {
+		moves[i].Executed = r.execute
+		err = out.Send(moves[i])
+	}
+	if err == nil {
+		noteMoves(out, name, moves)
+	}
+	return err
+}
+
+// noteMoves says how many records a reset skips and repeats.
+func noteMoves(o Observer, group string, moves []OffsetReset) {
+	var skipped, repeated int64
+	for _, m := range moves {
+		if m.Records != nil {
+			skipped += max(0, *m.Records)
+			repeated += max(0, -*m.Records)
+		}
+	}
+	if skipped > 0 {
+		o.Notef("with these offsets %s skips %s", kafka.Printable(group), count(skipped, "unread record"))
+	}
+	if repeated > 0 {
+		o.Notef("with these offsets %s reads %s again", kafka.Printable(group), count(repeated, "record"))
+	}
+}
+
+func (req ResetRequest) plan(
+	ctx context.Context, e *stream.Engine, has []broker.GroupOffset, o Observer,
+) ([]OffsetReset, error) {
+	if req.Offset == nil && req.Time == nil && req.Shift == nil {
+		return nil, errors.New("no position to reset to")
+	}
+	ps, err := req.partitions(e.Broker(), has, o)
+	if err != nil {
+		return nil, err
+	}
+	for _, left := range leftOut(ps, req.wholeTopics(e.Broker(), ps)) {
+		o.Notef("%s is so large that %s get no offset, unless they are named as in %[1]s:0,1",
+			left.topic, count(left.partitions, "unused partition"))
+	}
+	if len(ps) == 0 {
+		return nil, errors.New("no offset would move")
+	}
+	var moves []OffsetReset
+	for _, p := range ps {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		m := OffsetReset{Group: req.Group, Topic: p.Topic().Name(), Partition: p.TopicPartition().Partition}
+		old, ok, lost := e.Broker().CommittedOffset(string(req.Group), p)
+		if lost != nil && req.Shift != nil { // a lost offset cannot be shifted
+			return nil, lost
+		} else if ok {
+			m.Old = &old.Offset
+		}
+		if p.Topic().UsedPartition(m.Partition) == nil { // any position is 0, and an open log would take memory
+			m.Records = new(int64)
+			moves = append(moves, m)
+			continue
+		}
+		records, err := newRecordCounter(p, req.Committed)
+		if err != nil {
+			return nil, err
+		}
+		if m.New, err = req.newOffset(p, records, old.Offset); err != nil {
+			return nil, err
+		}
+		if lost == nil {
+			m.Records = distance(records, old.Offset, m.New)
+		}
+		if req.Shift != nil && !req.Committed {
+			noteAborted(o, p, min(old.Offset, m.New), max(old.Offset, m.New))
+		}
+		moves = append(moves, m)
+	}
+	return moves, nil
+}
+
+// maxResetPartitions is the size of a topic up to which a reset sets its unused partitions too. All offsets of a reset
+// are in memory at once.
+const maxResetPartitions = 100_000
+
+// partitionsToReset returns the partitions that a reset of a whole topic sets.
+func partitionsToReset(t *broker.Topic) []*broker.Partition {
+	if t.PartitionCount() > maxResetPartitions {
+		return t.UsedPartitions()
+	}
+	return t.Partitions()
+}
+
+// wholeTopics returns the topics of which the request means all partitions. ps is those that move.
+func (req ResetRequest) wholeTopics(b *broker.Broker, ps []*broker.Partition) (topics []*broker.Topic) {
+	if len(req.Topics) == 0 && req.Shift == nil {
+		return topicsOf(ps)
+	}
+	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
+		t, err := b.Topic(name)
+		if err == nil && len(req.Topics[name]) == 0 {
+			topics = append(topics, t)
+		}
+	}
+	return topics
+}
+
+// newOffset returns where the group goes in a partition. old is 0 if it has no offset there.
+func (req ResetRequest) newOffset(p *broker.Partition, records recordCounter, old int64) (int64, error) {
+	switch {
+	case req.Offset != nil:
+		return resolveOffset(p, stream.ToOffset(*req.Offset))
+	case req.Time != nil:
+		return resolveOffset(p, stream.ToTime(time.UnixMilli(*req.Time)))
+	}
+	shifted, err := records.shift(old, *req.Shift)
+	if err != nil {
+		return 0, err
+	}
+	return resolveOffset(p, stream.ToOffset(shifted))
+}
+
+// distance counts the records between two offsets: negative if to is the lower one, nil if they cannot be read.
+func distance(records recordCounter, from, to int64) *int64 {
+	n, err := records.between(min(from, to), max(from, to))
+	if err != nil {
+		return nil
+	}
+	if to < from {
+		n = -n
+	}
+	return &n
+}
+
+// noteAborted warns if a shift over [from, to) has counted records that readers of committed records never see. The
+// engine does not know which kind of reader a group is.
+func noteAborted(o Observer, p *broker.Partition, from, to int64) {
+	committed, err := newRecordCounter(p, true)
+	if err != nil {
+		return
+	}
+	all := committed
+	all.committed = false
+	with, without := distance(all, from, to), distance(committed, from, to)
+	if with != nil && without != nil && *with > *without {
+		o.Notef("%s: the shift counts %s; if the group reads only committed ones, add --isolation-level read_committed",
+			p.TopicPartition(), count(*with-*without, "aborted record"))
+	}
+}
+
+// ownPartitions is partitions for a request without topics.
+func (req ResetRequest) ownPartitions(
+	b *broker.Broker, has []broker.GroupOffset, o Observer,
+) ([]*broker.Partition, error) {
+	if err := b.CheckOffsets(string(req.Group)); err != nil {
+		return nil, err
+	}
+	if len(has) == 0 {
+		return nil, errors.New("the group has no committed offsets; name its topics with --topic")
+	}
+	var withOffset []*broker.Partition
+	var names []stream.TopicPartition
+	for _, offset := range has {
+		withOffset = append(withOffset, offset.Partition)
+		names = append(names, offset.Partition.TopicPartition())
+	}
+	all := partitionsOfGroup(b, names, partitionsToReset)
+	if req.Shift == nil {
+		return all, nil
+	}
+	if others := len(all) - len(withOffset); others > 0 {
+		o.Notef("the group has no offset to shift in %s; with --topic they count from the log start",
+			count(others, "more partition"))
+	}
+	return withOffset, nil
+}
+
+// partitions returns the partitions that move. has is the group's offsets.
+func (req ResetRequest) partitions(
+	b *broker.Broker, has []broker.GroupOffset, o Observer,
+) (ps []*broker.Partition, err error) {
+	if len(req.Topics) == 0 {
+		return req.ownPartitions(b, has, o)
+	}
+	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
+		t, err := b.Topic(name)
+		if err != nil {
+			return nil, err
+		}
+		if len(req.Topics[name]) == 0 {
+			ps = append(ps, partitionsToReset(t)...)
+		}
+		for _, n := range slices.Compact(slices.Sorted(slices.Values(req.Topics[name]))) {
+			p, err := b.Partition(stream.TopicPartition{Topic: name, Partition: n})
+			if err != nil {
+				return nil, err
+			}
+			ps = append(ps, p)
+		}
+	}
+	return ps, nil
+}
+
+// resolveOffset is stream.OffsetSpec.Resolve in a partition, for a position that is no shift.
+func resolveOffset(p *broker.Partition, to stream.OffsetSpec) (int64, error) {
+	start, end, _, err := p.Bounds()
+	if err != nil {
+		return 0, err
+	}
+	return to.Resolve(-1, start, end, func(t time.Time) (int64, bool, error) {
+		found, ok, err := p.OffsetForTime(kafka.Millis(t))
+		return found.Offset, ok, err
+	})
+}

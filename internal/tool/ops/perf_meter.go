@@ -1,0 +1,111 @@
+package ops
+
+import (
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/stats"
+)
+
+// PerfResult is the measurement of one interval, or of the whole run.
+type PerfResult struct {
+	Total            bool         `json:"total"`
+	Records          int64        `json:"records"`
+	Bytes            int64        `json:"bytes"` // of keys and values
+	Seconds          float64      `json:"seconds"`
+	RecordsPerSecond float64      `json:"records_per_second"`
+	BytesPerSecond   float64      `json:"bytes_per_second"`
+	Latency          *PerfLatency `json:"latency_ns,omitzero"`
+}
+
+// PerfLatency sums up the latencies of all records. Percentiles are up to 1/64 too high.
+type PerfLatency struct {
+	Avg  time.Duration `json:"avg"`
+	P50  time.Duration `json:"p50"`
+	P95  time.Duration `json:"p95"`
+	P99  time.Duration `json:"p99"`
+	P999 time.Duration `json:"p99_9"`
+	Max  time.Duration `json:"max"`
+}
+
+// tally is what has been measured since a moment.
+type tally struct {
+	since          time.Time
+	records, bytes int64
+	latency        stats.Histogram
+}
+
+func (t *tally) result(until time.Time) PerfResult {
+	r := PerfResult{Records: t.records, Bytes: t.bytes, Seconds: until.Sub(t.since).Seconds()}
+	if r.Seconds > 0 {
+		r.RecordsPerSecond, r.BytesPerSecond = float64(r.Records)/r.Seconds, float64(r.Bytes)/r.Seconds
+	}
+	if h := &t.latency; h.Count() > 0 {
+		r.Latency = &PerfLatency{
+			Avg: h.Mean(), Max: h.Max(),
+			P50: h.Quantile(500), P95: h.Quantile(950), P99: h.Quantile(990), P999: h.Quantile(999),
+		}
+	}
+	return r
+}
+
+// meter measures one run. add may be called from any goroutine, the other methods from one.
+type meter struct {
+	req   PerfRequest
+	out   Out[PerfResult]
+	began time.Time
+	shown time.Duration // after began, when tick last did something
+
+	mu              sync.Mutex
+	total, interval tally
+}
+
+func newMeter(req PerfRequest, out Out[PerfResult]) *meter {
+	m := &meter{req: req, out: out, began: time.Now()}
+	m.total.since, m.interval.since = m.began, m.began
+	return m
+}
+
+// noLatency is the latency of records that are only read.
+const noLatency = -1
+
+func (m *meter) add(records, bytes int, latency time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range [...]*tally{&m.total, &m.interval} {
+		t.records, t.bytes = t.records+int64(records), t.bytes+int64(bytes)
+		if latency >= 0 {
+			t.latency.Add(latency)
+		}
+	}
+}
+
+func (m *meter) elapsed() time.Duration { return time.Since(m.began) }
+
+// tick reports progress, and an interval that has ended. at is a result of elapsed.
+func (m *meter) tick(at time.Duration) {
+	if at-m.shown < time.Millisecond {
+		return
+	}
+	m.shown = at
+	now := m.began.Add(at)
+	var r PerfResult
+	m.mu.Lock()
+	done, due := m.total.records, m.req.Interval > 0 && now.Sub(m.interval.since) >= m.req.Interval
+	if due {
+		r = m.interval.result(now)
+		m.interval = tally{since: now}
+	}
+	m.mu.Unlock()
+	m.out.Progress(Progress{What: "records", Done: done, Total: m.req.Records})
+	if due {
+		_ = m.out.Send(r) // an error ends the context
+	}
+}
+
+// finish sends the result of the whole run, which took this long. All calls of add have returned.
+func (m *meter) finish(took time.Duration) error {
+	r := m.total.result(m.began.Add(took))
+	r.Total = true
+	return m.out.Send(r)
+}

@@ -1,0 +1,128 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Produce appends records, up to the first invalid one, and syncs them. It sends its result also before an error.
+var Produce = define("produce", Write, produce)
+
+// ProduceRequest holds records whose weights add up to about MaxProduceWeight at most.
+type ProduceRequest struct {
+	Topic       string             `json:"topic"`
+	Compression stream.Compression `json:"compression,omitzero"`
+	Records     []Record           `json:"records,omitzero"`
+}
+
+// MaxProduceWeight keeps a request within the socket's limits.
+const MaxProduceWeight = 2 << 20
+
+// Weight is roughly the record's memory in bytes.
+func (r *Record) Weight() int {
+	n := 128 + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		n += 64 + len(h.Key) + len(h.Value)
+	}
+	return n
+}
+
+// Produced counts the records of a request that are durable.
+type Produced struct {
+	Records int `json:"records"`
+	// Prefix counts those before the first failure. It is less than Records if other partitions went on.
+	Prefix int `json:"prefix"`
+}
+
+func produce(ctx context.Context, e *stream.Engine, req ProduceRequest, out Out[Produced]) error {
+	t, err := e.Broker().Topic(req.Topic)
+	if err != nil || len(req.Records) == 0 {
+		return err
+	}
+	rs, invalid := validRecords(t, req.Records)
+	p, err := e.NewProducer(ctx, stream.ProducerConfig{
+		Partitioner: givenOrKey{stream.KeyPartitioner()}, Compression: req.Compression,
+		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
+		Linger: time.Second, // full batches; ProduceAll sends the rest at once
+	})
+	if err != nil {
+		return err
+	}
+	results, err := p.ProduceAll(ctx, rs, nil)
+	failed := func(r stream.Result) bool { return r.Err != nil }
+	done := Produced{len(rs), len(rs)}
+	if err == nil {
+		err = invalid
+	} else {
+		done.Prefix = slices.IndexFunc(results, failed)
+		done.Records = len(slices.DeleteFunc(results, failed))
+	}
+	return errors.Join(err, p.Close(ctx), out.Send(done))
+}
+
+// validRecords converts the records before the first that the topic would refuse. A producer would go on after it.
+func validRecords(t *broker.Topic, records []Record) ([]stream.Record, error) {
+	rs := make([]stream.Record, 0, len(records))
+	for _, in := range records {
+		r := in.toStream(t.Name())
+		if err := checkSize(&r, t.MaxMessageBytes()); err != nil {
+			return rs, err
+		}
+		switch {
+		case r.Key == nil && t.Compacted():
+			return rs, fmt.Errorf("%w: a compacted topic requires a key; see --parse-key or --key-column",
+				stream.ErrInvalidRecord)
+		case int(r.Partition) >= t.PartitionCount():
+			return rs, fmt.Errorf("topic %s has no partition %d; --partition -1 lets the key decide", t.Name(), r.Partition)
+		}
+		rs = append(rs, r)
+	}
+	return rs, nil
+}
+
+// toStream returns the record as a producer takes it. It aliases r.
+func (r *Record) toStream(topic string) stream.Record {
+	out := stream.Record{Topic: topic, Partition: r.Partition, Key: r.Key, Value: r.Value}
+	if r.Timestamp >= 0 {
+		out.Timestamp = time.UnixMilli(r.Timestamp)
+	}
+	out.Headers = slices.Grow(out.Headers, len(r.Headers))
+	for _, h := range r.Headers {
+		out.Headers = append(out.Headers, stream.Header{Key: string(h.Key), Value: h.Value})
+	}
+	return out
+}
+
+// CheckSize returns stream.ErrRecordTooLarge if the record exceeds a topic's max.message.bytes.
+func (r *Record) CheckSize(topic string, maxMessageBytes int) error {
+	if r.Weight() <= maxMessageBytes { // the weight is never less than the size
+		return nil
+	}
+	return checkSize(new(r.toStream(topic)), maxMessageBytes)
+}
+
+func checkSize(r *stream.Record, maxMessageBytes int) error {
+	size := batch.HeaderSize + new(batch.Builder).SizeOf(0, r.Key, r.Value, r.Headers)
+	if size > maxMessageBytes {
+		return fmt.Errorf("%w: %d bytes in a batch of its own; max.message.bytes of topic %s is %d",
+			stream.ErrRecordTooLarge, size, r.Topic, maxMessageBytes)
+	}
+	return nil
+}
+
+// givenOrKey uses Record.Partition unless it is negative.
+type givenOrKey struct{ byKey stream.Partitioner }
+
+func (p givenOrKey) Partition(r *stream.Record, partitions int) int32 {
+	if r.Partition >= 0 {
+		return r.Partition
+	}
+	return p.byKey.Partition(r, partitions)
+}

@@ -1,0 +1,261 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The operations on topics.
+var (
+	ListTopics     = define("topics.list", ReadLogs, listTopics)
+	DescribeTopics = define("topics.describe", ReadLogs, describeTopics)
+	CreateTopic    = define("topics.create", Create, createTopic)
+	AlterTopic     = define("topics.alter", Write, topicChanger{execute: true}.alter)
+	DeleteTopic    = define("topics.delete", Write, topicChanger{execute: true}.delete)
+	// These two only say what the change would destroy.
+	PlanAlterTopic  = define("topics.plan_alter", ReadAll, topicChanger{}.alter)
+	PlanDeleteTopic = define("topics.plan_delete", ReadAll, topicChanger{}.delete)
+)
+
+// TopicsRequest selects topics; without names, all.
+type TopicsRequest struct {
+	Topics []string `json:"topics,omitzero"`
+}
+
+// Topic describes a topic without opening its logs.
+type Topic struct {
+	Topic      string            `json:"topic"`
+	Partitions int               `json:"partitions"`
+	Config     map[string]string `json:"config"` // settings that differ from the defaults; nil: unknown
+}
+
+// MaxMessageBytes returns the topic's max.message.bytes.
+func (t Topic) MaxMessageBytes() int {
+	if n, err := strconv.Atoi(t.Config["max.message.bytes"]); err == nil {
+		return n
+	}
+	return broker.DefaultMaxMessageBytes
+}
+
+func listTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Topic]) error {
+	topics, err := e.Admin().Topics(ctx, req.Topics...)
+	for _, t := range topics {
+		if e.Broker().LockedByOther() {
+			t.Config = nil
+		} else if t.Config == nil {
+			t.Config = map[string]string{}
+		}
+		if err := out.Send(Topic{t.Name, t.Partitions, t.Config}); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// Partition describes a log. Its figures are nil if they cannot be read.
+type Partition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Start     *int64 `json:"start_offset"`
+	End       *int64 `json:"end_offset"`
+	Bytes     *int64 `json:"bytes"`
+	State     string `json:"state"`
+	Error     string `json:"error,omitzero"`
+}
+
+func describeTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Partition]) error {
+	topics, err := e.Broker().Topics(req.Topics...)
+	if err != nil {
+		return err
+	}
+	progress := Progress{What: "partitions"}
+	for _, t := range topics {
+		progress.Total += int64(t.PartitionCount())
+	}
+	var failed failures
+	for _, t := range topics {
+		for n := range int32(t.PartitionCount()) {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			out.Progress(progress)
+			progress.Done++
+			d, err := describePartition(t, n)
+			if t.Deleted() {
+				break
+			}
+			failed.add(err)
+			if err := out.Send(d); err != nil {
+				return err
+			}
+		}
+	}
+	return failed.err()
+}
+
+func describePartition(t *broker.Topic, n int32) (Partition, error) {
+	d := Partition{Topic: t.Name(), Partition: n}
+	p := t.UsedPartition(n)
+	if p == nil {
+		d.Start = new(int64)
+		d.End = new(int64)
+		d.Bytes = new(int64)
+		d.State = stream.PartitionOK.String()
+		return d, nil
+	}
+	l, err := p.Log()
+	if err == nil {
+		start, end, _ := l.Bounds()
+		d.Start = &start
+		d.End = &end
+		d.Bytes = new(l.BatchBytes())
+	}
+	state, why := p.Health()
+	d.State = state.String()
+	if why != nil {
+		err = why
+	}
+	if err != nil {
+		d.Error = err.Error()
+	}
+	return d, err
+}
+
+// maxUnusedPartitions is the size of a topic up to which commands cover its unused partitions too.
+const maxUnusedPartitions = 10_000
+
+// coveredPartitions returns the partitions that a command on a whole topic works on. In a very large topic these are
+// only the used ones, since each open log takes memory.
+func coveredPartitions(t *broker.Topic) []*broker.Partition {
+	if t.PartitionCount() > maxUnusedPartitions {
+		return t.UsedPartitions()
+	}
+	return t.Partitions()
+}
+
+// topicsOf returns the topics of partitions that are in order.
+func topicsOf(ps []*broker.Partition) (topics []*broker.Topic) {
+	for _, p := range ps {
+		topics = append(topics, p.Topic())
+	}
+	return slices.Compact(topics)
+}
+
+// omission is the number of a topic's partitions that a command does not cover.
+type omission struct {
+	topic      string
+	partitions int
+}
+
+// leftOut returns what ps lacks of each of the topics.
+func leftOut(ps []*broker.Partition, topics []*broker.Topic) (omissions []omission) {
+	covered := map[*broker.Topic]int{}
+	for _, p := range ps {
+		covered[p.Topic()]++
+	}
+	for _, t := range topics {
+		if missing := t.PartitionCount() - covered[t]; missing > 0 {
+			omissions = append(omissions, omission{t.Name(), missing})
+		}
+	}
+	return omissions
+}
+
+// TopicChange asks to create, alter or delete a topic.
+type TopicChange struct {
+	Topic        string            `json:"topic"`
+	Partitions   int               `json:"partitions,omitzero"`
+	Config       map[string]string `json:"config,omitzero"`
+	DeleteConfig []string          `json:"delete_config,omitzero"`
+}
+
+// TopicChanged is the result of a TopicChange.
+type TopicChanged struct {
+	Topic  string `json:"topic"`
+	Action string `json:"action"` // created, altered, deleted or unchanged
+	Loss   Loss   `json:"removes,omitzero"`
+}
+
+func createTopic(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
+	err := e.Admin().CreateTopic(ctx, req.Topic, stream.TopicConfig{Partitions: req.Partitions, Config: req.Config})
+	if err != nil {
+		return err
+	}
+	return out.Send(TopicChanged{Topic: req.Topic, Action: "created"})
+}
+
+// topicChanger says what a change destroys, and then makes it if execute is set.
+type topicChanger struct{ execute bool }
+
+func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
+	t, err := e.Broker().Topic(req.Topic)
+	if err != nil {
+		return err
+	}
+	has := t.PartitionCount()
+	if req.Partitions != 0 && (req.Partitions < has || req.Partitions > broker.MaxPartitions) {
+		return fmt.Errorf("%w: %s has %d, and can only grow, up to %d",
+			stream.ErrInvalidPartitions, req.Topic, has, broker.MaxPartitions)
+	}
+	for _, name := range req.DeleteConfig {
+		if _, ok := t.Config()[name]; !ok {
+			return fmt.Errorf("%w: %q is not set for %s; 'runnel topics' shows what is",
+				stream.ErrInvalidConfig, name, req.Topic)
+		}
+	}
+	before, after, err := t.PreviewConfig(req.Config, req.DeleteConfig)
+	if err != nil {
+		return err
+	}
+	loss, err := noteLoss(ctx, e, t, removalBy(before, after), out)
+	if err != nil {
+		return err
+	}
+	if req.Partitions > has && hasRecords(t) {
+		out.Notef("keys of %s move to other partitions, so their new records may be read before their old ones", req.Topic)
+	}
+	if !c.execute {
+		return out.Send(TopicChanged{req.Topic, "unchanged", loss})
+	}
+	if len(req.Config)+len(req.DeleteConfig) > 0 {
+		err = e.Admin().AlterTopic(ctx, req.Topic, req.Config, req.DeleteConfig...)
+	}
+	if err == nil && req.Partitions > has {
+		err = e.Admin().AddPartitions(ctx, req.Topic, req.Partitions)
+	}
+	if err != nil {
+		return err
+	}
+	return out.Send(TopicChanged{req.Topic, "altered", loss})
+}
+
+// hasRecords reports whether a log of the topic is known not to be empty.
+func hasRecords(t *broker.Topic) bool {
+	return slices.ContainsFunc(t.UsedPartitions(), func(p *broker.Partition) bool {
+		start, end, _, _ := p.Bounds()
+		return start < end
+	})
+}
+
+func (c topicChanger) delete(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
+	t, err := e.Broker().Topic(req.Topic)
+	if err != nil {
+		return err
+	}
+	loss, err := noteLoss(ctx, e, t, removal{all: true}, out)
+	if err != nil {
+		return err
+	}
+	if !c.execute {
+		return out.Send(TopicChanged{req.Topic, "unchanged", loss})
+	}
+	if err := e.Admin().DeleteTopic(ctx, req.Topic); err != nil {
+		return err
+	}
+	return out.Send(TopicChanged{req.Topic, "deleted", loss})
+}

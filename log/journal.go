@@ -1,0 +1,342 @@
+package log
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"math"
+	"path"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/journal"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// A log is durable up to an offset if its segment is synced that far, or if the engine's journal has the rest. This
+// file is the log's side of the journal.
+
+// staging is what a log has copied into the journal.
+type staging struct {
+	writer *journal.Writer // nil without a journal
+	dir    string          // the name of the log's directory
+
+	mu struct {
+		sync.Mutex
+		round   *journal.Round // of the last copy; nil before the first
+		segment *segment       // that it was taken from
+		pos     int64          // after it in that segment
+		end     int64          // the offset after it
+	}
+}
+
+func (l *Log) joinJournal() {
+	if l.o.Journal != nil && !l.o.ReadOnly {
+		l.staging.writer = l.o.Journal.NewWriter(l.advance)
+		l.staging.dir = path.Base(l.o.Dir)
+	}
+}
+
+// protectJournal makes the journal as private as the log, before it gets any of its records.
+func (l *Log) protectJournal() {
+	if l.staging.writer == nil {
+		return
+	}
+	names := []string{l.o.Dir}
+	if s := l.segments.Load().active; s != nil {
+		names = append(names, s.name(suffixLog))
+	}
+	l.o.Journal.Protect(vfs.PrivacyOf(l.o.FS, names...))
+}
+
+func (l *Log) journalTarget(s *segment) journal.Target {
+	return journal.Target{Partition: l.staging.dir, TopicID: l.o.TopicID, Number: s.base}
+}
+
+// WaitDurable returns nil once every offset below upto survives a power cut. While other files are waited for too, it
+// shares a sync of the journal with them. Otherwise it is WaitSynced.
+func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
+	if l.durable.Load() >= upto {
+		return nil
+	}
+	round, worthCopying := l.findRound(upto)
+	if worthCopying {
+		if l.staging.writer.BeginOwnSync() {
+			defer l.staging.writer.EndOwnSync()
+		} else {
+			round = l.stage(upto)
+		}
+	}
+	if round != nil {
+		if round.Wait(ctx) == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return kafka.ContextError(ctx)
+		}
+	}
+	if l.durable.Load() >= upto {
+		return nil
+	}
+	return l.WaitSynced(ctx, upto)
+}
+
+// Stage copies the records below upto into the journal, and waits for nothing. After true, they become durable with the
+// journal's next round at the latest, and no reopening of the log loses them. It returns false if the unsynced end is
+// large, or if the log or the journal has failed.
+func (l *Log) Stage(upto int64) bool {
+	if l.durable.Load() >= upto {
+		return true
+	}
+	round := l.stage(upto)
+	if round == nil {
+		return l.durable.Load() >= upto
+	}
+	return !round.Failed()
+}
+
+// StageAhead is Stage for records that another goroutine is going to wait for. It counts as a caller of the round, so
+// the leader waits for as many next time.
+func (l *Log) StageAhead(upto int64) {
+	if l.durable.Load() >= upto {
+		return
+	}
+	if round := l.stage(upto); round != nil {
+		round.Join()
+	}
+}
+
+// findRound returns the round that has the records below upto. Without one, it reports whether stage may succeed.
+func (l *Log) findRound(upto int64) (round *journal.Round, worthCopying bool) {
+	if l.staging.writer == nil {
+		return nil, false
+	}
+	staged := &l.staging.mu
+	staged.Lock()
+	defer staged.Unlock()
+	if upto <= staged.end {
+		return staged.round, false
+	}
+	_, _, worthCopying = l.smallEnd(l.segments.Load().active)
+	return nil, worthCopying
+}
+
+// smallEnd returns the bytes of s that are neither synced nor staged, if those are known and few. staging.mu is held.
+func (l *Log) smallEnd(s *segment) (from, to int64, ok bool) {
+	if s == nil {
+		return 0, 0, false
+	}
+	from = s.syncedSize.Load()
+	if from < 0 {
+		return 0, 0, false
+	}
+	if l.staging.mu.segment == s {
+		from = max(from, l.staging.mu.pos)
+	}
+	to = s.written.Load()
+	return from, to, to-from <= journal.MaxEnd
+}
+
+// copyBuffers holds the buffers of stage, as *[]byte.
+var copyBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// stage copies the log's unsynced end into the journal, unless that has the records below upto already. It returns
+// their round, or nil.
+func (l *Log) stage(upto int64) *journal.Round {
+	if l.staging.writer == nil {
+		return nil
+	}
+	staged := &l.staging.mu
+	staged.Lock()
+	defer staged.Unlock()
+	if upto <= staged.end {
+		return staged.round
+	}
+
+	end := l.end.Load() // before the segment: see segment.sealedSize
+	s := l.segments.Load().active
+	from, to, small := l.smallEnd(s)
+	if !small || upto > end || l.Err() != nil || l.closing.Load() || !s.acquire() {
+		return nil
+	}
+	defer s.release()
+	f := s.file.Load()
+	if f == nil {
+		return nil // a file is closed only once it is synced
+	}
+
+	buf := copyBuffers.Get().(*[]byte)
+	defer copyBuffers.Put(buf)
+	data, err := copyBatches(*f, from, to, end, buf)
+	if err != nil {
+		return nil // the file's own sync will report the cause
+	}
+	if len(data) == 0 {
+		l.onSynced(end) // a sync or a roll has covered more than it knew
+		return nil
+	}
+
+	round := l.staging.writer.Stage(l.journalTarget(s), vfs.Patch{Pos: from, Data: data}, end)
+	if round != nil {
+		staged.round, staged.segment = round, s
+		staged.pos, staged.end = from+int64(len(data)), end
+	}
+	return round
+}
+
+// copyBatches copies the batches in the bytes [from, to) of f that lie below the offset end. It checks the copy, since
+// the kernel may have dropped a page that it could not write.
+func copyBatches(f vfs.File, from, to, end int64, buf *[]byte) (data []byte, err error) {
+	if from >= to {
+		return nil, nil
+	}
+	defer vfs.Catch(vfs.Arm(), f, &err)
+	window, err := f.Window(from, int(to-from), buf)
+	if err != nil {
+		return nil, err
+	}
+	*buf = append((*buf)[:0], window...)
+
+	size := 0
+	for size < len(*buf) {
+		b, err := firstBatch((*buf)[size:])
+		if err != nil {
+			return nil, err
+		}
+		if b.BaseOffset() >= end {
+			break // it is being published
+		}
+		size += len(b)
+	}
+	return (*buf)[:size], nil
+}
+
+// firstBatch returns the batch that data begins with, if that is whole and valid.
+func firstBatch(data []byte) (batch.Batch, error) {
+	if len(data) < batch.HeaderSize {
+		return nil, batch.ErrHeader
+	}
+	size := batch.Batch(data).Size()
+	if size < batch.HeaderSize || size > len(data) {
+		return nil, batch.ErrHeader
+	}
+	return data[:size], batch.Check(data[:size])
+}
+
+// Journalled reports whether some durable records rely on the journal.
+func (l *Log) Journalled() bool { return l.synced.Load() < l.durable.Load() }
+
+// LeaveJournal frees the log's records in the journal. It is for a log whose deletion is durable.
+func (l *Log) LeaveJournal() {
+	if l.staging.writer != nil {
+		l.staging.writer.Release()
+	}
+}
+
+// WriteBack makes the segment of a failed log durable as far as it was staged, from the journal's copy. It must succeed
+// between Quiesce and the next Open: a staged record may come back after any crash, so no other may take its place.
+func (l *Log) WriteBack() error {
+	staged := &l.staging.mu
+	staged.Lock()
+	defer staged.Unlock()
+	if l.staging.writer == nil || !l.staging.writer.Holds() {
+		return nil
+	}
+	s := staged.segment
+	patches, err := l.staging.writer.Staged(l.journalTarget(s))
+	if err != nil {
+		return err
+	}
+
+	if err := Unshare(l.o.FS, s.name(suffixLog), math.MaxInt64); err != nil { // a backup may be copying it
+		return err
+	}
+	if l.syncFailed.Load() {
+		if err := l.dropUnsynced(s, staged.pos, staged.end); err != nil {
+			return err
+		}
+	}
+	if err := journal.WriteBack(l.o.FS, s.name(suffixLog), patches); err != nil {
+		l.syncFailed.Store(true)
+		return err
+	}
+	l.onSynced(staged.end)
+	return nil
+}
+
+// dropUnsynced cuts s where its last successful sync has ended. Pages after that cannot be mended by writing them
+// again; see TrustedEnd. What follows the staged records, at this position and offset, is a torn tail.
+func (l *Log) dropUnsynced(s *segment, pos, offset int64) (err error) {
+	f, err := l.o.FS.Open(s.name(suffixLog), 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+
+	synced := s.syncedSize.Load()
+	pos = max(pos, synced)
+	if tail, err := nonZero(f, pos, f.Size()); tail || err != nil {
+		if err := l.cutTail(s, f, Cut{End: offset, Pos: pos}, true); err != nil {
+			return err
+		}
+	}
+	return f.Truncate(synced)
+}
+
+// Errors of FindJournalled.
+var (
+	ErrNoTopicID = errors.New("partition.metadata is missing or damaged")
+	// ErrNoSegment may pass: the directory may be a volume that is not mounted yet.
+	ErrNoSegment = errors.New("the segment is missing")
+)
+
+// FindJournalled returns the file in dir that the journal's bytes of a segment belong in. It returns "" if they are
+// obsolete: the directory is another topic's, or the segment was sealed, which syncs it. Compaction may have given its
+// name to other bytes since. assumedID stands for a topic id that cannot be read; without one, that is ErrNoTopicID.
+func FindJournalled(fsys vfs.FS, dir string, t journal.Target, assumedID string) (string, error) {
+	infos, err := fsys.List(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	last := int64(-1)
+	for _, info := range infos {
+		if base, suffix, ok := parseName(info.Name); ok && suffix == suffixLog {
+			last = max(last, base)
+		}
+	}
+	if last > t.Number {
+		return "", nil
+	}
+	if last < t.Number {
+		return "", ErrNoSegment
+	}
+
+	id, err := ReadTopicID(fsys, dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && assumedID == "":
+		return "", ErrNoTopicID
+	case errors.Is(err, fs.ErrNotExist):
+		id = assumedID
+	case err != nil:
+		return "", err
+	}
+	if id != t.TopicID && !sabotage.On(sabotage.ReplayAnyTopic) {
+		return "", nil
+	}
+	return fileName(dir, t.Number, suffixLog), nil
+}
+
+// JournalledEnd returns the offset after the batches in the journal's patches of a segment.
+func JournalledEnd(patches []vfs.Patch) (end int64) {
+	for data := patches[len(patches)-1].Data; len(data) > 0; {
+		b, err := firstBatch(data)
+		if err != nil {
+			break
+		}
+		end = b.LastOffset() + 1
+		data = data[len(b):]
+	}
+	return end
+}

@@ -1,0 +1,214 @@
+package cluster_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Transactions are atomic across partitions and offsets. An older instance is fenced and its open transaction is
+// aborted.
+func TestTransactions(t *testing.T) { everywhere(t, scenarioTransactions) }
+
+func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Client) {
+	create(t, c, "a", 1)
+	create(t, c, "b", 1)
+	create(t, c, "in", 1)
+	fill(t, c, tp("in", 0), 0, 20)
+	both := []stream.TopicPartition{tp("a", 0), tp("b", 0)}
+	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
+	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+	is(t, "outside of a transaction", err, stream.ErrNoTxn)
+	write := func(tx stream.Txn, value string, offset int64) {
+		t.Helper()
+		kit.Must(tx.ProduceAll(t.Context(), []stream.Record{
+			{Topic: "a", Value: []byte(value)}, {Topic: "b", Value: []byte(value)},
+		}, nil))(t)
+		kit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1},
+			stream.Offsets{tp("in", 0): {Offset: offset, LeaderEpoch: -1}}))
+	}
+	committed := func() int64 {
+		t.Helper()
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g"})
+		defer func() { kit.Check(t, co.Close(t.Context())) }()
+		return kit.Must(co.Committed(t.Context(), tp("in", 0)))(t)[tp("in", 0)].Offset
+	}
+
+	tx := kit.Must(p.Begin(t.Context()))(t)
+	write(tx, "one", 1)
+	kit.Eq(t, "seen while open", len(drain(t, c, stream.ReadCommitted, both...)), 0)
+	kit.Check(t, tx.Commit(t.Context()))
+	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, both...)), []string{"one", "one"})
+	kit.Eq(t, "offset", committed(), int64(1))
+	is(t, "Commit again", tx.Commit(t.Context()), stream.ErrTxnDone)
+	is(t, "Abort after", tx.Abort(t.Context()), stream.ErrTxnDone)
+	_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
+	is(t, "Produce after", err, stream.ErrTxnDone)
+
+	tx = kit.Must(p.Begin(t.Context()))(t)
+	write(tx, "two", 2)
+	kit.Check(t, tx.Abort(t.Context()))
+	kit.Eq(t, "seen after an abort", values(drain(t, c, stream.ReadCommitted, both...)), []string{"one", "one"})
+	kit.Eq(t, "in the log", len(drain(t, c, stream.ReadUncommitted, both...)), 4)
+	kit.Eq(t, "offset after an abort", committed(), int64(1))
+
+	for i, commit := range []bool{true, false, true} { // offsets alone
+		tx = kit.Must(p.Begin(t.Context()))(t)
+		kit.Check(t, tx.SendOffsets(t.Context(), stream.GroupMetadata{Group: "g", Generation: -1},
+			stream.Offsets{tp("in", 0): {Offset: int64(10 + i), LeaderEpoch: -1}}))
+		if commit {
+			kit.Check(t, tx.Commit(t.Context()))
+			kit.Eq(t, "offset alone", committed(), int64(10+i))
+			continue
+		}
+		kit.Check(t, tx.Abort(t.Context()))
+		kit.Eq(t, "offset alone, aborted", committed(), int64(10+i-1))
+	}
+	tx = kit.Must(p.Begin(t.Context()))(t)
+	kit.Check(t, tx.Commit(t.Context())) // an empty transaction
+
+	tx = kit.Must(p.Begin(t.Context()))(t)
+	write(tx, "three", 3)
+	next := newProducer(t, dial(), stream.ProducerConfig{TransactionalID: "tx"})
+	is(t, "the older instance", tx.Commit(t.Context()), stream.ErrFenced)
+	tx = kit.Must(next.Begin(t.Context()))(t)
+	write(tx, "four", 4)
+	kit.Check(t, tx.Commit(t.Context()))
+	kit.Eq(t, "seen in the end", values(drain(t, c, stream.ReadCommitted, tp("a", 0))), []string{"one", "four"})
+	kit.Eq(t, "offset in the end", committed(), int64(4))
+	kit.Check(t, next.Close(t.Context()))
+	_ = p.Close(t.Context())
+}
+
+// A member sends offsets with its generation. A stale generation is refused, and the transaction cannot commit.
+func TestOffsetsAreFencedByGeneration(t *testing.T) { everywhere(t, scenarioGeneration) }
+
+func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
+	create(t, c, "in", 1)
+	create(t, c, "out", 1)
+	fill(t, c, tp("in", 0), 0, 4)
+	co := newConsumer(t, c, stream.ConsumerConfig{
+		Group: "g", Topics: []string{"in"}, Reset: stream.ResetEarliest, ManualCommit: true,
+	})
+	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
+	pass := func(g stream.GroupMetadata) error {
+		rs := gather(t, co, 2)
+		tx := kit.Must(p.Begin(t.Context()))(t)
+		kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "out", Value: rs[1].Value}))(t)
+		if err := tx.SendOffsets(t.Context(), g, stream.Offsets{
+			tp("in", 0): {Offset: rs[1].Offset + 1, LeaderEpoch: rs[1].LeaderEpoch},
+		}); err != nil {
+			if tx.Commit(t.Context()) == nil {
+				t.Error("committed without its offsets")
+			}
+			kit.Check(t, tx.Abort(t.Context()))
+			return err
+		}
+		return tx.Commit(t.Context())
+	}
+	gather(t, co, 0)
+	rs := gather(t, co, 1)
+	kit.Check(t, co.Seek(tp("in", 0), rs[0].Offset))
+	kit.Check(t, pass(co.Group()))
+	old := co.Group()
+	old.Generation--
+	is(t, "an older generation", pass(old), stream.ErrIllegalGeneration)
+	kit.Eq(t, "committed", kit.Must(co.Committed(t.Context()))(t)[tp("in", 0)].Offset, int64(2))
+	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, tp("out", 0))), []string{"1"})
+	kit.Check(t, p.Close(t.Context()))
+	kit.Check(t, co.Close(t.Context()))
+}
+
+// After a timeout or a failed record, a transaction can only be aborted, and its producer goes on.
+func TestAbortableTransactions(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		ctx, r := t.Context(), &stream.Record{Topic: "t"}
+		create(t, c, "t", 1)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "late", TransactionTimeout: 2 * time.Second})
+		expire := func(stream.Txn) {
+			eventually(t, "the transaction times out", func() bool { return txnOf(t, c, "late").Started.IsZero() })
+		}
+		for _, spoil := range []func(stream.Txn){
+			func(tx stream.Txn) { tx.Produce(ctx, &stream.Record{Topic: "t", Timestamp: time.UnixMilli(-5)}, nil) },
+			expire,
+			func(tx stream.Txn) {
+				expire(tx)
+				_, err := tx.ProduceSync(ctx, r)
+				is(t, "a late record", err, stream.ErrTxnAborted)
+			},
+		} {
+			tx := kit.Must(p.Begin(ctx))(t)
+			_, err := p.Begin(ctx)
+			is(t, "a second transaction", err, stream.ErrInvalidTxnState)
+			kit.Must(tx.ProduceSync(ctx, r))(t)
+			spoil(tx)
+			is(t, "Commit", tx.Commit(ctx), stream.ErrTxnAborted)
+			kit.Check(t, tx.Abort(ctx))
+		}
+		tx := kit.Must(p.Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, r))(t)
+		kit.Check(t, tx.Commit(ctx))
+		kit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 1)
+	})
+}
+
+// txnOf describes a transactional id. The zero value means that it is unknown.
+func txnOf(t *testing.T, c stream.Client, id string) stream.TxnInfo {
+	for _, info := range kit.Must(c.Admin().Transactions(t.Context()))(t) {
+		if info.TransactionalID == id {
+			return info
+		}
+	}
+	return stream.TxnInfo{}
+}
+
+// Offsets are visible as soon as Commit returns, although Kafka writes its markers after it has responded.
+func TestCommitIsVisible(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
+		ctx, at, n := t.Context(), tp("t", 0), kit.Size(5, 30)
+		create(t, c, "t", 1)
+		fill(t, c, at, 0, n)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g"})
+		for i := range int64(n) {
+			tx := kit.Must(p.Begin(ctx))(t)
+			kit.Check(t, tx.SendOffsets(ctx, co.Group(), stream.Offsets{at: {Offset: i + 1}}))
+			kit.Check(t, tx.Commit(ctx))
+			kit.Eq(t, "offset", kit.Must(co.Committed(ctx, at))(t)[at].Offset, i+1)
+		}
+	})
+}
+
+// A member does not start in a partition whose offset an open transaction holds.
+func TestMemberWaitsForTransaction(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx, at := t.Context(), tp("t", 0)
+		create(t, c, "t", 1)
+		fill(t, c, at, 0, 3)
+		kit.Check(t, c.Admin().SetOffsets(ctx, "g", stream.Offsets{at: {Offset: 1}}))
+		tx := kit.Must(newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}).Begin(ctx))(t)
+		g := stream.GroupMetadata{Group: "g", Generation: -1}
+		kit.Check(t, tx.SendOffsets(ctx, g, stream.Offsets{at: {Offset: 2}}))
+		co := newConsumer(t, c, memberConfig())
+		share(t, 1, co)
+		_, err := co.Position(at)
+		is(t, "Position", err, stream.ErrUnstableOffset)
+		kit.Check(t, tx.Commit(ctx))
+		kit.Eq(t, "records", values(gather(t, co, 1)), numbers(2, 3))
+	})
+}
+
+// A transaction cannot commit without a record whose context has ended in the buffer.
+func TestCanceledRecordFailsTransaction(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		create(t, c, "t", 1)
+		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx", Linger: time.Hour}))
+		ctx, cancel := context.WithCancel(t.Context())
+		tx.Produce(ctx, &stream.Record{Topic: "t"}, nil)
+		cancel()
+		is(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
+	})
+}

@@ -1,0 +1,193 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// maybeAutoCommit commits what earlier polls delivered, if CommitInterval has passed. After a storage failure a later
+// poll retries.
+func (c *consumer) maybeAutoCommit(ctx context.Context) error {
+	if !c.autoCommitEnabled() { // avoids reading the clock
+		return nil
+	}
+	c.commitDue.Store(false)
+	c.mu.Lock()
+	due := time.Since(c.mu.lastCommit) >= c.c.CommitInterval
+	c.mu.Unlock()
+	if !due {
+		return nil
+	}
+	err := c.autoCommit(ctx)
+	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || client.IsCommitRejected(err) {
+		// Keep reading: the error is temporary, the engine has reported it, and the next commit covers these offsets.
+		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
+		return nil
+	}
+	return err
+}
+
+// armCommitTimer is called when records are delivered; c.mu is held. The timer spares a loop from reading the clock for
+// each record, and ends a long wait for records in time for the commit.
+func (c *consumer) armCommitTimer() {
+	if !c.mu.commitArmed && c.autoCommitEnabled() {
+		c.mu.commitArmed = true
+		c.e.b.Wheel().Schedule(&c.commitTimer, c.c.CommitInterval-time.Since(c.mu.lastCommit))
+	}
+}
+
+// checkCommitInterval is commitTimer's callback.
+func (c *consumer) checkCommitInterval() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.commitArmed = false
+	switch {
+	case c.mu.closed:
+	case time.Since(c.mu.lastCommit) < c.c.CommitInterval: // a commit has come in between
+		c.armCommitTimer()
+	default:
+		c.commitDue.Store(true)
+		c.waiter.Wake()
+	}
+}
+
+// commitBetweenRecords is the automatic commit in the middle of a fetch of Records.
+func (c *consumer) commitBetweenRecords(ctx context.Context) {
+	select {
+	case c.polling <- struct{}{}:
+		defer c.endPoll()
+	default:
+		return // the next record tries again
+	}
+	if err := c.maybeAutoCommit(ctx); err != nil && !loopEnds(ctx, err) {
+		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
+	}
+}
+
+// commitResetPositions commits positions set by ResetLatest before any record is delivered, even if nothing was read.
+// Otherwise, if this member failed, the next owner would start at a later log end and skip the records in between.
+func (c *consumer) commitResetPositions(ctx context.Context) {
+	if !c.autoCommitEnabled() || !c.resetUncommitted.Load() {
+		return
+	}
+	c.resetUncommitted.Store(false)
+	if err := c.autoCommit(ctx); err != nil {
+		c.e.o.Logger.Warn("cannot commit reset offsets; will retry with the next automatic commit", "group", c.c.Group,
+			"error", err)
+	}
+}
+
+func (c *consumer) autoCommitEnabled() bool { return c.c.Group != "" && !c.c.ManualCommit }
+
+// autoCommit commits the positions that are above the committed offsets, if automatic commits are enabled. Automatic
+// commits run one at a time and never move an offset back.
+func (c *consumer) autoCommit(ctx context.Context) error {
+	if !c.autoCommitEnabled() {
+		return nil
+	}
+	cs, err := c.commitAdvancedPositions(ctx)
+	if err == nil && len(c.c.Interceptors) > 0 {
+		c.commitQueue.callbacks.Settle() // OnCommit hears of earlier commits first
+		defer c.inInterceptor.Set()()    // this goroutine is polling or replacing the assignment
+		c.interceptCommit(cs)
+	}
+	return err
+}
+
+// commitAdvancedPositions performs the automatic commit and returns its offsets.
+func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit, error) {
+	select {
+	case c.autoCommitting <- struct{}{}:
+		defer func() { <-c.autoCommitting }()
+	case <-ctx.Done():
+		return nil, kafka.ContextError(ctx)
+	}
+	end, err := c.commitQueue.beginSync(ctx, true) // earlier commits determine the committed offsets
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	c.mu.Lock()
+	c.mu.lastCommit = time.Now()
+	id := c.committer()
+	var cs []broker.Commit
+	for _, pc := range c.mu.partitions {
+		if pc.pinned && c.mu.releasing { // the loop body may still seek back
+			continue
+		}
+		o, due, err := c.autoCommitOffset(pc)
+		if isTransient(err) || errors.Is(err, kafka.ErrClosed) {
+			c.mu.Unlock()
+			return nil, err
+		}
+		if err != nil {
+			c.logSkippedCommit(pc.tp, err)
+		} else if due {
+			cs = append(cs, o)
+		}
+	}
+	c.mu.Unlock()
+	// A partition that cannot be synced does not block the commit of the others. Reading it reports the error.
+	good := cs[:0]
+	for i, err := range broker.PrepareLogs(ctx, cs) {
+		o := cs[i]
+		if err == nil {
+			good = append(good, o)
+			continue
+		}
+		if ctx.Err() != nil || errors.Is(err, kafka.ErrClosed) {
+			return nil, err
+		}
+		c.logSkippedCommit(o.Partition.TopicPartition(), err)
+	}
+	if len(good) == 0 {
+		return nil, nil
+	}
+	return good, c.sendCommit(ctx, id, good)
+}
+
+// logSkippedCommit logs that an automatic commit omits a partition. Reading the partition reports the error.
+func (c *consumer) logSkippedCommit(tp TopicPartition, err error) {
+	c.e.o.Logger.Warn("automatic commit skipped a partition", "group", c.c.Group, "partition", tp, "error", err)
+}
+
+// autoCommitOffset returns the offset for an automatic commit of pc, and whether one is due; c.mu is held.
+func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due bool, err error) {
+	if pc.position < 0 || pc.p.Topic().Deleted() {
+		return o, false, nil
+	}
+	if err := c.refreshLogHandle(pc); err != nil {
+		return o, false, err
+	}
+	o = broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Log: pc.handle}
+	if pc.processing >= 0 {
+		o.Offset = min(o.Offset, pc.processing)
+	}
+	if pc.committed == unknownOffset {
+		if c.e.b.PendingOffsetTxn(c.c.Group, pc.p) != "" {
+			return o, false, nil // the committed offset is unknown until the transaction ends
+		}
+		at, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)
+		if err != nil {
+			return o, false, err
+		}
+		pc.committed = kafka.NoOffset
+		if ok {
+			pc.committed = at.Offset
+		}
+	}
+	least := pc.committed
+	if c.c.Reset == ResetEarliest {
+		least = max(least, 0) // no need to commit 0: the next owner starts there anyway
+	}
+	if o.Offset <= least {
+		return o, false, nil
+	}
+	_, end, _, err := pc.p.Bounds()
+	return o, o.Offset <= end, err
+}

@@ -1,0 +1,126 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// closer is a producer, a consumer or a queue.
+type closer interface {
+	// insideCallback reports whether the caller runs in a callback that Close would wait for.
+	insideCallback() bool
+	// kill ends all calls, and waits for nothing.
+	kill()
+}
+
+// Close shuts the engine down in this order:
+//
+//  1. It closes the queues, whose handlers get up to Options.CloseTimeout.
+//  2. Within another CloseTimeout it flushes the producers and closes the consumers, one after the other. It goes on to
+//     the next if one takes over a second.
+//  3. It closes the producers, which get a last CloseTimeout unless the flush has run out of time. Records that are left
+//     fail with ErrClosed, and open transactions are aborted.
+//  4. It makes everything durable and unlocks the directory.
+//
+// Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A Close that
+// is deferred and runs because its goroutine panics leaves them out; see Consumer.Close.
+//
+// Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a
+// callback a few seconds after its limit. The error says what was not finished. If that is the last step, the next
+// Open has to recover.
+func (e *Engine) Close() error {
+	e.mu.Lock()
+	first := !e.mu.closed
+	e.mu.closed = true
+	clients := slices.Collect(maps.Keys(e.mu.clients))
+	e.mu.Unlock()
+	consumers, producers := clientsOfType[*consumer](clients), clientsOfType[*producer](clients)
+	if usercode.Unwinding() {
+		for _, c := range consumers {
+			c.closedByPanic.Store(true)
+		}
+	}
+	if !first {
+		awaited := e.events.IsCurrent() || e.logs.IsCurrent() || slices.ContainsFunc(clients, closer.insideCallback)
+		if !awaited { // otherwise the first Close waits for the caller
+			<-e.ended
+		}
+		return e.errIfKilled()
+	}
+	close(e.closing)
+	defer close(e.ended)
+
+	e.closeQueues(clientsOfType[*queueClient](clients))
+	ctx, cancel := e.closeContext(context.Background())
+	defer cancel()
+	flushAll(ctx, producers) // output is written before its input is committed
+	flushed := ctx.Err() == nil
+	errs := []error{usercode.CloseInTurn(ctx, consumers, (*consumer).insideCallback, (*consumer).close)}
+	if flushed { // a listener may have produced more, and another may have used up the time
+		ctx, cancel = e.closeContext(context.Background())
+		defer cancel()
+	}
+	errs = append(errs, usercode.CloseAll(ctx, producers, (*producer).insideCallback, (*producer).Close), e.b.Close())
+	if e.fs != nil {
+		errs = append(errs, e.fs.Close())
+	}
+	usercode.Await(ctx, e.events.Done())
+	usercode.Await(ctx, e.logs.Done())
+	return errors.Join(errs...)
+}
+
+// callUnlessClosing is callRecovering for a call that Close waits for. It stops waiting for fn when Close begins, and does
+// not call it afterwards.
+func (e *Engine) callUnlessClosing(fn func()) {
+	select {
+	case <-e.closing:
+		return
+	default:
+	}
+	select {
+	case <-usercode.Go(func() { e.callRecovering(fn) }):
+	case <-e.closing:
+	}
+}
+
+// closeContext returns a context that outlives ctx and ends after Options.CloseTimeout. Its timer is not on the wheel,
+// which stops when the engine closes.
+func (e *Engine) closeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	cause := fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), e.o.CloseTimeout, cause)
+}
+
+func clientsOfType[T closer](clients []closer) (found []T) {
+	for _, c := range clients {
+		if typed, ok := c.(T); ok {
+			found = append(found, typed)
+		}
+	}
+	return found
+}
+
+// flushAll sends the producers' records. What it cannot finish, their Close reports.
+func flushAll(ctx context.Context, producers []*producer) {
+	var all sync.WaitGroup
+	for _, p := range producers {
+		all.Go(func() { _ = p.awaitBatches(ctx) })
+	}
+	all.Wait()
+}
+
+// waitFor waits for a Close that is already running.
+func waitFor(ctx context.Context, ended chan struct{}) error {
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}

@@ -1,0 +1,561 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// keyed appends n records with one of keys keys, at once.
+func (g *timedDir) keyed(to stream.TopicPartition, n, keys int) {
+	g.t.Helper()
+	g.writeWith(stream.ProducerConfig{Acks: stream.AcksWritten}, to, n, 0, func(i int, r *stream.Record) {
+		r.Key = fmt.Append(nil, i%keys)
+	})
+}
+
+// Records younger than min.compaction.lag.ms all stay readable. Older ones are compacted.
+func TestMinCompactionLag(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "3600000"},
+		})
+		for range 6 {
+			g.keyed(a, 50, 5)
+			g.wait(9 * time.Minute)
+		}
+		g.wait(4 * time.Minute) // 58 minutes
+		kit.Eq(t, "passes", len(g.seen.compactions()), 0)
+		kit.Eq(t, "records", len(readAll(t, g.eng, a)), 300)
+		for i := range 5 {
+			g.wait(9 * time.Minute)
+			rs := readAll(t, g.eng, a)
+			young := int64(50 * (i + 1)) // from there on
+			n := 0
+			for _, r := range rs {
+				if r.Offset >= young {
+					n++
+				}
+			}
+			kit.Eq(t, "young records", int64(n), 300-young)
+			if old := len(rs) - n; old > 45 {
+				t.Errorf("%d of %d old records are left", old, young)
+			}
+		}
+		// A lower lag applies immediately.
+		g.alter("a", map[string]string{"min.compaction.lag.ms": "0"})
+		synctest.Wait()
+		g.wait(time.Second)
+		if n := len(readAll(t, g.eng, a)); n > 30 {
+			t.Errorf("%d records are left", n)
+		}
+	})
+}
+
+// Records older than max.compaction.lag.ms are compacted at any dirty ratio, even in an idle segment that is not full.
+func TestMaxCompactionLag(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a, b := tp("a", 0), tp("b", 0)
+		for _, name := range []string{"a", "b"} {
+			g.topic(name, stream.TopicConfig{
+				SegmentBytes: 1 << 20, Cleanup: stream.CleanupCompact,
+				Config: map[string]string{"min.cleanable.dirty.ratio": "1", "max.compaction.lag.ms": "7200000"},
+			})
+		}
+		g.alter("b", nil, "max.compaction.lag.ms")
+		g.keyed(a, 100, 5)
+		g.keyed(b, 100, 5)
+		g.wait(119 * time.Minute)
+		kit.Eq(t, "passes", len(g.seen.compactions()), 0)
+		g.wait(2 * time.Minute)
+		kit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
+		for range 5 {
+			g.keyed(a, 100, 5)
+			g.wait(119 * time.Minute)
+			kit.Eq(t, "records", len(readAll(t, g.eng, a)), 105)
+			g.wait(2 * time.Minute)
+			kit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
+		}
+		g.wait(24 * time.Hour)
+		kit.Eq(t, "records without the limit", len(readAll(t, g.eng, b)), 100)
+		for _, p := range g.seen.compactions() {
+			kit.Eq(t, "partition", p.tp, a)
+		}
+		kit.Eq(t, "end", endOf(t, g.eng, a), 600)
+	})
+}
+
+// sealedBytes returns the size of all segments but the last.
+func (g *timedDir) sealedBytes(p stream.TopicPartition) (n int64) {
+	g.t.Helper()
+	var last int64
+	for _, i := range kit.Must(g.fs.List("/data/topics/" + p.String()))(g.t) { // by name
+		if strings.HasSuffix(i.Name, ".log") {
+			n, last = n+last, i.Size
+		}
+	}
+	return n
+}
+
+// No pass starts until the dirty share of the log reaches min.cleanable.dirty.ratio.
+func TestDirtyRatio(t *testing.T) {
+	for _, ratio := range []float64{0.2, 0.5, 0.8} {
+		t.Run(fmt.Sprint(ratio), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, g *timedDir) {
+				a := tp("a", 0)
+				g.topic("a", stream.TopicConfig{
+					Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+				})
+				p := newProducer(t, g.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
+				write := func(n, keys int) {
+					for i := range n {
+						kit.Must(p.ProduceSync(t.Context(), &stream.Record{
+							Topic: "a", Key: fmt.Append(nil, i%keys), Value: []byte(strings.Repeat("v", 40)),
+						}))(t)
+					}
+				}
+				write(200, 100)
+				g.wait(time.Minute)
+				g.alter("a", map[string]string{"min.cleanable.dirty.ratio": fmt.Sprint(ratio)})
+				for range 4 {
+					clean, dirty := g.sealedBytes(a), int64(0)
+					for passes := len(g.seen.compactions()); len(g.seen.compactions()) == passes && dirty < 100_000; {
+						dirty = g.sealedBytes(a) - clean
+						write(5, 5)
+						g.wait(31 * time.Second)
+					}
+					of := func(dirty int64) float64 { return float64(dirty) / float64(clean+dirty) }
+					if of(dirty) > ratio || of(dirty+1500) < ratio {
+						t.Errorf("a pass with %d new bytes beside %d: %.2f", dirty, clean, of(dirty))
+					}
+				}
+			})
+		})
+	}
+}
+
+// Segments that are sealed during a pass are compacted right after it, without a wait for CleanInterval.
+func TestSegmentsSealedDuringAPass(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a := tp("a", 0)
+		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 100, 24*time.Hour })
+		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 1024})
+		g.keyed(a, 50, 2)
+		g.wait(time.Second)
+		kit.Eq(t, "passes that have ended", len(g.seen.compactions()), 0)
+		g.keyed(a, 200, 2)
+		g.wait(time.Hour)
+		if n := len(readAll(t, g.eng, a)); n > 50 {
+			t.Errorf("%d records are left for 2 keys", n)
+		}
+	})
+}
+
+// CleanRate sets the duration of a pass. No other work waits for the pass, and Close ends it immediately.
+func TestCleanRate(t *testing.T) {
+	const rate = 10_000
+	slow := func(o *stream.Options) { o.CleanRate = rate }
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a := tp("a", 0)
+		g.reopen(slow)
+		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 10_000})
+		g.topic("old", stream.TopicConfig{Retention: time.Minute})
+		g.alter("a", map[string]string{"min.compaction.lag.ms": "60000"})
+		g.keyed(a, 2000, 100)
+		g.write(tp("old", 0), 50, 0)
+		before, _ := logBytes(t, g.fs, "/data", a)
+		g.wait(time.Minute)
+		from := time.Now()
+		for len(g.seen.compactions()) == 0 {
+			// Retention, producers and readers continue meanwhile.
+			g.wait(time.Second)
+			g.keyed(tp("old", 0), 1, 1)
+			if n := len(readAll(t, g.eng, tp("old", 0))); time.Since(from) > 40*time.Second && n > 50 {
+				t.Fatalf("%d records of another topic are left after %v", n, time.Since(from))
+			}
+			if time.Since(from) > time.Hour {
+				t.Fatal("no pass has ended in an hour")
+			}
+		}
+		p := g.seen.compactions()[0]
+		took := p.at.Sub(from)
+		least := time.Duration(float64(p.before+p.after) / rate * float64(time.Second))
+		if took < least || took > 3*least+31*time.Second {
+			t.Errorf("a pass over %d of %d bytes, of which %d stayed, took %v", p.before, before, p.after, took)
+		}
+		kit.Eq(t, "from", p.from, 0)
+		if p.to < 1500 || p.after >= p.before {
+			t.Errorf("the event says %+v", p)
+		}
+
+		// Another pass is interrupted.
+		g.keyed(a, 2000, 100)
+		g.wait(70 * time.Second)
+		n, at := len(g.seen.compactions()), time.Now()
+		records := len(readAll(t, g.eng, a))
+		g.close()
+		if d := time.Since(at); d > 100*time.Millisecond {
+			t.Errorf("Close took %v", d)
+		}
+		kit.Eq(t, "passes", len(g.seen.compactions()), n)
+		g.open()
+		kit.Eq(t, "end", endOf(t, g.eng, a), 4000)
+		if n := len(readAll(t, g.eng, a)); n > records {
+			t.Errorf("%d records are there, before there were %d", n, records)
+		}
+		g.wait(10 * time.Minute)
+		if n := len(readAll(t, g.eng, a)); n > 300 {
+			t.Errorf("%d records are left", n)
+		}
+	})
+}
+
+// Events.Compacted reports consecutive ranges, and byte counts that match the files.
+func TestCompactedEvents(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		next := int64(0)
+		seen := 0
+		for range 20 {
+			g.keyed(a, 50, 7)
+			var size int64
+			g.wait(time.Minute)
+			size, _ = logBytes(t, g.fs, "/data", a)
+			for _, p := range g.seen.compactions()[seen:] {
+				kit.Eq(t, "partition", p.tp, a)
+				if p.from != next || p.to <= p.from || p.to > endOf(t, g.eng, a) {
+					t.Fatalf("a pass over [%d,%d), the last ended at %d", p.from, p.to, next)
+				}
+				next = p.to
+				if p.after > p.before || p.after > size {
+					t.Errorf("%d bytes became %d; the files have %d", p.before, p.after, size)
+				}
+			}
+			seen = len(g.seen.compactions())
+		}
+		if seen < 15 {
+			t.Errorf("%d passes", seen)
+		}
+		g.reopen()
+		g.keyed(a, 50, 7)
+		g.wait(time.Minute)
+		if p := g.seen.compactions()[seen]; p.from != next {
+			t.Errorf("after an open a pass begins at %d, the last ended at %d", p.from, next)
+		}
+	})
+}
+
+// During compaction and writes, a live reader sees every last value and never sees a key revert to an older one.
+func TestReadersWhileTheTopicIsCompacted(t *testing.T) {
+	kit.Slow(t)
+	onFileSystems(t, func(t *testing.T, g *testDir) {
+		seen := &cleanerEvents{}
+		total := kit.Size(600, 3000)
+		if g.disk {
+			total = 600
+		}
+		passed := make(chan struct{})
+		var once sync.Once
+		events := seen.events()
+		kept := events.Compacted
+		events.Compacted = func(tp stream.TopicPartition, from, to, before, after int64) {
+			kept(tp, from, to, before, after)
+			once.Do(func() { close(passed) })
+		}
+		eng := g.open(func(o *stream.Options) { o.CleanInterval, o.Events = time.Millisecond, events })
+		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{
+			SegmentBytes: 1 << 10, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		}))
+		done := make(chan struct{})
+		ends := make(chan error, 5)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go func() {
+			defer close(done)
+			p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten})
+			for n := 0; n < total && err == nil; n += 6 {
+				var rs []stream.Record
+				for i := n; i < n+6; i++ {
+					rs = append(rs, stream.Record{Topic: "a", Key: fmt.Append(nil, i%10), Value: fmt.Appendf(nil, "%06d", i)})
+				}
+				_, err = p.ProduceAll(ctx, rs, nil)
+			}
+			<-passed
+			ends <- errors.Join(err, p.Close(ctx))
+		}()
+		for i := range 4 {
+			go func() { ends <- readCompacted(ctx, eng, i%2 == 0, done) }()
+		}
+		for range 5 {
+			kit.Check(t, <-ends)
+		}
+		for _, d := range seen.damages() {
+			t.Error(d)
+		}
+	})
+}
+
+// readCompacted repeatedly reads a topic to its end until done. Each record's value is its offset.
+func readCompacted(ctx context.Context, eng *stream.Engine, borrow bool, done <-chan struct{}) error {
+	for last := false; ; {
+		select {
+		case <-done:
+			last = true
+		default:
+		}
+		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
+			Topics: []string{"a"}, Reset: stream.ResetEarliest, Borrow: borrow, MaxWait: -1,
+		})
+		if err != nil {
+			return err
+		}
+		keys := map[string]int64{}
+		next := int64(0)
+		for {
+			rs, err := c.Poll(ctx, 37)
+			if err != nil {
+				return fmt.Errorf("poll at %d: %w", next, err)
+			}
+			if len(rs) == 0 {
+				break
+			}
+			for _, r := range rs {
+				if r.Offset < next || string(r.Value) != fmt.Sprintf("%06d", r.Offset) || string(r.Key) != fmt.Sprint(r.Offset%10) {
+					return fmt.Errorf("offset %d after %d has key %q and value %q", r.Offset, next, r.Key, r.Value)
+				}
+				next = r.Offset + 1
+				keys[string(r.Key)] = r.Offset
+			}
+		}
+		if err := c.Close(ctx); err != nil {
+			return err
+		}
+		if last {
+			for o := next - 10; o < next; o++ {
+				if is := keys[fmt.Sprint(o%10)]; is != o {
+					return fmt.Errorf("key %d was last at %d, not at %d", o%10, is, o)
+				}
+			}
+			return nil
+		}
+	}
+}
+
+// Readers see a tombstone until delete.retention.ms has passed. Then it is removed (A12).
+func TestTombstonesGo(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		ctx, a := t.Context(), tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, DeleteRetention: time.Hour,
+			Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		p := newProducer(t, g.eng, stream.ProducerConfig{})
+		put := func(key string, value []byte) {
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte(key), Value: value}))(t)
+		}
+		// others fill the segment, so that it is compacted.
+		others := func() {
+			for i := range 40 {
+				put(fmt.Sprint("other ", i%3), []byte("0123456789"))
+			}
+			g.wait(31 * time.Second)
+		}
+		find := func(key string) (values []string) {
+			for _, r := range readAll(t, g.eng, a) {
+				if string(r.Key) == key {
+					values = append(values, fmt.Sprintf("%s %t", r.Value, r.Value == nil))
+				}
+			}
+			return values
+		}
+		put("gone", []byte("value"))
+		put("empty", []byte("value"))
+		put("empty", []byte{})
+		others()
+		kit.Eq(t, "value", find("gone"), []string{"value false"})
+		put("gone", nil)
+		others()
+		kit.Eq(t, "tombstone", find("gone"), []string{" true"})
+		for range 5 {
+			g.wait(10 * time.Minute)
+			others()
+			kit.Eq(t, "tombstone", find("gone"), []string{" true"})
+		}
+		g.reopen()
+		p = newProducer(t, g.eng, stream.ProducerConfig{})
+		g.wait(20 * time.Minute)
+		others()
+		others()
+		kit.Eq(t, "tombstone", find("gone"), nil)
+		kit.Eq(t, "an empty value", find("empty"), []string{" false"})
+	})
+}
+
+// A compacted topic promptly refuses records without a key, and only those, with every send method including the typed
+// ones. It accepts empty keys.
+func TestCompactedTopicWantsKeys(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		ctx := t.Context()
+		for i, policy := range []stream.Cleanup{stream.CleanupCompact, stream.CleanupCompactDelete} {
+			name := fmt.Sprint("topic-", i)
+			g.topic(name, stream.TopicConfig{Cleanup: policy})
+			p := newProducer(t, g.eng, stream.ProducerConfig{})
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: name, Value: []byte("v")})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			got := make(chan error, 1)
+			p.Produce(ctx, &stream.Record{Topic: name, Value: []byte("v")}, func(_ stream.Receipt, err error) { got <- err })
+			wantErr(t, <-got, stream.ErrInvalidRecord)
+			p.Produce(ctx, &stream.Record{Topic: name, Acks: stream.AcksNone}, func(_ stream.Receipt, err error) { got <- err })
+			wantErr(t, <-got, stream.ErrInvalidRecord)
+			out, err := p.ProduceAll(ctx, []stream.Record{
+				{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}},
+			}, nil)
+			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
+			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
+			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never nil
+			kit.Must(typed.ProduceSync(ctx,
+				&stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
+			kit.Must(typed.Tombstone(ctx, name, "no key"))(t)
+			named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
+			_, err = named.ProduceSync(ctx, &stream.Record{Topic: name, Sequence: 1})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Eq(t, "last sequence", kit.Must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
+			kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
+			kit.Eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
+			// This applies as soon as the policy changes.
+			g.alter(name, map[string]string{"cleanup.policy": "delete"})
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			g.alter(name, nil, "cleanup.policy")
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
+			g.alter(name, map[string]string{"cleanup.policy": "compact"})
+			_, err = p.ProduceSync(ctx, &stream.Record{Topic: name})
+			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Check(t, errors.Join(p.Close(ctx), named.Close(ctx)))
+		}
+	})
+}
+
+// A group whose committed offset is in a compaction gap resumes after the gap. Gaps do not affect commits or positions
+// (E3).
+func TestCommitsInHoles(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		ctx, a := t.Context(), tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		g.writeWith(stream.ProducerConfig{}, a, 100, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%4) })
+		g.wait(time.Minute)
+		all := readAll(t, g.eng, a)
+		if all[0].Offset == 0 || len(all) > 30 {
+			t.Fatalf("%d records from %d on", len(all), all[0].Offset)
+		}
+		for from := int64(0); from <= 100; from++ {
+			c := newConsumer(t, g.eng, stream.ConsumerConfig{
+				Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1,
+			})
+			kit.Check(t, c.Assign(a))
+			kit.Check(t, c.CommitOffsets(ctx, stream.Offsets{a: {Offset: from, LeaderEpoch: -1}}))
+			kit.Check(t, c.Close(ctx))
+			c = newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true, MaxWait: -1})
+			kit.Check(t, c.Assign(a))
+			kit.Eq(t, "committed", committed(t, c, a), from)
+			i := slices.IndexFunc(all, func(r stream.Record) bool { return r.Offset >= from })
+			rs := kit.Must(c.Poll(ctx, 1))(t)
+			if i < 0 {
+				kit.Eq(t, "records", len(rs), 0)
+				continue
+			}
+			kit.Eq(t, "offset", rs[0].Offset, all[i].Offset)
+			kit.Eq(t, "position", kit.Must(c.Position(a))(t), all[i].Offset+1)
+			kit.Check(t, c.CommitRecords(ctx, rs...))
+			kit.Eq(t, "committed", committed(t, c, a), all[i].Offset+1)
+			kit.Check(t, c.Close(ctx))
+		}
+		kit.Eq(t, "start", startOf(t, g.eng, a), 0)
+		at := kit.Must(g.eng.Admin().OffsetsForTime(ctx, time.UnixMilli(0), a))(t)
+		kit.Eq(t, "offset of a time", at[a].Offset, all[0].Offset)
+	})
+}
+
+// Changing the cleanup policy back and forth during passes never loses the last value of a key (A12).
+func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
+	r := kit.Rand(t)
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
+		g.topic("a", stream.TopicConfig{
+			Partitions: 2, Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
+		})
+		c := newCompactedTopic(g, r, "a", 2)
+		policies := []map[string]string{
+			{"cleanup.policy": "delete"}, {"cleanup.policy": "compact"},
+			{"cleanup.policy": "compact,delete", "retention.ms": "100000000"}, {"cleanup.policy": "delete", "retention.ms": "-1"},
+		}
+		for i := range 60 {
+			c.change(60, 20)
+			g.wait(time.Duration(r.IntN(9000)) * time.Millisecond)
+			set := maps.Clone(policies[r.IntN(len(policies))])
+			g.alter("a", set)
+			if i%10 == 9 {
+				c.check(fmt.Sprintf("change %d to %v", i, set))
+				g.crash(r.IntN(2) == 0, r.Uint64(), func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })
+				c.lost()
+				c.check(fmt.Sprintf("change %d, crashed", i))
+			}
+		}
+		if len(g.seen.compactions()) == 0 {
+			t.Error("no pass came to an end")
+		}
+		// A topic that is not compacted any more is left alone.
+		g.alter("a", map[string]string{"cleanup.policy": "delete"})
+		g.wait(time.Minute)
+		n := len(g.seen.compactions())
+		c.change(200, 20)
+		g.wait(time.Hour)
+		kit.Eq(t, "passes", len(g.seen.compactions()), n)
+		c.check("at the end")
+	})
+}
+
+// A running pass removes nothing more once compaction is turned off for the topic (A12).
+func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.reopen(func(o *stream.Options) { o.CleanRate = 1000 })
+		a := tp("a", 0)
+		g.topic("a", stream.TopicConfig{
+			Cleanup: stream.CleanupCompact,
+			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "60000"},
+		})
+		g.keyed(a, 300, 5)
+		g.wait(61 * time.Second)
+		for seconds := range 60 { // the pass takes about a minute
+			g.wait(time.Second)
+			if seconds < 40 {
+				continue
+			}
+			g.alter("a", map[string]string{"cleanup.policy": "delete"})
+			is := len(readAll(t, g.eng, a))
+			g.wait(time.Hour)
+			kit.Eq(t, "records", len(readAll(t, g.eng, a)), is)
+			if is < 20 {
+				t.Fatalf("%d records: the pass had ended before", is)
+			}
+			return
+		}
+	})
+}

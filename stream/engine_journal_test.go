@@ -1,0 +1,264 @@
+package stream_test
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// journalRig is an engine without background syncs, whose topic "a" has 16 partitions with a record each. Syncs of
+// segments and of the journal take a millisecond of virtual time, so callers overlap as they do on a disk.
+type journalRig struct {
+	*testing.T
+	sim      *vfs.Sim
+	eng      *stream.Engine
+	producer stream.Producer
+
+	syncs, journalBytes atomic.Int64
+}
+
+const journalPartitions = 16
+
+type delayedSyncs struct{ *vfs.Sim }
+
+func (d delayedSyncs) Create(name string, limit int64) (vfs.File, error) {
+	f, err := d.Sim.Create(name, limit)
+	if err == nil && (path.Ext(name) == ".log" || strings.Contains(name, "JOURNAL")) {
+		f = delayedSync{f}
+	}
+	return f, err
+}
+
+type delayedSync struct{ vfs.File }
+
+func (f delayedSync) Sync() error {
+	time.Sleep(time.Millisecond)
+	return f.File.Sync()
+}
+
+func withJournal(t *testing.T, fn func(r *journalRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &journalRig{T: t, sim: vfs.NewSim(1)}
+		r.eng = openOn(t, delayedSyncs{r.sim})
+		defer func() { report(t, r.eng.Close()) }()
+		create(t, r.eng, "a", journalPartitions)
+		r.producer = newProducer(t, r.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		for n := range int32(journalPartitions) {
+			r.produce(n, "first")
+		}
+		r.sim.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpSync && (path.Ext(op.Name) == ".log" || strings.Contains(op.Name, "JOURNAL")) {
+				r.syncs.Add(1)
+			}
+			if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "JOURNAL") {
+				r.journalBytes.Add(int64(op.Len))
+			}
+		})
+		fn(r)
+	})
+}
+
+func openOn(t *testing.T, disk vfs.FS) *stream.Engine {
+	return kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1, SyncInterval: forever}))(t)
+}
+
+func (r *journalRig) produce(partition int32, value string) {
+	_, err := r.producer.ProduceSync(r.Context(), &stream.Record{Topic: "a", Partition: partition, Value: []byte(value)})
+	report(r, err)
+}
+
+// transact commits a record in each of the first partitions, and an offset.
+func (r *journalRig) transact(p stream.Producer, partitions int32, value string) {
+	tx := kit.Must(p.Begin(r.Context()))(r)
+	for n := range partitions {
+		tx.Produce(r.Context(), &stream.Record{Topic: "a", Partition: n, Value: []byte(value)}, nil)
+	}
+	group := newConsumer(r, r.eng, stream.ConsumerConfig{Group: "g"}).Group()
+	kit.Check(r, tx.SendOffsets(r.Context(), group, stream.Offsets{tp("a", 15): {Offset: 1}}))
+	kit.Check(r, tx.Commit(r.Context()))
+}
+
+func (r *journalRig) txnProducer() stream.Producer {
+	return newProducer(r, r.eng, stream.ProducerConfig{TransactionalID: "x", Partitioner: stream.ManualPartitioner()})
+}
+
+// syncsOf returns how many syncs of logs, store and journal fn causes.
+func (r *journalRig) syncsOf(fn func()) int64 {
+	before := r.syncs.Load()
+	fn()
+	return r.syncs.Load() - before
+}
+
+// Concurrent callers share their syncs, although no two write to one partition. (J11)
+func TestCallersOfManyPartitionsShareSyncs(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		const each = 20
+		syncs := r.syncsOf(func() {
+			var callers sync.WaitGroup
+			for n := range int32(journalPartitions) {
+				callers.Go(func() {
+					for range each {
+						r.produce(n, "next")
+					}
+				})
+			}
+			callers.Wait()
+		})
+		if syncs > 2*each+2 { // at worst they take turns in two groups
+			r.Errorf("%d syncs for %d records in each of %d partitions", syncs, each, journalPartitions)
+		}
+		after := openOn(r.T, r.sim.Cut(vfs.Cut{}))
+		defer after.Close()
+		for n := range int32(journalPartitions) {
+			kit.Eq(r, "records after a power cut", endOf(r, after, tp("a", n)), 1+each)
+		}
+	})
+}
+
+// A transaction takes one sync, with its offsets and the markers of the one before. (J11)
+func TestTransactionTakesOneSync(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		p := r.txnProducer()
+		for _, partitions := range []int32{10, 10, 1, 1} {
+			kit.Eq(r, fmt.Sprint("syncs over ", partitions), r.syncsOf(func() { r.transact(p, partitions, "v") }), 1)
+		}
+	})
+}
+
+// A commit of records that are only written takes one sync, and so does the delivery of such a job. (J2, J11)
+func TestCommitSharesTheSyncOfItsRecords(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		create(r, r.eng, "jobs", 1)
+		fill(r, r.eng, tp("a", 0), 0, 3)
+		c := newConsumer(r, r.eng, stream.ConsumerConfig{Group: "g"})
+		commit := func() { kit.Check(r, c.CommitOffsets(r.Context(), stream.Offsets{tp("a", 0): {Offset: 4}})) }
+		kit.Eq(r, "syncs of a commit", r.syncsOf(commit), 1)
+
+		q := kit.Must(r.eng.NewQueue(r.Context(), stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}))(r)
+		fill(r, r.eng, tp("jobs", 0), 0, 1)
+		time.Sleep(time.Second)
+		receive := func() { kit.Must(q.Receive(r.Context(), 1))(r) }
+		kit.Eq(r, "syncs of a delivery", r.syncsOf(receive), 1)
+
+		after := openOn(r.T, r.sim.Cut(vfs.Cut{}))
+		defer after.Close()
+		kit.Eq(r, "ends", []int64{endOf(r, after, tp("a", 0)), endOf(r, after, tp("jobs", 0))}, []int64{4, 1})
+		kit.Eq(r, "committed", committed(r, newConsumer(r, after, stream.ConsumerConfig{Group: "g"}), tp("a", 0)), 4)
+	})
+}
+
+// The background sync leaves journalled partitions alone for some seconds, but makes their written records durable on
+// time. Then it syncs them, and an idle engine writes nothing more. (J3)
+func TestBackgroundSyncPostponesJournalledPartitions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &journalRig{T: t, sim: vfs.NewSim(1)}
+		r.eng = kit.Must(stream.Open("/data", &stream.Options{FS: r.sim, MinFree: -1}))(t)
+		defer r.eng.Close()
+		create(t, r.eng, "a", journalPartitions)
+		fill(t, r.eng, tp("a", 15), 0, 1)
+		r.transact(r.txnProducer(), 10, "journalled")
+		fill(t, r.eng, tp("a", 0), 0, 1)
+		r.sim.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/topics/") {
+				r.syncs.Add(1)
+			}
+		})
+
+		kit.Eq(t, "syncs of segments in 5 s", r.syncsOf(func() { time.Sleep(5 * time.Second) }), 0)
+		after := openOn(t, r.sim.Cut(vfs.Cut{}))
+		defer after.Close()
+		kit.Eq(t, "after a power cut", values(readAll(t, after, tp("a", 0))), []string{"journalled", "0"})
+		kit.Eq(t, "syncs of segments in 10 s more", r.syncsOf(func() { time.Sleep(10 * time.Second) }), 11)
+		before := r.sim.Ops()
+		time.Sleep(time.Minute)
+		kit.Eq(t, "operations afterwards", r.sim.Ops()-before, 0)
+	})
+}
+
+// Neither one caller nor bulk writes a byte twice. (J10)
+func TestJournalIsLeftAloneWhereItDoesNotPay(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		for n := range int32(journalPartitions) {
+			r.produce(n, "next")
+		}
+		var callers sync.WaitGroup
+		for n := range int32(4) {
+			callers.Go(func() { r.produce(n, strings.Repeat("x", 100<<10)) })
+		}
+		callers.Wait()
+		kit.Eq(r, "bytes in the journal", r.journalBytes.Load(), 0)
+	})
+}
+
+// Bulk that is spread over many partitions comes in small batches. Only its start goes through the journal. (J10)
+func TestSpreadBulkStaysOutOfTheJournal(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		const steps, size = 200, 1000
+		for range steps {
+			for n := range int32(journalPartitions) {
+				r.producer.Produce(r.Context(), &stream.Record{Topic: "a", Partition: n, Value: make([]byte, size)}, nil)
+			}
+			time.Sleep(100 * time.Microsecond)
+		}
+		kit.Check(r, r.producer.Flush(r.Context()))
+		if total := int64(steps * journalPartitions * size); r.journalBytes.Load() > total/4 {
+			r.Errorf("%d bytes were written to the journal for %d of records", r.journalBytes.Load(), total)
+		}
+	})
+}
+
+// A segment whose sync fails gets the journalled records back. Meanwhile they can be copied, but not borrowed: the
+// kernel may drop their pages. (J6)
+func TestFailedSegmentSyncKeepsJournalledRecords(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		r.transact(r.txnProducer(), 2, "journalled")
+		failing(r.eng, r.sim, "topics/a-0", vfs.OpSync)
+		_, err := r.producer.ProduceSync(r.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100<<10)})
+		kit.Eq(r, "the large record fails", errors.Is(err, stream.ErrPartitionFailed), true)
+		time.Sleep(time.Second) // the first attempts to reopen it fail too
+		for borrow, want := range map[bool][]string{false: {"first", "journalled"}, true: {"first"}} {
+			c := newConsumer(r, r.eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrow})
+			kit.Check(r, c.Assign(tp("a", 0)))
+			kit.Eq(r, fmt.Sprint("records with Borrow ", borrow), poll(r, c, 10), want)
+			kit.Check(r, c.Close(r.Context()))
+		}
+		r.sim.Inject(nil)
+		time.Sleep(time.Minute)
+		r.produce(0, "later")
+
+		after := openOn(r.T, r.sim.Cut(vfs.Cut{}))
+		defer after.Close()
+		for _, eng := range []*stream.Engine{r.eng, after} {
+			kit.Eq(r, "records", values(readAll(r, eng, tp("a", 0))), []string{"first", "journalled", "later"})
+		}
+	})
+}
+
+// The journal outlasts an Open at which a partition's directory is away, as a volume that is not mounted is. (J1, J3)
+func TestJournalWaitsForAMissingDirectory(t *testing.T) {
+	withJournal(t, func(r *journalRig) {
+		r.transact(r.txnProducer(), 2, "journalled")
+		disk := r.sim.Cut(vfs.Cut{})
+		kit.Check(r, disk.Rename("/data/topics/a-0", "/away"))
+		eng := openOn(r.T, disk)
+		kit.Eq(r, "the other partition", values(readAll(r, eng, tp("a", 1))), []string{"first", "journalled"})
+		_, err := eng.Admin().EndOffsets(r.Context(), tp("a", 0))
+		kit.Eq(r, "the loss is reported", errors.Is(err, stream.ErrCorrupt), true)
+		kit.Check(r, eng.Close())
+
+		kit.Check(r, disk.Rename("/away", "/data/topics/a-0"))
+		eng = openOn(r.T, disk)
+		defer eng.Close()
+		kit.Eq(r, "records", values(readAll(r, eng, tp("a", 0))), []string{"first", "journalled"})
+	})
+}

@@ -1,0 +1,172 @@
+package watermill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// retryDelay is the default NackDelay, and the pause after a failed poll.
+	retryDelay = 100 * time.Millisecond
+	// resumeDelay is how long a failed partition stays paused. The others are read meanwhile.
+	resumeDelay = time.Second
+	// defaultPollInterval is the default of stream.ConsumerConfig.MaxPollInterval.
+	defaultPollInterval = 5 * time.Minute
+)
+
+// subscription is one call of Subscribe.
+type subscription struct {
+	c        *SubscriberConfig
+	consumer stream.Consumer
+	out      chan *message.Message
+	logger   *slog.Logger
+}
+
+// consume relies on Records: a record whose loop body is running, or has returned, is not committed.
+func (s *subscription) consume(ctx context.Context) {
+	for r, err := range s.consumer.Records(ctx) {
+		switch {
+		case ctx.Err() != nil:
+			return
+		case stream.IsFatal(err):
+			s.logger.Error("subscription ended", "error", err)
+			return
+		case err != nil:
+			s.handlePollError(err)
+			pause(ctx, retryDelay)
+		case !s.deliver(ctx, r):
+			if !pause(ctx, s.c.NackDelay) {
+				return
+			}
+		}
+	}
+}
+
+func (s *subscription) handlePollError(err error) {
+	s.logger.Error("cannot read messages", "error", err)
+	if e, ok := errors.AsType[*stream.PartitionError](err); ok && stream.IsRetriable(err) {
+		time.AfterFunc(resumeDelay, func() { s.consumer.Resume(e.TopicPartition) }) // harmless after Close
+	}
+}
+
+// delivery is one message on its way to an answer.
+type delivery struct {
+	*subscription
+	tp      stream.TopicPartition
+	offset  int64
+	cancel  context.CancelFunc // ends the message's context
+	rewound bool               // the consumer's position is back at the record
+}
+
+// deliver sends a record and reports whether it was acknowledged. If not, the consumer will read it again.
+func (s *subscription) deliver(ctx context.Context, r stream.Record) bool {
+	messageCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	d := &delivery{
+		subscription: s, tp: stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}, offset: r.Offset, cancel: cancel,
+	}
+	acked := d.awaitAnswer(ctx, toMessage(messageCtx, r))
+	switch {
+	case !acked:
+		d.rewind()
+	case d.rewound:
+		d.advance()
+	}
+	return acked
+}
+
+// awaitAnswer sends m, and reports whether it is acknowledged. It keeps the member in its group meanwhile.
+func (d *delivery) awaitAnswer(ctx context.Context, m *message.Message) bool {
+	pollDelay := cmp.Or(d.c.Consumer.MaxPollInterval, defaultPollInterval) / 3
+	nextPoll := time.NewTimer(pollDelay)
+	defer nextPoll.Stop()
+	if d.c.Consumer.Group == "" {
+		nextPoll.Stop()
+	}
+	acked, nacked := m.Acked(), m.Nacked()
+	for out := d.out; ; {
+		select {
+		case out <- m:
+			out = nil
+		case <-acked:
+			return true
+		case <-nacked:
+			return false
+		case <-nextPoll.C:
+			if !d.keepAlive(ctx) && out != nil {
+				return false
+			}
+			nextPoll.Reset(min(pollDelay, time.Second)) // a rebalance takes several polls
+		case <-ctx.Done():
+			return out == nil && d.awaitLastAnswer(acked, nacked)
+		}
+	}
+}
+
+// awaitLastAnswer gives a running handler the time to finish. Otherwise each deploy would repeat its message.
+func (d *delivery) awaitLastAnswer(acked, nacked <-chan struct{}) bool {
+	select {
+	case <-acked:
+		return true
+	case <-nacked:
+	case <-time.After(d.c.CloseTimeout):
+	}
+	return false
+}
+
+// keepAlive polls without taking records, and reports whether the member still has the partition. A poll lets automatic
+// commits cover all that is before the position, so that goes back first.
+func (d *delivery) keepAlive(ctx context.Context) bool {
+	d.rewind()
+	_, err := d.consumer.PollInto(ctx, nil)
+	if err != nil && ctx.Err() == nil && !stream.IsFatal(err) { // the loop reports a fatal one
+		d.handlePollError(err)
+	}
+	assigned := slices.Contains(d.consumer.Assignment(), d.tp)
+	if !assigned {
+		d.cancel()
+	}
+	return assigned
+}
+
+// rewind moves the position back to the record. If the partition is gone, its next owner starts at the last commit.
+func (d *delivery) rewind() {
+	if !d.rewound {
+		d.rewound = true
+		_ = d.consumer.Seek(d.tp, d.offset)
+	}
+}
+
+// advance undoes rewind, unless another member has had the partition and moved on meanwhile.
+func (d *delivery) advance() {
+	if position, err := d.consumer.Position(d.tp); err == nil && position == d.offset {
+		_ = d.consumer.Seek(d.tp, d.offset+1) // if it fails, the message comes again
+	}
+}
+
+// closeConsumer commits the acknowledged messages.
+func (s *subscription) closeConsumer(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.c.CloseTimeout)
+	defer cancel()
+	err := s.consumer.Close(ctx)
+	if err != nil {
+		s.logger.Error("cannot commit acknowledged messages; they will be delivered again", "error", err)
+	}
+	return err
+}
+
+// pause waits for d and reports whether ctx is still live.
+func pause(ctx context.Context, d time.Duration) bool {
+	timer, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	<-timer.Done()
+	return ctx.Err() == nil
+}
