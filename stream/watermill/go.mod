@@ -7,7 +7,7 @@ replace github.com/runnelmq/runnel => ../..
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.2
-	github.com/runnelmq/runnel v0.0.0-20261226051807-1251422d94b4
+	github.com/runnelmq/runnel v0.0.0-20261226064015-fd6aab591928
 )
 
 require (
