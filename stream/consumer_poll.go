@@ -476,7 +476,7 @@ func (c *consumer) Batches(ctx context.Context, max int, wait time.Duration) ite
 }
 
 // fetchBatch fills dst, waiting up to wait after the first record. Records fetched before an error are returned with
-// it.
+// it, unless the consumer is closing.
 func (c *consumer) fetchBatch(
 	ctx context.Context, dst []Record, wait time.Duration,
 ) (runs []fetchedRun, intercepted []Record, err error) {
@@ -498,6 +498,9 @@ func (c *consumer) fetchBatch(
 		k, err := c.waitForRecords(ctx, dst[n:], left)
 		if k == 0 && isTransient(err) {
 			err = nil
+		}
+		if errors.Is(err, kafka.ErrClosed) {
+			return nil, nil, err // Close does not commit these records, so the next member gets them anyway
 		}
 		if err != nil || k == 0 {
 			return runs, c.interceptCopy(dst[:n]), err

@@ -282,21 +282,27 @@ func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence in
 
 // onAppended retries or finishes a batch after an append attempt. pp.mu is held.
 func (p *producer) onAppended(pp *partitionProducer, b *producerBatch, err error) {
-	if err == nil || !p.scheduleRetry(pp, b, err) {
+	left := p.c.DeliveryTimeout - time.Since(b.opened)
+	switch {
+	case err == nil || !p.mayRetry(b, err):
 		p.finish(pp, b, err)
+	case left <= 0:
+		p.finish(pp, b, p.timedOut(err))
+	default:
+		p.scheduleRetry(pp, b, err, left)
 	}
 }
 
-// scheduleRetry requeues a failed batch if it may be retried, and reports whether it did. The batch keeps its place, so
-// later ones wait.
-func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err error) bool {
-	left := p.c.DeliveryTimeout - time.Since(b.opened)
-	switch {
-	case p.c.Retries >= 0 && b.tries >= p.c.Retries, left <= 0, p.forceClose.Load():
-		return false
-	case !kafka.IsRetriable(err), errors.Is(err, kafka.ErrUnknownTopic):
+// mayRetry reports whether a failed batch gets another attempt, if there is time.
+func (p *producer) mayRetry(b *producerBatch, err error) bool {
+	if p.c.Retries >= 0 && b.tries >= p.c.Retries || p.forceClose.Load() {
 		return false
 	}
+	return kafka.IsRetriable(err) && !errors.Is(err, kafka.ErrUnknownTopic)
+}
+
+// scheduleRetry requeues a failed batch that has some time left. The batch keeps its place, so later ones wait.
+func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err error, left time.Duration) {
 	b.tries++
 	pp.mu.stats.retries++
 	b.err = err
@@ -306,7 +312,6 @@ func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err er
 	p.watchBatch(pp, b)
 	a.backingOff = true
 	p.e.b.Wheel().Schedule(&a.retry, min(client.RetryDelay(b.tries), left))
-	return true
 }
 
 // retryNow ends the backoff. The retry timer calls it.
@@ -502,28 +507,30 @@ func (p *producer) disarmDeadline(a *accumulator) {
 	}
 }
 
+// timedOut is the error of a batch at DeliveryTimeout. last is that of its last attempt, or nil.
+func (p *producer) timedOut(last error) error {
+	err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
+	if last != nil {
+		err = fmt.Errorf("%w; last attempt: %w", err, last)
+	}
+	return err
+}
+
 // expireBatches fails the batches that are older than DeliveryTimeout.
 func (p *producer) expireBatches(pp *partitionProducer) {
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
 	a := pp.mu.acc
 	old := func(b *producerBatch) bool { return time.Since(b.opened) >= p.c.DeliveryTimeout }
-	late := func(b *producerBatch) error {
-		err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
-		if b.err != nil {
-			err = fmt.Errorf("%w; last attempt: %w", err, b.err)
-		}
-		return err
-	}
 	for a.inflight.len() > 0 && old(a.inflight.all()[0]) {
 		b := a.inflight.pop()
 		if b.err == nil && b.upto > 0 {
-			b.err = kafka.OutcomeUnknown(late(b))
+			b.err = kafka.OutcomeUnknown(p.timedOut(b.err))
 		}
 		p.acknowledge(b)
 	}
 	p.acknowledgeUpTo(pp, nil, 0, nil) // batches that only waited for the expired ones
-	p.failBuffered(pp, old, late)
+	p.failBuffered(pp, old, func(b *producerBatch) error { return p.timedOut(b.err) })
 	p.armDeadline(pp)
 }
 
