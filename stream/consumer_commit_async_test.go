@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -320,13 +321,25 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 10)
 		c := newConsumer(t, eng, stream.ConsumerConfig{Group: "g", ManualCommit: true})
 		errs := make(chan error, 3)
-		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { // this callback blocks the others
-			report(t, err)
-			failing(eng, d.Sim, "/meta/", vfs.OpWrite)
-			for i := range cap(errs) {
-				c.CommitAsync(at(int64(2+i)), func(_ stream.Offsets, err error) { errs <- err })
+		release := d.hang()
+		defer release()
+		c.CommitAsync(at(1), func(_ stream.Offsets, err error) { report(t, err) })
+		synctest.Wait() // the first commit waits for its records, and the others wait behind it
+		for i := range cap(errs) {
+			c.CommitAsync(at(int64(2+i)), func(_ stream.Offsets, err error) { errs <- err })
+		}
+		var firstIsStored atomic.Bool
+		d.Inject(func(op vfs.Op) error {
+			switch {
+			case !strings.Contains(op.Name, "/meta/"):
+			case op.Kind == vfs.OpSync:
+				firstIsStored.Store(true)
+			case op.Kind == vfs.OpWrite && firstIsStored.Load():
+				return syscall.EIO
 			}
+			return nil
 		})
+		release()
 		time.Sleep(time.Second)
 		d.Inject(nil)
 		time.Sleep(time.Minute)

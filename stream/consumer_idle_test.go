@@ -58,6 +58,7 @@ func TestIdleLoopsDoNotWake(t *testing.T) {
 					kit.Eq(t, "records", got.Load(), n)
 					time.Sleep(7 * time.Second)
 					kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 0)].Offset, n)
+					time.Sleep(7 * time.Second) // a loop that fell asleep during the commit looks once more
 					ctx.waits.Store(0)
 					time.Sleep(time.Minute)
 					kit.Eq(t, "wakeups in a minute", ctx.waits.Load(), 0)

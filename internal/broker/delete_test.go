@@ -267,6 +267,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 				x.reopen(readOnly)
 				x.wantRefused("a-0", kafka.ErrStorage)
 			}
+			synctest.Wait() // otherwise the retry that Open starts may be half way when the disk recovers
 			x.allow()
 			put(x, x.b, parseDir("a-0"), 1)
 			x.wantEnd("a-0", 1)

@@ -3,8 +3,10 @@ package broker
 import (
 	"errors"
 	"path"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -18,8 +20,15 @@ func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		segment := path.Join(p.dir(), "00000000000000000000.log")
 		fail := func() *LogHandle {
+			var broken atomic.Bool // from the segment's sync on, so that the first attempt to reopen it fails too
 			d.Inject(func(op vfs.Op) error {
-				if op.Kind == vfs.OpSync && path.Base(op.Name) == path.Base(segment) {
+				if path.Base(op.Name) != path.Base(segment) {
+					return nil
+				}
+				if op.Kind == vfs.OpSync {
+					broken.Store(true)
+				}
+				if broken.Load() {
 					return syscall.EIO
 				}
 				return nil
@@ -31,6 +40,7 @@ func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 			f := kit.Must(p.Log())(t)
 			a := kit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
 			kit.Eq(t, "the sync fails", f.WaitDurable(t.Context(), a.Last+1) != nil, true)
+			synctest.Wait()
 			return f
 		}
 		write()

@@ -3,6 +3,7 @@ package wire
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -35,13 +36,16 @@ func TestListOffsets(t *testing.T) {
 }
 
 // A consumer that has read records that a power cut took is fenced, and learns where its epoch ends (A5).
-func TestLeaderEpochShowsLostRecords(t *testing.T) {
+func TestLeaderEpochShowsLostRecords(t *testing.T) { synctest.Test(t, leaderEpochShowsLostRecords) }
+
+func leaderEpochShowsLostRecords(t *testing.T) {
 	sim := vfs.NewSim(1)
 	r := newRig(t, rigConfig{sim: sim})
 	old := r.s.b.Epoch()
 	for range 2 {
 		req := r.produceRequest(sizedBatch(1), 0)
 		r.produced(req)
+		synctest.Wait() // the sync that follows a recovery must not save the next record
 		req.Acks = 1
 		r.produced(req)
 		sim = sim.Cut(vfs.Cut{})

@@ -143,6 +143,7 @@ func TestProduceAddsPartitionsAtOnce(t *testing.T) {
 			}
 		})
 		for round := range 2 { // the first creates the files
+			time.Sleep(settleTime) // otherwise the client's last flush may still run, and send these records too
 			kit.Check(t, cl.BeginTransaction())
 			for p := range int32(sitePartitions) {
 				cl.Produce(t.Context(), &kgo.Record{Topic: "t", Partition: p}, nil)
