@@ -49,7 +49,7 @@ func (c *journalCaller) answered(id int, rc stream.Receipt, err error) {
 		case err == nil:
 			s.Promise, s.Offset = max(s.Promise, promiseWritten), rc.Offset
 		case !errors.Is(err, stream.ErrOutcomeUnknown) && s.Commit < 0:
-			s.Promise = promiseGone
+			s.Promise, s.Refused = promiseGone, true
 		}
 	})
 }

@@ -191,15 +191,28 @@ func readRepaired(ctx context.Context, w *journalModel, disk *vfs.Sim, cut bool)
 	if err := checkUnwritten(disk); err != nil {
 		return err
 	}
-	if _, err := findings(ctx, offline.Repair, disk); err != nil {
+	if found, err = findings(ctx, offline.Repair, disk); err != nil {
 		return err
 	}
-	for id := range w.Records {
-		if s := &w.Records[id]; cut && s.Promise == promiseWritten {
-			s.Promise = promiseNone // unlike recovery, Repair keeps the batches after a torn one
+	for _, f := range found {
+		if f.Action != "" {
+			w.allowSalvage(f.TopicPartition, cut)
 		}
 	}
 	return w.verifyDir(ctx, engineDir, stream.Options{FS: disk.Cut(vfs.Cut{})}, true)
+}
+
+// allowSalvage lets a repaired partition have the batches after a torn one, which recovery drops. Repair finds them in
+// the segment or in the quarantine, so it may also return those that the model has seen a recovery drop.
+func (w *journalModel) allowSalvage(tp stream.TopicPartition, cut bool) {
+	for id := range w.Records {
+		s := &w.Records[id]
+		mayBeTorn := cut && s.Promise == promiseWritten
+		lost := s.Promise == promiseGone && !s.Refused
+		if s.At == tp && (mayBeTorn || lost) {
+			s.Promise = promiseNone
+		}
+	}
 }
 
 func readDump(ctx context.Context, w *journalModel, disk *vfs.Sim, _ bool) error {

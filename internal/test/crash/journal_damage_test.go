@@ -49,6 +49,44 @@ func TestJournalIsSeenByEveryReader(t *testing.T) {
 	})
 }
 
+// Repair may return a record that follows a torn one, before and after recovery has dropped it. It may not return one
+// that was refused. (A6, J8)
+func TestRepairSalvagesLostRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const torn, last = 1, 2 // ids of records
+		x := newJournalRun(&history{seed: 2, stats: &CampaignStats{}}, nil)
+		x.shape.SyncInterval = time.Hour
+		kit.Check(t, x.create())
+		for range last + 1 {
+			kit.Check(t, x.callers[0].do((*journalCaller).produceUnsynced))
+		}
+		kit.Check(t, x.crash(1))
+		segment := path.Join(engineDir, "topics/many-0/00000000000000000000.log")
+		at := bytes.Index(kit.Must(readWhole(x.disk, segment))(t), fmt.Appendf(nil, journalValueFormat, torn))
+		f := kit.Must(x.disk.Open(segment, 0))(t)
+		kit.Must(f.WriteAt([]byte{0}, int64(at)))(t)
+		kit.Check(t, errors.Join(f.Sync(), f.Close()))
+
+		unrecovered := x.disk.Crash()
+		kit.Check(t, errors.Join(x.recover(true), x.closeEngine()))
+		kit.Eq(t, "promise after recovery", x.model().Records[last].Promise, promiseGone)
+		for _, disk := range []*vfs.Sim{unrecovered, x.disk} {
+			lost, refused := x.model(), x.model()
+			kit.Check(t, readRepaired(t.Context(), &lost, disk.Crash(), true))
+			refused.Records[last].Refused = true
+			if readRepaired(t.Context(), &refused, disk.Crash(), true) == nil {
+				t.Error("the model lets a refused record come back")
+			}
+		}
+	})
+}
+
+// produceUnsynced writes a batch to the first partition of journalMany.
+func (c *journalCaller) produceUnsynced(ctx context.Context) error {
+	_, _, err := c.sendAll(ctx, c.plain, partsOf(journalMany, 1), stream.AcksWritten, -1)
+	return err
+}
+
 // producePairs writes to each pair of partitions in a call of its own, so that no round depends on another.
 func (c *journalCaller) producePairs(ctx context.Context) error {
 	for _, acks := range []stream.Acks{stream.AcksWritten, stream.AcksSynced} { // first appends write to the store

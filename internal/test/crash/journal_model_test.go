@@ -45,6 +45,7 @@ type journalRecord struct {
 	Commit      int // index of its transaction, or -1
 
 	Promise   promise
+	Refused   bool  // it is gone because its call has failed, and not because of a crash
 	Offset    int64 // -1 if it is not known
 	Attempt   int   // of a job: the highest that was delivered
 	Accepting bool
