@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"slices"
 	"syscall"
 	"testing"
@@ -35,18 +36,8 @@ func TestTransactionsSurviveFailingOperations(t *testing.T) {
 		if err := dry.bubble(t); err != nil {
 			t.Fatalf("seed %d, nothing fails: %v", seed, err)
 		}
-		ops := dry.fault.count()
 		for i := 0; i < 60 && n < txnFaults(); i++ {
-			x := &txnFaultPlay{engineFaultRun: &engineFaultRun{seed: seed}}
-			r := random(seed, uint64(2000+i))
-			x.fault.At, x.fault.Mode = 1+r.IntN(ops), []faultMode{faultOnce, faultEver, faultKind, faultTorn}[r.IntN(4)]
-			x.fault.Err = []syscall.Errno{syscall.EIO, syscall.ENOSPC}[r.IntN(2)]
-			switch r.IntN(4) {
-			case 0, 1:
-				x.fault.At = dry.syncs[r.IntN(len(dry.syncs))]
-			case 2:
-				x.fault.Path, x.fault.At = "/meta/", 1+r.IntN(max(1, dry.metaOps))
-			}
+			x := dry.withFault(random(seed, uint64(2000+i)))
 			if n++; *txnFaultRun > 0 && n != *txnFaultRun {
 				continue
 			}
@@ -63,10 +54,19 @@ func TestTransactionsSurviveFailingOperations(t *testing.T) {
 	t.Logf("%d runs, %d with a failure, %d transactions committed, %d refused, %d left with an unknown outcome, in %.1f s", n, failed, committed, refused, unknown, time.Since(begin).Seconds())
 }
 
+// A fault can be drawn for a history that has synced no records.
+func TestTransactionFaultWithoutSyncs(t *testing.T) {
+	dry := &txnFaultPlay{engineFaultRun: &engineFaultRun{}}
+	dry.fault.mu.n = 1
+	for seed := range uint64(20) {
+		kit.Eq(t, "failing operation", dry.withFault(random(seed, 0)).fault.At, 1)
+	}
+}
+
 // A txnFaultPlay is a short history of transactions on a disk that fails at some time and works again later.
 type txnFaultPlay struct {
 	*engineFaultRun
-	syncs []int // operations that sync a segment, when nothing fails
+	syncs []int // operations that sync a segment or the journal, when nothing fails
 	ids   map[string]stream.Producer
 	txns  []*faultTxn
 	sent  int
@@ -81,6 +81,23 @@ type faultTxn struct {
 	state  txnState
 	moved  bool // it has offsets
 	at     int64
+}
+
+// withFault returns the history of x, which has been played without a fault, with a random one. Half of the faults are
+// aimed at a sync of records, if there is any.
+func (x *txnFaultPlay) withFault(r *rand.Rand) *txnFaultPlay {
+	next := &txnFaultPlay{engineFaultRun: &engineFaultRun{seed: x.seed}}
+	f := &next.fault
+	f.At = 1 + r.IntN(x.fault.count())
+	f.Mode = []faultMode{faultOnce, faultEver, faultKind, faultTorn}[r.IntN(4)]
+	f.Err = []syscall.Errno{syscall.EIO, syscall.ENOSPC}[r.IntN(2)]
+	switch aim := r.IntN(4); {
+	case aim < 2 && len(x.syncs) > 0:
+		f.At = x.syncs[r.IntN(len(x.syncs))]
+	case aim == 2:
+		f.Path, f.At = "/meta/", 1+r.IntN(max(1, x.metaOps))
+	}
+	return next
 }
 
 func (x *txnFaultPlay) bubble(t *testing.T) (err error) {
@@ -103,7 +120,7 @@ func (x *txnFaultPlay) play(ctx context.Context) (err error) {
 			if inMeta(op.Name) {
 				x.metaOps++
 			}
-			if op.Kind == vfs.OpSync && isSegment(op.Name) {
+			if op.Kind == vfs.OpSync && (isSegment(op.Name) || isJournal(op.Name)) {
 				x.syncs = append(x.syncs, x.fault.count())
 			}
 			return err
