@@ -7,7 +7,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"sync"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -44,6 +45,11 @@ type childModel interface {
 	onLine(childLine) error                          // records a line
 	onPowerCut()                                     // records a power cut
 	check(dir string, r *rand.Rand, full bool) error // opens the directory and compares
+}
+
+// A lateModel must learn what the child has done during a power cut, since that may have reached the disk.
+type lateModel interface {
+	onLateLine(childLine) error // records what a line allows, and not what it promises
 }
 
 // A loopRun is a series of rounds on one directory.
@@ -163,21 +169,11 @@ type childListener struct {
 	due   chan struct{} // closed when the crash is due, or on an error
 	done  chan struct{} // closed after the last line
 
-	mu struct {
-		sync.Mutex
-		filter func(childLine) bool
-	}
+	cutBegun atomic.Bool // lines are late from now on
 
 	// Valid once done is closed.
 	ready bool
 	err   error
-}
-
-// setFilter drops the lines for which keep is false from now on.
-func (l *childListener) setFilter(keep func(childLine) bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.mu.filter = keep
 }
 
 // listen runs in a goroutine of its own.
@@ -188,10 +184,8 @@ func (l *childListener) listen(r io.Reader) {
 			l.lines = 0
 			close(l.due)
 		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.mu.filter != nil && !l.mu.filter(k) {
-			return nil
+		if l.cutBegun.Load() {
+			return l.onLateLine(k)
 		}
 		if k.kind == "error" {
 			return errors.New(k.text)
@@ -205,4 +199,19 @@ func (l *childListener) listen(r io.Reader) {
 		}
 		io.Copy(io.Discard, r) // otherwise the child blocks on the pipe
 	}
+}
+
+// falseAckPrefix starts the error for an acknowledgement as synced without a disk.
+const falseAckPrefix = "F4: "
+
+// onLateLine takes a line that is read after a power cut has begun, although the child may have written it long before.
+// It promises nothing, and errors are expected, except that of a false acknowledgement.
+func (l *childListener) onLateLine(k childLine) error {
+	if k.kind == "error" && strings.HasPrefix(k.text, falseAckPrefix) {
+		return errors.New(k.text)
+	}
+	if want, ok := l.want.(lateModel); ok {
+		return want.onLateLine(k)
+	}
+	return nil
 }

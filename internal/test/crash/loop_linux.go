@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -21,7 +20,7 @@ const (
 // files go to dir, and the image of a failure to images; "" is the temporary directory. An error is a *Failure or
 // matches ErrNoMount.
 //
-// Lines that the child writes after a cut has begun do not count. A process that really loses power writes none. Here
+// Lines that arrive after a cut has begun promise nothing. A process that really loses power writes none. Here
 // it keeps running, and an fdatasync that overlaps the shutdown of ext4 can succeed although its extent stays
 // unwritten. On Linux 6.18 that happened in one of 15 cuts of a program that only writes and calls fdatasync, and never
 // for a call that had returned before the cut.
@@ -124,8 +123,7 @@ func (s *cutState) cutPower(plan cutPlan, l *childListener, stdin io.Writer) err
 	}
 	s.stats.Ranges += ranges
 	s.did = fmt.Sprintf("%+v, %d ranges written back", plan, ranges)
-	// From here on a line counts only if it reports a false acknowledgement or weakens the model.
-	l.setFilter(func(k childLine) bool { return strings.HasPrefix(k.text, falseAckPrefix) || relaxes(k) })
+	l.cutBegun.Store(true)
 	if err := s.mount.Cut(plan.kind); err != nil {
 		return err
 	}

@@ -177,16 +177,7 @@ func (w *cutModel) onCleanLine(text string) error {
 	what, rest, _ := strings.Cut(text, " ")
 	switch what {
 	case "bounds":
-		f := strings.Fields(rest)
-		for i := range w.clean {
-			var start, end int64
-			if _, err := fmt.Sscan(strings.Join(f[2*i:2*i+2], " "), &start, &end); err != nil {
-				return fmt.Errorf("line %q: %w", text, err)
-			}
-			if err := w.clean[i].opened(i, start, end); err != nil {
-				return fmt.Errorf("partition %v: %w", cutCleanTP(i), err)
-			}
-		}
+		return w.eachBounds(rest, (*cleanPart).opened)
 	case "sent":
 		var i int
 		var offset int64
@@ -228,11 +219,54 @@ func (w *cutModel) onCleanLine(text string) error {
 	return nil
 }
 
+// onLateCleanLine records what a line about cleaning allows.
+func (w *cutModel) onLateCleanLine(text string) error {
+	switch what, rest, _ := strings.Cut(text, " "); what {
+	case "bounds":
+		return w.eachBounds(rest, func(p *cleanPart, _ int, _, end int64) error { return p.forgetFrom(end) })
+	case "sent": // retention may have counted the record
+		var i int
+		var offset int64
+		if _, err := fmt.Sscan(rest, &i, &offset); err != nil {
+			return fmt.Errorf("line %q: %w", text, err)
+		}
+		w.clean[i].most = max(w.clean[i].most, offset+1)
+	case "trimming":
+		return w.onCleanLine(text)
+	}
+	return nil
+}
+
+// eachBounds calls fn with each partition, its index, and its offsets in the list of the line "bounds".
+func (w *cutModel) eachBounds(list string, fn func(p *cleanPart, i int, start, end int64) error) error {
+	numbers := strings.NewReader(list)
+	for i := range w.clean {
+		var start, end int64
+		if _, err := fmt.Fscan(numbers, &start, &end); err != nil {
+			return fmt.Errorf("bounds %q: %w", list, err)
+		}
+		if err := fn(&w.clean[i], i, start, end); err != nil {
+			return fmt.Errorf("partition %v: %w", cutCleanTP(i), err)
+		}
+	}
+	return nil
+}
+
+// forgetFrom records that the records from end on are lost, and checks that none was durable.
+func (p *cleanPart) forgetFrom(end int64) error {
+	if end < p.durable {
+		return fmt.Errorf("A2: the log ends at %d, durable was %d", end, p.durable)
+	}
+	maps.DeleteFunc(p.known, func(offset int64, _ cutID) bool { return offset >= end })
+	return nil
+}
+
 // opened records the start and end offsets after Open.
 func (p *cleanPart) opened(i int, start, end int64) error {
+	if err := p.forgetFrom(end); err != nil {
+		return err
+	}
 	switch {
-	case end < p.durable:
-		return fmt.Errorf("A2: the log ends at %d, durable was %d", end, p.durable)
 	case start < p.start:
 		return fmt.Errorf("A11: the log begins at %d, it has begun at %d", start, p.start)
 	case start > end:
@@ -244,7 +278,6 @@ func (p *cleanPart) opened(i int, start, end int64) error {
 	case i == cutAged && start > 0 && (max(p.most, end)+1-start)*cutMost < cutRetention:
 		return fmt.Errorf("A10: the log begins at %d and has ended at %d: retention has removed too much", start, p.most)
 	}
-	maps.DeleteFunc(p.known, func(offset int64, _ cutID) bool { return offset >= end })
 	p.start = start
 	p.durable = end
 	p.end = end

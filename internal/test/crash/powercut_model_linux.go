@@ -59,19 +59,7 @@ func (w *cutModel) onLine(k childLine) error {
 	switch k.kind {
 	case "ready":
 		w.made = true
-		ends := strings.Fields(k.text)
-		if len(ends) != cutPartitions {
-			return fmt.Errorf("line %q", k.text)
-		}
-		for i := range w.parts {
-			end, err := strconv.ParseInt(ends[i], 10, 64)
-			if err == nil {
-				err = w.opened(int32(i), end)
-			}
-			if err != nil {
-				return fmt.Errorf("partition %v: %w", cutTP(int32(i)), err)
-			}
-		}
+		return eachEnd(k.text, w.opened)
 	case "record":
 		a, level := cutAck{hash: k.hash}, ""
 		if _, err := fmt.Sscanf(k.text, "%d %d %x %d %s", &k.partition, &k.offset, &a.hash, &a.epoch, &level); err != nil {
@@ -91,6 +79,24 @@ func (w *cutModel) onLine(k childLine) error {
 		p.durable = max(p.durable, k.offset) // E3
 	case "done":
 		return w.onDoneLine(k.text)
+	}
+	return nil
+}
+
+// eachEnd calls fn with each partition's end offset in the text of the line "ready".
+func eachEnd(text string, fn func(i int32, end int64) error) error {
+	ends := strings.Fields(text)
+	if len(ends) != cutPartitions {
+		return fmt.Errorf("line %q", text)
+	}
+	for i := range int32(cutPartitions) {
+		end, err := strconv.ParseInt(ends[i], 10, 64)
+		if err == nil {
+			err = fn(i, end)
+		}
+		if err != nil {
+			return fmt.Errorf("partition %v: %w", cutTP(i), err)
+		}
 	}
 	return nil
 }
@@ -125,16 +131,38 @@ func (w *cutModel) onDoneLine(text string) error {
 	return w.onTopicLine(text)
 }
 
-// relaxes reports whether a line weakens the model. Such a line counts even during a power cut.
-func relaxes(k childLine) bool {
-	what, _, _ := strings.Cut(k.text, " ")
-	return k.kind == "done" && (what == "closing" || what == "making" || what == "deleting" ||
-		strings.HasPrefix(k.text, "clean trimming "))
+// onLateLine records what a line allows. A child that has found a shorter log may have used the lost offsets again.
+func (w *cutModel) onLateLine(k childLine) error {
+	if k.kind == "ready" {
+		return eachEnd(k.text, w.forgetFrom)
+	}
+	if k.kind != "done" {
+		return nil
+	}
+	switch what, rest, _ := strings.Cut(k.text, " "); what {
+	case "closing", "making", "deleting":
+		return w.onDoneLine(k.text)
+	case "clean":
+		return w.onLateCleanLine(rest)
+	}
+	return nil
 }
 
 // opened records a partition's end offset after Open. Those records survived one power cut, so they must survive the
 // next.
 func (w *cutModel) opened(i int32, end int64) error {
+	if err := w.forgetFrom(i, end); err != nil {
+		return err
+	}
+	p := &w.parts[i]
+	p.start = end
+	p.durable = end
+	p.end = end
+	return nil
+}
+
+// forgetFrom records that a partition has lost the records from end on, and checks that none was durable.
+func (w *cutModel) forgetFrom(i int32, end int64) error {
 	p := &w.parts[i]
 	if end < p.durable {
 		return fmt.Errorf("A2: the log ends at %d, durable was %d", end, p.durable)
@@ -146,9 +174,6 @@ func (w *cutModel) opened(i int32, end int64) error {
 			p.must = p.epoch + 1
 		}
 	}
-	p.start = end
-	p.durable = end
-	p.end = end
 	return nil
 }
 

@@ -21,9 +21,6 @@ type cutChild struct {
 	cleaned [3]int64 // records sent to each of cutCleaned
 }
 
-// falseAckPrefix starts the error for an acknowledgement as synced without a disk.
-const falseAckPrefix = "F4: "
-
 // PowerCutWorkload produces, consumes, cleans, and sometimes reopens the engine, until something fails. Once the disk
 // is gone, it checks that nothing is acknowledged as synced.
 func PowerCutWorkload(base *child, r *rand.Rand) error {
