@@ -109,6 +109,25 @@ func TestLostEnd(t *testing.T) {
 	}
 }
 
+// A last segment that is set aside may have held acknowledged records, so the log continues beyond its reach. Here
+// neither an index nor the recovery point tells of them. (A5)
+func TestLastSegmentSetAside(t *testing.T) {
+	d, killed := newDisk(t), disk{t: t}
+	d.engine(func(e *stream.Engine) { d.produce(e, "a b") })
+	sealed := d.read(firstSegment)
+	d.engine(func(e *stream.Engine) {
+		d.produce(e, "c")
+		killed.Sim = d.Crash()
+	})
+	// As if c had begun a segment, whose file has then been replaced by one with other offsets.
+	killed.write(firstSegment, sealed)
+	killed.write(path.Join(path.Dir(firstSegment), offsetName(2, extLog)), segment(9, "p q"))
+
+	killed.repair()
+	killed.engine(func(e *stream.Engine) { killed.produce(e, "x") })
+	killed.want("t", fmt.Sprintf("0:a 1:b %d:x", 2+maxSpan))
+}
+
 // A store without its manifest keeps settings, log starts and committed offsets.
 func TestLostManifest(t *testing.T) {
 	d, ctx := withLogs(t, "a b c"), t.Context()
