@@ -22,7 +22,7 @@ import (
 const apiList = "testdata/api.list"
 
 var publicPackages = []string{
-	"stream", "stream/cluster", "stream/inspect", "stream/streamtest", "stream/watermill", "stream/wire",
+	"stream", "stream/cluster", "stream/cron", "stream/inspect", "stream/streamtest", "stream/watermill", "stream/wire",
 }
 
 // No public name, command or flag goes or changes, and no interface gains a method. -update adds new ones to the list,

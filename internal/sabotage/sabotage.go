@@ -41,6 +41,8 @@ const (
 	AttemptLate Switch = "attempt-stored-after-handler"
 	// AcceptAhead lets a queue deliver and accept records that the log does not hold durably.
 	AcceptAhead Switch = "accept-ahead-of-durable"
+	// TickTwice numbers a recurring job by the time at which it is sent, so a restart enqueues its tick again.
+	TickTwice Switch = "tick-enqueued-twice"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.
@@ -55,5 +57,5 @@ const (
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
-	ReplayAnyTopic, MetadataFirst,
+	ReplayAnyTopic, MetadataFirst, TickTwice,
 }

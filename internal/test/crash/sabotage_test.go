@@ -43,6 +43,8 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
 	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
+
+	sabotage.TickTwice: {"TestCronAsAModel", "1", "C5"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.

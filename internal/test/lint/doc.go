@@ -3,14 +3,14 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not placed there is an error. Test files may
-// import stream/streamtest, internal/test/crash and internal/test/realkafka from any layer.
+// import stream/streamtest, stream/cluster, stream/cron, internal/test/crash and internal/test/realkafka from any layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install
 //	4   stream/streamtest ─> stream/wire, internal/test/history
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka
+//	    internal/test/realkafka  stream/cron
 //	    stream/cluster ─> internal/tool/move
 //	3   stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue

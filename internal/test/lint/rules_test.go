@@ -58,6 +58,7 @@ var layers = map[string]int{
 
 	"stream/wire":             4,
 	"stream/cluster":          4,
+	"stream/cron":             4,
 	"stream/streamtest":       4,
 	"stream/inspect":          4,
 	"internal/test/crash":     4,
@@ -91,7 +92,10 @@ var sameLayer = map[string][]string{
 }
 
 // helpers are packages that test files import from any layer.
-var helpers = []string{"stream/streamtest", "internal/test/crash", "internal/test/kit", "internal/test/realkafka"}
+var helpers = []string{
+	"stream/streamtest", "stream/cluster", "stream/cron",
+	"internal/test/crash", "internal/test/kit", "internal/test/realkafka",
+}
 
 // fileFuncs are the functions that touch files.
 var fileFuncs = map[string][]string{

@@ -1,0 +1,191 @@
+package cron
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Parse reads a schedule in a time zone; nil: UTC. Its errors match stream.ErrInvalidConfig.
+//
+// An expression has five fields: minute (0-59), hour (0-23), day of the month (1-31), month (1-12 or JAN-DEC) and day
+// of the week (0-7 or SUN-SAT; 0 and 7 are Sunday). A field is a list, separated by commas, of these:
+//
+//	5       one value
+//	1-5     a range
+//	*       all values; ? means the same
+//	*/15    every 15th value; also 10-40/15, and 10/15 for 10 to the last
+//
+// If neither field for the day is *, a day that matches one of them counts. An expression that no date matches, such as
+// one for February 30, is an error.
+//
+// @yearly (or @annually), @monthly, @weekly, @daily (or @midnight) and @hourly tick when that period begins; a week
+// begins on Sunday. "@every 1h30m" ticks at the multiples of a duration since 1970 UTC, whatever the zone, so restarts
+// do not shift it. The duration is in whole seconds.
+func Parse(expression string, zone *time.Location) (*Schedule, error) {
+	s, err := parse(strings.Fields(strings.ToLower(expression)))
+	if err != nil {
+		return nil, fmt.Errorf("%w: schedule %q: %w", stream.ErrInvalidConfig, expression, err)
+	}
+	s.zone = cmp.Or(zone, time.UTC)
+	return s, nil
+}
+
+var shorthands = map[string]string{
+	"@yearly":   "0 0 1 1 *",
+	"@annually": "0 0 1 1 *",
+	"@monthly":  "0 0 1 * *",
+	"@weekly":   "0 0 * * 0",
+	"@daily":    "0 0 * * *",
+	"@midnight": "0 0 * * *",
+	"@hourly":   "0 * * * *",
+}
+
+func parse(words []string) (*Schedule, error) {
+	switch {
+	case len(words) == 0:
+		return nil, errors.New("it is empty")
+	case words[0] == "@every":
+		return parseInterval(strings.Join(words[1:], " "))
+	case len(words) == 1 && shorthands[words[0]] != "":
+		return parseFields(strings.Fields(shorthands[words[0]]))
+	case strings.HasPrefix(words[0], "@"):
+		return nil, errors.New("want @yearly, @monthly, @weekly, @daily or @hourly alone, or @every with a duration")
+	case strings.Contains(words[0], "tz="):
+		return nil, errors.New("the time zone is not part of the expression: set Job.Location")
+	case len(words) != 5:
+		return nil, fmt.Errorf("want 5 fields (minute, hour, day of the month, month, day of the week), not %d", len(words))
+	}
+	return parseFields(words)
+}
+
+func parseInterval(text string) (*Schedule, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d < time.Second || d%time.Second != 0 {
+		return nil, errors.New("@every takes a positive duration in whole seconds, such as 30s or 1h30m")
+	}
+	return &Schedule{interval: int64(d / time.Second)}, nil
+}
+
+func parseFields(words []string) (*Schedule, error) {
+	var sets [len(fields)]set
+	for i, f := range fields {
+		for item := range strings.SplitSeq(words[i], ",") {
+			values, err := f.parseItem(item)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", f.name, err)
+			}
+			sets[i] |= values
+		}
+	}
+	c := calendar{minutes: sets[0], hours: sets[1], days: sets[2], months: sets[3], weekdays: sets[4]}
+	if c.weekdays.has(secondSunday) {
+		c.weekdays &^= 1 << secondSunday
+		c.weekdays |= 1 << time.Sunday
+	}
+	c.eitherDay = !isWildcard(words[2]) && !isWildcard(words[4])
+	if !c.hasDate() {
+		return nil, errors.New("none of its months has such a day")
+	}
+	return &Schedule{calendar: c}, nil
+}
+
+func isWildcard(text string) bool { return text == "*" || text == "?" || text == "*/1" }
+
+// field describes one of the five fields.
+type field struct {
+	name        string
+	first, last int
+	names       []string // of the values from first on
+}
+
+// secondSunday is Sunday's other number, which lets a range end with it.
+const secondSunday = 7
+
+var fields = [...]field{
+	{"minute", 0, 59, nil},
+	{"hour", 0, 23, nil},
+	{"day of the month", 1, 31, nil},
+	{"month", 1, 12, strings.Fields("jan feb mar apr may jun jul aug sep oct nov dec")},
+	{"day of the week", 0, 6, strings.Fields("sun mon tue wed thu fri sat")},
+}
+
+func (f field) isWeekday() bool { return slices.Contains(f.names, "sun") }
+
+// parseItem reads one item of a list.
+func (f field) parseItem(item string) (set, error) {
+	span, stepText, hasStep := strings.Cut(item, "/")
+	from, to, err := f.parseRange(span, hasStep)
+	if err != nil {
+		return 0, err
+	}
+	step := 1
+	if hasStep {
+		// A longer step would not do what it seems to: */90 in the minutes is every hour.
+		longest := f.last - f.first + 1
+		var ok bool
+		if step, ok = parseNumber(stepText, 1, longest); !ok {
+			return 0, fmt.Errorf("the step %q is not a number from 1 to %d", stepText, longest)
+		}
+	}
+	var values set
+	for v := from; v <= to; v += step {
+		values |= 1 << v
+	}
+	return values, nil
+}
+
+// parseRange reads the part before the step. With a step, a single value starts a range to the field's end.
+func (f field) parseRange(text string, hasStep bool) (from, to int, err error) {
+	if isWildcard(text) {
+		return f.first, f.last, nil
+	}
+	fromText, toText, isRange := strings.Cut(text, "-")
+	if from, err = f.parseValue(fromText); err != nil {
+		return 0, 0, err
+	}
+	switch {
+	case !isRange && hasStep:
+		return from, max(from, f.last), nil
+	case !isRange:
+		return from, from, nil
+	}
+	if to, err = f.parseValue(toText); err != nil {
+		return 0, 0, err
+	}
+	if f.isWeekday() && to == 0 && from > 0 {
+		to = secondSunday
+	}
+	if to < from {
+		return 0, 0, fmt.Errorf("the range %q ends before it begins: list its two parts", text)
+	}
+	return from, to, nil
+}
+
+func (f field) parseValue(text string) (int, error) {
+	if i := slices.Index(f.names, text); i >= 0 {
+		return f.first + i, nil
+	}
+	last := f.last
+	if f.isWeekday() {
+		last = secondSunday
+	}
+	if n, ok := parseNumber(text, f.first, last); ok {
+		return n, nil
+	}
+	if f.names != nil {
+		return 0, fmt.Errorf("%q is not a number from %d to %d, or a name such as %s", text, f.first, last, f.names[0])
+	}
+	return 0, fmt.Errorf("%q is not a number from %d to %d", text, f.first, last)
+}
+
+func parseNumber(text string, first, last int) (int, bool) {
+	n, err := strconv.ParseUint(text, 10, 8)
+	return int(n), err == nil && first <= int(n) && int(n) <= last
+}

@@ -1,0 +1,168 @@
+package cron
+
+import (
+	"math"
+	"time"
+)
+
+// Inside this package a time is a number of seconds. An instant counts from 1970 UTC. A reading is what a zone's clocks
+// show: the instant plus the zone's offset.
+const (
+	minute = 60
+	hour   = 60 * minute
+	day    = 24 * hour
+
+	firstInstant = -62135596800 // the start of the year 1
+	lastInstant  = 253402300799 // the end of the year 9999
+)
+
+// Schedule is a series of ticks. Parse makes one. It is safe for concurrent use.
+//
+// When daylight saving or a law moves the zone's clocks, a schedule that names its hours ticks once for each time: at
+// the moment of the change if the time is skipped, and the first time round if it is repeated. Ticks that fall on the
+// same moment are one. A schedule for all 24 hours keeps its pace instead: it ticks in both rounds of a repeated hour,
+// and makes up nothing for a skipped one.
+type Schedule struct {
+	interval int64 // in seconds; 0: the calendar applies
+	calendar calendar
+	zone     *time.Location
+}
+
+// Next returns the first tick after t, in the schedule's zone. It returns the zero time if t is outside the years 1 to
+// 9999, or s is not from Parse.
+func (s *Schedule) Next(t time.Time) time.Time {
+	if s.zone == nil || t.Unix() < firstInstant || t.Unix() > lastInstant {
+		return time.Time{}
+	}
+	return s.timeOf(s.next(t.Unix()))
+}
+
+func (s *Schedule) timeOf(instant int64) time.Time { return time.Unix(instant, 0).In(s.zone) }
+
+func (s *Schedule) next(after int64) int64 {
+	switch {
+	case s.interval > 0:
+		past := (after%s.interval + s.interval) % s.interval // not negative before 1970 either
+		return after - past + s.interval
+	case s.calendar.hours == allHours:
+		return s.nextShown(after)
+	}
+	return s.nextReached(after)
+}
+
+// latest returns the last tick that is not after now. first is any such tick.
+func (s *Schedule) latest(first, now int64) int64 {
+	if s.next(first) > now {
+		return first
+	}
+	// A search, because years of ticks may have been missed. There is a tick in (low, now], and none in (high, now].
+	low, high := first, now
+	for high-low > 1 {
+		middle := low + (high-low)/2
+		if s.next(middle) <= now {
+			low = middle
+		} else {
+			high = middle
+		}
+	}
+	return high
+}
+
+// nextShown returns the next instant at which the clocks show a reading of the calendar.
+func (s *Schedule) nextShown(after int64) int64 {
+	for from := after + 1; ; {
+		offset, end := s.period(from)
+		if tick := s.calendar.first(from+offset) - offset; tick < end {
+			return tick
+		}
+		from = end
+	}
+}
+
+// nextReached returns the next instant at which the clocks reach or pass a reading of the calendar for the first time.
+func (s *Schedule) nextReached(after int64) int64 {
+	reading := s.calendar.first(s.highestReading(after) + 1)
+	for from := after + 1; ; {
+		offset, end := s.period(from)
+		if tick := max(from, reading-offset); tick < end {
+			return tick
+		}
+		from = end
+	}
+}
+
+// highestReading returns the highest reading up to an instant. In a repeated hour that is not the current one.
+func (s *Schedule) highestReading(upTo int64) int64 {
+	highest := int64(math.MinInt64)
+	for from := upTo - 2*day; from <= upTo; { // no zone has gone back by more than a day
+		offset, end := s.period(from)
+		highest = max(highest, min(end-1, upTo)+offset)
+		from = end
+	}
+	return highest
+}
+
+// period returns the zone's offset at an instant, and a later instant before which it does not change.
+func (s *Schedule) period(instant int64) (offset, end int64) {
+	t := s.timeOf(instant)
+	_, seconds := t.Zone()
+	_, bound := t.ZoneBounds()
+	if bound.IsZero() {
+		return int64(seconds), math.MaxInt64
+	}
+	if bound.Unix() <= instant {
+		// Where a rule gives the changes, package time ends a year's last period after 365 days, even in a leap year.
+		return int64(seconds), bound.Unix() + day
+	}
+	return int64(seconds), bound.Unix()
+}
+
+// set holds the values of a field, one bit each.
+type set uint64
+
+const allHours set = 1<<24 - 1
+
+func (s set) has(value int) bool { return s&(1<<value) != 0 }
+
+// calendar is a five-field expression. It knows readings only, and no zone.
+type calendar struct {
+	minutes, hours, days, months, weekdays set
+	eitherDay                              bool // a date needs to be only in days or in weekdays
+}
+
+// first returns the first reading that matches and is not before from. hasDate must be true.
+func (c calendar) first(from int64) int64 {
+	t := time.Unix(from+minute-1, 0).UTC().Truncate(time.Minute)
+	for {
+		switch {
+		case !c.months.has(int(t.Month())):
+			t = time.Date(t.Year(), t.Month()+1, 1, 0, 0, 0, 0, time.UTC)
+		case !c.hasDay(t):
+			t = t.Truncate(24 * time.Hour).Add(24 * time.Hour)
+		case !c.hours.has(t.Hour()):
+			t = t.Truncate(time.Hour).Add(time.Hour)
+		case !c.minutes.has(t.Minute()):
+			t = t.Add(time.Minute)
+		default:
+			return t.Unix()
+		}
+	}
+}
+
+func (c calendar) hasDay(t time.Time) bool {
+	inMonth, inWeek := c.days.has(t.Day()), c.weekdays.has(int(t.Weekday()))
+	if c.eitherDay {
+		return inMonth || inWeek
+	}
+	return inMonth && inWeek
+}
+
+// hasDate reports whether any date matches. A leap year has them all.
+func (c calendar) hasDate() bool {
+	for t := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC); t.Year() == 2000; t = t.Add(24 * time.Hour) {
+		if c.months.has(int(t.Month())) && c.hasDay(t) {
+			return true
+		}
+	}
+	return false
+}
