@@ -9,9 +9,9 @@ import (
 )
 
 // Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
-// committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted
-// batches, which may have holes, and all batches if the log has markers; but only once, see stretch. The rest is counted
-// by offsets.
+// committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted and
+// the swept batches, which may have holes, and all batches if the log has markers; but only once, see stretch. The rest
+// is counted by offsets.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -25,7 +25,7 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 		if b == nil || err != nil {
 			return records, oldest, err
 		}
-		if records > 0 && dense && b.BaseOffset() >= l.cleaned.Load() {
+		if records > 0 && dense && b.BaseOffset() >= max(l.cleaned.Load(), l.swept.Load()) {
 			return records + to - b.BaseOffset(), oldest, nil
 		}
 		if base := b.BaseOffset(); base >= at && beginsStretch(base, b.LastOffset()) {

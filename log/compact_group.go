@@ -32,6 +32,9 @@ type cleaner struct {
 
 	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again
 	removedAborts []int64        // offsets of the abort markers that were removed, ascending
+	// met is set if it is unknown which transactions began before the group. It holds the producers whose first marker
+	// has been kept for that reason.
+	met map[int64]bool
 }
 
 const cleanerBuffer = 256 << 10
@@ -88,7 +91,10 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	if err == nil && !sabotage.On(sabotage.SwapNoSync) {
 		err = l.syncFile(c.f)
 	}
-	if err = errors.Join(err, c.f.Close()); err == nil {
+	if err = errors.Join(err, c.f.Close()); err == nil && p.sweep != nil {
+		err = l.confirmSweep(*p.sweep, first.base, last.next)
+	}
+	if err == nil {
 		err = l.mergeAborted(group, c.t, c.removedAborts)
 	}
 	if err == nil {
@@ -215,6 +221,10 @@ func (c *cleaner) run(group []*segment) error {
 
 // cleanBatch writes the surviving records of a batch.
 func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
+	if c.p.dropsUnread(b) {
+		c.due, c.epoch = b.LastOffset()+1, b.LeaderEpoch()
+		return c.createFile()
+	}
 	filler := b.Count() == 0 && b.ProducerID() < 0
 	out, kept := b, -1
 	if b.Control() {
@@ -225,7 +235,7 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	if err != nil {
 		return err
 	}
-	gone := filler || out.Count() == 0 && !c.repeatable(b)
+	gone := filler || out.Count() == 0 && !c.p.mayBeRepeated(b)
 	// A lone filler is rewritten unchanged.
 	if kept >= 0 || gone && !filler || filler && c.gap < b.BaseOffset() {
 		if err := c.createFile(); err != nil {
@@ -249,12 +259,6 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	c.due = b.LastOffset() + 1
 	c.gap = c.due
 	return nil
-}
-
-// repeatable reports whether b's producer may retry it. A retry is recognized by its sequence, so the header must stay.
-func (c *cleaner) repeatable(b batch.Batch) bool {
-	_, yes := c.p.repeatable[b.LastOffset()]
-	return yes && b.ProducerID() >= 0
 }
 
 // appendFiller writes an empty batch for the offsets of removed ones. Kafka leaves a gap instead. Without gaps, a

@@ -6,6 +6,9 @@ import "github.com/runnelmq/runnel/internal/batch"
 // delete horizon. A later pass removes it, with its entry in the transaction index, once that time has come. Groups are
 // swapped oldest first, so a marker with a horizon proves that the batches are durably gone. Replay therefore never
 // meets a batch without its marker, which it would take for aborted (see abortIfMarkerLost).
+//
+// A sweep removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later
+// one. No reader needs it for a batch that it has read already, and a job in a transaction would leave one behind.
 
 // filterMarker is pass.filterBatch for a control batch.
 func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err error) {
@@ -16,24 +19,33 @@ func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err er
 	}
 	needed := c.needsMarker[id] || b.BaseOffset() >= min(p.end, p.firstSkipped)
 	delete(c.needsMarker, id)
+	if c.met != nil && !c.met[id] {
+		c.met[id] = true
+		needed = true
+	}
 	horizon, dated := b.DeleteHorizon()
+	expired := dated && horizon <= p.c.Now || p.sweep != nil && m.Commit
 	epoch, fences := p.markerEpochs[id]
-	if needed || dated && (horizon > p.c.Now || fences && epoch == b.ProducerEpoch()) {
+	if needed || dated && !expired || expired && fences && epoch == b.ProducerEpoch() {
 		return b, -1, nil
 	}
-	if dated && !m.Commit {
+	if expired && !m.Commit {
 		c.removedAborts = append(c.removedAborts, b.BaseOffset())
 	}
-	return p.filter.Apply(b, func(*batch.Record) bool { return !dated }, p.horizon())
+	return p.filter.Apply(b, func(*batch.Record) bool { return !expired }, p.horizon())
 }
 
 // keepMarkersOfSnapshot keeps the markers of the transactions that are open in the snapshot at the base of s, if there
-// is a usable one. Recovery may fall back to it, and would find no end for them.
+// is a usable one. Recovery may fall back to it, and would find no end for them. A sweep has not read the segments
+// before its group, so it also learns from that snapshot which markers their batches may need.
 func (c *cleaner) keepMarkersOfSnapshot(s *segment) {
 	if !c.p.l.hasMarkers.Load() {
 		return
 	}
 	ps, _, _ := c.p.l.readSnapshot(s.base)
+	if ps == nil && c.p.sweep != nil && s.base == c.t.base && s != c.p.l.segments.Load().first() {
+		c.met = map[int64]bool{}
+	}
 	for id, p := range ps {
 		if p.first >= 0 {
 			c.needsMarker[id] = true

@@ -10,16 +10,17 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// pass is one pass of a log's compaction.
+// pass is one pass of a log's compaction, or one sweep.
 type pass struct {
 	plan
 	l     *Log
 	ctx   context.Context
 	c     Compaction
+	sweep *Sweep // nil in a compaction
 	done  *Compacted
 	start int64 // log start offset
 	keys  *keyMap
-	end   int64 // keys below are in the map
+	end   int64 // records from here on stay; in a compaction, keys below are in the map
 	// superseded holds the offsets from plan.from on whose keys have a later record below end.
 	superseded offsetSet
 	// firstUnread is the first segment that had a read error but no known damage. The next pass starts there again: its
@@ -81,7 +82,7 @@ func (d *segmentError) Unwrap() error { return d.err }
 func (d *segmentError) permanent() bool { return errors.Is(d.err, kafka.ErrCorrupt) }
 
 // readSegment calls fn with the batches of a segment in order. It fails unless valid batches cover all of the segment's
-// offsets.
+// offsets. fn gets only the header of a batch for which dropsUnread holds.
 func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
@@ -107,26 +108,39 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 	w := walker{f: f, limit: s.written.Load()}
 	due := s.base
 	for pos := int64(0); pos < w.limit; {
-		b, err := w.wholeAt(pos, due, s.l.o.Epoch)
+		b, err := p.batchAt(&w, pos, due)
 		if isDamage(err) {
 			return &segmentError{s, p.l.corrupt(s, due, s.next, pos, err)}
 		}
 		if err != nil {
 			return &segmentError{s, err}
 		}
-		if err := p.throttle(len(b)); err != nil {
+		paced := len(b)
+		if p.sweep != nil {
+			paced = 0 // it has to read as fast as producers write
+		}
+		if err := p.throttle(paced); err != nil {
 			return err
 		}
 		if err := fn(b); err != nil {
 			return err
 		}
-		pos += int64(len(b))
+		pos += int64(b.Size())
 		due = b.LastOffset() + 1
 	}
 	if due != s.next {
 		return &segmentError{s, p.l.corrupt(s, due, s.next, w.limit, errMissing)}
 	}
 	return nil
+}
+
+func (p *pass) batchAt(w *walker, pos, due int64) (batch.Batch, error) {
+	if p.sweep != nil {
+		if header, _, err := w.header(pos); err == nil && p.dropsUnread(header) {
+			return header, checkPlace(header, due, p.l.o.Epoch)
+		}
+	}
+	return w.wholeAt(pos, due, p.l.o.Epoch)
 }
 
 // throttle limits the rate of the pass, and ends it if its context is done or the log is closed.
@@ -137,7 +151,7 @@ func (p *pass) throttle(n int) error {
 	if err := p.l.usable(); err != nil {
 		return err
 	}
-	if p.c.Pace != nil {
+	if p.c.Pace != nil && n > 0 {
 		return p.c.Pace(n)
 	}
 	return nil
@@ -259,6 +273,13 @@ func (p *pass) findRepeatable() {
 	}
 }
 
+// mayBeRepeated reports whether b's producer may retry it. A retry is recognized by its sequence, so the header must
+// stay.
+func (p *pass) mayBeRepeated(b batch.Batch) bool {
+	_, yes := p.repeatable[b.LastOffset()]
+	return yes && b.ProducerID() >= 0
+}
+
 // rewrite replaces the segments that have keys below p.end, in groups that fit one segment. Damaged segments are
 // neither merged nor changed.
 func (p *pass) rewrite() error {
@@ -334,6 +355,10 @@ func (p *pass) horizon() int64 { return p.c.Now + p.c.DeleteRetention.Millisecon
 func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error) {
 	if b.BaseOffset() >= p.end {
 		return b, -1, nil
+	}
+	if p.sweep != nil {
+		out, kept = p.sweepBatch(b)
+		return out, kept, nil
 	}
 	tombstones, aborted := false, p.aborted.has(b)
 	keep := func(r *batch.Record) bool {

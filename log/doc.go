@@ -1,5 +1,5 @@
 // Package log keeps one partition as a sequence of segment files: append, read, flush, roll, recover, retain, compact,
-// verify. It is exported for reading and carries no promise of compatibility.
+// sweep, verify. It is exported for reading and carries no promise of compatibility.
 //
 // # Invariants
 //
@@ -18,6 +18,7 @@
 //   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
 //     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
 //     markers. A marker outlives every batch of its transaction.
+//   - A sweep removes only records that its caller does not need, by the same means and with the same rule for markers.
 //   - The last stable offset is that of the first open transaction, or the log end. It never goes back, and no
 //     transaction is ended by another one's marker.
 //   - The bytes of a failed append are never published, and recovery cuts them.
@@ -69,6 +70,12 @@
 //  4. The sources' other files are removed, and .swap is renamed to .log. The directory is synced after each.
 //  5. The segment list is replaced. Readers keep their sources.
 //
+// # Sweeping
+//
+//  1. Segments at the start that hold no needed record go as in retention.
+//  2. Each later segment is read once for a census, and again when a quarter of its needed offsets no longer are.
+//  3. Those of which a third can go are grouped with small neighbours, and replaced as in compaction from step 2 on.
+//
 // # Recovery
 //
 // Each Open removes a .cleaned file, finishes a .swap, and removes what lies before the log start. After an unclean
@@ -89,7 +96,7 @@
 //
 // # Locks
 //
-// The order is Log.compactMu (a pass of compaction), Log.segmentsMu (removing or swapping segments), Log.mu (appends,
+// The order is Log.compactMu (a compaction or a sweep), Log.segmentsMu (removing or swapping segments), Log.mu (appends,
 // producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone, and
 // staging.mu comes before the journal's lock.
 //
@@ -99,6 +106,6 @@
 //
 // # Not promised
 //
-// The package has no background goroutine and no timer. Only Flush, the waits and Close flush. Only Retain, TrimTo
-// and Compact remove records.
+// The package has no background goroutine and no timer. Only Flush, the waits and Close flush. Only Retain, TrimTo,
+// Compact and Sweep remove records.
 package log

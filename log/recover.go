@@ -46,6 +46,7 @@ func Open(o Options) (*Log, error) {
 	l.o.RecoveryPoint = max(o.RecoveryPoint, o.LogStart)
 	l.recoveryPoint.at = l.o.RecoveryPoint
 	l.cleaned.Store(o.Cleaned)
+	l.swept.Store(o.Swept)
 	l.setSkips(slices.Clone(o.Skips))
 	l.flush.running = make(chan struct{}, 1)
 	l.joinJournal()

@@ -38,6 +38,7 @@ type segment struct {
 
 	fetchHints fetchHints
 	stretches  stretches
+	census     census // guarded by Log.compactMu
 
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.

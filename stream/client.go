@@ -240,6 +240,7 @@ type Admin interface {
 	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
 	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for
 	// exceeding MaxPollInterval is mentioned until it has polled or closed, and the group has committed its records.
+	// With TopicConfig.DeleteFinished, the sentence also names the queues and groups that keep records on the disk.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
 	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.

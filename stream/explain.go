@@ -19,6 +19,15 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	out, err := a.explainDelivery(ctx, name)
+	if err != nil {
+		return out, err
+	}
+	return out, a.explainKept(ctx, out)
+}
+
+// explainDelivery says why the records of a queue or a group are or are not being delivered.
+func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation, error) {
 	if q := a.e.b.Queues().Queue(name); q != nil {
 		return a.explainQueue(q)
 	}

@@ -47,8 +47,8 @@ type Options struct {
 	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
 	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.
 	CleanInterval time.Duration
-	// CleanRate limits the bytes per second that compaction reads and writes; 0: 32 MiB; negative: no limit
-	// (log.cleaner.io.max.bytes.per.second).
+	// CleanRate limits the bytes per second that compaction reads and writes, and that TopicConfig.DeleteFinished
+	// writes; 0: 32 MiB; negative: no limit (log.cleaner.io.max.bytes.per.second).
 	CleanRate int64
 	// OffsetRetention is how long committed offsets are kept after a group loses its last member; 0: forever
 	// (offsets.retention.minutes). It counts from the commit if the group had no members or none subscribes to the topic.
@@ -108,8 +108,8 @@ const (
 type TopicConfig struct {
 	// Partitions is the number of partitions; 0: 1 (num.partitions).
 	Partitions int
-	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB; at least 1 KiB, at most 2 GiB - 1
-	// (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB.
+	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB, or 64 MiB with DeleteFinished; at least
+	// 1 KiB, at most 2 GiB - 1 (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB.
 	SegmentBytes int64
 	// RetentionBytes is the partition size in bytes above which the oldest segments are deleted; 0: no limit
 	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.
@@ -122,6 +122,11 @@ type TopicConfig struct {
 	DeleteRetention time.Duration
 	// Cleanup says what is done with old records.
 	Cleanup Cleanup
+	// DeleteFinished removes the records that every queue of the topic has finished and every group has committed
+	// (runnel.delete.finished). A group counts while it subscribes to the topic or has an offset in it. Open and dead
+	// jobs stay, with their offsets. Without a queue or group, nothing is removed. Retention and compaction still apply,
+	// and wait for no reader. A cluster returns ErrUnsupported.
+	DeleteFinished bool
 	// Config has the rest, by Kafka's names: segment.ms, segment.index.bytes, index.interval.bytes, max.message.bytes,
 	// message.timestamp.type, min.compaction.lag.ms, max.compaction.lag.ms, min.cleanable.dirty.ratio, and those of the
 	// fields above. A field and its name here exclude each other.
@@ -175,6 +180,9 @@ func (c *TopicConfig) fields() map[string]string {
 	number("retention.bytes", c.RetentionBytes)
 	number("retention.ms", millis(c.Retention))
 	number("delete.retention.ms", millis(c.DeleteRetention))
+	if c.DeleteFinished {
+		m[broker.DeleteFinished] = "true"
+	}
 	switch c.Cleanup {
 	case CleanupCompact:
 		m["cleanup.policy"] = "compact"

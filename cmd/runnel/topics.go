@@ -4,10 +4,12 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -72,7 +74,7 @@ runnel topics create ./data --topic prices --config cleanup.policy=compact --if-
 	topicFlag(c, &req.Topic)
 	partitionsFlag(c, &req, "the `number` of partitions (default 1)")
 	replicationFlag(c)
-	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
+	settingsFlags(c, req.Config)
 	c.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do nothing if the topic exists")
 	return c
 }
@@ -94,11 +96,11 @@ runnel topics alter ./data --topic orders --partitions 8 --delete-config retenti
 		})
 	topicFlag(c, &req.Topic)
 	partitionsFlag(c, &req, "the new `number` of partitions; keys may move to other partitions")
-	c.Flags().Var(settings(req.Config), "config", "a setting, by Kafka's name; may be repeated")
+	settingsFlags(c, req.Config)
 	namesFlag(c, &req.DeleteConfig, "delete-config", "`names` of settings that return to their defaults")
 	c.Flags().BoolVar(&ifExists, "if-exists", false, "do nothing if the topic does not exist")
 	dryRunFlag(c, &dryRun)
-	c.MarkFlagsOneRequired("partitions", "config", "delete-config")
+	c.MarkFlagsOneRequired("partitions", "config", "delete-config", "delete-finished")
 	return c
 }
 
@@ -132,6 +134,17 @@ func (a *app) changeTopic(
 		}
 		return err
 	})
+}
+
+// settingsFlags adds the flags that fill config.
+func settingsFlags(c *cobra.Command, config settings) {
+	c.Flags().Var(config, "config", "a setting, by Kafka's name; may be repeated")
+	c.Flags().BoolFunc("delete-finished", "remove the records that all queues and groups have finished",
+		func(value string) error {
+			on, err := strconv.ParseBool(value)
+			config[broker.DeleteFinished] = strconv.FormatBool(on)
+			return err
+		})
 }
 
 func partitionsFlag(c *cobra.Command, req *ops.TopicChange, usage string) {

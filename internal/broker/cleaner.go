@@ -21,15 +21,15 @@ type CleanOptions struct {
 	Memory int64 // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
 }
 
-// NoCleaning, as the Interval, turns off retention, compaction and expiry. It is for the runnel command.
+// NoCleaning, as the Interval, turns off retention, sweeps, compaction and expiry. It is for the runnel command.
 const NoCleaning = time.Duration(math.MinInt64)
 
 // doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
 const doubtfulInterval = 5 * time.Minute
 
-// cleaner runs retention and compaction on one background goroutine. It runs a round for one topic when a segment is
-// sealed or settings change, and for all topics every Interval while one has a policy. Retention also runs during a
-// compaction.
+// cleaner runs retention, sweeps and compaction on one background goroutine. It runs a round for one topic when a
+// segment is sealed or settings change, and for all topics every Interval while one has a policy. Retention also runs
+// during the other two, and sweeps during a compaction.
 type cleaner struct {
 	b      *Broker
 	timer  wheel.Timer
@@ -51,7 +51,7 @@ type cleaner struct {
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported
-	roundOwed                   bool // a compaction took a request for a round, and ran only retention
+	roundOwed                   bool // a pass took a request for a round, and ran only a part of it
 	limiter                     vfs.RateLimiter
 }
 
@@ -140,7 +140,7 @@ func (c *cleaner) takeRequests() (topics []*Topic, all bool) {
 
 // onRoll is called, with the log locked, when a segment of p has been sealed.
 func (c *cleaner) onRoll(p *Partition) {
-	if cfg := p.t.config.Load(); cfg.Expires() || cfg.Compact || p.clean.trimmed.Load() {
+	if cfg := p.t.config.Load(); cfg.Expires() || cfg.Compact || cfg.DeleteFinished || p.clean.trimmed.Load() {
 		p.clean.markPending()
 		c.wakeFor(p.t)
 	}
@@ -172,8 +172,9 @@ func (c *cleaner) runRound(topics []*Topic) bool {
 	offsets := c.expireOffsets()
 	txns := c.expireTxns()
 	expires := c.applyRetention(topics)
+	sweeps := c.sweep(topics, c.throttleSweep)
 	compacts := c.ctx.Err() == nil && c.compact(topics)
-	return offsets || txns || expires || compacts
+	return offsets || txns || expires || sweeps || compacts
 }
 
 // forEachPartition calls fn for the used partitions that match policy or were trimmed, until the cleaner stops. It

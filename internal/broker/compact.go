@@ -86,14 +86,19 @@ func (c *cleaner) compactPartition(w dirtyPartition) {
 // trustedNow is the wall clock in ms minus any suspected jump, so that a jump does not expire tombstones.
 func (c *cleaner) trustedNow() int64 { return log.TrustedNow(c.b.clock.millis(), c.clock.Ahead) }
 
-func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
-	for _, err := range done.Damaged {
-		c.b.o.Logger.Error("segment is damaged and is not compacted", "partition", w.p.tp, "error", err)
+// reportDamage logs the segments that a pass could not read, and marks their partition.
+func (c *cleaner) reportDamage(f *LogHandle, message string, damaged []error) {
+	for _, err := range damaged {
+		c.b.o.Logger.Error(message, "partition", f.p.tp, "error", err)
 		var d *kafka.CorruptError
-		if !errors.As(err, &d) || !w.f.l.Skipped(d.From, d.To) {
-			w.f.ReadError(err)
+		if !errors.As(err, &d) || !f.l.Skipped(d.From, d.To) {
+			f.ReadError(err)
 		}
 	}
+}
+
+func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
+	c.reportDamage(w.f, "segment is damaged and is not compacted", done.Damaged)
 	if done.Segments == 0 {
 		return
 	}
@@ -124,16 +129,31 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 	return p.checkpointProducers()
 }
 
-// throttleCompaction leaves disk bandwidth for other work, and runs retention if that has been requested.
+// throttleCompaction leaves disk bandwidth for other work, and runs retention and sweeps if a round has been requested.
 func (c *cleaner) throttleCompaction(n int) error {
+	if c.retainIfRequested() {
+		c.sweep(c.b.sortedTopics(), c.throttleSweep)
+	}
+	return c.limiter.Wait(c.ctx, n)
+}
+
+// throttleSweep is throttleCompaction without the sweeps.
+func (c *cleaner) throttleSweep(n int) error {
+	c.retainIfRequested()
+	return c.limiter.Wait(c.ctx, n)
+}
+
+// retainIfRequested runs retention in the middle of a pass if a round has been requested, and reports whether it has.
+func (c *cleaner) retainIfRequested() bool {
 	select {
 	case <-c.kick:
 		c.roundOwed = true
 		c.applyRetention(c.b.sortedTopics())
 		c.b.wheel.Schedule(&c.timer, c.b.o.Clean.Interval)
+		return true
 	default:
+		return false
 	}
-	return c.limiter.Wait(c.ctx, n)
 }
 
 // CleanerPoint returns the offset up to which the partition has been compacted.

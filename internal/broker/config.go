@@ -29,6 +29,7 @@ type Config struct {
 	MinLag          time.Duration // min.compaction.lag.ms
 	MaxLag          time.Duration // max.compaction.lag.ms
 	DirtyRatio      float64       // min.cleanable.dirty.ratio
+	DeleteFinished  bool          // runnel.delete.finished
 }
 
 // Expires reports whether retention removes records by age or size.
@@ -39,6 +40,12 @@ const forever = time.Duration(math.MaxInt64 / int64(time.Millisecond) * int64(ti
 
 // DefaultMaxMessageBytes is Kafka's default for max.message.bytes: a batch of 1 MiB and its header.
 const DefaultMaxMessageBytes = 1<<20 + 12
+
+// DeleteFinished is the name of the one topic setting that Kafka does not have.
+const DeleteFinished = "runnel.delete.finished"
+
+// finishedSegmentBytes is the default of segment.bytes with DeleteFinished. Space is freed by segments.
+const finishedSegmentBytes = 64 << 20
 
 // MinSegmentBytes is the minimum of segment.bytes.
 const MinSegmentBytes = 1 << 10
@@ -117,6 +124,12 @@ func ParseConfig(m map[string]string) (Config, error) {
 				errs = append(errs, fmt.Errorf("%w: %s=%s is neither CreateTime nor LogAppendTime",
 					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}
+		case DeleteFinished:
+			c.DeleteFinished = strings.EqualFold(v, "true")
+			if !c.DeleteFinished && !strings.EqualFold(v, "false") {
+				errs = append(errs, fmt.Errorf("%w: %s=%s is neither true nor false",
+					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
+			}
 		case "cleanup.policy":
 			c.Delete, c.Compact = false, false
 			for policy := range strings.SplitSeq(v, ",") {
@@ -137,6 +150,9 @@ func ParseConfig(m map[string]string) (Config, error) {
 	if c.MinLag > c.MaxLag {
 		errs = append(errs, fmt.Errorf("%w: min.compaction.lag.ms is greater than max.compaction.lag.ms",
 			kafka.ErrInvalidConfig))
+	}
+	if _, given := m["segment.bytes"]; c.DeleteFinished && !given {
+		c.SegmentBytes = finishedSegmentBytes
 	}
 	if c.Compact {
 		// Records older than MaxLag must be in a sealed segment, or they cannot be compacted.

@@ -255,6 +255,9 @@ func (b *Broker) storedOffset(group string, p *Partition) (o meta.Offset, ok boo
 		return o, false, fmt.Errorf("committed offsets: %w", kafka.ErrLocked)
 	}
 	o, ok, err = b.meta.Offset(p.id, group)
+	if !ok && err == nil {
+		p.AdmitReader() // a group that is new to the partition asks this before it reads
+	}
 	if !ok || err != nil || p.handle.Load() != nil {
 		return o, ok, err
 	}

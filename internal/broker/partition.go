@@ -41,6 +41,7 @@ type Partition struct {
 		unwritten   []unwritten
 	}
 	clean cleanerState
+	sweep sweepState
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
 	// appended is set once the partition is marked dirty in meta.
@@ -187,6 +188,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		Events:         p.logEvents(),
 		LogStart:       st.LogStart,
 		Cleaned:        st.Cleaned,
+		Swept:          st.Swept,
 		TxnIndexes:     txns,
 		Skips:          skips,
 		Dirty:          st.Dirty,

@@ -30,6 +30,9 @@ func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
 	if err != nil {
 		return 0, 0, 0, err
 	}
+	if r.handle == nil {
+		r.partition.AdmitReader()
+	}
 	if f != r.handle {
 		r.Release()
 		r.handle = f
@@ -38,6 +41,10 @@ func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
 	start, _, durable = f.Bounds()
 	return start, durable, f.LastStableOffset(), nil
 }
+
+// SweptBefore returns the offset below which records may have left the log because all its readers had finished them.
+// A queue that came later, or was set back, has not lost those. Bounds must have succeeded.
+func (r *queueLog) SweptBefore() int64 { return r.handle.l.SweptBefore() }
 
 // errChecksum says that the copy of a batch is not valid.
 var errChecksum = errors.New("a batch changed while it was read")

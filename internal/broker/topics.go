@@ -54,6 +54,9 @@ func (t *Topic) MaxMessageBytes() int { return t.config.Load().MaxMessageBytes }
 // Compacted reports whether the topic keeps the last value of each key: then every record needs one.
 func (t *Topic) Compacted() bool { return t.config.Load().Compact }
 
+// DeletesFinished reports whether the records that all readers have finished are removed.
+func (t *Topic) DeletesFinished() bool { return t.config.Load().DeleteFinished }
+
 func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
 	c, err := ParseConfig(info.Config)
 	if err != nil {

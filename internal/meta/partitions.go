@@ -22,6 +22,7 @@ const (
 	kindRecovery = 'r'
 	kindSkip     = 'k'
 	kindStart    = 's'
+	kindSwept    = 'w'
 	kindTxnIndex = 't'
 )
 
@@ -71,6 +72,7 @@ type Partition struct {
 	RecoveryPoint int64 // the log is durable up to this offset
 	LogStart      int64
 	Cleaned       int64 // compacted up to this offset
+	Swept         int64 // finished records may have been removed below this offset
 }
 
 // TxnIndex is what is known of a segment's transaction index.
@@ -101,6 +103,12 @@ func (s *Store) Partition(p PartitionID) (st Partition, err error) {
 	}
 	if _, err = s.get(p.key(kindStart, ""), func(v []byte) (err error) {
 		st.LogStart, err = getInt64("log start offset", v)
+		return err
+	}); err != nil {
+		return st, err
+	}
+	if _, err = s.get(p.key(kindSwept, ""), func(v []byte) (err error) {
+		st.Swept, err = getInt64("sweep point", v)
 		return err
 	}); err != nil {
 		return st, err
@@ -192,6 +200,11 @@ func (s *Store) SetLogStart(p PartitionID, offset int64) error {
 // SetCleaned records that p's log is compacted up to offset (exclusive). Not synced: losing it only repeats work.
 func (s *Store) SetCleaned(p PartitionID, offset int64) error {
 	return s.set(p.key(kindCleaned, ""), putInt64(offset), false)
+}
+
+// SetSwept durably records that finished records may be removed from p's log below offset.
+func (s *Store) SetSwept(p PartitionID, offset int64) error {
+	return s.set(p.key(kindSwept, ""), putInt64(offset), true)
 }
 
 // Range is a range of offsets, To exclusive.

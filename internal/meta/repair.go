@@ -132,7 +132,7 @@ func (r *Repair) Partition(p PartitionID) (loss PartitionLoss, err error) {
 		case kindOffset:
 			groups = append(groups, rest)
 			fallthrough
-		case kindCleaned, kindEpoch, kindName, kindSkip:
+		case kindCleaned, kindEpoch, kindName, kindSkip, kindSwept:
 			r.propose(p.key(kind, rest), v)
 		}
 		return nil

@@ -51,11 +51,13 @@ const (
 	ReplayAnyTopic Switch = "replay-into-new-topic"
 	// MetadataFirst lets a commit reach the disk without the staged records that it refers to.
 	MetadataFirst Switch = "metadata-ahead-of-staged"
+	// SweepOpenJob removes the oldest open jobs of a partition together with the finished ones.
+	SweepOpenJob Switch = "sweep-removes-open-job"
 )
 
 // All are the switches.
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
-	ReplayAnyTopic, MetadataFirst, TickTwice,
+	ReplayAnyTopic, MetadataFirst, SweepOpenJob, TickTwice,
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -31,10 +32,23 @@ var engineDefaults = map[string]string{
 	"message.timestamp.after.max.ms": strconv.FormatInt(math.MaxInt64, 10),
 }
 
+// checkConfig is c.Validate, and also refuses what a cluster cannot do.
+func checkConfig(c stream.TopicConfig) error {
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	if given, _ := broker.ParseConfig(c.Config); c.DeleteFinished || given.DeleteFinished {
+		return fmt.Errorf("%w: Kafka cannot delete finished records (DeleteFinished, %s); set a retention instead",
+			kafka.ErrUnsupported, broker.DeleteFinished)
+	}
+	return nil
+}
+
 // namedSettings returns the settings that c names, by Kafka's names.
 func namedSettings(c stream.TopicConfig) map[string]string {
 	m := map[string]string{}
 	maps.Copy(m, c.Config)
+	delete(m, broker.DeleteFinished) // it is off: see checkConfig
 	for name, n := range map[string]int64{
 		"segment.bytes": c.SegmentBytes, "retention.bytes": c.RetentionBytes,
 		"retention.ms": ceilMillis(c.Retention), "delete.retention.ms": ceilMillis(c.DeleteRetention),
@@ -56,7 +70,7 @@ func namedSettings(c stream.TopicConfig) map[string]string {
 // CreateTopic returns when all brokers show the topic, so that the next call finds it whichever broker it asks.
 func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := cmp.Or(c.Validate(), kafka.CheckTopicName(name)); err != nil {
+	if err := cmp.Or(checkConfig(c), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
 	t := kmsg.CreateTopicsRequestTopic{
@@ -118,7 +132,7 @@ func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
 	ctx = usercode.OrBackground(ctx)
 	var none stream.TopicChange
-	if err := c.Validate(); err != nil {
+	if err := checkConfig(c); err != nil {
 		return none, err
 	}
 	set := namedSettings(c)
@@ -286,8 +300,8 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
 	}
-	errs := []error{(&stream.TopicConfig{Config: set}).Validate()} // Kafka reports only the first fault
-	want := map[string]string{}                                    // "": not set on the topic
+	errs := []error{checkConfig(stream.TopicConfig{Config: set})} // Kafka reports only the first fault
+	want := map[string]string{}                                   // "": not set on the topic
 	maps.Copy(want, set)
 	for _, k := range unset {
 		if _, both := set[k]; both {
@@ -299,6 +313,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+	delete(want, broker.DeleteFinished) // it is off already, and Kafka does not know the name
 	return a.alterSettings(ctx, topicResource(topic), want)
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/txn"
 )
 
-// topicSetting is one of Kafka's topic settings.
+// topicSetting is one of Kafka's topic settings, or the engine's own.
 type topicSetting struct {
 	kind     kmsg.ConfigType
 	standard string // the engine's default
@@ -60,6 +60,8 @@ var topicSettings = map[string]topicSetting{
 	"segment.bytes":             {anInt, fmt.Sprint(log.DefaultSegmentBytes), "log.segment.bytes", nil},
 	"segment.index.bytes":       {anInt, fmt.Sprint(log.DefaultIndexBytes), "log.index.size.max.bytes", nil},
 	"segment.ms":                {aLong, fmt.Sprint(log.DefaultSegmentAge.Milliseconds()), "log.roll.ms", nil},
+
+	broker.DeleteFinished: {aBool, "false", "", nil},
 
 	"compression.gzip.level": {anInt, "-1", "compression.gzip.level", numberIn(-1, 9)},
 	"compression.lz4.level":  {anInt, "9", "compression.lz4.level", numberIn(1, 17)},
@@ -129,6 +131,9 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 	out := make([]configEntry, 0, len(topicSettings))
 	for _, name := range slices.Sorted(maps.Keys(topicSettings)) {
 		s := topicSettings[name]
+		if name == "segment.bytes" {
+			s.standard = defaultSegmentBytes(spec)
+		}
 		standard := configSynonym{Name: s.atBroker, Value: &s.standard, Source: kmsg.ConfigSourceDefaultConfig}
 		e := configEntry{Name: name, Value: standard.Value, IsDefault: true, Source: standard.Source, ConfigType: s.kind}
 		if v, set := s.home(&spec)[name]; set {
@@ -143,6 +148,14 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 		out = append(out, e)
 	}
 	return out
+}
+
+// defaultSegmentBytes returns the segment size of a topic that sets none. It depends on another setting.
+func defaultSegmentBytes(spec broker.TopicSpec) string {
+	others := maps.Clone(spec.Config)
+	delete(others, "segment.bytes")
+	config, _ := broker.ParseConfig(others) // the size is right even if another setting is not
+	return strconv.FormatInt(config.SegmentBytes, 10)
 }
 
 // brokerEntries lists the broker's settings, by name. None can be changed.

@@ -30,6 +30,7 @@ func finalSettings(source map[string]string) map[string]string {
 	settings := maps.Clone(keepAll)
 	settings["max.message.bytes"] = strconv.Itoa(broker.DefaultMaxMessageBytes)
 	maps.Copy(settings, source)
+	delete(settings, broker.DeleteFinished) // Kafka does not know it
 	// Kafka refuses segments below 1 MiB, and a batch that is larger than a segment.
 	limit, _ := strconv.Atoi(settings["max.message.bytes"])
 	raise(settings, "segment.bytes", max(limit, 1<<20))
@@ -98,6 +99,10 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 		if snapshot.Cleans && config.Compact && config.DeleteRetention == 0 {
 			return nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
 				stream.ErrInvalidConfig, source.Name)
+		}
+		if config.DeleteFinished {
+			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",
+				source.Name, broker.DeleteFinished)
 		}
 		topics = append(topics, &topic{Topic: source, config: config, limit: max(config.MaxMessageBytes, chunkBytes)})
 	}

@@ -216,6 +216,14 @@ func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChan
 	if err != nil {
 		return err
 	}
+	if after.DeleteFinished && !before.DeleteFinished {
+		finished, err := noteFinished(ctx, t, out)
+		if err != nil {
+			return err
+		}
+		loss.Incomplete = loss.Incomplete || loss.Records > 0 && finished > 0 // the two may overlap
+		loss.Records = max(loss.Records, finished)
+	}
 	if req.Partitions > has && hasRecords(t) {
 		out.Notef("keys of %s move to other partitions, so their new records may be read before their old ones", req.Topic)
 	}

@@ -1,0 +1,134 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/log"
+)
+
+// Reader is a queue or a consumer group, with what it needs of one partition.
+type Reader struct {
+	Name        string
+	Queue       *queue.Queue // nil for a group
+	From        int64        // it needs all records from here on
+	Open, Dead  []meta.Range // and a queue these earlier ones
+	Uncommitted bool         // the group has no offset in the partition
+}
+
+// String names the reader for a message.
+func (r Reader) String() string {
+	if r.Queue != nil {
+		return "queue " + kafka.Printable(r.Name)
+	}
+	return "group " + kafka.Printable(r.Name)
+}
+
+// Readers is who reads a topic: its queues, and the groups that subscribe to it or have committed an offset in it.
+type Readers struct {
+	queues    []*queue.Queue
+	committed map[string]map[*Partition]int64 // by group
+}
+
+var errReadersLost = errors.New("the metadata store is damaged, and may have lost a reader")
+
+// Readers returns who reads the topic now. The caller holds no lock.
+func (t *Topic) Readers() (Readers, error) {
+	b := t.b
+	r := Readers{queues: b.queues.QueuesOf(t.Name()), committed: map[string]map[*Partition]int64{}}
+
+	// Members come before offsets: a group that commits and leaves in between must show in one of them.
+	subscribers, err := t.subscribers()
+	if err != nil {
+		return r, err
+	}
+	for _, name := range subscribers {
+		r.committed[name] = nil
+	}
+	offsets, err := b.TopicOffsets(t)
+	if err != nil {
+		return r, err
+	}
+	for name, inTopic := range offsets {
+		r.committed[name] = map[*Partition]int64{}
+		for _, o := range inTopic {
+			r.committed[name][o.Partition] = o.Offset.Offset
+		}
+	}
+	if b.meta.Damaged() {
+		return r, errReadersLost
+	}
+	return r, nil
+}
+
+// subscribers returns the groups of which a member subscribes to the topic.
+func (t *Topic) subscribers() (subscribed []string, err error) {
+	b := t.b
+	if err := b.beginGroupRead(); err != nil {
+		return nil, err
+	}
+	defer b.endCall()
+	names, err := b.groups.Names()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		d, err := b.groups.Describe(name)
+		if err != nil {
+			return nil, err
+		}
+		if subscribedTopics(d)[t.Name()] {
+			subscribed = append(subscribed, name)
+		}
+	}
+	return subscribed, nil
+}
+
+// Of returns what each reader needs of a partition, the one that is furthest behind first. That may not be durable
+// yet. It takes the queues' locks, so the caller holds none.
+func (r Readers) Of(p *Partition) ([]Reader, error) {
+	var all []Reader
+	for name, offsets := range r.committed {
+		offset, committed := offsets[p]
+		all = append(all, Reader{Name: name, From: offset, Uncommitted: !committed})
+	}
+	for _, q := range r.queues {
+		u, err := q.Unfinished(p.tp)
+		if err != nil {
+			return nil, fmt.Errorf("queue %s: %w", kafka.Printable(q.Name()), err)
+		}
+		all = append(all, Reader{Name: q.Name(), Queue: q, From: u.Next, Open: u.Open, Dead: u.Dead})
+	}
+	slices.SortFunc(all, func(a, b Reader) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Name, b.Name)) })
+	return all, nil
+}
+
+// NeededBy returns the offsets that stay for these readers. Without a reader, all do.
+func (f *LogHandle) NeededBy(readers []Reader) log.Needed {
+	if len(readers) == 0 {
+		return log.Needed{}
+	}
+	from := f.LastStableOffset()
+	ranges := make([]log.Range, 0, rangesOf(readers))
+	for _, r := range readers {
+		from = min(from, r.From)
+		for _, jobs := range [][]meta.Range{r.Open, r.Dead} {
+			for _, job := range jobs {
+				ranges = append(ranges, log.Range(job))
+			}
+		}
+	}
+	return log.NewNeeded(from, ranges)
+}
+
+func rangesOf(readers []Reader) (n int) {
+	for _, r := range readers {
+		n += len(r.Open) + len(r.Dead)
+	}
+	return n
+}

@@ -1,0 +1,166 @@
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// sweepJobs is the number of jobs in a history of TestSweepSurvivesEveryCut.
+const sweepJobs = 45
+
+// A power cut after any operation of a sweep loses no open or dead job, shows no aborted one, and brings back no job
+// whose record is gone. The next sweep finishes the work. (A15)
+func TestSweepSurvivesEveryCut(t *testing.T) {
+	random := kit.Rand(t)
+	for round := range kit.Rounds(1, 30) {
+		// The first segment goes whole, and the rest is rewritten.
+		h := sweepHistory{dead: 12 + random.IntN(10), open: 25 + random.IntN(20), inTransactions: round%2 == 0}
+		sim := vfs.NewSim(random.Uint64())
+		if round%4 == 3 {
+			sim.UseWindowsRules()
+		}
+		seed := random.Uint64()
+		var images []*vfs.Sim
+		synctest.Test(t, func(t *testing.T) { images = h.play(t, sim, seed) })
+		for i, image := range images {
+			synctest.Test(t, func(t *testing.T) {
+				if err := h.check(t, image); err != nil {
+					t.Fatalf("%v (round %d, cut %d of %d)", err, round, i, len(images))
+				}
+			})
+		}
+	}
+}
+
+// sweepHistory is a topic whose jobs are numbered by their values. All but two are accepted.
+type sweepHistory struct {
+	dead, open     int
+	inTransactions bool
+}
+
+var sweepQueue = stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 1, DrainTimeout: time.Millisecond}
+
+// play returns the disk after a cut at each operation from the first accepted job on.
+func (h sweepHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*vfs.Sim) {
+	ctx := t.Context()
+	eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+	defer func() { kit.Check(t, eng.Close()) }()
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", stream.TopicConfig{SegmentBytes: 1 << 10}))
+	h.produce(t, eng)
+
+	q := kit.Must(eng.NewQueue(ctx, sweepQueue))(t)
+	var deliveries []*stream.Delivery
+	for len(deliveries) < sweepJobs {
+		deliveries = append(deliveries, kit.Must(q.Receive(ctx, 0))(t)...)
+	}
+	kit.Check(t, q.Reject(ctx, nil, deliveries[h.dead]))
+	kit.Check(t, q.Release(ctx, time.Hour, deliveries[h.open]))
+	rest := slices.Concat(deliveries[:h.dead], deliveries[h.dead+1:h.open], deliveries[h.open+1:])
+	kit.Check(t, q.Release(ctx, 0, rest...))
+
+	// Run does not wait until an accept is durable, so the sweep that follows at once has to.
+	handled := make(chan struct{}, sweepJobs)
+	go q.Run(ctx, func(context.Context, *stream.Delivery) error {
+		handled <- struct{}{}
+		return nil
+	})
+	for range rest {
+		<-handled
+	}
+	synctest.Wait()
+
+	var mu sync.Mutex
+	sim.OnOp(func(op vfs.Op) {
+		mu.Lock()
+		defer mu.Unlock()
+		images = append(images, sim.Cut(vfs.Cut{Seed: seed + uint64(op.N), Keep: -1}))
+	})
+	kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", map[string]string{"runnel.delete.finished": "true"}))
+	time.Sleep(3 * time.Minute)
+	synctest.Wait()
+	sim.OnOp(nil)
+	return images
+}
+
+func (h sweepHistory) produce(t *testing.T, eng *stream.Engine) {
+	ctx := t.Context()
+	job := func(n int) *stream.Record { return &stream.Record{Topic: "jobs", Value: fmt.Appendf(nil, "%040d", n)} }
+	if !h.inTransactions {
+		p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(t)
+		for n := range sweepJobs {
+			kit.Must(p.ProduceSync(ctx, job(n)))(t)
+		}
+		return
+	}
+	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "t"}))(t)
+	for n := 0; n < sweepJobs; n += 5 {
+		aborted := kit.Must(p.Begin(ctx))(t)
+		kit.Must(aborted.ProduceSync(ctx, job(sweepJobs)))(t)
+		kit.Check(t, aborted.Abort(ctx))
+		committed := kit.Must(p.Begin(ctx))(t)
+		for i := range 5 {
+			kit.Must(committed.ProduceSync(ctx, job(n+i)))(t)
+		}
+		kit.Check(t, committed.Commit(ctx))
+	}
+}
+
+// check opens an image, lets the queue finish all that is open, and looks at what is left.
+func (h sweepHistory) check(t *testing.T, image *vfs.Sim) error {
+	ctx := t.Context()
+	eng := kit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1, CleanInterval: 5 * time.Minute}))(t)
+	defer func() { kit.Check(t, eng.Close()) }()
+	var damage []*stream.CorruptError
+	err := eng.Verify(ctx, func(d *stream.CorruptError) {
+		// A cut in a swap may leave the new checksum with the old transaction index, which is then rebuilt.
+		if path.Ext(d.File) != kindTxnIndex {
+			damage = append(damage, d)
+		}
+	})
+	if err != nil || len(damage) > 0 {
+		return fmt.Errorf("A15: the directory is damaged: %v, %v", damage, err)
+	}
+	kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", map[string]string{"runnel.delete.finished": "true"}))
+	ran := jobsOf(t, eng, sweepQueue, 61*time.Minute)
+	if removed := eng.Metrics().Queues["q"].Removed; removed > 0 || !slices.Contains(ran, h.open) {
+		return fmt.Errorf("A15: %d unfinished jobs were removed; job %d was open, and %v ran", removed, h.open, ran)
+	}
+
+	time.Sleep(11 * time.Minute)
+	later := sweepQueue
+	later.Group = "later"
+	if left := jobsOf(t, eng, later, time.Second); !slices.Equal(left, []int{h.dead}) {
+		return fmt.Errorf("A15: job %d is dead, and the log has %v", h.dead, left)
+	}
+	return nil
+}
+
+// jobsOf accepts what a queue delivers for some time, and returns the numbers of those jobs.
+func jobsOf(t *testing.T, eng *stream.Engine, c stream.QueueConfig, d time.Duration) (jobs []int) {
+	q := kit.Must(eng.NewQueue(t.Context(), c))(t)
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	for {
+		deliveries, err := q.Receive(ctx, 0)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return jobs
+		}
+		kit.Check(t, err)
+		for _, d := range deliveries {
+			jobs = append(jobs, kit.Must(strconv.Atoi(string(d.Value)))(t))
+		}
+		kit.Check(t, q.Accept(t.Context(), deliveries...))
+	}
+}

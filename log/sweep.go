@@ -1,0 +1,203 @@
+package log
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// Sweep holds the parameters of Log.Sweep.
+type Sweep struct {
+	Needed Needed // must begin at or below the last stable offset
+	// Quiet says that neither writers nor readers move. The segment that the readers are in is then swept too, and
+	// rolled first if it is the active one. Small segments lose all that is not needed.
+	Quiet bool
+	Now   int64 // wall clock in ms
+	// DeleteRetention is how long an abort marker outlives its transaction's records (delete.retention.ms).
+	DeleteRetention time.Duration
+	// MergeSpan, if positive, keeps records apart whose timestamps differ by more. Retention goes by a segment's newest.
+	MergeSpan time.Duration
+	// Pace is called for every n bytes that have been written. It may wait; its error ends the sweep.
+	Pace func(n int) error
+	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must store to
+	// durably for Options.Swept, unless that is higher already. Its error ends the sweep.
+	Confirm func(from, to int64) error
+	// Ready is called after Confirm, while the segment list is locked. Its error ends the sweep.
+	Ready func() error
+}
+
+// Swept is the result of Log.Sweep.
+type Swept struct {
+	Segments       int   // that were removed or replaced
+	Freed, Written int64 // bytes
+	Damaged        []error
+}
+
+// Sweep removes records that are not needed. Segments at the start that hold no needed record go by moving the log
+// start. Later ones are rewritten as by Compact, once a third of their bytes can go, and small neighbours are merged. So
+// the bytes that are written are in proportion to those that are freed, and a sweep without work reads no file.
+//
+// Damaged segments, concurrency and errors are as with Compact. While a compaction runs, no segment is rewritten.
+func (l *Log) Sweep(ctx context.Context, s Sweep) (done Swept, err error) {
+	if err := l.usable(); err != nil {
+		return done, err
+	}
+	if sabotage.On(sabotage.SweepOpenJob) && len(s.Needed.ranges) > 0 {
+		s.Needed.ranges = s.Needed.ranges[1:]
+	}
+	var rollErr error // as on a full disk; sealed segments can still be removed
+	if s.Quiet {
+		rollErr = l.rollSwept(s.Needed)
+	}
+	err = l.trimSwept(s, &done)
+	if err == nil && l.compactMu.TryLock() {
+		defer l.compactMu.Unlock()
+		err = l.rewriteSwept(ctx, s, &done)
+	}
+	return done, l.wrapDiskFull(errors.Join(err, rollErr))
+}
+
+// SweptBefore is the offset below which a sweep may have removed records.
+func (l *Log) SweptBefore() int64 { return l.swept.Load() }
+
+// AwaitRemoval returns when no removal of segments is running that has passed its Ready.
+func (l *Log) AwaitRemoval() {
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
+}
+
+// rollSwept seals the active segment if some of its records are not needed.
+func (l *Log) rollSwept(needed Needed) error {
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
+	if err := l.usable(); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s, end := l.segments.Load().active, l.end.Load()
+	if s == nil || needed.Count(s.base, end) == end-s.base {
+		return nil
+	}
+	return l.rollNow(s)
+}
+
+// confirmSweep asks whether the records in [from, to) that are not needed may go, and notes that they may be gone.
+func (l *Log) confirmSweep(s Sweep, from, to int64) error {
+	to = min(to, s.Needed.from)
+	if err := s.Confirm(from, to); err != nil {
+		return err
+	}
+	l.swept.Store(max(l.swept.Load(), to))
+	return nil
+}
+
+// trimSwept moves the log start past the segments that hold nothing needed.
+func (l *Log) trimSwept(s Sweep, done *Swept) error {
+	start := l.start.Load()
+	to := start
+	for _, seg := range l.segments.Load().sealed() {
+		if s.Needed.Count(to, seg.next) > 0 {
+			break
+		}
+		to = max(to, seg.next)
+	}
+	if to == start {
+		return nil
+	}
+	if err := l.confirmSweep(s, start, to); err != nil {
+		return err
+	}
+
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
+	if err := l.usable(); err != nil {
+		return err
+	}
+	if err := s.Ready(); err != nil {
+		return err
+	}
+	gone, err := l.removeUpTo(max(to, l.start.Load()))
+	done.Segments += gone.Segments
+	done.Freed += gone.Bytes
+	return err
+}
+
+// rewriteSwept rewrites the groups of segments that are worth it. compactMu is held.
+func (l *Log) rewriteSwept(ctx context.Context, s Sweep, done *Swept) error {
+	var rewritten Compacted
+	p := &pass{
+		l: l, ctx: ctx, sweep: &s, done: &rewritten, end: s.Needed.from,
+		c:           Compaction{Now: s.Now, DeleteRetention: s.DeleteRetention, Pace: s.Pace, Ready: s.Ready},
+		firstUnread: math.MaxInt64, firstSkipped: math.MaxInt64,
+		filter: batch.Filter{Limit: MaxDecompressed},
+	}
+	err := p.runSweep()
+	done.Segments += rewritten.Segments
+	done.Freed += rewritten.Read - rewritten.Written
+	done.Written = rewritten.Written
+	done.Damaged = rewritten.Damaged
+	return errors.Join(err, l.removeReplaced())
+}
+
+func (p *pass) runSweep() error {
+	groups, err := p.planSweep()
+	if err != nil || len(groups) == 0 {
+		return err
+	}
+	if p.l.hasMarkers.Load() { // markers must be durable before the pass acts on them
+		if err := p.l.WaitDurable(p.ctx, p.l.end.Load()); err != nil {
+			return err
+		}
+	}
+	p.findRepeatable()
+	for _, g := range groups {
+		p.needsMarker = map[int64]bool{} // the groups are not adjacent: see keepMarkersOfSnapshot
+		err := p.rewriteGroup(g.segments)
+		if err == nil {
+			p.noteSwept(g)
+		} else if err := p.passOver(err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// passOver returns nil for an error that concerns only some segments: they are damaged, or were removed meanwhile.
+func (p *pass) passOver(err error) error {
+	if errors.Is(err, errMoved) {
+		return p.l.usable()
+	}
+	return p.noteDamage(err)
+}
+
+// dropsUnread reports whether a sweep removes a whole batch by its header alone. A header that is damaged cannot take a
+// needed record with it, since the next batch must begin where this one ends. Nor can it hide a marker, whose size tells.
+func (p *pass) dropsUnread(header batch.Batch) bool {
+	if p.sweep == nil || header.Control() || header.Empty() || header.Size() == batch.MarkerSize {
+		return false
+	}
+	return !p.mayBeRepeated(header) && p.sweep.Needed.Count(header.BaseOffset(), header.LastOffset()+1) == 0
+}
+
+// keepsWhole reports whether a sweep needs all offsets of a batch.
+func (p *pass) keepsWhole(b batch.Batch) bool {
+	from, to := b.BaseOffset(), b.LastOffset()+1
+	return p.sweep.Needed.Count(from, to) == to-from
+}
+
+// sweepBatch is filterBatch for a sweep.
+func (p *pass) sweepBatch(b batch.Batch) (out batch.Batch, kept int) {
+	if p.keepsWhole(b) {
+		return b, -1
+	}
+	out, kept, err := p.filter.Apply(b, func(r *batch.Record) bool { return p.sweep.Needed.has(r.Offset) }, -1)
+	if err != nil || kept == int(b.Count()) {
+		return b, -1 // unreadable records stay for a later repair
+	}
+	return out, kept
+}

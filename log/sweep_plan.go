@@ -1,0 +1,212 @@
+package log
+
+import (
+	"math"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+)
+
+// census is what a sweep has found in a sealed segment. While the number of needed offsets stays about the same, later
+// sweeps go by it and leave the file alone.
+type census struct {
+	at      time.Time // zero: the segment has not been read
+	needed  int64     // offsets
+	garbage int64     // bytes that a rewrite would free
+	// lingering says that there may be markers or producers' last batches, which go with time and not with readers.
+	lingering      bool
+	oldest, newest int64 // timestamps in ms of the batches that stay; oldest > newest if there is none
+}
+
+const (
+	// censusLife is the age at which a census is repeated for any change. Records differ in size, so a few can matter.
+	censusLife = 24 * time.Hour
+	// smallShare is the part of a full segment below which one is merged into any rewritten neighbour.
+	smallShare = 1024
+	// cheapBytes is the size up to which copying a segment costs about as much as the syncs of its swap. In a quiet log,
+	// such a segment is rewritten for a single record.
+	cheapBytes = 256 << 10
+)
+
+// outdated reports whether a segment has to be read again, now that so many of its offsets are needed.
+func (c census) outdated(needed int64) bool {
+	if c.at.IsZero() || needed > c.needed || needed*4 < c.needed*3 {
+		return true
+	}
+	return (c.lingering || needed < c.needed) && time.Since(c.at) >= censusLife
+}
+
+// sweepGroup is adjacent segments that become one.
+type sweepGroup struct {
+	segments       []*segment
+	size, garbage  int64 // bytes
+	oldest, newest int64 // see census
+	due            bool  // it is going to be rewritten
+}
+
+func (g sweepGroup) live() int64 { return g.size - g.garbage }
+func (g sweepGroup) base() int64 { return g.segments[0].base }
+func (g sweepGroup) next() int64 { return g.segments[len(g.segments)-1].next }
+
+// planSweep returns the groups to rewrite, oldest first.
+func (p *pass) planSweep() ([]sweepGroup, error) {
+	var groups []sweepGroup
+	for _, s := range p.l.segments.Load().sealed() {
+		// Readers that are moving will soon have finished the segment that they are in.
+		if s.base >= p.end || s.next > p.end && !p.sweep.Quiet {
+			break
+		}
+		g, ok, err := p.groupOf(s)
+		if err != nil {
+			return nil, err
+		}
+		if !ok {
+			continue
+		}
+		for len(groups) > 0 && p.worthMerging(groups[len(groups)-1], g) {
+			g = merged(groups[len(groups)-1], g)
+			groups = groups[:len(groups)-1]
+		}
+		groups = append(groups, g)
+	}
+
+	var due []sweepGroup
+	for _, g := range groups {
+		if g.due {
+			due = append(due, g)
+		}
+	}
+	return due, nil
+}
+
+// groupOf returns the group of one segment. ok is false if the segment is to be left alone.
+func (p *pass) groupOf(s *segment) (g sweepGroup, ok bool, err error) {
+	size := s.sealedSize.Load()
+	needed := p.sweep.Needed.Count(s.base, s.next)
+	if p.skips(s) || needed == s.next-s.base && size > p.l.settings.Load().SegmentBytes/2 {
+		return g, false, nil
+	}
+	exact := p.sweep.Quiet && size <= cheapBytes
+	if s.census.outdated(needed) || exact && needed != s.census.needed {
+		c, err := p.takeCensus(s, needed)
+		if err != nil {
+			return g, false, p.passOver(err)
+		}
+		s.census = c
+	}
+	c := s.census
+	due := c.garbage*3 >= size || exact && c.garbage > 0
+	return sweepGroup{[]*segment{s}, size, c.garbage, c.oldest, c.newest, due}, true, nil
+}
+
+// worthMerging reports whether a and the later b should become one segment.
+func (p *pass) worthMerging(a, b sweepGroup) bool {
+	full := p.l.settings.Load().SegmentBytes
+	fits := a.next() == b.base() && a.live()+b.live() <= full && a.size+b.size <= math.MaxInt32 &&
+		b.next()-a.base() <= math.MaxInt32 && len(a.segments)+len(b.segments) <= p.l.o.Files.share()
+	oldest, newest := min(a.oldest, b.oldest), max(a.newest, b.newest)
+	if span := p.sweep.MergeSpan; !fits || span > 0 && oldest < newest && newest-oldest > span.Milliseconds() {
+		return false
+	}
+
+	// Survivors are copied again only if their segment grows by half, which happens a few times at most, or if that
+	// costs little beside what the neighbour frees.
+	joins := func(g, neighbour sweepGroup) bool {
+		return g.due || g.live() <= 2*neighbour.live()+neighbour.garbage/8+full/smallShare
+	}
+	return joins(a, b) && joins(b, a)
+}
+
+func merged(a, b sweepGroup) sweepGroup {
+	return sweepGroup{
+		segments: append(a.segments, b.segments...), size: a.size + b.size, garbage: a.garbage + b.garbage,
+		oldest: min(a.oldest, b.oldest), newest: max(a.newest, b.newest), due: true,
+	}
+}
+
+// noteSwept gives the segment that a group has become its census, so that the next sweep need not read it.
+func (p *pass) noteSwept(g sweepGroup) {
+	if s := p.l.segments.Load().at(g.base()); s != nil {
+		s.census = census{
+			at: time.Now(), needed: p.sweep.Needed.Count(s.base, s.next), lingering: true,
+			oldest: g.oldest, newest: g.newest,
+		}
+	}
+}
+
+// takeCensus reads a segment, of which so many offsets are needed. It may overrate the garbage by some markers.
+func (p *pass) takeCensus(s *segment, needed int64) (census, error) {
+	if p.repeatable == nil {
+		p.findRepeatable()
+	}
+	c := census{at: time.Now(), needed: needed, oldest: math.MaxInt64, newest: math.MinInt64}
+	needsMarker := map[int64]bool{} // by producer id
+	inGap := false
+	err := p.readSegment(s, func(b batch.Batch) error {
+		live := p.liveBytes(b, needsMarker)
+		onlyHeader := live == 0 && p.mayBeRepeated(b)
+		c.lingering = c.lingering || onlyHeader || live == 0 && b.Control()
+		if t := b.MaxTimestamp(); live > 0 && t >= 0 {
+			c.oldest = min(c.oldest, t)
+			c.newest = max(c.newest, t)
+		}
+
+		gone := live == 0 && !onlyHeader
+		if onlyHeader || gone && !inGap { // a gap takes a filler
+			live = batch.HeaderSize
+		}
+		inGap = gone
+		c.garbage += int64(b.Size()) - live
+		return nil
+	})
+	return c, err
+}
+
+// liveBytes estimates how much of a batch stays for its records, or for those of its transaction.
+func (p *pass) liveBytes(b batch.Batch, needsMarker map[int64]bool) int64 {
+	id := b.ProducerID()
+	if b.Control() {
+		needed := needsMarker[id] || b.BaseOffset() >= p.end
+		delete(needsMarker, id)
+		if needed {
+			return int64(b.Size())
+		}
+		return 0
+	}
+
+	live := int64(0)
+	switch {
+	case b.Empty() || p.sweep.Needed.Count(b.BaseOffset(), b.LastOffset()+1) == 0:
+	case p.keepsWhole(b):
+		live = int64(b.Size())
+	default:
+		live = p.liveShare(b)
+	}
+	if live > 0 && b.Transactional() {
+		needsMarker[id] = true
+	}
+	return live
+}
+
+// liveShare is liveBytes for a batch of which some offsets are needed. It takes all records to compress equally well.
+func (p *pass) liveShare(b batch.Batch) int64 {
+	plain, err := p.decompressor.Decompress(b, &p.plain, MaxDecompressed)
+	if err != nil {
+		return int64(len(b)) // unreadable records stay
+	}
+	var r batch.Record
+	var kept int64
+	it := plain.Iter()
+	for at := it.Pos(); it.Next(&r); at = it.Pos() {
+		if p.sweep.Needed.has(r.Offset) {
+			kept += int64(it.Pos() - at)
+		}
+	}
+	switch {
+	case it.Err() != nil:
+		return int64(len(b))
+	case kept == 0:
+		return 0
+	}
+	return batch.HeaderSize + kept*int64(len(b)-batch.HeaderSize)/int64(len(plain)-batch.HeaderSize)
+}

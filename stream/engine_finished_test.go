@@ -1,0 +1,410 @@
+package stream_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// settle is long enough for a partition to count as quiet, and to be swept.
+const settle = 3 * time.Minute
+
+const deleteFinished = "runnel.delete.finished"
+
+// withFinishedTopic runs fn with a topic "jobs" that deletes finished records, has segments of 1 KiB, and holds so many
+// records of about 100 bytes.
+func withFinishedTopic(t *testing.T, records int, fn func(t *testing.T, g *timedDir)) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.topic("jobs", stream.TopicConfig{DeleteFinished: true})
+		g.write(jobs0, records, 0)
+		fn(t, g)
+	})
+}
+
+func (g *timedDir) jobQueue(name string) stream.Queue {
+	g.t.Helper()
+	return kit.Must(g.eng.NewQueue(g.t.Context(), stream.QueueConfig{Group: name, Topics: []string{"jobs"}}))(g.t)
+}
+
+// work answers all that a queue delivers: it rejects the offsets in dead, puts off those in later by a day, and accepts
+// the rest. It returns the offsets that it has seen.
+func (g *timedDir) work(name string, dead, later []int64) (seen []int64) {
+	g.t.Helper()
+	q := g.jobQueue(name)
+	defer func() { kit.Check(g.t, q.Close(g.t.Context())) }()
+	for {
+		ctx, cancel := context.WithTimeout(g.t.Context(), time.Second)
+		ds, err := q.Receive(ctx, 0)
+		cancel()
+		if errors.Is(err, context.DeadlineExceeded) {
+			return seen
+		}
+		kit.Check(g.t, err)
+		var accepted []*stream.Delivery
+		for _, d := range ds {
+			seen = append(seen, d.Offset)
+			switch {
+			case slices.Contains(dead, d.Offset):
+				kit.Check(g.t, q.Reject(g.t.Context(), nil, d))
+			case slices.Contains(later, d.Offset):
+				kit.Check(g.t, q.Release(g.t.Context(), 24*time.Hour, d))
+			default:
+				accepted = append(accepted, d)
+			}
+		}
+		kit.Check(g.t, q.Accept(g.t.Context(), accepted...))
+	}
+}
+
+// left checks the offsets of the records in "jobs".
+func (g *timedDir) left(want ...int64) {
+	g.t.Helper()
+	var got []int64
+	for _, r := range readAll(g.t, g.eng, jobs0) {
+		got = append(got, r.Offset)
+	}
+	kit.Eq(g.t, "offsets in the log", got, want)
+}
+
+func offsetsBetween(first, end int64) (offsets []int64) {
+	for o := first; o < end; o++ {
+		offsets = append(offsets, o)
+	}
+	return offsets
+}
+
+func (g *timedDir) setOffset(group string, p stream.TopicPartition, offset int64) {
+	g.t.Helper()
+	kit.Check(g.t, g.eng.Admin().SetOffsets(g.t.Context(), group, stream.Offsets{p: {Offset: offset}}))
+}
+
+func (g *timedDir) explains(name string, texts ...string) {
+	g.t.Helper()
+	containsAll(g.t, fmt.Errorf("%v", kit.Must(g.eng.Admin().Explain(g.t.Context(), name))(g.t)), texts...)
+}
+
+func (g *timedDir) jobBytes() int64 {
+	n, _ := logBytes(g.t, g.fs, "/data", jobs0)
+	return n
+}
+
+// Open and dead jobs keep their offsets and hold only themselves. Once they are finished too, nothing is left. (A15)
+func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
+	withFinishedTopic(t, 200, func(t *testing.T, g *timedDir) {
+		g.work("q", []int64{35, 36, 199}, []int64{120})
+		g.wait(settle)
+		g.left(35, 36, 120, 199)
+		if n, files := logBytes(t, g.fs, "/data", jobs0); n > 1000 || files > 3 || startOf(t, g.eng, jobs0) == 0 {
+			t.Errorf("%d bytes in %d segments, from offset %d", n, files, startOf(t, g.eng, jobs0))
+		}
+		g.explains("q", "queue q keeps 1 open and 3 dead jobs on the disk")
+
+		ops := g.sim().Ops()
+		g.wait(time.Hour)
+		kit.Eq(t, "changes of the disk while nothing happens", g.sim().Ops()-ops, 0)
+
+		g.crash(true, 1)
+		g.wait(24 * time.Hour)
+		kit.Must(g.eng.Admin().Redrive(t.Context(), "q", nil))(t)
+		kit.Eq(t, "jobs", slices.Sorted(slices.Values(g.work("q", nil, nil))), []int64{35, 36, 120, 199})
+		g.wait(settle)
+		kit.Eq(t, "bounds", g.bounds(jobs0), [2]int64{200, 200})
+		kit.Eq(t, "bytes", g.jobBytes(), 0)
+		kit.Eq(t, "jobs reported as removed", g.eng.Metrics().Queues["q"].Removed, 0)
+	})
+}
+
+// Nothing goes without a reader, or before every queue and group is done with it. Explain names the slowest. (A15)
+func TestDeleteFinishedWaitsForEveryReader(t *testing.T) {
+	withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
+		all := offsetsBetween(0, 50)
+		g.wait(settle)
+		g.left(all...)
+
+		c := newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", MaxPollInterval: time.Hour})
+		kit.Check(t, c.Subscribe("jobs"))
+		g.work("q", []int64{3}, nil)
+		g.wait(settle)
+		g.left(all...)
+		g.explains("q", "group g keeps all records on the disk, because it has committed none")
+
+		kit.Check(t, g.jobQueue("closed").Close(t.Context()))
+		kit.Check(t, c.Close(t.Context()))
+		g.setOffset("g", jobs0, 45)
+		g.wait(settle)
+		g.left(all...)
+		g.explains("g", "queue closed keeps the records from offset 0")
+
+		g.work("closed", []int64{17}, nil)
+		g.wait(settle)
+		g.left(3, 17, 45, 46, 47, 48, 49)
+		g.explains("q", "group g keeps the records from offset 45")
+
+		kit.Check(t, g.eng.Admin().DeleteGroup(t.Context(), "g"))
+		g.wait(settle)
+		g.left(3, 17)
+	})
+}
+
+// A group that has an offset in one partition of a topic has yet to read the others.
+func TestDeleteFinishedWaitsForAGroupInAllPartitions(t *testing.T) {
+	withFinishedTopic(t, 30, func(t *testing.T, g *timedDir) {
+		kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "jobs", 2))
+		g.setOffset("g", tp("jobs", 1), 0)
+		g.work("q", nil, nil)
+		g.wait(settle)
+		g.left(offsetsBetween(0, 30)...)
+	})
+}
+
+// A reader that arrives or goes back while a segment is being rewritten finds all that was there. (A15)
+func TestDeleteFinishedSparesAReaderThatArrives(t *testing.T) {
+	for name, arrive := range map[string]func(g *timedDir){
+		"queue":   func(g *timedDir) { kit.Check(g.t, g.jobQueue("late").Close(g.t.Context())) },
+		"rewound": func(g *timedDir) { g.setOffset("g", jobs0, 0) },
+		"member": func(g *timedDir) {
+			c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Group: "late", MaxPollInterval: 1000 * time.Hour})
+			kit.Check(g.t, c.Subscribe("jobs"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
+				g.reopen(func(o *stream.Options) { o.CleanRate = 1 }) // the sweep pauses for minutes once it has written
+				g.setOffset("g", jobs0, 0)
+				g.work("q", []int64{0}, nil)
+				g.setOffset("g", jobs0, 50)
+				g.wait(40 * time.Second)
+				kit.Must(g.fs.Stat("/data/topics/jobs-0/00000000000000000000.log.cleaned"))(t)
+				arrive(g)
+				g.wait(time.Hour)
+				g.left(offsetsBetween(0, 50)...)
+			})
+		})
+	}
+}
+
+// Later readers pass over the gaps, and count only the records that are there: also after a power cut, and when the
+// setting is off again. Verify and a backup accept the log.
+func TestReadersPassOverFinishedRecords(t *testing.T) {
+	withFinishedTopic(t, 100, func(t *testing.T, g *timedDir) {
+		g.work("q", []int64{0, 40, 41, 77}, nil)
+		g.wait(settle)
+		g.alter("jobs", nil, deleteFinished)
+		g.write(jobs0, 2, 0)
+		g.crash(true, 1)
+		want := []int64{0, 40, 41, 77, 100, 101}
+		g.left(want...)
+
+		g.setOffset("g", jobs0, 0)
+		g.explains("g", "6 records wait")
+		q := g.jobQueue("late")
+		g.wait(time.Second)
+		kit.Eq(t, "ready", g.eng.Metrics().Queues["late"].Ready, 6)
+		kit.Check(t, q.Close(t.Context()))
+		kit.Eq(t, "jobs", g.work("late", nil, nil), want)
+		g.wait(settle)
+		g.left(want...)
+
+		kit.Check(t, g.eng.Verify(t.Context(), func(err *stream.CorruptError) { t.Error(err) }))
+		kit.Check(t, g.eng.Backup(t.Context(), "/copy"))
+		backup := kit.Must(stream.Open("/copy", &stream.Options{FS: g.fs, MinFree: -1}))(t)
+		defer func() { kit.Check(t, backup.Close()) }()
+		kit.Eq(t, "records in the backup", len(readAll(t, backup, jobs0)), len(want))
+		containsAll(t, fmt.Errorf("%v", kit.Must(backup.Admin().Explain(t.Context(), "g"))(t)), "6 records wait")
+	})
+}
+
+// One job in a large batch holds only itself, whether that is compressed or not, and however small the others are.
+func TestDeleteFinishedSplitsBatches(t *testing.T) {
+	random := kit.Rand(t)
+	for _, codec := range []stream.Compression{stream.CompressionNone, stream.CompressionZstd} {
+		inVirtualTime(t, func(t *testing.T, g *timedDir) {
+			g.topic("jobs", stream.TopicConfig{DeleteFinished: true, SegmentBytes: 1 << 20})
+			p := newProducer(t, g.eng, stream.ProducerConfig{Compression: codec, Linger: time.Hour, BatchSize: 1 << 19})
+			for i := range 10 {
+				value := fmt.Append(nil, i)
+				for i == 5 && len(value) < 50_000 {
+					value = fmt.Append(value, random.Uint64())
+				}
+				p.Produce(t.Context(), &stream.Record{Topic: "jobs", Value: value}, nil)
+			}
+			kit.Check(t, p.Close(t.Context()))
+			dead := []int64{0, 1, 2, 3, 4, 6, 7, 8, 9}
+			g.work("q", dead, nil)
+			g.wait(settle)
+			kit.Eq(t, "values", strings.Join(values(readAll(t, g.eng, jobs0)), ""), "012346789")
+			if n := g.jobBytes(); n > 300 {
+				t.Errorf("%d bytes are left", n)
+			}
+		})
+	}
+}
+
+// Markers go with their transactions, and aborted records never show. An open transaction stops the removal. (A15, B2)
+func TestDeleteFinishedWithTransactions(t *testing.T) {
+	withFinishedTopic(t, 1, func(t *testing.T, g *timedDir) {
+		ctx := t.Context()
+		p := newProducer(t, g.eng, stream.ProducerConfig{TransactionalID: "t", TransactionTimeout: 15 * time.Minute})
+		begin := func(records int) (stream.Txn, int64) {
+			txn := kit.Must(p.Begin(ctx))(t)
+			first := endOf(t, g.eng, jobs0)
+			for range records {
+				kit.Must(txn.ProduceSync(ctx, &stream.Record{Topic: "jobs", Value: make([]byte, 40)}))(t)
+			}
+			return txn, first
+		}
+		dead := []int64{0}
+		for i := range 60 {
+			records := 1
+			if i == 30 || i == 40 {
+				records = 25 // over several segments
+			}
+			txn, first := begin(records)
+			if i%20 == 0 {
+				kit.Check(t, txn.Abort(ctx))
+				continue
+			}
+			kit.Check(t, txn.Commit(ctx))
+			if i == 30 {
+				dead = append(dead, first)
+			}
+		}
+		open, first := begin(20)
+		g.work("q", dead, nil)
+		g.wait(settle)
+		g.left(append(slices.Clone(dead), offsetsBetween(first, first+20)...)...)
+		kit.Check(t, open.Abort(ctx))
+		g.write(jobs0, 1, 0)
+		kit.Eq(t, "jobs", g.work("q", nil, nil), []int64{first + 21})
+		g.wait(settle)
+		if n := g.jobBytes(); n > 2000 {
+			t.Errorf("%d bytes are left", n)
+		}
+
+		// Without snapshots, the next Open learns of transactions only from the batches and markers that are left.
+		g.wait(72 * time.Hour)
+		g.close()
+		dir := "/data/topics/jobs-0"
+		for _, file := range kit.Must(g.fs.List(dir))(t) {
+			if path.Ext(file.Name) == ".snapshot" {
+				kit.Check(t, g.fs.Remove(path.Join(dir, file.Name)))
+			}
+		}
+		g.open()
+		g.write(jobs0, 1, 0)
+		kit.Eq(t, "jobs of a later queue", g.work("late", nil, nil), append(dead, first+22))
+	})
+}
+
+// A named producer's sequence outlives its records. (C1)
+func TestDeleteFinishedKeepsSequences(t *testing.T) {
+	withFinishedTopic(t, 1, func(t *testing.T, g *timedDir) {
+		send := func() {
+			g.writeWith(stream.ProducerConfig{Name: "n"}, jobs0, 30, 0, func(i int, r *stream.Record) {
+				r.Sequence = int64(i + 1)
+			})
+		}
+		send()
+		g.work("q", []int64{0}, nil)
+		g.wait(settle)
+		g.left(0)
+		g.crash(true, 1)
+		send()
+		kit.Eq(t, "end", endOf(t, g.eng, jobs0), 31)
+	})
+}
+
+// Retention waits for no job, and reports those that it takes. Newer survivors do not keep older ones from expiring.
+func TestRetentionWinsOverOpenJobs(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.topic("jobs", stream.TopicConfig{DeleteFinished: true, Retention: time.Hour, SegmentBytes: 1 << 20})
+		for i := range int64(6) {
+			g.write(jobs0, 10, 0)
+			g.work("q", []int64{10 * i}, nil)
+			g.wait(25 * time.Minute)
+		}
+		g.left(30, 40, 50)
+		g.work("q", nil, nil)
+		kit.Eq(t, "jobs reported as removed", g.eng.Metrics().Queues["q"].Removed, 3)
+	})
+}
+
+// Each of the two removes its records: compaction the superseded ones, also if they are open.
+func TestDeleteFinishedWithCompaction(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.topic("jobs", stream.TopicConfig{DeleteFinished: true})
+		g.keyed(jobs0, 60, 50)
+		g.work("q", []int64{5, 20, 55}, nil)
+		g.wait(settle)
+		g.left(5, 20, 55)
+		g.alter("jobs", map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
+		g.keyed(jobs0, 20, 3)
+		g.work("q", nil, nil)
+		g.wait(settle)
+		g.left(20, 55)
+	})
+}
+
+// A damaged segment with a job in it stays as it is and is reported. The others shrink.
+func TestDeleteFinishedLeavesDamageAlone(t *testing.T) {
+	withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
+		g.setOffset("g", jobs0, 0)
+		g.work("q", []int64{0}, nil)
+		const first = "/data/topics/jobs-0/00000000000000000000.log"
+		size := kit.Must(g.fs.Stat(first))(t).Size
+		kit.Check(t, g.sim().FlipBit(first, 80))
+		g.setOffset("g", jobs0, 50)
+		g.wait(settle)
+		kit.Eq(t, "size", kit.Must(g.fs.Stat(first))(t).Size, size)
+		if n := g.jobBytes(); n > size+500 || len(g.seen.damages()) == 0 {
+			t.Errorf("%d bytes are left, and the damage is %v", n, g.seen.damages())
+		}
+	})
+}
+
+// Survivors are not copied again by every sweep, and small segments do not pile up.
+func TestDeleteFinishedWritesLittle(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, g *timedDir) {
+		g.topic("jobs", stream.TopicConfig{DeleteFinished: true, SegmentBytes: 64 << 10})
+		var written atomic.Int64
+		g.sim().OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpWrite && path.Ext(op.Name) == ".cleaned" {
+				written.Add(int64(op.Len))
+			}
+		})
+		const rounds = 64
+		for i := range int64(rounds) {
+			g.write(jobs0, 4, 0)
+			g.work("q", []int64{4 * i}, nil)
+			g.wait(settle)
+		}
+		synctest.Wait()
+		left, files := logBytes(t, g.fs, "/data", jobs0)
+		if written.Load() > 8*left || files > 8 {
+			t.Errorf("%d bytes were written to leave %d in %d segments", written.Load(), left, files)
+		}
+		kit.Eq(t, "records", len(readAll(t, g.eng, jobs0)), rounds)
+	})
+}
+
+func TestDeleteFinishedSetting(t *testing.T) {
+	for _, c := range []stream.TopicConfig{
+		{Config: map[string]string{deleteFinished: "yes"}},
+		{Config: map[string]string{deleteFinished: "false"}, DeleteFinished: true},
+	} {
+		if err := c.Validate(); !errors.Is(err, stream.ErrInvalidConfig) || !strings.Contains(err.Error(), deleteFinished) {
+			t.Errorf("%v: %v", c, err)
+		}
+	}
+}
