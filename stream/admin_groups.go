@@ -3,6 +3,9 @@ package stream
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/group"
@@ -94,6 +97,9 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if q := a.e.b.Queues().Queue(group); q != nil {
+		return a.setQueueOffsets(ctx, q, o)
+	}
 	cs, err := a.e.resolveCommits(o)
 	if err != nil {
 		return err
@@ -108,6 +114,9 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if q := a.e.b.Queues().Queue(group); q != nil {
+		return deleteQueueOffsets(ctx, q, tps)
 	}
 	ps := make([]*broker.Partition, 0, len(tps))
 	for _, tp := range tps {
@@ -126,30 +135,17 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 
 func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error) {
 	ctx = usercode.OrBackground(ctx)
-	d, err := a.e.b.DescribeGroup(group)
-	if err != nil && (len(tps) == 0 || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
+	committed, err := a.offsetsToReset(group, len(tps) == 0)
+	if err != nil {
 		return nil, err
 	}
-	if len(d.Members) > 0 {
-		return nil, kafka.ErrGroupNotEmpty
-	}
-	committed := map[TopicPartition]int64{}
-	for _, o := range d.Offsets {
-		tp := o.Partition.TopicPartition()
-		committed[tp] = o.Offset.Offset
-	}
 	if len(tps) == 0 {
-		if err := a.e.b.CheckOffsets(group); err != nil { // the list would be incomplete
-			return nil, err
-		}
-		for _, o := range d.Offsets {
-			tps = append(tps, o.Partition.TopicPartition())
-		}
+		tps = slices.SortedFunc(maps.Keys(committed), TopicPartition.Compare)
 	}
 	out, err := a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, end, _, err := p.Bounds()
 		if err == nil && to.kind == specShift {
-			_, _, err = a.e.b.CommittedOffset(group, p) // a lost offset cannot be shifted
+			err = a.checkShiftable(group, p, committed[p.TopicPartition()])
 		}
 		if err != nil {
 			return OffsetMetadata{}, false, err
@@ -164,4 +160,41 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 		return nil, err
 	}
 	return out, a.SetOffsets(ctx, group, out)
+}
+
+// offsetsToReset returns the offsets of a group without members, or of a queue that is not open. Unless the list has to
+// be complete, the group may be unknown or have lost some.
+func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]int64, error) {
+	if q := a.e.b.Queues().Queue(group); q != nil {
+		return queueOffsets(q)
+	}
+	d, err := a.e.b.DescribeGroup(group)
+	if err != nil && (complete || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
+		return nil, err
+	}
+	if len(d.Members) > 0 {
+		return nil, kafka.ErrGroupNotEmpty
+	}
+	if complete {
+		if err := a.e.b.CheckOffsets(group); err != nil {
+			return nil, err
+		}
+	}
+	committed := map[TopicPartition]int64{}
+	for _, o := range d.Offsets {
+		committed[o.Partition.TopicPartition()] = o.Offset.Offset
+	}
+	return committed, nil
+}
+
+// checkShiftable returns an error if the offset, which is from offsetsToReset, has been lost.
+func (a admin) checkShiftable(group string, p *broker.Partition, offset int64) error {
+	if !a.e.b.Queues().Has(group) {
+		_, _, err := a.e.b.CommittedOffset(group, p)
+		return err
+	}
+	if offset < 0 {
+		return fmt.Errorf("%w: the state of queue %q in %s cannot be read", kafka.ErrCorrupt, group, p.TopicPartition())
+	}
+	return nil
 }

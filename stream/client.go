@@ -230,12 +230,16 @@ type Admin interface {
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
-	// On a cluster it is not atomic: repeat it after an error. There it also sets the start of a queue.
+	// On a cluster it is not atomic: repeat it after an error.
+	//
+	// It also sets the position of a queue that is not open. In those partitions, all jobs before it are finished, even
+	// scheduled and dead ones, and all others are new.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
 	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
 	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed.
+	// From a queue it removes the whole topics of tps, with their jobs, unless an open Queue value has them.
 	DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error
 	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
 	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for

@@ -63,7 +63,8 @@ type Options struct {
 	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked; 0: it
 	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits.
 	LockTimeout time.Duration
-	// WallClock feeds timestamps and retention; nil: time.Now. For tests that step the clock: timers follow package time.
+	// WallClock feeds timestamps, retention and due times; nil: time.Now. For tests that step the clock: timers follow
+	// package time, and a queue notices a step within a second.
 	WallClock func() time.Time
 }
 

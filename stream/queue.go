@@ -19,8 +19,9 @@ import (
 // ErrLeaseLost: the delivery has been answered already, or its lease has run out (INVALID_RECORD_STATE).
 var ErrLeaseLost error = kafka.ErrLeaseLost
 
-// Queue hands each durable, committed record of its topics to one free worker, at least once and in no fixed order.
-// Kafka calls it a share group. Queue values with the same Group share the records. It is safe for concurrent use.
+// Queue hands each durable, committed record of its topics to one free worker, at least once. The order is fixed
+// only by QueueConfig.PerKey. Kafka calls it a share group. Queue values with the same Group share the records, which are
+// called jobs; see Engine.Jobs. It is safe for concurrent use.
 //
 // Accept, Release, Reject and Renew apply to all their deliveries or, with ErrLeaseLost, ErrClosed or a ctx that has
 // already ended, to none. The first three return when the answer is durable. After ErrOutcomeUnknown the answer holds
@@ -30,13 +31,14 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 // Admin.Explain and the log name the cause.
 type Queue interface {
 	// Run calls fn for each record, on QueueConfig.Workers goroutines. If fn returns nil the record is accepted; Run
-	// does not wait until that is durable. An error made by Reject makes the record dead. Any other error, a panic or
-	// runtime.Goexit releases it with the backoff. fn's context has the values of ctx. fn may also answer for its
-	// delivery, such as by Release with a delay; what it returns is then ignored.
+	// does not wait until that is durable. An error made by Reject makes the record dead. One made by Snooze or
+	// RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's context has
+	// the values of ctx. fn may also answer for its delivery; what it returns is then ignored.
 	//
 	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
 	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their
-	// records without using an attempt. All outcomes are durable by then, unless the error says otherwise.
+	// records without using an attempt. All outcomes are durable by then, unless the error says otherwise. A kill of the
+	// process meanwhile uses no attempt either.
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
 	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and
 	// max is capped at 10000. Each needs an answer within QueueConfig.Lease. Errors: ErrClosed; ctx's, together with
@@ -48,7 +50,7 @@ type Queue interface {
 	// last attempt is dead instead, as by Reject.
 	Release(ctx context.Context, after time.Duration, ds ...*Delivery) error
 	// Reject makes the records dead. They keep the first 1024 bytes of the reason, which may be nil. If the copy for
-	// QueueConfig.DeadLetter fails, Reject returns that error; the rejection holds, and the copy is tried again.
+	// QueueConfig.DeadLetter fails for now, Reject returns that error; the rejection holds, and the copy is tried again.
 	Reject(ctx context.Context, reason error, ds ...*Delivery) error
 	// Renew restarts the leases and sets each Deadline. It does not extend MaxRunTime.
 	Renew(ctx context.Context, ds ...*Delivery) error
@@ -78,7 +80,8 @@ type queueClient struct {
 }
 
 // NewQueue opens a queue, and creates it durably if it is new. Errors: ErrInvalidConfig; ErrInconsistentProtocol if the
-// name is a consumer group's; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed; ErrClosed.
+// name is a consumer group's, but see FromGroup; ErrGroupNotEmpty if that group has members; ErrUnknownTopic if
+// DeadLetter does not exist; ErrReadOnly; ErrMetaFailed; ErrClosed.
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := e.checkQueue(ctx, &c); err != nil {
@@ -88,7 +91,8 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 
 	member, err := e.b.Queues().Join(ctx, c.Group, meta.Queue{
 		MaxAttempts: int32(c.MaxAttempts), Lease: c.Lease, DeadLetter: c.DeadLetter, Topics: c.Topics,
-	})
+		PerKey: int32(c.PerKey), DedupWindow: c.DedupWindow, KeepDead: c.KeepDead,
+	}, queue.MemberOptions{Rate: c.Rate, Prioritize: c.Prioritize, FromGroup: c.FromGroup})
 	if err != nil {
 		return nil, err
 	}
@@ -112,6 +116,8 @@ func (e *Engine) checkQueue(ctx context.Context, c *QueueConfig) error {
 		return kafka.ContextError(ctx)
 	case e.o.ReadOnly:
 		return kafka.ErrReadOnly
+	case c.FromGroup == c.Group && len(e.consumers(c.Group)) > 0:
+		return fmt.Errorf("%w: %q has open consumers", kafka.ErrGroupNotEmpty, c.Group)
 	case len(e.consumers(c.Group)) > 0:
 		return broker.NotAQueue(c.Group)
 	}
@@ -133,7 +139,7 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 	if q.life.IsClosing() {
 		return nil, kafka.ErrClosed
 	}
-	leases, err := q.member.Acquire(ctx, queue.Request{Max: client.PollLimit(max)})
+	leases, err := q.member.Acquire(ctx, client.PollLimit(max))
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +154,7 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 // newDelivery takes the record out of a lease, so it is called once for each.
 func newDelivery(lease *queue.Lease) *Delivery {
 	record := lease.TakeRecord()
-	return &Delivery{Record: ownRecord(&record), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline, lease: lease}
+	return &Delivery{Record: ownRecord(record), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline, lease: lease}
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.
@@ -199,7 +205,7 @@ func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 
 func (q *queueClient) Release(ctx context.Context, after time.Duration, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, queue.Answer{Verdict: queue.Release, Delay: after, Reason: client.ReasonLastRelease}, ds)
+	return q.answer(ctx, queue.Answer{Verdict: queue.Release, Delay: after}, ds)
 }
 
 func (q *queueClient) Reject(ctx context.Context, reason error, ds ...*Delivery) error {

@@ -26,26 +26,51 @@ type DeadLetter struct {
 type QueueInfo struct {
 	QueueStats // of all partitions
 	Partitions map[TopicPartition]QueueStats
-	Topics     []string // all that it has been opened with
+	Topics     []string // all that it has been opened with, unless DeleteOffsets has removed them
 	Open       int      // Queue values
 	// The settings of the last NewQueue, with defaults filled in.
 	MaxAttempts int
 	Lease       time.Duration
 	DeadLetter  string
+	PerKey      int
+	DedupWindow time.Duration
+	KeepDead    time.Duration
+	// Paused is set between Jobs.Pause and Jobs.Resume.
+	Paused bool
 }
 
-// QueueStats counts the records of a queue that are not accepted. Records behind an open transaction do not count yet.
+// QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction do not count yet.
 type QueueStats struct {
-	Ready  int64 // wait for a worker
+	// Ready jobs wait for a worker. A record counts as ready until the queue has read it, which it does when a worker is
+	// free. Groups and Explain first read some thousand more.
+	Ready  int64
 	InWork int64
 	// Waiting records wait for the end of a delay or for their dead-letter copy, or are damaged.
 	Waiting int64
 	Dead    int64
 	// WaitingUntil is when the first waiting record is due; zero if there is none.
 	WaitingUntil time.Time
-	// Oldest is the age, by its timestamp, of a partition's first record that is neither accepted nor dead. Over
-	// several partitions it is the greatest.
+	// Oldest is for how long the oldest job has been due that is neither finished, scheduled nor dead. A job is due from
+	// its timestamp or its NotBefore, whichever is later.
 	Oldest time.Duration
+	// Scheduled jobs wait for their NotBefore. NextDue is the first of those times; zero if there is none.
+	Scheduled int64
+	NextDue   time.Time
+	// Held jobs wait for earlier ones of their key.
+	Held int64
+	// Overrunning jobs are those in work whose handlers have taken longer than MaxRunTime.
+	Overrunning int64
+}
+
+// due returns the number of jobs that are neither finished, scheduled nor dead.
+func (s QueueStats) due() int64 { return s.Ready + s.InWork + s.Waiting + s.Held }
+
+// earlier returns the earlier of a time, which may be zero, and one in ms, which may be kafka.NoTimestamp.
+func earlier(t time.Time, millis int64) time.Time {
+	if other := time.UnixMilli(millis); millis != kafka.NoTimestamp && (t.IsZero() || other.Before(t)) {
+		return other
+	}
+	return t
 }
 
 // queueStats sums up partitions.
@@ -56,10 +81,11 @@ func (e *Engine) queueStats(ps ...queue.PartitionDescription) (s QueueStats) {
 		s.InWork += p.InWork
 		s.Waiting += p.Waiting
 		s.Dead += p.Dead
-		due := time.UnixMilli(p.Due)
-		if p.Due != kafka.NoTimestamp && (s.WaitingUntil.IsZero() || due.Before(s.WaitingUntil)) {
-			s.WaitingUntil = due
-		}
+		s.Scheduled += p.Scheduled
+		s.Held += p.Held
+		s.Overrunning += int64(len(p.Overruns))
+		s.WaitingUntil = earlier(s.WaitingUntil, p.Due)
+		s.NextDue = earlier(s.NextDue, p.NextDue)
 		if p.Oldest != kafka.NoTimestamp {
 			s.Oldest = max(s.Oldest, now.Sub(time.UnixMilli(p.Oldest)))
 		}
@@ -67,8 +93,8 @@ func (e *Engine) queueStats(ps ...queue.PartitionDescription) (s QueueStats) {
 	return s
 }
 
-func newDeadLetter(d *queue.DeadRecord) DeadLetter {
-	return DeadLetter{ownRecord(&d.Record), d.Reason, time.UnixMilli(d.Time), int(d.Attempts)}
+func newDeadLetter(d *queue.Job) DeadLetter {
+	return DeadLetter{ownRecord(&d.Record), d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
 }
 
 func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
@@ -86,7 +112,7 @@ func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLette
 			yield(DeadLetter{}, err)
 			return
 		}
-		for d, err := range q.DeadRecords(ctx) {
+		for d, err := range q.Jobs(ctx, queue.DeadJobs) {
 			var letter DeadLetter
 			if err == nil {
 				letter = newDeadLetter(&d)
@@ -104,9 +130,9 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 	if err != nil {
 		return 0, err
 	}
-	var filter func(queue.DeadRecord) bool
+	var filter func(queue.Job) bool
 	if only != nil {
-		filter = func(d queue.DeadRecord) bool { return only(newDeadLetter(&d)) }
+		filter = func(d queue.Job) bool { return only(newDeadLetter(&d)) }
 	}
 	n, err := q.Redrive(ctx, filter)
 	return int(n), err
@@ -124,7 +150,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 		}
 		if q := a.e.b.Queues().Queue(name); q != nil {
 			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
-			if d, err := q.Describe(); err == nil {
+			if d, err := q.DescribeAfterIntake(); err == nil {
 				out[i] = a.queueInfo(name, d)
 				continue
 			}
@@ -148,7 +174,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if d, err := q.Describe(); err == nil { // or it has been deleted meanwhile
+		if d, err := q.DescribeAfterIntake(); err == nil { // or it has been deleted meanwhile
 			out = append(out, a.queueInfo(q.Name(), d))
 		}
 	}
@@ -165,13 +191,15 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 		QueueStats: a.e.queueStats(d.Partitions...), Partitions: map[TopicPartition]QueueStats{},
 		Topics: slices.Clone(d.Settings.Topics), Open: d.Members,
 		MaxAttempts: int(d.Settings.MaxAttempts), Lease: d.Settings.Lease, DeadLetter: d.Settings.DeadLetter,
+		PerKey: int(d.Settings.PerKey), DedupWindow: d.Settings.DedupWindow, KeepDead: d.Settings.KeepDead,
+		Paused: d.Settings.Paused,
 	}
 	for _, p := range d.Partitions {
 		if p.Floor >= 0 {
 			s := a.e.queueStats(p)
 			g.Queue.Partitions[p.TopicPartition] = s
 			g.Offsets[p.TopicPartition] = OffsetMetadata{Offset: p.Floor, LeaderEpoch: -1}
-			g.Lag[p.TopicPartition] = Lag{s.Ready + s.InWork + s.Waiting, s.Oldest}
+			g.Lag[p.TopicPartition] = Lag{s.due(), s.Oldest}
 		}
 	}
 	return g
@@ -179,19 +207,19 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 
 // explainQueue is Explain for a queue.
 func (a admin) explainQueue(q *queue.Queue) (out []Explanation, err error) {
-	d, err := q.Describe()
+	d, err := q.DescribeAfterIntake()
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}
 	for _, p := range d.Partitions {
-		out = append(out, Explanation{p.TopicPartition, "", a.explainQueuePartition(p, d.Alone)})
+		out = append(out, Explanation{p.TopicPartition, "", a.explainQueuePartition(&d, p)})
 	}
 	slices.SortFunc(out, func(x, y Explanation) int { return x.Compare(y.TopicPartition) })
 	return out, err
 }
 
 // explainQueuePartition gives the causes that apply, most severe first, and then the figures.
-func (a admin) explainQueuePartition(d queue.PartitionDescription, alone bool) string {
+func (a admin) explainQueuePartition(q *queue.Description, d queue.PartitionDescription) string {
 	if d.Floor < 0 {
 		return fmt.Sprintf("the queue cannot read the partition: %v", d.Err)
 	}
@@ -208,28 +236,62 @@ func (a admin) explainQueuePartition(d queue.PartitionDescription, alone bool) s
 			say("the queue is held %s", held)
 		}
 	}
+	if len(d.Overruns) > 0 {
+		say("%s", explainOverruns(d.Overruns))
+	}
+
 	s := a.e.queueStats(d)
-	open := s.Ready + s.InWork + s.Waiting
 	switch {
+	case q.Settings.Paused:
+		say("the queue is paused")
 	case d.Members == 0:
 		say("the queue has no worker")
-	case alone && open > 0:
+	case d.Regrouping:
+		say("no job starts until all are sorted in under the new PerKey")
+	case q.Alone && s.due() > 0:
 		say("a record that was in work at a crash runs alone")
 	case s.Ready > 0 && d.Requests == 0:
 		say("no worker is free")
-	case open == 0 && len(parts) == 0:
+	case s.Ready > 0 && d.Paced == d.Requests:
+		say("jobs start no faster than QueueConfig.Rate")
+	case d.Suspects > 0:
+		say("%d jobs were in work at repeated crashes, and run a few at a time", d.Suspects)
+	case s.due() == 0 && len(parts) == 0:
 		say(caughtUp)
 	}
-	until := ""
-	if !s.WaitingUntil.IsZero() {
-		until = " until " + s.WaitingUntil.UTC().Format(time.RFC3339Nano)
+
+	say("%d ready, %d in work, %d waiting%s, %d dead", s.Ready, s.InWork, s.Waiting, until(s.WaitingUntil, s.Waiting),
+		s.Dead)
+	if s.Held > 0 {
+		say("%d held behind earlier jobs of their keys (PerKey is %d)", s.Held, q.Settings.PerKey)
 	}
-	if s.Waiting > 1 && until != "" {
-		until += " or later"
+	if s.Scheduled > 0 {
+		say("%d scheduled%s", s.Scheduled, until(s.NextDue, s.Scheduled))
 	}
-	say("%d ready, %d in work, %d waiting%s, %d dead", s.Ready, s.InWork, s.Waiting, until, s.Dead)
-	if open > 0 {
+	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// until says when the first of some jobs is due.
+func until(first time.Time, jobs int64) string {
+	if first.IsZero() {
+		return ""
+	}
+	text := " until " + first.UTC().Format(time.RFC3339Nano)
+	if jobs > 1 {
+		text += " or later"
+	}
+	return text
+}
+
+// explainOverruns names the first of them.
+func explainOverruns(overruns []queue.Overrun) string {
+	text := fmt.Sprintf("the handler of offset %d has run for %v, longer than MaxRunTime", overruns[0].Offset,
+		overruns[0].Running.Round(time.Millisecond))
+	if len(overruns) > 1 {
+		text += fmt.Sprintf(", as have %d more", len(overruns)-1)
+	}
+	return text
 }

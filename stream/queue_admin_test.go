@@ -69,22 +69,40 @@ func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 
 // A record whose copy fails is neither dead nor delivered, holds up no other, and is copied when that works.
 func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		r.ok(r.eng.Admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
-		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("v")})
-		c := stream.QueueConfig{DeadLetter: "dlq"}
-		q := r.queue(c)
-		r.is(q.Reject(r.ctx, nil, r.receive(q, 0, "0#1 v#1")...), stream.ErrInvalidRecord)
-		r.powerCut()
-		r.receiveWithin(time.Minute, r.queue(c), 0, "")
-		r.counts(0, 0, 1, 1)
-		r.explains("dead-letter topic dlq", "no key")
+	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+		create(t, r.eng, "dlq", 1)
+		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
 		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "dlq"))
+		r.is(q.Reject(r.ctx, nil, r.receive(q, 1, "0#1")...), stream.ErrUnknownTopic)
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
+		r.powerCut()
+		r.counts(0, 0, 1, 0)
 		time.Sleep(time.Minute)
+		r.explains("dead-letter topic dlq")
+		r.jobs(stream.JobFilter{}, "0 dead")
 		create(t, r.eng, "dlq", 1)
 		time.Sleep(11 * time.Second)
 		kit.Eq(t, "copies", values(readAll(t, r.eng, tp("dlq", 0))), []string{"0"})
-		r.dead("0#1 rejected", "v#1 rejected")
+		r.dead("0#1 rejected")
+	})
+}
+
+// A record that the dead-letter topic can never take is dead all the same, and says why it has no copy.
+func TestQueueDeadLetterWithoutACopy(t *testing.T) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		r.ok(r.eng.Admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
+		r.ok(r.eng.Admin().AlterTopic(r.ctx, "jobs", map[string]string{"max.message.bytes": "4000000"}))
+		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: make([]byte, 2<<20)})
+		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
+		r.ok(q.Reject(r.ctx, errors.New(strings.Repeat("bad ", 500)), kit.Must(q.Receive(r.ctx, 2))(t)...))
+		r.powerCut()
+		r.counts(0, 0, 0, 2)
+		for d, err := range r.eng.Admin().DeadLetters(r.ctx, "q") {
+			r.ok(err)
+			why := []string{"has no key", "max.message.bytes"}[d.Offset]
+			containsAll(t, errors.New(d.Reason), "bad bad", "dlq has no copy", why)
+			kit.Eq(t, "the reason fits", len(d.Reason) <= 1024, true)
+		}
 	})
 }
 

@@ -15,21 +15,22 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease and DeadLetter belong to the queue's name: they are stored with it, and those of the last NewQueue
-// apply to all Queue values of that name. The other settings belong to one Queue value.
+// MaxAttempts, Lease, DeadLetter, PerKey, DedupWindow and KeepDead belong to the queue's name: they are stored with it,
+// and those of the last NewQueue apply to all Queue values of that name. The other settings belong to one Queue value.
 type QueueConfig struct {
 	// Group is the queue's name, of at most 255 bytes (group.id). A name is either a consumer group or a queue.
 	Group string
 	// Topics are read from their log start, partitions added later too. The queue waits for a topic that is missing.
+	// A topic stays the queue's, with its backlog, until Admin.DeleteOffsets removes it.
 	Topics []string
 	// Workers is how many handlers one call of Run runs at a time, at most 100000; 0: 1.
 	Workers int
 	// MaxAttempts is the number of deliveries after which a failing record is dead (share.delivery.count.limit);
 	// 0: 10, negative: no limit.
 	//
-	// A crash of the process uses an attempt of each record in work. After two crashes in a row a record is delivered
-	// alone, and only a crash then can make it dead. So a record whose last attempt ends in any other crash gets one
-	// more, alone: another record may have been the cause.
+	// A crash of the process uses an attempt of each record in work, unless its Run was stopping. Records that were in
+	// work at two crashes in a row run in ever smaller sets, beside the others. The last one left has its last attempt
+	// alone, and only a crash then makes it dead. So the others may get more attempts than this.
 	MaxAttempts int
 	// Backoff returns the delay after a failed attempt, the first of which is 1. nil: 1 s, tripling up to 1 h, ± 20 %.
 	// It is called concurrently. Steps of the wall clock do not affect a delay while the engine runs. After a restart
@@ -39,14 +40,16 @@ type QueueConfig struct {
 	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name); "": none. The
 	// copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group,
 	// .delivery.count and .message. A record is dead once its copy is durable; a crash can repeat the copy. A copy that
-	// fails is tried again, and the record counts as waiting meanwhile. It must not be among the Topics of any open
-	// Queue value of this name.
+	// fails is tried again, and the record counts as waiting meanwhile. If the topic cannot take this record, because it
+	// is too large or has no key, it is dead without a copy, and its reason says so. The topic must not be among the
+	// Topics of any open Queue value of this name.
 	DeadLetter string
 	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms); 0: 30 s. Then the
 	// attempt has failed, and the record is available at once.
 	Lease time.Duration
-	// MaxRunTime is how long a handler of Run may take; 0: 1 h. Then its context ends, and the record is released with
-	// the backoff. The handler occupies its worker until it returns.
+	// MaxRunTime is how long a handler of Run may take; 0: 1 h. Then its context ends. A handler that goes on is
+	// logged, counted and named by Admin.Explain. It keeps its worker and its record until it returns, and what it
+	// returns counts.
 	MaxRunTime time.Duration
 	// DrainTimeout is how long running handlers keep their context when Run is stopping; 0: 30 s.
 	DrainTimeout time.Duration
@@ -54,6 +57,25 @@ type QueueConfig struct {
 	// first. OnCommit is called for each record whose accept is durable, with the offset after it; earlier records may
 	// still be open. See also HandlerInterceptor.
 	Interceptors []ConsumerInterceptor
+
+	// PerKey is how many jobs of one key may be started at a time; 1: one after the other, in the order of the log; 0: no
+	// limit. Only the first PerKey open, due jobs of a key in a partition start. One that has started keeps its place
+	// while it waits for a retry or snoozes, until it is finished or dead. Records with a nil key are not limited, and no
+	// key delays another. After a change, no job starts until the open ones have been sorted in again.
+	PerKey int
+	// Rate is how many jobs this Queue value starts in a second, retries included; 0: no limit. Up to 100, starts are
+	// evenly spaced. Above that they come in bursts, with those of at most 50 ms.
+	Rate float64
+	// Prioritize serves Topics in their order, not in turn: a job starts only if no earlier topic has one that may.
+	Prioritize bool
+	// DedupWindow is how long the id of an accepted job is remembered, by Options.WallClock; 0: not at all. See JobID.
+	DedupWindow time.Duration
+	// KeepDead is how long a dead job is kept before it is dismissed, by Options.WallClock; 0: for ever.
+	KeepDead time.Duration
+	// FromGroup names a consumer group without members. A new queue starts at its committed offsets, if it has any. If it
+	// is the same name as Group, the consumer group becomes the queue, in one durable step. It has no effect on a queue
+	// that exists, so it can stay in the program.
+	FromGroup string
 }
 
 const maxQueueWorkers = 100_000
@@ -63,7 +85,8 @@ const maxQueueWorkers = 100_000
 func (c *QueueConfig) Validate() error {
 	errs := []error{
 		notNegative("Workers", c.Workers), notNegative("Lease", c.Lease), notNegative("MaxRunTime", c.MaxRunTime),
-		notNegative("DrainTimeout", c.DrainTimeout),
+		notNegative("DrainTimeout", c.DrainTimeout), notNegative("PerKey", c.PerKey),
+		notNegative("DedupWindow", c.DedupWindow), notNegative("KeepDead", c.KeepDead),
 	}
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, fmt.Errorf(format, args...)))
@@ -89,6 +112,9 @@ func (c *QueueConfig) Validate() error {
 	if c.Workers > maxQueueWorkers {
 		invalid("Workers is %d, the limit is %d", c.Workers, maxQueueWorkers)
 	}
+	if c.Rate < 0 || math.IsNaN(c.Rate) {
+		invalid("Rate is %v, and must be 0 or more", c.Rate)
+	}
 	if slices.Contains(c.Interceptors, nil) {
 		invalid("Interceptors holds nil")
 	}
@@ -99,6 +125,7 @@ func (c *QueueConfig) setDefaults() {
 	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
 	c.MaxAttempts = cmp.Or(c.MaxAttempts, client.DefaultMaxAttempts)
 	c.MaxAttempts = min(max(c.MaxAttempts, -1), math.MaxInt32) // it is stored as an int32
+	c.PerKey = min(c.PerKey, math.MaxInt32)
 	c.Lease = cmp.Or(c.Lease, client.DefaultLease)
 	c.MaxRunTime = cmp.Or(c.MaxRunTime, client.DefaultMaxRunTime)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, client.DefaultDrainTimeout)

@@ -137,7 +137,7 @@ func TestQueueWithLostKeys(t *testing.T) {
 		r.fill(jobs0, 0, 1)
 		r.receive(r.queue(stream.QueueConfig{Group: "new topic"}), 0, "0#1")
 		kit.Eq(f, "queues", f.skip().Queues, true)
-		r.receive(q, 2, "1#1 3#1")
+		r.receive(q, 3, "1#1 2#1 3#1")
 	})
 }
 

@@ -162,3 +162,39 @@ func (r *queueRig) fill(to stream.TopicPartition, first, end int) {
 	f := kit.Must(kit.Must(r.eng.Broker().Partition(to))(r.t).Log())(r.t)
 	r.ok(f.WaitDurable(r.ctx, f.EndOffset()))
 }
+
+// enqueue produces one job. A key of "" is none.
+func (r *queueRig) enqueue(key, value string, headers ...stream.Header) {
+	r.t.Helper()
+	rec := stream.Record{Value: []byte(value), Headers: headers}
+	if key != "" {
+		rec.Key = []byte(key)
+	}
+	p := r.producer()
+	r.send(p, rec)
+	r.ok(p.Close(r.ctx))
+}
+
+// jobs checks what a filter selects, each written as "value state".
+func (r *queueRig) jobs(f stream.JobFilter, want ...string) {
+	r.t.Helper()
+	var got []string
+	for job, err := range r.eng.Jobs("q").List(r.ctx, f) {
+		kit.Check(r.t, err)
+		got = append(got, fmt.Sprintf("%s %v", job.Value, job.State))
+	}
+	kit.Eq(r.t, "jobs", got, want)
+}
+
+func (r *queueRig) cancel(f stream.JobFilter, want int) {
+	r.t.Helper()
+	kit.Eq(r.t, "cancelled", kit.Must(r.eng.Jobs("q").Cancel(r.ctx, f))(r.t), want)
+}
+
+func (r *queueRig) runNow(f stream.JobFilter, want int) {
+	r.t.Helper()
+	kit.Eq(r.t, "made ready", kit.Must(r.eng.Jobs("q").RunNow(r.ctx, f))(r.t), want)
+}
+
+// in returns the header for a job that is due after a delay.
+func in(delay time.Duration) stream.Header { return stream.NotBefore(time.Now().Add(delay)) }

@@ -26,6 +26,9 @@ func (q *queueClient) interceptConsume(deliveries ...*Delivery) {
 
 // interceptAccept calls OnCommit for an accept that is durable. Each interceptor gets a map of its own.
 func (q *queueClient) interceptAccept(lease *queue.Lease) {
+	if lease.Cancelled() {
+		return
+	}
 	for _, interceptor := range q.config.Interceptors {
 		after := Offsets{lease.TopicPartition: {Offset: lease.Offset + 1, LeaderEpoch: lease.LeaderEpoch}}
 		client.CallRecovering(q.logger, func() { interceptor.OnCommit(after) })

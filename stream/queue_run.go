@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -12,6 +13,14 @@ import (
 // Reject returns the error with which a handler of Queue.Run makes its record dead at once. It may be wrapped further.
 // It has the text of err and matches it. err may be nil.
 func Reject(err error) error { return kafka.Reject(err) }
+
+// Snooze returns the error with which a handler of Queue.Run says "not now". The job is delivered again after d, and the
+// attempt does not count. It keeps its place among the jobs of its key. The error may be wrapped further.
+func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }
+
+// RetryAfter returns the error with which a handler of Queue.Run fails its attempt, with d in place of the backoff. It
+// may be wrapped further. It has the text of err and matches it. err may be nil.
+func RetryAfter(d time.Duration, err error) error { return &kafka.Delayed{Delay: d, Err: err} }
 
 // TypedHandler returns a handler for Queue.Run that decodes each record for fn. A record that does not decode is
 // rejected, with the *DecodeError as the reason.
@@ -30,8 +39,7 @@ func TypedHandler[K, V any](
 
 func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error {
 	ctx = usercode.OrBackground(ctx)
-	driver := &runDriver{queueClient: q}
-	driver.request = queue.Request{Max: 1, RunTime: q.config.MaxRunTime, Backoff: q.backoff.DelayOnTimer, Owner: driver}
+	driver := &runDriver{queueClient: q, pool: q.member.NewPool(q.config.MaxRunTime)}
 	// Each worker has one accept that is durable, and one that waits for the commit of its next attempt.
 	driver.commits = make(chan struct{}, 2*q.config.Workers)
 	driver.run = client.QueueRun[*queue.Lease, *Delivery]{
@@ -47,25 +55,16 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 type runDriver struct {
 	*queueClient
 	run     client.QueueRun[*queue.Lease, *Delivery]
-	request queue.Request // of every worker
+	pool    *queue.Pool
 	commits chan struct{} // a semaphore for the accepts whose OnCommit has not returned
 }
 
-func (d *runDriver) Acquire(ctx context.Context) (*queue.Lease, error) {
-	leases, err := d.member.Acquire(ctx, d.request)
-	if err != nil {
-		return nil, err
-	}
-	return leases[0], nil
+func (d *runDriver) NewWorker() client.QueueWorker[*queue.Lease] {
+	return &runWorker{driver: d, worker: d.pool.NewWorker()}
 }
 
 func (d *runDriver) Job(lease *queue.Lease) client.Job {
 	return client.Job{Partition: lease.TopicPartition, Offset: lease.Offset, Attempt: int(lease.Attempt)}
-}
-
-// Limit only ends the context. The lease has a timer of its own, which releases the record.
-func (d *runDriver) Limit(parent context.Context, lease *queue.Lease) (context.Context, context.CancelFunc) {
-	return context.WithDeadline(parent, lease.FirstDeadline)
 }
 
 func (d *runDriver) Deliver(lease *queue.Lease) *Delivery {
@@ -74,16 +73,56 @@ func (d *runDriver) Deliver(lease *queue.Lease) *Delivery {
 	return delivery
 }
 
-var queueVerdicts = [...]queue.Verdict{
-	client.Accept: queue.Accept, client.Release: queue.Release, client.Reject: queue.Reject, client.Return: queue.Return,
+func (d *runDriver) Drain() { d.pool.Drain() }
+
+func (d *runDriver) Finish(ctx context.Context) error {
+	d.pool.Close()
+	return d.member.Queue().Drain(ctx)
 }
 
-func (d *runDriver) Answer(lease *queue.Lease, answer client.Answer) {
+// runWorker implements client.QueueWorker on an engine.
+type runWorker struct {
+	driver *runDriver
+	worker *queue.Worker
+	// scope is the parent of its handlers' contexts, until Jobs.Cancel ends it with interrupt. One for each job would cost
+	// more, and all workers would compete for the lock of the context above.
+	scope     context.Context
+	interrupt *context.CancelCauseFunc
+}
+
+func (w *runWorker) Acquire(ctx context.Context) (*queue.Lease, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return w.worker.Acquire() // Drain ends the wait
+}
+
+// Limit only ends the context. The pool reports a handler that goes on.
+func (w *runWorker) Limit(parent context.Context, lease *queue.Lease) (context.Context, context.CancelFunc) {
+	if w.scope == nil || w.scope.Err() != nil {
+		w.interrupt = new(context.CancelCauseFunc)
+		w.scope, *w.interrupt = context.WithCancelCause(parent)
+	}
+	lease.InterruptWith(w.interrupt)
+	return context.WithDeadline(w.scope, lease.FirstDeadline)
+}
+
+var queueVerdicts = [...]queue.Verdict{
+	client.Accept: queue.Accept, client.Release: queue.Release, client.Reject: queue.Reject, client.Return: queue.Return,
+	client.Snooze: queue.Snooze,
+}
+
+func (w *runWorker) Answer(lease *queue.Lease, answer client.Answer) {
+	d := w.driver
+	if answer.Verdict == client.Accept && len(d.config.Interceptors) == 0 {
+		w.worker.AcceptWithNext(lease)
+		return
+	}
 	commit, err := d.member.Answer(queue.Answer{
 		Lease: lease, Verdict: queueVerdicts[answer.Verdict], Delay: answer.Delay, Reason: answer.Reason,
 	})
-	// After an error the lease has run out, or the handler has answered by itself.
-	if err != nil || answer.Verdict != client.Accept || len(d.config.Interceptors) == 0 {
+	// After an error Run has stopped, or the handler has answered by itself.
+	if err != nil || answer.Verdict != client.Accept {
 		return
 	}
 
@@ -97,7 +136,9 @@ func (d *runDriver) Answer(lease *queue.Lease, answer client.Answer) {
 	})
 }
 
-func (d *runDriver) Finish(ctx context.Context) error {
-	d.member.ReturnAll(d)
-	return d.member.Queue().Drain(ctx)
+func (w *runWorker) Close() {
+	w.worker.Close()
+	if w.interrupt != nil {
+		(*w.interrupt)(nil)
+	}
 }

@@ -57,6 +57,7 @@ func TestQueueHandlerFailures(t *testing.T) {
 				return (*fs.PathError)(nil)
 			case 4:
 				<-ctx.Done()
+				return ctx.Err()
 			case 5:
 				time.Sleep(59 * time.Second) // longer than Lease
 			}
@@ -66,7 +67,7 @@ func TestQueueHandlerFailures(t *testing.T) {
 		r.is(stop(), context.Canceled)
 		r.dead("0#2 the handler panicked: boom", "1#2 the handler called runtime.Goexit", "2#1 wrapped: bad",
 			"3#2 the handler panicked: runtime error: invalid memory address or nil pointer dereference",
-			"4#2 the lease ran out: the handler took longer than MaxRunTime, 1m0s")
+			"4#2 the handler took longer than MaxRunTime, 1m0s: context deadline exceeded")
 		r.counts(0, 0, 0, 5)
 		containsAll(t, errors.New(logged.String()), "boom", "queue_run_test.go")
 	})

@@ -65,7 +65,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 
 		db := kit.Must(pebble.Open(g.dir+"/meta",
 			&pebble.Options{FS: g.fs.Pebble(), ReadOnly: true, Logger: quietPebble{}}))(t)
-		it := kit.Must(db.NewIter(&pebble.IterOptions{LowerBound: []byte{9}, UpperBound: []byte{10}}))(t)
+		it := kit.Must(db.NewIter(&pebble.IterOptions{LowerBound: []byte{9}, UpperBound: []byte{12}}))(t)
 		keys := 0
 		for ok := it.First(); ok; ok = it.Next() {
 			keys++
@@ -81,7 +81,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		r.counts(0, 0, partitions*holes/2, partitions*holes/2)
 		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
 			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
-		kit.Eq(t, "keys", keys, partitions*(1+2*holes))
+		kit.Eq(t, "keys", keys, partitions*(1+holes/2*3+holes/2*2)) // a job and its entries in indexes
 		if grown > 8<<20 || entries > 100_000 {
 			t.Error("the heap or the store has grown with the finished records")
 		}

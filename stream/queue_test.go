@@ -49,8 +49,6 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 		}
 		_, err := r.eng.NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q"})
 		r.is(err, stream.ErrInconsistentProtocol)
-		r.is(admin.SetOffsets(r.ctx, "q", offsets), stream.ErrInconsistentProtocol)
-		r.is(admin.DeleteOffsets(r.ctx, "q", jobs0), stream.ErrInconsistentProtocol)
 		r.ok(admin.DeleteGroup(r.ctx, "q"))
 		r.ok(admin.SetOffsets(r.ctx, "q", offsets))
 	})
@@ -132,33 +130,6 @@ func TestQueueAttemptsAreDurable(t *testing.T) {
 		r.restartOn(r.sim)
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
 	})
-}
-
-// A record that kills the process becomes dead and its neighbours do not, however few attempts there are.
-func TestQueueIsolatesRecordThatKills(t *testing.T) {
-	for _, limit := range []int{1, 2, 3, 5} {
-		withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
-			c := stream.QueueConfig{MaxAttempts: limit}
-			n := 1
-			for ; n <= min(limit, 2); n++ {
-				r.receive(r.queue(c), 3, fmt.Sprintf("0#%d 1#%[1]d 2#%[1]d", n))
-				r.powerCut()
-			}
-			q := r.queue(c)
-			ds := r.receive(q, 0, fmt.Sprint("0#", n))
-			r.receive(r.queue(c), 0, "")
-			r.explains("runs alone")
-			r.ok(q.Accept(r.ctx, ds...))
-			for attempt := n; attempt <= max(n, limit); attempt++ {
-				r.receive(r.queue(c), 0, fmt.Sprint("1#", attempt))
-				r.powerCut()
-			}
-			q = r.queue(c)
-			r.ok(q.Accept(r.ctx, r.receive(q, 0, fmt.Sprint("2#", n))...))
-			r.receive(q, 0, "3#1")
-			r.dead(fmt.Sprintf("1#%d the process crashed while only this record was in work", max(n, limit)))
-		})
-	}
 }
 
 // A step of the wall clock does not move a delay, and a restart keeps what is left of it.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,7 +19,7 @@ import (
 func (b *Broker) openQueues() (err error) {
 	b.queues, err = queue.New(queue.Options{
 		Store: b.meta, Host: queueHost{b}, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis,
-		ReadOnly: b.o.ReadOnly, Removed: b.o.Events.QueueRecordsRemoved,
+		ReadOnly: b.o.ReadOnly, NowIsSteady: b.clock.isSteady(), Removed: b.o.Events.QueueRecordsRemoved,
 	})
 	return err
 }
@@ -89,28 +90,109 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
 	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
-func (h queueHost) Claim(name string, register func()) error {
+func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register func()) error {
 	b := h.b
 	if err := b.beginWriteCall(); err != nil {
 		return err
 	}
 	defer b.endCall()
+
+	batch := b.meta.NewBatch()
+	if fromGroup != "" && fromGroup != name {
+		err := b.groups.Hold(fromGroup, func(d group.Description) (removed bool, err error) {
+			_, err = b.copyOffsetsToQueue(batch, fromGroup, d, name)
+			return false, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
 	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
-		_, used, err := b.meta.Group(name)
+		if fromGroup == name {
+			err = b.replaceGroup(batch, name, d)
+		} else {
+			err = b.checkNoGroup(name, d)
+		}
+		if err == nil && fromGroup != "" {
+			batch.SetQueue(name, settings)
+			err = batch.Commit(true)
+		}
 		if err != nil {
 			return false, err
-		}
-		used = used || b.txns.HasPending(name) // before the offsets, which these turn into
-		offsets, err := b.offsetsOf(name)
-		if err != nil {
-			return false, err
-		}
-		if used || len(offsets) > 0 || len(d.Members) > 0 {
-			return false, NotAQueue(name)
 		}
 		register()
-		return false, nil
+		return fromGroup == name, nil
 	})
+}
+
+// checkNoGroup returns an error if a name, whose group is held, is in use as a consumer group's.
+func (b *Broker) checkNoGroup(name string, d group.Description) error {
+	_, used, err := b.meta.Group(name)
+	if err != nil {
+		return err
+	}
+	used = used || b.txns.HasPending(name) // before the offsets, which these turn into
+	offsets, err := b.offsetsOf(name)
+	if err != nil {
+		return err
+	}
+	if used || len(offsets) > 0 || len(d.Members) > 0 {
+		return fmt.Errorf("%w; QueueConfig.FromGroup turns it into one", NotAQueue(name))
+	}
+	return nil
+}
+
+// copyOffsetsToQueue adds the committed offsets of a group that is held to the batch, as the floors of a queue.
+func (b *Broker) copyOffsetsToQueue(
+	batch *meta.Batch, name string, d group.Description, queue string,
+) ([]GroupOffset, error) {
+	if len(d.Members) > 0 || b.txns.HasPending(name) {
+		return nil, fmt.Errorf("%w: %s still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty,
+			kafka.Printable(name))
+	}
+	if err := cmp.Or(b.CheckNotQueue(name), b.checkOffsets(name)); err != nil {
+		return nil, err
+	}
+	offsets, err := b.offsetsOf(name)
+	for _, o := range offsets {
+		known, _ := b.meta.Partition(o.Partition.id) // it only refines the count of removed records
+		batch.SetQueueFloor(o.Partition.id, queue, meta.QueueFloor{Offset: o.Offset.Offset, Cleaned: known.Cleaned})
+	}
+	return offsets, err
+}
+
+// replaceGroup is copyOffsetsToQueue for a queue of the group's own name. The batch also deletes the group.
+func (b *Broker) replaceGroup(batch *meta.Batch, name string, d group.Description) error {
+	offsets, err := b.copyOffsetsToQueue(batch, name, d, name)
+	for _, o := range offsets {
+		batch.DeleteOffset(o.Partition.id, name)
+	}
+	batch.DeleteGroup(name)
+	return err
+}
+
+// SetQueueOffsets is SetOffsets for a queue; see queue.Queue.SetOffsets.
+func (b *Broker) SetQueueOffsets(ctx context.Context, q *queue.Queue, commits []Commit) error {
+	if b.o.ReadOnly {
+		return kafka.ErrReadOnly
+	}
+	offsets := map[kafka.TopicPartition]int64{}
+	for _, c := range commits {
+		handle, err := c.Partition.Log()
+		if err != nil {
+			return err
+		}
+		start, end, _ := handle.Bounds()
+		if c.Offset < 0 || c.Offset > end {
+			return fmt.Errorf("%w: %d in %s, which ends at %d", kafka.ErrOffsetOutOfRange, c.Offset, c.Partition.tp, end)
+		}
+		if err := handle.WaitDurable(ctx, c.Offset); err != nil {
+			return err
+		}
+		offsets[c.Partition.tp] = max(c.Offset, start)
+	}
+	return q.SetOffsets(ctx, offsets)
 }
 
 func (h queueHost) Copy(topic string, cs []queue.Copy) []error {

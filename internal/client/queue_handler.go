@@ -30,12 +30,17 @@ const (
 	Reject
 	// Return gives it back because Run is stopping. That uses no attempt, if the backend allows.
 	Return
+	// Snooze has it delivered again after a delay. That uses no attempt, if the backend allows.
+	Snooze
 )
+
+// useBackoff is the Delay of a Release until the backoff has been asked.
+const useBackoff = -1
 
 // Answer is the result of a job.
 type Answer struct {
 	Verdict Verdict
-	Delay   time.Duration // of a Release; not negative
+	Delay   time.Duration // of a Release or Snooze; not negative
 	Reason  string        // of a Release or Reject
 }
 
@@ -58,15 +63,19 @@ func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []
 }
 
 // handle runs the handler for a lease, and answers however it ends.
-func (r *QueueRun[Lease, Delivery]) handle(lease Lease) {
+func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) {
 	// If the record and the stop have come together, the job runs only if its attempt would be lost otherwise.
 	stopping := r.taking.Err() != nil || r.Life.IsClosing()
 	if stopping && !r.ReturnUsesAttempt {
-		r.Driver.Answer(lease, Answer{Verdict: Return})
+		worker.Answer(lease, Answer{Verdict: Return})
 		return
 	}
-	ctx, cancel := r.Driver.Limit(r.handling, lease)
+	ctx, cancel := worker.Limit(r.handling, lease)
 	defer cancel()
+	if ctx.Err() != nil && errors.Is(context.Cause(ctx), kafka.ErrJobCancelled) {
+		worker.Answer(lease, Answer{Verdict: Return})
+		return
+	}
 
 	var (
 		answer   Answer
@@ -78,9 +87,9 @@ func (r *QueueRun[Lease, Delivery]) handle(lease Lease) {
 		panicked := recover()
 		if !returned {
 			err = r.reportCrash(lease, panicked)
-			answer = Answer{Verdict: Release, Reason: err.Error()}
+			answer = Answer{Verdict: Release, Delay: useBackoff, Reason: err.Error()}
 		}
-		defer r.answer(lease, answer) // even if an interceptor calls runtime.Goexit
+		defer r.answer(worker, lease, answer) // even if an interceptor calls runtime.Goexit
 		r.interceptEnd(ends, err)
 	}()
 
@@ -99,7 +108,14 @@ func answerFor(err error) Answer {
 	case kafka.IsRejection(err):
 		return Answer{Verdict: Reject, Reason: err.Error()}
 	}
-	return Answer{Verdict: Release, Reason: err.Error()}
+	delayed, ok := errors.AsType[*kafka.Delayed](err)
+	switch {
+	case !ok:
+		return Answer{Verdict: Release, Delay: useBackoff, Reason: err.Error()}
+	case delayed.IsSnooze:
+		return Answer{Verdict: Snooze, Delay: max(delayed.Delay, 0)}
+	}
+	return Answer{Verdict: Release, Delay: max(delayed.Delay, 0), Reason: err.Error()}
 }
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
@@ -117,13 +133,13 @@ func (r *QueueRun[Lease, Delivery]) reportCrash(lease Lease, panicked any) error
 }
 
 // answer gives the driver a handler's answer, with the backoff.
-func (r *QueueRun[Lease, Delivery]) answer(lease Lease, answer Answer) {
+func (r *QueueRun[Lease, Delivery]) answer(worker QueueWorker[Lease], lease Lease, answer Answer) {
 	if r.handling.Err() != nil { // the handler was cut short, so its result says nothing about the record
-		answer.Verdict = Return
+		answer = Answer{Verdict: Return}
 	}
 	// The application's Backoff may call runtime.Goexit. The answer then goes out with the default delay.
-	defer func() { r.Driver.Answer(lease, answer) }()
-	if answer.Verdict == Release {
+	defer func() { worker.Answer(lease, answer) }()
+	if answer.Delay == useBackoff {
 		attempt := r.Driver.Job(lease).Attempt
 		answer.Delay = defaultJobDelay(attempt)
 		answer.Delay = r.Backoff.Delay(attempt)

@@ -17,20 +17,30 @@ const handlerGrace = 100 * time.Millisecond
 // QueueDriver is the backend of one call of Queue.Run. A Lease is its hold on one record, and a Delivery is what the
 // handler gets. All workers call it at once.
 type QueueDriver[Lease, Delivery any] interface {
-	// Acquire waits for one record. An error ends the worker, so it comes only when ctx has ended or the queue closes.
-	Acquire(ctx context.Context) (Lease, error)
+	// NewWorker returns the backend of one goroutine.
+	NewWorker() QueueWorker[Lease]
 	// Job names the record and the attempt.
 	Job(Lease) Job
-	// Limit returns the handler's context, which ends with parent, after MaxRunTime, or if the lease is lost. After
-	// MaxRunTime the driver releases the record, with JobBackoff.DelayOnTimer. cancel is called after Answer.
-	Limit(parent context.Context, lease Lease) (ctx context.Context, cancel context.CancelFunc)
 	// Deliver returns the record for the handler, after the interceptors' OnConsume.
 	Deliver(Lease) Delivery
-	// Answer ends the lease without waiting until that is durable. It does nothing if the lease has run out, or the
-	// handler has answered by itself.
-	Answer(Lease, Answer)
+	// Drain is called when Run begins to stop.
+	Drain()
 	// Finish returns the records that have no answer, and waits until all answers are durable or ctx ends.
 	Finish(ctx context.Context) error
+}
+
+// QueueWorker is the backend of one worker, which calls its methods in this order.
+type QueueWorker[Lease any] interface {
+	// Acquire waits for one record. An error ends the worker, so it comes only when ctx has ended or the queue closes.
+	Acquire(ctx context.Context) (Lease, error)
+	// Limit returns the handler's context, which ends with parent, after MaxRunTime, or if the lease is lost or the job
+	// cancelled. The record stays with the worker after MaxRunTime. cancel is called after Answer.
+	Limit(parent context.Context, lease Lease) (ctx context.Context, cancel context.CancelFunc)
+	// Answer ends the lease, at the latest in the next Acquire or Close, without waiting until that is durable. It does
+	// nothing if the lease is lost, or the handler has answered by itself.
+	Answer(Lease, Answer)
+	// Close is the last call.
+	Close()
 }
 
 // QueueRun is one call of Queue.Run. Set the exported fields, and call Run.
@@ -85,6 +95,7 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	case <-r.Life.Closing.Done():
 	}
 
+	r.Driver.Drain()
 	r.done()
 	r.awaitIdle(r.DrainTimeout, r.Life.Aborted.Done())
 	stopHandlers()
@@ -134,12 +145,14 @@ func (r *QueueRun[Lease, Delivery]) work() {
 			r.Go(r.work)
 		}
 	}()
+	worker := r.Driver.NewWorker()
+	defer worker.Close()
 	for {
-		lease, err := r.Driver.Acquire(r.taking)
+		lease, err := worker.Acquire(r.taking)
 		if err != nil {
 			stopped = true
 			return
 		}
-		r.handle(lease)
+		r.handle(worker, lease)
 	}
 }

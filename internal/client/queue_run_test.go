@@ -33,6 +33,9 @@ func (c *channels) Limit(parent context.Context, _ int) (context.Context, contex
 	return parent, func() {}
 }
 
+func (c *channels) NewWorker() QueueWorker[int]  { return c }
+func (c *channels) Drain()                       {}
+func (c *channels) Close()                       {}
 func (c *channels) Job(lease int) Job            { return Job{Attempt: lease} }
 func (c *channels) Deliver(lease int) int        { return lease }
 func (c *channels) Answer(_ int, answer Answer)  { c.answers <- answer }
@@ -81,7 +84,7 @@ func TestRecordThatComesWithTheStop(t *testing.T) {
 		run, driver := newRun(func(context.Context, int) error { return nil })
 		run.taking, run.handling = stopped, t.Context()
 		run.ReturnUsesAttempt = usesAttempt
-		run.handle(1)
+		run.handle(driver, 1)
 		kit.Eq(t, "verdict", (<-driver.answers).Verdict, want)
 	}
 }
@@ -95,7 +98,7 @@ func TestBackoffThatExits(t *testing.T) {
 		return 0
 	}
 	var worker sync.WaitGroup
-	worker.Go(func() { run.handle(1) })
+	worker.Go(func() { run.handle(driver, 1) })
 	worker.Wait()
 	kit.Eq(t, "answers", len(driver.answers), 1)
 	if answer := <-driver.answers; answer.Verdict != Release || answer.Delay.Round(time.Second) != time.Second {
@@ -144,7 +147,7 @@ func TestQueueRunAllocatesNothingForAJob(t *testing.T) {
 	run, driver := newRun(func(context.Context, int) error { return nil })
 	run.taking, run.handling = t.Context(), t.Context()
 	allocations := testing.AllocsPerRun(100, func() {
-		run.handle(1)
+		run.handle(driver, 1)
 		<-driver.answers
 	})
 	kit.Eq(t, "allocations", allocations, 0)

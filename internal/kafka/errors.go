@@ -83,6 +83,8 @@ var (
 	ErrUnknownTxnID         = &Error{105, 0, "unknown transactional id"}
 	ErrUnstableOffset       = &Error{88, retriable, "a transaction is about to commit an offset"}
 	ErrLeaseLost            = &Error{121, 0, "the lease has ended"}
+	ErrUnknownJob           = &Error{UnknownServerError, 0, "unknown job"}
+	ErrJobCancelled         = &Error{UnknownServerError, 0, "the job was cancelled"}
 	ErrUnsupported          = &Error{35, 0, "not supported"}
 )
 

@@ -121,7 +121,7 @@ func essential(k []byte) bool {
 	switch k[0] {
 	case spaceEngine:
 		return !bytes.Equal(k, keyClean)
-	case spaceTopic, spaceName, spaceDirty, spaceTxn:
+	case spaceTopic, spaceName, spaceDirty, spaceTxn, spaceJobs:
 		return true
 	}
 	return slices.Contains([]byte{kindName, kindOffset, kindRecovery, kindStart}, partitionKind(k))

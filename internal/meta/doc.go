@@ -60,11 +60,16 @@
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x08 | queue                                    | JSON: attempts, lease, dead-letter topic, topics |
 //	| 0x09 | topic id, partition i32, length u8,      | floor: all below it is finished, i64; cleaner    |
-//	|      | queue                                    | point when the queue began, i64                  |
+//	|      | queue                                    | point when the queue began, i64; JobSummary      |
 //	| 0x09 | the same, then the first offset i64      | run: end i64, state u8, crashes u8, attempts     |
 //	|      |                                          | i32, time i64 ms, delay i64 ms, reason           |
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x0a | length u32, group, member id             | JSON: a member that has changed; empty: it left  |
+//	+------+------------------------------------------+--------------------------------------------------+
+//	| 0x0b | as a floor's key, then index u8, two i64 | a job, or its entry in an index (jobbook.go)     |
+//	| 0x0b | the same, then 'k' and a key's hash i64  | the jobs of that key: places taken, held         |
+//	| 0x0b | the same, then 'x'                       | int64: a repair sends the queue back to here     |
+//	| 0x0b | the same with partition -1, then an id   | where the job with that id is (jobids.go)        |
 //	+------+------------------------------------------+--------------------------------------------------+
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close

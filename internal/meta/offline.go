@@ -47,6 +47,7 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 	b.set(keyClock, lostClock.encode())
 	b.set(keyOutdated, putInt64(0))
 	b.delete(keyClean)
+	b.deletePrefix([]byte{spaceJobs})
 	if err := s.scan(nil, func(k, v []byte) error {
 		switch k[0] {
 		case spaceGroup, spaceAmendment, spaceTxn:
@@ -55,8 +56,11 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 			b.set(k, binary.BigEndian.AppendUint16(append([]byte(nil), v[:min(len(v), 8)]...), math.MaxInt16))
 		case spaceQueueState:
 			e, err := decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
-			if err != nil || !e.isFloor && e.run.State != Finished {
-				b.delete(k)
+			if err == nil && e.isFloor {
+				e.floor.Jobs = nil
+				b.set(k, e.floor.encode())
+			} else {
+				b.delete(k) // even a finished run may cover jobs of a book
 			}
 		}
 		return nil

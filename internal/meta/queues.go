@@ -26,6 +26,11 @@ type Queue struct {
 	Lease       time.Duration `json:"leaseNs"`
 	DeadLetter  string        `json:"deadLetter,omitempty"`
 	Topics      []string      `json:"topics"` // all that it has been opened with, sorted
+
+	PerKey      int32         `json:"perKey,omitempty"`
+	DedupWindow time.Duration `json:"dedupWindowNs,omitempty"`
+	KeepDead    time.Duration `json:"keepDeadNs,omitempty"`
+	Paused      bool          `json:"paused,omitempty"`
 }
 
 func queueKey(name string) []byte { return append([]byte{spaceQueue}, name...) }
@@ -62,17 +67,33 @@ func (s *Store) DeleteQueue(name string) error {
 	b := s.NewBatch()
 	for _, root := range [][]byte{nil, olderKey(nil)} { // a repair must not bring the keys back
 		b.delete(slices.Concat(root, queueKey(name)))
-		space := slices.Concat(root, []byte{spaceQueueState})
-		if err := s.eachPrefix(space, len(root)+partitionPrefix, func(it *pebble.Iterator, partition []byte) {
-			keys := slices.Concat(partition, []byte{byte(len(name))}, []byte(name))
-			if it.SeekGE(keys) && bytes.HasPrefix(it.Key(), keys) {
-				b.deletePrefix(keys)
+		for _, kind := range []byte{spaceQueueState, spaceJobs} {
+			space := slices.Concat(root, []byte{kind})
+			err := s.eachPrefix(space, len(root)+partitionPrefix, func(it *pebble.Iterator, partition []byte) {
+				keys := slices.Concat(partition, []byte{byte(len(name))}, []byte(name))
+				if it.SeekGE(keys) && bytes.HasPrefix(it.Key(), keys) {
+					b.deletePrefix(keys)
+				}
+			})
+			if err != nil {
+				return err
 			}
-		}); err != nil {
-			return err
 		}
 	}
 	return b.Commit(true)
+}
+
+// DeleteQueueState adds the removal of a queue's floor and runs in p to the batch.
+func (b *Batch) DeleteQueueState(p PartitionID, queue string) { b.deletePrefix(p.floorKey(queue)) }
+
+// DeleteQueueTopic adds the removal of all that a queue knows of a topic to the batch.
+func (b *Batch) DeleteQueueTopic(topic TopicID, partitions int, queue string) {
+	b.deletePrefix(PartitionID{topic, allPartitions}.jobsPrefix(queue))
+	for n := range int32(partitions) {
+		p := PartitionID{topic, n}
+		b.DeleteQueueState(p, queue)
+		b.deletePrefix(p.jobsPrefix(queue))
+	}
 }
 
 // eachPrefix calls fn with each distinct prefix of n bytes among the keys of a space. fn may move the iterator.
@@ -103,15 +124,15 @@ const (
 	Available RecordState = iota
 	// InWork records have a lease. In a store that has just been opened, they had one at a crash.
 	InWork
-	// Finished records are accepted or gone. Offsets that hold nothing to deliver are finished too.
+	// Finished records are accepted, gone, or in the JobBook. Offsets that hold nothing to deliver are finished too.
 	Finished
-	// Dying records are dead as soon as they have their copy in the dead-letter topic.
+	// Dying is JobDying in a run of a release without a JobBook.
 	Dying
-	// Dead records are not delivered until they are redriven.
+	// Dead is JobDead in such a run.
 	Dead
 )
 
-// RecordStatus is all that a queue stores of a record. The zero value is that of a record that was never delivered.
+// RecordStatus is what a run stores of its records. The zero value is that of a record that was never delivered.
 type RecordStatus struct {
 	State    RecordState
 	Crashes  uint8 // in a row at which it was in work
@@ -131,6 +152,17 @@ type QueueRun struct {
 type QueueFloor struct {
 	Offset  int64 // everything below is finished
 	Cleaned int64 // the cleaner point when the queue began: gaps below it may be older than the queue
+	// Jobs is nil if the JobBook is empty. A release that does not know it fails to decode the floor, and so does not
+	// take the book's jobs for finished.
+	Jobs *JobSummary
+}
+
+// RunsFrom returns the offset at which the runs begin.
+func (f QueueFloor) RunsFrom() int64 {
+	if f.Jobs != nil {
+		return f.Jobs.RunsFrom
+	}
+	return f.Offset
 }
 
 func (p PartitionID) queuePrefix(room int) []byte {
@@ -148,7 +180,28 @@ func (p PartitionID) runKey(queue string, from int64) []byte {
 }
 
 func (f QueueFloor) encode() []byte {
-	return binary.BigEndian.AppendUint64(putInt64(f.Offset), uint64(f.Cleaned))
+	v := binary.BigEndian.AppendUint64(putInt64(f.Offset), uint64(f.Cleaned))
+	if f.Jobs != nil {
+		v = f.Jobs.appendTo(v)
+	}
+	return v
+}
+
+const floorLength = 16
+
+func decodeQueueFloor(v []byte) (f QueueFloor, ok bool) {
+	if len(v) < floorLength {
+		return QueueFloor{}, false
+	}
+	f = QueueFloor{Offset: int64(binary.BigEndian.Uint64(v)), Cleaned: int64(binary.BigEndian.Uint64(v[8:]))}
+	ok = true
+	if len(v) > floorLength {
+		f.Jobs, ok = decodeJobSummary(v[floorLength:])
+	}
+	if !ok || f.Offset < 0 || f.Cleaned < 0 || f.RunsFrom() < f.Offset {
+		return QueueFloor{}, false
+	}
+	return f, true
 }
 
 const runHeader = 30
@@ -178,9 +231,9 @@ func decodeQueueEntry(k, v []byte) (e queueEntry, err error) {
 	i64 := func(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 	valid := false
 	switch {
-	case len(k) == 0 && len(v) == 16:
-		e.isFloor, e.floor = true, QueueFloor{i64(v), i64(v[8:])}
-		valid = e.floor.Offset >= 0 && e.floor.Cleaned >= 0
+	case len(k) == 0:
+		e.isFloor = true
+		e.floor, valid = decodeQueueFloor(v)
 	case len(k) == 8 && len(v) >= runHeader:
 		r := QueueRun{i64(k), i64(v), RecordStatus{
 			State: RecordState(v[8]), Crashes: v[9], Attempts: int32(binary.BigEndian.Uint32(v[10:])),
@@ -202,6 +255,8 @@ func checkQueueKey(k, v []byte) (err error) {
 		_, err = decodeQueue(v)
 	case k[0] == spaceQueueState:
 		_, err = decodeQueueEntry(k[min(len(k), partitionPrefix):], v)
+	case k[0] == spaceJobs:
+		err = checkJobKey(k, v)
 	}
 	return err
 }
@@ -242,17 +297,20 @@ func (b *Batch) DeleteQueueRun(p PartitionID, queue string, from int64) {
 }
 
 // ClampQueues durably drops what queues know of p's offsets from end on. It returns the queues that it has changed,
-// with the offset that each had reached.
+// with the offset that each had reached. A queue that finds jobs beyond its runs drops those itself.
 func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64, err error) {
 	b, reached := s.NewBatch(), map[string]int64{}
 	err = s.scan(p.queuePrefix(0), func(k, v []byte) error {
 		e, err := decodeQueueEntry(k, v)
-		to := max(e.floor.Offset, e.run.To)
+		to := max(e.floor.RunsFrom(), e.run.To)
 		switch {
 		case err != nil || to <= end: // a bad value stops its queue, not the partition
 			return nil
 		case e.isFloor:
-			b.SetQueueFloor(p, e.queue, QueueFloor{end, min(end, e.floor.Cleaned)})
+			if e.floor.Jobs != nil {
+				e.floor.Jobs.RunsFrom = end
+			}
+			b.SetQueueFloor(p, e.queue, QueueFloor{min(end, e.floor.Offset), min(end, e.floor.Cleaned), e.floor.Jobs})
 		case e.run.From < end:
 			b.SetQueueRun(p, e.queue, QueueRun{e.run.From, end, e.run.RecordStatus})
 		default:
@@ -271,13 +329,18 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 // that deletes a topic, and by a write that races with a deletion. Not synced.
 func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
 	b := s.NewBatch()
-	err := s.eachPrefix([]byte{spaceQueueState}, 1+len(TopicID{}), func(_ *pebble.Iterator, topic []byte) {
-		if !live(TopicID(topic[1:])) {
-			b.deletePrefix(topic)
+	for _, space := range []byte{spaceQueueState, spaceJobs} {
+		err := s.eachPrefix([]byte{space}, 1+len(TopicID{}), func(_ *pebble.Iterator, topic []byte) {
+			if !live(TopicID(topic[1:])) {
+				b.deletePrefix(topic)
+			}
+		})
+		if err != nil {
+			return err
 		}
-	})
-	if err != nil || b.b.Empty() {
-		return err
+	}
+	if b.b.Empty() {
+		return nil
 	}
 	return b.Commit(false)
 }

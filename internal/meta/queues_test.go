@@ -17,7 +17,7 @@ func TestQueueFormat(t *testing.T) {
 	r := QueueRun{3, 5, RecordStatus{Dead, 1, 6, 7, 8, "r"}}
 	kit.Eq(t, "key", fmt.Sprintf("%x", p.runKey("q", 3)), fmt.Sprintf("09%032x%08x0171%016x", 1, 2, 3))
 	kit.Eq(t, "run", fmt.Sprintf("%x", r.encode()), fmt.Sprintf("%016x0401%08x%016x%016x72", 5, 6, 7, 8))
-	kit.Eq(t, "floor", fmt.Sprintf("%x", QueueFloor{1, 2}.encode()), fmt.Sprintf("%016x%016x", 1, 2))
+	kit.Eq(t, "floor", fmt.Sprintf("%x", QueueFloor{Offset: 1, Cleaned: 2}.encode()), fmt.Sprintf("%016x%016x", 1, 2))
 }
 
 // The state of a queue and a transaction's decision in one batch survive a power cut together or not at all.
@@ -62,7 +62,7 @@ func TestQueueStateIsDropped(t *testing.T) {
 // Any key and value of a queue is corrupt, or decodes and encodes to the same bytes (F16).
 func FuzzQueueValues(f *testing.F) {
 	p := id(1, 0)
-	f.Add(p.floorKey("q")[partitionPrefix:], QueueFloor{1, 2}.encode())
+	f.Add(p.floorKey("q")[partitionPrefix:], QueueFloor{Offset: 1, Cleaned: 2}.encode())
 	f.Add(p.runKey("\xff", 3)[partitionPrefix:], QueueRun{3, 5, RecordStatus{Dead, 1, 6, 7, 8, "r"}}.encode())
 	f.Add([]byte{255}, []byte(`{"maxAttempts":-1,"leaseNs":5,"topics":["a"]}`))
 	f.Fuzz(func(t *testing.T, k, v []byte) {

@@ -98,12 +98,18 @@ func (r *Repair) Restore(incarnation int32, topics []Topic) error {
 
 // ExemptTopic records that a new topic id has lost no keys, even if it falls into a lost range. It counts as a Repair.
 func (s *Store) ExemptTopic(id TopicID) error {
-	r, keys := s.NewRepair(), prefixSpan(append([]byte{spacePartition}, id[:]...)...)
-	queues := prefixSpan(append([]byte{spaceQueueState}, id[:]...)...)
-	if r.damage.find(keys) == nil && r.damage.find(queues) == nil {
+	r := s.NewRepair()
+	rest := *r.damage
+	isAffected := false
+	for _, space := range []byte{spacePartition, spaceQueueState, spaceJobs} {
+		keys := prefixSpan(append([]byte{space}, id[:]...)...)
+		isAffected = isAffected || rest.find(keys) != nil
+		rest = rest.without(keys)
+	}
+	if !isAffected {
 		return nil
 	}
-	return r.commit(r.damage.without(keys).without(queues))
+	return r.commit(rest)
 }
 
 // PartitionLoss says what damage has taken of a partition's keys.
@@ -205,7 +211,8 @@ func (r *Repair) Groups() bool {
 }
 
 // Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
-// older floors and finished runs, which stay true. The records of all other lost runs are available again.
+// older floors and finished runs, which stay true. The records of all other lost runs are available again. For a queue
+// with a JobBook, see markLostJobs.
 func (r *Repair) Queues() (lost bool, err error) {
 	for _, space := range []byte{spaceQueue, spaceQueueState} {
 		lost = lost || r.damage.find(prefixSpan(space)) != nil
@@ -220,7 +227,11 @@ func (r *Repair) Queues() (lost bool, err error) {
 			return lost, err
 		}
 	}
-	return lost, nil
+	lost = lost || r.damage.find(prefixSpan(spaceJobs)) != nil
+	if !lost {
+		return false, nil
+	}
+	return true, r.markLostJobs()
 }
 
 // CommitExceptTxns durably gives up all lost keys but those of transactional ids.

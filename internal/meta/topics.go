@@ -122,7 +122,7 @@ func (s *Store) DropTopic(t Topic) error {
 
 func (s *Store) dropPartitions(id TopicID) *Batch {
 	b := s.NewBatch()
-	for _, space := range []byte{spacePartition, spaceDirty, spaceQueueState} {
+	for _, space := range []byte{spacePartition, spaceDirty, spaceQueueState, spaceJobs} {
 		b.deletePrefix(append([]byte{space}, id[:]...))
 	}
 	return b

@@ -1,33 +1,42 @@
 package queue
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// clock is the time and the timers of all queues of an engine. What is due follows the monotonic clock, so that setting
-// the wall clock neither fires a retry nor puts it off. Only what is stored follows the wall clock.
+// clock is the time and the timers of all queues of an engine.
 type clock struct {
 	began time.Time
 	wall  func() int64 // ms since 1970
 	wheel *wheel.Wheel
+	// wallIsSteady says that the wall clock cannot step, so nothing has to watch it.
+	wallIsSteady bool
 }
 
-// instant is one reading of both clocks. Records that are answered together share it, so that their runs merge.
+// instant is one reading of both clocks.
 type instant struct {
 	time.Time
-	wall int64 // ms
+	elapsed int64 // ms; see clock.elapsed
+	wall    int64 // ms
 }
 
-func (c *clock) now() instant { return instant{time.Now(), c.wall()} }
+func (c *clock) now() instant {
+	now := time.Now()
+	return instant{now, now.Sub(c.began).Milliseconds(), c.wall()}
+}
 
 // elapsed is the monotonic clock in ms.
 func (c *clock) elapsed() int64 { return time.Since(c.began).Milliseconds() }
 
-// elapsedAt returns what elapsed will be, a delay after the instant.
-func (c *clock) elapsedAt(now instant, delay time.Duration) int64 {
-	return (now.Sub(c.began) + delay).Milliseconds()
+// elapsedAfter returns the first value of elapsed at which a delay has passed since the instant.
+func (c *clock) elapsedAfter(now instant, delay time.Duration) int64 {
+	if delay <= 0 {
+		return now.elapsed
+	}
+	return (now.Sub(c.began) + min(delay, maxDelay) + time.Millisecond - 1).Milliseconds()
 }
 
 func (c *clock) schedule(timer *wheel.Timer, delay time.Duration) { c.wheel.Schedule(timer, delay) }
@@ -38,3 +47,57 @@ func (c *clock) scheduleAt(timer *wheel.Timer, at int64) {
 }
 
 func (c *clock) cancel(timer *wheel.Timer) { c.wheel.Cancel(timer) }
+
+// wallWatch notices that the wall clock has gained on the timers, because it was set or because the host slept. Timers
+// that stand for a time of the wall clock are late then.
+type wallWatch struct {
+	clock  *clock
+	onGain func() // ends the watch
+	timer  wheel.Timer
+	on     atomic.Bool
+	lead   atomic.Int64 // the least difference of the two clocks by which a timer has been set
+}
+
+const (
+	wallCheckInterval = time.Second
+	wallTolerance     = 10 // ms
+)
+
+func (w *wallWatch) init(c *clock, onGain func()) {
+	w.clock = c
+	w.onGain = onGain
+	w.timer.Init(w.check)
+}
+
+// start covers a timer that was set at that instant.
+func (w *wallWatch) start(now instant) {
+	if w.clock.wallIsSteady {
+		return
+	}
+	lead := now.wall - now.elapsed
+	wasOn := w.on.Swap(true)
+	if !wasOn || lead < w.lead.Load() {
+		w.lead.Store(lead)
+	}
+	if !wasOn {
+		w.clock.schedule(&w.timer, wallCheckInterval)
+	}
+}
+
+func (w *wallWatch) stop() {
+	if w.on.Swap(false) {
+		w.clock.cancel(&w.timer)
+	}
+}
+
+func (w *wallWatch) check() {
+	now := w.clock.now()
+	switch {
+	case !w.on.Load():
+	case now.wall-now.elapsed > w.lead.Load()+wallTolerance:
+		w.on.Store(false)
+		w.onGain()
+	default:
+		w.clock.schedule(&w.timer, wallCheckInterval)
+	}
+}

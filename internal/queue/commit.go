@@ -126,7 +126,7 @@ func (q *Queue) write() error {
 	}
 	b := q.store.NewBatch()
 	needed := q.stagedEnds()
-	undo := q.stage(b)
+	staged := q.stage(b)
 	q.counts.Syncs++
 
 	q.unlock()
@@ -136,9 +136,10 @@ func (q *Queue) write() error {
 	}
 	q.mu.Lock()
 	if err != nil {
-		undo()
+		staged.undo(q)
 		return err
 	}
+	staged.saved(q)
 	for _, end := range needed {
 		if end.partition.staged == end.upTo {
 			end.partition.staged = 0
@@ -175,35 +176,86 @@ func precede(b *meta.Batch, ends []logEnd) error {
 	return nil
 }
 
-// stage adds all changes to b, which may hold other writes too. undo marks them as unsaved again.
-func (q *Queue) stage(b *meta.Batch) (undo func()) {
-	partitions := q.unsaved
-	withSettings := q.settingsUnsaved
-	q.unsaved = nil
-	q.settingsUnsaved = false
+// stagedChanges is what one batch holds.
+type stagedChanges struct {
+	settings      bool
+	removedTopics int // the first of Queue.removedTopics
+	ids           map[*meta.JobIDs]struct{}
+	partitions    []stagedPartition
+}
 
-	if withSettings {
+type stagedPartition struct {
+	*partition
+	runKeys  map[int64]bool
+	replaced bool // its stored runs are deleted
+}
+
+// stage adds all changes to b.
+func (q *Queue) stage(b *meta.Batch) stagedChanges {
+	staged := stagedChanges{
+		settings: q.settingsUnsaved, removedTopics: len(q.removedTopics), ids: map[*meta.JobIDs]struct{}{},
+	}
+	if staged.settings {
 		b.SetQueue(q.name, q.settings)
 	}
-	keys := make([]map[int64]bool, len(partitions))
-	for i, p := range partitions {
-		p.unsaved = false
-		if p.deleted {
-			continue
-		}
-		// The floor is written even if it has not moved. Each new table then overlaps the older ones, so pebble merges
-		// them and drops the tombstones. A table without overlap it would only move down.
-		b.SetQueueFloor(p.id, q.name, meta.QueueFloor{Offset: p.runs.floor, Cleaned: p.cleanedBefore})
-		keys[i] = p.runs.takeChanges(
-			func(r meta.QueueRun) { b.SetQueueRun(p.id, q.name, r) },
-			func(from int64) { b.DeleteQueueRun(p.id, q.name, from) })
+	for _, t := range q.removedTopics {
+		b.DeleteQueueTopic(t.id, len(t.partitions), q.name)
 	}
 
-	return func() {
-		q.settingsUnsaved = q.settingsUnsaved || withSettings
-		for i, p := range partitions {
-			p.runs.markUnsaved(keys[i])
-			p.markUnsaved()
+	q.begin()
+	for _, p := range q.unsaved {
+		p.unsaved = false
+		if !p.deleted {
+			staged.partitions = append(staged.partitions, p.stage(b))
+			staged.ids[p.topic.ids] = struct{}{}
 		}
+	}
+	for ids := range staged.ids {
+		ids.Stage(b)
+	}
+	q.unsaved = nil
+	q.settingsUnsaved = false
+	return staged
+}
+
+func (p *partition) stage(b *meta.Batch) stagedPartition {
+	q := p.queue
+	staged := stagedPartition{partition: p, replaced: p.replacesState}
+	p.replacesState = false
+	if staged.replaced {
+		b.DeleteQueueState(p.id, q.name)
+	}
+
+	// The floor is written even if it has not moved. Each new table then overlaps the older ones, so pebble merges
+	// them and drops the tombstones. A table without overlap it would only move down.
+	floor := meta.QueueFloor{Offset: p.runs.floor, Cleaned: p.cleanedBefore}
+	if !p.book.IsEmpty() {
+		floor.Jobs = &meta.JobSummary{RunsFrom: p.runs.floor, PerKey: p.perKey, Steady: p.steady(), Wall: q.now.wall}
+	}
+	b.SetQueueFloor(p.id, q.name, p.book.Stage(b, floor))
+	staged.runKeys = p.runs.takeChanges(
+		func(r meta.QueueRun) { b.SetQueueRun(p.id, q.name, r) },
+		func(from int64) { b.DeleteQueueRun(p.id, q.name, from) })
+	return staged
+}
+
+// saved follows a commit that has succeeded.
+func (s *stagedChanges) saved(q *Queue) {
+	q.removedTopics = q.removedTopics[s.removedTopics:]
+	for ids := range s.ids {
+		ids.Saved()
+	}
+	for _, p := range s.partitions {
+		p.book.Saved()
+	}
+}
+
+// undo follows one that has failed, and marks its changes as unsaved again.
+func (s *stagedChanges) undo(q *Queue) {
+	q.settingsUnsaved = q.settingsUnsaved || s.settings
+	for _, p := range s.partitions {
+		p.replacesState = p.replacesState || p.replaced
+		p.runs.markUnsaved(p.runKeys)
+		p.markUnsaved()
 	}
 }

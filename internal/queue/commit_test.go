@@ -32,7 +32,7 @@ func (f *fixture) failStore() (repair func()) {
 func TestNoDeliveryWithoutADurableAttempt(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 1, func(f *fixture) {
 		repair := f.failStore()
-		_, err := f.acquire(Request{Max: 1}, time.Minute)
+		_, err := f.acquire(1, time.Minute)
 		f.wantError(err, context.DeadlineExceeded)
 		f.wantError(err, kafka.ErrMetaFailed)
 
@@ -56,10 +56,10 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 }
 
 // The store's keys follow the open records, not the finished ones.
-func TestAnswersAreStoredAsRuns(t *testing.T) {
+func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
 		var answers []Answer
-		for _, l := range kit.Must(f.acquire(Request{Max: 100}, time.Hour))(f) {
+		for _, l := range kit.Must(f.acquire(100, time.Hour))(f) {
 			answer := Answer{Lease: l}
 			if 10 <= l.Offset && l.Offset < 20 {
 				answer.Verdict = Release
@@ -71,6 +71,7 @@ func TestAnswersAreStoredAsRuns(t *testing.T) {
 		floor, runs, err := f.store.QueueState(meta.PartitionID{Topic: meta.TopicID{1}}, "q")
 		kit.Check(f, err)
 		kit.Eq(f, "floor", floor.Offset, 10)
-		kit.Eq(f, "runs", len(runs), 2)
+		kit.Eq(f, "runs", len(runs), 0)
+		kit.Eq(f, "runs begin at", floor.RunsFrom(), 100)
 	})
 }

@@ -23,7 +23,10 @@ type Host interface {
 	// Log returns a new reader of a partition, or nil if the partition is gone. See Log.Watch for wake.
 	Log(id meta.PartitionID, wake func()) Log
 	// Claim calls register unless the name is a consumer group's. No group can take the name during the call.
-	Claim(name string, register func()) error
+	//
+	// If fromGroup is not "", it first stores the queue with that group's offsets as its floors. That group may have the
+	// same name, and is then deleted in the same batch.
+	Claim(name, fromGroup string, settings meta.Queue, register func()) error
 	// Copy appends records to a topic, waits until they are durable, and returns a result for each.
 	Copy(topic string, copies []Copy) []error
 }
@@ -56,6 +59,8 @@ type Options struct {
 	Logger   *slog.Logger
 	Now      func() int64 // wall clock in ms
 	ReadOnly bool
+	// NowIsSteady says that Now keeps in step with package time for good, as it does in virtual time.
+	NowIsSteady bool
 	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
 }
@@ -76,7 +81,7 @@ type Coordinator struct {
 // New reads the settings of all queues. Their state is read on first use.
 func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{options: o, admin: make(chan struct{}, 1)}
-	c.clock = clock{began: time.Now(), wall: o.Now, wheel: o.Wheel}
+	c.clock = clock{began: time.Now(), wall: o.Now, wheel: o.Wheel, wallIsSteady: o.NowIsSteady}
 	c.mu.queues = map[string]*Queue{}
 	c.mu.byTopic = map[string]map[string]*Queue{}
 	return c, c.loadQueues()
@@ -115,17 +120,24 @@ func (c *Coordinator) follow(q *Queue, topics []string) {
 	}
 }
 
-// remove forgets a queue that has stopped.
-func (c *Coordinator) remove(q *Queue) {
+// unfollow ends follow.
+func (c *Coordinator) unfollow(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.mu.queues, q.name)
-	for _, topic := range q.settings.Topics {
+	for _, topic := range topics {
 		delete(c.mu.byTopic[topic], q.name)
 		if len(c.mu.byTopic[topic]) == 0 {
 			delete(c.mu.byTopic, topic)
 		}
 	}
+}
+
+// remove forgets a queue that has stopped.
+func (c *Coordinator) remove(q *Queue) {
+	c.unfollow(q, q.settings.Topics)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.mu.queues, q.name)
 }
 
 // QueuesOf returns the queues that work on a topic, in no order. It may be called under any lock.
@@ -174,18 +186,22 @@ func (c *Coordinator) change(ctx context.Context, fn func() error) error {
 }
 
 // Join adds a member that works on settings.Topics. It creates the queue if needed, and stores the settings durably.
-func (c *Coordinator) Join(ctx context.Context, name string, settings meta.Queue) (m *Member, err error) {
+func (c *Coordinator) Join(
+	ctx context.Context, name string, settings meta.Queue, options MemberOptions,
+) (m *Member, err error) {
 	if name == "" || len(name) > meta.MaxQueueName {
 		return nil, fmt.Errorf("%w: the name of a queue has 1 to %d bytes", kafka.ErrInvalidGroup, meta.MaxQueueName)
 	}
 
 	err = c.change(ctx, func() error {
 		if !c.Has(name) {
-			if err := c.options.Host.Claim(name, func() { c.add(name, meta.Queue{}) }); err != nil {
+			bare := settings
+			bare.Topics = nil // join adds them
+			if err := c.options.Host.Claim(name, options.FromGroup, bare, func() { c.add(name, bare) }); err != nil {
 				return err
 			}
 		}
-		m, err = c.Queue(name).join(settings)
+		m, err = c.Queue(name).join(settings, options)
 		return err
 	})
 	if err != nil {
@@ -216,7 +232,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 
 		_ = q.stop(unknown) // a failed store fails the deletion too
 		if err := c.options.Store.DeleteQueue(name); err != nil {
-			c.add(name, q.settings).rewrite() // it goes on with the state that the store turns out to have
+			_ = c.add(name, q.settings).rewrite() // it goes on with the state that the store turns out to have
 			return err
 		}
 		c.remove(q)
@@ -250,8 +266,7 @@ func (c *Coordinator) Repaired(ctx context.Context) error {
 	return c.change(ctx, func() error {
 		errs := []error{c.loadQueues()}
 		for _, q := range c.Queues() {
-			q.rewrite()
-			errs = append(errs, q.Flush(ctx))
+			errs = append(errs, q.rewrite(), q.Flush(ctx))
 		}
 		return errors.Join(errs...)
 	})

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -24,7 +25,8 @@ type Copy struct {
 const errorHeaders = "__dlq.errors."
 
 // deadLetter returns the record with the headers that say where and why it died.
-func (d *DeadRecord) deadLetter(queue string) Copy {
+func (job *Job) deadLetter(queue string) Copy {
+	d := &job.Record
 	header := func(name, value string) kafka.Header {
 		return kafka.Header{Key: errorHeaders + name, Value: []byte(value)}
 	}
@@ -38,8 +40,8 @@ func (d *DeadRecord) deadLetter(queue string) Copy {
 			header("partition", strconv.Itoa(int(d.Partition))),
 			header("offset", strconv.FormatInt(d.Offset, 10)),
 			header("group", queue),
-			header("delivery.count", strconv.Itoa(int(d.Attempts))),
-			header("message", d.Reason),
+			header("delivery.count", strconv.Itoa(int(job.Status.Attempts))),
+			header("message", job.Status.Reason),
 		},
 	}
 }
@@ -83,12 +85,14 @@ func (q *Queue) copyStep() (more bool) {
 	thisStep := q.copyStepDone
 	defer close(thisStep)
 
+	q.begin()
 	dying := q.takeDying()
 	if len(q.dying) > 0 {
 		q.hurryCopier() // the step is full, so no pause follows
 	}
 	topic := q.settings.DeadLetter
 	errs := q.writeCopies(topic, dying)
+	q.begin()
 	for i := range dying {
 		dying[i].endCopy(topic, errs[i])
 	}
@@ -97,7 +101,7 @@ func (q *Queue) copyStep() (more bool) {
 	}
 
 	// Callers that wait for this step wake up after the next one has its channel, or nil says that none follows.
-	more = len(dying) > 0 && q.stopped == nil
+	more = len(dying)+len(q.dying) > 0 && q.stopped == nil
 	q.copyStepDone = nil
 	if more {
 		q.copyStepDone = make(chan struct{})
@@ -107,7 +111,7 @@ func (q *Queue) copyStep() (more bool) {
 
 // writeCopies durably appends the records to the dead-letter topic, and returns a result for each. It releases mu
 // meanwhile. If the queue has no such topic any more, they need no copy.
-func (q *Queue) writeCopies(topic string, dying []DeadRecord) []error {
+func (q *Queue) writeCopies(topic string, dying []Job) []error {
 	if topic == "" || len(dying) == 0 {
 		return make([]error, len(dying))
 	}
@@ -121,34 +125,51 @@ func (q *Queue) writeCopies(topic string, dying []DeadRecord) []error {
 	return q.host.Copy(topic, copies)
 }
 
-// endCopy makes a dying record dead or, if its copy has failed, has that tried again.
-func (d *DeadRecord) endCopy(topic string, err error) {
-	if !d.unchanged() {
-		return // it has left the log meanwhile
-	}
+// endCopy makes a dying job dead, unless its copy has failed and another try may succeed.
+func (job *Job) endCopy(topic string, copyErr error) {
+	p := job.partition
+	unchanged, err := job.isUnchanged()
 	if err != nil {
-		d.retryCopy(fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", d.TopicPartition, d.Offset,
-			topic, kafka.Certain(err)))
-		return
+		p.failCopier(err)
+	}
+	if !unchanged {
+		return // it has been cancelled, or has left the log
 	}
 
-	p := d.partition
-	p.setDead(d.Offset, d.Offset+1, d.RecordStatus)
-	if p.runs.first(copyDead) == nil {
+	dead := job.Status
+	switch {
+	case errors.Is(copyErr, kafka.ErrRecordTooLarge) || errors.Is(copyErr, kafka.ErrInvalidRecord):
+		note := shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), MaxReason/2)
+		dead.Reason = shorten(dead.Reason, MaxReason-len(note)) + note
+	case copyErr != nil:
+		p.retryCopy(job.Status, fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", p.tp, dead.Offset,
+			topic, kafka.Certain(copyErr)))
+		return
+	}
+	p.setDead(job.Status, dead)
+	if p.book.Count(meta.JobDying) == 0 {
 		p.copyFailure = fault{}
+	} else {
+		p.enlist(&p.queue.dying, &p.dying)
 	}
 }
 
-// retryCopy leaves the record dying, and makes its copy due again after the partition's backoff.
-func (d *DeadRecord) retryCopy(err error) {
-	p := d.partition
+// retryCopy leaves the job dying, and makes its copy due again after the partition's backoff.
+func (p *partition) retryCopy(old meta.Job, err error) {
 	q := p.queue
-	first := p.copyFailure.note(err, p.elapsed())
+	first := p.copyFailure.note(err, q.now.elapsed)
 	if first {
 		q.logger.Error("cannot write dead letter; will retry", "queue", q.name, "error", err)
 	}
-	p.set(d.Offset, d.Offset+1, status{RecordStatus: d.RecordStatus, due: p.copyFailure.retryAt})
-	p.enlist(&q.dying, &p.dying) // the next step sets its timer
+	job := old
+	job.RetryAt = max(p.copyFailure.retryAt+p.steadyShift, 1)
+	p.put(old, job) // the next step sets its timer
+}
+
+// failCopier has the copier come back after a read of the book has failed, also if the queue is not open.
+func (p *partition) failCopier(err error) {
+	p.failBook(err)
+	p.wakeAt(p.bookFailure.retryAt)
 }
 
 // Limits of one copy step. The bytes are those of keys and values.
@@ -157,46 +178,60 @@ const (
 	maxCopyBytes   = 4 << 20
 )
 
-// takeDying reads the records whose copy is due, and marks them as being copied. Partitions take turns.
-func (q *Queue) takeDying() (taken []DeadRecord) {
-	now := q.clock.elapsed()
+// takeDying reads the jobs whose copy is due. A partition that has more comes last in the next step.
+func (q *Queue) takeDying() (taken []Job) {
 	bytes := 0
-	q.readBytes = 0
-	for len(q.dying) > 0 && len(taken) < maxCopyRecords && bytes < maxCopyBytes {
-		if len(taken) > 0 && q.readBytes >= maxReadBytes {
-			break
-		}
+	hasRoom := func() bool {
+		return len(taken) == 0 || len(taken) < maxCopyRecords && bytes < maxCopyBytes && q.readBytes < maxReadBytes
+	}
+	for turns := len(q.dying); turns > 0 && hasRoom(); turns-- {
 		p := q.dying[0]
 		q.dying = q.dying[1:]
 		p.dying = false
-		if p.deleted {
+		if p.deleted || !p.refresh() {
 			continue
 		}
 
-		d, ok := p.takeDying(now)
-		if !ok {
-			p.arm(now)
-			continue
+		entries, err := p.book.Entries(meta.JobDying, meta.FirstEntry, maxCopyRecords)
+		for i := 0; i < len(entries) && err == nil; i++ {
+			if entries[i].At > max(p.steady(), 0) {
+				p.wakeAt(entries[i].At - p.steadyShift)
+				break
+			}
+			if !hasRoom() || i == maxCopyRecords-1 {
+				p.enlist(&q.dying, &p.dying)
+				break
+			}
+			var job Job
+			job, err = p.readDying(entries[i])
+			if job.partition != nil {
+				taken = append(taken, job)
+				bytes += len(job.Record.Key) + len(job.Record.Value)
+			}
 		}
-		taken = append(taken, d)
-		bytes += len(d.Key) + len(d.Value)
-		p.enlist(&q.dying, &p.dying)
+		if err != nil {
+			p.failCopier(err)
+		}
+		p.reportRemoved()
 	}
 	return taken
 }
 
-// takeDying is Queue.takeDying for one record.
-func (p *partition) takeDying(now int64) (DeadRecord, bool) {
-	if !p.refresh() {
-		return DeadRecord{}, false
+// readDying returns a dying job with its record, or the zero Job if that has left the log or is damaged.
+func (p *partition) readDying(e meta.Entry) (Job, error) {
+	status, err := p.book.JobOf(meta.JobDying, e)
+	if err != nil {
+		return Job{}, err
 	}
-	rec, st, ok := p.nextDue(copyDead, now)
+	rec, ok, err := p.recordOf(status)
+	if isDamage(e.Offset, err) {
+		p.retryCopy(status, err)
+		return Job{}, nil
+	}
 	if !ok {
-		return DeadRecord{}, false
+		return Job{}, err
 	}
-	st.due = never // so that it is not taken twice
-	p.set(rec.Offset, rec.Offset+1, st)
-	return DeadRecord{rec, st.RecordStatus, p}, true
+	return Job{Record: rec, Status: status, partition: p}, nil
 }
 
 // AwaitCopies waits until the copier has tried the records of these answers that are dying. It returns the error of
@@ -207,11 +242,11 @@ func (q *Queue) AwaitCopies(ctx context.Context, answers []Answer) error {
 	for len(answers) > 0 {
 		lease := answers[0].Lease
 		p := lease.partition
-		r := p.runs.at(lease.Offset)
+		job, err := p.book.Job(lease.Offset)
 		switch {
-		case p.deleted || r == nil || r.State != meta.Dying:
+		case p.deleted || err != nil || job.State != meta.JobDying: // the Flush that follows reports a failed store
 			answers = answers[1:]
-		case q.copyStepDone == nil || r.isPutOff():
+		case q.copyStepDone == nil || job.RetryAt != 0:
 			for _, err := range []error{p.copyFailure.err, p.obstacle(), q.stopped} {
 				if err != nil {
 					return fmt.Errorf("the record is not dead yet: %w", err)
@@ -226,9 +261,6 @@ func (q *Queue) AwaitCopies(ctx context.Context, answers []Answer) error {
 	}
 	return nil
 }
-
-// isPutOff reports whether a dying record waits for a retry, and neither for its first copy nor for the end of one.
-func (s *status) isPutOff() bool { return s.due != 0 && s.due != never }
 
 // Drain is Flush after the copier has had a turn for the records that are dying now.
 func (q *Queue) Drain(ctx context.Context) error {

@@ -1,13 +1,19 @@
 package queue
 
 import (
+	"cmp"
+	"slices"
+	"time"
+
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// Counts are a queue's totals since the engine was opened: records, and syncs of the store.
+// Counts are a queue's totals since the engine was opened: jobs, and syncs of the store.
 type Counts struct {
-	Delivered, Accepted, Released, Expired, Died, Redriven, Removed, Syncs int64
+	Delivered, Accepted, Released, Snoozed, Expired, Overruns int64
+	Died, Redriven, Dismissed, Cancelled, Duplicates, Removed int64
+	Syncs                                                     int64
 }
 
 // Description is a queue at one moment.
@@ -15,7 +21,7 @@ type Description struct {
 	Settings   meta.Queue
 	Counts     Counts
 	Members    int
-	Alone      bool     // a record runs alone, or waits to
+	Alone      bool     // a job runs alone, or waits to
 	Missing    []string // topics of members that do not exist
 	Partitions []PartitionDescription
 }
@@ -23,12 +29,22 @@ type Description struct {
 // PartitionDescription is a queue's state in one partition.
 type PartitionDescription struct {
 	kafka.TopicPartition
-	Floor                        int64 // -1 if the state cannot be read
-	Ready, InWork, Waiting, Dead int64 // records; dying and unreadable ones are waiting
-	Due                          int64 // wall clock in ms when the first waiting record is due, or kafka.NoTimestamp
-	Oldest                       int64 // timestamp in ms of the first open record, or kafka.NoTimestamp
-	Members, Requests            int   // for its topic
-	Err                          error // what holds records back
+	Floor int64 // all below it is finished; -1 if the state cannot be read
+
+	// Jobs. Retrying, dying and unreadable ones are waiting. Records that intake has not seen are ready.
+	Ready, Scheduled, Held, InWork, Waiting, Dead int64
+	Suspects                                      int64 // among the ready ones
+
+	// Times of the wall clock in ms, or kafka.NoTimestamp.
+	Due     int64 // when the first waiting job is due
+	NextDue int64 // when the first scheduled job is
+	Oldest  int64 // when the oldest open job became due
+
+	Overruns          []Overrun // the longest first
+	Members, Requests int       // for its topic
+	Paced             int       // of those requests, the ones that wait for their member's rate
+	Regrouping        bool      // no job starts until a new PerKey has been applied
+	Err               error     // what holds jobs back
 
 	// For readLog, which runs without the lock.
 	log       Log
@@ -37,35 +53,57 @@ type PartitionDescription struct {
 	stable    int64
 }
 
-// FirstOpen returns the offset below which all records are finished or dead.
-func (d *PartitionDescription) FirstOpen() int64 { return min(d.firstOpen, d.next) }
+// Overrun is a handler that has not returned within its time.
+type Overrun struct {
+	Offset  int64
+	Running time.Duration
+}
 
-// Describe describes the queue. Its time follows the open and dead records; see also Log.Count. After an error only
-// the counts are set.
-func (q *Queue) Describe() (Description, error) {
+// Describe describes the queue. Its time follows the leases; see also Log.Count. After an error only the counts are set.
+func (q *Queue) Describe() (Description, error) { return q.describe(false) }
+
+// DescribeAfterIntake is Describe for a caller that can wait some milliseconds. The queue first reads a bounded number of
+// new records, so that those that are scheduled, held or duplicates do not count as ready.
+func (q *Queue) DescribeAfterIntake() (Description, error) { return q.describe(true) }
+
+func (q *Queue) describe(intake bool) (Description, error) {
 	if err := q.lock(); err != nil {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		return Description{Counts: q.counts}, err
 	}
+	budget := glanceBudget
+	if intake {
+		budget = 4 * fullBudget
+	}
+	q.budget = budget
+	overruns := q.overruns()
 
-	d := Description{Settings: q.settings, Members: len(q.members), Alone: q.alone}
+	d := Description{Settings: q.settings, Members: len(q.members), Alone: q.suspects.alone || q.suspects.blocked}
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
-		members, requests := q.demandFor(t)
-		if members > 0 && len(t.partitions) == 0 {
+		demand := q.demandFor(t)
+		if demand.members > 0 && len(t.partitions) == 0 {
 			d.Missing = append(d.Missing, name)
 		}
 		for _, p := range t.partitions {
+			if p.isReady() && intake {
+				p.readAhead(never)
+			}
 			described := p.describe()
-			described.Members = members
-			described.Requests = requests
+			described.Members = demand.members
+			described.Requests = demand.requests
+			described.Paced = demand.paced
+			described.Overruns = overruns[p]
 			d.Partitions = append(d.Partitions, described)
-			d.Alone = d.Alone || requests > 0 && p.suspect
 		}
 	}
 	d.Counts = q.counts
-	q.unlock()
+	if q.budget < budget {
+		q.unlockAndSave()
+	} else {
+		q.unlock()
+	}
 
 	for i := range d.Partitions {
 		d.Partitions[i].readLog()
@@ -73,28 +111,62 @@ func (q *Queue) Describe() (Description, error) {
 	return d, nil
 }
 
-// demandFor counts the members that work on a topic, and their waiting requests.
-func (q *Queue) demandFor(t *topic) (members, requests int) {
+func (q *Queue) overruns() map[*partition][]Overrun {
+	if q.counts.Overruns == 0 {
+		return nil
+	}
+	all := map[*partition][]Overrun{}
+	for _, l := range q.leases {
+		if l.overrun {
+			running := q.now.Sub(l.deadline) + l.pool.runTime
+			all[l.partition] = append(all[l.partition], Overrun{l.Offset, running})
+		}
+	}
+	for _, overruns := range all {
+		slices.SortFunc(overruns, func(a, b Overrun) int {
+			return cmp.Or(cmp.Compare(b.Running, a.Running), cmp.Compare(a.Offset, b.Offset))
+		})
+	}
+	return all
+}
+
+// demand counts the members that work on a topic, and their waiting requests.
+type demand struct{ members, requests, paced int }
+
+func (q *Queue) demandFor(t *topic) (d demand) {
 	for m := range q.members {
 		if m.worksOn(t) {
-			members++
+			d.members++
 		}
 	}
 	for _, r := range q.requests {
-		if r.member.worksOn(t) {
-			requests++
+		if !r.member.worksOn(t) {
+			continue
+		}
+		d.requests++
+		if r.member.pacer.Next().After(q.now.Time) {
+			d.paced++
 		}
 	}
-	return members, requests
+	return d
 }
 
-// obstacle returns an error that keeps records of the partition from being read, or nil.
+// bookObstacle returns why jobs of the book could not be read lately, or nil.
+func (p *partition) bookObstacle() error {
+	p.bookFailure.expire(p.queue.now.elapsed)
+	return p.bookFailure.err
+}
+
+// obstacle returns an error that keeps jobs of the partition from being read, or nil.
 func (p *partition) obstacle() error {
-	if p.failure.err != nil || p.damage.err == nil {
-		return p.failure.err
+	if err := cmp.Or(p.failure.err, p.bookObstacle()); err != nil || p.damage.err == nil {
+		return err
+	}
+	if p.book.Unreadable() > 0 {
+		return p.damage.err
 	}
 	for r := range p.runs.from(0) {
-		if r.unreadable {
+		if r.due != 0 {
 			return p.damage.err
 		}
 	}
@@ -102,71 +174,109 @@ func (p *partition) obstacle() error {
 	return nil
 }
 
-// describe counts the records that have a run. readLog adds those that have never been delivered.
+// describe counts the jobs in the book and in runs. readLog adds the records that intake has not seen.
 func (p *partition) describe() PartitionDescription {
-	p.refresh()
-	d := PartitionDescription{
-		TopicPartition: p.tp, Floor: -1, Due: kafka.NoTimestamp, Oldest: kafka.NoTimestamp, Err: p.obstacle(),
+	d := PartitionDescription{TopicPartition: p.tp, Floor: -1, Due: never, NextDue: never, Oldest: never}
+	if p.runs != nil {
+		d.log = p.log
+		d.Floor = p.runs.floor
+		d.next = p.runs.next
+		d.stable = p.stable
+		d.Regrouping = p.isRegrouping()
+		p.describeRuns(&d)
+		if err := p.describeBook(&d); err != nil {
+			p.failBook(err)
+		}
 	}
-	if p.runs == nil {
-		return d
-	}
-	if d.Err == nil && p.runs.first(copyDead) != nil {
-		d.Err = p.copyFailure.err
-	}
-	if d.Err == nil {
-		d.Err = p.queue.storeFailure.err
+	for _, at := range []*int64{&d.Due, &d.NextDue, &d.Oldest} {
+		if *at == never {
+			*at = kafka.NoTimestamp
+		}
 	}
 
-	d.log = p.log
-	d.Floor = p.runs.floor
+	d.Err = p.obstacle()
+	if p.runs != nil && p.book.Count(meta.JobDying) > 0 {
+		d.Err = cmp.Or(d.Err, p.copyFailure.err)
+	}
+	d.Err = cmp.Or(d.Err, p.queue.storeFailure.err)
+	return d
+}
+
+// wallAt converts a time of steady. One that has passed is now.
+func (p *partition) wallAt(steady int64) int64 { return p.queue.now.wall + max(steady-p.steady(), 0) }
+
+func (p *partition) describeRuns(d *PartitionDescription) {
 	d.firstOpen = never
-	d.next = p.runs.next
-	d.stable = p.stable
-
-	now := p.elapsed()
-	due := int64(never)
 	p.runs.byOffset.Ascend(func(r *run) bool {
-		n := r.to - r.from
-		switch {
-		case r.State == meta.Finished:
+		if r.State == meta.Finished {
 			return true
-		case r.State == meta.Dead:
+		}
+		n := r.to - r.from
+		switch job := p.asJob(r.from, r.status); job.State {
+		case meta.JobDead:
 			d.Dead += n
 			return true
-		case r.State == meta.InWork:
+		case meta.JobInWork:
 			d.InWork += n
-		case r.State == meta.Available && r.due <= now && !r.unreadable:
+		case meta.JobReady:
 			d.Ready += n
 		default:
 			d.Waiting += n
-			due = min(due, max(r.due, now))
+			d.Due = min(d.Due, p.wallAt(job.RetryAt))
 		}
 		d.firstOpen = min(d.firstOpen, r.from)
 		return true
 	})
-	if due != never {
-		d.Due = p.queue.clock.wall() + due - now
+}
+
+func (p *partition) describeBook(d *PartitionDescription) (err error) {
+	count := p.book.Count
+	d.Suspects = count(meta.JobSuspect)
+	d.Ready += count(meta.JobReady) + d.Suspects
+	d.Scheduled = count(meta.JobScheduled)
+	d.Held = count(meta.JobHeld)
+	d.InWork += count(meta.JobInWork)
+	d.Waiting += count(meta.JobRetrying) + count(meta.JobDying)
+	d.Dead += count(meta.JobDead)
+
+	withFirst := func(index meta.Index, fn func(meta.Entry)) {
+		first, ok, readErr := p.book.First(index)
+		err = cmp.Or(err, readErr)
+		if ok {
+			fn(first)
+		}
 	}
-	return d
+	withFirst(meta.ByOffset, func(e meta.Entry) { d.Floor = min(d.Floor, e.Offset) })
+	withFirst(meta.ByAge, func(e meta.Entry) { d.Oldest = e.At })
+	withFirst(meta.JobScheduled, func(e meta.Entry) { d.NextDue = e.At })
+	for _, state := range []meta.Index{meta.JobRetrying, meta.JobDying} {
+		withFirst(state, func(e meta.Entry) { d.Due = min(d.Due, p.wallAt(e.At)) })
+	}
+	for _, job := range p.claimed {
+		d.Oldest = min(d.Oldest, job.Since)
+	}
+	return err
 }
 
 // readLog adds what only the log knows. It needs no lock.
 func (d *PartitionDescription) readLog() {
+	noteAge := func(timestamp int64) {
+		if timestamp != kafka.NoTimestamp && (d.Oldest == kafka.NoTimestamp || timestamp < d.Oldest) {
+			d.Oldest = timestamp
+		}
+	}
 	if d.next < d.stable {
 		n, first, err := d.log.Count(d.next, d.stable)
 		if err != nil {
 			n = d.stable - d.next // an upper bound
 		}
 		d.Ready += n
-		d.Oldest = first
-		if d.Err == nil {
-			d.Err = err
-		}
+		d.Err = cmp.Or(d.Err, err)
+		noteAge(first)
 	}
 	if d.firstOpen < d.next {
 		if n, first, _ := d.log.Count(d.firstOpen, d.firstOpen+1); n > 0 {
-			d.Oldest = first
+			noteAge(first)
 		}
 	}
 }

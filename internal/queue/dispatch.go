@@ -29,32 +29,29 @@ func (in *inbox) retireDispatcher() bool {
 	return !in.running
 }
 
-// round gives records to the waiting requests, stores their attempts and all other changes with one sync, and then
-// hands them out. It reports whether the queue has members.
+// round does the chores, gives jobs to the waiting requests, stores their attempts and all other changes with one sync,
+// and then hands them out. It reports whether the queue has members.
 func (q *Queue) round() (hasMembers bool) {
 	if err := q.lock(); err != nil {
 		return false
 	}
-	served := q.assign()
+	q.wakeAsked = false
+	q.tendAll()
+	q.budget = fullBudget
+	q.serving = q.assign()
+	hasUnread := q.readAheadForIDs()
+	if hasUnread || len(q.tending) > 0 {
+		q.wake()
+	}
 
 	began := time.Now()
-	hasAttempts := len(served) > 0 && !sabotage.On(sabotage.AttemptLate)
+	hasAttempts := len(q.serving) > 0 && !sabotage.On(sabotage.AttemptLate)
 	commitIsDue := !q.commitAt.IsZero() && !began.Before(q.commitAt)
 	var err error
 	if hasAttempts || commitIsDue {
 		err = q.commit()
 	}
-
-	// The commit has released mu, so requests may have been cancelled and answers may have come.
-	served = slices.DeleteFunc(served, func(r *request) bool { return r.ended })
-	if err != nil {
-		// No record is delivered without a durable attempt. The requests wait on, at the front.
-		for _, r := range served {
-			r.returnLeases()
-		}
-		q.requests = append(served, q.requests...)
-		served = nil
-	}
+	served := q.settle(err)
 	if q.hasUnsaved() {
 		q.commitWithin(commitDelay)
 	}
@@ -69,10 +66,45 @@ func (q *Queue) round() (hasMembers bool) {
 	severalWorkers := len(served)+len(q.requests) > 1
 	q.unlock()
 
+	// Only now, because a worker's first step is to take mu again.
+	for _, r := range served {
+		r.done <- struct{}{}
+	}
 	if severalWorkers {
 		q.gather(expectedArrivals, now.Sub(began))
 	}
 	return hasMembers
+}
+
+// settle returns the requests that get their leases after a commit. That has released mu, so requests may have ended
+// and jobs may have been cancelled. No job is delivered without a durable attempt. Requests that are left without a
+// lease wait on, at the front.
+func (q *Queue) settle(commitErr error) (served []*request) {
+	var empty []*request
+	served = slices.DeleteFunc(q.serving, func(r *request) bool {
+		if r.ended {
+			return true
+		}
+		r.leases = slices.DeleteFunc(r.leases, func(l *Lease) bool {
+			if commitErr != nil || l.cancelled.Load() {
+				l.end(Answer{Verdict: Return})
+			}
+			return l.ended
+		})
+		if len(r.leases) == 0 {
+			empty = append(empty, r)
+		}
+		return len(r.leases) == 0
+	})
+	q.serving = nil
+
+	if len(empty) > 0 {
+		q.requests = append(empty, q.requests...)
+		if commitErr == nil {
+			q.wake()
+		}
+	}
+	return served
 }
 
 // gather lets the workers of the last round run, so that those with quick jobs are all in the next one. Otherwise the
@@ -92,22 +124,23 @@ func (q *Queue) gather(expected int64, limit time.Duration) {
 
 // assign creates leases for the waiting requests, and returns the requests that have got some.
 func (q *Queue) assign() (served []*request) {
-	if len(q.requests) == 0 || q.alone {
+	if len(q.requests) == 0 || q.suspects.alone || q.settings.Paused {
 		return nil
 	}
 	if q.storeFailure.err != nil && q.store.Err() != nil {
 		return nil // their attempts could not be stored
 	}
 
-	now := q.clock.elapsed()
-	exclusive := q.assignAlone(now)
 	q.readBytes = 0
+	q.assignSuspects()
+	exclusive := q.suspects.alone || q.suspects.blocked
 	roundIsFull := func() bool { return len(served) > 0 && q.readBytes >= maxReadBytes }
 	var drained *Member // it has just found nothing, so its next requests need not look
+	served = make([]*request, 0, min(len(q.requests), usualRequests))
 	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
-		if !exclusive && r.member != drained && r.ctx.Err() == nil && !roundIsFull() {
-			r.fill(now)
-			if len(r.leases) == 0 {
+		if !exclusive && r.member != drained && !roundIsFull() {
+			foundNone := r.fill()
+			if foundNone {
 				drained = r.member
 			}
 		}
@@ -124,66 +157,52 @@ func (q *Queue) assign() (served []*request) {
 	return served
 }
 
-// assignAlone reports whether a record must run alone now. It leases that record once all other leases have ended.
-func (q *Queue) assignAlone(now int64) bool {
-	q.suspects = slices.DeleteFunc(q.suspects, func(p *partition) bool {
-		p.suspect = !p.deleted && p.runs.first(deliverAlone) != nil
-		return !p.suspect
-	})
-
-	for _, p := range q.suspects {
-		i := slices.IndexFunc(q.requests, func(r *request) bool { return r.member.worksOn(p.topic) })
-		if i < 0 || !p.refresh() {
-			continue
-		}
-		if rec, st, ok := p.nextDue(deliverAlone, now); ok {
-			if q.leases == 0 {
-				q.requests[i].lease(p, rec, st)
-				q.alone = true
-			}
-			return true
-		}
-	}
-	return false
-}
-
 const (
+	// usualRequests is the room that a round makes for the requests that it serves.
+	usualRequests = 64
 	// maxReadBytes ends a round or a copy step. It counts whole batches, since a small record keeps its batch in memory.
 	maxReadBytes = 32 << 20
 	// maxHeldBytes bounds the half-read batches of a queue. Above it, a partition keeps its turn to its batch's end.
 	maxHeldBytes = 32 << 20
 )
 
-// fill leases records to the request. Topics take turns, and so do the partitions of each.
-func (r *request) fill(now int64) {
+// fill leases jobs to the request, and reports whether the member has no more. The partitions of a topic take turns. So
+// do the topics, unless they have priorities.
+func (r *request) fill() (foundNone bool) {
 	m := r.member
+	if m.prioritize {
+		m.turn = 0
+	}
 	emptyTopics := 0 // in a row
-	for emptyTopics < len(m.topics) && len(r.leases) < r.Max {
-		if len(r.leases) > 0 && m.queue.readBytes >= maxReadBytes {
-			return
+	for emptyTopics < len(m.topics) {
+		if !r.wantsMore() || len(r.leases) > 0 && m.queue.readBytes >= maxReadBytes {
+			return false
 		}
-		t := m.topics[m.turn]
-		m.turn = (m.turn + 1) % len(m.topics)
-		if r.leaseFrom(t, now) {
+		found := r.leaseFrom(m.topics[m.turn])
+		if !found || !m.prioritize {
+			m.turn = (m.turn + 1) % len(m.topics)
+		}
+		if found {
 			emptyTopics = 0
 		} else {
 			emptyTopics++
 		}
 	}
+	return true
 }
 
-// leaseFrom leases one record of the topic, and reports whether there was one. It parks the partitions that have none.
-func (r *request) leaseFrom(t *topic, now int64) bool {
+// leaseFrom leases one job of the topic, and reports whether there was one. It parks the partitions that have none.
+func (r *request) leaseFrom(t *topic) bool {
 	for len(t.active) > 0 {
 		p := t.active[0]
-		rec, st, ok := p.nextRecord(now)
+		c, ok := p.nextJob()
 		if !ok {
 			t.active = t.active[1:]
-			p.park(now)
+			p.park()
 			continue
 		}
 
-		r.lease(p, rec, st)
+		r.lease(p, c, false)
 		keepsTurn := p.current != nil && p.queue.heldBytes > maxHeldBytes
 		if len(t.active) > 1 && !keepsTurn {
 			t.active = append(t.active[1:], p)

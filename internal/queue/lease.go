@@ -1,7 +1,12 @@
 package queue
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -12,77 +17,162 @@ import (
 // maxDelay caps leases and delays, so that sums of times do not overflow.
 const maxDelay = 100 * 365 * 24 * time.Hour
 
-// Lease is the right to answer for one delivery of a record. Its exported fields do not change.
+// Lease is the right to answer for one delivery of a job. Its exported fields do not change.
 type Lease struct {
 	kafka.TopicPartition
 	Offset        int64
 	LeaderEpoch   int32
 	Attempt       int32
-	FirstDeadline time.Time // its end unless it is renewed
+	FirstDeadline time.Time // its end unless it is renewed; in a Pool, the end of the handler's time
 
-	record    Record // until TakeRecord
-	request   *request
+	record    *Record // until TakeRecord
+	member    *Member
+	pool      *Pool // nil: it is from Member.Acquire
 	partition *partition
-	before    status // of the record, which Return gives it again
+	before    *meta.Job // the job in the book, which Return puts back; nil: it is plain
+	key       int64     // these two are for the book, should a plain job fail
+	timestamp int64
 	deadline  time.Time
-	timer     wheel.Timer
+	timer     *wheel.Timer // nil in a Pool
+	handedOut bool
+	overrun   bool
+	revoked   bool // the partition has forgotten the attempt
 	ended     bool
+
+	cancelled atomic.Bool
+	interrupt atomic.Pointer[context.CancelCauseFunc]
+}
+
+type leaseKey struct {
+	partition *partition
+	offset    int64
+}
+
+// firstAttempt is the status of a plain job that is in work.
+var firstAttempt = status{RecordStatus: meta.RecordStatus{State: meta.InWork, Attempts: 1}}
+
+// lease puts a job into work for the request.
+func (r *request) lease(p *partition, c candidate, alone bool) {
+	q := p.queue
+	rec := new(c.record)
+	l := &Lease{
+		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(), Attempt: 1,
+		record: rec, member: r.member, pool: r.pool, partition: p, before: c.job,
+	}
+	if c.job == nil {
+		l.key = hashKey(rec.Key)
+		l.timestamp = rec.Timestamp
+		p.set(rec.Offset, rec.Offset+1, firstAttempt)
+	} else {
+		job := *c.job
+		job.State = meta.JobInWork
+		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
+		job.Started = true
+		job.Alone = alone
+		l.Attempt = job.Attempts
+		p.put(*c.job, job)
+		if job.Wave == p.wave.number {
+			p.wave = wave{}
+		}
+	}
+
+	r.leases = append(r.leases, l)
+	r.member.pacer.Start(q.now.Time)
+	q.leases[leaseKey{p, l.Offset}] = l
 }
 
 func (l *Lease) queue() *Queue { return l.partition.queue }
 
 // TakeRecord returns the record, once. From then on the lease does not keep the record's batch in memory.
-func (l *Lease) TakeRecord() Record {
+func (l *Lease) TakeRecord() *Record {
 	record := l.record
-	l.record = Record{}
+	l.record = nil
 	return record
 }
 
-// Verdict says what becomes of a leased record.
+// InterruptWith has *interrupt called with kafka.ErrJobCancelled if the job is cancelled before the lease ends, or has
+// been.
+func (l *Lease) InterruptWith(interrupt *context.CancelCauseFunc) {
+	l.interrupt.Store(interrupt)
+	if l.cancelled.Load() {
+		(*interrupt)(kafka.ErrJobCancelled)
+	}
+}
+
+// Cancelled reports whether the job was cancelled while the lease held. An answer then only ends the lease.
+func (l *Lease) Cancelled() bool { return l.cancelled.Load() }
+
+func (l *Lease) cancel() {
+	l.cancelled.Store(true)
+	if interrupt := l.interrupt.Load(); interrupt != nil {
+		(*interrupt)(kafka.ErrJobCancelled)
+	}
+}
+
+// Verdict says what becomes of a leased job.
 type Verdict int8
 
 const (
 	// Accept finishes it.
 	Accept Verdict = iota
-	// Release makes it available after a delay, or dead if that was its last attempt.
+	// Release makes it ready after a delay, or dead if that was its last attempt.
 	Release
 	// Reject makes it dead.
 	Reject
-	// Return makes it available and gives its attempt back.
+	// Return makes it ready and gives its attempt back.
 	Return
+	// Snooze makes it ready after a delay, and gives its attempt back.
+	Snooze
 )
 
 // Answer ends a lease.
 type Answer struct {
 	Lease   *Lease
 	Verdict Verdict
-	Delay   time.Duration // for Release
-	Reason  string        // kept if the record dies; see MaxReason
+	Delay   time.Duration // for Release and Snooze
+	Reason  string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
 }
 
 // Answer applies all answers or none, and returns the commit that will store them. Queue.Hurry starts that at once.
 // Errors: kafka.ErrLeaseLost, ErrClosed.
 func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 	q := m.queue
-	now := q.clock.now()
+	now := time.Now()
 	q.mu.Lock()
-	defer q.mu.Unlock()
+	defer q.unlock()
 	if m.left {
 		return nil, kafka.ErrClosed
 	}
 	for _, a := range answers {
-		if err := m.check(a.Lease, now.Time); err != nil {
+		if err := m.check(a.Lease, now); err != nil {
 			return nil, err
 		}
 	}
 
+	q.prepareAnswers(answers...)
 	for _, a := range answers {
-		a.Lease.end(a, now)
+		a.Lease.end(a)
 	}
 	return q.commitWithin(commitDelay), nil
 }
 
-// Renew restarts all leases or none, and returns their deadlines. Errors: kafka.ErrLeaseLost, ErrClosed.
+// prepareAnswers precedes the end of leases. Accepting a plain job needs nothing. A job with an id must stay open until
+// the records that were produced meanwhile are read, since those may be its duplicates.
+func (q *Queue) prepareAnswers(answers ...Answer) {
+	if !slices.ContainsFunc(answers, func(a Answer) bool { return a.Verdict != Accept || a.Lease.before != nil }) {
+		return
+	}
+	q.begin()
+	hasID := func(a Answer) bool { return a.Lease.before != nil && a.Lease.before.ID != "" }
+	if q.stopped == nil && slices.ContainsFunc(answers, hasID) {
+		q.applyInbox()
+		q.budget = glanceBudget // rounds read ahead too, and should do the bulk
+		q.readAheadForIDs()
+	}
+}
+
+// Renew restarts all leases or none, and returns their deadlines. Errors: kafka.ErrLeaseLost, also with ErrJobCancelled;
+// ErrClosed.
 func (m *Member) Renew(leases ...*Lease) ([]time.Time, error) {
 	now := time.Now()
 	m.queue.mu.Lock()
@@ -94,12 +184,16 @@ func (m *Member) Renew(leases ...*Lease) ([]time.Time, error) {
 		if err := m.check(l, now); err != nil {
 			return nil, err
 		}
+		if l.Cancelled() {
+			return nil, fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, l.TopicPartition, l.Offset,
+				kafka.ErrJobCancelled)
+		}
 	}
 
 	deadlines := make([]time.Time, len(leases))
 	for i, l := range leases {
-		if l.request.RunTime == 0 {
-			l.extend(now, m.queue.settings.Lease)
+		if l.pool == nil {
+			l.extend(now)
 		}
 		deadlines[i] = l.deadline
 	}
@@ -111,113 +205,83 @@ func (m *Member) check(l *Lease, now time.Time) error {
 	switch {
 	case l == nil || l.queue() != m.queue:
 		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, m.queue.name)
-	case l.ended || !now.Before(l.deadline):
+	case l.ended || l.pool == nil && !now.Before(l.deadline):
 		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
 	}
 	return nil
 }
 
-// extend has the lease run out d after now. Other queues call this the visibility timeout.
-func (l *Lease) extend(now time.Time, d time.Duration) {
-	d = min(d, maxDelay)
-	l.deadline = now.Add(d)
+// extend has the lease run out after the queue's lease time. Other queues call this the visibility timeout.
+func (l *Lease) extend(now time.Time) {
 	q := l.queue()
-	q.clock.schedule(&l.timer, d)
+	d := min(q.settings.Lease, maxDelay)
+	l.deadline = now.Add(d)
+	q.clock.schedule(l.timer, d)
 }
 
-// expire runs on the lease's timer. Backoff is code of the application, so it is called before the lock is taken.
+// expire runs on the lease's timer.
 func (l *Lease) expire() {
-	var delay time.Duration
-	defer func() { // even if Backoff calls runtime.Goexit
-		q := l.queue()
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		l.endIfLate(delay)
-	}()
-	if l.request.Backoff != nil {
-		delay = l.request.Backoff(int(l.Attempt))
-	}
+	q := l.queue()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.begin()
+	l.endIfLate()
 }
 
 // endIfLate fails the attempt if the lease has run out.
-func (l *Lease) endIfLate(delay time.Duration) {
+func (l *Lease) endIfLate() {
 	q := l.queue()
-	if l.ended || time.Now().Before(l.deadline) {
+	if l.ended || l.pool != nil || q.now.Before(l.deadline) {
 		return
 	}
-
-	a := Answer{Verdict: Release, Delay: delay, Reason: "the lease ran out"}
-	if l.request.RunTime > 0 {
-		a.Reason += fmt.Sprintf(": the handler took longer than MaxRunTime, %v", l.request.RunTime)
-	}
 	q.counts.Expired++
-	l.end(a, q.clock.now())
+	l.end(Answer{Verdict: Release, Reason: "the lease ran out"})
 }
 
-// giveBack returns the record of a lease that has been handed out, unless its timer is about to fail the attempt.
-func (l *Lease) giveBack() {
-	l.endIfLate(0)
-	l.end(Answer{Verdict: Return}, instant{})
+// giveBack returns the jobs of the chosen leases that have been handed out, in the order of their offsets. It fails the
+// attempt of one whose timer is about to do that.
+func (q *Queue) giveBack(chosen func(*Lease) bool) {
+	var leases []*Lease
+	for _, l := range q.leases {
+		if l.handedOut && chosen(l) {
+			leases = append(leases, l)
+		}
+	}
+	slices.SortFunc(leases, func(a, b *Lease) int { return cmp.Compare(a.Offset, b.Offset) })
+	for _, l := range leases {
+		l.endIfLate()
+		l.end(Answer{Verdict: Return})
+	}
 }
 
-// end ends the lease, if it has not ended, and gives the record its next status.
-func (l *Lease) end(a Answer, now instant) {
+// revoke ends the lease without an effect on its job.
+func (l *Lease) revoke() {
+	l.revoked = true
+	l.end(Answer{Verdict: Return})
+}
+
+// end ends the lease, if it has not ended, and gives the job its next state.
+func (l *Lease) end(a Answer) {
 	if l.ended {
 		return
 	}
 	q := l.queue()
 	l.ended = true
-	if l.request.ended { // otherwise the lease has not been handed out, and has no timer
-		q.clock.cancel(&l.timer)
+	delete(q.leases, leaseKey{l.partition, l.Offset})
+	if l.timer != nil {
+		q.clock.cancel(l.timer)
+	}
+	if l.handedOut {
 		q.commitWithin(commitDelay)
 	}
-	member := l.request.member
-	delete(member.leases, l)
-	q.leases--
 
-	// An accepted record gives waiting requests nothing to do, unless they wait for a suspect's turn or for its end.
-	mayUnblock := a.Verdict != Accept || q.alone || len(q.suspects) > 0
-	if len(q.requests) > 0 && mayUnblock {
+	// An accepted plain job gives waiting requests nothing to do, unless they wait for a suspect's turn.
+	mayUnblock := a.Verdict != Accept || l.before != nil || q.suspects.blocked
+	if len(q.requests) > 0 && mayUnblock && !q.wakeAsked {
+		q.wakeAsked = true
 		q.wake()
 	}
-	q.alone = false
+	q.suspects.alone = false
 
-	l.applyVerdict(a, now)
-}
-
-// applyVerdict gives the record of a lease that has ended its next status.
-func (l *Lease) applyVerdict(a Answer, now instant) {
-	p := l.partition
-	q := p.queue
-	from, to := l.Offset, l.Offset+1
-	if r := p.runs.at(from); p.deleted || r == nil || r.State != meta.InWork {
-		return // the record has left the log
-	}
-
-	switch {
-	case a.Verdict == Accept:
-		q.counts.Accepted++
-		p.set(from, to, finished)
-	case a.Verdict == Return:
-		p.set(from, to, l.before)
-		p.schedule()
-	case a.Verdict == Reject || q.exhausted(l.Attempt):
-		p.kill(from, to, l.Attempt, a.Reason, now.wall)
-	default:
-		q.counts.Released++
-		p.set(from, to, q.released(l.Attempt, a.Delay, now))
-		p.schedule()
-	}
-}
-
-// released returns the status of a record that is due again after a delay.
-func (q *Queue) released(attempts int32, delay time.Duration, now instant) status {
-	delay = min(max(delay, 0), maxDelay)
-	if delay > 0 {
-		delay += time.Millisecond - 1 // round up
-	}
-	return status{
-		RecordStatus: meta.RecordStatus{Attempts: attempts, Time: now.wall, Delay: delay.Milliseconds()},
-		due:          q.clock.elapsedAt(now, delay),
-	}
+	l.applyVerdict(a)
 }

@@ -23,10 +23,11 @@ func TestLeaseRunsOutUnlessRenewed(t *testing.T) {
 
 func TestRenewDoesNotExtendARunTime(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 1, func(f *fixture) {
-		backoff := func(int) time.Duration { return time.Minute }
-		leases := kit.Must(f.acquire(Request{Max: 1, RunTime: time.Second, Backoff: backoff}, time.Hour))(f)
-		kit.Must(f.member.Renew(leases...))(f)
-		f.takeAfter(time.Second+time.Minute, "0/2")
+		lease := kit.Must(f.member.NewPool(time.Second).NewWorker().Acquire())(f)
+		time.Sleep(time.Second / 2)
+		kit.Eq(f, "deadline", kit.Must(f.member.Renew(lease))(f)[0], lease.FirstDeadline)
+		f.takeNothing()
+		kit.Eq(f, "overruns", len(f.describe().Partitions[0].Overruns), 1)
 	})
 }
 

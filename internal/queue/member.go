@@ -1,47 +1,56 @@
 package queue
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// Member takes records of some of a queue's topics. Its methods are safe for concurrent use.
+// MemberOptions are the settings that belong to one member.
+type MemberOptions struct {
+	Rate       float64 // starts a second; 0: no limit
+	Prioritize bool    // its topics are served in their order, not in turn
+	FromGroup  string  // see Host.Claim
+}
+
+// Member takes jobs of some of a queue's topics. Its methods are safe for concurrent use.
 type Member struct {
 	queue      *Queue
-	topicNames []string // sorted
+	topicNames []string // distinct
 	topics     []*topic // in the same order
 	turn       int      // index of the topic that is asked next
-	leases     map[*Lease]struct{}
-	left       bool // Leave has been called
-	draining   bool // it acquires no more
+	prioritize bool
+	pacer      client.Pacer
+	paceTimer  wheel.Timer
+	paceAt     time.Time // when that fires
+	left       bool      // Leave has been called
+	draining   bool      // it acquires no more
 }
 
-// Request says what Acquire is to lease.
-type Request struct {
-	Max int // records, at least 1
-	// RunTime, if not 0, replaces the queue's lease time. Renew does not extend it.
-	RunTime time.Duration
-	// Backoff, if set, gives the delay of a record whose lease runs out. It is called without locks.
-	Backoff func(attempt int) time.Duration
-	// Owner marks the leases for ReturnAll.
-	Owner any
+func newMember(q *Queue, topics []string, options MemberOptions) *Member {
+	m := &Member{queue: q, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate)}
+	m.paceTimer.Init(q.wake)
+	m.topicNames = sortedSet(topics)
+	if m.prioritize {
+		slices.SortFunc(m.topicNames, func(a, b string) int { return slices.Index(topics, a) - slices.Index(topics, b) })
+	}
+	return m
 }
 
-// request is a call of Acquire.
+// request is a wait for jobs.
 type request struct {
-	Request
-	ctx    context.Context
 	member *Member
+	max    int             // jobs, at least 1
+	pool   *Pool           // nil: it is a call of Acquire
+	ctx    context.Context // of that call
 	leases []*Lease
 	ended  bool          // its leases have been handed out, or it was cancelled
-	done   chan struct{} // closed when it ends
+	done   chan struct{} // capacity 1; gets a value after it has ended
 
 	unlisted bool // see unlist
 }
@@ -49,20 +58,14 @@ type request struct {
 // Queue returns the member's queue.
 func (m *Member) Queue() *Queue { return m.queue }
 
-// Acquire waits for records and returns their leases, once their attempts are durable. It waits through storage
-// errors. Errors: kafka.ErrClosed; ctx's, together with any error that holds records back.
-func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
-	q := m.queue
-	r := &request{Request: want, ctx: ctx, member: m, done: make(chan struct{})}
-	q.mu.Lock()
-	if m.draining {
-		q.mu.Unlock()
+// Acquire waits for up to max jobs and returns their leases, once their attempts are durable. It waits through storage
+// errors. Errors: kafka.ErrClosed; ctx's, together with any error that holds jobs back.
+func (m *Member) Acquire(ctx context.Context, max int) ([]*Lease, error) {
+	r := &request{member: m, max: max, ctx: ctx, done: make(chan struct{}, 1)}
+	m.queue.mu.Lock()
+	if !r.submit() {
 		return nil, kafka.ErrClosed
 	}
-	q.requests = append(q.requests, r)
-	q.arrivals.Add(1)
-	q.mu.Unlock()
-	q.wake()
 
 	select {
 	case <-r.done:
@@ -77,6 +80,25 @@ func (m *Member) Acquire(ctx context.Context, want Request) ([]*Lease, error) {
 	return r.leases, nil
 }
 
+// submit adds the request to the waiting ones, and reports whether it may. It releases mu.
+func (r *request) submit() bool {
+	q := r.member.queue
+	if r.member.draining || r.pool != nil && r.pool.draining {
+		q.unlock()
+		return false
+	}
+	q.requests = append(q.requests, r)
+	q.arrivals.Add(1)
+	mustWake := !q.wakeAsked
+	q.wakeAsked = true
+	q.unlock()
+
+	if mustWake {
+		q.wake()
+	}
+	return true
+}
+
 // giveUp ends a request whose context has ended, and returns the error for its caller. It returns nil if the request
 // has ended first: leases that were handed out must reach the caller.
 func (r *request) giveUp() error {
@@ -87,6 +109,7 @@ func (r *request) giveUp() error {
 		return nil
 	}
 
+	q.begin()
 	r.unlist()
 	r.cancel()
 	if err := r.member.obstacle(); err != nil {
@@ -95,10 +118,10 @@ func (r *request) giveUp() error {
 	return kafka.ContextError(r.ctx)
 }
 
-// worksOn reports whether the member takes records of the topic.
+// worksOn reports whether the member takes jobs of the topic.
 func (m *Member) worksOn(t *topic) bool { return slices.Contains(m.topics, t) }
 
-// obstacle returns an error that keeps records from the member, or nil.
+// obstacle returns an error that keeps jobs from the member, or nil.
 func (m *Member) obstacle() error {
 	err := m.queue.storeFailure.err
 	for _, t := range m.topics {
@@ -111,101 +134,99 @@ func (m *Member) obstacle() error {
 	return err
 }
 
-// lease puts a record into work for the request. before is its status so far.
-func (r *request) lease(p *partition, rec Record, before status) {
-	attempt := min(before.Attempts, math.MaxInt32-1) + 1
-	l := &Lease{
-		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(), Attempt: attempt,
-		record: rec, request: r, partition: p, before: before,
+// wantsMore reports whether the request can take another job now. If only the rate forbids that, a round follows when
+// it no longer does.
+func (r *request) wantsMore() bool {
+	if len(r.leases) >= r.max || r.ctx != nil && r.ctx.Err() != nil {
+		return false
 	}
-	inWork := meta.RecordStatus{State: meta.InWork, Attempts: attempt, Crashes: before.Crashes}
-	p.set(rec.Offset, rec.Offset+1, status{RecordStatus: inWork})
-
-	r.leases = append(r.leases, l)
-	r.member.leases[l] = struct{}{}
-	p.queue.leases++
+	m := r.member
+	q := m.queue
+	next := m.pacer.Next()
+	if !next.After(q.now.Time) {
+		return true
+	}
+	if !next.Equal(m.paceAt) {
+		m.paceAt = next
+		q.clock.schedule(&m.paceTimer, time.Until(next))
+	}
+	return false
 }
 
-// handOut starts the leases and ends the request.
+// handOut starts the leases and ends the request. The caller signals done.
 func (r *request) handOut(now time.Time) {
 	q := r.member.queue
 	for _, l := range r.leases {
-		l.timer.Init(l.expire)
-		l.extend(now, cmp.Or(r.RunTime, q.settings.Lease))
+		l.handedOut = true
+		if r.pool != nil {
+			r.pool.start(l, now)
+		} else {
+			l.timer = wheel.NewTimer(l.expire)
+			l.extend(now)
+		}
 		l.FirstDeadline = l.deadline
 	}
 	q.counts.Delivered += int64(len(r.leases))
 	r.ended = true
-	close(r.done)
-}
-
-// returnLeases undoes the leases of a request that has not ended.
-func (r *request) returnLeases() {
-	for _, l := range r.leases {
-		l.end(Answer{Verdict: Return}, instant{})
-	}
-	r.leases = nil
 }
 
 // unlist takes a request whose context has ended out of the waiting ones. Those that share the context go with it, so
-// that stopping n workers does not take n passes.
+// that stopping n callers does not take n passes.
 func (r *request) unlist() {
 	q := r.member.queue
 	if !r.unlisted {
 		q.requests = slices.DeleteFunc(q.requests, func(other *request) bool {
-			other.unlisted = other.ctx.Done() == r.ctx.Done()
+			other.unlisted = other.ctx != nil && other.ctx.Done() == r.ctx.Done()
 			return other.unlisted
 		})
 	}
 }
 
-// cancel ends the request without records. The caller takes it out of Queue.requests.
+// cancel ends the request without jobs. The caller takes it out of Queue.requests.
 func (r *request) cancel() {
 	q := r.member.queue
-	if len(q.suspects) > 0 {
-		q.wake() // other members may have waited for this request to run alone
+	if q.suspects.blocked {
+		q.wake() // other members may have waited for this request to run a job alone
 	}
-	r.returnLeases()
+	for _, l := range r.leases {
+		l.end(Answer{Verdict: Return})
+	}
+	r.leases = nil
 	r.ended = true
-	close(r.done)
+	r.done <- struct{}{}
+}
+
+// cancelRequests ends the chosen requests, also those whose attempts are being committed.
+func (q *Queue) cancelRequests(chosen func(*request) bool) {
+	var others []*request
+	for _, r := range q.requests {
+		if chosen(r) {
+			r.cancel()
+		} else {
+			others = append(others, r)
+		}
+	}
+	q.requests = others
+
+	for _, r := range q.serving {
+		if !r.ended && chosen(r) {
+			r.cancel()
+		}
+	}
 }
 
 // StopAcquiring makes waiting and later calls of Acquire return kafka.ErrClosed. Leases stay.
 func (m *Member) StopAcquiring() {
 	m.queue.mu.Lock()
 	defer m.queue.mu.Unlock()
+	m.queue.begin()
 	m.stopAcquiring()
 }
 
 func (m *Member) stopAcquiring() {
 	m.draining = true
-	var others []*request
-	for _, r := range m.queue.requests {
-		if r.member == m {
-			r.cancel()
-		} else {
-			others = append(others, r)
-		}
-	}
-	m.queue.requests = others
-
-	// Requests whose attempts are being committed are in no list. Their leases lead to them.
-	for l := range m.leases {
-		if !l.request.ended {
-			l.request.cancel()
-		}
-	}
-}
-
-// ReturnAll returns the leases that requests with this Owner have got.
-func (m *Member) ReturnAll(owner any) {
-	m.queue.mu.Lock()
-	defer m.queue.mu.Unlock()
-	for l := range m.leases {
-		if l.request.Owner == owner && l.request.ended {
-			l.giveBack()
-		}
-	}
+	m.queue.cancelRequests(func(r *request) bool { return r.member == m })
+	m.queue.clock.cancel(&m.paceTimer)
 }
 
 // Leave ends the member's requests and returns its leases. Queue.Flush makes that durable. It is idempotent.
@@ -213,6 +234,7 @@ func (m *Member) Leave() {
 	m.queue.mu.Lock()
 	defer m.queue.mu.Unlock()
 	if !m.left {
+		m.queue.begin()
 		m.leave()
 	}
 }
@@ -221,12 +243,11 @@ func (m *Member) leave() {
 	q := m.queue
 	m.stopAcquiring()
 	m.left = true
-	for l := range m.leases {
-		l.giveBack()
-	}
+	q.giveBack(func(l *Lease) bool { return l.member == m })
 	delete(q.members, m)
 
-	if len(q.members) == 0 { // an idle queue watches no log and holds no batch
+	if len(q.members) == 0 { // an idle queue watches nothing and holds no batch
+		q.wallWatch.stop()
 		for _, p := range q.partitions() {
 			p.watch(false)
 			p.dropBatches()

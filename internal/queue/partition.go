@@ -2,7 +2,6 @@ package queue
 
 import (
 	"errors"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -24,18 +23,35 @@ type partition struct {
 	woken   atomic.Bool  // it is in the inbox
 
 	runs          *runSet       // nil until it is loaded
+	book          *meta.JobBook // likewise
+	start         int64         // the log start, as of refresh
 	limit         int64         // the end of what may be delivered, as of refresh
 	stable        int64         // the last stable offset, as of refresh
 	staged        int64         // if not 0, records below it are not durable yet, and become so with the next commit
 	cleanedBefore int64         // see meta.QueueFloor
-	compacted     int64         // if not 0, runs below it may have lost records
-	removed       int64         // unfinished records that have left the log and are not reported yet
+	steadyShift   int64         // see steady
 	current       *indexedBatch // where new records come from; see hold
 	predatesQueue bool          // it existed when this process added its topic to the queue
-	retried       bool          // the last delivery was not of a new record
+	recovering    bool          // the book is still as the last process left it
+	replacesState bool          // the next commit deletes the stored runs first
+	waitedLast    bool          // the last delivery was of a job that had waited; see logHasTurn
+
+	// claimed has the book's jobs that are in work or suspects, so that an answer needs no read.
+	claimed map[int64]meta.Job
+
+	// Chores; see chores.go.
+	tendedIn  int64 // the value of Queue.holds at the last call of tend
+	perKey    int64 // see meta.JobSummary
+	regroupTo int64 // the limit to which the lines are being brought
+	regroupAt int64 // the offset at which that goes on
+	compacted int64 // if not 0, jobs below it may have lost their records
+	checkAt   int64 // the offset at which the search for those goes on
+	removed   int64 // unfinished records that have left the log and are not reported yet
+	wave      wave
 
 	failure     fault // the log or the stored state cannot be read
 	failedAt    int64 // the offset of failure, which ends when that is read
+	bookFailure fault // a job of the book cannot be read; it ends when that has not happened again
 	damage      fault // some records cannot be read; the others are delivered
 	copyFailure fault // the dead-letter topic refuses copies
 
@@ -45,7 +61,7 @@ type partition struct {
 
 	// Each of these says that it is in a list; see enlist.
 	active  bool // topic.active
-	suspect bool // Queue.suspects
+	tending bool // Queue.tending
 	dying   bool // Queue.dying
 	unsaved bool // Queue.unsaved
 	reading bool // Queue.reading
@@ -93,28 +109,49 @@ func (p *partition) set(from, to int64, st status) {
 	}
 }
 
-// resume makes the partition active, and starts the tasks that are due.
-func (p *partition) resume() {
-	if !p.deleted {
-		p.watch(false)
-		p.refresh()
-		p.schedule()
+// put replaces a job of the book, and puts the partition into the lists for the work that follows.
+func (p *partition) put(old, job meta.Job) {
+	p.book.Put(old, job)
+	p.markUnsaved()
+	p.claim(job)
+
+	switch job.State {
+	case meta.JobReady:
+		p.activate()
+	case meta.JobDying:
+		p.queue.copyFrom(p)
+	case meta.JobScheduled, meta.JobRetrying, meta.JobDead:
+		p.needsTending()
 	}
 }
 
-// schedule puts the partition into the lists for the work that it may have.
-func (p *partition) schedule() {
-	p.enlist(&p.topic.active, &p.active)
-	if p.runs == nil {
+// remove finishes a job of the book. It can fail only for a held one.
+func (p *partition) remove(job meta.Job) error {
+	if err := p.leaveLine(job); err != nil {
+		return err
+	}
+	p.put(job, meta.Job{Offset: job.Offset})
+	return nil
+}
+
+// steady returns the time by which retries are due; see meta.JobSummary.
+func (p *partition) steady() int64 { return p.queue.now.elapsed + p.steadyShift }
+
+// resume makes the partition active, and has its chores done.
+func (p *partition) resume() {
+	if p.deleted {
 		return
 	}
-	if p.runs.first(deliverAlone) != nil {
-		p.enlist(&p.queue.suspects, &p.suspect)
-	}
-	if p.runs.first(copyDead) != nil {
+	p.watch(false)
+	p.activate()
+	p.needsTending()
+	if p.refresh() && p.book.Count(meta.JobDying) > 0 {
 		p.queue.copyFrom(p)
 	}
 }
+
+// activate gives the partition turns to deliver.
+func (p *partition) activate() { p.enlist(&p.topic.active, &p.active) }
 
 // watch turns on or off that the log wakes the partition. Only a parked one needs that, and appends pay for it.
 func (p *partition) watch(on bool) {
@@ -124,33 +161,21 @@ func (p *partition) watch(on bool) {
 	}
 }
 
-// park ends the turns of a partition that had nothing to deliver at the time now.
-func (p *partition) park(now int64) {
+// park ends the turns of a partition that had nothing to deliver.
+func (p *partition) park() {
 	p.active = false
 	p.watch(true)
 
 	oldLimit := p.limit
-	if p.refresh() { // the log may have moved before it was watched
-		if p.limit > oldLimit {
-			p.schedule()
-		} else if p.limit < p.stable {
-			p.reachUnsynced()
-		}
+	if !p.refresh() { // the log may have moved before it was watched
+		return
 	}
-	p.arm(now)
-}
-
-// arm sets the timer for the first thing that is due after now.
-func (p *partition) arm(now int64) {
-	at := int64(never)
-	for t := deliver; t <= copyDead && p.runs != nil; t++ {
-		if due := p.runs.due(t); due > now {
-			at = min(at, due)
-		}
+	if p.limit > oldLimit {
+		p.activate()
+	} else if p.limit < p.stable {
+		p.reachUnsynced()
 	}
-	if at != never {
-		p.wakeAt(at)
-	}
+	p.arm()
 }
 
 // wakeAt has the partition woken by that time. It never puts the timer off, since another task may depend on it.
@@ -168,6 +193,13 @@ func (p *partition) suspend() {
 	p.dropBatches()
 }
 
+// abandon ends a partition that is no longer the queue's. Its leases stay until they are answered.
+func (p *partition) abandon() {
+	p.deleted = true
+	p.suspend()
+	p.dropClaims()
+}
+
 // reachUnsynced gets at records that are only written. If they are few, they share the sync of their first attempt.
 func (p *partition) reachUnsynced() {
 	if _, ok := p.log.Precede(p.stable); !ok {
@@ -175,7 +207,8 @@ func (p *partition) reachUnsynced() {
 		return
 	}
 	p.staged = p.stable
-	p.schedule()
+	p.limit = p.stable
+	p.activate()
 }
 
 // startSync makes the records durable that a worker is waiting for.
@@ -212,6 +245,19 @@ func (p *partition) fail(offset int64, err error) {
 	}
 }
 
+// failBook notes that a job of the book, or its record, cannot be read for now. Nothing is tried until the pause ends.
+func (p *partition) failBook(err error) {
+	q := p.queue
+	p.bookFailure.expire(q.now.elapsed)
+	first := p.bookFailure.note(err, q.now.elapsed)
+	if first && !errors.Is(err, kafka.ErrUnknownTopic) {
+		q.logger.Error("queue cannot read its jobs; will retry", "queue", q.name, "partition", p.tp, "error", err)
+	}
+	if len(q.members) > 0 {
+		p.wakeAt(p.bookFailure.retryAt)
+	}
+}
+
 // endFailure notes that the offsets [from, to) have been read.
 func (p *partition) endFailure(from, to int64) {
 	if from <= p.failedAt && p.failedAt < to {
@@ -219,18 +265,22 @@ func (p *partition) endFailure(from, to int64) {
 	}
 }
 
-// refresh loads the state if needed, reads the log's bounds, and finishes the records that have left the log. It
+// refresh loads the state if needed, reads the log's bounds, and finishes the runs that have left the log. It
 // reports whether the partition is usable.
 func (p *partition) refresh() bool {
 	start, durable, stable, err := p.log.Bounds()
 	if err == nil && p.runs == nil {
-		err = p.load(start)
+		err = p.load(start, stable)
+	}
+	if err == nil && p.recovering {
+		err = p.recoverBook()
 	}
 	if err != nil {
 		p.fail(-1, err)
 		return false
 	}
 
+	p.start = start
 	p.stable = stable
 	if p.staged <= durable {
 		p.staged = 0
@@ -246,171 +296,11 @@ func (p *partition) refresh() bool {
 	if p.failedAt < p.runs.floor {
 		p.failure = fault{}
 	}
-	if p.compacted > 0 {
-		p.dropCompacted()
-	}
 	p.reportRemoved()
 	return true
 }
 
-// load reads the stored state. Without one the queue begins at start, or at 0 in a partition that is younger than
-// the queue: what has left that log was the queue's work.
-func (p *partition) load(start int64) error {
-	q := p.queue
-	floor, stored, err := q.store.QueueState(p.id, q.name)
-	if err != nil {
-		return err
-	}
-
-	// The cleaner point only refines the count of removed records, so the queue does without it.
-	known, _ := q.store.Partition(p.id)
-	if floor == nil {
-		floor = new(meta.QueueFloor)
-		if p.predatesQueue {
-			floor.Offset = start
-			floor.Cleaned = known.Cleaned
-		}
-		p.markUnsaved()
-	}
-
-	wall := q.clock.wall()
-	now := q.clock.elapsed()
-	p.runs = loadRunSet(floor.Offset, stored, func(s meta.RecordStatus) status { return q.restore(s, wall, now) })
-	p.cleanedBefore = floor.Cleaned
-	p.compacted = max(p.compacted, known.Cleaned)
-	p.schedule()
-	return nil
-}
-
-// restore returns the status of a record after a restart.
-func (q *Queue) restore(s meta.RecordStatus, wall, now int64) status {
-	st := status{RecordStatus: s}
-	switch s.State {
-	case meta.Finished:
-		return finished
-	case meta.InWork:
-		// A clean close returns all leases, so the process has crashed during this attempt.
-		st.State = meta.Available
-		st.Crashes = min(s.Crashes, aloneAfter) + 1
-		if q.exhausted(s.Attempts) { // another record may have caused the crash
-			st.Crashes = max(st.Crashes, aloneAfter)
-		}
-	case meta.Available:
-		// A wall clock that was set back must not make the delay longer.
-		if left := s.Delay - max(wall-s.Time, 0); left > 0 {
-			st.due = now + min(left, maxDelay.Milliseconds())
-		}
-	}
-	return st
-}
-
-// exhausted reports whether a record has had all its attempts.
-func (q *Queue) exhausted(attempts int32) bool {
-	return q.settings.MaxAttempts > 0 && attempts >= q.settings.MaxAttempts
-}
-
-// nextRecord finds the record to deliver next. Records that are due again come first. One that keeps failing takes
-// turns with new records, so that it cannot starve them.
-func (p *partition) nextRecord(now int64) (rec Record, st status, ok bool) {
-	if !p.refresh() {
-		return rec, st, false
-	}
-
-	retry := p.runs.first(deliver)
-	keepsFailing := retry != nil && retry.Attempts > 1
-	if keepsFailing && p.retried {
-		rec, ok = p.nextNew()
-	}
-	p.retried = false
-	if !ok {
-		rec, st, ok = p.nextDue(deliver, now)
-		p.retried = ok
-	}
-	if !ok {
-		rec, ok = p.nextNew()
-	}
-	p.reportRemoved()
-	return rec, st, ok
-}
-
-// nextNew finds the first record that has never been delivered.
-func (p *partition) nextNew() (Record, bool) {
-	for p.runs.next < p.limit {
-		rec, ok, _, err := p.seek(p.runs.next, p.limit)
-		if ok {
-			return rec, true
-		}
-		if err != nil && !p.passOver(run{from: p.runs.next, to: p.limit}, err) {
-			break
-		}
-	}
-	return Record{}, false
-}
-
-// nextDue finds the first record for which a task is due. On the way, records die that have no attempt left.
-func (p *partition) nextDue(t task, now int64) (Record, status, bool) {
-	for p.runs.due(t) <= now {
-		r := *p.runs.first(t)
-		if reason := p.queue.causeOfDeath(r.status); reason != "" {
-			p.kill(r.from, r.to, r.Attempts, reason, p.queue.clock.wall())
-			continue
-		}
-
-		rec, ok, _, err := p.seek(r.from, r.to)
-		if ok {
-			r.unreadable = false
-			return rec, r.status, true
-		}
-		if err != nil && !p.passOver(r, err) {
-			break
-		}
-	}
-	return Record{}, status{}, false
-}
-
-// causeOfDeath says why an available record gets no further attempt, or returns "".
-func (q *Queue) causeOfDeath(st status) string {
-	switch {
-	case st.State != meta.Available || !q.exhausted(st.Attempts):
-		return ""
-	case st.Crashes > aloneAfter:
-		return "the process crashed while only this record was in work"
-	case st.Crashes < aloneAfter:
-		return fmt.Sprintf("MaxAttempts was lowered to %d", q.settings.MaxAttempts)
-	}
-	return "" // a suspect gets one more attempt, alone
-}
-
-// passOver handles an error in reading the start of r, and reports whether reading can go on. Damaged records stay
-// open and are tried again later, so they hold up no others.
-func (p *partition) passOver(r run, err error) bool {
-	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && p.runs.floor > r.from {
-		return true // retention has removed it meanwhile
-	}
-
-	end := damageEnd(r, err)
-	if end == r.from {
-		p.fail(r.from, err)
-		return false
-	}
-
-	p.endFailure(r.from, end)
-	p.damage.note(err, p.elapsed())
-	r.due = p.damage.retryAt
-	r.unreadable = true
-	p.set(r.from, end, r.status)
-	return true
-}
-
-// damageEnd returns the offset up to which err says that r is damaged, or r.from.
-func damageEnd(r run, err error) int64 {
-	if d, ok := errors.AsType[*kafka.CorruptError](err); ok {
-		return min(max(d.To, r.from), r.to)
-	}
-	return r.from
-}
-
-// trim finishes the records below the log start, which retention or DeleteRecords has removed.
+// trim finishes the runs below the log start, which retention or DeleteRecords has removed.
 func (p *partition) trim(start int64) {
 	p.removed += max(start-p.runs.next, 0) // never delivered
 	for r := range p.runs.from(0) {
@@ -422,27 +312,6 @@ func (p *partition) trim(start int64) {
 		}
 	}
 	p.set(p.runs.floor, start, finished)
-	p.dropBatches()
-}
-
-// dropCompacted finishes the records of runs that compaction has removed. What it cannot read is found out later.
-func (p *partition) dropCompacted() {
-	p.dropBatches()
-	for r := range p.runs.from(0) {
-		if r.from >= p.compacted {
-			break
-		}
-		for r.State != meta.Finished && r.from < r.to {
-			_, ok, next, err := p.seek(r.from, r.to)
-			r.from = next
-			if ok {
-				r.from++
-			} else if err != nil {
-				break
-			}
-		}
-	}
-	p.compacted = 0
 	p.dropBatches()
 }
 

@@ -30,7 +30,7 @@ func TestAttemptsAndDelaysSurviveAReopen(t *testing.T) {
 	})
 }
 
-// Records that were in work during two crashes run alone. Only the one that then crashes again dies.
+// Jobs that were in work during two crashes run a few at a time. Only one that then crashes alone dies.
 func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 3}, 2, func(f *fixture) {
 		f.take("0/1", "1/1")
@@ -39,8 +39,11 @@ func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 		f.crash()
 		f.take("0/3")
 		f.crash()
+		kit.Eq(f, "dead after a crash that it had not to itself", f.dead(), nil)
 
 		f.answer(Answer{Lease: f.take("1/3")[0]})
+		f.take("0/4")
+		f.crash()
 		kit.Eq(f, "dead", f.dead(), []string{"0: the process crashed while only this record was in work"})
 	})
 }

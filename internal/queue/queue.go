@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -37,12 +38,21 @@ type Queue struct {
 	topics   map[string]*topic
 	members  map[*Member]struct{}
 	counts   Counts
+	now      instant // see begin
+	holds    int64   // calls of begin
+	budget   int     // see budget.go
 
 	// Delivering; see dispatch.go.
-	requests []*request   // waiting, oldest first
-	leases   int          // that have not ended
-	alone    bool         // the only lease excludes all others
-	suspects []*partition // those that may have a record to deliver alone
+	requests  []*request // waiting, oldest first
+	serving   []*request // their attempts are being committed
+	wakeAsked bool       // a request has asked for a round since the last one began
+	leases    map[leaseKey]*Lease
+	idsInWork int // jobs with an id; see readAheadForIDs
+	suspects  suspects
+
+	// Chores; see chores.go.
+	tending   []*partition
+	wallWatch wallWatch
 
 	// Reading; see read.go.
 	decompressor batch.Decompressor
@@ -50,11 +60,12 @@ type Queue struct {
 	heldBytes    int          // of the partitions' current batches
 	readBytes    int          // of the batches that the current round or copy step has read
 	cache        batchCache
-	listings     int // running calls of DeadRecords
+	listings     int // running calls of Jobs
 
 	// Storing; see commit.go.
 	unsaved         []*partition
 	settingsUnsaved bool
+	removedTopics   []*topic  // their state is still to be deleted
 	nextCommit      *Commit   // nil: none is awaited
 	runningCommit   *Commit   // nil: none is running
 	commitAt        time.Time // when to commit even without a new lease; zero: no need
@@ -70,6 +81,7 @@ type Queue struct {
 // topic is a topic name that the queue works on.
 type topic struct {
 	id         meta.TopicID
+	ids        *meta.JobIDs
 	partitions []*partition
 	active     []*partition // those that may have a record to deliver, in the order of their turns
 }
@@ -83,6 +95,7 @@ type inbox struct {
 	stopped bool          // none may be started
 
 	topicsChanged bool
+	wallGained    bool
 	woken         []*partition
 	removals      []removal
 }
@@ -117,6 +130,13 @@ func (f *fault) note(err error, now int64) (first bool) {
 	return first
 }
 
+// expire ends a fault that has not come again after its pause.
+func (f *fault) expire(now int64) {
+	if now > f.retryAt+f.pause {
+		*f = fault{}
+	}
+}
+
 func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q := &Queue{
 		name:        name,
@@ -130,10 +150,17 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		settings:    settings,
 		topics:      map[string]*topic{},
 		members:     map[*Member]struct{}{},
+		leases:      map[leaseKey]*Lease{},
 		copyNow:     make(chan struct{}, 1),
 	}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
 	q.commitTimer.Init(q.wake)
+	q.wallWatch.init(q.clock, func() {
+		q.post(func(in *inbox) bool {
+			in.wallGained = true
+			return true
+		})
+	})
 	return q
 }
 
@@ -169,8 +196,18 @@ func (q *Queue) lock() error {
 		q.mu.Unlock()
 		return err
 	}
+	q.begin()
 	q.applyInbox()
 	return nil
+}
+
+// begin follows the taking of mu by whoever reads or changes jobs. All that is done until mu is released has one time,
+// so a job that is not due for one step is not due for the next either.
+func (q *Queue) begin() {
+	q.now = q.clock.now()
+	q.holds++
+	q.budget = fullBudget
+	q.readBytes = 0
 }
 
 // unlock releases the segments that were read, and mu.
@@ -188,9 +225,11 @@ func (q *Queue) applyInbox() {
 	in := &q.inbox
 	in.Lock()
 	changed := in.topicsChanged
+	wallGained := in.wallGained
 	woken := in.woken
 	removals := in.removals
 	in.topicsChanged = false
+	in.wallGained = false
 	in.woken = nil
 	in.removals = nil
 	in.Unlock()
@@ -201,9 +240,12 @@ func (q *Queue) applyInbox() {
 	for _, r := range removals {
 		if t := q.topics[r.tp.Topic]; t != nil && int(r.tp.Partition) < len(t.partitions) {
 			p := t.partitions[r.tp.Partition]
-			p.compacted = max(p.compacted, r.compacted)
+			p.noteCompaction(r.compacted)
 			woken = append(woken, p)
 		}
+	}
+	if wallGained {
+		woken = q.partitions()
 	}
 	for _, p := range woken {
 		p.woken.Store(false)
@@ -224,10 +266,9 @@ func (q *Queue) resolveTopics(known []string) {
 		id, count := q.host.Topic(name)
 		if id != t.id { // created, deleted, or both
 			for _, p := range t.partitions {
-				p.deleted = true
-				p.suspend()
+				p.abandon()
 			}
-			*t = topic{id: id}
+			*t = topic{id: id, ids: q.store.NewJobIDs(id, q.name)}
 		}
 
 		for i := int32(len(t.partitions)); int(i) < count; i++ {
@@ -258,8 +299,8 @@ func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
-// join adds a member. Its settings replace the queue's, except that topics are only ever added.
-func (q *Queue) join(settings meta.Queue) (*Member, error) {
+// join adds a member. Its settings replace the queue's, except that topics are only ever added and a pause stays.
+func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error) {
 	q.mu.Lock()
 	defer q.unlock()
 	for m := range q.members {
@@ -268,17 +309,18 @@ func (q *Queue) join(settings meta.Queue) (*Member, error) {
 				settings.DeadLetter)
 		}
 	}
+	if err := q.checkRemovalsStored(); err != nil {
+		return nil, err
+	}
 
-	m := &Member{queue: q, topicNames: sortedSet(settings.Topics), leases: map[*Lease]struct{}{}}
+	m := newMember(q, settings.Topics, options)
 	q.members[m] = struct{}{}
-	known := q.settings.Topics
-	settings.Topics = sortedSet(known, m.topicNames)
+	settings.Paused = q.settings.Paused
+	settings.Topics = q.settings.Topics
 	q.settings = settings
-	q.settingsUnsaved = true
 
-	q.coordinator.follow(q, m.topicNames) // before the topics are looked up, so that no change falls in between
-	q.wake()
-	q.resolveTopics(known)
+	q.begin()
+	q.addTopics(m.topicNames)
 	for _, p := range q.partitions() {
 		p.resume()
 	}
@@ -288,29 +330,45 @@ func (q *Queue) join(settings meta.Queue) (*Member, error) {
 	return m, nil
 }
 
+// addTopics makes the topics the queue's, as far as they are not.
+func (q *Queue) addTopics(names []string) {
+	known := q.settings.Topics
+	q.settings.Topics = sortedSet(known, names)
+	q.settingsUnsaved = true
+
+	q.coordinator.follow(q, names) // before the topics are looked up, so that no change falls in between
+	q.wake()
+	q.resolveTopics(known)
+}
+
 func (q *Queue) hasMembers() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.members) > 0
 }
 
-// rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded.
-func (q *Queue) rewrite() {
+// rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded. Books that a
+// repair has marked are dropped.
+func (q *Queue) rewrite() (err error) {
 	q.mu.Lock()
 	defer q.unlock()
+	q.begin()
 	q.settingsUnsaved = true
 	for _, p := range q.partitions() {
 		if p.runs != nil {
+			err = cmp.Or(p.dropLostBook(), err)
 			p.runs.markAllUnsaved()
 			p.markUnsaved()
 		}
 		p.wake()
 	}
+	return err
 }
 
 // stop ends all members and goroutines, and stores the state. Later calls return why.
 func (q *Queue) stop(why error) error {
 	q.mu.Lock()
+	q.begin()
 	for m := range q.members {
 		m.leave()
 	}

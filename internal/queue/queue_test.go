@@ -47,7 +47,7 @@ func (e *fakeEngine) write(records int64) { e.change(func() { e.end += records }
 
 func (e *fakeEngine) Topic(string) (meta.TopicID, int) { return meta.TopicID{1}, 1 }
 
-func (e *fakeEngine) Claim(_ string, register func()) error {
+func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
 	register()
 	return nil
 }
@@ -135,7 +135,7 @@ func (f *fixture) open(create bool) {
 		Store: f.store, Host: f.engine, Wheel: f.wheel, Logger: slog.New(slog.DiscardHandler),
 		Now: func() int64 { return time.Now().UnixMilli() },
 	}))(f)
-	f.member = kit.Must(f.coordinator.Join(f.Context(), "q", f.settings))(f)
+	f.member = kit.Must(f.coordinator.Join(f.Context(), "q", f.settings, MemberOptions{}))(f)
 	f.queue = f.member.Queue()
 }
 
@@ -160,16 +160,16 @@ func (f *fixture) crash() {
 	f.open(false)
 }
 
-func (f *fixture) acquire(want Request, wait time.Duration) ([]*Lease, error) {
+func (f *fixture) acquire(max int, wait time.Duration) ([]*Lease, error) {
 	ctx, cancel := context.WithTimeout(f.Context(), wait)
 	defer cancel()
-	return f.member.Acquire(ctx, want)
+	return f.member.Acquire(ctx, max)
 }
 
 // take acquires all it can get, and expects these deliveries, each as "offset/attempt".
 func (f *fixture) take(want ...string) []*Lease {
 	f.Helper()
-	leases := kit.Must(f.acquire(Request{Max: 1000}, time.Hour))(f)
+	leases := kit.Must(f.acquire(1000, time.Hour))(f)
 	var got []string
 	for _, l := range leases {
 		got = append(got, fmt.Sprintf("%d/%d", l.Offset, l.Attempt))
@@ -192,7 +192,7 @@ func (f *fixture) takeAfter(due time.Duration, want ...string) []*Lease {
 
 func (f *fixture) takeNothing() {
 	f.Helper()
-	if leases, err := f.acquire(Request{Max: 1}, 2*leaseTime); err == nil {
+	if leases, err := f.acquire(1, 2*leaseTime); err == nil {
 		f.Fatalf("offset %d is delivered", leases[0].Offset)
 	}
 }
@@ -209,9 +209,9 @@ func (f *fixture) describe() Description { return kit.Must(f.queue.Describe())(f
 // dead returns the dead records, each as "offset: reason".
 func (f *fixture) dead() (all []string) {
 	f.Helper()
-	for d, err := range f.queue.DeadRecords(f.Context()) {
+	for d, err := range f.queue.Jobs(f.Context(), DeadJobs) {
 		kit.Check(f, err)
-		all = append(all, fmt.Sprintf("%d: %s", d.Offset, d.Reason))
+		all = append(all, fmt.Sprintf("%d: %s", d.Record.Offset, d.Status.Reason))
 	}
 	return all
 }

@@ -1,11 +1,13 @@
 package queue
 
 import (
+	"errors"
 	"slices"
 	"sort"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // Record is a record with its place. Its bytes stay valid, are shared, and must not be changed.
@@ -46,6 +48,71 @@ func (p *partition) seek(from, to int64) (rec Record, ok bool, next int64, err e
 	}
 	p.set(from, next, finished)
 	return rec, ok, next, nil
+}
+
+// passOver handles an error in reading the start of r, and reports whether reading can go on. Damaged records stay
+// open and are tried again later, so they hold up no others.
+func (p *partition) passOver(r run, err error) bool {
+	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && p.runs.floor > r.from {
+		return true // retention has removed it meanwhile
+	}
+
+	end := damageEnd(r, err)
+	if end == r.from {
+		p.fail(r.from, err)
+		return false
+	}
+
+	p.endFailure(r.from, end)
+	p.damage.note(err, p.elapsed())
+	r.due = p.damage.retryAt
+	p.set(r.from, end, r.status)
+	return true
+}
+
+// damageEnd returns the offset up to which err says that r is damaged, or r.from.
+func damageEnd(r run, err error) int64 {
+	if d, ok := errors.AsType[*kafka.CorruptError](err); ok {
+		return min(max(d.To, r.from), r.to)
+	}
+	return r.from
+}
+
+// isDamage reports whether err says that the record at the offset is damaged.
+func isDamage(offset int64, err error) bool {
+	return damageEnd(run{from: offset, to: offset + 1}, err) > offset
+}
+
+// recordAt reads the record at an offset that has been read before. Without ok, it has left the log, and skipped says
+// whether that was because damage has been given up.
+func (p *partition) recordAt(offset int64) (rec Record, ok, skipped bool, err error) {
+	if offset < p.start {
+		return rec, false, false, nil
+	}
+	b, _, err := p.batchAt(offset, false)
+	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && offset < p.start {
+		return rec, false, false, nil
+	}
+	if b == nil {
+		return rec, false, true, err
+	}
+	rec = Record{TopicPartition: p.tp, Batch: b.Batch}
+	return rec, b.find(offset, &rec.Record) && rec.Offset == offset, false, nil
+}
+
+// recordOf reads the record of a job in the book. If that has left the log, the job is removed.
+func (p *partition) recordOf(job meta.Job) (rec Record, ok bool, err error) {
+	rec, ok, skipped, err := p.recordAt(job.Offset)
+	if ok || err != nil {
+		return rec, ok, err
+	}
+	if err := p.remove(job); err != nil {
+		return Record{}, false, err
+	}
+	if !skipped {
+		p.removed++
+	}
+	return Record{}, false, nil
 }
 
 // batchAt is Log.Read through the batches that the queue has in memory. isNew says that the offset has never been
@@ -123,7 +190,7 @@ func (b *indexedBatch) find(offset int64, r *batch.Record) bool {
 		marked = b.marks[len(b.marks)-1].offset
 	}
 
-	if offset != b.at.offset { // start again at the last mark that is not after it
+	if offset < b.at.offset || offset >= b.at.offset+markInterval { // start again at the last mark that is not after it
 		b.at = position{b.BaseOffset(), b.Iter()}
 		if i := sort.Search(len(b.marks), func(i int) bool { return b.marks[i].offset > offset }); i > 0 {
 			b.at = b.marks[i-1]
@@ -177,12 +244,15 @@ func (c *batchCache) add(b *indexedBatch) {
 
 // trimCache drops the batches of partitions without retries, if the queue is idle.
 func (q *Queue) trimCache() {
-	if q.leases == 0 && q.listings == 0 && len(q.dying) == 0 {
+	if len(q.leases) == 0 && q.listings == 0 && len(q.dying) == 0 {
 		q.cache = slices.DeleteFunc(q.cache, func(b *indexedBatch) bool { return !b.partition.hasRetries() })
 	}
 }
 
-func (p *partition) hasRetries() bool { return p.runs.first(deliver) != nil }
+// hasRetries reports whether records that have been read are likely to be read again soon.
+func (p *partition) hasRetries() bool {
+	return p.book.Count(meta.ByAge) > 0 || p.runs.first(deliver) != nil || p.runs.first(adopt) != nil
+}
 
 func (c *batchCache) drop(p *partition) {
 	*c = slices.DeleteFunc(*c, func(b *indexedBatch) bool { return b.partition == p })

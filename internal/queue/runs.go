@@ -8,11 +8,13 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// status is what a queue knows of a record.
+// status is what a run says of its records.
 type status struct {
 	meta.RecordStatus
-	due        int64 // of the next delivery or copy, by clock.elapsed
-	unreadable bool  // due was put off because of damage
+	plain    bool  // it is available, and intake has found nothing for the book
+	crashed  bool  // it was in work when the last process ended
+	draining bool  // it is in work, and a crash does not count
+	due      int64 // by clock.elapsed; if not 0, it is damaged, and is read again then
 }
 
 var finished = status{RecordStatus: meta.RecordStatus{State: meta.Finished}}
@@ -24,6 +26,9 @@ type run struct {
 }
 
 func (r *run) stored() meta.QueueRun {
+	if r.draining {
+		return meta.QueueRun{From: r.from, To: r.to}
+	}
 	return meta.QueueRun{From: r.from, To: r.to, RecordStatus: r.RecordStatus}
 }
 
@@ -31,33 +36,30 @@ func (r *run) stored() meta.QueueRun {
 type task int8
 
 const (
-	noTask       task = iota // in work, finished or dead
-	deliver                  // available
-	deliverAlone             // available, and a suspect
-	copyDead                 // dying
+	noTask  task = iota // in work or finished
+	adopt               // it has a history, so it belongs into the book
+	takeIn              // available, and not read in this process
+	deliver             // available and plain
 )
-
-// aloneAfter is the number of crashes in a row after which a record is delivered alone.
-const aloneAfter = 2
 
 func (s *status) task() task {
 	switch {
-	case s.State == meta.Dying:
-		return copyDead
-	case s.State != meta.Available:
+	case s.State == meta.Finished, s.State == meta.InWork && !s.crashed:
 		return noTask
-	case s.Crashes >= aloneAfter:
-		return deliverAlone
+	case s.RecordStatus != meta.RecordStatus{}:
+		return adopt
+	case s.plain:
+		return deliver
 	}
-	return deliver
+	return takeIn
 }
 
-// runSet is the state of a queue in one partition. Its runs cover [floor, next) without gaps. Offsets below floor are
-// finished, and those from next on have never been delivered.
+// runSet is the runs of a queue in one partition. They cover [floor, next) without gaps. Offsets from next on have
+// never been read.
 type runSet struct {
 	floor, next int64
 	byOffset    *btree.BTreeG[*run]
-	byDue       [copyDead + 1]*btree.BTreeG[*run] // by task; created on first use
+	byDue       [deliver + 1]*btree.BTreeG[*run] // by task; created on first use
 	// changed holds the first offsets of runs that the store does not have yet, or still has. The value says whether
 	// it may have that key: a run that comes and goes between two commits needs no tombstone.
 	changed map[int64]bool
@@ -73,12 +75,21 @@ func newRunSet(floor int64) *runSet {
 	}
 }
 
-// loadRunSet builds the set from stored runs. restore gives each its status in this process.
-func loadRunSet(floor int64, stored []meta.QueueRun, restore func(meta.RecordStatus) status) *runSet {
+// restored returns the status of a stored run in a new process. A clean close returns all leases, so one that is in
+// work has seen a crash.
+func restored(s meta.RecordStatus) status {
+	if s.State == meta.Finished {
+		return finished
+	}
+	return status{RecordStatus: s, crashed: s.State == meta.InWork}
+}
+
+// loadRunSet builds the set from stored runs.
+func loadRunSet(floor int64, stored []meta.QueueRun) *runSet {
 	s := newRunSet(floor)
 	for _, r := range stored {
 		s.set(s.next, r.From, status{}) // a gap is available
-		s.set(s.next, r.To, restore(r.RecordStatus))
+		s.set(s.next, r.To, restored(r.RecordStatus))
 	}
 
 	// Only runs that loading has changed need to be written.
@@ -125,6 +136,14 @@ func (s *runSet) first(t task) (r *run) {
 		r, _ = s.byDue[t].Min()
 	}
 	return r
+}
+
+// count returns the number of runs that wait for a task.
+func (s *runSet) count(t task) int {
+	if s.byDue[t] == nil {
+		return 0
+	}
+	return s.byDue[t].Len()
 }
 
 // never is a time that does not come.

@@ -21,8 +21,6 @@ func (st storedRuns) sorted() []meta.QueueRun {
 	return slices.SortedFunc(maps.Values(st), func(a, b meta.QueueRun) int { return cmp.Compare(a.From, b.From) })
 }
 
-func asStored(s meta.RecordStatus) status { return status{RecordStatus: s} }
-
 // The stored runs are the fewest that describe each record, also after commits that failed and after a restart.
 func TestRunsAgainstModel(t *testing.T) {
 	rng := kit.Rand(t)
@@ -32,7 +30,7 @@ func TestRunsAgainstModel(t *testing.T) {
 		for range 100 {
 			from := s.floor + rng.Int64N(s.next-s.floor+1)
 			to, st := from+1+rng.Int64N(4), meta.RecordStatus{State: meta.RecordState(rng.IntN(5))}
-			s.set(from, to, asStored(st))
+			s.set(from, to, restored(st))
 			model = slices.Replace(model, int(from), min(int(to), len(model)),
 				slices.Repeat([]meta.RecordStatus{st}, int(to-from))...)
 			switch rng.IntN(6) {
@@ -58,12 +56,12 @@ func TestRunsAgainstModel(t *testing.T) {
 				t.Fatalf("stored %v, want %v", got, want)
 			}
 			first := -1
-			if r := s.first(deliver); r != nil {
+			if r := s.first(takeIn); r != nil {
 				first = int(r.from)
 			}
 			kit.Eq(t, "first available", first, slices.Index(model, meta.RecordStatus{}))
 			if rng.IntN(10) == 0 {
-				s = loadRunSet(s.floor, want, asStored)
+				s = loadRunSet(s.floor, want)
 				kit.Eq(t, "changed by loading", len(s.changed), 0)
 			}
 		}
@@ -74,7 +72,7 @@ func TestRunsAgainstModel(t *testing.T) {
 func TestLoadRepairedRuns(t *testing.T) {
 	done := func(from, to int64) meta.QueueRun { return (&run{from, to, finished}).stored() }
 	store := storedRuns{0: done(0, 1), 1: done(1, 4), 6: done(6, 9), 7: done(7, 8), 8: done(8, 12)}
-	s := loadRunSet(2, store.sorted(), asStored)
+	s := loadRunSet(2, store.sorted())
 	store.save(s)
 	kit.Eq(t, "floor", s.floor, 4)
 	kit.Eq(t, "runs", store.sorted(), []meta.QueueRun{{From: 4, To: 6}, done(6, 12)})

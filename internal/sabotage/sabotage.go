@@ -43,6 +43,18 @@ const (
 	AcceptAhead Switch = "accept-ahead-of-durable"
 	// TickTwice numbers a recurring job by the time at which it is sent, so a restart enqueues its tick again.
 	TickTwice Switch = "tick-enqueued-twice"
+	// JobLost forgets a job that is due later.
+	JobLost Switch = "scheduled-job-forgotten"
+	// JobEarly starts a job before it is due.
+	JobEarly Switch = "job-starts-early"
+	// KeyOverLimit gives each key one place too many.
+	KeyOverLimit Switch = "key-over-its-limit"
+	// KeyOutOfOrder passes on the place of a job that waits for its retry.
+	KeyOutOfOrder Switch = "retry-loses-its-place"
+	// IDForgotten does not remember the id of an accepted job.
+	IDForgotten Switch = "accepted-id-forgotten"
+	// CancelIgnored leaves a scheduled job as it is when it is cancelled.
+	CancelIgnored Switch = "cancelled-job-stays"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.

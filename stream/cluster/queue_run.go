@@ -26,6 +26,14 @@ func (q *queue) Run(ctx context.Context, fn func(context.Context, *stream.Delive
 // runDriver implements client.QueueDriver on a share group, for one call of Run. The loop is in internal/client.
 type runDriver struct{ queue *queue }
 
+// NewWorker returns the driver itself, since a worker has no state of its own.
+func (d *runDriver) NewWorker() client.QueueWorker[*lease] { return d }
+
+func (d *runDriver) Close() {}
+
+// Drain has nothing to do: the broker counts every attempt.
+func (d *runDriver) Drain() {}
+
 func (d *runDriver) Acquire(ctx context.Context) (*lease, error) {
 	leases, err := d.queue.acquire(ctx, 1, d)
 	if err != nil {
@@ -86,6 +94,7 @@ func (d *runDriver) Deliver(l *lease) *stream.Delivery {
 // ackTypes translates verdicts. Kafka cannot take a record back without counting the attempt.
 var ackTypes = [...]int8{
 	client.Accept: ackAccept, client.Release: ackRelease, client.Reject: ackReject, client.Return: ackRelease,
+	client.Snooze: ackRelease,
 }
 
 func (d *runDriver) Answer(l *lease, answer client.Answer) {

@@ -251,8 +251,12 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 		case p.Members > 0:
 			return fmt.Errorf("%w: close the queue before the switch", ErrBusy)
 		}
-		position.start[p.TopicPartition] = stream.OffsetMetadata{Offset: p.FirstOpen()}
-		position.open += p.Ready + p.InWork + p.Waiting
+		unfinished, err := q.Unfinished(p.TopicPartition)
+		if err != nil {
+			return about("cannot read its state", err)
+		}
+		position.start[p.TopicPartition] = stream.OffsetMetadata{Offset: unfinished.FirstOpen()}
+		position.open += p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
 		position.dead += p.Dead
 		at.queues[name] = position
 	}

@@ -12,7 +12,7 @@ func TestRedriveDurablyResetsTheChosenRecords(t *testing.T) {
 		for _, l := range f.take("0/1", "1/1") {
 			f.answer(Answer{Lease: l, Verdict: Release, Reason: "bad"})
 		}
-		revived := kit.Must(f.queue.Redrive(f.Context(), func(d DeadRecord) bool { return d.Offset == 1 }))(f)
+		revived := kit.Must(f.queue.Redrive(f.Context(), func(d Job) bool { return d.Record.Offset == 1 }))(f)
 		kit.Eq(f, "revived", revived, 1)
 
 		f.crash()

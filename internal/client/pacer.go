@@ -1,0 +1,40 @@
+package client
+
+import "time"
+
+// Pacer spaces the starts of jobs, for QueueConfig.Rate. The zero value has no limit. Not safe for concurrent use.
+type Pacer struct {
+	interval time.Duration
+	next     time.Time
+}
+
+// Timers and syncs are too coarse to space starts by less than evenInterval. Such starts come in bursts, each with
+// those of at most maxBurst.
+const (
+	evenInterval = 10 * time.Millisecond
+	maxBurst     = 50 * time.Millisecond
+)
+
+// NewPacer returns a pacer for that many starts a second; 0: no limit.
+func NewPacer(rate float64) Pacer {
+	if rate <= 0 {
+		return Pacer{}
+	}
+	const longest = 100 * 365 * 24 * time.Hour
+	return Pacer{interval: time.Duration(min(float64(time.Second)/rate, float64(longest)))}
+}
+
+// Next returns the earliest time of the next start.
+func (p *Pacer) Next() time.Time { return p.next }
+
+// Start notes a start at a time that is not before Next.
+func (p *Pacer) Start(now time.Time) {
+	if p.interval == 0 {
+		return
+	}
+	from := now
+	if p.interval < evenInterval && !p.next.IsZero() {
+		from = now.Add(-min(now.Sub(p.next), maxBurst))
+	}
+	p.next = from.Add(p.interval)
+}

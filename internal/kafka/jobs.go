@@ -1,0 +1,51 @@
+package kafka
+
+import (
+	"errors"
+	"time"
+)
+
+// The headers that a queue acts on; see stream.HeaderDue.
+const (
+	HeaderDue   = "runnel.due"
+	HeaderJobID = "runnel.id"
+)
+
+// Reject implements stream.Reject.
+func Reject(err error) error { return &rejection{err} }
+
+// IsRejection reports whether err is or wraps an error of Reject.
+func IsRejection(err error) bool {
+	_, ok := errors.AsType[*rejection](err)
+	return ok
+}
+
+type rejection struct{ err error }
+
+func (r *rejection) Unwrap() error { return r.err }
+
+func (r *rejection) Error() string {
+	if r.err == nil {
+		return "rejected"
+	}
+	return r.err.Error()
+}
+
+// Delayed is the error of stream.Snooze and stream.RetryAfter.
+type Delayed struct {
+	Delay    time.Duration
+	IsSnooze bool
+	Err      error // may be nil
+}
+
+func (d *Delayed) Unwrap() error { return d.Err }
+
+func (d *Delayed) Error() string {
+	switch {
+	case d.Err != nil:
+		return d.Err.Error()
+	case d.IsSnooze:
+		return "snoozed for " + d.Delay.String()
+	}
+	return "retry after " + d.Delay.String()
+}

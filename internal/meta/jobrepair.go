@@ -1,0 +1,123 @@
+package meta
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// A book's keys are true only together: a run counts a job of the book as finished, and an index needs its job. So a
+// repair does not mend a book that has lost keys. It leaves a mark, at which the queue drops its state in that partition
+// and goes back to an offset below all its jobs. That repeats work and loses none.
+
+// checkJobKey returns an error if a key of spaceJobs does not decode.
+func checkJobKey(k, v []byte) (err error) {
+	if len(k) <= partitionPrefix || len(k) <= partitionPrefix+1+int(k[partitionPrefix]) {
+		return corrupt("job", k)
+	}
+	isID := int32(binary.BigEndian.Uint32(k[partitionPrefix-4:])) == allPartitions
+	suffix := k[partitionPrefix+1+int(k[partitionPrefix]):]
+	switch kind := suffix[0]; {
+	case isID && kind == kindOwner:
+		_, err = decodeIDOwner(v)
+	case isID:
+	case kind == kindLine:
+		_, err = decodeLine(v)
+	case kind == kindLostJobs:
+		_, err = getInt64("mark of lost jobs", v)
+	case Index(kind) == ByOffset:
+		_, err = decodeJob(0, v)
+	default:
+		_, err = decodeEntry(string(suffix))
+	}
+	return err
+}
+
+// JobsLost reports whether a repair has marked the queue's book in p, and returns the offset to go back to. Clearing the
+// book removes the mark.
+func (s *Store) JobsLost(p PartitionID, queue string) (from int64, lost bool, err error) {
+	err = s.readIsolating(func(db *pebble.DB) (err error) {
+		lost, err = getFrom(db, append(p.jobsPrefix(queue), kindLostJobs), func(v []byte) (err error) {
+			from, err = getInt64("mark of lost jobs", v)
+			return err
+		})
+		return err
+	})
+	return max(from, 0), lost, err
+}
+
+// queuePlace names the state of a queue in a partition.
+type queuePlace struct {
+	partition PartitionID
+	queue     string
+}
+
+// queuePlaces adds the places that have keys under root, which ends with spaceQueueState or spaceJobs.
+func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
+	nameAt := len(root) + partitionPrefix - 1
+	return s.eachPrefix(root, nameAt, func(it *pebble.Iterator, partition []byte) {
+		id := partition[len(root):]
+		p := PartitionID{TopicID(id), int32(binary.BigEndian.Uint32(id[len(TopicID{}):]))}
+		for ok := true; ok && bytes.HasPrefix(it.Key(), partition); {
+			k := it.Key()
+			if len(k) <= nameAt || len(k) <= nameAt+int(k[nameAt]) {
+				ok = it.Next()
+				continue
+			}
+			end := nameAt + 1 + int(k[nameAt])
+			if p.Partition != allPartitions {
+				places[queuePlace{p, string(k[nameAt+1 : end])}] = true
+			}
+			ok = it.SeekGE(prefixEnd(k[:end]))
+		}
+	})
+}
+
+// markLostJobs marks the books that may have lost keys, or whose runs or ids may have.
+func (r *Repair) markLostJobs() error {
+	withJobs := map[queuePlace]bool{}
+	all := map[queuePlace]bool{}
+	if err := r.s.queuePlaces([]byte{spaceJobs}, withJobs); err != nil {
+		return err
+	}
+	for _, root := range [][]byte{{spaceQueueState}, olderKey([]byte{spaceQueueState}), {spaceJobs}} {
+		if err := r.s.queuePlaces(root, all); err != nil {
+			return err
+		}
+	}
+
+	for place := range all {
+		floorKey := place.partition.floorKey(place.queue)
+		jobs := place.partition.jobsPrefix(place.queue)
+		ids := PartitionID{place.partition.Topic, allPartitions}.jobsPrefix(place.queue)
+		isDamaged := func(prefix []byte) bool { return r.damage.find(prefixSpan(prefix...)) != nil }
+		if !slices.ContainsFunc([][]byte{floorKey, jobs, ids}, isDamaged) {
+			continue
+		}
+
+		floor, isCurrent, err := r.lastFloor(floorKey)
+		if err != nil {
+			return err
+		}
+		if withJobs[place] || floor.Jobs != nil || !isCurrent && isDamaged(jobs) {
+			// Unlike a proposal this need not be a lost key. An earlier mark stays, and is no higher.
+			r.values[string(append(jobs, kindLostJobs))] = putInt64(floor.Offset)
+		}
+	}
+	return nil
+}
+
+// lastFloor returns a floor or else its last readable value, which may be zero.
+func (r *Repair) lastFloor(key []byte) (floor QueueFloor, isCurrent bool, err error) {
+	decode := func(v []byte) error {
+		floor, _ = decodeQueueFloor(v)
+		return nil
+	}
+	isCurrent, err = r.s.get(key, decode)
+	if err == nil && !isCurrent {
+		_, err = r.s.get(olderKey(key), decode)
+	}
+	return floor, isCurrent, err
+}

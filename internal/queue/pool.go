@@ -1,0 +1,165 @@
+package queue
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// Pool is workers that run a handler for one job after the other. Their leases do not run out: a job whose handler
+// overruns is reported, and stays with its worker. Its methods are safe for concurrent use.
+type Pool struct {
+	member  *Member
+	runTime time.Duration
+
+	// Queue.mu guards these.
+	draining bool
+	timer    wheel.Timer // for the first deadline
+	timerSet bool
+}
+
+// NewPool returns a pool whose handlers may take that long. Close must follow.
+func (m *Member) NewPool(runTime time.Duration) *Pool {
+	pool := &Pool{member: m, runTime: min(runTime, maxDelay)}
+	pool.timer.Init(pool.reportOverruns)
+	return pool
+}
+
+// start gives a lease its deadline. That comes after all earlier ones, so one timer serves them all.
+func (pool *Pool) start(l *Lease, now time.Time) {
+	l.deadline = now.Add(pool.runTime)
+	if !pool.timerSet {
+		pool.timerSet = true
+		pool.member.queue.clock.schedule(&pool.timer, pool.runTime)
+	}
+}
+
+// reportOverruns runs on the pool's timer.
+func (pool *Pool) reportOverruns() {
+	q := pool.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	var next time.Time
+	for _, l := range q.leases {
+		if l.pool != pool || !l.handedOut || l.overrun {
+			continue
+		}
+		if !now.Before(l.deadline) {
+			l.noteOverrun()
+		} else if next.IsZero() || l.deadline.Before(next) {
+			next = l.deadline
+		}
+	}
+
+	pool.timerSet = !next.IsZero()
+	if pool.timerSet {
+		q.clock.schedule(&pool.timer, next.Sub(now))
+	}
+}
+
+func (l *Lease) noteOverrun() {
+	q := l.queue()
+	l.overrun = true
+	q.counts.Overruns++
+	q.logger.Warn("queue handler has not returned within MaxRunTime; its job and its worker wait for it",
+		"queue", q.name, "partition", l.TopicPartition, "offset", l.Offset, "attempt", l.Attempt,
+		"limit", l.pool.runTime)
+}
+
+// Drain ends the waits of all workers, for good. It stores at once that a crash from now on counts against none of the
+// running jobs: supervisors kill a process that takes too long to stop.
+func (pool *Pool) Drain() {
+	q := pool.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.begin()
+	pool.draining = true
+	q.cancelRequests(func(r *request) bool { return r.pool == pool })
+
+	for _, l := range q.leases {
+		if l.pool == pool && !l.overrun {
+			l.markDraining()
+			q.commitWithin(0)
+		}
+	}
+}
+
+func (l *Lease) markDraining() {
+	p := l.partition
+	old, ok := l.job()
+	switch {
+	case !ok:
+	case old.State == meta.NoJob:
+		p.set(l.Offset, l.Offset+1, status{RecordStatus: firstAttempt.RecordStatus, draining: true})
+	default:
+		job := old
+		job.Draining = true
+		p.put(old, job)
+	}
+}
+
+// Close returns the jobs that have no answer. It follows Drain.
+func (pool *Pool) Close() {
+	q := pool.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.begin()
+	q.giveBack(func(l *Lease) bool { return l.pool == pool })
+	q.clock.cancel(&pool.timer)
+}
+
+// Worker is one goroutine of a pool.
+type Worker struct {
+	request  request
+	room     [1]*Lease // for the request's lease
+	accepted *Lease    // see AcceptWithNext
+}
+
+// NewWorker returns a worker. Its Close must follow.
+func (pool *Pool) NewWorker() *Worker {
+	return &Worker{request: request{member: pool.member, max: 1, pool: pool, done: make(chan struct{}, 1)}}
+}
+
+// Acquire is Member.Acquire for one job. It ends with kafka.ErrClosed after Pool.Drain or Member.StopAcquiring.
+func (w *Worker) Acquire() (*Lease, error) {
+	r := &w.request
+	r.member.queue.mu.Lock()
+	w.applyAccept()
+	r.leases = w.room[:0]
+	r.ended = false
+	if !r.submit() {
+		return nil, kafka.ErrClosed
+	}
+
+	<-r.done
+	if len(r.leases) == 0 {
+		return nil, kafka.ErrClosed
+	}
+	return r.leases[0], nil
+}
+
+// AcceptWithNext accepts the lease in the worker's next call, which must follow at once. Workers compete for the
+// queue's lock, and this way each takes it once for a job. It does nothing if the lease has ended by then.
+func (w *Worker) AcceptWithNext(l *Lease) { w.accepted = l }
+
+func (w *Worker) applyAccept() {
+	l := w.accepted
+	w.accepted = nil
+	if l == nil || l.ended {
+		return
+	}
+	answer := Answer{Lease: l, Verdict: Accept}
+	l.queue().prepareAnswers(answer)
+	l.end(answer)
+}
+
+// Close ends the worker.
+func (w *Worker) Close() {
+	q := w.request.member.queue
+	q.mu.Lock()
+	defer q.unlock()
+	w.applyAccept()
+}

@@ -1,0 +1,115 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// SetOffsets makes a queue without members start again at these offsets, durably and atomically. It forgets all its jobs
+// in those partitions, and takes topics that it does not have yet. The logs must be durable up to the offsets.
+// Errors: kafka.ErrGroupNotEmpty, ErrUnknownTopic.
+func (q *Queue) SetOffsets(ctx context.Context, offsets map[kafka.TopicPartition]int64) error {
+	return q.coordinator.change(ctx, func() error {
+		if err := q.restartPartitions(offsets); err != nil {
+			return err
+		}
+		return q.Flush(ctx)
+	})
+}
+
+func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]int64) error {
+	if err := q.lock(); err != nil {
+		return err
+	}
+	defer q.unlockAndSave()
+	if len(q.members) > 0 {
+		return fmt.Errorf("%w: queue %q is open", kafka.ErrGroupNotEmpty, q.name)
+	}
+	if err := q.checkRemovalsStored(); err != nil {
+		return err
+	}
+
+	var names []string
+	for tp := range offsets {
+		names = append(names, tp.Topic)
+	}
+	q.addTopics(names)
+	restarted := map[*topic]int{}
+	for tp := range offsets {
+		if q.partition(tp) == nil {
+			return fmt.Errorf("%w: %s", kafka.ErrUnknownTopic, tp)
+		}
+		restarted[q.topics[tp.Topic]]++
+	}
+
+	for tp, offset := range offsets {
+		q.partition(tp).restartAt(offset)
+	}
+	for t, count := range restarted {
+		if count == len(t.partitions) {
+			t.ids.Clear()
+		}
+	}
+	return nil
+}
+
+// partition returns nil if the queue has no such partition.
+func (q *Queue) partition(tp kafka.TopicPartition) *partition {
+	t := q.topics[tp.Topic]
+	if t == nil || tp.Partition < 0 || int(tp.Partition) >= len(t.partitions) {
+		return nil
+	}
+	return t.partitions[tp.Partition]
+}
+
+// RemoveTopics durably takes topics out of the queue, with all their jobs. It passes over those that the queue does not
+// have. Errors: kafka.ErrGroupSubscribed if a member works on one.
+func (q *Queue) RemoveTopics(ctx context.Context, names []string) error {
+	return q.coordinator.change(ctx, func() error {
+		if err := q.dropTopics(sortedSet(names)); err != nil {
+			return err
+		}
+		return q.Flush(ctx)
+	})
+}
+
+func (q *Queue) dropTopics(names []string) error {
+	if err := q.lock(); err != nil {
+		return err
+	}
+	defer q.unlock()
+	isNamed := func(name string) bool { return slices.Contains(names, name) }
+	for m := range q.members {
+		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 {
+			return fmt.Errorf("%w: queue %q is open on topic %q", kafka.ErrGroupSubscribed, q.name, m.topicNames[i])
+		}
+	}
+
+	for _, name := range names {
+		t := q.topics[name]
+		if t == nil {
+			continue
+		}
+		for _, p := range t.partitions {
+			p.abandon()
+		}
+		delete(q.topics, name)
+		q.removedTopics = append(q.removedTopics, t)
+		q.settingsUnsaved = true
+	}
+	q.settings.Topics = slices.DeleteFunc(slices.Clone(q.settings.Topics), isNamed)
+	q.coordinator.unfollow(q, names)
+	return nil
+}
+
+// checkRemovalsStored returns an error while the store still has the state of a removed topic. If the topic were added
+// again now, that state would be loaded and then deleted.
+func (q *Queue) checkRemovalsStored() error {
+	if len(q.removedTopics) > 0 {
+		return fmt.Errorf("%w: queue %q has not stored the removal of a topic yet", kafka.ErrMetaFailed, q.name)
+	}
+	return nil
+}

@@ -1,0 +1,294 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// The names of the headers that a queue acts on. Consumers and groups ignore them. If a record has one twice, the last
+// counts. A job whose header is not valid is dead, with that reason.
+const (
+	// HeaderDue holds milliseconds since 1970 as decimal text; see NotBefore.
+	HeaderDue = kafka.HeaderDue
+	// HeaderJobID holds up to 255 bytes; see JobID.
+	HeaderJobID = kafka.HeaderJobID
+)
+
+// NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
+// a millisecond. A cluster refuses the record with ErrUnsupported.
+func NotBefore(t time.Time) Header {
+	due := kafka.Millis(t)
+	if t.Nanosecond()%int(time.Millisecond) != 0 {
+		due = kafka.SaturatingAdd(due, 1)
+	}
+	return Header{Key: HeaderDue, Value: strconv.AppendInt(nil, due, 10)}
+}
+
+// JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
+//
+// An id holds for the whole queue. A record is a duplicate if, when the queue reads it, a job with its id is open or was
+// accepted within QueueConfig.DedupWindow. A duplicate is finished without running. A dead or cancelled job blocks no id.
+// A cluster refuses the record with ErrUnsupported.
+func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
+
+var (
+	// ErrUnknownJob: the queue has no open or dead job with this id, and remembers no accepted one.
+	ErrUnknownJob error = kafka.ErrUnknownJob
+	// ErrJobCancelled is the context.Cause of a handler whose job Jobs.Cancel has finished.
+	ErrJobCancelled error = kafka.ErrJobCancelled
+)
+
+// JobState says what a job waits for.
+type JobState int8
+
+const (
+	// JobReady waits for a worker.
+	JobReady JobState = iota + 1
+	// JobScheduled waits for the time of its NotBefore.
+	JobScheduled
+	// JobHeld waits for earlier jobs of its key; see QueueConfig.PerKey.
+	JobHeld
+	// JobInWork has been delivered, and has no answer yet.
+	JobInWork
+	// JobRetrying waits for the end of a backoff or a Snooze.
+	JobRetrying
+	// JobDead has been given up. Its copy for QueueConfig.DeadLetter may still be due.
+	JobDead
+	// JobFinished has been accepted. A queue knows of it only if it has an id, and only for QueueConfig.DedupWindow.
+	JobFinished
+)
+
+// jobStates has the name of each state, and the states of the store that it stands for.
+var jobStates = [...]struct {
+	name   string
+	stored []meta.Index
+}{
+	JobReady:     {"ready", []meta.Index{meta.JobReady, meta.JobSuspect}},
+	JobScheduled: {"scheduled", []meta.Index{meta.JobScheduled}},
+	JobHeld:      {"held", []meta.Index{meta.JobHeld}},
+	JobInWork:    {"in-work", []meta.Index{meta.JobInWork}},
+	JobRetrying:  {"retrying", []meta.Index{meta.JobRetrying}},
+	JobDead:      {"dead", []meta.Index{meta.JobDying, meta.JobDead}},
+	JobFinished:  {"finished", []meta.Index{meta.Accepted}},
+}
+
+func (s JobState) isValid() bool { return JobReady <= s && s <= JobFinished }
+
+// String returns ready, scheduled, held, in-work, retrying, dead or finished.
+func (s JobState) String() string {
+	if !s.isValid() {
+		return fmt.Sprintf("JobState(%d)", int8(s))
+	}
+	return jobStates[s].name
+}
+
+// MarshalText returns the text of String.
+func (s JobState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText reads the text of String. Errors: ErrInvalidConfig.
+func (s *JobState) UnmarshalText(text []byte) error {
+	for state := JobReady; state <= JobFinished; state++ {
+		if state.String() == string(text) {
+			*s = state
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: %.40q is none of the states ready, scheduled, held, in-work, retrying, dead and finished",
+		kafka.ErrInvalidConfig, text)
+}
+
+// Job is a record with its state in one queue. Its bytes belong to the caller.
+type Job struct {
+	// Record has only its topic, partition and offset if the job is finished and has left the log.
+	Record
+	ID       string // "": none
+	State    JobState
+	Attempts int // so far, with one that is running
+	// Due is when a scheduled or retrying job starts at the earliest. For any other, it is when the job first became due:
+	// the later of its timestamp and its NotBefore.
+	Due       time.Time
+	LastError string    // of its last failed attempt: valid UTF-8, at most 1024 bytes
+	Ended     time.Time // when it died or was accepted; zero if it is open
+}
+
+func newJob(j *queue.Job) Job {
+	status := &j.Status
+	job := Job{ID: status.ID, Attempts: int(status.Attempts), LastError: status.Reason}
+	job.Record = Record{Topic: j.Record.Topic, Partition: j.Record.Partition, Offset: status.Offset, LeaderEpoch: -1}
+	if j.Record.Batch != nil {
+		job.Record = ownRecord(&j.Record)
+		job.Due = time.UnixMilli(j.Due)
+	}
+	for state := JobReady; state <= JobFinished; state++ {
+		if slices.Contains(jobStates[state].stored, status.State) {
+			job.State = state
+		}
+	}
+	if job.State == JobDead || job.State == JobFinished {
+		job.Ended = time.UnixMilli(status.Time)
+	}
+	return job
+}
+
+// JobFilter selects the jobs that match all its fields. A field with its zero value matches all.
+type JobFilter struct {
+	// States selects any of these. Without it, a finished job is selected only by its ID.
+	States    []JobState
+	ID        string
+	Key       []byte
+	Topic     string
+	Partition *int32 // such as new(int32(3))
+	Offset    *int64
+	Error     string // a part of LastError
+	// All allows Cancel and RunNow without any other field. So an id that happens to be "" changes no job.
+	All bool
+}
+
+func (f *JobFilter) isEmpty() bool {
+	return len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
+		f.Error == ""
+}
+
+func (f *JobFilter) toQueue() (queue.Filter, error) {
+	out := queue.Filter{ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error}
+	for _, state := range f.States {
+		if !state.isValid() {
+			return out, fmt.Errorf("%w: JobFilter.States has %v", kafka.ErrInvalidConfig, state)
+		}
+		out.States = append(out.States, jobStates[state].stored...)
+	}
+	return out, nil
+}
+
+// Jobs finds and changes the jobs of one queue, whether that is open or not. It is safe for concurrent use, also from a
+// handler. Each call first reads the records that the queue has not seen yet, so it finds a job whose produce has
+// returned. Jobs go on meanwhile, so a long call does not see one moment.
+//
+// Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if it
+// is a consumer group's; ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After
+// the latter the change holds in this process, and is stored as soon as possible.
+type Jobs struct {
+	engine *Engine
+	queue  string
+}
+
+// Jobs returns the jobs of the queue with this QueueConfig.Group. A cluster has nothing like it.
+func (e *Engine) Jobs(queue string) *Jobs { return &Jobs{engine: e, queue: queue} }
+
+func (j *Jobs) find(ctx context.Context) (*queue.Queue, error) {
+	return admin{j.engine}.queue(ctx, j.queue)
+}
+
+// Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
+// the one that died last. Errors: ErrUnknownJob.
+func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
+	unknown := fmt.Errorf("%w: %.300q in queue %q", kafka.ErrUnknownJob, id, j.queue)
+	if id == "" {
+		return Job{}, unknown
+	}
+	var dead Job
+	var unreadable error
+	for job, err := range j.List(ctx, JobFilter{ID: id}) {
+		switch {
+		case err != nil:
+			unreadable = errors.Join(unreadable, err)
+		case job.State != JobDead:
+			return job, nil
+		case dead.State == 0 || !job.Ended.Before(dead.Ended):
+			dead = job
+		}
+	}
+	switch {
+	case unreadable != nil:
+		return Job{}, unreadable
+	case dead.State == 0:
+		return Job{}, unknown
+	}
+	return dead, nil
+}
+
+// List yields the selected jobs by topic, partition and offset. The finished ones of a partition follow its others. It
+// yields an error for what it cannot read, and goes on. Its memory does not grow with the number of jobs.
+func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
+	ctx = usercode.OrBackground(ctx)
+	return func(yield func(Job, error) bool) {
+		q, filter, err := j.resolve(ctx, &f)
+		if err != nil {
+			yield(Job{}, err)
+			return
+		}
+		for found, err := range q.Jobs(ctx, filter) {
+			var job Job
+			if err == nil {
+				job = newJob(&found)
+			}
+			if !yield(job, err) {
+				return
+			}
+		}
+	}
+}
+
+func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.Filter, error) {
+	filter, err := f.toQueue()
+	if err != nil {
+		return nil, filter, err
+	}
+	q, err := j.find(ctx)
+	return q, filter, err
+}
+
+// Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so it
+// is how they are dismissed. The context of a running handler ends with the cause ErrJobCancelled, and what it returns is
+// ignored. Its job keeps its place among those of its key until then. Errors: ErrInvalidConfig for an empty filter
+// without All.
+func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
+	return j.change(ctx, f, (*queue.Queue).Cancel)
+}
+
+// RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
+// with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again. If another job blocks its id,
+// it is finished as a duplicate instead, and not counted. Errors: ErrInvalidConfig for an empty filter without All.
+func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
+	return j.change(ctx, f, (*queue.Queue).RunNow)
+}
+
+func (j *Jobs) change(
+	ctx context.Context, f JobFilter, apply func(*queue.Queue, context.Context, queue.Filter) (int64, error),
+) (int, error) {
+	ctx = usercode.OrBackground(ctx)
+	if f.isEmpty() && !f.All {
+		return 0, fmt.Errorf("%w: the JobFilter is empty; set All to change all jobs", kafka.ErrInvalidConfig)
+	}
+	q, filter, err := j.resolve(ctx, &f)
+	if err != nil {
+		return 0, err
+	}
+	n, err := apply(q, ctx, filter)
+	return int(n), err
+}
+
+// Pause durably stops the start of jobs until Resume, also over restarts. Running jobs finish.
+func (j *Jobs) Pause(ctx context.Context) error { return j.setPaused(ctx, true) }
+
+// Resume ends a Pause, durably.
+func (j *Jobs) Resume(ctx context.Context) error { return j.setPaused(ctx, false) }
+
+func (j *Jobs) setPaused(ctx context.Context, paused bool) error {
+	ctx = usercode.OrBackground(ctx)
+	q, err := j.find(ctx)
+	if err != nil {
+		return err
+	}
+	return q.SetPaused(ctx, paused)
+}
