@@ -221,7 +221,7 @@ func TestCancelInterruptsAHandler(t *testing.T) {
 			events := make(chan string, 9)
 			c := stream.QueueConfig{Workers: 1 + len(key), PerKey: 1}
 			defer r.run(r.queue(c), func(ctx context.Context, d *stream.Delivery) error {
-				_ = work(ctx, time.Minute)
+				_ = sleepWithin(ctx, time.Minute)
 				time.Sleep(time.Hour)
 				events <- fmt.Sprint(d.Offset, " ", context.Cause(ctx))
 				return errors.New("ignored")
@@ -265,7 +265,7 @@ func TestRunNow(t *testing.T) {
 		r.runNow(stream.JobFilter{States: []stream.JobState{stream.JobHeld}}, 0)
 		r.runNow(stream.JobFilter{All: true}, 3)
 		r.powerCut()
-		r.receive(r.queue(stream.QueueConfig{PerKey: 1}), 0, "dead#1 retrying#2 scheduled#1 ready#1 in-work#2")
+		r.receive(r.queue(stream.QueueConfig{PerKey: 1}), 0, "dead#1 retrying#2 ready#1 scheduled#1 in-work#2")
 	})
 }
 

@@ -92,7 +92,8 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		r.ok(r.eng.Admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
 		r.ok(r.eng.Admin().AlterTopic(r.ctx, "jobs", map[string]string{"max.message.bytes": "4000000"}))
-		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: make([]byte, 2<<20)})
+		p := newProducer(t, r.eng, stream.ProducerConfig{MaxMessageBytes: 4_000_000})
+		r.send(p, stream.Record{Key: []byte("k"), Value: make([]byte, 2<<20)})
 		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
 		r.ok(q.Reject(r.ctx, errors.New(strings.Repeat("bad ", 500)), kit.Must(q.Receive(r.ctx, 2))(t)...))
 		r.powerCut()

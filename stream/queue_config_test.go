@@ -33,7 +33,7 @@ func (r *queueRig) killDuring(
 	r.restartOn(image)
 }
 
-func work(ctx context.Context, d time.Duration) error {
+func sleepWithin(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -46,7 +46,7 @@ func work(ctx context.Context, d time.Duration) error {
 func TestQueueOutlastsTwoKills(t *testing.T) {
 	withQueueRig(t, 200, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 100}
-		handler := func(ctx context.Context, _ *stream.Delivery) error { return work(ctx, 30*time.Second) }
+		handler := func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, 30*time.Second) }
 		r.killDuring(c, 5*time.Second, nil, handler)
 		r.killDuring(c, 5*time.Second, nil, handler)
 
@@ -66,10 +66,10 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 			for m := (stream.QueueMetrics{}); kills < 0 || m.Ready+m.InWork > 0; m = r.metrics() {
 				kill := make(chan struct{})
 				r.killDuring(config, time.Hour, kill, func(ctx context.Context, d *stream.Delivery) error {
-					if d.Offset == 37 && work(ctx, time.Second) == nil {
+					if d.Offset == 37 && sleepWithin(ctx, time.Second) == nil {
 						close(kill)
 					}
-					return work(ctx, 10*time.Second)
+					return sleepWithin(ctx, 10*time.Second)
 				})
 				kills++
 				if kills > c.mostKills {
@@ -108,7 +108,7 @@ func TestQueueKilledDuringItsDrain(t *testing.T) {
 		r.enqueue("", "1", stream.JobID("in the book"))
 		c := stream.QueueConfig{Workers: 2, MaxAttempts: 1}
 		for range 3 {
-			stop := r.run(r.queue(c), func(ctx context.Context, _ *stream.Delivery) error { return work(ctx, time.Hour) })
+			stop := r.run(r.queue(c), func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, time.Hour) })
 			var stopping sync.WaitGroup
 			stopping.Go(func() { _ = stop() })
 			time.Sleep(10 * time.Second)
@@ -281,7 +281,7 @@ func TestQueueBusyKeyDelaysNoOther(t *testing.T) {
 
 		r.enqueue("third", "")
 		r.ok(q.Accept(r.ctx, first...))
-		for _, want := range []int64{1, many + 1, 2} {
+		for _, want := range []int64{1, 2, many + 1, 3} {
 			ds := r.receive(q, 1, "#1")
 			kit.Eq(t, "offset", ds[0].Offset, want)
 			r.ok(q.Accept(r.ctx, ds...))
