@@ -19,8 +19,8 @@ import (
 
 var backlogJobs = flag.Int("backlog", 1_000_000, "jobs that wait in BenchmarkQueueBacklog")
 
-// quantile sorts the durations.
-func quantile(durations []time.Duration, q float64) time.Duration {
+// durationAt returns a quantile. It sorts the durations.
+func durationAt(durations []time.Duration, q float64) time.Duration {
 	slices.Sort(durations)
 	return durations[int(q*float64(len(durations)-1))]
 }
@@ -113,8 +113,8 @@ func (l *backlog) measure() (costs backlogCosts) {
 		l.eng.Metrics()
 		scrapes = append(scrapes, time.Since(began))
 	}
-	costs.latency = quantile(latencies, 0.5)
-	costs.metrics = quantile(scrapes, 0.5)
+	costs.latency = durationAt(latencies, 0.5)
+	costs.metrics = durationAt(scrapes, 0.5)
 	costs.heap = liveHeap() - heapBefore
 	kit.Check(b, l.eng.Close())
 	run.Wait()
@@ -162,11 +162,11 @@ func BenchmarkQueueDueTimes(b *testing.B) {
 		late[d.Offset] = time.Since(time.Unix(0, due))
 		return err
 	})
-	if earliest := quantile(late, 0); earliest < 0 {
+	if earliest := durationAt(late, 0); earliest < 0 {
 		b.Errorf("a job has started %v early", -earliest)
 	}
-	b.ReportMetric(inMillis(quantile(late, 0.5)), "ms-late-p50")
-	b.ReportMetric(inMillis(quantile(late, 0.99)), "ms-late-p99")
+	b.ReportMetric(inMillis(durationAt(late, 0.5)), "ms-late-p50")
+	b.ReportMetric(inMillis(durationAt(late, 0.99)), "ms-late-p99")
 	b.ReportMetric(0, "ns/op")
 }
 

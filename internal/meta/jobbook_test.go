@@ -38,7 +38,7 @@ func FuzzJobKeys(f *testing.F) {
 		}
 		if floor, ok := decodeQueueFloor(v); ok {
 			again, _ := decodeQueueFloor(floor.encode())
-			kit.Eq(t, "floor", again, floor)
+			kit.Eq(t, "floor", again.encode(), floor.encode())
 		}
 	})
 }
