@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,7 @@ func withFinishedTopic(t *testing.T, records int, fn func(t *testing.T, g *timed
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("jobs", stream.TopicConfig{DeleteFinished: true})
 		g.write(jobs0, records, 0)
+		synctest.Wait() // for the sweeps that full segments have started
 		fn(t, g)
 	})
 }
@@ -370,6 +372,47 @@ func TestDeleteFinishedLeavesDamageAlone(t *testing.T) {
 		if n := g.jobBytes(); n > size+500 || len(g.seen.damages()) == 0 {
 			t.Errorf("%d bytes are left, and the damage is %v", n, g.seen.damages())
 		}
+	})
+}
+
+// While the disk refuses the new segment or the readers' state, no record goes. The cleaner goes on afterwards. (A15)
+func TestDeleteFinishedOnAFailingDisk(t *testing.T) {
+	for _, fails := range []func(file string) bool{
+		func(file string) bool { return path.Ext(file) == ".cleaned" },
+		func(file string) bool { return !strings.Contains(file, "/topics/") }, // the store and the journal
+	} {
+		withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
+			g.work("q", []int64{0}, nil)
+			g.sim().Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpSync && fails(op.Name) {
+					return syscall.EIO
+				}
+				return nil
+			})
+			g.wait(settle)
+			g.left(offsetsBetween(0, 50)...)
+			g.sim().Inject(nil)
+			g.wait(2 * settle)
+			g.left(0)
+			g.seen.mu.Lock()
+			defer g.seen.mu.Unlock()
+			g.seen.failed = nil
+		})
+	}
+}
+
+// A long compaction of another topic does not hold up the removal.
+func TestDeleteFinishedDuringACompaction(t *testing.T) {
+	withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
+		g.reopen(func(o *stream.Options) { o.CleanRate = 10 })
+		g.topic("table", stream.TopicConfig{})
+		g.keyed(tp("table", 0), 200, 5)
+		g.alter("table", map[string]string{"cleanup.policy": "compact"})
+		g.wait(time.Second)
+		g.work("q", nil, nil)
+		g.wait(settle)
+		g.left()
+		kit.Eq(t, "finished compactions", len(g.seen.compactions()), 0)
 	})
 }
 

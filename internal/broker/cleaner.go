@@ -51,6 +51,7 @@ type cleaner struct {
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       jumpDetector
 	jumped                      bool // the jump has been reported
+	scheduled                   bool // the timer is set, or its round has yet to begin
 	roundOwed                   bool // a pass took a request for a round, and ran only a part of it
 	limiter                     vfs.RateLimiter
 }
@@ -148,7 +149,6 @@ func (c *cleaner) onRoll(p *Partition) {
 
 func (c *cleaner) run() {
 	defer close(c.done)
-	scheduled := false
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -157,13 +157,19 @@ func (c *cleaner) run() {
 		}
 		topics, all := c.takeRequests()
 		if all {
-			scheduled = false
+			c.scheduled = false
 		}
-		again := c.runRound(topics)
-		if again && !scheduled { // rounds for single topics must not put off the one for all
-			c.b.wheel.Schedule(&c.timer, max(c.b.o.Clean.Interval, time.Second))
-			scheduled = true
+		if again := c.runRound(topics); again {
+			c.scheduleRound()
 		}
+	}
+}
+
+// scheduleRound sets the timer for the next round for all topics. Rounds for single topics must not put that off.
+func (c *cleaner) scheduleRound() {
+	if !c.scheduled {
+		c.b.wheel.Schedule(&c.timer, max(c.b.o.Clean.Interval, time.Second))
+		c.scheduled = true
 	}
 }
 

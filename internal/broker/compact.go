@@ -51,6 +51,7 @@ func (c *cleaner) compact(topics []*Topic) bool {
 		if c.ctx.Err() != nil {
 			break
 		}
+		c.scheduleRound() // its retention and sweeps run during the pass
 		c.compactPartition(w)
 	}
 	if c.roundOwed {

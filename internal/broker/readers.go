@@ -29,7 +29,7 @@ func (r Reader) String() string {
 	return "group " + kafka.Printable(r.Name)
 }
 
-// Readers is who reads a topic: its queues, and the groups that subscribe to it or have committed an offset in it.
+// Readers lists a topic's queues, and the groups that subscribe to it or have committed an offset in it.
 type Readers struct {
 	queues    []*queue.Queue
 	committed map[string]map[*Partition]int64 // by group
@@ -37,7 +37,7 @@ type Readers struct {
 
 var errReadersLost = errors.New("the metadata store is damaged, and may have lost a reader")
 
-// Readers returns who reads the topic now. The caller holds no lock.
+// Readers returns the topic's readers as they are now. The caller holds no lock.
 func (t *Topic) Readers() (Readers, error) {
 	b := t.b
 	r := Readers{queues: b.queues.QueuesOf(t.Name()), committed: map[string]map[*Partition]int64{}}

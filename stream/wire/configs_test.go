@@ -88,3 +88,18 @@ func FuzzEditSetting(f *testing.F) {
 		}
 	})
 }
+
+// Kafka clients can turn on the deletion of finished records, and are shown the segment size that comes with it.
+func TestDeleteFinishedSetting(t *testing.T) {
+	const set = kmsg.IncrementalAlterConfigOpSet
+	onSite(t, func(t *testing.T, s *site) {
+		s.is("a bad value", s.alter(set, broker.DeleteFinished, "1"), kerr.InvalidConfig)
+		s.is("set", s.alter(set, broker.DeleteFinished, "true"), nil)
+		kit.Eq(t, "settings", s.overrides(4, kmsg.ConfigResourceTypeTopic, "t"), "runnel.delete.finished=true")
+		shown := map[string]string{}
+		for _, e := range topicEntries(kit.Must(s.eng.Broker().Topic("t"))(t).Spec()) {
+			shown[e.Name] = *e.Value
+		}
+		kit.Eq(t, "segment.bytes", shown["segment.bytes"], "67108864")
+	})
+}

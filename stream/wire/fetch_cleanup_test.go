@@ -11,7 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // keyedBatch has one record. Its key is unique if survives, and otherwise shared.
@@ -53,6 +55,40 @@ func TestFetchLeavesOutEmptyBatches(t *testing.T) {
 			}
 			kit.Eq(t, "batches", got, []int64{41, 43, 59, 60})
 		}
+	})
+}
+
+// A fetch passes over finished records. If they reach to the log end, an empty batch takes the client there.
+func TestFetchPassesOverFinishedRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		ctx := t.Context()
+		kit.Check(t, r.s.b.AlterTopic("t", map[string]string{broker.DeleteFinished: "true", "segment.bytes": "2048"}, nil))
+		for i := range int32(60) {
+			r.put(keyedBatch(i, true, 100), 0)
+		}
+		q := kit.Must(r.eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+		for offset := range 60 {
+			job := kit.Must(q.Receive(ctx, 1))(t)
+			if offset == 1 || offset == 41 {
+				kit.Check(t, q.Reject(ctx, nil, job...))
+			} else {
+				kit.Check(t, q.Accept(ctx, job...))
+			}
+		}
+		time.Sleep(3 * time.Minute)
+
+		var got []int64
+		for next := int64(0); next < 60; {
+			req := r.fetchRequest(next, 0)
+			req.MaxBytes = 1
+			first := batch.Batch(r.fetched(req)[0].RecordBatches)
+			if !first.Empty() {
+				got = append(got, first.BaseOffset())
+			}
+			next = first.LastOffset() + 1
+		}
+		kit.Eq(t, "batches", got, []int64{1, 41})
 	})
 }
 

@@ -21,6 +21,7 @@ import (
 type rig struct {
 	*rawClient
 	s      *Server
+	eng    *stream.Engine
 	id     [16]byte
 	logged *rigLog
 }
@@ -71,6 +72,7 @@ func newRig(t testing.TB, c rigConfig) *rig {
 			t.Error(&r.logged.buf)
 		}
 	})
+	r.eng = eng
 	kit.Must(eng.Broker().EnsureTopic("t", 3, nil))(t)
 	r.id = kit.Must(eng.Broker().Topic("t"))(t).ID()
 	var ln net.Listener

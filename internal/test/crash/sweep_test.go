@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/offline"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -36,7 +37,7 @@ func TestSweepSurvivesEveryCut(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { images = h.play(t, sim, seed) })
 		for i, image := range images {
 			synctest.Test(t, func(t *testing.T) {
-				if err := h.check(t, image); err != nil {
+				if err := h.check(t, image, i%4 == 0); err != nil {
 					t.Fatalf("%v (round %d, cut %d of %d)", err, round, i, len(images))
 				}
 			})
@@ -55,7 +56,7 @@ var sweepQueue = stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Worker
 // play returns the disk after a cut at each operation from the first accepted job on.
 func (h sweepHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*vfs.Sim) {
 	ctx := t.Context()
-	eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: sim, MinFree: -1}))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", stream.TopicConfig{SegmentBytes: 1 << 10}))
 	h.produce(t, eng)
@@ -66,7 +67,7 @@ func (h sweepHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*v
 		deliveries = append(deliveries, kit.Must(q.Receive(ctx, 0))(t)...)
 	}
 	kit.Check(t, q.Reject(ctx, nil, deliveries[h.dead]))
-	kit.Check(t, q.Release(ctx, time.Hour, deliveries[h.open]))
+	kit.Check(t, q.Release(ctx, 5*time.Minute, deliveries[h.open]))
 	rest := slices.Concat(deliveries[:h.dead], deliveries[h.dead+1:h.open], deliveries[h.open+1:])
 	kit.Check(t, q.Release(ctx, 0, rest...))
 
@@ -91,6 +92,7 @@ func (h sweepHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*v
 	time.Sleep(3 * time.Minute)
 	synctest.Wait()
 	sim.OnOp(nil)
+	kit.Check(t, eng.Verify(ctx, func(d *stream.CorruptError) { t.Errorf("A15: after the sweep: %v", d) }))
 	return images
 }
 
@@ -117,23 +119,20 @@ func (h sweepHistory) produce(t *testing.T, eng *stream.Engine) {
 	}
 }
 
-// check opens an image, lets the queue finish all that is open, and looks at what is left.
-func (h sweepHistory) check(t *testing.T, image *vfs.Sim) error {
+// check opens an image, perhaps after a repair, lets the queue finish all that is open, and looks at what is left.
+func (h sweepHistory) check(t *testing.T, image *vfs.Sim, repair bool) error {
 	ctx := t.Context()
-	eng := kit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1, CleanInterval: 5 * time.Minute}))(t)
-	defer func() { kit.Check(t, eng.Close()) }()
-	var damage []*stream.CorruptError
-	err := eng.Verify(ctx, func(d *stream.CorruptError) {
-		// A cut in a swap may leave the new checksum with the old transaction index, which is then rebuilt.
-		if path.Ext(d.File) != kindTxnIndex {
-			damage = append(damage, d)
-		}
-	})
-	if err != nil || len(damage) > 0 {
-		return fmt.Errorf("A15: the directory is damaged: %v, %v", damage, err)
+	found, err := findings(ctx, offline.Check, image)
+	if err != nil || slices.ContainsFunc(found, isMoreThanAChecksum) {
+		return fmt.Errorf("A15: the closed directory is damaged: %v, %v", found, err)
 	}
+	if repair {
+		kit.Must(findings(ctx, offline.Repair, image))(t)
+	}
+	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: image, MinFree: -1, CleanInterval: 5 * time.Minute}))(t)
+	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", map[string]string{"runnel.delete.finished": "true"}))
-	ran := jobsOf(t, eng, sweepQueue, 61*time.Minute)
+	ran := jobsOf(t, eng, sweepQueue, 6*time.Minute)
 	if removed := eng.Metrics().Queues["q"].Removed; removed > 0 || !slices.Contains(ran, h.open) {
 		return fmt.Errorf("A15: %d unfinished jobs were removed; job %d was open, and %v ran", removed, h.open, ran)
 	}
@@ -146,6 +145,10 @@ func (h sweepHistory) check(t *testing.T, image *vfs.Sim) error {
 	}
 	return nil
 }
+
+// isMoreThanAChecksum is isDamage, except for transaction indexes. A cut in a swap may leave the old one with the new
+// checksum, and the engine then rebuilds it.
+func isMoreThanAChecksum(f offline.Finding) bool { return f.Damage && path.Ext(f.File) != kindTxnIndex }
 
 // jobsOf accepts what a queue delivers for some time, and returns the numbers of those jobs.
 func jobsOf(t *testing.T, eng *stream.Engine, c stream.QueueConfig, d time.Duration) (jobs []int) {
