@@ -21,6 +21,7 @@ type Config struct {
 	ValueSize  int    // in bytes
 	Synced     bool   // an acknowledged record survives a power cut, not only kill -9
 	Borrow     bool   // a reader's bytes need to be valid only during Visit
+	Tracked    bool   // each job of a queue has an id, a due time, and a key that runs one job at a time
 	Callers    int    // goroutines that call Append; 0 if records come from Writers
 	MaxRecords int    // the most that a partition will get
 	Address    string // of a server, for a system that is not embedded

@@ -61,7 +61,8 @@ type Row struct {
 	Records    int    `json:"records,omitempty"`  // of a log that a timed row writes first
 	PerStep    int    `json:"per_step,omitempty"` // records in a transaction, a step or a request
 	Step       Step   `json:"step,omitempty"`
-	OneGroup   bool   `json:"-"` // the clients commit through one consumer
+	Tracked    bool   `json:"tracked,omitempty"` // each job has an id, a due time and a key with a limit
+	OneGroup   bool   `json:"-"`                 // the clients commit through one consumer
 
 	Counted Counted `json:"-"`
 	Timed   *Timed  `json:"-"` // nil: bench/peers does not measure the row

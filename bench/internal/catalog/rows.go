@@ -125,6 +125,10 @@ func jobs() []Row {
 			Timed: &Timed{Reach: reach, Sustained: true},
 		}
 	}
+	tracked := busy(true)
+	tracked.Name = "jobs/%s/tracked"
+	tracked.Title = "enqueue and run jobs with an id, a due time and PerKey, %s"
+	tracked.Tracked = true
 	idle := Row{
 		Name: "jobs/idle", Title: "delay of a job to an idle worker", Kind: IdleJob, Synced: true,
 		Timed: &Timed{Reach: true, Stretch: 2},
@@ -132,6 +136,7 @@ func jobs() []Row {
 	return slices.Concat(
 		across(busy(false), clients("worker"), 1, 16),
 		across(busy(true), clients("worker"), 64),
+		across(tracked, clients("worker"), 64),
 		[]Row{idle},
 	)
 }

@@ -34,7 +34,7 @@ func (r row) takes(s System) bool {
 	switch {
 	case r.Kind == catalog.Requests:
 		return s.Wire
-	case r.Growth() || r.Kind == catalog.Relay: // these call Runnel directly, or are about it alone
+	case r.Growth() || r.Kind == catalog.Relay || r.Tracked: // these call Runnel directly, or are about it alone
 		return s.role == roleSubject && !s.Wire
 	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
 		return s.OpenQueue != nil || s.role == roleLimit && s.Only(r.Row)

@@ -14,7 +14,8 @@ import (
 // TriedRows are the keys of one row for each path through an adapter.
 var TriedRows = []string{
 	"P5/16", "P6", "P2", "P4", "P7", "P8", "P9", "P10", "P11", "partitions/10", "growth/consumers/100",
-	"growth/group/100", "jobs/16", "jobs/idle", "P5/64/p16", "P5/64/t16", "P6/p16", "crash/p16", "txn/p10", "commit/64",
+	"growth/group/100", "jobs/16", "jobs/64/tracked",
+	"jobs/idle", "P5/64/p16", "P5/64/t16", "P6/p16", "crash/p16", "txn/p10", "commit/64",
 	"commit/written", "wire/8",
 }
 

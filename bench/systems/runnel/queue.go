@@ -5,6 +5,11 @@ package runnel
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strconv"
+	"time"
 
 	"github.com/runnelmq/runnel/bench/store"
 	"github.com/runnelmq/runnel/stream"
@@ -17,6 +22,7 @@ type queue struct {
 	engine   *stream.Engine
 	producer stream.Producer
 	jobs     stream.Queue
+	tracked  bool
 }
 
 // OpenQueue is a store.OpenQueue.
@@ -25,9 +31,16 @@ func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &queue{ctx: ctx, engine: e}
-	if q.producer, err = e.NewProducer(ctx, stream.ProducerConfig{}); err == nil {
-		q.jobs, err = e.NewQueue(ctx, stream.QueueConfig{Group: queueName, Topics: []string{Topic}, Workers: c.Callers})
+	q := &queue{ctx: ctx, engine: e, tracked: c.Tracked}
+	config := stream.QueueConfig{Group: queueName, Topics: []string{Topic}, Workers: c.Callers}
+	if c.Tracked {
+		err = limitKeys(&config)
+	}
+	if err == nil {
+		q.producer, err = e.NewProducer(ctx, stream.ProducerConfig{})
+	}
+	if err == nil {
+		q.jobs, err = e.NewQueue(ctx, config)
 	}
 	if err != nil {
 		return nil, errors.Join(err, e.Close())
@@ -37,8 +50,32 @@ func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) {
 
 func (q *queue) Close() error { return q.engine.Close() }
 
+// limitKeys sets PerKey by its name, so that this file also builds with a commit that lacks it.
+func limitKeys(c *stream.QueueConfig) error {
+	perKey := reflect.ValueOf(c).Elem().FieldByName("PerKey")
+	if !perKey.IsValid() {
+		return errors.ErrUnsupported
+	}
+	perKey.SetInt(1)
+	return nil
+}
+
+// Tracked jobs belong to that many keys. They are due after their sync, so the queue has to schedule them.
+const (
+	trackedKeys  = 1000
+	trackedDelay = 2 * time.Millisecond
+)
+
 func (q *queue) Enqueue(job []byte) error {
-	_, err := q.producer.ProduceSync(q.ctx, &stream.Record{Topic: Topic, Value: job})
+	rec := stream.Record{Topic: Topic, Value: job}
+	if q.tracked {
+		rec.Key = strconv.AppendInt(nil, rand.Int64N(trackedKeys), 10)
+		rec.Headers = []stream.Header{
+			{Key: "runnel.id", Value: fmt.Appendf(nil, "%016x%016x", rand.Uint64(), rand.Uint64())},
+			{Key: "runnel.due", Value: strconv.AppendInt(nil, time.Now().Add(trackedDelay).UnixMilli(), 10)},
+		}
+	}
+	_, err := q.producer.ProduceSync(q.ctx, &rec)
 	return err
 }
 
