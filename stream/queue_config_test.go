@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -361,4 +362,69 @@ func TestQueueFromGroup(t *testing.T) {
 			r.receive(r.queue(stream.QueueConfig{Group: "new", FromGroup: "none"}), 1, "0#1")
 		})
 	}
+}
+
+// No job waits for a handler that hangs: neither to run alone, nor because that one runs alone.
+func TestQueueOutlastsAHangingSuspect(t *testing.T) {
+	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+		c := stream.QueueConfig{Workers: 3, MaxAttempts: 2, MaxRunTime: time.Minute}
+		r.receive(r.queue(c), 1, "0#1")
+		r.powerCut()
+		r.receive(r.queue(c), 2, "0#2 1#1")
+		r.powerCut()
+		r.receive(r.queue(c), 0, "0#3")
+		r.powerCut()
+		r.runNow(stream.JobFilter{All: true}, 1)
+		r.receive(r.queue(c), 2, "1#2 0#1")
+		r.powerCut()
+
+		r.fill(jobs0, 2, 3)
+		free := make(chan struct{})
+		defer r.run(r.queue(c), func(_ context.Context, d *stream.Delivery) error {
+			if d.Offset == 1 {
+				<-free
+			}
+			return nil
+		})()
+		defer close(free)
+		r.explains("runs alone")
+		time.Sleep(2 * time.Minute)
+		r.jobs(stream.JobFilter{}, "1 in-work")
+	})
+}
+
+// A running job keeps its place although its record has left the log.
+func TestQueuePerKeyWithRemovedRecord(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("a", "1")
+		r.enqueue("a", "2")
+		q := r.queue(stream.QueueConfig{PerKey: 1})
+		ds := r.receive(q, 0, "1#1")
+		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 1}))
+		r.receive(q, 0, "")
+		r.jobs(stream.JobFilter{}, "2 held")
+		r.ok(q.Release(r.ctx, 0, ds...))
+		r.receive(q, 0, "2#1")
+		kit.Eq(t, "removed", r.removed.Load(), 1)
+	})
+}
+
+// The order of a key does not depend on how many jobs come due at once.
+func TestQueuePerKeyAfterALongStop(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("a", "first", in(3*time.Minute))
+		r.enqueue("a", "second", in(time.Minute))
+		other := stream.Record{Topic: "jobs", Key: []byte("b"), Headers: []stream.Header{in(2 * time.Minute)}}
+		kit.Must(r.producer().ProduceAll(r.ctx, slices.Repeat([]stream.Record{other}, 5000), nil))(t)
+		c := stream.QueueConfig{PerKey: 1}
+		r.receive(r.queue(c), 0, "")
+		r.ok(r.eng.Close())
+		time.Sleep(time.Hour)
+		r.start(r.sim)
+		for _, d := range kit.Must(r.queue(c).Receive(r.ctx, 2))(t) {
+			if string(d.Value) == "second" {
+				t.Error("the second job of its key has started first")
+			}
+		}
+	})
 }

@@ -124,6 +124,14 @@ func (b *JobBook) Count(index Index) int64 { return b.indexes[index].count }
 // IsEmpty reports whether the book has no keys.
 func (b *JobBook) IsEmpty() bool { return b.Count(ByOffset)+b.Count(Accepted)+b.Count(Vacated) == 0 }
 
+// Unsaved returns the number of changed keys that are in memory.
+func (b *JobBook) Unsaved() int {
+	if b.draft.changes == nil {
+		return 0
+	}
+	return b.draft.changes.Len()
+}
+
 // Unreadable returns the number of jobs with that flag.
 func (b *JobBook) Unreadable() int64 { return b.unreadable }
 
@@ -145,7 +153,7 @@ func (b *JobBook) First(index Index) (_ Entry, ok bool, err error) {
 			return Entry{}, false, err
 		}
 		if len(entries) == 0 {
-			return Entry{}, false, ErrBookMismatch
+			return Entry{}, false, errBookMismatch
 		}
 		h.entries = entries
 		h.unread = entries[len(entries)-1].Next()
@@ -153,8 +161,8 @@ func (b *JobBook) First(index Index) (_ Entry, ok bool, err error) {
 	return h.entries[0], true, nil
 }
 
-// ErrBookMismatch is damage that no checksum has shown.
-var ErrBookMismatch = fmt.Errorf("%w: the jobs of a queue do not match their index", kafka.ErrCorrupt)
+// errBookMismatch is damage that no checksum has shown.
+var errBookMismatch = fmt.Errorf("%w: the jobs of a queue do not match their index", kafka.ErrCorrupt)
 
 // scan returns the keys of an index from a position on, up to limit.
 func (b *JobBook) scan(index Index, from Entry, limit int) ([]change, error) {
@@ -215,7 +223,7 @@ func (b *JobBook) Job(offset int64) (job Job, err error) {
 func (b *JobBook) JobOf(state Index, e Entry) (Job, error) {
 	job, err := b.Job(e.Offset)
 	if err == nil && (job.State != state || job.entry() != e) {
-		err = ErrBookMismatch
+		err = errBookMismatch
 	}
 	return job, err
 }
@@ -305,7 +313,7 @@ func (b *JobBook) FirstHeld(key int64, line Line) (Job, error) {
 		return Job{}, err
 	}
 	if len(entries) == 0 || entries[0].At != key {
-		return Job{}, ErrBookMismatch
+		return Job{}, errBookMismatch
 	}
 	return b.JobOf(JobHeld, entries[0])
 }

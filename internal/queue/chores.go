@@ -19,7 +19,7 @@ func (q *Queue) tendAll() {
 	for turns := len(q.tending); turns > 0 && q.hasBudget(); turns-- {
 		p := q.tending[0]
 		q.tending = q.tending[1:]
-		more := !p.deleted && p.tend() // it counts as listed meanwhile, so its own chores do not add it again
+		more := !p.deleted && p.tend(allChores) // it counts as listed meanwhile, so its own chores do not add it again
 		p.tending = false
 		if more {
 			p.needsTending()
@@ -29,7 +29,7 @@ func (q *Queue) tendAll() {
 
 // isReady reports whether the partition can be used. Its bounds are read and its chores done once while mu is held.
 func (p *partition) isReady() bool {
-	if p.tendedIn != p.queue.holds && p.tend() {
+	if p.tendedIn != p.queue.holds && p.tend(allChores) {
 		p.needsTending()
 	}
 	return p.isUsable()
@@ -40,9 +40,18 @@ func (p *partition) isUsable() bool {
 	return p.runs != nil && !p.recovering && hasBounds && p.queue.now.elapsed >= p.bookFailure.retryAt
 }
 
+// choreSet says which chores are done.
+type choreSet int8
+
+const (
+	allChores choreSet = iota
+	// choresOfLookups leaves out the search for compacted records. It reads all, and a lookup checks those that it finds.
+	choresOfLookups
+)
+
 // tend does the chores that are due, and sets the timer for the next. It reports whether the budget has ended it. The
 // chores take turns, so that a long one delays no other.
-func (p *partition) tend() (more bool) {
+func (p *partition) tend(set choreSet) (more bool) {
 	q := p.queue
 	p.tendedIn = q.holds
 	p.refresh()
@@ -51,10 +60,13 @@ func (p *partition) tend() (more bool) {
 	}
 	defer p.reportRemoved()
 
-	chores := [...]func(*partition) (worked bool, err error){
+	chores := []func(*partition) (worked bool, err error){
 		(*partition).dropTrimmed, (*partition).passOnPlace, (*partition).adoptOne, (*partition).regroupSome,
 		(*partition).releaseScheduled, (*partition).releaseRetry, (*partition).dismissDead, (*partition).forgetID,
 		(*partition).checkCompacted,
+	}
+	if set == choresOfLookups {
+		chores = chores[:len(chores)-1]
 	}
 	for {
 		idle := true
@@ -73,6 +85,7 @@ func (p *partition) tend() (more bool) {
 			p.arm()
 			return false
 		}
+		p.activate() // it may have been parked because its lines were not complete
 		if !q.hasBudget() {
 			return true
 		}
@@ -86,6 +99,10 @@ const forgetSlack = time.Second
 func (p *partition) arm() {
 	q := p.queue
 	if len(q.members) == 0 {
+		return
+	}
+	if q.now.elapsed < p.bookFailure.retryAt {
+		p.wakeAt(p.bookFailure.retryAt)
 		return
 	}
 	at := int64(never)
@@ -215,21 +232,30 @@ func (p *partition) dismissDead() (worked bool, err error) {
 	return true, p.remove(job)
 }
 
-// dropTrimmed removes one job below the log start.
+// dropTrimmed finishes the next jobs below the log start.
 func (p *partition) dropTrimmed() (worked bool, err error) {
 	first, ok, err := p.book.First(meta.ByOffset)
-	if !ok || first.Offset >= p.start {
+	if !ok || max(first.Offset, p.trimAt) >= p.start {
 		return false, err
 	}
-	job, err := p.book.Job(first.Offset)
-	if err == nil && job.State == meta.NoJob {
-		err = meta.ErrBookMismatch
-	}
+	jobs, err := p.book.Jobs(p.trimAt, choreChunk)
 	if err != nil {
 		return false, err
 	}
-	_, _, err = p.recordOf(job)
-	return true, err
+	for _, job := range jobs {
+		if job.Offset >= p.start {
+			break
+		}
+		p.queue.spend(jobCost)
+		if _, _, err := p.recordOf(job); err != nil {
+			return false, err
+		}
+		p.trimAt = job.Offset + 1
+	}
+	if len(jobs) < choreChunk || jobs[choreChunk-1].Offset >= p.start {
+		p.trimAt = p.start
+	}
+	return true, nil
 }
 
 // noteCompaction has the jobs below an offset checked, since their records may have left the log. 0 says nothing.

@@ -137,14 +137,27 @@ func (q *Queue) assignSuspects() {
 
 		alone := r.peak == 1 && q.exhausted(job.Attempts+1)
 		if alone && len(q.leases) > 0 {
-			s.blocked = true
-			return
+			s.blocked = q.hasLeaseThatEnds()
+			if s.blocked {
+				return
+			}
+			alone = false
 		}
 		if p.startSuspect(q.requests[i], key.offset, alone) && alone {
 			s.alone = true
 			return
 		}
 	}
+}
+
+// hasLeaseThatEnds reports whether there is a lease other than those of handlers that overrun.
+func (q *Queue) hasLeaseThatEnds() bool {
+	for _, l := range q.leases {
+		if !l.overrun {
+			return true
+		}
+	}
+	return false
 }
 
 // startSuspect leases a suspect to the request, and reports whether it could.

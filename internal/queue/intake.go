@@ -77,9 +77,12 @@ func (p *partition) takeIn(rec *Record) (isPlain bool, err error) {
 	return false, nil
 }
 
-// mayTakeIn reports whether new records can be read. With a limit by key they must not overtake earlier jobs that are
-// due and have not got into their lines yet.
-func (p *partition) mayTakeIn() bool {
+// areLinesComplete reports whether all jobs that are due are in the lines of their keys. Until then no job starts and no
+// record is taken in, since it could overtake one of those.
+func (p *partition) areLinesComplete() bool {
+	if p.isRegrouping() {
+		return false
+	}
 	q := p.queue
 	if q.settings.PerKey == 0 {
 		return true
@@ -130,7 +133,7 @@ func (p *partition) readAhead(end int64) (more bool) {
 		return false
 	}
 	defer p.reportRemoved()
-	for q.hasBudget() && !p.isRegrouping() && p.mayTakeIn() {
+	for q.hasBudget() && p.areLinesComplete() {
 		rec, ok := p.nextUnread(min(end, p.limit))
 		if !ok {
 			return false
@@ -144,7 +147,7 @@ func (p *partition) readAhead(end int64) (more bool) {
 			return false
 		}
 	}
-	return true
+	return p.failure.err == nil
 }
 
 // keepPlain notes a plain record that no worker has asked for.
@@ -183,8 +186,8 @@ func (q *Queue) readAheadForIDs() (more bool) {
 	return more
 }
 
-// adoptOne moves one record with a history from its run into the book. It was in work at a crash, or a release without
-// a book has stored it.
+// adoptOne moves one record from its run into the book. It was in work at a crash, is surplus, or has a history from a
+// release without a book.
 func (p *partition) adoptOne() (worked bool, err error) {
 	q := p.queue
 	rec, st, ok := p.nextOfRuns(adopt)
@@ -197,7 +200,8 @@ func (p *partition) adoptOne() (worked bool, err error) {
 	none := meta.Job{Offset: rec.Offset}
 	job := meta.Job{
 		Offset: rec.Offset, Attempts: st.Attempts, Crashes: st.Crashes, Key: hashKey(rec.Key),
-		Since: min(described.Since, max(rec.Timestamp, q.now.wall)), Time: st.Time, Reason: st.Reason, Started: true,
+		Since: min(described.Since, max(rec.Timestamp, q.now.wall)), Time: st.Time, Reason: st.Reason,
+		Started: st.Attempts > 0,
 	}
 	switch {
 	case st.State == meta.Dead:

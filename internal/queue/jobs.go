@@ -30,11 +30,14 @@ func (q *Queue) unlockAndSave() {
 	q.unlock()
 }
 
-// maxUnsavedSteps bounds what a read-only queue works out for one partition, since that stays in memory. A step takes in
-// 512 jobs, or 8192 plain records.
-const maxUnsavedSteps = 2000
+// Limits on the keys of a book that catchUp changes without a commit. A read-only queue never has one.
+const (
+	maxUnsavedKeys  = 8192
+	maxReadOnlyKeys = 2_000_000
+)
 
-// catchUp does all chores of the partition. With intake, it also reads the records that are in the log now. It takes mu.
+// catchUp does the chores on which the states of the partition's jobs depend.
+// With intake, it also reads the records that are in the log now. It takes mu.
 func (p *partition) catchUp(ctx context.Context, intake bool) error {
 	q := p.queue
 	end := int64(0)
@@ -46,7 +49,7 @@ func (p *partition) catchUp(ctx context.Context, intake bool) error {
 		}
 	}
 
-	for unsavedSteps := 0; ; {
+	for {
 		if err := q.lockWithin(ctx); err != nil {
 			return err
 		}
@@ -54,24 +57,23 @@ func (p *partition) catchUp(ctx context.Context, intake bool) error {
 			q.unlock()
 			return nil
 		}
-		booked := p.bookedJobs()
-		more := p.tend() || intake && p.readAhead(end)
-		hasGrown := p.bookedJobs() != booked
+		more := p.tend(choresOfLookups) || intake && p.readAhead(end)
+		unsaved := 0
+		if p.book != nil {
+			unsaved = p.book.Unsaved()
+		}
 		err := cmp.Or(p.failure.err, p.bookObstacle())
 		q.unlockAndSave()
 
 		switch {
 		case !more || err != nil:
 			return unlessDeleted(err)
-		case !hasGrown:
-		case !q.readOnly:
-			if err := q.Flush(ctx); err != nil { // so that the changes do not pile up in memory
+		case q.readOnly && unsaved > maxReadOnlyKeys:
+			return fmt.Errorf("%w: too many jobs have come or become due since the queue last ran", kafka.ErrReadOnly)
+		case !q.readOnly && unsaved > maxUnsavedKeys:
+			if err := q.Flush(ctx); err != nil {
 				return kafka.Certain(err)
 			}
-		case unsavedSteps == maxUnsavedSteps:
-			return fmt.Errorf("%w: the queue has over a million jobs to take in first", kafka.ErrReadOnly)
-		default:
-			unsavedSteps++
 		}
 	}
 }
@@ -96,13 +98,6 @@ func unlessDeleted(err error) error {
 		return nil
 	}
 	return err
-}
-
-func (p *partition) bookedJobs() int64 {
-	if p.book == nil {
-		return 0
-	}
-	return p.book.Count(meta.ByOffset)
 }
 
 // Jobs yields the selected jobs by topic, partition and offset. The accepted ones of a partition follow its others. It
@@ -145,7 +140,10 @@ func (q *Queue) change(ctx context.Context, f Filter, fn func(*partition, Job) (
 	}
 
 	flushed := int64(0)
-	for _, err := range q.find(ctx, f, false, apply) {
+	for jobs, err := range q.find(ctx, f, false, apply) {
+		if err == nil {
+			err = jobs[0].partition.catchUp(ctx, false) // the chores that follow must not pile up either
+		}
 		first = cmp.Or(first, err)
 		if n-flushed < flushEvery {
 			continue
@@ -174,13 +172,9 @@ func (p *partition) cancelJob(job Job) (changed bool, err error) {
 		return false, nil
 	case sabotage.On(sabotage.CancelIgnored) && old.State == meta.JobScheduled:
 	case job.inRun:
-		p.set(old.Offset, old.Offset+1, finished)
-	case old.State == meta.JobInWork: // it keeps its place until its handler has returned
-		cancelled := old
-		cancelled.Cancelled = true
-		p.put(old, cancelled)
+		p.cutOut(old.Offset)
 	default:
-		if err := p.remove(old); err != nil {
+		if err := p.finishUnasked(old); err != nil {
 			return false, err
 		}
 	}
@@ -190,6 +184,23 @@ func (p *partition) cancelJob(job Job) (changed bool, err error) {
 	}
 	q.counts.Cancelled++
 	return true, nil
+}
+
+// maxCutRuns bounds the runs that remain between cancelled plain records.
+const maxCutRuns = 4 * maxPlainRuns
+
+// cutOut finishes one record of a run. If there are too many runs, the plain records before it go into the book.
+func (p *partition) cutOut(offset int64) {
+	held := p.runs.at(offset)
+	if held == nil {
+		return // retention has removed it
+	}
+	r := *held
+	p.set(offset, offset+1, finished)
+	if r.plain && p.runs.count(deliver) > maxCutRuns {
+		p.set(r.from, offset, status{surplus: true})
+		p.needsTending()
+	}
 }
 
 // RunNow makes those of the selected jobs ready that are scheduled, retrying or dead. A dead one begins with its first

@@ -199,7 +199,6 @@ func (p *partition) regroupSome() (worked bool, err error) {
 	if len(jobs) == 0 {
 		p.perKey = p.regroupTo
 		p.markUnsaved()
-		p.activate()
 		return true, nil
 	}
 	// An admission changes only earlier jobs, so the rest of the list stays true.

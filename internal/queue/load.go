@@ -119,6 +119,7 @@ func (p *partition) restartAt(offset int64) {
 	p.runs = newRunSet(offset)
 	p.replacesState = true
 	p.recovering = false
+	p.trimAt = 0
 	p.cleanedBefore = p.cleanerPoint()
 	p.failure = fault{}
 	p.bookFailure = fault{}

@@ -14,7 +14,7 @@ type candidate struct {
 
 // nextJob finds the job that the partition delivers next. If the budget ends first, the partition is woken again.
 func (p *partition) nextJob() (candidate, bool) {
-	if !p.isReady() || p.isRegrouping() {
+	if !p.isReady() || !p.areLinesComplete() {
 		return candidate{}, false
 	}
 	c, ok, err := p.findJob()
@@ -86,9 +86,6 @@ func (p *partition) firstAvailable(t task) int64 {
 
 // nextOfLog finds the first available record that is not in the book.
 func (p *partition) nextOfLog() (Record, bool) {
-	if !p.mayTakeIn() {
-		return Record{}, false
-	}
 	if p.firstAvailable(deliver) < p.firstAvailable(takeIn) {
 		if rec, _, ok := p.nextOfRuns(deliver); ok {
 			return rec, true

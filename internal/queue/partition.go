@@ -44,6 +44,7 @@ type partition struct {
 	perKey    int64 // see meta.JobSummary
 	regroupTo int64 // the limit to which the lines are being brought
 	regroupAt int64 // the offset at which that goes on
+	trimAt    int64 // jobs below it have been checked against the log start
 	compacted int64 // if not 0, jobs below it may have lost their records
 	checkAt   int64 // the offset at which the search for those goes on
 	removed   int64 // unfinished records that have left the log and are not reported yet
@@ -131,6 +132,17 @@ func (p *partition) remove(job meta.Job) error {
 		return err
 	}
 	p.put(job, meta.Job{Offset: job.Offset})
+	return nil
+}
+
+// finishUnasked finishes a job of the book without an answer. One in work keeps its place until its lease ends.
+func (p *partition) finishUnasked(old meta.Job) error {
+	if old.State != meta.JobInWork {
+		return p.remove(old)
+	}
+	job := old
+	job.Cancelled = true
+	p.put(old, job)
 	return nil
 }
 

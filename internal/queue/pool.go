@@ -41,7 +41,8 @@ func (pool *Pool) reportOverruns() {
 	q := pool.member.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	now := time.Now()
+	q.begin()
+	now := q.now.Time
 	var next time.Time
 	for _, l := range q.leases {
 		if l.pool != pool || !l.handedOut || l.overrun {
@@ -67,6 +68,16 @@ func (l *Lease) noteOverrun() {
 	q.logger.Warn("queue handler has not returned within MaxRunTime; its job and its worker wait for it",
 		"queue", q.name, "partition", l.TopicPartition, "offset", l.Offset, "attempt", l.Attempt,
 		"limit", l.pool.runTime)
+
+	// It may never return, so no job waits for it to end: neither to run alone, nor because this one does.
+	if old, ok := l.job(); ok && old.Alone {
+		job := old
+		job.Alone = false
+		l.partition.put(old, job)
+		q.commitWithin(0)
+		q.suspects.alone = false
+	}
+	q.wake()
 }
 
 // Drain ends the waits of all workers, for good. It stores at once that a crash from now on counts against none of the

@@ -100,13 +100,16 @@ func (p *partition) recordAt(offset int64) (rec Record, ok, skipped bool, err er
 	return rec, b.find(offset, &rec.Record) && rec.Offset == offset, false, nil
 }
 
-// recordOf reads the record of a job in the book. If that has left the log, the job is removed.
+// recordOf reads the record of a job in the book. If that has left the log, the job is finished.
 func (p *partition) recordOf(job meta.Job) (rec Record, ok bool, err error) {
 	rec, ok, skipped, err := p.recordAt(job.Offset)
 	if ok || err != nil {
 		return rec, ok, err
 	}
-	if err := p.remove(job); err != nil {
+	if job.Cancelled {
+		return Record{}, false, nil
+	}
+	if err := p.finishUnasked(job); err != nil {
 		return Record{}, false, err
 	}
 	if !skipped {

@@ -12,6 +12,7 @@ import (
 type status struct {
 	meta.RecordStatus
 	plain    bool  // it is available, and intake has found nothing for the book
+	surplus  bool  // it is plain, but there are too many runs
 	crashed  bool  // it was in work when the last process ended
 	draining bool  // it is in work, and a crash does not count
 	due      int64 // by clock.elapsed; if not 0, it is damaged, and is read again then
@@ -37,7 +38,7 @@ type task int8
 
 const (
 	noTask  task = iota // in work or finished
-	adopt               // it has a history, so it belongs into the book
+	adopt               // it has a history or is surplus, so it belongs into the book
 	takeIn              // available, and not read in this process
 	deliver             // available and plain
 )
@@ -46,7 +47,7 @@ func (s *status) task() task {
 	switch {
 	case s.State == meta.Finished, s.State == meta.InWork && !s.crashed:
 		return noTask
-	case s.RecordStatus != meta.RecordStatus{}:
+	case s.RecordStatus != meta.RecordStatus{}, s.surplus:
 		return adopt
 	case s.plain:
 		return deliver
