@@ -5,8 +5,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"time"
-
-	"github.com/runnelmq/runnel/internal/usercode"
 )
 
 // RetryDelay returns the backoff of Process and of a producer after a number of consecutive failures, from 1: 100 ms,
@@ -37,20 +35,6 @@ func (b *JobBackoff) Delay(attempt int) (delay time.Duration) {
 		}
 	}()
 	return max(b.Custom(attempt), 0)
-}
-
-// DelayOnTimer is Delay for a handler that has overrun MaxRunTime. A timer of the library notices that, and Custom must
-// not hold it up: the default applies if Custom blocks or calls runtime.Goexit.
-func (b *JobBackoff) DelayOnTimer(attempt int) time.Duration {
-	result := make(chan time.Duration, 1)
-	ended := usercode.Go(func() { result <- b.Delay(attempt) })
-	usercode.AwaitFor(usercode.Patience, ended)
-	select {
-	case delay := <-result:
-		return delay
-	default:
-		return defaultJobDelay(attempt)
-	}
 }
 
 // defaultJobDelay is 1 s, tripling up to 1 h. A jitter of 20 % spreads the retries of records that failed together.

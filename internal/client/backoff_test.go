@@ -3,7 +3,6 @@ package client
 import (
 	"fmt"
 	"math"
-	"runtime"
 	"testing"
 	"time"
 
@@ -28,10 +27,9 @@ func TestJobBackoff(t *testing.T) {
 		"at its limit": {nil, math.MaxInt32, time.Hour},
 		"negative":     {func(int) time.Duration { return -1 }, 1, 0},
 		"panic":        {func(int) time.Duration { panic("boom") }, 1, time.Second},
-		"Goexit":       {func(int) time.Duration { runtime.Goexit(); return 0 }, 1, time.Second},
 	} {
 		backoff := JobBackoff{Custom: c.custom, Logger: discard}
-		if got := backoff.DelayOnTimer(c.attempt); got < c.want*4/5 || got > c.want*6/5 {
+		if got := backoff.Delay(c.attempt); got < c.want*4/5 || got > c.want*6/5 {
 			t.Errorf("%s: got %v, want about %v", name, got, c.want)
 		}
 	}

@@ -98,6 +98,9 @@ func (g *groupReport) explainQueue(tp stream.TopicPartition) (text string) {
 	if held := g.settings.heldBack(g.Offsets[tp].Offset, g.ends[tp].Offset); held != "" && g.Queue.Open > 0 {
 		text = held + "; "
 	}
+	if s.Overrunning > 0 {
+		text += fmt.Sprintf("%d of this client's handlers have run longer than MaxRunTime; ", s.Overrunning)
+	}
 	return text + fmt.Sprintf(
 		"up to %d records are unfinished, the oldest for %v; this client has %d in work, %d waiting",
 		g.Lag[tp].Records, s.Oldest.Round(time.Millisecond), s.InWork, s.Waiting)

@@ -291,12 +291,13 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...stream.To
 	if err = cmp.Or(err, checkLength("the group", group)); err != nil {
 		return err
 	}
-	if g, err := a.describe(ctx, group); err != nil {
+	switch g, err := a.describe(ctx, group); {
+	case err != nil:
 		return err
-	} else if g.Queue != nil {
-		return fmt.Errorf("%w: %q is a queue, not a consumer group", kafka.ErrInconsistentProtocol, group)
-	} else if slices.ContainsFunc(topicsOf(tps), func(topic string) bool { return slices.Contains(g.topics, topic) }) {
+	case slices.ContainsFunc(topicsOf(tps), func(topic string) bool { return slices.Contains(g.topics, topic) }):
 		return fmt.Errorf("%w: %q", kafka.ErrGroupSubscribed, group) // Kafka would delete those of the other topics
+	case g.Queue != nil:
+		return a.conn.removeQueueTopics(ctx, group, topicsOf(tps))
 	}
 
 	req := &kmsg.OffsetDeleteRequest{Group: group}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/stream"
@@ -143,6 +144,7 @@ func addStats(s, o stream.QueueStats) stream.QueueStats {
 	}
 	s.Ready += o.Ready
 	s.InWork += o.InWork
+	s.Overrunning += o.Overrunning
 	s.Waiting += o.Waiting
 	s.Oldest = max(s.Oldest, o.Oldest)
 	return s
@@ -166,7 +168,11 @@ func (c *clusterClient) heldRecords(
 					first[l.tp] = l.offset
 				}
 				if q.mu.delivered[l.delivery] != nil {
-					held[l.tp] = addStats(held[l.tp], stream.QueueStats{InWork: 1})
+					running := stream.QueueStats{InWork: 1}
+					if l.overrun {
+						running.Overrunning = 1
+					}
+					held[l.tp] = addStats(held[l.tp], running)
 				} else if l.answered && !l.isDue() {
 					delayed := stream.QueueStats{Waiting: l.lastOffset - l.offset + 1, WaitingUntil: l.due}
 					held[l.tp] = addStats(held[l.tp], delayed)
@@ -194,6 +200,24 @@ func (c *conn) setQueueStart(ctx context.Context, queue string, o stream.Offsets
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				errs = append(errs, codeError(p.ErrorCode, partition(t.Topic, p.Partition), p.ErrorMessage))
+			}
+		}
+		return cmp.Or(errs...)
+	})
+}
+
+// removeQueueTopics makes a queue without members forget its state in these topics.
+func (c *conn) removeQueueTopics(ctx context.Context, queue string, topics []string) error {
+	req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: queue}
+	for _, topic := range topics {
+		req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: topic})
+	}
+	return update(ctx, c, req, func(resp *kmsg.DeleteShareGroupOffsetsResponse) error {
+		errs := []error{codeError(resp.ErrorCode, queue, resp.ErrorMessage)}
+		for _, t := range resp.Topics {
+			// The topics exist, so this code says that the queue has no state in one.
+			if t.ErrorCode != kerr.UnknownTopicOrPartition.Code {
+				errs = append(errs, codeError(t.ErrorCode, t.Topic, t.ErrorMessage))
 			}
 		}
 		return cmp.Or(errs...)

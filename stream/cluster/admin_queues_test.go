@@ -45,20 +45,16 @@ func TestQueueAdmin(t *testing.T) {
 			[]any{cfg.Topics, 1, 3, cfg.Lease, int64(2), int64(1), 2})
 		requireExplained(t, c, cfg.Group, tp("missing", 0), "no topic")
 		is(t, "delete while open", a.DeleteGroup(ctx, cfg.Group), stream.ErrGroupNotEmpty)
-		is(t, "set while open", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {}}),
-			either(c, stream.ErrInconsistentProtocol, stream.ErrGroupNotEmpty))
+		is(t, "set while open", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {}}), stream.ErrGroupNotEmpty)
 		kit.Check(t, q.Close(ctx))
 		requireExplained(t, c, cfg.Group, at, "no worker")
-		is(t, "DeleteOffsets", a.DeleteOffsets(ctx, cfg.Group, at), stream.ErrInconsistentProtocol)
 
-		if either(c, false, true) {
-			is(t, "past the end", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {Offset: 6}}), stream.ErrOffsetOutOfRange)
-			kit.Must(a.ResetOffsets(ctx, cfg.Group, stream.ToShift(1)))(t)
-			kit.Eq(t, "ready", kit.Must(a.Groups(ctx, cfg.Group))(t)[0].Queue.Ready, 3)
-			q = kit.Must(c.NewQueue(ctx, cfg))(t)
-			receive(t, q, "2", 1)
-			kit.Check(t, q.Close(ctx))
-		}
+		is(t, "past the end", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {Offset: 6}}), stream.ErrOffsetOutOfRange)
+		kit.Must(a.ResetOffsets(ctx, cfg.Group, stream.ToShift(1)))(t)
+		kit.Eq(t, "ready", kit.Must(a.Groups(ctx, cfg.Group))(t)[0].Queue.Ready, 3)
+		q = kit.Must(c.NewQueue(ctx, cfg))(t)
+		receive(t, q, "2", 1)
+		kit.Check(t, q.Close(ctx))
 		kit.Check(t, a.DeleteGroup(ctx, cfg.Group))
 		_, err := a.Groups(ctx, cfg.Group)
 		is(t, "deleted", err, stream.ErrUnknownGroup)

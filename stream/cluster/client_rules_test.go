@@ -130,11 +130,11 @@ func handlerRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
 				runtime.Goexit()
 			case 4:
 				return panickingError{}
-			case 5: // a success after MaxRunTime does not count
+			case 5: // the backoff begins when the handler returns, and not at MaxRunTime
 				<-ctx.Done()
 				events <- "context ends"
-				<-time.After(10 * time.Millisecond)
-				return nil
+				<-time.After(2 * time.Second)
+				return errBoom
 			}
 			stop()
 			<-ctx.Done()
@@ -151,7 +151,7 @@ func handlerRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
 
 	kit.Eq(t, "timeline", seen.events, []string{
 		"attempt 1", "+1s attempt 2", "+2s attempt 3", "+3s attempt 4", "+4s attempt 5", "+20s context ends",
-		"+5s attempt 6", "+3s context ends", "+0s returns context canceled",
+		"+7s attempt 6", "+3s context ends", "+0s returns context canceled",
 	})
 	kit.Eq(t, "logged panics", log.count("queue handler panicked or exited"), 3)
 	receive(t, q, "0", either(c, 6, 7)) // on a cluster, the stop uses the attempt

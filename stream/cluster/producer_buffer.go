@@ -124,6 +124,7 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	}
 
 	t, err := p.choosePartition(e.ctx, r)
+	err = cmp.Or(err, checkNoJobHeaders(r.Headers))
 	switch {
 	case err != nil:
 		return err
@@ -154,6 +155,21 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 		if size := batch.HeaderSize + new(batch.Builder).SizeOf(0, r.Key, r.Value, r.headers); size > limit {
 			return fmt.Errorf("%w: %d bytes in a batch of its own; MaxMessageBytes is %d, and topic %s accepts %d",
 				kafka.ErrRecordTooLarge, size, p.config.MaxMessageBytes, r.Topic, t.maxBytes)
+		}
+	}
+	return nil
+}
+
+// checkNoJobHeaders refuses what a share group would ignore: the job would run early, or twice.
+func checkNoJobHeaders(headers []stream.Header) error {
+	for _, h := range headers {
+		switch h.Key {
+		case kafka.HeaderDue:
+			return fmt.Errorf("%w: the record has the header %s (NotBefore), and a cluster's queues have no due times",
+				kafka.ErrUnsupported, h.Key)
+		case kafka.HeaderJobID:
+			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids",
+				kafka.ErrUnsupported, h.Key)
 		}
 	}
 	return nil

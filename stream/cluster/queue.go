@@ -44,8 +44,9 @@ type queue struct {
 		delivered  map[*stream.Delivery]*lease // without an answer
 		ready      []*lease                    // not delivered yet
 		wanted     int                         // records that callers wait for
-		stopping   bool                        // no more records are fetched
-		problems   map[string]error            // what holds records back, by source
+		pacer      client.Pacer
+		stopping   bool             // no more records are fetched
+		problems   map[string]error // what holds records back, by source
 		counts     stream.QueueMetrics
 	}
 }
@@ -82,6 +83,7 @@ type lease struct {
 	delivery    *stream.Delivery
 	run         *runDriver // nil with Receive
 	runDeadline time.Time  // the end of MaxRunTime; unlike Delivery.Deadline, the handler cannot change it
+	overrun     bool       // its handler has been reported for that
 
 	answer            int8
 	answered          bool      // the answer is final
@@ -112,6 +114,7 @@ func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (s
 	q.mu.fetched = map[sharePartition]fetchState{}
 	q.mu.problems = map[string]error{}
 	q.mu.settings = settings
+	q.mu.pacer = client.NewPacer(cfg.Rate)
 	q.arrived = make(chan struct{}, 1)
 	if q.conn, err = c.newConn(); err != nil {
 		return nil, err
@@ -163,14 +166,8 @@ func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease
 	defer q.wakeCaller()
 	q.mu.wanted += n
 	q.mu.changed.broadcast()
-	for len(q.mu.ready) == 0 && ctx.Err() == nil && !q.life.IsClosing() {
-		q.mu.Unlock()
-		select {
-		case <-q.arrived:
-		case <-ctx.Done():
-		case <-q.life.Closing.Done():
-		}
-		q.mu.Lock()
+	for !q.mayStart() && ctx.Err() == nil && !q.life.IsClosing() {
+		q.awaitStart(ctx)
 	}
 
 	q.mu.wanted -= n
@@ -185,11 +182,12 @@ func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease
 		return nil, err
 	}
 
-	for len(q.mu.ready) > 0 && len(ls) < n {
+	for q.mayStart() && len(ls) < n {
+		q.mu.pacer.Start(time.Now())
 		l := q.mu.ready[0]
 		q.mu.ready = q.mu.ready[1:]
 		l.run = run
-		if run != nil { // Run enforces MaxRunTime
+		if run != nil { // the handler keeps the record, also beyond MaxRunTime
 			l.due = time.Time{}
 			l.runDeadline = time.Now().Add(q.config.MaxRunTime)
 			l.delivery.Deadline = l.runDeadline
@@ -202,6 +200,29 @@ func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease
 		q.mu.counts.Delivered++
 	}
 	return ls, nil
+}
+
+// mayStart reports whether a record is ready, and Rate allows its start; mu is held.
+func (q *queue) mayStart() bool { return len(q.mu.ready) > 0 && time.Until(q.mu.pacer.Next()) <= 0 }
+
+// awaitStart releases mu until mayStart may have become true, ctx has ended or the queue closes.
+func (q *queue) awaitStart(ctx context.Context) {
+	var paced <-chan time.Time
+	if len(q.mu.ready) > 0 {
+		wait := time.Until(q.mu.pacer.Next())
+		if wait <= 0 {
+			return
+		}
+		paced = time.After(wait)
+	}
+	q.mu.Unlock()
+	defer q.mu.Lock()
+	select {
+	case <-q.arrived:
+	case <-paced:
+	case <-ctx.Done():
+	case <-q.life.Closing.Done():
+	}
 }
 
 // wakeCaller passes on the news of ready records; mu is held.
@@ -271,9 +292,13 @@ func (q *queue) decide(
 func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason error) {
 	// The broker would give the record up after the delay anyway. A rejection does that at once, and is logged as a
 	// death.
-	if answer == ackRelease && q.isLastAttempt(l) {
+	switch {
+	case answer != ackRelease:
+	case q.isLastAttempt(l):
 		answer, delay = ackReject, 0
-	} else if answer == ackRelease && q.mu.delivered[l.delivery] != nil {
+	case reason == errSnoozed:
+		q.mu.counts.Snoozed++
+	case q.mu.delivered[l.delivery] != nil:
 		q.mu.counts.Released++
 	}
 
@@ -292,6 +317,9 @@ var (
 	errLeaseOver = errors.New("the lease ran out")
 	errStopped   = errors.New("the queue stopped")
 )
+
+// errSnoozed is the reason for the release after a Snooze. It shows only if the record dies of it.
+var errSnoozed = errors.New("snoozed at its last attempt; on a cluster, a snooze uses one")
 
 // awaitAnswers returns the first error of the leases' answers.
 func awaitAnswers(ctx context.Context, ls []*lease) (first error) {

@@ -58,7 +58,7 @@ func (s shareSettings) heldBack(unfinished, end int64) string {
 
 // queueDefaults validates c against the limits of a share group, and fills in the defaults.
 func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
-	errs := []error{c.Validate()}
+	errs := []error{c.Validate(), checkShareable(&c)}
 	c.Topics = slices.Compact(slices.Sorted(slices.Values(c.Topics)))
 	c.Interceptors = slices.Clone(c.Interceptors)
 	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
@@ -77,6 +77,57 @@ func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 	return c, errors.Join(errs...)
 }
 
+// checkShareable refuses the settings that neither a share group nor its client can keep.
+func checkShareable(c *stream.QueueConfig) error {
+	var errs []error
+	refuseIf := func(isSet bool, field, why string) {
+		if isSet {
+			errs = append(errs, fmt.Errorf("%w: %s is set, and a cluster's queues %s", kafka.ErrUnsupported, field, why))
+		}
+	}
+	refuseIf(c.PerKey > 0, "PerKey", "do not look at keys")
+	refuseIf(c.DedupWindow > 0, "DedupWindow", "have no ids")
+	refuseIf(c.KeepDead > 0, "KeepDead", "keep no dead jobs")
+	refuseIf(c.Prioritize, "Prioritize", "let the brokers choose among the topics")
+	return errors.Join(errs...)
+}
+
+// startAtGroup creates a queue at the committed offsets of its FromGroup, if that has any in its topics.
+func (a admin) startAtGroup(ctx context.Context, cfg stream.QueueConfig) error {
+	from, err := a.describe(ctx, cfg.FromGroup)
+	switch {
+	case errors.Is(err, kafka.ErrUnknownGroup):
+		return nil
+	case err != nil:
+		return err
+	case from.Queue != nil:
+		return fmt.Errorf("%w: %q is a queue, not a consumer group", kafka.ErrInconsistentProtocol, cfg.FromGroup)
+	}
+	offsets, err := a.conn.committed(ctx, cfg.FromGroup, nil, true)
+	if err != nil {
+		return err
+	}
+	stillReads := len(from.Members) > 0
+	for _, o := range offsets {
+		stillReads = stillReads || o.Offset == unstable
+	}
+	if stillReads {
+		return fmt.Errorf("%w: %q still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty, cfg.FromGroup)
+	}
+
+	maps.DeleteFunc(offsets, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool {
+		return !slices.Contains(cfg.Topics, tp.Topic)
+	})
+	if len(offsets) == 0 {
+		return nil
+	}
+	err = a.conn.setQueueStart(ctx, cfg.Group, offsets)
+	if errors.Is(err, kafka.ErrGroupNotEmpty) { // another process has just created the queue
+		return nil
+	}
+	return err
+}
+
 // configureShareGroup stores a queue's settings. With Kafka's defaults it would skip existing records, and deliver
 // aborted ones.
 func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) (s shareSettings, err error) {
@@ -84,9 +135,16 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 		return s, err
 	}
 	switch g, err := a.describe(ctx, cfg.Group); {
+	case errors.Is(err, kafka.ErrUnknownGroup) && cfg.FromGroup != "":
+		if err := a.startAtGroup(ctx, cfg); err != nil {
+			return s, fmt.Errorf("FromGroup: %w", err)
+		}
 	case errors.Is(err, kafka.ErrUnknownGroup):
 	case err != nil:
 		return s, err
+	case g.Queue == nil && cfg.FromGroup == cfg.Group:
+		return s, fmt.Errorf("%w: FromGroup is the queue's own name, and a cluster cannot turn a consumer group into "+
+			"a queue; give the queue another name", kafka.ErrUnsupported)
 	case g.Queue == nil:
 		return s, fmt.Errorf("%w: %q is a consumer group, not a queue", kafka.ErrInconsistentProtocol, cfg.Group)
 	case slices.Contains(g.topics, cfg.DeadLetter):

@@ -23,12 +23,28 @@ type fetchState struct {
 	empty bool  // its leader's last response had no records
 }
 
+// fetchAhead is how long before Rate allows its start a record may be fetched. It covers the round trip. Until then the
+// record is left to other members, and uses no attempt if this one stops.
+const fetchAhead = 500 * time.Millisecond
+
 // demand is the number of records to fetch; mu is held.
 func (q *queue) demand() int {
 	if q.life.IsClosing() {
 		return 0
 	}
-	return q.mu.wanted - len(q.mu.ready)
+	return q.startsAhead(q.mu.wanted) - len(q.mu.ready)
+}
+
+// startsAhead returns how many of the wanted records Rate lets start within fetchAhead; mu is held.
+func (q *queue) startsAhead(wanted int) int {
+	if q.config.Rate == 0 {
+		return wanted
+	}
+	afterFirst := fetchAhead - max(time.Until(q.mu.pacer.Next()), 0)
+	if afterFirst <= 0 {
+		return 0
+	}
+	return int(min(1+afterFirst.Seconds()*q.config.Rate, float64(wanted)))
 }
 
 // fetchRequest returns the session's next ShareFetch, for parts, which are grouped by topic. The broker remembers a

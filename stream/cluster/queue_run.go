@@ -54,14 +54,11 @@ func (d *runDriver) Limit(parent context.Context, l *lease) (context.Context, co
 	watched := usercode.Go(func() {
 		select {
 		case <-ctx.Done():
+			d.queue.noteOverrun(l)
 		case <-l.done:
 			if l.err != nil { // another worker may have the record by now
 				lose(l.err)
 			}
-			return
-		}
-		if parent.Err() == nil && l.hasOverrun() {
-			d.expire(l)
 		}
 	})
 	return ctx, func() {
@@ -71,19 +68,20 @@ func (d *runDriver) Limit(parent context.Context, l *lease) (context.Context, co
 	}
 }
 
-// hasOverrun reports whether MaxRunTime has passed for a lease of Run.
-func (l *lease) hasOverrun() bool { return time.Until(l.runDeadline) <= 0 }
-
-// expire releases the record of a handler that has overrun MaxRunTime, unless it has an answer.
-func (d *runDriver) expire(l *lease) {
-	q := d.queue
-	delay := q.backoff.DelayOnTimer(l.attempt)
-	if _, err := q.decide(context.Background(), ackRelease, delay, errLeaseOver, l.delivery); err != nil {
+// noteOverrun logs and counts, once, a handler that still has its record after MaxRunTime.
+func (q *queue) noteOverrun(l *lease) {
+	if time.Until(l.runDeadline) > 0 {
 		return
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.counts.Expired++
+	if l.overrun || q.mu.delivered[l.delivery] == nil {
+		return
+	}
+	l.overrun = true
+	q.mu.counts.Overruns++
+	q.warn("queue handler has not returned within MaxRunTime; its job and its worker wait for it",
+		"partition", l.tp, "offset", l.offset, "attempt", l.attempt, "limit", q.config.MaxRunTime)
 }
 
 func (d *runDriver) Deliver(l *lease) *stream.Delivery {
@@ -98,13 +96,13 @@ var ackTypes = [...]int8{
 }
 
 func (d *runDriver) Answer(l *lease, answer client.Answer) {
-	if l.hasOverrun() { // too late: expire answers, or Finish
-		return
-	}
+	d.queue.noteOverrun(l) // the handler may have seen its context end before Limit's goroutine has
 	var reason error
 	switch answer.Verdict {
 	case client.Return:
 		reason = errStopped
+	case client.Snooze:
+		reason = errSnoozed
 	case client.Release, client.Reject:
 		reason = errors.New(answer.Reason)
 	}
