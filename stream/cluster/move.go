@@ -15,6 +15,9 @@ var (
 	ErrMoveConflict = move.ErrConflict
 	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
 	ErrMoveBusy = move.ErrBusy
+	// ErrMoveQueueLoss means that the switch was refused, because jobs would run early or twice on the cluster. The text
+	// names each cause and its remedy. See MoveOptions.AcceptQueueLoss.
+	ErrMoveQueueLoss = move.ErrQueueLoss
 )
 
 // MoveOptions configures Move. The zero value copies all topics, and does not switch.
@@ -32,6 +35,9 @@ type MoveOptions struct {
 	// Progress, if set, is called after each batch, one call at a time, on an unspecified goroutine. It counts the
 	// engine's offsets. total grows while the engine is written to.
 	Progress func(done, total int64)
+	// AcceptQueueLoss switches even if a queue is paused, remembers ids, has scheduled, retrying or held jobs, or has
+	// finished or dead jobs behind an open one. On the cluster, every job from the first open one on runs at once.
+	AcceptQueueLoss bool
 }
 
 // MoveInfo is the result of Move. After an error only Copied, CopiedBytes and Notes are meaningful.
@@ -45,7 +51,7 @@ type MoveInfo struct {
 	Behind int64
 	// Groups, Queues and Producers count the consumer groups, queues and named producers that this call switched.
 	Groups, Queues, Producers int
-	// Notes are sentences for the operator on what differs on the cluster.
+	// Notes are sentences for the operator on what differs on the cluster, and on what would stop a switch now.
 	Notes []string
 }
 
@@ -56,13 +62,17 @@ type MoveInfo struct {
 // up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes
 // no record twice. The state is in the cluster's topic _runnel_move. See docs/operating/move.md.
 //
-// Errors: ErrMoveConflict; ErrMoveBusy; stream.ErrFenced if another move to the cluster has started; stream.ErrCorrupt
-// for damage in the engine; stream.ErrUnsupported; stream.ErrInvalidConfig; those of the engine and the client.
+// Errors: ErrMoveConflict; ErrMoveBusy; ErrMoveQueueLoss; stream.ErrFenced if another move to the cluster has started;
+// stream.ErrCorrupt for damage in the engine; stream.ErrUnsupported; stream.ErrInvalidConfig; those of the engine and the
+// client.
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	if eng == nil || client == nil {
 		return MoveInfo{}, fmt.Errorf("%w: Move needs an engine and a client", stream.ErrInvalidConfig)
 	}
-	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options(o))
+	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options{
+		Topics: o.Topics, Switch: o.Switch, SkipQueues: o.SkipQueues, Compression: o.Compression, Progress: o.Progress,
+		AcceptQueueLoss: o.AcceptQueueLoss,
+	})
 	return MoveInfo(info), err
 }

@@ -107,7 +107,9 @@ func TestMoveQueue(t *testing.T) {
 		defer cancel()
 		e := streamtest.New(t)
 		create(t, e, "jobs", 1)
-		streamtest.Produce(t, e, "jobs", "done", "open")
+		streamtest.Produce(t, e, "jobs", "done")
+		headers := []stream.Header{stream.JobID("a"), stream.NotBefore(time.Now().Add(time.Hour))}
+		streamtest.ProduceRecords(t, e, "jobs", stream.Record{Value: []byte("open"), Headers: headers})
 		config := stream.QueueConfig{Group: "moved-queue", Topics: []string{"jobs"}}
 		q := kit.Must(e.NewQueue(ctx, config))(t)
 		kit.Check(t, errors.Join(q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...), q.Close(ctx)))
@@ -117,9 +119,10 @@ func TestMoveQueue(t *testing.T) {
 			kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
 			return
 		}
-		kit.Check(t, err)
-		q = kit.Must(c.NewQueue(ctx, config))(t)
-		kit.Eq(t, "first job", string(kit.Must(q.Receive(ctx, 1))(t)[0].Value), "open")
+		is(t, "with a scheduled job", err, cluster.ErrMoveQueueLoss)
+		kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, AcceptQueueLoss: true}))(t)
+		first := kit.Must(kit.Must(c.NewQueue(ctx, config))(t).Receive(ctx, 1))(t)[0]
+		kit.Eq(t, "first job", []any{string(first.Value), first.Headers}, []any{"open", headers})
 	})
 }
 

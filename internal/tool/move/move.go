@@ -15,8 +15,9 @@ import (
 
 // The errors of a move; see package stream/cluster.
 var (
-	ErrConflict = errors.New("source and cluster conflict")
-	ErrBusy     = errors.New("the source is still in use")
+	ErrConflict  = errors.New("source and cluster conflict")
+	ErrBusy      = errors.New("the source is still in use")
+	ErrQueueLoss = errors.New("jobs would run early or twice on the cluster")
 )
 
 // conflictf returns an ErrConflict that says how to start over.
@@ -33,13 +34,16 @@ func about(subject string, err error) error {
 	return fmt.Errorf("%s: %w", subject, err)
 }
 
-// Options is cluster.MoveOptions.
+// Options is cluster.MoveOptions, and Note.
 type Options struct {
-	Topics      []string
-	Switch      bool // needs a Local source
-	SkipQueues  bool
-	Compression stream.Compression
-	Progress    func(done, total int64)
+	Topics          []string
+	Switch          bool // needs a Local source
+	SkipQueues      bool
+	Compression     stream.Compression
+	Progress        func(done, total int64)
+	AcceptQueueLoss bool
+	// Note, if set, gets each of Info.Notes as soon as it is known, one call at a time.
+	Note func(string)
 }
 
 // Info is cluster.MoveInfo.
@@ -63,13 +67,14 @@ const (
 
 // run is one call of Run.
 type run struct {
-	options Options
-	source  Source
-	admin   stream.Admin
-	target  Target
-	journal *journal
-	rounds  rounds
-	stuck   bool // the cluster keeps refusing a rival's stamp
+	options   Options
+	source    Source
+	admin     stream.Admin
+	target    Target
+	journal   *journal
+	rounds    rounds
+	stuck     bool // the cluster keeps refusing a rival's stamp
+	announced bool // what the queues would lose
 
 	mu          sync.Mutex // guards the rest while workers run
 	info        Info
@@ -142,6 +147,7 @@ func (r *run) resume(ctx context.Context) (err error) {
 		if err := r.target.CheckQueues(ctx); err != nil {
 			r.notef("the switch will fail unless it skips queues: %v", err)
 		}
+		r.announceQueues(ctx, snapshot)
 	}
 	return r.catchUp(ctx, snapshot)
 }
@@ -215,8 +221,13 @@ func (r *run) countCopied(c *Chunk, offsets int64) {
 func (r *run) notef(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if note := fmt.Sprintf(format, args...); !r.noted[note] {
-		r.noted[note] = true
-		r.info.Notes = append(r.info.Notes, note)
+	note := fmt.Sprintf(format, args...)
+	if r.noted[note] {
+		return
+	}
+	r.noted[note] = true
+	r.info.Notes = append(r.info.Notes, note)
+	if r.options.Note != nil {
+		r.options.Note(note)
 	}
 }

@@ -128,26 +128,6 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func (p *pair) queue() stream.Queue {
-	return kit.Must(p.src.NewQueue(p.ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(p)
-}
-
-// A queue starts at its first record that is neither accepted nor dead.
-func TestQueueStart(t *testing.T) {
-	withPair(t, func(p *pair) {
-		p.write("deleted", "dead", "done", "open", "done")
-		kit.Check(p, p.src.Admin().DeleteRecords(p.ctx, map[stream.TopicPartition]int64{t0: 1}))
-		q := p.queue()
-		ds := kit.Must(q.Receive(p.ctx, 4))(p)
-		kit.Check(p, errors.Join(q.Reject(p.ctx, errInjected, ds[0]), q.Accept(p.ctx, ds[1], ds[3]), q.Close(p.ctx)))
-		kit.Eq(p, "notes", p.finish().Notes, []string{
-			"queue q: finished or dead records after its first unfinished one are delivered again: 1",
-			"queue q: dead records cannot be listed or redriven on the cluster: 1",
-		})
-		kit.Eq(p, "start", p.dst.queues["q"][t0].Offset, 2)
-	})
-}
-
 // A repeated switch does not undo what the program has done on the cluster.
 func TestSwitchIsFinal(t *testing.T) {
 	withPair(t, func(p *pair) {

@@ -18,6 +18,8 @@ type Source interface {
 	Describe(ctx context.Context, topics []string) (Snapshot, error)
 	// Read returns the first chunk of a range that ends at or below Partition.Stable. It is safe for concurrent use.
 	Read(ctx context.Context, req ReadRequest) (*Chunk, error)
+	// Queues says what the queues would lose that read any of these topics, sorted by name.
+	Queues(ctx context.Context, topics []string) ([]Queue, error)
 }
 
 // Snapshot describes a source.

@@ -25,6 +25,10 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 		byName[p.tp] = p
 	}
 
+	queues, err := r.queuesToSwitch(ctx, source, topics) // first, because they read new records for that
+	if err != nil {
+		return err
+	}
 	at, err := source.positions(ctx, byName, r.options.SkipQueues)
 	if err != nil {
 		return err
@@ -34,9 +38,13 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 			return about("the queues cannot be moved, but can be skipped", err)
 		}
 	}
+	if err := r.checkLosses(queues); err != nil {
+		return err
+	}
 
 	steps := []func() error{
 		func() error { return r.copyAll(ctx, parts) },
+		func() error { return r.checkCopies(queues, at, byName) },
 		func() error { return r.seal(ctx, parts) },
 		func() error { return r.trim(ctx, parts) },
 		func() error { return r.setPositions(ctx, at, byName) },
@@ -59,6 +67,18 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	r.info.Queues = len(at.queues)
 	r.info.Producers = len(at.sequences)
 	return nil
+}
+
+// queuesToSwitch says what the queues of these topics would lose, unless they are skipped.
+func (r *run) queuesToSwitch(ctx context.Context, source Local, topics []*topic) ([]Queue, error) {
+	if r.options.SkipQueues {
+		return nil, nil
+	}
+	var names []string
+	for _, t := range topics {
+		names = append(names, t.Name)
+	}
+	return source.Queues(ctx, names)
 }
 
 // seal keeps the batches of earlier runs from arriving after the switch.
@@ -112,21 +132,8 @@ func (r *run) setPositions(ctx context.Context, at positions, byName map[stream.
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(at.queues)) {
-		q := at.queues[name]
-		subject := "queue " + kafka.Printable(name)
-		if err := r.target.SetQueueStart(ctx, name, translate(q.start)); err != nil {
-			return about(subject, err)
-		}
-		// On the target, all records from the start on are open. Those that were not open at the source come again.
-		again := -q.open
-		for tp, o := range q.start {
-			again += byName[tp].countFrom(o.Offset)
-		}
-		if again > 0 {
-			r.notef("%s: finished or dead records after its first unfinished one are delivered again: %d", subject, again)
-		}
-		if q.dead > 0 {
-			r.notef("%s: dead records cannot be listed or redriven on the cluster: %d", subject, q.dead)
+		if err := r.target.SetQueueStart(ctx, name, translate(at.queues[name].start)); err != nil {
+			return about("queue "+kafka.Printable(name), err)
 		}
 	}
 
@@ -181,8 +188,8 @@ type positions struct {
 }
 
 type queuePosition struct {
-	start      stream.Offsets // of the first unfinished record in each partition
-	open, dead int64          // records
+	start stream.Offsets // of the first unfinished record in each partition
+	open  int64          // jobs
 }
 
 // positions returns the positions in some partitions. It returns ErrBusy if a transaction or a queue is open in them.
@@ -256,8 +263,7 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 			return about("cannot read its state", err)
 		}
 		position.start[p.TopicPartition] = stream.OffsetMetadata{Offset: unfinished.FirstOpen()}
-		position.open += p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
-		position.dead += p.Dead
+		position.open += openJobs(&p)
 		at.queues[name] = position
 	}
 	return err

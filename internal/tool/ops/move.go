@@ -13,7 +13,11 @@ var (
 		func(s move.Local, ctx context.Context, req TopicsRequest) (move.Snapshot, error) {
 			return s.Describe(ctx, req.Topics)
 		}))
-	moveRead = define("move.read", ReadAll, answer(move.Local.Read))
+	moveRead   = define("move.read", ReadAll, answer(move.Local.Read))
+	moveQueues = define("move.queues", ReadAll, answer(
+		func(s move.Local, ctx context.Context, req TopicsRequest) ([]move.Queue, error) {
+			return s.Queues(ctx, req.Topics)
+		}))
 )
 
 // answer turns a method of move.Local into an operation with one result.
@@ -46,5 +50,10 @@ func (s remoteSource) Describe(ctx context.Context, topics []string) (out move.S
 
 func (s remoteSource) Read(ctx context.Context, req move.ReadRequest) (out *move.Chunk, err error) {
 	err = moveRead.Run(ctx, s.t, req, func(r *move.Chunk) error { out = r; return nil })
+	return out, err
+}
+
+func (s remoteSource) Queues(ctx context.Context, topics []string) (out []move.Queue, err error) {
+	err = moveQueues.Run(ctx, s.t, TopicsRequest{topics}, func(r []move.Queue) error { out = r; return nil })
 	return out, err
 }

@@ -1,0 +1,241 @@
+package move
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A queue on the cluster has only a start in each partition, and runs every record from there on at once. This file
+// finds out what else the source's queues know.
+
+// Queue is what a queue would lose in some topics.
+type Queue struct {
+	Name []byte `json:"name"`
+
+	// Jobs.
+	Scheduled int64 `json:"scheduled"`
+	Waiting   int64 `json:"waiting"`
+	Held      int64 `json:"held"`
+	Dead      int64 `json:"dead"`
+	Repeated  int64 `json:"repeated"` // finished or dead, and behind the first open one
+
+	Paused       bool     `json:"paused"`
+	RemembersIDs bool     `json:"remembers_ids"`
+	Settings     []string `json:"settings"` // fields of QueueConfig that are set, and that a cluster refuses
+}
+
+// Queues implements Source. The queues first read their new records, since only that shows due times and duplicates.
+func (s Local) Queues(ctx context.Context, topics []string) (out []Queue, err error) {
+	for _, q := range s.Engine.Broker().Queues().Queues() {
+		found, err := s.surveyQueue(ctx, q, topics)
+		if err != nil && !errors.Is(err, stream.ErrUnknownGroup) { // or it has been deleted meanwhile
+			return nil, about("queue "+kafka.Printable(q.Name()), err)
+		}
+		if err == nil && found != nil {
+			out = append(out, *found)
+		}
+	}
+	slices.SortFunc(out, func(a, b Queue) int { return slices.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+// surveyQueue returns nil if the queue reads none of the topics.
+func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string) (*Queue, error) {
+	d, err := q.Describe()
+	topics = slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return !slices.Contains(d.Settings.Topics, t) })
+	if err != nil || len(topics) == 0 {
+		return nil, err
+	}
+	out := &Queue{Name: []byte(q.Name()), Paused: d.Settings.Paused}
+	for field, isSet := range map[string]bool{
+		"PerKey": d.Settings.PerKey > 0, "DedupWindow": d.Settings.DedupWindow > 0, "KeepDead": d.Settings.KeepDead > 0,
+	} {
+		if isSet {
+			out.Settings = append(out.Settings, field)
+		}
+	}
+	slices.Sort(out.Settings)
+
+	for _, topic := range topics {
+		remembered := stream.JobFilter{Topic: topic, States: []stream.JobState{stream.JobFinished}}
+		for _, err := range s.Engine.Jobs(q.Name()).List(ctx, remembered) { // this reads the new records
+			if err != nil {
+				return nil, err
+			}
+			out.RemembersIDs = true
+			break
+		}
+	}
+
+	if d, err = q.Describe(); err != nil {
+		return nil, err
+	}
+	for _, p := range d.Partitions {
+		if !slices.Contains(topics, p.Topic) {
+			continue
+		}
+		repeated, err := s.countRepeated(q, &p)
+		if err != nil {
+			return nil, about(p.TopicPartition.String(), err)
+		}
+		out.Repeated += repeated
+		out.Scheduled += p.Scheduled
+		out.Waiting += p.Waiting
+		out.Held += p.Held
+		out.Dead += p.Dead
+	}
+	return out, nil
+}
+
+func openJobs(p *queue.PartitionDescription) int64 {
+	return p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
+}
+
+// countRepeated counts the records between a partition's open jobs, and behind them. It takes all its figures from one
+// list of those jobs, so that a running queue does not distort it.
+func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionDescription) (repeated int64, _ error) {
+	if p.Floor < 0 {
+		return 0, about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
+	}
+	if openJobs(p) == 0 {
+		return 0, nil
+	}
+	unfinished, err := q.Unfinished(p.TopicPartition)
+	if err != nil {
+		return 0, err
+	}
+	source, err := s.Engine.Broker().Partition(p.TopicPartition)
+	if err != nil {
+		return 0, err
+	}
+	log, err := source.Log()
+	if err != nil {
+		return 0, err
+	}
+	for i, open := range unfinished.Open {
+		end := unfinished.Next
+		if i+1 < len(unfinished.Open) {
+			end = unfinished.Open[i+1].From
+		}
+		if start, _, _ := log.Bounds(); max(open.To, start) < end {
+			n, _, err := log.Backlog(max(open.To, start), end, true)
+			if err != nil {
+				return 0, err
+			}
+			repeated += n
+		}
+	}
+	return repeated, nil
+}
+
+// loss is something that a queue loses.
+type loss struct {
+	text   string
+	remedy string // only if jobs would run early or twice
+}
+
+func (l loss) String() string { return l.text + "; " + l.remedy }
+
+func (q *Queue) losses() (all []loss) {
+	add := func(applies bool, text, remedy string) {
+		if applies {
+			all = append(all, loss{"queue " + kafka.Printable(string(q.Name)) + ": " + text, remedy})
+		}
+	}
+	jobs := func(n int64, kind string) string { return english.Plural(int(n), kind+" job", "") }
+	const endTheWait = "wait, or use 'runnel queues run-now' or 'runnel queues cancel'"
+
+	add(q.Paused, "its pause would end", "use 'runnel queues resume' when its jobs may start")
+	add(q.Scheduled > 0, jobs(q.Scheduled, "scheduled")+" would run early", endTheWait)
+	add(q.Waiting > 0, jobs(q.Waiting, "retrying")+" would run early", endTheWait)
+	add(q.Held > 0, jobs(q.Held, "held")+" could overtake earlier ones of the same key",
+		"let the program finish the backlog")
+	add(q.Repeated > 0, jobs(q.Repeated, "accepted, cancelled, duplicate or dead")+" behind an open one would run again",
+		"let the program finish the open jobs that 'runnel queues jobs' lists, or cancel them")
+	add(q.RemembersIDs, "it would forget the ids of accepted jobs, so one that is enqueued again would run twice",
+		"stop giving ids and wait for the DedupWindow, or open the queue once without one")
+	add(q.Dead > 0, fmt.Sprint("dead records cannot be listed or redriven on the cluster: ", q.Dead), "")
+	add(len(q.Settings) > 0, "on a cluster, NewQueue refuses "+english.WordSeries(q.Settings, "and"), "")
+	return all
+}
+
+// announceQueues notes what the queues would lose if the switch were now. It does so once, and not for a source that
+// is too old to say.
+func (r *run) announceQueues(ctx context.Context, snapshot Snapshot) {
+	if r.announced {
+		return
+	}
+	r.announced = true
+	var topics []string
+	for _, t := range snapshot.Topics {
+		topics = append(topics, t.Name)
+	}
+	queues, err := r.source.Queues(ctx, topics)
+	if err != nil && !errors.Is(err, stream.ErrUnsupported) && ctx.Err() == nil {
+		r.notef("only the switch will say what the queues lose: %v", err)
+	}
+	grave := r.noteOtherLosses(queues)
+	if len(grave) > 0 {
+		r.notef("the switch will be refused while jobs would run early or twice on the cluster, as they would now")
+	}
+	for _, l := range grave {
+		r.notef("%s", l)
+	}
+}
+
+// noteOtherLosses notes the losses that make no job run early or twice, and returns the rest.
+func (r *run) noteOtherLosses(queues []Queue) (grave []loss) {
+	for _, q := range queues {
+		for _, l := range q.losses() {
+			if l.remedy == "" {
+				r.notef("%s", l.text)
+			} else {
+				grave = append(grave, l)
+			}
+		}
+	}
+	return grave
+}
+
+// checkLosses returns ErrQueueLoss if jobs would run early or twice, unless the options accept that.
+func (r *run) checkLosses(queues []Queue) error {
+	var refusal strings.Builder
+	for _, l := range r.noteOtherLosses(queues) {
+		if r.options.AcceptQueueLoss {
+			r.notef("%s", l.text)
+		} else {
+			fmt.Fprintln(&refusal, l)
+		}
+	}
+	if refusal.Len() == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w:\n%sto switch all the same, set MoveOptions.AcceptQueueLoss", ErrQueueLoss, &refusal)
+}
+
+// checkCopies is checkLosses for the finished records that earlier runs have copied, and that compaction or
+// DeleteFinished has since removed from the source. All records have been copied.
+func (r *run) checkCopies(queues []Queue, at positions, byName map[stream.TopicPartition]*partition) error {
+	var more []Queue
+	for _, q := range queues {
+		position := at.queues[string(q.Name)]
+		removed := -position.open - q.Repeated
+		for tp, o := range position.start {
+			removed += byName[tp].countFrom(o.Offset)
+		}
+		if removed > 0 {
+			more = append(more, Queue{Name: q.Name, Repeated: q.Repeated + removed})
+		}
+	}
+	return r.checkLosses(more)
+}
