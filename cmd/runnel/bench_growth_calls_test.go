@@ -151,6 +151,28 @@ var apiCalls = []call{
 	method("Redrive", constant, func(w *world) (int, error) {
 		return w.admin.Redrive(w.ctx, w.fresh(), nil)
 	}).after((*world).addFreshQueue),
+	method("Jobs.Get", partitions, func(w *world) (stream.Job, error) {
+		job, _ := w.engine.Jobs("q").Get(w.ctx, "missing")
+		return job, nil
+	}),
+	action("Jobs.List", wholeTopic, func(w *world) error {
+		for _, err := range w.engine.Jobs("q").List(w.ctx, stream.JobFilter{}) {
+			w.check(err)
+		}
+		return nil
+	}),
+	method("Jobs.Cancel", constant, func(w *world) (int, error) {
+		return w.engine.Jobs(w.fresh()).Cancel(w.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}})
+	}).after((*world).addFreshQueue),
+	method("Jobs.RunNow", constant, func(w *world) (int, error) {
+		return w.engine.Jobs(w.fresh()).RunNow(w.ctx, stream.JobFilter{All: true})
+	}).after((*world).addFreshQueue),
+	action("Jobs.Pause", constant, func(w *world) error {
+		return w.engine.Jobs(w.fresh()).Pause(w.ctx)
+	}).after((*world).addFreshQueue),
+	action("Jobs.Resume", constant, func(w *world) error {
+		return w.engine.Jobs(w.fresh()).Resume(w.ctx)
+	}).after((*world).addFreshQueue),
 	action("NewQueue", constant, func(w *world) error {
 		config := stream.QueueConfig{Group: w.fresh(), Topics: []string{"scratch"}}
 		return kit.Must(w.engine.NewQueue(w.ctx, config))(w).Close(w.ctx)
@@ -196,6 +218,18 @@ var commandCalls = []call{
 	commandLine("groups_reset,latest", lagging, "groups reset $DIR --group g --all-topics --to-latest"),
 	commandLine("groups_delete", constant, "groups delete $DIR --group new$N").
 		afterCommands("groups reset $DIR --group new$N --topic scratch --to-earliest --execute"),
+	commandLine("groups_remove-topic", constant, "groups remove-topic $DIR --group new$N --topic scratch").
+		afterCommands("groups reset $DIR --group new$N --topic scratch --to-earliest --execute"),
+	commandLine("queues_describe", lagging, "queues describe $DIR --group q"),
+	commandLine("queues_jobs", wholeTopic, "queues jobs $DIR --group q"),
+	commandLine("queues_cancel", constant, "queues cancel $DIR --group new$N --state dead").after((*world).addFreshQueue),
+	commandLine("queues_run-now", constant, "queues run-now $DIR --group new$N --all").after((*world).addFreshQueue),
+	commandLine("queues_pause", constant, "queues pause $DIR --group new$N").after((*world).addFreshQueue),
+	commandLine("queues_resume", constant, "queues resume $DIR --group new$N").after((*world).addFreshQueue),
+	commandLine("queues_reset", constant, "queues reset $DIR --group new$N --all-topics --to-latest --execute").
+		after((*world).addFreshQueue),
+	commandLine("queues_remove-topic", constant, "queues remove-topic $DIR --group new$N --topic scratch").
+		after((*world).addFreshQueue),
 	commandLine("queues_list", topics|lagging, "queues $DIR"),
 	commandLine("queues_explain", lagging, "queues explain $DIR --group q"),
 	commandLine("queues_dead-letters", partitions, "queues dead-letters $DIR --group q"),
@@ -205,6 +239,7 @@ var commandCalls = []call{
 	commandLine("txns_list,all", topics, "txns $DIR"),
 	commandLine("txns_abort", constant, "txns abort $DIR --transactional-id x").after((*world).openTransaction),
 	commandLine("produce", constant, "produce $DIR --topic scratch"),
+	commandLine("produce,job", constant, "produce $DIR --topic scratch --id new$N --delay 0s"),
 	commandLine("topics_create", constant, "topics create $DIR --topic new$N"),
 	commandLine("topics_alter", constant, "topics alter $DIR --topic scratch --config segment.bytes=1000000$N"),
 	commandLine("topics_alter,retention", lagging, "topics alter $DIR --topic t --config retention.ms=1 --dry-run"),
@@ -225,5 +260,7 @@ var commandCalls = []call{
 	commandLine("import", constant, "import $DIR ../../internal/tool/offline/testdata/kafka/orders-2 --as new$N").in(closed),
 	commandLine("serve", constant, "serve $DIR --listen 127.0.0.1:0").in(closed),
 	// The first run copies t. The others, of which the least counts, find nothing new.
-	commandLine("move", partitions, "move $DIR --to $BROKER --topic t"),
+	commandLine("move", partitions, "move $DIR --to $BROKER --topic t --skip-queues"),
+	// To say what it would lose, the queue reads its backlog.
+	commandLine("move,queues", wholeTopic, "move $DIR --to $BROKER --topic t"),
 }

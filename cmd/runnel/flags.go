@@ -34,15 +34,20 @@ func parseNumber[T int32 | int64](s string, least T) (T, error) {
 	return T(n), nil
 }
 
+var (
+	errGivenTwice = errors.New("the flag is given twice")
+	errEmptyFlag  = errors.New("it is empty")
+)
+
 // nameFlag adds a flag that must not be empty, so that an unset shell variable does not select everything.
 func nameFlag[T ~string](c *cobra.Command, p *T, name, usage string) {
 	c.Flags().Func(name, usage, func(s string) error {
 		if *p != "" {
-			return errors.New("the flag is given twice")
+			return errGivenTwice
 		}
 		*p = T(s)
 		if s == "" {
-			return errors.New("it is empty")
+			return errEmptyFlag
 		}
 		return nil
 	})

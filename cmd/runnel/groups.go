@@ -15,18 +15,35 @@ func init() { register(groupsCommand) }
 
 func groupsCommand(a *app) *cobra.Command {
 	return family("groups", "List, describe, explain, reset and delete consumer groups",
-		groupsList(a), groupsDescribe(a), groupsExplain(a, consumerGroups), groupsReset(a), groupsDelete(a, consumerGroups))
+		groupsList(a), groupsDescribe(a), groupsExplain(a, consumerGroups), groupsReset(a, consumerGroups),
+		groupsRemoveTopic(a, consumerGroups), groupsDelete(a, consumerGroups))
 }
 
 // groupKind is what differs between the commands that consumer groups and queues share.
 type groupKind struct {
 	queue         bool
 	noun, example string
+	resetHelp     string // its first paragraphs
+	resetExample  string
 }
 
 var (
-	consumerGroups = groupKind{false, "group", "billing"}
-	workQueues     = groupKind{true, "queue", "mail"}
+	consumerGroups = groupKind{
+		noun: "group", example: "billing",
+		resetHelp: "Move the committed offsets of a group without members",
+		resetExample: `runnel groups reset ./data --group billing --all-topics --to-earliest --execute
+runnel groups reset ./data --group billing --topic orders:3 --shift-by 1 --execute   # skip one record
+runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
+	}
+	workQueues = groupKind{
+		queue: true, noun: "queue", example: "mail",
+		resetHelp: `Move the position of a queue that is not open
+
+All jobs before the new offset are finished, even scheduled and dead ones. All others are new, even finished ones.
+To skip single jobs, use 'runnel queues cancel'.`,
+		resetExample: `runnel queues reset ./data --group mail --topic orders --by-duration 2h
+runnel queues reset ./data --group mail --all-topics --to-latest --execute   # drop the backlog`,
+	}
 )
 
 // flag adds --group.
@@ -149,15 +166,34 @@ func groupsDelete(a *app, k groupKind) *cobra.Command {
 	return c
 }
 
-func groupsReset(a *app) *cobra.Command {
-	req := ops.ResetRequest{Topics: map[string][]int32{}}
+func groupsRemoveTopic(a *app, k groupKind) *cobra.Command {
+	req := ops.RemoveTopicRequest{Queue: k.queue}
+	var dryRun bool
+	c := dirCommand("remove-topic", "Make a "+k.noun+" forget a topic that it no longer reads",
+		fmt.Sprintf("runnel %ss remove-topic ./data --group %s --topic orders", k.noun, k.example),
+		func(dir string) error {
+			op, outcome := ops.RemoveTopic, "no longer has the topic "+req.Topic
+			if dryRun {
+				op, outcome = ops.PlanRemoveTopic, "unchanged"
+			}
+			return run(a, dir, op, req, func(r ops.TopicRemoved) error {
+				return a.out.result(r, "%s %s %s", k.noun, r.Group, outcome)
+			})
+		})
+	c.Aliases = []string{"delete-offsets"}
+	k.flag(c, &req.Group, true)
+	topicFlag(c, &req.Topic)
+	dryRunFlag(c, &dryRun)
+	return c
+}
+
+func groupsReset(a *app, k groupKind) *cobra.Command {
+	req := ops.ResetRequest{Topics: map[string][]int32{}, Queue: k.queue}
 	var execute, earliest, latest bool
-	c := dirCommand("reset", `Move the committed offsets of a group without members
+	c := dirCommand("reset", k.resetHelp+`
 
 Without --execute it only shows the new offsets. A position outside a log becomes its start or end.`,
-		`runnel groups reset ./data --group billing --all-topics --to-earliest --execute
-runnel groups reset ./data --group billing --topic orders:3 --shift-by 1 --execute   # skip one record
-runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
+		k.resetExample,
 		func(dir string) error {
 			if earliest {
 				req.Offset = new(int64(0))
@@ -167,18 +203,20 @@ runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
 			return a.resetOffsets(dir, req, execute)
 		})
 	c.Aliases = []string{"reset-offsets"}
-	consumerGroups.flag(c, &req.Group, true)
+	k.flag(c, &req.Group, true)
 	f := c.Flags()
 	f.Func("topic", "a `topic`, or topic:0,1 for some of its partitions; may be repeated", func(s string) error {
 		return addPartitions(req.Topics, s)
 	})
 	completeTopics(c)
-	f.Bool("all-topics", false, "all topics in which the group has offsets")
+	f.Bool("all-topics", false, "all topics in which the "+k.noun+" has offsets")
 	f.BoolVar(&earliest, "to-earliest", false, "to the log start")
 	f.BoolVar(&latest, "to-latest", false, "to the log end")
 	numberFlag(c, &req.Offset, "to-offset", 0, "to this `offset`")
 	numberFlag(c, &req.Shift, "shift-by", math.MinInt64, "by `n` records; backwards if it is negative")
-	isolationFlag(c, &req.Committed, "to count only committed records")
+	if !k.queue { // a queue sees only committed records
+		isolationFlag(c, &req.Committed, "to count only committed records")
+	}
 	f.Func("to-datetime", "to the first record at or after this `time`; UTC unless it has a zone", func(s string) error {
 		ms, err := parseTime(s)
 		req.Time = &ms

@@ -33,6 +33,7 @@ var commandHints = map[string]string{
 	"topic":           "use 'runnel topics', 'runnel consume' or 'runnel produce'",
 	"group":           "use 'runnel groups'",
 	"consumer-groups": "use 'runnel groups'",
+	"jobs":            "use 'runnel queues jobs'",
 	"configs":         "'runnel topics' shows settings, and 'runnel topics alter' changes them",
 	"-b":              kcatHint, "-C": kcatHint, "-P": kcatHint, "-L": kcatHint,
 }
@@ -62,10 +63,11 @@ func acceptSynonyms(c *cobra.Command) {
 
 // meantFlags are the flags that an unknown one may stand for. The first that the command has is suggested.
 var meantFlags = map[string][]string{
-	"t": {"topic"}, "p": {"partition", "partitions"}, "o": {"offset"}, "n": {"max-messages"},
+	"t": {"topic"}, "p": {"partition", "partitions"}, "o": {"offset"}, "n": {"max-messages", "max-jobs"},
 	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},
 	"K": {"key-separator"}, "z": {"compression-codec"}, "J": {"json"},
 	"group": {"from-group"}, "queue": {"group"}, "entity-name": {"topic"},
+	"reason": {"error"}, "error": {"reason"}, "limit": {"max-jobs", "max-messages"}, "max-messages": {"max-jobs"},
 }
 
 // flagError adds a hint to the error about an unknown flag.
@@ -152,6 +154,7 @@ var flagsForFields = strings.NewReplacer(
 	"wire.Options.AllowRemote", "--allow-remote",
 	"ReplicationFactor is", "--replication-factor is",
 	"the seeds are", "--to is",
+	"set MoveOptions.AcceptQueueLoss", "add --accept-queue-loss",
 	"Options.SASL", "--sasl",
 	"Options.TLS", "--tls",
 	"Options.RequestTimeout", "the time limit of a request",

@@ -38,6 +38,7 @@ const (
 type inputFormat struct {
 	syntax inputSyntax
 	lineFormat
+	id       bool // a line begins with a job's id and the separator
 	csv      csvOptions
 	encoding *charmap.Charmap // nil: UTF-8, or what a byte order mark says
 
@@ -135,7 +136,7 @@ func (l *lineRecords) nextWithText() inputRecord {
 	for {
 		line, err := l.lines.next()
 		l.number++
-		needsText := f.syntax == jsonSyntax || f.key && !bytes.Contains(line, []byte(f.separator))
+		needsText := f.syntax == jsonSyntax || (f.key || f.id) && !bytes.Contains(line, []byte(f.separator))
 		switch {
 		case err != nil:
 			return inputRecord{line: l.number, err: err}
@@ -161,11 +162,34 @@ func (l *lineRecords) parse(line []byte) (ops.Record, error) {
 	if l.number == 1 {
 		l.notes.noteFirstLine(line)
 	}
+	id, line, err := f.cutID(line)
+	if err != nil {
+		return ops.Record{}, err
+	}
 	record, err := f.parse(line)
-	if err == nil && !f.raw {
+	if err != nil {
+		return record, err
+	}
+	if !f.raw {
 		f.noteLine(l.notes, l.number, line, &record)
 	}
+	err = setJobID(&record, id)
 	return record, err
+}
+
+// cutID splits off the id, if lines have one.
+func (f *inputFormat) cutID(line []byte) (id, rest []byte, err error) {
+	if !f.id {
+		return nil, line, nil
+	}
+	id, rest, found := bytes.Cut(line, []byte(f.separator))
+	switch {
+	case !found:
+		return nil, nil, fmt.Errorf("no separator %q after the id in %.40q", f.separator, line)
+	case f.raw:
+		return id, rest, nil
+	}
+	return parseField(id), rest, checkKey(id, rest, f.separator)
 }
 
 // lineReader splits text into lines. Unless it is raw, it drops byte order marks and the CR of CRLF, and converts UTF-16.

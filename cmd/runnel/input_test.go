@@ -26,6 +26,7 @@ var (
 	rawInput   = inputFormat{lineFormat: lineFormat{raw: true}}
 	jsonInput  = inputFormat{syntax: jsonSyntax}
 	commaInput = inputFormat{lineFormat: lineFormat{key: true, separator: ","}}
+	idInput    = inputFormat{id: true, lineFormat: lineFormat{key: true, separator: ","}}
 	csvInput   = inputFormat{syntax: csvSyntax}
 )
 
@@ -247,8 +248,9 @@ func FuzzInput(f *testing.F) {
 	for _, c := range inputCases {
 		f.Add(c.text)
 	}
+	f.Add(`{"job_id":"a","due":"2026-03-01","value":"b","headers":{"runnel.id":"c"}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, format := range []inputFormat{valueInput, keyInput, jsonInput, commaInput} {
+		for _, format := range []inputFormat{valueInput, keyInput, jsonInput, commaInput, idInput} {
 			readInput(format, text)
 		}
 		var all []byte

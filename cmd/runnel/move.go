@@ -24,6 +24,7 @@ func (a *app) moveCommand() *cobra.Command {
 2. Stop the program, and run it with --switch. That copies the rest, offsets and sequences.
 3. When that has succeeded, start the program on the cluster.
 
+Each run first says what the queues would lose. The switch is refused while jobs would run early or twice.
 A run that fails or is killed can be repeated, and writes no record twice. DIR keeps its data.`,
 		"runnel move ./data --to kafka1:9092,kafka2:9092\nrunnel move ./data --to kafka1:9092,kafka2:9092 --switch",
 		func(dir string) error {
@@ -41,6 +42,7 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 	namesFlag(c, &o.Topics, "topic", "move only these `topics`")
 	c.Flags().BoolVar(&o.Switch, "switch", false, "end the move; the program must be stopped")
 	c.Flags().BoolVar(&o.SkipQueues, "skip-queues", false, "do not move the queues' starts, which need share groups")
+	c.Flags().BoolVar(&o.AcceptQueueLoss, "accept-queue-loss", false, "switch even if jobs then run early or twice")
 	compressionFlag(c, &o.Compression, "compression-codec")
 	return c
 }
@@ -53,10 +55,8 @@ func (a *app) move(t *ops.Target, to *clusterFlags, o move.Options) error {
 	defer client.Close()
 	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the heap is small, and franz-go allocates every response
 	o.Progress = func(done, total int64) { a.out.Progress(ops.Progress{What: "offsets", Done: done, Total: total}) }
+	o.Note = func(note string) { a.out.Notef("%s", note) }
 	info, err := move.Run(a.ctx, t.MoveSource(), client, o)
-	for _, note := range info.Notes {
-		a.out.Notef("%s", note)
-	}
 	if err != nil {
 		return err
 	}

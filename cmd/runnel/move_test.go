@@ -34,6 +34,19 @@ func TestMove(t *testing.T) {
 	kit.Eq(t, "records", len(streamtest.ReadAll(t, to.Engine, "orders")), 11)
 }
 
+// A move says what a queue would lose, and switches only when that is accepted.
+func TestMoveQueueLoss(t *testing.T) {
+	kit.LongOnly(t, "needs loopback TCP")
+	t.Setenv(passwordVariable, "")
+	k := kit.Must(kfake.NewCluster(kfake.NumBrokers(1)))(t)
+	defer k.Close()
+	f := newFixture(t, socket, fillHooks)
+	f.broker = k.ListenAddrs()[0]
+	f.transcript("move.queues.live")
+	kit.Check(t, f.engine.Close())
+	f.transcript("move.queues")
+}
+
 // The flags for TLS and SASL reach a broker that demands a client certificate and a password.
 func TestMoveAuthenticates(t *testing.T) {
 	kit.LongOnly(t, "needs loopback TCP")

@@ -25,6 +25,7 @@ type consoleProducer struct {
 	a         *app
 	format    inputFormat
 	partition *int32 // overrides that of the records
+	job       jobOptions
 
 	req      ops.ProduceRequest // holds the records that wait
 	lines    []int              // their line numbers
@@ -37,13 +38,16 @@ func produceCommand(a *app) *cobra.Command {
 	c = dirCommand("produce", `Append records from standard input
 
 Each line is a value, or with --parse-key a key and a value. \N is null, and $'a\nb' is quoted as in a shell.
-With --json each line is an object with value, and optionally key, headers, timestamp and partition.
+With --json each line is an object with value, and optionally key, headers, timestamp, partition, job_id and due.
 With --format csv each row below the header becomes a JSON object, with a string for each column.
+
+An id and a due time are headers that only queues act on.
 
 It stops at the first bad line. The records before it are stored and synced.`,
 		`echo hello | runnel produce ./data --topic orders
 runnel produce ./data --topic prices --parse-key --key-separator : < prices.txt
 runnel produce ./data --topic customers --format csv --key-column id < customers.csv
+echo ann@example.com | runnel produce ./data --topic mail --id welcome-17 --delay 2h
 runnel consume ./old --topic orders --json | runnel produce ./data --topic orders --json`,
 		func(dir string) error {
 			if err := p.checkFormat(c); err != nil {
@@ -62,6 +66,9 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 		"windows-1252": charmap.Windows1252, "iso-8859-1": charmap.ISO8859_1, "macintosh": charmap.Macintosh,
 	}, "the `name` of the input's encoding, such as windows-1252, to store it as UTF-8")
 	c.Flags().BoolVar(&p.format.key, "parse-key", false, "each line begins with a key")
+	c.Flags().BoolVar(&p.format.id, "parse-id", false, "each line begins with a job's id, before any key")
+	p.job.addFlags(c)
+	c.MarkFlagsMutuallyExclusive("id", "parse-id", "id-column")
 	p.format.separatorFlag(c)
 	c.Flags().BoolVar(&p.format.raw, "raw", false, "split at LF and keep all other bytes as they are")
 	compressionFlag(c, &p.req.Compression, "compression-codec")
@@ -72,15 +79,15 @@ runnel consume ./old --topic orders --json | runnel produce ./data --topic order
 // checkFormat settles the input's format, and refuses flags of another one.
 func (p *consoleProducer) checkFormat(c *cobra.Command) error {
 	f := &p.format
-	linesOnly := f.key || f.raw
+	linesOnly := f.key || f.id || f.raw
 	if !c.Flags().Changed("format") && p.a.out.json && !linesOnly {
 		f.syntax = jsonSyntax
 	}
 	switch {
 	case linesOnly && f.syntax != linesSyntax:
-		return usageError(c, "--parse-key, --key-separator and --raw are for --format lines")
+		return usageError(c, "--parse-key, --parse-id, --key-separator and --raw are for --format lines")
 	case slices.ContainsFunc(csvFlags, c.Flags().Changed) && f.syntax != csvSyntax:
-		return usageError(c, "--key-column, --delimiter, --header-line and --columns are for --format csv")
+		return usageError(c, "--key-column, --id-column, --delimiter, --header-line and --columns are for --format csv")
 	case f.raw && f.encoding != nil:
 		return usageError(c, "--raw keeps all bytes, so it takes no --encoding")
 	}
@@ -104,6 +111,9 @@ func (p *consoleProducer) run(t *ops.Target) error {
 		return fmt.Errorf("%w; 'runnel topics create' creates it", err)
 	} else if err != nil {
 		return err
+	}
+	if at := p.job.at; !at.IsZero() && at.Before(p.a.now()) {
+		p.a.out.Notef("%s has passed, so the jobs are due at once", formatTime(at))
 	}
 	typed := terminalWidth(p.a.stdin) > 0
 	if typed {
@@ -129,7 +139,12 @@ func (p *consoleProducer) run(t *ops.Target) error {
 func (p *consoleProducer) read(ctx context.Context) <-chan inputRecord {
 	input := make(chan inputRecord, 32)
 	go func() {
+		earlier := 0
 		for r := range p.format.records(p.a.stdin, p.a.out.Notef) {
+			if r.err == nil {
+				r.err = p.job.applyTo(&r.Record, earlier, p.a.now)
+			}
+			earlier++
 			if r.err == nil {
 				r.err = r.CheckSize(p.req.Topic, p.format.maxRecordBytes) // so that no oversized ones queue up
 			}
@@ -181,6 +196,7 @@ func (p *consoleProducer) send(t *ops.Target) error {
 	if len(p.lines) == 0 {
 		return nil
 	}
+	p.req.HasJobs = slices.ContainsFunc(p.req.Records, isJob)
 	var done *ops.Produced
 	err := ops.Produce.Run(context.WithoutCancel(p.a.ctx), t, p.req, func(d ops.Produced) error {
 		done = &d

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
 	"time"
 
@@ -8,37 +10,103 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 )
 
 func init() { register(queuesCommand) }
 
 func queuesCommand(a *app) *cobra.Command {
-	return family("queues", "List and explain queues, show and redrive their dead letters",
-		queuesList(a), groupsExplain(a, workQueues), queuesDeadLetters(a), queuesRedrive(a), groupsDelete(a, workQueues))
+	return family("queues", "List, explain, pause and reset queues; find, cancel and rerun their jobs",
+		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesCancel(a), queuesRunNow(a),
+		queuesPause(a), queuesResume(a), queuesDeadLetters(a), queuesRedrive(a), groupsReset(a, workQueues),
+		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues))
 }
 
 func queuesList(a *app) *cobra.Command {
 	var req ops.GroupRequest
-	c := dirCommand("list", "List queues, and count the records that they have not accepted",
+	c := dirCommand("list", `List queues, and count the jobs that they have not finished
+
+A record that the queue has not read yet counts as ready. 'runnel queues jobs' reads all first.`,
 		"runnel queues ./data",
 		func(dir string) error {
-			table := a.out.table("QUEUE", "OPEN", "READY", "IN-WORK", "WAITING", "DEAD", "OLDEST", "TOPICS")
+			table := a.out.table("QUEUE", "OPEN", "PAUSED", "READY", "SCHEDULED", "HELD", "IN-WORK", "OVERRUNNING",
+				"WAITING", "DEAD", "OLDEST", "TOPICS")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
-				return table.row(q, q.Group, q.Open, q.Ready, q.InWork, q.Waiting, q.Dead, formatAge(q.OldestMillis),
-					strings.Join(q.Topics, ","))
+				return table.row(q, q.Group, q.Open, yesOrNo(q.Paused), q.Ready, q.Scheduled, q.Held, q.InWork,
+					q.Overrunning, q.Waiting, q.Dead, formatAge(q.OldestMillis), strings.Join(q.Topics, ","))
 			})
 		})
-	c.Aliases = []string{"describe"}
 	workQueues.flag(c, &req.Group, false)
 	return c
+}
+
+func yesOrNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
+func queuesDescribe(a *app) *cobra.Command {
+	var req ops.GroupRequest
+	c := dirCommand("describe", "Show the state of queues, and the settings that are stored with their names",
+		"runnel queues describe ./data --group mail",
+		func(dir string) error { return list(a, dir, ops.ListQueues, req, "queues", a.printQueue) })
+	workQueues.flag(c, &req.Group, false)
+	return c
+}
+
+func (a *app) printQueue(q ops.Queue) error {
+	err := a.out.result(q, "queue %s", q.Group)
+	line := func(name string, value any) {
+		err = cmp.Or(err, a.out.textf("  %-13s%s", name, cmp.Or(fmt.Sprint(value), "-")))
+	}
+	line("topics", strings.Join(q.Topics, ","))
+	line("open", q.Open)
+	line("paused", yesOrNo(q.Paused))
+	line("ready", q.Ready)
+	line("scheduled", q.Scheduled)
+	line("next due", optional(q.NextDue, formatMillis))
+	line("held", q.Held)
+	line("in work", q.InWork)
+	line("overrunning", q.Overrunning)
+	line("waiting", q.Waiting)
+	line("dead", q.Dead)
+	line("oldest", formatAge(q.OldestMillis))
+
+	s := q.Settings
+	if s == nil {
+		a.out.Notef("the running program's Runnel is too old to show the settings")
+		return err
+	}
+	limit := func(n int) string {
+		if n <= 0 {
+			return "no limit"
+		}
+		return fmt.Sprint(n)
+	}
+	span := func(ms int64, ifZero string) string {
+		if ms == 0 {
+			return ifZero
+		}
+		return (time.Duration(ms) * time.Millisecond).String()
+	}
+	line("MaxAttempts", limit(s.MaxAttempts))
+	line("Lease", span(s.LeaseMillis, ""))
+	line("DeadLetter", s.DeadLetter)
+	line("PerKey", limit(s.PerKey))
+	line("DedupWindow", span(s.DedupWindowMillis, "none"))
+	line("KeepDead", span(s.KeepDeadMillis, "for ever"))
+	return err
 }
 
 func queuesDeadLetters(a *app) *cobra.Command {
 	type deadJSON struct {
 		jsonRecord
-		Attempts int    `json:"attempts"`
-		FailedAt string `json:"failed_at"`
-		Reason   string `json:"reason"`
+		ID       ops.Text `json:"job_id,omitzero"`
+		Attempts int      `json:"attempts"`
+		FailedAt string   `json:"failed_at"`
+		Reason   string   `json:"reason"`
 	}
 	var req ops.DeadRequest
 	c := dirCommand("dead-letters", "Show the records that a queue has given up, and why",
@@ -46,10 +114,18 @@ func queuesDeadLetters(a *app) *cobra.Command {
 runnel queues dead-letters ./data --group mail --reason timeout --json`,
 		func(dir string) error {
 			return list(a, dir, ops.DeadLetters, req, "dead letters", func(d ops.DeadLetter) error {
-				r, at := &d.Record, formatTime(time.UnixMilli(d.Time))
-				if err := a.out.result(deadJSON{toJSON(d.Topic, r), d.Attempts, at, d.Reason},
-					"%s-%d offset %d, attempt %d at %s: %s", d.Topic, r.Partition, r.Offset, d.Attempts, at, d.Reason,
-				); err != nil {
+				r, at := &d.Record, formatMillis(d.Time)
+				id := r.Header(stream.HeaderJobID)
+				job := fmt.Sprintf("%s-%d offset %d", d.Topic, r.Partition, r.Offset)
+				if r.Key != nil {
+					job += ", key " + string(appendField(nil, r.Key, ","))
+				}
+				if len(id) > 0 {
+					job += ", id " + string(appendField(nil, id, ","))
+				}
+				err := a.out.result(deadJSON{toJSON(d.Topic, r), ops.Text(id), d.Attempts, at, d.Reason},
+					"%s, attempt %d at %s: %s", job, d.Attempts, at, d.Reason)
+				if err != nil {
 					return err
 				}
 				return a.out.textf("    %s", appendField(nil, r.Value, ""))

@@ -19,16 +19,18 @@ import (
 // csvOptions are the flags of --format csv.
 type csvOptions struct {
 	keyColumn  string   // "": records have no key
+	idColumn   string   // "": records have no id
 	delimiter  byte     // 0: by a sep= line, or by the first rows
 	headerLine *int32   // nil: the first row that is no title
 	given      []string // the names of the columns of an input without a header
 }
 
 // csvFlags are the names of those flags.
-var csvFlags = []string{"key-column", "delimiter", "header-line", "columns"}
+var csvFlags = []string{"key-column", "id-column", "delimiter", "header-line", "columns"}
 
 func (o *csvOptions) addFlags(c *cobra.Command) {
 	nameFlag(c, &o.keyColumn, "key-column", "CSV: the `name` of the column that is also the key")
+	nameFlag(c, &o.idColumn, "id-column", "CSV: the `name` of the column that is also the job's id")
 	c.Flags().Func("delimiter", "CSV: the `character` between cells (default: found)", func(s string) error {
 		s = strings.ReplaceAll(s, `\t`, "\t")
 		if len(s) != 1 || !separatorLine.MatchString("sep="+s) {
@@ -42,6 +44,9 @@ func (o *csvOptions) addFlags(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("header-line", "columns")
 }
 
+// namedColumn returns the name of a column that the flags say the header has, or "".
+func (o *csvOptions) namedColumn() string { return cmp.Or(o.keyColumn, o.idColumn) }
+
 // csvTable reads the rows of a CSV file as records. Each value is a JSON object with a string for each column.
 type csvTable struct {
 	csvOptions
@@ -54,7 +59,7 @@ type csvTable struct {
 
 	dialect csvDialect
 	columns []string // nil until the header is read
-	key     int      // index in columns; -1: none
+	key, id int      // indexes in columns; -1: none
 
 	doubts rowDoubts
 }
@@ -149,7 +154,7 @@ func (t *csvTable) readHeader() (line int, err error) {
 	}
 	t.dialect.delimiter = t.delimiter
 	if t.delimiter == 0 {
-		t.dialect.delimiter, err = guessDelimiter(t.sample, t.keyColumn)
+		t.dialect.delimiter, err = guessDelimiter(t.sample, t.namedColumn())
 		if err != nil {
 			return line, err
 		}
@@ -177,7 +182,7 @@ func (t *csvTable) readHeader() (line int, err error) {
 	}
 	if at > 0 {
 		t.notes.once("line %d names the columns %s; what is above it is left out as a title", line, t.columnList())
-	} else if t.headerLine == nil && t.keyColumn == "" { // nothing confirms that the input has a header
+	} else if t.headerLine == nil && t.namedColumn() == "" { // nothing confirms that the input has a header
 		t.notes.once("line %d names the columns %s", line, t.columnList())
 	}
 	return line, nil
@@ -192,18 +197,27 @@ func (t *csvTable) findHeader() (line int, err error) {
 	if len(rows) == 0 {
 		return t.sample[0].line, nil
 	}
-	return guessHeader(rows, t.keyColumn)
+	return guessHeader(rows, t.namedColumn())
 }
 
 func (t *csvTable) setColumns(header []string) (err error) {
 	if t.columns, err = columnNames(header); err != nil {
 		return err
 	}
-	t.key = slices.Index(t.columns, t.keyColumn)
-	if t.key < 0 && t.keyColumn != "" {
-		return fmt.Errorf("there is no column %q among %s", t.keyColumn, t.columnList())
+	if t.key, err = t.findColumn(t.keyColumn); err != nil {
+		return err
 	}
-	return nil
+	t.id, err = t.findColumn(t.idColumn)
+	return err
+}
+
+// findColumn returns the index of the column that a flag names, or -1 if name is empty.
+func (t *csvTable) findColumn(name string) (int, error) {
+	i := slices.Index(t.columns, name)
+	if i < 0 && name != "" {
+		return i, fmt.Errorf("there is no column %q among %s", name, t.columnList())
+	}
+	return i, nil
 }
 
 // columnList names the first columns for a message.
@@ -222,7 +236,7 @@ func (t *csvTable) isHeader(cells []string) bool {
 	return len(t.columns) > 1 && slices.EqualFunc(cells[:usedCells(cells)], t.columns, same)
 }
 
-// record converts the cells of a row. An empty key cell is no key.
+// record converts the cells of a row. An empty cell is no key, and no id.
 func (t *csvTable) record(cells []string) (ops.Record, error) {
 	r := ops.Record{Partition: -1, Timestamp: -1}
 	if used := usedCells(cells); used > len(t.columns) {
@@ -252,5 +266,9 @@ func (t *csvTable) record(cells []string) (ops.Record, error) {
 	if t.key >= 0 && cells[t.key] != "" {
 		r.Key = []byte(cells[t.key])
 	}
-	return r, nil
+	if t.id < 0 {
+		return r, nil
+	}
+	err := setJobID(&r, []byte(cells[t.id]))
+	return r, err
 }

@@ -33,16 +33,22 @@ type jsonHeader struct {
 }
 
 func toJSON(topic string, r *ops.Record) jsonRecord {
-	j := jsonRecord{topic, r.Partition, r.Offset, nil, jsonBytes(r.Key), jsonBytes(r.Value), nil}
-	if t := time.UnixMilli(r.Timestamp).UTC(); t.Year() > 9999 {
-		j.Timestamp = r.Timestamp
-	} else if r.Timestamp >= 0 {
-		j.Timestamp = formatTime(t)
-	}
+	j := jsonRecord{topic, r.Partition, r.Offset, jsonTime(r.Timestamp), jsonBytes(r.Key), jsonBytes(r.Value), nil}
 	for _, h := range r.Headers {
 		j.Headers = append(j.Headers, jsonHeader{ops.Text(h.Key), jsonBytes(h.Value)})
 	}
 	return j
+}
+
+// jsonTime returns ms since 1970 in the form of jsonRecord.Timestamp.
+func jsonTime(ms int64) any {
+	switch t := time.UnixMilli(ms).UTC(); {
+	case t.Year() > 9999:
+		return ms
+	case ms >= 0:
+		return formatTime(t)
+	}
+	return nil
 }
 
 func jsonBytes(b []byte) any {
@@ -69,17 +75,22 @@ func parseJSONRecord(line []byte, maxBytes int) (ops.Record, error) {
 		return r, fmt.Errorf("want one JSON object per line: %w", json.Unmarshal(line, new(json.RawMessage)))
 	}
 	var seen []string
+	var job jobFields
 	err := eachMember(line, func(member, v []byte) error {
 		name := string(member)
 		if slices.Contains(seen, name) {
 			return errors.New("it is given twice")
 		}
 		seen = append(seen, name)
-		if name == "timestamp" {
+		switch name {
+		case "timestamp":
 			return setTimestamp(&r, v, line)
+		case "job_id", "due":
+			return job.setMember(name, v)
 		}
 		return setMember(&r, name, v, maxBytes)
 	})
+	job.applyTo(&r) // last, since they replace headers
 	if err == nil && !slices.Contains(seen, "value") {
 		err = errors.New(`"value" is missing; a tombstone has "value": null`)
 	}
@@ -112,8 +123,9 @@ func setMember(r *ops.Record, name string, v []byte, maxBytes int) (err error) {
 			r.Partition, err = parseNumber(strings.TrimSuffix(strings.Trim(string(v), `"`), ".0"), int32(-1))
 		}
 	case "topic", "offset", "attempts", "failed_at", "reason": // printed by consume and dead-letters
+	case "state", "ended_at", "last_error": // printed by jobs
 	default:
-		err = errors.New("a record has key, value, headers, timestamp and partition; " +
+		err = errors.New("a record has key, value, headers, timestamp, partition, job_id and due; " +
 			"--format lines stores whole lines as values")
 	}
 	return err

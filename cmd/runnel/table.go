@@ -91,3 +91,6 @@ func formatSize(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
 
 // formatTime returns a time in UTC, to the millisecond.
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+// formatMillis is formatTime for ms since 1970.
+func formatMillis(ms int64) string { return formatTime(time.UnixMilli(ms)) }

@@ -54,7 +54,7 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 	}
 	if q != nil {
 		out.Notef("deleting %s forgets %s and %s; their records stay, and a new queue of this name delivers all records again",
-			printable, count(q.Ready+q.InWork+q.Waiting, "open job"), count(q.Dead, "dead letter"))
+			printable, count(openJobs(q.QueueStats), "open job"), count(q.Dead, "dead letter"))
 		return nil
 	}
 	if len(info.Offsets) > 0 {

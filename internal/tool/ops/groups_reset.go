@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ResetOffsets moves a group's committed offsets atomically. PlanReset only says where to.
+// ResetOffsets moves a group's committed offsets, or a queue's position, atomically. PlanReset only says where to.
 var (
 	PlanReset    = define("groups.plan_reset", ReadAll, offsetResetter{}.run)
 	ResetOffsets = define("groups.reset", Write, offsetResetter{execute: true}.run)
@@ -32,6 +32,7 @@ type ResetRequest struct {
 	Shift  *int64 `json:"shift,omitzero"` // records
 
 	Committed bool `json:"committed,omitzero"` // aborted records do not count
+	Queue     bool `json:"queue,omitzero"`     // the name must be a queue's
 }
 
 // OffsetReset is the move in one partition.
@@ -43,15 +44,20 @@ type OffsetReset struct {
 	New       int64  `json:"new_offset"`
 	Records   *int64 `json:"records"` // that it skips; negative: that it reads again; nil: unknown
 	Executed  bool   `json:"executed"`
+
+	Jobs *JobsReset `json:"jobs,omitzero"` // nil for a consumer group, or if they cannot be read
+}
+
+func (m *OffsetReset) topicPartition() stream.TopicPartition {
+	return stream.TopicPartition{Topic: m.Topic, Partition: m.Partition}
 }
 
 type offsetResetter struct{ execute bool }
 
 func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
 	name := string(req.Group)
-	if e.Broker().Queues().Has(name) {
-		return fmt.Errorf("%s is a queue, which has no offsets to reset: 'runnel queues redrive' runs its dead letters "+
-			"again, and 'runnel queues delete' forgets what it has finished", kafka.Printable(name))
+	if req.Queue || e.Broker().Queues().Has(name) {
+		return r.resetQueue(ctx, e, req, out)
 	}
 	d, err := e.Broker().DescribeGroup(name)
 	switch named := len(req.Topics) > 0; {
@@ -63,24 +69,40 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 	case len(d.Members) > 0 && out.inProgram():
 		return fmt.Errorf("%w: close the consumers of %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
 	}
-	moves, err := req.plan(ctx, e, d.Offsets, out)
+	ps, err := req.partitions(e.Broker(), d.Offsets, out)
+	if err != nil {
+		return err
+	}
+	moves, err := req.plan(ctx, e, ps, out, func(p *broker.Partition) (int64, bool, error) {
+		committed, ok, lost := e.Broker().CommittedOffset(name, p)
+		return committed.Offset, ok, lost
+	})
 	if err == nil && r.execute && !out.inProgram() {
 		err = removeStoredMembers(e, name)
 	}
-	if err == nil && r.execute {
+	if err == nil {
+		err = r.apply(ctx, e, name, moves, out)
+	}
+	if err == nil {
+		noteMoves(out, name, moves)
+	}
+	return err
+}
+
+// apply sets the offsets if it is to execute, and sends the moves.
+func (r offsetResetter) apply(
+	ctx context.Context, e *stream.Engine, name string, moves []OffsetReset, out Out[OffsetReset],
+) (err error) {
+	if r.execute {
 		offsets := stream.Offsets{}
 		for _, m := range moves {
-			tp := stream.TopicPartition{Topic: m.Topic, Partition: m.Partition}
-			offsets[tp] = stream.OffsetMetadata{Offset: m.New, LeaderEpoch: -1}
+			offsets[m.topicPartition()] = stream.OffsetMetadata{Offset: m.New, LeaderEpoch: -1}
 		}
 		err = e.Admin().SetOffsets(ctx, name, offsets)
 	}
 	for i := 0; err == nil && i < len(moves); i++ {
 		moves[i].Executed = r.execute
 		err = out.Send(moves[i])
-	}
-	if err == nil {
-		noteMoves(out, name, moves)
 	}
 	return err
 }
@@ -102,15 +124,13 @@ func noteMoves(o Observer, group string, moves []OffsetReset) {
 	}
 }
 
+// plan returns the moves in ps. oldOffset returns a partition's offset, whether it has one, and why that is lost.
 func (req ResetRequest) plan(
-	ctx context.Context, e *stream.Engine, has []broker.GroupOffset, o Observer,
+	ctx context.Context, e *stream.Engine, ps []*broker.Partition, o Observer,
+	oldOffset func(*broker.Partition) (offset int64, ok bool, lost error),
 ) ([]OffsetReset, error) {
 	if req.Offset == nil && req.Time == nil && req.Shift == nil {
 		return nil, errors.New("no position to reset to")
-	}
-	ps, err := req.partitions(e.Broker(), has, o)
-	if err != nil {
-		return nil, err
 	}
 	for _, left := range leftOut(ps, req.wholeTopics(e.Broker(), ps)) {
 		o.Notef("%s is so large that %s get no offset, unless they are named as in %[1]s:0,1",
@@ -125,11 +145,11 @@ func (req ResetRequest) plan(
 			return nil, err
 		}
 		m := OffsetReset{Group: req.Group, Topic: p.Topic().Name(), Partition: p.TopicPartition().Partition}
-		old, ok, lost := e.Broker().CommittedOffset(string(req.Group), p)
+		old, ok, lost := oldOffset(p)
 		if lost != nil && req.Shift != nil { // a lost offset cannot be shifted
 			return nil, lost
 		} else if ok {
-			m.Old = &old.Offset
+			m.Old = &old
 		}
 		if p.Topic().UsedPartition(m.Partition) == nil { // any position is 0, and an open log would take memory
 			m.Records = new(int64)
@@ -140,14 +160,14 @@ func (req ResetRequest) plan(
 		if err != nil {
 			return nil, err
 		}
-		if m.New, err = req.newOffset(p, records, old.Offset); err != nil {
+		if m.New, err = req.newOffset(p, records, old); err != nil {
 			return nil, err
 		}
 		if lost == nil {
-			m.Records = distance(records, old.Offset, m.New)
+			m.Records = distance(records, old, m.New)
 		}
 		if req.Shift != nil && !req.Committed {
-			noteAborted(o, p, min(old.Offset, m.New), max(old.Offset, m.New))
+			noteAborted(o, p, min(old, m.New), max(old, m.New))
 		}
 		moves = append(moves, m)
 	}
@@ -253,10 +273,15 @@ func (req ResetRequest) ownPartitions(
 // partitions returns the partitions that move. has is the group's offsets.
 func (req ResetRequest) partitions(
 	b *broker.Broker, has []broker.GroupOffset, o Observer,
-) (ps []*broker.Partition, err error) {
+) ([]*broker.Partition, error) {
 	if len(req.Topics) == 0 {
 		return req.ownPartitions(b, has, o)
 	}
+	return req.namedPartitions(b)
+}
+
+// namedPartitions returns the partitions of req.Topics.
+func (req ResetRequest) namedPartitions(b *broker.Broker) (ps []*broker.Partition, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
 		t, err := b.Topic(name)
 		if err != nil {

@@ -20,6 +20,8 @@ type ProduceRequest struct {
 	Topic       string             `json:"topic"`
 	Compression stream.Compression `json:"compression,omitzero"`
 	Records     []Record           `json:"records,omitzero"`
+	// HasJobs says that records have a due time or an id. It makes a program refuse them whose queues would ignore that.
+	HasJobs bool `json:"has_jobs,omitzero"`
 }
 
 // MaxProduceWeight keeps a request within the socket's limits.

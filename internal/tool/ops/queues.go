@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
@@ -25,6 +26,48 @@ type Queue struct {
 	Waiting      int64    `json:"waiting"`
 	Dead         int64    `json:"dead"`
 	OldestMillis int64    `json:"oldest_ms"`
+	Scheduled    int64    `json:"scheduled"`
+	NextDue      *int64   `json:"next_due_ms"` // since 1970; nil: no job is scheduled
+	Held         int64    `json:"held"`
+	Overrunning  int64    `json:"overrunning"`
+	Paused       bool     `json:"paused"`
+	// Settings is nil if the running program's Runnel is too old to send them.
+	Settings *QueueSettings `json:"settings"`
+}
+
+// QueueSettings are those that belong to a queue's name; see stream.QueueConfig.
+type QueueSettings struct {
+	MaxAttempts       int    `json:"max_attempts"`
+	LeaseMillis       int64  `json:"lease_ms"`
+	DeadLetter        string `json:"dead_letter"`
+	PerKey            int    `json:"per_key"`
+	DedupWindowMillis int64  `json:"dedup_window_ms"`
+	KeepDeadMillis    int64  `json:"keep_dead_ms"`
+}
+
+func queueOf(name string, q *stream.QueueInfo) Queue {
+	return Queue{
+		Group: Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
+		Waiting: q.Waiting, Dead: q.Dead, OldestMillis: q.Oldest.Milliseconds(), Scheduled: q.Scheduled,
+		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused,
+		Settings: &QueueSettings{
+			MaxAttempts: q.MaxAttempts, LeaseMillis: q.Lease.Milliseconds(), DeadLetter: q.DeadLetter, PerKey: q.PerKey,
+			DedupWindowMillis: q.DedupWindow.Milliseconds(), KeepDeadMillis: q.KeepDead.Milliseconds(),
+		},
+	}
+}
+
+// optionalMillis returns the ms since 1970, or nil for the zero time.
+func optionalMillis(t time.Time) *int64 {
+	if t.IsZero() {
+		return nil
+	}
+	return new(t.UnixMilli())
+}
+
+// openJobs counts the jobs that are neither finished nor dead.
+func openJobs(s stream.QueueStats) int64 {
+	return s.Ready + s.Scheduled + s.Held + s.InWork + s.Waiting
 }
 
 func listQueues(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Queue]) error {
@@ -32,9 +75,7 @@ func listQueues(ctx context.Context, e *stream.Engine, req GroupRequest, out Out
 	infos, err := req.describe(ctx, e)
 	for _, info := range infos {
 		if q := info.Queue; q != nil && err == nil {
-			err = out.Send(Queue{
-				Text(info.Group), q.Topics, q.Open, q.Ready, q.InWork, q.Waiting, q.Dead, q.Oldest.Milliseconds(),
-			})
+			err = out.Send(queueOf(info.Group, q))
 		}
 	}
 	return err

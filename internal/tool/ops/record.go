@@ -1,6 +1,10 @@
 package ops
 
-import "github.com/runnelmq/runnel/stream"
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/stream"
+)
 
 // Record is a record as it crosses the socket. Nil and empty bytes stay different.
 type Record struct {
@@ -18,8 +22,27 @@ type Header struct {
 	Value []byte `json:"v,omitzero"`
 }
 
+// Header returns the value of the last header with this name, which is the one that counts for a queue; nil if none has it.
+func (r *Record) Header(name string) []byte {
+	for _, h := range slices.Backward(r.Headers) {
+		if string(h.Key) == name {
+			return h.Value
+		}
+	}
+	return nil
+}
+
+// SetHeader replaces the headers of h's name with h.
+func (r *Record) SetHeader(h stream.Header) {
+	r.Headers = slices.DeleteFunc(r.Headers, func(old Header) bool { return string(old.Key) == h.Key })
+	r.Headers = append(r.Headers, Header{[]byte(h.Key), h.Value})
+}
+
 func recordOf(r *stream.Record) Record {
 	out := Record{r.Partition, r.Offset, r.Timestamp.UnixMilli(), r.Key, r.Value, nil}
+	if r.Timestamp.IsZero() {
+		out.Timestamp = -1
+	}
 	for _, h := range r.Headers {
 		out.Headers = append(out.Headers, Header{[]byte(h.Key), h.Value})
 	}

@@ -1,0 +1,212 @@
+package main
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// jsonJob is a job as a line of JSON. Its times have the form of jsonRecord.Timestamp.
+type jsonJob struct {
+	jsonRecord
+	ID        ops.Text        `json:"job_id,omitzero"`
+	State     stream.JobState `json:"state"`
+	Attempts  int             `json:"attempts"`
+	Due       any             `json:"due,omitzero"`
+	EndedAt   any             `json:"ended_at,omitzero"`
+	LastError string          `json:"last_error,omitzero"`
+}
+
+func jobToJSON(j *ops.Job) jsonJob {
+	out := jsonJob{
+		jsonRecord: toJSON(j.Topic, &j.Record), ID: j.ID, State: j.State, Attempts: j.Attempts, LastError: j.LastError,
+	}
+	if j.Due != nil {
+		out.Due = jsonTime(*j.Due)
+	}
+	if j.Ended != nil {
+		out.EndedAt = jsonTime(*j.Ended)
+	}
+	return out
+}
+
+func queuesJobs(a *app) *cobra.Command {
+	var req ops.JobRequest
+	c := dirCommand("jobs", `List the jobs of a queue that match all the given filters
+
+An accepted job is known only by its id, within the queue's DedupWindow. --id and --state finished find it.
+--json shows values and headers too.`,
+		`runnel queues jobs ./data --group mail --state scheduled,retrying
+runnel queues jobs ./data --group mail --id welcome-17 --json`,
+		func(dir string) error {
+			table := a.out.table("TOPIC", "PARTITION", "OFFSET", "STATE", "ATTEMPTS", "DUE", "KEY", "ID", "LAST-ERROR")
+			return list(a, dir, ops.ListJobs, req, "jobs", func(j ops.Job) error {
+				r := &j.Record
+				var id []byte
+				if j.ID != "" {
+					id = []byte(j.ID)
+				}
+				return table.row(jobToJSON(&j), j.Topic, r.Partition, r.Offset, j.State, j.Attempts,
+					optional(j.Due, formatMillis), fieldCell(r.Key), fieldCell(id), j.LastError)
+			})
+		})
+	jobFlags(c, &req)
+	numberFlag(c, &req.Limit, "max-jobs", 1, "list at most this `number` of jobs")
+	return c
+}
+
+// fieldCell returns a key or an id for a table, in the form that --key and --id read. nil gives an empty cell.
+func fieldCell(field []byte) string {
+	switch {
+	case field == nil:
+		return ""
+	case string(field) == "-": // as a table shows an empty cell
+		return quoteOpen + "-'"
+	}
+	return string(appendField(nil, field, "\t"))
+}
+
+func queuesCancel(a *app) *cobra.Command {
+	return jobChange{name: "cancel", outcome: "cancelled", op: ops.CancelJobs, plan: ops.PlanCancelJobs}.command(a,
+		`Finish jobs without running them, and dismiss dead ones
+
+It does not ask, and cannot be undone. The context of a running handler ends.`,
+		`runnel queues cancel ./data --group mail --id welcome-17
+runnel queues cancel ./data --group mail --state dead --error "no such user"
+runnel queues cancel ./data --group mail --all --dry-run`)
+}
+
+func queuesRunNow(a *app) *cobra.Command {
+	return jobChange{name: "run-now", outcome: "made due", op: ops.RunJobsNow, plan: ops.PlanRunJobsNow}.command(a,
+		`End the wait of scheduled, retrying and dead jobs
+
+A pause and the queue's PerKey still apply. A dead job begins with attempt 1 again.
+If another job has its id by now, it is finished as a duplicate instead.`,
+		`runnel queues run-now ./data --group mail --state retrying
+runnel queues run-now ./data --group mail --id welcome-17`)
+}
+
+// jobChange is what differs between the commands that change the selected jobs.
+type jobChange struct {
+	name, outcome string
+	op, plan      ops.Op[ops.JobRequest, ops.JobsChanged]
+}
+
+func (change jobChange) command(a *app, help, example string) *cobra.Command {
+	var req ops.JobRequest
+	var dryRun bool
+	var c *cobra.Command
+	c = dirCommand(change.name, help+"\n'runnel queues jobs' with the same filters lists the jobs.", example,
+		func(dir string) error {
+			switch filtered := slices.ContainsFunc(jobFilters, c.Flags().Changed); {
+			case !filtered && !req.All:
+				return usageError(c, "select jobs with --%s, or all with --all", strings.Join(jobFilters, ", --"))
+			case filtered && req.All:
+				return usageError(c, "--all means every job, so it takes no filter")
+			}
+			op, outcome := change.op, change.outcome
+			if dryRun {
+				op, outcome = change.plan, "would be "+outcome
+			}
+			return run(a, dir, op, req, func(r ops.JobsChanged) error {
+				return a.out.result(r, "%s %s in queue %s", english.Plural(r.Jobs, "job", ""), outcome, r.Group)
+			})
+		})
+	jobFlags(c, &req)
+	c.Flags().BoolVar(&req.All, "all", false, "all jobs of the queue, in place of filters")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only count the jobs that would change")
+	return c
+}
+
+// jobFilters are the flags of jobFlags that select jobs.
+var jobFilters = []string{"state", "id", "key", "topic", "partition", "offset", "error"}
+
+func jobFlags(c *cobra.Command, req *ops.JobRequest) {
+	workQueues.flag(c, &req.Group, true)
+	stateFlag(c, &req.States)
+	idFlag(c, &req.ID, "only jobs with this `id`")
+	c.Flags().Func("key", "only jobs with this `key`, as a listing shows it", func(s string) (err error) {
+		if req.Key != nil {
+			return errGivenTwice
+		}
+		req.Key, err = parseFieldFlag(s)
+		return err
+	})
+	nameFlag(c, &req.Topic, "topic", "only jobs of the topic with this `name`")
+	completeTopics(c)
+	numberFlag(c, &req.Partition, "partition", 0, "only jobs of the partition with this `number`")
+	numberFlag(c, &req.Offset, "offset", 0, "only jobs at this `offset`")
+	nameFlag(c, &req.Error, "error", "only jobs whose last error contains this `text`")
+}
+
+func stateFlag(c *cobra.Command, states *[]stream.JobState) {
+	var names []string
+	for state := stream.JobReady; state <= stream.JobFinished; state++ {
+		names = append(names, state.String())
+	}
+	choices := strings.Join(names, ", ")
+	c.Flags().Func("state", "only jobs in one of these `states`: "+choices, func(s string) error {
+		for name := range strings.SplitSeq(strings.ToLower(s), ",") {
+			var state stream.JobState
+			if state.UnmarshalText([]byte(name)) != nil {
+				return errors.New("want some of " + choices)
+			}
+			*states = append(*states, state)
+		}
+		return nil
+	})
+	_ = c.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp))
+}
+
+// idFlag adds --id.
+func idFlag(c *cobra.Command, id *ops.Text, usage string) {
+	c.Flags().Func("id", usage, func(s string) error {
+		if *id != "" {
+			return errGivenTwice
+		}
+		field, err := parseFieldFlag(s)
+		if err == nil && len(field) == 0 {
+			err = errEmptyFlag
+		}
+		*id = ops.Text(field)
+		return err
+	})
+}
+
+// parseFieldFlag reads a key or an id in the form of a line. It refuses those that would select all jobs.
+func parseFieldFlag(s string) ([]byte, error) {
+	switch s {
+	case "":
+		return nil, errEmptyFlag
+	case nullField:
+		return nil, errors.New("it is null")
+	}
+	return parseField([]byte(s)), nil
+}
+
+func queuesPause(a *app) *cobra.Command {
+	return pauseCommand(a, "pause", true, `Start no further job of a queue until it is resumed
+
+Running jobs finish. The pause lasts over restarts.`)
+}
+
+func queuesResume(a *app) *cobra.Command {
+	return pauseCommand(a, "resume", false, "End the pause of a queue")
+}
+
+func pauseCommand(a *app, verb string, paused bool, help string) *cobra.Command {
+	req := ops.QueuePause{Paused: paused}
+	c := dirCommand(verb, help, "runnel queues "+verb+" ./data --group mail", func(dir string) error {
+		return run(a, dir, ops.PauseQueue, req, func(r ops.QueuePause) error {
+			return a.out.result(r, "queue %s %sd", r.Group, verb)
+		})
+	})
+	workQueues.flag(c, &req.Group, true)
+	return c
+}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// fillHooks leaves the queue hooks with a job in each state but in work, and an empty second topic.
+func fillHooks(t *testing.T, e *stream.Engine) {
+	ctx := t.Context()
+	kit.Check(t, e.Admin().CreateTopic(ctx, "calls", stream.TopicConfig{}))
+	kit.Check(t, e.Admin().CreateTopic(ctx, "old", stream.TopicConfig{}))
+	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{}))(t)
+	enqueue := func(key, id string, headers ...stream.Header) {
+		headers = append(headers, stream.JobID(id))
+		kit.Must(p.ProduceSync(ctx, &stream.Record{
+			Topic: "calls", Key: []byte(key), Value: []byte("call"), Headers: headers, Timestamp: testTime,
+		}))(t)
+	}
+	q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{
+		Group: "hooks", Topics: []string{"calls", "old"}, PerKey: 1, DedupWindow: time.Hour, KeepDead: 72 * time.Hour,
+	}))(t)
+	next := func() *stream.Delivery { return kit.Must(q.Receive(ctx, 1))(t)[0] }
+
+	enqueue("ann\x1b[2J", "dead\xff")
+	kit.Check(t, q.Reject(ctx, errors.New("no such user\n\x1b[2J"), next()))
+	enqueue("bob", "retrying")
+	kit.Check(t, q.Release(ctx, time.Hour, next()))
+	enqueue("cy", "done")
+	kit.Check(t, q.Accept(ctx, next()))
+	kit.Check(t, q.Close(ctx))
+	enqueue("bob", "held")
+	enqueue("", "later", stream.NotBefore(testTime.Add(24*time.Hour)))
+	enqueue("-", "")
+	kit.Check(t, p.Close(ctx))
+}
+
+// Each filter selects its jobs, only those change, and what users wrote stays text.
+func TestJobs(t *testing.T) {
+	for _, m := range []mode{closed, socket} {
+		t.Run(string(m), func(t *testing.T) {
+			f := newFixture(t, m, fillHooks)
+			f.mask(`2026-03-01T03:[1-5][\d:.]+Z|2026-03-01T04:00:00.\d+Z`, "IN-AN-HOUR              ") // a delay runs in real time
+			f.replay("jobs", *update && m == closed)
+		})
+	}
+}
+
+// A reset and the removal of a topic say which jobs they lose and repeat.
+func TestQueueReset(t *testing.T) { ownedTranscripts(t, "queues.reset", fillHooks) }
+
+// Each input format can give ids, and the queue acts on them and on due times.
+func TestProduceJobs(t *testing.T) {
+	ownedTranscripts(t, "produce.jobs", func(t *testing.T, e *stream.Engine) {
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "calls", stream.TopicConfig{}))
+		q := kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: "hooks", Topics: []string{"calls"}}))(t)
+		kit.Check(t, q.Close(t.Context()))
+	})
+}
+
+// The commands act on a queue that the program has open, but do not move it.
+func TestJobsOfAnOpenQueue(t *testing.T) {
+	f := newFixture(t, socket, fillHooks)
+	q := kit.Must(f.engine.NewQueue(t.Context(), stream.QueueConfig{Group: "hooks", Topics: []string{"calls"}, PerKey: 1}))(t)
+	d := kit.Must(q.Receive(t.Context(), 1))(t)[0]
+	for _, c := range [][2]string{
+		{"jobs $DIR hooks --state in-work", "in-work"},
+		{"cancel $DIR hooks --state in-work", "1 job cancelled"},
+		{"reset $DIR hooks --all-topics --to-latest", "close the queue hooks first"},
+		{"remove-topic $DIR hooks --topic calls --dry-run", "take the topic out of its Topics first"},
+		{"remove-topic $DIR hooks --topic old", "no longer has the topic old"},
+	} {
+		if got := f.record("queues "+c[0], ""); !strings.Contains(got, c[1]) {
+			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
+		}
+	}
+	_ = q.Release(t.Context(), 0, d)
+	kit.Eq(t, "afterwards", f.record("queues jobs $DIR hooks --key -", ""), "! note: no jobs\n")
+}

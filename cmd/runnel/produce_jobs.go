@@ -1,0 +1,111 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// This file gives the records of produce their ids and due times.
+
+// jobFields are the id and the due time of a record. The zero value has neither.
+type jobFields struct {
+	id  []byte
+	due time.Time
+}
+
+// setID takes an id, of which an empty one is none. It refuses one that would make the job dead.
+func (f *jobFields) setID(id []byte) error {
+	if len(id) > meta.MaxJobID {
+		return fmt.Errorf("the id has %d bytes, and the limit is %d", len(id), meta.MaxJobID)
+	}
+	f.id = id
+	return nil
+}
+
+// setMember reads the member "job_id" or "due" of a line of JSON. The first is not named "id", so that a line of
+// the user's own data, such as {"id": 1, "value": 2}, is not taken for a record.
+func (f *jobFields) setMember(name string, v []byte) error {
+	text, err := parseJSONBytes(v)
+	switch {
+	case err != nil || text == nil:
+		return err
+	case name == "job_id":
+		return f.setID(text)
+	}
+	ms, err := parseTime(string(text))
+	f.due = time.UnixMilli(ms)
+	return err
+}
+
+// applyTo gives r the headers for the fields that are set, in place of those that it has.
+func (f *jobFields) applyTo(r *ops.Record) {
+	if len(f.id) > 0 {
+		r.SetHeader(stream.JobID(string(f.id)))
+	}
+	if !f.due.IsZero() {
+		r.SetHeader(stream.NotBefore(f.due))
+	}
+}
+
+// setJobID gives r an id, unless that is empty.
+func setJobID(r *ops.Record, id []byte) error {
+	var job jobFields
+	err := job.setID(id)
+	job.applyTo(r)
+	return err
+}
+
+// isJob reports whether r has a header that a queue acts on.
+func isJob(r ops.Record) bool {
+	return r.Header(stream.HeaderDue) != nil || r.Header(stream.HeaderJobID) != nil
+}
+
+// jobOptions are the flags --id, --at and --delay. They override what the input says.
+type jobOptions struct {
+	id    ops.Text
+	at    time.Time
+	delay *time.Duration
+}
+
+// maxDelay is far below what a time.Duration holds.
+const maxDelay = 100 * 365 * 24 * time.Hour
+
+func (o *jobOptions) addFlags(c *cobra.Command) {
+	idFlag(c, &o.id, "the job's `id`, if the input has one record")
+	c.Flags().Func("at", "queues start no job before this `time`; UTC unless it has a zone", func(s string) error {
+		ms, err := parseTime(s)
+		o.at = time.UnixMilli(ms)
+		return err
+	})
+	c.Flags().Func("delay", "queues start each job only after this `duration`, like 2h or 7d", func(s string) error {
+		ms, err := parseDuration(s)
+		if ms > maxDelay.Milliseconds() {
+			return errors.New("want at most 100 years")
+		}
+		o.delay = new(time.Duration(ms) * time.Millisecond)
+		return err
+	})
+	c.MarkFlagsMutuallyExclusive("at", "delay")
+}
+
+// applyTo changes the record that has just been read, after so many earlier ones.
+func (o *jobOptions) applyTo(r *ops.Record, earlier int, now func() time.Time) error {
+	if o.id != "" && earlier > 0 {
+		return errors.New("--id is for one record, and a queue would drop this one as a duplicate; " +
+			`give each its own with --parse-id, --id-column, or "job_id" in JSON`)
+	}
+	job := jobFields{due: o.at}
+	if o.delay != nil {
+		job.due = now().Add(*o.delay)
+	}
+	err := job.setID([]byte(o.id))
+	job.applyTo(r)
+	return err
+}

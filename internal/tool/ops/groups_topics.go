@@ -1,0 +1,108 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// RemoveTopic deletes a group's offsets in a topic, or takes the topic out of a queue. PlanRemoveTopic only says what
+// that destroys.
+var (
+	RemoveTopic     = define("groups.remove_topic", Write, topicRemover{execute: true}.run)
+	PlanRemoveTopic = define("groups.plan_remove_topic", ReadAll, topicRemover{}.run)
+)
+
+// RemoveTopicRequest names a group or a queue, and one of its topics.
+type RemoveTopicRequest struct {
+	Group Text   `json:"group"`
+	Queue bool   `json:"queue,omitzero"` // the name must be a queue's
+	Topic string `json:"topic"`
+}
+
+// TopicRemoved is the result of RemoveTopic.
+type TopicRemoved struct {
+	Group    Text   `json:"group"`
+	Topic    string `json:"topic"`
+	Executed bool   `json:"executed"`
+}
+
+type topicRemover struct{ execute bool }
+
+func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopicRequest, out Out[TopicRemoved]) error {
+	name := string(req.Group)
+	isQueue := req.Queue || e.Broker().Queues().Has(name)
+	survey := req.surveyGroup
+	if isQueue {
+		survey = req.surveyQueue
+	}
+	tps, err := survey(e, out)
+	if err == nil && r.execute && !isQueue && !out.inProgram() {
+		err = removeStoredMembers(e, name)
+	}
+	if err == nil && r.execute {
+		err = e.Admin().DeleteOffsets(ctx, name, tps...)
+	}
+	if err != nil {
+		return err
+	}
+	return out.Send(TopicRemoved{req.Group, req.Topic, r.execute})
+}
+
+// surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
+func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
+	name := string(req.Group)
+	q, err := e.Broker().Queue(name)
+	if err != nil {
+		return nil, err
+	}
+	d, err := q.Describe()
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(d.Settings.Topics, req.Topic) {
+		return nil, notItsTopic(name, req.Topic)
+	}
+
+	inUse := slices.Contains(d.Missing, req.Topic)
+	var open, dead int64
+	for _, p := range d.Partitions {
+		if p.Topic == req.Topic {
+			inUse = inUse || p.Members > 0
+			open += p.Ready + p.Scheduled + p.Held + p.InWork + p.Waiting
+			dead += p.Dead
+		}
+	}
+	if inUse {
+		return nil, fmt.Errorf("%w: the program has queue %s open on %s; take the topic out of its Topics first",
+			stream.ErrGroupSubscribed, kafka.Printable(name), req.Topic)
+	}
+	out.Notef("removing %s makes %s forget %s and %s; their records stay, and if the queue gets the topic again, it "+
+		"delivers all of them", req.Topic, kafka.Printable(name), count(open, "open job"), count(dead, "dead letter"))
+	return []stream.TopicPartition{{Topic: req.Topic}}, nil
+}
+
+// surveyGroup is surveyQueue for a consumer group.
+func (req RemoveTopicRequest) surveyGroup(
+	e *stream.Engine, out Out[TopicRemoved],
+) (tps []stream.TopicPartition, _ error) {
+	name := string(req.Group)
+	d, err := e.Broker().DescribeGroup(name)
+	if err != nil {
+		return nil, err
+	}
+	for _, offset := range d.Offsets {
+		if tp := offset.Partition.TopicPartition(); tp.Topic == req.Topic {
+			tps = append(tps, tp)
+		}
+	}
+	if len(tps) == 0 {
+		return nil, fmt.Errorf("group %s has no offsets in the topic %s", kafka.Printable(name), kafka.Printable(req.Topic))
+	}
+	out.Notef("%s forgets its offsets in %s; if it reads %s again, it starts where its reset policy says",
+		kafka.Printable(name), count(len(tps), "partition"), req.Topic)
+	return tps, nil
+}

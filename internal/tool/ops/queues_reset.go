@@ -1,0 +1,150 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// JobsReset counts what a reset does to a queue's jobs. Those before the new offset are finished, and all others new.
+type JobsReset struct {
+	Skipped   int64 `json:"skipped"`   // open jobs before it
+	Dismissed int64 `json:"dismissed"` // dead ones before it
+	Repeated  int64 `json:"repeated"`  // finished ones from it on
+	Revived   int64 `json:"revived"`   // dead ones from it on
+	Renewed   int64 `json:"renewed"`   // open ones from it on, which lose their attempts and retry delays
+}
+
+// resetQueue is run for a queue.
+func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
+	name, b := string(req.Group), e.Broker()
+	q, err := b.Queue(name)
+	if err != nil {
+		return err
+	}
+	d, err := q.Describe()
+	if err != nil {
+		return err
+	}
+	if d.Members > 0 {
+		return fmt.Errorf("%w: close the queue %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
+	}
+
+	has := map[stream.TopicPartition]queue.PartitionDescription{}
+	for _, p := range d.Partitions {
+		has[p.TopicPartition] = p
+	}
+	req.Committed = true // a queue sees no aborted records
+	ps, err := req.namedPartitions(b)
+	if len(req.Topics) == 0 {
+		ps = partitionsOfGroup(b, slices.Collect(maps.Keys(has)), partitionsToReset)
+	}
+	if err != nil {
+		return err
+	}
+	moves, err := req.plan(ctx, e, ps, out, func(p *broker.Partition) (int64, bool, error) {
+		state, ok := has[p.TopicPartition()]
+		if state.Floor < 0 {
+			return 0, false, cmp.Or(state.Err, stream.ErrCorrupt)
+		}
+		return state.Floor, ok, nil
+	})
+	if err != nil {
+		return err
+	}
+
+	for i, p := range ps {
+		if _, ok := has[p.TopicPartition()]; !ok {
+			moves[i].Jobs = &JobsReset{}
+		} else if moves[i].Jobs, err = surveyReset(q, p, moves[i].New); err != nil {
+			out.Notef("the jobs of %s cannot be counted: %v", p.TopicPartition(), err) // a reset replaces lost state
+		}
+	}
+	if err := r.apply(ctx, e, name, moves, out); err != nil {
+		return err
+	}
+	noteQueueMoves(out, name, d.Settings, moves)
+	return nil
+}
+
+// surveyReset counts the jobs of a partition on both sides of the offset to.
+func surveyReset(q *queue.Queue, p *broker.Partition, to int64) (*JobsReset, error) {
+	if p.Topic().UsedPartition(p.TopicPartition().Partition) == nil { // an open log would take memory
+		return &JobsReset{}, nil
+	}
+	unfinished, err := q.Unfinished(p.TopicPartition())
+	if err != nil {
+		return nil, err
+	}
+	records, err := newRecordCounter(p, true)
+	if err != nil {
+		return nil, err
+	}
+	var failed failures
+	split := func(ranges ...meta.Range) (before, after int64) {
+		for _, r := range ranges {
+			n, err := records.between(r.From, min(r.To, to))
+			failed.add(err)
+			before += n
+			n, err = records.between(max(r.From, to), r.To)
+			failed.add(err)
+			after += n
+		}
+		return before, after
+	}
+
+	var jobs JobsReset
+	jobs.Skipped, jobs.Renewed = split(unfinished.Open...)
+	jobs.Dismissed, jobs.Revived = split(unfinished.Dead...)
+	_, known := split(meta.Range{From: to, To: unfinished.Next})
+	jobs.Repeated = known - jobs.Renewed - jobs.Revived
+	unreadBefore, unreadAfter := split(meta.Range{From: unfinished.Next, To: records.end})
+	jobs.Skipped += unreadBefore
+	jobs.Renewed += unreadAfter
+	if err := failed.err(); err != nil {
+		return nil, err
+	}
+	return &jobs, nil
+}
+
+// noteQueueMoves says what a reset makes a queue forget.
+func noteQueueMoves(o Observer, name string, settings meta.Queue, moves []OffsetReset) {
+	name = kafka.Printable(name)
+	var sum JobsReset
+	added := map[string]bool{}
+	for _, m := range moves {
+		if !slices.Contains(settings.Topics, m.Topic) && !added[m.Topic] {
+			added[m.Topic] = true
+			o.Notef("with these offsets %s gets the new topic %s", name, m.Topic)
+		}
+		if m.Jobs != nil {
+			sum.Skipped += m.Jobs.Skipped
+			sum.Dismissed += m.Jobs.Dismissed
+			sum.Repeated += m.Jobs.Repeated
+			sum.Revived += m.Jobs.Revived
+			sum.Renewed += m.Jobs.Renewed
+		}
+	}
+	note := func(n int64, noun, format string) {
+		if n > 0 {
+			o.Notef("with these offsets %s %s", name, fmt.Sprintf(format, count(n, noun)))
+		}
+	}
+	note(sum.Skipped, "open job", "loses %s")
+	note(sum.Dismissed, "dead letter", "loses %s")
+	note(sum.Repeated, "finished or cancelled job", "runs %s again")
+	note(sum.Revived, "dead letter", "runs %s again")
+	note(sum.Renewed, "open job", "forgets any attempts and retry delays of %s")
+	hadJobs := slices.ContainsFunc(moves, func(m OffsetReset) bool { return m.Old != nil })
+	if settings.DedupWindow > 0 && hadJobs {
+		o.Notef("with these offsets %s may forget the ids of the jobs that it has accepted in these partitions", name)
+	}
+}
