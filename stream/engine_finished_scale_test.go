@@ -24,11 +24,8 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 	jobBytes := kit.Size[int64](100, 10_000)
 	segmentBytes := kit.Size[int64](256<<10, 64<<20)
 	config := stream.TopicConfig{DeleteFinished: true, SegmentBytes: kit.Size[int64](segmentBytes, 0)}
-	fsys, dir := vfs.FS(vfs.NewMemory()), "/data"
-	if kit.Long() {
-		fsys, dir = vfs.NewDisk(), t.TempDir()
-	}
-	defer func() { kit.Check(t, fsys.Close()) }()
+	var fsys vfs.FS
+	dir := kit.Size("/data", t.TempDir())
 
 	// size leaves out files that go while it counts.
 	size := func(dir string) (bytes int64, segments int) {
@@ -45,6 +42,11 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
+		fsys = vfs.NewMemory()
+		if kit.Long() {
+			fsys = vfs.NewDisk() // in the bubble, or its goroutine would keep time from advancing
+		}
+		defer func() { kit.Check(t, fsys.Close()) }()
 		eng := kit.Must(stream.Open(dir, &stream.Options{FS: fsys}))(t)
 		defer func() { kit.Check(t, eng.Close()) }()
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", config))
@@ -53,20 +55,20 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 		backlog := make(chan struct{}, segmentBytes/2/jobBytes)
 		var handled atomic.Int64
 		finished := make(chan struct{})
-		running, stop := context.WithCancel(ctx)
-		defer stop()
-		go q.Run(running, func(ctx context.Context, d *stream.Delivery) (err error) {
-			switch d.Offset % (2 * oneIn) {
-			case 1:
-				err = stream.Reject(errors.New("no"))
-			case oneIn + 1:
-				err = q.Release(ctx, 365*24*time.Hour, d)
-			}
+		done := func() {
 			<-backlog
 			if handled.Add(1) == jobs {
 				close(finished)
 			}
-			return err
+		}
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		go q.Run(running, func(_ context.Context, d *stream.Delivery) error {
+			defer done()
+			if d.Offset%(2*oneIn) == 1 {
+				return stream.Reject(errors.New("no"))
+			}
+			return nil
 		})
 
 		p := newProducer(t, eng, stream.ProducerConfig{Acks: stream.AcksWritten})
@@ -74,7 +76,12 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 		var peak int64
 		for i := range jobs {
 			backlog <- struct{}{}
-			p.Produce(ctx, &stream.Record{Topic: "jobs", Value: value}, func(_ stream.Receipt, err error) { report(t, err) })
+			job := &stream.Record{Topic: "jobs", Value: value}
+			if i%(2*oneIn) == oneIn+1 {
+				job.Headers = []stream.Header{stream.NotBefore(time.Now().AddDate(1, 0, 0))}
+				done()
+			}
+			p.Produce(ctx, job, func(_ stream.Receipt, err error) { report(t, err) })
 			if i%500 == 0 {
 				bytes, _ := size(partition)
 				peak = max(peak, bytes)

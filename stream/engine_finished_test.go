@@ -173,8 +173,9 @@ func TestDeleteFinishedWaitsForAGroupInAllPartitions(t *testing.T) {
 // A reader that arrives or goes back while a segment is being rewritten finds all that was there. (A15)
 func TestDeleteFinishedSparesAReaderThatArrives(t *testing.T) {
 	for name, arrive := range map[string]func(g *timedDir){
-		"queue":   func(g *timedDir) { kit.Check(g.t, g.jobQueue("late").Close(g.t.Context())) },
-		"rewound": func(g *timedDir) { g.setOffset("g", jobs0, 0) },
+		"queue":         func(g *timedDir) { kit.Check(g.t, g.jobQueue("late").Close(g.t.Context())) },
+		"rewound":       func(g *timedDir) { g.setOffset("g", jobs0, 0) },
+		"queue rewound": func(g *timedDir) { g.setOffset("q", jobs0, 0) },
 		"member": func(g *timedDir) {
 			c := newConsumer(g.t, g.eng, stream.ConsumerConfig{Group: "late", MaxPollInterval: 1000 * time.Hour})
 			kit.Check(g.t, c.Subscribe("jobs"))
@@ -224,6 +225,34 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 		defer func() { kit.Check(t, backup.Close()) }()
 		kit.Eq(t, "records in the backup", len(readAll(t, backup, jobs0)), len(want))
 		containsAll(t, fmt.Errorf("%v", kit.Must(backup.Admin().Explain(t.Context(), "g"))(t)), "6 records wait")
+	})
+}
+
+// An id outlives its job's record: it still blocks a duplicate, and can be looked up. A job that is due next year stays,
+// and a cancelled one leaves the disk.
+func TestDeleteFinishedWithIDsAndDueTimes(t *testing.T) {
+	withFinishedTopic(t, 0, func(t *testing.T, g *timedDir) {
+		ctx := t.Context()
+		enqueue := func(id string, due time.Duration) {
+			g.writeWith(stream.ProducerConfig{}, jobs0, 1, 0, func(_ int, r *stream.Record) {
+				r.Headers = []stream.Header{stream.JobID(id), stream.NotBefore(time.Now().Add(due))}
+			})
+		}
+		q := kit.Must(g.eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DedupWindow: time.Hour}))(t)
+		enqueue("late", 365*24*time.Hour)
+		enqueue("cancelled", 365*24*time.Hour)
+		enqueue("done", 0)
+		kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
+		kit.Must(g.eng.Jobs("q").Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(t)
+		g.wait(settle)
+		g.left(0)
+		kit.Eq(t, "state", kit.Must(g.eng.Jobs("q").Get(ctx, "done"))(t).State, stream.JobFinished)
+
+		enqueue("done", 0)
+		kit.Must(g.eng.Jobs("q").RunNow(ctx, stream.JobFilter{ID: "late"}))(t)
+		jobs := kit.Must(q.Receive(ctx, 0))(t)
+		kit.Eq(t, "jobs, and the offset", []int64{int64(len(jobs)), jobs[0].Offset}, []int64{1, 0})
+		kit.Eq(t, "jobs reported as removed", g.eng.Metrics().Queues["q"].Removed, 0)
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // explainKept adds to the explanations of topics with DeleteFinished which readers keep records on the disk.
@@ -57,16 +56,9 @@ func keptClauses(p *broker.Partition, ofTopic broker.Readers) (clauses []string,
 		clauses = append(clauses, fmt.Sprintf("%v keeps the records from offset %d on the disk", slowest, from))
 	}
 	for _, r := range readers {
-		if open, dead := offsetsIn(r.Open), offsetsIn(r.Dead); open+dead > 0 {
+		if open, dead := r.Jobs(); open+dead > 0 {
 			clauses = append(clauses, fmt.Sprintf("%v keeps %d open and %d dead jobs on the disk", r, open, dead))
 		}
 	}
 	return clauses, nil
-}
-
-func offsetsIn(ranges []meta.Range) (n int64) {
-	for _, r := range ranges {
-		n += r.To - r.From
-	}
-	return n
 }

@@ -192,7 +192,11 @@ func (b *Broker) SetQueueOffsets(ctx context.Context, q *queue.Queue, commits []
 		}
 		offsets[c.Partition.tp] = max(c.Offset, start)
 	}
-	return q.SetOffsets(ctx, offsets)
+	err := q.SetOffsets(ctx, offsets)
+	for _, c := range commits {
+		c.Partition.AdmitReader()
+	}
+	return err
 }
 
 func (h queueHost) Copy(topic string, cs []queue.Copy) []error {

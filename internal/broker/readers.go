@@ -29,6 +29,17 @@ func (r Reader) String() string {
 	return "group " + kafka.Printable(r.Name)
 }
 
+// Jobs counts the offsets in Open and in Dead.
+func (r Reader) Jobs() (open, dead int64) {
+	for _, x := range r.Open {
+		open += x.To - x.From
+	}
+	for _, x := range r.Dead {
+		dead += x.To - x.From
+	}
+	return open, dead
+}
+
 // Readers lists a topic's queues, and the groups that subscribe to it or have committed an offset in it.
 type Readers struct {
 	queues    []*queue.Queue
@@ -114,7 +125,7 @@ func (f *LogHandle) NeededBy(readers []Reader) log.Needed {
 		return log.Needed{}
 	}
 	from := f.LastStableOffset()
-	ranges := make([]log.Range, 0, rangesOf(readers))
+	var ranges []log.Range
 	for _, r := range readers {
 		from = min(from, r.From)
 		for _, jobs := range [][]meta.Range{r.Open, r.Dead} {
@@ -124,11 +135,4 @@ func (f *LogHandle) NeededBy(readers []Reader) log.Needed {
 		}
 	}
 	return log.NewNeeded(from, ranges)
-}
-
-func rangesOf(readers []Reader) (n int) {
-	for _, r := range readers {
-		n += len(r.Open) + len(r.Dead)
-	}
-	return n
 }

@@ -20,11 +20,11 @@ import (
 const (
 	// quietAfter is how long a partition's end and its slowest reader must stand still, until it counts as quiet.
 	quietAfter = time.Minute
-	// Asking a queue takes about a microsecond for each range of unfinished jobs. A partition rests so long for each,
-	// after a sweep that freed something and after one that did not.
+	// Asking a queue takes about a microsecond for each unfinished job. A partition rests so long for each, after a
+	// sweep that freed something and after one that did not.
 	restAfterWork, restAfterNothing = 10 * time.Microsecond, 100 * time.Microsecond
-	// leastRest is the shortest rest that is taken. A shorter one saves nothing, and may let a full segment wait.
-	leastRest = 100 * time.Millisecond
+	// leastJobs is the number of unfinished jobs below which a rest saves little, and would let full segments wait.
+	leastJobs = 100_000
 )
 
 // errSweepOutdated ends a sweep whose plan no longer holds. The next round makes a new one.
@@ -51,13 +51,18 @@ func (s *sweepState) isQuiet(end, from int64) bool {
 }
 
 // rest puts off the next sweep by what this one has cost the queues.
-func (s *sweepState) rest(ranges int, freed bool) {
+func (s *sweepState) rest(readers []Reader, freed bool) {
+	var jobs int64
+	for _, r := range readers {
+		open, dead := r.Jobs()
+		jobs += open + dead
+	}
 	each := restAfterNothing
 	if freed {
 		each = restAfterWork
 	}
-	if d := time.Duration(ranges) * each; d >= leastRest {
-		s.restUntil = time.Now().Add(d)
+	if jobs >= leastJobs {
+		s.restUntil = time.Now().Add(time.Duration(jobs) * each)
 	}
 }
 
@@ -107,7 +112,6 @@ func (c *cleaner) sweepPartition(p *Partition, ofTopic func() (Readers, error), 
 	if err != nil {
 		return err
 	}
-	ranges := rangesOf(readers)
 
 	cfg := p.t.config.Load()
 	s := &sweeper{c: c, f: f, needed: f.NeededBy(readers)}
@@ -121,7 +125,7 @@ func (c *cleaner) sweepPartition(p *Partition, ofTopic func() (Readers, error), 
 		Confirm:         s.confirm,
 		Ready:           s.ready,
 	})
-	p.sweep.rest(ranges, done.Segments > 0)
+	p.sweep.rest(readers, done.Segments > 0)
 	c.reportDamage(f, "segment is damaged, and keeps its finished records", done.Damaged)
 	if done.Segments > 0 {
 		c.b.o.Logger.Info("finished records removed", "partition", p.tp, "segments", done.Segments, "bytes", done.Freed,
