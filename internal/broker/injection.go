@@ -59,6 +59,9 @@ func (in *Injection) commit(txnID string, fn func() error) error {
 	return err
 }
 
+// HasCustomClock reports whether Options.WallClock is set.
+func (b *Broker) HasCustomClock() bool { return b.clock.wall != nil }
+
 // RepairNow makes one attempt to reopen a failed store and failed partitions, without waiting for their backoff.
 func (b *Broker) RepairNow() {
 	if b.o.ReadOnly {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/test/history"
@@ -51,9 +52,12 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 	}
 }
 
-// WaitCaughtUp waits until a consumer group has committed all records of its topics, or a queue has accepted them or
-// made them dead. Aborted records do not count. It also waits for a group that has not joined yet, and for open
-// transactions in the topics. On an engine, the output of the group's Process is visible by then.
+// WaitCaughtUp waits until a consumer group has committed all records of its topics, or each job of a queue is
+// finished, dead or not due yet. Aborted records do not count. It also waits for a group that has not joined yet, and
+// for open transactions in the topics. On an engine, the output of the group's Process is visible by then.
+//
+// It waits for jobs that retry, snooze or are held behind their key, and for the due jobs of a paused queue. To wait
+// for a scheduled job, first sleep until its NotBefore.
 //
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
@@ -63,10 +67,7 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string) {
 	t.Helper()
 	c = history.Unwrap(c)
-	w := groupWatch{c: c, group: group, topics: topics}
-	if local, ok := c.Admin().(interface{ Broker() *broker.Broker }); ok {
-		w.b = local.Broker()
-	}
+	w := groupWatch{c: c, b: history.EngineOf(c), group: group, topics: topics}
 	err := retryUntilNil(t, w.check)
 	if err == nil {
 		return
@@ -186,6 +187,10 @@ func (w groupWatch) checkOffsets(ctx context.Context, committed stream.Offsets, 
 }
 
 func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition) error {
+	now := time.Now()
+	if w.b != nil {
+		now = time.UnixMilli(w.b.NowMillis())
+	}
 	g, err := w.describe(ctx)
 	if err != nil {
 		return err
@@ -194,8 +199,12 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 		if g.Queue == nil || !slices.Contains(g.Queue.Topics, tp.Topic) {
 			return fmt.Errorf("it does not read topic %q", tp.Topic)
 		}
-		if s := g.Queue.Partitions[tp]; s.Ready+s.InWork+s.Waiting > 0 {
-			err = errors.Join(err, fmt.Errorf("%s: %d ready, %d in work, %d waiting", tp, s.Ready, s.InWork, s.Waiting))
+		switch s := g.Queue.Partitions[tp]; {
+		case s.Ready+s.InWork+s.Waiting+s.Held > 0:
+			err = errors.Join(err, fmt.Errorf("%s: %d ready, %d in work, %d waiting, %d held",
+				tp, s.Ready, s.InWork, s.Waiting, s.Held))
+		case s.Scheduled > 0 && !s.NextDue.After(now): // the queue has not noticed yet
+			err = errors.Join(err, fmt.Errorf("%s: a scheduled job is due", tp))
 		}
 	}
 	if err != nil || w.b == nil {

@@ -111,10 +111,10 @@ func TestWaitCaughtUp(t *testing.T) {
 		f.ok(f.begin("in", "aborted").Abort(f.ctx))
 		streamtest.WaitCaughtUp(f, f.eng, "g")
 		streamtest.ProduceRecords(f, f.eng, "in", stream.Record{Value: []byte("a"), Acks: stream.AcksWritten})
-		behind("in-0: 1 ready", "q")
-		lift := streamtest.FlipBit(f, f.eng, "in", 0, 2)
+		lift := streamtest.FlipBit(f, f.eng, "in", 0, 2) // before the queue has read the record
 		behind("corrupt", "q")
 		lift()
+		behind("in-0: 1 ready", "q")
 		f.polls(c, "aborted", "a")
 		behind("in-0: records not committed: 1\nin-0: ", "g")
 		f.ok(c.Commit(f.ctx))

@@ -8,14 +8,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// History records what clients send, deliver and commit, and checks it against the log. It uses only the interfaces of
+// History records what clients send, deliver and commit, and checks it against the log. It wraps the interfaces of
 // package stream, so it works on an engine, on a cluster and across restarts. It keeps every record in memory.
 // The zero value is ready to use. It is safe for concurrent use and must not be copied.
 //
 // Equal records, unknown outcomes, redelivery, retention and compaction raise no alarm. A client other than an engine
 // counts as having no more records after 2 s without one. History leaves out what it cannot judge:
 //
-//   - records below the log start, and those of deleted topics;
+//   - records below the log start, those that TopicConfig.DeleteFinished may have removed, and those of deleted topics;
+//   - due times with Options.WallClock, and the order of a queue's keys once a dead job has been brought back;
 //   - the bytes from a producer with interceptors, and the order of delivery to a consumer with interceptors;
 //   - the commits of a group that may have moved back on purpose, as after Seek, Assign or SetOffsets;
 //   - ownership inside Process, with a custom assignor, or between readers with a Wrap between their creation, which
@@ -24,7 +25,8 @@ import (
 type History struct{ h history.History }
 
 // Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that
-// writes to the test's topics, deletes them or moves their offsets; after a restart, wrap the new engine.
+// writes to the test's topics, deletes them, moves their offsets or opens their queues; after a restart, wrap the new
+// engine. Engine.Jobs of a wrapped engine may be used as it is.
 func (h *History) Wrap(c stream.Client) stream.Client {
 	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
 		return c
@@ -36,15 +38,17 @@ func (h *History) Wrap(c stream.Client) stream.Client {
 // or committed in a transaction. Call it after a power cut, a failed sync or the loss of a broker.
 func (h *History) AllowUnsyncedLoss() { h.h.AllowUnsyncedLoss() }
 
-// Check reads the recorded topics and groups through c, which may be wrapped or not. It writes nothing. It checks the
+// Check reads the recorded topics and groups through c, which may be wrapped or not. It changes none. It checks the
 // rules, and these promises of every client:
 //
 //   - loss: acknowledged records and commits are there, and no consumer has passed over a record;
-//   - order: a producer's records are stored in call order, and delivered in offset order;
+//   - order: a producer's records are stored in call order, and delivered in offset order; no job starts before its
+//     NotBefore, or with a PerKey of 1 after a later one of its key;
 //   - duplication: no record is stored more often than it was sent, and no accepted job is delivered again;
 //   - wrong record: delivered records are those of the log;
 //   - transaction: each is visible whole or not at all, in line with the result of Commit or Abort;
-//   - ownership: a partition has one member in each generation, and a job one worker while its lease holds.
+//   - ownership: a partition has one member in each generation, a job one worker while its lease holds or its handler
+//     runs, and a key at most PerKey jobs in work.
 //
 // The error has a line for each kind of finding, or says why the log cannot be read. Check may be called repeatedly.
 func (h *History) Check(ctx context.Context, c stream.Client, rules ...Rule) error {
@@ -73,6 +77,10 @@ type Rule struct{ rule history.Rule }
 func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} }
 
 // AtLeastOnce promises that every committed record of its topics was delivered to a consumer group or queue.
+//
+// A queue need not deliver jobs that are not due yet, duplicates, cancelled jobs, and those that SetOffsets,
+// ResetOffsets, DeleteOffsets or QueueConfig.FromGroup have passed over. Of duplicates and cancelled jobs, only the
+// number is checked.
 func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
 
 // ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one

@@ -34,8 +34,10 @@ func (u randomUser) again() bool {
 }
 
 func (u randomUser) record() stream.Record {
+	id, soon := stream.JobID(strconv.Itoa(u.IntN(20))), dueIn(time.Second)
 	return stream.Record{
-		Topic: oneOf(u, randomTopics...), Key: []byte(oneOf(u, "a", "b", "d")), Acks: stream.Acks(u.IntN(4)),
+		Headers: oneOf(u, nil, nil, nil, []stream.Header{id}, []stream.Header{soon}),
+		Topic:   oneOf(u, randomTopics...), Key: []byte(oneOf(u, "a", "b", "d")), Acks: stream.Acks(u.IntN(4)),
 		Value: oneOf(u, nil, []byte{}, make([]byte, 400), []byte(strconv.Itoa(u.IntN(1000)))),
 	}
 }
@@ -167,9 +169,13 @@ func (u randomUser) process() {
 }
 
 func (u randomUser) work() {
+	perKey := 1
+	if u.unruly {
+		perKey = u.IntN(3)
+	}
 	q, err := u.c.NewQueue(u.ctx, stream.QueueConfig{
 		Group: "q", Topics: randomTopics[1:], DeadLetter: "plain", Lease: time.Second, MaxRunTime: 500 * time.Millisecond,
-		MaxAttempts: 2, Interceptors: u.interceptors(),
+		MaxAttempts: 2, PerKey: perKey, Interceptors: u.interceptors(),
 	})
 	if err != nil {
 		return
@@ -179,7 +185,7 @@ func (u randomUser) work() {
 		own := randomUser{Rand: rand.New(rand.NewPCG(u.Uint64(), 0)), ctx: u.ctx} // a handler may outlive Run
 		_ = q.Run(u.ctx, func(context.Context, *stream.Delivery) error {
 			own.again()
-			return oneOf(own, nil, nil, errors.New("again"), stream.Reject(nil))
+			return oneOf(own, nil, nil, errors.New("again"), stream.Reject(nil), stream.Snooze(time.Second))
 		})
 	}
 	for ds, err := q.Receive(u.ctx, 2); err == nil && u.again(); ds, err = q.Receive(u.ctx, 2) {
@@ -223,6 +229,8 @@ func (u randomUser) administer() {
 			_ = a.SetOffsets(u.ctx, group, stream.Offsets{{Topic: topic}: {}})
 		case n == 6:
 			_ = a.AlterTopic(u.ctx, topic, nil, "cleanup.policy")
+		case n == 7:
+			_ = a.AlterTopic(u.ctx, topic, map[string]string{"runnel.delete.finished": oneOf(u, "true", "false")})
 		}
 	}
 }

@@ -71,6 +71,8 @@ func (h *History) Check(snapshot *Snapshot, rules ...Rule) error {
 	c.checkDeliveries()
 	c.checkOwners()
 	c.checkCommits()
+	c.checkKeyLimits()
+	c.checkKeyOrder()
 	for _, r := range rules {
 		if r.check != nil {
 			r.check(c)
@@ -107,14 +109,14 @@ func (h *History) newChecker(snapshot *Snapshot) *checker {
 	return c
 }
 
-// removed reports whether retention, DeleteRecords or compaction may have removed the record at p. known is its content,
-// or nil if that is not known.
+// removed reports whether retention, DeleteRecords, DeleteFinished or compaction may have removed the record at p.
+// known is its content, or nil if that is not known.
 func (c *checker) removed(p position, known *content) bool {
 	log := c.log.partitions[p.TopicPartition]
 	switch {
 	case log == nil || p.offset >= log.end:
 		return false
-	case p.offset < log.start:
+	case p.offset < log.start || (log.swept && c.log.at(p) == nil):
 		return true
 	case !log.compacted || c.log.at(p) != nil:
 		return false

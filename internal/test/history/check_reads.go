@@ -119,20 +119,3 @@ func (c *checker) checkCommits() {
 		}
 	}
 }
-
-// checkLease checks a job's new lease, which holds, against the one before it.
-func (h *History) checkLease(j *job, l *lease) {
-	r, old := l.reader, j.lease
-	if r.group().deleted {
-		return
-	}
-	if j.acceptedBy != nil && !h.deletedSince(l.Topic, j.acceptedBy.opened.began) {
-		h.found.add(duplication, "%v delivered %v again after it was accepted", r, l.stored)
-	}
-	if old == nil || !old.holds() || old.reader.era != r.era || h.deletedSince(l.Topic, old.reader.opened.began) {
-		return
-	}
-	if old.queue == l.queue || old.attempt != l.attempt { // a closing engine may pass an attempt to another Queue
-		h.found.add(ownership, "%v gave %v to a second worker while the lease of attempt %d held", r, l.stored, old.attempt)
-	}
-}

@@ -9,12 +9,13 @@ import (
 // Rule is a promise that a program makes. The zero value promises nothing.
 type Rule struct {
 	topic string // that the snapshot must hold
+	group string // whose jobs it must hold
 	check func(*checker)
 }
 
 // NoDuplicates promises that no two committed records of a topic are equal.
 func NoDuplicates(topic string) Rule {
-	return Rule{topic, func(c *checker) {
+	return Rule{topic: topic, check: func(c *checker) {
 		first := map[content]position{}
 		for r := range c.log.all {
 			if r.Topic != topic || !r.visible {
@@ -31,9 +32,9 @@ func NoDuplicates(topic string) Rule {
 	}}
 }
 
-// AtLeastOnce promises that a group or queue has got every committed record of its topics.
+// AtLeastOnce promises that a group or queue has got every committed record of its topics that it is owed.
 func AtLeastOnce(group string) Rule {
-	return Rule{check: func(c *checker) { c.checkDelivered(atLeastOnce, group) }}
+	return Rule{group: group, check: func(c *checker) { c.checkDelivered(atLeastOnce, group) }}
 }
 
 // ExactlyOnce promises that each committed record of a group's topics is an input of one committed transaction.
@@ -76,7 +77,7 @@ func (c *checker) checkDelivered(kind, group string) []*stored {
 		return nil
 	}
 	got, missed := c.splitInput(readers)
-	for _, r := range missed {
+	for _, r := range c.owed(group, missed) {
 		c.add(kind, "%v never got %v", readers[0], r)
 	}
 	return got

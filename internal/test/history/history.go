@@ -1,5 +1,6 @@
 // Package history records the calls that a program makes on a stream.Client, and compares them with what the log holds.
-// It uses only the public interfaces. Package streamtest is its public face.
+// It uses the public interfaces, and asks an engine only for what Engine.Jobs has done, since that cannot be wrapped.
+// Package streamtest is its public face.
 //
 // The files record_*.go wrap the interfaces. snapshot.go reads the log. check_*.go hold the checks, which report only
 // what no correct client can do. diagnose.go guesses why a program has failed; it never fails one.
@@ -14,6 +15,7 @@ import (
 	"math"
 	"path"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -37,6 +39,7 @@ type History struct {
 	sessions int  // calls of Wrap
 	lastCut  tick // unsynced records from before it may be lost
 
+	engines    []*broker.Broker // under the sessions
 	sends      []*send
 	txns       []*transaction
 	readers    []*reader
@@ -53,6 +56,7 @@ type topic struct {
 	deleting      int  // running calls of DeleteTopic
 	deleted       tick // end of the last one
 	policyChanged bool // it may have been compacted, whatever its settings are now
+	sweepChanged  bool // the same for DeleteFinished
 }
 
 // group is a consumer group or a queue.
@@ -63,8 +67,7 @@ type group struct {
 	deleted bool
 	// inTxns and direct say how it commits. Nothing orders the two kinds.
 	inTxns, direct bool
-	jobs           map[position]*job
-	leases         map[*stream.Delivery]*lease
+	queueState
 }
 
 type ackedOffset struct {
@@ -122,16 +125,26 @@ func positionOf(r *stream.Record) position {
 type content struct {
 	key, value, headers string
 	noKey, tombstone    bool
+	hasID               bool
+	notBefore           int64 // ms; 0: none
 }
 
 func contentOf(r *stream.Record) content {
+	c := content{key: string(r.Key), value: string(r.Value), noKey: r.Key == nil, tombstone: r.Value == nil}
 	var headers []byte
 	for _, h := range r.Headers {
-		if h.Key != broker.SequenceHeader {
-			headers = fmt.Appendf(headers, " %q=%q", h.Key, h.Value)
+		switch h.Key {
+		case broker.SequenceHeader:
+			continue
+		case stream.HeaderJobID:
+			c.hasID = len(h.Value) > 0
+		case stream.HeaderDue:
+			c.notBefore, _ = strconv.ParseInt(string(h.Value), 10, 64) // a job with an invalid one never starts
 		}
+		headers = fmt.Appendf(headers, " %q=%q", h.Key, h.Value)
 	}
-	return content{string(r.Key), string(r.Value), string(headers), r.Key == nil, r.Value == nil}
+	c.headers = string(headers)
+	return c
 }
 
 func (c content) String() string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,15 +18,35 @@ type Session struct {
 	Observer bool
 
 	history   *History
-	stopped   tick // see Stop; never while it runs
-	progress  int  // see Progress
+	engine    *broker.Broker // nil unless the client is one
+	stopped   tick           // see Stop; never while it runs
+	progress  int            // see Progress
 	consumers []stream.Consumer
 }
 
 // Wrap returns c with a recorder around it.
 func (h *History) Wrap(c stream.Client) *Session {
-	h.note(func(tick) { h.sessions++ })
-	return &Session{Client: c, history: h, stopped: never}
+	s := &Session{Client: c, history: h, engine: EngineOf(c), stopped: never}
+	h.note(func(tick) {
+		h.sessions++
+		h.addEngine(s.engine)
+	})
+	return s
+}
+
+// addEngine notes an engine that may have changed jobs. It ignores nil. The lock is held.
+func (h *History) addEngine(b *broker.Broker) {
+	if b != nil && !slices.Contains(h.engines, b) {
+		h.engines = append(h.engines, b)
+	}
+}
+
+// EngineOf returns the broker of a client, or nil if the client is no engine.
+func EngineOf(c stream.Client) *broker.Broker {
+	if local, ok := Unwrap(c).Admin().(interface{ Broker() *broker.Broker }); ok {
+		return local.Broker()
+	}
+	return nil
 }
 
 // RecordsInto reports whether s is a session of h.
@@ -139,44 +160,76 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 	return a.Admin.DeleteTopic(ctx, name)
 }
 
+// noteSettings notes a change of the settings by which records leave the middle of a log.
+func (a admin) noteSettings(name string, set map[string]string, unset ...string) {
+	changes := func(setting string) bool { return set[setting] != "" || slices.Contains(unset, setting) }
+	a.history.note(func(tick) {
+		t := entry(&a.history.topics, name)
+		t.policyChanged = t.policyChanged || changes(cleanupPolicy)
+		t.sweepChanged = t.sweepChanged || changes(broker.DeleteFinished)
+	})
+}
+
 func (a admin) AlterTopic(ctx context.Context, name string, set map[string]string, unset ...string) error {
-	if set[cleanupPolicy] != "" || slices.Contains(unset, cleanupPolicy) {
-		a.history.note(func(tick) { entry(&a.history.topics, name).policyChanged = true })
-	}
+	a.noteSettings(name, set, unset...)
 	return a.Admin.AlterTopic(ctx, name, set, unset...)
 }
 
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
-	if c.Config[cleanupPolicy] != "" {
-		a.history.note(func(tick) { entry(&a.history.topics, name).policyChanged = true })
-	}
+	a.noteSettings(name, c.Config)
 	return a.Admin.EnsureTopic(ctx, name, c)
 }
 
-// rewind notes that a group's offsets may go back, so that this is not taken for a loss.
-func (a admin) rewind(name string) {
-	a.history.note(func(tick) { entry(&a.history.groups, name).rewound = true })
+// rewind notes that a group's offsets may go back, so that this is not taken for a loss or, in a queue, for a repeat.
+// The caller calls end when they have moved.
+func (a admin) rewind(name string) (end func()) {
+	var g *group
+	a.history.note(func(tick) {
+		g = entry(&a.history.groups, name)
+		g.rewound = true
+		g.moving++
+	})
+	return func() {
+		a.history.note(func(now tick) {
+			g.moving--
+			g.moved = now
+		})
+	}
 }
 
 func (a admin) DeleteGroup(ctx context.Context, name string) error {
-	a.rewind(name)
+	defer a.rewind(name)()
 	a.history.note(func(tick) { a.history.groups[name].deleted = true })
 	return a.Admin.DeleteGroup(ctx, name)
 }
 
 func (a admin) SetOffsets(ctx context.Context, name string, o stream.Offsets) error {
-	a.rewind(name)
-	return a.Admin.SetOffsets(ctx, name, o)
+	defer a.rewind(name)()
+	err := a.Admin.SetOffsets(ctx, name, o)
+	if err == nil || mayHaveHappened(err) {
+		a.history.noteSkip(name, o)
+	}
+	return err
 }
 
 func (a admin) ResetOffsets(
 	ctx context.Context, name string, to stream.OffsetSpec, tps ...stream.TopicPartition,
 ) (stream.Offsets, error) {
-	a.rewind(name)
-	return a.Admin.ResetOffsets(ctx, name, to, tps...)
+	defer a.rewind(name)()
+	o, err := a.Admin.ResetOffsets(ctx, name, to, tps...)
+	a.history.noteSkip(name, o)
+	if mayHaveHappened(err) {
+		a.history.note(func(tick) { a.history.groups[name].skippedUnknown = true })
+	}
+	return o, err
 }
 
 func (a admin) DeleteOffsets(ctx context.Context, name string, tps ...stream.TopicPartition) error {
-	a.rewind(name)
+	defer a.rewind(name)()
 	return a.Admin.DeleteOffsets(ctx, name, tps...)
+}
+
+// mayHaveHappened reports whether a call may have taken effect although it has returned err, as at a crash.
+func mayHaveHappened(err error) bool {
+	return errors.Is(err, stream.ErrOutcomeUnknown) || errors.Is(err, stream.ErrClosed)
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/broker"
+	jobs "github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,6 +34,7 @@ type partition struct {
 	start, end int64
 	stable     int64 // the first offset of an open transaction, or end
 	compacted  bool
+	swept      bool     // TopicConfig.DeleteFinished may have removed records
 	records    []stored // aborted ones too
 }
 
@@ -47,6 +50,8 @@ type Snapshot struct {
 	order      []stream.TopicPartition
 	partitions map[stream.TopicPartition]*partition
 	offsets    map[string]stream.Offsets
+	queues     map[string]*queueSnapshot // those that a rule names, on an engine
+	counts     map[string]jobs.Counts    // by queue; see countJobs
 }
 
 // at returns the record at p, or nil.
@@ -70,13 +75,18 @@ func (s *Snapshot) all(yield func(*stored) bool) {
 	}
 }
 
-// Read takes a snapshot of the topics and groups that the history or the rules name. It writes nothing.
+// Read takes a snapshot of the topics and groups that the history or the rules name. It changes no record, offset or
+// job.
 func (h *History) Read(ctx context.Context, c stream.Client, rules ...Rule) (*Snapshot, error) {
 	c = Unwrap(c)
 	s := &Snapshot{partitions: map[stream.TopicPartition]*partition{}, offsets: map[string]stream.Offsets{}}
 	var groups []string
 
-	h.note(func(now tick) { s.began = now })
+	engine := EngineOf(c)
+	h.note(func(now tick) {
+		s.began = now
+		h.addEngine(engine)
+	})
 	topics, err := c.Admin().Topics(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list the topics: %w", err)
@@ -102,7 +112,16 @@ func (h *History) Read(ctx context.Context, c stream.Client, rules ...Rule) (*Sn
 		}
 		for _, g := range infos {
 			s.offsets[name] = g.Offsets
+			if engine == nil || g.Queue == nil || !slices.ContainsFunc(rules, func(r Rule) bool { return r.group == name }) {
+				continue
+			}
+			q, err := readQueue(ctx, engine, name, g.Queue)
+			if err != nil {
+				return nil, fmt.Errorf("read the jobs of queue %q: %w", name, err)
+			}
+			put(&s.queues, name, q)
 		}
+		put(&s.counts, name, h.countJobs(name)) // after the jobs, so that each one that is gone has been counted
 	}
 	return s, nil
 }
@@ -120,11 +139,12 @@ func (h *History) selectPartitions(s *Snapshot, topics []stream.TopicInfo, rules
 
 	for _, t := range topics {
 		compacted := strings.Contains(t.Config[cleanupPolicy], "compact") || entry(&h.topics, t.Name).policyChanged
+		swept := t.Config[broker.DeleteFinished] == "true" || h.topics[t.Name].sweepChanged
 		for i := range int32(t.Partitions) {
 			tp := stream.TopicPartition{Topic: t.Name, Partition: i}
 			if named[t.Name] || slices.ContainsFunc(h.readers, func(r *reader) bool { return r.reads(tp) }) {
 				s.order = append(s.order, tp)
-				s.partitions[tp] = &partition{compacted: compacted}
+				s.partitions[tp] = &partition{compacted: compacted, swept: swept}
 			}
 		}
 	}

@@ -1,0 +1,164 @@
+package history
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// startedOver reports whether the queue may have forgotten what a reader did in the partition of l.
+func (h *History) startedOver(l *lease, since *reader) bool {
+	return h.deletedSince(l.Topic, since.opened.began) || l.reader.group().movedSince(since.opened.began)
+}
+
+// checkLease checks a job's new lease, which holds, against the one before it.
+func (h *History) checkLease(j *job, l *lease) {
+	r, old := l.reader, j.lease
+	if r.group().deleted {
+		return
+	}
+	if j.acceptedBy != nil && !h.startedOver(l, j.acceptedBy) {
+		h.found.add(duplication, "%v delivered %v again after it was accepted", r, l.stored)
+	}
+	if old == nil || !old.holds() || old.reader.era != r.era || h.deletedSince(l.Topic, old.reader.opened.began) {
+		return
+	}
+	if old.queue == l.queue || old.attempt != l.attempt { // a closing engine may pass an attempt to another Queue
+		h.found.add(ownership, "%v gave %v to a second worker while the lease of attempt %d held", r, l.stored, old.attempt)
+	}
+}
+
+// line is the jobs of one key in a partition.
+type line struct {
+	inWork  []*lease // may have leases that have ended
+	highest *lease   // by offset
+}
+
+// overtaking is a job that has started after a later one of its key, although PerKey is 1.
+type overtaking struct{ earlier, later *lease }
+
+// crowding is a job that has started while its rivals had all places of its key.
+type crowding struct {
+	*lease
+	rivals []*lease
+	perKey int
+}
+
+// joinLine notes a lease that holds. If its key has no place for it, joinLine returns the leases that have them.
+func (h *History) joinLine(l *lease) (rivals []*lease) {
+	g := l.reader.group()
+	if l.content.noKey || g.perKey == unlimited {
+		return nil
+	}
+	line := entry(&g.lines, partitionKey{l.TopicPartition, l.content.key})
+	switch later := line.highest; {
+	case later == nil || later.offset <= l.offset || h.startedOver(l, later.reader):
+		line.highest = l
+	case g.perKey == 1 && l.content.notBefore == 0: // a scheduled job joins the line only when it is due
+		g.overtaken = append(g.overtaken, overtaking{l, later})
+	}
+
+	line.inWork = slices.DeleteFunc(line.inWork, func(old *lease) bool {
+		return !old.holds() || old.offset == l.offset || old.reader.era != l.reader.era || h.startedOver(l, old.reader)
+	})
+	if len(line.inWork) >= g.perKey {
+		rivals = slices.Clone(line.inWork)
+	}
+	line.inWork = append(line.inWork, l)
+	return rivals
+}
+
+// noteRivals notes a job that has started beside rivals, unless one of those has lost its place to retention. A snapshot
+// could not tell that from DeleteFinished.
+func (s *Session) noteRivals(l *lease, rivals []*lease) {
+	if len(rivals) == 0 {
+		return
+	}
+	starts, err := Unwrap(s.Client).Admin().StartOffsets(context.Background(), l.TopicPartition)
+	isRemoved := func(rival *lease) bool { return rival.offset < starts[l.TopicPartition].Offset }
+	if err != nil || slices.ContainsFunc(rivals, isRemoved) {
+		return
+	}
+	s.noteAlive(func(tick) {
+		g := l.reader.group()
+		g.crowded = append(g.crowded, crowding{l, rivals, g.perKey})
+	})
+}
+
+// mayBeCompacted reports whether compaction may have removed a job's record, which frees its place.
+func (c *checker) mayBeCompacted(l *lease) bool {
+	log := c.log.partitions[l.TopicPartition]
+	return log == nil || (log.compacted && c.log.at(l.position) == nil)
+}
+
+// checkKeyLimits checks that no key has had more than PerKey jobs in work.
+func (c *checker) checkKeyLimits() {
+	for _, g := range c.groups {
+		for _, x := range g.crowded {
+			if c.checkable(x.delivery) && !slices.ContainsFunc(x.rivals, c.mayBeCompacted) {
+				c.add(ownership, "%v started %v while offset %d was in work, and PerKey is %d",
+					x.reader, x.stored, x.rivals[0].offset, x.perKey)
+			}
+		}
+	}
+}
+
+// checkDue reports a job that has started before its NotBefore, unless Jobs.RunNow has made it due.
+func (s *Session) checkDue(l *lease) {
+	if s.engine == nil || s.engine.HasCustomClock() { // that may have stepped back since the job started
+		return
+	}
+	now := s.engine.NowMillis()
+	if l.content.notBefore <= now || dueTime(s.engine, l.reader.config.Group, l.position) <= now {
+		return
+	}
+	s.noteAlive(func(tick) {
+		early := time.UnixMilli(l.content.notBefore).Sub(time.UnixMilli(now))
+		s.history.found.add(order, "%v started %v, which is due only in %v", l.reader, l.stored, early)
+	})
+}
+
+// checkKeyOrder checks that the jobs of a key have started in the order of the log. A dead job that is brought back
+// comes after later ones.
+func (c *checker) checkKeyOrder() {
+	for name, g := range c.groups {
+		if c.log.counts[name].Redriven > 0 || g.deleted {
+			continue
+		}
+		for _, o := range g.overtaken {
+			if c.checkable(o.earlier.delivery) && o.earlier.reader.session.engine != nil && !c.mayBeCompacted(o.earlier) {
+				c.add(order, "%v started %v after offset %d, and PerKey is 1", o.earlier.reader, o.earlier.stored,
+					o.later.offset)
+			}
+		}
+	}
+}
+
+// owed returns those of the records that a group has never got and should have. A queue does not owe a job that is not
+// due, or that it has finished by a rule of its own. Duplicates and cancelled jobs leave only a count behind, so that
+// many finished jobs are excused.
+func (c *checker) owed(name string, missed []*stored) (owed []*stored) {
+	q := c.log.queues[name]
+	if q == nil {
+		return missed
+	}
+	g := entry(&c.groups, name)
+	spare := c.log.counts[name]
+	for _, r := range missed {
+		switch {
+		case g.rewound && !slices.Contains(q.topics, r.Topic): // DeleteOffsets has removed it
+		case q.unfinished[r.position]:
+			if r.content.notBefore <= q.now {
+				owed = append(owed, r)
+			}
+		case g.skippedUnknown || r.offset < g.skipped[r.TopicPartition]:
+		case r.content.hasID && spare.Duplicates > 0:
+			spare.Duplicates--
+		case spare.Cancelled > 0:
+			spare.Cancelled--
+		default:
+			owed = append(owed, r)
+		}
+	}
+	return owed
+}
