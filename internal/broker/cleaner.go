@@ -46,6 +46,7 @@ type cleaner struct {
 		topics map[*Topic]struct{}
 	}
 	txnsLeft atomic.Bool // transactional ids may have to expire
+	doze     doze
 
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
@@ -62,6 +63,7 @@ type cleanerState struct {
 	rolled       atomic.Bool // changed since the last compaction check
 	trimmed      atomic.Bool // the log start is above 0: earlier segments are removed under any policy
 	due          int64       // time of the next retention check in ms, unless something changes
+	expires      int64       // log.Removed.Next of the last one
 	lastDoubtful time.Time   // when the clock jump was noticed, or when it last caused a removal
 }
 
@@ -168,7 +170,7 @@ func (c *cleaner) run() {
 // scheduleRound sets the timer for the next round for all topics. Rounds for single topics must not put that off.
 func (c *cleaner) scheduleRound() {
 	if !c.scheduled {
-		c.b.wheel.Schedule(&c.timer, max(c.b.o.Clean.Interval, time.Second))
+		c.setTimer()
 		c.scheduled = true
 	}
 }

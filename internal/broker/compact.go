@@ -20,6 +20,9 @@ type dirtyPartition struct {
 	ratio float64
 }
 
+// hasCompactionLag reports whether time alone can make a compaction due.
+func (c *topicConfig) hasCompactionLag() bool { return c.MinLag > 0 || c.MaxLag < forever }
+
 // compact compacts the partitions that are due, dirtiest first. It reports whether any topic is compacted.
 func (c *cleaner) compact(topics []*Topic) bool {
 	var work []dirtyPartition
@@ -27,8 +30,7 @@ func (c *cleaner) compact(topics []*Topic) bool {
 	any := c.forEachPartition(topics, func(cfg *topicConfig) bool { return cfg.Compact }, func(p *Partition) {
 		rolled := p.clean.rolled.Swap(false)
 		cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
-		timed := cfg.MinLag > 0 || cfg.MaxLag < forever
-		if !cfg.Compact || !rolled && !timed {
+		if !cfg.Compact || !rolled && !cfg.hasCompactionLag() {
 			return
 		}
 		f, err := p.Log()

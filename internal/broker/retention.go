@@ -27,12 +27,14 @@ func (c *cleaner) loadClock(now int64) {
 	c.clock.resume(last, now, c.b.clock.timeAsleep())
 }
 
+// hasRetentionChecks reports whether segments are removed or rolled by time or size.
+func (c *topicConfig) hasRetentionChecks() bool { return c.Expires() || c.Compact }
+
 // applyRetention removes expired segments, and reports whether a later round is needed.
 func (c *cleaner) applyRetention(topics []*Topic) bool {
-	hasPolicy := func(cfg *topicConfig) bool { return cfg.Expires() || cfg.Compact }
 	looked := false
 	var doubt time.Duration
-	again := c.forEachPartition(topics, hasPolicy, func(p *Partition) {
+	again := c.forEachPartition(topics, (*topicConfig).hasRetentionChecks, func(p *Partition) {
 		now := c.b.clock.millis() // read again: earlier partitions may have taken long
 		if !looked {
 			looked, doubt = true, c.checkClock(now)
@@ -96,6 +98,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 		p.clean.lastDoubtful = time.Now()
 	}
 	gone, err := c.retain(f, r)
+	p.clean.expires = gone.Next
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
 	if gone.Held > 0 {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,

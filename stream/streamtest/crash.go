@@ -82,6 +82,9 @@ func (m *machine) boot(disk *vfs.Sim) (*stream.Engine, error) {
 		return nil, err
 	}
 	in.machine, m.current = m, in
+	b := in.eng.Broker()
+	disk.OnOp(func(vfs.Op) { b.NoteChange() })
+	b.NoteChange()
 	m.faults.attach(in)
 	return in.eng, nil
 }

@@ -26,7 +26,8 @@ type instance struct {
 	minFree int64 // Options.MinFree; 0: none
 }
 
-// openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is free.
+// openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is the
+// caller's.
 func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	o.FS = disk

@@ -1,0 +1,76 @@
+package broker
+
+import (
+	"math"
+	"sync"
+	"time"
+)
+
+// longestDoze bounds how late a round comes that neither a change nor retention asks for, such as the one that dismisses
+// the dead jobs of a closed queue. It also keeps the stored retention clock younger than maxDowntime.
+const longestDoze = time.Hour
+
+// doze lets the cleaner leave out the rounds of an idle engine in virtual time, where a test's year would otherwise cost
+// a million of them. The rounds that remain come at the same times as without it.
+type doze struct {
+	sync.Mutex // only the wheel's lock is taken under it
+
+	lastChange time.Time // zero: changes are not reported, so no round is left out
+	since      time.Time // when the timer was set for more than one interval; zero: it was not
+}
+
+// NoteChange lets the cleaner doze in virtual time. The caller owns the disk, and from now on calls it after each change
+// to that, under any lock.
+func (b *Broker) NoteChange() {
+	c := &b.cleaner
+	c.doze.Lock()
+	defer c.doze.Unlock()
+	c.doze.lastChange = time.Now()
+	if !c.doze.since.IsZero() {
+		b.wheel.Schedule(&c.timer, c.interval()-time.Since(c.doze.since)%c.interval())
+		c.doze.since = time.Time{}
+	}
+}
+
+func (c *cleaner) interval() time.Duration { return max(c.b.o.Clean.Interval, time.Second) }
+
+// setTimer sets the timer for the next round that can find work.
+func (c *cleaner) setTimer() {
+	interval := c.interval()
+	rest := c.timeWithoutWork().Truncate(interval)
+
+	c.doze.Lock()
+	defer c.doze.Unlock()
+	// Each partition has been checked since the last change by then, and has been found quiet.
+	isSettled := !c.doze.lastChange.IsZero() && time.Since(c.doze.lastChange)-2*interval > maxRetentionInterval
+	if rest > interval && isSettled {
+		c.doze.since = time.Now()
+		c.b.wheel.Schedule(&c.timer, rest)
+		return
+	}
+	c.doze.since = time.Time{}
+	c.b.wheel.Schedule(&c.timer, interval)
+}
+
+// timeWithoutWork returns for how long time alone brings no work, up to longestDoze; 0 if that is not known.
+func (c *cleaner) timeWithoutWork() time.Duration {
+	if !c.b.clock.isSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
+		return 0
+	}
+	topics := c.b.sortedTopics()
+	for _, t := range topics {
+		if cfg := t.config.Load(); cfg.Compact && cfg.hasCompactionLag() {
+			return 0
+		}
+	}
+
+	now := c.b.clock.millis()
+	next := int64(math.MaxInt64)
+	c.forEachPartition(topics, (*topicConfig).hasRetentionChecks, func(p *Partition) {
+		next = min(next, p.clean.expires)
+		if p.clean.pending.Load() {
+			next = now
+		}
+	})
+	return time.Duration(min(max(next, now)-now, longestDoze.Milliseconds())) * time.Millisecond
+}
