@@ -11,7 +11,8 @@
 //
 // # Where to start
 //
-//   - Jobs with retries, in any order: [Engine.NewQueue] and [Queue].
+//   - Jobs with retries, due times and ids: [Engine.NewQueue], [Queue] and [Engine.Jobs].
+//   - Recurring jobs: [github.com/runnelmq/runnel/stream/cron].
 //   - Events in order: [Engine.NewConsumer] and [Consumer].
 //   - Atomic writes: [Txn]. Reading, transforming and writing exactly once: [Engine.Process].
 //   - Backups of a running engine: [Engine.Backup] and [Restore].
@@ -53,6 +54,14 @@
 // long. With ConsumerConfig.Reuse or Borrow they are instead valid only until the next poll, which may be the next step
 // of Records or Batches. Closing the consumer or the engine also invalidates borrowed records.
 //
+// # Queues
+//
+// A queue hands each record of its topics, a job, to one free worker, at least once. A job that fails is tried again,
+// and is dead after its last attempt. A handler can also return [RetryAfter], [Snooze] or [Reject]. The header
+// [NotBefore] delays a job, and [JobID] gives it an id by which duplicates are dropped. [QueueConfig] orders and limits
+// jobs by key, limits their rate, and puts urgent topics first. [Jobs] finds, cancels and pauses them.
+// docs/guides/queue.md shows each of these.
+//
 // # Groups
 //
 // Consumers with the same Group share the partitions that they subscribe to, and each partition has one owner. Members
@@ -74,9 +83,9 @@
 // # Retention and damage
 //
 // By default nothing is deleted. TopicConfig enables retention by age or size, and compaction, which keeps the last
-// value of each key. Admin.DeleteRecords removes records that have been processed. Offsets never change. Damage is
-// reported, and is skipped only after Engine.SkipCorrupt; Engine.Verify searches for it. Options.ReadOnly opens a
-// directory without changing it.
+// value of each key. Both also remove unfinished jobs. TopicConfig.DeleteFinished removes only what all readers have
+// finished, and Admin.DeleteRecords all before an offset. Offsets never change. Damage is reported, and is skipped only
+// after Engine.SkipCorrupt; Engine.Verify searches for it. Options.ReadOnly opens a directory without changing it.
 //
 // # Concurrency
 //

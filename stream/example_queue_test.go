@@ -39,6 +39,68 @@ func ExampleEngine_NewQueue() {
 	// context canceled
 }
 
+func ExampleJobs() {
+	check := func(err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	ctx := context.Background()
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
+	check(err)
+	defer eng.Close()
+	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	check(err)
+	_, err = eng.NewQueue(ctx, stream.QueueConfig{Group: "pool", Topics: []string{"jobs"}})
+	check(err)
+
+	_, err = p.ProduceSync(ctx, &stream.Record{
+		Topic: "jobs", Value: []byte("remind ann"),
+		Headers: []stream.Header{stream.JobID("reminder-17"), stream.NotBefore(time.Now().Add(2 * time.Hour))},
+	})
+	check(err)
+
+	jobs := eng.Jobs("pool")
+	job, err := jobs.Get(ctx, "reminder-17") // or ErrUnknownJob
+	check(err)
+	fmt.Println(job.State, job.Attempts) // also Due, LastError and the record
+
+	n, err := jobs.Cancel(ctx, stream.JobFilter{ID: "reminder-17"})
+	check(err)
+	fmt.Println(n, "cancelled")
+	// Output:
+	// scheduled 0
+	// 1 cancelled
+}
+
+func ExampleSnooze() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	eng := memory() // has the topic "orders"
+	defer eng.Close()
+	order(eng, "tea")
+	q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "shipping", Topics: []string{"orders"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	answers := []error{stream.Snooze(time.Millisecond), stream.RetryAfter(time.Millisecond, errors.New("no van")), nil}
+	fmt.Println(q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+		fmt.Println("attempt", d.Attempt)
+		answer := answers[0]
+		answers = answers[1:]
+		if answer == nil {
+			stop() // ends the example
+		}
+		return answer
+	}))
+	// Output:
+	// attempt 1
+	// attempt 1
+	// attempt 2
+	// context canceled
+}
+
 func ExampleTypedHandler() {
 	check := func(err error) {
 		if err != nil {

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log"
 	"log/slog"
 	"net"
@@ -32,7 +31,7 @@ func run(ctx context.Context) error {
 	}
 	defer eng.Close()
 
-	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{}); err != nil {
+	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{DeleteFinished: true}); err != nil {
 		return err
 	}
 	producer, err := eng.NewProducer(ctx, stream.ProducerConfig{})
@@ -46,15 +45,10 @@ func run(ctx context.Context) error {
 	defer listener.Close()
 	log.Print("listening on ", listener.Addr())
 
-	http.HandleFunc("POST /mails", func(w http.ResponseWriter, r *http.Request) {
-		job := &stream.Record{Topic: "mails", Value: []byte(r.FormValue("to"))}
-		receipt, err := producer.ProduceSync(r.Context(), job)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "queued as", receipt.Offset)
-	})
+	mails := api{producer, eng.Jobs("mailer")}
+	http.HandleFunc("POST /mails", mails.enqueue)
+	http.HandleFunc("GET /mails/{id}", mails.status)
+	http.HandleFunc("DELETE /mails/{id}", mails.cancel)
 	go http.Serve(listener, nil)
 
 	return work(ctx, eng, send)

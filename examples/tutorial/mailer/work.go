@@ -14,6 +14,8 @@ import (
 func work(ctx context.Context, client stream.Client, send func(to string) error) error {
 	queue, err := client.NewQueue(ctx, stream.QueueConfig{
 		Group: "mailer", Topics: []string{"mails"}, Workers: 4, MaxAttempts: 3,
+		PerKey:      1,              // the jobs of one key run in order
+		DedupWindow: 24 * time.Hour, // an id is remembered for so long after its job is done
 	})
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -19,8 +20,12 @@ func TestFailedMailIsSentAgain(t *testing.T) {
 			}
 			return nil
 		}
-		streamtest.Produce(t, eng, "mails", "ann@example.com")
+		tomorrow := stream.NotBefore(time.Now().Add(24 * time.Hour))
+		streamtest.ProduceRecords(t, eng, "mails",
+			stream.Record{Value: []byte("ann@example.com"), Headers: []stream.Header{tomorrow}})
 		streamtest.Go(t, func(ctx context.Context) error { return work(ctx, eng, flaky) })
+
+		time.Sleep(24 * time.Hour)
 		streamtest.WaitCaughtUp(t, eng, "mailer")
 		if n := attempts.Load(); n != 2 {
 			t.Errorf("%d attempts, want 2", n)

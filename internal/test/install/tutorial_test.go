@@ -16,7 +16,9 @@ import (
 // The tutorial shows its programs whole, and they do what it says, through a kill.
 func TestTutorial(t *testing.T) {
 	page := readFile(t, "docs/tutorial.md")
-	for _, file := range []string{"first/main.go", "mailer/main.go", "mailer/work.go", "mailer/work_test.go"} {
+	for _, file := range []string{
+		"first/main.go", "mailer/main.go", "mailer/api.go", "mailer/work.go", "mailer/work_test.go",
+	} {
 		_, code, _ := strings.Cut(readFile(t, "examples/tutorial/"+file), "package main\n")
 		if !strings.Contains(page, "```go\npackage main\n"+code+"```") {
 			t.Errorf("the tutorial does not show all of %s", file)
@@ -36,12 +38,20 @@ func TestTutorial(t *testing.T) {
 	s := startMailer(t, dir, mailer)
 	kit.Eq(t, "the answer", s.post("bob@example.com"), "queued as 2\n")
 	s.await(`sent to "bob@example.com"`)
+	for range 2 {
+		s.call("POST", "", url.Values{"to": {"kim@example.com"}, "id": {"welcome-kim"}})
+	}
+	s.await(`sent to "kim@example.com"`)
+	s.call("POST", "", url.Values{"to": {"kim@example.com"}, "id": {"remind-kim"}, "delay": {"2h"}})
+	kit.Eq(t, "the state", s.call("GET", "/remind-kim", nil), "scheduled\n")
+	kit.Eq(t, "the answer", s.call("DELETE", "/remind-kim", nil), "1 cancelled\n")
 	s.post("eve@example.com")
 	s.await(`sending to "eve@example.com", attempt 1`)
 	s.kill()
 
 	s = startMailer(t, dir, mailer)
 	s.await(`sending to "eve@example.com", attempt 2`)
+	kit.Eq(t, "the state", s.call("GET", "/welcome-kim", nil), "finished\n")
 	s.post("joe")
 	s.await("record is dead")
 	s.post("joe@mail.invalid")
@@ -84,8 +94,13 @@ func (s *mailerProcess) await(text string) string {
 	return ""
 }
 
-func (s *mailerProcess) post(to string) string {
-	resp := kit.Must(http.PostForm("http://"+s.address+"/mails", url.Values{"to": {to}}))(s.t)
+func (s *mailerProcess) post(to string) string { return s.call("POST", "", url.Values{"to": {to}}) }
+
+// call makes a request for a path below /mails, and returns the answer.
+func (s *mailerProcess) call(method, path string, form url.Values) string {
+	request := kit.Must(http.NewRequest(method, "http://"+s.address+"/mails"+path, strings.NewReader(form.Encode())))(s.t)
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	resp := kit.Must(http.DefaultClient.Do(request))(s.t)
 	defer resp.Body.Close()
 	return string(kit.Must(io.ReadAll(resp.Body))(s.t))
 }
