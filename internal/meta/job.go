@@ -173,12 +173,17 @@ type Line struct {
 	Places   int64 // that are taken
 	Held     int64 // jobs that wait for one
 	HeldFrom int64 // none of those has a lower offset
+
+	exists bool // the book has a key for it
 }
+
+func (l *Line) isEmpty() bool { return l.Places == 0 && l.Held == 0 }
 
 func decodeLine(v []byte) (l Line, err error) {
 	if _, ok := readVarints(v, &l.Places, &l.Held, &l.HeldFrom); !ok {
 		return Line{}, corrupt("line of a key", v)
 	}
+	l.exists = true
 	return l, nil
 }
 
@@ -193,12 +198,13 @@ type JobSummary struct {
 
 	sequence   int64 // the last number that Sequence has returned
 	unreadable int64 // jobs with that flag
+	lines      int64
 	counts     [indexCount]int64
 	from       [indexCount]Entry // no entry is earlier; a scan from there skips the tombstones before it
 }
 
 func (s *JobSummary) numbers() []*int64 {
-	numbers := []*int64{&s.RunsFrom, &s.PerKey, &s.Steady, &s.Wall, &s.sequence, &s.unreadable}
+	numbers := []*int64{&s.RunsFrom, &s.PerKey, &s.Steady, &s.Wall, &s.sequence, &s.unreadable, &s.lines}
 	for i := JobReady; i < indexCount; i++ {
 		numbers = append(numbers, &s.counts[i], &s.from[i].At, &s.from[i].Offset)
 	}

@@ -59,7 +59,10 @@ type JobBook struct {
 	ids        *JobIDs
 	sequence   int64
 	unreadable int64
+	lines      int64 // their number
+	hasPreload bool  // preloadLines has run
 	indexes    [indexCount]indexHead
+	cache      bookCache
 }
 
 // indexHead is the first entries of an index. With it, neither finding the first entry nor removing it reads the store,
@@ -106,9 +109,11 @@ func (h *indexHead) lowerBound() Entry {
 }
 
 // NewJobBook opens a book without reading it. stored is from the queue's floor; nil: the book is empty.
-func (s *Store) NewJobBook(p PartitionID, queue string, ids *JobIDs, stored *JobSummary) *JobBook {
+func (s *Store) NewJobBook(p PartitionID, queue string, ids *JobIDs, cache *JobCache, stored *JobSummary) *JobBook {
 	b := &JobBook{draft: draft{store: s, prefix: p.jobsPrefix(queue)}, partition: p.Partition, ids: ids}
+	b.cache.shared = cache
 	if stored != nil {
+		b.lines = stored.lines
 		b.sequence = stored.sequence
 		b.unreadable = stored.unreadable
 		for i := range b.indexes {
@@ -212,6 +217,9 @@ func (b *JobBook) Job(offset int64) (job Job, err error) {
 	if b.Count(ByOffset) == 0 {
 		return job, nil
 	}
+	if cached := b.cache.jobs[offset]; cached != nil {
+		return *cached, nil
+	}
 	_, err = b.draft.get(Entry{Offset: offset}.key(ByOffset), func(v []byte) (err error) {
 		job, err = decodeJob(offset, v)
 		return err
@@ -275,6 +283,7 @@ func (b *JobBook) Put(old, job Job) {
 	if job.Unreadable {
 		b.unreadable++
 	}
+	b.cacheJob(&job)
 	b.ids.follow(b.partition, &old, &job)
 }
 
@@ -287,7 +296,11 @@ func lineKey(key int64) string {
 
 // Line returns the line of a key.
 func (b *JobBook) Line(key int64) (line Line, err error) {
-	if b.IsEmpty() {
+	if !b.hasPreload {
+		b.preloadLines()
+	}
+	line, isCached := b.cache.lines[key]
+	if isCached || int64(len(b.cache.lines)) == b.lines {
 		return line, nil
 	}
 	_, err = b.draft.get(lineKey(key), func(v []byte) (err error) {
@@ -297,20 +310,54 @@ func (b *JobBook) Line(key int64) (line Line, err error) {
 	return line, err
 }
 
-// SetLine replaces the line of a key.
-func (b *JobBook) SetLine(key int64, line Line) {
-	if line.Places == 0 && line.Held == 0 {
-		b.draft.delete(lineKey(key))
-	} else {
-		b.draft.set(lineKey(key), appendVarints(nil, line.Places, line.Held, line.HeldFrom))
+// maxPreloadedLines bounds the time of preloadLines.
+const maxPreloadedLines = 8192
+
+// preloadLines fills the cache with the lines that a former process has left, if those are few. Then a key that is not
+// in the cache is known to have none. After an error, Line reads each by itself.
+func (b *JobBook) preloadLines() {
+	b.hasPreload = true
+	if b.lines == 0 || b.lines > maxPreloadedLines {
+		return
 	}
+	found, err := b.draft.scan(string(rune(kindLine)), string(rune(kindLine+1)), int(b.lines))
+	for i := 0; i < len(found) && err == nil && len(found[i].key) == len(lineKey(0)); i++ {
+		var line Line
+		line, err = decodeLine(found[i].value)
+		b.cacheLine(int64(binary.BigEndian.Uint64([]byte(found[i].key[1:]))), line)
+	}
+}
+
+// SetLine replaces the line of a key. It must come from Line.
+func (b *JobBook) SetLine(key int64, line Line) {
+	existed := line.exists
+	line.exists = !line.isEmpty()
+	value := appendVarints(make([]byte, 0, 8), line.Places, line.Held, line.HeldFrom)
+	switch {
+	case existed && line.exists:
+		b.draft.set(lineKey(key), value)
+	case existed:
+		b.draft.delete(lineKey(key))
+		b.lines--
+	case line.exists:
+		b.draft.insert(lineKey(key), value)
+		b.lines++
+	}
+	b.cacheLine(key, line)
 }
 
 // FirstHeld returns the first held job of a key, whose line has one.
 func (b *JobBook) FirstHeld(key int64, line Line) (Job, error) {
-	entries, err := b.Entries(JobHeld, Entry{key, line.HeldFrom}, 1)
-	if err != nil {
-		return Job{}, err
+	from := Entry{key, line.HeldFrom}
+	head := b.indexes[JobHeld].entries
+	i, _ := slices.BinarySearchFunc(head, from, compareEntries)
+	entries := head[i:]
+	if len(entries) == 0 {
+		var err error
+		entries, err = b.Entries(JobHeld, from, 1)
+		if err != nil {
+			return Job{}, err
+		}
 	}
 	if len(entries) == 0 || entries[0].At != key {
 		return Job{}, errBookMismatch
@@ -357,6 +404,8 @@ func (b *JobBook) Clear() {
 	b.draft.clear()
 	b.indexes = [indexCount]indexHead{}
 	b.unreadable = 0
+	b.lines = 0
+	b.DropCache()
 }
 
 // Stage adds the book's changes to the batch. It takes the floor of the runs, with the exported fields of its summary,
@@ -374,6 +423,7 @@ func (b *JobBook) Stage(batch *Batch, floor QueueFloor) QueueFloor {
 	}
 	floor.Jobs.sequence = b.sequence
 	floor.Jobs.unreadable = b.unreadable
+	floor.Jobs.lines = b.lines
 	for i := range b.indexes {
 		floor.Jobs.counts[i] = b.indexes[i].count
 		floor.Jobs.from[i] = b.indexes[i].lowerBound()

@@ -102,7 +102,7 @@ func (m *bookModel) reopen() {
 		kit.Eq(m, "the floor is below each job", floor.Offset <= offset, true)
 	}
 	m.ids = m.store.NewJobIDs(id(1, 0).Topic, "q")
-	m.book = m.store.NewJobBook(id(1, 0), "q", m.ids, floor.Jobs)
+	m.book = m.store.NewJobBook(id(1, 0), "q", m.ids, new(JobCache), floor.Jobs)
 }
 
 func (m *bookModel) check() {
@@ -145,7 +145,7 @@ func TestJobBookAsAModel(t *testing.T) {
 	m := &bookModel{T: t, rng: kit.Rand(t), store: open(t, vfs.NewSim(1)), jobs: map[int64]Job{}}
 	defer m.store.Close()
 	m.ids = m.store.NewJobIDs(id(1, 0).Topic, "q")
-	m.book = m.store.NewJobBook(id(1, 0), "q", m.ids, nil)
+	m.book = m.store.NewJobBook(id(1, 0), "q", m.ids, new(JobCache), nil)
 	for range kit.Rounds(60, 600) {
 		for range m.rng.IntN(600) {
 			m.change()

@@ -137,36 +137,31 @@ type Answer struct {
 // Errors: kafka.ErrLeaseLost, ErrClosed.
 func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 	q := m.queue
-	now := time.Now()
 	q.mu.Lock()
 	defer q.unlock()
 	if m.left {
 		return nil, kafka.ErrClosed
 	}
+	q.begin()
 	for _, a := range answers {
-		if err := m.check(a.Lease, now); err != nil {
+		if err := m.check(a.Lease, q.now.Time); err != nil {
 			return nil, err
 		}
 	}
 
-	q.prepareAnswers(answers...)
+	q.findDuplicatesOf(answers)
 	for _, a := range answers {
 		a.Lease.end(a)
 	}
 	return q.commitWithin(commitDelay), nil
 }
 
-// prepareAnswers precedes the end of leases. Accepting a plain job needs nothing. A job with an id must stay open until
-// the records that were produced meanwhile are read, since those may be its duplicates.
-func (q *Queue) prepareAnswers(answers ...Answer) {
-	if !slices.ContainsFunc(answers, func(a Answer) bool { return a.Verdict != Accept || a.Lease.before != nil }) {
-		return
-	}
-	q.begin()
+// findDuplicatesOf precedes the end of leases. A job with an id stays open until the records that were produced meanwhile
+// have been read, since those may be its duplicates.
+func (q *Queue) findDuplicatesOf(answers []Answer) {
 	hasID := func(a Answer) bool { return a.Lease.before != nil && a.Lease.before.ID != "" }
 	if q.stopped == nil && slices.ContainsFunc(answers, hasID) {
 		q.applyInbox()
-		q.budget = glanceBudget // rounds read ahead too, and should do the bulk
 		q.readAheadForIDs()
 	}
 }

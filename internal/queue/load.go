@@ -35,7 +35,7 @@ func (p *partition) load(start, stable int64) error {
 	}
 
 	p.runs = loadRunSet(floor.RunsFrom(), stored)
-	p.book = q.store.NewJobBook(p.id, q.name, p.topic.ids, floor.Jobs)
+	p.book = q.store.NewJobBook(p.id, q.name, p.topic.ids, &q.jobCache, floor.Jobs)
 	p.cleanedBefore = floor.Cleaned
 	p.noteCompaction(cleaned)
 	if summary := floor.Jobs; summary != nil {
@@ -113,7 +113,7 @@ func (p *partition) dropLostBook() error {
 func (p *partition) restartAt(offset int64) {
 	q := p.queue
 	if p.book == nil {
-		p.book = q.store.NewJobBook(p.id, q.name, p.topic.ids, nil)
+		p.book = q.store.NewJobBook(p.id, q.name, p.topic.ids, &q.jobCache, nil)
 	}
 	p.book.Clear()
 	p.runs = newRunSet(offset)

@@ -210,6 +210,9 @@ func (p *partition) abandon() {
 	p.deleted = true
 	p.suspend()
 	p.dropClaims()
+	if p.book != nil {
+		p.book.DropCache()
+	}
 }
 
 // reachUnsynced gets at records that are only written. If they are few, they share the sync of their first attempt.

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -138,7 +139,7 @@ func (pool *Pool) NewWorker() *Worker {
 func (w *Worker) Acquire() (*Lease, error) {
 	r := &w.request
 	r.member.queue.mu.Lock()
-	w.applyAccept()
+	w.passOnAccept()
 	r.leases = w.room[:0]
 	r.ended = false
 	if !r.submit() {
@@ -152,19 +153,27 @@ func (w *Worker) Acquire() (*Lease, error) {
 	return r.leases[0], nil
 }
 
-// AcceptWithNext accepts the lease in the worker's next call, which must follow at once. Workers compete for the
-// queue's lock, and this way each takes it once for a job. It does nothing if the lease has ended by then.
+// AcceptWithNext accepts the lease after the worker's next call, which must follow at once. It does nothing if the lease
+// has ended by then.
+//
+// Workers compete for the queue's lock. This way each takes it once for a job, and only to join two lists. The round that
+// follows applies all accepts together, unless another caller of lock comes first.
 func (w *Worker) AcceptWithNext(l *Lease) { w.accepted = l }
 
-func (w *Worker) applyAccept() {
-	l := w.accepted
-	w.accepted = nil
-	if l == nil || l.ended {
-		return
+func (w *Worker) passOnAccept() {
+	if l := w.accepted; l != nil {
+		q := l.queue()
+		q.accepts = append(q.accepts, Answer{Lease: l, Verdict: Accept})
+		w.accepted = nil
 	}
-	answer := Answer{Lease: l, Verdict: Accept}
-	l.queue().prepareAnswers(answer)
-	l.end(answer)
+}
+
+func (q *Queue) applyAccepts() {
+	q.findDuplicatesOf(q.accepts)
+	for _, a := range q.accepts {
+		a.Lease.end(a)
+	}
+	q.accepts = slices.Delete(q.accepts, 0, len(q.accepts))
 }
 
 // Close ends the worker.
@@ -172,5 +181,9 @@ func (w *Worker) Close() {
 	q := w.request.member.queue
 	q.mu.Lock()
 	defer q.unlock()
-	w.applyAccept()
+	w.passOnAccept()
+	if len(q.accepts) > 0 {
+		q.begin()
+		q.applyAccepts()
+	}
 }

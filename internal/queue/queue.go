@@ -46,6 +46,7 @@ type Queue struct {
 	requests  []*request // waiting, oldest first
 	serving   []*request // their attempts are being committed
 	wakeAsked bool       // a request has asked for a round since the last one began
+	accepts   []Answer   // see Worker.AcceptWithNext
 	leases    map[leaseKey]*Lease
 	idsInWork int // jobs with an id; see readAheadForIDs
 	suspects  suspects
@@ -60,6 +61,7 @@ type Queue struct {
 	heldBytes    int          // of the partitions' current batches
 	readBytes    int          // of the batches that the current round or copy step has read
 	cache        batchCache
+	jobCache     meta.JobCache
 	listings     int // running calls of Jobs
 
 	// Storing; see commit.go.
@@ -189,7 +191,7 @@ func (q *Queue) post(fn func(in *inbox) bool) {
 // wake asks for a round. It needs no lock.
 func (q *Queue) wake() { q.post(func(*inbox) bool { return true }) }
 
-// lock takes mu and applies the inbox. After an error mu is not held.
+// lock takes mu, and applies the inbox and the workers' accepts. After an error mu is not held.
 func (q *Queue) lock() error {
 	q.mu.Lock()
 	if err := q.stopped; err != nil {
@@ -198,6 +200,10 @@ func (q *Queue) lock() error {
 	}
 	q.begin()
 	q.applyInbox()
+	if len(q.accepts) > 0 {
+		q.applyAccepts()
+		q.begin() // the chores of their partitions are due again
+	}
 	return nil
 }
 
