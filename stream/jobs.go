@@ -24,6 +24,9 @@ const (
 	HeaderJobID = kafka.HeaderJobID
 )
 
+// MaxJobID is the greatest length of a job's id in bytes.
+const MaxJobID = meta.MaxJobID
+
 // NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
 // a millisecond. A cluster refuses the record with ErrUnsupported.
 func NotBefore(t time.Time) Header {
@@ -109,7 +112,7 @@ func (s *JobState) UnmarshalText(text []byte) error {
 
 // Job is a record with its state in one queue. Its bytes belong to the caller.
 type Job struct {
-	// Record has only its topic, partition and offset if the job is finished and has left the log.
+	// Record has only its topic, partition and offset if the job is finished and has left the log. Due is zero then.
 	Record
 	ID       string // "": none
 	State    JobState

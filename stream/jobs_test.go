@@ -94,6 +94,7 @@ func TestJobIDs(t *testing.T) {
 		r.enqueue("", "first", stream.JobID("x"))
 		r.get("x", "first ready after 0")
 		ds := r.receive(q, 0, "first#1")
+		kit.Eq(t, "id", ds[0].ID, "x")
 		other := stream.Record{Topic: "more", Headers: []stream.Header{stream.JobID("x")}, Acks: stream.AcksWritten}
 		kit.Must(r.producer().ProduceSync(r.ctx, &other))(t)
 		r.get("x", "first in-work after 1")

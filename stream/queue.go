@@ -63,6 +63,7 @@ type Queue interface {
 // an answer is for.
 type Delivery struct {
 	Record
+	ID       string    // see JobID; "": none
 	Attempt  int       // starts at 1; durable before the delivery
 	Deadline time.Time // end of the lease
 
@@ -154,7 +155,10 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 // newDelivery takes the record out of a lease, so it is called once for each.
 func newDelivery(lease *queue.Lease) *Delivery {
 	record := lease.TakeRecord()
-	return &Delivery{Record: ownRecord(record), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline, lease: lease}
+	return &Delivery{
+		Record: ownRecord(record), ID: lease.JobID(), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline,
+		lease: lease,
+	}
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.

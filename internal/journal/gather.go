@@ -25,6 +25,10 @@ func (g *Gatherer) Synced(callers int32, took time.Duration) {
 	g.took = took
 }
 
+func (g *Gatherer) expected() int32 { return slices.Max(g.callers[:max(g.Rounds, 1)]) }
+
+func (g *Gatherer) limit() time.Duration { return 2 * g.took }
+
 // Gather ends after this many yields without a new caller: usually, and while one is known to come. A time limit alone
 // would never be reached in virtual time.
 const (
@@ -40,7 +44,7 @@ const (
 // and, under a CPU quota, stalls of 10 ms.
 func (g *Gatherer) Gather(callers *atomic.Int32, coming func() bool) {
 	began := time.Now()
-	expected := slices.Max(g.callers[:max(g.Rounds, 1)])
+	expected := g.expected()
 	joined := callers.Load()
 	for idle := 0; ; idle++ {
 		missing := joined < expected && idle < maxIdleYields
@@ -48,7 +52,7 @@ func (g *Gatherer) Gather(callers *atomic.Int32, coming func() bool) {
 			return
 		}
 		runtime.Gosched()
-		if time.Since(began) > 2*g.took {
+		if time.Since(began) > g.limit() {
 			return
 		}
 		if now := callers.Load(); now > joined {

@@ -54,8 +54,9 @@ type Journal struct {
 	named    bool   // RUNNEL may name a journal
 	gatherer Gatherer
 
-	announced atomic.Int32   // commits that are being prepared
-	leaders   sync.WaitGroup // of the unfinished rounds; Close waits for them
+	announced  atomic.Int32   // commits that are being prepared
+	storeMoved chan struct{}  // capacity 1; see noteStore
+	leaders    sync.WaitGroup // of the unfinished rounds; Close waits for them
 
 	mu struct {
 		sync.Mutex
@@ -91,6 +92,7 @@ var errLeftOver = errors.New("the journal of the last run is still needed")
 // caller writes that back, or holds it with Inherit, and then calls Tidy.
 func New(o Options, leftOver bool) *Journal {
 	j := &Journal{o: o, fileBytes: o.FileBytes, turn: make(chan struct{}, 1), named: leftOver}
+	j.storeMoved = make(chan struct{}, 1)
 	j.gatherer.Rounds = 4
 	if j.fileBytes == 0 {
 		j.fileBytes = MaxFileBytes
@@ -115,7 +117,11 @@ func (j *Journal) reset() {
 
 // Announce adds n to the number of commits of the store that are being prepared. The next round waits a little for one,
 // which would otherwise miss it and wait for two syncs.
-func (j *Journal) Announce(n int32) { j.announced.Add(n) }
+func (j *Journal) Announce(n int32) {
+	if announced := j.announced.Add(n); announced == 0 {
+		j.noteStore()
+	}
+}
 
 // Protect makes the journal at least as private as p, from the next round on.
 func (j *Journal) Protect(p vfs.Privacy) {

@@ -106,7 +106,7 @@ func (r *Round) lead() {
 	defer j.leaders.Done()
 	j.turn <- struct{}{}
 	defer func() { <-j.turn }()
-	j.gatherer.Gather(&r.callers, r.commitIsComing)
+	r.gather()
 
 	j.mu.Lock()
 	j.mu.open = nil
@@ -130,6 +130,38 @@ func (r *Round) lead() {
 		}
 	}
 	close(r.done)
+}
+
+// manyCallers is the number from which a leader sleeps while it waits for a commit.
+const manyCallers = 8
+
+// gather waits for the round's callers. If they are many, it sleeps until a commit that is coming has been staged, and so
+// lends its processor to the goroutines that prepare that. For a few, waking up would take longer than they do.
+func (r *Round) gather() {
+	g := &r.j.gatherer
+	if g.expected() < manyCallers || g.limit() == 0 || !r.commitIsComing() {
+		g.Gather(&r.callers, r.commitIsComing)
+		return
+	}
+
+	timer := time.NewTimer(g.limit())
+	defer timer.Stop()
+	for r.commitIsComing() {
+		select {
+		case <-r.j.storeMoved:
+		case <-timer.C:
+			return
+		}
+	}
+	g.Gather(&r.callers, nil)
+}
+
+// noteStore tells a leader in gather that commitIsComing may have changed.
+func (j *Journal) noteStore() {
+	select {
+	case j.storeMoved <- struct{}{}:
+	default:
+	}
 }
 
 // commitIsComing reports whether the round should wait for a commit of the store; see Journal.Announce.

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"runtime"
 	"slices"
 	"time"
 
@@ -57,7 +56,7 @@ func (q *Queue) round() (hasMembers bool) {
 	}
 
 	now := time.Now()
-	expectedArrivals := q.arrivals.Load() + int64(len(served))
+	expectedArrivals := q.gatherer.arrivals.Load() + int64(len(served))
 	for _, r := range served {
 		r.handOut(now)
 	}
@@ -71,7 +70,7 @@ func (q *Queue) round() (hasMembers bool) {
 		r.done <- struct{}{}
 	}
 	if severalWorkers {
-		q.gather(expectedArrivals, now.Sub(began))
+		q.gatherer.await(expectedArrivals, len(served), now.Sub(began))
 	}
 	return hasMembers
 }
@@ -105,21 +104,6 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 		}
 	}
 	return served
-}
-
-// gather lets the workers of the last round run, so that those with quick jobs are all in the next one. Otherwise the
-// first to finish would start a sync for itself. It ends when no more arrive, and takes no longer than a sync.
-func (q *Queue) gather(expected int64, limit time.Duration) {
-	const patience = 100 // yields without an arrival
-	began := time.Now()
-	last := q.arrivals.Load()
-	for idle := 0; last < expected && idle < patience && time.Since(began) <= limit; idle++ {
-		runtime.Gosched()
-		if n := q.arrivals.Load(); n != last {
-			last = n
-			idle = 0
-		}
-	}
 }
 
 // assign creates leases for the waiting requests, and returns the requests that have got some.

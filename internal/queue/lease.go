@@ -83,6 +83,14 @@ func (r *request) lease(p *partition, c candidate, alone bool) {
 
 func (l *Lease) queue() *Queue { return l.partition.queue }
 
+// JobID returns the id of the job, or "".
+func (l *Lease) JobID() string {
+	if l.before == nil {
+		return ""
+	}
+	return l.before.ID
+}
+
 // TakeRecord returns the record, once. From then on the lease does not keep the record's batch in memory.
 func (l *Lease) TakeRecord() *Record {
 	record := l.record
@@ -159,7 +167,7 @@ func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 // findDuplicatesOf precedes the end of leases. A job with an id stays open until the records that were produced meanwhile
 // have been read, since those may be its duplicates.
 func (q *Queue) findDuplicatesOf(answers []Answer) {
-	hasID := func(a Answer) bool { return a.Lease.before != nil && a.Lease.before.ID != "" }
+	hasID := func(a Answer) bool { return a.Lease.JobID() != "" }
 	if q.stopped == nil && slices.ContainsFunc(answers, hasID) {
 		q.applyInbox()
 		q.readAheadForIDs()

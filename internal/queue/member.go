@@ -88,7 +88,7 @@ func (r *request) submit() bool {
 		return false
 	}
 	q.requests = append(q.requests, r)
-	q.arrivals.Add(1)
+	q.gatherer.arrive()
 	mustWake := !q.wakeAsked
 	q.wakeAsked = true
 	q.unlock()

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -30,7 +29,7 @@ type Queue struct {
 
 	inbox      inbox
 	goroutines sync.WaitGroup
-	arrivals   atomic.Int64 // calls of Acquire; see gather
+	gatherer   gatherer
 
 	mu       sync.Mutex // guards all below, and the queue's partitions, members, requests and leases
 	stopped  error      // why it takes no more calls
@@ -156,6 +155,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		copyNow:     make(chan struct{}, 1),
 	}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
+	q.gatherer.complete = make(chan struct{}, 1)
 	q.commitTimer.Init(q.wake)
 	q.wallWatch.init(q.clock, func() {
 		q.post(func(in *inbox) bool {
