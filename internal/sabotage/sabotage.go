@@ -71,5 +71,6 @@ const (
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
-	ReplayAnyTopic, MetadataFirst, SweepOpenJob, TickTwice,
+	ReplayAnyTopic, MetadataFirst, SweepOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
+	CancelIgnored,
 }

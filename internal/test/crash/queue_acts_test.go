@@ -106,7 +106,7 @@ func (b *queueBoot) redrive(r *rand.Rand) {
 			j := m.onDeadLetter(&d)
 			if yes = j != nil && chance(r, 0.7); yes {
 				m.note(j, "redrive")
-				j.redriven, j.used, j.crashes = true, j.used|1, 0
+				j.redriven, j.used = true, j.used|1
 				chosen = append(chosen, j)
 			}
 		})
@@ -151,7 +151,7 @@ func (b *queueBoot) work(r *rand.Rand) {
 			Interceptors: []stream.ConsumerInterceptor{w},
 		}
 		use, drain := w.receiveFor, time.Duration(0)
-		if chance(r, 0.5) {
+		if w.runs = chance(r, 0.5); w.runs {
 			use, drain = w.runFor, w.config.DrainTimeout
 		}
 		closing := false
@@ -244,7 +244,7 @@ func (w *queueWorker) runFor(d time.Duration) {
 	<-done
 }
 
-// handle is the handler of Run. It works on when its context ends.
+// handle is the handler of Run. It works on when its context ends, and what it returns then counts.
 func (w *queueWorker) handle(ctx context.Context, d *stream.Delivery) error {
 	var (
 		l          *queueLease
@@ -267,14 +267,13 @@ func (w *queueWorker) handle(ctx context.Context, d *stream.Delivery) error {
 	pause(w.ctx, work)
 	w.observe(func(m *queueModel) {
 		late := time.Now().After(l.deadline)
-		if m.holds(l) && ctx.Err() != nil || late && ctx.Err() == nil {
+		if m.holds(l) && time.Now().Before(l.deadline) && ctx.Err() != nil || late && ctx.Err() == nil {
 			m.failJob(l.job, "G3: the handler's context does not end with its lease: %v after %v", ctx.Err(), work)
 		}
 		if late {
 			m.stats.Late++
-		} else {
-			m.onAnswer(l, a, reason, w.config.Backoff(l.attempt), m.holds(l))
 		}
+		m.onAnswer(l, a, reason, w.config.Backoff(l.attempt), m.holds(l))
 	})
 	switch {
 	case a == answerAccept:

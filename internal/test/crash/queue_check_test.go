@@ -35,13 +35,14 @@ func viewQueue(
 	return v, err
 }
 
-// awaitIdleQueue polls until the queue has only accepted and dead records.
+// awaitIdleQueue polls until the queue has only accepted, dead and scheduled records, and those that are held
+// behind scheduled ones.
 func awaitIdleQueue(ctx context.Context, eng *stream.Engine, every, limit time.Duration) error {
 	for begin := time.Now(); pause(ctx, every); {
 		gs, err := eng.Admin().Groups(ctx, queueName)
 		if err == nil {
 			s := gs[0].Queue.QueueStats
-			if s.Ready == 0 && s.InWork == 0 && s.Waiting == 0 {
+			if s.Ready == 0 && s.InWork == 0 && s.Waiting == 0 && (s.Held == 0 || s.Scheduled > 0) {
 				return nil
 			}
 			err = fmt.Errorf("%+v", s)

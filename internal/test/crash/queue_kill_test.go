@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/bits"
 	"math/rand/v2"
 	"os"
 	"sync"
@@ -56,14 +57,18 @@ func TestQueuePoisonKillsItsProcess(t *testing.T) {
 			if maxAttempts != 2 && os.Getenv(queueChildEnv) == "" {
 				kit.Slow(t)
 			}
-			shared := min(2, maxAttempts) // crashes before the records are delivered alone
+			shared := min(2, maxAttempts) // crashes with all records in work
 			run, m := newQueueLoop(t, poisonWorkload(maxAttempts, shared))
 			m.maxAttempts = maxAttempts
-			crashes := max(maxAttempts, shared+1)
-			for round := 1; round <= crashes+1; round++ {
+			for round := 1; !m.idle; round++ {
 				kit.Must(run.runChild(round, crashPoint{lines: math.MaxInt, hang: time.Minute}, nil))(t)
-				kit.Eq(t, fmt.Sprintf("G6: child %d survives", round), m.idle, round > crashes)
+				// Each crash halves the suspects, and the last one runs alone.
+				if limit := max(maxAttempts, shared+bits.Len(queueKillWorkers)+1); round > limit && !m.idle {
+					t.Fatalf("G6: child %d crashes too", round)
+				}
 			}
+			crashes := m.starts - 1
+			kit.Eq(t, "G6: it has had its attempts, and one alone", crashes >= max(maxAttempts, shared+1), true)
 			kit.Check(t, m.check(run.dir, nil, true))
 			kit.Eq(t, "G6: accepted records", len(m.accepted), queueKillWorkers-1)
 			kit.Eq(t, "G6: dead records", len(m.dead), 1)
@@ -222,6 +227,7 @@ func poisonWorkload(maxAttempts, shared int) ChildWorkload {
 // A queueKillModel is what the children of a queue have reported.
 type queueKillModel struct {
 	maxAttempts       int
+	starts            int      // of a child
 	ends              [2]int64 // of the acknowledged records, by partition
 	attempts          map[queuePosition]int
 	accepted, durable map[queuePosition]bool
@@ -235,6 +241,8 @@ func (m *queueKillModel) onPowerCut() {}
 func (m *queueKillModel) onLine(l childLine) (err error) {
 	at := queuePosition{queueParts[l.partition], l.offset}
 	switch l.kind {
+	case "ready":
+		m.starts++
 	case "record":
 		m.stats.Acked++
 		m.ends[l.partition] = l.offset + 1
@@ -245,7 +253,7 @@ func (m *queueKillModel) onLine(l childLine) (err error) {
 		if m.durable[at] {
 			return fmt.Errorf("G5: %v is delivered after a durable accept", at)
 		}
-		if attempt <= m.attempts[at] || attempt > m.maxAttempts+1 {
+		if attempt <= m.attempts[at] || attempt > m.maxAttempts+m.starts-1 { // only a kill gives one more
 			return fmt.Errorf("G4: %v has attempt %d after attempt %d", at, attempt, m.attempts[at])
 		}
 		m.attempts[at] = attempt

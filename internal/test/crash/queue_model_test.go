@@ -22,7 +22,7 @@ type queueModel struct {
 
 // queueStats counts what a campaign has exercised.
 type queueStats struct {
-	Jobs, Deliveries, Alone, Late, Returned, Dead, Redriven int
+	Jobs, Deliveries, Extra, Late, Returned, Dead, Redriven int
 	Kills, Cuts, Faults, ClockSteps                         int
 }
 
@@ -48,7 +48,6 @@ type queueJob struct {
 	used     uint64      // bit n is set if the job may have used n attempts
 	last     *queueLease // nil before the first delivery and after a redrive
 	redriven bool        // a redrive may have taken effect since last
-	crashes  int         // in a row, with the job certainly in work
 	trace    []string
 }
 
@@ -62,6 +61,8 @@ const (
 
 // A queueHolder is the model of a Queue value.
 type queueHolder struct {
+	runs     bool      // it uses Run, whose handlers keep their records after the deadline
+	stopAt   time.Time // zero until it is stopped
 	returnAt time.Time // from then on it may return its records; zero until it is stopped
 }
 
@@ -74,7 +75,6 @@ type queueLease struct {
 	boot     int
 	attempt  int
 	deadline time.Time
-	alone    bool // no other lease may hold beside it
 	innocent bool // ended by a crash while another lease held
 
 	answer   queueAnswer // "" unless one may have taken effect
@@ -85,6 +85,9 @@ type queueLease struct {
 	applied  bool // the answer holds until the engine stops
 	durable  bool // the answer holds for good
 }
+
+// lasts reports whether the lease has certainly not run out.
+func (l *queueLease) lasts() bool { return l.holder.runs || time.Now().Before(l.deadline) }
 
 func (m *queueModel) note(j *queueJob, format string, args ...any) {
 	prefix := fmt.Sprintf("\n\t%s, start %d: ", time.Now().Format("04:05.000"), m.boot)
@@ -103,7 +106,7 @@ func (m *queueModel) failJob(j *queueJob, format string, args ...any) {
 
 // holds reports whether a lease certainly holds.
 func (m *queueModel) holds(l *queueLease) bool {
-	return l != nil && l.boot == m.boot && l.answer == "" && time.Now().Before(l.deadline) && !l.holder.returning()
+	return l != nil && l.boot == m.boot && l.answer == "" && l.lasts() && !l.holder.returning()
 }
 
 // binding reports whether a lease's answer is certainly in effect.
@@ -164,15 +167,8 @@ func (m *queueModel) onDelivery(h *queueHolder, d *stream.Delivery, lease time.D
 		m.checkRedelivery(j.last, d.Attempt)
 	}
 	l := &queueLease{job: j, holder: h, boot: m.boot, attempt: d.Attempt, deadline: d.Deadline}
-	if l.alone = j.crashes >= 2 || m.exhausted(d.Attempt-1); l.alone {
-		m.stats.Alone++
-	}
-	for _, other := range m.jobs {
-		if m.holds(other.last) && l.alone {
-			m.failJob(j, "G6: not alone, %s is in work", other.id)
-		} else if m.holds(other.last) && other.last.alone {
-			m.failJob(other, "G6: not alone, %s is delivered", j.id)
-		}
+	if m.exhausted(d.Attempt - 1) {
+		m.stats.Extra++
 	}
 	j.last, j.used, j.redriven = l, 1<<max(d.Attempt, 0), false
 	j.mayCopy = j.mayCopy || m.exhausted(d.Attempt)
@@ -187,9 +183,6 @@ func (m *queueModel) checkRedelivery(l *queueLease, attempt int) {
 	j, sameBoot := l.job, l.boot == m.boot
 	if attempt == l.attempt {
 		m.stats.Returned++
-	}
-	if sameBoot {
-		j.crashes = 0
 	}
 	switch {
 	case m.holds(l):
@@ -229,9 +222,9 @@ func (m *queueModel) onStop(h *queueHolder, drain time.Duration) {
 	if !h.returnAt.IsZero() {
 		return
 	}
-	h.returnAt = time.Now().Add(drain)
+	h.stopAt, h.returnAt = time.Now(), time.Now().Add(drain)
 	for _, j := range m.jobs {
-		if l := j.last; l != nil && l.holder == h && !l.durable && !l.deadline.Before(h.returnAt) {
+		if l := j.last; l != nil && l.holder == h && !l.durable && (h.runs || !l.deadline.Before(h.returnAt)) {
 			m.note(j, "its queue stops within %v", drain)
 			j.used |= 1 << (l.attempt - 1)
 		}
@@ -245,8 +238,18 @@ func (m *queueModel) onStopped(h *queueHolder) {
 		case l == nil || l.holder != h || l.durable || j.redriven:
 		case l.applied:
 			m.onDurable(l)
-		case l.answer == "" && time.Now().Before(l.deadline):
+		case l.answer == "" && time.Now().Before(l.deadline): // a handler that overruns has used its attempt
 			m.note(j, "returned")
+			j.used = 1 << (l.attempt - 1)
+		}
+	}
+}
+
+// onKillInDrain records a kill on a healthy disk. It uses no attempt of a handler whose Run has begun to stop.
+func (m *queueModel) onKillInDrain() {
+	for _, j := range m.jobs {
+		if l := j.last; m.holds(l) && !l.holder.stopAt.IsZero() && time.Now().After(l.holder.stopAt) {
+			m.note(j, "killed in a drain")
 			j.used = 1 << (l.attempt - 1)
 		}
 	}
@@ -263,12 +266,8 @@ func (m *queueModel) onEnd(how string, clean bool) {
 	for _, j := range m.jobs {
 		m.note(j, "%s", how)
 		if m.holds(j.last) {
-			j.crashes++
 			j.last.innocent = inWork > 1
 			continue
-		}
-		if j.crashes < 2 || j.last != nil && j.last.boot == m.boot {
-			j.crashes = 0
 		}
 		if !clean {
 			j.used |= j.used << 1

@@ -141,6 +141,9 @@ func (b *queueBoot) crash(place string) {
 	} else {
 		b.model.stats.Kills++
 	}
+	if !im.Cut && !b.fault.hit() {
+		b.model.onKillInDrain()
+	}
 	b.model.onEnd(im.place+b.faultText(), false)
 	b.next, b.ended = im.disk, true
 }

@@ -45,7 +45,13 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
 	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
 
-	sabotage.TickTwice: {"TestCronAsAModel", "1", "C5"},
+	sabotage.JobLost:       {"TestJobsAsAModel", "3", "G1:"},
+	sabotage.JobEarly:      {"TestJobsAsAModel", "3", "G8"},
+	sabotage.KeyOverLimit:  {"TestJobsAsAModel", "3", "G9"},
+	sabotage.KeyOutOfOrder: {"TestJobsAsAModel", "3", "G9"},
+	sabotage.IDForgotten:   {"TestJobsAsAModel", "3", "G10"},
+	sabotage.CancelIgnored: {"TestJobsAsAModel", "3", "G11"},
+	sabotage.TickTwice:     {"TestCronAsAModel", "1", "C5"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.

@@ -1,0 +1,433 @@
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// act makes one random call.
+func (b *jobsBoot) act() {
+	switch n := b.r.IntN(100); {
+	case n < 22:
+		b.enqueue()
+	case n < 38:
+		pause(b.ctx, ticks(b.r, 1, []int{5, 30, 150}[b.r.IntN(3)]))
+	case n < 40:
+		pause(b.ctx, ticks(b.r, 500, 9000)) // for the cleaner
+	case n < 50:
+		b.receive()
+	case n < 60:
+		b.answer()
+	case n < 70:
+		b.audit()
+	case n < 77:
+		b.cancelJobs()
+	case n < 83:
+		b.runNow()
+	case n < 89:
+		b.stepClock(ticks(b.r, -200, 200) * []time.Duration{1, 1, 3600}[b.r.IntN(3)])
+	case n < 93 && b.stopRun == nil:
+		b.startRun()
+	case n < 93:
+		b.stopRun()
+	case n < 96:
+		b.setPaused(!b.m.mayBePaused && chance(b.r, 0.5))
+	case n < 98:
+		b.deleteRecords()
+	case b.closeQueue():
+		b.openQueue()
+	}
+}
+
+func (b *jobsBoot) stepClock(d time.Duration) {
+	synctest.Wait()
+	b.update(func(m *jobsModel) {
+		m.stats.ClockSteps++
+		m.beforeStep()
+		b.skew.Add(int64(d))
+		m.findBlockers()
+	})
+}
+
+// drawJobs adds a burst of jobs to the model, and returns their records.
+func (b *jobsBoot) drawJobs(m *jobsModel, inTxn bool, acks stream.Acks) (jobs []*jobModel, rs []stream.Record) {
+	r := b.r
+	share := func() float64 { return []float64{0, 0.3, 0.7, 1}[r.IntN(4)] }
+	withKey, withID, withDue := max(share(), share()), share(), share()
+	parts := queueParts[r.IntN(len(queueParts)):]
+	spread := []int{0, 50, 300, 100_000}[r.IntN(4)]
+	first := m.wall().Add(ticks(r, -20, 100))
+	for range between(r, 1, b.burst) {
+		j := &jobModel{committed: !inTxn}
+		j.TopicPartition = parts[r.IntN(len(parts))]
+		record := stream.Record{Topic: j.Topic, Partition: j.Partition, Value: fmt.Append(nil, len(m.all)), Acks: acks}
+		if chance(r, withKey) {
+			j.key = fmt.Sprint("key ", r.IntN(b.keys))
+			record.Key = []byte(j.key)
+		}
+		if chance(r, withID) {
+			j.id = fmt.Sprint("id ", []int{r.IntN(b.ids), b.ids + len(m.all)}[r.IntN(2)])
+			record.Headers = append(record.Headers, stream.JobID(j.id))
+		}
+		if chance(r, withDue) {
+			j.due = first.Add(ticks(r, 0, spread))
+			record.Headers = append(record.Headers, stream.NotBefore(j.due))
+		}
+		m.onSend(j)
+		jobs, rs = append(jobs, j), append(rs, record)
+	}
+	m.findBlockers()
+	return jobs, rs
+}
+
+// enqueue sends a burst of jobs, with or without a transaction.
+func (b *jobsBoot) enqueue() {
+	var sender stream.Sender = b.plain
+	var tx stream.Txn
+	if chance(b.r, 0.3) {
+		var err error
+		if tx, err = b.txn.Begin(b.ctx); !b.succeededUnlessShaky("begin", err) {
+			return
+		}
+		sender = tx
+	}
+	acks := []stream.Acks{stream.AcksWritten, stream.AcksSynced}[b.r.IntN(2)]
+	var jobs []*jobModel
+	var rs []stream.Record
+	if !b.update(func(m *jobsModel) { jobs, rs = b.drawJobs(m, tx != nil, acks) }) {
+		return
+	}
+	each := func(f func(i int, j *jobModel)) {
+		b.update(func(*jobsModel) {
+			for i, j := range jobs {
+				f(i, j)
+			}
+		})
+	}
+	results, err := sender.ProduceAll(b.ctx, rs, nil)
+	if tx != nil {
+		pause(b.ctx, ticks(b.r, -5, 5))
+		if err != nil || chance(b.r, 0.25) {
+			b.succeededUnlessShaky("abort", errors.Join(err, tx.Abort(b.ctx)))
+			each(func(_ int, j *jobModel) { j.now, j.stored = fateDropped, fateDropped })
+			return
+		}
+		each(func(_ int, j *jobModel) { j.committed = true })
+		err = tx.Commit(b.ctx)
+	}
+	if b.succeededUnlessShaky("produce", err) {
+		each(func(i int, j *jobModel) {
+			j.offset, j.sent = results[i].Receipt.Offset, true
+			j.durable = j.durable || tx != nil || acks == stream.AcksSynced
+		})
+	}
+}
+
+// succeededUnlessShaky is succeeded for a producer, which a failure leaves unable to go on until heal replaces it.
+func (b *jobsBoot) succeededUnlessShaky(call string, err error) bool {
+	if b.isShaky() {
+		return err == nil
+	}
+	return b.succeeded(call, err)
+}
+
+// drawAnswer returns an answer. The caller holds mu.
+func (b *jobsBoot) drawAnswer() jobAnswer {
+	r := b.answerRand
+	delay, reason := ticks(r, 0, []int{3, 100}[r.IntN(2)]), fmt.Sprintf("reason %04x", r.IntN(1<<16))
+	switch n := r.IntN(20); {
+	case n < 11 || b.finishing:
+		return jobAnswer{verdict: answerAccept}
+	case n < 16:
+		return jobAnswer{answerRelease, delay, reason}
+	case n < 18:
+		return jobAnswer{verdict: answerSnooze, delay: delay}
+	}
+	return jobAnswer{verdict: answerReject, reason: reason}
+}
+
+func (b *jobsBoot) startRun() {
+	ctx, cancel := context.WithCancel(b.ctx)
+	done := make(chan error)
+	go func() { done <- b.q.Run(ctx, b.handle) }()
+	b.stopRun = func() {
+		cancel()
+		b.succeeded("run", <-done, context.Canceled)
+		b.stopRun = nil
+	}
+}
+
+// handle is the handler of Run. It works on when its context ends.
+func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
+	var j *jobModel
+	var work time.Duration
+	b.update(func(m *jobsModel) {
+		if errors.Is(context.Cause(ctx), stream.ErrJobCancelled) { // between its lease and this call
+			if j := m.jobOf(&d.Record); j != nil && !j.wasDoomed {
+				m.failJobs("G11: its context says that it is cancelled", j)
+			}
+			return
+		}
+		j, work = m.onStart(d), ticks(b.answerRand, -2, 6)
+		m.running++
+		b.maybeCrash("at a delivery")
+	})
+	if j == nil {
+		return nil
+	}
+	pause(b.ctx, work)
+	var a jobAnswer
+	b.update(func(m *jobsModel) {
+		if j.cancelled && ctx.Err() == nil {
+			m.failJobs("G11: cancelled, but its context goes on", j)
+		}
+		a = b.drawAnswer()
+		m.running--
+		m.onAnswer(j, a)
+	})
+	switch a.verdict {
+	case answerRelease:
+		return stream.RetryAfter(a.delay, errors.New(a.reason))
+	case answerSnooze:
+		return stream.Snooze(a.delay)
+	case answerReject:
+		return stream.Reject(errors.New(a.reason))
+	}
+	return nil
+}
+
+func (b *jobsBoot) receive() {
+	ctx, cancel := context.WithTimeout(b.ctx, ticks(b.r, 1, 20))
+	defer cancel()
+	ds, err := b.q.Receive(ctx, between(b.r, 1, b.burst))
+	b.succeeded("receive", err, context.DeadlineExceeded)
+	b.update(func(m *jobsModel) {
+		for _, d := range ds {
+			if m.onStart(d) != nil {
+				b.hand = append(b.hand, d)
+			}
+		}
+	})
+}
+
+// answer gives some deliveries of Receive one answer.
+func (b *jobsBoot) answer() {
+	if len(b.hand) == 0 {
+		return
+	}
+	var a jobAnswer
+	var ds []*stream.Delivery
+	var jobs []*jobModel
+	var mayBeGone bool
+	b.update(func(m *jobsModel) {
+		for a = b.drawAnswer(); a.verdict == answerSnooze; {
+			a = b.drawAnswer()
+		}
+		if a.verdict == answerRelease {
+			a.reason = ""
+		}
+		// One lost lease would fail the whole call.
+		for n := between(b.r, 1, 2*len(b.hand)); n > 0 && len(b.hand) > 0 && !mayBeGone; n-- {
+			j := m.jobOf(&b.hand[0].Record)
+			certain := m.isCertainly(j, fateOpen)
+			if !certain && len(ds) > 0 {
+				break
+			}
+			mayBeGone = !certain
+			ds, jobs, b.hand = append(ds, b.hand[0]), append(jobs, j), b.hand[1:]
+			m.onAnswer(j, a)
+		}
+	})
+	var err error
+	switch a.verdict {
+	case answerAccept:
+		err = b.q.Accept(b.ctx, ds...)
+	case answerRelease:
+		err = b.q.Release(b.ctx, a.delay, ds...)
+	case answerReject:
+		err = b.q.Reject(b.ctx, errors.New(a.reason), ds...)
+	}
+	if mayBeGone && errors.Is(err, stream.ErrLeaseLost) || !b.succeeded(string(a.verdict), err) {
+		return
+	}
+	b.update(func(*jobsModel) {
+		for _, j := range jobs {
+			if a.verdict != answerRelease {
+				j.stored = j.now
+			}
+		}
+		b.maybeCrash("after an answer")
+	})
+}
+
+// drawFilter returns a filter that is likely to select something.
+func (b *jobsBoot) drawFilter() (f stream.JobFilter) {
+	f.All = true
+	if len(b.m.all) == 0 {
+		return f
+	}
+	b.update(func(m *jobsModel) {
+		j := m.all[len(m.all)-1-b.r.IntN(min(len(m.all), 3*b.burst))]
+		switch n := b.r.IntN(10); {
+		case n < 3 && j.id != "":
+			f.ID = j.id
+		case n < 5 && j.key != "":
+			f.Key = []byte(j.key)
+		case n < 6:
+			f.Topic, f.Partition, f.Offset = j.Topic, new(j.Partition), new(max(j.offset, 0))
+		case n < 8:
+			f.Topic, f.Partition = j.Topic, new(j.Partition)
+		}
+	})
+	if chance(b.r, 0.5) {
+		for range between(b.r, 1, 2) {
+			f.States = append(f.States, stream.JobState(between(b.r, int(stream.JobReady), int(stream.JobDead))))
+		}
+	}
+	return f
+}
+
+// selectJobs draws a filter for a change. It returns the jobs that the filter may select, and says which it must.
+func (b *jobsBoot) selectJobs() (f stream.JobFilter, jobs []*jobModel, must func(*jobModel) bool) {
+	f = b.drawFilter()
+	if f.States != nil && !b.audit() {
+		f.States = nil
+	}
+	// The change itself moves the other states on.
+	isSteady := func(s stream.JobState) bool { return s == stream.JobScheduled || s == stream.JobDead }
+	steady := !slices.ContainsFunc(f.States, func(s stream.JobState) bool { return !isSteady(s) })
+	b.update(func(m *jobsModel) {
+		for _, j := range m.all {
+			other := f.States != nil && !slices.Contains(f.States, j.shown) && (steady || isSteady(j.shown))
+			if j.matches(&f) && j.now.has(fateOpen|fateDead) && (!other || b.fault.At > 0) {
+				jobs = append(jobs, j)
+			}
+		}
+	})
+	begin := time.Now()
+	return f, jobs, func(j *jobModel) bool {
+		inState := slices.Contains(f.States, j.shown) && (steady || isSteady(j.shown)) && time.Now().Equal(begin)
+		// A failure may leave a transaction open, which hides the records after it.
+		return (f.States == nil || inState) && (j.seen || !b.isShaky() && j.offset >= 0)
+	}
+}
+
+func (b *jobsBoot) cancelJobs() {
+	f, jobs, must := b.selectJobs()
+	found := map[*jobModel]bool{}
+	b.update(func(m *jobsModel) {
+		for _, j := range jobs {
+			found[j] = m.isCertainly(j, fateOpen|fateDead)
+			m.doom(j, fmt.Sprint("Cancel", f.States))
+		}
+		b.freePlacesInHand(m)
+	})
+	n, err := b.jobs.Cancel(b.ctx, f)
+	if !b.succeeded("cancel", err) {
+		return
+	}
+	synctest.Wait() // for handlers that were about to start
+	b.update(func(m *jobsModel) {
+		m.counts.Cancelled += n
+		least := 0
+		for _, j := range jobs {
+			if j.doomed = b.isShaky(); !must(j) {
+				continue
+			}
+			if m.drop(j, found[j]); found[j] && j.now == fateDropped {
+				j.cancelled = true
+				least++
+			}
+		}
+		if n < least || n > len(jobs) {
+			m.failJobs(fmt.Sprintf("G11: Cancel(%+v) counts %d, want %d to %d", f, n, least, len(jobs)), jobs...)
+		}
+		b.maybeCrash("after Cancel")
+	})
+}
+
+// freePlacesInHand records that a delivery of Receive, unlike a handler, may lose its place when its job is dropped.
+func (b *jobsBoot) freePlacesInHand(m *jobsModel) {
+	for _, d := range b.hand {
+		if j := m.jobOf(&d.Record); j.now.has(fateDropped) {
+			j.placed = false
+		}
+	}
+}
+
+func (b *jobsBoot) runNow() {
+	f, jobs, must := b.selectJobs()
+	early := map[*jobModel]bool{}
+	wasDead := map[*jobModel]int{} // with the length of its trace, which a start extends
+	b.update(func(m *jobsModel) {
+		for _, j := range jobs {
+			dead := m.isCertainly(j, fateDead)
+			early[j] = m.isCertainly(j, fateOpen) && !j.mayHaveStarted && j.due.Sub(later(j.peakSinceSent, m.wall())) > 0
+			if m.mayHurry(j); dead {
+				wasDead[j] = len(j.trace)
+			}
+		}
+		m.findBlockers()
+		m.hurrying = jobs
+	})
+	n, err := b.jobs.RunNow(b.ctx, f)
+	ok := b.succeeded("run now", err)
+	synctest.Wait() // for handlers that were about to start
+	b.update(func(m *jobsModel) {
+		if m.hurrying = nil; !ok {
+			return
+		}
+		m.counts.Hurried += n
+		for _, j := range jobs {
+			j.hurried = j.hurried || must(j) && early[j]
+			if must(j) && wasDead[j] == len(j.trace) {
+				j.now, j.stored, j.most, j.lastAttempt = fateOpen, fateOpen, 0, 0
+			}
+		}
+		if n > len(jobs) {
+			m.failJobs(fmt.Sprintf("G11: RunNow(%+v) counts %d of %d", f, n, len(jobs)), jobs...)
+		}
+		b.maybeCrash("after RunNow")
+	})
+}
+
+func (b *jobsBoot) setPaused(paused bool) {
+	call := b.jobs.Resume
+	if paused {
+		call = b.jobs.Pause
+	}
+	b.update(func(m *jobsModel) { m.paused, m.mayBePaused = m.paused && paused, m.mayBePaused || paused })
+	if b.succeeded("pause", call(b.ctx)) {
+		synctest.Wait()
+		b.update(func(m *jobsModel) { m.paused, m.mayBePaused = paused, paused })
+	}
+}
+
+// deleteRecords removes the start of topic "b".
+func (b *jobsBoot) deleteRecords() {
+	tp := queueParts[2]
+	var end int64
+	if b.isShaky() || !b.update(func(m *jobsModel) {
+		for _, j := range m.all {
+			if j.TopicPartition == tp && j.durable && chance(b.r, 2/float64(b.burst)) {
+				end = j.offset + 1
+			}
+		}
+		for _, j := range m.all {
+			if j.TopicPartition == tp && j.offset < end && j.stored.has(fateOpen|fateDead) {
+				m.doom(j, "DeleteRecords")
+			}
+		}
+		b.freePlacesInHand(m)
+	}) {
+		return
+	}
+	// The jobs stay doomed: nothing says how soon the queue notices.
+	b.succeeded("delete records", b.eng.Admin().DeleteRecords(b.ctx, map[stream.TopicPartition]int64{tp: end}))
+}

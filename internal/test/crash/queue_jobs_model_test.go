@@ -1,0 +1,444 @@
+package crash
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// fates is a set of what may have become of a job.
+type fates uint8
+
+const (
+	fateOpen fates = 1 << iota
+	fateDead
+	fateAccepted
+	fateDropped // cancelled, a duplicate, dismissed, or not in the log
+)
+
+func (f fates) has(other fates) bool { return f&other != 0 }
+
+func (f fates) String() string {
+	var names []string
+	for bit, name := range []string{"open", "dead", "accepted", "dropped"} {
+		if f.has(1 << bit) {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, " or ")
+}
+
+// A jobsModel is the model of due times, ids, keys and the calls of stream.Jobs. It does not know when the queue reads a
+// record, or what a crash undoes, so it keeps for each job what is possible. Deliveries and listings narrow that down.
+type jobsModel struct {
+	*queueModel // for its failure and its count of starts
+	config      stream.QueueConfig
+	wall        func() time.Time
+	retention   bool // it removes records of topic "b" at any time
+
+	all   []*jobModel
+	byID  map[string][]*jobModel
+	byKey map[jobsKey][]*jobModel // in the order of the log
+
+	paused, mayBePaused bool
+	crashed             bool        // ever, so there may be suspects
+	running             int         // handlers
+	events              int         // starts and answers so far
+	hurrying            []*jobModel // may be selected by a RunNow that has not returned
+	counts              *jobsStats
+}
+
+// jobsStats counts what a campaign has exercised.
+type jobsStats struct {
+	Jobs, Starts, Audits, Gets, Cancelled, Hurried, Duplicates, Dismissed, Removed, Resorts, Swept int
+	Listed                                                                                         [stream.JobFinished + 1]int
+}
+
+type jobsKey struct {
+	stream.TopicPartition
+	key string
+}
+
+// A jobModel is the model of a record. Its value is its index in jobsModel.all.
+type jobModel struct {
+	jobsKey
+	number   int
+	id       string
+	due      time.Time // zero without NotBefore
+	sentLate bool      // after its due time, which then delays nothing
+	offset   int64     // -1 until it is known
+
+	now, stored fates // in this process; after a crash
+
+	committed bool // sent outside a transaction, or Commit has been called
+	sent      bool // acknowledged in this process
+	durable   bool // acknowledged as synced, or shown by the queue
+	seen      bool // shown by the queue
+	doomed    bool // a call that drops it may take effect at any moment
+	wasDoomed bool
+	cancelled bool // for certain
+
+	admitted bool        // known to be no duplicate
+	started  bool        // since it was sent or brought back
+	blockers []*jobModel // may have blocked its id before it was admitted
+
+	inLine         bool // due since it was sent, so no later job of its key can have got ahead
+	mayHaveStarted bool // ever, perhaps unseen before a crash
+	placed         bool // holds a place of its key
+	running        bool // a handler or the caller of Receive has it
+
+	mayBeHurried, hurried bool // by RunNow
+	fewest, most          int  // attempts
+	lastAttempt           int
+	retryAt               time.Time // of this process
+	lastError             string    // "" unless it is certain
+	shown                 stream.JobState
+
+	// Times of the wall clock.
+	ended                   time.Time // when it was accepted or died
+	peakSinceSent, peakLast time.Time // the latest that a step has left behind: since it was sent; since ended
+
+	trace []string
+}
+
+func (m *jobsModel) note(j *jobModel, format string, args ...any) {
+	prefix := fmt.Sprintf("\n\t%s (wall %s), start %d: ", jobsTime(time.Now()), jobsTime(m.wall()), m.boot)
+	j.trace = append(j.trace, prefix+fmt.Sprintf(format, args...))
+}
+
+func jobsTime(t time.Time) string { return t.UTC().Format("02 15:04:05.00") }
+
+// failJobs fails with the histories of some jobs.
+func (m *jobsModel) failJobs(what string, jobs ...*jobModel) {
+	c := &m.config
+	text := fmt.Sprintf("%s (PerKey %d, MaxAttempts %d, DedupWindow %v, KeepDead %v)",
+		what, c.PerKey, c.MaxAttempts, c.DedupWindow, c.KeepDead)
+	for _, j := range jobs[:min(len(jobs), 5)] {
+		text += fmt.Sprintf("\njob %d at %v/%d, key %q, id %q, is %v%s",
+			j.number, j.TopicPartition, j.offset, j.key, j.id, j.now, strings.Join(j.trace, ""))
+	}
+	m.fail("%s", text)
+}
+
+// become records a change that may not be durable.
+func (j *jobModel) become(f fates) {
+	j.now = f
+	j.stored |= f
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// hasPassed reports whether the wall clock has at some time been d past the end of j.
+func (m *jobsModel) hasPassed(j *jobModel, d time.Duration) bool {
+	return !later(j.peakLast, m.wall()).Before(j.ended.Add(d))
+}
+
+func (m *jobsModel) mayBeRemoved(j *jobModel) bool { return m.retention && j.Topic == "b" }
+
+func (m *jobsModel) mayBeDismissed(j *jobModel) bool {
+	return j.now.has(fateDead) && m.config.KeepDead > 0 && m.hasPassed(j, m.config.KeepDead)
+}
+
+// isCertainly reports whether the queue has j, with one of these fates.
+func (m *jobsModel) isCertainly(j *jobModel, f fates) bool {
+	return j.now&^f == 0 && j.durable && (j.admitted || len(j.blockers) == 0) && !j.doomed && !m.mayBeRemoved(j) &&
+		!m.mayBeDismissed(j)
+}
+
+// isRemembered reports whether j is certainly accepted, and within its window.
+func (m *jobsModel) isRemembered(j *jobModel) bool {
+	return j.now == fateAccepted && !m.hasPassed(j, m.config.DedupWindow)
+}
+
+func (m *jobsModel) mayBeRemembered(j *jobModel) bool {
+	return j.now.has(fateAccepted) && m.config.DedupWindow > 0 && !m.wall().After(j.ended.Add(m.config.DedupWindow))
+}
+
+// onSend records a job before it is produced.
+func (m *jobsModel) onSend(j *jobModel) {
+	j.number, j.offset = len(m.all), -1
+	j.become(fateOpen)
+	j.inLine, j.sentLate = j.due.IsZero(), !m.wall().Before(j.due)
+	m.note(j, "sent, due %s", jobsTime(j.due))
+	m.counts.Jobs++
+	m.all = append(m.all, j)
+	if j.id != "" {
+		m.byID[j.id] = append(m.byID[j.id], j)
+	}
+	if j.key != "" {
+		m.byKey[j.jobsKey] = append(m.byKey[j.jobsKey], j)
+	}
+}
+
+// findBlockers follows each event after which an id may be blocked.
+func (m *jobsModel) findBlockers() {
+	for _, peers := range m.byID {
+		for _, j := range peers {
+			if j.admitted || !j.now.has(fateOpen) {
+				continue
+			}
+			for _, other := range peers {
+				blocks := other.now.has(fateOpen) || m.mayBeRemembered(other)
+				if other != j && blocks && !slices.Contains(j.blockers, other) {
+					j.blockers = append(j.blockers, other)
+				}
+			}
+		}
+	}
+}
+
+// mayBeDuplicate reports whether another job may have made j a duplicate. That one must not have vanished too.
+func (m *jobsModel) mayBeDuplicate(j *jobModel) bool {
+	return !j.admitted && slices.ContainsFunc(j.blockers, func(other *jobModel) bool {
+		return other.seen || other.wasDoomed || m.mayBeRemoved(other)
+	})
+}
+
+// beforeStep precedes a step of the wall clock.
+func (m *jobsModel) beforeStep() {
+	m.lastStep = time.Now()
+	wall := m.wall()
+	for _, j := range m.all {
+		j.peakSinceSent, j.peakLast = later(j.peakSinceSent, wall), later(j.peakLast, wall)
+	}
+}
+
+// jobOf returns the job of a record that the queue has shown, or nil after a mismatch.
+func (m *jobsModel) jobOf(r *stream.Record) *jobModel {
+	var number int
+	if _, err := fmt.Sscan(string(r.Value), &number); err != nil || number >= len(m.all) {
+		m.fail("G1: a record that was not sent: %+v", r)
+		return nil
+	}
+	j := m.all[number]
+	switch at := positionOf(r); {
+	case !j.committed:
+		m.failJobs("G2: not committed", j)
+	case at.TopicPartition != j.TopicPartition || j.offset >= 0 && at.offset != j.offset || string(r.Key) != j.key:
+		m.failJobs(fmt.Sprintf("G2: shown at %v with key %q", at, r.Key), j)
+	}
+	j.offset, j.durable, j.seen = r.Offset, true, true
+	return j
+}
+
+// hasNoticedStep reports whether the queue has had its second to notice the last step of the wall clock.
+func (m *jobsModel) hasNoticedStep() bool { return time.Since(m.lastStep) > time.Second }
+
+// onStart checks a delivery, and returns its job or nil.
+func (m *jobsModel) onStart(d *stream.Delivery) *jobModel {
+	j := m.jobOf(&d.Record)
+	if j == nil {
+		return nil
+	}
+	m.counts.Starts++
+	m.events++
+	m.note(j, "attempt %d", d.Attempt)
+	switch {
+	case j.running:
+		m.failJobs("G3: with two workers", j)
+	case j.now == fateDropped:
+		m.failJobs("G11: started after it was cancelled or dropped", j)
+	case !j.now.has(fateOpen):
+		m.failJobs("G5: started after it was finished", j)
+	case d.Attempt <= j.fewest || d.Attempt > j.most+1:
+		m.failJobs(fmt.Sprintf("G4: it had %d to %d attempts", j.fewest, j.most), j)
+	case time.Now().Before(j.retryAt):
+		m.failJobs("G5: started before the end of its delay", j)
+	case m.paused:
+		m.failJobs("G11: started in a pause", j)
+	case !j.mayBeHurried && !j.sentLate && m.wall().Before(j.due):
+		m.failJobs("G8: started before it is due", j)
+	}
+	m.checkID(j)
+	m.checkKey(j)
+
+	j.now = fateOpen
+	if j.doomed {
+		j.now |= fateDropped
+	}
+	j.stored = j.now
+	j.admitted, j.started, j.mayHaveStarted, j.placed, j.running = true, true, true, true, true
+	j.fewest, j.most, j.lastAttempt, j.retryAt = d.Attempt, d.Attempt, d.Attempt, time.Time{}
+	return j
+}
+
+// checkID checks a job that is open.
+func (m *jobsModel) checkID(j *jobModel) {
+	for _, other := range m.byID[j.id] {
+		switch {
+		case other == j || j.doomed:
+		case other.admitted && m.isCertainly(other, fateOpen):
+			m.failJobs("G10: two open jobs have one id", j, other)
+		case m.isRemembered(other):
+			m.failJobs("G10: open within the window of its id", j, other)
+		}
+	}
+}
+
+// checkKey checks that a job which starts has a place among those of its key.
+func (m *jobsModel) checkKey(j *jobModel) {
+	limit := m.config.PerKey
+	if limit == 0 || j.doomed {
+		return
+	}
+	running, placed, ahead := []*jobModel{j}, []*jobModel{j}, []*jobModel{j}
+	for _, other := range m.byKey[j.jobsKey] {
+		if other == j || !other.running && !other.now.has(fateOpen) {
+			continue
+		}
+		open := m.isCertainly(other, fateOpen)
+		if other.running && other.placed {
+			running = append(running, other)
+		}
+		if open && other.placed {
+			placed = append(placed, other)
+		}
+		// A job that has started keeps its place when an earlier one becomes due.
+		isDue := other.due.Before(m.wall()) && m.hasNoticedStep()
+		if open && other.number < j.number && (other.inLine || isDue && !j.mayHaveStarted) {
+			ahead = append(ahead, other)
+		}
+	}
+	switch {
+	case len(running) > limit:
+		m.failJobs("G9: too many jobs of a key run", running...)
+	case len(placed) > limit:
+		m.failJobs("G9: too many jobs of a key have started and are open", placed...)
+	case len(ahead) > limit:
+		m.failJobs("G9: started before earlier jobs of its key", ahead...)
+	}
+}
+
+// A jobAnswer is what a handler or the caller of Receive says.
+type jobAnswer struct {
+	verdict queueAnswer
+	delay   time.Duration
+	reason  string
+}
+
+const answerSnooze queueAnswer = "snooze"
+
+// onAnswer records an answer that takes effect, unless the job has been dropped.
+func (m *jobsModel) onAnswer(j *jobModel, a jobAnswer) {
+	m.events++
+	m.note(j, "%v", a)
+	j.running = false
+	if !j.now.has(fateOpen) {
+		return
+	}
+	fate := fateOpen
+	switch {
+	case a.verdict == answerAccept:
+		fate = fateAccepted
+	case a.verdict == answerSnooze && m.exhausted(j.lastAttempt-1): // a suspect: it keeps one attempt
+		j.fewest, j.most = m.maxAttempts-1, m.maxAttempts-1
+	case a.verdict == answerSnooze:
+		j.fewest, j.most = j.lastAttempt-1, j.lastAttempt-1
+	case a.verdict == answerReject || m.exhausted(j.lastAttempt):
+		fate = fateDead
+	}
+	if fate == fateOpen {
+		j.retryAt = time.Now().Add(a.delay)
+	} else {
+		j.ended, j.peakLast, j.placed = m.wall(), time.Time{}, false
+	}
+	if a.verdict != answerSnooze {
+		j.lastError = a.reason
+	}
+	if m.mayBeRemoved(j) {
+		fate |= fateDropped
+	}
+	j.become(j.now&fateDropped | fate)
+	if slices.Contains(m.hurrying, j) {
+		m.mayHurry(j)
+		m.findBlockers()
+	}
+}
+
+// onReturn records that a closing queue gives a job back.
+func (m *jobsModel) onReturn(j *jobModel) {
+	m.note(j, "returned")
+	j.running, j.placed = false, false
+	j.fewest, j.most = j.lastAttempt-1, j.lastAttempt-1
+}
+
+// doom precedes a call that drops j.
+func (m *jobsModel) doom(j *jobModel, call string) {
+	m.note(j, "%s begins", call)
+	j.doomed, j.wasDoomed = true, true
+	j.stored |= fateDropped
+	if j.now.has(fateOpen | fateDead) {
+		j.now |= fateDropped
+	}
+}
+
+// drop follows a call that has dropped j, unless j was finished already. found is set if it certainly was not.
+func (m *jobsModel) drop(j *jobModel, found bool) {
+	m.note(j, "dropped")
+	j.doomed = false
+	if j.now.has(fateOpen | fateDead) {
+		j.now = j.now&fateAccepted | fateDropped
+	}
+	if found && j.now == fateDropped {
+		j.stored = fateDropped
+	}
+}
+
+// mayHurry precedes a call of RunNow that may select j.
+func (m *jobsModel) mayHurry(j *jobModel) {
+	m.note(j, "RunNow begins")
+	j.mayBeHurried, j.retryAt = true, time.Time{}
+	if j.now.has(fateDead) {
+		j.become(j.now | fateOpen)
+		j.admitted, j.started, j.inLine, j.placed, j.fewest, j.lastError = false, false, false, false, 0, ""
+	}
+}
+
+// onEnd records the end of an engine. After a clean one, nothing is undone.
+func (m *jobsModel) onEnd(clean bool) {
+	m.crashed = m.crashed || !clean
+	m.running = 0
+	for _, j := range m.all {
+		if j.stored.has(fateOpen | fateDead) {
+			m.note(j, "the engine ends (clean: %t)", clean)
+		}
+		j.running, j.doomed, j.sent, j.retryAt = false, false, false, time.Time{}
+		if clean {
+			j.stored = j.now
+			continue
+		}
+		// The end of a job may be undone together with the start of its successor, or stand with it.
+		j.now, j.admitted, j.lastError = j.stored, j.started, ""
+		if !j.now.has(fateOpen) {
+			continue
+		}
+		j.fewest, j.most, j.mayHaveStarted = 0, max(j.most, j.lastAttempt)+1, true
+		if m.exhausted(j.most) && !j.now.has(fateDead) { // a crash makes it dead if it ran alone
+			j.become(j.now | fateDead)
+			if !j.now.has(fateAccepted) {
+				j.ended, j.peakLast = m.wall(), time.Time{}
+			}
+		}
+	}
+	m.findBlockers()
+}
+
+// setPerKey precedes the NewQueue that sorts the open jobs in again.
+func (m *jobsModel) setPerKey(n int) {
+	m.counts.Resorts++
+	m.config.PerKey = n
+	for _, j := range m.all {
+		if j.now.has(fateOpen) {
+			m.note(j, "PerKey becomes %d", n)
+		}
+		j.placed = false
+	}
+}
