@@ -216,6 +216,10 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 		kit.Eq(t, "ready", g.eng.Metrics().Queues["late"].Ready, 6)
 		kit.Check(t, q.Close(t.Context()))
 		kit.Eq(t, "jobs", g.work("late", nil, nil), want)
+		g.setOffset("q", jobs0, 0)
+		kit.Eq(t, "jobs after a rewind", g.work("q", nil, nil), want)
+		queues := g.eng.Metrics().Queues
+		kit.Eq(t, "jobs reported as removed", []int64{queues["late"].Removed, queues["q"].Removed}, []int64{0, 0})
 		g.wait(settle)
 		g.left(want...)
 

@@ -1,6 +1,6 @@
 package queue
 
-// Whoever holds Queue.mu has a budget for work that hands out no job. So a round or a call keeps the lock for a few
+// Each holder of Queue.mu has a budget for work that hands out no job. So a round or a call keeps the lock for a few
 // milliseconds at most, however many jobs come due at once or have to be passed over.
 const (
 	fullBudget = 8192

@@ -38,6 +38,9 @@ type Log interface {
 	// Read returns a checked and decompressed copy of the batch that holds offset, and the offset after it. The batch
 	// is nil if [offset, next) holds nothing to deliver. Bounds must have succeeded, and offset must be below limit.
 	Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error)
+	// SweptBefore returns the offset below which records may have left the log because all its readers had finished
+	// them. Bounds must have succeeded.
+	SweptBefore() int64
 	// Release frees the segment that Read holds.
 	Release()
 	// Watch turns on or off that wake is called, under any lock, when the bounds move.

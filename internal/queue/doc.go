@@ -31,7 +31,7 @@
 //     next one. Each step reads before it changes anything, and an answer needs no read.
 //   - An offset at or above the stored floor without a run is available, and a book that has lost keys is dropped. So
 //     a lost key repeats work and loses none.
-//   - Memory follows the leases, not the backlog. Whoever holds the lock does a bounded amount of work; see budget.
+//   - Memory follows the leases, not the backlog. Each holder of the lock does a bounded amount of work; see budget.
 //   - A key has held jobs only while all its places are taken, or one is about to be passed on (keys.go).
 //   - At most one open job has a given id (ids.go).
 //   - A crash makes a job dead only if the job had been delivered alone.

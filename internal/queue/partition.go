@@ -317,7 +317,7 @@ func (p *partition) refresh() bool {
 
 // trim finishes the runs below the log start, which retention or DeleteRecords has removed.
 func (p *partition) trim(start int64) {
-	p.removed += max(start-p.runs.next, 0) // never delivered
+	p.removed += max(start-max(p.runs.next, p.log.SweptBefore()), 0) // never delivered
 	for r := range p.runs.from(0) {
 		if r.from >= start {
 			break

@@ -96,6 +96,8 @@ func (e *fakeEngine) Sync(upTo int64) error {
 
 func (e *fakeEngine) Precede(int64) (meta.Condition, bool) { return nil, false }
 
+func (e *fakeEngine) SweptBefore() int64 { return 0 }
+
 func (e *fakeEngine) Count(from, to int64) (records, first int64, err error) {
 	return to - from, 0, nil
 }

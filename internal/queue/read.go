@@ -38,7 +38,7 @@ func (p *partition) seek(from, to int64) (rec Record, ok bool, next int64, err e
 		// Offsets without a record inside a batch are compaction's work. What it had removed before the queue began was
 		// never the queue's.
 		if isNew {
-			p.removed += max(next-max(from, p.cleanedBefore), 0)
+			p.removed += max(next-max(from, p.cleanedBefore, p.log.SweptBefore()), 0)
 		} else {
 			p.removed += next - from
 		}
