@@ -47,7 +47,7 @@ func TestQueueStart(t *testing.T) {
 // remedy has been applied. The records keep their headers.
 func TestQueueLossStopsTheSwitch(t *testing.T) {
 	const again = "1 accepted, cancelled, duplicate or dead job behind an open one would run again"
-	tomorrow := func() stream.Header { return stream.NotBefore(time.Now().Add(24 * time.Hour)) }
+	inAnHour := func() stream.Header { return stream.NotBefore(time.Now().Add(time.Hour)) }
 	next := func(p *pair, q stream.Queue) *stream.Delivery { return kit.Must(q.Receive(p.ctx, 1))(p)[0] }
 	runNow := func(p *pair) { kit.Must(p.src.Jobs("q").RunNow(p.ctx, stream.JobFilter{All: true}))(p) }
 	cancelFirst := func(p *pair) { p.cancelOffset(0) }
@@ -58,13 +58,13 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 		remedy  func(p *pair)
 	}{
 		"scheduled": {
-			arrange: func(p *pair, _ stream.Queue) { p.enqueue(tomorrow()) },
-			text:    "1 scheduled job would run early", remedy: func(*pair) { time.Sleep(25 * time.Hour) },
+			arrange: func(p *pair, _ stream.Queue) { p.enqueue(inAnHour()) },
+			text:    "1 scheduled job would run early", remedy: func(*pair) { time.Sleep(61 * time.Minute) },
 		},
 		"scheduled behind unread records": {
 			arrange: func(p *pair, _ stream.Queue) {
-				p.write(make([]string, 50_000)...)
-				p.enqueue(tomorrow())
+				p.write(make([]string, kit.Rounds(10, 50_000))...)
+				p.enqueue(inAnHour())
 			},
 			text: "1 scheduled job would run early", remedy: runNow,
 		},
@@ -73,7 +73,7 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 				p.enqueue()
 				kit.Check(p, q.Release(p.ctx, time.Hour, next(p, q)))
 			},
-			text: "1 retrying job would run early", remedy: func(*pair) { time.Sleep(2 * time.Hour) },
+			text: "1 retrying job would run early", remedy: func(*pair) { time.Sleep(61 * time.Minute) },
 		},
 		"held": {
 			config:  stream.QueueConfig{PerKey: 1},
