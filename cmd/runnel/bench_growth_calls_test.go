@@ -151,12 +151,13 @@ var apiCalls = []call{
 	method("Redrive", constant, func(w *world) (int, error) {
 		return w.admin.Redrive(w.ctx, w.fresh(), nil)
 	}).after((*world).addFreshQueue),
+	// The first lookup reads the queue's backlog. The others, of which the least counts, find nothing new.
 	method("Jobs.Get", partitions, func(w *world) (stream.Job, error) {
 		job, _ := w.engine.Jobs("q").Get(w.ctx, "missing")
 		return job, nil
 	}),
-	action("Jobs.List", wholeTopic, func(w *world) error {
-		for _, err := range w.engine.Jobs("q").List(w.ctx, stream.JobFilter{}) {
+	action("Jobs.List", partitions, func(w *world) error {
+		for _, err := range w.engine.Jobs("q").List(w.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}) {
 			w.check(err)
 		}
 		return nil
@@ -221,7 +222,8 @@ var commandCalls = []call{
 	commandLine("groups_remove-topic", constant, "groups remove-topic $DIR --group new$N --topic scratch").
 		afterCommands("groups reset $DIR --group new$N --topic scratch --to-earliest --execute"),
 	commandLine("queues_describe", lagging, "queues describe $DIR --group q"),
-	commandLine("queues_jobs", wholeTopic, "queues jobs $DIR --group q"),
+	// In a closed directory, each run reads the records that the queue has not seen.
+	commandLine("queues_jobs", wholeTopic, "queues jobs $DIR --group q --max-jobs 10"),
 	commandLine("queues_cancel", constant, "queues cancel $DIR --group new$N --state dead").after((*world).addFreshQueue),
 	commandLine("queues_run-now", constant, "queues run-now $DIR --group new$N --all").after((*world).addFreshQueue),
 	commandLine("queues_pause", constant, "queues pause $DIR --group new$N").after((*world).addFreshQueue),
