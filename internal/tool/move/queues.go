@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -152,7 +150,12 @@ func (q *Queue) losses() (all []loss) {
 			all = append(all, loss{"queue " + kafka.Printable(string(q.Name)) + ": " + text, remedy})
 		}
 	}
-	jobs := func(n int64, kind string) string { return english.Plural(int(n), kind+" job", "") }
+	jobs := func(n int64, kind string) string {
+		if n == 1 {
+			return "1 " + kind + " job"
+		}
+		return fmt.Sprintf("%d %s jobs", n, kind)
+	}
 	const endTheWait = "wait, or use 'runnel queues run-now' or 'runnel queues cancel'"
 
 	add(q.Paused, "its pause would end", "use 'runnel queues resume' when its jobs may start")
@@ -165,7 +168,7 @@ func (q *Queue) losses() (all []loss) {
 	add(q.RemembersIDs, "it would forget the ids of accepted jobs, so one that is enqueued again would run twice",
 		"stop giving ids and wait for the DedupWindow, or open the queue once without one")
 	add(q.Dead > 0, fmt.Sprint("dead records cannot be listed or redriven on the cluster: ", q.Dead), "")
-	add(len(q.Settings) > 0, "on a cluster, NewQueue refuses "+english.WordSeries(q.Settings, "and"), "")
+	add(len(q.Settings) > 0, "on a cluster, NewQueue refuses "+strings.Join(q.Settings, ", "), "")
 	return all
 }
 
