@@ -82,6 +82,14 @@ func (w *world) addFreshQueue() {
 	w.addQueue(w.fresh(), "scratch")
 }
 
+// readBacklog makes q read all its records. Until then each description reads a bounded number of them, which only the
+// large world has left after the first run.
+func (w *world) readBacklog() {
+	for _, err := range w.engine.Jobs("q").List(w.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}) {
+		w.check(err)
+	}
+}
+
 // openTransaction leaves the transaction of the id open in scratch. A closed directory has none.
 func (w *world) openTransaction() {
 	if w.engine == nil {
@@ -124,10 +132,13 @@ var apiCalls = []call{
 	method("Producers,all", topics|partitions, func(w *world) ([]stream.ProducerInfo, error) { return w.admin.Producers(w.ctx) }),
 	method("Transactions", topics, func(w *world) ([]stream.TxnInfo, error) { return w.admin.Transactions(w.ctx) }),
 	method("Groups", lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx, "g") }),
-	method("Groups,queue", lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx, "q") }),
-	method("Groups,all", topics|lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx) }),
+	method("Groups,queue", lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx, "q") }).
+		after((*world).readBacklog),
+	method("Groups,all", topics|lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx) }).
+		after((*world).readBacklog),
 	method("Explain", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "g") }),
-	method("Explain,queue", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }),
+	method("Explain,queue", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }).
+		after((*world).readBacklog),
 	action("DeadLetters", partitions, func(w *world) error {
 		for _, err := range w.admin.DeadLetters(w.ctx, "q") {
 			w.check(err)
@@ -151,17 +162,11 @@ var apiCalls = []call{
 	method("Redrive", constant, func(w *world) (int, error) {
 		return w.admin.Redrive(w.ctx, w.fresh(), nil)
 	}).after((*world).addFreshQueue),
-	// The first lookup reads the queue's backlog. The others, of which the least counts, find nothing new.
 	method("Jobs.Get", partitions, func(w *world) (stream.Job, error) {
 		job, _ := w.engine.Jobs("q").Get(w.ctx, "missing")
 		return job, nil
-	}),
-	action("Jobs.List", partitions, func(w *world) error {
-		for _, err := range w.engine.Jobs("q").List(w.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}) {
-			w.check(err)
-		}
-		return nil
-	}),
+	}).after((*world).readBacklog),
+	{name: "Jobs.List", grows: partitions, prepare: (*world).readBacklog, run: (*world).readBacklog},
 	method("Jobs.Cancel", constant, func(w *world) (int, error) {
 		return w.engine.Jobs(w.fresh()).Cancel(w.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}})
 	}).after((*world).addFreshQueue),
