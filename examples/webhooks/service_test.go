@@ -130,7 +130,7 @@ func TestStatusAndCancel(t *testing.T) {
 	})
 }
 
-// When all workers are busy, the first that is free takes the urgent webhook, although others have waited longer.
+// When all workers are busy, the first that are free take the urgent webhooks, although others have waited longer.
 func TestUrgentFirst(t *testing.T) {
 	inWorld(t, takes(25*time.Second), func(w *world) {
 		for i := range 20 {
@@ -138,8 +138,10 @@ func TestUrgentFirst(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		w.put("ann/1?urgent=true", "urgent")
+		w.put("bob/1?urgent=true", "urgent")
 		streamtest.WaitCaughtUp(w, w.eng, queueConfig.Group)
-		if arrivals, _ := w.seen(); arrivals[queueConfig.Workers] != "25s ann.test urgent" {
+		arrivals, _ := w.seen()
+		if next := arrivals[queueConfig.Workers:]; next[0] != "25s ann.test urgent" || next[1] != "26s bob.test urgent" {
 			w.Fatalf("the customers got %q", arrivals)
 		}
 	})
