@@ -21,7 +21,8 @@ func makeOldJournalDir(t *testing.T, dir string) map[string]oldPart {
 	ctx, disk := hangContext(t), vfs.NewSim(1)
 	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour}))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
-	for _, fill := range []func(*testing.T, *stream.Engine){fillForViews, fillOld, fillOldMember, fillOldQueue} {
+	fills := []func(*testing.T, *stream.Engine){fillForViews, fillOld, fillOldMember, fillOldQueue, fillOldJobs}
+	for _, fill := range fills {
 		fill(t, eng)
 	}
 	first := part(viewKept, 0)

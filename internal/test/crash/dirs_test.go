@@ -99,18 +99,18 @@ func TestOldDirectories(t *testing.T) {
 		version := strings.TrimSuffix(filepath.Base(name), archiveExt)
 		for _, how := range slices.Sorted(maps.Keys(want)) {
 			t.Run(version+"/"+how, func(t *testing.T) {
-				dir, queues := filepath.Join(home, how), !slices.Contains(beforeQueues, version)
+				dir := filepath.Join(home, how)
 				if how == oldBackup || how == oldJournal {
-					restoreAndUpdateOld(t, dir, want[how])
+					restoreAndUpdateOld(t, dir, want[how], version)
 				}
-				openOld(t, dir, want[how], queues)
+				openOld(t, dir, want[how], version)
 			})
 		}
 	}
 }
 
 // restoreAndUpdateOld checks the restore of a directory. Of a backup, it also updates a copy from the restore.
-func restoreAndUpdateOld(t *testing.T, backup string, want map[string]oldPart) {
+func restoreAndUpdateOld(t *testing.T, backup string, want map[string]oldPart, version string) {
 	how := filepath.Base(backup)
 	restored, updated := filepath.Join(t.TempDir(), how), filepath.Join(t.TempDir(), how)
 	if _, err := stream.Restore(t.Context(), backup, restored, stream.BackupOptions{}); err != nil {
@@ -122,12 +122,14 @@ func restoreAndUpdateOld(t *testing.T, backup string, want map[string]oldPart) {
 		if err != nil {
 			t.Fatalf("F15: %v", err)
 		}
-		openOld(t, updated, want, true)
+		openOld(t, updated, want, version)
 	}
-	openOld(t, restored, want, true)
+	openOld(t, restored, want, version)
 }
 
-func openOld(t *testing.T, dir string, want map[string]oldPart, queues bool) {
+func openOld(t *testing.T, dir string, want map[string]oldPart, version string) {
+	queues := !slices.Contains(beforeQueues, version)
+	killed := filepath.Base(dir) != "closed" && filepath.Base(dir) != oldBackup
 	for _, o := range []stream.Options{{ReadOnly: true}, {MinFree: -1}, {MinFree: -1}} {
 		o.Events.Corrupt = func(err *stream.CorruptError) { t.Errorf("F15: %v", err) }
 		eng, err := stream.Open(dir, &o)
@@ -152,6 +154,9 @@ func openOld(t *testing.T, dir string, want map[string]oldPart, queues bool) {
 			wantOldMember(t, eng)
 			wantOldQueue(t, eng)
 		}
+		if hasOldJobs(version) {
+			wantOldJobs(t, eng, killed)
+		}
 		if err := eng.Close(); err != nil {
 			t.Error(err)
 		}
@@ -159,7 +164,10 @@ func openOld(t *testing.T, dir string, want map[string]oldPart, queues bool) {
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
 	appendToOld(t, eng, want)
 	if queues {
-		resumeOldQueue(t, eng, filepath.Base(dir) != "closed" && filepath.Base(dir) != oldBackup)
+		resumeOldQueue(t, eng, killed)
+	}
+	if hasOldJobs(version) {
+		resumeOldJobs(t, eng)
 	}
 	if err := eng.Close(); err != nil {
 		t.Error(err)
@@ -266,7 +274,7 @@ func oldParts(ctx context.Context, eng *stream.Engine) (map[string]oldPart, erro
 func makeOldDirs(t *testing.T, archive string) {
 	home := t.TempDir()
 	want := map[string]map[string]oldPart{}
-	dirs := viewDirs(t, home, fillOld, fillOldMember, fillOldQueue)
+	dirs := viewDirs(t, home, fillOld, fillOldMember, fillOldQueue, fillOldJobs)
 	dirs[oldBackup] = filepath.Join(home, oldBackup)
 	closed := openAt(t, dirs["closed"], stream.Options{ReadOnly: true})
 	if err := errors.Join(closed.Backup(t.Context(), dirs[oldBackup]), closed.Close()); err != nil {

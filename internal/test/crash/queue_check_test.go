@@ -35,14 +35,18 @@ func viewQueue(
 	return v, err
 }
 
-// awaitIdleQueue polls until the queue has only accepted, dead and scheduled records, and those that are held
-// behind scheduled ones.
-func awaitIdleQueue(ctx context.Context, eng *stream.Engine, every, limit time.Duration) error {
+// isFinished reports whether a queue has no open jobs.
+func isFinished(s stream.QueueStats) bool { return s.Ready+s.InWork+s.Waiting+s.Held+s.Scheduled == 0 }
+
+// awaitQueue polls until the queue is done.
+func awaitQueue(
+	ctx context.Context, eng *stream.Engine, done func(stream.QueueStats) bool, every, limit time.Duration,
+) error {
 	for begin := time.Now(); pause(ctx, every); {
 		gs, err := eng.Admin().Groups(ctx, queueName)
 		if err == nil {
 			s := gs[0].Queue.QueueStats
-			if s.Ready == 0 && s.InWork == 0 && s.Waiting == 0 && (s.Held == 0 || s.Scheduled > 0) {
+			if done(s) {
 				return nil
 			}
 			err = fmt.Errorf("%+v", s)

@@ -236,7 +236,7 @@ func (b *jobsBoot) heal() {
 	}
 }
 
-// finish accepts all jobs that are due. Then the rest must be dead or scheduled.
+// finish accepts all jobs that are due. Then it steps the clock past all due times, and no job may stay open.
 func (b *jobsBoot) finish() {
 	b.update(func(*jobsModel) { b.finishing = true })
 	if chance(b.r, 0.5) {
@@ -246,8 +246,9 @@ func (b *jobsBoot) finish() {
 	if b.stopRun == nil {
 		b.startRun()
 	}
-	for range 2 {
-		if err := awaitIdleQueue(b.ctx, b.eng, time.Second, 10*time.Minute); err != nil {
+	isIdle := func(s stream.QueueStats) bool { return s.Ready+s.InWork+s.Waiting == 0 }
+	for _, done := range []func(stream.QueueStats) bool{isIdle, isFinished} {
+		if err := awaitQueue(b.ctx, b.eng, done, time.Second, 10*time.Minute); err != nil {
 			b.audit() // it may name the job
 			b.observe(func(m *queueModel) { m.fail("%w", err) })
 			return

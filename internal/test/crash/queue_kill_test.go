@@ -30,7 +30,12 @@ const (
 func TestQueueKill(t *testing.T) {
 	run, m := newQueueLoop(t, queueKillWorkload)
 	m.maxAttempts = queueKillAttempts
-	rounds := queueKills() + 1 // the last child finishes the queue
+	killQueueChildren(t, run, m)
+}
+
+// killQueueChildren kills one child after the other, lets the last one finish, and checks the directory.
+func killQueueChildren(t *testing.T, run *loopRun, m *queueKillModel) {
+	rounds := queueKills() + 1
 	round, err := run.runRounds(1, rounds, func(round int) error {
 		at := crashPoint{lines: between(run.r, 1, []int{10, 150}[run.r.IntN(2)]), hang: time.Minute}
 		if round == rounds {
@@ -103,7 +108,8 @@ type queueChild struct {
 	q        stream.Queue
 }
 
-func openQueueChild(ctx context.Context, base *child, maxAttempts int) (c *queueChild, err error) {
+// openQueueChild completes the settings of the queue.
+func openQueueChild(ctx context.Context, base *child, config stream.QueueConfig) (c *queueChild, err error) {
 	c = &queueChild{child: base}
 	if c.eng, err = openKill(c.dir); err != nil {
 		return nil, fmt.Errorf("A1: open: %w", err)
@@ -116,10 +122,10 @@ func openQueueChild(ctx context.Context, base *child, maxAttempts int) (c *queue
 	if err != nil {
 		return nil, err
 	}
-	c.q, err = c.eng.NewQueue(ctx, stream.QueueConfig{
-		Group: queueName, Topics: []string{"a"}, Workers: queueKillWorkers, MaxAttempts: maxAttempts,
-		Backoff: func(int) time.Duration { return time.Millisecond }, Interceptors: []stream.ConsumerInterceptor{c},
-	})
+	config.Group, config.Topics, config.Workers = queueName, []string{"a"}, queueKillWorkers
+	config.Backoff = func(int) time.Duration { return time.Millisecond }
+	config.Interceptors = []stream.ConsumerInterceptor{c}
+	c.q, err = c.eng.NewQueue(ctx, config)
 	return c, err
 }
 
@@ -131,15 +137,15 @@ func (c *queueChild) OnCommit(o stream.Offsets) {
 	}
 }
 
-func (c *queueChild) enqueue(ctx context.Context, r *rand.Rand, value string) {
-	got, err := c.producer.ProduceSync(ctx, &stream.Record{
-		Topic: "a", Partition: r.Int32N(2), Value: []byte(value),
-		Acks: []stream.Acks{stream.AcksWritten, stream.AcksSynced}[r.IntN(2)],
-	})
+func (c *queueChild) enqueue(ctx context.Context, r *rand.Rand, record stream.Record) stream.Receipt {
+	record.Topic, record.Partition = "a", r.Int32N(2)
+	record.Acks = []stream.Acks{stream.AcksWritten, stream.AcksSynced}[r.IntN(2)]
+	got, err := c.producer.ProduceSync(ctx, &record)
 	c.reportError(err)
 	if err == nil {
 		c.line("record %d %d 0", got.Partition, got.Offset)
 	}
+	return got
 }
 
 func (c *queueChild) run(ctx context.Context, handle func(*stream.Delivery) error) {
@@ -158,7 +164,7 @@ func (c *queueChild) run(ctx context.Context, handle func(*stream.Delivery) erro
 
 // finish waits until the queue is idle, and closes the engine.
 func (c *queueChild) finish(ctx context.Context) error {
-	err := errors.Join(awaitIdleQueue(ctx, c.eng, time.Millisecond, time.Minute), c.eng.Close())
+	err := errors.Join(awaitQueue(ctx, c.eng, isFinished, time.Millisecond, time.Minute), c.eng.Close())
 	if err == nil {
 		c.line("done")
 	}
@@ -168,7 +174,7 @@ func (c *queueChild) finish(ctx context.Context) error {
 // queueKillWorkload produces jobs while it works them off.
 func queueKillWorkload(base *child, r *rand.Rand) error {
 	ctx := context.Background()
-	c, err := openQueueChild(ctx, base, queueKillAttempts)
+	c, err := openQueueChild(ctx, base, stream.QueueConfig{MaxAttempts: queueKillAttempts})
 	if err != nil {
 		return err
 	}
@@ -184,7 +190,8 @@ func queueKillWorkload(base *child, r *rand.Rand) error {
 		return nil
 	})
 	for range 40 {
-		c.enqueue(ctx, r, []string{"quick", "quick", "slow", "flaky", "failing", "rejected"}[r.IntN(6)])
+		value := []string{"quick", "quick", "slow", "flaky", "failing", "rejected"}[r.IntN(6)]
+		c.enqueue(ctx, r, stream.Record{Value: []byte(value)})
 	}
 	return c.finish(ctx)
 }
@@ -193,7 +200,7 @@ func queueKillWorkload(base *child, r *rand.Rand) error {
 func poisonWorkload(maxAttempts, shared int) ChildWorkload {
 	return func(base *child, r *rand.Rand) error {
 		ctx := context.Background()
-		c, err := openQueueChild(ctx, base, maxAttempts)
+		c, err := openQueueChild(ctx, base, stream.QueueConfig{MaxAttempts: maxAttempts})
 		if err != nil {
 			return err
 		}
@@ -203,7 +210,7 @@ func poisonWorkload(maxAttempts, shared int) ChildWorkload {
 		}
 		if c.round == 1 {
 			for _, i := range r.Perm(queueKillWorkers) {
-				c.enqueue(ctx, r, []string{"poison", "neighbour"}[min(i, 1)])
+				c.enqueue(ctx, r, stream.Record{Value: []byte([]string{"poison", "neighbour"}[min(i, 1)])})
 			}
 		}
 		var started sync.WaitGroup
@@ -271,18 +278,34 @@ func (m *queueKillModel) onLine(l childLine) (err error) {
 	return err
 }
 
-// check expects a finished queue.
-func (m *queueKillModel) check(dir string, _ *rand.Rand, _ bool) error {
+// view opens the directory, and checks that it has the acknowledged records.
+func (m *queueKillModel) view(dir string) (v queueView, err error) {
 	eng, err := openKill(dir)
 	if err != nil {
-		return fmt.Errorf("A1: open: %w", err)
+		return v, fmt.Errorf("A1: open: %w", err)
 	}
-	v, err := viewQueue(context.Background(), eng, func() {}, queueParts[:2]...)
+	v, err = viewQueue(context.Background(), eng, func() {}, queueParts[:2]...)
 	if err := errors.Join(err, eng.Close()); err != nil {
-		return err
+		return v, err
 	}
 	m.stats.Checks++
 	m.dead = v.dead
+	for p, end := range m.ends {
+		n := len(v.records[queueParts[p]])
+		m.stats.Records += n
+		if int64(n) < end {
+			return v, fmt.Errorf("A1: partition %d has %d of %d records", p, n, end)
+		}
+	}
+	return v, nil
+}
+
+// check expects a finished queue.
+func (m *queueKillModel) check(dir string, _ *rand.Rand, _ bool) error {
+	v, err := m.view(dir)
+	if err != nil {
+		return err
+	}
 	dead := map[queuePosition]bool{}
 	for _, d := range v.dead {
 		at := positionOf(&d.Record)
@@ -293,12 +316,7 @@ func (m *queueKillModel) check(dir string, _ *rand.Rand, _ bool) error {
 				at, d.Value, m.attempts[at], m.durable[at], d.Attempts, d.Reason)
 		}
 	}
-	for p, end := range m.ends {
-		rs := v.records[queueParts[p]]
-		m.stats.Records += len(rs)
-		if int64(len(rs)) < end {
-			return fmt.Errorf("A1: partition %d has %d of %d records", p, len(rs), end)
-		}
+	for _, rs := range v.records {
 		for _, r := range rs {
 			if at := positionOf(&r); !m.accepted[at] && !dead[at] {
 				return fmt.Errorf("G1: %v (%s) is neither accepted nor dead", at, r.Value)

@@ -295,7 +295,7 @@ func (b *queueBoot) open() bool {
 // check compares the engine with the model, if asked once the queue is idle. It reports whether the boot goes on.
 func (b *queueBoot) check(idle bool) bool {
 	if idle {
-		if err := awaitIdleQueue(b.ctx, b.eng, 50*queueTick, faultPatience); err != nil {
+		if err := awaitQueue(b.ctx, b.eng, isFinished, 50*queueTick, faultPatience); err != nil {
 			return b.observe(func(m *queueModel) { m.fail("%w%s", err, b.faultText()) })
 		}
 	}
