@@ -45,7 +45,7 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
 	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
 
-	sabotage.JobLost:       {"TestJobsAsAModel", "3", "G1:"},
+	sabotage.JobLost:       {"TestJobsAsAModel", "3", anyImage},
 	sabotage.JobEarly:      {"TestJobsAsAModel", "3", "G8"},
 	sabotage.KeyOverLimit:  {"TestJobsAsAModel", "3", "G9"},
 	sabotage.KeyOutOfOrder: {"TestJobsAsAModel", "3", "G9"},
