@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,8 +21,8 @@ type jobFields struct {
 
 // setID takes an id, of which an empty one is none. It refuses one that would make the job dead.
 func (f *jobFields) setID(id []byte) error {
-	if len(id) > meta.MaxJobID {
-		return fmt.Errorf("the id has %d bytes, and the limit is %d", len(id), meta.MaxJobID)
+	if len(id) > stream.MaxJobID {
+		return fmt.Errorf("the id has %d bytes, and the limit is %d", len(id), stream.MaxJobID)
 	}
 	f.id = id
 	return nil
