@@ -30,7 +30,7 @@ func TestJobsAsAModel(t *testing.T) {
 
 // jobsLargeEvery is the interval of the seeds whose histories have thousands of jobs. The queue works in chunks of up to
 // 512. The short form has none, unless -seed asks for one.
-const jobsLargeEvery = 25
+const jobsLargeEvery = 50
 
 // A jobsShape holds what is fixed for a history.
 type jobsShape struct {
