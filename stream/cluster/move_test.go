@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/twmb/franz-go/pkg/kfake"
+
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
@@ -102,7 +104,7 @@ func TestMoveFences(t *testing.T) {
 
 // A share group continues at the queue's first unfinished record. Without share groups, queues must be skipped.
 func TestMoveQueue(t *testing.T) {
-	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+	var moveQueue scenario = func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), hang)
 		defer cancel()
 		e := streamtest.New(t)
@@ -122,7 +124,11 @@ func TestMoveQueue(t *testing.T) {
 		is(t, "with a scheduled job", err, cluster.ErrMoveQueueLoss)
 		kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, AcceptQueueLoss: true}))(t)
 		first := kit.Must(kit.Must(c.NewQueue(ctx, config))(t).Receive(ctx, 1))(t)[0]
-		kit.Eq(t, "first job", []any{string(first.Value), first.Headers}, []any{"open", headers})
+		kit.Eq(t, "first job", []any{string(first.Value), first.ID, first.Headers}, []any{"open", "a", headers})
+	}
+	onMoveTargets(t, moveQueue)
+	t.Run("kfake", func(t *testing.T) {
+		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) { moveQueue.run(t, k.ListenAddrs(), dial) })
 	})
 }
 

@@ -156,6 +156,16 @@ func ownRecord(k *kgo.Record) stream.Record {
 	return r
 }
 
+// jobID returns the id of a record that a move or another client has written, or "". Its handler may rely on it.
+func jobID(headers []stream.Header) string {
+	for _, h := range slices.Backward(headers) {
+		if h.Key == kafka.HeaderJobID {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
 // onAcquired makes leases of the acquired offsets. The batches may hold other records too.
 func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (err error) {
 	read, _ := q.client.readBatches(kgo.ProcessFetchPartitionOpts{Topic: at.tp.Topic, Partition: p.Partition},
@@ -184,6 +194,7 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 			switch {
 			case found:
 				l.delivery = &stream.Delivery{Record: ownRecord(read.Records[i]), Attempt: l.attempt}
+				l.delivery.ID = jobID(l.delivery.Headers)
 				l.leaderEpoch = l.delivery.LeaderEpoch
 				q.mu.ready = append(q.mu.ready, l)
 				if !q.isLastAttempt(l) { // its caller may have left
