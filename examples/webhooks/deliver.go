@@ -26,11 +26,7 @@ func (s *service) deliver(ctx context.Context, job *stream.Delivery) error {
 		return stream.Reject(err)
 	}
 	request.Header.Set("Content-Type", "application/json")
-	for _, h := range job.Headers {
-		if h.Key == stream.HeaderJobID { // a crash can repeat a delivery, and the customer can tell by this
-			request.Header.Set("Idempotency-Key", string(h.Value))
-		}
-	}
+	request.Header.Set("Idempotency-Key", job.ID) // a crash can repeat a delivery, and the customer can tell by this
 
 	// A redirect would lead to a URL that is not configured.
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

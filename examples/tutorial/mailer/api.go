@@ -18,7 +18,7 @@ type api struct {
 func (a api) enqueue(w http.ResponseWriter, r *http.Request) {
 	to, id := []byte(r.FormValue("to")), r.FormValue("id")
 	delay, err := time.ParseDuration(cmp.Or(r.FormValue("delay"), "0"))
-	if err != nil || len(id) > 255 {
+	if err != nil || len(id) > stream.MaxJobID {
 		http.Error(w, "the delay or the id is not valid", http.StatusBadRequest)
 		return
 	}
