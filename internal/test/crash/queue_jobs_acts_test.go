@@ -337,10 +337,12 @@ func (b *jobsBoot) cancelJobs() {
 		m.counts.Cancelled += n
 		least := 0
 		for _, j := range jobs {
-			if j.doomed = b.isShaky(); !must(j) {
+			j.doomed = b.isShaky()
+			if !must(j) {
 				continue
 			}
-			if m.drop(j, found[j]); found[j] && j.now == fateDropped {
+			m.drop(j, found[j])
+			if found[j] && j.now == fateDropped {
 				j.cancelled = true
 				least++
 			}
@@ -363,13 +365,14 @@ func (b *jobsBoot) freePlacesInHand(m *jobsModel) {
 
 func (b *jobsBoot) runNow() {
 	f, jobs, must := b.selectJobs()
-	early := map[*jobModel]bool{}
+	early := map[*jobModel]bool{}  // certainly scheduled
 	wasDead := map[*jobModel]int{} // with the length of its trace, which a start extends
 	b.update(func(m *jobsModel) {
 		for _, j := range jobs {
 			dead := m.isCertainly(j, fateDead)
-			early[j] = m.isCertainly(j, fateOpen) && !j.mayHaveStarted && j.due.Sub(later(j.peakSinceSent, m.wall())) > 0
-			if m.mayHurry(j); dead {
+			early[j] = m.isCertainly(j, fateOpen) && !j.mayHaveStarted && j.due.After(later(j.peakSinceSent, m.wall()))
+			m.mayHurry(j)
+			if dead {
 				wasDead[j] = len(j.trace)
 			}
 		}
@@ -380,7 +383,8 @@ func (b *jobsBoot) runNow() {
 	ok := b.succeeded("run now", err)
 	synctest.Wait() // for handlers that were about to start
 	b.update(func(m *jobsModel) {
-		if m.hurrying = nil; !ok {
+		m.hurrying = nil
+		if !ok {
 			return
 		}
 		m.counts.Hurried += n

@@ -84,7 +84,7 @@ func (b *jobsBoot) checkProgress(v *jobsView) {
 	if b.stopRun == nil || m.mayBePaused || m.running == m.config.Workers || m.crashed && !idle {
 		return
 	}
-	if !m.hasNoticedStep() {
+	if !m.hasNoticedStep() { // the lookup may have noticed it first
 		return
 	}
 	for _, j := range m.all {
@@ -161,7 +161,8 @@ func (m *jobsModel) checkListed(j *jobModel, job *stream.Job) {
 		m.failJobs("G13: listed twice", j)
 	}
 	fate := fateOpen
-	if j.shown = job.State; job.State == stream.JobDead {
+	j.shown = job.State
+	if job.State == stream.JobDead {
 		fate = fateDead
 	}
 	wrong := func(code string) {

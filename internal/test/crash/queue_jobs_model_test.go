@@ -53,8 +53,9 @@ type jobsModel struct {
 
 // jobsStats counts what a campaign has exercised.
 type jobsStats struct {
-	Jobs, Starts, Audits, Gets, Cancelled, Hurried, Duplicates, Dismissed, Removed, Resorts, Swept int
-	Listed                                                                                         [stream.JobFinished + 1]int
+	Jobs, Starts, Audits, Gets, Cancelled, Hurried int
+	Duplicates, Dismissed, Removed, Resorts, Swept int
+	Listed                                         [stream.JobFinished + 1]int
 }
 
 type jobsKey struct {
@@ -415,7 +416,6 @@ func (m *jobsModel) onEnd(clean bool) {
 			j.stored = j.now
 			continue
 		}
-		// The end of a job may be undone together with the start of its successor, or stand with it.
 		j.now, j.admitted, j.lastError = j.stored, j.started, ""
 		if !j.now.has(fateOpen) {
 			continue
