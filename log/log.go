@@ -179,6 +179,7 @@ type Log struct {
 	compactMu sync.Mutex
 	cleaned   atomic.Int64 // compacted up to here
 	swept     atomic.Int64 // see SweptBefore
+	removing  atomic.Bool  // see AwaitRemoval
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
 	held       atomic.Bool // an Image holds segmentsMu

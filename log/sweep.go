@@ -49,6 +49,9 @@ func (l *Log) Sweep(ctx context.Context, s Sweep) (done Swept, err error) {
 	if sabotage.On(sabotage.SweepOpenJob) && len(s.Needed.ranges) > 0 {
 		s.Needed.ranges = s.Needed.ranges[1:]
 	}
+	s = l.flagRemovals(s)
+	defer l.removing.Store(false)
+
 	var rollErr error // as on a full disk; sealed segments can still be removed
 	if s.Quiet {
 		rollErr = l.rollSwept(s.Needed)
@@ -61,11 +64,34 @@ func (l *Log) Sweep(ctx context.Context, s Sweep) (done Swept, err error) {
 	return done, l.wrapDiskFull(errors.Join(err, rollErr))
 }
 
+// flagRemovals has Log.removing set from each call of Ready to the sweep's next step.
+func (l *Log) flagRemovals(s Sweep) Sweep {
+	given := s
+	s.Ready = func() error {
+		l.removing.Store(true)
+		return given.Ready()
+	}
+	s.Confirm = func(from, to int64) error {
+		l.removing.Store(false)
+		return given.Confirm(from, to)
+	}
+	if given.Pace != nil {
+		s.Pace = func(n int) error {
+			l.removing.Store(false)
+			return given.Pace(n)
+		}
+	}
+	return s
+}
+
 // SweptBefore is the offset below which a sweep may have removed records.
 func (l *Log) SweptBefore() int64 { return l.swept.Load() }
 
 // AwaitRemoval returns when no removal of segments is running that has passed its Ready.
 func (l *Log) AwaitRemoval() {
+	if !l.removing.Load() {
+		return // a backup may hold the lock for long
+	}
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
 }

@@ -15,7 +15,8 @@ type MetadataLoss struct {
 	// Damage lists the damaged places, as Verify did. It is empty if there was nothing to do.
 	Damage []*CorruptError
 	// Offsets lists the partitions in which groups may have lost their committed offset. A group without an offset
-	// begins where ConsumerConfig.Reset says.
+	// begins where ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all if the
+	// settings of a queue may be lost: the records of a reader that is no longer known would go.
 	Offsets []TopicPartition
 	// OlderOffsets lists, by group, the partitions in which the last readable offset applies now. A later commit, reset
 	// or deletion of it may be lost.

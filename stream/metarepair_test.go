@@ -418,3 +418,15 @@ func TestLostRecoveryPointOfAMissingLog(t *testing.T) {
 		kit.Eq(f, "end", endOf(f, f.eng, f.a), 20)
 	})
 }
+
+// A repair that may have lost a reader of a topic stops the deletion of its finished records.
+func TestRepairTurnsOffDeleteFinished(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		kit.Check(f, f.eng.Admin().AlterTopic(f.Context(), f.a.Topic, map[string]string{"runnel.delete.finished": "true"}))
+		f.lose("\x08", "\x08\xff")
+		f.open()
+		f.verify()
+		f.skip()
+		kit.Eq(f, "it is on", kit.Must(f.eng.Broker().Topic(f.a.Topic))(f).DeletesFinished(), false)
+	})
+}

@@ -354,6 +354,8 @@ func TestQueueFromGroup(t *testing.T) {
 			r.sim.OnOp(nil)
 			for _, image := range append(images, r.sim) {
 				r.restartOn(image)
+				reader := kit.Must(r.eng.Admin().Groups(r.ctx, group))(t)[0]
+				kit.Eq(t, "the topic has its reader at", reader.Offsets[jobs0].Offset, 2)
 				q := r.queue(c)
 				r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 3#1")...))
 			}

@@ -201,11 +201,7 @@ func (b *Broker) SetOffsets(ctx context.Context, name string, cs []Commit) error
 		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.Remote
 		cs[i].needsNoLog = plainStart && c.Partition.t.UsedPartition(c.Partition.tp.Partition) == nil
 	}
-	err := b.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs)
-	for _, c := range cs {
-		c.Partition.AdmitReader()
-	}
-	return notEmpty(name, err)
+	return notEmpty(name, b.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs))
 }
 
 func notEmpty(name string, err error) error {

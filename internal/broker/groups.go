@@ -86,7 +86,11 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 			batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 		}
 	}
-	return b.Injection.commit("", func() error { return b.commitFenced(ctx, id, cs, batch) })
+	err := b.Injection.commit("", func() error { return b.commitFenced(ctx, id, cs, batch) })
+	for _, c := range cs {
+		c.Partition.admitCommit(c.Offset)
+	}
+	return err
 }
 
 // partitionsOf returns the partitions of the commits, without those of deleted topics.

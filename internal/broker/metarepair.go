@@ -63,7 +63,7 @@ func (b *Broker) restoreMetaLocked(r *meta.Repair) error {
 func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
 	loss, err := b.repairMeta(ctx)
 	if len(loss.Damage) > 0 {
-		err = errors.Join(err, b.queues.Repaired(ctx))
+		err = errors.Join(err, b.queues.Repaired(context.WithoutCancel(ctx))) // they must not go on with lost keys
 	}
 	return loss, err
 }
@@ -99,6 +99,9 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	}
 	loss.NamedProducers = loss.NamedProducers || names
 	if loss.Queues, err = r.Queues(); err != nil {
+		return MetadataLoss{}, err
+	}
+	if err := b.stopSweepsAfterLoss(r, &loss); err != nil {
 		return MetadataLoss{}, err
 	}
 	if loss.Groups {

@@ -98,6 +98,9 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 	defer b.endCall()
 
 	batch := b.meta.NewBatch()
+	if fromGroup != "" {
+		b.startQueueAtLogStarts(batch, name, settings.Topics) // the group's offsets then replace these
+	}
 	if fromGroup != "" && fromGroup != name {
 		err := b.groups.Hold(fromGroup, func(d group.Description) (removed bool, err error) {
 			_, err = b.copyOffsetsToQueue(batch, fromGroup, d, name)
@@ -124,6 +127,22 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 		register()
 		return fromGroup == name, nil
 	})
+}
+
+// startQueueAtLogStarts adds a queue's floors to the batch, for the partitions of the topics that have lost records.
+func (b *Broker) startQueueAtLogStarts(batch *meta.Batch, queue string, topics []string) {
+	for _, name := range topics {
+		t, err := b.Topic(name)
+		if err != nil {
+			continue // the queue waits for it
+		}
+		for _, p := range t.UsedPartitions() {
+			known, _ := b.meta.Partition(p.id) // it only refines the count of removed records
+			if known.LogStart > 0 || known.Cleaned > 0 {
+				batch.SetQueueFloor(p.id, queue, meta.QueueFloor{Offset: known.LogStart, Cleaned: known.Cleaned})
+			}
+		}
+	}
 }
 
 // checkNoGroup returns an error if a name, whose group is held, is in use as a consumer group's.

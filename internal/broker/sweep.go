@@ -3,11 +3,13 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -33,6 +35,8 @@ var errSweepOutdated = errors.New("the readers or the settings have changed")
 // sweepState is what sweeps keep of one partition.
 type sweepState struct {
 	arrivals atomic.Int64 // calls of AdmitReader
+	// removesBelow is the end of the removal that is being confirmed or carried out, or 0.
+	removesBelow atomic.Int64
 
 	// Only the cleaner's goroutine uses these.
 	end, from int64     // the log end and the slowest reader's offset
@@ -75,6 +79,13 @@ func (p *Partition) AdmitReader() {
 	p.sweep.arrivals.Add(1)
 	if f := p.handle.Load(); f != nil {
 		f.l.AwaitRemoval()
+	}
+}
+
+// admitCommit is AdmitReader for a committed offset that has become visible. Most only move forward, and stop no sweep.
+func (p *Partition) admitCommit(offset int64) {
+	if offset < p.sweep.removesBelow.Load() {
+		p.AdmitReader()
 	}
 }
 
@@ -125,6 +136,7 @@ func (c *cleaner) sweepPartition(p *Partition, ofTopic func() (Readers, error), 
 		Confirm:         s.confirm,
 		Ready:           s.ready,
 	})
+	p.sweep.removesBelow.Store(0)
 	p.sweep.rest(readers, done.Segments > 0)
 	c.reportDamage(f, "segment is damaged, and keeps its finished records", done.Damaged)
 	if done.Segments > 0 {
@@ -165,6 +177,7 @@ type sweeper struct {
 // confirm is log.Sweep.Confirm.
 func (s *sweeper) confirm(from, to int64) error {
 	p := s.f.p
+	p.sweep.removesBelow.Store(to)
 	s.arrivals = p.sweep.arrivals.Load()
 	all, err := p.t.Readers()
 	if err != nil {
@@ -195,4 +208,21 @@ func (s *sweeper) ready() error {
 		return errSweepOutdated
 	}
 	return p.checkpointProducers()
+}
+
+// stopSweepsAfterLoss turns off DeleteFinished where a repair may make a reader unknown, whose records would go next.
+// admin is held.
+func (b *Broker) stopSweepsAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
+	for _, t := range b.sortedTopics() {
+		lostOffsets := slices.ContainsFunc(loss.Offsets, func(tp kafka.TopicPartition) bool { return tp.Topic == t.Name() })
+		if !t.DeletesFinished() || !lostOffsets && !r.QueueSettings() {
+			continue
+		}
+		if err := b.alterTopic(t, nil, []string{DeleteFinished}); err != nil {
+			return err
+		}
+		b.o.Logger.Warn("turned off "+DeleteFinished+", since a reader may be lost; turn it on again once all have run",
+			"topic", t.Name())
+	}
+	return nil
 }

@@ -408,6 +408,9 @@ func (b *JobBook) Clear() {
 	b.DropCache()
 }
 
+// IsCleared reports whether the store may still have keys from before Clear.
+func (b *JobBook) IsCleared() bool { return b.draft.cleared }
+
 // Stage adds the book's changes to the batch. It takes the floor of the runs, with the exported fields of its summary,
 // and returns the floor that belongs into the same batch. If that is committed, Saved must follow.
 func (b *JobBook) Stage(batch *Batch, floor QueueFloor) QueueFloor {

@@ -210,6 +210,9 @@ func (r *Repair) Groups() bool {
 	return r.damage.find(prefixSpan(spaceGroup)) != nil || r.damage.find(prefixSpan(spaceAmendment)) != nil
 }
 
+// QueueSettings reports whether the settings of a queue may be lost, which say what topics it has.
+func (r *Repair) QueueSettings() bool { return r.damage.find(prefixSpan(spaceQueue)) != nil }
+
 // Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
 // older floors and finished runs, which stay true. The records of all other lost runs are available again. For a queue
 // with a JobBook, see markLostJobs.

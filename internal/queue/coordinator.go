@@ -198,9 +198,13 @@ func (c *Coordinator) Join(
 
 	err = c.change(ctx, func() error {
 		if !c.Has(name) {
-			bare := settings
-			bare.Topics = nil // join adds them
-			if err := c.options.Host.Claim(name, options.FromGroup, bare, func() { c.add(name, bare) }); err != nil {
+			// join adds the topics, unless the queue has to be their reader from the moment at which it replaces a group.
+			first := settings
+			first.Topics = nil
+			if options.FromGroup != "" {
+				first.Topics = sortedSet(settings.Topics)
+			}
+			if err := c.options.Host.Claim(name, options.FromGroup, first, func() { c.add(name, first) }); err != nil {
 				return err
 			}
 		}

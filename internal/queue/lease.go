@@ -244,6 +244,7 @@ func (l *Lease) endIfLate() {
 // giveBack returns the jobs of the chosen leases that have been handed out, in the order of their offsets. It fails the
 // attempt of one whose timer is about to do that.
 func (q *Queue) giveBack(chosen func(*Lease) bool) {
+	q.applyAccepts()
 	var leases []*Lease
 	for _, l := range q.leases {
 		if l.handedOut && chosen(l) {

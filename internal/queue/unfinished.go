@@ -57,6 +57,14 @@ func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 // addUnfinished adds the next jobs from an offset on, and returns the offset to go on at.
 func (p *partition) addUnfinished(u *Unfinished, from int64) (next int64, err error) {
 	jobs, next, err := p.jobsIn(from, u.Next, unfinishedChunk)
+	if err != nil {
+		return from, err
+	}
+	// Between a repair and dropLostBook, lost jobs are missing without an error.
+	_, isLost, err := p.queue.store.JobsLost(p.id, p.queue.name)
+	if isLost && !p.book.IsCleared() {
+		err = fmt.Errorf("%w: a repair has given up jobs in %s", kafka.ErrCorrupt, p.tp)
+	}
 	for _, job := range jobs {
 		ranges := &u.Open
 		if job.Status.State == meta.JobDead {
