@@ -253,8 +253,8 @@ func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.F
 
 // Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so it
 // is how they are dismissed. The context of a running handler ends with the cause ErrJobCancelled, and what it returns is
-// ignored. Its job keeps its place among those of its key until then. Errors: ErrInvalidConfig for an empty filter
-// without All.
+// ignored. Its id is free at once. Until then it keeps its place among the jobs of its key, and may be listed and counted
+// as in work. Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, f, (*queue.Queue).Cancel)
 }

@@ -38,7 +38,7 @@ type Queue interface {
 	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
 	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their
 	// records without using an attempt. All outcomes are durable by then, unless the error says otherwise. A kill of the
-	// process meanwhile uses no attempt either.
+	// process meanwhile uses no attempt either. A handler that is past MaxRunTime uses its attempt in both cases.
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
 	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and
 	// max is capped at 10000. Each needs an answer within QueueConfig.Lease. Errors: ErrClosed; ctx's, together with

@@ -72,12 +72,6 @@ func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
 				return nil
 			})
 		},
-		"retention takes a job in work": func(f *fixture, c stream.Client) {
-			q := f.openQueue(c, inOrder)
-			kit.Must(q.Receive(f.ctx, 1))(f)
-			f.ok(c.Admin().DeleteRecords(f.ctx, map[stream.TopicPartition]int64{in0: 1}))
-			kit.Must(q.Receive(f.ctx, 1))(f)
-		},
 		"SetOffsets goes back": func(f *fixture, c stream.Client) {
 			f.finishAll(c, inOrder, accept)
 			f.ok(c.Admin().SetOffsets(f.ctx, "q", stream.Offsets{in0: {}}))

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"context"
 	"slices"
 	"time"
 )
@@ -68,15 +67,9 @@ func (h *History) joinLine(l *lease) (rivals []*lease) {
 	return rivals
 }
 
-// noteRivals notes a job that has started beside rivals, unless one of those has lost its place to retention. A snapshot
-// could not tell that from DeleteFinished.
+// noteRivals notes a job that has started beside rivals.
 func (s *Session) noteRivals(l *lease, rivals []*lease) {
 	if len(rivals) == 0 {
-		return
-	}
-	starts, err := Unwrap(s.Client).Admin().StartOffsets(context.Background(), l.TopicPartition)
-	isRemoved := func(rival *lease) bool { return rival.offset < starts[l.TopicPartition].Offset }
-	if err != nil || slices.ContainsFunc(rivals, isRemoved) {
 		return
 	}
 	s.noteAlive(func(tick) {
@@ -85,17 +78,11 @@ func (s *Session) noteRivals(l *lease, rivals []*lease) {
 	})
 }
 
-// mayBeCompacted reports whether compaction may have removed a job's record, which frees its place.
-func (c *checker) mayBeCompacted(l *lease) bool {
-	log := c.log.partitions[l.TopicPartition]
-	return log == nil || (log.compacted && c.log.at(l.position) == nil)
-}
-
 // checkKeyLimits checks that no key has had more than PerKey jobs in work.
 func (c *checker) checkKeyLimits() {
 	for _, g := range c.groups {
 		for _, x := range g.crowded {
-			if c.checkable(x.delivery) && !slices.ContainsFunc(x.rivals, c.mayBeCompacted) {
+			if c.checkable(x.delivery) {
 				c.add(ownership, "%v started %v while offset %d was in work, and PerKey is %d",
 					x.reader, x.stored, x.rivals[0].offset, x.perKey)
 			}
@@ -161,4 +148,10 @@ func (c *checker) owed(name string, missed []*stored) (owed []*stored) {
 		}
 	}
 	return owed
+}
+
+// mayBeCompacted reports whether compaction may have removed a job's record, which ends its wait.
+func (c *checker) mayBeCompacted(l *lease) bool {
+	log := c.log.partitions[l.TopicPartition]
+	return log == nil || (log.compacted && c.log.at(l.position) == nil)
 }
