@@ -230,6 +230,7 @@ func TestCancelInterruptsAHandler(t *testing.T) {
 			r.cancel(stream.JobFilter{Offset: new(int64(0))}, 1)
 			synctest.Wait()
 			kit.Eq(t, "delivered", r.metrics().Delivered, 1)
+			r.jobs(stream.JobFilter{Offset: new(int64(0))}) // it is finished, though its handler still runs
 			kit.Eq(t, "first", <-events, "0 the job was cancelled")
 			kit.Eq(t, "second", <-events, "1 context deadline exceeded")
 			synctest.Wait()

@@ -50,8 +50,11 @@ func (f *Filter) wantsPartition(p *partition) bool {
 	return (f.Topic == "" || f.Topic == p.tp.Topic) && (f.Partition == nil || *f.Partition == p.tp.Partition)
 }
 
-// wantsStatus applies all that needs no record.
+// wantsStatus applies all that needs no record. A cancelled job is finished, though it keeps its entry while it runs.
 func (f *Filter) wantsStatus(job *meta.Job) bool {
+	if job.Cancelled {
+		return false
+	}
 	return f.wants(job.State) && (f.ID == "" || f.ID == job.ID) && (f.Offset == nil || *f.Offset == job.Offset) &&
 		strings.Contains(job.Reason, f.Error)
 }

@@ -171,8 +171,6 @@ func (m *jobsModel) checkListed(j *jobModel, job *stream.Job) {
 	}
 	overdue := m.hasNoticedStep() && !m.wall().Before(j.due)
 	switch {
-	case j.now == fateDropped && j.running && job.State == stream.JobInWork:
-		return
 	case j.now == fateDropped:
 		wrong("G11")
 	case !j.now.has(fate), job.ID != j.id, j.running != (job.State == stream.JobInWork):
@@ -196,7 +194,7 @@ func (m *jobsModel) checkListed(j *jobModel, job *stream.Job) {
 		wrong("G8") // one that has been due may keep its state after a step back, until it would start
 	}
 	j.admitted, j.fewest, j.most = true, job.Attempts, job.Attempts
-	if j.doomed || j.running && j.now.has(fateDropped) {
+	if j.doomed {
 		fate |= fateDropped
 	}
 	j.become(fate)
@@ -249,14 +247,12 @@ func (m *jobsModel) checkGet(id string, got *stream.Job) {
 	m.counts.Gets++
 	m.counts.Listed[stream.JobFinished] += int(got.State / stream.JobFinished)
 	peers := m.byID[id]
-	// List may show a cancelled job until its handler returns, but the job has given up its id.
-	mayBeOpen := func(j *jobModel) bool { return j.shown != 0 && j.shown != stream.JobDead && j.now.has(fateOpen) }
-	isOpen := func(j *jobModel) bool { return mayBeOpen(j) && !j.now.has(fateDropped) }
+	isOpen := func(j *jobModel) bool { return j.shown != 0 && j.shown != stream.JobDead }
 	isDead := func(j *jobModel) bool { return j.shown == stream.JobDead }
 	var allowed func(*jobModel) bool
 	switch {
-	case slices.ContainsFunc(peers, isOpen), stream.JobReady <= got.State && got.State < stream.JobDead:
-		allowed = func(j *jobModel) bool { return mayBeOpen(j) && j.shown == got.State }
+	case slices.ContainsFunc(peers, isOpen):
+		allowed = func(j *jobModel) bool { return isOpen(j) && j.shown == got.State }
 	case got.State == stream.JobFinished:
 		allowed = m.mayBeRemembered
 	case slices.ContainsFunc(peers, m.isRemembered):
