@@ -136,7 +136,10 @@ func (b *jobsBoot) run(load bool) {
 			b.heal()
 		}
 	}
-	if chance(b.r, 0.25) && !b.isShaky() && b.closeQueue() && b.succeeded("close", b.eng.Close()) {
+	if b.ctx.Err() != nil || b.isShaky() {
+		return
+	}
+	if chance(b.r, 0.25) && b.closeQueue() && b.succeeded("close", b.eng.Close()) {
 		b.observe(func(m *queueModel) {
 			m.boot++
 			b.next, b.ended, clean = b.disk.Cut(vfs.Cut{}), true, !b.fault.hit()
