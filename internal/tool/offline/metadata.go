@@ -3,9 +3,11 @@ package offline
 import (
 	"crypto/rand"
 	"errors"
+	"maps"
 	"path"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -154,3 +156,22 @@ func (s *survey) readKeys() (err error) {
 
 // crashed reports whether an engine may ever have crashed in the directory.
 func (s *survey) crashed() bool { return !s.engine.Clean || s.engine.Incarnation > 0 }
+
+// keepFinished turns off DeleteFinished in a store that may have lost a reader, whose records would go next.
+func (s *survey) keepFinished() error {
+	for _, t := range s.topics {
+		if config, _ := broker.ParseConfig(t.Config); !config.DeleteFinished {
+			continue
+		}
+		s.report(Finding{
+			File: s.abs(datadir.Meta), Problem: "a queue or group that reads the topic " + t.Name + " may be lost",
+			Action: "turn off " + broker.DeleteFinished + "; turn it on again once all readers have run",
+		})
+		t.Config = maps.Clone(t.Config)
+		delete(t.Config, broker.DeleteFinished)
+		if err := s.store.PutTopic(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -128,12 +128,14 @@ func TestLastSegmentSetAside(t *testing.T) {
 	killed.want("t", fmt.Sprintf("0:a 1:b %d:x", 2+maxSpan))
 }
 
-// A store without its manifest keeps settings, log starts and committed offsets.
+// A store without its manifest keeps settings, log starts and committed offsets. It may have lost a reader, so finished
+// records stay from then on.
 func TestLostManifest(t *testing.T) {
 	d, ctx := withLogs(t, "a b c"), t.Context()
 	config := map[string]string{"segment.bytes": "4096"}
 	d.engine(func(e *stream.Engine) {
 		kit.Check(t, errors.Join(e.Admin().AlterTopic(ctx, "t", config),
+			e.Admin().AlterTopic(ctx, "t", map[string]string{"runnel.delete.finished": "true"}),
 			e.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{t0: 1}),
 			e.Admin().SetOffsets(ctx, "g", stream.Offsets{t0: {Offset: 2}})))
 	})

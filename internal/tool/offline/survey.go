@@ -170,6 +170,9 @@ func (s *survey) run() error {
 
 	if s.metaLost {
 		s.rebuild = append(s.rebuild, s.undecided...)
+		if err := s.keepFinished(); err != nil {
+			return err
+		}
 	} else if err := s.abortOngoing(); err != nil {
 		return err
 	}
