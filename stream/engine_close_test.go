@@ -468,7 +468,7 @@ func TestBlockedEngineCallbacks(t *testing.T) {
 				Group: "q", Topics: []string{"a"}, MaxRunTime: time.Second, DrainTimeout: time.Second,
 				Backoff: func(int) time.Duration { block(); return 0 },
 			}))(t)
-			go q.Run(t.Context(), func(context.Context, *stream.Delivery) error { <-t.Context().Done(); return nil })
+			go q.Run(t.Context(), func(context.Context, *stream.Delivery) error { return stream.ErrTimeout })
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
