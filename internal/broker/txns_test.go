@@ -392,6 +392,7 @@ func TestAbortTxn(t *testing.T) {
 		hung.wrote("h", l.out(2)...)
 		fresh, err := l.newTxnCoordinator(false) // knows of no transaction
 		kit.Check(t, err)
+		synctest.Wait() // the cleaner's first round reads the field
 		fresh, l.txns = l.txns, fresh
 		kit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
 		l.txns = fresh
