@@ -138,8 +138,9 @@ func (h *History) selectPartitions(s *Snapshot, topics []stream.TopicInfo, rules
 	}
 
 	for _, t := range topics {
-		compacted := strings.Contains(t.Config[cleanupPolicy], "compact") || entry(&h.topics, t.Name).policyChanged
-		swept := t.Config[broker.DeleteFinished] == "true" || h.topics[t.Name].sweepChanged
+		noted := entry(&h.topics, t.Name)
+		compacted := strings.Contains(t.Config[cleanupPolicy], "compact") || noted.policyChanged
+		swept := t.Config[broker.DeleteFinished] == "true" || noted.sweepChanged
 		for i := range int32(t.Partitions) {
 			tp := stream.TopicPartition{Topic: t.Name, Partition: i}
 			if named[t.Name] || slices.ContainsFunc(h.readers, func(r *reader) bool { return r.reads(tp) }) {
