@@ -125,7 +125,7 @@ func TestLastSegmentSetAside(t *testing.T) {
 
 	killed.repair()
 	killed.engine(func(e *stream.Engine) { killed.produce(e, "x") })
-	killed.want("t", fmt.Sprintf("0:a 1:b %d:x", 2+maxSpan))
+	killed.want("t", fmt.Sprintf("0:a 1:b %d:x", int64(2+maxSpan)))
 }
 
 // A store without its manifest keeps settings, log starts and committed offsets. It may have lost a reader, so finished
