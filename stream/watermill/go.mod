@@ -7,7 +7,7 @@ replace github.com/runnelmq/runnel => ../..
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.2
-	github.com/runnelmq/runnel v0.0.0-20261226081942-eba2419e1302
+	github.com/runnelmq/runnel v0.0.0-20261226085315-4c736f1a6ade
 )
 
 require (
