@@ -125,7 +125,7 @@ func TestTortureWithFaultsFindsStateThatIsNotRolledBack(t *testing.T) {
 	workload := counting(countOrdersCarelessly)
 	streamtest.Torture(t, tortureRuns(), workload, checkTotals, withAnyTopic)
 	report := streamtest.TortureReport(t, 2000, 0, workload, checkTotals, withAnyTopic, streamtest.WithFaults())
-	if !strings.Contains(report, "fault: at call") || !strings.Contains(report, `"4"`) {
+	if !strings.Contains(report, "fault: at call") || !strings.Contains(report, "(- missing, + unexpected)") {
 		t.Fatalf("the report names no fault, or no wrong total:\n%s", report)
 	}
 }
