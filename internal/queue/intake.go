@@ -10,7 +10,7 @@ import (
 )
 
 // Due times, ids and keys are known only once a record has been read. A worker that asks for a job reads until it finds
-// one. The queue reads further ahead only for a lookup, and while a job with an id is in work.
+// one. The queue reads further ahead only for a lookup or DescribeAfterIntake, and while a job with an id is in work.
 
 // maxDueMillis bounds due times, so that their difference to a clock cannot overflow.
 const maxDueMillis = 1 << 61
@@ -195,7 +195,7 @@ func (p *partition) adoptOne() (worked bool, err error) {
 		return false, nil
 	}
 
-	// It has been delivered without regard to its headers, so only its age comes from those.
+	// It is plain, or has been delivered without regard to its headers, so only its age comes from those.
 	described, _ := jobOf(&rec)
 	none := meta.Job{Offset: rec.Offset}
 	job := meta.Job{

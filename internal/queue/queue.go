@@ -207,7 +207,7 @@ func (q *Queue) lock() error {
 	return nil
 }
 
-// begin follows the taking of mu by code that reads or changes jobs. All that is done until mu is released has one time,
+// begin follows the taking of mu by code that reads or changes jobs. All that is done until the next call has one time,
 // so a job that is not due for one step is not due for the next either.
 func (q *Queue) begin() {
 	q.now = q.clock.now()
