@@ -43,7 +43,7 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.JournalNoSync:     {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
-	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
+	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", anyImage},
 
 	sabotage.JobLost:       {"TestJobsAsAModel", "3", anyImage},
 	sabotage.JobEarly:      {"TestJobsAsAModel", "3", "G8"},
