@@ -22,6 +22,17 @@ type Metrics struct {
 	// The number and total duration of the syncs of segments and of the journal, including time spent queued.
 	Syncs    int64
 	SyncTime time.Duration
+	// SyncTimes has the duration of each of those syncs.
+	SyncTimes Histogram
+	// PartitionStates counts the partitions in each state, as Admin.Health knows them.
+	PartitionStates map[PartitionState]int
+	// DiskBytes is the size of all topics, the metadata store and the journal. Indexes, reserved space and the quarantine
+	// do not count. FreeBytes and CapacityBytes are those of the file system; both are 0 if it does not tell.
+	DiskBytes, FreeBytes, CapacityBytes int64
+	// ByTopic is keyed by the topics' names.
+	ByTopic map[string]TopicMetrics
+	// Groups has the consumer groups by name, also those without members. Queues are not among them.
+	Groups map[string]GroupMetrics
 	// OffsetsClamped counts offsets past a log's end that were moved to the end; see Events.OffsetClamped.
 	OffsetsClamped int64
 	// Producers is keyed by ProducerConfig.Name and includes closed producers. Unnamed ones are summed under "".
@@ -30,6 +41,11 @@ type Metrics struct {
 	// what Consumer.Lag does.
 	Queues map[string]QueueMetrics
 }
+
+// Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value. Count and Seconds return the
+// number and the sum of the durations, Buckets the cumulative counts, and Quantile an estimate such as the median.
+// Since subtracts an earlier snapshot, and Plus adds another histogram.
+type Histogram = kafka.Histogram
 
 // ProducerMetrics holds a producer's counters from its creation until At. Counters never decrease; see Since.
 type ProducerMetrics struct {

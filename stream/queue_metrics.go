@@ -26,6 +26,9 @@ type QueueMetrics struct {
 	Duplicates, Cancelled, Dismissed int64
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
+	// WaitTimes has, for each attempt, the time from when it could first start until it did. A due time or a backoff
+	// does not count. RunTimes has the time from there to the attempt's end.
+	WaitTimes, RunTimes Histogram
 }
 
 // queueMetrics returns nil if there is no queue.
