@@ -18,6 +18,7 @@ import (
 //   - records below the log start, those that TopicConfig.DeleteFinished may have removed, and those of deleted topics;
 //   - due times with Options.WallClock, and the order of a queue's keys once a dead job has been brought back;
 //   - the bytes from a producer with interceptors, and the order of delivery to a consumer with interceptors;
+//   - the headers of traces: traceparent, tracestate and baggage;
 //   - the commits of a group that may have moved back on purpose, as after Seek, Assign or SetOffsets;
 //   - ownership inside Process, with a custom assignor, or between readers with a Wrap between their creation, which
 //     counts as a restart;

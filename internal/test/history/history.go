@@ -136,6 +136,8 @@ func contentOf(r *stream.Record) content {
 		switch h.Key {
 		case broker.SequenceHeader:
 			continue
+		case "traceparent", "tracestate", "baggage": // stream/otel writes them, perhaps between History and the log
+			continue
 		case stream.HeaderJobID:
 			c.hasID = len(h.Value) > 0
 		case stream.HeaderDue:
