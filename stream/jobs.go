@@ -153,17 +153,21 @@ type JobFilter struct {
 	Partition *int32 // such as new(int32(3))
 	Offset    *int64
 	Error     string // a part of LastError
+	ErrorKind string // see DeadCount
 	// All allows Cancel and RunNow without any other field. So an id that happens to be "" changes no job.
 	All bool
 }
 
 func (f *JobFilter) isEmpty() bool {
 	return len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
-		f.Error == ""
+		f.Error == "" && f.ErrorKind == ""
 }
 
 func (f *JobFilter) toQueue() (queue.Filter, error) {
-	out := queue.Filter{ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error}
+	out := queue.Filter{
+		ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error,
+		ErrorKind: f.ErrorKind,
+	}
 	for _, state := range f.States {
 		if !state.isValid() {
 			return out, fmt.Errorf("%w: JobFilter.States has %v", kafka.ErrInvalidConfig, state)

@@ -300,6 +300,13 @@ func (q *Queue) partitions() (partitions []*partition) {
 	return partitions
 }
 
+// Use returns the queue's topics, sorted, and the number of its members.
+func (q *Queue) Use() (topics []string, members int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.Clone(q.settings.Topics), len(q.members)
+}
+
 // sortedSet returns the names of all lists, sorted and without duplicates.
 func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))

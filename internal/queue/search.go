@@ -34,6 +34,7 @@ type Filter struct {
 	Partition *int32
 	Offset    *int64
 	Error     string // a part of the reason
+	ErrorKind string // see KindOf
 
 	// AsKnown leaves out the records that intake has not seen, instead of reading them first.
 	AsKnown bool
@@ -53,6 +54,9 @@ func (f *Filter) wantsPartition(p *partition) bool {
 // wantsStatus applies all that needs no record. A cancelled job is finished, though it keeps its entry while it runs.
 func (f *Filter) wantsStatus(job *meta.Job) bool {
 	if job.Cancelled {
+		return false
+	}
+	if f.ErrorKind != "" && (job.Attempts == 0 && !job.IsDead() || KindOf(job.Reason) != f.ErrorKind) {
 		return false
 	}
 	return f.wants(job.State) && (f.ID == "" || f.ID == job.ID) && (f.Offset == nil || *f.Offset == job.Offset) &&
@@ -341,19 +345,15 @@ func (s *search) pass(job *Job) {
 // acceptedJobs returns the next jobs whose ids are remembered.
 func (s *search) acceptedJobs() (jobs []Job, err error) {
 	p := s.partition
-	add := func(id string, owner meta.IDOwner) {
-		if owner.Accepted && owner.Partition == p.tp.Partition && p.queue.remembers(owner.Time) {
-			status := meta.Job{Offset: owner.Offset, State: meta.Accepted, ID: id, Attempts: owner.Attempts, Time: owner.Time}
-			jobs = append(jobs, Job{Status: status, partition: p})
-		}
-	}
 	if !s.hasAccepted {
 		return nil, nil
 	}
 	if id := s.filter.ID; id != "" {
 		s.hasAccepted = false
 		owner, _, err := p.topic.ids.Owner(id)
-		add(id, owner)
+		if job, ok := p.acceptedJob(id, owner); ok {
+			jobs = append(jobs, job)
+		}
 		return jobs, err
 	}
 
@@ -362,12 +362,12 @@ func (s *search) acceptedJobs() (jobs []Job, err error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		id, owner, ok, err := p.book.AcceptedID(e)
+		job, ok, err := p.acceptedAt(e)
 		if err != nil {
 			return nil, err
 		}
-		if ok && owner.Time == e.At {
-			add(id, owner)
+		if ok {
+			jobs = append(jobs, job)
 		}
 	}
 	s.hasAccepted = len(entries) > 0
@@ -375,6 +375,23 @@ func (s *search) acceptedJobs() (jobs []Job, err error) {
 		s.accepted = entries[len(entries)-1].Next()
 	}
 	return jobs, nil
+}
+
+// acceptedAt returns the job of an entry of the index meta.Accepted, if its id is still remembered.
+func (p *partition) acceptedAt(e meta.Entry) (_ Job, ok bool, _ error) {
+	id, owner, ok, err := p.book.AcceptedID(e)
+	if err != nil || !ok || owner.Time != e.At {
+		return Job{}, false, err
+	}
+	job, ok := p.acceptedJob(id, owner)
+	return job, ok, nil
+}
+
+// acceptedJob returns the owner of an id, if that is an accepted job of this partition that is still remembered.
+func (p *partition) acceptedJob(id string, owner meta.IDOwner) (_ Job, ok bool) {
+	status := meta.Job{Offset: owner.Offset, State: meta.Accepted, ID: id, Attempts: owner.Attempts, Time: owner.Time}
+	ok = owner.Accepted && owner.Partition == p.tp.Partition && p.queue.remembers(owner.Time)
+	return Job{Status: status, partition: p}, ok
 }
 
 // selects applies the filter, and completes a job that it selects. One whose record is needed and cannot be read is

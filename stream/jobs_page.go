@@ -1,0 +1,95 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// maxJobPage bounds the memory and the time of one call of Jobs.Page or Jobs.CountDead.
+const maxJobPage = 100_000
+
+// placeFormat is the text of a queue.Place. A topic's name has no space.
+const placeFormat = "%d %d %d %d %s"
+
+// Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
+// number of jobs. from is "" for the first page, and else the next of the page before; next is "" after the last.
+//
+// Scheduled and retrying jobs come by their due time, dead and finished ones by their end. Unlike List, Page first reads
+// only some thousand of the records that the queue has not seen. It returns the jobs that it could read together with
+// the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an unknown state, or a from that Page has
+// not returned.
+func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
+	ctx = usercode.OrBackground(ctx)
+	if err := checkJobLimit(limit); err != nil {
+		return nil, "", err
+	}
+	var at queue.Place
+	if from != "" {
+		_, err := fmt.Sscanf(from, placeFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
+		if err != nil || at.Offset < 0 {
+			return nil, "", fmt.Errorf("%w: %.60q is not the start of a page of jobs", kafka.ErrInvalidConfig, from)
+		}
+	}
+	q, filter, err := j.resolve(ctx, &JobFilter{States: []JobState{state}})
+	if err != nil {
+		return nil, "", err
+	}
+
+	found, after, err := q.Page(ctx, filter.States, at, limit)
+	for i := range found {
+		jobs = append(jobs, newJob(&found[i]))
+	}
+	if after != nil {
+		next = fmt.Sprintf(placeFormat, after.List, after.At, after.Offset, after.Partition, after.Topic)
+	}
+	return jobs, next, err
+}
+
+func checkJobLimit(limit int) error {
+	if limit < 1 || limit > maxJobPage {
+		return fmt.Errorf("%w: the limit is %d, and must be from 1 to %d", kafka.ErrInvalidConfig, limit, maxJobPage)
+	}
+	return nil
+}
+
+// DeadCount is the number of dead jobs whose last errors are of one kind.
+type DeadCount struct {
+	// ErrorKind is the error with "*" for each word that differs from job to job: one with "@", or of four or more
+	// characters with a digit. JobFilter.ErrorKind selects the jobs.
+	ErrorKind string
+	Jobs      int
+}
+
+// CountDead groups the dead jobs by their errors, the most frequent first. If there are more jobs than limit, it counts
+// about that many: from each partition its share, and there those that died first. It reads no record.
+// Errors: ErrInvalidConfig for a limit outside 1 to 100 000.
+func (j *Jobs) CountDead(ctx context.Context, limit int) ([]DeadCount, error) {
+	ctx = usercode.OrBackground(ctx)
+	if err := checkJobLimit(limit); err != nil {
+		return nil, err
+	}
+	q, err := j.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	jobs := map[string]int{}
+	if err := q.DeadReasons(ctx, limit, func(reason string) { jobs[queue.KindOf(reason)]++ }); err != nil {
+		return nil, err
+	}
+
+	var counts []DeadCount
+	for kind, n := range jobs {
+		counts = append(counts, DeadCount{kind, n})
+	}
+	slices.SortFunc(counts, func(a, b DeadCount) int {
+		return cmp.Or(cmp.Compare(b.Jobs, a.Jobs), strings.Compare(a.ErrorKind, b.ErrorKind))
+	})
+	return counts, nil
+}
