@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -47,7 +46,7 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 	for _, m := range d.Members {
 		mi := MemberInfo{
 			MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host,
-			Assignment: memberAssignment(d.Description, m),
+			Assignment: broker.MemberAssignment(d.Description, m),
 		}
 		for _, tp := range mi.Assignment {
 			if _, ok := at[tp]; !ok {
@@ -66,15 +65,6 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 		}
 	}
 	return g
-}
-
-// memberAssignment returns a member's partitions, or nil if the group is not a consumer group.
-func memberAssignment(d group.Description, m group.MemberDescription) []TopicPartition {
-	if d.ProtocolType != group.ConsumerProtocol {
-		return nil
-	}
-	tps, _ := group.ParseAssignment(m.Assignment)
-	return tps
 }
 
 func (a admin) DeleteGroup(ctx context.Context, group string) error {

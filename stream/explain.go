@@ -15,11 +15,24 @@ import (
 )
 
 func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) {
+	return a.e.Explain(ctx, name)
+}
+
+// Explain is Admin.Explain for some partitions of a group or queue; without any, for all. It opens and reads only those.
+// Subscribed topics that do not exist are always explained.
+func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicPartition) ([]Explanation, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	out, err := a.explainDelivery(ctx, name)
+	only := map[TopicPartition]bool{}
+	for _, tp := range partitions {
+		only[tp] = true
+	}
+	wanted := func(tp TopicPartition) bool { return len(only) == 0 || only[tp] }
+
+	a := admin{e}
+	out, err := a.explainDelivery(ctx, group, wanted)
 	if err != nil {
 		return out, err
 	}
@@ -27,9 +40,9 @@ func (a admin) Explain(ctx context.Context, name string) ([]Explanation, error) 
 }
 
 // explainDelivery says why the records of a queue or a group are or are not being delivered.
-func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation, error) {
+func (a admin) explainDelivery(ctx context.Context, name string, wanted func(TopicPartition) bool) ([]Explanation, error) {
 	if q := a.e.b.Queues().Queue(name); q != nil {
-		return a.explainQueue(q)
+		return a.explainQueue(q, wanted)
 	}
 	x := explainer{
 		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, snapshots: map[string]consumerSnapshot{},
@@ -64,7 +77,7 @@ func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation,
 		ps[tp] = o.Partition
 	}
 	for _, m := range d.Members {
-		for _, tp := range memberAssignment(x.d, m) {
+		for _, tp := range broker.MemberAssignment(x.d, m) {
 			x.owners[tp] = append(x.owners[tp], m)
 		}
 		for tp := range m.Missing {
@@ -83,7 +96,7 @@ func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation,
 		}
 	}
 	if len(d.Members) == 0 && len(x.standalone) == 0 {
-		addUncommitted(ps, d.Offsets)
+		addUncommitted(ps, d.Offsets, wanted)
 	}
 	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)
 	for tp, t := range x.timeouts {
@@ -93,6 +106,7 @@ func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation,
 			delete(x.timeouts, tp)
 		}
 	}
+	maps.DeleteFunc(ps, func(tp TopicPartition, p *broker.Partition) bool { return p != nil && !wanted(tp) })
 	var out []Explanation
 	for _, tp := range slices.SortedFunc(maps.Keys(ps), TopicPartition.Compare) {
 		if err := ctx.Err(); err != nil {
@@ -104,13 +118,18 @@ func (a admin) explainDelivery(ctx context.Context, name string) ([]Explanation,
 }
 
 // addUncommitted adds the partitions of a stopped group's topics that hold records. It may never have committed in some.
-func addUncommitted(ps map[TopicPartition]*broker.Partition, offsets []broker.GroupOffset) {
+func addUncommitted(
+	ps map[TopicPartition]*broker.Partition, offsets []broker.GroupOffset, wanted func(TopicPartition) bool,
+) {
 	topics := map[*broker.Topic]bool{}
 	for _, o := range offsets {
 		topics[o.Partition.Topic()] = true
 	}
 	for t := range topics {
 		for _, p := range t.UsedPartitions() {
+			if !wanted(p.TopicPartition()) {
+				continue
+			}
 			if start, end, _, err := p.Bounds(); err != nil || start < end {
 				ps[p.TopicPartition()] = p
 			}

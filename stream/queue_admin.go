@@ -206,13 +206,15 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 }
 
 // explainQueue is Explain for a queue.
-func (a admin) explainQueue(q *queue.Queue) (out []Explanation, err error) {
+func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
 	d, err := q.DescribeAfterIntake()
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}
 	for _, p := range d.Partitions {
-		out = append(out, Explanation{p.TopicPartition, "", a.explainQueuePartition(&d, p)})
+		if wanted(p.TopicPartition) {
+			out = append(out, Explanation{p.TopicPartition, "", a.explainQueuePartition(&d, p)})
+		}
 	}
 	slices.SortFunc(out, func(x, y Explanation) int { return x.Compare(y.TopicPartition) })
 	return out, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"runtime"
 	"slices"
 	"syscall"
@@ -86,13 +87,20 @@ func (a *app) now() time.Time {
 	return time.Now()
 }
 
-// withTarget opens dir, or connects to its running program, for the duration of fn.
-func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) error) error {
+// logger prints its lines as notes.
+func (a *app) logger() *slog.Logger { return slog.New(slog.NewTextHandler(noteWriter{a.out}, nil)) }
+
+func (a *app) targetOptions() ops.Options {
 	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock}}
 	o.Engine.Events.BatchesCut = func(tp stream.TopicPartition, end, _, records int64, quarantine string) {
 		a.out.Notef("%s: recovery ended the log at offset %d, and moved %d later records to %q", tp, end, records, quarantine)
 	}
-	t, err := ops.Open(a.ctx, dir, access, o)
+	return o
+}
+
+// withTarget opens dir, or connects to its running program, for the duration of fn.
+func (a *app) withTarget(dir string, access ops.Access, fn func(*ops.Target) error) error {
+	t, err := ops.Open(a.ctx, dir, access, a.targetOptions())
 	if err != nil {
 		return err
 	}

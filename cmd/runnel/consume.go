@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -79,11 +80,11 @@ func (r *consoleConsumer) setOffset(s string) error {
 }
 
 func (r *consoleConsumer) setSince(s string) error {
-	if ms, err := parseDuration(s); err == nil {
+	if ms, err := notation.ParseDuration(s); err == nil {
 		r.req.Since = new(max(0, r.a.now().UnixMilli()-ms))
 		return nil
 	}
-	ms, err := parseTime(s)
+	ms, err := notation.ParseTime(s)
 	if err != nil {
 		return fmt.Errorf("%w, or a duration like 15m", err)
 	}

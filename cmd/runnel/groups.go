@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -70,7 +71,7 @@ func groupsList(a *app) *cobra.Command {
 		func(dir string) error {
 			table := a.out.table("GROUP", "STATE", "MEMBERS", "LAG", "OLDEST")
 			return list(a, dir, ops.DescribeGroups, req, "consumer groups", func(g ops.Group) error {
-				return table.row(g, g.Group, g.State, len(g.Members), g.Lag, formatAge(g.LagMillis))
+				return table.row(g, g.Group, g.State, len(g.Members), g.Lag, notation.FormatAge(g.LagMillis))
 			})
 		})
 	consumerGroups.flag(c, &req.Group, false)
@@ -107,11 +108,11 @@ func (a *app) lagRows() func(ops.Group) error {
 	table := a.out.table("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "OLDEST", "CONSUMER-ID")
 	return func(g ops.Group) (err error) {
 		if len(g.Partitions) == 0 {
-			a.out.Notef("%s has no assigned partitions and no committed offsets", escape(string(g.Group)))
+			a.out.Notef("%s has no assigned partitions and no committed offsets", notation.Escape(string(g.Group)))
 		}
 		for _, p := range g.Partitions {
 			err = table.row(row{g.Group, p},
-				g.Group, p.Topic, p.Partition, p.Committed, p.End, p.Lag, formatAge(p.LagMillis), p.Member)
+				g.Group, p.Topic, p.Partition, p.Committed, p.End, p.Lag, notation.FormatAge(p.LagMillis), p.Member)
 		}
 		return err
 	}
@@ -125,7 +126,7 @@ func (a *app) memberRows() func(ops.Group) error {
 	table := a.out.table("GROUP", "PARTITIONS", "INSTANCE-ID", "CLIENT-ID", "HOST", "CONSUMER-ID")
 	return func(g ops.Group) (err error) {
 		if len(g.Members) == 0 {
-			a.out.Notef("%s has no members", escape(string(g.Group)))
+			a.out.Notef("%s has no members", notation.Escape(string(g.Group)))
 		}
 		for _, m := range g.Members {
 			err = table.row(row{g.Group, m}, g.Group, m.Partitions, m.InstanceID, m.ClientID, m.Host, m.ID)
@@ -218,12 +219,12 @@ Without --execute it only shows the new offsets. A position outside a log become
 		isolationFlag(c, &req.Committed, "to count only committed records")
 	}
 	f.Func("to-datetime", "to the first record at or after this `time`; UTC unless it has a zone", func(s string) error {
-		ms, err := parseTime(s)
+		ms, err := notation.ParseTime(s)
 		req.Time = &ms
 		return err
 	})
 	f.Func("by-duration", "to the first record of the last `duration`, like 2h or PT2H", func(s string) error {
-		ms, err := parseDuration(s)
+		ms, err := notation.ParseDuration(s)
 		req.Time = new(max(0, a.now().UnixMilli()-ms))
 		return err
 	})

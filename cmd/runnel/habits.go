@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -136,7 +137,7 @@ func withoutUnit(setting, value string) string {
 		return value
 	}
 	// 6M may mean months, and less than a millisecond would become 0. Either could remove records that should stay.
-	ms, err := parseDuration(value)
+	ms, err := notation.ParseDuration(value)
 	beforeTime, _, _ := strings.Cut(value, "T") // after ISO 8601's T, M is minutes
 	maybeMonths := strings.Contains(beforeTime, "M")
 	if err == nil && ms > 0 && !maybeMonths && strings.HasSuffix(setting, ".ms") {

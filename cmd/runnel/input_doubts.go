@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -104,7 +105,7 @@ func checkKey(key, value []byte, separator string) error {
 
 // noteTimestamp notes a timestamp that no record can have by right. Only ISO 8601 and consume's output get this far.
 func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
-	if r.Timestamp >= maxLikelyMillis {
+	if r.Timestamp >= notation.MaxLikelyMillis {
 		n.once("line %d: the timestamp is in the year %d", number, time.UnixMilli(r.Timestamp).UTC().Year())
 	}
 }

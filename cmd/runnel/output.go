@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // flushDelay is the longest time that a line stays in the buffer.
@@ -82,7 +84,7 @@ func (o *output) textf(format string, args ...any) error {
 	if o.json {
 		return nil
 	}
-	_, err := io.WriteString(o, escape(fmt.Sprintf(format, args...))+"\n")
+	_, err := io.WriteString(o, notation.Escape(fmt.Sprintf(format, args...))+"\n")
 	return err
 }
 
@@ -91,7 +93,7 @@ func jsonLine(v any) (string, error) {
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	err := e.Encode(v)
-	return escapeJSON(strings.TrimSuffix(b.String(), "\n")) + "\n", err
+	return notation.EscapeJSON(strings.TrimSuffix(b.String(), "\n")) + "\n", err
 }
 
 // Write prints bytes as they are.
@@ -135,7 +137,7 @@ func (o *output) Notef(format string, args ...any) { o.message("note", fmt.Sprin
 
 // message prints a note or an error, after all results so far.
 func (o *output) message(kind, text string) {
-	line := kind + ": " + escapeExcept(strings.TrimSpace(text), "\n\t") + "\n"
+	line := kind + ": " + notation.EscapeExcept(strings.TrimSpace(text), "\n\t") + "\n"
 	if o.json {
 		line, _ = jsonLine(map[string]string{kind: text})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -38,7 +39,7 @@ func (f *jobFields) setMember(name string, v []byte) error {
 	case name == "job_id":
 		return f.setID(text)
 	}
-	ms, err := parseTime(string(text))
+	ms, err := notation.ParseTime(string(text))
 	f.due = time.UnixMilli(ms)
 	return err
 }
@@ -79,12 +80,12 @@ const maxDelay = 100 * 365 * 24 * time.Hour
 func (o *jobOptions) addFlags(c *cobra.Command) {
 	idFlag(c, &o.id, "the job's `id`, if the input has one record")
 	c.Flags().Func("at", "queues start no job before this `time`; UTC unless it has a zone", func(s string) error {
-		ms, err := parseTime(s)
+		ms, err := notation.ParseTime(s)
 		o.at = time.UnixMilli(ms)
 		return err
 	})
 	c.Flags().Func("delay", "queues start each job only after this `duration`, like 2h or 7d", func(s string) error {
-		ms, err := parseDuration(s)
+		ms, err := notation.ParseDuration(s)
 		if ms > maxDelay.Milliseconds() {
 			return errors.New("want at most 100 years")
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -40,7 +41,7 @@ func (o *output) Progress(p ops.Progress) {
 	if p.Bytes {
 		figure = formatSize
 	}
-	text := escape(p.What) + ": " + figure(p.Done)
+	text := notation.Escape(p.What) + ": " + figure(p.Done)
 	if p.Total > 0 {
 		text += fmt.Sprintf(" of %s (%d%%)", figure(p.Total), min(100, 100*p.Done/p.Total))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -33,7 +34,7 @@ A record that the queue has not read yet counts as ready. 'runnel queues jobs' r
 				"WAITING", "DEAD", "OLDEST", "TOPICS")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
 				return table.row(q, q.Group, q.Open, yesOrNo(q.Paused), q.Ready, q.Scheduled, q.Held, q.InWork,
-					q.Overrunning, q.Waiting, q.Dead, formatAge(q.OldestMillis), strings.Join(q.Topics, ","))
+					q.Overrunning, q.Waiting, q.Dead, notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","))
 			})
 		})
 	workQueues.flag(c, &req.Group, false)
@@ -72,7 +73,7 @@ func (a *app) printQueue(q ops.Queue) error {
 	line("overrunning", q.Overrunning)
 	line("waiting", q.Waiting)
 	line("dead", q.Dead)
-	line("oldest", formatAge(q.OldestMillis))
+	line("oldest", notation.FormatAge(q.OldestMillis))
 
 	s := q.Settings
 	if s == nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -103,8 +104,8 @@ func setTimestamp(r *ops.Record, v, line []byte) error {
 	if err != nil || text == nil {
 		return err
 	}
-	r.Timestamp, err = parseTime(string(text))
-	if r.Timestamp >= maxLikelyMillis && consumedJSON.Match(line) {
+	r.Timestamp, err = notation.ParseTime(string(text))
+	if r.Timestamp >= notation.MaxLikelyMillis && consumedJSON.Match(line) {
 		return nil
 	}
 	return err

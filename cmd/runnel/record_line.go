@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -42,7 +43,7 @@ func (f *lineFormat) separatorFlag(c *cobra.Command) {
 
 // checkSeparator refuses characters that quoting itself uses.
 func checkSeparator(s string) error {
-	if s == "" || escapeExcept(s, "\t") != s || strings.ContainsAny(s, `$'\`+byteOrderMark) ||
+	if s == "" || notation.EscapeExcept(s, "\t") != s || strings.ContainsAny(s, `$'\`+byteOrderMark) ||
 		strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }) {
 		return errors.New(`want tabs, spaces or punctuation other than $, ' and \`)
 	}
@@ -92,7 +93,7 @@ func appendField(b, field []byte, separator string) []byte {
 		return append(b, nullField...)
 	case suggestsCSV(separator) && opensQuote(field): // checkKey would take it for CSV
 	case s != "" && s != nullField && !strings.HasPrefix(s, quoteOpen) && !strings.HasPrefix(s, byteOrderMark) &&
-		!strings.ContainsAny(s, separator) && escapeExcept(s, "\t") == s:
+		!strings.ContainsAny(s, separator) && notation.EscapeExcept(s, "\t") == s:
 		return append(b, s...)
 	}
 	b = append(b, quoteOpen...)

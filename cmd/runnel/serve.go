@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/inspect"
+	"github.com/runnelmq/runnel/stream/web"
 	"github.com/runnelmq/runnel/stream/wire"
 )
 
@@ -29,6 +29,8 @@ type serveFlags struct {
 	cert, key, user string
 	autoCreate      bool
 	partitions      *int32
+	web             string
+	webChanges      bool
 }
 
 func serveCommand(a *app) *cobra.Command {
@@ -51,6 +53,8 @@ There are no ACLs: every client that is let in can read, write and delete everyt
 	numberFlag(c, &f.partitions, "num-partitions", 1, "the `number` of partitions of such a topic (default 1)")
 	flags.BoolVar(&f.wire.ClampReplication, "clamp-replication", false, "accept topics with any replication factor")
 	flags.BoolVar(&f.wire.AckBeforeSync, "ack-before-sync", false, "answer acks=all without waiting for the disk")
+	nameFlag(c, &f.web, "web", "also serve the page for the browser on this loopback `host:port`")
+	flags.BoolVar(&f.webChanges, "web-allow-changes", false, "let that page run jobs now, cancel them and pause queues")
 	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
 	return c
 }
@@ -95,8 +99,17 @@ func (a *app) serve(dir string, f serveFlags) (err error) {
 		return err
 	}
 	defer ln.Close()
+	var pageListener net.Listener
+	if f.web != "" {
+		if pageListener, err = listenForPage("--web", f.web); err != nil {
+			return err
+		}
+		defer pageListener.Close()
+	} else if f.webChanges {
+		return errors.New("--web-allow-changes needs --web")
+	}
 
-	o := stream.Options{WallClock: a.clock, Logger: slog.New(slog.NewTextHandler(noteWriter{a.out}, nil))}
+	o := stream.Options{WallClock: a.clock, Logger: a.logger()}
 	if f.autoCreate {
 		o.AutoCreate = &stream.TopicConfig{Partitions: int(*f.partitions)}
 	}
@@ -111,8 +124,16 @@ func (a *app) serve(dir string, f serveFlags) (err error) {
 	if _, err := wire.Serve(eng, ln, &f.wire); err != nil {
 		return err
 	}
-	address := ln.Addr().String()
-	if err := a.out.result(map[string]string{"address": address}, "listening on %s", address); err != nil {
+	started := map[string]string{"address": ln.Addr().String()}
+	text := "listening on " + started["address"]
+	if pageListener != nil {
+		page := web.Handler(eng, &web.Options{Name: nameOf(dir), AllowChanges: f.webChanges})
+		address, stop := a.servePage(pageListener, page)
+		defer stop()
+		started["url"] = address
+		text += "; the page is at " + address
+	}
+	if err := a.out.result(started, "%s", text); err != nil {
 		return err
 	}
 	<-a.ctx.Done()

@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // tableRows is how many rows a table collects to measure its columns.
@@ -38,7 +40,7 @@ func (t *table) row(v any, cells ...any) error {
 		} else if !isString {
 			text = fmt.Sprint(c)
 		}
-		row[i] = cmp.Or(escape(text), "-")
+		row[i] = cmp.Or(notation.Escape(text), "-")
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -24,7 +25,7 @@ func txnsList(a *app) *cobra.Command {
 			return list(a, dir, ops.ListTxns, req, "transactional ids", func(t ops.Txn) error {
 				timeout := time.Duration(t.TimeoutMillis) * time.Millisecond
 				return table.row(t, t.ID, t.State, t.ProducerID, t.ProducerEpoch, timeout,
-					optional(t.OpenMillis, formatAge), strings.Join(t.Partitions, ","))
+					optional(t.OpenMillis, notation.FormatAge), strings.Join(t.Partitions, ","))
 			})
 		})
 	c.Aliases = []string{"describe"}

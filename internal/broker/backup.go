@@ -73,7 +73,7 @@ func (s backupSource) run(ctx context.Context, o backup.Options) (backup.Info, e
 	})
 }
 
-func (s backupSource) CheckUnchanged() error { return s.b.checkUnchanged() }
+func (s backupSource) CheckUnchanged() error { return s.b.CheckUnchanged() }
 
 func (s backupSource) OpenLogs(ctx context.Context) error {
 	for _, t := range s.b.sortedTopics() {
@@ -208,7 +208,7 @@ func (b *Broker) verifyBackup(ctx context.Context, report func(*kafka.CorruptErr
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
-	err = errors.Join(b.checkUnchanged(), err)
+	err = errors.Join(b.CheckUnchanged(), err)
 	if err != nil || survey == nil {
 		return kafka.Storage(err)
 	}

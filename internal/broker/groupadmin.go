@@ -25,6 +25,15 @@ type DescribedGroup struct {
 	Offsets []GroupOffset
 }
 
+// MemberAssignment returns a member's partitions, or nil if the group is not a consumer group.
+func MemberAssignment(d group.Description, m group.MemberDescription) []kafka.TopicPartition {
+	if d.ProtocolType != group.ConsumerProtocol {
+		return nil
+	}
+	tps, _ := group.ParseAssignment(m.Assignment)
+	return tps
+}
+
 // DescribeGroups describes the named groups. Without names it describes all that have members, stored state or offsets,
 // sorted by name. A named group with none of these is kafka.ErrUnknownGroup. Offsets lost to damage are left out; a
 // named group with nothing else left is kafka.ErrCorrupt.

@@ -340,6 +340,14 @@ func (p *Partition) Bounds() (start, end, durable int64, err error) {
 	return start, end, durable, nil
 }
 
+// EndIfOpen returns the log end offset, or 0 if the log has not been opened.
+func (p *Partition) EndIfOpen() int64 {
+	if f := p.handle.Load(); f != nil {
+		return f.EndOffset()
+	}
+	return 0
+}
+
 // OffsetForTime finds the first record at or after t (ms).
 func (p *Partition) OffsetForTime(t int64) (log.TimeOffset, bool, error) {
 	f, err := p.Log()
@@ -386,7 +394,7 @@ func (p *Partition) storedState() (meta.Partition, error) {
 		return meta.Partition{}, err
 	}
 	defer p.b.endCall()
-	if err := p.b.checkUnchanged(); err != nil {
+	if err := p.b.CheckUnchanged(); err != nil {
 		return meta.Partition{}, err
 	}
 	return p.b.meta.Partition(p.id)

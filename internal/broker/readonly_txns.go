@@ -25,8 +25,8 @@ func (o *Options) stamp() (string, error) {
 	return generation + label, err
 }
 
-// checkUnchanged returns kafka.ErrLocked if a read-only broker's copy of the metadata is missing or out of date.
-func (b *Broker) checkUnchanged() error {
+// CheckUnchanged returns kafka.ErrLocked if a read-only broker's copy of the metadata is missing or out of date.
+func (b *Broker) CheckUnchanged() error {
 	switch {
 	case !b.o.ReadOnly:
 		return nil
@@ -77,7 +77,7 @@ func (b *Broker) readOutcomes() (map[txnPart]log.Outcome, error) {
 // storedOutcomes implements log.Outcomes. It is resolveOpenTxns for a read-only broker.
 type storedOutcomes struct{ p *Partition }
 
-func (s storedOutcomes) Current() error { return s.p.b.checkUnchanged() }
+func (s storedOutcomes) Current() error { return s.p.b.CheckUnchanged() }
 
 func (s storedOutcomes) Outcome(t log.OpenTxn) (log.Outcome, error) {
 	all, err := s.p.b.outcomes()

@@ -9,6 +9,7 @@
 //	    internal/test/lint  internal/test/install
 //	4   stream/streamtest ─> stream/wire, internal/test/history
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move
+//	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
 //	    internal/test/realkafka  stream/cron
 //	    stream/cluster ─> internal/tool/move
@@ -17,7 +18,7 @@
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel
-//	    internal/usercode  internal/tool/stats
+//	    internal/usercode  internal/tool/stats  internal/tool/notation
 //	    internal/kafka  internal/test/kit             base
 //
 // The rules, test files apart:

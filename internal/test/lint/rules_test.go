@@ -35,6 +35,8 @@ var layers = map[string]int{
 	"internal/usercode":   0,
 	"internal/tool/stats": 0,
 
+	"internal/tool/notation": 0,
+
 	"internal/vfs":   0,
 	"internal/batch": 0,
 	"internal/wheel": 0,
@@ -61,6 +63,8 @@ var layers = map[string]int{
 	"stream/cron":             4,
 	"stream/streamtest":       4,
 	"stream/inspect":          4,
+	"stream/web":              4,
+	"internal/tool/pages":     4,
 	"internal/test/crash":     4,
 	"internal/test/history":   4,
 	"internal/tool/move":      4,
@@ -89,6 +93,9 @@ var sameLayer = map[string][]string{
 	"stream/inspect":    {"internal/tool/ops"},
 	"stream/cluster":    {"internal/tool/move"},
 	"internal/tool/ops": {"internal/tool/move"},
+
+	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
+	"internal/tool/pages": {"internal/tool/ops"},
 }
 
 // helpers are packages that test files import from any layer.

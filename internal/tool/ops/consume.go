@@ -19,6 +19,8 @@ type ConsumeRequest struct {
 	Topic     string `json:"topic"`
 	Partition *int32 `json:"partition,omitzero"`
 	Committed bool   `json:"committed,omitzero"` // stream.ReadCommitted
+	Window    Window `json:"window,omitzero"`    // of the partitions, without Partition
+	Before    *int64 `json:"before,omitzero"`    // the offset to end at
 
 	// At most one of these says where to start.
 	Offset *int64 `json:"offset,omitzero"`
@@ -96,16 +98,12 @@ func (r *topicReader) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var ps []*broker.Partition
-	switch n := r.req.Partition; {
-	case n != nil && t.Partition(*n) == nil:
-		return fmt.Errorf("%w: %s has partitions 0 to %d", stream.ErrUnknownTopic, t.Name(), t.PartitionCount()-1)
-	case n != nil:
-		ps = append(ps, t.Partition(*n))
-	case r.req.Offset != nil && t.PartitionCount() > 1:
+	if r.req.Partition == nil && r.req.Offset != nil && t.PartitionCount() > 1 {
 		return fmt.Errorf("an offset needs --partition: %s has %d partitions", t.Name(), t.PartitionCount())
-	default:
-		ps = coveredPartitions(t)
+	}
+	ps, err := r.partitions(t)
+	if err != nil {
+		return err
 	}
 	spans, err := r.spans(ctx, ps)
 	if err != nil || r.req.Max != nil && *r.req.Max <= 0 {
@@ -122,6 +120,23 @@ func (r *topicReader) read(ctx context.Context) error {
 		return err
 	}
 	return r.follow(ctx, t, ps, spans)
+}
+
+// partitions returns those that the request selects.
+func (r *topicReader) partitions(t *broker.Topic) (ps []*broker.Partition, _ error) {
+	switch n := r.req.Partition; {
+	case n != nil && t.Partition(*n) == nil:
+		return nil, fmt.Errorf("%w: %s has partitions 0 to %d", stream.ErrUnknownTopic, t.Name(), t.PartitionCount()-1)
+	case n != nil:
+		return []*broker.Partition{t.Partition(*n)}, nil
+	case r.req.Window == Window{}:
+		return coveredPartitions(t), nil
+	}
+	from, to := r.req.Window.bounds(t.PartitionCount())
+	for n := from; n < to; n++ {
+		ps = append(ps, t.Partition(int32(n)))
+	}
+	return ps, nil
 }
 
 // spans returns the requested start and the present end of each readable partition.
@@ -181,6 +196,9 @@ func (r *topicReader) spanOf(p *broker.Partition, committed int64) (span, error)
 		if s.to = min(end, l.LastStableOffset()); s.to < end && !r.req.Follow {
 			r.out.Notef("%s: an open transaction holds back the records from offset %d; see 'runnel txns'", s.tp, s.to)
 		}
+	}
+	if r.req.Before != nil {
+		s.to = min(s.to, *r.req.Before)
 	}
 	return s, err
 }

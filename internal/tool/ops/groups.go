@@ -99,54 +99,84 @@ type GroupPartition struct {
 }
 
 func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Group]) error {
-	infos, err := req.describe(ctx, e)
+	names, err := req.names(e)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	described, err := e.Broker().DescribeGroups(names...)
 	if err != nil {
 		return err
 	}
 	var failed failures
-	for _, info := range infos {
-		if len(info.Members) > 0 && !out.inProgram() {
-			noteStoredMembers(out, info.Group)
+	for _, d := range described {
+		if len(d.Members) > 0 && !out.inProgram() {
+			noteStoredMembers(out, d.Group)
 		}
-		failed.add(e.Broker().CheckOffsets(info.Group))
-		if err := out.Send(groupOf(e, info, out, &failed)); err != nil {
+		failed.add(e.Broker().CheckOffsets(d.Group))
+		view := newGroupView(e.Broker(), d, out)
+		if err := view.addRows(ctx, view.partitions, &failed); err != nil {
+			return err
+		}
+		if err := out.Send(view.group); err != nil {
 			return err
 		}
 	}
 	return failed.err()
 }
 
-func groupOf(e *stream.Engine, info stream.GroupInfo, observer Observer, failed *failures) Group {
-	g := Group{Text(info.Group), info.State, new(int64), 0, []Member{}, []GroupPartition{}}
-	owners := map[stream.TopicPartition]Text{}
-	for tp := range info.Offsets {
-		owners[tp] = ""
+// groupView builds a Group. Only addRows opens logs.
+type groupView struct {
+	broker     *broker.Broker
+	group      Group
+	partitions []*broker.Partition // in order
+	committed  map[*broker.Partition]int64
+	owners     map[stream.TopicPartition]Text
+}
+
+func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) *groupView {
+	v := &groupView{
+		broker:    b,
+		group:     Group{Text(d.Group), d.State.String(), new(int64), 0, []Member{}, []GroupPartition{}},
+		committed: map[*broker.Partition]int64{},
+		owners:    map[stream.TopicPartition]Text{},
 	}
-	for _, m := range info.Members {
-		id := Text(m.MemberID)
-		g.Members = append(g.Members, Member{id, Text(m.InstanceID), Text(m.ClientID), Text(m.Host), len(m.Assignment)})
-		for _, tp := range m.Assignment {
-			owners[tp] = id
+	for _, o := range d.Offsets {
+		v.committed[o.Partition] = o.Offset.Offset
+		v.owners[o.Partition.TopicPartition()] = ""
+	}
+	for _, m := range d.Members {
+		assignment := broker.MemberAssignment(d.Description, m)
+		member := Member{Text(m.ID), Text(m.InstanceID), Text(m.ClientID), Text(m.Host), len(assignment)}
+		v.group.Members = append(v.group.Members, member)
+		for _, tp := range assignment {
+			v.owners[tp] = member.ID
 		}
 	}
-	ps := partitionsOfGroup(e.Broker(), slices.Collect(maps.Keys(owners)), coveredPartitions)
-	for _, left := range leftOut(ps, topicsOf(ps)) {
+
+	v.partitions = partitionsOfGroup(b, slices.Collect(maps.Keys(v.owners)), coveredPartitions)
+	for _, left := range leftOut(v.partitions, topicsOf(v.partitions)) {
 		observer.Notef("%s has no offset and no lag in %s of %s, which are not listed",
-			kafka.Printable(info.Group), count(left.partitions, "unused partition"), left.topic)
+			kafka.Printable(d.Group), count(left.partitions, "unused partition"), left.topic)
 	}
+	return v
+}
+
+// addRows adds the group's positions in ps, and their lag to its total.
+func (v *groupView) addRows(ctx context.Context, ps []*broker.Partition, failed *failures) error {
+	g := &v.group
 	for _, p := range ps {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		tp := p.TopicPartition()
-		d, err := describePartition(p.Topic(), tp.Partition)
-		row := GroupPartition{Topic: tp.Topic, Partition: tp.Partition, End: d.End, Member: owners[tp]}
-		if o, ok := info.Offsets[tp]; ok {
-			row.Committed = &o.Offset
+		d, _ := describePartition(p.Topic(), tp.Partition) // lagFrom has the error if it matters
+		row := GroupPartition{Topic: tp.Topic, Partition: tp.Partition, End: d.End, Member: v.owners[tp]}
+		offset, ok := v.committed[p]
+		if ok {
+			row.Committed = &offset
 		}
-		lag, known := info.Lag[tp]
-		if _, listed := owners[tp]; !listed {
-			lag, err = lagFromStart(e.Broker(), p)
-			known = err == nil
-		}
-		if known {
+		lag, err := lagFrom(v.broker, p, offset)
+		if err == nil {
 			row.Lag, row.LagMillis = &lag.Records, lag.Time.Milliseconds()
 		} else {
 			g.Lag = nil
@@ -158,7 +188,7 @@ func groupOf(e *stream.Engine, info stream.GroupInfo, observer Observer, failed 
 		g.LagMillis = max(g.LagMillis, row.LagMillis)
 		g.Partitions = append(g.Partitions, row)
 	}
-	return g
+	return nil
 }
 
 // partitionsOfGroup returns, in order, the partitions in which a group has an offset or a member, and the others of their
@@ -182,14 +212,14 @@ func partitionsOfGroup(
 	return slices.Compact(ps)
 }
 
-// lagFromStart is the lag of a group that has committed nothing in p.
-func lagFromStart(b *broker.Broker, p *broker.Partition) (stream.Lag, error) {
+// lagFrom is the lag of a group that stands at an offset of p.
+func lagFrom(b *broker.Broker, p *broker.Partition, offset int64) (stream.Lag, error) {
 	handle, err := p.Log()
 	if err != nil {
 		return stream.Lag{}, err
 	}
 	start, end, _ := handle.Bounds()
-	records, oldest, err := handle.Backlog(start, end, false)
+	records, oldest, err := handle.Backlog(max(start, offset), end, false)
 	if err != nil || records == 0 {
 		return stream.Lag{}, err
 	}
@@ -203,6 +233,10 @@ type Explanation struct {
 	Partition int32  `json:"partition"`
 	Member    Text   `json:"member,omitzero"`
 	Text      string `json:"text"`
+}
+
+func explanationOf(group string, x stream.Explanation) Explanation {
+	return Explanation{Text(group), x.Topic, x.Partition, Text(x.Member), x.Text}
 }
 
 func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Explanation]) error {
@@ -222,7 +256,7 @@ func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out 
 			noteStoredMembers(out, name)
 		}
 		for _, x := range xs {
-			if err := out.Send(Explanation{Text(name), x.Topic, x.Partition, Text(x.Member), x.Text}); err != nil {
+			if err := out.Send(explanationOf(name, x)); err != nil {
 				return err
 			}
 		}

@@ -58,12 +58,24 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 		return nil
 	}
 	if len(info.Offsets) > 0 {
-		var failed failures // an unknown lag is left out
 		text := fmt.Sprintf("deleting %s forgets its offsets in %s", printable, count(len(info.Offsets), "partition"))
-		if lag := groupOf(e, info, out, &failed).Lag; lag != nil {
+		if lag := totalLag(ctx, e, name, out); lag != nil {
 			text += ", with " + count(*lag, "unread record") + " behind them"
 		}
 		out.Notef("%s; a new group of this name starts where its reset policy says", text)
 	}
 	return nil
+}
+
+// totalLag returns nil if the lag of a partition is unknown.
+func totalLag(ctx context.Context, e *stream.Engine, group string, o Observer) *int64 {
+	d, err := e.Broker().DescribeGroup(group)
+	if err != nil {
+		return nil
+	}
+	view := newGroupView(e.Broker(), d, o)
+	if view.addRows(ctx, view.partitions, &failures{}) != nil {
+		return nil
+	}
+	return view.group.Lag
 }

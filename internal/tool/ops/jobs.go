@@ -33,6 +33,7 @@ type JobRequest struct {
 	Partition *int32            `json:"partition,omitzero"`
 	Offset    *int64            `json:"offset,omitzero"`
 	Error     Text              `json:"error,omitzero"`
+	ErrorKind Text              `json:"error_kind,omitzero"`
 	All       bool              `json:"all,omitzero"`
 	// Limit is the most jobs that ListJobs sends; nil: all.
 	Limit *int64 `json:"limit,omitzero"`
@@ -41,7 +42,7 @@ type JobRequest struct {
 func (req JobRequest) filter() stream.JobFilter {
 	return stream.JobFilter{
 		States: req.States, ID: string(req.ID), Key: req.Key, Topic: req.Topic, Partition: req.Partition,
-		Offset: req.Offset, Error: string(req.Error), All: req.All,
+		Offset: req.Offset, Error: string(req.Error), ErrorKind: string(req.ErrorKind), All: req.All,
 	}
 }
 
@@ -75,6 +76,13 @@ type Job struct {
 	LastError string          `json:"last_error,omitzero"`
 }
 
+func jobOf(j *stream.Job) Job {
+	return Job{
+		Topic: j.Topic, Record: recordOf(&j.Record), ID: Text(j.ID), State: j.State, Attempts: j.Attempts,
+		Due: optionalMillis(j.Due), Ended: optionalMillis(j.Ended), LastError: j.LastError,
+	}
+}
+
 func listJobs(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job]) error {
 	jobs, err := req.jobs(e)
 	if err != nil {
@@ -92,11 +100,7 @@ func listJobs(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job
 			break
 		}
 		sent++
-		err = out.Send(Job{
-			Topic: j.Topic, Record: recordOf(&j.Record), ID: Text(j.ID), State: j.State, Attempts: j.Attempts,
-			Due: optionalMillis(j.Due), Ended: optionalMillis(j.Ended), LastError: j.LastError,
-		})
-		if err != nil {
+		if err := out.Send(jobOf(&j)); err != nil {
 			return err
 		}
 	}

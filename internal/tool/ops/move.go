@@ -44,7 +44,7 @@ func (t *Target) MoveSource() move.Source {
 type remoteSource struct{ t *Target }
 
 func (s remoteSource) Describe(ctx context.Context, topics []string) (out move.Snapshot, err error) {
-	err = moveDescribe.Run(ctx, s.t, TopicsRequest{topics}, func(r move.Snapshot) error { out = r; return nil })
+	err = moveDescribe.Run(ctx, s.t, TopicsRequest{Topics: topics}, func(r move.Snapshot) error { out = r; return nil })
 	return out, err
 }
 
@@ -54,6 +54,6 @@ func (s remoteSource) Read(ctx context.Context, req move.ReadRequest) (out *move
 }
 
 func (s remoteSource) Queues(ctx context.Context, topics []string) (out []move.Queue, err error) {
-	err = moveQueues.Run(ctx, s.t, TopicsRequest{topics}, func(r []move.Queue) error { out = r; return nil })
+	err = moveQueues.Run(ctx, s.t, TopicsRequest{Topics: topics}, func(r []move.Queue) error { out = r; return nil })
 	return out, err
 }

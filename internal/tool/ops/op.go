@@ -1,6 +1,6 @@
-// Package ops holds the operations of the runnel command. Each is written once, against a *stream.Engine. It runs on
-// an engine that the command has opened, or inside the program that owns the directory, through the socket of package
-// stream/inspect. That program links this package, so nothing here parses flags or prints.
+// Package ops holds the operations of the command and the page. Each is written once, against a *stream.Engine. It
+// runs on an engine that the command has opened, or inside the program that owns the directory: for stream/web, or through
+// the socket of stream/inspect. That program links this package, so nothing here parses flags or prints.
 //
 // An operation takes one request and sends any number of results. Both cross the socket as JSON:
 //
@@ -58,9 +58,15 @@ type Out[Result any] struct {
 
 // inProgram reports whether the operation runs in the program that owns the directory, and not in the command.
 func (o Out[Result]) inProgram() bool {
-	_, ok := o.Observer.(*replier)
-	return ok
+	switch o.Observer.(type) {
+	case *replier, programObserver:
+		return true
+	}
+	return false
 }
+
+// programObserver marks the Observer of a Target that is the program's own engine.
+type programObserver struct{ Observer }
 
 // Op is an operation.
 type Op[Request, Result any] struct {

@@ -58,6 +58,8 @@ var errorKinds = map[string]error{
 	"closed":          stream.ErrClosed,
 	"corrupt":         stream.ErrCorrupt,
 	"disk_full":       stream.ErrDiskFull,
+	"invalid_config":  stream.ErrInvalidConfig,
+	"out_of_range":    stream.ErrOffsetOutOfRange,
 	"outcome_unknown": stream.ErrOutcomeUnknown,
 	"topic_exists":    stream.ErrTopicExists,
 	"unknown_group":   stream.ErrUnknownGroup,

@@ -1,7 +1,9 @@
 package ops
 
 import (
+	"bytes"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
@@ -36,6 +38,23 @@ func (r *Record) Header(name string) []byte {
 func (r *Record) SetHeader(h stream.Header) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(old Header) bool { return string(old.Key) == h.Key })
 	r.Headers = append(r.Headers, Header{[]byte(h.Key), h.Value})
+}
+
+// Hidden returns the record as hide leaves it. r stays as it is.
+func (r *Record) Hidden(topic string, hide func(*stream.Record)) Record {
+	c := stream.Record{
+		Topic: topic, Partition: r.Partition, Offset: r.Offset, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value),
+	}
+	if r.Timestamp != -1 {
+		c.Timestamp = time.UnixMilli(r.Timestamp)
+	}
+	for _, h := range r.Headers {
+		c.Headers = append(c.Headers, stream.Header{Key: string(h.Key), Value: bytes.Clone(h.Value)})
+	}
+	hide(&c)
+	hidden := recordOf(&c)
+	hidden.Partition, hidden.Offset = r.Partition, r.Offset
+	return hidden
 }
 
 func recordOf(r *stream.Record) Record {

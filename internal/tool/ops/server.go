@@ -28,7 +28,7 @@ const (
 
 // pausable are the operations without a replyTimeout. They hold no more than an idle consumer, and are read in pagers.
 var pausable = map[string]bool{
-	"consume": true, "queues.dead_letters": true, "queues.jobs": true, "topics.describe": true,
+	"consume": true, "queues.dead_letters": true, "queues.jobs": true, "topics.describe": true, "search": true,
 }
 
 // batched are the operations that have all their results at once. These are written batchBytes at a time.

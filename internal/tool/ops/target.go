@@ -79,6 +79,11 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	return t, nil
 }
 
+// InProgram returns a target for the program's own engine. Do not close it.
+func InProgram(e *stream.Engine, o Observer) *Target {
+	return &Target{engine: e, observer: programObserver{o}}
+}
+
 // Engine returns the engine that Open has opened, or nil if operations go through a socket.
 func (t *Target) Engine() *stream.Engine { return t.engine }
 

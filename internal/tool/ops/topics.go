@@ -25,6 +25,7 @@ var (
 // TopicsRequest selects topics; without names, all.
 type TopicsRequest struct {
 	Topics []string `json:"topics,omitzero"`
+	Window Window   `json:"window,omitzero"` // of each topic's partitions, for DescribeTopics
 }
 
 // Topic describes a topic without opening its logs.
@@ -79,7 +80,8 @@ func describeTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, ou
 	}
 	var failed failures
 	for _, t := range topics {
-		for n := range int32(t.PartitionCount()) {
+		from, to := req.Window.bounds(t.PartitionCount())
+		for n := int32(from); n < int32(to); n++ {
 			if err := ctx.Err(); err != nil {
 				return err
 			}

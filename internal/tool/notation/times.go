@@ -1,4 +1,5 @@
-package main
+// Package notation reads and writes times and text as the command and the web page show them.
+package notation
 
 import (
 	"errors"
@@ -15,18 +16,18 @@ import (
 // other unit lies outside it.
 const (
 	minLikelyMillis = 1e11
-	maxLikelyMillis = 1e13
+	MaxLikelyMillis = 1e13
 )
 
-// checkMillis refuses a number that is more likely a time in another unit, or a date without dashes.
-func checkMillis(ms int64) error {
+// CheckMillis refuses a number that is more likely a time in another unit, or a date without dashes.
+func CheckMillis(ms int64) error {
 	const hint = "write milliseconds since 1970, or a time like 2026-03-01T03:00:00Z"
 	_, notADate := time.Parse("200601021504", strconv.FormatInt(ms, 10))
 	year := time.UnixMilli(ms).UTC().Year()
 	switch {
 	case ms != 0 && ms < minLikelyMillis:
 		return errors.New("the number is too small for milliseconds since 1970; write 2026-03-01T03:00:00Z")
-	case ms >= maxLikelyMillis:
+	case ms >= MaxLikelyMillis:
 		return fmt.Errorf("the number is too large: it means the year %d, and may be in micro- or nanoseconds; %s", year, hint)
 	case notADate == nil && ms/1e10 == 20:
 		return fmt.Errorf("the number means the year %d, but looks like a date without dashes; %s", year, hint)
@@ -34,10 +35,10 @@ func checkMillis(ms int64) error {
 	return nil
 }
 
-// parseTime returns the ms since 1970 of an ISO 8601 time, or of such a number. Without a zone a time is in UTC.
-func parseTime(s string) (int64, error) {
+// ParseTime returns the ms since 1970 of an ISO 8601 time, or of such a number. Without a zone a time is in UTC.
+func ParseTime(s string) (int64, error) {
 	if ms, err := strconv.ParseInt(s, 10, 64); err == nil {
-		return ms, checkMillis(ms)
+		return ms, CheckMillis(ms)
 	}
 	s = strings.Replace(strings.ToUpper(s), " ", "T", 1)
 	for _, clock := range []string{"T15:04:05", "T15:04", ""} {
@@ -55,8 +56,8 @@ func parseTime(s string) (int64, error) {
 // durationParts splits off the days, and the letters P and T of ISO 8601. There, M before T would mean months.
 var durationParts = regexp.MustCompile(`^(?:p(?:(\d{1,5})d)?(?:t(\d.*))?|(?:(\d{1,5})d)?(\d.*)?)$`)
 
-// parseDuration returns the ms of a duration like 90m or 2d12h, or like P2DT12H as Kafka's tools take it.
-func parseDuration(s string) (int64, error) {
+// ParseDuration returns the ms of a duration like 90m or 2d12h, or like P2DT12H as Kafka's tools take it.
+func ParseDuration(s string) (int64, error) {
 	invalid := errors.New("want a duration like 90m, 2d or PT1H30M")
 	m := durationParts.FindStringSubmatch(strings.ToLower(s))
 	if m == nil || strings.Join(m[1:], "") == "" {
@@ -70,8 +71,8 @@ func parseDuration(s string) (int64, error) {
 	return days*humanize.Day.Milliseconds() + rest.Milliseconds(), nil
 }
 
-// formatAge returns a span of ms roughly, such as "3 minutes". It returns "" for 0.
-func formatAge(ms int64) string {
+// FormatAge returns a span of ms roughly, such as "3 minutes". It returns "" for 0.
+func FormatAge(ms int64) string {
 	switch {
 	case ms <= 0:
 		return ""

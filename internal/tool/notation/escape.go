@@ -1,4 +1,4 @@
-package main
+package notation
 
 import (
 	"fmt"
@@ -9,11 +9,11 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// escape makes text safe for one line of a terminal. Control characters and bytes that are not UTF-8 become Go escapes.
-func escape(s string) string { return escapeExcept(s, "") }
+// Escape makes text safe for one line of a terminal. Control characters and bytes that are not UTF-8 become Go escapes.
+func Escape(s string) string { return EscapeExcept(s, "") }
 
-// escapeExcept is escape, but leaves the characters in keep.
-func escapeExcept(s, keep string) string {
+// EscapeExcept is Escape, but leaves the characters in keep.
+func EscapeExcept(s, keep string) string {
 	return replaceUnsafe(s, func(char string) string {
 		if strings.Contains(keep, char) {
 			return char
@@ -22,8 +22,8 @@ func escapeExcept(s, keep string) string {
 	})
 }
 
-// escapeJSON escapes the control characters that encoding/json leaves in a line: DEL, C1 and the bidirectional ones.
-func escapeJSON(s string) string {
+// EscapeJSON escapes the control characters that encoding/json leaves in a line: DEL, C1 and the bidirectional ones.
+func EscapeJSON(s string) string {
 	return replaceUnsafe(s, func(char string) string { return fmt.Sprintf(`\u%04x`, []rune(char)[0]) })
 }
 

@@ -1,11 +1,16 @@
-package main
+package notation
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	_ "github.com/runnelmq/runnel/internal/test/kit" // defines -long
+)
 
 // Times and durations are read in their usual spellings, and ambiguous ones are refused.
 func FuzzTimes(f *testing.F) {
 	const hour, invalid = 3_600_000, -1
-	now := testTime.UnixMilli()
+	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC).UnixMilli()
 	want := map[string]int64{
 		"2026-03-01T03:00:00.007Z": now + 7, "2026-03-01 03:00": now, "2026-03-01T05:00:00+0200": now,
 		"2026-03-01": now - 3*hour, "1772334000000": now, "1772334000": invalid, "20260301": invalid,
@@ -17,9 +22,9 @@ func FuzzTimes(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		got, err := parseDuration(s)
+		got, err := ParseDuration(s)
 		if err != nil {
-			if got, err = parseTime(s); err != nil {
+			if got, err = ParseTime(s); err != nil {
 				got = invalid
 			}
 		}

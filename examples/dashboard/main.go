@@ -1,0 +1,62 @@
+// Command dashboard runs a made-up shop and serves the page of package web for it.
+//
+//	go run ./examples/dashboard
+//
+// One consumer group keeps up, one falls behind, and some jobs fail. The data is in a temporary directory.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/web"
+)
+
+func main() {
+	address := flag.String("listen", "127.0.0.1:7070", "the address of the page")
+	flag.Parse()
+	if err := run(*address); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(address string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	dir, err := os.MkdirTemp("", "runnel-dashboard")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	eng, err := stream.Open(dir, nil)
+	if err != nil {
+		return err
+	}
+	defer eng.Close()
+
+	mux := http.NewServeMux()
+	mux.Handle("/runnel/", web.Handler(eng, &web.Options{Name: "shop", AllowChanges: true}))
+
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	defer server.Close()
+	go server.Serve(listener)
+	fmt.Printf("open http://%s/runnel/\n", listener.Addr())
+
+	if err := runShop(ctx, eng); !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return nil
+}

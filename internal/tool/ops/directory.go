@@ -1,0 +1,144 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Directory gives targets to a command that runs for long, while programs start and stop on the directory. It holds the
+// directory's lock only during a change, so it keeps no program from starting. It is safe for concurrent use.
+type Directory struct {
+	path    string
+	options Options
+
+	mu      sync.Mutex
+	closed  bool
+	current *sharedTarget // a read-only engine, or nil
+}
+
+// sharedTarget is a read-only engine. Opening one can take a second, so callers share it while it is up to date.
+type sharedTarget struct {
+	target *Target
+	opened time.Time
+	users  int
+	idle   *time.Timer
+}
+
+const (
+	// idleLifetime ends an unused engine, which would keep deleted files on the disk.
+	idleLifetime = time.Minute
+	// besideLifetime ends one that reads beside a running program, since it does not see new topics.
+	besideLifetime = 5 * time.Second
+)
+
+// NewDirectory opens nothing yet. o.Observer is not used.
+func NewDirectory(path string, o Options) *Directory { return &Directory{path: path, options: o} }
+
+// Use calls fn with a target that has the access and reports to o. fn must not close it.
+func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(*Target) error) error {
+	options := d.options
+	options.Observer = o
+	if access >= Write {
+		t, err := Open(ctx, d.path, access, options)
+		if err != nil {
+			return err
+		}
+		return errors.Join(fn(t), t.Close())
+	}
+
+	shared, err := d.acquire(ctx, options)
+	if err != nil {
+		return err
+	}
+	defer d.release(shared)
+	t := *shared.target
+	t.observer = o
+	if access == ReadAll && t.engine != nil && t.engine.Broker().LockedByOther() {
+		_, pid := lockHolder(d.path)
+		return &lockedError{d.path, pid, errNoSocket}
+	}
+	return fn(&t)
+}
+
+func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed {
+		return nil, stream.ErrClosed
+	}
+	if s := d.current; s != nil && s.isUpToDate() {
+		s.users++
+		return s, nil
+	}
+	d.retire()
+
+	o.Observer = silent{} // Overview.LogsOnly says what Open would note
+	t, err := Open(ctx, d.path, ReadLogs, o)
+	if err != nil {
+		return nil, err
+	}
+	s := &sharedTarget{target: t, opened: time.Now(), users: 1}
+	if t.engine != nil {
+		s.idle = time.AfterFunc(idleLifetime, func() { d.expire(s) })
+		d.current = s
+	}
+	return s, nil
+}
+
+func (s *sharedTarget) isUpToDate() bool {
+	b := s.target.engine.Broker()
+	if b.LockedByOther() {
+		return time.Since(s.opened) < besideLifetime
+	}
+	return b.CheckUnchanged() == nil
+}
+
+func (d *Directory) release(s *sharedTarget) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s.users--
+	if s == d.current {
+		s.idle.Reset(idleLifetime)
+	} else if s.users == 0 {
+		_ = s.target.Close() // it has written nothing
+	}
+}
+
+func (d *Directory) expire(s *sharedTarget) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s == d.current {
+		d.retire()
+	}
+}
+
+// retire gives up the current engine. Its last user closes it. mu is held.
+func (d *Directory) retire() {
+	s := d.current
+	if s == nil {
+		return
+	}
+	d.current = nil
+	s.idle.Stop()
+	if s.users == 0 {
+		_ = s.target.Close() // it has written nothing
+	}
+}
+
+// Close releases the directory as soon as the calls of Use have returned.
+func (d *Directory) Close() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.closed = true
+	d.retire()
+}
+
+// silent is an Observer that drops all reports.
+type silent struct{}
+
+func (silent) Progress(Progress)    {}
+func (silent) Notef(string, ...any) {}

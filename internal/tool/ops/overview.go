@@ -1,0 +1,116 @@
+package ops
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ShowOverview sums up a directory from its metrics, so it reads no log.
+var ShowOverview = define("overview", ReadLogs, showOverview)
+
+// Overview is a directory at one moment. Its lists are sorted by name.
+type Overview struct {
+	Now      int64 `json:"now"`       // the engine's wall clock, in ms since 1970
+	Running  bool  `json:"running"`   // the figures are those of a running program
+	LogsOnly bool  `json:"logs_only"` // a program that cannot be asked has the directory, so only topics are known
+
+	Partitions    int   `json:"partitions"`
+	DiskBytes     int64 `json:"disk_bytes"`
+	FreeBytes     int64 `json:"free_bytes"`
+	CapacityBytes int64 `json:"capacity_bytes"` // 0: unknown
+	Appended      int64 `json:"appended"`       // records, since the program opened the engine
+
+	Unhealthy int         `json:"unhealthy"`         // partitions
+	Troubles  []Partition `json:"troubles,omitzero"` // the first maxTroubles of them, without figures
+
+	Topics []TopicSummary `json:"topics"`
+	Groups []GroupSummary `json:"groups"`
+	Queues []QueueSummary `json:"queues"`
+}
+
+const maxTroubles = 20
+
+// TopicSummary is stream.TopicMetrics.
+type TopicSummary struct {
+	Topic      string `json:"topic"`
+	Partitions int    `json:"partitions"`
+	Bytes      int64  `json:"bytes"`
+}
+
+// GroupSummary is stream.GroupMetrics.
+type GroupSummary struct {
+	Group     Text     `json:"group"`
+	Topics    []string `json:"topics"`
+	Members   int      `json:"members"`
+	Lag       int64    `json:"lag"`
+	LagMillis int64    `json:"lag_ms"`
+}
+
+// QueueSummary is stream.QueueMetrics. It has no Settings.
+type QueueSummary struct {
+	Queue
+	Accepted int64 `json:"accepted"` // since the program opened the engine
+}
+
+// Backlog counts the jobs that are due and neither finished nor dead.
+func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
+
+func showOverview(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Overview]) error {
+	if _, err := e.Broker().Topics(); err != nil { // a closed engine still has metrics
+		return err
+	}
+	m := e.Metrics()
+	o := Overview{
+		Now: e.Broker().NowMillis(), Running: out.inProgram(), LogsOnly: e.Broker().LockedByOther(),
+		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
+		Appended: m.AppendedRecords,
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
+		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Groups)) {
+		g := m.Groups[name]
+		topics := slices.Sorted(maps.Keys(g.Topics))
+		o.Groups = append(o.Groups, GroupSummary{Text(name), topics, g.Members, g.Lag, g.LagTime.Milliseconds()})
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Queues)) {
+		q := e.Broker().Queues().Queue(name)
+		if q == nil {
+			continue // deleted meanwhile
+		}
+		metrics := m.Queues[name]
+		info := stream.QueueInfo{QueueStats: metrics.QueueStats, Paused: metrics.Paused}
+		info.Topics, info.Open = q.Use()
+		summary := QueueSummary{queueOf(name, &info), metrics.Accepted}
+		summary.Settings = nil
+		o.Queues = append(o.Queues, summary)
+	}
+
+	for state, n := range m.PartitionStates {
+		if state != stream.PartitionOK {
+			o.Unhealthy += n
+		}
+	}
+	if o.Unhealthy > 0 {
+		var err error
+		if o.Troubles, err = troubles(ctx, e); err != nil {
+			return err
+		}
+	}
+	return out.Send(o)
+}
+
+func troubles(ctx context.Context, e *stream.Engine) (found []Partition, _ error) {
+	all, err := e.Admin().Health(ctx)
+	for _, h := range all {
+		if h.Err != nil && len(found) < maxTroubles {
+			found = append(found, Partition{
+				Topic: h.Topic, Partition: h.Partition, State: h.State.String(), Error: h.Err.Error(),
+			})
+		}
+	}
+	return found, err
+}

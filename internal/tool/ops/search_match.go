@@ -1,0 +1,74 @@
+package ops
+
+import (
+	"bytes"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// recordMatcher decides whether a search selects a record.
+type recordMatcher struct {
+	req     SearchRequest
+	text    []byte // in lower case
+	isASCII bool   // text has no letters beyond ASCII whose case would count
+	lowered []byte // reused, since a search should not keep the program's collector busy
+}
+
+func newRecordMatcher(req SearchRequest) recordMatcher {
+	m := recordMatcher{req: req}
+	m.isASCII = !utf8.Valid(req.Text) || utf8.RuneCount(req.Text) == len(req.Text)
+	m.text = bytes.Clone(m.lower(req.Text))
+	return m
+}
+
+// lower returns b in lower case, valid until the next call.
+func (m *recordMatcher) lower(b []byte) []byte {
+	if !m.isASCII {
+		return bytes.ToLower(b)
+	}
+	m.lowered = append(m.lowered[:0], b...)
+	for i, c := range m.lowered {
+		m.lowered[i] = lowerASCII[c]
+	}
+	return m.lowered
+}
+
+var lowerASCII = func() (table [256]byte) {
+	for c := range table {
+		table[c] = byte(c)
+	}
+	copy(table['A':], "abcdefghijklmnopqrstuvwxyz")
+	return table
+}()
+
+// matches applies SearchRequest.Hide to r, unless its time rules it out.
+func (m *recordMatcher) matches(r *stream.Record) bool {
+	if m.req.Since != nil && r.Timestamp.UnixMilli() < *m.req.Since {
+		return false
+	}
+	if m.req.Hide != nil {
+		partition, offset := r.Partition, r.Offset
+		m.req.Hide(r)
+		r.Partition, r.Offset = partition, offset // the reader goes on from these
+	}
+	if m.req.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, m.req.Key)) {
+		return false
+	}
+	inHeader := func(h stream.Header) bool { return m.hasText(h.Value) || m.hasText([]byte(h.Key)) }
+	return len(m.text) == 0 || m.hasText(r.Value) || m.hasText(r.Key) || slices.ContainsFunc(r.Headers, inHeader)
+}
+
+func (m *recordMatcher) hasText(b []byte) bool { return bytes.Contains(m.lower(b), m.text) }
+
+// recordOverhead is about what a record takes in a log beside its contents.
+const recordOverhead = 8
+
+func sizeOf(r *stream.Record) int64 {
+	size := recordOverhead + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value)
+	}
+	return int64(size)
+}

@@ -1,0 +1,201 @@
+package pages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// A change has one address. GET asks whether it is meant, and POST makes it.
+
+// action is a button that leads to such a question.
+type action struct{ Label, Address string }
+
+// actions returns the changes that apply to a selection of jobs in one state; none on a read-only page.
+func (v *visit) actions(state stream.JobState, suffix, selection string) (actions []action) {
+	if !v.site.config.AllowChanges || state == stream.JobFinished {
+		return nil
+	}
+	if state == stream.JobScheduled || state == stream.JobRetrying || state == stream.JobDead {
+		actions = append(actions, action{"Run" + suffix + " now", selection + "&change=run"})
+	}
+	return append(actions, action{"Cancel" + suffix, selection + "&change=cancel"})
+}
+
+// jobChanges are the changes that select jobs, by the value of the parameter change.
+var jobChanges = map[string]struct {
+	plan, apply      ops.Op[ops.JobRequest, ops.JobsChanged]
+	question, sequel string
+	outcome          string
+}{
+	"run": {
+		ops.PlanRunJobsNow, ops.RunJobsNow, "Run %s now",
+		"They start as soon as a worker is free. Dead jobs begin again with their first attempt.", "%s can run now.",
+	},
+	"cancel": {
+		ops.PlanCancelJobs, ops.CancelJobs, "Cancel %s",
+		"They never run again, and running handlers are interrupted. This cannot be undone.", "Cancelled %s.",
+	},
+}
+
+// jobSelection returns the jobs that the parameters select, and that in words.
+func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
+	request = ops.JobRequest{
+		Group: ops.Text(v.name("queue")), ID: ops.Text(v.name("id")), Topic: v.query.Get("topic"),
+		Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"), ErrorKind: ops.Text(v.name("error")),
+	}
+	if key := v.name("key"); key != "" {
+		request.Key = []byte(key)
+	}
+	if state := v.state(); state != 0 {
+		request.States = []stream.JobState{state}
+	}
+	for _, parameter := range []string{"state", "id", "key", "error", "topic", "partition", "offset"} {
+		if value := v.query.Get(parameter); value != "" {
+			terms = append(terms, setting{parameter, value})
+		}
+	}
+	if len(terms) == 0 {
+		v.refuse("no jobs are selected: give an id or a key")
+	}
+	return request, terms
+}
+
+type confirmScreen struct {
+	frame
+	Queue         string
+	Sequel        string
+	Terms         []setting
+	Address, Back string
+	IsDestructive bool
+	IsPointless   bool
+}
+
+func (v *visit) confirmChange() error {
+	queue := v.query.Get("queue")
+	s := &confirmScreen{frame: frame{Section: "queues"}, Queue: queue, Address: v.here(), Back: v.queueAddress()}
+	var err error
+	switch change := v.query.Get("change"); change {
+	case "pause", "resume":
+		err = v.describePause(s, change == "pause")
+	default:
+		err = v.describeJobChange(s, change)
+	}
+	if err != nil {
+		return err
+	}
+	return v.render(http.StatusOK, "confirm", s)
+}
+
+func (v *visit) queueAddress() string {
+	return link("queue", v.query.Get("queue"), "state", v.query.Get("state"))
+}
+
+func (v *visit) describePause(s *confirmScreen, pause bool) error {
+	q, _, err := one(v, ops.ListQueues, ops.GroupRequest{Group: ops.Text(v.name("queue"))})
+	waiting := formatCount(int(q.Backlog()-q.InWork+q.Scheduled), "waiting job")
+	s.Title = "Resume the queue"
+	s.Sequel = fmt.Sprintf("This lets %s start again.", waiting)
+	if pause {
+		s.Title = "Pause the queue"
+		s.Sequel = fmt.Sprintf("This holds back %s and all new ones, also over restarts. It lets %s finish.",
+			waiting, formatCount(int(q.InWork), "running job"))
+	}
+	return err
+}
+
+// countingTime bounds the wait for a question about millions of jobs.
+const countingTime = 5 * time.Second
+
+func (v *visit) describeJobChange(s *confirmScreen, name string) error {
+	change, ok := jobChanges[name]
+	if !ok {
+		return errUnknownChange
+	}
+	request, terms := v.jobSelection()
+	if v.invalid != nil {
+		return v.invalid
+	}
+
+	ctx, cancel := context.WithTimeout(v.ctx(), countingTime)
+	defer cancel()
+	jobs := ""
+	err := change.plan.Run(ctx, v.target, request, func(planned ops.JobsChanged) error {
+		jobs = formatCount(planned.Jobs, "job")
+		s.IsPointless = planned.Jobs == 0
+		return nil
+	})
+	v.takeNotes() // the question says the same
+	if err != nil {
+		if ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
+			return err
+		}
+		jobs = "at least " + formatCount(int(v.counted()), "job")
+		v.Notef("not all jobs could be counted, and the change applies to all that match: %v", err)
+	}
+	s.Title = fmt.Sprintf(change.question, jobs)
+	s.Sequel, s.Terms = change.sequel, terms
+	s.IsDestructive = name == "cancel"
+	return nil
+}
+
+func (v *visit) counted() int64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.progress.Done
+}
+
+const errUnknownChange = inputError("the changes are run, cancel, pause and resume")
+
+func (v *visit) applyChange() error {
+	// What has been confirmed is not left half done when the tab closes.
+	v.request = v.request.WithContext(context.WithoutCancel(v.ctx()))
+	name := v.query.Get("change")
+	jobs, err := v.apply(name)
+	v.site.config.Logger.Info("change through the web page", "request", v.here(), "peer", v.request.RemoteAddr,
+		"jobs", jobs, "error", err)
+	if err != nil && jobs > 0 {
+		return fmt.Errorf("after %s had changed: %w", formatCount(jobs, "job"), err)
+	}
+	if err != nil {
+		return err
+	}
+
+	// http.Redirect would put the path before the query, and that may lack a prefix that only the browser knows.
+	v.writer.Header().Set("Location", v.queueAddress()+"&done="+name+"&jobs="+formatInt(jobs))
+	v.writer.WriteHeader(http.StatusSeeOther)
+	v.hasAnswered = true
+	return nil
+}
+
+func (v *visit) apply(name string) (jobs int, _ error) {
+	if name == "pause" || name == "resume" {
+		_, err := all(v, ops.PauseQueue, ops.QueuePause{Group: ops.Text(v.name("queue")), Paused: name == "pause"})
+		return 0, err
+	}
+	change, ok := jobChanges[name]
+	if !ok {
+		return 0, errUnknownChange
+	}
+	request, _ := v.jobSelection()
+	if v.invalid != nil {
+		return 0, v.invalid
+	}
+	changed, _, err := one(v, change.apply, request)
+	return changed.Jobs, err
+}
+
+// outcome says what the change has done from which the browser comes, or returns "".
+func (v *visit) outcome() string {
+	done := v.query.Get("done")
+	change, ok := jobChanges[done]
+	if jobs := number[int32](v, "jobs"); ok && jobs != nil {
+		return fmt.Sprintf(change.outcome, formatCount(int(*jobs), "job"))
+	}
+	return map[string]string{"pause": "The queue is paused.", "resume": "The queue runs again."}[done]
+}

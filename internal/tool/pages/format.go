@@ -1,0 +1,133 @@
+package pages
+
+import (
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/tool/notation"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// link returns the address of a screen, from names and values in turns. It leaves out empty values.
+func link(pairs ...string) string {
+	var parts []string
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if pairs[i+1] != "" {
+			parts = append(parts, pairs[i]+"="+url.QueryEscape(pairs[i+1]))
+		}
+	}
+	return "?" + strings.Join(parts, "&")
+}
+
+// printableText is how names, ids and keys appear on the screen and in addresses. Those that are not plain text are
+// quoted, so they survive a form, and can be typed as they are shown.
+func printableText(t ops.Text) string { return kafka.Printable(string(t)) }
+
+// fromPrintable reverses kafka.Printable.
+func fromPrintable(shown string) string {
+	if raw, err := strconv.Unquote(shown); err == nil && kafka.Printable(raw) == shown {
+		return raw
+	}
+	return shown
+}
+
+// safeText escapes the characters that would be invisible, or would reorder the text around them.
+func safeText(s string) string { return notation.EscapeExcept(s, "\n\t") }
+
+// prefixOf returns at most n bytes, without cutting a character.
+func prefixOf(b []byte, n int) []byte {
+	if len(b) <= n {
+		return b
+	}
+	for cut := n; cut > max(n-utf8.UTFMax, 0); cut-- {
+		if utf8.RuneStart(b[cut]) {
+			return b[:cut]
+		}
+	}
+	return b[:n]
+}
+
+// isText reports whether b reads as text and not as binary data.
+func isText(b []byte) bool {
+	for _, c := range b {
+		if c < ' ' && !strings.ContainsRune("\t\n\r\x1b", rune(c)) {
+			return false
+		}
+	}
+	return utf8.Valid(b)
+}
+
+// shortened returns about n bytes of b as kafka.Printable shows them, with a mark if there is more.
+func shortened(b []byte, n int) string {
+	shown := kafka.Printable(string(prefixOf(b, n)))
+	if len(b) > n {
+		shown += "…"
+	}
+	return shown
+}
+
+func formatNumber(n int64) string { return humanize.Comma(n) }
+
+// formatCount returns a number with its noun, such as "1,200 jobs".
+func formatCount(n int, noun string) string { return english.Plural(n, noun, "") }
+
+func formatSize(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }
+
+// formatAge is notation.FormatAge with a dash for none.
+func formatAge(ms int64) string {
+	if ms <= 0 {
+		return "–"
+	}
+	return notation.FormatAge(min(ms, maxAgeMillis))
+}
+
+// maxAgeMillis is within the range of a time.Duration.
+const maxAgeMillis = 250 * 365 * 24 * 3600 * 1000
+
+// formatTimestamp takes ms since 1970. Times are in UTC, as those of the command.
+func formatTimestamp(ms int64) string {
+	if ms == kafka.NoTimestamp {
+		return "no time"
+	}
+	return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04:05.000")
+}
+
+// formatRelative returns a time such as "in 3 minutes" or "2 hours ago".
+func formatRelative(ms, now int64) string {
+	switch {
+	case ms > now+999:
+		return "in " + formatAge(ms-now)
+	case ms < now-999:
+		return formatAge(now-max(ms, 0)) + " ago"
+	}
+	return "now"
+}
+
+// formatCompact returns a number with about three digits, such as "12.3k".
+func formatCompact(v float64) string {
+	value, unit := v, ""
+	if v >= 1000 {
+		value, unit = humanize.ComputeSI(v)
+	}
+	if value >= 100 {
+		return strconv.FormatFloat(value, 'f', 0, 64) + unit
+	}
+	return humanize.FtoaWithDigits(value, 1) + unit
+}
+
+func formatInt[N int | int32 | int64](n N) string { return strconv.FormatInt(int64(n), 10) }
+
+// formatOptional returns "" for nil.
+func formatOptional[N int32 | int64](n *N) string {
+	if n == nil {
+		return ""
+	}
+	return formatInt(*n)
+}

@@ -1,0 +1,82 @@
+package pages
+
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+type groupScreen struct {
+	frame
+	Summary     ops.GroupSummary
+	Status      status
+	State       string
+	Chart       *chart // nil if no program runs
+	Members     []ops.Member
+	MemberPager *pager
+	Rows        []groupPartitionRow
+	Pager       *pager
+	HighestLag  int64
+	Unplaced    []ops.Explanation // those without a row, such as that of a topic that does not exist
+}
+
+type groupPartitionRow struct {
+	ops.GroupPartition
+	Why []string // what Explain says, unless the group has caught up
+}
+
+func (v *visit) showGroup() error {
+	name, window, members := ops.Text(v.name("group")), v.window("page"), v.window("members")
+	if v.invalid != nil {
+		return v.invalid
+	}
+	g, ok, err := one(v, ops.ShowGroup, ops.ShowGroupRequest{Group: name, Window: window})
+	if !ok {
+		return err
+	}
+	if err := v.tolerate(err); err != nil {
+		return err
+	}
+	o, err := v.loadOverview()
+	if err != nil {
+		return err
+	}
+
+	s := &groupScreen{
+		frame: frame{Title: printableText(name), Section: "groups"}, State: g.State, HighestLag: 1,
+		Members:     ops.Within(members, g.Members),
+		MemberPager: v.pagerOf("members", len(g.Members)), Pager: v.pagerOf("page", g.AllPartitions),
+	}
+	if i := slices.IndexFunc(o.Groups, func(g ops.GroupSummary) bool { return g.Group == name }); i >= 0 {
+		s.Summary = o.Groups[i]
+	}
+	if s.Pager == nil && g.Lag != nil { // the rows are exact, and the total should be theirs
+		s.Summary.Lag, s.Summary.LagMillis = *g.Lag, g.LagMillis
+	}
+	s.Status = groupStatus(s.Summary, o.Running)
+	if o.Running {
+		s.Chart = new(newChart("Lag", "records", v.site.history.backlogOf(name)))
+	}
+	s.addRows(g)
+	return v.renderLive("group", s)
+}
+
+func (s *groupScreen) addRows(g ops.GroupPage) {
+	places := map[stream.TopicPartition]int{}
+	for i, p := range g.Partitions {
+		places[stream.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = i
+		s.Rows = append(s.Rows, groupPartitionRow{GroupPartition: p})
+		if p.Lag != nil {
+			s.HighestLag = max(s.HighestLag, *p.Lag)
+		}
+	}
+	for _, x := range g.Explanations {
+		i, ok := places[stream.TopicPartition{Topic: x.Topic, Partition: x.Partition}]
+		if !ok {
+			s.Unplaced = append(s.Unplaced, x)
+		} else if row := &s.Rows[i]; row.Lag == nil || *row.Lag > 0 {
+			row.Why = append(row.Why, x.Text)
+		}
+	}
+}

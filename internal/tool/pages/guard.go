@@ -1,0 +1,110 @@
+package pages
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+func setSecurityHeaders(h http.Header) {
+	h.Set("Content-Security-Policy", contentPolicy)
+	h.Set("X-Frame-Options", "DENY")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	// With no-referrer, browsers would also withhold the Origin of the page's own forms.
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+}
+
+// admit reports whether the request may go on. Otherwise it has been answered.
+func (s *Site) admit(w http.ResponseWriter, r *http.Request) bool {
+	if reason := s.refusal(r); reason != "" {
+		http.Error(w, reason, http.StatusForbidden)
+		return false
+	}
+	if s.config.Authenticate != nil {
+		watched := &watchedWriter{ResponseWriter: w}
+		if !s.config.Authenticate(watched, r) {
+			if !watched.hasAnswer {
+				http.Error(w, "You are not allowed to see this page.", http.StatusForbidden)
+			}
+			return false
+		}
+	}
+
+	switch isChange := r.Method == http.MethodPost; {
+	case !isChange && r.Method != http.MethodGet && r.Method != http.MethodHead:
+		w.Header().Set("Allow", "GET, HEAD, POST")
+		http.Error(w, "The page knows only GET, HEAD and POST.", http.StatusMethodNotAllowed)
+	case (isChange || r.URL.Query().Has("change")) && !s.config.AllowChanges:
+		http.Error(w, "This page is read-only.", http.StatusForbidden)
+	default:
+		return true
+	}
+	return false
+}
+
+// refusal says why a request is refused whatever its credentials, or returns "".
+func (s *Site) refusal(r *http.Request) string {
+	const remedy = " To serve more, the program has to set AllowRemote and Authenticate."
+	switch {
+	case s.origins.Check(r) != nil:
+		return "Changes are accepted only from the page itself."
+	case s.config.AllowRemote && s.config.Authenticate == nil:
+		return "The program has set AllowRemote without Authenticate, so the page answers no request."
+	case s.config.AllowRemote:
+		return ""
+	case !isLoopbackAddress(hostOf(r.RemoteAddr)):
+		return "This page answers only its own machine." + remedy
+	case !isLoopbackName(hostOf(r.Host)): // another site can point its name at 127.0.0.1
+		return "This page answers only as localhost, 127.0.0.1 or [::1]." + remedy
+	case isForwarded(r): // a proxy on this machine makes every peer look local
+		return "This page does not answer through a proxy." + remedy
+	}
+	return ""
+}
+
+func hostOf(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(address, "["), "]")
+}
+
+func isLoopbackAddress(host string) bool {
+	address, err := netip.ParseAddr(host)
+	return err == nil && address.Unmap().IsLoopback()
+}
+
+func isLoopbackName(host string) bool {
+	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") || isLoopbackAddress(host)
+}
+
+func isForwarded(r *http.Request) bool {
+	names := []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"}
+	return slices.ContainsFunc(names, func(name string) bool { return len(r.Header.Values(name)) > 0 })
+}
+
+// watchedWriter notes whether an answer has begun.
+type watchedWriter struct {
+	http.ResponseWriter
+	hasAnswer bool
+}
+
+func (w *watchedWriter) WriteHeader(status int) {
+	w.hasAnswer = true
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *watchedWriter) Write(b []byte) (int, error) {
+	w.hasAnswer = true
+	return w.ResponseWriter.Write(b)
+}
+
+// Unwrap is for http.ResponseController.
+func (w *watchedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,105 @@
+package pages
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+const (
+	historySpan = 5 * time.Minute
+	// sampleSpacing is a little below shortestRefresh. Closer samples, from several tabs, would only make rates noisy.
+	sampleSpacing = 900 * time.Millisecond
+	// maxFollowed bounds the groups and queues that have a history of their own.
+	maxFollowed = 500
+)
+
+// history has the samples behind the charts. It grows only while a page is open.
+type history struct {
+	mu      sync.Mutex
+	samples []sample
+}
+
+// sample is the figures of one moment.
+type sample struct {
+	at       time.Time
+	appended int64
+	groups   reading            // of all groups
+	queues   reading            // of all queues
+	byName   map[string]reading // groups and queues share their names
+}
+
+// reading is the state of groups or queues.
+type reading struct{ backlog, accepted int64 }
+
+func (h *history) add(o *ops.Overview, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if n := len(h.samples); !o.Running || n > 0 && o.Appended < h.samples[n-1].appended {
+		h.samples = nil // the program has stopped, or is another one
+	}
+	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > historySpan })
+	if n := len(h.samples); !o.Running || n > 0 && now.Sub(h.samples[n-1].at) < sampleSpacing {
+		return
+	}
+
+	s := sample{at: now, appended: o.Appended, byName: map[string]reading{}}
+	note := func(total *reading, name ops.Text, r reading) {
+		total.backlog += r.backlog
+		total.accepted += r.accepted
+		if len(s.byName) < maxFollowed {
+			s.byName[string(name)] = r
+		}
+	}
+	for _, q := range o.Queues {
+		note(&s.queues, q.Group, reading{q.Backlog(), q.Accepted})
+	}
+	for _, g := range o.Groups {
+		note(&s.groups, g.Group, reading{backlog: g.Lag})
+	}
+	h.samples = append(h.samples, s)
+}
+
+// point is a value at a time.
+type point struct {
+	at    time.Time
+	value float64
+}
+
+// levels returns a figure of each sample that has it.
+func (h *history) levels(figure func(*sample) (value int64, ok bool)) (points []point) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range h.samples {
+		if value, ok := figure(&h.samples[i]); ok {
+			points = append(points, point{h.samples[i].at, float64(value)})
+		}
+	}
+	return points
+}
+
+// rates returns by how much a counter has grown in a second, from each sample to the next.
+func (h *history) rates(counter func(*sample) (value int64, ok bool)) (points []point) {
+	levels := h.levels(counter)
+	for i := 1; i < len(levels); i++ {
+		growth := max(levels[i].value-levels[i-1].value, 0)
+		points = append(points, point{levels[i].at, growth / levels[i].at.Sub(levels[i-1].at).Seconds()})
+	}
+	return points
+}
+
+func (h *history) backlogOf(name ops.Text) []point {
+	return h.levels(func(s *sample) (int64, bool) {
+		r, ok := s.byName[string(name)]
+		return r.backlog, ok
+	})
+}
+
+func (h *history) rateOf(queue ops.Text) []point {
+	return h.rates(func(s *sample) (int64, bool) {
+		r, ok := s.byName[string(queue)]
+		return r.accepted, ok
+	})
+}

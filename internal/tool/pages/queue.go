@@ -1,0 +1,234 @@
+package pages
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// deadSample is how many dead jobs are grouped by their errors. Each costs a read of the store.
+	deadSample = 5000
+	// shownErrors bounds the kinds of errors on the page.
+	shownErrors = 10
+)
+
+var jobStates = []struct {
+	state stream.JobState
+	label string
+	tone  string
+	count func(ops.Queue) int64 // nil: it is not known
+	empty string
+}{
+	{stream.JobReady, "Ready", "plain", func(q ops.Queue) int64 { return q.Ready }, "No job waits for a worker."},
+	{stream.JobInWork, "In work", "good", func(q ops.Queue) int64 { return q.InWork }, "No job is running."},
+	{stream.JobScheduled, "Scheduled", "plain", func(q ops.Queue) int64 { return q.Scheduled },
+		"No job waits for its time. stream.NotBefore gives a job one."},
+	{stream.JobHeld, "Held", "plain", func(q ops.Queue) int64 { return q.Held },
+		"No job waits for an earlier one of its key."},
+	{stream.JobRetrying, "Retrying", "warning", func(q ops.Queue) int64 { return q.Waiting },
+		"No job waits for another attempt."},
+	{stream.JobDead, "Dead", "bad", func(q ops.Queue) int64 { return q.Dead }, "No job has been given up."},
+	{stream.JobFinished, "Finished", "good", nil,
+		"A finished job is remembered only if it has an id, and only for the queue's DedupWindow."},
+}
+
+type queueScreen struct {
+	frame
+	Queue    ops.Queue
+	Status   status
+	Charts   []chart
+	Settings []setting
+	Form     jobForm
+	Tabs     []tab
+
+	State       stream.JobState
+	Empty       string
+	Jobs        []jobRow
+	First, Next string // addresses of pages
+	Actions     []action
+	Pause       action
+	Outcome     string
+
+	Errors     []errorRow
+	Counted    int // dead jobs that Errors is about
+	IsSample   bool
+	MoreErrors int // kinds
+}
+
+// errorRow is the dead jobs with one kind of error.
+type errorRow struct {
+	ops.DeadCount
+	Address string
+	Actions []action
+}
+
+func (v *visit) showQueue() error {
+	name := ops.Text(v.name("queue"))
+	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
+	s.Form = jobForm{Queue: s.Title}
+	if !v.isRefresh() { // this reads some new records, and so comes before the counts
+		q, _, err := one(v, ops.ListQueues, ops.GroupRequest{Group: name})
+		if err != nil {
+			return err
+		}
+		s.Settings = queueSettings(q.Settings)
+	}
+	o, err := v.loadOverview()
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(o.Queues, func(q ops.QueueSummary) bool { return q.Group == name })
+	if i < 0 {
+		return notFoundError("there is no queue " + s.Title)
+	}
+
+	s.Queue = o.Queues[i].Queue
+	s.Status = queueStatus(s.Queue, o.Running)
+	s.Pause = action{"Pause", link("queue", s.Title, "change", "pause")}
+	if s.Queue.Paused {
+		s.Pause = action{"Resume", link("queue", s.Title, "change", "resume")}
+	}
+	if h := &v.site.history; o.Running {
+		s.Charts = []chart{newChart("Backlog", "jobs", h.backlogOf(name)), newChart("Finished", "jobs/s", h.rateOf(name))}
+	}
+	v.addTabs(s)
+	if v.invalid != nil {
+		return v.invalid
+	}
+	if !v.isRefresh() { // the list stands still, so that its buttons do
+		if err := v.addJobs(s); err != nil {
+			return err
+		}
+	}
+	return v.renderLive("queue", s)
+}
+
+// state returns the parameter of that name, or 0.
+func (v *visit) state() (state stream.JobState) {
+	if text := v.query.Get("state"); text != "" {
+		if err := state.UnmarshalText([]byte(text)); err != nil {
+			v.refuse("%v", err)
+		}
+	}
+	return state
+}
+
+// addTabs chooses the state that is asked for, or else the first that has jobs.
+func (v *visit) addTabs(s *queueScreen) {
+	s.State = v.state()
+	for _, j := range jobStates {
+		if s.State == 0 && j.count != nil && j.count(s.Queue) > 0 {
+			s.State = j.state
+		}
+	}
+	s.State = max(s.State, stream.JobReady)
+	for _, j := range jobStates {
+		t := tab{Label: j.label, Address: link("queue", s.Title, "state", j.state.String()), IsCurrent: j.state == s.State}
+		if j.count != nil {
+			t.Count = formatNumber(j.count(s.Queue))
+		}
+		if t.IsCurrent {
+			s.Empty = j.empty
+		}
+		s.Tabs = append(s.Tabs, t)
+	}
+}
+
+func (v *visit) addJobs(s *queueScreen) error {
+	request := ops.JobPageRequest{Group: s.Queue.Group, State: s.State, From: v.query.Get("from"), Limit: recordsPerPage}
+	page, _, err := one(v, ops.PageJobs, request)
+	if err := v.tolerate(err); err != nil {
+		return err
+	}
+	for _, job := range page.Jobs {
+		s.Jobs = append(s.Jobs, v.newJobRow(s.Title, job))
+	}
+	if page.Next != "" {
+		s.Next = v.here("state", s.State.String(), "from", page.Next)
+	}
+	if request.From != "" {
+		s.First = v.here("from", "")
+	}
+	if len(s.Jobs) > 0 {
+		s.Actions = v.actions(s.State, " all", link("queue", s.Title, "state", s.State.String()))
+	}
+	if s.State == stream.JobDead {
+		return v.addErrors(s)
+	}
+	return nil
+}
+
+func (v *visit) addErrors(s *queueScreen) error {
+	counts, _, err := one(v, ops.CountDeadJobs, ops.JobPageRequest{Group: s.Queue.Group, Limit: deadSample})
+	for i, c := range counts {
+		s.Counted += c.Jobs
+		if i >= shownErrors {
+			s.MoreErrors++
+			continue
+		}
+		selection := link("queue", s.Title, "state", stream.JobDead.String(), "error", printableText(c.ErrorKind))
+		s.Errors = append(s.Errors, errorRow{c, selection + "&search=jobs", v.actions(stream.JobDead, "", selection)})
+	}
+	s.IsSample = s.Queue.Dead > deadSample
+	return v.tolerate(err)
+}
+
+func queueSettings(q *ops.QueueSettings) []setting {
+	if q == nil {
+		return nil
+	}
+	settings := []setting{{"Attempts", formatInt(q.MaxAttempts)}, {"Lease", formatAge(q.LeaseMillis)}}
+	add := func(isSet bool, name, value string) {
+		if isSet {
+			settings = append(settings, setting{name, value})
+		}
+	}
+	add(q.PerKey > 0, "At a time for each key", formatInt(q.PerKey))
+	add(q.DedupWindowMillis > 0, "Ids are remembered for", formatAge(q.DedupWindowMillis))
+	add(q.KeepDeadMillis > 0, "Dead jobs are kept for", formatAge(q.KeepDeadMillis))
+	add(q.DeadLetter != "", "Dead-letter topic", q.DeadLetter)
+	return settings
+}
+
+// jobRow is a job in a list.
+type jobRow struct {
+	recordRow
+	Topic    string
+	ID       string
+	Status   status
+	Attempts int
+	When     string // such as "due in 3 minutes"
+	Time     int64  // of that
+	Error    string
+	Actions  []action
+}
+
+func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
+	record := v.hidden(job.Topic, job.Record)
+	row := jobRow{
+		recordRow: newRecordRow(job.Topic, record), Topic: job.Topic, ID: printableText(job.ID), Attempts: job.Attempts,
+		Error: strings.TrimSpace(job.LastError), Time: -1,
+	}
+	if v.site.config.Hide != nil { // the id is a header
+		row.ID = shortened(record.Header(stream.HeaderJobID), stream.MaxJobID)
+	}
+	for _, j := range jobStates {
+		if j.state == job.State {
+			row.Status = status{strings.ToLower(j.label), j.tone}
+		}
+	}
+	if job.Ended != nil {
+		row.Time = *job.Ended
+		row.When = "ended " + formatRelative(row.Time, v.overview.Now)
+	} else if job.Due != nil {
+		row.Time = *job.Due
+		row.When = "due " + formatRelative(row.Time, v.overview.Now)
+	}
+	// The state is part of the selection, so a click on an old page does not hit a job that has moved on.
+	row.Actions = v.actions(job.State, "", link("queue", queue, "state", job.State.String(), "topic", job.Topic,
+		"partition", formatInt(job.Record.Partition), "offset", formatInt(job.Record.Offset)))
+	return row
+}

@@ -1,0 +1,212 @@
+package pages
+
+import (
+	"encoding/hex"
+	"fmt"
+	"mime"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// How much of a record is shown, in bytes. The download has all.
+const (
+	previewLength = 240
+	fieldLength   = 2 << 10 // of the key and each header
+	valueLength   = 256 << 10
+	hexLength     = 32 << 10
+	shownHeaders  = 200
+)
+
+// hidden applies the program's hook. Every record passes it before any of it is shown.
+func (v *visit) hidden(topic string, r ops.Record) ops.Record {
+	if v.site.config.Hide == nil {
+		return r
+	}
+	return r.Hidden(topic, v.site.config.Hide)
+}
+
+// recordRow is a record in a list.
+type recordRow struct {
+	Address   string
+	Partition int32
+	Offset    int64
+	Timestamp int64
+	Key       string // "": none, or empty
+	Value     string
+	Remark    string // stands for a value that cannot be shown as text
+}
+
+func recordAddress(topic string, partition int32, offset int64) string {
+	return link("topic", topic, "partition", formatInt(partition), "offset", formatInt(offset))
+}
+
+func newRecordRow(topic string, r ops.Record) recordRow {
+	row := recordRow{
+		Address: recordAddress(topic, r.Partition, r.Offset), Partition: r.Partition, Offset: r.Offset,
+		Timestamp: r.Timestamp, Key: shortened(r.Key, previewLength),
+	}
+	switch start := prefixOf(r.Value, previewLength); {
+	case r.Value == nil:
+		row.Remark = "no value"
+	case len(r.Value) == 0:
+		row.Remark = "empty"
+	case !isText(start):
+		row.Remark = "binary, " + formatSize(int64(len(r.Value)))
+	default:
+		row.Value = notation.Escape(strings.Join(strings.Fields(string(start)), " "))
+	}
+	return row
+}
+
+type recordScreen struct {
+	frame
+	Topic          string
+	Record         ops.Record
+	IsCommitted    bool
+	Key            string
+	Headers        []setting
+	MoreHeaders    int
+	Size           int64
+	Formats        []tab
+	Value          []token
+	HasValue       bool
+	Format         string
+	IsCut          bool
+	SameKey        string // address of a search; "": the record has no key that a form could hold
+	Download       string
+	Previous, Next string
+}
+
+// tab is one of several links, of which one is the current.
+type tab struct {
+	Label, Address string
+	Count          string
+	IsCurrent      bool
+}
+
+func (v *visit) showRecord() error {
+	topic := v.query.Get("topic")
+	r, err := v.findRecord(topic)
+	if err != nil {
+		return err
+	}
+	r = v.hidden(topic, r)
+	if v.query.Has("download") {
+		v.download(topic, r)
+		return nil
+	}
+
+	address, partition := recordAddress(topic, r.Partition, r.Offset), formatInt(r.Partition)
+	s := &recordScreen{
+		frame: frame{Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics"},
+		Topic: topic, Record: r, IsCommitted: v.isCommitted(topic, r), Key: shortened(r.Key, fieldLength),
+		MoreHeaders: max(len(r.Headers)-shownHeaders, 0), Size: int64(len(r.Value)), Download: address + "&download=value",
+		Previous: link("topic", topic, "partition", partition, "previous", formatInt(r.Offset)),
+		Next:     recordAddress(topic, r.Partition, r.Offset+1),
+	}
+	if len(r.Key) <= fieldLength && len(r.Key) > 0 {
+		s.SameKey = link("topic", topic, "search", "records", "key", s.Key)
+	}
+	for _, h := range r.Headers[:len(r.Headers)-s.MoreHeaders] {
+		s.Headers = append(s.Headers, setting{shortened(h.Key, fieldLength), shortened(h.Value, fieldLength)})
+	}
+	s.showValue(address, v.query.Get("as"))
+	return v.render(http.StatusOK, "record", s)
+}
+
+// findRecord returns the first record from an offset on, or the last before one.
+func (v *visit) findRecord(topic string) (ops.Record, error) {
+	request := ops.ConsumeRequest{Topic: topic, Partition: number[int32](v, "partition"), Max: new(int64(1))}
+	request.Offset = number[int64](v, "offset")
+	missing := "there is no record at or after offset " + formatOptional(request.Offset)
+	if request.Offset == nil {
+		request.Before, request.Last = number[int64](v, "previous"), new(int64(1))
+		missing = "there is no record before offset " + formatOptional(request.Before)
+	}
+	if request.Partition == nil {
+		v.refuse("the address of a record needs its partition")
+	}
+	if v.invalid != nil {
+		return ops.Record{}, v.invalid
+	}
+
+	batches, err := all(v, ops.Consume, request)
+	records := slices.Concat(batches...)
+	switch {
+	case len(records) == 0 && err == nil:
+		return ops.Record{}, notFoundError(missing)
+	case len(records) == 0:
+		return ops.Record{}, err
+	case request.Offset == nil || records[0].Offset == *request.Offset:
+	case v.query.Has("download"):
+		return ops.Record{}, notFoundError("there is no record at offset " + formatOptional(request.Offset))
+	default:
+		v.Notef("offset %d holds no record; this is the next one", *request.Offset)
+	}
+	return records[0], nil
+}
+
+// isCommitted is false for a record of a transaction that is aborted or open, or behind one that is open.
+func (v *visit) isCommitted(topic string, r ops.Record) bool {
+	batches, err := all(v, ops.Consume, ops.ConsumeRequest{
+		Topic: topic, Partition: &r.Partition, Offset: &r.Offset, Before: new(r.Offset + 1), Committed: true,
+	})
+	return err != nil || len(slices.Concat(batches...)) > 0
+}
+
+// showValue formats the value as asked, or else in the best way that it allows.
+func (s *recordScreen) showValue(address, format string) {
+	value := s.Record.Value
+	s.HasValue = value != nil
+	if len(value) == 0 {
+		return
+	}
+	formats := []string{"hex", "text"}
+	if isText(prefixOf(value, valueLength)) {
+		formats = []string{"text", "hex"}
+	}
+	if isJSON(value) {
+		formats = []string{"json", "text", "hex"}
+	}
+	if !slices.Contains(formats, format) {
+		format = formats[0]
+	}
+	s.Format = format
+	labels := map[string]string{"json": "JSON", "text": "Text", "hex": "Hex"}
+	for _, f := range formats {
+		s.Formats = append(s.Formats, tab{Label: labels[f], Address: address + "&as=" + f, IsCurrent: f == format})
+	}
+
+	switch format {
+	case "json":
+		s.Value, s.IsCut = indentJSON(value, valueLength)
+	case "text":
+		s.Value = []token{{Text: notation.EscapeExcept(string(prefixOf(value, valueLength)), "\r\n\t")}}
+		s.IsCut = len(value) > valueLength
+	default:
+		s.Value = []token{{Text: hex.Dump(value[:min(len(value), hexLength)])}}
+		s.IsCut = len(value) > hexLength
+	}
+}
+
+// download sends the value as a file that no browser shows as a page.
+func (v *visit) download(topic string, r ops.Record) {
+	extension := "bin"
+	if isJSON(r.Value) {
+		extension = "json"
+	} else if isText(r.Value) {
+		extension = "txt"
+	}
+	file := fmt.Sprintf("%s-%d-%d.%s", topic, r.Partition, r.Offset, extension)
+
+	h := v.writer.Header()
+	h.Set("Content-Type", "application/octet-stream")
+	h.Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": file}))
+	h.Set("Content-Length", formatInt(len(r.Value)))
+	v.hasAnswered = true
+	_, _ = v.writer.Write(r.Value) // the browser has gone
+}

@@ -1,0 +1,195 @@
+package pages
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
+	"github.com/runnelmq/runnel/internal/tool/ops"
+)
+
+// A search is one answer that grows: results, and lines of progress of which the stylesheet shows the last. It needs no
+// script, and ends when the browser stops loading.
+
+// SearchLimits end a search. It can then be continued.
+type SearchLimits struct {
+	Bytes int64
+	Time  time.Duration
+}
+
+func (l *SearchLimits) setDefaults() {
+	if l.Bytes <= 0 {
+		l.Bytes = 1 << 30
+	}
+	if l.Time <= 0 {
+		l.Time = 20 * time.Second
+	}
+}
+
+const (
+	maxSearches = 2 // at a time: each keeps a core busy
+	maxResults  = 100
+	// writeTime is how long a browser may take for a part of the answer. It replaces the server's WriteTimeout, which is
+	// meant for short answers.
+	writeTime = 30 * time.Second
+)
+
+var errBusy = errors.New("two other searches are running; stop one, or try again in a moment")
+
+// searchProgress is a line of progress.
+type searchProgress struct {
+	Text        string
+	Done, Total int64 // Total 0: unknown
+	Continue    string
+	IsOver      bool
+	IsFailed    bool
+	Notes       []string
+}
+
+// streamSearch answers with a screen, and calls search to add its results. search returns its last progress.
+func (v *visit) streamSearch(name string, head screen, search func() (searchProgress, error)) error {
+	select {
+	case v.site.searches <- struct{}{}:
+		defer func() { <-v.site.searches }()
+	default:
+		return errBusy
+	}
+	v.writer.Header().Set("X-Accel-Buffering", "no") // nginx would hold the answer back
+	if err := v.render(http.StatusOK, name, head); err != nil {
+		return err
+	}
+	if v.request.Method == http.MethodHead {
+		return nil
+	}
+	if err := v.sendPart(searchPart{Progress: searchProgress{Text: "Searching"}}); err != nil {
+		return err
+	}
+
+	last, err := search()
+	if err != nil {
+		last.Notes = []string{err.Error()}
+		last.IsFailed = true
+	}
+	last.IsOver = true
+	last.Notes = append(v.takeNotes(), last.Notes...)
+	return v.sendPart(searchPart{Progress: last})
+}
+
+// searchPart is what a search sends at a time.
+type searchPart struct {
+	Records  []recordRow
+	Jobs     []jobRow
+	Progress searchProgress
+}
+
+func (v *visit) sendPart(part searchPart) error {
+	var text bytes.Buffer
+	if err := templates().ExecuteTemplate(&text, "search-part", part); err != nil {
+		return err
+	}
+	// Middleware may support neither call. The answer then comes later, and whole.
+	controller := http.NewResponseController(v.writer)
+	_ = controller.SetWriteDeadline(time.Now().Add(writeTime))
+	_, err := v.writer.Write(text.Bytes())
+	_ = controller.Flush()
+	return err
+}
+
+// recordForm is the fields of a search for records, as typed.
+type recordForm struct{ Topic, Text, Key, Partition, Offset, Since string }
+
+type recordSearchScreen struct {
+	frame
+	Form    recordForm
+	Mistake string
+}
+
+func (v *visit) searchRecords() error {
+	get := v.query.Get
+	form := recordForm{get("topic"), get("text"), get("key"), get("partition"), get("offset"), get("since")}
+	if _, _, err := one(v, ops.ListTopics, ops.TopicsRequest{Topics: []string{form.Topic}}); err != nil {
+		return err
+	}
+	o, err := v.loadOverview()
+	if err != nil {
+		return err
+	}
+	s := &recordSearchScreen{frame: frame{Title: "Search in " + form.Topic, Section: "topics"}, Form: form}
+	request := v.recordSelection(o.Now)
+	if v.invalid != nil {
+		s.Mistake = v.invalid.Error()
+		return v.render(http.StatusBadRequest, "record-search", s)
+	}
+
+	return v.streamSearch("record-search", s, func() (searchProgress, error) {
+		found, part := 0, searchPart{}
+		err := ops.Search.Run(v.ctx(), v.target, request, func(step ops.SearchStep) error {
+			found += len(step.Records)
+			part = searchPart{Progress: v.progressOf(step, found)}
+			for _, r := range step.Records { // the search has applied Hide
+				part.Records = append(part.Records, newRecordRow(form.Topic, r))
+			}
+			return v.sendPart(part)
+		})
+		return part.Progress, err
+	})
+}
+
+// placeFormat is the text of an ops.SearchPlace in an address.
+const placeFormat = "%d,%d,%d,%d,%d"
+
+func (v *visit) recordSelection(now int64) ops.SearchRequest {
+	c := &v.site.config
+	request := ops.SearchRequest{
+		Topic: v.query.Get("topic"), Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"),
+		Text: []byte(v.name("text")), MaxRecords: maxResults, MaxBytes: c.Search.Bytes, MaxTime: c.Search.Time, Hide: c.Hide,
+	}
+	if key := v.name("key"); key != "" {
+		request.Key = []byte(key)
+	}
+	if text := strings.TrimSpace(v.query.Get("since")); text != "" {
+		since, err := notation.ParseTime(text)
+		if ago, notADuration := notation.ParseDuration(text); notADuration == nil && err != nil {
+			since, err = max(now-ago, 0), nil
+		}
+		if err != nil {
+			v.refuse("from time: %v, or an age like 15m", err)
+		}
+		request.Since = &since
+	}
+	if text := v.query.Get("from"); text != "" {
+		p := &ops.SearchPlace{}
+		if _, err := fmt.Sscanf(text, placeFormat, &p.Anchor, &p.Stage, &p.Partition, &p.Offset, &p.Passed); err != nil {
+			v.refuse("the address does not say where the search goes on")
+		}
+		request.From = p
+	}
+	return request
+}
+
+func (v *visit) progressOf(step ops.SearchStep, found int) searchProgress {
+	p := searchProgress{Done: step.Offsets, Total: step.Offsets}
+	p.Text = fmt.Sprintf("Found %s in %s", formatCount(found, "record"), formatSize(step.Bytes))
+	if step.Next == nil {
+		p.Text += ". The search is complete."
+		return p
+	}
+
+	next := step.Next
+	p.Done = min(next.Passed, p.Total)
+	p.Continue = v.here("from", fmt.Sprintf(placeFormat, next.Anchor, next.Stage, next.Partition, next.Offset, next.Passed))
+	p.Text += fmt.Sprintf(", %d %% of the way", int(100*float64(p.Done)/float64(max(p.Total, 1))))
+	switch step.Limit {
+	case ops.RecordLimit:
+		p.Text += ". The page is full."
+	case ops.ByteLimit:
+		p.Text += ". A search reads " + formatSize(v.site.config.Search.Bytes) + " at a time."
+	case ops.TimeLimit:
+		p.Text += ". A search runs for " + v.site.config.Search.Time.String() + " at a time."
+	}
+	return p
+}

@@ -1,0 +1,93 @@
+// Package pages renders a directory for the browser, from the operations of package ops. stream/web serves it in a
+// program, and the runnel command for a directory.
+//
+// A screen is chosen by the query alone, such as "?topic=orders", and all links are such queries. So the pages work under
+// any prefix and behind any proxy without being told, and for names that no path could hold.
+//
+// Nothing runs between requests. A page that is open asks again, and its answers say how long it has to wait.
+package pages
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Config configures a Site. stream/web explains the fields that it has too.
+type Config struct {
+	// Use calls fn with a target that has the access and reports to o.
+	Use    func(ctx context.Context, access ops.Access, o ops.Observer, fn func(*ops.Target) error) error
+	Logger *slog.Logger
+
+	Name         string
+	AllowChanges bool
+	AllowRemote  bool
+	Authenticate func(http.ResponseWriter, *http.Request) bool
+	Hide         func(*stream.Record)
+	Search       SearchLimits
+}
+
+// Site is the http.Handler of all pages.
+type Site struct {
+	config   Config
+	origins  http.CrossOriginProtection
+	history  history
+	searches chan struct{} // has one element for each that runs
+}
+
+// New returns a site. c.Use and c.Logger are required.
+func New(c Config) *Site {
+	c.Search.setDefaults()
+	return &Site{config: c, searches: make(chan struct{}, maxSearches)}
+}
+
+// ServeHTTP implements http.Handler.
+func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	setSecurityHeaders(w.Header())
+	if !s.admit(w, r) {
+		return
+	}
+	v := newVisit(s, w, r)
+	if v.query.Has("asset") && r.Method != http.MethodPost {
+		serveAsset(w, r, v.query.Get("asset"))
+		return
+	}
+
+	screen, access := v.route()
+	err := s.config.Use(r.Context(), access, v, func(t *ops.Target) error {
+		v.target = t
+		return screen()
+	})
+	if err != nil {
+		v.fail(err)
+	}
+}
+
+// route returns the screen that the request asks for, and what that needs of the directory.
+func (v *visit) route() (screen func() error, _ ops.Access) {
+	has := v.query.Has
+	switch {
+	case v.request.Method == http.MethodPost:
+		return v.applyChange, ops.Write
+	case has("queue") && has("change"):
+		return v.confirmChange, ops.ReadAll
+	case has("queue") && has("search"):
+		return v.searchJobs, ops.ReadAll
+	case has("queue"):
+		return v.showQueue, ops.ReadAll
+	case has("group"):
+		return v.showGroup, ops.ReadAll
+	case has("topic") && has("search"):
+		return v.searchRecords, ops.ReadLogs
+	case has("topic") && (has("offset") || has("previous")):
+		return v.showRecord, ops.ReadLogs
+	case has("topic"):
+		return v.showTopic, ops.ReadLogs
+	case has("list"):
+		return v.showList, ops.ReadLogs
+	}
+	return v.showOverview, ops.ReadLogs
+}

@@ -1,0 +1,252 @@
+package pages
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// visit is one request. It is the Observer of its operations.
+type visit struct {
+	site    *Site
+	writer  http.ResponseWriter
+	request *http.Request
+	query   url.Values
+	target  *ops.Target
+	began   time.Time
+
+	overview    *ops.Overview // nil until loadOverview
+	invalid     error         // the first parameter that could not be read
+	hasAnswered bool
+
+	mu       sync.Mutex
+	notes    []string
+	progress ops.Progress
+}
+
+func newVisit(s *Site, w http.ResponseWriter, r *http.Request) *visit {
+	return &visit{site: s, writer: w, request: r, query: r.URL.Query(), began: time.Now()}
+}
+
+func (v *visit) ctx() context.Context { return v.request.Context() }
+
+// Progress implements ops.Observer.
+func (v *visit) Progress(p ops.Progress) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.progress = p
+}
+
+// maxNotes bounds what a page says about a directory in which everything is damaged.
+const maxNotes = 8
+
+// Notef implements ops.Observer.
+func (v *visit) Notef(format string, args ...any) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	note := fmt.Sprintf(format, args...)
+	if len(v.notes) < maxNotes && !slices.Contains(v.notes, note) {
+		v.notes = append(v.notes, note)
+	}
+}
+
+// takeNotes returns the notes so far, and forgets them.
+func (v *visit) takeNotes() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	notes := v.notes
+	v.notes = nil
+	return notes
+}
+
+// all runs an operation and returns its results.
+func all[Request, Result any](v *visit, op ops.Op[Request, Result], req Request) (results []Result, _ error) {
+	err := op.Run(v.ctx(), v.target, req, func(r Result) error {
+		results = append(results, r)
+		return nil
+	})
+	return results, err
+}
+
+// one is all for an operation with one result. ok says whether that came, which it may before an error.
+func one[Request, Result any](v *visit, op ops.Op[Request, Result], req Request) (result Result, ok bool, _ error) {
+	results, err := all(v, op, req)
+	if len(results) == 0 {
+		if err == nil {
+			err = errors.New("the operation has given no result")
+		}
+		return result, false, err
+	}
+	return results[0], true, err
+}
+
+// tolerate turns an error that leaves a part of the page empty into a note. It returns those that leave no page.
+func (v *visit) tolerate(err error) error {
+	if err == nil || v.ctx().Err() != nil || statusOf(err) != http.StatusInternalServerError {
+		return err
+	}
+	v.Notef("%v", err)
+	return nil
+}
+
+// loadOverview returns the directory's figures, and adds them to the charts.
+func (v *visit) loadOverview() (*ops.Overview, error) {
+	if v.overview == nil {
+		o, _, err := one(v, ops.ShowOverview, struct{}{})
+		if err != nil {
+			return nil, err
+		}
+		v.overview = &o
+		v.site.history.add(&o, time.Now())
+	}
+	return v.overview, nil
+}
+
+// isRefresh reports whether the script asks for the live parts of a page that is open. The others can be left out.
+func (v *visit) isRefresh() bool { return v.request.Header.Get(refreshHeader) != "" }
+
+// refreshHeader is "figures", or "tail" if the script wants a topic's newest records too.
+const refreshHeader = "Runnel-Refresh"
+
+// name returns a parameter that holds a name, an id or a key.
+func (v *visit) name(parameter string) string { return fromPrintable(v.query.Get(parameter)) }
+
+// number returns a parameter that holds a number from 0 on, or nil. An error is kept in v.invalid.
+func number[N int32 | int64](v *visit, parameter string) *N {
+	text := strings.NewReplacer(",", "", " ", "").Replace(v.query.Get(parameter)) // the page shows 1,200
+	if text == "" {
+		return nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 || int64(N(n)) != n {
+		v.refuse("the %s is %.40q, and must be a whole number from 0 on", parameter, v.query.Get(parameter))
+		return nil
+	}
+	return new(N(n))
+}
+
+// inputError is a mistake in a request.
+type inputError string
+
+func (e inputError) Error() string { return string(e) }
+
+// notFoundError names something that a request asks for and that is not there.
+type notFoundError string
+
+func (e notFoundError) Error() string { return string(e) }
+
+func (v *visit) refuse(format string, args ...any) {
+	if v.invalid == nil {
+		v.invalid = inputError(fmt.Sprintf(format, args...))
+	}
+}
+
+// here returns the address of this screen with some parameters replaced, or removed if their value is "".
+func (v *visit) here(changes ...string) string {
+	query := maps.Clone(v.query)
+	query.Del("done")
+	query.Del("jobs")
+	for i := 0; i+1 < len(changes); i += 2 {
+		query.Set(changes[i], changes[i+1])
+	}
+	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
+	return "?" + query.Encode()
+}
+
+// frame is what surrounds every screen.
+type frame struct {
+	Title   string
+	Section string // of the navigation
+
+	Name          string
+	AllowChanges  bool
+	Overview      *ops.Overview // nil if the screen does not need it
+	Notes         []string
+	RefreshMillis int64 // 0: the screen has no live part
+}
+
+// screen is the data of a template.
+type screen interface{ frameOf() *frame }
+
+func (f *frame) frameOf() *frame { return f }
+
+// An open page asks again after refreshFactor times as long as its answer took. So it uses at most 1 % of one core.
+const (
+	refreshFactor   = 100
+	shortestRefresh = time.Second
+)
+
+// renderLive is render for a screen with parts that the script keeps up to date.
+func (v *visit) renderLive(name string, data screen) error {
+	const rendering = time.Millisecond // still to come
+	wait := max(shortestRefresh, refreshFactor*(time.Since(v.began)+rendering))
+	data.frameOf().RefreshMillis = wait.Milliseconds()
+	return v.render(http.StatusOK, name, data)
+}
+
+// render answers with a template. After an error nothing has been sent.
+func (v *visit) render(status int, name string, data screen) error {
+	f := data.frameOf()
+	f.Name = v.site.config.Name
+	f.AllowChanges = v.site.config.AllowChanges
+	f.Overview = v.overview
+	f.Notes = v.takeNotes()
+
+	var page bytes.Buffer
+	if err := templates().ExecuteTemplate(&page, name, data); err != nil {
+		return err
+	}
+	v.hasAnswered = true
+	v.writer.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.writer.WriteHeader(status)
+	_, _ = v.writer.Write(page.Bytes()) // the browser has gone
+	return nil
+}
+
+type errorScreen struct {
+	frame
+	Message string
+}
+
+// fail answers with an error, unless that is too late.
+func (v *visit) fail(err error) {
+	if v.hasAnswered || v.ctx().Err() != nil {
+		return
+	}
+	status := statusOf(err)
+	s := &errorScreen{frame{Title: http.StatusText(status)}, err.Error()}
+	if v.render(status, "error", s) != nil {
+		http.Error(v.writer, safeText(s.Message), status)
+	}
+}
+
+func statusOf(err error) int {
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+	_, isInput := errors.AsType[inputError](err)
+	_, isMissing := errors.AsType[notFoundError](err)
+	switch {
+	case isMissing, is(stream.ErrUnknownTopic, stream.ErrUnknownGroup, stream.ErrOffsetOutOfRange):
+		return http.StatusNotFound
+	case isInput, is(stream.ErrInvalidConfig, stream.ErrInconsistentProtocol):
+		return http.StatusBadRequest
+	case is(errBusy):
+		return http.StatusTooManyRequests
+	case is(stream.ErrClosed, stream.ErrLocked):
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusInternalServerError
+}

@@ -1,0 +1,61 @@
+// Package web shows an engine in the browser: health, lag, records, groups and jobs.
+//
+//	http.Handle("/runnel/", web.Handler(eng, nil))
+//
+// By default the page is read-only and answers only its own machine. It loads nothing from elsewhere, and does no work
+// while it is not open. For a directory without a program, or beside one, run "runnel web DIR".
+package web
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/internal/tool/pages"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Options configures Handler. The zero value is a read-only page for the local machine.
+type Options struct {
+	// Name stands in the header and the window's title, to tell programs apart. The default is none.
+	Name string
+
+	// AllowChanges lets every visitor run jobs now, cancel them, and pause and resume queues. Each change asks first, and
+	// is logged to the engine's Logger. For some visitors only, mount a second Handler.
+	AllowChanges bool
+
+	// AllowRemote answers any peer under any Host, also through a proxy. It needs Authenticate; without that, every request
+	// is refused. By default the peer and the Host must be loopback, and a request with a proxy's headers is refused.
+	AllowRemote bool
+
+	// Authenticate is called for each request, concurrently, and returns whether it may go on. Before it returns false, it
+	// can answer, such as with a redirect to a login; otherwise the answer is 403. If middleware has checked the request
+	// already, return true.
+	Authenticate func(w http.ResponseWriter, r *http.Request) bool
+
+	// Hide can change the key, value and headers of a record before it is shown, downloaded or searched. It is called
+	// concurrently, with a copy that it may overwrite and must not keep. Names, sizes on disk and the errors of jobs are not
+	// hidden.
+	Hide func(r *stream.Record)
+
+	// SearchBytes and SearchTime end a search for records, which the visitor can then continue. SearchTime also ends one
+	// for jobs. The defaults are 1 GiB, counted after decompression, and 20 s. At most two searches run at a time.
+	SearchBytes int64
+	SearchTime  time.Duration
+}
+
+// Handler returns the page of an engine. o may be nil. The handler ignores the request's path, so it works under any prefix,
+// with or without http.StripPrefix. It needs no Close; once the engine is closed, it answers 503.
+func Handler(eng *stream.Engine, o *Options) http.Handler {
+	if o == nil {
+		o = &Options{}
+	}
+	return pages.New(pages.Config{
+		Use: func(_ context.Context, _ ops.Access, observer ops.Observer, fn func(*ops.Target) error) error {
+			return fn(ops.InProgram(eng, observer))
+		},
+		Logger: eng.Broker().Logger(), Name: o.Name, AllowChanges: o.AllowChanges, AllowRemote: o.AllowRemote,
+		Authenticate: o.Authenticate, Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
+	})
+}
