@@ -31,6 +31,8 @@ func Open(o Options) (*Log, error) {
 	if o.Files != nil {
 		l.o.FS = retryWhenOutOfFiles{o.FS, o.Files}
 	}
+	l.digest.decode(o.Digest)
+	l.o.Digest = nil
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
 	l.firstUnstable.Store(noneOpen)
@@ -78,6 +80,7 @@ func Open(o Options) (*Log, error) {
 		l.Abandon()
 		return nil, fmt.Errorf("open %s: %w", o.TopicPartition, err)
 	}
+	l.alignDigest()
 	return l, nil
 }
 

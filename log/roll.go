@@ -123,7 +123,9 @@ func (l *Log) syncFile(f vfs.File) error {
 	began := time.Now()
 	defer func() {
 		l.o.Counts.Syncs.Add(1)
-		l.o.Counts.SyncNanos.Add(int64(time.Since(began)))
+		took := time.Since(began)
+		l.o.Counts.SyncNanos.Add(int64(took))
+		l.o.Counts.SyncTimes.Observe(took)
 	}()
 	if l.o.Syncs != nil {
 		l.o.Syncs <- struct{}{}

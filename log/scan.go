@@ -93,6 +93,7 @@ func (sc *scanner) scanBatches() (err error) {
 		switch {
 		case bad == nil:
 			o.pace(len(b))
+			sc.l.digest.add(b, sc.s.maxTime.Timestamp)
 			sc.s.indexBatch(b, sc.pos, sc.l.settings.Load().IndexInterval)
 			sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1
 		case !isDamage(bad):

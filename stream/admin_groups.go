@@ -37,25 +37,18 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 	if d.Incremental && len(d.Members) > 0 {
 		g.Leader = d.Members[0].ID
 	}
-	at := map[TopicPartition]int64{}
 	for _, o := range d.Offsets {
 		tp := o.Partition.TopicPartition()
 		g.Offsets[tp] = OffsetMetadata{o.Offset.Offset, o.LeaderEpoch, o.Metadata}
-		at[tp] = o.Offset.Offset
 	}
 	for _, m := range d.Members {
 		mi := MemberInfo{
 			MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host,
 			Assignment: broker.MemberAssignment(d.Description, m),
 		}
-		for _, tp := range mi.Assignment {
-			if _, ok := at[tp]; !ok {
-				at[tp] = 0
-			}
-		}
 		g.Members = append(g.Members, mi)
 	}
-	for tp, from := range at {
+	for tp, from := range groupPositions(d) {
 		if p, err := a.e.b.Partition(tp); err == nil {
 			if _, end, _, err := p.Bounds(); err == nil {
 				if lag, err := a.e.lag(p, from, end, ReadUncommitted); err == nil {

@@ -1,13 +1,9 @@
 package stream
 
 import (
-	"bufio"
-	"fmt"
-	"io"
+	"cmp"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -37,9 +33,12 @@ type Metrics struct {
 	OffsetsClamped int64
 	// Producers is keyed by ProducerConfig.Name and includes closed producers. Unnamed ones are summed under "".
 	Producers map[string]ProducerMetrics
-	// Queues is keyed by QueueConfig.Group and includes queues that are not open. Counting their ready records costs
-	// what Consumer.Lag does.
+	// Queues is keyed by QueueConfig.Group and includes queues that are not open. For the records that a queue has not
+	// read yet, Ready and Oldest are as exact as LagMetrics.
 	Queues map[string]QueueMetrics
+	// Err is the first reason why figures are missing or too low, such as ErrClosed or ErrMetaFailed. The counters and
+	// histograms are always complete.
+	Err error
 }
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value. Count and Seconds return the
@@ -121,14 +120,22 @@ func (m *ProducerMetrics) add(o ProducerMetrics) {
 	m.WaitTime += o.WaitTime
 }
 
-// Metrics returns a snapshot. It takes each producer's locks for a moment, partition by partition.
+// Metrics returns a snapshot. It neither opens a log nor reads one, so its time follows the number of partitions in use
+// and of committed offsets, and not that of records or jobs. It takes the lock of each group and queue for a moment, and
+// each producer's partition by partition.
 func (e *Engine) Metrics() Metrics {
 	c := e.b.Counts()
 	m := Metrics{
 		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
-		Syncs: c.Syncs, SyncTime: c.SyncTime, OffsetsClamped: c.Clamped, Queues: e.queueMetrics(),
+		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
 	}
+	var groupsErr, queuesErr error
+	m.Groups, groupsErr = e.groupMetrics()
+	m.Queues, queuesErr = e.queueMetrics()
+	diskErr := e.measureDisk(&m)
+	m.Err = cmp.Or(groupsErr, queuesErr, diskErr)
+
 	e.mu.Lock()
 	m.Producers = maps.Clone(e.mu.past)
 	clients := slices.Collect(maps.Keys(e.mu.clients))
@@ -145,113 +152,4 @@ func (e *Engine) Metrics() Metrics {
 		m.Producers[name] = sum
 	}
 	return m
-}
-
-// WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Names begin with runnel_, times are
-// in seconds; producers have the label producer, their name. A name that is not UTF-8, or has control characters other
-// than line feeds, appears as a quoted Go string. Queues have the label queue.
-func (m Metrics) WritePrometheus(w io.Writer) error {
-	out := bufio.NewWriter(w)
-	one := func(name, kind, help string, v float64) {
-		writeMetricHeader(out, name, kind, help)
-		fmt.Fprintf(out, "%s %s\n", name, formatMetric(v))
-	}
-	one("runnel_topics", "gauge", "Topics.", float64(m.Topics))
-	one("runnel_partitions", "gauge", "Partitions of all topics.", float64(m.Partitions))
-	one("runnel_log_append_batches_total", "counter", "Batches appended to the log.", float64(m.AppendedBatches))
-	one("runnel_log_append_records_total", "counter", "Records appended to the log.", float64(m.AppendedRecords))
-	one("runnel_log_append_bytes_total", "counter", "Bytes appended to the log.", float64(m.AppendedBytes))
-	one("runnel_log_syncs_total", "counter", "Syncs of segment files and the journal.", float64(m.Syncs))
-	one("runnel_offsets_clamped_total", "counter", "Offsets past a log's end that were moved to the end.",
-		float64(m.OffsetsClamped))
-	one("runnel_log_sync_seconds_total", "counter", "Time of those syncs, waiting included.", m.SyncTime.Seconds())
-	names := slices.Sorted(maps.Keys(m.Producers))
-	for _, row := range producerRows {
-		writeMetricHeader(out, row.name, row.kind, row.help)
-		for _, name := range names {
-			p := m.Producers[name]
-			fmt.Fprintf(out, "%s{producer=\"%s\"} %s\n", row.name, labelValue(name), formatMetric(row.value(&p)))
-		}
-	}
-	writeQueueMetrics(out, m.Queues)
-	return out.Flush()
-}
-
-func writeMetricHeader(w io.Writer, name, kind, help string) {
-	fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
-}
-
-func formatMetric(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
-
-// labelValue escapes a name for a label. Line feeds alone need no quoting: the format has its own escape for them.
-func labelValue(name string) string {
-	if rest := strings.ReplaceAll(name, "\n", " "); kafka.Printable(rest) != rest {
-		name = kafka.Printable(name)
-	}
-	return labelEscaper.Replace(name)
-}
-
-var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
-
-// producerRows are the metrics that each producer has.
-var producerRows = []struct {
-	name, kind, help string
-	value            func(m *ProducerMetrics) float64
-}{
-	{
-		"runnel_producer_records_total", "counter", "Records handed to the log.",
-		func(m *ProducerMetrics) float64 { return float64(m.Records) },
-	},
-	{
-		"runnel_producer_batches_total", "counter", "Batches handed to the log.",
-		func(m *ProducerMetrics) float64 { return float64(m.Batches) },
-	},
-	{
-		"runnel_producer_bytes_total", "counter", "Bytes of batches before compression.",
-		func(m *ProducerMetrics) float64 { return float64(m.Bytes) },
-	},
-	{
-		"runnel_producer_written_bytes_total", "counter", "Bytes of batches after compression.",
-		func(m *ProducerMetrics) float64 { return float64(m.WrittenBytes) },
-	},
-	{
-		"runnel_producer_failed_records_total", "counter", "Records that failed.",
-		func(m *ProducerMetrics) float64 { return float64(m.Failed) },
-	},
-	{
-		"runnel_producer_retries_total", "counter", "Retries of batches.",
-		func(m *ProducerMetrics) float64 { return float64(m.Retries) },
-	},
-	{
-		"runnel_producer_queue_seconds_total", "counter", "Time from the first record of batches to their append.",
-		func(m *ProducerMetrics) float64 { return m.QueueTime.Seconds() },
-	},
-	{
-		"runnel_producer_queued_batches_total", "counter", "Batches counted in runnel_producer_queue_seconds_total.",
-		func(m *ProducerMetrics) float64 { return float64(m.QueuedBatches) },
-	},
-	{
-		"runnel_producer_ack_seconds_total", "counter", "Time from the append of batches until they were durable.",
-		func(m *ProducerMetrics) float64 { return m.AckTime.Seconds() },
-	},
-	{
-		"runnel_producer_acked_batches_total", "counter", "Batches counted in runnel_producer_ack_seconds_total.",
-		func(m *ProducerMetrics) float64 { return float64(m.AckedBatches) },
-	},
-	{
-		"runnel_producer_buffer_bytes", "gauge", "Buffer memory in use.",
-		func(m *ProducerMetrics) float64 { return float64(m.BufferBytes) },
-	},
-	{
-		"runnel_producer_buffer_limit_bytes", "gauge", "Total buffer memory.",
-		func(m *ProducerMetrics) float64 { return float64(m.BufferMemory) },
-	},
-	{
-		"runnel_producer_buffer_waits_total", "counter", "Calls that waited for buffer memory.",
-		func(m *ProducerMetrics) float64 { return float64(m.Waits) },
-	},
-	{
-		"runnel_producer_buffer_wait_seconds_total", "counter", "Time for which calls waited for buffer memory.",
-		func(m *ProducerMetrics) float64 { return m.WaitTime.Seconds() },
-	},
 }

@@ -1,6 +1,13 @@
 package stream
 
-import "time"
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
 
 // GroupMetrics holds the state of a consumer group. Its lag is the sum over its topics, and its age the greatest.
 type GroupMetrics struct {
@@ -11,19 +18,79 @@ type GroupMetrics struct {
 }
 
 // LagMetrics says how far committed offsets are behind the ends of their logs. A member's partition without a committed
-// offset counts from its start.
+// offset counts from its start. The figures come from a small digest of each log, which survives restarts.
+// Admin.Groups reads the logs instead, and is exact.
 type LagMetrics struct {
-	// Lag is the number of unread records.
+	// Lag is the number of unread records, and 0 for a group that has read them all. Markers of transactions and aborted
+	// records do not count. Far behind the end it is an upper bound: it may include some of those, and some records
+	// that compaction or DeleteFinished has removed. In a read-only engine after a crash, it may lack the last records.
 	Lag int64
 	// Oldest is the timestamp of the oldest among the partitions' first unread records, and LagTime its age. Both are
 	// zero without lag.
+	//
+	// The timestamp is that of a record up to 100 ms earlier for a group that is near the end, or that stopped there
+	// while Metrics was called regularly. Elsewhere LagTime may be too high by about half. It is too low by up to a minute
+	// for the last records before a crash. Records that were written without a digest, by an older release or an import,
+	// all count as about as old as the newest of them.
 	Oldest  time.Time
 	LagTime time.Duration
 }
 
-// TopicMetrics holds the size of a topic.
-type TopicMetrics struct {
-	Partitions int
-	// Bytes is the size of its records in the segment files, after compression.
-	Bytes int64
+// add adds a partition's unread records. oldest is in ms.
+func (l *LagMetrics) add(records, oldest int64, now time.Time) {
+	l.Lag += records
+	l.Oldest = earlier(l.Oldest, oldest)
+	if !l.Oldest.IsZero() {
+		l.LagTime = max(now.Sub(l.Oldest), 0)
+	}
+}
+
+// groupMetrics returns nil if there is no group, or another engine has the groups.
+func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
+	groups, err := e.b.DescribeGroups()
+	if errors.Is(err, kafka.ErrLocked) {
+		return nil, nil
+	}
+	now := time.UnixMilli(e.b.NowMillis())
+	for _, d := range groups {
+		if all == nil {
+			all = make(map[string]GroupMetrics, len(groups))
+		}
+		g, unknown := e.measureGroup(d, now)
+		all[d.Group] = g
+		err = cmp.Or(err, unknown)
+	}
+	return all, err
+}
+
+// measureGroup leaves out the partitions that its error is about.
+func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMetrics, err error) {
+	g = GroupMetrics{Members: len(d.Members), Topics: map[string]LagMetrics{}}
+	for tp, offset := range groupPositions(d) {
+		t, deleted := e.b.Topic(tp.Topic)
+		if deleted != nil {
+			continue
+		}
+		records, oldest, unknown := t.EstimateLag(tp.Partition, offset)
+		err = cmp.Or(err, unknown)
+		inTopic := g.Topics[tp.Topic]
+		inTopic.add(records, oldest, now)
+		g.Topics[tp.Topic] = inTopic
+		g.add(records, oldest, now)
+	}
+	return g, err
+}
+
+// groupPositions returns the offsets from which a group's lag counts.
+func groupPositions(d broker.DescribedGroup) map[TopicPartition]int64 {
+	positions := make(map[TopicPartition]int64, len(d.Offsets))
+	for _, m := range d.Members {
+		for _, tp := range memberAssignment(d.Description, m) {
+			positions[tp] = 0
+		}
+	}
+	for _, o := range d.Offsets {
+		positions[o.Partition.TopicPartition()] = o.Offset.Offset
+	}
+	return positions
 }

@@ -98,18 +98,21 @@ func exposition(t *testing.T, m stream.Metrics) map[string]float64 {
 	var text strings.Builder
 	kit.Check(t, m.WritePrometheus(&text))
 	values := map[string]float64{}
-	var help, typed string
+	var help, typed, kind string
 	for lines := bufio.NewScanner(strings.NewReader(text.String())); lines.Scan(); {
 		f := strings.SplitN(lines.Text(), " ", 4)
 		switch {
 		case f[0] == "#" && f[1] == "HELP":
 			help = f[2]
 		case f[0] == "#" && f[1] == "TYPE":
-			typed = f[2]
+			typed, kind = f[2], f[3]
 		default:
 			at := strings.LastIndexByte(lines.Text(), ' ')
 			series := lines.Text()[:at]
 			name, _, _ := strings.Cut(series, "{")
+			if kind == "histogram" {
+				name = name[:strings.LastIndexByte(name, '_')]
+			}
 			if name != help || name != typed {
 				t.Errorf("%s comes behind the help of %s and the type of %s", name, help, typed)
 			}

@@ -77,6 +77,7 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		r.powerCut()
 		r.counts(0, 0, 1, 0)
+		r.explains("1 waiting") // unlike metrics, this loads the queue
 		time.Sleep(time.Minute)
 		r.explains("dead-letter topic dlq")
 		r.jobs(stream.JobFilter{}, "0 dead")
@@ -143,8 +144,8 @@ func TestQueueIsDescribed(t *testing.T) {
 		r.ok(beside.Close())
 		r.is(err, stream.ErrLocked)
 		r.powerCut()
+		r.dead("1#1 rejected") // first: only an open log knows its end after a crash
 		r.counts(3, 0, 1, 1)
-		r.dead("1#1 rejected")
 		_, err = r.eng.Admin().Redrive(r.ctx, "q", nil)
 		r.is(err, stream.ErrReadOnly)
 		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})

@@ -106,6 +106,7 @@ func (c *cleaner) reportCompaction(w dirtyPartition, done log.Compacted) {
 		return
 	}
 	c.b.queues.LogChanged(w.p.tp, w.f.EndOffset())
+	c.recountDigest(w.f)
 	c.b.o.Logger.Info("partition compacted", "partition", w.p.tp, "from", done.From, "to", done.To, "before", done.Read,
 		"after",
 		done.Written, "records", done.Records, "kept", done.Kept)

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/log"
 )
 
@@ -13,6 +14,7 @@ type Counts struct {
 	Batches, Records, Bytes int64 // appended
 	Syncs                   int64 // of segment files and of the journal
 	SyncTime                time.Duration
+	SyncTimes               kafka.Histogram
 	Clamped                 int64 // offsets past the log end; see Broker.ReportClamped
 }
 
@@ -41,10 +43,12 @@ func (b *Broker) Counts() Counts {
 		c.Bytes += stripe.Bytes.Load()
 		c.Syncs += stripe.Syncs.Load()
 		c.SyncTime += time.Duration(stripe.SyncNanos.Load())
+		c.SyncTimes = c.SyncTimes.Plus(stripe.SyncTimes.Snapshot())
 	}
 	if b.journal != nil {
 		c.Syncs += b.journal.Syncs.Load()
 		c.SyncTime += time.Duration(b.journal.SyncNanos.Load())
+		c.SyncTimes = c.SyncTimes.Plus(b.journal.SyncTimes.Snapshot())
 	}
 	b.topics.RLock()
 	defer b.topics.RUnlock()

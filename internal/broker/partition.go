@@ -40,8 +40,9 @@ type Partition struct {
 		epochStarts []epochStart
 		unwritten   []unwritten
 	}
-	clean cleanerState
-	sweep sweepState
+	clean  cleanerState
+	sweep  sweepState
+	digest digestState
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
 	// appended is set once the partition is marked dirty in meta.
@@ -142,6 +143,7 @@ func (p *Partition) installLog(f *LogHandle) {
 	p.resolveOpenTxns(f)
 	p.mu.epochStarts = f.epochStarts
 	p.handle.Store(f)
+	p.digest.resting.Store(nil)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
 		f.l.Configure(cfg.Settings)
@@ -191,6 +193,7 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 		Swept:          st.Swept,
 		TxnIndexes:     txns,
 		Skips:          skips,
+		Digest:         p.loadDigest(),
 		Dirty:          st.Dirty,
 		CacheIntact:    st.Dirty && p.cacheIntact(),
 		RecoveryPoint:  st.RecoveryPoint,
@@ -276,6 +279,7 @@ func (c checkpoints) MarkDirty(epoch int32, start int64) error {
 }
 
 func (c checkpoints) SetRecoveryPoint(offset int64, sync bool) error {
+	c.p.storeDigestIfDue()
 	return asDefiniteFailure(c.p.b.meta.SetRecoveryPoint(c.p.id, offset, sync))
 }
 
@@ -372,6 +376,7 @@ func (p *Partition) close() (end int64, dirty bool, err error) {
 	end, err = f.l.Close()
 	p.watchers.wake()
 	if err == nil {
+		p.storeDigest(f)
 		err = p.saveNamed(states)
 	}
 	return end, p.appended.Load(), err

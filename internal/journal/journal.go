@@ -47,6 +47,7 @@ type Journal struct {
 
 	// Syncs counts the rounds, and SyncNanos adds up their duration.
 	Syncs, SyncNanos atomic.Int64
+	SyncTimes        kafka.SharedHistogram
 
 	// turn is a channel because it is held across a wait. Its holder owns the three fields after it.
 	turn     chan struct{}

@@ -120,7 +120,9 @@ func (r *Round) lead() {
 	if r.err == nil {
 		r.err = j.write(r, h, privacy)
 		j.Syncs.Add(1)
-		j.SyncNanos.Add(int64(time.Since(began)))
+		took := time.Since(began)
+		j.SyncNanos.Add(int64(took))
+		j.SyncTimes.Observe(took)
 	}
 	j.gatherer.Synced(callers+j.finish(r, h), time.Since(began))
 

@@ -37,6 +37,7 @@
 //	| 0x02 | topic id | partition i32 | 'p' |         | text, page cache in which it was marked dirty    |
 //	| 0x02 | topic id | partition i32 | 's' |         | int64, log start offset                          |
 //	| 0x02 | topic id | partition i32 | 'c' |         | int64, cleaner point: compacted up to there      |
+//	| 0x02 | topic id | partition i32 | 'd' |         | digest of the log, for metrics (log/digest.go)   |
 //	| 0x02 | topic id | partition i32 | 'k' | from    | int64: damage in [from, this) is given up (i64)  |
 //	| 0x02 | topic id | partition i32 | 'e' | epoch   | int64, first offset of that leader epoch (i32)   |
 //	| 0x02 | topic id | partition i32 | 'l' |         | last loss of the end: epoch i32, time i64 ms     |

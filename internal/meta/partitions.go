@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"bytes"
 	"encoding/binary"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -14,6 +15,7 @@ type PartitionID struct {
 
 const (
 	kindCleaned  = 'c'
+	kindDigest   = 'd'
 	kindEpoch    = 'e'
 	kindLoss     = 'l'
 	kindName     = 'n'
@@ -315,4 +317,18 @@ func (s *Store) CacheID(p PartitionID) (id string, err error) {
 		return nil
 	})
 	return id, err
+}
+
+// SetDigest records the digest of p's log (log.Log.Digest). Not synced: it only serves metrics.
+func (s *Store) SetDigest(p PartitionID, digest []byte) error {
+	return s.set(p.key(kindDigest, ""), digest, false)
+}
+
+// Digest returns what SetDigest has recorded, nil if nothing. The caller owns it.
+func (s *Store) Digest(p PartitionID) (digest []byte, err error) {
+	_, err = s.get(p.key(kindDigest, ""), func(v []byte) error {
+		digest = bytes.Clone(v)
+		return nil
+	})
+	return digest, err
 }

@@ -47,6 +47,8 @@ const (
 	allChores choreSet = iota
 	// choresOfLookups leaves out the search for compacted records. It reads all, and a lookup checks those that it finds.
 	choresOfLookups
+	// choresOfMetrics leaves out all that read the log.
+	choresOfMetrics
 )
 
 // tend does the chores that are due, and sets the timer for the next. It reports whether the budget has ended it. The
@@ -65,8 +67,14 @@ func (p *partition) tend(set choreSet) (more bool) {
 		(*partition).releaseScheduled, (*partition).releaseRetry, (*partition).dismissDead, (*partition).forgetID,
 		(*partition).checkCompacted,
 	}
-	if set == choresOfLookups {
+	switch set {
+	case choresOfLookups:
 		chores = chores[:len(chores)-1]
+	case choresOfMetrics:
+		chores = []func(*partition) (worked bool, err error){
+			(*partition).dropTrimmed, (*partition).passOnPlace, (*partition).releaseScheduled, (*partition).releaseRetry,
+			(*partition).dismissDead,
+		}
 	}
 	for {
 		idle := true

@@ -22,6 +22,10 @@ type Host interface {
 	Topic(name string) (id meta.TopicID, partitions int)
 	// Log returns a new reader of a partition, or nil if the partition is gone. See Log.Watch for wake.
 	Log(id meta.PartitionID, wake func()) Log
+	// Used returns the numbers of a topic's partitions that may have records.
+	Used(id meta.TopicID) []int32
+	// Estimate is Log.Count without opening or reading the log. The count may be too high, and the timestamp too early.
+	Estimate(id meta.PartitionID, from, to int64) (records, first int64, err error)
 	// Claim calls register unless the name is a consumer group's. No group can take the name during the call.
 	//
 	// If fromGroup is not "", it first stores the queue with that group's offsets as its floors. That group may have the

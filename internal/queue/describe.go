@@ -46,7 +46,7 @@ type PartitionDescription struct {
 	Regrouping        bool      // no job starts until a new PerKey has been applied
 	Err               error     // what holds jobs back
 
-	// For readLog, which runs without the lock.
+	// For addUnseen, which runs without the lock.
 	log       Log
 	firstOpen int64 // among the runs; never if none is open
 	next      int64 // see runSet
@@ -106,7 +106,9 @@ func (q *Queue) describe(intake bool) (Description, error) {
 	}
 
 	for i := range d.Partitions {
-		d.Partitions[i].readLog()
+		if p := &d.Partitions[i]; p.log != nil {
+			p.addUnseen(p.log.Count)
+		}
 	}
 	return d, nil
 }
@@ -174,7 +176,7 @@ func (p *partition) obstacle() error {
 	return nil
 }
 
-// describe counts the jobs in the book and in runs. readLog adds the records that intake has not seen.
+// describe counts the jobs in the book and in runs. addUnseen adds the records that intake has not seen.
 func (p *partition) describe() PartitionDescription {
 	d := PartitionDescription{TopicPartition: p.tp, Floor: -1, Due: never, NextDue: never, Oldest: never}
 	if p.runs != nil {
@@ -188,11 +190,7 @@ func (p *partition) describe() PartitionDescription {
 			p.failBook(err)
 		}
 	}
-	for _, at := range []*int64{&d.Due, &d.NextDue, &d.Oldest} {
-		if *at == never {
-			*at = kafka.NoTimestamp
-		}
-	}
+	d.clearUnsetTimes()
 
 	d.Err = p.obstacle()
 	if p.runs != nil && p.book.Count(meta.JobDying) > 0 {
@@ -200,6 +198,14 @@ func (p *partition) describe() PartitionDescription {
 	}
 	d.Err = cmp.Or(d.Err, p.queue.storeFailure.err)
 	return d
+}
+
+func (d *PartitionDescription) clearUnsetTimes() {
+	for _, at := range []*int64{&d.Due, &d.NextDue, &d.Oldest} {
+		if *at == never {
+			*at = kafka.NoTimestamp
+		}
+	}
 }
 
 // wallAt converts a time of steady. One that has passed is now.
@@ -258,15 +264,15 @@ func (p *partition) describeBook(d *PartitionDescription) (err error) {
 	return err
 }
 
-// readLog adds what only the log knows. It needs no lock.
-func (d *PartitionDescription) readLog() {
+// addUnseen adds what only the log knows. count is Log.Count, or an estimate of it. It needs no lock.
+func (d *PartitionDescription) addUnseen(count func(from, to int64) (records, first int64, err error)) {
 	noteAge := func(timestamp int64) {
 		if timestamp != kafka.NoTimestamp && (d.Oldest == kafka.NoTimestamp || timestamp < d.Oldest) {
 			d.Oldest = timestamp
 		}
 	}
 	if d.next < d.stable {
-		n, first, err := d.log.Count(d.next, d.stable)
+		n, first, err := count(d.next, d.stable)
 		if err != nil {
 			n = d.stable - d.next // an upper bound
 		}
@@ -275,7 +281,7 @@ func (d *PartitionDescription) readLog() {
 		noteAge(first)
 	}
 	if d.firstOpen < d.next {
-		if n, first, _ := d.log.Count(d.firstOpen, d.firstOpen+1); n > 0 {
+		if n, first, _ := count(d.firstOpen, d.firstOpen+1); n > 0 {
 			noteAge(first)
 		}
 	}

@@ -219,7 +219,7 @@ func (p *partition) runNow(listed Job) (changed bool, err error) {
 	old := listed.Status
 	job := old
 	job.NotBefore = 0
-	job.RetryAt = 0
+	job.RetryAt = p.steady() // its wait counts from now
 	job.Since = min(job.Since, q.now.wall)
 
 	switch {
@@ -243,7 +243,7 @@ func (p *partition) runNow(listed Job) (changed bool, err error) {
 		q.counts.Duplicates++
 		return false, p.remove(old)
 	}
-	job = meta.Job{Offset: job.Offset, ID: job.ID, Key: job.Key, Since: job.Since}
+	job = meta.Job{Offset: job.Offset, ID: job.ID, Key: job.Key, Since: job.Since, RetryAt: job.RetryAt}
 	if err := p.admit(old, job, q.now.wall); err != nil {
 		return false, err
 	}

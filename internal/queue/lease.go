@@ -33,7 +33,8 @@ type Lease struct {
 	key       int64     // these two are for the book, should a plain job fail
 	timestamp int64
 	deadline  time.Time
-	timer     *wheel.Timer // nil in a Pool
+	started   time.Duration // when it was handed out, since clock.began
+	timer     *wheel.Timer  // nil in a Pool
 	handedOut bool
 	overrun   bool
 	revoked   bool // the partition has forgotten the attempt
@@ -139,6 +140,8 @@ type Answer struct {
 	Verdict Verdict
 	Delay   time.Duration // for Release and Snooze
 	Reason  string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
+
+	given time.Duration // since clock.began, if it is applied later; else 0
 }
 
 // Answer applies all answers or none, and returns the commit that will store them. Queue.Hurry starts that at once.
@@ -276,6 +279,7 @@ func (l *Lease) end(a Answer) {
 		q.clock.cancel(l.timer)
 	}
 	if l.handedOut {
+		l.noteEnd(a)
 		q.commitWithin(commitDelay)
 	}
 

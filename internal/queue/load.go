@@ -42,13 +42,19 @@ func (p *partition) load(start, stable int64) error {
 		p.recovering = true
 		p.perKey = summary.PerKey
 		p.regroupTo = regrouping
-		// A wall clock that was set back must not make a delay longer.
-		away := min(max(kafka.Elapsed(summary.Wall, q.now.wall), 0), maxDelay)
-		p.steadyShift = summary.Steady + away.Milliseconds() - q.now.elapsed
+		p.continueSteady(summary)
 	}
 	p.activate()
 	p.needsTending()
 	return nil
+}
+
+// continueSteady sets the partition's steady time to the stored one, plus the time since.
+func (p *partition) continueSteady(summary *meta.JobSummary) {
+	q := p.queue
+	// A wall clock that was set back must not make a delay longer.
+	away := min(max(kafka.Elapsed(summary.Wall, q.now.wall), 0), maxDelay)
+	p.steadyShift = summary.Steady + away.Milliseconds() - q.now.elapsed
 }
 
 // cleanerPoint only refines the count of removed records, so the queue does without one that cannot be read.

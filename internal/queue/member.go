@@ -158,6 +158,7 @@ func (r *request) handOut(now time.Time) {
 	q := r.member.queue
 	for _, l := range r.leases {
 		l.handedOut = true
+		l.noteStart(now)
 		if r.pool != nil {
 			r.pool.start(l, now)
 		} else {

@@ -127,7 +127,7 @@ func (pool *Pool) Close() {
 type Worker struct {
 	request  request
 	room     [1]*Lease // for the request's lease
-	accepted *Lease    // see AcceptWithNext
+	accepted Answer    // see AcceptWithNext
 }
 
 // NewWorker returns a worker. Its Close must follow.
@@ -158,13 +158,15 @@ func (w *Worker) Acquire() (*Lease, error) {
 //
 // Workers compete for the queue's lock. This way each takes it once for a job, and only to join two lists. The round that
 // follows applies all accepts together, unless another caller of lock comes first.
-func (w *Worker) AcceptWithNext(l *Lease) { w.accepted = l }
+func (w *Worker) AcceptWithNext(l *Lease) {
+	w.accepted = Answer{Lease: l, Verdict: Accept, given: time.Since(l.queue().clock.began)}
+}
 
 func (w *Worker) passOnAccept() {
-	if l := w.accepted; l != nil {
+	if l := w.accepted.Lease; l != nil {
 		q := l.queue()
-		q.accepts = append(q.accepts, Answer{Lease: l, Verdict: Accept})
-		w.accepted = nil
+		q.accepts = append(q.accepts, w.accepted)
+		w.accepted = Answer{}
 	}
 }
 

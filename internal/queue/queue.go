@@ -37,9 +37,12 @@ type Queue struct {
 	topics   map[string]*topic
 	members  map[*Member]struct{}
 	counts   Counts
+	times    Times
 	now      instant // see begin
 	holds    int64   // calls of begin
 	budget   int     // see budget.go
+
+	resting map[meta.PartitionID]*restingPartition // for Glance
 
 	// Delivering; see dispatch.go.
 	requests  []*request // waiting, oldest first
@@ -231,18 +234,27 @@ func (q *Queue) applyInbox() {
 	in := &q.inbox
 	in.Lock()
 	changed := in.topicsChanged
-	wallGained := in.wallGained
-	woken := in.woken
-	removals := in.removals
 	in.topicsChanged = false
-	in.wallGained = false
-	in.woken = nil
-	in.removals = nil
 	in.Unlock()
 
 	if changed {
 		q.resolveTopics(q.settings.Topics)
 	}
+	q.resumeWoken()
+}
+
+// resumeWoken is applyInbox for the partitions that the queue has already.
+func (q *Queue) resumeWoken() {
+	in := &q.inbox
+	in.Lock()
+	wallGained := in.wallGained
+	woken := in.woken
+	removals := in.removals
+	in.wallGained = false
+	in.woken = nil
+	in.removals = nil
+	in.Unlock()
+
 	for _, r := range removals {
 		if t := q.topics[r.tp.Topic]; t != nil && int(r.tp.Partition) < len(t.partitions) {
 			p := t.partitions[r.tp.Partition]
@@ -262,6 +274,7 @@ func (q *Queue) applyInbox() {
 // resolveTopics follows the creation and deletion of topics and partitions. Topics that are not in known, which is
 // sorted, have just been added to the queue.
 func (q *Queue) resolveTopics(known []string) {
+	q.resting = nil
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
 		if t == nil {
@@ -367,6 +380,7 @@ func (q *Queue) rewrite() (err error) {
 	defer q.unlock()
 	q.begin()
 	q.settingsUnsaved = true
+	q.resting = nil
 	for _, p := range q.partitions() {
 		if p.runs != nil {
 			err = cmp.Or(p.dropLostBook(), err)

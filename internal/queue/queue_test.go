@@ -47,6 +47,13 @@ func (e *fakeEngine) write(records int64) { e.change(func() { e.end += records }
 
 func (e *fakeEngine) Topic(string) (meta.TopicID, int) { return meta.TopicID{1}, 1 }
 
+func (e *fakeEngine) Used(meta.TopicID) []int32 { return []int32{0} }
+
+func (e *fakeEngine) Estimate(_ meta.PartitionID, from, to int64) (records, first int64, err error) {
+	_, _, stable, _ := e.Bounds()
+	return e.Count(from, min(to, stable))
+}
+
 func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
 	register()
 	return nil

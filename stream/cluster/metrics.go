@@ -104,5 +104,6 @@ func addQueue(a, b stream.QueueMetrics) stream.QueueMetrics {
 		QueueStats: a.QueueStats, Delivered: a.Delivered + b.Delivered, Accepted: a.Accepted + b.Accepted,
 		Released: a.Released + b.Released, Expired: a.Expired + b.Expired, Died: a.Died + b.Died,
 		Snoozed: a.Snoozed + b.Snoozed, Overruns: a.Overruns + b.Overruns,
+		WaitTimes: a.WaitTimes.Plus(b.WaitTimes), RunTimes: a.RunTimes.Plus(b.RunTimes),
 	}
 }

@@ -83,6 +83,7 @@ type lease struct {
 	delivery    *stream.Delivery
 	run         *runDriver // nil with Receive
 	runDeadline time.Time  // the end of MaxRunTime; unlike Delivery.Deadline, the handler cannot change it
+	started     time.Time  // when the caller got it
 	overrun     bool       // its handler has been reported for that
 
 	answer            int8
@@ -198,6 +199,10 @@ func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease
 		q.mu.delivered[l.delivery] = l
 		ls = append(ls, l)
 		q.mu.counts.Delivered++
+		l.started = time.Now()
+		if produced := l.delivery.Timestamp; l.attempt == 1 && !produced.IsZero() { // brokers keep no time of a release
+			q.mu.counts.WaitTimes.Observe(l.started.Sub(produced))
+		}
 	}
 	return ls, nil
 }
@@ -302,6 +307,9 @@ func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason err
 		q.mu.counts.Released++
 	}
 
+	if q.mu.delivered[l.delivery] != nil {
+		q.mu.counts.RunTimes.Observe(time.Since(l.started))
+	}
 	l.answer = answer
 	l.answered = true
 	l.reason = reason

@@ -60,6 +60,7 @@ var layers = map[string]int{
 
 	"stream/wire":             4,
 	"stream/cluster":          4,
+	"stream/prom":             4,
 	"stream/cron":             4,
 	"stream/streamtest":       4,
 	"stream/inspect":          4,

@@ -1,0 +1,100 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"math"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// Nothing in this file opens a log or reads one.
+
+// EstimateLag is log.Log.EstimateBacklog from an offset to the end of partition n.
+func (t *Topic) EstimateLag(n int32, from int64) (records, oldest int64, err error) {
+	p := t.UsedPartition(n)
+	if p == nil {
+		return 0, kafka.NoTimestamp, nil
+	}
+	summary, err := p.summary()
+	if err != nil {
+		return 0, kafka.NoTimestamp, err
+	}
+	records, oldest = summary.EstimateBacklog(from, math.MaxInt64)
+	return records, oldest, nil
+}
+
+func (h queueHost) Used(id meta.TopicID) (numbers []int32) {
+	if t := h.b.TopicByID(id); t != nil {
+		for _, p := range t.UsedPartitions() {
+			numbers = append(numbers, p.tp.Partition)
+		}
+	}
+	return numbers
+}
+
+func (h queueHost) Estimate(id meta.PartitionID, from, to int64) (records, first int64, err error) {
+	p := h.b.partition(id)
+	if p == nil {
+		return 0, kafka.NoTimestamp, nil // deleted meanwhile
+	}
+	summary, err := p.summary()
+	if err != nil {
+		return 0, kafka.NoTimestamp, err
+	}
+	records, first = summary.EstimateBacklog(from, min(to, summary.LastStableOffset()))
+	return records, first, nil
+}
+
+// Measure returns the size of the topic's batches, and adds its partitions to the counts of their states. The size
+// leaves out the partitions that the error is about.
+func (t *Topic) Measure(states map[kafka.PartitionState]int) (bytes int64, err error) {
+	used := t.UsedPartitions()
+	states[kafka.PartitionOK] += t.PartitionCount() - len(used)
+	for _, p := range used {
+		state, _ := p.Health()
+		states[state]++
+		summary, unknown := p.summary()
+		if unknown == nil {
+			bytes += summary.BatchBytes()
+		}
+		err = cmp.Or(err, unknown)
+	}
+	return bytes, err
+}
+
+// DiskUse holds sizes in bytes.
+type DiskUse struct {
+	Store          int64 // the files of the metadata store and the journal
+	Free, Capacity int64 // of the file system; 0 if it cannot tell
+}
+
+// DiskUse returns what it could find out, also with an error.
+func (b *Broker) DiskUse() (space DiskUse, err error) {
+	if err := b.beginCall(); err != nil {
+		return space, err
+	}
+	defer b.endCall()
+	if _, free, capacity := b.DiskSpace(); capacity > 0 {
+		space.Free = free
+		space.Capacity = capacity
+	}
+
+	dir := b.o.dataDir()
+	files, err := b.o.FS.List(dir.Part(datadir.Meta))
+	for _, name := range datadir.JournalFiles {
+		if info, err := b.o.FS.Stat(dir.Join(name)); err == nil { // not every engine has a journal
+			files = append(files, info)
+		}
+	}
+	for _, file := range files {
+		space.Store += file.Size
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return space, nil
+	}
+	return space, kafka.Storage(err)
+}

@@ -1,0 +1,336 @@
+package log
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// A digest estimates what Log.Backlog reads from the files: how many records follow an offset, and how old the first is.
+// It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the spans. When there
+// are too many, the two neighbours are merged that lose the least precision for their age.
+//
+// It is only a hint. Nothing but metrics depends on it, and one that is missing, stale or damaged costs precision.
+type digest struct {
+	mu    sync.Mutex // no other lock is taken under it
+	spans []span     // by offset
+	end   int64      // the offset after the last batch that it knows
+}
+
+// span is a range of offsets that began and ended with a record when it was written.
+type span struct {
+	from, to int64
+	records  int64 // less than to - from after a merge across markers, or a compaction
+	time     int64 // of its first record, in ms
+	producer int64 // whose open transaction has all its records, or noTxn
+	asked    int64 // estimates that began in it, up to maxAsked
+}
+
+const (
+	maxSpans = 64
+	// recentSpans are never merged, so that a reader that keeps up gets exact counts.
+	recentSpans = 8
+	// spanMillis is the difference of timestamps at which a batch begins a new span.
+	spanMillis = 100
+	// youngMillis is added to each age, or the last seconds would take most of the spans.
+	youngMillis = 10_000
+	maxAsked    = 32
+	noTxn       = -1
+)
+
+// add notes a batch. One that it knows already changes nothing. Unknown offsets before it get the time earlier, or
+// else the batch's.
+func (d *digest) add(b batch.Batch, earlier int64) {
+	// b may be mapped, and a fault must not happen under the lock.
+	next := span{
+		from: b.BaseOffset(), to: b.LastOffset() + 1, records: int64(b.Count()), time: b.BaseTimestamp(), producer: noTxn,
+	}
+	if _, replaced := b.DeleteHorizon(); replaced || b.LogAppendTime() {
+		next.time = b.MaxTimestamp()
+	}
+	if b.Transactional() {
+		next.producer = b.ProducerID()
+	}
+	isControl, aborts := b.Control(), false
+	if isControl {
+		marker, err := b.Marker()
+		aborts = err == nil && !marker.Commit
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if next.from < d.end {
+		return
+	}
+	if next.from > d.end {
+		if earlier < 0 {
+			earlier = next.time
+		}
+		d.moveEnd(next.from, earlier)
+	}
+	d.end = next.to
+	switch {
+	case isControl:
+		d.endTxn(next.producer, aborts)
+	case next.records > 0:
+		d.push(next)
+	}
+}
+
+// push adds offsets after all others. mu is held.
+func (d *digest) push(next span) {
+	if n := len(d.spans); n > 0 {
+		last := &d.spans[n-1]
+		if last.to == next.from && last.producer == next.producer && distance(last.time, next.time) < spanMillis {
+			last.to = next.to
+			last.records += next.records
+			return
+		}
+	}
+	if len(d.spans) >= maxSpans {
+		d.mergeTwo(next.time)
+	}
+	d.spans = append(d.spans, next)
+}
+
+// distance is the time between two timestamps, which may be any that a producer has chosen.
+func distance(a, b int64) float64 { return math.Abs(float64(a) - float64(b)) }
+
+// mergeTwo frees a span. The records of the second of the two then look as old as the first's. A span that is asked
+// for again and again is where a reader is stuck, so it is the last to lose its time. mu is held.
+func (d *digest) mergeTwo(now int64) {
+	best, least := 1, math.Inf(1)
+	for i := 1; i < len(d.spans)-recentSpans; i++ {
+		s, until := &d.spans[i], d.spans[i+1].time
+		lost := distance(d.spans[i-1].time, s.time) + distance(s.time, until)
+		if cost := lost * float64(1+s.asked*s.asked) / (distance(until, now) + youngMillis); cost < least {
+			best, least = i, cost
+		}
+	}
+	first, second := &d.spans[best-1], d.spans[best]
+	first.to = second.to
+	first.records += second.records
+	if first.producer != second.producer {
+		first.producer = noTxn
+	}
+	d.spans = slices.Delete(d.spans, best, best+1)
+}
+
+// endTxn follows a producer's marker. mu is held.
+func (d *digest) endTxn(producer int64, aborted bool) {
+	if aborted && producer != noTxn {
+		d.spans = slices.DeleteFunc(d.spans, func(s span) bool { return s.producer == producer })
+		return
+	}
+	for i := range d.spans {
+		if d.spans[i].producer == producer {
+			d.spans[i].producer = noTxn
+		}
+	}
+}
+
+// moveEnd makes the digest agree with a log that ends elsewhere. Each offset that it does not know counts as a record
+// of that time. mu is held, unless the digest is not shared yet.
+func (d *digest) moveEnd(end, time int64) {
+	if end == d.end {
+		return
+	}
+	for i := range d.spans {
+		d.spans[i].producer = noTxn // its marker may be among the unknown offsets
+	}
+	if end > d.end {
+		d.push(span{from: d.end, to: end, records: end - d.end, time: time, producer: noTxn})
+	}
+	d.spans = slices.DeleteFunc(d.spans, func(s span) bool { return s.from >= end })
+	if n := len(d.spans); n > 0 {
+		last := &d.spans[n-1]
+		last.to = min(last.to, end)
+		last.records = min(last.records, last.to-last.from)
+	}
+	d.end = end
+}
+
+// correct gives a span the records that are left of it. The span may have grown since it was old, or be gone.
+func (d *digest) correct(old span, records, oldest int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	i := slices.IndexFunc(d.spans, func(s span) bool { return s.from == old.from })
+	if i < 0 {
+		return
+	}
+	s := &d.spans[i]
+	s.records += records - old.records
+	if records > 0 {
+		s.time = oldest
+	}
+	if s.records <= 0 {
+		d.spans = slices.Delete(d.spans, i, i+1)
+	}
+}
+
+// estimate returns at least the number of records in [from, to), and the time of the span with the first of them.
+func (d *digest) estimate(from, to int64) (records, oldest int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var first *span
+	for i := len(d.spans) - 1; i >= 0 && d.spans[i].to > from; i-- {
+		s := &d.spans[i]
+		if offsets := min(s.to, to) - max(s.from, from); offsets > 0 {
+			records += min(s.records, offsets)
+			first = s
+		}
+	}
+	if first == nil {
+		return 0, kafka.NoTimestamp
+	}
+	first.asked = min(first.asked+1, maxAsked)
+	return records, first.time
+}
+
+// encode returns the stored form, without the spans below start. All numbers are signed varints:
+//
+//	bytes of the log, end, then for each span:
+//	from - the last span's to, to - from, records, time - the last span's time, producer
+func (d *digest) encode(start, bytes int64) []byte {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	stored := binary.AppendVarint(binary.AppendVarint(nil, bytes), d.end)
+	var last span
+	for _, s := range d.spans {
+		if s.to <= start {
+			continue
+		}
+		for _, n := range [...]int64{s.from - last.to, s.to - s.from, s.records, s.time - last.time, s.producer} {
+			stored = binary.AppendVarint(stored, n)
+		}
+		last = s
+	}
+	return stored
+}
+
+// decode fills an empty digest, and returns the bytes of the log. Without ok, the digest is still empty.
+func (d *digest) decode(stored []byte) (bytes int64, ok bool) {
+	ok = true
+	next := func() int64 {
+		n, size := binary.Varint(stored)
+		ok = ok && size > 0
+		stored = stored[max(size, 0):]
+		return n
+	}
+	bytes = next()
+	end := next()
+	var spans []span
+	var last span
+	for ok && len(stored) > 0 {
+		var s span
+		s.from = last.to + next()
+		s.to = s.from + next()
+		s.records = next()
+		s.time = last.time + next()
+		s.producer = next()
+		isInOrder := last.to <= s.from && s.from < s.to && s.to <= end
+		ok = ok && isInOrder && s.records > 0 && s.records <= s.to-s.from && len(spans) < maxSpans
+		spans = append(spans, s)
+		last = s
+	}
+	if !ok || bytes < 0 || end < 0 {
+		return 0, false
+	}
+	d.spans = spans
+	d.end = end
+	return bytes, true
+}
+
+// alignDigest follows recovery and Refresh, which move the log end without reading every batch.
+func (l *Log) alignDigest() {
+	newest := int64(kafka.NoTimestamp)
+	if s := l.segments.Load().active; s != nil {
+		newest = s.maxTime.Timestamp
+	}
+	if newest < 0 && l.o.Now != nil {
+		newest = l.o.Now()
+	}
+	l.digest.mu.Lock()
+	defer l.digest.mu.Unlock()
+	l.digest.moveEnd(l.end.Load(), newest)
+}
+
+// RecountDigest corrects the digest after a compaction or a sweep. It reads what Backlog does for the part of the log
+// that those have passed. A span that cannot be read stays as it is.
+func (l *Log) RecountDigest(ctx context.Context) {
+	l.digest.mu.Lock()
+	spans := slices.Clone(l.digest.spans)
+	l.digest.mu.Unlock()
+	for _, s := range spans {
+		from := max(s.from, l.StartOffset())
+		mayHaveHoles := from < min(s.to, max(l.cleaned.Load(), l.swept.Load()))
+		if !mayHaveHoles || s.to > l.LastStableOffset() || ctx.Err() != nil {
+			continue
+		}
+		if records, oldest, err := l.Backlog(from, s.to, true); err == nil {
+			l.digest.correct(s, records, oldest)
+		}
+	}
+}
+
+// Digest returns the value for Options.Digest and NewResting, which the caller owns. It may be called after Close.
+func (l *Log) Digest() []byte { return l.digest.encode(l.StartOffset(), l.BatchBytes()) }
+
+// EstimateBacklog is Backlog from memory, for the part of [from, to) that the log has.
+//
+// The count is never too low, and is 0 after the last record. It leaves out markers and aborted records, unless they lie
+// in a span that was merged. It includes what compaction and sweeps have removed from the span that from lies in.
+// The time is that of a record at or before the first one.
+// Only where the digest was missing is it that of a later one.
+func (l *Log) EstimateBacklog(from, to int64) (records, oldest int64) {
+	return l.digest.estimate(max(from, l.StartOffset()), min(to, l.EndOffset()))
+}
+
+// Resting is what is known of a log that is not open. Its methods are those of Log.
+type Resting struct {
+	start, bytes int64
+	digest       digest
+}
+
+// NewResting describes the log in dir, which has the offsets [start, end). It opens no file, and lists dir only if the
+// stored digest is missing or does not end there.
+func NewResting(fsys vfs.FS, dir string, stored []byte, start, end int64) (*Resting, error) {
+	r := &Resting{start: start}
+	if bytes, ok := r.digest.decode(stored); ok && r.digest.end == end {
+		r.bytes = bytes
+		return r, nil
+	}
+
+	infos, err := fsys.List(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, kafka.Storage(err)
+	}
+	written := int64(kafka.NoTimestamp)
+	for _, info := range infos {
+		if _, suffix, ok := parseName(info.Name); ok && suffix == suffixLog {
+			r.bytes += info.Size
+			written = max(written, info.ModTime.UnixMilli())
+		}
+	}
+	r.digest.moveEnd(end, written)
+	return r, nil
+}
+
+// EstimateBacklog is Log.EstimateBacklog.
+func (r *Resting) EstimateBacklog(from, to int64) (records, oldest int64) {
+	return r.digest.estimate(max(from, r.start), to)
+}
+
+// BatchBytes is Log.BatchBytes.
+func (r *Resting) BatchBytes() int64 { return r.bytes }
+
+// LastStableOffset is the log end offset: open transactions are known only once the log is open.
+func (r *Resting) LastStableOffset() int64 { return r.digest.end }

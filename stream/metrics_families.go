@@ -1,0 +1,245 @@
+package stream
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// MetricFamily is one metric with its samples, as a monitoring system takes it.
+type MetricFamily struct {
+	Name, Help string
+	Kind       MetricKind
+	Labels     []string // the names
+	Samples    []MetricSample
+}
+
+// MetricKind is the type of a metric, by Prometheus's name.
+type MetricKind string
+
+// The kinds of metrics.
+const (
+	MetricCounter   MetricKind = "counter"
+	MetricGauge     MetricKind = "gauge"
+	MetricHistogram MetricKind = "histogram"
+)
+
+// MetricSample is the value of a metric for one set of labels.
+type MetricSample struct {
+	Labels    []string   // the values, in the order of MetricFamily.Labels; read only
+	Value     float64    // of a counter or a gauge
+	Histogram *Histogram // of a histogram
+}
+
+// Families returns the snapshot as named metrics, for WritePrometheus and other exporters. Every snapshot has the same
+// families in the same order, some without samples. Names begin with runnel_, and times are in seconds.
+//
+// The values of labels are valid UTF-8, and differ if the names of groups, queues or producers do. A name that is not
+// UTF-8, or has control characters other than line feeds, appears as a quoted Go string.
+func (m Metrics) Families() []MetricFamily {
+	engine := newMetricTable("runnel_", Metrics.rows)
+	engine.add(m)
+
+	disk := newMetricTable("runnel_disk_", Metrics.diskRows)
+	if m.PartitionStates != nil { // a cluster and a closed engine do not know, and 0 would mislead
+		disk.add(m)
+	}
+	fileSystem := newMetricTable("runnel_disk_", Metrics.fileSystemRows)
+	if m.CapacityBytes > 0 {
+		fileSystem.add(m)
+	}
+	states := newMetricTable("runnel_", stateRows, "state")
+	for _, state := range slices.Sorted(maps.Keys(m.PartitionStates)) {
+		states.add(m.PartitionStates[state], strings.ReplaceAll(state.String(), " ", "_"))
+	}
+
+	topics := newMetricTable("runnel_topic_", TopicMetrics.rows, "topic")
+	topics.addEach(m.ByTopic)
+	groups := newMetricTable("runnel_group_", GroupMetrics.rows, "group")
+	groups.addEach(m.Groups)
+	lags := newMetricTable("runnel_group_", LagMetrics.rows, "group", "topic")
+	for _, group := range slices.Sorted(maps.Keys(m.Groups)) {
+		lags.addEach(m.Groups[group].Topics, labelValue(group))
+	}
+	producers := newMetricTable("runnel_producer_", ProducerMetrics.rows, "producer")
+	producers.addEach(m.Producers)
+	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
+	queues.addEach(m.Queues)
+
+	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
+		groups.families, lags.families, producers.families, queues.families)
+}
+
+// metricRow defines a metric, and has its value for one subject.
+type metricRow struct {
+	name, help string
+	kind       MetricKind
+	sample     MetricSample
+}
+
+func counter(name, help string, value float64) metricRow {
+	return metricRow{name, help, MetricCounter, MetricSample{Value: value}}
+}
+
+func gauge(name, help string, value float64) metricRow {
+	return metricRow{name, help, MetricGauge, MetricSample{Value: value}}
+}
+
+func histogram(name, help string, h Histogram) metricRow {
+	return metricRow{name, help, MetricHistogram, MetricSample{Histogram: &h}}
+}
+
+// metricTable collects the metrics of one kind of subject, such as queues.
+type metricTable[Subject any] struct {
+	rows     func(Subject) []metricRow
+	families []MetricFamily // one for each row
+}
+
+func newMetricTable[Subject any](
+	prefix string, rows func(Subject) []metricRow, labels ...string,
+) *metricTable[Subject] {
+	t := &metricTable[Subject]{rows: rows}
+	var none Subject
+	for _, row := range rows(none) {
+		t.families = append(t.families,
+			MetricFamily{Name: prefix + row.name, Help: row.help, Kind: row.kind, Labels: slices.Clone(labels)})
+	}
+	return t
+}
+
+func (t *metricTable[Subject]) add(subject Subject, labels ...string) {
+	for i, row := range t.rows(subject) {
+		row.sample.Labels = labels
+		t.families[i].Samples = append(t.families[i].Samples, row.sample)
+	}
+}
+
+// addEach adds subjects in the order of their names, which become the last label.
+func (t *metricTable[Subject]) addEach(byName map[string]Subject, labels ...string) {
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		t.add(byName[name], append(slices.Clip(labels), labelValue(name))...)
+	}
+}
+
+// labelValue returns a name as a label has it. Line feeds alone need no quoting: the formats can escape them.
+func labelValue(name string) string {
+	if rest := strings.ReplaceAll(name, "\n", " "); kafka.Printable(rest) != rest {
+		return kafka.Printable(name)
+	}
+	return name
+}
+
+// unixSeconds returns 0 for the zero time.
+func unixSeconds(t time.Time) float64 { return float64(max(t.UnixMilli(), 0)) / 1000 }
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+func (m Metrics) rows() []metricRow {
+	return []metricRow{
+		gauge("topics", "Topics.", float64(m.Topics)),
+		gauge("partitions", "Partitions of all topics.", float64(m.Partitions)),
+		counter("log_append_batches_total", "Batches appended to the log.", float64(m.AppendedBatches)),
+		counter("log_append_records_total", "Records appended to the log.", float64(m.AppendedRecords)),
+		counter("log_append_bytes_total", "Bytes appended to the log.", float64(m.AppendedBytes)),
+		counter("log_syncs_total", "Syncs of segment files and the journal.", float64(m.Syncs)),
+		counter("offsets_clamped_total", "Offsets past a log's end that were moved to the end.",
+			float64(m.OffsetsClamped)),
+		counter("log_sync_seconds_total", "Time of those syncs, waiting included.", m.SyncTime.Seconds()),
+		histogram("log_sync_duration_seconds", "Time of a sync of a segment file or the journal.", m.SyncTimes),
+		gauge("metrics_incomplete", "1 if figures are missing, as when the metadata cannot be read, else 0.",
+			oneIf(m.Err != nil)),
+	}
+}
+
+func (m Metrics) diskRows() []metricRow {
+	return []metricRow{gauge("used_bytes", "Size of all topics, the metadata and the journal.", float64(m.DiskBytes))}
+}
+
+func (m Metrics) fileSystemRows() []metricRow {
+	return []metricRow{
+		gauge("free_bytes", "Free space of the file system.", float64(m.FreeBytes)),
+		gauge("capacity_bytes", "Size of the file system.", float64(m.CapacityBytes)),
+	}
+}
+
+func stateRows(partitions int) []metricRow {
+	return []metricRow{gauge("partitions_by_state", "Partitions in a state.", float64(partitions))}
+}
+
+func (m TopicMetrics) rows() []metricRow {
+	return []metricRow{gauge("size_bytes", "Size of the topic's records, after compression.", float64(m.Bytes))}
+}
+
+func (m GroupMetrics) rows() []metricRow {
+	return []metricRow{gauge("members", "Members of the consumer group.", float64(m.Members))}
+}
+
+func (m LagMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("lag_records", "Records after the group's committed offsets.", float64(m.Lag)),
+		gauge("lag_seconds", "Age of the oldest of those records, or 0.", m.LagTime.Seconds()),
+	}
+}
+
+func (m ProducerMetrics) rows() []metricRow {
+	return []metricRow{
+		counter("records_total", "Records handed to the log.", float64(m.Records)),
+		counter("batches_total", "Batches handed to the log.", float64(m.Batches)),
+		counter("bytes_total", "Bytes of batches before compression.", float64(m.Bytes)),
+		counter("written_bytes_total", "Bytes of batches after compression.", float64(m.WrittenBytes)),
+		counter("failed_records_total", "Records that failed.", float64(m.Failed)),
+		counter("retries_total", "Retries of batches.", float64(m.Retries)),
+		counter("queue_seconds_total", "Time from the first record of batches to their append.",
+			m.QueueTime.Seconds()),
+		counter("queued_batches_total", "Batches counted in runnel_producer_queue_seconds_total.",
+			float64(m.QueuedBatches)),
+		counter("ack_seconds_total", "Time from the append of batches until they were durable.", m.AckTime.Seconds()),
+		counter("acked_batches_total", "Batches counted in runnel_producer_ack_seconds_total.",
+			float64(m.AckedBatches)),
+		gauge("buffer_bytes", "Buffer memory in use.", float64(m.BufferBytes)),
+		gauge("buffer_limit_bytes", "Total buffer memory.", float64(m.BufferMemory)),
+		counter("buffer_waits_total", "Calls that waited for buffer memory.", float64(m.Waits)),
+		counter("buffer_wait_seconds_total", "Time for which calls waited for buffer memory.", m.WaitTime.Seconds()),
+	}
+}
+
+func (m QueueMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("ready_records", "Records that wait for a worker.", float64(m.Ready)),
+		gauge("in_work_records", "Records with a lease.", float64(m.InWork)),
+		gauge("waiting_records", "Records that wait for a retry.", float64(m.Waiting)),
+		gauge("waiting_until_seconds", "Unix time at which the first waiting record is due, or 0.",
+			unixSeconds(m.WaitingUntil)),
+		gauge("dead_records", "Dead records.", float64(m.Dead)),
+		gauge("oldest_seconds", "Age of the oldest open record.", m.Oldest.Seconds()),
+		counter("delivered_total", "Attempts.", float64(m.Delivered)),
+		counter("accepted_total", "Records accepted.", float64(m.Accepted)),
+		counter("released_total", "Attempts that failed and are repeated.", float64(m.Released)),
+		counter("expired_total", "Leases that ran out.", float64(m.Expired)),
+		counter("died_total", "Records that became dead.", float64(m.Died)),
+		counter("redriven_total", "Dead records made available again.", float64(m.Redriven)),
+		counter("removed_total", "Records that left the log before they were accepted.", float64(m.Removed)),
+		counter("syncs_total", "Syncs of the metadata store.", float64(m.Syncs)),
+		gauge("scheduled_records", "Records whose due time has not come.", float64(m.Scheduled)),
+		gauge("next_due_seconds", "Unix time at which the first scheduled record is due, or 0.",
+			unixSeconds(m.NextDue)),
+		gauge("held_records", "Records that wait for earlier ones of their key.", float64(m.Held)),
+		gauge("overrunning_records", "Records whose handlers run beyond MaxRunTime.", float64(m.Overrunning)),
+		gauge("paused", "1 while the queue is paused, else 0.", oneIf(m.Paused)),
+		counter("snoozed_total", "Attempts that ended with Snooze.", float64(m.Snoozed)),
+		counter("overruns_total", "Handlers that took longer than MaxRunTime.", float64(m.Overruns)),
+		counter("duplicates_total", "Records finished because another job had their id.", float64(m.Duplicates)),
+		counter("cancelled_total", "Records cancelled.", float64(m.Cancelled)),
+		counter("dismissed_total", "Dead records dismissed after KeepDead.", float64(m.Dismissed)),
+		histogram("wait_duration_seconds", "Time from when an attempt could first start until it did.", m.WaitTimes),
+		histogram("run_duration_seconds", "Time from the start of an attempt to its end.", m.RunTimes),
+	}
+}

@@ -1,0 +1,86 @@
+// Package prom exports Runnel's metrics through Prometheus's client library:
+//
+//	prometheus.MustRegister(prom.NewCollector(eng, nil))
+//
+// The metrics are those of stream.Metrics.Families, and so the same as those of Metrics.WritePrometheus. Each scrape
+// takes one snapshot. A closed engine keeps its counters, and reports runnel_metrics_incomplete.
+package prom
+
+import (
+	"errors"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Source has metrics. An engine is one, and so is every other stream.Client.
+type Source interface {
+	Metrics() stream.Metrics
+}
+
+// NewCollector returns a collector of the source's metrics, which is safe for concurrent use.
+//
+// labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the
+// same names and differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that
+// the metrics use themselves: group, le, producer, queue, state or topic.
+func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
+	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
+	if source == nil {
+		c.invalid = errors.New("runnel: the source of the metrics is nil")
+	}
+	if _, taken := labels["le"]; taken { // the library finds the other clashes
+		c.invalid = errors.New(`runnel: the label "le" is for the buckets of histograms`)
+	}
+	for _, f := range (stream.Metrics{}).Families() {
+		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, f.Labels, labels)
+	}
+	return c
+}
+
+type collector struct {
+	source  Source
+	descs   map[string]*prometheus.Desc // by the metric's name
+	invalid error                       // why it cannot be registered
+}
+
+func (c *collector) Describe(descs chan<- *prometheus.Desc) {
+	if c.invalid != nil {
+		descs <- prometheus.NewInvalidDesc(c.invalid)
+		return
+	}
+	for _, desc := range c.descs {
+		descs <- desc
+	}
+}
+
+func (c *collector) Collect(metrics chan<- prometheus.Metric) {
+	if c.invalid != nil {
+		metrics <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(c.invalid), c.invalid)
+		return
+	}
+	for _, f := range c.source.Metrics().Families() {
+		desc := c.descs[f.Name]
+		for _, s := range f.Samples {
+			metric, err := newMetric(desc, f.Kind, s)
+			if err != nil {
+				metric = prometheus.NewInvalidMetric(desc, err)
+			}
+			metrics <- metric
+		}
+	}
+}
+
+func newMetric(desc *prometheus.Desc, kind stream.MetricKind, s stream.MetricSample) (prometheus.Metric, error) {
+	switch kind {
+	case stream.MetricCounter:
+		return prometheus.NewConstMetric(desc, prometheus.CounterValue, s.Value, s.Labels...)
+	case stream.MetricGauge:
+		return prometheus.NewConstMetric(desc, prometheus.GaugeValue, s.Value, s.Labels...)
+	}
+	buckets := map[float64]uint64{}
+	for bound, count := range s.Histogram.Buckets() {
+		buckets[bound.Seconds()] = uint64(count)
+	}
+	return prometheus.NewConstHistogram(desc, uint64(s.Histogram.Count()), s.Histogram.Seconds(), buckets, s.Labels...)
+}
