@@ -45,7 +45,7 @@
 //
 // NewTypedProducer and NewTypedConsumer handle keys and values of any type through a Codec: BytesCodec, StringCodec,
 // IntegerCodec, JSONCodec, BinaryCodec, or your own. Producer.Metrics and Engine.Metrics return counters, and
-// Metrics.WritePrometheus exports them.
+// Metrics.WritePrometheus or package stream/prom exports them.
 //
 // # Ownership
 //

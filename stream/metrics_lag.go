@@ -28,10 +28,11 @@ type LagMetrics struct {
 	// Oldest is the timestamp of the oldest among the partitions' first unread records, and LagTime its age. Both are
 	// zero without lag.
 	//
-	// The timestamp is that of a record up to 100 ms earlier for a group that is near the end, or that stopped there
-	// while Metrics was called regularly. Elsewhere LagTime may be too high by about half. It is too low by up to a minute
-	// for the last records before a crash. Records that were written without a digest, by an older release or an import,
-	// all count as about as old as the newest of them.
+	// Near the end of a log, LagTime is at most 100 ms too high. For a group that has stalled while Metrics is called
+	// regularly, the error stays about as small as the time between two calls. Elsewhere it may be too high by half. It
+	// is too low by up to a minute for the last records before a crash. Records that were written without a digest, by
+	// an older release or an import, all count as about as old as the newest of them. All this assumes timestamps that
+	// rise with the offsets.
 	Oldest  time.Time
 	LagTime time.Duration
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -112,6 +113,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		r.is(err, stream.ErrCorrupt)
 		kit.Eq(t, "redriven", n, 1)
 		r.ok(r.eng.SkipCorrupt(r.ctx, jobs0, 0, 5))
+		synctest.Wait() // the queue reads the log again in the background
 		r.counts(1, 0, 0, 0)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		r.explains("caught up")

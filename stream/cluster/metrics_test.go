@@ -33,6 +33,7 @@ func TestClientMetrics(t *testing.T) {
 		kit.Eq(t, "producers", []int64{m.AppendedRecords, p.Records, p.BufferMemory}, []int64{6, 6, 0})
 		kit.Eq(t, "queue", []int64{s.Delivered, s.Accepted, s.Died, s.Released, s.Expired, s.InWork, s.Waiting},
 			[]int64{4, 1, 1, 1, 0, 1, 1})
+		kit.Eq(t, "waits and runs", []int64{s.WaitTimes.Count(), s.RunTimes.Count()}, []int64{4, 3})
 	})
 }
 

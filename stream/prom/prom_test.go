@@ -1,0 +1,156 @@
+package prom_test
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/prom"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// snapshot is a Source that does not change.
+type snapshot stream.Metrics
+
+func (s snapshot) Metrics() stream.Metrics { return stream.Metrics(s) }
+
+// oddNames has names that need escapes, and those that look like their escaped forms.
+var oddNames = []string{
+	"plain", "\xff", `"\xff"`, `"\"\\xff\""`, "\uFFFD", `a"b`, `a\"b`, "a\nb", `a\nb`, `"a\nb"`, "a\n\x00", "\x00", `} 1`,
+	"\u202e", " ",
+}
+
+// busy returns the metrics of an engine that has a group, a queue and a producer for each odd name.
+func busy(t *testing.T, eng *stream.Engine) stream.Metrics {
+	ctx, to := t.Context(), stream.TopicPartition{Topic: "t"}
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 1}))
+	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(t)
+	kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+	kit.Check(t, eng.Admin().SetOffsets(ctx, "\xfe", stream.Offsets{to: {}}))
+	time.Sleep(1500 * time.Millisecond)
+	q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+	kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
+
+	m := eng.Metrics()
+	kit.Check(t, m.Err)
+	m.FreeBytes, m.CapacityBytes = 1<<40+1, 1<<41 // the simulated disk has no size
+	for _, name := range oddNames {
+		m.Groups[name] = m.Groups["\xfe"]
+		m.Queues[name] = m.Queues["q"]
+		m.Producers[name] = m.Producers[""]
+	}
+	return m
+}
+
+// gather returns the text that a registry serves for the collectors.
+func gather(t *testing.T, collectors ...prometheus.Collector) []byte {
+	t.Helper()
+	registry := prometheus.NewPedanticRegistry()
+	for _, c := range collectors {
+		kit.Check(t, registry.Register(c))
+	}
+	var text bytes.Buffer
+	for _, family := range kit.Must(registry.Gather())(t) {
+		kit.Must(expfmt.MetricFamilyToText(&text, family))(t)
+	}
+	return text.Bytes()
+}
+
+// parse has Prometheus's linter and parser check a text. It returns the samples, helps and types as sorted lines.
+func parse(t *testing.T, text []byte) (lines []string) {
+	t.Helper()
+	for _, problem := range kit.Must(promlint.New(bytes.NewReader(text)).Lint())(t) {
+		t.Errorf("%s: %s", problem.Metric, problem.Text)
+	}
+	for name, family := range kit.Must(new(expfmt.TextParser).TextToMetricFamilies(bytes.NewReader(text)))(t) {
+		lines = append(lines, fmt.Sprint("# ", name, " ", family.GetType(), " ", family.GetHelp()))
+		for _, s := range kit.Must(expfmt.ExtractSamples(&expfmt.DecodeOptions{}, family))(t) {
+			kit.Check(t, model.LabelSet(s.Metric).Validate())
+			kit.Eq(t, "is a number", math.IsNaN(float64(s.Value)), false)
+			lines = append(lines, fmt.Sprint(s.Metric, " ", s.Value))
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+func requireLines(t *testing.T, lines []string, want ...string) {
+	t.Helper()
+	for _, line := range want {
+		if !slices.Contains(lines, line) {
+			t.Errorf("%s is missing", line)
+		}
+	}
+}
+
+// Prometheus's parser and linter accept the collector and WritePrometheus, and get the same from both. The registry
+// would refuse two names that have become one.
+func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		m := busy(t, eng)
+		for _, f := range m.Families() {
+			kit.Eq(t, f.Name+" has samples", len(f.Samples) > 0, true)
+		}
+		var text bytes.Buffer
+		kit.Check(t, m.WritePrometheus(&text))
+		written := parse(t, text.Bytes())
+		kit.Eq(t, "samples", parse(t, gather(t, prom.NewCollector(snapshot(m), nil))), written)
+		requireLines(t, written,
+			`runnel_group_lag_records{group="a\nb", topic="t"} 1`,
+			`runnel_group_lag_seconds{group="\"\\xfe\"", topic="t"} 1.5`,
+			`runnel_queue_wait_duration_seconds_bucket{le="1", queue="q"} 0`,
+			`runnel_queue_wait_duration_seconds_bucket{le="2.5", queue="q"} 1`,
+			`runnel_disk_free_bytes 1099511627777`)
+	})
+}
+
+// Two engines share a registry, and one that is closed says so and shows no empty disk.
+func TestTwoEnginesInOneRegistry(t *testing.T) {
+	open, closed := streamtest.New(t), streamtest.New(t)
+	kit.Check(t, closed.Close())
+	lines := parse(t, gather(t,
+		prom.NewCollector(open, prometheus.Labels{"engine": "open"}),
+		prom.NewCollector(closed, prometheus.Labels{"engine": "closed"})))
+	requireLines(t, lines, `runnel_metrics_incomplete{engine="open"} 0`, `runnel_metrics_incomplete{engine="closed"} 1`)
+	kit.Eq(t, "has a disk", slices.Contains(lines, `runnel_disk_used_bytes{engine="closed"} 0`), false)
+}
+
+// A mistake in the arguments is an error of Register, and no panic in a scrape.
+func TestRegisterRefusesBadArguments(t *testing.T) {
+	for _, name := range []string{"le", "queue", "not a name"} {
+		c := prom.NewCollector(snapshot{}, prometheus.Labels{name: "x"})
+		kit.Eq(t, name+" is refused", prometheus.NewRegistry().Register(c) != nil, true)
+	}
+	kit.Eq(t, "nil is refused", prometheus.NewRegistry().Register(prom.NewCollector(nil, nil)) != nil, true)
+}
+
+// The manual lists every metric, and neither it nor the alert rules name one that does not exist.
+func TestManualNamesTheMetrics(t *testing.T) {
+	page := string(kit.Must(os.ReadFile("../../docs/operating/monitoring.md"))(t))
+	rules := string(kit.Must(os.ReadFile("../../docs/operating/alerts.yml"))(t))
+	exists := map[string]bool{}
+	for _, f := range (stream.Metrics{}).Families() {
+		exists[f.Name] = true
+		exists[f.Name+"_bucket"] = f.Kind == stream.MetricHistogram
+		kit.Eq(t, f.Name+" is in the manual", strings.Contains(page, "`"+f.Name+"`"), true)
+	}
+	for _, name := range regexp.MustCompile(`runnel_\w+`).FindAllString(page+rules, -1) {
+		kit.Eq(t, name+" exists", exists[name], true)
+	}
+	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
+		kit.Eq(t, alert[1]+" is in the manual", strings.Contains(page, "`"+alert[1]+"`"), true)
+	}
+}
