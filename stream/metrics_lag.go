@@ -86,7 +86,7 @@ func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMe
 func groupPositions(d broker.DescribedGroup) map[TopicPartition]int64 {
 	positions := make(map[TopicPartition]int64, len(d.Offsets))
 	for _, m := range d.Members {
-		for _, tp := range memberAssignment(d.Description, m) {
+		for _, tp := range broker.MemberAssignment(d.Description, m) {
 			positions[tp] = 0
 		}
 	}
