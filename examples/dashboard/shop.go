@@ -53,7 +53,7 @@ func sell(ctx context.Context, eng *stream.Engine) error {
 		for range int(4 + 2.5*math.Sin(tick/40) + rand.Float64()) {
 			order++
 			for _, record := range recordsOf(order) {
-				producer.Produce(ctx, record, nil) // failures go to the engine's log
+				producer.Produce(ctx, record, nil)
 			}
 		}
 	}

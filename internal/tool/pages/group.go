@@ -2,6 +2,7 @@ package pages
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -56,7 +57,7 @@ func (v *visit) showGroup() error {
 	}
 	s.Status = groupStatus(s.Summary, o.Running)
 	if o.Running {
-		s.Chart = new(newChart("Lag", "records", v.site.history.backlogOf(name)))
+		s.Chart = new(newChart("Lag over time", "records", v.site.history.backlogOf(name)))
 	}
 	s.addRows(g)
 	return v.renderLive("group", s)
@@ -76,7 +77,13 @@ func (s *groupScreen) addRows(g ops.GroupPage) {
 		if !ok {
 			s.Unplaced = append(s.Unplaced, x)
 		} else if row := &s.Rows[i]; row.Lag == nil || *row.Lag > 0 {
-			row.Why = append(row.Why, x.Text)
+			row.Why = append(row.Why, ownerOf(row.Member).Replace(x.Text))
 		}
 	}
+}
+
+// ownerOf takes a member's long id out of a sentence, since the row has it already.
+func ownerOf(member ops.Text) *strings.Replacer {
+	named := "member " + printableText(member) + " "
+	return strings.NewReplacer("static "+named, "its static owner ", named, "its owner ")
 }

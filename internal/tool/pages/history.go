@@ -10,6 +10,8 @@ import (
 
 const (
 	historySpan = 5 * time.Minute
+	// longestGap is the time without a sample across which a line would make things up.
+	longestGap = time.Minute
 	// sampleSpacing is a little below shortestRefresh. Closer samples, from several tabs, would only make rates noisy.
 	sampleSpacing = 900 * time.Millisecond
 	// maxFollowed bounds the groups and queues that have a history of their own.
@@ -39,6 +41,9 @@ func (h *history) add(o *ops.Overview, now time.Time) {
 	defer h.mu.Unlock()
 	if n := len(h.samples); !o.Running || n > 0 && o.Appended < h.samples[n-1].appended {
 		h.samples = nil // the program has stopped, or is another one
+	}
+	if n := len(h.samples); n > 0 && now.Sub(h.samples[n-1].at) > longestGap {
+		h.samples = nil
 	}
 	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > historySpan })
 	if n := len(h.samples); !o.Running || n > 0 && now.Sub(h.samples[n-1].at) < sampleSpacing {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"mime"
 	"net/http"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -36,8 +36,9 @@ type recordRow struct {
 	Offset    int64
 	Timestamp int64
 	Key       string // "": none, or empty
-	Value     string
-	Remark    string // stands for a value that cannot be shown as text
+	// Value is the start of the value. After a search for text it is what stands before the Match, and Rest follows that.
+	Value, Match, Rest string
+	Remark             string // stands for a value that cannot be shown as text
 }
 
 func recordAddress(topic string, partition int32, offset int64) string {
@@ -57,9 +58,31 @@ func newRecordRow(topic string, r ops.Record) recordRow {
 	case !isText(start):
 		row.Remark = "binary, " + formatSize(int64(len(r.Value)))
 	default:
-		row.Value = notation.Escape(strings.Join(strings.Fields(string(start)), " "))
+		row.Value = oneLine(start)
 	}
 	return row
+}
+
+var whiteSpace = regexp.MustCompile(`\s+`)
+
+func oneLine(text []byte) string {
+	return notation.Escape(string(whiteSpace.ReplaceAll(text, []byte(" "))))
+}
+
+// markMatch makes the row show the first place in the value that has the text, in any case.
+func (row *recordRow) markMatch(value []byte, text *regexp.Regexp) {
+	const leadIn = 40 // bytes
+	at := text.FindIndex(prefixOf(value, valueLength))
+	if at == nil || row.Remark != "" {
+		return
+	}
+	skipped := len(prefixOf(value, max(at[0]-leadIn, 0)))
+	row.Value = oneLine(value[skipped:at[0]])
+	if skipped > 0 {
+		row.Value = "…" + row.Value
+	}
+	row.Match = oneLine(prefixOf(value[at[0]:at[1]], previewLength))
+	row.Rest = oneLine(prefixOf(value[at[1]:], previewLength))
 }
 
 type recordScreen struct {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -125,13 +126,21 @@ func (v *visit) searchRecords() error {
 		return v.render(http.StatusBadRequest, "record-search", s)
 	}
 
+	var marked *regexp.Regexp
+	if n := len(request.Text); n > 0 && n <= previewLength {
+		marked, _ = regexp.Compile("(?i)" + regexp.QuoteMeta(string(request.Text))) // binary text is not marked
+	}
 	return v.streamSearch("record-search", s, func() (searchProgress, error) {
 		found, part := 0, searchPart{}
 		err := ops.Search.Run(v.ctx(), v.target, request, func(step ops.SearchStep) error {
 			found += len(step.Records)
 			part = searchPart{Progress: v.progressOf(step, found)}
 			for _, r := range step.Records { // the search has applied Hide
-				part.Records = append(part.Records, newRecordRow(form.Topic, r))
+				row := newRecordRow(form.Topic, r)
+				if marked != nil {
+					row.markMatch(r.Value, marked)
+				}
+				part.Records = append(part.Records, row)
 			}
 			return v.sendPart(part)
 		})
