@@ -66,6 +66,24 @@ func (q *Queue) Describe() (Description, error) { return q.describe(false) }
 // new records, so that those that are scheduled, held or duplicates do not count as ready.
 func (q *Queue) DescribeAfterIntake() (Description, error) { return q.describe(true) }
 
+// intakeBudget is for some thousand records.
+const intakeBudget = 4 * fullBudget
+
+// ReadAhead is the reading of DescribeAfterIntake alone.
+func (q *Queue) ReadAhead() error {
+	if err := q.lock(); err != nil {
+		return err
+	}
+	defer q.unlockAndSave()
+	q.budget = intakeBudget
+	for _, p := range q.partitions() {
+		if q.hasBudget() {
+			p.readAhead(never)
+		}
+	}
+	return nil
+}
+
 func (q *Queue) describe(intake bool) (Description, error) {
 	if err := q.lock(); err != nil {
 		q.mu.Lock()
@@ -74,7 +92,7 @@ func (q *Queue) describe(intake bool) (Description, error) {
 	}
 	budget := glanceBudget
 	if intake {
-		budget = 4 * fullBudget
+		budget = intakeBudget
 	}
 	q.budget = budget
 	overruns := q.overruns()

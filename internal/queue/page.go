@@ -62,7 +62,7 @@ func (q *Queue) Page(ctx context.Context, states []meta.Index, from Place, limit
 		return nil, nil, err
 	}
 	defer q.endListing()
-	if _, err := q.DescribeAfterIntake(); err != nil {
+	if err := q.ReadAhead(); err != nil {
 		return nil, nil, err
 	}
 

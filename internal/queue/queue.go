@@ -313,11 +313,11 @@ func (q *Queue) partitions() (partitions []*partition) {
 	return partitions
 }
 
-// Use returns the queue's topics, sorted, and the number of its members.
-func (q *Queue) Use() (topics []string, members int) {
+// Use returns the queue's settings, whose Topics must not be changed, and the number of its members.
+func (q *Queue) Use() (settings meta.Queue, members int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return slices.Clone(q.settings.Topics), len(q.members)
+	return q.settings, len(q.members)
 }
 
 // sortedSet returns the names of all lists, sorted and without duplicates.

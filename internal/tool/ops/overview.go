@@ -11,6 +11,12 @@ import (
 // ShowOverview sums up a directory from its metrics, so it reads no log.
 var ShowOverview = define("overview", ReadLogs, showOverview)
 
+// OverviewRequest can name a queue that first reads some new records, so that those that are scheduled or held do not count
+// as ready.
+type OverviewRequest struct {
+	Queue Text `json:"queue,omitzero"`
+}
+
 // Overview is a directory at one moment. Its lists are sorted by name.
 type Overview struct {
 	Now      int64 `json:"now"`       // the engine's wall clock, in ms since 1970
@@ -49,7 +55,7 @@ type GroupSummary struct {
 	LagMillis int64    `json:"lag_ms"`
 }
 
-// QueueSummary is stream.QueueMetrics. It has no Settings.
+// QueueSummary is stream.QueueMetrics.
 type QueueSummary struct {
 	Queue
 	Accepted int64 `json:"accepted"` // since the program opened the engine
@@ -58,9 +64,18 @@ type QueueSummary struct {
 // Backlog counts the jobs that are due and neither finished nor dead.
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
-func showOverview(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Overview]) error {
+func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, out Out[Overview]) error {
 	if _, err := e.Broker().Topics(); err != nil { // a closed engine still has metrics
 		return err
+	}
+	if req.Queue != "" {
+		q, err := e.Broker().Queue(string(req.Queue))
+		if err == nil {
+			err = q.ReadAhead()
+		}
+		if err != nil {
+			return err
+		}
 	}
 	m := e.Metrics()
 	o := Overview{
@@ -82,11 +97,13 @@ func showOverview(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Ove
 			continue // deleted meanwhile
 		}
 		metrics := m.Queues[name]
-		info := stream.QueueInfo{QueueStats: metrics.QueueStats, Paused: metrics.Paused}
-		info.Topics, info.Open = q.Use()
-		summary := QueueSummary{queueOf(name, &info), metrics.Accepted}
-		summary.Settings = nil
-		o.Queues = append(o.Queues, summary)
+		s, members := q.Use()
+		info := stream.QueueInfo{
+			QueueStats: metrics.QueueStats, Paused: metrics.Paused, Topics: s.Topics, Open: members,
+			MaxAttempts: int(s.MaxAttempts), Lease: s.Lease, DeadLetter: s.DeadLetter, PerKey: int(s.PerKey),
+			DedupWindow: s.DedupWindow, KeepDead: s.KeepDead,
+		}
+		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), metrics.Accepted})
 	}
 
 	for state, n := range m.PartitionStates {

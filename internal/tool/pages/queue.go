@@ -69,13 +69,6 @@ func (v *visit) showQueue() error {
 	name := ops.Text(v.name("queue"))
 	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
 	s.Form = jobForm{Queue: s.Title}
-	if !v.isRefresh() { // this reads some new records, and so comes before the counts
-		q, _, err := one(v, ops.ListQueues, ops.GroupRequest{Group: name})
-		if err != nil {
-			return err
-		}
-		s.Settings = queueSettings(q.Settings)
-	}
 	o, err := v.loadOverview()
 	if err != nil {
 		return err
@@ -86,6 +79,7 @@ func (v *visit) showQueue() error {
 	}
 
 	s.Queue = o.Queues[i].Queue
+	s.Settings = queueSettings(s.Queue.Settings)
 	s.Status = queueStatus(s.Queue, o.Running)
 	s.Pause = action{"Pause", link("queue", s.Title, "change", "pause")}
 	if s.Queue.Paused {

@@ -26,9 +26,6 @@ var errPageFull = errors.New("the page is full")
 func (v *visit) searchJobs() error {
 	form := jobForm{v.query.Get("queue"), v.query.Get("id"), v.query.Get("key")}
 	request, terms := v.jobSelection()
-	if _, _, err := one(v, ops.GroupNames, ops.GroupRequest{Group: request.Group, Queue: true}); err != nil {
-		return err
-	}
 	if _, err := v.loadOverview(); err != nil {
 		return err
 	}

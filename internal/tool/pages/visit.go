@@ -104,7 +104,11 @@ func (v *visit) tolerate(err error) error {
 // loadOverview returns the directory's figures, and adds them to the charts.
 func (v *visit) loadOverview() (*ops.Overview, error) {
 	if v.overview == nil {
-		o, _, err := one(v, ops.ShowOverview, struct{}{})
+		var request ops.OverviewRequest
+		if !v.isRefresh() { // reading ahead again and again would be work for the program
+			request.Queue = ops.Text(v.name("queue"))
+		}
+		o, _, err := one(v, ops.ShowOverview, request)
 		if err != nil {
 			return nil, err
 		}
