@@ -61,8 +61,15 @@ func (req JobRequest) jobs(e *stream.Engine) (*stream.Jobs, error) {
 }
 
 func notItsTopic(queue, topic string) error {
-	return fmt.Errorf("queue %s does not read the topic %s", kafka.Printable(queue), kafka.Printable(topic))
+	text := fmt.Sprintf("queue %s does not read the topic %s", kafka.Printable(queue), kafka.Printable(topic))
+	return foreignTopicError(text)
 }
+
+// foreignTopicError matches stream.ErrUnknownTopic, but lacks its words: the topic may well exist.
+type foreignTopicError string
+
+func (e foreignTopicError) Error() string { return string(e) }
+func (e foreignTopicError) Unwrap() error { return stream.ErrUnknownTopic }
 
 // Job is a record with its state in a queue; see stream.Job. Times are in ms since 1970.
 type Job struct {

@@ -124,12 +124,9 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 
 	ctx, cancel := context.WithTimeout(v.ctx(), countingTime)
 	defer cancel()
-	jobs := ""
-	err := change.plan.Run(ctx, v.target, request, func(planned ops.JobsChanged) error {
-		jobs = formatCount(planned.Jobs, "job")
-		s.IsPointless = planned.Jobs == 0
-		return nil
-	})
+	planned, err := v.runOnVisible(ctx, change.plan, request)
+	jobs := formatCount(planned, "job")
+	s.IsPointless = planned == 0 && err == nil
 	v.takeNotes() // the question says the same
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
@@ -186,8 +183,37 @@ func (v *visit) apply(name string) (jobs int, _ error) {
 	if v.invalid != nil {
 		return 0, v.invalid
 	}
-	changed, _, err := one(v, change.apply, request)
-	return changed.Jobs, err
+	return v.runOnVisible(v.ctx(), change.apply, request)
+}
+
+// runOnVisible runs a change or its plan, and returns the number of jobs. It leaves out those that a search would not
+// find, so that the number does not tell whether a hidden key or id has been guessed.
+func (v *visit) runOnVisible(
+	ctx context.Context, op ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
+) (jobs int, _ error) {
+	run := func(part ops.JobRequest) error {
+		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
+			jobs += changed.Jobs
+			return nil
+		})
+	}
+	hidesAny, err := v.hidesAnyMatch(ctx, request)
+	if err != nil {
+		return 0, err
+	}
+	if !hidesAny {
+		err = run(request)
+		return jobs, err
+	}
+	err = ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
+		if v.hidesMatch(request, job) {
+			return nil
+		}
+		part := request
+		part.Topic, part.Partition, part.Offset = job.Topic, &job.Record.Partition, &job.Record.Offset
+		return run(part)
+	})
+	return jobs, err
 }
 
 // outcome says what the change has done from which the browser comes, or returns "".

@@ -149,7 +149,7 @@ func (v *visit) showList() error {
 	if err != nil {
 		return err
 	}
-	s := &listScreen{frame: frame{Section: v.query.Get("list")}, Filter: v.query.Get("filter")}
+	s := &listScreen{frame: frame{Section: v.query.Get("list")}, Filter: v.typed("filter")}
 	window := v.window("page")
 	switch s.Section {
 	case "topics":

@@ -110,7 +110,7 @@ type recordSearchScreen struct {
 }
 
 func (v *visit) searchRecords() error {
-	get := v.query.Get
+	get := v.typed
 	form := recordForm{get("topic"), get("text"), get("key"), get("partition"), get("offset"), get("since")}
 	if _, _, err := one(v, ops.ListTopics, ops.TopicsRequest{Topics: []string{form.Topic}}); err != nil {
 		return err

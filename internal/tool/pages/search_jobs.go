@@ -24,7 +24,7 @@ type jobSearchScreen struct {
 var errPageFull = errors.New("the page is full")
 
 func (v *visit) searchJobs() error {
-	form := jobForm{v.query.Get("queue"), v.query.Get("id"), v.query.Get("key")}
+	form := jobForm{v.typed("queue"), v.typed("id"), v.typed("key")}
 	request, terms := v.jobSelection()
 	if _, err := v.loadOverview(); err != nil {
 		return err
@@ -77,4 +77,16 @@ func (v *visit) hidesMatch(request ops.JobRequest, job ops.Job) bool {
 	shown := v.hidden(job.Topic, job.Record)
 	hidesID := !bytes.Equal(shown.Header(stream.HeaderJobID), job.Record.Header(stream.HeaderJobID))
 	return request.Key != nil && !bytes.Equal(shown.Key, request.Key) || request.ID != "" && hidesID
+}
+
+// hidesAnyMatch reports whether hidesMatch holds for one of the selected jobs.
+func (v *visit) hidesAnyMatch(ctx context.Context, request ops.JobRequest) (hidesAny bool, _ error) {
+	if v.site.config.Hide == nil || request.Key == nil && request.ID == "" {
+		return false, nil
+	}
+	err := ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
+		hidesAny = hidesAny || v.hidesMatch(request, job)
+		return nil
+	})
+	return hidesAny, err
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -126,6 +127,15 @@ const refreshHeader = "Runnel-Refresh"
 
 // name returns a parameter that holds a name, an id or a key.
 func (v *visit) name(parameter string) string { return fromPrintable(v.query.Get(parameter)) }
+
+// typed returns a parameter as a form shows it again. What is not plain text is quoted, which name reverses.
+func (v *visit) typed(parameter string) string {
+	text := v.query.Get(parameter)
+	if notation.EscapeExcept(text, "") != text {
+		return printableText(ops.Text(text))
+	}
+	return text
+}
 
 // number returns a parameter that holds a number from 0 on, or nil. An error is kept in v.invalid.
 func number[N int32 | int64](v *visit, parameter string) *N {
