@@ -2,6 +2,7 @@ package queue
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -53,7 +54,9 @@ func (q *Queue) glanceAtState() (g Glance, ids []meta.PartitionID, err error) {
 	overruns := q.overruns()
 	for _, name := range q.settings.Topics {
 		topicID, _ := q.host.Topic(name)
-		for _, n := range q.host.Used(topicID) {
+		used := q.host.Used(topicID)
+		g.Partitions = slices.Grow(g.Partitions, len(used))
+		for _, n := range used {
 			id := meta.PartitionID{Topic: topicID, Partition: n}
 			d, unknown := q.glanceAt(kafka.TopicPartition{Topic: name, Partition: n}, id, overruns)
 			if unknown != nil {
