@@ -21,10 +21,10 @@ const placeFormat = "%d %d %d %d %s"
 // Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
 // number of jobs. from is "" for the first page, and else the next of the page before; next is "" after the last.
 //
-// Scheduled and retrying jobs come by their due time, dead and finished ones by their end. Unlike List, Page first reads
-// only some thousand of the records that the queue has not seen. It returns the jobs that it could read together with
-// the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an unknown state, or a from that Page has
-// not returned.
+// Scheduled and retrying jobs come by their due time, dead and finished ones by their end; dead ones whose copy is still
+// due come first. Unlike List, Page first reads only some thousand of the records that the queue has not seen. It returns
+// the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000,
+// an unknown state, or a from that Page has not returned.
 func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := checkJobLimit(limit); err != nil {

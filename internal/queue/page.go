@@ -52,6 +52,34 @@ type pager struct {
 	filter     Filter
 	from       Place
 	failure    error // the first thing that could not be read
+
+	// Each partition orders its retries by a clock of its own. The pager compares them by the queue's, which is shifts
+	// behind. That one begins anew with each process, so a Place outside the pager has its partition's time.
+	shifts map[kafka.TopicPartition]int64
+}
+
+// readShifts notes the partitions' clocks if the page needs them. It takes mu.
+func (g *pager) readShifts(ctx context.Context) error {
+	if !slices.Contains(g.filter.States, meta.JobRetrying) {
+		return nil
+	}
+	if err := g.queue.lockWithin(ctx); err != nil {
+		return err
+	}
+	defer g.queue.unlockAndSave()
+	g.shifts = make(map[kafka.TopicPartition]int64, len(g.partitions))
+	for _, p := range g.partitions {
+		g.shifts[p.tp] = p.steadyShift
+	}
+	return nil
+}
+
+// shift returns by how much the times in a partition's list are ahead of the pager's.
+func (g *pager) shift(list int, tp kafka.TopicPartition) int64 {
+	if list != slices.Index(g.filter.States, meta.JobRetrying)+1 {
+		return 0
+	}
+	return g.shifts[tp]
 }
 
 // Page returns up to limit jobs in the states, from a place on, and the place of the next one if there is one. It first
@@ -67,6 +95,10 @@ func (q *Queue) Page(ctx context.Context, states []meta.Index, from Place, limit
 	}
 
 	g := pager{queue: q, partitions: partitions, filter: Filter{States: states}, from: from}
+	if err := g.readShifts(ctx); err != nil {
+		return nil, nil, err
+	}
+	g.from.At -= g.shift(from.List, from.TopicPartition)
 	var placed []placedJob
 	for list := max(from.List, 1); list <= len(states)+1 && len(placed) <= limit; list++ {
 		found, err := g.firstOfList(ctx, list, limit+1-len(placed))
@@ -77,6 +109,7 @@ func (q *Queue) Page(ctx context.Context, states []meta.Index, from Place, limit
 	}
 	if len(placed) > limit {
 		next = &placed[limit].Place
+		next.At += g.shift(next.List, next.TopicPartition)
 		placed = placed[:limit]
 	}
 
@@ -113,7 +146,7 @@ func (g *pager) firstOfList(ctx context.Context, list, n int) (first []placedJob
 		}
 
 		for _, e := range entries {
-			first = append(first, placedJob{Place{list, e.At, p.tp, e.Offset}, p})
+			first = append(first, placedJob{Place{list, e.At - g.shift(list, p.tp), p.tp, e.Offset}, p})
 		}
 		slices.SortFunc(first, func(a, b placedJob) int { return a.compare(b.Place) })
 		first = first[:min(n, len(first))]
@@ -132,8 +165,12 @@ func (g *pager) entries(p *partition, list int, until int64, n int) (entries []m
 	from := g.from.firstEntryIn(list, p.tp)
 	if list <= len(g.filter.States) {
 		index := g.filter.States[list-1]
+		shift := g.shift(list, p.tp)
+		if from != meta.FirstEntry {
+			from.At += shift
+		}
 		first, ok, err := p.book.First(index)
-		if !ok || max(first.At, from.At) > until {
+		if !ok || max(first.At, from.At)-shift > until {
 			return nil, err
 		}
 		return p.book.Entries(index, from, n)
