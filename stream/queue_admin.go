@@ -60,6 +60,8 @@ type QueueStats struct {
 	Held int64
 	// Overrunning jobs are those in work whose handlers have taken longer than MaxRunTime.
 	Overrunning int64
+	// Dying jobs are those among the waiting ones that are dead as soon as they have their dead-letter copy.
+	Dying int64
 }
 
 // due returns the number of jobs that are neither finished, scheduled nor dead.
@@ -81,6 +83,7 @@ func (e *Engine) queueStats(ps ...queue.PartitionDescription) (s QueueStats) {
 		s.InWork += p.InWork
 		s.Waiting += p.Waiting
 		s.Dead += p.Dead
+		s.Dying += p.Dying
 		s.Scheduled += p.Scheduled
 		s.Held += p.Held
 		s.Overrunning += int64(len(p.Overruns))

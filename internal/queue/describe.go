@@ -34,6 +34,7 @@ type PartitionDescription struct {
 	// Jobs. Retrying, dying and unreadable ones are waiting. Records that intake has not seen are ready.
 	Ready, Scheduled, Held, InWork, Waiting, Dead int64
 	Suspects                                      int64 // among the ready ones
+	Dying                                         int64 // among the waiting ones
 
 	// Times of the wall clock in ms, or kafka.NoTimestamp.
 	Due     int64 // when the first waiting job is due
@@ -260,7 +261,8 @@ func (p *partition) describeBook(d *PartitionDescription) (err error) {
 	d.Scheduled = count(meta.JobScheduled)
 	d.Held = count(meta.JobHeld)
 	d.InWork += count(meta.JobInWork)
-	d.Waiting += count(meta.JobRetrying) + count(meta.JobDying)
+	d.Dying = count(meta.JobDying)
+	d.Waiting += count(meta.JobRetrying) + d.Dying
 	d.Dead += count(meta.JobDead)
 
 	withFirst := func(index meta.Index, fn func(meta.Entry)) {

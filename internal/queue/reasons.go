@@ -37,27 +37,35 @@ func isPartOfWord(r rune) bool {
 // DeadReasons calls visit with the reason of each dead job, without reading records. If there are more than limit, it
 // takes about that many: from each partition its share, and there those that died first. visit runs without locks.
 func (q *Queue) DeadReasons(ctx context.Context, limit int, visit func(reason string)) error {
-	d, err := q.Describe()
-	if err != nil {
-		return err
-	}
-	total := int64(1)
-	for _, p := range d.Partitions {
-		total += p.Dead
-	}
-	share := float64(limit) / float64(total)
-
 	partitions, err := q.beginListing()
 	if err != nil {
 		return err
 	}
 	defer q.endListing()
+	if err := q.lockWithin(ctx); err != nil {
+		return err
+	}
+	total := int64(1)
+	for _, p := range partitions {
+		total += p.countOf(meta.JobDying) + p.countOf(meta.JobDead)
+	}
+	q.unlock()
+
+	share := float64(limit) / float64(total)
 	for _, p := range partitions {
 		if err := p.deadReasons(ctx, share, limit, visit); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// countOf returns the number of the book's jobs in a state; 0 if the book cannot be read.
+func (p *partition) countOf(state meta.Index) int64 {
+	if p.deleted || p.runs == nil {
+		return 0
+	}
+	return p.book.Count(state)
 }
 
 // deadReasons is DeadReasons for a share of one partition's jobs, which is at most limit. It takes mu.
@@ -68,10 +76,8 @@ func (p *partition) deadReasons(ctx context.Context, share float64, limit int, v
 			if err := q.lockWithin(ctx); err != nil {
 				return err
 			}
-			wanted := 0
-			if !p.deleted && p.runs != nil && p.book.Count(index) > 0 {
-				wanted = min(limit, int(share*float64(p.book.Count(index)))+1)
-			}
+			jobs := p.countOf(index)
+			wanted := int(min(jobs, int64(limit), int64(share*float64(jobs))+1))
 			reasons, next, err := p.reasonsFrom(index, from, min(wanted-seen, searchChunk))
 			q.unlockAndSave()
 			if err != nil {

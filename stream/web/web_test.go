@@ -194,6 +194,26 @@ func TestChangesHitTheirSelection(t *testing.T) {
 	}
 }
 
+// A change that would hit many more jobs than its question has said asks again, and only once.
+func TestChangeAsksAgainAfterABurst(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "t", 1)
+		streamtest.Produce(t, eng, "t", numbered(3)...)
+		killJobs(t, eng, "q", "t")
+		h := web.Handler(eng, &web.Options{AllowChanges: true})
+		confirmAfterBurst := func(question string) string {
+			streamtest.Produce(t, eng, "t", numbered(20)...)
+			w := serve(t, h, request(t.Context(), http.MethodPost, find(forms, question)[0]))
+			return get(t, h, w.Header().Get("Location"))
+		}
+
+		second := confirmAfterBurst(get(t, h, "?queue=q&state=ready&change=cancel"))
+		shows(t, second, "Cancel 23 jobs?", "all that match by then")
+		kit.Eq(t, "jobs", len(listJobs(t, eng, "q")), 23)
+		shows(t, confirmAfterBurst(second), "Cancelled 43 jobs.")
+	})
+}
+
 // Charts begin with the first visit and forget what is older than five minutes.
 func TestChartsAndRefresh(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -210,7 +230,10 @@ func TestChartsAndRefresh(t *testing.T) {
 		shows(t, get(t, h, "?"), "grows while the page is open")
 
 		slow := web.Handler(eng, &web.Options{Hide: func(*stream.Record) { time.Sleep(2 * time.Millisecond) }})
-		shows(t, get(t, slow, "?topic=t"), `data-refresh="5100"`)
+		shows(t, get(t, slow, "?topic=t"), `data-refresh="3000"`) // the first answer may have opened logs
+		refresh := request(t.Context(), http.MethodGet, "?topic=t")
+		refresh.Header.Set("Runnel-Refresh", "tail")
+		shows(t, serve(t, slow, refresh).Body.String(), `data-refresh="5100"`)
 	})
 }
 

@@ -31,6 +31,7 @@ type Queue struct {
 	Held         int64    `json:"held"`
 	Overrunning  int64    `json:"overrunning"`
 	Paused       bool     `json:"paused"`
+	Dying        int64    `json:"dying,omitzero"`
 	// Settings is nil if the running program's Runnel is too old to send them.
 	Settings *QueueSettings `json:"settings"`
 }
@@ -49,7 +50,7 @@ func queueOf(name string, q *stream.QueueInfo) Queue {
 	return Queue{
 		Group: Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
 		Waiting: q.Waiting, Dead: q.Dead, OldestMillis: q.Oldest.Milliseconds(), Scheduled: q.Scheduled,
-		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused,
+		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused, Dying: q.Dying,
 		Settings: &QueueSettings{
 			MaxAttempts: q.MaxAttempts, LeaseMillis: q.Lease.Milliseconds(), DeadLetter: q.DeadLetter, PerKey: q.PerKey,
 			DedupWindowMillis: q.DedupWindow.Milliseconds(), KeepDeadMillis: q.KeepDead.Milliseconds(),

@@ -32,7 +32,7 @@ type SearchRequest struct {
 
 	From *SearchPlace `json:"from,omitzero"` // continues a search
 
-	// The limits are required. A search passes at least one record, so that continuing always gets further.
+	// The limits are required. A search always gets further than where it began.
 	MaxRecords int           `json:"max_records"`
 	MaxBytes   int64         `json:"max_bytes"`
 	MaxTime    time.Duration `json:"max_time"`
@@ -128,6 +128,8 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 func (s *searcher) goesForward() bool { return s.req.Since != nil }
 
 func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
+	s.deadline = time.Now().Add(s.req.MaxTime)
+	s.lastSent = time.Now()
 	t, err := b.Topic(s.req.Topic)
 	if err != nil {
 		return err
@@ -149,8 +151,6 @@ func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
 		s.step.Offsets += max(left[i].to-left[i].from, 0)
 	}
 
-	s.deadline = time.Now().Add(s.req.MaxTime)
-	s.lastSent = time.Now()
 	begin := s.place
 	for stage := max(begin.Stage-1, 0); stage <= lastStage; stage++ {
 		for i := range left {
@@ -163,7 +163,7 @@ func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
 			if order == 0 && begin.Offset >= 0 {
 				part, _ = s.cut(part, begin.Offset)
 			}
-			if order < 0 || part.from >= part.to {
+			if order < 0 || part.from >= part.to && left[i].from >= left[i].to {
 				continue
 			}
 			s.place.Stage, s.place.Partition = stage, n
@@ -202,9 +202,9 @@ func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part s
 	return part
 }
 
-// scanPart searches one partition's part of a stage, piece by piece.
+// scanPart searches one partition's part of a stage, piece by piece. Finding an empty part takes time too.
 func (s *searcher) scanPart(ctx context.Context, part span) error {
-	for part.from < part.to {
+	for {
 		edge := part.to - s.piece
 		s.place.Offset = part.to
 		if s.goesForward() {
@@ -229,8 +229,10 @@ func (s *searcher) scanPart(ctx context.Context, part span) error {
 		part, passed = s.cut(part, reached)
 		s.place.Passed += passed.to - passed.from
 		s.hasMoved = true
+		if part.from >= part.to {
+			return nil
+		}
 	}
-	return nil
 }
 
 // scanPiece adds the matches of a piece to the step, and returns the edge of what it has dealt with.

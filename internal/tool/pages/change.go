@@ -97,7 +97,7 @@ func (v *visit) queueAddress() string {
 }
 
 func (v *visit) describePause(s *confirmScreen, pause bool) error {
-	q, _, err := one(v, ops.ListQueues, ops.GroupRequest{Group: ops.Text(v.name("queue"))})
+	q, err := v.loadQueue()
 	waiting := formatCount(int(q.Backlog()-q.InWork+q.Scheduled), "waiting job")
 	s.Title = "Resume the queue"
 	s.Sequel = fmt.Sprintf("This lets %s start again.", waiting)
@@ -122,23 +122,50 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		return v.invalid
 	}
 
-	ctx, cancel := context.WithTimeout(v.ctx(), countingTime)
-	defer cancel()
-	planned, err := v.runOnVisible(ctx, change.plan, request)
-	jobs := formatCount(planned, "job")
-	s.IsPointless = planned == 0 && err == nil
-	v.takeNotes() // the question says the same
+	planned, isExact, err := v.countJobs(change.plan, request)
 	if err != nil {
-		if ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
-			return err
-		}
-		jobs = "at least " + formatCount(int(v.counted()), "job")
-		v.Notef("not all jobs could be counted, and the change applies to all that match: %v", err)
+		return err
+	}
+	jobs := formatCount(planned, "job")
+	switch {
+	case !isExact:
+		jobs = "about " + jobs + " or more"
+		v.Notef("not all jobs could be counted, and the change applies to all that match")
+	case v.query.Has("grown"):
+		v.Notef("nothing has changed yet, because more jobs match than a moment ago. " +
+			"If you confirm now, the change applies to all that match by then")
+	default:
+		s.Address = v.here("asked", formatInt(planned))
 	}
 	s.Title = fmt.Sprintf(change.question, jobs)
 	s.Sequel, s.Terms = change.sequel, terms
+	s.IsPointless = isExact && planned == 0
 	s.IsDestructive = name == "cancel"
 	return nil
+}
+
+// countJobs returns how many jobs a change would hit, or an estimate if they are too many or some are damaged.
+func (v *visit) countJobs(
+	plan ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
+) (jobs int, isExact bool, _ error) {
+	ctx, cancel := context.WithTimeout(v.ctx(), countingTime)
+	defer cancel()
+	jobs, err := v.runOnVisible(ctx, plan, request)
+	v.takeNotes() // the question says the same
+	if err == nil || ctx.Err() == nil && !errors.Is(err, stream.ErrCorrupt) {
+		return jobs, true, err
+	}
+
+	if _, terms := v.jobSelection(); len(terms) > 1 || len(request.States) == 0 {
+		return int(v.counted()), false, nil
+	}
+	queue, err := v.loadQueue()
+	for _, j := range jobStates {
+		if j.state == request.States[0] && j.count != nil {
+			jobs = int(j.count(queue))
+		}
+	}
+	return jobs, false, err
 }
 
 func (v *visit) counted() int64 {
@@ -147,11 +174,43 @@ func (v *visit) counted() int64 {
 	return v.progress.Done
 }
 
+// hasGrown reports whether a change would now hit over a tenth more jobs than its question has said.
+func (v *visit) hasGrown() (bool, error) {
+	change, selectsJobs := jobChanges[v.query.Get("change")]
+	asked := number[int64](v, "asked")
+	if !selectsJobs || asked == nil {
+		return false, v.invalid
+	}
+	request, _ := v.jobSelection()
+	if v.invalid != nil {
+		return false, v.invalid
+	}
+	jobs, isExact, err := v.countJobs(change.plan, request)
+	return !isExact || int64(jobs)-*asked > *asked/10, err
+}
+
+// redirect is http.Redirect for a query. That would put the path before it, which may lack a prefix that only the
+// browser knows.
+func (v *visit) redirect(address string) {
+	v.writer.Header().Set("Location", address)
+	v.writer.WriteHeader(http.StatusSeeOther)
+	v.hasAnswered = true
+}
+
 const errUnknownChange = inputError("the changes are run, cancel, pause and resume")
 
 func (v *visit) applyChange() error {
 	// What has been confirmed is not left half done when the tab closes.
 	v.request = v.request.WithContext(context.WithoutCancel(v.ctx()))
+	hasGrown, err := v.hasGrown()
+	if err != nil {
+		return err
+	}
+	if hasGrown {
+		v.redirect(v.here("asked", "", "grown", "true"))
+		return nil
+	}
+
 	name := v.query.Get("change")
 	jobs, err := v.apply(name)
 	v.site.config.Logger.Info("change through the web page", "request", v.here(), "peer", v.request.RemoteAddr,
@@ -163,10 +222,7 @@ func (v *visit) applyChange() error {
 		return err
 	}
 
-	// http.Redirect would put the path before the query, and that may lack a prefix that only the browser knows.
-	v.writer.Header().Set("Location", v.queueAddress()+"&done="+name+"&jobs="+formatInt(jobs))
-	v.writer.WriteHeader(http.StatusSeeOther)
-	v.hasAnswered = true
+	v.redirect(v.queueAddress() + "&done=" + name + "&jobs=" + formatInt(jobs))
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 
 const (
 	historySpan = 5 * time.Minute
-	// longestGap is the time without a sample across which a line would make things up.
+	// longestGap is the time without a sample across which a line would make things up, unless refreshes are that slow.
 	longestGap = time.Minute
 	// sampleSpacing is a little below shortestRefresh. Closer samples, from several tabs, would only make rates noisy.
 	sampleSpacing = 900 * time.Millisecond
@@ -36,19 +36,25 @@ type sample struct {
 // reading is the state of groups or queues.
 type reading struct{ backlog, accepted int64 }
 
-func (h *history) add(o *ops.Overview, now time.Time) {
+// add notes figures that were taken between began and now.
+func (h *history) add(o *ops.Overview, began, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if n := len(h.samples); !o.Running || n > 0 && o.Appended < h.samples[n-1].appended {
-		h.samples = nil // the program has stopped, or is another one
-	}
-	if n := len(h.samples); n > 0 && now.Sub(h.samples[n-1].at) > longestGap {
+	if !o.Running {
 		h.samples = nil
-	}
-	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > historySpan })
-	if n := len(h.samples); !o.Running || n > 0 && now.Sub(h.samples[n-1].at) < sampleSpacing {
 		return
 	}
+	if n := len(h.samples); n > 0 {
+		last := &h.samples[n-1]
+		if began.Before(last.at) || now.Sub(last.at) < sampleSpacing { // the first may be older than the last sample
+			return
+		}
+		isAnotherRun := o.Appended < last.appended
+		if isAnotherRun || now.Sub(last.at) > max(longestGap, 2*refreshFactor*now.Sub(began)) {
+			h.samples = nil
+		}
+	}
+	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > historySpan })
 
 	s := sample{at: now, appended: o.Appended, byName: map[string]reading{}}
 	note := func(total *reading, name ops.Text, r reading) {

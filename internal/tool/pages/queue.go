@@ -10,7 +10,7 @@ import (
 
 const (
 	// deadSample is how many dead jobs are grouped by their errors. Each costs a read of the store.
-	deadSample = 5000
+	deadSample = 1000
 	// shownErrors bounds the kinds of errors on the page.
 	shownErrors = 10
 )
@@ -28,9 +28,9 @@ var jobStates = []struct {
 		"No job waits for its time. stream.NotBefore gives a job one."},
 	{stream.JobHeld, "Held", "plain", func(q ops.Queue) int64 { return q.Held },
 		"No job waits for an earlier one of its key."},
-	{stream.JobRetrying, "Retrying", "warning", func(q ops.Queue) int64 { return q.Waiting },
+	{stream.JobRetrying, "Retrying", "warning", func(q ops.Queue) int64 { return q.Waiting - q.Dying },
 		"No job waits for another attempt."},
-	{stream.JobDead, "Dead", "bad", func(q ops.Queue) int64 { return q.Dead }, "No job has been given up."},
+	{stream.JobDead, "Dead", "bad", func(q ops.Queue) int64 { return q.Dead + q.Dying }, "No job has been given up."},
 	{stream.JobFinished, "Finished", "good", nil,
 		"A finished job is remembered only if it has an id, and only for the queue's DedupWindow."},
 }
@@ -69,16 +69,11 @@ func (v *visit) showQueue() error {
 	name := ops.Text(v.name("queue"))
 	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
 	s.Form = jobForm{Queue: s.Title}
-	o, err := v.loadOverview()
-	if err != nil {
+	var err error
+	if s.Queue, err = v.loadQueue(); err != nil {
 		return err
 	}
-	i := slices.IndexFunc(o.Queues, func(q ops.QueueSummary) bool { return q.Group == name })
-	if i < 0 {
-		return notFoundError("there is no queue " + s.Title)
-	}
-
-	s.Queue = o.Queues[i].Queue
+	o := v.overview
 	s.Settings = queueSettings(s.Queue.Settings)
 	s.Status = queueStatus(s.Queue, o.Running)
 	s.Pause = action{"Pause", link("queue", s.Title, "change", "pause")}
@@ -98,6 +93,20 @@ func (v *visit) showQueue() error {
 		}
 	}
 	return v.renderLive("queue", s)
+}
+
+// loadQueue returns the figures of the queue that the request names.
+func (v *visit) loadQueue() (ops.Queue, error) {
+	o, err := v.loadOverview()
+	if err != nil {
+		return ops.Queue{}, err
+	}
+	name := ops.Text(v.name("queue"))
+	i := slices.IndexFunc(o.Queues, func(q ops.QueueSummary) bool { return q.Group == name })
+	if i < 0 {
+		return ops.Queue{}, notFoundError("there is no queue " + printableText(name))
+	}
+	return o.Queues[i].Queue, nil
 }
 
 // state returns the parameter of that name, or 0.
@@ -166,7 +175,7 @@ func (v *visit) addErrors(s *queueScreen) error {
 		selection := link("queue", s.Title, "state", stream.JobDead.String(), "error", printableText(c.ErrorKind))
 		s.Errors = append(s.Errors, errorRow{c, selection + "&search=jobs", v.actions(stream.JobDead, "", selection)})
 	}
-	s.IsSample = s.Queue.Dead > deadSample
+	s.IsSample = s.Queue.Dead+s.Queue.Dying > deadSample
 	return v.tolerate(err)
 }
 

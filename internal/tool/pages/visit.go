@@ -114,7 +114,7 @@ func (v *visit) loadOverview() (*ops.Overview, error) {
 			return nil, err
 		}
 		v.overview = &o
-		v.site.history.add(&o, time.Now())
+		v.site.history.add(&o, v.began, time.Now())
 	}
 	return v.overview, nil
 }
@@ -200,12 +200,17 @@ func (f *frame) frameOf() *frame { return f }
 const (
 	refreshFactor   = 100
 	shortestRefresh = time.Second
+	// longestFirstWait is for the answer that loads a page. That does more than a refresh, and may have opened logs.
+	longestFirstWait = 3 * time.Second
 )
 
 // renderLive is render for a screen with parts that the script keeps up to date.
 func (v *visit) renderLive(name string, data screen) error {
 	const rendering = time.Millisecond // still to come
 	wait := max(shortestRefresh, refreshFactor*(time.Since(v.began)+rendering))
+	if !v.isRefresh() {
+		wait = min(wait, longestFirstWait)
+	}
 	data.frameOf().RefreshMillis = wait.Milliseconds()
 	return v.render(http.StatusOK, name, data)
 }
