@@ -3,6 +3,8 @@ package ops
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -22,10 +24,28 @@ type Directory struct {
 
 // sharedTarget is a read-only engine. Opening one can take a second, so callers share it while it is up to date.
 type sharedTarget struct {
-	target *Target
-	opened time.Time
-	users  int
-	idle   *time.Timer
+	target  *Target
+	opened  time.Time
+	program programState // just before that
+	users   int
+	idle    *time.Timer
+}
+
+// programState is what the files say about a directory's program. It is cheap to read, and cannot hang as a socket can.
+type programState struct {
+	isRunning bool
+	pid       int
+	hasSocket bool
+}
+
+func readProgramState(dir string) (p programState) {
+	p.isRunning, p.pid = lockHolder(dir)
+	for _, name := range []string{fileSocket, filePointer} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			p.hasSocket = true
+		}
+	}
+	return p
 }
 
 const (
@@ -70,7 +90,8 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 	if d.closed {
 		return nil, stream.ErrClosed
 	}
-	if s := d.current; s != nil && s.isUpToDate() {
+	program := readProgramState(d.path)
+	if s := d.current; s != nil && s.program == program && s.isUpToDate() {
 		s.users++
 		return s, nil
 	}
@@ -81,7 +102,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 	if err != nil {
 		return nil, err
 	}
-	s := &sharedTarget{target: t, opened: time.Now(), users: 1}
+	s := &sharedTarget{target: t, opened: time.Now(), program: program, users: 1}
 	if t.engine != nil {
 		s.idle = time.AfterFunc(idleLifetime, func() { d.expire(s) })
 		d.current = s
@@ -92,7 +113,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 func (s *sharedTarget) isUpToDate() bool {
 	b := s.target.engine.Broker()
 	if b.LockedByOther() {
-		return time.Since(s.opened) < besideLifetime
+		return s.program.isRunning && time.Since(s.opened) < besideLifetime
 	}
 	return b.CheckUnchanged() == nil
 }
