@@ -57,8 +57,9 @@ async function keepFresh() {
   }
 }
 
-// A search replaces its line of progress all the time, so a button may be gone before a click on it is complete.
-for (const type of ["pointerdown", "click"]) {
+// A search replaces its line of progress all the time, so a button may be gone before a click on it is complete. Not
+// pointerdown: a finger's click comes after that, and would hit the link Continue that takes the button's place.
+for (const type of ["mousedown", "click"]) {
   document.addEventListener(type, (event) => {
     if (event.target.closest(".stop")) stopSearch();
   });
