@@ -9,10 +9,7 @@ cd "$1"
 
 # python3-confluent-kafka is librdkafka's binding. The last four are kafka-python's codecs and checksum.
 packages=(kcat python3-confluent-kafka python3-kafka python3-snappy python3-lz4 python3-zstandard python3-crc32c)
-if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -qq --no-install-recommends "${packages[@]}"
-fi
+"$here/../../../.ci/apt-install" "${packages[@]}"
 
 npm install --prefix . --no-package-lock --no-audit --no-fund --ignore-scripts kafkajs@2.2.4
 

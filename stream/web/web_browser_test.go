@@ -1,0 +1,459 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Chromium drives the real page. The scenarios share it, since its start takes longer than most of them.
+func TestBrowser(t *testing.T) {
+	shared := startBrowser(t)
+	for _, scenario := range []struct {
+		name string
+		run  func(*scene)
+	}{
+		{"FindsARecord", findsARecord},
+		{"SeesTheLagChange", seesTheLagChange},
+		{"FollowsTheTail", followsTheTail},
+		{"ChangesJobs", changesJobs},
+		{"WorksUnderAPrefix", worksUnderAPrefix},
+		{"ShowsMarkupAsText", showsMarkupAsText},
+		{"StopsASearchByMouse", func(s *scene) { stopsASearch(s, func() { s.click(".stop", "Stop") }) }},
+		{"StopsASearchByFinger", func(s *scene) { stopsASearch(s, func() { s.tap(".stop", "Stop") }) }},
+		{"StopsASearchByKey", func(s *scene) { stopsASearch(s, func() { s.press(escapeKey) }) }},
+		{"RefusesFrames", refusesFrames},
+		{"WorksByKeyboard", worksByKeyboard},
+		{"FitsAPhone", fitsAPhone},
+	} {
+		t.Run(scenario.name, func(t *testing.T) {
+			s := newScene(t, *shared)
+			scenario.run(s)
+			kit.Eq(t, "the console", s.complaints(), nil)
+		})
+	}
+}
+
+// scene is the browser with an engine and a server of its own.
+type scene struct {
+	browser
+	engine   *stream.Engine
+	producer stream.Producer
+	mux      *http.ServeMux
+	origin   string
+}
+
+func newScene(t *testing.T, b browser) *scene {
+	b.t = t
+	s := &scene{browser: b, engine: kit.Must(stream.OpenMemory(nil))(t), mux: http.NewServeMux()}
+	t.Cleanup(func() { kit.Check(t, s.engine.Close()) })
+	s.producer = kit.Must(s.engine.NewProducer(t.Context(), stream.ProducerConfig{}))(t)
+	server := httptest.NewServer(s.mux)
+	t.Cleanup(server.Close)
+	t.Cleanup(func() { s.open("about:blank") })
+	s.origin = server.URL
+	s.resize(1280, 900)
+	s.complaints() // of a scenario that has failed
+	return s
+}
+
+// serve mounts the page, and opens its overview.
+func (s *scene) serve(o *Options) {
+	s.mux.Handle("/", Handler(s.engine, o))
+	s.open(s.origin)
+}
+
+func (s *scene) produce(r stream.Record) {
+	s.t.Helper()
+	kit.Must(s.engine.Admin().EnsureTopic(s.t.Context(), r.Topic, stream.TopicConfig{Partitions: 1}))(s.t)
+	kit.Must(s.producer.ProduceSync(s.t.Context(), &r))(s.t)
+}
+
+func (s *scene) produceOrders(n int) {
+	s.t.Helper()
+	for i := range n {
+		s.produce(stream.Record{Topic: "orders", Key: fmt.Append(nil, "customer-", i), Value: []byte("coffee")})
+	}
+}
+
+// join adds a member to a group, which commits the topic's first record and then stands still.
+func (s *scene) join(group, instance, topic string) {
+	ctx := s.t.Context()
+	consumer := kit.Must(s.engine.NewConsumer(ctx, stream.ConsumerConfig{
+		Group: group, InstanceID: instance, Topics: []string{topic}, Reset: stream.ResetEarliest,
+	}))(s.t)
+	kit.Must(consumer.Poll(ctx, 1))(s.t)
+	kit.Check(s.t, consumer.Commit(ctx))
+}
+
+// bury makes a dead job of a record, and returns its queue.
+func (s *scene) bury(queue string, r stream.Record, cause string) stream.Queue {
+	ctx := s.t.Context()
+	s.produce(r)
+	q := kit.Must(s.engine.NewQueue(ctx, stream.QueueConfig{Group: queue, Topics: []string{r.Topic}}))(s.t)
+	kit.Check(s.t, q.Reject(ctx, errors.New(cause), kit.Must(q.Receive(ctx, 1))(s.t)...))
+	return q
+}
+
+func mailJob(id string) stream.Record {
+	return stream.Record{Topic: "emails", Value: []byte(id), Headers: []stream.Header{stream.JobID(id)}}
+}
+
+func receive[T any](t *testing.T, what string, c <-chan T) (value T) {
+	t.Helper()
+	select {
+	case value = <-c:
+	case <-time.After(hangLimit):
+		t.Fatalf("waited in vain for %s", what)
+	}
+	return value
+}
+
+func findsARecord(s *scene) {
+	const value = `{"item":"Green Tea","cups":2}`
+	s.produce(stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte(value)})
+	s.produceOrders(60)
+	s.serve(nil)
+	s.follow("a", "orders")
+	kit.Eq(s.t, "it is among the newest", s.eval(`!!find(".record", "Green Tea")`), "false")
+
+	s.fill("text", "green tea")
+	s.follow("form button", "Search")
+	s.see("[role=status]", "Found 1 record")
+	kit.Eq(s.t, "lines of progress", s.eval(`all(".progress").filter((e) => e.checkVisibility()).length`), "1")
+	s.follow(".record", "Green Tea")
+	s.see("#key", "ann")
+	kit.Eq(s.t, "JSON", s.eval(`find("#value").innerText.trim()`), "{\n  \"item\": \"Green Tea\",\n  \"cups\": 2\n}")
+	s.follow("a", "Text")
+	s.see("#value", value)
+	s.follow("a", "Hex")
+	s.see("#value", "7b 22 69 74 65 6d")
+}
+
+func seesTheLagChange(s *scene) {
+	const lagIs = `find("#lag").innerText === args[0]`
+	s.produceOrders(4)
+	s.join("billing", "", "orders")
+	s.serve(nil)
+	s.follow("a", "billing")
+	s.await(lagIs, "3")
+	s.mark()
+	s.produceOrders(5)
+	s.await(lagIs, "8")
+	kit.Eq(s.t, "it is the same page", s.isMarked(), true)
+	kit.Eq(s.t, "the script waits as long as it is told",
+		s.eval("waits.length > 0 && waits.every((w) => w.told >= 1000 && w.asked === w.told)"), "true")
+
+	s.click("#live", "Live")
+	s.produceOrders(1)
+	s.awaitRefresh()
+	kit.Eq(s.t, "the lag stands still", s.eval(lagIs, "8"), "true")
+	s.click("#live", "Live")
+	s.await(lagIs, "9")
+
+	kit.Check(s.t, s.engine.Close())
+	s.see("#offline", "no new figures")
+}
+
+func followsTheTail(s *scene) {
+	s.produceOrders(1)
+	s.serve(nil)
+	s.follow("a", "orders")
+	s.mark()
+	s.produce(stream.Record{Topic: "orders", Value: []byte("first")})
+	s.awaitRefresh()
+	kit.Eq(s.t, "records without the tail", s.eval(`all(".record").length`), "1")
+
+	s.click("#tail", "Live tail")
+	s.see(".record", "first")
+	s.produce(stream.Record{Topic: "orders", Value: []byte("second")})
+	s.see("#records li:first-child", "second")
+	kit.Eq(s.t, "it is the same page", s.isMarked(), true)
+	s.follow(".record", "second")
+	s.see("h1", "Offset 2")
+}
+
+func changesJobs(s *scene) {
+	for id, cause := range map[string]string{"ann": "mailbox is full", "bob": "mailbox is full", "eve": "no such user"} {
+		kit.Check(s.t, s.bury("mail", mailJob(id), cause).Close(s.t.Context()))
+	}
+	queue := kit.Must(s.engine.NewQueue(s.t.Context(), stream.QueueConfig{Group: "mail", Topics: []string{"emails"}}))(s.t)
+	handled := make(chan string, 10)
+	var worker sync.WaitGroup
+	s.t.Cleanup(worker.Wait)
+	worker.Go(func() {
+		_ = queue.Run(s.t.Context(), func(_ context.Context, d *stream.Delivery) error { // ends with the test
+			handled <- string(d.Value)
+			return nil
+		})
+	})
+	s.serve(&Options{AllowChanges: true})
+	s.follow(`a[href="?queue=mail"]`, "mail")
+	s.follow("#states a", "Dead 3")
+
+	s.follow("#errors li:first-child a", "Run now")
+	s.see("h1", "Run 2 jobs now?")
+	s.follow("a", "Go back")
+	s.see("#states a", "Dead 3")
+	s.follow("#errors li:first-child a", "Run now")
+	kit.Eq(s.t, "jobs that ran before the answer", len(handled), 0)
+	s.follow("form button", "Run 2 jobs now")
+	s.see("#outcome", "2 jobs can run now.")
+	ran := map[string]bool{receive(s.t, "a job", handled): true, receive(s.t, "another job", handled): true}
+	kit.Eq(s.t, "jobs that ran", ran, map[string]bool{"ann": true, "bob": true})
+
+	s.follow("#jobs a", "Cancel")
+	s.see("h1", "Cancel 1 job?")
+	s.follow("form button", "Cancel 1 job")
+	s.see("#outcome", "Cancelled 1 job.")
+	s.see("#states a", "Dead 0")
+
+	s.follow("a", "Pause")
+	s.follow("form button", "Pause the queue")
+	s.produce(mailJob("joe"))
+	s.see("#states a", "Ready 1")
+	s.follow("a", "Resume")
+	s.see("form", "1 waiting job")
+	kit.Eq(s.t, "jobs that ran in the pause", len(handled), 0)
+	s.follow("form button", "Resume the queue")
+	kit.Eq(s.t, "the job after the pause", receive(s.t, "a job", handled), "joe")
+}
+
+// Styles, script, links, refreshes, forms and redirects stay under the prefix. Nothing is served outside of it.
+func worksUnderAPrefix(s *scene) {
+	s.bury("queue", mailJob("ann"), "mailbox is full")
+	page := Handler(s.engine, &Options{AllowChanges: true})
+	s.mux.Handle("/admin/runnel/", page)
+	s.mux.Handle("/stripped/", http.StripPrefix("/stripped", page))
+	s.mux.Handle("/exact", http.StripPrefix("/exact", page))
+
+	for _, prefix := range []string{"/admin/runnel/", "/stripped/", "/exact"} {
+		s.open(s.origin + prefix)
+		s.await("document.styleSheets[0].cssRules.length > 0 && document.images[0].naturalWidth > 0")
+		s.awaitRefresh()
+		s.follow("th a", "queue")
+		for _, change := range []string{"Pause", "Resume"} {
+			s.follow("a", change)
+			s.follow("form button", change)
+			s.see("#outcome", "The queue")
+		}
+		s.fill("id", "ann")
+		s.follow("form button", "Search")
+		s.see(".job", "mailbox is full")
+		kit.Eq(s.t, "path", s.eval("location.pathname"), prefix)
+	}
+}
+
+// tour fills every field that users write with fill(field), and calls check on every screen with the fields that it shows.
+func tour(s *scene, topic string, fill func(field string) string, check func(fields ...string)) {
+	record := stream.Record{
+		Topic: topic, Key: []byte(fill("key")), Value: []byte(fill("value")),
+		Headers: []stream.Header{{Key: fill("header"), Value: []byte(fill("content"))}, stream.JobID(fill("id"))},
+	}
+	s.bury(fill("queue"), record, fill("error"))
+	s.join(fill("group"), fill("instance"), topic)
+	s.serve(&Options{Name: fill("program"), AllowChanges: true})
+	visit := func(pairs ...string) {
+		query := url.Values{}
+		for i := 0; i < len(pairs); i += 2 {
+			query.Set(pairs[i], pairs[i+1])
+		}
+		s.open(s.origin + "?" + query.Encode())
+	}
+	checkLive := func(fields ...string) {
+		s.t.Helper()
+		check(fields...)
+		s.awaitRefresh()
+		check(fields...)
+	}
+
+	checkLive("program", "group", "queue")
+	s.follow("nav a", "Topics")
+	check()
+	s.fill("filter", fill("filter"))
+	s.follow("form button", "Filter")
+	checkLive("filter")
+	s.follow("nav a", "Groups")
+	check("group")
+	s.follow("th a", fill("group"))
+	checkLive("group", "instance")
+
+	s.follow("nav a", "Queues")
+	check("queue")
+	s.follow("th a", fill("queue"))
+	checkLive("queue", "id", "key", "value", "error")
+	s.follow("#errors a", "Cancel")
+	check("queue", "error")
+	s.follow("a", "Go back")
+	s.follow("a", "Pause")
+	check("queue")
+	visit("queue", fill("queue"), "search", "jobs", "id", fill("id"), "key", fill("key"))
+	s.see("[role=status]", "Found 1 job")
+	check("queue", "id", "key", "value", "error")
+
+	s.follow(".job a", fill("id"))
+	check("key", "value", "header", "content", "id")
+	s.follow("a", "Hex")
+	check("key")
+	s.follow("a", "All of this key")
+	s.see("[role=status]", "Found 1 record")
+	check("key", "value")
+	visit("topic", topic, "search", "records", "text", fill("text"), "key", fill("key"), "since", fill("since"),
+		"partition", fill("partition"), "offset", fill("offset"))
+	check("text", "key", "since", "partition", "offset")
+
+	visit("topic", topic)
+	check("key", "value", "group", "queue")
+	s.click("#tail", "Live tail")
+	s.produce(stream.Record{Topic: topic, Value: fmt.Appendf(nil, `{%q:%[1]q}`, fill("json"))})
+	s.produce(stream.Record{Topic: topic, Key: []byte(fill("new key")), Value: []byte(fill("new value"))})
+	s.see(".record", fill("new value"))
+	check("new key", "new value")
+	visit("topic", topic, "partition", "0", "offset", "1")
+	s.see("#value.json", "json")
+	check()
+
+	visit("queue", fill("unknown"))
+	s.see("h1", "Not Found")
+	check()
+}
+
+func showsMarkupAsText(s *scene) {
+	markup := func(field string) string {
+		return field + `"'></title><script>ran=true</script><img src=x onerror="ran=true">&amp;`
+	}
+	tour(s, "orders", markup, func(fields ...string) {
+		s.t.Helper()
+		where := s.eval("location.search")
+		shown := s.eval(`document.body.innerText + all("input:not([type=hidden])").map((e) => e.value)`)
+		for _, field := range fields {
+			if !strings.Contains(shown, markup(field)) {
+				s.t.Errorf("%s does not show the %s as it is:\n%s", where, field, shown)
+			}
+		}
+		kit.Eq(s.t, "elements from the data in "+where,
+			s.eval(`all("script:not([src]), [onerror], img[src=x]").map((e) => e.outerHTML)`), "")
+		kit.Eq(s.t, "a script has run in "+where, s.eval("window.ran"), "undefined")
+		kit.Eq(s.t, "the console in "+where, s.complaints(), nil)
+	})
+
+	// If markup did get in, the policy would stop it, and the console would say so.
+	s.eval(`document.addEventListener("securitypolicyviolation", () => window.isRefused = true)`)
+	s.eval(`document.body.insertAdjacentHTML("beforeend", args[0])`, markup(""))
+	s.await("window.isRefused || window.ran")
+	kit.Eq(s.t, "the script has run", s.eval("window.ran"), "undefined")
+	kit.Eq(s.t, "the console names the policy", strings.Contains(fmt.Sprint(s.complaints()), "Content Security Policy"), true)
+}
+
+func fitsAPhone(s *scene) {
+	for _, padding := range []int{0, 150} {
+		s.t.Run(fmt.Sprint("NamesLongerBy", padding), func(t *testing.T) {
+			s := newScene(t, s.browser)
+			s.resize(390, 844)
+			long := func(field string) string { return field + strings.Repeat("W", padding) }
+			tour(s, long("orders"), long, func(...string) {
+				const sticksOut = `all("body *").filter((e) => e.getBoundingClientRect().right > 390).slice(0, 6)`
+				if width := s.eval("document.documentElement.scrollWidth"); width != "390" {
+					t.Errorf("%.40s is %s px wide: %s", s.eval("location.search"), width,
+						s.eval(sticksOut+`.map((e) => e.localName + "." + e.className)`))
+				}
+			})
+		})
+	}
+}
+
+// The search finds a recent record, and then hangs in Hide at an old one.
+func stopsASearch(s *scene, stop func()) {
+	s.produce(stream.Record{Topic: "orders", Value: []byte("old tea"), Timestamp: time.Now().Add(-time.Hour)})
+	s.produceOrders(60)
+	s.produce(stream.Record{Topic: "orders", Value: []byte("new tea")})
+	held, release := context.WithCancel(s.t.Context())
+	defer release()
+	hangs, ended := make(chan struct{}, 10), make(chan struct{}, 10)
+	page := Handler(s.engine, &Options{SearchTime: time.Hour, Hide: func(r *stream.Record) {
+		if string(r.Value) == "old tea" {
+			hangs <- struct{}{}
+			<-held.Done()
+		}
+	}})
+	s.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("search") {
+			context.AfterFunc(r.Context(), func() { ended <- struct{}{} })
+		}
+		page.ServeHTTP(w, r)
+	})
+
+	s.open(s.origin + "?topic=orders")
+	s.fill("text", "tea")
+	s.click("form button", "Search")
+	receive(s.t, "the search", hangs)
+	s.see("#results .record", "new tea")
+	s.see("[role=status]", "Found 1 record")
+	s.see(".stop", "Stop")
+	kit.Eq(s.t, "searches that have ended", len(ended), 0)
+
+	s.mark()
+	stop()
+	receive(s.t, "the end of the request", ended)
+	s.see("[role=status]", "Stopped.")
+	release()
+	s.see(".record", "new tea")
+	kit.Eq(s.t, "it is the same page", s.isMarked(), true)
+
+	s.follow("a", "Continue")
+	s.see("[role=status]", "The search is complete.")
+	kit.Eq(s.t, "the rest", s.eval(`all(".record .value").map((e) => e.innerText)`), "old tea")
+}
+
+// Even the page's own origin cannot frame it.
+func refusesFrames(s *scene) {
+	s.mux.Handle("/runnel/", Handler(s.engine, nil))
+	s.mux.HandleFunc("/other", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<p>other") })
+	s.mux.HandleFunc("/frames", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `<iframe src="/other"></iframe><iframe src="/runnel/"></iframe>`)
+	})
+	s.open(s.origin + "/frames")
+	kit.Eq(s.t, "the frames", s.eval(`all("iframe").map((f) => f.contentDocument?.body.innerText ?? "refused")`), "other,refused")
+	s.open("about:blank")
+	s.complaints() // about the frame
+}
+
+func worksByKeyboard(s *scene) {
+	enter := func() { s.navigate(func() { s.press(enterKey) }) }
+	s.produce(stream.Record{Topic: "orders", Value: []byte("tea")})
+	s.serve(nil)
+	s.press(tabKey)
+	s.see(":focus", "Skip to the content")
+
+	const link = `[data-live] a[href="?topic=orders"]`
+	s.tabTo(link)
+	s.produceOrders(3)
+	s.awaitRefresh()
+	s.see(link+":focus-visible", "orders")
+	enter()
+
+	s.tabTo("#tail")
+	s.press(" ")
+	s.produce(stream.Record{Topic: "orders", Value: []byte("milk")})
+	s.see(".record", "milk")
+	s.tabTo("input[name=text]")
+	s.press("te")
+	s.awaitRefresh()
+	s.press("a")
+	enter()
+	s.see("[role=status]", "Found 1 record")
+	s.tabTo(".record")
+	enter()
+	s.see("#value", "tea")
+}
