@@ -33,9 +33,9 @@ type browser struct {
 	session string // its address
 }
 
-// heldTimer runs before the page's script. That waits a hundred times as long as an answer took, which can be minutes on a
-// loaded machine. So its wait is noted, and ends when the test waits for something; the rest of a refresh is the page's own.
-// This also keeps a link from moving away under a click.
+// heldTimer runs before the page's script. That waits a hundred times as long as an answer took, which can be minutes
+// on a loaded machine. So its wait is noted, and ends when the test waits for something; the rest of a refresh is the
+// page's own. This also keeps a link from moving away under a click.
 const heldTimer = `{
 	let pending = null;
 	window.waits = [];
@@ -232,7 +232,8 @@ func (b *browser) press(keys string) {
 	b.t.Helper()
 	var actions []object
 	for _, key := range keys {
-		actions = append(actions, object{"type": "keyDown", "value": string(key)}, object{"type": "keyUp", "value": string(key)})
+		actions = append(actions, object{"type": "keyDown", "value": string(key)})
+		actions = append(actions, object{"type": "keyUp", "value": string(key)})
 	}
 	b.post("/actions", object{"actions": []object{{"type": "key", "id": "keyboard", "actions": actions}}})
 }

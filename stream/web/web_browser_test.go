@@ -255,7 +255,7 @@ func worksUnderAPrefix(s *scene) {
 	}
 }
 
-// tour fills every field that users write with fill(field), and calls check on every screen with the fields that it shows.
+// tour puts fill(field) in every field that users write, and calls check on each screen with the fields that it shows.
 func tour(s *scene, topic string, fill func(field string) string, check func(fields ...string)) {
 	record := stream.Record{
 		Topic: topic, Key: []byte(fill("key")), Value: []byte(fill("value")),
@@ -353,7 +353,8 @@ func showsMarkupAsText(s *scene) {
 	s.eval(`document.body.insertAdjacentHTML("beforeend", args[0])`, markup(""))
 	s.await("window.isRefused || window.ran")
 	kit.Eq(s.t, "the script has run", s.eval("window.ran"), "undefined")
-	kit.Eq(s.t, "the console names the policy", strings.Contains(fmt.Sprint(s.complaints()), "Content Security Policy"), true)
+	console := fmt.Sprint(s.complaints())
+	kit.Eq(s.t, "the console names the policy", strings.Contains(console, "Content Security Policy"), true)
 }
 
 func fitsAPhone(s *scene) {
@@ -424,7 +425,8 @@ func refusesFrames(s *scene) {
 		_, _ = io.WriteString(w, `<iframe src="/other"></iframe><iframe src="/runnel/"></iframe>`)
 	})
 	s.open(s.origin + "/frames")
-	kit.Eq(s.t, "the frames", s.eval(`all("iframe").map((f) => f.contentDocument?.body.innerText ?? "refused")`), "other,refused")
+	frames := s.eval(`all("iframe").map((f) => f.contentDocument?.body.innerText ?? "refused")`)
+	kit.Eq(s.t, "the frames", frames, "other,refused")
 	s.open("about:blank")
 	s.complaints() // about the frame
 }
