@@ -28,7 +28,8 @@ func requireLinksWork(t *testing.T, h http.Handler, more ...string) {
 		if strings.Contains(page, "Nothing to change") {
 			t.Errorf("%s selects no job", address)
 		}
-		if strings.Contains(address, "search=records") && !strings.Contains(address, "from=") && len(find(rowLinks, page)) == 0 {
+		isNewSearch := strings.Contains(address, "search=records") && !strings.Contains(address, "from=")
+		if isNewSearch && len(find(rowLinks, page)) == 0 {
 			t.Errorf("%s finds no record", address)
 		}
 		if strings.Contains(address, "search=jobs") && !strings.Contains(page, `class="job"`) {
@@ -43,7 +44,8 @@ func TestEveryLinkWithOddBytes(t *testing.T) {
 		fillOddly(t, eng)
 		before := listJobs(t, eng, "q")
 		h := web.Handler(eng, &web.Options{Name: odd, AllowChanges: true})
-		requireLinksWork(t, h, query("topic", "t", "search", "records", "text", "<evil"), query("list", "groups", "filter", odd))
+		search := query("topic", "t", "search", "records", "text", odd)
+		requireLinksWork(t, h, search, query("list", "groups", "filter", odd))
 		kit.Eq(t, "jobs", listJobs(t, eng, "q"), before)
 		kit.Eq(t, "paused", eng.Metrics().Queues["q"].Paused, false)
 	})
@@ -245,7 +247,10 @@ func FuzzQuery(f *testing.F) {
 	}
 	names := strings.Fields("list filter topic partition offset previous next before page members as search text key " +
 		"since from group queue state id error change done jobs asset")
-	values := []string{odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`, "1.1.1.1.1"}
+	values := []string{
+		odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`,
+		"9223372036854775807,16,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",
+	}
 	for i, base := range bases {
 		for j, name := range names {
 			for k, value := range values {
