@@ -79,7 +79,8 @@ func fill(b *testing.B, eng *stream.Engine, topic string, partitions, n int, hea
 func BenchmarkManyPartitions(b *testing.B) {
 	const partitions = 10_000
 	ctx := b.Context()
-	eng := openForBenchmark(b, b.TempDir())
+	dir := b.TempDir()
+	eng := openForBenchmark(b, dir)
 	fill(b, eng, "orders", partitions, 30*partitions)
 	offsets := stream.Offsets{}
 	for n := range int32(partitions) {
@@ -88,10 +89,13 @@ func BenchmarkManyPartitions(b *testing.B) {
 	kit.Check(b, eng.Admin().SetOffsets(ctx, "billing", offsets))
 	kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "mailer", Topics: []string{"orders"}}))(b)
 
-	benchmarkScreens(b, eng, [][2]string{
+	screens := [][2]string{
 		{"overview", "290,000"}, {"topic=orders&page=100", "partitions 4950 to 4999"},
 		{"topic=orders&partition=9999&offset=3", "48211"}, {"group=billing", "290,000"}, {"queue=mailer", "300,000"},
-	})
+	}
+	b.Run("running", func(b *testing.B) { benchmarkScreens(b, eng, screens) })
+	kit.Check(b, eng.Close())
+	b.Run("reopened", func(b *testing.B) { benchmarkScreens(b, openForBenchmark(b, dir), screens) })
 }
 
 // The screens of a queue with ten million jobs: a tenth dead, and the others half scheduled and half ready.

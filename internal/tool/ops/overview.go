@@ -78,6 +78,9 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		}
 	}
 	m := e.Metrics()
+	if m.Err != nil {
+		out.Notef("some figures are missing: %v", m.Err)
+	}
 	o := Overview{
 		Now: e.Broker().NowMillis(), Running: out.inProgram(), LogsOnly: e.Broker().LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,

@@ -266,7 +266,8 @@ func (v *visit) runOnVisible(
 			return nil
 		}
 		part := request
-		part.Topic, part.Partition, part.Offset = job.Topic, &job.Record.Partition, &job.Record.Offset
+		part.Topic = job.Topic
+		part.Partition, part.Offset = &job.Record.Partition, &job.Record.Offset
 		return run(part)
 	})
 	return jobs, err

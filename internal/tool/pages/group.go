@@ -28,7 +28,8 @@ type groupPartitionRow struct {
 }
 
 func (v *visit) showGroup() error {
-	name, window, members := ops.Text(v.name("group")), v.window("page"), v.window("members")
+	name := ops.Text(v.name("group"))
+	window, members := v.window("page"), v.window("members")
 	if v.invalid != nil {
 		return v.invalid
 	}

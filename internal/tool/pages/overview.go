@@ -125,7 +125,8 @@ func (v *visit) showOverview() error {
 		}
 	}
 
-	if h := &v.site.history; o.Running {
+	if o.Running {
+		h := &v.site.history
 		s.Charts = []chart{
 			newChart("Written", "records/s", h.rates(func(s *sample) (int64, bool) { return s.appended, true })),
 			newChart("Lag of groups", "records", h.levels(func(s *sample) (int64, bool) { return s.groups.backlog, true })),

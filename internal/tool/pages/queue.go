@@ -69,10 +69,11 @@ func (v *visit) showQueue() error {
 	name := ops.Text(v.name("queue"))
 	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
 	s.Form = jobForm{Queue: s.Title}
-	var err error
-	if s.Queue, err = v.loadQueue(); err != nil {
+	queue, err := v.loadQueue()
+	if err != nil {
 		return err
 	}
+	s.Queue = queue
 	o := v.overview
 	s.Settings = queueSettings(s.Queue.Settings)
 	s.Status = queueStatus(s.Queue, o.Running)
@@ -80,7 +81,8 @@ func (v *visit) showQueue() error {
 	if s.Queue.Paused {
 		s.Pause = action{"Resume", link("queue", s.Title, "change", "resume")}
 	}
-	if h := &v.site.history; o.Running {
+	if o.Running {
+		h := &v.site.history
 		s.Charts = []chart{newChart("Backlog", "jobs", h.backlogOf(name)), newChart("Finished", "jobs/s", h.rateOf(name))}
 	}
 	v.addTabs(s)

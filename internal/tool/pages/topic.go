@@ -32,7 +32,8 @@ type topicScreen struct {
 type setting struct{ Name, Value string }
 
 func (v *visit) showTopic() error {
-	partition, before, window := number[int32](v, "partition"), number[int64](v, "before"), v.window("page")
+	partition, before := number[int32](v, "partition"), number[int64](v, "before")
+	window := v.window("page")
 	if v.invalid != nil {
 		return v.invalid
 	}
