@@ -14,8 +14,8 @@ import (
 	"github.com/runnelmq/runnel/stream/web"
 )
 
-// The table "Who can see it" of the manual. The addresses are only fields of requests that are never sent.
-func TestWhoCanSeeThePage(t *testing.T) {
+// The manual's table of the visitors that get an answer. The requests are never sent.
+func TestAdmittedVisitors(t *testing.T) {
 	eng := streamtest.New(t)
 	streamtest.CreateTopic(t, eng, "private", 1)
 	accept := func(http.ResponseWriter, *http.Request) bool { return true }
