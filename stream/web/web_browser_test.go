@@ -364,6 +364,9 @@ func fitsAPhone(s *scene) {
 			s.resize(390, 844)
 			long := func(field string) string { return field + strings.Repeat("W", padding) }
 			tour(s, long("orders"), long, func(...string) {
+				// A card scrolls by itself. With a wide font a table may need a little of that, but a long name must not.
+				const unwrapped = `all(".card").filter((e) => e.scrollWidth > 2 * e.clientWidth).map((e) => e.innerText)`
+				kit.Eq(t, "cards with a name that does not wrap", s.eval(unwrapped), "")
 				const sticksOut = `all("body *").filter((e) => e.getBoundingClientRect().right > 390).slice(0, 6)`
 				if width := s.eval("document.documentElement.scrollWidth"); width != "390" {
 					t.Errorf("%.40s is %s px wide: %s", s.eval("location.search"), width,
