@@ -6,6 +6,7 @@
 //	go test -clients DIR                 all clients; a missing one is a failure
 //	go test -run Clients/sarama/static   one scenario of one client
 //	go test -broker HOST:PORT            against a real broker
+//	go test -run Applications -applications   Flink and Kafka Streams, while the engine is killed
 //
 // A real broker must be a single node with id 1 that creates topics on demand. The run leaves topics, groups and
 // transactional ids there. Their names start with "interop-". The scenario sasl also needs -secure and -ca, and the
