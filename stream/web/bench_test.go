@@ -66,7 +66,7 @@ func openForBenchmark(b *testing.B, dir string) *stream.Engine {
 func fill(b *testing.B, eng *stream.Engine, topic string, partitions, n int, headers ...stream.Header) {
 	ctx := b.Context()
 	kit.Must(eng.Admin().EnsureTopic(ctx, topic, stream.TopicConfig{Partitions: partitions}))(b)
-	config := stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.RoundRobinPartitioner()}
+	config := stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()}
 	producer := kit.Must(eng.NewProducer(ctx, config))(b)
 	record := stream.Record{Topic: topic, Value: []byte(`{"order":48211,"status":"paid","total":17.5}`), Headers: headers}
 	for range n {

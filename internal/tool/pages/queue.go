@@ -137,6 +137,9 @@ func (v *visit) addTabs(s *queueScreen) {
 		}
 		if t.IsCurrent {
 			s.Empty = j.empty
+			if j.count != nil && j.count(s.Queue) > 0 {
+				s.Empty = "These jobs have just moved on, or the queue has not read them yet. Reload to look again."
+			}
 		}
 		s.Tabs = append(s.Tabs, t)
 	}
