@@ -110,6 +110,7 @@ type Broker struct {
 	outcomes func() (map[txnPart]log.Outcome, error)
 	survey   *backup.Survey // nil unless the directory is a backup that lists its files
 
+	clusterID     string
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
 	// lifecycle is held for reading by every call that uses meta, and for writing by Close.
 	lifecycle struct {
@@ -174,6 +175,10 @@ func Open(o Options) (_ *Broker, err error) {
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
 	if err := b.openStore(); err != nil {
+		return nil, err
+	}
+	b.clusterID, err = o.dataDir().ClusterID()
+	if err != nil {
 		return nil, err
 	}
 	clean, epoch, err := b.meta.MarkOpen()

@@ -50,6 +50,10 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
 	b.outcomes = sync.OnceValues(b.readOutcomes)
+	b.clusterID, err = o.dataDir().ClusterID()
+	if err != nil {
+		return nil, err
+	}
 	if made {
 		b.stamp, _ = o.stamp() // copyMeta reports the error
 		if err := b.viewBackup(); err != nil {

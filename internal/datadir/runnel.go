@@ -1,11 +1,14 @@
 package datadir
 
 import (
+	"bytes"
 	"crypto/rand"
+	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -70,7 +73,7 @@ func (d Dir) EnsureRunnel() (made bool, err error) {
 			return false, fmt.Errorf("%w: %s is missing or damaged, but %s is not empty", kafka.ErrCorrupt, FileRunnel, name)
 		}
 	}
-	return false, d.writeRunnel(metaNew)
+	return false, d.ReplaceRunnel(NewRunnel(false))
 }
 
 // parseRunnel parses the text of RUNNEL. known is false if the text is torn, damaged or something else.
@@ -98,12 +101,36 @@ func UnknownFormat(line string) error {
 		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
 }
 
-func (d Dir) writeRunnel(state string) error {
+// An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier releases have ids
+// that are all random, and keep sharedClusterID, since Kafka's clients and tools take a new id for another cluster.
+const (
+	clusterTag      = "Runn"
+	sharedClusterID = "UnVubmVsLWVtYmVkZGVkAA"
+)
+
+// NewRunnel returns the text of RUNNEL with a new id. made says that the store exists.
+func NewRunnel(made bool) string {
 	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return err
+	rand.Read(id[copy(id[:], clusterTag):])
+	state := metaNew
+	if made {
+		state = metaMade
 	}
-	return d.ReplaceRunnel(FormatLine + "id " + hex.EncodeToString(id[:]) + "\n" + state)
+	return FormatLine + "id " + hex.EncodeToString(id[:]) + "\n" + state
+}
+
+var idLine = regexp.MustCompile(`(?m)^id ([0-9a-f]{32})$`)
+
+// ClusterID returns 16 bytes in base64, as Kafka's cluster ids are.
+func (d Dir) ClusterID() (string, error) {
+	text, err := ReadText(d.FS, d.Part(FileRunnel))
+	if found := idLine.FindStringSubmatch(text); found != nil {
+		id, _ := hex.DecodeString(found[1]) // it has matched
+		if bytes.HasPrefix(id, []byte(clusterTag)) {
+			return base64.RawURLEncoding.EncodeToString(id), nil
+		}
+	}
+	return sharedClusterID, err
 }
 
 // MarkMade durably notes in RUNNEL that the store exists.

@@ -32,3 +32,15 @@ func needsQuotes(name string) bool {
 func IsControl(r rune) bool {
 	return unicode.IsControl(r) || r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
+
+// ClusterMetadata is the topic of Kafka's controllers.
+const ClusterMetadata = "__cluster_metadata"
+
+// IsInternalTopic reports whether Kafka keeps state of its own under this name.
+func IsInternalTopic(name string) bool {
+	switch name {
+	case "__consumer_offsets", "__transaction_state", "__share_group_state", "__remote_log_metadata", ClusterMetadata:
+		return true
+	}
+	return false
+}

@@ -17,6 +17,7 @@ var adminAPIs = []api{
 	inTurn(topicTurns, handler(0, 3, (*conn).createPartitions)),
 	inTurn(topicTurns, handler(0, 2, (*conn).deleteRecords)),
 	handler(0, 2, (*conn).describeCluster),
+	handler(0, 2, (*conn).describeQuorum),
 	handler(0, 4, (*conn).describeLogDirs),
 	handler(0, 0, (*conn).describeTopicPartitions),
 	handler(0, 2, (*conn).electLeaders),

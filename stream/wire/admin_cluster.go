@@ -15,13 +15,39 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.Desc
 	const brokers, controllers = 1, 2
 	switch req.EndpointType {
 	case brokers:
-		resp.ClusterID, resp.ControllerID = clusterID, nodeID
+		resp.ClusterID, resp.ControllerID = c.b.ClusterID(), nodeID
 		resp.Brokers = []kmsg.DescribeClusterResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
 		resp.ClusterAuthorizedOperations = operationsIf(req.IncludeClusterAuthorizedOperations, allOnCluster)
 	case controllers:
 		resp.ErrorCode, resp.ErrorMessage = kerr.MismatchedEndpointType.Code, new("this is a broker, not a controller")
 	default:
 		resp.ErrorCode = kerr.UnsupportedEndpointType.Code
+	}
+}
+
+// describeQuorum names this broker as the leader and only voter. It has no log of metadata, so all offsets are 0.
+func (c *conn) describeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.DescribeQuorumResponse) {
+	now := c.b.NowMillis()
+	voters := []kmsg.DescribeQuorumResponseTopicPartitionReplicaState{
+		{ReplicaID: nodeID, LastFetchTimestamp: now, LastCaughtUpTimestamp: now},
+	}
+	for _, t := range req.Topics {
+		out := kmsg.DescribeQuorumResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			quorum := kmsg.DescribeQuorumResponseTopicPartition{Partition: p.Partition}
+			if t.Topic == kafka.ClusterMetadata && p.Partition == 0 {
+				quorum.LeaderID, quorum.LeaderEpoch = nodeID, c.b.Epoch()
+				quorum.CurrentVoters = voters
+			} else {
+				quorum.ErrorCode = kerr.UnknownTopicOrPartition.Code
+			}
+			out.Partitions = append(out.Partitions, quorum)
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	listener := kmsg.DescribeQuorumResponseNodeListener{Name: "CONTROLLER", Host: c.host, Port: uint16(c.port)}
+	resp.Nodes = []kmsg.DescribeQuorumResponseNode{
+		{NodeID: nodeID, Listeners: []kmsg.DescribeQuorumResponseNodeListener{listener}},
 	}
 }
 

@@ -46,7 +46,7 @@ var coreAPIs = []api{
 var apis [kmsg.MaxKey + 1]*api
 
 func init() {
-	for _, a := range slices.Concat(coreAPIs, groupAPIs, offsetAPIs, txnAPIs, adminAPIs, configAPIs) {
+	for _, a := range slices.Concat(coreAPIs, groupAPIs, offsetAPIs, txnAPIs, adminAPIs, securityAPIs, configAPIs) {
 		apis[a.key] = &a
 	}
 }

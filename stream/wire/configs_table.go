@@ -76,6 +76,11 @@ var topicSettings = map[string]topicSetting{
 	"preallocate":            {aBool, "false", "log.preallocate", isBool},
 	"segment.jitter.ms":      {aLong, "0", "log.roll.jitter.ms", numberFrom(0)},
 
+	"errors.deadletterqueue.group.enable": {aBool, "false", "", isBool},
+	"max.decompressed.message.bytes":      {anInt, "2147483639", "max.decompressed.message.bytes", numberIn(1, 2147483639)},
+	"remote.copy.lag.bytes":               {aLong, "-1", "log.remote.copy.lag.bytes", numberFrom(-1)},
+	"remote.copy.lag.ms":                  {aLong, "0", "log.remote.copy.lag.ms", numberFrom(-1)},
+
 	"follower.replication.throttled.replicas": {aList, "", "", isReplicaList},
 	"leader.replication.throttled.replicas":   {aList, "", "", isReplicaList},
 	"message.downconversion.enable":           {aBool, "true", "", isBool},

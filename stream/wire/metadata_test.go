@@ -29,6 +29,8 @@ func TestMetadata(t *testing.T) {
 	}
 	ask(13, false, topics{{Topic: new("a")}}, "a/0/3")
 	ask(13, true, topics{{Topic: new("a")}, {Topic: new("a")}, {Topic: new("a b")}}, "a/2/0", "a b/0/17")
+	ask(13, true, topics{{Topic: new("__consumer_offsets")}, {Topic: new("__transaction_state")}},
+		"__consumer_offsets/0/3", "__transaction_state/0/3")
 	id := kit.Must(eng.Broker().Topic("a"))(t).ID()
 	ask(13, true, topics{{TopicID: id}, {TopicID: [16]byte{1}}}, "a/2/0", "/0/100")
 	ask(0, false, topics{}, "a/2/0")

@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -18,6 +19,9 @@ const (
 	needBareToken // after SaslHandshake v0, the token has no request header
 	authFailed    // the connection closes after the response
 )
+
+// failedAuthenticationDelay slows down the guessing of passwords (connection.failed.authentication.delay.ms).
+const failedAuthenticationDelay = 100 * time.Millisecond
 
 var errCredentials = errors.New("authentication failed: invalid username or password")
 
@@ -58,6 +62,7 @@ func (c *conn) checkToken(token []byte) bool {
 	c.auth = authFailed
 	f := strings.SplitN(string(token), "\x00", 4)
 	if len(f) != 3 || f[1] == "" || f[2] == "" || f[0] != "" && f[0] != f[1] || !c.o.Authenticate(f[1], f[2]) {
+		sleep(c.ctx, failedAuthenticationDelay)
 		return false
 	}
 	c.auth = authenticated

@@ -38,6 +38,7 @@ func TestAuthentication(t *testing.T) {
 			for version := range int16(2) {
 				r = r.another()
 				call[kmsg.Response](r.rawClient, &kmsg.SASLHandshakeRequest{Version: version, Mechanism: "PLAIN"})
+				sent := time.Now()
 				if version == 0 {
 					r.Write(kbin.AppendBytes(nil, []byte(token)))
 					io.CopyN(io.Discard, r, 4)
@@ -45,6 +46,7 @@ func TestAuthentication(t *testing.T) {
 					req := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte(token)}
 					kit.Eq(t, "let in", call[*kmsg.SASLAuthenticateResponse](r.rawClient, req).ErrorCode == 0, valid)
 				}
+				kit.Eq(t, "delayed", time.Since(sent) == 100*time.Millisecond, !valid)
 				if valid {
 					time.Sleep(time.Minute)
 					r.put(sizedBatch(1), 0)

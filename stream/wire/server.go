@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	nodeID    = 1
-	clusterID = "UnVubmVsLWVtYmVkZGVkAA" // 16 bytes in base64, as Kafka's are
+	nodeID = 1
 	// memoryAddress stands for a server without a port. Some clients resolve the address before they dial, so it is an
 	// IP address. The port is not Kafka's, so a client that lacks the dialer reaches no real broker.
 	memoryAddress = "127.0.0.1:1"

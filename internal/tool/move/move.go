@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -189,7 +188,7 @@ func (r *run) summarize(snapshot Snapshot) {
 	info.Records = 0
 	info.Behind = 0
 	for _, t := range snapshot.Topics {
-		if slices.Contains(reserved, t.Name) {
+		if isReserved(t.Name) {
 			continue
 		}
 		info.Topics++

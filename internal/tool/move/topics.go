@@ -11,13 +11,13 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// reserved are topics that have a meaning of their own on a cluster.
-var reserved = []string{
-	JournalTopic, "_runnel_sequences",
-	"__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata",
+// isReserved reports whether a topic's name has a meaning of its own on a cluster.
+func isReserved(name string) bool {
+	return name == JournalTopic || name == "_runnel_sequences" || kafka.IsInternalTopic(name)
 }
 
 // keepAll are the engine's defaults. They keep every record and its timestamp, whatever the cluster's defaults are.
@@ -88,7 +88,7 @@ func (r *run) alter(ctx context.Context, t *topic, set map[string]string) error 
 func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) {
 	var topics []*topic
 	for _, source := range snapshot.Topics {
-		if slices.Contains(reserved, source.Name) {
+		if isReserved(source.Name) {
 			r.notef("topic %s is not moved: its name is reserved on the cluster", source.Name)
 			continue
 		}

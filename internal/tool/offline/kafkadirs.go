@@ -28,10 +28,6 @@ type sourceLog struct {
 
 const fileLogStarts = "log-start-offset-checkpoint"
 
-var internalTopics = []string{
-	"__consumer_offsets", "__transaction_state", "__cluster_metadata", "__share_group_state", "__remote_log_metadata",
-}
-
 // FindSources returns the topics in dirs, by name. Each is a partition's directory, or holds such directories. In the
 // latter, it passes over Kafka's internal topics and directories that end in -delete, -future or -stray.
 func FindSources(fsys vfs.FS, dirs []string) ([]*Source, error) {
@@ -94,7 +90,7 @@ func partitionDirs(fsys vfs.FS, dir string) (parent string, tps []kafka.TopicPar
 			}
 			return path.Dir(dir), []kafka.TopicPartition{tp}, nil
 		}
-		if tp, ok := parsePartition(entry.Name); ok && !slices.Contains(internalTopics, tp.Topic) {
+		if tp, ok := parsePartition(entry.Name); ok && !kafka.IsInternalTopic(tp.Topic) {
 			info, err := fsys.Stat(path.Join(dir, entry.Name))
 			if err != nil || info.Dir { // an error shows when it is read
 				tps = append(tps, tp)

@@ -240,8 +240,7 @@ func (s *survey) checkRunnel() (more bool, err error) {
 		return false, nil
 	case !validRunnel.MatchString(s.runnelText):
 		s.report(f)
-		id := newID()
-		s.runnelText = fmt.Sprintf("runnel 1\nid %x\nmeta made\n", id[:])
+		s.runnelText = datadir.NewRunnel(true)
 	}
 	return strings.HasSuffix(s.runnelText, "made\n"), nil
 }
