@@ -19,6 +19,9 @@ type Record struct {
 	headerCount int
 }
 
+// Size returns the bytes of the key, the value and the headers.
+func (r *Record) Size() int { return len(r.Key) + len(r.Value) + len(r.headers) }
+
 // HeaderCount returns the number of headers.
 func (r *Record) HeaderCount() int { return r.headerCount }
 

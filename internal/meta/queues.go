@@ -31,6 +31,12 @@ type Queue struct {
 	DedupWindow time.Duration `json:"dedupWindowNs,omitempty"`
 	KeepDead    time.Duration `json:"keepDeadNs,omitempty"`
 	Paused      bool          `json:"paused,omitempty"`
+
+	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
+	// a field above, the field holds.
+	GroupConfig map[string]string `json:"groupConfig,omitempty"`
+	// GuestsOnly says that a Kafka client has created the queue, and that no program has opened it since.
+	GuestsOnly bool `json:"guestsOnly,omitempty"`
 }
 
 func queueKey(name string) []byte { return append([]byte{spaceQueue}, name...) }

@@ -192,12 +192,20 @@ func (c *Coordinator) change(ctx context.Context, fn func() error) error {
 	return fn()
 }
 
+// CheckName returns kafka.ErrInvalidGroup unless a queue can have the name.
+func CheckName(name string) error {
+	if name == "" || len(name) > meta.MaxQueueName {
+		return fmt.Errorf("%w: the name of a queue has 1 to %d bytes", kafka.ErrInvalidGroup, meta.MaxQueueName)
+	}
+	return nil
+}
+
 // Join adds a member that works on settings.Topics. It creates the queue if needed, and stores the settings durably.
 func (c *Coordinator) Join(
 	ctx context.Context, name string, settings meta.Queue, options MemberOptions,
 ) (m *Member, err error) {
-	if name == "" || len(name) > meta.MaxQueueName {
-		return nil, fmt.Errorf("%w: the name of a queue has 1 to %d bytes", kafka.ErrInvalidGroup, meta.MaxQueueName)
+	if err := CheckName(name); err != nil {
+		return nil, err
 	}
 
 	err = c.change(ctx, func() error {

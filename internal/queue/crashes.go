@@ -130,7 +130,9 @@ func (q *Queue) assignSuspects() {
 		if r.inWork*suspectShare >= r.peak || !p.isReady() || p.isRegrouping() {
 			continue
 		}
-		i := slices.IndexFunc(q.requests, func(r *request) bool { return r.wantsMore() && r.member.worksOn(p.topic) })
+		i := slices.IndexFunc(q.requests, func(r *request) bool {
+			return r.wantsMore() && r.member.worksOn(p.topic) && r.wants(p)
+		})
 		if i < 0 {
 			continue
 		}

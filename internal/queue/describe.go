@@ -21,8 +21,9 @@ type Description struct {
 	Settings   meta.Queue
 	Counts     Counts
 	Members    int
-	Alone      bool     // a job runs alone, or waits to
-	Missing    []string // topics of members that do not exist
+	Guests     []MemberDescription // among the members
+	Alone      bool                // a job runs alone, or waits to
+	Missing    []string            // topics of members that do not exist
 	Partitions []PartitionDescription
 }
 
@@ -98,7 +99,8 @@ func (q *Queue) describe(intake bool) (Description, error) {
 	q.budget = budget
 	overruns := q.overruns()
 
-	d := Description{Settings: q.settings, Members: len(q.members), Alone: q.suspects.alone || q.suspects.blocked}
+	d := Description{Settings: q.settings, Members: q.memberCount(), Alone: q.suspects.alone || q.suspects.blocked}
+	d.Guests = slices.DeleteFunc(q.describeMembers(), func(m MemberDescription) bool { return m.Guest.ID == "" })
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
 		demand := q.demandFor(t)
@@ -156,7 +158,7 @@ type demand struct{ members, requests, paced int }
 
 func (q *Queue) demandFor(t *topic) (d demand) {
 	for m := range q.members {
-		if m.worksOn(t) {
+		if m.worksOn(t) && !m.isSession() {
 			d.members++
 		}
 	}

@@ -38,6 +38,7 @@ func (q *Queue) round() (hasMembers bool) {
 	q.tendAll()
 	q.budget = fullBudget
 	q.serving = q.assign()
+	q.endLastLooks()
 	hasUnread := q.readAheadForIDs()
 	if hasUnread || len(q.tending) > 0 {
 		q.wake()
@@ -162,7 +163,11 @@ func (r *request) fill() (foundNone bool) {
 		if !r.wantsMore() || len(r.leases) > 0 && m.queue.readBytes >= maxReadBytes {
 			return false
 		}
+		before := len(r.leases)
 		found := r.leaseFrom(m.topics[m.turn])
+		if found && len(r.leases) == before {
+			return false // the job is for the next request, so its topic keeps the turn
+		}
 		if !found || !m.prioritize {
 			m.turn = (m.turn + 1) % len(m.topics)
 		}
@@ -176,8 +181,14 @@ func (r *request) fill() (foundNone bool) {
 }
 
 // leaseFrom leases one job of the topic, and reports whether there was one. It parks the partitions that have none.
+// A job that does not fit into a session's set is found, but not leased.
 func (r *request) leaseFrom(t *topic) bool {
-	for len(t.active) > 0 {
+	for {
+		i := slices.IndexFunc(t.active, r.wants)
+		if i < 0 {
+			return false
+		}
+		t.active[0], t.active[i] = t.active[i], t.active[0]
 		p := t.active[0]
 		c, ok := p.nextJob()
 		if !ok {
@@ -186,6 +197,9 @@ func (r *request) leaseFrom(t *topic) bool {
 			continue
 		}
 
+		if !r.makeRoomFor(p, c.job) {
+			return true
+		}
 		r.lease(p, c, false)
 		keepsTurn := p.current != nil && p.queue.heldBytes > maxHeldBytes
 		if len(t.active) > 1 && !keepsTurn {
@@ -193,5 +207,4 @@ func (r *request) leaseFrom(t *topic) bool {
 		}
 		return true
 	}
-	return false
 }

@@ -20,6 +20,7 @@
 //   - A chore is one small step of the work that no caller asks for, such as making a job ready (chores.go).
 //   - A round is one pass of the dispatcher: do chores, lease jobs, store their attempts with one sync, hand them out.
 //   - A suspect is a job that was in work during repeated crashes: perhaps a poison message (crashes.go).
+//   - A guest is a worker in another process (guest.go). A session holds its jobs (session.go).
 //
 // Invariants
 //
@@ -34,7 +35,7 @@
 //   - Memory follows the leases, not the backlog. Each holder of the lock does a bounded amount of work; see budget.
 //   - A key has held jobs only while all its places are taken, or one is about to be passed on (keys.go).
 //   - At most one open job has a given id (ids.go).
-//   - A crash makes a job dead only if the job had been delivered alone.
+//   - A crash, or the silence of a guest, makes a job dead only if the job had been delivered alone.
 //   - Leases and delays follow the monotonic clock. The wall clock carries a delay over a restart, and cannot make
 //     what is left of it longer than the whole. Due times, and how long ids and dead jobs are kept, follow the wall
 //     clock.

@@ -302,9 +302,9 @@ func (q *Queue) SetPaused(ctx context.Context, paused bool) error {
 	if err := q.lockWithin(ctx); err != nil {
 		return err
 	}
-	if q.settings.MaxAttempts == 0 {
+	if err := q.checkSettingsKnown(); err != nil {
 		q.unlock()
-		return fmt.Errorf("%w: the settings of queue %q; open it to store them again", kafka.ErrCorrupt, q.name)
+		return err
 	}
 	q.settings.Paused = paused
 	q.settingsUnsaved = true

@@ -25,20 +25,21 @@ type Lease struct {
 	Attempt       int32
 	FirstDeadline time.Time // its end unless it is renewed; in a Pool, the end of the handler's time
 
-	record    *Record // until TakeRecord
-	member    *Member
-	pool      *Pool // nil: it is from Member.Acquire
-	partition *partition
-	before    *meta.Job // the job in the book, which Return puts back; nil: it is plain
-	key       int64     // these two are for the book, should a plain job fail
-	timestamp int64
-	deadline  time.Time
-	started   time.Duration // when it was handed out, since clock.began
-	timer     *wheel.Timer  // nil in a Pool
-	handedOut bool
-	overrun   bool
-	revoked   bool // the partition has forgotten the attempt
-	ended     bool
+	record     *Record // until TakeRecord
+	member     *Member
+	pool       *Pool // nil: it is from Member.Acquire
+	partition  *partition
+	before     *meta.Job // the job in the book, which Return puts back; nil: it is plain
+	key        int64     // these two are for the book, should a plain job fail
+	timestamp  int64
+	deadline   time.Time
+	started    time.Duration // when it was handed out, since clock.began
+	timer      *wheel.Timer  // nil in a Pool
+	handedOut  bool
+	overrun    bool
+	hasCompany bool // its session has had other jobs with it
+	revoked    bool // the partition has forgotten the attempt
+	ended      bool
 
 	cancelled atomic.Bool
 	interrupt atomic.Pointer[context.CancelCauseFunc]
@@ -79,10 +80,17 @@ func (r *request) lease(p *partition, c candidate, alone bool) {
 
 	r.leases = append(r.leases, l)
 	r.member.pacer.Start(q.now.Time)
+	r.member.inWork++
 	q.leases[leaseKey{p, l.Offset}] = l
+	if r.order != nil {
+		r.noteInSession(l)
+	}
 }
 
 func (l *Lease) queue() *Queue { return l.partition.queue }
+
+// TopicID returns the id of the job's topic. Its name may have passed to another topic since.
+func (l *Lease) TopicID() meta.TopicID { return l.partition.id.Topic }
 
 // JobID returns the id of the job, or "".
 func (l *Lease) JobID() string {
@@ -141,7 +149,8 @@ type Answer struct {
 	Delay   time.Duration // for Release and Snooze
 	Reason  string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
 
-	given time.Duration // since clock.began, if it is applied later; else 0
+	given  time.Duration // since clock.began, if it is applied later; else 0
+	spared bool          // a Release does not use up the last attempt
 }
 
 // Answer applies all answers or none, and returns the commit that will store them. Queue.Hurry starts that at once.
@@ -159,12 +168,16 @@ func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 			return nil, err
 		}
 	}
+	return q.applyAnswers(answers), nil
+}
 
+// applyAnswers ends leases that hold, and returns the commit that will store that.
+func (q *Queue) applyAnswers(answers []Answer) *Commit {
 	q.findDuplicatesOf(answers)
 	for _, a := range answers {
 		a.Lease.end(a)
 	}
-	return q.commitWithin(commitDelay), nil
+	return q.commitWithin(commitDelay)
 }
 
 // findDuplicatesOf precedes the end of leases. A job with an id stays open until the records that were produced meanwhile
@@ -241,24 +254,28 @@ func (l *Lease) endIfLate() {
 		return
 	}
 	q.counts.Expired++
-	l.end(Answer{Verdict: Release, Reason: "the lease ran out"})
+	l.endUnanswered(reasonExpired)
 }
 
 // giveBack returns the jobs of the chosen leases that have been handed out, in the order of their offsets. It fails the
 // attempt of one whose timer is about to do that.
 func (q *Queue) giveBack(chosen func(*Lease) bool) {
 	q.applyAccepts()
-	var leases []*Lease
+	for _, l := range q.handedOut(chosen) {
+		l.endIfLate()
+		l.end(Answer{Verdict: Return})
+	}
+}
+
+// handedOut returns the chosen leases that have been handed out, by offset.
+func (q *Queue) handedOut(chosen func(*Lease) bool) (leases []*Lease) {
 	for _, l := range q.leases {
 		if l.handedOut && chosen(l) {
 			leases = append(leases, l)
 		}
 	}
 	slices.SortFunc(leases, func(a, b *Lease) int { return cmp.Compare(a.Offset, b.Offset) })
-	for _, l := range leases {
-		l.endIfLate()
-		l.end(Answer{Verdict: Return})
-	}
+	return leases
 }
 
 // revoke ends the lease without an effect on its job.
@@ -274,6 +291,7 @@ func (l *Lease) end(a Answer) {
 	}
 	q := l.queue()
 	l.ended = true
+	l.member.inWork--
 	delete(q.leases, leaseKey{l.partition, l.Offset})
 	if l.timer != nil {
 		q.clock.cancel(l.timer)

@@ -30,6 +30,11 @@ type Member struct {
 	paceAt     time.Time // when that fires
 	left       bool      // Leave has been called
 	draining   bool      // it acquires no more
+	inWork     int       // its leases
+
+	guest     *Guest // nil unless it is from Invite
+	sessionOf string // the guest's id, if it is a Session's
+	trial     *Lease // a session's last job that it had to hold alone
 }
 
 func newMember(q *Queue, topics []string, options MemberOptions) *Member {
@@ -53,6 +58,12 @@ type request struct {
 	done   chan struct{} // capacity 1; gets a value after it has ended
 
 	unlisted bool // see unlist
+
+	// For a call of Session.Take.
+	order      *Order
+	bytes      int  // of the records
+	isLastLook bool // see askForLastLook
+	timedOut   bool
 }
 
 // Queue returns the member's queue.
@@ -158,6 +169,7 @@ func (r *request) handOut(now time.Time) {
 	q := r.member.queue
 	for _, l := range r.leases {
 		l.handedOut = true
+		l.hasCompany = r.order != nil && len(r.leases) > 1
 		l.noteStart(now)
 		if r.pool != nil {
 			r.pool.start(l, now)
@@ -246,6 +258,9 @@ func (m *Member) leave() {
 	m.left = true
 	q.giveBack(func(l *Lease) bool { return l.member == m })
 	delete(q.members, m)
+	if m.isSession() {
+		q.sessions--
+	}
 
 	if len(q.members) == 0 { // an idle queue watches nothing and holds no batch
 		q.wallWatch.stop()

@@ -25,7 +25,7 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]int64) error 
 		return err
 	}
 	defer q.unlockAndSave()
-	if len(q.members) > 0 {
+	if q.memberCount() > 0 {
 		return fmt.Errorf("%w: queue %q is open", kafka.ErrGroupNotEmpty, q.name)
 	}
 	if err := q.checkRemovalsStored(); err != nil {
@@ -36,6 +36,7 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]int64) error 
 	for tp := range offsets {
 		names = append(names, tp.Topic)
 	}
+	q.endSessions(names)
 	q.addTopics(names)
 	restarted := map[*topic]int{}
 	for tp := range offsets {
@@ -83,10 +84,11 @@ func (q *Queue) dropTopics(names []string) error {
 	defer q.unlock()
 	isNamed := func(name string) bool { return slices.Contains(names, name) }
 	for m := range q.members {
-		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 {
+		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 && !m.isSession() {
 			return fmt.Errorf("%w: queue %q is open on topic %q", kafka.ErrGroupSubscribed, q.name, m.topicNames[i])
 		}
 	}
+	q.endSessions(names)
 
 	for _, name := range names {
 		t := q.topics[name]

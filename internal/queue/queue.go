@@ -36,6 +36,7 @@ type Queue struct {
 	settings meta.Queue
 	topics   map[string]*topic
 	members  map[*Member]struct{}
+	sessions int // among the members
 	counts   Counts
 	times    Times
 	now      instant // see begin
@@ -313,47 +314,66 @@ func (q *Queue) partitions() (partitions []*partition) {
 	return partitions
 }
 
-// Use returns the queue's settings, whose Topics must not be changed, and the number of its members.
+// Use returns the queue's settings, which must not be changed, and the number of its members.
 func (q *Queue) Use() (settings meta.Queue, members int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.settings, len(q.members)
+	return q.settings, q.memberCount()
 }
+
+// memberCount returns the number of members that keep the queue open. Sessions do not.
+func (q *Queue) memberCount() int { return len(q.members) - q.sessions }
 
 // sortedSet returns the names of all lists, sorted and without duplicates.
 func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
-// join adds a member. Its settings replace the queue's, except that topics are only ever added and a pause stays.
+// join adds a member. Its settings replace the queue's, except that topics are only ever added, and that a pause and
+// what only Kafka clients can set stay.
 func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error) {
 	q.mu.Lock()
 	defer q.unlock()
-	for m := range q.members {
-		if slices.Contains(m.topicNames, settings.DeadLetter) { // each copy could die and be copied again
-			return nil, fmt.Errorf("%w: queue %q is open on its DeadLetter %q", kafka.ErrInvalidConfig, q.name,
-				settings.DeadLetter)
-		}
-	}
-	if err := q.checkRemovalsStored(); err != nil {
+	if err := cmp.Or(q.checkDeadLetter(settings.DeadLetter), q.checkRemovalsStored()); err != nil {
 		return nil, err
 	}
 
 	m := newMember(q, settings.Topics, options)
-	q.members[m] = struct{}{}
+	q.members[m] = struct{}{} // before the partitions are read, which set their timers only for members
 	settings.Paused = q.settings.Paused
+	settings.GroupConfig = q.settings.GroupConfig
 	settings.Topics = q.settings.Topics
 	q.settings = settings
 
 	q.begin()
 	q.addTopics(m.topicNames)
-	for _, p := range q.partitions() {
-		p.resume()
+	q.enter(m)
+	return m, nil
+}
+
+// enter makes m a member. Its topics are the queue's already.
+func (q *Queue) enter(m *Member) {
+	q.members[m] = struct{}{}
+	if m.isSession() {
+		q.sessions++
 	}
 	for _, name := range m.topicNames {
 		m.topics = append(m.topics, q.topics[name])
 	}
-	return m, nil
+	for _, p := range q.partitions() {
+		p.resume()
+	}
+	q.wake()
+}
+
+// checkDeadLetter refuses a dead-letter topic that a member works on: each copy could die and be copied again.
+func (q *Queue) checkDeadLetter(topic string) error {
+	for m := range q.members {
+		if slices.Contains(m.topicNames, topic) {
+			return fmt.Errorf("%w: queue %q is open on its DeadLetter %q", kafka.ErrInvalidConfig, q.name, topic)
+		}
+	}
+	return nil
 }
 
 // addTopics makes the topics the queue's, as far as they are not.
@@ -370,7 +390,7 @@ func (q *Queue) addTopics(names []string) {
 func (q *Queue) hasMembers() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.members) > 0
+	return q.memberCount() > 0
 }
 
 // rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded. Books that a

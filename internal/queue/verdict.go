@@ -86,6 +86,9 @@ func (p *partition) afterAttempt(old, job meta.Job, a Answer) {
 	job.Crashes = 0
 	job.Alone = false
 	job.Draining = false
+	if a.spared && q.exhausted(job.Attempts) {
+		job.Attempts = q.settings.MaxAttempts - 1
+	}
 
 	switch {
 	case a.Verdict == Snooze:

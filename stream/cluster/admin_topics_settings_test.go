@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -171,8 +170,6 @@ func TestRefusals(t *testing.T) {
 		kit.Check(t, a.CreateTopic(ctx, "a.b", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
 		_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Visibility: stream.Durable})
 		is(t, "Durable", err, either(c, nil, stream.ErrUnsupported))
-		_, err = c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"a.b"}})
-		kit.Eq(t, "queues are unsupported", errors.Is(err, stream.ErrUnsupported), on(t, "wire"))
 		_, err = c.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", Topics: []string{"a.b"}, SessionTimeout: time.Second})
 		is(t, "a short session", err, either(c, nil, stream.ErrInvalidConfig))
 		if on(t, "kafka") {

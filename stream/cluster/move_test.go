@@ -110,14 +110,17 @@ func TestMoveQueue(t *testing.T) {
 		e := streamtest.New(t)
 		create(t, e, "jobs", 1)
 		streamtest.Produce(t, e, "jobs", "done")
-		headers := []stream.Header{stream.JobID("a"), stream.NotBefore(time.Now().Add(time.Hour))}
+		delay := time.Hour
+		if on(t, "wire") { // it keeps the due time
+			delay = hang / 2
+		}
+		headers := []stream.Header{stream.JobID("a"), stream.NotBefore(time.Now().Add(delay))}
 		streamtest.ProduceRecords(t, e, "jobs", stream.Record{Value: []byte("open"), Headers: headers})
 		config := stream.QueueConfig{Group: "moved-queue", Topics: []string{"jobs"}}
 		q := kit.Must(e.NewQueue(ctx, config))(t)
 		kit.Check(t, errors.Join(q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...), q.Close(ctx)))
 		_, err := cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true})
-		if on(t, "wire") || *kafkaVersion != "" && err != nil {
-			is(t, "switch", err, stream.ErrUnsupported)
+		if on(t, "kafka") && errors.Is(err, stream.ErrUnsupported) {
 			kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
 			return
 		}

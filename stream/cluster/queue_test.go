@@ -20,9 +20,6 @@ import (
 // withQueues runs a scenario on the backends that have queues. Topic t exists, and the queue's name is new.
 func withQueues(t *testing.T, s func(t *testing.T, c stream.Client, cfg stream.QueueConfig)) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
-		if on(t, "wire") {
-			t.Skip("stream/wire has no share groups")
-		}
 		create(t, c, "t", 2)
 		s(t, c, stream.QueueConfig{
 			Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}, MaxAttempts: 3, Lease: 15 * time.Second,

@@ -46,7 +46,7 @@ var coreAPIs = []api{
 var apis [kmsg.MaxKey + 1]*api
 
 func init() {
-	for _, a := range slices.Concat(coreAPIs, groupAPIs, offsetAPIs, txnAPIs, adminAPIs, securityAPIs, configAPIs) {
+	for _, a := range slices.Concat(coreAPIs, groupAPIs, offsetAPIs, txnAPIs, adminAPIs, securityAPIs, configAPIs, shareAPIs) {
 		apis[a.key] = &a
 	}
 }
@@ -59,7 +59,8 @@ func findAPI(key int16) *api {
 	return apis[key]
 }
 
-func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+func (c *conn) apiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+	c.isFranzGo = c.isFranzGo || req.ClientSoftwareName == "kgo"
 	for _, a := range apis {
 		if a != nil {
 			resp.ApiKeys = append(resp.ApiKeys,
@@ -77,6 +78,7 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 	}
 	feature("transaction.version", 2) // clients take a new producer epoch for each transaction (KIP-890)
 	feature("group.version", 1)       // KIP-848
+	feature("share.version", 2)       // KIP-932, with dead-letter topics
 }
 
 // unsupportedResponse returns the response that says UNSUPPORTED_VERSION. It returns nil if the response is unknown, or

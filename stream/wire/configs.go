@@ -76,7 +76,9 @@ func (c *conn) entriesOf(r resource) ([]configEntry, error) {
 			return c.brokerEntries(), nil
 		}
 		return nil, refusef(kerr.InvalidRequest, "the only broker has the id %d", nodeID)
-	case kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics, kmsg.ConfigResourceTypeGroupConfig:
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return c.groupEntries(r.name)
+	case kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics:
 		return nil, nil
 	}
 	return nil, refusef(kerr.InvalidRequest, "unknown resource type %d", r.kind)
@@ -118,8 +120,11 @@ func (c *conn) editResources(edits []resourceEdit, replace, dryRun bool) (out []
 
 // editResource makes all of the changes or none.
 func (c *conn) editResource(r *resourceEdit, replace, dryRun bool) error {
+	if r.ResourceType == kmsg.ConfigResourceTypeGroupConfig {
+		return c.editGroup(r, replace, dryRun)
+	}
 	if r.ResourceType != kmsg.ConfigResourceTypeTopic {
-		return refusef(kerr.InvalidRequest, "only the settings of topics can be changed")
+		return refusef(kerr.InvalidRequest, "only the settings of topics and share groups can be changed")
 	}
 	return c.b.EditTopic(r.ResourceName, dryRun, func(s *broker.TopicSpec) error {
 		if replace {
@@ -197,5 +202,8 @@ func (c *conn) listConfigResources(req *kmsg.ListConfigResourcesRequest, resp *k
 	add(kmsg.ConfigResourceTypeBroker, strconv.Itoa(nodeID))
 	for _, name := range c.topicNames() {
 		add(kmsg.ConfigResourceTypeTopic, name)
+	}
+	for _, q := range c.shareGroups() {
+		add(kmsg.ConfigResourceTypeGroupConfig, q.Name())
 	}
 }

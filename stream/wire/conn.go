@@ -39,6 +39,7 @@ type conn struct {
 	clientHost string             // in Kafka's form: "/127.0.0.1"
 	host       string             // the address to advertise
 	port       int32
+	isFranzGo  bool // see verdictOfRelease
 
 	nc     net.Conn
 	hangUp context.CancelFunc // ends ctx, which closes nc
@@ -47,6 +48,7 @@ type conn struct {
 
 	frame    *[]byte       // holds the current request, if it is large
 	reserved int           // its share of decodeMemory
+	copied   int           // its response's share of fetchMemory
 	pause    time.Duration // see throttle
 
 	newcomer   *list.Element // in Server.mu.unused; nil after settle
@@ -57,6 +59,8 @@ type conn struct {
 
 	acker   acker
 	fetcher fetcher
+
+	hasShareSessions bool // it has opened one
 }
 
 // serve runs a connection to its end.
@@ -64,6 +68,7 @@ func (c *conn) serve() {
 	nc := c.nc // without TLS
 	defer nc.Close()
 	defer c.settle()
+	defer c.endShareSessions()
 	defer c.hangUp()
 	defer context.AfterFunc(c.ctx, func() { _ = nc.Close() })()
 	defer c.stopAcker()
@@ -235,6 +240,8 @@ func (c *conn) reserve(b *budget, n int) error {
 }
 
 func (c *conn) releaseFrame() {
+	c.fetchMemory.release(c.copied)
+	c.copied = 0
 	if c.frame != nil {
 		c.requestMemory.release(len(*c.frame))
 		c.decodeMemory.release(c.reserved)
@@ -285,8 +292,8 @@ func (c *conn) handle(h header, body []byte) error {
 	if err := decodeRequest(req, h.version, bytes.Clone(body)); err != nil {
 		return err
 	}
-	if k := kmsg.Key(h.key); k == kmsg.JoinGroup || k == kmsg.SyncGroup {
-		c.releaseFrame() // the members that this one waits for need memory too
+	if k := kmsg.Key(h.key); k == kmsg.JoinGroup || k == kmsg.SyncGroup || k == kmsg.ShareFetch {
+		c.releaseFrame() // the members or producers that this one waits for need memory too
 	}
 	resp := req.ResponseKind()
 	c.watch()

@@ -69,11 +69,11 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 	resp.NodeID = nodeID
 	resp.Host = c.host
 	resp.Port = c.port
-	if t := req.CoordinatorType; t != 0 && t != 1 {
+	if t := req.CoordinatorType; t != 0 && t != 1 && (t != 2 || req.Version < 6) { // group, transaction, share
 		resp.NodeID = -1
 		resp.Host = ""
 		resp.Port = -1
-		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, new("only groups and transactions have a coordinator")
+		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, new("unknown type of coordinator")
 	}
 	for _, key := range req.CoordinatorKeys {
 		resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{

@@ -118,6 +118,10 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 			})
 		}
 	}
+	// An older client cannot see the type, and would take a queue for a consumer group.
+	if req.Version >= 5 && hasType(shareType) {
+		resp.Groups = append(resp.Groups, c.listedShareGroups(hasState)...)
+	}
 }
 
 // lowered changes words to lower case, in place.
@@ -131,7 +135,9 @@ func lowered(words []string) []string {
 func (c *conn) deleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	for _, name := range distinct(req.Groups) {
 		err := c.ctx.Err()
-		if err == nil {
+		if queues := c.b.Queues(); err == nil && queues.Has(name) {
+			err = queues.Delete(c.ctx, name)
+		} else if err == nil {
 			err = c.b.DeleteGroup(name)
 		}
 		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err)})

@@ -389,7 +389,8 @@ func TestHeartbeatLimits(t *testing.T) {
 			d.want(d.join("a", byRegexp(expr)), "INVALID_REGULAR_EXPRESSION")
 		}
 		kit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "g", Topics: []string{"t"}}))(t)
-		d.want(d.join("a")+d.list(5, "", ""), "GROUP_ID_NOT_FOUND")
+		d.want(d.join("a")+d.list(4, "", ""), "GROUP_ID_NOT_FOUND")
+		d.want(d.list(5, "", ""), "share Stable")
 	})
 }
 

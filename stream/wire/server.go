@@ -43,6 +43,8 @@ type Server struct {
 	produceQuota, fetchQuota quota
 	turns                    [turnKinds]chan struct{}
 	sessionIDs               atomic.Int32
+	shareMembers             shareMembers
+	shareSessions            shareSessions
 
 	warnings struct {
 		sync.Mutex
@@ -150,6 +152,7 @@ func (s *Server) Addr() string {
 func (s *Server) Close() error {
 	err := s.close()
 	s.running.Wait()
+	s.shareMembers.removeAll()
 	s.b.DetachServer(s)
 	return err
 }

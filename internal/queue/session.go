@@ -1,0 +1,295 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// A guest fetches jobs in sets, ahead of its work, and its process is not this one. So:
+//
+//   - A crash of this process counts against none of its jobs.
+//   - If it leaves jobs without an answer, each has used an attempt, though at most one is to blame. They come in ever
+//     smaller sets. The last attempt is a trial, which a session has alone. Only a job that was alone dies of silence.
+
+// Session holds the jobs of a guest, and knows them by their offsets. Kafka calls it a share session. It does not keep
+// the queue open: a change that needs a queue without members ends it. Its methods are safe for concurrent use, and
+// return kafka.ErrClosed after its end.
+type Session struct{ member *Member }
+
+const (
+	// Each lease takes memory. A session holds at most maxSessionLeases, or fewSessionLeases in a crowded queue.
+	maxSessionLeases = 10_000
+	fewSessionLeases = 10
+	crowdedLeases    = 100_000
+
+	// firstRetrySet is the most jobs in a set with one whose first attempt had no answer.
+	firstRetrySet = 32
+
+	reasonExpired = "the lease ran out"
+	reasonGone    = "the worker's connection was lost"
+)
+
+// OpenSession opens a session for the guest with that id, which is not "" and need not be a member. Close or Abandon
+// must follow.
+func (q *Queue) OpenSession(guestID string) (*Session, error) {
+	if err := q.lock(); err != nil {
+		return nil, err
+	}
+	defer q.unlock()
+	if err := q.checkSettingsKnown(); err != nil {
+		return nil, err
+	}
+	m := newMember(q, nil, MemberOptions{})
+	m.sessionOf = guestID
+	q.enter(m)
+	return &Session{m}, nil
+}
+
+func (m *Member) isSession() bool { return m.sessionOf != "" }
+
+// Queue returns the session's queue.
+func (s *Session) Queue() *Queue { return s.member.queue }
+
+// Close ends the session. Its jobs get their attempts back. It is idempotent.
+func (s *Session) Close() { s.member.Leave() }
+
+// Abandon ends the session of a guest that is gone. Its jobs have failed their attempts. It is idempotent.
+func (s *Session) Abandon() {
+	m := s.member
+	q := m.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if m.left {
+		return
+	}
+	q.begin()
+	leases := q.handedOut(func(l *Lease) bool { return l.member == m })
+	for _, l := range leases {
+		l.hasCompany = l.hasCompany || len(leases) > 1
+		l.endUnanswered(reasonGone)
+	}
+	m.leave()
+}
+
+// endSessions ends the sessions that have asked for one of the topics.
+func (q *Queue) endSessions(topics []string) {
+	isNamed := func(name string) bool { return slices.Contains(topics, name) }
+	for m := range q.members {
+		if m.isSession() && slices.ContainsFunc(m.topicNames, isNamed) {
+			m.leave()
+		}
+	}
+}
+
+// endUnanswered fails the attempt of a lease whose holder has said nothing.
+func (l *Lease) endUnanswered(reason string) {
+	l.end(Answer{Verdict: Release, Reason: reason, spared: l.hasCompany})
+}
+
+// Order says what a session asks for.
+type Order struct {
+	// Partitions has the wanted partitions by topic. Those that the queue does not have are ignored. It must not change.
+	Partitions map[string]map[int32]bool
+	MaxJobs    int // at least 1
+	MaxBytes   int // no job is added once the records have this size
+	Wait       time.Duration
+}
+
+// Take returns jobs once their attempts are durable. It returns none if there are none within the order's wait, which
+// does not include the sync. Errors: kafka.ErrClosed; ctx's.
+func (s *Session) Take(ctx context.Context, o Order) ([]*Lease, error) {
+	m := s.member
+	q := m.queue
+	if err := q.lock(); err != nil {
+		return nil, kafka.ErrClosed
+	}
+	m.workOn(o.Partitions)
+	r := &request{
+		member: m, max: min(o.MaxJobs, m.room()), order: &o, isLastLook: o.Wait <= 0, ctx: ctx,
+		done: make(chan struct{}, 1),
+	}
+	if !r.submit() {
+		return nil, kafka.ErrClosed
+	}
+
+	if o.Wait > 0 {
+		defer time.AfterFunc(o.Wait, r.askForLastLook).Stop()
+	}
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		if err := r.giveUp(); err != nil {
+			return nil, err
+		}
+	}
+	if len(r.leases) == 0 && !r.timedOut {
+		return nil, kafka.ErrClosed
+	}
+	return r.leases, nil
+}
+
+// workOn sets a session's topics to those of the queue that it asks for.
+func (m *Member) workOn(wanted map[string]map[int32]bool) {
+	q := m.queue
+	m.topicNames = nil
+	m.topics = nil
+	for _, name := range q.settings.Topics {
+		if len(wanted[name]) > 0 && name != q.settings.DeadLetter {
+			m.topicNames = append(m.topicNames, name)
+			m.topics = append(m.topics, q.topics[name])
+		}
+	}
+	if m.turn >= len(m.topics) {
+		m.turn = 0
+	}
+}
+
+// room returns how many more jobs a session may hold.
+func (m *Member) room() int {
+	switch {
+	case m.trial != nil && !m.trial.ended:
+		return 0
+	case len(m.queue.leases) > crowdedLeases:
+		return max(fewSessionLeases-m.inWork, 0)
+	}
+	return max(maxSessionLeases-m.inWork, 0)
+}
+
+// askForLastLook has the next round end the request if it finds no job. A request that simply gave up would lose the
+// jobs whose attempts are being stored, and so never get one from a disk that is slower than its wait.
+func (r *request) askForLastLook() {
+	q := r.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !r.ended {
+		r.isLastLook = true
+		q.wake()
+	}
+}
+
+// endLastLooks ends the requests that assign has left without jobs, and that wait no longer.
+func (q *Queue) endLastLooks() {
+	if q.sessions == 0 {
+		return
+	}
+	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
+		if r.isLastLook {
+			r.timedOut = true
+			r.cancel()
+		}
+		return r.isLastLook
+	})
+}
+
+// wants reports whether the request takes jobs of a partition of its member's topics.
+func (r *request) wants(p *partition) bool {
+	return r.order == nil || r.order.Partitions[p.tp.Topic][p.tp.Partition]
+}
+
+// makeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
+// does not fit is the first of the next set.
+func (r *request) makeRoomFor(p *partition, job *meta.Job) bool {
+	if r.order == nil || !wasUnanswered(job) {
+		return true
+	}
+	limit := max(firstRetrySet>>(2*max(min(job.Attempts, 8)-1, 0)), 1)
+	if p.queue.exhausted(job.Attempts + 1) {
+		limit = 1
+	}
+	if len(r.leases) >= limit {
+		r.max = len(r.leases)
+		p.waitedLast = false
+		return false
+	}
+	r.max = min(r.max, limit)
+	return true
+}
+
+// wasUnanswered reports whether a job, which may be nil, has last failed by silence.
+func wasUnanswered(job *meta.Job) bool {
+	return job != nil && (job.Reason == reasonExpired || job.Reason == reasonGone)
+}
+
+// noteInSession follows the leasing of a job to a session's request.
+func (r *request) noteInSession(l *Lease) {
+	l.markDraining()
+	r.bytes += l.record.Size()
+	if r.bytes >= r.order.MaxBytes {
+		r.max = len(r.leases)
+	}
+	if wasUnanswered(l.before) && l.queue().exhausted(l.Attempt) {
+		r.member.trial = l
+	}
+}
+
+// Return gives back jobs that Take has returned, and that have not reached the guest.
+func (s *Session) Return(leases []*Lease) {
+	q := s.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.begin()
+	for _, l := range leases {
+		l.end(Answer{Verdict: Return})
+	}
+}
+
+// InWork returns the number of jobs that the session holds.
+func (s *Session) InWork() int {
+	q := s.member.queue
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return s.member.inWork
+}
+
+// Acknowledgement is a guest's word on the offsets from First to Last.
+type Acknowledgement struct {
+	First, Last int64
+	Renew       bool // restarts the leases, in place of a verdict
+	Verdict     Verdict
+	Reason      string // see Answer
+}
+
+// Acknowledge applies all acknowledgements or none. They are in ascending order and do not overlap. It returns the
+// commit that will store them, or nil if they only renew. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []Acknowledgement) (*Commit, error) {
+	m := s.member
+	q := m.queue
+	q.mu.Lock()
+	defer q.unlock()
+	if m.left {
+		return nil, kafka.ErrClosed
+	}
+	q.begin()
+
+	p := q.partition(tp)
+	var answers []Answer
+	var renewed []*Lease
+	for _, ack := range acks {
+		// The first offset without a lease ends this, however wide the range is.
+		for offset := ack.First; offset <= ack.Last; offset++ {
+			l := q.leases[leaseKey{p, offset}]
+			if l == nil || l.member != m || !l.handedOut || !q.now.Before(l.deadline) {
+				return nil, fmt.Errorf("%w: the member does not hold offset %d of %s", kafka.ErrLeaseLost, offset, tp)
+			}
+			if ack.Renew {
+				renewed = append(renewed, l)
+			} else {
+				answers = append(answers, Answer{Lease: l, Verdict: ack.Verdict, Reason: ack.Reason})
+			}
+		}
+	}
+
+	// A cancelled job is renewed too. The guest cannot be told, and goes on, so the job keeps the place of its key.
+	for _, l := range renewed {
+		l.extend(q.now.Time)
+	}
+	if len(answers) == 0 {
+		return nil, nil
+	}
+	return q.applyAnswers(answers), nil
+}

@@ -1,0 +1,257 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+)
+
+// groupSetting is one of Kafka's settings of a share group, or the engine's own.
+type groupSetting struct {
+	kind     kmsg.ConfigType
+	standard string // the default; see also groupDefault
+	valid    func(value string) bool
+	// These two are set if the setting is one of the queue's own, which its program sets too.
+	get func(q meta.Queue) string
+	set func(q *meta.Queue, value string)
+}
+
+const (
+	attemptsSetting   = "share.delivery.count.limit"
+	leaseSetting      = "share.record.lock.duration.ms"
+	deadLetterSetting = "errors.deadletterqueue.topic.name"
+	resetSetting      = "share.auto.offset.reset"
+	renewSetting      = "share.renew.acknowledge.enable"
+	timeoutSetting    = "share.session.timeout.ms"
+	intervalSetting   = "share.heartbeat.interval.ms"
+
+	maxMillis = math.MaxInt64 / int64(time.Millisecond)
+)
+
+var groupSettings = map[string]groupSetting{
+	attemptsSetting: {
+		kind: anInt, standard: "5", valid: numberIn(1, math.MaxInt32),
+		get: func(q meta.Queue) string {
+			if q.MaxAttempts < 0 { // no limit
+				return fmt.Sprint(math.MaxInt32)
+			}
+			return fmt.Sprint(q.MaxAttempts)
+		},
+		set: func(q *meta.Queue, v string) { q.MaxAttempts = int32(numberOf(v)) },
+	},
+	leaseSetting: {
+		kind: anInt, standard: "30000", valid: numberIn(1, math.MaxInt32),
+		get: func(q meta.Queue) string { return fmt.Sprint(lockTimeout(q)) },
+		set: func(q *meta.Queue, v string) { q.Lease = millisOf(v) },
+	},
+	deadLetterSetting: {
+		kind: aString, valid: func(v string) bool { return v == "" || kafka.CheckTopicName(v) == nil },
+		get: func(q meta.Queue) string { return q.DeadLetter },
+		set: func(q *meta.Queue, v string) { q.DeadLetter = v },
+	},
+	"runnel.per.key": {
+		kind: anInt, standard: "0", valid: numberIn(0, math.MaxInt32),
+		get: func(q meta.Queue) string { return fmt.Sprint(q.PerKey) },
+		set: func(q *meta.Queue, v string) { q.PerKey = int32(numberOf(v)) },
+	},
+	"runnel.dedup.window.ms": {
+		kind: aLong, standard: "0", valid: numberIn(0, maxMillis),
+		get: func(q meta.Queue) string { return fmt.Sprint(q.DedupWindow.Milliseconds()) },
+		set: func(q *meta.Queue, v string) { q.DedupWindow = millisOf(v) },
+	},
+	"runnel.keep.dead.ms": {
+		kind: aLong, standard: "0", valid: numberIn(0, maxMillis),
+		get: func(q meta.Queue) string { return fmt.Sprint(q.KeepDead.Milliseconds()) },
+		set: func(q *meta.Queue, v string) { q.KeepDead = millisOf(v) },
+	},
+
+	resetSetting:    {kind: aString, valid: isReset},
+	renewSetting:    {kind: aBool, standard: "true", valid: isBool},
+	timeoutSetting:  {kind: anInt, valid: numberIn(100, (30 * time.Minute).Milliseconds())},
+	intervalSetting: {kind: anInt, valid: numberIn(1, math.MaxInt32)},
+
+	// These are stored and have no effect. Their defaults say what the engine does.
+	"errors.deadletterqueue.copy.record.enable": {kind: aBool, standard: "true", valid: isBool},
+	"share.assignment.interval.ms":              {kind: anInt, standard: "0", valid: numberIn(-1, math.MaxInt32)},
+	"share.isolation.level": {
+		kind: aString, standard: "read_committed", valid: matches(`read_(un)?committed`),
+	},
+	"share.partition.max.record.locks": {
+		kind: anInt, standard: fmt.Sprint(math.MaxInt32), valid: numberIn(1, math.MaxInt32),
+	},
+}
+
+// numberOf and millisOf read a value that has been validated.
+func numberOf(value string) int64 {
+	n, _ := strconv.ParseInt(value, 10, 64)
+	return n
+}
+
+func millisOf(value string) time.Duration { return time.Duration(numberOf(value)) * time.Millisecond }
+
+// newShareGroup returns the settings of a queue that a client creates.
+func newShareGroup() meta.Queue {
+	settings := meta.Queue{GuestsOnly: true}
+	for _, s := range groupSettings {
+		if s.set != nil {
+			s.set(&settings, s.standard)
+		}
+	}
+	return settings
+}
+
+// groupDefault returns the value of a setting that is not set.
+func (c *conn) groupDefault(settings meta.Queue, name string) string {
+	switch name {
+	case resetSetting:
+		return defaultReset(settings)
+	case timeoutSetting:
+		return fmt.Sprint(c.o.ConsumerSessionTimeout.Milliseconds())
+	case intervalSetting:
+		return fmt.Sprint(c.o.heartbeatInterval().Milliseconds())
+	}
+	return groupSettings[name].standard
+}
+
+// groupValue returns the value of a setting that holds.
+func (c *conn) groupValue(settings meta.Queue, name string) string {
+	s := groupSettings[name]
+	if s.get != nil {
+		return s.get(settings)
+	}
+	if v, isSet := settings.GroupConfig[name]; isSet && s.valid(v) {
+		return v
+	}
+	return c.groupDefault(settings, name)
+}
+
+// shareTimes returns a group's session timeout, and an interval in which one lost heartbeat does no harm.
+func (c *conn) shareTimes(settings meta.Queue) (timeout, interval time.Duration) {
+	timeout = millisOf(c.groupValue(settings, timeoutSetting))
+	return timeout, min(millisOf(c.groupValue(settings, intervalSetting)), timeout/3)
+}
+
+func allowsRenewals(settings meta.Queue) bool {
+	return !strings.EqualFold(settings.GroupConfig[renewSetting], "false")
+}
+
+// groupEntries lists a group's settings, by name. A name that is not a queue's has the defaults, as in Kafka. What a
+// program has given its queue counts as set.
+func (c *conn) groupEntries(group string) (out []configEntry, err error) {
+	if group == "" {
+		return nil, refusef(kerr.InvalidRequest, "the group id is empty")
+	}
+	settings := newShareGroup()
+	if q := c.b.Queues().Queue(group); q != nil {
+		settings, _ = q.Use()
+	}
+	for _, name := range slices.Sorted(maps.Keys(groupSettings)) {
+		value, standard := c.groupValue(settings, name), c.groupDefault(settings, name)
+		e := configEntry{
+			Name: name, Value: &value, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig,
+			ConfigType: groupSettings[name].kind,
+		}
+		if _, isSet := settings.GroupConfig[name]; isSet || value != standard {
+			e.IsDefault = false
+			e.Source = kmsg.ConfigSourceGroupConfig
+			e.ConfigSynonyms = []configSynonym{{Name: name, Value: &value, Source: e.Source}}
+		}
+		e.ConfigSynonyms = append(e.ConfigSynonyms,
+			configSynonym{Name: name, Value: &standard, Source: kmsg.ConfigSourceDefaultConfig})
+		out = append(out, e)
+	}
+	return out, nil
+}
+
+// editGroup makes all of the changes or none. Settings are stored with a queue, so the first one creates it.
+func (c *conn) editGroup(r *resourceEdit, replace, dryRun bool) error {
+	group := r.ResourceName
+	if err := checkShareGroupName(group); err != nil {
+		return refusef(kerr.InvalidRequest, "%v", err)
+	}
+	if err := c.checkGroupEdits(r.Configs); err != nil {
+		return err
+	}
+	edit := func(settings *meta.Queue) error {
+		if replace { // only what clients have set, not what the program has
+			for name := range settings.GroupConfig {
+				editGroupSetting(settings, settingEdit{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
+			}
+		}
+		for _, e := range r.Configs {
+			editGroupSetting(settings, e)
+		}
+		return nil
+	}
+
+	if !c.b.Queues().Has(group) {
+		_, err := c.b.Queue(group)
+		if errors.Is(err, kafka.ErrInconsistentProtocol) {
+			return refusef(kerr.InvalidConfig, "%s is a consumer group; only share groups have settings", group)
+		}
+		setsAny := slices.ContainsFunc(r.Configs, func(e settingEdit) bool { return e.Op == kmsg.IncrementalAlterConfigOpSet })
+		if dryRun || !setsAny {
+			return nil
+		}
+	}
+	q, err := c.ensureShareGroup(group)
+	if err != nil {
+		return err
+	}
+	return q.Edit(c.ctx, dryRun, edit)
+}
+
+func (c *conn) checkGroupEdits(edits []settingEdit) error {
+	seen := seenSet[string]{}
+	for _, e := range edits {
+		s, known := groupSettings[e.Name]
+		v := strings.TrimSpace(orEmpty(e.Value))
+		switch {
+		case !seen.first(e.Name):
+			return refusef(kerr.InvalidRequest, "%s is changed more than once", e.Name)
+		case e.Op == kmsg.IncrementalAlterConfigOpDelete:
+		case !known:
+			return refusef(kerr.InvalidConfig, "Unknown group config name: %s; only share groups have settings", e.Name)
+		case e.Value == nil:
+			return refusef(kerr.InvalidRequest, "%s has no value", e.Name)
+		case e.Op != kmsg.IncrementalAlterConfigOpSet:
+			return refusef(kerr.InvalidConfig, "%s can only be set or deleted", e.Name)
+		case len(v) > maxSetting || !s.valid(v):
+			return refusef(kerr.InvalidConfig, "invalid value %.100q for %s", v, e.Name)
+		case e.Name == deadLetterSetting && v != "":
+			if _, err := c.b.Topic(v); err != nil {
+				return refusef(kerr.InvalidConfig, "the dead-letter topic %s does not exist", v)
+			}
+		}
+	}
+	return nil
+}
+
+// editGroupSetting applies a change that has been checked.
+func editGroupSetting(settings *meta.Queue, e settingEdit) {
+	s := groupSettings[e.Name]
+	value := s.standard
+	if e.Op == kmsg.IncrementalAlterConfigOpDelete {
+		delete(settings.GroupConfig, e.Name)
+	} else {
+		value = strings.TrimSpace(*e.Value)
+		if settings.GroupConfig == nil {
+			settings.GroupConfig = map[string]string{}
+		}
+		settings.GroupConfig[e.Name] = value
+	}
+	if s.set != nil {
+		s.set(settings, value)
+	}
+}

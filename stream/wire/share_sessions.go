@@ -1,0 +1,197 @@
+package wire
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// maxShareSessions limits a server's share sessions (group.share.max.share.sessions).
+const maxShareSessions = 2000
+
+// shareSessions is the share sessions of a server.
+type shareSessions struct {
+	mu  sync.Mutex // it comes before a queue's lock
+	all map[shareKey]*shareSession
+}
+
+// shareSession is the jobs that a member holds, and the partitions that it fetches from. Any connection may use it. It
+// ends with the one that has opened it.
+type shareSession struct {
+	key   shareKey
+	jobs  *queue.Session
+	owner *conn
+
+	// shareSessions.mu guards these.
+	epoch      int32 // of the next request
+	partitions sharePartitions
+	lastUsed   time.Time // when it last got or answered a job
+}
+
+// sharePartitions is a set of partitions by topic id.
+type sharePartitions map[[16]byte]map[int32]bool
+
+// set adds or removes partitions of one topic. It changes a copy of the topic's set, which a waiting request may read.
+func (s sharePartitions) set(topic [16]byte, partitions []int32, wanted bool) {
+	if !slices.ContainsFunc(partitions, func(n int32) bool { return s[topic][n] != wanted }) {
+		return
+	}
+	changed := map[int32]bool{}
+	maps.Copy(changed, s[topic])
+	for _, n := range partitions {
+		if wanted {
+			changed[n] = true
+		} else {
+			delete(changed, n)
+		}
+	}
+	s[topic] = changed
+}
+
+var errNoShareSession = refusef(kerr.ShareSessionNotFound, "the share session has ended, or was never opened")
+
+// openShareSession opens a member's session. It replaces an earlier one, whose jobs the client has forgotten.
+func (c *conn) openShareSession(key shareKey) (*shareSession, error) {
+	q, err := c.shareGroup(key.group)
+	if err != nil {
+		return nil, err
+	}
+	sessions := &c.shareSessions
+	sessions.mu.Lock()
+	defer sessions.mu.Unlock()
+	old := sessions.all[key]
+	if old == nil && len(sessions.all) >= maxShareSessions {
+		return nil, refusef(kerr.ShareSessionLimitReached, "the server has %d share sessions", maxShareSessions)
+	}
+	jobs, err := q.OpenSession(key.member)
+	if err != nil {
+		return nil, err
+	}
+	if old != nil {
+		old.jobs.Abandon()
+	}
+
+	session := &shareSession{key: key, jobs: jobs, owner: c, epoch: nextEpoch(openingEpoch), partitions: sharePartitions{}}
+	if sessions.all == nil {
+		sessions.all = map[shareKey]*shareSession{}
+	}
+	sessions.all[key] = session
+	c.hasShareSessions = true
+	return session, nil
+}
+
+// resume returns the session that expects a request with that epoch. For the closing epoch, close must follow.
+func (s *shareSessions) resume(key shareKey, epoch int32) (*shareSession, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	session := s.all[key]
+	switch {
+	case session == nil:
+		return nil, errNoShareSession
+	case epoch == closingEpoch:
+	case epoch != session.epoch:
+		return nil, refusef(kerr.InvalidShareSessionEpoch, "the session's epoch is %d, not %d", session.epoch, epoch)
+	default:
+		session.epoch = nextEpoch(epoch)
+	}
+	return session, nil
+}
+
+// close ends a session in order. The jobs that it still holds have used no attempt.
+func (s *shareSessions) close(session *shareSession) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	session.jobs.Close()
+	if s.all[session.key] == session {
+		delete(s.all, session.key)
+	}
+}
+
+// endShareSessions follows the end of the connection. If the client has hung up, one of its jobs may have killed it.
+func (c *conn) endShareSessions() {
+	if !c.hasShareSessions {
+		return
+	}
+	sessions := &c.shareSessions
+	sessions.mu.Lock()
+	defer sessions.mu.Unlock()
+	for key, session := range sessions.all {
+		if session.owner != c {
+			continue
+		}
+		if serverCloses := c.Server.ctx.Err() != nil; serverCloses {
+			session.jobs.Close()
+		} else {
+			session.jobs.Abandon()
+		}
+		delete(sessions.all, key)
+	}
+}
+
+// noteUse records that the session has just got or answered a job.
+func (s *shareSessions) noteUse(session *shareSession) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	session.lastUsed = time.Now()
+}
+
+// updatePartitions applies a request to the session's partitions, and returns them by the names of their topics. It
+// keeps only those that exist, and reports the others in the response.
+func (c *conn) updatePartitions(
+	session *shareSession, req *kmsg.ShareFetchRequest, out *shareResponse,
+) map[string]map[int32]bool {
+	added := map[[16]byte][]int32{}
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			_, err := c.sharePartition(t.TopicID, p.Partition)
+			out.partition(t.TopicID, p.Partition).ErrorCode = errorCode(err)
+			if err == nil {
+				added[t.TopicID] = append(added[t.TopicID], p.Partition)
+			}
+		}
+	}
+	forgotten := map[[16]byte][]int32{}
+	for _, t := range req.ForgottenTopicsData {
+		forgotten[t.TopicID] = append(forgotten[t.TopicID], t.Partitions...)
+	}
+
+	c.shareSessions.mu.Lock()
+	defer c.shareSessions.mu.Unlock()
+	for id, partitions := range added {
+		session.partitions.set(id, partitions, true)
+	}
+	for id, partitions := range forgotten {
+		session.partitions.set(id, partitions, false)
+	}
+	byName := map[string]map[int32]bool{}
+	for id, partitions := range session.partitions {
+		if t := c.b.TopicByID(id); t != nil {
+			byName[t.Name()] = partitions
+			continue
+		}
+		for n := range partitions {
+			out.partition(id, n).ErrorCode = kerr.UnknownTopicID.Code
+		}
+		delete(session.partitions, id)
+	}
+	return byName
+}
+
+// sharePartition returns the name of a partition, if it exists.
+func (c *conn) sharePartition(topic [16]byte, n int32) (kafka.TopicPartition, error) {
+	t, err := (&topicRef{id: topic, byID: true}).resolve(c.b)
+	if err != nil {
+		return kafka.TopicPartition{}, err
+	}
+	if n < 0 || int(n) >= t.PartitionCount() {
+		return kafka.TopicPartition{}, kafka.ErrUnknownTopic
+	}
+	return kafka.TopicPartition{Topic: t.Name(), Partition: n}, nil
+}
