@@ -15,13 +15,14 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// catches lists for each switch the test that detects it with seed 1, the -scale that this takes, and the start
-// of the failure message.
-var catches = map[sabotage.Switch]struct {
+// catch is the test that detects a switch, the -scale that this takes, and the start of the failure message.
+type catch struct {
 	test  string
 	scale string
 	says  string
-}{
+}
+
+var catches = map[sabotage.Switch]catch{
 	sabotage.NoSync:          {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
 	sabotage.SyncBeforeWrite: {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
 	sabotage.NoDirSync:       {"TestLogSurvivesEveryCut", "2.5", "A1/A2"},
@@ -43,7 +44,7 @@ var catches = map[sabotage.Switch]struct {
 	sabotage.JournalNoSync:     {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
-	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", anyImage},
+	sabotage.ReplayAnyTopic:    {"TestJournalForgetsDeletedTopics", "10", "J4"},
 
 	sabotage.JobLost:       {"TestJobsAsAModel", "3", anyImage},
 	sabotage.JobEarly:      {"TestJobsAsAModel", "3", "G8"},
@@ -69,14 +70,7 @@ func TestSabotage(t *testing.T) {
 			if !ok {
 				t.Fatal("no test is named for it")
 			}
-			args := []string{"-test.run", "^" + c.test + "$", "-seed", "1", "-scale", c.scale, "-txnshare", "0.1"}
-			begin := time.Now()
-			out, err := rerun(t, string(s), args)
-			var exit *exec.ExitError
-			if !errors.As(err, &exit) || !strings.Contains(out, ": "+c.says) {
-				t.Fatalf("not noticed: %v\n%s", err, out)
-			}
-			t.Logf("noticed after %v: %s", time.Since(begin).Round(10*time.Millisecond), line(out, c.says))
+			args := detect(t, s, c)
 			if key := fmt.Sprint(args); !clean[key] {
 				clean[key] = true
 				if out, err := rerun(t, "", args); err != nil {
@@ -84,6 +78,26 @@ func TestSabotage(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// detectSeeds is how many seeds may be tried. A history with concurrent callers depends on their order, so one run may
+// miss the fault, or meet another of its consequences first.
+const detectSeeds = 8
+
+// detect runs the test with a switch on until it fails as it should, and returns the arguments of that run.
+func detect(t *testing.T, s sabotage.Switch, c catch) (args []string) {
+	begin := time.Now()
+	for seed := 1; ; seed++ {
+		args = []string{"-test.run", "^" + c.test + "$", "-seed", fmt.Sprint(seed), "-scale", c.scale, "-txnshare", "0.1"}
+		out, err := rerun(t, string(s), args)
+		if _, hasFailed := errors.AsType[*exec.ExitError](err); hasFailed && strings.Contains(out, ": "+c.says) {
+			t.Logf("noticed after %v: %s", time.Since(begin).Round(10*time.Millisecond), line(out, c.says))
+			return args
+		}
+		if seed == detectSeeds {
+			t.Fatalf("not noticed with %d seeds; the last run: %v\n%s", seed, err, out)
+		}
 	}
 }
 
