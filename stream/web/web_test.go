@@ -260,6 +260,12 @@ func FuzzQuery(f *testing.F) {
 			}
 		}
 	}
+	for _, name := range names {
+		f.Add(name)
+		for _, base := range bases[:kit.Size(0, len(bases))] {
+			f.Add(name + "&" + base)
+		}
+	}
 	eng := streamtest.New(f)
 	fillOddly(f, eng)
 	h := web.Handler(eng, &web.Options{AllowChanges: true})

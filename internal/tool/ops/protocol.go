@@ -59,6 +59,8 @@ var errorKinds = map[string]error{
 	"corrupt":         stream.ErrCorrupt,
 	"disk_full":       stream.ErrDiskFull,
 	"invalid_config":  stream.ErrInvalidConfig,
+	"invalid_group":   stream.ErrInvalidGroup,
+	"other_protocol":  stream.ErrInconsistentProtocol,
 	"out_of_range":    stream.ErrOffsetOutOfRange,
 	"outcome_unknown": stream.ErrOutcomeUnknown,
 	"topic_exists":    stream.ErrTopicExists,

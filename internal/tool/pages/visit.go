@@ -260,7 +260,7 @@ func statusOf(err error) int {
 	switch {
 	case isMissing, is(stream.ErrUnknownTopic, stream.ErrUnknownGroup, stream.ErrOffsetOutOfRange):
 		return http.StatusNotFound
-	case isInput, is(stream.ErrInvalidConfig, stream.ErrInconsistentProtocol):
+	case isInput, is(stream.ErrInvalidConfig, stream.ErrInvalidGroup, stream.ErrInvalidTopic, stream.ErrInconsistentProtocol):
 		return http.StatusBadRequest
 	case is(errBusy):
 		return http.StatusTooManyRequests
