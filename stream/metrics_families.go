@@ -234,6 +234,7 @@ func (m QueueMetrics) rows() []metricRow {
 		gauge("held_records", "Records that wait for earlier ones of their key.", float64(m.Held)),
 		gauge("overrunning_records", "Records whose handlers run beyond MaxRunTime.", float64(m.Overrunning)),
 		gauge("paused", "1 while the queue is paused, else 0.", oneIf(m.Paused)),
+		gauge("clients", "Kafka clients that work on the queue.", float64(m.Clients)),
 		counter("snoozed_total", "Attempts that ended with Snooze.", float64(m.Snoozed)),
 		counter("overruns_total", "Handlers that took longer than MaxRunTime.", float64(m.Overruns)),
 		counter("duplicates_total", "Records finished because another job had their id.", float64(m.Duplicates)),

@@ -27,8 +27,8 @@ type QueueInfo struct {
 	QueueStats // of all partitions
 	Partitions map[TopicPartition]QueueStats
 	Topics     []string // all that it has been opened with, unless DeleteOffsets has removed them
-	Open       int      // Queue values
-	// The settings of the last NewQueue, with defaults filled in.
+	Open       int      // Queue values and Kafka clients
+	// The settings of the last NewQueue, with defaults filled in, or what a Kafka client has changed them to since.
 	MaxAttempts int
 	Lease       time.Duration
 	DeadLetter  string
@@ -37,6 +37,14 @@ type QueueInfo struct {
 	KeepDead    time.Duration
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
+	// Clients are the Kafka clients that work on it through stream/wire, by MemberID. A cluster lists none.
+	Clients []QueueClient
+}
+
+// QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.
+type QueueClient struct {
+	MemberID, ClientID, Host string
+	InWork                   int // jobs that it holds, in all partitions
 }
 
 // QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction do not count yet.
@@ -197,6 +205,9 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 		PerKey: int(d.Settings.PerKey), DedupWindow: d.Settings.DedupWindow, KeepDead: d.Settings.KeepDead,
 		Paused: d.Settings.Paused,
 	}
+	for _, m := range d.Guests {
+		g.Queue.Clients = append(g.Queue.Clients, QueueClient{m.Guest.ID, m.Guest.ClientID, m.Guest.Host, m.InWork})
+	}
 	for _, p := range d.Partitions {
 		if p.Floor >= 0 {
 			s := a.e.queueStats(p)
@@ -276,7 +287,34 @@ func (a admin) explainQueuePartition(q *queue.Description, d queue.PartitionDesc
 	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
+	if text := explainGuests(q.Guests, d.Topic); text != "" {
+		say("%s", text)
+	}
 	return strings.Join(parts, "; ")
+}
+
+// explainGuests names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
+func explainGuests(guests []queue.MemberDescription, topic string) string {
+	var busiest queue.MemberDescription
+	count := 0
+	for _, m := range guests {
+		if !slices.Contains(m.Topics, topic) {
+			continue
+		}
+		if count == 0 || m.InWork > busiest.InWork {
+			busiest = m
+		}
+		count++
+	}
+	if count == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("the Kafka client %q at %s holds %d of the queue's jobs", busiest.Guest.ClientID,
+		strings.TrimPrefix(busiest.Guest.Host, "/"), busiest.InWork)
+	if count > 1 {
+		text += fmt.Sprintf(", the most of %d clients", count)
+	}
+	return text
 }
 
 // until says when the first of some jobs is due.

@@ -16,7 +16,8 @@ import (
 // QueueConfig configures a Queue. Group and Topics are required.
 //
 // MaxAttempts, Lease, DeadLetter, PerKey, DedupWindow and KeepDead belong to the queue's name: they are stored with it,
-// and those of the last NewQueue apply to all Queue values of that name. The other settings belong to one Queue value.
+// and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
+// stream/wire. The other settings belong to one Queue value.
 type QueueConfig struct {
 	// Group is the queue's name, of at most 255 bytes (group.id). A name is either a consumer group or a queue.
 	Group string

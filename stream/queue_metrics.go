@@ -29,6 +29,8 @@ type QueueMetrics struct {
 	// job's timestamp, its NotBefore or the end of its backoff, whichever is last. A cluster knows it only for first
 	// attempts. RunTimes has the time from there until the handler returns, or a job of Receive is answered or expires.
 	WaitTimes, RunTimes Histogram
+	// Clients is the number of Kafka clients that work on it through stream/wire. The other figures include their jobs.
+	Clients int
 }
 
 // queueMetrics returns nil if there is no queue.
@@ -47,6 +49,7 @@ func (e *Engine) queueMetrics() (all map[string]QueueMetrics, err error) {
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
+			Clients: len(q.Guests()),
 		}
 	}
 	return all, err

@@ -64,6 +64,9 @@ func (a *app) printQueue(q ops.Queue) error {
 	}
 	line("topics", strings.Join(q.Topics, ","))
 	line("open", q.Open)
+	for _, c := range q.Clients {
+		line("Kafka client", fmt.Sprintf("%s at %s, member %s, %d in work", c.ClientID, c.Host, c.ID, c.InWork))
+	}
 	line("paused", yesOrNo(q.Paused))
 	line("ready", q.Ready)
 	line("scheduled", q.Scheduled)

@@ -100,7 +100,7 @@ func (q *Queue) describe(intake bool) (Description, error) {
 	overruns := q.overruns()
 
 	d := Description{Settings: q.settings, Members: q.memberCount(), Alone: q.suspects.alone || q.suspects.blocked}
-	d.Guests = slices.DeleteFunc(q.describeMembers(), func(m MemberDescription) bool { return m.Guest.ID == "" })
+	d.Guests = guestsAmong(q.describeMembers())
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
 		demand := q.demandFor(t)

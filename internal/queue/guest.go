@@ -177,6 +177,13 @@ func (q *Queue) Members() []MemberDescription {
 	return q.describeMembers()
 }
 
+// Guests is Members without those in this process.
+func (q *Queue) Guests() []MemberDescription { return guestsAmong(q.Members()) }
+
+func guestsAmong(members []MemberDescription) []MemberDescription {
+	return slices.DeleteFunc(members, func(m MemberDescription) bool { return m.Guest.ID == "" })
+}
+
 func (q *Queue) describeMembers() (all []MemberDescription) {
 	inSessions := map[string]int{}
 	for m := range q.members {

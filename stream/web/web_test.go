@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -48,6 +49,17 @@ func TestEveryLinkWithOddBytes(t *testing.T) {
 		requireLinksWork(t, h, search, query("list", "groups", "filter", odd))
 		kit.Eq(t, "jobs", listJobs(t, eng, "q"), before)
 		kit.Eq(t, "paused", eng.Metrics().Queues["q"].Paused, false)
+	})
+}
+
+// A queue's page names its Kafka clients, whose ids stay text.
+func TestQueueShowsKafkaClients(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "t", 1)
+		killJobs(t, eng, "q", "t")
+		guest := queue.Guest{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
+		kit.Must(eng.Broker().Queues().Queue("q").Invite(t.Context(), queue.Invitation{Guest: guest}))(t)
+		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Kafka clients", "mailer")
 	})
 }
 

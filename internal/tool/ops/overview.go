@@ -106,6 +106,11 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 			MaxAttempts: int(s.MaxAttempts), Lease: s.Lease, DeadLetter: s.DeadLetter, PerKey: int(s.PerKey),
 			DedupWindow: s.DedupWindow, KeepDead: s.KeepDead,
 		}
+		for _, guest := range q.Guests() {
+			info.Clients = append(info.Clients, stream.QueueClient{
+				MemberID: guest.Guest.ID, ClientID: guest.Guest.ClientID, Host: guest.Guest.Host, InWork: guest.InWork,
+			})
+		}
 		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), metrics.Accepted})
 	}
 

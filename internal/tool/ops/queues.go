@@ -34,6 +34,15 @@ type Queue struct {
 	Dying        int64    `json:"dying,omitzero"`
 	// Settings is nil if the running program's Runnel is too old to send them.
 	Settings *QueueSettings `json:"settings"`
+	Clients  []QueueClient  `json:"clients,omitzero"`
+}
+
+// QueueClient is a Kafka client that works on a queue; see stream.QueueClient.
+type QueueClient struct {
+	ID       Text `json:"member"`
+	ClientID Text `json:"client_id"`
+	Host     Text `json:"host"`
+	InWork   int  `json:"in_work"`
 }
 
 // QueueSettings are those that belong to a queue's name; see stream.QueueConfig.
@@ -47,8 +56,13 @@ type QueueSettings struct {
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {
+	var clients []QueueClient
+	for _, c := range q.Clients {
+		clients = append(clients, QueueClient{Text(c.MemberID), Text(c.ClientID), Text(c.Host), c.InWork})
+	}
 	return Queue{
-		Group: Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
+		Clients: clients,
+		Group:   Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
 		Waiting: q.Waiting, Dead: q.Dead, OldestMillis: q.Oldest.Milliseconds(), Scheduled: q.Scheduled,
 		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused, Dying: q.Dying,
 		Settings: &QueueSettings{

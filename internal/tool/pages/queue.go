@@ -13,6 +13,8 @@ const (
 	deadSample = 1000
 	// shownErrors bounds the kinds of errors on the page.
 	shownErrors = 10
+	// shownClients bounds the Kafka clients on the page.
+	shownClients = 20
 )
 
 var jobStates = []struct {
@@ -43,6 +45,7 @@ type queueScreen struct {
 	Settings []setting
 	Form     jobForm
 	Tabs     []tab
+	Clients  []ops.QueueClient // those with the most jobs
 
 	State       stream.JobState
 	Empty       string
@@ -74,6 +77,10 @@ func (v *visit) showQueue() error {
 		return err
 	}
 	s.Queue = queue
+	s.Clients = slices.SortedStableFunc(slices.Values(queue.Clients), func(a, b ops.QueueClient) int {
+		return b.InWork - a.InWork
+	})
+	s.Clients = s.Clients[:min(len(s.Clients), shownClients)]
 	o := v.overview
 	s.Settings = queueSettings(s.Queue.Settings)
 	s.Status = queueStatus(s.Queue, o.Running)
