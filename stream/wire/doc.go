@@ -1,5 +1,6 @@
 // Package wire puts Kafka's protocol in front of an engine, so that Kafka clients use it unchanged. They see a cluster
-// of one broker, and share topics, groups and transactions with the engine's own producers and consumers.
+// of one broker, and share topics, groups, queues and transactions with the engine's own producers, consumers and
+// workers.
 //
 // Serve listens on a port:
 //
@@ -19,5 +20,6 @@
 //   - The requests of a connection take effect in order, and are answered in order.
 //   - A client's batch is validated record by record before it is appended.
 //   - A stored batch is verified each time before it is sent. Outside package log, only the kernel reads mapped bytes.
+//   - A share group's acknowledgement is answered once it is durable. A member changes no setting of its queue.
 //   - A malformed request, or a panic in its handler, closes its connection and nothing else.
 package wire

@@ -63,7 +63,24 @@ func sampleRequests() []kmsg.Request {
 			reqs = append(reqs, req)
 		}
 	}
-	return reqs
+	return append(reqs, sampleShareRequests()...)
+}
+
+// sampleTopicID stands for the id of the topic "t", which is random; see survive.
+var sampleTopicID = [16]byte([]byte("the id of topic "))
+
+// sampleShareRequests returns the requests of a share group's member that gets as far as its jobs.
+func sampleShareRequests() []kmsg.Request {
+	w := &shareWorker{rig: &rig{id: sampleTopicID}, name: "w"}
+	edit := resourceEdit{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "q",
+		Configs: []settingEdit{{Name: resetSetting, Value: new("by_duration:P36500D")}},
+	}
+	return []kmsg.Request{
+		&kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []resourceEdit{edit}},
+		&kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: "q", MemberID: "w", SubscribedTopicNames: []string{"t"}},
+		w.request(1), w.ackRequest(0, 0, ackRenew), w.ackRequest(0, 0, ackRelease), w.request(1),
+	}
 }
 
 // survive sends p to a new server, which must not panic, must serve another client, and must give all memory back.
@@ -74,7 +91,7 @@ func survive(t *testing.T, o Options, p []byte) {
 			r.put(sizedBatch(5), 0)
 		}
 		r.SetDeadline(time.Now().Add(time.Second))
-		go r.Write(p)
+		go r.Write(bytes.ReplaceAll(p, sampleTopicID[:], r.id[:]))
 		io.Copy(io.Discard, r)
 		call[kmsg.Response](r.another().rawClient, &kmsg.ApiVersionsRequest{})
 		kit.Check(t, r.s.Close())
@@ -97,6 +114,19 @@ func FuzzFrames(f *testing.F) {
 		}
 		survive(t, o, p)
 	})
+}
+
+// No request harms the server when it comes from a member of a share group that holds a job (F16).
+func FuzzShareRequest(f *testing.F) {
+	const holdsAJob = 3 // requests
+	var before []byte
+	for i, req := range sampleShareRequests() {
+		if i < holdsAJob {
+			before = append(before, frameOf(req, 1)...)
+		}
+		f.Add(frameOf(req, 1)[4:])
+	}
+	f.Fuzz(func(t *testing.T, p []byte) { survive(t, Options{}, kbin.AppendBytes(slices.Clone(before), p)) })
 }
 
 // No request in a valid frame harms the server, even when it is repeated (F16).

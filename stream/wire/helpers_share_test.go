@@ -112,7 +112,9 @@ func (w *shareWorker) request(jobs int32) *kmsg.ShareFetchRequest {
 	return &kmsg.ShareFetchRequest{
 		Version: 2, GroupID: new("q"), MemberID: &w.name, ShareSessionEpoch: w.epoch - 1, MaxRecords: jobs,
 		MaxBytes: math.MaxInt32,
-		Topics:   []kmsg.ShareFetchRequestTopic{{TopicID: w.id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}},
+		Topics: []kmsg.ShareFetchRequestTopic{
+			{TopicID: w.id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)},
+		},
 	}
 }
 
@@ -161,7 +163,9 @@ func (w *shareWorker) ack(first, last int64, kinds ...int8) int16 {
 
 func (w *shareWorker) closeSession() {
 	w.t.Helper()
-	req := &kmsg.ShareAcknowledgeRequest{Version: 2, GroupID: new("q"), MemberID: &w.name, ShareSessionEpoch: closingEpoch}
+	req := &kmsg.ShareAcknowledgeRequest{
+		Version: 2, GroupID: new("q"), MemberID: &w.name, ShareSessionEpoch: closingEpoch,
+	}
 	kit.Eq(w.t, "code of the close", call[*kmsg.ShareAcknowledgeResponse](w.rawClient, req).ErrorCode, 0)
 	w.epoch = openingEpoch
 }

@@ -37,7 +37,8 @@ type Options struct {
 	// (group.initial.rebalance.delay.ms). Default: no wait.
 	InitialRebalanceDelay time.Duration
 	// ConsumerSessionTimeout removes a KIP-848 member that sends no heartbeat (group.consumer.session.timeout.ms). Such
-	// a client cannot choose its own. Default: 45 seconds; from 100 ms to 30 minutes.
+	// a client cannot choose its own. It is also the default of share groups (group.share.session.timeout.ms).
+	// Default: 45 seconds; from 100 ms to 30 minutes.
 	ConsumerSessionTimeout time.Duration
 
 	// MaxRequestBytes limits a request (socket.request.max.bytes), and the records of one batch after decompression.

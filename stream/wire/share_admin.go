@@ -239,7 +239,8 @@ func (c *conn) removeShareTopics(
 		if _, has := slices.BinarySearch(settings.Topics, t.Topic); has {
 			names = append(names, t.Topic)
 		} else {
-			out.ErrorCode, out.ErrorMessage = kerr.UnknownTopicOrPartition.Code, new("There is no offset information to delete.")
+			out.ErrorCode = kerr.UnknownTopicOrPartition.Code
+			out.ErrorMessage = new("There is no offset information to delete.")
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -200,8 +200,8 @@ func (c *conn) editGroup(r *resourceEdit, replace, dryRun bool) error {
 		if errors.Is(err, kafka.ErrInconsistentProtocol) {
 			return refusef(kerr.InvalidConfig, "%s is a consumer group; only share groups have settings", group)
 		}
-		setsAny := slices.ContainsFunc(r.Configs, func(e settingEdit) bool { return e.Op == kmsg.IncrementalAlterConfigOpSet })
-		if dryRun || !setsAny {
+		sets := func(e settingEdit) bool { return e.Op == kmsg.IncrementalAlterConfigOpSet }
+		if dryRun || !slices.ContainsFunc(r.Configs, sets) {
 			return nil
 		}
 	}

@@ -22,6 +22,7 @@ import (
 //	share_fetch.go     jobs on their way out
 //	share_acks.go      answers on their way in
 //	share_configs.go   a group's settings
+//	share_start.go     where a group begins in a topic
 //	share_admin.go     descriptions and offsets
 var shareAPIs = []api{
 	handler(1, 1, (*conn).shareGroupHeartbeat),

@@ -78,7 +78,9 @@ func (c *conn) openShareSession(key shareKey) (*shareSession, error) {
 		old.jobs.Abandon()
 	}
 
-	session := &shareSession{key: key, jobs: jobs, owner: c, epoch: nextEpoch(openingEpoch), partitions: sharePartitions{}}
+	session := &shareSession{
+		key: key, jobs: jobs, owner: c, epoch: nextEpoch(openingEpoch), partitions: sharePartitions{},
+	}
 	if sessions.all == nil {
 		sessions.all = map[shareKey]*shareSession{}
 	}

@@ -28,7 +28,8 @@ func defaultReset(settings meta.Queue) string {
 }
 
 // isoDuration matches the durations of ISO 8601 that have no months and no years. The digits cannot overflow seconds.
-var isoDuration = regexp.MustCompile(`(?i)^P(?:(\d{1,9})D)?(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{1,9})?)S)?)?$`)
+var isoDuration = regexp.MustCompile(`(?i)^P(?:(\d{1,9})D)?` +
+	`(?:T(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d{1,9})?)S)?)?$`)
 
 // parseResetAge returns the ms of a value such as by_duration:P1DT12H.
 func parseResetAge(value string) (millis int64, ok bool) {
@@ -49,7 +50,7 @@ func isReset(value string) bool {
 	return isAge || value == resetEarliest || value == resetLatest
 }
 
-// startOffsets returns where a group begins in those of the topics that are new to it. The logs are durable up to there.
+// startOffsets returns where a group begins in the topics that are new to it. The logs are durable up to there.
 func (c *conn) startOffsets(
 	group string, settings meta.Queue, topics []string,
 ) (map[kafka.TopicPartition]int64, error) {

@@ -54,6 +54,7 @@ var scenarios = []scenario{
 	{name: "admin", steps: func(r *run, c client) { c.admin(r) }, seeded: true},
 	{name: "unknown", steps: func(r *run, c client) { c.unknown(r) }},
 	{name: "sasl", steps: sasl, seeded: true},
+	{name: "queue", steps: queue, seeded: true},
 }
 
 var clients = []struct {
@@ -63,13 +64,14 @@ var clients = []struct {
 	lacks   string   // the scenarios that the client has no feature for, or that do not apply
 }{
 	{name: "franz-go", client: franzGo{}},
-	{name: "sarama", client: saramaClient{}, lacks: "kip848 pattern"},
-	{name: "kafka-go", client: kafkaGo{}, lacks: "cooperative kip848 static pattern transactions fencing txntimeout"},
-	{name: "librdkafka", command: python("librdkafka.py"), lacks: "kip848"},
+	{name: "sarama", client: saramaClient{}, lacks: "kip848 pattern queue"},
+	{name: "kafka-go", client: kafkaGo{},
+		lacks: "cooperative kip848 static pattern transactions fencing txntimeout queue"},
+	{name: "librdkafka", command: python("librdkafka.py"), lacks: "kip848 queue"},
 	{name: "kafka-python", command: python("kafka_python.py"),
-		lacks: "cooperative kip848 static transactions fencing txntimeout"},
-	{name: "kcat", command: []string{"bash", "kcat.sh"}, lacks: "kip848"},
-	{name: "kafkajs", command: []string{"node", "kafkajs.js"}, lacks: "cooperative kip848 static"},
+		lacks: "cooperative kip848 static transactions fencing txntimeout queue"},
+	{name: "kcat", command: []string{"bash", "kcat.sh"}, lacks: "kip848 queue"},
+	{name: "kafkajs", command: []string{"node", "kafkajs.js"}, lacks: "cooperative kip848 static queue"},
 	{name: "java", command: java("JavaClient.java")},
 	{name: "tools", command: java("Tools.java"), lacks: "mixed"},
 }

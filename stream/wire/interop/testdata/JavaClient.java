@@ -371,4 +371,49 @@ public class JavaClient {
         reader(secure + "\tpassword=right;").reads("a", "b", "c", "d");
         refused("SaslAuthentication", () -> send(producer(secure + "\tpassword=wrong;"), "e"));
     }
+
+    void queue() throws Exception {
+        var group = new ConfigResource(ConfigResource.Type.GROUP, topic);
+        var reset = new ConfigEntry("share.auto.offset.reset", "earliest");
+        admin.incrementalAlterConfigs(Map.of(group, List.of(new AlterConfigOp(reset, AlterConfigOp.OpType.SET))))
+            .all().get();
+        until(() -> admin.describeConfigs(List.of(group)).all().get().get(group).get(reset.name()).value()
+            .equals(reset.value()));
+
+        // The answers to each value and delivery count, in order. A renewed record is returned by the next poll.
+        var answers = new HashMap<String, Deque<AcknowledgeType>>();
+        Map.of("a1", "ACCEPT", "b1", "RELEASE", "b2", "ACCEPT", "c1", "REJECT", "d1", "RENEW ACCEPT")
+            .forEach((job, types) -> answers.put(job,
+                new ArrayDeque<>(Arrays.stream(types.split(" ")).map(AcknowledgeType::valueOf).toList())));
+        var settings = config("group.id=" + topic, "fetch.max.wait.ms=100");
+        settings.put("share.acknowledgement.mode", "explicit");
+        try (var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            worker.subscribe(List.of(topic));
+            while (answers.values().stream().anyMatch(left -> !left.isEmpty())) {
+                for (var job : worker.poll(Duration.ofMillis(100))) {
+                    eq(job.timestamp(), List.of(1000L, 3000L, 2000L, 5000L).get((int) job.offset()));
+                    worker.acknowledge(job, answers.get(job.value() + job.deliveryCount().get()).remove());
+                }
+                worker.commitSync().values().forEach(error -> eq(error, Optional.empty()));
+            }
+            eq(worker.acquisitionLockTimeoutMs(), Optional.of(30_000));
+            eq(admin.describeShareGroups(List.of(topic)).all().get().get(topic).members().size(), 1);
+        }
+
+        // A poll accepts the records of the one before.
+        admin.alterShareGroupOffsets(topic, Map.of(first, 2L)).all().get();
+        settings.put("share.acknowledgement.mode", "implicit");
+        try (var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            worker.subscribe(List.of(topic));
+            var values = new ArrayList<String>();
+            var all = Map.of(topic, new ListShareGroupOffsetsSpec());
+            until(() -> {
+                worker.poll(Duration.ofMillis(100)).forEach(job -> values.add(job.value()));
+                return values.size() > 1
+                    && admin.listShareGroupOffsets(all).all().get().get(topic).get(first).lag().equals(Optional.of(0L));
+            });
+            eq(values, List.of("c", "d"));
+        }
+        admin.deleteShareGroups(List.of(topic)).all().get();
+    }
 }

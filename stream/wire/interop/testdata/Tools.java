@@ -292,6 +292,26 @@ public class Tools {
         run(GROUPS + "--delete --group $T", "was successful");
     }
 
+    static void queue() throws Exception {
+        var shares = "consumer.group.ShareGroupCommand --timeout 120000 ";
+        var worker = "consumer.ConsoleShareConsumer --topic $T --group $T +fetch.max.wait.ms=100 +client.id=a ";
+        run("ConfigCommand --alter --group $T --add-config share.auto.offset.reset=earliest", "Completed");
+        until("ConfigCommand --describe --group $T", "are:\n +share.auto.offset.reset=earliest .*\n\\z");
+        run("ConfigCommand --describe --group $T --all", "share.delivery.count.limit=5");
+        var c = new Tool(worker + "--max-messages 5");
+        until(shares + "--describe --group $T --members", " a +2 +$T:0,1");
+        run(shares + "--describe --group $T --state", " Stable +1");
+        run("GroupsCommand --list --share", "^$T +Share +share");
+        send("k:e", "");
+        c.reads("a b c d e");
+        until(shares + "--describe --group $T", "^$T +$T +0 +\\d +0");
+        until(shares + "--list --state Empty", "^$T +Empty");
+        run(shares + "--reset-offsets --group $T --topic $T --to-earliest --execute", "^$T +$T +0 +0");
+        new Tool(worker + "--max-messages 5 --reject").reads("a b c d e");
+        run(shares + "--delete-offsets --group $T --topic $T", "^$T +Successful");
+        run(shares + "--delete --group $T", "was successful");
+    }
+
     static void unknown() throws Exception {
         new Tool("TopicCommand --describe --topic $T-new").ends(1, "does not exist");
         run(GROUPS + "--describe --group $T", "GroupIdNotFoundException");
