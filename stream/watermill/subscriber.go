@@ -3,6 +3,7 @@ package watermill
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 )
 
 // SubscriberConfig configures a Subscriber. The zero value is valid: each subscription gets all new messages.
@@ -24,8 +26,8 @@ type SubscriberConfig struct {
 	Topic stream.TopicConfig
 	// NackDelay is the pause between a Nack and the next delivery. The default is 100 ms; negative means none.
 	NackDelay time.Duration
-	// CloseTimeout is how long a subscription that ends waits for the answer to its last message, and then again for the
-	// commit. The message's context ends at once. The default is 5 s.
+	// CloseTimeout is how long a subscription that ends waits for the answer to its last message, or to join its group,
+	// and then again for the commit. The message's context ends at once. The default is 5 s.
 	CloseTimeout time.Duration
 	// Logger receives the errors of subscriptions, which a channel cannot carry. The default is slog.Default.
 	Logger *slog.Logger
@@ -89,6 +91,12 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	config.Topics, config.InstanceID = []string{topic}, s.claimInstanceID(topic)
 	s.mu.Unlock()
 
+	// A router subscribes for one handler after the other, and Kafka holds a new group's first join for 3 s. If this call
+	// waited for that, the next handler would start 3 s later in its topic. A consumer with a listener joins in its polls.
+	if _, embedded := s.client.(*stream.Engine); !embedded && startsAtEnd(&config) && config.Listener == nil {
+		config.Listener = idleListener{}
+	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	detach := context.AfterFunc(s.open, cancel)
 	finish := func(closeErr error) {
@@ -101,7 +109,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		s.running.Done()
 	}
 	sub := &subscription{c: &s.c, out: make(chan *message.Message), logger: s.c.Logger.With("topic", topic)}
-	err := createMissing(ctx, s.client.Admin(), topic, s.c.Topic)
+	err := s.prepareTopic(ctx, topic)
 	if err == nil {
 		sub.consumer, err = s.client.NewConsumer(ctx, config)
 	}
@@ -110,12 +118,40 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, fmt.Errorf("subscribe to %q: %w", topic, err)
 	}
 	go func() {
-		sub.consume(ctx)
+		if fetched := sub.consume(ctx); !fetched && startsAtEnd(&config) {
+			sub.awaitStart(ctx)
+		}
 		err := sub.closeConsumer(ctx)
 		close(sub.out) // last, because a router takes it as the sign to close the handler's publisher
 		finish(err)
 	}()
 	return sub.out, nil
+}
+
+// startsAtEnd reports whether a group without offsets starts where its topic ends at the subscription.
+func startsAtEnd(c *stream.ConsumerConfig) bool {
+	return c.Group != "" && c.Reset == stream.ResetLatest
+}
+
+type idleListener struct{}
+
+func (idleListener) Assigned([]stream.TopicPartition) {}
+func (idleListener) Revoked([]stream.TopicPartition)  {}
+func (idleListener) Lost([]stream.TopicPartition)     {}
+
+// prepareTopic creates a missing topic. A client that may only read it waits until another has created it.
+func (s *Subscriber) prepareTopic(ctx context.Context, topic string) error {
+	a := s.client.Admin()
+	err := createMissing(ctx, a, topic, s.c.Topic)
+	if !errors.Is(err, cluster.ErrAccessDenied) {
+		return err
+	}
+	missing := checkExists(ctx, a, topic)
+	if !errors.Is(missing, stream.ErrUnknownTopic) {
+		return missing
+	}
+	s.c.Logger.Warn("cannot create the topic; waiting until it exists", "topic", topic, "error", err)
+	return nil
 }
 
 // claimInstanceID returns an InstanceID that no running subscription has, since it would fence that one. mu is held.

@@ -30,23 +30,42 @@ type subscription struct {
 	logger   *slog.Logger
 }
 
-// consume relies on Records: a record whose loop body is running, or has returned, is not committed.
-func (s *subscription) consume(ctx context.Context) {
+// consume relies on Records: a record whose loop body is running, or has returned, is not committed. It reports whether
+// there was any record.
+func (s *subscription) consume(ctx context.Context) (fetched bool) {
 	for r, err := range s.consumer.Records(ctx) {
+		fetched = fetched || err == nil
 		switch {
 		case ctx.Err() != nil:
-			return
+			return fetched
 		case stream.IsFatal(err):
 			s.logger.Error("subscription ended", "error", err)
-			return
+			return fetched
 		case err != nil:
 			s.handlePollError(err)
 			pause(ctx, retryDelay)
 		case !s.deliver(ctx, r):
 			if !pause(ctx, s.c.NackDelay) {
-				return
+				return fetched
 			}
 		}
+	}
+	return fetched
+}
+
+// awaitStart polls, without taking records, until the member has joined and has positions to commit. Without those, the
+// group's next subscription would start at a later end. Never call it after a record: a poll would finish that.
+func (s *subscription) awaitStart(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.c.CloseTimeout)
+	defer cancel()
+	for s.consumer.Group().Generation < 0 {
+		if _, err := s.consumer.PollInto(ctx, nil); err != nil || !pause(ctx, retryDelay) {
+			return
+		}
+	}
+	_, _ = s.consumer.PollInto(ctx, nil) // takes the assignment; Close reports what cannot be committed
+	for _, tp := range s.consumer.Assignment() {
+		_, _ = s.consumer.Position(tp) // a position is set when it is first needed
 	}
 }
 

@@ -66,16 +66,25 @@ func RecordOf(m *message.Message) (stream.Record, bool) {
 
 // createMissing creates a topic unless it exists. It looks first, because the client may be allowed only to read.
 func createMissing(ctx context.Context, a stream.Admin, topic string, c stream.TopicConfig) error {
-	_, err := a.Topics(ctx, topic)
+	err := checkExists(ctx, a, topic)
 	if !errors.Is(err, stream.ErrUnknownTopic) {
 		return err
 	}
 	err = a.CreateTopic(ctx, topic, c)
-	if errors.Is(err, stream.ErrTopicExists) {
-		// Either another caller was faster, or a topic's name differs only in case.
-		if _, missing := a.Topics(ctx, topic); missing == nil {
-			return nil
-		}
+
+	// Either another caller was faster, or a topic's name differs only in case.
+	if errors.Is(err, stream.ErrTopicExists) && checkExists(ctx, a, topic) == nil {
+		return nil
+	}
+	return err
+}
+
+// checkExists asks for a partition's health, which the right to read or write includes. Admin.Topics also reads the
+// settings, and that takes a right of its own.
+func checkExists(ctx context.Context, a stream.Admin, topic string) error {
+	health, err := a.Health(ctx, stream.TopicPartition{Topic: topic})
+	if err == nil && health[0].State == stream.PartitionDeleting {
+		return stream.ErrUnknownTopic
 	}
 	return err
 }
