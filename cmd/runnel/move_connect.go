@@ -29,6 +29,8 @@ func (f *clusterFlags) add(c *cobra.Command) {
 	require(c, "to")
 	c.Flags().IntVar(&f.options.ReplicationFactor, "replication-factor", 0,
 		"replicas of new topics (default: the cluster's)")
+	c.Flags().IntVar(&f.options.MaxRequestBytes, "max-request-size", 0,
+		"largest request in `bytes`, for brokers that accept less than 1 MiB (default 1048576)")
 	f.options.TopicDefaults = map[string]string{}
 	c.Flags().Func("config", "a further `name=value` for new topics, such as min.insync.replicas=2", func(s string) error {
 		name, value, _ := strings.Cut(s, "=")

@@ -29,7 +29,10 @@ func administer(t *testing.T, c stream.Client, leave func()) {
 	kit.Check(t, a.SetOffsets(ctx, "g", stream.Offsets{at: {}}))
 	requireExplained(t, c, "g", at, "no member")
 	kit.Check(t, a.DeleteOffsets(ctx, "g", at))
-	kit.Check(t, a.DeleteGroup(ctx, "g"))
+	err = a.DeleteGroup(ctx, "g")
+	if !onKafka3(t) { // there, an empty group goes with its last offset
+		kit.Check(t, err)
+	}
 	for _, name := range []string{"g", strings.Repeat("g", 40_000)} {
 		_, err = a.Groups(ctx, name)
 		is(t, "Groups", err, stream.ErrUnknownGroup)
@@ -56,6 +59,7 @@ func TestAdminOfNewProtocolGroup(t *testing.T) {
 		administer(t, c, member.LeaveGroup)
 	}
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		needKafka4(t)
 		run(t, c, kgo.SeedBrokers(kafka.Addrs...))
 	})
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {

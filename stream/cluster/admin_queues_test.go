@@ -65,6 +65,7 @@ func TestQueueAdmin(t *testing.T) {
 // A move does not give a consumer group's offsets to the cluster's queue of that name.
 func TestGroupIsNotMovedOntoAQueue(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		endWithoutQueues(t, c)
 		ctx, e := t.Context(), streamtest.New(t)
 		q := kit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "taken", Topics: []string{"t"}}))(t)
 		kit.Check(t, q.Close(ctx))

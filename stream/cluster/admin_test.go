@@ -51,7 +51,7 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 	is(t, "of another producer", c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID+1), stream.ErrNoTxn)
 	kit.Check(t, c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID))
 	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, at)), numbers(0, 2))
-	is(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
+	is(t, "Commit", tx.Commit(t.Context()), errEnded(t))
 	_ = p.Close(t.Context())
 }
 

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -29,8 +30,19 @@ type admin struct {
 // engine keeps.
 var engineDefaults = map[string]string{
 	"retention.ms": "-1", "retention.bytes": "-1", "cleanup.policy": "delete",
-	"message.timestamp.after.max.ms": strconv.FormatInt(math.MaxInt64, 10),
+	maxAheadSetting: strconv.FormatInt(math.MaxInt64, 10),
 }
+
+// maxAheadSetting came with Kafka 3.6. Before, timestamps had no limit by default.
+const maxAheadSetting = "message.timestamp.after.max.ms"
+
+// changeMode says whether a request changes the cluster.
+type changeMode bool
+
+const (
+	apply    changeMode = false
+	validate changeMode = true // the cluster only checks the rights, the values and its policies
+)
 
 // checkConfig is c.Validate, and also refuses what a cluster cannot do.
 func checkConfig(c stream.TopicConfig) error {
@@ -69,32 +81,48 @@ func namedSettings(c stream.TopicConfig) map[string]string {
 
 // CreateTopic returns when all brokers show the topic, so that the next call finds it whichever broker it asks.
 func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfig) error {
-	ctx = usercode.OrBackground(ctx)
+	return a.createTopic(usercode.OrBackground(ctx), name, c, apply)
+}
+
+func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
 	if err := cmp.Or(checkConfig(c), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
-	t := kmsg.CreateTopicsRequestTopic{
-		Topic: name, NumPartitions: int32(max(c.Partitions, 1)),
-		ReplicationFactor: int16(a.client.options.ReplicationFactor),
-	}
-
+	partitions := max(c.Partitions, 1)
 	settings := maps.Clone(a.client.options.TopicDefaults)
 	maps.Copy(settings, namedSettings(c))
+	err := a.requestTopic(ctx, name, partitions, settings, mode)
+
+	// Only the controller can tell whether it knows the setting: during an upgrade, it may be older than the brokers.
+	if errors.Is(err, kerr.InvalidConfig) && settings[maxAheadSetting] == engineDefaults[maxAheadSetting] {
+		delete(settings, maxAheadSetting)
+		err = a.requestTopic(ctx, name, partitions, settings, mode)
+	}
+	if err != nil || mode == validate {
+		return err
+	}
+	return a.awaitPartitions(ctx, name, partitions)
+}
+
+// requestTopic sends CreateTopics.
+func (a admin) requestTopic(
+	ctx context.Context, name string, partitions int, settings map[string]string, mode changeMode,
+) error {
+	t := kmsg.CreateTopicsRequestTopic{
+		Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(a.client.options.ReplicationFactor),
+	}
 	for k, v := range settings {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, t)
-	err := update(ctx, a.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
+	req.ValidateOnly = mode == validate
+	return update(ctx, a.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
 		for _, t := range resp.Topics {
 			return codeError(t.ErrorCode, name, t.ErrorMessage)
 		}
 		return errNoResponse
 	})
-	if err != nil {
-		return err
-	}
-	return a.awaitPartitions(ctx, name, int(t.NumPartitions))
 }
 
 // awaitBrokers waits until every reachable broker shows a change of a topic. The controller responds earlier.
@@ -164,7 +192,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 
 	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
 	if len(change.Settings) > 0 {
-		if err := a.AlterTopic(ctx, name, set); err != nil {
+		if err := a.alterSettings(ctx, topicResource(name), newValues(change.Settings)); err != nil {
 			return none, err
 		}
 	}
@@ -192,6 +220,16 @@ func settingChanges(old, set map[string]string) (changes []stream.SettingChange)
 		}
 	}
 	return changes
+}
+
+// newValues returns what a request for these changes names. A policy may refuse other settings, even with the values
+// that they have.
+func newValues(changes []stream.SettingChange) map[string]string {
+	values := map[string]string{}
+	for _, c := range changes {
+		values[c.Name] = c.New
+	}
+	return values
 }
 
 // sameSetting compares values, which a broker reports in a spelling of its own.
@@ -300,8 +338,17 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
 	}
+	want, err := a.wantedSettings(set, unset)
+	if err != nil {
+		return err
+	}
+	return a.alterSettings(ctx, topicResource(topic), want)
+}
+
+// wantedSettings checks the arguments of AlterTopic, and returns them as those of alterSettings.
+func (a admin) wantedSettings(set map[string]string, unset []string) (map[string]string, error) {
 	errs := []error{checkConfig(stream.TopicConfig{Config: set})} // Kafka reports only the first fault
-	want := map[string]string{}                                   // "": not set on the topic
+	want := map[string]string{}
 	maps.Copy(want, set)
 	for _, k := range unset {
 		if _, both := set[k]; both {
@@ -309,16 +356,23 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 		}
 		want[k] = a.client.options.TopicDefaults[k]
 	}
-
-	if err := errors.Join(errs...); err != nil {
-		return err
-	}
 	delete(want, broker.DeleteFinished) // it is off already, and Kafka does not know the name
-	return a.alterSettings(ctx, topicResource(topic), want)
+	return want, errors.Join(errs...)
 }
 
 // alterSettings changes settings, and waits until the brokers show them. An empty value unsets.
 func (a admin) alterSettings(ctx context.Context, of resource, want map[string]string) error {
+	if err := a.requestSettings(ctx, of, want, apply); err != nil {
+		return err
+	}
+	return a.awaitBrokers(ctx, of.name, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
+		_, own, err := readSettings(ctx, broker, of)
+		return len(settingChanges(own, want)) == 0, err
+	})
+}
+
+// requestSettings sends IncrementalAlterConfigs.
+func (a admin) requestSettings(ctx context.Context, of resource, want map[string]string, mode changeMode) error {
 	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: of.kind, ResourceName: of.name}
 	for k, v := range want {
 		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: k, Value: nullable(v)}
@@ -330,17 +384,11 @@ func (a admin) alterSettings(ctx context.Context, of resource, want map[string]s
 
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, r)
-	err := update(ctx, a.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
+	req.ValidateOnly = mode == validate
+	return update(ctx, a.conn, req, func(resp *kmsg.IncrementalAlterConfigsResponse) error {
 		for _, r := range resp.Resources {
 			return codeError(r.ErrorCode, of.name, r.ErrorMessage)
 		}
 		return errNoResponse
-	})
-	if err != nil {
-		return err
-	}
-	return a.awaitBrokers(ctx, of.name, func(ctx context.Context, broker kmsg.Requestor) (bool, error) {
-		_, own, err := readSettings(ctx, broker, of)
-		return len(settingChanges(own, want)) == 0, err
 	})
 }

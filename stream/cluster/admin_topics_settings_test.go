@@ -174,7 +174,9 @@ func TestRefusals(t *testing.T) {
 		is(t, "a short session", err, either(c, nil, stream.ErrInvalidConfig))
 		if on(t, "kafka") {
 			is(t, "a_b", a.CreateTopic(ctx, "a_b", stream.TopicConfig{}), stream.ErrInvalidTopic)
-			is(t, "segments", a.CreateTopic(ctx, "s", stream.TopicConfig{SegmentBytes: 1024}), stream.ErrInvalidConfig)
+			if !onKafka3(t) { // which takes any size
+				is(t, "segments", a.CreateTopic(ctx, "s", stream.TopicConfig{SegmentBytes: 1024}), stream.ErrInvalidConfig)
+			}
 			before := map[stream.TopicPartition]int64{tp("a.b", 0): -1}
 			is(t, "DeleteRecords", a.DeleteRecords(ctx, before), stream.ErrUnsupported)
 		}

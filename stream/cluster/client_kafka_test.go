@@ -126,6 +126,7 @@ func TestLongRest(t *testing.T) {
 // A group of the KIP-848 protocol is described, and a consumer shares its partitions.
 func TestNewGroupProtocol(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		needKafka4(t)
 		create(t, c, "t", 2)
 		franz(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ServerSideBalancer())
 		eventually(t, "the group is described", func() bool {

@@ -62,7 +62,9 @@ super.users=User:admin;User:ANONYMOUS`
 type secureBroker struct {
 	seeds []string
 	tls   *tls.Config
+	dial  dialFunc // nil: TCP
 	admin *kgo.Client
+	runs  int // of tasks
 }
 
 func startSecureBroker(t *testing.T) *secureBroker {
@@ -154,6 +156,7 @@ func TestSecureBroker(t *testing.T) {
 		})
 	}
 	t.Run("a lease outlives its token", func(t *testing.T) {
+		skipWithoutQueues(t)
 		c := b.connect(t, unsignedTokens(time.Hour, &tokens))
 		fill(t, c, tp("first", 0), 0, 1)
 		q := kit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: "first", Topics: []string{"first"}}))(t)
@@ -164,6 +167,8 @@ func TestSecureBroker(t *testing.T) {
 	})
 	t.Run("mistakes", b.testMistakes)
 	t.Run("ACLs", b.testACLs)
+	t.Run("rights", b.testRights)
+	t.Run("only Write", b.testWriteOnly)
 }
 
 func (b *secureBroker) testMistakes(t *testing.T) {
@@ -184,6 +189,7 @@ func (b *secureBroker) testMistakes(t *testing.T) {
 }
 
 func (b *secureBroker) testACLs(t *testing.T) {
+	skipWithoutQueues(t)
 	const topic, group, id = kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId
 	const read, write, configs = kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribeConfigs
 	ctx, c := t.Context(), b.connect(t, cluster.Plain("app", "right"))

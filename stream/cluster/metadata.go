@@ -203,10 +203,18 @@ type cachedTopic struct {
 	topicMetadata
 	maxBytes            int
 	compacted           bool
-	maxAhead, maxBehind int64 // of timestamps, in ms
+	maxAhead, maxBehind int64         // of timestamps, in ms
+	batchBytes          *atomic.Int64 // at most maxBytes; less once the broker has refused a batch for its size
 	loaded              time.Time
 	refreshing          atomic.Bool
 	reloading           semaphore
+}
+
+// lowerBatchBytes makes the client's later batches no larger than n bytes.
+func (t *cachedTopic) lowerBatchBytes(n int) {
+	for old := t.batchBytes.Load(); int64(n) < old && !t.batchBytes.CompareAndSwap(old, int64(n)); {
+		old = t.batchBytes.Load()
+	}
 }
 
 // cached returns a topic from the cache, or nil. An old entry is refreshed in the background.
@@ -273,10 +281,26 @@ func (c *clusterClient) loadTopic(ctx context.Context, name string) (*cachedTopi
 		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, reloading: make(semaphore, 1),
 	}
 
-	// With LogAppendTime the broker replaces the timestamps, and does not check them.
+	// With LogAppendTime the broker replaces the timestamps, and does not check them. Kafka 3.5 has one limit for both
+	// directions, which later releases of Kafka 3 apply where the other two are not set.
 	if all["message.timestamp.type"] != "LogAppendTime" {
-		t.maxAhead = limit("message.timestamp.after.max.ms")
-		t.maxBehind = limit("message.timestamp.before.max.ms")
+		orOlder := func(name string) int64 {
+			if n := limit(name); n != math.MaxInt64 {
+				return n
+			}
+			return limit("message.timestamp.difference.max.ms")
+		}
+		t.maxAhead = orOlder(maxAheadSetting)
+		t.maxBehind = orOlder("message.timestamp.before.max.ms")
+	}
+
+	// What refusals have taught holds until the topic or its visible limit changes.
+	t.batchBytes = new(atomic.Int64)
+	t.batchBytes.Store(int64(t.maxBytes))
+	if v, ok := c.topics.Load(name); ok {
+		if old := v.(*cachedTopic); old.id == t.id && old.maxBytes == t.maxBytes {
+			t.batchBytes = old.batchBytes
+		}
 	}
 
 	c.topics.Store(name, t)

@@ -63,8 +63,8 @@ type MoveInfo struct {
 // no record twice. The state is in the cluster's topic _runnel_move. See docs/operating/move.md.
 //
 // Errors: ErrMoveConflict; ErrMoveBusy; ErrMoveQueueLoss; stream.ErrFenced if another move to the cluster has started;
-// stream.ErrCorrupt for damage in the engine; stream.ErrUnsupported; stream.ErrInvalidConfig; those of the engine and the
-// client.
+// stream.ErrCorrupt for damage in the engine; stream.ErrUnsupported, also before the copy if a policy of the cluster
+// would refuse a topic's final settings; stream.ErrInvalidConfig; those of the engine and the client.
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
 	ctx = usercode.OrBackground(ctx)
 	if eng == nil || client == nil {

@@ -97,7 +97,10 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 		}
 	}
 	wg.Wait()
-	ws = slices.Clone(ws)
+	ws = slices.DeleteFunc(slices.Clone(ws), func(w *move.Write) bool {
+		w.Err = m.producer.client.options.checkAlone(w.To.Topic, len(w.Batch), m.producer.requestRoom)
+		return w.Err != nil
+	})
 
 	// Each call has connections of its own while it runs, so that two calls overlap.
 	c := <-m.leased
@@ -112,7 +115,7 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 			}
 		}
 		for leader, ws := range byLeader {
-			wg.Go(func() { produceOnce(ctx, c.Broker(leader), ws) })
+			wg.Go(func() { m.produceOnce(ctx, c.Broker(leader), ws) })
 		}
 		wg.Wait()
 		ws = slices.DeleteFunc(ws, func(w *move.Write) bool { return !isTransient(w.Err) })
@@ -126,17 +129,18 @@ func (m *moveTarget) Append(ctx context.Context, ws ...*move.Write) {
 	}
 }
 
-// produceOnce sends batches to their leader without a retry, in several requests if they exceed requestBytes.
-func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
+// produceOnce sends batches to their leader without a retry, in several requests if they exceed MaxRequestBytes.
+func (m *moveTarget) produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
 	size := 0
 	sent := map[stream.TopicPartition]*move.Write{}
 	for i, w := range ws {
-		size += len(w.Batch)
-		if i > 0 && size > requestBytes {
-			produceOnce(ctx, leader, ws[i:])
+		grown := size + inRequest(w.To.Topic, len(w.Batch))
+		if i > 0 && grown > m.producer.requestRoom {
+			m.produceOnce(ctx, leader, ws[i:])
 			break
 		}
+		size = grown
 		sent[w.To] = w
 	}
 
@@ -160,7 +164,7 @@ func produceOnce(ctx context.Context, leader kmsg.Requestor, ws []*move.Write) {
 		}
 	}
 	for _, w := range sent {
-		w.Err = appendError(cmp.Or(requestError(err), errNoResponse))
+		w.Err = appendError(cmp.Or(produceError(err, size), errNoResponse))
 	}
 }
 
@@ -173,8 +177,7 @@ func appendError(err error) error {
 		// The stamp may be an earlier run's, so only Check can tell whether this one is fenced.
 		return fmt.Errorf("%w: %v", move.ErrSequence, err)
 	case errors.Is(err, kerr.InvalidTimestamp):
-		return fmt.Errorf("%w; raise the topic's message.timestamp.before.max.ms and message.timestamp.after.max.ms "+
-			"on the cluster, and repeat the move", err)
+		return fmt.Errorf("%w; raise the topic's limits on the cluster (%s), and repeat the move", err, timestampLimits)
 	case isTransient(err) && !isRefusal(err), errors.Is(err, errMoveExpired):
 		return fmt.Errorf("%w: %v", move.ErrInterrupted, err)
 	}

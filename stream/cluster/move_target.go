@@ -3,7 +3,12 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -88,6 +93,59 @@ func (m *moveTarget) Fence(ctx context.Context, tps []stream.TopicPartition) err
 		return errMoveExpired
 	}
 	return err
+}
+
+// Limits leaves room for the longest topic name in a request.
+func (m *moveTarget) Limits() move.Limits {
+	const longestName = 249
+	messageBytes, _ := strconv.Atoi(m.producer.client.options.TopicDefaults["max.message.bytes"])
+	return move.Limits{BatchBytes: m.producer.requestRoom - inRequest("", longestName), MessageBytes: messageBytes}
+}
+
+// Alter names only the settings that change, so a topic that has them all needs no consent of a policy.
+func (m *moveTarget) Alter(ctx context.Context, topic string, set map[string]string, unset []string) error {
+	changes, err := m.changes(ctx, topic, set, unset)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	return m.producer.client.admin().alterSettings(ctx, topicResource(topic), changes)
+}
+
+func (m *moveTarget) CheckAlter(ctx context.Context, topic string, set map[string]string, unset []string) error {
+	changes, err := m.changes(ctx, topic, set, unset)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	err = m.producer.client.admin().requestSettings(ctx, topicResource(topic), changes, validate)
+	if err != nil {
+		return fmt.Errorf("%s: %w", strings.Join(slices.Sorted(maps.Keys(changes)), ", "), kafka.Certain(err))
+	}
+	return nil
+}
+
+// changes returns those settings of a call of Alter that the topic does not have yet.
+func (m *moveTarget) changes(
+	ctx context.Context, topic string, set map[string]string, unset []string,
+) (map[string]string, error) {
+	a := m.producer.client.admin()
+	want, err := a.wantedSettings(set, unset)
+	if err != nil {
+		return nil, err
+	}
+	_, own, err := a.conn.settings(ctx, topicResource(topic))
+	return newValues(settingChanges(own, want)), err
+}
+
+// CheckSequences creates nothing, since the source may have no named producers.
+func (m *moveTarget) CheckSequences(ctx context.Context) error {
+	s := newSequences(m.producer)
+	_, err := m.producer.conn.lookup(ctx, s.store.tp)
+	if errors.Is(err, kafka.ErrUnknownTopic) {
+		return m.producer.client.admin().createSequencesTopic(ctx, validate)
+	} else if err != nil {
+		return err
+	}
+	return s.ensureTopic(ctx)
 }
 
 // SetSequences writes named producers' sequences to sequencesTopic, where they look for them on the cluster.

@@ -139,7 +139,10 @@ func TestMoveQueue(t *testing.T) {
 func TestMoveToAPreparedTopic(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, e := t.Context(), streamtest.New(t)
-		const limit = "message.timestamp.before.max.ms"
+		limit := "message.timestamp.before.max.ms"
+		if !kafkaIsAtLeast(3, 6) {
+			limit = "message.timestamp.difference.max.ms"
+		}
 		settings := map[string]string{"compression.type": "zstd", limit: "1000"}
 		create(t, connect(t, kafka.Addrs, cluster.Options{TopicDefaults: settings}), "prepared", 1)
 		create(t, e, "prepared", 2)

@@ -34,8 +34,14 @@ type Options struct {
 	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
 	ReplicationFactor int
 	// TopicDefaults are settings of new topics, by Kafka's names. They may include those that stream.TopicConfig does
-	// not know, such as min.insync.replicas. A topic's own settings win.
+	// not know, such as min.insync.replicas. A topic's own settings win. An empty value leaves a setting to the cluster,
+	// also one that the client would otherwise send, such as retention.ms=-1.
 	TopicDefaults map[string]string
+
+	// MaxRequestBytes limits a request with records (max.request.size), and so ProducerConfig.BatchSize. It is from
+	// 100 000 to 1 GiB, and must not exceed the brokers' socket.request.max.bytes. If it is set, a record that does not
+	// fit fails with ErrRecordTooLarge. Default: 1 MiB, and a larger record travels alone.
+	MaxRequestBytes int
 
 	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout.
 	// Records have their DeliveryTimeout instead. The client's Close gives as long to queues, to producers and to
@@ -91,6 +97,10 @@ func (o *Options) withDefaults() (Options, error) {
 	if d.ReplicationFactor < 0 || d.ReplicationFactor > math.MaxInt16 {
 		errs = append(errs, fmt.Errorf("%w: ReplicationFactor is %d", kafka.ErrInvalidConfig, d.ReplicationFactor))
 	}
+	if n := d.MaxRequestBytes; n != 0 && (n < leastRequestBytes || n > mostRequestBytes) {
+		errs = append(errs, fmt.Errorf("%w: MaxRequestBytes is %d, and not from %d to %d",
+			kafka.ErrInvalidConfig, n, leastRequestBytes, mostRequestBytes))
+	}
 
 	if d.RequestTimeout < 0 || d.MetadataMaxAge < 0 {
 		errs = append(errs, fmt.Errorf("%w: RequestTimeout or MetadataMaxAge is negative", kafka.ErrInvalidConfig))
@@ -107,6 +117,7 @@ func (o *Options) withDefaults() (Options, error) {
 	// The program's defaults win over those that make a topic behave as on the engine.
 	defaults := maps.Clone(engineDefaults)
 	maps.Copy(defaults, d.TopicDefaults)
+	maps.DeleteFunc(defaults, func(_, value string) bool { return value == "" })
 	d.TopicDefaults = defaults
 	return d, errors.Join(errs...)
 }

@@ -26,6 +26,7 @@ type producer struct {
 	client      *clusterClient
 	config      stream.ProducerConfig
 	conn        *conn
+	requestRoom int         // see Options.requestRoom
 	session     *txnSession // nil without a Name or TransactionalID
 	sequences   *sequences  // nil without a Name
 	callbacks   usercode.Queue
@@ -83,6 +84,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 		p.sequences = newSequences(p)
 	}
 
+	p.requestRoom = c.options.requestRoom(id)
 	if id != "" {
 		p.session = &txnSession{producer: p, name: id, id: noProducerID, busy: make(semaphore, 1)}
 	}

@@ -23,11 +23,16 @@ type producerBatch struct {
 	opened, sent time.Time
 	done         chan struct{}
 
-	dropped            map[int]error // entries that were taken out, by index; nil for a duplicate
-	written            int           // bytes sent, after compression
-	retries            int
-	offset, appendTime int64 // from the broker; appendTime is -1 unless the topic uses LogAppendTime
-	err                error
+	dropped map[int]error // entries that were taken out or refused, by index; nil for a duplicate
+	stored  storedCounts
+	retries int
+	refusal error // of the last record that the broker has refused alone
+	err     error // of the entries that are neither written nor refused
+}
+
+// storedCounts says how much of a batch the broker has written. A batch that was split counts as several.
+type storedCounts struct {
+	records, batches, bytes, compressedBytes int64
 }
 
 func (b *producerBatch) topicPartition() stream.TopicPartition { return b.partition.tp }
@@ -37,10 +42,11 @@ type entry struct {
 	ctx                 context.Context
 	callback            func(stream.Receipt, error)
 	timestamp, sequence int64
-	delta               int32 // from the batch's offset
-	noAck               bool  // AcksNone
-	awaited             bool  // ProduceAll reports its outcome
-	detached            bool  // ProduceAll has returned without waiting
+	offset              int64 // once it is written
+	written             bool
+	noAck               bool // AcksNone
+	awaited             bool // ProduceAll reports its outcome
+	detached            bool // ProduceAll has returned without waiting
 }
 
 // receipt returns the receipt of a record without an offset. Produce responses do not name the leader epoch.
@@ -67,7 +73,6 @@ func unlessCanceled(e *entry) (keep bool, err error) {
 func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
 	b.dropped = map[int]error{}
 	for i := range b.entries {
-		b.entries[i].delta = int32(i - len(b.dropped))
 		if keep, err := decide(&b.entries[i]); !keep {
 			b.dropped[i] = err
 		}
@@ -87,22 +92,27 @@ func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
 	}
 }
 
+// rollBack takes back what was written of a batch, in a transaction that the caller does not know of.
+func (b *producerBatch) rollBack() {
+	b.stored = storedCounts{}
+	for i := range b.entries {
+		b.entries[i].written = false
+	}
+}
+
 // result returns the outcome of an entry.
 func (b *producerBatch) result(i int) stream.Result {
+	e := &b.entries[i]
 	err, dropped := b.dropped[i]
-	if err = cmp.Or(err, b.err); err != nil {
+	if err = cmp.Or(err, b.err); err != nil && !e.written {
 		return stream.Result{Err: err}
 	}
-	e := &b.entries[i]
 	r := e.receipt(b.topicPartition())
 
 	// A record that was dropped without an error is one that a named producer had written before.
 	r.Duplicate = dropped
 	if !dropped && !e.noAck {
-		r.Offset = b.offset + int64(e.delta)
-		if b.appendTime > 0 {
-			r.Timestamp = time.UnixMilli(b.appendTime)
-		}
+		r.Offset = e.offset
 	}
 	return stream.Result{Receipt: r}
 }
@@ -117,11 +127,11 @@ func (p *producer) finish(b *producerBatch, err error) {
 	pp.lastSize = len(b.entries)
 	m.BufferBytes -= int64(b.memory)
 	m.Retries += int64(b.retries)
-	if n := b.builder.Count(); err == nil && n > 0 {
-		m.Records += int64(n)
-		m.Batches++
-		m.Bytes += int64(b.builder.Len())
-		m.WrittenBytes += int64(b.written)
+	if b.stored.records > 0 {
+		m.Records += b.stored.records
+		m.Batches += b.stored.batches
+		m.Bytes += b.stored.bytes
+		m.WrittenBytes += b.stored.compressedBytes
 		m.QueueTime += b.sent.Sub(b.opened)
 		m.QueuedBatches++
 		m.AckTime += time.Since(b.sent)
@@ -139,9 +149,9 @@ func (p *producer) finish(b *producerBatch, err error) {
 
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
-		if err != nil {
+		if cause := cmp.Or(err, b.refusal); cause != nil {
 			p.client.options.Logger.Warn("cannot write batch",
-				"partition", pp.tp, "records", len(b.entries), "error", err)
+				"partition", pp.tp, "records", len(b.entries)-int(b.stored.records), "error", cause)
 		}
 		p.runCallbacks(b, 0)
 	})

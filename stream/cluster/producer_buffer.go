@@ -135,8 +135,8 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	case e.timestamp < 0 || e.timestamp == math.MaxInt64:
 		return fmt.Errorf("%w: timestamp %v is before 1970, or too late", kafka.ErrInvalidRecord, r.Timestamp)
 	case e.timestamp-now > t.maxAhead || now-e.timestamp > t.maxBehind:
-		return fmt.Errorf("%w: timestamp %v is beyond message.timestamp.after.max.ms or before.max.ms of topic %s",
-			kafka.ErrInvalidRecord, r.Timestamp, r.Topic)
+		return fmt.Errorf("%w: timestamp %v is beyond the limits of topic %s (%s)",
+			kafka.ErrInvalidRecord, r.Timestamp, r.Topic, timestampLimits)
 	case t.compacted && r.Key == nil:
 		return fmt.Errorf("%w: topic %s is compacted, and the record has no key", kafka.ErrInvalidRecord, r.Topic)
 	}
@@ -148,17 +148,25 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 			stream.Header{Key: sequenceHeader, Value: binary.BigEndian.AppendUint64(nil, uint64(r.Sequence))})
 	}
 	r.size = batch.SizeBound(r.Key, r.Value, r.headers)
-	r.limit = min(p.config.BatchSize, t.maxBytes)
+	fitsRequest := p.requestRoom - inRequest(r.Topic, 0)
+	r.limit = min(p.config.BatchSize, int(t.batchBytes.Load()), fitsRequest)
 
 	// r.size is only an upper bound. The exact size is computed for the few records that it does not clear.
-	if limit := min(p.config.MaxMessageBytes, t.maxBytes); batch.HeaderSize+r.size > limit {
-		if size := batch.HeaderSize + new(batch.Builder).SizeOf(0, r.Key, r.Value, r.headers); size > limit {
-			return fmt.Errorf("%w: %d bytes in a batch of its own; MaxMessageBytes is %d, and topic %s accepts %d",
-				kafka.ErrRecordTooLarge, size, p.config.MaxMessageBytes, r.Topic, t.maxBytes)
-		}
+	limit := min(p.config.MaxMessageBytes, t.maxBytes)
+	if batch.HeaderSize+r.size <= min(limit, fitsRequest) {
+		return nil
 	}
-	return nil
+	size := batch.HeaderSize + new(batch.Builder).SizeOf(0, r.Key, r.Value, r.headers)
+	if size > limit {
+		return fmt.Errorf("%w: %d bytes in a batch of its own; MaxMessageBytes is %d, and topic %s accepts %d",
+			kafka.ErrRecordTooLarge, size, p.config.MaxMessageBytes, r.Topic, t.maxBytes)
+	}
+	return p.client.options.checkAlone(r.Topic, size, p.requestRoom)
 }
+
+// timestampLimits names the settings of a topic that refuse timestamps.
+const timestampLimits = "message.timestamp.before.max.ms and message.timestamp.after.max.ms; " +
+	"in Kafka 3.5, message.timestamp.difference.max.ms"
 
 // checkNoJobHeaders refuses what a share group would ignore: the job would run early, or twice.
 func checkNoJobHeaders(headers []stream.Header) error {

@@ -17,10 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-const (
-	requestBytes       = 8 << 20          // a Produce request takes no further batch beyond this size
-	replicationTimeout = 10 * time.Second // how long a leader waits for its followers before the batch is retried
-)
+// replicationTimeout is how long a leader waits for its followers before the batch is retried.
+const replicationTimeout = 10 * time.Second
 
 // drain sends a partition's batches until none is left.
 func (p *producer) drain(pp *partitionProducer) {
@@ -46,7 +44,8 @@ func (p *producer) deliveryContext(ctx context.Context, b *producerBatch) (conte
 
 var errDeliveryTimeout = fmt.Errorf("%w: ProducerConfig.DeliveryTimeout has passed", kafka.ErrTimeout)
 
-// sendBatch writes a sealed batch, with retries. The error matches ErrOutcomeUnknown if any attempt may have succeeded.
+// sendBatch writes a sealed batch, with retries. The error is that of the records which are neither written nor refused
+// alone. It matches ErrOutcomeUnknown if any attempt may have succeeded.
 func (p *producer) sendBatch(b *producerBatch) error {
 	if b.builder.Count() == 0 {
 		return nil
@@ -61,18 +60,22 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	ctx, cancel := p.deliveryContext(parent, b)
 	defer cancel()
 	b.sent = time.Now()
-	d := delivery{producer: p, batch: b}
+	d := delivery{producer: p, batch: b, records: &b.builder}
 	err := d.run(ctx)
 	if err == nil {
-		b.partition.topicID = d.topic.id
-		b.partition.sequence = (b.partition.sequence + int32(b.builder.Count())) & math.MaxInt32
+		d.markAllWritten()
+		d.advance()
+	} else if isUnwritable(err) {
+		err = d.split(ctx, err)
+	}
+	if err == nil {
 		return nil
 	}
 
 	// The broker might take the next batch for a retry of this one, so that one needs a new id or epoch.
 	if b.txn != nil {
 		err = b.txn.batchFailed(ctx, err)
-	} else if d.data != nil {
+	} else if d.data != nil || d.uncertain {
 		b.partition.id = noProducerID
 	}
 
@@ -84,11 +87,49 @@ func (p *producer) sendBatch(b *producerBatch) error {
 
 // delivery is the state of one sendBatch.
 type delivery struct {
-	producer  *producer
-	batch     *producerBatch
-	data      []byte       // the encoded batch; nil until it has a producer id
-	topic     *cachedTopic // at the last attempt
-	uncertain bool         // an attempt may have written it
+	producer      *producer
+	batch         *producerBatch
+	records       *batch.Builder // the batch's, or a piece of them
+	data          []byte         // records, encoded; nil until they have a producer id
+	topic         *cachedTopic   // at the last attempt
+	uncertain     bool           // an attempt may have written them
+	recut         bool           // that attempt was of a larger piece
+	produceAnswer                // to the last attempt
+}
+
+// markWritten gives an entry the offset of the i-th record that was sent.
+func (d *delivery) markWritten(entry, i int) {
+	e := &d.batch.entries[entry]
+	e.written = true
+	e.offset = d.offset + int64(i)
+	if d.appendTime > 0 {
+		e.timestamp = d.appendTime
+	}
+}
+
+// markAllWritten is markWritten for a batch that was sent whole.
+func (d *delivery) markAllWritten() {
+	sent := 0
+	for i := range d.batch.entries {
+		if _, dropped := d.batch.dropped[i]; !dropped {
+			d.markWritten(i, sent)
+			sent++
+		}
+	}
+}
+
+// advance counts the records that the broker has written, and moves the partition's sequence past them.
+func (d *delivery) advance() {
+	b, n := d.batch, d.records.Count()
+	b.stored.records += int64(n)
+	b.stored.batches++
+	b.stored.bytes += int64(d.records.Len())
+	b.stored.compressedBytes += int64(len(d.data))
+	b.partition.topicID = d.topic.id
+	b.partition.sequence = (b.partition.sequence + int32(n)) & math.MaxInt32
+
+	// The sequence is taken, so an earlier attempt with other records has not been written, and never will be.
+	d.uncertain = false
 }
 
 // run makes attempts until one succeeds, an error is final, or ctx ends. A retry sends the same bytes with the same
@@ -111,6 +152,8 @@ func (d *delivery) run(ctx context.Context) error {
 			if p.config.Retries >= 0 && storageErrors > p.config.Retries {
 				return err
 			}
+		case outOfSequence && d.recut: // the larger piece may have taken the sequence, so a new id could repeat it
+			return err
 		case outOfSequence && b.txn == nil && (!d.uncertain || d.topic.id != b.partition.topicID):
 			// The broker has forgotten the producer, or the topic is a new one.
 			b.partition.id = noProducerID
@@ -122,9 +165,6 @@ func (d *delivery) run(ctx context.Context) error {
 			b.partition.sequence = 0
 			d.data = nil
 			d.uncertain = false
-		case isUnwritable(err):
-			p.client.topics.Delete(b.topicPartition().Topic) // its limits have changed
-			return err
 		case !isTransient(err) && !isAny(err, kafka.ErrTimeout, kerr.UnknownTopicOrPartition):
 			return err
 		}
@@ -169,10 +209,8 @@ func (d *delivery) attempt(ctx context.Context) error {
 	// Once a request has left, only a definite refusal shows that the batch is not in the log.
 	call := &produceCall{tp: tp, data: d.data, done: make(chan struct{})}
 	sent, err := p.submit(ctx, m.leader(tp), call)
-	if err == nil {
-		b.offset = call.offset
-		b.appendTime = call.appendTime
-		b.written = len(d.data)
+	if err == nil || isUnwritable(err) {
+		d.produceAnswer = call.produceAnswer
 	} else if sent && !isRefusal(err) {
 		d.uncertain = true
 	}
@@ -211,7 +249,7 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 	stamp.ProducerID = id.id
 	stamp.ProducerEpoch = id.epoch
 	stamp.BaseSequence = pp.sequence
-	d.data = p.compress(b.builder.Seal(stamp))
+	d.data = p.compress(d.records.Seal(stamp))
 	return nil
 }
 
@@ -229,11 +267,18 @@ func (p *producer) compress(b batch.Batch) batch.Batch {
 
 // produceCall is one batch in a Produce request.
 type produceCall struct {
-	tp                 stream.TopicPartition
-	data               []byte
-	done               chan struct{}
-	offset, appendTime int64
-	err                error
+	tp   stream.TopicPartition
+	data []byte
+	done chan struct{}
+	err  error
+	produceAnswer
+}
+
+// produceAnswer is what a broker says of a batch, beside its error.
+type produceAnswer struct {
+	offset     int64
+	appendTime int64   // -1 unless the topic uses LogAppendTime
+	invalid    []int32 // the indexes of the records for which the batch was refused, if it names them (KIP-467)
 }
 
 // submit adds a batch to the leader's next request, and waits for the response.
@@ -265,9 +310,12 @@ func (p *producer) sendRequests(leader int32) {
 	defer p.mu.Unlock()
 	for queue := p.mu.requests[leader]; len(queue) > 0; queue = p.mu.requests[leader] {
 		calls := map[stream.TopicPartition]*produceCall{}
-		for size := 0; len(queue) > 0 && size < requestBytes; queue = queue[1:] {
+		for size := 0; len(queue) > 0; queue = queue[1:] {
+			size += inRequest(queue[0].tp.Topic, len(queue[0].data))
+			if len(calls) > 0 && size > p.requestRoom {
+				break
+			}
 			calls[queue[0].tp] = queue[0]
-			size += len(queue[0].data)
 		}
 		p.mu.requests[leader] = queue
 		p.mu.Unlock()
@@ -288,11 +336,13 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 	if p.session != nil {
 		req.TransactionID = &p.session.name
 	}
+	size := 0
 	for topic, ps := range byTopic(partitionsOf(calls)) {
 		t := kmsg.ProduceRequestTopic{Topic: topic}
 		for _, n := range ps {
-			t.Partitions = append(t.Partitions,
-				kmsg.ProduceRequestTopicPartition{Partition: n, Records: calls[partition(topic, n)].data})
+			data := calls[partition(topic, n)].data
+			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: n, Records: data})
+			size += len(data)
 		}
 		req.Topics = append(req.Topics, t)
 	}
@@ -301,7 +351,7 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 	if err != nil {
 		// The broker may have a new address, which franz-go learns from any metadata on these connections.
 		_, _ = p.conn.brokers(p.ctx)
-		return requestError(err)
+		return produceError(err, size)
 	}
 
 	for _, t := range resp.Topics {
@@ -310,6 +360,9 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 				delete(calls, call.tp)
 				call.offset = r.BaseOffset
 				call.appendTime = r.LogAppendTime
+				for _, record := range r.ErrorRecords {
+					call.invalid = append(call.invalid, record.RelativeOffset)
+				}
 				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
 				close(call.done)
 			}

@@ -143,6 +143,9 @@ func (s *sequences) drain() {
 		cancel()
 		p.mu.Lock()
 		for _, b := range round {
+			if err != nil {
+				b.rollBack()
+			}
 			p.finish(b, err)
 		}
 	}
@@ -195,11 +198,7 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 		err = s.read(ctx)
 	}
 	if err == nil {
-		next := s.deduplicate(round, m)
-		maps.Copy(s.last, next)
-
-		// The records and their sequences are in one transaction, so neither is kept without the other.
-		err = s.commit(ctx, t, slices.Concat(round, s.encode(s.producer.config.Name, next)))
+		err = s.commit(ctx, t, round, s.deduplicate(round, m))
 	}
 	if err != nil {
 		s.last = nil
@@ -242,10 +241,53 @@ func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.T
 	return next
 }
 
-// commit writes batches in t, partitions concurrently and each in order, and commits it.
-func (s *sequences) commit(ctx context.Context, t *transaction, batches []*producerBatch) error {
+// commit writes a round and its sequences in t, so that neither is kept without the other.
+func (s *sequences) commit(
+	ctx context.Context, t *transaction, round []*producerBatch, next map[stream.TopicPartition]storedSequence,
+) error {
+	err := s.write(t, round, next)
+	if err == nil && slices.ContainsFunc(round, func(b *producerBatch) bool { return b.refusal != nil }) {
+		if err = s.discountRefused(round, next); err == nil {
+			err = s.write(t, nil, next) // the later record of a key counts
+		}
+	}
+	if err != nil {
+		return err
+	}
+	maps.Copy(s.last, next)
+	return t.coordinate(ctx, func(*txnSession) error { return untilDecided(ctx, t.commit) })
+}
+
+// discountRefused lowers next to the sequences that were written, after the broker has refused single records. It fails
+// the round if a record was taken for a duplicate of one that may be among those.
+func (s *sequences) discountRefused(round []*producerBatch, next map[stream.TopicPartition]storedSequence) error {
+	for tp, stored := range next {
+		next[tp] = storedSequence{stored.topicID, s.last[tp].in(topicMetadata{id: stored.topicID})}
+	}
+	refusals := map[stream.TopicPartition]error{}
+	for _, b := range round {
+		tp := b.topicPartition()
+		refusals[tp] = cmp.Or(refusals[tp], b.refusal)
+		stored, advanced := next[tp]
+		for i, e := range b.entries {
+			if e.written {
+				stored.sequence = max(stored.sequence, e.sequence)
+			} else if b.dropped[i] == nil && advanced && e.sequence > stored.sequence {
+				return refusals[tp]
+			}
+		}
+		if advanced {
+			next[tp] = stored
+		}
+	}
+	return nil
+}
+
+// write sends batches and sequences in t, partitions concurrently and each in order.
+func (s *sequences) write(t *transaction, round []*producerBatch, next map[stream.TopicPartition]storedSequence) error {
+	stores := s.encode(s.producer.config.Name, next)
 	byPartition := map[stream.TopicPartition][]*producerBatch{}
-	for _, b := range batches {
+	for _, b := range slices.Concat(round, stores) {
 		b.txn = t
 		if b.builder.Count() > 0 {
 			byPartition[b.topicPartition()] = append(byPartition[b.topicPartition()], b)
@@ -263,10 +305,11 @@ func (s *sequences) commit(ctx context.Context, t *transaction, batches []*produ
 		})
 	}
 	wg.Wait()
-	if err := t.locked(func() error { return t.failed }); err != nil {
-		return err
+	err := t.locked(func() error { return t.failed })
+	for _, b := range stores {
+		err = cmp.Or(err, b.refusal)
 	}
-	return t.coordinate(ctx, func(*txnSession) error { return untilDecided(ctx, t.commit) })
+	return err
 }
 
 // untilDecided repeats a commit while the cluster does not respond.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -61,12 +62,13 @@ func (s *sequences) encode(name string, next map[stream.TopicPartition]storedSeq
 	var b *producerBatch
 	for tp, stored := range next {
 		if b == nil || b.builder.Len() > 64<<10 {
-			b = &producerBatch{partition: &s.store, opened: time.Now()}
+			b = &producerBatch{partition: &s.store, opened: time.Now(), dropped: map[int]error{}}
 			b.builder.Reset(nil)
 			batches = append(batches, b)
 		}
 		key, value := encodeSequence(name, tp, stored)
 		b.builder.Append(b.opened.UnixMilli(), key, value, nil)
+		b.entries = append(b.entries, entry{})
 	}
 	return batches
 }
@@ -98,12 +100,26 @@ func (s *sequences) load(ctx context.Context) error {
 	return nil
 }
 
+// createSequencesTopic creates sequencesTopic, or only asks whether it could. Small segments get it compacted soon, so
+// that a producer has little to read at its start. They give way to Options.TopicDefaults, and to the cluster's policy.
+func (a admin) createSequencesTopic(ctx context.Context, mode changeMode) error {
+	c := stream.TopicConfig{Cleanup: stream.CleanupCompact}
+	if a.client.options.TopicDefaults["segment.bytes"] == "" {
+		small := c
+		small.SegmentBytes = 4 << 20
+		if err := a.createTopic(ctx, sequencesTopic, small, mode); !isAny(err, kerr.PolicyViolation, kerr.InvalidConfig) {
+			return err
+		}
+	}
+	return a.createTopic(ctx, sequencesTopic, c, mode)
+}
+
 // ensureTopic creates sequencesTopic if it is missing, and refuses one whose records would expire.
 func (s *sequences) ensureTopic(ctx context.Context) error {
 	a := s.producer.client.admin()
 	_, err := a.conn.lookup(ctx, s.store.tp)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
-		err = a.CreateTopic(ctx, sequencesTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 4 << 20})
+		err = a.createSequencesTopic(ctx, apply)
 	}
 	if errors.Is(err, kafka.ErrTopicExists) {
 		err = a.awaitPartitions(ctx, sequencesTopic, 1)

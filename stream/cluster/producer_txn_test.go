@@ -127,8 +127,10 @@ func TestAbortableTransactions(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
 		ctx, r := t.Context(), &stream.Record{Topic: "t"}
 		create(t, c, "t", 1)
-		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "late", TransactionTimeout: 2 * time.Second})
+		cfg := stream.ProducerConfig{TransactionalID: "late", TransactionTimeout: 2 * time.Second}
+		p, want := newProducer(t, c, cfg), stream.ErrTxnAborted
 		expire := func(stream.Txn) {
+			want = errEnded(t)
 			eventually(t, "the transaction times out", func() bool { return txnOf(t, c, "late").Started.IsZero() })
 		}
 		for _, spoil := range []func(stream.Txn){
@@ -137,7 +139,7 @@ func TestAbortableTransactions(t *testing.T) {
 			func(tx stream.Txn) {
 				expire(tx)
 				_, err := tx.ProduceSync(ctx, r)
-				is(t, "a late record", err, stream.ErrTxnAborted)
+				is(t, "a late record", err, want)
 			},
 		} {
 			tx := kit.Must(p.Begin(ctx))(t)
@@ -145,8 +147,12 @@ func TestAbortableTransactions(t *testing.T) {
 			is(t, "a second transaction", err, stream.ErrInvalidTxnState)
 			kit.Must(tx.ProduceSync(ctx, r))(t)
 			spoil(tx)
-			is(t, "Commit", tx.Commit(ctx), stream.ErrTxnAborted)
-			kit.Check(t, tx.Abort(ctx))
+			is(t, "Commit", tx.Commit(ctx), want)
+			if want == stream.ErrFenced {
+				p = newProducer(t, c, cfg)
+			} else {
+				kit.Check(t, tx.Abort(ctx))
+			}
 		}
 		tx := kit.Must(p.Begin(ctx))(t)
 		kit.Must(tx.ProduceSync(ctx, r))(t)

@@ -21,6 +21,7 @@ import (
 func withQueues(t *testing.T, s func(t *testing.T, c stream.Client, cfg stream.QueueConfig)) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 2)
+		endWithoutQueues(t, c)
 		s(t, c, stream.QueueConfig{
 			Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}, MaxAttempts: 3, Lease: 15 * time.Second,
 			Backoff: func(int) time.Duration { return 0 },
@@ -184,6 +185,7 @@ func TestQueueRefusals(t *testing.T) {
 // Kafka copies a dead record, with its value, to a topic that has the right name and setting.
 func TestQueueDeadLetter(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		endWithoutQueues(t, c)
 		enabling := connect(t, kafka.Addrs,
 			cluster.Options{TopicDefaults: map[string]string{"errors.deadletterqueue.group.enable": "true"}})
 		create(t, enabling, "dead", 1)
@@ -215,6 +217,7 @@ func TestQueueWindow(t *testing.T) {
 		var log queueLog
 		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.logger()})
 		create(t, c, "t", 1)
+		endWithoutQueues(t, c)
 		for i := 0; i < 3000; i += 500 {
 			fill(t, c, tp("t", 0), i, i+500)
 		}

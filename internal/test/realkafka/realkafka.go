@@ -22,6 +22,8 @@ type Options struct {
 	Brokers  int      // each is also a controller, and holds a replica of every partition; default: 1
 	Settings []string // further lines of server.properties
 	Tools    bool     // also fetch Kafka's command-line tools
+	// Sources holds Java files by name, such as that of a policy. They are compiled for the brokers, which needs a JDK.
+	Sources map[string]string
 }
 
 // Cluster is a running cluster. It is not safe for concurrent use.
@@ -58,6 +60,9 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 
 func (c *Cluster) start(ctx context.Context, o Options) error {
 	if err := c.resolve(ctx, cmp.Or(o.Version, "4.4.0"), o.Tools); err != nil {
+		return err
+	}
+	if err := c.compile(ctx, o.Sources); err != nil {
 		return err
 	}
 	n := len(c.nodes)
@@ -144,6 +149,26 @@ func (c *Cluster) resolve(ctx context.Context, version string, tools bool) error
 	path, err := os.ReadFile(filepath.Join(c.dir, "classpath"))
 	c.classpath = strings.TrimSpace(string(path))
 	return err
+}
+
+// compile adds the classes of Java files to the class path.
+func (c *Cluster) compile(ctx context.Context, sources map[string]string) error {
+	if len(sources) == 0 {
+		return nil
+	}
+	javac := exec.CommandContext(ctx, "javac", "-proc:none", "-cp", c.classpath, "-d", "classes")
+	javac.Dir = c.dir
+	for name, text := range sources {
+		if err := os.WriteFile(filepath.Join(c.dir, name), []byte(text), 0o600); err != nil {
+			return err
+		}
+		javac.Args = append(javac.Args, name)
+	}
+	if out, err := javac.CombinedOutput(); err != nil {
+		return fmt.Errorf("compile: %w\n%s", err, out)
+	}
+	c.classpath += string(os.PathListSeparator) + filepath.Join(c.dir, "classes")
+	return nil
 }
 
 // reserve holds n free loopback ports until release is called. They lie below the range that the system hands out, so

@@ -118,6 +118,21 @@ func (r *run) read(ctx context.Context, p *partition, from, to int64) (*Chunk, e
 	return chunk, nil
 }
 
+// readFitting is read for a chunk that the target takes. A source has one size of chunks, so it is asked for fewer
+// offsets.
+func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*Chunk, error) {
+	limit := r.limits.chunkBytes()
+	for {
+		chunk, err := r.read(ctx, p, from, to)
+		if err != nil || chunk.Count <= 1 || len(chunk.Batch) <= limit {
+			return chunk, err
+		}
+		share := 0.95 * float64(limit) / float64(len(chunk.Batch))
+		to = chunk.From + max(int64(share*float64(chunk.Next-chunk.From)), 1)
+		chunk.Release()
+	}
+}
+
 // checkHistory refuses a source that lacks what has been copied. A restored backup has the same topic ids.
 func (r *run) checkHistory(ctx context.Context, p *partition) error {
 	const cause = "it may be a restored backup"
@@ -190,7 +205,9 @@ var errTombstone = errors.New("a tombstone may be missing")
 // stops after a chunk that has rivals, because the winner decides where the next one begins.
 func (r *run) pipeline(ctx context.Context, p *partition) error {
 	read := func(from int64) *future[*Chunk] {
-		return start(ctx, func(ctx context.Context) (*Chunk, error) { return r.read(ctx, p, from, p.source.Stable) })
+		return start(ctx, func(ctx context.Context) (*Chunk, error) {
+			return r.readFitting(ctx, p, from, p.source.Stable)
+		})
 	}
 	var comparing *future[entry]
 	collect := func() error { // waits for the running comparison, and enqueues its result

@@ -13,7 +13,8 @@
 //   - A batch that may have arrived is never sent again: Kafka forgets the producer of old records within minutes.
 //   - The switch fences the partitions that have had rivals. That marker follows all records.
 //   - Every offset of a target partition is read back once. A record that the journal does not describe is an error.
-//   - Until the switch, the target's topics have neither retention nor compaction.
+//   - Until the switch, the target's topics have neither retention nor compaction. Before it copies, each pass has
+//     the cluster validate the change to their final settings.
 //   - The first error ends an attempt. All recovery is that of the next one, which begins with the journal.
 //
 // The journal also maps source offsets to target offsets, so the source's records are not needed for that.

@@ -166,7 +166,8 @@ type journal struct {
 
 // openJournal fences earlier runs and reads what they wrote.
 func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journal, error) {
-	if _, err := admin.EnsureTopic(ctx, JournalTopic, stream.TopicConfig{Config: stagedSettings(nil, 0)}); err != nil {
+	config := stream.TopicConfig{Config: target.Limits().stagedSettings(nil, 0)}
+	if _, err := admin.EnsureTopic(ctx, JournalTopic, config); err != nil {
 		return nil, err
 	}
 	if err := target.Fence(ctx, []stream.TopicPartition{journalPartition}); err != nil {
@@ -268,7 +269,7 @@ func (j *journal) write(ctx context.Context, entries ...entry) error {
 
 	for j.failed == nil && len(entries) > 0 {
 		var b batch.Builder
-		for b.Reset(nil); len(entries) > 0 && b.Len() < chunkBytes/2; entries = entries[1:] {
+		for b.Reset(nil); len(entries) > 0 && b.Len() < j.target.Limits().chunkBytes()/2; entries = entries[1:] {
 			entries[0].At = j.end + int64(b.Count())
 			value, _ := json.Marshal(entries[0]) // no field can fail
 			b.Append(time.Now().UnixMilli(), nil, value, nil)

@@ -70,6 +70,7 @@ type run struct {
 	source    Source
 	admin     stream.Admin
 	target    Target
+	limits    Limits
 	journal   *journal
 	rounds    rounds
 	stuck     bool // the cluster keeps refusing a rival's stamp
@@ -126,6 +127,7 @@ func (r *run) resume(ctx context.Context) (err error) {
 	if r.target, err = opener.OpenMove(ctx, r.options.Compression); err != nil {
 		return err
 	}
+	r.limits = r.target.Limits()
 
 	defer r.target.Close()
 	defer func() {
@@ -141,6 +143,9 @@ func (r *run) resume(ctx context.Context) (err error) {
 	}
 	if r.options.Switch {
 		return r.switchOver(ctx, local, snapshot)
+	}
+	if err := r.target.CheckSequences(ctx); err != nil {
+		r.notef("the switch will fail if there are named producers: %v", err)
 	}
 	if snapshot.Queues > 0 && !r.options.SkipQueues {
 		if err := r.target.CheckQueues(ctx); err != nil {

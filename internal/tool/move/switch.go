@@ -38,6 +38,11 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 			return about("the queues cannot be moved, but can be skipped", err)
 		}
 	}
+	if len(at.sequences) > 0 {
+		if err := r.target.CheckSequences(ctx); err != nil {
+			return about("named producers", err)
+		}
+	}
 	if err := r.checkLosses(queues); err != nil {
 		return err
 	}
@@ -168,7 +173,7 @@ func (r *run) checkUnchanged(
 
 // release gives a topic its final settings, and with them its retention and compaction.
 func (r *run) release(ctx context.Context, t *topic) error {
-	return r.alter(ctx, t, finalSettings(t.Config))
+	return r.alter(ctx, t, r.limits.finalSettings(t.Config))
 }
 
 // markTopics writes an entry of kind op for each topic.

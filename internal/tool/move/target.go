@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,17 @@ type Write struct {
 	Err  error // the batch may still arrive, and its memory may still be in use
 }
 
+// Limits are the sizes that the program has set for a Target, in bytes.
+type Limits struct {
+	BatchBytes   int // the largest batch that fits into a request
+	MessageBytes int // max.message.bytes for topics without their own; 0: the engine's default
+}
+
+// chunkBytes returns the size of the chunks that the Target takes. A larger record is a chunk of its own.
+func (l Limits) chunkBytes() int {
+	return min(chunkBytes, l.BatchBytes, cmp.Or(l.MessageBytes, chunkBytes))
+}
+
 // Target is what a run needs beyond stream.Client. Append and Scan are called concurrently.
 type Target interface {
 	// Stamp returns the stamp for this Target's first batch in a partition.
@@ -59,6 +71,13 @@ type Target interface {
 	// Scan visits the batches of records in [from, to), committed or not. Each is uncompressed, passes batch.Check, and
 	// is valid during its visit.
 	Scan(ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error) error
+	Limits() Limits
+	// Alter is stream.Admin.AlterTopic.
+	Alter(ctx context.Context, topic string, set map[string]string, unset []string) error
+	// CheckAlter returns the error that Alter would, and changes nothing.
+	CheckAlter(ctx context.Context, topic string, set map[string]string, unset []string) error
+	// CheckSequences returns an error if SetSequences has no place for them.
+	CheckSequences(ctx context.Context) error
 	// SetSequences stores the last sequences of named producers.
 	SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error
 	// CheckQueues returns stream.ErrUnsupported if SetQueueStart cannot work.

@@ -77,6 +77,16 @@ func (a fakeAdmin) AlterTopic(ctx context.Context, topic string, set map[string]
 	return a.c.change("alter", func() error { return a.Admin.AlterTopic(ctx, topic, set, unset...) })
 }
 
+func (f fakeTarget) Alter(ctx context.Context, topic string, set map[string]string, unset []string) error {
+	return f.c.Admin().AlterTopic(ctx, topic, set, unset...)
+}
+
+func (f fakeTarget) CheckAlter(context.Context, string, map[string]string, []string) error {
+	return nil
+}
+func (f fakeTarget) CheckSequences(context.Context) error { return nil }
+func (f fakeTarget) Limits() Limits                       { return Limits{BatchBytes: chunkBytes} }
+
 func (a fakeAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
 	return a.c.change("offsets", func() error { return a.Admin.SetOffsets(ctx, group, o) })
 }

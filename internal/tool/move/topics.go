@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,9 +27,9 @@ var keepAll = map[string]string{
 }
 
 // finalSettings returns a topic's settings after the switch.
-func finalSettings(source map[string]string) map[string]string {
+func (l Limits) finalSettings(source map[string]string) map[string]string {
 	settings := maps.Clone(keepAll)
-	settings["max.message.bytes"] = strconv.Itoa(broker.DefaultMaxMessageBytes)
+	settings["max.message.bytes"] = strconv.Itoa(cmp.Or(l.MessageBytes, broker.DefaultMaxMessageBytes))
 	maps.Copy(settings, source)
 	delete(settings, broker.DeleteFinished) // Kafka does not know it
 	// Kafka refuses segments below 1 MiB, and a batch that is larger than a segment.
@@ -38,10 +39,10 @@ func finalSettings(source map[string]string) map[string]string {
 }
 
 // stagedSettings returns a topic's settings until the switch. They admit ordinary chunks, and one of batchBytes.
-func stagedSettings(source map[string]string, batchBytes int) map[string]string {
-	settings := finalSettings(source)
+func (l Limits) stagedSettings(source map[string]string, batchBytes int) map[string]string {
+	settings := l.finalSettings(source)
 	maps.Copy(settings, keepAll)
-	raise(settings, "max.message.bytes", max(batchBytes, chunkBytes))
+	raise(settings, "max.message.bytes", max(batchBytes, l.chunkBytes()))
 	raise(settings, "segment.bytes", batchBytes)
 	return settings
 }
@@ -72,7 +73,7 @@ func (r *run) raiseLimit(ctx context.Context, t *topic, size int) error {
 		return nil
 	}
 	t.limit = size
-	return r.alter(ctx, t, stagedSettings(t.Config, size))
+	return r.alter(ctx, t, r.limits.stagedSettings(t.Config, size))
 }
 
 // alter sets a topic's settings, and removes those that the source has dropped during the move.
@@ -80,8 +81,20 @@ func (r *run) alter(ctx context.Context, t *topic, set map[string]string) error 
 	if err := r.target.Check(ctx); err != nil { // Kafka fences no change of settings
 		return err
 	}
-	unset := slices.DeleteFunc(slices.Clone(t.settings), func(name string) bool { return set[name] != "" })
-	return r.admin.AlterTopic(ctx, t.Name, set, unset...)
+	return r.target.Alter(ctx, t.Name, set, t.settingsBeyond(set))
+}
+
+// settingsBeyond returns the settings that the move has given the target, and that are not in set.
+func (t *topic) settingsBeyond(set map[string]string) []string {
+	return slices.DeleteFunc(slices.Clone(t.settings), func(name string) bool { return set[name] != "" })
+}
+
+// checkRelease asks the cluster whether it would accept a topic's final settings. At the switch, a refusal would come
+// after the whole copy, with the program stopped.
+func (r *run) checkRelease(ctx context.Context, t *topic) error {
+	set := r.limits.finalSettings(t.Config)
+	return about("cannot give it its final settings at the switch",
+		r.target.CheckAlter(ctx, t.Name, set, t.settingsBeyond(set)))
 }
 
 // prepare returns the topics that are still to be moved, ready for records. It checks all before it changes any.
@@ -104,7 +117,8 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",
 				source.Name, broker.DeleteFinished)
 		}
-		topics = append(topics, &topic{Topic: source, config: config, limit: max(config.MaxMessageBytes, chunkBytes)})
+		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
+		topics = append(topics, &topic{Topic: source, config: config, limit: limit})
 	}
 	if err := eachTopic(ctx, topics, r.inspect); err != nil {
 		return nil, err
@@ -125,6 +139,9 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 			p := &partition{partitionState: t.partition(int32(n)), tp: tp, topic: t, source: t.Partitions[n]}
 			t.parts = append(t.parts, p)
 		}
+	}
+	if err := eachTopic(ctx, topics, r.checkRelease); err != nil {
+		return nil, err
 	}
 	return topics, nil
 }
@@ -184,7 +201,7 @@ func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error
 
 // stage creates or adjusts the target topic, and claims it.
 func (r *run) stage(ctx context.Context, t *topic) error {
-	config := stream.TopicConfig{Partitions: len(t.Partitions), Config: stagedSettings(t.Config, 0)}
+	config := stream.TopicConfig{Partitions: len(t.Partitions), Config: r.limits.stagedSettings(t.Config, 0)}
 	settings := entry{Op: opSettings, Topic: t.Name, Names: slices.Sorted(maps.Keys(t.Config))}
 	if t.topicState != nil {
 		if err := r.restage(ctx, t, settings); err != nil {
@@ -214,7 +231,7 @@ func (r *run) restage(ctx context.Context, t *topic, settings entry) error {
 	if slices.Equal(t.settings, settings.Names) {
 		return nil
 	}
-	if err := r.alter(ctx, t, stagedSettings(t.Config, 0)); err != nil {
+	if err := r.alter(ctx, t, r.limits.stagedSettings(t.Config, 0)); err != nil {
 		return err
 	}
 	return r.journal.write(ctx, settings)

@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// splitter writes a batch that the broker has refused for its size, or for some of its records. That happens if the
+// topic's limits have just changed, or the client may not read them. The pieces go out one by one, in order. A refusal
+// uses up no sequence, so the first piece gets that of the batch.
+type splitter struct {
+	delivery *delivery
+	rest     []splitRecord // without an outcome
+	most     int           // records in the next piece
+	bytes    int           // the size of the next piece, unless its first record is larger
+}
+
+// splitRecord is a record of the batch, whose memory it aliases.
+type splitRecord struct {
+	batch.Record
+	entry int // its index in the batch's entries
+}
+
+// split goes on after d has failed with an error that isUnwritable. A record that is refused alone fails alone. The
+// error is that of the records which are then left.
+func (d *delivery) split(ctx context.Context, refusal error) error {
+	b := d.batch
+	s := splitter{delivery: d, most: math.MaxInt32, bytes: math.MaxInt32}
+	it := b.builder.Seal(batch.NoProducer()).Iter()
+	for i := range b.entries {
+		r := splitRecord{entry: i}
+		if _, dropped := b.dropped[i]; !dropped && it.Next(&r.Record) {
+			s.rest = append(s.rest, r)
+		}
+	}
+
+	// Later records are checked against the present limits, if those can be read.
+	if t, err := d.producer.client.topicAfter(ctx, b.topicPartition().Topic, d.topic); err == nil {
+		d.topic = t
+	}
+	for err := refusal; ; err = d.run(ctx) {
+		if err = s.settle(err); err != nil || len(s.rest) == 0 {
+			return err
+		}
+		s.cut()
+	}
+}
+
+// settle applies the outcome of the piece that was sent last. It returns the error that ends the delivery, if any.
+func (s *splitter) settle(err error) error {
+	d := s.delivery
+	n := d.records.Count()
+	invalid := slices.DeleteFunc(d.invalid, func(i int32) bool { return i < 0 || int(i) >= n })
+	switch {
+	case err == nil:
+		for i, r := range s.rest[:n] {
+			d.markWritten(r.entry, i)
+		}
+		d.advance()
+		s.rest = s.rest[n:]
+		s.most = max(s.most, 2*n)
+	case !isUnwritable(err), n == 1 && d.uncertain:
+		return err
+	case n == 1:
+		s.refuse([]int32{0}, err)
+	case errors.Is(err, kafka.ErrRecordTooLarge):
+		s.bytes = d.records.Len() / 2
+		d.topic.lowerBatchBytes(s.bytes)
+	case len(invalid) > 0 && !d.uncertain:
+		s.refuse(invalid, err)
+	default:
+		s.most = n / 2
+	}
+	return nil
+}
+
+// refuse fails some records of the last piece.
+func (s *splitter) refuse(indexes []int32, err error) {
+	b := s.delivery.batch
+	b.refusal = err
+	for _, i := range indexes {
+		b.dropped[s.rest[i].entry] = err
+	}
+	s.rest = slices.DeleteFunc(s.rest, func(r splitRecord) bool { return b.dropped[r.entry] != nil })
+}
+
+// cut gives the delivery its next piece. Each has memory of its own, because a request may still refer to the last.
+func (s *splitter) cut() {
+	piece := new(batch.Builder)
+	piece.Reset(nil)
+	for _, r := range s.rest[:min(s.most, len(s.rest))] {
+		headers := r.AppendHeaders(nil)
+		if piece.Count() > 0 && piece.Len()+piece.SizeOf(r.Timestamp, r.Key, r.Value, headers) > s.bytes {
+			break
+		}
+		piece.Append(r.Timestamp, r.Key, r.Value, headers)
+	}
+
+	d := s.delivery
+	d.records = piece
+	d.data = nil
+	d.recut = d.uncertain
+	d.topic = nil // the next attempt is no retry, so it need not reload the topic
+}
