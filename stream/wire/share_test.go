@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,5 +97,54 @@ func TestFranzGoClosesWithoutUsingAttempts(t *testing.T) {
 		synctest.Wait()
 		kit.Eq(t, "open", r.queueInfo().Open, 0)
 		kit.Eq(t, "jobs", r.worker("w").take(10), "1-9#1")
+	})
+}
+
+// Two clients and the program work on one queue. Each job runs once, and those of a key run in order.
+func TestFranzGoAndTheProgramKeepKeysInOrder(t *testing.T) {
+	withShareRig(t, stream.QueueConfig{}, func(t *testing.T, r *rig) {
+		const keys, perKey = 8, 6
+		for range perKey {
+			var jobs []stream.Record
+			for key := range byte(keys) {
+				jobs = append(jobs, stream.Record{Key: []byte{key}})
+			}
+			r.enqueueJobs(jobs...)
+		}
+		started := make(chan int64, keys*perKey)
+		work := func(offset int64) {
+			started <- offset
+			time.Sleep(time.Second)
+		}
+
+		ctx, stop := context.WithCancel(t.Context())
+		var workers sync.WaitGroup
+		defer workers.Wait()
+		defer stop()
+		q := r.openQueue(stream.QueueConfig{PerKey: 1})
+		workers.Go(func() {
+			_ = q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+				work(d.Offset)
+				return nil
+			})
+		})
+		for range 2 {
+			cl := r.shareClient(kgo.ShareMaxRecords(1))
+			workers.Go(func() {
+				for ctx.Err() == nil {
+					for _, job := range cl.PollFetches(ctx).Records() {
+						work(job.Offset)
+						job.Ack(kgo.AckAccept)
+					}
+				}
+			})
+		}
+
+		var done [keys]int64
+		for range keys * perKey {
+			offset := <-started
+			kit.Eq(t, "place of the job in its key", offset/keys, done[offset%keys])
+			done[offset%keys]++
+		}
 	})
 }
