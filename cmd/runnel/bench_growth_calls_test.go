@@ -266,6 +266,7 @@ var commandCalls = []call{
 	}),
 	commandLine("import", constant, "import $DIR ../../internal/tool/offline/testdata/kafka/orders-2 --as new$N").in(closed),
 	commandLine("serve", constant, "serve $DIR --listen 127.0.0.1:0").in(closed),
+	commandLine("web", constant, "web $DIR").in(closed), // its screens are measured in stream/web
 	// The first run copies t. The others, of which the least counts, find nothing new.
 	commandLine("move", partitions, "move $DIR --to $BROKER --topic t --skip-queues"),
 	// To say what it would lose, the queue reads its backlog.

@@ -125,12 +125,12 @@ func (w *world) addQueue(name, topic string) {
 	w.check(q.Close(w.ctx))
 }
 
-// command runs a command line with one line of input. It interrupts serve when that has started.
+// command runs a command line with one line of input. It interrupts serve and web when they have started.
 func (w *world) command(line string) {
 	ctx, interrupt := context.WithCancel(w.ctx)
 	defer interrupt()
 	var stdout io.Writer = io.Discard
-	if strings.HasPrefix(line, "serve") {
+	if strings.HasPrefix(line, "serve") || strings.HasPrefix(line, "web") {
 		stdout = onWrite(interrupt)
 	}
 	args := strings.Fields(line)
