@@ -57,6 +57,9 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 		c.conn.Close()
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, full.connectError(err))
 	}
+	if full.SkipVersionCheck {
+		return c, nil
+	}
 	if err := c.conn.checkVersion(ctx); err != nil {
 		c.conn.Close()
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, err)
@@ -71,8 +74,8 @@ func (c *conn) checkVersion(ctx context.Context) error {
 	return query(ctx, c, req, func(resp *kmsg.ApiVersionsResponse) error {
 		versions := kversion.FromApiVersionsResponse(resp)
 		if fetch, _ := versions.LookupMaxKeyVersion(int16(kmsg.Fetch)); resp.ErrorCode == 0 && fetch < 15 {
-			return fmt.Errorf("%w: the client needs Kafka 3.5 or later, and the broker's requests are those of %s",
-				kafka.ErrUnsupported, versions.VersionGuess())
+			return fmt.Errorf("%w: the client needs Kafka 3.5 or later, and the broker's requests are those of %s; "+
+				"Options.SkipVersionCheck tries it anyway", kafka.ErrUnsupported, versions.VersionGuess())
 		}
 		return codeError(resp.ErrorCode, "API versions", nil)
 	})

@@ -105,4 +105,8 @@ func TestKafkaTooOld(t *testing.T) {
 			kit.Eq(t, err.Error(), strings.Contains(err.Error(), "Kafka 3.5 or later"), true)
 		}, kfake.MaxVersions(versions))
 	}
+	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, SkipVersionCheck: true})
+		kit.Check(t, c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}))
+	}, kfake.MaxVersions(kversion.V3_4_0()))
 }

@@ -43,6 +43,10 @@ type Options struct {
 	// fit fails with ErrRecordTooLarge. Default: 1 MiB, and a larger record travels alone.
 	MaxRequestBytes int
 
+	// SkipVersionCheck lets Connect accept brokers whose requests are older than those of Kafka 3.5, such as other
+	// implementations of the protocol. Those are not tested.
+	SkipVersionCheck bool
+
 	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout.
 	// Records have their DeliveryTimeout instead. The client's Close gives as long to queues, to producers and to
 	// consumers. Default: 30 seconds.
