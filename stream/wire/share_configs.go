@@ -184,10 +184,8 @@ func (c *conn) editGroup(r *resourceEdit, replace, dryRun bool) error {
 		return err
 	}
 	edit := func(settings *meta.Queue) error {
-		if replace { // only what clients have set, not what the program has
-			for name := range settings.GroupConfig {
-				editGroupSetting(settings, settingEdit{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
-			}
+		if replace {
+			resetGroupSettings(settings)
 		}
 		for _, e := range r.Configs {
 			editGroupSetting(settings, e)
@@ -236,6 +234,16 @@ func (c *conn) checkGroupEdits(edits []settingEdit) error {
 		}
 	}
 	return nil
+}
+
+// resetGroupSettings deletes what clients have set. It spares the settings that a program sets too, once one has opened
+// the queue: their values may be the program's by now.
+func resetGroupSettings(settings *meta.Queue) {
+	for name := range settings.GroupConfig {
+		if settings.GuestsOnly || groupSettings[name].set == nil {
+			editGroupSetting(settings, settingEdit{Name: name, Op: kmsg.IncrementalAlterConfigOpDelete})
+		}
+	}
 }
 
 // editGroupSetting applies a change that has been checked.

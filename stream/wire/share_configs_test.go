@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -39,6 +40,28 @@ func TestGroupSettings(t *testing.T) {
 
 		r.openQueue(stream.QueueConfig{MaxAttempts: 3})
 		kit.Eq(t, "after NewQueue", r.groupSettings(), []string{resetSetting + "=latest", attemptsSetting + "=3"})
+	})
+}
+
+// AlterConfigs resets what it does not name, but not the settings of a program's queue: the program may have replaced
+// what a client had set.
+func TestAlterConfigsKeepsTheProgramsSettings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		replaceAll := func() {
+			req := &kmsg.AlterConfigsRequest{Version: 2, Resources: []kmsg.AlterConfigsRequestResource{
+				{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "q"},
+			}}
+			kit.Eq(t, "code", call[*kmsg.AlterConfigsResponse](r.rawClient, req).Resources[0].ErrorCode, 0)
+		}
+		kit.Eq(t, "change", r.setGroup("runnel.per.key=2"), 0)
+		replaceAll()
+		kit.Eq(t, "without a program", r.groupSettings(), []string(nil))
+
+		kit.Eq(t, "change", r.setGroup("runnel.per.key=2", attemptsSetting+"=2", renewSetting+"=false"), 0)
+		r.openQueue(stream.QueueConfig{PerKey: 1, MaxAttempts: 20})
+		replaceAll()
+		kit.Eq(t, "with a program", r.groupSettings(), []string{"runnel.per.key=1", attemptsSetting + "=20"})
 	})
 }
 
