@@ -35,9 +35,10 @@ type Lease struct {
 	deadline   time.Time
 	started    time.Duration // when it was handed out, since clock.began
 	timer      *wheel.Timer  // nil in a Pool
+	silences   uint32        // its member's, when it was handed out
 	handedOut  bool
 	overrun    bool
-	hasCompany bool // its session has had other jobs with it
+	hasCompany bool // it was handed out in a set with others
 	revoked    bool // the partition has forgotten the attempt
 	ended      bool
 

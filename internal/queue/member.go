@@ -31,6 +31,7 @@ type Member struct {
 	left       bool      // Leave has been called
 	draining   bool      // it acquires no more
 	inWork     int       // its leases
+	silences   uint32    // its leases that have ended without an answer
 
 	guest     *Guest // nil unless it is from Invite
 	sessionOf string // the guest's id, if it is a Session's
@@ -169,7 +170,8 @@ func (r *request) handOut(now time.Time) {
 	q := r.member.queue
 	for _, l := range r.leases {
 		l.handedOut = true
-		l.hasCompany = r.order != nil && len(r.leases) > 1
+		l.hasCompany = len(r.leases) > 1
+		l.silences = r.member.silences
 		l.noteStart(now)
 		if r.pool != nil {
 			r.pool.start(l, now)

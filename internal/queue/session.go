@@ -68,9 +68,7 @@ func (s *Session) Abandon() {
 		return
 	}
 	q.begin()
-	leases := q.handedOut(func(l *Lease) bool { return l.member == m })
-	for _, l := range leases {
-		l.hasCompany = l.hasCompany || len(leases) > 1
+	for _, l := range q.handedOut(func(l *Lease) bool { return l.member == m }) {
 		l.endUnanswered(reasonGone)
 	}
 	m.leave()
@@ -88,7 +86,16 @@ func (q *Queue) endSessions(topics []string) {
 
 // endUnanswered fails the attempt of a lease whose holder has said nothing.
 func (l *Lease) endUnanswered(reason string) {
-	l.end(Answer{Verdict: Release, Reason: reason, spared: l.hasCompany})
+	spared := l.sharesBlame()
+	l.member.silences++
+	l.end(Answer{Verdict: Release, Reason: reason, spared: spared})
+}
+
+// sharesBlame reports whether another job of a session may be why this one has no answer: one of the same set, one that
+// is still held, or one that has ended unanswered while this one was waiting behind it.
+func (l *Lease) sharesBlame() bool {
+	m := l.member
+	return m.isSession() && (l.hasCompany || m.inWork > 1 || m.silences != l.silences)
 }
 
 // Order says what a session asks for.

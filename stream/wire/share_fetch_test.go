@@ -20,7 +20,7 @@ import (
 )
 
 // A response has only the acquired records, however large their compressed batch is, and stops at its byte limit.
-func TestShareFetchSendsOnlyItsJobs(t *testing.T) {
+func TestFranzGoBatchIsCutToTheFetchedJobs(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{}, func(t *testing.T, r *rig) {
 		cl := kit.Must(kgo.NewClient(kgo.Dialer(r.s.Dial), kgo.ManualFlushing(), kgo.DefaultProduceTopic("t"),
 			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.Lz4Compression())))(t)
@@ -201,6 +201,45 @@ func TestLastAttemptIsHeldAlone(t *testing.T) {
 		kit.Eq(t, "code", w.ack(0, 0, ackAccept), 0)
 		kit.Eq(t, "jobs", w.take(2), "1-1#1")
 		w.crash()
+		kit.Eq(t, "dead", r.queueInfo().Dead, 1)
+	})
+}
+
+// A job that was fetched ahead waits behind the one on which its worker hangs. That does not make it dead.
+func TestJobBehindAHangingOneSurvives(t *testing.T) {
+	for name, fail := range map[string]func(*shareWorker){
+		"hang": func(*shareWorker) { time.Sleep(time.Minute) },
+		"hang, then crash": func(w *shareWorker) {
+			time.Sleep(7 * time.Second) // only the first lease runs out
+			w.crash()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withShareRig(t, stream.QueueConfig{MaxAttempts: 1, Lease: 10 * time.Second}, func(t *testing.T, r *rig) {
+				r.enqueue(2)
+				w := r.worker("w")
+				kit.Eq(t, "jobs", w.take(1), "0-0#1")
+				time.Sleep(5 * time.Second)
+				kit.Eq(t, "jobs", w.take(1), "1-1#1")
+				fail(w)
+				kit.Eq(t, "dead", r.queueInfo().Dead, 0)
+
+				kit.Eq(t, "the trial", r.worker("next").take(2), "0-0#1")
+				time.Sleep(time.Minute)
+				kit.Eq(t, "dead and ready", []int64{r.queueInfo().Dead, r.queueInfo().Ready}, []int64{1, 1})
+			})
+		})
+	}
+}
+
+// A job that was fetched ahead has only itself to blame once those before it are answered.
+func TestJobBehindAnAnsweredOneDies(t *testing.T) {
+	withShareRig(t, stream.QueueConfig{MaxAttempts: 1}, func(t *testing.T, r *rig) {
+		r.enqueue(2)
+		w := r.worker("w")
+		kit.Eq(t, "jobs", w.take(1)+" "+w.take(1), "0-0#1 1-1#1")
+		kit.Eq(t, "code", w.ack(0, 0, ackAccept), 0)
+		time.Sleep(time.Minute)
 		kit.Eq(t, "dead", r.queueInfo().Dead, 1)
 	})
 }
