@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -58,6 +59,8 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 		report(err)
 		return
 	}
+	isReturn := func(ack queue.Acknowledgement) bool { return !ack.Renew && ack.Verdict == queue.Return }
+	acks = slices.DeleteFunc(acks, isReturn) // the end of the session decides about those
 	commit, err := a.session.jobs.Acknowledge(tp, acks)
 	switch {
 	case errors.Is(err, kafka.ErrClosed):
@@ -67,6 +70,9 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 	case commit != nil:
 		a.applied = append(a.applied, appliedAcks{commit, report})
 		a.shareSessions.noteUse(a.session)
+		if slices.ContainsFunc(acks, func(ack queue.Acknowledgement) bool { return !ack.Renew }) {
+			a.session.hasAnswered.Store(true)
+		}
 	}
 }
 

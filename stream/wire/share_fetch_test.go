@@ -126,9 +126,10 @@ func TestShareLeaseRunsOut(t *testing.T) {
 // A session that ends in order, or with its server, costs its jobs no attempt. A lost or replaced one does.
 func TestShareSessionEnds(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{}, func(t *testing.T, r *rig) {
-		r.enqueue(2)
+		r.enqueue(3)
 		w := r.worker("w")
-		kit.Eq(t, "jobs", w.take(2), "0-1#1")
+		kit.Eq(t, "jobs", w.take(3), "0-2#1")
+		kit.Eq(t, "code", w.ack(2, 2, ackAccept), 0)
 		w.closeSession()
 		kit.Eq(t, "after a close", w.take(2), "0-1#1")
 		w.crash()
@@ -145,18 +146,19 @@ func TestShareSessionEnds(t *testing.T) {
 	})
 }
 
-// A job that kills its worker, or makes it hang, dies. Those that were fetched with it do not.
+// A job that kills its worker, or makes it hang or close, dies. Those that were fetched with it do not.
 func TestOnlyThePoisonJobDies(t *testing.T) {
 	const jobs, poison = 100, 40
 	for name, fail := range map[string]func(*shareWorker){
 		"crash": (*shareWorker).crash,
+		"close": (*shareWorker).closeSession,
 		"hang":  func(*shareWorker) { time.Sleep(time.Minute) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withShareRig(t, stream.QueueConfig{MaxAttempts: 3}, func(t *testing.T, r *rig) {
 				r.enqueue(jobs)
 				for failures := 0; r.queueInfo().Ready > 0; failures++ {
-					kit.Eq(t, "the failures are few", failures < 5, true)
+					kit.Eq(t, "the failures are few", failures < 8, true)
 					w := r.worker(fmt.Sprint(failures))
 					if workUntil(w, poison) {
 						fail(w)

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -28,6 +29,8 @@ type shareSession struct {
 	key   shareKey
 	jobs  *queue.Session
 	owner *conn
+
+	hasAnswered atomic.Bool // its worker has accepted, rejected or released a job
 
 	// shareSessions.mu guards these.
 	epoch      int32 // of the next request
@@ -106,11 +109,16 @@ func (s *shareSessions) resume(key shareKey, epoch int32) (*shareSession, error)
 	return session, nil
 }
 
-// close ends a session in order. The jobs that it still holds have used no attempt.
+// close ends a session in order, and gives the jobs that it still holds their attempts back. But a worker that closes
+// without ever having answered may be failing on one of them, and would get it for ever.
 func (s *shareSessions) close(session *shareSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	session.jobs.Close()
+	if session.hasAnswered.Load() {
+		session.jobs.Close()
+	} else {
+		session.jobs.Abandon()
+	}
 	if s.all[session.key] == session {
 		delete(s.all, session.key)
 	}
