@@ -34,21 +34,21 @@ var maxVersions = map[kmsg.Key]int16{
 	kmsg.ShareFetch: 2, kmsg.ShareAcknowledge: 2,
 }
 
-// newConn returns a set of connections, which are opened on first use. opts come before the client's own.
+// newConn returns a set of connections, which are opened on first use. opts override the client's own.
 func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 	// franz-go would otherwise pick the newest version that the broker knows.
 	versions := kversion.Stable()
 	for key, v := range maxVersions {
 		versions.SetMaxKeyVersion(int16(key), v)
 	}
-	opts = append(opts, kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
-		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10*time.Millisecond),
-		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1<<30))
+	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
+		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
+		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30)}
 	if m := c.options.SASL.mechanism; m != nil {
-		opts = append(opts, kgo.SASL(m))
+		all = append(all, kgo.SASL(m))
 	}
 
-	cl, err := kgo.NewClient(opts...)
+	cl, err := kgo.NewClient(append(all, opts...)...)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}

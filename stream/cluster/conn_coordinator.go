@@ -109,11 +109,7 @@ func coordinated(req kmsg.Request) (kind int8, names []string) {
 		return ofTransaction, []string{r.TransactionalID}
 	case *kmsg.DescribeTransactionsRequest:
 		return ofTransaction, r.TransactionalIDs
-	case *kmsg.JoinGroupRequest:
-		names = []string{r.Group}
-	case *kmsg.SyncGroupRequest:
-		names = []string{r.Group}
-	case *kmsg.HeartbeatRequest:
+	case *kmsg.ConsumerGroupHeartbeatRequest:
 		names = []string{r.Group}
 	case *kmsg.LeaveGroupRequest:
 		names = []string{r.Group}

@@ -16,11 +16,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// consumer implements stream.Consumer. Fetches, joins and heartbeats run in the background and leave their results
+// consumer implements stream.Consumer. Fetches and the group's member run in the background and leave their results
 // under mu. Polls apply them, so the group changes the assignment only inside a call, unless the member is lost.
 type consumer struct {
 	client    *clusterClient
 	config    stream.ConsumerConfig
+	eager     bool // an assignor expects every member to give up all partitions before it joins
 	conn      *conn
 	turn      semaphore      // held to change the assignment, and by a poll except while it waits; taken before mu
 	callback  usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
@@ -37,6 +38,8 @@ type consumer struct {
 		changed      signal                  // wakes polls
 		subscription *subscription           // nil: there is none, and no assignment
 		member       *member                 // nil outside the group
+		classic      bool                    // the next member speaks the classic protocol
+		watchers     int                     // members whose franz-go client is still open
 		fenced       error                   // another instance of the static member has joined
 		failures     []error                 // that polls have yet to return
 		lost         []stream.TopicPartition // that the listener has yet to hear of
@@ -48,6 +51,7 @@ type consumer struct {
 		crashed        bool                         // see abandonLastPoll
 		needsPositions bool                         // some may have no position
 		fetching       map[int32]bool               // by leader
+		sessions       map[int32]fetchSession       // by leader; a running fetch works on a copy
 
 		polls         int // that are running
 		lastPoll      time.Time
@@ -84,6 +88,9 @@ func (c *clusterClient) NewConsumer(ctx context.Context, cfg stream.ConsumerConf
 
 	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(semaphore, 1), ended: make(chan struct{})}
 	co.mu.partitions = map[stream.TopicPartition]*partitionConsumer{}
+	co.eager = slices.ContainsFunc(cfg.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() })
+	co.mu.classic = needsClassic(cfg)
+	co.mu.sessions = map[int32]fetchSession{}
 	co.mu.fetching = map[int32]bool{}
 	co.mu.lastPolled = map[*partitionConsumer]int64{}
 	co.mu.lastCommit = time.Now()
@@ -129,14 +136,6 @@ func (c *consumer) unlocked(fn func()) {
 	c.mu.Unlock()
 	defer c.mu.Lock()
 	fn()
-}
-
-// awaitState waits until holds is true or ctx ends. mu is held, and released meanwhile.
-func (c *consumer) awaitState(ctx context.Context, holds func() bool) {
-	for !holds() && ctx.Err() == nil {
-		changed := c.mu.changed.next()
-		c.unlocked(func() { _ = await(ctx, changed) })
-	}
 }
 
 // callApplication runs a listener or OnConsume; turn and mu are held. A nested call does nothing.
@@ -216,9 +215,22 @@ func (c *consumer) release() {
 	defer c.mu.Unlock()
 	c.mu.closed = true
 	c.remove(partitionsOf(c.mu.partitions))
+	for leader, s := range c.mu.sessions {
+		if s.id != 0 {
+			go closeFetchSession(c.client.conn.Context(), c.client.conn.Broker(int(leader)), s.id)
+		}
+	}
 
 	// A static member leaves unannounced, so that it finds its partitions after a restart without a rebalance.
 	c.leave(c.config.InstanceID == "")
+
+	// The wait has a limit, because an application's assignor may be stuck.
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	for c.mu.watchers > 0 && ctx.Err() == nil {
+		changed := c.mu.changed.next()
+		c.unlocked(func() { _ = await(ctx, changed) })
+	}
 }
 
 // abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count

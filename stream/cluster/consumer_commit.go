@@ -46,6 +46,9 @@ func (c *consumer) Commit(ctx context.Context) error {
 }
 
 func (c *consumer) CommitRecords(ctx context.Context, rs ...stream.Record) error {
+	if err := c.checkNotLost(rs); err != nil {
+		return err
+	}
 	return c.CommitOffsets(ctx, offsetsAfter(rs))
 }
 
@@ -104,6 +107,7 @@ func (c *consumer) commitAndWait(ctx context.Context, call commitCall) (err erro
 
 // sendCommit checks a commit and sends it. It runs in c.commits, one at a time.
 func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
+	joins := c.joins()
 	g, err := c.committer(call)
 	if err == nil {
 		err = c.checkTopics(ctx, call)
@@ -120,7 +124,7 @@ func (c *consumer) sendCommit(ctx context.Context, call commitCall) error {
 	err = c.conn.commit(ctx, g, call.offsets)
 
 	// Kafka refuses commits during a rebalance. The repetition checks that the member still owns the partitions.
-	if isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration) && c.awaitGenerationAfter(ctx, g) {
+	if isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration) && c.awaitRebalance(ctx, g, joins) {
 		return c.sendCommit(ctx, call)
 	}
 	if err != nil {
@@ -182,18 +186,36 @@ func (c *consumer) dropBackwards(ctx context.Context, o stream.Offsets) error {
 	return err
 }
 
-// awaitGenerationAfter waits for a running join, and reports whether the same member now has a later generation.
-func (c *consumer) awaitGenerationAfter(ctx context.Context, g stream.GroupMetadata) bool {
+// joins counts the member's rebalances of the classic protocol.
+func (c *consumer) joins() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.member == nil {
+		return 0
+	}
+	return c.mu.member.joins
+}
+
+// awaitRebalance waits for the rebalance that has made a commit fail, and reports whether the same member has come
+// through it. g and joins are from before the commit.
+func (c *consumer) awaitRebalance(ctx context.Context, g stream.GroupMetadata, joins int) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.conn.timeout)
 	defer cancel()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.awaitState(ctx, func() bool {
-		m := c.mu.member
-		return m == nil || !m.joining || m.id != g.MemberID || m.generation > g.Generation
-	})
-	now := c.identity()
-	return now.MemberID == g.MemberID && now.Generation > g.Generation
+	for ctx.Err() == nil {
+		switch m, now := c.mu.member, c.identity(); {
+		case now.MemberID == "" || now.MemberID != g.MemberID:
+			return false
+		case m.joining:
+		case now.Generation > g.Generation || m.joins > joins:
+			return true
+		case m.classic:
+			return false
+		}
+		c.unlocked(func() { sleep(ctx, glanceInterval) })
+	}
+	return false
 }
 
 // committer returns the identity for a commit. Kafka lets a member commit any partition, so ownership is checked here.
@@ -225,22 +247,44 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 }
 
 // checkOwner returns an error if g is a consumer of this client that lacks a partition of o, or reads a deleted topic.
-func (c *clusterClient) checkOwner(ctx context.Context, g stream.GroupMetadata, o stream.Offsets) error {
+// Otherwise it returns the identity under which to commit o.
+func (c *clusterClient) checkOwner(
+	ctx context.Context, g stream.GroupMetadata, o stream.Offsets,
+) (stream.GroupMetadata, error) {
 	c.mu.Lock()
 	open := slices.Collect(maps.Keys(c.mu.open))
 	c.mu.Unlock()
-	for _, ch := range open {
-		if co, ok := ch.(*consumer); ok && g.MemberID != "" && co.Group().MemberID == g.MemberID {
-			if others := without(partitionsOf(o), co.Assignment()); len(others) > 0 {
-				return fmt.Errorf("%w: %s", kafka.ErrNotAssigned, others[0])
-			}
-			co.mu.Lock()
-			call := commitCall{offsets: o, owners: maps.Clone(co.mu.partitions)}
-			co.mu.Unlock()
-			return co.checkTopics(ctx, call)
+	for _, co := range childrenOfType[*consumer](open) {
+		if g.MemberID == "" || co.Group().MemberID != g.MemberID {
+			continue
+		}
+		if others := without(partitionsOf(o), co.Assignment()); len(others) > 0 {
+			return g, fmt.Errorf("%w: %s", kafka.ErrNotAssigned, others[0])
+		}
+		co.mu.Lock()
+		call := commitCall{offsets: o, owners: maps.Clone(co.mu.partitions)}
+		co.mu.Unlock()
+		err := co.checkTopics(ctx, call)
+		return co.renew(g, o), err
+	}
+	return g, nil
+}
+
+// renew returns the present generation in place of g's, if the member has had the partitions of o ever since. The
+// generation rises between polls, whenever other members come or go.
+func (c *consumer) renew(g stream.GroupMetadata, o stream.Offsets) stream.GroupMetadata {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.identity()
+	for tp := range o {
+		if pc := c.mu.partitions[tp]; pc == nil || pc.generation > g.Generation {
+			return g
 		}
 	}
-	return nil
+	if now.MemberID == g.MemberID && now.Generation > g.Generation {
+		g.Generation = now.Generation
+	}
+	return g
 }
 
 // autoCommit commits the finished records, unless commits are manual. mu is held, and released meanwhile.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"math/rand/v2"
 	"time"
@@ -46,7 +45,11 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 	parts := make([]*partitionFetch, len(pcs))
 	versions := make([]int, len(pcs))
 	for i, pc := range pcs {
-		parts[i] = &partitionFetch{tp: pc.tp, topicID: pc.topicID, offset: pc.next}
+		epoch := c.mu.subscription.metadata[pc.tp.Topic].epochs[pc.tp.Partition]
+		parts[i] = &partitionFetch{
+			tp: pc.tp, topicID: pc.topicID, offset: pc.next, batchEpoch: pc.nextEpoch,
+			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch, wasInLog: pc.verified,
+		}
 		versions[i] = pc.version
 	}
 
@@ -61,14 +64,20 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		o.minBytes = int32(min(c.config.MinBytes, int(o.maxBytes)))
 	}
 
+	session := c.mu.sessions[leader]
+	o.session = &session
 	c.mu.fetching[leader] = true
 	go func() {
 		ctx := c.conn.Context()
 		start := time.Now()
-		c.client.fetch(ctx, c.conn.Broker(int(leader)), o, parts...)
+		broker := c.conn.Broker(int(leader))
+		if intact := findTruncations(ctx, broker, parts); len(intact) > 0 {
+			c.client.fetch(ctx, broker, o, intact...)
+		}
 		c.confirmOutOfRange(ctx, parts)
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		c.mu.sessions[leader] = session
 		progress := false
 		for i, pc := range pcs {
 			progress = progress || pc.version != versions[i] || parts[i].offset != pc.next
@@ -82,27 +91,6 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		delete(c.mu.fetching, leader)
 		c.mu.changed.broadcast()
 	}()
-}
-
-// confirmOutOfRange asks the leaders before a position is given up. A former leader still serves fetches as a follower,
-// and its log may be shorter.
-func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetch) {
-	refused := map[stream.TopicPartition]*partitionFetch{}
-	for _, f := range parts {
-		if errors.Is(f.err, kafka.ErrOffsetOutOfRange) {
-			refused[f.tp] = f
-		}
-	}
-
-	if len(refused) == 0 {
-		return
-	}
-	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, partitionsOf(refused))
-	for tp, f := range refused {
-		if err != nil || starts[tp].Offset <= f.offset && f.offset <= ends[tp].Offset {
-			f.err = errNotYet
-		}
-	}
 }
 
 // logOutage reports a partition whose fetches have failed for RequestTimeout, since polls just wait; mu is held.
@@ -121,8 +109,11 @@ func (c *consumer) logOutage(pc *partitionConsumer, err error) {
 // onFetched stores a partition's result; mu is held.
 func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 	c.logOutage(pc, f.err)
-	switch {
+	switch cut, isCut := errors.AsType[*truncation](f.err); {
+	case isCut:
+		c.truncate(pc, cut.end)
 	case f.err == nil:
+		pc.leaderEpoch = f.leaderEpoch
 		if f.offset == pc.next {
 			pc.verified = true
 			return
@@ -133,9 +124,11 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		}
 		pc.buffered = append(pc.buffered, f.records...)
 		pc.next = f.offset
+		pc.nextEpoch = f.batchEpoch
 		pc.verified = true
 		if len(pc.buffered) == 0 { // only markers and aborted records
 			pc.position = pc.next
+			pc.epoch = pc.nextEpoch
 		}
 	case isTransient(f.err) || isAny(f.err, kafka.ErrUnknownTopic, kerr.InconsistentTopicID):
 		// The leader has moved or the topic is gone. The next poll finds out which.

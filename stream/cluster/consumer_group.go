@@ -7,34 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// member is one membership in a group of the classic protocol. The consumer's lock guards it, and is held in this file
-// unless a function takes it.
-type member struct {
-	ctx        context.Context // ends with the membership
-	cancel     func()
-	id         string
-	generation int32
-	lastHeard  time.Time // when the coordinator last confirmed the membership
-
-	rejoin  bool     // the next poll starts a rebalance
-	joining bool     // a goroutine is joining
-	synced  bool     // assignment has not been applied yet
-	topics  []string // of the last join
-
-	assignment []stream.TopicPartition
-	unknown    []stream.TopicPartition // assigned, but not in the metadata
-	counts     map[string]int32        // on the leader: the partition counts behind the assignment
-	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
-	// ResetLatest must not skip what has arrived meanwhile.
-	revoked map[stream.TopicPartition]*partitionConsumer
-}
+// This file is the polls' side of a membership. The consumer's lock is held, unless a function takes it.
 
 func (c *consumer) Group() stream.GroupMetadata {
 	c.mu.Lock()
@@ -45,9 +22,11 @@ func (c *consumer) Group() stream.GroupMetadata {
 // identity is Group for a caller that holds mu. Outside the group the generation is -1.
 func (c *consumer) identity() stream.GroupMetadata {
 	g := stream.GroupMetadata{Group: c.config.Group, InstanceID: c.config.InstanceID, Generation: -1}
-	if m := c.mu.member; m != nil {
-		g.MemberID = m.id
-		g.Generation = m.generation
+	if m := c.mu.member; m != nil && m.id != "" {
+		if id, generation := m.group.GroupMetadata(); id == m.id {
+			g.MemberID = id
+			g.Generation = generation
+		}
 	}
 	return g
 }
@@ -60,76 +39,153 @@ func (c *consumer) pollCoordinator(ctx context.Context) error {
 
 	// The first poll, or the first after the member was lost, starts a new membership.
 	if c.mu.member == nil {
-		m := &member{generation: -1, rejoin: true}
-		m.ctx, m.cancel = context.WithCancel(c.conn.Context())
-		c.mu.member = m
-		c.mu.lastPoll = time.Now()
-		go c.heartbeats(m)
-	}
-
-	m := c.mu.member
-	if m.synced {
-		if err := c.applyAssignment(ctx, m); err != nil {
+		if err := c.startMember(ctx); err != nil {
 			return err
 		}
 	}
 
-	// A join is due if the group is rebalancing or the subscription has changed. Each step that releases mu may lose
-	// the member, so c.mu.member is compared again after it.
-	if c.mu.member != m || m.joining || !m.rejoin && slices.Equal(m.topics, c.mu.subscription.topics) {
+	// Each step that releases mu may lose the member, so that is checked again after it.
+	m := c.mu.member
+	if m == nil {
 		return nil
 	}
-
-	// An eager assignor expects every member to have given up all partitions before it joins.
-	if slices.ContainsFunc(c.config.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() }) &&
-		len(c.mu.partitions) > 0 {
-		m.revoked = maps.Clone(c.mu.partitions)
-		c.logCommit(c.revoke(ctx, partitionsOf(c.mu.partitions)))
-	}
-
-	if c.mu.member == m {
-		c.mu.subscription.startJoin(c.config.MaxPollInterval)
-		m.joining = true
-		m.rejoin = false
-		m.topics = c.mu.subscription.topics
-		go c.join(m, c.joinRequest(m))
+	m.checkID()
+	if m.current() && m.changed {
+		return c.applyAssignment(ctx, m)
 	}
 	return nil
 }
 
-// applyAssignment makes the result of a rebalance the consumer's own: it revokes what has moved away, and adds what is
+// startMember starts a membership; turn is held.
+func (c *consumer) startMember(ctx context.Context) error {
+	if !c.mu.classic {
+		var apart bool
+		c.unlocked(func() { apart = c.conn.keepsProtocolsApart(ctx) })
+		c.mu.classic = apart
+	}
+	if c.mu.closing {
+		return kafka.ErrClosed
+	}
+	if ctx.Err() != nil { // the answer above means nothing
+		return ctx.Err()
+	}
+
+	m, err := c.newMember()
+	if err != nil {
+		return err
+	}
+	c.mu.member = m
+	c.mu.lastPoll = time.Now()
+	c.mu.watchers++
+	go m.watch()
+	c.followSubscription()
+	return nil
+}
+
+// followSubscription tells franz-go what has changed in the subscription and its topics; turn is held.
+func (c *consumer) followSubscription() {
+	m := c.mu.member
+	s := c.mu.subscription
+	if m == nil || !c.usesGroup(s) {
+		return
+	}
+	s.startJoin(c.config.MaxPollInterval)
+	before := m.topics
+	m.topics = map[string][16]byte{}
+	for _, name := range s.topics {
+		m.topics[name] = s.metadata[name].id
+	}
+
+	// franz-go accepts a topic that was created again only after it has forgotten the old one.
+	var dropped, added []string
+	for name, old := range before {
+		if id, stays := m.topics[name]; !stays || id != old && old != noTopicID {
+			dropped = append(dropped, name)
+		}
+	}
+	rebalance := c.countsAreOld(m)
+	for name, id := range m.topics {
+		old, known := before[name]
+		if known && old == id {
+			continue
+		}
+		added = append(added, name)
+		m.settled = false
+		m.changed = true
+
+		// franz-go joins again only for a topic that exists.
+		rebalance = rebalance || m.classic && m.accepted && id == noTopicID
+
+		// KIP-848 assigns by id, and franz-go reports names. What it has reported may be of the deleted topic, until it
+		// has acted on a heartbeat that was sent from now on.
+		if old != noTopicID && !m.classic {
+			m.trustedAt = m.answers + 3
+		}
+	}
+
+	if rebalance {
+		m.counts = nil
+	}
+	c.unlocked(func() {
+		m.group.PurgeTopicsFromConsuming(dropped...)
+		m.group.AddConsumeTopics(added...)
+		if rebalance {
+			m.group.ForceRebalance()
+		}
+	})
+}
+
+// noTopicID is the id of a topic that does not exist.
+var noTopicID [16]byte
+
+// countsAreOld reports whether m leads a classic group in which a topic of any member has gained partitions, or has
+// come or gone.
+func (c *consumer) countsAreOld(m *member) bool {
+	s := c.mu.subscription
+	for topic, n := range m.counts {
+		looked := s.pattern != nil || slices.Contains(s.asked, topic)
+		if looked && !m.joining && int(n) != len(s.metadata[topic].leaders) {
+			return true
+		}
+	}
+	return false
+}
+
+// applyAssignment makes the group's assignment the consumer's own: it revokes what has moved away, and adds what is
 // new; turn is held.
 func (c *consumer) applyAssignment(ctx context.Context, m *member) error {
-	c.mu.subscription.expireIn(0) // the leader may know newer partitions
+	c.mu.subscription.expireIn(0) // the group may know newer partitions, or that a topic is gone
 	if err := c.followTopics(ctx); err != nil {
 		return err
 	}
-	m.synced = false
+	m.changed = false
 	if moved := without(partitionsOf(c.mu.partitions), m.assignment); len(moved) > 0 {
-		m.rejoin = true // a second rebalance gives them to their new owners
+		if c.eager {
+			m.revoked = maps.Clone(c.mu.partitions)
+		}
 		c.logCommit(c.revoke(ctx, moved))
 	}
 
 	_ = c.notifyLost(ctx)
-	if c.mu.member != m {
+	if !m.current() || m.answers < m.trustedAt {
+		m.changed = true
 		return nil
 	}
 
-	// Partitions that this consumer's metadata does not show yet are added later, by followTopics.
-	unknown := without(m.assignment, c.mu.subscription.partitions())
-	added := c.add(without(m.assignment, unknown))
-	m.unknown = unknown
-	maps.DeleteFunc(m.revoked, func(tp stream.TopicPartition, old *partitionConsumer) bool {
-		return c.mu.partitions[tp] == nil || old.position < 0
-	})
-
+	added := c.add(c.assignable(m))
 	if c.config.Reset == stream.ResetLatest {
 		_ = c.initPositions(ctx) // before the listener can produce; the poll tries again
 	}
-	if c.mu.member == m {
+	if m.current() && m.id != "" {
 		c.notify(stream.RebalanceListener.Assigned, added)
 	}
 	return nil
+}
+
+// assignable returns the member's partitions that this consumer's metadata shows. followTopics waits for the others.
+func (c *consumer) assignable(m *member) []stream.TopicPartition {
+	unknown := without(m.assignment, c.mu.subscription.partitions())
+	return without(m.assignment, unknown)
 }
 
 // joinIfAlone starts to join, and waits for the assignment unless other members must poll first; turn is held.
@@ -158,14 +214,24 @@ func (c *consumer) joinIfAlone(ctx context.Context) (err error) {
 		if err := c.pollCoordinator(ctx); err != nil {
 			return err
 		}
-		if m := c.mu.member; !alone || m == nil || !m.joining || time.Until(deadline) <= 0 {
+		if !alone || c.hasJoined() || time.Until(deadline) <= 0 {
 			return nil
 		}
-		c.unlocked(func() { awaitFor(ctx, changed, time.Until(deadline)) })
+		c.unlocked(func() { awaitFor(ctx, changed, min(time.Until(deadline), retryInterval)) })
 		if err := c.checkPollable(ctx); err != nil {
 			return err
 		}
 	}
+}
+
+// hasJoined reports whether the only member of a group has all that it will get.
+func (c *consumer) hasJoined() bool {
+	m := c.mu.member
+	if m == nil || !c.usesGroup(c.mu.subscription) {
+		return !c.usesGroup(c.mu.subscription)
+	}
+	missing := without(c.mu.subscription.partitions(), partitionsOf(c.mu.partitions))
+	return len(missing) == 0 || m.settled && !m.changed
 }
 
 // revoke gives up partitions in order: commit, listener, removal. It returns the commit's error; turn is held.
@@ -175,6 +241,7 @@ func (c *consumer) revoke(ctx context.Context, tps []stream.TopicPartition) (err
 		return nil
 	}
 	err = c.autoCommit(ctx)
+	tps = without(tps, c.mu.lost) // the member may have been lost during the commit
 	switch {
 	case c.mu.member == nil:
 	case c.mu.crashed: // many listeners commit in Revoked
@@ -206,112 +273,32 @@ func (c *consumer) notifyLost(context.Context) error {
 	return nil
 }
 
-// leaveTimeout limits LeaveGroup. Without that request the group waits for the SessionTimeout.
-const leaveTimeout = 2 * time.Second
-
 // leave ends the membership, and tells the coordinator if announce is set. It releases mu meanwhile.
 func (c *consumer) leave(announce bool) {
-	m := c.mu.member
-	if m == nil {
-		return
+	if m := c.mu.member; m != nil {
+		c.mu.member = nil
+		c.mu.changed.broadcast()
+		m.end(announce)
 	}
-	c.mu.member = nil
-	c.mu.changed.broadcast()
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	// The coordinator may have reserved an id, and would make the next rebalance wait for it.
-	c.awaitState(ctx, func() bool { return !m.joining || m.id != "" || c.config.InstanceID != "" })
-	m.cancel()
-	if !announce || m.id == "" {
-		return
-	}
-
-	req := &kmsg.LeaveGroupRequest{Group: c.config.Group, Members: []kmsg.LeaveGroupRequestMember{
-		{MemberID: m.id, InstanceID: nullable(c.config.InstanceID)},
-	}}
-	c.unlocked(func() {
-		_ = query(ctx, c.client.conn, req, func(resp *kmsg.LeaveGroupResponse) error {
-			return codeError(resp.ErrorCode, req.Group, nil)
-		})
-	})
 }
 
 // lose ends the membership without a chance to commit. The next poll joins again.
 func (c *consumer) lose(cause error) {
+	c.losePartitions()
+	c.leave(c.config.InstanceID == "")
+	c.logLoss(cause)
+}
+
+// losePartitions removes all partitions. The next poll tells the listener.
+func (c *consumer) losePartitions() {
 	tps := partitionsOf(c.mu.partitions)
 	c.mu.lost = append(c.mu.lost, tps...)
 	c.remove(tps)
-	c.leave(c.config.InstanceID == "")
+}
+
+func (c *consumer) logLoss(cause error) {
 	c.unlocked(func() {
 		c.client.options.Logger.Warn("member lost its place in the consumer group",
 			"group", kafka.Printable(c.config.Group), "error", cause)
 	})
-}
-
-// handleGroupError reacts to the error of a join or a heartbeat.
-func (c *consumer) handleGroupError(m *member, err error) {
-	switch {
-	case errors.Is(err, kafka.ErrRebalance):
-		m.rejoin = true
-		c.mu.changed.broadcast()
-		return
-	case errors.Is(err, kafka.ErrFenced):
-		c.mu.fenced = err
-	case !client.IsCommitRejected(err):
-		c.report(err)
-	}
-	c.lose(err)
-}
-
-// heartbeats keeps a membership alive, and enforces MaxPollInterval. It takes mu.
-func (c *consumer) heartbeats(m *member) {
-	// A heartbeat is also how a member learns of a rebalance, so it is sent far more often than the session needs.
-	interval := max(min(c.config.SessionTimeout/3, c.config.MaxPollInterval/8, 500*time.Millisecond), time.Millisecond)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for {
-		c.unlocked(func() { sleep(m.ctx, interval) })
-
-		// Time in a listener or in OnConsume counts towards MaxPollInterval, although a poll is running.
-		polling := c.mu.polls > 0 && !c.callback.IsSet()
-		switch idle := time.Since(c.mu.lastPoll); {
-		case m.ctx.Err() != nil || c.mu.member != m:
-			return
-		case !polling && idle >= c.config.MaxPollInterval:
-			c.handleGroupError(m, &stream.PollTimeoutError{
-				Member: m.id, TopicPartition: c.mu.lastPartition, Offset: c.mu.lastOffset,
-				Elapsed: idle, Limit: c.config.MaxPollInterval,
-			})
-		case !m.joining && m.generation >= 0:
-			c.heartbeat(m)
-		}
-	}
-}
-
-// heartbeat sends one heartbeat, with retries until the session is over. Its result is dropped if a rebalance has come
-// between.
-func (c *consumer) heartbeat(m *member) {
-	req := &kmsg.HeartbeatRequest{
-		Group: c.config.Group, MemberID: m.id, Generation: m.generation, InstanceID: nullable(c.config.InstanceID),
-	}
-	session, cancel := context.WithTimeout(m.ctx, c.config.SessionTimeout-time.Since(m.lastHeard))
-	defer cancel()
-	var err error
-	c.unlocked(func() {
-		err = query(session, c.conn, req, func(resp *kmsg.HeartbeatResponse) error {
-			return codeError(resp.ErrorCode, req.Group, nil)
-		})
-	})
-
-	switch {
-	case c.mu.member != m || m.joining || m.generation != req.Generation:
-	case err != nil && session.Err() != nil:
-		c.lose(errors.New("the coordinator has not responded for SessionTimeout"))
-	case errors.Is(err, kafka.ErrTimeout):
-	case err == nil:
-		m.lastHeard = time.Now()
-	default:
-		m.lastHeard = time.Now()
-		c.handleGroupError(m, err)
-	}
 }

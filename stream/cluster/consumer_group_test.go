@@ -31,32 +31,32 @@ func connectSlow(t *testing.T, b *streamtest.KafkaBroker, kind kmsg.Key) (c stre
 
 // A commit for a partition that stays succeeds, although the member has not heard of the new generation yet.
 func TestCommitDuringRebalance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, delay := connectSlow(t, streamtest.Kafka(t), kmsg.JoinGroup)
+	withBothProtocols(t, func(t *testing.T, p protocol) {
+		c, delay := connectSlow(t, streamtest.Kafka(t), p.join)
 		create(t, c, "t", 1)
 		fill(t, c, tp("t", 0), 0, 2)
-		co := newConsumer(t, c, memberConfig())
+		co := newConsumer(t, c, p.config())
 		gather(t, co, 2)
 		delay()
 		kit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))
 		kit.Must(co.Poll(t.Context(), 0))(t)
+		time.Sleep(600 * time.Millisecond) // the request that brings the new generation has left
 		kit.Check(t, co.Commit(t.Context()))
 	})
 }
 
 // A consumer that closes before it knows its member id does not hold up the next rebalance.
 func TestCloseDuringFirstJoin(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, delay := connectSlow(t, streamtest.Kafka(t), kmsg.JoinGroup)
+	withBothProtocols(t, func(t *testing.T, p protocol) {
+		c, delay := connectSlow(t, streamtest.Kafka(t), p.join)
 		create(t, c, "t", 2)
-		cfg := memberConfig()
-		cfg.SessionTimeout = 2 * hang
+		cfg := p.config()
 		first := newConsumer(t, c, cfg)
 		delay()
 		brief := newConsumer(t, c, cfg)
 		synctest.Wait()
 		kit.Check(t, brief.Close(t.Context()))
-		share(t, 1, first, newConsumer(t, c, cfg))
+		within(t, "the next rebalance", 20*time.Second, func() { share(t, 1, first, newConsumer(t, c, cfg)) })
 	})
 }
 

@@ -14,8 +14,9 @@ import (
 
 // partitionConsumer is a consumer's state in one partition. The consumer's lock guards it, and is held in this file.
 type partitionConsumer struct {
-	tp      stream.TopicPartition
-	topicID [16]byte
+	tp         stream.TopicPartition
+	topicID    [16]byte
+	generation int32 // of the member when it got the partition
 
 	position      int64 // -1: not known yet
 	epoch         int32 // of the record before position
@@ -24,9 +25,13 @@ type partitionConsumer struct {
 	unfinished    int64 // the first offset in a loop body, or -1
 	subscribedEnd int64 // from subscription.ends, or -1
 
-	buffered []*kgo.Record // fetched, but not delivered
-	next     int64         // where the next fetch starts
-	version  int           // changes when requests in flight become useless
+	buffered  []*kgo.Record // fetched, but not delivered
+	next      int64         // where the next fetch starts
+	nextEpoch int32         // of the batch before next, or -1
+	version   int           // changes when requests in flight become useless
+
+	leaderEpoch int32 // of the leader that has last served next, or -1
+	lost        lostRecords
 
 	failingSince time.Time // of fetches, or of the last log message about them
 
@@ -44,7 +49,7 @@ func (c *consumer) add(tps []stream.TopicPartition) (added []stream.TopicPartiti
 		if c.mu.partitions[tp] == nil && !c.mu.closed {
 			pc := &partitionConsumer{
 				tp: tp, topicID: c.mu.subscription.metadata[tp.Topic].id, position: -1, epoch: -1, unfinished: -1,
-				subscribedEnd: -1,
+				subscribedEnd: -1, nextEpoch: -1, leaderEpoch: -1, generation: c.identity().Generation,
 			}
 			if end, ok := c.mu.subscription.takeEnd(tp); ok {
 				pc.subscribedEnd = end.Offset
@@ -75,6 +80,8 @@ func (c *consumer) discard(pc *partitionConsumer) {
 	}
 	pc.buffered = nil
 	pc.next = pc.position
+	pc.nextEpoch = pc.epoch
+	pc.leaderEpoch = -1
 	pc.version++
 }
 
@@ -142,6 +149,7 @@ func (c *consumer) initPositions(ctx context.Context) (err error) {
 		case ok && !pc.outOfRange:
 			c.moveTo(pc, at.Offset, false)
 			pc.epoch = at.LeaderEpoch
+			pc.nextEpoch = at.LeaderEpoch
 		default:
 			c.planReset(pc, resets)
 		}
@@ -180,7 +188,7 @@ func (c *consumer) planReset(pc *partitionConsumer, resets map[int64][]stream.To
 		s.expireIn(retryInterval)
 	case c.config.Reset == stream.ResetEarliest || isNew && !pc.outOfRange:
 		resets[atStart] = append(resets[atStart], tp)
-	case m != nil && m.revoked[tp] != nil && !pc.outOfRange:
+	case m != nil && m.revoked[tp] != nil && m.revoked[tp].position >= 0 && !pc.outOfRange:
 		c.moveTo(pc, m.revoked[tp].position, false)
 	case pc.subscribedEnd >= 0 && !pc.outOfRange:
 		c.moveTo(pc, pc.subscribedEnd, false)

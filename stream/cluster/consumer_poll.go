@@ -266,6 +266,7 @@ func (c *consumer) take(call *pollCall) {
 			// The position also passes the markers and aborted records after the last record.
 			pc.buffered = nil
 			pc.position = pc.next
+			pc.epoch = pc.nextEpoch
 			c.mu.ready = c.mu.ready[1:]
 		}
 	}

@@ -27,6 +27,7 @@ type subscription struct {
 
 	initial  metadata // ResetLatest reads partitions that came later from their start
 	metadata metadata
+	asked    []string // the names for which metadata was read, unless there is a pattern
 	expires  time.Time
 	changes  int64 // clusterClient.topicChanges when metadata was read
 }
@@ -107,14 +108,12 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 		}
 		dropped := without(partitionsOf(c.mu.partitions), keep)
 		c.logCommit(c.revoke(ctx, dropped))
-		if len(dropped) > 0 && c.mu.member != nil {
-			c.mu.member.rejoin = true // even if the old topics are back by the next poll
-		}
 		c.mu.subscription = s
 		c.mu.changed.broadcast()
 		if s != nil {
 			c.dropDeleted(s, false)
 		}
+		c.followSubscription()
 		if !c.usesGroup(s) {
 			c.add(tps)
 			c.leave(true)
@@ -204,16 +203,18 @@ func (c *consumer) loadMetadata(ctx context.Context, s *subscription) (err error
 			names = slices.AppendSeq(names, maps.Keys(c.mu.member.counts))
 		}
 		slices.Sort(names)
+		names = slices.Compact(names)
 	}
 
 	var m metadata
 	changes := c.client.topicChanges.Load()
-	c.unlocked(func() { m, err = c.conn.metadata(ctx, slices.Compact(names)) })
+	c.unlocked(func() { m, err = c.conn.metadata(ctx, names) })
 	if err != nil {
 		return err
 	}
 
 	s.metadata = m
+	s.asked = names
 	s.changes = changes
 	s.expires = time.Now().Add(c.client.options.MetadataMaxAge)
 	if s.pattern != nil {
@@ -236,14 +237,8 @@ func (c *consumer) followTopics(ctx context.Context) error {
 
 	c.dropDeleted(s, s.manual)
 	if m := c.mu.member; m != nil {
-		if !m.joining && !m.rejoin && len(without(m.unknown, s.partitions())) < len(m.unknown) {
-			m.synced = true // apply the assignment again
-		}
-
-		// The leader starts a rebalance when a topic of any member has gained partitions, or has come or gone.
-		for topic, n := range m.counts {
-			m.rejoin = m.rejoin || int(n) != len(s.metadata[topic].leaders)
-		}
+		m.changed = m.changed || len(without(c.assignable(m), partitionsOf(c.mu.partitions))) > 0
+		c.followSubscription()
 	} else if !s.manual && c.config.Group == "" {
 		c.add(s.partitions())
 	}
@@ -260,8 +255,7 @@ func (c *consumer) dropDeleted(s *subscription, fail bool) {
 			c.fail(pc, fmt.Errorf("%w: %s was deleted", kafka.ErrUnknownTopic, tp.Topic))
 		default:
 			c.remove([]stream.TopicPartition{tp})
-			if m := c.mu.member; m != nil {
-				m.rejoin = true
+			if c.mu.member != nil {
 				c.mu.lost = append(c.mu.lost, tp)
 			}
 		}

@@ -13,8 +13,18 @@
 //     2000 further offsets. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and Lease from 15 s to 60 s.
 //   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
 //
-// franz-go provides connections, authentication, request routing and the decoding of fetches. Batching, transactions
-// and group membership are implemented here, because package stream specifies them differently: a listener runs inside
-// a poll, any group's offsets can join a transaction, and an error says whether the record may have been written.
-// The defaults, the loop of Process and the loop of a queue's handlers are the engine's own code.
+// # What franz-go does
+//
+// franz-go provides connections, authentication, request routing, the decoding of batches, and the membership of
+// consumer groups by both protocols. The defaults, the loop of Process and the loop of a queue's handlers are the
+// engine's own code. The rest is implemented here, because package stream promises what franz-go's clients do not:
+//
+//   - The producer. An error says whether the record may have been written, a transaction is a value that can take the
+//     offsets of any group, and a named producer commits its sequences with its records.
+//   - The queue. A job keeps its lock while its handler runs and during its backoff, however many others are fetched
+//     meanwhile, and each answer has its own outcome. franz-go's share consumer settles the last poll at the next one.
+//   - The move. It decides which records form a batch, gives a batch the producer id and sequence of an earlier run's,
+//     and never repeats one that may have arrived. franz-go batches, numbers and retries by itself.
+//   - A consumer's fetches and positions. franz-go decodes a whole response at once, which can take thousands of times
+//     MaxBytes. It hides how far a position has passed markers and gaps, and wraps timestamps after the year 2262.
 package cluster

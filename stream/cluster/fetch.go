@@ -28,6 +28,7 @@ type fetchOptions struct {
 	markers            bool // return transaction markers too
 	wait               time.Duration
 	minBytes, maxBytes int32
+	session            *fetchSession // nil: none
 }
 
 // partitionFetch is one partition's part of a fetch.
@@ -37,6 +38,11 @@ type partitionFetch struct {
 	offset  int64 // the response moves it past what was read
 	records []*kgo.Record
 	err     error
+
+	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
+	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
+	newLeader   bool  // this leader has not served offset yet
+	wasInLog    bool  // offset has been seen to lie in the log
 }
 
 // fetch sends one Fetch request, and stores the results in parts.
@@ -60,14 +66,12 @@ func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetc
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.Partition = f.tp.Partition
 		p.FetchOffset = f.offset
+		p.CurrentLeaderEpoch = f.leaderEpoch
 		p.PartitionMaxBytes = max(partitionFetchBytes, o.minBytes)
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 
-	resp, err := req.RequestWith(ctx, leader)
-	if err = requestError(err); err == nil {
-		err = codeError(resp.ErrorCode, "fetch", nil)
-	}
+	resp, err := sendFetch(ctx, leader, req, o.session)
 
 	// An error of the request is that of every partition. One that the response leaves out has no records.
 	for _, f := range parts {
@@ -78,18 +82,41 @@ func (c *clusterClient) fetch(ctx context.Context, leader kmsg.Requestor, o fetc
 		return
 	}
 
-	// All partitions share one budget of decoded bytes. Newer versions of the response name topics only by id.
-	room := decodeFactor * int64(o.maxBytes)
+	// Newer versions of the response name topics only by id.
+	answers := map[*partitionFetch]*kmsg.FetchResponseTopicPartition{}
 	for _, t := range resp.Topics {
 		if t.Topic == "" {
 			t.Topic = names[t.TopicID]
 		}
 		for i := range t.Partitions {
-			if f := index[partition(t.Topic, t.Partitions[i].Partition)]; f != nil {
-				c.decode(f, &t.Partitions[i], o, &room)
-			}
+			answers[index[partition(t.Topic, t.Partitions[i].Partition)]] = &t.Partitions[i]
 		}
 	}
+
+	// All partitions share one budget of decoded bytes. The caller's order decides, since a session's may never change.
+	room := decodeFactor * int64(o.maxBytes)
+	for _, f := range parts {
+		if p := answers[f]; p != nil {
+			c.decode(f, p, o, &room)
+		}
+	}
+}
+
+// sendFetch sends a request that lists all partitions, in a session unless that is nil.
+func sendFetch(
+	ctx context.Context, leader kmsg.Requestor, req *kmsg.FetchRequest, session *fetchSession,
+) (*kmsg.FetchResponse, error) {
+	if session != nil {
+		session.shorten(req)
+	}
+	resp, err := req.RequestWith(ctx, leader)
+	if err = requestError(err); err == nil {
+		err = codeError(resp.ErrorCode, "fetch", nil)
+	}
+	if session != nil {
+		session.advance(resp, err)
+	}
+	return resp, err
 }
 
 // decodeFactor is how many times its limit a response may take once it is decoded. Compression and empty headers can make
@@ -121,8 +148,13 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 
 		// The next fetch starts at the damage, and then reports it.
 		if got.Err != nil {
-			f.offset = f.records[len(f.records)-1].Offset + 1
+			last := f.records[len(f.records)-1]
+			f.offset = last.Offset + 1
+			f.batchEpoch = last.LeaderEpoch
 			return
+		}
+		if next > f.offset {
+			f.batchEpoch = lastEpoch(piece.RecordBatches)
 		}
 		f.offset = next
 		for _, r := range got.Records {
@@ -191,7 +223,7 @@ func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_
 func (c *clusterClient) scan(
 	ctx context.Context, tp stream.TopicPartition, from, end int64, o fetchOptions, visit func(*kgo.Record) bool,
 ) error {
-	for f := (partitionFetch{tp: tp, offset: from}); f.offset < end; {
+	for f := (partitionFetch{tp: tp, offset: from, leaderEpoch: -1}); f.offset < end; {
 		err := c.conn.retry(ctx, func(ctx context.Context) error {
 			m, err := c.conn.lookup(ctx, tp)
 			if err != nil {

@@ -68,3 +68,16 @@ func nextPiece(batches []byte) (size int, markers []batch.Batch, lastOffset int6
 	}
 	return size, markers, lastOffset
 }
+
+// lastEpoch returns the leader epoch of the last whole batch, or -1.
+func lastEpoch(batches []byte) int32 {
+	epoch := int32(-1)
+	for {
+		n, err := batch.Peek(batches)
+		if err != nil || n > len(batches) {
+			return epoch
+		}
+		epoch = batch.Batch(batches[:n]).LeaderEpoch()
+		batches = batches[n:]
+	}
+}

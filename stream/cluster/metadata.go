@@ -23,6 +23,7 @@ import (
 type topicMetadata struct {
 	id      [16]byte
 	leaders []int32 // by partition; -1: there is none
+	epochs  []int32 // of the leaders; -1: unknown
 }
 
 // metadata holds existing topics by name.
@@ -91,12 +92,14 @@ func readMetadata(ctx context.Context, from kmsg.Requestor, names []string) (met
 
 		// A partition with an error counts as one without a leader, so that the others stay usable.
 		leaders := slices.Repeat([]int32{-1}, len(t.Partitions))
+		epochs := slices.Clone(leaders)
 		for _, p := range t.Partitions {
 			if p.ErrorCode == 0 && p.Partition >= 0 && int(p.Partition) < len(leaders) {
 				leaders[p.Partition] = p.Leader
+				epochs[p.Partition] = p.LeaderEpoch
 			}
 		}
-		m[name] = topicMetadata{t.TopicID, leaders}
+		m[name] = topicMetadata{t.TopicID, leaders, epochs}
 	}
 	return m, nil
 }

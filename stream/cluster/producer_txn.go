@@ -228,7 +228,8 @@ func (t *transaction) SendOffsets(ctx context.Context, g stream.GroupMetadata, o
 	if g.Group == "" {
 		return errNoGroup
 	}
-	if err := t.producer.client.checkOwner(ctx, g, o); err != nil {
+	g, err := t.producer.client.checkOwner(ctx, g, o)
+	if err != nil {
 		return t.fail(err)
 	}
 	if err := t.producer.conn.checkOffsets(ctx, o); err != nil {

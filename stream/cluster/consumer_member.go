@@ -1,0 +1,392 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// member is one membership in a group. A franz-go client of its own joins, sends the heartbeats and calls back. The
+// callbacks only note what the group wants, and a poll carries it out on the caller's goroutine. Only a callback that
+// takes partitions away waits for that poll.
+//
+// The consumer's lock guards the fields that change. The methods take it, unless they say otherwise.
+type member struct {
+	consumer *consumer
+	classic  bool            // it speaks the classic protocol, not KIP-848
+	ctx      context.Context // ends with the membership
+	cancel   func()
+	group    *kgo.Client
+
+	id        string    // "" while the member is not in the group
+	accepted  bool      // it has been in the group
+	joining   bool      // a rebalance of the classic protocol is running
+	joins     int       // that have ended
+	lastHeard time.Time // when the coordinator last answered
+	answers   int       // of the coordinator
+
+	topics     map[string][16]byte     // the subscription that franz-go knows, with the ids
+	assignment []stream.TopicPartition // as the group sees it
+	changed    bool                    // a poll must compare the assignment with the consumer's
+	settled    bool                    // a classic rebalance has ended since topics changed
+	trustedAt  int                     // the number of answers from which the assignment holds; see followSubscription
+
+	// For the classic protocol.
+	lastAssignment []stream.TopicPartition // of the last rebalance
+	counts         map[string]int32        // on the leader: the partition counts behind the assignment
+	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
+	// ResetLatest must not skip what has arrived meanwhile.
+	revoked map[stream.TopicPartition]*partitionConsumer
+}
+
+// needsClassic reports whether KIP-848 would break a promise of config, which has no defaults yet. There the broker
+// chooses the session timeout, runs only its own assignors, and refuses a second instance instead of fencing the first.
+func needsClassic(config stream.ConsumerConfig) bool {
+	ownAssignor := slices.ContainsFunc(config.Assignors, func(a stream.Assignor) bool {
+		return a != stream.UniformAssignor()
+	})
+	return ownAssignor || config.InstanceID != "" || config.SessionTimeout != 0
+}
+
+// keepsProtocolsApart reports whether the cluster is known not to convert groups both ways. It can then refuse classic
+// members in a group of KIP-848, which would stop a rollback. It is false if the setting cannot be read.
+func (c *conn) keepsProtocolsApart(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, reachableTimeout)
+	defer cancel()
+	brokers, err := c.brokers(ctx)
+	if err != nil || len(brokers) == 0 {
+		return false
+	}
+	broker := resource{kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers[0].NodeID))}
+	all, _, _ := readSettings(ctx, c, broker)
+	policy := all["group.consumer.migration.policy"]
+	return policy != "" && !strings.EqualFold(policy, "bidirectional")
+}
+
+// newMember returns a member that joins once one of its topics exists; mu is held.
+func (c *consumer) newMember() (*member, error) {
+	m := &member{consumer: c, classic: c.mu.classic, topics: map[string][16]byte{}}
+	m.ctx, m.cancel = context.WithCancel(c.conn.Context())
+	group, err := c.client.newConn(m.options()...)
+	if err != nil {
+		m.cancel()
+		return nil, err
+	}
+	m.group = group.Client
+	return m, nil
+}
+
+// options configures franz-go. It takes no lock.
+func (m *member) options() []kgo.Opt {
+	config := m.consumer.config
+	allowed := func(d time.Duration) time.Duration {
+		return min(max(d, 100*time.Millisecond), math.MaxInt32*time.Millisecond)
+	}
+	opts := []kgo.Opt{
+		kgo.WithContext(m.ctx), kgo.ConsumerGroup(config.Group), kgo.WithHooks(m), kgo.DisableAutoCommit(),
+		kgo.SessionTimeout(allowed(config.SessionTimeout)), kgo.RebalanceTimeout(allowed(config.MaxPollInterval)),
+		kgo.HeartbeatInterval(m.heartbeatInterval()), kgo.MetadataMinAge(time.Second),
+		kgo.OnPartitionsAssigned(m.onAssigned), kgo.OnPartitionsRevoked(m.onRevoked), kgo.OnPartitionsLost(m.onLost),
+		kgo.AdjustFetchOffsetsFn(fetchNothing),
+
+		// franz-go gives up all partitions after an error that it does not retry. Only time may end a membership.
+		kgo.Dialer(m.dial), kgo.AlwaysRetryEOF(), kgo.RequestRetries(math.MaxInt32), kgo.RetryTimeoutFn(m.retryTimeout),
+	}
+	if config.InstanceID != "" {
+		opts = append(opts, kgo.InstanceID(config.InstanceID))
+	}
+
+	// franz-go asks for the broker's uniform assignor if its own sticky one comes first.
+	var balancers []kgo.GroupBalancer
+	if !m.classic {
+		opts = append(opts, kgo.ServerSideBalancer())
+		balancers = append(balancers, kgo.CooperativeStickyBalancer())
+	}
+	for _, a := range config.Assignors {
+		balancers = append(balancers, balancer{m, a})
+	}
+	return append(opts, kgo.Balancers(balancers...))
+}
+
+// fetchNothing keeps franz-go from fetching the assigned partitions. doc.go says why.
+func fetchNothing(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	return nil, nil
+}
+
+// heartbeatInterval is far shorter than the session needs, since heartbeats tell of rebalances. It takes no lock.
+func (m *member) heartbeatInterval() time.Duration {
+	config := &m.consumer.config
+	return max(min(config.SessionTimeout/3, config.MaxPollInterval/8, 500*time.Millisecond), time.Millisecond)
+}
+
+// retryTimeout limits the retries of a kind of request. It takes no lock.
+func (m *member) retryTimeout(key int16) time.Duration {
+	c := m.consumer
+	if key == kmsg.JoinGroup.Int16() || key == kmsg.SyncGroup.Int16() { // they wait for the other members
+		return kafka.SaturatingAdd(c.config.MaxPollInterval, c.conn.timeout)
+	}
+	return c.config.SessionTimeout
+}
+
+// dial returns errors after which franz-go both retries and looks for the coordinator again. It takes no lock.
+func (m *member) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	nc, err := m.consumer.client.dial(ctx, network, address)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%w: %v", net.ErrClosed, err)}
+	}
+	return nc, nil
+}
+
+// current reports whether the membership lasts; mu is held.
+func (m *member) current() bool { return m.consumer.mu.member == m }
+
+// checkID ends the membership if franz-go has joined again under a new id. It does so without a callback when a join
+// finds the member removed, though others may have had its partitions since. mu is held.
+func (m *member) checkID() {
+	if id, _ := m.group.GroupMetadata(); m.current() && m.id != "" && id != m.id {
+		m.consumer.lose(kafka.ErrUnknownMember)
+	}
+}
+
+// onAssigned ends each rebalance, also one that adds nothing.
+func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][]int32) {
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.checkID()
+	m.id, _ = m.group.GroupMetadata()
+	m.accepted = true
+	m.lastHeard = time.Now()
+	m.settled = m.classic
+	m.assignment = append(m.assignment, without(flatten(added), m.assignment)...)
+	m.changed = true
+	for _, tp := range without(partitionsOf(m.revoked), m.assignment) {
+		delete(m.revoked, tp)
+	}
+	m.endJoin()
+}
+
+// endJoin lets commits go on that have waited for a rebalance; mu is held.
+func (m *member) endJoin() {
+	if m.joining {
+		m.joining = false
+		m.joins++
+	}
+	m.consumer.mu.changed.broadcast()
+}
+
+// onRevoked waits until a poll has given up the partitions. The group hands them on when it returns.
+func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string][]int32) {
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.checkID()
+	tps := flatten(revoked)
+	m.assignment = without(m.assignment, tps)
+	m.changed = true
+	m.endJoin()
+
+	held := func(tp stream.TopicPartition) bool { return c.mu.partitions[tp] != nil }
+	for m.current() && m.ctx.Err() == nil && slices.ContainsFunc(tps, held) {
+		changed := c.mu.changed.next()
+		c.unlocked(func() { awaitFor(m.ctx, changed, m.heartbeatInterval()) })
+		if !m.classic && time.Since(m.lastHeard) > 4*m.heartbeatInterval() {
+			c.unlocked(m.keepAlive)
+		}
+	}
+	m.joining = m.classic
+}
+
+// keepAlive sends a heartbeat of KIP-848 that changes nothing. franz-go stops its own if the assignment changes again
+// during onRevoked, and a busy member would be removed long before its MaxPollInterval.
+func (m *member) keepAlive() {
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group = m.consumer.config.Group
+	req.MemberID, req.MemberEpoch = m.group.GroupMetadata()
+	_, _ = req.RequestWith(m.ctx, m.group) // franz-go's next heartbeat has all fields, and gets any news again
+}
+
+// onLost drops all partitions. Either OnGroupManageError follows, or franz-go joins again.
+func (m *member) onLost(context.Context, *kgo.Client, map[string][]int32) {
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !m.current() {
+		return
+	}
+	m.id = ""
+	m.assignment = nil
+	m.revoked = nil
+	m.endJoin()
+	c.losePartitions()
+	if m.accepted && !m.classic {
+		c.logLoss(kafka.ErrUnknownMember)
+	}
+}
+
+// OnGroupManageError implements kgo.HookGroupManageError. It ends the membership, since franz-go would join again at
+// once: without a poll, and also after it was fenced.
+func (m *member) OnGroupManageError(cause error) {
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !m.current() {
+		return
+	}
+	err := cause
+	if !errors.Is(cause, kafka.ErrInconsistentProtocol) { // that is an assignor's
+		err = requestError(fmt.Errorf("%s: %w", kafka.Printable(c.config.Group), cause))
+	}
+
+	switch {
+	case !m.classic && !m.accepted && isAny(err, kerr.GroupIDNotFound, kerr.UnsupportedAssignor):
+		m.fallBack() // the group is classic and the broker will not convert it, or it has no uniform assignor
+		return
+	case errors.Is(err, kafka.ErrFenced):
+		c.mu.fenced = err
+	case !client.IsCommitRejected(err) && !isTransient(err):
+		c.report(err)
+	}
+	c.lose(err)
+}
+
+// fallBack makes the next poll join by the classic protocol; mu is held.
+func (m *member) fallBack() {
+	c := m.consumer
+	m.cancel()
+	if m.current() {
+		c.mu.classic = true
+		c.mu.member = nil
+		c.mu.changed.broadcast()
+	}
+}
+
+// OnBrokerE2E implements kgo.HookBrokerE2E. It notes the answers to heartbeats.
+func (m *member) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e2e kgo.BrokerE2E) {
+	if e2e.Err() != nil || key != kmsg.Heartbeat.Int16() && key != kmsg.ConsumerGroupHeartbeat.Int16() {
+		return
+	}
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.lastHeard = time.Now()
+	m.answers++
+}
+
+// watch enforces MaxPollInterval and SessionTimeout, and closes franz-go's client when the membership has ended.
+func (m *member) watch() {
+	c := m.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for m.ctx.Err() == nil {
+		c.unlocked(func() { sleep(m.ctx, m.heartbeatInterval()) })
+		m.checkID()
+
+		// Time in a listener or in OnConsume counts towards MaxPollInterval, although a poll is running.
+		polling := c.mu.polls > 0 && !c.callback.IsSet()
+		switch idle := time.Since(c.mu.lastPoll); {
+		case !m.current():
+		case !polling && idle >= c.config.MaxPollInterval:
+			late := &stream.PollTimeoutError{
+				Member: m.id, TopicPartition: c.mu.lastPartition, Offset: c.mu.lastOffset,
+				Elapsed: idle, Limit: c.config.MaxPollInterval,
+			}
+			c.report(late)
+			c.lose(late)
+		case m.id != "" && !m.joining && time.Since(m.lastHeard) >= c.config.SessionTimeout:
+			c.lose(errors.New("the coordinator has not responded for SessionTimeout"))
+		case !m.classic:
+			// In KIP-848 this only sends a heartbeat. At Kafka's interval of 5 s, a handover would take up to 10 s.
+			c.unlocked(m.group.ForceRebalance)
+		}
+	}
+
+	c.unlocked(m.group.Close)
+	c.mu.watchers--
+	c.mu.changed.broadcast()
+}
+
+// leaveTimeout limits leaving a group. Without that request the group waits for the session timeout.
+const leaveTimeout = 2 * time.Second
+
+// end stops franz-go, and tells the coordinator if announce is set. franz-go's own leave would first wait for a running
+// rebalance, and so for other members. mu is held, and released meanwhile.
+func (m *member) end(announce bool) {
+	c := m.consumer
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	for announce && m.awaitsFirstAnswer() && ctx.Err() == nil {
+		c.unlocked(func() { sleep(ctx, glanceInterval) })
+	}
+	m.cancel()
+	id, _ := m.group.GroupMetadata()
+	if !announce || id == "" {
+		return
+	}
+
+	name := c.config.Group
+	c.unlocked(func() {
+		if m.classic {
+			_ = c.client.conn.leaveClassicGroup(ctx, name, id, c.config.InstanceID)
+		} else {
+			_ = c.client.conn.leaveConsumerGroup(ctx, name, id)
+		}
+	})
+}
+
+// glanceInterval is the time between looks at the id and the generation, whose changes franz-go does not signal.
+const glanceInterval = 5 * time.Millisecond
+
+// awaitsFirstAnswer reports whether a first join is on its way. Leaving must not overtake it, or the group would wait
+// for a member that is gone. mu is held.
+func (m *member) awaitsFirstAnswer() bool {
+	id, _ := m.group.GroupMetadata()
+	if m.classic {
+		return m.joining && id == "" && m.consumer.config.InstanceID == ""
+	}
+	return id != "" && m.answers == 0
+}
+
+func (c *conn) leaveClassicGroup(ctx context.Context, group, id, instance string) error {
+	req := &kmsg.LeaveGroupRequest{
+		Group: group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: id, InstanceID: nullable(instance)}},
+	}
+	return query(ctx, c, req, func(resp *kmsg.LeaveGroupResponse) error {
+		return codeError(resp.ErrorCode, group, nil)
+	})
+}
+
+func (c *conn) leaveConsumerGroup(ctx context.Context, group, id string) error {
+	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
+	req.Group = group
+	req.MemberID = id
+	req.MemberEpoch = -1
+	return query(ctx, c, req, func(resp *kmsg.ConsumerGroupHeartbeatResponse) error {
+		return codeError(resp.ErrorCode, group, nil)
+	})
+}
+
+// flatten is the reverse of byTopic.
+func flatten(numbers map[string][]int32) (tps []stream.TopicPartition) {
+	for _, topic := range slices.Sorted(maps.Keys(numbers)) {
+		for _, n := range numbers[topic] {
+			tps = append(tps, partition(topic, n))
+		}
+	}
+	return tps
+}
