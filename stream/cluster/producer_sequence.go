@@ -155,6 +155,10 @@ func (s *sequences) drain() {
 // roundError returns the error for all records of a round. It must not call them unwritable because one of them is, nor
 // ask for an abort of a transaction that the caller does not have.
 func roundError(ctx context.Context, err error) error {
+	// A batch has the same deadline, with a timer of its own that may fire first.
+	if deadline, ok := ctx.Deadline(); ok && err != nil && !time.Now().Before(deadline) {
+		<-ctx.Done()
+	}
 	switch {
 	case err == nil:
 		return nil
