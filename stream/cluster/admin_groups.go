@@ -228,7 +228,11 @@ func (a admin) SetOffsets(ctx context.Context, group string, o stream.Offsets) e
 		return a.conn.setQueueStart(ctx, group, o)
 	}
 
-	err = a.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, withoutUnsetEpochs(o))
+	o, err = a.conn.withoutStaleEpochs(ctx, withoutUnsetEpochs(o))
+	if err != nil {
+		return err
+	}
+	err = a.conn.commit(ctx, stream.GroupMetadata{Group: group, Generation: -1}, o)
 	if client.IsCommitRejected(err) {
 		return fmt.Errorf("%w: %w", kafka.ErrGroupNotEmpty, err)
 	}

@@ -221,8 +221,7 @@ func (c *consumer) release() {
 		}
 	}
 
-	// A static member leaves unannounced, so that it finds its partitions after a restart without a rebalance.
-	c.leave(c.config.InstanceID == "")
+	c.leave(c.announcesLeave())
 
 	// The wait has a limit, because an application's assignor may be stuck.
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)

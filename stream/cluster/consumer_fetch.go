@@ -48,7 +48,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		epoch := c.mu.subscription.metadata[pc.tp.Topic].epochs[pc.tp.Partition]
 		parts[i] = &partitionFetch{
 			tp: pc.tp, topicID: pc.topicID, offset: pc.next, batchEpoch: pc.nextEpoch,
-			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch, wasInLog: pc.verified,
+			leaderEpoch: epoch, newLeader: epoch != pc.leaderEpoch,
 		}
 		versions[i] = pc.version
 	}

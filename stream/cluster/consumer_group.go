@@ -282,10 +282,17 @@ func (c *consumer) leave(announce bool) {
 	}
 }
 
+// announcesLeave is false for a static member, which then finds its partitions after a restart without a rebalance. But
+// partitions that it has had to give up get their next owner only in a rebalance.
+func (c *consumer) announcesLeave() bool {
+	m := c.mu.member
+	return c.config.InstanceID == "" || m != nil && m.owesJoin && c.mu.fenced == nil
+}
+
 // lose ends the membership without a chance to commit. The next poll joins again.
 func (c *consumer) lose(cause error) {
 	c.losePartitions()
-	c.leave(c.config.InstanceID == "")
+	c.leave(c.announcesLeave())
 	c.logLoss(cause)
 }
 

@@ -49,6 +49,8 @@ type member struct {
 	// For the classic protocol.
 	lastAssignment []stream.TopicPartition // of the last rebalance
 	counts         map[string]int32        // on the leader: the partition counts behind the assignment
+	owesJoin       bool                    // it has had to give up partitions, which the next rebalance hands on
+	isPayingJoin   bool                    // that rebalance is running
 	// revoked holds the partitions given up for an eager rebalance. If one comes back without a committed offset,
 	// ResetLatest must not skip what has arrived meanwhile.
 	revoked map[stream.TopicPartition]*partitionConsumer
@@ -173,6 +175,8 @@ func (m *member) onAssigned(_ context.Context, _ *kgo.Client, added map[string][
 	m.accepted = true
 	m.lastHeard = time.Now()
 	m.settled = m.classic
+	m.owesJoin = m.owesJoin && !m.isPayingJoin
+	m.isPayingJoin = false
 	m.assignment = append(m.assignment, without(flatten(added), m.assignment)...)
 	m.changed = true
 	for _, tp := range without(partitionsOf(m.revoked), m.assignment) {
@@ -199,26 +203,61 @@ func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string]
 	tps := flatten(revoked)
 	m.assignment = without(m.assignment, tps)
 	m.changed = true
+	if m.classic && !c.eager && len(tps) > 0 {
+		m.owesJoin, m.isPayingJoin = true, false
+	}
 	m.endJoin()
 
 	held := func(tp stream.TopicPartition) bool { return c.mu.partitions[tp] != nil }
 	for m.current() && m.ctx.Err() == nil && slices.ContainsFunc(tps, held) {
 		changed := c.mu.changed.next()
 		c.unlocked(func() { awaitFor(m.ctx, changed, m.heartbeatInterval()) })
-		if !m.classic && time.Since(m.lastHeard) > 4*m.heartbeatInterval() {
-			c.unlocked(m.keepAlive)
+		if time.Since(m.lastHeard) > 4*m.heartbeatInterval() {
+			m.keepAlive()
 		}
 	}
 	m.joining = m.classic
 }
 
-// keepAlive sends a heartbeat of KIP-848 that changes nothing. franz-go stops its own if the assignment changes again
-// during onRevoked, and a busy member would be removed long before its MaxPollInterval.
+// keepAlive stands in for franz-go during onRevoked. That stops its heartbeats if the assignment changes again, so a busy
+// member would be removed long before its MaxPollInterval. It also stops them if the member has been removed, and says so
+// only after onRevoked. mu is held, and released meanwhile.
 func (m *member) keepAlive() {
+	c := m.consumer
+	var err error
+	c.unlocked(func() { err = m.heartbeat() })
+	if !m.current() || !isAny(err, kafka.ErrUnknownMember, kafka.ErrFenced) {
+		return
+	}
+	if m.classic && errors.Is(err, kafka.ErrFenced) {
+		c.mu.fenced = err
+	}
+	c.lose(err)
+}
+
+// heartbeat sends one that changes nothing. franz-go's next has all fields, and gets any news again. It takes no lock.
+func (m *member) heartbeat() error {
+	config := &m.consumer.config
+	id, generation := m.group.GroupMetadata()
+	if m.classic {
+		req := &kmsg.HeartbeatRequest{
+			Group: config.Group, MemberID: id, Generation: generation, InstanceID: nullable(config.InstanceID),
+		}
+		resp, err := req.RequestWith(m.ctx, m.group)
+		if err != nil {
+			return err
+		}
+		return codeError(resp.ErrorCode, config.Group, nil)
+	}
+
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group = m.consumer.config.Group
-	req.MemberID, req.MemberEpoch = m.group.GroupMetadata()
-	_, _ = req.RequestWith(m.ctx, m.group) // franz-go's next heartbeat has all fields, and gets any news again
+	req.Group = config.Group
+	req.MemberID, req.MemberEpoch = id, generation
+	resp, err := req.RequestWith(m.ctx, m.group)
+	if err != nil {
+		return err
+	}
+	return codeError(resp.ErrorCode, config.Group, nil)
 }
 
 // onLost drops all partitions. Either OnGroupManageError follows, or franz-go joins again.

@@ -282,3 +282,44 @@ func TestMemberFollowsItsTopics(t *testing.T) {
 		})
 	}
 }
+
+// A member that is removed while it owes partitions has lost them all, and delivers no record of them.
+func TestEvictedWhileOwingPartitions(t *testing.T) {
+	withBothProtocols(t, func(t *testing.T, p protocol) {
+		b := streamtest.Kafka(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial})
+		create(t, c, "t", 2)
+		busy := newConsumer(t, c, p.config())
+		share(t, 2, busy)
+		id := busy.Group().MemberID
+		newConsumer(t, c, p.config())
+		time.Sleep(5 * time.Second)
+
+		operator := kit.Must(kgo.NewClient(kgo.SeedBrokers(b.Addr), kgo.Dialer(b.Dial)))(t)
+		defer operator.Close()
+		req := &kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}
+		kit.Must(req.RequestWith(t.Context(), operator))(t)
+		time.Sleep(5 * time.Second)
+		kit.Eq(t, "partitions", len(busy.Assignment()), 0)
+	})
+}
+
+// A static member that closes instead of giving up partitions leaves none of them without an owner.
+func TestStaticMemberClosesInARebalance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := streamtest.Kafka(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial})
+		create(t, c, "t", 4)
+		static := func(id string) stream.Consumer {
+			cfg := memberConfig()
+			cfg.InstanceID = id
+			return newConsumer(t, c, cfg)
+		}
+		busy := static("a")
+		share(t, 4, busy)
+		other := static("b")
+		time.Sleep(5 * time.Second)
+		kit.Check(t, busy.Close(t.Context()))
+		share(t, 2, static("a"), other)
+	})
+}

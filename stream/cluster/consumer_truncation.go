@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -80,6 +81,38 @@ func noteEpochEnds(resp *kmsg.OffsetForLeaderEpochResponse, asked map[stream.Top
 	}
 }
 
+// withoutStaleEpochs returns o with -1 for each epoch that ended before its offset. Such an offset has been edited, and a
+// consumer would take it for one behind lost records.
+func (c *conn) withoutStaleEpochs(ctx context.Context, o stream.Offsets) (stream.Offsets, error) {
+	withEpoch := slices.DeleteFunc(partitionsOf(o), func(tp stream.TopicPartition) bool { return o[tp].LeaderEpoch < 0 })
+	if len(withEpoch) == 0 {
+		return o, nil
+	}
+	m, err := c.lookup(ctx, withEpoch...)
+	if err != nil {
+		return nil, err
+	}
+	byLeader := map[int32][]*partitionFetch{}
+	for _, tp := range withEpoch {
+		byLeader[m.leader(tp)] = append(byLeader[m.leader(tp)], &partitionFetch{
+			tp: tp, offset: o[tp].Offset, batchEpoch: o[tp].LeaderEpoch, leaderEpoch: m[tp.Topic].epochs[tp.Partition],
+			newLeader: true,
+		})
+	}
+
+	checked := maps.Clone(o)
+	for leader, parts := range byLeader {
+		findTruncations(ctx, c.Broker(int(leader)), parts)
+		for _, f := range parts {
+			if at := o[f.tp]; f.err != nil { // also if the leader does not tell
+				at.LeaderEpoch = -1
+				checked[f.tp] = at
+			}
+		}
+	}
+	return checked, nil
+}
+
 // confirmOutOfRange asks the leaders before a position is given up. A former leader still serves fetches as a follower,
 // and its log may be shorter.
 func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetch) {
@@ -95,11 +128,8 @@ func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetc
 	}
 	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, partitionsOf(refused))
 	for tp, f := range refused {
-		switch end := ends[tp].Offset; {
-		case err != nil || starts[tp].Offset <= f.offset && f.offset <= end:
+		if err != nil || starts[tp].Offset <= f.offset && f.offset <= ends[tp].Offset {
 			f.err = errNotYet
-		case f.wasInLog && f.offset > end:
-			f.err = &truncation{end: end}
 		}
 	}
 }

@@ -95,7 +95,32 @@ func TestLostTailBehindCommittedOffset(t *testing.T) {
 		}
 		fourth := drain(t, c, stream.ReadUncommitted, at)[3]
 		beyondItsEpoch := stream.Offsets{at: {Offset: 5, LeaderEpoch: fourth.LeaderEpoch}}
+		committer := newConsumer(t, c, stream.ConsumerConfig{Group: "g", ManualCommit: true})
+		kit.Check(t, committer.Assign(at))
+		kit.Check(t, committer.CommitOffsets(t.Context(), beyondItsEpoch))
+		member := newConsumer(t, c, memberConfig())
+		kit.Eq(t, "records", values(gather(t, member, 2)), numbers(4, 6))
+		kit.Check(t, member.Close(t.Context()))
+
+		// An operator who raises an offset to skip records need not know of its epoch.
 		kit.Check(t, c.Admin().SetOffsets(t.Context(), "g", beyondItsEpoch))
-		kit.Eq(t, "records", values(gather(t, newConsumer(t, c, memberConfig()), 2)), numbers(4, 6))
+		kit.Eq(t, "records after SetOffsets", values(gather(t, newConsumer(t, c, memberConfig()), 1)), numbers(5, 6))
+	})
+}
+
+// Without an epoch, the end of the log does not tell where the loss begins. The reset policy then decides.
+func TestLostTailWithoutAnEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := streamtest.Kafka(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial})
+		create(t, c, "t", 1)
+		unsynced := newProducer(t, b.Engine, stream.ProducerConfig{Acks: stream.AcksWritten})
+		kit.Must(unsynced.ProduceAll(t.Context(), []stream.Record{{Topic: "t"}, {Topic: "t"}, {Topic: "t"}}, nil))(t)
+		co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+		kit.Check(t, co.Assign(tp("t", 0)))
+		kit.Check(t, co.SeekToEnd())
+
+		fill(t, streamtest.PowerCut(t, b.Engine), tp("t", 0), 0, 2)
+		kit.Eq(t, "records", values(gather(t, co, 2)), numbers(0, 2))
 	})
 }

@@ -42,7 +42,6 @@ type partitionFetch struct {
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
 	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
 	newLeader   bool  // this leader has not served offset yet
-	wasInLog    bool  // offset has been seen to lie in the log
 }
 
 // fetch sends one Fetch request, and stores the results in parts.

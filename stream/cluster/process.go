@@ -55,8 +55,8 @@ type processDriver struct {
 
 	// The current input and its transaction.
 	records []stream.Record
-	from    map[stream.TopicPartition]int64 // the positions before the records
-	commit  commitCall                      // the positions after them
+	from    stream.Offsets // the positions before the records
+	commit  commitCall     // the positions after them
 	txn     *transaction
 }
 
@@ -85,9 +85,9 @@ func (d *processDriver) Poll(ctx context.Context) (got bool, err error) {
 // notePositions runs inside the poll, before an interceptor can change the records or a rebalance their owner.
 func (d *processDriver) notePositions(records []stream.Record) {
 	d.commit = d.consumer.newCommit(offsetsAfter(records))
-	d.from = map[stream.TopicPartition]int64{}
+	d.from = stream.Offsets{}
 	for _, r := range slices.Backward(records) {
-		d.from[partition(r.Topic, r.Partition)] = r.Offset
+		d.from[partition(r.Topic, r.Partition)] = stream.OffsetMetadata{Offset: r.Offset, LeaderEpoch: r.LeaderEpoch}
 	}
 }
 
@@ -120,9 +120,17 @@ func (d *processDriver) Abort(ctx context.Context) error  { return d.txn.Abort(c
 func (d *processDriver) InterceptCommit()                 { d.consumer.interceptCommit(d.commit.offsets) }
 func (d *processDriver) DropInput()                       { d.records = nil }
 
+// SeekBack keeps the epochs, so that the consumer still notices a lost tail. If it has already, its position is lower. If a
+// partition is lost, its next owner starts at the committed offset.
 func (d *processDriver) SeekBack() {
-	for tp, offset := range d.from {
-		_ = d.consumer.Seek(tp, offset) // if the partition is lost, its next owner starts at the committed offset
+	c := d.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for tp, first := range d.from {
+		if pc := c.mu.partitions[tp]; pc != nil && pc == d.commit.owners[tp] && pc.position > first.Offset {
+			c.moveTo(pc, first.Offset, false)
+			pc.epoch, pc.nextEpoch = first.LeaderEpoch, first.LeaderEpoch
+		}
 	}
 }
 
