@@ -6,7 +6,7 @@ go 1.26.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20261226111840-6df47b6f9be6
+	github.com/runnelmq/runnel v0.0.0-20261226112401-4e7ae810efe1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
