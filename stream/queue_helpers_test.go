@@ -109,8 +109,12 @@ func (r *queueRig) run(q stream.Queue, fn func(context.Context, *stream.Delivery
 
 func (r *queueRig) metrics() stream.QueueMetrics { return r.eng.Metrics().Queues["q"] }
 
+// counts loads the queue first. Metrics alone does not, and the background may or may not have done it.
 func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 	r.t.Helper()
+	if q := r.eng.Broker().Queues().Queue("q"); q != nil {
+		_, _ = q.Describe() // a closed engine has no counts either
+	}
 	m := r.metrics()
 	kit.Eq(r.t, "ready, in work, waiting, dead",
 		[]int64{m.Ready, m.InWork, m.Waiting, m.Dead}, []int64{ready, inWork, waiting, dead})

@@ -104,7 +104,8 @@ func (c *conn) withoutStaleEpochs(ctx context.Context, o stream.Offsets) (stream
 	for leader, parts := range byLeader {
 		findTruncations(ctx, c.Broker(int(leader)), parts)
 		for _, f := range parts {
-			if at := o[f.tp]; f.err != nil { // also if the leader does not tell
+			if f.err != nil { // also if the leader does not tell
+				at := o[f.tp]
 				at.LeaderEpoch = -1
 				checked[f.tp] = at
 			}

@@ -102,7 +102,7 @@ func TestLostTailBehindCommittedOffset(t *testing.T) {
 		kit.Eq(t, "records", values(gather(t, member, 2)), numbers(4, 6))
 		kit.Check(t, member.Close(t.Context()))
 
-		// An operator who raises an offset to skip records need not know of its epoch.
+		// An offset that is raised to skip records may keep its epoch.
 		kit.Check(t, c.Admin().SetOffsets(t.Context(), "g", beyondItsEpoch))
 		kit.Eq(t, "records after SetOffsets", values(gather(t, newConsumer(t, c, memberConfig()), 1)), numbers(5, 6))
 	})
