@@ -3,7 +3,9 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,9 +18,11 @@ import (
 func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanation, err error) {
 	ctx = usercode.OrBackground(ctx)
 	g, err := a.group(ctx, group)
-	if err != nil {
+	awaited := a.client.topicsOfWaitingMembers(group)
+	if err != nil && (len(awaited) == 0 || !errors.Is(err, kafka.ErrUnknownGroup)) {
 		return nil, err
 	}
+	g.topics = slices.Concat(g.topics, awaited)
 	txns, err := a.transactions(ctx, "Ongoing", "PrepareCommit", "PrepareAbort")
 	if err != nil {
 		return nil, err
@@ -49,6 +53,22 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 		}
 	}
 	return out, nil
+}
+
+// topicsOfWaitingMembers returns the subscriptions of this client's consumers that are not in the group yet. One joins
+// only when one of its topics exists, so the brokers know nothing of a misspelt name.
+func (c *clusterClient) topicsOfWaitingMembers(group string) (topics []string) {
+	c.mu.Lock()
+	open := slices.Collect(maps.Keys(c.mu.open))
+	c.mu.Unlock()
+	for _, co := range childrenOfType[*consumer](open) {
+		co.mu.Lock()
+		if m := co.mu.member; m != nil && m.id == "" && co.config.Group == group {
+			topics = slices.AppendSeq(topics, maps.Keys(m.topics))
+		}
+		co.mu.Unlock()
+	}
+	return topics
 }
 
 // owners returns the members that have a partition. Only in a share group can there be several.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -321,5 +322,18 @@ func TestStaticMemberClosesInARebalance(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		kit.Check(t, busy.Close(t.Context()))
 		share(t, 2, static("a"), other)
+	})
+}
+
+// Explain names a misspelt topic, though on a cluster its consumer has not joined.
+func TestExplainNamesTheOnlyTopicIfItIsMissing(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		cfg := memberConfig()
+		cfg.Topics = []string{"misspelt"}
+		newConsumer(t, c, cfg)
+		why := kit.Must(c.Admin().Explain(t.Context(), "g"))(t)
+		if len(why) != 1 || why[0].Topic != "misspelt" || !strings.Contains(why[0].Text, "no topic of this name") {
+			t.Errorf("explanations: %v", why)
+		}
 	})
 }
