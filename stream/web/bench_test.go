@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,27 +129,20 @@ func BenchmarkManyJobs(b *testing.B) {
 }
 
 // What an open page costs a producer that keeps a core busy. The page refreshes as its script does. Rounds with and
-// without it take turns, and the share of time in refreshes is reported too, because rates vary by more than it.
+// without it take turns, each on a new engine in memory, since a disk's rate varies by more than the cost.
 func BenchmarkOpenPage(b *testing.B) {
-	const round = 3 * time.Second
 	for _, screen := range [][2]string{{"overview", "figures"}, {"topic=orders", "tail"}} {
 		b.Run(screen[0], func(b *testing.B) {
-			eng := openForBenchmark(b, b.TempDir())
-			fill(b, eng, "orders", 16, 1000)
-			page := web.Handler(eng, nil)
-			timeScreen(b, page, screen[0], "", "orders")
-
 			var ratios []float64
 			var busy, open time.Duration
 			for b.Loop() {
-				alone := producingRate(b, eng, func() { <-time.After(round) })
-				beside := producingRate(b, eng, func() {
-					for end := open + round; open < end; {
-						took, wait := timeScreen(b, page, screen[0], screen[1], "orders")
-						<-time.After(wait)
-						busy += took
-						open += took + wait
-					}
+				alone := producingRate(b, func(http.Handler) { <-time.After(time.Second) })
+				beside := producingRate(b, func(page http.Handler) {
+					<-time.After(time.Second / 2)
+					took, wait := timeScreen(b, page, screen[0], screen[1], "orders")
+					<-time.After(wait - time.Second/2)
+					busy += took
+					open += took + wait
 				})
 				ratios = append(ratios, beside/alone)
 			}
@@ -161,7 +155,11 @@ func BenchmarkOpenPage(b *testing.B) {
 }
 
 // producingRate returns the records in a second that ProduceSync writes while meanwhile runs.
-func producingRate(b *testing.B, eng *stream.Engine, meanwhile func()) float64 {
+func producingRate(b *testing.B, meanwhile func(page http.Handler)) float64 {
+	eng := kit.Must(stream.OpenMemory(nil))(b)
+	defer eng.Close()
+	fill(b, eng, "orders", 16, 1000)
+	runtime.GC()
 	producer := kit.Must(eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten}))(b)
 	defer producer.Close(b.Context())
 	ctx, stop := context.WithCancel(b.Context())
@@ -178,7 +176,7 @@ func producingRate(b *testing.B, eng *stream.Engine, meanwhile func()) float64 {
 		}
 		written <- n
 	}()
-	meanwhile()
+	meanwhile(web.Handler(eng, nil))
 	stop()
 	return float64(<-written) / time.Since(begin).Seconds()
 }
