@@ -31,7 +31,7 @@ const (
 	firstRetrySet = 32
 
 	reasonExpired = "the lease ran out"
-	reasonGone    = "the worker's connection was lost"
+	reasonGone    = "the worker has left without an answer"
 )
 
 // OpenSession opens a session for the guest with that id, which is not "" and need not be a member. Close or Abandon
