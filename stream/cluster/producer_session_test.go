@@ -56,7 +56,8 @@ func TestTakeOverFromBusyProducer(t *testing.T) {
 		older, ended := newProducer(t, c, cfg), make(chan error, 1)
 		go func() {
 			var err error
-			for n := int64(1); err == nil || stream.IsRetriable(err); {
+			// A commit that meets the takeover can get UNKNOWN_SERVER_ERROR. Repeating its sequence is safe.
+			for n := int64(1); err == nil || stream.IsRetriable(err) || isUndecided(err); {
 				if _, err = older.ProduceSync(ctx, &stream.Record{Topic: "t", Sequence: n}); err == nil {
 					n++
 				}
@@ -68,6 +69,10 @@ func TestTakeOverFromBusyProducer(t *testing.T) {
 		is(t, "the older instance", <-ended, stream.ErrFenced)
 		kit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), int(last))
 	})
+}
+
+func isUndecided(err error) bool {
+	return errors.Is(err, kerr.UnknownServerError) && errors.Is(err, stream.ErrOutcomeUnknown)
 }
 
 // changeEpoch fails a transaction, arms a fault, and commits the next transaction, which asks for a new epoch.
