@@ -72,7 +72,7 @@ func TestTakeOverFromBusyProducer(t *testing.T) {
 }
 
 func isUndecided(err error) bool {
-	return errors.Is(err, kerr.UnknownServerError) && errors.Is(err, stream.ErrOutcomeUnknown)
+	return errors.Is(err, stream.ErrOutcomeUnknown) && !errors.Is(err, stream.ErrFenced)
 }
 
 // changeEpoch fails a transaction, arms a fault, and commits the next transaction, which asks for a new epoch.
