@@ -131,8 +131,8 @@ func (a *acknowledger) meaningOf(kind int8) (ack queue.Acknowledgement, err erro
 	return ack, err
 }
 
-// verdictOfRelease gives the attempt back if franz-go is closing. It then releases the jobs that it has fetched ahead,
-// which no worker has seen. Java's client leaves those to the end of the session.
+// verdictOfRelease is queue.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
+// worker has seen. apply leaves those to the end of the session, as Java's client does by itself.
 func (a *acknowledger) verdictOfRelease() queue.Verdict {
 	if a.isLast && a.isFranzGo {
 		return queue.Return
