@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -80,9 +81,11 @@ func TestFailureAtEveryOperation(t *testing.T) {
 	for _, reason := range []error{syscall.EIO, syscall.ENOSPC} {
 		for _, forever := range []bool{false, true} {
 			for at := 1; at <= count; at += stride {
-				if err := failAt(at, forever, reason, steps); err != nil {
-					t.Errorf("operation %d, for ever %v, %v: %v", at, forever, reason, err)
-				}
+				synctest.Test(t, func(t *testing.T) {
+					if err := failAt(at, forever, reason, steps); err != nil {
+						t.Errorf("operation %d, for ever %v, %v: %v", at, forever, reason, err)
+					}
+				})
 			}
 		}
 	}
@@ -139,10 +142,11 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 			_ = s.Recover(s.Err())
 		}
 	}
+	sim.Inject(nil)
+	synctest.Wait() // a failure in pebble's background work may not have reached the store yet
 	if failed != nil && requests.Load() == 0 {
 		return errors.New("NeedsRecovery was not called")
 	}
-	sim.Inject(nil)
 	if err := s.Recover(s.Err()); err != nil {
 		return fmt.Errorf("recover: %w", err)
 	}

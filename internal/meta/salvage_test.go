@@ -24,9 +24,10 @@ func walOf(t testing.TB, reopened bool, values ...string) (name string, data []b
 	for _, i := range kit.Must(fsys.List("meta"))(t) {
 		if strings.HasSuffix(i.Name, ".log") {
 			name, data = i.Name, make([]byte, i.Size)
-			kit.Must(kit.Must(fsys.OpenRead("meta/"+name))(t).ReadAt(data, 0))(t)
 		}
 	}
+	// Only the newest is opened: pebble removes the older ones in the background.
+	kit.Must(kit.Must(fsys.OpenRead("meta/"+name))(t).ReadAt(data, 0))(t)
 	return name, data
 }
 

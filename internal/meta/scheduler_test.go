@@ -44,11 +44,11 @@ func TestFailingReadsWhileOpening(t *testing.T) {
 		s, err := Open(Options{FS: sim, Dir: dir})
 		sim.Inject(nil) // compactions may go on reading
 		if err == nil {
+			closeErr := s.Close() // first, because a compaction's read may still be on its way into the rule
 			if reads.Load() < at {
-				kit.Check(t, s.Close())
+				kit.Check(t, closeErr)
 				break
 			}
-			_ = s.Close()
 			continue
 		}
 		failed++
