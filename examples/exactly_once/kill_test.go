@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"flag"
 	"fmt"
@@ -65,21 +66,31 @@ func TestKilledRunsApplyEachTransferOnce(t *testing.T) {
 
 // An interrupted run exits and leaves the bank consistent.
 func TestInterrupt(t *testing.T) {
-	longOnly(t, "needs a quiet machine: the program must start within 300 ms")
+	longOnly(t, "runs for a second of real time")
 	if runtime.GOOS == "windows" {
 		t.Skip("a process cannot be interrupted by another there")
 	}
 	for _, args := range [][]string{{"-transfers", "100000000"}, {"-kills", "1000"}} {
 		dir := filepath.Join(t.TempDir(), "bank")
 		cmd, stdout, stderr := program(append(args, "-dir", dir)...)
+		cmd.Stdout = nil
+		pipe, err := cmd.StdoutPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+		// The first line shows that the program handles the signal. Before it, the signal would kill the process.
+		lines := bufio.NewReader(pipe)
+		first, _ := lines.ReadString('\n') // a failure shows in the exit code
+		stdout.WriteString(first)
 		var sent atomic.Bool
 		timer := time.AfterFunc(time.Duration(300+newRand(t).IntN(300))*time.Millisecond, func() {
 			sent.Store(true)
 			cmd.Process.Signal(os.Interrupt)
 		})
+		lines.WriteTo(stdout)
 		cmd.Wait()
 		timer.Stop()
 		if code := cmd.ProcessState.ExitCode(); !sent.Load() || code != interrupted ||

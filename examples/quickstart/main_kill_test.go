@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -123,10 +124,11 @@ func TestInterruptEndsInOrder(t *testing.T) {
 		}
 	}()
 	var said strings.Builder
+	interrupt := sync.OnceFunc(func() { cmd.Process.Signal(os.Interrupt) }) // a second signal would kill the process
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		fmt.Fprintln(&said, lines.Text())
 		if strings.Contains(lines.Text(), " counted, ") {
-			cmd.Process.Signal(os.Interrupt)
+			interrupt()
 		}
 	}
 	cmd.Wait()
