@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -254,6 +255,7 @@ func (h *mixedHistory) repair() {
 	h.note("the disk works")
 	h.failing = false
 	h.disk.Inject(nil)
+	synctest.Wait() // the failure of a compaction may not have reached the store yet
 	if h.store.Err() != nil {
 		h.repairStore()
 	}
