@@ -382,6 +382,9 @@ func TestCrowd(t *testing.T) {
 				close(done)
 				trouble1.Wait()
 				synctest.Wait()
+				if b.store.Err() != nil { // a write's failure may have reached the store after the last repair
+					b.repairStore()
+				}
 				b.advance(2*timeout + 2*maxBackoff)
 				got := b.agrees()
 				n := 0
