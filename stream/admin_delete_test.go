@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -447,7 +448,9 @@ func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
 		cancel()
 		wg.Wait()
 		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
-		kit.Eq(t, "directories", len(directories(t, g)), 0)
+		// DeleteTopic does not wait for a compaction pass. On Windows, the files that it has open wait in topics/.
+		left := slices.DeleteFunc(directories(t, g), vfs.IsRemoved)
+		kit.Eq(t, "directories", len(left), 0)
 		kit.Eq(t, "damage", seen.damages(), nil)
 		kit.Eq(t, "failures", seen.failed, nil)
 		g.reopen()
