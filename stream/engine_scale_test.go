@@ -243,8 +243,8 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 		g.sim().SetMaxOpen(256)
 		g.reopen()
 		a := tp("a", 0)
-		g.small(300)
-		before := g.segmentsOf(a)
+		const before = 300 // not counted, because the pass may be over by the time that small returns
+		g.small(before)
 		g.wait(10 * time.Minute)
 		if n := g.segmentsOf(a); n > before/2 {
 			t.Errorf("%d segments are left of %d", n, before)

@@ -20,7 +20,8 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 2)
 	before := eng.Metrics()
-	zip := newProducer(t, eng, stream.ProducerConfig{Name: `zi"p`, Compression: stream.CompressionLZ4})
+	// Without Linger, a sender that keeps up makes batches of one record, which hardly shrink.
+	zip := newProducer(t, eng, stream.ProducerConfig{Name: `zi"p`, Compression: stream.CompressionLZ4, Linger: forever})
 	plain := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner()})
 	for range 10 {
 		kit.Must(plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 50)}))(t)
