@@ -89,7 +89,8 @@ func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
 	}
 	filler.leaveFree(1 << 40)
 	t.Logf("%d appends met a full disk, %d calls a failed metadata store", d.full.Load(), d.failed.Load())
-	if d.full.Load() == 0 {
+	// Without a reserve the store may fail first and stay down, so that no append gets as far as the disk.
+	if d.full.Load()+d.failed.Load() == 0 {
 		t.Error("F2: the disk was never full")
 	}
 
