@@ -77,7 +77,8 @@ func soakChild(t *testing.T, dir string, seed uint64) {
 }
 
 const (
-	soakLives     = 4 // engine runs in the short form
+	soakLives     = 4  // engine runs in the short form
+	soakMostExtra = 10 // further runs, while an intended case is missing
 	soakPart      = 64 << 10
 	soakKeys      = 300
 	soakAge       = 700 * time.Millisecond // retention by time
@@ -154,6 +155,18 @@ type soakCounts struct {
 	lives, sent, read, full, expired, compacted, trimmed, made, commits, rebuilt atomic.Int64
 }
 
+// missing returns the intended cases that have not occurred.
+func (c *soakCounts) missing() (cases []string) {
+	for what, n := range map[string]*atomic.Int64{
+		"full disk": &c.full, "retention": &c.expired, "compaction": &c.compacted, "trim": &c.trimmed, "commit": &c.commits,
+	} {
+		if n.Load() == 0 {
+			cases = append(cases, what)
+		}
+	}
+	return cases
+}
+
 func soakAt(t *testing.T, dir string, r *rand.Rand) {
 	s := &soaker{
 		t: t, dir: filepath.Join(dir, "data"), r: r, book: newSoakModel(), commits: map[stream.TopicPartition]ledgerCommit{},
@@ -172,18 +185,19 @@ func soakAt(t *testing.T, dir string, r *rand.Rand) {
 		last = *soak == 0 && n == soakLives || *soak > 0 && time.Since(begin) >= *soak
 		s.runEngine(last)
 	}
+	// What a few runs meet depends on the seed and on scheduling.
+	for extra := 0; extra < soakMostExtra && len(s.counts.missing()) > 0 && !t.Failed(); extra++ {
+		s.counts.lives.Add(1)
+		s.runEngine(true)
+	}
 	s.figures.report(t)
 	c := &s.counts
 	t.Logf("%d runs: %d records sent, %d read, %d appends met a full disk, %d commits, %d times segments expired, %d "+
 		"compactions, %d trims, %d topics made, %d indexes rebuilt",
 		c.lives.Load(), c.sent.Load(), c.read.Load(), c.full.Load(), c.commits.Load(), c.expired.Load(), c.compacted.Load(),
 		c.trimmed.Load(), c.made.Load(), c.rebuilt.Load())
-	for what, n := range map[string]*atomic.Int64{
-		"full disk": &c.full, "retention": &c.expired, "compaction": &c.compacted, "trim": &c.trimmed, "commit": &c.commits,
-	} {
-		if n.Load() == 0 {
-			t.Errorf("there was no %s", what)
-		}
+	for _, what := range c.missing() {
+		t.Errorf("there was no %s", what)
 	}
 }
 
