@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,9 +32,19 @@ func TestBackupPowerCut(t *testing.T) {
 					kept = w.acknowledged()
 					kit.Check(t, w.eng.Backup(t.Context(), dir))
 					kind := CutKind(1 + r.IntN(2))
-					time.AfterFunc(time.Duration(r.Int64N(int64(2*time.Since(began)))), func() { cut <- m.Cut(kind) })
-					for acked := w.acknowledged(); len(cut) == 0 && w.eng.Backup(t.Context(), dir) == nil; {
-						kept, acked = acked, w.acknowledged()
+					var cutBegun atomic.Bool
+					time.AfterFunc(time.Duration(r.Int64N(int64(2*time.Since(began)))), func() {
+						cutBegun.Store(true)
+						cut <- m.Cut(kind)
+					})
+					for {
+						acked := w.acknowledged()
+						err := w.eng.Backup(t.Context(), dir)
+						// A sync that overlaps the cut may succeed without an effect: see Loop.PowerCut.
+						if err != nil || cutBegun.Load() {
+							break
+						}
+						kept = acked
 					}
 					kit.Check(t, <-cut)
 				})
