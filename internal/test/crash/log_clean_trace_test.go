@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -199,7 +200,8 @@ func goldenTrace(t *testing.T, name string, lines []string) {
 func TestTraceOfADeletion(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1})
+	// A background sync would show in the trace.
+	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := context.WithTimeout(t.Context(), d+hang)
 	defer cancel()
 	eng := openAt(t, args[0], stream.Options{MinFree: -1, CleanInterval: 5 * time.Millisecond, CleanRate: -1})
 	b := &sharedDir{t: t, dir: args[0], eng: eng}
@@ -57,6 +57,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 		}
 	}
 	start := kit.Seed(t)
+	b.until = time.Now().Add(d)
 	var writers, readers sync.WaitGroup
 	for name := range besideTopics {
 		for i := range int32(besideTopics[name].Partitions) {
@@ -69,13 +70,14 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 		readers.Go(func() { b.readRepeatedly(ctx, random(start, uint64(i)), i%2 == 1) })
 	}
 	readers.Wait()
+	cancel()
 	writers.Wait()
 	t.Logf("%d records written, %d read in %d runs of engines; ends: %v",
 		b.written.Load(), b.read.Load(), b.lives.Load(), b.ends())
 	if err := eng.Close(); err != nil {
 		t.Error(err)
 	}
-	if b.read.Load() == 0 || b.lives.Load() < 5 {
+	if !b.hasBeenRead() {
 		t.Error("no reader has run")
 	}
 }
@@ -85,12 +87,16 @@ type sharedDir struct {
 	t                    *testing.T
 	dir                  string
 	eng                  *stream.Engine
+	until                time.Time // the readers go on at least so long
 	written, read, lives atomic.Int64
 	mu                   struct {
 		sync.Mutex
 		ends map[string]int // counts of the ways in which reading ended
 	}
 }
+
+// hasBeenRead reports whether the readers have done enough for the test to count.
+func (b *sharedDir) hasBeenRead() bool { return b.read.Load() > 0 && b.lives.Load() >= 5 }
 
 func (b *sharedDir) ended(how string) {
 	b.mu.Lock()
@@ -190,7 +196,7 @@ func (b *sharedDir) write(ctx context.Context, topic string, partition int32) {
 
 // readRepeatedly keeps opening a read-only engine and reading from it for a while.
 func (b *sharedDir) readRepeatedly(ctx context.Context, r *rand.Rand, borrow bool) {
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && (time.Now().Before(b.until) || !b.hasBeenRead()) {
 		eng, err := stream.Open(b.dir, &stream.Options{ReadOnly: true, Events: stream.Events{
 			Corrupt: func(err *stream.CorruptError) { b.t.Errorf("F5: damage: %v", err) },
 		}})
