@@ -57,7 +57,8 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			onSim(t, func(t *testing.T, g *testDir) {
-				eng := g.open()
+				// A background sync would meet the rule below, and end the context before the record is appended.
+				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 				create(t, eng, "a", 1)
 				p := newProducer(t, eng, stream.ProducerConfig{})
 				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}))(t)
