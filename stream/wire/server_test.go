@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -87,6 +89,10 @@ func TestBrokenConnections(t *testing.T) {
 				}
 				nc.Close()
 			}
+			// Connections are accepted in order. Once this one has an answer, none waits uncounted in the backlog.
+			last := &rawClient{Conn: r.dial(), t: t}
+			call[kmsg.Response](last, &kmsg.ApiVersionsRequest{})
+			kit.Check(t, last.Close())
 			kit.Eq(t, "batches", r.bases(r.fetched(r.fetchRequest(0, 0))[0]), []int64{0})
 			for start := time.Now(); r.connections() > 1; <-time.After(watchDelay / 5) {
 				if time.Since(start) > time.Minute {
