@@ -80,6 +80,18 @@ func startBrowser(t *testing.T) *browser {
 
 // startDriver runs chromedriver until the test ends, and returns its address.
 func startDriver(t *testing.T) string {
+	// It picks a port that is free on ::1, and exits if another program has that port on 127.0.0.1.
+	for range 3 {
+		if address := tryDriver(t); address != "" {
+			return address
+		}
+	}
+	t.Fatal("chromedriver has not started")
+	return ""
+}
+
+// tryDriver is one attempt of startDriver. It returns "" if chromedriver exits.
+func tryDriver(t *testing.T) string {
 	// Not t.TempDir, which fails the test if a process of Chromium still writes while it exits.
 	tmp := kit.Must(os.MkdirTemp("", "browser"))(t)
 	driver := exec.Command("chromedriver", "--port=0")
@@ -100,7 +112,6 @@ func startDriver(t *testing.T) string {
 		}
 		t.Log(lines.Text())
 	}
-	t.Fatal("chromedriver has not started")
 	return ""
 }
 
