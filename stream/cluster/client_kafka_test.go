@@ -39,6 +39,13 @@ func awaitReplicas(t *testing.T) {
 	})
 }
 
+// awaitSettings waits until a topic's logs follow its last change. A broker shows a setting before it applies it, but
+// shows the next change only afterwards. Call it once for a topic.
+func awaitSettings(t *testing.T, c stream.Client, topic string) {
+	t.Helper()
+	kit.Check(t, c.Admin().AlterTopic(t.Context(), topic, map[string]string{"delete.retention.ms": "86400001"}))
+}
+
 // forgetProducers makes the partitions drop their producer state, as they do after a day.
 func forgetProducers(t *testing.T, c stream.Client) {
 	expireAfter := func(ms string) {

@@ -76,6 +76,8 @@ func TestMoveFences(t *testing.T) {
 	onMoveTargets(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "fenced", 1)
 		ctx, tps := t.Context(), []stream.TopicPartition{tp("fenced", 0)}
+		// A broker shows a new partition before it serves it. This call waits for that, which Append does not.
+		kit.Must(c.Admin().EndOffsets(ctx, tps...))(t)
 		open := func() move.Target {
 			target := kit.Must(c.Admin().(move.Opener).OpenMove(ctx, stream.CompressionNone))(t)
 			t.Cleanup(target.Close)
@@ -154,6 +156,7 @@ func TestMoveToAPreparedTopic(t *testing.T) {
 			t.Fatal(err)
 		}
 		kit.Check(t, c.Admin().AlterTopic(ctx, "prepared", nil, limit))
+		awaitSettings(t, c, "prepared")
 		kit.Eq(t, "records", kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true}))(t).Records, 3)
 	})
 }

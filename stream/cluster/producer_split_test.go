@@ -37,8 +37,11 @@ func onHiddenLimit(t *testing.T, fn func(t *testing.T, k *kfake.Cluster, c strea
 		hideSettings(k)
 		var refusals atomic.Int32
 		k.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
-			if len(firstBatch(req)) > 4096 {
-				refusals.Add(1)
+			// A named producer's sequences may share the request, and come first.
+			for _, topic := range req.(*kmsg.ProduceRequest).Topics {
+				if len(topic.Partitions[0].Records) > 4096 {
+					refusals.Add(1)
+				}
 			}
 			return nil, nil, false
 		})
@@ -224,7 +227,9 @@ func TestInvalidRecordsFailAlone(t *testing.T) {
 		rs[80].Key = make([]byte, 5000)
 		results := kit.Must(p.ProduceAll(t.Context(), rs[:1], nil))(t)
 		rules := map[string]string{"cleanup.policy": "compact", "max.message.bytes": "4096"}
-		kit.Check(t, dial().Admin().AlterTopic(t.Context(), "t", rules))
+		other := dial()
+		kit.Check(t, other.Admin().AlterTopic(t.Context(), "t", rules))
+		awaitSettings(t, other, "t")
 		rest, err := p.ProduceAll(t.Context(), rs[1:], nil)
 		is(t, "no key", err, stream.ErrInvalidRecord)
 		results = append(results, rest...)
