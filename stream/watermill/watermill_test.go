@@ -77,31 +77,36 @@ func TestConformance(t *testing.T) {
 func TestOnlyAcknowledgedMessagesAreCommitted(t *testing.T) {
 	for _, how := range []string{"unanswered", "nacked", "acked", "engine closed"} {
 		t.Run(how, func(t *testing.T) {
-			dir, want := t.TempDir(), "b"
-			eng, err := stream.Open(dir, nil)
-			kit.Check(t, err)
-			kit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
-			s := subscriber(t, eng, inGroup("g"))
-			ms := subscribe(t, s)
-			(<-ms).Ack()
-			m := <-ms
-			switch how {
-			case "nacked":
-				m.Nack()
-			case "acked":
-				m.Ack()
-				want = "c"
-			case "engine closed":
-				kit.Check(t, eng.Close())
-			}
-			kit.Check(t, errors.Join(s.Close(), eng.Close()))
-
-			eng, err = stream.Open(dir, nil)
-			kit.Check(t, err)
-			defer eng.Close()
-			kit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
+			// In real time, a slow sync would outlast CloseTimeout.
+			synctest.Test(t, func(t *testing.T) { endAndResume(t, how) })
 		})
 	}
+}
+
+func endAndResume(t *testing.T, how string) {
+	dir, want := t.TempDir(), "b"
+	eng, err := stream.Open(dir, nil)
+	kit.Check(t, err)
+	kit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
+	s := subscriber(t, eng, inGroup("g"))
+	ms := subscribe(t, s)
+	(<-ms).Ack()
+	m := <-ms
+	switch how {
+	case "nacked":
+		m.Nack()
+	case "acked":
+		m.Ack()
+		want = "c"
+	case "engine closed":
+		kit.Check(t, eng.Close())
+	}
+	kit.Check(t, errors.Join(s.Close(), eng.Close()))
+
+	eng, err = stream.Open(dir, nil)
+	kit.Check(t, err)
+	defer eng.Close()
+	kit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
 }
 
 // A message that keeps failing comes back unchanged after each NackDelay, also after an hour in its handler.
