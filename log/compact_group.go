@@ -65,7 +65,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		pinned++
 		f, err := s.open()
 		if err != nil {
-			if p.deleted(s) {
+			if p.l.moved(s) {
 				return errMoved
 			}
 			if vfs.IsTooManyOpen(err) {

@@ -94,7 +94,7 @@ func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	} else if !vfs.IsTooManyOpen(err) {
 		err = &segmentError{s, err}
 	}
-	if err != nil && p.deleted(s) {
+	if err != nil && p.l.moved(s) {
 		return errMoved
 	}
 	if errors.Is(err, vfs.ErrFault) {

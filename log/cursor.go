@@ -12,6 +12,9 @@ import (
 // errMoved means that a segment has left the segment list, or that the log is closed.
 var errMoved = errors.New("segment was taken away")
 
+// moved reports whether errMoved holds for s.
+func (l *Log) moved(s *segment) bool { return l.closing.Load() || !l.segments.Load().has(s) }
+
 var errMissing = errors.New("the segment ends before its last offset")
 
 // Cursor reads a log's batches in order. It takes no lock and holds a reference to its current segment. A Cursor is for
@@ -221,7 +224,7 @@ func (c *Cursor) openSegment(s *segment) error {
 	c.due = s.base
 	f, err := s.open()
 	if err != nil {
-		if !c.l.segments.Load().has(s) {
+		if c.l.moved(s) {
 			return errMoved
 		}
 		return err

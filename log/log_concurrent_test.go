@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -339,4 +340,36 @@ func (f *onceBadFile) Sync() error {
 	close(f.fs.begun)
 	<-f.fs.fail
 	return errors.New("input/output error")
+}
+
+// The names of a closed log may belong to a new topic. A reader that got hold of a segment just before must not open
+// them, nor take what it finds there for damage.
+func TestClosedLogOpensNoFiles(t *testing.T) {
+	endings := map[string]func(*Log){"abandoned": (*Log).Abandon, "closed": func(l *Log) { l.Close() }}
+	for name, end := range endings {
+		t.Run(name, func(t *testing.T) {
+			e, fsys := pickyEnv(t)
+			e.opts = func(o *Options) { o.SegmentBytes = 1 }
+			l := e.open()
+			for i := range 3 {
+				mustAppend(t, l, plain(val(i, 10)))
+			}
+			e.close(l)
+			l = e.open()
+			s := l.segments.Load().first()
+			kit.Eq(t, "acquired", s.acquire(), true)
+			defer s.release()
+			end(l)
+
+			fsys.refuse = func(op, name string) error {
+				t.Errorf("%s %s", op, name)
+				return fs.ErrNotExist
+			}
+			c := l.NewCursor(0)
+			defer c.Close()
+			kit.Eq(t, "a cursor", c.openSegment(s), errMoved)
+			kit.Eq(t, "a pass", (&pass{l: l}).readSegment(s, nil), errMoved)
+			kit.Eq(t, "a check", (&verifier{l: l}).segment(s), errMoved)
+		})
+	}
 }

@@ -153,10 +153,11 @@ func (s *segment) retire() {
 	s.drop()
 }
 
-// drop gives up the log's own reference.
+// drop gives up the log's own reference, and the files' names: after a deletion they may belong to a new topic.
 func (s *segment) drop() {
 	s.mu.Lock() // not while closeIdle works
 	defer s.mu.Unlock()
+	s.mu.disowned = true
 	s.mu.dropped = true
 	s.release()
 }

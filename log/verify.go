@@ -100,7 +100,7 @@ func (v *verifier) segment(s *segment) error {
 	end := min(s.end(v.to), v.to)
 	f, err := s.open()
 	if err != nil {
-		if !v.l.segments.Load().has(s) {
+		if v.l.moved(s) {
 			return errMoved
 		}
 		v.found(s, max(v.due, s.base), end, 0, err)
