@@ -54,6 +54,9 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 			p.refusedBytes.Store(n)
 			p.setState(kafka.PartitionDiskFull, err)
 		}
+		if p.b.closed.Load() && (errors.Is(err, kafka.ErrInvalidTxnState) || errors.Is(err, kafka.ErrFenced)) {
+			return a, kafka.ErrClosed // Close has aborted the transaction since the check above
+		}
 		return a, f.explainClosed(err)
 	}
 	f.onAppended(a, n)
