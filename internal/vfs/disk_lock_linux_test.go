@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -79,7 +81,7 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	want(false)
 }
 
-// Lock fails instead of waiting when another program keeps a shared lock (F6).
+// Lock fails when another program keeps a shared lock, but outlasts a call of Locked that stalls (F6).
 func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	d := testDisk(t)
 	name := filepath.Join(t.TempDir(), "LOCK")
@@ -88,13 +90,15 @@ func TestDiskLockRefusedByASharedLock(t *testing.T) {
 	if ok, err := flock(f, false); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	_, err := d.Lock(name)
-	var locked *LockedError
-	if !errors.As(err, &locked) || locked.PID != 0 {
-		t.Fatalf("error %v, want one that names no holder", err)
-	}
-	kit.Check(t, f.Close())
-	kit.Check(t, kit.Must(d.Lock(name))(t).Close())
+	synctest.Test(t, func(t *testing.T) {
+		_, err := d.Lock(name)
+		var locked *LockedError
+		if !errors.As(err, &locked) || locked.PID != 0 {
+			t.Fatalf("error %v, want one that names no holder", err)
+		}
+		time.AfterFunc(time.Second, func() { f.Close() })
+		kit.Check(t, kit.Must(d.Lock(name))(t).Close())
+	})
 }
 
 // A forked child shares the lock file until it calls exec. That must not keep the lock held (F6).

@@ -5,15 +5,18 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
-// lockTries bounds how long Lock retries when the obstacle is not another Lock. That is longer than any call of Locked
-// takes, and a fraction of a second if a program keeps a shared lock.
-const lockTries = 10_000
+// lockTries and lockPause bound how long Lock retries when the obstacle is not another Lock. Five seconds outlast a call
+// of Locked whose process is throttled. Only a program that keeps a shared lock costs that much.
+const (
+	lockTries = 5000
+	lockPause = time.Millisecond
+)
 
 func (d *disk) Lock(name string) (io.Closer, error) {
 	for range lockTries {
@@ -29,7 +32,7 @@ func (d *disk) Lock(name string) (io.Closer, error) {
 		if err != nil {
 			return nil, err
 		}
-		runtime.Gosched()
+		time.Sleep(lockPause)
 	}
 	return nil, &LockedError{Name: name}
 }
