@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -36,15 +35,9 @@ func snapshotDir(t testing.TB, dir string) string {
 // copyTree copies a directory that an engine has open, as kill -9 would leave it.
 func copyTree(t testing.TB, dir string) string {
 	t.Helper()
-	for tries := 1; ; tries++ {
-		to := t.TempDir()
-		err := crash.CopyLiveDir(to, dir)
-		// The store removes obsolete files in the background, so one may go between the listing and its copy.
-		if !errors.Is(err, fs.ErrNotExist) || tries == 10 {
-			kit.Check(t, err)
-			return to
-		}
-	}
+	to := t.TempDir()
+	kit.Check(t, crash.CopyLiveDir(to, dir))
+	return to
 }
 
 func openReadOnly(t testing.TB, dir string) *stream.Engine {

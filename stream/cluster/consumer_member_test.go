@@ -241,6 +241,12 @@ func TestStaticLeaderRestarts(t *testing.T) {
 		}
 		leader, other := static("b"), static("a")
 		share(t, 2, leader, other)
+
+		// The first instance has given up partitions. If it has not yet seen that rebalance end, it leaves the group.
+		kit.Check(t, leader.Close(t.Context()))
+		leader = static("b")
+		share(t, 2, leader, other)
+
 		before := leader.Group().Generation
 		kit.Check(t, leader.Close(t.Context()))
 		leader = static("b")

@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,6 +13,19 @@ import (
 // CopyLiveDir copies a directory that an engine has open. On Windows it leaves out the files that no one may open: the
 // store's lock, and those that are removed once they are closed.
 func CopyLiveDir(to, from string) error {
+	for tries := 1; ; tries++ {
+		// The store removes obsolete files in the background, so one may go between the listing and its copy.
+		err := copyOnce(to, from)
+		if !errors.Is(err, fs.ErrNotExist) || tries == 10 {
+			return err
+		}
+		if err := os.RemoveAll(to); err != nil {
+			return err
+		}
+	}
+}
+
+func copyOnce(to, from string) error {
 	return fs.WalkDir(os.DirFS(from), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
