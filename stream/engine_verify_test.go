@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -229,6 +230,10 @@ func flipBit(t *testing.T, name string, at func(size int64) int64) {
 // (F7).
 func TestVerifyReportsDamagedMetadata(t *testing.T) {
 	kit.Slow(t)
+	synctest.Test(t, verifyDamagedMetadata)
+}
+
+func verifyDamagedMetadata(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		told := 0
 		for try := range 6 {
@@ -259,6 +264,7 @@ func TestVerifyReportsDamagedMetadata(t *testing.T) {
 				continue
 			}
 			if running {
+				synctest.Wait() // a compaction would replace the damaged tables by what it has already read
 				damage()
 			}
 			found := 0
