@@ -53,7 +53,16 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 		return c.describeStored(name)
 	}
 	defer g.unlock()
+	if g.isUnused() {
+		return c.describeStored(name)
+	}
 	return g.describe(), nil
+}
+
+// isUnused reports whether no member has ever asked to join. Such a group may be in memory only because a call, such as
+// Hold, is about to lock it.
+func (g *group) isUnused() bool {
+	return g.protocolType == "" && g.generation == 0 && len(g.members) == 0 && len(g.pendingIDs) == 0
 }
 
 // describeStored describes a group that is not in memory, and so has no members.

@@ -148,10 +148,10 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 // offsetsToReset returns the offsets of a group without members, or of a queue that is not open. Unless the list has to
 // be complete, the group may be unknown or have lost some.
 func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]int64, error) {
-	if q := a.e.b.Queues().Queue(group); q != nil {
+	q, d, err := a.e.b.QueueOrGroup(group)
+	if q != nil {
 		return queueOffsets(q)
 	}
-	d, err := a.e.b.DescribeGroup(group)
 	if err != nil && (complete || !errors.Is(err, kafka.ErrUnknownGroup) && !errors.Is(err, kafka.ErrCorrupt)) {
 		return nil, err
 	}

@@ -41,9 +41,6 @@ func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicP
 
 // explainDelivery says why the records of a queue or a group are or are not being delivered.
 func (a admin) explainDelivery(ctx context.Context, name string, wanted func(TopicPartition) bool) ([]Explanation, error) {
-	if q := a.e.b.Queues().Queue(name); q != nil {
-		return a.explainQueue(q, wanted)
-	}
 	x := explainer{
 		e: a.e, now: time.Now(), committed: map[TopicPartition]int64{}, snapshots: map[string]consumerSnapshot{},
 		owners: map[TopicPartition][]group.MemberDescription{}, standalone: map[TopicPartition][]consumerSnapshot{},
@@ -65,7 +62,10 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 			ps[tp] = t.p
 		}
 	}
-	d, err := a.e.b.DescribeGroup(name)
+	q, d, err := a.e.b.QueueOrGroup(name)
+	if q != nil {
+		return a.explainQueue(q, wanted)
+	}
 	if err != nil && (!errors.Is(err, kafka.ErrUnknownGroup) || len(x.standalone) == 0) {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -11,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // Dead records keep reason, time and attempts in place. Redrive brings back the chosen ones, from attempt 1.
@@ -257,5 +259,37 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 		kit.Eq(t, "removed", r.removed.Load(), 0)
 		kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
+	})
+}
+
+// A queue that is being created is unknown or there. No call takes its name for a consumer group's.
+func TestAdminCallsWhileAQueueIsCreated(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		create(t, eng, "a", 1)
+		ctx, admin := t.Context(), eng.Admin()
+		for round := range 20 {
+			name := fmt.Sprint("q", round)
+			var callers sync.WaitGroup
+			call := func(fn func() error) {
+				callers.Go(func() {
+					for range 20 {
+						if err := fn(); err != nil && !errors.Is(err, stream.ErrUnknownGroup) {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			call(func() error {
+				_, err := admin.Redrive(ctx, name, nil)
+				return err
+			})
+			call(func() error {
+				_, err := admin.Explain(ctx, name)
+				return err
+			})
+			q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: name, Topics: []string{"a"}}))(t)
+			callers.Wait()
+			kit.Check(t, q.Close(ctx))
+		}
 	})
 }

@@ -36,10 +36,10 @@ func (b *Broker) Queues() *queue.Coordinator { return b.queues }
 
 // Queue returns a queue. Errors: kafka.ErrUnknownGroup, ErrInconsistentProtocol, ErrLocked, ErrCorrupt, ErrClosed.
 func (b *Broker) Queue(name string) (*queue.Queue, error) {
-	if q := b.queues.Queue(name); q != nil {
+	q, _, err := b.QueueOrGroup(name)
+	if q != nil {
 		return q, nil
 	}
-	_, err := b.DescribeGroup(name)
 	if err == nil {
 		return nil, NotAQueue(name)
 	}
@@ -47,6 +47,18 @@ func (b *Broker) Queue(name string) (*queue.Queue, error) {
 		return nil, lost
 	}
 	return nil, err
+}
+
+// QueueOrGroup returns the queue of that name, or else the result of DescribeGroup.
+func (b *Broker) QueueOrGroup(name string) (*queue.Queue, DescribedGroup, error) {
+	if q := b.queues.Queue(name); q != nil {
+		return q, DescribedGroup{}, nil
+	}
+	d, err := b.DescribeGroup(name)
+	if q := b.queues.Queue(name); q != nil { // it has been created meanwhile
+		return q, DescribedGroup{}, nil
+	}
+	return nil, d, err
 }
 
 // NotAQueue is the error for a consumer group's name that is used as a queue's.
