@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -67,6 +68,37 @@ func TestQueueOutlastsFailedPartition(t *testing.T) {
 		r.fill(jobs0, 1, 2)
 		r.ok(q.Release(r.ctx, 0, ds...))
 		r.receive(q, 0, "0#2 1#1")
+	})
+}
+
+// A log that fails between the read of an unsynced record and the commit of its attempt holds up all commits. The queue
+// then pauses. If it tried its other jobs again and again, the virtual clock would stop too.
+func TestQueuePausesForAFailedLog(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		create(t, r.eng, "other", 1)
+		q := r.queue(stream.QueueConfig{Topics: []string{"jobs", "other"}, Lease: time.Hour})
+		r.send(r.producer(), stream.Record{Value: []byte("staged"), Acks: stream.AcksWritten})
+		r.sim.Inject(func(op vfs.Op) error {
+			if op.Kind == vfs.OpSync && (strings.Contains(op.Name, "/jobs-0/") || strings.Contains(op.Name, "JOURNAL")) {
+				return syscall.EIO
+			}
+			return nil
+		})
+		r.receive(q, 0, "")
+		r.failOps(vfs.OpSync, "/jobs-0/", syscall.EIO)
+		time.Sleep(5 * time.Second) // the store recovers
+		r.fill(tp("other", 0), 0, 1)
+		var workers sync.WaitGroup
+		for range 2 { // the job that one gives back wakes the other
+			workers.Go(func() { r.receiveWithin(5*time.Second, q, 0, "") })
+		}
+		workers.Wait()
+
+		r.sim.Inject(nil)
+		time.Sleep(time.Minute)
+		ds := kit.Must(q.Receive(r.ctx, 0))(t)
+		kit.Eq(t, "deliveries", len(ds), 2)
+		kit.Eq(t, "attempts", []int{ds[0].Attempt, ds[1].Attempt}, []int{1, 1})
 	})
 }
 

@@ -102,6 +102,7 @@ func (q *Queue) commit() (err error) {
 			q.wake() // the store may have recovered after this round had passed over the requests
 		}
 		q.storeFailure = fault{}
+		q.awaitsCommit = false
 		return nil
 	}
 
@@ -109,6 +110,7 @@ func (q *Queue) commit() (err error) {
 	c.err = kafka.OutcomeUnknown(err)
 	now := q.clock.elapsed()
 	first := q.storeFailure.note(err, now)
+	q.awaitsCommit = !first && q.store.Err() == nil
 	if first {
 		q.logger.Error("cannot store queue state; will retry", "queue", q.name, "error", err)
 	}

@@ -112,7 +112,7 @@ func (q *Queue) assign() (served []*request) {
 	if len(q.requests) == 0 || q.suspects.alone || q.settings.Paused {
 		return nil
 	}
-	if q.storeFailure.err != nil && q.store.Err() != nil {
+	if q.awaitsCommit || q.storeFailure.err != nil && q.store.Err() != nil {
 		return nil // their attempts could not be stored
 	}
 

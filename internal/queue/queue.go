@@ -76,6 +76,9 @@ type Queue struct {
 	commitAt        time.Time // when to commit even without a new lease; zero: no need
 	commitTimer     wheel.Timer
 	storeFailure    fault
+	// awaitsCommit says that commits keep failing though the store works: a log that must precede them has failed.
+	// Only the timer tries again, since leases that are made and returned would wake the dispatcher without end.
+	awaitsCommit bool
 
 	// Copying to the dead-letter topic; see copier.go.
 	dying        []*partition  // those that may have a record to copy
