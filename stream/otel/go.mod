@@ -6,7 +6,7 @@ go 1.26.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20261226145033-d3aeb91794c8
+	github.com/runnelmq/runnel v0.0.0-20261226152703-5b11fd150810
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
