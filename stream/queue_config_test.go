@@ -266,6 +266,38 @@ func TestQueuePerKeyChanges(t *testing.T) {
 	})
 }
 
+// A lower PerKey also takes places from jobs that have started, and that a step of the clock has made early again.
+func TestQueuePerKeyFallsForJobsThatArePutOff(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("a", "0", in(time.Second))
+		r.enqueue("a", "1", in(time.Second))
+		time.Sleep(time.Minute)
+		q := r.queue(stream.QueueConfig{PerKey: 2})
+		r.ok(q.Release(r.ctx, 0, r.receive(q, 2, "0#1 1#1")...))
+		r.skew.Store(int64(-time.Hour))
+		r.receive(q, 0, "")
+		r.ok(q.Close(r.ctx))
+
+		q = r.queue(stream.QueueConfig{PerKey: 1})
+		r.receive(q, 0, "")
+		time.Sleep(2 * time.Hour)
+		r.receive(q, 0, "0#2")
+	})
+}
+
+// A first PerKey keeps the order between plain jobs that were in work, and later ones that have an id.
+func TestQueueFirstPerKeyKeepsTheOrder(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("a", "0")
+		r.enqueue("a", "1")
+		r.enqueue("a", "2")
+		r.enqueue("a", "3", stream.JobID("x"))
+		r.receive(r.queue(stream.QueueConfig{}), 4, "0#1 1#1 2#1 3#1")
+		r.powerCut()
+		r.receive(r.queue(stream.QueueConfig{PerKey: 2}), 0, "0#2 1#2")
+	})
+}
+
 // A key with many jobs delays no other, even with one worker.
 func TestQueueBusyKeyDelaysNoOther(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

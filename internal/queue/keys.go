@@ -173,7 +173,7 @@ const regrouping = -1
 // isRegrouping reports whether PerKey has changed, and the lines have not followed yet. No job starts meanwhile.
 func (p *partition) isRegrouping() bool {
 	limit := int64(p.queue.settings.PerKey)
-	if p.book.Count(meta.ByAge) == 0 {
+	if p.book.Count(meta.ByAge) == 0 && p.book.Count(meta.JobScheduled) == 0 { // no job has or awaits a place
 		p.perKey = limit
 		p.regroupTo = regrouping
 	}
@@ -186,6 +186,9 @@ func (p *partition) regroupSome() (worked bool, err error) {
 		return false, nil
 	}
 	q := p.queue
+	if q.settings.PerKey > 0 && p.runs.due(adopt) <= q.now.elapsed {
+		return false, nil // a job that entered the book later would find its place taken
+	}
 	if limit := int64(q.settings.PerKey); p.perKey != regrouping || p.regroupTo != limit {
 		p.perKey = regrouping
 		p.regroupTo = limit
@@ -203,7 +206,8 @@ func (p *partition) regroupSome() (worked bool, err error) {
 	}
 	// An admission changes only earlier jobs, so the rest of the list stays true.
 	for _, job := range jobs {
-		isWaiting := job.IsOpen() && job.State != meta.JobInWork && job.State != meta.JobScheduled
+		isInLine := job.State != meta.JobScheduled || job.HasPlace // see putOff
+		isWaiting := job.IsOpen() && job.State != meta.JobInWork && isInLine
 		if isWaiting && job.Key != 0 {
 			q.spend(jobCost)
 			if err := p.admit(job, job, q.now.wall); err != nil {
