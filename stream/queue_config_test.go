@@ -298,6 +298,24 @@ func TestQueueFirstPerKeyKeepsTheOrder(t *testing.T) {
 	})
 }
 
+// The same holds for plain jobs that were given back without an attempt.
+func TestQueueFirstPerKeyKeepsTheOrderOfReturnedJobs(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			r.enqueue("a", "0")
+			r.enqueue("a", "1")
+			r.enqueue("a", "2", stream.JobID("x"))
+			q := r.queue(stream.QueueConfig{})
+			r.ok(q.Release(r.ctx, 0, r.receive(q, 3, "0#1 1#1 2#1")[2]))
+			r.ok(q.Close(r.ctx))
+			if restart {
+				r.powerCut()
+			}
+			r.receive(r.queue(stream.QueueConfig{PerKey: 1}), 0, "0#1")
+		})
+	}
+}
+
 // A key with many jobs delays no other, even with one worker.
 func TestQueueBusyKeyDelaysNoOther(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

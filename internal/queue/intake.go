@@ -138,16 +138,28 @@ func (p *partition) readAhead(end int64) (more bool) {
 		if !ok {
 			return false
 		}
-		isPlain, err := p.takeIn(&rec)
-		if isPlain {
-			err = p.keepPlain(&rec)
-		}
-		if err != nil {
+		if err := p.takeInAhead(&rec); err != nil {
 			p.failBook(err)
 			return false
 		}
 	}
 	return p.failure.err == nil
+}
+
+// takeInAhead is takeIn for a record that no worker has asked for.
+func (p *partition) takeInAhead(rec *Record) error {
+	isPlain, err := p.takeIn(rec)
+	if isPlain {
+		return p.keepPlain(rec)
+	}
+	return err
+}
+
+// forgetPlain has intake see the available plain records again, since their keys may need places now.
+func (p *partition) forgetPlain() {
+	for r := p.runs.first(deliver); r != nil; r = p.runs.first(deliver) {
+		p.set(r.from, r.to, status{})
+	}
 }
 
 // keepPlain notes a plain record that no worker has asked for.

@@ -186,13 +186,21 @@ func (p *partition) regroupSome() (worked bool, err error) {
 		return false, nil
 	}
 	q := p.queue
-	if q.settings.PerKey > 0 && p.runs.due(adopt) <= q.now.elapsed {
-		return false, nil // a job that entered the book later would find its place taken
-	}
 	if limit := int64(q.settings.PerKey); p.perKey != regrouping || p.regroupTo != limit {
 		p.perKey = regrouping
 		p.regroupTo = limit
 		p.regroupAt = 0
+		p.forgetPlain()
+	}
+
+	// The open jobs of the runs enter the book first, or they would find their places taken by later ones.
+	if q.settings.PerKey > 0 {
+		if p.runs.due(adopt) <= q.now.elapsed {
+			return false, nil
+		}
+		if rec, _, ok := p.nextOfRuns(takeIn); ok {
+			return true, p.takeInAhead(&rec)
+		}
 	}
 
 	jobs, err := p.book.Jobs(p.regroupAt, choreChunk)
