@@ -312,6 +312,9 @@ func (b *jobsBoot) selectJobs() (f stream.JobFilter, jobs []*jobModel, must func
 	})
 	begin := time.Now()
 	return f, jobs, func(j *jobModel) bool {
+		if !j.matches(&f) { // a delivery during the call has shown its offset
+			return false
+		}
 		inState := slices.Contains(f.States, j.shown) && (steady || isSteady(j.shown)) && time.Now().Equal(begin)
 		// A failure may leave a transaction open, which hides the records after it.
 		return (f.States == nil || inState) && (j.seen || !b.isShaky() && j.offset >= 0)
