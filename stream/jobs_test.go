@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -97,6 +98,47 @@ func TestDueInAnotherUnit(t *testing.T) {
 			`committed#0 the header runnel.due is "202703010900": the number means the year 1976, `+
 				"but looks like a date without dashes")
 	})
+}
+
+// Release 705e877 wrote each time as a bare integer. Its records keep their meaning, and later ones are judged.
+func TestDueStoredBeforeTheUpgrade(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		due := func(text string) stream.Header { return stream.Header{Key: stream.HeaderDue, Value: []byte(text)} }
+		r.enqueue("", "1970", due("1803891600"))
+		r.enqueue("", "far", due("1803891600000000"))
+		r.enqueue("", "word", due("soon"))
+		r.ok(r.eng.Close())
+		r.dropMetaKey("\x00due-epoch")
+
+		r.start(r.sim)
+		r.enqueue("", "new", due("1803891600"))
+		r.ok(r.eng.Backup(r.ctx, "/backup"))
+		r.powerCut()
+		for _, dir := range []string{"/data", "/backup"} {
+			r.ok(r.eng.Close())
+			r.eng = kit.Must(stream.Open(dir, &r.o))(t)
+			synctest.Wait()
+			r.receive(r.queue(stream.QueueConfig{}), 0, "1970#1")
+			r.jobs(stream.JobFilter{States: []stream.JobState{stream.JobScheduled, stream.JobDead}},
+				"far scheduled", "word dead", "new dead")
+		}
+	})
+}
+
+// dropMetaKey writes the store of the closed engine again, without a key.
+func (r *queueRig) dropMetaKey(key string) {
+	r.t.Helper()
+	o := meta.Options{FS: r.sim, Dir: "/data/meta"}
+	store := kit.Must(meta.Open(o))(r.t)
+	contents := kit.Must(store.Contents())(r.t)
+	r.ok(store.Close())
+	delete(contents, key)
+
+	r.ok(r.sim.Rename(o.Dir, "/replaced"))
+	r.ok(r.sim.Mkdir(o.Dir))
+	o.Create = true
+	store = kit.Must(meta.Open(o))(r.t)
+	r.ok(errors.Join(store.Load(contents), store.Close()))
 }
 
 func (r *queueRig) get(id, want string) {

@@ -17,10 +17,15 @@ import (
 // Calls of a queue do not hold Broker.lifecycle: they open logs, which takes it. Close stops the queues first instead.
 
 // openQueues creates the coordinator of the queues that meta keeps. It starts no goroutine.
-func (b *Broker) openQueues() (err error) {
+func (b *Broker) openQueues() error {
+	dueEpoch, err := b.meta.DueEpoch()
+	if err != nil {
+		return err
+	}
 	b.queues, err = queue.New(queue.Options{
 		Store: b.meta, Host: queueHost{b}, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis,
 		ReadOnly: b.o.ReadOnly, NowIsSteady: b.clock.isSteady(), Removed: b.o.Events.QueueRecordsRemoved,
+		DueEpoch: dueEpoch,
 	})
 	return err
 }

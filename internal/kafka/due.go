@@ -72,18 +72,21 @@ func asDate(number int64) time.Time {
 // ParseDue reads the value of HeaderDue in a record with that timestamp.
 //
 // It refuses what ParseMillis refuses, with one exception. stream.NotBefore takes any time, and its first release wrote
-// each as a bare integer. So a bare integer is refused only if it is also a likely due time in another unit. An integer
-// with a sign is never refused; see FormatDue.
+// each as a bare integer. So a bare integer is refused only if it is a likely due time in another unit, and is none in
+// milliseconds. An integer with a sign is never refused; see FormatDue.
 func ParseDue(text string, timestamp int64) (int64, error) {
 	ms, err := ParseMillis(text)
 	if err == nil {
 		return ms, nil
 	}
 	ms, notAnInteger := strconv.ParseInt(text, 10, 64)
-	if notAnInteger != nil || text[0] != '+' && isInAnotherUnit(ms, timestamp) {
+	if notAnInteger != nil {
 		return 0, err
 	}
-	return ms, nil
+	if text[0] == '+' || isNear(ms, timestamp) || !isInAnotherUnit(ms, timestamp) {
+		return ms, nil
+	}
+	return 0, err
 }
 
 // FormatDue returns a value of HeaderDue that ParseDue accepts in any record. The few times that could be taken for
@@ -96,10 +99,18 @@ func FormatDue(ms int64) []byte {
 	return strconv.AppendInt(text, ms, 10)
 }
 
+// A due time is near a record's timestamp if it lies at most so many years before or after it.
+const yearsBefore, yearsAfter = 10, 30
+
+// isNear reports whether a due time is near the timestamp, in whatever century. A fake clock often begins in 1970.
+func isNear(ms, timestamp int64) bool {
+	years := time.UnixMilli(ms).UTC().Year() - time.UnixMilli(timestamp).UTC().Year()
+	return timestamp != NoTimestamp && -yearsBefore <= years && years <= yearsAfter
+}
+
 // isInAnotherUnit reports whether a number is a likely due time when it is read as seconds, microseconds, nanoseconds or a
 // date. A likely one lies in this century, and near the record's timestamp if that lies there too.
 func isInAnotherUnit(number, timestamp int64) bool {
-	const yearsBefore, yearsAfter = 10, 30
 	first, last := 2000, 2099
 	if year := time.UnixMilli(timestamp).UTC().Year(); first <= year && year <= last {
 		first = max(first, year-yearsBefore)

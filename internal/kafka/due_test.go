@@ -12,7 +12,7 @@ import (
 func yearMillis(year int) int64 { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli() }
 
 func TestDueInAnotherUnitIsRefused(t *testing.T) {
-	for _, timestamp := range []int64{yearMillis(2027), yearMillis(2000), 1, NoTimestamp} {
+	for _, timestamp := range []int64{yearMillis(2027), yearMillis(2000), NoTimestamp} {
 		for _, text := range []string{
 			"1803891600", "1803891600000000", "1803891600000000000", "20270301", "202703010900", "20270301090000",
 			"1803891600.5", "1.8038916e15", "60.0", "1e99", "", "+", "2027-03-01",
@@ -24,6 +24,17 @@ func TestDueInAnotherUnitIsRefused(t *testing.T) {
 		for _, text := range []string{"1803891600000", "1803891600000.5", "1.8038916e12"} {
 			kit.Eq(t, text, kit.Must(ParseDue(text, timestamp))(t), 1803891600000)
 		}
+	}
+}
+
+// A program with a fake clock means milliseconds, even if they look like today in another unit.
+func TestDueNearTheTimestampIsValid(t *testing.T) {
+	for ms, timestamp := range map[int64]int64{1803891600: 0, 20270301: 1000, 1803891600000000: 1803891500000000} {
+		text := strconv.FormatInt(ms, 10)
+		kit.Eq(t, text, kit.Must(ParseDue(text, timestamp))(t), ms)
+	}
+	if ms, err := ParseDue("1803891600000000", 0); err == nil {
+		t.Errorf("microseconds in a record of 1970 are taken for %d", ms)
 	}
 }
 

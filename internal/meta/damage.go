@@ -120,7 +120,7 @@ func partitionKind(k []byte) byte {
 func essential(k []byte) bool {
 	switch k[0] {
 	case spaceEngine:
-		return !bytes.Equal(k, keyClean) && !bytes.Equal(k, keyCacheID)
+		return !bytes.Equal(k, keyClean) && !bytes.Equal(k, keyCacheID) && !bytes.Equal(k, keyDueEpoch)
 	case spaceTopic, spaceName, spaceDirty, spaceTxn, spaceJobs:
 		return true
 	}

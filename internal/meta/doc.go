@@ -29,6 +29,7 @@
 //	| 0x00 | "producer-id"                            | int64, first producer id never handed out        |
 //	| 0x00 | "clock"                                  | int64 ms, the wall clock, last trusted           |
 //	| 0x00 | "cache-id"                               | text, page cache in which the last engine began  |
+//	| 0x00 | "due-epoch"                              | int32, see DueEpoch                              |
 //	| 0x00 | "outdated"                               | int64 ms: no engine has run on this backup       |
 //	| 0x00 | "restored"                               | leader epoch i32, time i64 ms, producer id i64   |
 //	+------+------------------------------------------+--------------------------------------------------+

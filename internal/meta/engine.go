@@ -2,6 +2,7 @@ package meta
 
 import (
 	"encoding/binary"
+	"math"
 	"sync"
 	"time"
 )
@@ -23,11 +24,12 @@ var (
 	keyProducerID  = []byte("\x00producer-id")
 	keyClock       = []byte("\x00clock")
 	keyCacheID     = []byte("\x00cache-id")
+	keyDueEpoch    = []byte("\x00due-epoch")
 )
 
 // MarkOpen starts a run of the engine. It reports whether the last shutdown was clean (true for a new store), removes
-// the clean mark, and raises the incarnation after an unclean shutdown. All of this is durable on return, so the next
-// MarkOpen sees an unclean shutdown unless MarkClean has run.
+// the clean mark, and raises the incarnation after an unclean shutdown or to begin the DueEpoch. All of this is durable on
+// return, so the next MarkOpen sees an unclean shutdown unless MarkClean has run.
 //
 // The mark is removed before anything else happens. If that waited for the first append, a crash could leave a changed
 // log next to a clean mark: no recovery, and no new leader epoch.
@@ -47,6 +49,10 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 	if err != nil {
 		return false, 0, err
 	}
+	dueEpoch, err := s.DueEpoch()
+	if err != nil {
+		return false, 0, err
+	}
 	if err := s.scan([]byte{spaceTopic}, func(_, _ []byte) error { return nil }); err != nil {
 		return false, 0, err // before anything is changed
 	}
@@ -56,9 +62,14 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 		clean = true
 		nextID = max(nextID, firstProducerID)
 		b.set(keyProducerID, putInt64(nextID))
-	case !clean:
+	case !clean, dueEpoch == noDueEpoch:
 		incarnation++
 	}
+	if dueEpoch == noDueEpoch {
+		dueEpoch = incarnation
+		b.set(keyDueEpoch, binary.BigEndian.AppendUint32(nil, uint32(dueEpoch)))
+	}
+	s.dueEpoch.Store(dueEpoch)
 	s.unclaimedID.Store(nextID)
 	s.markedOpen.Store(true)
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
@@ -76,6 +87,24 @@ func (s *Store) incarnation() (known bool, incarnation int32, err error) {
 		return nil
 	})
 	return known, incarnation, err
+}
+
+// noDueEpoch lies above the leader epoch of every batch.
+const noDueEpoch = math.MaxInt32
+
+// DueEpoch returns the first leader epoch in whose records a due time in the wrong unit is invalid. Earlier records come
+// from a release that took each integer for milliseconds, and keep that meaning. If the key is absent or lost, so do all
+// records that are stored before the next MarkOpen.
+func (s *Store) DueEpoch() (int32, error) {
+	epoch := int32(noDueEpoch)
+	_, err := s.get(keyDueEpoch, func(v []byte) error {
+		if len(v) != 4 {
+			return corrupt("due-epoch", v)
+		}
+		epoch = int32(binary.BigEndian.Uint32(v))
+		return nil
+	})
+	return epoch, err
 }
 
 // RaiseIncarnation durably increments the incarnation while the engine runs, and returns it.

@@ -64,6 +64,7 @@ type Store struct {
 
 	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
 	unclaimedID atomic.Int64 // no producer id from here on has been handed out
+	dueEpoch    atomic.Int32 // as of MarkOpen, for Repair.Restore
 
 	offsetIndex offsetIndex
 	journalling journalling

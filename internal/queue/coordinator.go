@@ -65,6 +65,7 @@ type Options struct {
 	Logger   *slog.Logger
 	Now      func() int64 // wall clock in ms
 	ReadOnly bool
+	DueEpoch int32 // see meta.Store.DueEpoch
 	// NowIsSteady says that Now keeps in step with package time for good, as it does in virtual time.
 	NowIsSteady bool
 	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.

@@ -3,6 +3,7 @@ package queue
 import (
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -17,7 +18,7 @@ const maxDueMillis = 1 << 61
 
 // jobOf returns the job that a record's headers describe, in the state NoJob. The error is for a header that cannot be
 // used.
-func jobOf(rec *Record) (meta.Job, error) {
+func (q *Queue) jobOf(rec *Record) (meta.Job, error) {
 	job := meta.Job{Offset: rec.Offset, Since: rec.Timestamp}
 	if rec.HeaderCount() == 0 {
 		return job, nil
@@ -30,7 +31,10 @@ func jobOf(rec *Record) (meta.Job, error) {
 	job.ID = string(id)
 
 	if text, ok := rec.Header(kafka.HeaderDue); ok {
-		due, err := kafka.ParseDue(string(text), rec.Timestamp)
+		due, err := strconv.ParseInt(string(text), 10, 64)
+		if err != nil || rec.Batch.LeaderEpoch() >= q.coordinator.options.DueEpoch {
+			due, err = kafka.ParseDue(string(text), rec.Timestamp)
+		}
 		if errors.Is(err, kafka.ErrNotANumber) {
 			return job, fmt.Errorf("the header %s is %.40q, and not milliseconds since 1970", kafka.HeaderDue, text)
 		} else if err != nil {
@@ -51,7 +55,7 @@ func (q *Queue) isEarly(job *meta.Job) bool {
 // changed.
 func (p *partition) takeIn(rec *Record) (isPlain bool, err error) {
 	q := p.queue
-	job, headerErr := jobOf(rec)
+	job, headerErr := q.jobOf(rec)
 	isLimited := rec.Key != nil && q.settings.PerKey > 0
 	if headerErr == nil && job.ID == "" && !isLimited && job.Since == rec.Timestamp && !q.isEarly(&job) {
 		return true, nil
@@ -177,7 +181,7 @@ func (p *partition) keepPlain(rec *Record) error {
 	}
 
 	q.spend(jobCost)
-	job, _ := jobOf(rec) // takeIn has seen its headers
+	job, _ := q.jobOf(rec) // takeIn has seen its headers
 	job.Key = hashKey(rec.Key)
 	if err := p.admit(meta.Job{Offset: rec.Offset}, job, q.now.wall); err != nil {
 		return err
@@ -210,7 +214,7 @@ func (p *partition) adoptOne() (worked bool, err error) {
 	}
 
 	// It is plain, or has been delivered without regard to its headers, so only its age comes from those.
-	described, _ := jobOf(&rec)
+	described, _ := q.jobOf(&rec)
 	none := meta.Job{Offset: rec.Offset}
 	job := meta.Job{
 		Offset: rec.Offset, Attempts: st.Attempts, Crashes: st.Crashes, Key: hashKey(rec.Key),

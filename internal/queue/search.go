@@ -421,7 +421,7 @@ func (s *search) selects(job *Job) bool {
 	case knowsKey:
 		job.Due = status.Since
 	default:
-		described, _ := jobOf(&rec)
+		described, _ := p.queue.jobOf(&rec)
 		job.Due = described.Since
 	}
 	return ok && f.wantsRecord(&rec)
