@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 	"testing"
+	"time"
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -48,7 +49,7 @@ func (r *rig) enqueueJobs(jobs ...stream.Record) {
 	var b batch.Builder
 	b.Reset(nil)
 	for _, job := range jobs {
-		b.Append(1, job.Key, job.Value, job.Headers)
+		b.Append(time.Now().UnixMilli(), job.Key, job.Value, job.Headers)
 	}
 	r.put(b.Seal(batch.NoProducer()), 0)
 }
