@@ -21,7 +21,8 @@ import (
 // groupDescription is a group's state and members. A queue's has Queue.Open.
 type groupDescription struct {
 	stream.GroupInfo
-	topics []string // to which members subscribe by name; may repeat
+	topics    []string             // to which members subscribe by name; may repeat
+	ownership map[string]ownership // by member id; only of a consumer group
 }
 
 // describer describes one type of group.
@@ -64,12 +65,14 @@ func (c *conn) describeClassicGroup(ctx context.Context, name string) (info grou
 			return fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(name))
 		}
 		info.GroupInfo = stream.GroupInfo{Group: name, State: g.State, Assignor: g.Protocol, Generation: -1}
+		info.ownership = map[string]ownership{}
 		for _, m := range g.Members {
 			var tps []stream.TopicPartition
 			if g.ProtocolType == group.ConsumerProtocol { // both are empty during a rebalance
 				tps, _ = group.ParseAssignment(m.MemberAssignment)
 				s, _ := group.ParseSubscription(m.ProtocolMetadata)
 				info.topics = append(info.topics, s.Topics...)
+				info.ownership[m.MemberID] = classicOwnership(g.State, s, tps)
 			}
 			info.Members = append(info.Members, stream.MemberInfo{
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), ClientID: m.ClientID, Host: m.ClientHost,
@@ -94,6 +97,7 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 		info.GroupInfo = stream.GroupInfo{
 			Group: name, State: cmp.Or(states[g.State], g.State), Assignor: g.AssignorName, Generation: g.Epoch,
 		}
+		info.ownership = map[string]ownership{}
 		for _, m := range g.Members {
 			member := stream.MemberInfo{
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), ClientID: m.ClientID, Host: m.ClientHost,
@@ -106,6 +110,7 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 			slices.SortFunc(member.Assignment, stream.TopicPartition.Compare)
 			info.Members = append(info.Members, member)
 			info.topics = append(info.topics, m.SubscribedTopics...)
+			info.ownership[m.MemberID] = consumerOwnership(&m, member.Assignment)
 		}
 		return codeError(g.ErrorCode, name, nil)
 	})

@@ -15,3 +15,11 @@ func CommitUnchecked(ctx context.Context, c stream.Client, group string, o strea
 func RemoveMember(ctx context.Context, c stream.Client, group, id string) error {
 	return c.(*clusterClient).conn.leaveClassicGroup(ctx, group, id, "")
 }
+
+// HideMember makes a consumer's member as unknown to other clients as one that runs in another process.
+func HideMember(co stream.Consumer) {
+	c := co.(*consumer)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	processMembers.Delete(c.mu.member)
+}

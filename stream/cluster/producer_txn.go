@@ -283,7 +283,7 @@ func (t *transaction) commitOffsets(ctx context.Context, g stream.GroupMetadata,
 		if !isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration) {
 			return err
 		}
-		renewed, ok := renewIdentity(ctx, g, o)
+		renewed, ok := t.producer.conn.renewIdentity(ctx, g, o)
 		if !ok {
 			return err
 		}
