@@ -11,8 +11,7 @@ const (
 	HeaderJobID = "runnel.id"
 )
 
-// RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker. It is also
-// that package's default client id.
+// RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker.
 const RunnelClient = "runnel"
 
 // Reject implements stream.Reject.

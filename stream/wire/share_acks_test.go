@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"encoding/base64"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -109,8 +110,22 @@ func TestClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
 	})
 }
 
-// The first releases of stream/cluster have franz-go's name for their software, and "runnel" as their client id.
+// The first releases of stream/cluster have franz-go's name for their software and any client id. Their member id has no
+// padding, unlike that of franz-go's own share consumer.
 func TestEarlierClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
+	withShareRig(t, stream.QueueConfig{Backoff: minutesBy}, func(t *testing.T, r *rig) {
+		r.enqueue(1)
+		w := r.worker(base64.RawURLEncoding.EncodeToString(make([]byte, 16)))
+		hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "kgo", ClientSoftwareVersion: "1"}
+		call[*kmsg.ApiVersionsResponse](w.rawClient, hello)
+		kit.Eq(t, "jobs", w.take(1), "0-0#1")
+		kit.Eq(t, "code", w.ack(0, 0, ackRelease), 0)
+		kit.Eq(t, "jobs after the release", w.take(1), "0-0#2")
+	})
+}
+
+// franz-go's own share consumer gets the backoff, whatever its client id.
+func TestFranzGoIsNoClusterQueue(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{Backoff: minutesBy}, func(t *testing.T, r *rig) {
 		r.enqueue(1)
 		cl := r.shareClient(kgo.ClientID("runnel"))
@@ -118,7 +133,7 @@ func TestEarlierClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
 		began := time.Now()
 		answerJob(t, cl, job, kgo.AckRelease)
 		kit.Eq(t, "attempt", pollJob(t, cl).DeliveryCount(), 2)
-		kit.Eq(t, "delay", time.Since(began).Truncate(time.Second), 0)
+		kit.Eq(t, "delay", time.Since(began).Truncate(time.Minute), minutesBy(1))
 	})
 }
 

@@ -94,7 +94,7 @@ func (c *conn) addShareSession(q *queue.Queue, key shareKey) (*shareSession, err
 	}
 
 	session := &shareSession{
-		key: key, jobs: jobs, isClusterQueue: c.isClusterQueue(), owner: c, epoch: nextEpoch(openingEpoch),
+		key: key, jobs: jobs, isClusterQueue: c.isClusterQueue(key.member), owner: c, epoch: nextEpoch(openingEpoch),
 		partitions: sharePartitions{},
 	}
 	if sessions.all == nil {
