@@ -32,6 +32,16 @@ location /runnel/ {
 `
 	locationWithHTTP11 = `location /runnel/ { proxy_pass http://127.0.0.1:8080; proxy_http_version 1.1; }`
 
+	// The header is that of the user "any" with the password "sesame".
+	locationWithLogin = `
+location /runnel/ {
+	if ($http_authorization != "Basic YW55OnNlc2FtZQ==") { return 401; }
+	proxy_pass http://127.0.0.1:8080;
+	proxy_http_version 1.1;
+	proxy_set_header X-Forwarded-User $remote_user;
+}
+`
+
 	nginxConfig = `
 daemon off;
 pid nginx.pid;
@@ -119,8 +129,15 @@ func TestNginx(t *testing.T) {
 
 	t.Run("no password", func(t *testing.T) {
 		for _, location := range []string{bareLocation, locationWithHost} {
-			startNginx(t, location, web.Handler(eng, nil)).expect("GET", records, "", http.StatusForbidden, "WithPassword")
+			p := startNginx(t, location, web.Handler(eng, nil))
+			p.expect("GET", records, "", http.StatusForbidden, "WithPassword")
+			p.expect("GET", records, "unchecked", http.StatusForbidden, "WithPassword")
 		}
+	})
+	t.Run("the proxy's login", func(t *testing.T) {
+		p := startNginx(t, locationWithLogin, web.Handler(eng, nil))
+		p.expect("GET", records, "", http.StatusUnauthorized, "")
+		p.expect("GET", records, "sesame", http.StatusOK, "a private value")
 	})
 	t.Run("password", func(t *testing.T) {
 		for _, location := range []string{bareLocation, locationWithHost, locationWithHTTP11} {

@@ -28,6 +28,22 @@ func TestSignsOfAProxy(t *testing.T) {
 	}
 }
 
+// The headers with which a proxy names the user that it has logged in are no reason to refuse a request. Nor do they excuse
+// another sign of a proxy, since one without a login passes them on from any visitor.
+func TestHeadersOfALogin(t *testing.T) {
+	h := web.Handler(streamtest.New(t), nil)
+	for _, name := range []string{"Authorization", "Remote-User", "X-Forwarded-User", "X-Forwarded-Email"} {
+		r := request(t.Context(), http.MethodGet, "?")
+		r.Header.Set(name, "ann")
+		kit.Eq(t, name, serve(t, h, r).Code, http.StatusOK)
+		r.ProtoMinor = 0
+		kit.Eq(t, name+" with HTTP/1.0", serve(t, h, r).Code, http.StatusForbidden)
+		r.ProtoMinor = 1
+		r.Header.Set("X-Forwarded-Proto", "https")
+		kit.Eq(t, name+" with X-Forwarded-Proto", serve(t, h, r).Code, http.StatusForbidden)
+	}
+}
+
 // Local clients need not be browsers, and a request that a test has built by hand has no version.
 func TestLocalClients(t *testing.T) {
 	h := web.Handler(streamtest.New(t), nil)

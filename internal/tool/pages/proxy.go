@@ -20,6 +20,13 @@ var proxyHeaderPrefixes = []string{
 	"X-Amzn-Trace-Id", "Cdn-Loop", "Cf-", "Fly-", "Tailscale-",
 }
 
+// loginHeaders name the user that a proxy has logged in, so they are no sign that a proxy admits all visitors. They prove no
+// login either, and so excuse no other sign: a proxy without a login passes them on from any visitor.
+var loginHeaders = []string{
+	"X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username",
+	"X-Forwarded-Access-Token",
+}
+
 // proxySign says what shows that a request has come through a proxy, or returns "".
 func (s *Site) proxySign(r *http.Request) string {
 	for _, name := range forwardingHeaders {
@@ -35,7 +42,8 @@ func (s *Site) proxySign(r *http.Request) string {
 		return "uses HTTP/1.0"
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		if slices.ContainsFunc(proxyHeaderPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		beginsName := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+		if slices.ContainsFunc(proxyHeaderPrefixes, beginsName) && !slices.Contains(loginHeaders, name) {
 			return "has the header " + name
 		}
 	}
