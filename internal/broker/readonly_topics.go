@@ -11,12 +11,13 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// RefreshTopic is Topic, but a read-only broker first looks at the partition directories. It then knows the topic and
-// all its partitions up to the highest one to which another engine has written. The error matches kafka.ErrUnknownTopic
-// also if that engine has deleted the topic, or replaced it with another of the same name.
+// RefreshTopic is Topic, but a read-only broker also looks at the partition directories. It then knows the topic's
+// partitions up to the highest one to which another engine has written. The error matches kafka.ErrUnknownTopic also if
+// that engine has deleted the topic, or replaced it with another of the same name.
 func (b *Broker) RefreshTopic(name string) (*Topic, error) {
-	if !b.o.ReadOnly {
-		return b.Topic(name)
+	known, err := b.Topic(name)
+	if err != nil || !b.o.ReadOnly {
+		return known, err
 	}
 	b.admin.Lock()
 	defer b.admin.Unlock()
@@ -29,23 +30,17 @@ func (b *Broker) RefreshTopic(name string) (*Topic, error) {
 		return nil, err
 	}
 
-	known, _ := b.Topic(name)
 	switch {
 	case !found && b.lockedByOther: // such a broker knows only topics that had a directory
 		return nil, unknownTopic(name)
 	case !found:
-	case known == nil:
-		err = b.addTopic(onDisk)
 	case known.ID() != onDisk.ID:
 		return nil, unknownTopic(name)
 	case known.PartitionCount() < onDisk.Partitions:
 		b.growTopic(known, onDisk.Partitions)
 	}
-	if err != nil {
-		return nil, err
-	}
 	b.markStored(infos)
-	return b.Topic(name)
+	return known, nil
 }
 
 // topicOnDisk derives a topic from its highest partition with records. infos lists topics/, or a part of it.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -96,9 +95,6 @@ func (r *topicReader) newConsumer(ctx context.Context, wait time.Duration) (stre
 
 func (r *topicReader) read(ctx context.Context) error {
 	t, err := r.e.Broker().Topic(r.req.Topic)
-	if r.req.Follow && r.e.Broker().LockedByOther() && !r.isIn(t) {
-		t, err = r.awaitFirstRecord(ctx)
-	}
 	if err != nil {
 		return err
 	}
@@ -124,54 +120,6 @@ func (r *topicReader) read(ctx context.Context) error {
 		return err
 	}
 	return r.follow(ctx, t, ps, spans)
-}
-
-// isIn reports whether the topic, which may be nil, has the requested partition.
-func (r *topicReader) isIn(t *broker.Topic) bool {
-	return t != nil && (r.req.Partition == nil || t.Partition(*r.req.Partition) != nil)
-}
-
-// awaitFirstRecord waits until the requested topic and partition have files. Beside a program without the socket, an
-// empty one cannot be told from one that does not exist. After the request's Idle, it returns what is known by then.
-func (r *topicReader) awaitFirstRecord(ctx context.Context) (*broker.Topic, error) {
-	if err := kafka.CheckTopicName(r.req.Topic); err != nil {
-		return nil, err
-	}
-	missing := r.req.Topic
-	if n := r.req.Partition; n != nil {
-		missing = stream.TopicPartition{Topic: r.req.Topic, Partition: *n}.String()
-	}
-	r.out.Notef("%s is empty or does not exist; waiting for its first record", missing)
-
-	r.req.Last = nil // all its records are new, however many arrive before the next look
-	for began := time.Now(); ; {
-		if err := sleep(ctx, r.followInterval()); err != nil {
-			return nil, err
-		}
-		t, err := r.e.Broker().RefreshTopic(r.req.Topic)
-		hasFailed := err != nil && !errors.Is(err, stream.ErrUnknownTopic)
-		if hasFailed || r.isIn(t) || r.req.Idle > 0 && time.Since(began) >= r.req.Idle {
-			return t, err
-		}
-	}
-}
-
-// followInterval is the time between two looks for new partitions.
-func (r *topicReader) followInterval() time.Duration {
-	const interval = 500 * time.Millisecond
-	if r.req.Idle > 0 {
-		return min(interval, r.req.Idle)
-	}
-	return interval
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // partitions returns those that the request selects.
@@ -338,7 +286,10 @@ func (r *topicReader) sendRecords(records []Record) (enough error) {
 
 // follow sends the records behind the spans, and those of partitions other than the ones that it begins with.
 func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*broker.Partition, added []span) error {
-	wait := r.followInterval()
+	wait := 500 * time.Millisecond
+	if r.req.Idle > 0 {
+		wait = min(wait, r.req.Idle)
+	}
 	c, err := r.newConsumer(ctx, wait)
 	if err != nil {
 		return err
@@ -363,10 +314,12 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 			return err
 		}
 		if len(known) == 0 { // a poll needs a partition
-			if err := sleep(ctx, wait); err != nil {
-				return err
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(wait):
+				continue
 			}
-			continue
 		}
 		rs, err := c.Poll(ctx, pollRecords)
 		if err != nil {

@@ -111,9 +111,7 @@ func TestConsumeFollowsBesideAProgram(t *testing.T) {
 	}{
 		"higher partitions were empty": {before: []int32{0}, want: "0 0 1 1 2 2 3 3 5"},
 		"lower partitions were empty":  {before: []int32{3}, want: "0 0 1 1 2 2 3 3 5"},
-		"the topic was empty":          {want: "0 0 1 1 2 2 3 3 5"},
-		"its partition was empty":      {before: []int32{0}, partition: new(int32(2)), want: "2 2"},
-		"its partition is added":       {before: []int32{0}, partition: new(int32(5)), want: "5"},
+		"its partition was empty":      {before: []int32{3}, partition: new(int32(2)), want: "2 2"},
 		"the directory was closed":     {isClosed: true, want: "0 0 1 1 2 2 3 3 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -146,17 +144,23 @@ func TestConsumeFollowsBesideAProgram(t *testing.T) {
 	}
 }
 
-// A follower beside a program waits for a topic that is created later, and ends with an error if it never is, or if the
-// topic is replaced.
+// A follower beside a program fails at once for a topic or partition that it cannot see, and later if the topic is replaced.
 func TestConsumeFollowsTopicsBesideAProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewSim(1)
 		program := openOn(t, disk, false)
-		_, err := startFollower(t, openOn(t, disk, true), nil)()
-		kit.Eq(t, "it is never created", errors.Is(err, stream.ErrUnknownTopic), true)
+		requireUnknown := func(partition *int32) {
+			began := time.Now()
+			_, err := startFollower(t, openOn(t, disk, true), partition)()
+			kit.Eq(t, "unknown", errors.Is(err, stream.ErrUnknownTopic), true)
+			kit.Eq(t, "waited", time.Since(began), 0)
+		}
+		requireUnknown(nil)
+		kit.Check(t, program.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 1}))
+		produceTo(t, program, Record{})
+		requireUnknown(new(int32(1)))
 
 		wait := startFollower(t, openOn(t, disk, true), nil)
-		kit.Check(t, program.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 1}))
 		produceTo(t, program, Record{})
 		time.Sleep(2 * time.Second)
 		kit.Check(t, program.Admin().DeleteTopic(t.Context(), "t"))
