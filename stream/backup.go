@@ -38,9 +38,11 @@ type BackupProgress struct {
 type BackupInfo struct {
 	Time               time.Time // when the source was captured, by Options.WallClock
 	Topics, Partitions int
-	// Bytes of records, indexes and metadata: written, shared with the source by a hard link or reflink, and taken over
-	// from the older backup. The metadata is always written.
+	// Bytes of the partitions' files: written, shared with the source by a hard link or reflink, and taken over from the
+	// older backup.
 	Copied, Linked, Reused int64
+	// Metadata is the bytes of the metadata store, which each backup writes in full, in addition to Copied.
+	Metadata int64
 }
 
 const defaultBackupRate = 128 << 20

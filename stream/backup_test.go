@@ -164,8 +164,8 @@ func TestBackupUpdateAndDamage(t *testing.T) {
 	for _, file := range kit.Must(disk.List("/backup/meta"))(t) {
 		metadata += file.Size
 	}
-	if linked.Linked == 0 || copied.Copied != linked.Linked+metadata || again.Copied != metadata ||
-		again.Reused != linked.Copied+linked.Linked-metadata {
+	if linked.Linked == 0 || copied.Copied != linked.Linked || again.Copied != 0 || again.Metadata != metadata ||
+		again.Reused != linked.Copied+linked.Linked {
 		t.Fatalf("linked %+v, copied %+v, again %+v; the metadata has %d bytes", linked, copied, again, metadata)
 	}
 	overwriteAt(t, disk, "/backup"+segmentZero+".log", 30)

@@ -74,7 +74,7 @@ func withDestination(c *cobra.Command, arguments string, req *ops.BackupRequest)
 }
 
 func (a *app) showCopied(verb string, r ops.Copied) error {
-	return a.out.result(r, "%s %s with %s to %s, verified: %s copied, %s linked, %s reused", verb,
+	return a.out.result(r, "%s %s with %s to %s, verified: %s copied, %s linked, %s reused, %s of metadata", verb,
 		english.Plural(r.Topics, "topic", ""), english.Plural(r.Partitions, "partition", ""), r.To,
-		formatSize(r.Copied), formatSize(r.Linked), formatSize(r.Reused))
+		formatSize(r.Copied), formatSize(r.Linked), formatSize(r.Reused), formatSize(r.Metadata))
 }

@@ -6,5 +6,6 @@ import "testing"
 func TestBackup(t *testing.T) {
 	// Only a closed directory has producer snapshots to copy.
 	transcripts(t, "backup", fillOrders, `[\d.]+ \w*B copied`, "N B copied", `"copied_bytes":\d+`, `"copied_bytes":N`,
-		`reused_bytes":[1-9]\d*`, `reused_bytes":N`)
+		`reused_bytes":[1-9]\d*`, `reused_bytes":N`,
+		`[1-9][\d.]* \w*B of metadata`, "N B of metadata", `metadata_bytes":[1-9]\d*`, `metadata_bytes":N`)
 }

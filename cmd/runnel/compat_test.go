@@ -16,6 +16,6 @@ func TestOldDirectoryAndBackup(t *testing.T) {
 	archive := kit.Must(zip.OpenReader("testdata/v1-tools.zip"))(t)
 	defer archive.Close()
 	kit.Check(t, os.CopyFS(filepath.Join(f.tmp, "old"), archive))
-	f.mask(`[\d.]+ \w*B copied`, "N B copied") // the size of the store is up to pebble
+	f.mask(`[\d.]+ \w*B of metadata`, "N B of metadata") // the size of the store is up to pebble
 	f.transcript("v1-tools")
 }

@@ -28,6 +28,7 @@ type Info struct {
 	Time                   time.Time
 	Topics, Partitions     int
 	Copied, Linked, Reused int64
+	Metadata               int64
 }
 
 // job is one call of Run.

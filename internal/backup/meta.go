@@ -166,6 +166,6 @@ func (j *job) copyMetaFile(memory vfs.FS, info vfs.Info, privacy vfs.Privacy) (e
 		return err
 	}
 	j.list.files[name] = entry
-	j.info.Copied += info.Size
+	j.info.Metadata += info.Size
 	return dst.Sync()
 }

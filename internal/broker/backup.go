@@ -30,7 +30,7 @@ func (b *Broker) Backup(caller context.Context, o backup.Options) (backup.Info, 
 	switch {
 	case err == nil:
 		b.o.Logger.Info("backup finished", "dir", o.Dir, "copied", info.Copied, "linked", info.Linked,
-			"reused", info.Reused)
+			"reused", info.Reused, "metadata", info.Metadata)
 		return info, nil
 	case caller.Err() != nil:
 		err = kafka.ContextError(caller)

@@ -26,6 +26,7 @@ type Copied struct {
 	Copied     int64 `json:"copied_bytes"`
 	Linked     int64 `json:"linked_bytes"`
 	Reused     int64 `json:"reused_bytes"`
+	Metadata   int64 `json:"metadata_bytes"`
 }
 
 // Backup makes or updates a backup.
@@ -66,5 +67,5 @@ func (req BackupRequest) options(o Observer) stream.BackupOptions {
 }
 
 func (req BackupRequest) result(i stream.BackupInfo) Copied {
-	return Copied{req.To, i.Topics, i.Partitions, i.Copied, i.Linked, i.Reused}
+	return Copied{req.To, i.Topics, i.Partitions, i.Copied, i.Linked, i.Reused, i.Metadata}
 }
