@@ -103,6 +103,9 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), ClientID: m.ClientID, Host: m.ClientHost,
 			}
 			for _, t := range m.Assignment.TopicPartitions {
+				if t.Topic == "" { // some brokers give only the id
+					t.Topic = c.topicWithID(ctx, t.TopicID, m.SubscribedTopics)
+				}
 				for _, n := range t.Partitions {
 					member.Assignment = append(member.Assignment, partition(t.Topic, n))
 				}
@@ -115,6 +118,17 @@ func (c *conn) describeConsumerGroup(ctx context.Context, name string) (info gro
 		return codeError(g.ErrorCode, name, nil)
 	})
 	return info, err
+}
+
+// topicWithID returns the one among the topics that has the id, or "" if that is not known.
+func (c *conn) topicWithID(ctx context.Context, id [16]byte, topics []string) string {
+	known, _ := c.metadata(ctx, topics)
+	for name, t := range known {
+		if t.id == id {
+			return name
+		}
+	}
+	return ""
 }
 
 // Groups without names leaves out the groups that it cannot describe. With names, each must be described.

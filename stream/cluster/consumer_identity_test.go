@@ -56,9 +56,6 @@ func TestSendOffsetsAfterRebalance(t *testing.T) {
 // An old identity does not commit a partition that another member has had meanwhile, even if it has come back.
 func TestSendOffsetsAfterThePartitionHasMoved(t *testing.T) {
 	onClusters(t, func(t *testing.T, p protocol, c stream.Client, dial func() stream.Client) {
-		if on(t, "kfake") && p.assignors == nil {
-			t.Skip("kfake accepts any older epoch")
-		}
 		create(t, c, "t", 2)
 		co := newConsumer(t, c, p.config())
 		share(t, 2, co)
@@ -83,9 +80,6 @@ func TestSendOffsetsAfterThePartitionHasMoved(t *testing.T) {
 // For a member of another process, the group's description must show that no partition has left it meanwhile.
 func TestSendOffsetsForAMemberOfAnotherProcess(t *testing.T) {
 	onClusters(t, func(t *testing.T, p protocol, c stream.Client, dial func() stream.Client) {
-		if on(t, "kfake") && p.assignors == nil {
-			t.Skip("kfake accepts any older epoch")
-		}
 		create(t, c, "t", 2)
 		co := newConsumer(t, c, p.config())
 		share(t, 2, co)
