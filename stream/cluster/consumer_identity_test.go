@@ -100,6 +100,37 @@ func TestSendOffsetsForAMemberOfAnotherProcess(t *testing.T) {
 		kit.Check(t, other.Close(t.Context()))
 		share(t, 2, co)
 		is(t, "when it is back", send(moved), stream.ErrTxnAborted)
+
+		back := co.Group()
+		create(t, c, "u", 1)
+		unrelated := p.config()
+		unrelated.Topics = []string{"u"}
+		newConsumer(t, c, unrelated)
+		eventually(t, "the generation has risen", func() bool { return co.Group().Generation > back.Generation })
+		is(t, "a rebalance later", send(moved), stream.ErrTxnAborted)
+	})
+}
+
+// A classic group shows no assignments during a rebalance, so SendOffsets waits for its end.
+func TestSendOffsetsAwaitsTheRebalanceOfAnotherProcess(t *testing.T) {
+	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
+		config := memberConfig()
+		config.Assignors = []stream.Assignor{stream.CooperativeStickyAssignor()}
+		co := newConsumer(t, c, config)
+		share(t, 2, co)
+		cluster.HideMember(co)
+		before := co.Group()
+		share(t, 1, co, newConsumer(t, c, config))
+		k.ControlKey(kmsg.DescribeGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			resp := req.ResponseKind().(*kmsg.DescribeGroupsResponse)
+			resp.Groups = []kmsg.DescribeGroupsResponseGroup{{
+				Group: "g", State: "CompletingRebalance", ProtocolType: "consumer",
+				Members: []kmsg.DescribeGroupsResponseGroupMember{{MemberID: before.MemberID}},
+			}}
+			return resp, nil, true
+		})
+		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "remote"}))
+		kit.Check(t, tx.SendOffsets(t.Context(), before, stream.Offsets{co.Assignment()[0]: {}}))
 	})
 }
 
