@@ -93,10 +93,10 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	c.setDefaults()
 
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
-	member, err := e.b.Queues().Join(ctx, c.Group, meta.Queue{
-		MaxAttempts: int32(c.MaxAttempts), Lease: c.Lease, DeadLetter: c.DeadLetter, Topics: c.Topics,
-		PerKey: int32(c.PerKey), DedupWindow: c.DedupWindow, KeepDead: c.KeepDead, MaxRunTime: c.MaxRunTime,
-	}, queue.MemberOptions{Rate: c.Rate, Prioritize: c.Prioritize, FromGroup: c.FromGroup, Backoff: &backoff})
+	settings := meta.Queue{Topics: c.Topics, MaxRunTime: c.MaxRunTime}
+	meta.CopyQueueSettings(&settings, &c)
+	options := queue.MemberOptions{Rate: c.Rate, Prioritize: c.Prioritize, FromGroup: c.FromGroup, Backoff: &backoff}
+	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
@@ -200,11 +201,9 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 	}
 	g.Queue = &QueueInfo{
 		QueueStats: a.e.queueStats(d.Partitions...), Partitions: map[TopicPartition]QueueStats{},
-		Topics: slices.Clone(d.Settings.Topics), Open: d.Members,
-		MaxAttempts: int(d.Settings.MaxAttempts), Lease: d.Settings.Lease, DeadLetter: d.Settings.DeadLetter,
-		PerKey: int(d.Settings.PerKey), DedupWindow: d.Settings.DedupWindow, KeepDead: d.Settings.KeepDead,
-		Paused: d.Settings.Paused,
+		Topics: slices.Clone(d.Settings.Topics), Open: d.Members, Paused: d.Settings.Paused,
 	}
+	meta.CopyQueueSettings(g.Queue, &d.Settings)
 	for _, m := range d.Guests {
 		g.Queue.Clients = append(g.Queue.Clients, QueueClient{m.Guest.ID, m.Guest.ClientID, m.Guest.Host, m.InWork})
 	}

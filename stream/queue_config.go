@@ -87,8 +87,12 @@ const maxQueueWorkers = 100_000
 func (c *QueueConfig) Validate() error {
 	errs := []error{
 		notNegative("Workers", c.Workers), notNegative("Lease", c.Lease), notNegative("MaxRunTime", c.MaxRunTime),
-		notNegative("DrainTimeout", c.DrainTimeout), notNegative("PerKey", c.PerKey),
-		notNegative("DedupWindow", c.DedupWindow), notNegative("KeepDead", c.KeepDead),
+		notNegative("DrainTimeout", c.DrainTimeout),
+	}
+	for _, s := range meta.QueueSettings {
+		if s.Min == 0 {
+			errs = append(errs, notNegative(s.Name, s.Number(c)))
+		}
 	}
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, fmt.Errorf(format, args...)))

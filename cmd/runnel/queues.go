@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -78,29 +78,17 @@ func (a *app) printQueue(q ops.Queue) error {
 	line("dead", q.Dead)
 	line("oldest", notation.FormatAge(q.OldestMillis))
 
-	s := q.Settings
-	if s == nil {
+	if q.Settings == nil {
 		a.out.Notef("the running program's Runnel is too old to show the settings")
 		return err
 	}
-	limit := func(n int) string {
-		if n <= 0 {
-			return "no limit"
+	for _, s := range meta.QueueSettings {
+		if s.IsTopic || s.Number(q.Settings) > 0 {
+			line(s.Name, s.Text(q.Settings))
+		} else {
+			line(s.Name, s.Zero)
 		}
-		return fmt.Sprint(n)
 	}
-	span := func(ms int64, ifZero string) string {
-		if ms == 0 {
-			return ifZero
-		}
-		return (time.Duration(ms) * time.Millisecond).String()
-	}
-	line("MaxAttempts", limit(s.MaxAttempts))
-	line("Lease", span(s.LeaseMillis, ""))
-	line("DeadLetter", s.DeadLetter)
-	line("PerKey", limit(s.PerKey))
-	line("DedupWindow", span(s.DedupWindowMillis, "none"))
-	line("KeepDead", span(s.KeepDeadMillis, "for ever"))
 	return err
 }
 

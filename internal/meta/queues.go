@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
@@ -38,6 +40,79 @@ type Queue struct {
 	GroupConfig map[string]string `json:"groupConfig,omitempty"`
 	// GuestsOnly says that a Kafka client has created the queue, and that no program has opened it since.
 	GuestsOnly bool `json:"guestsOnly,omitempty"`
+}
+
+// MaxMillis is the greatest number of milliseconds that a time.Duration holds.
+const MaxMillis = math.MaxInt64 / int64(time.Millisecond)
+
+// QueueSettings lists the fields of Queue that a program sets and the tools show, in the order of the command's output.
+var QueueSettings = []Setting{
+	{Name: "MaxAttempts", Label: "Attempts", Zero: "no limit",
+		Key: "share.delivery.count.limit", Default: 5, Min: 1, Max: math.MaxInt32},
+	{Name: "Lease", IsDuration: true, Label: "Lease",
+		Key: "share.record.lock.duration.ms", Default: 30_000, Min: 1, Max: math.MaxInt32},
+	{Name: "DeadLetter", IsTopic: true, Label: "Dead-letter topic", Key: "errors.deadletterqueue.topic.name"},
+	{Name: "PerKey", Label: "At a time for each key", Zero: "no limit",
+		Key: "runnel.per.key", Max: math.MaxInt32, NotOnCluster: "do not look at keys"},
+	{Name: "DedupWindow", IsDuration: true, Label: "Ids are remembered for", Zero: "none",
+		Key: "runnel.dedup.window.ms", Max: MaxMillis, NotOnCluster: "have no ids"},
+	{Name: "KeepDead", IsDuration: true, Label: "Dead jobs are kept for", Zero: "for ever",
+		Key: "runnel.keep.dead.ms", Max: MaxMillis, NotOnCluster: "keep no dead jobs"},
+}
+
+// A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,
+// such as Queue or stream.QueueConfig. The struct may hold a duration in ms instead, in a field whose name adds "Millis".
+type Setting struct {
+	Name                string
+	IsDuration, IsTopic bool   // otherwise it is a count
+	Label, Zero         string // its title on the page; what the command prints if it is not set
+	Key                 string // its name for Kafka clients
+	Default, Min, Max   int64  // for Kafka clients, with durations in ms. A Min of 0 makes the setting optional.
+	NotOnCluster        string // completes "a cluster's queues ..."; "" if they have the setting
+}
+
+// field returns the setting's field in holder, and the factor from the field's number to that of Number.
+func (s Setting) field(holder any) (_ reflect.Value, unit int64) {
+	fields := reflect.ValueOf(holder).Elem()
+	if millis := fields.FieldByName(s.Name + "Millis"); millis.IsValid() {
+		return millis, int64(time.Millisecond)
+	}
+	return fields.FieldByName(s.Name), 1
+}
+
+// Number returns a count, or a duration in ns. It is 0 for a topic.
+func (s Setting) Number(holder any) int64 {
+	if s.IsTopic {
+		return 0
+	}
+	field, unit := s.field(holder)
+	return field.Int() * unit
+}
+
+// Text returns the value as Go prints it, such as "10", "1m0s" or the name of a topic.
+func (s Setting) Text(holder any) string {
+	if s.IsDuration {
+		return time.Duration(s.Number(holder)).String()
+	}
+	field, _ := s.field(holder)
+	return fmt.Sprint(field)
+}
+
+// Set stores text if the setting is a topic, and otherwise number, which has the unit of Number.
+func (s Setting) Set(holder any, number int64, text string) {
+	field, unit := s.field(holder)
+	if s.IsTopic {
+		field.SetString(text)
+	} else {
+		field.SetInt(number / unit)
+	}
+}
+
+// CopyQueueSettings copies the fields of QueueSettings from one struct to another; see Setting.
+func CopyQueueSettings(to, from any) {
+	for _, s := range QueueSettings {
+		s.Set(to, s.Number(from), s.Text(from))
+	}
 }
 
 func queueKey(name string) []byte { return append([]byte{spaceQueue}, name...) }

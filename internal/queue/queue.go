@@ -365,12 +365,10 @@ func (q *Queue) warnOfChanges(to meta.Queue) {
 		return
 	}
 	from := q.settings
-	changes := client.AppendChange(nil, "MaxAttempts", from.MaxAttempts, to.MaxAttempts)
-	changes = client.AppendChange(changes, "Lease", from.Lease, to.Lease)
-	changes = client.AppendChange(changes, "DeadLetter", from.DeadLetter, to.DeadLetter)
-	changes = client.AppendChange(changes, "PerKey", from.PerKey, to.PerKey)
-	changes = client.AppendChange(changes, "DedupWindow", from.DedupWindow, to.DedupWindow)
-	changes = client.AppendChange(changes, "KeepDead", from.KeepDead, to.KeepDead)
+	var changes []string
+	for _, s := range meta.QueueSettings {
+		changes = client.AppendChange(changes, s.Name, s.Text(&from), s.Text(&to))
+	}
 	if q.sessions > 0 { // each member in this process has its own
 		changes = client.AppendChange(changes, "MaxRunTime", MaxRunTime(from), MaxRunTime(to))
 	}

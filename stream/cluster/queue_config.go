@@ -15,6 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -85,9 +86,9 @@ func checkShareable(c *stream.QueueConfig) error {
 			errs = append(errs, fmt.Errorf("%w: %s is set, and a cluster's queues %s", kafka.ErrUnsupported, field, why))
 		}
 	}
-	refuseIf(c.PerKey > 0, "PerKey", "do not look at keys")
-	refuseIf(c.DedupWindow > 0, "DedupWindow", "have no ids")
-	refuseIf(c.KeepDead > 0, "KeepDead", "keep no dead jobs")
+	for _, s := range meta.QueueSettings {
+		refuseIf(s.NotOnCluster != "" && s.Number(c) > 0, s.Name, s.NotOnCluster)
+	}
 	refuseIf(c.Prioritize, "Prioritize", "let the brokers choose among the topics")
 	return errors.Join(errs...)
 }

@@ -29,62 +29,23 @@ type groupSetting struct {
 }
 
 const (
-	attemptsSetting   = "share.delivery.count.limit"
-	leaseSetting      = "share.record.lock.duration.ms"
 	deadLetterSetting = "errors.deadletterqueue.topic.name"
 	resetSetting      = "share.auto.offset.reset"
 	renewSetting      = "share.renew.acknowledge.enable"
 	timeoutSetting    = "share.session.timeout.ms"
 	intervalSetting   = "share.heartbeat.interval.ms"
 	runTimeSetting    = "runnel.max.run.time.ms"
-
-	maxMillis = math.MaxInt64 / int64(time.Millisecond)
 )
 
-var groupSettings = map[string]groupSetting{
-	attemptsSetting: {
-		kind: anInt, standard: "5", valid: numberIn(1, math.MaxInt32),
-		get: func(q meta.Queue) string {
-			if q.MaxAttempts < 0 { // no limit
-				return fmt.Sprint(math.MaxInt32)
-			}
-			return fmt.Sprint(q.MaxAttempts)
-		},
-		set: func(q *meta.Queue, v string) { q.MaxAttempts = int32(numberOf(v)) },
-	},
-	leaseSetting: {
-		kind: anInt, standard: "30000", valid: numberIn(1, math.MaxInt32),
-		get: func(q meta.Queue) string { return fmt.Sprint(lockTimeout(q)) },
-		set: func(q *meta.Queue, v string) { q.Lease = millisOf(v) },
-	},
-	deadLetterSetting: {
-		kind: aString, valid: func(v string) bool { return v == "" || kafka.CheckTopicName(v) == nil },
-		get: func(q meta.Queue) string { return q.DeadLetter },
-		set: func(q *meta.Queue, v string) { q.DeadLetter = v },
-	},
-	"runnel.per.key": {
-		kind: anInt, standard: "0", valid: numberIn(0, math.MaxInt32),
-		get: func(q meta.Queue) string { return fmt.Sprint(q.PerKey) },
-		set: func(q *meta.Queue, v string) { q.PerKey = int32(numberOf(v)) },
-	},
-	"runnel.dedup.window.ms": {
-		kind: aLong, standard: "0", valid: numberIn(0, maxMillis),
-		get: func(q meta.Queue) string { return fmt.Sprint(q.DedupWindow.Milliseconds()) },
-		set: func(q *meta.Queue, v string) { q.DedupWindow = millisOf(v) },
-	},
+var groupSettings = withQueueSettings(map[string]groupSetting{
 	runTimeSetting: {
-		kind: aLong, standard: "0", valid: numberIn(0, maxMillis),
+		kind: aLong, standard: "0", valid: numberIn(0, meta.MaxMillis),
 		get: func(q meta.Queue) string { return fmt.Sprint(queue.MaxRunTime(q).Milliseconds()) },
 		set: func(q *meta.Queue, v string) {
 			if q.MaxRunTime = millisOf(v); q.MaxRunTime == 0 && !q.GuestsOnly {
 				q.MaxRunTime = -1 // 0 would stand for the default
 			}
 		},
-	},
-	"runnel.keep.dead.ms": {
-		kind: aLong, standard: "0", valid: numberIn(0, maxMillis),
-		get: func(q meta.Queue) string { return fmt.Sprint(q.KeepDead.Milliseconds()) },
-		set: func(q *meta.Queue, v string) { q.KeepDead = millisOf(v) },
 	},
 
 	resetSetting:    {kind: aString, valid: isReset},
@@ -101,6 +62,42 @@ var groupSettings = map[string]groupSetting{
 	"share.partition.max.record.locks": {
 		kind: anInt, standard: fmt.Sprint(math.MaxInt32), valid: numberIn(1, math.MaxInt32),
 	},
+})
+
+// withQueueSettings adds those of meta.QueueSettings.
+func withQueueSettings(all map[string]groupSetting) map[string]groupSetting {
+	for _, s := range meta.QueueSettings {
+		unit := int64(1)
+		if s.IsDuration {
+			unit = int64(time.Millisecond)
+		}
+		setting := groupSetting{
+			kind: anInt, standard: fmt.Sprint(s.Default), valid: numberIn(s.Min, s.Max),
+			get: func(q meta.Queue) string { return fmt.Sprint(numberForClients(s, &q)) },
+			set: func(q *meta.Queue, v string) { s.Set(q, numberOf(v)*unit, v) },
+		}
+		if s.IsTopic {
+			setting.kind, setting.standard = aString, ""
+			setting.valid = func(v string) bool { return v == "" || kafka.CheckTopicName(v) == nil }
+			setting.get = func(q meta.Queue) string { return s.Text(&q) }
+		} else if s.Max > math.MaxInt32 {
+			setting.kind = aLong
+		}
+		all[s.Key] = setting
+	}
+	return all
+}
+
+// numberForClients returns a count or a duration in the unit and the range that Kafka clients expect.
+func numberForClients(s meta.Setting, q *meta.Queue) int64 {
+	n := s.Number(q)
+	if s.IsDuration {
+		return min(max(time.Duration(n).Milliseconds(), s.Min), s.Max)
+	}
+	if n < 0 { // no limit
+		return s.Max
+	}
+	return n
 }
 
 // numberOf and millisOf read a value that has been validated.

@@ -19,6 +19,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+const (
+	attemptsSetting = "share.delivery.count.limit"
+	leaseSetting    = "share.record.lock.duration.ms"
+)
+
 // A client sees the program's settings, and changes only those that it names. The program's next NewQueue replaces its
 // own, and keeps the others. All survive a power cut.
 func TestGroupSettings(t *testing.T) {

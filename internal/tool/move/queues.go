@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -55,11 +56,9 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		return nil, err
 	}
 	out := &Queue{Name: []byte(q.Name()), Paused: d.Settings.Paused}
-	for field, isSet := range map[string]bool{
-		"PerKey": d.Settings.PerKey > 0, "DedupWindow": d.Settings.DedupWindow > 0, "KeepDead": d.Settings.KeepDead > 0,
-	} {
-		if isSet {
-			out.Settings = append(out.Settings, field)
+	for _, setting := range meta.QueueSettings {
+		if setting.NotOnCluster != "" && setting.Number(&d.Settings) > 0 {
+			out.Settings = append(out.Settings, setting.Name)
 		}
 	}
 	slices.Sort(out.Settings)

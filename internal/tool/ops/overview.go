@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -101,11 +102,8 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		}
 		metrics := m.Queues[name]
 		s, members := q.Use()
-		info := stream.QueueInfo{
-			QueueStats: metrics.QueueStats, Paused: metrics.Paused, Topics: s.Topics, Open: members,
-			MaxAttempts: int(s.MaxAttempts), Lease: s.Lease, DeadLetter: s.DeadLetter, PerKey: int(s.PerKey),
-			DedupWindow: s.DedupWindow, KeepDead: s.KeepDead,
-		}
+		info := stream.QueueInfo{QueueStats: metrics.QueueStats, Paused: metrics.Paused, Topics: s.Topics, Open: members}
+		meta.CopyQueueSettings(&info, &s)
 		for _, guest := range q.Guests() {
 			info.Clients = append(info.Clients, stream.QueueClient{
 				MemberID: guest.Guest.ID, ClientID: guest.Guest.ClientID, Host: guest.Guest.Host, InWork: guest.InWork,

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -45,7 +46,7 @@ type QueueClient struct {
 	InWork   int  `json:"in_work"`
 }
 
-// QueueSettings are those that belong to a queue's name; see stream.QueueConfig.
+// QueueSettings are those that belong to a queue's name; see meta.QueueSettings.
 type QueueSettings struct {
 	MaxAttempts       int    `json:"max_attempts"`
 	LeaseMillis       int64  `json:"lease_ms"`
@@ -60,15 +61,13 @@ func queueOf(name string, q *stream.QueueInfo) Queue {
 	for _, c := range q.Clients {
 		clients = append(clients, QueueClient{Text(c.MemberID), Text(c.ClientID), Text(c.Host), c.InWork})
 	}
+	settings := new(QueueSettings)
+	meta.CopyQueueSettings(settings, q)
 	return Queue{
-		Clients: clients,
-		Group:   Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
+		Clients: clients, Settings: settings,
+		Group: Text(name), Topics: append([]string{}, q.Topics...), Open: q.Open, Ready: q.Ready, InWork: q.InWork,
 		Waiting: q.Waiting, Dead: q.Dead, OldestMillis: q.Oldest.Milliseconds(), Scheduled: q.Scheduled,
 		NextDue: optionalMillis(q.NextDue), Held: q.Held, Overrunning: q.Overrunning, Paused: q.Paused, Dying: q.Dying,
-		Settings: &QueueSettings{
-			MaxAttempts: q.MaxAttempts, LeaseMillis: q.Lease.Milliseconds(), DeadLetter: q.DeadLetter, PerKey: q.PerKey,
-			DedupWindowMillis: q.DedupWindow.Milliseconds(), KeepDeadMillis: q.KeepDead.Milliseconds(),
-		},
 	}
 }
 

@@ -3,7 +3,9 @@ package pages
 import (
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -195,17 +197,20 @@ func queueSettings(q *ops.QueueSettings) []setting {
 	if q == nil {
 		return nil
 	}
-	settings := []setting{{"Attempts", formatInt(q.MaxAttempts)}, {"Lease", formatAge(q.LeaseMillis)}}
-	add := func(isSet bool, name, value string) {
-		if isSet {
-			settings = append(settings, setting{name, value})
+	var numbers, topics []setting
+	for _, s := range meta.QueueSettings {
+		n, text := s.Number(q), s.Text(q)
+		switch {
+		case s.IsTopic && text != "":
+			topics = append(topics, setting{s.Label, text})
+		case s.Min == 0 && n <= 0: // optional, and not set
+		case s.IsDuration:
+			numbers = append(numbers, setting{s.Label, formatAge(time.Duration(n).Milliseconds())})
+		default:
+			numbers = append(numbers, setting{s.Label, text})
 		}
 	}
-	add(q.PerKey > 0, "At a time for each key", formatInt(q.PerKey))
-	add(q.DedupWindowMillis > 0, "Ids are remembered for", formatAge(q.DedupWindowMillis))
-	add(q.KeepDeadMillis > 0, "Dead jobs are kept for", formatAge(q.KeepDeadMillis))
-	add(q.DeadLetter != "", "Dead-letter topic", q.DeadLetter)
-	return settings
+	return append(numbers, topics...)
 }
 
 // jobRow is a job in a list.

@@ -1,0 +1,35 @@
+package ops
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The compiler does not check the names in meta.QueueSettings. Each has a field in all structs that it is copied
+// through, and arrives with its value and in its unit.
+func TestQueueSettingsReachTheTools(t *testing.T) {
+	config := stream.QueueConfig{
+		MaxAttempts: -1, Lease: 2 * time.Second, DeadLetter: "dead", PerKey: 3, DedupWindow: 4500 * time.Microsecond,
+		KeepDead: time.Hour,
+	}
+	var stored meta.Queue
+	var info stream.QueueInfo
+	meta.CopyQueueSettings(&stored, &config)
+	meta.CopyQueueSettings(&info, &stored)
+	got := queueOf("q", &info).Settings
+	kit.Eq(t, "settings", *got, QueueSettings{
+		MaxAttempts: -1, LeaseMillis: 2000, DeadLetter: "dead", PerKey: 3, DedupWindowMillis: 4, KeepDeadMillis: 3_600_000,
+	})
+
+	kit.Eq(t, "fields", reflect.TypeFor[QueueSettings]().NumField(), len(meta.QueueSettings))
+	for _, s := range meta.QueueSettings {
+		want := reflect.ValueOf(config).FieldByName(s.Name)
+		kit.Eq(t, s.Name, s.Text(&info), fmt.Sprint(want))
+	}
+}
