@@ -113,7 +113,7 @@ func (l *Log) lead(r *round) {
 	r.target = l.end.Load()
 	fl.mu.Unlock()
 	began := time.Now()
-	r.err = l.sync(r.target)
+	r.err = l.sync(r)
 	fl.mu.Lock()
 	fl.mu.current = nil
 	waiting := r.callers.Load()
@@ -126,9 +126,10 @@ func (l *Log) lead(r *round) {
 	<-fl.running
 }
 
-// sync makes everything below target durable. target was published before the call, so it is in the active segment or
-// in a sealed one, which roll has synced.
-func (l *Log) sync(target int64) error {
+// sync makes everything below the round's target durable. That was published before the call, so it is in the active
+// segment or in a sealed one, which roll has synced.
+func (l *Log) sync(r *round) error {
+	target := r.target
 	if err := l.Err(); err != nil {
 		return err
 	}
@@ -153,8 +154,11 @@ func (l *Log) sync(target int64) error {
 	if sabotage.On(sabotage.SyncBeforeWrite) {
 		target = l.end.Load()
 	}
-	s.syncedSize.Store(size)
+	before := s.syncedSize.Swap(size)
 	l.onSynced(target)
+	if l.staging.writer != nil {
+		l.staging.writer.NoteOwnSync(r.callers.Load(), size-before)
+	}
 	return nil
 }
 

@@ -55,8 +55,8 @@ func (l *Log) journalTarget(s *segment) journal.Target {
 	return journal.Target{Partition: l.staging.dir, TopicID: l.o.TopicID, Number: s.base}
 }
 
-// WaitDurable returns nil once every offset below upto survives a power cut. While other files are waited for too, it
-// shares a sync of the journal with them. Otherwise it is WaitSynced.
+// WaitDurable returns nil once every offset below upto survives a power cut. While other files are waited for too, or
+// this one by many callers with small records, it shares a sync of the journal with them. Otherwise it is WaitSynced.
 func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil

@@ -127,6 +127,31 @@ func TestCallersOfManyPartitionsShareSyncs(t *testing.T) {
 	})
 }
 
+// Many callers of one partition use the journal if their records are small. Either way the records are durable. (J1, J10)
+func TestManyCallersOfOnePartition(t *testing.T) {
+	const each = 5
+	for _, c := range []struct {
+		callers, size int
+		journalled    bool
+	}{{64, 100, true}, {8, 100, false}, {32, 1500, false}} {
+		withJournal(t, func(r *journalRig) {
+			var callers sync.WaitGroup
+			for range c.callers {
+				callers.Go(func() {
+					for range each {
+						r.produce(0, strings.Repeat("x", c.size))
+					}
+				})
+			}
+			callers.Wait()
+			kit.Eq(r, fmt.Sprintf("the journal's use by %+v", c), r.journalBytes.Load() > 0, c.journalled)
+			after := openOn(r.T, r.sim.Cut(vfs.Cut{}))
+			defer after.Close()
+			kit.Eq(r, "records after a power cut", endOf(r, after, tp("a", 0)), int64(1+c.callers*each))
+		})
+	}
+}
+
 // A transaction takes one sync, with its offsets and the markers of the one before. (J11)
 func TestTransactionTakesOneSync(t *testing.T) {
 	withJournal(t, func(r *journalRig) {

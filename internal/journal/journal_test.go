@@ -302,6 +302,33 @@ func TestOwnSyncUntilFilesOverlap(t *testing.T) {
 	kit.Eq(t, "rounds of the remaining file", rounds, fullPatience+1)
 }
 
+// One file uses the journal once a crowd has waited for it, and for as long as half of that remains. (J10)
+func TestCrowdOfOneFileUsesTheJournal(t *testing.T) {
+	r, _ := newSimRig(t, 0)
+	f := r.newFile("a-0")
+	f.NoteOwnSync(crowdCallers-1, 100)
+	f.NoteOwnSync(crowdCallers, crowdCallers*crowdBytes+1)
+	kit.Eq(t, "own sync after fewer callers or larger records", f.BeginOwnSync(), true)
+	f.EndOwnSync()
+	f.NoteOwnSync(crowdCallers, crowdCallers*crowdBytes)
+	kit.Eq(t, "own sync after a crowd", f.BeginOwnSync(), false)
+
+	staysInUse := func(callers, bytes int) bool {
+		r.mu.sharing.patience = fullPatience
+		for range fullPatience + 1 {
+			round := f.stage(strings.Repeat("x", bytes))
+			for range callers - 1 {
+				round.Join()
+			}
+			kit.Check(t, round.Wait(t.Context()))
+		}
+		return r.mu.sharing.patience > 0
+	}
+	kit.Eq(t, "the journal for half a crowd", staysInUse(crowdCallers/2, crowdCallers*crowdBytes-100), true)
+	kit.Eq(t, "the journal for fewer callers", staysInUse(crowdCallers/2-1, 100), false)
+	kit.Eq(t, "the journal for larger records", staysInUse(crowdCallers/2, crowdCallers*crowdBytes), false)
+}
+
 // The journal keeps out the users that any of its targets keeps out, and RUNNEL keeps its permissions.
 func TestJournalIsAsPrivateAsItsTargets(t *testing.T) {
 	if runtime.GOOS == "windows" {

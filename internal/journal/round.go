@@ -207,7 +207,7 @@ func (j *Journal) finish(r *Round, h header) (nextCallers int32) {
 	if older := &m.generations[1-r.file]; older.number < h.oldest {
 		older.obsolete = true
 	}
-	m.sharing.onRound(r.writers)
+	m.sharing.onRound(r)
 	m.unwritten = slices.DeleteFunc(m.unwritten, func(other *Round) bool { return other == r })
 	if cap(r.data) <= maxSpare {
 		m.spare = r.data

@@ -1,7 +1,7 @@
 package journal
 
-// sharing decides between the journal and a file's own sync. The journal pays only where several files are waited for
-// at once. A program that waits for one file at a time never uses it, and writes nothing twice.
+// sharing decides between the journal and a file's own sync. The journal pays where several files are waited for at
+// once, or one file by a crowd. Other programs never use it, and write nothing twice.
 type sharing struct {
 	// alone is the writer whose own sync callers are waiting for, and callers is their number.
 	alone   *Writer
@@ -14,14 +14,40 @@ type sharing struct {
 
 const fullPatience = 16
 
-// onRound notes the writers of a round.
-func (s *sharing) onRound(writers []stagedWriter) {
-	if len(writers) > 1 || writers[0].w != s.last {
+// A crowd is many callers with small records. A file that is synced often takes a system call for each append, and a
+// crowd's appends would take as long as their sync. With the journal they are stores into the file's mapping, and the
+// round is one system call.
+const (
+	crowdCallers = 16  // at least
+	crowdBytes   = 512 // for each caller, at most
+)
+
+// isCrowd reports whether that many callers, with that many bytes in all, are a crowd.
+func isCrowd(callers int32, bytes int64) bool {
+	return callers >= crowdCallers && bytes <= int64(callers)*crowdBytes
+}
+
+// onRound notes a round that has succeeded.
+func (s *sharing) onRound(r *Round) {
+	writers := r.writers
+	// Half a crowd keeps the journal in use, so that a load near the limits does not change back and forth.
+	crowded := isCrowd(2*r.callers.Load(), int64(len(r.data)))
+	if crowded || len(writers) > 1 || writers[0].w != s.last {
 		s.patience = fullPatience
 	} else {
 		s.patience = max(s.patience-1, 0)
 	}
 	s.last = writers[0].w
+}
+
+// NoteOwnSync says that a sync of the writer's own file has served that many callers, with that many bytes in all. After a
+// crowd, the next callers use the journal.
+func (w *Writer) NoteOwnSync(callers int32, bytes int64) {
+	if isCrowd(callers, bytes) {
+		w.j.mu.Lock()
+		defer w.j.mu.Unlock()
+		w.j.mu.sharing.patience = fullPatience
+	}
 }
 
 // BeginOwnSync reports whether a caller with a small unsynced end should sync the writer's own file. If so, it calls
