@@ -51,14 +51,15 @@ type Journal struct {
 	Syncs, SyncNanos atomic.Int64
 	SyncTimes        kafka.SharedHistogram
 
-	// turn is a channel because it is held across a wait. Its holder owns the three fields after it.
+	// turn is a channel because it is held across a wait. Its holder owns the four fields after it.
 	turn     chan struct{}
 	disk     *files // nil: not created
 	named    bool   // RUNNEL may name a journal
 	gatherer Gatherer
+	previous *Round // the last one that has had its turn
 
 	announced  atomic.Int32   // commits that are being prepared
-	storeMoved chan struct{}  // capacity 1; see noteStore
+	leaderWake chan struct{}  // capacity 1; see wakeLeader
 	leaders    sync.WaitGroup // of the unfinished rounds; Close waits for them
 
 	mu struct {
@@ -96,7 +97,7 @@ var errLeftOver = errors.New("the journal of the last run is still needed")
 // caller writes that back, or holds it with Inherit, and then calls Tidy.
 func New(o Options, leftOver bool) *Journal {
 	j := &Journal{o: o, fileBytes: o.FileBytes, turn: make(chan struct{}, 1), named: leftOver}
-	j.storeMoved = make(chan struct{}, 1)
+	j.leaderWake = make(chan struct{}, 1)
 	j.gatherer.Rounds = 4
 	if j.fileBytes == 0 {
 		j.fileBytes = MaxFileBytes
@@ -124,7 +125,7 @@ func (j *Journal) reset() {
 // which would otherwise miss it and wait for two syncs.
 func (j *Journal) Announce(n int32) {
 	if announced := j.announced.Add(n); announced == 0 {
-		j.noteStore()
+		j.wakeLeader()
 	}
 }
 

@@ -329,6 +329,34 @@ func TestCrowdOfOneFileUsesTheJournal(t *testing.T) {
 	kit.Eq(t, "the journal for larger records", staysInUse(crowdCallers/2, crowdCallers*crowdBytes), false)
 }
 
+// The leader of many callers sleeps until those of the previous round have run, and at most for the time of two syncs.
+func TestLeaderWaitsForWokenCallers(t *testing.T) {
+	const syncTime = time.Second
+	for _, c := range []struct {
+		name       string
+		callers    int32
+		late, want time.Duration
+	}{
+		{"many callers", manyCallers, syncTime / 2, syncTime / 2},
+		{"one is very late", manyCallers, time.Hour, 2 * syncTime},
+		{"few callers", manyCallers - 1, syncTime / 2, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := newSimRig(t, 0)
+			f := r.newFile("a-0")
+			r.write(f, "first")
+			r.gatherer.Synced(c.callers, syncTime)
+			previous := r.previous
+			previous.waiting.Add(1) // stands for a caller that does not get a processor
+			defer time.AfterFunc(c.late, previous.leave).Stop()
+
+			began := time.Now()
+			r.write(f, "second")
+			kit.Eq(t, "the wait with "+c.name, time.Since(began), c.want)
+		})
+	}
+}
+
 // The journal keeps out the users that any of its targets keeps out, and RUNNEL keeps its permissions.
 func TestJournalIsAsPrivateAsItsTargets(t *testing.T) {
 	if runtime.GOOS == "windows" {

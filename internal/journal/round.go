@@ -16,7 +16,8 @@ type Round struct {
 	file     int
 	pos      int64
 	callers  atomic.Int32
-	hasStore atomic.Bool // the store has staged bytes in it
+	waiting  atomic.Int32 // calls of Wait that have not returned
+	hasStore atomic.Bool  // the store has staged bytes in it
 	done     chan struct{}
 	err      error // set before done is closed
 
@@ -60,6 +61,8 @@ func (r *Round) Failed() bool {
 // file. A sync cannot be interrupted, so with a ctx that can end it runs on another goroutine.
 func (r *Round) Wait(ctx context.Context) error {
 	r.Join()
+	r.waiting.Add(1)
+	defer r.leave()
 	if r.claimLead() {
 		if ctx.Done() == nil {
 			r.lead()
@@ -72,6 +75,13 @@ func (r *Round) Wait(ctx context.Context) error {
 		return r.err
 	case <-ctx.Done():
 		return kafka.ContextError(ctx)
+	}
+}
+
+// leave ends a call of Wait.
+func (r *Round) leave() {
+	if waiting := r.waiting.Add(-1); waiting == 0 {
+		r.j.wakeLeader()
 	}
 }
 
@@ -107,6 +117,7 @@ func (r *Round) lead() {
 	j.turn <- struct{}{}
 	defer func() { <-j.turn }()
 	r.gather()
+	j.previous = r
 
 	j.mu.Lock()
 	j.mu.open = nil
@@ -134,34 +145,39 @@ func (r *Round) lead() {
 	close(r.done)
 }
 
-// manyCallers is the number from which a leader sleeps while it waits for a commit.
+// manyCallers is the number from which a leader sleeps while it waits for them.
 const manyCallers = 8
 
-// gather waits for the round's callers. If they are many, it sleeps until a commit that is coming has been staged, and so
-// lends its processor to the goroutines that prepare that. For a few, waking up would take longer than they do.
+// gather waits for the round's callers, and for a commit that is coming.
+//
+// If the callers are many, it sleeps for as long as it knows that some are on their way. A goroutine that only yields keeps
+// its processor from taking over the work of another, so they would all run on one. For a few, waking up would take
+// longer than they do.
 func (r *Round) gather() {
 	g := &r.j.gatherer
-	if g.expected() < manyCallers || g.limit() == 0 || !r.commitIsComing() {
-		g.Gather(&r.callers, r.commitIsComing)
-		return
-	}
-
-	timer := time.NewTimer(g.limit())
-	defer timer.Stop()
-	for r.commitIsComing() {
-		select {
-		case <-r.j.storeMoved:
-		case <-timer.C:
-			return
+	if g.expected() >= manyCallers && g.limit() > 0 && r.othersAreComing() {
+		timer := time.NewTimer(g.limit())
+		defer timer.Stop()
+		for r.othersAreComing() {
+			select {
+			case <-r.j.leaderWake:
+			case <-timer.C:
+				return
+			}
 		}
 	}
-	g.Gather(&r.callers, nil)
+	g.Gather(&r.callers, r.commitIsComing)
 }
 
-// noteStore tells a leader in gather that commitIsComing may have changed.
-func (j *Journal) noteStore() {
+// othersAreComing reports whether a commit is coming, or the previous round has woken callers that have not run yet.
+// Unlike their next call, their return is certain, so the leader's sleep rarely ends by its timer, which can be a
+// millisecond late. turn is held, and there has been a round.
+func (r *Round) othersAreComing() bool { return r.commitIsComing() || r.j.previous.waiting.Load() > 0 }
+
+// wakeLeader tells a leader in gather that othersAreComing may have changed.
+func (j *Journal) wakeLeader() {
 	select {
-	case j.storeMoved <- struct{}{}:
+	case j.leaderWake <- struct{}{}:
 	default:
 	}
 }
