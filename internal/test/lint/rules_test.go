@@ -41,6 +41,8 @@ var layers = map[string]int{
 	"internal/batch": 0,
 	"internal/wheel": 0,
 
+	"internal/jobtable": 0,
+
 	"index":            1,
 	"internal/meta":    1,
 	"internal/datadir": 1,

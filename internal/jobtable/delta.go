@@ -1,0 +1,285 @@
+package jobtable
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"math"
+)
+
+// delta lists changes of a topic's tables in their order. Each is its kind, its partition, and what the kind needs.
+type delta struct{ bytes []byte }
+
+// The kinds of changes. The numbers are stored.
+const (
+	opPut            = 1
+	opPutKeepingSlot = 2
+	opAddEntry       = 3
+	opRemoveEntry    = 4
+	opSetOwner       = 5
+	opFreeID         = 6
+)
+
+// numbers returns the fields of a job that a delta has only if they have changed.
+func (j *Job) numbers() [9]int64 {
+	return [...]int64{
+		int64(j.Flags), int64(j.Attempts), j.Since, j.ReadyBatch, j.Key, j.NotBefore, j.RetryAt, j.Time, int64(j.Crashes),
+	}
+}
+
+func (j *Job) setNumbers(n [9]int64) {
+	j.Flags = Flags(n[0])
+	j.Attempts = int32(n[1])
+	j.Since = n[2]
+	j.ReadyBatch = n[3]
+	j.Key = n[4]
+	j.NotBefore = n[5]
+	j.RetryAt = n[6]
+	j.Time = n[7]
+	j.Crashes = uint8(n[8])
+}
+
+// In the mask of changed fields, these follow the bits of the numbers.
+const (
+	changedID     = 1 << 9
+	changedReason = 1 << 10
+)
+
+func (d *delta) add(numbers ...int64) { d.bytes = appendVarints(d.bytes, numbers...) }
+
+func (d *delta) addText(text string) {
+	d.add(int64(len(text)))
+	d.bytes = append(d.bytes, text...)
+}
+
+func (d *delta) put(partition int32, old, job *Job, keepsSlotTaken bool) {
+	op := int64(opPut)
+	if keepsSlotTaken {
+		op = opPutKeepingSlot
+	}
+	rest := int64(-1) // of the old span, after the job
+	if old.State != Finished {
+		rest = old.End() - job.End()
+	}
+	d.add(op, int64(partition), job.Offset, job.Followers, rest, int64(job.State))
+	if job.State == Finished {
+		return
+	}
+
+	var mask int64
+	before, after := old.numbers(), job.numbers()
+	for i := range after {
+		if after[i] != before[i] {
+			mask |= 1 << i
+		}
+	}
+	if job.ID != old.ID {
+		mask |= changedID
+	}
+	if job.Reason != old.Reason {
+		mask |= changedReason
+	}
+
+	d.add(mask)
+	for i := range after {
+		if mask&(1<<i) != 0 {
+			d.bytes = binary.AppendVarint(d.bytes, after[i]-before[i])
+		}
+	}
+	if mask&changedID != 0 {
+		d.addText(job.ID)
+	}
+	if mask&changedReason != 0 {
+		d.addText(job.Reason)
+	}
+}
+
+func (d *delta) addEntry(partition int32, i Index, e Entry, value []byte) {
+	d.add(opAddEntry, int64(partition), int64(i), e.At, e.Offset, int64(len(value)))
+	d.bytes = append(d.bytes, value...)
+}
+
+func (d *delta) removeEntry(partition int32, i Index, e Entry) {
+	d.add(opRemoveEntry, int64(partition), int64(i), e.At, e.Offset)
+}
+
+func (d *delta) setOwner(partition int32, id string, owner *Owner) {
+	d.add(opSetOwner, int64(partition), int64(owner.List), owner.Offset, owner.Event, owner.Time, int64(owner.Attempts))
+	d.addText(id)
+}
+
+func (d *delta) freeID(partition int32, id string) {
+	d.add(opFreeID, int64(partition))
+	d.addText(id)
+}
+
+// op is one decoded change.
+type op struct {
+	kind      int64
+	partition int32
+
+	// For opPut and opPutKeepingSlot. Job has the changed texts, and differences has those of the numbers.
+	job         Job
+	rest, mask  int64
+	differences [9]int64
+
+	indexed
+	value []byte
+	id    string
+	owner Owner
+}
+
+// decodeDelta calls visit for each change, until that returns an error.
+func decodeDelta(value []byte, visit func(*op) error) error {
+	r := reader{rest: value}
+	for len(r.rest) > 0 {
+		o := r.op()
+		if r.failed {
+			return corrupt("delta of jobs", value)
+		}
+		if err := visit(&o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *reader) op() (o op) {
+	o.kind = r.upTo(opFreeID)
+	o.partition = int32(r.upTo(math.MaxInt32))
+	switch o.kind {
+	case opPut, opPutKeepingSlot:
+		r.put(&o)
+	case opAddEntry, opRemoveEntry:
+		o.index = Index(r.upTo(int64(indexCount - 1)))
+		o.Entry = Entry{r.number(), r.number()}
+		r.require(o.index == AcceptedIDs || o.index == FreedIDs || o.index == FreedSlots || o.index == Arrivals)
+		if o.kind == opAddEntry {
+			o.value = []byte(r.text(math.MaxInt32))
+		}
+	case opSetOwner:
+		o.owner.List = Index(r.upTo(int64(indexCount - 1)))
+		o.owner.Location = Location{o.partition, r.number()}
+		o.owner.Event = r.number()
+		o.owner.Time = r.number()
+		o.owner.Attempts = int32(r.upTo(math.MaxInt32))
+		o.id = r.text(MaxID)
+		r.require(o.owner.List == AcceptedIDs || o.owner.List == FreedIDs)
+	case opFreeID:
+		o.id = r.text(MaxID)
+	default:
+		r.failed = true
+	}
+	return o
+}
+
+func (r *reader) put(o *op) {
+	o.job.Offset = r.upTo(maxOffset)
+	o.job.Followers = r.upTo(maxOffset)
+	o.rest = r.number()
+	o.job.State = State(r.upTo(int64(indexCount - 1)))
+	r.require(-1 <= o.rest && o.rest <= maxOffset)
+	if o.job.State == Finished {
+		return
+	}
+	r.require(o.job.State.isStored())
+	o.mask = r.upTo(2*changedReason - 1)
+	for i := range o.differences {
+		if o.mask&(1<<i) != 0 {
+			o.differences[i] = r.number()
+		}
+	}
+	if o.mask&changedID != 0 {
+		o.job.ID = r.text(MaxID)
+	}
+	if o.mask&changedReason != 0 {
+		o.job.Reason = r.text(math.MaxInt32)
+	}
+}
+
+// Replay applies the stored deltas. tableOf opens the table of a partition, or returns the one that is open. It returns
+// nil for a table that is given up. After an error the topic and its tables must not be used.
+func (t *Topic) Replay(tableOf func(partition int32) (*Table, error)) (err error) {
+	var deltas [][]byte
+	scanErr := t.ids.draft.scan(deltaKey(0), deltaKey(math.MaxInt64), func(key, value []byte) (more bool) {
+		var number int64
+		number, err = decodeDeltaKey(key)
+		t.deltas = number + 1
+		deltas = append(deltas, bytes.Clone(value))
+		return err == nil
+	})
+	if err := cmp.Or(scanErr, err); err != nil {
+		return err
+	}
+
+	for _, value := range deltas {
+		err := decodeDelta(value, func(o *op) error {
+			table, err := tableOf(o.partition)
+			if table == nil || !table.stored.hasDeltas {
+				return err
+			}
+			if t.deltas != int64(len(deltas)) {
+				return errMismatch
+			}
+			return table.replay(o)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	t.delta.bytes = nil
+	t.mustCheckpoint = len(deltas) > 0
+	return nil
+}
+
+func (t *Table) replay(o *op) error {
+	switch o.kind {
+	case opPut, opPutKeepingSlot:
+		return t.replayPut(o)
+	case opAddEntry:
+		t.addEntry(o.index, o.Entry, o.value)
+	case opRemoveEntry:
+		if o.index == FreedSlots {
+			return t.FreeSlot(o.Entry)
+		}
+		t.removeEntry(o.index, o.Entry)
+	case opSetOwner:
+		t.topic.ids.set(o.id, o.owner)
+	case opFreeID:
+		t.freeID(o.id)
+	}
+	return nil
+}
+
+func (t *Table) replayPut(o *op) (err error) {
+	var old Job
+	job := o.job
+	if o.rest >= 0 {
+		old, err = t.endingAt(job.last() + o.rest)
+		if old.State == Finished || old.Offset > job.Offset {
+			return cmp.Or(err, errMismatch)
+		}
+	}
+	if job.State != Finished {
+		numbers := old.numbers()
+		for i := range numbers {
+			numbers[i] += o.differences[i]
+		}
+		job.setNumbers(numbers)
+		if o.mask&changedID == 0 {
+			job.ID = old.ID
+		}
+		if o.mask&changedReason == 0 {
+			job.Reason = old.Reason
+		}
+	}
+
+	// The process that made the change may have had the key queue in memory without needing a read.
+	if job.State == Held || old.State == Held || (job.Flags|old.Flags)&HasSlot != 0 {
+		if _, err := t.KeyQueue(cmp.Or(job.Key, old.Key)); err != nil {
+			return err
+		}
+	}
+	t.apply(&old, &job, o.kind == opPutKeepingSlot)
+	return nil
+}

@@ -1,0 +1,230 @@
+package jobtable
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
+// Location is where a job is in its topic.
+type Location struct {
+	Partition int32
+	Offset    int64
+}
+
+// Owner is the job that has an id, or has had it last.
+type Owner struct {
+	Location
+	// List is AcceptedIDs or FreedIDs if the job has ended, and 0 while it is open.
+	List Index
+
+	// These describe its end.
+	Event    int64 // see Arrival
+	Time     int64 // wall clock in ms
+	Attempts int32
+}
+
+// IsOpen reports whether the job was open when it last changed.
+func (o *Owner) IsOpen() bool { return o.List == noIndex }
+
+// entry returns the owner's position in its list.
+func (o *Owner) entry() Entry {
+	if o.List == AcceptedIDs {
+		return Entry{o.Time, o.Offset}
+	}
+	return Entry{o.Event, o.Offset}
+}
+
+// ids finds the jobs of a topic by their ids.
+type ids struct {
+	draft  draft
+	owners map[string]youngOwner
+	dead   map[string]map[Location]bool // young changes: whether a dead job with the id is there
+}
+
+type youngOwner struct {
+	Owner
+	isFree      bool
+	mayBeStored bool
+}
+
+// set gives an id an owner. If the id is not young, the store must not have it.
+func (ids *ids) set(id string, owner Owner) {
+	if ids.owners == nil {
+		ids.owners = map[string]youngOwner{}
+	}
+	ids.owners[id] = youngOwner{Owner: owner, mayBeStored: ids.owners[id].mayBeStored}
+}
+
+func (ids *ids) free(id string) {
+	young, isYoung := ids.owners[id]
+	switch {
+	case isYoung && !young.mayBeStored:
+		delete(ids.owners, id)
+	case ids.owners == nil:
+		ids.owners = map[string]youngOwner{id: {isFree: true, mayBeStored: true}}
+	default:
+		ids.owners[id] = youngOwner{isFree: true, mayBeStored: true}
+	}
+}
+
+// follow keeps the ids in step with a change of a job.
+func (ids *ids) follow(partition int32, old, job *Job) {
+	id := cmp.Or(job.ID, old.ID)
+	if id == "" {
+		return
+	}
+	at := Location{partition, job.Offset}
+	hadID := old.ID != "" && old.IsOpen() // a record has none until it is classified
+	switch {
+	case job.IsOpen() && !hadID:
+		ids.set(id, Owner{Location: at})
+	case hadID && !job.IsOpen():
+		ids.free(id)
+	}
+
+	if old.State.IsDead() == job.State.IsDead() {
+		return
+	}
+	if ids.dead == nil {
+		ids.dead = map[string]map[Location]bool{}
+	}
+	if ids.dead[id] == nil {
+		ids.dead[id] = map[Location]bool{}
+	}
+	ids.dead[id][at] = job.State.IsDead()
+}
+
+// checkpoint moves the young changes to the draft.
+func (ids *ids) checkpoint() {
+	for id, young := range ids.owners {
+		if young.isFree {
+			ids.draft.delete(ownerKey(id))
+		} else {
+			ids.draft.set(ownerKey(id), young.encode())
+		}
+	}
+	for id, changes := range ids.dead {
+		for at, isDead := range changes {
+			if isDead {
+				ids.draft.set(deadIDKey(id, at), nil)
+			} else {
+				ids.draft.delete(deadIDKey(id, at))
+			}
+		}
+	}
+	ids.owners = nil
+	ids.dead = nil
+}
+
+// Owner returns the owner of an id. Before a job takes an id that has one, Table.Forget must remove that.
+func (t *Topic) Owner(id string) (owner Owner, found bool, err error) {
+	if young, isYoung := t.ids.owners[id]; isYoung {
+		return young.Owner, !young.isFree, nil
+	}
+	found, err = t.ids.draft.get(ownerKey(id), func(value []byte) (err error) {
+		owner, err = decodeOwner(value)
+		return err
+	})
+	return owner, found && err == nil, err
+}
+
+// DeadWithID returns the locations of the dead jobs with an id, in order.
+func (t *Topic) DeadWithID(id string) (_ []Location, err error) {
+	prefix := deadIDPrefix(id)
+	isDead := map[Location]bool{}
+	scanErr := t.ids.draft.scan(prefix, prefix+"\xff", func(key, _ []byte) (more bool) {
+		var at Location
+		at, err = decodeLocation(key[len(prefix):])
+		isDead[at] = true
+		return err == nil
+	})
+	if err := cmp.Or(scanErr, err); err != nil {
+		return nil, err
+	}
+
+	maps.Copy(isDead, t.ids.dead[id])
+	maps.DeleteFunc(isDead, func(_ Location, isDead bool) bool { return !isDead })
+	return slices.SortedFunc(maps.Keys(isDead), func(a, b Location) int {
+		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
+	}), nil
+}
+
+// ClearIDs forgets all ids. It follows the clearing of all tables.
+func (t *Topic) ClearIDs() {
+	t.ids.draft.clear()
+	t.ids.owners = nil
+	t.ids.dead = nil
+	t.mustCheckpoint = true
+}
+
+// Remember keeps the id of a job of this table that has just ended.
+func (t *Table) Remember(id string, owner Owner) {
+	owner.Partition = t.partition
+	t.topic.delta.setOwner(t.partition, id, &owner)
+	t.topic.ids.set(id, owner)
+	t.addEntry(owner.List, owner.entry(), []byte(id))
+}
+
+// Has reports whether the table lists an owner that has ended. It does not if it has been cleared since.
+func (t *Table) Has(owner Owner) (bool, error) {
+	_, found, err := t.valueOf(owner.List, owner.entry())
+	return found, err
+}
+
+// Forget frees an id whose owner is in this table's partition, and is not an open job.
+func (t *Table) Forget(id string, owner Owner) error {
+	if !owner.IsOpen() {
+		isListed, err := t.Has(owner)
+		if err != nil {
+			return err
+		}
+		if isListed {
+			t.removeEntry(owner.List, owner.entry())
+		}
+	}
+	t.freeID(id)
+	return nil
+}
+
+func (t *Table) freeID(id string) {
+	t.touchYoung()
+	t.topic.delta.freeID(t.partition, id)
+	t.topic.ids.free(id)
+}
+
+// ForgetEntry removes an entry of AcceptedIDs or FreedIDs, and frees its id.
+func (t *Table) ForgetEntry(list Index, e Entry) error {
+	id, _, isOwner, err := t.ownerAt(list, e)
+	if err != nil {
+		return err
+	}
+	if isOwner {
+		t.freeID(id)
+	}
+	t.removeEntry(list, e)
+	return nil
+}
+
+// ownerAt returns the id of an entry, and its owner. ok is false if a later job has taken the id, for which earlier
+// releases did not remove the entry.
+func (t *Table) ownerAt(list Index, e Entry) (id string, owner Owner, ok bool, err error) {
+	value, found, err := t.valueOf(list, e)
+	if !found {
+		return "", owner, false, err
+	}
+	id = string(value)
+	owner, found, err = t.topic.Owner(id)
+	return id, owner, found && owner.Partition == t.partition && owner.List == list && owner.entry() == e, err
+}
+
+// AcceptedAt returns the job of an entry of AcceptedIDs, if that still owns its id.
+func (t *Table) AcceptedAt(e Entry) (_ Job, ok bool, err error) {
+	id, owner, ok, err := t.ownerAt(AcceptedIDs, e)
+	return owner.AcceptedJob(id), ok, err
+}
+
+// AcceptedJob returns an owner in AcceptedIDs as a job.
+func (o *Owner) AcceptedJob(id string) Job {
+	return Job{Offset: o.Offset, State: Accepted, ID: id, Attempts: o.Attempts, Time: o.Time}
+}

@@ -1,0 +1,214 @@
+package jobtable
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/google/btree"
+)
+
+// Index is one order in which a table lists entries. Each State has one, and shares its stored number.
+type Index uint8
+
+const (
+	// ByOffset has all jobs.
+	ByOffset Index = 9
+	// ByAge has the jobs that are due and neither in work nor dead, by Since.
+	ByAge Index = 10
+	// UndatedByOffset has the Undated jobs that would otherwise be in ByAge.
+	UndatedByOffset Index = 21
+	// ScheduledByKey has the scheduled jobs with a Key, by that.
+	ScheduledByKey Index = 18
+
+	// AcceptedIDs has the remembered ids of accepted jobs, by the time of that.
+	AcceptedIDs = Index(Accepted)
+	// FreedIDs has the ids that block only records that arrived earlier, by Owner.Event.
+	FreedIDs Index = 19
+	// FreedSlots has an entry for each slot that a job has left and that its KeyQueue still counts, by key.
+	FreedSlots Index = 12
+	// Arrivals has the Arrival marks, by Event.
+	Arrivals Index = 20
+
+	indexCount Index = 22
+)
+
+// Entry is a position in an index.
+type Entry struct {
+	At int64 // what the index is ordered by; 0 if that is only the offset
+	// Offset is the last one of a span. So taking the first job of a span moves no entry.
+	Offset int64
+}
+
+// Start comes before all entries, and end after them.
+var (
+	Start = Entry{At: math.MinInt64}
+	end   = Entry{At: math.MaxInt64, Offset: math.MaxInt64}
+)
+
+// Next returns the position after e.
+func (e Entry) Next() Entry { return Entry{e.At, e.Offset + 1} }
+
+func (e Entry) before(other Entry) bool {
+	return e.At < other.At || e.At == other.At && e.Offset < other.Offset
+}
+
+func compareEntries(a, b Entry) int {
+	return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Offset, b.Offset))
+}
+
+// Entry returns the job's position in the index of its state.
+func (j *Job) Entry() Entry { return j.entryIn(j.State.Index()) }
+
+func (j *Job) entryIn(index Index) Entry {
+	e := Entry{Offset: j.last()}
+	switch index {
+	case Ready.Index():
+		e.At = j.ReadyBatch
+	case Scheduled.Index():
+		e.At = j.NotBefore
+	case Held.Index(), ScheduledByKey:
+		e.At = j.Key
+	case Retrying.Index(), CopyPending.Index(), CopyFailed.Index():
+		e.At = j.RetryAt
+	case Dead.Index(), AcceptedIDs:
+		e.At = j.Time
+	case ByAge:
+		e.At = j.Since
+	}
+	return e
+}
+
+// noIndex fills the gaps in the result of indexes.
+const noIndex Index = 0
+
+// indexes returns the indexes that have the job.
+func (j *Job) indexes() [3]Index {
+	third := noIndex
+	switch j.State {
+	case Finished:
+		return [3]Index{}
+	case InWork, Uncommitted, CopyFailed, Dead:
+	case Scheduled:
+		if j.Is(keyIndexed) {
+			third = ScheduledByKey
+		}
+	default:
+		third = ByAge
+		if j.Is(Undated) {
+			third = UndatedByOffset
+		}
+	}
+	return [3]Index{ByOffset, j.State.Index(), third}
+}
+
+// index is what memory has of one Index. Its entries are the young ones, and the stored ones that are not deleted.
+type index struct {
+	entries   int64
+	followers int64 // of the jobs in it
+
+	young   *btree.BTreeG[Entry] // created on first use
+	deleted map[Entry]struct{}   // stored entries that are gone, or are young again
+
+	// head is the first stored entries. With it, neither finding the first entry nor removing it reads the store, where
+	// each removal leaves a tombstone that a scan would have to pass.
+	head   []Entry
+	unread Entry // head has all stored entries before this one
+
+	prefetched map[int64]Job // stored jobs of the head, by Entry.Offset
+}
+
+func (x *index) youngEntries() int {
+	if x.young == nil {
+		return 0
+	}
+	return x.young.Len()
+}
+
+func (x *index) storedEntries() int64 { return x.entries - int64(x.youngEntries()) }
+
+func (x *index) hasWholeHead() bool { return x.storedEntries() == int64(len(x.head)) }
+
+// firstStored returns a position that no stored entry comes before.
+func (x *index) firstStored() Entry {
+	if len(x.head) > 0 {
+		return x.head[0]
+	}
+	return x.unread
+}
+
+func (x *index) isDeleted(e Entry) bool {
+	_, isDeleted := x.deleted[e]
+	return isDeleted
+}
+
+func (x *index) add(e Entry) {
+	if x.young == nil {
+		x.young = btree.NewG(16, Entry.before)
+	}
+	x.young.ReplaceOrInsert(e)
+	x.entries++
+}
+
+// remove reports whether the entry was young.
+func (x *index) remove(e Entry) (wasYoung bool) {
+	x.entries--
+	if x.young != nil {
+		if _, wasYoung := x.young.Delete(e); wasYoung {
+			return true
+		}
+	}
+
+	if x.deleted == nil {
+		x.deleted = map[Entry]struct{}{}
+	}
+	x.deleted[e] = struct{}{}
+	switch i, found := slices.BinarySearchFunc(x.head, e, compareEntries); {
+	case found && i == 0:
+		x.head = x.head[1:]
+	case found:
+		x.head = slices.Delete(x.head, i, i+1)
+	}
+	return false
+}
+
+// youngIn returns the young entries in [from, to), up to limit.
+func (x *index) youngIn(from, to Entry, limit int) (entries []Entry) {
+	if x.young != nil {
+		x.young.AscendRange(from, to, func(e Entry) bool {
+			entries = append(entries, e)
+			return len(entries) < limit
+		})
+	}
+	return entries
+}
+
+// makeStored follows a checkpoint. The head takes young entries, up to about its length.
+func (x *index) makeStored(headLength int) {
+	if x.youngEntries() > 0 {
+		if x.hasWholeHead() {
+			x.unread = end
+		}
+		limit := 2 * headLength
+		x.head = slices.Concat(x.head, x.youngIn(Start, x.unread, limit+1))
+		slices.SortFunc(x.head, compareEntries)
+		if len(x.head) > limit {
+			x.unread = x.head[headLength]
+			x.head = slices.Clone(x.head[:headLength])
+		}
+		x.young.Clear(true)
+	}
+	x.deleted = nil
+}
+
+// dropCache frees all memory but that of the changes, and keeps the first entry.
+func (x *index) dropCache() {
+	if len(x.head) > 1 {
+		x.unread = x.head[1]
+	}
+	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
+	x.prefetched = nil
+	if x.youngEntries() == 0 {
+		x.young = nil
+	}
+}

@@ -1,0 +1,145 @@
+package jobtable
+
+import "cmp"
+
+// KeyQueue counts the jobs of one key in a partition, as far as a limit applies to them.
+type KeyQueue struct {
+	Slots int64 // that are taken: by jobs with HasSlot, and by entries of FreedSlots
+	Held  int64 // spans that wait for one
+
+	heldFrom int64 // none of those ends below this offset
+}
+
+// keyQueues is the key queues that have been used since the last checkpoint.
+type keyQueues struct {
+	loaded     map[int64]loadedKeyQueue
+	onlyStored int64 // the number of the others
+}
+
+type loadedKeyQueue struct {
+	KeyQueue
+	isStored bool
+}
+
+func (q *KeyQueue) isEmpty() bool { return q.Slots == 0 && q.Held == 0 }
+
+// KeyQueue returns the queue of a key.
+func (t *Table) KeyQueue(key int64) (KeyQueue, error) {
+	queues := &t.keyQueues
+	q, isLoaded := queues.loaded[key]
+	if isLoaded || queues.onlyStored == 0 {
+		return q.KeyQueue, nil
+	}
+	found, err := t.draft.get(keyQueueKey(key), func(value []byte) (err error) {
+		q.KeyQueue, err = decodeKeyQueue(value)
+		return err
+	})
+	if found && err == nil {
+		q.isStored = true
+		queues.onlyStored--
+		t.setKeyQueue(key, q)
+	}
+	return q.KeyQueue, err
+}
+
+func (t *Table) setKeyQueue(key int64, q loadedKeyQueue) {
+	queues := &t.keyQueues
+	before := len(queues.loaded)
+	switch {
+	case q.isEmpty() && !q.isStored:
+		delete(queues.loaded, key)
+	case queues.loaded == nil:
+		queues.loaded = map[int64]loadedKeyQueue{key: q}
+	default:
+		queues.loaded[key] = q
+	}
+	t.topic.youngKeys += len(queues.loaded) - before
+	t.enlistYoung()
+}
+
+// loadKeyQueue reads the key queue that a change of a job needs. Giving up a slot needs none.
+func (t *Table) loadKeyQueue(old, job *Job) error {
+	if old.State != Held && job.State != Held && (old.Is(HasSlot) || !job.Is(HasSlot)) {
+		return nil
+	}
+	_, err := t.KeyQueue(cmp.Or(job.Key, old.Key))
+	return err
+}
+
+// mayHaveHeld reports whether a job may wait for the slot that this job is about to give up.
+func (queues *keyQueues) mayHaveHeld(key int64, job *Job) bool {
+	q, isLoaded := queues.loaded[key]
+	return !isLoaded || q.Held > 0 || job.State == Held
+}
+
+// followKeyQueue keeps a key queue in step with the exchange of two spans.
+func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
+	var slots, held int64
+	if job.Is(HasSlot) {
+		slots++
+	}
+	if old.Is(HasSlot) && !keepsSlotTaken {
+		slots--
+	}
+	if job.State == Held {
+		held++
+	}
+	if old.State == Held {
+		held--
+	}
+	if slots == 0 && held == 0 {
+		return
+	}
+
+	key := cmp.Or(job.Key, old.Key)
+	q := t.keyQueues.loaded[key]
+	if held > 0 && (q.Held == 0 || job.last() < q.heldFrom) {
+		q.heldFrom = job.last()
+	}
+	q.Slots += slots
+	q.Held += held
+	t.setKeyQueue(key, q)
+}
+
+// FreeSlot removes an entry of FreedSlots, and with it the slot that it keeps taken.
+func (t *Table) FreeSlot(e Entry) error {
+	if _, err := t.KeyQueue(e.At); err != nil {
+		return err
+	}
+	q := t.keyQueues.loaded[e.At]
+	q.Slots--
+	t.setKeyQueue(e.At, q)
+	t.removeEntry(FreedSlots, e)
+	return nil
+}
+
+// FirstHeld returns the first held span of a key.
+func (t *Table) FirstHeld(key int64) (_ Job, ok bool, err error) {
+	q, err := t.KeyQueue(key)
+	if err != nil || q.Held == 0 {
+		return Job{}, false, err
+	}
+	jobs, err := t.jobsIn(Held.Index(), Entry{key, q.heldFrom}, Entry{key, end.Offset}, 1)
+	if len(jobs) == 0 {
+		return Job{}, false, cmp.Or(err, errMismatch)
+	}
+
+	// The next search need not pass the tombstones of the jobs before this one.
+	loaded := t.keyQueues.loaded[key]
+	loaded.heldFrom = jobs[0].last()
+	t.keyQueues.loaded[key] = loaded
+	return jobs[0], true, nil
+}
+
+// checkpoint moves the loaded key queues to the draft.
+func (queues *keyQueues) checkpoint(d *draft) {
+	for key, q := range queues.loaded {
+		if q.isEmpty() {
+			d.delete(keyQueueKey(key))
+		} else {
+			d.set(keyQueueKey(key), q.encode())
+			queues.onlyStored++
+		}
+	}
+	queues.loaded = nil
+}

@@ -1,0 +1,287 @@
+package jobtable
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+)
+
+// Get returns the span that has an offset. Without one it returns the zero Job.
+func (t *Table) Get(offset int64) (Job, error) {
+	job, err := t.endingAt(offset)
+	mayBeInSpan := t.Count(ByOffset) > t.Spans(ByOffset)
+	if err != nil || job.State != Finished || !mayBeInSpan {
+		return job, err
+	}
+	later, err := t.Scan(ByOffset, Entry{Offset: offset}, 1)
+	if len(later) == 0 || later[0].Offset > offset {
+		return Job{}, err
+	}
+	return later[0], nil
+}
+
+// GetSingle is Get for a job that cannot be part of a span, such as one with an id. It is faster if there is none.
+func (t *Table) GetSingle(offset int64) (Job, error) { return t.endingAt(offset) }
+
+// endingAt returns the span with that last offset, or the zero Job.
+func (t *Table) endingAt(last int64) (job Job, err error) {
+	if young := t.young[last]; young != nil {
+		return *young, nil
+	}
+	x := t.indexes[ByOffset]
+	e := Entry{Offset: last}
+	if x == nil || x.storedEntries() == 0 || e.before(x.firstStored()) || x.isDeleted(e) {
+		return job, nil
+	}
+	_, err = t.draft.get(e.key(ByOffset), func(value []byte) (err error) {
+		job, err = decodeJob(last, value)
+		return err
+	})
+	return job, err
+}
+
+// jobOf returns the span of an entry.
+func (t *Table) jobOf(i Index, e Entry) (Job, error) {
+	job, isPrefetched := t.indexes[i].prefetched[e.Offset]
+	if isPrefetched {
+		return job, nil
+	}
+	job, err := t.endingAt(e.Offset)
+	if err == nil && !job.isAt(i, e) {
+		err = errMismatch
+	}
+	return job, err
+}
+
+func (j *Job) isAt(i Index, e Entry) bool {
+	indexes := j.indexes()
+	return slices.Contains(indexes[:], i) && j.entryIn(i) == e
+}
+
+// FirstEntry returns the first entry of an index.
+func (t *Table) FirstEntry(i Index) (_ Entry, ok bool, err error) {
+	x := t.indexes[i]
+	if x == nil || x.entries == 0 {
+		return Entry{}, false, nil
+	}
+	first := end
+	if x.youngEntries() > 0 {
+		first, _ = x.young.Min()
+	}
+	if x.storedEntries() == 0 || first.before(x.firstStored()) {
+		return first, true, nil
+	}
+
+	if len(x.head) == 0 {
+		if err := t.readHead(i); err != nil {
+			return Entry{}, false, err
+		}
+	}
+	if x.head[0].before(first) {
+		first = x.head[0]
+	}
+	return first, true, nil
+}
+
+func (t *Table) readHead(i Index) error {
+	x := t.indexes[i]
+	var head []Entry
+	err := t.scanStored(i, x.unread, end, t.topic.headLength(), func(e Entry, _ []byte) error {
+		head = append(head, e)
+		return nil
+	})
+	if err != nil || len(head) == 0 {
+		return cmp.Or(err, errMismatch)
+	}
+	x.head = head
+	x.unread = head[len(head)-1].Next()
+	return nil
+}
+
+// First returns the first span of an index of jobs.
+func (t *Table) First(i Index) (_ Job, ok bool, err error) {
+	e, ok, err := t.FirstEntry(i)
+	if !ok {
+		return Job{}, false, err
+	}
+	if _, isPrefetched := t.indexes[i].prefetched[e.Offset]; !isPrefetched && t.young[e.Offset] == nil {
+		if err := t.prefetch(i); err != nil {
+			return Job{}, false, err
+		}
+	}
+	job, err := t.jobOf(i, e)
+	return job, err == nil, err
+}
+
+// prefetch reads the job of the first stored entry of an index, and those of the next entries as far as they are its
+// neighbours in the log. One scan costs about as much as three single reads.
+func (t *Table) prefetch(i Index) error {
+	x := t.indexes[i]
+	if x.prefetched == nil {
+		x.prefetched = map[int64]Job{}
+	}
+	clear(x.prefetched)
+
+	const maxGap = 8
+	n := 1
+	for n < len(x.head) && x.head[n].Offset > x.head[n-1].Offset && x.head[n].Offset <= x.head[n-1].Offset+maxGap {
+		n++
+	}
+	wanted := x.head[:n]
+	if n == 1 {
+		job, err := t.jobOf(i, wanted[0])
+		if err == nil {
+			x.prefetched[job.last()] = job
+		}
+		return err
+	}
+
+	from, to := Entry{Offset: wanted[0].Offset}, Entry{Offset: wanted[n-1].Offset + 1}
+	return t.scanStored(ByOffset, from, to, maxGap*n, func(e Entry, value []byte) error {
+		for len(wanted) > 0 && wanted[0].Offset < e.Offset {
+			wanted = wanted[1:]
+		}
+		if len(wanted) == 0 || wanted[0].Offset != e.Offset || t.young[e.Offset] != nil {
+			return nil
+		}
+		job, err := decodeJob(e.Offset, value)
+		if err == nil && job.isAt(i, wanted[0]) {
+			x.prefetched[e.Offset] = job
+		}
+		return err
+	})
+}
+
+// scanStored visits the stored entries in [from, to) that are not deleted, up to limit. A value is valid during its
+// visit.
+func (t *Table) scanStored(i Index, from, to Entry, limit int, visit func(Entry, []byte) error) (err error) {
+	x := t.indexes[i]
+	if x == nil || x.storedEntries() == 0 {
+		return nil
+	}
+	if from.before(x.firstStored()) {
+		from = x.firstStored()
+	}
+	left := min(int64(limit), x.storedEntries()) // tombstones may follow the last entry
+	scanErr := t.draft.scan(from.key(i), to.key(i), func(key, value []byte) (more bool) {
+		var e Entry
+		e, err = decodeEntry(key)
+		if err == nil && !x.isDeleted(e) {
+			err = visit(e, value)
+			left--
+		}
+		return err == nil && left > 0
+	})
+	return cmp.Or(scanErr, err)
+}
+
+// Entries returns the entries of an index from a position on, up to limit, which is at least 1.
+func (t *Table) Entries(i Index, from Entry, limit int) ([]Entry, error) {
+	return t.entriesIn(i, from, end, limit)
+}
+
+// entriesIn is Entries for [from, to).
+func (t *Table) entriesIn(i Index, from, to Entry, limit int) (entries []Entry, err error) {
+	x := t.indexes[i]
+	if x == nil || x.entries == 0 {
+		return nil, nil
+	}
+	young := x.youngIn(from, to, limit)
+	if len(young) == limit {
+		to = young[limit-1]
+	}
+
+	n, _ := slices.BinarySearchFunc(x.head, from, compareEntries)
+	for ; n < len(x.head) && x.head[n].before(to) && len(entries) < limit; n++ {
+		entries = append(entries, x.head[n])
+	}
+	if len(entries) < limit && !x.hasWholeHead() {
+		if from.before(x.unread) {
+			from = x.unread
+		}
+		err = t.scanStored(i, from, to, limit-len(entries), func(e Entry, _ []byte) error {
+			entries = append(entries, e)
+			return nil
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	entries = append(entries, young...)
+	slices.SortFunc(entries, compareEntries)
+	return entries[:min(len(entries), limit)], nil
+}
+
+// Scan is Entries for the spans of an index of jobs. The first of them may begin before the position.
+func (t *Table) Scan(i Index, from Entry, limit int) ([]Job, error) {
+	if i == ByOffset {
+		return t.scanByOffset(from, limit)
+	}
+	return t.jobsIn(i, from, end, limit)
+}
+
+func (t *Table) jobsIn(i Index, from, to Entry, limit int) ([]Job, error) {
+	entries, err := t.entriesIn(i, from, to, limit)
+	jobs := make([]Job, len(entries))
+	for n := 0; n < len(entries) && err == nil; n++ {
+		jobs[n], err = t.jobOf(i, entries[n])
+	}
+	if err != nil {
+		return nil, err
+	}
+	return jobs, nil
+}
+
+// scanByOffset is jobsIn for the index that has the jobs as its values.
+func (t *Table) scanByOffset(from Entry, limit int) (jobs []Job, err error) {
+	if t.Spans(ByOffset) == 0 {
+		return nil, nil
+	}
+	young := t.indexes[ByOffset].youngIn(from, end, limit)
+	to := end
+	if len(young) == limit {
+		to = young[limit-1]
+	}
+	err = t.scanStored(ByOffset, from, to, limit, func(e Entry, value []byte) error {
+		if changed := t.young[e.Offset]; changed != nil {
+			jobs = append(jobs, *changed)
+			return nil
+		}
+		job, err := decodeJob(e.Offset, value)
+		jobs = append(jobs, job)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, e := range young {
+		jobs = append(jobs, *t.young[e.Offset])
+	}
+	if len(young) > 0 {
+		slices.SortFunc(jobs, func(a, b Job) int { return cmp.Compare(a.Offset, b.Offset) })
+	}
+	return jobs[:min(len(jobs), limit)], nil
+}
+
+// ScheduledBefore returns the scheduled spans of a key that end below an offset, up to limit. See HasKeyIndex.
+func (t *Table) ScheduledBefore(key, offset int64, limit int) ([]Job, error) {
+	return t.jobsIn(ScheduledByKey, Entry{At: key}, Entry{key, offset}, limit)
+}
+
+// valueOf returns the value of an entry that is no job, and whether the table has the entry. The caller must not change
+// the value.
+func (t *Table) valueOf(i Index, e Entry) (value []byte, found bool, err error) {
+	if young, ok := t.values[indexed{i, e}]; ok {
+		return young, true, nil
+	}
+	if x := t.indexes[i]; x == nil || x.storedEntries() == 0 || x.isDeleted(e) {
+		return nil, false, nil
+	}
+	found, err = t.draft.get(e.key(i), func(stored []byte) error {
+		value = bytes.Clone(stored)
+		return nil
+	})
+	return value, found, err
+}

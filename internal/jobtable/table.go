@@ -1,0 +1,301 @@
+package jobtable
+
+import (
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Table is the jobs of one queue in one partition.
+type Table struct {
+	topic     *Topic
+	partition int32
+	draft     draft
+
+	next       int64
+	floor      int64 // no job is below it
+	sequence   int64
+	unreadable int64 // jobs with that flag
+	tail       Job   // the span that Append has made last, as it is now
+	// unindexedFrom is the offset at which IndexKeys goes on, or allIndexed.
+	unindexedFrom int64
+
+	indexes   [indexCount]*index // created on first use
+	young     map[int64]*Job     // by their last offsets
+	values    map[indexed][]byte // of the young entries that have one, other than jobs
+	keyQueues keyQueues
+
+	stored    Summary // as of the last checkpoint
+	isChanged bool    // it is in Topic.changed
+	isYoung   bool    // it is in Topic.youngTables
+}
+
+// indexed names an entry among all indexes.
+type indexed struct {
+	index Index
+	Entry
+}
+
+// errMismatch is damage that no checksum has shown.
+var errMismatch = fmt.Errorf("%w: the jobs of a queue do not match their index", kafka.ErrCorrupt)
+
+// Partition returns the number of the table's partition.
+func (t *Table) Partition() int32 { return t.partition }
+
+// Next returns the offset from which the table knows nothing of the records.
+func (t *Table) Next() int64 { return t.next }
+
+// SetNext moves Next. The offsets that it passes are finished. It may go back only over finished offsets.
+func (t *Table) SetNext(offset int64) {
+	t.next = offset
+	t.floor = min(t.floor, offset)
+	t.Touch()
+}
+
+// Floor returns the offset of the first job, or Next. After an error it may be lower.
+func (t *Table) Floor() (int64, error) {
+	first, ok, err := t.First(ByOffset)
+	switch {
+	case ok:
+		t.floor = min(first.Offset, t.next)
+	case err == nil:
+		t.floor = t.next
+	}
+	return t.floor, err
+}
+
+// Sequence returns a number above all that it has returned since the table was last empty.
+func (t *Table) Sequence() int64 {
+	t.sequence++
+	return t.sequence
+}
+
+// Count returns the number of jobs in an index, or of its entries if those are no jobs.
+func (t *Table) Count(i Index) int64 {
+	if x := t.indexes[i]; x != nil {
+		return x.entries + x.followers
+	}
+	return 0
+}
+
+// Spans returns the number of entries of an index.
+func (t *Table) Spans(i Index) int64 {
+	if x := t.indexes[i]; x != nil {
+		return x.entries
+	}
+	return 0
+}
+
+// Unreadable returns the number of jobs with that flag.
+func (t *Table) Unreadable() int64 { return t.unreadable }
+
+func (t *Table) isEmpty() bool {
+	return t.Spans(ByOffset)+t.Spans(AcceptedIDs)+t.Spans(FreedIDs)+t.Spans(FreedSlots)+t.Spans(Arrivals) == 0
+}
+
+func (t *Table) index(i Index) *index {
+	if t.indexes[i] == nil {
+		t.indexes[i] = new(index)
+	}
+	return t.indexes[i]
+}
+
+// Append adds a span at Next or later, and moves Next beyond it. After an error nothing has changed.
+func (t *Table) Append(job Job) error {
+	if joined := t.tail; joined.Absorb(&job) {
+		// The key queue that both steps may need is read first.
+		if err := t.loadKeyQueue(&t.tail, &joined); err != nil {
+			return err
+		}
+		t.change(t.tail, Job{Offset: t.tail.Offset, Followers: t.tail.Followers})
+		job = joined
+	} else if err := t.loadKeyQueue(&Job{}, &job); err != nil {
+		return err
+	}
+	t.tail = t.change(Job{}, job)
+	t.SetNext(job.End())
+	return nil
+}
+
+// Put gives the offsets of job its status. old is the whole span that has them now. It is the zero Job if they are
+// finished, which they may be only below Next. The rest of old stays as it is. After an error nothing has changed.
+func (t *Table) Put(old, job Job) error {
+	if err := t.loadKeyQueue(&old, &job); err != nil {
+		return err
+	}
+	t.change(old, job)
+	return nil
+}
+
+// change is Put once the key queue is loaded. It returns the job as the table has it.
+func (t *Table) change(old, job Job) Job {
+	if old.State == Finished && job.State == Finished {
+		return job
+	}
+	job.Clear(keyIndexed)
+	switch {
+	case job.State == Finished:
+		job = Job{Offset: job.Offset, Followers: job.Followers}
+	case job.State == Scheduled && job.Key != 0:
+		job.Set(keyIndexed)
+	}
+
+	// Without a read, the key queue cannot tell whether a job waits for the slot. So it stays taken until FreeSlot.
+	keepsSlotTaken := old.Is(HasSlot) && !job.Is(HasSlot) && t.keyQueues.mayHaveHeld(old.Key, &job)
+	t.topic.delta.put(t.partition, &old, &job, keepsSlotTaken)
+	t.apply(&old, &job, keepsSlotTaken)
+	if keepsSlotTaken {
+		t.addEntry(FreedSlots, Entry{old.Key, t.Sequence()}, nil)
+	}
+	return job
+}
+
+// apply is the part of change that the replay of a delta repeats.
+func (t *Table) apply(old, job *Job, keepsSlotTaken bool) {
+	t.touchYoung()
+	if old.State != Finished && old.Offset < job.Offset {
+		left := old.Cut(old.Offset, job.Offset)
+		t.replace(&Job{}, &left, false)
+	}
+	if old.State != Finished && job.End() < old.End() {
+		right := old.Cut(job.End(), old.End())
+		t.replace(old, &right, false)
+		old = &Job{}
+	}
+	t.replace(old, job, keepsSlotTaken)
+}
+
+// replace exchanges two spans that end at the same offset. Either may be finished.
+func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
+	if old.State == Finished && job.State == Finished {
+		return
+	}
+	before, after := old.indexes(), job.indexes()
+	for n := range before {
+		stays := before[n] == after[n] && old.entryIn(before[n]) == job.entryIn(after[n])
+		if i := before[n]; i != noIndex {
+			x := t.index(i)
+			x.followers -= old.Followers
+			delete(x.prefetched, old.last())
+			if !stays {
+				t.remove(i, old.entryIn(i))
+			}
+		}
+		if i := after[n]; i != noIndex {
+			t.index(i).followers += job.Followers
+			if !stays {
+				t.add(i, job.entryIn(i))
+			}
+		}
+	}
+
+	t.keepYoung(old, job)
+	if old.Is(Unreadable) {
+		t.unreadable -= old.Len()
+	}
+	if job.Is(Unreadable) {
+		t.unreadable += job.Len()
+	}
+	if old.State != Finished && old.last() == t.tail.last() {
+		t.tail = *job
+	}
+	if job.State != Finished {
+		t.floor = min(t.floor, job.Offset)
+	}
+	t.followKeyQueue(old, job, keepsSlotTaken)
+	t.topic.ids.follow(t.partition, old, job)
+}
+
+func (t *Table) keepYoung(old, job *Job) {
+	before := len(t.young)
+	if job.State == Finished {
+		delete(t.young, old.last())
+	} else if known := t.young[job.last()]; known != nil {
+		*known = *job
+	} else {
+		if t.young == nil {
+			t.young = map[int64]*Job{}
+		}
+		t.young[job.last()] = new(*job)
+	}
+	t.topic.youngJobs += len(t.young) - before
+}
+
+func (t *Table) add(i Index, e Entry) {
+	t.index(i).add(e)
+	t.topic.youngKeys++
+}
+
+func (t *Table) remove(i Index, e Entry) {
+	if wasYoung := t.index(i).remove(e); wasYoung {
+		t.topic.youngKeys--
+	} else {
+		t.topic.youngKeys++ // its deletion
+	}
+}
+
+// addEntry adds an entry that is no job. It keeps value.
+func (t *Table) addEntry(i Index, e Entry, value []byte) {
+	t.topic.delta.addEntry(t.partition, i, e, value)
+	t.touchYoung()
+	t.add(i, e)
+	if value != nil {
+		if t.values == nil {
+			t.values = map[indexed][]byte{}
+		}
+		t.values[indexed{i, e}] = value
+	}
+}
+
+// removeEntry undoes addEntry.
+func (t *Table) removeEntry(i Index, e Entry) {
+	t.topic.delta.removeEntry(t.partition, i, e)
+	t.touchYoung()
+	t.remove(i, e)
+	delete(t.values, indexed{i, e})
+}
+
+// Clear forgets all jobs, and sets Next. The owners of their ids stay, so each has to be checked against its job.
+func (t *Table) Clear(next int64) {
+	t.topic.youngJobs -= len(t.young)
+	t.topic.mustCheckpoint = true
+	t.draft.clear()
+	*t = Table{
+		topic: t.topic, partition: t.partition, draft: t.draft, next: next, floor: next, sequence: t.sequence,
+		unindexedFrom: allIndexed, isChanged: t.isChanged, isYoung: t.isYoung,
+	}
+	t.touchYoung()
+}
+
+// IsCleared reports whether the store may still have keys from before Clear.
+func (t *Table) IsCleared() bool { return t.draft.cleared }
+
+const allIndexed = -1
+
+// HasKeyIndex reports whether ScheduledByKey is complete. It is not in a table of an earlier release, until IndexKeys has
+// gone through its jobs.
+func (t *Table) HasKeyIndex() bool {
+	if t.Spans(Scheduled.Index()) == t.Spans(ScheduledByKey) {
+		t.unindexedFrom = allIndexed
+	}
+	return t.unindexedFrom == allIndexed
+}
+
+// IndexKeys completes ScheduledByKey for up to limit further jobs.
+func (t *Table) IndexKeys(limit int) error {
+	jobs, err := t.Scan(ByOffset, Entry{Offset: t.unindexedFrom}, limit)
+	if err != nil {
+		return err
+	}
+	for _, job := range jobs {
+		if job.State == Scheduled && job.Key != 0 && !job.Is(keyIndexed) {
+			t.change(job, job)
+		}
+		t.unindexedFrom = job.End()
+	}
+	if len(jobs) < limit {
+		t.unindexedFrom = allIndexed
+		t.Touch()
+	}
+	return nil
+}

@@ -1,0 +1,264 @@
+package jobtable
+
+import "slices"
+
+// Limits bound the memory of a Topic. They change no result.
+type Limits struct {
+	HeadLength int // entries of an index that are read at a time
+	YoungKeys  int // keys that a checkpoint would write, at which one is due
+	DeltaBytes int // of all deltas, at which a checkpoint is due
+}
+
+// DefaultLimits keep what is young at about 2 MiB, and a checkpoint at some milliseconds.
+var DefaultLimits = Limits{HeadLength: 128, YoungKeys: 16384, DeltaBytes: 512 << 10}
+
+// Topic is the tables of one queue in one topic, and the ids of their jobs. They are stored together.
+type Topic struct {
+	store  Store
+	prefix func(partition int32) []byte
+	limits Limits
+	tables int // that are open
+	ids    ids
+
+	changed     []*Table // since the last commit
+	youngTables []*Table // since the last checkpoint
+	youngJobs   int
+	youngKeys   int // about how many a checkpoint would write, without the ids
+
+	delta          delta // the changes since the last commit
+	deltas         int64 // the number of those that the store may have
+	deltaBytes     int
+	mustCheckpoint bool
+
+	staged           []*Table // those of the running commit
+	stagedCheckpoint bool
+}
+
+// AllPartitions is the partition number under which a topic has the keys that belong to no one table.
+const AllPartitions = -1
+
+// NewTopic opens a topic without reading it. prefix returns the start of the keys of a partition, or of AllPartitions.
+// Replay must follow.
+func NewTopic(store Store, prefix func(partition int32) []byte, limits Limits) *Topic {
+	return &Topic{store: store, prefix: prefix, limits: limits, ids: ids{draft: draft{store: store, prefix: prefix(AllPartitions)}}}
+}
+
+// Open opens the table of a partition without reading it. Its jobs are those of the last checkpoint, until Replay has
+// run. floor is at or below all of them. stored is from the same commit; nil: the table is empty.
+func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
+	t.tables++
+	table := &Table{
+		topic: t, partition: partition, draft: draft{store: t.store, prefix: t.prefix(partition)},
+		next: floor, floor: floor, unindexedFrom: allIndexed,
+	}
+	if stored == nil {
+		return table
+	}
+
+	table.stored = *stored
+	table.next = stored.Next
+	table.sequence = stored.sequence
+	table.unreadable = stored.unreadable
+	table.keyQueues.onlyStored = stored.keyQueues
+	if !stored.hasKeyIndex {
+		table.unindexedFrom = 0
+	}
+	for _, s := range stored.indexes {
+		table.indexes[s.index] = &index{entries: s.entries, followers: s.followers, unread: s.from}
+	}
+	return table
+}
+
+// headLength shares the memory for heads among the tables.
+func (t *Topic) headLength() int {
+	const fullHeads = 32
+	return max(min(t.limits.HeadLength, t.limits.HeadLength*fullHeads/t.tables), 1)
+}
+
+// Touch has the next commit include the table, though only its Summary may have changed.
+func (t *Table) Touch() {
+	if !t.isChanged {
+		t.isChanged = true
+		t.topic.changed = append(t.topic.changed, t)
+	}
+}
+
+// touchYoung follows a change that is in the delta.
+func (t *Table) touchYoung() {
+	t.Touch()
+	t.enlistYoung()
+}
+
+func (t *Table) enlistYoung() {
+	if !t.isYoung {
+		t.isYoung = true
+		t.topic.youngTables = append(t.topic.youngTables, t)
+	}
+}
+
+// YoungKeys returns about how many keys the next checkpoint will write. Memory follows that number.
+func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t.ids.dead) }
+
+// IsFull reports whether so much is young that a commit should follow at once.
+func (t *Topic) IsFull() bool {
+	return t.YoungKeys() >= t.limits.YoungKeys || t.deltaBytes+len(t.delta.bytes) >= t.limits.DeltaBytes
+}
+
+// RequestCheckpoint makes the next commit a checkpoint, and reports whether that has anything to do.
+func (t *Topic) RequestCheckpoint() bool {
+	t.mustCheckpoint = t.mustCheckpoint || len(t.youngTables) > 0
+	return t.mustCheckpoint
+}
+
+// Stage adds all changes to a batch. It returns the tables whose Summary belongs into the same batch. Saved or Failed
+// must follow before the next Stage.
+func (t *Topic) Stage(b Batch) []*Table {
+	// Without a young job, a checkpoint writes little but deletions, and leaves no delta behind.
+	t.stagedCheckpoint = t.mustCheckpoint || t.IsFull() || t.youngJobs == 0
+	if t.stagedCheckpoint {
+		t.checkpoint(b)
+	} else if len(t.delta.bytes) > 0 {
+		b.Set(t.ids.draft.storedKey(deltaKey(t.deltas)), t.delta.bytes)
+		t.deltas++
+		t.deltaBytes += len(t.delta.bytes)
+	}
+	t.delta.bytes = t.delta.bytes[:0]
+
+	t.staged = t.changed
+	t.changed = nil
+	for _, table := range t.staged {
+		table.isChanged = false
+	}
+	return t.staged
+}
+
+func (t *Topic) checkpoint(b Batch) {
+	for _, table := range t.youngTables {
+		table.checkpoint()
+		table.draft.stage(b)
+		table.isYoung = false
+		table.Touch()
+	}
+	t.ids.checkpoint()
+	t.ids.draft.stage(b)
+	for n := range t.deltas {
+		b.Delete(t.ids.draft.storedKey(deltaKey(n)))
+	}
+
+	t.youngTables = nil
+	t.youngJobs = 0
+	t.youngKeys = 0
+	t.deltaBytes = 0
+	t.mustCheckpoint = false
+}
+
+// checkpoint moves all that is young to the draft.
+func (t *Table) checkpoint() {
+	for i, x := range t.indexes {
+		if x == nil {
+			continue
+		}
+		i := Index(i)
+		for e := range x.deleted {
+			t.draft.delete(e.key(i))
+		}
+		if x.young != nil && i != ByOffset {
+			x.young.Ascend(func(e Entry) bool {
+				t.draft.set(e.key(i), t.values[indexed{i, e}])
+				return true
+			})
+		}
+		x.makeStored(t.topic.headLength())
+	}
+	for last, job := range t.young {
+		t.draft.set(Entry{Offset: last}.key(ByOffset), job.encode())
+	}
+	t.keyQueues.checkpoint(&t.draft)
+	t.young = nil
+	t.values = nil
+
+	t.stored = Summary{unreadable: t.unreadable, keyQueues: t.keyQueues.onlyStored}
+	for i, x := range t.indexes {
+		if x != nil && x.entries > 0 {
+			t.stored.indexes = append(t.stored.indexes, indexSummary{Index(i), x.entries, x.followers, x.firstStored()})
+		}
+	}
+}
+
+// Summary returns what Open needs after the commit that is being staged. It returns nil for an empty table. The caller
+// sets the exported fields other than Next.
+func (t *Table) Summary() *Summary {
+	if !t.isYoung && t.isEmpty() {
+		return nil
+	}
+	s := t.stored
+	s.Next = t.next
+	s.sequence = t.sequence
+	s.hasDeltas = t.isYoung
+	s.hasKeyIndex = t.unindexedFrom == allIndexed
+	return &s
+}
+
+// Saved follows a commit that has succeeded.
+func (t *Topic) Saved() {
+	if t.stagedCheckpoint {
+		t.deltas = 0
+		t.ids.draft.saved()
+		for _, table := range t.staged {
+			table.draft.saved()
+		}
+	}
+	t.staged = nil
+}
+
+// Failed follows a commit that has failed, and that the store may or may not have.
+func (t *Topic) Failed() {
+	t.mustCheckpoint = true
+	for _, table := range t.staged {
+		table.touchYoung()
+	}
+	t.staged = nil
+}
+
+// DropCaches frees the memory that only makes the table faster.
+func (t *Table) DropCaches() {
+	for i, x := range t.indexes {
+		switch {
+		case x == nil:
+		case x.entries == 0 && len(x.deleted) == 0:
+			t.indexes[i] = nil
+		default:
+			x.dropCache()
+		}
+	}
+	t.topic.delta.bytes = slices.Clone(t.topic.delta.bytes)
+}
+
+// Summary is what is stored of a table besides its keys and its deltas.
+type Summary struct {
+	Next int64 // see Table.Next
+
+	// The queue keeps these here.
+
+	// PerKey is the limit that the key queues follow; -1 while it changes.
+	PerKey int64
+	// Steady is a clock in ms that follows the monotonic one while the engine runs. Wall was read together with it.
+	Steady, Wall int64
+	// Event is at or above each Arrival.Event and Owner.Event of the table.
+	Event int64
+
+	sequence    int64
+	hasDeltas   bool
+	hasKeyIndex bool
+
+	// These describe the last checkpoint.
+	unreadable int64
+	keyQueues  int64
+	indexes    []indexSummary // those with entries, by number
+}
+
+type indexSummary struct {
+	index              Index
+	entries, followers int64
+	from               Entry // no entry is earlier; a scan from there skips the tombstones before it
+}
