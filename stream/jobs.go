@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
@@ -26,7 +26,7 @@ const (
 )
 
 // MaxJobID is the greatest length of a job's id in bytes.
-const MaxJobID = meta.MaxJobID
+const MaxJobID = jobtable.MaxID
 
 // NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
 // a millisecond. Any time is valid. A cluster refuses the record with ErrUnsupported.
@@ -75,15 +75,15 @@ const (
 // jobStates has the name of each state, and the states of the store that it stands for.
 var jobStates = [...]struct {
 	name   string
-	stored []meta.Index
+	stored []jobtable.State
 }{
-	JobReady:     {"ready", []meta.Index{meta.JobReady, meta.JobSuspect}},
-	JobScheduled: {"scheduled", []meta.Index{meta.JobScheduled}},
-	JobHeld:      {"held", []meta.Index{meta.JobHeld}},
-	JobInWork:    {"in-work", []meta.Index{meta.JobInWork}},
-	JobRetrying:  {"retrying", []meta.Index{meta.JobRetrying}},
-	JobDead:      {"dead", []meta.Index{meta.JobDying, meta.JobDead}},
-	JobFinished:  {"finished", []meta.Index{meta.Accepted}},
+	JobReady:     {"ready", queue.ReadyStates},
+	JobScheduled: {"scheduled", []jobtable.State{jobtable.Scheduled}},
+	JobHeld:      {"held", []jobtable.State{jobtable.Held}},
+	JobInWork:    {"in-work", []jobtable.State{jobtable.InWork}},
+	JobRetrying:  {"retrying", []jobtable.State{jobtable.Retrying}},
+	JobDead:      {"dead", queue.DeadStates},
+	JobFinished:  {"finished", []jobtable.State{jobtable.Accepted}},
 }
 
 func (s JobState) isValid() bool { return JobReady <= s && s <= JobFinished }
@@ -235,7 +235,7 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 			yield(Job{}, err)
 			return
 		}
-		for found, err := range q.Jobs(ctx, filter) {
+		for found, err := range q.Scan(ctx, queue.Query{Filter: filter}) {
 			var job Job
 			if err == nil {
 				job = newJob(&found)

@@ -15,7 +15,7 @@ import (
 // maxJobPage bounds the memory and the time of one call of Jobs.Page or Jobs.CountDead.
 const maxJobPage = 100_000
 
-// placeFormat is the text of a queue.Place. A topic's name has no space.
+// placeFormat is the text of a queue.Position. A topic's name has no space.
 const placeFormat = "%d %d %d %d %s"
 
 // Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
@@ -30,7 +30,7 @@ func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int)
 	if err := checkJobLimit(limit); err != nil {
 		return nil, "", err
 	}
-	var at queue.Place
+	var at queue.Position
 	if from != "" {
 		_, err := fmt.Sscanf(from, placeFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
 		if err != nil || at.Offset < 0 {
@@ -42,14 +42,19 @@ func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int)
 		return nil, "", err
 	}
 
-	found, after, err := q.Page(ctx, filter.States, at, limit)
-	for i := range found {
-		jobs = append(jobs, newJob(&found[i]))
+	query := queue.Query{Filter: filter, Order: queue.ByState, From: at, Expected: limit + 1}
+	for found, unreadable := range q.Scan(ctx, query) {
+		if unreadable != nil {
+			err = cmp.Or(err, unreadable)
+			continue
+		}
+		if len(jobs) == limit {
+			at = found.Position
+			return jobs, fmt.Sprintf(placeFormat, at.List, at.At, at.Offset, at.Partition, at.Topic), err
+		}
+		jobs = append(jobs, newJob(&found))
 	}
-	if after != nil {
-		next = fmt.Sprintf(placeFormat, after.List, after.At, after.Offset, after.Partition, after.Topic)
-	}
-	return jobs, next, err
+	return jobs, "", err
 }
 
 func checkJobLimit(limit int) error {
@@ -80,8 +85,12 @@ func (j *Jobs) CountDead(ctx context.Context, limit int) ([]DeadCount, error) {
 		return nil, err
 	}
 	jobs := map[string]int{}
-	if err := q.DeadReasons(ctx, limit, func(reason string) { jobs[queue.KindOf(reason)]++ }); err != nil {
-		return nil, err
+	query := queue.Query{Filter: deadJobs, Order: queue.ByState, NoRecords: true, Sample: limit}
+	for job, err := range q.Scan(ctx, query) {
+		if err != nil {
+			return nil, err
+		}
+		jobs[queue.KindOf(job.Status.Reason)] += int(job.Status.Len())
 	}
 
 	var counts []DeadCount

@@ -85,14 +85,14 @@ func earlier(t time.Time, millis int64) time.Time {
 }
 
 // queueStats sums up partitions.
-func (e *Engine) queueStats(ps ...queue.PartitionDescription) (s QueueStats) {
+func (e *Engine) queueStats(ps ...queue.PartitionStats) (s QueueStats) {
 	now := time.UnixMilli(e.b.NowMillis())
 	for _, p := range ps {
 		s.Ready += p.Ready
 		s.InWork += p.InWork
 		s.Waiting += p.Waiting
 		s.Dead += p.Dead
-		s.Dying += p.Dying
+		s.Dying += p.CopiesOwed
 		s.Scheduled += p.Scheduled
 		s.Held += p.Held
 		s.Overrunning += int64(len(p.Overruns))
@@ -104,6 +104,8 @@ func (e *Engine) queueStats(ps ...queue.PartitionDescription) (s QueueStats) {
 	}
 	return s
 }
+
+var deadJobs = queue.Filter{States: queue.DeadStates}
 
 func newDeadLetter(d *queue.Job) DeadLetter {
 	return DeadLetter{ownRecord(&d.Record), d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
@@ -124,7 +126,7 @@ func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLette
 			yield(DeadLetter{}, err)
 			return
 		}
-		for d, err := range q.Jobs(ctx, queue.DeadJobs) {
+		for d, err := range q.Scan(ctx, queue.Query{Filter: deadJobs}) {
 			var letter DeadLetter
 			if err == nil {
 				letter = newDeadLetter(&d)
@@ -162,7 +164,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 		}
 		if q := a.e.b.Queues().Queue(name); q != nil {
 			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
-			if d, err := q.DescribeAfterIntake(); err == nil {
+			if d, err := q.Stats(queue.FromLogs); err == nil {
 				out[i] = a.queueInfo(name, d)
 				continue
 			}
@@ -186,7 +188,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if d, err := q.DescribeAfterIntake(); err == nil { // or it has been deleted meanwhile
+		if d, err := q.Stats(queue.FromLogs); err == nil { // or it has been deleted meanwhile
 			out = append(out, a.queueInfo(q.Name(), d))
 		}
 	}
@@ -194,7 +196,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 	return out, nil
 }
 
-func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
+func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 	g := GroupInfo{Group: name, State: group.Empty.String(), Offsets: Offsets{}, Lag: map[TopicPartition]Lag{}}
 	if d.Members > 0 {
 		g.State = group.Stable.String()
@@ -220,7 +222,7 @@ func (a admin) queueInfo(name string, d queue.Description) GroupInfo {
 
 // explainQueue is Explain for a queue.
 func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
-	d, err := q.DescribeAfterIntake()
+	d, err := q.Stats(queue.FromLogs)
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}
@@ -234,7 +236,7 @@ func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (o
 }
 
 // explainQueuePartition gives the causes that apply, most severe first, and then the figures.
-func (a admin) explainQueuePartition(q *queue.Description, d queue.PartitionDescription) string {
+func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) string {
 	if d.Floor < 0 {
 		return fmt.Sprintf("the queue cannot read the partition: %v", d.Err)
 	}
@@ -269,8 +271,8 @@ func (a admin) explainQueuePartition(q *queue.Description, d queue.PartitionDesc
 		say("no worker is free")
 	case s.Ready > 0 && d.Paced == d.Requests:
 		say("jobs start no faster than QueueConfig.Rate")
-	case d.Suspects > 0:
-		say("%d jobs were in work at repeated crashes, and run a few at a time", d.Suspects)
+	case d.PoisonCandidates > 0:
+		say("%d jobs were in work at repeated crashes, and run a few at a time", d.PoisonCandidates)
 	case s.due() == 0 && len(parts) == 0:
 		say(caughtUp)
 	}

@@ -70,7 +70,7 @@ func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 	})
 }
 
-// A record whose copy fails is neither dead nor delivered, holds up no other, and is copied when that works.
+// A record whose copy fails is dead, holds up no other, and is copied when that works.
 func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "dlq", 1)
@@ -79,8 +79,7 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		r.is(q.Reject(r.ctx, nil, r.receive(q, 1, "0#1")...), stream.ErrUnknownTopic)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		r.powerCut()
-		r.counts(0, 0, 1, 0)
-		r.explains("1 waiting") // unlike metrics, this loads the queue
+		r.counts(0, 0, 0, 1)
 		time.Sleep(time.Minute)
 		r.explains("dead-letter topic dlq")
 		r.jobs(stream.JobFilter{}, "0 dead")
@@ -257,7 +256,7 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 		kit.Eq(t, "the first marker is gone", kit.Must(marker.Next(2))(t).Empty(), true)
 		marker.Close()
 		r.dead("1#1 rejected", "3#1 rejected")
-		kit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Eq(t, "removed", r.removed.Load(), 2) // the earlier values of "k"
 		kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
 	})

@@ -380,7 +380,7 @@ func TestQueueBusyKeyDelaysNoOther(t *testing.T) {
 
 		r.enqueue("third", "")
 		r.ok(q.Accept(r.ctx, first...))
-		for _, want := range []int64{1, 2, many + 1, 3} {
+		for _, want := range []int64{1, many + 1, 2, 3} {
 			ds := r.receive(q, 1, "#1")
 			kit.Eq(t, "offset", ds[0].Offset, want)
 			r.ok(q.Accept(r.ctx, ds...))

@@ -107,8 +107,8 @@ func TestQueueRetriesFailedReads(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		for _, want := range []string{"0#1", "0#2", "0#3"} {
 			r.powerCut()
-			q := r.queue(stream.QueueConfig{})
 			r.failOps(vfs.OpWindow, "/jobs-0/", syscall.EIO)
+			q := r.queue(stream.QueueConfig{})
 			r.receive(q, 0, "")
 			r.explains("held back")
 			time.AfterFunc(time.Minute, func() { r.sim.Inject(nil) })

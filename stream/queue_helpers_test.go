@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -113,7 +114,7 @@ func (r *queueRig) metrics() stream.QueueMetrics { return r.eng.Metrics().Queues
 func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 	r.t.Helper()
 	if q := r.eng.Broker().Queues().Queue("q"); q != nil {
-		_, _ = q.Describe() // a closed engine has no counts either
+		_, _ = q.Stats(queue.FromLogs) // a closed engine has no counts either
 	}
 	m := r.metrics()
 	kit.Eq(r.t, "ready, in work, waiting, dead",

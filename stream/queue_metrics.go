@@ -51,7 +51,7 @@ func (e *Engine) queueMetrics() (all map[string]QueueMetrics, err error) {
 		if all == nil {
 			all = map[string]QueueMetrics{}
 		}
-		d, unknown := q.Glance()                  // a closed engine still has the counters
+		d, unknown := q.Stats(queue.FromStore)    // a closed engine still has the counters
 		if !errors.Is(unknown, ErrUnknownGroup) { // deleted meanwhile
 			err = cmp.Or(err, unknown)
 		}
@@ -60,15 +60,15 @@ func (e *Engine) queueMetrics() (all map[string]QueueMetrics, err error) {
 			QueueStats: e.queueStats(d.Partitions...), Delivered: c.Delivered, Accepted: c.Accepted,
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
-			Dismissed: c.Dismissed, Paused: d.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
-			Clients: len(q.Guests()), OldestReady: e.oldestReady(&d),
+			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
+			Clients: len(d.Guests), OldestReady: e.oldestReady(&d),
 		}
 	}
 	return all, err
 }
 
-func (e *Engine) oldestReady(g *queue.Glance) time.Duration {
-	if g.Paused {
+func (e *Engine) oldestReady(g *queue.Stats) time.Duration {
+	if g.Settings.Paused {
 		return 0
 	}
 	now := e.b.NowMillis()

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -287,9 +288,9 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		floor, _, err := store.QueueState(id, "q")
 		r.ok(err)
 		batch := store.NewBatch()
-		book := store.NewJobBook(id, "q", store.NewJobIDs(id.Topic, "q"), new(meta.JobCache), floor.Jobs)
-		book.Clear()
-		book.Stage(batch, meta.QueueFloor{})
+		jobs := store.NewJobTopic(id.Topic, "q", jobtable.DefaultLimits)
+		jobs.Open(0, 0, floor.Jobs).Clear(0)
+		batch.StageJobs(jobs)
 		batch.SetQueueFloor(id, "q", *floor)
 		r.ok(errors.Join(batch.Commit(true), store.Close()))
 

@@ -18,7 +18,7 @@ func (a admin) setQueueOffsets(ctx context.Context, q *queue.Queue, o Offsets) e
 
 // queueOffsets returns the floors of a queue that is not open. One that cannot be read is -1.
 func queueOffsets(q *queue.Queue) (map[TopicPartition]int64, error) {
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	if err != nil {
 		return nil, err
 	}

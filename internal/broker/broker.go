@@ -217,6 +217,7 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b.reportMissingDirs()
 	b.dropStrayQueueState()
+	b.queues.Start()
 	b.txns.Recover()
 	return b, nil
 }

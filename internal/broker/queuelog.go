@@ -6,8 +6,10 @@ import (
 	"errors"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 )
@@ -22,13 +24,13 @@ type queueLog struct {
 	committedReader // its cursor is nil after Release
 }
 
-func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
+func (r *queueLog) Bounds() (queue.Bounds, error) {
 	if r.partition.t.Deleted() {
-		return 0, 0, 0, r.partition.DeletedError()
+		return queue.Bounds{}, r.partition.DeletedError()
 	}
 	f, err := r.partition.Log()
 	if err != nil {
-		return 0, 0, 0, err
+		return queue.Bounds{}, err
 	}
 	if r.handle == nil {
 		r.partition.AdmitReader()
@@ -38,8 +40,18 @@ func (r *queueLog) Bounds() (start, durable, stable int64, err error) {
 		r.handle = f
 		r.aborts = log.AbortFilter{}
 	}
-	start, _, durable = f.Bounds()
-	return start, durable, f.LastStableOffset(), nil
+	b := queue.Bounds{OpenedAt: f.epochStarts[0].offset, Epoch: f.epoch}
+	b.Start, b.End, b.Durable = f.Bounds()
+	b.Stable = f.LastStableOffset()
+	b.End = max(b.End, b.Stable, b.Durable) // the log may have grown between the reads
+	return b, nil
+}
+
+func (r *queueLog) OpenTxns() (txns []jobtable.OpenTxn) {
+	for _, txn := range r.handle.l.OpenTxns() {
+		txns = append(txns, jobtable.OpenTxn{ProducerID: txn.ProducerID, First: txn.First})
+	}
+	return txns
 }
 
 // SweptBefore returns the offset below which records may have left the log because all its readers had finished them.
@@ -52,6 +64,13 @@ var errChecksum = errors.New("a batch changed while it was read")
 func (r *queueLog) Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error) {
 	if r.cursor == nil {
 		r.cursor = r.handle.NewCursor(offset)
+	}
+	// The filter remembers what is aborted below limit. Among open transactions, that holds only for one read.
+	if stable := r.handle.LastStableOffset(); offset < stable {
+		limit = min(limit, stable)
+	} else {
+		r.aborts = log.AbortFilter{}
+		defer func() { r.aborts = log.AbortFilter{} }()
 	}
 	r.cursor.Check = log.CheckLater // read checks the copy, which cannot change afterwards
 	b, next, err = r.read(offset, limit, d)
@@ -136,5 +155,14 @@ func (r *queueLog) Count(from, to int64) (records, first int64, err error) {
 	if err != nil {
 		return 0, kafka.NoTimestamp, err
 	}
-	return f.Backlog(max(from, f.l.StartOffset()), min(to, f.LastStableOffset()), true)
+	from = max(from, f.l.StartOffset())
+	to = min(to, f.LastStableOffset())
+	if from >= to {
+		return 0, kafka.NoTimestamp, nil
+	}
+	records, first, err = f.Backlog(from, to, true)
+	if err != nil {
+		records = to - from
+	}
+	return records, first, err
 }

@@ -106,6 +106,21 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
 	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
+func (h queueHost) Space() queue.Space {
+	o := &h.b.o
+	if o.MinFree <= 0 || o.ReadOnly {
+		return queue.SpaceAmple
+	}
+	free, _, err := o.FS.Free(o.Dir)
+	switch {
+	case err != nil || free >= o.MinFree:
+		return queue.SpaceAmple
+	case free >= o.MinFree/4:
+		return queue.SpaceInReserve
+	}
+	return queue.SpaceExhausted
+}
+
 func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register func()) error {
 	b := h.b
 	if err := b.beginWriteCall(); err != nil {

@@ -19,6 +19,8 @@ type Reader struct {
 	From        int64        // it needs all records from here on
 	Open, Dead  []meta.Range // and a queue these earlier ones
 	Uncommitted bool         // the group has no offset in the partition
+
+	spans int64 // see queue.Unfinished
 }
 
 // String names the reader for a message.
@@ -125,7 +127,7 @@ func (r Readers) Of(p *Partition) ([]Reader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("queue %s: %w", kafka.Printable(q.Name()), err)
 		}
-		all = append(all, Reader{Name: q.Name(), Queue: q, From: u.Next, Open: u.Open, Dead: u.Dead})
+		all = append(all, Reader{Name: q.Name(), Queue: q, From: u.Next, Open: u.Open, Dead: u.Dead, spans: u.Spans})
 	}
 	slices.SortFunc(all, func(a, b Reader) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Name, b.Name)) })
 	return all, nil

@@ -59,8 +59,7 @@ func (s *sweepState) isQuiet(end, from int64) bool {
 func (s *sweepState) rest(readers []Reader, freed bool) {
 	var jobs int64
 	for _, r := range readers {
-		open, dead := r.Jobs()
-		jobs += open + dead
+		jobs += r.spans
 	}
 	each := restAfterNothing
 	if freed {

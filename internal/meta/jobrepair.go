@@ -6,37 +6,16 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
 )
 
-// A book's keys are true only together: a run counts a job of the book as finished, and an index needs its job. So a
-// repair does not mend a book that has lost keys. It leaves a mark, at which the queue drops its state in that partition
+// The keys of a job table are true only together: an offset without a job is finished, and an index needs its job. So a
+// repair does not mend a table that has lost keys. It leaves a mark, at which the queue drops its state in that partition
 // and goes back to an offset below all its jobs. That repeats work and loses none.
 
-// checkJobKey returns an error if a key of spaceJobs does not decode.
-func checkJobKey(k, v []byte) (err error) {
-	if len(k) <= partitionPrefix || len(k) <= partitionPrefix+1+int(k[partitionPrefix]) {
-		return corrupt("job", k)
-	}
-	isID := int32(binary.BigEndian.Uint32(k[partitionPrefix-4:])) == allPartitions
-	suffix := k[partitionPrefix+1+int(k[partitionPrefix]):]
-	switch kind := suffix[0]; {
-	case isID && kind == kindOwner:
-		_, err = decodeIDOwner(v)
-	case isID:
-	case kind == kindLine:
-		_, err = decodeLine(v)
-	case kind == kindLostJobs:
-		_, err = getInt64("mark of lost jobs", v)
-	case Index(kind) == ByOffset:
-		_, err = decodeJob(0, v)
-	default:
-		_, err = decodeEntry(string(suffix))
-	}
-	return err
-}
-
-// JobsLost reports whether a repair has marked the queue's book in p, and returns the offset to go back to. Clearing the
-// book removes the mark.
+// JobsLost reports whether a repair has marked the queue's job table in p, and returns the offset to go back to. Clearing the
+// table removes the mark.
 func (s *Store) JobsLost(p PartitionID, queue string) (from int64, lost bool, err error) {
 	err = s.readIsolating(func(db *pebble.DB) (err error) {
 		lost, err = getFrom(db, append(p.jobsPrefix(queue), kindLostJobs), func(v []byte) (err error) {
@@ -67,7 +46,7 @@ func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
 				continue
 			}
 			end := nameAt + 1 + int(k[nameAt])
-			if p.Partition != allPartitions {
+			if p.Partition != jobtable.AllPartitions {
 				places[queuePlace{p, string(k[nameAt+1 : end])}] = true
 			}
 			ok = it.SeekGE(prefixEnd(k[:end]))
@@ -75,7 +54,7 @@ func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
 	})
 }
 
-// markLostJobs marks the books that may have lost keys, or whose runs or ids may have.
+// markLostJobs marks the job tables that may have lost keys, or whose floors, ids or deltas may have.
 func (r *Repair) markLostJobs() error {
 	withJobs := map[queuePlace]bool{}
 	all := map[queuePlace]bool{}
@@ -91,7 +70,7 @@ func (r *Repair) markLostJobs() error {
 	for place := range all {
 		floorKey := place.partition.floorKey(place.queue)
 		jobs := place.partition.jobsPrefix(place.queue)
-		ids := PartitionID{place.partition.Topic, allPartitions}.jobsPrefix(place.queue)
+		ids := PartitionID{place.partition.Topic, jobtable.AllPartitions}.jobsPrefix(place.queue)
 		isDamaged := func(prefix []byte) bool { return r.damage.find(prefixSpan(prefix...)) != nil }
 		if !slices.ContainsFunc([][]byte{floorKey, jobs, ids}, isDamaged) {
 			continue

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
 )
 
 // The state of queues has a key space of its own, so that scans of committed offsets do not walk over it.
@@ -170,7 +172,7 @@ func (b *Batch) DeleteQueueState(p PartitionID, queue string) { b.deletePrefix(p
 
 // DeleteQueueTopic adds the removal of all that a queue knows of a topic to the batch.
 func (b *Batch) DeleteQueueTopic(topic TopicID, partitions int, queue string) {
-	b.deletePrefix(PartitionID{topic, allPartitions}.jobsPrefix(queue))
+	b.deletePrefix(PartitionID{topic, jobtable.AllPartitions}.jobsPrefix(queue))
 	for n := range int32(partitions) {
 		p := PartitionID{topic, n}
 		b.DeleteQueueState(p, queue)
@@ -198,7 +200,7 @@ func (s *Store) eachPrefix(space []byte, n int, fn func(it *pebble.Iterator, pre
 	})
 }
 
-// RecordState is the state of a record in a queue. The numbers are stored.
+// RecordState is the state of a record in a run. The numbers are stored.
 type RecordState uint8
 
 const (
@@ -206,11 +208,11 @@ const (
 	Available RecordState = iota
 	// InWork records have a lease. In a store that has just been opened, they had one at a crash.
 	InWork
-	// Finished records are accepted, gone, or in the JobBook. Offsets that hold nothing to deliver are finished too.
+	// Finished records are accepted, gone, or in the job table. Offsets that hold nothing to deliver are finished too.
 	Finished
-	// Dying is JobDying in a run of a release without a JobBook.
+	// Dying records wait for their copies in the dead-letter topic.
 	Dying
-	// Dead is JobDead in such a run.
+	// Dead records have been given up.
 	Dead
 )
 
@@ -224,7 +226,8 @@ type RecordStatus struct {
 	Reason   string
 }
 
-// QueueRun is the neighbouring offsets [From, To), which have the same status.
+// QueueRun is the neighbouring offsets [From, To), which have the same status. Earlier releases wrote runs. A queue
+// moves them into its job table when it loads them.
 type QueueRun struct {
 	From, To int64
 	RecordStatus
@@ -234,15 +237,15 @@ type QueueRun struct {
 type QueueFloor struct {
 	Offset  int64 // everything below is finished
 	Cleaned int64 // the cleaner point when the queue began: gaps below it may be older than the queue
-	// Jobs is nil if the JobBook is empty. A release that does not know it fails to decode the floor, and so does not
-	// take the book's jobs for finished.
-	Jobs *JobSummary
+	// Jobs is nil if the job table is empty. A release that does not know its form fails to decode the floor, and so does
+	// not take the table's jobs for finished.
+	Jobs *jobtable.Summary
 }
 
-// RunsFrom returns the offset at which the runs begin.
-func (f QueueFloor) RunsFrom() int64 {
+// Next returns the offset from which the job table knows nothing of the records. The runs begin there.
+func (f QueueFloor) Next() int64 {
 	if f.Jobs != nil {
-		return f.Jobs.RunsFrom
+		return f.Jobs.Next
 	}
 	return f.Offset
 }
@@ -264,7 +267,7 @@ func (p PartitionID) runKey(queue string, from int64) []byte {
 func (f QueueFloor) encode() []byte {
 	v := binary.BigEndian.AppendUint64(putInt64(f.Offset), uint64(f.Cleaned))
 	if f.Jobs != nil {
-		v = f.Jobs.appendTo(v)
+		v = f.Jobs.AppendTo(v)
 	}
 	return v
 }
@@ -278,9 +281,9 @@ func decodeQueueFloor(v []byte) (f QueueFloor, ok bool) {
 	f = QueueFloor{Offset: int64(binary.BigEndian.Uint64(v)), Cleaned: int64(binary.BigEndian.Uint64(v[8:]))}
 	ok = true
 	if len(v) > floorLength {
-		f.Jobs, ok = decodeJobSummary(v[floorLength:])
+		f.Jobs, ok = jobtable.DecodeSummary(v[floorLength:])
 	}
-	if !ok || f.Offset < 0 || f.Cleaned < 0 || f.RunsFrom() < f.Offset {
+	if !ok || f.Offset < 0 || f.Cleaned < 0 || f.Next() < f.Offset {
 		return QueueFloor{}, false
 	}
 	return f, true
@@ -379,18 +382,18 @@ func (b *Batch) DeleteQueueRun(p PartitionID, queue string, from int64) {
 }
 
 // ClampQueues durably drops what queues know of p's offsets from end on. It returns the queues that it has changed,
-// with the offset that each had reached. A queue that finds jobs beyond its runs drops those itself.
+// with the offset that each had reached. A queue that finds jobs beyond Next drops those itself.
 func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64, err error) {
 	b, reached := s.NewBatch(), map[string]int64{}
 	err = s.scan(p.queuePrefix(0), func(k, v []byte) error {
 		e, err := decodeQueueEntry(k, v)
-		to := max(e.floor.RunsFrom(), e.run.To)
+		to := max(e.floor.Next(), e.run.To)
 		switch {
 		case err != nil || to <= end: // a bad value stops its queue, not the partition
 			return nil
 		case e.isFloor:
 			if e.floor.Jobs != nil {
-				e.floor.Jobs.RunsFrom = end
+				e.floor.Jobs.Next = end
 			}
 			b.SetQueueFloor(p, e.queue, QueueFloor{min(end, e.floor.Offset), min(end, e.floor.Cleaned), e.floor.Jobs})
 		case e.run.From < end:

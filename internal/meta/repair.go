@@ -216,7 +216,7 @@ func (r *Repair) QueueSettings() bool { return r.damage.find(prefixSpan(spaceQue
 
 // Queues proposes values for the keys of queues, and reports whether any may be lost. Older settings are kept. So are
 // older floors and finished runs, which stay true. The records of all other lost runs are available again. For a queue
-// with a JobBook, see markLostJobs.
+// with a job table, see markLostJobs.
 func (r *Repair) Queues() (lost bool, err error) {
 	for _, space := range []byte{spaceQueue, spaceQueueState} {
 		lost = lost || r.damage.find(prefixSpan(space)) != nil

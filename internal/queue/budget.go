@@ -1,16 +1,42 @@
 package queue
 
-// Each holder of Queue.mu has a budget for work that hands out no job. So a round or a call keeps the lock for a few
-// milliseconds at most, however many jobs come due at once or have to be passed over.
-const (
-	fullBudget = 8192
-	// glanceBudget is for Describe, which monitoring calls.
-	glanceBudget = 512
+import "github.com/runnelmq/runnel/internal/jobtable"
 
-	plainCost = 1  // of a plain record that is read ahead
-	jobCost   = 16 // of a change in the book
+// Limits bound the memory of the queues, and how long one holds its lock. They change no result, only when it comes.
+type Limits struct {
+	Table jobtable.Limits
+	// Budget is the work that a holder of a queue's lock may do without handing out a job; see recordCost.
+	Budget int
+	// Chunk is the number of spans that are read from a table at a time.
+	Chunk int
+	// CacheBytes is for the batches that all queues of an engine keep in memory.
+	CacheBytes int
+	// Credit is the number of records with an id or a due time by which producers may be ahead of an open queue.
+	Credit int64
+}
+
+// DefaultLimits keep a lock for some milliseconds, however many jobs come at once.
+var DefaultLimits = Limits{
+	Table: jobtable.DefaultLimits, Budget: 1024 * jobCost, Chunk: 256, CacheBytes: 32 << 20, Credit: 2048,
+}
+
+// TinyLimits returns limits of about that size, for tests. A short history then goes the ways of a long backlog.
+func TinyLimits(size int) Limits {
+	return Limits{
+		Table:  jobtable.Limits{HeadLength: size, YoungKeys: 4 * size, DeltaBytes: 64 * size},
+		Budget: size, Chunk: size, CacheBytes: size, Credit: int64(size),
+	}
+}
+
+// The costs that count against a budget.
+const (
+	recordCost   = 1   // of a record that becomes part of a span
+	jobCost      = 128 // of a change in a table
+	bytesPerCost = 64  // of a batch that is read
 )
 
 func (q *Queue) spend(cost int) { q.budget -= cost }
 
-func (q *Queue) hasBudget() bool { return q.budget > 0 && q.readBytes < maxReadBytes }
+func (q *Queue) hasBudget() bool { return q.budget > 0 }
+
+func (q *Queue) renewBudget() { q.budget = q.limits.Budget }

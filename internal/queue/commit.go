@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -12,6 +13,9 @@ import (
 
 // commitDelay is how long a change that no caller waits for may wait to share the sync of the next attempt.
 const commitDelay = 2 * time.Millisecond
+
+// lazyCommitDelay is commitDelay for classifying and maintenance. The next process would come to the same results.
+const lazyCommitDelay = 100 * time.Millisecond
 
 // Commit is one synced write of a queue's changes.
 type Commit struct {
@@ -64,6 +68,18 @@ func (q *Queue) commitOfAllChanges() (*Commit, error) {
 
 func (q *Queue) hasUnsaved() bool { return len(q.unsaved) > 0 || q.settingsUnsaved }
 
+func (q *Queue) markUnsaved(t *topic) {
+	if !t.unsaved {
+		t.unsaved = true
+		q.unsaved = append(q.unsaved, t)
+	}
+}
+
+// hasFullTopic reports whether so much is in memory that it should be stored at once.
+func (q *Queue) hasFullTopic() bool {
+	return slices.ContainsFunc(q.unsaved, func(t *topic) bool { return !t.dropped && t.jobs.IsFull() })
+}
+
 // commitWithin returns the next commit, and has it begin after d at the latest.
 func (q *Queue) commitWithin(d time.Duration) *Commit {
 	if q.nextCommit == nil {
@@ -73,10 +89,13 @@ func (q *Queue) commitWithin(d time.Duration) *Commit {
 	case d == 0:
 		q.commitAt = time.Now()
 		q.wake()
-	case q.commitAt.IsZero():
+	case q.commitAt.IsZero() || d < q.commitDelay && q.storeFailure.err == nil:
 		q.commitAt = time.Now().Add(d)
 		q.clock.schedule(&q.commitTimer, d)
+	default:
+		return q.nextCommit
 	}
+	q.commitDelay = d
 	return q.nextCommit
 }
 
@@ -127,12 +146,11 @@ func (q *Queue) write() error {
 		return err
 	}
 	b := q.store.NewBatch()
-	needed := q.stagedEnds()
 	staged := q.stage(b)
 	q.counts.Syncs++
 
 	q.unlock()
-	err := precede(b, needed)
+	err := precede(b, staged.ends)
 	if err == nil {
 		err = b.Commit(true)
 	}
@@ -142,11 +160,6 @@ func (q *Queue) write() error {
 		return err
 	}
 	staged.saved(q)
-	for _, end := range needed {
-		if end.partition.staged == end.upTo {
-			end.partition.staged = 0
-		}
-	}
 	return nil
 }
 
@@ -154,16 +167,6 @@ func (q *Queue) write() error {
 type logEnd struct {
 	partition *partition
 	upTo      int64
-}
-
-// stagedEnds returns the records that the unsaved changes may refer to, and that are not known to be durable.
-func (q *Queue) stagedEnds() (ends []logEnd) {
-	for _, p := range q.unsaved {
-		if p.staged > 0 && !p.deleted {
-			ends = append(ends, logEnd{p, p.staged})
-		}
-	}
-	return ends
 }
 
 // precede makes sure that the logs are durable no later than b.
@@ -182,21 +185,14 @@ func precede(b *meta.Batch, ends []logEnd) error {
 type stagedChanges struct {
 	settings      bool
 	removedTopics int // the first of Queue.removedTopics
-	ids           map[*meta.JobIDs]struct{}
-	partitions    []stagedPartition
-}
-
-type stagedPartition struct {
-	*partition
-	runKeys  map[int64]bool
-	replaced bool // its stored runs are deleted
+	topics        []*topic
+	withoutRuns   []*partition // their stored runs are deleted
+	ends          []logEnd     // the records that the changes may refer to, and that are not known to be durable
 }
 
 // stage adds all changes to b.
-func (q *Queue) stage(b *meta.Batch) stagedChanges {
-	staged := stagedChanges{
-		settings: q.settingsUnsaved, removedTopics: len(q.removedTopics), ids: map[*meta.JobIDs]struct{}{},
-	}
+func (q *Queue) stage(b *meta.Batch) *stagedChanges {
+	staged := &stagedChanges{settings: q.settingsUnsaved, removedTopics: len(q.removedTopics)}
 	if staged.settings {
 		b.SetQueue(q.name, q.settings)
 	}
@@ -205,59 +201,67 @@ func (q *Queue) stage(b *meta.Batch) stagedChanges {
 	}
 
 	q.begin()
-	for _, p := range q.unsaved {
-		p.unsaved = false
-		if !p.deleted {
-			staged.partitions = append(staged.partitions, p.stage(b))
-			staged.ids[p.topic.ids] = struct{}{}
+	for _, t := range q.unsaved {
+		t.unsaved = false
+		if t.dropped {
+			continue
+		}
+		if t.jobs.IsFull() {
+			q.spaceHoldsUntil = 0
+		}
+		staged.topics = append(staged.topics, t)
+		for _, table := range b.StageJobs(t.jobs) {
+			t.partitions[table.Partition()].stageFloor(b, staged)
 		}
 	}
-	for ids := range staged.ids {
-		ids.Stage(b)
-	}
-	q.unsaved = nil
+	q.unsaved = q.unsaved[:0]
 	q.settingsUnsaved = false
 	return staged
 }
 
-func (p *partition) stage(b *meta.Batch) stagedPartition {
+func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {
 	q := p.queue
-	staged := stagedPartition{partition: p, replaced: p.replacesState}
-	p.replacesState = false
-	if staged.replaced {
+	if p.hasStoredRuns {
+		p.hasStoredRuns = false
 		b.DeleteQueueState(p.id, q.name)
+		staged.withoutRuns = append(staged.withoutRuns, p)
+	}
+	if p.staged > 0 {
+		staged.ends = append(staged.ends, logEnd{p, p.staged})
 	}
 
-	// The floor is written even if it has not moved. Each new table then overlaps the older ones, so pebble merges
-	// them and drops the tombstones. A table without overlap it would only move down.
-	floor := meta.QueueFloor{Offset: p.runs.floor, Cleaned: p.cleanedBefore}
-	if !p.book.IsEmpty() {
-		floor.Jobs = &meta.JobSummary{RunsFrom: p.runs.floor, PerKey: p.perKey, Steady: p.steady(), Wall: q.now.wall}
+	floor := meta.QueueFloor{Cleaned: p.cleanedBefore, Jobs: p.table.Summary()}
+	floor.Offset, _ = p.table.Floor() // after an error it is only lower than it could be
+	if floor.Jobs != nil {
+		floor.Jobs.PerKey = p.perKey
+		floor.Jobs.Steady = p.steady()
+		floor.Jobs.Wall = q.now.wall
+		floor.Jobs.Event = q.arrivals.event
 	}
-	b.SetQueueFloor(p.id, q.name, p.book.Stage(b, floor))
-	staged.runKeys = p.runs.takeChanges(
-		func(r meta.QueueRun) { b.SetQueueRun(p.id, q.name, r) },
-		func(from int64) { b.DeleteQueueRun(p.id, q.name, from) })
-	return staged
+	b.SetQueueFloor(p.id, q.name, floor)
 }
 
 // saved follows a commit that has succeeded.
 func (s *stagedChanges) saved(q *Queue) {
 	q.removedTopics = q.removedTopics[s.removedTopics:]
-	for ids := range s.ids {
-		ids.Saved()
+	for _, t := range s.topics {
+		t.jobs.Saved()
 	}
-	for _, p := range s.partitions {
-		p.book.Saved()
+	for _, end := range s.ends {
+		if end.partition.staged == end.upTo {
+			end.partition.staged = 0
+		}
 	}
 }
 
 // undo follows one that has failed, and marks its changes as unsaved again.
 func (s *stagedChanges) undo(q *Queue) {
 	q.settingsUnsaved = q.settingsUnsaved || s.settings
-	for _, p := range s.partitions {
-		p.replacesState = p.replacesState || p.replaced
-		p.runs.markUnsaved(p.runKeys)
-		p.markUnsaved()
+	for _, t := range s.topics {
+		t.jobs.Failed()
+		q.markUnsaved(t)
+	}
+	for _, p := range s.withoutRuns {
+		p.hasStoredRuns = true
 	}
 }

@@ -72,6 +72,6 @@ func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 		kit.Check(f, err)
 		kit.Eq(f, "floor", floor.Offset, 10)
 		kit.Eq(f, "runs", len(runs), 0)
-		kit.Eq(f, "runs begin at", floor.RunsFrom(), 100)
+		kit.Eq(f, "runs begin at", floor.Next(), 100)
 	})
 }

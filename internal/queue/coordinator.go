@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -32,28 +33,41 @@ type Host interface {
 	Claim(name, fromGroup string, settings meta.Queue, register func()) error
 	// Copy appends records to a topic, waits until they are durable, and returns a result for each.
 	Copy(topic string, copies []Copy) []error
+	// Space says how full the disk is.
+	Space() Space
+}
+
+// Bounds are the offsets of a log at one moment.
+type Bounds struct {
+	Start, Durable, Stable, End int64 // Stable is the last stable offset
+	OpenedAt                    int64 // the end when this process first opened the log
+	Epoch                       int32 // the leader epoch of the records that are appended now
 }
 
 // Log is a queue's view of one partition. Sync and Count may run at the same time as other calls.
 type Log interface {
-	// Bounds opens the log if needed, and returns its start, its durable end and its last stable offset.
-	Bounds() (start, durable, stable int64, err error)
+	// Bounds opens the log if needed, and returns its bounds.
+	Bounds() (Bounds, error)
+	// OpenTxns returns the transactions that are open. Bounds must have succeeded.
+	OpenTxns() []jobtable.OpenTxn
 	// Read returns a checked and decompressed copy of the batch that holds offset, and the offset after it. The batch
 	// is nil if [offset, next) holds nothing to deliver. Bounds must have succeeded, and offset must be below limit.
+	// At or above the last stable offset, it also returns the batches of open transactions.
 	Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error)
 	// SweptBefore returns the offset below which records may have left the log because all its readers had finished
 	// them. Bounds must have succeeded.
 	SweptBefore() int64
 	// Release frees the segment that Read holds.
 	Release()
-	// Watch turns on or off that wake is called, under any lock, when the bounds move.
+	// Watch turns on or off that wake is called, under any lock, when the bounds move. It is idempotent.
 	Watch(on bool)
 	// Sync waits until the log is durable up to the offset.
 	Sync(upTo int64) error
 	// Precede reports whether the log will be durable up to the offset no later than a batch that has the condition.
 	// Those records then keep their offsets, even if the log fails.
 	Precede(upTo int64) (condition meta.Condition, ok bool)
-	// Count returns the number of committed records in [from, to) and the first one's timestamp in ms.
+	// Count returns the number of committed records in [from, to) and the first one's timestamp in ms. It leaves out
+	// those from the last stable offset on. With an error, the number is an upper bound.
 	Count(from, to int64) (records, first int64, err error)
 }
 
@@ -76,11 +90,15 @@ type Options struct {
 type Coordinator struct {
 	options Options
 	clock   clock
+	beganAt int64 // wall clock in ms
+	cache   batchCache
+	tasks   [allTasks + 1][]task
 	admin   chan struct{} // a lock, held to create, delete and close queues
 	mu      struct {
 		sync.Mutex
 		queues  map[string]*Queue
-		byTopic map[string]map[string]*Queue // by the name of a topic that they work on, then by their own
+		byTopic map[string][]*Queue // by the name of a topic that they work on; a list is never changed
+		limits  Limits
 		closed  bool
 	}
 }
@@ -90,8 +108,46 @@ func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{options: o, admin: make(chan struct{}, 1)}
 	c.clock = clock{began: time.Now(), wall: o.Now, wheel: o.Wheel, wallIsSteady: o.NowIsSteady}
 	c.mu.queues = map[string]*Queue{}
-	c.mu.byTopic = map[string]map[string]*Queue{}
+	c.mu.byTopic = map[string][]*Queue{}
+	c.mu.limits = DefaultLimits
+	c.beganAt = o.Now()
+	c.cache.init(DefaultLimits.CacheBytes)
+	for set := range c.tasks {
+		c.tasks[set] = taskSet(set).tasks()
+	}
 	return c, c.loadQueues()
+}
+
+// Start follows the loading of the topics, and precedes the first append. A queue that may remember ids has to know when
+// records arrive, even if it is not open.
+func (c *Coordinator) Start() {
+	for _, q := range c.Queues() {
+		if settings, _ := q.Use(); settings.DedupWindow > 0 && !c.options.ReadOnly && q.lock() == nil {
+			q.setWatch(true)
+			q.unlock()
+		}
+	}
+}
+
+// SetLimits is for tests. It must precede the first use of a queue.
+func (c *Coordinator) SetLimits(limits Limits) {
+	c.mu.Lock()
+	c.mu.limits = limits
+	c.mu.Unlock()
+	c.cache.mu.Lock()
+	c.cache.limit = limits.CacheBytes
+	c.cache.mu.Unlock()
+	for _, q := range c.Queues() {
+		q.mu.Lock()
+		q.limits = limits
+		q.mu.Unlock()
+	}
+}
+
+func (c *Coordinator) limits() Limits {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.limits
 }
 
 // loadQueues adds the stored queues that are not known yet.
@@ -120,10 +176,7 @@ func (c *Coordinator) follow(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, topic := range topics {
-		if c.mu.byTopic[topic] == nil {
-			c.mu.byTopic[topic] = map[string]*Queue{}
-		}
-		c.mu.byTopic[topic][q.name] = q
+		c.mu.byTopic[topic] = append(c.othersOf(topic, q), q)
 	}
 }
 
@@ -132,11 +185,16 @@ func (c *Coordinator) unfollow(q *Queue, topics []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, topic := range topics {
-		delete(c.mu.byTopic[topic], q.name)
+		c.mu.byTopic[topic] = c.othersOf(topic, q)
 		if len(c.mu.byTopic[topic]) == 0 {
 			delete(c.mu.byTopic, topic)
 		}
 	}
+}
+
+// othersOf returns a new list of a topic's queues, without those of q's name. c.mu is held.
+func (c *Coordinator) othersOf(topic string, q *Queue) []*Queue {
+	return slices.DeleteFunc(slices.Clone(c.mu.byTopic[topic]), func(other *Queue) bool { return other.name == q.name })
 }
 
 // remove forgets a queue that has stopped.
@@ -147,11 +205,12 @@ func (c *Coordinator) remove(q *Queue) {
 	delete(c.mu.queues, q.name)
 }
 
-// QueuesOf returns the queues that work on a topic, in no order. It may be called under any lock.
+// QueuesOf returns the queues that work on a topic, in no order. The list must not be changed. It may be called under
+// any lock.
 func (c *Coordinator) QueuesOf(topic string) []*Queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Collect(maps.Values(c.mu.byTopic[topic]))
+	return c.mu.byTopic[topic]
 }
 
 // Queue returns the queue of that name, or nil.
@@ -264,7 +323,7 @@ func (c *Coordinator) TopicChanged(topic string) {
 	for _, q := range c.QueuesOf(topic) {
 		q.post(func(in *inbox) bool {
 			in.topicsChanged = true
-			return in.running // an idle queue applies its inbox at the next call
+			return in.running || in.isWatching // any other queue applies its inbox at the next call
 		})
 	}
 }

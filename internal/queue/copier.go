@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // Copy is a record for a dead-letter topic.
@@ -49,7 +50,7 @@ func (job *Job) deadLetter(queue string) Copy {
 // copyFrom has the copier look at p. The copier is a goroutine of its own, so that deliveries do not wait for the
 // dead-letter topic.
 func (q *Queue) copyFrom(p *partition) {
-	p.enlist(&q.dying, &p.dying)
+	p.enlist(&q.copying, &p.copying)
 	if q.copyStepDone == nil && q.stopped == nil && !q.readOnly {
 		q.copyStepDone = make(chan struct{})
 		q.goroutines.Go(q.runCopier)
@@ -78,7 +79,7 @@ func (q *Queue) hurryCopier() {
 	}
 }
 
-// copyStep copies some dying records with one sync, and reports whether there may be more.
+// copyStep copies some records with one sync, and reports whether there may be more.
 func (q *Queue) copyStep() (more bool) {
 	q.mu.Lock()
 	defer q.unlock()
@@ -86,22 +87,22 @@ func (q *Queue) copyStep() (more bool) {
 	defer close(thisStep)
 
 	q.begin()
-	dying := q.takeDying()
-	if len(q.dying) > 0 {
+	jobs := q.takeDueCopies()
+	if len(q.copying) > 0 {
 		q.hurryCopier() // the step is full, so no pause follows
 	}
 	topic := q.settings.DeadLetter
-	errs := q.writeCopies(topic, dying)
+	errs := q.writeCopies(topic, jobs)
 	q.begin()
-	for i := range dying {
-		dying[i].endCopy(topic, errs[i])
+	for i := range jobs {
+		jobs[i].endCopy(topic, errs[i])
 	}
 	if q.hasUnsaved() {
 		q.commitWithin(commitDelay)
 	}
 
 	// Callers that wait for this step wake up after the next one has its channel, or nil says that none follows.
-	more = len(dying)+len(q.dying) > 0 && q.stopped == nil
+	more = len(jobs)+len(q.copying) > 0 && q.stopped == nil
 	q.copyStepDone = nil
 	if more {
 		q.copyStepDone = make(chan struct{})
@@ -111,65 +112,68 @@ func (q *Queue) copyStep() (more bool) {
 
 // writeCopies durably appends the records to the dead-letter topic, and returns a result for each. It releases mu
 // meanwhile. If the queue has no such topic any more, they need no copy.
-func (q *Queue) writeCopies(topic string, dying []Job) []error {
-	if topic == "" || len(dying) == 0 {
-		return make([]error, len(dying))
+func (q *Queue) writeCopies(topic string, jobs []Job) []error {
+	if topic == "" || len(jobs) == 0 {
+		return make([]error, len(jobs))
 	}
 	q.unlock()
 	defer q.mu.Lock()
 
-	copies := make([]Copy, len(dying))
-	for i := range dying {
-		copies[i] = dying[i].deadLetter(q.name)
+	copies := make([]Copy, len(jobs))
+	for i := range jobs {
+		copies[i] = jobs[i].deadLetter(q.name)
 	}
 	return q.host.Copy(topic, copies)
 }
 
-// endCopy makes a dying job dead, unless its copy has failed and another try may succeed.
+// endCopy records the result of a job's copy.
 func (job *Job) endCopy(topic string, copyErr error) {
 	p := job.partition
-	unchanged, err := job.isUnchanged()
-	if err != nil {
+	span, ok, err := job.stillDead()
+	if !ok || span.State == jobtable.Dead { // it has been cancelled or brought back, or has left the log
 		p.failCopier(err)
-	}
-	if !unchanged {
-		return // it has been cancelled, or has left the log
-	}
-
-	dead := job.Status
-	switch {
-	case errors.Is(copyErr, kafka.ErrRecordTooLarge) || errors.Is(copyErr, kafka.ErrInvalidRecord):
-		note := shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), MaxReason/2)
-		dead.Reason = shorten(dead.Reason, MaxReason-len(note)) + note
-	case copyErr != nil:
-		p.retryCopy(job.Status, fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", p.tp, dead.Offset,
-			topic, kafka.Certain(copyErr)))
 		return
 	}
-	p.setDead(job.Status, dead)
-	if p.book.Count(meta.JobDying) == 0 {
+
+	e := event{kind: copied}
+	switch {
+	case errors.Is(copyErr, kafka.ErrRecordTooLarge) || errors.Is(copyErr, kafka.ErrInvalidRecord):
+		e.reason = shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), MaxReason/2)
+	case copyErr != nil:
+		e = p.copyFailedEvent(fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", p.tp, job.Status.Offset,
+			topic, kafka.Certain(copyErr)))
+	}
+	_, err = p.apply(span, span.Cut(job.Status.Offset, job.Status.End()), e)
+	p.failCopier(err)
+	if p.copiesOwed() == 0 {
 		p.copyFailure = fault{}
 	} else {
-		p.enlist(&p.queue.dying, &p.dying)
+		p.enlist(&p.queue.copying, &p.copying) // the next step sets its timer
 	}
 }
 
-// retryCopy leaves the job dying, and makes its copy due again after the partition's backoff.
-func (p *partition) retryCopy(old meta.Job, err error) {
+// copiesOwed returns the number of jobs that lack their copy.
+func (p *partition) copiesOwed() int64 {
+	return p.table.Count(jobtable.CopyPending.Index()) + p.table.Count(jobtable.CopyFailed.Index())
+}
+
+// copyFailedEvent returns the event that makes a job's copy due again after the partition's backoff.
+func (p *partition) copyFailedEvent(err error) event {
 	q := p.queue
 	first := p.copyFailure.note(err, q.now.elapsed)
 	if first {
 		q.logger.Error("cannot write dead letter; will retry", "queue", q.name, "error", err)
 	}
-	job := old
-	job.RetryAt = max(p.copyFailure.retryAt+p.steadyShift, 1)
-	p.put(old, job) // the next step sets its timer
+	return event{kind: copyFailed, retryAt: p.copyFailure.retryAt + p.steadyShift}
 }
 
-// failCopier has the copier come back after a read of the book has failed, also if the queue is not open.
+// failCopier has the copier come back after a read of the table has failed, also if the queue is not open. It does nothing
+// without an error.
 func (p *partition) failCopier(err error) {
-	p.failBook(err)
-	p.wakeAt(p.bookFailure.retryAt)
+	if err != nil {
+		p.failTable(err)
+		p.wakeAt(p.tableFailure.retryAt)
+	}
 }
 
 // Limits of one copy step. The bytes are those of keys and values.
@@ -178,79 +182,80 @@ const (
 	maxCopyBytes   = 4 << 20
 )
 
-// takeDying reads the jobs whose copy is due. A partition that has more comes last in the next step.
-func (q *Queue) takeDying() (taken []Job) {
-	bytes := 0
-	hasRoom := func() bool {
-		return len(taken) == 0 || len(taken) < maxCopyRecords && bytes < maxCopyBytes && q.readBytes < maxReadBytes
-	}
-	for turns := len(q.dying); turns > 0 && hasRoom(); turns-- {
-		p := q.dying[0]
-		q.dying = q.dying[1:]
-		p.dying = false
+// copyBatch is the jobs of one copy step, with their records.
+type copyBatch struct {
+	queue *Queue
+	jobs  []Job
+	bytes int
+}
+
+func (c *copyBatch) hasRoom() bool {
+	return len(c.jobs) == 0 || len(c.jobs) < maxCopyRecords && c.bytes < maxCopyBytes && c.queue.readBytes < maxReadBytes
+}
+
+// takeDueCopies reads the jobs whose copy is due. A partition that has more comes last in the next step.
+func (q *Queue) takeDueCopies() []Job {
+	c := copyBatch{queue: q}
+	for turns := len(q.copying); turns > 0 && c.hasRoom(); turns-- {
+		p := q.copying[0]
+		q.copying = q.copying[1:]
+		p.copying = false
 		if p.deleted || !p.refresh() {
 			continue
 		}
-
-		entries, err := p.book.Entries(meta.JobDying, meta.FirstEntry, maxCopyRecords)
-		for i := 0; i < len(entries) && err == nil; i++ {
-			if entries[i].At > max(p.steady(), 0) {
-				p.wakeAt(entries[i].At - p.steadyShift)
-				break
-			}
-			if !hasRoom() || i == maxCopyRecords-1 {
-				p.enlist(&q.dying, &p.dying)
-				break
-			}
-			var job Job
-			job, err = p.readDying(entries[i])
-			if job.partition != nil {
-				taken = append(taken, job)
-				bytes += len(job.Record.Key) + len(job.Record.Value)
-			}
-		}
-		if err != nil {
-			p.failCopier(err)
-		}
+		p.failCopier(cmp.Or(c.addDue(p, jobtable.CopyPending), c.addDue(p, jobtable.CopyFailed)))
 		p.reportRemoved()
 	}
-	return taken
+	return c.jobs
 }
 
-// readDying returns a dying job with its record, or the zero Job if that has left the log or is damaged.
-func (p *partition) readDying(e meta.Entry) (Job, error) {
-	status, err := p.book.JobOf(meta.JobDying, e)
-	if err != nil {
-		return Job{}, err
+// addDue adds the first job of each span in a state, as far as its copy is due.
+func (c *copyBatch) addDue(p *partition, state jobtable.State) error {
+	spans, err := p.table.Scan(state.Index(), jobtable.Start, maxCopyRecords)
+	for _, span := range spans {
+		if state == jobtable.CopyFailed && span.RetryAt > p.steady() {
+			p.wakeAt(span.RetryAt - p.steadyShift)
+			break
+		}
+		if !c.hasRoom() {
+			p.enlist(&c.queue.copying, &p.copying)
+			break
+		}
+
+		rec, ok, gap, err := p.recordAt(span.Offset)
+		switch {
+		case damageEnd(span.Offset, err) > span.Offset:
+			_, err = p.apply(span, span.First(), p.copyFailedEvent(err))
+		case err == nil && !ok:
+			err = p.dropRecords(span, span.Offset, gap.end, !gap.wasDamaged)
+		case err == nil:
+			c.jobs = append(c.jobs, Job{TopicPartition: p.tp, Record: rec, Status: span.First(), partition: p})
+			c.bytes += len(rec.Key) + len(rec.Value)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		p.enlist(&c.queue.copying, &p.copying) // for the rest of the span, or for its timer
 	}
-	rec, ok, err := p.recordOf(status)
-	if isDamage(e.Offset, err) {
-		p.retryCopy(status, err)
-		return Job{}, nil
-	}
-	if !ok {
-		return Job{}, err
-	}
-	return Job{Record: rec, Status: status, partition: p}, nil
+	return err
 }
 
-// AwaitCopies waits until the copier has tried the records of these answers that are dying. It returns the error of
-// one that is not dead yet.
+// AwaitCopies waits until the copier has tried the records of these answers that need a copy. It returns the error of one
+// that still lacks it.
 func (q *Queue) AwaitCopies(ctx context.Context, answers []Answer) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(answers) > 0 {
 		lease := answers[0].Lease
 		p := lease.partition
-		job, err := p.book.Job(lease.Offset)
+		job, _ := p.table.GetSingle(lease.Offset) // the Flush that follows reports a failed store
 		switch {
-		case p.deleted || err != nil || job.State != meta.JobDying: // the Flush that follows reports a failed store
+		case p.deleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
 			answers = answers[1:]
-		case q.copyStepDone == nil || job.RetryAt != 0:
-			for _, err := range []error{p.copyFailure.err, p.obstacle(), q.stopped} {
-				if err != nil {
-					return fmt.Errorf("the record is not dead yet: %w", err)
-				}
+		case q.copyStepDone == nil || job.State == jobtable.CopyFailed:
+			if err := cmp.Or(p.copyFailure.err, p.obstacle(), q.stopped); err != nil {
+				return fmt.Errorf("the dead record has no copy yet: %w", err)
 			}
 			return nil
 		default:
@@ -262,14 +267,19 @@ func (q *Queue) AwaitCopies(ctx context.Context, answers []Answer) error {
 	return nil
 }
 
-// Drain is Flush after the copier has had a turn for the records that are dying now.
+// Drain is Flush after the copier has had a turn for the records that need a copy now.
 func (q *Queue) Drain(ctx context.Context) error {
 	q.mu.Lock()
-	for i := 0; i < 2 && q.copyStepDone != nil; i++ { // the current step may have begun without them
-		_ = q.awaitCopyStep(ctx) // dying is a stored state too
-	}
+	q.awaitCopier(ctx)
 	q.mu.Unlock()
 	return q.Flush(ctx)
+}
+
+// awaitCopier releases mu until the copier has had a turn for the records that need a copy now, or ctx has ended.
+func (q *Queue) awaitCopier(ctx context.Context) {
+	for i := 0; i < 2 && q.copyStepDone != nil; i++ { // the current step may have begun without them
+		_ = q.awaitCopyStep(ctx)
+	}
 }
 
 // awaitCopyStep releases mu until the copier has ended its current step.

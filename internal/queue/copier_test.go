@@ -25,7 +25,7 @@ func (f *fixture) deadLetters() (all []string) {
 	return all
 }
 
-func TestRecordIsDeadOnlyAfterItsCopy(t *testing.T) {
+func TestFailedCopyIsTriedAgain(t *testing.T) {
 	errRefused := errors.New("the topic refuses")
 	for _, crash := range []bool{false, true} {
 		withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 2, func(f *fixture) {
@@ -34,7 +34,8 @@ func TestRecordIsDeadOnlyAfterItsCopy(t *testing.T) {
 			answers := []Answer{{Lease: leases[0]}, {Lease: leases[1], Verdict: Reject, Reason: "bad"}}
 			f.answer(answers...)
 			f.wantError(f.queue.AwaitCopies(f.Context(), answers), errRefused)
-			kit.Eq(f, "dead", f.dead(), nil)
+			kit.Eq(f, "dead", f.dead(), []string{"1: bad"})
+			kit.Eq(f, "copies owed", f.describe().Partitions[0].CopiesOwed, 1)
 
 			if crash {
 				f.crash()

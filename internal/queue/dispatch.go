@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
@@ -28,32 +29,38 @@ func (in *inbox) retireDispatcher() bool {
 	return !in.running
 }
 
-// round does the chores, gives jobs to the waiting requests, stores their attempts and all other changes with one sync,
-// and then hands them out. It reports whether the queue has members.
+// round classifies new records, does the maintenance, and gives jobs to the waiting requests. It stores their attempts and
+// all other changes with one sync, and then hands them out. It reports whether the queue has members.
 func (q *Queue) round() (hasMembers bool) {
-	if err := q.lock(); err != nil {
+	if err := q.lockBeforeAccepts(); err != nil {
 		return false
 	}
 	q.wakeAsked = false
-	q.tendAll()
-	q.budget = fullBudget
+	hasMore := q.classifyAndAccept()
+	q.renewBudget()
+	q.maintainAll()
+	q.renewBudget()
 	q.serving = q.assign()
 	q.endLastLooks()
-	hasUnread := q.readAheadForIDs()
-	if hasUnread || len(q.tending) > 0 {
+	q.throttle.grant(q.limits.Credit, len(q.classifying) == 0 || len(q.members) == 0)
+	if hasMore || len(q.maintaining) > 0 {
 		q.wake()
 	}
+	q.assertInvariants()
 
 	began := time.Now()
-	hasAttempts := len(q.serving) > 0 && !sabotage.On(sabotage.AttemptLate)
-	commitIsDue := !q.commitAt.IsZero() && !began.Before(q.commitAt)
+	hasAttempts := len(q.serving) > 0
+	if sabotage.On(sabotage.AttemptLate) {
+		hasAttempts = false
+	}
+	commitIsDue := !q.commitAt.IsZero() && !began.Before(q.commitAt) || q.storeFailure.err == nil && q.hasFullTopic()
 	var err error
 	if hasAttempts || commitIsDue {
 		err = q.commit()
 	}
 	served := q.settle(err)
 	if q.hasUnsaved() {
-		q.commitWithin(commitDelay)
+		q.commitWithin(lazyCommitDelay)
 	}
 
 	now := time.Now()
@@ -61,7 +68,6 @@ func (q *Queue) round() (hasMembers bool) {
 	for _, r := range served {
 		r.handOut(now)
 	}
-	q.trimCache()
 	hasMembers = len(q.members) > 0
 	severalWorkers := len(served)+len(q.requests) > 1
 	q.unlock()
@@ -74,6 +80,21 @@ func (q *Queue) round() (hasMembers bool) {
 		q.gatherer.await(expectedArrivals, len(served), now.Sub(began))
 	}
 	return hasMembers
+}
+
+// classifyAndAccept is the first step of a round. It reports whether records are left for the next one.
+func (q *Queue) classifyAndAccept() (hasMore bool) {
+	// Classifying comes first. An id that is freed while records are unread has to be kept for them.
+	if len(q.members) > 0 {
+		freesIDs := slices.ContainsFunc(q.accepts, func(a Answer) bool { return a.Lease.JobID() != "" })
+		hasMore = q.classifyAll(freesIDs)
+	}
+	q.applyAccepts()
+	if q.isWatching && q.remembersIDs() {
+		q.noteArrivals()
+	}
+	q.updateWatch()
+	return hasMore
 }
 
 // settle returns the requests that get their leases after a commit. That has released mu, so requests may have ended
@@ -109,7 +130,8 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 
 // assign creates leases for the waiting requests, and returns the requests that have got some.
 func (q *Queue) assign() (served []*request) {
-	if len(q.requests) == 0 || q.suspects.alone || q.settings.Paused {
+	q.isUndecided = false
+	if len(q.requests) == 0 || q.poison.alone || q.settings.Paused {
 		return nil
 	}
 	if q.awaitsCommit || q.storeFailure.err != nil && q.store.Err() != nil {
@@ -117,15 +139,15 @@ func (q *Queue) assign() (served []*request) {
 	}
 
 	q.readBytes = 0
-	q.assignSuspects()
-	exclusive := q.suspects.alone || q.suspects.blocked
+	q.assignCandidates()
+	exclusive := q.poison.alone || q.poison.blocked
 	roundIsFull := func() bool { return len(served) > 0 && q.readBytes >= maxReadBytes }
 	var drained *Member // it has just found nothing, so its next requests need not look
 	served = make([]*request, 0, min(len(q.requests), usualRequests))
 	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
 		if !exclusive && r.member != drained && !roundIsFull() {
-			foundNone := r.fill()
-			if foundNone {
+			isDrained := r.fill()
+			if isDrained {
 				drained = r.member
 			}
 		}
@@ -147,13 +169,11 @@ const (
 	usualRequests = 64
 	// maxReadBytes ends a round or a copy step. It counts whole batches, since a small record keeps its batch in memory.
 	maxReadBytes = 32 << 20
-	// maxHeldBytes bounds the half-read batches of a queue. Above it, a partition keeps its turn to its batch's end.
-	maxHeldBytes = 32 << 20
 )
 
-// fill leases jobs to the request, and reports whether the member has no more. The partitions of a topic take turns. So
-// do the topics, unless they have priorities.
-func (r *request) fill() (foundNone bool) {
+// fill leases jobs to the request, and reports whether the member has no more in this round. The partitions of a topic
+// take turns. So do the topics, unless they have priorities.
+func (r *request) fill() (isDrained bool) {
 	m := r.member
 	if m.prioritize {
 		m.turn = 0
@@ -164,7 +184,11 @@ func (r *request) fill() (foundNone bool) {
 			return false
 		}
 		before := len(r.leases)
-		found := r.leaseFrom(m.topics[m.turn])
+		result := r.leaseFrom(m.topics[m.turn])
+		if result == undecided && m.prioritize {
+			return true // no later topic may go first
+		}
+		found := result == foundJob
 		if found && len(r.leases) == before {
 			return false // the job is for the next request, so its topic keeps the turn
 		}
@@ -180,31 +204,43 @@ func (r *request) fill() (foundNone bool) {
 	return true
 }
 
-// leaseFrom leases one job of the topic, and reports whether there was one. It parks the partitions that have none.
-// A job that does not fit into a session's set is found, but not leased.
-func (r *request) leaseFrom(t *topic) bool {
+// leaseFrom leases one job of the topic. It parks the partitions that have none. A job that does not fit into a session's
+// set is found, but not leased.
+func (r *request) leaseFrom(t *topic) finding {
+	q := r.member.queue
 	for {
 		i := slices.IndexFunc(t.active, r.wants)
+		if i < 0 && t.undecidedIn == q.turns {
+			return undecided
+		}
 		if i < 0 {
-			return false
+			return foundNone
 		}
 		t.active[0], t.active[i] = t.active[i], t.active[0]
 		p := t.active[0]
-		c, ok := p.nextJob()
-		if !ok {
+		c, result := p.nextJob()
+		if result == undecided {
+			t.undecidedIn = q.turns
+			q.isUndecided = true
+			t.active = t.active[1:]
+			p.active = false // it has been woken
+			continue
+		}
+		if result == foundNone {
 			t.active = t.active[1:]
 			p.park()
 			continue
 		}
 
-		if !r.makeRoomFor(p, c.job) {
-			return true
+		if !r.makeRoomFor(p, &c.span) {
+			return foundJob
 		}
-		r.lease(p, c, false)
-		keepsTurn := p.current != nil && p.queue.heldBytes > maxHeldBytes
+		r.lease(p, &c, false)
+		// With many large batches, each would be read again for its next job.
+		keepsTurn := c.record.Offset < c.record.Batch.LastOffset() && c.span.State == jobtable.Fresh && q.cache.isCrowded()
 		if len(t.active) > 1 && !keepsTurn {
 			t.active = append(t.active[1:], p)
 		}
-		return true
+		return foundJob
 	}
 }

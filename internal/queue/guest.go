@@ -113,6 +113,9 @@ func (q *Queue) invite(in Invitation) (*Member, error) {
 	for tp, start := range in.Starts {
 		_, isKnown := slices.BinarySearch(known, tp.Topic)
 		if p := q.partition(tp); start.isIn(p) && !isKnown {
+			if err := loadForRestart([]*partition{p}); err != nil {
+				return nil, err
+			}
 			p.restartAt(start.Offset)
 		}
 	}
@@ -158,7 +161,7 @@ func (q *Queue) edit(dryRun bool, edit func(*meta.Queue) error) error {
 	q.settings = settings
 	q.settingsUnsaved = true
 	for _, p := range q.partitions() {
-		p.resume() // PerKey and the windows have their chores
+		p.resume() // PerKey and the windows have their tasks
 	}
 	return nil
 }

@@ -3,155 +3,31 @@ package queue
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"iter"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// lockWithin is lock, unless ctx has ended.
-func (q *Queue) lockWithin(ctx context.Context) error {
-	if err := kafka.ContextError(ctx); err != nil {
-		return err
-	}
-	return q.lock()
-}
-
-// unlockAndSave is unlock for a call that may have changed jobs on its way. A round stores them, and finds those that
-// are ready now.
-func (q *Queue) unlockAndSave() {
-	if q.hasUnsaved() && !q.readOnly {
-		q.commitWithin(commitDelay)
-	}
-	q.unlock()
-}
-
-// Limits on the keys of a book that catchUp changes without a commit. A read-only queue never has one.
-const (
-	maxUnsavedKeys  = 8192
-	maxReadOnlyKeys = 2_000_000
-)
-
-// catchUp does the chores on which the states of the partition's jobs depend.
-// With intake, it also reads the records that are in the log now. It takes mu.
-func (p *partition) catchUp(ctx context.Context, intake bool) error {
-	q := p.queue
-	end := int64(0)
-	if intake {
-		var err error
-		end, err = p.syncStable(ctx)
-		if err != nil {
-			return unlessDeleted(err)
-		}
-	}
-
-	for {
-		if err := q.lockWithin(ctx); err != nil {
-			return err
-		}
-		if p.deleted {
-			q.unlock()
-			return nil
-		}
-		more := p.tend(choresOfLookups) || intake && p.readAhead(end)
-		unsaved := 0
-		if p.book != nil {
-			unsaved = p.book.Unsaved()
-		}
-		err := cmp.Or(p.failure.err, p.bookObstacle())
-		q.unlockAndSave()
-
-		switch {
-		case !more || err != nil:
-			return unlessDeleted(err)
-		case q.readOnly && unsaved > maxReadOnlyKeys:
-			return fmt.Errorf("%w: too many jobs have come or become due since the queue last ran", kafka.ErrReadOnly)
-		case !q.readOnly && unsaved > maxUnsavedKeys:
-			if err := q.Flush(ctx); err != nil {
-				return kafka.Certain(err)
-			}
-		}
-	}
-}
-
-// syncStable makes the log durable up to its last stable offset, and returns that. It takes mu.
-func (p *partition) syncStable(ctx context.Context) (int64, error) {
-	q := p.queue
-	if err := q.lockWithin(ctx); err != nil {
-		return 0, err
-	}
-	_, durable, stable, err := p.log.Bounds()
-	q.unlock()
-	if err == nil && durable < stable && !q.readOnly {
-		err = p.log.Sync(stable)
-	}
-	return stable, err
-}
-
-// unlessDeleted drops the error of a topic that has been deleted meanwhile: it has no jobs.
-func unlessDeleted(err error) error {
-	if errors.Is(err, kafka.ErrUnknownTopic) {
-		return nil
-	}
-	return err
-}
-
-// Jobs yields the selected jobs by topic, partition and offset. The accepted ones of a partition follow its others. It
-// yields an error for what it cannot read, and goes on. No lock is held during the loop's body.
-func (q *Queue) Jobs(ctx context.Context, f Filter) iter.Seq2[Job, error] {
-	return func(yield func(Job, error) bool) {
-		for jobs, err := range q.find(ctx, f, true, nil) {
-			if err != nil && !yield(Job{}, err) {
-				return
-			}
-			for _, job := range jobs {
-				if !yield(job, job.err) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// flushEvery is the number of jobs that a call changes before it waits for the store, which bounds its memory.
-const flushEvery = 4096
+// changeFunc changes part, which lies in a span of the table, and returns how many jobs count as changed.
+type changeFunc func(p *partition, span, part jobtable.Job) (int64, error)
 
 // change applies fn to the selected jobs, durably, and returns how many it has changed. It goes on after what it cannot
 // read, and returns the first error.
-func (q *Queue) change(ctx context.Context, f Filter, fn func(*partition, Job) (bool, error)) (n int64, first error) {
+func (q *Queue) change(ctx context.Context, f Filter, fn changeFunc) (n int64, first error) {
 	if q.readOnly {
 		return 0, kafka.ErrReadOnly
 	}
 	apply := func(jobs []Job) {
 		for _, job := range jobs {
-			changed, err := false, job.err
-			if err == nil {
-				changed, err = fn(job.partition, job)
-			}
+			changed, err := job.change(fn)
 			first = cmp.Or(first, err)
-			if changed {
-				n++
-			}
+			n += changed
 		}
 	}
-
-	flushed := int64(0)
-	for jobs, err := range q.find(ctx, f, false, apply) {
-		if err == nil {
-			err = jobs[0].partition.catchUp(ctx, false) // the chores that follow must not pile up either
-		}
+	for _, err := range q.chunks(ctx, &Query{Filter: f, NoRecords: true}, apply) {
 		first = cmp.Or(first, err)
-		if n-flushed < flushEvery {
-			continue
-		}
-		flushed = n
-		if err := q.Flush(ctx); err != nil {
-			return n, err
-		}
 	}
 	if n == 0 && first != nil {
 		return 0, first
@@ -159,139 +35,128 @@ func (q *Queue) change(ctx context.Context, f Filter, fn func(*partition, Job) (
 	return n, cmp.Or(q.Flush(ctx), first)
 }
 
-// Cancel finishes the selected jobs, and interrupts those that are in work.
-func (q *Queue) Cancel(ctx context.Context, f Filter) (int64, error) {
-	return q.change(ctx, f, (*partition).cancelJob)
-}
-
-func (p *partition) cancelJob(job Job) (changed bool, err error) {
-	q := p.queue
-	old := job.Status
-	switch {
-	case old.State == meta.Accepted || old.Cancelled:
-		return false, nil
-	case sabotage.On(sabotage.CancelIgnored) && old.State == meta.JobScheduled:
-	case job.inRun:
-		p.cutOut(old.Offset)
-	default:
-		if err := p.finishUnasked(old); err != nil {
-			return false, err
+// change applies fn to a job that has been selected since mu was taken.
+func (job *Job) change(fn changeFunc) (int64, error) {
+	if job.err != nil || job.Status.State == jobtable.Accepted {
+		return 0, job.err
+	}
+	p := job.partition
+	span := job.span
+	if span.Followers > 0 { // the change of an earlier part may have split it
+		var err error
+		span, err = p.table.Get(job.Status.Offset)
+		if err != nil {
+			return 0, err
 		}
 	}
-
-	if l := q.leases[leaseKey{p, old.Offset}]; l != nil {
-		l.cancel()
-	}
-	q.counts.Cancelled++
-	return true, nil
+	return fn(p, span, span.Cut(job.Status.Offset, job.Status.End()))
 }
 
-// maxCutRuns bounds the runs that remain between cancelled plain records.
-const maxCutRuns = 4 * maxPlainRuns
+// Cancel finishes the selected jobs, and interrupts those that are in work.
+func (q *Queue) Cancel(ctx context.Context, f Filter) (int64, error) {
+	return q.change(ctx, f, (*partition).cancel)
+}
 
-// cutOut finishes one record of a run. If there are too many runs, the plain records before it go into the book.
-func (p *partition) cutOut(offset int64) {
-	held := p.runs.at(offset)
-	if held == nil {
-		return // retention has removed it
+func (p *partition) cancel(span, part jobtable.Job) (int64, error) {
+	if sabotage.On(sabotage.CancelIgnored) {
+		if part.State == jobtable.Scheduled {
+			return part.Len(), nil
+		}
 	}
-	r := *held
-	p.set(offset, offset+1, finished)
-	if r.plain && p.runs.count(deliver) > maxCutRuns {
-		p.set(r.from, offset, status{surplus: true})
-		p.needsTending()
+	if _, err := p.apply(span, part, event{kind: cancelled}); err != nil {
+		return 0, err
 	}
+	if l := p.queue.leases[leaseKey{p, part.Offset}]; l != nil {
+		l.cancel()
+	}
+	return part.Len(), nil
 }
 
 // RunNow makes those of the selected jobs ready that are scheduled, retrying or dead. A dead one begins with its first
 // attempt again, or is finished as a duplicate if another job blocks its id.
 func (q *Queue) RunNow(ctx context.Context, f Filter) (int64, error) {
-	states := []meta.Index{meta.JobScheduled, meta.JobRetrying, meta.JobDying, meta.JobDead}
-	f.States = slices.DeleteFunc(states, func(state meta.Index) bool { return !f.wants(state) })
+	states := append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, DeadStates...)
+	f.States = slices.DeleteFunc(states, func(state jobtable.State) bool { return !f.wants(state) })
 	if len(f.States) == 0 {
-		f.States = []meta.Index{meta.NoJob} // none has it
+		f.States = []jobtable.State{jobtable.Finished} // none has it
 	}
+	q.classifyForRevival(ctx, &f)
 	return q.change(ctx, f, (*partition).runNow)
 }
 
-func (p *partition) runNow(listed Job) (changed bool, err error) {
-	q := p.queue
-	old := listed.Status
-	job := old
-	job.NotBefore = 0
-	job.RetryAt = p.steady() // its wait counts from now
-	job.Since = min(job.Since, q.now.wall)
-
-	switch {
-	case listed.inRun && !old.IsDead():
-		return false, nil // its record is damaged
-	case listed.inRun:
-		p.set(old.Offset, old.Offset+1, status{})
-		p.activate()
-		q.counts.Redriven++
-		return true, nil
-	case !old.IsDead():
-		err = p.release(old, job, q.now.wall)
-		return err == nil, err
+// classifyForRevival precedes the return of dead jobs. A record with the same id that has arrived before, in any
+// partition, keeps that id.
+func (q *Queue) classifyForRevival(ctx context.Context, f *Filter) {
+	if q.readOnly || !f.wants(jobtable.Dead) {
+		return
 	}
-
-	isDuplicate, err := p.isDuplicate(&job)
-	if err != nil {
-		return false, err
+	partitions, _ := q.partitionsOf(ctx, &Filter{}) // the call that follows reports the errors
+	for _, p := range partitions {
+		if f.ID != "" {
+			if isOpen, _ := q.hasOpenJob(ctx, f.ID); isOpen {
+				return
+			}
+		}
+		_ = p.beginCatchUp(ctx, tasksOfGet).finish(ctx)
 	}
-	if isDuplicate {
-		q.counts.Duplicates++
-		return false, p.remove(old)
-	}
-	job = meta.Job{Offset: job.Offset, ID: job.ID, Key: job.Key, Since: job.Since, RetryAt: job.RetryAt}
-	if err := p.admit(old, job, q.now.wall); err != nil {
-		return false, err
-	}
-	q.counts.Redriven++
-	return true, nil
 }
 
-// DeadJobs selects the jobs that are dead and need no further copy.
-var DeadJobs = Filter{States: []meta.Index{meta.JobDead}, AsKnown: true}
+func (p *partition) runNow(span, part jobtable.Job) (int64, error) {
+	e := event{kind: ranNow}
+	switch {
+	case part.Is(jobtable.NeverRead):
+		return 0, nil
+	case part.State.IsDead() && part.ID != "":
+		var err error
+		e.isDuplicate, err = p.isDuplicate(part.ID, nil)
+		if err != nil {
+			return 0, err
+		}
+	}
+	if err := p.applyToAll(span, part, e); err != nil || e.isDuplicate {
+		return 0, err
+	}
+	return part.Len(), nil
+}
 
 // Redrive is RunNow for the dead jobs for which only is true; nil selects all. only is called without locks.
 func (q *Queue) Redrive(ctx context.Context, only func(Job) bool) (n int64, first error) {
+	dead := Filter{States: DeadStates}
 	if only == nil || q.readOnly {
-		return q.RunNow(ctx, DeadJobs)
+		return q.RunNow(ctx, dead)
 	}
-	for job, err := range q.Jobs(ctx, DeadJobs) {
-		changed := false
+	q.classifyForRevival(ctx, &dead)
+	for job, err := range q.Scan(ctx, Query{Filter: dead}) {
+		var changed int64
 		if err == nil && only(job) {
-			changed, err = q.redriveOne(job)
+			changed, err = q.redriveOne(ctx, &job)
 		}
 		first = cmp.Or(first, err)
-		if changed {
-			n++
-		}
+		n += changed
 	}
 	return n, cmp.Or(first, q.Flush(ctx))
 }
 
 // redriveOne revives a job, unless it has changed since it was listed.
-func (q *Queue) redriveOne(job Job) (changed bool, err error) {
+func (q *Queue) redriveOne(ctx context.Context, job *Job) (changed int64, err error) {
 	if err := q.lock(); err != nil {
-		return false, err
+		return 0, err
 	}
-	defer q.unlockAndSave()
-	if unchanged, err := job.isUnchanged(); !unchanged {
-		return false, err
+	span, ok, err := job.stillDead()
+	if ok {
+		changed, err = job.partition.runNow(span, span.Cut(job.Status.Offset, job.Status.End()))
 	}
-	return job.partition.runNow(job)
+	return changed, cmp.Or(err, q.unlockAndBound(ctx, job.partition.topic))
 }
 
-// isUnchanged reports whether the job still has the status with which it was read.
-func (job *Job) isUnchanged() (bool, error) {
+// stillDead returns the span of a dead job, unless it has been finished or brought back since it was read.
+func (job *Job) stillDead() (span jobtable.Job, ok bool, err error) {
 	p := job.partition
 	if p.deleted {
-		return false, nil
+		return span, false, nil
 	}
-	current, ok, err := p.jobAt(job.Status.Offset)
-	return ok && current.inRun == job.inRun && current.Status == job.Status, err
+	span, err = p.table.Get(job.Status.Offset)
+	return span, span.State.IsDead() && span.Time == job.Status.Time && span.Attempts == job.Status.Attempts, err
 }
 
 // SetPaused durably stops or resumes the start of jobs.

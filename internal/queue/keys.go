@@ -4,14 +4,14 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// With PerKey, each key has that many places in a partition. A job that is due takes one or is held. It keeps its place
+// With PerKey, each key has that many slots in a partition. A job that is due takes one or is held. It keeps its slot
 // until it is finished or dead, and the first held job gets it then.
 
-// hashKey returns meta.Job.Key. Two keys with the same hash share their places, which breaks neither order nor limit.
+// hashKey returns jobtable.Job.Key. Two keys with the same hash share their slots, which breaks neither order nor limit.
 func hashKey(key []byte) int64 {
 	if key == nil {
 		return 0
@@ -20,210 +20,192 @@ func hashKey(key []byte) int64 {
 	return int64(binary.BigEndian.Uint64(sum[:]) | 1)
 }
 
-// isLimited reports whether the job needs a place.
-func (q *Queue) isLimited(job *meta.Job) bool { return job.Key != 0 && q.settings.PerKey > 0 }
-
-func (q *Queue) hasFreePlace(line *meta.Line) bool {
-	limit := int64(q.settings.PerKey)
+// hasFreeSlot reports whether a key has a slot left, if that many are taken.
+func (q *Queue) hasFreeSlot(taken int64) bool {
 	if sabotage.On(sabotage.KeyOverLimit) {
-		limit++
+		taken--
 	}
-	return q.settings.PerKey == 0 || line.Places < limit
+	return taken < int64(q.settings.PerKey)
 }
 
-// admit puts a job that is due into its key's line, in the place that its offset gives it. If it is in that line
-// already, it leaves first. due orders it among the ready jobs. After an error nothing has changed.
-func (p *partition) admit(old, job meta.Job, due int64) error {
-	q := p.queue
-	if !q.isLimited(&job) && !old.HasPlace && old.State != meta.JobHeld {
-		p.makeReady(old, job, due)
-		return nil
+// hasSlotFor reports whether the first job of a span may take a slot. old is its status in the table.
+func (p *partition) hasSlotFor(old, job *jobtable.Job) (bool, error) {
+	queue, err := p.table.KeyQueue(job.Key)
+	taken := queue.Slots
+	if old.Is(jobtable.HasSlot) {
+		taken--
 	}
-	line, err := p.book.Line(job.Key)
-	if err != nil {
-		return err
+	if err != nil || !p.queue.hasFreeSlot(taken) {
+		return false, err
 	}
-	if old.HasPlace {
-		line.Places--
-	}
-
-	if q.hasFreePlace(&line) && line.Held > 0 && line.HeldFrom < job.Offset {
-		first, err := p.book.FirstHeld(job.Key, line)
-		if err != nil {
-			return err
-		}
-		if first.Offset < job.Offset {
-			p.seat(&line, first)
-		}
-	}
-
-	if old.State == meta.JobHeld {
-		line.Held--
-	}
-	if q.hasFreePlace(&line) {
-		p.takePlace(&line, &job)
-		p.makeReady(old, job, due)
-	} else {
-		p.holdBack(&line, old, job)
-	}
-	p.book.SetLine(job.Key, line)
-	return nil
+	isOvertaking, err := p.hasHeldBefore(job)
+	return !isOvertaking, err
 }
 
-func (p *partition) takePlace(line *meta.Line, job *meta.Job) {
-	job.HasPlace = p.queue.isLimited(job)
-	if job.HasPlace {
-		line.Places++
-	}
+// hasHeldBefore reports whether an earlier job of the same key is held.
+func (p *partition) hasHeldBefore(job *jobtable.Job) (bool, error) {
+	first, ok, err := p.table.FirstHeld(job.Key)
+	return ok && first.Offset < job.Offset, err
 }
 
-// holdBack makes a job wait in its line.
-func (p *partition) holdBack(line *meta.Line, old, job meta.Job) {
-	if line.Held == 0 || job.Offset < line.HeldFrom {
-		line.HeldFrom = job.Offset
-	}
-	line.Held++
-
-	job.State = meta.JobHeld
-	job.HasPlace = false
-	job.Waited = true
-	job.Unreadable = false
-	p.put(old, job)
-}
-
-// seat gives a free place to the first held job of a line.
-func (p *partition) seat(line *meta.Line, first meta.Job) {
-	line.Held--
-	line.HeldFrom = first.Offset + 1
-	job := first
-	p.takePlace(line, &job)
-	p.makeReady(first, job, p.queue.now.wall)
-	p.noteHoldEnd()
-}
-
-// leaveLine takes a job out of its key's line. The caller then puts it without a place. Only a held job needs a read.
-func (p *partition) leaveLine(job meta.Job) error {
-	if job.State != meta.JobHeld {
-		p.vacate(&job)
-		return nil
-	}
-	line, err := p.book.Line(job.Key)
-	if err != nil {
-		return err
-	}
-	line.Held--
-	p.book.SetLine(job.Key, line)
-	return nil
-}
-
-// vacate gives up the job's place, if it has one. Passing it on needs reads, so that is a chore.
-func (p *partition) vacate(job *meta.Job) {
-	if job.HasPlace {
-		job.HasPlace = false
-		p.book.Vacate(job.Key)
-		p.needsTending()
-	}
-}
-
-// passOnPlace gives one vacated place to the next job of its key.
-func (p *partition) passOnPlace() (worked bool, err error) {
-	vacated, ok, err := p.book.First(meta.Vacated)
+// passOnSlot gives one freed slot to the next job of its key.
+func (p *partition) passOnSlot() (worked bool, err error) {
+	freed, ok, err := p.table.FirstEntry(jobtable.FreedSlots)
 	if !ok {
 		return false, err
 	}
-	key := vacated.At
-	line, err := p.book.Line(key)
+	queue, err := p.table.KeyQueue(freed.At)
 	if err != nil {
 		return false, err
 	}
 
-	line.Places--
-	if line.Held > 0 && p.queue.hasFreePlace(&line) {
-		first, err := p.book.FirstHeld(key, line)
+	if queue.Held > 0 && p.queue.hasFreeSlot(queue.Slots-1) {
+		held, _, err := p.table.FirstHeld(freed.At)
+		if err == nil {
+			_, err = p.apply(held, held.First(), event{kind: gotSlot, wasHeld: true})
+		}
 		if err != nil {
 			return false, err
 		}
-		p.seat(&line, first)
 	}
-	p.book.SetLine(key, line)
-	p.book.Remove(meta.Vacated, vacated)
 	p.markUnsaved()
-	return true, nil
+	p.queue.spend(jobCost)
+	return true, p.table.FreeSlot(freed) // its key queue is loaded, so this cannot fail
 }
 
-// mustQueueAgain reports whether a ready job may not start as it is. It has no place, or it has not had an attempt and
-// an earlier job of its key has become due since it got its place.
-func (p *partition) mustQueueAgain(job *meta.Job) (bool, error) {
-	if !p.queue.isLimited(job) || job.HasPlace && job.Started {
-		return false, nil
+// turn says whether a job that has a slot may use it.
+type turn int8
+
+const (
+	mayStart turn = iota
+	mustRequeue
+	// tryAgain says that an earlier job of its key has just been found to be due.
+	tryAgain
+	// notKnownYet says that there may be such a job among those that maintenance has not reached.
+	notKnownYet
+)
+
+// maxScheduledBefore is the number of a key's scheduled spans that are looked at for one start.
+const maxScheduledBefore = 64
+
+// turnOf checks a job that waits for a worker. Until its first attempt, it gives its slot to an earlier job of its key
+// that has become due.
+func (p *partition) turnOf(job *jobtable.Job) (turn, error) {
+	r := p.rules()
+	switch {
+	case !r.isLimited(job) || job.Is(jobtable.HasSlot) && job.Is(jobtable.Started):
+		return mayStart, nil
+	case !job.Is(jobtable.HasSlot):
+		return mustRequeue, nil
 	}
-	if !job.HasPlace {
-		return true, nil
+	if isOvertaking, err := p.hasHeldBefore(job); isOvertaking || err != nil {
+		return mustRequeue, err
 	}
-	line, err := p.book.Line(job.Key)
-	if err != nil || line.Held == 0 || line.HeldFrom > job.Offset {
-		return false, err
+
+	// Jobs that come due together start while the rest are still being released, so look at those of this key.
+	first, ok, err := p.table.FirstEntry(jobtable.Scheduled.Index())
+	if !ok || first.At > r.wall {
+		return mayStart, err
 	}
-	first, err := p.book.FirstHeld(job.Key, line)
-	return err == nil && first.Offset < job.Offset, err
+	if !p.table.HasKeyIndex() {
+		return notKnownYet, nil
+	}
+	earlier, err := p.table.ScheduledBefore(job.Key, job.Offset, maxScheduledBefore)
+	for _, span := range earlier {
+		if !r.isEarly(&span) {
+			_, err := p.apply(span, span, event{kind: timeCame})
+			return tryAgain, err
+		}
+	}
+	if len(earlier) == maxScheduledBefore {
+		return notKnownYet, nil
+	}
+	return mayStart, err
 }
 
-// regrouping is partition.perKey while the lines follow no one limit.
+// regrouping is partition.perKey while the slots follow no one limit.
 const regrouping = -1
 
-// isRegrouping reports whether PerKey has changed, and the lines have not followed yet. No job starts meanwhile.
+// isRegrouping reports whether PerKey has changed, and not all jobs have asked for their slots again.
 func (p *partition) isRegrouping() bool {
 	limit := int64(p.queue.settings.PerKey)
-	if p.book.Count(meta.ByAge) == 0 && p.book.Count(meta.JobScheduled) == 0 { // no job has or awaits a place
-		p.perKey = limit
-		p.regroupTo = regrouping
+	if p.perKey == limit {
+		return false
 	}
-	return p.perKey != limit
+	t := p.table
+	if t.Spans(jobtable.ByAge)+t.Spans(jobtable.UndatedByOffset)+t.Spans(jobtable.Scheduled.Index()) == 0 {
+		p.perKey = limit // no job waits
+		p.regroupTo = regrouping
+		return false
+	}
+	if p.perKey != regrouping || p.regroupTo != limit {
+		p.perKey = regrouping
+		p.regroupTo = limit
+		p.regroupAt = 0
+	}
+	return true
 }
 
-// regroupSome admits the next jobs again, in the order of their offsets, under a limit that has changed.
+// awaitsRegrouping reports whether a job may not start, because it has not asked for its slot again.
+func (p *partition) awaitsRegrouping(job *jobtable.Job) bool {
+	return p.isRegrouping() && job.Offset >= p.regroupAt
+}
+
+// regroupSome has the next jobs ask for their slots again, in the order of their offsets.
 func (p *partition) regroupSome() (worked bool, err error) {
 	if !p.isRegrouping() {
 		return false, nil
 	}
-	q := p.queue
-	if limit := int64(q.settings.PerKey); p.perKey != regrouping || p.regroupTo != limit {
-		p.perKey = regrouping
-		p.regroupTo = limit
-		p.regroupAt = 0
-		p.forgetPlain()
-	}
-
-	// The open jobs of the runs enter the book first, or they would find their places taken by later ones.
-	if q.settings.PerKey > 0 {
-		if p.runs.due(adopt) <= q.now.elapsed {
-			return false, nil
-		}
-		if rec, _, ok := p.nextOfRuns(takeIn); ok {
-			return true, p.takeInAhead(&rec)
-		}
-	}
-
-	jobs, err := p.book.Jobs(p.regroupAt, choreChunk)
+	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: p.regroupAt}, p.queue.limits.Chunk)
 	if err != nil {
 		return false, err
 	}
-	if len(jobs) == 0 {
+	if len(spans) == 0 {
 		p.perKey = p.regroupTo
+		p.regroupTo = regrouping
+		p.table.Touch()
 		p.markUnsaved()
-		return true, nil
 	}
-	// An admission changes only earlier jobs, so the rest of the list stays true.
-	for _, job := range jobs {
-		isInLine := job.State != meta.JobScheduled || job.HasPlace // see putOff
-		isWaiting := job.IsOpen() && job.State != meta.JobInWork && isInLine
-		if isWaiting && job.Key != 0 {
-			q.spend(jobCost)
-			if err := p.admit(job, job, q.now.wall); err != nil {
-				return false, err
-			}
+	// Each changes only its own span, so the rest of the list stays true.
+	for _, span := range spans {
+		if err := p.regroup(span); err != nil || p.regroupAt < span.End() {
+			return err == nil, err
 		}
-		p.regroupAt = job.Offset + 1
 	}
 	return true, nil
+}
+
+// regroup moves regroupAt through a span, as far as one change or the budget takes it.
+func (p *partition) regroup(span jobtable.Job) error {
+	q := p.queue
+	p.regroupAt = max(p.regroupAt, span.Offset)
+	isUnread := span.State == jobtable.Unclassified || span.State == jobtable.Uncommitted || span.Is(jobtable.NeverRead)
+	if isUnread || span.State == jobtable.InWork || span.Key == 0 && q.settings.PerKey == 0 {
+		q.spend(recordCost)
+		p.regroupAt = span.End()
+		return nil
+	}
+
+	part := span.Cut(p.regroupAt, span.End())
+	for part.Key == 0 { // the queue has not needed the keys so far
+		rec, ok, _, err := p.recordAt(p.regroupAt)
+		if err != nil && damageEnd(p.regroupAt, err) == p.regroupAt {
+			return err
+		}
+		if ok && rec.Key != nil {
+			part = span.Cut(rec.Offset, rec.Offset+1)
+			part.Key = hashKey(rec.Key)
+			break
+		}
+		q.spend(recordCost)
+		p.regroupAt++
+		if p.regroupAt == span.End() || !q.hasBudget() {
+			return nil
+		}
+	}
+	job, err := p.apply(span, part, event{kind: requeued})
+	if err == nil {
+		p.regroupAt = job.End()
+	}
+	return err
 }

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -29,9 +30,10 @@ type Lease struct {
 	member     *Member
 	pool       *Pool // nil: it is from Member.Acquire
 	partition  *partition
-	before     *meta.Job // the job in the book, which Return puts back; nil: it is plain
-	key        int64     // these two are for the book, should a plain job fail
-	timestamp  int64
+	job        jobtable.Job  // as the table has it, so that an answer needs no read
+	before     waitingStatus // what Return puts back
+	id         string
+	hasSnoozed bool
 	deadline   time.Time
 	started    time.Duration // when it was handed out, since clock.began
 	timer      *wheel.Timer  // in a Pool, nil until the handler overruns
@@ -51,33 +53,24 @@ type leaseKey struct {
 	offset    int64
 }
 
-// firstAttempt is the status of a plain job that is in work.
-var firstAttempt = status{RecordStatus: meta.RecordStatus{State: meta.InWork, Attempts: 1}}
-
 // lease puts a job into work for the request.
-func (r *request) lease(p *partition, c candidate, alone bool) {
+func (r *request) lease(p *partition, c *candidate, alone bool) {
 	q := p.queue
 	rec := new(c.record)
+	job := c.span.First()
+	if job.Is(jobtable.Undated) {
+		job.Since = max(job.Since, rec.Timestamp)
+		job.Clear(jobtable.Undated)
+	}
+	p.noteStarted(&job)
 	l := &Lease{
-		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(), Attempt: 1,
-		record: rec, member: r.member, pool: r.pool, partition: p, before: c.job,
+		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(),
+		record: rec, member: r.member, pool: r.pool, partition: p,
+		before: waitingStatus{job.State, job.Flags, job.Attempts}, id: job.ID, hasSnoozed: job.Is(jobtable.Snoozed),
 	}
-	if c.job == nil {
-		l.key = hashKey(rec.Key)
-		l.timestamp = rec.Timestamp
-		p.set(rec.Offset, rec.Offset+1, firstAttempt)
-	} else {
-		job := *c.job
-		job.State = meta.JobInWork
-		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
-		job.Started = true
-		job.Alone = alone
-		l.Attempt = job.Attempts
-		p.put(*c.job, job)
-		if job.Wave == p.wave.number {
-			p.wave = wave{}
-		}
-	}
+	l.job, _ = p.apply(c.span, job, event{kind: started, isAlone: alone}) // the job has its slot, so this needs no read
+	l.Attempt = l.job.Attempts
+	q.spend(-jobCost) // the budget is for work that hands out no job
 
 	r.leases = append(r.leases, l)
 	r.member.pacer.Start(q.now.Time)
@@ -94,15 +87,10 @@ func (l *Lease) queue() *Queue { return l.partition.queue }
 func (l *Lease) TopicID() meta.TopicID { return l.partition.id.Topic }
 
 // JobID returns the id of the job, or "".
-func (l *Lease) JobID() string {
-	if l.before == nil {
-		return ""
-	}
-	return l.before.ID
-}
+func (l *Lease) JobID() string { return l.id }
 
 // HasSnoozed reports whether an earlier attempt of the job has ended with a snooze.
-func (l *Lease) HasSnoozed() bool { return l.before != nil && l.before.Snoozed }
+func (l *Lease) HasSnoozed() bool { return l.hasSnoozed }
 
 // TakeRecord returns the record, once. From then on the lease does not keep the record's batch in memory.
 func (l *Lease) TakeRecord() *Record {
@@ -177,21 +165,10 @@ func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 
 // applyAnswers ends leases that hold, and returns the commit that will store that.
 func (q *Queue) applyAnswers(answers []Answer) *Commit {
-	q.findDuplicatesOf(answers)
 	for _, a := range answers {
 		a.Lease.end(a)
 	}
 	return q.commitWithin(commitDelay)
-}
-
-// findDuplicatesOf precedes the end of leases. A job with an id stays open until the records that were produced meanwhile
-// have been read, since those may be its duplicates.
-func (q *Queue) findDuplicatesOf(answers []Answer) {
-	hasID := func(a Answer) bool { return a.Lease.JobID() != "" }
-	if q.stopped == nil && slices.ContainsFunc(answers, hasID) {
-		q.applyInbox()
-		q.readAheadForIDs()
-	}
 }
 
 // Renew restarts all leases or none, and returns their deadlines. Errors: kafka.ErrLeaseLost, also with ErrJobCancelled;
@@ -246,7 +223,7 @@ func (l *Lease) extend(now time.Time) {
 func (l *Lease) expire() {
 	q := l.queue()
 	q.mu.Lock()
-	defer q.mu.Unlock()
+	defer q.unlock()
 	q.begin()
 	l.endIfLate()
 }
@@ -305,13 +282,70 @@ func (l *Lease) end(a Answer) {
 		q.commitWithin(commitDelay)
 	}
 
-	// An accepted plain job gives waiting requests nothing to do, unless they wait for a suspect's turn.
-	mayUnblock := a.Verdict != Accept || l.before != nil || q.suspects.blocked
+	// An accepted job gives waiting requests nothing to do, unless they wait for its slot or for a poison candidate's turn.
+	mayUnblock := a.Verdict != Accept || l.job.Is(jobtable.HasSlot) || l.job.Crashes >= candidateAfter || q.poison.blocked
 	if len(q.requests) > 0 && mayUnblock && !q.wakeAsked {
 		q.wakeAsked = true
 		q.wake()
 	}
-	q.suspects.alone = false
+	q.poison.alone = false
 
-	l.applyVerdict(a)
+	l.apply(l.eventOf(l.withOverrun(a)))
+}
+
+// apply has an event happen to the lease's job, unless the queue has forgotten that.
+func (l *Lease) apply(e event) {
+	if p := l.partition; !p.deleted && !l.revoked {
+		_, _ = p.apply(l.job, l.job, e) // a job in work needs no read
+	}
+}
+
+// eventOf returns the event of an answer.
+func (l *Lease) eventOf(a Answer) event {
+	q := l.queue()
+	kinds := [...]eventKind{Accept: accepted, Release: released, Reject: rejected, Return: returned, Snooze: snoozed}
+	return event{
+		kind: kinds[a.Verdict], reason: a.Reason, isSpared: a.spared, before: l.before,
+		retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
+	}
+}
+
+// withOverrun adds to the answer of a handler that has taken too long. Its success counts. It gets no attempt back when
+// its Run stops, or a job that always hangs would never be dead.
+func (l *Lease) withOverrun(a Answer) Answer {
+	if l.pool == nil || !l.handedOut || a.Verdict == Accept || l.queue().now.Before(l.deadline) {
+		return a
+	}
+	if !l.overrun {
+		l.queue().counts.Overruns++ // it has returned before the pool's timer has fired
+	}
+	reason := fmt.Sprintf("the handler took longer than MaxRunTime, %v", l.pool.runTime)
+	switch a.Verdict {
+	case Return:
+		a = Answer{Verdict: Release, Reason: reason}
+	case Release:
+		a.Reason = strings.TrimSuffix(reason+": "+a.Reason, ": ")
+	}
+	return a
+}
+
+// noteStart counts the wait of a lease that is handed out. Jobs have their times in ms.
+func (l *Lease) noteStart(now time.Time) {
+	q := l.queue()
+	l.started = now.Sub(q.clock.began)
+	var waited time.Duration
+	if due := l.partition.dueTime(&l.job); due != kafka.NoTimestamp {
+		waited = min(max(kafka.Elapsed(due, q.now.wall), 0), maxDelay)
+	}
+	q.times.Wait.Observe(waited + now.Sub(q.now.Time))
+}
+
+// noteEnd counts the run of a lease that was handed out.
+func (l *Lease) noteEnd(a Answer) {
+	q := l.queue()
+	ended := a.given
+	if ended == 0 {
+		ended = q.now.Sub(q.clock.began)
+	}
+	q.times.Run.Observe(ended - l.started)
 }

@@ -203,7 +203,7 @@ func (r *request) unlist() {
 // cancel ends the request without jobs. The caller takes it out of Queue.requests.
 func (r *request) cancel() {
 	q := r.member.queue
-	if q.suspects.blocked {
+	if q.poison.blocked {
 		q.wake() // other members may have waited for this request to run a job alone
 	}
 	for _, l := range r.leases {
@@ -267,10 +267,10 @@ func (m *Member) leave() {
 		q.sessions--
 	}
 
-	if len(q.members) == 0 { // an idle queue watches nothing and holds no batch
+	q.updateWatch()
+	if len(q.members) == 0 {
 		q.wallWatch.stop()
 		for _, p := range q.partitions() {
-			p.watch(false)
 			p.dropBatches()
 		}
 	}

@@ -1,145 +1,190 @@
 package queue
 
 import (
-	"fmt"
-
-	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/jobtable"
 )
 
 // candidate is a job that may start now.
 type candidate struct {
 	record Record
-	job    *meta.Job // as it is in the book; nil: it is plain
+	span   jobtable.Job // the job is the first of it
 }
 
-// nextJob finds the job that the partition delivers next. If the budget ends first, the partition is woken again.
-func (p *partition) nextJob() (candidate, bool) {
-	if !p.isReady() || !p.areLinesComplete() {
-		return candidate{}, false
+// finding is the result of a search for a job.
+type finding int8
+
+const (
+	foundNone finding = iota
+	foundJob
+	// undecided says that the budget has ended the search. The next round goes on with it.
+	undecided
+	// changedJob says that the search has given a job another state, and has to look again.
+	changedJob
+)
+
+// nextJob finds the job that the partition delivers next.
+func (p *partition) nextJob() (candidate, finding) {
+	if !p.isReady() {
+		return candidate{}, foundNone
 	}
-	c, ok, err := p.findJob()
-	if err != nil {
-		p.failBook(err)
-	}
-	p.reportRemoved()
-	return c, ok
-}
-
-// findJob takes in records and checks ready jobs until one may start. Each call makes a step, even without a budget.
-func (p *partition) findJob() (_ candidate, ok bool, err error) {
-	q := p.queue
-	var lastRead *Record // intake's; it is often the next ready job
-	for steps := 0; ; steps++ {
-		job, hasReady, err := p.firstDue(meta.JobReady, never)
-		if err != nil {
-			return candidate{}, false, err
-		}
-		mayGoOn := steps == 0 || q.hasBudget()
-
-		if mayGoOn && (!hasReady || p.logHasTurn(&job)) {
-			if rec, ok := p.nextOfLog(); ok {
-				readyBefore := p.book.Count(meta.JobReady)
-				isPlain, err := p.takeIn(&rec)
-				if isPlain || err != nil {
-					p.waitedLast = false
-					return candidate{record: rec}, isPlain, err
-				}
-				if p.book.Count(meta.JobReady) > readyBefore {
-					p.waitedLast = false
-					lastRead = new(rec)
-				}
-				continue
-			}
-		}
-
-		if hasReady {
-			rec, ok, err := p.prepareStart(job, lastRead)
-			if ok || err != nil {
-				p.waitedLast = job.Waited
-				return candidate{rec, new(job)}, ok, err
-			}
-			q.spend(jobCost)
-		}
-		if !mayGoOn {
+	defer p.reportRemoved()
+	for {
+		c, result, err := p.findJob()
+		switch {
+		case err != nil:
+			p.failTable(err)
+			return candidate{}, foundNone
+		case result == changedJob && p.queue.hasBudget():
+			continue
+		case result == changedJob || result == undecided:
 			p.wake()
+			return candidate{}, undecided
 		}
-		if !mayGoOn || !hasReady {
-			return candidate{}, false, nil
-		}
+		return c, result
 	}
 }
 
-// logHasTurn reports whether a record that is not in the book goes before the first ready job. Jobs that have not
-// waited go in the order of the log. Those that have take turns with new records, so that neither starve the others.
-func (p *partition) logHasTurn(first *meta.Job) bool {
-	return p.firstAvailable(takeIn) < first.Offset || p.firstAvailable(deliver) < first.Offset ||
-		first.Waited && p.waitedLast
+// isReady reports whether the partition can be used. Its tasks are done once while mu is held.
+func (p *partition) isReady() bool {
+	if p.maintainedIn != p.queue.turns && p.maintain(allTasks) {
+		p.needsMaintenance()
+	}
+	return p.isUsable()
 }
 
-// firstAvailable returns the first offset of the runs whose task is due, or never.
-func (p *partition) firstAvailable(t task) int64 {
-	if p.runs.due(t) > p.queue.now.elapsed {
-		return never
+// findJob is one step of nextJob.
+func (p *partition) findJob() (_ candidate, _ finding, err error) {
+	// New records are read only now if they have just become deliverable, or if the round's budget has not reached them.
+	if p.table.Spans(jobtable.Fresh.Index()) == 0 && p.classifiedIn != p.queue.turns {
+		p.classifyForWorker()
 	}
-	return p.runs.first(t).from
-}
-
-// nextOfLog finds the first available record that is not in the book.
-func (p *partition) nextOfLog() (Record, bool) {
-	if p.firstAvailable(deliver) < p.firstAvailable(takeIn) {
-		if rec, _, ok := p.nextOfRuns(deliver); ok {
-			return rec, true
-		}
-	}
-	return p.nextUnread(p.limit)
-}
-
-// prepareStart returns the record of a ready job or a suspect. Without ok the job cannot start, and has been given
-// another state or a place. known, which may be nil, is a record that need not be read again.
-func (p *partition) prepareStart(job meta.Job, known *Record) (rec Record, ok bool, err error) {
-	q := p.queue
-	if q.isEarly(&job) { // the wall clock has been set back
-		p.putOff(job, job)
-		return rec, false, nil
-	}
-	if q.exhausted(job.Attempts) && job.Crashes < suspectAfter {
-		p.kill(job, job, fmt.Sprintf("MaxAttempts was lowered to %d", q.settings.MaxAttempts))
-		return rec, false, nil
-	}
-	mustQueue, err := p.mustQueueAgain(&job)
+	span, ok, err := p.firstWaiting()
 	if err != nil {
-		return rec, false, err
-	}
-	if mustQueue {
-		q.wake() // a suspect that gets a place stays a suspect
-		return rec, false, p.admit(job, job, q.now.wall)
+		return candidate{}, foundNone, err
 	}
 
-	if known != nil && known.Offset == job.Offset {
-		return *known, true, nil
+	// A record that is classified late must not be overtaken.
+	pending, isPending, err := p.nextPending(&goal{})
+	if err != nil {
+		return candidate{}, foundNone, err
 	}
-	rec, ok, err = p.recordOf(job)
-	if isDamage(job.Offset, err) {
-		p.retryDamaged(job, err)
-		return rec, false, nil
+	if ok && (!isPending || span.Offset < pending.Offset || p.failure.err != nil) {
+		return p.prepareStart(span)
 	}
-	if ok {
-		p.bookFailure = fault{}
+
+	before := p.changes
+	hasMore := p.classifyForWorker()
+	hasMore = p.maintain(tasksOfScan) || hasMore
+	switch {
+	case p.changes != before:
+		return candidate{}, changedJob, nil
+	case hasMore:
+		return candidate{}, undecided, nil
+	case ok:
+		return p.prepareStart(span)
 	}
-	return rec, ok, err
+	return candidate{}, foundNone, nil
 }
 
-// retryDamaged has a job wait whose record is damaged, so that it holds up no others.
-func (p *partition) retryDamaged(old meta.Job, err error) {
+// classifyForWorker is classify for a worker that has no other job. In the disk's reserve it reads only one batch.
+func (p *partition) classifyForWorker() (more bool) {
+	q := p.queue
+	p.classifiedIn = q.turns
+	switch q.space() {
+	case SpaceExhausted:
+		p.wakeAt(q.now.elapsed + spaceCheckInterval.Milliseconds())
+		return false
+	case SpaceInReserve:
+		worked, err := p.classifyStep(&goal{end: p.limit})
+		if err == nil {
+			err = p.dropArrivals()
+		}
+		if err != nil {
+			p.failTable(err)
+		}
+		return worked && err == nil
+	}
+	return p.classify(&goal{end: p.limit})
+}
+
+// maxFreshInARow is how many fresh jobs may go before a ready one because their offsets are lower.
+const maxFreshInARow = 16
+
+// firstWaiting returns the span whose first job starts next. Jobs that have not waited go in the order of the log. Those
+// that have take turns with them, so that neither starve the others.
+func (p *partition) firstWaiting() (_ jobtable.Job, ok bool, err error) {
+	fresh, hasFresh, err := p.table.First(jobtable.Fresh.Index())
+	if err != nil {
+		return fresh, false, err
+	}
+	hasFresh = hasFresh && !p.awaitsRegrouping(&fresh)
+	if p.table.Spans(jobtable.Ready.Index()) == 0 {
+		return fresh, hasFresh, nil
+	}
+
+	ready, hasReady, err := p.table.First(jobtable.Ready.Index())
+	hasReady = hasReady && !p.awaitsRegrouping(&ready)
+	isFreshEarlier := fresh.Offset < ready.Offset && p.freshInARow < maxFreshInARow
+	if hasReady && (!hasFresh || !isFreshEarlier && !(p.waitedLast && ready.Is(jobtable.Waited))) {
+		return ready, true, nil
+	}
+	return fresh, hasFresh && err == nil, err
+}
+
+// noteStarted follows the start of a job that had this status.
+func (p *partition) noteStarted(job *jobtable.Job) {
+	p.waitedLast = job.Is(jobtable.Waited)
+	p.freshInARow++
+	if job.State != jobtable.Fresh {
+		p.freshInARow = 0
+	}
+	if job.ReadyBatch == p.readyBatch.number {
+		p.readyBatch = readyBatch{}
+	}
+}
+
+// prepareStart reads the record of the first job of a span that waits for a worker, unless that cannot start as it is.
+func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err error) {
+	q := p.queue
+	r := p.rules()
+	instead := func(part jobtable.Job, e event) (candidate, finding, error) {
+		_, err := p.apply(span, part, e)
+		return candidate{}, changedJob, err
+	}
+	if r.isEarly(&span) {
+		return instead(span, event{kind: clockWentBack})
+	}
+	if r.isExhausted(span.Attempts) && span.Crashes < candidateAfter {
+		return instead(span.First(), event{kind: attemptsLowered})
+	}
+	switch turn, err := p.turnOf(&span); {
+	case err != nil || turn == tryAgain:
+		return candidate{}, changedJob, err
+	case turn == notKnownYet:
+		return candidate{}, undecided, nil
+	case turn == mustRequeue:
+		return instead(span, event{kind: requeued})
+	}
+
+	rec, ok, gap, err := p.recordToStart(&span)
+	switch end := damageEnd(span.Offset, err); {
+	case end > span.Offset:
+		return instead(span.Cut(span.Offset, end), p.damageEvent(err))
+	case err != nil:
+		return candidate{}, foundNone, err
+	case !ok:
+		return candidate{}, changedJob, p.dropRecords(span, span.Offset, gap.end, !gap.wasDamaged)
+	case span.Key == 0 && rec.Key != nil && q.settings.PerKey > 0: // it was in work or dead when PerKey was set
+		job := span.First()
+		job.Key = hashKey(rec.Key)
+		return instead(job, event{kind: requeued})
+	}
+	p.tableFailure = fault{}
+	return candidate{rec, span}, foundJob, nil
+}
+
+// damageEvent notes damage, and returns the event that has its jobs wait, so that they hold up no others.
+func (p *partition) damageEvent(err error) event {
 	p.damage.note(err, p.queue.now.elapsed)
-	job := old
-	job.State = meta.JobRetrying
-	job.RetryAt = p.damage.retryAt + p.steadyShift
-	job.Unreadable = true
-	p.put(old, job)
-}
-
-// exhausted reports whether a job has had all its attempts.
-func (q *Queue) exhausted(attempts int32) bool {
-	return q.settings.MaxAttempts > 0 && attempts >= q.settings.MaxAttempts
+	return event{kind: foundDamaged, retryAt: p.damage.retryAt + p.steadyShift}
 }

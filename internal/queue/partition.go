@@ -1,13 +1,23 @@
 package queue
 
 import (
+	"cmp"
 	"errors"
+	"math"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+const (
+	// never is a time, or an offset, that does not come.
+	never = math.MaxInt64
+	// noTime is before all times.
+	noTime = math.MinInt64
 )
 
 // partition is a queue's state in one partition. It is active, and has turns to deliver, or it is parked until its
@@ -22,51 +32,69 @@ type partition struct {
 	timerAt atomic.Int64 // when the timer fires, by clock.elapsed; 0: it is not set
 	woken   atomic.Bool  // it is in the inbox
 
-	runs          *runSet       // nil until it is loaded
-	book          *meta.JobBook // likewise
-	start         int64         // the log start, as of refresh
-	limit         int64         // the end of what may be delivered, as of refresh
-	stable        int64         // the last stable offset, as of refresh
-	staged        int64         // if not 0, records below it are not durable yet, and become so with the next commit
-	cleanedBefore int64         // see meta.QueueFloor
-	steadyShift   int64         // see steady
-	current       *indexedBatch // where new records come from; see hold
-	predatesQueue bool          // it existed when this process added its topic to the queue
-	recovering    bool          // the book is still as the last process left it
-	replacesState bool          // the next commit deletes the stored runs first
-	waitedLast    bool          // the last delivery was of a job that had waited; see logHasTurn
+	// Loading; see load.go.
+	table         *jobtable.Table // nil until it is loaded
+	isAttached    bool
+	isRecovered   bool
+	changes       int64 // calls of markUnsaved
+	restarts      int64 // calls of restartAt
+	isNew         bool  // the store has no floor for it
+	isRestarting  bool  // see loadForRestart
+	predatesQueue bool  // it existed when this process added its topic to the queue
+	hasStoredRuns bool  // the next commit deletes them
+	cleanedBefore int64 // see meta.QueueFloor
+	steadyShift   int64 // see steady
 
-	// claimed has the book's jobs that are in work or suspects, so that an answer needs no read.
-	claimed map[int64]meta.Job
+	// The log, as of readBounds.
+	bounds  Bounds
+	limit   int64 // the end of what may be delivered
+	staged  int64 // if not 0, records below it are not durable yet, and become so with the next commit
+	syncing bool  // a goroutine waits for the log's sync
 
-	// Chores; see chores.go.
-	tendedIn  int64 // the value of Queue.holds at the last call of tend
-	perKey    int64 // see meta.JobSummary
-	regroupTo int64 // the limit to which the lines are being brought
+	// Each of these is the value of Queue.turns at which that was last done.
+	lookedIn, classifiedIn, maintainedIn int64
+
+	// Delivering; see next.go and read.go.
+	waitedLast  bool // the last delivery was of a job that had waited
+	freshInARow int
+	readyBatch  readyBatch
+	holdEnds    holdEnds
+	upcoming    upcoming
+	batches     []*indexedBatch // by offset; batchCache guards it
+
+	candidates map[int64]jobtable.Job // see poison.go
+
+	// Keys; see keys.go.
+	perKey    int64 // see jobtable.Summary
+	regroupTo int64 // the limit to which the slots are being brought
 	regroupAt int64 // the offset at which that goes on
+
+	// Arrivals; see arrivals.go.
+	lastMark    jobtable.Arrival
+	hasLastMark bool // the table still has it
+
+	// Records that leave the log; see removal.go.
 	trimAt    int64 // jobs below it have been checked against the log start
 	compacted int64 // if not 0, jobs below it may have lost their records
 	checkAt   int64 // the offset at which the search for those goes on
 	removed   int64 // unfinished records that have left the log and are not reported yet
-	wave      wave
-	holdEnds  holdEnds
 
-	failure     fault // the log or the stored state cannot be read
-	failedAt    int64 // the offset of failure, which ends when that is read
-	bookFailure fault // a job of the book cannot be read; it ends when that has not happened again
-	damage      fault // some records cannot be read; the others are delivered
-	copyFailure fault // the dead-letter topic refuses copies
+	failure      fault // the log or the stored state cannot be read
+	failedAt     int64 // the offset of failure, which ends when that is read; -1: none can be read
+	tableFailure fault // a job or its record cannot be read; it ends when that has not happened again
+	damage       fault // some records cannot be read; the others are delivered
+	copyFailure  fault // the dead-letter topic refuses copies
 
-	deleted  bool
-	watching bool // the log wakes it
-	syncing  bool // a goroutine waits for the log's sync
+	deleted bool
 
 	// Each of these says that it is in a list; see enlist.
-	active  bool // topic.active
-	tending bool // Queue.tending
-	dying   bool // Queue.dying
-	unsaved bool // Queue.unsaved
-	reading bool // Queue.reading
+	active         bool // topic.active
+	classifying    bool // Queue.classifying
+	maintaining    bool // Queue.maintaining
+	copying        bool // Queue.copying
+	reading        bool // Queue.reading
+	unmarked       bool // arrivals.unmarked
+	awaitsArrivals bool // arrivals.waiting
 }
 
 // newPartition returns a partition whose log is nil if the topic has been deleted meanwhile.
@@ -83,6 +111,9 @@ func newPartition(q *Queue, t *topic, tp kafka.TopicPartition) *partition {
 // elapsed is clock.elapsed.
 func (p *partition) elapsed() int64 { return p.queue.clock.elapsed() }
 
+// steady returns the time by which retries are due; see jobtable.Summary.
+func (p *partition) steady() int64 { return p.queue.now.elapsed + p.steadyShift }
+
 // wake has the dispatcher resume the partition. It needs no lock.
 func (p *partition) wake() {
 	if !p.woken.Swap(true) {
@@ -90,6 +121,14 @@ func (p *partition) wake() {
 			in.woken = append(in.woken, p)
 			return true
 		})
+	}
+}
+
+// wakeAt has the partition woken by that time. It never puts the timer off, since another task may depend on it.
+func (p *partition) wakeAt(at int64) {
+	if current := p.timerAt.Load(); current == 0 || at < current {
+		p.timerAt.Store(at)
+		p.queue.clock.scheduleAt(&p.timer, at)
 	}
 }
 
@@ -101,107 +140,57 @@ func (p *partition) enlist(list *[]*partition, listed *bool) {
 	}
 }
 
-func (p *partition) markUnsaved() { p.enlist(&p.queue.unsaved, &p.unsaved) }
-
-// set changes the status of the offsets [from, to).
-func (p *partition) set(from, to int64, st status) {
-	if from < to {
-		p.runs.set(from, to, st)
-		p.markUnsaved()
-	}
+// markUnsaved follows a change of the table.
+func (p *partition) markUnsaved() {
+	p.changes++
+	p.queue.uses++
+	p.queue.markUnsaved(p.topic)
 }
 
-// put replaces a job of the book, and puts the partition into the lists for the work that follows.
-func (p *partition) put(old, job meta.Job) {
-	p.book.Put(old, job)
-	p.markUnsaved()
-	p.claim(job)
-
-	switch job.State {
-	case meta.JobReady:
-		p.activate()
-	case meta.JobDying:
-		p.queue.copyFrom(p)
-	case meta.JobScheduled, meta.JobRetrying, meta.JobDead:
-		p.needsTending()
-	}
-}
-
-// remove finishes a job of the book. It can fail only for a held one.
-func (p *partition) remove(job meta.Job) error {
-	if err := p.leaveLine(job); err != nil {
-		return err
-	}
-	p.put(job, meta.Job{Offset: job.Offset})
-	return nil
-}
-
-// finishUnasked finishes a job of the book without an answer. One in work keeps its place until its lease ends.
-func (p *partition) finishUnasked(old meta.Job) error {
-	if old.State != meta.JobInWork {
-		return p.remove(old)
-	}
-	job := old
-	job.Cancelled = true
-	p.put(old, job)
-	return nil
-}
-
-// steady returns the time by which retries are due; see meta.JobSummary.
-func (p *partition) steady() int64 { return p.queue.now.elapsed + p.steadyShift }
-
-// resume makes the partition active, and has its chores done.
+// resume has the next round look at all that the partition may have to do. It reads and changes no job.
 func (p *partition) resume() {
 	if p.deleted {
 		return
 	}
-	p.watch(false)
+	q := p.queue
+	p.lookedIn = 0
 	p.activate()
-	p.needsTending()
-	if p.refresh() && p.book.Count(meta.JobDying) > 0 {
-		p.queue.copyFrom(p)
+	p.needsMaintenance()
+	p.needsClassifying()
+	p.enlist(&q.arrivals.unmarked, &p.unmarked)
+	if p.isRecovered && p.copiesOwed() > 0 {
+		q.copyFrom(p)
 	}
 }
 
 // activate gives the partition turns to deliver.
 func (p *partition) activate() { p.enlist(&p.topic.active, &p.active) }
 
-// watch turns on or off that the log wakes the partition. Only a parked one needs that, and appends pay for it.
-func (p *partition) watch(on bool) {
-	if p.watching != on {
-		p.watching = on
-		p.log.Watch(on)
-	}
-}
-
 // park ends the turns of a partition that had nothing to deliver.
 func (p *partition) park() {
 	p.active = false
-	p.watch(true)
-
 	oldLimit := p.limit
-	if !p.refresh() { // the log may have moved before it was watched
+	if !p.refresh() { // what has come since the last look can still share this round
 		return
 	}
-	if p.limit > oldLimit {
+	switch {
+	case p.limit > oldLimit:
 		p.activate()
-	} else if p.limit < p.stable {
-		p.reachUnsynced()
+	case p.limit < p.bounds.Stable && !p.stageUnsynced():
+		p.startSync()
 	}
 	p.arm()
-}
 
-// wakeAt has the partition woken by that time. It never puts the timer off, since another task may depend on it.
-func (p *partition) wakeAt(at int64) {
-	if current := p.timerAt.Load(); current == 0 || at < current {
-		p.timerAt.Store(at)
-		p.queue.clock.scheduleAt(&p.timer, at)
+	isQuiet := p.table.Spans(jobtable.ByAge)+p.table.Spans(jobtable.UndatedByOffset) ==
+		p.table.Spans(jobtable.Retrying.Index())
+	if !p.active && isQuiet && p.nextStart() > p.queue.now.elapsed+idleAfter.Milliseconds() {
+		p.dropBatches()
 	}
 }
 
 // suspend drops all that only deliveries need.
 func (p *partition) suspend() {
-	p.watch(false)
+	p.log.Watch(false)
 	p.queue.clock.cancel(&p.timer)
 	p.dropBatches()
 }
@@ -210,30 +199,31 @@ func (p *partition) suspend() {
 func (p *partition) abandon() {
 	p.deleted = true
 	p.suspend()
-	p.dropClaims()
-	if p.book != nil {
-		p.book.DropCache()
-	}
+	p.dropCandidates()
+	p.noteMarks()
+	p.queue.resumeWaitingForArrivals()
 }
 
-// reachUnsynced gets at records that are only written. If they are few, they share the sync of their first attempt.
-func (p *partition) reachUnsynced() {
-	if _, ok := p.log.Precede(p.stable); !ok {
-		p.startSync()
-		return
+// stageUnsynced gets at records that are only written, and reports whether it could. If they are few, they share the sync
+// of the next commit.
+func (p *partition) stageUnsynced() bool {
+	if _, ok := p.log.Precede(p.bounds.Stable); !ok {
+		return false
 	}
-	p.staged = p.stable
-	p.limit = p.stable
+	p.staged = p.bounds.Stable
+	p.limit = p.bounds.Stable
+	p.classifiedIn = 0
 	p.activate()
+	return true
 }
 
-// startSync makes the records durable that a worker is waiting for.
+// startSync makes the records durable that a worker or a producer is waiting for.
 func (p *partition) startSync() {
 	if p.syncing {
 		return
 	}
 	p.syncing = true
-	upTo := p.stable
+	upTo := p.bounds.Stable
 	p.queue.goroutines.Go(func() {
 		err := p.log.Sync(upTo)
 		p.queue.mu.Lock()
@@ -246,6 +236,57 @@ func (p *partition) startSync() {
 			p.wakeAt(p.elapsed() + minPause)
 		}
 	})
+}
+
+// readBounds opens the log if needed, and reads its bounds.
+func (p *partition) readBounds() error {
+	bounds, err := p.log.Bounds()
+	if err != nil {
+		return err
+	}
+	if bounds.Start > p.bounds.Start {
+		p.dropBatches()
+		p.needsMaintenance()
+	}
+	p.bounds = bounds
+	p.lookedIn = p.queue.turns
+	if p.staged <= bounds.Durable {
+		p.staged = 0
+	}
+	p.limit = min(max(bounds.Durable, p.staged), bounds.Stable)
+	if sabotage.On(sabotage.AcceptAhead) {
+		p.limit = bounds.Stable
+	}
+	return nil
+}
+
+// look is readBounds, once while mu is held. It reports whether the bounds are known.
+func (p *partition) look() bool { return p.lookedIn == p.queue.turns || p.readBounds() == nil }
+
+// refresh reads the log's bounds, and brings the state into memory if needed. It reports whether it could.
+func (p *partition) refresh() bool {
+	err := p.readBounds()
+	if err == nil && !p.isRecovered {
+		err = p.attach()
+		if err == nil {
+			err = p.recoverLeases()
+		}
+	}
+	if err != nil {
+		p.lookedIn = 0
+		p.fail(-1, err)
+		return false
+	}
+	if p.failedAt < p.bounds.Start {
+		p.failure = fault{}
+	}
+	return true
+}
+
+// isUsable refreshes the partition once while mu is held, and reports whether its jobs can be read and changed.
+func (p *partition) isUsable() bool {
+	isFresh := p.lookedIn == p.queue.turns && p.isRecovered && p.failure.err == nil
+	return (isFresh || p.refresh()) && p.queue.now.elapsed >= p.tableFailure.retryAt
 }
 
 // fail notes that the partition cannot be read at an offset for now; -1: not at all.
@@ -261,16 +302,16 @@ func (p *partition) fail(offset int64, err error) {
 	}
 }
 
-// failBook notes that a job of the book, or its record, cannot be read for now. Nothing is tried until the pause ends.
-func (p *partition) failBook(err error) {
+// failTable notes that a job, or its record, cannot be read for now. Nothing is tried until the pause ends.
+func (p *partition) failTable(err error) {
 	q := p.queue
-	p.bookFailure.expire(q.now.elapsed)
-	first := p.bookFailure.note(err, q.now.elapsed)
+	p.tableFailure.expire(q.now.elapsed)
+	first := p.tableFailure.note(err, q.now.elapsed)
 	if first && !errors.Is(err, kafka.ErrUnknownTopic) {
 		q.logger.Error("queue cannot read its jobs; will retry", "queue", q.name, "partition", p.tp, "error", err)
 	}
 	if len(q.members) > 0 {
-		p.wakeAt(p.bookFailure.retryAt)
+		p.wakeAt(p.tableFailure.retryAt)
 	}
 }
 
@@ -281,70 +322,20 @@ func (p *partition) endFailure(from, to int64) {
 	}
 }
 
-// refresh loads the state if needed, reads the log's bounds, and finishes the runs that have left the log. It
-// reports whether the partition is usable.
-func (p *partition) refresh() bool {
-	start, durable, stable, err := p.log.Bounds()
-	if err == nil && p.runs == nil {
-		err = p.load(start, stable)
-	}
-	if err == nil && p.recovering {
-		err = p.recoverBook()
-	}
-	if err != nil {
-		p.fail(-1, err)
-		return false
-	}
-
-	p.start = start
-	p.stable = stable
-	if p.staged <= durable {
-		p.staged = 0
-	}
-	p.limit = min(max(durable, p.staged), stable)
-	if sabotage.On(sabotage.AcceptAhead) {
-		p.limit = stable
-	}
-
-	if start > p.runs.floor {
-		p.trim(start)
-	}
-	if p.failedAt < p.runs.floor {
-		p.failure = fault{}
-	}
-	p.reportRemoved()
-	return true
+// failed returns why the partition's jobs could not be read lately, or nil.
+func (p *partition) failed() error {
+	p.tableFailure.expire(p.queue.now.elapsed)
+	return cmp.Or(p.failure.err, p.tableFailure.err)
 }
 
-// trim finishes the runs below the log start, which retention or DeleteRecords has removed.
-func (p *partition) trim(start int64) {
-	p.removed += max(start-max(p.runs.next, p.log.SweptBefore()), 0) // never delivered
-	for r := range p.runs.from(0) {
-		if r.from >= start {
-			break
-		}
-		if r.State != meta.Finished {
-			p.removed += min(r.to, start) - r.from
-		}
+// obstacle returns an error that holds jobs of the partition back, or nil.
+func (p *partition) obstacle() error {
+	if err := p.failed(); err != nil || p.damage.err == nil {
+		return err
 	}
-	p.set(p.runs.floor, start, finished)
-	p.dropBatches()
-}
-
-// reportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
-func (p *partition) reportRemoved() {
-	q := p.queue
-	n := p.removed
-	if n == 0 {
-		return
+	if p.table.Unreadable() > 0 || p.table.Spans(jobtable.Unclassified.Index()) > 0 {
+		return p.damage.err
 	}
-	p.removed = 0
-	q.counts.Removed += n
-	q.commitWithin(commitDelay)
-
-	q.logger.Warn("unfinished records of a queue were removed from the log", "queue", q.name, "partition", p.tp,
-		"records", n)
-	if q.onRemoved != nil {
-		q.onRemoved(q.name, p.tp, n)
-	}
+	p.damage = fault{} // all damaged records have been read or removed since
+	return nil
 }

@@ -13,8 +13,7 @@ func TestUnsyncedRecordIsSyncedBeforeItsDelivery(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { f.engine.write(1) })
 		record := f.takeAfter(time.Minute, "0/1")[0].TakeRecord()
 		kit.Eq(f, "value", string(record.Value), "job 0")
-		_, durable, _, _ := f.engine.Bounds()
-		kit.Eq(f, "durable end", durable, 1)
+		kit.Eq(f, "durable end", kit.Must(f.engine.Bounds())(f).Durable, 1)
 	})
 }
 

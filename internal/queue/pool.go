@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -71,12 +71,10 @@ func (l *Lease) noteOverrun() {
 	q.clock.schedule(l.timer, client.OverrunGrace)
 
 	// It may never return, so no job waits for it to end: neither to run alone, nor because this one does.
-	if old, ok := l.job(); ok && old.Alone {
-		job := old
-		job.Alone = false
-		l.partition.put(old, job)
+	if l.job.Is(jobtable.Alone) {
+		l.apply(event{kind: overran})
 		q.commitWithin(0)
-		q.suspects.alone = false
+		q.poison.alone = false
 	}
 	q.wake()
 }
@@ -104,23 +102,9 @@ func (pool *Pool) Drain() {
 
 	for _, l := range q.leases {
 		if l.pool == pool && !l.overrun {
-			l.markDraining()
+			l.apply(event{kind: drainBegan})
 			q.commitWithin(0)
 		}
-	}
-}
-
-func (l *Lease) markDraining() {
-	p := l.partition
-	old, ok := l.job()
-	switch {
-	case !ok:
-	case old.State == meta.NoJob:
-		p.set(l.Offset, l.Offset+1, status{RecordStatus: firstAttempt.RecordStatus, draining: true})
-	default:
-		job := old
-		job.Draining = true
-		p.put(old, job)
 	}
 }
 
@@ -182,7 +166,6 @@ func (w *Worker) passOnAccept() {
 }
 
 func (q *Queue) applyAccepts() {
-	q.findDuplicatesOf(q.accepts)
 	for _, a := range q.accepts {
 		a.Lease.end(a)
 	}

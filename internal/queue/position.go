@@ -49,12 +49,17 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	}
 	q.endSessions(names)
 	q.addTopics(names)
+	var partitions []*partition
 	restarted := map[*topic]int{}
 	for tp, start := range offsets {
 		if !start.isIn(q.partition(tp)) {
 			return fmt.Errorf("%w: %s", kafka.ErrUnknownTopic, tp)
 		}
+		partitions = append(partitions, q.partition(tp))
 		restarted[q.topics[tp.Topic]]++
+	}
+	if err := loadForRestart(partitions); err != nil {
+		return err
 	}
 
 	for tp, start := range offsets {
@@ -62,7 +67,7 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	}
 	for t, count := range restarted {
 		if count == len(t.partitions) {
-			t.ids.Clear()
+			t.jobs.ClearIDs()
 		}
 	}
 	return nil
@@ -106,10 +111,7 @@ func (q *Queue) dropTopics(names []string) error {
 		if t == nil {
 			continue
 		}
-		for _, p := range t.partitions {
-			p.abandon()
-		}
-		delete(q.topics, name)
+		q.replaceTopic(name, nil)
 		q.removedTopics = append(q.removedTopics, t)
 		q.settingsUnsaved = true
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -22,6 +23,8 @@ type Queue struct {
 	name        string
 	coordinator *Coordinator
 	clock       *clock
+	cache       *batchCache
+	limits      Limits
 	// These are the coordinator's Options.
 	store     *meta.Store
 	host      Host
@@ -32,6 +35,7 @@ type Queue struct {
 	inbox      inbox
 	goroutines sync.WaitGroup
 	gatherer   gatherer
+	throttle   throttle
 
 	mu       sync.Mutex // guards all below, and the queue's partitions, members, requests and leases
 	stopped  error      // why it takes no more calls
@@ -43,40 +47,47 @@ type Queue struct {
 	counts   Counts
 	times    Times
 	now      instant // see begin
-	holds    int64   // calls of begin
+	turns    int64   // calls of begin
 	budget   int     // see budget.go
 
-	resting map[meta.PartitionID]*restingPartition // for Glance
+	hasAllTables bool  // see loadAllTables
+	isWatching   bool  // the logs wake the partitions; see updateWatch
+	tookWokenIn  int64 // the value of turns at the last takeWoken
 
 	// Delivering; see dispatch.go.
-	requests  []*request // waiting, oldest first
-	serving   []*request // their attempts are being committed
-	wakeAsked bool       // a request has asked for a round since the last one began
-	accepts   []Answer   // see Worker.AcceptWithNext
-	leases    map[leaseKey]*Lease
-	idsInWork int // jobs with an id; see readAheadForIDs
-	suspects  suspects
+	requests    []*request // waiting, oldest first
+	serving     []*request // their attempts are being committed
+	wakeAsked   bool       // a request has asked for a round since the last one began
+	isUndecided bool       // a partition could not tell within this round's budget whether it has a job
+	accepts     []Answer   // see Worker.AcceptWithNext
+	leases      map[leaseKey]*Lease
+	poison      poison
 
-	// Chores; see chores.go.
-	tending   []*partition
-	wallWatch wallWatch
+	classifying []*partition // see classify.go
+	maintaining []*partition // see maintenance.go
+	arrivals    arrivals
+	wallWatch   wallWatch
 
-	// Reading; see read.go.
-	decompressor batch.Decompressor
-	reading      []*partition // those that hold a segment; empty while mu is free
-	heldBytes    int          // of the partitions' current batches
-	readBytes    int          // of the batches that the current round or copy step has read
-	cache        batchCache
-	jobCache     meta.JobCache
-	listings     int // running calls of Jobs
+	lastSpace       Space // see space.go
+	spaceHoldsUntil int64 // by clock.elapsed
+
+	// Reading; see read.go and cache.go.
+	decompressor    batch.Decompressor
+	reading         []*partition // those that hold a segment; empty while mu is free
+	readBytes       int          // of the batches that the current round or copy step has read
+	uses            int64        // reads of batches and changes of jobs
+	usesAtIdleTimer int64
+	idleTimer       wheel.Timer
+	idleTimerIsSet  bool
 
 	// Storing; see commit.go.
-	unsaved         []*partition
+	unsaved         []*topic
 	settingsUnsaved bool
-	removedTopics   []*topic  // their state is still to be deleted
-	nextCommit      *Commit   // nil: none is awaited
-	runningCommit   *Commit   // nil: none is running
-	commitAt        time.Time // when to commit even without a new lease; zero: no need
+	removedTopics   []*topic      // their state is still to be deleted
+	nextCommit      *Commit       // nil: none is awaited
+	runningCommit   *Commit       // nil: none is running
+	commitAt        time.Time     // when to commit even without a new lease; zero: no need
+	commitDelay     time.Duration // with which commitAt was set
 	commitTimer     wheel.Timer
 	storeFailure    fault
 	// awaitsCommit says that commits keep failing though the store works: a log that must precede them has failed.
@@ -84,17 +95,20 @@ type Queue struct {
 	awaitsCommit bool
 
 	// Copying to the dead-letter topic; see copier.go.
-	dying        []*partition  // those that may have a record to copy
+	copying      []*partition  // those that may have a record to copy
 	copyStepDone chan struct{} // closed after the copier's current step; nil: there is no copier
 	copyNow      chan struct{} // capacity 1; see hurryCopier
 }
 
 // topic is a topic name that the queue works on.
 type topic struct {
-	id         meta.TopicID
-	ids        *meta.JobIDs
-	partitions []*partition
-	active     []*partition // those that may have a record to deliver, in the order of their turns
+	id          meta.TopicID
+	jobs        *jobtable.Topic // nil until it is loaded
+	partitions  []*partition
+	active      []*partition // those that may have a record to deliver, in the order of their turns
+	undecidedIn int64        // the value of Queue.turns at which a partition was last undecided
+	unsaved     bool         // it is in Queue.unsaved
+	dropped     bool         // it is no longer the queue's
 }
 
 // inbox holds notifications for the dispatcher. It has a lock of its own, because the broker and the timers notify
@@ -104,6 +118,8 @@ type inbox struct {
 	signal  chan struct{} // capacity 1; asks for a round
 	running bool          // there is a dispatcher
 	stopped bool          // none may be started
+
+	isWatching bool // see Queue.isWatching
 
 	topicsChanged bool
 	wallGained    bool
@@ -153,6 +169,8 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		name:        name,
 		coordinator: c,
 		clock:       &c.clock,
+		cache:       &c.cache,
+		limits:      c.limits(),
 		store:       c.options.Store,
 		host:        c.options.Host,
 		logger:      c.options.Logger,
@@ -166,7 +184,9 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
 	q.gatherer.complete = make(chan struct{}, 1)
+	q.arrivals = arrivals{marked: map[*partition]struct{}{}, lastAccept: noTime, lastCommit: noTime}
 	q.commitTimer.Init(q.wake)
+	q.idleTimer.Init(q.dropCachesIfIdle)
 	q.wallWatch.init(q.clock, func() {
 		q.post(func(in *inbox) bool {
 			in.wallGained = true
@@ -203,26 +223,31 @@ func (q *Queue) wake() { q.post(func(*inbox) bool { return true }) }
 
 // lock takes mu, and applies the inbox and the workers' accepts. After an error mu is not held.
 func (q *Queue) lock() error {
+	if err := q.lockBeforeAccepts(); err != nil {
+		return err
+	}
+	q.applyAccepts()
+	return nil
+}
+
+func (q *Queue) lockBeforeAccepts() error {
 	q.mu.Lock()
 	if err := q.stopped; err != nil {
 		q.mu.Unlock()
 		return err
 	}
 	q.begin()
-	q.applyInbox()
-	if len(q.accepts) > 0 {
-		q.applyAccepts()
-		q.begin() // the chores of their partitions are due again
-	}
+	q.takeTopicChanges()
+	q.takeWoken()
 	return nil
 }
 
-// begin follows the taking of mu by code that reads or changes jobs. All that is done until the next call has one time,
-// so a job that is not due for one step is not due for the next either.
+// begin follows the taking of mu by code that reads or changes jobs, and starts its turn. All that is done in a turn has
+// one time, so a job that is not due for one step is not due for the next either.
 func (q *Queue) begin() {
 	q.now = q.clock.now()
-	q.holds++
-	q.budget = fullBudget
+	q.turns++
+	q.renewBudget()
 	q.readBytes = 0
 }
 
@@ -233,11 +258,12 @@ func (q *Queue) unlock() {
 		p.reading = false
 	}
 	q.reading = slices.Delete(q.reading, 0, len(q.reading))
+	q.armIdleTimer()
 	q.mu.Unlock()
 }
 
-// applyInbox empties the inbox, and resumes the partitions that it names.
-func (q *Queue) applyInbox() {
+// takeTopicChanges resolves the topics if the inbox says that one has changed.
+func (q *Queue) takeTopicChanges() {
 	in := &q.inbox
 	in.Lock()
 	changed := in.topicsChanged
@@ -247,11 +273,14 @@ func (q *Queue) applyInbox() {
 	if changed {
 		q.resolveTopics(q.settings.Topics)
 	}
-	q.resumeWoken()
 }
 
-// resumeWoken is applyInbox for the partitions that the queue has already.
-func (q *Queue) resumeWoken() {
+// takeWoken resumes the partitions that the inbox names, once in a turn.
+func (q *Queue) takeWoken() {
+	if q.tookWokenIn == q.turns {
+		return
+	}
+	q.tookWokenIn = q.turns
 	in := &q.inbox
 	in.Lock()
 	wallGained := in.wallGained
@@ -263,8 +292,7 @@ func (q *Queue) resumeWoken() {
 	in.Unlock()
 
 	for _, r := range removals {
-		if t := q.topics[r.tp.Topic]; t != nil && int(r.tp.Partition) < len(t.partitions) {
-			p := t.partitions[r.tp.Partition]
+		if p := q.partition(r.tp); p != nil {
 			p.noteCompaction(r.compacted)
 			woken = append(woken, p)
 		}
@@ -278,10 +306,9 @@ func (q *Queue) resumeWoken() {
 	}
 }
 
-// resolveTopics follows the creation and deletion of topics and partitions. Topics that are not in known, which is
-// sorted, have just been added to the queue.
+// resolveTopics follows the creation and deletion of topics and partitions. It opens no log. Topics that are not in known,
+// which is sorted, have just been added to the queue.
 func (q *Queue) resolveTopics(known []string) {
-	q.resting = nil
 	for _, name := range q.settings.Topics {
 		t := q.topics[name]
 		if t == nil {
@@ -291,10 +318,8 @@ func (q *Queue) resolveTopics(known []string) {
 
 		id, count := q.host.Topic(name)
 		if id != t.id { // created, deleted, or both
-			for _, p := range t.partitions {
-				p.abandon()
-			}
-			*t = topic{id: id, ids: q.store.NewJobIDs(id, q.name)}
+			q.replaceTopic(name, &topic{id: id})
+			t = q.topics[name]
 		}
 
 		for i := int32(len(t.partitions)); int(i) < count; i++ {
@@ -305,8 +330,54 @@ func (q *Queue) resolveTopics(known []string) {
 			_, isKnown := slices.BinarySearch(known, name)
 			p.predatesQueue = !isKnown
 			t.partitions = append(t.partitions, p)
-			p.resume()
+			q.hasAllTables = false
+			q.arrivals.hasMarkedAll = false
+			if q.isWatching {
+				p.log.Watch(true)
+				p.resume()
+			}
 		}
+	}
+}
+
+// replaceTopic gives a name to another topic, or to none. A commit that is running keeps the old one.
+func (q *Queue) replaceTopic(name string, t *topic) {
+	old := q.topics[name]
+	old.dropped = true
+	for _, p := range old.partitions {
+		p.abandon()
+	}
+	if t == nil {
+		delete(q.topics, name)
+		return
+	}
+	q.topics[name] = t
+	for m := range q.members {
+		if i := slices.Index(m.topics, old); i >= 0 {
+			m.topics[i] = t
+		}
+	}
+}
+
+// updateWatch has the logs wake the partitions while the queue is open, or has to date the records that arrive.
+func (q *Queue) updateWatch() {
+	isOpen := len(q.members) > 0
+	q.throttle.isOn.Store(isOpen)
+	q.setWatch(q.stopped == nil && (isOpen || q.isWatching && q.remembersIDs()))
+}
+
+func (q *Queue) setWatch(on bool) {
+	if q.isWatching == on {
+		return
+	}
+	q.isWatching = on
+	q.post(func(in *inbox) bool {
+		in.isWatching = on
+		return false
+	})
+	q.arrivals.hasMarkedAll = false
+	for _, p := range q.partitions() {
+		p.log.Watch(on)
 	}
 }
 
@@ -386,8 +457,10 @@ func (q *Queue) enter(m *Member) {
 	for _, name := range m.topicNames {
 		m.topics = append(m.topics, q.topics[name])
 	}
+	q.updateWatch()
 	for _, p := range q.partitions() {
 		p.resume()
+		p.isUsable() // a new partition gets its floor
 	}
 	q.wake()
 }
@@ -411,6 +484,13 @@ func (q *Queue) addTopics(names []string) {
 	q.coordinator.follow(q, names) // before the topics are looked up, so that no change falls in between
 	q.wake()
 	q.resolveTopics(known)
+	for _, name := range names {
+		if _, isKnown := slices.BinarySearch(known, name); !isKnown {
+			for _, p := range q.topics[name].partitions {
+				p.isUsable() // it gets its floor
+			}
+		}
+	}
 }
 
 func (q *Queue) hasMembers() bool {
@@ -419,18 +499,18 @@ func (q *Queue) hasMembers() bool {
 	return q.memberCount() > 0
 }
 
-// rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded. Books that a
+// rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded. Tables that a
 // repair has marked are dropped.
 func (q *Queue) rewrite() (err error) {
 	q.mu.Lock()
 	defer q.unlock()
 	q.begin()
 	q.settingsUnsaved = true
-	q.resting = nil
+	q.hasAllTables = false
 	for _, p := range q.partitions() {
-		if p.runs != nil {
-			err = cmp.Or(p.dropLostBook(), err)
-			p.runs.markAllUnsaved()
+		if p.isAttached {
+			err = cmp.Or(p.dropLostTable(), err)
+			p.table.Touch()
 			p.markUnsaved()
 		}
 		p.wake()
@@ -457,8 +537,19 @@ func (q *Queue) stop(why error) error {
 
 	q.mu.Lock()
 	defer q.unlock()
+	q.begin()
+	if q.isWatching && q.remembersIDs() {
+		q.noteArrivals()
+	}
+	q.clock.cancel(&q.idleTimer)
 	for _, p := range q.partitions() {
 		p.suspend()
+	}
+	// Without deltas, the next process need not load a whole topic for one partition.
+	for _, t := range q.topics {
+		if t.jobs != nil && t.jobs.RequestCheckpoint() {
+			q.markUnsaved(t)
+		}
 	}
 	return q.commit()
 }

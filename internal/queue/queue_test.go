@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -50,8 +51,7 @@ func (e *fakeEngine) Topic(string) (meta.TopicID, int) { return meta.TopicID{1},
 func (e *fakeEngine) Used(meta.TopicID) []int32 { return []int32{0} }
 
 func (e *fakeEngine) Estimate(_ meta.PartitionID, from, to int64) (records, first int64, err error) {
-	_, _, stable, _ := e.Bounds()
-	return e.Count(from, min(to, stable))
+	return e.Count(from, to)
 }
 
 func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
@@ -73,11 +73,15 @@ func (e *fakeEngine) Copy(_ string, copies []Copy) []error {
 	return slices.Repeat([]error{e.copyErr}, len(copies))
 }
 
-func (e *fakeEngine) Bounds() (start, durable, stable int64, err error) {
+func (e *fakeEngine) Bounds() (Bounds, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.start, e.durable, e.end, nil
+	return Bounds{Start: e.start, Durable: e.durable, Stable: e.end, End: e.end, OpenedAt: e.end}, nil
 }
+
+func (e *fakeEngine) OpenTxns() []jobtable.OpenTxn { return nil }
+
+func (e *fakeEngine) Space() Space { return SpaceAmple }
 
 func (e *fakeEngine) Read(offset, _ int64, _ *batch.Decompressor) (batch.Batch, int64, error) {
 	var builder batch.Builder
@@ -106,7 +110,8 @@ func (e *fakeEngine) Precede(int64) (meta.Condition, bool) { return nil, false }
 func (e *fakeEngine) SweptBefore() int64 { return 0 }
 
 func (e *fakeEngine) Count(from, to int64) (records, first int64, err error) {
-	return to - from, 0, nil
+	bounds, _ := e.Bounds()
+	return max(min(to, bounds.Stable)-from, 0), 0, nil
 }
 
 // fixture is one queue with one member, on the real store and a simulated disk.
@@ -213,12 +218,12 @@ func (f *fixture) answer(answers ...Answer) {
 	kit.Check(f, commit.Wait(f.Context()))
 }
 
-func (f *fixture) describe() Description { return kit.Must(f.queue.Describe())(f) }
+func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(FromLogs))(f) }
 
 // dead returns the dead records, each as "offset: reason".
 func (f *fixture) dead() (all []string) {
 	f.Helper()
-	for d, err := range f.queue.Jobs(f.Context(), DeadJobs) {
+	for d, err := range f.queue.Scan(f.Context(), Query{Filter: Filter{States: DeadStates}}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprintf("%d: %s", d.Record.Offset, d.Status.Reason))
 	}

@@ -1,13 +1,14 @@
 package queue
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"sort"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // Record is a record with its place. Its bytes stay valid, are shared, and must not be changed.
@@ -17,160 +18,173 @@ type Record struct {
 	Batch batch.Batch // decompressed
 }
 
-// seek looks for the first record in [from, to), within the batch that holds from. next is its offset or, without ok,
-// where to go on. The offsets before next hold nothing to deliver, and become finished. An error changes nothing.
-func (p *partition) seek(from, to int64) (rec Record, ok bool, next int64, err error) {
-	isNew := from == p.runs.next
-	b, next, err := p.batchAt(from, isNew)
-	if err != nil {
-		return rec, false, from, err
-	}
-
-	p.endFailure(from, next)
-	next = min(next, to)
-	if b != nil {
-		rec = Record{TopicPartition: p.tp, Batch: b.Batch}
-		ok = b.find(from, &rec.Record) && rec.Offset < to
-		if ok {
-			next = rec.Offset
-		}
-
-		// Offsets without a record inside a batch are compaction's work. What it had removed before the queue began was
-		// never the queue's.
-		if isNew {
-			p.removed += max(next-max(from, p.cleanedBefore, p.log.SweptBefore()), 0)
-		} else {
-			p.removed += next - from
-		}
-		if isNew && next >= b.LastOffset() {
-			p.hold(nil) // the batch is used up
-		}
-	}
-	p.set(from, next, finished)
-	return rec, ok, next, nil
+// gap is offsets whose records have left the log.
+type gap struct {
+	end        int64
+	wasDamaged bool // they have been given up
 }
 
-// passOver handles an error in reading the start of r, and reports whether reading can go on. Damaged records stay
-// open and are tried again later, so they hold up no others.
-func (p *partition) passOver(r run, err error) bool {
-	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && p.runs.floor > r.from {
-		return true // retention has removed it meanwhile
-	}
-
-	end := damageEnd(r, err)
-	if end == r.from {
-		p.fail(r.from, err)
-		return false
-	}
-
-	p.endFailure(r.from, end)
-	p.damage.note(err, p.elapsed())
-	r.due = p.damage.retryAt
-	p.set(r.from, end, r.status)
-	return true
-}
-
-// damageEnd returns the offset up to which err says that r is damaged, or r.from.
-func damageEnd(r run, err error) int64 {
-	if d, ok := errors.AsType[*kafka.CorruptError](err); ok {
-		return min(max(d.To, r.from), r.to)
-	}
-	return r.from
-}
-
-// isDamage reports whether err says that the record at the offset is damaged.
-func isDamage(offset int64, err error) bool {
-	return damageEnd(run{from: offset, to: offset + 1}, err) > offset
-}
-
-// recordAt reads the record at an offset that has been read before. Without ok, it has left the log, and skipped says
-// whether that was because damage has been given up.
-func (p *partition) recordAt(offset int64) (rec Record, ok, skipped bool, err error) {
-	if offset < p.start {
-		return rec, false, false, nil
-	}
-	b, _, err := p.batchAt(offset, false)
-	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && offset < p.start {
-		return rec, false, false, nil
-	}
+// recordAt reads the record of a job. Without ok it has left the log, as have the others in the gap.
+func (p *partition) recordAt(offset int64) (rec Record, ok bool, _ gap, err error) {
+	b, missing, err := p.batchOfJob(offset)
 	if b == nil {
-		return rec, false, true, err
+		return rec, false, missing, err
 	}
+	if b.Count() > 1 {
+		p.keepBatch(b)
+	}
+	return p.recordIn(b, offset)
+}
+
+// recordToStart is recordAt for the first job of a span, which is about to start.
+func (p *partition) recordToStart(span *jobtable.Job) (rec Record, ok bool, _ gap, err error) {
+	b, missing, err := p.batchOfJob(span.Offset)
+	if b == nil {
+		return rec, false, missing, err
+	}
+	switch {
+	case span.Attempts == 0 && span.Offset == b.LastOffset(): // most jobs start once, and in order
+		p.queue.cache.remove(b)
+	case span.State == jobtable.Ready && span.Followers == 0 && !b.wasCached:
+		p.keepBatch(p.upcomingOf(b, span.Offset))
+	case b.Count() > 1:
+		p.keepBatch(b)
+	}
+	return p.recordIn(b, span.Offset)
+}
+
+func (p *partition) recordIn(b *indexedBatch, offset int64) (rec Record, ok bool, _ gap, _ error) {
 	rec = Record{TopicPartition: p.tp, Batch: b.Batch}
-	return rec, b.find(offset, &rec.Record) && rec.Offset == offset, false, nil
+	if !b.find(offset, &rec.Record) {
+		return Record{}, false, gap{end: b.LastOffset() + 1}, nil
+	}
+	return rec, rec.Offset == offset, gap{end: rec.Offset}, nil
 }
 
-// recordOf reads the record of a job in the book. If that has left the log, the job is finished.
-func (p *partition) recordOf(job meta.Job) (rec Record, ok bool, err error) {
-	rec, ok, skipped, err := p.recordAt(job.Offset)
-	if ok || err != nil {
-		return rec, ok, err
+// batchOfJob is batchAt for an offset that has been classified. Without a batch, it returns the gap or an error.
+func (p *partition) batchOfJob(offset int64) (*indexedBatch, gap, error) {
+	if offset < p.bounds.Start {
+		return nil, gap{end: p.bounds.Start}, nil
 	}
-	if job.Cancelled {
-		return Record{}, false, nil
+	b, next, err := p.batchAt(offset)
+	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.refresh() && offset < p.bounds.Start {
+		return nil, gap{end: p.bounds.Start}, nil
 	}
-	if err := p.finishUnasked(job); err != nil {
-		return Record{}, false, err
-	}
-	if !skipped {
-		p.removed++
-	}
-	return Record{}, false, nil
+	return b, gap{end: next, wasDamaged: true}, err
 }
 
-// batchAt is Log.Read through the batches that the queue has in memory. isNew says that the offset has never been
-// delivered.
-func (p *partition) batchAt(offset int64, isNew bool) (b *indexedBatch, next int64, err error) {
+// batchAt is Log.Read through the cache. The caller decides whether the cache keeps the batch.
+func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err error) {
 	q := p.queue
-	if p.current != nil && p.current.holds(offset) {
-		b = p.current
-	} else if !isNew {
-		b = q.cache.get(p, offset)
-	}
-	if b != nil {
+	q.uses++
+	if b := q.cache.get(p, offset); b != nil {
 		return b, b.LastOffset() + 1, nil
 	}
 
 	p.enlist(&q.reading, &p.reading)
-	// What has a state was durable and decided, even if a log that has just recovered does not know that yet.
-	raw, next, err := p.log.Read(offset, max(p.limit, p.runs.next), &q.decompressor)
+	// What has a state was durable, even if a log that has just recovered does not know that yet.
+	raw, next, err := p.log.Read(offset, max(p.limit, p.table.Next(), offset+1), &q.decompressor)
+	q.spend(recordCost + len(raw)/bytesPerCost)
 	if raw == nil || err != nil {
 		return nil, next, err
 	}
-
 	q.readBytes += len(raw)
-	b = &indexedBatch{Batch: raw, partition: p, at: position{raw.BaseOffset(), raw.Iter()}}
-	if isNew {
-		p.hold(b)
-	} else if raw.Count() > 1 {
-		q.cache.add(b)
-	}
-	return b, next, nil
+	return newIndexedBatch(p, raw), next, nil
 }
 
-// hold makes b, which may be nil, the batch that new records come from.
-func (p *partition) hold(b *indexedBatch) {
-	if p.current != nil {
-		p.queue.heldBytes -= len(p.current.Batch)
-	}
-	p.current = b
-	if b != nil {
-		p.queue.heldBytes += len(b.Batch)
-	}
-}
+func (p *partition) keepBatch(b *indexedBatch) { p.queue.cache.add(b) }
 
 // dropBatches forgets the partition's batches: they are not needed, or may hold records that have left the log.
 func (p *partition) dropBatches() {
-	p.hold(nil)
 	p.queue.cache.drop(p)
+	p.upcoming = upcoming{}
+}
+
+// damageEnd returns the offset up to which err says that the log is damaged from an offset on, or that offset.
+func damageEnd(offset int64, err error) int64 {
+	if err == nil {
+		return offset
+	}
+	if d, ok := errors.AsType[*kafka.CorruptError](err); ok {
+		return max(d.To, offset)
+	}
+	return offset
+}
+
+// upcoming is the jobs that start next after a wait. Retries come in any order, so with more of them than the cache holds
+// batches, each would decompress a whole batch. The cache then keeps only the records of these jobs.
+type upcoming struct {
+	offsets []int64 // sorted
+	misses  int     // jobs that have started since, and were not among them
+}
+
+// The bounds of upcoming: smaller batches are cheap to read again, and more jobs would take long to list.
+const (
+	minPartialRecords = 16
+	maxUpcoming       = 16384
+)
+
+// upcomingOf returns what the cache should keep of a batch that has been read for the ready job at an offset.
+func (p *partition) upcomingOf(b *indexedBatch, offset int64) *indexedBatch {
+	room := int64(p.queue.limits.CacheBytes/2) * int64(b.Count()) / int64(len(b.Batch)) // in records
+	waiting := p.table.Count(jobtable.Ready.Index()) + p.table.Count(jobtable.Retrying.Index()) +
+		p.table.Count(jobtable.Scheduled.Index())
+	if b.Count() < minPartialRecords || waiting < room {
+		return b
+	}
+
+	u := &p.upcoming
+	if _, isListed := slices.BinarySearch(u.offsets, offset); !isListed {
+		// A miss costs about as much as listing some thousand jobs.
+		u.misses++
+		if u.misses*1024 < len(u.offsets) {
+			return b
+		}
+		*u = upcoming{offsets: p.listUpcoming(int(max(min(room, maxUpcoming), 1)))}
+	}
+
+	from, _ := slices.BinarySearch(u.offsets, b.BaseOffset())
+	to, _ := slices.BinarySearch(u.offsets, b.LastOffset()+1)
+	wanted := u.offsets[from:to]
+	var filter batch.Filter
+	kept, _, err := filter.Apply(b.Batch, func(r *batch.Record) bool {
+		_, isWanted := slices.BinarySearch(wanted, r.Offset)
+		return isWanted
+	}, -1)
+	if err != nil {
+		return b
+	}
+	partial := newIndexedBatch(p, bytes.Clone(kept))
+	partial.isPartial = true
+	return partial
+}
+
+// listUpcoming returns the offsets of about n jobs, sorted. It is only a hint, so it ignores errors.
+func (p *partition) listUpcoming(n int) (offsets []int64) {
+	for _, state := range []jobtable.State{jobtable.Ready, jobtable.Retrying, jobtable.Scheduled} {
+		entries, _ := p.table.Entries(state.Index(), jobtable.Start, max(n-len(offsets), 1))
+		for _, e := range entries {
+			offsets = append(offsets, e.Offset)
+		}
+	}
+	slices.Sort(offsets)
+	return offsets
 }
 
 // indexedBatch finds the records of a batch by offset, without decoding it from its start each time.
 type indexedBatch struct {
 	batch.Batch
 	partition *partition
+	isPartial bool       // the log may have records that it lacks
+	wasCached bool       // it has come from the cache
 	at        position   // after the last record found
 	marks     []position // every markInterval offsets, as far as the batch has been read
+
+	newer, older *indexedBatch // in batchCache; nil if it is not there
+}
+
+func newIndexedBatch(p *partition, b batch.Batch) *indexedBatch {
+	return &indexedBatch{Batch: b, partition: p, at: position{b.BaseOffset(), b.Iter()}}
 }
 
 // position is an iterator whose next record is the first at or after offset.
@@ -182,8 +196,13 @@ type position struct {
 // markInterval bounds the records that find decodes to go back in a batch.
 const markInterval = 64
 
-func (b *indexedBatch) holds(offset int64) bool {
-	return b.BaseOffset() <= offset && offset <= b.LastOffset()
+// has reports whether the batch can tell what the log has at an offset within its bounds.
+func (b *indexedBatch) has(offset int64) bool {
+	if !b.isPartial {
+		return true
+	}
+	var r batch.Record
+	return b.find(offset, &r) && r.Offset == offset
 }
 
 // find reads the first record at or after offset, and reports whether there is one.
@@ -211,52 +230,4 @@ func (b *indexedBatch) find(offset int64, r *batch.Record) bool {
 		}
 	}
 	return false
-}
-
-// batchCache holds the batches that were last read for retries and dead records, the latest last.
-type batchCache []*indexedBatch
-
-const (
-	maxCachedBatches = 256
-	maxCachedBytes   = 32 << 20
-)
-
-// get returns the batch that holds offset, and makes it the latest. It returns nil if there is none.
-func (c *batchCache) get(p *partition, offset int64) *indexedBatch {
-	for i, b := range slices.Backward(*c) {
-		if b.partition == p && b.holds(offset) {
-			*c = append(slices.Delete(*c, i, i+1), b)
-			return b
-		}
-	}
-	return nil
-}
-
-// add keeps b whatever its size, and evicts the least recently used batches that no longer fit.
-func (c *batchCache) add(b *indexedBatch) {
-	bytes := len(b.Batch)
-	for i, old := range slices.Backward(*c) {
-		bytes += len(old.Batch)
-		if bytes > maxCachedBytes || len(*c)-i >= maxCachedBatches {
-			*c = slices.Delete(*c, 0, i+1)
-			break
-		}
-	}
-	*c = append(*c, b)
-}
-
-// trimCache drops the batches of partitions without retries, if the queue is idle.
-func (q *Queue) trimCache() {
-	if len(q.leases) == 0 && q.listings == 0 && len(q.dying) == 0 {
-		q.cache = slices.DeleteFunc(q.cache, func(b *indexedBatch) bool { return !b.partition.hasRetries() })
-	}
-}
-
-// hasRetries reports whether records that have been read are likely to be read again soon.
-func (p *partition) hasRetries() bool {
-	return p.book.Count(meta.ByAge) > 0 || p.runs.first(deliver) != nil || p.runs.first(adopt) != nil
-}
-
-func (c *batchCache) drop(p *partition) {
-	*c = slices.DeleteFunc(*c, func(b *indexedBatch) bool { return b.partition == p })
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // A guest fetches jobs in sets, ahead of its work, and its process is not this one. So:
@@ -183,7 +183,7 @@ func (r *request) askForLastLook() {
 
 // endLastLooks ends the requests that assign has left without jobs, and that wait no longer.
 func (q *Queue) endLastLooks() {
-	if q.sessions == 0 {
+	if q.sessions == 0 || q.isUndecided {
 		return
 	}
 	q.requests = slices.DeleteFunc(q.requests, func(r *request) bool {
@@ -202,12 +202,12 @@ func (r *request) wants(p *partition) bool {
 
 // makeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
 // does not fit is the first of the next set.
-func (r *request) makeRoomFor(p *partition, job *meta.Job) bool {
+func (r *request) makeRoomFor(p *partition, job *jobtable.Job) bool {
 	if r.order == nil || !wasUnanswered(job) {
 		return true
 	}
 	limit := max(firstRetrySet>>(2*max(min(job.Attempts, 8)-1, 0)), 1)
-	if p.queue.exhausted(job.Attempts + 1) {
+	if p.rules().isExhausted(job.Attempts + 1) {
 		limit = 1
 	}
 	if len(r.leases) >= limit {
@@ -219,19 +219,19 @@ func (r *request) makeRoomFor(p *partition, job *meta.Job) bool {
 	return true
 }
 
-// wasUnanswered reports whether a job, which may be nil, has last failed by silence.
-func wasUnanswered(job *meta.Job) bool {
-	return job != nil && (job.Reason == reasonExpired || job.Reason == reasonGone)
+// wasUnanswered reports whether a job has last failed by silence.
+func wasUnanswered(job *jobtable.Job) bool {
+	return job.Reason == reasonExpired || job.Reason == reasonGone
 }
 
 // noteInSession follows the leasing of a job to a session's request.
 func (r *request) noteInSession(l *Lease) {
-	l.markDraining()
+	l.apply(event{kind: drainBegan})
 	r.bytes += l.record.Size()
 	if r.bytes >= r.order.MaxBytes {
 		r.max = len(r.leases)
 	}
-	if wasUnanswered(l.before) && l.queue().exhausted(l.Attempt) {
+	if wasUnanswered(&l.job) && l.partition.rules().isExhausted(l.Attempt) {
 		r.member.trial = l
 	}
 }

@@ -3,7 +3,9 @@ package queue
 import (
 	"context"
 	"fmt"
+	"slices"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
@@ -11,15 +13,16 @@ import (
 // Unfinished says which records of a partition a queue still needs.
 type Unfinished struct {
 	Open, Dead []meta.Range // of the offsets below Next, sorted
-	Next       int64        // no record from here on is finished
+	Next       int64        // the queue needs all records from here on
+	Spans      int64        // that were read; the time of the call follows their number
+
+	backlog int64 // the jobs among them in backlogStates
 }
 
-// unfinishedChunk is the number of jobs that Unfinished reads while it holds the lock.
-const unfinishedChunk = 2048
-
 // Unfinished returns the records of a partition that the queue has not finished. It may include some that are finished
-// during the call, and leaves out finished ones whose answers are not durable yet.
+// during the call, and leaves out finished ones whose answers are not durable yet. It classifies nothing.
 func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
+	ctx := context.Background()
 	if err := q.lock(); err != nil {
 		return u, err
 	}
@@ -28,22 +31,32 @@ func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 	if p == nil {
 		return u, kafka.ErrUnknownTopic
 	}
-	if err := p.catchUp(context.Background(), false); err != nil { // it dismisses dead jobs, if the queue is not open
-		return u, err
-	}
-
-	var runs *runSet // of the first step
-	for from := int64(0); runs == nil || from < u.Next; {
+	// It dismisses dead jobs, if the queue is not open.
+	for more := true; more; {
 		if err := q.lock(); err != nil {
 			return u, err
 		}
-		if runs == nil && p.runs != nil {
-			runs = p.runs
-			u.Next = runs.next
+		more = !p.deleted && p.maintain(tasksOfGet)
+		if err := q.unlockAndBound(ctx, p.topic); err != nil {
+			return u, err
 		}
-		if p.deleted || runs == nil || p.runs != runs {
+	}
+
+	restarts := int64(-1)
+	for from := int64(0); restarts < 0 || from < u.Next; {
+		if err := q.lock(); err != nil {
+			return u, err
+		}
+		switch {
+		case p.deleted || restarts >= 0 && restarts != p.restarts:
 			err = fmt.Errorf("%w: %s has left queue %q, or its offset was set", kafka.ErrUnknownTopic, tp, q.name)
-		} else {
+		case !p.isUsable():
+			err = p.failed()
+		case restarts < 0:
+			restarts = p.restarts
+			u.Next = min(p.table.Next(), p.bounds.Stable)
+			fallthrough
+		default:
 			from, err = p.addUnfinished(&u, from)
 		}
 		q.unlock()
@@ -54,28 +67,54 @@ func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 	return u, nil
 }
 
+// backlogStates are those of the jobs that have waited only for their turn. It makes no difference whether the queue has
+// read them.
+var backlogStates = []jobtable.State{jobtable.Unclassified, jobtable.Fresh, jobtable.Held}
+
 // addUnfinished adds the next jobs from an offset on, and returns the offset to go on at.
 func (p *partition) addUnfinished(u *Unfinished, from int64) (next int64, err error) {
-	jobs, next, err := p.jobsIn(from, u.Next, unfinishedChunk)
+	q := p.queue
+	const chunks = 8 // these spans need no records
+	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: from}, chunks*q.limits.Chunk)
 	if err != nil {
 		return from, err
 	}
-	// Between a repair and dropLostBook, lost jobs are missing without an error.
-	_, isLost, err := p.queue.store.JobsLost(p.id, p.queue.name)
-	if isLost && !p.book.IsCleared() {
+	// Between a repair and dropLostTable, lost jobs are missing without an error.
+	_, isLost, err := q.store.JobsLost(p.id, q.name)
+	if isLost && !p.table.IsCleared() {
 		err = fmt.Errorf("%w: a repair has given up jobs in %s", kafka.ErrCorrupt, p.tp)
 	}
-	for _, job := range jobs {
+	if len(spans) == 0 {
+		return u.Next, err
+	}
+
+	var backlog int64
+	for _, state := range backlogStates {
+		backlog += p.table.Count(state.Index())
+	}
+	for _, span := range spans {
+		r := meta.Range{From: max(span.Offset, from), To: min(span.End(), u.Next)}
+		if backlog-u.backlog == p.table.Next()-r.From { // all the rest is backlog, and need not be read
+			u.Next = min(u.Next, r.From)
+		}
+		if r.From >= min(r.To, u.Next) {
+			return u.Next, err
+		}
+		u.Spans++
+		if slices.Contains(backlogStates, span.State) {
+			u.backlog += r.To - r.From
+		}
+
 		ranges := &u.Open
-		if job.Status.State == meta.JobDead {
+		if span.State == jobtable.Dead || span.State == jobtable.CopyFailed {
 			ranges = &u.Dead
 		}
-		offset := job.Status.Offset
-		if last := len(*ranges) - 1; last >= 0 && (*ranges)[last].To == offset {
-			(*ranges)[last].To++
+		if last := len(*ranges) - 1; last >= 0 && (*ranges)[last].To == r.From {
+			(*ranges)[last].To = r.To
 		} else {
-			*ranges = append(*ranges, meta.Range{From: offset, To: offset + 1})
+			*ranges = append(*ranges, r)
 		}
+		next = r.To
 	}
 	return next, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -214,7 +215,7 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 	if err != nil {
 		return err
 	}
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	for _, p := range d.Partitions {
 		if slices.Contains(tps, p.TopicPartition) {
 			err = errors.Join(err, p.Err) // the counts leave out what cannot be read

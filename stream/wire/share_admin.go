@@ -111,17 +111,17 @@ func (c *conn) describeShareGroupOffsets(
 func (c *conn) shareOffsets(
 	asked kmsg.DescribeShareGroupOffsetsRequestGroup,
 ) (topics []kmsg.DescribeShareGroupOffsetsResponseGroupTopic, err error) {
-	var d queue.Description
+	var d queue.Stats
 	if q := c.b.Queues().Queue(asked.GroupID); q != nil {
-		if d, err = q.DescribeAfterIntake(); err != nil {
+		if d, err = q.Stats(queue.FromLogs); err != nil {
 			return nil, err
 		}
 	}
-	known := map[string]map[int32]*queue.PartitionDescription{}
+	known := map[string]map[int32]*queue.PartitionStats{}
 	var all []kmsg.DescribeShareGroupOffsetsRequestGroupTopic
 	for i, p := range d.Partitions {
 		if known[p.Topic] == nil {
-			known[p.Topic] = map[int32]*queue.PartitionDescription{}
+			known[p.Topic] = map[int32]*queue.PartitionStats{}
 			all = append(all, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: p.Topic})
 		}
 		known[p.Topic][p.Partition] = &d.Partitions[i]
@@ -144,7 +144,7 @@ func (c *conn) shareOffsets(
 }
 
 // shareOffset describes a partition. d is nil if the queue does not have it.
-func shareOffset(n int32, d *queue.PartitionDescription) kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition {
+func shareOffset(n int32, d *queue.PartitionStats) kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition {
 	out := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{Partition: n, StartOffset: -1, Lag: -1}
 	switch {
 	case d == nil:

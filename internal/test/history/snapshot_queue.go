@@ -23,7 +23,7 @@ func readQueue(ctx context.Context, b *broker.Broker, name string, info *stream.
 	if err != nil {
 		return nil, err
 	}
-	for job, err := range q.Jobs(ctx, jobs.Filter{}) {
+	for job, err := range q.Scan(ctx, jobs.Query{}) {
 		if err != nil {
 			return nil, err
 		}
@@ -43,7 +43,7 @@ func (h *History) countJobs(name string) (sum jobs.Counts) {
 		if q == nil {
 			continue
 		}
-		d, _ := q.Describe() // a closed engine still has the counts
+		d, _ := q.Stats(jobs.FromStore) // a closed engine still has the counts
 		sum.Duplicates += d.Counts.Duplicates
 		sum.Cancelled += d.Counts.Cancelled
 		sum.Redriven += d.Counts.Redriven
@@ -58,7 +58,7 @@ func dueTime(b *broker.Broker, name string, p position) int64 {
 		return 0
 	}
 	only := jobs.Filter{Topic: p.Topic, Partition: &p.Partition, Offset: &p.offset}
-	for job, err := range q.Jobs(context.Background(), only) {
+	for job, err := range q.Scan(context.Background(), jobs.Query{Filter: only}) {
 		if err == nil {
 			return job.Due
 		}

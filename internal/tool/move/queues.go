@@ -50,7 +50,7 @@ func (s Local) Queues(ctx context.Context, topics []string) (out []Queue, err er
 
 // surveyQueue returns nil if the queue reads none of the topics.
 func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string) (*Queue, error) {
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	topics = slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return !slices.Contains(d.Settings.Topics, t) })
 	if err != nil || len(topics) == 0 {
 		return nil, err
@@ -74,7 +74,7 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		}
 	}
 
-	if d, err = q.Describe(); err != nil {
+	if d, err = q.Stats(queue.FromLogs); err != nil {
 		return nil, err
 	}
 	for _, p := range d.Partitions {
@@ -94,13 +94,13 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 	return out, nil
 }
 
-func openJobs(p *queue.PartitionDescription) int64 {
+func openJobs(p *queue.PartitionStats) int64 {
 	return p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
 }
 
 // countRepeated counts the records between a partition's open jobs, and behind them. It takes all its figures from one
 // list of those jobs, so that a running queue does not distort it.
-func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionDescription) (repeated int64, _ error) {
+func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionStats) (repeated int64, _ error) {
 	if p.Floor < 0 {
 		return 0, about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
 	}

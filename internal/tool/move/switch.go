@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -252,7 +253,7 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 	if err != nil {
 		return err
 	}
-	described, err := q.Describe()
+	described, err := q.Stats(queue.FromLogs)
 	position := queuePosition{start: stream.Offsets{}}
 	for _, p := range described.Partitions {
 		switch {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -59,7 +60,7 @@ func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved
 	if err != nil {
 		return nil, err
 	}
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -53,7 +54,7 @@ func (req JobRequest) jobs(e *stream.Engine) (*stream.Jobs, error) {
 	if err != nil || req.Topic == "" {
 		return e.Jobs(name), err
 	}
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	if err == nil && !slices.Contains(d.Settings.Topics, req.Topic) {
 		err = notItsTopic(name, req.Topic)
 	}

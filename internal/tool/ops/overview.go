@@ -72,7 +72,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 	if req.Queue != "" {
 		q, err := e.Broker().Queue(string(req.Queue))
 		if err == nil {
-			err = q.ReadAhead()
+			err = q.CatchUp()
 		}
 		if err != nil {
 			return err

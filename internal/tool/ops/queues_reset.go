@@ -30,7 +30,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 	if err != nil {
 		return err
 	}
-	d, err := q.Describe()
+	d, err := q.Stats(queue.FromLogs)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		return kafka.QueueIsOpen(name)
 	}
 
-	has := map[stream.TopicPartition]queue.PartitionDescription{}
+	has := map[stream.TopicPartition]queue.PartitionStats{}
 	for _, p := range d.Partitions {
 		has[p.TopicPartition] = p
 	}

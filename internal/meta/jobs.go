@@ -1,0 +1,85 @@
+package meta
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+)
+
+// spaceJobs has the same prefixes as spaceQueueState: a partition and a queue's name. Package jobtable defines what
+// follows them, except for kindLostJobs.
+const (
+	spaceJobs    = 0x0b
+	kindLostJobs = 'x'
+)
+
+func (p PartitionID) jobsPrefix(queue string) []byte {
+	prefix := p.floorKey(queue)
+	prefix[0] = spaceJobs
+	return prefix
+}
+
+// checkJobKey returns an error if a key of spaceJobs does not decode.
+func checkJobKey(k, v []byte) error {
+	if len(k) <= partitionPrefix || len(k) <= partitionPrefix+1+int(k[partitionPrefix]) {
+		return corrupt("job", k)
+	}
+	partition := int32(binary.BigEndian.Uint32(k[partitionPrefix-4:]))
+	suffix := k[partitionPrefix+1+int(k[partitionPrefix]):]
+	if suffix[0] == kindLostJobs {
+		_, err := getInt64("mark of lost jobs", v)
+		return err
+	}
+	return jobtable.CheckKey(partition, suffix, v)
+}
+
+// NewJobTopic opens the jobs of a queue in a topic; see jobtable.NewTopic.
+func (s *Store) NewJobTopic(topic TopicID, queue string, limits jobtable.Limits) *jobtable.Topic {
+	prefix := func(partition int32) []byte { return PartitionID{topic, partition}.jobsPrefix(queue) }
+	return jobtable.NewTopic(jobStore{s}, prefix, limits)
+}
+
+// StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.
+func (b *Batch) StageJobs(t *jobtable.Topic) []*jobtable.Table { return t.Stage(jobBatch{b}) }
+
+// jobBatch implements jobtable.Batch.
+type jobBatch struct{ b *Batch }
+
+func (j jobBatch) Set(key, value []byte)      { j.b.set(key, value) }
+func (j jobBatch) Delete(key []byte)          { j.b.delete(key) }
+func (j jobBatch) DeletePrefix(prefix []byte) { j.b.deletePrefix(prefix) }
+
+// jobStore implements jobtable.Store.
+type jobStore struct{ s *Store }
+
+func (j jobStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
+	return j.s.get(key, fn)
+}
+
+// Scan returns an error for keys that may be lost only in the part that it has read.
+func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	before := j.s.knownDamage()
+	read := span{from, to}
+	next := bytes.Clone(from) // a second attempt goes on from here
+	err := j.s.readIsolating(func(db *pebble.DB) error {
+		it, err := db.NewIter(&pebble.IterOptions{LowerBound: bytes.Clone(next), UpperBound: to})
+		if err != nil {
+			return readError(err)
+		}
+		for ok := it.First(); ok; ok = it.Next() {
+			next = append(append(next[:0], it.Key()...), 0)
+			if !fn(it.Key(), it.Value()) {
+				read.To = next
+				break
+			}
+		}
+		return readError(it.Close())
+	})
+	if err != nil {
+		return err
+	}
+	return j.s.checkLost(before, read)
+}

@@ -1,0 +1,57 @@
+package queue
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+)
+
+// These are the states of the table that users see as one. Page lists them in this order.
+var (
+	ReadyStates = []jobtable.State{jobtable.Ready, jobtable.PoisonCandidate, jobtable.Fresh, jobtable.Deferred}
+	DeadStates  = []jobtable.State{jobtable.CopyPending, jobtable.CopyFailed, jobtable.Dead}
+)
+
+// Filter selects jobs. Fields with the zero value select all.
+type Filter struct {
+	States    []jobtable.State // without it, accepted jobs are selected only by their ID
+	ID        string
+	Key       []byte
+	Topic     string
+	Partition *int32
+	Offset    *int64
+	Error     string // a part of the reason
+	ErrorKind string // see KindOf
+}
+
+func (f *Filter) wants(state jobtable.State) bool {
+	switch {
+	case len(f.States) > 0:
+		return slices.Contains(f.States, state)
+	case state == jobtable.Accepted:
+		return f.ID != ""
+	}
+	return state != jobtable.Unclassified && state != jobtable.Uncommitted
+}
+
+func (f *Filter) wantsPartition(p *partition) bool {
+	return (f.Topic == "" || f.Topic == p.tp.Topic) && (f.Partition == nil || *f.Partition == p.tp.Partition)
+}
+
+// wantsStatus applies all that needs no record. A cancelled job is finished, though it keeps its entry while it runs.
+func (f *Filter) wantsStatus(job *jobtable.Job) bool {
+	if job.Is(jobtable.Cancelled) {
+		return false
+	}
+	if f.ErrorKind != "" && (job.Attempts == 0 && !job.State.IsDead() || KindOf(job.Reason) != f.ErrorKind) {
+		return false
+	}
+	hasOffset := f.Offset == nil || job.Offset <= *f.Offset && *f.Offset < job.End()
+	return f.wants(job.State) && (f.ID == "" || f.ID == job.ID) && hasOffset && strings.Contains(job.Reason, f.Error)
+}
+
+func (f *Filter) wantsRecord(rec *Record) bool {
+	return f.Key == nil || rec.Key != nil && bytes.Equal(f.Key, rec.Key)
+}

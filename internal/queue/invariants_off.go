@@ -1,0 +1,6 @@
+//go:build !invariants
+
+package queue
+
+// assertInvariants needs the build tag invariants.
+func (q *Queue) assertInvariants() {}

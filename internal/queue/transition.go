@@ -1,0 +1,350 @@
+package queue
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// eventKind is what can happen to a job. The comments name the states in which it happens.
+type eventKind int8
+
+const (
+	// In Unclassified: its record has been read.
+	classified eventKind = iota
+	// In Scheduled and Retrying.
+	timeCame
+	// In Deferred.
+	txnEnded
+	// In Held.
+	gotSlot
+	// In any state that waits: it has to ask for a slot again, since PerKey has changed or an earlier job is held.
+	requeued
+
+	// These happen in the states that wait for a worker, when a job is about to start.
+	started
+	clockWentBack
+	attemptsLowered
+	foundDamaged // also in Unclassified
+
+	// These happen in InWork.
+	accepted
+	released
+	rejected
+	snoozed
+	returned
+	crashed
+	drainBegan
+	overran
+
+	// In CopyPending and CopyFailed.
+	copied
+	copyFailed
+
+	// In Scheduled, Retrying and the dead states.
+	ranNow
+	// In Dead, after KeepDead.
+	dismissed
+	// These happen in any state.
+	cancelled
+	recordRemoved
+)
+
+// mayAdmit reports whether the event can end a job's wait for a time, a transaction or a slot.
+func (k eventKind) mayAdmit() bool {
+	return k == classified || k == timeCame || k == txnEnded || k == requeued || k == ranNow
+}
+
+// event is what has happened to a job, with the facts that the job itself does not have.
+type event struct {
+	kind eventKind
+
+	isDuplicate bool // classified, ranNow: another job blocks its id
+	isBehindTxn bool // where mayAdmit: an earlier record of the partition waits for the end of a transaction
+	wasHeld     bool // gotSlot: it has really waited for the slot
+	isAlone     bool // started: no other job of the queue runs beside it
+	isSpared    bool // released: this does not use up its last attempt
+
+	retryAt int64 // released, snoozed, foundDamaged, copyFailed; by the steady clock
+	// reason is the error of classified, released, rejected and crashed, and a note to the reason for copied.
+	reason string
+	before waitingStatus // returned
+}
+
+// waitingStatus is what the start of a job changes, and a return puts back.
+type waitingStatus struct {
+	state    jobtable.State
+	flags    jobtable.Flags
+	attempts int32
+}
+
+// rules is the settings and the time by which a transition is decided. Times are in ms.
+type rules struct {
+	*meta.Queue
+	wall   int64
+	steady int64 // see jobtable.Summary
+}
+
+// transition returns the job after an event. It is the only code that gives a job a state.
+//
+// A job that needs a slot of its key becomes Held. If one is free, the caller follows with gotSlot at once.
+func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
+	if job.Is(jobtable.Cancelled) && e.kind != drainBegan && e.kind != overran && e.kind != recordRemoved {
+		job.State = jobtable.Finished // its lease has ended
+		return job
+	}
+
+	switch e.kind {
+	case classified:
+		switch {
+		case e.isDuplicate:
+			job.State = jobtable.Finished
+		case e.reason != "":
+			r.giveUp(&job, e.reason)
+		default:
+			r.admit(&job, e)
+		}
+	case timeCame:
+		r.endWait(&job, e)
+	case txnEnded:
+		r.admit(&job, e)
+	case gotSlot:
+		job.Set(jobtable.HasSlot)
+		if e.wasHeld {
+			job.Set(jobtable.Waited)
+		}
+		r.makeReady(&job)
+	case requeued:
+		job.Clear(jobtable.HasSlot)
+		if job.IsOpen() && job.State != jobtable.Scheduled {
+			r.admit(&job, e)
+		}
+
+	case started:
+		job.State = jobtable.InWork
+		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
+		job.Set(jobtable.Started)
+		if e.isAlone {
+			job.Set(jobtable.Alone)
+		}
+	case clockWentBack:
+		r.schedule(&job)
+	case attemptsLowered:
+		r.giveUp(&job, fmt.Sprintf("MaxAttempts was lowered to %d", r.MaxAttempts))
+	case foundDamaged:
+		if job.State == jobtable.Unclassified || job.State == jobtable.Uncommitted {
+			job.Key = 0
+			job.Set(jobtable.NeverRead)
+		}
+		job.State = jobtable.Retrying
+		job.RetryAt = e.retryAt
+		job.Set(jobtable.Unreadable)
+
+	case accepted, dismissed:
+		job.State = jobtable.Finished
+	case released, rejected, snoozed:
+		r.endAttempt(&job, e)
+	case returned:
+		job.State = e.before.state
+		job.Flags = e.before.flags
+		job.Attempts = e.before.attempts
+	case crashed:
+		r.afterCrash(&job, e)
+	case drainBegan:
+		job.Set(jobtable.Draining)
+	case overran:
+		job.Clear(jobtable.Alone)
+
+	case copied:
+		job.State = jobtable.Dead
+		job.Reason = shorten(job.Reason, MaxReason-len(e.reason)) + e.reason
+	case copyFailed:
+		job.State = jobtable.CopyFailed
+		job.RetryAt = e.retryAt
+
+	case ranNow:
+		r.runNow(&job, e)
+	case cancelled, recordRemoved:
+		if job.State == jobtable.InWork { // it keeps its slot until its lease ends
+			job.Set(jobtable.Cancelled)
+		} else {
+			job.State = jobtable.Finished
+		}
+	}
+	return job
+}
+
+// isEarly reports whether the job must not start yet.
+func (r *rules) isEarly(job *jobtable.Job) bool {
+	if sabotage.On(sabotage.JobEarly) {
+		return false
+	}
+	return job.NotBefore > max(r.wall, 0)
+}
+
+// isLimited reports whether the job needs a slot.
+func (r *rules) isLimited(job *jobtable.Job) bool { return job.Key != 0 && r.PerKey > 0 }
+
+// isExhausted reports whether a job has had all its attempts.
+func (r *rules) isExhausted(attempts int32) bool {
+	return r.MaxAttempts > 0 && attempts >= r.MaxAttempts
+}
+
+// admit has a job wait for the first thing that it still needs.
+func (r *rules) admit(job *jobtable.Job, e *event) {
+	job.Clear(jobtable.Unreadable)
+	switch {
+	case r.isEarly(job):
+		r.schedule(job)
+	case e.isBehindTxn && !job.Is(jobtable.Started):
+		job.State = jobtable.Deferred
+		job.Clear(jobtable.HasSlot)
+	case r.isLimited(job) && !job.Is(jobtable.HasSlot):
+		job.State = jobtable.Held
+	default:
+		r.makeReady(job)
+	}
+}
+
+// schedule has a job wait for its due time. One that has had an attempt keeps its slot.
+func (r *rules) schedule(job *jobtable.Job) {
+	if !job.Is(jobtable.Started) {
+		job.Clear(jobtable.HasSlot)
+	}
+	job.State = jobtable.Scheduled
+	job.Set(jobtable.Waited)
+	if sabotage.On(sabotage.JobLost) {
+		job.State = jobtable.Finished
+	}
+}
+
+// makeReady has a job that needs no further slot wait for its next attempt.
+func (r *rules) makeReady(job *jobtable.Job) {
+	job.ReadyBatch = 0 // the partition gives a ready job its number
+	switch {
+	case job.RetryAt > r.steady:
+		job.State = jobtable.Retrying
+		job.Set(jobtable.Waited)
+	case job.Crashes >= candidateAfter:
+		job.State = jobtable.PoisonCandidate
+	case job.Is(jobtable.Waited | jobtable.Started):
+		job.State = jobtable.Ready
+	default:
+		job.State = jobtable.Fresh
+	}
+}
+
+// endWait follows the time for which a job has waited.
+func (r *rules) endWait(job *jobtable.Job, e *event) {
+	if !job.Is(jobtable.NeverRead) {
+		r.admit(job, e)
+		return
+	}
+	job.State = jobtable.Unclassified
+	job.RetryAt = 0
+	job.Clear(jobtable.NeverRead | jobtable.Unreadable)
+}
+
+// endAttempt has a job that has not succeeded wait for its next attempt, or gives it up.
+func (r *rules) endAttempt(job *jobtable.Job, e *event) {
+	job.Crashes = 0
+	job.Clear(jobtable.Alone | jobtable.Draining)
+	if e.kind == snoozed {
+		job.Set(jobtable.Snoozed)
+		job.Attempts--
+	}
+	// A poison candidate may have had more than its share, so a snooze leaves it one attempt too.
+	if (e.isSpared || e.kind == snoozed) && r.isExhausted(job.Attempts) {
+		job.Attempts = r.MaxAttempts - 1
+	}
+	if e.kind == rejected || r.isExhausted(job.Attempts) {
+		r.giveUp(job, cmp.Or(e.reason, client.ReasonLastRelease))
+		return
+	}
+
+	if e.kind == released {
+		job.Time = r.wall
+		job.Reason = shorten(e.reason, MaxReason)
+	}
+	if sabotage.On(sabotage.KeyOutOfOrder) {
+		job.Clear(jobtable.HasSlot)
+	}
+	job.RetryAt = e.retryAt
+	job.Set(jobtable.Waited)
+	r.makeReady(job)
+}
+
+// afterCrash gives a job its next state that was in work when the last process ended.
+func (r *rules) afterCrash(job *jobtable.Job, e *event) {
+	wasAlone := job.Is(jobtable.Alone)
+	wasDraining := job.Is(jobtable.Draining)
+	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.Waited)
+
+	switch {
+	case wasDraining:
+		job.Attempts--
+	case wasAlone && r.isExhausted(job.Attempts):
+		r.giveUp(job, e.reason)
+		return
+	default:
+		job.Crashes = min(job.Crashes+1, maxCrashes)
+		if r.isExhausted(job.Attempts) { // it gets further attempts, since another job may have been the cause
+			job.Crashes = max(job.Crashes, candidateAfter)
+		}
+	}
+	r.makeReady(job)
+}
+
+// giveUp makes a job dead. That frees its slot and its id.
+func (r *rules) giveUp(job *jobtable.Job, reason string) {
+	job.Clear(jobtable.HasSlot | jobtable.Unreadable)
+	job.Time = r.wall
+	job.Reason = shorten(reason, MaxReason)
+	job.State = jobtable.Dead
+	if r.DeadLetter != "" {
+		job.State = jobtable.CopyPending
+		job.RetryAt = 0
+	}
+}
+
+// runNow ends the wait of a job for a time. A dead one begins with its first attempt again.
+func (r *rules) runNow(job *jobtable.Job, e *event) {
+	if e.isDuplicate {
+		job.State = jobtable.Finished
+		return
+	}
+	if job.State.IsDead() {
+		job.Attempts = 0
+		job.Crashes = 0
+		job.Time = 0
+		job.Reason = ""
+		job.Clear(jobtable.Started | jobtable.Waited | jobtable.Snoozed)
+	}
+	job.NotBefore = 0
+	job.RetryAt = r.steady // its wait for a worker counts from now
+	job.Since = min(job.Since, r.wall)
+	r.endWait(job, e)
+	if job.State == jobtable.Fresh {
+		job.State = jobtable.Ready
+	}
+}
+
+// MaxReason is the greatest length in bytes of the error text that a job keeps.
+const MaxReason = 1024
+
+// shorten returns the reason as valid UTF-8 of at most limit bytes, in memory of its own.
+func shorten(reason string, limit int) string {
+	const more = "..."
+	cut := len(reason) > limit
+	reason = strings.ToValidUTF8(reason[:min(len(reason), limit)], "\uFFFD")
+	if cut || len(reason) > limit {
+		return strings.ToValidUTF8(reason[:min(len(reason), limit-len(more))], "") + more
+	}
+	return strings.Clone(reason)
+}
