@@ -40,6 +40,9 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	if r == nil {
 		return nil, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}
+	if len(r.Headers) > 0 {
+		p.keepPaceWithQueues(ctx, r)
+	}
 
 	// Most records go to the topic of the one before, which spares the lookup.
 	topic := p.lastTopic.Load()
@@ -215,4 +218,17 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 			fn(pp)
 		}
 	}
+}
+
+// keepPaceWithQueues waits if the record has an id or a due time, and an open queue of its topic is behind with such
+// records. A transaction waits after its commit, since no queue reads its records before.
+func (p *producer) keepPaceWithQueues(ctx context.Context, r *Record) {
+	if !slices.ContainsFunc(r.Headers, func(h Header) bool { return h.Key == HeaderJobID || h.Key == HeaderDue }) {
+		return
+	}
+	if tx := p.txn.Load(); tx != nil {
+		tx.countJob(r.Topic)
+		return
+	}
+	p.e.b.Queues().Throttle(ctx, r.Topic, 1)
 }

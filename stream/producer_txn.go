@@ -33,6 +33,7 @@ type transaction struct {
 		hasContent bool                           // a partition or offsets have been added
 		partitions map[*broker.Partition]struct{} // registered with the coordinator
 		abortErr   error                          // why it can only be aborted
+		jobs       map[string]int64               // records with an id or a due time, by topic
 	}
 }
 
@@ -277,8 +278,32 @@ func (tx *transaction) offsetsError(err error) error {
 	return tx.abortError(err)
 }
 
+func (tx *transaction) countJob(topic string) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.mu.jobs == nil {
+		tx.mu.jobs = map[string]int64{}
+	}
+	tx.mu.jobs[topic]++
+}
+
 func (tx *transaction) Commit(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
+	if err := tx.commit(ctx); err != nil {
+		return err
+	}
+	tx.mu.Lock()
+	jobs := tx.mu.jobs
+	tx.mu.jobs = nil
+	tx.mu.Unlock()
+	for topic, count := range jobs {
+		tx.p.e.b.Queues().Throttle(ctx, topic, count)
+	}
+	return nil
+}
+
+// commit is Commit without the wait for queues.
+func (tx *transaction) commit(ctx context.Context) error {
 	if tx.p.insideCallback() {
 		return errInProduceCallback
 	}

@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -26,11 +28,14 @@ type produceCall struct {
 	listed   int // invalid records, for maxListed
 	batches  []producedBatch
 	resp     kmsg.ProduceResponse // has an entry for each batch, in the same order
+
+	waitedForQueues time.Duration
 }
 
 type producedBatch struct {
 	topic, index int    // its place in the response
 	records      []byte // aliases the request
+	jobs         int64  // records with an id or a due time, if an open queue has to classify them now
 	// unsynced is the log, if the answer has to wait until that is durable up to end.
 	unsynced *broker.LogHandle
 	end      int64
@@ -118,6 +123,7 @@ func (c *conn) produce(h header, body []byte) error {
 		return err
 	}
 	c.enterTxnAtOnce(p)
+	p.waitedForQueues = 0
 	var failure error
 	for i := range p.batches {
 		b := &p.batches[i]
@@ -150,6 +156,9 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	if err := c.admit(call, b, p.Topic()); err != nil {
 		return err
 	}
+	if b.jobs > 0 {
+		c.keepPaceWithQueues(call, p.Topic().Name(), b.jobs)
+	}
 	f, err := p.Log()
 	if err != nil {
 		return err
@@ -172,6 +181,24 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		b.unsynced, b.end = f, done.Last+1
 	}
 	return nil
+}
+
+// maxQueueWait is how long one request may wait for queues. It is far below the timeouts of clients.
+const maxQueueWait = time.Second
+
+// keepPaceWithQueues waits while an open queue of the topic is behind with records that have an id or a due time.
+func (c *conn) keepPaceWithQueues(call *produceCall, topic string, jobs int64) {
+	left := maxQueueWait - call.waitedForQueues
+	if left <= 0 {
+		return
+	}
+	// A deadline so near would keep Throttle from waiting at all.
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	defer time.AfterFunc(left, cancel).Stop()
+	began := time.Now()
+	c.b.Queues().Throttle(ctx, topic, jobs)
+	call.waitedForQueues += time.Since(began)
 }
 
 // syncsFirst reports whether the batches of a call are acknowledged only once they are durable.

@@ -49,7 +49,7 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 	}
 	b.SetOffset(0, 0)
 	if b.Codec() == batch.None {
-		return c.admitRecords(call, produced, t.Compacted(), new(batch.Decompressor), nil)
+		return c.admitRecords(call, produced, t, new(batch.Decompressor), nil)
 	}
 	if err := c.ctx.Err(); err != nil {
 		return err
@@ -66,13 +66,14 @@ func (c *conn) admit(call *produceCall, produced *producedBatch, t *broker.Topic
 		}
 		c.validators <- v
 	}()
-	return c.admitRecords(call, produced, t.Compacted(), &v.Decompressor, &v.buf)
+	return c.admitRecords(call, produced, t, &v.Decompressor, &v.buf)
 }
 
 // admitRecords validates each record of a batch. buf may be nil if the batch is not compressed.
 func (c *conn) admitRecords(
-	call *produceCall, produced *producedBatch, compacted bool, d *batch.Decompressor, buf *[]byte,
+	call *produceCall, produced *producedBatch, t *broker.Topic, d *batch.Decompressor, buf *[]byte,
 ) error {
+	compacted := t.Compacted()
 	plain, sum, err := d.Admit(produced.records, buf, min(c.o.MaxRequestBytes, log.MaxDecompressed))
 	switch {
 	case errors.Is(err, batch.ErrCRC):
@@ -90,7 +91,23 @@ func (c *conn) admitRecords(
 		}
 		return fmt.Errorf("%w: %s", kafka.ErrInvalidRecord, needsKey)
 	}
+	if !plain.Transactional() && c.b.Queues().MayThrottle(t.Name()) {
+		produced.jobs = countJobs(plain)
+	}
 	return nil
+}
+
+// countJobs returns the number of records with an id or a due time.
+func countJobs(plain batch.Batch) (jobs int64) {
+	var r batch.Record
+	for it := plain.Iter(); it.Next(&r); {
+		_, hasID := r.Header(kafka.HeaderJobID)
+		_, hasDue := r.Header(kafka.HeaderDue)
+		if hasID || hasDue {
+			jobs++
+		}
+	}
+	return jobs
 }
 
 const (
