@@ -13,35 +13,62 @@ import (
 
 // act makes one random call.
 func (b *jobsBoot) act() {
+	if tx := b.m.longTxn; tx != nil && time.Since(tx.began) > longTxnTimeout/2 {
+		b.endLongTxn(nil)
+		return
+	}
 	switch n := b.r.IntN(100); {
-	case n < 22:
+	case n < 8 && b.longTxns:
+		b.advanceLongTxn()
+	case n < 25:
 		b.enqueue()
 	case n < 38:
 		pause(b.ctx, ticks(b.r, 1, []int{5, 30, 150}[b.r.IntN(3)]))
 	case n < 40:
 		pause(b.ctx, ticks(b.r, 500, 9000)) // for the cleaner
+	case n < 63 && !chance(b.r, b.lookups):
+		b.delayReading()
 	case n < 50:
-		b.receive()
-	case n < 60:
-		b.answer()
-	case n < 70:
 		b.audit()
-	case n < 77:
+	case n < 57:
 		b.cancelJobs()
-	case n < 83:
+	case n < 63:
 		b.runNow()
-	case n < 89:
+	case n < 69:
 		b.stepClock(ticks(b.r, -200, 200) * []time.Duration{1, 1, 3600}[b.r.IntN(3)])
-	case n < 93 && b.stopRun == nil:
-		b.startRun()
-	case n < 93:
-		b.stopRun()
-	case n < 96:
+	case n < 72:
 		b.setPaused(!b.m.mayBePaused && chance(b.r, 0.5))
-	case n < 98:
+	case n < 74:
 		b.deleteRecords()
-	case b.closeQueue():
+	case b.q == nil:
 		b.openQueue()
+	case n < 84:
+		b.receive()
+	case n < 94:
+		b.answer()
+	case n < 98 && b.stopRun == nil:
+		b.startRun()
+	case n < 98:
+		b.stopRun()
+	case b.closeQueue() && chance(b.r, 0.5):
+		b.openQueue()
+	}
+}
+
+// delayReading takes the place of a lookup, which would make the queue read. It lets records arrive and time pass while
+// no worker asks for them.
+func (b *jobsBoot) delayReading() {
+	switch n := b.r.IntN(10); {
+	case n < 2:
+		b.enqueue()
+	case n < 5:
+		b.repeatUnread()
+	case n < 8:
+		b.setPaused(false)
+	case n < 9 && b.q == nil:
+		b.openQueue()
+	default:
+		b.answer()
 	}
 }
 
@@ -49,92 +76,10 @@ func (b *jobsBoot) stepClock(d time.Duration) {
 	synctest.Wait()
 	b.update(func(m *jobsModel) {
 		m.stats.ClockSteps++
-		m.beforeStep()
+		m.beforeStep(d)
 		b.skew.Add(int64(d))
 		m.findBlockers()
 	})
-}
-
-// drawJobs adds a burst of jobs to the model, and returns their records.
-func (b *jobsBoot) drawJobs(m *jobsModel, inTxn bool, acks stream.Acks) (jobs []*jobModel, rs []stream.Record) {
-	r := b.r
-	share := func() float64 { return []float64{0, 0.3, 0.7, 1}[r.IntN(4)] }
-	withKey, withID, withDue := max(share(), share()), share(), share()
-	parts := queueParts[r.IntN(len(queueParts)):]
-	spread := []int{0, 50, 300, 100_000}[r.IntN(4)]
-	first := m.wall().Add(ticks(r, -20, 100))
-	for range between(r, 1, b.burst) {
-		j := &jobModel{committed: !inTxn}
-		j.TopicPartition = parts[r.IntN(len(parts))]
-		record := stream.Record{Topic: j.Topic, Partition: j.Partition, Value: fmt.Append(nil, len(m.all)), Acks: acks}
-		if chance(r, withKey) {
-			j.key = fmt.Sprint("key ", r.IntN(b.keys))
-			record.Key = []byte(j.key)
-		}
-		if chance(r, withID) {
-			j.id = fmt.Sprint("id ", []int{r.IntN(b.ids), b.ids + len(m.all)}[r.IntN(2)])
-			record.Headers = append(record.Headers, stream.JobID(j.id))
-		}
-		if chance(r, withDue) {
-			j.due = first.Add(ticks(r, 0, spread))
-			record.Headers = append(record.Headers, stream.NotBefore(j.due))
-		}
-		m.onSend(j)
-		jobs, rs = append(jobs, j), append(rs, record)
-	}
-	m.findBlockers()
-	return jobs, rs
-}
-
-// enqueue sends a burst of jobs, with or without a transaction.
-func (b *jobsBoot) enqueue() {
-	var sender stream.Sender = b.plain
-	var tx stream.Txn
-	if chance(b.r, 0.3) {
-		var err error
-		if tx, err = b.txn.Begin(b.ctx); !b.succeededUnlessShaky("begin", err) {
-			return
-		}
-		sender = tx
-	}
-	acks := []stream.Acks{stream.AcksWritten, stream.AcksSynced}[b.r.IntN(2)]
-	var jobs []*jobModel
-	var rs []stream.Record
-	if !b.update(func(m *jobsModel) { jobs, rs = b.drawJobs(m, tx != nil, acks) }) {
-		return
-	}
-	each := func(f func(i int, j *jobModel)) {
-		b.update(func(*jobsModel) {
-			for i, j := range jobs {
-				f(i, j)
-			}
-		})
-	}
-	results, err := sender.ProduceAll(b.ctx, rs, nil)
-	if tx != nil {
-		pause(b.ctx, ticks(b.r, -5, 5))
-		if err != nil || chance(b.r, 0.25) {
-			b.succeededUnlessShaky("abort", errors.Join(err, tx.Abort(b.ctx)))
-			each(func(_ int, j *jobModel) { j.now, j.stored = fateDropped, fateDropped })
-			return
-		}
-		each(func(_ int, j *jobModel) { j.committed = true })
-		err = tx.Commit(b.ctx)
-	}
-	if b.succeededUnlessShaky("produce", err) {
-		each(func(i int, j *jobModel) {
-			j.offset, j.sent = results[i].Receipt.Offset, true
-			j.durable = j.durable || tx != nil || acks == stream.AcksSynced
-		})
-	}
-}
-
-// succeededUnlessShaky is succeeded for a producer, which a failure leaves unable to go on until heal replaces it.
-func (b *jobsBoot) succeededUnlessShaky(call string, err error) bool {
-	if b.isShaky() {
-		return err == nil
-	}
-	return b.succeeded(call, err)
 }
 
 // drawAnswer returns an answer. The caller holds mu.
@@ -316,12 +261,13 @@ func (b *jobsBoot) selectJobs() (f stream.JobFilter, jobs []*jobModel, must func
 			return false
 		}
 		inState := slices.Contains(f.States, j.shown) && (steady || isSteady(j.shown)) && time.Now().Equal(begin)
-		// A failure may leave a transaction open, which hides the records after it.
+		// A failure may keep the queue from reading a partition.
 		return (f.States == nil || inState) && (j.seen || !b.isShaky() && j.offset >= 0)
 	}
 }
 
 func (b *jobsBoot) cancelJobs() {
+	defer b.checkPrompt("Cancel", time.Now())
 	f, jobs, must := b.selectJobs()
 	found := map[*jobModel]bool{}
 	b.update(func(m *jobsModel) {
@@ -367,6 +313,7 @@ func (b *jobsBoot) freePlacesInHand(m *jobsModel) {
 }
 
 func (b *jobsBoot) runNow() {
+	defer b.checkPrompt("RunNow", time.Now())
 	f, jobs, must := b.selectJobs()
 	early := map[*jobModel]bool{}  // certainly scheduled
 	wasDead := map[*jobModel]int{} // with the length of its trace, which a start extends
@@ -392,6 +339,7 @@ func (b *jobsBoot) runNow() {
 		}
 		m.counts.Hurried += n
 		for _, j := range jobs {
+			j.reviving = j.reviving && b.isShaky()
 			j.hurried = j.hurried || must(j) && early[j]
 			if must(j) && wasDead[j] == len(j.trace) {
 				j.now, j.stored, j.most, j.lastAttempt = fateOpen, fateOpen, 0, 0
@@ -422,12 +370,16 @@ func (b *jobsBoot) deleteRecords() {
 	var end int64
 	if b.isShaky() || !b.update(func(m *jobsModel) {
 		for _, j := range m.all {
-			if j.TopicPartition == tp && j.durable && chance(b.r, 2/float64(b.burst)) {
+			if j.TopicPartition == tp && j.durable && !m.isBehindTxn(j) && chance(b.r, 2/float64(b.burst)) {
 				end = j.offset + 1
 			}
 		}
 		for _, j := range m.all {
-			if j.TopicPartition == tp && j.offset < end && j.stored.has(fateOpen|fateDead) {
+			if j.TopicPartition != tp || j.offset >= end || j.arrival == notArrived {
+				continue
+			}
+			j.deleted = true
+			if j.stored.has(fateOpen | fateDead) {
 				m.doom(j, "DeleteRecords")
 			}
 		}

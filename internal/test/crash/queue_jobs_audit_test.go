@@ -55,6 +55,9 @@ func (b *jobsBoot) audit() (done bool) {
 	if b.isShaky() {
 		return false
 	}
+	b.checkInvariants()
+	defer b.checkInvariants()
+	defer b.checkPrompt("Get or List", time.Now())
 	// A lookup reads ahead, which may start jobs.
 	_, err := b.list(stream.JobFilter{ID: "none"})
 	if !b.succeeded("list", err) {
@@ -77,6 +80,15 @@ func (b *jobsBoot) audit() (done bool) {
 	return done
 }
 
+// checkInvariants has the queue check its own state.
+func (b *jobsBoot) checkInvariants() {
+	if q := b.eng.Broker().Queues().Queue(queueName); q != nil {
+		if err := q.CheckInvariants(); err != nil {
+			b.observe(func(m *queueModel) { m.fail("%w", err) })
+		}
+	}
+}
+
 // checkProgress checks that no job waits beside a free worker. A suspect may wait for other jobs.
 func (b *jobsBoot) checkProgress(v *jobsView) {
 	m := b.m
@@ -88,7 +100,7 @@ func (b *jobsBoot) checkProgress(v *jobsView) {
 		return
 	}
 	for _, j := range m.all {
-		if j.shown == stream.JobReady {
+		if j.shown == stream.JobReady && !m.isBehindTxn(j) {
 			m.failJobs(fmt.Sprintf("G12: ready, and only %d of %d workers are busy", m.running, m.config.Workers), j)
 			return
 		}
@@ -132,27 +144,41 @@ func (m *jobsModel) checkView(v *jobsView, faulty bool) {
 }
 
 func (m *jobsModel) checkMetrics(s *stream.QueueMetrics) {
+	if s.Paused && !m.mayBePaused || !s.Paused && m.paused {
+		m.fail("G11: paused: %t", s.Paused)
+	}
+	if m.openedAt.IsZero() {
+		return // the counts of a closed queue may lag behind the time
+	}
 	var counts [stream.JobFinished]int64
 	var dropped int64 // and still with a worker
+	var copying int64 // the first try of their dead-letter copy may be under way
 	for _, j := range m.all {
-		counts[j.shown]++
+		if !m.isBehindTxn(j) {
+			counts[j.shown]++
+		}
 		if j.shown == 0 && j.running {
 			dropped++
+		}
+		justDied := j.diedAt.IsZero() || time.Since(later(j.diedAt, m.openedAt)) < time.Second
+		if j.shown == stream.JobDead && m.config.DeadLetter != "" && justDied {
+			copying++
 		}
 	}
 	if extra := s.InWork - counts[stream.JobInWork]; 0 < extra && extra <= dropped {
 		counts[stream.JobInWork] += extra
 	}
-	if dying := counts[stream.JobDead] - s.Dead; dying > 0 && m.config.DeadLetter != "" { // waiting for their copies
+	if dying := counts[stream.JobDead] - s.Dead; 0 < dying && dying <= copying {
 		counts[stream.JobDead] -= dying
 		counts[stream.JobRetrying] += dying
+	}
+	if m.longTxn != nil { // the records behind it may count or not
+		counts[stream.JobReady] = max(counts[stream.JobReady], s.Ready)
+		counts[stream.JobScheduled] = max(counts[stream.JobScheduled], s.Scheduled)
 	}
 	got := []int64{s.Ready, s.Scheduled, s.Held, s.InWork, s.Waiting, s.Dead}
 	if want := counts[stream.JobReady:]; !slices.Equal(got, want) {
 		m.fail("G13: ready, scheduled, held, in work, waiting, dead: Metrics has %v, and List %v", got, want)
-	}
-	if s.Paused && !m.mayBePaused || !s.Paused && m.paused {
-		m.fail("G11: paused: %t", s.Paused)
 	}
 }
 
@@ -188,10 +214,18 @@ func (m *jobsModel) checkListed(j *jobModel, job *stream.Job) {
 	case job.State == stream.JobDead && m.config.KeepDead > 0 && time.Since(m.lastStep) > time.Minute &&
 		m.wall().Sub(job.Ended) > m.config.KeepDead+time.Minute:
 		wrong("G12")
+	case m.isBehindTxn(j) && job.State != stream.JobReady && job.State != stream.JobScheduled:
+		wrong("G13")
 	case job.State == stream.JobHeld && (j.key == "" || m.config.PerKey == 0):
 		wrong("G9")
 	case job.State != stream.JobScheduled && !j.mayBeHurried && later(j.peakSinceSent, m.wall()).Before(j.due):
 		wrong("G8") // one that has been due may keep its state after a step back, until it would start
+	}
+	if !j.admitted && !j.delivered {
+		m.checkConflicts(j)
+	}
+	if m.isBehindTxn(j) {
+		m.counts.ListedBehindTxn++
 	}
 	j.admitted, j.fewest, j.most = true, job.Attempts, job.Attempts
 	if j.doomed {
@@ -213,6 +247,8 @@ func (m *jobsModel) checkMissing(j *jobModel, start int64, faulty bool) {
 		m.counts.Dismissed++
 	case m.mayBeRemoved(j) && j.offset < start:
 		m.counts.Removed++
+	case m.isBehindTxn(j):
+		m.failJobs("G13: hidden by an open transaction", append([]*jobModel{j}, j.blockers...)...)
 	default:
 		m.failJobs("G1: lost", append([]*jobModel{j}, j.blockers...)...)
 	}
@@ -229,6 +265,7 @@ func (m *jobsModel) checkLine(line []*jobModel) {
 	var held, others []*jobModel
 	for _, j := range line {
 		switch {
+		case m.isBehindTxn(j): // it has no place yet
 		case j.shown == stream.JobHeld:
 			held = append(held, j)
 		case j.running || j.shown == stream.JobReady || j.shown == stream.JobRetrying:

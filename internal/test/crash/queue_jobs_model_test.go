@@ -43,6 +43,13 @@ type jobsModel struct {
 	byID  map[string][]*jobModel
 	byKey map[jobsKey][]*jobModel // in the order of the log
 
+	lastBurst []*jobModel
+	longTxn   *jobsTxn // nil unless it is open
+	stepsBack []stepBack
+
+	configured bool      // the queue exists, and has the stored settings of config
+	openedAt   time.Time // of the queue; zero while it is closed
+
 	paused, mayBePaused bool
 	crashed             bool        // ever, so there may be suspects
 	running             int         // handlers
@@ -55,6 +62,7 @@ type jobsModel struct {
 type jobsStats struct {
 	Jobs, Starts, Audits, Gets, Cancelled, Hurried int
 	Duplicates, Dismissed, Removed, Resorts, Swept int
+	Conflicts, ListedBehindTxn                     int
 	Listed                                         [stream.JobFinished + 1]int
 }
 
@@ -66,25 +74,33 @@ type jobsKey struct {
 // A jobModel is the model of a record. Its value is its index in jobsModel.all.
 type jobModel struct {
 	jobsKey
-	number   int
-	id       string
-	due      time.Time // zero without NotBefore
-	sentLate bool      // after its due time, which then delays nothing
-	offset   int64     // -1 until it is known
+	number       int
+	id           string
+	due          time.Time // zero without NotBefore
+	sentLate     bool      // after its due time, which then delays nothing
+	offset       int64     // -1 until it is known
+	receipt      int64     // the offset that its produce has returned, perhaps before its commit
+	txn          *jobsTxn  // nil outside a transaction
+	hasTimestamp bool      // one that is far from the time of its arrival
 
-	now, stored fates // in this process; after a crash
+	now, stored fates // in this process; after a crash; empty until it arrives
 
-	committed bool // sent outside a transaction, or Commit has been called
 	sent      bool // acknowledged in this process
 	durable   bool // acknowledged as synced, or shown by the queue
 	seen      bool // shown by the queue
 	doomed    bool // a call that drops it may take effect at any moment
 	wasDoomed bool
 	cancelled bool // for certain
+	deleted   bool // DeleteRecords may have removed its record
 
-	admitted bool        // known to be no duplicate
-	started  bool        // since it was sent or brought back
-	blockers []*jobModel // may have blocked its id before it was admitted
+	arrival    arrival
+	reviving   bool // RunNow may be bringing it back from the dead, which is like a second arrival
+	delivered  bool // ever
+	conflicts  []*idConflict
+	windowEnds []time.Time // by the wall clock, for each time that it was accepted
+	admitted   bool        // known to be no duplicate
+	started    bool        // since it was sent or brought back
+	blockers   []*jobModel // may have blocked its id before it was admitted
 
 	inLine         bool // due since it was sent, so no later job of its key can have got ahead
 	mayHaveStarted bool // ever, perhaps unseen before a crash
@@ -94,7 +110,7 @@ type jobModel struct {
 	mayBeHurried, hurried bool // by RunNow
 	fewest, most          int  // attempts
 	lastAttempt           int
-	retryAt               time.Time // of this process
+	retryAt, diedAt       time.Time // of this process
 	lastError             string    // "" unless it is certain
 	shown                 stream.JobState
 
@@ -150,8 +166,8 @@ func (m *jobsModel) mayBeDismissed(j *jobModel) bool {
 
 // isCertainly reports whether the queue has j, with one of these fates.
 func (m *jobsModel) isCertainly(j *jobModel, f fates) bool {
-	return j.now&^f == 0 && j.durable && (j.admitted || len(j.blockers) == 0) && !j.doomed && !m.mayBeRemoved(j) &&
-		!m.mayBeDismissed(j)
+	return j.now&^f == 0 && j.durable && !j.doomed && !m.mayBeRemoved(j) && !m.mayBeDismissed(j) &&
+		(j.admitted || len(m.blockersOf(j)) == 0)
 }
 
 // isRemembered reports whether j is certainly accepted, and within its window.
@@ -166,9 +182,8 @@ func (m *jobsModel) mayBeRemembered(j *jobModel) bool {
 // onSend records a job before it is produced.
 func (m *jobsModel) onSend(j *jobModel) {
 	j.number, j.offset = len(m.all), -1
-	j.become(fateOpen)
 	j.inLine, j.sentLate = j.due.IsZero(), !m.wall().Before(j.due)
-	m.note(j, "sent, due %s", jobsTime(j.due))
+	m.note(j, "sent, due %s (transaction: %t, timestamp: %t)", jobsTime(j.due), j.txn != nil, j.hasTimestamp)
 	m.counts.Jobs++
 	m.all = append(m.all, j)
 	if j.id != "" {
@@ -179,34 +194,13 @@ func (m *jobsModel) onSend(j *jobModel) {
 	}
 }
 
-// findBlockers follows each event after which an id may be blocked.
-func (m *jobsModel) findBlockers() {
-	for _, peers := range m.byID {
-		for _, j := range peers {
-			if j.admitted || !j.now.has(fateOpen) {
-				continue
-			}
-			for _, other := range peers {
-				blocks := other.now.has(fateOpen) || m.mayBeRemembered(other)
-				if other != j && blocks && !slices.Contains(j.blockers, other) {
-					j.blockers = append(j.blockers, other)
-				}
-			}
-		}
-	}
-}
-
-// mayBeDuplicate reports whether another job may have made j a duplicate. That one must not have vanished too.
-func (m *jobsModel) mayBeDuplicate(j *jobModel) bool {
-	return !j.admitted && slices.ContainsFunc(j.blockers, func(other *jobModel) bool {
-		return other.seen || other.wasDoomed || m.mayBeRemoved(other)
-	})
-}
-
 // beforeStep precedes a step of the wall clock.
-func (m *jobsModel) beforeStep() {
+func (m *jobsModel) beforeStep(d time.Duration) {
 	m.lastStep = time.Now()
 	wall := m.wall()
+	if d < 0 {
+		m.stepsBack = append(m.stepsBack, stepBack{from: wall, to: wall.Add(d), sent: len(m.all)})
+	}
 	for _, j := range m.all {
 		j.peakSinceSent, j.peakLast = later(j.peakSinceSent, wall), later(j.peakLast, wall)
 	}
@@ -221,7 +215,7 @@ func (m *jobsModel) jobOf(r *stream.Record) *jobModel {
 	}
 	j := m.all[number]
 	switch at := positionOf(r); {
-	case !j.committed:
+	case j.arrival == notArrived:
 		m.failJobs("G2: not committed", j)
 	case at.TopicPartition != j.TopicPartition || j.offset >= 0 && at.offset != j.offset || string(r.Key) != j.key:
 		m.failJobs(fmt.Sprintf("G2: shown at %v with key %q", at, r.Key), j)
@@ -257,6 +251,11 @@ func (m *jobsModel) onStart(d *stream.Delivery) *jobModel {
 		m.failJobs("G11: started in a pause", j)
 	case !j.mayBeHurried && !j.sentLate && m.wall().Before(j.due):
 		m.failJobs("G8: started before it is due", j)
+	case m.isBehindTxn(j):
+		m.failJobs("G2: started behind an open transaction", j)
+	}
+	if !j.delivered {
+		m.checkConflicts(j)
 	}
 	m.checkID(j)
 	m.checkKey(j)
@@ -265,7 +264,7 @@ func (m *jobsModel) onStart(d *stream.Delivery) *jobModel {
 	if j.doomed {
 		j.now |= fateDropped
 	}
-	j.stored = j.now
+	j.stored, j.delivered = j.now, true
 	j.admitted, j.started, j.mayHaveStarted, j.placed, j.running = true, true, true, true, true
 	j.fewest, j.most, j.lastAttempt, j.retryAt = d.Attempt, d.Attempt, d.Attempt, time.Time{}
 	return j
@@ -351,6 +350,12 @@ func (m *jobsModel) onAnswer(j *jobModel, a jobAnswer) {
 	} else {
 		j.ended, j.peakLast, j.placed = m.wall(), time.Time{}, false
 	}
+	if fate == fateDead {
+		j.diedAt = time.Now()
+	}
+	if fate == fateAccepted && m.config.DedupWindow > 0 {
+		j.windowEnds = append(j.windowEnds, j.ended.Add(m.config.DedupWindow))
+	}
 	if a.verdict != answerSnooze {
 		j.lastError = a.reason
 	}
@@ -399,6 +404,7 @@ func (m *jobsModel) mayHurry(j *jobModel) {
 	j.mayBeHurried, j.retryAt = true, time.Time{}
 	if j.now.has(fateDead) {
 		j.become(j.now | fateOpen)
+		j.reviving, j.diedAt = true, time.Time{}
 		j.admitted, j.started, j.inLine, j.placed, j.fewest, j.lastError = false, false, false, false, 0, ""
 	}
 }
@@ -406,12 +412,12 @@ func (m *jobsModel) mayHurry(j *jobModel) {
 // onEnd records the end of an engine. After a clean one, nothing is undone.
 func (m *jobsModel) onEnd(clean bool) {
 	m.crashed = m.crashed || !clean
-	m.running = 0
+	m.running, m.longTxn, m.openedAt = 0, nil, time.Time{}
 	for _, j := range m.all {
 		if j.stored.has(fateOpen | fateDead) {
 			m.note(j, "the engine ends (clean: %t)", clean)
 		}
-		j.running, j.doomed, j.sent, j.retryAt = false, false, false, time.Time{}
+		j.running, j.doomed, j.sent, j.retryAt, j.diedAt = false, false, false, time.Time{}, time.Time{}
 		if clean {
 			j.stored = j.now
 			continue
@@ -428,7 +434,9 @@ func (m *jobsModel) onEnd(clean bool) {
 			}
 		}
 	}
-	m.findBlockers()
+	if !clean {
+		m.reopenIDs()
+	}
 }
 
 // setPerKey precedes the NewQueue that sorts the open jobs in again.

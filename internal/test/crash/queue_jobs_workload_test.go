@@ -14,7 +14,8 @@ import (
 )
 
 // Jobs with due times, ids and keys keep their rules through kills, power cuts, failing operations, clock steps, changes
-// of PerKey, retention and the cleaner. Lookups and metrics agree with the model. (G1 to G5, G8 to G13, A15)
+// of PerKey, retention and the cleaner. Lookups and metrics agree with the model, which does not know when the queue
+// reads a record. (G1 to G5, G8 to G13, A15)
 func TestJobsAsAModel(t *testing.T) {
 	var stats queueStats
 	var counts jobsStats
@@ -35,13 +36,16 @@ const jobsLargeEvery = 50
 // A jobsShape holds what is fixed for a history.
 type jobsShape struct {
 	burst, keys, ids int
-	deleteFinished   bool // on topic "a"
+	deleteFinished   bool    // on topic "a"
+	lookups          float64 // the share of audits, Cancel and RunNow that take place; each makes the queue read
+	longTxns         bool    // a second producer keeps transactions open over several acts
+	timestamps       bool    // some records have one far in the past or the future
 }
 
 // playJobs runs some engines under random load, and then one that finishes all jobs.
 func playJobs(base *history, stats *queueStats, counts *jobsStats) error {
 	r := random(base.seed, 21)
-	h := &queueHistory{history: base, r: r, next: newDisk(base.seed), model: queueModel{
+	h := &queueHistory{history: base, r: r, tiny: drawTiny(base.seed), next: newDisk(base.seed), model: queueModel{
 		maxAttempts: []int{-1, 2, 4, 10}[r.IntN(4)], stats: stats,
 	}}
 	m := &jobsModel{
@@ -58,6 +62,7 @@ func playJobs(base *history, stats *queueStats, counts *jobsStats) error {
 		},
 	}
 	shape := jobsShape{burst: 12, keys: between(r, 1, 4), ids: between(r, 3, 20), deleteFinished: chance(r, 0.5)}
+	shape.lookups, shape.longTxns, shape.timestamps = []float64{0, 0.2, 1, 1}[r.IntN(4)], chance(r, 0.5), chance(r, 0.25)
 	if base.seed%jobsLargeEvery == 0 && (!kit.ShortForm() || kit.SeedOr(0) != 0) {
 		shape.burst, shape.keys, shape.ids = 1500, []int{1, 3, 700}[r.IntN(3)], 1000
 	}
@@ -80,11 +85,13 @@ type jobsBoot struct {
 	m *jobsModel // guarded by mu, except that the calling goroutine may read what only it writes
 
 	jobs       *stream.Jobs
-	q          stream.Queue
+	q          stream.Queue // nil while the queue is closed
 	plain, txn stream.Producer
+	otherTxn   stream.Producer    // for the long transaction
 	stopRun    func()             // nil unless Run is running
 	hand       []*stream.Delivery // of Receive, without an answer
 	healed     bool               // the fault is over, and the engine has had time to recover
+	repeating  bool               // the next burst repeats earlier ids
 	finishing  bool               // handlers accept all jobs; guarded by mu
 	answerRand *rand.Rand         // guarded by mu
 }
@@ -122,7 +129,10 @@ func (b *jobsBoot) run(load bool) {
 		}
 		b.m.onEnd(clean)
 	}()
-	if !b.open() || !b.openQueue() {
+	if !b.open() {
+		return
+	}
+	if staysClosed := load && b.m.configured && chance(b.r, 0.25); !staysClosed && !b.openQueue() {
 		return
 	}
 	if !load {
@@ -139,7 +149,7 @@ func (b *jobsBoot) run(load bool) {
 	if b.ctx.Err() != nil || b.isShaky() {
 		return
 	}
-	if chance(b.r, 0.25) && b.closeQueue() && b.succeeded("close", b.eng.Close()) {
+	if chance(b.r, 0.4) && b.closeQueue() && b.succeeded("close", b.eng.Close()) {
 		b.observe(func(m *queueModel) {
 			m.boot++
 			b.next, b.ended, clean = b.disk.Cut(vfs.Cut{}), true, !b.fault.hit()
@@ -161,6 +171,7 @@ func (b *jobsBoot) open() bool {
 	if !b.succeeded("open", err) {
 		return false
 	}
+	shrinkQueues(eng, b.tiny)
 	b.eng, b.jobs = eng, eng.Jobs(queueName)
 	segment := int64(max(1<<10, 16*b.burst))
 	configs := []stream.TopicConfig{
@@ -178,13 +189,18 @@ func (b *jobsBoot) open() bool {
 	return b.openProducers()
 }
 
-// openProducers also ends the transaction that an earlier producer has left.
+// openProducers also ends the transactions that earlier producers have left.
 func (b *jobsBoot) openProducers() bool {
-	var errs [2]error
+	b.update(func(m *jobsModel) { m.longTxn = nil })
+	var errs [3]error
 	config := stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}
 	b.plain, errs[0] = b.eng.NewProducer(b.ctx, config)
 	config.TransactionalID = "jobs"
 	b.txn, errs[1] = b.eng.NewProducer(b.ctx, config)
+	if b.longTxns {
+		config.TransactionalID, config.TransactionTimeout = "other", longTxnTimeout
+		b.otherTxn, errs[2] = b.eng.NewProducer(b.ctx, config)
+	}
 	if !b.succeeded("new producer", errors.Join(errs[:]...), stream.ErrConcurrentTransactions) {
 		return b.update(func(*jobsModel) { b.crash("without a producer") })
 	}
@@ -200,7 +216,7 @@ func (b *jobsBoot) openQueue() bool {
 		}
 		m.config.Workers, m.config.Prioritize = between(b.r, 1, max(6, b.burst/20)), chance(b.r, 0.3)
 		m.config.MaxRunTime = ticks(b.r, 3, 30)
-		config = m.config
+		config, m.configured = m.config, false
 	}) {
 		return false
 	}
@@ -208,6 +224,7 @@ func (b *jobsBoot) openQueue() bool {
 	if b.q, err = b.eng.NewQueue(b.ctx, config); !b.succeeded("new queue", err) {
 		return b.update(func(*jobsModel) { b.crash("without a queue") })
 	}
+	b.update(func(m *jobsModel) { m.configured, m.openedAt = true, time.Now() })
 	if chance(b.r, 0.5) {
 		b.startRun()
 	}
@@ -216,6 +233,9 @@ func (b *jobsBoot) openQueue() bool {
 
 // closeQueue closes the queue, which returns what Receive has delivered.
 func (b *jobsBoot) closeQueue() bool {
+	if b.q == nil {
+		return b.ctx.Err() == nil
+	}
 	if b.stopRun != nil {
 		b.stopRun()
 	}
@@ -223,9 +243,11 @@ func (b *jobsBoot) closeQueue() bool {
 		for _, d := range b.hand {
 			m.onReturn(m.jobOf(&d.Record))
 		}
+		m.openedAt = time.Time{}
 	})
-	b.hand = nil
-	if !b.succeeded("close queue", b.q.Close(b.ctx)) {
+	q := b.q
+	b.q, b.hand = nil, nil
+	if !b.succeeded("close queue", q.Close(b.ctx)) {
 		return b.update(func(*jobsModel) { b.crash("after Close has failed") })
 	}
 	return b.ctx.Err() == nil
@@ -242,7 +264,7 @@ func (b *jobsBoot) heal() {
 // finish accepts all jobs that are due. Then it steps the clock past all due times, and no job may stay open.
 func (b *jobsBoot) finish() {
 	b.update(func(*jobsModel) { b.finishing = true })
-	if chance(b.r, 0.5) {
+	if chance(b.r, b.lookups/2) {
 		b.audit()
 	}
 	b.setPaused(false)

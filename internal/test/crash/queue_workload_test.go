@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -57,6 +58,7 @@ type queueHistory struct {
 	*history
 	r          *rand.Rand
 	deadLetter string
+	tiny       int          // see shrinkQueues
 	skew       atomic.Int64 // of the wall clock, in nanoseconds
 
 	mu      sync.Mutex // guards the rest; the disk's lock is taken first
@@ -65,9 +67,20 @@ type queueHistory struct {
 	poisons int      // left to produce
 }
 
+// drawTiny returns a history's argument for shrinkQueues: 0 for half of the seeds, and 1 to 3 for the others.
+func drawTiny(seed uint64) int { return []int{0, 0, 0, 1, 2, 3}[random(seed, 22).IntN(6)] }
+
+// shrinkQueues gives the budgets and caches of a new engine's queues the size tiny, so that a short history goes the ways
+// of a long backlog. With 0 they keep their sizes.
+func shrinkQueues(eng *stream.Engine, tiny int) {
+	if tiny > 0 {
+		eng.Broker().Queues().SetLimits(queue.TinyLimits(tiny))
+	}
+}
+
 func newQueueHistory(base *history, stats *queueStats) *queueHistory {
 	r := random(base.seed, 19)
-	h := &queueHistory{history: base, r: r, next: newDisk(base.seed), model: queueModel{
+	h := &queueHistory{history: base, r: r, tiny: drawTiny(base.seed), next: newDisk(base.seed), model: queueModel{
 		maxAttempts: []int{-1, 1, 2, 3, 3, 5}[r.IntN(6)],
 		jobs:        map[string]*queueJob{}, at: map[queuePosition]*queueJob{}, stats: stats,
 	}}
@@ -281,6 +294,7 @@ func (b *queueBoot) open() bool {
 	if !b.succeeded("open", err) {
 		return false
 	}
+	shrinkQueues(eng, b.tiny)
 	b.eng = eng
 	for _, last := range []stream.TopicPartition{queueParts[1], queueParts[2], queueCopies} {
 		config := stream.TopicConfig{Partitions: int(last.Partition) + 1, SegmentBytes: 2 << 10}

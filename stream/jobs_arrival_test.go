@@ -1,0 +1,428 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The tests of this file check that what becomes of a job follows from the order of events, and not from how far the
+// queue has read. They look nothing up before the result is settled, since a lookup makes the queue read.
+
+// jobAt returns the record of a job with an id.
+func jobAt(at stream.TopicPartition, value, id string, more ...stream.Header) stream.Record {
+	return stream.Record{
+		Topic: at.Topic, Partition: at.Partition, Value: []byte(value), Headers: append(more, stream.JobID(id)),
+	}
+}
+
+// store durably produces records into the partitions that they name.
+func (r *queueRig) store(rs ...stream.Record) {
+	r.t.Helper()
+	p := newProducer(r.t, r.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksSynced})
+	kit.Must(p.ProduceAll(r.ctx, rs, nil))(r.t)
+	r.ok(p.Close(r.ctx))
+}
+
+// storeInTxn produces records in a new transaction, and leaves that open.
+func (r *queueRig) storeInTxn(transactionalID string, rs ...stream.Record) stream.Txn {
+	r.t.Helper()
+	tx := begin(r.t, newProducer(r.t, r.eng, stream.ProducerConfig{
+		Partitioner: stream.ManualPartitioner(), TransactionalID: transactionalID, TransactionTimeout: 10 * time.Minute,
+	}))
+	kit.Must(tx.ProduceAll(r.ctx, rs, nil))(r.t)
+	return tx
+}
+
+// drain accepts jobs for a second, and checks their values in any order.
+func (r *queueRig) drain(q stream.Queue, want ...string) {
+	r.t.Helper()
+	var got []string
+	stop := r.run(q, func(_ context.Context, d *stream.Delivery) error { // there is one worker
+		got = append(got, string(d.Value))
+		return nil
+	})
+	time.Sleep(time.Second)
+	r.is(stop(), context.Canceled)
+	kit.Eq(r.t, "jobs that ran", slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want)))
+}
+
+// withJobTopics runs fn with the settings of a queue on "jobs" and on the two partitions of "more".
+func withJobTopics(t *testing.T, name string, window time.Duration, fn func(*queueRig, stream.QueueConfig)) {
+	t.Run(name, func(t *testing.T) {
+		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			create(t, r.eng, "more", 2)
+			fn(r, stream.QueueConfig{Topics: []string{"jobs", "more"}, DedupWindow: window})
+		})
+	})
+}
+
+// The first job with an id is in more0. Its repeats are in each of repeatPartitions.
+var (
+	more0            = tp("more", 0)
+	repeatPartitions = map[string]stream.TopicPartition{
+		"same partition": more0, "other partition": tp("more", 1), "other topic": jobs0,
+	}
+)
+
+// A hindrance keeps a queue from starting jobs. It returns the function that ends that, and gives the open queue.
+type hindrance func(r *queueRig, q stream.Queue, c stream.QueueConfig) (end func() stream.Queue)
+
+// closedUntil is the hindrance of a closed queue, which is opened again after event.
+func closedUntil(event func(*queueRig)) hindrance {
+	return func(r *queueRig, q stream.Queue, c stream.QueueConfig) func() stream.Queue {
+		r.ok(q.Close(r.ctx))
+		return func() stream.Queue {
+			event(r)
+			return r.queue(c)
+		}
+	}
+}
+
+var hindrances = map[string]hindrance{
+	"busy": func(_ *queueRig, q stream.Queue, _ stream.QueueConfig) func() stream.Queue {
+		return func() stream.Queue { return q } // no worker asks for a job
+	},
+	"paused": func(r *queueRig, q stream.Queue, _ stream.QueueConfig) func() stream.Queue {
+		r.ok(r.eng.Jobs("q").Pause(r.ctx))
+		return func() stream.Queue {
+			r.ok(r.eng.Jobs("q").Resume(r.ctx))
+			return q
+		}
+	},
+	"closed":    closedUntil(func(*queueRig) {}),
+	"restart":   closedUntil(func(r *queueRig) { r.restartOn(r.sim) }),
+	"power cut": closedUntil((*queueRig).powerCut),
+}
+
+// acceptFirst opens the queue, and durably accepts a job with the id "x".
+func (r *queueRig) acceptFirst(c stream.QueueConfig) stream.Queue {
+	r.t.Helper()
+	q := r.queue(c)
+	r.store(jobAt(more0, "first", "x"))
+	r.ok(q.Accept(r.ctx, r.receive(q, 0, "first#1")...))
+	return q
+}
+
+// A list that is enqueued twice before any job starts runs once, however long it is.
+func TestListEnqueuedTwiceRunsOnce(t *testing.T) {
+	ids := kit.Size(2000, 20_000)
+	for _, c := range []struct{ hindrance, repeatIn string }{
+		{"paused", "same partition"}, {"closed", "other partition"}, {"power cut", "other topic"},
+	} {
+		withJobTopics(t, c.hindrance+", "+c.repeatIn, 0, func(r *queueRig, config stream.QueueConfig) {
+			config.Workers = 32
+			end := hindrances[c.hindrance](r, r.queue(config), config)
+			list := make([]stream.Record, ids)
+			for i := range list {
+				list[i] = jobAt(more0, strconv.Itoa(i), strconv.Itoa(i))
+			}
+			r.store(list...)
+			for i := range list { // backwards, so that reading two partitions in turn does not meet both records at once
+				list[ids-1-i] = jobAt(repeatPartitions[c.repeatIn], strconv.Itoa(i), strconv.Itoa(i))
+			}
+			r.store(list...)
+
+			runs := make([]atomic.Int32, ids)
+			stop := r.run(end(), func(_ context.Context, d *stream.Delivery) error {
+				i, err := strconv.Atoi(d.ID)
+				runs[i].Add(1)
+				return err
+			})
+			time.Sleep(time.Minute)
+			r.is(stop(), context.Canceled)
+			idsByRuns := map[int32]int{}
+			for i := range runs {
+				idsByRuns[runs[i].Load()]++
+			}
+			kit.Eq(r.t, "ids by the number of their runs", idsByRuns, map[int32]int{1: ids})
+		})
+	}
+}
+
+// A repeat that arrives within the window is dropped even if the queue reads it later, and one after the window runs.
+func TestWindowCountsAtArrival(t *testing.T) {
+	for how, hinder := range hindrances {
+		for where, at := range repeatPartitions {
+			withJobTopics(t, how+", "+where, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
+				end := hinder(r, r.acceptFirst(c), c)
+				r.store(jobAt(at, "within", "x"))
+				time.Sleep(3 * time.Second)
+				r.store(jobAt(at, "after", "x"))
+				r.drain(end(), "after")
+			})
+		}
+	}
+}
+
+// The same holds if the window ends while no engine runs.
+func TestWindowEndsWhileTheEngineIsDown(t *testing.T) {
+	for _, how := range []string{"restart", "power cut"} {
+		withJobTopics(t, how, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
+			r.ok(r.acceptFirst(c).Close(r.ctx))
+			r.store(jobAt(jobs0, "within", "x"))
+			disk := r.sim
+			if how == "power cut" {
+				disk = r.sim.Cut(vfs.Cut{})
+			}
+			r.ok(r.eng.Close())
+			time.Sleep(3 * time.Second)
+			r.start(disk)
+			r.store(jobAt(jobs0, "after", "x"))
+			r.drain(r.queue(c), "after")
+		})
+	}
+}
+
+// A record's own timestamp says nothing about when it arrived.
+func TestWindowIgnoresTimestamps(t *testing.T) {
+	for _, how := range []string{"busy", "paused", "closed", "restart"} {
+		withJobTopics(t, how, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
+			end := hindrances[how](r, r.acceptFirst(c), c)
+			within, after := jobAt(more0, "within", "x"), jobAt(more0, "after", "x")
+			within.Timestamp, after.Timestamp = time.Now().AddDate(10, 0, 0), time.Now().AddDate(-10, 0, 0)
+			r.store(within)
+			time.Sleep(3 * time.Second)
+			r.store(after)
+			r.drain(end(), "after")
+		})
+	}
+}
+
+// A record in a transaction arrives at its commit, and never if that is aborted.
+func TestTransactionalJobArrivesAtCommit(t *testing.T) {
+	for _, how := range []string{"busy", "paused", "closed"} {
+		run := func(name string, act func(r *queueRig, tx stream.Txn), want string) {
+			withJobTopics(t, how+", "+name, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
+				end := hindrances[how](r, r.acceptFirst(c), c)
+				act(r, r.storeInTxn("a", jobAt(jobs0, "in the transaction", "x")))
+				r.drain(end(), want)
+			})
+		}
+		run("committed within the window", func(r *queueRig, tx stream.Txn) {
+			r.ok(tx.Commit(r.ctx))
+			time.Sleep(3 * time.Second)
+			r.store(jobAt(jobs0, "after", "x"))
+		}, "after")
+		run("committed after the window", func(r *queueRig, tx stream.Txn) {
+			r.store(jobAt(jobs0, "within, behind the transaction", "x"))
+			time.Sleep(3 * time.Second)
+			r.ok(tx.Commit(r.ctx))
+		}, "in the transaction")
+		run("aborted", func(r *queueRig, tx stream.Txn) {
+			r.store(jobAt(jobs0, "within, behind the transaction", "x"))
+			time.Sleep(3 * time.Second)
+			r.store(jobAt(jobs0, "after", "x"))
+			r.ok(tx.Abort(r.ctx))
+		}, "after")
+	}
+}
+
+// A record that arrives while a job with its id is open stays a duplicate, whatever becomes of that job.
+func TestDuplicateOutlastsItsOriginal(t *testing.T) {
+	endings := map[string]func(*queueRig, stream.Queue, []*stream.Delivery){
+		"accepted": func(r *queueRig, q stream.Queue, ds []*stream.Delivery) { r.ok(q.Accept(r.ctx, ds...)) },
+		"dead":     func(r *queueRig, q stream.Queue, ds []*stream.Delivery) { r.ok(q.Reject(r.ctx, nil, ds...)) },
+		"cancelled": func(r *queueRig, _ stream.Queue, _ []*stream.Delivery) {
+			r.cancel(stream.JobFilter{Topic: "more", Partition: new(int32(0)), Offset: new(int64(0))}, 1)
+		},
+	}
+	for ending, finish := range endings {
+		for _, how := range []string{"busy", "restart", "power cut"} {
+			withJobTopics(t, ending+", "+how, 0, func(r *queueRig, c stream.QueueConfig) {
+				q := r.queue(c)
+				r.store(jobAt(more0, "first", "x"))
+				ds := r.receive(q, 0, "first#1")
+				tx := r.storeInTxn("a", jobAt(jobs0, "aborted", "y")) // no worker can get the records behind it
+				r.store(jobAt(jobs0, "duplicate", "x"))
+				finish(r, q, ds)
+				r.store(jobAt(jobs0, "later", "x"))
+				r.ok(tx.Abort(r.ctx))
+				r.drain(hindrances[how](r, q, c)(), "later")
+			})
+		}
+	}
+}
+
+// Calls of Jobs cover the jobs behind an open transaction. They do not wait for it, so its owner can make them.
+func TestJobsBehindAnOpenTransaction(t *testing.T) {
+	// Each case has the jobs "now" and "later" behind the transaction, and returns what runs after its end.
+	calls := map[string]func(r *queueRig) []string{
+		"Get": func(r *queueRig) []string {
+			r.get("now", "now ready after 0")
+			r.get("later", "later scheduled after 0")
+			r.get("own", "unknown")
+			return []string{"now"}
+		},
+		"List": func(r *queueRig) []string {
+			r.jobs(stream.JobFilter{}, "now ready", "later scheduled")
+			return []string{"now"}
+		},
+		"Cancel": func(r *queueRig) []string {
+			r.cancel(stream.JobFilter{ID: "later"}, 1)
+			r.cancel(stream.JobFilter{ID: "now"}, 1)
+			r.cancel(stream.JobFilter{ID: "own"}, 0)
+			r.get("later", "unknown")
+			return nil
+		},
+		"RunNow": func(r *queueRig) []string {
+			r.runNow(stream.JobFilter{ID: "later"}, 1)
+			r.get("later", "later ready after 0")
+			return []string{"now", "later"}
+		},
+	}
+	for name, call := range calls {
+		for _, end := range []string{"commit", "abort", "power cut"} {
+			withJobTopics(t, name+", "+end, 0, func(r *queueRig, c stream.QueueConfig) {
+				q := r.queue(c)
+				tx := r.storeInTxn("a", jobAt(jobs0, "own", "own"))
+				r.store(jobAt(jobs0, "now", "now"))
+				r.ok(r.storeInTxn("b", jobAt(jobs0, "later", "later", in(time.Hour))).Commit(r.ctx))
+
+				before := time.Now()
+				want := call(r)
+				if waited := time.Since(before); waited > time.Second {
+					r.t.Fatalf("the calls have waited for %v", waited)
+				}
+				r.receiveWithin(time.Second, q, 0, "")
+
+				switch end {
+				case "commit":
+					r.ok(tx.Commit(r.ctx))
+					want = append(want, "own")
+				case "abort":
+					r.ok(tx.Abort(r.ctx))
+				case "power cut":
+					r.powerCut()
+					newProducer(r.t, r.eng, stream.ProducerConfig{TransactionalID: "a"}) // aborts the transaction
+					q = r.queue(c)
+				}
+				r.drain(q, want...)
+				if name == "Get" || name == "List" {
+					r.jobs(stream.JobFilter{}, "later scheduled")
+				} else {
+					r.jobs(stream.JobFilter{})
+				}
+			})
+		}
+	}
+}
+
+// A job behind an open transaction is not held by its key yet. It keeps the order of the log all the same.
+func TestKeyOrderBehindAnOpenTransaction(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{PerKey: 1})
+		r.enqueue("k", "before")
+		tx := r.storeInTxn("a", stream.Record{Topic: "jobs", Key: []byte("k"), Value: []byte("own")})
+		r.enqueue("k", "behind")
+		r.jobs(stream.JobFilter{}, "before ready", "behind ready")
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "before#1")...))
+		r.receive(q, 0, "")
+		r.ok(tx.Commit(r.ctx))
+		r.ok(q.Accept(r.ctx, r.receive(q, 0, "own#1")...))
+		r.receive(q, 0, "behind#1")
+	})
+}
+
+// A timestamp after the due time does not let a retry start early when the clock steps back.
+func TestDueTimeIgnoresTheTimestamp(t *testing.T) {
+	for name, years := range map[string]int{"past": -10, "present": 0, "future": 10} {
+		withJobTopics(t, name, 0, func(r *queueRig, c stream.QueueConfig) {
+			q := r.queue(c)
+			r.store(stream.Record{
+				Topic: "jobs", Value: []byte("job"), Timestamp: time.Now().AddDate(years, 0, 0),
+				Headers: []stream.Header{in(time.Second)},
+			})
+			time.Sleep(2 * time.Second)
+			r.ok(q.Release(r.ctx, time.Second, r.receive(q, 0, "job#1")...))
+			r.skew.Store(int64(-time.Hour))
+			r.receiveWithin(time.Minute, q, 0, "")
+			r.receiveWithin(time.Hour, q, 0, "job#2")
+		})
+	}
+}
+
+// A job whose dead-letter copy has failed is dead for every call.
+func TestJobWithoutItsCopyIsDead(t *testing.T) {
+	checks := map[string]func(r *queueRig){
+		"Jobs": func(r *queueRig) {
+			r.jobs(stream.JobFilter{}, "0 dead")
+			r.runNow(stream.JobFilter{States: []stream.JobState{stream.JobDead}}, 1)
+		},
+		"Metrics": func(r *queueRig) {
+			m := r.metrics()
+			kit.Eq(r.t, "waiting, dead, dying", []int64{m.Waiting, m.Dead, m.Dying}, []int64{0, 1, 1})
+		},
+		"Groups": func(r *queueRig) {
+			s := kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(r.t)[0].Queue
+			kit.Eq(r.t, "waiting, dead, dying", []int64{s.Waiting, s.Dead, s.Dying}, []int64{0, 1, 1})
+		},
+		"DeadLetters": func(r *queueRig) { r.dead("0#1 rejected") },
+		"Redrive": func(r *queueRig) {
+			kit.Eq(r.t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(r.t), 1)
+			r.jobs(stream.JobFilter{}, "0 ready")
+		},
+		"Redrive with a function": func(r *queueRig) {
+			all := func(stream.DeadLetter) bool { return true }
+			kit.Eq(r.t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", all))(r.t), 1)
+		},
+	}
+	for name, check := range checks {
+		for _, restart := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, restart %t", name, restart), func(t *testing.T) {
+				withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+					create(t, r.eng, "dlq", 1)
+					q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
+					r.ok(r.eng.Admin().DeleteTopic(r.ctx, "dlq"))
+					_ = q.Reject(r.ctx, nil, r.receive(q, 0, "0#1")...) // it may report the failed copy
+					if restart {
+						r.restartOn(r.sim)
+						r.jobs(stream.JobFilter{}, "0 dead") // loads the queue
+					}
+					time.Sleep(time.Second)
+					synctest.Wait()
+					check(r)
+				})
+			})
+		}
+	}
+}
+
+// The reason of a job that dies of crashes says that only it was in work only if that holds for the whole engine.
+func TestReasonOfAJobThatKills(t *testing.T) {
+	for _, hasOtherQueue := range []bool{false, true} {
+		t.Run(fmt.Sprint("other queue ", hasOtherQueue), func(t *testing.T) {
+			withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+				c := stream.QueueConfig{MaxAttempts: 1}
+				for attempt := 1; attempt <= 2; attempt++ { // the second is the one that it has alone
+					if hasOtherQueue {
+						other := r.queue(stream.QueueConfig{Group: "other", MaxAttempts: -1})
+						r.receive(other, 0, fmt.Sprint("0#", attempt))
+					}
+					r.receive(r.queue(c), 0, fmt.Sprint("0#", attempt))
+					r.powerCut()
+				}
+				r.receive(r.queue(c), 0, "")
+				r.jobs(stream.JobFilter{Error: "crash"}, "0 dead")
+				for job, err := range r.eng.Jobs("q").List(r.ctx, stream.JobFilter{}) {
+					r.ok(err)
+					if !hasOtherQueue {
+						kit.Eq(t, "reason", job.LastError, "the process crashed while only this record was in work")
+					} else if strings.Contains(job.LastError, "only this record was in work") {
+						t.Errorf("the other queue had a job in work too, but the reason is %q", job.LastError)
+					}
+				}
+			})
+		})
+	}
+}
