@@ -205,7 +205,7 @@ func (d *Delivery) leaseOrNil() *queue.Lease {
 
 func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := q.answer(ctx, queue.Answer{Verdict: queue.Accept}, ds); err != nil {
+	if err := q.answer(ctx, queue.Ack{Type: queue.Accept}, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {
@@ -216,20 +216,20 @@ func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 
 func (q *queueClient) Release(ctx context.Context, after time.Duration, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, queue.Answer{Verdict: queue.Release, Delay: after}, ds)
+	return q.answer(ctx, queue.Ack{Type: queue.Release, Delay: after}, ds)
 }
 
 func (q *queueClient) Reject(ctx context.Context, reason error, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, queue.Answer{Verdict: queue.Reject, Reason: Reject(reason).Error()}, ds)
+	return q.answer(ctx, queue.Ack{Type: queue.Reject, Reason: Reject(reason).Error()}, ds)
 }
 
 // answer gives all deliveries the same answer, and waits until it is durable.
-func (q *queueClient) answer(ctx context.Context, a queue.Answer, ds []*Delivery) error {
+func (q *queueClient) answer(ctx context.Context, a queue.Ack, ds []*Delivery) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	answers := make([]queue.Answer, len(ds))
+	answers := make([]queue.Ack, len(ds))
 	for i, d := range ds {
 		a.Lease = d.leaseOrNil()
 		answers[i] = a
@@ -237,14 +237,14 @@ func (q *queueClient) answer(ctx context.Context, a queue.Answer, ds []*Delivery
 			answers[i].Delay = q.backoff.Delay(int(a.Lease.Attempt))
 		}
 	}
-	commit, err := q.member.Answer(answers...)
+	commit, err := q.member.Acknowledge(answers...)
 	if err != nil {
 		return err
 	}
 
 	// Only an accept cannot make a record dead, which takes a copy in the dead-letter topic.
 	shared := q.member.Queue()
-	if a.Verdict == queue.Accept {
+	if a.Type == queue.Accept {
 		shared.Hurry(commit)
 		return commit.Wait(ctx)
 	}

@@ -206,8 +206,8 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 		Topics: slices.Clone(d.Settings.Topics), Open: d.Members, Paused: d.Settings.Paused,
 	}
 	meta.CopyQueueSettings(g.Queue, &d.Settings)
-	for _, m := range d.Guests {
-		g.Queue.Clients = append(g.Queue.Clients, QueueClient{m.Guest.ID, m.Guest.ClientID, m.Guest.Host, m.InWork})
+	for _, m := range d.RemoteMembers {
+		g.Queue.Clients = append(g.Queue.Clients, QueueClient{m.Remote.ID, m.Remote.ClientID, m.Remote.Host, m.InWork})
 	}
 	for _, p := range d.Partitions {
 		if p.Floor >= 0 {
@@ -288,14 +288,14 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 	if s.due() > 0 {
 		say("the oldest is %v old", s.Oldest)
 	}
-	if text := explainGuests(q.Guests, d.Topic); text != "" {
+	if text := explainRemoteMembers(q.RemoteMembers, d.Topic); text != "" {
 		say("%s", text)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// explainGuests names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
-func explainGuests(guests []queue.MemberDescription, topic string) string {
+// explainRemoteMembers names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
+func explainRemoteMembers(guests []queue.MemberDescription, topic string) string {
 	var busiest queue.MemberDescription
 	count := 0
 	for _, m := range guests {
@@ -310,8 +310,8 @@ func explainGuests(guests []queue.MemberDescription, topic string) string {
 	if count == 0 {
 		return ""
 	}
-	text := fmt.Sprintf("the Kafka client %q at %s holds %d of the queue's jobs", busiest.Guest.ClientID,
-		strings.TrimPrefix(busiest.Guest.Host, "/"), busiest.InWork)
+	text := fmt.Sprintf("the Kafka client %q at %s holds %d of the queue's jobs", busiest.Remote.ClientID,
+		strings.TrimPrefix(busiest.Remote.Host, "/"), busiest.InWork)
 	if count > 1 {
 		text += fmt.Sprintf(", the most of %d clients", count)
 	}

@@ -61,7 +61,7 @@ func (e *Engine) queueMetrics() (all map[string]QueueMetrics, err error) {
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
-			Clients: len(d.Guests), OldestReady: e.oldestReady(&d),
+			Clients: len(d.RemoteMembers), OldestReady: e.oldestReady(&d),
 		}
 	}
 	return all, err

@@ -130,7 +130,7 @@ func (w *runWorker) Limit(parent context.Context, lease *queue.Lease) (context.C
 	return context.WithDeadline(w.scope, lease.FirstDeadline)
 }
 
-var queueVerdicts = [...]queue.Verdict{
+var queueAckTypes = [...]queue.AckType{
 	client.Accept: queue.Accept, client.Release: queue.Release, client.Reject: queue.Reject, client.Return: queue.Return,
 	client.Snooze: queue.Snooze,
 }
@@ -141,8 +141,8 @@ func (w *runWorker) Answer(lease *queue.Lease, answer client.Answer) {
 		w.worker.AcceptWithNext(lease)
 		return
 	}
-	commit, err := d.member.Answer(queue.Answer{
-		Lease: lease, Verdict: queueVerdicts[answer.Verdict], Delay: answer.Delay, Reason: answer.Reason,
+	commit, err := d.member.Acknowledge(queue.Ack{
+		Lease: lease, Type: queueAckTypes[answer.Verdict], Delay: answer.Delay, Reason: answer.Reason,
 	})
 	// After an error Run has stopped, or the handler has answered by itself.
 	if err != nil || answer.Verdict != client.Accept {

@@ -45,7 +45,7 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 2, func(f *fixture) {
 		leases := f.take("0/1", "1/1")
 		repair := f.failStore()
-		commit := kit.Must(f.member.Answer(Answer{Lease: leases[1]}))(f)
+		commit := kit.Must(f.member.Acknowledge(Ack{Lease: leases[1]}))(f)
 		f.wantError(commit.Wait(f.Context()), kafka.ErrOutcomeUnknown)
 
 		repair()
@@ -58,15 +58,15 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 // The store's keys follow the open records, not the finished ones.
 func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
-		var answers []Answer
+		var acks []Ack
 		for _, l := range kit.Must(f.acquire(100, time.Hour))(f) {
-			answer := Answer{Lease: l}
+			answer := Ack{Lease: l}
 			if 10 <= l.Offset && l.Offset < 20 {
-				answer.Verdict = Release
+				answer.Type = Release
 			}
-			answers = append(answers, answer)
+			acks = append(acks, answer)
 		}
-		f.answer(answers...)
+		f.answer(acks...)
 
 		floor, runs, err := f.store.QueueState(meta.PartitionID{Topic: meta.TopicID{1}}, "q")
 		kit.Check(f, err)

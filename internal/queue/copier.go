@@ -241,18 +241,18 @@ func (c *copyBatch) addDue(p *partition, state jobtable.State) error {
 	return err
 }
 
-// AwaitCopies waits until the copier has tried the records of these answers that need a copy. It returns the error of one
-// that still lacks it.
-func (q *Queue) AwaitCopies(ctx context.Context, answers []Answer) error {
+// AwaitCopies waits until the copier has tried the records of these acknowledgements that need a copy. It returns the
+// error of one that still lacks it.
+func (q *Queue) AwaitCopies(ctx context.Context, acks []Ack) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(answers) > 0 {
-		lease := answers[0].Lease
+	for len(acks) > 0 {
+		lease := acks[0].Lease
 		p := lease.partition
 		job, _ := p.table.GetSingle(lease.Offset) // the Flush that follows reports a failed store
 		switch {
 		case p.deleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
-			answers = answers[1:]
+			acks = acks[1:]
 		case q.copyStepDone == nil || job.State == jobtable.CopyFailed:
 			if err := cmp.Or(p.copyFailure.err, p.obstacle(), q.stopped); err != nil {
 				return fmt.Errorf("the dead record has no copy yet: %w", err)

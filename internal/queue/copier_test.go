@@ -31,9 +31,9 @@ func TestFailedCopyIsTriedAgain(t *testing.T) {
 		withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 2, func(f *fixture) {
 			f.engine.change(func() { f.engine.copyErr = errRefused })
 			leases := f.take("0/1", "1/1")
-			answers := []Answer{{Lease: leases[0]}, {Lease: leases[1], Verdict: Reject, Reason: "bad"}}
-			f.answer(answers...)
-			f.wantError(f.queue.AwaitCopies(f.Context(), answers), errRefused)
+			acks := []Ack{{Lease: leases[0]}, {Lease: leases[1], Type: Reject, Reason: "bad"}}
+			f.answer(acks...)
+			f.wantError(f.queue.AwaitCopies(f.Context(), acks), errRefused)
 			kit.Eq(f, "dead", f.dead(), []string{"1: bad"})
 			kit.Eq(f, "copies owed", f.describe().Partitions[0].CopiesOwed, 1)
 

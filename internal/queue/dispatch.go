@@ -86,7 +86,7 @@ func (q *Queue) round() (hasMembers bool) {
 func (q *Queue) classifyAndAccept() (hasMore bool) {
 	// Classifying comes first. An id that is freed while records are unread has to be kept for them.
 	if len(q.members) > 0 {
-		freesIDs := slices.ContainsFunc(q.accepts, func(a Answer) bool { return a.Lease.JobID() != "" })
+		freesIDs := slices.ContainsFunc(q.accepts, func(a Ack) bool { return a.Lease.JobID() != "" })
 		hasMore = q.classifyAll(freesIDs)
 	}
 	q.applyAccepts()
@@ -108,7 +108,7 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 		}
 		r.leases = slices.DeleteFunc(r.leases, func(l *Lease) bool {
 			if commitErr != nil || l.cancelled.Load() {
-				l.end(Answer{Verdict: Return})
+				l.end(Ack{Type: Return})
 			}
 			return l.ended
 		})

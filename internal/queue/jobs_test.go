@@ -10,7 +10,7 @@ import (
 func TestRedriveDurablyResetsTheChosenRecords(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 1}, 2, func(f *fixture) {
 		for _, l := range f.take("0/1", "1/1") {
-			f.answer(Answer{Lease: l, Verdict: Release, Reason: "bad"})
+			f.answer(Ack{Lease: l, Type: Release, Reason: "bad"})
 		}
 		revived := kit.Must(f.queue.Redrive(f.Context(), func(d Job) bool { return d.Record.Offset == 1 }))(f)
 		kit.Eq(f, "revived", revived, 1)

@@ -18,7 +18,7 @@ import (
 // maxDelay caps leases and delays, so that sums of times do not overflow.
 const maxDelay = 100 * 365 * 24 * time.Hour
 
-// Lease is the right to answer for one delivery of a job. Its exported fields do not change.
+// Lease is the right to acknowledge one delivery of a job. Its exported fields do not change.
 type Lease struct {
 	kafka.TopicPartition
 	Offset        int64
@@ -30,7 +30,7 @@ type Lease struct {
 	member     *Member
 	pool       *Pool // nil: it is from Member.Acquire
 	partition  *partition
-	job        jobtable.Job  // as the table has it, so that an answer needs no read
+	job        jobtable.Job  // as the table has it, so that an acknowledgement needs no read
 	before     waitingStatus // what Return puts back
 	id         string
 	hasSnoozed bool
@@ -108,7 +108,7 @@ func (l *Lease) InterruptWith(interrupt *context.CancelCauseFunc) {
 	}
 }
 
-// Cancelled reports whether the job was cancelled while the lease held. An answer then only ends the lease.
+// Cancelled reports whether the job was cancelled while the lease held. An acknowledgement then only ends the lease.
 func (l *Lease) Cancelled() bool { return l.cancelled.Load() }
 
 func (l *Lease) cancel() {
@@ -118,12 +118,12 @@ func (l *Lease) cancel() {
 	}
 }
 
-// Verdict says what becomes of a leased job.
-type Verdict int8
+// AckType says what becomes of a leased job.
+type AckType int8
 
 const (
 	// Accept finishes it.
-	Accept Verdict = iota
+	Accept AckType = iota
 	// Release makes it ready after a delay, or dead if that was its last attempt.
 	Release
 	// Reject makes it dead.
@@ -134,20 +134,21 @@ const (
 	Snooze
 )
 
-// Answer ends a lease.
-type Answer struct {
-	Lease   *Lease
-	Verdict Verdict
-	Delay   time.Duration // for Release and Snooze
-	Reason  string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
+// Ack ends a lease.
+type Ack struct {
+	Lease  *Lease
+	Type   AckType
+	Delay  time.Duration // for Release and Snooze
+	Reason string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
 
 	given  time.Duration // since clock.began, if it is applied later; else 0
 	spared bool          // a Release does not use up the last attempt
 }
 
-// Answer applies all answers or none, and returns the commit that will store them. Queue.Hurry starts that at once.
+// Acknowledge applies all acknowledgements or none, and returns the commit that will store them. Queue.Hurry starts that
+// at once.
 // Errors: kafka.ErrLeaseLost, ErrClosed.
-func (m *Member) Answer(answers ...Answer) (*Commit, error) {
+func (m *Member) Acknowledge(acks ...Ack) (*Commit, error) {
 	q := m.queue
 	q.mu.Lock()
 	defer q.unlock()
@@ -155,17 +156,17 @@ func (m *Member) Answer(answers ...Answer) (*Commit, error) {
 		return nil, kafka.ErrClosed
 	}
 	q.begin()
-	for _, a := range answers {
+	for _, a := range acks {
 		if err := m.check(a.Lease, q.now.Time); err != nil {
 			return nil, err
 		}
 	}
-	return q.applyAnswers(answers), nil
+	return q.applyAcks(acks), nil
 }
 
-// applyAnswers ends leases that hold, and returns the commit that will store that.
-func (q *Queue) applyAnswers(answers []Answer) *Commit {
-	for _, a := range answers {
+// applyAcks ends leases that hold, and returns the commit that will store that.
+func (q *Queue) applyAcks(acks []Ack) *Commit {
+	for _, a := range acks {
 		a.Lease.end(a)
 	}
 	return q.commitWithin(commitDelay)
@@ -235,7 +236,7 @@ func (l *Lease) endIfLate() {
 		return
 	}
 	q.counts.Expired++
-	l.endUnanswered(reasonExpired)
+	l.endSilently(reasonExpired)
 }
 
 // giveBack returns the jobs of the chosen leases that have been handed out, in the order of their offsets. It fails the
@@ -244,7 +245,7 @@ func (q *Queue) giveBack(chosen func(*Lease) bool) {
 	q.applyAccepts()
 	for _, l := range q.handedOut(chosen) {
 		l.endIfLate()
-		l.end(Answer{Verdict: Return})
+		l.end(Ack{Type: Return})
 	}
 }
 
@@ -262,11 +263,11 @@ func (q *Queue) handedOut(chosen func(*Lease) bool) (leases []*Lease) {
 // revoke ends the lease without an effect on its job.
 func (l *Lease) revoke() {
 	l.revoked = true
-	l.end(Answer{Verdict: Return})
+	l.end(Ack{Type: Return})
 }
 
 // end ends the lease, if it has not ended, and gives the job its next state.
-func (l *Lease) end(a Answer) {
+func (l *Lease) end(a Ack) {
 	if l.ended {
 		return
 	}
@@ -283,7 +284,7 @@ func (l *Lease) end(a Answer) {
 	}
 
 	// An accepted job gives waiting requests nothing to do, unless they wait for its slot or for a poison candidate's turn.
-	mayUnblock := a.Verdict != Accept || l.job.Is(jobtable.HasSlot) || l.job.Crashes >= candidateAfter || q.poison.blocked
+	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot) || l.job.Crashes >= candidateAfter || q.poison.blocked
 	if len(q.requests) > 0 && mayUnblock && !q.wakeAsked {
 		q.wakeAsked = true
 		q.wake()
@@ -300,29 +301,29 @@ func (l *Lease) apply(e event) {
 	}
 }
 
-// eventOf returns the event of an answer.
-func (l *Lease) eventOf(a Answer) event {
+// eventOf returns the event of an acknowledgement.
+func (l *Lease) eventOf(a Ack) event {
 	q := l.queue()
 	kinds := [...]eventKind{Accept: accepted, Release: released, Reject: rejected, Return: returned, Snooze: snoozed}
 	return event{
-		kind: kinds[a.Verdict], reason: a.Reason, isSpared: a.spared, before: l.before,
+		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, before: l.before,
 		retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
 	}
 }
 
-// withOverrun adds to the answer of a handler that has taken too long. Its success counts. It gets no attempt back when
-// its Run stops, or a job that always hangs would never be dead.
-func (l *Lease) withOverrun(a Answer) Answer {
-	if l.pool == nil || !l.handedOut || a.Verdict == Accept || l.queue().now.Before(l.deadline) {
+// withOverrun adds to the acknowledgement of a handler that has taken too long. Its success counts. It gets no attempt
+// back when its Run stops, or a job that always hangs would never be dead.
+func (l *Lease) withOverrun(a Ack) Ack {
+	if l.pool == nil || !l.handedOut || a.Type == Accept || l.queue().now.Before(l.deadline) {
 		return a
 	}
 	if !l.overrun {
 		l.queue().counts.Overruns++ // it has returned before the pool's timer has fired
 	}
 	reason := fmt.Sprintf("the handler took longer than MaxRunTime, %v", l.pool.runTime)
-	switch a.Verdict {
+	switch a.Type {
 	case Return:
-		a = Answer{Verdict: Release, Reason: reason}
+		a = Ack{Type: Release, Reason: reason}
 	case Release:
 		a.Reason = strings.TrimSuffix(reason+": "+a.Reason, ": ")
 	}
@@ -341,7 +342,7 @@ func (l *Lease) noteStart(now time.Time) {
 }
 
 // noteEnd counts the run of a lease that was handed out.
-func (l *Lease) noteEnd(a Answer) {
+func (l *Lease) noteEnd(a Ack) {
 	q := l.queue()
 	ended := a.given
 	if ended == 0 {

@@ -36,7 +36,7 @@ func TestAnswersWithALostLeaseChangeNothing(t *testing.T) {
 		lost := f.take("0/1")[0]
 		held := f.takeAfter(leaseTime, "0/2")[0]
 
-		_, err := f.member.Answer(Answer{Lease: held}, Answer{Lease: lost})
+		_, err := f.member.Acknowledge(Ack{Lease: held}, Ack{Lease: lost})
 		f.wantError(err, kafka.ErrLeaseLost)
 		kit.Eq(f, "in work", f.describe().Partitions[0].InWork, 1)
 	})
@@ -44,11 +44,11 @@ func TestAnswersWithALostLeaseChangeNothing(t *testing.T) {
 
 func TestRetriesEndWithTheLastAttempt(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 2}, 1, func(f *fixture) {
-		f.answer(Answer{Lease: f.take("0/1")[0], Verdict: Return})
-		f.answer(Answer{Lease: f.take("0/1")[0], Verdict: Release, Delay: time.Minute})
+		f.answer(Ack{Lease: f.take("0/1")[0], Type: Return})
+		f.answer(Ack{Lease: f.take("0/1")[0], Type: Release, Delay: time.Minute})
 		last := f.takeAfter(time.Minute-commitDelay, "0/2")[0]
 
-		f.answer(Answer{Lease: last, Verdict: Release, Reason: "no route"})
+		f.answer(Ack{Lease: last, Type: Release, Reason: "no route"})
 		f.takeNothing()
 		kit.Eq(f, "dead", f.dead(), []string{"0: no route"})
 	})

@@ -12,8 +12,8 @@ import (
 func TestJobsBeyondTheLogEnd(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Answer{Lease: leases[0], Verdict: Reject, Reason: "bad"}, Answer{Lease: leases[1], Verdict: Reject},
-			Answer{Lease: leases[2], Verdict: Release, Delay: time.Hour})
+		f.answer(Ack{Lease: leases[0], Type: Reject, Reason: "bad"}, Ack{Lease: leases[1], Type: Reject},
+			Ack{Lease: leases[2], Type: Release, Delay: time.Hour})
 
 		f.coordinator.Close()
 		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}}, 1))(f)

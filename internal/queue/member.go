@@ -16,7 +16,7 @@ type MemberOptions struct {
 	Rate       float64 // starts a second; 0: no limit
 	Prioritize bool    // its topics are served in their order, not in turn
 	FromGroup  string  // see Host.Claim
-	// Backoff becomes that of the queue's guests, also after the member has left.
+	// Backoff becomes that of the queue's remote members, also after the member has left.
 	Backoff *client.JobBackoff
 }
 
@@ -33,11 +33,11 @@ type Member struct {
 	left       bool      // Leave has been called
 	draining   bool      // it acquires no more
 	inWork     int       // its leases
-	silences   uint32    // its leases that have ended without an answer
+	silences   uint32    // its leases that have ended without an acknowledgement
 
-	guest     *Guest // nil unless it is from Invite
-	sessionOf string // the guest's id, if it is a Session's
-	trial     *Lease // a session's last job that it had to hold alone
+	remote    *Remote // nil unless it is from JoinRemote
+	sessionOf string  // the remote member's id, if it is a Session's
+	trial     *Lease  // a session's last job that it had to hold alone
 	renewal   renewal
 }
 
@@ -207,7 +207,7 @@ func (r *request) cancel() {
 		q.wake() // other members may have waited for this request to run a job alone
 	}
 	for _, l := range r.leases {
-		l.end(Answer{Verdict: Return})
+		l.end(Ack{Type: Return})
 	}
 	r.leases = nil
 	r.ended = true

@@ -195,7 +195,7 @@ func (p *partition) suspend() {
 	p.dropBatches()
 }
 
-// abandon ends a partition that is no longer the queue's. Its leases stay until they are answered.
+// abandon ends a partition that is no longer the queue's. Its leases stay until they are acknowledged.
 func (p *partition) abandon() {
 	p.deleted = true
 	p.suspend()

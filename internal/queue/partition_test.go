@@ -21,7 +21,7 @@ func TestUnsyncedRecordIsSyncedBeforeItsDelivery(t *testing.T) {
 func TestAttemptsAndDelaysSurviveAReopen(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Answer{Lease: leases[0]}, Answer{Lease: leases[1], Verdict: Release, Delay: time.Minute})
+		f.answer(Ack{Lease: leases[0]}, Ack{Lease: leases[1], Type: Release, Delay: time.Minute})
 
 		f.reopen(50*time.Second - commitDelay)
 		f.take("2/1")
@@ -40,7 +40,7 @@ func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 		f.crash()
 		kit.Eq(f, "dead after a crash that it had not to itself", f.dead(), nil)
 
-		f.answer(Answer{Lease: f.take("1/3")[0]})
+		f.answer(Ack{Lease: f.take("1/3")[0]})
 		f.take("0/4")
 		f.crash()
 		kit.Eq(f, "dead", f.dead(), []string{"0: the process crashed while only this record was in work"})
@@ -51,7 +51,7 @@ func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 func TestRetentionReachesAnIdleQueue(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Answer{Lease: leases[0], Verdict: Reject}, Answer{Lease: leases[1]})
+		f.answer(Ack{Lease: leases[0], Type: Reject}, Ack{Lease: leases[1]})
 		f.member.Leave()
 		time.Sleep(time.Second)
 

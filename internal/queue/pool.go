@@ -108,7 +108,7 @@ func (pool *Pool) Drain() {
 	}
 }
 
-// Close returns the jobs that have no answer. It follows Drain.
+// Close returns the jobs that have no acknowledgement. It follows Drain.
 func (pool *Pool) Close() {
 	q := pool.member.queue
 	q.mu.Lock()
@@ -122,7 +122,7 @@ func (pool *Pool) Close() {
 type Worker struct {
 	request  request
 	room     [1]*Lease // for the request's lease
-	accepted Answer    // see AcceptWithNext
+	accepted Ack       // see AcceptWithNext
 }
 
 // NewWorker returns a worker. Its Close must follow.
@@ -154,14 +154,14 @@ func (w *Worker) Acquire() (*Lease, error) {
 // Workers compete for the queue's lock. This way each takes it once for a job, and only to join two lists. The round that
 // follows applies all accepts together, unless another caller of lock comes first.
 func (w *Worker) AcceptWithNext(l *Lease) {
-	w.accepted = Answer{Lease: l, Verdict: Accept, given: time.Since(l.queue().clock.began)}
+	w.accepted = Ack{Lease: l, Type: Accept, given: time.Since(l.queue().clock.began)}
 }
 
 func (w *Worker) passOnAccept() {
 	if l := w.accepted.Lease; l != nil {
 		q := l.queue()
 		q.accepts = append(q.accepts, w.accepted)
-		w.accepted = Answer{}
+		w.accepted = Ack{}
 	}
 }
 

@@ -40,7 +40,7 @@ type Queue struct {
 	mu       sync.Mutex // guards all below, and the queue's partitions, members, requests and leases
 	stopped  error      // why it takes no more calls
 	settings meta.Queue
-	backoff  *client.JobBackoff // see guestBackoff
+	backoff  *client.JobBackoff // see remoteBackoff
 	topics   map[string]*topic
 	members  map[*Member]struct{}
 	sessions int // among the members
@@ -59,7 +59,7 @@ type Queue struct {
 	serving     []*request // their attempts are being committed
 	wakeAsked   bool       // a request has asked for a round since the last one began
 	isUndecided bool       // a partition could not tell within this round's budget whether it has a job
-	accepts     []Answer   // see Worker.AcceptWithNext
+	accepts     []Ack      // see Worker.AcceptWithNext
 	leases      map[leaseKey]*Lease
 	poison      poison
 

@@ -211,10 +211,10 @@ func (f *fixture) takeNothing() {
 	}
 }
 
-// answer gives the answers, and waits until they are durable.
-func (f *fixture) answer(answers ...Answer) {
+// answer gives the acknowledgements, and waits until they are durable.
+func (f *fixture) answer(acks ...Ack) {
 	f.Helper()
-	commit := kit.Must(f.member.Answer(answers...))(f)
+	commit := kit.Must(f.member.Acknowledge(acks...))(f)
 	kit.Check(f, commit.Wait(f.Context()))
 }
 

@@ -8,20 +8,21 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// MaxRunTime returns for how long a guest's heartbeats renew a lease. It is 0 for a queue that only guests use, unless one
-// has set it: they expect Kafka, where heartbeats renew nothing.
+// MaxRunTime returns for how long a remote member's heartbeats renew a lease. It is 0 for a queue that only remote
+// members use, unless one has set it: they expect Kafka, where heartbeats renew nothing.
 func MaxRunTime(settings meta.Queue) time.Duration {
-	if settings.GuestsOnly || settings.MaxRunTime < 0 {
+	if settings.RemoteOnly || settings.MaxRunTime < 0 {
 		return max(settings.MaxRunTime, 0)
 	}
 	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // earlier releases have not stored it
 }
 
-// renewal is what a session knows of its guest's heartbeats and progress.
+// renewal is what a session knows of its remote member's heartbeats and progress.
 type renewal struct {
 	until time.Time // see Heartbeat
-	// The guest has last answered at lastAnswer, for a job that was handed out at lastAnswered. Both are since clock.began.
-	lastAnswer, lastAnswered time.Duration
+	// The remote member has last acknowledged at lastAck, for a job that was handed out at lastAcked. Both are since
+	// clock.began.
+	lastAck, lastAcked time.Duration
 }
 
 // Heartbeat renews the session's leases, also those that it gets later. They hold for the queue's lease time from the
@@ -34,11 +35,11 @@ func (s *Session) Heartbeat(at, overdue time.Time) {
 	s.member.renewal.until = at.Add(min(max(q.settings.Lease, overdue.Sub(at)), maxDelay))
 }
 
-// noteAnswer records that the guest has got as far as this job.
-func (l *Lease) noteAnswer() {
+// noteAck records that the remote member has got as far as this job.
+func (l *Lease) noteAck() {
 	q := l.queue()
-	l.member.renewal.lastAnswer = q.now.Sub(q.clock.began)
-	l.member.renewal.lastAnswered = l.started
+	l.member.renewal.lastAck = q.now.Sub(q.clock.began)
+	l.member.renewal.lastAcked = l.started
 }
 
 // hasRunOut reports whether the lease is past its deadline. It first applies the renewal by heartbeats, so that a
@@ -49,11 +50,11 @@ func (l *Lease) hasRunOut() bool {
 		return false
 	}
 
-	// A job that was fetched ahead does not run while the worker answers those that came before it or with it.
+	// A job that was fetched ahead does not run while the worker acknowledges those that came before it or with it.
 	r := &l.member.renewal
 	began := l.started
-	if r.lastAnswered <= l.started {
-		began = max(began, r.lastAnswer)
+	if r.lastAcked <= l.started {
+		began = max(began, r.lastAck)
 	}
 	limit := q.clock.began.Add(began + min(MaxRunTime(q.settings), maxDelay))
 	left := min(r.until.Sub(q.now.Time), limit.Sub(q.now.Time))

@@ -12,14 +12,14 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// A guest fetches jobs in sets, ahead of its work, and its process is not this one. So:
+// A remote member fetches jobs in sets, ahead of its work, and its process is not this one. So:
 //
 //   - A crash of this process counts against none of its jobs.
-//   - If it leaves jobs without an answer, each has used an attempt, though at most one is to blame. They come in ever
+//   - If it leaves jobs without an acknowledgement, each has used an attempt, though at most one is to blame. They come in ever
 //     smaller sets. The last attempt is a trial, which a session has alone. Only a job that was alone dies of silence.
 
-// Session holds the jobs of a guest, and knows them by their offsets. Kafka calls it a share session. It does not keep
-// the queue open: a change that needs a queue without members ends it. Its methods are safe for concurrent use, and
+// Session holds the jobs of a remote member, and knows them by their offsets. Kafka calls it a share session. It does not
+// keep the queue open: a change that needs a queue without members ends it. Its methods are safe for concurrent use, and
 // return kafka.ErrClosed after its end.
 type Session struct{ member *Member }
 
@@ -29,16 +29,16 @@ const (
 	fewSessionLeases = 10
 	crowdedLeases    = 100_000
 
-	// firstRetrySet is the most jobs in a set with one whose first attempt had no answer.
+	// firstRetrySet is the most jobs in a set with one whose first attempt had no acknowledgement.
 	firstRetrySet = 32
 
 	reasonExpired = "the lease ran out"
 	reasonGone    = "the worker has left without an answer"
 )
 
-// OpenSession opens a session for the guest with that id, which is not "" and need not be a member. Close or Abandon
+// OpenSession opens a session for the remote member with that id, which is not "" and need not be a member. Close or Abandon
 // must follow.
-func (q *Queue) OpenSession(guestID string) (*Session, error) {
+func (q *Queue) OpenSession(memberID string) (*Session, error) {
 	if err := q.lock(); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (q *Queue) OpenSession(guestID string) (*Session, error) {
 		return nil, err
 	}
 	m := newMember(q, nil, MemberOptions{})
-	m.sessionOf = guestID
+	m.sessionOf = memberID
 	q.enter(m)
 	return &Session{m}, nil
 }
@@ -60,7 +60,7 @@ func (s *Session) Queue() *Queue { return s.member.queue }
 // Close ends the session. Its jobs get their attempts back. It is idempotent.
 func (s *Session) Close() { s.member.Leave() }
 
-// Abandon ends the session of a guest that is gone. Its jobs have failed their attempts. It is idempotent.
+// Abandon ends the session of a remote member that is gone. Its jobs have failed their attempts. It is idempotent.
 func (s *Session) Abandon() {
 	m := s.member
 	q := m.queue
@@ -71,7 +71,7 @@ func (s *Session) Abandon() {
 	}
 	q.begin()
 	for _, l := range q.handedOut(func(l *Lease) bool { return l.member == m }) {
-		l.endUnanswered(reasonGone)
+		l.endSilently(reasonGone)
 	}
 	m.leave()
 }
@@ -86,15 +86,15 @@ func (q *Queue) endSessions(topics []string) {
 	}
 }
 
-// endUnanswered fails the attempt of a lease whose holder has said nothing.
-func (l *Lease) endUnanswered(reason string) {
+// endSilently fails the attempt of a lease whose holder has said nothing.
+func (l *Lease) endSilently(reason string) {
 	spared := l.sharesBlame()
 	l.member.silences++
-	l.end(Answer{Verdict: Release, Reason: reason, spared: spared})
+	l.end(Ack{Type: Release, Reason: reason, spared: spared})
 }
 
-// sharesBlame reports whether another job of a session may be why this one has no answer: one of the same set, one that
-// is still held, or one that has ended unanswered while this one was waiting behind it.
+// sharesBlame reports whether another job of a session may be why this one has no acknowledgement: one of the same set,
+// one that is still held, or one that has ended in silence while this one was waiting behind it.
 func (l *Lease) sharesBlame() bool {
 	m := l.member
 	return m.isSession() && (l.hasCompany || m.inWork > 1 || m.silences != l.silences)
@@ -203,7 +203,7 @@ func (r *request) wants(p *partition) bool {
 // makeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
 // does not fit is the first of the next set.
 func (r *request) makeRoomFor(p *partition, job *jobtable.Job) bool {
-	if r.order == nil || !wasUnanswered(job) {
+	if r.order == nil || !wasSilent(job) {
 		return true
 	}
 	limit := max(firstRetrySet>>(2*max(min(job.Attempts, 8)-1, 0)), 1)
@@ -219,8 +219,8 @@ func (r *request) makeRoomFor(p *partition, job *jobtable.Job) bool {
 	return true
 }
 
-// wasUnanswered reports whether a job has last failed by silence.
-func wasUnanswered(job *jobtable.Job) bool {
+// wasSilent reports whether a job has last failed by silence.
+func wasSilent(job *jobtable.Job) bool {
 	return job.Reason == reasonExpired || job.Reason == reasonGone
 }
 
@@ -231,19 +231,19 @@ func (r *request) noteInSession(l *Lease) {
 	if r.bytes >= r.order.MaxBytes {
 		r.max = len(r.leases)
 	}
-	if wasUnanswered(&l.job) && l.partition.rules().isExhausted(l.Attempt) {
+	if wasSilent(&l.job) && l.partition.rules().isExhausted(l.Attempt) {
 		r.member.trial = l
 	}
 }
 
-// Return gives back jobs that Take has returned, and that have not reached the guest.
+// Return gives back jobs that Take has returned, and that have not reached the remote member.
 func (s *Session) Return(leases []*Lease) {
 	q := s.member.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.begin()
 	for _, l := range leases {
-		l.end(Answer{Verdict: Return})
+		l.end(Ack{Type: Return})
 	}
 }
 
@@ -255,19 +255,19 @@ func (s *Session) InWork() int {
 	return s.member.inWork
 }
 
-// Acknowledgement is a guest's word on the offsets from First to Last.
-type Acknowledgement struct {
+// RangeAck is a remote member's word on the offsets from First to Last.
+type RangeAck struct {
 	First, Last int64
-	Renew       bool // restarts the leases, in place of a verdict
-	Verdict     Verdict
-	Reason      string // see Answer
+	Renew       bool // restarts the leases, in place of a type
+	Type        AckType
+	Reason      string // see Ack
 	BacksOff    bool   // a Release is followed by the queue's backoff, if it has one
 }
 
-// guestBackoff returns that of the last NewQueue. A function cannot be stored, so the default stands in for it after a
-// restart. A queue that only guests use has none, as on Kafka.
-func (q *Queue) guestBackoff() *client.JobBackoff {
-	if q.settings.GuestsOnly {
+// remoteBackoff returns that of the last NewQueue. A function cannot be stored, so the default stands in for it after a
+// restart. A queue that only remote members use has none, as on Kafka.
+func (q *Queue) remoteBackoff() *client.JobBackoff {
+	if q.settings.RemoteOnly {
 		return nil
 	}
 	return cmp.Or(q.backoff, &client.JobBackoff{})
@@ -275,14 +275,14 @@ func (q *Queue) guestBackoff() *client.JobBackoff {
 
 // backoffsOf returns the delays of the leases that the acknowledgements release. The backoff is the application's code, so
 // it runs without the lock.
-func (s *Session) backoffsOf(tp kafka.TopicPartition, acks []Acknowledgement) map[*Lease]time.Duration {
-	if !slices.ContainsFunc(acks, func(ack Acknowledgement) bool { return ack.BacksOff }) {
+func (s *Session) backoffsOf(tp kafka.TopicPartition, acks []RangeAck) map[*Lease]time.Duration {
+	if !slices.ContainsFunc(acks, func(ack RangeAck) bool { return ack.BacksOff }) {
 		return nil
 	}
 	q := s.member.queue
 	q.mu.Lock()
 	q.begin()
-	backoff := q.guestBackoff()
+	backoff := q.remoteBackoff()
 	held, _ := s.leasesOf(tp, acks) // Acknowledge gets the same error
 	q.mu.Unlock()
 
@@ -298,11 +298,11 @@ func (s *Session) backoffsOf(tp kafka.TopicPartition, acks []Acknowledgement) ma
 // acknowledged is a lease with its acknowledgement.
 type acknowledged struct {
 	lease *Lease
-	ack   *Acknowledgement
+	ack   *RangeAck
 }
 
 // leasesOf returns the leases of all acknowledged offsets, or kafka.ErrLeaseLost.
-func (s *Session) leasesOf(tp kafka.TopicPartition, acks []Acknowledgement) (held []acknowledged, err error) {
+func (s *Session) leasesOf(tp kafka.TopicPartition, acks []RangeAck) (held []acknowledged, err error) {
 	q := s.member.queue
 	p := q.partition(tp)
 	for i, ack := range acks {
@@ -320,7 +320,7 @@ func (s *Session) leasesOf(tp kafka.TopicPartition, acks []Acknowledgement) (hel
 
 // Acknowledge applies all acknowledgements or none. They are in ascending order and do not overlap. It returns the
 // commit that will store them, or nil if they only renew. Errors: kafka.ErrLeaseLost, ErrClosed.
-func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []Acknowledgement) (*Commit, error) {
+func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []RangeAck) (*Commit, error) {
 	delays := s.backoffsOf(tp, acks)
 	q := s.member.queue
 	q.mu.Lock()
@@ -334,18 +334,19 @@ func (s *Session) Acknowledge(tp kafka.TopicPartition, acks []Acknowledgement) (
 		return nil, err
 	}
 
-	var answers []Answer
+	var ended []Ack
 	for _, h := range held {
-		// A cancelled job is renewed too. The guest cannot be told, and goes on, so the job keeps the place of its key.
+		// A cancelled job is renewed too. The remote member cannot be told, and goes on, so the job keeps the slot of its
+		// key.
 		if h.ack.Renew {
 			h.lease.extend(q.now.Time)
 			continue
 		}
-		h.lease.noteAnswer()
-		answers = append(answers, Answer{Lease: h.lease, Verdict: h.ack.Verdict, Delay: delays[h.lease], Reason: h.ack.Reason})
+		h.lease.noteAck()
+		ended = append(ended, Ack{Lease: h.lease, Type: h.ack.Type, Delay: delays[h.lease], Reason: h.ack.Reason})
 	}
-	if len(answers) == 0 {
+	if len(ended) == 0 {
 		return nil, nil
 	}
-	return q.applyAnswers(answers), nil
+	return q.applyAcks(ended), nil
 }

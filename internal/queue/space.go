@@ -20,7 +20,7 @@ const (
 )
 
 const (
-	// spaceCheckInterval is how long an answer of Host.Space holds, unless a checkpoint is written.
+	// spaceCheckInterval is how long an acknowledgement of Host.Space holds, unless a checkpoint is written.
 	spaceCheckInterval = 100 * time.Millisecond
 	// smallTable is the number of spans that a table may gain on any disk.
 	smallTable = 1024

@@ -25,14 +25,14 @@ type Times struct {
 
 // Stats is a queue at one moment.
 type Stats struct {
-	Settings   meta.Queue
-	Counts     Counts
-	Times      Times
-	Members    int
-	Guests     []MemberDescription // among the members
-	Alone      bool                // a job runs alone, or waits to
-	Missing    []string            // topics of members that do not exist
-	Partitions []PartitionStats
+	Settings      meta.Queue
+	Counts        Counts
+	Times         Times
+	Members       int
+	RemoteMembers []MemberDescription // among the members
+	Alone         bool                // a job runs alone, or waits to
+	Missing       []string            // topics of members that do not exist
+	Partitions    []PartitionStats
 }
 
 // PartitionStats is a queue's state in one partition.
@@ -126,7 +126,7 @@ func (q *Queue) statsOfTables(source Source) (s Stats, first error) {
 	defer q.unlock()
 	s = Stats{
 		Settings: q.settings, Counts: q.counts, Times: q.times, Members: q.memberCount(),
-		Guests: guestsAmong(q.describeMembers()), Alone: q.poison.alone || q.poison.blocked,
+		RemoteMembers: remoteAmong(q.describeMembers()), Alone: q.poison.alone || q.poison.blocked,
 	}
 
 	overruns := q.overruns()

@@ -20,7 +20,7 @@ type Unfinished struct {
 }
 
 // Unfinished returns the records of a partition that the queue has not finished. It may include some that are finished
-// during the call, and leaves out finished ones whose answers are not durable yet. It classifies nothing.
+// during the call, and leaves out finished ones whose acknowledgements are not durable yet. It classifies nothing.
 func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 	ctx := context.Background()
 	if err := q.lock(); err != nil {

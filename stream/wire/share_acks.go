@@ -59,7 +59,7 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 		report(err)
 		return
 	}
-	isReturn := func(ack queue.Acknowledgement) bool { return !ack.Renew && ack.Verdict == queue.Return }
+	isReturn := func(ack queue.RangeAck) bool { return !ack.Renew && ack.Type == queue.Return }
 	acks = slices.DeleteFunc(acks, isReturn) // the end of the session decides about those
 	commit, err := a.session.jobs.Acknowledge(tp, acks)
 	switch {
@@ -70,14 +70,14 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 	case commit != nil:
 		a.applied = append(a.applied, appliedAcks{commit, report})
 		a.shareSessions.noteUse(a.session)
-		if slices.ContainsFunc(acks, func(ack queue.Acknowledgement) bool { return !ack.Renew }) {
+		if slices.ContainsFunc(acks, func(ack queue.RangeAck) bool { return !ack.Renew }) {
 			a.session.hasAnswered.Store(true)
 		}
 	}
 }
 
 // parse checks the batches. One has a type for each offset, or one for all.
-func (a *acknowledger) parse(batches []ackBatch) (acks []queue.Acknowledgement, err error) {
+func (a *acknowledger) parse(batches []ackBatch) (acks []queue.RangeAck, err error) {
 	previous := int64(-1)
 	for _, b := range batches {
 		types := int64(len(b.AcknowledgeTypes))
@@ -105,20 +105,20 @@ func (a *acknowledger) parse(batches []ackBatch) (acks []queue.Acknowledgement, 
 	return acks, nil
 }
 
-func (a *acknowledger) meaningOf(kind int8) (ack queue.Acknowledgement, err error) {
+func (a *acknowledger) meaningOf(kind int8) (ack queue.RangeAck, err error) {
 	switch kind {
 	case ackAccept:
-		ack.Verdict = queue.Accept
+		ack.Type = queue.Accept
 	case ackRelease:
-		ack.Verdict = a.verdictOfRelease()
+		ack.Type = a.verdictOfRelease()
 		ack.Reason = "released by a Kafka client"
 		// A client that closes may release jobs that it has only fetched ahead, and those have not failed.
 		ack.BacksOff = !a.isLast && !a.session.isClusterQueue
 	case ackReject:
-		ack.Verdict = queue.Reject
+		ack.Type = queue.Reject
 		ack.Reason = "rejected by a Kafka client"
 	case ackGap: // only records are handed out, so this one must not vanish
-		ack.Verdict = queue.Reject
+		ack.Type = queue.Reject
 		ack.Reason = "a Kafka client has found no record at this offset"
 	case ackRenew:
 		ack.Renew = true
@@ -135,7 +135,7 @@ func (a *acknowledger) meaningOf(kind int8) (ack queue.Acknowledgement, err erro
 
 // verdictOfRelease is queue.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
 // worker has seen. apply leaves those to the end of the session, as Java's client does by itself.
-func (a *acknowledger) verdictOfRelease() queue.Verdict {
+func (a *acknowledger) verdictOfRelease() queue.AckType {
 	if a.isLast && a.software == franzGo {
 		return queue.Return
 	}

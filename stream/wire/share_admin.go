@@ -55,7 +55,7 @@ func (c *conn) shareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kms
 		if err == nil {
 			for i, m := range q.Members() {
 				g.Members = append(g.Members, c.describedShareMember(m, i))
-				g.GroupEpoch = max(g.GroupEpoch, m.Guest.Epoch)
+				g.GroupEpoch = max(g.GroupEpoch, m.Remote.Epoch)
 			}
 			g.GroupState = shareState(len(g.Members))
 			g.AssignmentEpoch = g.GroupEpoch
@@ -68,10 +68,10 @@ func (c *conn) shareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kms
 // describedShareMember also shows the program's own Queue values, which it numbers by their places in the list.
 func (c *conn) describedShareMember(m queue.MemberDescription, place int) kmsg.ShareGroupDescribeResponseGroupMember {
 	out := kmsg.ShareGroupDescribeResponseGroupMember{
-		MemberID: m.Guest.ID, RackID: orNull(m.Guest.Rack), MemberEpoch: m.Guest.Epoch, ClientID: m.Guest.ClientID,
-		ClientHost: m.Guest.Host, SubscribedTopicNames: m.Topics,
+		MemberID: m.Remote.ID, RackID: orNull(m.Remote.Rack), MemberEpoch: m.Remote.Epoch, ClientID: m.Remote.ClientID,
+		ClientHost: m.Remote.Host, SubscribedTopicNames: m.Topics,
 	}
-	if m.Guest.ID == "" {
+	if m.Remote.ID == "" {
 		out.MemberID = fmt.Sprint("runnel-", place+1)
 		out.ClientID = "runnel"
 	}

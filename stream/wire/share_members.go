@@ -201,7 +201,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	})
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
-	guest := queue.Guest{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
+	guest := queue.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
 
 	members := &c.shareMembers
 	members.mu.Lock()
@@ -227,7 +227,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	if err != nil {
 		return err
 	}
-	invited, err := q.Invite(c.ctx, queue.Invitation{Guest: guest, Topics: topics, Starts: starts})
+	invited, err := q.JoinRemote(c.ctx, queue.RemoteJoin{Remote: guest, Topics: topics, Starts: starts})
 	if err != nil {
 		return err
 	}

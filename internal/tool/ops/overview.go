@@ -104,9 +104,9 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		s, members := q.Use()
 		info := stream.QueueInfo{QueueStats: metrics.QueueStats, Paused: metrics.Paused, Topics: s.Topics, Open: members}
 		meta.CopyQueueSettings(&info, &s)
-		for _, guest := range q.Guests() {
+		for _, m := range q.RemoteMembers() {
 			info.Clients = append(info.Clients, stream.QueueClient{
-				MemberID: guest.Guest.ID, ClientID: guest.Guest.ClientID, Host: guest.Guest.Host, InWork: guest.InWork,
+				MemberID: m.Remote.ID, ClientID: m.Remote.ClientID, Host: m.Remote.Host, InWork: m.InWork,
 			})
 		}
 		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), metrics.Accepted})

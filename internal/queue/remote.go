@@ -11,22 +11,22 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// A guest is a worker in another process: a member of a share group. It brings no settings, and takes the queue as it
-// finds it. As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and stands for the
-// guest in descriptions. A Session holds its jobs.
+// A remote member is a worker in another process: a member of a share group. It brings no settings, and takes the queue
+// as it finds it. As in Kafka, its membership and its jobs are independent. A Member keeps the queue open and stands for
+// the remote member in descriptions. A Session holds its jobs.
 
-// Guest describes a worker in another process.
-type Guest struct {
+// Remote describes a worker in another process.
+type Remote struct {
 	ID, ClientID, Host, Rack string
 	Epoch                    int32
 }
 
-// maxGuestTopics is the number of topics up to which guests may make a queue grow. All are stored in one value.
-const maxGuestTopics = 1000
+// maxRemoteTopics is the number of topics up to which remote members may make a queue grow. All are stored in one value.
+const maxRemoteTopics = 1000
 
-// Invitation is what a guest joins with.
-type Invitation struct {
-	Guest  Guest
+// RemoteJoin is what a remote member joins with.
+type RemoteJoin struct {
+	Remote Remote
 	Topics []string
 	// Starts has the first offsets in topics that are new to the queue; the others are ignored. The logs must be durable
 	// up to them. A partition without one, or whose topic has been replaced since, is read from its log start.
@@ -69,11 +69,11 @@ func (q *Queue) checkSettingsKnown() error {
 	return nil
 }
 
-// Invite adds a guest, and durably adds its topics. The member takes no jobs; see OpenSession.
+// JoinRemote adds a remote member, and durably adds its topics. The member takes no jobs; see OpenSession.
 // Errors: kafka.ErrInvalidConfig, ErrCorrupt.
-func (q *Queue) Invite(ctx context.Context, in Invitation) (m *Member, err error) {
+func (q *Queue) JoinRemote(ctx context.Context, in RemoteJoin) (m *Member, err error) {
 	err = q.coordinator.change(ctx, func() error {
-		m, err = q.invite(in)
+		m, err = q.joinRemote(in)
 		return err
 	})
 	if err != nil {
@@ -86,7 +86,7 @@ func (q *Queue) Invite(ctx context.Context, in Invitation) (m *Member, err error
 	return m, nil
 }
 
-func (q *Queue) invite(in Invitation) (*Member, error) {
+func (q *Queue) joinRemote(in RemoteJoin) (*Member, error) {
 	if err := q.lock(); err != nil {
 		return nil, err
 	}
@@ -100,13 +100,13 @@ func (q *Queue) invite(in Invitation) (*Member, error) {
 	case slices.Contains(in.Topics, q.settings.DeadLetter):
 		return nil, fmt.Errorf("%w: %q is the dead-letter topic of queue %q", kafka.ErrInvalidConfig,
 			q.settings.DeadLetter, q.name)
-	case total > max(len(known), maxGuestTopics):
+	case total > max(len(known), maxRemoteTopics):
 		return nil, fmt.Errorf("%w: queue %q would have more than %d topics", kafka.ErrInvalidConfig, q.name,
-			maxGuestTopics)
+			maxRemoteTopics)
 	}
 
 	m := newMember(q, in.Topics, MemberOptions{})
-	m.guest = &in.Guest
+	m.remote = &in.Remote
 	if total > len(known) {
 		q.addTopics(m.topicNames)
 	}
@@ -123,11 +123,11 @@ func (q *Queue) invite(in Invitation) (*Member, error) {
 	return m, nil
 }
 
-// SetEpoch changes the epoch with which a guest is described.
+// SetEpoch changes the epoch with which a remote member is described.
 func (m *Member) SetEpoch(epoch int32) {
 	m.queue.mu.Lock()
 	defer m.queue.mu.Unlock()
-	m.guest.Epoch = epoch
+	m.remote.Epoch = epoch
 }
 
 // Edit durably changes the settings, other than the topics. edit gets a copy, and runs with the queue locked. With
@@ -168,23 +168,23 @@ func (q *Queue) edit(dryRun bool, edit func(*meta.Queue) error) error {
 
 // MemberDescription is a member at one moment.
 type MemberDescription struct {
-	Guest  Guest    // zero for a member in this process
+	Remote Remote   // zero for a member in this process
 	Topics []string // must not be changed
 	InWork int      // jobs that it holds
 }
 
-// Members describes the members, without sessions. Those in this process come first, then the guests by id.
+// Members describes the members, without sessions. Those in this process come first, then the remote members by id.
 func (q *Queue) Members() []MemberDescription {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.describeMembers()
 }
 
-// Guests is Members without those in this process.
-func (q *Queue) Guests() []MemberDescription { return guestsAmong(q.Members()) }
+// RemoteMembers is Members without those in this process.
+func (q *Queue) RemoteMembers() []MemberDescription { return remoteAmong(q.Members()) }
 
-func guestsAmong(members []MemberDescription) []MemberDescription {
-	return slices.DeleteFunc(members, func(m MemberDescription) bool { return m.Guest.ID == "" })
+func remoteAmong(members []MemberDescription) []MemberDescription {
+	return slices.DeleteFunc(members, func(m MemberDescription) bool { return m.Remote.ID == "" })
 }
 
 func (q *Queue) describeMembers() (all []MemberDescription) {
@@ -197,14 +197,14 @@ func (q *Queue) describeMembers() (all []MemberDescription) {
 	for m := range q.members {
 		switch {
 		case m.isSession():
-		case m.guest != nil:
-			all = append(all, MemberDescription{*m.guest, m.topicNames, inSessions[m.guest.ID]})
+		case m.remote != nil:
+			all = append(all, MemberDescription{*m.remote, m.topicNames, inSessions[m.remote.ID]})
 		default:
 			all = append(all, MemberDescription{Topics: m.topicNames, InWork: m.inWork})
 		}
 	}
 	slices.SortFunc(all, func(a, b MemberDescription) int {
-		return cmp.Or(cmp.Compare(a.Guest.ID, b.Guest.ID), slices.Compare(a.Topics, b.Topics))
+		return cmp.Or(cmp.Compare(a.Remote.ID, b.Remote.ID), slices.Compare(a.Topics, b.Topics))
 	})
 	return all
 }
