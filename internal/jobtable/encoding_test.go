@@ -1,0 +1,351 @@
+package jobtable
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// unhex decodes bytes that are written in groups.
+func unhex(text string) []byte {
+	bytes, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
+	if err != nil {
+		panic(err)
+	}
+	return bytes
+}
+
+func wantBytes(t *testing.T, what string, got []byte, want string) {
+	t.Helper()
+	kit.Eq(t, what, hex.EncodeToString(got), hex.EncodeToString(unhex(want)))
+}
+
+// The stored bytes are those of docs/reference/format.md. The first job, and the first two owners, are as 705e877 has them.
+func TestStoredValues(t *testing.T) {
+	for want, job := range map[string]Job{
+		"064101 04 06 08 0a 0c 01 0e 02 69 72": {
+			Offset: 3, State: Retrying, Attempts: 2, Crashes: 1, ID: "i", Key: 3, NotBefore: 4, Since: 5, ReadyBatch: 6,
+			RetryAt: -1, Time: 7, Reason: "r", Flags: HasSlot | Unreadable,
+		},
+		"8d0000 04 00 0000000000000000": {Offset: 1, Followers: 2, State: Fresh},
+		"8e0000 00 04 0000000000000000": {Offset: 3, State: Unclassified, Flags: Undated},
+	} {
+		wantBytes(t, "job", job.encode(), want)
+		kit.Eq(t, "decoded job", kit.Must(decodeJob(3, unhex(want)))(t), job)
+	}
+
+	at := Location{1, 2}
+	for stored, owner := range map[string]Owner{
+		"02 04":             {Location: at},
+		"02 04 06 08":       {Location: at, List: AcceptedIDs, Time: 3, Attempts: 4},
+		"02 04 06 08 16 0a": {Location: at, List: AcceptedIDs, Time: 3, Attempts: 4, Event: 5},
+		"02 04 00 00 26 0a": {Location: at, List: FreedIDs, Event: 5},
+	} {
+		kit.Eq(t, "decoded owner", kit.Must(decodeOwner(unhex(stored)))(t), owner)
+		if owner.IsOpen() || owner.Event != 0 {
+			wantBytes(t, "owner", owner.encode(), stored)
+		}
+	}
+
+	mark := Arrival{Epoch: 1, From: 2, To: 5, OpenTxns: []OpenTxn{{6, 7}}}
+	wantBytes(t, "arrival", mark.encode(), "02 04 06 0c 0e")
+	wantBytes(t, "key queue", (&KeyQueue{1, 2, 3}).encode(), "02 04 06")
+}
+
+func TestStoredKeysAndNumbers(t *testing.T) {
+	wantBytes(t, "entry", []byte(Entry{-1, 3}.key(Retrying.Index())), "06 7fffffffffffffff 0000000000000003")
+	wantBytes(t, "key queue", []byte(keyQueueKey(-2)), "6b fffffffffffffffe")
+	wantBytes(t, "owner", []byte(ownerKey("a")), "69 61")
+	wantBytes(t, "dead id", []byte(deadIDKey("a", Location{1, 2})), "64 01 61 00000001 0000000000000002")
+	wantBytes(t, "delta", []byte(deltaKey(1)), "79 0000000000000001")
+
+	for n, i := range []Index{
+		Ready.Index(), Scheduled.Index(), Held.Index(), InWork.Index(), PoisonCandidate.Index(), Retrying.Index(),
+		CopyPending.Index(), Dead.Index(), ByOffset, ByAge, AcceptedIDs, FreedSlots, Fresh.Index(), Unclassified.Index(),
+		Uncommitted.Index(), Deferred.Index(), CopyFailed.Index(), ScheduledByKey, FreedIDs, Arrivals, UndatedByOffset,
+	} {
+		kit.Eq(t, "number of an index", i, Index(n+1))
+	}
+	for bit, flag := range []Flags{
+		HasSlot, Started, Waited, Alone, Draining, Cancelled, Unreadable, Snoozed, NeverRead, Undated, mixedAges, keyIndexed,
+	} {
+		kit.Eq(t, "flag", flag, 1<<bit)
+	}
+}
+
+// storeWithADelta has a span of three jobs at its checkpoint, and one delta with each kind of change.
+func storeWithADelta(t testing.TB) *fakeStore {
+	store := newFakeStore()
+	topic, tables, err := store.open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	span := Job{Followers: 2, State: Fresh, Key: 1, Since: 4}
+	kit.Check(t, table.Append(span))
+	store.checkpoint(topic)
+
+	job := Job{State: InWork, Flags: HasSlot, Key: 1, Since: 4, Attempts: 1, ID: "i", Reason: "r"}
+	kit.Check(t, table.Put(span, job))
+	kit.Check(t, table.Append(Job{Offset: 3, State: Held, Key: 1}))
+	kit.Check(t, table.Put(job, Job{}))
+	owner := Owner{List: AcceptedIDs, Event: 2, Time: 3, Attempts: 1}
+	table.Remember("i", owner)
+	kit.Check(t, table.Forget("i", owner))
+	store.commit(topic)
+	return store
+}
+
+var firstDelta = string(prefixOf(AllPartitions)) + deltaKey(0)
+
+func TestStoredDeltaAndSummary(t *testing.T) {
+	store := storeWithADelta(t)
+	wantBytes(t, "delta", []byte(store.keys[firstDelta]), strings.Join([]string{
+		"02 00 00 00 04 08 8618 02 02 0269 0272", // offset 0, with two jobs after it, is in work
+		"02 00 06 00 01 06 20 02",                // offset 3 is new, and held
+		"04 00 00 00 00 00",                      // offset 0 is finished, and its slot stays taken
+		"06 00 18 02 02 00",                      // the entry of that slot
+		"0a 00 16 00 04 06 02 0269",              // the owner of the id
+		"06 00 16 06 00 0269",                    // its entry
+		"08 00 16 06 00",                         // which is removed
+		"0c 00 0269",                             // and the id is free
+	}, ""))
+
+	wantBytes(t, "summary", store.floors[0].summary, strings.Join([]string{
+		"08 00 00 00 02 00 00",
+		strings.Repeat("000000", 8), "020004", "020804", "000000", "000000", // the indexes 1 to 12
+		"06 00",                                              // its flags and its event
+		"12 04 02 00 04", "14 04 02 08 04", "1a 04 02 00 04", // the indexes with followers
+	}, ""))
+}
+
+// earlierStore is a table as 705e877 has stored it. The offsets 0 to 2 are scheduled, the outer ones with key 1. Offset 3
+// has the slot of that key, and offset 4 is held. Offset 5 was accepted with the id "a", which offset 3 has taken since.
+func earlierStore() *fakeStore {
+	store := newFakeStore()
+	set := func(partition int32, key, value string) {
+		store.keys[string(prefixOf(partition))+string(unhex(key))] = string(unhex(value))
+	}
+	entry := func(index, at, offset int, value string) {
+		set(0, fmt.Sprintf("%02x 80%014x %016x", index, at, offset), value)
+	}
+	for offset, job := range []string{
+		"020400 00 02 12 12 000000 00", "020400 00 00 12 12 000000 00", "020400 00 02 12 12 000000 00",
+		"010100 00 02 00 00 020000 02 61", "030000 00 02 00 00 000000 00",
+	} {
+		entry(9, 0, offset, job)
+	}
+	for offset := range 3 {
+		entry(2, 9, offset, "")
+	}
+	entry(1, 1, 3, "")
+	entry(3, 1, 4, "")
+	entry(10, 0, 3, "")
+	entry(10, 0, 4, "")
+	entry(11, 7, 5, "61")
+	set(0, "6b 0000000000000001", "02 02 08")
+	set(AllPartitions, "69 61", "00 06")
+	store.floors[0] = storedFloor{summary: unhex(
+		"0c 02 14 16 02 00 02" + "020206 061200 020208" + strings.Repeat("000000", 5) + "0a0000 040006 020e0a 000000")}
+	return store
+}
+
+func TestTableOfAnEarlierReleaseGetsItsKeyIndex(t *testing.T) {
+	store := earlierStore()
+	summary, _ := DecodeSummary(store.floors[0].summary)
+	kit.Eq(t, "summary", []int64{summary.Next, summary.PerKey, summary.Steady, summary.Wall}, []int64{6, 1, 10, 11})
+
+	// Each step is followed by a restart, which must neither lose it nor take the index for complete.
+	var table *Table
+	for limit := 1; limit <= 4; limit++ {
+		topic, tables, err := store.open(DefaultLimits, 1)
+		kit.Check(t, err)
+		table = tables[0]
+		kit.Eq(t, "jobs", len(kit.Must(table.Check())(t)), 5)
+		kit.Eq(t, "it has its key index", table.HasKeyIndex(), false)
+		if limit == 4 {
+			kit.Check(t, table.IndexKeys(limit))
+		}
+		kit.Check(t, table.IndexKeys(limit))
+		store.commit(topic)
+	}
+	kit.Eq(t, "it has its key index at the end", table.HasKeyIndex(), true)
+
+	_, tables, err := store.open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table = tables[0]
+	kit.Must(table.Check())(t)
+	kit.Eq(t, "it has its key index after a restart", table.HasKeyIndex(), true)
+	scheduled := kit.Must(table.ScheduledBefore(1, 6, 10))(t)
+	kit.Eq(t, "scheduled jobs of the key", []int64{scheduled[0].Offset, scheduled[1].Offset}, []int64{0, 2})
+	held, _, _ := table.FirstHeld(1)
+	kit.Eq(t, "held job", held, Job{Offset: 4, State: Held, Key: 1})
+}
+
+// An earlier release left the entry of an accepted id when a later job took the id.
+func TestStaleEntryDoesNotFreeAnID(t *testing.T) {
+	topic, tables, err := earlierStore().open(DefaultLimits, 1)
+	kit.Check(t, err)
+	_, ownsID, _ := tables[0].AcceptedAt(Entry{7, 5})
+	kit.Eq(t, "the accepted job owns its id", ownsID, false)
+
+	kit.Check(t, tables[0].ForgetEntry(AcceptedIDs, Entry{7, 5}))
+	owner, _, _ := topic.Owner("a")
+	kit.Eq(t, "owner", owner, Owner{Location: Location{0, 3}})
+	kit.Eq(t, "accepted ids", tables[0].Count(AcceptedIDs), 0)
+}
+
+func wantCorrupt(t *testing.T, what string, err error) {
+	t.Helper()
+	if !errors.Is(err, kafka.ErrCorrupt) {
+		t.Errorf("%s: got error %v, want ErrCorrupt", what, err)
+	}
+}
+
+func TestCheckKeyRefusesDamage(t *testing.T) {
+	job := Entry{Offset: 3}.key(ByOffset)
+	for name, c := range map[string]struct {
+		partition  int32
+		key, value string
+	}{
+		"short entry":              {0, job[:16], ""},
+		"short job":                {0, job, "010000 00000000000000"},
+		"finished job":             {0, job, "000000 0000000000000000"},
+		"accepted job":             {0, job, "0b0000 0000000000000000"},
+		"span that begins below 0": {0, job, "810000 08 00 0000000000000000"},
+		"negative attempts":        {0, job, "010000 0100000000000000"},
+		"id beyond the value":      {0, job, "010000 0000000000000004 61"},
+		"short key queue":          {0, keyQueueKey(1), "0202"},
+		"half a transaction":       {0, Entry{}.key(Arrivals), "000000 02"},
+		"owner in no list":         {AllPartitions, ownerKey("a"), "0000 0000 0200"},
+		"unknown change":           {AllPartitions, deltaKey(0), "0000"},
+		"entry of a job's index":   {AllPartitions, deltaKey(0), "08 00 12 00 00"},
+		"change to no state":       {AllPartitions, deltaKey(0), "02 00 00 00 01 12 00"},
+	} {
+		wantCorrupt(t, name, CheckKey(c.partition, []byte(c.key), unhex(c.value)))
+	}
+}
+
+// A lost key must not pass for a finished job or an empty index.
+func TestLostKeysAreReported(t *testing.T) {
+	for name, c := range map[string]struct {
+		key  string
+		read func(*Table) (Job, bool, error)
+	}{
+		"job":        {Entry{0, 3}.key(ByOffset), func(table *Table) (Job, bool, error) { return table.First(Ready.Index()) }},
+		"entry":      {Entry{1, 3}.key(Ready.Index()), func(table *Table) (Job, bool, error) { return table.First(Ready.Index()) }},
+		"held entry": {Entry{1, 4}.key(Held.Index()), func(table *Table) (Job, bool, error) { return table.FirstHeld(1) }},
+	} {
+		store := earlierStore()
+		delete(store.keys, string(prefixOf(0))+c.key)
+		_, tables, err := store.open(DefaultLimits, 1)
+		kit.Check(t, err)
+		_, _, err = c.read(tables[0])
+		wantCorrupt(t, name, err)
+	}
+
+	store := storeWithADelta(t)
+	store.keys[string(prefixOf(AllPartitions))+deltaKey(1)] = store.keys[firstDelta]
+	delete(store.keys, firstDelta)
+	_, _, err := store.open(DefaultLimits, 1)
+	wantCorrupt(t, "delta", err)
+
+	store = storeWithADelta(t)
+	delete(store.keys, string(prefixOf(0))+Entry{0, 2}.key(ByOffset))
+	_, _, err = store.open(DefaultLimits, 1)
+	wantCorrupt(t, "job that a delta changes", err)
+}
+
+func FuzzCheckKey(f *testing.F) {
+	for _, store := range []*fakeStore{earlierStore(), storeWithADelta(f)} {
+		for _, key := range slices.Sorted(maps.Keys(store.keys)) {
+			partition, suffix, _ := strings.Cut(key, "/")
+			f.Add(partition != "0", []byte(suffix), []byte(store.keys[key]))
+		}
+	}
+	f.Add(false, []byte(Entry{}.key(Arrivals)), unhex("02 04 06 0c 0e"))
+	f.Fuzz(func(t *testing.T, isOfTopic bool, key, value []byte) {
+		var partition int32
+		if isOfTopic {
+			partition = AllPartitions
+		}
+		if len(key) > 0 {
+			if err := CheckKey(partition, key, value); err != nil {
+				wantCorrupt(t, "key", err)
+			}
+		}
+		if job, err := decodeJob(100, value); err == nil {
+			kit.Eq(t, "job", kit.Must(decodeJob(100, job.encode()))(t), job)
+		}
+		if owner, err := decodeOwner(value); err == nil {
+			kit.Eq(t, "owner", kit.Must(decodeOwner(owner.encode()))(t), owner)
+		}
+		if mark, err := decodeArrival(Entry{}, value); err == nil {
+			kit.Eq(t, "arrival", kit.Must(decodeArrival(Entry{}, mark.encode()))(t), mark)
+		}
+	})
+}
+
+// useDamaged opens a store that may be damaged, and reads and stores its table. The only error is kafka.ErrCorrupt.
+func useDamaged(t *testing.T, store *fakeStore) {
+	check := func(err error) {
+		if err != nil {
+			wantCorrupt(t, "damaged table", err)
+		}
+	}
+	topic, tables, err := store.open(DefaultLimits, 1)
+	if err != nil {
+		check(err)
+		return
+	}
+	for range 2 {
+		for i := Index(1); i < indexCount; i++ {
+			_, _, err := tables[0].FirstEntry(i)
+			check(err)
+			if i == AcceptedIDs || i == FreedIDs || i == FreedSlots || i == Arrivals {
+				continue
+			}
+			_, _, err = tables[0].First(i)
+			check(err)
+			_, err = tables[0].Scan(i, Start, math.MaxInt)
+			check(err)
+		}
+		_, _, err = tables[0].FirstHeld(1)
+		check(err)
+		_, _, err = tables[0].ArrivalFrom(Start)
+		check(err)
+		store.checkpoint(topic)
+	}
+}
+
+func FuzzDecodeSummary(f *testing.F) {
+	f.Add(earlierStore().floors[0].summary)
+	f.Add(storeWithADelta(f).floors[0].summary)
+	f.Fuzz(func(t *testing.T, value []byte) {
+		summary, ok := DecodeSummary(value)
+		if !ok {
+			return
+		}
+		again, _ := DecodeSummary(summary.AppendTo(nil))
+		kit.Eq(t, "summary", again, summary)
+
+		store := earlierStore()
+		store.floors[0] = storedFloor{summary: value}
+		useDamaged(t, store)
+	})
+}
+
+func FuzzReplay(f *testing.F) {
+	f.Add([]byte(storeWithADelta(f).keys[firstDelta]))
+	f.Fuzz(func(t *testing.T, delta []byte) {
+		store := storeWithADelta(t)
+		store.keys[firstDelta] = string(delta)
+		useDamaged(t, store)
+	})
+}

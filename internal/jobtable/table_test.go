@@ -1,0 +1,84 @@
+package jobtable
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// These tests hold what the model cannot see: what the table costs.
+
+func openOne(t *testing.T, store *fakeStore, limits Limits) (*Topic, *Table) {
+	topic, tables, err := store.open(limits, 1)
+	kit.Check(t, err)
+	return topic, tables[0]
+}
+
+func TestNeighboursWithOneStatusAreOneSpan(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	for offset := range int64(100) {
+		kit.Check(t, table.Append(Job{Offset: offset, State: Held, Key: 1, Since: offset}))
+		if offset%10 == 0 {
+			store.checkpoint(topic)
+		}
+	}
+	kit.Eq(t, "spans and jobs", []int64{table.Spans(ByOffset), table.Count(ByOffset)}, []int64{1, 100})
+
+	span := kit.Must(table.Get(50))(t)
+	kit.Check(t, table.Put(span, Job{Offset: 50}))
+	kit.Check(t, table.Append(Job{Offset: 100, State: Held, Key: 1, Since: 100}))
+	kit.Eq(t, "after a split", []int64{table.Spans(ByOffset), table.Count(ByOffset)}, []int64{2, 100})
+}
+
+func TestExtendKeepsTheOldestJobFirst(t *testing.T) {
+	span := Job{State: Fresh, Since: 5}
+	kit.Eq(t, "over a gap", span.Extend(2, 5), false)
+	kit.Eq(t, "by an older job", span.Extend(1, 4), false)
+	kit.Eq(t, "by one of the same age", span.Extend(1, 5), true)
+	kit.Eq(t, "second job", span.Cut(1, 2), Job{Offset: 1, State: Fresh, Since: 5})
+	kit.Eq(t, "by a younger job", span.Extend(2, 6), true)
+	kit.Eq(t, "third job", span.Cut(2, 3), Job{Offset: 2, State: Fresh, Since: 5, Flags: Undated})
+}
+
+func TestCommitsWriteOneKeyUntilTheTopicIsFull(t *testing.T) {
+	for _, limits := range []Limits{
+		{HeadLength: 4, YoungKeys: 40, DeltaBytes: 1 << 20}, {HeadLength: 4, YoungKeys: 1 << 20, DeltaBytes: 100},
+	} {
+		store := newFakeStore()
+		topic, table := openOne(t, store, limits)
+		commits := 0
+		for ; !topic.IsFull() && commits < 20; commits++ {
+			store.commit(topic)
+			kit.Eq(t, "keys", len(store.keys), commits)
+			kit.Check(t, table.Append(Job{Offset: int64(commits), State: Fresh, ID: fmt.Sprint(commits)}))
+		}
+		store.commit(topic)
+		kit.Eq(t, "commits until it is full", commits, 10)
+		kit.Eq(t, "keys: three entries and an owner for each job", len(store.keys), 4*commits)
+		kit.Eq(t, "it is full after a checkpoint", topic.IsFull(), false)
+	}
+}
+
+func TestTakingTheFirstJobsReadsAHeadAtATime(t *testing.T) {
+	const jobs = 1000
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	for offset := range int64(jobs) {
+		kit.Check(t, table.Append(Job{Offset: offset, State: Fresh, ID: fmt.Sprint(offset)}))
+	}
+	store.checkpoint(topic)
+
+	_, table = openOne(t, store, DefaultLimits)
+	before := store.reads
+	for offset := range int64(jobs) {
+		job, _, err := table.First(Fresh.Index())
+		kit.Check(t, err)
+		kit.Eq(t, "first job", job.Offset, offset)
+		kit.Check(t, table.Put(job, Job{Offset: offset}))
+	}
+	if reads := store.reads - before; reads > 2*jobs+jobs/10 {
+		t.Fatalf("%d keys were read for %d jobs, want each entry and each job once", reads, jobs)
+	}
+}
