@@ -426,3 +426,24 @@ func TestReasonOfAJobThatKills(t *testing.T) {
 		})
 	}
 }
+
+// A call that selects by state covers the jobs that go from one of its states to another while it runs.
+func TestCancelCoversJobsThatGetTheirSlotsMeanwhile(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		const keys, perKey = 300, 3
+		var records []stream.Record
+		for i := range keys * perKey {
+			records = append(records, stream.Record{Topic: "jobs", Key: []byte("a" + strconv.Itoa(i/perKey))})
+		}
+		// The first job of each key is far ahead of the others, which are neighbours.
+		var firsts []stream.Record
+		for i := range keys {
+			firsts = append(firsts, records[i*perKey])
+		}
+		q := r.queue(stream.QueueConfig{PerKey: 1})
+		r.store(append(firsts, records...)...)
+
+		r.cancel(stream.JobFilter{States: []stream.JobState{stream.JobReady, stream.JobHeld}}, keys+keys*perKey)
+		r.receive(q, 0, "")
+	})
+}

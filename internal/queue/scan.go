@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 )
 
 // Job is a job at one moment.
@@ -146,8 +147,8 @@ type cursor struct {
 	selector
 	catchUp *catchUp
 
-	next     int64   // the offset to go on at
-	offsets  []int64 // if isNarrowed: those of the spans that are left
+	next     int64        // the offset to go on at
+	ranges   []meta.Range // if isNarrowed: the offsets that are left, sorted
 	accepted jobtable.Entry
 
 	hasBegun   bool
@@ -212,7 +213,9 @@ func (c *cursor) narrow() error {
 	f := &c.query.Filter
 	if f.Offset != nil {
 		c.isNarrowed = true
-		c.offsets = []int64{*f.Offset}
+		if 0 <= *f.Offset && *f.Offset < table.Next() {
+			c.ranges = []meta.Range{{From: *f.Offset, To: *f.Offset + 1}}
+		}
 		return nil
 	}
 
@@ -225,17 +228,30 @@ func (c *cursor) narrow() error {
 		return nil
 	}
 	for _, state := range states {
-		found, err := table.Entries(state.Index(), jobtable.Start, math.MaxInt)
-		if err != nil {
+		if err := c.addRanges(state.Index()); err != nil {
 			return err
 		}
-		for _, e := range found {
-			c.offsets = append(c.offsets, e.Offset)
-		}
 	}
-	slices.Sort(c.offsets)
+	slices.SortFunc(c.ranges, func(a, b meta.Range) int { return cmp.Compare(a.From, b.From) })
 	c.isNarrowed = true
 	return nil
+}
+
+// addRanges adds the offsets of all jobs in an index. It reads the jobs only if some share a span.
+func (c *cursor) addRanges(i jobtable.Index) error {
+	table := c.partition.table
+	if table.Count(i) == table.Spans(i) {
+		entries, err := table.Entries(i, jobtable.Start, math.MaxInt)
+		for _, e := range entries {
+			c.ranges = append(c.ranges, meta.Range{From: e.Offset, To: e.Offset + 1})
+		}
+		return err
+	}
+	spans, err := table.Scan(i, jobtable.Start, math.MaxInt)
+	for _, span := range spans {
+		c.ranges = append(c.ranges, meta.Range{From: span.Offset, To: span.End()})
+	}
+	return err
 }
 
 // nextUnfinished selects from the next spans below end.
@@ -244,7 +260,7 @@ func (c *cursor) nextUnfinished(end int64) (selected []Job, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(spans) == 0 && len(c.offsets) == 0 {
+	if len(spans) == 0 && len(c.ranges) == 0 {
 		c.next = end
 	}
 	for _, span := range spans {
@@ -270,23 +286,43 @@ func (c *cursor) nextSpans() (spans []jobtable.Job, err error) {
 		return table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: c.next}, chunk)
 	}
 
-	for len(c.offsets) > 0 && c.offsets[0] < c.next {
-		c.offsets = c.offsets[1:]
+	for len(c.ranges) > 0 && c.ranges[0].To <= c.next {
+		c.ranges = c.ranges[1:]
 	}
-	offsets := c.offsets[:min(len(c.offsets), chunk)]
-	for _, offset := range offsets {
-		span, err := table.Get(offset)
+	ranges := c.ranges[:min(len(c.ranges), chunk)]
+	for _, r := range ranges {
+		r.From = max(r.From, c.next)
+		found, err := c.spansIn(r)
 		if err != nil {
 			return nil, err
 		}
-		if span.State != jobtable.Finished {
-			spans = append(spans, span)
+		spans = append(spans, found...)
+		if len(spans) >= chunk { // the range may have more
+			break
 		}
 	}
 	if len(spans) == 0 {
-		c.offsets = c.offsets[len(offsets):]
+		c.ranges = c.ranges[len(ranges):]
 	}
 	return spans, nil
+}
+
+// spansIn returns the spans that have offsets of a range, up to a chunk. The range was one span, which may have been
+// split since.
+func (c *cursor) spansIn(r meta.Range) ([]jobtable.Job, error) {
+	table := c.partition.table
+	last, err := table.Get(r.To - 1)
+	switch {
+	case err != nil:
+		return nil, err
+	case last.State != jobtable.Finished && last.Offset <= r.From:
+		return []jobtable.Job{last}, nil
+	case r.To-r.From == 1:
+		return nil, nil
+	}
+	limit := min(r.To-r.From, int64(c.partition.queue.limits.Chunk))
+	spans, err := table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: r.From}, int(limit))
+	return slices.DeleteFunc(spans, func(span jobtable.Job) bool { return span.Offset >= r.To }), err
 }
 
 // nextAccepted selects from the next jobs whose ids are remembered.
