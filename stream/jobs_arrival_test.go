@@ -447,3 +447,19 @@ func TestCancelCoversJobsThatGetTheirSlotsMeanwhile(t *testing.T) {
 		r.receive(q, 0, "")
 	})
 }
+
+// A closed queue notices a repeat in a partition that had no records when it last looked.
+func TestDuplicateInAPartitionThatWasEmpty(t *testing.T) {
+	withJobTopics(t, "closed", 0, func(r *queueRig, c stream.QueueConfig) {
+		r.ok(r.queue(c).Close(r.ctx))
+		r.store(jobAt(more0, "other", "y"), jobAt(more0, "first", "x"))
+		r.restartOn(r.sim)
+		cancelAt := func(offset int64) {
+			r.cancel(stream.JobFilter{Topic: "more", Partition: new(int32(0)), Offset: &offset}, 1)
+		}
+		cancelAt(0)
+		r.store(jobAt(tp("more", 1), "duplicate", "x"))
+		cancelAt(1)
+		r.drain(r.queue(c))
+	})
+}

@@ -20,8 +20,9 @@ type arrivals struct {
 	marked   map[*partition]struct{} // those with marks
 	waiting  []*partition            // those with ids that only marks keep
 
-	hasMarkedAll bool // each partition has had its first mark, and has been watched since
-	hasMarkedAny bool // each has had its first mark
+	hasMarkedAll bool  // each partition has had its first mark, and has been watched since
+	hasMarkedAny bool  // each has had its first mark
+	markedAllIn  int64 // the value of Queue.turns at which each was last looked at
 
 	// Times of the wall clock in ms.
 	lastAccept int64 // no remembered id was accepted later
@@ -63,7 +64,9 @@ func (q *Queue) remembersIDs() bool {
 func (q *Queue) noteArrivals() {
 	a := &q.arrivals
 	q.takeWoken()
-	if !a.hasMarkedAll {
+	if !a.hasMarkedAll && a.markedAllIn != q.turns {
+		a.markedAllIn = q.turns
+		q.hasAllTables = false // a partition that is not watched may have got its first records
 		q.loadAllTables()
 		for _, p := range q.partitions() {
 			if p.table != nil {
@@ -75,10 +78,10 @@ func (q *Queue) noteArrivals() {
 	}
 
 	for _, p := range a.unmarked {
-		p.unmarked = false
 		if !p.deleted && p.attach() == nil && p.look() {
 			p.noteArrival()
 		}
+		p.unmarked = false // only now, since attach may resume it
 	}
 	a.unmarked = a.unmarked[:0]
 }
