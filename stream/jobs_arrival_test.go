@@ -463,3 +463,18 @@ func TestDuplicateInAPartitionThatWasEmpty(t *testing.T) {
 		r.drain(r.queue(c))
 	})
 }
+
+// However large MinFree is, a queue works off its backlog while the disk has room for its state.
+func TestQueueDrainsFarBelowALargeMinFree(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.o.MinFree = 1 << 30
+		r.restartOn(r.sim)
+		var records []stream.Record
+		for i := range 3000 {
+			records = append(records, jobAt(jobs0, "later", strconv.Itoa(i), in(time.Hour)))
+		}
+		r.store(append(records, jobAt(jobs0, "now", "now"))...)
+		r.sim.ReportFree(200 << 20)
+		r.drain(r.queue(stream.QueueConfig{}), "now")
+	})
+}

@@ -106,6 +106,9 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
 	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
+// storeRoom is the bytes that the store needs for itself, however large MinFree is.
+const storeRoom = 16 << 20
+
 func (h queueHost) Space() queue.Space {
 	o := &h.b.o
 	if o.MinFree <= 0 || o.ReadOnly {
@@ -115,7 +118,7 @@ func (h queueHost) Space() queue.Space {
 	switch {
 	case err != nil || free >= o.MinFree:
 		return queue.SpaceAmple
-	case free >= o.MinFree/4:
+	case free >= min(o.MinFree/4, storeRoom):
 		return queue.SpaceInReserve
 	}
 	return queue.SpaceExhausted
