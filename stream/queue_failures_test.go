@@ -197,6 +197,26 @@ func TestQueueWithForeignState(t *testing.T) {
 	})
 }
 
+// A SetOffsets that fails for one topic leaves the jobs of the others as they were.
+func TestFailedQueueOffsetsChangeNoOtherTopic(t *testing.T) {
+	withMetaFixture(t, func(f *metaFixture) {
+		r, c := &queueRig{t: f.T, ctx: f.Context(), eng: f.eng}, stream.QueueConfig{Topics: []string{f.a.Topic}}
+		q := r.queue(c)
+		r.ok(q.Accept(r.ctx, r.receive(q, 2, "0#1 1#1")...))
+		r.queue(stream.QueueConfig{Topics: []string{f.b.Topic}})
+		topicOfB := f.prefix[f.b][1 : len(f.prefix[f.b])-4]
+		delta := "\x0b" + topicOfB + "\xff\xff\xff\xff\x01qy" + strings.Repeat("\x00", 8)
+		f.withStore(func(db *pebble.DB) { r.ok(db.Set([]byte(delta), []byte{0xff}, nil)) })
+		f.open()
+		r.eng = f.eng
+
+		for range 40 { // the topics are loaded in any order
+			r.is(f.eng.Admin().SetOffsets(r.ctx, "q", stream.Offsets{f.a: {Offset: 9}, f.b: {Offset: 9}}), stream.ErrCorrupt)
+		}
+		r.receive(r.queue(c), 1, "2#1")
+	})
+}
+
 // DeleteGroup removes a queue's state even if its list of topics is lost. A new queue of that name skips nothing.
 func TestQueueIsDeletedWithoutItsSettings(t *testing.T) {
 	withMetaFixture(t, func(f *metaFixture) {

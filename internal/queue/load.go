@@ -29,16 +29,15 @@ func (q *Queue) loadTopic(t *topic) error {
 		return p.table, err
 	})
 	if err != nil {
-		t.jobs = nil
+		t.unload()
+		return err
 	}
 	for _, p := range t.partitions {
-		if err != nil {
-			p.table = nil
-		} else if p.table != nil {
+		if p.table != nil {
 			p.noteLoaded()
 		}
 	}
-	return err
+	return nil
 }
 
 // load opens the partition's table.
@@ -323,21 +322,47 @@ func (p *partition) dropLostTable() error {
 	return err
 }
 
-// loadForRestart loads partitions on which restartAt is about to be called. It needs nothing of their stored state.
-func loadForRestart(partitions []*partition) error {
+// loadForRestart loads partitions on which restartAt is about to be called. It needs nothing of their stored state. After
+// an error, all are as they were.
+func loadForRestart(partitions []*partition) (err error) {
+	var unloaded []*partition
+	unloadedTopics := map[*topic]bool{}
 	for _, p := range partitions {
-		p.isRestarting = true
+		if p.table == nil {
+			p.isRestarting = true
+			unloaded = append(unloaded, p)
+		}
+		if p.topic.jobs == nil {
+			unloadedTopics[p.topic] = true
+		}
 	}
-	var err error
-	for _, p := range partitions {
+	for _, p := range unloaded {
 		if err == nil {
 			err = p.load()
 		}
 	}
-	for _, p := range partitions {
+
+	for _, p := range unloaded {
 		p.isRestarting = false
+		if err != nil {
+			p.table = nil // it lacks the stored jobs
+		}
+	}
+	if err != nil {
+		for t := range unloadedTopics {
+			t.unload() // the replay has left out the deltas of those tables
+		}
 	}
 	return err
+}
+
+// unload undoes loadTopic. No partition of the topic may be attached.
+func (t *topic) unload() {
+	t.jobs = nil
+	for _, p := range t.partitions {
+		p.table = nil
+		delete(p.queue.arrivals.marked, p)
+	}
 }
 
 // restartAt forgets all state of a loaded partition: the offsets below this one are finished, and the others have never
