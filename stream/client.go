@@ -37,9 +37,10 @@ type Client interface {
 // Sender sends records. Producer and Txn implement it.
 type Sender interface {
 	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r
-	// after it returns. It blocks only for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
-	// before the record is appended to the log, the record fails. On a cluster, a topic's first record also waits for
-	// metadata, and a batch that has been sent cannot be recalled.
+	// after it returns. It blocks for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
+	// before the record is appended to the log, the record fails. A record with a JobID or NotBefore also waits up to
+	// 100 ms for each open queue that is behind with such records, unless MaxBlock is shorter. On a cluster, a topic's
+	// first record also waits for metadata, and a batch that has been sent cannot be recalled.
 	//
 	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. One
 	// that blocks holds up the later ones, and the memory of their records. In a callback, Flush and Txn.Commit return

@@ -478,3 +478,17 @@ func TestQueueDrainsFarBelowALargeMinFree(t *testing.T) {
 		r.drain(r.queue(stream.QueueConfig{}), "now")
 	})
 }
+
+// A producer that may not block does not wait for a queue either.
+func TestProducerThatMayNotBlockIgnoresQueues(t *testing.T) {
+	onSlowDisk(t, 1, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
+		kit.Must(eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"a"}}))(t)
+		p := newProducer(t, eng, stream.ProducerConfig{MaxBlock: -1})
+		defer d.hang()()
+		began := time.Now()
+		for i := range 10_000 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Headers: []stream.Header{stream.JobID(strconv.Itoa(i))}}, nil)
+		}
+		kit.Eq(t, "time in Produce", time.Since(began), 0)
+	})
+}

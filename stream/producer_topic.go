@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
 )
 
 // topicProducer holds one producer's state for one topic.
@@ -221,7 +222,8 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 }
 
 // keepPaceWithQueues waits if the record has an id or a due time, and an open queue of its topic is behind with such
-// records. A transaction waits after its commit, since no queue reads its records before.
+// records. A transaction waits after its commit, since no queue reads its records before. A producer whose MaxBlock
+// is shorter than such a wait may be does not wait.
 func (p *producer) keepPaceWithQueues(ctx context.Context, r *Record) {
 	if !slices.ContainsFunc(r.Headers, func(h Header) bool { return h.Key == HeaderJobID || h.Key == HeaderDue }) {
 		return
@@ -230,5 +232,7 @@ func (p *producer) keepPaceWithQueues(ctx context.Context, r *Record) {
 		tx.countJob(r.Topic)
 		return
 	}
-	p.e.b.Queues().Throttle(ctx, r.Topic, 1)
+	if p.c.MaxBlock >= queue.MaxThrottleWait {
+		p.e.b.Queues().Throttle(ctx, r.Topic, 1)
+	}
 }

@@ -27,8 +27,8 @@ type grant struct {
 }
 
 const (
-	// maxThrottleWait ends a wait for a round. The caller may itself be what keeps the queue from making one.
-	maxThrottleWait = 100 * time.Millisecond
+	// MaxThrottleWait ends a wait for a round. The caller may itself be what keeps the queue from making one.
+	MaxThrottleWait = 100 * time.Millisecond
 	// minThrottleDeadline is the time that a producer keeps for itself. With less until its deadline, it does not wait.
 	minThrottleDeadline = 30 * time.Second
 )
@@ -61,7 +61,7 @@ func (q *Queue) awaitCredit(ctx context.Context, records int64) {
 		}
 		next := t.nextGrant()
 		q.wake()
-		timer := time.NewTimer(maxThrottleWait)
+		timer := time.NewTimer(MaxThrottleWait)
 		select {
 		case <-next.done:
 			timer.Stop()
