@@ -492,3 +492,21 @@ func TestProducerThatMayNotBlockIgnoresQueues(t *testing.T) {
 		kit.Eq(t, "time in Produce", time.Since(began), 0)
 	})
 }
+
+// The metrics of a queue that has been closed count all jobs that come due, and not only the first few.
+func TestMetricsOfAClosedQueueFollowTheTime(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		const jobs = 200
+		q := r.queue(stream.QueueConfig{})
+		var records []stream.Record
+		for i := range jobs {
+			records = append(records, jobAt(jobs0, "later", strconv.Itoa(i), in(time.Hour+time.Duration(i)*time.Second)))
+		}
+		r.store(records...)
+		r.receive(q, 0, "")
+		r.ok(q.Close(r.ctx))
+		time.Sleep(2 * time.Hour)
+		m := r.metrics()
+		kit.Eq(t, "ready, scheduled", []int64{m.Ready, m.Scheduled}, []int64{jobs, 0})
+	})
+}

@@ -87,8 +87,8 @@ const (
 	// FromLogs opens the logs, and lets the queue catch up for some milliseconds first. Its time also follows that of
 	// Log.Count.
 	FromLogs Source = iota
-	// FromStore is for metrics. It opens and reads no log, and changes no job. It has only the partitions that may have
-	// records, and estimates those that are not classified; see Host.Estimate.
+	// FromStore is for metrics. It opens and reads no log. It has only the partitions that may have records, and estimates
+	// those that are not classified; see Host.Estimate.
 	FromStore
 )
 
@@ -124,6 +124,9 @@ func (q *Queue) statsOfTables(source Source) (s Stats, first error) {
 		return Stats{Counts: q.counts, Times: q.times}, err
 	}
 	defer q.unlock()
+	if len(q.members) == 0 {
+		q.endDueWaits()
+	}
 	s = Stats{
 		Settings: q.settings, Counts: q.counts, Times: q.times, Members: q.memberCount(),
 		RemoteMembers: remoteAmong(q.describeMembers()), Alone: q.poison.alone || q.poison.blocked,
@@ -155,6 +158,24 @@ func (q *Queue) statsOfTables(source Source) (s Stats, first error) {
 		}
 	}
 	return s, first
+}
+
+// endDueWaits stands in for the timers of a queue that is not open, in the partitions that it has in memory. It reads no
+// log. Rounds do what the budget leaves.
+func (q *Queue) endDueWaits() {
+	waits := [...]task{(*partition).releaseScheduled, (*partition).releaseRetry, (*partition).dismissDead}
+	for _, p := range q.partitions() {
+		before := p.changes
+		for _, endWait := range waits {
+			for worked := p.isRecovered; worked && q.hasBudget(); {
+				worked, _ = endWait(p) // the figures get the same error
+			}
+		}
+		if p.changes != before && !q.readOnly {
+			p.needsMaintenance()
+			q.commitWithin(commitDelay)
+		}
+	}
 }
 
 func (q *Queue) overruns() map[*partition][]Overrun {
