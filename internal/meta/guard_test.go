@@ -61,8 +61,8 @@ func (w *workload) verify() error {
 // A transient or permanent storage error at any operation gives a typed error, with no panic and no lost acknowledged
 // write. Nothing hangs, not even pebble.Open when its first flush fails. The store recovers with the disk (F4).
 func TestFailureAtEveryOperation(t *testing.T) {
-	defer func(size uint64) { memTableSize = size }(memTableSize)
-	memTableSize = 64 << 10 // about pebble's minimum
+	defer func(size uint64) { maxMemTable = size }(maxMemTable)
+	maxMemTable = 64 << 10 // about pebble's minimum
 	const steps = 120
 	sim := vfs.NewSim(11)
 	count := 0
@@ -170,8 +170,8 @@ func failAt(at int, forever bool, reason error, steps int) (err error) {
 // Once a call has returned a flush failure, Err reports it too, even before NeedsRecovery is called. Otherwise Recover
 // would do nothing (F4).
 func TestFailureOfAFlushIsKnownAtOnce(t *testing.T) {
-	defer func(size uint64) { memTableSize = size }(memTableSize)
-	memTableSize = 64 << 10
+	defer func(size uint64) { maxMemTable = size }(maxMemTable)
+	maxMemTable = 64 << 10
 	for _, kind := range []vfs.OpKind{vfs.OpCreate, vfs.OpWrite, vfs.OpSync} {
 		sim := vfs.NewSim(15)
 		told := 0

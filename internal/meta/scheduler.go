@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"path"
+	"strings"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,27 +17,30 @@ type scheduler struct {
 	pebble.CompactionScheduler
 	db      pebble.DBForCompaction
 	running atomic.Bool
+	hasRoom func() bool
 }
 
-func newScheduler() *scheduler {
-	return &scheduler{CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
+func newScheduler(hasRoom func() bool) *scheduler {
+	return &scheduler{hasRoom: hasRoom, CompactionScheduler: pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()}
 }
 
 // Register is called by pebble's Open.
 func (s *scheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.db = db
-	s.CompactionScheduler.Register(goroutines, pausable{db, &s.running})
+	s.CompactionScheduler.Register(goroutines, pausable{db, s})
 }
 
 // pausable is the database as pebble's scheduler sees it, which asks for more work whenever a compaction ends.
 type pausable struct {
 	pebble.DBForCompaction
-	running *atomic.Bool
+	scheduler *scheduler
 }
 
 func (p pausable) Schedule(grant pebble.CompactionGrantHandle) bool {
-	return p.running.Load() && p.DBForCompaction.Schedule(grant)
+	return p.scheduler.mayCompact() && p.DBForCompaction.Schedule(grant)
 }
+
+func (s *scheduler) mayCompact() bool { return s.running.Load() && s.hasRoom() }
 
 // pause keeps new compactions from starting.
 func (s *scheduler) pause() { s.running.Store(false) }
@@ -54,8 +59,27 @@ func (s *scheduler) resume() {
 
 // TrySchedule is asked before each compaction.
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
-	if !s.running.Load() {
+	if !s.mayCompact() {
 		return false, nil
 	}
 	return s.CompactionScheduler.TrySchedule()
+}
+
+// maxCompactionBytes is about the most that one compaction writes before it deletes its inputs.
+const maxCompactionBytes = 96 << 20
+
+// hasRoomToCompact reports whether a compaction would fit on the disk. One that does not would fail the store, again after
+// each Open, when commits and the deletions that free space could still go on. The next flush asks again.
+func (s *Store) hasRoomToCompact() bool {
+	free, _, err := s.o.FS.Free(path.Dir(s.o.Dir))
+	if err != nil || free >= maxCompactionBytes {
+		return true
+	}
+	files, err := s.o.FS.List(s.o.Dir)
+	for _, file := range files {
+		if strings.HasSuffix(file.Name, ".sst") {
+			free -= file.Size
+		}
+	}
+	return err != nil || free >= 0
 }

@@ -16,8 +16,8 @@ import (
 // A read error during Open, with compactions pending, returns an error. No compaction panics on one of pebble's
 // goroutines, and no goroutine leaks (F4).
 func TestFailingReadsWhileOpening(t *testing.T) {
-	defer func(size uint64) { memTableSize = size }(memTableSize)
-	memTableSize = 64 << 10
+	defer func(size uint64) { maxMemTable = size }(maxMemTable)
+	maxMemTable = 64 << 10
 	sim := vfs.NewSim(12)
 	for range 6 { // each run leaves a table
 		s := open(t, sim)

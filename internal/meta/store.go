@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"runtime"
 	"runtime/debug"
 	"strconv"
@@ -126,7 +127,7 @@ func (s *Store) open(mode openMode) (err error) {
 	defer files.Unref()
 	blocks := newBlockCache()
 	defer blocks.Unref()
-	compactions := newScheduler()
+	compactions := newScheduler(s.hasRoomToCompact)
 	o := &pebble.Options{
 		FS:                    g,
 		FormatMajorVersion:    PebbleFormat,
@@ -134,12 +135,15 @@ func (s *Store) open(mode openMode) (err error) {
 		ReadOnly:              mode == openReadOnly,
 		Logger:                l,
 		EventListener:         s.listener(g, compactions),
-		MemTableSize:          memTableSize,
+		MemTableSize:          s.memTableSize(),
 		Cache:                 blocks,
 		FileCache:             files,
 		MaxOpenFiles:          maxOpenFiles,
 		DisableTableStats:     true,
 		L0StopWritesThreshold: 1000,
+		// Each flush has ids from all over their range, so each compaction of level 0 rewrites most of the next level.
+		L0CompactionThreshold: 8,
+		LBaseMaxBytes:         32 << 20,
 		// Both thresholds are out of reach: a commit must fail, not stall, when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
@@ -167,11 +171,14 @@ func (s *Store) open(mode openMode) (err error) {
 	return nil
 }
 
-// newBlockCache returns a cache of pebble's default size. Pebble formats its creator's stack trace, which for the
+// blockCacheBytes bounds the cache of blocks together with the memtables.
+const blockCacheBytes = 16 << 20
+
+// newBlockCache returns an empty cache. Pebble formats its creator's stack trace, which for the
 // caller's deep stack would be a fifth of the time to open an engine in memory.
 func newBlockCache() *pebble.Cache {
 	created := make(chan *pebble.Cache, 1)
-	go func() { created <- pebble.NewCache(8 << 20) }()
+	go func() { created <- pebble.NewCache(blockCacheBytes) }()
 	return <-created
 }
 
@@ -232,8 +239,17 @@ func (s *Store) checkFormat() error {
 		kafka.ErrUnsupported, s.o.Origin, v, PebbleFormat)
 }
 
-// memTableSize is how much is written between two flushes. Smaller in tests.
-var memTableSize uint64 = 1 << 20
+// maxMemTable is how much is written between two flushes. Memtables begin small, and grow to it. Smaller in tests.
+var maxMemTable uint64 = 4 << 20
+
+// memTableSize is smaller on a small disk, where write-ahead logs of that size would take the whole reserve.
+func (s *Store) memTableSize() uint64 {
+	_, total, err := s.o.FS.Free(path.Dir(s.o.Dir))
+	if err != nil {
+		return maxMemTable
+	}
+	return min(max(uint64(total)/256, 1<<20), maxMemTable)
+}
 
 // logger keeps pebble from ending the process: its default Fatalf calls os.Exit. One that panics would end it too, on
 // one of pebble's goroutines.
