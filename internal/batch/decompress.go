@@ -22,6 +22,10 @@ const maxRecords = math.MaxInt32 - 1<<20
 // Each caller owns its decoders. A zstd decoder has a channel: a package-wide pool could carry it across the border of
 // a synctest bubble, and using it there would end the process.
 type Decompressor struct {
+	// IsTrusting is for batches that have been validated before. It decodes snappy several times as fast, but also accepts
+	// the extensions of S2, which Kafka's clients cannot read.
+	IsTrusting bool
+
 	gzip *gzipDecoder
 	zstd *zstd.Decoder
 }
@@ -52,7 +56,7 @@ func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error
 	case codec == Gzip:
 		out, err = d.gunzip(out, packed, limit)
 	case codec == Snappy:
-		out, err = unsnappy(out, packed, limit)
+		out, err = d.unsnappy(out, packed, limit)
 	case codec == LZ4:
 		out, err = unlz4(out, packed, limit)
 	case codec == Zstd:

@@ -43,9 +43,9 @@ func appendSnappy(dst, src []byte) []byte {
 
 var errXerial = errors.New("bad xerial framing")
 
-func unsnappy(dst, src []byte, limit int) ([]byte, error) {
+func (d *Decompressor) unsnappy(dst, src []byte, limit int) ([]byte, error) {
 	if !bytes.HasPrefix(src, []byte(xerialMagic)) {
-		return unsnappyBlock(dst, src, limit)
+		return d.unsnappyBlock(dst, src, limit)
 	}
 	if len(src) < xerialSize {
 		return dst, errXerial
@@ -61,7 +61,7 @@ func unsnappy(dst, src []byte, limit int) ([]byte, error) {
 			return dst, errXerial
 		}
 		var err error
-		if dst, err = unsnappyBlock(dst, src[:size], end-len(dst)); err != nil {
+		if dst, err = d.unsnappyBlock(dst, src[:size], end-len(dst)); err != nil {
 			return dst, err
 		}
 		src = src[size:]
@@ -70,7 +70,7 @@ func unsnappy(dst, src []byte, limit int) ([]byte, error) {
 }
 
 // unsnappyBlock trusts a block's stated length only up to the best possible ratio, 64 bytes for 3.
-func unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
+func (d *Decompressor) unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
 	n, err := snappy.DecodedLen(src)
 	if err != nil {
 		return dst, err
@@ -85,7 +85,11 @@ func unsnappyBlock(dst, src []byte, limit int) ([]byte, error) {
 	if cap(dst) < at+n {
 		dst = grow(dst, max(at+n, mulCapped(cap(dst), 2, at+limit)))
 	}
-	if _, err := snappy.DecodeStrict(dst[at:at:at+n], src); err != nil {
+	decode := snappy.DecodeStrict
+	if d.IsTrusting {
+		decode = s2.Decode
+	}
+	if _, err := decode(dst[at:at:at+n], src); err != nil {
 		return dst, err
 	}
 	return dst[:at+n], nil
