@@ -6,6 +6,7 @@ package stream_test
 // run it with -benchtime 1x. The last part of a name is the number of jobs.
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -292,8 +293,14 @@ func BenchmarkQueueHotKeyCancel(b *testing.B) {
 // largeBatches are those that franz-go writes by default.
 var largeBatches = stream.ProducerConfig{Compression: stream.CompressionSnappy, BatchSize: 1_000_000, Linger: time.Second}
 
-// numberedJob has a value of 1000 bytes.
-func numberedJob(n int) stream.Record { return stream.Record{Value: fmt.Appendf(nil, "%01000d", n)} }
+// numberedJob has a value of about 1000 bytes, which begins with its number and compresses like JSON.
+func numberedJob(n int) stream.Record {
+	value := fmt.Appendf(nil, "%d ", n)
+	for len(value) < 980 {
+		value = fmt.Appendf(value, `{"item":%d,"state":"open"},`, rand.N(1000))
+	}
+	return stream.Record{Value: value}
+}
 
 // BenchmarkQueueFirstRetries has all jobs of large batches fail, so that their retries are in random order. It opens the
 // engine again when all are due, and times the first 5000 retries.
@@ -310,8 +317,8 @@ func BenchmarkQueueFirstRetries(b *testing.B) {
 
 		began := usageNow()
 		q.attempt(retries, func(d *stream.Delivery) error {
-			if n, _ := strconv.ParseInt(string(d.Value), 10, 64); n != d.Offset || d.Attempt != 2 {
-				b.Errorf("job %d has the value %d in attempt %d", d.Offset, n, d.Attempt)
+			if !bytes.HasPrefix(d.Value, fmt.Appendf(nil, "%d ", d.Offset)) || d.Attempt != 2 {
+				b.Errorf("job %d has the value %.20q in attempt %d", d.Offset, d.Value, d.Attempt)
 			}
 			return nil
 		})

@@ -278,7 +278,7 @@ func (s *Summary) AppendTo(v []byte) []byte {
 	if s.hasKeyIndex {
 		flags |= summaryHasKeyIndex
 	}
-	v = appendVarints(v, flags, s.Event)
+	v = appendVarints(v, flags, s.Event, s.sharedIDsUntil)
 	for _, x := range s.indexes {
 		if x.index > lastFixedIndex || x.followers > 0 {
 			v = appendVarints(v, int64(x.index), x.followers, x.entries, x.from.At, x.from.Offset)
@@ -302,11 +302,13 @@ func DecodeSummary(v []byte) (_ *Summary, ok bool) {
 		readIndex(i, 0)
 	}
 
+	s.sharedIDsUntil = s.Wall
 	if len(r.rest) > 0 {
 		flags := r.upTo(summaryHasDeltas | summaryHasKeyIndex)
 		s.hasDeltas = flags&summaryHasDeltas != 0
 		s.hasKeyIndex = flags&summaryHasKeyIndex != 0
 		s.Event = r.number()
+		s.sharedIDsUntil = r.number()
 	}
 	for len(r.rest) > 0 && !r.failed {
 		i := Index(r.upTo(int64(indexCount - 1)))

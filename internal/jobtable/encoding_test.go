@@ -119,9 +119,9 @@ func TestStoredDeltaAndSummary(t *testing.T) {
 
 	wantBytes(t, "summary", store.floors[0].summary, strings.Join([]string{
 		"08 00 00 00 02 00 00",
-		strings.Repeat("000000", 8), "020004", "020804", "000000", "000000", // the indexes 1 to 12
-		"06 00",                                              // its flags and its event
-		"12 04 02 00 04", "14 04 02 08 04", "1a 04 02 00 04", // the indexes with followers
+		strings.Repeat("000000", 8), "020004", "000000", "000000", "000000", // the indexes 1 to 12
+		"06 00 00",                         // its flags, its event, and until when ids were shared
+		"12 04 02 00 04", "1a 04 02 00 04", // the indexes with followers
 	}, ""))
 }
 

@@ -38,6 +38,7 @@ func (o *Owner) entry() Entry {
 // ids finds the jobs of a topic by their ids.
 type ids struct {
 	draft  draft
+	filter idFilter
 	owners map[string]youngOwner
 	dead   map[string]map[Location]bool // young changes: whether a dead job with the id is there
 }
@@ -102,6 +103,7 @@ func (ids *ids) checkpoint() {
 			ids.draft.delete(ownerKey(id))
 		} else {
 			ids.draft.set(ownerKey(id), young.encode())
+			ids.filter.add(id)
 		}
 	}
 	for id, changes := range ids.dead {
@@ -122,6 +124,10 @@ func (t *Topic) Owner(id string) (owner Owner, found bool, err error) {
 	if young, isYoung := t.ids.owners[id]; isYoung {
 		return young.Owner, !young.isFree, nil
 	}
+	if !t.ids.filter.mayHave(id) {
+		return Owner{}, false, nil
+	}
+	t.noteRead()
 	found, err = t.ids.draft.get(ownerKey(id), func(value []byte) (err error) {
 		owner, err = decodeOwner(value)
 		return err
@@ -195,7 +201,10 @@ func (t *Table) freeID(id string) {
 
 // ForgetEntry removes an entry of AcceptedIDs or FreedIDs, and frees its id.
 func (t *Table) ForgetEntry(list Index, e Entry) error {
-	id, _, isOwner, err := t.ownerAt(list, e)
+	id, isOwner, err := t.idAt(list, e)
+	if err == nil && list == AcceptedIDs && e.At <= t.sharedIDsUntil {
+		id, _, isOwner, err = t.ownerAt(list, e)
+	}
 	if err != nil {
 		return err
 	}
@@ -204,6 +213,23 @@ func (t *Table) ForgetEntry(list Index, e Entry) error {
 	}
 	t.removeEntry(list, e)
 	return nil
+}
+
+// idAt returns the id of an entry that the table has. Entries are forgotten in order, so it reads the next ones too.
+func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
+	if young, ok := t.values[indexed{list, e}]; ok {
+		return string(young), true, nil
+	}
+	x := t.indexes[list]
+	if _, ok := x.prefetchedIDs[e]; !ok {
+		x.prefetchedIDs = map[Entry]string{}
+		err = t.scanStored(list, e, end, t.topic.headLength(), func(e Entry, value []byte) error {
+			x.prefetchedIDs[e] = string(value)
+			return nil
+		})
+	}
+	id, found = x.prefetchedIDs[e]
+	return id, found, err
 }
 
 // ownerAt returns the id of an entry, and its owner. ok is false if a later job has taken the id, for which earlier

@@ -14,7 +14,8 @@ type Index uint8
 const (
 	// ByOffset has all jobs.
 	ByOffset Index = 9
-	// ByAge has the jobs that are due and neither in work nor dead, by Since.
+	// ByAge has the jobs that are due and neither in work nor dead, by Since. It lacks the fresh ones, whose offsets say
+	// nearly the same.
 	ByAge Index = 10
 	// UndatedByOffset has the Undated jobs that would otherwise be in ByAge.
 	UndatedByOffset Index = 21
@@ -88,7 +89,7 @@ func (j *Job) indexes() [3]Index {
 	switch j.State {
 	case Finished:
 		return [3]Index{}
-	case InWork, Uncommitted, CopyFailed, Dead:
+	case Fresh, InWork, Uncommitted, CopyFailed, Dead:
 	case Scheduled:
 		if j.Is(keyIndexed) {
 			third = ScheduledByKey
@@ -115,7 +116,8 @@ type index struct {
 	head   []Entry
 	unread Entry // head has all stored entries before this one
 
-	prefetched map[int64]Job // stored jobs of the head, by Entry.Offset
+	prefetched    map[int64]Job    // stored jobs of the head, by Entry.Offset
+	prefetchedIDs map[Entry]string // the values of the first stored entries of AcceptedIDs or FreedIDs
 }
 
 func (x *index) youngEntries() int {
@@ -208,6 +210,7 @@ func (x *index) dropCache() {
 	}
 	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
 	x.prefetched = nil
+	x.prefetchedIDs = nil
 	if x.youngEntries() == 0 {
 		x.young = nil
 	}

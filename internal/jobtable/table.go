@@ -19,6 +19,9 @@ type Table struct {
 	tail       Job   // the span that Append has made last, as it is now
 	// unindexedFrom is the offset at which IndexKeys goes on, or allIndexed.
 	unindexedFrom int64
+	// sharedIDsUntil is 0, or the last commit of an earlier release by the wall clock. An entry of AcceptedIDs up to then
+	// may have lost its id to a later job.
+	sharedIDsUntil int64
 
 	indexes   [indexCount]*index // created on first use
 	young     map[int64]*Job     // by their last offsets
@@ -253,6 +256,7 @@ func (t *Table) removeEntry(i Index, e Entry) {
 	t.touchYoung()
 	t.remove(i, e)
 	delete(t.values, indexed{i, e})
+	delete(t.indexes[i].prefetchedIDs, e)
 }
 
 // Clear forgets all jobs, and sets Next. The owners of their ids stay, so each has to be checked against its job.

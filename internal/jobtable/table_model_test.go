@@ -118,6 +118,10 @@ func (m *model) try(operation func() error) bool {
 	err := operation()
 	hasFailed := m.store.hasFailed()
 	m.store.failAt = 0
+	// A step of building the filter of ids may fail without harm to the lookup that has paid for it.
+	if hasFailed && err == nil && m.topic != nil && m.topic.ids.filter.building != nil {
+		return true
+	}
 	if hasFailed && !errors.Is(err, errRead) || !hasFailed && err != nil {
 		m.Fatalf("got error %v; a read has failed: %v", err, hasFailed)
 	}

@@ -44,7 +44,7 @@ func TestExtendKeepsTheOldestJobFirst(t *testing.T) {
 
 func TestCommitsWriteOneKeyUntilTheTopicIsFull(t *testing.T) {
 	for _, limits := range []Limits{
-		{HeadLength: 4, YoungKeys: 40, DeltaBytes: 1 << 20}, {HeadLength: 4, YoungKeys: 1 << 20, DeltaBytes: 100},
+		{HeadLength: 4, YoungKeys: 30, DeltaBytes: 1 << 20}, {HeadLength: 4, YoungKeys: 1 << 20, DeltaBytes: 100},
 	} {
 		store := newFakeStore()
 		topic, table := openOne(t, store, limits)
@@ -56,7 +56,7 @@ func TestCommitsWriteOneKeyUntilTheTopicIsFull(t *testing.T) {
 		}
 		store.commit(topic)
 		kit.Eq(t, "commits until it is full", commits, 10)
-		kit.Eq(t, "keys: three entries and an owner for each job", len(store.keys), 4*commits)
+		kit.Eq(t, "keys: two entries and an owner for each job", len(store.keys), 3*commits)
 		kit.Eq(t, "it is full after a checkpoint", topic.IsFull(), false)
 	}
 }

@@ -1,7 +1,5 @@
 package jobtable
 
-import "slices"
-
 // Limits bound the memory of a Topic. They change no result.
 type Limits struct {
 	HeadLength int // entries of an index that are read at a time
@@ -17,7 +15,7 @@ type Topic struct {
 	store  Store
 	prefix func(partition int32) []byte
 	limits Limits
-	tables int // that are open
+	tables []*Table // that are open
 	ids    ids
 
 	changed     []*Table // since the last commit
@@ -46,11 +44,11 @@ func NewTopic(store Store, prefix func(partition int32) []byte, limits Limits) *
 // Open opens the table of a partition without reading it. Its jobs are those of the last checkpoint, until Replay has
 // run. floor is at or below all of them. stored is from the same commit; nil: the table is empty.
 func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
-	t.tables++
 	table := &Table{
 		topic: t, partition: partition, draft: draft{store: t.store, prefix: t.prefix(partition)},
 		next: floor, floor: floor, unindexedFrom: allIndexed,
 	}
+	t.tables = append(t.tables, table)
 	if stored == nil {
 		return table
 	}
@@ -60,6 +58,7 @@ func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 	table.sequence = stored.sequence
 	table.unreadable = stored.unreadable
 	table.keyQueues.onlyStored = stored.keyQueues
+	table.sharedIDsUntil = stored.sharedIDsUntil
 	if !stored.hasKeyIndex {
 		table.unindexedFrom = 0
 	}
@@ -72,7 +71,7 @@ func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 // headLength shares the memory for heads among the tables.
 func (t *Topic) headLength() int {
 	const fullHeads = 32
-	return max(min(t.limits.HeadLength, t.limits.HeadLength*fullHeads/t.tables), 1)
+	return max(min(t.limits.HeadLength, t.limits.HeadLength*fullHeads/len(t.tables)), 1)
 }
 
 // Touch has the next commit include the table, though only its Summary may have changed.
@@ -194,6 +193,7 @@ func (t *Table) Summary() *Summary {
 	s := t.stored
 	s.Next = t.next
 	s.sequence = t.sequence
+	s.sharedIDsUntil = t.sharedIDsUntil
 	s.hasDeltas = t.isYoung
 	s.hasKeyIndex = t.unindexedFrom == allIndexed
 	return &s
@@ -231,7 +231,6 @@ func (t *Table) DropCaches() {
 			x.dropCache()
 		}
 	}
-	t.topic.delta.bytes = slices.Clone(t.topic.delta.bytes)
 }
 
 // Summary is what is stored of a table besides its keys and its deltas.
@@ -247,9 +246,10 @@ type Summary struct {
 	// Event is at or above each Arrival.Event and Owner.Event of the table.
 	Event int64
 
-	sequence    int64
-	hasDeltas   bool
-	hasKeyIndex bool
+	sequence       int64
+	hasDeltas      bool
+	hasKeyIndex    bool
+	sharedIDsUntil int64
 
 	// These describe the last checkpoint.
 	unreadable int64

@@ -189,6 +189,7 @@ func (p *partition) arrivalOf(rec *Record) (arrival, error) {
 		}
 		wasUncommitted := b.Transactional() && hasOpenTxn(mark.OpenTxns, b.ProducerID(), rec.Offset)
 		if rec.Offset >= mark.End || b.LeaderEpoch() > mark.Epoch || wasUncommitted {
+			p.queue.spend(recordCost)
 			from = mark.Entry().Next()
 			continue
 		}

@@ -151,7 +151,7 @@ func (q *Queue) dropCachesIfIdle() {
 		return
 	}
 
-	q.decompressor = batch.Decompressor{}
+	q.decompressor = batch.Decompressor{IsTrusting: true}
 	for _, t := range q.topics {
 		for _, p := range t.partitions {
 			if p.table != nil {
@@ -159,7 +159,11 @@ func (q *Queue) dropCachesIfIdle() {
 				p.table.DropCaches()
 			}
 		}
-		if t.jobs != nil && t.jobs.YoungKeys() > idleYoungKeys && !q.readOnly && t.jobs.RequestCheckpoint() {
+		if t.jobs == nil {
+			continue
+		}
+		t.jobs.DropCaches()
+		if t.jobs.YoungKeys() > idleYoungKeys && !q.readOnly && t.jobs.RequestCheckpoint() {
 			q.markUnsaved(t)
 			q.commitWithin(0)
 			q.uses++ // the checkpoint fills the heads again

@@ -37,6 +37,9 @@ func (q *Queue) round() (hasMembers bool) {
 	}
 	q.wakeAsked = false
 	hasMore := q.classifyAndAccept()
+	if len(q.requests) > 0 && !q.settings.Paused {
+		q.releasesLeft = fewReleases
+	}
 	q.renewBudget()
 	q.maintainAll()
 	q.renewBudget()

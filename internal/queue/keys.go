@@ -132,8 +132,7 @@ func (p *partition) isRegrouping() bool {
 	if p.perKey == limit {
 		return false
 	}
-	t := p.table
-	if t.Spans(jobtable.ByAge)+t.Spans(jobtable.UndatedByOffset)+t.Spans(jobtable.Scheduled.Index()) == 0 {
+	if p.dueSpans()+p.table.Spans(jobtable.Scheduled.Index()) == 0 {
 		p.perKey = limit // no job waits
 		p.regroupTo = regrouping
 		return false

@@ -116,6 +116,9 @@ func (p *partition) openTable() error {
 	p.table = p.topic.jobs.Open(p.tp.Partition, floor.Offset, floor.Jobs)
 	p.cleanedBefore = floor.Cleaned
 	p.perKey = 0
+	if floor.Jobs == nil && len(runs) == 0 {
+		p.perKey = int64(q.settings.PerKey) // an empty table needs no regrouping
+	}
 	p.regroupTo = regrouping
 	if floor.Jobs != nil {
 		p.continueFrom(floor.Jobs)

@@ -142,11 +142,31 @@ func (p *partition) applyToFirst(state jobtable.State, now int64, kind eventKind
 }
 
 func (p *partition) releaseScheduled() (worked bool, err error) {
-	return p.applyToFirst(jobtable.Scheduled, max(p.queue.now.wall, 0), timeCame)
+	return p.release(jobtable.Scheduled, max(p.queue.now.wall, 0))
 }
 
 func (p *partition) releaseRetry() (worked bool, err error) {
-	return p.applyToFirst(jobtable.Retrying, p.steady(), timeCame)
+	return p.release(jobtable.Retrying, p.steady())
+}
+
+// While workers wait for a round, and have plentyReady jobs to choose from, a round releases only fewReleases more. The
+// rest is not worth delaying them for, and a job that starts soon after its release never gets keys as a ready one.
+const (
+	plentyReady = 256
+	fewReleases = 32
+)
+
+// release ends the wait of the first span of a state, if its time has come.
+func (p *partition) release(state jobtable.State, now int64) (worked bool, err error) {
+	q := p.queue
+	if q.releasesLeft <= 0 && p.table.Count(jobtable.Ready.Index()) >= plentyReady {
+		return false, nil // its timer goes on with the rest
+	}
+	worked, err = p.applyToFirst(state, now, timeCame)
+	if worked {
+		q.releasesLeft--
+	}
+	return worked, err
 }
 
 func (p *partition) dismissDead() (worked bool, err error) {

@@ -51,6 +51,8 @@ type partition struct {
 	staged  int64 // if not 0, records below it are not durable yet, and become so with the next commit
 	syncing bool  // a goroutine waits for the log's sync
 
+	spanLimit int64 // if not 0, how far the table may grow while the disk is full
+
 	// Each of these is the value of Queue.turns at which that was last done.
 	lookedIn, classifiedIn, maintainedIn int64
 
@@ -181,11 +183,16 @@ func (p *partition) park() {
 	}
 	p.arm()
 
-	isQuiet := p.table.Spans(jobtable.ByAge)+p.table.Spans(jobtable.UndatedByOffset) ==
-		p.table.Spans(jobtable.Retrying.Index())
+	isQuiet := p.dueSpans() == p.table.Spans(jobtable.Retrying.Index())
 	if !p.active && isQuiet && p.nextStart() > p.queue.now.elapsed+idleAfter.Milliseconds() {
 		p.dropBatches()
 	}
+}
+
+// dueSpans returns the number of spans that are due, and neither in work nor dead.
+func (p *partition) dueSpans() int64 {
+	t := p.table
+	return t.Spans(jobtable.Fresh.Index()) + t.Spans(jobtable.ByAge) + t.Spans(jobtable.UndatedByOffset)
 }
 
 // suspend drops all that only deliveries need.

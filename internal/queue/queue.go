@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -63,10 +64,11 @@ type Queue struct {
 	leases      map[leaseKey]*Lease
 	poison      poison
 
-	classifying []*partition // see classify.go
-	maintaining []*partition // see maintenance.go
-	arrivals    arrivals
-	wallWatch   wallWatch
+	classifying  []*partition // see classify.go
+	maintaining  []*partition // see maintenance.go
+	releasesLeft int          // in this turn; see partition.release
+	arrivals     arrivals
+	wallWatch    wallWatch
 
 	lastSpace       Space // see space.go
 	spaceHoldsUntil int64 // by clock.elapsed
@@ -185,6 +187,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
 	q.gatherer.complete = make(chan struct{}, 1)
 	q.arrivals = arrivals{marked: map[*partition]struct{}{}, lastAccept: noTime, lastCommit: noTime}
+	q.decompressor.IsTrusting = true
 	q.commitTimer.Init(q.wake)
 	q.idleTimer.Init(q.dropCachesIfIdle)
 	q.wallWatch.init(q.clock, func() {
@@ -249,6 +252,7 @@ func (q *Queue) begin() {
 	q.turns++
 	q.renewBudget()
 	q.readBytes = 0
+	q.releasesLeft = math.MaxInt
 }
 
 // unlock releases the segments that were read, and mu.

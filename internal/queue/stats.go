@@ -341,23 +341,29 @@ func (p *partition) findOldest(d *PartitionStats) error {
 	if ok && first.At != kafka.NoTimestamp {
 		d.Oldest = min(d.Oldest, first.At)
 	}
-	span, ok, undatedErr := p.table.First(jobtable.UndatedByOffset)
-	if ok {
-		d.undated = undated{true, span.Offset, span.Since}
-	}
 
 	// No index has the jobs in work by age, since few of them stay long.
-	inWork, inWorkErr := p.table.Scan(jobtable.InWork.Index(), jobtable.Start, max(int(d.InWork), maxDueSpans))
-	for _, job := range inWork {
-		switch {
-		case job.Is(jobtable.Cancelled) || job.Since == kafka.NoTimestamp:
-		case !job.Is(jobtable.Undated):
-			d.Oldest = min(d.Oldest, job.Since)
-		case !d.undated.isSet || job.Offset < d.undated.offset:
-			d.undated = undated{true, job.Offset, job.Since}
+	jobs, inWorkErr := p.table.Scan(jobtable.InWork.Index(), jobtable.Start, max(int(d.InWork), maxDueSpans))
+	err = cmp.Or(err, inWorkErr)
+	for _, i := range [...]jobtable.Index{jobtable.Fresh.Index(), jobtable.UndatedByOffset} {
+		span, ok, firstErr := p.table.First(i)
+		err = cmp.Or(err, firstErr)
+		if ok {
+			jobs = append(jobs, span)
 		}
 	}
-	return cmp.Or(err, undatedErr, inWorkErr)
+	for _, job := range jobs {
+		switch {
+		case job.Is(jobtable.Cancelled):
+		case job.Is(jobtable.Undated):
+			if !d.undated.isSet || job.Offset < d.undated.offset {
+				d.undated = undated{true, job.Offset, job.Since}
+			}
+		case job.Since != kafka.NoTimestamp:
+			d.Oldest = min(d.Oldest, job.Since)
+		}
+	}
+	return err
 }
 
 // findReadySince reads one job for each state that needs only a worker, at once or when its time has come: the one that
