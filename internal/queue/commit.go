@@ -238,6 +238,13 @@ func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {
 		floor.Jobs.Wall = q.now.wall
 		floor.Jobs.Event = q.arrivals.event
 	}
+	if !p.isAttached && floor.Jobs != nil {
+		// Its log may have lost its end, of which only the store knows until attach.
+		if next, err := p.storedNext(); err == nil {
+			floor.Offset = min(floor.Offset, next)
+			floor.Jobs.Next = min(floor.Jobs.Next, next)
+		}
+	}
 	b.SetQueueFloor(p.id, q.name, floor)
 }
 
