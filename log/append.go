@@ -167,11 +167,17 @@ func (l *Log) prepare(b batch.Batch) (*segment, error) {
 	if _, err := s.open(); err != nil {
 		return nil, l.storageError(err)
 	}
+	size += s.written.Load()
+	if size <= s.reserved {
+		return s, nil
+	}
 	keep := l.o.MinFree
 	if b.Control() { // markers unblock readers, so they may use more of the disk
 		keep /= 4
+	} else if l.o.Reserve != nil {
+		keep = l.o.Reserve()
 	}
-	return s, l.reserve(s, s.written.Load()+size, keep)
+	return s, l.reserve(s, size, keep)
 }
 
 // full reports whether b needs a new segment.

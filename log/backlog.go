@@ -98,3 +98,24 @@ func (l *Log) BatchBytes() (n int64) {
 	l.segments.Load().each(func(s *segment) { n += max(s.sealedSize.Load(), s.written.Load()) })
 	return n
 }
+
+// EstimateSize returns BatchBytes, and the number of records if all were as large as the newest. It takes no lock.
+func (l *Log) EstimateSize() (records, bytes int64) {
+	var newest *segment
+	var newestBytes int64
+	l.segments.Load().each(func(s *segment) {
+		size := max(s.sealedSize.Load(), s.written.Load())
+		bytes += size
+		if size > 0 && (newest == nil || s.base > newest.base) {
+			newest = s
+			newestBytes = size
+		}
+	})
+	if newest == nil {
+		return 0, 0
+	}
+	// A sweep may have left few records in it. No record takes less than this, unless it is compressed.
+	const minRecordBytes = 16
+	each := max(newestBytes/max(l.end.Load()-newest.base, 1), minRecordBytes)
+	return bytes / each, bytes
+}

@@ -96,6 +96,8 @@ type Options struct {
 
 	Settings
 	MinFree int64 // bytes of the file system that appends leave free
+	// Reserve, if set, returns what appends of records leave free in place of MinFree. It is called with the log locked.
+	Reserve func() int64
 
 	// Now is the wall clock in ms, for Settings.AppendTime.
 	Now func() int64

@@ -510,3 +510,23 @@ func TestMetricsOfAClosedQueueFollowTheTime(t *testing.T) {
 		kit.Eq(t, "ready, scheduled", []int64{m.Ready, m.Scheduled}, []int64{jobs, 0})
 	})
 }
+
+// On a disk that is all but full, many jobs that wait for their time keep no other from running.
+func TestScheduledJobsHoldUpNoOthersOnAFullDisk(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.o.MinFree = 64 << 20
+		r.restartOn(r.sim)
+		var records []stream.Record
+		for i := range 3000 {
+			records = append(records, jobAt(jobs0, "later", strconv.Itoa(i), in(time.Hour)))
+		}
+		r.store(records...)
+		q := r.queue(stream.QueueConfig{})
+		r.drain(q)
+		r.ok(q.Close(r.ctx))
+
+		r.store(jobAt(jobs0, "now", "now"))
+		r.sim.ReportFree(8 << 20)
+		r.drain(r.queue(stream.QueueConfig{}), "now")
+	})
+}

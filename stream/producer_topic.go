@@ -41,9 +41,6 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	if r == nil {
 		return nil, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}
-	if len(r.Headers) > 0 {
-		p.keepPaceWithQueues(ctx, r)
-	}
 
 	// Most records go to the topic of the one before, which spares the lookup.
 	topic := p.lastTopic.Load()
@@ -79,6 +76,9 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	pp := pps[n].Load()
 	if pp == nil {
 		pp = p.usePartition(topic, n)
+	}
+	if len(r.Headers) > 0 {
+		p.keepPaceWithQueues(ctx, pp, r)
 	}
 	if tx := p.txn.Load(); tx != nil {
 		return pp, tx.addPartition(ctx, pp.p)
@@ -224,10 +224,11 @@ func (p *producer) eachPartition(fn func(pp *partitionProducer)) {
 // keepPaceWithQueues waits if the record has an id or a due time, and an open queue of its topic is behind with such
 // records. A transaction waits after its commit, since no queue reads its records before. A producer whose MaxBlock
 // is shorter than such a wait may be does not wait.
-func (p *producer) keepPaceWithQueues(ctx context.Context, r *Record) {
+func (p *producer) keepPaceWithQueues(ctx context.Context, pp *partitionProducer, r *Record) {
 	if !slices.ContainsFunc(r.Headers, func(h Header) bool { return h.Key == HeaderJobID || h.Key == HeaderDue }) {
 		return
 	}
+	pp.p.NoteJobs()
 	if tx := p.txn.Load(); tx != nil {
 		tx.countJob(r.Topic)
 		return

@@ -131,13 +131,14 @@ type Broker struct {
 	}
 	withoutDirectory []*Partition // only during Open; see findStoredPartitions
 
-	cleanup   cleanup
-	names     namedProducers
-	clamped   atomic.Int64
-	logCounts logCounts
-	groups    *group.Coordinator
-	queues    *queue.Coordinator
-	txns      *txn.Coordinator // nil in a read-only broker
+	cleanup    cleanup
+	jobReserve jobReserve
+	names      namedProducers
+	clamped    atomic.Int64
+	logCounts  logCounts
+	groups     *group.Coordinator
+	queues     *queue.Coordinator
+	txns       *txn.Coordinator // nil in a read-only broker
 
 	Injection Injection
 }

@@ -115,10 +115,10 @@ func (p *Partition) Health() (kafka.PartitionState, error) {
 	return kafka.PartitionState(p.state.Load()), p.health.err
 }
 
-// hasSpace reports whether writing n bytes would leave MinFree bytes free.
+// hasSpace reports whether writing n bytes would leave the reserve free.
 func (b *Broker) hasSpace(n int64) bool {
 	free, _, err := b.o.FS.Free(b.o.Dir)
-	return err == nil && free-n >= b.o.MinFree
+	return err == nil && free-n >= b.reserve()
 }
 
 // retryOpen reopens a failed partition, or opens one whose first open failed.

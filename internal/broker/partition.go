@@ -45,6 +45,8 @@ type Partition struct {
 	digest digestState
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
+	// hasJobs is set by NoteJobs.
+	hasJobs atomic.Bool
 	// appended is set once the partition is marked dirty in meta.
 	appended atomic.Bool
 	// awaitsFirstSync is set while the open log keeps the journal of the last run; see writeBackUnwritten.
@@ -221,6 +223,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Epoch:          b.epoch.Load(),
 		Settings:       p.t.config.Load().Settings,
 		MinFree:        b.o.MinFree,
+		Reserve:        b.reserve,
 		Syncs:          b.syncs,
 		Counts:         b.logCounts.next(),
 		Now:            b.clock.millis,

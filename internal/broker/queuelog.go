@@ -111,6 +111,8 @@ func (r *queueLog) read(offset, limit int64, d *batch.Decompressor) (_ batch.Bat
 	return plain, next, err
 }
 
+func (r *queueLog) NoteJobs() { r.partition.NoteJobs() }
+
 func (r *queueLog) Release() {
 	if r.cursor != nil {
 		r.cursor.Close()

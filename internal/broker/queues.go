@@ -106,24 +106,6 @@ func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
 	return &queueLog{partition: p, waiter: Waiter{notify: wake}}
 }
 
-// storeRoom is the bytes that the store needs for itself, however large MinFree is.
-const storeRoom = 16 << 20
-
-func (h queueHost) Space() queue.Space {
-	o := &h.b.o
-	if o.MinFree <= 0 || o.ReadOnly {
-		return queue.SpaceAmple
-	}
-	free, _, err := o.FS.Free(o.Dir)
-	switch {
-	case err != nil || free >= o.MinFree:
-		return queue.SpaceAmple
-	case free >= min(o.MinFree/4, storeRoom):
-		return queue.SpaceInReserve
-	}
-	return queue.SpaceExhausted
-}
-
 func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register func()) error {
 	b := h.b
 	if err := b.beginWriteCall(); err != nil {

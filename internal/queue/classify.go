@@ -241,6 +241,7 @@ func (c *classifier) add(rec *Record) error {
 	job.Key = c.lastHash
 	if job.ID != "" || job.NotBefore != 0 {
 		q.throttle.classified++
+		p.log.NoteJobs()
 	}
 	e := event{kind: classified}
 	if invalid != nil {

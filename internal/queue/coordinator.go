@@ -57,6 +57,8 @@ type Log interface {
 	// SweptBefore returns the offset below which records may have left the log because all its readers had finished
 	// them. Bounds must have succeeded.
 	SweptBefore() int64
+	// NoteJobs says that the log has records with an id or a due time, for which the disk needs a larger reserve.
+	NoteJobs()
 	// Release frees the segment that Read holds.
 	Release()
 	// Watch turns on or off that wake is called, under any lock, when the bounds move. It is idempotent.

@@ -94,6 +94,8 @@ func (e *fakeEngine) Read(offset, _ int64, _ *batch.Decompressor) (batch.Batch, 
 
 func (e *fakeEngine) Release() {}
 
+func (e *fakeEngine) NoteJobs() {}
+
 func (e *fakeEngine) Watch(on bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -15,12 +15,12 @@ const (
 	// SpaceInReserve refuses appends. What is left is for draining the queues, so records are classified only as workers
 	// need them.
 	SpaceInReserve
-	// SpaceExhausted has just enough left for the store itself, so no record is classified.
+	// SpaceExhausted has just enough left for the store itself, so no table may grow by more than smallTable.
 	SpaceExhausted
 )
 
 const (
-	// spaceCheckInterval is how long an acknowledgement of Host.Space holds, unless a checkpoint is written.
+	// spaceCheckInterval is how long an answer of Host.Space holds, unless a checkpoint is written.
 	spaceCheckInterval = 100 * time.Millisecond
 	// smallTable is the number of spans that a table may gain on any disk.
 	smallTable = 1024
@@ -40,7 +40,18 @@ func (p *partition) mayClassifyAhead() bool {
 	if p.topic.jobs.IsFull() && q.storeFailure.err != nil {
 		return false // they would all stay in memory
 	}
-	if p.table.Spans(jobtable.ByOffset) < smallTable || q.space() == SpaceAmple {
+	spans := p.table.Spans(jobtable.ByOffset)
+	if spans < smallTable || q.space() == SpaceAmple {
+		p.spanLimit = 0
+		return true
+	}
+
+	// Jobs that are dead or wait for a time free nothing soon, so they must not keep the others from being read.
+	if p.spanLimit == 0 || spans+smallTable < p.spanLimit {
+		p.spanLimit = spans + smallTable
+	}
+	startable := p.table.Spans(jobtable.Fresh.Index()) + p.table.Spans(jobtable.Ready.Index())
+	if spans < p.spanLimit && startable < smallTable {
 		return true
 	}
 	if len(q.members) > 0 {

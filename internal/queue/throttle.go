@@ -2,7 +2,6 @@ package queue
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,11 +43,6 @@ func (c *Coordinator) Throttle(ctx context.Context, topic string, records int64)
 			q.awaitCredit(ctx, min(records, -left))
 		}
 	}
-}
-
-// MayThrottle reports whether a topic has an open queue.
-func (c *Coordinator) MayThrottle(topic string) bool {
-	return slices.ContainsFunc(c.QueuesOf(topic), func(q *Queue) bool { return q.throttle.isOn.Load() })
 }
 
 // awaitCredit follows the overdrawing of the credit. Each grant forgives that, so that one producer's debt does not hold up

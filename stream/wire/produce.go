@@ -35,7 +35,7 @@ type produceCall struct {
 type producedBatch struct {
 	topic, index int    // its place in the response
 	records      []byte // aliases the request
-	jobs         int64  // records with an id or a due time, if an open queue has to classify them now
+	jobs         int64  // records with an id or a due time, if the topic has a queue
 	// unsynced is the log, if the answer has to wait until that is durable up to end.
 	unsynced *broker.LogHandle
 	end      int64
@@ -157,6 +157,9 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		return err
 	}
 	if b.jobs > 0 {
+		p.NoteJobs()
+	}
+	if b.jobs > 0 && !batch.Batch(b.records).Transactional() { // no queue reads a transaction before its end
 		c.keepPaceWithQueues(call, p.Topic().Name(), b.jobs)
 	}
 	f, err := p.Log()

@@ -91,7 +91,7 @@ func (c *conn) admitRecords(
 		}
 		return fmt.Errorf("%w: %s", kafka.ErrInvalidRecord, needsKey)
 	}
-	if !plain.Transactional() && c.b.Queues().MayThrottle(t.Name()) {
+	if len(c.b.Queues().QueuesOf(t.Name())) > 0 {
 		produced.jobs = countJobs(plain)
 	}
 	return nil

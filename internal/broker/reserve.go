@@ -1,0 +1,90 @@
+package broker
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// Working off jobs with ids or due times makes the store grow before a sweep frees their records. So appends leave room for
+// that besides Options.MinFree, and a disk that such jobs have filled can still be drained.
+
+const (
+	// storeBytesPerJob is about what such a job takes in the store's tables. Their compaction needs as much again.
+	storeBytesPerJob = 128
+	// maxJobsPerSweep is about how many small jobs are finished before a segment can go.
+	maxJobsPerSweep = 600_000
+	maxUntilSweep   = 2 * maxJobsPerSweep * storeBytesPerJob
+	// storeRoom is the bytes that the store needs for itself, however large MinFree is.
+	storeRoom = 16 << 20
+)
+
+// jobReserve knows the partitions that have such jobs, as far as this process has seen.
+type jobReserve struct {
+	mu         sync.Mutex // held to change partitions
+	partitions atomic.Pointer[[]*Partition]
+	nextSweep  atomic.Int64 // when a full disk next wakes the cleaner, in ns
+}
+
+// NoteJobs says that the partition has records with an id or a due time.
+func (p *Partition) NoteJobs() {
+	if p.hasJobs.Load() || p.hasJobs.Swap(true) {
+		return
+	}
+	r := &p.b.jobReserve
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []*Partition
+	if known := r.partitions.Load(); known != nil {
+		all = slices.DeleteFunc(slices.Clone(*known), func(p *Partition) bool { return p.t.Deleted() })
+	}
+	r.partitions.Store(new(append(all, p)))
+}
+
+// reserve returns the bytes that appends leave free. It takes no lock.
+func (b *Broker) reserve() int64 {
+	partitions := b.jobReserve.partitions.Load()
+	if b.o.MinFree <= 0 || partitions == nil {
+		return b.o.MinFree
+	}
+	var swept, kept int64
+	for _, p := range *partitions {
+		f := p.handle.Load()
+		if f == nil || p.t.Deleted() {
+			continue
+		}
+		records, bytes := f.l.EstimateSize()
+		untilSweep := min(2*records*storeBytesPerJob, maxUntilSweep)
+		if p.t.DeletesFinished() {
+			swept += untilSweep + max(records*storeBytesPerJob-bytes, 0) // tiny records free less than their jobs take
+		} else {
+			kept += untilSweep // most of its jobs are long finished
+		}
+	}
+	return b.o.MinFree + swept + min(kept, maxUntilSweep)
+}
+
+// Space also has the cleaner sweep each second while the disk is full, since the queue is using up the reserve.
+func (h queueHost) Space() queue.Space {
+	b := h.b
+	if b.o.MinFree <= 0 || b.o.ReadOnly {
+		return queue.SpaceAmple
+	}
+	free, _, err := b.o.FS.Free(b.o.Dir)
+	if err != nil || free >= b.reserve() {
+		return queue.SpaceAmple
+	}
+
+	now := time.Now()
+	if next := &b.jobReserve.nextSweep; now.UnixNano() >= next.Load() {
+		next.Store(now.Add(time.Second).UnixNano())
+		b.cleaner.wake()
+	}
+	if free < min(b.o.MinFree/4, storeRoom) {
+		return queue.SpaceExhausted
+	}
+	return queue.SpaceInReserve
+}
