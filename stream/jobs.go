@@ -40,8 +40,11 @@ func NotBefore(t time.Time) Header {
 
 // JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
 //
-// An id holds for the whole queue. A record is a duplicate if, when the queue reads it, a job with its id is open or was
-// accepted within QueueConfig.DedupWindow. A duplicate is finished without running. A dead or cancelled job blocks no id.
+// An id holds for the whole queue. A record is a duplicate if, when it was stored or its transaction committed, a job
+// with its id was open or had been accepted within QueueConfig.DedupWindow. That holds however late the queue gets to it.
+// A duplicate is finished without running. A dead or cancelled job blocks no id. Of several records with one id that wait
+// unread in different partitions, any one may be the job.
+//
 // A cluster refuses the record with ErrUnsupported.
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
 
@@ -179,12 +182,13 @@ func (f *JobFilter) toQueue() (queue.Filter, error) {
 }
 
 // Jobs finds and changes the jobs of one queue, whether that is open or not. It is safe for concurrent use, also from a
-// handler. Each call first reads the records that the queue has not seen yet, so it finds a job whose produce has
-// returned. Jobs go on meanwhile, so a long call does not see one moment.
+// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. For that it
+// first reads the records that the queue has not seen yet. Jobs go on meanwhile, so a long call does not see one moment.
 //
 // Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if it
-// is a consumer group's; ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After
-// the latter the change holds in this process, and is stored as soon as possible.
+// is a consumer group's; ErrDiskFull if the disk is full and the call would have to read a long backlog first; ErrClosed;
+// ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After the latter the change holds in this
+// process, and is stored as soon as possible.
 type Jobs struct {
 	engine *Engine
 	queue  string

@@ -42,7 +42,8 @@ type Options struct {
 	// that is above 1 s.
 	SyncBytes int64
 	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of 64
-	// MiB and 5 % of the file system; negative: no minimum.
+	// MiB and 5 % of the file system; negative: no minimum. A backlog of jobs with ids or due times adds what its queues
+	// need to work it off: about 256 bytes for each job, up to about 150 MB for a partition.
 	MinFree int64
 	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
 	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.

@@ -50,11 +50,11 @@ type QueueClient struct {
 
 // QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction do not count yet.
 type QueueStats struct {
-	// Ready jobs wait for a worker. A record counts as ready until the queue has read it, which it does when a worker is
-	// free. Groups and Explain first read some thousand more.
+	// Ready jobs wait for a worker. A record counts as ready until the queue has read it. An open queue reads records as
+	// they arrive. In one that is not open, Groups and Explain first read some thousand.
 	Ready  int64
 	InWork int64
-	// Waiting records wait for the end of a delay or for their dead-letter copy, or are damaged.
+	// Waiting records wait for the end of a delay or for the first try of their dead-letter copy, or are damaged.
 	Waiting int64
 	Dead    int64
 	// WaitingUntil is when the first waiting record is due; zero if there is none.
@@ -69,7 +69,8 @@ type QueueStats struct {
 	Held int64
 	// Overrunning jobs are those in work whose handlers have taken longer than MaxRunTime.
 	Overrunning int64
-	// Dying jobs are those among the waiting ones that are dead as soon as they have their dead-letter copy.
+	// Dying jobs still lack their dead-letter copy. They are among the waiting ones during its first try, and among the
+	// dead ones once that has failed.
 	Dying int64
 }
 
@@ -264,7 +265,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 	case d.Members == 0:
 		say("the queue has no worker")
 	case d.Regrouping:
-		say("no job starts until all are sorted in under the new PerKey")
+		say("later jobs wait while the new PerKey is applied to the open ones")
 	case q.Alone && s.due() > 0:
 		say("a record that was in work at a crash runs alone")
 	case s.Ready > 0 && d.Requests == 0:

@@ -41,10 +41,10 @@ type QueueConfig struct {
 	Backoff func(attempt int) time.Duration
 	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name); "": none. The
 	// copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group,
-	// .delivery.count and .message. A record is dead once its copy is durable; a crash can repeat the copy. A copy that
-	// fails is tried again, and the record counts as waiting meanwhile. If the topic cannot take this record, because it
-	// is too large or has no key, it is dead without a copy, and its reason says so. The topic must not be among the
-	// Topics of any open Queue value of this name.
+	// .delivery.count and .message. A crash can repeat the copy. A copy that fails is tried again; the record is dead
+	// meanwhile, and counts in QueueStats.Dying too. If the topic cannot take this record, because it is too large or has
+	// no key, it is dead without a copy, and its reason says so. The topic must not be among the Topics of any open Queue
+	// value of this name.
 	DeadLetter string
 	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms); 0: 30 s. Then the
 	// attempt has failed, and the record is available at once.
@@ -63,7 +63,7 @@ type QueueConfig struct {
 	// PerKey is how many jobs of one key may be started at a time; 1: one after the other, in the order of the log; 0: no
 	// limit. Only the first PerKey open, due jobs of a key in a partition start. One that has started keeps its place
 	// while it waits for a retry or snoozes, until it is finished or dead. Records with a nil key are not limited, and no
-	// key delays another. After a change, no job starts until the open ones have been sorted in again.
+	// key delays another. A change applies to the open jobs too, in the order of the log.
 	PerKey int
 	// Rate is how many jobs this Queue value starts in a second, retries included; 0: no limit. Up to 100, starts are
 	// evenly spaced. Above that they come in bursts, with those of at most 50 ms.

@@ -40,7 +40,6 @@ type QueueMetrics struct {
 	// held by its key or waiting for a retry. It is the longest wait among the jobs that start next in each partition.
 	//
 	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held.
-	// If that has lasted a minute because all workers are busy, Metrics has the queue read some thousand records first.
 	// After a restart, a job that had been held or in work counts from when it was due. A cluster reports 0.
 	OldestReady time.Duration
 }
