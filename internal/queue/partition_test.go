@@ -10,10 +10,10 @@ import (
 
 func TestUnsyncedRecordIsSyncedBeforeItsDelivery(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 0, func(f *fixture) {
-		time.AfterFunc(time.Minute, func() { f.engine.write(1) })
+		time.AfterFunc(time.Minute, func() { f.log.write(record{}) })
 		record := f.takeAfter(time.Minute, "0/1")[0].TakeRecord()
 		kit.Eq(f, "value", string(record.Value), "job 0")
-		kit.Eq(f, "durable end", kit.Must(f.engine.Bounds())(f).Durable, 1)
+		kit.Eq(f, "durable end", kit.Must(f.log.Bounds())(f).Durable, 1)
 	})
 }
 
@@ -55,11 +55,8 @@ func TestRetentionReachesAnIdleQueue(t *testing.T) {
 		f.member.Leave()
 		time.Sleep(time.Second)
 
-		f.engine.change(func() {
-			f.engine.start = 4
-			f.engine.durable = 5
-			f.engine.end = 5
-		})
+		f.log.add(record{}, record{})
+		f.log.change(func() { f.log.start = 4 })
 		f.coordinator.LogChanged(jobs, 0)
 		time.Sleep(time.Second)
 

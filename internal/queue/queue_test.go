@@ -1,17 +1,17 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -24,104 +24,18 @@ const leaseTime = 30 * time.Second
 
 var jobs = kafka.TopicPartition{Topic: "jobs"}
 
-// fakeEngine is a Host with one topic of one partition, and that partition's Log. Each batch has one record.
-type fakeEngine struct {
-	mu                  sync.Mutex
-	start, durable, end int64
-	wake                func()
-	watched             bool
-	copies              []Copy // in the dead-letter topic
-	copyErr             error
-}
-
-func (e *fakeEngine) change(fn func()) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	fn()
-	if e.watched {
-		e.wake()
-	}
-}
-
-// write appends records without syncing them.
-func (e *fakeEngine) write(records int64) { e.change(func() { e.end += records }) }
-
-func (e *fakeEngine) Topic(string) (meta.TopicID, int) { return meta.TopicID{1}, 1 }
-
-func (e *fakeEngine) Used(meta.TopicID) []int32 { return []int32{0} }
-
-func (e *fakeEngine) Estimate(_ meta.PartitionID, from, to int64) (records, first int64, err error) {
-	return e.Count(from, to)
-}
-
-func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
-	register()
-	return nil
-}
-
-func (e *fakeEngine) Log(_ meta.PartitionID, wake func()) Log {
-	e.change(func() { e.wake = wake })
-	return e
-}
-
-func (e *fakeEngine) Copy(_ string, copies []Copy) []error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.copyErr == nil {
-		e.copies = append(e.copies, copies...)
-	}
-	return slices.Repeat([]error{e.copyErr}, len(copies))
-}
-
-func (e *fakeEngine) Bounds() (Bounds, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return Bounds{Start: e.start, Durable: e.durable, Stable: e.end, End: e.end, OpenedAt: e.end}, nil
-}
-
-func (e *fakeEngine) OpenTxns() []jobtable.OpenTxn { return nil }
-
-func (e *fakeEngine) Space() Space { return SpaceAmple }
-
-func (e *fakeEngine) Read(offset, _ int64, _ *batch.Decompressor) (batch.Batch, int64, error) {
-	var builder batch.Builder
-	builder.Reset(nil)
-	builder.Append(0, nil, fmt.Append(nil, "job ", offset), nil)
-	b := builder.Seal(batch.NoProducer())
-	b.SetOffset(offset, 0)
-	return b, offset + 1, nil
-}
-
-func (e *fakeEngine) Release() {}
-
-func (e *fakeEngine) NoteJobs() {}
-
-func (e *fakeEngine) Watch(on bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.watched = on
-}
-
-func (e *fakeEngine) Sync(upTo int64) error {
-	e.change(func() { e.durable = max(e.durable, upTo) })
-	return nil
-}
-
-func (e *fakeEngine) Precede(int64) (meta.Condition, bool) { return nil, false }
-
-func (e *fakeEngine) SweptBefore() int64 { return 0 }
-
-func (e *fakeEngine) Count(from, to int64) (records, first int64, err error) {
-	bounds, _ := e.Bounds()
-	return max(min(to, bounds.Stable)-from, 0), 0, nil
-}
-
 // fixture is one queue with one member, on the real store and a simulated disk.
 type fixture struct {
 	*testing.T
 	settings meta.Queue
+	options  MemberOptions
+	limits   Limits
 	engine   *fakeEngine
+	log      *fakeLog // partition 0 of "jobs"
+	second   *fakeLog // partition 1
+	more     *fakeLog // the topic "more"
 	disk     *vfs.Sim
+	skew     atomic.Int64 // of the wall clock, in ms
 
 	store       *meta.Store
 	wheel       *wheel.Wheel
@@ -130,29 +44,71 @@ type fixture struct {
 	queue       *Queue
 }
 
-// withQueue runs a test in virtual time, with that many durable records in the topic.
-func withQueue(t *testing.T, settings meta.Queue, records int64, test func(f *fixture)) {
-	settings.Topics = []string{jobs.Topic}
+// withQueue runs a test in virtual time, with that many durable records in f.log. Limits change no result, so it runs
+// with tiny ones too.
+func withQueue(t *testing.T, settings meta.Queue, records int, test func(f *fixture)) {
+	for name, limits := range map[string]Limits{"default": DefaultLimits, "tiny1": TinyLimits(1), "tiny3": TinyLimits(3)} {
+		t.Run(name, func(t *testing.T) { withLimits(t, limits, settings, records, test) })
+	}
+}
+
+// withLimits is withQueue for one set of limits. The queue works on "jobs" and has 5 attempts, unless the settings say
+// otherwise.
+func withLimits(t *testing.T, limits Limits, settings meta.Queue, records int, test func(f *fixture)) {
+	if settings.Topics == nil {
+		settings.Topics = []string{jobs.Topic}
+	}
+	settings.MaxAttempts = cmp.Or(settings.MaxAttempts, 5)
 	settings.Lease = leaseTime
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{T: t, settings: settings, engine: &fakeEngine{durable: records, end: records}, disk: vfs.NewSim(1)}
+		e := newFakeEngine()
+		f := &fixture{
+			T: t, settings: settings, limits: limits, engine: e, disk: vfs.NewSim(1),
+			log: e.logs[0][0], second: e.logs[0][1], more: e.logs[1][0],
+		}
+		for range records {
+			f.log.add(record{})
+		}
 		kit.Check(t, f.disk.Mkdir("/meta"))
 		kit.Check(t, f.disk.SyncDir("/"))
-		f.open(true)
+		f.start(true)
 		defer f.close()
+		f.join()
 		test(f)
+		kit.Check(t, f.queue.CheckInvariants())
 	})
 }
 
-func (f *fixture) open(create bool) {
+// start opens the store and the coordinator, but not the queue.
+func (f *fixture) start(create bool) {
+	f.engine.restart()
 	f.store = kit.Must(meta.Open(meta.Options{FS: f.disk, Dir: "/meta", Create: create, Ballast: "/BALLAST"}))(f)
 	f.wheel = wheel.New(wheel.Options{})
 	f.coordinator = kit.Must(New(Options{
 		Store: f.store, Host: f.engine, Wheel: f.wheel, Logger: slog.New(slog.DiscardHandler),
-		Now: func() int64 { return time.Now().UnixMilli() },
+		Now: func() int64 { return time.Now().UnixMilli() + f.skew.Load() },
 	}))(f)
-	f.member = kit.Must(f.coordinator.Join(f.Context(), "q", f.settings, MemberOptions{}))(f)
+	f.coordinator.SetLimits(f.limits)
+	f.coordinator.Start()
+	f.queue = f.coordinator.Queue("q")
+}
+
+// join opens the queue with the fixture's settings.
+func (f *fixture) join() {
+	f.member = kit.Must(f.coordinator.Join(f.Context(), "q", f.settings, f.options))(f)
 	f.queue = f.member.Queue()
+}
+
+// leave closes the queue. The engine goes on.
+func (f *fixture) leave() {
+	f.member.Leave()
+	kit.Check(f, f.queue.Flush(f.Context()))
+	synctest.Wait()
+}
+
+func (f *fixture) open() {
+	f.start(false)
+	f.join()
 }
 
 func (f *fixture) close() {
@@ -163,9 +119,10 @@ func (f *fixture) close() {
 
 // reopen closes the queue cleanly, and opens it again after a pause.
 func (f *fixture) reopen(pause time.Duration) {
+	kit.Check(f, f.queue.CheckInvariants())
 	f.close()
 	time.Sleep(pause)
-	f.open(false)
+	f.open()
 }
 
 // crash opens the queue again from what is durable now.
@@ -173,7 +130,7 @@ func (f *fixture) crash() {
 	image := f.disk.Crash()
 	f.close()
 	f.disk = image
-	f.open(false)
+	f.open()
 }
 
 func (f *fixture) acquire(max int, wait time.Duration) ([]*Lease, error) {
@@ -182,16 +139,60 @@ func (f *fixture) acquire(max int, wait time.Duration) ([]*Lease, error) {
 	return f.member.Acquire(ctx, max)
 }
 
-// take acquires all it can get, and expects these deliveries, each as "offset/attempt".
+// acquireNow returns up to max jobs, as far as they can start without time passing.
+func (f *fixture) acquireNow(max int) (leases []*Lease) {
+	for len(leases) < max {
+		ctx, cancel := context.WithCancel(f.Context())
+		result := make(chan []*Lease)
+		go func() {
+			got, _ := f.member.Acquire(ctx, max-len(leases))
+			result <- got
+		}()
+		synctest.Wait()
+		cancel()
+		got := <-result
+		if len(got) == 0 {
+			break
+		}
+		leases = append(leases, got...)
+	}
+	return leases
+}
+
+// describeLeases returns each as "offset/attempt". One that is not in f.log has its partition in front.
+func describeLeases(leases []*Lease) (texts []string) {
+	for _, l := range leases {
+		text := fmt.Sprintf("%d/%d", l.Offset, l.Attempt)
+		if l.TopicPartition != jobs {
+			text = fmt.Sprintf("%s%d:%s", l.Topic, l.Partition, text)
+		}
+		texts = append(texts, text)
+	}
+	return texts
+}
+
+// take waits for a job, acquires all that it can get then, and expects these deliveries; see describeLeases.
 func (f *fixture) take(want ...string) []*Lease {
 	f.Helper()
 	leases := kit.Must(f.acquire(1000, time.Hour))(f)
-	var got []string
-	for _, l := range leases {
-		got = append(got, fmt.Sprintf("%d/%d", l.Offset, l.Attempt))
-	}
-	kit.Eq(f, "deliveries", got, want)
+	leases = append(leases, f.acquireNow(1000)...)
+	kit.Eq(f, "deliveries", describeLeases(leases), want)
 	return leases
+}
+
+// drain accepts jobs one by one until none can start, and returns them; see describeLeases.
+func (f *fixture) drain() (texts []string) {
+	for leases := f.acquireNow(1); len(leases) > 0; leases = f.acquireNow(1) {
+		texts = append(texts, describeLeases(leases)...)
+		f.accept(leases...)
+	}
+	return texts
+}
+
+// wantDrained expects these deliveries of drain, in any order.
+func (f *fixture) wantDrained(want ...string) {
+	f.Helper()
+	kit.Eq(f, "deliveries", slices.Sorted(slices.Values(f.drain())), slices.Sorted(slices.Values(want)))
 }
 
 // takeAfter is take for deliveries that are due after that time.
@@ -218,6 +219,53 @@ func (f *fixture) answer(acks ...Ack) {
 	f.Helper()
 	commit := kit.Must(f.member.Acknowledge(acks...))(f)
 	kit.Check(f, commit.Wait(f.Context()))
+}
+
+func (f *fixture) accept(leases ...*Lease) {
+	f.Helper()
+	for _, l := range leases {
+		f.answer(Ack{Lease: l})
+	}
+}
+
+func (f *fixture) cancel(filter Filter) int64 {
+	f.Helper()
+	return kit.Must(f.queue.Cancel(f.Context(), filter))(f)
+}
+
+// find returns the selected jobs, each as "offset state".
+func (f *fixture) find(filter Filter) (all []string) {
+	f.Helper()
+	for job, err := range f.queue.Scan(f.Context(), Query{Filter: filter}) {
+		kit.Check(f, err)
+		all = append(all, fmt.Sprint(job.Record.Offset, " ", job.Status.State))
+	}
+	return all
+}
+
+// inspect calls fn with the lock, once the queue has nothing to do. Unlike a call of the queue, it makes it read nothing.
+func inspect[T any](f *fixture, fn func(p *partition) T) T {
+	synctest.Wait()
+	f.queue.mu.Lock()
+	defer f.queue.mu.Unlock()
+	return fn(f.queue.partition(jobs))
+}
+
+// classified returns the offset up to which the queue has read f.log.
+func (f *fixture) classified() int64 {
+	return inspect(f, func(p *partition) int64 { return p.table.Next() })
+}
+
+// entries returns the number of entries of an index in all tables.
+func (f *fixture) entries(i jobtable.Index) int64 {
+	return inspect(f, func(*partition) (n int64) {
+		for _, p := range f.queue.partitions() {
+			if p.table != nil {
+				n += p.table.Spans(i)
+			}
+		}
+		return n
+	})
 }
 
 func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(FromLogs))(f) }

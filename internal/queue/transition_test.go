@@ -1,0 +1,235 @@
+package queue
+
+import (
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// transitionCase is an event that happens to a job in each of some states. The wall clock is at 1000, the steady clock at
+// 500, and the queue has three attempts and one slot for each key.
+type transitionCase struct {
+	name       string
+	in         []jobtable.State
+	job        jobtable.Job
+	event      event
+	deadLetter string
+	want       jobtable.Job // of a finished job, only the state counts
+	keepsState bool
+}
+
+func TestTransitions(t *testing.T) {
+	hasCase := map[eventKind]bool{}
+	for _, cases := range [][]transitionCase{admissionCases(), startCases(), attemptCases(), endCases()} {
+		for _, c := range cases {
+			hasCase[c.event.kind] = true
+			r := rules{Queue: &meta.Queue{MaxAttempts: 3, PerKey: 1, DeadLetter: c.deadLetter}, wall: 1000, steady: 500}
+			for _, c.job.State = range c.in {
+				if c.keepsState {
+					c.want.State = c.job.State
+				}
+				got := transition(c.job, &c.event, &r)
+				if got != c.want && (got.State != jobtable.Finished || c.want.State != jobtable.Finished) {
+					t.Errorf("event %d, %s, in %s:\ngot  %+v\nwant %+v", c.event.kind, c.name, c.job.State, got, c.want)
+				}
+			}
+		}
+	}
+	kit.Eq(t, "kinds of events with a case", len(hasCase), int(recordRemoved)+1)
+}
+
+type status = jobtable.Job
+
+const (
+	slot     = jobtable.HasSlot
+	hasRun   = jobtable.Started
+	waited   = jobtable.Waited
+	unread   = jobtable.NeverRead | jobtable.Unreadable
+	runFlags = jobtable.Alone | jobtable.Draining
+)
+
+var (
+	inWork          = []jobtable.State{jobtable.InWork}
+	awaitingWorkers = []jobtable.State{jobtable.Fresh, jobtable.Ready, jobtable.PoisonCandidate}
+)
+
+func in(states ...jobtable.State) []jobtable.State { return states }
+
+// admissionCases has the events that end a wait for something other than a worker.
+func admissionCases() (cases []transitionCase) {
+	for kind, states := range map[eventKind][]jobtable.State{
+		classified: in(jobtable.Unclassified),
+		timeCame:   in(jobtable.Scheduled, jobtable.Retrying),
+		txnEnded:   in(jobtable.Deferred),
+		requeued:   append(in(jobtable.Held, jobtable.Retrying, jobtable.Deferred), awaitingWorkers...),
+	} {
+		add := func(name string, isBehindTxn bool, job, want status) {
+			e := event{kind: kind, isBehindTxn: isBehindTxn}
+			cases = append(cases, transitionCase{name: name, in: states, job: job, event: e, want: want})
+		}
+		add("needs nothing", false, status{NotBefore: 1000}, status{State: jobtable.Fresh, NotBefore: 1000})
+		add("has waited", false, status{Flags: waited | jobtable.Unreadable, RetryAt: 500, ReadyBatch: 7},
+			status{State: jobtable.Ready, Flags: waited, RetryAt: 500})
+		add("is early", true, status{NotBefore: 1001, Key: 1, Flags: slot},
+			status{State: jobtable.Scheduled, NotBefore: 1001, Key: 1, Flags: waited})
+		add("is behind a transaction", true, status{Key: 1, Flags: slot}, status{State: jobtable.Deferred, Key: 1})
+		add("has run before the transaction", true, status{Flags: hasRun}, status{State: jobtable.Ready, Flags: hasRun})
+		add("needs a slot", false, status{Key: 1}, status{State: jobtable.Held, Key: 1})
+		add("has a delay left", false, status{RetryAt: 501}, status{State: jobtable.Retrying, RetryAt: 501, Flags: waited})
+		add("has crashed twice", false, status{Crashes: 2}, status{State: jobtable.PoisonCandidate, Crashes: 2})
+	}
+
+	withSlot := status{Key: 1, Flags: slot | hasRun}
+	return append(cases, []transitionCase{
+		{name: "duplicate", in: in(jobtable.Unclassified), event: event{kind: classified, isDuplicate: true, reason: "bad"}},
+		{name: "invalid", in: in(jobtable.Unclassified), event: event{kind: classified, reason: "bad"},
+			want: status{State: jobtable.Dead, Time: 1000, Reason: "bad"}},
+		{name: "keeps its slot", in: in(jobtable.Retrying, jobtable.Scheduled), job: withSlot, event: event{kind: timeCame},
+			want: status{State: jobtable.Ready, Key: 1, Flags: slot | hasRun}},
+		{name: "never read", in: in(jobtable.Retrying), job: status{Flags: unread, RetryAt: 400},
+			event: event{kind: timeCame}, want: status{State: jobtable.Unclassified}},
+		{name: "gives up its slot", in: awaitingWorkers, job: withSlot, event: event{kind: requeued},
+			want: status{State: jobtable.Held, Key: 1, Flags: hasRun}},
+		{name: "needs no slot yet", in: append(in(jobtable.Scheduled), DeadStates...), job: withSlot,
+			event: event{kind: requeued}, want: status{Key: 1, Flags: hasRun}, keepsState: true},
+		{name: "at once", in: in(jobtable.Held), job: status{Key: 1}, event: event{kind: gotSlot},
+			want: status{State: jobtable.Fresh, Key: 1, Flags: slot}},
+		{name: "after a wait", in: in(jobtable.Held), job: status{Key: 1}, event: event{kind: gotSlot, wasHeld: true},
+			want: status{State: jobtable.Ready, Key: 1, Flags: slot | waited}},
+	}...)
+}
+
+// startCases has what happens to a job that is about to start.
+func startCases() []transitionCase {
+	return []transitionCase{
+		{name: "beside others", in: awaitingWorkers, job: status{Attempts: 1}, event: event{kind: started},
+			want: status{State: jobtable.InWork, Attempts: 2, Flags: hasRun}},
+		{name: "alone, and very often", in: awaitingWorkers, job: status{Attempts: math.MaxInt32},
+			event: event{kind: started, isAlone: true},
+			want:  status{State: jobtable.InWork, Attempts: math.MaxInt32, Flags: hasRun | jobtable.Alone}},
+		{name: "before its first attempt", in: awaitingWorkers, job: status{Flags: slot}, event: event{kind: clockWentBack},
+			want: status{State: jobtable.Scheduled, Flags: waited}},
+		{name: "after it", in: awaitingWorkers, job: status{Flags: slot | hasRun}, event: event{kind: clockWentBack},
+			want: status{State: jobtable.Scheduled, Flags: slot | hasRun | waited}},
+		{name: "lowered", in: awaitingWorkers, job: status{Flags: slot, Attempts: 4}, event: event{kind: attemptsLowered},
+			want: status{State: jobtable.Dead, Attempts: 4, Time: 1000, Reason: "MaxAttempts was lowered to 3"}},
+		{name: "read before", in: awaitingWorkers, job: status{Key: 1, Flags: slot},
+			event: event{kind: foundDamaged, retryAt: 600},
+			want:  status{State: jobtable.Retrying, Key: 1, Flags: slot | jobtable.Unreadable, RetryAt: 600}},
+		{name: "never read", in: in(jobtable.Unclassified, jobtable.Uncommitted), job: status{Key: 1},
+			event: event{kind: foundDamaged, retryAt: 600}, want: status{State: jobtable.Retrying, Flags: unread, RetryAt: 600}},
+	}
+}
+
+// attemptCases has what happens to a job in work.
+func attemptCases() []transitionCase {
+	running := func(attempts int32, flags jobtable.Flags) status {
+		return status{Attempts: attempts, Crashes: 1, Flags: slot | hasRun | flags, Reason: "old"}
+	}
+	after := func(state jobtable.State, attempts int32, crashes uint8, flags jobtable.Flags) status {
+		return status{State: state, Attempts: attempts, Crashes: crashes, Flags: slot | hasRun | flags, Reason: "old"}
+	}
+	failed := func(state jobtable.State, attempts int32, retryAt int64) status {
+		return status{State: state, Attempts: attempts, Flags: slot | hasRun | waited, RetryAt: retryAt, Time: 1000, Reason: "bad"}
+	}
+	dead := func(state jobtable.State, attempts int32, crashes uint8, reason string) status {
+		return status{State: state, Attempts: attempts, Crashes: crashes, Flags: hasRun, Time: 1000, Reason: reason}
+	}
+	cases := []transitionCase{
+		{name: "success", job: running(1, 0), event: event{kind: accepted}},
+		{name: "with a delay", job: running(2, runFlags), event: event{kind: released, reason: "bad", retryAt: 501},
+			want: failed(jobtable.Retrying, 2, 501)},
+		{name: "without one", job: running(2, 0), event: event{kind: released, reason: "bad", retryAt: 500},
+			want: failed(jobtable.Ready, 2, 500)},
+		{name: "last attempt", job: running(3, 0), event: event{kind: released},
+			want: dead(jobtable.Dead, 3, 0, client.ReasonLastRelease)},
+		{name: "spared", job: running(4, 0), event: event{kind: released, reason: "bad", isSpared: true},
+			want: failed(jobtable.Ready, 2, 0)},
+		{name: "spared early", job: running(1, 0), event: event{kind: released, reason: "bad", isSpared: true},
+			want: failed(jobtable.Ready, 1, 0)},
+		{name: "no topic", job: running(1, runFlags), event: event{kind: rejected, reason: "bad"},
+			want: dead(jobtable.Dead, 1, 0, "bad")},
+		{name: "a topic", job: status{Flags: hasRun, RetryAt: 400}, event: event{kind: rejected, reason: "bad"},
+			deadLetter: "dead", want: dead(jobtable.CopyPending, 0, 0, "bad")},
+		{name: "first attempt", job: running(1, 0), event: event{kind: snoozed},
+			want: after(jobtable.Ready, 0, 0, waited|jobtable.Snoozed)},
+		{name: "beyond the last attempt", job: running(5, 0), event: event{kind: snoozed},
+			want: after(jobtable.Ready, 2, 0, waited|jobtable.Snoozed)},
+		{name: "as before", job: running(1, runFlags), event: event{kind: returned, before: waitingStatus{jobtable.Fresh, slot, 0}},
+			want: status{State: jobtable.Fresh, Crashes: 1, Flags: slot, Reason: "old"}},
+
+		{name: "once", job: status{Attempts: 1, Flags: hasRun | waited}, event: event{kind: crashed},
+			want: status{State: jobtable.Ready, Attempts: 1, Crashes: 1, Flags: hasRun}},
+		{name: "twice", job: running(2, jobtable.Alone), event: event{kind: crashed},
+			want: after(jobtable.PoisonCandidate, 2, 2, 0)},
+		{name: "last attempt, beside others", job: status{Attempts: 3}, event: event{kind: crashed},
+			want: status{State: jobtable.PoisonCandidate, Attempts: 3, Crashes: 2}},
+		{name: "last attempt, alone", job: running(3, jobtable.Alone), event: event{kind: crashed, reason: "crash"},
+			want: dead(jobtable.Dead, 3, 1, "crash")},
+		{name: "draining", job: running(3, runFlags), event: event{kind: crashed}, want: after(jobtable.Ready, 2, 1, 0)},
+		{name: "very often", job: status{Crashes: maxCrashes}, event: event{kind: crashed},
+			want: status{State: jobtable.PoisonCandidate, Crashes: maxCrashes}},
+	}
+	for _, flag := range []jobtable.Flags{0, jobtable.Cancelled} {
+		cases = append(cases, []transitionCase{
+			{name: "goes on", job: running(1, flag), event: event{kind: drainBegan},
+				want: after(jobtable.InWork, 1, 1, flag|jobtable.Draining)},
+			{name: "goes on", job: running(1, flag|jobtable.Alone), event: event{kind: overran},
+				want: after(jobtable.InWork, 1, 1, flag)},
+			{name: "keeps its slot", job: running(1, flag), event: event{kind: recordRemoved},
+				want: after(jobtable.InWork, 1, 1, jobtable.Cancelled)},
+		}...)
+	}
+	cases = append(cases, transitionCase{
+		name: "keeps its slot", job: running(1, 0), event: event{kind: cancelled},
+		want: after(jobtable.InWork, 1, 1, jobtable.Cancelled),
+	})
+	for _, kind := range []eventKind{accepted, released, rejected, snoozed, returned, crashed} {
+		e := event{kind: kind, before: waitingStatus{state: jobtable.Fresh}}
+		cases = append(cases, transitionCase{name: "cancelled", job: running(1, jobtable.Cancelled), event: e})
+	}
+	for i := range cases {
+		cases[i].in = inWork
+	}
+	return cases
+}
+
+// endCases has what happens to dead jobs, and the calls of Jobs.
+func endCases() []transitionCase {
+	owesCopy := in(jobtable.CopyPending, jobtable.CopyFailed)
+	var notInWork []jobtable.State
+	for _, state := range jobtable.States {
+		if state != jobtable.InWork {
+			notInWork = append(notInWork, state)
+		}
+	}
+	long := strings.Repeat("x", MaxReason)
+	dead := status{Attempts: 3, Crashes: 2, Time: 9, Reason: "bad", Since: 5, Flags: hasRun | waited | jobtable.Snoozed}
+	return []transitionCase{
+		{name: "with a note", in: owesCopy, job: status{Reason: long}, event: event{kind: copied, reason: "!"},
+			want: status{State: jobtable.Dead, Reason: long[:MaxReason-4] + "...!"}},
+		{name: "later again", in: owesCopy, event: event{kind: copyFailed, retryAt: 600},
+			want: status{State: jobtable.CopyFailed, RetryAt: 600}},
+		{name: "old enough", in: in(jobtable.Dead), event: event{kind: dismissed}},
+		{name: "not in work", in: notInWork, event: event{kind: cancelled}},
+		{name: "not in work", in: notInWork, event: event{kind: recordRemoved}},
+
+		{name: "waiting", in: in(jobtable.Scheduled, jobtable.Retrying),
+			job: status{NotBefore: 2000, Since: 2000, RetryAt: 900, Attempts: 2, Reason: "bad"}, event: event{kind: ranNow},
+			want: status{State: jobtable.Ready, Since: 1000, RetryAt: 500, Attempts: 2, Reason: "bad"}},
+		{name: "dead", in: DeadStates, job: dead, event: event{kind: ranNow},
+			want: status{State: jobtable.Ready, Since: 5, RetryAt: 500}},
+		{name: "dead, with a key", in: DeadStates, job: status{Key: 1}, event: event{kind: ranNow},
+			want: status{State: jobtable.Held, Key: 1, RetryAt: 500}},
+		{name: "dead, with a blocked id", in: DeadStates, job: dead, event: event{kind: ranNow, isDuplicate: true}},
+		{name: "behind a transaction", in: in(jobtable.Scheduled), event: event{kind: ranNow, isBehindTxn: true},
+			want: status{State: jobtable.Deferred, RetryAt: 500}},
+		{name: "never read", in: in(jobtable.Retrying), job: status{Flags: unread}, event: event{kind: ranNow},
+			want: status{State: jobtable.Unclassified}},
+	}
+}
