@@ -103,7 +103,9 @@ func (p *partition) noteArrival() {
 	b := &p.bounds
 	if p.lastMark.End == 0 && unread < min(b.OpenedAt, b.End) {
 		began := q.coordinator.beganAt
-		p.addMark(jobtable.Arrival{End: b.OpenedAt, Epoch: b.Epoch, From: min(q.arrivals.lastCommit, began), To: began})
+		p.addMark(jobtable.Arrival{
+			End: b.OpenedAt, Epoch: b.Epoch, From: min(q.arrivals.lastCommit, began), To: began, OpenTxns: p.log.OpenTxns(),
+		})
 		q.arrivals.seal()
 	}
 	last := p.lastMark
