@@ -59,7 +59,7 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
 		var acks []Ack
-		for _, l := range kit.Must(f.acquire(100, time.Hour))(f) {
+		for _, l := range f.acquireNow(100) {
 			answer := Ack{Lease: l}
 			if 10 <= l.Offset && l.Offset < 20 {
 				answer.Type = Release

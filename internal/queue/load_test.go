@@ -23,3 +23,32 @@ func TestJobsBeyondTheLogEnd(t *testing.T) {
 		kit.Eq(f, "waiting", f.describe().Partitions[0].Waiting, 0)
 	})
 }
+
+func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.coordinator.Close()
+		f.log.add(records(12, record{})...)
+		p := meta.PartitionID{Topic: meta.TopicID{1}}
+		b := f.store.NewBatch()
+		b.SetQueueFloor(p, "q", meta.QueueFloor{Offset: 1})
+		for _, run := range []meta.QueueRun{ // they leave a gap at 1, and overlap at 5
+			{From: 2, To: 4, RecordStatus: meta.RecordStatus{State: meta.Finished}},
+			{From: 4, To: 6, RecordStatus: meta.RecordStatus{State: meta.InWork, Attempts: 1}},
+			{From: 5, To: 7, RecordStatus: meta.RecordStatus{State: meta.Dead, Attempts: 5, Reason: "bad"}},
+			{From: 7, To: 8, RecordStatus: meta.RecordStatus{Attempts: 2, Time: time.Now().UnixMilli(), Delay: 20_000}},
+			{From: 8, To: 9},
+			{From: 9, To: 11, RecordStatus: meta.RecordStatus{State: meta.Finished}},
+		} {
+			b.SetQueueRun(p, "q", run)
+		}
+		kit.Check(f, b.Commit(true))
+
+		f.reopen(5 * time.Second)
+		_, runs, _ := f.store.QueueState(p, "q")
+		kit.Eq(f, "stored runs", len(runs), 0)
+		f.crash()
+		kit.Eq(f, "dead", f.dead(), []string{"6: bad"})
+		f.wantDrained("1/1", "4/2", "5/2", "8/1", "11/1")
+		f.takeAfter(15*time.Second-5*commitDelay, "7/3")
+	})
+}

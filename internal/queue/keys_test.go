@@ -1,0 +1,80 @@
+package queue
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+var keyA, keyB = record{key: "a"}, record{key: "b"}
+
+func TestSlotPassesOnWhenItsJobEnds(t *testing.T) {
+	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
+		f.log.add(append(records(50, keyA), keyB, record{}, record{})...)
+		leases := f.take("0/1", "50/1", "51/1", "52/1")
+		kit.Eq(f, "held spans", f.entries(jobtable.Held.Index()), 1)
+		f.accept(leases[1:]...)
+
+		f.answer(Ack{Lease: leases[0], Type: Release, Delay: time.Minute})
+		f.crash()
+		f.answer(Ack{Lease: f.take("0/2")[0], Type: Reject})
+		running := f.take("1/1")
+		kit.Eq(f, "cancelled", f.cancel(Filter{Offset: new(int64(1))})+f.cancel(Filter{Offset: new(int64(2))}), 2)
+		f.wantDrained()
+		f.accept(running...)
+		f.take("3/1")
+		kit.Eq(f, "freed slots", f.entries(jobtable.FreedSlots), 0)
+	})
+}
+
+func TestNewLimitAppliesToWaitingJobs(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(keyA, keyA, keyA, keyA, keyA, keyA, keyA)
+		f.find(Filter{})
+		setLimit := func(perKey int32) {
+			f.settings.PerKey = perKey
+			f.reopen(0)
+		}
+		setLimit(2)
+		f.take("0/1", "1/1")
+		setLimit(1)
+		f.accept(f.take("0/1")...)
+		setLimit(3)
+		f.accept(f.take("1/1", "2/1", "3/1")...)
+		setLimit(0)
+		f.take("4/1", "5/1", "6/1")
+	})
+}
+
+// The later jobs of the key are due first, but all are due before a worker asks.
+func TestJobsThatAreDueTogetherKeepTheOrderOfTheirKey(t *testing.T) {
+	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
+		for i := range 8 {
+			f.log.add(record{key: "a", due: time.Minute - time.Duration(i)*time.Second})
+		}
+		f.find(Filter{})
+		f.reopen(time.Hour)
+		kit.Eq(f, "order", f.drain(), []string{"0/1", "1/1", "2/1", "3/1", "4/1", "5/1", "6/1", "7/1"})
+	})
+}
+
+// Maintenance reaches the first job of the key last, and the worker is waiting already.
+func TestStartLooksForDueJobsOfItsKey(t *testing.T) {
+	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
+		f.log.add(record{key: "a", due: 3 * time.Hour}, record{key: "a", due: time.Hour})
+		for i := range 20 {
+			f.log.add(record{key: "b", due: 2*time.Hour + time.Duration(i)*time.Second})
+		}
+		time.AfterFunc(time.Second, func() {
+			f.skew.Store(4 * time.Hour.Milliseconds())
+			f.log.change(func() {})
+		})
+		first := kit.Must(f.acquire(1, time.Minute))(f)
+		for _, l := range append(first, f.acquireNow(10)...) {
+			kit.Eq(f, "the second job of the key has started", l.Offset == 1, false)
+		}
+	})
+}

@@ -1,0 +1,54 @@
+package queue
+
+import (
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+func (f *fixture) setSpace(space Space) {
+	f.engine.change(func() { f.engine.space = space })
+	time.Sleep(spaceCheckInterval)
+}
+
+func TestClassifyingFollowsTheSpace(t *testing.T) {
+	const backlog = 5 * smallTable
+	limits := DefaultLimits
+	limits.Budget = 16 * jobCost
+	withLimits(t, limits, meta.Queue{}, 0, func(f *fixture) {
+		f.setSpace(SpaceInReserve)
+		f.log.add(distinctIDs(backlog)...)
+		kit.Eq(f, "small tables that are classified without a worker", f.classified()/smallTable, 1)
+		_, err := f.queue.Cancel(f.Context(), Filter{ID: "none"})
+		f.wantError(err, kafka.ErrDiskFull)
+
+		// No job ends, so the table only grows.
+		f.setSpace(SpaceExhausted)
+		var started int64
+		for range 4 {
+			started += int64(len(f.acquireNow(backlog)))
+			time.Sleep(2 * time.Second)
+		}
+		kit.Eq(f, "few jobs start on an exhausted disk", smallTable <= started && started < 3*smallTable, true)
+		time.AfterFunc(time.Second, func() { f.engine.change(func() { f.engine.space = SpaceInReserve }) })
+		kit.Eq(f, "next job in the reserve", kit.Must(f.acquire(1, 2*time.Second))(f)[0].Offset, started)
+		kit.Eq(f, "it reads for the worker only", f.classified() < 3*smallTable, true)
+
+		f.setSpace(SpaceAmple)
+		time.Sleep(2 * time.Second)
+		kit.Eq(f, "classified with ample space", f.classified(), backlog)
+	})
+}
+
+func TestBacklogDrainsInTheReserve(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.setSpace(SpaceInReserve)
+		f.log.add(distinctIDs(smallTable + 20)...)
+		f.log.add(records(10, record{id: "id 0"})...)
+		f.log.add(record{})
+		kit.Eq(f, "jobs", len(f.acquireNow(2*smallTable)), smallTable+21)
+	})
+}
