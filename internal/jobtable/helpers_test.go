@@ -17,7 +17,7 @@ type fakeStore struct {
 	floors map[int32]storedFloor
 
 	reads  int // calls of Get and Scan, and keys that Scan has visited
-	failAt int // the value of reads from which they fail; 0: none does
+	failAt int // the value of reads at which one fails; 0: none does
 }
 
 type storedFloor struct {
@@ -35,7 +35,7 @@ func (s *fakeStore) hasFailed() bool { return s.failAt > 0 && s.reads >= s.failA
 
 func (s *fakeStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
 	s.reads++
-	if s.hasFailed() {
+	if s.reads == s.failAt {
 		return false, errRead
 	}
 	text, found := s.keys[string(key)]
@@ -54,7 +54,7 @@ func (s *fakeStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)
 	i, _ := slices.BinarySearch(s.sorted, string(from))
 	for ; ; i++ {
 		s.reads++
-		if s.hasFailed() {
+		if s.reads == s.failAt {
 			return errRead
 		}
 		if i == len(s.sorted) || s.sorted[i] >= string(to) {

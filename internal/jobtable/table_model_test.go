@@ -72,8 +72,9 @@ type model struct {
 	topic  *Topic
 	tables []*Table
 
-	durable contents // as of the last commit that has taken effect
-	clock   int64    // gives times and events
+	durable  contents // as of the last commit that has taken effect
+	appended Job      // the last span
+	clock    int64    // gives times and events
 }
 
 func newModel(t *testing.T, rng *rand.Rand, limits Limits) *model {
@@ -261,6 +262,9 @@ func (m *model) appendSpans(table *Table) {
 	if m.oneIn(8) {
 		job.Set(Undated)
 	}
+	if m.oneIn(2) && m.appended.State != Finished {
+		job = m.appended
+	}
 
 	for range 1 + m.rng.IntN(3) {
 		job.Offset = m.next[table.partition]
@@ -272,6 +276,7 @@ func (m *model) appendSpans(table *Table) {
 			return
 		}
 		m.next[table.partition] = job.End()
+		m.appended = job
 		for offset := job.Offset; offset < job.End(); offset++ {
 			m.record(Location{table.partition, offset}, job.Cut(offset, offset+1))
 		}

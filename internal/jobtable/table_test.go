@@ -82,3 +82,60 @@ func TestTakingTheFirstJobsReadsAHeadAtATime(t *testing.T) {
 		t.Fatalf("%d keys were read for %d jobs, want each entry and each job once", reads, jobs)
 	}
 }
+
+func TestAppendThatCannotReadChangesNothing(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	kit.Check(t, table.Append(Job{State: Held, Key: 1}))
+	store.checkpoint(topic)
+	store.failAt = store.reads + 1
+	kit.Eq(t, "error", table.Append(Job{Offset: 1, State: Held, Key: 1}), errRead)
+	kit.Eq(t, "jobs", kit.Must(table.Check())(t), []Job{{State: Held, Key: 1}})
+}
+
+func TestCheckpointFreesMemory(t *testing.T) {
+	store := earlierStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	kit.Must(table.KeyQueue(1))(t)
+	store.checkpoint(topic)
+	kit.Eq(t, "key queues and changes in memory", len(table.keyQueues.loaded)+len(table.draft.changes), 0)
+}
+
+func TestClearDuringTheCommitOfAnother(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	table.Clear(0)
+	kit.Check(t, table.Append(Job{State: Fresh}))
+	store.apply(stage(topic))
+	table.Clear(0)
+	topic.Saved()
+	store.commit(topic)
+	kit.Eq(t, "keys", len(store.keys), 0)
+}
+
+// A queue that drops a table opens it without its summary. No later process may replay its changes either.
+func TestDeltasOfADroppedTableAreLeftOutAndDeleted(t *testing.T) {
+	store := storeWithADelta(t)
+	store.floors[0] = storedFloor{}
+	topic, table := openOne(t, store, DefaultLimits)
+	kit.Eq(t, "jobs", table.Count(ByOffset), 0)
+
+	kit.Check(t, table.Append(Job{State: Fresh}))
+	store.commit(topic)
+	kit.Eq(t, "delta", store.keys[firstDelta], "")
+}
+
+func TestKeyIndexIsCompleteOnlyAfterAllJobsAreRead(t *testing.T) {
+	store := earlierStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	store.failAt = store.reads + 1
+	kit.Eq(t, "error", table.IndexKeys(5), errRead)
+	kit.Eq(t, "it has its key index after an error", table.HasKeyIndex(), false)
+
+	for range 2 { // the second step finds no job
+		kit.Check(t, table.IndexKeys(5))
+		store.commit(topic)
+	}
+	_, table = openOne(t, store, DefaultLimits)
+	kit.Eq(t, "it has its key index", table.HasKeyIndex(), true)
+}
