@@ -78,3 +78,11 @@ func TestDamagedBatchHoldsUpNoOthers(t *testing.T) {
 		})
 	}
 }
+
+func TestIdleQueueStoresItsYoungJobs(t *testing.T) {
+	withLimits(t, DefaultLimits, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(distinctIDs(idleYoungKeys)...)
+		time.Sleep(4 * idleAfter)
+		kit.Eq(f, "young keys", inspect(f, func(p *partition) int { return p.topic.jobs.YoungKeys() }), 0)
+	})
+}

@@ -62,6 +62,7 @@ func TestLookupReportsWhatItCannotRead(t *testing.T) {
 			}
 			time.AfterFunc(time.Minute, func() { fail(f.log, nil) })
 			f.take("0/1", "1/1")
+			kit.Eq(f, "cancelled once it can be read", f.cancel(Filter{ID: "a"}), 1)
 		})
 	}
 }

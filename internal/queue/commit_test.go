@@ -75,3 +75,56 @@ func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 		kit.Eq(f, "runs begin at", floor.Next(), 100)
 	})
 }
+
+func TestPauseOfAFailedCommitIsInTheNext(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.engine.change(func() {
+			f.log.mayStage = true
+			f.log.syncErr = errBroken
+		})
+		f.log.write(record{})
+		_, err := f.acquire(1, time.Minute)
+		f.wantError(err, errBroken)
+		kit.Eq(f, "commits have backed off", f.describe().Counts.Syncs < 100, true)
+		f.wantError(f.queue.SetPaused(f.Context(), true), errBroken)
+
+		f.engine.change(func() { f.log.syncErr = nil })
+		time.Sleep(2 * time.Second)
+		kit.Eq(f, "durable end", kit.Must(f.log.Bounds())(f).Durable, 1)
+		f.crash()
+		f.takeNothing()
+		kit.Check(f, f.queue.SetPaused(f.Context(), false))
+		f.take("0/1")
+	})
+}
+
+// The commit fails before it reaches the store, which therefore cannot have a part of it.
+func TestAcknowledgementsOutliveACommitThatALogFails(t *testing.T) {
+	withQueue(t, meta.Queue{}, 3, func(f *fixture) {
+		leases := f.take("0/1", "1/1", "2/1")
+		f.engine.change(func() {
+			f.second.mayStage = true
+			f.second.syncErr = errBroken
+		})
+		f.second.write(record{})
+		kit.Must(f.member.Acknowledge(Ack{Lease: leases[1]}))(f)
+		f.wantDrained()
+
+		f.engine.change(func() { f.second.syncErr = nil })
+		time.Sleep(2 * time.Second)
+		f.crash()
+		f.wantDrained("0/2", "2/2", "jobs1:0/1")
+	})
+}
+
+func TestFailedStoreStopsClassifying(t *testing.T) {
+	withLimits(t, TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
+		repair := f.failStore()
+		f.log.add(distinctIDs(100)...)
+		time.Sleep(time.Minute)
+		kit.Eq(f, "few jobs are in memory", f.classified() < 10, true)
+		repair()
+		kit.Eq(f, "first job", kit.Must(f.acquire(1, time.Minute))(f)[0].Offset, 0)
+		kit.Eq(f, "other jobs", len(f.acquireNow(100)), 99)
+	})
+}

@@ -123,8 +123,10 @@ type fakeLog struct {
 	wake                          func()
 	watched                       bool
 
-	reads    int           // of batches
-	syncTime time.Duration // that Sync takes
+	reads      int           // of batches
+	mayStage   bool          // see Precede
+	trimOnRead int64         // the next Read first moves the start here
+	syncTime   time.Duration // that Sync takes
 	// These are returned by Bounds and Sync, and by Read for a batch that begins at the offset.
 	boundsErr, syncErr error
 	readErrs           map[int64]error
@@ -242,6 +244,7 @@ func (l *fakeLog) OpenTxns() []jobtable.OpenTxn {
 func (l *fakeLog) Read(offset, limit int64, _ *batch.Decompressor) (batch.Batch, int64, error) {
 	l.engine.mu.Lock()
 	defer l.engine.mu.Unlock()
+	l.start = max(l.start, l.trimOnRead)
 	if offset < l.start || offset >= min(limit, l.end) {
 		return nil, 0, kafka.ErrOffsetOutOfRange
 	}
@@ -272,7 +275,14 @@ func (l *fakeLog) Sync(upTo int64) (err error) {
 	return err
 }
 
-func (l *fakeLog) Precede(int64) (meta.Condition, bool) { return nil, false }
+// Precede succeeds at most once. The commit that follows then has to sync the log.
+func (l *fakeLog) Precede(int64) (_ meta.Condition, ok bool) {
+	l.engine.change(func() {
+		ok = l.mayStage
+		l.mayStage = false
+	})
+	return nil, ok
+}
 
 func (l *fakeLog) SweptBefore() int64 { return 0 }
 

@@ -61,20 +61,26 @@ func TestJobsThatAreDueTogetherKeepTheOrderOfTheirKey(t *testing.T) {
 	})
 }
 
-// Maintenance reaches the first job of the key last, and the worker is waiting already.
+// The clock jumps while a worker waits. Maintenance reaches the first due job of the key last. Jobs that are not due may
+// lie before it.
 func TestStartLooksForDueJobsOfItsKey(t *testing.T) {
-	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
-		f.log.add(record{key: "a", due: 3 * time.Hour}, record{key: "a", due: time.Hour})
-		for i := range 20 {
-			f.log.add(record{key: "b", due: 2*time.Hour + time.Duration(i)*time.Second})
-		}
-		time.AfterFunc(time.Second, func() {
-			f.skew.Store(4 * time.Hour.Milliseconds())
-			f.log.change(func() {})
+	for _, notDue := range []int64{0, maxScheduledBefore} {
+		withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
+			for i := range notDue {
+				f.log.add(record{key: "a", due: time.Duration(10+i) * time.Hour})
+			}
+			f.log.add(record{key: "a", due: 3 * time.Hour}, record{key: "a", due: time.Hour})
+			for i := range 20 {
+				f.log.add(record{key: "b", due: 2*time.Hour + time.Duration(i)*time.Second})
+			}
+			time.AfterFunc(time.Second, func() {
+				f.skew.Store(4 * time.Hour.Milliseconds())
+				f.log.change(func() {})
+			})
+			first := kit.Must(f.acquire(1, time.Minute))(f)
+			for _, l := range append(first, f.acquireNow(10)...) {
+				kit.Eq(f, "the second due job of the key has started", l.Offset == notDue+1, false)
+			}
 		})
-		first := kit.Must(f.acquire(1, time.Minute))(f)
-		for _, l := range append(first, f.acquireNow(10)...) {
-			kit.Eq(f, "the second job of the key has started", l.Offset == 1, false)
-		}
-	})
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -43,7 +44,14 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		}
 		kit.Check(f, b.Commit(true))
 
-		f.reopen(5 * time.Second)
+		f.close()
+		time.Sleep(5 * time.Second)
+		f.start(false)
+		repair := f.failStore()
+		kit.Check(f, f.queue.CatchUp())
+		f.wantError(f.queue.Flush(f.Context()), kafka.ErrOutcomeUnknown)
+		repair()
+		f.join()
 		_, runs, _ := f.store.QueueState(p, "q")
 		kit.Eq(f, "stored runs", len(runs), 0)
 		f.crash()

@@ -67,3 +67,57 @@ func TestRetentionReachesAnIdleQueue(t *testing.T) {
 		kit.Eq(f, "removed: one dead, one returned, one new", f.describe().Counts.Removed, 3)
 	})
 }
+
+func TestRetentionDuringARead(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.leave()
+		f.log.add(record{})
+		f.log.add(record{})
+		f.engine.change(func() { f.log.trimOnRead = 1 })
+		kit.Eq(f, "jobs", f.find(Filter{}), []string{"1 fresh"})
+		kit.Eq(f, "removed", f.describe().Counts.Removed, 1)
+	})
+}
+
+// No notification says that the log works again.
+func TestQueueTriesAFailedLogAgain(t *testing.T) {
+	for _, fail := range []func(*fakeLog, error){
+		func(l *fakeLog, err error) { l.boundsErr = err },
+		func(l *fakeLog, err error) { l.syncErr = err },
+	} {
+		withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+			f.engine.change(func() { fail(f.log, errBroken) })
+			f.log.write(record{})
+			time.AfterFunc(time.Minute, func() { f.engine.change(func() { fail(f.log, nil) }) })
+			f.take("0/1")
+		})
+	}
+}
+
+func TestRecordThatCannotBeReadAtItsStartIsTriedAgain(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		f.find(Filter{})
+		f.log.failRead(0, errBroken)
+		f.reopen(0)
+		_, err := f.acquire(1, time.Minute)
+		f.wantError(err, errBroken)
+		time.AfterFunc(time.Minute, func() { f.log.failRead(0, nil) })
+		f.take("0/1")
+	})
+}
+
+func TestLogThatCannotBeOpenedLosesNoJob(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.second.add(withID)
+		f.find(Filter{})
+		f.engine.change(func() { f.second.boundsErr = errBroken })
+		f.reopen(0)
+		f.log.add(withID)
+		_, err := f.acquire(1, time.Minute)
+		f.wantError(err, errBroken)
+
+		f.engine.change(func() { f.second.boundsErr = nil })
+		time.Sleep(time.Minute)
+		f.wantDrained("jobs1:0/1")
+	})
+}

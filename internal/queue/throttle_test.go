@@ -13,6 +13,7 @@ func TestProducerStaysCloseToAnOpenQueue(t *testing.T) {
 	withLimits(t, TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
 		kit.Check(f, f.queue.SetPaused(f.Context(), true))
 		f.log.change(func() { f.log.syncTime = time.Millisecond })
+		began := time.Now()
 		for written, r := range distinctIDs(100) {
 			f.coordinator.Throttle(f.Context(), jobs.Topic, 1)
 			f.log.write(r)
@@ -20,6 +21,7 @@ func TestProducerStaysCloseToAnOpenQueue(t *testing.T) {
 				f.Fatalf("the producer is %d records ahead", ahead)
 			}
 		}
+		kit.Eq(f, "rounds have ended all waits", time.Since(began) < MaxThrottleWait, true)
 	})
 }
 
