@@ -106,6 +106,9 @@ func TestOldDirectories(t *testing.T) {
 				openOld(t, dir, want[how], version)
 			})
 		}
+		if hasOldJobTable(t, version) {
+			t.Run(version+"/"+oldJobTable, func(t *testing.T) { openOldJobTable(t, filepath.Join(home, oldJobTable)) })
+		}
 	}
 }
 
@@ -304,6 +307,7 @@ func makeOldDirs(t *testing.T, archive string) {
 		want[how] = got
 	}
 	want[oldJournal] = makeOldJournalDir(t, filepath.Join(home, oldJournal))
+	makeOldJobTableDir(t, filepath.Join(home, oldJobTable))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
