@@ -63,17 +63,23 @@
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x08 | queue                                    | JSON: attempts, lease, dead-letter topic, topics |
 //	| 0x09 | topic id, partition i32, length u8,      | floor: all below it is finished, i64; cleaner    |
-//	|      | queue                                    | point when the queue began, i64; JobSummary      |
-//	| 0x09 | the same, then the first offset i64      | run: end i64, state u8, crashes u8, attempts     |
-//	|      |                                          | i32, time i64 ms, delay i64 ms, reason           |
+//	|      | queue                                    | point when the queue began, i64; the summary of  |
+//	|      |                                          | its job table (jobtable.Summary)                 |
+//	| 0x09 | the same, then the first offset i64      | run of an earlier release: end i64, state u8,    |
+//	|      |                                          | crashes u8, attempts i32, time i64 ms, delay i64 |
+//	|      |                                          | ms, reason                                       |
 //	+------+------------------------------------------+--------------------------------------------------+
 //	| 0x0a | length u32, group, member id             | JSON: a member that has changed; empty: it left  |
 //	+------+------------------------------------------+--------------------------------------------------+
-//	| 0x0b | as a floor's key, then index u8, two i64 | a job, or its entry in an index (jobbook.go)     |
-//	| 0x0b | the same, then 'k' and a key's hash i64  | the jobs of that key: places taken, held         |
+//	| 0x0b | as a floor's key, then index u8, two i64 | a span of jobs, or an entry of an index          |
+//	| 0x0b | the same, then 'k' and a key's hash i64  | the jobs of that key: slots taken, spans held    |
 //	| 0x0b | the same, then 'x'                       | int64: a repair sends the queue back to here     |
-//	| 0x0b | the same with partition -1, then an id   | where the job with that id is (jobids.go)        |
+//	| 0x0b | the same with partition -1, then 'i', id | the job that has that id, or had it last         |
+//	| 0x0b | partition -1, then 'd', id, location     | present: a dead job with that id is there        |
+//	| 0x0b | partition -1, then 'y' and a number i64  | delta: the changes of one commit                 |
 //	+------+------------------------------------------+--------------------------------------------------+
+//
+// Package jobtable encodes the keys 0x0b, except for 'x'. docs/reference/format.md has their bytes.
 //
 // Crash behaviour is pebble's: after a crash the store holds every synced write and a prefix of the others. Close
 // leaves nothing to pebble's write-ahead log alone.
