@@ -59,7 +59,13 @@ func runInChild(t *testing.T, args ...string) { runInChildUnder(t, nil, args...)
 // runInChildUnder is runInChild with a prefix for the child's command.
 func runInChildUnder(t *testing.T, wrap []string, args ...string) {
 	t.Helper()
-	out, err := childCommand(t, wrap, args...).CombinedOutput()
+	runChildCommand(t, childCommand(t, wrap, args...))
+}
+
+// runChildCommand runs a result of childCommand, which must pass.
+func runChildCommand(t *testing.T, cmd *exec.Cmd) {
+	t.Helper()
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("the process of the engine: %v\n%s", err, out)
 	}

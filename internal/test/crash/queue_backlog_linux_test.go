@@ -115,7 +115,10 @@ func TestQueueDrainsAFullDisk(t *testing.T) {
 			args := childArgs()
 			if args == nil {
 				m := NewMount(t, fastDir(), Tmpfs(*backlogDisk<<20))
-				runInChild(t, filepath.Join(m.Dir, "data"))
+				cmd := childCommand(t, nil, filepath.Join(m.Dir, "data"))
+				limit := 3*hang + time.Duration(*backlogDisk)*3*time.Second // a larger disk holds more jobs
+				cmd.Args = append(cmd.Args, fmt.Sprint("-test.timeout=", limit))
+				runChildCommand(t, cmd)
 				return
 			}
 
