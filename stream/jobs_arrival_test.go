@@ -530,3 +530,18 @@ func TestScheduledJobsHoldUpNoOthersOnAFullDisk(t *testing.T) {
 		r.drain(r.queue(stream.QueueConfig{}), "now")
 	})
 }
+
+// Cancelling the ready jobs makes the next job of each key ready. Those were held when the call began, so they stay.
+func TestCancelOfReadyJobsSparesHeldOnes(t *testing.T) {
+	for _, keys := range []int{10, 8200} {
+		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			var records []stream.Record
+			for i := range 2 * keys {
+				records = append(records, stream.Record{Topic: "jobs", Key: []byte(strconv.Itoa(i % keys))})
+			}
+			r.queue(stream.QueueConfig{PerKey: 1})
+			r.store(records...)
+			r.cancel(stream.JobFilter{States: []stream.JobState{stream.JobReady}}, keys)
+		})
+	}
+}

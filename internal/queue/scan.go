@@ -119,6 +119,7 @@ func (q *Queue) scanByOffset(
 	}
 	for i, p := range partitions {
 		s := cursor{selector: newSelector(p, query), catchUp: catchUps[i], accepted: jobtable.Start}
+		s.isChanging = locked != nil
 		var failure error
 		for !s.isOver {
 			if err := q.lockWithin(ctx); err != nil {
@@ -151,6 +152,11 @@ type cursor struct {
 	ranges   []meta.Range // if isNarrowed: the offsets that are left, sorted
 	accepted jobtable.Entry
 
+	// For wasHeld.
+	beganAt    int64 // wall clock in ms
+	readyBatch int64 // if not 0, later ones have begun during the scan
+
+	isChanging bool // the caller changes the jobs that it gets
 	hasBegun   bool
 	isNarrowed bool
 	isOver     bool
@@ -184,6 +190,7 @@ func (c *cursor) step() (selected []Job, err error) {
 	}
 	if !c.hasBegun {
 		c.hasBegun = true
+		c.noteBeginning()
 		if err := c.narrow(); err != nil {
 			return nil, err
 		}
@@ -204,8 +211,25 @@ func (c *cursor) coveredEnd() (int64, error) {
 	return min(c.partition.table.Next(), c.catchUp.goal.end), err
 }
 
-// maxNarrowedSpans is the greatest number of spans whose offsets a cursor takes from the indexes of their states.
-const maxNarrowedSpans = 8192
+// noteBeginning prepares wasHeld, if a change selects ready jobs and no held ones.
+func (c *cursor) noteBeginning() {
+	p := c.partition
+	if c.isChanging && c.query.wants(jobtable.Ready) && !c.query.wants(jobtable.Held) {
+		p.readyBatch = readyBatch{}
+		c.readyBatch = p.table.Sequence()
+		c.beganAt = p.queue.now.wall
+	}
+}
+
+// wasHeld reports whether a ready job has got its slot during the scan. Cancelling a key's ready job would otherwise go on
+// to all its held ones.
+func (c *cursor) wasHeld(job *jobtable.Job) bool {
+	isNewlyReady := c.readyBatch != 0 && job.State == jobtable.Ready && job.ReadyBatch > c.readyBatch
+	return isNewlyReady && job.Is(jobtable.HasSlot) && !job.Is(jobtable.Started) && job.NotBefore <= c.beganAt
+}
+
+// maxNarrowedChunks bounds the spans whose offsets a cursor takes from the indexes of their states.
+const maxNarrowedChunks = 32
 
 // narrow lists the spans to look at, if the filter leaves few.
 func (c *cursor) narrow() error {
@@ -224,7 +248,7 @@ func (c *cursor) narrow() error {
 	for _, state := range states {
 		spans += table.Spans(state.Index())
 	}
-	if len(f.States) == 0 || spans > maxNarrowedSpans {
+	if len(f.States) == 0 || spans > int64(maxNarrowedChunks*c.partition.queue.limits.Chunk) {
 		return nil
 	}
 	for _, state := range states {
@@ -269,6 +293,10 @@ func (c *cursor) nextUnfinished(end int64) (selected []Job, err error) {
 			break
 		}
 		if span.End() <= c.next {
+			continue
+		}
+		if c.wasHeld(&span) {
+			c.next = min(span.End(), end)
 			continue
 		}
 		selected, c.next = c.appendSelected(selected, span, max(span.Offset, c.next), min(span.End(), end))
