@@ -545,3 +545,15 @@ func TestCancelOfReadyJobsSparesHeldOnes(t *testing.T) {
 		})
 	}
 }
+
+// A record that is dead on arrival takes no id. So the id's last job still blocks a repeat that has not been read yet.
+func TestInvalidRecordFreesNoID(t *testing.T) {
+	withJobTopics(t, "closed", 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
+		r.ok(r.acceptFirst(c).Close(r.ctx))
+		r.store(jobAt(tp("more", 1), "duplicate", "x"))
+		time.Sleep(3 * time.Second)
+		r.store(jobAt(more0, "invalid", "x", stream.Header{Key: stream.HeaderDue, Value: []byte("soon")}))
+		r.restartOn(r.sim)
+		r.drain(r.queue(c))
+	})
+}

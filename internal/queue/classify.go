@@ -249,7 +249,7 @@ func (c *classifier) add(rec *Record) error {
 	}
 	if job.ID != "" {
 		var err error
-		e.isDuplicate, err = p.isDuplicate(job.ID, rec)
+		e.isDuplicate, err = p.isDuplicate(job.ID, rec, invalid == nil)
 		if err != nil {
 			return err
 		}

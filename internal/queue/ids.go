@@ -11,8 +11,8 @@ import (
 // arrivals.go knows when those arrived.
 
 // isDuplicate reports whether another job blocks the id of a record. rec is nil for a dead job that would come back now. If
-// it is no duplicate, the id is free for it afterwards.
-func (p *partition) isDuplicate(id string, rec *Record) (bool, error) {
+// it is no duplicate, and will be open, the id is free for it afterwards.
+func (p *partition) isDuplicate(id string, rec *Record, willBeOpen bool) (bool, error) {
 	q := p.queue
 	q.noteFirstArrivals()
 	for _, name := range q.settings.Topics {
@@ -41,6 +41,9 @@ func (p *partition) isDuplicate(id string, rec *Record) (bool, error) {
 			if blocks || err != nil {
 				return blocks, err
 			}
+		}
+		if !willBeOpen {
+			continue
 		}
 		// The id need not block earlier records any more: its next job does that.
 		if err := other.table.Forget(id, owner); err != nil {

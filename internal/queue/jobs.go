@@ -108,7 +108,7 @@ func (p *partition) runNow(span, part jobtable.Job) (int64, error) {
 		return 0, nil
 	case part.State.IsDead() && part.ID != "":
 		var err error
-		e.isDuplicate, err = p.isDuplicate(part.ID, nil)
+		e.isDuplicate, err = p.isDuplicate(part.ID, nil, true)
 		if err != nil {
 			return 0, err
 		}
