@@ -60,3 +60,22 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		f.takeAfter(15*time.Second-5*commitDelay, "7/3")
 	})
 }
+
+// A checkpoint also stores the tables that have not learnt yet that their logs have lost their ends.
+func TestLostEndOutlastsACheckpoint(t *testing.T) {
+	withLimits(t, DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
+		f.take("0/1")
+		f.second.add(record{}, record{})
+		f.accept(f.take("jobs1:0/1", "jobs1:1/1")[1])
+
+		image := f.disk.Crash()
+		f.close()
+		f.disk = image
+		f.start(false)
+		kit.Must(f.queue.Stats(FromStore))(f) // this loads the tables, and opens no log
+		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}, Partition: 1}, 1))(f)
+		f.close()
+		f.open()
+		f.wantDrained("0/2", "jobs1:0/2", "jobs1:1/1")
+	})
+}
