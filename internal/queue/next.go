@@ -90,11 +90,11 @@ func (p *partition) findJob() (_ candidate, _ finding, err error) {
 func (p *partition) classifyForWorker() (more bool) {
 	q := p.queue
 	p.classifiedIn = q.turns
-	switch q.space() {
-	case SpaceExhausted:
+	switch space := q.space(); {
+	case space == SpaceExhausted && !p.mayClassifyAhead():
 		p.wakeAt(q.now.elapsed + spaceCheckInterval.Milliseconds())
 		return false
-	case SpaceInReserve:
+	case space != SpaceAmple:
 		worked, err := p.classifyStep(&goal{end: p.limit})
 		if err == nil {
 			err = p.dropArrivals()
