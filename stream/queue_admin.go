@@ -48,7 +48,8 @@ type QueueClient struct {
 	InWork                   int // jobs that it holds, in all partitions
 }
 
-// QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction do not count yet.
+// QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction count only once a call
+// has had the queue read them.
 type QueueStats struct {
 	// Ready jobs wait for a worker. A record counts as ready until the queue has read it. An open queue reads records as
 	// they arrive. In one that is not open, Groups and Explain first read some thousand.
