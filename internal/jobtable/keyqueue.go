@@ -113,6 +113,9 @@ func (t *Table) FreeSlot(e Entry) error {
 	return nil
 }
 
+// MayHaveHeldBefore is false if no held span of the key ends below the offset. It reads nothing.
+func (q *KeyQueue) MayHaveHeldBefore(offset int64) bool { return q.Held > 0 && q.heldFrom < offset }
+
 // FirstHeld returns the first held span of a key.
 func (t *Table) FirstHeld(key int64) (_ Job, ok bool, err error) {
 	q, err := t.KeyQueue(key)

@@ -98,8 +98,10 @@ func (p *partition) turnOf(job *jobtable.Job) (turn, error) {
 	case !job.Is(jobtable.HasSlot):
 		return mustRequeue, nil
 	}
-	if isOvertaking, err := p.hasHeldBefore(job); isOvertaking || err != nil {
-		return mustRequeue, err
+	if queue, err := p.table.KeyQueue(job.Key); err != nil || queue.MayHaveHeldBefore(job.Offset) {
+		if isOvertaking, err := p.hasHeldBefore(job); isOvertaking || err != nil {
+			return mustRequeue, err
+		}
 	}
 
 	// Jobs that come due together start while the rest are still being released, so look at those of this key.
