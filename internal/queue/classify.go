@@ -84,7 +84,7 @@ func (p *partition) classify(g *goal) (more bool) {
 	return more
 }
 
-// classifyStep classifies the next records within one batch, and reports whether there were any.
+// classifyStep classifies the next records, and reports whether there were any.
 func (p *partition) classifyStep(g *goal) (worked bool, err error) {
 	pending, ok, err := p.nextPending(g)
 	switch {
@@ -94,9 +94,9 @@ func (p *partition) classifyStep(g *goal) (worked bool, err error) {
 		_, err := p.apply(pending, pending, event{kind: txnEnded})
 		return err == nil, err
 	case ok:
-		return p.classifyBatch(g, pending, pending.Offset, pending.End())
+		return p.classifyRange(g, pending, pending.Offset, pending.End())
 	case p.table.Next() < g.end:
-		return p.classifyBatch(g, jobtable.Job{}, p.table.Next(), g.end)
+		return p.classifyRange(g, jobtable.Job{}, p.table.Next(), g.end)
 	}
 	return false, nil
 }
@@ -155,7 +155,7 @@ func (p *partition) nextPending(g *goal) (_ jobtable.Job, ok bool, err error) {
 	return jobtable.Job{}, false, nil
 }
 
-// classifier gives the records of one batch their states.
+// classifier gives neighbouring records their states.
 type classifier struct {
 	p *partition
 	// source is what is left of the span that has the records. It is the zero Job if they lie at Next.
@@ -168,21 +168,42 @@ type classifier struct {
 	lastHash    int64
 }
 
-// classifyBatch classifies the records in [from, to) as far as they lie in one batch, and as the budget lasts.
-func (p *partition) classifyBatch(g *goal, source jobtable.Job, from, to int64) (worked bool, err error) {
-	q := p.queue
+// classifyRange classifies records of [from, to), as far as the budget lasts. It goes on to the next batch only to extend a
+// span of plain records, since producers that wait for each record write a batch for each.
+func (p *partition) classifyRange(g *goal, source jobtable.Job, from, to int64) (worked bool, err error) {
 	c := classifier{p: p, source: source}
-	b, next, err := p.batchAt(from)
-	if err != nil {
-		return c.passOver(from, to, err)
+	for {
+		b, next, err := p.batchAt(from)
+		if err != nil {
+			if err := c.flush(); err != nil {
+				return false, err
+			}
+			passed, err := c.passOver(from, to, err)
+			return worked || passed, err
+		}
+		p.endFailure(from, next)
+		if err := c.addBatch(g, b, from, min(to, next)); err != nil {
+			return false, cmp.Or(c.flush(), err)
+		}
+		worked = true
+		from = next
+		if from >= to || !c.spanIsPlain || !p.queue.hasBudget() {
+			return true, c.flush()
+		}
 	}
-	p.endFailure(from, next)
-	to = min(to, next)
+}
+
+// addBatch classifies the offsets [from, to) of a batch, as far as the budget lasts.
+func (c *classifier) addBatch(g *goal, b *indexedBatch, from, to int64) error {
+	p := c.p
 	if b == nil { // a marker, an aborted transaction, or damage that has been given up
-		return true, c.finishUpTo(to)
+		return c.flushAndFinishUpTo(to)
 	}
 	if b.Transactional() && from >= p.bounds.Stable && hasOpenTxn(g.openTxns, b.ProducerID(), from) {
-		return true, c.store(jobtable.Job{Offset: from, Followers: to - from - 1, State: jobtable.Uncommitted, Key: b.ProducerID()})
+		if err := c.flush(); err != nil {
+			return err
+		}
+		return c.store(jobtable.Job{Offset: from, Followers: to - from - 1, State: jobtable.Uncommitted, Key: b.ProducerID()})
 	}
 	if p.expectsStartSoon() {
 		p.keepBatch(b)
@@ -192,18 +213,18 @@ func (p *partition) classifyBatch(g *goal, source jobtable.Job, from, to int64) 
 	for from < to {
 		if !b.find(from, &rec.Record) || rec.Offset >= to {
 			p.noteGap(from, to)
-			return true, cmp.Or(c.flush(), c.finishUpTo(to))
+			return c.flushAndFinishUpTo(to)
 		}
 		p.noteGap(from, rec.Offset)
 		if err := c.add(&rec); err != nil {
-			return false, cmp.Or(c.flush(), err)
+			return err
 		}
 		from = rec.Offset + 1
-		if !q.hasBudget() {
+		if !p.queue.hasBudget() {
 			break
 		}
 	}
-	return true, c.flush()
+	return nil
 }
 
 // expectsStartSoon reports whether a job that is classified now is likely to need its record before the cache drops it.
@@ -280,6 +301,13 @@ func (c *classifier) flush() error {
 		return nil
 	}
 	return c.store(span)
+}
+
+func (c *classifier) flushAndFinishUpTo(end int64) error {
+	if err := c.flush(); err != nil {
+		return err
+	}
+	return c.finishUpTo(end)
 }
 
 func (c *classifier) store(job jobtable.Job) error {

@@ -86,7 +86,7 @@ func (p *partition) findJob() (_ candidate, _ finding, err error) {
 	return candidate{}, foundNone, nil
 }
 
-// classifyForWorker is classify for a worker that has no other job. In the disk's reserve it reads only one batch.
+// classifyForWorker is classify for a worker that has no other job. In the disk's reserve it makes only one step.
 func (p *partition) classifyForWorker() (more bool) {
 	q := p.queue
 	p.classifiedIn = q.turns
