@@ -209,11 +209,12 @@ func (q *Queue) takeDueCopies() []Job {
 	return c.jobs
 }
 
-// addDue adds the first job of each span in a state, as far as its copy is due.
+// addDue adds the first job of each span in a state, as far as its copy is due. One that failed in an earlier process is due
+// at once, since a restart is how most causes are mended.
 func (c *copyBatch) addDue(p *partition, state jobtable.State) error {
 	spans, err := p.table.Scan(state.Index(), jobtable.Start, maxCopyRecords)
 	for _, span := range spans {
-		if state == jobtable.CopyFailed && span.RetryAt > p.steady() {
+		if state == jobtable.CopyFailed && p.copyFailure.err != nil && span.RetryAt > p.steady() {
 			p.wakeAt(span.RetryAt - p.steadyShift)
 			break
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
@@ -37,11 +38,14 @@ func TestFailedCopyIsTriedAgain(t *testing.T) {
 			kit.Eq(f, "dead", f.dead(), []string{"1: bad"})
 			kit.Eq(f, "copies owed", f.describe().Partitions[0].CopiesOwed, 1)
 
-			if crash {
-				f.crash()
-			}
+			kit.Check(f, f.queue.Flush(f.Context()))
 			f.engine.change(func() { f.engine.copyErr = nil })
-			time.Sleep(time.Minute)
+			if crash { // the next process does not wait for the backoff
+				f.crash()
+				synctest.Wait()
+			} else {
+				time.Sleep(time.Minute)
+			}
 			kit.Eq(f, "dead", f.dead(), []string{"1: bad"})
 			kit.Eq(f, "dead letters", f.deadLetters(),
 				[]string{"job 1 topic=jobs partition=0 offset=1 group=q delivery.count=1 message=bad"})
