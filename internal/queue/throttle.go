@@ -100,7 +100,7 @@ func (t *throttle) grant(limit int64, caughtUp bool) {
 	}
 	credit := limit
 	if !caughtUp {
-		credit = min(max(t.credit.Load(), 0)+(t.classified+1)/2, limit)
+		credit = min(max(t.credit.Load(), 0)+t.classified/2, limit)
 	}
 	t.credit.Store(credit)
 	t.classified = 0
