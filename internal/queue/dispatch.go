@@ -141,7 +141,7 @@ func (q *Queue) assign() (served []*request) {
 		return nil // their attempts could not be stored
 	}
 
-	q.readBytes = 0
+	q.resetReadBytes()
 	q.assignCandidates()
 	exclusive := q.poison.alone || q.poison.blocked
 	roundIsFull := func() bool { return len(served) > 0 && q.readBytes >= maxReadBytes }

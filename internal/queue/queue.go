@@ -77,6 +77,7 @@ type Queue struct {
 	decompressor    batch.Decompressor
 	reading         []*partition // those that hold a segment; empty while mu is free
 	readBytes       int          // of the batches that the current round or copy step has read
+	readResets      int64        // calls of resetReadBytes
 	uses            int64        // reads of batches and changes of jobs
 	usesAtIdleTimer int64
 	idleTimer       wheel.Timer
@@ -251,7 +252,7 @@ func (q *Queue) begin() {
 	q.now = q.clock.now()
 	q.turns++
 	q.renewBudget()
-	q.readBytes = 0
+	q.resetReadBytes()
 	q.releasesLeft = math.MaxInt
 }
 

@@ -78,6 +78,7 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 	q := p.queue
 	q.uses++
 	if b := q.cache.get(p, offset); b != nil {
+		q.countRead(b)
 		return b, b.LastOffset() + 1, nil
 	}
 
@@ -88,8 +89,22 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 	if raw == nil || err != nil {
 		return nil, next, err
 	}
-	q.readBytes += len(raw)
-	return newIndexedBatch(p, raw), next, nil
+	b = newIndexedBatch(p, raw)
+	q.countRead(b)
+	return b, next, nil
+}
+
+// countRead adds a batch to readBytes, once. A cached one counts too, since its records may outlive the cache's copy.
+func (q *Queue) countRead(b *indexedBatch) {
+	if b.countedIn != q.readResets {
+		b.countedIn = q.readResets
+		q.readBytes += len(b.Batch)
+	}
+}
+
+func (q *Queue) resetReadBytes() {
+	q.readBytes = 0
+	q.readResets++
 }
 
 func (p *partition) keepBatch(b *indexedBatch) { p.queue.cache.add(b) }
@@ -177,6 +192,7 @@ type indexedBatch struct {
 	partition *partition
 	isPartial bool       // the log may have records that it lacks
 	wasCached bool       // it has come from the cache
+	countedIn int64      // the value of Queue.readResets at which it was last read
 	at        position   // after the last record found
 	marks     []position // every markInterval offsets, as far as the batch has been read
 
