@@ -114,11 +114,12 @@ func (p *Partition) Checkpoint() error {
 	return p.b.meta.Sync()
 }
 
-// ForgetChecks is log.Log.ForgetChecks, if the log is open.
+// ForgetChecks is log.Log.ForgetChecks, if the log is open. Queues drop the batches that they have read ahead.
 func (p *Partition) ForgetChecks() {
 	if f := p.handle.Load(); f != nil {
 		f.l.ForgetChecks()
 	}
+	p.b.Queues().DropBatches(p.tp)
 }
 
 // ResumeAfterDamage tells the partition and its readers that damaged bytes are whole again.

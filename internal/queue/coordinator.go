@@ -341,6 +341,17 @@ func (c *Coordinator) LogChanged(tp kafka.TopicPartition, compacted int64) {
 	}
 }
 
+// DropBatches has the queues read the records of a partition from its log again.
+func (c *Coordinator) DropBatches(tp kafka.TopicPartition) {
+	for _, q := range c.QueuesOf(tp.Topic) {
+		q.mu.Lock()
+		if p := q.partition(tp); p != nil {
+			p.dropBatches()
+		}
+		q.mu.Unlock()
+	}
+}
+
 // Repaired follows a repair of the store. Queues write again what they have in memory, and read the rest.
 func (c *Coordinator) Repaired(ctx context.Context) error {
 	return c.change(ctx, func() error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -371,5 +372,20 @@ func TestFlipBitOfAJournalledRecord(t *testing.T) {
 		if err := errorOf(f.member().Poll(f.ctx, 0)); !errors.Is(err, stream.ErrCorrupt) {
 			f.Fatal(err)
 		}
+	})
+}
+
+// An open queue reads records as they arrive, and must not deliver what it has kept of them.
+func TestFlipBitReachesAnOpenQueue(t *testing.T) {
+	virtually(t, func(f *fixture) {
+		q := f.queue()
+		streamtest.Produce(f, f.eng, "in", "a")
+		synctest.Wait()
+		lift := streamtest.FlipBit(f, f.eng, "in", 0, 0)
+		ctx, cancel := context.WithTimeout(f.ctx, time.Second)
+		defer cancel()
+		f.is(errorOf(q.Receive(ctx, 1)), stream.ErrCorrupt)
+		lift()
+		kit.Eq(f, "value", string(kit.Must(q.Receive(f.ctx, 1))(f)[0].Value), "a")
 	})
 }

@@ -107,11 +107,12 @@ func TestWaitCaughtUp(t *testing.T) {
 			failsWith(f, want, func(t testing.TB) { streamtest.WaitCaughtUp(t, f.eng, group, topics...) })
 		}
 		behind("after 24h0m0s: no consumer or queue has joined", "g")
-		c, q := f.consumer(stream.ConsumerConfig{MaxPollInterval: 1000 * time.Hour}), f.queue()
+		c := f.consumer(stream.ConsumerConfig{MaxPollInterval: 1000 * time.Hour})
 		f.ok(f.begin("in", "aborted").Abort(f.ctx))
 		streamtest.WaitCaughtUp(f, f.eng, "g")
 		streamtest.ProduceRecords(f, f.eng, "in", stream.Record{Value: []byte("a"), Acks: stream.AcksWritten})
-		lift := streamtest.FlipBit(f, f.eng, "in", 0, 2) // before the queue has read the record
+		lift := streamtest.FlipBit(f, f.eng, "in", 0, 2)
+		q := f.queue() // only now, since an open queue reads records as they arrive
 		behind("corrupt", "q")
 		lift()
 		behind("in-0: 1 ready", "q")
