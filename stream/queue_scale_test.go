@@ -91,6 +91,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 
 // A large compressed batch is not decompressed again for each record, nor for retries in any order.
 func TestQueueDecodesBatchOnce(t *testing.T) {
+	kit.CountsCosts(t)
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		const n, size = 300, 2000
 		p := newProducer(t, r.eng, stream.ProducerConfig{

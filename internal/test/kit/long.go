@@ -5,6 +5,7 @@ import (
 	"math"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -35,10 +36,29 @@ func LongOnly(t testing.TB, reason string) {
 // Slow skips a test that only takes too long for the short form. It runs with -long, and with the race detector.
 func Slow(t testing.TB) {
 	t.Helper()
-	info, ok := debug.ReadBuildInfo()
-	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if buildSetting("-race") != "true" {
 		LongOnly(t, "slow")
 	}
+}
+
+// CountsCosts skips a test of allocations or reads under the build tag invariants, whose assertions have their own.
+func CountsCosts(t testing.TB) {
+	t.Helper()
+	if slices.Contains(strings.Split(buildSetting("-tags"), ","), "invariants") {
+		t.Skip("the assertions of the tag invariants would be counted")
+	}
+}
+
+// buildSetting returns the value of a flag with which the test was built, or "".
+func buildSetting(key string) string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, setting := range info.Settings {
+			if setting.Key == key {
+				return setting.Value
+			}
+		}
+	}
+	return ""
 }
 
 // Size returns long if the tests run with -long, and short otherwise. It ignores -scale.
