@@ -158,8 +158,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	}
 	if b.jobs > 0 {
 		p.NoteJobs()
-	}
-	if b.jobs > 0 && !batch.Batch(b.records).Transactional() { // no queue reads a transaction before its end
+		// No queue reads a transaction before its end, so a transaction waits for the earlier ones.
 		c.keepPaceWithQueues(call, p.Topic().Name(), b.jobs)
 	}
 	f, err := p.Log()

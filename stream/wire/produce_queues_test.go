@@ -39,3 +39,31 @@ func TestOnlyProducersOfJobsWaitForAQueue(t *testing.T) {
 		}
 	})
 }
+
+// The records of a transaction reach the queue with its commit, so it is the next transaction that waits.
+func TestTransactionWaitsForAQueue(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		const repeats = 2000
+		s.eng.Broker().Queues().SetLimits(queue.TinyLimits(3))
+		kit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
+		p := s.newInstance(0)
+		produce := func(sequence int32) {
+			var b batch.Builder
+			b.Reset(nil)
+			for range repeats {
+				b.Append(1, nil, nil, []kafka.Header{{Key: kafka.HeaderJobID, Value: []byte("a")}})
+			}
+			s.addPartitions(0, p, 0)
+			req := s.rig().produceRequest(b.Seal(batch.Stamp{
+				ProducerID: p.ID, ProducerEpoch: p.Epoch, BaseSequence: sequence, Attributes: batch.AttrTransactional,
+			}), 0)
+			req.TransactionID = new("x")
+			kit.Eq(t, "code of Produce", s.rig().produced(req).ErrorCode, 0)
+		}
+
+		produce(0)
+		s.is("commit", s.endTxn(0, p, true).ErrorCode, nil)
+		produce(repeats)
+		kit.Eq(t, "repeats that the queue has read", s.eng.Metrics().Queues["q"].Duplicates, repeats-1)
+	})
+}
