@@ -19,6 +19,11 @@ type keyQueues struct {
 type loadedKeyQueue struct {
 	KeyQueue
 	isStored bool
+
+	// firstHeld is the first held spans, as far as they have been read. The next read takes heldReads+1 of them, so memory
+	// follows the work that has been done for the key, and a key that gets one turn pays for one.
+	firstHeld []Job
+	heldReads int // spans
 }
 
 func (q *KeyQueue) isEmpty() bool { return q.Slots == 0 && q.Held == 0 }
@@ -87,7 +92,7 @@ func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	if old.State == Held {
 		held--
 	}
-	if slots == 0 && held == 0 {
+	if slots == 0 && old.State != Held && job.State != Held {
 		return
 	}
 
@@ -98,7 +103,22 @@ func (t *Table) followKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	}
 	q.Slots += slots
 	q.Held += held
+	q.followHeld(old, job)
 	t.setKeyQueue(key, q)
+}
+
+// followHeld keeps firstHeld true. Spans mostly leave it at the front, and new ones mostly come behind it.
+func (q *loadedKeyQueue) followHeld(old, job *Job) {
+	read := q.firstHeld
+	switch {
+	case len(read) == 0 || old.State != Held && job.State != Held:
+	case old.State == Held && old.last() == read[0].last() && job.State == Held:
+		read[0] = *job
+	case old.State == Held && old.last() == read[0].last():
+		q.firstHeld = read[1:]
+	case max(old.End(), job.End()) <= read[len(read)-1].End():
+		q.firstHeld = nil
+	}
 }
 
 // FreeSlot removes an entry of FreedSlots, and with it the slot that it keeps taken.
@@ -122,16 +142,20 @@ func (t *Table) FirstHeld(key int64) (_ Job, ok bool, err error) {
 	if err != nil || q.Held == 0 {
 		return Job{}, false, err
 	}
-	jobs, err := t.jobsIn(Held.Index(), Entry{key, q.heldFrom}, Entry{key, end.Offset}, 1)
-	if len(jobs) == 0 {
-		return Job{}, false, cmp.Or(err, errMismatch)
+	loaded := t.keyQueues.loaded[key]
+	if len(loaded.firstHeld) == 0 {
+		limit := min(loaded.heldReads+1, int(q.Held), t.topic.headLength())
+		loaded.firstHeld, err = t.jobsIn(Held.Index(), Entry{key, q.heldFrom}, Entry{key, end.Offset}, limit)
+		if len(loaded.firstHeld) == 0 {
+			return Job{}, false, cmp.Or(err, errMismatch)
+		}
+		loaded.heldReads += len(loaded.firstHeld)
 	}
 
 	// The next search need not pass the tombstones of the jobs before this one.
-	loaded := t.keyQueues.loaded[key]
-	loaded.heldFrom = jobs[0].last()
+	loaded.heldFrom = loaded.firstHeld[0].last()
 	t.keyQueues.loaded[key] = loaded
-	return jobs[0], true, nil
+	return loaded.firstHeld[0], true, nil
 }
 
 // checkpoint moves the loaded key queues to the draft.

@@ -2,6 +2,7 @@ package jobtable
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -138,4 +139,36 @@ func TestKeyIndexIsCompleteOnlyAfterAllJobsAreRead(t *testing.T) {
 	}
 	_, table = openOne(t, store, DefaultLimits)
 	kit.Eq(t, "it has its key index", table.HasKeyIndex(), true)
+}
+
+// The next held spans of a key are read ahead, and have to follow each change.
+func TestFirstHeldReadsAhead(t *testing.T) {
+	const spans, step = 300, 4
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	var held []int64
+	for n := range int64(spans) {
+		kit.Check(t, table.Append(Job{Offset: n * step, Followers: 2, State: Held, Key: 1}))
+		held = append(held, n*step, n*step+1, n*step+2)
+	}
+	store.checkpoint(topic)
+
+	for rng := kit.Rand(t); len(held) > 0; {
+		first, _, err := table.FirstHeld(1)
+		kit.Check(t, err)
+		kit.Eq(t, "first held span", first, kit.Must(table.Get(held[0]))(t))
+
+		offset := held[0]
+		if rng.IntN(20) == 0 { // out of turn
+			offset = max(offset+rng.Int64N(5*step)-step, 0)
+		}
+		span := kit.Must(table.Get(offset))(t)
+		if i, isHeld := slices.BinarySearch(held, offset); isHeld {
+			kit.Check(t, table.Put(span, Job{Offset: offset}))
+			held = slices.Delete(held, i, i+1)
+		} else if offset < table.Next() {
+			kit.Check(t, table.Put(span, Job{Offset: offset, State: Held, Key: 1}))
+			held = slices.Insert(held, i, offset)
+		}
+	}
 }
