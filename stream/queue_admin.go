@@ -275,12 +275,15 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 		say("jobs start no faster than QueueConfig.Rate")
 	case d.PoisonCandidates > 0:
 		say("%d jobs were in work at repeated crashes, and run a few at a time", d.PoisonCandidates)
-	case s.due() == 0 && len(parts) == 0:
+	case s.due() == 0 && len(parts) == 0 && d.CopyErr == nil:
 		say(caughtUp)
 	}
 
 	say("%d ready, %d in work, %d waiting%s, %d dead", s.Ready, s.InWork, s.Waiting, until(s.WaitingUntil, s.Waiting),
 		s.Dead)
+	if d.CopyErr != nil {
+		say("%d lack their dead-letter copy, which is tried again: %v", d.CopiesOwed, d.CopyErr)
+	}
 	if s.Held > 0 {
 		say("%d held behind earlier jobs of their keys (PerKey is %d)", s.Held, q.Settings.PerKey)
 	}

@@ -60,6 +60,7 @@ type PartitionStats struct {
 	Paced             int       // of those requests, the ones that wait for their member's rate
 	Regrouping        bool      // a new PerKey is being applied
 	Err               error     // what holds jobs back
+	CopyErr           error     // why dead jobs lack their copies
 
 	// For addFromLog, which runs without the lock.
 	partition    *partition
@@ -236,11 +237,10 @@ func (p *partition) stats(source Source) (d PartitionStats, err error) {
 		}
 	}
 
-	d.Err = cmp.Or(p.obstacle(), err)
+	d.Err = cmp.Or(p.obstacle(), err, p.queue.storeFailure.err)
 	if d.CopiesOwed > 0 {
-		d.Err = cmp.Or(d.Err, p.copyFailure.err)
+		d.CopyErr = p.copyFailure.err
 	}
-	d.Err = cmp.Or(d.Err, p.queue.storeFailure.err)
 	return d, err
 }
 
