@@ -83,7 +83,7 @@ func TestSabotage(t *testing.T) {
 
 // detectSeeds is how many seeds may be tried. A history with concurrent callers depends on their order, so one run may
 // miss the fault, or meet another of its consequences first.
-const detectSeeds = 8
+const detectSeeds = 32
 
 // detect runs the test with a switch on until it fails as it should, and returns the arguments of that run.
 func detect(t *testing.T, s sabotage.Switch, c catch) (args []string) {
