@@ -156,7 +156,7 @@ const manyCallers = 8
 func (r *Round) gather() {
 	g := &r.j.gatherer
 	if g.expected() >= manyCallers && g.limit() > 0 && r.othersAreComing() {
-		timer := time.NewTimer(g.limit())
+		timer := time.NewTimer(r.sleepLimit())
 		defer timer.Stop()
 		for r.othersAreComing() {
 			select {
@@ -167,6 +167,19 @@ func (r *Round) gather() {
 		}
 	}
 	g.Gather(&r.callers, r.commitIsComing)
+}
+
+// commitWait is about the time in which a hundred workers of a queue come back and get their next jobs.
+const commitWait = time.Millisecond
+
+// sleepLimit returns how long gather may sleep. After a round with a commit the next one is likely to be near. On a quick
+// disk, giving up just before it would have it wait for two syncs. turn is held, and there has been a round.
+func (r *Round) sleepLimit() time.Duration {
+	limit := r.j.gatherer.limit()
+	if r.j.previous.hasStore.Load() {
+		return max(limit, commitWait)
+	}
+	return limit
 }
 
 // othersAreComing reports whether a commit is coming, or the previous round has woken callers that have not run yet.
