@@ -80,7 +80,7 @@ func (q *Queue) round() (hasMembers bool) {
 		r.done <- struct{}{}
 	}
 	if severalWorkers {
-		q.gatherer.await(expectedArrivals, len(served), now.Sub(began))
+		q.gatherer.await(expectedArrivals, len(served), 2*now.Sub(began))
 	}
 	return hasMembers
 }

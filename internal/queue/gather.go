@@ -37,7 +37,8 @@ func (g *gatherer) arrive() {
 	}
 }
 
-// await ends when the arrivals have reached expected, which takes that many workers. limit is the time of a sync.
+// await ends when the arrivals have reached expected, which takes that many workers. limit is the time of two syncs, as in
+// the journal: on a quick disk, the workers take longer to come back than one.
 func (g *gatherer) await(expected int64, workers int, limit time.Duration) {
 	if workers < manyWorkers || limit <= 0 || g.yieldRounds > 0 {
 		g.yieldRounds = max(g.yieldRounds-1, 0)
