@@ -29,8 +29,15 @@ func (c *batchCache) init(limit int) {
 
 // searchBatches returns the index of the partition's first batch that ends at or after an offset.
 func (p *partition) searchBatches(offset int64) int {
+	// Batches mostly come at the end, and are used at the front.
+	switch n := len(p.batches); {
+	case n == 0 || offset <= p.batches[0].last:
+		return 0
+	case offset > p.batches[n-1].last:
+		return n
+	}
 	i, _ := slices.BinarySearchFunc(p.batches, offset, func(b *indexedBatch, offset int64) int {
-		return cmp.Compare(b.LastOffset(), offset)
+		return cmp.Compare(b.last, offset)
 	})
 	return i
 }
@@ -102,7 +109,7 @@ func (c *batchCache) isCrowded() bool {
 
 func (c *batchCache) evict(b *indexedBatch) {
 	p := b.partition
-	if i := p.searchBatches(b.LastOffset()); i == 0 {
+	if i := p.searchBatches(b.last); i == 0 {
 		p.batches[0] = nil
 		p.batches = p.batches[1:]
 	} else {

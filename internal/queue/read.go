@@ -190,6 +190,7 @@ func (p *partition) listUpcoming(n int) (offsets []int64) {
 type indexedBatch struct {
 	batch.Batch
 	partition *partition
+	last      int64      // LastOffset, without a look at the bytes
 	isPartial bool       // the log may have records that it lacks
 	wasCached bool       // it has come from the cache
 	countedIn int64      // the value of Queue.readResets at which it was last read
@@ -200,7 +201,7 @@ type indexedBatch struct {
 }
 
 func newIndexedBatch(p *partition, b batch.Batch) *indexedBatch {
-	return &indexedBatch{Batch: b, partition: p, at: position{b.BaseOffset(), b.Iter()}}
+	return &indexedBatch{Batch: b, partition: p, last: b.LastOffset(), at: position{b.BaseOffset(), b.Iter()}}
 }
 
 // position is an iterator whose next record is the first at or after offset.
