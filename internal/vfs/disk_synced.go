@@ -19,7 +19,7 @@ const (
 	// A writer that adds this many bytes while a sync runs does not wait for it, and is in bulk too.
 	bulkOverlap = 128 << 10
 	// So is one that makes some writes between rare syncs: it may be spreading its records over many files.
-	rareSync   = 500 * time.Millisecond
+	rareSync   = 250 * time.Millisecond
 	rareWrites = 8
 
 	smallSync  = 32 << 10  // bytes up to which a sync gains more from zeros than they cost
