@@ -46,7 +46,10 @@ func (d *Decompressor) Decompress(b Batch, buf *[]byte, limit int) (Batch, error
 	}
 	limit = min(max(limit, 0), maxRecords)
 	packed := b[HeaderSize:]
-	out := grow((*buf)[:0], HeaderSize+mulCapped(len(packed), 4, limit))
+	out := (*buf)[:0]
+	if codec != Snappy { // its blocks say their sizes
+		out = grow(out, HeaderSize+mulCapped(len(packed), 4, limit))
+	}
 	out = append(out, b[:HeaderSize]...)
 	var err error
 	switch {

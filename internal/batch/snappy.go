@@ -51,6 +51,7 @@ func (d *Decompressor) unsnappy(dst, src []byte, limit int) ([]byte, error) {
 		return dst, errXerial
 	}
 	end := len(dst) + limit
+	dst = grow(dst, len(dst)+min(claimedSize(src[xerialSize:]), limit))
 	for src = src[xerialSize:]; len(src) > 0; {
 		if len(src) < 4 {
 			return dst, errXerial
@@ -78,7 +79,7 @@ func (d *Decompressor) unsnappyBlock(dst, src []byte, limit int) ([]byte, error)
 	if n > limit {
 		return dst, errOverLimit
 	}
-	if n/64 > len(src)/3 {
+	if !mayDecodeTo(src, n) {
 		return dst, snappy.ErrCorrupt
 	}
 	at := len(dst)
@@ -94,3 +95,24 @@ func (d *Decompressor) unsnappyBlock(dst, src []byte, limit int) ([]byte, error)
 	}
 	return dst[:at+n], nil
 }
+
+// claimedSize adds up the decoded sizes of framed blocks, up to the first that is not valid.
+func claimedSize(blocks []byte) (total int) {
+	for len(blocks) >= 4 {
+		size := binary.BigEndian.Uint32(blocks)
+		blocks = blocks[4:]
+		if uint64(size) > uint64(len(blocks)) {
+			break
+		}
+		n, err := snappy.DecodedLen(blocks[:size])
+		if err != nil || !mayDecodeTo(blocks[:size], n) || n > maxRecords-total {
+			break
+		}
+		total += n
+		blocks = blocks[size:]
+	}
+	return total
+}
+
+// mayDecodeTo reports whether a block can hold n bytes. At best, three of its bytes stand for 64.
+func mayDecodeTo(block []byte, n int) bool { return n/64 <= len(block)/3 }
