@@ -159,6 +159,7 @@ func (q *Queue) dropCachesIfIdle() {
 	}
 
 	q.decompressor = batch.Decompressor{IsTrusting: true}
+	q.filter = batch.Filter{}
 	for _, t := range q.topics {
 		for _, p := range t.partitions {
 			if p.table != nil {

@@ -75,6 +75,7 @@ type Queue struct {
 
 	// Reading; see read.go and cache.go.
 	decompressor    batch.Decompressor
+	filter          batch.Filter // see upcomingOf
 	reading         []*partition // those that hold a segment; empty while mu is free
 	readBytes       int          // of the batches that the current round or copy step has read
 	readResets      int64        // calls of resetReadBytes

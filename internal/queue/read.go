@@ -161,8 +161,7 @@ func (p *partition) upcomingOf(b *indexedBatch, offset int64) *indexedBatch {
 	from, _ := slices.BinarySearch(u.offsets, b.BaseOffset())
 	to, _ := slices.BinarySearch(u.offsets, b.LastOffset()+1)
 	wanted := u.offsets[from:to]
-	var filter batch.Filter
-	kept, _, err := filter.Apply(b.Batch, func(r *batch.Record) bool {
+	kept, _, err := p.queue.filter.Apply(b.Batch, func(r *batch.Record) bool {
 		_, isWanted := slices.BinarySearch(wanted, r.Offset)
 		return isWanted
 	}, -1)
