@@ -218,7 +218,7 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b.reportMissingDirs()
 	b.dropStrayQueueState()
-	b.queues.Start()
+	b.queues.Start(b.hasOngoingTxns)
 	b.txns.Recover()
 	return b, nil
 }

@@ -121,13 +121,23 @@ func New(o Options) (*Coordinator, error) {
 }
 
 // Start follows the loading of the topics, and precedes the first append. A queue that may remember ids has to know when
-// records arrive, even if it is not open.
-func (c *Coordinator) Start() {
+// records arrive, even if it is not open. hasOpenTxns reports whether a transaction of the last process may still commit.
+func (c *Coordinator) Start(hasOpenTxns func() bool) {
+	hasOpenTxns = sync.OnceValue(hasOpenTxns)
 	for _, q := range c.Queues() {
-		if settings, _ := q.Use(); settings.DedupWindow > 0 && !c.options.ReadOnly && q.lock() == nil {
-			q.setWatch(true)
-			q.unlock()
+		if settings, _ := q.Use(); settings.DedupWindow == 0 || c.options.ReadOnly {
+			continue
 		}
+		// After its commit, nothing would say that the records of such a transaction arrived in this process.
+		marksNow := hasOpenTxns()
+		if q.lock() != nil {
+			continue
+		}
+		q.setWatch(true)
+		if marksNow && q.remembersIDs() {
+			q.noteArrivals()
+		}
+		q.unlockAndSave()
 	}
 }
 
