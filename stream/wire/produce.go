@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -158,8 +157,9 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	}
 	if b.jobs > 0 {
 		p.NoteJobs()
-		// No queue reads a transaction before its end, so a transaction waits for the earlier ones.
-		c.keepPaceWithQueues(call, p.Topic().Name(), b.jobs)
+	}
+	if b.jobs > 0 && !batch.Batch(b.records).Transactional() {
+		call.waitedForQueues += c.keepPaceWithQueues(p.Topic().Name(), b.jobs, call.waitedForQueues)
 	}
 	f, err := p.Log()
 	if err != nil {
@@ -170,6 +170,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		if err := c.enterTxn(call, txn.Producer{ID: bt.ProducerID(), Epoch: bt.ProducerEpoch()}, p); err != nil {
 			return err
 		}
+		c.txnJobs.add(call.txnID, p.Topic().Name(), b.jobs)
 	}
 	done, err := f.AppendAfterRestore(b.records)
 	if err != nil {
@@ -183,24 +184,6 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		b.unsynced, b.end = f, done.Last+1
 	}
 	return nil
-}
-
-// maxQueueWait is how long one request may wait for queues. It is far below the timeouts of clients.
-const maxQueueWait = time.Second
-
-// keepPaceWithQueues waits while an open queue of the topic is behind with records that have an id or a due time.
-func (c *conn) keepPaceWithQueues(call *produceCall, topic string, jobs int64) {
-	left := maxQueueWait - call.waitedForQueues
-	if left <= 0 {
-		return
-	}
-	// A deadline so near would keep Throttle from waiting at all.
-	ctx, cancel := context.WithCancel(c.ctx)
-	defer cancel()
-	defer time.AfterFunc(left, cancel).Stop()
-	began := time.Now()
-	c.b.Queues().Throttle(ctx, topic, jobs)
-	call.waitedForQueues += time.Since(began)
 }
 
 // syncsFirst reports whether the batches of a call are acknowledged only once they are durable.

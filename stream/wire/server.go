@@ -45,6 +45,7 @@ type Server struct {
 	sessionIDs               atomic.Int32
 	shareMembers             shareMembers
 	shareSessions            shareSessions
+	txnJobs                  txnJobs
 
 	warnings struct {
 		sync.Mutex

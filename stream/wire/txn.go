@@ -224,5 +224,6 @@ func (c *conn) endTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) {
 	resp.ErrorCode = dialect.code(err)
 	if err == nil {
 		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
+		c.keepPaceAfterTxn(r.ID, r.Commit)
 	}
 }
