@@ -135,6 +135,16 @@ func (c *Coordinator) Recover() {
 	}
 }
 
+// HasOngoing reports whether a transaction is in the state Ongoing.
+func (c *Coordinator) HasOngoing() bool {
+	for _, t := range c.all() {
+		if t.state() == Ongoing {
+			return true
+		}
+	}
+	return false
+}
+
 // Close aborts the open transactions of local producers and finishes decided transactions, until ctx ends.
 func (c *Coordinator) Close(ctx context.Context) {
 	for _, t := range c.all() {

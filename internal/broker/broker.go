@@ -154,10 +154,18 @@ func newBroker(o Options) *Broker {
 }
 
 // Open opens the directory, and creates it if it is missing.
-func Open(o Options) (_ *Broker, err error) {
+func Open(o Options) (*Broker, error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
 	}
+	b, err := openForWriting(o)
+	if err == nil && b.txns.HasOngoing() {
+		b.queues.MarkArrivals() // only now, since it makes calls, which wait for the end of openForWriting
+	}
+	return b, err
+}
+
+func openForWriting(o Options) (_ *Broker, err error) {
 	lock, err := o.dataDir().Lock(o.LockTimeout, o.Logger)
 	if err != nil {
 		return nil, err
@@ -218,7 +226,7 @@ func Open(o Options) (_ *Broker, err error) {
 	}
 	b.reportMissingDirs()
 	b.dropStrayQueueState()
-	b.queues.Start(b.hasOngoingTxns)
+	b.queues.Start()
 	b.txns.Recover()
 	return b, nil
 }

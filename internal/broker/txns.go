@@ -347,9 +347,3 @@ func (c *cleaner) expireTxns() bool {
 	}
 	return left
 }
-
-// hasOngoingTxns reports whether a transaction is open, and its end not decided. In doubt it says yes.
-func (b *Broker) hasOngoingTxns() bool {
-	all, err := b.txns.List()
-	return err != nil || slices.ContainsFunc(all, func(d txn.Description) bool { return d.State == txn.Ongoing })
-}

@@ -77,17 +77,3 @@ func TestMarkDoesNotGrowAfterAnIDIsFreed(t *testing.T) {
 		f.wantDrained("3/1")
 	})
 }
-
-func TestTransactionThatCommitsAfterARestartArrivesThen(t *testing.T) {
-	withQueue(t, meta.Queue{DedupWindow: time.Minute}, 0, func(f *fixture) {
-		f.log.add(withID)
-		f.wantDrained("0/1")
-		f.close()
-		f.log.addInTxn(1, withID)
-		f.start(false)
-		time.Sleep(2 * time.Minute)
-		f.log.commit(1)
-		f.join()
-		f.wantDrained("1/1")
-	})
-}

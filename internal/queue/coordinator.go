@@ -121,23 +121,29 @@ func New(o Options) (*Coordinator, error) {
 }
 
 // Start follows the loading of the topics, and precedes the first append. A queue that may remember ids has to know when
-// records arrive, even if it is not open. hasOpenTxns reports whether a transaction of the last process may still commit.
-func (c *Coordinator) Start(hasOpenTxns func() bool) {
-	hasOpenTxns = sync.OnceValue(hasOpenTxns)
+// records arrive, even if it is not open.
+func (c *Coordinator) Start() {
+	c.forEachWithWindow(func(q *Queue) { q.setWatch(true) })
+}
+
+// MarkArrivals follows Start if a transaction of the last process may still commit. After that commit, nothing would say
+// that its records have arrived in this process. It opens logs.
+func (c *Coordinator) MarkArrivals() {
+	c.forEachWithWindow(func(q *Queue) {
+		q.noteArrivals()
+		if q.hasUnsaved() {
+			q.commitWithin(commitDelay)
+		}
+	})
+}
+
+// forEachWithWindow calls fn with the lock of each queue that has a DedupWindow and may store.
+func (c *Coordinator) forEachWithWindow(fn func(*Queue)) {
 	for _, q := range c.Queues() {
-		if settings, _ := q.Use(); settings.DedupWindow == 0 || c.options.ReadOnly {
-			continue
+		if settings, _ := q.Use(); settings.DedupWindow > 0 && !c.options.ReadOnly && q.lock() == nil {
+			fn(q)
+			q.unlock()
 		}
-		// After its commit, nothing would say that the records of such a transaction arrived in this process.
-		marksNow := hasOpenTxns()
-		if q.lock() != nil {
-			continue
-		}
-		q.setWatch(true)
-		if marksNow && q.remembersIDs() {
-			q.noteArrivals()
-		}
-		q.unlockAndSave()
 	}
 }
 

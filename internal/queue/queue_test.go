@@ -89,7 +89,7 @@ func (f *fixture) start(create bool) {
 		Now: func() int64 { return time.Now().UnixMilli() + f.skew.Load() },
 	}))(f)
 	f.coordinator.SetLimits(f.limits)
-	f.coordinator.Start(func() bool { return len(f.log.OpenTxns()) > 0 })
+	f.coordinator.Start()
 	f.queue = f.coordinator.Queue("q")
 }
 

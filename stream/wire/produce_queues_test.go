@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -10,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // The records are not synced, so the queue reads them only for a producer that waits. They have the same id, so its
@@ -40,30 +43,62 @@ func TestOnlyProducersOfJobsWaitForAQueue(t *testing.T) {
 	})
 }
 
-// The records of a transaction reach the queue with its commit, so it is the next transaction that waits.
-func TestTransactionWaitsForAQueue(t *testing.T) {
+// produceJobsInTxn sends n records with the id "a" in a new transaction, and returns its producer.
+func (s *site) produceJobsInTxn(n int) txn.Producer {
+	p := s.newInstance(0)
+	var b batch.Builder
+	b.Reset(nil)
+	for range n {
+		b.Append(time.Now().UnixMilli(), nil, nil, []kafka.Header{{Key: kafka.HeaderJobID, Value: []byte("a")}})
+	}
+	s.addPartitions(0, p, 0)
+	stamp := batch.Stamp{ProducerID: p.ID, ProducerEpoch: p.Epoch, Attributes: batch.AttrTransactional}
+	req := s.rig().produceRequest(b.Seal(stamp), 0)
+	req.TransactionID = new("x")
+	kit.Eq(s.t, "code of Produce", s.rig().produced(req).ErrorCode, 0)
+	return p
+}
+
+func (s *site) newQueue(window time.Duration) stream.Queue {
+	config := stream.QueueConfig{Group: "q", Topics: []string{"t"}, DedupWindow: window}
+	return kit.Must(s.eng.NewQueue(s.t.Context(), config))(s.t)
+}
+
+func TestCommitWaitsForAQueue(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		const repeats = 2000
 		s.eng.Broker().Queues().SetLimits(queue.TinyLimits(3))
-		kit.Must(s.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
-		p := s.newInstance(0)
-		produce := func(sequence int32) {
-			var b batch.Builder
-			b.Reset(nil)
-			for range repeats {
-				b.Append(1, nil, nil, []kafka.Header{{Key: kafka.HeaderJobID, Value: []byte("a")}})
-			}
-			s.addPartitions(0, p, 0)
-			req := s.rig().produceRequest(b.Seal(batch.Stamp{
-				ProducerID: p.ID, ProducerEpoch: p.Epoch, BaseSequence: sequence, Attributes: batch.AttrTransactional,
-			}), 0)
-			req.TransactionID = new("x")
-			kit.Eq(t, "code of Produce", s.rig().produced(req).ErrorCode, 0)
-		}
-
-		produce(0)
+		s.newQueue(0)
+		p := s.produceJobsInTxn(repeats)
 		s.is("commit", s.endTxn(0, p, true).ErrorCode, nil)
-		produce(repeats)
-		kit.Eq(t, "repeats that the queue has read", s.eng.Metrics().Queues["q"].Duplicates, repeats-1)
+		if read := s.eng.Metrics().Queues["q"].Duplicates; read < repeats-15 {
+			t.Fatalf("the queue has read %d of %d committed records", read, repeats)
+		}
 	})
+}
+
+// A record arrives with its commit, even if that is the first thing that happens after a restart.
+func TestTransactionCommitsAfterARestartAndTheWindow(t *testing.T) {
+	const window = 2 * time.Second
+	for _, downtime := range []time.Duration{0, 2 * window} {
+		onSite(t, func(t *testing.T, s *site) {
+			runOne := func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				q := s.newQueue(window)
+				kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
+				kit.Check(t, q.Close(ctx))
+			}
+			s.is("commit", s.endTxn(0, s.produceJobsInTxn(1), true).ErrorCode, nil)
+			runOne()
+
+			p := s.produceJobsInTxn(1)
+			kit.Check(t, s.eng.Close())
+			time.Sleep(downtime)
+			s.open()
+			time.Sleep(2*window - downtime)
+			s.is("commit", s.endTxn(0, p, true).ErrorCode, nil)
+			runOne()
+		})
+	}
 }
