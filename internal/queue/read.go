@@ -78,7 +78,8 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 	q := p.queue
 	q.uses++
 	if b := q.cache.get(p, offset); b != nil {
-		q.countRead(b)
+		// A huge batch must not fill each round by itself, or its jobs would get a sync each.
+		q.countRead(b, min(len(b.Batch), maxReadBytes/2))
 		return b, b.LastOffset() + 1, nil
 	}
 
@@ -90,15 +91,15 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 		return nil, next, err
 	}
 	b = newIndexedBatch(p, raw)
-	q.countRead(b)
+	q.countRead(b, len(raw))
 	return b, next, nil
 }
 
 // countRead adds a batch to readBytes, once. A cached one counts too, since its records may outlive the cache's copy.
-func (q *Queue) countRead(b *indexedBatch) {
+func (q *Queue) countRead(b *indexedBatch, bytes int) {
 	if b.countedIn != q.readResets {
 		b.countedIn = q.readResets
-		q.readBytes += len(b.Batch)
+		q.readBytes += bytes
 	}
 }
 
