@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -15,6 +16,7 @@ import (
 
 // failStore makes the disk refuse all changes, until repair is called.
 func (f *fixture) failStore() (repair func()) {
+	synctest.Wait() // the store's own work must not meet the fault first
 	var broken atomic.Bool
 	broken.Store(true)
 	f.disk.Inject(func(op vfs.Op) error {

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -48,7 +47,6 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		f.close()
 		time.Sleep(5 * time.Second)
 		f.start(false)
-		synctest.Wait() // the store's own work after its start must not meet the fault first
 		repair := f.failStore()
 		kit.Check(f, f.queue.CatchUp())
 		f.wantError(f.queue.Flush(f.Context()), kafka.ErrOutcomeUnknown)
