@@ -357,6 +357,25 @@ func TestLeaderWaitsForWokenCallers(t *testing.T) {
 	}
 }
 
+// On a quick disk, the leader waits longer than two syncs for a commit if the previous round has had one.
+func TestLeaderWaitsForTheNextCommit(t *testing.T) {
+	const syncTime = commitWait / 10
+	for hadCommit, want := range map[bool]time.Duration{false: 2 * syncTime, true: commitWait} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := newSimRig(t, 0)
+			f := r.newFile("a-0")
+			r.write(f, "first")
+			r.gatherer.Synced(manyCallers, syncTime)
+			r.previous.hasStore.Store(hadCommit)
+			r.Announce(1)
+
+			began := time.Now()
+			r.write(f, "second")
+			kit.Eq(t, "the wait", time.Since(began), want)
+		})
+	}
+}
+
 // The journal keeps out the users that any of its targets keeps out, and RUNNEL keeps its permissions.
 func TestJournalIsAsPrivateAsItsTargets(t *testing.T) {
 	if runtime.GOOS == "windows" {
