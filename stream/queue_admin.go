@@ -282,7 +282,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 	say("%d ready, %d in work, %d waiting%s, %d dead", s.Ready, s.InWork, s.Waiting, until(s.WaitingUntil, s.Waiting),
 		s.Dead)
 	if d.CopyErr != nil {
-		say("%d lack their dead-letter copy, which is tried again: %v", d.CopiesOwed, d.CopyErr)
+		say("dead-letter copies missing: %d, retrying after: %v", d.CopiesOwed, d.CopyErr)
 	}
 	if s.Held > 0 {
 		say("%d held behind earlier jobs of their keys (PerKey is %d)", s.Held, q.Settings.PerKey)

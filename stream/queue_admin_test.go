@@ -81,7 +81,7 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		r.powerCut()
 		r.counts(0, 0, 0, 1)
 		time.Sleep(time.Minute)
-		r.explains("1 lack their dead-letter copy, which is tried again: cannot copy jobs-0 offset 0 to dead-letter topic dlq")
+		r.explains("dead-letter copies missing: 1, retrying after: cannot copy jobs-0 offset 0 to dead-letter topic dlq")
 		r.jobs(stream.JobFilter{}, "0 dead")
 		create(t, r.eng, "dlq", 1)
 		time.Sleep(11 * time.Second)
