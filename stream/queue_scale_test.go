@@ -154,10 +154,10 @@ func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 	})
 }
 
-// BenchmarkQueue works off jobs on a real disk: from a backlog, with a tenth of them failing, and from as many
-// producers as there are workers.
+// BenchmarkQueue works off jobs on a real disk: from a backlog, with a tenth of them failing, with handlers that
+// produce a record and wait, and from as many producers as there are workers.
 func BenchmarkQueue(b *testing.B) {
-	for _, load := range []string{"backlog", "failing", "live"} {
+	for _, load := range []string{"backlog", "failing", "producing", "live"} {
 		for _, workers := range []int{1, 16, 64} {
 			b.Run(fmt.Sprintf("%s/%d", load, workers), func(b *testing.B) { benchmarkQueue(b, load, workers) })
 		}
@@ -169,6 +169,7 @@ func benchmarkQueue(b *testing.B, load string, workers int) {
 	defer eng.Close()
 	create(b, eng, "jobs", 1)
 	create(b, eng, "dlq", 1)
+	create(b, eng, "results", 1)
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
 	q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{
@@ -191,9 +192,13 @@ func benchmarkQueue(b *testing.B, load string, workers int) {
 			}
 		})
 	}
-	_ = q.Run(ctx, func(context.Context, *stream.Delivery) error {
+	_ = q.Run(ctx, func(ctx context.Context, _ *stream.Delivery) error {
 		if handled.Add(1) == int64(b.N) {
 			cancel()
+		}
+		if load == "producing" {
+			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "results", Value: make([]byte, 100)})
+			return err
 		}
 		if load == "failing" && rand.N(10) == 0 {
 			return errors.New("failed")
