@@ -151,7 +151,7 @@ func (w *engineModel) merge(after *engineModel) engineModel {
 		}
 		// The topic was deleted meanwhile. A new topic with its name, if any, is empty.
 		old.Deleting = true
-		old.Asked = max(old.Asked, t.Asked)
+		old.Asked = max(old.Asked, t.Asked, t.Partitions)
 		old.Configs = append(slices.Clone(old.Configs), t.Configs...)
 		old.Expires, old.Compacts = old.Expires || t.Expires, old.Compacts || t.Compacts
 		old.Parts = append(slices.Clone(old.Parts), newParts(max(0, old.Asked-len(old.Parts)))...)
@@ -159,6 +159,9 @@ func (w *engineModel) merge(after *engineModel) engineModel {
 	}
 	for name, t := range c.Topics {
 		old := w.Topics[name]
+		if t.Asked == 0 && t.Partitions != old.Partitions { // the call that asked for them has returned meanwhile
+			t.Asked = t.Partitions
+		}
 		t.Partitions = old.Partitions
 		for _, s := range old.Configs {
 			if !slices.Contains(t.Configs, s) {

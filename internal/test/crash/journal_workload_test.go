@@ -288,9 +288,16 @@ func (w *journalModel) checkRecovery(im *image, inner *[]*image) (err error) {
 	if im.Depth < 2 {
 		x.mu.rate = 0.003
 	}
+	var afterCut *journalModel
 	defer func() {
 		x.setRate(0)
 		err = errors.Join(err, x.closeEngine())
+		// Only now are all images there, since one of the engine's goroutines may still have been taking one.
+		for _, interrupted := range x.mu.images {
+			if afterCut != nil {
+				interrupted.Want = afterCut
+			}
+		}
 		*inner = append(*inner, x.mu.images...)
 	}()
 	if err := x.recover(im.Cut); err != nil {
@@ -299,12 +306,7 @@ func (w *journalModel) checkRecovery(im *image, inner *[]*image) (err error) {
 	x.setRate(0)
 	if im.Cut {
 		// Nothing was unsynced, so a recovery that is interrupted must come to the same result. (A7)
-		result := x.model()
-		x.mu.Lock()
-		for _, interrupted := range x.mu.images {
-			interrupted.Want = &result
-		}
-		x.mu.Unlock()
+		afterCut = new(x.model())
 	}
 	if im.Depth >= 2 || chance(x.r, 0.7) {
 		return nil
