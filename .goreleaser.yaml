@@ -1,4 +1,4 @@
-# .ci/release runs GoReleaser with this file. See "A release" in CONTRIBUTING.md.
+# .ci/release runs GoReleaser with this file. See "Publishing a version" in CONTRIBUTING.md.
 version: 2
 project_name: runnel
 
