@@ -48,7 +48,7 @@ type cleaner struct {
 		topics map[*Topic]struct{}
 	}
 	txnsLeft atomic.Bool // transactional ids may have to expire
-	doze     doze
+	idle     idleTicks
 
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids

@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// longestDoze bounds how late a round comes that neither a change nor retention asks for, such as the one that dismisses
+// longestSkip bounds how late a round comes that neither a change nor retention asks for, such as the one that dismisses
 // the dead jobs of a closed queue. It also keeps the stored retention clock younger than maxDowntime.
-const longestDoze = time.Hour
+const longestSkip = time.Hour
 
-// doze lets the cleaner leave out the rounds of an idle engine in virtual time, where a test's year would otherwise cost
+// idleTicks lets the cleaner leave out the rounds of an idle engine in virtual time, where a test's year would otherwise cost
 // a million of them. The rounds that remain come at the same times as without it.
-type doze struct {
+type idleTicks struct {
 	sync.Mutex // only the wheel's lock is taken under it
 
 	lastChange time.Time // zero: changes are not reported, so no round is left out
 	since      time.Time // when the timer was set for more than one interval; zero: it was not
 }
 
-// NoteChange lets the cleaner doze in virtual time. The caller owns the disk, and from now on calls it after each change
-// to that, under any lock.
+// NoteChange lets the cleaner skip idle ticks in virtual time. The caller owns the disk, and from now on calls it after
+// each change to the disk, under any lock.
 func (b *Broker) NoteChange() {
 	c := &b.cleaner
-	c.doze.Lock()
-	defer c.doze.Unlock()
-	c.doze.lastChange = time.Now()
-	if !c.doze.since.IsZero() {
-		b.wheel.Schedule(&c.timer, c.interval()-time.Since(c.doze.since)%c.interval())
-		c.doze.since = time.Time{}
+	c.idle.Lock()
+	defer c.idle.Unlock()
+	c.idle.lastChange = time.Now()
+	if !c.idle.since.IsZero() {
+		b.wheel.Schedule(&c.timer, c.interval()-time.Since(c.idle.since)%c.interval())
+		c.idle.since = time.Time{}
 	}
 }
 
@@ -39,20 +39,20 @@ func (c *cleaner) setTimer() {
 	interval := c.interval()
 	rest := c.timeWithoutWork().Truncate(interval)
 
-	c.doze.Lock()
-	defer c.doze.Unlock()
+	c.idle.Lock()
+	defer c.idle.Unlock()
 	// Each partition has been checked since the last change by then, and has been found quiet.
-	isSettled := !c.doze.lastChange.IsZero() && time.Since(c.doze.lastChange)-2*interval > maxRetentionInterval
+	isSettled := !c.idle.lastChange.IsZero() && time.Since(c.idle.lastChange)-2*interval > maxRetentionInterval
 	if rest > interval && isSettled {
-		c.doze.since = time.Now()
+		c.idle.since = time.Now()
 		c.b.wheel.Schedule(&c.timer, rest)
 		return
 	}
-	c.doze.since = time.Time{}
+	c.idle.since = time.Time{}
 	c.b.wheel.Schedule(&c.timer, interval)
 }
 
-// timeWithoutWork returns for how long time alone brings no work, up to longestDoze; 0 if that is not known.
+// timeWithoutWork returns for how long time alone brings no work, up to longestSkip; 0 if that is not known.
 func (c *cleaner) timeWithoutWork() time.Duration {
 	if !c.b.clock.isSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
 		return 0
@@ -72,5 +72,5 @@ func (c *cleaner) timeWithoutWork() time.Duration {
 			next = now
 		}
 	})
-	return time.Duration(min(max(next, now)-now, longestDoze.Milliseconds())) * time.Millisecond
+	return time.Duration(min(max(next, now)-now, longestSkip.Milliseconds())) * time.Millisecond
 }
