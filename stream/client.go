@@ -36,16 +36,16 @@ type Client interface {
 
 // Sender sends records. Producer and Txn implement it.
 type Sender interface {
-	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r
-	// after it returns. It blocks for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
-	// before the record is appended to the log, the record fails. A record with a JobID or NotBefore also waits up to
-	// 100 ms for each open queue that is behind with such records, unless MaxBlock is shorter. On a cluster, a topic's
-	// first record also waits for metadata, and a batch that has been sent cannot be recalled.
+	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes
+	// r after it returns. It blocks for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
+	// before the record is appended to the log, the record fails. If an open queue cannot keep up with the records that
+	// have a JobID or NotBefore, each such record also waits up to 100 ms for that queue, unless MaxBlock is shorter.
+	// On a cluster, a topic's first record also waits for metadata, and a batch that has been sent cannot be recalled.
 	//
 	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. One
-	// that blocks holds up the later ones, and the memory of their records. In a callback, Flush and Txn.Commit return
-	// ErrUnsupported, Close does not wait for callbacks, and a record that finds no memory fails with ErrBufferFull
-	// instead of blocking. A panic in a callback is recovered and logged.
+	// that blocks delays the later ones, whose records keep their memory meanwhile. In a callback, Flush and Txn.Commit
+	// return ErrUnsupported, Close does not wait for callbacks, and a record that finds no memory fails with
+	// ErrBufferFull instead of blocking. A panic in a callback is recovered and logged.
 	Produce(ctx context.Context, r *Record, callback func(Receipt, error))
 	// ProduceSync sends a record and waits until it is as durable as its Acks requires. If the error matches
 	// ErrOutcomeUnknown, the record may be in the log. After any other error it is not.
@@ -175,12 +175,13 @@ type Consumer interface {
 	// Close commits the records that polls have returned, unless ManualCommit is set, and leaves the group. It is
 	// idempotent. A running poll returns ErrClosed.
 	//
-	// Records of the last poll count as processed, so call Close only when they are. A record of Records whose loop body
-	// ended in break, return or a panic counts as unfinished: Close does not commit it, but Commit does. If ctx has
-	// already ended, nothing is committed and the records are read again: use context.WithoutCancel.
+	// Close takes the records of the last poll for processed, so call it only when they are. If a loop over Records
+	// ends by break, return or a panic, its last record counts as unfinished: Close does not commit it, but Commit
+	// does. If ctx has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
 	//
-	// A deferred Close that runs because its goroutine panics, or calls runtime.Goexit, does not commit the last poll.
-	// Nor does such a call of Unsubscribe or Client.Close. It cannot know of a panic that was recovered before it ran.
+	// If Close is deferred, and runs because its goroutine panics or calls runtime.Goexit, it does not commit the last
+	// poll. The same is true of Unsubscribe and Client.Close. They cannot detect a panic that was recovered before they
+	// ran.
 	Close(ctx context.Context) error
 }
 
@@ -233,14 +234,14 @@ type Admin interface {
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.
 	// On a cluster it is not atomic: repeat it after an error.
 	//
-	// It also sets the position of a queue that is not open. In those partitions, all jobs before it are finished, even
-	// scheduled and dead ones, and all others are new.
+	// It also sets the position of a queue that is not open. In each partition of o, all jobs before the offset count
+	// as finished, even scheduled and dead ones. All later records become new jobs, even if they have run before.
 	SetOffsets(ctx context.Context, group string, o Offsets) error
 	// ResetOffsets is SetOffsets to the position given by to, and returns the new offsets. Without tps it covers the
 	// partitions in which the group has offsets. A position outside the log is clamped to its start or end.
 	ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error)
-	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed.
-	// From a queue it removes the whole topics of tps, with their jobs, unless an open Queue value has them.
+	// DeleteOffsets removes committed offsets, durably. Errors: ErrUnknownGroup, ErrGroupSubscribed. For a queue, it
+	// removes each topic that tps names from the queue, with all its jobs, unless an open Queue value reads that topic.
 	DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error
 	// Explain returns a sentence for each partition of a group that says why its records are or are not being delivered,
 	// with the relevant figure. A partition read by several consumers has one entry for each. A member's removal for

@@ -22,8 +22,8 @@ type CompactInfo struct {
 //     min.cleanable.dirty.ratio says. So does each tombstone that has outlived DeleteRetention.
 //   - With DeleteFinished, each record goes that all queues and groups have finished.
 //
-// After nil, neither the topic's segments nor the journal have those records, also after a crash. Backups and the
-// quarantine are not touched. Kafka has no such call.
+// If Compact returns nil, neither the topic's segments nor the journal have those records, also after a crash. Backups
+// and the quarantine are not touched. Kafka has no such call.
 //
 // Compact starts a new segment in each partition, and may rewrite the whole topic at Options.CleanRate. Producers and
 // consumers go on meanwhile. It waits for the transactions that are open in the topic, so do not call it inside one.

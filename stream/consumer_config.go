@@ -15,9 +15,10 @@ import (
 type Reset int8
 
 const (
-	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. A partition that a member gets
-	// more than MaxPollInterval after it joined starts at its end at that time. A partition created after the consumer,
-	// or another member of its group, subscribed to the topic is read from its first record.
+	// ResetLatest starts at the log end as it was in NewConsumer, Subscribe or Assign. There are two exceptions. If a
+	// member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then. If
+	// a partition was created after this consumer or another member of its group subscribed, it is read from its first
+	// record.
 	ResetLatest Reset = iota
 	// ResetEarliest starts at the log start.
 	ResetEarliest
@@ -78,17 +79,18 @@ type ConsumerConfig struct {
 	CommitInterval time.Duration
 	// MaxPollInterval is the longest time between polls before a member is removed from its group (max.poll.interval.ms).
 	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.
-	// A static member keeps its place for SessionTimeout. Events.PollTimeout and Admin.Explain report the removal.
+	// A static member keeps its partitions for SessionTimeout. Events.PollTimeout and Admin.Explain report the removal.
 	//
-	// Each record that Records yields counts as a poll, though it may be noticed an eighth of the interval later. The
-	// interval also limits a listener call, an OnConsume call, and a call of an application's Assignor.
+	// Each record that Records yields counts as a poll. The consumer notices such a poll up to an eighth of the
+	// interval late, so a removal can be that much late too. The interval also limits a listener call, an OnConsume
+	// call, and a call of an application's Assignor.
 	MaxPollInterval time.Duration
-	// SessionTimeout is how long a closed static member keeps its place (session.timeout.ms). The default is 45 s.
+	// SessionTimeout is how long a closed static member keeps its partitions (session.timeout.ms). The default is 45 s.
 	// Members need no heartbeats.
 	SessionTimeout time.Duration
 	// MaxWait is how long a poll waits for a record (fetch.max.wait.ms). The default is 500 ms. If it is negative, Poll
-	// and PollInto do not wait, and Records, Batches and Process use the default. After one MaxWait without records
-	// these three sleep until something happens.
+	// and PollInto do not wait, and Records, Batches and Process use the default. Once a whole MaxWait has passed
+	// without records, those three stop polling and sleep until there is work.
 	MaxWait time.Duration
 	// MinBytes is how many bytes of log a poll waits for, up to MaxWait (fetch.min.bytes). The default is one record.
 	MinBytes int

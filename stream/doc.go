@@ -1,6 +1,7 @@
 // Package stream is a durable queue and streaming engine inside one Go process. It has Kafka's model: a topic is a list
 // of records, producers append to it, and queues and consumer groups read it. Storage is a directory, as SQLite's is a
-// file. docs/tutorial.md builds a job service with it, and docs/concepts.md explains the terms.
+// file. docs/tutorial.md builds a job service with it, and docs/concepts.md and docs/reference/glossary.md explain the
+// terms.
 //
 //	eng, err := stream.Open("data", nil)
 //	_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})
@@ -19,13 +20,14 @@
 //   - Tests with virtual time, faults and crashes: [github.com/runnelmq/runnel/stream/streamtest].
 //   - Serving Kafka clients: [github.com/runnelmq/runnel/stream/wire].
 //   - The same program on Apache Kafka: [Client] and [github.com/runnelmq/runnel/stream/cluster].
-//   - The command runnel beside a running program: [github.com/runnelmq/runnel/stream/inspect].
+//   - Letting the runnel command look into a running program: [github.com/runnelmq/runnel/stream/inspect].
 //
 // # Durability
 //
-// AcksSynced, the default, acknowledges a record after an fdatasync: it survives a power cut. AcksWritten acknowledges
-// it once it is in the page cache: it survives a crash or kill -9 of the process, and a background sync starts after
-// Options.SyncInterval, by default a second. AcksNone guarantees nothing.
+// [Acks] says when a producer reports a record as stored. With AcksSynced, the default, it does so after an fdatasync,
+// so the record survives a power cut. With AcksWritten it does so once the record is in the page cache. The record then
+// survives a crash or kill -9 of the process, and a background sync starts after Options.SyncInterval, by default a
+// second. AcksNone guarantees nothing.
 //
 // # Producing
 //
@@ -35,10 +37,10 @@
 //
 // The key chooses a record's partition. Record.Partition is ignored unless the producer has [ManualPartitioner].
 //
-// A batch is sent when it is full (BatchSize), when its first record has waited for Linger, or when a caller waits for
-// one of its records. With Linger 0 it is sent as soon as a goroutine is free. Larger batches cost less per record and
-// compress better (Compression). When BufferMemory is used up, Produce blocks for up to MaxBlock. Flush waits for the
-// outcome of all earlier records, and Close flushes.
+// [ProducerConfig] controls the batches. A batch is sent when it has reached BatchSize, when its first record has
+// waited for Linger, or when a caller waits for one of its records. With Linger 0 it is sent as soon as a goroutine is
+// free. Larger batches cost less per record and compress better. When BufferMemory is used up, Produce blocks for up to
+// MaxBlock. Flush waits for the outcome of all earlier records, and Close flushes.
 //
 // An error means that the record is not in the log, unless it matches ErrOutcomeUnknown. Nothing is retried unless
 // Retries is set. Give the producer a Name and its records a Sequence to make resending safe, even across restarts.
@@ -50,32 +52,33 @@
 // # Ownership
 //
 // The caller may reuse a Record as soon as Produce, ProduceSync or ProduceAll returns. Consumed records belong to the
-// caller. They share memory with their neighbours (at most 64 KiB plus one record), so clone those that you keep for
-// long. With ConsumerConfig.Reuse or Borrow they are instead valid only until the next poll, which may be the next step
-// of Records or Batches. Closing the consumer or the engine also invalidates borrowed records.
+// caller. Several of them share one buffer of at most 64 KiB plus one record, so clone a record that you keep for long.
+// With ConsumerConfig.Reuse or Borrow, records are instead valid only until the next poll, and each step of a loop over
+// Records or Batches may poll. Closing the consumer or the engine also invalidates borrowed records.
 //
 // # Queues
 //
-// A queue hands each record of its topics, a job, to one free worker, at least once. A job that fails is tried again,
-// and is dead after its last attempt. A handler can also return [RetryAfter], [Snooze] or [Reject]. The header
-// [NotBefore] delays a job, and [JobID] gives it an id by which duplicates are dropped. [QueueConfig] orders and limits
-// jobs by key, limits their rate, and puts urgent topics first. [Jobs] finds, cancels and pauses them.
-// docs/guides/queue.md shows each of these.
+// A queue treats each record of its topics as a job, and hands it to one free worker, at least once. A job that fails
+// is tried again. After its last attempt it is dead: it is kept, but does not run again unless you ask. A handler can
+// also return [RetryAfter], [Snooze] or [Reject]. The header [NotBefore] delays a job, and [JobID] gives it an id by
+// which duplicates are dropped. [QueueConfig] orders and limits jobs by key, limits their rate, and puts urgent topics
+// first. [Jobs] finds, cancels and pauses them. docs/guides/queue.md shows each of these.
 //
 // # Groups
 //
-// Consumers with the same Group share the partitions that they subscribe to, and each partition has one owner. Members
-// take part in rebalances by polling. A member that does not poll for MaxPollInterval is removed from its group. A busy
-// member delays only its own partitions (KIP-848); all others go on. A RebalanceListener
-// is told of assignment changes, and an InstanceID makes a member static. Commits are durable when they return. A
-// record that was read but not committed is delivered again to the next owner. Admin.Groups describes a group, and
-// Admin.Explain says why its records are or are not being delivered.
+// Consumers with the same Group share the partitions that they subscribe to, and each partition has one owner. A
+// rebalance moves partitions when members come and go. Members take part in it by polling, and one that does not poll
+// for MaxPollInterval is removed from its group. A busy member delays only its own partitions (KIP-848). A
+// RebalanceListener is told when a consumer's partitions change. A consumer with an InstanceID gets its partitions back
+// after a short restart. Commits are durable when they return. A record that was read but not committed is delivered
+// again to the next owner. Admin.Groups describes a group, and Admin.Explain says why its records are or are not being
+// delivered.
 //
 // # Transactions
 //
-// A producer with a TransactionalID produces in transactions, from Begin to Commit or Abort. A transaction holds
-// records in any number of partitions, and group offsets. Consumers with Isolation ReadCommitted see all of it or none.
-// Process runs a consume-transform-produce loop in which each record takes effect exactly once, despite errors,
+// A producer with a TransactionalID produces in transactions, from Begin to Commit or Abort. A transaction can include
+// records in any number of partitions, and a group's offsets. Consumers with Isolation ReadCommitted see all of it or
+// none. Process runs a consume-transform-produce loop in which each record takes effect exactly once, despite errors,
 // rebalances and crashes. NeedsAbort, IsRetriable and IsFatal tell whether to abort, retry or give up after an error.
 // An open transaction blocks ReadCommitted consumers for at most TransactionTimeout; Admin.AbortTransaction ends it
 // sooner.
@@ -84,8 +87,9 @@
 //
 // By default nothing is deleted. TopicConfig enables retention by age or size, and compaction, which keeps the last
 // value of each key. Both also remove unfinished jobs. TopicConfig.DeleteFinished removes only what all readers have
-// finished, and Admin.DeleteRecords all before an offset. Offsets never change. Damage is reported, and is skipped only
-// after Engine.SkipCorrupt; Engine.Verify searches for it. Options.ReadOnly opens a directory without changing it.
+// finished, and Admin.DeleteRecords removes all records before an offset. Offsets never change. A read of damaged
+// records returns an error until you give them up with Engine.SkipCorrupt. Engine.Verify searches for damage.
+// Options.ReadOnly opens a directory without changing it.
 //
 // # Concurrency
 //

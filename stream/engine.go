@@ -235,7 +235,7 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 	return nil
 }
 
-// Verify reads all records, indexes, producer snapshots and metadata, and calls report for each damaged place, one call
+// Verify reads all records, indexes, producer snapshots and metadata, and calls report for each piece of damage, one call
 // at a time. Damage to an auxiliary file, such as an index, affects no offsets (From equals To). Damage to the metadata
 // has no partition, and its offsets are -1. The engine stays usable meanwhile. An error means that Verify could not
 // finish; nil means that everything was read and all damage reported.

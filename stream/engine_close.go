@@ -29,11 +29,11 @@ type closer interface {
 //     fail with ErrClosed, and open transactions are aborted.
 //  4. It makes everything durable and unlocks the directory.
 //
-// Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A Close that
-// is deferred and runs because its goroutine panics leaves them out; see Consumer.Close.
+// Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A deferred
+// Close that runs because its goroutine panics does not commit them; see Consumer.Close.
 //
 // Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a
-// callback a few seconds after its limit. The error says what was not finished. If that is the last step, the next
+// callback a few seconds after the step's timeout. The error says what was not finished. If step 4 was not, the next
 // Open has to recover.
 func (e *Engine) Close() error {
 	e.mu.Lock()

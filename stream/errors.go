@@ -95,8 +95,8 @@ var (
 	// ErrUnstableOffset: a transaction is about to commit an offset of the group in this partition; polls wait for it
 	// (UNSTABLE_OFFSET_COMMIT).
 	ErrUnstableOffset error = kafka.ErrUnstableOffset
-	// ErrInvalidTxnState: the producer has no transaction open, or one that is being ended, or has been ended the other
-	// way (INVALID_TXN_STATE).
+	// ErrInvalidTxnState: the call does not fit the state of the transaction. For example, none is open, it is being
+	// ended, or Abort is called after it has committed (INVALID_TXN_STATE).
 	ErrInvalidTxnState error = kafka.ErrInvalidTxnState
 	// ErrConcurrentTransactions: the marker of the id's previous transaction has not reached this partition, which was
 	// offline. Retry later in a new transaction (CONCURRENT_TRANSACTIONS).

@@ -35,7 +35,8 @@ type Events struct {
 	// directory was assembled from copies of different ages, and to a consumer's position if a failed partition was
 	// reopened without its last records.
 	OffsetClamped func(group string, tp TopicPartition, from, to int64)
-	// Corrupt: damage has been found, by a reader or in the background; once for each place. See Engine.SkipCorrupt.
+	// Corrupt: damage has been found, by a reader or in the background; once for each piece of damage. See
+	// Engine.SkipCorrupt.
 	Corrupt func(err *CorruptError)
 	// Quarantined: a file that cannot be used has been moved to the quarantine directory.
 	Quarantined func(tp TopicPartition, file, to string, reason error)
@@ -48,17 +49,18 @@ type Events struct {
 	// which looks the same. Until the engine has run for a day with the new time, segments that expire only because of
 	// the jump are deleted slowly: a tenth of a partition's segments every five minutes.
 	ClockJumped func(by time.Duration)
-	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. A loss of
-	// power leaves such batches when it keeps a later page and loses an earlier one. So does damage to records that
-	// were synced just before it. Engine.Verify reports the file quarantine until it is removed.
+	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. Whole
+	// batches are cut if a power cut keeps a later page of the file and loses an earlier one, or if records that were
+	// synced just before it are damaged. Engine.Verify reports the file quarantine until it is removed.
 	BatchesCut func(tp TopicPartition, end, batches, records int64, quarantine string)
 	// PollTimeout: a member was removed from its group because it had not polled for elapsed; see
 	// ConsumerConfig.MaxPollInterval. tp and offset name its last record; offset is -1 if it had none. Its uncommitted
 	// records are delivered again, so a handler that is always too slow repeats them forever.
 	PollTimeout func(group, member string, tp TopicPartition, offset int64, elapsed time.Duration)
 	// QueueRecordsRemoved: retention, DeleteRecords or compaction has removed records that a queue had not accepted,
-	// dead ones included. They count as finished. Where the queue had not read yet, it counts offsets, so markers and
-	// aborted records too, and it reports compaction when it gets there.
+	// dead ones included. They count as finished. Where the queue had not read the log yet, records is a number of
+	// offsets, which includes markers and aborted records. A removal by compaction in that part is reported when the
+	// queue reads it.
 	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
 }
 

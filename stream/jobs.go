@@ -17,9 +17,9 @@ import (
 // The names of the headers that a queue acts on. Consumers and groups ignore them. If a record has one twice, the last
 // counts. A job whose header is not valid is dead, with that reason.
 const (
-	// HeaderDue holds milliseconds since 1970 as decimal text; see NotBefore. A present-day time in seconds, microseconds
-	// or nanoseconds is not valid, nor is a date without dashes. An integer with a sign, such as +1803891600, is always
-	// valid.
+	// HeaderDue holds milliseconds since 1970 as decimal text; see NotBefore. A value that looks like a present-day
+	// time in seconds, microseconds or nanoseconds is not valid, nor is one that looks like a date, such as 20270301.
+	// To store such a number anyway, give it a sign, as in +1803891600.
 	HeaderDue = kafka.HeaderDue
 	// HeaderJobID holds up to 255 bytes; see JobID.
 	HeaderJobID = kafka.HeaderJobID
@@ -40,10 +40,11 @@ func NotBefore(t time.Time) Header {
 
 // JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
 //
-// An id holds for the whole queue. A record is a duplicate if, when it was stored or its transaction committed, a job
-// with its id was open or had been accepted within QueueConfig.DedupWindow. That holds however late the queue gets to it.
-// A duplicate is finished without running. A dead or cancelled job blocks no id. Of several records with one id that wait
-// unread in different partitions, any one may be the job.
+// An id applies to all topics and partitions of a queue. It is blocked while its job is open, which means neither
+// finished nor dead, and for QueueConfig.DedupWindow after the job is accepted. A dead or cancelled job does not block
+// its id. A record is a duplicate if its id was blocked when the record was stored or its transaction committed,
+// however late the queue reads it. A duplicate is finished without running. If several unread records in different
+// partitions have the same id, any one of them may become the job.
 //
 // A cluster refuses the record with ErrUnsupported.
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
@@ -65,7 +66,7 @@ const (
 	JobScheduled
 	// JobHeld waits for earlier jobs of its key; see QueueConfig.PerKey.
 	JobHeld
-	// JobInWork has been delivered, and has no answer yet.
+	// JobInWork has been delivered, and has not been acknowledged yet.
 	JobInWork
 	// JobRetrying waits for the end of a backoff or a Snooze.
 	JobRetrying
@@ -182,13 +183,14 @@ func (f *JobFilter) toQueue() (queue.Filter, error) {
 }
 
 // Jobs finds and changes the jobs of one queue, whether that is open or not. It is safe for concurrent use, also from a
-// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. For that it
-// first reads the records that the queue has not seen yet. Jobs go on meanwhile, so a long call does not see one moment.
+// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. To do so, it
+// first reads the records that the queue has not read yet. Jobs keep running meanwhile, so a long call may see
+// different jobs at different moments.
 //
 // Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if it
-// is a consumer group's; ErrDiskFull if the disk is full and the call would have to read a long backlog first; ErrClosed;
-// ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After the latter the change holds in this
-// process, and is stored as soon as possible.
+// is a consumer group's; ErrDiskFull if the disk is full and the call would have to read a long backlog first;
+// ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After ErrOutcomeUnknown the
+// change is in effect in this process, and is stored as soon as possible.
 type Jobs struct {
 	engine *Engine
 	queue  string
@@ -260,10 +262,11 @@ func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.F
 	return q, filter, err
 }
 
-// Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so it
-// is how they are dismissed. The context of a running handler ends with the cause ErrJobCancelled, and what it returns is
-// ignored. Its id is free at once. Until then it keeps its place among the jobs of its key, and may be listed and counted
-// as in work. Errors: ErrInvalidConfig for an empty filter without All.
+// Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so
+// it is how they are dismissed. If a selected job is running, its handler's context ends with the cause
+// ErrJobCancelled, and what the handler returns is ignored. The job's id is free at once. Until the handler returns,
+// the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. Errors: ErrInvalidConfig
+// for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, f, (*queue.Queue).Cancel)
 }

@@ -19,12 +19,14 @@ const maxJobPage = 100_000
 const placeFormat = "%d %d %d %d %s"
 
 // Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
-// number of jobs. from is "" for the first page, and else the next of the page before; next is "" after the last.
+// number of jobs. Pass "" as from for the first page, and the returned next for each later one. After the last page,
+// next is "".
 //
-// Scheduled and retrying jobs come by their due time, dead and finished ones by their end; dead ones whose copy is still
-// due come first. Unlike List, Page first reads only some thousand of the records that the queue has not seen. It returns
-// the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000,
-// an unknown state, or a from that Page has not returned.
+// Scheduled and retrying jobs are ordered by their due time, and dead and finished ones by the time of their end. Dead
+// jobs that still lack their dead-letter copy come first. If the queue is behind its log, Page reads only a few
+// thousand of the unread records, where List reads them all. It returns the jobs that it could read together with the
+// first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an unknown state, or a from that Page has not
+// returned.
 func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := checkJobLimit(limit); err != nil {
@@ -72,9 +74,9 @@ type DeadCount struct {
 	Jobs      int
 }
 
-// CountDead groups the dead jobs by their errors, the most frequent first. If there are more jobs than limit, it counts
-// about that many: from each partition its share, and there those that died first. It reads no record.
-// Errors: ErrInvalidConfig for a limit outside 1 to 100 000.
+// CountDead groups the dead jobs by their errors, the most frequent first. If there are more than limit dead jobs, it
+// counts a sample of about that size. Each partition contributes its share, taken from the jobs that died first. It
+// reads no record. Errors: ErrInvalidConfig for a limit outside 1 to 100 000.
 func (j *Jobs) CountDead(ctx context.Context, limit int) ([]DeadCount, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := checkJobLimit(limit); err != nil {

@@ -9,14 +9,15 @@ import (
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
-// MetadataLoss says what Engine.SkipCorruptMetadata has given up. Damage hides which keys it held, so the fields name
-// what may be affected. If only Damage is set, nothing that a program can notice was lost.
+// MetadataLoss says what Engine.SkipCorruptMetadata has given up. The damaged keys cannot be identified exactly, so the
+// fields name what may be affected. If only Damage is set, nothing that a program can notice was lost.
 type MetadataLoss struct {
-	// Damage lists the damaged places, as Verify did. It is empty if there was nothing to do.
+	// Damage lists the damage, as Verify did. It is empty if there was nothing to do.
 	Damage []*CorruptError
 	// Offsets lists the partitions in which groups may have lost their committed offset. A group without an offset
-	// begins where ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all if the
-	// settings of a queue may be lost: the records of a reader that is no longer known would go.
+	// begins where ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all
+	// topics if the settings of a queue may be lost. It would otherwise delete the records that a forgotten reader
+	// needs.
 	Offsets []TopicPartition
 	// OlderOffsets lists, by group, the partitions in which the last readable offset applies now. A later commit, reset
 	// or deletion of it may be lost.
@@ -33,7 +34,7 @@ type MetadataLoss struct {
 	Transactions bool
 	// Queues is set if queues may have lost settings, or the state of records. Those records are delivered again with
 	// attempts from 0, even if they were accepted, cancelled or dead. In a partition with jobs that wait, are dead or
-	// have an id, that holds for all records from the first such job on.
+	// have an id, that applies to all records from the first such job on.
 	Queues bool
 }
 

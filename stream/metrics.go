@@ -120,9 +120,9 @@ func (m *ProducerMetrics) add(o ProducerMetrics) {
 	m.WaitTime += o.WaitTime
 }
 
-// Metrics returns a snapshot. It neither opens a log nor reads one, so its time follows the number of partitions in use
-// and of committed offsets, and not that of records or jobs. It takes the lock of each group and queue for a moment, and
-// each producer's partition by partition.
+// Metrics returns a snapshot. It neither opens a log nor reads one, so its cost grows with the number of partitions in
+// use and of committed offsets, but not with the number of records or jobs. It briefly locks each group, each queue,
+// and each partition of each producer.
 func (e *Engine) Metrics() Metrics {
 	c := e.b.Counts()
 	m := Metrics{

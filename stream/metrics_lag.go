@@ -18,8 +18,8 @@ type GroupMetrics struct {
 }
 
 // LagMetrics says how far committed offsets are behind the ends of their logs. A member's partition without a committed
-// offset counts from its start. The figures come from a small digest of each log, which survives restarts.
-// Admin.Groups reads the logs instead, and is exact.
+// offset counts from its start. The figures are estimated from each log's offset sketch, a small summary that survives
+// restarts. Admin.Groups reads the logs instead, and is exact.
 type LagMetrics struct {
 	// Lag is the number of unread records, and 0 for a group that has read them all. Markers of transactions and aborted
 	// records do not count. Far behind the end it is an upper bound: it may include some of those, and some records
@@ -28,11 +28,14 @@ type LagMetrics struct {
 	// Oldest is the timestamp of the oldest among the partitions' first unread records, and LagTime its age. Both are
 	// zero without lag.
 	//
-	// Near the end of a log, LagTime is at most 100 ms too high. For a group that has stalled while Metrics is called
-	// regularly, the error stays about as small as the time between two calls. Elsewhere it may be too high by half. It
-	// is too low by up to a minute for the last records before a crash. Records that were written without a digest, by
-	// an older release or an import, all count as about as old as the newest of them. All this assumes timestamps that
-	// rise with the offsets.
+	// LagTime is an estimate, which assumes that timestamps rise with the offsets:
+	//
+	//   - Near the end of a log, it is at most 100 ms too high.
+	//   - For a stalled group, the error is about the time between two calls of Metrics, if you call that regularly.
+	//   - Elsewhere it may be too high by half.
+	//   - For the last records before a crash, it is too low by up to a minute.
+	//   - Records that were imported, or written by a version without offset sketches, all count as about as old as
+	//     the newest of them.
 	Oldest  time.Time
 	LagTime time.Duration
 }

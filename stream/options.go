@@ -37,13 +37,13 @@ type Options struct {
 	// SyncInterval is the time from the first unsynced append to the background sync that covers it; 0: 1 s (flush.ms).
 	// It comes earlier if the journal, through which partitions share syncs, is half full.
 	SyncInterval time.Duration
-	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier. 0: 64 MiB, but
-	// only if the last background sync covered as much. So a burst after light traffic waits for SyncInterval, unless
-	// that is above 1 s.
+	// SyncBytes is how many unsynced bytes of a partition start the background sync earlier. 0: 64 MiB. The default
+	// applies only under sustained traffic, when the last background sync also covered 64 MiB. So a burst after light
+	// traffic waits for SyncInterval, unless that is above 1 s.
 	SyncBytes int64
-	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of 64
-	// MiB and 5 % of the file system; negative: no minimum. A backlog of jobs with ids or due times adds what its queues
-	// need to work it off: about 256 bytes for each job, up to about 150 MB for a partition.
+	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of
+	// 64 MiB and 5 % of the file system; negative: no minimum. Queues need space to work off a backlog of jobs with ids
+	// or due times, so appends leave that free too: about 256 bytes for each job, up to about 150 MB for a partition.
 	MinFree int64
 	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
 	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.
@@ -52,8 +52,8 @@ type Options struct {
 	// writes; 0: 32 MiB; negative: no limit (log.cleaner.io.max.bytes.per.second).
 	CleanRate int64
 	// OffsetRetention is how long committed offsets are kept after a group loses its last member; 0: forever
-	// (offsets.retention.minutes). It counts from the commit if the group had no members or none subscribes to the topic.
-	// Expiry is checked every ten minutes.
+	// (offsets.retention.minutes). If the group never had members, or no member subscribes to the topic, the time
+	// counts from the commit. Expiry is checked every ten minutes.
 	OffsetRetention time.Duration
 	// CleanMemory limits compaction's key map, in bytes; 0: 16 MiB (log.cleaner.dedupe.buffer.size). A key takes 24
 	// bytes, and a quarter as much memory again is used for offsets. If the keys do not fit, compaction makes several
@@ -133,8 +133,8 @@ type TopicConfig struct {
 	// and wait for no reader. A cluster returns ErrUnsupported.
 	DeleteFinished bool
 	// Config has the rest, by Kafka's names: segment.ms, segment.index.bytes, index.interval.bytes, max.message.bytes,
-	// message.timestamp.type, min.compaction.lag.ms, min.cleanable.dirty.ratio, and those of the fields above. A
-	// field and its name here exclude each other.
+	// message.timestamp.type, min.compaction.lag.ms, min.cleanable.dirty.ratio, and those of the fields above. Do not
+	// give a setting both as a field and here.
 	Config map[string]string
 }
 

@@ -231,7 +231,7 @@ const (
 	TxnAborted = client.TxnAborted
 	// TxnCommitted means that the output and the offsets are durable.
 	TxnCommitted = client.TxnCommitted
-	// TxnUnknown means that the storage or the cluster failed during the commit, and could not tell afterwards. Process
-	// then returns an error. State in memory has to be loaded again from what is committed.
+	// TxnUnknown means that the storage or the cluster failed during the commit, and the outcome could not be found out
+	// afterwards. Process then returns an error. State in memory has to be loaded again from what is committed.
 	TxnUnknown = client.TxnUnknown
 )

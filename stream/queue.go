@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
-// ErrLeaseLost: the delivery has been answered already, or its lease has run out (INVALID_RECORD_STATE).
+// ErrLeaseLost: the delivery has been acknowledged already, or its lease has run out (INVALID_RECORD_STATE).
 var ErrLeaseLost error = kafka.ErrLeaseLost
 
 // Queue hands each durable, committed record of its topics to one free worker, at least once. The order is fixed
@@ -23,16 +23,18 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 // called jobs; see Engine.Jobs. It is safe for concurrent use.
 //
 // Accept, Release, Reject and Renew apply to all their deliveries or, with ErrLeaseLost, ErrClosed or a ctx that has
-// already ended, to none. The first three return when the answer is durable. After ErrOutcomeUnknown the answer holds
-// in this process and is stored as soon as possible; do not repeat it.
+// already ended, to none. The first three are acknowledgements, and return when they are durable. After
+// ErrOutcomeUnknown the acknowledgement is in effect in this process and is stored as soon as possible; do not repeat
+// it.
 //
 // Run and Receive wait through storage errors, and pass over damaged records until Engine.SkipCorrupt gives them up.
 // Admin.Explain and the log name the cause.
 type Queue interface {
 	// Run calls fn for each record, on QueueConfig.Workers goroutines. If fn returns nil the record is accepted; Run
 	// does not wait until that is durable. An error made by Reject makes the record dead. One made by Snooze or
-	// RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's context has
-	// the values of ctx. fn may also answer for its delivery; what it returns is then ignored.
+	// RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's context
+	// has the values of ctx. fn may also call Accept, Release or Reject for its delivery; what it returns is then
+	// ignored.
 	//
 	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
 	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their
@@ -40,8 +42,8 @@ type Queue interface {
 	// process meanwhile uses no attempt either. A handler that is past MaxRunTime uses its attempt in both cases.
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
 	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and
-	// max is capped at 10000. Each needs an answer within QueueConfig.Lease. Errors: ErrClosed; ctx's, together with
-	// any error that holds records back.
+	// max is capped at 10000. Call Accept, Release or Reject for each within QueueConfig.Lease. Errors: ErrClosed;
+	// ctx's, together with any error that keeps records from being delivered.
 	Receive(ctx context.Context, max int) ([]*Delivery, error)
 	// Accept finishes the records.
 	Accept(ctx context.Context, ds ...*Delivery) error
@@ -49,17 +51,19 @@ type Queue interface {
 	// last attempt is dead instead, as by Reject.
 	Release(ctx context.Context, after time.Duration, ds ...*Delivery) error
 	// Reject makes the records dead. They keep the first 1024 bytes of the reason, which may be nil. If the copy for
-	// QueueConfig.DeadLetter fails for now, Reject returns that error; the rejection holds, and the copy is tried again.
+	// QueueConfig.DeadLetter fails for now, Reject returns that error; the record is dead all the same, and the copy is
+	// tried again.
 	Reject(ctx context.Context, reason error, ds ...*Delivery) error
 	// Renew restarts the leases and sets each Deadline. It does not extend MaxRunTime.
 	Renew(ctx context.Context, ds ...*Delivery) error
-	// Close stops Run and waits for it; if ctx ends first, that cuts DrainTimeout short. Records without an answer are
-	// returned without using an attempt. Close is idempotent. A handler that calls it waits for DrainTimeout.
+	// Close stops Run and waits for it; if ctx ends first, that cuts DrainTimeout short. Records that have not been
+	// acknowledged go back to the queue without using an attempt. Close is idempotent. A handler that calls it waits
+	// for DrainTimeout.
 	Close(ctx context.Context) error
 }
 
 // Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
-// an answer is for.
+// Accept, Release or Reject applies to.
 type Delivery struct {
 	Record
 	ID       string    // see JobID; "": none

@@ -45,14 +45,14 @@ type QueueInfo struct {
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.
 type QueueClient struct {
 	MemberID, ClientID, Host string
-	InWork                   int // jobs that it holds, in all partitions
+	InWork                   int // jobs that it has leased, in all partitions
 }
 
-// QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction count only once a call
-// has had the queue read them.
+// QueueStats counts the jobs of a queue that are not finished. Records behind an open transaction count only after a
+// call, such as one of Jobs, has made the queue read them.
 type QueueStats struct {
 	// Ready jobs wait for a worker. A record counts as ready until the queue has read it. An open queue reads records as
-	// they arrive. In one that is not open, Groups and Explain first read some thousand.
+	// they arrive. If the queue is not open, Groups and Explain first read a few thousand of its records.
 	Ready  int64
 	InWork int64
 	// Waiting records wait for the end of a delay or for the first try of their dead-letter copy, or are damaged.
@@ -60,8 +60,8 @@ type QueueStats struct {
 	Dead    int64
 	// WaitingUntil is when the first waiting record is due; zero if there is none.
 	WaitingUntil time.Time
-	// Oldest is for how long the oldest job has been due that is neither finished, scheduled nor dead. A job is due from
-	// its timestamp or its NotBefore, whichever is later.
+	// Oldest is the longest time for which a job has been due, among those that are not finished, scheduled or dead. A
+	// job is due from its timestamp or its NotBefore, whichever is later.
 	Oldest time.Duration
 	// Scheduled jobs wait for their NotBefore. NextDue is the first of those times; zero if there is none.
 	Scheduled int64

@@ -30,9 +30,10 @@ type QueueConfig struct {
 	// MaxAttempts is the number of deliveries after which a failing record is dead (share.delivery.count.limit);
 	// 0: 10, negative: no limit.
 	//
-	// A crash of the process uses an attempt of each record in work, unless its Run was stopping. Records that were in
-	// work at two crashes in a row run in ever smaller sets, beside the others. The last one left has its last attempt
-	// alone, and only a crash then makes it dead. So the others may get more attempts than this.
+	// A crash of the process uses an attempt of each job that was running, unless its Run was stopping. If the process
+	// keeps crashing, the queue looks for the job that causes it. From the second crash in a row on, it runs fewer of
+	// those jobs at a time, while other jobs run as usual. A crash makes a job dead only if that job was running alone,
+	// so some jobs may get more than MaxAttempts attempts.
 	MaxAttempts int
 	// Backoff returns the delay after a failed attempt, the first of which is 1. nil: 1 s, tripling up to 1 h, ± 20 %.
 	// It is called concurrently. Steps of the wall clock do not affect a delay while the engine runs. After a restart
@@ -51,7 +52,8 @@ type QueueConfig struct {
 	Lease time.Duration
 	// MaxRunTime is how long a handler of Run may take; 0: 1 h. Then its context ends. A handler that goes on is
 	// counted, named by Admin.Explain, and logged after another second. It keeps its worker and its record until it
-	// returns, and what it returns counts. The heartbeats of a Kafka client renew the lease of a job for as long.
+	// returns, and what it returns counts. MaxRunTime also limits how long the heartbeats of a Kafka client renew the
+	// lease of a job.
 	MaxRunTime time.Duration
 	// DrainTimeout is how long running handlers keep their context when Run is stopping; 0: 30 s.
 	DrainTimeout time.Duration
@@ -60,15 +62,17 @@ type QueueConfig struct {
 	// still be open. See also HandlerInterceptor.
 	Interceptors []ConsumerInterceptor
 
-	// PerKey is how many jobs of one key may be started at a time; 1: one after the other, in the order of the log; 0: no
-	// limit. Only the first PerKey open, due jobs of a key in a partition start. One that has started keeps its place
-	// while it waits for a retry or snoozes, until it is finished or dead. Records with a nil key are not limited, and no
-	// key delays another. A change applies to the open jobs too, in the order of the log.
+	// PerKey is how many jobs of one key in a partition may be started at a time; 0: no limit. Each key has PerKey
+	// slots, which go to its due jobs in the order of the log. A job that has started keeps its slot until it is
+	// finished or dead, even while it waits for a retry or snoozes. With 1, for example, the second job of a key starts
+	// only after the first has succeeded, died or been cancelled. Records with a nil key are not limited, and no key
+	// delays another. A change of PerKey also applies to the jobs that are already in the queue.
 	PerKey int
-	// Rate is how many jobs this Queue value starts in a second, retries included; 0: no limit. Up to 100, starts are
-	// evenly spaced. Above that they come in bursts, with those of at most 50 ms.
+	// Rate is how many jobs this Queue value starts in a second, retries included; 0: no limit. Up to a rate of 100,
+	// starts are evenly spaced. Above that they come in bursts, each with the starts of at most 50 ms.
 	Rate float64
-	// Prioritize serves Topics in their order, not in turn: a job starts only if no earlier topic has one that may.
+	// Prioritize serves Topics in their order, not in turn: a job starts only if no earlier topic has a job that can
+	// start.
 	Prioritize bool
 	// DedupWindow is how long the id of an accepted job is remembered, by Options.WallClock; 0: not at all. See JobID.
 	DedupWindow time.Duration

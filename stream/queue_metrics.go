@@ -29,9 +29,10 @@ type QueueMetrics struct {
 	Duplicates, Cancelled, Dismissed int64
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
-	// WaitTimes has, for each attempt, the time from when it could first start until it did. That is from the
-	// job's timestamp, its NotBefore or the end of its backoff, whichever is last. A cluster knows it only for first
-	// attempts. RunTimes has the time from there until the handler returns, or a job of Receive is answered or expires.
+	// WaitTimes has, for each attempt, the time from when it could first start until it did. That is from the job's
+	// timestamp, its NotBefore or the end of its backoff, whichever is last. A cluster knows it only for first
+	// attempts. RunTimes has the time from there until the handler returns, or a job of Receive is acknowledged or
+	// expires.
 	WaitTimes, RunTimes Histogram
 	// Clients is the number of Kafka clients that work on it through stream/wire. The other figures include their jobs.
 	Clients int

@@ -16,7 +16,7 @@ import (
 func Reject(err error) error { return kafka.Reject(err) }
 
 // Snooze returns the error with which a handler of Queue.Run says "not now". The job is delivered again after d, and the
-// attempt does not count. It keeps its place among the jobs of its key. The error may be wrapped further.
+// attempt does not count. It keeps its slot (see QueueConfig.PerKey). The error may be wrapped further.
 //
 // On a cluster the attempt counts, so a job that snoozes at its last one is dead. See also RetryAfter.
 func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }

@@ -88,8 +88,8 @@ type Result struct {
 // OffsetMetadata is a position: Offset is that of the next record to be read.
 type OffsetMetadata struct {
 	Offset int64
-	// LeaderEpoch is that of the record before; -1 if not known. It may be left out: a 0 that is passed to a commit is -1
-	// for Kafka clients and on a cluster.
+	// LeaderEpoch is that of the record before; -1 if not known. You may leave it out of a commit, because Kafka
+	// clients and a cluster then see -1 in place of the 0.
 	LeaderEpoch int32
 	Metadata    string // free text kept with a commit, at most 4096 bytes
 }

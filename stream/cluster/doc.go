@@ -9,23 +9,26 @@
 //   - Lag counts offsets, so it includes transaction markers and gaps after the first undelivered record.
 //   - EnsureTopic and SetOffsets are not atomic. Repeat them after an error.
 //   - A call that needs a broker can take up to Options.RequestTimeout for each request, even a poll.
-//   - A queue is a share group. Its delays end with its process, and a delayed record holds up its partition after
-//     2000 further offsets. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and Lease from 15 s to 60 s.
+//   - A queue is a share group. A job's backoff ends early if the process stops. While a job waits, the broker delivers
+//     at most 2000 further offsets of its partition. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and
+//     Lease from 15 s to 60 s.
 //   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
 //
 // # What franz-go does
 //
 // franz-go provides connections, authentication, request routing, the decoding of batches, and the membership of
-// consumer groups by both protocols. The defaults, the loop of Process and the loop of a queue's handlers are the
-// engine's own code. The rest is implemented here, because package stream promises what franz-go's clients do not:
+// consumer groups by both protocols. The defaults, the loop of Process and the loop of a queue's handlers are shared
+// with the engine. The rest is implemented here, because package stream promises what franz-go's clients do not:
 //
 //   - The producer. An error says whether the record may have been written, a transaction is a value that can take the
 //     offsets of any group, and a named producer commits its sequences with its records.
 //   - The queue. A job keeps its lock while its handler runs and during its backoff, however many others are fetched
-//     meanwhile, and each answer has its own outcome. franz-go's share consumer settles the last poll at the next one.
-//   - The move. It decides which records form a batch, gives a batch the producer id and sequence of an earlier run's,
-//     and never repeats one that may have arrived. franz-go batches, numbers and retries by itself.
-//   - The membership of a consumer none of whose topics exists. franz-go does not join for it.
+//     meanwhile, and each acknowledgement has its own outcome. franz-go's share consumer acknowledges all records of a
+//     poll when the next poll begins.
+//   - The move of a directory to a cluster. It decides which records form a batch, reuses the producer id and sequence
+//     of an interrupted run, and never repeats a batch that may have arrived. franz-go batches, numbers and retries by
+//     itself.
+//   - The membership of a consumer none of whose topics exists. franz-go would not join the group.
 //   - A consumer's fetches and positions. franz-go decodes a whole response at once, which can take thousands of times
 //     MaxBytes. It hides how far a position has passed markers and gaps, and wraps timestamps after the year 2262.
 package cluster

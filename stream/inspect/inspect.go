@@ -4,8 +4,8 @@
 //		slog.Warn("no inspect socket", "error", err)
 //	}
 //
-// Without it the command can read only topics and records beside a running engine. With it, commands run inside the
-// program and see groups, queues and transactions as they are now. They can also change and delete data.
+// Without Serve, the command can read only the topics and records of a running engine. With Serve, commands run inside
+// the program and see groups, queues and transactions as they are now. They can also change and delete data.
 package inspect
 
 import (

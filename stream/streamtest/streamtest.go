@@ -1,12 +1,13 @@
 // Package streamtest gives tests an engine: in memory, closed when the test ends, and in virtual time if the test
 // wants that. It also has helpers, faults and crashes. docs/guides/testing.md shows them in use.
 //
-// New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, in which waiting costs
-// nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use t.Context, channels and
-// time.Sleep freely; t.Run, t.Parallel and goroutines that outlive fn are not possible (see package synctest).
+// New is for ordinary tests. Run is for tests about time: fn runs in a testing/synctest bubble, where time is virtual
+// and waiting costs nothing, so a test of an hour's timeout takes a microsecond and is exact. In a bubble use
+// t.Context, channels and time.Sleep freely; t.Run, t.Parallel and goroutines that outlive fn are not possible (see
+// package synctest).
 //
-// It is the engine that programs open with stream.Open, on a simulated disk: what passes here behaves the same on a
-// real one, except that a sync costs nothing.
+// The engine is the one that stream.Open returns, on a simulated disk. So code behaves as it does on a real disk,
+// except that a sync costs nothing.
 //
 // # Helpers
 //
@@ -17,9 +18,9 @@
 // # Faults and crashes
 //
 // FailNextCommit, UnknownNextCommit, FenceNextTxn, SlowRecord, FillDisk, FailNextSync, FailMetadata, TakeOffline and
-// FlipBit each set a fault and return the function that lifts it. When that returns, the engine has recovered, as far
-// as other faults allow. It may be called more than once and from any goroutine, but not by an event or a logger.
-// Faults that are left are lifted before the engine is closed at the end of the test.
+// FlipBit each set a fault and return the function that lifts it. When that function returns, the engine has recovered,
+// as far as other faults allow. You may call it more than once and from any goroutine, but not from a function of
+// Options.Events or from a logger. Faults that are left are lifted before the engine is closed at the end of the test.
 //
 // Restart and PowerCut crash an engine and return its successor. Torture crashes a whole program at random moments, and
 // History checks the calls on any client against the log; see docs/guides/torture.md.

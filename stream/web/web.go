@@ -2,8 +2,8 @@
 //
 //	http.Handle("/runnel/", web.Handler(eng, web.WithPassword(os.Getenv("PAGE_PASSWORD"))))
 //
-// The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. For a
-// directory without a program, or beside one, run "runnel web DIR".
+// The page is read-only by default. It loads nothing from elsewhere, and does no work while it is not open. To see a
+// directory without changing a program, run "runnel web DIR".
 package web
 
 import (

@@ -17,9 +17,10 @@
 //
 // Invariants
 //
-//   - The requests of a connection take effect in order, and are answered in order.
+//   - The requests of a connection take effect in order, and get their responses in order.
 //   - A client's batch is validated record by record before it is appended.
 //   - A stored batch is verified each time before it is sent. Outside package log, only the kernel reads mapped bytes.
-//   - A share group's acknowledgement is answered once it is durable. A member changes no setting of its queue.
+//   - The response to a share group's acknowledgement is sent once the acknowledgement is durable. A member of a share
+//     group changes no setting of its queue.
 //   - A malformed request, or a panic in its handler, closes its connection and nothing else.
 package wire

@@ -15,5 +15,5 @@
 // interop_test.go lists the scenarios and the clients. For each pair it creates a topic of two partitions, runs the
 // client, and then checks the log with a separate connection. The topic's name is also the group id and the
 // transactional id. The Go clients share the steps in scenarios_test.go. The other programs are in testdata.
-// share_test.go compares the answers to single requests of share groups, and names those that differ from Kafka's.
+// share_test.go compares the responses to single requests of share groups, and names those that differ from Kafka's.
 package interop
