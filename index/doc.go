@@ -1,5 +1,6 @@
-// Package index holds the indexes of one log segment: two sparse ones, from offset to position and from time to offset,
-// and the list of the aborted transactions that end in it.
+// Package index implements the three indexes of a log segment. The offset index leads from an offset to a position in
+// the file, and the time index from a time to an offset. Both are sparse: only some batches have an entry. The
+// transaction index lists the aborted transactions that end in the segment.
 //
 // It is exported for reading and carries no promise of compatibility.
 //
@@ -8,13 +9,12 @@
 //   - Entries strictly increase: in an offset index by offset and by position, in a time index by timestamp and by
 //     offset.
 //   - An entry's offset is the last offset of a batch. In the offset index its position is where that batch starts; in
-//     the time index its timestamp is the greatest of that batch and greater than all of the segment before.
+//     the time index its timestamp is the greatest of that batch, and greater than any earlier one in the segment.
 //   - The entries of a transaction index strictly increase by their last offset, which is where the abort marker is.
 //     The first offset may lie in an earlier segment.
 //   - One goroutine appends; any number read at the same time, without a lock, and see a prefix of what was appended.
-//   - A sparse index is a hint. An entry is trusted only if the valid batch that it names confirms it (Confirms,
-//     ConfirmsTime); a missing entry costs a longer scan and never a wrong answer, and all can be rebuilt from the
-//     log.
+//   - An entry of a sparse index is trusted only if the valid batch that it names confirms it (Confirms, ConfirmsTime).
+//     A missing entry costs a longer scan, never a wrong result, and the whole index can be rebuilt from the log.
 //
 // # Format
 //
@@ -31,19 +31,20 @@
 //	            | int16=0 | int64       | int64        | int64       | int64              |
 //	            +---------+-------------+--------------+-------------+--------------------+
 //
-// An offset or time index file may end in zeros, the space that Kafka reserves ahead; the first entry of only zeros
-// ends it. Such an entry (the base offset at position or time 0) says no more than that the segment begins there, and
-// is never appended.
+// An offset or time index file may end in zeros, which is space that Kafka reserves ahead. The first entry of only
+// zeros ends the index. A real entry of only zeros would just say that the segment begins at its start, so it is never
+// appended.
 //
 // A sparse index is full at a size that the log chooses, MaxBytes by default, and a full index makes the log roll its
-// segment. The time index keeps one slot back, for the last entry that is written as the segment is sealed.
+// segment. The time index keeps room for the last entry that is written as the segment is sealed.
 //
 // # What is not guaranteed
 //
-// There is no checksum. Loading a sparse index finds entries that do not increase, and nothing else: that an entry is
-// true is found when it is used. One batch proves an offset entry; of a time entry it proves that this timestamp stands
-// at this offset, but not that no greater or equal one stands before.
+// There is no checksum. Loading a sparse index checks only that its entries increase. Each entry is checked against its
+// batch when it is used. That check proves an offset entry. For a time entry it proves that the timestamp is at this
+// offset, but not that all earlier timestamps are lower.
 //
-// A transaction index is not a hint: a reader trusts it, and shows the records of a transaction that is missing in it.
-// Loading finds entries that cannot be true; a caller that cannot trust the file rebuilds it from the log.
+// A reader trusts a transaction index without a check. If an aborted transaction is missing from it, the reader shows
+// that transaction's records. Loading rejects only impossible entries, so a caller that cannot trust the file must
+// rebuild it from the log.
 package index

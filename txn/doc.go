@@ -1,5 +1,6 @@
-// Package txn decides how transactions end: transactional ids with their producer ids and epochs, the one decision of
-// each transaction, and the markers that carry it into the logs.
+// Package txn is the transaction coordinator. It gives each transactional id a producer id and an epoch, and makes the
+// one decision of each transaction: commit or abort. It then writes that decision into each of the transaction's logs,
+// as a batch called a marker.
 //
 // The package is exported for reading. It carries no promise of compatibility: programs use package stream.
 //
@@ -28,20 +29,20 @@
 // T6 and T7 happen with the next transaction, or shortly afterwards in the background. A crash before T4 aborts the
 // transaction. After a crash between T4 and T7 the markers are written again.
 //
-// A local producer's transaction ends with the process, so nothing about it is stored before T4. If it is still open
-// when its log is reopened, no decision can come and it is aborted (AbortOrphan). A remote producer may outlive the
-// process, so its partitions and offsets are synced to the store before the call that adds them returns. Its
-// open transaction goes on after a restart, even after a crash, if every acknowledged record was durable. Otherwise,
-// and after a restore, Recover aborts it (restart.go).
+// A local producer runs in this process, and its transaction ends with the process. So nothing about the transaction is
+// stored before T4. If the next process finds it open in a log, no decision can come, and AbortOrphan aborts it. A
+// remote producer is a Kafka client and may outlive the process, so its partitions and offsets are synced to the store
+// before the call that adds them returns. Its open transaction goes on after a restart, even after a crash, if every
+// acknowledged record was durable. Otherwise, and after a restore, Recover aborts it (restart.go).
 //
 // Every commit and abort bumps the producer's epoch (KIP-890). The markers carry the new epoch, so a late append or End
 // of that transaction is refused. Remote clients of older protocols keep their epoch, and get Kafka's weaker guarantee.
 //
 // # Invariants
 //
-//   - Data is durable before the decision, the decision before any marker: no marker without a decision.
+//   - The records are durable no later than the decision, and the decision is durable before any marker is written.
 //   - A decision is never changed, and reaches every partition that still exists.
-//   - Group offsets become visible only with a commit. No consumer starts from an offset that an undecided transaction
-//     includes (Pending).
+//   - Group offsets become visible only with a commit. No consumer starts in a partition while an undecided transaction
+//     includes its group's offset there (Pending).
 //   - Each pair of producer id and epoch is issued once. An instance with an older epoch can change nothing.
 package txn
