@@ -10,8 +10,8 @@
 //   - The records that an Iter yields have strictly increasing offsets between BaseOffset and LastOffset.
 //   - Base offset and leader epoch lie outside the checksum: SetOffset changes them in place and the batch stays valid.
 //   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
-//   - What Filter makes of a batch has the records that were kept, at their offsets and with their timestamps, and
-//     takes the same offsets as before; Filler takes the place of batches that are gone. Both pass Check.
+//   - A filtered batch covers the same offsets as before, and its remaining records keep their offsets and timestamps.
+//     Filler makes an empty batch that covers the offsets of removed batches. Both kinds pass Check.
 //   - A Series holds the records that Spans would find. An excerpt holds only bytes that are as they were when their
 //     batch passed Check.
 //   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
@@ -66,7 +66,8 @@
 // A valid checksum finds accidents, not forgery. Check parses no record; Iter does, as it goes. The record's own
 // attributes byte, a base sequence without a producer id, and the length of a varint (an overlong one is read) are
 // ignored, as Kafka ignores them. The checksum is that of the bytes as they are stored: what Decompress gives does not
-// pass Check. Damage that a codec does not notice (none of them needs a checksum) is found by Iter, or not at all.
+// pass Check. No codec requires a checksum of its own, so damage that a codec misses is found by Iter, or not at all.
 //
-// Compressed bytes are those of Kafka's Java client in form, not one by one: encoders differ, and so do their levels.
+// Compressed batches have the same format as those of Kafka's Java client, but not the same bytes, because encoders and
+// their levels differ.
 package batch

@@ -1,13 +1,13 @@
-// Package client holds the rules that both implementations of stream.Client follow: the engine's, in package stream,
-// and the Kafka cluster's, in stream/cluster. Each of them is a driver that moves records. What a user can observe
-// beside that, such as when something is retried, how long it waits and how it stops, is decided here.
+// Package client contains the rules that both implementations of stream.Client follow: the engine's, in package stream,
+// and the Kafka cluster's, in stream/cluster. Each of them is a driver that moves records. This package decides the
+// rest of what a user can observe, such as when a call is retried, how long it waits and how it stops.
 //
 //	defaults.go       defaults and limits of the configs
 //	backoff.go        delays before a retry
 //	process.go        the loop of Process, over a ProcessDriver
 //	outcome.go        what has become of a transaction
 //	queue_run.go      Queue.Run over a QueueDriver: workers, and the steps of a stop
-//	queue_handler.go  one call of a handler: interceptors, panics, and the answer
+//	queue_handler.go  one call of a handler: interceptors, panics, and the acknowledgement
 //	queue_life.go     how Queue.Close stops the calls of Run
 //	callbacks.go      interceptors and callbacks that panic
 //	partition.go      the warning of an ignored Record.Partition
@@ -18,10 +18,10 @@
 // # Invariants
 //
 //   - Each call of the function of Process is followed by one report of its outcome, also after a panic.
-//   - Each lease that a worker acquires gets one answer, however its handler ends.
+//   - Each lease that a worker acquires gets one acknowledgement, however its handler ends.
 //   - A handler that panics or calls runtime.Goexit does not cost Run a worker.
-//   - Beside the end of its driver's work, Run waits no longer than DrainTimeout and 100 ms for handlers.
-//   - The loops allocate nothing for a record or a job that succeeds, and have no lock on its path. A driver may.
+//   - When Run stops, it waits for handlers for at most DrainTimeout plus 100 ms. It also waits for its driver to finish.
+//   - The loops allocate nothing for a record or a job that succeeds, and take no lock for it. A driver may do both.
 //
 // A feature of a queue's handler belongs here if both backends can have it. A new way for a handler to end is a Verdict,
 // which queue_handler.go derives and each driver translates.

@@ -1,4 +1,3 @@
-// Package client holds rules that the engine's client and the cluster's follow alike.
 package client
 
 import (

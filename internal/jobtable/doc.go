@@ -1,20 +1,21 @@
-// Package jobtable holds the unfinished jobs of a queue. A Table is the jobs of one partition by offset, with an index for
-// each order in which the queue needs them. Its memory does not follow their number. The package knows no rule about
-// jobs: it stores what package queue decides.
+// Package jobtable stores the unfinished jobs of a queue. A Table is the jobs of one partition by offset, with an index
+// for each order in which the queue needs them. Its memory does not grow with the number of jobs. The package knows no
+// rule about jobs: it stores what package queue decides.
 //
-// Three kinds of compression are private to it:
+// It saves space and writes in three ways, which its callers do not see:
 //
 //   - A span is neighbouring jobs with the same status. It costs as much as one job. Append forms spans, and Put splits
 //     them.
 //   - A young job has changed since the last checkpoint, and is only in memory. A commit stores one key for each topic, a
 //     delta, which lists the changes. Most jobs are finished before they get a key of their own.
-//   - A checkpoint turns what is young into keys, and deletes the deltas. Memory then keeps the head of each index.
+//   - A checkpoint writes a key for each young job, and deletes the deltas. Only the first entries of each index then
+//     stay in memory.
 //
 // Invariants
 //
 //   - Spans do not overlap, and lie below Table.Next. An offset below Next without a job is finished.
 //   - Indexes, counts, key queues and ids follow from the jobs. Only Put changes them, so loading can replay the deltas.
-//   - A change holds at once. It stays in memory until a commit of it has succeeded, so a failed store loses none.
+//   - A change takes effect at once. It stays in memory until a commit of it has succeeded, so a failed store loses none.
 //   - Put reads before it changes anything. It needs no read to end the attempt of a job.
 //   - Every commit has all changes so far. After a failed one, the next is a checkpoint.
 //

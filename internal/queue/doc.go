@@ -22,34 +22,34 @@
 //   - transition.go has every change of state. apply.go stores the result in the partition's table (package jobtable).
 //   - maintenance.go ends the waits for a time, and keys.go those for a slot.
 //   - next.go chooses the job to start, and lease.go starts it and takes its acknowledgement.
-//   - dispatch.go does all that in rounds, and commit.go stores each round with one sync.
+//   - dispatch.go does all that in rounds, and commit.go stores each round's changes with one sync.
 //
 // Stats (stats.go) and Scan (scan.go) read the jobs.
 //
 // Invariants, of which invariants.go checks those that the state shows:
 //
-//   - Results follow from the order of events, never from how far the queue has read. A budget may delay a decision, and
-//     never changes it (budget.go, arrivals.go, catchup.go).
+//   - Results follow from the order of events, never from how far the queue has read. The limits on the work of one
+//     round may delay a decision, but never change it (budget.go, arrivals.go, catchup.go).
 //   - Only records that are durable or staged in the journal have a state. Staged ones become durable with the batch that
-//     has their state. So no stored state leads its log, and a partition that is reopened without its end invalidates none.
+//     has their state. So the store never has the state of a record that its log can lose.
 //   - No job starts at or above the last stable offset.
 //   - A lease reaches its caller after its attempt is durable. A job is in work exactly while it has a lease.
-//   - Changes hold at once and the store follows, one atomic batch at a time. What a failed batch held is part of the
-//     next one. Each step reads before it changes anything, and an acknowledgement needs no read.
-//   - A table that has lost keys is dropped. So a lost key repeats work and loses none.
-//   - Memory follows the leases, not the backlog, and an idle queue has no caches. Each holder of the lock does a bounded
-//     amount of work.
+//   - Changes take effect in memory at once, and the store follows, one atomic batch at a time. The changes of a failed
+//     batch are part of the next one. Each step reads before it changes anything, and an acknowledgement needs no read.
+//   - A table that has lost keys to damage is dropped, and the queue reads its records again. So jobs may run again,
+//     but none is lost.
+//   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
+//     lock does a bounded amount of work.
 //   - A key has held jobs only while all its slots are taken.
 //   - At most one open job has a given id, and the id leads to it.
 //   - A crash, or the silence of a remote member, makes a job dead only if the job had been delivered alone.
-//   - Leases and delays follow the monotonic clock. The wall clock carries a delay over a restart, and cannot make
-//     what is left of it longer than the whole. Due times, and how long ids and dead jobs are kept, follow the wall
-//     clock.
+//   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
+//     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
 //
 // Goroutines: a queue has a dispatcher while it has members or work (dispatch.go), a copier while dead jobs lack their
 // copies (copier.go), and one for each log sync that it waits for. An idle queue without waiting jobs has no timer.
 //
-// Locks: Coordinator.admin, then Queue.mu, then whatever Host and Log take. Queue.mu is released for the syncs of
-// rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves, so the broker
-// can notify under any lock.
+// Locks: Coordinator.admin, then Queue.mu, then whatever Host and Log take. Queue.mu is unlocked for the syncs of
+// rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves, so the
+// broker can notify under any lock.
 package queue

@@ -3,7 +3,8 @@
 //
 // Invariants
 //
-//   - A Queue runs its functions one at a time and in order, whatever an earlier one did, once that one has ended.
+//   - A Queue runs its functions one at a time and in order. One that panics or calls runtime.Goexit does not stop the
+//     later ones.
 //   - No wait for application code outlasts its context by more than twice Patience.
 //   - A Queue without work has no goroutine and no timer.
 //

@@ -7,12 +7,12 @@
 //
 // # Invariants
 //
-//   - Space comes before stores. A byte is stored through a mapping only where Reserve has allocated its block, so a
+//   - A byte is written through a mapping only where Reserve has allocated its block, so a
 //     full disk is an error of Reserve or of WriteAt and never a signal. What cannot be reserved is written by pwrite.
 //   - A failed Reserve leaves the file as it was: fallocate keeps partial allocations, so the old size is restored.
 //   - Only the writer's own mapping is writable. Every slice that Window returns comes from a read-only mapping, from a
 //     chunk on the heap, or from the caller's buffer.
-//   - Touching mapped bytes under Arm and Catch ends in a *FaultError at worst. No other panic is swallowed.
+//   - Under Arm and Catch, a memory fault in mapped bytes becomes a *FaultError. No other panic is swallowed.
 //   - Sync is fdatasync (F_FULLFSYNC on darwin), never msync, and is never retried. An interrupted call is no failure.
 //   - Mapping is an optimisation: when a budget, the kernel or the file system does not allow it, the same calls use
 //     pread and pwrite. Mappings grow with their file, and on Linux pin no memory after mlockall(MCL_FUTURE).
@@ -23,19 +23,19 @@
 //
 // # After a crash
 //
-// Of a process (kill -9): everything that WriteAt, Reserve, Truncate, Create, Rename and Remove did is there; locks
-// are gone. Of the machine:
+// If the process dies, everything that WriteAt, Reserve, Truncate, Create, Rename and Remove did is kept, and its locks
+// are gone. If the machine loses power:
 //
-//  1. bytes and size of a file as of its last successful Sync are there,
-//  2. what was written after it survives by sectors of 512 bytes, in any subset, old or new size,
-//  3. of each directory the operations up to its last SyncDir have happened, and of those after it a prefix; a rename
-//     is one operation, also between two directories.
+//  1. A file keeps the bytes and the size of its last successful Sync.
+//  2. Of later writes, any subset of the 512-byte sectors survives, and the file has its old or its new size.
+//  3. A directory keeps the operations up to its last SyncDir, and a prefix of the later ones. A rename is one
+//     operation, also between two directories.
 //
-// Sim gives no more than this and draws the rest from a seed.
+// Sim guarantees no more than this, and decides the rest at random, from a seed.
 //
 // # Windows
 //
-// Nothing is mapped, and SyncDir does nothing. Depending on the version and the file system, these rules hold for open
+// Nothing is mapped, and SyncDir does nothing. Depending on the version and the file system, these rules apply to open
 // files. Sim.UseWindowsRules applies them all.
 //
 //  1. Rename cannot replace an open file, nor move a directory with an open file under it.
@@ -51,5 +51,5 @@
 //   - Where the file system cannot reserve (no fallocate), Reserve only sets the size; ENOSPC then comes from WriteAt.
 //   - Using a file, or a window of it, after Close is a bug of the caller. Built with -tags invariants, a late touch of
 //     mapped memory faults with a stack instead of reading whatever was mapped there next, as long as the range is
-//     among the last 256 that were released.
+//     among the last 256 that were unmapped.
 package vfs

@@ -41,8 +41,8 @@
 //   - A timer that is armed once either fires once or is cancelled by one Cancel that returns true, never both.
 //   - It fires at the first tick at which its duration has passed: not earlier, and, the machine permitting, less than
 //     one tick later.
-//   - No bucket in the queue begins at or before the wheel's current tick, the one that is moving down excepted. Hence
-//     the 20 buckets of a ring never mean two times at once.
+//   - Every bucket in the queue begins after the wheel's current tick, except the bucket that is moving down. So no
+//     bucket of a ring stands for two times at once.
 //   - While timers are ready and no worker is free to take the next one, a worker is being started. So a callback that
 //     is slow or blocks for ever delays no other, and quick callbacks share a few workers.
 //   - No lock is held while a callback runs. A panic in a callback ends that callback and nothing else.

@@ -9,15 +9,16 @@
 // acknowledged. A mismatch is a *Failure that names the seed and the invariant. Tests run a short form; flags make them
 // long.
 //
-//   - Campaign (campaign.go) runs LogWorkload, EngineWorkload or TxnWorkload on a simulated disk. It takes images
-//     (image.go) and recovers from each (*_recovery.go). The workloads with an engine share driver.go.
+//   - Campaign (campaign.go) runs LogWorkload, EngineWorkload or TxnWorkload on a simulated disk. It takes images,
+//     which are copies of the disk as a crash would leave it (image.go), and recovers from each (*_recovery.go). The
+//     workloads with an engine share driver.go.
 //   - Loop (loop.go) kills a child process (child.go) or cuts its power. The child runs KillWorkload, PowerCutWorkload
 //     or BankWorkload.
 //   - The queue's tests (queue_*_test.go) use both. Their campaign runs in virtual time, continues on each image, and
 //     reports the history of the record that failed in place of an image.
 //   - The journal's tests (journal_*_test.go) run a Campaign of concurrent callers in virtual time, on a disk that may
-//     fail. They count the images in which only the journal has what was acknowledged, and go on until there are some.
-//     In all campaigns and loops, odd seeds and rounds get journal files of 8 KiB, which take turns often.
+//     fail. They count the images in which only the journal has what was acknowledged, and go on until they have found
+//     some. In all campaigns and loops, odd seeds and rounds get journal files of 8 KiB, which take turns often.
 //   - MutationCampaign and HintCampaign (mutate*.go) damage the directory of an engine or a log.
 //   - Separate tests interrupt recovery, inject faults, clean under readers, run concurrent histories across crashes,
 //     and compare disk operations with golden traces. The soak test combines all features.
@@ -64,14 +65,14 @@
 //	F12 few mappings                                                     budget
 //	F13 a limit on the size of files is a full disk                      environment
 //	F15 directories of earlier versions open                             directories
-//	G   a queue loses no record, and keeps leases, attempts and answers  queue
+//	G   a queue loses no record, and keeps leases, attempts and acks     queue
 //	J1  acknowledged through the journal: survives a power cut           journal, engine, txn, queue, power, bank
 //	J2  no commit is durable before its records                          journal, txn, queue
 //	J3  the journal is freed only where its files are synced             journal
 //	J4  write-back can be repeated, and brings nothing back              journal
 //	J5  a failed journal fails no call                                   journal, environment
 //	J6  a failed segment or store loses nothing that was journalled      journal, faults
-//	J7  damage to the journal is reported, and other rounds are kept     journal
+//	J7  damage to the journal is reported, and the rest is kept          journal
 //	J8  read-only engines, tools and backups see the journal             journal, directories
 //	J9  a closed directory and a backup have format 1                    journal
 //

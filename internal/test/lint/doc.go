@@ -2,7 +2,7 @@
 // or one of the rules below are broken. Nothing imports it.
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
-// the packages of each, are listed in rules_test.go; a package that is not placed there is an error. Test files may
+// the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
 // import stream/streamtest, stream/cluster, stream/cron, internal/test/crash and internal/test/realkafka from any layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other

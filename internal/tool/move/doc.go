@@ -6,16 +6,17 @@
 // the records after it are. These rules make a move exact instead:
 //
 //   - A chunk of source records is one batch on the target, so it is written whole or not at all.
-//   - The journal, a topic on the target, describes each chunk before it is sent. A partition has one chunk in flight.
+//   - The move's journal, a topic on the target, describes each chunk before it is sent. A partition has one chunk in
+//     flight.
 //   - A run fences earlier runs in the journal before it reads it. So only a partition's last chunk can be in doubt.
 //   - A chunk that has not arrived may still do so. Its replacement gets the same producer id, epoch and sequence, so
-//     the broker accepts only one of these rivals. Reading the partition shows which.
+//     the broker accepts only one of the two, which are called rivals. Reading the partition shows which.
 //   - A batch that may have arrived is never sent again: Kafka forgets the producer of old records within minutes.
-//   - The switch fences the partitions that have had rivals. That marker follows all records.
+//   - The switch fences the partitions that have had rivals. This writes a marker, but only after all records.
 //   - Every offset of a target partition is read back once. A record that the journal does not describe is an error.
 //   - Until the switch, the target's topics have neither retention nor compaction. Before it copies, each pass has
 //     the cluster validate the change to their final settings.
-//   - The first error ends an attempt. All recovery is that of the next one, which begins with the journal.
+//   - The first error ends an attempt. The next attempt does all recovery, starting from the journal.
 //
 // The journal also maps source offsets to target offsets, so the source's records are not needed for that.
 package move

@@ -1,10 +1,11 @@
 // Package pages renders a directory for the browser, from the operations of package ops. stream/web serves it in a
 // program, and the runnel command for a directory.
 //
-// A screen is chosen by the query alone, such as "?topic=orders", and all links are such queries. So the pages work under
-// any prefix and behind any proxy without being told, and for names that no path could hold.
+// A screen is chosen by the query alone, such as "?topic=orders", and each link is only a query. So the pages work
+// under any prefix and behind any proxy without configuration, and for names that are not valid in a path.
 //
-// Nothing runs between requests. A page that is open asks again, and its answers say how long it has to wait.
+// Nothing runs between requests. An open page refreshes itself, and each response says how long it has to wait before
+// the next refresh.
 package pages
 
 import (
