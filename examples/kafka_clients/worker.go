@@ -29,7 +29,7 @@ func Work(ctx context.Context, send func(mail []byte) error, opts ...kgo.Opt) er
 				job.Ack(kgo.AckAccept)
 			}
 		}
-		_ = client.FlushAcks(ctx) // it fails only when ctx ends, and Close then sends the answer
+		_ = client.FlushAcks(ctx) // it fails only when ctx ends, and Close then sends the acknowledgement
 	}
 	return ctx.Err()
 }
