@@ -94,7 +94,7 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	}
 	s.written.Store(pos + int64(len(b)))
 	l.o.Counts.appended(b.Count(), len(b))
-	l.digest.add(b, kafka.NoTimestamp)
+	l.sketch.add(b, kafka.NoTimestamp)
 	last := b.LastOffset()
 	l.end.Store(last + 1)
 	if t.ended {

@@ -78,7 +78,7 @@ type Options struct {
 	RecoveryPoint int64              // last known durable end
 	Epoch         int32              // leader epoch of new batches
 	Skips         []Range            // ranges in which readers skip damage
-	Digest        []byte             // what Log.Digest has returned last; may be nil
+	Sketch        []byte             // what Log.Sketch has returned last; may be nil
 	ReadOnly      bool               // nothing is written; see Refresh
 	// TrustedEnd, if set, is the highest possible log end: recovery cuts the rest, valid or not. It comes from
 	// Log.TrustedEnd of the log that failed in this process.
@@ -222,7 +222,7 @@ type Log struct {
 	staging   staging
 	forgotten forgottenProducers
 	resolved  resolvedTxns
-	digest    digest
+	sketch    sketch
 }
 
 type failure struct{ err error }

@@ -97,7 +97,7 @@ func (l *Log) loadReadOnly(c contents) error {
 	storeMax(&l.end, end)
 	storeMax(&l.durable, end)
 	storeMax(&l.synced, end)
-	l.alignDigest()
+	l.alignSketch()
 	old.each(func(s *segment) {
 		if !r.has(s) {
 			if s.sealedSize.Load() < 0 {

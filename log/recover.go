@@ -31,8 +31,8 @@ func Open(o Options) (*Log, error) {
 	if o.Files != nil {
 		l.o.FS = retryWhenOutOfFiles{o.FS, o.Files}
 	}
-	l.digest.decode(o.Digest)
-	l.o.Digest = nil
+	l.sketch.decode(o.Sketch)
+	l.o.Sketch = nil
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
 	l.firstUnstable.Store(noneOpen)
@@ -81,7 +81,7 @@ func Open(o Options) (*Log, error) {
 		l.Abandon()
 		return nil, fmt.Errorf("open %s: %w", o.TopicPartition, err)
 	}
-	l.alignDigest()
+	l.alignSketch()
 	return l, nil
 }
 

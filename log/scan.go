@@ -104,7 +104,7 @@ func (sc *scanner) scanSynced() (err error) {
 // accept indexes the next batch, which is valid, and advances past it.
 func (sc *scanner) accept(b batch.Batch) {
 	sc.l.o.pace(len(b))
-	sc.l.digest.add(b, sc.s.maxTime.Timestamp)
+	sc.l.sketch.add(b, sc.s.maxTime.Timestamp)
 	sc.s.indexBatch(b, sc.pos, sc.l.settings.Load().IndexInterval)
 	sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1
 }

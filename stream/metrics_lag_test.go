@@ -137,14 +137,14 @@ func TestLagTimeSurvivesACrash(t *testing.T) {
 	})
 }
 
-// Without a digest, as in a directory of an older release, offsets count as records of the time of the last write.
-func TestLagWithoutADigest(t *testing.T) {
+// Without a sketch, as in a directory of an older release, offsets count as records of the time of the last write.
+func TestLagWithoutASketch(t *testing.T) {
 	withQueueRig(t, 5, func(t *testing.T, r *queueRig) {
 		r.commit("g", jobs0, 2)
 		id := kit.Must(r.eng.Broker().Topic("jobs"))(t).ID()
 		r.ok(r.eng.Close())
 		store := kit.Must(meta.Open(meta.Options{FS: r.sim, Dir: "/data/meta"}))(t)
-		r.ok(errors.Join(store.SetDigest(meta.PartitionID{Topic: id}, nil), store.Sync(), store.Close()))
+		r.ok(errors.Join(store.SetSketch(meta.PartitionID{Topic: id}, nil), store.Sync(), store.Close()))
 		scrape := r.watch(r.sim)
 		time.Sleep(time.Hour)
 		kit.Eq(t, "lag", lagText(scrape().Groups["g"].LagMetrics), "3 1h0m0s")

@@ -107,7 +107,7 @@ func (c *cleaner) reportCompaction(f *LogHandle, done log.Compacted) {
 		return
 	}
 	c.b.queues.LogChanged(f.p.tp, f.EndOffset())
-	c.recountDigest(f)
+	c.recountSketch(f)
 	c.b.o.Logger.Info("partition compacted", "partition", f.p.tp, "from", done.From, "to", done.To, "before", done.Read,
 		"after", done.Written, "records", done.Records, "kept", done.Kept)
 	if c.b.o.Events.Compacted != nil {

@@ -42,7 +42,7 @@ type Partition struct {
 	}
 	clean  cleanerState
 	sweep  sweepState
-	digest digestState
+	sketch sketchState
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
 	// hasJobs is set by NoteJobs.
@@ -147,7 +147,7 @@ func (p *Partition) installLog(f *LogHandle) {
 	p.resolveOpenTxns(f)
 	p.mu.epochStarts = f.epochStarts
 	p.handle.Store(f)
-	p.digest.resting.Store(nil)
+	p.sketch.unloaded.Store(nil)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
 		f.l.Configure(cfg.Settings)
@@ -215,7 +215,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Swept:          st.Swept,
 		TxnIndexes:     txns,
 		Skips:          skips,
-		Digest:         p.loadDigest(),
+		Sketch:         p.loadSketch(),
 		Dirty:          st.Dirty,
 		CacheIntact:    st.Dirty && p.cacheIntact(),
 		RecoveryPoint:  st.RecoveryPoint,
@@ -302,7 +302,7 @@ func (c checkpoints) MarkDirty(epoch int32, start int64) error {
 }
 
 func (c checkpoints) SetRecoveryPoint(offset int64, sync bool) error {
-	c.p.storeDigestIfDue()
+	c.p.storeSketchIfDue()
 	return asDefiniteFailure(c.p.b.meta.SetRecoveryPoint(c.p.id, offset, sync))
 }
 
@@ -400,7 +400,7 @@ func (p *Partition) close() (end int64, dirty bool, err error) {
 	p.watchers.wake()
 	if err == nil {
 		p.releaseUnwritten()
-		p.storeDigest(f)
+		p.storeSketch(f)
 		err = p.saveNamed(states)
 	}
 	return end, p.appended.Load(), err

@@ -150,7 +150,7 @@ func (c *cleaner) sweepLog(
 	p.sweep.rest(readers, done.Segments > 0)
 	c.reportDamage(f, "segment is damaged, and keeps its finished records", done.Damaged)
 	if done.Segments > 0 {
-		c.recountDigest(f)
+		c.recountSketch(f)
 		c.b.o.Logger.Info("finished records removed", "partition", p.tp, "segments", done.Segments, "bytes", done.Freed,
 			"written", done.Written, "start", f.l.StartOffset())
 	}

@@ -15,7 +15,7 @@ type PartitionID struct {
 
 const (
 	kindCleaned  = 'c'
-	kindDigest   = 'd'
+	kindSketch   = 'd'
 	kindEpoch    = 'e'
 	kindLoss     = 'l'
 	kindName     = 'n'
@@ -319,16 +319,16 @@ func (s *Store) CacheID(p PartitionID) (id string, err error) {
 	return id, err
 }
 
-// SetDigest records the digest of p's log (log.Log.Digest). Not synced: it only serves metrics.
-func (s *Store) SetDigest(p PartitionID, digest []byte) error {
-	return s.set(p.key(kindDigest, ""), digest, false)
+// SetSketch records the sketch of p's log (log.Log.Sketch). Not synced: it only serves metrics.
+func (s *Store) SetSketch(p PartitionID, sketch []byte) error {
+	return s.set(p.key(kindSketch, ""), sketch, false)
 }
 
-// Digest returns what SetDigest has recorded, nil if nothing. The caller owns it.
-func (s *Store) Digest(p PartitionID) (digest []byte, err error) {
-	_, err = s.get(p.key(kindDigest, ""), func(v []byte) error {
-		digest = bytes.Clone(v)
+// Sketch returns what SetSketch has recorded, nil if nothing. The caller owns it.
+func (s *Store) Sketch(p PartitionID) (sketch []byte, err error) {
+	_, err = s.get(p.key(kindSketch, ""), func(v []byte) error {
+		sketch = bytes.Clone(v)
 		return nil
 	})
-	return digest, err
+	return sketch, err
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A digest estimates what Log.Backlog reads from the files: how many records follow an offset, and how old the first is.
-// It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the spans. When there
-// are too many, the two neighbours are merged that lose the least precision for their age.
+// A sketch of the offsets estimates what Log.Backlog reads from the files: how many records follow an offset, and how old
+// the first is. It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the
+// spans. When there are too many, the two neighbours are merged that lose the least precision for their age.
 //
 // It is only a hint. Nothing but metrics depends on it, and one that is missing, stale or damaged costs precision.
-type digest struct {
+type sketch struct {
 	mu    sync.Mutex // no other lock is taken under it
 	spans []span     // by offset
 	end   int64      // the offset after the last batch that it knows
@@ -48,7 +48,7 @@ const (
 
 // add notes a batch. One that it knows already changes nothing. Unknown offsets before it get the time earlier, or
 // else the batch's.
-func (d *digest) add(b batch.Batch, earlier int64) {
+func (d *sketch) add(b batch.Batch, earlier int64) {
 	// b may be mapped, and a fault must not happen under the lock.
 	next := span{
 		from: b.BaseOffset(), to: b.LastOffset() + 1, records: int64(b.Count()), time: b.BaseTimestamp(), producer: noTxn,
@@ -86,7 +86,7 @@ func (d *digest) add(b batch.Batch, earlier int64) {
 }
 
 // push adds offsets after all others. mu is held.
-func (d *digest) push(next span) {
+func (d *sketch) push(next span) {
 	if n := len(d.spans); n > 0 {
 		last := &d.spans[n-1]
 		if last.to == next.from && last.producer == next.producer && distance(last.time, next.time) < spanMillis {
@@ -106,7 +106,7 @@ func distance(a, b int64) float64 { return math.Abs(float64(a) - float64(b)) }
 
 // mergeTwo frees a span. The records of the second of the two then look as old as the first's. A span that is asked
 // for again and again is where a reader is stuck, so it is the last to lose its time. mu is held.
-func (d *digest) mergeTwo(now int64) {
+func (d *sketch) mergeTwo(now int64) {
 	best, least := 1, math.Inf(1)
 	for i := 1; i < len(d.spans)-recentSpans; i++ {
 		s, until := &d.spans[i], d.spans[i+1].time
@@ -125,7 +125,7 @@ func (d *digest) mergeTwo(now int64) {
 }
 
 // endTxn follows a producer's marker. mu is held.
-func (d *digest) endTxn(producer int64, aborted bool) {
+func (d *sketch) endTxn(producer int64, aborted bool) {
 	if aborted && producer != noTxn {
 		d.spans = slices.DeleteFunc(d.spans, func(s span) bool { return s.producer == producer })
 		return
@@ -137,9 +137,9 @@ func (d *digest) endTxn(producer int64, aborted bool) {
 	}
 }
 
-// moveEnd makes the digest agree with a log that ends elsewhere. Each offset that it does not know counts as a record
-// of that time. mu is held, unless the digest is not shared yet.
-func (d *digest) moveEnd(end, time int64) {
+// moveEnd makes the sketch agree with a log that ends elsewhere. Each offset that it does not know counts as a record
+// of that time. mu is held, unless the sketch is not shared yet.
+func (d *sketch) moveEnd(end, time int64) {
 	if end == d.end {
 		return
 	}
@@ -159,7 +159,7 @@ func (d *digest) moveEnd(end, time int64) {
 }
 
 // correct gives a span the records that are left of it. The span may have grown since it was old, or be gone.
-func (d *digest) correct(old span, records, oldest int64) {
+func (d *sketch) correct(old span, records, oldest int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i := slices.IndexFunc(d.spans, func(s span) bool { return s.from == old.from })
@@ -177,7 +177,7 @@ func (d *digest) correct(old span, records, oldest int64) {
 }
 
 // estimate returns at least the number of records in [from, to), and the time of the span with the first of them.
-func (d *digest) estimate(from, to int64) (records, oldest int64) {
+func (d *sketch) estimate(from, to int64) (records, oldest int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var first *span
@@ -199,7 +199,7 @@ func (d *digest) estimate(from, to int64) (records, oldest int64) {
 //
 //	bytes of the log, end, then for each span:
 //	from - the last span's to, to - from, records, time - the last span's time, producer
-func (d *digest) encode(start, bytes int64) []byte {
+func (d *sketch) encode(start, bytes int64) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	stored := binary.AppendVarint(binary.AppendVarint(nil, bytes), d.end)
@@ -216,8 +216,8 @@ func (d *digest) encode(start, bytes int64) []byte {
 	return stored
 }
 
-// decode fills an empty digest, and returns the bytes of the log. Without ok, the digest is still empty.
-func (d *digest) decode(stored []byte) (bytes int64, ok bool) {
+// decode fills an empty sketch, and returns the bytes of the log. Without ok, the sketch is still empty.
+func (d *sketch) decode(stored []byte) (bytes int64, ok bool) {
 	ok = true
 	next := func() int64 {
 		n, size := binary.Varint(stored)
@@ -249,8 +249,8 @@ func (d *digest) decode(stored []byte) (bytes int64, ok bool) {
 	return bytes, true
 }
 
-// alignDigest follows recovery and Refresh, which move the log end without reading every batch.
-func (l *Log) alignDigest() {
+// alignSketch follows recovery and Refresh, which move the log end without reading every batch.
+func (l *Log) alignSketch() {
 	newest := int64(kafka.NoTimestamp)
 	if s := l.segments.Load().active; s != nil {
 		newest = s.maxTime.Timestamp
@@ -258,17 +258,17 @@ func (l *Log) alignDigest() {
 	if newest < 0 && l.o.Now != nil {
 		newest = l.o.Now()
 	}
-	l.digest.mu.Lock()
-	defer l.digest.mu.Unlock()
-	l.digest.moveEnd(l.end.Load(), newest)
+	l.sketch.mu.Lock()
+	defer l.sketch.mu.Unlock()
+	l.sketch.moveEnd(l.end.Load(), newest)
 }
 
-// RecountDigest corrects the digest after a compaction or a sweep. It reads what Backlog does for the part of the log
+// RecountSketch corrects the sketch after a compaction or a sweep. It reads what Backlog does for the part of the log
 // that those have passed. A span that cannot be read stays as it is.
-func (l *Log) RecountDigest(ctx context.Context) {
-	l.digest.mu.Lock()
-	spans := slices.Clone(l.digest.spans)
-	l.digest.mu.Unlock()
+func (l *Log) RecountSketch(ctx context.Context) {
+	l.sketch.mu.Lock()
+	spans := slices.Clone(l.sketch.spans)
+	l.sketch.mu.Unlock()
 	for _, s := range spans {
 		from := max(s.from, l.StartOffset())
 		mayHaveHoles := from < min(s.to, max(l.cleaned.Load(), l.swept.Load()))
@@ -276,37 +276,37 @@ func (l *Log) RecountDigest(ctx context.Context) {
 			continue
 		}
 		if records, oldest, err := l.Backlog(from, s.to, true); err == nil {
-			l.digest.correct(s, records, oldest)
+			l.sketch.correct(s, records, oldest)
 		}
 	}
 }
 
-// Digest returns the value for Options.Digest and NewResting, which the caller owns. It may be called after Close.
-func (l *Log) Digest() []byte { return l.digest.encode(l.StartOffset(), l.BatchBytes()) }
+// Sketch returns the value for Options.Sketch and NewUnloaded, which the caller owns. It may be called after Close.
+func (l *Log) Sketch() []byte { return l.sketch.encode(l.StartOffset(), l.BatchBytes()) }
 
 // EstimateBacklog is Backlog from memory, for the part of [from, to) that the log has.
 //
 // The count is never too low, and is 0 after the last record. It leaves out markers and aborted records, unless they lie
 // in a span that was merged. It includes what compaction and sweeps have removed from the span that from lies in.
 // The time is that of a record at or before the first one.
-// Only where the digest was missing is it that of a later one.
+// Only where the sketch was missing is it that of a later one.
 func (l *Log) EstimateBacklog(from, to int64) (records, oldest int64) {
-	return l.digest.estimate(max(from, l.StartOffset()), min(to, l.EndOffset()))
+	return l.sketch.estimate(max(from, l.StartOffset()), min(to, l.EndOffset()))
 }
 
-// Resting is what is known of a log that is not open. Its methods are those of Log.
-type Resting struct {
+// Unloaded is what is known of a log that is not open. Its methods are those of Log.
+type Unloaded struct {
 	start, bytes int64
-	digest       digest
+	sketch       sketch
 }
 
-// NewResting describes the log in dir, which has the offsets [start, end). It opens no file, and lists dir only if the
-// stored digest is missing or does not end there.
-func NewResting(fsys vfs.FS, dir string, stored []byte, start, end int64) (*Resting, error) {
-	r := &Resting{start: start}
-	if bytes, ok := r.digest.decode(stored); ok && r.digest.end == end {
-		r.bytes = bytes
-		return r, nil
+// NewUnloaded describes the log in dir, which has the offsets [start, end). It opens no file, and lists dir only if the
+// stored sketch is missing or does not end there.
+func NewUnloaded(fsys vfs.FS, dir string, stored []byte, start, end int64) (*Unloaded, error) {
+	u := &Unloaded{start: start}
+	if bytes, ok := u.sketch.decode(stored); ok && u.sketch.end == end {
+		u.bytes = bytes
+		return u, nil
 	}
 
 	infos, err := fsys.List(dir)
@@ -316,21 +316,21 @@ func NewResting(fsys vfs.FS, dir string, stored []byte, start, end int64) (*Rest
 	written := int64(kafka.NoTimestamp)
 	for _, info := range infos {
 		if _, suffix, ok := parseName(info.Name); ok && suffix == suffixLog {
-			r.bytes += info.Size
+			u.bytes += info.Size
 			written = max(written, info.ModTime.UnixMilli())
 		}
 	}
-	r.digest.moveEnd(end, written)
-	return r, nil
+	u.sketch.moveEnd(end, written)
+	return u, nil
 }
 
 // EstimateBacklog is Log.EstimateBacklog.
-func (r *Resting) EstimateBacklog(from, to int64) (records, oldest int64) {
-	return r.digest.estimate(max(from, r.start), to)
+func (u *Unloaded) EstimateBacklog(from, to int64) (records, oldest int64) {
+	return u.sketch.estimate(max(from, u.start), to)
 }
 
 // BatchBytes is Log.BatchBytes.
-func (r *Resting) BatchBytes() int64 { return r.bytes }
+func (u *Unloaded) BatchBytes() int64 { return u.bytes }
 
 // LastStableOffset is the log end offset: open transactions are known only once the log is open.
-func (r *Resting) LastStableOffset() int64 { return r.digest.end }
+func (u *Unloaded) LastStableOffset() int64 { return u.sketch.end }

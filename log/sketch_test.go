@@ -10,19 +10,19 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// digestModel feeds a digest, and keeps the timestamp of each offset; kafka.NoTimestamp if it is no record.
-type digestModel struct {
-	digest digest
+// sketchModel feeds a sketch, and keeps the timestamp of each offset; kafka.NoTimestamp if it is no record.
+type sketchModel struct {
+	sketch sketch
 	times  []int64
 	open   map[int64][]int // offsets by producer
 }
 
-func (m *digestModel) add(b batch.Batch) {
+func (m *sketchModel) add(b batch.Batch) {
 	b.SetOffset(int64(len(m.times)), 0)
-	m.digest.add(b, kafka.NoTimestamp)
+	m.sketch.add(b, kafka.NoTimestamp)
 }
 
-func (m *digestModel) write(records int, now, producer int64) {
+func (m *sketchModel) write(records int, now, producer int64) {
 	var builder batch.Builder
 	builder.Reset(nil)
 	for range records {
@@ -41,7 +41,7 @@ func (m *digestModel) write(records int, now, producer int64) {
 	}
 }
 
-func (m *digestModel) end(producer, now int64, commit bool) {
+func (m *sketchModel) end(producer, now int64, commit bool) {
 	m.add(batch.Marker{Commit: commit}.Seal(nil, producer, 0, now))
 	m.times = append(m.times, kafka.NoTimestamp)
 	for _, offset := range m.open[producer] {
@@ -54,10 +54,10 @@ func (m *digestModel) end(producer, now int64, commit bool) {
 
 // Among plain, committed and aborted batches, an estimate is never below the truth, and never younger. It is exact until
 // spans are merged, and the same after it has been stored.
-func TestDigestIsAnUpperBound(t *testing.T) {
+func TestSketchIsAnUpperBound(t *testing.T) {
 	r := kit.Rand(t)
 	for range kit.Rounds(20, 2000) {
-		m := &digestModel{open: map[int64][]int{}}
+		m := &sketchModel{open: map[int64][]int{}}
 		var now int64
 		batches := 1 + r.IntN(6*maxSpans)
 		for range batches {
@@ -69,9 +69,9 @@ func TestDigestIsAnUpperBound(t *testing.T) {
 			}
 		}
 
-		var loaded digest
-		bytes, ok := loaded.decode(m.digest.encode(0, 77))
-		kit.Eq(t, "decoded", ok && bytes == 77 && slices.Equal(loaded.spans, m.digest.spans), true)
+		var loaded sketch
+		bytes, ok := loaded.decode(m.sketch.encode(0, 77))
+		kit.Eq(t, "decoded", ok && bytes == 77 && slices.Equal(loaded.spans, m.sketch.spans), true)
 		var want, wantTime int64
 		for from, time := range slices.Backward(m.times) {
 			if time != kafka.NoTimestamp {
@@ -91,26 +91,26 @@ func TestDigestIsAnUpperBound(t *testing.T) {
 
 // After a day of steady writes, each age is too high by about half at most. That of a reader that has been stuck under
 // watch for the whole day is off by less than the time between two looks.
-func TestDigestKeepsAgesClose(t *testing.T) {
+func TestSketchKeepsAgesClose(t *testing.T) {
 	const (
 		step, watched, day = 1000, 15_000, 86_400_000 // ms
 		stuck              = 5000
 	)
-	m := &digestModel{}
+	m := &sketchModel{}
 	for now := int64(0); now <= day; now += step {
 		m.write(1, now, noTxn)
 		if now%watched == 0 {
-			m.digest.estimate(stuck, math.MaxInt64)
+			m.sketch.estimate(stuck, math.MaxInt64)
 		}
 	}
-	kit.Eq(t, "spans", len(m.digest.spans), maxSpans)
-	_, oldest := m.digest.estimate(stuck, math.MaxInt64)
+	kit.Eq(t, "spans", len(m.sketch.spans), maxSpans)
+	_, oldest := m.sketch.estimate(stuck, math.MaxInt64)
 	if early := m.times[stuck] - oldest; early < 0 || early > watched {
 		t.Errorf("the stuck reader's record looks %d ms older than it is", early)
 	}
 	var worst float64
 	for from, time := range m.times {
-		_, oldest := m.digest.estimate(int64(from), math.MaxInt64)
+		_, oldest := m.sketch.estimate(int64(from), math.MaxInt64)
 		worst = max(worst, float64(time-oldest)/float64(day-time+youngMillis))
 	}
 	if worst > 0.5 {
@@ -119,13 +119,13 @@ func TestDigestKeepsAgesClose(t *testing.T) {
 }
 
 // Whatever the store returns, estimates stay within the log.
-func FuzzDigest(f *testing.F) {
-	m := &digestModel{open: map[int64][]int{}}
+func FuzzSketch(f *testing.F) {
+	m := &sketchModel{open: map[int64][]int{}}
 	m.write(3, 1000, noTxn)
 	m.write(2, 5000, 7)
-	f.Add(m.digest.encode(0, 100), uint32(4))
+	f.Add(m.sketch.encode(0, 100), uint32(4))
 	f.Fuzz(func(t *testing.T, stored []byte, end uint32) {
-		var d digest
+		var d sketch
 		d.decode(stored)
 		d.moveEnd(int64(end), 0)
 		if records, _ := d.estimate(0, math.MaxInt64); records < 0 || records > int64(end) || len(d.spans) > maxSpans {
