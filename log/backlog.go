@@ -10,7 +10,7 @@ import (
 
 // Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
 // committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted and
-// the swept batches, which may have holes, and all batches if the log has markers; but only once, see stretch. The rest
+// the swept batches, which may have holes, and all batches if the log has markers; but only once, see cachedCount. The rest
 // is counted by offsets.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
@@ -18,7 +18,7 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 	oldest = kafka.NoTimestamp
 	var decided AbortFilter
 	dense := !l.hasMarkers.Load()
-	walk := stretchWalk{key: stretchKey{committed: committed}}
+	walk := countWalk{key: countKey{committed: committed}}
 	for {
 		at := c.Offset()
 		b, err := c.Next(to)
@@ -28,9 +28,9 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 		if records > 0 && dense && b.BaseOffset() >= max(l.cleaned.Load(), l.swept.Load()) {
 			return records + to - b.BaseOffset(), oldest, nil
 		}
-		if base := b.BaseOffset(); base >= at && beginsStretch(base, b.LastOffset()) {
+		if base := b.BaseOffset(); base >= at && beginsCount(base, b.LastOffset()) {
 			walk.reach(c.s, base, records)
-			known := c.s.stretches.from(walk.key, to)
+			known := c.s.counts.from(walk.key, to)
 			if known.next > base && (records > 0 || known.records == 0) { // the first record has to be read for its time
 				records += known.records
 				walk.segment = nil

@@ -37,7 +37,7 @@ type segment struct {
 	checked checkedSet
 
 	fetchHints fetchHints
-	stretches  stretches
+	counts     countCache
 	census     census // guarded by Log.compactMu
 
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
