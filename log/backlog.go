@@ -10,8 +10,8 @@ import (
 
 // Backlog counts the records in [from, to) and returns the first one's timestamp in ms, or kafka.NoTimestamp. With
 // committed, aborted records do not count, and to must not exceed the last stable offset. It reads the compacted and
-// the swept batches, which may have holes, and all batches if the log has markers; but only once, see cachedCount. The rest
-// is counted by offsets.
+// the batches below the GC watermark, which may have holes, and all batches if the log has markers; but only once, see
+// cachedCount. The rest is counted by offsets.
 func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, err error) {
 	c := l.NewCursor(from)
 	defer c.Close()
@@ -25,7 +25,7 @@ func (l *Log) Backlog(from, to int64, committed bool) (records, oldest int64, er
 		if b == nil || err != nil {
 			return records, oldest, err
 		}
-		if records > 0 && dense && b.BaseOffset() >= max(l.cleaned.Load(), l.swept.Load()) {
+		if records > 0 && dense && b.BaseOffset() >= max(l.cleaned.Load(), l.gcWatermark.Load()) {
 			return records + to - b.BaseOffset(), oldest, nil
 		}
 		if base := b.BaseOffset(); base >= at && beginsCount(base, b.LastOffset()) {
@@ -114,7 +114,7 @@ func (l *Log) EstimateSize() (records, bytes int64) {
 	if newest == nil {
 		return 0, 0
 	}
-	// A sweep may have left few records in it. No record takes less than this, unless it is compressed.
+	// GC may have left few records in it. No record takes less than this, unless it is compressed.
 	const minRecordBytes = 16
 	each := max(newestBytes/max(l.end.Load()-newest.base, 1), minRecordBytes)
 	return bytes / each, bytes

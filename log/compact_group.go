@@ -91,8 +91,8 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	if err == nil && !sabotage.On(sabotage.SwapNoSync) {
 		err = l.syncFile(c.f)
 	}
-	if err = errors.Join(err, c.f.Close()); err == nil && p.sweep != nil {
-		err = l.confirmSweep(*p.sweep, first.base, last.next)
+	if err = errors.Join(err, c.f.Close()); err == nil && p.gc != nil {
+		err = l.confirmGC(*p.gc, first.base, last.next)
 	}
 	if err == nil {
 		err = l.mergeAborted(group, c.t, c.removedAborts)

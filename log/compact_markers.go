@@ -7,7 +7,7 @@ import "github.com/runnelmq/runnel/internal/batch"
 // swapped oldest first, so a marker with a horizon proves that the batches are durably gone. Replay therefore never
 // meets a batch without its marker, which it would take for aborted (see abortIfMarkerLost).
 //
-// A sweep removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later
+// GC removes a commit marker in one step, in the swap that removes the last batch of its transaction or in a later
 // one. No reader needs it for a batch that it has read already, and a job in a transaction would leave one behind.
 
 // filterMarker is pass.filterBatch for a control batch.
@@ -24,7 +24,7 @@ func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err er
 		needed = true
 	}
 	horizon, dated := b.DeleteHorizon()
-	expired := dated && horizon <= p.c.Now || p.sweep != nil && m.Commit
+	expired := dated && horizon <= p.c.Now || p.gc != nil && m.Commit
 	epoch, fences := p.markerEpochs[id]
 	if needed || dated && !expired || expired && fences && epoch == b.ProducerEpoch() {
 		return b, -1, nil
@@ -36,14 +36,14 @@ func (c *cleaner) filterMarker(b batch.Batch) (out batch.Batch, kept int, err er
 }
 
 // keepMarkersOfSnapshot keeps the markers of the transactions that are open in the snapshot at the base of s, if there
-// is a usable one. Recovery may fall back to it, and would find no end for them. A sweep has not read the segments
+// is a usable one. Recovery may fall back to it, and would find no end for them. GC has not read the segments
 // before its group, so it also learns from that snapshot which markers their batches may need.
 func (c *cleaner) keepMarkersOfSnapshot(s *segment) {
 	if !c.p.l.hasMarkers.Load() {
 		return
 	}
 	ps, _, _ := c.p.l.readSnapshot(s.base)
-	if ps == nil && c.p.sweep != nil && s.base == c.t.base && s != c.p.l.segments.Load().first() {
+	if ps == nil && c.p.gc != nil && s.base == c.t.base && s != c.p.l.segments.Load().first() {
 		c.met = map[int64]bool{}
 	}
 	for id, p := range ps {

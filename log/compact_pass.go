@@ -11,13 +11,13 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// pass is one pass of a log's compaction, or one sweep.
+// pass is one pass of a log's compaction, or one GC run.
 type pass struct {
 	plan
 	l     *Log
 	ctx   context.Context
 	c     Compaction
-	sweep *Sweep // nil in a compaction
+	gc    *GC // nil in a compaction
 	done  *Compacted
 	start int64 // log start offset
 	keys  *keyMap
@@ -117,7 +117,7 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 			return &segmentError{s, err}
 		}
 		paced := len(b)
-		if p.sweep != nil {
+		if p.gc != nil {
 			paced = 0 // it has to read as fast as producers write
 		}
 		if err := p.throttle(paced); err != nil {
@@ -136,7 +136,7 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 }
 
 func (p *pass) batchAt(w *walker, pos, due int64) (batch.Batch, error) {
-	if p.sweep != nil {
+	if p.gc != nil {
 		if header, _, err := w.header(pos); err == nil && p.dropsUnread(header) {
 			return header, checkPlace(header, due, p.l.o.Epoch)
 		}
@@ -362,8 +362,8 @@ func (p *pass) filterBatch(b batch.Batch) (out batch.Batch, kept int, err error)
 	if b.BaseOffset() >= p.end {
 		return b, -1, nil
 	}
-	if p.sweep != nil {
-		out, kept = p.sweepBatch(b)
+	if p.gc != nil {
+		out, kept = p.collectBatch(b)
 		return out, kept, nil
 	}
 	tombstones, aborted := false, p.aborted.has(b)

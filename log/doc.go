@@ -120,5 +120,5 @@
 // # Not promised
 //
 // The package has no background goroutine and no timer. So it syncs appends only when a caller asks for that, or when a
-// segment is sealed or closed. Only Retain, TrimTo, Compact and Sweep remove records.
+// segment is sealed or closed. Only Retain, TrimTo, Compact and CollectGarbage remove records.
 package log

@@ -72,7 +72,7 @@ type Options struct {
 
 	LogStart      int64              // log start offset
 	Cleaned       int64              // compacted up to here
-	Swept         int64              // a sweep may have left gaps below
+	GCWatermark   int64              // GC may have left gaps below
 	TxnIndexes    map[int64]TxnIndex // of sealed segments that have markers, by base offset
 	Dirty         bool               // appended to since it was last closed cleanly: recover
 	RecoveryPoint int64              // last known durable end
@@ -182,11 +182,11 @@ type Log struct {
 	// segment.
 	segments atomic.Pointer[segmentList]
 	opening  *segment // pinned by Open; nil afterwards
-	// compactMu is held by the one compaction or sweep; taken before segmentsMu.
-	compactMu sync.Mutex
-	cleaned   atomic.Int64 // compacted up to here
-	swept     atomic.Int64 // see SweptBefore
-	removing  atomic.Bool  // see AwaitRemoval
+	// compactMu is held by the one compaction or GC run; taken before segmentsMu.
+	compactMu   sync.Mutex
+	cleaned     atomic.Int64 // compacted up to here
+	gcWatermark atomic.Int64 // see GCWatermark
+	removing    atomic.Bool  // see AwaitRemoval
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
 	held       atomic.Bool // an Image holds segmentsMu

@@ -7,7 +7,7 @@ import (
 	"sort"
 )
 
-// Needed is a set of offsets that a sweep must keep: all from one on, and ranges below it. The zero value is all.
+// Needed is a set of offsets that a GC run must keep: all from one on, and ranges below it. The zero value is all.
 type Needed struct {
 	from   int64
 	ranges []Range // ascending, apart from each other, and below from

@@ -49,7 +49,7 @@ func Open(o Options) (*Log, error) {
 	l.recoveryPoint.at = l.o.RecoveryPoint
 	l.o.RecoveryPoint = max(l.o.RecoveryPoint, o.JournalledEnd)
 	l.cleaned.Store(o.Cleaned)
-	l.swept.Store(o.Swept)
+	l.gcWatermark.Store(o.GCWatermark)
 	l.setSkips(slices.Clone(o.Skips))
 	l.flush.running = make(chan struct{}, 1)
 	l.joinJournal()

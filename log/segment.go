@@ -38,7 +38,7 @@ type segment struct {
 
 	fetchHints fetchHints
 	counts     countCache
-	census     census // guarded by Log.compactMu
+	garbage    garbageEstimate // guarded by Log.compactMu
 
 	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.
@@ -303,7 +303,7 @@ func writeFile(fsys vfs.FS, name string, b []byte, sync bool) (err error) {
 }
 
 // removeFile removes a file of a log, which may be missing or open. On Windows an open one waits beside the log's
-// directory until it is closed; the owner of the logs calls vfs.Sweep there.
+// directory until it is closed; the owner of the logs calls vfs.RemoveLeftovers there.
 func removeFile(fsys vfs.FS, name string) error {
 	err := vfs.RemoveOpen(fsys, name, path.Join(path.Dir(name), ".."))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -263,7 +263,7 @@ func (l *Log) alignSketch() {
 	l.sketch.moveEnd(l.end.Load(), newest)
 }
 
-// RecountSketch corrects the sketch after a compaction or a sweep. It reads what Backlog does for the part of the log
+// RecountSketch corrects the sketch after a compaction or GC run. It reads what Backlog does for the part of the log
 // that those have passed. A span that cannot be read stays as it is.
 func (l *Log) RecountSketch(ctx context.Context) {
 	l.sketch.mu.Lock()
@@ -271,7 +271,7 @@ func (l *Log) RecountSketch(ctx context.Context) {
 	l.sketch.mu.Unlock()
 	for _, s := range spans {
 		from := max(s.from, l.StartOffset())
-		mayHaveHoles := from < min(s.to, max(l.cleaned.Load(), l.swept.Load()))
+		mayHaveHoles := from < min(s.to, max(l.cleaned.Load(), l.gcWatermark.Load()))
 		if !mayHaveHoles || s.to > l.LastStableOffset() || ctx.Err() != nil {
 			continue
 		}
@@ -287,7 +287,7 @@ func (l *Log) Sketch() []byte { return l.sketch.encode(l.StartOffset(), l.BatchB
 // EstimateBacklog is Backlog from memory, for the part of [from, to) that the log has.
 //
 // The count is never too low, and is 0 after the last record. It leaves out markers and aborted records, unless they lie
-// in a span that was merged. It includes what compaction and sweeps have removed from the span that from lies in.
+// in a span that was merged. It includes what compaction and GC have removed from the span that from lies in.
 // The time is that of a record at or before the first one.
 // Only where the sketch was missing is it that of a later one.
 func (l *Log) EstimateBacklog(from, to int64) (records, oldest int64) {

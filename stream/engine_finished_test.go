@@ -18,7 +18,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// settle is long enough for a partition to count as quiet, and to be swept.
+// settle is long enough for a partition to count as quiet, and for GC to run.
 const settle = 3 * time.Minute
 
 const deleteFinished = "runnel.delete.finished"
@@ -29,7 +29,7 @@ func withFinishedTopic(t *testing.T, records int, fn func(t *testing.T, g *timed
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("jobs", stream.TopicConfig{DeleteFinished: true})
 		g.write(jobs0, records, 0)
-		synctest.Wait() // for the sweeps that full segments have started
+		synctest.Wait() // for the GC that full segments have started
 		fn(t, g)
 	})
 }
@@ -183,7 +183,7 @@ func TestDeleteFinishedSparesAReaderThatArrives(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
-				g.reopen(func(o *stream.Options) { o.CleanRate = 1 }) // the sweep pauses for minutes once it has written
+				g.reopen(func(o *stream.Options) { o.CleanRate = 1 }) // the GC run pauses for minutes once it has written
 				g.setOffset("g", jobs0, 0)
 				g.work("q", []int64{0}, nil)
 				g.setOffset("g", jobs0, 50)
@@ -449,7 +449,7 @@ func TestDeleteFinishedDuringACompaction(t *testing.T) {
 	})
 }
 
-// Survivors are not copied again by every sweep, and small segments do not pile up.
+// Survivors are not copied again by every GC run, and small segments do not pile up.
 func TestDeleteFinishedWritesLittle(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("jobs", stream.TopicConfig{DeleteFinished: true, SegmentBytes: 64 << 10})

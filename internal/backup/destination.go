@@ -103,7 +103,7 @@ func (d destination) checkEmpty() error {
 
 // prepare creates an empty staging directory.
 func (d destination) prepare() error {
-	vfs.Sweep(d.FS, d.Path)
+	vfs.RemoveLeftovers(d.FS, d.Path)
 	_, err := d.FS.Stat(d.Join(datadir.FileRunnel))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = d.ReplaceRunnel(datadir.RunnelUnfinished)

@@ -22,15 +22,15 @@ type CleanOptions struct {
 	Memory int64 // bytes for the keys of a compaction (log.cleaner.dedupe.buffer.size)
 }
 
-// NoCleaning, as the Interval, turns off retention, sweeps, compaction and expiry. It is for the runnel command.
+// NoCleaning, as the Interval, turns off retention, garbage collection, compaction and expiry. It is for the runnel command.
 const NoCleaning = time.Duration(math.MinInt64)
 
 // doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
 const doubtfulInterval = 5 * time.Minute
 
-// cleaner runs retention, sweeps and compaction on one background goroutine. It runs a round for one topic when a
-// segment is sealed or settings change, and for all topics every Interval while one has a policy. Retention also runs
-// during the other two, and sweeps during a compaction.
+// cleaner runs retention, garbage collection and compaction on one background goroutine. It runs a round for one topic
+// when a segment is sealed or settings change, and for all topics every Interval while one has a policy. Retention also
+// runs during the other two, and GC during a compaction.
 type cleaner struct {
 	b      *Broker
 	timer  wheel.Timer
@@ -215,9 +215,9 @@ func (c *cleaner) runRound(topics []*Topic) bool {
 	offsets := c.expireOffsets()
 	txns := c.expireTxns()
 	expires := c.applyRetention(topics)
-	sweeps := c.sweep(topics, c.throttleSweep)
+	collects := c.collectGarbage(topics, c.throttleGC)
 	compacts := c.ctx.Err() == nil && c.compact(topics)
-	return offsets || txns || expires || sweeps || compacts
+	return offsets || txns || expires || collects || compacts
 }
 
 // forEachPartition calls fn for the used partitions that match policy or were trimmed, until the cleaner stops. It

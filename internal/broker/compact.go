@@ -55,7 +55,7 @@ func (c *cleaner) compact(topics []*Topic) bool {
 		if c.ctx.Err() != nil {
 			break
 		}
-		c.scheduleRound() // its retention and sweeps run during the pass
+		c.scheduleRound() // its retention and GC run during the pass
 		if _, err := c.compactPartition(c.ctx, w.f, false); err != nil {
 			c.compactionFailed(w.p, err)
 		}
@@ -133,16 +133,16 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 	return p.checkpointProducers()
 }
 
-// throttleCompaction leaves disk bandwidth for other work, and runs retention and sweeps if a round has been requested.
+// throttleCompaction leaves disk bandwidth for other work, and runs retention and GC if a round has been requested.
 func (c *cleaner) throttleCompaction(n int) error {
 	if c.retainIfRequested() {
-		c.sweep(c.b.sortedTopics(), c.throttleSweep)
+		c.collectGarbage(c.b.sortedTopics(), c.throttleGC)
 	}
 	return c.limiter.Wait(c.ctx, n)
 }
 
-// throttleSweep is throttleCompaction without the sweeps.
-func (c *cleaner) throttleSweep(n int) error {
+// throttleGC is throttleCompaction without GC.
+func (c *cleaner) throttleGC(n int) error {
 	c.retainIfRequested()
 	return c.limiter.Wait(c.ctx, n)
 }

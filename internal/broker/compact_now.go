@@ -92,7 +92,8 @@ func (f *LogHandle) waitStable(ctx context.Context, offset int64) error {
 	return nil
 }
 
-// cleanNow sweeps and compacts a log whose sealed segments have only ended transactions below sealedEnd.
+// cleanNow collects the garbage of a log and compacts it. It is for a log whose sealed segments have only ended
+// transactions below sealedEnd.
 func (c *cleaner) cleanNow(ctx context.Context, f *LogHandle, sealedEnd int64, info *CompactInfo) error {
 	c.checkClock(c.b.clock.millis())
 	unreadable := false
@@ -101,12 +102,12 @@ func (c *cleaner) cleanNow(ctx context.Context, f *LogHandle, sealedEnd int64, i
 		if err != nil {
 			return err
 		}
-		swept, err := c.sweepLog(ctx, f, readers, c.throttleSweep, true)
-		unreadable = swept.Unreadable
-		if err != nil && !errors.Is(err, errSweepOutdated) {
+		collected, err := c.collectLog(ctx, f, readers, c.throttleGC, true)
+		unreadable = collected.Unreadable
+		if err != nil && !errors.Is(err, errGCOutdated) {
 			return err
 		}
-		again = (err != nil || swept.More) && f.p.t.DeletesFinished()
+		again = (err != nil || collected.More) && f.p.t.DeletesFinished()
 	}
 
 	if f.p.t.config.Load().Compact {

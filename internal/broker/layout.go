@@ -47,8 +47,8 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 			return nil, err
 		}
 	}
-	vfs.Sweep(o.FS, o.Dir)
-	vfs.Sweep(o.FS, path.Join(o.Dir, datadir.Topics))
+	vfs.RemoveLeftovers(o.FS, o.Dir)
+	vfs.RemoveLeftovers(o.FS, path.Join(o.Dir, datadir.Topics))
 	if err := b.openJournal(); err != nil {
 		return nil, err
 	}

@@ -101,7 +101,7 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	if loss.Queues, err = r.Queues(); err != nil {
 		return MetadataLoss{}, err
 	}
-	if err := b.stopSweepsAfterLoss(r, &loss); err != nil {
+	if err := b.stopGCAfterLoss(r, &loss); err != nil {
 		return MetadataLoss{}, err
 	}
 	if loss.Groups {

@@ -41,7 +41,7 @@ type Partition struct {
 		unwritten   []unwritten
 	}
 	clean  cleanerState
-	sweep  sweepState
+	gc     gcState
 	sketch sketchState
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
@@ -212,7 +212,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Events:         p.logEvents(),
 		LogStart:       st.LogStart,
 		Cleaned:        st.Cleaned,
-		Swept:          st.Swept,
+		GCWatermark:    st.GCWatermark,
 		TxnIndexes:     txns,
 		Skips:          skips,
 		Sketch:         p.loadSketch(),

@@ -54,9 +54,9 @@ func (r *queueLog) OpenTxns() (txns []jobtable.OpenTxn) {
 	return txns
 }
 
-// SweptBefore returns the offset below which records may have left the log because all its readers had finished them.
+// GCWatermark returns the offset below which records may have left the log because all its readers had finished them.
 // A queue that came later, or was set back, has not lost those. Bounds must have succeeded.
-func (r *queueLog) SweptBefore() int64 { return r.handle.l.SweptBefore() }
+func (r *queueLog) GCWatermark() int64 { return r.handle.l.GCWatermark() }
 
 // errChecksum says that the copy of a batch is not valid.
 var errChecksum = errors.New("a batch changed while it was read")

@@ -9,15 +9,15 @@ import (
 	"github.com/runnelmq/runnel/internal/queue"
 )
 
-// Working off jobs with ids or due times makes the store grow before a sweep frees their records. So appends leave room for
+// Working off jobs with ids or due times makes the store grow before GC frees their records. So appends leave room for
 // that besides Options.MinFree, and a disk that such jobs have filled can still be drained.
 
 const (
 	// storeBytesPerJob is about what such a job takes in the store's tables. Their compaction needs as much again.
 	storeBytesPerJob = 128
-	// maxJobsPerSweep is about how many small jobs are finished before a segment can go.
-	maxJobsPerSweep = 600_000
-	maxUntilSweep   = 2 * maxJobsPerSweep * storeBytesPerJob
+	// maxJobsPerGC is about how many small jobs are finished before a segment can go.
+	maxJobsPerGC = 600_000
+	maxUntilGC   = 2 * maxJobsPerGC * storeBytesPerJob
 	// storeRoom is the bytes that the store needs for itself, however large MinFree is.
 	storeRoom = 16 << 20
 )
@@ -26,7 +26,7 @@ const (
 type jobReserve struct {
 	mu         sync.Mutex // held to change partitions
 	partitions atomic.Pointer[[]*Partition]
-	nextSweep  atomic.Int64 // when a full disk next wakes the cleaner, in ns
+	nextGC     atomic.Int64 // when a full disk next wakes the cleaner, in ns
 }
 
 // NoteJobs says that the partition has records with an id or a due time.
@@ -50,24 +50,24 @@ func (b *Broker) reserve() int64 {
 	if b.o.MinFree <= 0 || partitions == nil {
 		return b.o.MinFree
 	}
-	var swept, kept int64
+	var collected, kept int64
 	for _, p := range *partitions {
 		f := p.handle.Load()
 		if f == nil || p.t.Deleted() {
 			continue
 		}
 		records, bytes := f.l.EstimateSize()
-		untilSweep := min(2*records*storeBytesPerJob, maxUntilSweep)
+		untilGC := min(2*records*storeBytesPerJob, maxUntilGC)
 		if p.t.DeletesFinished() {
-			swept += untilSweep + max(records*storeBytesPerJob-bytes, 0) // tiny records free less than their jobs take
+			collected += untilGC + max(records*storeBytesPerJob-bytes, 0) // tiny records free less than their jobs take
 		} else {
-			kept += untilSweep // most of its jobs are long finished
+			kept += untilGC // most of its jobs are long finished
 		}
 	}
-	return b.o.MinFree + swept + min(kept, maxUntilSweep)
+	return b.o.MinFree + collected + min(kept, maxUntilGC)
 }
 
-// Space also has the cleaner sweep each second while the disk is full, since the queue is using up the reserve.
+// Space also has the cleaner collect garbage each second while the disk is full, since the queue is using up the reserve.
 func (h queueHost) Space() queue.Space {
 	b := h.b
 	if b.o.MinFree <= 0 || b.o.ReadOnly {
@@ -79,7 +79,7 @@ func (h queueHost) Space() queue.Space {
 	}
 
 	now := time.Now()
-	if next := &b.jobReserve.nextSweep; now.UnixNano() >= next.Load() {
+	if next := &b.jobReserve.nextGC; now.UnixNano() >= next.Load() {
 		next.Store(now.Add(time.Second).UnixNano())
 		b.cleaner.wake()
 	}

@@ -81,7 +81,7 @@ func (p *Partition) storeSketch(f *LogHandle) {
 	}
 }
 
-// recountSketch follows a compaction or a sweep that has removed records.
+// recountSketch follows a compaction or GC run that has removed records.
 func (c *cleaner) recountSketch(f *LogHandle) {
 	f.l.RecountSketch(c.ctx)
 	if err := c.b.beginCall(); err == nil {

@@ -14,18 +14,18 @@ type PartitionID struct {
 }
 
 const (
-	kindCleaned  = 'c'
-	kindSketch   = 'd'
-	kindEpoch    = 'e'
-	kindLoss     = 'l'
-	kindName     = 'n'
-	kindOffset   = 'o'
-	kindCacheID  = 'p'
-	kindRecovery = 'r'
-	kindSkip     = 'k'
-	kindStart    = 's'
-	kindSwept    = 'w'
-	kindTxnIndex = 't'
+	kindCleaned     = 'c'
+	kindSketch      = 'd'
+	kindEpoch       = 'e'
+	kindLoss        = 'l'
+	kindName        = 'n'
+	kindOffset      = 'o'
+	kindCacheID     = 'p'
+	kindRecovery    = 'r'
+	kindSkip        = 'k'
+	kindStart       = 's'
+	kindGCWatermark = 'w'
+	kindTxnIndex    = 't'
 )
 
 const partitionPrefix = 1 + 16 + 4
@@ -74,7 +74,7 @@ type Partition struct {
 	RecoveryPoint int64 // the log is durable up to this offset
 	LogStart      int64
 	Cleaned       int64 // compacted up to this offset
-	Swept         int64 // finished records may have been removed below this offset
+	GCWatermark   int64 // finished records may have been removed below this offset
 }
 
 // TxnIndex is what is known of a segment's transaction index.
@@ -109,8 +109,8 @@ func (s *Store) Partition(p PartitionID) (st Partition, err error) {
 	}); err != nil {
 		return st, err
 	}
-	if _, err = s.get(p.key(kindSwept, ""), func(v []byte) (err error) {
-		st.Swept, err = getInt64("sweep point", v)
+	if _, err = s.get(p.key(kindGCWatermark, ""), func(v []byte) (err error) {
+		st.GCWatermark, err = getInt64("GC watermark", v)
 		return err
 	}); err != nil {
 		return st, err
@@ -204,9 +204,9 @@ func (s *Store) SetCleaned(p PartitionID, offset int64) error {
 	return s.set(p.key(kindCleaned, ""), putInt64(offset), false)
 }
 
-// SetSwept durably records that finished records may be removed from p's log below offset.
-func (s *Store) SetSwept(p PartitionID, offset int64) error {
-	return s.set(p.key(kindSwept, ""), putInt64(offset), true)
+// SetGCWatermark durably records that finished records may be removed from p's log below offset.
+func (s *Store) SetGCWatermark(p PartitionID, offset int64) error {
+	return s.set(p.key(kindGCWatermark, ""), putInt64(offset), true)
 }
 
 // Range is a range of offsets, To exclusive.

@@ -139,7 +139,7 @@ func (r *Repair) Partition(p PartitionID) (loss PartitionLoss, err error) {
 		case kindOffset:
 			groups = append(groups, rest)
 			fallthrough
-		case kindCleaned, kindEpoch, kindName, kindSkip, kindSwept:
+		case kindCleaned, kindEpoch, kindName, kindSkip, kindGCWatermark:
 			r.propose(p.key(kind, rest), v)
 		}
 		return nil

@@ -239,7 +239,7 @@ func (p *partition) expectsStartSoon() bool {
 // before the queue began was never the queue's.
 func (p *partition) noteGap(from, to int64) {
 	if from < to {
-		p.removed += max(to-max(from, p.cleanedBefore, p.log.SweptBefore()), 0)
+		p.removed += max(to-max(from, p.cleanedBefore, p.log.GCWatermark()), 0)
 	}
 }
 

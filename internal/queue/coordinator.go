@@ -54,9 +54,9 @@ type Log interface {
 	// is nil if [offset, next) holds nothing to deliver. Bounds must have succeeded, and offset must be below limit.
 	// At or above the last stable offset, it also returns the batches of open transactions.
 	Read(offset, limit int64, d *batch.Decompressor) (b batch.Batch, next int64, err error)
-	// SweptBefore returns the offset below which records may have left the log because all its readers had finished
+	// GCWatermark returns the offset below which records may have left the log because all its readers had finished
 	// them. Bounds must have succeeded.
-	SweptBefore() int64
+	GCWatermark() int64
 	// NoteJobs says that the log has records with an id or a due time, for which the disk needs a larger reserve.
 	NoteJobs()
 	// Release frees the segment that Read holds.

@@ -284,7 +284,7 @@ func (l *fakeLog) Precede(int64) (_ meta.Condition, ok bool) {
 	return nil, ok
 }
 
-func (l *fakeLog) SweptBefore() int64 { return 0 }
+func (l *fakeLog) GCWatermark() int64 { return 0 }
 
 func (l *fakeLog) Count(from, to int64) (records, first int64, err error) {
 	bounds, _ := l.Bounds()

@@ -30,7 +30,7 @@ func (p *partition) dropTrimmed() (worked bool, err error) {
 	}
 
 	if next := p.table.Next(); next < start { // these have never been classified
-		p.removed += max(start-max(next, p.log.SweptBefore()), 0)
+		p.removed += max(start-max(next, p.log.GCWatermark()), 0)
 		p.table.SetNext(start)
 		p.markUnsaved()
 	}

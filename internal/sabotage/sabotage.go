@@ -63,14 +63,14 @@ const (
 	ReplayAnyTopic Switch = "replay-into-new-topic"
 	// MetadataFirst lets a commit reach the disk without the staged records that it refers to.
 	MetadataFirst Switch = "metadata-ahead-of-staged"
-	// SweepOpenJob removes the oldest open jobs of a partition together with the finished ones.
-	SweepOpenJob Switch = "sweep-removes-open-job"
+	// GCOpenJob removes the oldest open jobs of a partition together with the finished ones.
+	GCOpenJob Switch = "gc-removes-open-job"
 )
 
 // All are the switches.
 var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
-	ReplayAnyTopic, MetadataFirst, SweepOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
+	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored,
 }

@@ -24,7 +24,7 @@ func HasWindowsRules(fsys FS) bool {
 const suffixRemoved = ".runnel-removed"
 
 // RemoveOpen removes a file that may be open, so that its name is free at once and its directory can be removed. Under
-// Windows' rules the file waits in the directory aside until it is closed. A crash can leave it there for Sweep.
+// Windows' rules the file waits in the directory aside until it is closed. A crash can leave it there for RemoveLeftovers.
 func RemoveOpen(fsys FS, name, aside string) error {
 	if !HasWindowsRules(fsys) {
 		return fsys.Remove(name)
@@ -48,7 +48,7 @@ func removeVia(fsys FS, name, dir string) error {
 	if err := fsys.Rename(name, waiting); err != nil {
 		return err
 	}
-	_ = fsys.Remove(waiting) // the name is free; Sweep tries again
+	_ = fsys.Remove(waiting) // the name is free; RemoveLeftovers tries again
 	return nil
 }
 
@@ -87,8 +87,8 @@ func removeOpenFiles(fsys FS, dir, aside string) error {
 // IsRemoved reports whether RemoveOpen has given a file this name.
 func IsRemoved(name string) bool { return strings.HasSuffix(name, suffixRemoved) }
 
-// Sweep removes what RemoveOpen has left in dir, as far as it can. A file that stays only takes space.
-func Sweep(fsys FS, dir string) {
+// RemoveLeftovers removes what RemoveOpen has left in dir, as far as it can. A file that stays only takes space.
+func RemoveLeftovers(fsys FS, dir string) {
 	if !HasWindowsRules(fsys) {
 		return
 	}

@@ -35,7 +35,7 @@ func TestSimWithWindowsRules(t *testing.T) {
 }
 
 // Open files and their directory are removed at once, and stay readable. Nothing is left after they are closed, or
-// after a crash and a sweep.
+// after a crash and RemoveLeftovers.
 func TestRemoveTreeWithOpenFiles(t *testing.T) {
 	for name, disk := range map[string]FS{"disk": NewDisk(), "sim": NewSim(1), "windows": NewSim(1).UseWindowsRules()} {
 		t.Run(name, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestRemoveTreeWithOpenFiles(t *testing.T) {
 			kit.Must(f.ReadAt(make([]byte, 1), 0))(t)
 			if sim, ok := disk.(*Sim); ok {
 				crashed := sim.Crash()
-				Sweep(crashed, root)
+				RemoveLeftovers(crashed, root)
 				kit.Eq(t, "left after a crash", kit.Must(crashed.List(root))(t), nil)
 			}
 			kit.Check(t, f.Close())

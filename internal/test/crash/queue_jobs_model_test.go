@@ -60,10 +60,10 @@ type jobsModel struct {
 
 // jobsStats counts what a campaign has exercised.
 type jobsStats struct {
-	Jobs, Starts, Audits, Gets, Cancelled, Hurried int
-	Duplicates, Dismissed, Removed, Resorts, Swept int
-	Conflicts, ListedBehindTxn                     int
-	Listed                                         [stream.JobFinished + 1]int
+	Jobs, Starts, Audits, Gets, Cancelled, Hurried     int
+	Duplicates, Dismissed, Removed, Resorts, Collected int
+	Conflicts, ListedBehindTxn                         int
+	Listed                                             [stream.JobFinished + 1]int
 }
 
 type jobsKey struct {

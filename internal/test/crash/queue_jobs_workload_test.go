@@ -290,7 +290,7 @@ func (b *jobsBoot) finish() {
 	starts, err := b.eng.Admin().StartOffsets(b.ctx, queueParts[0])
 	b.succeeded("start offsets", err)
 	b.update(func(m *jobsModel) {
-		m.counts.Swept += int(starts[queueParts[0]].Offset)
+		m.counts.Collected += int(starts[queueParts[0]].Offset)
 		for _, j := range m.all {
 			if j.now.has(fateOpen) {
 				m.failJobs("G12: open at the end", j)

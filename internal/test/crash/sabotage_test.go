@@ -39,7 +39,7 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.DecisionNoSync:  {"TestTransactionsSurviveEveryCut", "2", "D"},
 	sabotage.AttemptLate:     {"TestQueueAsAModel", "5", "G4"},
 	sabotage.AcceptAhead:     {"TestQueueAsAModel", "5", "G2"},
-	sabotage.SweepOpenJob:    {"TestSweepSurvivesEveryCut", "1", "A15"},
+	sabotage.GCOpenJob:       {"TestGCSurvivesEveryCut", "1", "A15"},
 
 	sabotage.JournalNoSync:     {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},

@@ -116,7 +116,7 @@ func (c *checker) removed(p position, known *content) bool {
 	switch {
 	case log == nil || p.offset >= log.end:
 		return false
-	case p.offset < log.start || (log.swept && c.log.at(p) == nil):
+	case p.offset < log.start || (log.collected && c.log.at(p) == nil):
 		return true
 	case !log.compacted || c.log.at(p) != nil:
 		return false

@@ -53,10 +53,10 @@ type History struct {
 
 // topic is what admin calls have done to a topic.
 type topic struct {
-	deleting      int  // running calls of DeleteTopic
-	deleted       tick // end of the last one
-	policyChanged bool // it may have been compacted, whatever its settings are now
-	sweepChanged  bool // the same for DeleteFinished
+	deleting        int  // running calls of DeleteTopic
+	deleted         tick // end of the last one
+	policyChanged   bool // it may have been compacted, whatever its settings are now
+	deletionChanged bool // the same for DeleteFinished
 }
 
 // group is a consumer group or a queue.

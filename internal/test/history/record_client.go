@@ -166,7 +166,7 @@ func (a admin) noteSettings(name string, set map[string]string, unset ...string)
 	a.history.note(func(tick) {
 		t := entry(&a.history.topics, name)
 		t.policyChanged = t.policyChanged || changes(cleanupPolicy)
-		t.sweepChanged = t.sweepChanged || changes(broker.DeleteFinished)
+		t.deletionChanged = t.deletionChanged || changes(broker.DeleteFinished)
 	})
 }
 

@@ -34,7 +34,7 @@ type partition struct {
 	start, end int64
 	stable     int64 // the first offset of an open transaction, or end
 	compacted  bool
-	swept      bool     // TopicConfig.DeleteFinished may have removed records
+	collected  bool     // TopicConfig.DeleteFinished may have removed records
 	records    []stored // aborted ones too
 }
 
@@ -140,12 +140,12 @@ func (h *History) selectPartitions(s *Snapshot, topics []stream.TopicInfo, rules
 	for _, t := range topics {
 		noted := entry(&h.topics, t.Name)
 		compacted := strings.Contains(t.Config[cleanupPolicy], "compact") || noted.policyChanged
-		swept := t.Config[broker.DeleteFinished] == "true" || noted.sweepChanged
+		collected := t.Config[broker.DeleteFinished] == "true" || noted.deletionChanged
 		for i := range int32(t.Partitions) {
 			tp := stream.TopicPartition{Topic: t.Name, Partition: i}
 			if named[t.Name] || slices.ContainsFunc(h.readers, func(r *reader) bool { return r.reads(tp) }) {
 				s.order = append(s.order, tp)
-				s.partitions[tp] = &partition{compacted: compacted, swept: swept}
+				s.partitions[tp] = &partition{compacted: compacted, collected: collected}
 			}
 		}
 	}

@@ -14,14 +14,14 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Random logs with interleaved transactions keep every needed record through sweeps, kills and lost snapshots. No
+// Random logs with interleaved transactions keep every needed record through GC, kills and lost snapshots. No
 // aborted record shows, no transaction opens again, and Backlog counts what is there. Once all is finished and the
 // producers have expired, the markers are gone too. (A15, B2)
-func TestSweepAsAModel(t *testing.T) {
+func TestGCAsAModel(t *testing.T) {
 	r := kit.Rand(t)
 	for range kit.Rounds(15, 2000) {
 		synctest.Test(t, func(t *testing.T) {
-			m := newSweepModel(t, r)
+			m := newGCModel(t, r)
 			defer func() { m.l.Abandon() }()
 			for range 150 {
 				m.step()
@@ -31,37 +31,37 @@ func TestSweepAsAModel(t *testing.T) {
 	}
 }
 
-// sweepModel is a log with one reader, which finishes the committed records in any order.
-type sweepModel struct {
+// gcModel is a log with one reader, which finishes the committed records in any order.
+type gcModel struct {
 	t *testing.T
 	r *rand.Rand
 	e *env
 	l *Log
 
-	producers [3]sweepProducer
-	committed map[int64]string // values by offset
-	open      map[int64]bool   // committed, and not finished
-	from      int64            // the reader has finished nothing from here on
-	swept     int64
+	producers   [3]gcProducer
+	committed   map[int64]string // values by offset
+	open        map[int64]bool   // committed, and not finished
+	from        int64            // the reader has finished nothing from here on
+	gcWatermark int64
 }
 
-type sweepProducer struct {
+type gcProducer struct {
 	epoch    int16
 	sequence int32
 	pending  map[int64]string // of its open transaction
 }
 
-func newSweepModel(t *testing.T, r *rand.Rand) *sweepModel {
-	m := &sweepModel{t: t, r: r, e: memEnv(t), committed: map[int64]string{}, open: map[int64]bool{}}
+func newGCModel(t *testing.T, r *rand.Rand) *gcModel {
+	m := &gcModel{t: t, r: r, e: memEnv(t), committed: map[int64]string{}, open: map[int64]bool{}}
 	m.e.opts = func(o *Options) {
 		o.SegmentBytes = 1 << 10
-		o.Swept = m.swept
+		o.GCWatermark = m.gcWatermark
 	}
 	m.l = m.e.open()
 	return m
 }
 
-func (m *sweepModel) step() {
+func (m *gcModel) step() {
 	id := m.r.IntN(len(m.producers))
 	switch n := m.r.IntN(40); {
 	case n < 8:
@@ -79,7 +79,7 @@ func (m *sweepModel) step() {
 				delete(m.open, o)
 			}
 		}
-		m.sweep(m.r.IntN(2) == 0)
+		m.collectGarbage(m.r.IntN(2) == 0)
 	case n < 39:
 		time.Sleep(9 * time.Hour)
 	default:
@@ -88,7 +88,7 @@ func (m *sweepModel) step() {
 }
 
 // append appends a batch in the transaction of a producer; -1: in none.
-func (m *sweepModel) append(id int) (values map[int64]string) {
+func (m *gcModel) append(id int) (values map[int64]string) {
 	values = map[int64]string{}
 	var records []record
 	for i := range 1 + m.r.Int64N(4) {
@@ -106,14 +106,14 @@ func (m *sweepModel) append(id int) (values map[int64]string) {
 	return values
 }
 
-func (m *sweepModel) commit(values map[int64]string) {
+func (m *gcModel) commit(values map[int64]string) {
 	for offset, value := range values {
 		m.committed[offset] = value
 		m.open[offset] = true
 	}
 }
 
-func (m *sweepModel) end(id int, commit bool) {
+func (m *gcModel) end(id int, commit bool) {
 	p := &m.producers[id]
 	if p.pending == nil {
 		return
@@ -122,18 +122,18 @@ func (m *sweepModel) end(id int, commit bool) {
 	if commit {
 		m.commit(p.pending)
 	}
-	*p = sweepProducer{epoch: p.epoch + 1}
+	*p = gcProducer{epoch: p.epoch + 1}
 }
 
-func (m *sweepModel) sweep(quiet bool) {
+func (m *gcModel) collectGarbage(quiet bool) {
 	var ranges []Range
 	for o := range m.open {
 		ranges = append(ranges, Range{o, o + 1})
 	}
-	done, err := m.l.Sweep(m.t.Context(), Sweep{
+	done, err := m.l.CollectGarbage(m.t.Context(), GC{
 		Needed: NewNeeded(m.from, ranges), Quiet: quiet, Now: time.Now().UnixMilli(), DeleteRetention: time.Hour,
 		Confirm: func(_, to int64) error {
-			m.swept = max(m.swept, to)
+			m.gcWatermark = max(m.gcWatermark, to)
 			return nil
 		},
 		Ready: func() error { return nil },
@@ -145,7 +145,7 @@ func (m *sweepModel) sweep(quiet bool) {
 
 // kill reopens the log without closing it, and without some of the files that it can rebuild. Transactions that are
 // open at the log start are known only from the snapshot there, so that one stays.
-func (m *sweepModel) kill() {
+func (m *gcModel) kill() {
 	stable, first := m.l.LastStableOffset(), m.l.segments.Load().first()
 	m.l.Abandon()
 	dir := m.e.options().Dir
@@ -161,7 +161,7 @@ func (m *sweepModel) kill() {
 	m.check()
 }
 
-func (m *sweepModel) check() {
+func (m *gcModel) check() {
 	start, stable := m.l.StartOffset(), m.l.LastStableOffset()
 	found := map[int64]bool{}
 	for _, r := range kit.Must(readCommitted(m.l, start, stable))(m.t) {
@@ -181,7 +181,7 @@ func (m *sweepModel) check() {
 }
 
 // drain finishes all but the oldest open record, which keeps the log start from moving.
-func (m *sweepModel) drain() {
+func (m *gcModel) drain() {
 	for id := range m.producers {
 		m.end(id, false)
 	}
@@ -189,8 +189,8 @@ func (m *sweepModel) drain() {
 	m.from = m.l.EndOffset()
 	m.open = map[int64]bool{slices.Min(slices.Collect(maps.Keys(m.open))): true}
 	for range 5 {
-		m.sweep(true)
-		time.Sleep(censusLife + time.Hour)
+		m.collectGarbage(true)
+		time.Sleep(estimateLife + time.Hour)
 	}
 	m.kill()
 	kit.Eq(m.t, "records", len(values(m.t, m.l)), 1)

@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// Sweep holds the parameters of Log.Sweep.
-type Sweep struct {
+// GC holds the parameters of Log.CollectGarbage.
+type GC struct {
 	Needed Needed // must begin at or below the last stable offset
-	// Quiet says that neither writers nor readers move. The segment that the readers are in is then swept too, and
+	// Quiet says that neither writers nor readers move. The segment that the readers are in is then rewritten too, and
 	// rolled first if it is the active one. Small segments lose all that is not needed.
 	Quiet bool
 	// Thorough, with Quiet, has segments of any size lose all that is not needed.
@@ -23,17 +23,17 @@ type Sweep struct {
 	DeleteRetention time.Duration
 	// MergeSpan, if positive, keeps records apart whose timestamps differ by more. Retention goes by a segment's newest.
 	MergeSpan time.Duration
-	// Pace is called for every n bytes that have been written. It may wait; its error ends the sweep.
+	// Pace is called for every n bytes that have been written. It may wait; its error ends the GC run.
 	Pace func(n int) error
 	// Confirm is called before records in [from, to) are removed, and may wait for appends and readers. It must store to
-	// durably for Options.Swept, unless that is higher already. Its error ends the sweep.
+	// durably for Options.GCWatermark, unless that is higher already. Its error ends the GC run.
 	Confirm func(from, to int64) error
-	// Ready is called after Confirm, while the segment list is locked. Its error ends the sweep.
+	// Ready is called after Confirm, while the segment list is locked. Its error ends the GC run.
 	Ready func() error
 }
 
-// Swept is the result of Log.Sweep.
-type Swept struct {
+// GCResult is the result of Log.CollectGarbage.
+type GCResult struct {
 	Segments       int   // that were removed or replaced
 	Freed, Written int64 // bytes
 	Damaged        []error
@@ -41,16 +41,16 @@ type Swept struct {
 	More           bool // segments were left out because a neighbour was removed meanwhile
 }
 
-// Sweep removes records that are not needed. Segments at the start that hold no needed record go by moving the log
+// CollectGarbage removes records that are not needed. Segments at the start that hold no needed record go by moving the log
 // start. Later ones are rewritten as by Compact, once a third of their bytes can go, and small neighbours are merged. So
-// the bytes that are written are in proportion to those that are freed, and a sweep without work reads no file.
+// the bytes that are written are in proportion to those that are freed, and a GC run without work reads no file.
 //
 // Damaged segments, concurrency and errors are as with Compact. While a compaction runs, no segment is rewritten.
-func (l *Log) Sweep(ctx context.Context, s Sweep) (done Swept, err error) {
+func (l *Log) CollectGarbage(ctx context.Context, s GC) (done GCResult, err error) {
 	if err := l.usable(); err != nil {
 		return done, err
 	}
-	if sabotage.On(sabotage.SweepOpenJob) && len(s.Needed.ranges) > 0 {
+	if sabotage.On(sabotage.GCOpenJob) && len(s.Needed.ranges) > 0 {
 		s.Needed.ranges = s.Needed.ranges[1:]
 	}
 	s = l.flagRemovals(s)
@@ -58,18 +58,18 @@ func (l *Log) Sweep(ctx context.Context, s Sweep) (done Swept, err error) {
 
 	var rollErr error // as on a full disk; sealed segments can still be removed
 	if s.Quiet {
-		rollErr = l.rollSwept(s.Needed)
+		rollErr = l.rollForGC(s.Needed)
 	}
-	err = l.trimSwept(s, &done)
+	err = l.trimGarbage(s, &done)
 	if err == nil && l.compactMu.TryLock() {
 		defer l.compactMu.Unlock()
-		err = l.rewriteSwept(ctx, s, &done)
+		err = l.rewriteGarbage(ctx, s, &done)
 	}
 	return done, l.wrapDiskFull(errors.Join(err, rollErr))
 }
 
-// flagRemovals has Log.removing set from each call of Ready to the sweep's next step.
-func (l *Log) flagRemovals(s Sweep) Sweep {
+// flagRemovals has Log.removing set from each call of Ready to the GC run's next step.
+func (l *Log) flagRemovals(s GC) GC {
 	given := s
 	s.Ready = func() error {
 		l.removing.Store(true)
@@ -88,8 +88,8 @@ func (l *Log) flagRemovals(s Sweep) Sweep {
 	return s
 }
 
-// SweptBefore is the offset below which a sweep may have removed records.
-func (l *Log) SweptBefore() int64 { return l.swept.Load() }
+// GCWatermark is the offset below which GC may have removed records.
+func (l *Log) GCWatermark() int64 { return l.gcWatermark.Load() }
 
 // AwaitRemoval returns when no removal of segments is running that has passed its Ready.
 func (l *Log) AwaitRemoval() {
@@ -100,8 +100,8 @@ func (l *Log) AwaitRemoval() {
 	defer l.segmentsMu.Unlock()
 }
 
-// rollSwept seals the active segment if some of its records are not needed.
-func (l *Log) rollSwept(needed Needed) error {
+// rollForGC seals the active segment if some of its records are not needed.
+func (l *Log) rollForGC(needed Needed) error {
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
 	if err := l.usable(); err != nil {
@@ -116,18 +116,18 @@ func (l *Log) rollSwept(needed Needed) error {
 	return l.rollNow(s)
 }
 
-// confirmSweep asks whether the records in [from, to) that are not needed may go, and notes that they may be gone.
-func (l *Log) confirmSweep(s Sweep, from, to int64) error {
+// confirmGC asks whether the records in [from, to) that are not needed may go, and notes that they may be gone.
+func (l *Log) confirmGC(s GC, from, to int64) error {
 	to = min(to, s.Needed.from)
 	if err := s.Confirm(from, to); err != nil {
 		return err
 	}
-	l.swept.Store(max(l.swept.Load(), to))
+	l.gcWatermark.Store(max(l.gcWatermark.Load(), to))
 	return nil
 }
 
-// trimSwept moves the log start past the segments that hold nothing needed.
-func (l *Log) trimSwept(s Sweep, done *Swept) error {
+// trimGarbage moves the log start past the segments that hold nothing needed.
+func (l *Log) trimGarbage(s GC, done *GCResult) error {
 	start := l.start.Load()
 	to := start
 	for _, seg := range l.segments.Load().sealed() {
@@ -139,7 +139,7 @@ func (l *Log) trimSwept(s Sweep, done *Swept) error {
 	if to == start {
 		return nil
 	}
-	if err := l.confirmSweep(s, start, to); err != nil {
+	if err := l.confirmGC(s, start, to); err != nil {
 		return err
 	}
 
@@ -157,16 +157,16 @@ func (l *Log) trimSwept(s Sweep, done *Swept) error {
 	return err
 }
 
-// rewriteSwept rewrites the groups of segments that are worth it. compactMu is held.
-func (l *Log) rewriteSwept(ctx context.Context, s Sweep, done *Swept) error {
+// rewriteGarbage rewrites the groups of segments that are worth it. compactMu is held.
+func (l *Log) rewriteGarbage(ctx context.Context, s GC, done *GCResult) error {
 	var rewritten Compacted
 	p := &pass{
-		l: l, ctx: ctx, sweep: &s, done: &rewritten, end: s.Needed.from,
+		l: l, ctx: ctx, gc: &s, done: &rewritten, end: s.Needed.from,
 		c:           Compaction{Now: s.Now, DeleteRetention: s.DeleteRetention, Pace: s.Pace, Ready: s.Ready},
 		firstUnread: math.MaxInt64, firstSkipped: math.MaxInt64,
 		filter: batch.Filter{Limit: MaxDecompressed},
 	}
-	err := p.runSweep()
+	err := p.runGC()
 	done.Segments += rewritten.Segments
 	done.Freed += rewritten.Read - rewritten.Written
 	done.Written = rewritten.Written
@@ -176,8 +176,8 @@ func (l *Log) rewriteSwept(ctx context.Context, s Sweep, done *Swept) error {
 	return errors.Join(err, l.removeReplaced())
 }
 
-func (p *pass) runSweep() error {
-	groups, err := p.planSweep()
+func (p *pass) runGC() error {
+	groups, err := p.planGC()
 	if err != nil || len(groups) == 0 {
 		return err
 	}
@@ -191,7 +191,7 @@ func (p *pass) runSweep() error {
 		p.needsMarker = map[int64]bool{} // the groups are not adjacent: see keepMarkersOfSnapshot
 		err := p.rewriteGroup(g.segments)
 		if err == nil {
-			p.noteSwept(g)
+			p.noteRewritten(g)
 		} else if err := p.passOver(err); err != nil {
 			return err
 		}
@@ -208,27 +208,27 @@ func (p *pass) passOver(err error) error {
 	return p.noteDamage(err)
 }
 
-// dropsUnread reports whether a sweep removes a whole batch by its header alone. A header that is damaged cannot take a
+// dropsUnread reports whether GC removes a whole batch by its header alone. A header that is damaged cannot take a
 // needed record with it, since the next batch must begin where this one ends. Nor can it hide a marker, whose size tells.
 func (p *pass) dropsUnread(header batch.Batch) bool {
-	if p.sweep == nil || header.Control() || header.Empty() || header.Size() == batch.MarkerSize {
+	if p.gc == nil || header.Control() || header.Empty() || header.Size() == batch.MarkerSize {
 		return false
 	}
-	return !p.mayBeRepeated(header) && p.sweep.Needed.Count(header.BaseOffset(), header.LastOffset()+1) == 0
+	return !p.mayBeRepeated(header) && p.gc.Needed.Count(header.BaseOffset(), header.LastOffset()+1) == 0
 }
 
-// keepsWhole reports whether a sweep needs all offsets of a batch.
+// keepsWhole reports whether GC needs all offsets of a batch.
 func (p *pass) keepsWhole(b batch.Batch) bool {
 	from, to := b.BaseOffset(), b.LastOffset()+1
-	return p.sweep.Needed.Count(from, to) == to-from
+	return p.gc.Needed.Count(from, to) == to-from
 }
 
-// sweepBatch is filterBatch for a sweep.
-func (p *pass) sweepBatch(b batch.Batch) (out batch.Batch, kept int) {
+// collectBatch is filterBatch for a GC run.
+func (p *pass) collectBatch(b batch.Batch) (out batch.Batch, kept int) {
 	if p.keepsWhole(b) {
 		return b, -1
 	}
-	out, kept, err := p.filter.Apply(b, func(r *batch.Record) bool { return p.sweep.Needed.has(r.Offset) }, -1)
+	out, kept, err := p.filter.Apply(b, func(r *batch.Record) bool { return p.gc.Needed.has(r.Offset) }, -1)
 	if err != nil || kept == int(b.Count()) {
 		return b, -1 // unreadable records stay for a later repair
 	}

@@ -80,7 +80,7 @@ func cleanAbortedTransactions(t *testing.T, policy map[string]string, seed uint6
 		}
 	}
 
-	q := kit.Must(eng.NewQueue(ctx, sweepQueue))(t)
+	q := kit.Must(eng.NewQueue(ctx, gcQueue))(t)
 	for answered := 0; answered < transactions/2; {
 		for _, d := range kit.Must(q.Receive(ctx, 0))(t) {
 			answered++

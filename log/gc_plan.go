@@ -7,9 +7,9 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 )
 
-// census is what a sweep has found in a sealed segment. While the number of needed offsets stays about the same, later
-// sweeps go by it and leave the file alone.
-type census struct {
+// garbageEstimate is what a GC run has found in a sealed segment. While the number of needed offsets stays about the
+// same, later GC runs go by it and leave the file alone.
+type garbageEstimate struct {
 	at      time.Time // zero: the segment has not been read
 	needed  int64     // offsets
 	garbage int64     // bytes that a rewrite would free
@@ -19,8 +19,8 @@ type census struct {
 }
 
 const (
-	// censusLife is the age at which a census is repeated for any change. Records differ in size, so a few can matter.
-	censusLife = 24 * time.Hour
+	// estimateLife is the age at which an estimate is repeated for any change. Records differ in size, so a few can matter.
+	estimateLife = 24 * time.Hour
 	// smallShare is the part of a full segment below which one is merged into any rewritten neighbour.
 	smallShare = 1024
 	// cheapBytes is the size up to which copying a segment costs about as much as the syncs of its swap. In a quiet log,
@@ -29,31 +29,31 @@ const (
 )
 
 // outdated reports whether a segment has to be read again, now that so many of its offsets are needed.
-func (c census) outdated(needed int64) bool {
+func (c garbageEstimate) outdated(needed int64) bool {
 	if c.at.IsZero() || needed > c.needed || needed*4 < c.needed*3 {
 		return true
 	}
-	return (c.lingering || needed < c.needed) && time.Since(c.at) >= censusLife
+	return (c.lingering || needed < c.needed) && time.Since(c.at) >= estimateLife
 }
 
-// sweepGroup is adjacent segments that become one.
-type sweepGroup struct {
+// gcGroup is adjacent segments that become one.
+type gcGroup struct {
 	segments       []*segment
 	size, garbage  int64 // bytes
-	oldest, newest int64 // see census
+	oldest, newest int64 // see garbageEstimate
 	due            bool  // it is going to be rewritten
 }
 
-func (g sweepGroup) live() int64 { return g.size - g.garbage }
-func (g sweepGroup) base() int64 { return g.segments[0].base }
-func (g sweepGroup) next() int64 { return g.segments[len(g.segments)-1].next }
+func (g gcGroup) live() int64 { return g.size - g.garbage }
+func (g gcGroup) base() int64 { return g.segments[0].base }
+func (g gcGroup) next() int64 { return g.segments[len(g.segments)-1].next }
 
-// planSweep returns the groups to rewrite, oldest first.
-func (p *pass) planSweep() ([]sweepGroup, error) {
-	var groups []sweepGroup
+// planGC returns the groups to rewrite, oldest first.
+func (p *pass) planGC() ([]gcGroup, error) {
+	var groups []gcGroup
 	for _, s := range p.l.segments.Load().sealed() {
 		// Readers that are moving will soon have finished the segment that they are in.
-		if s.base >= p.end || s.next > p.end && !p.sweep.Quiet {
+		if s.base >= p.end || s.next > p.end && !p.gc.Quiet {
 			break
 		}
 		g, ok, err := p.groupOf(s)
@@ -70,7 +70,7 @@ func (p *pass) planSweep() ([]sweepGroup, error) {
 		groups = append(groups, g)
 	}
 
-	var due []sweepGroup
+	var due []gcGroup
 	for _, g := range groups {
 		if g.due {
 			due = append(due, g)
@@ -80,66 +80,66 @@ func (p *pass) planSweep() ([]sweepGroup, error) {
 }
 
 // groupOf returns the group of one segment. ok is false if the segment is to be left alone.
-func (p *pass) groupOf(s *segment) (g sweepGroup, ok bool, err error) {
+func (p *pass) groupOf(s *segment) (g gcGroup, ok bool, err error) {
 	size := s.sealedSize.Load()
-	needed := p.sweep.Needed.Count(s.base, s.next)
+	needed := p.gc.Needed.Count(s.base, s.next)
 	if p.skips(s) || needed == s.next-s.base && size > p.l.settings.Load().SegmentBytes/2 {
 		return g, false, nil
 	}
-	exact := p.sweep.Quiet && (p.sweep.Thorough || size <= cheapBytes)
-	if s.census.outdated(needed) || exact && needed != s.census.needed {
-		c, err := p.takeCensus(s, needed)
+	exact := p.gc.Quiet && (p.gc.Thorough || size <= cheapBytes)
+	if s.garbage.outdated(needed) || exact && needed != s.garbage.needed {
+		c, err := p.estimateGarbage(s, needed)
 		if err != nil {
 			return g, false, p.passOver(err)
 		}
-		s.census = c
+		s.garbage = c
 	}
-	c := s.census
+	c := s.garbage
 	due := c.garbage*3 >= size || exact && c.garbage > 0
-	return sweepGroup{[]*segment{s}, size, c.garbage, c.oldest, c.newest, due}, true, nil
+	return gcGroup{[]*segment{s}, size, c.garbage, c.oldest, c.newest, due}, true, nil
 }
 
 // worthMerging reports whether a and the later b should become one segment.
-func (p *pass) worthMerging(a, b sweepGroup) bool {
+func (p *pass) worthMerging(a, b gcGroup) bool {
 	full := p.l.settings.Load().SegmentBytes
 	fits := a.next() == b.base() && a.live()+b.live() <= full && a.size+b.size <= math.MaxInt32 &&
 		b.next()-a.base() <= math.MaxInt32 && len(a.segments)+len(b.segments) <= p.l.o.Files.share()
 	oldest, newest := min(a.oldest, b.oldest), max(a.newest, b.newest)
-	if span := p.sweep.MergeSpan; !fits || span > 0 && oldest < newest && newest-oldest > span.Milliseconds() {
+	if span := p.gc.MergeSpan; !fits || span > 0 && oldest < newest && newest-oldest > span.Milliseconds() {
 		return false
 	}
 
 	// Survivors are copied again only if their segment grows by half, which happens a few times at most, or if that
 	// costs little beside what the neighbour frees.
-	joins := func(g, neighbour sweepGroup) bool {
+	joins := func(g, neighbour gcGroup) bool {
 		return g.due || g.live() <= 2*neighbour.live()+neighbour.garbage/8+full/smallShare
 	}
 	return joins(a, b) && joins(b, a)
 }
 
-func merged(a, b sweepGroup) sweepGroup {
-	return sweepGroup{
+func merged(a, b gcGroup) gcGroup {
+	return gcGroup{
 		segments: append(a.segments, b.segments...), size: a.size + b.size, garbage: a.garbage + b.garbage,
 		oldest: min(a.oldest, b.oldest), newest: max(a.newest, b.newest), due: true,
 	}
 }
 
-// noteSwept gives the segment that a group has become its census, so that the next sweep need not read it.
-func (p *pass) noteSwept(g sweepGroup) {
+// noteRewritten gives the segment that a group has become its garbage estimate, so that the next GC run need not read it.
+func (p *pass) noteRewritten(g gcGroup) {
 	if s := p.l.segments.Load().at(g.base()); s != nil {
-		s.census = census{
-			at: time.Now(), needed: p.sweep.Needed.Count(s.base, s.next), lingering: true,
+		s.garbage = garbageEstimate{
+			at: time.Now(), needed: p.gc.Needed.Count(s.base, s.next), lingering: true,
 			oldest: g.oldest, newest: g.newest,
 		}
 	}
 }
 
-// takeCensus reads a segment, of which so many offsets are needed. It may overrate the garbage by some markers.
-func (p *pass) takeCensus(s *segment, needed int64) (census, error) {
+// estimateGarbage reads a segment, of which so many offsets are needed. It may overrate the garbage by some markers.
+func (p *pass) estimateGarbage(s *segment, needed int64) (garbageEstimate, error) {
 	if p.repeatable == nil {
 		p.findRepeatable()
 	}
-	c := census{at: time.Now(), needed: needed, oldest: math.MaxInt64, newest: math.MinInt64}
+	c := garbageEstimate{at: time.Now(), needed: needed, oldest: math.MaxInt64, newest: math.MinInt64}
 	needsMarker := map[int64]bool{} // by producer id
 	inGap := false
 	err := p.readSegment(s, func(b batch.Batch) error {
@@ -176,7 +176,7 @@ func (p *pass) liveBytes(b batch.Batch, needsMarker map[int64]bool) int64 {
 
 	live := int64(0)
 	switch {
-	case b.Empty() || p.sweep.Needed.Count(b.BaseOffset(), b.LastOffset()+1) == 0:
+	case b.Empty() || p.gc.Needed.Count(b.BaseOffset(), b.LastOffset()+1) == 0:
 	case p.keepsWhole(b):
 		live = int64(b.Size())
 	default:
@@ -198,7 +198,7 @@ func (p *pass) liveShare(b batch.Batch) int64 {
 	var kept int64
 	it := plain.Iter()
 	for at := it.Pos(); it.Next(&r); at = it.Pos() {
-		if p.sweep.Needed.has(r.Offset) {
+		if p.gc.Needed.has(r.Offset) {
 			kept += int64(it.Pos() - at)
 		}
 	}

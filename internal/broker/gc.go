@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// A sweep removes the records that all readers have finished, in a topic with runnel.delete.finished:
+// Garbage collection (GC) removes the records that all readers have finished, in a topic with runnel.delete.finished:
 //
 //  1. The cleaner asks the readers what they need, and the log plans by that.
 //  2. Before each removal it asks again, since a reader may have joined or gone back. Then it makes the answers durable.
@@ -24,17 +24,17 @@ const (
 	// quietAfter is how long a partition's end and its slowest reader must stand still, until it counts as quiet.
 	quietAfter = time.Minute
 	// Asking a queue takes about a microsecond for each unfinished job. A partition rests so long for each, after a
-	// sweep that freed something and after one that did not.
+	// GC run that freed something and after one that did not.
 	restAfterWork, restAfterNothing = 10 * time.Microsecond, 100 * time.Microsecond
 	// leastJobs is the number of unfinished jobs below which a rest saves little, and would let full segments wait.
 	leastJobs = 100_000
 )
 
-// errSweepOutdated ends a sweep whose plan no longer holds. The next round makes a new one.
-var errSweepOutdated = errors.New("the readers or the settings have changed")
+// errGCOutdated ends a GC run whose plan no longer holds. The next round makes a new one.
+var errGCOutdated = errors.New("the readers or the settings have changed")
 
-// sweepState is what sweeps keep of one partition.
-type sweepState struct {
+// gcState is what GC keeps of one partition.
+type gcState struct {
 	arrivals atomic.Int64 // calls of AdmitReader
 	// removesBelow is the end of the removal that is being confirmed or carried out, or 0.
 	removesBelow atomic.Int64
@@ -43,11 +43,11 @@ type sweepState struct {
 	end, from int64     // the log end and the slowest reader's offset
 	since     time.Time // when one of them was last seen to move
 	restUntil time.Time
-	failure   string // the last one that was logged, until a sweep succeeds
+	failure   string // the last one that was logged, until a GC run succeeds
 }
 
 // isQuiet notes the log end and the slowest reader's offset, and reports whether both have stood still.
-func (s *sweepState) isQuiet(end, from int64) bool {
+func (s *gcState) isQuiet(end, from int64) bool {
 	if s.since.IsZero() || end != s.end || from != s.from {
 		s.end, s.from = end, from
 		s.since = time.Now()
@@ -55,8 +55,8 @@ func (s *sweepState) isQuiet(end, from int64) bool {
 	return time.Since(s.since) >= quietAfter
 }
 
-// rest puts off the next sweep by what this one has cost the queues.
-func (s *sweepState) rest(readers []Reader, freed bool) {
+// rest puts off the next GC run by what this one has cost the queues.
+func (s *gcState) rest(readers []Reader, freed bool) {
 	var jobs int64
 	for _, r := range readers {
 		jobs += r.spans
@@ -71,27 +71,27 @@ func (s *sweepState) rest(readers []Reader, freed bool) {
 }
 
 // AdmitReader is called when Topic.Readers has begun to show a new reader, or one that has gone back. When it returns,
-// no sweep removes a record that this reader needs and can still find.
+// no GC run removes a record that this reader needs and can still find.
 func (p *Partition) AdmitReader() {
 	if !p.t.DeletesFinished() {
 		return
 	}
-	p.sweep.arrivals.Add(1)
+	p.gc.arrivals.Add(1)
 	if f := p.handle.Load(); f != nil {
 		f.l.AwaitRemoval()
 	}
 }
 
-// admitCommit is AdmitReader for a committed offset that has become visible. Most only move forward, and stop no sweep.
+// admitCommit is AdmitReader for a committed offset that has become visible. Most only move forward, and stop no GC run.
 func (p *Partition) admitCommit(offset int64) {
-	if offset < p.sweep.removesBelow.Load() {
+	if offset < p.gc.removesBelow.Load() {
 		p.AdmitReader()
 	}
 }
 
-// sweep sweeps the partitions of those topics that delete finished records, and reports whether there is such a topic.
-// pace limits the writing.
-func (c *cleaner) sweep(topics []*Topic, pace func(n int) error) (any bool) {
+// collectGarbage runs GC in the partitions of those topics that delete finished records, and reports whether there is
+// such a topic. pace limits the writing.
+func (c *cleaner) collectGarbage(topics []*Topic, pace func(n int) error) (any bool) {
 	for _, t := range topics {
 		if t.Deleted() || !t.DeletesFinished() {
 			continue
@@ -102,15 +102,15 @@ func (c *cleaner) sweep(topics []*Topic, pace func(n int) error) (any bool) {
 			if c.ctx.Err() != nil {
 				return true
 			}
-			if !time.Now().Before(p.sweep.restUntil) {
-				c.reportSweepError(p, c.sweepPartition(p, readers, pace))
+			if !time.Now().Before(p.gc.restUntil) {
+				c.reportGCError(p, c.collectPartition(p, readers, pace))
 			}
 		}
 	}
 	return any
 }
 
-func (c *cleaner) sweepPartition(p *Partition, ofTopic func() (Readers, error), pace func(n int) error) error {
+func (c *cleaner) collectPartition(p *Partition, ofTopic func() (Readers, error), pace func(n int) error) error {
 	f, err := p.Log()
 	if err != nil || f.l.Err() != nil || f.l.StartOffset() == f.l.EndOffset() {
 		return nil // the partition reports its failure itself
@@ -119,25 +119,25 @@ func (c *cleaner) sweepPartition(p *Partition, ofTopic func() (Readers, error), 
 	if err != nil {
 		return err
 	}
-	_, err = c.sweepLog(c.ctx, f, all, pace, false)
+	_, err = c.collectLog(c.ctx, f, all, pace, false)
 	return err
 }
 
-// sweepLog runs one sweep. A thorough one removes every finished record, whatever that costs.
-func (c *cleaner) sweepLog(
+// collectLog is one GC run. A thorough one removes every finished record, whatever that costs.
+func (c *cleaner) collectLog(
 	ctx context.Context, f *LogHandle, all Readers, pace func(n int) error, thorough bool,
-) (log.Swept, error) {
+) (log.GCResult, error) {
 	p := f.p
 	readers, err := all.Of(p)
 	if err != nil {
-		return log.Swept{}, err
+		return log.GCResult{}, err
 	}
 
 	cfg := p.t.config.Load()
-	s := &sweeper{c: c, f: f, needed: f.NeededBy(readers)}
-	done, err := f.l.Sweep(ctx, log.Sweep{
+	s := &collector{c: c, f: f, needed: f.NeededBy(readers)}
+	done, err := f.l.CollectGarbage(ctx, log.GC{
 		Needed:          s.needed,
-		Quiet:           p.sweep.isQuiet(f.l.EndOffset(), s.needed.From()) || thorough,
+		Quiet:           p.gc.isQuiet(f.l.EndOffset(), s.needed.From()) || thorough,
 		Thorough:        thorough,
 		Now:             c.trustedNow(),
 		DeleteRetention: cfg.DeleteRetention,
@@ -146,8 +146,8 @@ func (c *cleaner) sweepLog(
 		Confirm:         s.confirm,
 		Ready:           s.ready,
 	})
-	p.sweep.removesBelow.Store(0)
-	p.sweep.rest(readers, done.Segments > 0)
+	p.gc.removesBelow.Store(0)
+	p.gc.rest(readers, done.Segments > 0)
 	c.reportDamage(f, "segment is damaged, and keeps its finished records", done.Damaged)
 	if done.Segments > 0 {
 		c.recountSketch(f)
@@ -157,7 +157,7 @@ func (c *cleaner) sweepLog(
 	return done, err
 }
 
-// mergeSpan is log.Sweep.MergeSpan. Without it, new survivors would keep old ones from expiring.
+// mergeSpan is log.GC.MergeSpan. Without it, new survivors would keep old ones from expiring.
 func (c *Config) mergeSpan() time.Duration {
 	if !c.Delete || c.Retention < 0 {
 		return 0
@@ -165,31 +165,31 @@ func (c *Config) mergeSpan() time.Duration {
 	return max(min(c.Retention, c.SegmentAge), time.Millisecond)
 }
 
-// reportSweepError logs an error once for as long as it repeats.
-func (c *cleaner) reportSweepError(p *Partition, err error) {
+// reportGCError logs an error once for as long as it repeats.
+func (c *cleaner) reportGCError(p *Partition, err error) {
 	switch {
 	case err == nil:
-		p.sweep.failure = ""
-	case errors.Is(err, errSweepOutdated) || errors.Is(err, kafka.ErrClosed) || c.ctx.Err() != nil || p.t.Deleted():
-	case err.Error() != p.sweep.failure:
-		p.sweep.failure = err.Error()
+		p.gc.failure = ""
+	case errors.Is(err, errGCOutdated) || errors.Is(err, kafka.ErrClosed) || c.ctx.Err() != nil || p.t.Deleted():
+	case err.Error() != p.gc.failure:
+		p.gc.failure = err.Error()
 		c.b.o.Logger.Warn("cannot remove finished records; will retry", "partition", p.tp, "error", err)
 	}
 }
 
-// sweeper guards the removals of one sweep.
-type sweeper struct {
+// collector guards the removals of one GC run.
+type collector struct {
 	c        *cleaner
 	f        *LogHandle
 	needed   log.Needed // as planned
 	arrivals int64      // as of the last confirm
 }
 
-// confirm is log.Sweep.Confirm.
-func (s *sweeper) confirm(from, to int64) error {
+// confirm is log.GC.Confirm.
+func (s *collector) confirm(from, to int64) error {
 	p := s.f.p
-	p.sweep.removesBelow.Store(to)
-	s.arrivals = p.sweep.arrivals.Load()
+	p.gc.removesBelow.Store(to)
+	s.arrivals = p.gc.arrivals.Load()
 	all, err := p.t.Readers()
 	if err != nil {
 		return err
@@ -199,7 +199,7 @@ func (s *sweeper) confirm(from, to int64) error {
 		return err
 	}
 	if !s.needed.Covers(s.f.NeededBy(readers), from, to) {
-		return errSweepOutdated
+		return errGCOutdated
 	}
 
 	// A crash must not bring back a job whose record is gone.
@@ -209,21 +209,21 @@ func (s *sweeper) confirm(from, to int64) error {
 		}
 	}
 	// This sync also covers the groups' commits, which are visible before they are durable.
-	return asDefiniteFailure(p.b.meta.SetSwept(p.id, max(to, s.f.l.SweptBefore())))
+	return asDefiniteFailure(p.b.meta.SetGCWatermark(p.id, max(to, s.f.l.GCWatermark())))
 }
 
-// ready is log.Sweep.Ready. Like compaction, it saves the sequences of named producers.
-func (s *sweeper) ready() error {
+// ready is log.GC.Ready. Like compaction, it saves the sequences of named producers.
+func (s *collector) ready() error {
 	p := s.f.p
-	if !p.t.DeletesFinished() || p.sweep.arrivals.Load() != s.arrivals {
-		return errSweepOutdated
+	if !p.t.DeletesFinished() || p.gc.arrivals.Load() != s.arrivals {
+		return errGCOutdated
 	}
 	return p.checkpointProducers()
 }
 
-// stopSweepsAfterLoss turns off DeleteFinished where a repair may make a reader unknown, whose records would go next.
+// stopGCAfterLoss turns off DeleteFinished where a repair may make a reader unknown, whose records would go next.
 // admin is held.
-func (b *Broker) stopSweepsAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
+func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
 	for _, t := range b.sortedTopics() {
 		lostOffsets := slices.ContainsFunc(loss.Offsets, func(tp kafka.TopicPartition) bool { return tp.Topic == t.Name() })
 		if !t.DeletesFinished() || !lostOffsets && !r.QueueSettings() {
