@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -245,13 +246,6 @@ func (c *consumer) assignmentWithout(tps []TopicPartition) (ps []*broker.Partiti
 	return ps
 }
 
-// Backoff after a request that the coordinator could not persist. It doubles each time (retry.backoff.ms,
-// retry.backoff.max.ms).
-const (
-	heartbeatBackoff    = 100 * time.Millisecond
-	heartbeatBackoffMax = time.Second
-)
-
 // handleGroupError updates the membership after an error from the coordinator; c.mu is held. If it returns nil, the
 // next step runs at once.
 func (c *consumer) handleGroupError(err error) error {
@@ -266,7 +260,7 @@ func (c *consumer) handleGroupError(err error) error {
 		return nil
 	case errors.Is(err, kafka.ErrClosed):
 	case isTransient(err): // back off, or all members would spin for as long as the store is down
-		m.backoff = min(max(2*m.backoff, heartbeatBackoff), heartbeatBackoffMax)
+		m.backoff = client.RetryBackoff.Next(m.backoff)
 		m.backoffUntil = time.Now().Add(m.backoff)
 		c.e.b.Wheel().Schedule(&c.backoffTimer, m.backoff)
 	default:

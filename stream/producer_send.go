@@ -311,7 +311,7 @@ func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err er
 	b.contexts.allWatched = false
 	p.watchBatch(pp, b)
 	a.backingOff = true
-	p.e.b.Wheel().Schedule(&a.retry, min(client.RetryDelay(b.tries), left))
+	p.e.b.Wheel().Schedule(&a.retry, min(client.RetryBackoff.After(b.tries), left))
 }
 
 // retryNow ends the backoff. The retry timer calls it.

@@ -385,7 +385,7 @@ func TestCrowd(t *testing.T) {
 				if b.store.Err() != nil { // a write's failure may have reached the store after the last repair
 					b.repairStore()
 				}
-				b.advance(2*timeout + 2*maxBackoff)
+				b.advance(2*timeout + 2*kafka.StorageBackoff.Longest)
 				got := b.agrees()
 				n := 0
 				for v, o := range got {

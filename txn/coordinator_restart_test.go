@@ -325,7 +325,7 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 		b.wantOutcome("a", open, p0, p1)
 		is(b, p.add(p0), kafka.ErrConcurrentTxns)
 		b.logs.setHook(nil)
-		b.advance(maxBackoff)
+		b.advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", committed, p0, p1)
 	})
 }

@@ -292,7 +292,7 @@ func TestLeave(t *testing.T) {
 		if err := p.leave(); err != nil { // its epoch is not current any more
 			is(b, err, kafka.ErrTxnAborted)
 		}
-		b.advance(maxBackoff)
+		b.advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", aborted, p0)
 		p.mustInit()
 		if p.now.Epoch <= q.now.Epoch {

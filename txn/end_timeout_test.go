@@ -209,7 +209,7 @@ func TestTimeoutBehindAMarker(t *testing.T) {
 		b.advance(timeout + 3*finishAfter)
 		b.wantOutcome("b", aborted, p1)
 		letGo()
-		b.advance(maxBackoff)
+		b.advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", committed, p0)
 	})
 }

@@ -229,15 +229,9 @@ const finishAfter = time.Second
 // probeTimeout bounds the wait that checks whether a hung log has recovered.
 const probeTimeout = 10 * time.Millisecond
 
-// Backoff between attempts to finish a transaction.
-const (
-	minBackoff = 100 * time.Millisecond
-	maxBackoff = 10 * time.Second
-)
-
-// retryFinish schedules onFinishTimer, with a delay that doubles up to maxBackoff.
+// retryFinish schedules onFinishTimer, with a delay that grows after each failure.
 func (t *txn) retryFinish() {
-	t.backoff = min(max(2*t.backoff, minBackoff), maxBackoff)
+	t.backoff = kafka.StorageBackoff.Next(t.backoff)
 	t.options.Wheel.Schedule(&t.finishTimer, t.backoff)
 }
 

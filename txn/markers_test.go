@@ -54,7 +54,7 @@ func TestMarkerIsLost(t *testing.T) {
 					b.eventually(p, "b", p1)
 					b.advance(2 * timeout)
 				}
-				b.advance(2 * maxBackoff)
+				b.advance(2 * kafka.StorageBackoff.Longest)
 				b.wantOutcome("a", committed, p0, p1)
 				if next != "none" {
 					b.wantOutcome("b", map[bool]outcome{true: aborted, false: committed}[next == "times out"], p1)
@@ -117,13 +117,13 @@ func TestMarkerCannotBeWritten(t *testing.T) {
 			b.advance(time.Minute)
 			tries.Store(0)
 			b.advance(time.Hour)
-			least := int32(time.Hour / maxBackoff)
+			least := int32(time.Hour / kafka.StorageBackoff.Longest)
 			if n := tries.Load(); n < least || n > 3*least { // two tries each time
 				b.Fatalf("%d tries in an hour", n)
 			}
 			b.wantOutcome("a", open, p0)
 			b.logs.setHook(nil)
-			b.advance(maxBackoff)
+			b.advance(kafka.StorageBackoff.Longest)
 			b.wantOutcome("a", want, p0, p1)
 			p.wrote("d", p0)
 			p.commit()
@@ -190,7 +190,7 @@ func TestMarkerIsNotDurable(t *testing.T) {
 				b.wantOutcome("a", open, p0)
 				b.logs.reopen(b.c, p0, b.epoch)
 			}
-			b.advance(2 * maxBackoff)
+			b.advance(2 * kafka.StorageBackoff.Longest)
 			b.wantOutcome("a", committed, p0)
 			b.wantOutcome("b", committed, p1)
 		})
@@ -273,7 +273,7 @@ func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
 		b.logs.fail(p0, 0)
 		b.logs.reopen(b.c, p0, b.epoch)
 		letGo()
-		b.advance(2 * maxBackoff)
+		b.advance(2 * kafka.StorageBackoff.Longest)
 		p.wrote("two", p0)
 		p.commit()
 		b.wantOutcome("two", committed, p0)

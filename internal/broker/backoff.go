@@ -4,13 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/wheel"
-)
-
-// The pause after a failed repair doubles from minBackoff to maxBackoff.
-const (
-	minBackoff = 100 * time.Millisecond
-	maxBackoff = 10 * time.Second
 )
 
 // retrier runs a repair until it succeeds. The first attempt starts at once. Create one with newRetrier.
@@ -43,18 +38,18 @@ func (h *retrier) request() {
 		return
 	}
 	h.mu.busy = true
-	if time.Since(h.mu.succeeded) < maxBackoff { // the previous repair did not last
+	if time.Since(h.mu.succeeded) < kafka.StorageBackoff.Longest { // the previous repair did not last
 		h.schedule()
 		return
 	}
-	h.mu.backoff = minBackoff
+	h.mu.backoff = kafka.StorageBackoff.First
 	h.wheel.Schedule(&h.timer, 0)
 }
 
 // schedule arms the timer; h.mu is held.
 func (h *retrier) schedule() {
 	h.wheel.Schedule(&h.timer, h.mu.backoff)
-	h.mu.backoff = min(2*h.mu.backoff, maxBackoff)
+	h.mu.backoff = kafka.StorageBackoff.Next(h.mu.backoff)
 }
 
 func (h *retrier) run() {

@@ -103,7 +103,7 @@ func (x *dirTest) refuse(suffix string, kinds ...vfs.OpKind) {
 // allow ends the failures and waits for the retries.
 func (x *dirTest) allow() {
 	x.sim.Inject(nil)
-	advance(3 * maxBackoff)
+	advance(3 * kafka.StorageBackoff.Longest)
 }
 
 func (x *dirTest) wantErr(err, want error) {

@@ -2,18 +2,15 @@ package client
 
 import (
 	"log/slog"
-	"math"
 	"math/rand/v2"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// RetryDelay returns the backoff of Process and of a producer after a number of consecutive failures, from 1: 100 ms,
-// doubling up to 1 s (retry.backoff.ms, retry.backoff.max.ms).
-func RetryDelay(failures int) time.Duration {
-	const first, longest = 100 * time.Millisecond, time.Second
-	doublings := min(failures-1, 10) // more could overflow
-	return min(first<<doublings, longest)
-}
+// RetryBackoff is the backoff of Process, of a producer and of a consumer's heartbeats (retry.backoff.ms,
+// retry.backoff.max.ms).
+var RetryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Second}
 
 // JobBackoff says how long a queue's record waits after a failed attempt.
 type JobBackoff struct {
@@ -39,6 +36,6 @@ func (b *JobBackoff) Delay(attempt int) (delay time.Duration) {
 
 // defaultJobDelay is 1 s, tripling up to 1 h. A jitter of 20 % spreads the retries of records that failed together.
 func defaultJobDelay(attempt int) time.Duration {
-	delay := min(float64(time.Second)*math.Pow(3, float64(attempt-1)), float64(time.Hour))
-	return time.Duration(delay * (0.8 + 0.4*rand.Float64()))
+	delay := kafka.Backoff{First: time.Second, Longest: time.Hour, Factor: 3}.After(attempt)
+	return time.Duration(float64(delay) * (0.8 + 0.4*rand.Float64()))
 }

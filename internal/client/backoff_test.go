@@ -12,7 +12,7 @@ import (
 func TestRetryDelay(t *testing.T) {
 	var delays []time.Duration
 	for _, failures := range []int{1, 2, 3, 4, 5, math.MaxInt} {
-		delays = append(delays, RetryDelay(failures))
+		delays = append(delays, RetryBackoff.After(failures))
 	}
 	kit.Eq(t, "delays", fmt.Sprint(delays), "[100ms 200ms 400ms 800ms 1s 1s]")
 }

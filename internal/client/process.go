@@ -233,7 +233,7 @@ func (p *Process) canRetry(err error) bool {
 // backOff waits before a retry, longer after each consecutive failure.
 func (p *Process) backOff(ctx context.Context) error {
 	p.failures++
-	return p.Driver.Sleep(ctx, RetryDelay(p.failures))
+	return p.Driver.Sleep(ctx, RetryBackoff.After(p.failures))
 }
 
 // IsCommitRejected reports whether offsets were refused because the group has moved on without the member: it is not in

@@ -240,7 +240,7 @@ func (p *partition) startSync() {
 			p.wake()
 		} else {
 			// The partition reports its failure itself, and may have been reopened already.
-			p.wakeAt(p.elapsed() + minPause)
+			p.wakeAt(p.elapsed() + kafka.StorageBackoff.First.Milliseconds())
 		}
 	})
 }

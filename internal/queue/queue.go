@@ -144,18 +144,12 @@ type fault struct {
 	retryAt int64 // by clock.elapsed
 }
 
-// The backoff of a fault, in ms.
-const (
-	minPause = 100
-	maxPause = 10_000
-)
-
 // note records a failure at the time now, and reports whether it is the first in a row.
 func (f *fault) note(err error, now int64) (first bool) {
 	first = f.err == nil
 	f.err = err
 	if now >= f.retryAt { // failures within one pause count once
-		f.pause = min(max(2*f.pause, minPause), maxPause)
+		f.pause = kafka.StorageBackoff.Next(time.Duration(f.pause) * time.Millisecond).Milliseconds()
 		f.retryAt = now + f.pause
 	}
 	return first

@@ -64,9 +64,11 @@ func (c *clusterClient) dial(ctx context.Context, network, address string) (net.
 	return nc, err
 }
 
-// backoff is the pause after a number of failed requests: 2 ms, doubling up to 512 ms. It is shorter than
-// client.RetryDelay, because most of these failures only mean that a leader or a coordinator has moved.
-func backoff(failures int) time.Duration { return 2 * time.Millisecond << min(failures, 8) }
+// backoff is the pause after a number of failed requests, counted from 0. It is shorter than client.RetryBackoff,
+// because most of these failures only mean that a leader or a coordinator has moved.
+func backoff(failures int) time.Duration {
+	return kafka.Backoff{First: 2 * time.Millisecond, Longest: 512 * time.Millisecond}.After(failures + 1)
+}
 
 // retry repeats attempt while its error is transient, until ctx ends or RequestTimeout passes.
 func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) error) error {

@@ -154,7 +154,7 @@ func (d *delivery) run(ctx context.Context) error {
 			continue
 		case errors.Is(err, kerr.KafkaStorageError): // the only error that ProducerConfig.Retries is about
 			storageErrors++
-			pause = client.RetryDelay(storageErrors)
+			pause = client.RetryBackoff.After(storageErrors)
 			if p.config.Retries >= 0 && storageErrors > p.config.Retries {
 				return err
 			}

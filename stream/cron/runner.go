@@ -16,13 +16,14 @@ import (
 const (
 	namePrefix = "cron." // of a job's producer
 
-	firstBackoff = time.Second
-	maxBackoff   = time.Minute
 	closeTimeout = 5 * time.Second
 
 	// tolerance is how late a job, or how far behind the clock, may be without a line in the log.
 	tolerance = minute
 )
+
+// sessionBackoff gives the pauses after sessions that fail.
+var sessionBackoff = kafka.Backoff{First: time.Second, Longest: time.Minute}
 
 // permanent are the errors that waiting does not cure.
 var permanent = []error{
@@ -62,7 +63,7 @@ func (r *runner) run(ctx context.Context) error {
 		} else {
 			r.logger.Warn("cron: cannot enqueue the job; trying again", "error", kafka.Printable(err.Error()))
 		}
-		r.backoff = min(max(2*r.backoff, firstBackoff), maxBackoff)
+		r.backoff = sessionBackoff.Next(r.backoff)
 		// The random part keeps instances from fencing each other in step.
 		if err := sleep(ctx, r.backoff-rand.N(r.backoff/2)); err != nil {
 			return err

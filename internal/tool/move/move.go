@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -64,6 +65,9 @@ const (
 	shortPass   = time.Second // a run ends after a pass that took no longer
 )
 
+// resumeBackoff gives the pauses after attempts that are interrupted.
+var resumeBackoff = kafka.Backoff{First: 20 * time.Millisecond, Longest: 2560 * time.Millisecond}
+
 // run is one call of Run.
 type run struct {
 	options   Options
@@ -99,7 +103,7 @@ func Run(ctx context.Context, source Source, client stream.Client, o Options) (I
 		select {
 		case <-ctx.Done():
 			return r.info, ctx.Err()
-		case <-time.After((20 * time.Millisecond) << failures):
+		case <-time.After(resumeBackoff.After(failures + 1)):
 		}
 	}
 
