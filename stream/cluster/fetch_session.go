@@ -2,9 +2,9 @@ package cluster
 
 import (
 	"context"
-	"math"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -61,7 +61,7 @@ func (s *fetchSession) advance(resp *kmsg.FetchResponse, err error) {
 		*s = fetchSession{id: s.id}
 	default:
 		s.id = resp.SessionID
-		s.epoch = s.epoch%math.MaxInt32 + 1
+		s.epoch = kafka.NextEpoch(s.epoch)
 	}
 }
 

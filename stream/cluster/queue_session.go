@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -41,10 +40,10 @@ type shareSession struct {
 	partitions []sharePartition
 }
 
-// nextEpoch returns the epoch for a request. It wraps around to 1, because 0 would open a new session.
+// nextEpoch returns the epoch for a request, and advances it.
 func (s *shareSession) nextEpoch() int32 {
 	epoch := s.epoch
-	s.epoch = epoch%math.MaxInt32 + 1
+	s.epoch = kafka.NextEpoch(epoch)
 	return epoch
 }
 

@@ -80,7 +80,7 @@ func (s *fetchSession) update(req *kmsg.FetchRequest, server *Server) error {
 	case byID != s.byID:
 		return kerr.FetchSessionTopicIDError
 	}
-	s.epoch = s.epoch%math.MaxInt32 + 1
+	s.epoch = kafka.NextEpoch(s.epoch)
 	if s.index == nil {
 		s.index = map[fetchKey]int{}
 	}

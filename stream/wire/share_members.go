@@ -2,7 +2,6 @@ package wire
 
 import (
 	"errors"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -40,9 +39,6 @@ const (
 	openingEpoch = 0
 	closingEpoch = -1
 )
-
-// nextEpoch wraps around to 1, because 0 would begin anew.
-func nextEpoch(epoch int32) int32 { return epoch%math.MaxInt32 + 1 }
 
 // shareKey names a member, and also its session.
 type shareKey struct{ group, member string }
@@ -275,7 +271,7 @@ func (c *conn) keepShareMember(
 	if assigned := c.assignmentIn(m.topics); m.epoch == openingEpoch || !slices.Equal(assigned, m.assigned) {
 		m.assigned = assigned
 		m.previousEpoch = req.MemberEpoch
-		m.epoch = nextEpoch(m.epoch)
+		m.epoch = kafka.NextEpoch(m.epoch)
 		m.guest.SetEpoch(m.epoch)
 	}
 	resp.MemberEpoch = m.epoch

@@ -94,7 +94,7 @@ func (c *conn) addShareSession(q *queue.Queue, key shareKey) (*shareSession, err
 	}
 
 	session := &shareSession{
-		key: key, jobs: jobs, isClusterQueue: c.isClusterQueue(key.member), owner: c, epoch: nextEpoch(openingEpoch),
+		key: key, jobs: jobs, isClusterQueue: c.isClusterQueue(key.member), owner: c, epoch: kafka.NextEpoch(openingEpoch),
 		partitions: sharePartitions{},
 	}
 	if sessions.all == nil {
@@ -117,7 +117,7 @@ func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, err
 	case epoch != session.epoch:
 		return nil, refusef(kerr.InvalidShareSessionEpoch, "the session's epoch is %d, not %d", session.epoch, epoch)
 	default:
-		session.epoch = nextEpoch(epoch)
+		session.epoch = kafka.NextEpoch(epoch)
 	}
 	if session.owner == nil {
 		session.owner = c
