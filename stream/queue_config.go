@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -133,12 +132,11 @@ func (c *QueueConfig) Validate() error {
 }
 
 func (c *QueueConfig) setDefaults() {
-	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
-	c.MaxAttempts = cmp.Or(c.MaxAttempts, client.DefaultMaxAttempts)
+	client.QueueFields{
+		Workers: &c.Workers, MaxAttempts: &c.MaxAttempts,
+		Lease: &c.Lease, MaxRunTime: &c.MaxRunTime, DrainTimeout: &c.DrainTimeout,
+	}.SetDefaults()
 	c.MaxAttempts = min(max(c.MaxAttempts, -1), math.MaxInt32) // it is stored as an int32
 	c.PerKey = min(c.PerKey, math.MaxInt32)
-	c.Lease = cmp.Or(c.Lease, client.DefaultLease)
-	c.MaxRunTime = cmp.Or(c.MaxRunTime, client.DefaultMaxRunTime)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, client.DefaultDrainTimeout)
 	c.Interceptors = slices.Clone(c.Interceptors)
 }

@@ -27,12 +27,27 @@ const (
 
 // Defaults of stream.QueueConfig.
 const (
-	DefaultWorkers      = 1
-	DefaultMaxAttempts  = 10
-	DefaultLease        = 30 * time.Second
+	defaultWorkers      = 1
+	defaultMaxAttempts  = 10
+	defaultLease        = 30 * time.Second
 	DefaultMaxRunTime   = time.Hour
-	DefaultDrainTimeout = 30 * time.Second
+	defaultDrainTimeout = 30 * time.Second
 )
+
+// QueueFields points to the fields of a stream.QueueConfig that have a default. This package cannot import that type.
+type QueueFields struct {
+	Workers, MaxAttempts            *int
+	Lease, MaxRunTime, DrainTimeout *time.Duration
+}
+
+// SetDefaults gives each field that is 0 its default.
+func (f QueueFields) SetDefaults() {
+	*f.Workers = cmp.Or(*f.Workers, defaultWorkers)
+	*f.MaxAttempts = cmp.Or(*f.MaxAttempts, defaultMaxAttempts)
+	*f.Lease = cmp.Or(*f.Lease, defaultLease)
+	*f.MaxRunTime = cmp.Or(*f.MaxRunTime, DefaultMaxRunTime)
+	*f.DrainTimeout = cmp.Or(*f.DrainTimeout, defaultDrainTimeout)
+}
 
 // DeliveryTimeout returns the ProducerConfig.DeliveryTimeout in effect. The default leaves room for the linger.
 func DeliveryTimeout(configured, linger time.Duration) time.Duration {

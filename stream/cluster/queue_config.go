@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,11 +61,10 @@ func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 	errs := []error{c.Validate(), checkShareable(&c)}
 	c.Topics = slices.Compact(slices.Sorted(slices.Values(c.Topics)))
 	c.Interceptors = slices.Clone(c.Interceptors)
-	c.Workers = cmp.Or(c.Workers, client.DefaultWorkers)
-	c.MaxAttempts = cmp.Or(c.MaxAttempts, client.DefaultMaxAttempts)
-	c.Lease = cmp.Or(c.Lease, client.DefaultLease)
-	c.MaxRunTime = cmp.Or(c.MaxRunTime, client.DefaultMaxRunTime)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, client.DefaultDrainTimeout)
+	client.QueueFields{
+		Workers: &c.Workers, MaxAttempts: &c.MaxAttempts,
+		Lease: &c.Lease, MaxRunTime: &c.MaxRunTime, DrainTimeout: &c.DrainTimeout,
+	}.SetDefaults()
 
 	// These are the ranges that a broker allows a group by default.
 	if c.MaxAttempts < 2 || c.MaxAttempts > 10 {
