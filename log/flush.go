@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/journal"
+	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
@@ -19,8 +19,10 @@ type groupCommit struct {
 	// running is held while the file is synced, by the leader of a round or by syncExclusive. It is a channel because it
 	// is held across a wait.
 	running chan struct{}
-	// gatherer belongs to the holder of running.
-	gatherer journal.Gatherer
+	// The next three fields belong to the holder of running.
+	waiter      gather.Waiter
+	lastCallers int32 // that waited when the last sync ended, for it or for the next one
+	lastSync    time.Duration
 	// leaders counts the unfinished rounds; Close waits for them.
 	leaders sync.WaitGroup
 	mu      struct {
@@ -106,7 +108,10 @@ func (l *Log) lead(r *round) {
 	fl := &l.flush
 	defer fl.leaders.Done()
 	fl.running <- struct{}{}
-	fl.gatherer.Gather(&r.callers, nil)
+	fl.waiter.Wait(gather.Callers{
+		Expected: int(fl.lastCallers), SyncTime: fl.lastSync,
+		Arrived: func() int { return int(r.callers.Load()) },
+	})
 	fl.mu.Lock()
 	fl.mu.next = nil
 	fl.mu.current = r
@@ -120,7 +125,8 @@ func (l *Log) lead(r *round) {
 	if next := fl.mu.next; next != nil {
 		waiting += next.callers.Load()
 	}
-	fl.gatherer.Synced(waiting, time.Since(began))
+	fl.lastCallers = waiting
+	fl.lastSync = time.Since(began)
 	fl.mu.Unlock()
 	close(r.done)
 	<-fl.running

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -55,12 +56,12 @@ type Journal struct {
 	turn     chan struct{}
 	disk     *files // nil: not created
 	named    bool   // RUNNEL may name a journal
-	gatherer Gatherer
+	recent   recentSyncs
 	previous *Round // the last one that has had its turn
 
-	announced  atomic.Int32   // commits that are being prepared
-	leaderWake chan struct{}  // capacity 1; see wakeLeader
-	leaders    sync.WaitGroup // of the unfinished rounds; Close waits for them
+	announced atomic.Int32   // commits that are being prepared
+	waiter    gather.Waiter  // of the leader that has its turn
+	leaders   sync.WaitGroup // of the unfinished rounds; Close waits for them
 
 	mu struct {
 		sync.Mutex
@@ -97,8 +98,7 @@ var errLeftOver = errors.New("the journal of the last run is still needed")
 // caller writes that back, or holds it with Inherit, and then calls Tidy.
 func New(o Options, leftOver bool) *Journal {
 	j := &Journal{o: o, fileBytes: o.FileBytes, turn: make(chan struct{}, 1), named: leftOver}
-	j.leaderWake = make(chan struct{}, 1)
-	j.gatherer.Rounds = 4
+	j.waiter = gather.NewWaiter()
 	if j.fileBytes == 0 {
 		j.fileBytes = MaxFileBytes
 		if _, total, err := o.Dir.FS.Free(o.Dir.Path); err == nil {
@@ -125,7 +125,7 @@ func (j *Journal) reset() {
 // which would otherwise miss it and wait for two syncs.
 func (j *Journal) Announce(n int32) {
 	if announced := j.announced.Add(n); announced == 0 {
-		j.wakeLeader()
+		j.waiter.Wake()
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -337,15 +338,15 @@ func TestLeaderWaitsForWokenCallers(t *testing.T) {
 		callers    int32
 		late, want time.Duration
 	}{
-		{"many callers", manyCallers, syncTime / 2, syncTime / 2},
-		{"one is very late", manyCallers, time.Hour, 2 * syncTime},
-		{"few callers", manyCallers - 1, syncTime / 2, 0},
+		{"many callers", gather.Many, syncTime / 2, syncTime / 2},
+		{"one is very late", gather.Many, time.Hour, 2 * syncTime},
+		{"few callers", gather.Many - 1, syncTime / 2, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, _ := newSimRig(t, 0)
 			f := r.newFile("a-0")
 			r.write(f, "first")
-			r.gatherer.Synced(c.callers, syncTime)
+			r.recent.add(c.callers, syncTime)
 			previous := r.previous
 			previous.waiting.Add(1) // stands for a caller that does not get a processor
 			defer time.AfterFunc(c.late, previous.leave).Stop()
@@ -365,7 +366,7 @@ func TestLeaderWaitsForTheNextCommit(t *testing.T) {
 			r, _ := newSimRig(t, 0)
 			f := r.newFile("a-0")
 			r.write(f, "first")
-			r.gatherer.Synced(manyCallers, syncTime)
+			r.recent.add(gather.Many, syncTime)
 			r.previous.hasStore.Store(hadCommit)
 			r.Announce(1)
 

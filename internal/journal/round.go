@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -81,7 +82,7 @@ func (r *Round) Wait(ctx context.Context) error {
 // leave ends a call of Wait.
 func (r *Round) leave() {
 	if waiting := r.waiting.Add(-1); waiting == 0 {
-		r.j.wakeLeader()
+		r.j.waiter.Wake()
 	}
 }
 
@@ -116,7 +117,7 @@ func (r *Round) lead() {
 	defer j.leaders.Done()
 	j.turn <- struct{}{}
 	defer func() { <-j.turn }()
-	r.gather()
+	r.awaitCallers()
 	j.previous = r
 
 	j.mu.Lock()
@@ -135,7 +136,7 @@ func (r *Round) lead() {
 		j.SyncNanos.Add(int64(took))
 		j.SyncTimes.Observe(took)
 	}
-	j.gatherer.Synced(callers+j.finish(r, h), time.Since(began))
+	j.recent.add(callers+j.finish(r, h), time.Since(began))
 
 	if r.err == nil {
 		for _, staged := range r.writers {
@@ -145,55 +146,44 @@ func (r *Round) lead() {
 	close(r.done)
 }
 
-// manyCallers is the number from which a leader sleeps while it waits for them.
-const manyCallers = 8
+// recentSyncs remembers what the next leader has to expect.
+type recentSyncs struct {
+	// callers are those of the last four syncs, newest first. Callers of different kinds take turns in the journal, and
+	// with a shorter memory two that belong together would be forgotten after one sync apart.
+	callers [4]int32
+	took    time.Duration // the last one
+}
 
-// gather waits for the round's callers, and for a commit that is coming.
-//
-// If the callers are many, it sleeps for as long as it knows that some are on their way. A goroutine that only yields keeps
-// its processor from taking over the work of another, so they would all run on one. For a few, waking up would take
-// longer than they do.
-func (r *Round) gather() {
-	g := &r.j.gatherer
-	if g.expected() >= manyCallers && g.limit() > 0 && r.othersAreComing() {
-		timer := time.NewTimer(r.sleepLimit())
-		defer timer.Stop()
-		for r.othersAreComing() {
-			select {
-			case <-r.j.leaderWake:
-			case <-timer.C:
-				return
-			}
-		}
+// add notes how long a sync has taken, and how many callers waited when it ended, for it or for the next one.
+func (s *recentSyncs) add(callers int32, took time.Duration) {
+	copy(s.callers[1:], s.callers[:])
+	s.callers[0] = callers
+	s.took = took
+}
+
+// awaitCallers waits for the round's callers, and for a commit that is coming. turn is held.
+func (r *Round) awaitCallers() {
+	j := r.j
+	c := gather.Callers{
+		Expected: int(slices.Max(j.recent.callers[:])), SyncTime: j.recent.took,
+		Arrived: func() int { return int(r.callers.Load()) },
+		Slow:    r.commitIsComing, Pending: r.othersAreComing,
 	}
-	g.Gather(&r.callers, r.commitIsComing)
+	// After one commit the next is likely to be near. On a quick disk, giving up just before it would have it wait for
+	// two syncs.
+	if j.previous != nil && j.previous.hasStore.Load() {
+		c.MinSleepLimit = commitWait
+	}
+	j.waiter.Wait(c)
 }
 
 // commitWait is about the time in which a hundred workers of a queue come back and get their next jobs.
 const commitWait = time.Millisecond
 
-// sleepLimit returns how long gather may sleep. After a round with a commit the next one is likely to be near. On a quick
-// disk, giving up just before it would have it wait for two syncs. turn is held, and there has been a round.
-func (r *Round) sleepLimit() time.Duration {
-	limit := r.j.gatherer.limit()
-	if r.j.previous.hasStore.Load() {
-		return max(limit, commitWait)
-	}
-	return limit
-}
-
 // othersAreComing reports whether a commit is coming, or the previous round has woken callers that have not run yet.
 // Unlike their next call, their return is certain, so the leader's sleep rarely ends by its timer, which can be a
 // millisecond late. turn is held, and there has been a round.
 func (r *Round) othersAreComing() bool { return r.commitIsComing() || r.j.previous.waiting.Load() > 0 }
-
-// wakeLeader tells a leader in gather that othersAreComing may have changed.
-func (j *Journal) wakeLeader() {
-	select {
-	case j.leaderWake <- struct{}{}:
-	default:
-	}
-}
 
 // commitIsComing reports whether the round should wait for a commit of the store; see Journal.Announce.
 func (r *Round) commitIsComing() bool { return r.j.announced.Load() > 0 && !r.hasStore.Load() }

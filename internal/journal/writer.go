@@ -47,7 +47,7 @@ func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *Round {
 	j.mu.generations[r.file].end = r.pos + int64(len(r.data))
 	if t.Partition == "" {
 		r.hasStore.Store(true)
-		j.wakeLeader()
+		j.waiter.Wake()
 	}
 	if w.round != r {
 		w.round = r

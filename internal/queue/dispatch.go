@@ -67,7 +67,7 @@ func (q *Queue) round() (hasMembers bool) {
 	}
 
 	now := time.Now()
-	expectedArrivals := q.gatherer.arrivals.Load() + int64(len(served))
+	arrivals := q.gatherer.arrivals.Load()
 	for _, r := range served {
 		r.handOut(now)
 	}
@@ -80,7 +80,7 @@ func (q *Queue) round() (hasMembers bool) {
 		r.done <- struct{}{}
 	}
 	if severalWorkers {
-		q.gatherer.await(expectedArrivals, len(served), 2*now.Sub(began))
+		q.gatherer.await(arrivals, len(served), now.Sub(began))
 	}
 	return hasMembers
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/gather"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -181,7 +182,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		copyNow:     make(chan struct{}, 1),
 	}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
-	q.gatherer.complete = make(chan struct{}, 1)
+	q.gatherer.waiter = gather.NewWaiter()
 	q.arrivals = arrivals{marked: map[*partition]struct{}{}, lastAccept: noTime, lastCommit: noTime}
 	q.decompressor.IsTrusting = true
 	q.commitTimer.Init(q.wake)

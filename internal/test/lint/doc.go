@@ -17,7 +17,7 @@
 //	2   log  group  txn  internal/queue
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
-//	0   internal/vfs  internal/batch  internal/wheel  internal/jobtable
+//	0   internal/vfs  internal/batch  internal/wheel  internal/jobtable  internal/gather
 //	    internal/usercode  internal/tool/stats  internal/tool/notation
 //	    internal/kafka  internal/test/kit             base
 //

@@ -41,6 +41,8 @@ var layers = map[string]int{
 	"internal/batch": 0,
 	"internal/wheel": 0,
 
+	"internal/gather": 0,
+
 	"internal/jobtable": 0,
 
 	"index":            1,

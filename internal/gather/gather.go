@@ -1,0 +1,123 @@
+// Package gather has the wait that keeps the callers of a group commit together.
+//
+// A sync wakes all its callers at once, and most of them come back with their next write. If the first to come back
+// started the next sync at once, the callers would split into two groups that take turns, and each would wait for two
+// syncs. So the leader of a sync first waits for the others. The logs, the journal and the queues all do that.
+//
+// The wait also ends in virtual time. There the clock stands still while a goroutine yields, so the number of yields is
+// limited as well as their time, and a sleep always has a timer.
+package gather
+
+import (
+	"runtime"
+	"time"
+)
+
+// Many is the number of callers from which the leader sleeps instead of yielding. A goroutine that only yields keeps its
+// processor from taking over the work of another, so the callers would all run on one. For a few callers, waking up
+// would take longer than they do.
+const Many = 8
+
+const (
+	// The leader gives up after this many yields without a new caller. The second limit applies while Callers.Slow
+	// reports one.
+	maxIdleYields = 256
+	maxSlowYields = 16 << 10
+
+	// maxPenalty is the largest number of waits without sleep that follow a sleep in vain.
+	maxPenalty = 256
+)
+
+// Callers describes the callers that a leader waits for.
+type Callers struct {
+	Expected int           // how many are likely to come
+	Arrived  func() int    // how many have come so far
+	SyncTime time.Duration // of the last sync; a sleep, and the yields, each take at most twice as long
+
+	// Slow reports whether a caller is known to come that takes longer than the others. It may be nil.
+	Slow func() bool
+
+	// Pending reports whether the leader of Many callers should go on sleeping. A caller that makes it false calls Wake.
+	// If it is nil, the leader only yields.
+	Pending func() bool
+	// MinSleepLimit lets a sleep last longer than two syncs.
+	MinSleepLimit time.Duration
+	// MayStayAway says that pending callers might not come. A sleep that ends by its timer can be a millisecond late, so
+	// after such a sleep the leader only yields for a number of waits.
+	MayStayAway bool
+}
+
+// Waiter is the state of the wait for one group commit. Only one leader at a time may call Wait. The zero value serves
+// a leader that never sleeps.
+type Waiter struct {
+	wake      chan struct{} // capacity 1
+	penalty   int           // the value of sleepless after the next sleep in vain
+	sleepless int           // how many of the next waits only yield
+}
+
+// NewWaiter returns a Waiter whose leader can sleep.
+func NewWaiter() Waiter { return Waiter{wake: make(chan struct{}, 1)} }
+
+// Wake tells a sleeping leader that Callers.Pending may have changed. Any goroutine may call it, and it does not block.
+func (w *Waiter) Wake() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Wait returns when the callers have arrived, or when it no longer pays to wait for them.
+func (w *Waiter) Wait(c Callers) {
+	if w.sleepless > 0 {
+		w.sleepless--
+	} else if c.Pending != nil && c.Expected >= Many && c.SyncTime > 0 {
+		if timedOut := w.sleep(c); timedOut {
+			if c.MayStayAway {
+				w.sleepless = w.penalty
+				w.penalty = min(2*w.penalty+1, maxPenalty)
+			}
+			return
+		}
+		w.penalty /= 2
+	}
+	yield(c)
+}
+
+// sleep blocks while callers are pending.
+func (w *Waiter) sleep(c Callers) (timedOut bool) {
+	if !c.Pending() {
+		return false
+	}
+	timer := time.NewTimer(max(2*c.SyncTime, c.MinSleepLimit))
+	defer timer.Stop()
+	for c.Pending() {
+		select {
+		case <-w.wake:
+		case <-timer.C:
+			return true
+		}
+	}
+	return false
+}
+
+// yield lets other goroutines run while callers are missing. A single caller never yields. That would wake a second
+// thread for each sync, which costs context switches and, under a CPU quota, stalls of 10 ms.
+func yield(c Callers) {
+	began := time.Now()
+	arrived := c.Arrived()
+	for idle := 0; ; idle++ {
+		awaitsMissing := arrived < c.Expected && idle < maxIdleYields
+		awaitsSlow := c.Slow != nil && idle < maxSlowYields && c.Slow()
+		if !awaitsMissing && !awaitsSlow {
+			return
+		}
+		runtime.Gosched()
+		if time.Since(began) > 2*c.SyncTime {
+			return
+		}
+		if n := c.Arrived(); n > arrived {
+			arrived = n
+			idle = 0
+		}
+	}
+}
