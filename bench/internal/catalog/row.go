@@ -78,12 +78,12 @@ type Counted struct {
 
 // Timed says how bench/peers measures a row.
 type Timed struct {
-	Short     bool // part of -short
-	Reach     bool // part of -reach
-	Sustained bool // Runnel works for at least -sustain, so that it pays for its background sync
-	OnDemand  bool // runs only if -run is given
-	Once      bool // one round, because it takes long to prepare
-	Stretch   int  // multiplies the time, so that there are enough calls for a tail; 0 means 1
+	Short      bool // part of -short
+	Reach      bool // part of -reach
+	Sustained  bool // Runnel works for at least -sustain, so that it pays for its background sync
+	OnDemand   bool // runs only if -run is given
+	Once       bool // one round, because it takes long to prepare
+	TimeFactor int  // multiplies the time, so that there are enough calls for a tail; 0 means 1
 }
 
 // Growth reports whether the row shows how Runnel's cost grows, and compares it with nothing.

@@ -51,10 +51,10 @@ func producing() []Row {
 		Counted: Counted{Count: 1_000_000, More: 250_000}, Timed: &Timed{Short: true},
 	}, {
 		Name: "P5/1", Title: "produce and wait, 1 caller", Kind: Calls, Synced: true,
-		Counted: Counted{Count: 4_000}, Timed: &Timed{Short: true, Reach: true, Sustained: true, Stretch: 3},
+		Counted: Counted{Count: 4_000}, Timed: &Timed{Short: true, Reach: true, Sustained: true, TimeFactor: 3},
 	}, {
 		Name: "P5/1/p16", Title: "produce and wait, 1 caller, 16 partitions", Kind: Calls, Synced: true, Partitions: 16,
-		Timed: &Timed{Reach: true, Sustained: true, Stretch: 3},
+		Timed: &Timed{Reach: true, Sustained: true, TimeFactor: 3},
 	}, {
 		Name: "P5/16", Title: "produce and wait, 16 callers", Kind: Calls, Synced: true, Clients: 16,
 		Counted: Counted{Count: 32_000}, Timed: &Timed{Sustained: true},
@@ -84,7 +84,7 @@ func spread() []Row {
 	// The kill comes shortly before the first background sync, when the most is left to recover.
 	crash := Row{
 		Name: "crash/p16", Title: "open after kill -9 of 64 callers, 16 partitions", Kind: Crash, Synced: true,
-		Clients: 64, Partitions: 16, Timed: &Timed{Reach: true, Stretch: 4},
+		Clients: 64, Partitions: 16, Timed: &Timed{Reach: true, TimeFactor: 4},
 	}
 	return slices.Concat(
 		across(callers("P5/64/p%s", false), partitions, 4),
@@ -131,7 +131,7 @@ func jobs() []Row {
 	tracked.Tracked = true
 	idle := Row{
 		Name: "jobs/idle", Title: "delay of a job to an idle worker", Kind: IdleJob, Synced: true,
-		Timed: &Timed{Reach: true, Stretch: 2},
+		Timed: &Timed{Reach: true, TimeFactor: 2},
 	}
 	return slices.Concat(
 		across(busy(false), clients("worker"), 1, 16),

@@ -92,7 +92,7 @@ func (rep *report) summary() *harness.Table {
 		counts := subject.Median
 		table.Add(r.Title, r.Durability(), r.figure(subject),
 			counts.Show(harness.Syncs), counts.Show(harness.Flushes), counts.Show(harness.DiskPerRecord),
-			r.figure(r.best(roleLimit)), other, r.verdict(), r.Name)
+			r.figure(r.best(roleLimit)), other, r.comparison(), r.Name)
 	}
 	return table
 }

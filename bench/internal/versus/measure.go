@@ -72,7 +72,7 @@ func measureAll(ctx context.Context, o *options, rep *report, progress io.Writer
 		elapsed := time.Since(begin).Round(time.Second)
 		fmt.Fprintf(progress, "[%d/%d %v] %s (%s) ", i+1, len(o.rows), elapsed, row.Title, row.Name)
 		res, err := r.measure(ctx, row)
-		fmt.Fprintln(progress, "", res.figure(res.best(roleSubject)), res.verdict())
+		fmt.Fprintln(progress, "", res.figure(res.best(roleSubject)), res.comparison())
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (r *runner) addContenders(ctx context.Context) error {
 
 // newTrial limits the bytes by the time, since the machine's loops and the relays prepare their files for that much.
 func (o *options) newTrial(r row, s System) trial {
-	t := trial{row: r, System: s.Name, Address: o.kafka, Time: o.time * time.Duration(max(r.Timed.Stretch, 1))}
+	t := trial{row: r, System: s.Name, Address: o.kafka, Time: o.time * time.Duration(max(r.Timed.TimeFactor, 1))}
 	if r.Timed.Sustained && s.role == roleSubject {
 		t.Time = max(t.Time, o.sustain)
 	}

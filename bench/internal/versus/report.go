@@ -119,8 +119,8 @@ func (e entry) show(m harness.Metric) string {
 	return e.Median.Show(m)
 }
 
-// verdict compares the subject with the best peer.
-func (r result) verdict() string {
+// comparison says how far the subject is ahead of the best peer, or behind it.
+func (r result) comparison() string {
 	subject, peer := r.best(roleSubject), r.best(rolePeer)
 	if r.score(subject) == 0 || r.score(peer) == 0 {
 		return ""

@@ -19,8 +19,8 @@ func measured(name string, role role, rounds ...float64) entry {
 	return e
 }
 
-// The verdict is against the best peer, for rates and for times, and states a loss like a win.
-func TestVerdict(t *testing.T) {
+// The comparison is against the best peer, for rates and for times, and states a loss like a win.
+func TestComparison(t *testing.T) {
 	for _, c := range []struct {
 		kind   catalog.Kind
 		runnel []float64
@@ -36,7 +36,7 @@ func TestVerdict(t *testing.T) {
 			{System: "broken", Role: rolePeer, Error: "lost a record"}, measured("Runnel", roleSubject, c.runnel...),
 			measured("a", rolePeer, 10), measured("b", rolePeer, 20), measured("machine", roleLimit, 1000),
 		}}
-		kit.Eq(t, "verdict", r.verdict(), c.want)
+		kit.Eq(t, "comparison", r.comparison(), c.want)
 		rep := report{Results: []result{r}}
 		wantText(t, rep.markdown(), c.want, "failed")
 		wantText(t, fmt.Sprint(rep.failures()), "broken: lost a record")

@@ -17,8 +17,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// wave is how many records are produced before the producer waits for the consumers.
-const wave = 1000
+// batchRecords is how many records are produced before the producer waits for the consumers.
+const batchRecords = 1000
 
 // A checkedPartition verifies a partition that members of a group may read one after the other.
 type checkedPartition struct {
@@ -40,13 +40,13 @@ func (t *trial) consumers(ctx context.Context) (err error) {
 		err = errors.Join(err, e.Close())
 	}()
 	config := stream.ConsumerConfig{Topics: []string{runnel.Topic}, Reset: stream.ResetEarliest}
-	deliveries := wave * t.Clients
+	deliveries := batchRecords * t.Clients
 	if t.Kind == catalog.Group {
-		config.Group, deliveries = "bench", wave
+		config.Group, deliveries = "bench", batchRecords
 	}
 	var checks []checkedPartition
 	var delivered atomic.Int64
-	waveDone := make(chan struct{}, 1)
+	batchDone := make(chan struct{}, 1)
 	for range t.Clients {
 		if checks == nil || t.Kind == catalog.FanOut {
 			checks = make([]checkedPartition, t.Partitions)
@@ -62,7 +62,7 @@ func (t *trial) consumers(ctx context.Context) (err error) {
 		polling.Go(func() {
 			cancel(pollChecked(ctx, consumer, own, func(n int) {
 				if delivered.Add(int64(n))%int64(deliveries) == 0 {
-					waveDone <- struct{}{}
+					batchDone <- struct{}{}
 				}
 			}))
 		})
@@ -78,12 +78,12 @@ func (t *trial) consumers(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	keys := make([][store.KeySize]byte, wave)
-	records, results := make([]stream.Record, wave), make([]stream.Result, wave)
+	keys := make([][store.KeySize]byte, batchRecords)
+	records, results := make([]stream.Record, batchRecords), make([]stream.Result, batchRecords)
 	var c *clock
 	for n := 0; ; n++ {
 		for j := range records {
-			p, i := (n*wave+j)%t.Partitions, (n*wave+j)/t.Partitions
+			p, i := (n*batchRecords+j)%t.Partitions, (n*batchRecords+j)/t.Partitions
 			t.gen.Key(&keys[j], p, i)
 			records[j] = stream.Record{
 				Topic: runnel.Topic, Partition: int32(p), Key: keys[j][:], Value: t.gen.Value(p, i),
@@ -92,12 +92,12 @@ func (t *trial) consumers(ctx context.Context) (err error) {
 		if _, err := producer.ProduceAll(ctx, records, results); err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
-		if err := await(ctx, waveDone); err != nil {
+		if err := await(ctx, batchDone); err != nil {
 			return err
 		}
-		if n == 0 { // the first wave creates the files
+		if n == 0 { // the first batch creates the files
 			c = t.start()
-		} else if c.over.Load() || n*wave >= t.maxRecords()*t.Partitions {
+		} else if c.over.Load() || n*batchRecords >= t.maxRecords()*t.Partitions {
 			t.stop(c, n*deliveries)
 			t.sample[harness.Verified] = float64(delivered.Load())
 			return nil
