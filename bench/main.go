@@ -1,32 +1,29 @@
 // Bench measures Runnel beside what the machine itself can do.
 //
-//	go run ./bench                       all workloads, about five minutes
+//	go run ./bench                       all rows but those of growth and the size of a program, as Markdown tables
 //	go run ./bench -run '^P1$' -json     one of them, as a line of JSON
+//	go run ./bench -run '^P1$' -cpuprofile cpu.out
 //
-// Each workload is done by Runnel, through package stream, and by limit loops: the least code that does the same work
-// on the same records with the same durability, without being a log that a program could use. They take turns within
-// each round, and what counts is the ratio of their medians: it says more than a rate, which is that of a machine.
+// The machine is the least code that does a row's work on the same records with the same durability. It is not a log
+// that a program could use. Rows of groups, commits and transactions have only Runnel.
 //
-// Everything that any side writes is read back and compared, every byte, order and number. What is not right is an
-// error and exit status 1, and no result.
+// Everything that is written is read back and compared. A difference gives exit status 1 and no figures for that row.
 //
-// # Structure
+// Each measurement has a process of its own. With -cpuprofile or -memprofile they all run in this process instead,
+// except those that need a kill, which the profile leaves out.
 //
-// The rows are defined in internal/catalog, and internal/harness takes and prints the figures. Each kind of work has a
-// file here, which prepares a job: sides, the first of which is Runnel. Records come from one generator and are compared
-// by one checker (internal/dataset). The limits' logs are in internal/machine. The module in peers compares Runnel with
-// other systems.
+// The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
+// with other systems added, and the program in figures makes the figures of the manual.
 package main
 
 import (
 	"os"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/bench/internal/versus"
 )
 
 func main() {
-	os.Exit(run(harness.Interruptible(), os.Args[1:], os.Stdout, os.Stderr, openEngine))
+	versus.RunTrialIfChild(nil)
+	os.Exit(versus.RunAlone(harness.Interruptible(), os.Args[1:], os.Stdout, os.Stderr))
 }
-
-func openEngine(dir string) (stream.Client, error) { return stream.Open(dir, nil) }

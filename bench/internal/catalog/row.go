@@ -1,8 +1,6 @@
 // Package catalog defines every row of the benchmarks once: its key, its title, its kind of work and its sizes.
 //
-// A row can be measured in two ways. Counted, by the program bench, Runnel and the machine's limit do a fixed amount of
-// work through their own interfaces. Timed, by bench/peers, each system works for a fixed time through the interfaces
-// of package store, since their speeds differ a thousandfold.
+// Package versus measures them. Each system works for a fixed time, since their speeds differ a thousandfold.
 //
 // To measure a row at several sizes, wrap it in across in rows.go.
 package catalog
@@ -14,26 +12,27 @@ type Kind string
 
 // The kinds of work.
 const (
-	Calls     Kind = "calls"      // callers wait for each record
-	Bulk      Kind = "bulk"       // producers do not wait
-	Scan      Kind = "scan"       // read a log in order
-	GroupScan Kind = "group scan" // a group joins, and reads all partitions
-	Random    Kind = "random"     // read single records
-	Transit   Kind = "transit"    // from a producer to a waiting consumer
-	Reopen    Kind = "reopen"     // open after kill -9
-	Crash     Kind = "crash"      // open after kill -9 in the midst of calls
-	Relay     Kind = "relay"      // workers read, produce and commit their offsets
-	Requests  Kind = "requests"   // Kafka producers wait for each request
-	FanOut    Kind = "fanout"     // waiting consumers that each read everything
-	Group     Kind = "group"      // waiting consumers that share the partitions
-	Jobs      Kind = "jobs"       // from enqueue to accept
-	IdleJob   Kind = "idle"       // from enqueue to an idle worker
-	Join      Kind = "join"       // a member joins a group
-	Leave     Kind = "leave"      // a member leaves a group
-	Commit    Kind = "commit"     // commit offsets
-	Txn       Kind = "txn"        // commit transactions
-	Process   Kind = "process"    // copy a topic exactly once
-	Embed     Kind = "embed"      // build and start a minimal program
+	Calls        Kind = "calls"         // callers wait for each record
+	Bulk         Kind = "bulk"          // producers do not wait
+	Scan         Kind = "scan"          // read a log in order
+	GroupScan    Kind = "group scan"    // a group joins, and reads all partitions
+	Random       Kind = "random"        // read single records
+	Transit      Kind = "transit"       // from a producer to a waiting consumer
+	GroupTransit Kind = "group transit" // from several producers to a waiting group
+	Reopen       Kind = "reopen"        // open after kill -9
+	Crash        Kind = "crash"         // open after kill -9 in the midst of calls
+	Relay        Kind = "relay"         // workers read, produce and commit their offsets
+	Requests     Kind = "requests"      // Kafka producers wait for each request
+	FanOut       Kind = "fanout"        // waiting consumers that each read everything
+	Group        Kind = "group"         // waiting consumers that share the partitions
+	Jobs         Kind = "jobs"          // from enqueue to accept
+	IdleJob      Kind = "idle"          // from enqueue to an idle worker
+	Join         Kind = "join"          // a member joins a group
+	Leave        Kind = "leave"         // a member leaves a group
+	Commit       Kind = "commit"        // commit offsets
+	Txn          Kind = "txn"           // commit transactions
+	Process      Kind = "process"       // copy a topic exactly once
+	Embed        Kind = "embed"         // build and start a minimal program
 )
 
 // A Step is what a worker of a Relay row does with the records of one poll.
@@ -58,25 +57,17 @@ type Row struct {
 	Partitions int    `json:"partitions"`         // default 1
 	Topics     bool   `json:"topics,omitempty"`   // each partition is a topic of its own
 	Clients    int    `json:"clients"`            // callers, producers, consumers or workers; default 1
-	Records    int    `json:"records,omitempty"`  // of a log that a timed row writes first
+	Records    int    `json:"records,omitempty"`  // of a log that is written before the clock starts
 	PerStep    int    `json:"per_step,omitempty"` // records in a transaction, a step or a request
 	Step       Step   `json:"step,omitempty"`
-	Tracked    bool   `json:"tracked,omitempty"` // each job has an id, a due time and a key with a limit
-	OneGroup   bool   `json:"-"`                 // the clients commit through one consumer
+	Tracked    bool   `json:"tracked,omitempty"`   // each job has an id, a due time and a key with a limit
+	OneGroup   bool   `json:"one_group,omitempty"` // the clients commit through one consumer
 
-	Counted Counted `json:"-"`
-	Timed   *Timed  `json:"-"` // nil: bench/peers does not measure the row
+	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with
+	Timed   Timed  `json:"-"`
 }
 
-// Counted says how much work the program bench does in a row, with -n 1.
-type Counted struct {
-	Count   int    // records, rebalances, commits or transactions under the clock; 0: bench does not measure the row
-	More    int    // further records, to warm up or to time single calls
-	Least   int    // of Count for each shard, with any -n; 0 means 1
-	RatioTo string // an earlier row whose rate this one is compared with
-}
-
-// Timed says how bench/peers measures a row.
+// Timed says when a row is measured, and for how long.
 type Timed struct {
 	Short      bool // part of -short
 	Reach      bool // part of -reach
@@ -89,16 +80,25 @@ type Timed struct {
 // Growth reports whether the row shows how Runnel's cost grows, and compares it with nothing.
 func (r Row) Growth() bool { return strings.HasPrefix(r.Name, "growth/") }
 
-// Reads reports whether the row only reads a log that was written before.
-func (r Row) Reads() bool { return r.Kind == Scan || r.Kind == GroupScan || r.Kind == Random }
+// Reads reports whether the row only reads the log of one partition that such rows share.
+func (r Row) Reads() bool { return r.Kind == Scan || r.Kind == Random }
 
 // Durability is "synced", "written", or "" for a row that times no writing of records.
 func (r Row) Durability() string {
 	switch {
-	case r.Reads() || r.Kind == Embed || r.Kind == Join || r.Kind == Leave:
+	case r.Reads() || r.Kind == GroupScan || r.Kind == Embed || r.Kind == Join || r.Kind == Leave:
 		return ""
 	case r.Synced:
 		return "synced"
 	}
 	return "written"
+}
+
+// OnlyRunnel reports whether the row calls Runnel directly, or is about Runnel alone.
+func (r Row) OnlyRunnel() bool {
+	switch r.Kind {
+	case Relay, GroupScan, GroupTransit, Join, Leave, Commit, Txn, Process:
+		return true
+	}
+	return r.Growth() || r.Tracked
 }

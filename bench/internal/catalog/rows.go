@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/dataset"
 )
 
-// Sizes are those that the flags of bench/peers set.
+// Sizes are those that the flags of the runner set.
 type Sizes struct {
 	Records       int   // in the log that is read
 	Log, LargeLog int64 // bytes of the logs that are opened after a kill
@@ -36,40 +36,38 @@ func Rows(sizes Sizes) []Row {
 func producing() []Row {
 	return []Row{{
 		Name: "P1", Title: "produce in bulk", Kind: Bulk,
-		Counted: Counted{Count: 3_000_000}, Timed: &Timed{Short: true, Reach: true},
+		Timed: Timed{Short: true, Reach: true},
 	}, {
 		Name: "P1/p16", Title: "produce in bulk, 16 partitions", Kind: Bulk, Partitions: 16,
-		Timed: &Timed{Reach: true},
+		Timed: Timed{Reach: true},
 	}, {
 		Name: "P2", Title: "produce in bulk, 4 producers with a partition each", Kind: Bulk, Clients: 4, Partitions: 4,
-		Counted: Counted{Count: 3_000_000, RatioTo: "P1"}, Timed: &Timed{},
+		RatioTo: "P1",
 	}, {
 		Name: "P3", Title: "produce in bulk, values of 1 KiB", Kind: Bulk, Size: 1 << 10,
-		Counted: Counted{Count: 500_000}, Timed: &Timed{},
 	}, {
 		Name: "P4", Title: "produce and wait, 1 caller", Kind: Calls,
-		Counted: Counted{Count: 1_000_000, More: 250_000}, Timed: &Timed{Short: true},
+		Timed: Timed{Short: true},
 	}, {
 		Name: "P5/1", Title: "produce and wait, 1 caller", Kind: Calls, Synced: true,
-		Counted: Counted{Count: 4_000}, Timed: &Timed{Short: true, Reach: true, Sustained: true, TimeFactor: 3},
+		Timed: Timed{Short: true, Reach: true, Sustained: true, TimeFactor: 3},
 	}, {
 		Name: "P5/1/p16", Title: "produce and wait, 1 caller, 16 partitions", Kind: Calls, Synced: true, Partitions: 16,
-		Timed: &Timed{Reach: true, Sustained: true, TimeFactor: 3},
+		Timed: Timed{Reach: true, Sustained: true, TimeFactor: 3},
 	}, {
 		Name: "P5/16", Title: "produce and wait, 16 callers", Kind: Calls, Synced: true, Clients: 16,
-		Counted: Counted{Count: 32_000}, Timed: &Timed{Sustained: true},
+		Timed: Timed{Sustained: true},
 	}, {
 		Name: "P5/64", Title: "produce and wait, 64 callers", Kind: Calls, Synced: true, Clients: 64,
-		Counted: Counted{Count: 96_000}, Timed: &Timed{Short: true, Reach: true, Sustained: true},
+		Timed: Timed{Short: true, Reach: true, Sustained: true},
 	}, {
 		Name: "P5/4KiB", Title: "produce and wait, values of 4 KiB", Kind: Calls, Synced: true, Size: 4 << 10,
-		Timed: &Timed{},
 	}, {
 		Name: "P6", Title: "produce in bulk", Kind: Bulk, Synced: true,
-		Counted: Counted{Count: 2_000_000}, Timed: &Timed{Short: true, Reach: true},
+		Timed: Timed{Short: true, Reach: true},
 	}, {
 		Name: "P6/p16", Title: "produce in bulk, 16 partitions", Kind: Bulk, Synced: true, Partitions: 16,
-		Timed: &Timed{Reach: true},
+		Timed: Timed{Reach: true},
 	}}
 }
 
@@ -78,13 +76,13 @@ func spread() []Row {
 	callers := func(name string, short bool) Row {
 		return Row{
 			Name: name, Title: "produce and wait, 64 callers, %s", Kind: Calls, Synced: true, Clients: 64,
-			Timed: &Timed{Short: short, Reach: true, Sustained: true},
+			Timed: Timed{Short: short, Reach: true, Sustained: true},
 		}
 	}
 	// The kill comes shortly before the first background sync, when the most is left to recover.
 	crash := Row{
 		Name: "crash/p16", Title: "open after kill -9 of 64 callers, 16 partitions", Kind: Crash, Synced: true,
-		Clients: 64, Partitions: 16, Timed: &Timed{Reach: true, TimeFactor: 4},
+		Clients: 64, Partitions: 16, Timed: Timed{Reach: true, TimeFactor: 4},
 	}
 	return slices.Concat(
 		across(callers("P5/64/p%s", false), partitions, 4),
@@ -99,7 +97,7 @@ func relays() []Row {
 	relay := func(name, title string, step Step, workers, records int) Row {
 		return Row{
 			Name: name, Title: title, Kind: Relay, Synced: true, Step: step, Clients: workers, PerStep: records,
-			Partitions: 16, Timed: &Timed{Reach: true, Sustained: true},
+			Partitions: 16, Timed: Timed{Reach: true, Sustained: true},
 		}
 	}
 	txn := relay("txn/p%s", "transactions of 100 records with offsets, %s", InTxn, 1, 100)
@@ -113,7 +111,7 @@ func relays() []Row {
 func requests() []Row {
 	row := Row{
 		Name: "wire/%s", Title: "Kafka requests of 100 records, 16 partitions, %s", Kind: Requests, Synced: true,
-		Partitions: 16, PerStep: 100, Timed: &Timed{Reach: true, Sustained: true},
+		Partitions: 16, PerStep: 100, Timed: Timed{Reach: true, Sustained: true},
 	}
 	return across(row, clients("producer"), 1, 8)
 }
@@ -122,7 +120,7 @@ func jobs() []Row {
 	busy := func(reach bool) Row {
 		return Row{
 			Name: "jobs/%s", Title: "enqueue and run jobs, %s", Kind: Jobs, Synced: true,
-			Timed: &Timed{Reach: reach, Sustained: true},
+			Timed: Timed{Reach: reach, Sustained: true},
 		}
 	}
 	tracked := busy(true)
@@ -131,7 +129,7 @@ func jobs() []Row {
 	tracked.Tracked = true
 	idle := Row{
 		Name: "jobs/idle", Title: "delay of a job to an idle worker", Kind: IdleJob, Synced: true,
-		Timed: &Timed{Reach: true, TimeFactor: 2},
+		Timed: Timed{Reach: true, TimeFactor: 2},
 	}
 	return slices.Concat(
 		across(busy(false), clients("worker"), 1, 16),
@@ -144,37 +142,37 @@ func jobs() []Row {
 func consuming(sizes Sizes) []Row {
 	return []Row{{
 		Name: "P7", Title: "consume copies of records", Kind: Scan, Records: sizes.Records,
-		Counted: Counted{Count: 3_000_000}, Timed: &Timed{Short: true},
+		Timed: Timed{Short: true},
 	}, {
 		Name: "P8", Title: "consume borrowed records", Kind: Scan, Borrow: true, Records: sizes.Records,
-		Counted: Counted{Count: 3_000_000}, Timed: &Timed{Short: true},
+		Timed: Timed{Short: true},
 	}, {
 		Name: "P7/g1", Title: "consume copies from 4 partitions, a group of 1", Kind: GroupScan, Partitions: 4,
-		Counted: Counted{Count: 2_000_000},
+		Records: sizes.Records,
 	}, {
 		Name: "P7/g4", Title: "consume copies from 4 partitions, a group of 4", Kind: GroupScan, Partitions: 4, Clients: 4,
-		Counted: Counted{Count: 2_000_000, RatioTo: "P7/g1"},
+		Records: sizes.Records, RatioTo: "P7/g1",
 	}, {
 		Name: "P8/g1", Title: "borrow records from 4 partitions, a group of 1", Kind: GroupScan, Borrow: true,
 		Partitions: 4,
-		Counted:    Counted{Count: 2_000_000},
+		Records:    sizes.Records,
 	}, {
 		Name: "P8/g4", Title: "borrow records from 4 partitions, a group of 4", Kind: GroupScan, Borrow: true,
 		Partitions: 4, Clients: 4,
-		Counted: Counted{Count: 2_000_000, RatioTo: "P8/g1"},
+		Records: sizes.Records, RatioTo: "P8/g1",
 	}, {
 		Name: "P9", Title: "delay from producer to consumer, at up to 50 k/s", Kind: Transit,
-		Counted: Counted{Count: 25_000, More: 5_000}, Timed: &Timed{Short: true},
+		Timed: Timed{Short: true},
 	}, {
-		Name: "P9/g4", Title: "delay from 4 producers to a group of 4, at 48 k/s", Kind: Transit, Partitions: 4, Clients: 4,
-		Counted: Counted{Count: 25_000, More: 5_000},
+		Name: "P9/g4", Title: "delay from 4 producers to a group of 4, at 48 k/s", Kind: GroupTransit,
+		Partitions: 4, Clients: 4,
 	}, {
 		Name: "P10", Title: "read one record at random", Kind: Random, Records: sizes.Records,
-		Timed: &Timed{Short: true},
-	}, reopen("P11", sizes.Log, &Timed{Short: true})}
+		Timed: Timed{Short: true},
+	}, reopen("P11", sizes.Log, Timed{Short: true})}
 }
 
-func reopen(name string, logBytes int64, timed *Timed) Row {
+func reopen(name string, logBytes int64, timed Timed) Row {
 	const size = 1 << 10
 	return Row{
 		Name: name, Title: fmt.Sprintf("open %s after kill -9, values of 1 KiB", humanize.Bytes(uint64(logBytes))),
@@ -184,60 +182,54 @@ func reopen(name string, logBytes int64, timed *Timed) Row {
 
 func groups() []Row {
 	// The group has that many members with the one that comes and goes.
-	rebalance := func(members, count int) []Row {
+	rebalance := func(members int) []Row {
 		row := func(kind Kind) Row {
 			return Row{
 				Name:  fmt.Sprintf("REBALANCE/%d/%s", members, kind),
 				Title: fmt.Sprintf("%s a group of %d, 100 partitions", kind, members),
-				Kind:  kind, Partitions: 100, Clients: members, Counted: Counted{Count: count},
+				Kind:  kind, Partitions: 100, Clients: members,
 			}
 		}
 		return []Row{row(Join), row(Leave)}
 	}
 	commits := []Row{{
 		Name: "COMMIT/1", Title: "commit an offset, 1 consumer", Kind: Commit, Synced: true,
-		Counted: Counted{Count: 2_000},
 	}, {
 		Name: "COMMIT/16", Title: "commit an offset, 16 groups", Kind: Commit, Synced: true, Clients: 16, Partitions: 16,
-		Counted: Counted{Count: 16_000},
 	}, {
 		Name: "COMMIT/16/one", Title: "commit an offset, 16 goroutines of one consumer", Kind: Commit, Synced: true,
 		Clients: 16, Partitions: 16, OneGroup: true,
-		Counted: Counted{Count: 16_000},
 	}}
-	return slices.Concat(rebalance(2, 40), rebalance(10, 20), rebalance(100, 10), commits)
+	return slices.Concat(rebalance(2), rebalance(10), rebalance(100), commits)
 }
 
 func transactions() []Row {
-	of := func(records int, counted Counted) Row {
+	of := func(records int) Row {
 		return Row{
 			Name:  fmt.Sprint("TXN/", records, "/p%s"),
 			Title: "transactions of " + english.Plural(records, "record", "") + ", %s",
-			Kind:  Txn, Synced: true, PerStep: records, Counted: counted,
+			Kind:  Txn, Synced: true, PerStep: records,
 		}
 	}
 	process := Row{
 		Name: "PROCESS/p%s", Title: "copy a topic exactly once, %s", Kind: Process, Synced: true,
-		Counted: Counted{Count: 500_000},
 	}
 	return slices.Concat(
-		across(of(1, Counted{Count: 1_000, Least: 4}), partitions, 1, 10),
-		across(of(100, Counted{Count: 1_000, Least: 4}), partitions, 1),
-		across(of(100, Counted{Count: 500}), partitions, 10),
-		across(of(10_000, Counted{Count: 100, Least: 2}), partitions, 1),
-		across(of(10_000, Counted{Count: 100}), partitions, 10),
+		across(of(1), partitions, 1, 10),
+		across(of(100), partitions, 1, 10),
+		across(of(10_000), partitions, 1, 10),
 		across(process, partitions, 1, 10),
 	)
 }
 
 func scaling(sizes Sizes) []Row {
 	bulk := func(name string, timed Timed) Row {
-		return Row{Name: name, Title: "produce in bulk, %s", Kind: Bulk, Timed: &timed}
+		return Row{Name: name, Title: "produce in bulk, %s", Kind: Bulk, Timed: timed}
 	}
-	fanOut := Row{Name: "growth/consumers/%s", Title: "deliver each record to %s", Kind: FanOut, Timed: &Timed{}}
+	fanOut := Row{Name: "growth/consumers/%s", Title: "deliver each record to %s", Kind: FanOut}
 	group := Row{
 		Name: "growth/group/%s", Title: "deliver 1000 partitions to a group of %s", Kind: Group, Partitions: 1000,
-		Timed: &Timed{Once: true, OnDemand: true},
+		Timed: Timed{Once: true, OnDemand: true},
 	}
 	return slices.Concat(
 		across(bulk("size/%s", Timed{}), valueSize, 10, 100<<10),
@@ -245,11 +237,11 @@ func scaling(sizes Sizes) []Row {
 		across(fanOut, clients("consumer"), 1, 100, 1000),
 		across(group, clients("member"), 1, 100, 1000),
 		across(bulk("growth/size/%s", Timed{}), valueSize, 10, 100, 1<<10, 10<<10, 100<<10, 1<<20, 10<<20),
-		[]Row{reopen("growth/log/small", sizes.Log, &Timed{}), reopen("growth/log/large", sizes.LargeLog, &Timed{})},
+		[]Row{reopen("growth/log/small", sizes.Log, Timed{}), reopen("growth/log/large", sizes.LargeLog, Timed{})},
 		// The last rows with a clock: deleting so many files keeps a disk busy for a while.
 		across(bulk("growth/partitions/%s", Timed{}), partitions, 1, 100),
 		across(bulk("growth/partitions/%s", Timed{Once: true}), partitions, 10_000),
-		[]Row{{Name: "embed", Title: "size of a minimal program", Kind: Embed, Timed: &Timed{Once: true}}},
+		[]Row{{Name: "embed", Title: "size of a minimal program", Kind: Embed, Timed: Timed{Once: true}}},
 	)
 }
 

@@ -9,15 +9,13 @@ import (
 )
 
 // A Checker is given the records of one partition in order, and compares every byte of them with what the generator
-// makes. It knows that offsets go up from 0, by one but for markers, that each shard's records come in order, and that
+// makes. It knows that offsets go up from 0, by one, that each shard's records come in order, and that
 // there is nothing else.
 type Checker struct {
-	gen      *Generator
-	first    int       // the lowest shard
-	Next     []int     // the number of the next record of each shard
-	Receipts [][]int64 // nil, or the offset that each shard's sender was told for each of its records
-	Offset   int64     // of the next record
-	Markers  bool      // offsets may be left out, since markers of transactions have them
+	gen    *Generator
+	first  int   // the lowest shard
+	Next   []int // the number of the next record of each shard
+	Offset int64 // of the next record
 }
 
 // NewChecker returns a checker of the shards from first on.
@@ -26,7 +24,7 @@ func NewChecker(g *Generator, first, shards int) *Checker {
 }
 
 func (c *Checker) Add(key, value []byte, offset int64) error {
-	if offset != c.Offset && !(c.Markers && offset > c.Offset) {
+	if offset != c.Offset {
 		return fmt.Errorf("offset %d follows where %d has to", offset, c.Offset)
 	}
 	c.Offset = offset + 1
@@ -43,12 +41,6 @@ func (c *Checker) Add(key, value []byte, offset int64) error {
 	c.gen.Key(&k, shard, i)
 	if !bytes.Equal(key, k[:]) || !bytes.Equal(value, c.gen.Value(shard, i)) {
 		return fmt.Errorf("offset %d: record %d of shard %d has other bytes than were sent", offset, i, shard)
-	}
-	if c.Receipts != nil {
-		told := c.Receipts[shard-c.first]
-		if i >= len(told) || told[i] != offset {
-			return fmt.Errorf("offset %d: its sender has no receipt that says so for record %d of shard %d", offset, i, shard)
-		}
 	}
 	return nil
 }

@@ -3,11 +3,9 @@ package machine
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"time"
 
-	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -185,22 +183,4 @@ func Batches(log []byte) []byte {
 		end += len(b)
 	}
 	return log[:end]
-}
-
-// CheckLog compares the checksums of a log's batches and gives all records to c.
-func CheckLog(log []byte, c *dataset.Checker) error {
-	var rs []stream.Record
-	for b := NextBatch(log); b != nil; b = NextBatch(log) {
-		if err := CheckBatch(b); err != nil {
-			return fmt.Errorf("offset %d: %w", c.Offset, err)
-		}
-		rs = Decode(b, "", 0, rs)
-		for i := range rs {
-			if err := c.Add(rs[i].Key, rs[i].Value, rs[i].Offset); err != nil {
-				return err
-			}
-		}
-		log = log[len(b):]
-	}
-	return nil
 }

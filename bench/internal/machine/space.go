@@ -1,10 +1,6 @@
 package machine
 
-import (
-	"errors"
-	"os"
-	"sync/atomic"
-)
+import "sync/atomic"
 
 // How far ahead of the writer pages are populated, and how often it tells where it is.
 const (
@@ -13,10 +9,9 @@ const (
 )
 
 // A Space is room for a limit's log: a mapped file whose blocks are reserved and whose pages a helper goroutine
-// populates ahead of the writer, or what comes closest on this system; How says which.
+// populates ahead of the writer, or what comes closest on this system.
 type Space struct {
 	bytes []byte
-	How   string
 
 	next  int           // where the writer tells the helper
 	at    atomic.Int64  // where the writer was last
@@ -71,22 +66,4 @@ func (s *Space) Close() error {
 		<-s.ended
 	}
 	return s.unmap()
-}
-
-// OpenReserved creates a file with blocks for size bytes reserved, as the log does for its segments, and says how far
-// that went.
-func OpenReserved(name string, size int) (f *os.File, how string, err error) {
-	if f, err = os.Create(name); err != nil {
-		return nil, "", err
-	}
-	how = "growing file"
-	reserved, err := reserve(f, size)
-	if reserved {
-		how = "blocks reserved"
-		err = f.Sync()
-	}
-	if err != nil {
-		return nil, "", errors.Join(err, f.Close())
-	}
-	return f, how, nil
 }

@@ -16,13 +16,12 @@ func NewSpace(name string, size int) (_ *Space, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	s := &Space{How: "mapped file, blocks reserved"}
+	s := &Space{}
 	reserved, err := reserve(f, size)
 	if err != nil {
 		return nil, err
 	}
 	if !reserved {
-		s.How = "mapped file, sparse"
 		if err := f.Truncate(int64(size)); err != nil {
 			return nil, err
 		}
@@ -34,10 +33,8 @@ func NewSpace(name string, size int) (_ *Space, err error) {
 	s.bytes, s.unmap = m, m.Unmap
 	first := min(size, aheadWindow)
 	if populate(s.bytes[:first]) != nil {
-		s.How += ", faults inline"
 		return s, nil
 	}
-	s.How += ", pages ahead"
 	s.kick, s.ended = make(chan struct{}, 1), make(chan struct{})
 	go s.populateLoop(populate, first)
 	return s, nil
@@ -58,8 +55,6 @@ func reserve(f *os.File, size int) (bool, error) {
 		return err == nil, os.NewSyscallError("fallocate", err)
 	}
 }
-
-const SyncName = "fdatasync"
 
 func Datasync(f *os.File) error {
 	for {

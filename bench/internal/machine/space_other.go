@@ -6,13 +6,8 @@ import "os"
 
 // NewSpace is plain memory here, and no file: a limit that no log on a disk can reach.
 func NewSpace(_ string, size int) (*Space, error) {
-	return &Space{bytes: make([]byte, size), How: "plain memory, no file", unmap: func() error { return nil }}, nil
+	return &Space{bytes: make([]byte, size), unmap: func() error { return nil }}, nil
 }
-
-// reserve does nothing here: the file grows as it is written.
-func reserve(*os.File, int) (bool, error) { return false, nil }
-
-const SyncName = "File.Sync"
 
 func Datasync(f *os.File) error { return f.Sync() }
 

@@ -1,6 +1,7 @@
 package versus
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -18,7 +19,7 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 - A tail is left out if a round has too few calls for it.
 - Every call has a context that can end. The keys of callers choose the partitions, by Kafka's hash.
 - In rows of synced calls Runnel works for at least -sustain, so that it pays for its background sync.
-- A job, a transaction, a commit and a Kafka request count as one record.
+- A job, a transaction, a commit, a rebalance and a Kafka request count as one record.
 ` + harness.CountsLegend + `- Disk includes what is written after the clock stops. Per byte is for each byte of keys and values, from open to close.
 - Open lasts until the last record is read; after a kill of callers, one of each partition.
 - Setup is opening, creating the files and warming up.
@@ -47,7 +48,7 @@ func (rep *report) markdown() string {
 }
 
 func (rep *report) commandLine() string {
-	line := "go run -C bench/peers ."
+	line := cmp.Or(rep.Command, peersProgram.command)
 	for _, arg := range rep.Args {
 		if arg == "" || strings.ContainsAny(arg, ` ^$|()[]*?\`) {
 			arg = "'" + arg + "'"

@@ -51,7 +51,7 @@ func measureAll(ctx context.Context, o *options, rep *report, progress io.Writer
 		}
 	}
 	r := &runner{options: o, progress: progress}
-	if r.root, err = os.MkdirTemp(dir, "runnel-peers-"); err != nil {
+	if r.root, err = os.MkdirTemp(dir, "runnel-bench-"); err != nil {
 		return err
 	}
 	defer func() {
@@ -63,6 +63,11 @@ func measureAll(ctx context.Context, o *options, rep *report, progress io.Writer
 	if err := r.addContenders(ctx); err != nil {
 		return err
 	}
+	stopProfiles, err := o.profiles.Start()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, stopProfiles()) }()
 	rep.Environment = machine.Describe(dir)
 	for _, c := range r.contenders {
 		rep.Systems = append(rep.Systems, description{c.label, c.version(), c.How})
@@ -103,6 +108,8 @@ func (o *options) newTrial(r row, s System) trial {
 	switch {
 	case r.Kind == catalog.Requests:
 		perSecond = 5e8
+	case r.Kind == catalog.Txn || r.Kind == catalog.Process:
+		perSecond = 3e8
 	case r.Step == catalog.InTxn:
 		perSecond = 1e8
 	case r.Synced && r.Kind != catalog.Bulk:
@@ -176,7 +183,7 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 				case catalog.Crash:
 					sample, err = t.spawnCrash(ctx, c.program)
 				default:
-					sample, err = t.spawn(ctx, c.program)
+					sample, err = r.runTrial(ctx, c, t)
 				}
 				return err
 			})
@@ -184,6 +191,15 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 		}})
 	}
 	return rounds.Run(ctx, row.Name, sides)
+}
+
+// runTrial runs a trial in a child, or in this process if that is being profiled.
+func (r *runner) runTrial(ctx context.Context, c *contender, t trial) (harness.Sample, error) {
+	if !r.profiling() {
+		return t.spawn(ctx, c.program)
+	}
+	err := errors.Join(t.run(ctx, c.System), t.close())
+	return t.sample, err
 }
 
 // killEach runs the rounds of one contender after those of the other, so that one large log exists at a time.

@@ -1,10 +1,12 @@
 package versus
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"regexp"
 	"slices"
@@ -12,10 +14,15 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
 // options is what the command line says.
 type options struct {
+	program                  program
+	profiles                 harness.Profiles
 	rows                     []row
 	systems                  []System
 	commits                  []string
@@ -26,6 +33,9 @@ type options struct {
 	dir, charts, from, kafka string
 }
 
+// leastLog is the least size of a log, in bytes.
+const leastLog = 100_000
+
 // byteSize is a flag such as 30GB.
 type byteSize int64
 
@@ -33,7 +43,7 @@ func (b byteSize) String() string { return humanize.Bytes(uint64(b)) }
 
 func (b *byteSize) Set(text string) error {
 	n, err := humanize.ParseBytes(text)
-	if err != nil || n < 1e5 || n > 1e15 {
+	if err != nil || n < leastLog || n > 1e15 {
 		return errors.New("want a size from 100kB to 1PB")
 	}
 	*b = byteSize(n)
@@ -41,20 +51,21 @@ func (b *byteSize) Set(text string) error {
 }
 
 // parse reads the command line. Errors have been written to stderr.
-func parse(systems []System, args []string, stderr io.Writer) (*options, error) {
-	o := &options{log: 1e9, largeLog: 4e9}
+func parse(p program, systems []System, args []string, stderr io.Writer) (*options, error) {
+	o := &options{program: p, log: 1e9, largeLog: 4e9}
 	var rowNames, systemNames regexp.Regexp
-	fs := flag.NewFlagSet("peers", flag.ContinueOnError)
+	fs := flag.NewFlagSet(p.name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.TextVar(&rowNames, "run", regexp.MustCompile(""), "run the rows whose names match this `regexp`")
 	fs.TextVar(&systemNames, "systems", regexp.MustCompile(""), "run the systems whose names match this `regexp`")
-	fs.IntVar(&o.rounds, "rounds", 3, "`rounds` in which the systems take turns")
+	fs.IntVar(&o.rounds, "rounds", p.rounds, "`rounds` in which the systems take turns")
 	fs.DurationVar(&o.time, "time", 200*time.Millisecond, "`duration` of one measurement")
 	fs.DurationVar(&o.sustain, "sustain", 1200*time.Millisecond,
 		"least `duration` for Runnel in rows of synced calls, so that they include its background sync")
-	fs.IntVar(&o.records, "records", 1_000_000, "`number` of records in the log that is read (P7, P8, P10)")
+	fs.IntVar(&o.records, "records", 1_000_000, "`number` of records in the log that is read (P7, P8, P10, and their groups)")
 	fs.Var(&o.log, "log", "`size` of the log that is opened after a kill (P11, growth/log/small)")
 	fs.Var(&o.largeLog, "large-log", "`size` of the large log that is opened after a kill (growth/log/large)")
+	factor := fs.Float64("n", 1, "`factor` for -time, -sustain, -records, -log and -large-log")
 	fs.BoolVar(&o.short, "short", false, "only the main rows, with smaller defaults")
 	fs.BoolVar(&o.reach, "reach", false, "only the rows that show how far one sync reaches")
 	fs.BoolVar(&o.json, "json", false, "print JSON instead of Markdown")
@@ -63,6 +74,9 @@ func parse(systems []System, args []string, stderr io.Writer) (*options, error) 
 	fs.StringVar(&o.from, "from", "", "measure nothing: read the results from this `file`, written by -json")
 	fs.StringVar(&o.kafka, "kafka", "",
 		"also measure the broker at this `address`; creates and deletes topics runnel-peers-*")
+	fs.StringVar(&o.profiles.CPU, "cpuprofile", "",
+		"write a CPU profile to this `file`; its samples have the labels workload and side")
+	fs.StringVar(&o.profiles.Allocations, "memprofile", "", "write a profile of allocations to this `file`")
 	fs.Func("compare", "measure only Runnel, at the two commits `old,new`", func(text string) error {
 		o.commits = strings.Split(text, ",")
 		if len(o.commits) != 2 || slices.Contains(o.commits, "") {
@@ -71,7 +85,7 @@ func parse(systems []System, args []string, stderr io.Writer) (*options, error) 
 		return nil
 	})
 	fs.Usage = func() {
-		fmt.Fprintln(stderr, "usage: peers [flags]")
+		fmt.Fprintln(stderr, "usage:", p.name, "[flags]")
 		fs.PrintDefaults()
 		fmt.Fprintln(stderr, "rows:")
 		for _, r := range allRows(o) {
@@ -93,8 +107,19 @@ func parse(systems []System, args []string, stderr io.Writer) (*options, error) 
 	if err != nil {
 		return nil, err
 	}
+	o.dir = cmp.Or(o.dir, os.TempDir())
+	validFactor := *factor > 0 && *factor <= 1000
+	if validFactor {
+		o.scale(*factor)
+	}
 	o.choose(systems, &rowNames, &systemNames)
 	switch {
+	case !validFactor:
+		err = fmt.Errorf("-n is %v and has to be above 0 and at most 1000", *factor)
+	case o.profiling() && o.commits != nil:
+		err = errors.New("-compare runs other programs, so it cannot write a profile")
+	case o.profiling() && o.from != "":
+		err = errors.New("-from measures nothing, so it cannot write a profile")
 	case fs.NArg() > 0:
 		err = fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	case o.rounds < 1 || o.records < 1 || o.time <= 0:
@@ -107,10 +132,22 @@ func parse(systems []System, args []string, stderr io.Writer) (*options, error) 
 		err = errors.New("-run matches no row of these systems; -h lists the rows")
 	}
 	if err != nil {
-		fmt.Fprintln(stderr, "peers:", err)
+		fmt.Fprintln(stderr, p.name+":", err)
 	}
 	return o, err
 }
+
+// scale multiplies the amounts of work. A positive amount stays positive, and a log keeps its least size.
+func (o *options) scale(factor float64) {
+	times := func(n int64) int64 { return int64(math.Ceil(float64(n) * factor)) }
+	o.time = time.Duration(times(int64(o.time)))
+	o.sustain = time.Duration(times(int64(o.sustain)))
+	o.records = int(times(int64(o.records)))
+	o.log = byteSize(max(times(int64(o.log)), leastLog))
+	o.largeLog = byteSize(max(times(int64(o.largeLog)), leastLog))
+}
+
+func (o *options) profiling() bool { return o.profiles != harness.Profiles{} }
 
 func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp) {
 	for _, s := range systems {
@@ -121,6 +158,9 @@ func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp)
 	}
 	for _, r := range allRows(o) {
 		chosen := !r.Timed.OnDemand && (r.Timed.Short || !o.short) && (r.Timed.Reach || !o.reach)
+		if o.program.alone && (r.Growth() || r.Kind == catalog.Embed) { // they need gigabytes, or the go command
+			chosen = false
+		}
 		if rowNames.String() != "" {
 			chosen = rowNames.MatchString(r.Name)
 		}

@@ -16,6 +16,7 @@ import (
 
 // A report holds everything that the tables and charts need.
 type report struct {
+	Command     string              `json:"command"`
 	Args        []string            `json:"args"`
 	Time        time.Duration       `json:"time_ns"`
 	Sustain     time.Duration       `json:"sustain_ns"`
@@ -62,9 +63,12 @@ func (rep *report) load(file string) error {
 }
 
 func (rep *report) write(o *options, w io.Writer) (err error) {
-	if o.json {
+	switch {
+	case o.json && o.program.alone:
+		err = rep.writeLines(w)
+	case o.json:
 		err = json.NewEncoder(w).Encode(rep)
-	} else {
+	default:
 		_, err = io.WriteString(w, rep.markdown())
 	}
 	if o.charts != "" {

@@ -11,18 +11,16 @@ const (
 	kindVictim catalog.Kind = "victim" // writes the log of a catalog.Crash, and is killed meanwhile
 )
 
-// A row is a timed row of the catalog.
+// A row is a row of the catalog.
 type row struct{ catalog.Row }
 
 // allRows returns the rows in the order of the output. Synced rows come first, because that is Runnel's default.
 func allRows(o *options) []row {
 	var synced, others []row
 	for _, r := range catalog.Rows(catalog.Sizes{Records: o.records, Log: int64(o.log), LargeLog: int64(o.largeLog)}) {
-		switch {
-		case r.Timed == nil:
-		case r.Synced:
+		if r.Synced {
 			synced = append(synced, row{r})
-		default:
+		} else {
 			others = append(others, row{r})
 		}
 	}
@@ -34,7 +32,7 @@ func (r row) takes(s System) bool {
 	switch {
 	case r.Kind == catalog.Requests:
 		return s.Wire
-	case r.Growth() || r.Kind == catalog.Relay || r.Tracked: // these call Runnel directly, or are about it alone
+	case r.OnlyRunnel():
 		return s.role == roleSubject && !s.Wire
 	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
 		return s.OpenQueue != nil || s.role == roleLimit && s.Only(r.Row)
@@ -47,7 +45,7 @@ func (r row) takes(s System) bool {
 // headline returns the figure by which systems are ranked.
 func (r row) headline() harness.Metric {
 	switch r.Kind {
-	case catalog.Transit, catalog.IdleJob:
+	case catalog.Transit, catalog.GroupTransit, catalog.IdleJob:
 		return harness.P50
 	case catalog.Reopen, catalog.Crash:
 		return harness.OpenTime

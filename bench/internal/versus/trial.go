@@ -15,6 +15,8 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/bench/systems/runnel"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // A trial is one row by one system.
@@ -51,6 +53,18 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 		return t.consumers(ctx)
 	case catalog.Relay:
 		return t.relay(ctx)
+	case catalog.GroupScan:
+		return t.withEngine(ctx, t.groupScan)
+	case catalog.GroupTransit:
+		return t.withEngine(ctx, t.groupTransit)
+	case catalog.Join, catalog.Leave:
+		return t.withEngine(ctx, t.rebalance)
+	case catalog.Commit:
+		return t.commits(ctx)
+	case catalog.Txn:
+		return t.transactions(ctx)
+	case catalog.Process:
+		return t.process(ctx)
 	}
 	diskBefore, _ := machine.DiskCounts(t.Dir)
 	if t.Reads() && !s.remote() {
@@ -89,6 +103,15 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 		return t.reopen()
 	}
 	return fmt.Errorf("unknown workload %q", t.Kind)
+}
+
+// withEngine runs work on an engine that has the trial's topic, and closes the engine with all its clients.
+func (t *trial) withEngine(ctx context.Context, work func(context.Context, *stream.Engine) error) error {
+	e, err := runnel.Engine(ctx, t.config())
+	if err != nil {
+		return err
+	}
+	return errors.Join(work(ctx, e), e.Close())
 }
 
 func (t *trial) close() error {

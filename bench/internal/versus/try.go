@@ -16,7 +16,8 @@ var TriedRows = []string{
 	"P5/16", "P6", "P2", "P4", "P7", "P8", "P9", "P10", "P11", "partitions/10", "growth/consumers/100",
 	"growth/group/100", "jobs/16", "jobs/64/tracked",
 	"jobs/idle", "P5/64/p16", "P5/64/t16", "P6/p16", "crash/p16", "txn/p10", "commit/64",
-	"commit/written", "wire/8",
+	"commit/written", "wire/8", "P8/g4", "P9/g4", "REBALANCE/10/join", "REBALANCE/2/leave", "COMMIT/16",
+	"COMMIT/16/one", "TXN/100/p10", "PROCESS/p10",
 }
 
 // ErrNotTaken says that a system takes no part in a row, or needs a server for it.
@@ -48,7 +49,7 @@ func tinyTrial(key, dir string) *trial {
 
 // runHere runs a trial in this process, after writing the log that it reads.
 func (t *trial) runHere(ctx context.Context, s System) error {
-	if t.Records > 0 {
+	if t.Reads() || t.Kind == catalog.Reopen {
 		fill := *t
 		fill.Kind = kindFill
 		if err := errors.Join(fill.run(ctx, s), fill.close()); err != nil {

@@ -1,5 +1,6 @@
-// Package versus measures the timed rows of the catalog: Runnel beside other systems, and how its cost grows. It is the
-// program bench/peers without the other systems, which a module of their own keeps away from Runnel's users.
+// Package versus measures the rows of the catalog: Runnel beside other systems, and how its cost grows. The program
+// bench runs it with Runnel and the machine alone. The program bench/peers adds the other systems, which a module of
+// their own keeps away from Runnel's users.
 //
 // A System is an adapter to the interfaces of package store. A trial is one row by one system, in a new process and for
 // a fixed time. The systems take turns, and every figure is the median of the rounds.
@@ -17,18 +18,39 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
-// Run is the program. It measures Runnel, the machine and the given peers, and returns the exit status. The program's
-// main function calls RunTrialIfChild first.
+// A program is what differs between the two commands that use this package.
+type program struct {
+	name, command string
+	rounds        int  // the default
+	alone         bool // it has no peers, and -json prints a line for each row
+}
+
+var (
+	benchProgram = program{name: "bench", command: "go run ./bench", rounds: 5, alone: true}
+	peersProgram = program{name: "peers", command: "go run -C bench/peers .", rounds: 3}
+)
+
+// RunAlone is the program bench. It is like Run without peers, but -json prints a line for each row.
+func RunAlone(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	return benchProgram.run(ctx, nil, args, stdout, stderr)
+}
+
+// Run is the program bench/peers. It measures Runnel, the machine and the given peers, and returns the exit status.
+// The program's main function calls RunTrialIfChild first.
 func Run(ctx context.Context, peers []System, args []string, stdout, stderr io.Writer) int {
+	return peersProgram.run(ctx, peers, args, stdout, stderr)
+}
+
+func (p program) run(ctx context.Context, peers []System, args []string, stdout, stderr io.Writer) int {
 	known := withOwnSystems(peers)
-	o, err := parse(known, args, stderr)
+	o, err := parse(p, known, args, stderr)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return harness.ExitOK
 	case err != nil:
 		return harness.ExitUsage
 	}
-	rep := &report{Args: args, Time: o.time, Sustain: o.sustain}
+	rep := &report{Command: p.command, Args: args, Time: o.time, Sustain: o.sustain}
 	if o.from != "" {
 		err = rep.load(o.from)
 	} else {
@@ -39,7 +61,7 @@ func Run(ctx context.Context, peers []System, args []string, stdout, stderr io.W
 		err = errors.Join(err, rep.failures(), rep.write(o, stdout))
 	}
 	if err != nil {
-		fmt.Fprintln(stderr, "peers:", err)
+		fmt.Fprintln(stderr, p.name+":", err)
 		return harness.ExitFailed
 	}
 	return harness.ExitOK

@@ -60,7 +60,8 @@ func TestRun(t *testing.T) {
 func TestBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"-run nothing": "no row", "-run (": "regexp", "-systems ^Kafka": "needs -kafka", "-rounds 0": "positive",
-		"-compare main": "two commits", "-log 1": "want a size", "P1": "unexpected",
+		"-compare main": "two commits", "-log 1": "want a size", "P1": "unexpected", "-n 0": "above 0",
+		"-compare a,b -cpuprofile x": "cannot write a profile",
 	} {
 		_, stderr := runProgram(t, 2, strings.Fields(args)...)
 		wantText(t, stderr, want)
@@ -69,7 +70,7 @@ func TestBadArguments(t *testing.T) {
 
 // A log that does not fit on the disk is refused.
 func TestFreeSpace(t *testing.T) {
-	o := kit.Must(parse(ownSystems, []string{"-large-log", "1PB"}, io.Discard))(t)
+	o := kit.Must(parse(peersProgram, ownSystems, []string{"-large-log", "1PB"}, io.Discard))(t)
 	o.rows = slices.DeleteFunc(o.rows, func(r row) bool { return r.Name != "growth/log/large" })
 	if _, known := machine.FreeSpace(o.dir); !known {
 		t.Skip("free space is not known here")

@@ -3,7 +3,6 @@ package versus
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
@@ -33,21 +32,18 @@ type relayWorker struct {
 // relay measures Runnel's steps of reading, producing and committing. A new engine then verifies the copies and the
 // offsets.
 func (t *trial) relay(ctx context.Context) error {
-	e, err := runnel.Engine(ctx, t.config())
-	if err != nil {
+	var copied []int
+	err := t.withEngine(ctx, func(ctx context.Context, e *stream.Engine) (err error) {
+		copied, err = t.runRelay(ctx, e)
 		return err
-	}
-	copied, err := t.runRelay(ctx, e)
-	if err := errors.Join(err, e.Close()); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	if err := t.verifyOffsets(ctx, copied); err != nil {
 		return err
 	}
-	if t.log, err = runnel.OpenCommitted(ctx, t.config()); err != nil {
-		return err
-	}
-	return t.verifyKeyed(copied)
+	return t.verifyCommitted(ctx, copied)
 }
 
 // runRelay returns how many records each worker has copied.
@@ -212,26 +208,27 @@ func (w *relayWorker) transact(ctx context.Context) error {
 	return tx.Commit(ctx)
 }
 
-// verifyOffsets checks that the stored offsets are those after the copied records.
-func (t *trial) verifyOffsets(ctx context.Context, copied []int) (err error) {
-	e, err := runnel.Engine(ctx, t.config())
-	if err != nil {
+// verifyOffsets opens the engine again, and checks the committed offset of each partition of the input.
+func (t *trial) verifyOffsets(ctx context.Context, offsets []int) error {
+	return t.withEngine(ctx, func(ctx context.Context, e *stream.Engine) error {
+		for shard, want := range offsets {
+			groups, err := e.Admin().Groups(ctx, t.groupOf(shard))
+			if err != nil {
+				return err
+			}
+			input := inputOf(shard)
+			if got := groups[0].Offsets[input].Offset; got != int64(want) {
+				return fmt.Errorf("verify: the offset of %v is %d after %d records", input, got, want)
+			}
+		}
+		return nil
+	})
+}
+
+// verifyCommitted opens the engine again, and compares the committed records. counts are those of each client.
+func (t *trial) verifyCommitted(ctx context.Context, counts []int) (err error) {
+	if t.log, err = runnel.OpenCommitted(ctx, t.config()); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, e.Close()) }()
-	consumer, err := e.NewConsumer(ctx, stream.ConsumerConfig{Group: relayGroup, ManualCommit: true})
-	if err != nil {
-		return err
-	}
-	for shard, want := range copied {
-		input := inputOf(shard)
-		committed, err := consumer.Committed(ctx, input)
-		if err != nil {
-			return err
-		}
-		if got := committed[input].Offset; got != int64(want) {
-			return fmt.Errorf("verify: the offset of %v is %d after %d records", input, got, want)
-		}
-	}
-	return nil
+	return t.verifyKeyed(counts)
 }

@@ -1,10 +1,11 @@
-package main
+package versus
 
 import (
 	"fmt"
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/systems/runnel"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -85,7 +86,7 @@ func (o *owners) ownedBy(member int) (tps []stream.TopicPartition) {
 	defer o.mu.Unlock()
 	for p, owner := range o.of {
 		if owner == member {
-			tps = append(tps, stream.TopicPartition{Topic: topic, Partition: int32(p)})
+			tps = append(tps, stream.TopicPartition{Topic: runnel.Topic, Partition: int32(p)})
 		}
 	}
 	return tps
@@ -96,7 +97,7 @@ func (o *owners) transfer(tps []stream.TopicPartition, from, to int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, tp := range tps {
-		if tp.Topic != topic || int(tp.Partition) >= len(o.of) {
+		if tp.Topic != runnel.Topic || int(tp.Partition) >= len(o.of) {
 			o.setErr(fmt.Errorf("%v is not a partition of the group", tp))
 			continue
 		}
