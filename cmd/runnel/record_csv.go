@@ -61,7 +61,7 @@ type csvTable struct {
 	columns []string // nil until the header is read
 	key, id int      // indexes in columns; -1: none
 
-	doubts rowDoubts
+	warnings rowWarnings
 }
 
 func newCSVTable(o csvOptions, lines *lineReader, notes *inputNotes) *csvTable {
@@ -87,7 +87,7 @@ func (t *csvTable) next() inputRecord {
 		}
 		switch {
 		case err == io.EOF:
-			t.doubts.noteLast(t.notes)
+			t.warnings.noteLast(t.notes)
 			return inputRecord{err: err}
 		case err != nil:
 			return inputRecord{line: row.line, err: err}
@@ -95,7 +95,7 @@ func (t *csvTable) next() inputRecord {
 		case t.isHeader(cells):
 			t.notes.once("line %d repeats the header, as where files were joined; such lines are left out", row.line)
 		default:
-			t.doubts.add(t.notes, newTableRow(row, cells), t.columns)
+			t.warnings.add(t.notes, newTableRow(row, cells), t.columns)
 			record, err := t.record(cells)
 			return inputRecord{record, row.line, err}
 		}

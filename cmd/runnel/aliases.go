@@ -15,7 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-// What users of Kafka's tools, kcat and rpk type. A habit that can mean one thing works; any other gets a hint.
+// This file handles what users of Kafka's tools, kcat and rpk type. A word that can mean only one thing is an alias,
+// and any other gets a hint.
 
 func init() { register(versionCommand) }
 

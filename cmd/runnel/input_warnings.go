@@ -110,15 +110,15 @@ func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
 	}
 }
 
-// rowDoubts notices rows of a table that are probably no data: a second row of the header, a second table, a footer
+// rowWarnings notices rows of a table that are probably no data: a second row of the header, a second table, a footer
 // and a total.
-type rowDoubts struct {
+type rowWarnings struct {
 	rows             int
 	last, beforeLast tableRow
 }
 
 // add takes the next row below the header.
-func (d *rowDoubts) add(notes *inputNotes, row tableRow, columns []string) {
+func (d *rowWarnings) add(notes *inputNotes, row tableRow, columns []string) {
 	d.rows++
 	switch {
 	case d.rows == 2 && !d.last.hasNumber() && row.hasNumber():
@@ -152,7 +152,7 @@ func namesColumn(row tableRow, columns []string) bool {
 var totalCell = regexp.MustCompile(`(?i)^\s*((grand |sub)?totals?|sum|summe|gesamt|totale|totaal)\s*:?\s*$`)
 
 // noteLast follows the last row.
-func (d *rowDoubts) noteLast(notes *inputNotes) {
+func (d *rowWarnings) noteLast(notes *inputNotes) {
 	switch {
 	case d.rows > 1 && slices.ContainsFunc(d.last.cells, totalCell.MatchString):
 		notes.once("line %d is stored, but looks like a total", d.last.line)
