@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -110,33 +109,25 @@ func (n *inputNotes) noteTimestamp(number int, r *ops.Record) {
 	}
 }
 
-// rowWarnings notices rows of a table that are probably no data: a second row of the header, a second table, a footer
-// and a total.
+// rowWarnings notices rows of a table that are probably no data: a second row of the header, or the header of a
+// second table.
 type rowWarnings struct {
-	rows             int
-	last, beforeLast tableRow
+	rows int
+	last tableRow
 }
 
 // add takes the next row below the header.
-func (d *rowWarnings) add(notes *inputNotes, row tableRow, columns []string) {
-	d.rows++
+func (w *rowWarnings) add(notes *inputNotes, row tableRow, columns []string) {
+	w.rows++
 	switch {
-	case d.rows == 2 && !d.last.hasNumber() && row.hasNumber():
-		notes.once("line %d is stored, but has no number as the next row has; it may be a part of the header", d.last.line)
-	case d.rows == 1 || !d.last.isApartFrom(row):
-	case isFooter(row, d.last):
-		notes.once(footerNote, row.line)
-	case !row.hasNumber() && (d.last.hasNumber() || namesColumn(row, columns)):
+	case w.rows == 2 && !w.last.hasNumber() && row.hasNumber():
+		notes.once("line %d is stored, but has no number as the next row has; it may be a part of the header", w.last.line)
+	case w.rows == 1 || !w.last.isApartFrom(row):
+	case row.filled() == 1 && w.last.filled() > 1: // a single cell is no header of such a table
+	case !row.hasNumber() && (w.last.hasNumber() || namesColumn(row, columns)):
 		notes.once("line %d is stored, but may be the header of a second table, whose rows get the first one's names", row.line)
 	}
-	d.beforeLast, d.last = d.last, row
-}
-
-const footerNote = "line %d is stored, but looks like a footer or a title"
-
-// isFooter reports whether a row is a single text below a row with several cells.
-func isFooter(row, above tableRow) bool {
-	return row.filled() == 1 && above.filled() > 1 && !row.hasNumber()
+	w.last = row
 }
 
 // namesColumn reports whether a cell of the row is the name of its own column.
@@ -147,16 +138,4 @@ func namesColumn(row tableRow, columns []string) bool {
 		}
 	}
 	return false
-}
-
-var totalCell = regexp.MustCompile(`(?i)^\s*((grand |sub)?totals?|sum|summe|gesamt|totale|totaal)\s*:?\s*$`)
-
-// noteLast follows the last row.
-func (d *rowWarnings) noteLast(notes *inputNotes) {
-	switch {
-	case d.rows > 1 && slices.ContainsFunc(d.last.cells, totalCell.MatchString):
-		notes.once("line %d is stored, but looks like a total", d.last.line)
-	case isFooter(d.last, d.beforeLast):
-		notes.once(footerNote, d.last.line)
-	}
 }

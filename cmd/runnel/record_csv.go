@@ -87,7 +87,6 @@ func (t *csvTable) next() inputRecord {
 		}
 		switch {
 		case err == io.EOF:
-			t.warnings.noteLast(t.notes)
 			return inputRecord{err: err}
 		case err != nil:
 			return inputRecord{line: row.line, err: err}
