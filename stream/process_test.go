@@ -471,7 +471,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 	for i := range loops {
 		begin(i)
 	}
-	var guests []stream.Consumer
+	var others []stream.Consumer
 	for range 30 {
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		i := r.IntN(len(loops))
@@ -497,11 +497,11 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 			if _, err := c.Poll(t.Context(), 1); err != nil {
 				t.Error(err)
 			}
-			guests = append(guests, c) // until it is evicted, or closes
+			others = append(others, c) // until it is evicted, or closes
 		case 3:
-			if len(guests) > 0 {
-				kit.Check(t, guests[0].Close(t.Context()))
-				guests = guests[1:]
+			if len(others) > 0 {
+				kit.Check(t, others[0].Close(t.Context()))
+				others = others[1:]
 			}
 		case 4:
 			for _, info := range kit.Must(eng.Admin().Transactions(t.Context()))(t) {
@@ -519,7 +519,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 			n += 10
 		}
 	}
-	for _, g := range guests {
+	for _, g := range others {
 		kit.Check(t, g.Close(t.Context()))
 	}
 	for range 20 { // to its end

@@ -209,7 +209,7 @@ func (d *Delivery) leaseOrNil() *queue.Lease {
 
 func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := q.answer(ctx, queue.Ack{Type: queue.Accept}, ds); err != nil {
+	if err := q.acknowledge(ctx, queue.Ack{Type: queue.Accept}, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {
@@ -220,28 +220,28 @@ func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 
 func (q *queueClient) Release(ctx context.Context, after time.Duration, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, queue.Ack{Type: queue.Release, Delay: after}, ds)
+	return q.acknowledge(ctx, queue.Ack{Type: queue.Release, Delay: after}, ds)
 }
 
 func (q *queueClient) Reject(ctx context.Context, reason error, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, queue.Ack{Type: queue.Reject, Reason: Reject(reason).Error()}, ds)
+	return q.acknowledge(ctx, queue.Ack{Type: queue.Reject, Reason: Reject(reason).Error()}, ds)
 }
 
-// answer gives all deliveries the same answer, and waits until it is durable.
-func (q *queueClient) answer(ctx context.Context, a queue.Ack, ds []*Delivery) error {
+// acknowledge gives all deliveries the same acknowledgement, and waits until it is durable.
+func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delivery) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	answers := make([]queue.Ack, len(ds))
+	acks := make([]queue.Ack, len(ds))
 	for i, d := range ds {
 		a.Lease = d.leaseOrNil()
-		answers[i] = a
+		acks[i] = a
 		if a.Delay < 0 && a.Lease != nil {
-			answers[i].Delay = q.backoff.Delay(int(a.Lease.Attempt))
+			acks[i].Delay = q.backoff.Delay(int(a.Lease.Attempt))
 		}
 	}
-	commit, err := q.member.Acknowledge(answers...)
+	commit, err := q.member.Acknowledge(acks...)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (q *queueClient) answer(ctx context.Context, a queue.Ack, ds []*Delivery) e
 		shared.Hurry(commit)
 		return commit.Wait(ctx)
 	}
-	return errors.Join(shared.AwaitCopies(ctx, answers), shared.Flush(ctx))
+	return errors.Join(shared.AwaitCopies(ctx, acks), shared.Flush(ctx))
 }
 
 func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {

@@ -300,10 +300,10 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 }
 
 // explainRemoteMembers names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
-func explainRemoteMembers(guests []queue.MemberDescription, topic string) string {
+func explainRemoteMembers(members []queue.MemberDescription, topic string) string {
 	var busiest queue.MemberDescription
 	count := 0
-	for _, m := range guests {
+	for _, m := range members {
 		if !slices.Contains(m.Topics, topic) {
 			continue
 		}

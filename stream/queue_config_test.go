@@ -43,7 +43,7 @@ func sleepWithin(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Healthy jobs that two kills have made suspects do not stall the queue.
+// Healthy jobs that two kills have made poison candidates do not stall the queue.
 func TestQueueOutlastsTwoKills(t *testing.T) {
 	withQueueRig(t, 200, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 100}
@@ -84,7 +84,7 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 }
 
 // A long job that outlives many kills runs beside the others until its last attempt.
-func TestQueueRunsOneSuspectBesideOthers(t *testing.T) {
+func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{MaxAttempts: 5}
 		for attempt := 1; attempt <= 4; attempt++ {
@@ -106,7 +106,7 @@ func TestQueueRunsOneSuspectBesideOthers(t *testing.T) {
 // A kill while Run is stopping uses no attempt and casts no suspicion.
 func TestQueueKilledDuringItsDrain(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		r.enqueue("", "1", stream.JobID("in the book"))
+		r.enqueue("", "1", stream.JobID("in the table"))
 		c := stream.QueueConfig{Workers: 2, MaxAttempts: 1}
 		for range 3 {
 			stop := r.run(r.queue(c), func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, time.Hour) })
@@ -465,7 +465,7 @@ func TestQueueFromGroup(t *testing.T) {
 }
 
 // No job waits for a handler that hangs: neither to run alone, nor because that one runs alone.
-func TestQueueOutlastsAHangingSuspect(t *testing.T) {
+func TestQueueOutlastsAHangingPoisonCandidate(t *testing.T) {
 	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 3, MaxAttempts: 2, MaxRunTime: time.Minute}
 		r.receive(r.queue(c), 1, "0#1")

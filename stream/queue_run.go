@@ -135,17 +135,17 @@ var queueAckTypes = [...]queue.AckType{
 	client.Snooze: queue.Snooze,
 }
 
-func (w *runWorker) Answer(lease *queue.Lease, answer client.Answer) {
+func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 	d := w.driver
-	if answer.Verdict == client.Accept && len(d.config.Interceptors) == 0 {
+	if ack.Type == client.Accept && len(d.config.Interceptors) == 0 {
 		w.worker.AcceptWithNext(lease)
 		return
 	}
 	commit, err := d.member.Acknowledge(queue.Ack{
-		Lease: lease, Type: queueAckTypes[answer.Verdict], Delay: answer.Delay, Reason: answer.Reason,
+		Lease: lease, Type: queueAckTypes[ack.Type], Delay: ack.Delay, Reason: ack.Reason,
 	})
-	// After an error Run has stopped, or the handler has answered by itself.
-	if err != nil || answer.Verdict != client.Accept {
+	// After an error Run has stopped, or the handler has acknowledged it by itself.
+	if err != nil || ack.Type != client.Accept {
 		return
 	}
 

@@ -23,6 +23,6 @@
 //   - When Run stops, it waits for handlers for at most DrainTimeout plus 100 ms. It also waits for its driver to finish.
 //   - The loops allocate nothing for a record or a job that succeeds, and take no lock for it. A driver may do both.
 //
-// A feature of a queue's handler belongs here if both backends can have it. A new way for a handler to end is a Verdict,
+// A feature of a queue's handler belongs here if both backends can have it. A new way for a handler to end is an AckType,
 // which queue_handler.go derives and each driver translates.
 package client

@@ -18,12 +18,12 @@ type Job struct {
 	Attempt   int // the first is 1
 }
 
-// Verdict says what becomes of a record after its handler.
-type Verdict int8
+// AckType says what becomes of a record after its handler.
+type AckType int8
 
 const (
 	// Accept finishes the record.
-	Accept Verdict = iota
+	Accept AckType = iota
 	// Release has it delivered again after a delay, or makes it dead if that was its last attempt.
 	Release
 	// Reject makes it dead.
@@ -37,11 +37,11 @@ const (
 // useBackoff is the Delay of a Release until the backoff has been asked.
 const useBackoff = -1
 
-// Answer is the result of a job.
-type Answer struct {
-	Verdict Verdict
-	Delay   time.Duration // of a Release or Snooze; not negative
-	Reason  string        // of a Release or Reject
+// Ack is the result of a job.
+type Ack struct {
+	Type   AckType
+	Delay  time.Duration // of a Release or Snooze; not negative
+	Reason string        // of a Release or Reject
 }
 
 // ReasonLastRelease is the reason for the death of a record that Queue.Release has released once too often.
@@ -62,23 +62,23 @@ func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []
 	return found
 }
 
-// handle runs the handler for a lease, and answers however it ends.
+// handle runs the handler for a lease, and acknowledges it however it ends.
 func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) {
 	// If the record and the stop have come together, the job runs only if its attempt would be lost otherwise.
 	stopping := r.taking.Err() != nil || r.Life.IsClosing()
 	if stopping && !r.ReturnUsesAttempt {
-		worker.Answer(lease, Answer{Verdict: Return})
+		worker.Acknowledge(lease, Ack{Type: Return})
 		return
 	}
 	ctx, cancel := worker.Limit(r.handling, lease)
 	defer cancel()
 	if ctx.Err() != nil && errors.Is(context.Cause(ctx), kafka.ErrJobCancelled) {
-		worker.Answer(lease, Answer{Verdict: Return})
+		worker.Acknowledge(lease, Ack{Type: Return})
 		return
 	}
 
 	var (
-		answer   Answer
+		ack      Ack
 		err      error
 		returned bool
 		ends     []func(error)
@@ -87,35 +87,35 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 		panicked := recover()
 		if !returned {
 			err = r.reportCrash(lease, panicked)
-			answer = Answer{Verdict: Release, Delay: useBackoff, Reason: err.Error()}
+			ack = Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 		}
-		defer r.answer(worker, lease, answer) // even if an interceptor calls runtime.Goexit
+		defer r.acknowledge(worker, lease, ack) // even if an interceptor calls runtime.Goexit
 		r.interceptEnd(ends, err)
 	}()
 
 	delivery := r.Driver.Deliver(lease)
 	ctx, ends = r.interceptHandle(ctx, delivery)
 	err = r.Handler(ctx, delivery)
-	answer = answerFor(err) // the error's methods may panic too
+	ack = ackFor(err) // the error's methods may panic too
 	returned = true
 }
 
-// answerFor returns what a handler asks for by returning err.
-func answerFor(err error) Answer {
+// ackFor returns what a handler asks for by returning err.
+func ackFor(err error) Ack {
 	switch {
 	case err == nil:
-		return Answer{Verdict: Accept}
+		return Ack{Type: Accept}
 	case kafka.IsRejection(err):
-		return Answer{Verdict: Reject, Reason: err.Error()}
+		return Ack{Type: Reject, Reason: err.Error()}
 	}
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
 	switch {
 	case !ok:
-		return Answer{Verdict: Release, Delay: useBackoff, Reason: err.Error()}
+		return Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 	case delayed.IsSnooze:
-		return Answer{Verdict: Snooze, Delay: max(delayed.Delay, 0)}
+		return Ack{Type: Snooze, Delay: max(delayed.Delay, 0)}
 	}
-	return Answer{Verdict: Release, Delay: max(delayed.Delay, 0), Reason: err.Error()}
+	return Ack{Type: Release, Delay: max(delayed.Delay, 0), Reason: err.Error()}
 }
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
@@ -132,17 +132,17 @@ func (r *QueueRun[Lease, Delivery]) reportCrash(lease Lease, panicked any) error
 	return err
 }
 
-// answer gives the driver a handler's answer, with the backoff.
-func (r *QueueRun[Lease, Delivery]) answer(worker QueueWorker[Lease], lease Lease, answer Answer) {
+// acknowledge gives the driver a handler's acknowledgement, with the backoff.
+func (r *QueueRun[Lease, Delivery]) acknowledge(worker QueueWorker[Lease], lease Lease, ack Ack) {
 	if r.handling.Err() != nil { // the handler was cut short, so its result says nothing about the record
-		answer = Answer{Verdict: Return}
+		ack = Ack{Type: Return}
 	}
-	// The application's Backoff may call runtime.Goexit. The answer then goes out with the default delay.
-	defer func() { worker.Answer(lease, answer) }()
-	if answer.Delay == useBackoff {
+	// The application's Backoff may call runtime.Goexit. The acknowledgement then goes out with the default delay.
+	defer func() { worker.Acknowledge(lease, ack) }()
+	if ack.Delay == useBackoff {
 		attempt := r.Driver.Job(lease).Attempt
-		answer.Delay = defaultJobDelay(attempt)
-		answer.Delay = r.Backoff.Delay(attempt)
+		ack.Delay = defaultJobDelay(attempt)
+		ack.Delay = r.Backoff.Delay(attempt)
 	}
 }
 

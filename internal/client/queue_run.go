@@ -25,7 +25,7 @@ type QueueDriver[Lease, Delivery any] interface {
 	Deliver(Lease) Delivery
 	// Drain is called when Run begins to stop.
 	Drain()
-	// Finish returns the records that have no answer, and waits until all answers are durable or ctx ends.
+	// Finish returns the records that have no acknowledgement, and waits until all acknowledgements are durable or ctx ends.
 	Finish(ctx context.Context) error
 }
 
@@ -34,11 +34,11 @@ type QueueWorker[Lease any] interface {
 	// Acquire waits for one record. An error ends the worker, so it comes only when ctx has ended or the queue closes.
 	Acquire(ctx context.Context) (Lease, error)
 	// Limit returns the handler's context, which ends with parent, after MaxRunTime, or if the lease is lost or the job
-	// cancelled. The record stays with the worker after MaxRunTime. cancel is called after Answer.
+	// cancelled. The record stays with the worker after MaxRunTime. cancel is called after Acknowledge.
 	Limit(parent context.Context, lease Lease) (ctx context.Context, cancel context.CancelFunc)
-	// Answer ends the lease, at the latest in the next Acquire or Close, without waiting until that is durable. It does
-	// nothing if the lease is lost, or the handler has answered by itself.
-	Answer(Lease, Answer)
+	// Acknowledge ends the lease, at the latest in the next Acquire or Close, without waiting until that is durable. It does
+	// nothing if the lease is lost, or the handler has acknowledged it by itself.
+	Acknowledge(Lease, Ack)
 	// Close is the last call.
 	Close()
 }
@@ -68,7 +68,7 @@ type QueueRun[Lease, Delivery any] struct {
 //  1. Workers take no further record.
 //  2. Running handlers have DrainTimeout to finish, unless Close runs out of time.
 //  3. Their contexts end, and they have handlerGrace to return. Whatever they return now, their records go back.
-//  4. The driver takes back the records of handlers that are stuck, and makes all answers durable.
+//  4. The driver takes back the records of handlers that are stuck, and makes all acknowledgements durable.
 func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	if r.Handler == nil {
 		return fmt.Errorf("%w: the handler is nil", kafka.ErrInvalidConfig)
@@ -111,7 +111,7 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	return err // without ctx's error, which callers take for a clean stop
 }
 
-// Go runs fn on a goroutine that the drain waits for, as it does for a handler. A driver may call it inside Answer.
+// Go runs fn on a goroutine that the drain waits for, as it does for a handler. A driver may call it inside Acknowledge.
 func (r *QueueRun[Lease, Delivery]) Go(fn func()) {
 	r.busy.Add(1)
 	go func() {

@@ -16,7 +16,7 @@ import (
 // channels is a QueueDriver whose leases and deliveries are numbers of attempts.
 type channels struct {
 	leases   chan int
-	answers  chan Answer
+	acks     chan Ack
 	finished error
 }
 
@@ -38,18 +38,18 @@ func (c *channels) Drain()                       {}
 func (c *channels) Close()                       {}
 func (c *channels) Job(lease int) Job            { return Job{Attempt: lease} }
 func (c *channels) Deliver(lease int) int        { return lease }
-func (c *channels) Answer(_ int, answer Answer)  { c.answers <- answer }
+func (c *channels) Acknowledge(_ int, ack Ack)   { c.acks <- ack }
 func (c *channels) Finish(context.Context) error { return c.finished }
 
 func newRun(handler func(context.Context, int) error) (*QueueRun[int, int], *channels) {
-	driver := &channels{leases: make(chan int), answers: make(chan Answer, 1)}
+	driver := &channels{leases: make(chan int), acks: make(chan Ack, 1)}
 	return &QueueRun[int, int]{
 		Driver: driver, Life: NewQueueLife(), Handler: handler, Workers: 1, DrainTimeout: time.Minute, Logger: discard,
 		Backoff: &JobBackoff{Custom: func(attempt int) time.Duration { return time.Duration(attempt) }},
 	}, driver
 }
 
-// One worker answers for a handler however that ends, and goes on.
+// One worker acknowledgements for a handler however that ends, and goes on.
 func TestQueueRunAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run, driver := newRun(func(_ context.Context, attempt int) error {
@@ -66,12 +66,12 @@ func TestQueueRunAnswers(t *testing.T) {
 			return nil
 		})
 		go func() { _ = run.Run(t.Context()) }()
-		for i, want := range []Answer{
+		for i, want := range []Ack{
 			{Release, 1, "boom"}, {Release, 2, "the handler panicked: boom"}, {Release, 3, errGoexit.Error()},
 			{Reject, 0, "boom"}, {Accept, 0, ""},
 		} {
 			driver.leases <- i + 1
-			kit.Eq(t, "answer", <-driver.answers, want)
+			kit.Eq(t, "ack", <-driver.acks, want)
 		}
 	})
 }
@@ -80,12 +80,12 @@ func TestQueueRunAnswers(t *testing.T) {
 func TestRecordThatComesWithTheStop(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
-	for usesAttempt, want := range map[bool]Verdict{false: Return, true: Accept} {
+	for usesAttempt, want := range map[bool]AckType{false: Return, true: Accept} {
 		run, driver := newRun(func(context.Context, int) error { return nil })
 		run.taking, run.handling = stopped, t.Context()
 		run.ReturnUsesAttempt = usesAttempt
 		run.handle(driver, 1)
-		kit.Eq(t, "verdict", (<-driver.answers).Verdict, want)
+		kit.Eq(t, "type", (<-driver.acks).Type, want)
 	}
 }
 
@@ -100,9 +100,9 @@ func TestBackoffThatExits(t *testing.T) {
 	var worker sync.WaitGroup
 	worker.Go(func() { run.handle(driver, 1) })
 	worker.Wait()
-	kit.Eq(t, "answers", len(driver.answers), 1)
-	if answer := <-driver.answers; answer.Verdict != Release || answer.Delay.Round(time.Second) != time.Second {
-		t.Errorf("the answer is %+v, want a release for about a second", answer)
+	kit.Eq(t, "acks", len(driver.acks), 1)
+	if ack := <-driver.acks; ack.Type != Release || ack.Delay.Round(time.Second) != time.Second {
+		t.Errorf("the ack is %+v, want a release for about a second", ack)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestQueueRunStops(t *testing.T) {
 		want     error
 	}{
 		"context":         {func(_ *QueueLife, cancel func()) { cancel() }, nil, time.Minute, context.Canceled},
-		"answers lost":    {func(_ *QueueLife, cancel func()) { cancel() }, errBoom, time.Minute, errBoom},
+		"acks lost":       {func(_ *QueueLife, cancel func()) { cancel() }, errBoom, time.Minute, errBoom},
 		"Close":           {func(l *QueueLife, _ func()) { l.BeginClose() }, nil, time.Minute + handlerGrace, kafka.ErrClosed},
 		"impatient Close": {func(l *QueueLife, _ func()) { l.BeginClose(); l.Abort() }, nil, handlerGrace, kafka.ErrClosed},
 	} {
@@ -135,7 +135,7 @@ func TestQueueRunStops(t *testing.T) {
 				start := time.Now()
 				err := run.Run(ctx)
 				kit.Eq(t, "duration", time.Since(start), c.took)
-				kit.Eq(t, "verdict", (<-driver.answers).Verdict, Return)
+				kit.Eq(t, "type", (<-driver.acks).Type, Return)
 				kit.Eq(t, "the error matches", errors.Is(err, c.want), true)
 				kit.Eq(t, "a clean stop", errors.Is(err, context.Canceled), c.want == context.Canceled)
 			})
@@ -148,7 +148,7 @@ func TestQueueRunAllocatesNothingForAJob(t *testing.T) {
 	run.taking, run.handling = t.Context(), t.Context()
 	allocations := testing.AllocsPerRun(100, func() {
 		run.handle(driver, 1)
-		<-driver.answers
+		<-driver.acks
 	})
 	kit.Eq(t, "allocations", allocations, 0)
 }

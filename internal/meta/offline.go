@@ -60,7 +60,7 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 				e.floor.Jobs = nil
 				b.set(k, e.floor.encode())
 			} else {
-				b.delete(k) // even a finished run may cover jobs of a book
+				b.delete(k) // even a finished run may cover jobs of a job table
 			}
 		}
 		return nil

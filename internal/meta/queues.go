@@ -210,8 +210,8 @@ const (
 	InWork
 	// Finished records are accepted, gone, or in the job table. Offsets that hold nothing to deliver are finished too.
 	Finished
-	// Dying records wait for their copies in the dead-letter topic.
-	Dying
+	// DeadLetterPending records wait for their copies in the dead-letter topic.
+	DeadLetterPending
 	// Dead records have been given up.
 	Dead
 )

@@ -175,7 +175,7 @@ func (p *partition) spanOfRun(from int64, run *meta.QueueRun) jobtable.Job {
 	switch run.State {
 	case meta.Dead:
 		span.State = jobtable.Dead
-	case meta.Dying:
+	case meta.DeadLetterPending:
 		span.State = jobtable.CopyPending
 	case meta.InWork:
 		span.State = jobtable.InWork

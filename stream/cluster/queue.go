@@ -21,7 +21,7 @@ import (
 )
 
 // queue implements stream.Queue as a member of a share group (KIP-932). Calls change leases under mu. The sessions
-// (queue_session.go) fetch as many records as callers wait for, send the answers, and renew the brokers' locks.
+// (queue_session.go) fetch as many records as callers wait for, send the acknowledgements, and renew the brokers' locks.
 type queue struct {
 	client   *clusterClient
 	config   stream.QueueConfig
@@ -43,7 +43,7 @@ type queue struct {
 		assigned   map[sharePartition]bool
 		fetched    map[sharePartition]fetchState
 		leases     map[leaseKey]*lease
-		delivered  map[*stream.Delivery]*lease // without an answer
+		delivered  map[*stream.Delivery]*lease // without an acknowledgement
 		ready      []*lease                    // not delivered yet
 		wanted     int                         // records that callers wait for
 		pacer      client.Pacer
@@ -74,7 +74,7 @@ const (
 	ackRenew
 )
 
-// lease is a broker's lock on a record, or on offsets without one. It always has an answer and a time to send it:
+// lease is a broker's lock on a record, or on offsets without one. It always has an acknowledgement and a time to send it:
 // until the caller gives one, a release at the deadline.
 type lease struct {
 	leaseKey
@@ -88,12 +88,12 @@ type lease struct {
 	started     time.Time  // when the caller got it
 	overrun     bool       // its handler has been reported for that
 
-	answer            int8
-	answered          bool      // the answer is final
+	ack               int8
+	ackIsFinal        bool      // the acknowledgement is final
 	reason            error     // of a release or rejection
 	due               time.Time // zero while a handler of Run has it, or its last attempt waits for a caller
 	acquired, renewed time.Time
-	done              chan struct{} // closed when the broker has the answer, or the lease is lost
+	done              chan struct{} // closed when the broker has the acknowledgement, or the lease is lost
 	err               error
 }
 
@@ -127,7 +127,7 @@ func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (s
 	q.backoff = client.JobBackoff{Custom: cfg.Backoff, Logger: c.options.Logger, Queue: kafka.Printable(cfg.Group)}
 
 	// The first heartbeat shows whether the group accepts the member. It leaves only after the sessions have sent the
-	// last answers.
+	// last acknowledgements.
 	m := &shareMember{queue: q, settingsRead: time.Now()}
 	if err = m.heartbeat(ctx); err == nil {
 		membership, leave := context.WithCancel(q.life.Aborted)
@@ -267,13 +267,13 @@ func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i
 	return nil
 }
 
-// isDue reports whether the lease's answer is to be sent now.
+// isDue reports whether the lease's acknowledgement is to be sent now.
 func (l *lease) isDue() bool { return !l.due.IsZero() && time.Until(l.due) <= 0 }
 
-// decide records an answer, and returns the leases for which it is sent at once. Kafka has no delays, so the record
+// decide records an acknowledgement, and returns the leases for which it is sent at once. Kafka has no delays, so the record
 // stays locked until its delay is over. A negative delay means the backoff.
 func (q *queue) decide(
-	ctx context.Context, answer int8, delay time.Duration, reason error, ds ...*stream.Delivery,
+	ctx context.Context, ack int8, delay time.Duration, reason error, ds ...*stream.Delivery,
 ) (sent []*lease, err error) {
 	// QueueConfig.Backoff is the application's code, so it runs between two turns of the lock.
 	attempts := make([]int, len(ds))
@@ -288,7 +288,7 @@ func (q *queue) decide(
 	}
 
 	err = q.withLeases(ctx, ds, func(i int, l *lease) {
-		q.setAnswer(l, answer, delays[i], reason)
+		q.setAck(l, ack, delays[i], reason)
 		if l.isDue() {
 			sent = append(sent, l)
 		}
@@ -296,14 +296,14 @@ func (q *queue) decide(
 	return sent, err
 }
 
-// setAnswer makes a lease's answer final; mu is held.
-func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason error) {
+// setAck makes a lease's acknowledgement final; mu is held.
+func (q *queue) setAck(l *lease, ack int8, delay time.Duration, reason error) {
 	// The broker would give the record up after the delay anyway. A rejection does that at once, and is logged as a
 	// death.
 	switch {
-	case answer != ackRelease:
+	case ack != ackRelease:
 	case q.isLastAttempt(l):
-		answer, delay = ackReject, 0
+		ack, delay = ackReject, 0
 	case reason == errSnoozed:
 		q.mu.counts.Snoozed++
 	case q.mu.delivered[l.delivery] != nil:
@@ -313,8 +313,8 @@ func (q *queue) setAnswer(l *lease, answer int8, delay time.Duration, reason err
 	if q.mu.delivered[l.delivery] != nil {
 		q.mu.counts.RunTimes.Observe(time.Since(l.started))
 	}
-	l.answer = answer
-	l.answered = true
+	l.ack = ack
+	l.ackIsFinal = true
 	l.reason = reason
 	l.due = time.Now().Add(delay)
 	q.withdraw(l)
@@ -332,8 +332,8 @@ var (
 // errSnoozed is the reason for the release after a Snooze. It shows only if the record dies of it.
 var errSnoozed = errors.New("snoozed at its last attempt; on a cluster, a snooze uses one")
 
-// awaitAnswers returns the first error of the leases' answers.
-func awaitAnswers(ctx context.Context, ls []*lease) (first error) {
+// awaitAcks returns the first error of the leases' acknowledgements.
+func awaitAcks(ctx context.Context, ls []*lease) (first error) {
 	for _, l := range ls {
 		if err := await(ctx, l.done); err != nil {
 			return kafka.OutcomeUnknown(err)
@@ -343,11 +343,11 @@ func awaitAnswers(ctx context.Context, ls []*lease) (first error) {
 	return first
 }
 
-// answer decides, and waits for the broker and for OnCommit. It does not wait for a release with a delay.
-func (q *queue) answer(ctx context.Context, kind int8, delay time.Duration, reason error, ds []*stream.Delivery) error {
+// decideAndWait decides, and waits for the broker and for OnCommit. It does not wait for a release with a delay.
+func (q *queue) decideAndWait(ctx context.Context, kind int8, delay time.Duration, reason error, ds []*stream.Delivery) error {
 	defer q.flushEvents(ctx)
 	sent, err := q.decide(ctx, kind, delay, reason, ds...)
-	return cmp.Or(err, awaitAnswers(ctx, sent))
+	return cmp.Or(err, awaitAcks(ctx, sent))
 }
 
 // flushEvents waits for the OnCommit calls and log messages so far, so that they seem part of the call that caused
@@ -356,17 +356,17 @@ func (q *queue) flushEvents(ctx context.Context) { _ = q.events.Flush(ctx) }
 
 func (q *queue) Accept(ctx context.Context, ds ...*stream.Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, ackAccept, 0, nil, ds)
+	return q.decideAndWait(ctx, ackAccept, 0, nil, ds)
 }
 
 func (q *queue) Release(ctx context.Context, after time.Duration, ds ...*stream.Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, ackRelease, after, errors.New(client.ReasonLastRelease), ds)
+	return q.decideAndWait(ctx, ackRelease, after, errors.New(client.ReasonLastRelease), ds)
 }
 
 func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.answer(ctx, ackReject, 0, kafka.Reject(reason), ds)
+	return q.decideAndWait(ctx, ackReject, 0, kafka.Reject(reason), ds)
 }
 
 // Renew only moves the deadline that this client keeps. The sessions renew the broker's lock by themselves.
@@ -380,7 +380,7 @@ func (q *queue) Renew(ctx context.Context, ds ...*stream.Delivery) error {
 	})
 }
 
-// withdraw keeps a lease from being delivered or answered; mu is held.
+// withdraw keeps a lease from being delivered or acknowledged; mu is held.
 func (q *queue) withdraw(l *lease) {
 	delete(q.mu.delivered, l.delivery)
 	q.mu.ready = slices.DeleteFunc(q.mu.ready, func(other *lease) bool { return other == l })
@@ -400,11 +400,11 @@ func (q *queue) finish(l *lease, err error) {
 		q.warn("lease lost at the last attempt; the record may be dead",
 			"partition", l.tp, "offset", l.offset, "error", err)
 	case err != nil:
-	case l.answer == ackReject: // Kafka does not keep the reason
+	case l.ack == ackReject: // Kafka does not keep the reason
 		q.mu.counts.Died += l.lastOffset - l.offset + 1
 		q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.lastOffset-l.offset+1,
 			"attempts", l.attempt, "reason", l.reason)
-	case l.answer == ackAccept:
+	case l.ack == ackAccept:
 		q.mu.counts.Accepted++
 		for _, i := range q.config.Interceptors {
 			o := stream.Offsets{l.tp: {Offset: l.offset + 1, LeaderEpoch: l.leaderEpoch}}
@@ -435,7 +435,7 @@ func (q *queue) setProblem(source string, err error) {
 
 func (q *queue) insideCallback() bool { return q.events.IsCurrent() }
 
-// Close stops Run, sends the answers, releases all other records, and leaves the group.
+// Close stops Run, sends the acknowledgements, releases all other records, and leaves the group.
 func (q *queue) Close(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	first := q.life.BeginClose()
@@ -456,7 +456,7 @@ func (q *queue) Close(ctx context.Context) error {
 	q.mu.Lock()
 	var final []*lease
 	for _, l := range q.mu.leases {
-		if l.answer == ackAccept || l.answer == ackReject {
+		if l.ack == ackAccept || l.ack == ackReject {
 			final = append(final, l)
 		}
 	}
@@ -466,5 +466,5 @@ func (q *queue) Close(ctx context.Context) error {
 	q.mu.Unlock()
 	q.background.Wait()
 	q.flushEvents(ctx)
-	return awaitAnswers(ctx, final)
+	return awaitAcks(ctx, final)
 }

@@ -180,7 +180,7 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 		q.mu.fetched[at] = fetchState{end: max(q.mu.fetched[at].end, acquired.LastOffset+1)}
 		for offset := acquired.FirstOffset; offset <= acquired.LastOffset; {
 			l := &lease{
-				leaseKey: leaseKey{at, offset}, lastOffset: acquired.LastOffset, leader: leader, answer: ackRelease,
+				leaseKey: leaseKey{at, offset}, lastOffset: acquired.LastOffset, leader: leader, ack: ackRelease,
 				attempt: int(acquired.DeliveryCount), acquired: now, renewed: now, done: make(chan struct{}),
 			}
 
@@ -201,9 +201,9 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 					l.due = now.Add(q.mu.settings.lease)
 				}
 			case err != nil:
-				q.setAnswer(l, ackRelease, q.mu.settings.lease, err)
+				q.setAck(l, ackRelease, q.mu.settings.lease, err)
 			default: // markers, and what compaction has removed
-				q.setAnswer(l, ackGap, 0, nil)
+				q.setAck(l, ackGap, 0, nil)
 			}
 
 			// The broker has given the record out again, so its earlier lock has run out.

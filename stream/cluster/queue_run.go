@@ -47,7 +47,7 @@ func (d *runDriver) Job(l *lease) client.Job {
 }
 
 // Limit watches the handler from another goroutine, because the broker knows nothing of MaxRunTime: the sessions renew
-// its lock for as long as the lease has no answer.
+// its lock for as long as the lease has no acknowledgement.
 func (d *runDriver) Limit(parent context.Context, l *lease) (context.Context, context.CancelFunc) {
 	leased, lose := context.WithCancelCause(parent)
 	ctx, cancel := context.WithDeadline(leased, l.runDeadline)
@@ -100,33 +100,33 @@ func (d *runDriver) Deliver(l *lease) *stream.Delivery {
 	return l.delivery
 }
 
-// ackTypes translates verdicts. Kafka cannot take a record back without counting the attempt.
+// ackTypes translates the types of acknowledgement. Kafka cannot take a record back without counting the attempt.
 var ackTypes = [...]int8{
 	client.Accept: ackAccept, client.Release: ackRelease, client.Reject: ackReject, client.Return: ackRelease,
 	client.Snooze: ackRelease,
 }
 
-func (d *runDriver) Answer(l *lease, answer client.Answer) {
+func (d *runDriver) Acknowledge(l *lease, ack client.Ack) {
 	d.queue.noteOverrun(l) // the handler may have seen its context end before Limit's goroutine has
 	var reason error
-	switch answer.Verdict {
+	switch ack.Type {
 	case client.Return:
 		reason = errStopped
 	case client.Snooze:
 		reason = errSnoozed
 	case client.Release, client.Reject:
-		reason = errors.New(answer.Reason)
+		reason = errors.New(ack.Reason)
 	}
-	// After an error the lease is lost, or the handler has answered by itself.
-	_, _ = d.queue.decide(context.Background(), ackTypes[answer.Verdict], answer.Delay, reason, l.delivery)
+	// After an error the lease is lost, or the handler has acknowledged it by itself.
+	_, _ = d.queue.decide(context.Background(), ackTypes[ack.Type], ack.Delay, reason, l.delivery)
 }
 
 func (d *runDriver) Finish(ctx context.Context) error {
 	defer d.queue.flushEvents(ctx)
-	return awaitAnswers(ctx, d.releaseAll())
+	return awaitAcks(ctx, d.releaseAll())
 }
 
-// releaseAll releases the records of handlers that have not finished. It returns the leases whose answers are due.
+// releaseAll releases the records of handlers that have not finished. It returns the leases whose acknowledgements are due.
 func (d *runDriver) releaseAll() (due []*lease) {
 	q := d.queue
 	q.mu.Lock()
@@ -135,8 +135,8 @@ func (d *runDriver) releaseAll() (due []*lease) {
 		if l.run != d {
 			continue
 		}
-		if !l.answered {
-			q.setAnswer(l, ackRelease, 0, errStopped)
+		if !l.ackIsFinal {
+			q.setAck(l, ackRelease, 0, errStopped)
 		}
 		if l.isDue() {
 			due = append(due, l)

@@ -16,7 +16,7 @@ import (
 )
 
 // shareSessions schedules a queue's requests; q.mu guards it. It fetches from one broker at a time, because every
-// record that it fetches uses an attempt, whether or not a worker is free. Answers go to all brokers at once.
+// record that it fetches uses an attempt, whether or not a worker is free. Acknowledgements go to all brokers at once.
 type shareSessions struct {
 	queue     *queue
 	all       map[int32]*shareSession // by leader
@@ -47,14 +47,14 @@ func (s *shareSession) nextEpoch() int32 {
 	return epoch
 }
 
-// acknowledgement is a lease's answer, or its renewal, on the way to the broker.
+// acknowledgement is a lease's result, or its renewal, on the way to the broker.
 type acknowledgement struct {
 	*lease
 	kind int8
 }
 
-// run starts exchanges until the queue has stopped and all answers are sent. It also looks at intervals, because leases
-// fall due without a signal.
+// run starts exchanges until the queue has stopped and all acknowledgements are sent. It also looks at intervals, because
+// leases fall due without a signal.
 func (s *shareSessions) run() {
 	q := s.queue
 	q.mu.Lock()
@@ -128,8 +128,8 @@ func (s *shareSessions) passTurn() {
 	}
 }
 
-// exchange is one session's turn, on a goroutine of its own. Answers go first: they may open the partition's window for
-// the fetch.
+// exchange is one session's turn, on a goroutine of its own. Acknowledgements go first: they may open the partition's
+// window for the fetch.
 func (s *shareSessions) exchange(session *shareSession, acks []acknowledgement, fetch bool) {
 	if len(acks) > 0 {
 		session.acknowledge(acks)
@@ -144,7 +144,7 @@ func (s *shareSessions) exchange(session *shareSession, acks []acknowledgement, 
 	s.queue.mu.changed.broadcast()
 }
 
-// dueAcknowledgements returns the answers and renewals for the idle sessions, by leader.
+// dueAcknowledgements returns the acknowledgements and renewals for the idle sessions, by leader.
 func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 	q := s.queue
 	acks := map[int32][]acknowledgement{}
@@ -152,15 +152,15 @@ func (s *shareSessions) dueAcknowledgements() map[int32][]acknowledgement {
 		switch {
 		case !s.all[l.leader].busySince.IsZero():
 		case l.isDue() || q.mu.stopping:
-			if !l.answered && q.mu.stopping {
-				q.setAnswer(l, ackRelease, 0, errStopped)
-			} else if !l.answered {
+			if !l.ackIsFinal && q.mu.stopping {
+				q.setAck(l, ackRelease, 0, errStopped)
+			} else if !l.ackIsFinal {
 				if q.mu.delivered[l.delivery] != nil {
 					q.mu.counts.Expired++
 				}
-				q.setAnswer(l, ackRelease, 0, errLeaseOver)
+				q.setAck(l, ackRelease, 0, errLeaseOver)
 			}
-			acks[l.leader] = append(acks[l.leader], acknowledgement{l, l.answer})
+			acks[l.leader] = append(acks[l.leader], acknowledgement{l, l.ack})
 		case time.Since(l.renewed) >= renewInterval:
 			l.renewed = time.Now()
 			acks[l.leader] = append(acks[l.leader], acknowledgement{l, ackRenew})
@@ -231,8 +231,8 @@ func (s *shareSession) acknowledgeRequest(acks []acknowledgement) *kmsg.ShareAck
 	return req
 }
 
-// acknowledge sends answers and renewals. It ends each lease except those that were renewed. An answer without a
-// response may have been applied, so its outcome is unknown.
+// acknowledge sends acknowledgements and renewals. It ends each lease except those that were renewed. An acknowledgement
+// without a response may have been applied, so its outcome is unknown.
 func (s *shareSession) acknowledge(acks []acknowledgement) {
 	q := s.queue
 	raw, err := s.request(s.acknowledgeRequest(acks))

@@ -64,7 +64,7 @@ func onFakeQueue(t *testing.T, fn func(t *testing.T, q *fakeQueue)) {
 	})
 }
 
-// A broker that hangs delays neither the answers nor the records of the others.
+// A broker that hangs delays neither the acknowledgements nor the records of the others.
 func TestQueueBesideAHangingBroker(t *testing.T) {
 	onFakeQueue(t, func(t *testing.T, q *fakeQueue) {
 		fill(t, q.c, tp("t", 0), 0, 1)

@@ -71,7 +71,7 @@ func (l *queueLog) count(s string) int {
 
 func (l *queueLog) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-// A queue starts at the log start and skips aborted records. Answers hold for its successor, and delays are kept.
+// A queue starts at the log start and skips aborted records. Acknowledgements hold for its successor, and delays are kept.
 func TestQueueAnswers(t *testing.T) {
 	withQueues(t, func(t *testing.T, c stream.Client, cfg stream.QueueConfig) {
 		ctx := t.Context()
@@ -83,7 +83,7 @@ func TestQueueAnswers(t *testing.T) {
 		q := kit.Must(c.NewQueue(ctx, cfg))(t)
 		d := receive(t, q, "0", 1)
 		kit.Check(t, q.Accept(ctx, d))
-		is(t, "a second answer", q.Accept(ctx, d), stream.ErrLeaseLost)
+		is(t, "a second ack", q.Accept(ctx, d), stream.ErrLeaseLost)
 		kit.Check(t, q.Reject(ctx, errBoom, receive(t, q, "1", 1)))
 		d, start := receive(t, q, "2", 1), time.Now()
 		kit.Check(t, q.Release(ctx, time.Second, d))

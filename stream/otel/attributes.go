@@ -105,14 +105,14 @@ func errorType(err error) attribute.KeyValue {
 		}
 	}
 	// Reject and RetryAfter say what to do about an error, not what it is.
-	for isAnswer(err) {
+	for isAck(err) {
 		err = errors.Unwrap(err)
 	}
 	return semconv.ErrorType(err)
 }
 
-// isAnswer reports whether err is or wraps an error of Reject, Snooze or RetryAfter.
-func isAnswer(err error) bool {
+// isAck reports whether err is or wraps an error of Reject, Snooze or RetryAfter.
+func isAck(err error) bool {
 	_, isDelayed := stream.DelayOf(err)
 	return isDelayed || stream.IsRejection(err)
 }

@@ -108,9 +108,9 @@ func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery
 	return q.reject.settle(ctx, ds, func() error { return q.Queue.Reject(ctx, reason, ds...) })
 }
 
-// settle surrounds an answer with a span in the trace of each job. The parent is the span of ctx if that is in the
+// settle surrounds an acknowledgement with a span in the trace of each job. The parent is the span of ctx if that is in the
 // same trace, as in a handler, or if the job has no trace.
-func (o *operation) settle(ctx context.Context, ds []*stream.Delivery, answer func() error) error {
+func (o *operation) settle(ctx context.Context, ds []*stream.Delivery, acknowledge func() error) error {
 	ctx = orBackground(ctx)
 	ambient := trace.SpanContextFromContext(ctx)
 	calls := make([]call, 0, len(ds))
@@ -127,7 +127,7 @@ func (o *operation) settle(ctx context.Context, ds []*stream.Delivery, answer fu
 		call.describeDelivery(d)
 		calls = append(calls, call)
 	}
-	err := answer()
+	err := acknowledge()
 	for _, call := range calls {
 		call.end(ctx, err)
 	}

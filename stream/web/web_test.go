@@ -57,8 +57,8 @@ func TestQueueShowsKafkaClients(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		killJobs(t, eng, "q", "t")
-		guest := queue.Remote{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
-		kit.Must(eng.Broker().Queues().Queue("q").JoinRemote(t.Context(), queue.RemoteJoin{Remote: guest}))(t)
+		remote := queue.Remote{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
+		kit.Must(eng.Broker().Queues().Queue("q").JoinRemote(t.Context(), queue.RemoteJoin{Remote: remote}))(t)
 		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Kafka clients", "mailer")
 	})
 }

@@ -71,7 +71,7 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 		a.applied = append(a.applied, appliedAcks{commit, report})
 		a.shareSessions.noteUse(a.session)
 		if slices.ContainsFunc(acks, func(ack queue.RangeAck) bool { return !ack.Renew }) {
-			a.session.hasAnswered.Store(true)
+			a.session.hasAcknowledged.Store(true)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func (a *acknowledger) meaningOf(kind int8) (ack queue.RangeAck, err error) {
 	case ackAccept:
 		ack.Type = queue.Accept
 	case ackRelease:
-		ack.Type = a.verdictOfRelease()
+		ack.Type = a.typeOfRelease()
 		ack.Reason = "released by a Kafka client"
 		// A client that closes may release jobs that it has only fetched ahead, and those have not failed.
 		ack.BacksOff = !a.isLast && !a.session.isClusterQueue
@@ -133,9 +133,9 @@ func (a *acknowledger) meaningOf(kind int8) (ack queue.RangeAck, err error) {
 	return ack, err
 }
 
-// verdictOfRelease is queue.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
+// typeOfRelease is queue.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
 // worker has seen. apply leaves those to the end of the session, as Java's client does by itself.
-func (a *acknowledger) verdictOfRelease() queue.AckType {
+func (a *acknowledger) typeOfRelease() queue.AckType {
 	if a.isLast && a.software == franzGo {
 		return queue.Return
 	}

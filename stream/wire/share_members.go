@@ -14,13 +14,13 @@ import (
 	"github.com/runnelmq/runnel/internal/queue"
 )
 
-// A share group (KIP-932) is one of the engine's queues, and its members are that queue's guests.
+// A share group (KIP-932) is one of the engine's queues, and its members are that queue's remote members.
 //
 //	share_members.go     a group's members, and their topics
 //	share_sessions.go    which connection holds a member's jobs
 //	share_heartbeats.go  how a member's heartbeats keep its jobs
 //	share_fetch.go       jobs on their way out
-//	share_acks.go        answers on their way in
+//	share_acks.go        acknowledgements on their way in
 //	share_configs.go     a group's settings
 //	share_start.go       where a group begins in a topic
 //	share_admin.go       descriptions and offsets
@@ -93,7 +93,7 @@ type shareMembers struct {
 
 // shareMember is assigned all partitions of its topics. The queue decides which member gets a job.
 type shareMember struct {
-	guest                *queue.Member
+	remote               *queue.Member
 	rack                 string
 	topics               []string // sorted
 	assigned             []shareAssignment
@@ -189,7 +189,7 @@ func (c *conn) leaveShareGroup(key shareKey) error {
 	return err
 }
 
-// subscribe makes the sender a guest of the queue, or a new one if its topics have changed.
+// subscribe makes the sender a remote member of the queue, or a new one if its topics have changed.
 func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) error {
 	// A name that no topic can have is one of a topic that never comes.
 	topics := slices.DeleteFunc(slices.Clone(req.SubscribedTopicNames), func(name string) bool {
@@ -197,14 +197,14 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	})
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
-	guest := queue.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
+	remote := queue.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
 
 	members := &c.shareMembers
 	members.mu.Lock()
 	m, err := c.findShareMember(key, req.MemberEpoch)
 	isUnchanged := m != nil && (req.SubscribedTopicNames == nil || slices.Equal(m.topics, topics))
 	if m != nil && req.RackID == nil {
-		guest.Rack = m.rack
+		remote.Rack = m.rack
 	}
 	members.mu.Unlock()
 	if isUnchanged || err != nil && req.MemberEpoch != openingEpoch {
@@ -223,16 +223,16 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	if err != nil {
 		return err
 	}
-	invited, err := q.JoinRemote(c.ctx, queue.RemoteJoin{Remote: guest, Topics: topics, Starts: starts})
+	joined, err := q.JoinRemote(c.ctx, queue.RemoteJoin{Remote: remote, Topics: topics, Starts: starts})
 	if err != nil {
 		return err
 	}
-	members.put(key, invited, guest.Rack, topics)
+	members.put(key, joined, remote.Rack, topics)
 	return nil
 }
 
 // put adds a member, or replaces its subscription. keepShareMember must follow.
-func (s *shareMembers) put(key shareKey, guest *queue.Member, rack string, topics []string) {
+func (s *shareMembers) put(key shareKey, remote *queue.Member, rack string, topics []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all == nil {
@@ -244,12 +244,12 @@ func (s *shareMembers) put(key shareKey, guest *queue.Member, rack string, topic
 		m.timer = time.AfterFunc(time.Minute, func() { s.expire(key) })
 		s.all[key] = m
 	} else {
-		m.guest.Leave()
+		m.remote.Leave()
 	}
-	m.guest = guest
+	m.remote = remote
 	m.rack = rack
 	m.topics = topics
-	guest.SetEpoch(m.epoch)
+	remote.SetEpoch(m.epoch)
 }
 
 // keepShareMember restarts a member's timeout, and tells it of changes to its topics.
@@ -262,7 +262,7 @@ func (c *conn) keepShareMember(
 	if err != nil {
 		return err
 	}
-	settings, _ := m.guest.Queue().Use()
+	settings, _ := m.remote.Queue().Use()
 	timeout, interval := c.shareTimes(settings)
 	m.heartbeat = heartbeat{at: time.Now(), interval: interval, timeout: timeout, renews: allowsRenewals(settings)}
 	m.timer.Reset(timeout)
@@ -272,7 +272,7 @@ func (c *conn) keepShareMember(
 		m.assigned = assigned
 		m.previousEpoch = req.MemberEpoch
 		m.epoch = kafka.NextEpoch(m.epoch)
-		m.guest.SetEpoch(m.epoch)
+		m.remote.SetEpoch(m.epoch)
 	}
 	resp.MemberEpoch = m.epoch
 	resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
@@ -299,7 +299,7 @@ func (s *shareMembers) expire(key shareKey) {
 func (s *shareMembers) remove(key shareKey) {
 	m := s.all[key]
 	m.timer.Stop()
-	m.guest.Leave()
+	m.remote.Leave()
 	delete(s.all, key)
 }
 

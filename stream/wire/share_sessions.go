@@ -30,12 +30,12 @@ type shareSession struct {
 	jobs           *queue.Session
 	isClusterQueue bool
 
-	hasAnswered atomic.Bool // its worker has accepted, rejected or released a job
+	hasAcknowledged atomic.Bool // its worker has accepted, rejected or released a job
 
 	// shareSessions.mu guards these.
 	epoch      int32 // of the next request
 	partitions sharePartitions
-	lastUsed   time.Time // when it last got or answered a job
+	lastUsed   time.Time // when it last got or acknowledged a job
 	heartbeat  heartbeat
 	owner      *conn     // nil: it has lost its connection, and waits for a request on another
 	deadline   time.Time // of that wait
@@ -127,11 +127,11 @@ func (c *conn) resumeShareSession(key shareKey, epoch int32) (*shareSession, err
 }
 
 // close ends a session in order, and gives the jobs that it still holds their attempts back. But a worker that closes
-// without ever having answered may be failing on one of them, and would get it for ever.
+// without ever having acknowledged one may be failing on one of them, and would get it for ever.
 func (s *shareSessions) close(session *shareSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if session.hasAnswered.Load() {
+	if session.hasAcknowledged.Load() {
 		session.jobs.Close()
 	} else {
 		session.jobs.Abandon()
@@ -180,7 +180,7 @@ func (c *conn) endShareSessions() {
 	}
 }
 
-// noteUse records that the session has just got or answered a job.
+// noteUse records that the session has just got or acknowledged a job.
 func (s *shareSessions) noteUse(session *shareSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -172,7 +172,7 @@ func (w *queueWorker) OnCommit(o stream.Offsets) {
 		for tp, next := range o {
 			if j := m.at[queuePosition{tp, next.Offset - 1}]; j == nil {
 				m.fail("G5: OnCommit of %v, which was not delivered", o)
-			} else if j.last == nil || j.last.answer != answerAccept {
+			} else if j.last == nil || j.last.answer != ackAccept {
 				m.failJob(j, "G5: OnCommit without an accept")
 			} else {
 				m.onDurable(j.last)
@@ -202,15 +202,15 @@ func (w *queueWorker) drawWork(lease time.Duration) time.Duration {
 	return max(0, ticks(w.r, -2, 4))
 }
 
-func (w *queueWorker) drawAnswer() (a queueAnswer, reason string) {
+func (w *queueWorker) drawAck() (a queueAckType, reason string) {
 	reason = fmt.Sprintf("reason %08x", w.r.Uint32())
 	switch n := w.r.IntN(10); {
 	case n < 5:
-		return answerAccept, ""
+		return ackAccept, ""
 	case n < 9:
-		return answerRelease, reason
+		return ackRelease, reason
 	}
-	return answerReject, reason
+	return ackReject, reason
 }
 
 // runFor calls Run, and stops it after d by its context or by Close.
@@ -249,13 +249,13 @@ func (w *queueWorker) handle(ctx context.Context, d *stream.Delivery) error {
 	var (
 		l          *queueLease
 		work       time.Duration
-		a          queueAnswer
+		a          queueAckType
 		reason     string
 		exit, boom bool
 	)
 	if !w.observe(func(*queueModel) {
 		l, work = w.beginWork(w.config.MaxRunTime, d)[0], w.drawWork(w.config.MaxRunTime)
-		if a, reason = w.drawAnswer(); a == answerRelease {
+		if a, reason = w.drawAck(); a == ackRelease {
 			exit, boom = chance(w.r, 0.05), chance(w.r, 0.05)
 		}
 	}) {
@@ -276,9 +276,9 @@ func (w *queueWorker) handle(ctx context.Context, d *stream.Delivery) error {
 		m.onAnswer(l, a, reason, w.config.Backoff(l.attempt), m.holds(l))
 	})
 	switch {
-	case a == answerAccept:
+	case a == ackAccept:
 		return nil
-	case a == answerReject:
+	case a == ackReject:
 		return stream.Reject(errors.New(reason))
 	case exit:
 		runtime.Goexit()
@@ -364,8 +364,8 @@ func (w *queueWorker) renew(ds []*stream.Delivery, ls []*queueLease) {
 }
 
 func (w *queueWorker) answer(ds []*stream.Delivery, ls []*queueLease) {
-	a, reason := w.drawAnswer()
-	if a == answerRelease {
+	a, reason := w.drawAck()
+	if a == ackRelease {
 		reason = ""
 	}
 	after := ticks(w.r, -20, 40)
@@ -386,11 +386,11 @@ func (w *queueWorker) answer(ds []*stream.Delivery, ls []*queueLease) {
 	})
 	var err error
 	switch a {
-	case answerAccept:
+	case ackAccept:
 		err = w.q.Accept(w.ctx, ds...)
-	case answerRelease:
+	case ackRelease:
 		err = w.q.Release(w.ctx, after, ds...)
-	case answerReject:
+	case ackReject:
 		err = w.q.Reject(w.ctx, errors.New(reason), ds...)
 	}
 	w.succeeded(string(a), err, stream.ErrLeaseLost)

@@ -104,7 +104,7 @@ func (m *queueModel) checkView(v queueView, copies, idle bool) {
 		switch {
 		case j.durable && !inLog:
 			m.failJob(j, "A2: acknowledged, but not in the log")
-		case idle && inLog && !dead[j] && (j.last == nil || j.last.answer != answerAccept):
+		case idle && inLog && !dead[j] && (j.last == nil || j.last.answer != ackAccept):
 			m.failJob(j, "G1: neither accepted nor dead")
 		}
 	}

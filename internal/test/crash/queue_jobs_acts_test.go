@@ -82,19 +82,19 @@ func (b *jobsBoot) stepClock(d time.Duration) {
 	})
 }
 
-// drawAnswer returns an answer. The caller holds mu.
-func (b *jobsBoot) drawAnswer() jobAnswer {
-	r := b.answerRand
+// drawAck returns an answer. The caller holds mu.
+func (b *jobsBoot) drawAck() jobAck {
+	r := b.ackRand
 	delay, reason := ticks(r, 0, []int{3, 100}[r.IntN(2)]), fmt.Sprintf("reason %04x", r.IntN(1<<16))
 	switch n := r.IntN(20); {
 	case n < 11 || b.finishing:
-		return jobAnswer{verdict: answerAccept}
+		return jobAck{kind: ackAccept}
 	case n < 16:
-		return jobAnswer{answerRelease, delay, reason}
+		return jobAck{ackRelease, delay, reason}
 	case n < 18:
-		return jobAnswer{verdict: answerSnooze, delay: delay}
+		return jobAck{kind: ackSnooze, delay: delay}
 	}
-	return jobAnswer{verdict: answerReject, reason: reason}
+	return jobAck{kind: ackReject, reason: reason}
 }
 
 func (b *jobsBoot) startRun() {
@@ -119,7 +119,7 @@ func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
 			}
 			return
 		}
-		j, work = m.onStart(d), ticks(b.answerRand, -2, 6)
+		j, work = m.onStart(d), ticks(b.ackRand, -2, 6)
 		m.running++
 		b.maybeCrash("at a delivery")
 	})
@@ -127,21 +127,21 @@ func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
 		return nil
 	}
 	pause(b.ctx, work)
-	var a jobAnswer
+	var a jobAck
 	b.update(func(m *jobsModel) {
 		if j.cancelled && ctx.Err() == nil {
 			m.failJobs("G11: cancelled, but its context goes on", j)
 		}
-		a = b.drawAnswer()
+		a = b.drawAck()
 		m.running--
 		m.onAnswer(j, a)
 	})
-	switch a.verdict {
-	case answerRelease:
+	switch a.kind {
+	case ackRelease:
 		return stream.RetryAfter(a.delay, errors.New(a.reason))
-	case answerSnooze:
+	case ackSnooze:
 		return stream.Snooze(a.delay)
-	case answerReject:
+	case ackReject:
 		return stream.Reject(errors.New(a.reason))
 	}
 	return nil
@@ -166,15 +166,15 @@ func (b *jobsBoot) answer() {
 	if len(b.hand) == 0 {
 		return
 	}
-	var a jobAnswer
+	var a jobAck
 	var ds []*stream.Delivery
 	var jobs []*jobModel
 	var mayBeGone bool
 	b.update(func(m *jobsModel) {
-		for a = b.drawAnswer(); a.verdict == answerSnooze; {
-			a = b.drawAnswer()
+		for a = b.drawAck(); a.kind == ackSnooze; {
+			a = b.drawAck()
 		}
-		if a.verdict == answerRelease {
+		if a.kind == ackRelease {
 			a.reason = ""
 		}
 		// One lost lease would fail the whole call.
@@ -190,20 +190,20 @@ func (b *jobsBoot) answer() {
 		}
 	})
 	var err error
-	switch a.verdict {
-	case answerAccept:
+	switch a.kind {
+	case ackAccept:
 		err = b.q.Accept(b.ctx, ds...)
-	case answerRelease:
+	case ackRelease:
 		err = b.q.Release(b.ctx, a.delay, ds...)
-	case answerReject:
+	case ackReject:
 		err = b.q.Reject(b.ctx, errors.New(a.reason), ds...)
 	}
-	if mayBeGone && errors.Is(err, stream.ErrLeaseLost) || !b.succeeded(string(a.verdict), err) {
+	if mayBeGone && errors.Is(err, stream.ErrLeaseLost) || !b.succeeded(string(a.kind), err) {
 		return
 	}
 	b.update(func(*jobsModel) {
 		for _, j := range jobs {
-			if a.verdict != answerRelease {
+			if a.kind != ackRelease {
 				j.stored = j.now
 			}
 		}

@@ -89,7 +89,7 @@ func (b *jobsBoot) checkInvariants() {
 	}
 }
 
-// checkProgress checks that no job waits beside a free worker. A suspect may wait for other jobs.
+// checkProgress checks that no job waits beside a free worker. A poison candidate may wait for other jobs.
 func (b *jobsBoot) checkProgress(v *jobsView) {
 	m := b.m
 	idle := m.running == 0 && len(b.hand) == 0

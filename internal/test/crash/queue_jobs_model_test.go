@@ -51,7 +51,7 @@ type jobsModel struct {
 	openedAt   time.Time // of the queue; zero while it is closed
 
 	paused, mayBePaused bool
-	crashed             bool        // ever, so there may be suspects
+	crashed             bool        // ever, so there may be poison candidates
 	running             int         // handlers
 	events              int         // starts and answers so far
 	hurrying            []*jobModel // may be selected by a RunNow that has not returned
@@ -317,17 +317,17 @@ func (m *jobsModel) checkKey(j *jobModel) {
 	}
 }
 
-// A jobAnswer is what a handler or the caller of Receive says.
-type jobAnswer struct {
-	verdict queueAnswer
-	delay   time.Duration
-	reason  string
+// A jobAck is what a handler or the caller of Receive says.
+type jobAck struct {
+	kind   queueAckType
+	delay  time.Duration
+	reason string
 }
 
-const answerSnooze queueAnswer = "snooze"
+const ackSnooze queueAckType = "snooze"
 
 // onAnswer records an answer that takes effect, unless the job has been dropped.
-func (m *jobsModel) onAnswer(j *jobModel, a jobAnswer) {
+func (m *jobsModel) onAnswer(j *jobModel, a jobAck) {
 	m.events++
 	m.note(j, "%v", a)
 	j.running = false
@@ -336,13 +336,13 @@ func (m *jobsModel) onAnswer(j *jobModel, a jobAnswer) {
 	}
 	fate := fateOpen
 	switch {
-	case a.verdict == answerAccept:
+	case a.kind == ackAccept:
 		fate = fateAccepted
-	case a.verdict == answerSnooze && m.exhausted(j.lastAttempt-1): // a suspect: it keeps one attempt
+	case a.kind == ackSnooze && m.exhausted(j.lastAttempt-1): // a poison candidate: it keeps one attempt
 		j.fewest, j.most = m.maxAttempts-1, m.maxAttempts-1
-	case a.verdict == answerSnooze:
+	case a.kind == ackSnooze:
 		j.fewest, j.most = j.lastAttempt-1, j.lastAttempt-1
-	case a.verdict == answerReject || m.exhausted(j.lastAttempt):
+	case a.kind == ackReject || m.exhausted(j.lastAttempt):
 		fate = fateDead
 	}
 	if fate == fateOpen {
@@ -356,7 +356,7 @@ func (m *jobsModel) onAnswer(j *jobModel, a jobAnswer) {
 	if fate == fateAccepted && m.config.DedupWindow > 0 {
 		j.windowEnds = append(j.windowEnds, j.ended.Add(m.config.DedupWindow))
 	}
-	if a.verdict != answerSnooze {
+	if a.kind != ackSnooze {
 		j.lastError = a.reason
 	}
 	if m.mayBeRemoved(j) {

@@ -93,7 +93,7 @@ type jobsBoot struct {
 	healed     bool               // the fault is over, and the engine has had time to recover
 	repeating  bool               // the next burst repeats earlier ids
 	finishing  bool               // handlers accept all jobs; guarded by mu
-	answerRand *rand.Rand         // guarded by mu
+	ackRand    *rand.Rand         // guarded by mu
 }
 
 // isShaky reports whether calls may fail, and what has failed may still take effect.
@@ -106,7 +106,7 @@ func (b *jobsBoot) update(f func(m *jobsModel)) bool {
 
 func (b *jobsBoot) run(load bool) {
 	b.ctx, b.cancel = context.WithCancel(context.Background())
-	b.crashRand, b.answerRand = random(b.r.Uint64(), 0), random(b.r.Uint64(), 0)
+	b.crashRand, b.ackRand = random(b.r.Uint64(), 0), random(b.r.Uint64(), 0)
 	b.prepareDisk(load)
 	b.observe(func(*queueModel) {
 		if b.crashInOps > 0 { // most operations of a short boot would be those of Open

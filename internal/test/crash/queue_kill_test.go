@@ -67,7 +67,7 @@ func TestQueuePoisonKillsItsProcess(t *testing.T) {
 			m.maxAttempts = maxAttempts
 			for round := 1; !m.idle; round++ {
 				kit.Must(run.runChild(round, crashPoint{lines: math.MaxInt, hang: time.Minute}, nil))(t)
-				// Each crash halves the suspects, and the last one runs alone.
+				// Each crash halves the poison candidates, and the last one runs alone.
 				if limit := max(maxAttempts, shared+bits.Len(queueKillWorkers)+1); round > limit && !m.idle {
 					t.Fatalf("G6: child %d crashes too", round)
 				}

@@ -51,12 +51,12 @@ type queueJob struct {
 	trace    []string
 }
 
-type queueAnswer string
+type queueAckType string
 
 const (
-	answerAccept  queueAnswer = "accept"
-	answerRelease queueAnswer = "release"
-	answerReject  queueAnswer = "reject"
+	ackAccept  queueAckType = "accept"
+	ackRelease queueAckType = "release"
+	ackReject  queueAckType = "reject"
 )
 
 // A queueHolder is the model of a Queue value.
@@ -77,7 +77,7 @@ type queueLease struct {
 	deadline time.Time
 	innocent bool // ended by a crash while another lease held
 
-	answer   queueAnswer // "" unless one may have taken effect
+	answer   queueAckType // "" unless one may have taken effect
 	reason   string
 	answered time.Time
 	delay    time.Duration
@@ -120,7 +120,7 @@ func (m *queueModel) exhausted(attempts int) bool {
 
 // fatal reports whether a lease's answer makes its job dead.
 func (m *queueModel) fatal(l *queueLease) bool {
-	return l.answer == answerReject || l.answer == answerRelease && m.exhausted(l.attempt)
+	return l.answer == ackReject || l.answer == ackRelease && m.exhausted(l.attempt)
 }
 
 // jobOf returns the job of a record that a queue has shown, or nil after a mismatch.
@@ -192,7 +192,7 @@ func (m *queueModel) checkRedelivery(l *queueLease, attempt int) {
 	case sameBoot && attempt > l.attempt && l.answer == "" && time.Now().Before(l.deadline):
 		m.failJob(j, "G4: a closing queue has used an attempt")
 	case !m.binding(l):
-	case l.answer == answerAccept || m.fatal(l):
+	case l.answer == ackAccept || m.fatal(l):
 		m.failJob(j, "G5: delivered after it was finished")
 	case attempt <= l.attempt:
 		m.failJob(j, "G4: a failed attempt was given back")
@@ -202,16 +202,16 @@ func (m *queueModel) checkRedelivery(l *queueLease, attempt int) {
 }
 
 // onAnswer records an answer that may take effect. certain is true if it must.
-func (m *queueModel) onAnswer(l *queueLease, a queueAnswer, reason string, delay time.Duration, certain bool) {
+func (m *queueModel) onAnswer(l *queueLease, a queueAckType, reason string, delay time.Duration, certain bool) {
 	m.note(l.job, "%s of attempt %d (%q, delay %v, certain: %t)", a, l.attempt, reason, delay, certain)
 	l.answer, l.reason, l.delay, l.answered, l.applied = a, reason, delay, time.Now(), certain
-	l.job.mayCopy = l.job.mayCopy || a == answerReject
+	l.job.mayCopy = l.job.mayCopy || a == ackReject
 }
 
 // onDurable records that an answer was acknowledged as durable.
 func (m *queueModel) onDurable(l *queueLease) {
 	m.note(l.job, "the answer to attempt %d is durable", l.attempt)
-	if l.answer == answerAccept && l.job.last != l {
+	if l.answer == ackAccept && l.job.last != l {
 		m.failJob(l.job, "G3: accepted although it had been delivered again")
 	}
 	l.durable = true
@@ -297,7 +297,7 @@ func (m *queueModel) onDeadLetter(d *stream.DeadLetter) *queueJob {
 	case !m.exhausted(d.Attempts):
 		m.failJob(j, "G1: dead before its last attempt")
 	case j.redriven:
-	case m.binding(l) && (l.answer == answerAccept || m.fatal(l)):
+	case m.binding(l) && (l.answer == ackAccept || m.fatal(l)):
 		m.failJob(j, "G1: dead, but not by its last answer")
 	case seen && l.innocent:
 		m.failJob(j, "G6: dead by a crash that another record may have caused")

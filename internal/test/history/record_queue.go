@@ -52,17 +52,17 @@ type job struct {
 // lease is a delivery of a queue.
 type lease struct {
 	*delivery
-	queue    *queue
-	run      context.Context // of Run, which returns the record some time after it ends
-	attempt  int
-	deadline time.Time // zero: none
-	answered bool
+	queue        *queue
+	run          context.Context // of Run, which returns the record some time after it ends
+	attempt      int
+	deadline     time.Time // zero: none
+	acknowledged bool
 }
 
 // holds reports whether the worker has the record for certain.
 func (l *lease) holds() bool {
 	inTime := l.deadline.IsZero() || time.Now().Before(l.deadline)
-	return !l.answered && !l.queue.closing && l.run.Err() == nil && inTime
+	return !l.acknowledged && !l.queue.closing && l.run.Err() == nil && inTime
 }
 
 // queue is a recorded Queue.
@@ -136,18 +136,18 @@ func (q *queue) deliver(run context.Context, d *stream.Delivery, deadline time.T
 	}
 }
 
-// answer ends the leases of ds. A copy of a delivery cannot be traced, so it ends all leases of the queue.
-func (q *queue) answer(ds ...*stream.Delivery) {
+// acknowledge ends the leases of ds. A copy of a delivery cannot be traced, so it ends all leases of the queue.
+func (q *queue) acknowledge(ds ...*stream.Delivery) {
 	q.session.onCall()
 	q.session.history.note(func(tick) {
 		leases := q.reader.group().leases
 		for _, d := range ds {
 			if l := leases[d]; l != nil {
-				l.answered = true
+				l.acknowledged = true
 				continue
 			}
 			for _, l := range leases {
-				l.answered = true
+				l.acknowledged = true
 			}
 		}
 	})
@@ -164,7 +164,7 @@ func (q *queue) Run(ctx context.Context, fn func(context.Context, *stream.Delive
 			deadline = time.Time{}
 		}
 		q.deliver(ctx, d, deadline)
-		defer q.answer(d)
+		defer q.acknowledge(d)
 		return fn(handling, d)
 	})
 }
@@ -180,17 +180,17 @@ func (q *queue) Receive(ctx context.Context, max int) ([]*stream.Delivery, error
 
 func (q *queue) Accept(ctx context.Context, ds ...*stream.Delivery) error {
 	q.session.beginCommit(newCall("Accept"), q.reader.config.Group, q.reader, nil)
-	q.answer(ds...)
+	q.acknowledge(ds...)
 	return q.Queue.Accept(ctx, ds...)
 }
 
 func (q *queue) Release(ctx context.Context, after time.Duration, ds ...*stream.Delivery) error {
-	q.answer(ds...)
+	q.acknowledge(ds...)
 	return q.Queue.Release(ctx, after, ds...)
 }
 
 func (q *queue) Reject(ctx context.Context, reason error, ds ...*stream.Delivery) error {
-	q.answer(ds...)
+	q.acknowledge(ds...)
 	return q.Queue.Reject(ctx, reason, ds...)
 }
 
