@@ -207,7 +207,7 @@ func (h *history) commit(x *past) error {
 	if err := h.check(); err != nil {
 		return err
 	}
-	why, want := h.verdict(x)
+	why, want := h.expected(x)
 	_, err := h.l.commit(x, h.r)
 	h.note("%s commits for %d: %v", x.player, x.Generation, err)
 	if want == nil && err != nil || want != nil && !errors.Is(err, want) {
@@ -221,8 +221,8 @@ func (h *history) commit(x *past) error {
 	return nil
 }
 
-// verdict returns the expected response to a commit.
-func (h *history) verdict(x *past) (why string, err error) {
+// expected returns the expected response to a commit.
+func (h *history) expected(x *past) (why string, err error) {
 	d := h.describe()
 	there, instance := false, false
 	for _, m := range d.Members {

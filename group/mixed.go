@@ -44,7 +44,7 @@ func (g *group) upgrade() error {
 		g.renewSession(m)
 	}
 
-	g.adoptAssignments(g.unassignedClaims)
+	g.migrateAssignments(g.unassignedClaims)
 	if !stable {
 		g.outdateTarget()
 	}
@@ -60,10 +60,10 @@ func (g *group) unassignedClaims(m *member) []kafka.TopicPartition {
 	})
 }
 
-// adoptAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments.
+// migrateAssignments builds the state of an incremental group from the members' encoded subscriptions and assignments.
 // These become the target, unless a partition is left over, shared, or with a member that does not subscribe to it.
 // revoking returns the partitions that a member owns beside its assignment, and is giving up.
-func (g *group) adoptAssignments(revoking func(*member) []kafka.TopicPartition) {
+func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition) {
 	g.incremental = true
 	g.state = Stable
 	g.protocolType = ConsumerProtocol

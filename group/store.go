@@ -188,7 +188,7 @@ func (g *group) load(stored meta.Group) {
 
 	switch {
 	case g.runsIncrementally():
-		g.adoptAssignments(func(m *member) []kafka.TopicPartition {
+		g.migrateAssignments(func(m *member) []kafka.TopicPartition {
 			if !stored.Incremental {
 				return g.unassignedClaims(m)
 			}

@@ -236,7 +236,7 @@ func (l *Log) load(c contents) error {
 		return err
 	}
 	if copiedIn := !l.o.Dirty && l.end.Load() > rp; copiedIn || len(damage) > 0 {
-		if err := l.adopt(c.bases[k]); err != nil {
+		if err := l.syncCopiedIn(c.bases[k]); err != nil {
 			return err
 		}
 	}
@@ -264,10 +264,10 @@ func (l *Log) trustTxnIndex(s *segment, c contents) {
 	s.txns.Store(&t)
 }
 
-// adopt syncs the segments from base on and moves the recovery point to the log end. Files that were copied in may
+// syncCopiedIn syncs the segments from base on and moves the recovery point to the log end. Files that were copied in may
 // never have been synced. And damage must get below the recovery point before anything is appended: after a loss of
 // power it would pass for a torn tail, and all later records would be cut with it.
-func (l *Log) adopt(base int64) error {
+func (l *Log) syncCopiedIn(base int64) error {
 	r := l.segments.Load()
 	for s := r.at(base); s != nil; s = r.after(s.base) {
 		f, err := l.o.FS.Open(s.name(suffixLog), 0)
@@ -332,7 +332,7 @@ func (l *Log) scanStart(s *segment, f vfs.File, size int64, bound timeBound) (po
 	return 0, s.base, nil
 }
 
-// confirmIndexes truncates x to the recovery point and checks it against the log. The segment adopts x only if all
+// confirmIndexes truncates x to the recovery point and checks it against the log. The segment takes x only if all
 // checks pass.
 func (l *Log) confirmIndexes(
 	s *segment, x *indexes, f vfs.File, size int64, bound timeBound,

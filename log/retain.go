@@ -15,22 +15,22 @@ type Retention struct {
 	Now   int64         // wall clock in ms
 	Age   time.Duration // segments whose greatest timestamp is older are removed (retention.ms); negative: no limit
 	Bytes int64         // old segments are removed while the rest hold this many bytes (retention.bytes); negative: no limit
-	// Doubt is how far Now may be ahead. Segments that have not expired at Now-Doubt are removed slowly: Most at a time,
+	// Skew is how far Now may be ahead. Segments that have not expired at Now-Skew are removed slowly: Most at a time,
 	// and never the active one.
-	Doubt time.Duration
-	Most  int
+	Skew time.Duration
+	Most int
 }
 
-// maxDoubt is the longest doubt that is taken as measured. A longer one may have been cut off by the range of its type.
-const maxDoubt = 290 * 365 * 24 * time.Hour
+// maxSkew is the longest skew that is taken as measured. A longer one may have been cut off by the range of its type.
+const maxSkew = 290 * 365 * 24 * time.Hour
 
-// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by doubt. If
+// TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by skew. If
 // that is unknown, it returns a time so early that nothing has expired and no delete horizon is set.
-func TrustedNow(now int64, doubt time.Duration) int64 {
-	if doubt > maxDoubt {
+func TrustedNow(now int64, skew time.Duration) int64 {
+	if skew > maxSkew {
 		return math.MinInt64 / 4
 	}
-	return now - doubt.Milliseconds()
+	return now - skew.Milliseconds()
 }
 
 // Removed is the result of Retain.
@@ -47,7 +47,7 @@ type Removed struct {
 // Retain removes segments from the oldest on: those before the log start offset, those above the size limit, and those
 // that are too old, the last one included. For timestamps in the far future the file's modification time counts. The
 // log start offset is durable before anything is removed, and readers keep their segments. A second call at the same
-// time removes only what Doubt has held back.
+// time removes only what Skew has held back.
 //
 // Retain also rolls a segment at Settings.SegmentAge, so that an idle one can be removed or compacted.
 func (l *Log) Retain(r Retention) (Removed, error) {
@@ -164,7 +164,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 			break
 		}
 		maybe = i + 1
-		if TrustedNow(r.Now, r.Doubt)-t > r.Age.Milliseconds() {
+		if TrustedNow(r.Now, r.Skew)-t > r.Age.Milliseconds() {
 			sure = i + 1
 		}
 	}
@@ -211,7 +211,7 @@ func (l *Log) rollIdle(r Retention) error {
 	if s.seen == 0 {
 		s.seen = r.Now
 	}
-	if due := TrustedNow(r.Now, r.Doubt)-s.began(r.Now) > l.settings.Load().SegmentAge.Milliseconds(); !due &&
+	if due := TrustedNow(r.Now, r.Skew)-s.began(r.Now) > l.settings.Load().SegmentAge.Milliseconds(); !due &&
 		!l.allGone(s, r) {
 		return nil
 	}
@@ -268,7 +268,7 @@ func (l *Log) allGone(s *segment, r Retention) bool {
 	if r.Age < 0 {
 		return false
 	}
-	return TrustedNow(r.Now, r.Doubt)-l.lastTime(s, r.Now) > r.Age.Milliseconds()
+	return TrustedNow(r.Now, r.Skew)-l.lastTime(s, r.Now) > r.Age.Milliseconds()
 }
 
 // removeUpTo makes start the log start offset and removes the segments before it. segmentsMu is held.

@@ -144,22 +144,22 @@ func TestRetain(t *testing.T) {
 		{name: "no timestamp and an old file", hours: []int64{noTime, 6}, touch: 10, r: ageOf(7), start: 1, last: 1},
 		{
 			name: "a clock in doubt removes so many", hours: []int64{9, 9, 9, 9, 9}, r: with(func(r *Retention) {
-				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 2
+				r.Age, r.Skew, r.Most = 7*time.Hour, 5*time.Hour, 2
 			}), start: 2, last: 4, held: 2,
 		},
 		{
 			name: "what is sure does not count", hours: []int64{20, 20, 9, 9, 9}, r: with(func(r *Retention) {
-				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 1
+				r.Age, r.Skew, r.Most = 7*time.Hour, 5*time.Hour, 1
 			}), start: 3, last: 4, held: 1,
 		},
 		{
 			name: "a clock in doubt and none may go", hours: []int64{9, 9, 9}, r: with(func(r *Retention) {
-				r.Age, r.Doubt, r.Most = 7*time.Hour, 5*time.Hour, 0
+				r.Age, r.Skew, r.Most = 7*time.Hour, 5*time.Hour, 0
 			}), start: 0, last: 2, held: 2,
 		},
 		{
 			name: "a clock in doubt does not touch the active segment", hours: []int64{2000},
-			r: with(func(r *Retention) { r.Age, r.Doubt, r.Most = 7*time.Hour, 3000*time.Hour, 1 }),
+			r: with(func(r *Retention) { r.Age, r.Skew, r.Most = 7*time.Hour, 3000*time.Hour, 1 }),
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -372,8 +372,8 @@ func (m *retainModel) retain(r Retention) (held int) {
 		if !credible(a.most, r.Now) {
 			last += modTimeLag.Milliseconds()
 		}
-		old := r.Age >= 0 && r.Now-last-r.Doubt.Milliseconds() > r.Age.Milliseconds()
-		if r.Now-first-r.Doubt.Milliseconds() > m.age || old || m.start == a.next && a.size >= reserveMin {
+		old := r.Age >= 0 && r.Now-last-r.Skew.Milliseconds() > r.Age.Milliseconds()
+		if r.Now-first-r.Skew.Milliseconds() > m.age || old || m.start == a.next && a.size >= reserveMin {
 			m.segs = append(m.segs, retainSegment{base: a.next, next: a.next, first: -1, most: -1})
 		}
 	}
@@ -393,15 +393,15 @@ func (m *retainModel) retain(r Retention) (held int) {
 		goes(i)
 	}
 	if r.Age >= 0 {
-		tooOld := func(i int, doubt int64) bool {
-			return r.Now-sealed[i].time(r.Now)-doubt > r.Age.Milliseconds()
+		tooOld := func(i int, skew int64) bool {
+			return r.Now-sealed[i].time(r.Now)-skew > r.Age.Milliseconds()
 		}
 		maybe := gone
 		for i := gone; i < len(sealed) && tooOld(i, 0); i++ {
 			maybe = i + 1
 		}
 		for i := gone; i < maybe; i++ {
-			if tooOld(i, r.Doubt.Milliseconds()) {
+			if tooOld(i, r.Skew.Milliseconds()) {
 				goes(i)
 			}
 		}
@@ -504,7 +504,7 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 				ret.Bytes = r.Int64N(1500)
 			}
 			if r.IntN(3) == 0 {
-				ret.Doubt = time.Duration(r.Int64N(2000)) * time.Hour
+				ret.Skew = time.Duration(r.Int64N(2000)) * time.Hour
 			}
 			before := m.segs
 			held := m.retain(ret)
@@ -516,7 +516,7 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 				return fmt.Errorf("%+v of %+v at the start %d: %+v, want the start at %d and %d held",
 					ret, before, l.StartOffset(), gone, m.start, held)
 			}
-			if later := ret; later.Doubt == 0 && held == 0 {
+			if later := ret; later.Skew == 0 && held == 0 {
 				// Bytes and the log start may be due at any time.
 				for _, later.Now = range []int64{now + r.Int64N(1000*hour), gone.Next - 1} {
 					if later.Now < gone.Next && !m.idle(later) {

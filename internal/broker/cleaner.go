@@ -25,8 +25,8 @@ type CleanOptions struct {
 // NoCleaning, as the Interval, turns off retention, garbage collection, compaction and expiry. It is for the runnel command.
 const NoCleaning = time.Duration(math.MinInt64)
 
-// doubtfulInterval is the time between two removals of segments that have expired only because of a clock jump.
-const doubtfulInterval = 5 * time.Minute
+// jumpRemovalInterval is the time between two removals of segments that have expired only because of a clock jump.
+const jumpRemovalInterval = 5 * time.Minute
 
 // cleaner runs retention, garbage collection and compaction on one background goroutine. It runs a round for one topic
 // when a segment is sealed or settings change, and for all topics every Interval while one has a policy. Retention also
@@ -61,12 +61,12 @@ type cleaner struct {
 
 // cleanerState is the cleaner's state for one partition.
 type cleanerState struct {
-	pending      atomic.Bool // changed since the last retention check
-	rolled       atomic.Bool // changed since the last compaction check
-	trimmed      atomic.Bool // the log start is above 0: earlier segments are removed under any policy
-	due          int64       // time of the next retention check in ms, unless something changes
-	expires      int64       // log.Removed.Next of the last one
-	lastDoubtful time.Time   // when the clock jump was noticed, or when it last caused a removal
+	pending         atomic.Bool // changed since the last retention check
+	rolled          atomic.Bool // changed since the last compaction check
+	trimmed         atomic.Bool // the log start is above 0: earlier segments are removed under any policy
+	due             int64       // time of the next retention check in ms, unless something changes
+	expires         int64       // log.Removed.Next of the last one
+	lastJumpRemoval time.Time   // when the clock jump was noticed, or when it last caused a removal
 }
 
 // markPending makes the cleaner check the partition in its next round.

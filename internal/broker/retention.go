@@ -33,13 +33,13 @@ func (c *topicConfig) hasRetentionChecks() bool { return c.Expires() || c.Compac
 // applyRetention removes expired segments, and reports whether a later round is needed.
 func (c *cleaner) applyRetention(topics []*Topic) bool {
 	looked := false
-	var doubt time.Duration
+	var skew time.Duration
 	again := c.forEachPartition(topics, (*topicConfig).hasRetentionChecks, func(p *Partition) {
 		now := c.b.clock.millis() // read again: earlier partitions may have taken long
 		if !looked {
-			looked, doubt = true, c.checkClock(now)
+			looked, skew = true, c.checkClock(now)
 		}
-		c.expirePartition(p, now, doubt)
+		c.expirePartition(p, now, skew)
 	})
 	if again && !looked {
 		c.checkClock(c.b.clock.millis()) // a jump must be noticed also before the first record
@@ -55,25 +55,25 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 			return forever
 		}
 	}
-	doubt := c.clock.observe(now, c.b.clock.timeAsleep())
-	if doubt > 0 && !c.jumped {
+	skew := c.clock.observe(now, c.b.clock.timeAsleep())
+	if skew > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
-			"ahead", doubt)
+			"ahead", skew)
 		if c.b.o.Events.ClockJumped != nil {
-			c.b.o.Events.ClockJumped(doubt)
+			c.b.o.Events.ClockJumped(skew)
 		}
 	}
-	c.jumped = doubt > 0
+	c.jumped = skew > 0
 	if c.b.beginCall() == nil {
 		if err := c.b.meta.SetClock(c.clock.Clock); err != nil {
 			c.b.o.Logger.Warn("cannot save the retention clock", "error", err)
 		}
 		c.b.endCall()
 	}
-	return doubt
+	return skew
 }
 
-func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) {
+func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	if wait := p.clean.due - now; !p.clean.pending.Swap(false) && wait > 0 && wait <= maxRetentionInterval.Milliseconds() {
 		// Not due yet. A longer wait means that the clock was set back.
 		return
@@ -85,24 +85,24 @@ func (c *cleaner) expirePartition(p *Partition, now int64, doubt time.Duration) 
 	}
 	cfg := p.t.config.Load() // after the swap: configure stores the settings, then sets the flag
 	r := cfg.retention(now)
-	r.Doubt = doubt
-	if doubt == 0 {
-		p.clean.lastDoubtful = time.Time{}
+	r.Skew = skew
+	if skew == 0 {
+		p.clean.lastJumpRemoval = time.Time{}
 	}
-	if doubt > 0 && p.clean.lastDoubtful.IsZero() {
+	if skew > 0 && p.clean.lastJumpRemoval.IsZero() {
 		// The first removal waits too. Otherwise a program that restarts every minute would lose a tenth each time.
-		p.clean.lastDoubtful = time.Now()
+		p.clean.lastJumpRemoval = time.Now()
 	}
-	if doubt > 0 && time.Since(p.clean.lastDoubtful) >= doubtfulInterval {
+	if skew > 0 && time.Since(p.clean.lastJumpRemoval) >= jumpRemovalInterval {
 		r.Most = (f.l.Segments() + 9) / 10
-		p.clean.lastDoubtful = time.Now()
+		p.clean.lastJumpRemoval = time.Now()
 	}
 	gone, err := c.retain(f, r)
 	p.clean.expires = gone.Next
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
 	if gone.Held > 0 {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
-			"segments", gone.Held, "ahead", doubt)
+			"segments", gone.Held, "ahead", skew)
 	}
 	if err != nil {
 		p.clean.pending.Store(true)

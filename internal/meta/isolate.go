@@ -32,7 +32,7 @@ func (s *Store) isolate(db *pebble.DB) error {
 	s.writes.Lock()
 	defer s.writes.Unlock()
 	s.current.compactions.pause()
-	s.suspect.Store(false)
+	s.metDamage.Store(false)
 	if err := s.rewrite(db); errors.Is(err, kafka.ErrCorrupt) {
 		return err
 	} else if err != nil {

@@ -58,10 +58,10 @@ type Store struct {
 		compactions *scheduler
 	}
 	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
-	writes   sync.RWMutex
-	damage   atomic.Pointer[damageList] // changed with writes locked
-	reported sync.Map                   // places that Options.Corrupt has been told of
-	suspect  atomic.Bool                // a compaction has met damage that Recover has to isolate
+	writes    sync.RWMutex
+	damage    atomic.Pointer[damageList] // changed with writes locked
+	reported  sync.Map                   // places that Options.Corrupt has been told of
+	metDamage atomic.Bool                // a compaction has met damage that Recover has to isolate
 
 	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
 	unclaimedID atomic.Int64 // no producer id from here on has been handed out
@@ -193,7 +193,7 @@ func (s *Store) listener(g *guardFS, compactions *scheduler) *pebble.EventListen
 				g.freeze(err)
 				return
 			}
-			s.suspect.Store(true)
+			s.metDamage.Store(true)
 			s.requestRecovery()
 		},
 	}
@@ -294,7 +294,7 @@ func (s *Store) Recover(failed error) error {
 			return err
 		}
 	}
-	if s.suspect.Load() {
+	if s.metDamage.Load() {
 		if err := s.read(s.isolate); err != nil {
 			return err
 		}

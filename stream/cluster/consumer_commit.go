@@ -223,7 +223,7 @@ func (c *consumer) awaitRebalance(ctx context.Context, g stream.GroupMetadata, j
 		case m.classic:
 			return false
 		}
-		c.unlocked(func() { sleep(ctx, glanceInterval) })
+		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
 	}
 	return false
 }

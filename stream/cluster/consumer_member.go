@@ -388,7 +388,7 @@ func (m *member) end(announce bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	for announce && m.awaitsFirstAnswer() && ctx.Err() == nil {
-		c.unlocked(func() { sleep(ctx, glanceInterval) })
+		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
 	}
 	m.cancel()
 	id, _ := m.group.GroupMetadata()
@@ -406,8 +406,8 @@ func (m *member) end(announce bool) {
 	})
 }
 
-// glanceInterval is the time between looks at the id and the generation, whose changes franz-go does not signal.
-const glanceInterval = 5 * time.Millisecond
+// memberCheckInterval is the time between looks at the id and the generation, whose changes franz-go does not signal.
+const memberCheckInterval = 5 * time.Millisecond
 
 // awaitsFirstAnswer reports whether a first join is on its way. Leaving must not overtake it, or the group would wait
 // for a member that is gone. mu is held.

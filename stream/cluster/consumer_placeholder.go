@@ -59,7 +59,7 @@ func (m *member) endPlaceholder(announce bool) {
 
 	// Leaving must not overtake the first join, or the group would wait for a member that is gone.
 	for announce && p.id == "" && !p.settled && ctx.Err() == nil {
-		c.unlocked(func() { sleep(ctx, glanceInterval) })
+		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
 	}
 	p.cancel()
 	m.counts = nil
@@ -90,7 +90,7 @@ func (p *placeholder) run() {
 		} else if err != nil && !isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration, kafka.ErrTimeout) {
 			break
 		}
-		sleep(p.ctx, glanceInterval)
+		sleep(p.ctx, memberCheckInterval)
 	}
 
 	// The others must not wait for a member that sends no more heartbeats. An old instance has been replaced already.

@@ -58,7 +58,7 @@ func (c *checker) checkDeliveries() {
 // follows reports whether nothing may have moved the position between two deliveries. Interceptors may sort a poll.
 func (d *delivery) follows(before *delivery) bool {
 	a, b := before.poll, d.poll
-	undisturbed := a.stretch != 0 && a.stretch == b.stretch && a.member == b.member
+	undisturbed := a.series != 0 && a.series == b.series && a.member == b.member
 	return len(d.reader.config.Interceptors) == 0 && (a == b || undisturbed)
 }
 

@@ -62,8 +62,8 @@ type poll struct {
 	finished     tick                 // the program has come back for more
 	member       stream.GroupMetadata // at its end
 	settled      bool                 // member was the same at its beginning
-	// stretch is the same for polls of a consumer between which nothing has moved a position; 0: not known.
-	stretch    tick
+	// series is the same for polls of a consumer between which nothing has moved a position; 0: not known.
+	series     tick
 	deliveries []*delivery
 }
 
@@ -186,7 +186,7 @@ type consumer struct {
 	reader     *reader
 	last       *poll
 	next       map[stream.TopicPartition]int64 // after the last delivery
-	stretch    tick                            // see poll.stretch
+	series     tick                            // see poll.series
 	busy       int                             // running calls that move positions
 	committing int                             // running commits
 	async      bool                            // it has committed its positions without waiting
@@ -200,7 +200,7 @@ func (s *Session) NewConsumer(ctx context.Context, c stream.ConsumerConfig) (str
 		return nil, err
 	}
 	s.history.note(func(tick) { s.consumers = append(s.consumers, inner) })
-	return &consumer{Consumer: inner, session: s, reader: r, stretch: r.opened.began}, nil
+	return &consumer{Consumer: inner, session: s, reader: r, series: r.opened.began}, nil
 }
 
 // CloseConsumers closes the session's consumers, and ignores their errors.
@@ -220,10 +220,10 @@ func (c *consumer) beginPoll() *poll {
 			c.last.finished = min(c.last.finished, now)
 		}
 		p.began = now
-		p.stretch = c.stretch
+		p.series = c.series
 		c.busy++
-		if c.busy > 1 { // it overlaps another call, so a new stretch begins
-			c.stretch = now
+		if c.busy > 1 { // it overlaps another call, so a new series begins
+			c.series = now
 		}
 	})
 	return p
@@ -235,9 +235,9 @@ func (c *consumer) endPoll(p *poll, rs []stream.Record) {
 		c.busy--
 		p.settled = p.member == member
 		p.member = member
-		if !p.settled || p.stretch != c.stretch { // a rebalance or another call may have moved a position
-			p.stretch = 0
-			c.stretch = now
+		if !p.settled || p.series != c.series { // a rebalance or another call may have moved a position
+			p.series = 0
+			c.series = now
 		}
 
 		c.last = p
@@ -303,13 +303,13 @@ func recordLoop[T any](c *consumer, inner iter.Seq2[T, error], records func(T) [
 func (c *consumer) move(fn func()) (end func()) {
 	c.session.noteAlive(func(now tick) {
 		c.busy++
-		c.stretch = now
+		c.series = now
 		fn()
 	})
 	return func() {
 		c.session.noteAlive(func(now tick) {
 			c.busy--
-			c.stretch = now
+			c.series = now
 		})
 	}
 }

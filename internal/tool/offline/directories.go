@@ -69,7 +69,7 @@ func (s *survey) matchDirectory(name string) error {
 		t.Partitions = max(t.Partitions, int(tp.Partition)+1)
 		return s.store.PutTopic(*t)
 	case valid && owner < 0 && namesake < 0:
-		return s.adopt(tp, id)
+		return s.createTopicOf(tp, id)
 	default:
 		s.report(Finding{Damage: true, File: dir, Problem: "the directory belongs to no partition", Action: actionSetAside})
 		s.setAside(dir)
@@ -98,8 +98,8 @@ func (s *survey) matchRenamed(t meta.Topic, name string) (bool, error) {
 	return true, nil
 }
 
-// adopt creates the topic of a directory that the store does not know.
-func (s *survey) adopt(tp kafka.TopicPartition, id string) error {
+// createTopicOf creates the topic of a directory that the store does not know.
+func (s *survey) createTopicOf(tp kafka.TopicPartition, id string) error {
 	dir := s.abs(datadir.Topics, tp.String())
 	if copied, err := exists(s.FS, dir+"/leader-epoch-checkpoint"); copied || err != nil {
 		s.report(Finding{
