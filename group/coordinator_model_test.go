@@ -221,7 +221,7 @@ func (h *history) commit(x *past) error {
 	return nil
 }
 
-// expected returns the expected response to a commit.
+// expected returns the right response to a commit.
 func (h *history) expected(x *past) (why string, err error) {
 	d := h.describe()
 	there, instance := false, false

@@ -56,7 +56,7 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 	})
 }
 
-// storeAsLocal marks stored members as local. Earlier releases wrote such records.
+// storeAsLocal marks stored members as local. Earlier versions wrote such records.
 func (b *fixture) storeAsLocal(as ...*actor) {
 	b.Helper()
 	r, _, err := b.store.Group(groupName)
@@ -75,7 +75,7 @@ func (b *fixture) put(r meta.Group) {
 	kit.Check(b, batch.Commit(true))
 }
 
-// A restart removes the dynamic local members of an earlier release. The group becomes empty, or the others rebalance.
+// A restart removes the dynamic local members of an earlier version. The group becomes empty, or the others rebalance.
 func TestRestartWithoutLocalMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {
 		bubble(t, Options{}, func(b *fixture) {

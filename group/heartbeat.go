@@ -317,12 +317,12 @@ func (g *group) leaveOrDetach(m *member, detach bool) {
 	g.abandonAssignor(m)
 	g.renewSession(m)
 
-	g.release(m, m.partitions(isSurplus))
+	g.unassign(m, m.partitions(isSurplus))
 	g.lendOrphans()
 	g.trySave()
 }
 
-// GiveUp is for a local member that is too busy for a heartbeat. It releases tps, and returns the partitions that the
+// GiveUp is for a local member that is too busy for a heartbeat. It unassigns tps, and returns the partitions that the
 // member has yet to give up. It hands out nothing.
 func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus []kafka.TopicPartition) {
 	g, _ := c.lockGroup(id.Group, false) // the next heartbeat reports errors
@@ -335,6 +335,6 @@ func (c *Coordinator) GiveUp(id Identity, tps []kafka.TopicPartition) (surplus [
 	if err != nil {
 		return nil
 	}
-	g.release(m, tps)
+	g.unassign(m, tps)
 	return m.partitions(isSurplus)
 }

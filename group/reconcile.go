@@ -137,10 +137,10 @@ func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	g.compareWithTarget(m)
 }
 
-// revoke marks the surplus of m as being revoked, and releases the part of it that is no longer in owned. A remote
+// revoke marks the surplus of m as being revoked, and unassigns the part of it that is no longer in owned. A remote
 // member has its rebalance timeout for the rest.
 func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
-	var released []kafka.TopicPartition
+	var givenUp []kafka.TopicPartition
 	stillOwned := toSet(owned)
 	for _, tp := range m.partitions(isSurplus) {
 		if h := m.held[tp]; !h.revoking {
@@ -151,14 +151,14 @@ func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 			}
 		}
 		if owned != nil && !stillOwned[tp] {
-			released = append(released, tp)
+			givenUp = append(givenUp, tp)
 		}
 	}
 
-	if len(released) > 0 {
+	if len(givenUp) > 0 {
 		m.revokeTimer.cancel() // what is left may have been asked for later
 	}
-	g.release(m, released)
+	g.unassign(m, givenUp)
 	if m.surplus > 0 && m.kind != kindLocal && !m.revokeTimer.isSet() {
 		m.revokeTimer.set(m.rebalanceTimeout)
 	}
@@ -201,8 +201,8 @@ func (g *group) hold(m *member, tp kafka.TopicPartition, h *holding) {
 	}
 }
 
-// release ends m's ownership of tps, and notifies the members that wait for them.
-func (g *group) release(m *member, tps []kafka.TopicPartition) {
+// unassign ends m's ownership of tps, and notifies the members that wait for them.
+func (g *group) unassign(m *member, tps []kafka.TopicPartition) {
 	if len(tps) == 0 {
 		return
 	}
@@ -217,7 +217,7 @@ func (g *group) release(m *member, tps []kafka.TopicPartition) {
 	}
 }
 
-// drop is release without the notifications.
+// drop is unassign without the notifications.
 func (g *group) drop(m *member, tps []kafka.TopicPartition) {
 	for _, tp := range tps {
 		delete(m.held, tp)

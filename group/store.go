@@ -153,7 +153,7 @@ func (g *group) metadata(m *member, topics []string) []byte {
 }
 
 // load initializes the group from its stored record. Members have their session timeout to come back. Until then a
-// static local member is away, and keeps its partitions. Local members of earlier releases used the classic protocol;
+// static local member is away, and keeps its partitions. Local members of earlier versions used the classic protocol;
 // their groups become incremental.
 func (g *group) load(stored meta.Group) {
 	g.protocolType = stored.Type

@@ -52,7 +52,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	pinned := 0
 	defer func() {
 		for _, s := range group[:pinned] {
-			s.release()
+			s.unref()
 		}
 		if err == nil {
 			p.needsMarker = c.needsMarker

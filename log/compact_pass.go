@@ -88,7 +88,7 @@ func (p *pass) readSegment(s *segment, fn func(b batch.Batch) error) error {
 	if !s.acquire() {
 		return errMoved
 	}
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err == nil {
 		err = p.readBatches(s, f, fn)

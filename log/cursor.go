@@ -51,17 +51,17 @@ func (c *Cursor) Offset() int64 { return c.next }
 // MoveTo moves the cursor.
 func (c *Cursor) MoveTo(offset int64) {
 	if offset != c.next {
-		c.releaseSegment()
+		c.unrefSegment()
 		c.next = offset
 	}
 }
 
-// Close releases the segment. The bytes that Next returned become invalid.
-func (c *Cursor) Close() { c.releaseSegment() }
+// Close drops the reference to the segment. The bytes that Next returned become invalid.
+func (c *Cursor) Close() { c.unrefSegment() }
 
-func (c *Cursor) releaseSegment() {
+func (c *Cursor) unrefSegment() {
 	if c.s != nil {
-		c.s.release()
+		c.s.unref()
 		c.s = nil
 	}
 	c.w = walker{buf: c.w.buf}
@@ -98,12 +98,12 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		return nil, nil
 	}
 	if c.next < c.l.start.Load() {
-		c.releaseSegment()
+		c.unrefSegment()
 		return nil, c.outOfRange(c.l.end.Load())
 	}
 	b, err := c.step(limit)
 	for err != nil && c.shouldRetry(err) {
-		c.releaseSegment()
+		c.unrefSegment()
 		if c.next >= limit {
 			return nil, nil
 		}
@@ -113,7 +113,7 @@ func (c *Cursor) Next(limit int64) (batch.Batch, error) {
 		err = c.l.closedErr()
 	}
 	if err != nil {
-		c.releaseSegment()
+		c.unrefSegment()
 		if c.l.o.ReadOnly && errors.Is(c.l.Refresh(), kafka.ErrUnknownTopic) {
 			return nil, fmt.Errorf("%s: %w", c.l.o.TopicPartition, kafka.ErrUnknownTopic)
 		}
@@ -186,7 +186,7 @@ func (c *Cursor) nextSegment(limit int64) error {
 		return c.openSegment(s)
 	}
 	if s == nil || s != c.s {
-		c.releaseSegment()
+		c.unrefSegment()
 		return c.seek(limit)
 	}
 	n := r.after(s.base)
@@ -218,7 +218,7 @@ func (c *Cursor) openSegment(s *segment) error {
 	if !s.acquire() {
 		return errMoved
 	}
-	c.releaseSegment()
+	c.unrefSegment()
 	c.s = s
 	c.pos = 0
 	c.due = s.base

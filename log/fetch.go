@@ -33,10 +33,10 @@ type Fetched struct {
 // Borrowed reports whether Bytes alias the file. They can then fault, and are only for system calls.
 func (f *Fetched) Borrowed() bool { return f.s != nil }
 
-// Release ends the use of Bytes.
-func (f *Fetched) Release() {
+// Close ends the use of Bytes.
+func (f *Fetched) Close() {
 	if f.s != nil {
-		f.s.release()
+		f.s.unref()
 	}
 	*f = Fetched{}
 }
@@ -60,7 +60,7 @@ func (h *fetchHints) get(offset int64) (pos int64, ok bool) {
 }
 
 // Fetch reads from the batch that holds r.From on. It stops before damage, which the next Fetch reports. The caller
-// releases the result. The errors are those of Cursor.Next.
+// closes the result. The errors are those of Cursor.Next.
 //
 // Empty batches are left out: Kafka's logs have gaps there, and some clients fail on them. Only one that ends at
 // r.Limit is returned, so that the reader gets to that offset.
@@ -89,7 +89,7 @@ func (l *Log) fetch(r *FetchRequest) (f Fetched, err error) {
 		if f, err = c.fetch(r); err == nil {
 			return f, nil
 		}
-		c.releaseSegment()
+		c.unrefSegment()
 	}
 	b, err := c.Next(r.Limit)
 	if b == nil || err != nil {

@@ -146,7 +146,7 @@ func (l *Log) sync(r *round) error {
 	if !s.acquire() {
 		return l.closedErr()
 	}
-	defer s.release()
+	defer s.unref()
 	f := s.file.Load()
 	if f == nil {
 		return nil // a file is closed only once it is synced

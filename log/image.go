@@ -35,11 +35,11 @@ func (g *Gate) pass() {
 	}
 }
 
-// Image is a log as it was at one instant, for a backup. Until Release, its files keep their names: retention,
+// Image is a log as it was at one instant, for a backup. Until Unpin, its files keep their names: retention,
 // compaction, TrimTo and closing wait. Appends and reads go on. An Image is not safe for concurrent use.
 type Image struct {
 	l        *Log
-	released bool
+	unpinned bool
 	segments *segmentList
 	indexes  *indexes // of the active segment
 	size     int64    // of the active segment
@@ -58,10 +58,10 @@ func (l *Log) Hold(wait bool) *Image {
 	return &Image{l: l}
 }
 
-// Release lets the log remove files again. A second call does nothing.
-func (m *Image) Release() {
-	if !m.released {
-		m.released = true
+// Unpin lets the log remove files again. A second call does nothing.
+func (m *Image) Unpin() {
+	if !m.unpinned {
+		m.unpinned = true
 		m.l.held.Store(false)
 		m.l.segmentsMu.Unlock()
 	}
@@ -104,7 +104,7 @@ func (m *Image) TxnIndexes() map[int64]TxnIndex {
 type ImageFile struct {
 	Name   string        // in the partition's directory
 	Path   string        // the file that has the bytes; "" if Encode returns them
-	Encode func() []byte // may be called after Release
+	Encode func() []byte // may be called after Unpin
 	Size   int64         // bytes at the start of Path that belong to the image
 	Sealed bool          // Path has Size bytes and will not change in place, so it may be linked
 	Hint   bool          // it can be rebuilt, and Path may be removed or rewritten at any time
@@ -146,7 +146,7 @@ func (f ImageFile) VerifyCopy(ctx context.Context, fsys vfs.FS, name string, pos
 	return nil
 }
 
-// Files lists the files of the image, FileMetadata first and segments in order. Call it before Release. Errors:
+// Files lists the files of the image, FileMetadata first and segments in order. Call it before Unpin. Errors:
 // kafka.ErrClosed; that of a failed log; those of the file system.
 func (m *Image) Files() ([]ImageFile, error) {
 	l, active := m.l, m.segments.active

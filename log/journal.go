@@ -161,7 +161,7 @@ func (l *Log) stage(upto int64) *journal.Round {
 	if !small || upto > end || l.Err() != nil || l.closing.Load() || !s.acquire() {
 		return nil
 	}
-	defer s.release()
+	defer s.unref()
 	f := s.file.Load()
 	if f == nil {
 		return nil // a file is closed only once it is synced
@@ -234,7 +234,7 @@ func (l *Log) HoldsJournal() bool { return l.staging.writer != nil && l.staging.
 // LeaveJournal frees the log's records in the journal. It is for a log whose deletion is durable.
 func (l *Log) LeaveJournal() {
 	if l.staging.writer != nil {
-		l.staging.writer.Release()
+		l.staging.writer.Free()
 	}
 }
 

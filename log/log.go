@@ -290,7 +290,7 @@ func (l *Log) TrustedEnd() *int64 {
 }
 
 // NeedsReread reports whether the first sync after recovery has failed. The records after the recovery point may have
-// been durable for long, and only the disk knows. It can be read once no reader maps the file: see Released.
+// been durable for long, and only the disk knows. It can be read once no reader maps the file: see Unreferenced.
 func (l *Log) NeedsReread() bool { return l.syncFailed.Load() && !l.DurableEndKnown() }
 
 // DurableEndKnown reports whether DurableEnd is exact. After recovery it is only a lower bound until the first sync.
@@ -300,8 +300,8 @@ func (l *Log) DurableEndKnown() bool {
 	return l.durable.Load() >= l.mu.opened
 }
 
-// Released reports whether, after Abandon, all readers have released the last segment.
-func (l *Log) Released() bool {
+// Unreferenced reports whether, after Abandon, all readers have left the last segment.
+func (l *Log) Unreferenced() bool {
 	s := l.segments.Load().active
 	return s == nil || s.refs.Load() == 0
 }

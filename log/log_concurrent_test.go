@@ -358,7 +358,7 @@ func TestClosedLogOpensNoFiles(t *testing.T) {
 			l = e.open()
 			s := l.segments.Load().first()
 			kit.Eq(t, "acquired", s.acquire(), true)
-			defer s.release()
+			defer s.unref()
 			end(l)
 
 			fsys.refuse = func(op, name string) error {

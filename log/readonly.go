@@ -184,7 +184,7 @@ func (l *Log) checkSameFile(s *segment) error {
 // offsets of all producer snapshots. Like recovery, the first scan passes over what lies below the recovery point.
 func (l *Log) follow(s *segment, later, snapshots []int64) error {
 	s.acquire()
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err != nil {
 		return err

@@ -73,7 +73,7 @@ func Open(o Options) (*Log, error) {
 	}
 	err = l.load(files)
 	if l.opening != nil {
-		l.opening.release()
+		l.opening.unref()
 		l.opening = nil
 	}
 	l.mu.opened = l.end.Load()
@@ -89,7 +89,7 @@ func Open(o Options) (*Log, error) {
 func (l *Log) pin(s *segment) {
 	s.acquire()
 	if l.opening != nil {
-		l.opening.release()
+		l.opening.unref()
 	}
 	l.opening = s
 }
@@ -439,7 +439,7 @@ func (l *Log) rebuildTxnIndexes() error {
 func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	next = s.end(l.end.Load())
 	s.acquire()
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err != nil {
 		return 0, err

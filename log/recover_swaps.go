@@ -39,7 +39,7 @@ func (l *Log) completeSwaps(infos []vfs.Info) ([]vfs.Info, error) {
 	return l.o.FS.List(l.o.Dir)
 }
 
-// distrustTxnIndex drops the checksum of a segment that was being replaced. Earlier releases recorded that of the new
+// distrustTxnIndex drops the checksum of a segment that was being replaced. Earlier versions recorded that of the new
 // segment before the swap.
 func (l *Log) distrustTxnIndex(base int64) error {
 	if t, recorded := l.o.TxnIndexes[base]; !recorded || !t.Known() {

@@ -187,7 +187,7 @@ func (l *Log) recordedTime(s *segment) (t int64, ok bool) {
 	if !s.acquire() {
 		return 0, false
 	}
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err != nil {
 		return 0, false

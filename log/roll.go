@@ -36,7 +36,7 @@ func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	s.indexes.Store(newIndexes(end))
 	if !sabotage.On(sabotage.NoDirSync) {
 		if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
-			s.release()
+			s.unref()
 			return nil, l.fail(err)
 		}
 	}

@@ -40,7 +40,7 @@ type segment struct {
 	counts     countCache
 	garbage    garbageEstimate // guarded by Log.compactMu
 
-	// refs counts the log's own reference and one for each reader; the last release closes the file. It has the value
+	// refs counts the log's own reference and one for each reader; the last unref closes the file. It has the value
 	// closing while closeIdle closes a file that the log still references.
 	refs atomic.Int64
 	used atomic.Bool // since the file budget last looked
@@ -144,7 +144,7 @@ func (s *segment) disown() {
 	s.mu.disowned = true
 }
 
-// retire releases a segment that has been taken out of the segment list. Its readers keep it.
+// retire drops the log's reference to a segment that has been taken out of the segment list. Its readers keep it.
 func (s *segment) retire() {
 	s.disown()
 	if f := s.file.Load(); f != nil && sabotage.On(sabotage.Unmap) {
@@ -159,10 +159,10 @@ func (s *segment) drop() {
 	defer s.mu.Unlock()
 	s.mu.disowned = true
 	s.mu.dropped = true
-	s.release()
+	s.unref()
 }
 
-func (s *segment) release() {
+func (s *segment) unref() {
 	if s.refs.Add(-1) == 0 {
 		if f := s.file.Load(); f != nil {
 			// No sync is needed here: Close and roll have synced, and Abandon discards unsynced data.

@@ -100,7 +100,7 @@ func (l *Log) abortedOfMissing(s *segment, base int64) (*index.Aborted, error) {
 	if !s.acquire() {
 		return nil, nil
 	}
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (l *Log) abortedOf(s *segment) (*index.Aborted, error) {
 	if !s.acquire() {
 		return nil, nil // it is removed and has no readers
 	}
-	defer s.release()
+	defer s.unref()
 	x, err := l.readAborted(s)
 	if err != nil {
 		if x, err = l.rebuildAborted(s, err); err != nil {
@@ -249,7 +249,7 @@ func (l *Log) eachBatch(s *segment, fn func(b batch.Batch)) error {
 	if !s.acquire() {
 		return nil
 	}
-	defer s.release()
+	defer s.unref()
 	f, err := s.open()
 	if err != nil {
 		return err

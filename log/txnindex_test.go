@@ -326,7 +326,7 @@ func withSealedAbort(t *testing.T) (*env, *vfs.Sim) {
 	return e, sim
 }
 
-// An earlier release that crashed in a GC run has left the checksum of a segment that never replaced the old one. That
+// An earlier version that crashed in a GC run has left the checksum of a segment that never replaced the old one. That
 // must not show the old segment's aborted records. (B2, F15)
 func TestChecksumOfADiscardedSegmentIsDropped(t *testing.T) {
 	e, sim := withSealedAbort(t)

@@ -96,7 +96,7 @@ func (v *verifier) segment(s *segment) error {
 	if !s.acquire() {
 		return errMoved
 	}
-	defer s.release()
+	defer s.unref()
 	end := min(s.end(v.to), v.to)
 	f, err := s.open()
 	if err != nil {

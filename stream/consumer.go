@@ -29,25 +29,25 @@ type consumer struct {
 	waitTimer      wheel.Timer
 	ended          chan struct{} // closed when Close has ended
 
-	local                group.Local
-	eager                bool // it has a listener, and an assignor that is not cooperative
-	releasesInBackground bool // see releaseIdle
-	pollTimer            wheel.Timer
-	backoffTimer         wheel.Timer                    // wakes the poll when the heartbeat's backoff ends
-	needsHeartbeat       atomic.Bool                    // the next poll sends one
-	hasSurplus           atomic.Bool                    // there may be work for releaseIdle
-	inHand               atomic.Pointer[TopicPartition] // of the last record of the running loop body
-	created              time.Time
-	busySince            atomic.Int64  // ns after created at which the application took over; notBusy while it polls
-	inListener           usercode.Mark // the goroutine inside the listener
-	inInterceptor        usercode.Mark // the holder of polling while inside an interceptor
-	changing             atomic.Int32  // replaceSubscription calls that wait for or hold polling
-	queuedPolls          atomic.Int32  // polls that wait for polling
-	commitQueue          commitQueue
-	commitTimer          wheel.Timer // sets commitDue, and wakes the poll
-	commitDue            atomic.Bool // CommitInterval has passed, and records have been delivered
-	closedByPanic        atomic.Bool // a Close of the consumer or the engine runs because of a panic
-	resetUncommitted     atomic.Bool // ResetLatest set a position that is not committed yet
+	local               group.Local
+	eager               bool // it has a listener, and an assignor that is not cooperative
+	revokesInBackground bool // see revokeIdle
+	pollTimer           wheel.Timer
+	backoffTimer        wheel.Timer                    // wakes the poll when the heartbeat's backoff ends
+	needsHeartbeat      atomic.Bool                    // the next poll sends one
+	hasSurplus          atomic.Bool                    // there may be work for revokeIdle
+	inHand              atomic.Pointer[TopicPartition] // of the last record of the running loop body
+	created             time.Time
+	busySince           atomic.Int64  // ns after created at which the application took over; notBusy while it polls
+	inListener          usercode.Mark // the goroutine inside the listener
+	inInterceptor       usercode.Mark // the holder of polling while inside an interceptor
+	changing            atomic.Int32  // replaceSubscription calls that wait for or hold polling
+	queuedPolls         atomic.Int32  // polls that wait for polling
+	commitQueue         commitQueue
+	commitTimer         wheel.Timer // sets commitDue, and wakes the poll
+	commitDue           atomic.Bool // CommitInterval has passed, and records have been delivered
+	closedByPanic       atomic.Bool // a Close of the consumer or the engine runs because of a panic
+	resetUncommitted    atomic.Bool // ResetLatest set a position that is not committed yet
 
 	mu struct {
 		sync.Mutex
@@ -58,7 +58,7 @@ type consumer struct {
 		member         membership
 		activity       pollActivity
 		inBody         bool                 // a loop body runs, and has not asked for the assignment
-		releasing      bool                 // releaseIdle holds polling
+		revokingIdle   bool                 // revokeIdle holds polling
 		unassigned     []*partitionConsumer // removed since the last poll; their records may still be borrowed
 		partitions     []*partitionConsumer // assigned, sorted by topic and partition
 		byTP           map[TopicPartition]*partitionConsumer
@@ -106,8 +106,8 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	co.backoffTimer.Init(co.waiter.Wake)
 	co.commitTimer.Init(co.checkCommitInterval)
 	co.local = group.Local{Assignors: toGroupAssignors(c.Assignors), Notify: co.requestHeartbeat, Busy: co.busyFor}
-	co.releasesInBackground = (co.autoCommitEnabled() || forProcess) && c.Listener == nil && len(c.Interceptors) == 0
-	if co.releasesInBackground {
+	co.revokesInBackground = (co.autoCommitEnabled() || forProcess) && c.Listener == nil && len(c.Interceptors) == 0
+	if co.revokesInBackground {
 		co.local.InHand = co.inHand.Load
 	}
 	co.eager = c.Listener != nil && slices.ContainsFunc(c.Assignors, func(a Assignor) bool { return !a.Cooperative() })
@@ -224,7 +224,7 @@ func (c *consumer) close(ctx context.Context) error {
 	c.waiter.Wake()
 	c.mu.Unlock()
 	err := c.stopPolling(ctx)
-	defer c.release(err == nil) // even if the listener calls runtime.Goexit
+	defer c.leaveAndFree(err == nil) // even if the listener calls runtime.Goexit
 	if c.closedByPanic.Load() {
 		c.abandonLastPoll() // only now, because another goroutine may have polled meanwhile
 	}
@@ -237,9 +237,9 @@ func (c *consumer) close(ctx context.Context) error {
 	return err
 }
 
-// release leaves the group and frees what the consumer holds. Unless pollEnded, an interceptor may still be reading
+// leaveAndFree leaves the group and frees what the consumer holds. Unless pollEnded, an interceptor may still be reading
 // borrowed records, which must stay mapped until it returns.
-func (c *consumer) release(pollEnded bool) {
+func (c *consumer) leaveAndFree(pollEnded bool) {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()
 	c.mu.closed = true
@@ -248,18 +248,18 @@ func (c *consumer) release(pollEnded bool) {
 	c.leaveGroup()
 	c.setAssignment(nil)
 	if pollEnded || !c.c.Borrow {
-		c.releaseUnassigned()
+		c.closeUnassigned()
 	} else {
-		go c.releaseAfterPoll()
+		go c.freeAfterPoll()
 	}
 	c.e.unregister(c)
 }
 
-func (c *consumer) releaseAfterPoll() {
+func (c *consumer) freeAfterPoll() {
 	c.polling <- struct{}{}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.releaseUnassigned()
+	c.closeUnassigned()
 }
 
 // abandonLastPoll is for a goroutine that gives the consumer up because it panics. The records of the last poll count

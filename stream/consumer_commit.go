@@ -57,8 +57,8 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 		return nil
 	}
 	err := c.e.b.CommitOffsets(ctx, id.Identity, cs)
-	if errors.Is(err, kafka.ErrIllegalGeneration) { // releaseIdle may have overtaken this commit
-		if rest := c.withoutReleased(cs); len(rest) < len(cs) {
+	if errors.Is(err, kafka.ErrIllegalGeneration) { // revokeIdle may have overtaken this commit
+		if rest := c.withoutGivenUp(cs); len(rest) < len(cs) {
 			return c.sendCommit(ctx, id, rest)
 		}
 	}

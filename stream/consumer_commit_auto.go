@@ -117,7 +117,7 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 	id := c.committer()
 	var cs []broker.Commit
 	for _, pc := range c.mu.partitions {
-		if pc.pinned && c.mu.releasing { // the loop body may still seek back
+		if pc.pinned && c.mu.revokingIdle { // the loop body may still seek back
 			continue
 		}
 		o, due, err := c.autoCommitOffset(pc)

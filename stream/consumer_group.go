@@ -34,7 +34,7 @@ type membership struct {
 	evicted       *PollTimeoutError
 	// unreadEnds holds the assigned ends of partitions that were revoked unread and are about to come back.
 	unreadEnds map[*broker.Partition]assignedEnd
-	released   map[TopicPartition]int64 // the positions at which releaseIdle gave partitions up
+	givenUp    map[TopicPartition]int64 // the positions at which revokeIdle gave partitions up
 }
 
 // needsMembership reports whether the consumer has to be a member of its group; c.mu is held.
@@ -103,9 +103,9 @@ func (c *consumer) heartbeatDue() bool {
 func (c *consumer) requestHeartbeat(surplus bool) {
 	c.needsHeartbeat.Store(true)
 	c.waiter.Wake()
-	if surplus && c.releasesInBackground {
+	if surplus && c.revokesInBackground {
 		c.hasSurplus.Store(true)
-		go c.releaseIdle()
+		go c.revokeIdle()
 	}
 }
 
@@ -190,7 +190,7 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 		c.setAssignment(slices.Collect(maps.Values(want)))
 	}
 	for _, tp := range added {
-		delete(m.released, tp)
+		delete(m.givenUp, tp)
 		pc := c.mu.byTP[tp]
 		since, ok := resp.Since[tp.Topic]
 		pc.fromStart = ok && pc.p.CreatedAtChange() > since
@@ -327,7 +327,7 @@ func (c *consumer) resetMembership() {
 	m.epoch = -1
 	m.rewound = false
 	m.unreadEnds = nil
-	m.released = nil
+	m.givenUp = nil
 	c.stopPollTimer()
 }
 

@@ -49,7 +49,7 @@ func (c *consumer) beginSleep() bool {
 			uncommitted = due || err != nil
 		}
 		pc.closeCursor() // retention, recovery or the file budget may need the segment meanwhile
-		pc.releaseBorrowed()
+		pc.closeBorrowed()
 	}
 	if uncommitted {
 		c.e.b.Wheel().Schedule(&c.waitTimer, c.c.CommitInterval-time.Since(c.mu.lastCommit))

@@ -125,7 +125,7 @@ func (c *consumer) busyFor() time.Duration {
 
 // isPolling reports whether a poll is running, and is not in the application's code; c.mu is held.
 func (c *consumer) isPolling() bool {
-	return len(c.polling) > 0 && (!c.mu.releasing || c.queuedPolls.Load() > 0) && !c.mu.activity.inCallback
+	return len(c.polling) > 0 && (!c.mu.revokingIdle || c.queuedPolls.Load() > 0) && !c.mu.activity.inCallback
 }
 
 // beginUserCallback marks the poll as running application code until end is called. MaxPollInterval applies to that

@@ -27,7 +27,7 @@ type partitionConsumer struct {
 	processing   int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
 	lastPolled   int64 // position before the records that the last Poll returned; -1: it returned none
 	fromStart    bool  // created after the subscription: start at the first record
-	pinned       bool  // the application has read or set the position since the last poll; releaseIdle leaves it
+	pinned       bool  // the application has read or set the position since the last poll; revokeIdle leaves it
 	paused       bool
 	unsubscribed bool // the topic left the subscription, but the group has not rebalanced yet
 	assignedEnd  assignedEnd
@@ -110,8 +110,8 @@ func (pc *partitionConsumer) retainCursor() {
 	}
 }
 
-// releaseBorrowed closes the retained cursors.
-func (pc *partitionConsumer) releaseBorrowed() {
+// closeBorrowed closes the retained cursors.
+func (pc *partitionConsumer) closeBorrowed() {
 	for _, c := range pc.borrowed {
 		c.Close()
 	}
@@ -212,7 +212,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 		return 0, err
 	}
 	if !c.c.Borrow { // with Borrow, the next poll does this
-		defer pc.releaseAtFileLimit()
+		defer pc.closeAtFileLimit()
 	}
 	if pc.next == pc.position {
 		defer func() {
@@ -255,9 +255,9 @@ func (c *consumer) readPartition(pc *partitionConsumer, dst []Record, room *int,
 	return n, nil
 }
 
-// releaseAtFileLimit releases the segment if the engine is at its limit of open files. The rest of the current batch is
+// closeAtFileLimit closes the cursor if the engine is at its limit of open files. The rest of the current batch is
 // either a copy or is read again.
-func (pc *partitionConsumer) releaseAtFileLimit() {
+func (pc *partitionConsumer) closeAtFileLimit() {
 	switch {
 	case pc.cur == nil || !pc.handle.AtFileLimit():
 	case pc.batch != nil && pc.copied:

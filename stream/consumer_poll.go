@@ -167,10 +167,10 @@ func (c *consumer) poll(ctx context.Context, dst []Record, wait time.Duration) (
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
 		}
-		pc.releaseBorrowed()
-		pc.releaseAtFileLimit()
+		pc.closeBorrowed()
+		pc.closeAtFileLimit()
 	}
-	c.releaseUnassigned()
+	c.closeUnassigned()
 	c.mu.inBody, c.mu.crashed = false, false
 	c.mu.Unlock()
 	c.room = c.c.MaxBytes

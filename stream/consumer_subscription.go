@@ -291,11 +291,11 @@ func (c *consumer) setAssignment(ps []*broker.Partition) {
 	c.waiter.Wake()
 }
 
-// releaseUnassigned closes the cursors that removed partitions kept open for borrowed records; c.mu is held.
-func (c *consumer) releaseUnassigned() {
+// closeUnassigned closes the cursors that removed partitions kept open for borrowed records; c.mu is held.
+func (c *consumer) closeUnassigned() {
 	for _, pc := range c.mu.unassigned {
 		pc.closeCursor()
-		pc.releaseBorrowed()
+		pc.closeBorrowed()
 	}
 	c.mu.unassigned = nil
 }

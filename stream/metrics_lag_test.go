@@ -137,7 +137,7 @@ func TestLagTimeSurvivesACrash(t *testing.T) {
 	})
 }
 
-// Without a sketch, as in a directory of an older release, offsets count as records of the time of the last write.
+// Without a sketch, as in a directory of an older version, offsets count as records of the time of the last write.
 func TestLagWithoutASketch(t *testing.T) {
 	withQueueRig(t, 5, func(t *testing.T, r *queueRig) {
 		r.commit("g", jobs0, 2)

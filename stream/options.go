@@ -15,7 +15,7 @@ import (
 
 // Options configures an engine. The zero value is valid.
 type Options struct {
-	// FS is not for users; leave it nil. It gives this module's tests a simulated disk, and may change in any release.
+	// FS is not for users; leave it nil. It gives this module's tests a simulated disk, and may change in any version.
 	FS vfs.FS
 	// Logger gets state transitions, and a queue's dead records and panics; nil: silent. Its handler runs as the
 	// functions of Events do: one that blocks, or calls the engine, delays the engine by a second.

@@ -18,7 +18,7 @@ import (
 // little a later one needs.
 //
 // It counts batches, because counting records would take the lock for each. A batch acquires its full size when it is
-// opened, releases most of it once appended, and releases the rest after its last callback.
+// opened, frees most of it once appended, and frees the rest after its last callback.
 type bufferPool struct {
 	total int64
 	// numWaiters is len(mu.waiters), readable without the lock. No batch lingers while it is above 0.
@@ -133,8 +133,8 @@ func (m *bufferPool) grant() {
 	}
 }
 
-// release returns n bytes to the pool.
-func (m *bufferPool) release(n int64) {
+// free returns n bytes to the pool.
+func (m *bufferPool) free(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.free += n

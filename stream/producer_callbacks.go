@@ -210,9 +210,9 @@ func (q *callbacks) idle() <-chan struct{} {
 	return q.mu.ended
 }
 
-// recycle releases a batch and its buffer memory after all its records have been reported.
+// recycle frees a batch and its buffer memory after all its records have been reported.
 func (p *producer) recycle(b *producerBatch) {
-	p.pool.release(b.held)
+	p.pool.free(b.held)
 	clear(b.entries)
 	clear(b.plain)
 	b.contexts.reset()

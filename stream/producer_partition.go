@@ -167,7 +167,7 @@ func (p *producer) putAndDrain(
 }
 
 // put adds a record to the open batch, opening one if necessary. held is buffer memory that the caller has acquired;
-// put passes it to the new batch or releases it. If need > 0, the caller must acquire that much and call again. pp.mu
+// put passes it to the new batch or frees it. If need > 0, the caller must acquire that much and call again. pp.mu
 // is held.
 func (p *producer) put(
 	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
@@ -195,7 +195,7 @@ func (p *producer) put(
 		}
 	}
 	if held > 0 {
-		p.pool.release(held)
+		p.pool.free(held)
 	}
 	if err != nil || need > 0 {
 		return need, err

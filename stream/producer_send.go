@@ -344,7 +344,7 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 	b.b = batch.Builder{}
 	p.returnBuffer(b)
 	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.held {
-		p.pool.release(b.held - least)
+		p.pool.free(b.held - least)
 		b.held = least
 	}
 	if err == nil && b.upto > 0 && b.log.DurableEnd() >= b.upto {
@@ -455,7 +455,7 @@ func (p *producer) acknowledge(b *producerBatch) {
 	flushes := b.flushes
 	b.flushes = nil
 	if b.hasCall && b.onlyCalls() {
-		p.pool.release(b.held) // before the callers wake up and need it again
+		p.pool.free(b.held) // before the callers wake up and need it again
 		b.held = 0
 		b.resolveCalls()
 		p.recycle(b)

@@ -215,10 +215,10 @@ func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 	return next, nil
 }
 
-// onDecided releases the offsets and writes the markers, once the decision is stored.
+// onDecided clears the pending offsets and writes the markers, once the decision is stored.
 func (t *txn) onDecided() {
 	t.options.Wheel.Cancel(&t.timeoutTimer)
-	if t.releaseOffsets() {
+	if t.clearPendingOffsets() {
 		t.options.Decided()
 	}
 

@@ -26,7 +26,7 @@ func (t *txn) resume() {
 	t.logs = map[meta.PartitionID]Log{}
 	t.resumed = true
 	for _, o := range stored.Offsets {
-		t.holdOffsets(o.Group, map[meta.PartitionID]meta.Offset{
+		t.markPendingOffsets(o.Group, map[meta.PartitionID]meta.Offset{
 			o.Partition: {Offset: o.Offset, LeaderEpoch: o.Epoch, Time: o.Time, Metadata: o.Metadata},
 		})
 	}

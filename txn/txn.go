@@ -145,7 +145,7 @@ func (c *Coordinator) setOwner(producerID int64, t *txn) {
 func (t *txn) evict() {
 	t.evicted = true
 	t.stopTimers()
-	t.releaseOffsets()
+	t.clearPendingOffsets()
 	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -341,7 +341,7 @@ func (c *Coordinator) CommitOffsets(
 		}
 		t.begin()
 		if err := fence(t.remote, func() error {
-			t.holdOffsets(group, offsets)
+			t.markPendingOffsets(group, offsets)
 			return nil
 		}); err != nil {
 			return err
@@ -350,8 +350,8 @@ func (c *Coordinator) CommitOffsets(
 	})
 }
 
-// holdOffsets adds offsets to the open transaction, and makes them Pending.
-func (t *txn) holdOffsets(group string, offsets map[meta.PartitionID]meta.Offset) {
+// markPendingOffsets adds offsets to the open transaction, and makes them Pending.
+func (t *txn) markPendingOffsets(group string, offsets map[meta.PartitionID]meta.Offset) {
 	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -369,8 +369,8 @@ func (t *txn) holdOffsets(group string, offsets map[meta.PartitionID]meta.Offset
 	}
 }
 
-// releaseOffsets undoes holdOffsets and reports whether any offsets were pending.
-func (t *txn) releaseOffsets() bool {
+// clearPendingOffsets undoes markPendingOffsets and reports whether any offsets were pending.
+func (t *txn) clearPendingOffsets() bool {
 	c := t.coordinator
 	c.mu.Lock()
 	defer c.mu.Unlock()

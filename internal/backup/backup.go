@@ -131,7 +131,7 @@ func (j *job) stage(runnel string) error {
 
 // copyState captures the source, and stages its store and its logs.
 func (j *job) copyState() error {
-	defer j.release()
+	defer j.unpin()
 	if err := j.findReserve(); err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (j *job) pinLogs() {
 
 		pinned := canPin && j.pin(c.files)
 		if pinned || j.src.ReadOnly { // a read-only engine removes no files
-			c.image.Release()
+			c.image.Unpin()
 		}
 	}
 }
@@ -134,10 +134,10 @@ func (j *job) pin(files []log.ImageFile) bool {
 	return true
 }
 
-// release gives up what is still held or pinned.
-func (j *job) release() {
+// unpin gives up what is still held or pinned.
+func (j *job) unpin() {
 	for _, c := range j.logs {
-		c.image.Release()
+		c.image.Unpin()
 	}
 	j.removePins()
 }

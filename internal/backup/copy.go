@@ -23,7 +23,7 @@ const (
 
 // copyLog durably stages the directory of one partition.
 func (j *job) copyLog(c *capturedLog) error {
-	defer c.image.Release()
+	defer c.image.Unpin()
 	if len(c.files) == 0 {
 		return nil
 	}

@@ -231,7 +231,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	return b, nil
 }
 
-// undoOpen releases what Open has acquired, without recording a clean shutdown.
+// undoOpen frees what Open has acquired, without recording a clean shutdown.
 func (b *Broker) undoOpen() error {
 	if b.queues != nil {
 		b.queues.Close()

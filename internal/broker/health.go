@@ -142,7 +142,7 @@ func (p *Partition) retryOpen() error {
 // The leader epoch rises, so that readers can detect the truncation.
 //
 // The failed log stays readable up to its durable end until the new one is open, however often opening fails. The
-// exception is a log that needs a reread: its readers must release it first.
+// exception is a log that needs a reread: its readers must leave it first.
 func (p *Partition) reopen() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,7 +162,7 @@ func (p *Partition) reopen() error {
 	}
 	if old.l.NeedsReread() {
 		old.l.Abandon()
-		if !old.l.Released() {
+		if !old.l.Unreferenced() {
 			return fmt.Errorf("%s: %w: it is still being read", p.tp, kafka.ErrPartitionFailed)
 		}
 	}

@@ -198,10 +198,10 @@ func (p *Partition) writeBackUnwritten() (journalledEnd int64, err error) {
 	return journalledEnd, nil
 }
 
-// releaseUnwritten frees the journal of the last run, once the log is synced or deleted. mu is held.
-func (p *Partition) releaseUnwritten() {
+// freeUnwritten frees the journal of the last run, once the log is synced or deleted. mu is held.
+func (p *Partition) freeUnwritten() {
 	for _, u := range p.mu.unwritten {
-		u.hold.Release()
+		u.hold.Free()
 	}
 	p.mu.unwritten = nil
 	p.awaitsFirstSync.Store(false)
@@ -212,7 +212,7 @@ func (p *Partition) onSynced() {
 	if p.awaitsFirstSync.Load() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.releaseUnwritten()
+		p.freeUnwritten()
 	}
 }
 
@@ -220,7 +220,7 @@ func (p *Partition) onSynced() {
 func (p *Partition) leaveJournal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.releaseUnwritten()
+	p.freeUnwritten()
 	if f := p.handle.Load(); f != nil {
 		f.l.LeaveJournal()
 	}

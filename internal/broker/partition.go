@@ -171,10 +171,10 @@ func (p *Partition) open(last *LogHandle) (*LogHandle, error) {
 	case err == nil && journalledEnd > 0:
 		p.awaitsFirstSync.Store(true)
 	case err == nil:
-		p.releaseUnwritten()
+		p.freeUnwritten()
 	case journalledEnd > 0: // a log that stays closed must not keep the journal from all others
 		if _, err := p.writeBackUnwritten(); err == nil {
-			p.releaseUnwritten()
+			p.freeUnwritten()
 			p.b.flusher.wake()
 		}
 	}
@@ -399,7 +399,7 @@ func (p *Partition) close() (end int64, dirty bool, err error) {
 	end, err = f.l.Close()
 	p.watchers.wake()
 	if err == nil {
-		p.releaseUnwritten()
+		p.freeUnwritten()
 		p.storeSketch(f)
 		err = p.saveNamed(states)
 	}

@@ -49,7 +49,7 @@ func newRun(handler func(context.Context, int) error) (*QueueRun[int, int], *cha
 	}, driver
 }
 
-// One worker acknowledgements for a handler however that ends, and goes on.
+// One worker acknowledges for a handler however that ends, and goes on.
 func TestQueueRunAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run, driver := newRun(func(_ context.Context, attempt int) error {

@@ -11,7 +11,7 @@ import (
 var JournalFiles = [2]string{"JOURNAL.0", "JOURNAL.1"}
 
 // While a directory needs its journal, RUNNEL has format 2: the line of the format, a line with the journal's id, and
-// then the other lines of format 1. Releases without a journal refuse it.
+// then the other lines of format 1. Versions without a journal refuse it.
 const journalFormatLine = "runnel 2\n"
 
 var journalLines = regexp.MustCompile(`^runnel 2\njournal ([0-9a-f]{16})\n`)

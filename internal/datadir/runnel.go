@@ -101,7 +101,7 @@ func UnknownFormat(line string) error {
 		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
 }
 
-// An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier releases have ids
+// An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier versions have ids
 // that are all random, and keep sharedClusterID, since Kafka's clients and tools take a new id for another cluster.
 const (
 	clusterTag      = "Runn"

@@ -189,7 +189,7 @@ func decodeOwner(v []byte) (o Owner, err error) {
 		o.Time = r.number()
 		o.Attempts = int32(r.upTo(math.MaxInt32))
 	}
-	if len(r.rest) > 0 { // earlier releases end before
+	if len(r.rest) > 0 { // earlier versions end before
 		o.List = Index(r.upTo(int64(indexCount)))
 		o.Event = r.number()
 		r.require(o.List == AcceptedIDs || o.List == FreedIDs)

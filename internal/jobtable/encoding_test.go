@@ -188,7 +188,7 @@ func TestTableOfAnEarlierReleaseGetsItsKeyIndex(t *testing.T) {
 	kit.Eq(t, "held job", held, Job{Offset: 4, State: Held, Key: 1})
 }
 
-// An earlier release left the entry of an accepted id when a later job took the id.
+// An earlier version left the entry of an accepted id when a later job took the id.
 func TestStaleEntryDoesNotFreeAnID(t *testing.T) {
 	topic, tables, err := earlierStore().open(DefaultLimits, 1)
 	kit.Check(t, err)

@@ -19,7 +19,7 @@ type Table struct {
 	tail       Job   // the span that Append has made last, as it is now
 	// unindexedFrom is the offset at which IndexKeys goes on, or allIndexed.
 	unindexedFrom int64
-	// sharedIDsUntil is 0, or the last commit of an earlier release by the wall clock. An entry of AcceptedIDs up to then
+	// sharedIDsUntil is 0, or the last commit of an earlier version by the wall clock. An entry of AcceptedIDs up to then
 	// may have lost its id to a later job.
 	sharedIDsUntil int64
 
@@ -276,7 +276,7 @@ func (t *Table) IsCleared() bool { return t.draft.cleared }
 
 const allIndexed = -1
 
-// HasKeyIndex reports whether ScheduledByKey is complete. It is not in a table of an earlier release, until IndexKeys has
+// HasKeyIndex reports whether ScheduledByKey is complete. It is not in a table of an earlier version, until IndexKeys has
 // gone through its jobs.
 func (t *Table) HasKeyIndex() bool {
 	if t.Spans(Scheduled.Index()) == t.Spans(ScheduledByKey) {

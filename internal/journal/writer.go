@@ -23,7 +23,7 @@ func (j *Journal) NewWriter(onDurable func(mark int64)) *Writer {
 	return &Writer{j: j, onDurable: onDurable}
 }
 
-// Inherit returns a writer that holds the journal of the last run until it is released.
+// Inherit returns a writer that holds the journal of the last run until it is freed.
 func (j *Journal) Inherit() *Writer {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -82,8 +82,8 @@ func (w *Writer) Synced(mark int64) {
 	}
 }
 
-// Release frees all that the writer has staged or will stage: its target is synced for good, or deleted.
-func (w *Writer) Release() { w.Synced(1<<63 - 1) }
+// Free gives up all that the writer has staged or will stage: its target is synced for good, or deleted.
+func (w *Writer) Free() { w.Synced(1<<63 - 1) }
 
 // Holds reports whether the journal has bytes of the writer that its own file may lack.
 func (w *Writer) Holds() bool {

@@ -71,7 +71,7 @@ func asDate(number int64) time.Time {
 
 // ParseDue reads the value of HeaderDue in a record with that timestamp.
 //
-// It refuses what ParseMillis refuses, with one exception. stream.NotBefore takes any time, and its first release wrote
+// It refuses what ParseMillis refuses, with one exception. stream.NotBefore takes any time, and its first version wrote
 // each as a bare integer. So a bare integer is refused only if it is a likely due time in another unit, and is none in
 // milliseconds. An integer with a sign is never refused; see FormatDue.
 func ParseDue(text string, timestamp int64) (int64, error) {
@@ -90,7 +90,7 @@ func ParseDue(text string, timestamp int64) (int64, error) {
 }
 
 // FormatDue returns a value of HeaderDue that ParseDue accepts in any record. The few times that could be taken for
-// another unit get a plus sign, which earlier releases read too.
+// another unit get a plus sign, which earlier versions read too.
 func FormatDue(ms int64) []byte {
 	var text []byte
 	if checkMillis(ms) != nil && isInAnotherUnit(ms, NoTimestamp) {

@@ -38,7 +38,7 @@ func TestDueNearTheTimestampIsValid(t *testing.T) {
 	}
 }
 
-// The first release of stream.NotBefore wrote these times as bare integers. They stay valid, and keep their bytes unless
+// The first version of stream.NotBefore wrote these times as bare integers. They stay valid, and keep their bytes unless
 // they could be taken for another unit in some record.
 func TestDueOfEarlierReleasesStaysValid(t *testing.T) {
 	day := (24 * time.Hour).Milliseconds()
@@ -53,7 +53,7 @@ func TestDueOfEarlierReleasesStaysValid(t *testing.T) {
 	}
 }
 
-// Each time survives FormatDue and ParseDue, and the ParseInt of earlier releases. ParseDue takes all that ParseMillis does.
+// Each time survives FormatDue and ParseDue, and the ParseInt of earlier versions. ParseDue takes all that ParseMillis does.
 func FuzzDue(f *testing.F) {
 	for _, ms := range []int64{0, 1803891600, 1803891600000, 1803891600000000, 202703010900, math.MinInt64, math.MaxInt64} {
 		f.Add(ms, yearMillis(2027), strconv.FormatInt(ms, 10))

@@ -40,7 +40,7 @@ func TestAmendments(t *testing.T) {
 	kit.Eq(t, "written again", read(), whole)
 }
 
-// A release that knows no amendments finds no members in an amendable group.
+// A version that knows no amendments finds no members in an amendable group.
 func TestAmendableGroupLooksEmptyToOlderReleases(t *testing.T) {
 	data := kit.Must(json.Marshal(Group{Amendable: true, Members: []GroupMember{{ID: "a"}}}))(t)
 	var older struct{ Members []GroupMember }

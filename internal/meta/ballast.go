@@ -62,8 +62,8 @@ func (b *ballast) fill() error {
 	return nil
 }
 
-// release frees the space and reports whether any was held.
-func (b *ballast) release() bool {
+// free gives the space back, and reports whether any was held.
+func (b *ballast) free() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.mu.held {

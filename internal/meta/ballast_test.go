@@ -15,7 +15,7 @@ func TestTwoMeetAFullDisk(t *testing.T) {
 	sim.SetFree(1 << 20)
 	b := ballast{fs: sim, name: "/BALLAST"}
 	kit.Check(t, b.fill())
-	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.release() }, onFailure: func() {}}
+	g := &guardFS{FS: sim.Pebble(), onFull: func() { b.free() }, onFailure: func() {}}
 	var met, done sync.WaitGroup
 	met.Add(2)
 	for range 2 {

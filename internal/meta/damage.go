@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// keyDamage holds the damage list as a JSON array. It is the key of a topic without a name on purpose: a release that
+// keyDamage holds the damage list as a JSON array. It is the key of a topic without a name on purpose: a version that
 // does not know the list fails to decode it and refuses the store, instead of taking lost keys for absent ones.
 var keyDamage = []byte{spaceTopic}
 

@@ -93,7 +93,7 @@ func (s *Store) incarnation() (known bool, incarnation int32, err error) {
 const noDueEpoch = math.MaxInt32
 
 // DueEpoch returns the first leader epoch in whose records a due time in the wrong unit is invalid. Earlier records come
-// from a release that took each integer for milliseconds, and keep that meaning. If the key is absent or lost, so do all
+// from a version that took each integer for milliseconds, and keep that meaning. If the key is absent or lost, so do all
 // records that are stored before the next MarkOpen.
 func (s *Store) DueEpoch() (int32, error) {
 	epoch := int32(noDueEpoch)

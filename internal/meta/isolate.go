@@ -23,7 +23,7 @@ const (
 	prefixDamaged = "damaged-"    // a damaged table, kept for inspection
 )
 
-// isolate takes damaged tables out of the database; the caller has called acquireDB.
+// isolate takes damaged tables out of the database; the caller has called pinDB.
 //
 // Pebble cannot live with such a table: it retries a failed compaction of level 0 at once and forever, and without
 // compactions level 0 grows until writes stall. So all tables are replaced by one, in a single change of the manifest.

@@ -74,9 +74,9 @@ func (j *journalling) unsynced() []*journalledLog {
 	return slices.Clone(j.mu.logs)
 }
 
-// forget releases a log that is synced for good.
+// forget frees the staged bytes of a log that is synced for good.
 func (j *journalling) forget(f *journalledLog) {
-	f.writer.Release()
+	f.writer.Free()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.mu.logs = slices.DeleteFunc(j.mu.logs, func(other *journalledLog) bool { return other == f })
@@ -239,7 +239,7 @@ func (s *Store) writeBackLogs() error {
 		patches = slices.DeleteFunc(patches, func(p vfs.Patch) bool { return p.Pos >= f.durable })
 		name := path.Join(s.o.Dir, LogName(f.target.Number))
 		err = journal.WriteBack(s.o.FS, name, patches)
-		if vfs.IsNoSpace(err) && s.ballast.release() {
+		if vfs.IsNoSpace(err) && s.ballast.free() {
 			err = journal.WriteBack(s.o.FS, name, patches)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // pebble removes a log only after it has flushed it

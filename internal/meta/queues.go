@@ -226,7 +226,7 @@ type RecordStatus struct {
 	Reason   string
 }
 
-// QueueRun is the neighbouring offsets [From, To), which have the same status. Earlier releases wrote runs. A queue
+// QueueRun is the neighbouring offsets [From, To), which have the same status. Earlier versions wrote runs. A queue
 // moves them into its job table when it loads them.
 type QueueRun struct {
 	From, To int64
@@ -237,7 +237,7 @@ type QueueRun struct {
 type QueueFloor struct {
 	Offset  int64 // everything below is finished
 	Cleaned int64 // the cleaner point when the queue began: gaps below it may be older than the queue
-	// Jobs is nil if the job table is empty. A release that does not know its form fails to decode the floor, and so does
+	// Jobs is nil if the job table is empty. A version that does not know its form fails to decode the floor, and so does
 	// not take the table's jobs for finished.
 	Jobs *jobtable.Summary
 }
@@ -410,7 +410,7 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 	return reached, b.Commit(true)
 }
 
-// DropStrayQueueState removes the state of queues in topics that are not live. It is left by a release without queues
+// DropStrayQueueState removes the state of queues in topics that are not live. It is left by a version without queues
 // that deletes a topic, and by a write that races with a deletion. Not synced.
 func (s *Store) DropStrayQueueState(live func(TopicID) bool) error {
 	b := s.NewBatch()

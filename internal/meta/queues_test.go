@@ -40,7 +40,7 @@ func TestQueueStateSharesBatchWithDecision(t *testing.T) {
 	}
 }
 
-// State goes with its topic, also if another release has deleted that, and is cut at the log end.
+// State goes with its topic, also if another version has deleted that, and is cut at the log end.
 func TestQueueStateIsDropped(t *testing.T) {
 	s := open(t, vfs.NewSim(1))
 	defer s.Close()

@@ -48,7 +48,7 @@ func (g *Group) names() nameFields {
 // plainGroup is a Group without its JSON methods.
 type plainGroup Group
 
-// storedGroup is the JSON of a group. The members of an amendable one have a field of their own. A release that ignores
+// storedGroup is the JSON of a group. The members of an amendable one have a field of their own. A version that ignores
 // amendments then finds the group empty, and not with members whose partitions have moved since.
 type storedGroup struct {
 	plainGroup

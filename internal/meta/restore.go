@@ -85,7 +85,7 @@ const (
 )
 
 // CatchUp moves an outdated store past all that clients may remember of the time that it lacks, in one synced batch. It
-// does nothing to other stores, unless isBackup is set: the backups of earlier releases have no mark. now is the wall
+// does nothing to other stores, unless isBackup is set: the backups of earlier versions have no mark. now is the wall
 // clock in ms. Call it before MarkOpen.
 //
 // Leader epochs, producer ids and generations continue far ahead. Members of other processes are removed, so they join

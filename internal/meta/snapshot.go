@@ -28,12 +28,12 @@ type Snapshot struct {
 // Snapshot fixes an instant without waiting for the disk. Call Create or Close soon: a failed store is not reopened
 // before.
 func (s *Store) Snapshot() (*Snapshot, error) {
-	if err := s.acquireDB(); err != nil {
+	if err := s.pinDB(); err != nil {
 		return nil, err
 	}
 	it, err := s.current.db.NewIter(nil)
 	if err != nil {
-		s.releaseDB()
+		s.unpinDB()
 		return nil, readError(err)
 	}
 	return &Snapshot{source: s, it: it}, nil
@@ -44,7 +44,7 @@ func (snap *Snapshot) Close() error {
 	if snap.it == nil {
 		return nil
 	}
-	defer snap.source.releaseDB()
+	defer snap.source.unpinDB()
 	err := snap.it.Close()
 	snap.it = nil
 	return errors.Join(readError(err), snap.source.Err())

@@ -112,7 +112,7 @@ func (s *Store) open(mode openMode) (err error) {
 	if mode != openReadOnly {
 		s.settleNewestLog()
 	}
-	g := &guardFS{FS: s.o.FS.Pebble(), onFull: s.releaseBallast, onFailure: s.requestRecovery}
+	g := &guardFS{FS: s.o.FS.Pebble(), onFull: s.freeBallast, onFailure: s.requestRecovery}
 	g.journalling = &s.journalling
 	leftLogs := s.journalling.unsynced()
 	l := &logger{g}
@@ -221,7 +221,7 @@ func (g *guardFS) classifyOpenError(err error) error {
 const maxOpenFiles = 64
 
 // PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with
-// could write: an older release of Runnel, with its older pebble, can still read what this one writes. It rises only
+// could write: an older version of Runnel, with its older pebble, can still read what this one writes. It rises only
 // together with the version in RUNNEL (docs/reference/format.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
@@ -265,9 +265,9 @@ func (s *Store) requestRecovery() {
 	}
 }
 
-// releaseBallast is the guard's response to a full disk.
-func (s *Store) releaseBallast() {
-	if s.ballast.release() {
+// freeBallast is the guard's response to a full disk.
+func (s *Store) freeBallast() {
+	if s.ballast.free() {
 		s.requestRecovery()
 	}
 }
@@ -346,16 +346,16 @@ func (s *Store) Close() error {
 	return err
 }
 
-// acquireDB pins the database until releaseDB. It never waits for a reopen. So it is reentrant, and the caller may hold
+// pinDB pins the database until unpinDB. It never waits for a reopen. So it is reentrant, and the caller may hold
 // locks that other users of the database need.
-func (s *Store) acquireDB() error {
+func (s *Store) pinDB() error {
 	for {
 		if err := s.Err(); err != nil { // set for the whole of a reopen
 			return err
 		}
 		if s.current.TryRLock() {
 			if err := s.Err(); err != nil {
-				s.releaseDB()
+				s.unpinDB()
 				return err
 			}
 			return nil
@@ -364,14 +364,14 @@ func (s *Store) acquireDB() error {
 	}
 }
 
-func (s *Store) releaseDB() { s.current.RUnlock() }
+func (s *Store) unpinDB() { s.current.RUnlock() }
 
 // read calls fn with the database.
 func (s *Store) read(fn func(db *pebble.DB) error) error {
-	if err := s.acquireDB(); err != nil {
+	if err := s.pinDB(); err != nil {
 		return err
 	}
-	defer s.releaseDB()
+	defer s.unpinDB()
 	err := fn(s.current.db)
 	if errors.Is(err, kafka.ErrCorrupt) && s.guard.Load().errorHidden.Load() {
 		return s.Err() // what is missing was never written
@@ -519,18 +519,18 @@ func (b *Batch) Commit(sync bool) error {
 // every batch that begins later. wait is the second half, and must be called, by the same goroutine.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	defer b.s.offsetIndex.written(b.offsets)
-	if err := b.s.acquireDB(); err != nil {
+	if err := b.s.pinDB(); err != nil {
 		return nil, err
 	}
 	b.s.writes.RLock()
 	defer b.s.writes.RUnlock()
 	b.s.guard.Load().conditions.add(b.conditions)
 	if err := b.s.writeError(b.s.current.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
-		b.s.releaseDB()
+		b.s.unpinDB()
 		return nil, err
 	}
 	return func() error {
-		defer b.s.releaseDB()
+		defer b.s.unpinDB()
 		return b.s.writeError(b.b.SyncWait())
 	}, nil
 }

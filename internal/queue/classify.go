@@ -409,7 +409,7 @@ func (q *Queue) jobOf(rec *Record) (jobtable.Job, error) {
 	return job, nil
 }
 
-// parseDue is kafka.ParseDue, except that any integer is valid in a batch of an earlier release.
+// parseDue is kafka.ParseDue, except that any integer is valid in a batch of an earlier version.
 func (q *Queue) parseDue(text string, b batch.Batch, timestamp int64) (int64, error) {
 	if b.LeaderEpoch() < q.coordinator.options.DueEpoch {
 		if due, err := strconv.ParseInt(text, 10, 64); err == nil {

@@ -141,7 +141,7 @@ func (p *partition) continueFrom(summary *jobtable.Summary) {
 	a.lastCommit = max(a.lastCommit, summary.Wall)
 }
 
-// migrate moves the runs of an earlier release into the table. After a repair, they may overlap or leave gaps.
+// migrate moves the runs of an earlier version into the table. After a repair, they may overlap or leave gaps.
 func (p *partition) migrate(runs []meta.QueueRun) {
 	p.hasStoredRuns = len(runs) > 0
 	for _, run := range runs {

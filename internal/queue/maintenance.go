@@ -177,7 +177,7 @@ func (p *partition) dismissDead() (worked bool, err error) {
 	return p.applyToFirst(jobtable.Dead, q.now.wall-q.settings.KeepDead.Milliseconds(), dismissed)
 }
 
-// indexKeys brings the table of an earlier release up to date.
+// indexKeys brings the table of an earlier version up to date.
 func (p *partition) indexKeys() (worked bool, err error) {
 	if p.table.HasKeyIndex() || p.queue.readOnly {
 		return false, nil

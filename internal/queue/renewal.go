@@ -14,7 +14,7 @@ func MaxRunTime(settings meta.Queue) time.Duration {
 	if settings.RemoteOnly || settings.MaxRunTime < 0 {
 		return max(settings.MaxRunTime, 0)
 	}
-	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // earlier releases have not stored it
+	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // earlier versions have not stored it
 }
 
 // renewal is what a session knows of its remote member's heartbeats and progress.

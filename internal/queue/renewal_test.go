@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The settings of an earlier release have no MaxRunTime. A program's queue then gets the default. (F15)
+// The settings of an earlier version have no MaxRunTime. A program's queue then gets the default. (F15)
 func TestMaxRunTimeOfOldSettings(t *testing.T) {
 	kit.Eq(t, "a program's queue", MaxRunTime(meta.Queue{}), time.Hour)
 	kit.Eq(t, "a client's queue", MaxRunTime(meta.Queue{RemoteOnly: true}), 0)

@@ -40,7 +40,7 @@ type diskFile struct {
 	noReadMap atomic.Bool
 	ahead     aheadState
 
-	// mu is held while a mapping is created, moved or released, and by the fault-ahead helper while it works on one.
+	// mu is held while a mapping is created, moved or freed, and by the fault-ahead helper while it works on one.
 	mu struct {
 		sync.Mutex
 		closed bool

@@ -71,12 +71,12 @@ func (d *disk) grow(m *mapping, size int64) *mapping {
 	return &mapping{data: data}
 }
 
-// unmap releases m, which may be nil, and the mappings that it has outgrown.
+// unmap frees m, which may be nil, and the mappings that it has outgrown.
 func (d *disk) unmap(m *mapping) (err error) {
 	for ; m != nil; m = m.outgrown {
 		d.maps.add(-1)
 		d.addresses.add(-int64(len(m.data)))
-		err = errors.Join(err, release(&mapping{data: m.data})) // a copy: Fault may be reading m
+		err = errors.Join(err, freeMapping(&mapping{data: m.data})) // a copy: Fault may be reading m
 	}
 	return err
 }

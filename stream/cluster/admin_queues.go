@@ -173,7 +173,7 @@ func (c *clusterClient) heldRecords(
 						running.Overrunning = 1
 					}
 					held[l.tp] = addStats(held[l.tp], running)
-				} else if l.answered && !l.isDue() {
+				} else if l.ackIsFinal && !l.isDue() {
 					delayed := stream.QueueStats{Waiting: l.lastOffset - l.offset + 1, WaitingUntil: l.due}
 					held[l.tp] = addStats(held[l.tp], delayed)
 				}

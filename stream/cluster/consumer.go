@@ -196,7 +196,7 @@ func (c *consumer) close(ctx context.Context) error {
 	if closing {
 		return await(ctx, c.ended)
 	}
-	defer c.release() // even if the listener calls runtime.Goexit
+	defer c.leaveAndFree() // even if the listener calls runtime.Goexit
 	err := c.withTurn(ctx, func() error {
 		if c.closedByPanic.Load() {
 			c.abandonLastPoll() // only now, because another goroutine may have polled meanwhile
@@ -206,8 +206,8 @@ func (c *consumer) close(ctx context.Context) error {
 	return cmp.Or(err, c.commits.Flush(ctx), c.callbacks.Flush(ctx))
 }
 
-// release leaves the group and frees what the consumer holds.
-func (c *consumer) release() {
+// leaveAndFree leaves the group and frees what the consumer holds.
+func (c *consumer) leaveAndFree() {
 	defer close(c.ended)
 	defer c.client.unregister(c)
 	defer c.conn.Close()

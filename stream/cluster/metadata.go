@@ -289,7 +289,7 @@ func (c *clusterClient) loadTopic(ctx context.Context, name string) (*cachedTopi
 	}
 
 	// With LogAppendTime the broker replaces the timestamps, and does not check them. Kafka 3.5 has one limit for both
-	// directions, which later releases of Kafka 3 apply where the other two are not set.
+	// directions, which later versions of Kafka 3 apply where the other two are not set.
 	if all["message.timestamp.type"] != "LogAppendTime" {
 		orOlder := func(name string) int64 {
 			if n := limit(name); n != math.MaxInt64 {

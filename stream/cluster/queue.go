@@ -89,7 +89,7 @@ type lease struct {
 	overrun     bool       // its handler has been reported for that
 
 	ack               int8
-	ackIsFinal        bool      // the acknowledgement is final
+	ackIsFinal        bool
 	reason            error     // of a release or rejection
 	due               time.Time // zero while a handler of Run has it, or its last attempt waits for a caller
 	acquired, renewed time.Time

@@ -102,7 +102,7 @@ func (r *runner) closeProducer(ctx context.Context) {
 
 // resume finds out from where ticks are owed.
 func (r *runner) resume(ctx context.Context) error {
-	if r.done == 0 { // only once: two releases that run side by side must not take turns at being new
+	if r.done == 0 { // only once: two versions that run side by side must not take turns at being new
 		start, err := r.firstStart(ctx, r.began)
 		if err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Each new directory has a cluster id of its own, and keeps it. One of an earlier release keeps the id that all had.
+// Each new directory has a cluster id of its own, and keeps it. One of an earlier version keeps the id that all had.
 func TestClusterID(t *testing.T) {
 	idOf := func(dir string) string {
 		eng := kit.Must(stream.Open(dir, nil))(t)

@@ -72,7 +72,7 @@ func (c *conn) serve() {
 	defer c.hangUp()
 	defer context.AfterFunc(c.ctx, func() { _ = nc.Close() })()
 	defer c.stopAcker()
-	defer c.releaseFrame()
+	defer c.freeFrame()
 	defer c.catchPanic()
 
 	err := c.open()
@@ -140,7 +140,7 @@ func (c *conn) serveRequest() error {
 	if err == nil && (!c.frameBuffered() || c.pause > 0 || len(c.out.buf) > readBuffer) {
 		err = c.flush()
 	}
-	c.releaseFrame()
+	c.freeFrame()
 	if err == nil && c.pause > 0 {
 		c.sitOut(min(c.pause, c.o.IdleTimeout))
 		c.pause = 0
@@ -165,7 +165,7 @@ func (c *conn) frameBuffered() bool {
 
 func (c *conn) readWithin(d time.Duration) { _ = c.nc.SetReadDeadline(time.Now().Add(d)) }
 
-// readFrame returns the next request without its size. The bytes are valid until releaseFrame or watch.
+// readFrame returns the next request without its size. The bytes are valid until freeFrame or watch.
 func (c *conn) readFrame() ([]byte, error) {
 	if c.in.Buffered() == 0 {
 		c.readWithin(c.o.IdleTimeout)
@@ -239,12 +239,12 @@ func (c *conn) reserve(b *budget, n int) error {
 	return nil
 }
 
-func (c *conn) releaseFrame() {
-	c.fetchMemory.release(c.copied)
+func (c *conn) freeFrame() {
+	c.fetchMemory.free(c.copied)
 	c.copied = 0
 	if c.frame != nil {
-		c.requestMemory.release(len(*c.frame))
-		c.decodeMemory.release(c.reserved)
+		c.requestMemory.free(len(*c.frame))
+		c.decodeMemory.free(c.reserved)
 		putBuffer(c.frame)
 		c.frame, c.reserved = nil, 0
 	}
@@ -293,7 +293,7 @@ func (c *conn) handle(h header, body []byte) error {
 		return err
 	}
 	if k := kmsg.Key(h.key); k == kmsg.JoinGroup || k == kmsg.SyncGroup || k == kmsg.ShareFetch {
-		c.releaseFrame() // the members or producers that this one waits for need memory too
+		c.freeFrame() // the members or producers that this one waits for need memory too
 	}
 	resp := req.ResponseKind()
 	c.watch()

@@ -51,7 +51,7 @@ func (c *conn) fetch(h header, body []byte) error {
 	f.req.ForgottenTopics = nil
 	f.req.UnknownTags = kmsg.Tags{}
 	if !c.fetchReady() && f.req.MaxWaitMillis > 0 {
-		c.releaseFrame()
+		c.freeFrame()
 		c.longPoll(min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, c.o.IdleTimeout))
 	}
 	size := c.readPartitions()
@@ -224,18 +224,18 @@ func (c *conn) endLease(l *fetchLease) {
 	if l.buf != nil {
 		c.fetcher.leased -= len(*l.buf)
 		putBuffer(l.buf)
-		c.fetchMemory.release(l.charged)
+		c.fetchMemory.free(l.charged)
 		*l = fetchLease{}
 	}
 }
 
-// endFetch releases all but the session.
+// endFetch frees all but the session.
 func (c *conn) endFetch() {
 	f := &c.fetcher
 	unknown := 0
 	for i := range f.parts {
 		p := &f.parts[i]
-		p.got.Release()
+		p.got.Close()
 		c.endLease(&p.lease)
 		if p.p == nil {
 			unknown++

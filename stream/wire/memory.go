@@ -13,7 +13,7 @@ type budget struct {
 	size  int
 	mu    sync.Mutex
 	used  int
-	freed chan struct{} // closed by the next release; nil without waiters
+	freed chan struct{} // closed by the next call of free; nil without waiters
 }
 
 // counted limits a claim to what fits into an unused budget.
@@ -55,7 +55,7 @@ func (b *budget) acquire(ctx context.Context, n int) error {
 	return nil
 }
 
-func (b *budget) release(n int) {
+func (b *budget) free(n int) {
 	if n == 0 {
 		return
 	}

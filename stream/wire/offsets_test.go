@@ -156,7 +156,7 @@ func TestEpochThatWasLeftOut(t *testing.T) {
 	})
 }
 
-// An epoch that ends below its offset sends no client back. Earlier releases stored 0 for one that was left out, and
+// An epoch that ends below its offset sends no client back. Earlier versions stored 0 for one that was left out, and
 // sarama repeats the epoch with which it started.
 func TestEpochThatDoesNotFit(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {

@@ -64,7 +64,7 @@ func byOpeningTheBackup(s *site) func() {
 	}
 }
 
-// byAnOldBackup stands for the backup of an earlier release: only the file BACKUP tells it from a crashed directory.
+// byAnOldBackup stands for the backup of an earlier version: only the file BACKUP tells it from a crashed directory.
 func byAnOldBackup(s *site) func() {
 	saved := s.disk.Crash()
 	label := kit.Must(saved.Create("/d/BACKUP", 0))(s.t)

@@ -110,7 +110,7 @@ func TestClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
 	})
 }
 
-// The first releases of stream/cluster have franz-go's name for their software and any client id. Their member id has no
+// The first versions of stream/cluster have franz-go's name for their software and any client id. Their member id has no
 // padding, unlike that of franz-go's own share consumer.
 func TestEarlierClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{Backoff: minutesBy}, func(t *testing.T, r *rig) {

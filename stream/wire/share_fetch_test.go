@@ -350,7 +350,7 @@ func TestFailedShareFetchReturnsItsJobs(t *testing.T) {
 		_ = w.Close()
 		time.Sleep(time.Second)
 		for range taken {
-			memory.release(freeFetchBytes)
+			memory.free(freeFetchBytes)
 		}
 		kit.Eq(t, "jobs", r.worker("other").take(1), "0-0#1")
 	})

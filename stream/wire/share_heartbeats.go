@@ -27,7 +27,7 @@ func (h heartbeat) patience() time.Duration { return 3 * h.interval }
 func (h heartbeat) isCurrent() bool { return time.Since(h.at) < h.timeout }
 
 // isClusterQueue reports whether the client is a queue of stream/cluster. That renews its leases and waits out its backoff
-// by itself, as it has to on Kafka. Its first releases give franz-go's name for their software. They differ from franz-go's
+// by itself, as it has to on Kafka. Its first versions give franz-go's name for their software. They differ from franz-go's
 // own share consumer in the member id: both write 16 bytes in base64, and only franz-go adds the padding.
 func (c *conn) isClusterQueue(memberID string) bool {
 	const unpaddedLength = 22

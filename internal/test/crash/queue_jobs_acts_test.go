@@ -82,7 +82,7 @@ func (b *jobsBoot) stepClock(d time.Duration) {
 	})
 }
 
-// drawAck returns an answer. The caller holds mu.
+// drawAck returns an acknowledgement. The caller holds mu.
 func (b *jobsBoot) drawAck() jobAck {
 	r := b.ackRand
 	delay, reason := ticks(r, 0, []int{3, 100}[r.IntN(2)]), fmt.Sprintf("reason %04x", r.IntN(1<<16))

@@ -129,7 +129,7 @@ func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*C
 		}
 		share := 0.95 * float64(limit) / float64(len(chunk.Batch))
 		to = chunk.From + max(int64(share*float64(chunk.Next-chunk.From)), 1)
-		chunk.Release()
+		chunk.Free()
 	}
 }
 
@@ -150,7 +150,7 @@ func (r *run) checkHistory(ctx context.Context, p *partition) error {
 		if err != nil {
 			return err
 		}
-		c.Release()
+		c.Free()
 		if c.Count > 0 && c.Last != copied.Last {
 			return conflictf("the source's record at offset %d is not the one that was copied: %s", last, cause)
 		}
@@ -242,7 +242,7 @@ func (r *run) pipeline(ctx context.Context, p *partition) error {
 		if err := r.appendChunk(ctx, p, chunk); err != nil {
 			return err
 		}
-		chunk.Release()
+		chunk.Free()
 
 		if reading != nil && len(p.chunks)%verifyEvery == 0 {
 			if err := collect(); err != nil {

@@ -21,15 +21,15 @@ var journalPartition = stream.TopicPartition{Topic: JournalTopic}
 
 // The kinds of entry. An unknown kind is an error, so a later version can lock this one out.
 const (
-	opClaim    = "claim"    // the topic was empty, and now belongs to the source topic
-	opSettings = "settings" // the topic has got the source's settings with these Names
-	opChunk    = "chunk"    // Span is about to be written at Offset, with Stamp
-	opVerified = "verified" // Chunks were read back, up to Offset; with Dropped, the last has not arrived
-	opAdopt    = "adopt"    // the partition was read back up to Offset, and Rival has arrived
-	opBaseline = "baseline" // see history.baseline
-	opRestart  = "restart"  // the partition is copied again; the switch deletes the first copy
-	opRelease  = "release"  // the topic is about to get its retention and compaction
-	opSwitched = "switched" // the topic now belongs to the program
+	opClaim         = "claim"    // the topic was empty, and now belongs to the source topic
+	opSettings      = "settings" // the topic has got the source's settings with these Names
+	opChunk         = "chunk"    // Span is about to be written at Offset, with Stamp
+	opVerified      = "verified" // Chunks were read back, up to Offset; with Dropped, the last has not arrived
+	opAdopt         = "adopt"    // the partition was read back up to Offset, and Rival has arrived
+	opBaseline      = "baseline" // see history.baseline
+	opRestart       = "restart"  // the partition is copied again; the switch deletes the first copy
+	opFinalSettings = "release"  // the topic is about to get its retention and compaction
+	opSwitched      = "switched" // the topic now belongs to the program
 )
 
 // entry is one record of the journal. Op says which of the other fields count.
@@ -54,10 +54,10 @@ type entry struct {
 
 // topicState is what the journal says of a topic.
 type topicState struct {
-	sourceID, targetID [16]byte
-	released, switched bool
-	settings           []string // the names of those that came from the source
-	partitions         map[int32]*partitionState
+	sourceID, targetID         [16]byte
+	hasFinalSettings, switched bool
+	settings                   []string // the names of those that came from the source
+	partitions                 map[int32]*partitionState
 }
 
 // partition returns the state of partition n, and creates it on first use.
@@ -244,8 +244,8 @@ func (j *journal) apply(e entry) error {
 		p.chunks = nil
 		p.verifiedChunks = 0
 		p.restarted = true
-	case e.Op == opRelease:
-		t.released = true
+	case e.Op == opFinalSettings:
+		t.hasFinalSettings = true
 	case e.Op == opSwitched:
 		t.switched = true
 	default:

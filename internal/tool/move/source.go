@@ -80,8 +80,8 @@ func (c *Chunk) Attach(n int) []byte {
 	return c.Batch
 }
 
-// Release lets a later chunk reuse the memory of Batch.
-func (c *Chunk) Release() {
+// Free lets a later chunk reuse the memory of Batch.
+func (c *Chunk) Free() {
 	if cap(c.Batch) == chunkBytes {
 		buffers.Put((*[chunkBytes]byte)(c.Batch[:chunkBytes]))
 	}
@@ -206,7 +206,7 @@ func readChunk(ctx context.Context, l *broker.LogHandle, from, to int64) (*Chunk
 	c.Batch = b.Seal(batch.NoProducer())
 	c.Span = span.finish(to, c.Batch)
 	if c.Count == 0 {
-		c.Release()
+		c.Free()
 	}
 	return c, nil
 }

@@ -55,8 +55,8 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 		func() error { return r.trim(ctx, parts) },
 		func() error { return r.setPositions(ctx, at, byName) },
 		func() error { return r.checkUnchanged(ctx, source, snapshot, at, byName) },
-		func() error { return r.markTopics(ctx, topics, opRelease) },
-		func() error { return eachTopic(ctx, topics, r.release) },
+		func() error { return r.markTopics(ctx, topics, opFinalSettings) },
+		func() error { return eachTopic(ctx, topics, r.applyFinalSettings) },
 		func() error { return r.markTopics(ctx, topics, opSwitched) },
 	}
 	for _, step := range steps {
@@ -172,8 +172,8 @@ func (r *run) checkUnchanged(
 	return err
 }
 
-// release gives a topic its final settings, and with them its retention and compaction.
-func (r *run) release(ctx context.Context, t *topic) error {
+// applyFinalSettings gives a topic its final settings, and with them its retention and compaction.
+func (r *run) applyFinalSettings(ctx context.Context, t *topic) error {
 	return r.alter(ctx, t, r.limits.finalSettings(t.Config))
 }
 

@@ -89,9 +89,9 @@ func (t *topic) settingsBeyond(set map[string]string) []string {
 	return slices.DeleteFunc(slices.Clone(t.settings), func(name string) bool { return set[name] != "" })
 }
 
-// checkRelease asks the cluster whether it would accept a topic's final settings. At the switch, a refusal would come
+// checkFinalSettings asks the cluster whether it would accept a topic's final settings. At the switch, a refusal would come
 // after the whole copy, with the program stopped.
-func (r *run) checkRelease(ctx context.Context, t *topic) error {
+func (r *run) checkFinalSettings(ctx context.Context, t *topic) error {
 	set := r.limits.finalSettings(t.Config)
 	return about("cannot give it its final settings at the switch",
 		r.target.CheckAlter(ctx, t.Name, set, t.settingsBeyond(set)))
@@ -140,7 +140,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 			t.parts = append(t.parts, p)
 		}
 	}
-	if err := eachTopic(ctx, topics, r.checkRelease); err != nil {
+	if err := eachTopic(ctx, topics, r.checkFinalSettings); err != nil {
 		return nil, err
 	}
 	return topics, nil
@@ -181,7 +181,7 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 		return conflictf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
 	case !claimed:
 		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
-	case !state.released && policy != "" && policy != "delete":
+	case !state.hasFinalSettings && policy != "" && policy != "delete":
 		return conflictf("its cleanup.policy on the cluster was changed to %s during the move", policy)
 	}
 	t.topicState = state

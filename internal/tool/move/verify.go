@@ -24,7 +24,7 @@ func (r *run) locate(ctx context.Context, parts []*partition) error {
 
 		first := p.translate(p.source.Start)
 		lostEnd := p.end < p.checkedOffset
-		lostStart := !p.topic.released && first < min(p.start, p.checkedOffset) // once released, retention may act
+		lostStart := !p.topic.hasFinalSettings && first < min(p.start, p.checkedOffset) // with the final settings, retention may act
 		if lostEnd || lostStart {
 			return about(p.tp.String(), conflictf("the cluster has lost records: it has offsets %d to %d of %d to %d",
 				p.start, p.end, first, p.checkedOffset))

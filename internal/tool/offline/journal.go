@@ -22,7 +22,7 @@ import (
 // A repair works in repair/<n>:
 //
 //  1. Write all new files to new/, and then the journal. A crash leaves the directory as it was.
-//  2. Replace RUNNEL with a line that names the repair. Every release refuses such a directory, and quotes the line.
+//  2. Replace RUNNEL with a line that names the repair. Every version refuses such a directory, and quotes the line.
 //  3. Move the old files to old/, and the new ones into their places. This step can be repeated.
 //  4. Restore RUNNEL.
 const (

@@ -295,7 +295,7 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 		return err
 	}
 	defer c.Close(context.WithoutCancel(ctx))
-	_ = r.consumer.Unsubscribe() // releases its segment
+	_ = r.consumer.Unsubscribe() // closes its cursor
 	known := map[*broker.Partition]bool{}
 	for _, p := range first {
 		known[p] = true

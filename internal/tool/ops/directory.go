@@ -74,7 +74,7 @@ func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(
 	if err != nil {
 		return err
 	}
-	defer d.release(shared)
+	defer d.unref(shared)
 	t := *shared.target
 	t.observer = o
 	if access == ReadAll && t.engine != nil && t.engine.Broker().LockedByOther() {
@@ -118,7 +118,7 @@ func (s *sharedTarget) isUpToDate() bool {
 	return b.CheckUnchanged() == nil
 }
 
-func (d *Directory) release(s *sharedTarget) {
+func (d *Directory) unref(s *sharedTarget) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.users--

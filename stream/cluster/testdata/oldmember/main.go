@@ -1,5 +1,5 @@
 // Command oldmember copies a topic with Process until its standard input ends. TestRollingDeploy builds it with the
-// library of an earlier release.
+// library of an earlier version.
 //
 //	oldmember BROKERS GROUP ID ASSIGNOR
 package main

@@ -15,7 +15,7 @@ func (c *consumer) beginBody() {
 		c.inHand.Store(&pc.tp)
 	}
 	if c.hasSurplus.Load() {
-		go c.releaseIdle()
+		go c.revokeIdle()
 	}
 }
 
@@ -31,23 +31,23 @@ func (c *consumer) beginTransform(from map[TopicPartition]int64) {
 	c.beginBody()
 }
 
-// releaseIdle gives up the surplus partitions that the running loop body has no record of. It stands in for the next
+// revokeIdle gives up the surplus partitions that the running loop body has no record of. It stands in for the next
 // poll, which does whatever is left. To the application it looks like a revocation just before that body.
 //
 // It is only for consumers that need no code of the application for it, and whose commits say exactly what is done:
 // automatic ones, or those of Process.
-func (c *consumer) releaseIdle() {
-	for c.beginRelease() {
-		c.releaseIdleOnce()
+func (c *consumer) revokeIdle() {
+	for c.beginRevokeIdle() {
+		c.revokeIdleOnce()
 		c.mu.Lock()
-		c.mu.releasing = false
+		c.mu.revokingIdle = false
 		<-c.polling
 		c.mu.Unlock()
 	}
 }
 
-// beginRelease acquires c.polling if there is work for releaseIdle.
-func (c *consumer) beginRelease() bool {
+// beginRevokeIdle acquires c.polling if there is work for revokeIdle.
+func (c *consumer) beginRevokeIdle() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.mu.inBody || c.mu.closing || !c.hasSurplus.Load() {
@@ -56,14 +56,14 @@ func (c *consumer) beginRelease() bool {
 	select {
 	case c.polling <- struct{}{}:
 		c.hasSurplus.Store(false)
-		c.mu.releasing = true
+		c.mu.revokingIdle = true
 	default:
 		return false
 	}
 	return true
 }
 
-func (c *consumer) releaseIdleOnce() {
+func (c *consumer) revokeIdleOnce() {
 	c.mu.Lock()
 	id := c.identity()
 	c.mu.Unlock()
@@ -88,23 +88,23 @@ func (c *consumer) releaseIdleOnce() {
 		return uncommitted || err != nil
 	})
 	m := &c.mu.member
-	if m.released == nil {
-		m.released = map[TopicPartition]int64{}
+	if m.givenUp == nil {
+		m.givenUp = map[TopicPartition]int64{}
 	}
 	for _, tp := range tps {
-		m.released[tp] = c.mu.byTP[tp].position
+		m.givenUp[tp] = c.mu.byTP[tp].position
 	}
 	c.setAssignment(c.assignmentWithout(tps))
 	c.mu.Unlock()
 	c.e.b.Groups().GiveUp(id, tps)
 }
 
-// withoutReleased returns cs without the offsets that releaseIdle has committed before it gave their partitions up.
-func (c *consumer) withoutReleased(cs []broker.Commit) []broker.Commit {
+// withoutGivenUp returns cs without the offsets that revokeIdle has committed before it gave their partitions up.
+func (c *consumer) withoutGivenUp(cs []broker.Commit) []broker.Commit {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(cs), func(o broker.Commit) bool {
-		at, ok := c.mu.member.released[o.Partition.TopicPartition()]
+		at, ok := c.mu.member.givenUp[o.Partition.TopicPartition()]
 		return ok && at == o.Offset && o.Metadata == ""
 	})
 }

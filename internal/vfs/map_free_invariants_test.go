@@ -102,7 +102,7 @@ func TestLateTouchFaults(t *testing.T) {
 	}
 }
 
-// Only the most recently released ranges stay reserved, so they never reach the kernel's limit (F12).
+// Only the most recently freed ranges stay reserved, so they never reach the kernel's limit (F12).
 func TestFewRangesAreKept(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)

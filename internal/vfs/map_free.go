@@ -1,0 +1,5 @@
+//go:build !invariants || windows
+
+package vfs
+
+func freeMapping(m *mapping) error { return m.data.Unmap() }
