@@ -130,6 +130,7 @@ type fakeLog struct {
 	// These are returned by Bounds and Sync, and by Read for a batch that begins at the offset.
 	boundsErr, syncErr error
 	readErrs           map[int64]error
+	maxFailedReads     int // readErrs end after so many reads; 0: never
 }
 
 // fakeBatch is the offsets below end that no earlier one has. Without bytes it is a marker, or has been aborted.
@@ -249,6 +250,9 @@ func (l *fakeLog) Read(offset, limit int64, _ *batch.Decompressor) (batch.Batch,
 		return nil, 0, kafka.ErrOffsetOutOfRange
 	}
 	l.reads++
+	if l.reads == l.maxFailedReads {
+		l.readErrs = nil
+	}
 	b := l.batches[sort.Search(len(l.batches), func(i int) bool { return l.batches[i].end > offset })]
 	if b.bytes != nil && l.readErrs[b.bytes.BaseOffset()] != nil {
 		return nil, 0, l.readErrs[b.bytes.BaseOffset()]

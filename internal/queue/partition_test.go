@@ -106,6 +106,32 @@ func TestRecordThatCannotBeReadAtItsStartIsTriedAgain(t *testing.T) {
 	})
 }
 
+// Partitions with unsynced records stay in the list for classifying. If none can be read, the dispatcher still sleeps.
+func TestUnreadablePartitionsAreTriedWithPauses(t *testing.T) {
+	withLimits(t, TinyLimits(1), meta.Queue{}, 0, func(f *fixture) {
+		f.close()
+		for _, l := range []*fakeLog{f.log, f.second} {
+			l.add(record{})
+			l.write(record{})
+			l.failRead(0, errBroken)
+		}
+
+		// Virtual time stands still while the dispatcher spins, so the reads have to end the failure.
+		const tooMany = 1000
+		f.engine.change(func() { f.log.maxFailedReads = tooMany })
+		f.open()
+		time.Sleep(time.Minute)
+		if reads := f.log.readCount(); reads >= tooMany {
+			f.Fatalf("%d reads in a minute", reads)
+		}
+
+		f.log.failRead(0, nil)
+		f.second.failRead(0, nil)
+		time.Sleep(time.Minute)
+		kit.Eq(f, "classified", f.classified(), int64(1))
+	})
+}
+
 func TestLogThatCannotBeOpenedLosesNoJob(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.second.add(withID)

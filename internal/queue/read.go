@@ -86,9 +86,13 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 	p.enlist(&q.reading, &p.reading)
 	// What has a state was durable, even if a log that has just recovered does not know that yet.
 	raw, next, err := p.log.Read(offset, max(p.limit, p.table.Next(), offset+1), &q.decompressor)
-	q.spend(recordCost + len(raw)/bytesPerCost)
-	if raw == nil || err != nil {
+	if err != nil {
+		// A failure costs nothing. A round whose budget has ended is followed by the next at once, without the failure's pause.
 		return nil, next, err
+	}
+	q.spend(recordCost + len(raw)/bytesPerCost)
+	if raw == nil {
+		return nil, next, nil
 	}
 	b = newIndexedBatch(p, raw)
 	q.countRead(b, len(raw))
