@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -64,6 +65,8 @@ func FuzzQueueValues(f *testing.F) {
 	p := id(1, 0)
 	f.Add(p.floorKey("q")[partitionPrefix:], QueueFloor{Offset: 1, Cleaned: 2}.encode())
 	f.Add(p.runKey("\xff", 3)[partitionPrefix:], QueueRun{3, 5, RecordStatus{Dead, 1, 6, 7, 8, "r"}}.encode())
+	const oldSummaryFields = 7 + 3*int(jobtable.FreedSlots)
+	f.Add(p.floorKey("q")[partitionPrefix:], make([]byte, floorLength+oldSummaryFields))
 	f.Add([]byte{255}, []byte(`{"maxAttempts":-1,"leaseNs":5,"topics":["a"]}`))
 	f.Fuzz(func(t *testing.T, k, v []byte) {
 		for _, space := range []byte{spaceQueue, spaceQueueState} {
@@ -76,7 +79,15 @@ func FuzzQueueValues(f *testing.F) {
 		if e.isFloor {
 			key, value = p.floorKey(e.queue), e.floor.encode()
 		}
-		if err == nil && (!bytes.Equal(key[partitionPrefix:], k) || !bytes.Equal(value, v)) {
+		if err != nil {
+			return
+		}
+		if e.floor.Jobs != nil {
+			// A summary has an older form too, so it keeps its meaning and not its bytes.
+			kit.Eq(t, "floor", kit.Must(decodeQueueEntry(k, value))(t).floor, e.floor)
+			v = append(v[:floorLength:floorLength], value[floorLength:]...)
+		}
+		if !bytes.Equal(key[partitionPrefix:], k) || !bytes.Equal(value, v) {
 			t.Fatalf("%+v is stored as %x, %x", e, key, value)
 		}
 	})
