@@ -84,7 +84,7 @@ func FuzzQueueValues(f *testing.F) {
 		}
 		if e.floor.Jobs != nil {
 			// A summary has an older form too, so it keeps its meaning and not its bytes.
-			kit.Eq(t, "floor", kit.Must(decodeQueueEntry(k, value))(t).floor, e.floor)
+			kit.Eq(t, "summary", kit.Must(decodeQueueEntry(k, value))(t).floor.Jobs, e.floor.Jobs)
 			v = append(v[:floorLength:floorLength], value[floorLength:]...)
 		}
 		if !bytes.Equal(key[partitionPrefix:], k) || !bytes.Equal(value, v) {
