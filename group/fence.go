@@ -85,8 +85,11 @@ func (g *group) checkClassicCommit(id Identity, remoteTxn bool) error {
 // So a remote member may also commit where no other member is or will be the owner.
 func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bool) error {
 	m, err := g.identify(id)
-	if err != nil || sabotage.On(sabotage.AnyGeneration) {
+	if err != nil {
 		return err
+	}
+	if sabotage.On(sabotage.AnyGeneration) {
+		return nil
 	}
 	if m.away {
 		return unknownMember(id.MemberID)
@@ -187,7 +190,10 @@ func (g *group) validateMember(id Identity) (*member, error) {
 	if g.incremental {
 		current = m.mayBeInEpoch(id.Generation)
 	}
-	if !current && !sabotage.On(sabotage.AnyGeneration) {
+	if sabotage.On(sabotage.AnyGeneration) {
+		current = true
+	}
+	if !current {
 		return nil, fmt.Errorf("%w: %d, the group is in generation %d",
 			kafka.ErrIllegalGeneration, id.Generation, g.generation)
 	}

@@ -88,7 +88,11 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	if c.f == nil {
 		return err
 	}
-	if err == nil && !sabotage.On(sabotage.SwapNoSync) {
+	needsSync := err == nil
+	if sabotage.On(sabotage.SwapNoSync) {
+		needsSync = false
+	}
+	if needsSync {
 		err = l.syncFile(c.f)
 	}
 	if err = errors.Join(err, c.f.Close()); err == nil && p.gc != nil {

@@ -50,8 +50,8 @@ func (l *Log) CollectGarbage(ctx context.Context, s GC) (done GCResult, err erro
 	if err := l.usable(); err != nil {
 		return done, err
 	}
-	if sabotage.On(sabotage.GCOpenJob) && len(s.Needed.ranges) > 0 {
-		s.Needed.ranges = s.Needed.ranges[1:]
+	if sabotage.On(sabotage.GCOpenJob) {
+		s.Needed.ranges = s.Needed.ranges[min(1, len(s.Needed.ranges)):]
 	}
 	s = l.flagRemovals(s)
 	defer l.removing.Store(false)

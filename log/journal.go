@@ -325,7 +325,10 @@ func FindJournalled(fsys vfs.FS, dir string, t journal.Target, assumedID string)
 	case err != nil:
 		return "", err
 	}
-	if id != t.TopicID && !sabotage.On(sabotage.ReplayAnyTopic) {
+	if sabotage.On(sabotage.ReplayAnyTopic) {
+		id = t.TopicID
+	}
+	if id != t.TopicID {
 		return "", nil
 	}
 	return fileName(dir, t.Number, suffixLog), nil

@@ -396,8 +396,10 @@ func (l *Log) loadProducers(snapshots []int64) error {
 	if err != nil {
 		return err
 	}
-	if sabotage.On(sabotage.TrustProducers) && l.mu.lastSnapshot >= 0 {
-		from = end
+	if sabotage.On(sabotage.TrustProducers) {
+		if l.mu.lastSnapshot >= 0 {
+			from = end
+		}
 	}
 	for from < end {
 		r := l.segments.Load()

@@ -158,8 +158,10 @@ func (l *Log) syncFile(f vfs.File) error {
 		defer func() { <-l.o.Syncs }()
 	}
 	err := f.Sync()
-	if err != nil && sabotage.On(sabotage.RetrySync) {
-		err = f.Sync()
+	if sabotage.On(sabotage.RetrySync) {
+		if err != nil {
+			err = f.Sync()
+		}
 	}
 	return err
 }

@@ -115,8 +115,10 @@ func (sc *scanner) scanBatches() (err error) {
 	o := &sc.l.o
 	for more := true; more && err == nil && (o.TrustedEnd == nil || sc.next < *o.TrustedEnd); {
 		b, bad := sc.w.whole(sc.pos)
-		if sabotage.On(sabotage.IgnoreCRC) && errors.Is(bad, batch.ErrCRC) {
-			bad = nil
+		if sabotage.On(sabotage.IgnoreCRC) {
+			if errors.Is(bad, batch.ErrCRC) {
+				bad = nil
+			}
 		}
 		whole := bad == nil
 		if whole {

@@ -147,8 +147,10 @@ func (s *segment) disown() {
 // retire drops the log's reference to a segment that has been taken out of the segment list. Its readers keep it.
 func (s *segment) retire() {
 	s.disown()
-	if f := s.file.Load(); f != nil && sabotage.On(sabotage.Unmap) {
-		_ = (*f).Close()
+	if sabotage.On(sabotage.Unmap) {
+		if f := s.file.Load(); f != nil {
+			_ = (*f).Close()
+		}
 	}
 	s.drop()
 }

@@ -131,7 +131,11 @@ func (t *txn) end(ctx context.Context, commit, bump bool) error {
 		t.mu.Unlock()
 	}
 	// The commit point: the decision and the offsets become durable in one synced batch, and what is staged with them.
-	if err := t.writeIn(batch, next, offsets, !sabotage.On(sabotage.DecisionNoSync)); err != nil {
+	synced := true
+	if sabotage.On(sabotage.DecisionNoSync) {
+		synced = false
+	}
+	if err := t.writeIn(batch, next, offsets, synced); err != nil {
 		return err
 	}
 	decided = true

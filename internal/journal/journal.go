@@ -291,7 +291,10 @@ func (j *Journal) Abandon() {
 // oldestNeeded returns the first generation that recovery must read. mu is held.
 func (j *Journal) oldestNeeded(file int) uint32 {
 	own, older := &j.mu.generations[file], &j.mu.generations[1-file]
-	if older.holders > 0 && !sabotage.On(sabotage.JournalFreedEarly) {
+	if sabotage.On(sabotage.JournalFreedEarly) {
+		return own.number
+	}
+	if older.holders > 0 {
 		return min(older.number, own.number)
 	}
 	return own.number

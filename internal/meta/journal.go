@@ -103,7 +103,10 @@ type conditions struct {
 }
 
 func (c *conditions) add(list []Condition) {
-	if len(list) > 0 && !sabotage.On(sabotage.MetadataFirst) {
+	if sabotage.On(sabotage.MetadataFirst) {
+		return
+	}
+	if len(list) > 0 {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.list = append(c.list, list...)
