@@ -17,12 +17,12 @@ type checkedSet struct {
 const checkedBlock = 4 << 10
 
 // blockTag returns the word and the mask of the byte for the batch at pos, and what it holds once that is verified: its
-// place in the block, in steps smaller than any batch. One bit would also vouch for a neighbour with a damaged length.
+// position in the block, in steps smaller than any batch. One bit would also vouch for a neighbour with a damaged length.
 func blockTag(pos int64) (word int, mask, tag uint64) {
 	const step = 32
-	block, place := uint64(pos)/checkedBlock, uint64(pos)%checkedBlock/step
+	block, within := uint64(pos)/checkedBlock, uint64(pos)%checkedBlock/step
 	shift := block % 8 * 8
-	return int(block / 8), 0xff << shift, (place + 1) << shift
+	return int(block / 8), 0xff << shift, (within + 1) << shift
 }
 
 // has reports whether the batch of n bytes at pos has been verified.

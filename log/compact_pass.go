@@ -138,7 +138,7 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 func (p *pass) batchAt(w *walker, pos, due int64) (batch.Batch, error) {
 	if p.gc != nil {
 		if header, _, err := w.header(pos); err == nil && p.dropsUnread(header) {
-			return header, checkPlace(header, due, p.l.o.Epoch)
+			return header, checkOffsetAndEpoch(header, due, p.l.o.Epoch)
 		}
 	}
 	return w.wholeAt(pos, due, p.l.o.Epoch)

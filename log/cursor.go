@@ -243,7 +243,7 @@ func (c *Cursor) read(limit int64) (b batch.Batch, err error) {
 		}
 		b, err := c.checkedBatch()
 		if err == nil {
-			err = checkPlace(b, c.due, c.l.o.Epoch)
+			err = checkOffsetAndEpoch(b, c.due, c.l.o.Epoch)
 		}
 		if err != nil && isDamage(err) {
 			if err := c.skipDamage(err); err != nil {

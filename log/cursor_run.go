@@ -24,7 +24,7 @@ func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 	var fault error
 	defer vfs.Catch(vfs.Arm(), c.w.f, &fault)
 	p, err := c.w.bytes(c.pos, size)
-	if err != nil || checkPlace(p, c.due, c.l.o.Epoch) != nil {
+	if err != nil || checkOffsetAndEpoch(p, c.due, c.l.o.Epoch) != nil {
 		return nil
 	}
 	end := 0

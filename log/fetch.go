@@ -185,7 +185,7 @@ func validPrefix(p []byte, due, limit int64, maxEpoch int32) (size int, next int
 			return size, due, hasEmpty, err
 		}
 		b := batch.Batch(p[size : size+n])
-		if err := errors.Join(batch.Check(b), checkPlace(b, due, maxEpoch)); err != nil {
+		if err := errors.Join(batch.Check(b), checkOffsetAndEpoch(b, due, maxEpoch)); err != nil {
 			return size, due, hasEmpty, err
 		}
 		size = size + n

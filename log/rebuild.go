@@ -65,7 +65,7 @@ func (l *Log) checkSegment(
 	defer func() { err = errors.Join(err, f.Close(), ctx.Err()) }()
 	end, size := base, int64(0)
 	_, err = walk(f, 0, base, f.Size(), func(b batch.Batch, pos int64) bool {
-		if pos != size || checkPlace(b, end, l.o.Epoch) != nil {
+		if pos != size || checkOffsetAndEpoch(b, end, l.o.Epoch) != nil {
 			return false
 		}
 		end, size = b.LastOffset()+1, pos+int64(len(b))

@@ -122,7 +122,7 @@ func (sc *scanner) scanBatches() (err error) {
 		}
 		whole := bad == nil
 		if whole {
-			bad = checkPlace(b, sc.next, o.Epoch)
+			bad = checkOffsetAndEpoch(b, sc.next, o.Epoch)
 		}
 		switch {
 		case bad == nil:
@@ -201,7 +201,7 @@ func (sc *scanner) skipMisplaced(b batch.Batch, reason error) error {
 		if err != nil && n > 1 {
 			break
 		}
-		if err != nil || checkPlace(b, next, sc.l.o.Epoch) == nil {
+		if err != nil || checkOffsetAndEpoch(b, next, sc.l.o.Epoch) == nil {
 			sc.keepDamage(at, next, reason)
 			return nil
 		}

@@ -81,18 +81,18 @@ func (w *walker) whole(pos int64) (batch.Batch, error) {
 	return b, batch.Check(b)
 }
 
-// wholeAt returns the batch at pos if it passes whole and checkPlace.
+// wholeAt returns the batch at pos if it passes whole and checkOffsetAndEpoch.
 func (w *walker) wholeAt(pos, due int64, maxEpoch int32) (batch.Batch, error) {
 	b, err := w.whole(pos)
 	if err != nil {
 		return nil, err
 	}
-	return b, checkPlace(b, due, maxEpoch)
+	return b, checkOffsetAndEpoch(b, due, maxEpoch)
 }
 
-// checkPlace checks the two fields outside the checksum: the base offset must equal due (-1: any), and the leader epoch
+// checkOffsetAndEpoch checks the two fields outside the checksum: the base offset must equal due (-1: any), and the leader epoch
 // must be one that the engine has had. Recovery, readers, compaction and Verify share this rule.
-func checkPlace(b batch.Batch, due int64, maxEpoch int32) error {
+func checkOffsetAndEpoch(b batch.Batch, due int64, maxEpoch int32) error {
 	if base := b.BaseOffset(); due >= 0 && base != due {
 		return fmt.Errorf("%w: offset %d where %d is due", batch.ErrHeader, base, due)
 	}

@@ -179,7 +179,7 @@ func (c *consumer) decodeSpans(pc *partitionConsumer, dst []Record, room *int) i
 	last := &spans[len(spans)-1]
 	from, epoch := spans[0].Start(), pc.batch.LeaderEpoch()
 	p := c.deliverable(pc, pc.batch[from:last.End()])
-	pc.setPlaces(dst, spans, epoch)
+	pc.setPositions(dst, spans, epoch)
 	*room -= setBytes(dst, spans, p, from)
 	pc.next, pc.nextEpoch = last.Offset+1, epoch
 	return len(spans)
@@ -230,7 +230,7 @@ func (c *consumer) decodeRun(pc *partitionConsumer, dst []Record, room *int) (n 
 		return 0
 	}
 	pc.next, pc.nextEpoch = pc.cur.Offset(), batch.Batch(p).LeaderEpoch()
-	pc.setPlaces(dst, spans[:n], pc.nextEpoch)
+	pc.setPositions(dst, spans[:n], pc.nextEpoch)
 	*room -= setBytes(dst, spans[:n], p, 0)
 	return n
 }
@@ -241,9 +241,9 @@ func (c *consumer) copyMapped(pc *partitionConsumer, p []byte) (_ []byte, err er
 	return c.copyBytes(p), nil
 }
 
-// setPlaces sets all fields but key, value and headers in a record of dst for each span. It assigns them one by one,
+// setPositions sets all fields but key, value and headers in a record of dst for each span. It assigns them one by one,
 // because building a Record on the stack and copying it is slower.
-func (pc *partitionConsumer) setPlaces(dst []Record, spans []batch.Span, epoch int32) {
+func (pc *partitionConsumer) setPositions(dst []Record, spans []batch.Span, epoch int32) {
 	dst = dst[:len(spans)]
 	for i := 0; i < len(spans); {
 		ms := spans[i].Timestamp
@@ -260,7 +260,7 @@ func (pc *partitionConsumer) setPlaces(dst []Record, spans []batch.Span, epoch i
 }
 
 // setBytes sets key, value and headers, and returns their size as MaxBytes counts it. p holds the batch from position from
-// on. In one loop with setPlaces, or with a call in it, the variables would not fit in registers.
+// on. In one loop with setPositions, or with a call in it, the variables would not fit in registers.
 func setBytes(dst []Record, spans []batch.Span, p []byte, from int) (size int) {
 	dst = dst[:len(spans)]
 	headers := false

@@ -15,8 +15,8 @@ import (
 // maxJobPage bounds the memory and the time of one call of Jobs.Page or Jobs.CountDead.
 const maxJobPage = 100_000
 
-// placeFormat is the text of a queue.Position. A topic's name has no space.
-const placeFormat = "%d %d %d %d %s"
+// cursorFormat is the text of a queue.Position. A topic's name has no space.
+const cursorFormat = "%d %d %d %d %s"
 
 // Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
 // number of jobs. Pass "" as from for the first page, and the returned next for each later one. After the last page,
@@ -34,7 +34,7 @@ func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int)
 	}
 	var at queue.Position
 	if from != "" {
-		_, err := fmt.Sscanf(from, placeFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
+		_, err := fmt.Sscanf(from, cursorFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
 		if err != nil || at.Offset < 0 {
 			return nil, "", fmt.Errorf("%w: %.60q is not the start of a page of jobs", kafka.ErrInvalidConfig, from)
 		}
@@ -52,7 +52,7 @@ func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int)
 		}
 		if len(jobs) == limit {
 			at = found.Position
-			return jobs, fmt.Sprintf(placeFormat, at.List, at.At, at.Offset, at.Partition, at.Topic), err
+			return jobs, fmt.Sprintf(cursorFormat, at.List, at.At, at.Offset, at.Partition, at.Topic), err
 		}
 		jobs = append(jobs, newJob(&found))
 	}

@@ -62,7 +62,7 @@ func Check(b []byte) error {
 
 // Validate returns an error unless b is a batch that a client may append: it passes Check, it uses no bit that is the
 // broker's to set, it has at least one record, its producer fields agree, and each record parses, has the offset of its
-// place and a timestamp that the header knows. Every byte is read. buf and limit are Decompress's, and so is the batch
+// position and a timestamp that the header knows. Every byte is read. buf and limit are Decompress's, and so is the batch
 // that is returned: its records can be read.
 //
 // As in Kafka, a base sequence without a producer id means nothing and may be anything: clients do send 0 there.
@@ -141,14 +141,14 @@ func validateRecords(h Batch) (Summary, error) {
 		sum         = Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64}
 		it          = h.Iter()
 		spans       [32]Span
-		place       int32
+		index       int32
 	)
 	for n := len(spans); n == len(spans); {
 		n = it.Spans(spans[:], len(h))
 		for i := range spans[:n] {
 			r := &spans[i]
-			if r.Offset-first != int64(place) {
-				return sum, fmt.Errorf("%w: offset delta %d in place %d", ErrRecord, r.Offset-first, place)
+			if r.Offset-first != int64(index) {
+				return sum, fmt.Errorf("%w: offset delta %d in place %d", ErrRecord, r.Offset-first, index)
 			}
 			// Iter's sum wraps, so the difference is the delta as it was stored: it tells an overflow by its sign.
 			if delta := r.Timestamp - base; (delta < 0) != (r.Timestamp < base) {
@@ -156,7 +156,7 @@ func validateRecords(h Batch) (Summary, error) {
 			}
 			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, r.Timestamp), max(sum.MaxTimestamp, r.Timestamp)
 			sum.Keyless = sum.Keyless || r.key.size < 0
-			place++
+			index++
 		}
 	}
 	return sum, it.Err()

@@ -265,8 +265,8 @@ func (it *Iter) checkEnd() bool {
 }
 
 func (it *Iter) fail(what string) bool {
-	place := int(Batch(it.b).Count()) - it.left
-	it.err = fmt.Errorf("%w: %s in place %d at byte %d", ErrRecord, what, place, it.pos)
+	index := int(Batch(it.b).Count()) - it.left
+	it.err = fmt.Errorf("%w: %s in place %d at byte %d", ErrRecord, what, index, it.pos)
 	it.left = 0
 	return false
 }

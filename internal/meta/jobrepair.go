@@ -27,14 +27,14 @@ func (s *Store) JobsLost(p PartitionID, queue string) (from int64, lost bool, er
 	return max(from, 0), lost, err
 }
 
-// queuePlace names the state of a queue in a partition.
-type queuePlace struct {
+// queuePartition names the state of a queue in a partition.
+type queuePartition struct {
 	partition PartitionID
 	queue     string
 }
 
-// queuePlaces adds the places that have keys under root, which ends with spaceQueueState or spaceJobs.
-func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
+// addQueuePartitions adds the pairs that have keys under root, which ends with spaceQueueState or spaceJobs.
+func (s *Store) addQueuePartitions(root []byte, found map[queuePartition]bool) error {
 	nameAt := len(root) + partitionPrefix - 1
 	return s.eachPrefix(root, nameAt, func(it *pebble.Iterator, partition []byte) {
 		id := partition[len(root):]
@@ -47,7 +47,7 @@ func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
 			}
 			end := nameAt + 1 + int(k[nameAt])
 			if p.Partition != jobtable.AllPartitions {
-				places[queuePlace{p, string(k[nameAt+1 : end])}] = true
+				found[queuePartition{p, string(k[nameAt+1 : end])}] = true
 			}
 			ok = it.SeekGE(prefixEnd(k[:end]))
 		}
@@ -56,21 +56,21 @@ func (s *Store) queuePlaces(root []byte, places map[queuePlace]bool) error {
 
 // markLostJobs marks the job tables that may have lost keys, or whose floors, ids or deltas may have.
 func (r *Repair) markLostJobs() error {
-	withJobs := map[queuePlace]bool{}
-	all := map[queuePlace]bool{}
-	if err := r.s.queuePlaces([]byte{spaceJobs}, withJobs); err != nil {
+	withJobs := map[queuePartition]bool{}
+	all := map[queuePartition]bool{}
+	if err := r.s.addQueuePartitions([]byte{spaceJobs}, withJobs); err != nil {
 		return err
 	}
 	for _, root := range [][]byte{{spaceQueueState}, olderKey([]byte{spaceQueueState}), {spaceJobs}} {
-		if err := r.s.queuePlaces(root, all); err != nil {
+		if err := r.s.addQueuePartitions(root, all); err != nil {
 			return err
 		}
 	}
 
-	for place := range all {
-		floorKey := place.partition.floorKey(place.queue)
-		jobs := place.partition.jobsPrefix(place.queue)
-		ids := PartitionID{place.partition.Topic, jobtable.AllPartitions}.jobsPrefix(place.queue)
+	for qp := range all {
+		floorKey := qp.partition.floorKey(qp.queue)
+		jobs := qp.partition.jobsPrefix(qp.queue)
+		ids := PartitionID{qp.partition.Topic, jobtable.AllPartitions}.jobsPrefix(qp.queue)
 		isDamaged := func(prefix []byte) bool { return r.damage.find(prefixSpan(prefix...)) != nil }
 		if !slices.ContainsFunc([][]byte{floorKey, jobs, ids}, isDamaged) {
 			continue
@@ -80,7 +80,7 @@ func (r *Repair) markLostJobs() error {
 		if err != nil {
 			return err
 		}
-		if withJobs[place] || floor.Jobs != nil || !isCurrent && isDamaged(jobs) {
+		if withJobs[qp] || floor.Jobs != nil || !isCurrent && isDamaged(jobs) {
 			// Unlike a proposal this need not be a lost key. An earlier mark stays, and is no higher.
 			r.values[string(append(jobs, kindLostJobs))] = putInt64(floor.Offset)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Record is a record with its place. Its bytes stay valid, are shared, and must not be changed.
+// Record is a record with its partition. Its bytes stay valid, are shared, and must not be changed.
 type Record struct {
 	kafka.TopicPartition
 	batch.Record

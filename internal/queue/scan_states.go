@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Position is a job's place in the order ByState. The zero value is before all.
+// Position is a job's position in the order ByState. The zero value is before all.
 type Position struct {
 	List int   // counts through the states that were asked for, from 1
 	At   int64 // see jobtable.Entry; for a retry, by the steady clock of its partition

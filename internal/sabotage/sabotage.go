@@ -47,10 +47,10 @@ const (
 	JobLost Switch = "scheduled-job-forgotten"
 	// JobEarly starts a job before it is due.
 	JobEarly Switch = "job-starts-early"
-	// KeyOverLimit gives each key one place too many.
+	// KeyOverLimit gives each key one slot too many.
 	KeyOverLimit Switch = "key-over-its-limit"
-	// KeyOutOfOrder passes on the place of a job that waits for its retry.
-	KeyOutOfOrder Switch = "retry-loses-its-place"
+	// KeyOutOfOrder passes on the slot of a job that waits for its retry.
+	KeyOutOfOrder Switch = "retry-loses-its-slot"
 	// IDForgotten does not remember the id of an accepted job.
 	IDForgotten Switch = "accepted-id-forgotten"
 	// CancelIgnored leaves a scheduled job as it is when it is cancelled.

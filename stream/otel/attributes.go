@@ -52,8 +52,8 @@ func (c call) describeContent(r *stream.Record) {
 	}
 }
 
-// describePlace notes where a record is. A negative offset is not known.
-func (c call) describePlace(partition int32, offset int64) {
+// describePosition notes where a record is. A negative offset is not known.
+func (c call) describePosition(partition int32, offset int64) {
 	if !c.span.IsRecording() {
 		return
 	}
@@ -66,7 +66,7 @@ func (c call) describePlace(partition int32, offset int64) {
 // describeRecord notes a delivered record.
 func (c call) describeRecord(r *stream.Record) {
 	c.describeContent(r)
-	c.describePlace(r.Partition, r.Offset)
+	c.describePosition(r.Partition, r.Offset)
 }
 
 func (c call) describeDelivery(d *stream.Delivery) {

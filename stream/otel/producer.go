@@ -185,7 +185,7 @@ func (s sending) finish(ctx context.Context, call call, receipt stream.Receipt, 
 	if call.span.IsRecording() {
 		ctx = trace.ContextWithSpan(ctx, call.span) // for the metrics' exemplars
 		if err == nil {
-			call.describePlace(receipt.Partition, receipt.Offset)
+			call.describePosition(receipt.Partition, receipt.Offset)
 		}
 		if receipt.Duplicate {
 			call.span.SetAttributes(duplicateKey.Bool(true))

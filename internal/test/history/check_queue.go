@@ -27,8 +27,8 @@ func (h *History) checkLease(j *job, l *lease) {
 	}
 }
 
-// line is the jobs of one key in a partition.
-type line struct {
+// keyQueue is the jobs of one key in a partition.
+type keyQueue struct {
 	inWork  []*lease // may have leases that have ended
 	highest *lease   // by offset
 }
@@ -36,34 +36,34 @@ type line struct {
 // overtaking is a job that has started after a later one of its key, although PerKey is 1.
 type overtaking struct{ earlier, later *lease }
 
-// crowding is a job that has started while its rivals had all places of its key.
+// crowding is a job that has started while its rivals had all slots of its key.
 type crowding struct {
 	*lease
 	rivals []*lease
 	perKey int
 }
 
-// joinLine notes a lease that holds. If its key has no place for it, joinLine returns the leases that have them.
-func (h *History) joinLine(l *lease) (rivals []*lease) {
+// acquireSlot notes a lease that holds. If its key has no slot for it, acquireSlot returns the leases that have them.
+func (h *History) acquireSlot(l *lease) (rivals []*lease) {
 	g := l.reader.group()
 	if l.content.noKey || g.perKey == unlimited {
 		return nil
 	}
-	line := entry(&g.lines, partitionKey{l.TopicPartition, l.content.key})
-	switch later := line.highest; {
+	ofKey := entry(&g.keyQueues, partitionKey{l.TopicPartition, l.content.key})
+	switch later := ofKey.highest; {
 	case later == nil || later.offset <= l.offset || h.startedOver(l, later.reader):
-		line.highest = l
-	case g.perKey == 1 && l.content.notBefore == 0: // a scheduled job joins the line only when it is due
+		ofKey.highest = l
+	case g.perKey == 1 && l.content.notBefore == 0: // a scheduled job joins the queue of its key only when it is due
 		g.overtaken = append(g.overtaken, overtaking{l, later})
 	}
 
-	line.inWork = slices.DeleteFunc(line.inWork, func(old *lease) bool {
+	ofKey.inWork = slices.DeleteFunc(ofKey.inWork, func(old *lease) bool {
 		return !old.holds() || old.offset == l.offset || old.reader.era != l.reader.era || h.startedOver(l, old.reader)
 	})
-	if len(line.inWork) >= g.perKey {
-		rivals = slices.Clone(line.inWork)
+	if len(ofKey.inWork) >= g.perKey {
+		rivals = slices.Clone(ofKey.inWork)
 	}
-	line.inWork = append(line.inWork, l)
+	ofKey.inWork = append(ofKey.inWork, l)
 	return rivals
 }
 

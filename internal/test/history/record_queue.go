@@ -22,7 +22,7 @@ type queueState struct {
 	skippedUnknown bool
 
 	perKey    int // the loosest PerKey that it has been opened with; 0: it has not been opened
-	lines     map[partitionKey]*line
+	keyQueues map[partitionKey]*keyQueue
 	overtaken []overtaking
 	crowded   []crowding
 }
@@ -127,7 +127,7 @@ func (q *queue) deliver(run context.Context, d *stream.Delivery, deadline time.T
 			j := entry(&q.reader.group().jobs, l.position)
 			h.checkLease(j, l)
 			j.lease = l
-			rivals = h.joinLine(l)
+			rivals = h.acquireSlot(l)
 		}
 	})
 	if l != nil {

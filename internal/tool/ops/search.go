@@ -30,7 +30,7 @@ type SearchRequest struct {
 	// Since is in ms since 1970. With it the search goes forward from that time, and otherwise back from now.
 	Since *int64 `json:"since,omitzero"`
 
-	From *SearchPlace `json:"from,omitzero"` // continues a search
+	From *SearchCursor `json:"from,omitzero"` // continues a search
 
 	// The limits are required. A search always gets further than where it began.
 	MaxRecords int           `json:"max_records"`
@@ -42,8 +42,8 @@ type SearchRequest struct {
 	Hide func(*stream.Record) `json:"-"`
 }
 
-// SearchPlace is how far a search has come.
-type SearchPlace struct {
+// SearchCursor is how far a search has come.
+type SearchCursor struct {
 	Anchor    int64 `json:"anchor"` // the time from which stages count, in ms since 1970
 	Stage     int   `json:"stage"`
 	Partition int32 `json:"partition"`
@@ -53,11 +53,11 @@ type SearchPlace struct {
 
 // SearchStep is a result of Search. One comes with each find, and else every progressInterval.
 type SearchStep struct {
-	Records []Record     `json:"records,omitzero"`
-	Next    *SearchPlace `json:"next,omitzero"`  // nil: the search is complete
-	Limit   SearchLimit  `json:"limit,omitzero"` // what has ended it before that
-	Bytes   int64        `json:"bytes"`          // read by this call
-	Offsets int64        `json:"offsets"`        // of the whole search
+	Records []Record      `json:"records,omitzero"`
+	Next    *SearchCursor `json:"next,omitzero"`  // nil: the search is complete
+	Limit   SearchLimit   `json:"limit,omitzero"` // what has ended it before that
+	Bytes   int64         `json:"bytes"`          // read by this call
+	Offsets int64         `json:"offsets"`        // of the whole search
 }
 
 // SearchLimit names a limit of a SearchRequest.
@@ -91,7 +91,7 @@ type searcher struct {
 	reader  *topicReader
 	matcher recordMatcher
 
-	place    SearchPlace
+	cursor   SearchCursor
 	step     SearchStep
 	piece    int64 // offsets
 	found    int
@@ -112,12 +112,12 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 	defer reader.close(ctx)
 
 	s := searcher{req: req, out: out, reader: reader, matcher: newRecordMatcher(req), piece: firstPiece}
-	s.place = SearchPlace{Anchor: *cmp.Or(req.Since, new(e.Broker().NowMillis())), Offset: -1}
+	s.cursor = SearchCursor{Anchor: *cmp.Or(req.Since, new(e.Broker().NowMillis())), Offset: -1}
 	if req.From != nil {
-		s.place = *req.From
+		s.cursor = *req.From
 	}
-	if s.place.Stage < 0 || s.place.Stage > lastStage {
-		return fmt.Errorf("%w: a search has no stage %d", stream.ErrInvalidConfig, s.place.Stage)
+	if s.cursor.Stage < 0 || s.cursor.Stage > lastStage {
+		return fmt.Errorf("%w: a search has no stage %d", stream.ErrInvalidConfig, s.cursor.Stage)
 	}
 	if err := s.run(ctx, e.Broker()); err != nil && err != errLimit {
 		return err
@@ -151,7 +151,7 @@ func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
 		s.step.Offsets += max(left[i].to-left[i].from, 0)
 	}
 
-	begin := s.place
+	begin := s.cursor
 	for stage := max(begin.Stage-1, 0); stage <= lastStage; stage++ {
 		for i := range left {
 			if err := ctx.Err(); err != nil {
@@ -166,7 +166,7 @@ func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
 			if order < 0 || part.from >= part.to && left[i].from >= left[i].to {
 				continue
 			}
-			s.place.Stage, s.place.Partition = stage, n
+			s.cursor.Stage, s.cursor.Partition = stage, n
 			if err := s.scanPart(ctx, part); err != nil {
 				return err
 			}
@@ -193,7 +193,7 @@ func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part s
 	}
 	if stage < lastStage && left.from < left.to {
 		// After an error this stage takes the rest, and reading it reports the cause.
-		at, err := resolveOffset(p, stream.ToTime(time.UnixMilli(max(s.place.Anchor+distance, 0))))
+		at, err := resolveOffset(p, stream.ToTime(time.UnixMilli(max(s.cursor.Anchor+distance, 0))))
 		if err == nil {
 			edge = at
 		}
@@ -206,10 +206,10 @@ func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part s
 func (s *searcher) scanPart(ctx context.Context, part span) error {
 	for {
 		edge := part.to - s.piece
-		s.place.Offset = part.to
+		s.cursor.Offset = part.to
 		if s.goesForward() {
 			edge = part.from + s.piece
-			s.place.Offset = part.from
+			s.cursor.Offset = part.from
 		}
 		if err := s.checkLimits(); err != nil {
 			return err
@@ -227,7 +227,7 @@ func (s *searcher) scanPart(ctx context.Context, part span) error {
 		}
 		var passed span
 		part, passed = s.cut(part, reached)
-		s.place.Passed += passed.to - passed.from
+		s.cursor.Passed += passed.to - passed.from
 		s.hasMoved = true
 		if part.from >= part.to {
 			return nil
@@ -297,7 +297,7 @@ func (s *searcher) checkLimits() error {
 func (s *searcher) send(isComplete bool) error {
 	step := s.step
 	if !isComplete {
-		step.Next = new(s.place)
+		step.Next = new(s.cursor)
 	}
 	s.step.Records = nil
 	s.lastSent = time.Now()

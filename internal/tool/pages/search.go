@@ -148,8 +148,8 @@ func (v *visit) searchRecords() error {
 	})
 }
 
-// placeFormat is the text of an ops.SearchPlace in an address.
-const placeFormat = "%d,%d,%d,%d,%d"
+// cursorFormat is the text of an ops.SearchCursor in an address.
+const cursorFormat = "%d,%d,%d,%d,%d"
 
 func (v *visit) recordSelection(now int64) ops.SearchRequest {
 	c := &v.site.config
@@ -171,8 +171,8 @@ func (v *visit) recordSelection(now int64) ops.SearchRequest {
 		request.Since = &since
 	}
 	if text := v.query.Get("from"); text != "" {
-		p := &ops.SearchPlace{}
-		if _, err := fmt.Sscanf(text, placeFormat, &p.Anchor, &p.Stage, &p.Partition, &p.Offset, &p.Passed); err != nil {
+		p := &ops.SearchCursor{}
+		if _, err := fmt.Sscanf(text, cursorFormat, &p.Anchor, &p.Stage, &p.Partition, &p.Offset, &p.Passed); err != nil {
 			v.refuse("the address does not say where the search goes on")
 		}
 		request.From = p
@@ -190,7 +190,7 @@ func (v *visit) progressOf(step ops.SearchStep, found int) searchProgress {
 
 	next := step.Next
 	p.Done = min(next.Passed, p.Total)
-	p.Continue = v.here("from", fmt.Sprintf(placeFormat, next.Anchor, next.Stage, next.Partition, next.Offset, next.Passed))
+	p.Continue = v.here("from", fmt.Sprintf(cursorFormat, next.Anchor, next.Stage, next.Partition, next.Offset, next.Passed))
 	p.Text += fmt.Sprintf(", %d %% of the way", int(100*float64(p.Done)/float64(max(p.Total, 1))))
 	switch step.Limit {
 	case ops.RecordLimit:
