@@ -96,9 +96,12 @@ func (l *Log) write(p *producer, b batch.Batch) (Appended, error) {
 	l.o.Counts.appended(b.Count(), len(b))
 	l.sketch.add(b, kafka.NoTimestamp)
 	last := b.LastOffset()
+	l.assertPublishable(s, b)
 	l.end.Store(last + 1)
 	if t.ended {
-		l.firstUnstable.Store(l.firstOpen())
+		first := l.firstOpen()
+		l.assertStableMoves(first)
+		l.firstUnstable.Store(first)
 	}
 	return Appended{Base: base, Last: last, Time: at}, nil
 }

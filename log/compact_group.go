@@ -358,6 +358,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 		_ = l.o.Checkpoints.SetTxnIndex(t.base, *t.txns.Load(), false) // without it, the next Open rebuilds the index
 	}
 	t.markSealed(t.next)
+	l.assertReplaces(t, group)
 	l.mu.Lock()
 	l.segments.Store(l.segments.Load().swapped(group, t))
 	l.mu.hasOrphans = true

@@ -2,4 +2,11 @@
 
 package log
 
-func (l *Log) assertOffsets(int64) {}
+import "github.com/runnelmq/runnel/internal/batch"
+
+func (*Log) assertOffsets(int64)                     {}
+func (*Log) assertPublishable(*segment, batch.Batch) {}
+func (*Log) assertStableMoves(int64)                 {}
+func (*Log) assertStartMoves(int64)                  {}
+func (*Log) assertRemovable([]*segment)              {}
+func (*Log) assertReplaces(*segment, []*segment)     {}

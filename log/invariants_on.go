@@ -2,14 +2,67 @@
 
 package log
 
-import "fmt"
+import (
+	"fmt"
 
-// assertOffsets panics if the offset invariants of the package doc are violated. It needs the build tag invariants.
+	"github.com/runnelmq/runnel/internal/batch"
+)
+
+// These functions panic if an invariant of the package doc is violated. They need the build tag invariants.
+
+func (l *Log) assert(holds bool, problem string, offsets ...int64) {
+	if !holds {
+		panic(fmt.Sprintf("%s: %s: %d", l.o.TopicPartition, problem, offsets))
+	}
+}
+
 func (l *Log) assertOffsets(recoveryPoint int64) {
 	synced := l.synced.Load() // from the lowest to the highest, since they only rise
 	durable := l.durable.Load()
-	if end := l.end.Load(); recoveryPoint > synced || synced > durable || durable > end {
-		panic(fmt.Sprintf("%s: recovery point %d, synced end %d, durable end %d, log end %d",
-			l.o.TopicPartition, recoveryPoint, synced, durable, end))
+	end := l.end.Load()
+	l.assert(recoveryPoint <= synced && synced <= durable && durable <= end,
+		"recovery point, synced end, durable end and log end are out of order", recoveryPoint, synced, durable, end)
+}
+
+// assertPublishable precedes the store that publishes b, which ends the active segment s. mu is held.
+func (l *Log) assertPublishable(s *segment, b batch.Batch) {
+	base := b.BaseOffset()
+	end := l.end.Load()
+	l.assert(base == end && b.LastOffset() >= base, "a batch does not continue the log", base, b.LastOffset(), end)
+	durable := l.durable.Load()
+	l.assert(base >= durable, "a durable offset is given out again", base, durable)
+	l.assert(s == l.segments.Load().active && s.base <= base, "a batch is outside the active segment", base, s.base)
+	l.assert(s.written.Load() <= s.reserved, "a batch exceeds the reserved bytes", s.written.Load(), s.reserved)
+	if b.Transactional() && !b.Control() {
+		unstable := l.firstUnstable.Load()
+		l.assert(unstable <= base, "a batch of an open transaction counts as stable", base, unstable)
 	}
+}
+
+// assertStableMoves precedes the change of the first unstable offset that a marker makes. mu is held.
+func (l *Log) assertStableMoves(firstUnstable int64) {
+	stable := min(l.firstUnstable.Load(), l.end.Load())
+	l.assert(firstUnstable >= stable, "the last stable offset goes back", stable, firstUnstable)
+}
+
+// assertStartMoves precedes a change of the log start. segmentsMu is held.
+func (l *Log) assertStartMoves(start int64) {
+	old := l.start.Load()
+	synced := l.synced.Load()
+	l.assert(old <= start && start <= synced, "old log start, new one and synced end are out of order", old, start, synced)
+}
+
+// assertRemovable precedes the removal of segments from the start of the log. segmentsMu is held.
+func (l *Log) assertRemovable(old []*segment) {
+	start := l.start.Load()
+	for _, s := range old {
+		l.assert(s.next <= start, "a segment is removed that ends after the log start", s.next, start)
+	}
+}
+
+// assertReplaces precedes the swap of adjacent segments for s. segmentsMu is held.
+func (l *Log) assertReplaces(s *segment, old []*segment) {
+	from := old[0].base
+	to := old[len(old)-1].next
+	l.assert(s.base == from && s.next == to, "a swap changes the range of offsets", from, to, s.base, s.next)
 }

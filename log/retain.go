@@ -277,6 +277,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 		return Removed{}, err
 	}
 	if start > l.start.Load() {
+		l.assertStartMoves(start)
 		if err := l.o.Checkpoints.SetLogStart(start); err != nil {
 			return Removed{}, err
 		}
@@ -293,6 +294,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 		gone.Bytes += s.sealedSize.Load()
 	}
 	if len(old) > 0 {
+		l.assertRemovable(old)
 		l.mu.Lock()
 		l.segments.Store(l.segments.Load().without(old))
 		l.mu.hasOrphans = true
