@@ -119,7 +119,7 @@ func (h harness) Topics(group string) (topics []string) {
 
 func (h harness) ResumeDamaged(tp TopicPartition) { h.e.resumeDamaged(tp) }
 
-// Broker lets streamtest find the engine behind a Client that wraps it.
+// Broker lets package internals find the engine behind a Client, even one that wraps it.
 func (a admin) Broker() *broker.Broker { return a.e.b }
 
 // mayHold reports whether ProduceSync must go through the buffer, where holdBack sees its record.

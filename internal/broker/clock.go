@@ -39,13 +39,6 @@ func (c *clock) millis() int64 {
 	return now.UnixMilli()
 }
 
-// isSteady reports whether the wall clock cannot step. That is so in the virtual time of testing/synctest, whose readings
-// have no monotonic part because both clocks are one.
-func (c *clock) isSteady() bool {
-	now := time.Now()
-	return c.wall == nil && now == now.Round(0) // Equal would ignore that part
-}
-
 // timeAsleep is vfs.Asleep.
 func (c *clock) timeAsleep() time.Duration {
 	if c.asleep != nil {

@@ -54,7 +54,7 @@ func (c *cleaner) setTimer() {
 
 // timeWithoutWork returns for how long time alone brings no work, up to longestSkip; 0 if that is not known.
 func (c *cleaner) timeWithoutWork() time.Duration {
-	if !c.b.clock.isSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
+	if !c.b.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
 		return 0
 	}
 	topics := c.b.sortedTopics()

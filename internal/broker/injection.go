@@ -3,17 +3,22 @@ package broker
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Injection lets faults be injected into a running engine: crashes, rebalances, failed commits and slow records. So
-// package streamtest needs no public names in stream. Its fields are set before the engine has clients, and only calls
-// of clients read them.
+// package streamtest needs no public names in stream. Its fields are set before the engine has clients. Apart from
+// VirtualTime, only calls of clients read them.
 type Injection struct {
 	Clients  Clients // always set
 	Faults   Faults  // nil until a fault is injected
 	Injector any     // the state of the code that injects faults; nil in an ordinary engine
+
+	// VirtualTime says that the engine runs in a testing/synctest bubble. It then sets no timers only to watch the wall
+	// clock, and skips the cleaner's idle ticks. That changes no result, only the real time that a long sleep takes.
+	VirtualTime atomic.Bool
 
 	journalSuspended bool // see Broker.SuspendJournal, whose calls take turns
 }
@@ -61,6 +66,9 @@ func (in *Injection) commit(txnID string, fn func() error) error {
 
 // HasCustomClock reports whether Options.WallClock is set.
 func (b *Broker) HasCustomClock() bool { return b.clock.wall != nil }
+
+// clockIsSteady reports whether the wall clock is known to keep in step with the timers.
+func (b *Broker) clockIsSteady() bool { return b.Injection.VirtualTime.Load() && !b.HasCustomClock() }
 
 // RepairNow makes one attempt to reopen a failed store and failed partitions, without waiting for their backoff.
 func (b *Broker) RepairNow() {

@@ -24,7 +24,7 @@ func (b *Broker) openQueues() error {
 	}
 	b.queues, err = queue.New(queue.Options{
 		Store: b.meta, Host: queueHost{b}, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis,
-		ReadOnly: b.o.ReadOnly, NowIsSteady: b.clock.isSteady(), Removed: b.o.Events.QueueRecordsRemoved,
+		ReadOnly: b.o.ReadOnly, NowIsSteady: b.clockIsSteady, Removed: b.o.Events.QueueRecordsRemoved,
 		DueEpoch: dueEpoch,
 	})
 	return err

@@ -12,8 +12,8 @@ type clock struct {
 	began time.Time
 	wall  func() int64 // ms since 1970
 	wheel *wheel.Wheel
-	// wallIsSteady says that the wall clock cannot step, so nothing has to watch it.
-	wallIsSteady bool
+	// wallIsSteady reports whether the wall clock cannot step, so that nothing has to watch it; nil: it can.
+	wallIsSteady func() bool
 }
 
 // instant is one reading of both clocks.
@@ -53,9 +53,11 @@ func (c *clock) cancel(timer *wheel.Timer) { c.wheel.Cancel(timer) }
 type wallWatch struct {
 	clock  *clock
 	onGain func() // ends the watch
-	timer  wheel.Timer
-	on     atomic.Bool
-	lead   atomic.Int64 // the least difference of the two clocks by which a timer has been set
+	// timer is not on the wheel, whose ticks cost several times as much. A test that opens an engine in a synctest bubble
+	// of its own pays for one tick in each virtual second.
+	timer *time.Timer
+	on    atomic.Bool
+	lead  atomic.Int64 // the least difference of the two clocks by which a timer has been set
 }
 
 const (
@@ -66,12 +68,13 @@ const (
 func (w *wallWatch) init(c *clock, onGain func()) {
 	w.clock = c
 	w.onGain = onGain
-	w.timer.Init(w.check)
+	w.timer = time.AfterFunc(wallCheckInterval, w.check)
+	w.timer.Stop()
 }
 
 // start covers a timer that was set at that instant.
 func (w *wallWatch) start(now instant) {
-	if w.clock.wallIsSteady {
+	if w.clock.wallIsSteady != nil && w.clock.wallIsSteady() {
 		return
 	}
 	lead := now.wall - now.elapsed
@@ -80,13 +83,13 @@ func (w *wallWatch) start(now instant) {
 		w.lead.Store(lead)
 	}
 	if !wasOn {
-		w.clock.schedule(&w.timer, wallCheckInterval)
+		w.timer.Reset(wallCheckInterval)
 	}
 }
 
 func (w *wallWatch) stop() {
 	if w.on.Swap(false) {
-		w.clock.cancel(&w.timer)
+		w.timer.Stop()
 	}
 }
 
@@ -98,6 +101,6 @@ func (w *wallWatch) check() {
 		w.on.Store(false)
 		w.onGain()
 	default:
-		w.clock.schedule(&w.timer, wallCheckInterval)
+		w.timer.Reset(wallCheckInterval)
 	}
 }

@@ -82,8 +82,8 @@ type Options struct {
 	Now      func() int64 // wall clock in ms
 	ReadOnly bool
 	DueEpoch int32 // see meta.Store.DueEpoch
-	// NowIsSteady says that Now keeps in step with package time for good, as it does in virtual time.
-	NowIsSteady bool
+	// NowIsSteady, if set, reports whether Now keeps in step with package time for good, as it does in virtual time.
+	NowIsSteady func() bool
 	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
 }

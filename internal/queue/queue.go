@@ -543,6 +543,7 @@ func (q *Queue) stop(why error) error {
 		q.noteArrivals()
 	}
 	q.clock.cancel(&q.idleTimer)
+	q.wallWatch.stop()
 	for _, p := range q.partitions() {
 		p.suspend()
 	}

@@ -3,6 +3,9 @@ package cron
 import (
 	"context"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // checkInterval is the longest wait between two looks at the wall clock. Timers do not follow its steps, and stand
@@ -11,7 +14,15 @@ const checkInterval = time.Minute
 
 // clock is the wall clock.
 type clock struct {
-	wall func() time.Time // nil: time.Now
+	wall   func() time.Time // nil: time.Now
+	steady bool             // the clock cannot step, so one timer can cover a whole wait
+}
+
+// newClock returns the clock for Config.WallClock. The clock is steady if streamtest runs the client in virtual time,
+// which spares a test half a million readings for each job and year.
+func newClock(client stream.Client, wall func() time.Time) clock {
+	b := internals.Broker(client)
+	return clock{wall: wall, steady: wall == nil && b != nil && b.Injection.VirtualTime.Load()}
 }
 
 func (c clock) read() time.Time {
@@ -30,17 +41,10 @@ func (c clock) approach(ctx context.Context, instant int64) error {
 	if instant > lastInstant { // now never gets there
 		left = checkInterval
 	}
-	if c.canStep() {
+	if !c.steady {
 		left = min(left, checkInterval)
 	}
 	return sleep(ctx, left)
-}
-
-// canStep is false for the clock of a synctest bubble, the only one without a monotonic reading. That spares a test
-// half a million looks for each job and year.
-func (c clock) canStep() bool {
-	now := time.Now()
-	return c.wall != nil || now != now.Round(0)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

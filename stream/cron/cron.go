@@ -128,7 +128,7 @@ func Run(ctx context.Context, client stream.Client, c Config) error {
 	for _, job := range c.Jobs {
 		schedule, _ := Parse(job.Schedule, job.Location) // Validate has seen the error
 		r := &runner{
-			client: client, job: job, schedule: schedule, clock: clock{c.WallClock},
+			client: client, job: job, schedule: schedule, clock: newClock(client, c.WallClock),
 			logger: logger.With("job", kafka.Printable(job.Name)),
 		}
 		runners.Go(func() { stop(job.describe(r.run(running))) })

@@ -45,6 +45,7 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 		return nil, err
 	}
 	in.eng.Broker().Injection.Injector = in
+	in.eng.Broker().Injection.VirtualTime.Store(inVirtualTime())
 	new(faults).attach(in)
 	return in, nil
 }

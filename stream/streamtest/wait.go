@@ -40,7 +40,9 @@ func Go(t testing.TB, fn func(ctx context.Context) error) (stop func()) {
 	return stop
 }
 
-// inVirtualTime reports whether the caller is in a synctest bubble, whose clock has no monotonic reading.
+// inVirtualTime reports whether the caller is in a synctest bubble, whose clock has no monotonic reading. Only
+// this package finds that out, because a test may call New, Kafka and the helpers in a bubble of its own. The engine is
+// told through Injection.VirtualTime.
 func inVirtualTime() bool {
 	now := time.Now()
 	return now == now.Round(0)

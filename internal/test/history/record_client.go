@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -42,12 +43,7 @@ func (h *History) addEngine(b *broker.Broker) {
 }
 
 // EngineOf returns the broker of a client, or nil if the client is no engine.
-func EngineOf(c stream.Client) *broker.Broker {
-	if local, ok := Unwrap(c).Admin().(interface{ Broker() *broker.Broker }); ok {
-		return local.Broker()
-	}
-	return nil
-}
+func EngineOf(c stream.Client) *broker.Broker { return internals.Broker(Unwrap(c)) }
 
 // RecordsInto reports whether s is a session of h.
 func (s *Session) RecordsInto(h *History) bool { return s.history == h }

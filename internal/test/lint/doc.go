@@ -13,7 +13,7 @@
 //	    internal/test/crash ─> internal/tool/offline
 //	    internal/test/realkafka  stream/cron  stream/prom
 //	    stream/cluster ─> internal/tool/move
-//	3   stream ─> internal/broker ─> internal/backup
+//	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
