@@ -251,11 +251,15 @@ type Admin interface {
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
 	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.
 	// A cluster keeps no list of dead records, and yields ErrUnsupported.
+	//
+	// Deprecated: Use Jobs.List of Engine.Jobs, with the state JobDead.
 	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
 	// Redrive durably makes the dead records for which only is true (nil: all) available to this queue again, with
 	// attempts from 0. It returns their number, also with an error. Errors: those of DeadLetters; ErrReadOnly;
 	// ErrOutcomeUnknown.
 	// A cluster returns ErrUnsupported.
+	//
+	// Deprecated: Use Jobs.RunNow of Engine.Jobs, with the state JobDead.
 	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.

@@ -135,7 +135,8 @@ func ExampleTypedHandler() {
 	}))
 
 	fmt.Println(err)
-	for d, err := range eng.Admin().DeadLetters(context.Background(), "mailer") {
+	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
+	for d, err := range eng.Jobs("mailer").List(context.Background(), dead) {
 		check(err)
 		fmt.Printf("dead after %d attempt: %s\n", d.Attempts, d.Value)
 	}

@@ -16,6 +16,8 @@ import (
 )
 
 // DeadLetter is a record that a queue has given up. Its bytes belong to the caller.
+//
+// Deprecated: Use Job, which Jobs.List yields.
 type DeadLetter struct {
 	Record
 	Reason   string    // of its last failure: valid UTF-8, at most 1024 bytes

@@ -140,6 +140,7 @@ var apiCalls = []call{
 	method("Explain,queue", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }).
 		after((*world).readBacklog),
 	action("DeadLetters", partitions, func(w *world) error {
+		//lint:ignore SA1019 deprecated calls have to keep working
 		for _, err := range w.admin.DeadLetters(w.ctx, "q") {
 			w.check(err)
 		}
@@ -160,6 +161,7 @@ var apiCalls = []call{
 		return w.admin.DeleteGroup(w.ctx, w.fresh())
 	}).after((*world).addFreshQueue),
 	method("Redrive", constant, func(w *world) (int, error) {
+		//lint:ignore SA1019 deprecated calls have to keep working
 		return w.admin.Redrive(w.ctx, w.fresh(), nil)
 	}).after((*world).addFreshQueue),
 	method("Jobs.Get", partitions, func(w *world) (stream.Job, error) {

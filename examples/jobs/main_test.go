@@ -23,11 +23,12 @@ func TestJobsAreRetriedAndSetAside(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		var dead []string
-		for d, err := range eng.Admin().DeadLetters(t.Context(), "pool") {
+		filter := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
+		for d, err := range eng.Jobs("pool").List(t.Context(), filter) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			dead = append(dead, fmt.Sprint(d.Attempts, " ", d.Reason))
+			dead = append(dead, fmt.Sprint(d.Attempts, " ", d.LastError))
 		}
 		if want := []string{"3 failed on request", "1 empty job"}; !slices.Equal(dead, want) {
 			t.Fatalf("dead jobs: got %q, want %q", dead, want)

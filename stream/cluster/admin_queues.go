@@ -224,10 +224,13 @@ func (c *conn) removeQueueTopics(ctx context.Context, queue string, topics []str
 	})
 }
 
+//lint:ignore SA1019 Admin still has this method
 func (a admin) DeadLetters(context.Context, string) iter.Seq2[stream.DeadLetter, error] {
+	//lint:ignore SA1019 Admin still has this method
 	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoDeadList) }
 }
 
+//lint:ignore SA1019 Admin still has this method
 func (a admin) Redrive(context.Context, string, func(stream.DeadLetter) bool) (int, error) {
 	return 0, errNoDeadList
 }

@@ -166,6 +166,7 @@ func TestQueueRefusals(t *testing.T) {
 		}
 		kit.Must(c.NewQueue(ctx, cfg))(t)
 		var errs []error
+		//lint:ignore SA1019 deprecated calls have to keep working
 		for _, err := range c.Admin().DeadLetters(ctx, cfg.Group) {
 			errs = append(errs, err)
 		}
@@ -174,6 +175,7 @@ func TestQueueRefusals(t *testing.T) {
 			_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Group: cfg.Group, Topics: cfg.Topics})
 			is(t, "a queue's name", err, stream.ErrInconsistentProtocol)
 		}
+		//lint:ignore SA1019 deprecated calls have to keep working
 		_, err := c.Admin().Redrive(ctx, cfg.Group, nil)
 		is(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
 		cfg.Group = newConsumer(t, c, memberConfig()).Group().Group

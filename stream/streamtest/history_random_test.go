@@ -214,6 +214,7 @@ func (u randomUser) administer() {
 	for a := u.c.Admin(); u.again(); {
 		switch n, topic, group := u.IntN(20), oneOf(u, randomTopics...), oneOf(u, "g", "p", "q"); {
 		case n == 0:
+			//lint:ignore SA1019 deprecated calls have to keep working
 			_, _ = a.Redrive(u.ctx, "q", nil)
 		case n == 1:
 			_ = a.AddPartitions(u.ctx, "plain", 3)

@@ -72,6 +72,7 @@ func wantOldQueue(t *testing.T, eng *stream.Engine) {
 		[]int64{g.Offsets[part(oldNamed, 0)].Offset, q.Ready, q.InWork, q.Waiting, q.Dead},
 		[]int64{1, oldLast - 4, 0, 1, 1})
 	var dead []string
+	//lint:ignore SA1019 deprecated calls have to keep working
 	for d, err := range eng.Admin().DeadLetters(ctx, oldQueue) {
 		kit.Check(t, err)
 		dead = append(dead, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.Reason))

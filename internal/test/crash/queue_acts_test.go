@@ -101,6 +101,7 @@ func (b *queueBoot) operate(r *rand.Rand) {
 
 func (b *queueBoot) redrive(r *rand.Rand) {
 	var chosen []*queueJob
+	//lint:ignore SA1019 deprecated calls have to keep working
 	n, err := b.eng.Admin().Redrive(b.ctx, queueName, func(d stream.DeadLetter) (yes bool) {
 		b.observe(func(m *queueModel) {
 			j := m.onDeadLetter(&d)

@@ -11,6 +11,7 @@ import (
 
 // A queueView is what an engine at rest shows of a queue and its topics.
 type queueView struct {
+	//lint:ignore SA1019 deprecated calls have to keep working
 	dead    []stream.DeadLetter
 	records map[stream.TopicPartition][]stream.Record // committed ones
 }
@@ -20,6 +21,7 @@ type queueView struct {
 func viewQueue(
 	ctx context.Context, eng *stream.Engine, awaitRest func(), tps ...stream.TopicPartition,
 ) (v queueView, err error) {
+	//lint:ignore SA1019 deprecated calls have to keep working
 	for d, err := range eng.Admin().DeadLetters(ctx, queueName) {
 		if err != nil {
 			return v, fmt.Errorf("G1: dead letters: %w", err)

@@ -239,8 +239,9 @@ type queueKillModel struct {
 	attempts          map[queuePosition]int
 	accepted, durable map[queuePosition]bool
 	idle              bool
-	dead              []stream.DeadLetter // as of the last check
-	stats             LoopStats
+	//lint:ignore SA1019 deprecated calls have to keep working
+	dead  []stream.DeadLetter // as of the last check
+	stats LoopStats
 }
 
 func (m *queueKillModel) onPowerCut() {}

@@ -278,6 +278,8 @@ func (m *queueModel) onEnd(how string, clean bool) {
 }
 
 // onDeadLetter checks that a job may be dead, with this reason and number of attempts. It returns the job or nil.
+//
+//lint:ignore SA1019 deprecated calls have to keep working
 func (m *queueModel) onDeadLetter(d *stream.DeadLetter) *queueJob {
 	j := m.jobOf(&d.Record)
 	if j == nil {

@@ -3,7 +3,6 @@ package ops
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
@@ -104,9 +103,11 @@ type DeadRequest struct {
 	Reason    string `json:"reason,omitzero"` // a part of it
 }
 
-func (req DeadRequest) matches(d stream.DeadLetter) bool {
-	return (req.Topic == "" || req.Topic == d.Topic) && (req.Partition == nil || *req.Partition == d.Partition) &&
-		(req.Offset == nil || *req.Offset == d.Offset) && strings.Contains(d.Reason, req.Reason)
+func (req DeadRequest) filter() stream.JobFilter {
+	return stream.JobFilter{
+		States: []stream.JobState{stream.JobDead},
+		Topic:  req.Topic, Partition: req.Partition, Offset: req.Offset, Error: req.Reason,
+	}
 }
 
 // DeadLetter is a record that a queue has given up.
@@ -120,12 +121,12 @@ type DeadLetter struct {
 
 func deadLetters(ctx context.Context, e *stream.Engine, req DeadRequest, out Out[DeadLetter]) error {
 	var failed failures
-	for d, err := range e.Admin().DeadLetters(ctx, string(req.Group)) {
+	for d, err := range e.Jobs(string(req.Group)).List(ctx, req.filter()) {
 		failed.add(err)
-		if err != nil || !req.matches(d) {
+		if err != nil {
 			continue
 		}
-		if err := out.Send(DeadLetter{d.Topic, recordOf(&d.Record), d.Reason, d.Time.UnixMilli(), d.Attempts}); err != nil {
+		if err := out.Send(DeadLetter{d.Topic, recordOf(&d.Record), d.LastError, d.Ended.UnixMilli(), d.Attempts}); err != nil {
 			return err
 		}
 	}
@@ -139,11 +140,7 @@ type Redriven struct {
 }
 
 func redrive(ctx context.Context, e *stream.Engine, req DeadRequest, out Out[Redriven]) error {
-	only := req.matches
-	if req == (DeadRequest{Group: req.Group}) {
-		only = nil
-	}
-	n, err := e.Admin().Redrive(ctx, string(req.Group), only)
+	n, err := e.Jobs(string(req.Group)).RunNow(ctx, req.filter())
 	if err != nil && n == 0 {
 		return err
 	}
