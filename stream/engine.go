@@ -169,8 +169,9 @@ func minFree(fsys vfs.FS, dir string) int64 {
 	}
 }
 
-// Broker is not for users. It gives other packages of this module the engine's server half, and may change in any
-// release.
+// Broker returns the engine's server half.
+//
+// Deprecated: Its type is internal. Use Admin, Jobs and Metrics.
 func (e *Engine) Broker() *broker.Broker { return e.b }
 
 // register adds a producer or consumer that Close has to close.

@@ -40,9 +40,10 @@ func ToTime(t time.Time) OffsetSpec { return OffsetSpec{kind: specTime, t: t} }
 // certain record, use ToOffset with its offset plus one.
 func ToShift(by int64) OffsetSpec { return OffsetSpec{kind: specShift, n: by} }
 
-// Resolve is not for users; both clients of this module call it. It returns the offset that s describes,
-// clamped to the log's start and end. committed is the group's committed
+// Resolve returns the offset that s describes, clamped to the log's start and end. committed is the group's committed
 // offset, or -1. atTime finds the first record at or after a time.
+//
+// Deprecated: It is exported only for other packages of this module. Pass s to Admin.ResetOffsets.
 func (s OffsetSpec) Resolve(
 	committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error),
 ) (int64, error) {

@@ -15,7 +15,9 @@ import (
 
 // Options configures an engine. The zero value is valid.
 type Options struct {
-	// FS is not for users; leave it nil. It gives this module's tests a simulated disk, and may change in any version.
+	// FS gives this module's tests a simulated disk.
+	//
+	// Deprecated: Leave it nil. For an engine without a disk, use OpenMemory or package streamtest.
 	FS vfs.FS
 	// Logger gets state transitions, and a queue's dead records and panics; nil: silent. Its handler runs as the
 	// functions of Events do: one that blocks, or calls the engine, delays the engine by a second.

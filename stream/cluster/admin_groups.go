@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -301,7 +302,7 @@ func (a admin) ResetOffsets(
 	for _, tp := range tps {
 		start := starts[tp].Offset
 		end := ends[tp].Offset
-		offset, err := to.Resolve(old[tp].Offset, start, end, func(t time.Time) (int64, bool, error) {
+		offset, err := internals.ResolveOffset(to, old[tp].Offset, start, end, func(t time.Time) (int64, bool, error) {
 			found, err := a.OffsetsForTime(ctx, t, tp)
 			return found[tp].Offset, len(found) > 0, err
 		})

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,7 +28,7 @@ import (
 // Errors: stream.ErrUnsupported for a read-only or in-memory engine, and on Windows; stream.ErrInvalidConfig if the
 // engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.
 func Serve(eng *stream.Engine) error {
-	b := eng.Broker()
+	b := internals.Broker(eng)
 	dir, ok := b.LockedDirOnDisk()
 	if !ok {
 		return fmt.Errorf("inspect: %w for a read-only or in-memory engine", stream.ErrUnsupported)

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -58,7 +59,7 @@ const staleEngine = "the engine has been stopped; use the one that Restart or Po
 func instanceOf(t testing.TB, eng *stream.Engine) *instance {
 	t.Helper()
 	if eng != nil {
-		if in, ok := eng.Broker().Injection.Injector.(*instance); ok {
+		if in, ok := internals.Broker(eng).Injection.Injector.(*instance); ok {
 			return in
 		}
 	}
@@ -82,7 +83,7 @@ func (m *machine) boot(disk *vfs.Sim) (*stream.Engine, error) {
 		return nil, err
 	}
 	in.machine, m.current = m, in
-	b := in.eng.Broker()
+	b := internals.Broker(in.eng)
 	disk.OnOp(func(vfs.Op) { b.NoteChange() })
 	b.NoteChange()
 	m.faults.attach(in)

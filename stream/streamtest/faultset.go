@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -67,7 +68,7 @@ func (fs *faults) attach(in *instance) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	fs.in.Store(in)
-	in.faults, in.eng.Broker().Injection.Faults = fs, fs
+	in.faults, internals.Broker(in.eng).Injection.Faults = fs, fs
 	list := fs.all()
 	for _, f := range list {
 		if f.begin != nil {
@@ -86,7 +87,7 @@ func (fs *faults) publish(list []*fault) {
 	if slices.ContainsFunc(list, func(f *fault) bool { return f.full }) {
 		free = in.minFree
 	}
-	in.eng.Broker().SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil }))
+	internals.Broker(in.eng).SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil }))
 	in.disk.ReportFree(free)
 	in.disk.Inject(func(op vfs.Op) error {
 		for _, f := range list {
@@ -115,7 +116,7 @@ func (fs *faults) lift(lifted ...*fault) {
 			if f.end != nil {
 				f.end(in)
 			}
-			in.eng.Broker().RepairNow()
+			internals.Broker(in.eng).RepairNow()
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/history"
@@ -29,7 +30,7 @@ func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) 
 	t.Helper()
 	if len(memberIDs) == 0 {
 		withMembers(t, eng, group, func(c broker.Clients) int { return c.Evict(group, nil) })
-	} else if n := eng.Broker().Injection.Clients.Evict(group, memberIDs); n < len(memberIDs) {
+	} else if n := internals.Broker(eng).Injection.Clients.Evict(group, memberIDs); n < len(memberIDs) {
 		t.Fatalf("streamtest: group %q has only %d of the members %q", group, n, memberIDs)
 	}
 }
@@ -37,14 +38,14 @@ func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) 
 // withMembers repeats act until it has found a member.
 func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker.Clients) int) {
 	t.Helper()
-	if err := eng.Broker().CheckNotQueue(group); err != nil {
+	if err := internals.Broker(eng).CheckNotQueue(group); err != nil {
 		t.Fatalf("streamtest: %v", err)
 	}
 	if err := retryUntilNil(t, func(context.Context) error {
-		if _, err := eng.Broker().Topics(); err != nil { // the engine is closed
+		if _, err := internals.Broker(eng).Topics(); err != nil { // the engine is closed
 			return err
 		}
-		if act(eng.Broker().Injection.Clients) == 0 {
+		if act(internals.Broker(eng).Injection.Clients) == 0 {
 			return errors.New("it has no member")
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,7 +33,7 @@ type instance struct {
 // caller's.
 func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
-	o.FS = disk
+	internals.SetFS(&o, disk)
 	if o.MinFree == 0 {
 		o.MinFree = -1
 	}
@@ -44,8 +45,8 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	if in.eng, err = stream.Open(dataDir, &o); err != nil {
 		return nil, err
 	}
-	in.eng.Broker().Injection.Injector = in
-	in.eng.Broker().Injection.VirtualTime.Store(inVirtualTime())
+	internals.Broker(in.eng).Injection.Injector = in
+	internals.Broker(in.eng).Injection.VirtualTime.Store(inVirtualTime())
 	new(faults).attach(in)
 	return in, nil
 }
@@ -60,7 +61,7 @@ func (in *instance) halt() {
 // kill halts the engine and ends its calls and goroutines. disk.Crash and disk.Cut then give what is left.
 func (in *instance) kill() {
 	in.halt()
-	in.eng.Broker().Injection.Clients.Kill()
+	internals.Broker(in.eng).Injection.Clients.Kill()
 }
 
 // mutedHandler drops records while muted is set.

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+
+	"github.com/runnelmq/runnel/internal/internals"
 )
 
 // WithFaults has Torture mix faults into the time before each crash: members are evicted, commits fail or have an
@@ -42,7 +44,7 @@ type faultKind struct {
 
 var faultKinds = []faultKind{
 	{"all members are evicted", func(in *instance) {
-		clients := in.eng.Broker().Injection.Clients
+		clients := internals.Broker(in.eng).Injection.Clients
 		for _, group := range clients.Groups() {
 			clients.Evict(group, nil)
 		}

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/tool/pages"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -61,7 +62,7 @@ func Handler(eng *stream.Engine, o *Options) http.Handler {
 	if o == nil {
 		o = &Options{}
 	}
-	logger := eng.Broker().Logger()
+	logger := internals.Broker(eng).Logger()
 	if o.Authenticate == nil {
 		warnOfNoPassword(logger)
 	}

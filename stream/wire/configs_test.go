@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -97,7 +98,7 @@ func TestDeleteFinishedSetting(t *testing.T) {
 		s.is("set", s.alter(set, broker.DeleteFinished, "true"), nil)
 		kit.Eq(t, "settings", s.overrides(4, kmsg.ConfigResourceTypeTopic, "t"), "runnel.delete.finished=true")
 		shown := map[string]string{}
-		for _, e := range topicEntries(kit.Must(s.eng.Broker().Topic("t"))(t).Spec()) {
+		for _, e := range topicEntries(kit.Must(internals.Broker(s.eng).Topic("t"))(t).Spec()) {
 			shown[e.Name] = *e.Value
 		}
 		kit.Eq(t, "segment.bytes", shown["segment.bytes"], "67108864")

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -271,7 +272,7 @@ func TestAbandonedRequestsEnd(t *testing.T) {
 func (s *site) holdGroup() (release func()) {
 	released := make(chan struct{})
 	go func() {
-		_ = s.eng.Broker().Groups().Hold("g", func(group.Description) (bool, error) {
+		_ = internals.Broker(s.eng).Groups().Hold("g", func(group.Description) (bool, error) {
 			<-released
 			return false, nil
 		})
@@ -355,7 +356,7 @@ func BenchmarkJoin(b *testing.B) {
 			defer eng.Close()
 			kit.Check(b, eng.Admin().CreateTopic(b.Context(), "t", stream.TopicConfig{Partitions: n}))
 			client := connect(b, kit.Must(Serve(eng, nil, nil))(b))
-			topic := kit.Must(eng.Broker().Topic("t"))(b).ID()
+			topic := kit.Must(internals.Broker(eng).Topic("t"))(b).ID()
 			for round := 0; b.Loop(); round++ {
 				d := &dialogue{rawClient: client, group: strconv.Itoa(round), topic: topic, epochs: map[string]int32{}}
 				newCrowd(d, false).grow(n)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -59,6 +60,7 @@ func newRig(t testing.TB, c rigConfig) *rig {
 	o.CleanInterval = c.cleanInterval
 	var eng *stream.Engine
 	if c.sim != nil {
+		//lint:ignore SA1019 it is deprecated for users only
 		o.FS, c.dir = c.sim, "/d"
 	}
 	if c.dir != "" {
@@ -73,8 +75,8 @@ func newRig(t testing.TB, c rigConfig) *rig {
 		}
 	})
 	r.eng = eng
-	kit.Must(eng.Broker().EnsureTopic("t", 3, nil))(t)
-	r.id = kit.Must(eng.Broker().Topic("t"))(t).ID()
+	kit.Must(internals.Broker(eng).EnsureTopic("t", 3, nil))(t)
+	r.id = kit.Must(internals.Broker(eng).Topic("t"))(t).ID()
 	var ln net.Listener
 	if c.tcp {
 		var err error

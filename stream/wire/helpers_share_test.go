@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -58,14 +59,14 @@ func (r *rig) enqueueJobs(jobs ...stream.Record) {
 func (r *rig) replaceTopic() {
 	r.t.Helper()
 	kit.Check(r.t, r.eng.Admin().DeleteTopic(r.t.Context(), "t"))
-	kit.Must(r.eng.Broker().EnsureTopic("t", 3, nil))(r.t)
-	r.id = kit.Must(r.eng.Broker().Topic("t"))(r.t).ID()
+	kit.Must(internals.Broker(r.eng).EnsureTopic("t", 3, nil))(r.t)
+	r.id = kit.Must(internals.Broker(r.eng).Topic("t"))(r.t).ID()
 }
 
 // stallQueueChanges makes joins and other changes of queues wait for their turn until resume is called.
 func (r *rig) stallQueueChanges() (resume func()) {
 	r.t.Helper()
-	other := kit.Must(r.eng.Broker().Queues().Ensure(r.t.Context(), "other", newShareGroup()))(r.t)
+	other := kit.Must(internals.Broker(r.eng).Queues().Ensure(r.t.Context(), "other", newShareGroup()))(r.t)
 	resumed := make(chan struct{})
 	go func() {
 		_ = other.Edit(r.t.Context(), true, func(*meta.Queue) error {

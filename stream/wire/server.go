@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -77,7 +78,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 	if eng == nil {
 		return nil, fmt.Errorf("%w: the engine is nil", kafka.ErrInvalidConfig)
 	}
-	s := &Server{eng: eng, b: eng.Broker(), log: eng.Broker().Logger(), ln: ln}
+	s := &Server{eng: eng, b: internals.Broker(eng), log: internals.Broker(eng).Logger(), ln: ln}
 	if s.o, err = o.withDefaults(); err != nil {
 		return nil, err
 	}

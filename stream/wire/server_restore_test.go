@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -48,7 +49,7 @@ func byRestore(s *site) func() {
 	return func() {
 		disk := saved.Crash()
 		source := kit.Must(stream.Open("/b", &stream.Options{FS: disk, ReadOnly: true}))(s.t)
-		kit.Must(source.Broker().Backup(s.t.Context(), backup.Options{Dir: "/r", Restore: true, NoLinks: true}))(s.t)
+		kit.Must(internals.Broker(source).Backup(s.t.Context(), backup.Options{Dir: "/r", Restore: true, NoLinks: true}))(s.t)
 		kit.Check(s.t, source.Close())
 		s.reopenAt(disk, "/r")
 	}
@@ -241,11 +242,11 @@ func TestCountersPassTheLostTime(t *testing.T) {
 				s.restartOn(s.disk.Crash())
 			}
 			time.Sleep(10 * time.Second)
-			known, id := s.leaderEpoch(), kit.Must(s.eng.Broker().NewProducerID())(t)
+			known, id := s.leaderEpoch(), kit.Must(internals.Broker(s.eng).NewProducerID())(t)
 			goBack()
 			s.write(20)
 			kit.Eq(t, "the epoch has risen", s.leaderEpoch() > known, true)
-			kit.Eq(t, "the id has risen", kit.Must(s.eng.Broker().NewProducerID())(t) > id, true)
+			kit.Eq(t, "the id has risen", kit.Must(internals.Broker(s.eng).NewProducerID())(t) > id, true)
 
 			fetch := s.rig().fetchRequest(16, 0)
 			fetch.Topics[0].Partitions[0].CurrentLeaderEpoch = known
@@ -281,7 +282,7 @@ func TestSessionAndTopicIDAfterRestore(t *testing.T) {
 // An idempotent producer goes on with its sequence, once. Duplicates and later gaps are still found.
 func TestSequenceAfterRestore(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
-		id := kit.Must(s.eng.Broker().NewProducerID())(t)
+		id := kit.Must(internals.Broker(s.eng).NewProducerID())(t)
 		send := func(sequence int32) kmsg.ProduceResponseTopicPartition {
 			b := stampedBatch(batch.Stamp{ProducerID: id, BaseSequence: sequence}, 1, time.Now().UnixMilli())
 			return s.rig().produced(s.rig().produceRequest(b, 0))

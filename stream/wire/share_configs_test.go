@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -76,9 +77,9 @@ func TestAlterConfigsKeepsTheProgramsSettings(t *testing.T) {
 func TestGroupSettingsTakeEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{})
-		kit.Must(r.eng.Broker().EnsureTopic("dead", 1, nil))(t)
+		kit.Must(internals.Broker(r.eng).EnsureTopic("dead", 1, nil))(t)
 		kit.Eq(t, "deletion", r.setGroup(attemptsSetting), 0)
-		kit.Eq(t, "it has created the queue", r.eng.Broker().Queues().Has("q"), false)
+		kit.Eq(t, "it has created the queue", internals.Broker(r.eng).Queues().Has("q"), false)
 		w := r.worker("w").join()
 		kit.Eq(t, "change", r.setGroup("runnel.per.key=1", attemptsSetting+"=1", deadLetterSetting+"=dead"), 0)
 		r.enqueueJobs(stream.Record{Key: []byte("k")}, stream.Record{Key: []byte("k")})
@@ -86,7 +87,7 @@ func TestGroupSettingsTakeEffect(t *testing.T) {
 		kit.Eq(t, "code", w.ack(0, 0, ackRelease), 0)
 		kit.Eq(t, "jobs", w.take(2), "1-1#1")
 		synctest.Wait()
-		dead := kit.Must(r.eng.Broker().Partition(stream.TopicPartition{Topic: "dead"}))(t)
+		dead := kit.Must(internals.Broker(r.eng).Partition(stream.TopicPartition{Topic: "dead"}))(t)
 		kit.Eq(t, "copies", kit.Must(dead.Log())(t).EndOffset(), 1)
 	})
 }
@@ -125,7 +126,7 @@ func checkStoredShareGroup(t *testing.T, archive string, settings []string) {
 	r := newRig(t, rigConfig{dir: dir})
 	kit.Check(t, r.eng.Verify(t.Context(), func(err *stream.CorruptError) { t.Error(err) }))
 	kit.Eq(t, "settings", r.groupSettings(), settings)
-	stored, _ := r.eng.Broker().Queues().Queue("q").Use()
+	stored, _ := internals.Broker(r.eng).Queues().Queue("q").Use()
 	kit.Eq(t, "start in a new topic", defaultReset(stored), resetLatest)
 	kit.Eq(t, "jobs", r.worker("w").take(3), "1-1#2 2-2#1")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -33,7 +34,7 @@ func TestShareMembership(t *testing.T) {
 		}
 		kit.Eq(t, "join", assigned("t", "u", "no name"), []int{3})
 		kit.Eq(t, "no change", assigned(), []int(nil))
-		kit.Must(r.eng.Broker().EnsureTopic("u", 2, nil))(t)
+		kit.Must(internals.Broker(r.eng).EnsureTopic("u", 2, nil))(t)
 		before := w.memberEpoch
 		kit.Eq(t, "a new topic", assigned(), []int{3, 2})
 		w.memberEpoch = before
@@ -56,7 +57,7 @@ func TestShareMembership(t *testing.T) {
 // A join that is refused changes nothing.
 func TestShareJoinIsRefused(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{}, func(t *testing.T, r *rig) {
-		kit.Must(r.eng.Broker().EnsureTopic("dead", 1, nil))(t)
+		kit.Must(internals.Broker(r.eng).EnsureTopic("dead", 1, nil))(t)
 		kit.Eq(t, "setting", r.setGroup(deadLetterSetting+"=dead"), 0)
 		kit.Eq(t, "the dead-letter topic", r.worker("w").beat("dead").ErrorCode, kerr.InvalidRequest.Code)
 		var many []string
@@ -186,7 +187,7 @@ func TestTopicIsReplacedWhileOffsetsAreAltered(t *testing.T) {
 
 // failSyncs makes the syncs of the files fail whose paths have that part.
 func (r *rig) failSyncs(sim *vfs.Sim, part string) {
-	r.eng.Broker().SuspendJournal(true)
+	internals.Broker(r.eng).SuspendJournal(true)
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpSync && strings.Contains(op.Name, part) {
 			return syscall.EIO
@@ -202,7 +203,7 @@ func TestJoinNeedsADurableStart(t *testing.T) {
 		r := newRig(t, rigConfig{sim: sim})
 		unsynced := r.produceRequest(sizedBatch(1), 0)
 		unsynced.Acks = 1
-		r.eng.Broker().SuspendJournal(true)
+		internals.Broker(r.eng).SuspendJournal(true)
 		kit.Eq(t, "code of Produce", r.produced(unsynced).ErrorCode, 0)
 		r.failSyncs(sim, "/t-0/")
 		kit.Eq(t, "the join fails", r.worker("w").beat("t").ErrorCode != 0, true)

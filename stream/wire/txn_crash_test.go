@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -313,7 +314,7 @@ func TestTxnAfterTroubleInAPartition(t *testing.T) {
 		p.Epoch++
 		s.is("produce", s.produceInTxn(raisesEpoch, acksAll, p, 1, 0, "b"), nil)
 		partition := func() *broker.Partition {
-			return kit.Must(s.eng.Broker().Partition(stream.TopicPartition{Topic: "t", Partition: 1}))(t)
+			return kit.Must(internals.Broker(s.eng).Partition(stream.TopicPartition{Topic: "t", Partition: 1}))(t)
 		}
 		kit.Check(t, partition().SkipCorrupt(0, 2))
 		kit.Eq(t, "open after a skip of earlier records", s.hasOpenTxn(), true)

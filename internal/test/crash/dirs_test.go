@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -348,7 +349,7 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 		t.Fatal(err)
 	}
 	tp := part(oldPacked, 0)
-	pt, err := eng.Broker().Partition(tp)
+	pt, err := internals.Broker(eng).Partition(tp)
 	if err != nil {
 		t.Fatal(err)
 	}

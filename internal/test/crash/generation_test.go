@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -47,7 +48,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	if now := first.Group(); now.Generation <= old.Generation || now.MemberID != old.MemberID {
 		t.Fatalf("E2: %+v became %+v", old, now)
 	}
-	b := eng.Broker()
+	b := internals.Broker(eng)
 	p, err := b.Partition(second.Assignment()[0])
 	if err != nil {
 		t.Fatal(err)

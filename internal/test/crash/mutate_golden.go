@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -140,7 +141,7 @@ func (g *goldenMaker) runEngine(ctx context.Context, stop func(*stream.Engine) e
 	if err != nil {
 		return err
 	}
-	eng.Broker().SuspendJournal(true) // the model of damage knows each record in one place only
+	internals.Broker(eng).SuspendJournal(true) // the model of damage knows each record in one place only
 	g.want.opened()
 	g.lives++
 	err = g.act(ctx, &engineClient{eng: eng, w: &g.want, names: map[string]stream.Producer{}})

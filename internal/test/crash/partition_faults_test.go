@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -60,7 +61,7 @@ func failTogether(ctx context.Context, seed uint64) (err error) {
 	if err := all(); err != nil {
 		return err
 	}
-	eng.Broker().SuspendJournal(true)
+	internals.Broker(eng).SuspendJournal(true)
 	disk.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpSync && isSegment(op.Name) {
 			return syscall.EIO

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -82,7 +83,7 @@ func (b *jobsBoot) audit() (done bool) {
 
 // checkInvariants has the queue check its own state.
 func (b *jobsBoot) checkInvariants() {
-	if q := b.eng.Broker().Queues().Queue(queueName); q != nil {
+	if q := internals.Broker(b.eng).Queues().Queue(queueName); q != nil {
 		if err := q.CheckInvariants(); err != nil {
 			b.observe(func(m *queueModel) { m.fail("%w", err) })
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,7 +24,7 @@ func TestOrderOfACommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer eng.Close()
-	eng.Broker().SuspendJournal(true)
+	internals.Broker(eng).SuspendJournal(true)
 	for name, n := range map[string]int{"a": 2, "b": 1} {
 		if err := eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: n}); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -35,7 +36,7 @@ type Queue struct {
 
 // Queues implements Source. The queues first read their new records, since only that shows due times and duplicates.
 func (s Local) Queues(ctx context.Context, topics []string) (out []Queue, err error) {
-	for _, q := range s.Engine.Broker().Queues().Queues() {
+	for _, q := range internals.Broker(s.Engine).Queues().Queues() {
 		found, err := s.surveyQueue(ctx, q, topics)
 		if err != nil && !errors.Is(err, stream.ErrUnknownGroup) { // or it has been deleted meanwhile
 			return nil, about("queue "+kafka.Printable(q.Name()), err)
@@ -111,7 +112,7 @@ func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionStats) (repeated 
 	if err != nil {
 		return 0, err
 	}
-	source, err := s.Engine.Broker().Partition(p.TopicPartition)
+	source, err := internals.Broker(s.Engine).Partition(p.TopicPartition)
 	if err != nil {
 		return 0, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
@@ -101,7 +102,7 @@ type Local struct{ Engine *stream.Engine }
 
 // Describe implements Source. It syncs the logs.
 func (s Local) Describe(ctx context.Context, names []string) (Snapshot, error) {
-	b := s.Engine.Broker()
+	b := internals.Broker(s.Engine)
 	if err := b.CheckReadCommitted(); err != nil {
 		return Snapshot{}, err
 	}
@@ -128,7 +129,7 @@ func (s Local) Describe(ctx context.Context, names []string) (Snapshot, error) {
 
 // open returns a partition and its log. It goes by the topic's id, so that a new topic of the same name does not count.
 func (s Local) open(id [16]byte, n int32) (*broker.Partition, *broker.LogHandle, error) {
-	t := s.Engine.Broker().TopicByID(id)
+	t := internals.Broker(s.Engine).TopicByID(id)
 	if t == nil || t.Partition(n) == nil {
 		return nil, nil, fmt.Errorf("%w: it was deleted at the source", stream.ErrUnknownTopic)
 	}
@@ -139,7 +140,7 @@ func (s Local) open(id [16]byte, n int32) (*broker.Partition, *broker.LogHandle,
 
 func (s Local) cleaner(p *broker.Partition) (Cleaner, error) {
 	point, err := p.CleanerPoint()
-	return Cleaner{point, s.Engine.Broker().NowMillis()}, err
+	return Cleaner{point, internals.Broker(s.Engine).NowMillis()}, err
 }
 
 // describe syncs one log, and returns its offsets.

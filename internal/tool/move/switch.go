@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -202,7 +203,7 @@ type queuePosition struct {
 func (s Local) positions(
 	ctx context.Context, byName map[stream.TopicPartition]*partition, noQueues bool,
 ) (positions, error) {
-	b := s.Engine.Broker()
+	b := internals.Broker(s.Engine)
 	at := positions{
 		groups:    map[string]stream.Offsets{},
 		queues:    map[string]queuePosition{},
@@ -249,7 +250,7 @@ func (s Local) positions(
 
 // addQueue adds a queue's position to at, if it reads any of the partitions.
 func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartition]*partition) error {
-	q, err := s.Engine.Broker().Queue(name)
+	q, err := internals.Broker(s.Engine).Queue(name)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -15,7 +16,7 @@ import (
 )
 
 func (d disk) partition(e *stream.Engine, n int) *broker.Partition {
-	return kit.Must(e.Broker().Topic("t"))(d.t).Partitions()[n]
+	return kit.Must(internals.Broker(e).Topic("t"))(d.t).Partitions()[n]
 }
 
 // An offset that a Kafka client has committed past the log end is a note, and no lost end.
@@ -23,7 +24,7 @@ func TestOffsetPastTheEnd(t *testing.T) {
 	d, killed := newDisk(t), disk{t: t}
 	d.engine(func(e *stream.Engine) {
 		d.produce(e, "a")
-		kit.Check(t, e.Broker().CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+		kit.Check(t, internals.Broker(e).CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
 			[]broker.Commit{{Partition: d.partition(e, 0), Offset: 99, LeaderEpoch: -1, Remote: true}}))
 		killed.Sim = d.Crash()
 	})
@@ -54,7 +55,7 @@ func TestForeignProducerID(t *testing.T) {
 	kit.Check(t, removeAll(d, "data/meta"))
 	d.repair()
 	d.engine(func(e *stream.Engine) {
-		kit.Eq(t, "the next id is valid", kit.Must(e.Broker().NewProducerID())(t) > 0, true)
+		kit.Eq(t, "the next id is valid", kit.Must(internals.Broker(e).NewProducerID())(t) > 0, true)
 	})
 }
 
@@ -65,10 +66,10 @@ func TestOpenRemoteTxn(t *testing.T) {
 		var producer txn.Producer
 		var image *vfs.Sim
 		d.engine(func(e *stream.Engine) {
-			producer = kit.Must(e.Broker().InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
+			producer = kit.Must(internals.Broker(e).InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
 			for n := range 2 {
 				p := d.partition(e, n)
-				kit.Check(t, e.Broker().AddSyncedToTxn(ctx, "x", producer, p))
+				kit.Check(t, internals.Broker(e).AddSyncedToTxn(ctx, "x", producer, p))
 				d.appendAs(p, batch.Stamp{
 					ProducerID: producer.ID, ProducerEpoch: producer.Epoch, Attributes: batch.AttrTransactional,
 				})
@@ -82,7 +83,7 @@ func TestOpenRemoteTxn(t *testing.T) {
 		d.zero(firstSegment, 0)
 		d.repair()
 		d.engine(func(e *stream.Engine) {
-			_, err := e.Broker().EndTxn(ctx, txn.EndRequest{ID: "x", Producer: producer, Commit: true})
+			_, err := internals.Broker(e).EndTxn(ctx, txn.EndRequest{ID: "x", Producer: producer, Commit: true})
 			if half := d.committed(e, stream.TopicPartition{Topic: "t", Partition: 1}); err == nil || len(half) > 0 {
 				t.Errorf("crashed %v, commit: error %v, %d records", crashed, err, len(half))
 			}
@@ -95,16 +96,16 @@ func TestRemoteTxnAfterLostMetadata(t *testing.T) {
 	d, ctx := withLogs(t, "a"), t.Context()
 	end := txn.EndRequest{ID: "x", Commit: true}
 	d.engine(func(e *stream.Engine) {
-		end.Producer = kit.Must(e.Broker().InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
+		end.Producer = kit.Must(internals.Broker(e).InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
 	})
 	kit.Check(t, removeAll(d, "data/meta"))
 	d.repair()
 	d.engine(func(e *stream.Engine) {
-		_, err := e.Broker().EndTxn(ctx, end)
+		_, err := internals.Broker(e).EndTxn(ctx, end)
 		kit.Eq(t, "refused as lost", errors.Is(err, txn.ErrRecordsLost), true)
 		end.Commit = false
-		next := kit.Must(e.Broker().EndTxn(ctx, end))(t)
-		kit.Check(t, e.Broker().AddToTxn(ctx, "x", next, d.partition(e, 0)))
+		next := kit.Must(internals.Broker(e).EndTxn(ctx, end))(t)
+		kit.Check(t, internals.Broker(e).AddToTxn(ctx, "x", next, d.partition(e, 0)))
 	})
 }
 
@@ -129,8 +130,8 @@ func TestLateCommitAfterRepair(t *testing.T) {
 		p := d.partition(e, 0)
 		d.appendAs(p, plain)
 		late := []broker.Commit{{Partition: p, Offset: end + 1, Remote: true}}
-		kit.Check(t, e.Broker().SetOffsets(ctx, "g", late))
-		o, _, err := e.Broker().CommittedOffset("g", p)
+		kit.Check(t, internals.Broker(e).SetOffsets(ctx, "g", late))
+		o, _, err := internals.Broker(e).CommittedOffset("g", p)
 		kit.Check(t, err)
 		kit.Eq(t, "offset", o.Offset, end)
 	})

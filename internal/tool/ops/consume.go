@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -94,7 +95,7 @@ func (r *topicReader) newConsumer(ctx context.Context, wait time.Duration) (stre
 }
 
 func (r *topicReader) read(ctx context.Context) error {
-	t, err := r.e.Broker().Topic(r.req.Topic)
+	t, err := internals.Broker(r.e).Topic(r.req.Topic)
 	if err != nil {
 		return err
 	}
@@ -146,7 +147,7 @@ func (r *topicReader) spans(ctx context.Context, ps []*broker.Partition) (spans 
 		if _, err := (GroupRequest{Group: r.req.Group}).names(r.e); err != nil {
 			return nil, err
 		}
-		group, err := r.e.Broker().DescribeGroup(string(r.req.Group))
+		group, err := internals.Broker(r.e).DescribeGroup(string(r.req.Group))
 		if err != nil {
 			return nil, err
 		}
@@ -336,7 +337,7 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 
 // newPartitions returns an empty span for each partition that has been added or has come into use, and notes it in known.
 func (r *topicReader) newPartitions(t *broker.Topic, known map[*broker.Partition]bool) (found []span, err error) {
-	if _, err := r.e.Broker().RefreshTopic(t.Name()); err != nil || len(known) == t.PartitionCount() {
+	if _, err := internals.Broker(r.e).RefreshTopic(t.Name()); err != nil || len(known) == t.PartitionCount() {
 		return nil, err
 	}
 	for _, p := range coveredPartitions(t) {

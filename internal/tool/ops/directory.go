@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -77,7 +78,7 @@ func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(
 	defer d.unref(shared)
 	t := *shared.target
 	t.observer = o
-	if access == ReadAll && t.engine != nil && t.engine.Broker().LockedByOther() {
+	if access == ReadAll && t.engine != nil && internals.Broker(t.engine).LockedByOther() {
 		_, pid := lockHolder(d.path)
 		return &lockedError{d.path, pid, errNoSocket}
 	}
@@ -111,7 +112,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 }
 
 func (s *sharedTarget) isUpToDate() bool {
-	b := s.target.engine.Broker()
+	b := internals.Broker(s.target.engine)
 	if b.LockedByOther() {
 		return s.program.isRunning && time.Since(s.opened) < besideLifetime
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -29,7 +30,7 @@ type GroupRequest struct {
 
 // names returns the selected names, sorted. It opens no log.
 func (req GroupRequest) names(e *stream.Engine) (names []string, err error) {
-	b, name := e.Broker(), string(req.Group)
+	b, name := internals.Broker(e), string(req.Group)
 	switch {
 	case name != "" && req.Queue:
 		_, err = b.Queue(name)
@@ -103,7 +104,7 @@ func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	described, err := e.Broker().DescribeGroups(names...)
+	described, err := internals.Broker(e).DescribeGroups(names...)
 	if err != nil {
 		return err
 	}
@@ -112,8 +113,8 @@ func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out
 		if len(d.Members) > 0 && !out.inProgram() {
 			noteStoredMembers(out, d.Group)
 		}
-		failed.add(e.Broker().CheckOffsets(d.Group))
-		view := newGroupView(e.Broker(), d, out)
+		failed.add(internals.Broker(e).CheckOffsets(d.Group))
+		view := newGroupView(internals.Broker(e), d, out)
 		if err := view.addRows(ctx, view.partitions, &failed); err != nil {
 			return err
 		}
@@ -240,7 +241,7 @@ func explanationOf(group string, x stream.Explanation) Explanation {
 }
 
 func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Explanation]) error {
-	req.Queue = req.Queue || e.Broker().Queues().Has(string(req.Group))
+	req.Queue = req.Queue || internals.Broker(e).Queues().Has(string(req.Group))
 	names, err := req.names(e)
 	if err != nil {
 		return err

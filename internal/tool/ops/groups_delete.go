@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -72,11 +73,11 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 
 // totalLag returns nil if the lag of a partition is unknown.
 func totalLag(ctx context.Context, e *stream.Engine, group string, o Observer) *int64 {
-	d, err := e.Broker().DescribeGroup(group)
+	d, err := internals.Broker(e).DescribeGroup(group)
 	if err != nil {
 		return nil
 	}
-	view := newGroupView(e.Broker(), d, o)
+	view := newGroupView(internals.Broker(e), d, o)
 	if view.addRows(ctx, view.partitions, &failures{}) != nil {
 		return nil
 	}

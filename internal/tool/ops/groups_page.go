@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -28,7 +29,7 @@ type GroupPage struct {
 }
 
 func showGroup(ctx context.Context, e *stream.Engine, req ShowGroupRequest, out Out[GroupPage]) error {
-	b, name := e.Broker(), string(req.Group)
+	b, name := internals.Broker(e), string(req.Group)
 	d, err := b.DescribeGroup(name)
 	if err != nil {
 		return err

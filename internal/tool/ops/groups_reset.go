@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -56,10 +57,10 @@ type offsetResetter struct{ execute bool }
 
 func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
 	name := string(req.Group)
-	if req.Queue || e.Broker().Queues().Has(name) {
+	if req.Queue || internals.Broker(e).Queues().Has(name) {
 		return r.resetQueue(ctx, e, req, out)
 	}
-	d, err := e.Broker().DescribeGroup(name)
+	d, err := internals.Broker(e).DescribeGroup(name)
 	switch named := len(req.Topics) > 0; {
 	case named && errors.Is(err, stream.ErrUnknownGroup):
 		out.Notef("group %s does not exist yet", kafka.Printable(name))
@@ -69,12 +70,12 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 	case len(d.Members) > 0 && out.inProgram():
 		return fmt.Errorf("%w: close the consumers of %s first", stream.ErrGroupNotEmpty, kafka.Printable(name))
 	}
-	ps, err := req.partitions(e.Broker(), d.Offsets, out)
+	ps, err := req.partitions(internals.Broker(e), d.Offsets, out)
 	if err != nil {
 		return err
 	}
 	moves, err := req.plan(ctx, e, ps, out, func(p *broker.Partition) (int64, bool, error) {
-		committed, ok, lost := e.Broker().CommittedOffset(name, p)
+		committed, ok, lost := internals.Broker(e).CommittedOffset(name, p)
 		return committed.Offset, ok, lost
 	})
 	if err == nil && r.execute && !out.inProgram() {
@@ -132,7 +133,7 @@ func (req ResetRequest) plan(
 	if req.Offset == nil && req.Time == nil && req.Shift == nil {
 		return nil, errors.New("no position to reset to")
 	}
-	for _, left := range leftOut(ps, req.wholeTopics(e.Broker(), ps)) {
+	for _, left := range leftOut(ps, req.wholeTopics(internals.Broker(e), ps)) {
 		o.Notef("%s is so large that %s get no offset, unless they are named as in %[1]s:0,1",
 			left.topic, count(left.partitions, "unused partition"))
 	}
@@ -307,7 +308,7 @@ func resolveOffset(p *broker.Partition, to stream.OffsetSpec) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return to.Resolve(-1, start, end, func(t time.Time) (int64, bool, error) {
+	return internals.ResolveOffset(to, -1, start, end, func(t time.Time) (int64, bool, error) {
 		found, ok, err := p.OffsetForTime(kafka.Millis(t))
 		return found.Offset, ok, err
 	})

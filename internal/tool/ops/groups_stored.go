@@ -3,6 +3,7 @@ package ops
 import (
 	"errors"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,9 +18,9 @@ func noteStoredMembers(o Observer, name string) {
 
 // removeStoredMembers empties a group in the command's own engine. Consumers that come back join again.
 func removeStoredMembers(e *stream.Engine, name string) error {
-	d, _ := e.Broker().DescribeGroup(name) // the change that follows reports the error
+	d, _ := internals.Broker(e).DescribeGroup(name) // the change that follows reports the error
 	for _, m := range d.Members {
-		err := e.Broker().Groups().Leave(name, m.ID, "")
+		err := internals.Broker(e).Groups().Leave(name, m.ID, "")
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) {
 			return err
 		}

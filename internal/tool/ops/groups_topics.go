@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -35,7 +36,7 @@ type topicRemover struct{ execute bool }
 
 func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopicRequest, out Out[TopicRemoved]) error {
 	name := string(req.Group)
-	isQueue := req.Queue || e.Broker().Queues().Has(name)
+	isQueue := req.Queue || internals.Broker(e).Queues().Has(name)
 	survey := req.surveyGroup
 	if isQueue {
 		survey = req.surveyQueue
@@ -56,7 +57,7 @@ func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopic
 // surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
 func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
-	q, err := e.Broker().Queue(name)
+	q, err := internals.Broker(e).Queue(name)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +91,7 @@ func (req RemoveTopicRequest) surveyGroup(
 	e *stream.Engine, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {
 	name := string(req.Group)
-	d, err := e.Broker().DescribeGroup(name)
+	d, err := internals.Broker(e).DescribeGroup(name)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -66,11 +67,11 @@ type QueueSummary struct {
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
 func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, out Out[Overview]) error {
-	if _, err := e.Broker().Topics(); err != nil { // a closed engine still has metrics
+	if _, err := internals.Broker(e).Topics(); err != nil { // a closed engine still has metrics
 		return err
 	}
 	if req.Queue != "" {
-		q, err := e.Broker().Queue(string(req.Queue))
+		q, err := internals.Broker(e).Queue(string(req.Queue))
 		if err == nil {
 			err = q.CatchUp()
 		}
@@ -83,7 +84,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		out.Notef("some figures are missing: %v", m.Err)
 	}
 	o := Overview{
-		Now: e.Broker().NowMillis(), Running: out.inProgram(), LogsOnly: e.Broker().LockedByOther(),
+		Now: internals.Broker(e).NowMillis(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
 		Appended: m.AppendedRecords,
 	}
@@ -96,7 +97,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		o.Groups = append(o.Groups, GroupSummary{Text(name), topics, g.Members, g.Lag, g.LagTime.Milliseconds()})
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Queues)) {
-		q := e.Broker().Queues().Queue(name)
+		q := internals.Broker(e).Queues().Queue(name)
 		if q == nil {
 			continue // deleted meanwhile
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
@@ -44,7 +45,7 @@ type Produced struct {
 }
 
 func produce(ctx context.Context, e *stream.Engine, req ProduceRequest, out Out[Produced]) error {
-	t, err := e.Broker().Topic(req.Topic)
+	t, err := internals.Broker(e).Topic(req.Topic)
 	if err != nil || len(req.Records) == 0 {
 		return err
 	}

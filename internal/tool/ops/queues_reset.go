@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -25,7 +26,7 @@ type JobsReset struct {
 
 // resetQueue is run for a queue.
 func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
-	name, b := string(req.Group), e.Broker()
+	name, b := string(req.Group), internals.Broker(e)
 	q, err := b.Queue(name)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -42,7 +43,7 @@ func TestShiftAgreesWithConsumer(t *testing.T) {
 				}
 				return nil
 			}))
-			counter := kit.Must(newRecordCounter(kit.Must(e.Broker().Partition(tp))(t), committed))(t)
+			counter := kit.Must(newRecordCounter(kit.Must(internals.Broker(e).Partition(tp))(t), committed))(t)
 			for at := range counter.end + 1 {
 				next, _ := slices.BinarySearch(offsets, at)
 				for _, n := range []int{-20, -3, -1, 0, 1, 2, 20} {

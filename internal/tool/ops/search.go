@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -112,14 +113,14 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 	defer reader.close(ctx)
 
 	s := searcher{req: req, out: out, reader: reader, matcher: newRecordMatcher(req), piece: firstPiece}
-	s.cursor = SearchCursor{Anchor: *cmp.Or(req.Since, new(e.Broker().NowMillis())), Offset: -1}
+	s.cursor = SearchCursor{Anchor: *cmp.Or(req.Since, new(internals.Broker(e).NowMillis())), Offset: -1}
 	if req.From != nil {
 		s.cursor = *req.From
 	}
 	if s.cursor.Stage < 0 || s.cursor.Stage > lastStage {
 		return fmt.Errorf("%w: a search has no stage %d", stream.ErrInvalidConfig, s.cursor.Stage)
 	}
-	if err := s.run(ctx, e.Broker()); err != nil && err != errLimit {
+	if err := s.run(ctx, internals.Broker(e)); err != nil && err != errLimit {
 		return err
 	}
 	return cmp.Or(s.send(s.step.Limit == ""), reader.failed.err())

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -48,7 +49,7 @@ type Server struct {
 // NewServer starts a server. It owns l.
 func NewServer(e *stream.Engine, l net.Listener) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Server{engine: e, logger: e.Broker().Logger(), listener: l, cancel: cancel}
+	s := &Server{engine: e, logger: internals.Broker(e).Logger(), listener: l, cancel: cancel}
 	s.running.Go(func() { s.accept(ctx) })
 	return s
 }

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -41,7 +42,7 @@ func (n *noteList) Notef(format string, args ...any) { *n = append(*n, fmt.Sprin
 // servePipes serves e until it closes. The first Accept fails.
 func servePipes(t *testing.T, e *stream.Engine) *Target {
 	l := make(pipeListener)
-	kit.Check(t, e.Broker().AttachServer(NewServer(e, l)))
+	kit.Check(t, internals.Broker(e).AttachServer(NewServer(e, l)))
 	l <- nil
 	return &Target{observer: new(noteList), dial: func() (net.Conn, error) {
 		client, server := net.Pipe()

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -69,7 +70,7 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	} else if err != nil {
 		return nil, err
 	}
-	if t.engine.Broker().LockedByOther() {
+	if internals.Broker(t.engine).LockedByOther() {
 		if access != ReadLogs { // the program has just started
 			return nil, errors.Join(locked, t.Close())
 		}

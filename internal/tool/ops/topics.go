@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -46,7 +47,7 @@ func (t Topic) MaxMessageBytes() int {
 func listTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Topic]) error {
 	topics, err := e.Admin().Topics(ctx, req.Topics...)
 	for _, t := range topics {
-		if e.Broker().LockedByOther() {
+		if internals.Broker(e).LockedByOther() {
 			t.Config = nil
 		} else if t.Config == nil {
 			t.Config = map[string]string{}
@@ -70,7 +71,7 @@ type Partition struct {
 }
 
 func describeTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Partition]) error {
-	topics, err := e.Broker().Topics(req.Topics...)
+	topics, err := internals.Broker(e).Topics(req.Topics...)
 	if err != nil {
 		return err
 	}
@@ -195,7 +196,7 @@ func createTopic(ctx context.Context, e *stream.Engine, req TopicChange, out Out
 type topicChanger struct{ execute bool }
 
 func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
-	t, err := e.Broker().Topic(req.Topic)
+	t, err := internals.Broker(e).Topic(req.Topic)
 	if err != nil {
 		return err
 	}
@@ -253,7 +254,7 @@ func hasRecords(t *broker.Topic) bool {
 }
 
 func (c topicChanger) delete(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
-	t, err := e.Broker().Topic(req.Topic)
+	t, err := internals.Broker(e).Topic(req.Topic)
 	if err != nil {
 		return err
 	}

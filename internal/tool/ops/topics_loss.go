@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -108,7 +109,7 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	}
 	defer reader.close(ctx)
 	s.reader = reader
-	offsets, err := e.Broker().TopicOffsets(t)
+	offsets, err := internals.Broker(e).TopicOffsets(t)
 	s.failed.add(err)
 	committed := map[string]map[*broker.Partition]int64{}
 	for group, inTopic := range offsets {
@@ -118,7 +119,7 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 			committed[group][o.Partition] = o.Offset.Offset
 		}
 	}
-	queues := e.Broker().Queues().QueuesOf(t.Name())
+	queues := internals.Broker(e).Queues().QueuesOf(t.Name())
 	for _, q := range queues {
 		s.open[q.Name()], s.dead[q.Name()] = new(lossCount), new(lossCount)
 	}
@@ -203,7 +204,7 @@ func (s *lossSurvey) addPartition(
 // compacted is superseded for the offsets [from, to) of p. Like compaction, it stops at the first record that is too young.
 func (s *lossSurvey) compacted(ctx context.Context, p *broker.Partition, from, to int64) ([]int64, error) {
 	if s.removal.minLag > 0 {
-		young, found, err := p.OffsetForTime(max(0, s.engine.Broker().NowMillis()-s.removal.minLag.Milliseconds()+1))
+		young, found, err := p.OffsetForTime(max(0, internals.Broker(s.engine).NowMillis()-s.removal.minLag.Milliseconds()+1))
 		if err != nil {
 			return nil, err
 		}

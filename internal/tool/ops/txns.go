@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -60,7 +61,7 @@ func partitionsOfTxn(b *broker.Broker, d txn.Description) (tps []stream.TopicPar
 }
 
 func listTxns(_ context.Context, e *stream.Engine, req TxnRequest, out Out[Txn]) error {
-	b := e.Broker()
+	b := internals.Broker(e)
 	found, err := req.find(b)
 	for _, d := range found {
 		t := Txn{Text(d.ID), string(d.State), d.Producer.ID, d.Producer.Epoch, d.Timeout.Milliseconds(), nil, []string{}}
@@ -87,7 +88,7 @@ func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 	if req.ID == "" {
 		return kafka.ErrUnknownTxnID
 	}
-	found, err := req.find(e.Broker())
+	found, err := req.find(internals.Broker(e))
 	if err != nil {
 		return err
 	}
@@ -97,7 +98,7 @@ func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 	}
 	err = fmt.Errorf("%w in any partition: the state of %s is %s",
 		stream.ErrNoTxn, kafka.Printable(t.ID), t.State)
-	partitions := partitionsOfTxn(e.Broker(), t)
+	partitions := partitionsOfTxn(internals.Broker(e), t)
 	records, complete := openRecords(e, partitions, t.Producer.ID)
 	for _, tp := range partitions { // one may be offline, or have no record yet
 		if err = e.Admin().AbortTransaction(ctx, tp, t.Producer.ID); err == nil {
@@ -124,7 +125,7 @@ func openRecords(e *stream.Engine, partitions []stream.TopicPartition, producerI
 }
 
 func openRecordsIn(e *stream.Engine, tp stream.TopicPartition, producerID int64) (int64, error) {
-	p, err := e.Broker().Partition(tp)
+	p, err := internals.Broker(e).Partition(tp)
 	if err != nil {
 		return 0, err
 	}
