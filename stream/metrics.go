@@ -41,9 +41,16 @@ type Metrics struct {
 	Err error
 }
 
-// Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value. Count and Seconds return the
-// number and the sum of the durations, Buckets the cumulative counts, and Quantile an estimate such as the median.
-// Since subtracts an earlier snapshot, and Plus adds another histogram.
+// Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
+// are those of [kafka.Histogram]:
+//
+//	func (h Histogram) Count() int64                             // the number of durations
+//	func (h Histogram) Seconds() float64                         // their sum
+//	func (h Histogram) Buckets() iter.Seq2[time.Duration, int64] // each upper bound, rising, with the count up to it
+//	func (h Histogram) Quantile(q float64) time.Duration         // an estimate for q from 0 to 1; 0 if h is empty
+//	func (h Histogram) Since(before Histogram) Histogram         // the durations added after an earlier snapshot
+//	func (h Histogram) Plus(other Histogram) Histogram           // the durations of both
+//	func (h *Histogram) Observe(d time.Duration)                 // adds a duration; a negative one counts as 0
 type Histogram = kafka.Histogram
 
 // ProducerMetrics holds a producer's counters from its creation until At. Counters never decrease; see Since.
