@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"

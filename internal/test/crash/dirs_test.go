@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 

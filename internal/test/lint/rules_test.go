@@ -59,9 +59,9 @@ var layers = map[string]int{
 	"internal/queue": 2,
 
 	"internal/internals": 3,
-	"internal/backup": 3,
-	"internal/broker": 3,
-	"stream":          3,
+	"internal/backup":    3,
+	"internal/broker":    3,
+	"stream":             3,
 
 	"stream/wire":             4,
 	"stream/cluster":          4,
@@ -92,7 +92,7 @@ var sameLayer = map[string][]string{
 	"internal/journal": {"internal/datadir"},
 
 	"stream":              {"internal/broker", "internal/backup"},
-	"internal/internals":     {"stream", "internal/broker"},
+	"internal/internals":  {"stream", "internal/broker"},
 	"internal/broker":     {"internal/backup"},
 	"internal/test/crash": {"internal/tool/offline"},
 

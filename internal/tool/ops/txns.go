@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/txn"
