@@ -74,8 +74,12 @@ type Options struct {
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
 const maxSyncs = 4
 
-// Broker is an open directory. All methods are safe for concurrent use and return kafka.ErrClosed after Close.
+// Broker is an open directory. It opens and closes the store, the journal and the background tasks, which its subjects
+// share. All methods, also those of the subjects, are safe for concurrent use and return kafka.ErrClosed after Close.
 type Broker struct {
+	// The subjects. They are set before Open reads the directory.
+	Servers *Servers // the protocol servers, which Close closes first
+
 	o    Options
 	lock io.Closer
 	meta *meta.Store
@@ -99,7 +103,6 @@ type Broker struct {
 	logEvents          log.Events
 	flusher            flusher
 	cleaner            cleaner
-	frontEnds          frontEnds
 
 	gate       log.Gate
 	backupTurn chan struct{} // held by the running backup
@@ -149,6 +152,7 @@ func newBroker(o Options) *Broker {
 		logEvents: o.logEvents(), backupTurn: make(chan struct{}, 1), writableFS: o.FS,
 	}
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
+	b.Servers = &Servers{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -272,7 +276,7 @@ func (b *Broker) stop() {
 // error means that something could not be made durable; the next Open then runs recovery.
 func (b *Broker) Close() error {
 	b.cleaner.stop() // first: it may be in a long compaction
-	b.closeFrontEnds()
+	b.Servers.closeAll()
 	b.queues.Close()
 	b.lifecycle.Lock()
 	if b.lifecycle.closed {

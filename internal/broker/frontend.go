@@ -10,47 +10,48 @@ import (
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
-// frontEnds holds the protocol servers in front of a broker.
-type frontEnds struct {
-	sync.Mutex
-	closed bool
-	open   map[io.Closer]struct{}
+// Servers holds the protocol servers in front of a broker.
+type Servers struct {
+	b  *Broker
+	mu struct {
+		sync.Mutex
+		closed bool
+		open   map[io.Closer]struct{}
+	}
 }
 
 // AttachServer makes Close close c first, while the broker still works. A read-only broker refuses: it has no
 // coordinators, and cannot tell committed records from others.
-func (b *Broker) AttachServer(c io.Closer) error {
-	if b.o.ReadOnly {
+func (s *Servers) AttachServer(c io.Closer) error {
+	if s.b.o.ReadOnly {
 		return kafka.ErrReadOnly
 	}
-	f := &b.frontEnds
-	f.Lock()
-	defer f.Unlock()
-	if f.closed {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.closed {
 		return kafka.ErrClosed
 	}
-	if f.open == nil {
-		f.open = map[io.Closer]struct{}{}
+	if s.mu.open == nil {
+		s.mu.open = map[io.Closer]struct{}{}
 	}
-	f.open[c] = struct{}{}
+	s.mu.open[c] = struct{}{}
 	return nil
 }
 
 // DetachServer undoes AttachServer.
-func (b *Broker) DetachServer(c io.Closer) {
-	b.frontEnds.Lock()
-	defer b.frontEnds.Unlock()
-	delete(b.frontEnds.open, c)
+func (s *Servers) DetachServer(c io.Closer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.open, c)
 }
 
-// closeFrontEnds closes the servers. One of their requests may be blocked in the application's code, such as a check of a
+// closeAll closes the servers. One of their requests may be blocked in the application's code, such as a check of a
 // password or an assignor. It is left behind, and finds the broker closed if it goes on.
-func (b *Broker) closeFrontEnds() {
-	f := &b.frontEnds
-	f.Lock()
-	open := f.open
-	f.closed, f.open = true, nil
-	f.Unlock()
+func (s *Servers) closeAll() {
+	s.mu.Lock()
+	open := s.mu.open
+	s.mu.closed, s.mu.open = true, nil
+	s.mu.Unlock()
 	if len(open) == 0 {
 		return
 	}
@@ -58,10 +59,10 @@ func (b *Broker) closeFrontEnds() {
 	for c := range open {
 		all.Go(func() { _ = c.Close() }) // no data depends on it
 	}
-	if b.o.CloseTimeout == 0 {
+	if s.b.o.CloseTimeout == 0 {
 		all.Wait()
-	} else if !usercode.AwaitFor(b.o.CloseTimeout, usercode.Go(all.Wait)) {
-		b.o.Logger.Warn("a request to a server has not ended within CloseTimeout; closing without it")
+	} else if !usercode.AwaitFor(s.b.o.CloseTimeout, usercode.Go(all.Wait)) {
+		s.b.o.Logger.Warn("a request to a server has not ended within CloseTimeout; closing without it")
 	}
 }
 

@@ -37,12 +37,12 @@ func Serve(eng *stream.Engine) error {
 	a := &attachment{}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := b.AttachServer(a); err != nil {
+	if err := b.Servers.AttachServer(a); err != nil {
 		return fmt.Errorf("inspect: the engine is %w", err)
 	}
 	l, err := ops.Listen(filepath.FromSlash(dir))
 	if err != nil {
-		b.DetachServer(a)
+		b.Servers.DetachServer(a)
 		return fmt.Errorf("inspect: cannot create the socket: %w", err)
 	}
 	a.server = ops.NewServer(eng, l)

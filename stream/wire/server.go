@@ -100,7 +100,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 	s.close = sync.OnceValue(s.stop)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.b.AttachServer(s); err != nil {
+	if err := s.b.Servers.AttachServer(s); err != nil {
 		return nil, err
 	}
 	if ln != nil {
@@ -156,7 +156,7 @@ func (s *Server) Close() error {
 	s.running.Wait()
 	s.shareSessions.closeAll()
 	s.shareMembers.removeAll()
-	s.b.DetachServer(s)
+	s.b.Servers.DetachServer(s)
 	return err
 }
 

@@ -42,7 +42,7 @@ func (n *noteList) Notef(format string, args ...any) { *n = append(*n, fmt.Sprin
 // servePipes serves e until it closes. The first Accept fails.
 func servePipes(t *testing.T, e *stream.Engine) *Target {
 	l := make(pipeListener)
-	kit.Check(t, internals.Broker(e).AttachServer(NewServer(e, l)))
+	kit.Check(t, internals.Broker(e).Servers.AttachServer(NewServer(e, l)))
 	l <- nil
 	return &Target{observer: new(noteList), dial: func() (net.Conn, error) {
 		client, server := net.Pipe()
