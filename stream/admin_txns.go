@@ -14,7 +14,7 @@ func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	ds, err := a.e.b.Txns()
+	ds, err := a.e.b.Transactions.Txns()
 	if err != nil {
 		return nil, err
 	}
@@ -84,5 +84,5 @@ func (a admin) AbortTransaction(ctx context.Context, tp TopicPartition, producer
 	if err != nil {
 		return err
 	}
-	return a.e.b.AbortTxn(ctx, p, producerID)
+	return a.e.b.Transactions.AbortTxn(ctx, p, producerID)
 }

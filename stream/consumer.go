@@ -93,7 +93,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	if err := e.b.CheckNotQueue(c.Group); err != nil {
 		return nil, err
 	}
-	if err := e.b.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {
+	if err := e.b.Transactions.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {
 		return nil, err
 	}
 	c.setDefaults()

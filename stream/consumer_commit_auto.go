@@ -169,7 +169,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 		o.Offset = min(o.Offset, pc.processing)
 	}
 	if pc.committed == unknownOffset {
-		if c.e.b.PendingOffsetTxn(c.c.Group, pc.p) != "" {
+		if c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p) != "" {
 			return o, false, nil // the committed offset is unknown until the transaction ends
 		}
 		at, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)

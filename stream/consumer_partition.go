@@ -124,7 +124,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 		return nil
 	}
 	if c.c.Group != "" {
-		if id := c.e.b.PendingOffsetTxn(c.c.Group, pc.p); id != "" {
+		if id := c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p); id != "" {
 			return fmt.Errorf("%s: %w: %s", pc.tp, kafka.ErrUnstableOffset, kafka.Printable(id))
 		}
 		o, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)

@@ -279,7 +279,7 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 				subject, durable, unsynced.Records)
 		}
 	}
-	if id := x.e.b.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
+	if id := x.e.b.Transactions.PendingOffsetTxn(x.d.Group, p); id != "" && t.position < 0 {
 		return fmt.Sprintf("%s waits for transaction %s, which is about to commit where the group stands",
 			subject, kafka.Printable(id))
 	}
@@ -312,7 +312,7 @@ func (x *explainer) lastStableOffset(p *broker.Partition) int64 {
 
 // blockingTxn describes the transaction that a ReadCommitted consumer waits for, or returns "".
 func (x *explainer) blockingTxn(p *broker.Partition, at int64) string {
-	t, id, ok := x.e.b.OldestTxn(p)
+	t, id, ok := x.e.b.Transactions.OldestTxn(p)
 	if !ok || at > t.First {
 		return ""
 	}

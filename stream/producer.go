@@ -90,7 +90,7 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	case c.Name != "":
 		p.named, id.ID, id.Epoch, err = e.b.OpenNamedProducer(c.Name)
 	case c.TransactionalID != "":
-		id, err = e.b.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
+		id, err = e.b.Transactions.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
 	default:
 		id.ID, err = e.b.NewProducerID()
 	}

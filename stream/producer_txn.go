@@ -190,7 +190,7 @@ func (tx *transaction) addPartition(ctx context.Context, p *broker.Partition) er
 		return nil
 	}
 	tx.markUsed()
-	if err := tx.p.e.b.AddToTxn(ctx, tx.p.c.TransactionalID, tx.id, p); err != nil {
+	if err := tx.p.e.b.Transactions.AddToTxn(ctx, tx.p.c.TransactionalID, tx.id, p); err != nil {
 		return err
 	}
 	tx.mu.Lock()
@@ -258,7 +258,7 @@ func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []
 		return nil
 	}
 	tx.markUsed()
-	err := tx.p.e.b.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
+	err := tx.p.e.b.Transactions.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
 	if err != nil {
 		return tx.offsetsError(err)
 	}
@@ -374,7 +374,7 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 		tx.markDone(tx.id)
 		return nil
 	}
-	next, err := tx.p.e.b.EndTxn(ctx, txn.EndRequest{ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content})
+	next, err := tx.p.e.b.Transactions.EndTxn(ctx, txn.EndRequest{ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content})
 	switch {
 	case errors.Is(err, kafka.ErrTxnAborted):
 		tx.markAbortOnly(err)
@@ -396,7 +396,7 @@ func (p *producer) explainTxnError(pp *partitionProducer, err error) error {
 	if tx == nil || !errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState) {
 		return err
 	}
-	if why := p.e.b.AddToTxn(context.Background(), p.c.TransactionalID, tx.id, pp.p); why != nil {
+	if why := p.e.b.Transactions.AddToTxn(context.Background(), p.c.TransactionalID, tx.id, pp.p); why != nil {
 		return why
 	}
 	return err
@@ -436,7 +436,7 @@ func (p *producer) closeTxn(ctx context.Context) error {
 			err = nil
 		}
 	}
-	if err = errors.Join(err, p.e.b.LeaveTxn(ctx, p.c.TransactionalID, p.identity())); errors.Is(err, kafka.ErrFenced) {
+	if err = errors.Join(err, p.e.b.Transactions.LeaveTxn(ctx, p.c.TransactionalID, p.identity())); errors.Is(err, kafka.ErrFenced) {
 		return nil // the newer instance has cleaned up
 	}
 	return err

@@ -45,7 +45,6 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 	"github.com/runnelmq/runnel/log"
-	"github.com/runnelmq/runnel/txn"
 )
 
 // Options configures a broker. The caller sets all fields, except those with a documented zero value.
@@ -78,7 +77,8 @@ const maxSyncs = 4
 // share. All methods, also those of the subjects, are safe for concurrent use and return kafka.ErrClosed after Close.
 type Broker struct {
 	// The subjects. They are set before Open reads the directory.
-	Servers *Servers // the protocol servers, which Close closes first
+	Servers      *Servers      // the protocol servers, which Close closes first
+	Transactions *Transactions // transactional ids and their transactions
 
 	o    Options
 	lock io.Closer
@@ -108,10 +108,9 @@ type Broker struct {
 	backupTurn chan struct{} // held by the running backup
 	writableFS vfs.FS        // o.FS without the wrapper of a read-only broker
 
-	// Only a read-only broker has these: Options.stamp from before the metadata was copied, and readOutcomes, once.
-	stamp    string
-	outcomes func() (map[txnPart]log.Outcome, error)
-	survey   *backup.Survey // nil unless the directory is a backup that lists its files
+	// Only a read-only broker has these. stamp is Options.stamp from before the metadata was copied.
+	stamp  string
+	survey *backup.Survey // nil unless the directory is a backup that lists its files
 
 	clusterID     string
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
@@ -141,7 +140,6 @@ type Broker struct {
 	logCounts  logCounts
 	groups     *group.Coordinator
 	queues     *queue.Coordinator
-	txns       *txn.Coordinator // nil in a read-only broker
 
 	Injection Injection
 }
@@ -153,6 +151,7 @@ func newBroker(o Options) *Broker {
 	}
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
 	b.Servers = &Servers{b: b}
+	b.Transactions = &Transactions{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -163,7 +162,7 @@ func Open(o Options) (*Broker, error) {
 		return openReadOnly(o)
 	}
 	b, err := openForWriting(o)
-	if err == nil && b.txns.HasOngoing() {
+	if err == nil && b.Transactions.coordinator.HasOngoing() {
 		b.queues.MarkArrivals() // only now, since it makes calls, which wait for the end of openForWriting
 	}
 	return b, err
@@ -218,7 +217,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	if b.groups, err = b.newCoordinator(); err != nil {
 		return nil, err
 	}
-	if b.txns, err = b.newTxnCoordinator(!clean); err != nil {
+	if b.Transactions.coordinator, err = b.Transactions.newTxnCoordinator(!clean); err != nil {
 		return nil, err
 	}
 	b.cleaner.wake()
@@ -231,7 +230,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	b.reportMissingDirs()
 	b.dropStrayQueueState()
 	b.queues.Start()
-	b.txns.Recover()
+	b.Transactions.coordinator.Recover()
 	return b, nil
 }
 
@@ -264,8 +263,8 @@ func (b *Broker) stop() {
 	if b.groups != nil {
 		b.groups.Close()
 	}
-	if b.txns != nil {
-		b.txns.Close(context.Background())
+	if b.Transactions.coordinator != nil {
+		b.Transactions.coordinator.Close(context.Background())
 	}
 	if b.wheel != nil {
 		b.wheel.Close()

@@ -6,12 +6,14 @@ package broker
 type Combined struct {
 	*Broker
 	*Servers
+	*Transactions
 }
 
 // Combine returns b with the methods of its subjects.
 func Combine(b *Broker) *Combined {
 	return &Combined{
-		Broker:  b,
-		Servers: b.Servers,
+		Broker:       b,
+		Servers:      b.Servers,
+		Transactions: b.Transactions,
 	}
 }

@@ -145,5 +145,5 @@ func (b *Broker) AwaitCommits(ctx context.Context) error {
 		return err
 	}
 	defer b.endCall()
-	return cmp.Or(b.txns.AwaitCalls(ctx), b.meta.Sync())
+	return cmp.Or(b.Transactions.coordinator.AwaitCalls(ctx), b.meta.Sync())
 }

@@ -214,8 +214,8 @@ func (p *Partition) checkTxnsEnded(ctx context.Context) error {
 	}
 	for _, t := range f.l.OpenTxns() {
 		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
-		_, decided := p.b.txns.Decided(p.id, producer)
-		if (decided || p.b.txns.Owner(producer) == "") && p.b.decisionLost(t.ProducerID) {
+		_, decided := p.b.Transactions.coordinator.Decided(p.id, producer)
+		if (decided || p.b.Transactions.coordinator.Owner(producer) == "") && p.b.decisionLost(t.ProducerID) {
 			return fmt.Errorf("%w: %s has a transaction of producer %d from offset %d that may have been committed; "+
 				"save its records with ReadUncommitted, end it with Admin.AbortTransaction, and try again",
 				kafka.ErrCorrupt, p.tp, t.ProducerID, t.First)

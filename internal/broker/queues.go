@@ -167,7 +167,7 @@ func (b *Broker) checkNoGroup(name string, d group.Description) error {
 	if err != nil {
 		return err
 	}
-	used = used || b.txns.HasPending(name) // before the offsets, which these turn into
+	used = used || b.Transactions.coordinator.HasPending(name) // before the offsets, which these turn into
 	offsets, err := b.offsetsOf(name)
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (b *Broker) checkNoGroup(name string, d group.Description) error {
 func (b *Broker) copyOffsetsToQueue(
 	batch *meta.Batch, name string, d group.Description, queue string,
 ) ([]GroupOffset, error) {
-	if len(d.Members) > 0 || b.txns.HasPending(name) {
+	if len(d.Members) > 0 || b.Transactions.coordinator.HasPending(name) {
 		return nil, fmt.Errorf("%w: %s still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty,
 			kafka.Printable(name))
 	}

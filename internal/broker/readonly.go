@@ -47,7 +47,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
-	b.outcomes = sync.OnceValues(b.readOutcomes)
+	b.Transactions.outcomes = sync.OnceValues(b.Transactions.readOutcomes)
 	b.clusterID, err = o.dataDir().ClusterID()
 	if err != nil {
 		return nil, err
@@ -239,11 +239,11 @@ func (b *Broker) FindNewLogs() error {
 
 // txnsOnDisk describes all transactional ids, in order, from the store and the logs. An open transaction that the next
 // engine will abort is Ongoing here.
-func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
-	if b.lockedByOther {
+func (ts *Transactions) txnsOnDisk() ([]txn.Description, error) {
+	if ts.b.lockedByOther {
 		return nil, fmt.Errorf("transactions: %w", kafka.ErrLocked)
 	}
-	ds, err := txn.Stored(b.meta)
+	ds, err := txn.Stored(ts.b.meta)
 	if err != nil || len(ds) == 0 {
 		return nil, err
 	}
@@ -251,10 +251,10 @@ func (b *Broker) txnsOnDisk() ([]txn.Description, error) {
 	for i := range ds {
 		byProducer[ds[i].Producer] = &ds[i]
 	}
-	for _, t := range b.sortedTopics() {
+	for _, t := range ts.b.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.findTxns(byProducer); err != nil { // Health says what is wrong
-				b.o.Logger.Warn("cannot read the partition's transactions", "partition", p.tp, "error", err)
+				ts.b.o.Logger.Warn("cannot read the partition's transactions", "partition", p.tp, "error", err)
 			}
 		}
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 // CheckReadCommitted returns an error if the outcomes of transactions are unknown, because another engine has them.
-func (b *Broker) CheckReadCommitted() error {
-	if b.lockedByOther {
+func (ts *Transactions) CheckReadCommitted() error {
+	if ts.b.lockedByOther {
 		return fmt.Errorf("%w: ReadCommitted on a read-only engine: %w", kafka.ErrUnsupported, kafka.ErrLocked)
 	}
 	return nil
@@ -47,8 +47,8 @@ type txnPart struct {
 }
 
 // readOutcomes returns the transactions that the next writer will not abort.
-func (b *Broker) readOutcomes() (map[txnPart]log.Outcome, error) {
-	clean, err := b.meta.ClosedCleanly()
+func (ts *Transactions) readOutcomes() (map[txnPart]log.Outcome, error) {
+	clean, err := ts.b.meta.ClosedCleanly()
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (b *Broker) readOutcomes() (map[txnPart]log.Outcome, error) {
 			all[txnPart{txn.Producer{ID: id, Epoch: epoch}, p}] = outcome
 		}
 	}
-	return all, b.meta.Txns(func(_ string, t meta.Txn) error {
+	return all, ts.b.meta.Txns(func(_ string, t meta.Txn) error {
 		for _, u := range t.Unfinished {
 			if u.Commit {
 				add(u.ProducerID, u.Epoch, u.Partitions, log.Committed)
@@ -80,7 +80,7 @@ type storedOutcomes struct{ p *Partition }
 func (s storedOutcomes) Current() error { return s.p.b.CheckUnchanged() }
 
 func (s storedOutcomes) Outcome(t log.OpenTxn) (log.Outcome, error) {
-	all, err := s.p.b.outcomes()
+	all, err := s.p.b.Transactions.outcomes()
 	if outcome, ok := all[txnPart{txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}, s.p.id}]; ok || err != nil {
 		return outcome, err
 	}

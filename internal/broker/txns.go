@@ -16,12 +16,20 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
+// Transactions begins, ends and describes transactions. It keeps the broker open during each call of their coordinator.
+type Transactions struct {
+	b           *Broker
+	coordinator *txn.Coordinator // nil in a read-only broker
+	// outcomes runs readOutcomes once. Only a read-only broker has it.
+	outcomes func() (map[txnPart]log.Outcome, error)
+}
+
 // newTxnCoordinator returns the coordinator of the transactions that meta knows.
-func (b *Broker) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
+func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Logs: txnLogs{b}, Now: b.clock.millis, NewProducerID: b.ids.Next,
-		Epoch: b.epoch.Load, Unclean: unclean, FirstProducerID: b.restored.FirstProducerID,
-		Decided: b.topics.watchers.wake,
+		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis, NewProducerID: ts.b.ids.Next,
+		Epoch: ts.b.epoch.Load, Unclean: unclean, FirstProducerID: ts.b.restored.FirstProducerID,
+		Decided: ts.b.topics.watchers.wake,
 	})
 }
 
@@ -76,19 +84,19 @@ const markerBytes = 80
 // verifyTxn checks with the coordinator that the partition is part of the producer's open transaction. A batch that
 // arrives after its transaction has ended would block readers forever.
 func (p *Partition) verifyTxn(producerID int64, epoch int16) error {
-	return p.b.txns.Verify(p.id, txn.Producer{ID: producerID, Epoch: epoch})
+	return p.b.Transactions.coordinator.Verify(p.id, txn.Producer{ID: producerID, Epoch: epoch})
 }
 
 // resolveOpenTxns ends transactions in a newly opened log, before any read or append. A decided transaction whose
 // marker was lost with the log's tail gets it again. One that can no longer be decided is aborted.
 func (p *Partition) resolveOpenTxns(f *LogHandle) {
-	if p.b.txns == nil {
+	if p.b.Transactions.coordinator == nil {
 		return
 	}
 	for _, t := range f.l.OpenTxns() {
 		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
-		if p.b.txns.Owner(producer) != "" {
-			if e, ok := p.b.txns.Decided(p.id, producer); ok {
+		if p.b.Transactions.coordinator.Owner(producer) != "" {
+			if e, ok := p.b.Transactions.coordinator.Decided(p.id, producer); ok {
 				_, _ = f.appendMarker(e) // on failure the coordinator retries
 			}
 			continue
@@ -103,40 +111,40 @@ func (p *Partition) resolveOpenTxns(f *LogHandle) {
 		if _, err := f.appendMarker(txn.Marker{
 			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: p.b.epoch.Load(),
 		}); err != nil {
-			p.b.txns.AbortOrphan(p.id, producer)
+			p.b.Transactions.coordinator.AbortOrphan(p.id, producer)
 		}
 	}
 }
 
 // InitTxn is txn.Coordinator.Init.
-func (b *Broker) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Producer, error) {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) InitTxn(ctx context.Context, r txn.InitRequest) (txn.Producer, error) {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
 	}
-	defer b.endCall()
-	p, err := b.txns.Init(ctx, r)
-	if !r.Local && !b.cleaner.txnsLeft.Swap(true) {
-		b.cleaner.wake() // a remote producer never leaves, so only expiry frees its id
+	defer ts.b.endCall()
+	p, err := ts.coordinator.Init(ctx, r)
+	if !r.Local && !ts.b.cleaner.txnsLeft.Swap(true) {
+		ts.b.cleaner.wake() // a remote producer never leaves, so only expiry frees its id
 	}
 	return p, err
 }
 
 // AddToTxn is txn.Coordinator.AddPartitions.
-func (b *Broker) AddToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) AddToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.txns.AddPartitions(ctx, id, producer, partitionIDs(ps)...)
+	defer ts.b.endCall()
+	return ts.coordinator.AddPartitions(ctx, id, producer, partitionIDs(ps)...)
 }
 
 // AddSyncedToTxn is txn.Coordinator.AddSyncedPartitions.
-func (b *Broker) AddSyncedToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) AddSyncedToTxn(ctx context.Context, id string, producer txn.Producer, ps ...*Partition) error {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.txns.AddSyncedPartitions(ctx, id, producer, partitionIDs(ps)...)
+	defer ts.b.endCall()
+	return ts.coordinator.AddSyncedPartitions(ctx, id, producer, partitionIDs(ps)...)
 }
 
 func partitionIDs(ps []*Partition) []meta.PartitionID {
@@ -148,12 +156,12 @@ func partitionIDs(ps []*Partition) []meta.PartitionID {
 }
 
 // TxnSynced is txn.Coordinator.Synced.
-func (b *Broker) TxnSynced(producer txn.Producer) bool { return b.txns.Synced(producer) }
+func (ts *Transactions) TxnSynced(producer txn.Producer) bool { return ts.coordinator.Synced(producer) }
 
 // abortCutTxns aborts the open transactions of Kafka clients that may have records below an offset. Their producers
 // would not learn that those are given up.
 func (p *Partition) abortCutTxns(below int64) error {
-	return p.b.txns.AbortCut(context.Background(), p.id, func(producer txn.Producer) bool {
+	return p.b.Transactions.coordinator.AbortCut(context.Background(), p.id, func(producer txn.Producer) bool {
 		f := p.handle.Load()
 		return f == nil || slices.ContainsFunc(f.l.OpenTxns(), func(t log.OpenTxn) bool {
 			return t.ProducerID == producer.ID && t.First < below
@@ -162,25 +170,25 @@ func (p *Partition) abortCutTxns(below int64) error {
 }
 
 // CheckTxnOpen is txn.Coordinator.CheckOpen.
-func (b *Broker) CheckTxnOpen(ctx context.Context, id string, producer txn.Producer) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) CheckTxnOpen(ctx context.Context, id string, producer txn.Producer) error {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.txns.CheckOpen(ctx, id, producer)
+	defer ts.b.endCall()
+	return ts.coordinator.CheckOpen(ctx, id, producer)
 }
 
 // InTxn reports whether p is part of the producer's open transaction.
 func (p *Partition) InTxn(producer txn.Producer) bool {
-	return p.b.txns != nil && p.b.txns.Verify(p.id, producer) == nil
+	return p.b.Transactions.coordinator != nil && p.b.Transactions.coordinator.Verify(p.id, producer) == nil
 }
 
 // CommitOffsetsInTxn makes offsets part of a transaction, as CommitOffsets would commit them; see
 // txn.Coordinator.CommitOffsets.
-func (b *Broker) CommitOffsetsInTxn(
+func (ts *Transactions) CommitOffsetsInTxn(
 	ctx context.Context, id string, producer txn.Producer, member group.Identity, cs []Commit,
 ) error {
-	if err := b.checkCommits(ctx, member, cs); err != nil {
+	if err := ts.b.checkCommits(ctx, member, cs); err != nil {
 		return err
 	}
 	// A Kafka client's offsets are stored at once. Those of a local producer wait for the decision, and so can their logs.
@@ -191,65 +199,65 @@ func (b *Broker) CommitOffsetsInTxn(
 			}
 		}
 	}
-	if err := b.beginWriteCall(); err != nil {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	now := b.clock.millis()
+	defer ts.b.endCall()
+	now := ts.b.clock.millis()
 	offsets := map[meta.PartitionID]meta.Offset{}
 	for _, c := range cs {
 		if !c.Partition.t.Deleted() && c.Offset >= 0 {
 			offsets[c.Partition.id] = c.toMeta(now)
 		}
 	}
-	return b.txns.CommitOffsets(ctx, id, producer, member.Group, offsets, func(remote bool, hold func() error) error {
+	return ts.coordinator.CommitOffsets(ctx, id, producer, member.Group, offsets, func(remote bool, hold func() error) error {
 		if remote {
-			return b.groups.WithContext(ctx).FenceRemoteTxn(member, partitionsOf(cs), hold)
+			return ts.b.groups.WithContext(ctx).FenceRemoteTxn(member, partitionsOf(cs), hold)
 		}
-		return b.groups.WithContext(ctx).Fence(member, partitionsOf(cs), hold)
+		return ts.b.groups.WithContext(ctx).Fence(member, partitionsOf(cs), hold)
 	})
 }
 
 // EndTxn is txn.Coordinator.End.
-func (b *Broker) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
+func (ts *Transactions) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
 	if !r.Commit {
-		return b.endTxn(ctx, r)
+		return ts.endTxn(ctx, r)
 	}
-	err = b.Injection.commit(r.ID, func() (err error) {
-		next, err = b.endTxn(ctx, r)
+	err = ts.b.Injection.commit(r.ID, func() (err error) {
+		next, err = ts.endTxn(ctx, r)
 		return err
 	})
 	return next, err
 }
 
-func (b *Broker) endTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) endTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return txn.Producer{}, err
 	}
-	defer b.endCall()
-	return b.txns.End(ctx, r)
+	defer ts.b.endCall()
+	return ts.coordinator.End(ctx, r)
 }
 
 // LeaveTxn is txn.Coordinator.Leave.
-func (b *Broker) LeaveTxn(ctx context.Context, id string, producer txn.Producer) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) LeaveTxn(ctx context.Context, id string, producer txn.Producer) error {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.txns.Leave(ctx, id, producer)
+	defer ts.b.endCall()
+	return ts.coordinator.Leave(ctx, id, producer)
 }
 
 // Txns describes all transactional ids, in order. A read-only broker returns kafka.ErrLocked if another engine holds
 // the directory lock.
-func (b *Broker) Txns() ([]txn.Description, error) {
-	if err := b.beginCall(); err != nil {
+func (ts *Transactions) Txns() ([]txn.Description, error) {
+	if err := ts.b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer b.endCall()
-	if b.o.ReadOnly {
-		return b.txnsOnDisk()
+	defer ts.b.endCall()
+	if ts.b.o.ReadOnly {
+		return ts.txnsOnDisk()
 	}
-	return b.txns.List()
+	return ts.coordinator.List()
 }
 
 // PartitionName returns the name of a partition, if it exists.
@@ -261,15 +269,15 @@ func (b *Broker) PartitionName(id meta.PartitionID) (tp kafka.TopicPartition, ok
 }
 
 // PendingOffsetTxn is the id of a transaction that is about to commit an offset of a group in p, "" if there is none.
-func (b *Broker) PendingOffsetTxn(group string, p *Partition) string {
-	if b.txns == nil {
+func (ts *Transactions) PendingOffsetTxn(group string, p *Partition) string {
+	if ts.coordinator == nil {
 		return ""
 	}
-	return b.txns.Pending(txn.Offset{Group: group, Partition: p.id})
+	return ts.coordinator.Pending(txn.Offset{Group: group, Partition: p.id})
 }
 
 // OldestTxn returns the oldest open transaction in p and its transactional id, "" if that is unknown.
-func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
+func (ts *Transactions) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 	f, err := p.Log()
 	if err != nil {
 		return t, "", false
@@ -279,19 +287,19 @@ func (b *Broker) OldestTxn(p *Partition) (t log.OpenTxn, id string, ok bool) {
 		return t, "", false
 	}
 	t = open[0]
-	if b.txns != nil {
-		id = b.txns.Owner(txn.Producer{ID: t.ProducerID, Epoch: t.Epoch})
+	if ts.coordinator != nil {
+		id = ts.coordinator.Owner(txn.Producer{ID: t.ProducerID, Epoch: t.Epoch})
 	}
 	return t, id, true
 }
 
 // AbortTxn aborts a producer's open transaction in p, even one that the coordinator does not know. Errors:
 // kafka.ErrNoTxn, or kafka.ErrInvalidTxnState if it is already decided.
-func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ts *Transactions) AbortTxn(ctx context.Context, p *Partition, producerID int64) error {
+	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
+	defer ts.b.endCall()
 	f, err := p.ensureOpen()
 	if err != nil {
 		return err
@@ -301,11 +309,11 @@ func (b *Broker) AbortTxn(ctx context.Context, p *Partition, producerID int64) e
 			continue
 		}
 		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
-		if known, err := b.txns.Abort(ctx, producer); known || err != nil {
+		if known, err := ts.coordinator.Abort(ctx, producer); known || err != nil {
 			return err
 		}
 		a, err := f.appendMarker(txn.Marker{
-			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: b.epoch.Load(),
+			ProducerID: t.ProducerID, Epoch: t.Epoch, MarkerEpoch: t.Epoch, CoordinatorEpoch: ts.b.epoch.Load(),
 		})
 		if err != nil {
 			return err
@@ -338,7 +346,7 @@ func (c *cleaner) expireTxns() bool {
 	defer c.b.endCall()
 	c.txnsChecked = now
 	c.txnsLeft.Store(false) // before the scan, which may miss a new id
-	left, err := c.b.txns.Expire(c.ctx)
+	left, err := c.b.Transactions.coordinator.Expire(c.ctx)
 	if left {
 		c.txnsLeft.Store(true)
 	}

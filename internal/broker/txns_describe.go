@@ -6,15 +6,15 @@ import (
 )
 
 // Txn describes one transactional id, or returns kafka.ErrUnknownTxnID. See also Txns.
-func (b *Broker) Txn(id string) (txn.Description, error) {
-	if err := b.beginCall(); err != nil {
+func (ts *Transactions) Txn(id string) (txn.Description, error) {
+	if err := ts.b.beginCall(); err != nil {
 		return txn.Description{}, err
 	}
-	defer b.endCall()
-	if !b.o.ReadOnly {
-		return b.txns.Describe(id)
+	defer ts.b.endCall()
+	if !ts.b.o.ReadOnly {
+		return ts.coordinator.Describe(id)
 	}
-	all, err := b.txnsOnDisk()
+	all, err := ts.txnsOnDisk()
 	if err != nil {
 		return txn.Description{}, err
 	}

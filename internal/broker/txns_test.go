@@ -99,14 +99,14 @@ func (w *writer) begin() {
 }
 
 func (w *writer) tryBegin() (txn.Producer, error) {
-	return w.l.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Local: w.local})
+	return w.l.Transactions.InitTxn(w.l.ctx(), txn.InitRequest{ID: w.id, Timeout: txnTimeout, Local: w.local})
 }
 
 func (l *txnBroker) ctx() context.Context { return context.Background() }
 
 // write appends a value to partitions, as part of the transaction.
 func (w *writer) write(value string, ps ...*Partition) error {
-	if err := w.l.AddToTxn(w.l.ctx(), w.id, w.producer, ps...); err != nil {
+	if err := w.l.Transactions.AddToTxn(w.l.ctx(), w.id, w.producer, ps...); err != nil {
 		return err
 	}
 	for _, p := range ps {
@@ -146,11 +146,11 @@ func (w *writer) offset(o int64) {
 
 func (w *writer) offsetOf(name string, o int64) error {
 	cs := []Commit{{Partition: w.l.part("in", 0), Offset: o, LeaderEpoch: -1}}
-	return w.l.CommitOffsetsInTxn(w.l.ctx(), w.id, w.producer, group.Identity{Group: name, Generation: -1}, cs)
+	return w.l.Transactions.CommitOffsetsInTxn(w.l.ctx(), w.id, w.producer, group.Identity{Group: name, Generation: -1}, cs)
 }
 
 func (w *writer) end(commit bool) error {
-	next, err := w.l.EndTxn(w.l.ctx(), txn.EndRequest{ID: w.id, Producer: w.producer, Commit: commit})
+	next, err := w.l.Transactions.EndTxn(w.l.ctx(), txn.EndRequest{ID: w.id, Producer: w.producer, Commit: commit})
 	if err == nil {
 		w.producer = next
 	}
@@ -231,16 +231,16 @@ func TestTransaction(t *testing.T) {
 			if values, all := l.readCommitted(l.part("out", 0)); values != "" || all {
 				l.Fatalf("%q, %v", values, all)
 			}
-			if open, id, ok := l.OldestTxn(l.part("out", 0)); !ok || id != "x" || open.First != 0 {
+			if open, id, ok := l.Transactions.OldestTxn(l.part("out", 0)); !ok || id != "x" || open.First != 0 {
 				l.Fatal(open, id, ok)
 			}
-			if l.PendingOffsetTxn("g", l.part("in", 0)) != "x" || l.offset() != -1 {
+			if l.Transactions.PendingOffsetTxn("g", l.part("in", 0)) != "x" || l.offset() != -1 {
 				l.Fatal(l.offset())
 			}
 			old := *w
 			kit.Check(t, w.end(true))
 			l.wantCommitted("a", "a", "a")
-			if l.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
+			if l.Transactions.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
 				l.Fatal(l.offset())
 			}
 			if err := old.append("late", l.part("out", 0)); !errors.Is(err, kafka.ErrFenced) {
@@ -378,11 +378,11 @@ func TestTopicOfATransactionIsDeleted(t *testing.T) {
 func TestAbortTxn(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("x", true)
-		if err := l.AbortTxn(l.ctx(), l.part("out", 0), w.producer.ID); !errors.Is(err, kafka.ErrNoTxn) {
+		if err := l.Transactions.AbortTxn(l.ctx(), l.part("out", 0), w.producer.ID); !errors.Is(err, kafka.ErrNoTxn) {
 			l.Fatal(err)
 		}
 		w.wrote("a", l.out(0, 1)...)
-		kit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
+		kit.Check(t, l.Transactions.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
 		l.wantCommitted("", "", "")
 		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
 			l.Fatal(err)
@@ -390,12 +390,12 @@ func TestAbortTxn(t *testing.T) {
 		kit.Check(t, w.end(false))
 		hung := l.writer("h", true)
 		hung.wrote("h", l.out(2)...)
-		fresh, err := l.newTxnCoordinator(false) // knows of no transaction
+		fresh, err := l.Transactions.newTxnCoordinator(false) // knows of no transaction
 		kit.Check(t, err)
 		synctest.Wait() // the cleaner's first round reads the field
-		fresh, l.txns = l.txns, fresh
-		kit.Check(t, l.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
-		l.txns = fresh
+		fresh, l.Transactions.coordinator = l.Transactions.coordinator, fresh
+		kit.Check(t, l.Transactions.AbortTxn(l.ctx(), l.part("out", 2), hung.producer.ID))
+		l.Transactions.coordinator = fresh
 		l.wantCommitted("", "", "")
 	})
 }
@@ -411,13 +411,13 @@ func TestCloseInATransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.next(l.sim)
-		ds, err := l.Txns()
+		ds, err := l.Transactions.Txns()
 		kit.Check(t, err)
 		if len(ds) != 2 || ds[0].State != txn.Ongoing || ds[1].State != txn.CompleteAbort {
 			t.Fatalf("%+v", ds)
 		}
 		l.wantCommitted("", "")
-		if _, id, ok := l.OldestTxn(l.part("out", 2)); !ok || id != "f" {
+		if _, id, ok := l.Transactions.OldestTxn(l.part("out", 2)); !ok || id != "f" {
 			t.Fatal(id, ok)
 		}
 		f.l = l

@@ -160,7 +160,7 @@ func (c *conn) readOffset(
 	group string, p *broker.Partition, stable bool, out *kmsg.OffsetFetchResponseGroupTopicPartition,
 ) error {
 	// The order matters: a transaction stores its offset before it stops being pending.
-	if stable && c.b.PendingOffsetTxn(group, p) != "" {
+	if stable && c.b.Transactions.PendingOffsetTxn(group, p) != "" {
 		return kafka.ErrUnstableOffset
 	}
 	o, ok, err := c.b.OffsetWithSafeEpoch(group, p)

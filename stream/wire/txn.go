@@ -73,7 +73,7 @@ func (c *conn) initTxn(req *kmsg.InitProducerIDRequest) (p txn.Producer, err err
 	case req.ProducerID != -1:
 		r.Own = &txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 	}
-	if p, err = c.b.InitTxn(c.ctx, r); errors.Is(err, kafka.ErrFenced) {
+	if p, err = c.b.Transactions.InitTxn(c.ctx, r); errors.Is(err, kafka.ErrFenced) {
 		err = kafka.ErrFenced // also for another producer id
 	}
 	return p, err
@@ -115,9 +115,9 @@ func (c *conn) addPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kms
 // durable. If that holds for all batches, the transaction can commit after a crash.
 func (c *conn) addToTxn(id string, producer txn.Producer, synced bool, ps ...*broker.Partition) error {
 	if synced {
-		return c.b.AddSyncedToTxn(c.ctx, id, producer, ps...)
+		return c.b.Transactions.AddSyncedToTxn(c.ctx, id, producer, ps...)
 	}
-	return c.b.AddToTxn(c.ctx, id, producer, ps...)
+	return c.b.Transactions.AddToTxn(c.ctx, id, producer, ps...)
 }
 
 // enterTxn runs before Produce appends a transactional batch to p. From version 12 on it adds p to the transaction.
@@ -128,12 +128,12 @@ func (c *conn) enterTxn(call *produceCall, producer txn.Producer, p *broker.Part
 	switch {
 	case id == "" || len(id) > maxName:
 		return refusef(kerr.TransactionalIDAuthorizationFailed, "a transactional batch needs a valid transactional id")
-	case added && (synced || !c.b.TxnSynced(producer)):
+	case added && (synced || !c.b.Transactions.TxnSynced(producer)):
 		return nil
 	case added || call.version >= 12:
 		err = c.addToTxn(id, producer, synced, p)
 	default:
-		if err = c.b.CheckTxnOpen(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
+		if err = c.b.Transactions.CheckTxnOpen(c.ctx, id, producer); err == nil || errors.Is(err, kafka.ErrNoTxn) {
 			return notInTxn(call.version >= 11)
 		}
 	}
@@ -203,11 +203,11 @@ func (c *conn) txnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kmsg.TxnO
 	set.commit(req.Group, func(cs []broker.Commit) int16 {
 		dialect, producer := txnDialect{v2: req.Version >= 5}, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 		// With an epoch that stays, a late request would open a transaction that the producer does not know of.
-		if !dialect.v2 && errors.Is(c.b.CheckTxnOpen(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
+		if !dialect.v2 && errors.Is(c.b.Transactions.CheckTxnOpen(c.ctx, req.TransactionalID, producer), kafka.ErrNoTxn) {
 			return errorCode(notInTxn(req.Version >= 4))
 		}
 		member := memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation)
-		return dialect.code(c.b.CommitOffsetsInTxn(c.ctx, req.TransactionalID, producer, member, cs))
+		return dialect.code(c.b.Transactions.CommitOffsetsInTxn(c.ctx, req.TransactionalID, producer, member, cs))
 	})
 }
 
@@ -217,8 +217,8 @@ func (c *conn) endTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) {
 		ID: req.TransactionalID, Producer: txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, Commit: req.Commit,
 		KeepEpoch: !dialect.v2,
 	}
-	next, err := c.b.EndTxn(c.ctx, r)
-	if !dialect.v2 && errors.Is(err, kafka.ErrTxnAborted) && c.b.CheckTxnOpen(c.ctx, r.ID, r.Producer) == nil {
+	next, err := c.b.Transactions.EndTxn(c.ctx, r)
+	if !dialect.v2 && errors.Is(err, kafka.ErrTxnAborted) && c.b.Transactions.CheckTxnOpen(c.ctx, r.ID, r.Producer) == nil {
 		err = txn.ErrRecordsLost // it is still open, and a partition has failed
 	}
 	resp.ErrorCode = dialect.code(err)

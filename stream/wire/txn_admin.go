@@ -20,7 +20,7 @@ import (
 // transactions describes all ids, in order. A decided transaction is shown as complete: readers see it, and the
 // coordinator only waits for its markers to be synced.
 func (c *conn) transactions() ([]txn.Description, error) {
-	ds, err := c.b.Txns()
+	ds, err := c.b.Transactions.Txns()
 	for i := range ds {
 		switch d := &ds[i]; d.State {
 		case txn.PrepareCommit:
@@ -162,7 +162,7 @@ func (c *conn) abortIn(topic string, n int32, m *kmsg.WriteTxnMarkersRequestMark
 	if states[i].Epoch != m.ProducerEpoch {
 		return kerr.InvalidProducerEpoch
 	}
-	if err := c.b.AbortTxn(c.ctx, p, m.ProducerID); !errors.Is(err, kafka.ErrNoTxn) {
+	if err := c.b.Transactions.AbortTxn(c.ctx, p, m.ProducerID); !errors.Is(err, kafka.ErrNoTxn) {
 		return err
 	}
 	return nil

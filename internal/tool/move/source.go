@@ -103,7 +103,7 @@ type Local struct{ Engine *stream.Engine }
 // Describe implements Source. It syncs the logs.
 func (s Local) Describe(ctx context.Context, names []string) (Snapshot, error) {
 	b := internals.Broker(s.Engine)
-	if err := b.CheckReadCommitted(); err != nil {
+	if err := b.Transactions.CheckReadCommitted(); err != nil {
 		return Snapshot{}, err
 	}
 	topics, err := s.Engine.Admin().Topics(ctx, slices.Compact(slices.Sorted(slices.Values(names)))...)

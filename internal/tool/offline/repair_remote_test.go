@@ -66,10 +66,10 @@ func TestOpenRemoteTxn(t *testing.T) {
 		var producer txn.Producer
 		var image *vfs.Sim
 		d.engine(func(e *stream.Engine) {
-			producer = kit.Must(internals.Broker(e).InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
+			producer = kit.Must(internals.Broker(e).Transactions.InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
 			for n := range 2 {
 				p := d.partition(e, n)
-				kit.Check(t, internals.Broker(e).AddSyncedToTxn(ctx, "x", producer, p))
+				kit.Check(t, internals.Broker(e).Transactions.AddSyncedToTxn(ctx, "x", producer, p))
 				d.appendAs(p, batch.Stamp{
 					ProducerID: producer.ID, ProducerEpoch: producer.Epoch, Attributes: batch.AttrTransactional,
 				})
@@ -83,7 +83,7 @@ func TestOpenRemoteTxn(t *testing.T) {
 		d.zero(firstSegment, 0)
 		d.repair()
 		d.engine(func(e *stream.Engine) {
-			_, err := internals.Broker(e).EndTxn(ctx, txn.EndRequest{ID: "x", Producer: producer, Commit: true})
+			_, err := internals.Broker(e).Transactions.EndTxn(ctx, txn.EndRequest{ID: "x", Producer: producer, Commit: true})
 			if half := d.committed(e, stream.TopicPartition{Topic: "t", Partition: 1}); err == nil || len(half) > 0 {
 				t.Errorf("crashed %v, commit: error %v, %d records", crashed, err, len(half))
 			}
@@ -96,16 +96,16 @@ func TestRemoteTxnAfterLostMetadata(t *testing.T) {
 	d, ctx := withLogs(t, "a"), t.Context()
 	end := txn.EndRequest{ID: "x", Commit: true}
 	d.engine(func(e *stream.Engine) {
-		end.Producer = kit.Must(internals.Broker(e).InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
+		end.Producer = kit.Must(internals.Broker(e).Transactions.InitTxn(ctx, txn.InitRequest{ID: "x"}))(t)
 	})
 	kit.Check(t, removeAll(d, "data/meta"))
 	d.repair()
 	d.engine(func(e *stream.Engine) {
-		_, err := internals.Broker(e).EndTxn(ctx, end)
+		_, err := internals.Broker(e).Transactions.EndTxn(ctx, end)
 		kit.Eq(t, "refused as lost", errors.Is(err, txn.ErrRecordsLost), true)
 		end.Commit = false
-		next := kit.Must(internals.Broker(e).EndTxn(ctx, end))(t)
-		kit.Check(t, internals.Broker(e).AddToTxn(ctx, "x", next, d.partition(e, 0)))
+		next := kit.Must(internals.Broker(e).Transactions.EndTxn(ctx, end))(t)
+		kit.Check(t, internals.Broker(e).Transactions.AddToTxn(ctx, "x", next, d.partition(e, 0)))
 	})
 }
 

@@ -37,9 +37,9 @@ type Txn struct {
 
 func (req TxnRequest) find(b *broker.Broker) ([]txn.Description, error) {
 	if req.ID == "" {
-		return b.Txns()
+		return b.Transactions.Txns()
 	}
-	d, err := b.Txn(string(req.ID))
+	d, err := b.Transactions.Txn(string(req.ID))
 	if errors.Is(err, kafka.ErrUnknownTxnID) {
 		err = fmt.Errorf("%w: %s", kafka.ErrUnknownTxnID, kafka.Printable(string(req.ID)))
 	}
