@@ -88,11 +88,11 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	var err error
 	switch {
 	case c.Name != "":
-		p.named, id.ID, id.Epoch, err = e.b.OpenNamedProducer(c.Name)
+		p.named, id.ID, id.Epoch, err = e.b.Producers.OpenNamedProducer(c.Name)
 	case c.TransactionalID != "":
 		id, err = e.b.Transactions.InitTxn(ctx, txn.InitRequest{ID: c.TransactionalID, Timeout: c.TransactionTimeout, Local: true})
 	default:
-		id.ID, err = e.b.NewProducerID()
+		id.ID, err = e.b.Producers.NewProducerID()
 	}
 	if err != nil {
 		return nil, err

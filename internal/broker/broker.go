@@ -79,11 +79,11 @@ type Broker struct {
 	// The subjects. They are set before Open reads the directory.
 	Servers      *Servers      // the protocol servers, which Close closes first
 	Transactions *Transactions // transactional ids and their transactions
+	Producers    *Producers    // producer ids and named producers
 
 	o    Options
 	lock io.Closer
 	meta *meta.Store
-	ids  *meta.ProducerIDs
 	// journal is nil in a read-only broker and in plain memory.
 	journal  *journal.Journal
 	recovery recovery // only during Open
@@ -135,7 +135,6 @@ type Broker struct {
 
 	cleanup    cleanup
 	jobReserve jobReserve
-	names      namedProducers
 	clamped    atomic.Int64
 	logCounts  logCounts
 	groups     *group.Coordinator
@@ -152,6 +151,7 @@ func newBroker(o Options) *Broker {
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
 	b.Servers = &Servers{b: b}
 	b.Transactions = &Transactions{b: b}
+	b.Producers = &Producers{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -199,7 +199,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	}
 	backup.RemovePins(o.dataDir(), o.Logger)
 	b.epoch.Store(epoch)
-	b.ids = b.meta.ProducerIDs()
+	b.Producers.ids = b.meta.ProducerIDs()
 	if err := b.openQueues(); err != nil {
 		return nil, err
 	}
@@ -355,15 +355,6 @@ func (b *Broker) NowMillis() int64 { return b.clock.millis() }
 
 // Epoch is the incarnation of the engine, the leader epoch of the batches that it writes.
 func (b *Broker) Epoch() int32 { return b.epoch.Load() }
-
-// NewProducerID returns a producer id that was never used.
-func (b *Broker) NewProducerID() (int64, error) {
-	if err := b.beginWriteCall(); err != nil {
-		return 0, err
-	}
-	defer b.endCall()
-	return b.ids.Next()
-}
 
 // recoverPartitions opens the dirty partitions. One that cannot be opened returns its error when it is used.
 func (b *Broker) recoverPartitions() error {

@@ -7,6 +7,7 @@ type Combined struct {
 	*Broker
 	*Servers
 	*Transactions
+	*Producers
 }
 
 // Combine returns b with the methods of its subjects.
@@ -15,5 +16,6 @@ func Combine(b *Broker) *Combined {
 		Broker:       b,
 		Servers:      b.Servers,
 		Transactions: b.Transactions,
+		Producers:    b.Producers,
 	}
 }

@@ -93,7 +93,7 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 			return MetadataLoss{}, fmt.Errorf("cannot give up the metadata of %s: %w", p.tp, err)
 		}
 	}
-	names, err := r.Names(b.openNamedProducers())
+	names, err := r.Names(b.Producers.openNamedProducers())
 	if err != nil {
 		return MetadataLoss{}, err
 	}
@@ -179,11 +179,11 @@ func (p *Partition) repairKeys(ctx context.Context, r *meta.Repair, loss *Metada
 }
 
 // openNamedProducers returns the named producers that have been opened since the engine was.
-func (b *Broker) openNamedProducers() map[string]meta.ProducerIdentity {
-	b.names.Lock()
-	defer b.names.Unlock()
+func (ps *Producers) openNamedProducers() map[string]meta.ProducerIdentity {
+	ps.names.Lock()
+	defer ps.names.Unlock()
 	open := map[string]meta.ProducerIdentity{}
-	for name, n := range b.names.byName {
+	for name, n := range ps.names.byName {
 		n.mu.Lock()
 		last := meta.ProducerIdentity{ProducerID: n.mu.id, Epoch: n.mu.epoch}
 		n.mu.Unlock()

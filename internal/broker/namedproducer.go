@@ -15,6 +15,22 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
+// Producers hands out producer ids, and opens named producers.
+type Producers struct {
+	b     *Broker
+	ids   *meta.ProducerIDs
+	names namedProducers
+}
+
+// NewProducerID returns a producer id that was never used.
+func (ps *Producers) NewProducerID() (int64, error) {
+	if err := ps.b.beginWriteCall(); err != nil {
+		return 0, err
+	}
+	defer ps.b.endCall()
+	return ps.ids.Next()
+}
+
 // SequenceHeader is the record header in which a named producer's sequence travels: int64, big-endian.
 const SequenceHeader = "runnel.seq"
 
@@ -46,18 +62,18 @@ func (n *NamedProducer) set(id int64, epoch int16) {
 
 // OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced
 // from now on.
-func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
-	if err := b.beginWriteCall(); err != nil {
+func (ps *Producers) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
+	if err := ps.b.beginWriteCall(); err != nil {
 		return nil, 0, 0, err
 	}
-	defer b.endCall()
-	b.names.Lock()
-	defer b.names.Unlock()
-	n = b.names.byName[name]
+	defer ps.b.endCall()
+	ps.names.Lock()
+	defer ps.names.Unlock()
+	n = ps.names.byName[name]
 	if n == nil {
-		n = &NamedProducer{b: b, name: name}
+		n = &NamedProducer{b: ps.b, name: name}
 	}
-	last, known, err := b.meta.Name(name)
+	last, known, err := ps.b.meta.Name(name)
 	if err != nil {
 		return nil, 0, 0, err
 	}
@@ -66,32 +82,32 @@ func (b *Broker) OpenNamedProducer(name string) (n *NamedProducer, id int64, epo
 		// The epochs are used up, so the name needs a new producer id. Replay finds records by id, so first fence the old
 		// id and checkpoint its sequences.
 		n.set(last.ProducerID, kafka.NoEpoch)
-		if err := b.checkpointProducer(name, last.ProducerID); err != nil {
+		if err := ps.checkpointProducer(name, last.ProducerID); err != nil {
 			return nil, 0, 0, err
 		}
 		known = false
 	}
 	if !known {
-		id, err := b.ids.Next()
+		id, err := ps.ids.Next()
 		if err != nil {
 			return nil, 0, 0, err
 		}
 		next = meta.ProducerIdentity{ProducerID: id}
 	}
-	if err := b.meta.SetName(name, next); err != nil {
+	if err := ps.b.meta.SetName(name, next); err != nil {
 		return nil, 0, 0, err
 	}
 	n.set(next.ProducerID, next.Epoch)
-	if b.names.byName == nil {
-		b.names.byName = map[string]*NamedProducer{}
+	if ps.names.byName == nil {
+		ps.names.byName = map[string]*NamedProducer{}
 	}
-	b.names.byName[name] = n
+	ps.names.byName[name] = n
 	return n, next.ProducerID, next.Epoch, nil
 }
 
 // checkpointProducer checkpoints a named producer in every partition.
-func (b *Broker) checkpointProducer(name string, id int64) error {
-	for _, t := range b.sortedTopics() {
+func (ps *Producers) checkpointProducer(name string, id int64) error {
+	for _, t := range ps.b.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.checkpointProducer(name, id); err != nil {
 				return err

@@ -73,7 +73,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 			return nil, err
 		}
 	}
-	b.ids = b.meta.ProducerIDs()
+	b.Producers.ids = b.meta.ProducerIDs()
 	if err := b.openQueues(); err != nil {
 		return nil, err
 	}

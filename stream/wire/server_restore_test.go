@@ -242,11 +242,11 @@ func TestCountersPassTheLostTime(t *testing.T) {
 				s.restartOn(s.disk.Crash())
 			}
 			time.Sleep(10 * time.Second)
-			known, id := s.leaderEpoch(), kit.Must(internals.Broker(s.eng).NewProducerID())(t)
+			known, id := s.leaderEpoch(), kit.Must(internals.Broker(s.eng).Producers.NewProducerID())(t)
 			goBack()
 			s.write(20)
 			kit.Eq(t, "the epoch has risen", s.leaderEpoch() > known, true)
-			kit.Eq(t, "the id has risen", kit.Must(internals.Broker(s.eng).NewProducerID())(t) > id, true)
+			kit.Eq(t, "the id has risen", kit.Must(internals.Broker(s.eng).Producers.NewProducerID())(t) > id, true)
 
 			fetch := s.rig().fetchRequest(16, 0)
 			fetch.Topics[0].Partitions[0].CurrentLeaderEpoch = known
@@ -282,7 +282,7 @@ func TestSessionAndTopicIDAfterRestore(t *testing.T) {
 // An idempotent producer goes on with its sequence, once. Duplicates and later gaps are still found.
 func TestSequenceAfterRestore(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
-		id := kit.Must(internals.Broker(s.eng).NewProducerID())(t)
+		id := kit.Must(internals.Broker(s.eng).Producers.NewProducerID())(t)
 		send := func(sequence int32) kmsg.ProduceResponseTopicPartition {
 			b := stampedBatch(batch.Stamp{ProducerID: id, BaseSequence: sequence}, 1, time.Now().UnixMilli())
 			return s.rig().produced(s.rig().produceRequest(b, 0))

@@ -52,7 +52,7 @@ func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitPr
 	var p txn.Producer
 	var err error
 	if req.TransactionalID == nil {
-		p.ID, err = c.b.NewProducerID()
+		p.ID, err = c.b.Producers.NewProducerID()
 	} else {
 		p, err = c.initTxn(req)
 	}

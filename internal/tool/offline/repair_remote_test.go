@@ -55,7 +55,7 @@ func TestForeignProducerID(t *testing.T) {
 	kit.Check(t, removeAll(d, "data/meta"))
 	d.repair()
 	d.engine(func(e *stream.Engine) {
-		kit.Eq(t, "the next id is valid", kit.Must(internals.Broker(e).NewProducerID())(t) > 0, true)
+		kit.Eq(t, "the next id is valid", kit.Must(internals.Broker(e).Producers.NewProducerID())(t) > 0, true)
 	})
 }
 
