@@ -15,7 +15,7 @@ import (
 
 // consumerGroups is Groups without queues.
 func (a admin) consumerGroups(ctx context.Context, names ...string) ([]GroupInfo, error) {
-	ds, err := a.e.b.DescribeGroups(names...)
+	ds, err := a.e.b.GroupAdmin.DescribeGroups(names...)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 	if queues := a.e.b.Queues(); queues.Has(group) {
 		return queues.Delete(ctx, group)
 	}
-	err := a.e.b.DeleteGroup(group)
+	err := a.e.b.GroupAdmin.DeleteGroup(group)
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}
@@ -109,7 +109,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 		}
 		ps = append(ps, p)
 	}
-	err := a.e.b.DeleteOffsets(group, ps)
+	err := a.e.b.GroupAdmin.DeleteOffsets(group, ps)
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}
@@ -159,7 +159,7 @@ func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]i
 		return nil, kafka.ErrGroupNotEmpty
 	}
 	if complete {
-		if err := a.e.b.CheckOffsets(group); err != nil {
+		if err := a.e.b.GroupAdmin.CheckOffsets(group); err != nil {
 			return nil, err
 		}
 	}

@@ -51,7 +51,7 @@ func (l *LagMetrics) add(records, oldest int64, now time.Time) {
 
 // groupMetrics returns nil if there is no group, or another engine has the groups.
 func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
-	groups, err := e.b.DescribeGroups()
+	groups, err := e.b.GroupAdmin.DescribeGroups()
 	if errors.Is(err, kafka.ErrLocked) {
 		return nil, nil
 	}

@@ -80,6 +80,7 @@ type Broker struct {
 	Servers      *Servers      // the protocol servers, which Close closes first
 	Transactions *Transactions // transactional ids and their transactions
 	Producers    *Producers    // producer ids and named producers
+	GroupAdmin   *GroupAdmin   // describing and deleting consumer groups
 
 	o    Options
 	lock io.Closer
@@ -152,6 +153,7 @@ func newBroker(o Options) *Broker {
 	b.Servers = &Servers{b: b}
 	b.Transactions = &Transactions{b: b}
 	b.Producers = &Producers{b: b}
+	b.GroupAdmin = &GroupAdmin{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }

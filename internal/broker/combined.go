@@ -8,6 +8,7 @@ type Combined struct {
 	*Servers
 	*Transactions
 	*Producers
+	*GroupAdmin
 }
 
 // Combine returns b with the methods of its subjects.
@@ -17,5 +18,6 @@ func Combine(b *Broker) *Combined {
 		Servers:      b.Servers,
 		Transactions: b.Transactions,
 		Producers:    b.Producers,
+		GroupAdmin:   b.GroupAdmin,
 	}
 }

@@ -25,7 +25,7 @@ func (c *cleaner) expireOffsets() bool {
 	}
 	if now := time.Now(); c.offsetsChecked.IsZero() || now.Sub(c.offsetsChecked) >= expiryInterval {
 		c.offsetsChecked = now
-		if err := c.b.expireOffsetsBefore(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
+		if err := c.b.GroupAdmin.expireOffsetsBefore(c.b.clock.millis() - c.b.o.OffsetRetention.Milliseconds()); err != nil &&
 			!errors.Is(err, kafka.ErrClosed) {
 			c.b.o.Logger.Warn("cannot expire committed offsets", "error", err)
 		}
@@ -34,24 +34,24 @@ func (c *cleaner) expireOffsets() bool {
 }
 
 // expireOffsetsBefore expires the offsets that are older than before, in ms.
-func (b *Broker) expireOffsetsBefore(before int64) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ga *GroupAdmin) expireOffsetsBefore(before int64) error {
+	if err := ga.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
+	defer ga.b.endCall()
 	old := map[string][]oldOffset{}
 	kept := map[string]int{}
-	err := b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
+	err := ga.b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
 		kept[g]++
 		if o.Time < before {
-			old[g] = append(old[g], oldOffset{id, b.TopicByID(id.Topic)})
+			old[g] = append(old[g], oldOffset{id, ga.b.TopicByID(id.Topic)})
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	groups, err := b.meta.Groups()
+	groups, err := ga.b.meta.Groups()
 	if err != nil {
 		return err
 	}
@@ -61,11 +61,11 @@ func (b *Broker) expireOffsetsBefore(before int64) error {
 		}
 	}
 	for name, offsets := range old {
-		if _, ok := groups[name]; !ok && b.meta.GroupLost(name) {
+		if _, ok := groups[name]; !ok && ga.b.meta.GroupLost(name) {
 			continue // it may have had members a moment ago
 		}
-		err := b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
-			return b.expireGroup(d, offsets, kept[name], before)
+		err := ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+			return ga.expireGroup(d, offsets, kept[name], before)
 		})
 		if err != nil {
 			return err
@@ -81,7 +81,7 @@ type oldOffset struct {
 }
 
 // expireGroup removes those offsets in old that are still expired and unused. all is the group's number of offsets.
-func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, before int64) (removed bool, err error) {
+func (ga *GroupAdmin) expireGroup(d group.Description, old []oldOffset, all int, before int64) (removed bool, err error) {
 	subscribed := map[string]bool{}
 	if len(d.Members) > 0 {
 		if d.ProtocolType != group.ConsumerProtocol || d.State != group.Stable {
@@ -91,13 +91,13 @@ func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, befo
 	} else if d.EmptySince >= before {
 		return false, nil
 	}
-	batch := b.meta.NewBatch()
+	batch := ga.b.meta.NewBatch()
 	n := 0
 	for _, o := range old {
 		if o.topic != nil && subscribed[o.topic.Name()] {
 			continue
 		}
-		now, ok, err := b.meta.Offset(o.id, d.Group)
+		now, ok, err := ga.b.meta.Offset(o.id, d.Group)
 		if err != nil {
 			return false, err
 		}
@@ -106,7 +106,7 @@ func (b *Broker) expireGroup(d group.Description, old []oldOffset, all int, befo
 			n++
 		}
 	}
-	if removed = n == all && len(d.Members) == 0 && len(b.lostOffsets(d.Group)) == 0; removed {
+	if removed = n == all && len(d.Members) == 0 && len(ga.lostOffsets(d.Group)) == 0; removed {
 		batch.DeleteGroup(d.Group)
 	}
 	return removed, batch.Commit(true)

@@ -54,7 +54,7 @@ func (a *agingBroker) partition(topic string) *Partition {
 // state returns the group's state.
 func (a *agingBroker) state() group.State {
 	a.Helper()
-	d, err := a.DescribeGroup("g")
+	d, err := a.GroupAdmin.DescribeGroup("g")
 	kit.Check(a, err)
 	return d.State
 }
@@ -62,7 +62,7 @@ func (a *agingBroker) state() group.State {
 // expireAndCheck runs expiry and requires that the offsets of these topics remain.
 func (a *agingBroker) expireAndCheck(when string, want ...string) {
 	a.Helper()
-	kit.Check(a, a.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
+	kit.Check(a, a.GroupAdmin.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
 	got := []string{}
 	for _, topic := range a.topics {
 		_, ok, err := a.CommittedOffset("g", a.partition(topic))
@@ -174,7 +174,7 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 		a.expireAndCheck("empty for so long", "a", "b")
 		time.Sleep(time.Millisecond)
 		a.expireAndCheck("empty for longer")
-		if d, err := a.DescribeGroup("g"); !errors.Is(err, kafka.ErrUnknownGroup) {
+		if d, err := a.GroupAdmin.DescribeGroup("g"); !errors.Is(err, kafka.ErrUnknownGroup) {
 			t.Fatalf("%+v, error %v", d, err)
 		}
 	})
@@ -280,7 +280,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 			}
 			d.commit(late, id, tc.fresh...)
 			kit.Check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
-				removed, err := d.expireGroup(g, old, len(old), since)
+				removed, err := d.GroupAdmin.expireGroup(g, old, len(old), since)
 				if removed != (tc.want == nil) {
 					t.Errorf("removed %v", removed)
 				}
@@ -324,7 +324,7 @@ func runConcurrently(t *testing.T, n int, during func() error, fn func()) {
 // An offset that is committed while expiry runs is kept (E3).
 func TestOffsetsExpireBesideCommits(t *testing.T) {
 	d := newManualClockBroker(t)
-	runConcurrently(t, 20_000, func() error { return d.expireOffsetsBefore(since) }, func() {
+	runConcurrently(t, 20_000, func() error { return d.GroupAdmin.expireOffsetsBefore(since) }, func() {
 		d.commit(long, nonMember, "a")
 		d.commit(late, nonMember, "a")
 		if !d.has("a") {
@@ -338,7 +338,7 @@ func TestOffsetsAreDeletedBesideMembers(t *testing.T) {
 	d := newManualClockBroker(t)
 	a := []*Partition{d.partition("a")}
 	remove := func() error {
-		err := d.DeleteOffsets("g", a)
+		err := d.GroupAdmin.DeleteOffsets("g", a)
 		if errors.Is(err, kafka.ErrGroupSubscribed) || errors.Is(err, kafka.ErrUnknownGroup) {
 			return nil
 		}

@@ -13,6 +13,9 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
+// GroupAdmin describes consumer groups, and removes them and their offsets. Their state is in the store and the coordinator.
+type GroupAdmin struct{ b *Broker }
+
 // GroupOffset is a committed offset with its partition.
 type GroupOffset struct {
 	Partition *Partition
@@ -37,30 +40,30 @@ func MemberAssignment(d group.Description, m group.MemberDescription) []kafka.To
 // DescribeGroups describes the named groups. Without names it describes all that have members, stored state or offsets,
 // sorted by name. A named group with none of these is kafka.ErrUnknownGroup. Offsets lost to damage are left out; a
 // named group with nothing else left is kafka.ErrCorrupt.
-func (b *Broker) DescribeGroups(names ...string) ([]DescribedGroup, error) {
-	return b.describeGroups(names, false)
+func (ga *GroupAdmin) DescribeGroups(names ...string) ([]DescribedGroup, error) {
+	return ga.describeGroups(names, false)
 }
 
 // DescribeGroupsOrDead describes the named groups, in that order. One that is unknown has the state Dead.
-func (b *Broker) DescribeGroupsOrDead(names []string) ([]DescribedGroup, error) {
+func (ga *GroupAdmin) DescribeGroupsOrDead(names []string) ([]DescribedGroup, error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
-	return b.describeGroups(names, true)
+	return ga.describeGroups(names, true)
 }
 
-func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup, error) {
-	if err := b.beginGroupRead(); err != nil {
+func (ga *GroupAdmin) describeGroups(names []string, keepDead bool) ([]DescribedGroup, error) {
+	if err := ga.beginGroupRead(); err != nil {
 		return nil, err
 	}
-	defer b.endCall()
-	offsets, err := b.offsetsByGroup(names)
+	defer ga.b.endCall()
+	offsets, err := ga.offsetsByGroup(names)
 	if err != nil {
 		return nil, err
 	}
 	all := len(names) == 0
 	if all {
-		if names, err = b.groups.Names(); err != nil {
+		if names, err = ga.b.groups.Names(); err != nil {
 			return nil, err
 		}
 		names = slices.AppendSeq(names, maps.Keys(offsets))
@@ -69,7 +72,7 @@ func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup
 	}
 	out := make([]DescribedGroup, 0, len(names))
 	for _, n := range names {
-		d, err := b.groups.Describe(n)
+		d, err := ga.b.groups.Describe(n)
 		if keepDead && (n == "" || err == nil && d.State == group.Dead && len(offsets[n]) == 0) {
 			out = append(out, DescribedGroup{Description: group.Description{Group: n, State: group.Dead}})
 			continue
@@ -82,7 +85,7 @@ func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup
 				if all {
 					continue // it has been deleted meanwhile
 				}
-				if err := b.checkOffsets(n); err != nil {
+				if err := ga.checkOffsets(n); err != nil {
 					return nil, err
 				}
 				return nil, fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(n))
@@ -96,13 +99,13 @@ func (b *Broker) describeGroups(names []string, keepDead bool) ([]DescribedGroup
 }
 
 // offsetsByGroup returns the committed offsets of the named groups; without names, of all.
-func (b *Broker) offsetsByGroup(names []string) (map[string][]GroupOffset, error) {
+func (ga *GroupAdmin) offsetsByGroup(names []string) (map[string][]GroupOffset, error) {
 	offsets := map[string][]GroupOffset{}
 	if len(names) == 0 {
-		return offsets, b.meta.Offsets(b.collectOffsets(offsets))
+		return offsets, ga.b.meta.Offsets(ga.collectOffsets(offsets))
 	}
 	for _, name := range names {
-		found, err := b.offsetsOf(name)
+		found, err := ga.offsetsOf(name)
 		if err != nil {
 			return nil, err
 		}
@@ -112,9 +115,9 @@ func (b *Broker) offsetsByGroup(names []string) (map[string][]GroupOffset, error
 }
 
 // collectOffsets returns a callback for meta that adds the offsets in live topics to byGroup.
-func (b *Broker) collectOffsets(byGroup map[string][]GroupOffset) func(meta.PartitionID, string, meta.Offset) error {
+func (ga *GroupAdmin) collectOffsets(byGroup map[string][]GroupOffset) func(meta.PartitionID, string, meta.Offset) error {
 	return func(id meta.PartitionID, group string, o meta.Offset) error {
-		if p := b.partition(id); p != nil {
+		if p := ga.b.partition(id); p != nil {
 			byGroup[group] = append(byGroup[group], GroupOffset{p, o.AsGiven()})
 		}
 		return nil
@@ -122,11 +125,11 @@ func (b *Broker) collectOffsets(byGroup map[string][]GroupOffset) func(meta.Part
 }
 
 // offsetsOf returns a group's committed offsets in live topics.
-func (b *Broker) offsetsOf(group string) ([]GroupOffset, error) {
-	stored, err := b.meta.OffsetsOf(group)
+func (ga *GroupAdmin) offsetsOf(group string) ([]GroupOffset, error) {
+	stored, err := ga.b.meta.OffsetsOf(group)
 	var offsets []GroupOffset
 	for _, o := range stored {
-		if p := b.partition(o.Partition); p != nil {
+		if p := ga.b.partition(o.Partition); p != nil {
 			offsets = append(offsets, GroupOffset{p, o.Offset.AsGiven()})
 		}
 	}
@@ -134,21 +137,21 @@ func (b *Broker) offsetsOf(group string) ([]GroupOffset, error) {
 }
 
 // TopicOffsets returns the committed offsets in a topic, by group.
-func (b *Broker) TopicOffsets(t *Topic) (map[string][]GroupOffset, error) {
-	if err := b.beginGroupRead(); err != nil {
+func (ga *GroupAdmin) TopicOffsets(t *Topic) (map[string][]GroupOffset, error) {
+	if err := ga.beginGroupRead(); err != nil {
 		return nil, err
 	}
-	defer b.endCall()
+	defer ga.b.endCall()
 	offsets := map[string][]GroupOffset{}
-	return offsets, b.meta.TopicOffsets(t.ID(), b.collectOffsets(offsets))
+	return offsets, ga.b.meta.TopicOffsets(t.ID(), ga.collectOffsets(offsets))
 }
 
 // DescribeGroup is DescribeGroups for one.
-func (b *Broker) DescribeGroup(name string) (d DescribedGroup, err error) {
-	if err := b.CheckNotQueue(name); err != nil {
+func (ga *GroupAdmin) DescribeGroup(name string) (d DescribedGroup, err error) {
+	if err := ga.b.CheckNotQueue(name); err != nil {
 		return d, err
 	}
-	ds, err := b.DescribeGroups(name)
+	ds, err := ga.DescribeGroups(name)
 	if err == nil {
 		d = ds[0]
 	}
@@ -156,12 +159,12 @@ func (b *Broker) DescribeGroup(name string) (d DescribedGroup, err error) {
 }
 
 // beginGroupRead is beginCall for calls that read group data from meta.
-func (b *Broker) beginGroupRead() error {
-	if err := b.beginCall(); err != nil {
+func (ga *GroupAdmin) beginGroupRead() error {
+	if err := ga.b.beginCall(); err != nil {
 		return err
 	}
-	if b.lockedByOther {
-		b.endCall()
+	if ga.b.lockedByOther {
+		ga.b.endCall()
 		return fmt.Errorf("groups: %w", kafka.ErrLocked)
 	}
 	return nil
@@ -169,29 +172,29 @@ func (b *Broker) beginGroupRead() error {
 
 // DeleteGroup removes a group without members and all its offsets, durably. Errors: kafka.ErrUnknownGroup,
 // ErrGroupNotEmpty.
-func (b *Broker) DeleteGroup(name string) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ga *GroupAdmin) DeleteGroup(name string) error {
+	if err := ga.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+	defer ga.b.endCall()
+	return ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		if len(d.Members) > 0 {
 			return false, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, kafka.Printable(name))
 		}
-		_, known, err := b.meta.Group(name)
+		_, known, err := ga.b.meta.Group(name)
 		if err != nil {
 			return false, err
 		}
-		offsets, err := b.meta.OffsetsOf(name)
+		offsets, err := ga.b.meta.OffsetsOf(name)
 		if err != nil {
 			return false, err
 		}
-		batch := b.meta.NewBatch()
+		batch := ga.b.meta.NewBatch()
 		for _, o := range offsets {
 			known = true
 			batch.DeleteOffset(o.Partition, name)
 		}
-		for _, p := range b.lostOffsets(name) {
+		for _, p := range ga.lostOffsets(name) {
 			known = true
 			batch.DeleteOffset(p.id, name)
 		}
@@ -222,17 +225,17 @@ func notEmpty(name string, err error) error {
 
 // DeleteOffsets durably removes committed offsets. It returns kafka.ErrGroupSubscribed if a member subscribes to one of
 // the topics.
-func (b *Broker) DeleteOffsets(name string, ps []*Partition) error {
-	if _, err := b.DescribeGroup(name); err != nil && !isMetaDamage(err) {
+func (ga *GroupAdmin) DeleteOffsets(name string, ps []*Partition) error {
+	if _, err := ga.DescribeGroup(name); err != nil && !isMetaDamage(err) {
 		return err
 	}
-	if err := b.beginWriteCall(); err != nil {
+	if err := ga.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+	defer ga.b.endCall()
+	return ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		subscribed := subscribedTopics(d)
-		batch := b.meta.NewBatch()
+		batch := ga.b.meta.NewBatch()
 		for _, p := range ps {
 			if subscribed[p.tp.Topic] {
 				return false, fmt.Errorf("%w: %s", kafka.ErrGroupSubscribed, p.tp)

@@ -238,17 +238,17 @@ func (b *Broker) decisionLost(producerID int64) bool {
 }
 
 // CheckOffsets returns kafka.ErrCorrupt if damage may have taken an offset of the group.
-func (b *Broker) CheckOffsets(group string) error {
-	if err := b.beginCall(); err != nil {
+func (ga *GroupAdmin) CheckOffsets(group string) error {
+	if err := ga.b.beginCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return b.checkOffsets(group)
+	defer ga.b.endCall()
+	return ga.checkOffsets(group)
 }
 
-func (b *Broker) checkOffsets(group string) error {
-	for _, p := range b.lostOffsets(group) {
-		if _, _, err := b.meta.Offset(p.id, group); err != nil {
+func (ga *GroupAdmin) checkOffsets(group string) error {
+	for _, p := range ga.lostOffsets(group) {
+		if _, _, err := ga.b.meta.Offset(p.id, group); err != nil {
 			return fmt.Errorf("offset of group %s in %s: %w", kafka.Printable(group), p.tp, err)
 		}
 	}
@@ -256,13 +256,13 @@ func (b *Broker) checkOffsets(group string) error {
 }
 
 // lostOffsets returns the partitions in which the group may have had an offset that cannot be read.
-func (b *Broker) lostOffsets(group string) (ps []*Partition) {
-	if !b.meta.Damaged() {
+func (ga *GroupAdmin) lostOffsets(group string) (ps []*Partition) {
+	if !ga.b.meta.Damaged() {
 		return nil
 	}
-	for _, t := range b.sortedTopics() {
+	for _, t := range ga.b.sortedTopics() {
 		for _, p := range t.Partitions() {
-			if b.meta.OffsetLost(p.id, group) {
+			if ga.b.meta.OffsetLost(p.id, group) {
 				ps = append(ps, p)
 			}
 		}

@@ -63,7 +63,7 @@ func (b *Broker) QueueOrGroup(name string) (*queue.Queue, DescribedGroup, error)
 	if q := b.queues.Queue(name); q != nil {
 		return q, DescribedGroup{}, nil
 	}
-	d, err := b.DescribeGroup(name)
+	d, err := b.GroupAdmin.DescribeGroup(name)
 	if q := b.queues.Queue(name); q != nil { // it has been created meanwhile
 		return q, DescribedGroup{}, nil
 	}
@@ -168,7 +168,7 @@ func (b *Broker) checkNoGroup(name string, d group.Description) error {
 		return err
 	}
 	used = used || b.Transactions.coordinator.HasPending(name) // before the offsets, which these turn into
-	offsets, err := b.offsetsOf(name)
+	offsets, err := b.GroupAdmin.offsetsOf(name)
 	if err != nil {
 		return err
 	}
@@ -186,10 +186,10 @@ func (b *Broker) copyOffsetsToQueue(
 		return nil, fmt.Errorf("%w: %s still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty,
 			kafka.Printable(name))
 	}
-	if err := cmp.Or(b.CheckNotQueue(name), b.checkOffsets(name)); err != nil {
+	if err := cmp.Or(b.CheckNotQueue(name), b.GroupAdmin.checkOffsets(name)); err != nil {
 		return nil, err
 	}
-	offsets, err := b.offsetsOf(name)
+	offsets, err := b.GroupAdmin.offsetsOf(name)
 	for _, o := range offsets {
 		known, _ := b.meta.Partition(o.Partition.id) // it only refines the count of removed records
 		batch.SetQueueFloor(o.Partition.id, queue, meta.QueueFloor{Offset: o.Offset.Offset, Cleaned: known.Cleaned})

@@ -63,7 +63,7 @@ func (t *Topic) Readers() (Readers, error) {
 	for _, name := range subscribers {
 		r.committed[name] = nil
 	}
-	offsets, err := b.TopicOffsets(t)
+	offsets, err := b.GroupAdmin.TopicOffsets(t)
 	if err != nil {
 		return r, err
 	}
@@ -94,7 +94,7 @@ func (r Readers) Names() (names []string) {
 // subscribers returns the groups of which a member subscribes to the topic.
 func (t *Topic) subscribers() (subscribed []string, err error) {
 	b := t.b
-	if err := b.beginGroupRead(); err != nil {
+	if err := b.GroupAdmin.beginGroupRead(); err != nil {
 		return nil, err
 	}
 	defer b.endCall()

@@ -12,7 +12,7 @@ import (
 
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
 	names := distinct(req.Groups)
-	ds, err := c.b.DescribeGroupsOrDead(names)
+	ds, err := c.b.GroupAdmin.DescribeGroupsOrDead(names)
 	for i, name := range names {
 		g := kmsg.DescribeGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err), ErrorMessage: errorMessage(err)}
 		if err == nil {
@@ -101,7 +101,7 @@ func consumerState(d group.Description) string {
 // a filter, a client that is older than KIP-848 gets the classic name.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	hasState, hasType := filterOf(lowered(req.StatesFilter)), filterOf(lowered(req.TypesFilter))
-	ds, err := c.b.DescribeGroups()
+	ds, err := c.b.GroupAdmin.DescribeGroups()
 	resp.ErrorCode = coordinatorCode(err)
 	for _, d := range ds {
 		kind, state := "classic", d.State.String()
@@ -138,7 +138,7 @@ func (c *conn) deleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGrou
 		if queues := c.b.Queues(); err == nil && queues.Has(name) {
 			err = queues.Delete(c.ctx, name)
 		} else if err == nil {
-			err = c.b.DeleteGroup(name)
+			err = c.b.GroupAdmin.DeleteGroup(name)
 		}
 		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: coordinatorCode(err)})
 	}

@@ -178,8 +178,8 @@ func (c *conn) committedTopics(group string) (ts []kmsg.OffsetFetchRequestGroupT
 		return nil, err
 	}
 	defer c.endTurn(groupTurns)
-	ds, err := c.b.DescribeGroupsOrDead([]string{group})
-	if err := cmp.Or(err, c.b.CheckOffsets(group)); err != nil {
+	ds, err := c.b.GroupAdmin.DescribeGroupsOrDead([]string{group})
+	if err := cmp.Or(err, c.b.GroupAdmin.CheckOffsets(group)); err != nil {
 		return nil, err
 	}
 	for _, o := range ds[0].Offsets {
@@ -193,7 +193,7 @@ func (c *conn) committedTopics(group string) (ts []kmsg.OffsetFetchRequestGroupT
 }
 
 func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
-	ds, err := c.b.DescribeGroups(req.Group)
+	ds, err := c.b.GroupAdmin.DescribeGroups(req.Group)
 	if err == nil && len(ds[0].Members) > 0 && ds[0].ProtocolType != group.ConsumerProtocol {
 		err = kafka.ErrGroupNotEmpty // its subscriptions cannot be read
 	}
@@ -213,7 +213,7 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 		}
 		err := c.ctx.Err()
 		if err == nil && len(ps) > 0 {
-			err = c.b.DeleteOffsets(req.Group, distinct(ps))
+			err = c.b.GroupAdmin.DeleteOffsets(req.Group, distinct(ps))
 		}
 		switch {
 		case errors.Is(err, kafka.ErrGroupSubscribed):

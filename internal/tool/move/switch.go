@@ -237,7 +237,7 @@ func (s Local) positions(
 			maps.DeleteFunc(g.Offsets, func(tp stream.TopicPartition, _ stream.OffsetMetadata) bool {
 				return byName[tp] == nil
 			})
-			err = b.CheckOffsets(g.Group)
+			err = b.GroupAdmin.CheckOffsets(g.Group)
 			if len(g.Offsets) > 0 {
 				at.groups[g.Group] = g.Offsets
 			}

@@ -147,7 +147,7 @@ func (r *topicReader) spans(ctx context.Context, ps []*broker.Partition) (spans 
 		if _, err := (GroupRequest{Group: r.req.Group}).names(r.e); err != nil {
 			return nil, err
 		}
-		group, err := internals.Broker(r.e).DescribeGroup(string(r.req.Group))
+		group, err := internals.Broker(r.e).GroupAdmin.DescribeGroup(string(r.req.Group))
 		if err != nil {
 			return nil, err
 		}

@@ -46,7 +46,7 @@ func (req GroupRequest) names(e *stream.Engine) (names []string, err error) {
 		slices.Sort(names)
 		return names, nil
 	}
-	groups, err := b.DescribeGroups()
+	groups, err := b.GroupAdmin.DescribeGroups()
 	for _, g := range groups {
 		names = append(names, g.Group)
 	}
@@ -104,7 +104,7 @@ func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	described, err := internals.Broker(e).DescribeGroups(names...)
+	described, err := internals.Broker(e).GroupAdmin.DescribeGroups(names...)
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out
 		if len(d.Members) > 0 && !out.inProgram() {
 			noteStoredMembers(out, d.Group)
 		}
-		failed.add(internals.Broker(e).CheckOffsets(d.Group))
+		failed.add(internals.Broker(e).GroupAdmin.CheckOffsets(d.Group))
 		view := newGroupView(internals.Broker(e), d, out)
 		if err := view.addRows(ctx, view.partitions, &failed); err != nil {
 			return err

@@ -73,7 +73,7 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 
 // totalLag returns nil if the lag of a partition is unknown.
 func totalLag(ctx context.Context, e *stream.Engine, group string, o Observer) *int64 {
-	d, err := internals.Broker(e).DescribeGroup(group)
+	d, err := internals.Broker(e).GroupAdmin.DescribeGroup(group)
 	if err != nil {
 		return nil
 	}

@@ -30,7 +30,7 @@ type GroupPage struct {
 
 func showGroup(ctx context.Context, e *stream.Engine, req ShowGroupRequest, out Out[GroupPage]) error {
 	b, name := internals.Broker(e), string(req.Group)
-	d, err := b.DescribeGroup(name)
+	d, err := b.GroupAdmin.DescribeGroup(name)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func showGroup(ctx context.Context, e *stream.Engine, req ShowGroupRequest, out 
 		noteStoredMembers(out, name)
 	}
 	var failed failures
-	failed.add(b.CheckOffsets(name))
+	failed.add(b.GroupAdmin.CheckOffsets(name))
 
 	view := newGroupView(b, d, out)
 	shown := Within(req.Window, view.partitions)

@@ -60,7 +60,7 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 	if req.Queue || internals.Broker(e).Queues().Has(name) {
 		return r.resetQueue(ctx, e, req, out)
 	}
-	d, err := internals.Broker(e).DescribeGroup(name)
+	d, err := internals.Broker(e).GroupAdmin.DescribeGroup(name)
 	switch named := len(req.Topics) > 0; {
 	case named && errors.Is(err, stream.ErrUnknownGroup):
 		out.Notef("group %s does not exist yet", kafka.Printable(name))
@@ -248,7 +248,7 @@ func noteAborted(o Observer, p *broker.Partition, from, to int64) {
 func (req ResetRequest) ownPartitions(
 	b *broker.Broker, has []broker.GroupOffset, o Observer,
 ) ([]*broker.Partition, error) {
-	if err := b.CheckOffsets(string(req.Group)); err != nil {
+	if err := b.GroupAdmin.CheckOffsets(string(req.Group)); err != nil {
 		return nil, err
 	}
 	if len(has) == 0 {

@@ -18,7 +18,7 @@ func noteStoredMembers(o Observer, name string) {
 
 // removeStoredMembers empties a group in the command's own engine. Consumers that come back join again.
 func removeStoredMembers(e *stream.Engine, name string) error {
-	d, _ := internals.Broker(e).DescribeGroup(name) // the change that follows reports the error
+	d, _ := internals.Broker(e).GroupAdmin.DescribeGroup(name) // the change that follows reports the error
 	for _, m := range d.Members {
 		err := internals.Broker(e).Groups().Leave(name, m.ID, "")
 		if err != nil && !errors.Is(err, kafka.ErrUnknownMember) {

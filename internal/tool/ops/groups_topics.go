@@ -91,7 +91,7 @@ func (req RemoveTopicRequest) surveyGroup(
 	e *stream.Engine, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {
 	name := string(req.Group)
-	d, err := internals.Broker(e).DescribeGroup(name)
+	d, err := internals.Broker(e).GroupAdmin.DescribeGroup(name)
 	if err != nil {
 		return nil, err
 	}

@@ -109,7 +109,7 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	}
 	defer reader.close(ctx)
 	s.reader = reader
-	offsets, err := internals.Broker(e).TopicOffsets(t)
+	offsets, err := internals.Broker(e).GroupAdmin.TopicOffsets(t)
 	s.failed.add(err)
 	committed := map[string]map[*broker.Partition]int64{}
 	for group, inTopic := range offsets {
