@@ -87,7 +87,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err != nil {
 		return err
 	}
-	if err = a.e.b.SetOffsets(ctx, group, cs); err == nil {
+	if err = a.e.b.Offsets.SetOffsets(ctx, group, cs); err == nil {
 		a.e.pollTimeouts.forget(group) // they are not why records repeat after a rewind
 	}
 	return err
@@ -173,7 +173,7 @@ func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]i
 // checkShiftable returns an error if the offset, which is from offsetsToReset, has been lost.
 func (a admin) checkShiftable(group string, p *broker.Partition, offset int64) error {
 	if !a.e.b.Queues().Has(group) {
-		_, _, err := a.e.b.CommittedOffset(group, p)
+		_, _, err := a.e.b.Offsets.CommittedOffset(group, p)
 		return err
 	}
 	if offset < 0 {

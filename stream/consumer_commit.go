@@ -56,7 +56,7 @@ func (c *consumer) sendCommit(ctx context.Context, id committer, cs []broker.Com
 	if len(cs) == 0 {
 		return nil
 	}
-	err := c.e.b.CommitOffsets(ctx, id.Identity, cs)
+	err := c.e.b.Offsets.CommitOffsets(ctx, id.Identity, cs)
 	if errors.Is(err, kafka.ErrIllegalGeneration) { // revokeIdle may have overtaken this commit
 		if rest := c.withoutGivenUp(cs); len(rest) < len(cs) {
 			return c.sendCommit(ctx, id, rest)
@@ -197,7 +197,7 @@ func (c *consumer) Committed(ctx context.Context, tps ...TopicPartition) (Offset
 		if err != nil {
 			return nil, err
 		}
-		o, ok, err := c.e.b.CommittedOffset(c.c.Group, p)
+		o, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, p)
 		if err != nil {
 			return nil, err
 		}

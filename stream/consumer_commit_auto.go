@@ -172,7 +172,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 		if c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p) != "" {
 			return o, false, nil // the committed offset is unknown until the transaction ends
 		}
-		at, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)
+		at, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p)
 		if err != nil {
 			return o, false, err
 		}

@@ -127,7 +127,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 		if id := c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p); id != "" {
 			return fmt.Errorf("%s: %w: %s", pc.tp, kafka.ErrUnstableOffset, kafka.Printable(id))
 		}
-		o, ok, err := c.e.b.CommittedOffset(c.c.Group, pc.p)
+		o, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p)
 		if err != nil {
 			return err
 		}
@@ -280,7 +280,7 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	pc.closeCursor()
 	if pc.handle != nil {
 		if validEnd := handle.ValidUpTo(pc.handle); pc.position > validEnd {
-			c.e.b.ReportClamped(c.c.Group, pc.tp, pc.position, validEnd)
+			c.e.b.Offsets.ReportClamped(c.c.Group, pc.tp, pc.position, validEnd)
 			pc.lost.from, pc.lost.to = validEnd, pc.position
 			pc.moveTo(validEnd, -1)
 			pc.seeks++ // invalidates records that a loop fetched but has not yielded

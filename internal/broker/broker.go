@@ -81,6 +81,7 @@ type Broker struct {
 	Transactions *Transactions // transactional ids and their transactions
 	Producers    *Producers    // producer ids and named producers
 	GroupAdmin   *GroupAdmin   // describing and deleting consumer groups
+	Offsets      *Offsets      // committed offsets
 
 	o    Options
 	lock io.Closer
@@ -136,7 +137,6 @@ type Broker struct {
 
 	cleanup    cleanup
 	jobReserve jobReserve
-	clamped    atomic.Int64
 	logCounts  logCounts
 	groups     *group.Coordinator
 	queues     *queue.Coordinator
@@ -154,6 +154,7 @@ func newBroker(o Options) *Broker {
 	b.Transactions = &Transactions{b: b}
 	b.Producers = &Producers{b: b}
 	b.GroupAdmin = &GroupAdmin{b: b}
+	b.Offsets = &Offsets{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }

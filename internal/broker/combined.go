@@ -9,6 +9,7 @@ type Combined struct {
 	*Transactions
 	*Producers
 	*GroupAdmin
+	*Offsets
 }
 
 // Combine returns b with the methods of its subjects.
@@ -19,5 +20,6 @@ func Combine(b *Broker) *Combined {
 		Transactions: b.Transactions,
 		Producers:    b.Producers,
 		GroupAdmin:   b.GroupAdmin,
+		Offsets:      b.Offsets,
 	}
 }

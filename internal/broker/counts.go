@@ -15,7 +15,7 @@ type Counts struct {
 	Syncs                   int64 // of segment files and of the journal
 	SyncTime                time.Duration
 	SyncTimes               kafka.Histogram
-	Clamped                 int64 // offsets past the log end; see Broker.ReportClamped
+	Clamped                 int64 // offsets past the log end; see Offsets.ReportClamped
 }
 
 // logCounts holds the counters of all logs. They share a fixed number of stripes: the sum then costs the same for any
@@ -35,7 +35,7 @@ func (c *logCounts) next() *log.Counts {
 
 // Counts returns the current totals.
 func (b *Broker) Counts() Counts {
-	c := Counts{Clamped: b.clamped.Load()}
+	c := Counts{Clamped: b.Offsets.clamped.Load()}
 	for i := range b.logCounts.stripes {
 		stripe := &b.logCounts.stripes[i]
 		c.Batches += stripe.Batches.Load()

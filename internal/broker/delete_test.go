@@ -446,7 +446,7 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
 	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
 	kit.Check(t, err)
-	kit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+	kit.Check(t, b.Offsets.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 2}}))
 	all := images(sim, func(step func()) {
 		kit.Check(t, b.DeleteTopic("a"))
@@ -489,7 +489,7 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 			kit.Check(t, b.CreateTopic("a", 1, nil))
 			p, err = b.Partition(kafka.TopicPartition{Topic: "a"})
 			kit.Check(t, err)
-			if _, ok, err := b.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
+			if _, ok, err := b.Offsets.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
 				t.Fatalf("after %v: the new topic knows the old one: %v %v", im.op, ok, err)
 			}
 		}

@@ -37,7 +37,7 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 		a := &agingBroker{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
 			kit.Check(t, b.CreateTopic(topic, 1, nil))
-			kit.Check(t, b.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+			kit.Check(t, b.Offsets.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
 				[]Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
 		}
 		fn(a)
@@ -65,7 +65,7 @@ func (a *agingBroker) expireAndCheck(when string, want ...string) {
 	kit.Check(a, a.GroupAdmin.expireOffsetsBefore(time.Now().Add(-retention).UnixMilli()))
 	got := []string{}
 	for _, topic := range a.topics {
-		_, ok, err := a.CommittedOffset("g", a.partition(topic))
+		_, ok, err := a.Offsets.CommittedOffset("g", a.partition(topic))
 		kit.Check(a, err)
 		if ok {
 			got = append(got, topic)
@@ -221,7 +221,7 @@ func (d *manualClockBroker) commit(at int64, id group.Identity, topics ...string
 	d.Helper()
 	d.now.Store(at)
 	for _, topic := range topics {
-		kit.Check(d, d.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
+		kit.Check(d, d.Offsets.CommitOffsets(d.Context(), id, []Commit{{Partition: d.partition(topic), LeaderEpoch: -1}}))
 	}
 }
 
@@ -245,7 +245,7 @@ func (d *manualClockBroker) join() group.Identity {
 // has reports whether the group has an offset in a topic.
 func (d *manualClockBroker) has(topic string) bool {
 	d.Helper()
-	_, ok, err := d.CommittedOffset("g", d.partition(topic))
+	_, ok, err := d.Offsets.CommittedOffset("g", d.partition(topic))
 	kit.Check(d, err)
 	return ok
 }

@@ -208,12 +208,12 @@ func (ga *GroupAdmin) DeleteGroup(name string) error {
 
 // SetOffsets is CommitOffsets for a group without members. With members it is kafka.ErrGroupNotEmpty. It opens no
 // log to set an unused partition to its start.
-func (b *Broker) SetOffsets(ctx context.Context, name string, cs []Commit) error {
+func (of *Offsets) SetOffsets(ctx context.Context, name string, cs []Commit) error {
 	for i, c := range cs {
 		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.Remote
 		cs[i].needsNoLog = plainStart && c.Partition.t.UsedPartition(c.Partition.tp.Partition) == nil
 	}
-	return notEmpty(name, b.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs))
+	return notEmpty(name, of.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs))
 }
 
 func notEmpty(name string, err error) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -41,6 +42,12 @@ func (b groupTopics) Names() (names []string) {
 // an application's assignor. Close stops the coordinator before it closes the store.
 func (b *Broker) Groups() *group.Coordinator { return b.groups }
 
+// Offsets commits and reads the offsets of consumer groups.
+type Offsets struct {
+	b       *Broker
+	clamped atomic.Int64 // calls of ReportClamped
+}
+
 // Commit is an offset to be committed.
 type Commit struct {
 	Partition   *Partition
@@ -64,16 +71,16 @@ const MaxMetadata = 4096
 // committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
 // member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See
 // Commit.Remote for the offsets of Kafka clients.
-func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
-	if err := b.checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
+func (of *Offsets) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
+	if err := of.checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
 	}
-	if err := b.beginWriteCall(); err != nil {
+	if err := of.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	now := b.clock.millis()
-	batch := b.meta.NewBatch()
+	defer of.b.endCall()
+	now := of.b.clock.millis()
+	batch := of.b.meta.NewBatch()
 	for _, c := range cs {
 		if c.Partition.t.Deleted() {
 			// Written keys of a deleted topic would stay forever.
@@ -86,7 +93,7 @@ func (b *Broker) CommitOffsets(ctx context.Context, id group.Identity, cs []Comm
 			batch.SetOffset(c.Partition.id, id.Group, c.toMeta(now))
 		}
 	}
-	err := b.Injection.commit("", func() error { return b.commitFenced(ctx, id, cs, batch) })
+	err := of.b.Injection.commit("", func() error { return of.commitFenced(ctx, id, cs, batch) })
 	for _, c := range cs {
 		c.Partition.admitCommit(c.Offset)
 	}
@@ -114,17 +121,17 @@ func (c *Commit) toMeta(now int64) meta.Offset {
 }
 
 // checkCommits checks offsets that a group is to commit, and prepares their logs.
-func (b *Broker) checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
+func (of *Offsets) checkCommits(ctx context.Context, id group.Identity, cs []Commit) error {
 	if id.Group == "" {
 		return fmt.Errorf("%w: the name is empty", kafka.ErrInvalidGroup)
 	}
-	if err := b.expelIfAhead(ctx, id, cs); err != nil {
+	if err := of.expelIfAhead(ctx, id, cs); err != nil {
 		return err
 	}
 	for i := range cs {
 		err := cs[i].check()
 		if err == nil && cs[i].Remote {
-			err = b.lowerIfLost(ctx, id, &cs[i])
+			err = of.lowerIfLost(ctx, id, &cs[i])
 		}
 		if err != nil {
 			return err
@@ -143,9 +150,9 @@ func (b *Broker) checkCommits(ctx context.Context, id group.Identity, cs []Commi
 
 // commitFenced commits a batch unless the member is fenced. The batch is visible before the generation can change, and
 // durable on return. The group is not locked during the sync.
-func (b *Broker) commitFenced(ctx context.Context, id group.Identity, cs []Commit, batch *meta.Batch) error {
+func (of *Offsets) commitFenced(ctx context.Context, id group.Identity, cs []Commit, batch *meta.Batch) error {
 	var wait func() error
-	if err := b.groups.WithContext(ctx).Fence(id, partitionsOf(cs), func() (err error) {
+	if err := of.b.groups.WithContext(ctx).Fence(id, partitionsOf(cs), func() (err error) {
 		wait, err = batch.CommitNoWait()
 		return err
 	}); err != nil {
@@ -236,29 +243,29 @@ func (c *Commit) check() error {
 }
 
 // CommittedOffset returns the offset that a group has committed in p, if any.
-func (b *Broker) CommittedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
-	o, ok, err = b.storedOffset(group, p)
+func (of *Offsets) CommittedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
+	o, ok, err = of.storedOffset(group, p)
 	return o.AsGiven(), ok, err
 }
 
 // OffsetWithSafeEpoch is CommittedOffset for a Kafka client; see safeEpoch.
-func (b *Broker) OffsetWithSafeEpoch(group string, p *Partition) (o meta.Offset, ok bool, err error) {
-	o, ok, err = b.storedOffset(group, p)
+func (of *Offsets) OffsetWithSafeEpoch(group string, p *Partition) (o meta.Offset, ok bool, err error) {
+	o, ok, err = of.storedOffset(group, p)
 	if ok && err == nil {
 		o.LeaderEpoch = p.safeEpoch(o)
 	}
 	return o, ok, err
 }
 
-func (b *Broker) storedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
-	if err := b.beginCall(); err != nil {
+func (of *Offsets) storedOffset(group string, p *Partition) (o meta.Offset, ok bool, err error) {
+	if err := of.b.beginCall(); err != nil {
 		return o, false, err
 	}
-	defer b.endCall()
-	if b.lockedByOther {
+	defer of.b.endCall()
+	if of.b.lockedByOther {
 		return o, false, fmt.Errorf("committed offsets: %w", kafka.ErrLocked)
 	}
-	o, ok, err = b.meta.Offset(p.id, group)
+	o, ok, err = of.b.meta.Offset(p.id, group)
 	if !ok && err == nil {
 		p.AdmitReader() // a group that is new to the partition asks this before it reads
 	}
@@ -268,7 +275,7 @@ func (b *Broker) storedOffset(group string, p *Partition) (o meta.Offset, ok boo
 	if _, err := p.ensureOpen(); err != nil { // opening may change the offset; see clampOffsets
 		return o, false, err
 	}
-	return b.meta.Offset(p.id, group)
+	return of.b.meta.Offset(p.id, group)
 }
 
 // clampOffsets durably lowers committed offsets that are past the end of a log that is being opened. Otherwise the log
@@ -288,17 +295,17 @@ func (p *Partition) clampOffsets(end int64) error {
 		return err
 	}
 	for group, offset := range pastEnd {
-		p.b.ReportClamped(group, p.tp, offset, end)
+		p.b.Offsets.ReportClamped(group, p.tp, offset, end)
 	}
 	return asDefiniteFailure(batch.Commit(true))
 }
 
 // ReportClamped reports that an offset past the log end was replaced by the log end.
-func (b *Broker) ReportClamped(group string, tp kafka.TopicPartition, offset, end int64) {
-	b.clamped.Add(1)
-	b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset,
+func (of *Offsets) ReportClamped(group string, tp kafka.TopicPartition, offset, end int64) {
+	of.clamped.Add(1)
+	of.b.o.Logger.Warn("offset is past the log end; using the log end", "group", group, "partition", tp, "offset", offset,
 		"end", end)
-	if b.o.Events.OffsetClamped != nil {
-		b.o.Events.OffsetClamped(group, tp, offset, end)
+	if of.b.o.Events.OffsetClamped != nil {
+		of.b.o.Events.OffsetClamped(group, tp, offset, end)
 	}
 }

@@ -25,7 +25,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	put(t, b, tp, 5)
 	p, err := b.Partition(tp)
 	kit.Check(t, err)
-	kit.Check(t, b.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
+	kit.Check(t, b.Offsets.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
 	kit.Check(t, b.Close())
 	kit.Check(t, editMetadata(t, sim, func(b *Broker, p *Partition) error {
@@ -46,7 +46,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	p, err = b.Partition(tp)
 	kit.Check(t, err)
 	put(t, b, tp, 5)
-	o, ok, err := b.CommittedOffset("g", p)
+	o, ok, err := b.Offsets.CommittedOffset("g", p)
 	kit.Check(t, err)
 	if !ok || o.Offset != 4 || o.Metadata != "m" || clamped != fmt.Sprint("g", tp, 5, 4) || b.Counts().Clamped != 1 {
 		t.Fatalf("%+v %v, reported %q", o, ok, clamped)

@@ -78,11 +78,11 @@ func (p *Partition) lastLoss() (meta.Loss, error) {
 // expelIfAhead removes a member that commits an offset which it may have reached through a lost end. The commit then
 // fails, and the member joins again and starts from the committed offsets. Clients that do not follow leader epochs
 // have no other way to notice the loss. The others go back by themselves, and their commits show a later epoch.
-func (b *Broker) expelIfAhead(ctx context.Context, id group.Identity, cs []Commit) error {
+func (of *Offsets) expelIfAhead(ctx context.Context, id group.Identity, cs []Commit) error {
 	if id.MemberID == "" {
 		return nil
 	}
-	groups := b.groups.WithContext(ctx)
+	groups := of.b.groups.WithContext(ctx)
 	for _, c := range cs {
 		if !c.Remote || max(c.LeaderEpoch, 0) >= c.Partition.leaderEpoch() {
 			continue
@@ -113,7 +113,7 @@ func (b *Broker) expelIfAhead(ctx context.Context, id group.Identity, cs []Commi
 			return err
 		}
 		if c.Offset > kept {
-			b.o.Logger.Warn("removing consumer group member: it may have read records that are lost",
+			of.b.o.Logger.Warn("removing consumer group member: it may have read records that are lost",
 				"group", id.Group, "member", id.MemberID, "partition", c.Partition.tp)
 			return groups.Leave(id.Group, id.MemberID, id.InstanceID)
 		}
@@ -130,7 +130,7 @@ const lateCommitWindow = 10 * time.Minute
 // An old epoch does not prove that. Some clients repeat the epoch that OffsetFetch gave them, and many leave it at 0. So
 // it counts only for lateCommitWindow, and never for a member that has joined since. Nor does the offset go back to the
 // end of that epoch, which may be far below the loss.
-func (b *Broker) lowerIfLost(ctx context.Context, id group.Identity, c *Commit) error {
+func (of *Offsets) lowerIfLost(ctx context.Context, id group.Identity, c *Commit) error {
 	pastEnd := c.Offset > c.Log.EndOffset()
 	if !pastEnd && (c.LeaderEpoch < 0 || c.LeaderEpoch >= c.Log.epoch) {
 		return nil
@@ -140,18 +140,18 @@ func (b *Broker) lowerIfLost(ctx context.Context, id group.Identity, c *Commit) 
 		return err
 	}
 	sure := pastEnd && c.LeaderEpoch > 0
-	if !sure && kafka.Elapsed(loss.Time, b.clock.millis()) >= lateCommitWindow {
+	if !sure && kafka.Elapsed(loss.Time, of.b.clock.millis()) >= lateCommitWindow {
 		return nil
 	}
 	if id.MemberID != "" {
-		joinedIn, err := b.groups.WithContext(ctx).JoinedIn(id)
+		joinedIn, err := of.b.groups.WithContext(ctx).JoinedIn(id)
 		if err == nil && joinedIn >= loss.Epoch {
 			return nil
 		}
 	}
 	lostFrom, err := c.Log.EpochEnd(loss.Epoch - 1)
 	if err == nil && c.Offset > lostFrom {
-		b.o.Logger.Warn("lowering a committed offset: it may lie in records that are lost",
+		of.b.o.Logger.Warn("lowering a committed offset: it may lie in records that are lost",
 			"group", id.Group, "partition", c.Partition.tp, "from", c.Offset, "to", lostFrom)
 		c.Offset = lostFrom
 	}

@@ -82,7 +82,7 @@ func (b *Broker) CheckNotQueue(name string) error {
 func (p *Partition) clampQueues(end int64) error {
 	reached, err := p.b.meta.ClampQueues(p.id, end)
 	for name, offset := range reached {
-		p.b.ReportClamped(name, p.tp, offset, end)
+		p.b.Offsets.ReportClamped(name, p.tp, offset, end)
 	}
 	return asDefiniteFailure(err)
 }

@@ -188,7 +188,7 @@ func (p *Partition) InTxn(producer txn.Producer) bool {
 func (ts *Transactions) CommitOffsetsInTxn(
 	ctx context.Context, id string, producer txn.Producer, member group.Identity, cs []Commit,
 ) error {
-	if err := ts.b.checkCommits(ctx, member, cs); err != nil {
+	if err := ts.b.Offsets.checkCommits(ctx, member, cs); err != nil {
 		return err
 	}
 	// A Kafka client's offsets are stored at once. Those of a local producer wait for the decision, and so can their logs.

@@ -165,7 +165,7 @@ func (l *txnBroker) offset() int64 {
 
 func (l *txnBroker) offsetOf(name string) int64 {
 	l.Helper()
-	o, ok, err := l.CommittedOffset(name, l.part("in", 0))
+	o, ok, err := l.Offsets.CommittedOffset(name, l.part("in", 0))
 	kit.Check(l, err)
 	if !ok {
 		return -1

@@ -74,10 +74,10 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID, Partitions: out})
 	}
 	set.commit(req.Group, func(cs []broker.Commit) int16 {
-		err := c.b.CommitOffsets(c.ctx, memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation), cs)
+		err := c.b.Offsets.CommitOffsets(c.ctx, memberOf(req.Group, req.MemberID, req.InstanceID, req.Generation), cs)
 		if errors.Is(err, kafka.ErrUnknownMember) && req.Generation < 0 && req.MemberID != "" {
 			// Without a generation, an empty group takes a commit under any member id.
-			err = c.b.CommitOffsets(c.ctx, memberOf(req.Group, "", nil, -1), cs)
+			err = c.b.Offsets.CommitOffsets(c.ctx, memberOf(req.Group, "", nil, -1), cs)
 		}
 		if errors.Is(err, kafka.ErrStaleEpoch) && req.Version < 9 {
 			err = kafka.ErrIllegalGeneration
@@ -163,7 +163,7 @@ func (c *conn) readOffset(
 	if stable && c.b.Transactions.PendingOffsetTxn(group, p) != "" {
 		return kafka.ErrUnstableOffset
 	}
-	o, ok, err := c.b.OffsetWithSafeEpoch(group, p)
+	o, ok, err := c.b.Offsets.OffsetWithSafeEpoch(group, p)
 	if ok && err == nil {
 		out.Offset = o.Offset
 		out.LeaderEpoch = o.LeaderEpoch

@@ -54,7 +54,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := group.Identity{Group: "group", MemberID: old.MemberID, Generation: old.Generation}
-	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
+	if err := b.Offsets.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a commit of generation %d: %v", old.Generation, err)
 	}
 	beat := group.HeartbeatRequest{Identity: id, Local: &group.Local{}}
@@ -62,13 +62,13 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 		t.Errorf("E2: a heartbeat of generation %d: %v", old.Generation, err)
 	}
 	id.MemberID, id.Generation = second.Group().MemberID, second.Group().Generation
-	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); err != nil {
+	if err := b.Offsets.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); err != nil {
 		t.Errorf("E2: a commit of the owner: %v", err)
 	}
 	if err := second.Close(ctx); err != nil {
 		t.Error(err)
 	}
-	if err := b.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrUnknownMember) {
+	if err := b.Offsets.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrUnknownMember) {
 		t.Errorf("E2: a commit of a member that has left: %v", err)
 	}
 }

@@ -24,7 +24,7 @@ func TestOffsetPastTheEnd(t *testing.T) {
 	d, killed := newDisk(t), disk{t: t}
 	d.engine(func(e *stream.Engine) {
 		d.produce(e, "a")
-		kit.Check(t, internals.Broker(e).CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
+		kit.Check(t, internals.Broker(e).Offsets.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
 			[]broker.Commit{{Partition: d.partition(e, 0), Offset: 99, LeaderEpoch: -1, Remote: true}}))
 		killed.Sim = d.Crash()
 	})
@@ -130,8 +130,8 @@ func TestLateCommitAfterRepair(t *testing.T) {
 		p := d.partition(e, 0)
 		d.appendAs(p, plain)
 		late := []broker.Commit{{Partition: p, Offset: end + 1, Remote: true}}
-		kit.Check(t, internals.Broker(e).SetOffsets(ctx, "g", late))
-		o, _, err := internals.Broker(e).CommittedOffset("g", p)
+		kit.Check(t, internals.Broker(e).Offsets.SetOffsets(ctx, "g", late))
+		o, _, err := internals.Broker(e).Offsets.CommittedOffset("g", p)
 		kit.Check(t, err)
 		kit.Eq(t, "offset", o.Offset, end)
 	})

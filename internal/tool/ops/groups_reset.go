@@ -75,7 +75,7 @@ func (r offsetResetter) run(ctx context.Context, e *stream.Engine, req ResetRequ
 		return err
 	}
 	moves, err := req.plan(ctx, e, ps, out, func(p *broker.Partition) (int64, bool, error) {
-		committed, ok, lost := internals.Broker(e).CommittedOffset(name, p)
+		committed, ok, lost := internals.Broker(e).Offsets.CommittedOffset(name, p)
 		return committed.Offset, ok, lost
 	})
 	if err == nil && r.execute && !out.inProgram() {
