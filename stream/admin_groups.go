@@ -148,7 +148,7 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 // offsetsToReset returns the offsets of a group without members, or of a queue that is not open. Unless the list has to
 // be complete, the group may be unknown or have lost some.
 func (a admin) offsetsToReset(group string, complete bool) (map[TopicPartition]int64, error) {
-	q, d, err := a.e.b.QueueOrGroup(group)
+	q, d, err := a.e.b.QueueAdmin.QueueOrGroup(group)
 	if q != nil {
 		return queueOffsets(q)
 	}

@@ -90,7 +90,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	if err := e.b.CheckNotQueue(c.Group); err != nil {
+	if err := e.b.QueueAdmin.CheckNotQueue(c.Group); err != nil {
 		return nil, err
 	}
 	if err := e.b.Transactions.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted {

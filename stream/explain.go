@@ -62,7 +62,7 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 			ps[tp] = t.p
 		}
 	}
-	q, d, err := a.e.b.QueueOrGroup(name)
+	q, d, err := a.e.b.QueueAdmin.QueueOrGroup(name)
 	if q != nil {
 		return a.explainQueue(q, wanted)
 	}

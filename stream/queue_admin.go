@@ -119,7 +119,7 @@ func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return a.e.b.Queue(name)
+	return a.e.b.QueueAdmin.Queue(name)
 }
 
 func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLetter, error] {

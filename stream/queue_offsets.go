@@ -13,7 +13,7 @@ func (a admin) setQueueOffsets(ctx context.Context, q *queue.Queue, o Offsets) e
 	if err != nil {
 		return err
 	}
-	return a.e.b.SetQueueOffsets(ctx, q, commits)
+	return a.e.b.QueueAdmin.SetQueueOffsets(ctx, q, commits)
 }
 
 // queueOffsets returns the floors of a queue that is not open. One that cannot be read is -1.

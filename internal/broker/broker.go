@@ -82,6 +82,7 @@ type Broker struct {
 	Producers    *Producers    // producer ids and named producers
 	GroupAdmin   *GroupAdmin   // describing and deleting consumer groups
 	Offsets      *Offsets      // committed offsets
+	QueueAdmin   *QueueAdmin   // queues by name
 
 	o    Options
 	lock io.Closer
@@ -155,6 +156,7 @@ func newBroker(o Options) *Broker {
 	b.Producers = &Producers{b: b}
 	b.GroupAdmin = &GroupAdmin{b: b}
 	b.Offsets = &Offsets{b: b}
+	b.QueueAdmin = &QueueAdmin{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -203,7 +205,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	backup.RemovePins(o.dataDir(), o.Logger)
 	b.epoch.Store(epoch)
 	b.Producers.ids = b.meta.ProducerIDs()
-	if err := b.openQueues(); err != nil {
+	if err := b.QueueAdmin.openQueues(); err != nil {
 		return nil, err
 	}
 	b.flusher.start(b)
@@ -231,7 +233,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 		return nil, err
 	}
 	b.reportMissingDirs()
-	b.dropStrayQueueState()
+	b.QueueAdmin.dropStrayQueueState()
 	b.queues.Start()
 	b.Transactions.coordinator.Recover()
 	return b, nil

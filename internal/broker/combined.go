@@ -10,6 +10,7 @@ type Combined struct {
 	*Producers
 	*GroupAdmin
 	*Offsets
+	*QueueAdmin
 }
 
 // Combine returns b with the methods of its subjects.
@@ -21,5 +22,6 @@ func Combine(b *Broker) *Combined {
 		Producers:    b.Producers,
 		GroupAdmin:   b.GroupAdmin,
 		Offsets:      b.Offsets,
+		QueueAdmin:   b.QueueAdmin,
 	}
 }

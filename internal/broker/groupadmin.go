@@ -148,7 +148,7 @@ func (ga *GroupAdmin) TopicOffsets(t *Topic) (map[string][]GroupOffset, error) {
 
 // DescribeGroup is DescribeGroups for one.
 func (ga *GroupAdmin) DescribeGroup(name string) (d DescribedGroup, err error) {
-	if err := ga.b.CheckNotQueue(name); err != nil {
+	if err := ga.b.QueueAdmin.CheckNotQueue(name); err != nil {
 		return d, err
 	}
 	ds, err := ga.DescribeGroups(name)

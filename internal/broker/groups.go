@@ -16,7 +16,7 @@ import (
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
 		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b},
-		CheckName: b.CheckNotQueue, LeaderEpoch: b.epoch.Load,
+		CheckName: b.QueueAdmin.CheckNotQueue, LeaderEpoch: b.epoch.Load,
 	})
 }
 

@@ -16,24 +16,27 @@ import (
 
 // Calls of a queue do not hold Broker.lifecycle: they open logs, which takes it. Close stops the queues first instead.
 
+// QueueAdmin finds queues by name, and keeps their names apart from those of consumer groups.
+type QueueAdmin struct{ b *Broker }
+
 // openQueues creates the coordinator of the queues that meta keeps. It starts no goroutine.
-func (b *Broker) openQueues() error {
-	dueEpoch, err := b.meta.DueEpoch()
+func (qa *QueueAdmin) openQueues() error {
+	dueEpoch, err := qa.b.meta.DueEpoch()
 	if err != nil {
 		return err
 	}
-	b.queues, err = queue.New(queue.Options{
-		Store: b.meta, Host: queueHost{b}, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis,
-		ReadOnly: b.o.ReadOnly, NowIsSteady: b.clockIsSteady, Removed: b.o.Events.QueueRecordsRemoved,
+	qa.b.queues, err = queue.New(queue.Options{
+		Store: qa.b.meta, Host: queueHost{qa.b}, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
+		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
 		DueEpoch: dueEpoch,
 	})
 	return err
 }
 
 // dropStrayQueueState removes the state of queues in deleted topics, once the topics are loaded.
-func (b *Broker) dropStrayQueueState() {
-	if err := b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return b.TopicByID(id) != nil }); err != nil {
-		b.o.Logger.Warn("cannot remove the queue state of deleted topics", "error", err)
+func (qa *QueueAdmin) dropStrayQueueState() {
+	if err := qa.b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return qa.b.TopicByID(id) != nil }); err != nil {
+		qa.b.o.Logger.Warn("cannot remove the queue state of deleted topics", "error", err)
 	}
 }
 
@@ -41,15 +44,15 @@ func (b *Broker) dropStrayQueueState() {
 func (b *Broker) Queues() *queue.Coordinator { return b.queues }
 
 // Queue returns a queue. Errors: kafka.ErrUnknownGroup, ErrInconsistentProtocol, ErrLocked, ErrCorrupt, ErrClosed.
-func (b *Broker) Queue(name string) (*queue.Queue, error) {
-	q, _, err := b.QueueOrGroup(name)
+func (qa *QueueAdmin) Queue(name string) (*queue.Queue, error) {
+	q, _, err := qa.QueueOrGroup(name)
 	if q != nil {
 		return q, nil
 	}
 	if err == nil {
 		return nil, kafka.NotAQueue(name)
 	}
-	if lost := b.meta.CheckQueue(name); lost != nil {
+	if lost := qa.b.meta.CheckQueue(name); lost != nil {
 		return nil, lost
 	}
 	if errors.Is(err, kafka.ErrUnknownGroup) {
@@ -59,20 +62,20 @@ func (b *Broker) Queue(name string) (*queue.Queue, error) {
 }
 
 // QueueOrGroup returns the queue of that name, or else the result of DescribeGroup.
-func (b *Broker) QueueOrGroup(name string) (*queue.Queue, DescribedGroup, error) {
-	if q := b.queues.Queue(name); q != nil {
+func (qa *QueueAdmin) QueueOrGroup(name string) (*queue.Queue, DescribedGroup, error) {
+	if q := qa.b.queues.Queue(name); q != nil {
 		return q, DescribedGroup{}, nil
 	}
-	d, err := b.GroupAdmin.DescribeGroup(name)
-	if q := b.queues.Queue(name); q != nil { // it has been created meanwhile
+	d, err := qa.b.GroupAdmin.DescribeGroup(name)
+	if q := qa.b.queues.Queue(name); q != nil { // it has been created meanwhile
 		return q, DescribedGroup{}, nil
 	}
 	return nil, d, err
 }
 
 // CheckNotQueue returns kafka.ErrInconsistentProtocol if the name is a queue's. It may be called under any lock.
-func (b *Broker) CheckNotQueue(name string) error {
-	if b.queues.Has(name) {
+func (qa *QueueAdmin) CheckNotQueue(name string) error {
+	if qa.b.queues.Has(name) {
 		return kafka.NotAGroup(name)
 	}
 	return nil
@@ -115,11 +118,11 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 
 	batch := b.meta.NewBatch()
 	if fromGroup != "" {
-		b.startQueueAtLogStarts(batch, name, settings.Topics) // the group's offsets then replace these
+		b.QueueAdmin.startQueueAtLogStarts(batch, name, settings.Topics) // the group's offsets then replace these
 	}
 	if fromGroup != "" && fromGroup != name {
 		err := b.groups.Hold(fromGroup, func(d group.Description) (removed bool, err error) {
-			_, err = b.copyOffsetsToQueue(batch, fromGroup, d, name)
+			_, err = b.QueueAdmin.copyOffsetsToQueue(batch, fromGroup, d, name)
 			return false, err
 		})
 		if err != nil {
@@ -129,9 +132,9 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 
 	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
 		if fromGroup == name {
-			err = b.replaceGroup(batch, name, d)
+			err = b.QueueAdmin.replaceGroup(batch, name, d)
 		} else {
-			err = b.checkNoGroup(name, d)
+			err = b.QueueAdmin.checkNoGroup(name, d)
 		}
 		if err == nil && fromGroup != "" {
 			batch.SetQueue(name, settings)
@@ -146,14 +149,14 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 }
 
 // startQueueAtLogStarts adds a queue's floors to the batch, for the partitions of the topics that have lost records.
-func (b *Broker) startQueueAtLogStarts(batch *meta.Batch, queue string, topics []string) {
+func (qa *QueueAdmin) startQueueAtLogStarts(batch *meta.Batch, queue string, topics []string) {
 	for _, name := range topics {
-		t, err := b.Topic(name)
+		t, err := qa.b.Topic(name)
 		if err != nil {
 			continue // the queue waits for it
 		}
 		for _, p := range t.UsedPartitions() {
-			known, _ := b.meta.Partition(p.id) // it only refines the count of removed records
+			known, _ := qa.b.meta.Partition(p.id) // it only refines the count of removed records
 			if known.LogStart > 0 || known.Cleaned > 0 {
 				batch.SetQueueFloor(p.id, queue, meta.QueueFloor{Offset: known.LogStart, Cleaned: known.Cleaned})
 			}
@@ -162,13 +165,13 @@ func (b *Broker) startQueueAtLogStarts(batch *meta.Batch, queue string, topics [
 }
 
 // checkNoGroup returns an error if a name, whose group is held, is in use as a consumer group's.
-func (b *Broker) checkNoGroup(name string, d group.Description) error {
-	_, used, err := b.meta.Group(name)
+func (qa *QueueAdmin) checkNoGroup(name string, d group.Description) error {
+	_, used, err := qa.b.meta.Group(name)
 	if err != nil {
 		return err
 	}
-	used = used || b.Transactions.coordinator.HasPending(name) // before the offsets, which these turn into
-	offsets, err := b.GroupAdmin.offsetsOf(name)
+	used = used || qa.b.Transactions.coordinator.HasPending(name) // before the offsets, which these turn into
+	offsets, err := qa.b.GroupAdmin.offsetsOf(name)
 	if err != nil {
 		return err
 	}
@@ -179,27 +182,27 @@ func (b *Broker) checkNoGroup(name string, d group.Description) error {
 }
 
 // copyOffsetsToQueue adds the committed offsets of a group that is held to the batch, as the floors of a queue.
-func (b *Broker) copyOffsetsToQueue(
+func (qa *QueueAdmin) copyOffsetsToQueue(
 	batch *meta.Batch, name string, d group.Description, queue string,
 ) ([]GroupOffset, error) {
-	if len(d.Members) > 0 || b.Transactions.coordinator.HasPending(name) {
+	if len(d.Members) > 0 || qa.b.Transactions.coordinator.HasPending(name) {
 		return nil, fmt.Errorf("%w: %s still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty,
 			kafka.Printable(name))
 	}
-	if err := cmp.Or(b.CheckNotQueue(name), b.GroupAdmin.checkOffsets(name)); err != nil {
+	if err := cmp.Or(qa.CheckNotQueue(name), qa.b.GroupAdmin.checkOffsets(name)); err != nil {
 		return nil, err
 	}
-	offsets, err := b.GroupAdmin.offsetsOf(name)
+	offsets, err := qa.b.GroupAdmin.offsetsOf(name)
 	for _, o := range offsets {
-		known, _ := b.meta.Partition(o.Partition.id) // it only refines the count of removed records
+		known, _ := qa.b.meta.Partition(o.Partition.id) // it only refines the count of removed records
 		batch.SetQueueFloor(o.Partition.id, queue, meta.QueueFloor{Offset: o.Offset.Offset, Cleaned: known.Cleaned})
 	}
 	return offsets, err
 }
 
 // replaceGroup is copyOffsetsToQueue for a queue of the group's own name. The batch also deletes the group.
-func (b *Broker) replaceGroup(batch *meta.Batch, name string, d group.Description) error {
-	offsets, err := b.copyOffsetsToQueue(batch, name, d, name)
+func (qa *QueueAdmin) replaceGroup(batch *meta.Batch, name string, d group.Description) error {
+	offsets, err := qa.copyOffsetsToQueue(batch, name, d, name)
 	for _, o := range offsets {
 		batch.DeleteOffset(o.Partition.id, name)
 	}
@@ -208,8 +211,8 @@ func (b *Broker) replaceGroup(batch *meta.Batch, name string, d group.Descriptio
 }
 
 // SetQueueOffsets is SetOffsets for a queue; see queue.Queue.SetOffsets.
-func (b *Broker) SetQueueOffsets(ctx context.Context, q *queue.Queue, commits []Commit) error {
-	if b.o.ReadOnly {
+func (qa *QueueAdmin) SetQueueOffsets(ctx context.Context, q *queue.Queue, commits []Commit) error {
+	if qa.b.o.ReadOnly {
 		return kafka.ErrReadOnly
 	}
 	offsets := map[kafka.TopicPartition]queue.Start{}

@@ -74,7 +74,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 		}
 	}
 	b.Producers.ids = b.meta.ProducerIDs()
-	if err := b.openQueues(); err != nil {
+	if err := b.QueueAdmin.openQueues(); err != nil {
 		return nil, err
 	}
 	b.epoch.Store(anyEpoch)

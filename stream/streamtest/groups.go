@@ -38,7 +38,7 @@ func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) 
 // withMembers repeats act until it has found a member.
 func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker.Clients) int) {
 	t.Helper()
-	if err := internals.Broker(eng).CheckNotQueue(group); err != nil {
+	if err := internals.Broker(eng).QueueAdmin.CheckNotQueue(group); err != nil {
 		t.Fatalf("streamtest: %v", err)
 	}
 	if err := retryUntilNil(t, func(context.Context) error {
@@ -212,7 +212,7 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 	if err != nil || w.b == nil {
 		return err
 	}
-	q, err := w.b.Queue(w.group)
+	q, err := w.b.QueueAdmin.Queue(w.group)
 	if err != nil {
 		return err
 	}

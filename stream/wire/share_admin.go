@@ -205,7 +205,7 @@ func (c *conn) setShareStarts(name string, starts map[*broker.Partition]int64) e
 	for p, offset := range starts {
 		commits = append(commits, broker.Commit{Partition: p, Offset: offset})
 	}
-	return c.b.SetQueueOffsets(c.ctx, q, commits)
+	return c.b.QueueAdmin.SetQueueOffsets(c.ctx, q, commits)
 }
 
 func (c *conn) deleteShareGroupOffsets(

@@ -202,7 +202,7 @@ func (c *conn) editGroup(r *resourceEdit, replace, dryRun bool) error {
 	}
 
 	if !c.b.Queues().Has(group) {
-		_, err := c.b.Queue(group)
+		_, err := c.b.QueueAdmin.Queue(group)
 		if errors.Is(err, kafka.ErrInconsistentProtocol) {
 			return refusef(kerr.InvalidConfig, "%s is a consumer group; only share groups have settings", group)
 		}

@@ -19,7 +19,7 @@ type queueSnapshot struct {
 // readQueue reads the jobs of a queue. That makes it take in the records that it has not seen.
 func readQueue(ctx context.Context, b *broker.Broker, name string, info *stream.QueueInfo) (*queueSnapshot, error) {
 	s := &queueSnapshot{now: b.NowMillis(), topics: info.Topics, unfinished: map[position]bool{}}
-	q, err := b.Queue(name)
+	q, err := b.QueueAdmin.Queue(name)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (h *History) countJobs(name string) (sum jobs.Counts) {
 
 // dueTime returns when a queue takes a job to be due, in ms; 0 if it does not say.
 func dueTime(b *broker.Broker, name string, p position) int64 {
-	q, err := b.Queue(name)
+	q, err := b.QueueAdmin.Queue(name)
 	if err != nil {
 		return 0
 	}

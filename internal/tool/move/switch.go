@@ -250,7 +250,7 @@ func (s Local) positions(
 
 // addQueue adds a queue's position to at, if it reads any of the partitions.
 func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartition]*partition) error {
-	q, err := internals.Broker(s.Engine).Queue(name)
+	q, err := internals.Broker(s.Engine).QueueAdmin.Queue(name)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (req GroupRequest) names(e *stream.Engine) (names []string, err error) {
 	b, name := internals.Broker(e), string(req.Group)
 	switch {
 	case name != "" && req.Queue:
-		_, err = b.Queue(name)
+		_, err = b.QueueAdmin.Queue(name)
 		return []string{name}, err
 	case name != "" && b.Queues().Has(name):
 		return nil, fmt.Errorf("%s is a queue; see 'runnel queues --help'", kafka.Printable(name))

@@ -57,7 +57,7 @@ func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopic
 // surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
 func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
-	q, err := internals.Broker(e).Queue(name)
+	q, err := internals.Broker(e).QueueAdmin.Queue(name)
 	if err != nil {
 		return nil, err
 	}

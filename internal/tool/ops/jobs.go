@@ -51,7 +51,7 @@ func (req JobRequest) filter() stream.JobFilter {
 // jobs returns the queue's jobs. It refuses a topic that the queue does not have, which would look like one without jobs.
 func (req JobRequest) jobs(e *stream.Engine) (*stream.Jobs, error) {
 	name := string(req.Group)
-	q, err := internals.Broker(e).Queue(name)
+	q, err := internals.Broker(e).QueueAdmin.Queue(name)
 	if err != nil || req.Topic == "" {
 		return e.Jobs(name), err
 	}

@@ -71,7 +71,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		return err
 	}
 	if req.Queue != "" {
-		q, err := internals.Broker(e).Queue(string(req.Queue))
+		q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Queue))
 		if err == nil {
 			err = q.CatchUp()
 		}

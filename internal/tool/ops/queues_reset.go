@@ -27,7 +27,7 @@ type JobsReset struct {
 // resetQueue is run for a queue.
 func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req ResetRequest, out Out[OffsetReset]) error {
 	name, b := string(req.Group), internals.Broker(e)
-	q, err := b.Queue(name)
+	q, err := b.QueueAdmin.Queue(name)
 	if err != nil {
 		return err
 	}
