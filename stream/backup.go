@@ -122,6 +122,6 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 			e.callUnlessClosing(func() { o.Progress(BackupProgress{verifying, done, total}) })
 		}
 	}
-	info, err := e.b.Backup(ctx, to)
+	info, err := e.b.Backups.Backup(ctx, to)
 	return BackupInfo(info), err
 }

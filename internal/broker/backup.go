@@ -19,17 +19,26 @@ import (
 
 // This file is the broker as package backup sees it: as the source of a backup, and as the reader of one.
 
+// Backups takes backups of a broker, and reads the directory if that is a backup itself.
+type Backups struct {
+	b          *Broker
+	gate       log.Gate
+	turn       chan struct{}  // held by the running backup
+	writableFS vfs.FS         // Options.FS without the wrapper of a read-only broker
+	survey     *backup.Survey // nil unless the broker is read-only, and its directory is a backup that lists its files
+}
+
 // Backup copies the broker's state at one instant into a directory; see stream.Engine.Backup.
-func (b *Broker) Backup(caller context.Context, o backup.Options) (backup.Info, error) {
+func (bs *Backups) Backup(caller context.Context, o backup.Options) (backup.Info, error) {
 	ctx, cancel := context.WithCancel(caller)
 	defer cancel()
-	stopWatching := context.AfterFunc(b.cleaner.ctx, cancel) // Close ends that context first
+	stopWatching := context.AfterFunc(bs.b.cleaner.ctx, cancel) // Close ends that context first
 	defer stopWatching()
 
-	info, err := backupSource{b}.run(ctx, o)
+	info, err := backupSource{bs.b}.run(ctx, o)
 	switch {
 	case err == nil:
-		b.o.Logger.Info("backup finished", "dir", o.Dir, "copied", info.Copied, "linked", info.Linked,
+		bs.b.o.Logger.Info("backup finished", "dir", o.Dir, "copied", info.Copied, "linked", info.Linked,
 			"reused", info.Reused, "metadata", info.Metadata)
 		return info, nil
 	case caller.Err() != nil:
@@ -49,8 +58,8 @@ type backupSource struct{ b *Broker }
 func (s backupSource) run(ctx context.Context, o backup.Options) (backup.Info, error) {
 	b := s.b
 	select {
-	case b.backupTurn <- struct{}{}:
-		defer func() { <-b.backupTurn }()
+	case b.Backups.turn <- struct{}{}:
+		defer func() { <-b.Backups.turn }()
 	case <-ctx.Done():
 		return backup.Info{}, ctx.Err()
 	}
@@ -63,9 +72,9 @@ func (s backupSource) run(ctx context.Context, o backup.Options) (backup.Info, e
 	return backup.Run(ctx, o, backup.Source{
 		Engine:     s,
 		Dir:        b.o.dataDir(),
-		WritableFS: b.writableFS,
+		WritableFS: b.Backups.writableFS,
 		Store:      b.meta,
-		Survey:     b.survey,
+		Survey:     b.Backups.survey,
 		ReadOnly:   b.o.ReadOnly,
 		MinFree:    b.o.MinFree,
 		Logger:     b.o.Logger,
@@ -98,7 +107,7 @@ func (s backupSource) Logs() iter.Seq[backup.Log] { return openLogsOf(s.b.sorted
 
 func (s backupSource) TryPause(fn func(logs iter.Seq[backup.Log])) {
 	topics := &s.b.topics
-	s.b.gate.Pause(func() {
+	s.b.Backups.gate.Pause(func() {
 		if !topics.TryRLock() {
 			return
 		}
@@ -175,9 +184,9 @@ func (c backupCopy) VerifyLog(ctx context.Context, id meta.PartitionID) (damage 
 
 // viewBackup limits a read-only broker on a backup to the listed files. It does nothing in another directory, and in
 // one that is being written.
-func (b *Broker) viewBackup() error {
-	dir := b.o.dataDir()
-	before, _ := b.o.stamp()
+func (bs *Backups) viewBackup() error {
+	dir := bs.b.o.dataDir()
+	before, _ := bs.b.o.stamp()
 	survey, err := backup.Inspect(context.Background(), dir, backup.ReadLittle)
 	if survey == nil && err == nil {
 		return nil
@@ -187,28 +196,28 @@ func (b *Broker) viewBackup() error {
 	if held, _, _ := dir.FS.Locked(dir.Join(datadir.FileLock)); held {
 		return nil
 	}
-	if after, _ := b.o.stamp(); after != before {
-		return fmt.Errorf("%s: %w, or has been while it was read; open it again", b.o.Dir, kafka.ErrLocked)
+	if after, _ := bs.b.o.stamp(); after != before {
+		return fmt.Errorf("%s: %w, or has been while it was read; open it again", bs.b.o.Dir, kafka.ErrLocked)
 	}
 	if err != nil {
 		return err
 	}
 
-	b.survey = survey
-	b.o.FS = survey.View()
+	bs.survey = survey
+	bs.b.o.FS = survey.View()
 	return survey.CheckMeta()
 }
 
 // verifyBackup reports the files that differ from the list, if the broker reads a backup.
-func (b *Broker) verifyBackup(ctx context.Context, report func(*kafka.CorruptError)) error {
-	if b.survey == nil {
+func (bs *Backups) verifyBackup(ctx context.Context, report func(*kafka.CorruptError)) error {
+	if bs.survey == nil {
 		return nil
 	}
-	survey, err := backup.Inspect(ctx, b.survey.Dir, backup.ReadAll)
+	survey, err := backup.Inspect(ctx, bs.survey.Dir, backup.ReadAll)
 	if ctx.Err() != nil {
 		return kafka.ContextError(ctx)
 	}
-	err = errors.Join(b.CheckUnchanged(), err)
+	err = errors.Join(bs.b.CheckUnchanged(), err)
 	if err != nil || survey == nil {
 		return kafka.Storage(err)
 	}

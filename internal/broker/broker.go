@@ -83,6 +83,7 @@ type Broker struct {
 	GroupAdmin   *GroupAdmin   // describing and deleting consumer groups
 	Offsets      *Offsets      // committed offsets
 	QueueAdmin   *QueueAdmin   // queues by name
+	Backups      *Backups      // taking and reading backups
 
 	o    Options
 	lock io.Closer
@@ -107,13 +108,8 @@ type Broker struct {
 	flusher            flusher
 	cleaner            cleaner
 
-	gate       log.Gate
-	backupTurn chan struct{} // held by the running backup
-	writableFS vfs.FS        // o.FS without the wrapper of a read-only broker
-
-	// Only a read-only broker has these. stamp is Options.stamp from before the metadata was copied.
-	stamp  string
-	survey *backup.Survey // nil unless the directory is a backup that lists its files
+	// stamp is Options.stamp from before the metadata was copied. Only a read-only broker has it.
+	stamp string
 
 	clusterID     string
 	lockedByOther bool // this broker is read-only, and another engine holds the directory lock
@@ -148,7 +144,7 @@ type Broker struct {
 func newBroker(o Options) *Broker {
 	b := &Broker{
 		o: o, syncs: make(chan struct{}, maxSyncs), fileShare: vfs.NewFileShare(o.FS),
-		logEvents: o.logEvents(), backupTurn: make(chan struct{}, 1), writableFS: o.FS,
+		logEvents: o.logEvents(),
 	}
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleTrim)
 	b.Servers = &Servers{b: b}
@@ -157,6 +153,7 @@ func newBroker(o Options) *Broker {
 	b.GroupAdmin = &GroupAdmin{b: b}
 	b.Offsets = &Offsets{b: b}
 	b.QueueAdmin = &QueueAdmin{b: b}
+	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.clock.wall = o.WallClock
 	return b
 }

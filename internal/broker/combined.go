@@ -11,6 +11,7 @@ type Combined struct {
 	*GroupAdmin
 	*Offsets
 	*QueueAdmin
+	*Backups
 }
 
 // Combine returns b with the methods of its subjects.
@@ -23,5 +24,6 @@ func Combine(b *Broker) *Combined {
 		GroupAdmin:   b.GroupAdmin,
 		Offsets:      b.Offsets,
 		QueueAdmin:   b.QueueAdmin,
+		Backups:      b.Backups,
 	}
 }

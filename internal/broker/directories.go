@@ -176,7 +176,7 @@ func (b *Broker) reportMissingDirs() {
 // checkDir runs before the log is opened. It refuses a directory that may hold another topic's records, and a missing
 // one that the log would take for an empty partition. skipped says that SkipCorrupt has been called.
 func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
-	if err := p.b.survey.CheckPartition(p.tp); err != nil {
+	if err := p.b.Backups.survey.CheckPartition(p.tp); err != nil {
 		return err
 	}
 	b, name := p.b, p.tp.String()

@@ -231,7 +231,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Journal:        b.journal,
 		Advanced:       p.watchers.wake,
 		MayBegin:       p.verifyTxn,
-		Gate:           &b.gate,
+		Gate:           &b.Backups.gate,
 		Pace:           b.o.pace,
 	}
 	o.ReadOnly = b.o.ReadOnly

@@ -54,7 +54,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	}
 	if made {
 		b.stamp, _ = o.stamp() // copyMeta reports the error
-		if err := b.viewBackup(); err != nil {
+		if err := b.Backups.viewBackup(); err != nil {
 			return nil, err
 		}
 		if err := b.viewJournal(); err != nil {

@@ -83,7 +83,7 @@ func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) e
 			}
 		}
 	}
-	return errors.Join(b.verifyBackup(ctx, report), b.verifyQuarantine(ctx, report), locked)
+	return errors.Join(b.Backups.verifyBackup(ctx, report), b.verifyQuarantine(ctx, report), locked)
 }
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {

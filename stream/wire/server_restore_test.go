@@ -49,7 +49,7 @@ func byRestore(s *site) func() {
 	return func() {
 		disk := saved.Crash()
 		source := kit.Must(stream.Open("/b", &stream.Options{FS: disk, ReadOnly: true}))(s.t)
-		kit.Must(internals.Broker(source).Backup(s.t.Context(), backup.Options{Dir: "/r", Restore: true, NoLinks: true}))(s.t)
+		kit.Must(internals.Broker(source).Backups.Backup(s.t.Context(), backup.Options{Dir: "/r", Restore: true, NoLinks: true}))(s.t)
 		kit.Check(s.t, source.Close())
 		s.reopenAt(disk, "/r")
 	}
