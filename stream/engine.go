@@ -250,8 +250,8 @@ func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	if report == nil {
 		return fmt.Errorf("%w: the report function is nil", kafka.ErrInvalidConfig)
 	}
-	return kafka.Storage(e.b.Verify(ctx, func(d *CorruptError) {
-		if !e.b.IsTornHint(d) {
+	return kafka.Storage(e.b.Verifier.Verify(ctx, func(d *CorruptError) {
+		if !e.b.Verifier.IsTornHint(d) {
 			report(d)
 		}
 	}))

@@ -151,7 +151,7 @@ type backupCopy struct{ b *Broker }
 func (c backupCopy) Close() error { return c.b.Close() }
 
 func (c backupCopy) VerifyMeta(ctx context.Context) (damage *kafka.CorruptError, err error) {
-	err = c.b.verifyMeta(ctx, func(d *kafka.CorruptError) { damage = d })
+	err = c.b.Verifier.verifyMeta(ctx, func(d *kafka.CorruptError) { damage = d })
 	return damage, err
 }
 

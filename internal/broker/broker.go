@@ -84,6 +84,7 @@ type Broker struct {
 	Offsets      *Offsets      // committed offsets
 	QueueAdmin   *QueueAdmin   // queues by name
 	Backups      *Backups      // taking and reading backups
+	Verifier     *Verifier     // the search for damage
 
 	o    Options
 	lock io.Closer
@@ -154,6 +155,7 @@ func newBroker(o Options) *Broker {
 	b.Offsets = &Offsets{b: b}
 	b.QueueAdmin = &QueueAdmin{b: b}
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
+	b.Verifier = &Verifier{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }

@@ -12,6 +12,7 @@ type Combined struct {
 	*Offsets
 	*QueueAdmin
 	*Backups
+	*Verifier
 }
 
 // Combine returns b with the methods of its subjects.
@@ -25,5 +26,6 @@ func Combine(b *Broker) *Combined {
 		Offsets:      b.Offsets,
 		QueueAdmin:   b.QueueAdmin,
 		Backups:      b.Backups,
+		Verifier:     b.Verifier,
 	}
 }

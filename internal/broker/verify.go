@@ -66,24 +66,27 @@ func (p *Partition) skips() ([]log.Range, error) {
 	return out, err
 }
 
+// Verifier looks for damage in the directory of an open broker.
+type Verifier struct{ b *Broker }
+
 // Verify reads everything and calls report for each damage, one call at a time. An error means that the check is
 // incomplete. If another engine holds the directory lock, the metadata cannot be read, and the error is
 // kafka.ErrLocked.
-func (b *Broker) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
+func (v *Verifier) Verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	var locked error
-	if b.lockedByOther {
+	if v.b.lockedByOther {
 		locked = fmt.Errorf("metadata: %w", kafka.ErrLocked)
-	} else if err := b.verifyMeta(ctx, report); err != nil {
+	} else if err := v.verifyMeta(ctx, report); err != nil {
 		return err
 	}
-	for _, t := range b.sortedTopics() {
+	for _, t := range v.b.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.verify(ctx, report); err != nil && !t.Deleted() {
 				return err
 			}
 		}
 	}
-	return errors.Join(b.Backups.verifyBackup(ctx, report), b.verifyQuarantine(ctx, report), locked)
+	return errors.Join(v.b.Backups.verifyBackup(ctx, report), v.verifyQuarantine(ctx, report), locked)
 }
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {
@@ -109,8 +112,8 @@ func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)
 	}))
 }
 
-func (b *Broker) verifyMeta(ctx context.Context, report func(*kafka.CorruptError)) error {
-	found, err := b.findMetaDamage(ctx)
+func (v *Verifier) verifyMeta(ctx context.Context, report func(*kafka.CorruptError)) error {
+	found, err := v.findMetaDamage(ctx)
 	for _, damage := range found {
 		report(damage)
 	}
@@ -118,26 +121,26 @@ func (b *Broker) verifyMeta(ctx context.Context, report func(*kafka.CorruptError
 }
 
 // findMetaDamage calls no code of the application, because Close waits for it.
-func (b *Broker) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, error) {
-	if err := b.beginCall(); err != nil {
+func (v *Verifier) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, error) {
+	if err := v.b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer b.endCall()
-	found, err := b.meta.Verify(ctx)
+	defer v.b.endCall()
+	found, err := v.b.meta.Verify(ctx)
 	if err == nil {
-		err = b.restoreMeta()
+		err = v.b.restoreMeta()
 	}
 	if errors.Is(err, kafka.ErrCorrupt) {
-		return append(found, &kafka.CorruptError{From: -1, To: -1, File: b.o.metaDir(), Reason: err}), nil
+		return append(found, &kafka.CorruptError{From: -1, To: -1, File: v.b.o.metaDir(), Reason: err}), nil
 	}
 	return found, err
 }
 
 // verifyQuarantine logs every file in the quarantine, and reports those that may hold records. A torn batch alone is
 // what any crash leaves, and programs take each report for damage.
-func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.CorruptError)) error {
-	return log.ListQuarantine(ctx, b.o.FS, path.Join(b.o.Dir, datadir.Quarantine), func(q log.Quarantined) {
-		b.o.Logger.Info("file in quarantine", "file", q.File, "whole_batches", q.Batches, "records", q.Records)
+func (v *Verifier) verifyQuarantine(ctx context.Context, report func(*kafka.CorruptError)) error {
+	return log.ListQuarantine(ctx, v.b.o.FS, path.Join(v.b.o.Dir, datadir.Quarantine), func(q log.Quarantined) {
+		v.b.o.Logger.Info("file in quarantine", "file", q.File, "whole_batches", q.Batches, "records", q.Records)
 		reason := fmt.Errorf("%w: %d whole batches with %d records", kafka.ErrQuarantined, q.Batches, q.Records)
 		if q.Err != nil {
 			reason = fmt.Errorf("%w, and then: %w", reason, q.Err)
@@ -151,8 +154,8 @@ func (b *Broker) verifyQuarantine(ctx context.Context, report func(*kafka.Corrup
 }
 
 // RelativePath returns the path of a file within the engine's directory.
-func (b *Broker) RelativePath(file string) string {
-	return strings.TrimPrefix(file, path.Clean(b.o.Dir)+"/")
+func (v *Verifier) RelativePath(file string) string {
+	return strings.TrimPrefix(file, path.Clean(v.b.o.Dir)+"/")
 }
 
 // LooksTorn reports whether a power cut explains an invalid file that was not synced: it lacks whole sectors.
@@ -167,11 +170,11 @@ func LooksTorn(data []byte) bool {
 }
 
 // IsTornHint reports whether a finding of Verify is an index or a snapshot that a crash may have torn.
-func (b *Broker) IsTornHint(d *kafka.CorruptError) bool {
-	if d.Topic == "" || d.From != d.To || b.epoch.Load() == 0 || errors.Is(d, kafka.ErrQuarantined) {
+func (v *Verifier) IsTornHint(d *kafka.CorruptError) bool {
+	if d.Topic == "" || d.From != d.To || v.b.epoch.Load() == 0 || errors.Is(d, kafka.ErrQuarantined) {
 		return false
 	}
-	f, err := b.o.FS.OpenRead(d.File)
+	f, err := v.b.o.FS.OpenRead(d.File)
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}

@@ -27,13 +27,13 @@ type Finding struct {
 var Verify = define("verify", ReadLogs, verify)
 
 func verify(ctx context.Context, e *stream.Engine, _ struct{}, out Out[Finding]) error {
-	err := internals.Broker(e).Verify(ctx, func(d *stream.CorruptError) {
+	err := internals.Broker(e).Verifier.Verify(ctx, func(d *stream.CorruptError) {
 		f := Finding{
 			Damage: !errors.Is(d, stream.ErrQuarantined), Topic: d.Topic,
-			File: Text(internals.Broker(e).RelativePath(d.File)), Pos: d.Pos,
+			File: Text(internals.Broker(e).Verifier.RelativePath(d.File)), Pos: d.Pos,
 			Problem: fmt.Sprint(d.Reason),
 		}
-		if internals.Broker(e).IsTornHint(d) {
+		if internals.Broker(e).Verifier.IsTornHint(d) {
 			f.Damage, f.Problem = false, "incomplete, as a crash can leave it; the engine does without it"
 		}
 		if d.Topic != "" {
