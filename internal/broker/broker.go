@@ -156,6 +156,7 @@ func newBroker(o Options) *Broker {
 	b.QueueAdmin = &QueueAdmin{b: b}
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.Verifier = &Verifier{b: b}
+	b.Injection.b = b
 	b.clock.wall = o.WallClock
 	return b
 }

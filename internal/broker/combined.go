@@ -13,6 +13,7 @@ type Combined struct {
 	*QueueAdmin
 	*Backups
 	*Verifier
+	*Injection
 }
 
 // Combine returns b with the methods of its subjects.
@@ -27,5 +28,6 @@ func Combine(b *Broker) *Combined {
 		QueueAdmin:   b.QueueAdmin,
 		Backups:      b.Backups,
 		Verifier:     b.Verifier,
+		Injection:    &b.Injection,
 	}
 }

@@ -21,13 +21,13 @@ type idleTicks struct {
 
 // NoteChange lets the cleaner skip idle ticks in virtual time. The caller owns the disk, and from now on calls it after
 // each change to the disk, under any lock.
-func (b *Broker) NoteChange() {
-	c := &b.cleaner
+func (in *Injection) NoteChange() {
+	c := &in.b.cleaner
 	c.idle.Lock()
 	defer c.idle.Unlock()
 	c.idle.lastChange = time.Now()
 	if !c.idle.since.IsZero() {
-		b.wheel.Schedule(&c.timer, c.interval()-time.Since(c.idle.since)%c.interval())
+		in.b.wheel.Schedule(&c.timer, c.interval()-time.Since(c.idle.since)%c.interval())
 		c.idle.since = time.Time{}
 	}
 }
@@ -54,7 +54,7 @@ func (c *cleaner) setTimer() {
 
 // timeWithoutWork returns for how long time alone brings no work, up to longestSkip; 0 if that is not known.
 func (c *cleaner) timeWithoutWork() time.Duration {
-	if !c.b.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
+	if !c.b.Injection.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
 		return 0
 	}
 	topics := c.b.sortedTopics()

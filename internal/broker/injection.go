@@ -20,7 +20,8 @@ type Injection struct {
 	// clock, and skips the cleaner's idle ticks. That changes no result, only the real time that a long sleep takes.
 	VirtualTime atomic.Bool
 
-	journalSuspended bool // see Broker.SuspendJournal, whose calls take turns
+	b                *Broker
+	journalSuspended bool // see Injection.SuspendJournal, whose calls take turns
 }
 
 // Clients is the client half of an engine.
@@ -65,18 +66,18 @@ func (in *Injection) commit(txnID string, fn func() error) error {
 }
 
 // HasCustomClock reports whether Options.WallClock is set.
-func (b *Broker) HasCustomClock() bool { return b.clock.wall != nil }
+func (in *Injection) HasCustomClock() bool { return in.b.clock.wall != nil }
 
 // clockIsSteady reports whether the wall clock is known to keep in step with the timers.
-func (b *Broker) clockIsSteady() bool { return b.Injection.VirtualTime.Load() && !b.HasCustomClock() }
+func (in *Injection) clockIsSteady() bool { return in.VirtualTime.Load() && !in.HasCustomClock() }
 
 // RepairNow makes one attempt to reopen a failed store and failed partitions, without waiting for their backoff.
-func (b *Broker) RepairNow() {
-	if b.o.ReadOnly {
+func (in *Injection) RepairNow() {
+	if in.b.o.ReadOnly {
 		return
 	}
-	_ = b.metaRetrier.attempt() // the retriers go on after an error
-	for _, t := range b.sortedTopics() {
+	_ = in.b.metaRetrier.attempt() // the retriers go on after an error
+	for _, t := range in.b.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if p.state.Load() == int32(kafka.PartitionFailed) {
 				_ = p.retryOpen()
@@ -86,7 +87,7 @@ func (b *Broker) RepairNow() {
 }
 
 // FailStore stops the metadata store as a failed write does. It may be called inside a storage operation.
-func (b *Broker) FailStore(cause error) { b.meta.Fail(cause) }
+func (in *Injection) FailStore(cause error) { in.b.meta.Fail(cause) }
 
 // TakeOffline fails the partition as a failed write does, and keeps it from being reopened until release is called.
 func (p *Partition) TakeOffline(cause error) (release func(), err error) {
@@ -137,13 +138,13 @@ func (p *Partition) ResumeAfterDamage() {
 }
 
 // AwaitCommits waits until the offsets that are visible now are durable, and their transactions have their markers.
-func (b *Broker) AwaitCommits(ctx context.Context) error {
-	if b.o.ReadOnly {
+func (in *Injection) AwaitCommits(ctx context.Context) error {
+	if in.b.o.ReadOnly {
 		return nil
 	}
-	if err := b.beginCall(); err != nil {
+	if err := in.b.beginCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	return cmp.Or(b.Transactions.coordinator.AwaitCalls(ctx), b.meta.Sync())
+	defer in.b.endCall()
+	return cmp.Or(in.b.Transactions.coordinator.AwaitCalls(ctx), in.b.meta.Sync())
 }

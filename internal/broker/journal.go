@@ -246,16 +246,16 @@ func (f *LogHandle) Precede(upto int64) (condition meta.Condition, ok bool) {
 
 // SuspendJournal makes each file take its own syncs, or ends that. So a fault that is aimed at a file meets the next
 // call that waits for it. Logs that have only journalled records to sync do that first, and do not use up the fault.
-func (b *Broker) SuspendJournal(on bool) {
-	if b.journal == nil || b.Injection.journalSuspended == on {
+func (in *Injection) SuspendJournal(on bool) {
+	if in.b.journal == nil || in.journalSuspended == on {
 		return
 	}
-	b.Injection.journalSuspended = on
-	b.journal.Suspend(on)
+	in.journalSuspended = on
+	in.b.journal.Suspend(on)
 	if !on {
 		return
 	}
-	for _, t := range b.sortedTopics() {
+	for _, t := range in.b.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if f := p.handle.Load(); f != nil && f.l.Journalled() && f.DurableEnd() == f.EndOffset() {
 				_ = f.WaitSynced(context.Background(), f.DurableEnd()) // a failure shows in the partition's state

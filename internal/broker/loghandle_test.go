@@ -19,7 +19,7 @@ import (
 func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		segment := path.Join(p.dir(), "00000000000000000000.log")
-		p.b.SuspendJournal(true)
+		p.b.Injection.SuspendJournal(true)
 		fail := func() *LogHandle {
 			var broken atomic.Bool // from the segment's sync on, so that the first attempt to reopen it fails too
 			d.Inject(func(op vfs.Op) error {

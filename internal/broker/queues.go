@@ -27,7 +27,7 @@ func (qa *QueueAdmin) openQueues() error {
 	}
 	qa.b.queues, err = queue.New(queue.Options{
 		Store: qa.b.meta, Host: queueHost{qa.b}, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
-		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
+		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.Injection.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
 		DueEpoch: dueEpoch,
 	})
 	return err

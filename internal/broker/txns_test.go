@@ -284,7 +284,7 @@ func TestTransactionTakesTooLong(t *testing.T) {
 
 // failing makes writes and syncs of one partition's files fail.
 func (l *txnBroker) failing(p *Partition) {
-	l.SuspendJournal(true)
+	l.Injection.SuspendJournal(true)
 	l.sim.Inject(func(op vfs.Op) error {
 		if strings.Contains(op.Name, "/"+p.tp.String()+"/") && op.Kind == vfs.OpSync {
 			return syscall.EIO

@@ -84,8 +84,8 @@ func (m *machine) boot(disk *vfs.Sim) (*stream.Engine, error) {
 	}
 	in.machine, m.current = m, in
 	b := internals.Broker(in.eng)
-	disk.OnOp(func(vfs.Op) { b.NoteChange() })
-	b.NoteChange()
+	disk.OnOp(func(vfs.Op) { b.Injection.NoteChange() })
+	b.Injection.NoteChange()
 	m.faults.attach(in)
 	return in.eng, nil
 }

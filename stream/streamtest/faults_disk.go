@@ -106,7 +106,7 @@ func (s *failingStore) fail(op vfs.Op) error {
 	if s.in == nil || !changesStore(op) {
 		return nil
 	}
-	internals.Broker(s.in.eng).FailStore(errDisk)
+	internals.Broker(s.in.eng).Injection.FailStore(errDisk)
 	return errDisk
 }
 

@@ -87,7 +87,7 @@ func (fs *faults) publish(list []*fault) {
 	if slices.ContainsFunc(list, func(f *fault) bool { return f.full }) {
 		free = in.minFree
 	}
-	internals.Broker(in.eng).SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil }))
+	internals.Broker(in.eng).Injection.SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil }))
 	in.disk.ReportFree(free)
 	in.disk.Inject(func(op vfs.Op) error {
 		for _, f := range list {
@@ -116,7 +116,7 @@ func (fs *faults) lift(lifted ...*fault) {
 			if f.end != nil {
 				f.end(in)
 			}
-			internals.Broker(in.eng).RepairNow()
+			internals.Broker(in.eng).Injection.RepairNow()
 		}
 	}
 }

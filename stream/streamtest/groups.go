@@ -116,7 +116,7 @@ func (w groupWatch) check(ctx context.Context) error {
 	if err := w.checkOffsets(ctx, g.Offsets, tps); err != nil || w.b == nil {
 		return err
 	}
-	return w.b.AwaitCommits(ctx) // offsets show before they are durable, and before a transaction's output
+	return w.b.Injection.AwaitCommits(ctx) // offsets show before they are durable, and before a transaction's output
 }
 
 func (w groupWatch) describe(ctx context.Context) (stream.GroupInfo, error) {

@@ -187,7 +187,7 @@ func TestTopicIsReplacedWhileOffsetsAreAltered(t *testing.T) {
 
 // failSyncs makes the syncs of the files fail whose paths have that part.
 func (r *rig) failSyncs(sim *vfs.Sim, part string) {
-	internals.Broker(r.eng).SuspendJournal(true)
+	internals.Broker(r.eng).Injection.SuspendJournal(true)
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpSync && strings.Contains(op.Name, part) {
 			return syscall.EIO
@@ -203,7 +203,7 @@ func TestJoinNeedsADurableStart(t *testing.T) {
 		r := newRig(t, rigConfig{sim: sim})
 		unsynced := r.produceRequest(sizedBatch(1), 0)
 		unsynced.Acks = 1
-		internals.Broker(r.eng).SuspendJournal(true)
+		internals.Broker(r.eng).Injection.SuspendJournal(true)
 		kit.Eq(t, "code of Produce", r.produced(unsynced).ErrorCode, 0)
 		r.failSyncs(sim, "/t-0/")
 		kit.Eq(t, "the join fails", r.worker("w").beat("t").ErrorCode != 0, true)

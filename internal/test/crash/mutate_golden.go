@@ -141,7 +141,7 @@ func (g *goldenMaker) runEngine(ctx context.Context, stop func(*stream.Engine) e
 	if err != nil {
 		return err
 	}
-	internals.Broker(eng).SuspendJournal(true) // the model of damage knows each record in one place only
+	internals.Broker(eng).Injection.SuspendJournal(true) // the model of damage knows each record in one place only
 	g.want.opened()
 	g.lives++
 	err = g.act(ctx, &engineClient{eng: eng, w: &g.want, names: map[string]stream.Producer{}})

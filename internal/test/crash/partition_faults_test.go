@@ -61,7 +61,7 @@ func failTogether(ctx context.Context, seed uint64) (err error) {
 	if err := all(); err != nil {
 		return err
 	}
-	internals.Broker(eng).SuspendJournal(true)
+	internals.Broker(eng).Injection.SuspendJournal(true)
 	disk.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpSync && isSegment(op.Name) {
 			return syscall.EIO

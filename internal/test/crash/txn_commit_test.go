@@ -24,7 +24,7 @@ func TestOrderOfACommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer eng.Close()
-	internals.Broker(eng).SuspendJournal(true)
+	internals.Broker(eng).Injection.SuspendJournal(true)
 	for name, n := range map[string]int{"a": 2, "b": 1} {
 		if err := eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: n}); err != nil {
 			t.Fatal(err)

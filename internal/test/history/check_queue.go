@@ -92,7 +92,7 @@ func (c *checker) checkKeyLimits() {
 
 // checkDue reports a job that has started before its NotBefore, unless Jobs.RunNow has made it due.
 func (s *Session) checkDue(l *lease) {
-	if s.engine == nil || s.engine.HasCustomClock() { // that may have stepped back since the job started
+	if s.engine == nil || s.engine.Injection.HasCustomClock() { // that may have stepped back since the job started
 		return
 	}
 	now := s.engine.NowMillis()
