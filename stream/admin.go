@@ -25,7 +25,7 @@ func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) erro
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	return a.e.b.CreateTopic(name, max(c.Partitions, 1), c.settings())
+	return a.e.b.Catalog.CreateTopic(name, max(c.Partitions, 1), c.settings())
 }
 
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
@@ -33,7 +33,7 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.DeleteTopic(name)
+	return a.e.b.Catalog.DeleteTopic(name)
 }
 
 func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
@@ -41,7 +41,7 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.AddPartitions(topic, total)
+	return a.e.b.Catalog.AddPartitions(topic, total)
 }
 
 func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error) {
@@ -49,7 +49,7 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	ts, err := a.e.b.Topics(names...)
+	ts, err := a.e.b.Catalog.Topics(names...)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (a admin) collectOffsets(
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		p, err := a.e.b.Partition(tp)
+		p, err := a.e.b.Catalog.Partition(tp)
 		if err != nil {
 			return nil, err
 		}
@@ -88,11 +88,11 @@ func (a admin) collectOffsets(
 
 // allTopics returns the topics for a call that goes through their used partitions.
 func (a admin) allTopics() ([]*broker.Topic, error) {
-	topics, err := a.e.b.Topics()
+	topics, err := a.e.b.Catalog.Topics()
 	if err != nil {
 		return nil, err
 	}
-	return topics, a.e.b.FindNewLogs()
+	return topics, a.e.b.Catalog.FindNewLogs()
 }
 
 // listOffsets is collectOffsets, but covers all partitions if tps is empty. It opens no unused partition then: those
@@ -170,7 +170,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		p, err := a.e.b.Partition(tp)
+		p, err := a.e.b.Catalog.Partition(tp)
 		if err != nil {
 			if deleting[tp] == nil {
 				return nil, err
@@ -186,7 +186,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 
 // healthOfAll is Health without partitions.
 func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
-	topics, err := a.e.b.Topics()
+	topics, err := a.e.b.Catalog.Topics()
 	if err != nil {
 		return nil, err
 	}
@@ -215,7 +215,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.AlterTopic(topic, set, unset)
+	return a.e.b.Catalog.AlterTopic(topic, set, unset)
 }
 
 func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error {
@@ -225,7 +225,7 @@ func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int6
 		if err := ctx.Err(); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
-		p, err := a.e.b.Partition(tp)
+		p, err := a.e.b.Catalog.Partition(tp)
 		if err == nil {
 			err = p.DeleteRecords(ctx, offset)
 		}

@@ -33,7 +33,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c TopicConfig) (Top
 		return TopicChange{}, err
 	}
 	set := c.settings()
-	old, err := a.e.b.EnsureTopic(name, c.Partitions, set)
+	old, err := a.e.b.Catalog.EnsureTopic(name, c.Partitions, set)
 	if err != nil {
 		return TopicChange{}, err
 	}

@@ -49,7 +49,7 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 		g.Members = append(g.Members, mi)
 	}
 	for tp, from := range groupPositions(d) {
-		if p, err := a.e.b.Partition(tp); err == nil {
+		if p, err := a.e.b.Catalog.Partition(tp); err == nil {
 			if _, end, _, err := p.Bounds(); err == nil {
 				if lag, err := a.e.lag(p, from, end, ReadUncommitted); err == nil {
 					g.Lag[tp] = lag
@@ -103,7 +103,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 	}
 	ps := make([]*broker.Partition, 0, len(tps))
 	for _, tp := range tps {
-		p, err := a.e.b.Partition(tp)
+		p, err := a.e.b.Catalog.Partition(tp)
 		if err != nil {
 			return err
 		}

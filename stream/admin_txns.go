@@ -28,7 +28,7 @@ func (a admin) Transactions(ctx context.Context) ([]TxnInfo, error) {
 			i.Started = time.UnixMilli(d.Started)
 		}
 		for _, id := range d.Partitions {
-			if tp, ok := a.e.b.PartitionName(id); ok {
+			if tp, ok := a.e.b.Catalog.PartitionName(id); ok {
 				i.Partitions = append(i.Partitions, tp)
 			}
 		}
@@ -57,7 +57,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 			return nil, err
 		}
 		var known []log.ProducerState
-		p, err := a.e.b.Partition(tp)
+		p, err := a.e.b.Catalog.Partition(tp)
 		if err == nil {
 			known, err = p.Producers()
 		}
@@ -80,7 +80,7 @@ func (a admin) Producers(ctx context.Context, tps ...TopicPartition) ([]Producer
 
 func (a admin) AbortTransaction(ctx context.Context, tp TopicPartition, producerID int64) error {
 	ctx = usercode.OrBackground(ctx)
-	p, err := a.e.b.Partition(tp)
+	p, err := a.e.b.Catalog.Partition(tp)
 	if err != nil {
 		return err
 	}

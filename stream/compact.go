@@ -36,7 +36,7 @@ func (e *Engine) Compact(ctx context.Context, topic string) (CompactInfo, error)
 	if err := ctx.Err(); err != nil {
 		return CompactInfo{}, err
 	}
-	t, err := e.b.Topic(topic)
+	t, err := e.b.Catalog.Topic(topic)
 	if err != nil {
 		return CompactInfo{}, err
 	}

@@ -161,7 +161,7 @@ func (c *consumer) commitsOf(o Offsets) (id committer, cs []broker.Commit, err e
 	id = c.committer()
 	cs = make([]broker.Commit, 0, len(o))
 	for tp, at := range o {
-		p, err := c.e.b.Partition(tp)
+		p, err := c.e.b.Catalog.Partition(tp)
 		if err != nil {
 			return id, nil, err
 		}
@@ -193,7 +193,7 @@ func (c *consumer) Committed(ctx context.Context, tps ...TopicPartition) (Offset
 	}
 	out := Offsets{}
 	for _, tp := range tps {
-		p, err := c.e.b.Partition(tp)
+		p, err := c.e.b.Catalog.Partition(tp)
 		if err != nil {
 			return nil, err
 		}

@@ -83,7 +83,7 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 		return nil, m.fatal
 	case !c.needsMembership() || m.backingOff():
 		return nil, nil
-	case m.changes != c.e.b.Changes():
+	case m.changes != c.e.b.Catalog.Changes():
 		return c.onTopicsChanged, nil
 	case m.id == "" || c.needsHeartbeat.Load():
 		return c.heartbeat, nil
@@ -174,7 +174,7 @@ func (c *consumer) reconcile(ctx context.Context, resp *group.HeartbeatResponse)
 	want := map[TopicPartition]*broker.Partition{}
 	var added []TopicPartition
 	for _, tp := range resp.Assignment {
-		if p, err := c.e.b.Partition(tp); err == nil && p.Topic().ID() == resp.Topics[tp.Topic].ID {
+		if p, err := c.e.b.Catalog.Partition(tp); err == nil && p.Topic().ID() == resp.Topics[tp.Topic].ID {
 			want[tp] = p
 			if c.mu.byTP[tp] == nil {
 				added = append(added, tp)
@@ -282,7 +282,7 @@ func (c *consumer) onTopicsChanged(context.Context) error {
 // resolveSubscription updates the topics for the next heartbeat; c.mu is held.
 func (c *consumer) resolveSubscription() {
 	m := &c.mu.member
-	m.changes = c.e.b.Changes() // read before the topics, so that a concurrent change is seen next time
+	m.changes = c.e.b.Catalog.Changes() // read before the topics, so that a concurrent change is seen next time
 	m.topics = c.subscribedTopics()
 	c.needsHeartbeat.Store(true)
 }
@@ -292,7 +292,7 @@ func (c *consumer) resolveSubscription() {
 func (c *consumer) loseDeleted() bool {
 	var gone []TopicPartition
 	for _, pc := range c.mu.partitions {
-		if p, err := c.e.b.Partition(pc.tp); err != nil || p != pc.p {
+		if p, err := c.e.b.Catalog.Partition(pc.tp); err != nil || p != pc.p {
 			gone = append(gone, pc.tp)
 		}
 	}

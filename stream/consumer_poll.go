@@ -293,8 +293,8 @@ func (c *consumer) waitForRecords(ctx context.Context, dst []Record, wait time.D
 	}
 	c.e.b.Wheel().Schedule(&c.waitTimer, interval)
 	defer c.e.b.Wheel().Cancel(&c.waitTimer)
-	c.e.b.Watch(c.waiter)
-	defer c.e.b.Unwatch(c.waiter)
+	c.e.b.Catalog.Watch(c.waiter)
+	defer c.e.b.Catalog.Unwatch(c.waiter)
 	for {
 		watched := c.watchPartitions()
 		n, err := c.pollOnce(ctx, dst, false)

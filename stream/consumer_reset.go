@@ -65,7 +65,7 @@ func (c *consumer) markSubscribedEnds(earlier []string) {
 	}
 	for _, name := range c.mu.member.topics {
 		_, known := slices.BinarySearch(earlier, name)
-		topic, err := c.e.b.Topic(name)
+		topic, err := c.e.b.Catalog.Topic(name)
 		if known || err != nil { // a topic that is created later is read from its start
 			continue
 		}

@@ -124,7 +124,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	if c.mu.member.id == "" {
 		c.setAssignment(nil) // drop a manual assignment
 	}
-	s.inheritSince(&c.mu.sub, c.e.b.Changes())
+	s.inheritSince(&c.mu.sub, c.e.b.Catalog.Changes())
 	earlier := c.mu.member.topics
 	if c.mu.sub.empty() {
 		earlier = nil
@@ -161,13 +161,13 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 // refreshAssignment assigns all subscribed partitions to a consumer without a group. A partition created after the
 // subscription is read from its first record. c.mu is held.
 func (c *consumer) refreshAssignment(first bool) error {
-	changes := c.e.b.Changes() // read before the topics, so that a concurrent change is seen next time
+	changes := c.e.b.Catalog.Changes() // read before the topics, so that a concurrent change is seen next time
 	if c.mu.sub.empty() || !first && changes == c.mu.changes {
 		return nil
 	}
 	var ps []*broker.Partition
 	for _, name := range c.subscribedTopics() {
-		if t, err := c.e.b.Topic(name); err == nil { // a subscription waits for a missing topic
+		if t, err := c.e.b.Catalog.Topic(name); err == nil { // a subscription waits for a missing topic
 			ps = append(ps, t.Partitions()...)
 		}
 	}
@@ -230,7 +230,7 @@ func (c *consumer) interruptPoll() error {
 func (c *consumer) subscribedTopics() []string {
 	topics := slices.Clone(c.mu.sub.topics)
 	if c.mu.sub.pattern != nil {
-		ts, err := c.e.b.Topics()
+		ts, err := c.e.b.Catalog.Topics()
 		if err != nil {
 			return c.mu.member.topics // the engine is closing
 		}
@@ -250,7 +250,7 @@ func (c *consumer) Assign(tps ...TopicPartition) error {
 		if _, err := c.e.topic(tp.Topic); err != nil {
 			return err
 		}
-		p, err := c.e.b.Partition(tp)
+		p, err := c.e.b.Catalog.Partition(tp)
 		if err != nil {
 			return err
 		}

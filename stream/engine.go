@@ -212,7 +212,7 @@ func (e *Engine) consumers(group string) (cs []*consumer) {
 }
 
 // topic finds a topic, creating it if Options.AutoCreate is set.
-func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.TopicOrCreate(name) }
+func (e *Engine) topic(name string) (*broker.Topic, error) { return e.b.Catalog.TopicOrCreate(name) }
 
 // SkipCorrupt durably accepts the loss of the damaged records in offsets [from, to) of a partition. Take the range from
 // a CorruptError. Consumers then skip the damage without an error, and resume the partition if the damage had paused
@@ -226,7 +226,7 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	p, err := e.b.Partition(tp)
+	p, err := e.b.Catalog.Partition(tp)
 	if err != nil {
 		return err
 	}

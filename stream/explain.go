@@ -85,7 +85,7 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 		}
 		s, _ := group.ParseSubscription(m.Metadata)
 		for _, topic := range s.Topics {
-			t, err := a.e.b.Topic(topic)
+			t, err := a.e.b.Catalog.Topic(topic)
 			if err != nil {
 				ps[TopicPartition{Topic: topic}] = nil
 				continue
@@ -100,7 +100,7 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 	}
 	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)
 	for tp, t := range x.timeouts {
-		if p, err := a.e.b.Partition(tp); err == nil && p.Topic().ID() == t.topicID {
+		if p, err := a.e.b.Catalog.Partition(tp); err == nil && p.Topic().ID() == t.topicID {
 			ps[tp] = p
 		} else {
 			delete(x.timeouts, tp)

@@ -15,7 +15,7 @@ func (a admin) explainKept(ctx context.Context, out []Explanation) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		p, err := a.e.b.Partition(x.TopicPartition)
+		p, err := a.e.b.Catalog.Partition(x.TopicPartition)
 		if err != nil || !p.Topic().DeletesFinished() {
 			continue
 		}

@@ -11,7 +11,7 @@ type TopicMetrics struct {
 
 // measureDisk sets the sizes and the states of partitions, as far as they are known.
 func (e *Engine) measureDisk(m *Metrics) error {
-	topics, err := e.b.Topics()
+	topics, err := e.b.Catalog.Topics()
 	if err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
 func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMetrics, err error) {
 	g = GroupMetrics{Members: len(d.Members), Topics: map[string]LagMetrics{}}
 	for tp, offset := range groupPositions(d) {
-		t, deleted := e.b.Topic(tp.Topic)
+		t, deleted := e.b.Catalog.Topic(tp.Topic)
 		if deleted != nil {
 			continue
 		}

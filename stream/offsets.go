@@ -34,7 +34,7 @@ func (e *Engine) commitsAs(g GroupMetadata, o Offsets) ([]broker.Commit, error) 
 func (e *Engine) resolveCommits(o Offsets) ([]broker.Commit, error) {
 	cs := make([]broker.Commit, 0, len(o))
 	for tp, at := range o {
-		p, err := e.b.Partition(tp)
+		p, err := e.b.Catalog.Partition(tp)
 		if err != nil {
 			return nil, err
 		}

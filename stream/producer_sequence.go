@@ -20,7 +20,7 @@ func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, 
 	if p.named == nil {
 		return 0, fmt.Errorf("LastSequence of a producer without a name: %w", kafka.ErrUnsupported)
 	}
-	bp, err := p.e.b.Partition(tp)
+	bp, err := p.e.b.Catalog.Partition(tp)
 	if err != nil {
 		return 0, err
 	}

@@ -112,7 +112,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 		return nil, err
 	}
 	for _, topic := range c.Topics {
-		if _, err := e.b.Topic(topic); errors.Is(err, kafka.ErrUnknownTopic) {
+		if _, err := e.b.Catalog.Topic(topic); errors.Is(err, kafka.ErrUnknownTopic) {
 			e.o.Logger.Warn(client.WarnMissingTopic, "queue", c.Group, "topic", topic)
 		}
 	}

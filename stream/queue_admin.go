@@ -249,7 +249,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 	if d.Err != nil {
 		say("records are held back: %v", d.Err)
 	}
-	if p, err := a.e.b.Partition(d.TopicPartition); err == nil {
+	if p, err := a.e.b.Catalog.Partition(d.TopicPartition); err == nil {
 		if s, err := p.Health(); s == kafka.PartitionFailed {
 			say("the partition is offline after a storage error: %v", err)
 		}

@@ -146,5 +146,5 @@ func TestGroupsResetOpensNoLogs(t *testing.T) {
 	f.run("topics create $DIR --topic t --partitions 3", "")
 	out, _, _ := f.run("groups reset $DIR --group g --topic t --to-latest --execute --json", "")
 	kit.Eq(t, "moves", strings.Count(out, `"new_offset":0,"records":0,"executed":true`), 3)
-	kit.Eq(t, "used partitions", len(kit.Must(internals.Broker(f.engine).Topic("t"))(t).UsedPartitions()), 0)
+	kit.Eq(t, "used partitions", len(kit.Must(internals.Broker(f.engine).Catalog.Topic("t"))(t).UsedPartitions()), 0)
 }

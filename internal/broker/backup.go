@@ -85,7 +85,7 @@ func (s backupSource) run(ctx context.Context, o backup.Options) (backup.Info, e
 func (s backupSource) CheckUnchanged() error { return s.b.CheckUnchanged() }
 
 func (s backupSource) OpenLogs(ctx context.Context) error {
-	for _, t := range s.b.sortedTopics() {
+	for _, t := range s.b.Catalog.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if p.handle.Load() != nil {
 				continue
@@ -103,10 +103,10 @@ func (s backupSource) OpenLogs(ctx context.Context) error {
 	return nil
 }
 
-func (s backupSource) Logs() iter.Seq[backup.Log] { return openLogsOf(s.b.sortedTopics()) }
+func (s backupSource) Logs() iter.Seq[backup.Log] { return openLogsOf(s.b.Catalog.sortedTopics()) }
 
 func (s backupSource) TryPause(fn func(logs iter.Seq[backup.Log])) {
-	topics := &s.b.topics
+	topics := &s.b.Catalog.topics
 	s.b.Backups.gate.Pause(func() {
 		if !topics.TryRLock() {
 			return
@@ -157,7 +157,7 @@ func (c backupCopy) VerifyMeta(ctx context.Context) (damage *kafka.CorruptError,
 
 func (c backupCopy) Partitions() iter.Seq[meta.PartitionID] {
 	return func(yield func(meta.PartitionID) bool) {
-		for _, t := range c.b.sortedTopics() {
+		for _, t := range c.b.Catalog.sortedTopics() {
 			for _, p := range t.UsedPartitions() {
 				if !yield(p.id) {
 					return
@@ -168,7 +168,7 @@ func (c backupCopy) Partitions() iter.Seq[meta.PartitionID] {
 }
 
 func (c backupCopy) VerifyLog(ctx context.Context, id meta.PartitionID) (damage *kafka.CorruptError, err error) {
-	p := c.b.partition(id)
+	p := c.b.Catalog.partition(id)
 	err = p.verify(ctx, func(d *kafka.CorruptError) {
 		handle := p.handle.Load()
 		harmless := handle != nil && (d.From == d.To || handle.l.Skipped(d.From, d.To))

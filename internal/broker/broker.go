@@ -85,6 +85,7 @@ type Broker struct {
 	QueueAdmin   *QueueAdmin   // queues by name
 	Backups      *Backups      // taking and reading backups
 	Verifier     *Verifier     // the search for damage
+	Catalog      *Catalog      // topics and their partitions
 
 	o    Options
 	lock io.Closer
@@ -119,18 +120,7 @@ type Broker struct {
 		sync.RWMutex
 		closed bool
 	}
-	closed atomic.Bool // copy of lifecycle.closed that is read without the lock
-	// admin is held by calls that change topics, one at a time. Taken before topics.
-	admin  sync.Mutex
-	topics struct {
-		sync.RWMutex
-		byName      map[string]*Topic // exact names
-		byLowerName map[string]*Topic
-		byID        map[meta.TopicID]*Topic
-		partitions  int          // of all topics
-		changes     atomic.Int64 // raised after a change
-		watchers    watchers
-	}
+	closed           atomic.Bool  // copy of lifecycle.closed that is read without the lock
 	withoutDirectory []*Partition // only during Open; see findStoredPartitions
 
 	cleanup    cleanup
@@ -157,6 +147,7 @@ func newBroker(o Options) *Broker {
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.Verifier = &Verifier{b: b}
 	b.Injection.b = b
+	b.Catalog = &Catalog{b: b}
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -210,7 +201,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	}
 	b.flusher.start(b)
 	b.cleaner.start(b)
-	if err := b.loadTopics(); err != nil {
+	if err := b.Catalog.loadTopics(); err != nil {
 		return nil, err
 	}
 	if err := b.finishReplay(); err != nil {
@@ -244,7 +235,7 @@ func (b *Broker) undoOpen() error {
 	if b.queues != nil {
 		b.queues.Close()
 	}
-	for _, t := range b.topics.byName {
+	for _, t := range b.Catalog.topics.byName {
 		for _, p := range t.loadedPartitions() {
 			p.abandon()
 		}
@@ -302,7 +293,7 @@ func (b *Broker) Close() error {
 	errs := []error{b.restoreMeta(), b.queues.Save()}
 	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
-	for _, t := range b.sortedTopics() {
+	for _, t := range b.Catalog.sortedTopics() {
 		ps = append(ps, t.loadedPartitions()...)
 	}
 	forEachParallel(ps, func(p *Partition) {
@@ -369,7 +360,7 @@ func (b *Broker) recoverPartitions() error {
 	}
 	var partitions []*Partition
 	for _, id := range dirty {
-		if p := b.partition(id); p != nil {
+		if p := b.Catalog.partition(id); p != nil {
 			partitions = append(partitions, p)
 		}
 	}

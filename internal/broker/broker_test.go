@@ -39,7 +39,7 @@ func open(t testing.TB, sim *vfs.Sim) *Broker {
 // put appends records to a partition, durably.
 func put(t testing.TB, b *Broker, tp kafka.TopicPartition, n int) {
 	t.Helper()
-	p, err := b.Partition(tp)
+	p, err := b.Catalog.Partition(tp)
 	kit.Check(t, err)
 	for i := range n {
 		var bt batch.Builder
@@ -55,7 +55,7 @@ func put(t testing.TB, b *Broker, tp kafka.TopicPartition, n int) {
 
 func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	t.Helper()
-	p, err := b.Partition(tp)
+	p, err := b.Catalog.Partition(tp)
 	kit.Check(t, err)
 	_, end, _, err := p.Bounds()
 	kit.Check(t, err)
@@ -89,7 +89,7 @@ func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
 	all := images(sim, func(step func()) {
 		b := open(t, sim)
 		step()
-		kit.Check(t, b.CreateTopic("a", 1, nil))
+		kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 		step()
 		put(t, b, tp, 1)
 		step()
@@ -101,12 +101,12 @@ func TestCutAtEveryOperationOfTheFirstRun(t *testing.T) {
 		if err != nil {
 			t.Fatalf("after %v: %v", im.op, err)
 		}
-		_, err = b.Partition(tp)
+		_, err = b.Catalog.Partition(tp)
 		if im.done >= 2 && err != nil {
 			t.Fatalf("after %v: %v", im.op, err)
 		}
 		if err != nil {
-			kit.Check(t, b.CreateTopic("a", 1, nil))
+			kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 		}
 		if n := end(t, b, tp); im.done >= 3 && n != 1 {
 			t.Fatalf("after %v: the log ends at %d", im.op, n)

@@ -139,7 +139,7 @@ func (c *cleaner) takeRequests() (topics []*Topic, all bool) {
 	c.requested.topics = nil
 	c.requested.Unlock()
 	if all {
-		return c.b.sortedTopics(), true
+		return c.b.Catalog.sortedTopics(), true
 	}
 	return slices.SortedFunc(maps.Keys(some), compareTopics), false
 }

@@ -10,10 +10,10 @@ import (
 )
 
 // cleanup is the unfinished work in topics/: pending deletions, and strays that could not be set aside. The work is
-// done with Broker.admin held, or in Open, so the set of topics does not change meanwhile.
+// done with Catalog.admin held, or in Open, so the set of topics does not change meanwhile.
 type cleanup struct {
 	retry *retrier // nil in a read-only broker
-	// mu is held to write, and to read without Broker.admin. No other lock is taken under it.
+	// mu is held to write, and to read without Catalog.admin. No other lock is taken under it.
 	mu        sync.Mutex
 	deletions []*deletion
 	strays    []string // names in topics/
@@ -77,8 +77,8 @@ func (b *Broker) retryCleanup() error {
 		return nil // the next Open continues
 	}
 	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
+	b.Catalog.admin.Lock()
+	defer b.Catalog.admin.Unlock()
 	b.finishDeletions()
 	if len(b.cleanup.strays) > 0 {
 		b.setAsideStrays(true)

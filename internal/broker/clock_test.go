@@ -43,7 +43,7 @@ func TestSleepIsNoClockJump(t *testing.T) {
 		before := c.b.clock.timeAsleep()
 		c.b.clock.asleep = func() time.Duration { return before + time.Duration(asleep.Load()) }
 		week := map[string]string{"cleanup.policy": "delete", "retention.ms": "604800000"}
-		kit.Check(c.T, c.b.AlterTopic("a", week, nil))
+		kit.Check(c.T, c.b.Catalog.AlterTopic("a", week, nil))
 		c.set("k", []byte("v"))
 		for day := 1; day <= 7; day++ {
 			advance(time.Second)

@@ -14,6 +14,7 @@ type Combined struct {
 	*Backups
 	*Verifier
 	*Injection
+	*Catalog
 }
 
 // Combine returns b with the methods of its subjects.
@@ -29,5 +30,6 @@ func Combine(b *Broker) *Combined {
 		Backups:      b.Backups,
 		Verifier:     b.Verifier,
 		Injection:    &b.Injection,
+		Catalog:      b.Catalog,
 	}
 }

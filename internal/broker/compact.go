@@ -136,7 +136,7 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 // throttleCompaction leaves disk bandwidth for other work, and runs retention and GC if a round has been requested.
 func (c *cleaner) throttleCompaction(n int) error {
 	if c.retainIfRequested() {
-		c.collectGarbage(c.b.sortedTopics(), c.throttleGC)
+		c.collectGarbage(c.b.Catalog.sortedTopics(), c.throttleGC)
 	}
 	return c.limiter.Wait(c.ctx, n)
 }
@@ -152,7 +152,7 @@ func (c *cleaner) retainIfRequested() bool {
 	select {
 	case <-c.kick:
 		c.roundOwed = true
-		c.applyRetention(c.b.sortedTopics())
+		c.applyRetention(c.b.Catalog.sortedTopics())
 		c.b.wheel.Schedule(&c.timer, c.b.o.Clean.Interval)
 		return true
 	default:

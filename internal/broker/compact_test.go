@@ -40,11 +40,11 @@ func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 		})
 		kit.Check(t, err)
 		defer func() { kit.Check(t, b.Close()) }()
-		kit.Check(t, b.CreateTopic("a", 1, map[string]string{
+		kit.Check(t, b.Catalog.CreateTopic("a", 1, map[string]string{
 			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0",
 			"delete.retention.ms": "3600000",
 		}))
-		c.Partition, err = b.Partition(kafka.TopicPartition{Topic: "a"})
+		c.Partition, err = b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 		kit.Check(t, err)
 		fn(c)
 	})

@@ -50,9 +50,9 @@ func (b *Broker) Counts() Counts {
 		c.SyncTime += time.Duration(b.journal.SyncNanos.Load())
 		c.SyncTimes = c.SyncTimes.Plus(b.journal.SyncTimes.Snapshot())
 	}
-	b.topics.RLock()
-	defer b.topics.RUnlock()
-	c.Topics = len(b.topics.byName)
-	c.Partitions = b.topics.partitions
+	b.Catalog.topics.RLock()
+	defer b.Catalog.topics.RUnlock()
+	c.Topics = len(b.Catalog.topics.byName)
+	c.Partitions = b.Catalog.topics.partitions
 	return c
 }

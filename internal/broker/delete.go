@@ -82,29 +82,29 @@ func (a *deletionAttempt) fail(n int32, err error) {
 
 // DeleteTopic deletes a topic, durably, and removes its files. What cannot be removed is reported and retried. The
 // error matches kafka.ErrStorage if the topic is deleted but its records may still be on the disk.
-func (b *Broker) DeleteTopic(name string) error { return b.changeTopic(name, b.deleteTopic) }
+func (ct *Catalog) DeleteTopic(name string) error { return ct.changeTopic(name, ct.deleteTopic) }
 
-func (b *Broker) deleteTopic(t *Topic) error {
-	if err := b.meta.Err(); err != nil {
+func (ct *Catalog) deleteTopic(t *Topic) error {
+	if err := ct.b.meta.Err(); err != nil {
 		return err // nothing has happened yet
 	}
 	d := &deletion{topic: t.toMeta()}
-	b.cleanup.add(d)
-	err := b.recordDeletions([]*deletion{d})
+	ct.b.cleanup.add(d)
+	err := ct.b.recordDeletions([]*deletion{d})
 	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
 	t.deleted.Store(true)
-	b.unregister(t)
-	b.notifyTopicChanged(t.Name())
+	ct.unregister(t)
+	ct.notifyTopicChanged(t.Name())
 	d.partitions = t.loadedPartitions()
 	for _, p := range d.partitions {
 		p.abandon()
 	}
 	if err != nil {
-		b.cleanup.retry.request()
+		ct.b.cleanup.retry.request()
 		return kafka.OutcomeUnknown(err)
 	}
-	d.lookedUp = b.lookUpDirs(t)
-	if err := b.finishDeletion(d); err != nil {
+	d.lookedUp = ct.b.lookUpDirs(t)
+	if err := ct.b.finishDeletion(d); err != nil {
 		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", t.Name(), kafka.Storage(err))
 	}
 	return nil
@@ -185,7 +185,7 @@ func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAtt
 		return nil, a
 	}
 	a.occupied = map[int32]bool{}
-	suffix, successor := d.suffix(), b.topicIgnoringCase(d.topic.Name)
+	suffix, successor := d.suffix(), b.Catalog.topicIgnoringCase(d.topic.Name)
 	for _, i := range infos {
 		name, renamed := strings.CutSuffix(i.Name, suffix)
 		tp := parseDir(name) // older versions cut the number off a long name; it is 0 then
@@ -361,7 +361,7 @@ func (b *Broker) publishAttempt(d *deletion, a *deletionAttempt) {
 // reportDeleted ends PartitionDeleting. The event is left out if it would hide the state of a new partition.
 func (b *Broker) reportDeleted(tp kafka.TopicPartition) {
 	b.o.Logger.Info("partition deletion finished", "partition", tp)
-	if p, err := b.Partition(tp); err == nil {
+	if p, err := b.Catalog.Partition(tp); err == nil {
 		p.health.Lock()
 		defer p.health.Unlock()
 		if p.state.Load() != int32(kafka.PartitionOK) {

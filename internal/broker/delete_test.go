@@ -81,8 +81,8 @@ func (x *dirTest) crash() {
 
 func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 	x.Helper()
-	kit.Check(x, x.b.CreateTopic(name, partitions, nil))
-	t, err := x.b.Topic(name)
+	kit.Check(x, x.b.Catalog.CreateTopic(name, partitions, nil))
+	t, err := x.b.Catalog.Topic(name)
 	kit.Check(x, err)
 	for _, p := range t.Partitions() {
 		put(x, x.b, p.tp, records)
@@ -141,7 +141,7 @@ func (x *dirTest) wantEnd(partition string, want int64) {
 
 func (x *dirTest) wantRefused(partition string, want error) {
 	x.Helper()
-	p, err := x.b.Partition(parseDir(partition))
+	p, err := x.b.Catalog.Partition(parseDir(partition))
 	kit.Check(x, err)
 	_, err = p.Log()
 	x.wantErr(err, want)
@@ -210,7 +210,7 @@ func TestDeletionChecksTheID(t *testing.T) {
 func TestDeletionIsRetried(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.DeleteTopic("a"), fs.ErrPermission)
+		x.wantErr(x.b.Catalog.DeleteTopic("a"), fs.ErrPermission)
 		x.create("a", 1, 1)
 		advance(time.Minute)
 		x.wantEvents("a-0 deleting", "a-1 deleting")
@@ -219,7 +219,7 @@ func TestDeletionIsRetried(t *testing.T) {
 			x.wantEvents("a-0 deleting", "a-1 deleting")
 			x.wantEnd("a-0", 1)
 		}
-		x.wantErr(x.b.DeleteTopic("a"), kafka.ErrStorage)
+		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.wantEvents("a-0 deleting")
 		x.create("A", 1, 2)
 		x.wantPending(2)
@@ -238,7 +238,7 @@ func TestDeletionInAMountPoint(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		kit.Check(x, x.sim.Mkdir(topicsPath("a-0", "lost+found")))
 		x.refuse("/a-0", vfs.OpRename, vfs.OpRemove)
-		kit.Check(x, x.b.DeleteTopic("a"))
+		kit.Check(x, x.b.Catalog.DeleteTopic("a"))
 		x.wantEntries("a-0", "lost+found")
 		x.reopen(false)
 		x.wantEvents("a-0 deleting")
@@ -260,7 +260,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 				want = append(want, x.doomed("a-0")+".0-stray")
 			}
 			x.refuse("", vfs.OpRename, vfs.OpRemove)
-			x.wantErr(x.b.DeleteTopic("a"), kafka.ErrStorage)
+			x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 			x.create("a", 1, 0)
 			x.wantRefused("a-0", kafka.ErrStorage)
 			for _, readOnly := range []bool{true, false} {
@@ -281,7 +281,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 func TestNewTopicInAnotherCase(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse("", vfs.OpRename, vfs.OpRemove)
-		x.wantErr(x.b.DeleteTopic("a"), kafka.ErrStorage)
+		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.create("A", 1, 1)
 		x.reopen(false)
 		x.allow()
@@ -294,7 +294,7 @@ func TestNewTopicInAnotherCase(t *testing.T) {
 func TestRetryKeepsNewRecords(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.DeleteTopic("a"), kafka.ErrStorage)
+		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.create("a", 2, 1)
 		x.close()
 		x.allow()
@@ -332,7 +332,7 @@ func TestDeletionOfALongName(t *testing.T) {
 		x.old = x.create(name, 3, 1)
 		kit.Check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.DeleteTopic(name), kafka.ErrStorage)
+		x.wantErr(x.b.Catalog.DeleteTopic(name), kafka.ErrStorage)
 		x.reopen(false)
 		x.wantEvents(name+"-0 deleting", name+"-1 deleting", name+"-2 deleting")
 		x.create(name, 3, 1)
@@ -351,9 +351,9 @@ func TestDeletionOfUnknownOutcome(t *testing.T) {
 				}
 				return nil
 			})
-			x.wantErr(x.b.DeleteTopic("a"), kafka.ErrOutcomeUnknown)
+			x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrOutcomeUnknown)
 			advance(time.Second)
-			x.wantErr(x.b.CreateTopic("a", 1, nil), kafka.ErrMetaFailed)
+			x.wantErr(x.b.Catalog.CreateTopic("a", 1, nil), kafka.ErrMetaFailed)
 			x.wantEntries("", "a-0", "a-1")
 			x.allow()
 			x.wantEntries("")
@@ -419,13 +419,13 @@ func TestDeletionThroughASymlink(t *testing.T) {
 	if err := os.Symlink(target, path.Join(dir, datadir.Topics, "a-0")); err != nil {
 		t.Skip(err)
 	}
-	kit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 2)
 	kit.Check(t, os.Rename(target, target+".away"))
-	if err := b.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.FailedDeletions()[tp] == nil {
+	if err := b.Catalog.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.FailedDeletions()[tp] == nil {
 		t.Fatalf("error %v, deleting %v", err, b.FailedDeletions())
 	}
-	kit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
 	kit.Check(t, os.Rename(target+".away", target))
 	kit.Check(t, b.retryCleanup())
@@ -438,18 +438,18 @@ func TestDeletionThroughASymlink(t *testing.T) {
 func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 	sim := vfs.NewSim(2)
 	b := open(t, sim)
-	kit.Check(t, b.CreateTopic("a", 3, nil))
-	kit.Check(t, b.CreateTopic("b", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 3, nil))
+	kit.Check(t, b.Catalog.CreateTopic("b", 1, nil))
 	for n := range int32(2) {
 		put(t, b, kafka.TopicPartition{Topic: "a", Partition: n}, 3)
 	}
 	put(t, b, kafka.TopicPartition{Topic: "b"}, 3)
-	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+	p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 	kit.Check(t, err)
 	kit.Check(t, b.Offsets.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 2}}))
 	all := images(sim, func(step func()) {
-		kit.Check(t, b.DeleteTopic("a"))
+		kit.Check(t, b.Catalog.DeleteTopic("a"))
 		step()
 	})
 	if infos, err := b.meta.Topics(); err != nil || len(infos) != 1 {
@@ -468,7 +468,7 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 		if n := end(t, b, kafka.TopicPartition{Topic: "b"}); n != 3 {
 			t.Fatalf("after %v: the other topic ends at %d", im.op, n)
 		}
-		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+		p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 		switch {
 		case err == nil && im.done == 0:
 			kept++
@@ -486,8 +486,8 @@ func TestCutAtEveryOperationOfADeletion(t *testing.T) {
 					t.Fatalf("after %v: %s is left", im.op, i.Name)
 				}
 			}
-			kit.Check(t, b.CreateTopic("a", 1, nil))
-			p, err = b.Partition(kafka.TopicPartition{Topic: "a"})
+			kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
+			p, err = b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 			kit.Check(t, err)
 			if _, ok, err := b.Offsets.CommittedOffset("g", p); ok || err != nil || end(t, b, p.TopicPartition()) != 0 {
 				t.Fatalf("after %v: the new topic knows the old one: %v %v", im.op, ok, err)

@@ -24,10 +24,10 @@ func (b *Broker) inTopics(name string) string {
 }
 
 // topicIgnoringCase returns the live topic with this name in any case, or nil.
-func (b *Broker) topicIgnoringCase(name string) *Topic {
-	b.topics.RLock()
-	defer b.topics.RUnlock()
-	return b.topics.byLowerName[strings.ToLower(name)]
+func (ct *Catalog) topicIgnoringCase(name string) *Topic {
+	ct.topics.RLock()
+	defer ct.topics.RUnlock()
+	return ct.topics.byLowerName[strings.ToLower(name)]
 }
 
 // listed reports whether a result of List has exactly this name.
@@ -94,11 +94,11 @@ func (b *Broker) isStray(name string, infos []vfs.Info) bool {
 // partitionOf returns the live partition that uses the directory with this name, or nil. infos lists topics/.
 func (b *Broker) partitionOf(name string, infos []vfs.Info) *Partition {
 	tp := parseDir(name)
-	if p, err := b.Partition(tp); err == nil {
+	if p, err := b.Catalog.Partition(tp); err == nil {
 		return p
 	}
 	// On a file system that ignores case, the partition reaches the directory by a name that is not listed.
-	if t := b.topicIgnoringCase(tp.Topic); t != nil {
+	if t := b.Catalog.topicIgnoringCase(tp.Topic); t != nil {
 		if p := t.Partition(tp.Partition); p != nil && !listed(infos, p.tp.String()) && !p.dirMissing() {
 			return p
 		}
@@ -130,13 +130,13 @@ func (b *Broker) setAside(name string) error {
 func (b *Broker) findStoredPartitions() {
 	infos, err := b.o.FS.List(b.inTopics(""))
 	if err != nil {
-		for _, t := range b.sortedTopics() {
+		for _, t := range b.Catalog.sortedTopics() {
 			t.assumeStored() // each partition reports its own error when it is used
 		}
 		return
 	}
 	b.markStored(infos)
-	for _, t := range b.sortedTopics() {
+	for _, t := range b.Catalog.sortedTopics() {
 		if len(t.loadedPartitions()) == t.PartitionCount() {
 			continue
 		}

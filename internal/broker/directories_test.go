@@ -16,7 +16,7 @@ import (
 func TestStrayDirectories(t *testing.T) {
 	sim := vfs.NewSim(4)
 	b := open(t, sim)
-	kit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, kafka.TopicPartition{Topic: "a"}, 2)
 	kit.Check(t, b.Close())
 	topics := path.Join(root, datadir.Topics)
@@ -37,7 +37,7 @@ func TestStrayDirectories(t *testing.T) {
 	b, err = tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }})
 	kit.Check(t, err)
 	defer b.Close()
-	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+	p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 	kit.Check(t, err)
 	// Its own records are not there: that is a loss, and not an empty log.
 	if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {

@@ -44,7 +44,7 @@ func (ga *GroupAdmin) expireOffsetsBefore(before int64) error {
 	err := ga.b.meta.Offsets(func(id meta.PartitionID, g string, o meta.Offset) error {
 		kept[g]++
 		if o.Time < before {
-			old[g] = append(old[g], oldOffset{id, ga.b.TopicByID(id.Topic)})
+			old[g] = append(old[g], oldOffset{id, ga.b.Catalog.TopicByID(id.Topic)})
 		}
 		return nil
 	})

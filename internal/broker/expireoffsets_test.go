@@ -36,7 +36,7 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 		defer func() { kit.Check(t, b.Close()) }()
 		a := &agingBroker{t, b, []string{"a", "b", "other"}}
 		for _, topic := range a.topics {
-			kit.Check(t, b.CreateTopic(topic, 1, nil))
+			kit.Check(t, b.Catalog.CreateTopic(topic, 1, nil))
 			kit.Check(t, b.Offsets.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
 				[]Commit{{Partition: a.partition(topic), LeaderEpoch: -1}}))
 		}
@@ -46,7 +46,7 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 
 func (a *agingBroker) partition(topic string) *Partition {
 	a.Helper()
-	p, err := a.Partition(kafka.TopicPartition{Topic: topic})
+	p, err := a.Catalog.Partition(kafka.TopicPartition{Topic: topic})
 	kit.Check(a, err)
 	return p
 }
@@ -204,14 +204,14 @@ func newManualClockBroker(t *testing.T) *manualClockBroker {
 	t.Cleanup(func() { kit.Check(t, b.Close()) })
 	d.Broker = b
 	for _, topic := range []string{"a", "b"} {
-		kit.Check(t, b.CreateTopic(topic, 1, nil))
+		kit.Check(t, b.Catalog.CreateTopic(topic, 1, nil))
 	}
 	return d
 }
 
 func (d *manualClockBroker) partition(topic string) *Partition {
 	d.Helper()
-	p, err := d.Partition(kafka.TopicPartition{Topic: topic})
+	p, err := d.Catalog.Partition(kafka.TopicPartition{Topic: topic})
 	kit.Check(d, err)
 	return p
 }

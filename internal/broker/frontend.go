@@ -76,21 +76,21 @@ type TopicTemplate struct {
 }
 
 // AutoCreate returns Options.AutoCreate. The caller must not change it.
-func (b *Broker) AutoCreate() *TopicTemplate { return b.o.AutoCreate }
+func (ct *Catalog) AutoCreate() *TopicTemplate { return ct.b.o.AutoCreate }
 
 // ClusterID returns the id by which Kafka clients tell this directory from others.
 func (b *Broker) ClusterID() string { return b.clusterID }
 
 // TopicOrCreate is Topic, but creates a missing topic if Options.AutoCreate is set. It creates none of Kafka's internal
 // topics: a lag monitor would read an empty __consumer_offsets, and report that all is well.
-func (b *Broker) TopicOrCreate(name string) (*Topic, error) {
-	t, err := b.Topic(name)
-	c := b.o.AutoCreate
+func (ct *Catalog) TopicOrCreate(name string) (*Topic, error) {
+	t, err := ct.Topic(name)
+	c := ct.b.o.AutoCreate
 	if err == nil || c == nil || kafka.IsInternalTopic(name) {
 		return t, err
 	}
-	if err := b.CreateTopic(name, c.Partitions, c.Config); err != nil && !errors.Is(err, kafka.ErrTopicExists) {
+	if err := ct.CreateTopic(name, c.Partitions, c.Config); err != nil && !errors.Is(err, kafka.ErrTopicExists) {
 		return nil, err
 	}
-	return b.Topic(name)
+	return ct.Topic(name)
 }

@@ -224,12 +224,12 @@ func (s *collector) ready() error {
 // stopGCAfterLoss turns off DeleteFinished where a repair may make a reader unknown, whose records would go next.
 // admin is held.
 func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
-	for _, t := range b.sortedTopics() {
+	for _, t := range b.Catalog.sortedTopics() {
 		lostOffsets := slices.ContainsFunc(loss.Offsets, func(tp kafka.TopicPartition) bool { return tp.Topic == t.Name() })
 		if !t.DeletesFinished() || !lostOffsets && !r.QueueSettings() {
 			continue
 		}
-		if err := b.alterTopic(t, nil, []string{DeleteFinished}); err != nil {
+		if err := b.Catalog.alterTopic(t, nil, []string{DeleteFinished}); err != nil {
 			return err
 		}
 		b.o.Logger.Warn("turned off "+DeleteFinished+", since a reader may be lost; turn it on again once all have run",

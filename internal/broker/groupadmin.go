@@ -117,7 +117,7 @@ func (ga *GroupAdmin) offsetsByGroup(names []string) (map[string][]GroupOffset, 
 // collectOffsets returns a callback for meta that adds the offsets in live topics to byGroup.
 func (ga *GroupAdmin) collectOffsets(byGroup map[string][]GroupOffset) func(meta.PartitionID, string, meta.Offset) error {
 	return func(id meta.PartitionID, group string, o meta.Offset) error {
-		if p := ga.b.partition(id); p != nil {
+		if p := ga.b.Catalog.partition(id); p != nil {
 			byGroup[group] = append(byGroup[group], GroupOffset{p, o.AsGiven()})
 		}
 		return nil
@@ -129,7 +129,7 @@ func (ga *GroupAdmin) offsetsOf(group string) ([]GroupOffset, error) {
 	stored, err := ga.b.meta.OffsetsOf(group)
 	var offsets []GroupOffset
 	for _, o := range stored {
-		if p := ga.b.partition(o.Partition); p != nil {
+		if p := ga.b.Catalog.partition(o.Partition); p != nil {
 			offsets = append(offsets, GroupOffset{p, o.Offset.AsGiven()})
 		}
 	}

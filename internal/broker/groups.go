@@ -15,24 +15,24 @@ import (
 // newCoordinator returns the coordinator of the groups that meta keeps.
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b},
+		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b.Catalog},
 		CheckName: b.QueueAdmin.CheckNotQueue, LeaderEpoch: b.epoch.Load,
 	})
 }
 
 // groupTopics implements group.Topics.
-type groupTopics struct{ *Broker }
+type groupTopics struct{ *Catalog }
 
-func (b groupTopics) Topic(name string) (group.Topic, bool) {
-	t, err := b.Broker.Topic(name)
+func (g groupTopics) Topic(name string) (group.Topic, bool) {
+	t, err := g.Catalog.Topic(name)
 	if err != nil {
 		return group.Topic{}, false
 	}
 	return group.Topic{ID: t.ID(), Partitions: int32(t.PartitionCount())}, true
 }
 
-func (b groupTopics) Names() (names []string) {
-	for _, t := range b.sortedTopics() {
+func (g groupTopics) Names() (names []string) {
+	for _, t := range g.sortedTopics() {
 		names = append(names, t.Name())
 	}
 	return names

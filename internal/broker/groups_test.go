@@ -21,9 +21,9 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	sim := vfs.NewSim(5)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}
-	kit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 5)
-	p, err := b.Partition(tp)
+	p, err := b.Catalog.Partition(tp)
 	kit.Check(t, err)
 	kit.Check(t, b.Offsets.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
@@ -43,7 +43,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	}})
 	kit.Check(t, err)
 	defer b.Close()
-	p, err = b.Partition(tp)
+	p, err = b.Catalog.Partition(tp)
 	kit.Check(t, err)
 	put(t, b, tp, 5)
 	o, ok, err := b.Offsets.CommittedOffset("g", p)
@@ -57,7 +57,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 func editMetadata(t *testing.T, sim *vfs.Sim, fn func(b *Broker, p *Partition) error) error {
 	t.Helper()
 	b := open(t, sim)
-	p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+	p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func (c *cleaner) timeWithoutWork() time.Duration {
 	if !c.b.Injection.clockIsSteady() || c.jumped || c.b.o.OffsetRetention > 0 || c.txnsLeft.Load() {
 		return 0
 	}
-	topics := c.b.sortedTopics()
+	topics := c.b.Catalog.sortedTopics()
 	for _, t := range topics {
 		if cfg := t.config.Load(); cfg.Compact && cfg.hasCompactionLag() {
 			return 0

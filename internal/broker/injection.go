@@ -77,7 +77,7 @@ func (in *Injection) RepairNow() {
 		return
 	}
 	_ = in.b.metaRetrier.attempt() // the retriers go on after an error
-	for _, t := range in.b.sortedTopics() {
+	for _, t := range in.b.Catalog.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if p.state.Load() == int32(kafka.PartitionFailed) {
 				_ = p.retryOpen()

@@ -150,7 +150,7 @@ func (b *Broker) journalledPartition(t journal.Target) *Partition {
 	if err != nil {
 		return nil
 	}
-	return b.partition(meta.PartitionID{Topic: id, Partition: parseDir(t.Partition).Partition})
+	return b.Catalog.partition(meta.PartitionID{Topic: id, Partition: parseDir(t.Partition).Partition})
 }
 
 // raiseRecoveryPoint notes that the log is synced up to the end of the journal's bytes. A hole before that is then
@@ -255,7 +255,7 @@ func (in *Injection) SuspendJournal(on bool) {
 	if !on {
 		return
 	}
-	for _, t := range in.b.sortedTopics() {
+	for _, t := range in.b.Catalog.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if f := p.handle.Load(); f != nil && f.l.Journalled() && f.DurableEnd() == f.EndOffset() {
 				_ = f.WaitSynced(context.Background(), f.DurableEnd()) // a failure shows in the partition's state
@@ -275,7 +275,7 @@ func (b *Broker) renewJournal(ctx context.Context) error {
 	}
 	return b.journal.Renew(func() error {
 		defer b.flusher.freeJournal() // it finishes the work after an error
-		for _, t := range b.sortedTopics() {
+		for _, t := range b.Catalog.sortedTopics() {
 			for _, p := range t.loadedPartitions() {
 				f := p.handle.Load()
 				if f == nil || !f.l.HoldsJournal() && !p.awaitsFirstSync.Load() {

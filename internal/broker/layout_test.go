@@ -55,7 +55,7 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 	build := func(t *testing.T) *vfs.Sim {
 		sim := vfs.NewSim(3)
 		b := open(t, sim)
-		kit.Check(t, b.CreateTopic("a", 1, nil))
+		kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 		put(t, b, kafka.TopicPartition{Topic: "a"}, 1)
 		kit.Check(t, b.Close())
 		return sim
@@ -101,7 +101,7 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 		remove(t, sim, path.Join(root, datadir.Topics, "a-0"))
 		b := open(t, sim)
 		defer b.Close()
-		p, err := b.Partition(kafka.TopicPartition{Topic: "a"})
+		p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 		kit.Check(t, err)
 		if _, _, _, err := p.Bounds(); !errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatal(err)

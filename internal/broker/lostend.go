@@ -45,7 +45,7 @@ func (b *Broker) noteLostEnds() error {
 	}
 	losses := b.meta.NewBatch()
 	for _, id := range dirty {
-		if p := b.partition(id); p != nil && !p.cacheIntact() {
+		if p := b.Catalog.partition(id); p != nil && !p.cacheIntact() {
 			losses.SetLoss(id, meta.Loss{Epoch: b.Epoch(), Time: b.clock.millis()})
 		}
 	}

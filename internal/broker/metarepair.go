@@ -43,15 +43,15 @@ func (b *Broker) restoreMeta() error {
 	if !b.meta.NeedsRestore() {
 		return nil
 	}
-	b.admin.Lock()
-	defer b.admin.Unlock()
+	b.Catalog.admin.Lock()
+	defer b.Catalog.admin.Unlock()
 	return b.restoreMetaLocked(b.meta.NewRepair())
 }
 
-// restoreMetaLocked is restoreMeta with b.admin held.
+// restoreMetaLocked is restoreMeta with Catalog.admin held.
 func (b *Broker) restoreMetaLocked(r *meta.Repair) error {
 	var topics []meta.Topic
-	for _, t := range b.sortedTopics() {
+	for _, t := range b.Catalog.sortedTopics() {
 		topics = append(topics, t.toMeta())
 	}
 	b.epochMu.Lock()
@@ -73,8 +73,8 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 		return MetadataLoss{}, err
 	}
 	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
+	b.Catalog.admin.Lock()
+	defer b.Catalog.admin.Unlock()
 	damage, err := b.meta.Verify(ctx)
 	if err != nil || len(damage) == 0 {
 		return MetadataLoss{}, err
@@ -85,7 +85,7 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	}
 	loss := MetadataLoss{Damage: damage, Groups: r.Groups()}
 	var ps []*Partition
-	for _, t := range b.sortedTopics() {
+	for _, t := range b.Catalog.sortedTopics() {
 		ps = append(ps, t.Partitions()...)
 	}
 	for _, p := range ps {
@@ -260,7 +260,7 @@ func (ga *GroupAdmin) lostOffsets(group string) (ps []*Partition) {
 	if !ga.b.meta.Damaged() {
 		return nil
 	}
-	for _, t := range ga.b.sortedTopics() {
+	for _, t := range ga.b.Catalog.sortedTopics() {
 		for _, p := range t.Partitions() {
 			if ga.b.meta.OffsetLost(p.id, group) {
 				ps = append(ps, p)
@@ -299,7 +299,7 @@ func (b *Broker) recoverMeta() error {
 		return err
 	}
 	if b.resync {
-		if err := b.resyncTopics(); err != nil {
+		if err := b.Catalog.resyncTopics(); err != nil {
 			return err
 		}
 		b.resync = false
@@ -309,33 +309,33 @@ func (b *Broker) recoverMeta() error {
 
 // resyncTopics resolves topic changes whose outcome was unknown when the store failed. It adds the topics that were
 // created and finishes deletions.
-func (b *Broker) resyncTopics() error {
-	b.admin.Lock()
-	defer b.admin.Unlock()
-	if err := b.recordDeletions(b.cleanup.pending()); err != nil {
+func (ct *Catalog) resyncTopics() error {
+	ct.admin.Lock()
+	defer ct.admin.Unlock()
+	if err := ct.b.recordDeletions(ct.b.cleanup.pending()); err != nil {
 		return err
 	}
-	infos, err := b.meta.Topics()
+	infos, err := ct.b.meta.Topics()
 	if err != nil {
 		return err
 	}
 	for _, info := range infos {
-		if err := b.resyncTopic(info); err != nil {
+		if err := ct.resyncTopic(info); err != nil {
 			return err
 		}
 	}
-	b.finishDeletions()
-	b.cleaner.wake()
+	ct.b.finishDeletions()
+	ct.b.cleaner.wake()
 	return nil
 }
 
-func (b *Broker) resyncTopic(info meta.Topic) error {
-	t, err := b.Topic(info.Name)
+func (ct *Catalog) resyncTopic(info meta.Topic) error {
+	t, err := ct.Topic(info.Name)
 	switch {
 	case err != nil:
-		return b.addTopic(info)
+		return ct.addTopic(info)
 	case t.info.ID == info.ID && t.PartitionCount() < info.Partitions:
-		b.growTopic(t, info.Partitions)
+		ct.growTopic(t, info.Partitions)
 	}
 	t.inert.Store(&info.Inert)
 	return t.configure(info.Config)

@@ -28,7 +28,7 @@ func (t *Topic) EstimateLag(n int32, from int64) (records, oldest int64, err err
 }
 
 func (h queueHost) Used(id meta.TopicID) (numbers []int32) {
-	if t := h.b.TopicByID(id); t != nil {
+	if t := h.b.Catalog.TopicByID(id); t != nil {
 		for _, p := range t.UsedPartitions() {
 			numbers = append(numbers, p.tp.Partition)
 		}
@@ -37,7 +37,7 @@ func (h queueHost) Used(id meta.TopicID) (numbers []int32) {
 }
 
 func (h queueHost) Estimate(id meta.PartitionID, from, to int64) (records, first int64, err error) {
-	p := h.b.partition(id)
+	p := h.b.Catalog.partition(id)
 	if p == nil {
 		return 0, kafka.NoTimestamp, nil // deleted meanwhile
 	}

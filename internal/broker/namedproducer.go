@@ -107,7 +107,7 @@ func (ps *Producers) OpenNamedProducer(name string) (n *NamedProducer, id int64,
 
 // checkpointProducer checkpoints a named producer in every partition.
 func (ps *Producers) checkpointProducer(name string, id int64) error {
-	for _, t := range ps.b.sortedTopics() {
+	for _, t := range ps.b.Catalog.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.checkpointProducer(name, id); err != nil {
 				return err

@@ -66,7 +66,7 @@ func newPartition(t *Topic, n int32, createdAt int64) *Partition {
 // TopicPartition names the partition.
 func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 
-// CreatedAtChange is the value that Broker.Changes reached when the partition was created.
+// CreatedAtChange is the value that Catalog.Changes reached when the partition was created.
 func (p *Partition) CreatedAtChange() int64 { return p.createdAt }
 
 // Topic returns the topic that the partition belongs to.

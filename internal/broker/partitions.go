@@ -32,7 +32,7 @@ func (t *Topic) grow(total int) {
 	table := &t.partitions
 	table.mu.Lock()
 	defer table.mu.Unlock()
-	table.growths = append(table.growths, growth{total: int32(total), change: t.b.Changes() + 1})
+	table.growths = append(table.growths, growth{total: int32(total), change: t.b.Catalog.Changes() + 1})
 	table.count.Store(int32(total))
 }
 

@@ -20,10 +20,10 @@ func numbersOf(ps []*Partition) (numbers []int32) {
 func TestPartitionsLoadOnUse(t *testing.T) {
 	sim := vfs.NewSim(1)
 	b := open(t, sim)
-	kit.Check(t, b.CreateTopic("t", MaxPartitions, map[string]string{"retention.ms": "-1"}))
+	kit.Check(t, b.Catalog.CreateTopic("t", MaxPartitions, map[string]string{"retention.ms": "-1"}))
 	put(t, b, kafka.TopicPartition{Topic: "t", Partition: 70}, 1)
 	put(t, b, kafka.TopicPartition{Topic: "t", Partition: 8}, 1)
-	topic := kit.Must(b.Topic("t"))(t)
+	topic := kit.Must(b.Catalog.Topic("t"))(t)
 	topic.Partition(5)
 	kit.Eq(t, "loaded", numbersOf(topic.loadedPartitions()), []int32{5, 8, 70})
 	kit.Eq(t, "used", numbersOf(topic.UsedPartitions()), []int32{8, 70})
@@ -36,22 +36,22 @@ func TestPartitionsLoadOnUse(t *testing.T) {
 	defer reader.Close()
 	b = open(t, sim)
 	defer b.Close()
-	kit.Eq(t, "after a restart", numbersOf(kit.Must(b.Topic("t"))(t).loadedPartitions()), []int32{8, 70})
+	kit.Eq(t, "after a restart", numbersOf(kit.Must(b.Catalog.Topic("t"))(t).loadedPartitions()), []int32{8, 70})
 	put(t, b, kafka.TopicPartition{Topic: "t", Partition: 9}, 1)
-	kit.Check(t, reader.FindNewLogs())
-	kit.Eq(t, "read-only", numbersOf(kit.Must(reader.Topic("t"))(t).UsedPartitions()), []int32{8, 9, 70})
+	kit.Check(t, reader.Catalog.FindNewLogs())
+	kit.Eq(t, "read-only", numbersOf(kit.Must(reader.Catalog.Topic("t"))(t).UsedPartitions()), []int32{8, 9, 70})
 }
 
 // A partition that is loaded late still knows when it was created, which decides where a group starts in it.
 func TestPartitionKeepsItsAge(t *testing.T) {
 	b := open(t, vfs.NewSim(1))
 	defer b.Close()
-	kit.Check(t, b.CreateTopic("t", 2, nil))
-	created := b.Changes()
-	kit.Check(t, b.AddPartitions("t", 3))
-	kit.Check(t, b.CreateTopic("other", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("t", 2, nil))
+	created := b.Catalog.Changes()
+	kit.Check(t, b.Catalog.AddPartitions("t", 3))
+	kit.Check(t, b.Catalog.CreateTopic("other", 1, nil))
 	var ages []int64
-	for _, p := range kit.Must(b.Topic("t"))(t).Partitions() {
+	for _, p := range kit.Must(b.Catalog.Topic("t"))(t).Partitions() {
 		ages = append(ages, p.CreatedAtChange())
 	}
 	kit.Eq(t, "created at", ages, []int64{created, created, created + 1})

@@ -35,7 +35,7 @@ func (qa *QueueAdmin) openQueues() error {
 
 // dropStrayQueueState removes the state of queues in deleted topics, once the topics are loaded.
 func (qa *QueueAdmin) dropStrayQueueState() {
-	if err := qa.b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return qa.b.TopicByID(id) != nil }); err != nil {
+	if err := qa.b.meta.DropStrayQueueState(func(id meta.TopicID) bool { return qa.b.Catalog.TopicByID(id) != nil }); err != nil {
 		qa.b.o.Logger.Warn("cannot remove the queue state of deleted topics", "error", err)
 	}
 }
@@ -94,7 +94,7 @@ func (p *Partition) clampQueues(end int64) error {
 type queueHost struct{ b *Broker }
 
 func (h queueHost) Topic(name string) (meta.TopicID, int) {
-	t, err := h.b.Topic(name)
+	t, err := h.b.Catalog.Topic(name)
 	if err != nil {
 		return meta.TopicID{}, 0
 	}
@@ -102,7 +102,7 @@ func (h queueHost) Topic(name string) (meta.TopicID, int) {
 }
 
 func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
-	p := h.b.partition(id)
+	p := h.b.Catalog.partition(id)
 	if p == nil {
 		return nil
 	}
@@ -151,7 +151,7 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 // startQueueAtLogStarts adds a queue's floors to the batch, for the partitions of the topics that have lost records.
 func (qa *QueueAdmin) startQueueAtLogStarts(batch *meta.Batch, queue string, topics []string) {
 	for _, name := range topics {
-		t, err := qa.b.Topic(name)
+		t, err := qa.b.Catalog.Topic(name)
 		if err != nil {
 			continue // the queue waits for it
 		}
@@ -238,7 +238,7 @@ func (qa *QueueAdmin) SetQueueOffsets(ctx context.Context, q *queue.Queue, commi
 }
 
 func (h queueHost) Copy(topic string, cs []queue.Copy) []error {
-	t, err := h.b.Topic(topic)
+	t, err := h.b.Catalog.Topic(topic)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(cs))
 	}

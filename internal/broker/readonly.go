@@ -81,9 +81,9 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 	b.flusher.start(b)
 	b.cleaner.start(b)
 	if b.lockedByOther {
-		err = b.findTopics()
+		err = b.Catalog.findTopics()
 	} else {
-		err = b.loadTopics()
+		err = b.Catalog.loadTopics()
 	}
 	if err != nil {
 		return nil, err
@@ -195,8 +195,8 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 }
 
 // findTopics derives the topics from the partition directories. The store stays empty.
-func (b *Broker) findTopics() error {
-	infos, err := b.o.FS.List(b.inTopics(""))
+func (ct *Catalog) findTopics() error {
+	infos, err := ct.b.o.FS.List(ct.b.inTopics(""))
 	if err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (b *Broker) findTopics() error {
 	}
 	var found []meta.Topic
 	for name, dirs := range byTopic {
-		t, ok, err := b.topicOnDisk(name, dirs)
+		t, ok, err := ct.topicOnDisk(name, dirs)
 		if err != nil {
 			return err
 		}
@@ -216,24 +216,24 @@ func (b *Broker) findTopics() error {
 			found = append(found, t)
 		}
 	}
-	if err := b.setTopics(found); err != nil {
+	if err := ct.setTopics(found); err != nil {
 		return err
 	}
-	b.markStored(infos)
+	ct.b.markStored(infos)
 	return nil
 }
 
 // FindNewLogs lets a read-only broker notice the partitions to which another engine has begun to write. It lists
 // topics/. Any other broker knows them anyway.
-func (b *Broker) FindNewLogs() error {
-	if !b.o.ReadOnly {
+func (ct *Catalog) FindNewLogs() error {
+	if !ct.b.o.ReadOnly {
 		return nil
 	}
-	infos, err := b.o.FS.List(b.inTopics(""))
+	infos, err := ct.b.o.FS.List(ct.b.inTopics(""))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	b.markStored(infos)
+	ct.b.markStored(infos)
 	return kafka.Storage(err)
 }
 
@@ -251,7 +251,7 @@ func (ts *Transactions) txnsOnDisk() ([]txn.Description, error) {
 	for i := range ds {
 		byProducer[ds[i].Producer] = &ds[i]
 	}
-	for _, t := range ts.b.sortedTopics() {
+	for _, t := range ts.b.Catalog.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.findTxns(byProducer); err != nil { // Health says what is wrong
 				ts.b.o.Logger.Warn("cannot read the partition's transactions", "partition", p.tp, "error", err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -18,6 +19,22 @@ import (
 
 // MaxPartitions is the greatest number of partitions of one topic.
 const MaxPartitions = 1_000_000
+
+// Catalog holds the topics of a broker, and creates, changes and deletes them.
+type Catalog struct {
+	b *Broker
+	// admin is held by calls that change topics, one at a time. Taken before topics.
+	admin  sync.Mutex
+	topics struct {
+		sync.RWMutex
+		byName      map[string]*Topic // exact names
+		byLowerName map[string]*Topic
+		byID        map[meta.TopicID]*Topic
+		partitions  int          // of all topics
+		changes     atomic.Int64 // raised after a change
+		watchers    watchers
+	}
+}
 
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
 type Topic struct {
@@ -57,12 +74,12 @@ func (t *Topic) Compacted() bool { return t.config.Load().Compact }
 // DeletesFinished reports whether the records that all readers have finished are removed.
 func (t *Topic) DeletesFinished() bool { return t.config.Load().DeleteFinished }
 
-func (b *Broker) newTopic(info meta.Topic) (*Topic, error) {
+func (ct *Catalog) newTopic(info meta.Topic) (*Topic, error) {
 	c, err := ParseConfig(info.Config)
 	if err != nil {
 		return nil, fmt.Errorf("topic %s: %w", info.Name, err)
 	}
-	t := &Topic{b: b, info: info}
+	t := &Topic{b: ct.b, info: info}
 	t.config.Store(&topicConfig{info.Config, c})
 	t.inert.Store(&info.Inert)
 	t.grow(info.Partitions)
@@ -78,10 +95,10 @@ func (t *Topic) toMeta() meta.Topic {
 }
 
 // Topic returns the topic of that name, or an error that matches kafka.ErrUnknownTopic.
-func (b *Broker) Topic(name string) (*Topic, error) {
-	b.topics.RLock()
-	t := b.topics.byName[name]
-	b.topics.RUnlock()
+func (ct *Catalog) Topic(name string) (*Topic, error) {
+	ct.topics.RLock()
+	t := ct.topics.byName[name]
+	ct.topics.RUnlock()
 	if t == nil {
 		return nil, unknownTopic(name)
 	}
@@ -89,23 +106,23 @@ func (b *Broker) Topic(name string) (*Topic, error) {
 }
 
 // TopicByID returns the topic with this id, nil if there is none.
-func (b *Broker) TopicByID(id meta.TopicID) *Topic {
-	b.topics.RLock()
-	defer b.topics.RUnlock()
-	return b.topics.byID[id]
+func (ct *Catalog) TopicByID(id meta.TopicID) *Topic {
+	ct.topics.RLock()
+	defer ct.topics.RUnlock()
+	return ct.topics.byID[id]
 }
 
 // partition returns the partition with this id, nil if there is none.
-func (b *Broker) partition(id meta.PartitionID) *Partition {
-	if t := b.TopicByID(id.Topic); t != nil {
+func (ct *Catalog) partition(id meta.PartitionID) *Partition {
+	if t := ct.TopicByID(id.Topic); t != nil {
 		return t.Partition(id.Partition)
 	}
 	return nil
 }
 
 // Partition returns a partition, or an error that matches kafka.ErrUnknownTopic.
-func (b *Broker) Partition(tp kafka.TopicPartition) (*Partition, error) {
-	t, err := b.Topic(tp.Topic)
+func (ct *Catalog) Partition(tp kafka.TopicPartition) (*Partition, error) {
+	t, err := ct.Topic(tp.Topic)
 	if err != nil {
 		return nil, err
 	}
@@ -117,30 +134,30 @@ func (b *Broker) Partition(tp kafka.TopicPartition) (*Partition, error) {
 }
 
 // Changes is a counter that rises whenever topics or partitions are created or deleted.
-func (b *Broker) Changes() int64 { return b.topics.changes.Load() }
+func (ct *Catalog) Changes() int64 { return ct.topics.changes.Load() }
 
-func (b *Broker) notifyTopicChanged(name string) {
-	b.topics.changes.Add(1)
-	b.topics.watchers.wake()
-	b.queues.TopicChanged(name)
+func (ct *Catalog) notifyTopicChanged(name string) {
+	ct.topics.changes.Add(1)
+	ct.topics.watchers.wake()
+	ct.b.queues.TopicChanged(name)
 }
 
 // Watch makes w wake when topics or partitions are created or deleted; Unwatch undoes it.
-func (b *Broker) Watch(w *Waiter)   { b.topics.watchers.add(w) }
-func (b *Broker) Unwatch(w *Waiter) { b.topics.watchers.remove(w) }
+func (ct *Catalog) Watch(w *Waiter)   { ct.topics.watchers.add(w) }
+func (ct *Catalog) Unwatch(w *Waiter) { ct.topics.watchers.remove(w) }
 
 // Topics returns the named topics; without names, all topics by name.
-func (b *Broker) Topics(names ...string) ([]*Topic, error) {
-	if err := b.beginCall(); err != nil {
+func (ct *Catalog) Topics(names ...string) ([]*Topic, error) {
+	if err := ct.b.beginCall(); err != nil {
 		return nil, err
 	}
-	defer b.endCall()
+	defer ct.b.endCall()
 	if len(names) == 0 {
-		return b.sortedTopics(), nil
+		return ct.sortedTopics(), nil
 	}
 	topics := make([]*Topic, len(names))
 	for i, name := range names {
-		t, err := b.Topic(name)
+		t, err := ct.Topic(name)
 		if err != nil {
 			return nil, err
 		}
@@ -149,11 +166,11 @@ func (b *Broker) Topics(names ...string) ([]*Topic, error) {
 	return topics, nil
 }
 
-func (b *Broker) sortedTopics() []*Topic {
-	b.topics.RLock()
-	defer b.topics.RUnlock()
-	ts := make([]*Topic, 0, len(b.topics.byName))
-	for _, t := range b.topics.byName {
+func (ct *Catalog) sortedTopics() []*Topic {
+	ct.topics.RLock()
+	defer ct.topics.RUnlock()
+	ts := make([]*Topic, 0, len(ct.topics.byName))
+	for _, t := range ct.topics.byName {
 		ts = append(ts, t)
 	}
 	slices.SortFunc(ts, compareTopics)
@@ -163,23 +180,23 @@ func (b *Broker) sortedTopics() []*Topic {
 func compareTopics(x, y *Topic) int { return strings.Compare(x.Name(), y.Name()) }
 
 // CreateTopic durably creates a topic. Names are compared ignoring case.
-func (b *Broker) CreateTopic(name string, partitions int, config map[string]string) error {
-	_, err := b.CreateTopicFrom(name, TopicSpec{Partitions: partitions, Config: config}, false)
+func (ct *Catalog) CreateTopic(name string, partitions int, config map[string]string) error {
+	_, err := ct.CreateTopicFrom(name, TopicSpec{Partitions: partitions, Config: config}, false)
 	return err
 }
 
 // EnsureTopic creates a topic, or gives it the settings in set and the number of partitions in one durable step. With 0
 // partitions a topic keeps its number, and a new one gets one. It returns the topic as it was: zero if it is new.
-func (b *Broker) EnsureTopic(name string, partitions int, set map[string]string) (old meta.Topic, err error) {
-	if err := b.beginWriteCall(); err != nil {
+func (ct *Catalog) EnsureTopic(name string, partitions int, set map[string]string) (old meta.Topic, err error) {
+	if err := ct.b.beginWriteCall(); err != nil {
 		return old, err
 	}
-	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
-	t, err := b.Topic(name)
+	defer ct.b.endCall()
+	ct.admin.Lock()
+	defer ct.admin.Unlock()
+	t, err := ct.Topic(name)
 	if err != nil {
-		return old, b.createTopic(name, TopicSpec{Partitions: max(partitions, 1), Config: set})
+		return old, ct.createTopic(name, TopicSpec{Partitions: max(partitions, 1), Config: set})
 	}
 	old = t.toMeta()
 	partitions = cmp.Or(partitions, old.Partitions)
@@ -194,20 +211,20 @@ func (b *Broker) EnsureTopic(name string, partitions int, set map[string]string)
 		return old, err
 	}
 	if partitions == old.Partitions && maps.Equal(config, old.Config) {
-		return old, kafka.Certain(b.meta.Err()) // a failed store may hold a change that t does not show
+		return old, kafka.Certain(ct.b.meta.Err()) // a failed store may hold a change that t does not show
 	}
-	return old, b.updateTopic(t, partitions, config)
+	return old, ct.updateTopic(t, partitions, config)
 }
 
-// checkNewTopic returns why a topic cannot be created; b.admin is held.
-func (b *Broker) checkNewTopic(name string, s TopicSpec) error {
+// checkNewTopic returns why a topic cannot be created; Catalog.admin is held.
+func (ct *Catalog) checkNewTopic(name string, s TopicSpec) error {
 	if err := kafka.CheckTopicName(name); err != nil {
 		return err
 	}
 	if err := checkPartitions(name, s.Partitions); err != nil {
 		return err
 	}
-	if t := b.topicIgnoringCase(name); t != nil {
+	if t := ct.topicIgnoringCase(name); t != nil {
 		return fmt.Errorf("%w: %q", kafka.ErrTopicExists, t.info.Name)
 	}
 	if _, err := ParseConfig(s.Config); err != nil {
@@ -216,74 +233,74 @@ func (b *Broker) checkNewTopic(name string, s TopicSpec) error {
 	return nil
 }
 
-// createTopic is CreateTopic; b.admin is held.
-func (b *Broker) createTopic(name string, s TopicSpec) error {
-	if err := b.checkNewTopic(name, s); err != nil {
+// createTopic is CreateTopic; Catalog.admin is held.
+func (ct *Catalog) createTopic(name string, s TopicSpec) error {
+	if err := ct.checkNewTopic(name, s); err != nil {
 		return err
 	}
 	// The new topic overwrites the entry under its name, so an earlier deletion must have its own key by then.
-	earlier := b.cleanup.named(name)
-	if err := b.recordDeletions(earlier); err != nil {
+	earlier := ct.b.cleanup.named(name)
+	if err := ct.b.recordDeletions(earlier); err != nil {
 		return kafka.Certain(err)
 	}
 	info := meta.Topic{Name: name, Partitions: s.Partitions, Config: s.Config, Inert: s.Inert, State: meta.Live}
 	if _, err := rand.Read(info.ID[:]); err != nil {
 		return err
 	}
-	if err := b.meta.ExemptTopic(info.ID); err != nil {
+	if err := ct.b.meta.ExemptTopic(info.ID); err != nil {
 		return asDefiniteFailure(err)
 	}
-	if err := b.meta.PutTopic(info); err != nil {
+	if err := ct.b.meta.PutTopic(info); err != nil {
 		return err
 	}
-	if err := b.addTopic(info); err != nil {
+	if err := ct.addTopic(info); err != nil {
 		return err
 	}
 	for _, d := range earlier {
-		_ = b.finishDeletion(d) // a failure is reported and retried
+		_ = ct.b.finishDeletion(d) // a failure is reported and retried
 	}
 	return nil
 }
 
 // addTopic registers a topic that is already stored in meta.
-func (b *Broker) addTopic(info meta.Topic) error {
-	t, err := b.newTopic(info)
+func (ct *Catalog) addTopic(info meta.Topic) error {
+	t, err := ct.newTopic(info)
 	if err != nil {
 		return err
 	}
-	b.register(t)
-	b.notifyTopicChanged(t.Name())
-	b.cleaner.wakeFor(t)
+	ct.register(t)
+	ct.notifyTopicChanged(t.Name())
+	ct.b.cleaner.wakeFor(t)
 	return nil
 }
 
 // register makes a topic known by its name and its id.
-func (b *Broker) register(t *Topic) {
-	b.topics.Lock()
-	defer b.topics.Unlock()
-	b.topics.byName[t.Name()] = t
-	b.topics.byLowerName[strings.ToLower(t.Name())] = t
-	b.topics.byID[t.ID()] = t
-	b.topics.partitions += t.PartitionCount()
+func (ct *Catalog) register(t *Topic) {
+	ct.topics.Lock()
+	defer ct.topics.Unlock()
+	ct.topics.byName[t.Name()] = t
+	ct.topics.byLowerName[strings.ToLower(t.Name())] = t
+	ct.topics.byID[t.ID()] = t
+	ct.topics.partitions += t.PartitionCount()
 }
 
 // unregister undoes register.
-func (b *Broker) unregister(t *Topic) {
-	b.topics.Lock()
-	defer b.topics.Unlock()
-	delete(b.topics.byName, t.Name())
-	delete(b.topics.byLowerName, strings.ToLower(t.Name()))
-	delete(b.topics.byID, t.ID())
-	b.topics.partitions -= t.PartitionCount()
+func (ct *Catalog) unregister(t *Topic) {
+	ct.topics.Lock()
+	defer ct.topics.Unlock()
+	delete(ct.topics.byName, t.Name())
+	delete(ct.topics.byLowerName, strings.ToLower(t.Name()))
+	delete(ct.topics.byID, t.ID())
+	ct.topics.partitions -= t.PartitionCount()
 }
 
 // growTopic gives a registered topic total partitions, which are already stored in meta.
-func (b *Broker) growTopic(t *Topic, total int) {
-	b.topics.Lock()
-	b.topics.partitions += total - t.PartitionCount()
+func (ct *Catalog) growTopic(t *Topic, total int) {
+	ct.topics.Lock()
+	ct.topics.partitions += total - t.PartitionCount()
 	t.grow(total)
-	b.topics.Unlock()
-	b.notifyTopicChanged(t.Name())
+	ct.topics.Unlock()
+	ct.notifyTopicChanged(t.Name())
 }
 
 // CheckPartitionCount returns kafka.ErrInvalidPartitions, with the limit, unless a topic can have n partitions.
@@ -307,14 +324,14 @@ func checkPartitions(topic string, n int) error {
 }
 
 // changeTopic calls fn with the named topic, and excludes other topic changes meanwhile.
-func (b *Broker) changeTopic(name string, fn func(t *Topic) error) error {
-	if err := b.beginWriteCall(); err != nil {
+func (ct *Catalog) changeTopic(name string, fn func(t *Topic) error) error {
+	if err := ct.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
-	t, err := b.Topic(name)
+	defer ct.b.endCall()
+	ct.admin.Lock()
+	defer ct.admin.Unlock()
+	t, err := ct.Topic(name)
 	if err != nil {
 		return err
 	}
@@ -322,18 +339,18 @@ func (b *Broker) changeTopic(name string, fn func(t *Topic) error) error {
 }
 
 // AddPartitions raises the number of a topic's partitions to total, durably.
-func (b *Broker) AddPartitions(name string, total int) error {
-	return b.changeTopic(name, func(t *Topic) error { return b.addPartitions(t, total) })
+func (ct *Catalog) AddPartitions(name string, total int) error {
+	return ct.changeTopic(name, func(t *Topic) error { return ct.addPartitions(t, total) })
 }
 
-func (b *Broker) addPartitions(t *Topic, total int) error {
+func (ct *Catalog) addPartitions(t *Topic, total int) error {
 	if total <= t.PartitionCount() {
 		return t.tooFewPartitions(total)
 	}
 	if err := checkPartitions(t.Name(), total); err != nil {
 		return err
 	}
-	return b.updateTopic(t, total, t.Config())
+	return ct.updateTopic(t, total, t.Config())
 }
 
 func (t *Topic) tooFewPartitions(requested int) error {
@@ -341,18 +358,18 @@ func (t *Topic) tooFewPartitions(requested int) error {
 		kafka.ErrInvalidPartitions, t.Name(), t.PartitionCount(), requested)
 }
 
-// updateTopic stores and applies a valid partition count and valid settings; b.admin is held.
-func (b *Broker) updateTopic(t *Topic, partitions int, config map[string]string) error {
-	return b.applySpec(t, TopicSpec{partitions, config, *t.inert.Load()})
+// updateTopic stores and applies a valid partition count and valid settings; Catalog.admin is held.
+func (ct *Catalog) updateTopic(t *Topic, partitions int, config map[string]string) error {
+	return ct.applySpec(t, TopicSpec{partitions, config, *t.inert.Load()})
 }
 
 // applySpec is updateTopic with the inert settings.
-func (b *Broker) applySpec(t *Topic, s TopicSpec) error {
+func (ct *Catalog) applySpec(t *Topic, s TopicSpec) error {
 	info := t.toMeta()
 	info.Partitions = s.Partitions
 	info.Config = s.Config
 	info.Inert = s.Inert
-	if err := b.meta.PutTopic(info); err != nil {
+	if err := ct.b.meta.PutTopic(info); err != nil {
 		return err
 	}
 	t.inert.Store(&s.Inert)
@@ -360,43 +377,43 @@ func (b *Broker) applySpec(t *Topic, s TopicSpec) error {
 		return err
 	}
 	if s.Partitions > t.PartitionCount() {
-		b.growTopic(t, s.Partitions)
+		ct.growTopic(t, s.Partitions)
 	}
-	b.cleaner.wakeFor(t)
+	ct.b.cleaner.wakeFor(t)
 	return nil
 }
 
 // loadTopics reads the topics, finishes deletions and sets aside directories that belong to no topic.
-func (b *Broker) loadTopics() error {
-	infos, err := b.meta.Topics()
+func (ct *Catalog) loadTopics() error {
+	infos, err := ct.b.meta.Topics()
 	if err != nil {
 		return err
 	}
-	if err := b.setTopics(infos); err != nil {
+	if err := ct.setTopics(infos); err != nil {
 		return err
 	}
-	b.findStoredPartitions()
-	b.startCleanup()
+	ct.b.findStoredPartitions()
+	ct.b.startCleanup()
 	return nil
 }
 
 // setTopics registers the topics that exist at open.
-func (b *Broker) setTopics(infos []meta.Topic) error {
-	b.topics.byName = make(map[string]*Topic, len(infos))
-	b.topics.byLowerName = make(map[string]*Topic, len(infos))
-	b.topics.byID = make(map[meta.TopicID]*Topic, len(infos))
+func (ct *Catalog) setTopics(infos []meta.Topic) error {
+	ct.topics.byName = make(map[string]*Topic, len(infos))
+	ct.topics.byLowerName = make(map[string]*Topic, len(infos))
+	ct.topics.byID = make(map[meta.TopicID]*Topic, len(infos))
 	for _, info := range infos {
 		if info.State == meta.Deleting {
-			b.cleanup.add(&deletion{topic: info}) // written by an older version
+			ct.b.cleanup.add(&deletion{topic: info}) // written by an older version
 			continue
 		}
-		t, err := b.newTopic(info)
+		t, err := ct.newTopic(info)
 		if err != nil {
 			return err
 		}
-		b.register(t)
+		ct.register(t)
 	}
-	b.topics.changes.Store(1) // topics loaded at open are older than any group's first member
+	ct.topics.changes.Store(1) // topics loaded at open are older than any group's first member
 	return nil
 }
 
@@ -420,16 +437,16 @@ func parseDir(name string) kafka.TopicPartition {
 // AlterTopic durably changes a topic's settings, which have Kafka's names. Those in set get the given values. Those in
 // unset return to their defaults, and need not have been set. The change applies at once. All invalid settings are
 // reported together, and then nothing changes.
-func (b *Broker) AlterTopic(name string, set map[string]string, unset []string) error {
-	return b.changeTopic(name, func(t *Topic) error { return b.alterTopic(t, set, unset) })
+func (ct *Catalog) AlterTopic(name string, set map[string]string, unset []string) error {
+	return ct.changeTopic(name, func(t *Topic) error { return ct.alterTopic(t, set, unset) })
 }
 
-func (b *Broker) alterTopic(t *Topic, set map[string]string, unset []string) error {
+func (ct *Catalog) alterTopic(t *Topic, set map[string]string, unset []string) error {
 	config, err := t.configWith(set, unset)
 	if err != nil {
 		return err
 	}
-	return b.updateTopic(t, t.PartitionCount(), config)
+	return ct.updateTopic(t, t.PartitionCount(), config)
 }
 
 // configWith returns a copy of the topic's settings with these changes, if the result is valid.

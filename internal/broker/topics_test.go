@@ -15,17 +15,17 @@ func TestSettingsChangeWhileALogOpens(t *testing.T) {
 	sim := vfs.NewSim(1)
 	b := open(t, sim)
 	tp := kafka.TopicPartition{Topic: "a"}
-	kit.Check(t, b.CreateTopic("a", 1, nil))
+	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
 	kit.Check(t, b.Close())
 	b = open(t, sim)
 	defer func() { kit.Check(t, b.Close()) }()
-	p, err := b.Partition(tp)
+	p, err := b.Catalog.Partition(tp)
 	kit.Check(t, err)
 	var changed atomic.Bool
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpRead && strings.Contains(op.Name, "/a-0/") && !changed.Swap(true) {
-			return b.AlterTopic("a", map[string]string{"segment.bytes": "1024"}, nil)
+			return b.Catalog.AlterTopic("a", map[string]string{"segment.bytes": "1024"}, nil)
 		}
 		return nil
 	})

@@ -22,20 +22,20 @@ func (t *Topic) Spec() TopicSpec {
 }
 
 // CreateTopicFrom is CreateTopic, and returns the topic's id. A dry run only validates. The broker keeps the maps.
-func (b *Broker) CreateTopicFrom(name string, s TopicSpec, dryRun bool) (id [16]byte, err error) {
-	if err := b.beginWriteCall(); err != nil {
+func (ct *Catalog) CreateTopicFrom(name string, s TopicSpec, dryRun bool) (id [16]byte, err error) {
+	if err := ct.b.beginWriteCall(); err != nil {
 		return id, err
 	}
-	defer b.endCall()
-	b.admin.Lock()
-	defer b.admin.Unlock()
+	defer ct.b.endCall()
+	ct.admin.Lock()
+	defer ct.admin.Unlock()
 	if dryRun {
-		return id, b.checkNewTopic(name, s)
+		return id, ct.checkNewTopic(name, s)
 	}
-	if err := b.createTopic(name, s); err != nil {
+	if err := ct.createTopic(name, s); err != nil {
 		return id, err
 	}
-	t, err := b.Topic(name)
+	t, err := ct.Topic(name)
 	if err != nil {
 		return id, err
 	}
@@ -44,8 +44,8 @@ func (b *Broker) CreateTopicFrom(name string, s TopicSpec, dryRun bool) (id [16]
 
 // EditTopic lets edit change a topic's spec, and stores the result durably if it is valid. No other change comes in
 // between. A dry run only validates.
-func (b *Broker) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) error) error {
-	return b.changeTopic(name, func(t *Topic) error {
+func (ct *Catalog) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) error) error {
+	return ct.changeTopic(name, func(t *Topic) error {
 		s := t.Spec()
 		if err := edit(&s); err != nil {
 			return err
@@ -59,16 +59,16 @@ func (b *Broker) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) err
 		if err := checkPartitions(name, s.Partitions); err != nil || dryRun {
 			return err
 		}
-		return b.applySpec(t, s)
+		return ct.applySpec(t, s)
 	})
 }
 
 // DeleteExactTopic is DeleteTopic, but spares a later topic of the same name.
-func (b *Broker) DeleteExactTopic(t *Topic) error {
-	return b.changeTopic(t.Name(), func(now *Topic) error {
+func (ct *Catalog) DeleteExactTopic(t *Topic) error {
+	return ct.changeTopic(t.Name(), func(now *Topic) error {
 		if now != t {
 			return unknownTopic(t.Name())
 		}
-		return b.deleteTopic(t)
+		return ct.deleteTopic(t)
 	})
 }

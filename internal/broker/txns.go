@@ -29,7 +29,7 @@ func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error
 	return txn.New(txn.Options{
 		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis, NewProducerID: ts.b.Producers.ids.Next,
 		Epoch: ts.b.epoch.Load, Unclean: unclean, FirstProducerID: ts.b.restored.FirstProducerID,
-		Decided: ts.b.topics.watchers.wake,
+		Decided: ts.b.Catalog.topics.watchers.wake,
 	})
 }
 
@@ -38,7 +38,7 @@ type txnLogs struct{ b *Broker }
 
 // Log implements txn.Logs.
 func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
-	p := l.b.partition(id)
+	p := l.b.Catalog.partition(id)
 	if p == nil {
 		return nil, fmt.Errorf("%w: it was deleted", kafka.ErrUnknownTopic)
 	}
@@ -47,7 +47,7 @@ func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
 
 // AppendMarker implements txn.Logs.
 func (l txnLogs) AppendMarker(id meta.PartitionID, e txn.Marker) (wait func(ctx context.Context) error, err error) {
-	p := l.b.partition(id)
+	p := l.b.Catalog.partition(id)
 	if p == nil {
 		return nil, nil
 	}
@@ -261,8 +261,8 @@ func (ts *Transactions) Txns() ([]txn.Description, error) {
 }
 
 // PartitionName returns the name of a partition, if it exists.
-func (b *Broker) PartitionName(id meta.PartitionID) (tp kafka.TopicPartition, ok bool) {
-	if p := b.partition(id); p != nil {
+func (ct *Catalog) PartitionName(id meta.PartitionID) (tp kafka.TopicPartition, ok bool) {
+	if p := ct.partition(id); p != nil {
 		return p.tp, true
 	}
 	return tp, false

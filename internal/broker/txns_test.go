@@ -35,8 +35,8 @@ func withTxnBroker(t *testing.T, fn func(l *txnBroker)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := openTxnBroker(t, vfs.NewSim(1))
-		kit.Check(t, l.CreateTopic("out", 3, nil))
-		kit.Check(t, l.CreateTopic("in", 1, nil))
+		kit.Check(t, l.Catalog.CreateTopic("out", 3, nil))
+		kit.Check(t, l.Catalog.CreateTopic("in", 1, nil))
 		put(t, l.Broker, kafka.TopicPartition{Topic: "in"}, 9)
 		defer func() { _ = l.Close() }() // Close may report an injected failure
 		fn(l)
@@ -63,7 +63,7 @@ func (l *txnBroker) next(sim *vfs.Sim) *txnBroker {
 
 func (l *txnBroker) part(topic string, n int32) *Partition {
 	l.Helper()
-	p, err := l.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
+	p, err := l.Catalog.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
 	kit.Check(l, err)
 	return p
 }
@@ -356,14 +356,14 @@ func TestMarkerIsLost(t *testing.T) {
 // If a topic is deleted during a transaction, the commit covers the remaining topics.
 func TestTopicOfATransactionIsDeleted(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
-		kit.Check(t, l.CreateTopic("gone", 1, nil))
+		kit.Check(t, l.Catalog.CreateTopic("gone", 1, nil))
 		w := l.writer("x", true)
 		w.wrote("a", append(l.out(0), l.part("gone", 0))...)
 		w.offset(5)
-		kit.Check(t, l.DeleteTopic("gone"))
-		kit.Check(t, l.DeleteTopic("in"))
+		kit.Check(t, l.Catalog.DeleteTopic("gone"))
+		kit.Check(t, l.Catalog.DeleteTopic("in"))
 		kit.Check(t, w.end(true))
-		kit.Check(t, l.CreateTopic("in", 1, nil))
+		kit.Check(t, l.Catalog.CreateTopic("in", 1, nil))
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
 		}

@@ -79,7 +79,7 @@ func (v *Verifier) Verify(ctx context.Context, report func(*kafka.CorruptError))
 	} else if err := v.verifyMeta(ctx, report); err != nil {
 		return err
 	}
-	for _, t := range v.b.sortedTopics() {
+	for _, t := range v.b.Catalog.sortedTopics() {
 		for _, p := range t.UsedPartitions() {
 			if err := p.verify(ctx, report); err != nil && !t.Deleted() {
 				return err

@@ -123,7 +123,7 @@ func TakeOffline(t testing.TB, eng *stream.Engine, topic string, partition int32
 	var release func()
 	return setFault(t, eng, &fault{
 		begin: func(in *instance) error {
-			p, err := internals.Broker(in.eng).Partition(stream.TopicPartition{Topic: topic, Partition: partition})
+			p, err := internals.Broker(in.eng).Catalog.Partition(stream.TopicPartition{Topic: topic, Partition: partition})
 			if err == nil {
 				release, err = p.TakeOffline(errDisk)
 			}
@@ -157,7 +157,7 @@ func (f *flippedBit) flip(in *instance) error {
 	if f.damaged != nil && !f.mended(in.disk) {
 		return nil // the disk has kept it
 	}
-	p, err := internals.Broker(in.eng).Partition(f.tp)
+	p, err := internals.Broker(in.eng).Catalog.Partition(f.tp)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (f *flippedBit) restore(in *instance) {
 	if b == nil || !bytes.Equal(b, f.damaged) || in.disk.FlipBit(name, end-1) != nil {
 		return // the batch has been removed
 	}
-	if p, err := internals.Broker(in.eng).Partition(f.tp); err == nil {
+	if p, err := internals.Broker(in.eng).Catalog.Partition(f.tp); err == nil {
 		p.ResumeAfterDamage()
 	}
 }

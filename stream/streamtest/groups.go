@@ -42,7 +42,7 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 		t.Fatalf("streamtest: %v", err)
 	}
 	if err := retryUntilNil(t, func(context.Context) error {
-		if _, err := internals.Broker(eng).Topics(); err != nil { // the engine is closed
+		if _, err := internals.Broker(eng).Catalog.Topics(); err != nil { // the engine is closed
 			return err
 		}
 		if act(internals.Broker(eng).Injection.Clients) == 0 {

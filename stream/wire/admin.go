@@ -63,7 +63,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		out := kmsg.NewCreateTopicsResponseTopic()
 		spec, invalid := c.specOf(t)
 		if err = cmp.Or(err, invalid, budget.spend(spec.Partitions)); err == nil {
-			out.TopicID, err = c.b.CreateTopicFrom(t.Topic, spec, req.ValidateOnly)
+			out.TopicID, err = c.b.Catalog.CreateTopicFrom(t.Topic, spec, req.ValidateOnly)
 		}
 		out.Topic = t.Topic
 		out.ErrorCode = errorCode(err)
@@ -122,7 +122,7 @@ func (c *conn) partitionsOf(t *kmsg.CreateTopicsRequestTopic) (int, error) {
 
 // defaultPartitions is Kafka's num.partitions.
 func (c *conn) defaultPartitions() int {
-	if t := c.b.AutoCreate(); t != nil {
+	if t := c.b.Catalog.AutoCreate(); t != nil {
 		return t.Partitions
 	}
 	return 1
@@ -140,7 +140,7 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.Cr
 	name := func(t *kmsg.CreatePartitionsRequestTopic) string { return t.Topic }
 	eachChange(c, req.Topics, name, func(t *kmsg.CreatePartitionsRequestTopic, err error) {
 		if err == nil {
-			err = c.b.EditTopic(t.Topic, req.ValidateOnly, func(s *broker.TopicSpec) error { return growSpec(s, t, &budget) })
+			err = c.b.Catalog.EditTopic(t.Topic, req.ValidateOnly, func(s *broker.TopicSpec) error { return growSpec(s, t, &budget) })
 		}
 		resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
 			Topic: t.Topic, ErrorCode: errorCode(err), ErrorMessage: errorMessage(err),
@@ -176,7 +176,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 		if err = cmp.Or(err, unknown); err == nil {
 			out.Topic = new(t.Name())
 			out.TopicID = t.ID()
-			err = c.b.DeleteExactTopic(t)
+			err = c.b.Catalog.DeleteExactTopic(t)
 		}
 		out.ErrorCode, out.ErrorMessage = errorCode(err), errorMessage(err)
 		resp.Topics = append(resp.Topics, out)

@@ -61,7 +61,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 			}
 		}
 	}
-	topics, err := c.b.Topics()
+	topics, err := c.b.Catalog.Topics()
 	dir := kmsg.DescribeLogDirsResponseDir{ErrorCode: errorCode(err)}
 	dir.Dir, dir.UsableBytes, dir.TotalBytes = c.b.DiskSpace()
 	for _, t := range topics {
@@ -111,7 +111,7 @@ func (c *conn) describeTopicPartitions(
 			resp.NextCursor = cmp.Or(resp.NextCursor, &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name})
 			return
 		}
-		t, err := c.b.Topic(name)
+		t, err := c.b.Catalog.Topic(name)
 		err = cmp.Or(invalid, kafka.CheckTopicName(name), err)
 		out := kmsg.DescribeTopicPartitionsResponseTopic{
 			Topic: &name, ErrorCode: errorCode(err), AuthorizedOperations: allOnTopic,
@@ -135,7 +135,7 @@ func (c *conn) describeTopicPartitions(
 
 // topicNames lists all topics, in order.
 func (c *conn) topicNames() (names []string) {
-	topics, _ := c.b.Topics() // it fails only after the server has closed
+	topics, _ := c.b.Catalog.Topics() // it fails only after the server has closed
 	for _, t := range topics {
 		names = append(names, t.Name())
 	}

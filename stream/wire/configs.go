@@ -63,7 +63,7 @@ func (c *conn) entriesOf(r resource) ([]configEntry, error) {
 		if err := kafka.CheckTopicName(r.name); err != nil {
 			return nil, err
 		}
-		t, err := c.b.Topic(r.name)
+		t, err := c.b.Catalog.Topic(r.name)
 		if err != nil {
 			return nil, err
 		}
@@ -126,7 +126,7 @@ func (c *conn) editResource(r *resourceEdit, replace, dryRun bool) error {
 	if r.ResourceType != kmsg.ConfigResourceTypeTopic {
 		return refusef(kerr.InvalidRequest, "only the settings of topics and share groups can be changed")
 	}
-	return c.b.EditTopic(r.ResourceName, dryRun, func(s *broker.TopicSpec) error {
+	return c.b.Catalog.EditTopic(r.ResourceName, dryRun, func(s *broker.TopicSpec) error {
 		if replace {
 			clear(s.Config)
 			clear(s.Inert)

@@ -193,7 +193,7 @@ func (c *conn) brokerEntries() (out []configEntry) {
 
 	source = kmsg.ConfigSourceStaticBrokerConfig
 	dir, _, _ := c.b.DiskSpace()
-	add("auto.create.topics.enable", aBool, c.b.AutoCreate() != nil)
+	add("auto.create.topics.enable", aBool, c.b.Catalog.AutoCreate() != nil)
 	add("broker.id", anInt, nodeID)
 	add("connections.max.idle.ms", aLong, c.o.IdleTimeout.Milliseconds())
 	for _, bound := range []string{"", "min.", "max."} { // a group cannot have its own values

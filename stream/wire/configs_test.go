@@ -98,7 +98,7 @@ func TestDeleteFinishedSetting(t *testing.T) {
 		s.is("set", s.alter(set, broker.DeleteFinished, "true"), nil)
 		kit.Eq(t, "settings", s.overrides(4, kmsg.ConfigResourceTypeTopic, "t"), "runnel.delete.finished=true")
 		shown := map[string]string{}
-		for _, e := range topicEntries(kit.Must(internals.Broker(s.eng).Topic("t"))(t).Spec()) {
+		for _, e := range topicEntries(kit.Must(internals.Broker(s.eng).Catalog.Topic("t"))(t).Spec()) {
 			shown[e.Name] = *e.Value
 		}
 		kit.Eq(t, "segment.bytes", shown["segment.bytes"], "67108864")

@@ -29,7 +29,7 @@ func keyedBatch(i int32, survives bool, size int) batch.Batch {
 }
 
 func (r *rig) compact(segmentBytes string) {
-	kit.Check(r.t, r.s.b.AlterTopic("t", map[string]string{
+	kit.Check(r.t, r.s.b.Catalog.AlterTopic("t", map[string]string{
 		"cleanup.policy": "compact", "segment.bytes": segmentBytes, "min.cleanable.dirty.ratio": "0.01",
 	}, nil))
 }
@@ -63,7 +63,7 @@ func TestFetchPassesOverFinishedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{})
 		ctx := t.Context()
-		kit.Check(t, r.s.b.AlterTopic("t", map[string]string{broker.DeleteFinished: "true", "segment.bytes": "2048"}, nil))
+		kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{broker.DeleteFinished: "true", "segment.bytes": "2048"}, nil))
 		for i := range int32(60) {
 			r.put(keyedBatch(i, true, 100), 0)
 		}
@@ -103,14 +103,14 @@ func TestFetchBesideCleanup(t *testing.T) {
 		for range 2 {
 			readers.Go(r.another().rereadUntilDeleted)
 		}
-		p := kit.Must(r.s.b.Topic("t"))(t).Partitions()[0]
+		p := kit.Must(r.s.b.Catalog.Topic("t"))(t).Partitions()[0]
 		for i := range int32(150) {
 			r.put(keyedBatch(i, i%3 == 0, 5000), 0)
 			if i%50 == 49 {
 				kit.Check(t, p.DeleteRecords(t.Context(), int64(i/2)))
 			}
 		}
-		kit.Check(t, r.s.b.DeleteTopic("t"))
+		kit.Check(t, r.s.b.Catalog.DeleteTopic("t"))
 		readers.Wait()
 	}
 }

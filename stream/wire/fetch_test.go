@@ -37,7 +37,7 @@ func TestFetchVersions(t *testing.T) {
 // A fetch from any offset begins with that offset's batch, has no gap, and exceeds its limit only by a first batch.
 func TestFetchFromAnyOffset(t *testing.T) {
 	r, rng := newRig(t, rigConfig{}), kit.Rand(t)
-	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"segment.bytes": "20000"}, nil))
+	kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{"segment.bytes": "20000"}, nil))
 	for range 100 {
 		r.put(stampedBatch(batch.NoProducer(), rng.IntN(1000), 1, 1), 0)
 	}
@@ -84,7 +84,7 @@ func TestLongPoll(t *testing.T) {
 		waits(0, 1, time.Minute)
 		waits(0, 1, time.Second, put)
 		waits(1, 5000, 3*time.Second, put, put, put)
-		waits(4, 1, time.Second, func() { kit.Check(t, r.s.b.DeleteTopic("t")) })
+		waits(4, 1, time.Second, func() { kit.Check(t, r.s.b.Catalog.DeleteTopic("t")) })
 	})
 }
 

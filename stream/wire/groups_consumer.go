@@ -149,7 +149,7 @@ func (c *conn) heartbeatRequest(req *kmsg.ConsumerGroupHeartbeatRequest) group.H
 		r.Owned = []kafka.TopicPartition{}
 	}
 	for _, owned := range req.Topics {
-		if t := c.b.TopicByID(owned.TopicID); t != nil { // a deleted topic has no owners
+		if t := c.b.Catalog.TopicByID(owned.TopicID); t != nil { // a deleted topic has no owners
 			for _, n := range owned.Partitions {
 				r.Owned = append(r.Owned, kafka.TopicPartition{Topic: t.Name(), Partition: n})
 			}

@@ -342,7 +342,7 @@ func TestAbandonedWaitsEnd(t *testing.T) {
 				kit.Check(t, r.Close())
 				time.Sleep(time.Second)
 				kit.Eq(t, "connections", r.connections(), 0)
-				kit.Must(r.s.b.Topic("t"))(t)
+				kit.Must(r.s.b.Catalog.Topic("t"))(t)
 			})
 		})
 	}
@@ -356,7 +356,7 @@ func BenchmarkJoin(b *testing.B) {
 			defer eng.Close()
 			kit.Check(b, eng.Admin().CreateTopic(b.Context(), "t", stream.TopicConfig{Partitions: n}))
 			client := connect(b, kit.Must(Serve(eng, nil, nil))(b))
-			topic := kit.Must(internals.Broker(eng).Topic("t"))(b).ID()
+			topic := kit.Must(internals.Broker(eng).Catalog.Topic("t"))(b).ID()
 			for round := 0; b.Loop(); round++ {
 				d := &dialogue{rawClient: client, group: strconv.Itoa(round), topic: topic, epochs: map[string]int32{}}
 				newCrowd(d, false).grow(n)

@@ -75,8 +75,8 @@ func newRig(t testing.TB, c rigConfig) *rig {
 		}
 	})
 	r.eng = eng
-	kit.Must(internals.Broker(eng).EnsureTopic("t", 3, nil))(t)
-	r.id = kit.Must(internals.Broker(eng).Topic("t"))(t).ID()
+	kit.Must(internals.Broker(eng).Catalog.EnsureTopic("t", 3, nil))(t)
+	r.id = kit.Must(internals.Broker(eng).Catalog.Topic("t"))(t).ID()
 	var ln net.Listener
 	if c.tcp {
 		var err error

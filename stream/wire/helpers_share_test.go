@@ -59,8 +59,8 @@ func (r *rig) enqueueJobs(jobs ...stream.Record) {
 func (r *rig) replaceTopic() {
 	r.t.Helper()
 	kit.Check(r.t, r.eng.Admin().DeleteTopic(r.t.Context(), "t"))
-	kit.Must(internals.Broker(r.eng).EnsureTopic("t", 3, nil))(r.t)
-	r.id = kit.Must(internals.Broker(r.eng).Topic("t"))(r.t).ID()
+	kit.Must(internals.Broker(r.eng).Catalog.EnsureTopic("t", 3, nil))(r.t)
+	r.id = kit.Must(internals.Broker(r.eng).Catalog.Topic("t"))(r.t).ID()
 }
 
 // stallQueueChanges makes joins and other changes of queues wait for their turn until resume is called.

@@ -76,7 +76,7 @@ func (s *site) write(n int) {
 	}
 }
 
-func (s *site) topicID() [16]byte { return kit.Must(s.server.Load().b.Topic("t"))(s.t).ID() }
+func (s *site) topicID() [16]byte { return kit.Must(s.server.Load().b.Catalog.Topic("t"))(s.t).ID() }
 
 // upTo returns v, or the newest served version of an API if that is older.
 func upTo(v int16, key kmsg.Key) int16 { return min(v, findAPI(key.Int16()).max) }

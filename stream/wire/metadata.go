@@ -14,7 +14,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	resp.ClusterID, resp.ControllerID = new(c.b.ClusterID()), nodeID
 	resp.AuthorizedOperations = operationsIf(req.IncludeClusterAuthorizedOperations, allOnCluster)
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
-		topics, err := c.b.Topics()
+		topics, err := c.b.Catalog.Topics()
 		resp.ErrorCode = errorCode(err)
 		for _, t := range topics {
 			resp.Topics = append(resp.Topics, topicMetadata(req, t))
@@ -52,13 +52,13 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 
 // autoCreate creates a missing topic if the engine does that.
 func (c *conn) autoCreate(name string) (*broker.Topic, error) {
-	if c.b.AutoCreate() != nil {
+	if c.b.Catalog.AutoCreate() != nil {
 		if err := c.takeTurn(topicTurns); err != nil {
 			return nil, err
 		}
 		defer c.endTurn(topicTurns)
 	}
-	return c.b.TopicOrCreate(name)
+	return c.b.Catalog.TopicOrCreate(name)
 }
 
 func topicMetadata(req *kmsg.MetadataRequest, t *broker.Topic) kmsg.MetadataResponseTopic {

@@ -32,7 +32,7 @@ func TestMetadata(t *testing.T) {
 	ask(13, true, topics{{Topic: new("a")}, {Topic: new("a")}, {Topic: new("a b")}}, "a/2/0", "a b/0/17")
 	ask(13, true, topics{{Topic: new("__consumer_offsets")}, {Topic: new("__transaction_state")}},
 		"__consumer_offsets/0/3", "__transaction_state/0/3")
-	id := kit.Must(internals.Broker(eng).Topic("a"))(t).ID()
+	id := kit.Must(internals.Broker(eng).Catalog.Topic("a"))(t).ID()
 	ask(13, true, topics{{TopicID: id}, {TopicID: [16]byte{1}}}, "a/2/0", "/0/100")
 	ask(0, false, topics{}, "a/2/0")
 	for _, v := range []int16{1, 13} {

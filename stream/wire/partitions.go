@@ -19,13 +19,13 @@ type topicRef struct {
 // resolve finds a topic. Its errors take no memory, since a request may have many.
 func (t *topicRef) resolve(b *broker.Broker) (*broker.Topic, error) {
 	if t.byID {
-		if topic := b.TopicByID(t.id); topic != nil {
+		if topic := b.Catalog.TopicByID(t.id); topic != nil {
 			return topic, nil
 		}
 		return nil, kerr.UnknownTopicID
 	}
 	if len(t.name) <= kafka.MaxTopicName {
-		if topic, err := b.Topic(t.name); err == nil {
+		if topic, err := b.Catalog.Topic(t.name); err == nil {
 			return topic, nil
 		}
 	}

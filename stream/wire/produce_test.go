@@ -46,7 +46,7 @@ func patchedBatch(b batch.Batch, at int, p ...byte) batch.Batch {
 // An invalid batch gets Kafka's code and leaves the log alone. An unset max timestamp is corrected.
 func TestProduceValidatesBatches(t *testing.T) {
 	r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 100_000}})
-	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
+	kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
 	refused := func(what string, b []byte, want *kerr.Error) {
 		t.Helper()
 		kit.Eq(t, what, r.produced(r.produceRequest(b, 0)).ErrorCode, want.Code)
@@ -75,7 +75,7 @@ func TestProduceValidatesBatches(t *testing.T) {
 	kit.Eq(t, "max timestamp", batch.Batch(got.RecordBatches).MaxTimestamp(), 1)
 
 	// Last, because compaction removes the records above.
-	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
 	refused("no key", sizedBatch(1), kerr.InvalidRecord)
 }
 
@@ -90,7 +90,7 @@ func TestProduceListsInvalidRecords(t *testing.T) {
 	}
 	kit.Eq(t, "timestamps", listed(stampedBatch(batch.NoProducer(), 1, 5, -2, -1, -3)), []int32{1, 3})
 
-	kit.Check(t, r.s.b.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
+	kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{"cleanup.policy": "compact"}, nil))
 	var b batch.Builder
 	b.Reset(nil)
 	for _, key := range [][]byte{nil, {'k'}, {}, nil} {

@@ -236,7 +236,7 @@ func (c *conn) checkGroupEdits(edits []settingEdit) error {
 		case len(v) > maxSetting || !s.valid(v):
 			return refusef(kerr.InvalidConfig, "invalid value %.100q for %s", v, e.Name)
 		case e.Name == deadLetterSetting && v != "":
-			if _, err := c.b.Topic(v); err != nil {
+			if _, err := c.b.Catalog.Topic(v); err != nil {
 				return refusef(kerr.InvalidConfig, "the dead-letter topic %s does not exist", v)
 			}
 		}

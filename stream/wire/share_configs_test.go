@@ -77,7 +77,7 @@ func TestAlterConfigsKeepsTheProgramsSettings(t *testing.T) {
 func TestGroupSettingsTakeEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{})
-		kit.Must(internals.Broker(r.eng).EnsureTopic("dead", 1, nil))(t)
+		kit.Must(internals.Broker(r.eng).Catalog.EnsureTopic("dead", 1, nil))(t)
 		kit.Eq(t, "deletion", r.setGroup(attemptsSetting), 0)
 		kit.Eq(t, "it has created the queue", internals.Broker(r.eng).Queues().Has("q"), false)
 		w := r.worker("w").join()
@@ -87,7 +87,7 @@ func TestGroupSettingsTakeEffect(t *testing.T) {
 		kit.Eq(t, "code", w.ack(0, 0, ackRelease), 0)
 		kit.Eq(t, "jobs", w.take(2), "1-1#1")
 		synctest.Wait()
-		dead := kit.Must(internals.Broker(r.eng).Partition(stream.TopicPartition{Topic: "dead"}))(t)
+		dead := kit.Must(internals.Broker(r.eng).Catalog.Partition(stream.TopicPartition{Topic: "dead"}))(t)
 		kit.Eq(t, "copies", kit.Must(dead.Log())(t).EndOffset(), 1)
 	})
 }

@@ -120,7 +120,7 @@ func (a shareAssignment) partitions() []int32 {
 // assignmentIn leaves out the topics that do not exist.
 func (c *conn) assignmentIn(topics []string) (assigned []shareAssignment) {
 	for _, name := range topics {
-		if t, err := c.b.Topic(name); err == nil {
+		if t, err := c.b.Catalog.Topic(name); err == nil {
 			assigned = append(assigned, shareAssignment{name, t.ID(), t.PartitionCount()})
 		}
 	}

@@ -34,7 +34,7 @@ func TestShareMembership(t *testing.T) {
 		}
 		kit.Eq(t, "join", assigned("t", "u", "no name"), []int{3})
 		kit.Eq(t, "no change", assigned(), []int(nil))
-		kit.Must(internals.Broker(r.eng).EnsureTopic("u", 2, nil))(t)
+		kit.Must(internals.Broker(r.eng).Catalog.EnsureTopic("u", 2, nil))(t)
 		before := w.memberEpoch
 		kit.Eq(t, "a new topic", assigned(), []int{3, 2})
 		w.memberEpoch = before
@@ -57,7 +57,7 @@ func TestShareMembership(t *testing.T) {
 // A join that is refused changes nothing.
 func TestShareJoinIsRefused(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{}, func(t *testing.T, r *rig) {
-		kit.Must(internals.Broker(r.eng).EnsureTopic("dead", 1, nil))(t)
+		kit.Must(internals.Broker(r.eng).Catalog.EnsureTopic("dead", 1, nil))(t)
 		kit.Eq(t, "setting", r.setGroup(deadLetterSetting+"=dead"), 0)
 		kit.Eq(t, "the dead-letter topic", r.worker("w").beat("dead").ErrorCode, kerr.InvalidRequest.Code)
 		var many []string

@@ -214,7 +214,7 @@ func (c *conn) updatePartitions(session *shareSession, req *kmsg.ShareFetchReque
 		session.partitions.set(id, partitions, false)
 	}
 	for id, partitions := range session.partitions {
-		if c.b.TopicByID(id) != nil {
+		if c.b.Catalog.TopicByID(id) != nil {
 			continue
 		}
 		for n := range partitions {

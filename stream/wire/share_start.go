@@ -59,7 +59,7 @@ func (c *conn) startOffsets(
 	reset := c.groupValue(settings, resetSetting)
 	starts := map[kafka.TopicPartition]queue.Start{}
 	for _, name := range topics {
-		t, err := c.b.Topic(name)
+		t, err := c.b.Catalog.Topic(name)
 		if err != nil || reset == resetEarliest || slices.Contains(settings.Topics, name) {
 			continue
 		}

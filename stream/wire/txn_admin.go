@@ -57,7 +57,7 @@ func (c *conn) describedTxn(d txn.Description) kmsg.DescribeTransactionsResponse
 	}
 	byTopic := map[string][]int32{}
 	for _, id := range d.Partitions {
-		if tp, ok := c.b.PartitionName(id); ok {
+		if tp, ok := c.b.Catalog.PartitionName(id); ok {
 			byTopic[tp.Topic] = append(byTopic[tp.Topic], tp.Partition)
 		}
 	}

@@ -55,7 +55,7 @@ func (s *site) committedValues() (values []string) {
 
 // hasOpenTxn reports whether a transaction holds up committed readers.
 func (s *site) hasOpenTxn() bool {
-	for _, p := range kit.Must(s.server.Load().b.Topic("t"))(s.t).Partitions() {
+	for _, p := range kit.Must(s.server.Load().b.Catalog.Topic("t"))(s.t).Partitions() {
 		if f := kit.Must(p.Log())(s.t); f.LastStableOffset() < f.EndOffset() {
 			return true
 		}
@@ -314,7 +314,7 @@ func TestTxnAfterTroubleInAPartition(t *testing.T) {
 		p.Epoch++
 		s.is("produce", s.produceInTxn(raisesEpoch, acksAll, p, 1, 0, "b"), nil)
 		partition := func() *broker.Partition {
-			return kit.Must(internals.Broker(s.eng).Partition(stream.TopicPartition{Topic: "t", Partition: 1}))(t)
+			return kit.Must(internals.Broker(s.eng).Catalog.Partition(stream.TopicPartition{Topic: "t", Partition: 1}))(t)
 		}
 		kit.Check(t, partition().SkipCorrupt(0, 2))
 		kit.Eq(t, "open after a skip of earlier records", s.hasOpenTxn(), true)

@@ -152,7 +152,7 @@ func wantOldIndexes(t *testing.T, dir string) {
 	copied := t.TempDir()
 	kit.Check(t, os.CopyFS(copied, os.DirFS(dir)))
 	eng := openAt(t, copied, stream.Options{ReadOnly: true})
-	topic := kit.Must(internals.Broker(eng).Topic(oldTasks))(t).ID()
+	topic := kit.Must(internals.Broker(eng).Catalog.Topic(oldTasks))(t).ID()
 	kit.Check(t, eng.Close())
 
 	disk := vfs.NewDisk()

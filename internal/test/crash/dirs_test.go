@@ -349,7 +349,7 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 		t.Fatal(err)
 	}
 	tp := part(oldPacked, 0)
-	pt, err := internals.Broker(eng).Partition(tp)
+	pt, err := internals.Broker(eng).Catalog.Partition(tp)
 	if err != nil {
 		t.Fatal(err)
 	}

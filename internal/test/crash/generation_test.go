@@ -49,7 +49,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 		t.Fatalf("E2: %+v became %+v", old, now)
 	}
 	b := internals.Broker(eng)
-	p, err := b.Partition(second.Assignment()[0])
+	p, err := b.Catalog.Partition(second.Assignment()[0])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -112,7 +112,7 @@ func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionStats) (repeated 
 	if err != nil {
 		return 0, err
 	}
-	source, err := internals.Broker(s.Engine).Partition(p.TopicPartition)
+	source, err := internals.Broker(s.Engine).Catalog.Partition(p.TopicPartition)
 	if err != nil {
 		return 0, err
 	}

@@ -129,7 +129,7 @@ func (s Local) Describe(ctx context.Context, names []string) (Snapshot, error) {
 
 // open returns a partition and its log. It goes by the topic's id, so that a new topic of the same name does not count.
 func (s Local) open(id [16]byte, n int32) (*broker.Partition, *broker.LogHandle, error) {
-	t := internals.Broker(s.Engine).TopicByID(id)
+	t := internals.Broker(s.Engine).Catalog.TopicByID(id)
 	if t == nil || t.Partition(n) == nil {
 		return nil, nil, fmt.Errorf("%w: it was deleted at the source", stream.ErrUnknownTopic)
 	}

@@ -211,7 +211,7 @@ func (s Local) positions(
 	}
 
 	for tp, p := range byName {
-		source, err := b.Partition(tp)
+		source, err := b.Catalog.Partition(tp)
 		if err != nil {
 			return at, err
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 func (d disk) partition(e *stream.Engine, n int) *broker.Partition {
-	return kit.Must(internals.Broker(e).Topic("t"))(d.t).Partitions()[n]
+	return kit.Must(internals.Broker(e).Catalog.Topic("t"))(d.t).Partitions()[n]
 }
 
 // An offset that a Kafka client has committed past the log end is a note, and no lost end.

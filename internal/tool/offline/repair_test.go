@@ -148,7 +148,7 @@ func TestLostManifest(t *testing.T) {
 	d.repair()
 	d.want("t", "1:b 2:c")
 	d.engine(func(e *stream.Engine) {
-		kit.Eq(t, "settings", kit.Must(internals.Broker(e).Topic("t"))(t).Config(), config)
+		kit.Eq(t, "settings", kit.Must(internals.Broker(e).Catalog.Topic("t"))(t).Config(), config)
 		c := kit.Must(e.NewConsumer(ctx, stream.ConsumerConfig{Group: "g"}))(t)
 		kit.Eq(t, "offset", kit.Must(c.Committed(ctx, t0))(t)[t0].Offset, 2)
 	})

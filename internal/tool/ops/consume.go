@@ -95,7 +95,7 @@ func (r *topicReader) newConsumer(ctx context.Context, wait time.Duration) (stre
 }
 
 func (r *topicReader) read(ctx context.Context) error {
-	t, err := internals.Broker(r.e).Topic(r.req.Topic)
+	t, err := internals.Broker(r.e).Catalog.Topic(r.req.Topic)
 	if err != nil {
 		return err
 	}
@@ -337,7 +337,7 @@ func (r *topicReader) follow(ctx context.Context, t *broker.Topic, first []*brok
 
 // newPartitions returns an empty span for each partition that has been added or has come into use, and notes it in known.
 func (r *topicReader) newPartitions(t *broker.Topic, known map[*broker.Partition]bool) (found []span, err error) {
-	if _, err := internals.Broker(r.e).RefreshTopic(t.Name()); err != nil || len(known) == t.PartitionCount() {
+	if _, err := internals.Broker(r.e).Catalog.RefreshTopic(t.Name()); err != nil || len(known) == t.PartitionCount() {
 		return nil, err
 	}
 	for _, p := range coveredPartitions(t) {

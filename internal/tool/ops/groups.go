@@ -199,7 +199,7 @@ func partitionsOfGroup(
 ) (ps []*broker.Partition) {
 	covered := map[*broker.Topic]bool{}
 	for _, tp := range has {
-		p, err := b.Partition(tp)
+		p, err := b.Catalog.Partition(tp)
 		if err != nil {
 			continue // deleted
 		}

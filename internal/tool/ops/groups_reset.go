@@ -193,7 +193,7 @@ func (req ResetRequest) wholeTopics(b *broker.Broker, ps []*broker.Partition) (t
 		return topicsOf(ps)
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
-		t, err := b.Topic(name)
+		t, err := b.Catalog.Topic(name)
 		if err == nil && len(req.Topics[name]) == 0 {
 			topics = append(topics, t)
 		}
@@ -284,7 +284,7 @@ func (req ResetRequest) partitions(
 // namedPartitions returns the partitions of req.Topics.
 func (req ResetRequest) namedPartitions(b *broker.Broker) (ps []*broker.Partition, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
-		t, err := b.Topic(name)
+		t, err := b.Catalog.Topic(name)
 		if err != nil {
 			return nil, err
 		}
@@ -292,7 +292,7 @@ func (req ResetRequest) namedPartitions(b *broker.Broker) (ps []*broker.Partitio
 			ps = append(ps, partitionsToReset(t)...)
 		}
 		for _, n := range slices.Compact(slices.Sorted(slices.Values(req.Topics[name]))) {
-			p, err := b.Partition(stream.TopicPartition{Topic: name, Partition: n})
+			p, err := b.Catalog.Partition(stream.TopicPartition{Topic: name, Partition: n})
 			if err != nil {
 				return nil, err
 			}

@@ -67,7 +67,7 @@ type QueueSummary struct {
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
 func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, out Out[Overview]) error {
-	if _, err := internals.Broker(e).Topics(); err != nil { // a closed engine still has metrics
+	if _, err := internals.Broker(e).Catalog.Topics(); err != nil { // a closed engine still has metrics
 		return err
 	}
 	if req.Queue != "" {

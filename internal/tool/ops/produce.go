@@ -45,7 +45,7 @@ type Produced struct {
 }
 
 func produce(ctx context.Context, e *stream.Engine, req ProduceRequest, out Out[Produced]) error {
-	t, err := internals.Broker(e).Topic(req.Topic)
+	t, err := internals.Broker(e).Catalog.Topic(req.Topic)
 	if err != nil || len(req.Records) == 0 {
 		return err
 	}

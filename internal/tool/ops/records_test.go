@@ -43,7 +43,7 @@ func TestShiftAgreesWithConsumer(t *testing.T) {
 				}
 				return nil
 			}))
-			counter := kit.Must(newRecordCounter(kit.Must(internals.Broker(e).Partition(tp))(t), committed))(t)
+			counter := kit.Must(newRecordCounter(kit.Must(internals.Broker(e).Catalog.Partition(tp))(t), committed))(t)
 			for at := range counter.end + 1 {
 				next, _ := slices.BinarySearch(offsets, at)
 				for _, n := range []int{-20, -3, -1, 0, 1, 2, 20} {

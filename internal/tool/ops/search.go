@@ -131,7 +131,7 @@ func (s *searcher) goesForward() bool { return s.req.Since != nil }
 func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
 	s.deadline = time.Now().Add(s.req.MaxTime)
 	s.lastSent = time.Now()
-	t, err := b.Topic(s.req.Topic)
+	t, err := b.Catalog.Topic(s.req.Topic)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func TestOpenAppliesNoRetention(t *testing.T) {
 		produceTo(t, target.Engine(), Record{Timestamp: 1})
 		kit.Check(t, admin.AlterTopic(ctx, "t", map[string]string{"retention.ms": "1000"}))
 		synctest.Wait()
-		p := kit.Must(internals.Broker(target.Engine()).Partition(tp))(t)
+		p := kit.Must(internals.Broker(target.Engine()).Catalog.Partition(tp))(t)
 		kit.Eq(t, "log start", *kit.Must(describePartition(p.Topic(), 0))(t).Start, 0)
 	})
 }

@@ -71,7 +71,7 @@ type Partition struct {
 }
 
 func describeTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, out Out[Partition]) error {
-	topics, err := internals.Broker(e).Topics(req.Topics...)
+	topics, err := internals.Broker(e).Catalog.Topics(req.Topics...)
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func createTopic(ctx context.Context, e *stream.Engine, req TopicChange, out Out
 type topicChanger struct{ execute bool }
 
 func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
-	t, err := internals.Broker(e).Topic(req.Topic)
+	t, err := internals.Broker(e).Catalog.Topic(req.Topic)
 	if err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func hasRecords(t *broker.Topic) bool {
 }
 
 func (c topicChanger) delete(ctx context.Context, e *stream.Engine, req TopicChange, out Out[TopicChanged]) error {
-	t, err := internals.Broker(e).Topic(req.Topic)
+	t, err := internals.Broker(e).Catalog.Topic(req.Topic)
 	if err != nil {
 		return err
 	}

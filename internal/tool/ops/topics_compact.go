@@ -41,7 +41,7 @@ func compactTopic(ctx context.Context, e *stream.Engine, req CompactRequest, out
 // readersOf names the queues and groups of a topic that deletes finished records. After an error it returns none, since
 // they serve only for a note.
 func readersOf(e *stream.Engine, topic string) []string {
-	t, err := internals.Broker(e).Topic(topic)
+	t, err := internals.Broker(e).Catalog.Topic(topic)
 	if err != nil || !t.DeletesFinished() {
 		return nil
 	}

@@ -52,7 +52,7 @@ func (req TxnRequest) find(b *broker.Broker) ([]txn.Description, error) {
 // partitionsOfTxn returns the partitions of a transaction that still exist, in order.
 func partitionsOfTxn(b *broker.Broker, d txn.Description) (tps []stream.TopicPartition) {
 	for _, id := range d.Partitions {
-		if tp, ok := b.PartitionName(id); ok {
+		if tp, ok := b.Catalog.PartitionName(id); ok {
 			tps = append(tps, tp)
 		}
 	}
@@ -125,7 +125,7 @@ func openRecords(e *stream.Engine, partitions []stream.TopicPartition, producerI
 }
 
 func openRecordsIn(e *stream.Engine, tp stream.TopicPartition, producerID int64) (int64, error) {
-	p, err := internals.Broker(e).Partition(tp)
+	p, err := internals.Broker(e).Catalog.Partition(tp)
 	if err != nil {
 		return 0, err
 	}
