@@ -164,7 +164,7 @@ func (a admin) Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHe
 	if len(tps) == 0 {
 		return a.healthOfAll(ctx)
 	}
-	deleting := a.e.b.FailedDeletions()
+	deleting := a.e.b.Catalog.FailedDeletions()
 	out := make([]PartitionHealth, 0, len(tps))
 	for _, tp := range tps {
 		if err := ctx.Err(); err != nil {
@@ -203,7 +203,7 @@ func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 			out = append(out, health)
 		}
 	}
-	deleting := a.e.b.FailedDeletions()
+	deleting := a.e.b.Catalog.FailedDeletions()
 	for _, tp := range slices.SortedFunc(maps.Keys(deleting), TopicPartition.Compare) {
 		out = append(out, PartitionHealth{tp, PartitionDeleting, deleting[tp]})
 	}

@@ -22,7 +22,7 @@ func (e *Engine) measureDisk(m *Metrics) error {
 
 	m.PartitionStates = map[PartitionState]int{
 		PartitionOK: 0, PartitionDiskFull: 0, PartitionDamaged: 0, PartitionFailed: 0,
-		PartitionDeleting: len(e.b.FailedDeletions()),
+		PartitionDeleting: len(e.b.Catalog.FailedDeletions()),
 	}
 	m.ByTopic = make(map[string]TopicMetrics, len(topics))
 	for _, t := range topics {

@@ -120,8 +120,7 @@ type Broker struct {
 		sync.RWMutex
 		closed bool
 	}
-	closed           atomic.Bool  // copy of lifecycle.closed that is read without the lock
-	withoutDirectory []*Partition // only during Open; see findStoredPartitions
+	closed atomic.Bool // copy of lifecycle.closed that is read without the lock
 
 	cleanup    cleanup
 	jobReserve jobReserve
@@ -148,6 +147,7 @@ func newBroker(o Options) *Broker {
 	b.Verifier = &Verifier{b: b}
 	b.Injection.b = b
 	b.Catalog = &Catalog{b: b}
+	b.cleanup.b = b
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -223,7 +223,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 	if err := b.recoverPartitions(); err != nil {
 		return nil, err
 	}
-	b.reportMissingDirs()
+	b.cleanup.reportMissingDirs()
 	b.QueueAdmin.dropStrayQueueState()
 	b.queues.Start()
 	b.Transactions.coordinator.Recover()

@@ -90,7 +90,7 @@ func (ct *Catalog) deleteTopic(t *Topic) error {
 	}
 	d := &deletion{topic: t.toMeta()}
 	ct.b.cleanup.add(d)
-	err := ct.b.recordDeletions([]*deletion{d})
+	err := ct.b.cleanup.recordDeletions([]*deletion{d})
 	// A write that failed may be durable all the same: nothing more may be acknowledged in the topic.
 	t.deleted.Store(true)
 	ct.unregister(t)
@@ -103,20 +103,20 @@ func (ct *Catalog) deleteTopic(t *Topic) error {
 		ct.b.cleanup.retry.request()
 		return kafka.OutcomeUnknown(err)
 	}
-	d.lookedUp = ct.b.lookUpDirs(t)
-	if err := ct.b.finishDeletion(d); err != nil {
+	d.lookedUp = ct.b.cleanup.lookUpDirs(t)
+	if err := ct.b.cleanup.finishDeletion(d); err != nil {
 		return fmt.Errorf("topic %s is deleted, its files are not yet: %w", t.Name(), kafka.Storage(err))
 	}
 	return nil
 }
 
 // recordDeletions performs step 1 where it is not known to be durable.
-func (b *Broker) recordDeletions(ds []*deletion) error {
+func (cl *cleanup) recordDeletions(ds []*deletion) error {
 	for _, d := range ds {
 		if d.recorded {
 			continue
 		}
-		if err := b.meta.BeginDeletion(d.topic); err != nil {
+		if err := cl.b.meta.BeginDeletion(d.topic); err != nil {
 			return err
 		}
 		d.recorded = true
@@ -124,59 +124,59 @@ func (b *Broker) recordDeletions(ds []*deletion) error {
 	return nil
 }
 
-func (b *Broker) finishDeletions() {
-	for _, d := range b.cleanup.pending() {
-		_ = b.finishDeletion(d) // a failure is reported and retried
+func (cl *cleanup) finishDeletions() {
+	for _, d := range cl.pending() {
+		_ = cl.finishDeletion(d) // a failure is reported and retried
 	}
 }
 
 // finishDeletion performs the remaining steps, and schedules a retry if one fails. It returns nil if the topic's
 // records are gone, even if a directory is left.
-func (b *Broker) finishDeletion(d *deletion) error {
+func (cl *cleanup) finishDeletion(d *deletion) error {
 	done := false
 	defer func() {
 		if !done {
-			b.cleanup.retry.request()
+			cl.retry.request()
 		}
 	}()
 	// A later topic of this name may come back with its directories until its own deletion is durable.
-	if err := b.recordDeletions(b.cleanup.named(d.topic.Name)); err != nil {
+	if err := cl.recordDeletions(cl.named(d.topic.Name)); err != nil {
 		return err
 	}
 	for _, p := range d.partitions {
 		p.leaveJournal()
 	}
 	d.partitions = nil
-	dirs, a := b.findDeletedDirs(d)
-	b.removeDirs(d, dirs, a)
-	b.publishAttempt(d, a)
+	dirs, a := cl.findDeletedDirs(d)
+	cl.removeDirs(d, dirs, a)
+	cl.publishAttempt(d, a)
 	if len(a.failed) > 0 {
 		if !d.keysDropped { // committed offsets need not wait for the files
-			d.keysDropped = b.meta.DropPartitions(d.topic.ID) == nil
+			d.keysDropped = cl.b.meta.DropPartitions(d.topic.ID) == nil
 		}
 		return a.err
 	}
-	if err := b.meta.DropTopic(d.topic); err != nil {
+	if err := cl.b.meta.DropTopic(d.topic); err != nil {
 		return err
 	}
-	b.cleanup.remove(d)
+	cl.remove(d)
 	done = true
 	return nil
 }
 
 // inspectDeletion reports the directories that are left, in a read-only broker.
-func (b *Broker) inspectDeletion(d *deletion) {
-	dirs, a := b.findDeletedDirs(d)
+func (cl *cleanup) inspectDeletion(d *deletion) {
+	dirs, a := cl.findDeletedDirs(d)
 	for _, dir := range dirs {
-		a.fail(dir.partition, fmt.Errorf("cannot remove %s: %w", b.inTopics(dir.name), kafka.ErrReadOnly))
+		a.fail(dir.partition, fmt.Errorf("cannot remove %s: %w", cl.inTopics(dir.name), kafka.ErrReadOnly))
 	}
-	b.publishAttempt(d, a)
+	cl.publishAttempt(d, a)
 }
 
 // findDeletedDirs begins an attempt: it returns the directories of the deleted topic.
-func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAttempt) {
+func (cl *cleanup) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAttempt) {
 	a = &deletionAttempt{failed: map[int32]error{}}
-	infos, err := b.listForDeletion(d)
+	infos, err := cl.listForDeletion(d)
 	if err != nil {
 		if last := d.last.Load(); last != nil {
 			a.failed, a.occupied = maps.Clone(last.failed), last.occupied
@@ -185,12 +185,12 @@ func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAtt
 		return nil, a
 	}
 	a.occupied = map[int32]bool{}
-	suffix, successor := d.suffix(), b.Catalog.topicIgnoringCase(d.topic.Name)
+	suffix, successor := d.suffix(), cl.b.Catalog.topicIgnoringCase(d.topic.Name)
 	for _, i := range infos {
 		name, renamed := strings.CutSuffix(i.Name, suffix)
 		tp := parseDir(name) // older versions cut the number off a long name; it is 0 then
 		if !renamed {
-			owned, err := b.owns(d, tp, successor)
+			owned, err := cl.owns(d, tp, successor)
 			if err != nil {
 				a.occupied[tp.Partition] = true
 				a.fail(tp.Partition, err)
@@ -199,7 +199,7 @@ func (b *Broker) findDeletedDirs(d *deletion) (dirs []deletedDir, a *deletionAtt
 				continue
 			}
 		}
-		if info, err := b.o.FS.Stat(b.inTopics(i.Name)); err == nil && !info.Dir { // unlike List, Stat follows links
+		if info, err := cl.b.o.FS.Stat(cl.inTopics(i.Name)); err == nil && !info.Dir { // unlike List, Stat follows links
 			continue
 		}
 		if !renamed {
@@ -215,16 +215,16 @@ const maxLookups = 1024
 
 // lookUpDirs returns the entries of topics/ that are named after the partitions of a topic that has just been deleted.
 // Unlike a listing, it costs the same among any number of other topics. It returns nil if only a listing can tell.
-func (b *Broker) lookUpDirs(t *Topic) []vfs.Info {
+func (cl *cleanup) lookUpDirs(t *Topic) []vfs.Info {
 	// Where names ignore case, a lookup may find a directory that another deletion or a stray has left.
-	leftovers := len(b.cleanup.named(t.Name())) > 1 || len(b.cleanup.strays) > 0
+	leftovers := len(cl.named(t.Name())) > 1 || len(cl.strays) > 0
 	if leftovers || t.PartitionCount() > maxLookups {
 		return nil
 	}
 	found := []vfs.Info{}
 	for n := range int32(t.PartitionCount()) {
 		name := kafka.TopicPartition{Topic: t.Name(), Partition: n}.String()
-		_, err := b.o.FS.Stat(b.inTopics(name))
+		_, err := cl.b.o.FS.Stat(cl.inTopics(name))
 		p := t.loadedPartition(n)
 		switch {
 		case err == nil:
@@ -239,21 +239,21 @@ func (b *Broker) lookUpDirs(t *Topic) []vfs.Info {
 }
 
 // listForDeletion returns entries of topics/ that include all those of a deleted topic.
-func (b *Broker) listForDeletion(d *deletion) ([]vfs.Info, error) {
+func (cl *cleanup) listForDeletion(d *deletion) ([]vfs.Info, error) {
 	if infos := d.lookedUp; infos != nil {
 		d.lookedUp = nil // the attempt will rename them
 		return infos, nil
 	}
-	return b.o.FS.List(b.inTopics(""))
+	return cl.b.o.FS.List(cl.inTopics(""))
 }
 
 // owns reports whether the directory named tp is the deleted topic's. successor is the live topic of that name, or nil.
-func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (bool, error) {
+func (cl *cleanup) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (bool, error) {
 	n := tp.Partition
 	if tp.Topic != d.topic.Name || int(n) >= d.topic.Partitions {
 		return false, nil
 	}
-	if id, err := log.ReadTopicID(b.o.FS, b.inTopics(tp.String())); err == nil {
+	if id, err := log.ReadTopicID(cl.b.o.FS, cl.inTopics(tp.String())); err == nil {
 		return id == d.topic.ID.String(), nil
 	}
 	if successor == nil || int(n) >= successor.PartitionCount() {
@@ -263,37 +263,37 @@ func (b *Broker) owns(d *deletion, tp kafka.TopicPartition, successor *Topic) (b
 	if !d.occupies(n) {
 		return false, nil
 	}
-	st, err := b.meta.Partition(meta.PartitionID{Topic: successor.ID(), Partition: n})
+	st, err := cl.b.meta.Partition(meta.PartitionID{Topic: successor.ID(), Partition: n})
 	return err == nil && !written(st), err
 }
 
 // removeDirs performs steps 2 and 3. A directory that fails does not hold up the others.
-func (b *Broker) removeDirs(d *deletion, dirs []deletedDir, a *deletionAttempt) {
+func (cl *cleanup) removeDirs(d *deletion, dirs []deletedDir, a *deletionAttempt) {
 	moved := false
 	for i, dir := range dirs {
 		// A long name loses the end of the topic, not the number that tells its directories apart.
 		to := vfs.FitName(d.topic.Name, fmt.Sprintf("-%d%s", dir.partition, d.suffix()))
-		if !dir.renamed && b.o.FS.Rename(b.inTopics(dir.name), b.inTopics(to)) == nil {
+		if !dir.renamed && cl.b.o.FS.Rename(cl.inTopics(dir.name), cl.inTopics(to)) == nil {
 			dirs[i].name = to
 			dirs[i].renamed = true
 			moved = true
 			delete(a.occupied, dir.partition)
 		}
 	}
-	if moved && !b.syncTopics(dirs, a) {
+	if moved && !cl.syncTopics(dirs, a) {
 		return
 	}
 	for _, dir := range dirs {
-		b.removeDir(d, dir, a)
+		cl.removeDir(d, dir, a)
 	}
 	if len(a.failed) == 0 {
-		b.syncTopics(dirs, a)
+		cl.syncTopics(dirs, a)
 	}
 }
 
 // syncTopics syncs topics/ and reports success. A failure counts for each of dirs, or for partition 0 without any.
-func (b *Broker) syncTopics(dirs []deletedDir, a *deletionAttempt) bool {
-	err := b.o.FS.SyncDir(b.inTopics(""))
+func (cl *cleanup) syncTopics(dirs []deletedDir, a *deletionAttempt) bool {
+	err := cl.b.o.FS.SyncDir(cl.inTopics(""))
 	if err == nil {
 		return true
 	}
@@ -307,14 +307,14 @@ func (b *Broker) syncTopics(dirs []deletedDir, a *deletionAttempt) bool {
 }
 
 // removeDir performs step 3 for one directory. One that holds a log without the topic's id is set aside instead.
-func (b *Broker) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
-	name := b.inTopics(dir.name)
-	left, err := log.Remove(b.o.FS, name, d.topic.ID.String())
+func (cl *cleanup) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
+	name := cl.inTopics(dir.name)
+	left, err := log.Remove(cl.b.o.FS, name, d.topic.ID.String())
 	stray := errors.Is(err, log.ErrStray)
 	if stray {
-		err = b.setAside(dir.name)
+		err = cl.setAside(dir.name)
 	} else if err == nil && !dir.renamed {
-		err = b.o.FS.SyncDir(name) // a new partition may move in, so the old id must not come back
+		err = cl.b.o.FS.SyncDir(name) // a new partition may move in, so the old id must not come back
 	}
 	if err != nil {
 		a.fail(dir.partition, err)
@@ -326,7 +326,7 @@ func (b *Broker) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
 	if stray {
 		return
 	}
-	if err := b.o.FS.Remove(name); err != nil {
+	if err := cl.b.o.FS.Remove(name); err != nil {
 		if len(left) > 0 {
 			err = fmt.Errorf("%w; it holds entries that Runnel did not write, such as %q", err, left[0])
 		}
@@ -335,7 +335,7 @@ func (b *Broker) removeDir(d *deletion, dir deletedDir, a *deletionAttempt) {
 }
 
 // publishAttempt makes a the deletion's last attempt, and reports the partitions whose state has changed.
-func (b *Broker) publishAttempt(d *deletion, a *deletionAttempt) {
+func (cl *cleanup) publishAttempt(d *deletion, a *deletionAttempt) {
 	var before map[int32]error
 	if last := d.last.Swap(a); last != nil {
 		before = last.failed
@@ -345,30 +345,30 @@ func (b *Broker) publishAttempt(d *deletion, a *deletionAttempt) {
 			continue
 		}
 		tp, err := d.topicPartition(n), a.failed[n]
-		b.o.Logger.Warn("cannot remove the directory of a deleted partition yet", "partition", tp, "error", err)
-		if b.o.Events.PartitionState != nil {
-			b.o.Events.PartitionState(tp, kafka.PartitionDeleting, err)
+		cl.b.o.Logger.Warn("cannot remove the directory of a deleted partition yet", "partition", tp, "error", err)
+		if cl.b.o.Events.PartitionState != nil {
+			cl.b.o.Events.PartitionState(tp, kafka.PartitionDeleting, err)
 		}
 	}
-	deleting := b.FailedDeletions()
+	deleting := cl.b.Catalog.FailedDeletions()
 	for _, n := range slices.Sorted(maps.Keys(before)) {
 		if tp := d.topicPartition(n); deleting[tp] == nil {
-			b.reportDeleted(tp)
+			cl.reportDeleted(tp)
 		}
 	}
 }
 
 // reportDeleted ends PartitionDeleting. The event is left out if it would hide the state of a new partition.
-func (b *Broker) reportDeleted(tp kafka.TopicPartition) {
-	b.o.Logger.Info("partition deletion finished", "partition", tp)
-	if p, err := b.Catalog.Partition(tp); err == nil {
+func (cl *cleanup) reportDeleted(tp kafka.TopicPartition) {
+	cl.b.o.Logger.Info("partition deletion finished", "partition", tp)
+	if p, err := cl.b.Catalog.Partition(tp); err == nil {
 		p.health.Lock()
 		defer p.health.Unlock()
 		if p.state.Load() != int32(kafka.PartitionOK) {
 			return
 		}
 	}
-	if b.o.Events.PartitionState != nil {
-		b.o.Events.PartitionState(tp, kafka.PartitionOK, nil)
+	if cl.b.o.Events.PartitionState != nil {
+		cl.b.o.Events.PartitionState(tp, kafka.PartitionOK, nil)
 	}
 }

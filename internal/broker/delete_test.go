@@ -422,13 +422,13 @@ func TestDeletionThroughASymlink(t *testing.T) {
 	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 2)
 	kit.Check(t, os.Rename(target, target+".away"))
-	if err := b.Catalog.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.FailedDeletions()[tp] == nil {
-		t.Fatalf("error %v, deleting %v", err, b.FailedDeletions())
+	if err := b.Catalog.DeleteTopic("a"); !errors.Is(err, kafka.ErrStorage) || b.Catalog.FailedDeletions()[tp] == nil {
+		t.Fatalf("error %v, deleting %v", err, b.Catalog.FailedDeletions())
 	}
 	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 1)
 	kit.Check(t, os.Rename(target+".away", target))
-	kit.Check(t, b.retryCleanup())
+	kit.Check(t, b.cleanup.tryAgain())
 	if left, err := os.ReadDir(target); err != nil || len(left) > 0 || end(t, b, tp) != 1 {
 		t.Fatalf("the target has %v (%v), the new partition ends at %d", left, err, end(t, b, tp))
 	}

@@ -19,8 +19,8 @@ import (
 // This file matches the directories in topics/ with the partitions in meta. It removes nothing.
 
 // inTopics returns the path of an entry of topics/, or of topics/ itself for "".
-func (b *Broker) inTopics(name string) string {
-	return path.Join(b.o.dataDir().Part(datadir.Topics), name)
+func (cl *cleanup) inTopics(name string) string {
+	return path.Join(cl.b.o.dataDir().Part(datadir.Topics), name)
 }
 
 // topicIgnoringCase returns the live topic with this name in any case, or nil.
@@ -46,18 +46,18 @@ func (p *Partition) dirMissing() bool {
 
 // setAsideStrays sets aside the directories that belong to no partition and no pending deletion. A retry only takes up
 // those that failed before.
-func (b *Broker) setAsideStrays(retry bool) {
-	infos, err := b.o.FS.List(b.inTopics(""))
+func (cl *cleanup) setAsideStrays(retry bool) {
+	infos, err := cl.b.o.FS.List(cl.inTopics(""))
 	if err != nil {
-		b.o.Logger.Warn("cannot look for stray directories", "error", err)
+		cl.b.o.Logger.Warn("cannot look for stray directories", "error", err)
 		return
 	}
 	var failed []string
 	for _, i := range infos {
-		if !i.Dir || retry && !slices.Contains(b.cleanup.strays, i.Name) || !b.isStray(i.Name, infos) {
+		if !i.Dir || retry && !slices.Contains(cl.strays, i.Name) || !cl.isStray(i.Name, infos) {
 			continue
 		}
-		err := b.setAside(i.Name)
+		err := cl.setAside(i.Name)
 		if err == nil {
 			continue
 		}
@@ -65,40 +65,40 @@ func (b *Broker) setAsideStrays(retry bool) {
 		if retry {
 			continue
 		}
-		dir := b.inTopics(i.Name)
-		b.o.Logger.Warn("cannot set aside a directory that belongs to no topic; will retry", "dir", dir, "error", err)
-		if _, err := b.o.FS.Stat(dir); err == nil && b.o.Events.StrayDirectory != nil {
-			b.o.Events.StrayDirectory(dir, dir)
+		dir := cl.inTopics(i.Name)
+		cl.b.o.Logger.Warn("cannot set aside a directory that belongs to no topic; will retry", "dir", dir, "error", err)
+		if _, err := cl.b.o.FS.Stat(dir); err == nil && cl.b.o.Events.StrayDirectory != nil {
+			cl.b.o.Events.StrayDirectory(dir, dir)
 		}
 	}
 	// A stray whose name a new partition has taken is left to checkDir until that partition has opened.
-	for _, name := range b.cleanup.strays {
-		if p := b.partitionOf(name, infos); p != nil && p.handle.Load() == nil {
+	for _, name := range cl.strays {
+		if p := cl.partitionOf(name, infos); p != nil && p.handle.Load() == nil {
 			failed = append(failed, name)
 		}
 	}
-	b.cleanup.mu.Lock()
-	b.cleanup.strays = failed
-	b.cleanup.mu.Unlock()
+	cl.mu.Lock()
+	cl.strays = failed
+	cl.mu.Unlock()
 	if len(failed) > 0 {
-		b.cleanup.retry.request()
+		cl.retry.request()
 	}
 }
 
 // isStray reports whether a directory has to be set aside. infos lists topics/.
-func (b *Broker) isStray(name string, infos []vfs.Info) bool {
-	return !strings.HasSuffix(name, suffixStray) && b.partitionOf(name, infos) == nil &&
-		!slices.ContainsFunc(b.cleanup.deletions, func(d *deletion) bool { return d.covers(name) })
+func (cl *cleanup) isStray(name string, infos []vfs.Info) bool {
+	return !strings.HasSuffix(name, suffixStray) && cl.partitionOf(name, infos) == nil &&
+		!slices.ContainsFunc(cl.deletions, func(d *deletion) bool { return d.covers(name) })
 }
 
 // partitionOf returns the live partition that uses the directory with this name, or nil. infos lists topics/.
-func (b *Broker) partitionOf(name string, infos []vfs.Info) *Partition {
+func (cl *cleanup) partitionOf(name string, infos []vfs.Info) *Partition {
 	tp := parseDir(name)
-	if p, err := b.Catalog.Partition(tp); err == nil {
+	if p, err := cl.b.Catalog.Partition(tp); err == nil {
 		return p
 	}
 	// On a file system that ignores case, the partition reaches the directory by a name that is not listed.
-	if t := b.Catalog.topicIgnoringCase(tp.Topic); t != nil {
+	if t := cl.b.Catalog.topicIgnoringCase(tp.Topic); t != nil {
 		if p := t.Partition(tp.Partition); p != nil && !listed(infos, p.tp.String()) && !p.dirMissing() {
 			return p
 		}
@@ -107,70 +107,70 @@ func (b *Broker) partitionOf(name string, infos []vfs.Info) *Partition {
 }
 
 // setAside renames a directory to <name>.<n>-stray, so that nothing in it is used or lost.
-func (b *Broker) setAside(name string) error {
-	from := b.inTopics(name)
+func (cl *cleanup) setAside(name string) error {
+	from := cl.inTopics(name)
 	for i := 0; ; i++ {
-		to := b.inTopics(vfs.FitName(name, fmt.Sprintf(".%d%s", i, suffixStray)))
-		if _, err := b.o.FS.Stat(to); err == nil {
+		to := cl.inTopics(vfs.FitName(name, fmt.Sprintf(".%d%s", i, suffixStray)))
+		if _, err := cl.b.o.FS.Stat(to); err == nil {
 			continue
 		}
-		if err := b.o.FS.Rename(from, to); err != nil {
+		if err := cl.b.o.FS.Rename(from, to); err != nil {
 			return err
 		}
-		b.o.Logger.Warn("directory belongs to no topic, set aside", "from", from, "to", to)
-		if b.o.Events.StrayDirectory != nil {
-			b.o.Events.StrayDirectory(from, to)
+		cl.b.o.Logger.Warn("directory belongs to no topic, set aside", "from", from, "to", to)
+		if cl.b.o.Events.StrayDirectory != nil {
+			cl.b.o.Events.StrayDirectory(from, to)
 		}
-		return b.o.FS.SyncDir(b.inTopics(""))
+		return cl.b.o.FS.SyncDir(cl.inTopics(""))
 	}
 }
 
 // findStoredPartitions marks, at Open, the partitions that have a directory or have had records. It keeps those that
 // lack their directory for reportMissingDirs.
-func (b *Broker) findStoredPartitions() {
-	infos, err := b.o.FS.List(b.inTopics(""))
+func (cl *cleanup) findStoredPartitions() {
+	infos, err := cl.b.o.FS.List(cl.inTopics(""))
 	if err != nil {
-		for _, t := range b.Catalog.sortedTopics() {
+		for _, t := range cl.b.Catalog.sortedTopics() {
 			t.assumeStored() // each partition reports its own error when it is used
 		}
 		return
 	}
-	b.markStored(infos)
-	for _, t := range b.Catalog.sortedTopics() {
+	cl.markStored(infos)
+	for _, t := range cl.b.Catalog.sortedTopics() {
 		if len(t.loadedPartitions()) == t.PartitionCount() {
 			continue
 		}
-		numbers, err := b.meta.WrittenPartitions(t.ID())
+		numbers, err := cl.b.meta.WrittenPartitions(t.ID())
 		if err != nil {
-			b.o.Logger.Warn("cannot look for missing partition directories", "topic", t.Name(), "error", err)
+			cl.b.o.Logger.Warn("cannot look for missing partition directories", "topic", t.Name(), "error", err)
 			t.assumeStored()
 		}
 		for _, n := range numbers {
 			if p := t.Partition(n); p != nil && !listed(infos, p.tp.String()) {
 				p.stored.Store(true)
-				b.withoutDirectory = append(b.withoutDirectory, p)
+				cl.withoutDirectory = append(cl.withoutDirectory, p)
 			}
 		}
 	}
 }
 
 // markStored marks the partitions that have an entry in infos, which lists topics/.
-func (b *Broker) markStored(infos []vfs.Info) {
+func (cl *cleanup) markStored(infos []vfs.Info) {
 	for _, i := range infos {
-		if p := b.partitionOf(i.Name, infos); p != nil {
+		if p := cl.partitionOf(i.Name, infos); p != nil {
 			p.stored.Store(true)
 		}
 	}
 }
 
 // reportMissingDirs opens the partitions that have had records and have no directory, which reports the loss.
-func (b *Broker) reportMissingDirs() {
-	for _, p := range b.withoutDirectory {
+func (cl *cleanup) reportMissingDirs() {
+	for _, p := range cl.withoutDirectory {
 		if _, err := p.ensureOpen(); err != nil {
-			b.o.Logger.Error("partition directory is missing", "dir", p.dir())
+			cl.b.o.Logger.Error("partition directory is missing", "dir", p.dir())
 		}
 	}
-	b.withoutDirectory = nil
+	cl.withoutDirectory = nil
 }
 
 // checkDir runs before the log is opened. It refuses a directory that may hold another topic's records, and a missing
@@ -180,7 +180,7 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 		return err
 	}
 	b, name := p.b, p.tp.String()
-	dir := b.inTopics(name)
+	dir := b.cleanup.inTopics(name)
 	if written(st) {
 		if st.RecoveryPoint == 0 && st.LogStart == 0 && !skipped && p.dirMissing() {
 			return p.checkRenamed()
@@ -202,14 +202,14 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	if has, err := log.HasFiles(b.o.FS, dir); err != nil || !has {
 		return err
 	}
-	return b.setAside(name)
+	return b.cleanup.setAside(name)
 }
 
 // checkRenamed tells a directory that was moved from one that was never created, after a crash before the first
 // recovery point. It looks for the log under a longer name, and for a cache id, which only a directory that exists has.
 func (p *Partition) checkRenamed() error {
 	b, name := p.b, p.tp.String()
-	infos, err := b.o.FS.List(b.inTopics(""))
+	infos, err := b.o.FS.List(b.cleanup.inTopics(""))
 	if err != nil {
 		return err
 	}
@@ -218,9 +218,9 @@ func (p *Partition) checkRenamed() error {
 		if !ok || rest == "" || '0' <= rest[0] && rest[0] <= '9' {
 			continue
 		}
-		if id, err := log.ReadTopicID(b.o.FS, b.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {
+		if id, err := log.ReadTopicID(b.o.FS, b.cleanup.inTopics(i.Name)); err == nil && id == p.id.Topic.String() {
 			reason := fmt.Errorf("the directory was renamed to %s; the number of its records is unknown", i.Name)
-			return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: b.inTopics(name), Reason: reason}
+			return &kafka.CorruptError{TopicPartition: p.tp, From: 0, To: 1, File: b.cleanup.inTopics(name), Reason: reason}
 		}
 	}
 	if id, _ := b.meta.CacheID(p.id); id != "" {

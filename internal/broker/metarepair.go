@@ -312,7 +312,7 @@ func (b *Broker) recoverMeta() error {
 func (ct *Catalog) resyncTopics() error {
 	ct.admin.Lock()
 	defer ct.admin.Unlock()
-	if err := ct.b.recordDeletions(ct.b.cleanup.pending()); err != nil {
+	if err := ct.b.cleanup.recordDeletions(ct.b.cleanup.pending()); err != nil {
 		return err
 	}
 	infos, err := ct.b.meta.Topics()
@@ -324,7 +324,7 @@ func (ct *Catalog) resyncTopics() error {
 			return err
 		}
 	}
-	ct.b.finishDeletions()
+	ct.b.cleanup.finishDeletions()
 	ct.b.cleaner.wake()
 	return nil
 }

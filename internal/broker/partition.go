@@ -249,7 +249,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 	}
 	l, err := log.Open(o)
 	if errors.Is(err, log.ErrStray) && !o.ReadOnly {
-		if err := b.setAside(p.tp.String()); err != nil {
+		if err := b.cleanup.setAside(p.tp.String()); err != nil {
 			return nil, err
 		}
 		l, err = log.Open(o)
@@ -271,7 +271,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 	return f, nil
 }
 
-func (p *Partition) dir() string { return p.b.inTopics(p.tp.String()) }
+func (p *Partition) dir() string { return p.b.cleanup.inTopics(p.tp.String()) }
 
 // cacheIntact reports whether the page cache has lost nothing of the log since it was last marked dirty.
 func (p *Partition) cacheIntact() bool {

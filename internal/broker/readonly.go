@@ -196,7 +196,7 @@ func copyFile(dst vfs.FS, to string, src vfs.FS, from string) (err error) {
 
 // findTopics derives the topics from the partition directories. The store stays empty.
 func (ct *Catalog) findTopics() error {
-	infos, err := ct.b.o.FS.List(ct.b.inTopics(""))
+	infos, err := ct.b.o.FS.List(ct.b.cleanup.inTopics(""))
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (ct *Catalog) findTopics() error {
 	if err := ct.setTopics(found); err != nil {
 		return err
 	}
-	ct.b.markStored(infos)
+	ct.b.cleanup.markStored(infos)
 	return nil
 }
 
@@ -229,11 +229,11 @@ func (ct *Catalog) FindNewLogs() error {
 	if !ct.b.o.ReadOnly {
 		return nil
 	}
-	infos, err := ct.b.o.FS.List(ct.b.inTopics(""))
+	infos, err := ct.b.o.FS.List(ct.b.cleanup.inTopics(""))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	ct.b.markStored(infos)
+	ct.b.cleanup.markStored(infos)
 	return kafka.Storage(err)
 }
 

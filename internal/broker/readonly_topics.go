@@ -21,7 +21,7 @@ func (ct *Catalog) RefreshTopic(name string) (*Topic, error) {
 	}
 	ct.admin.Lock()
 	defer ct.admin.Unlock()
-	infos, err := ct.b.o.FS.List(ct.b.inTopics(""))
+	infos, err := ct.b.o.FS.List(ct.b.cleanup.inTopics(""))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, kafka.Storage(err)
 	}
@@ -39,7 +39,7 @@ func (ct *Catalog) RefreshTopic(name string) (*Topic, error) {
 	case known.PartitionCount() < onDisk.Partitions:
 		ct.growTopic(known, onDisk.Partitions)
 	}
-	ct.b.markStored(infos)
+	ct.b.cleanup.markStored(infos)
 	return known, nil
 }
 
@@ -53,7 +53,7 @@ func (ct *Catalog) topicOnDisk(name string, infos []vfs.Info) (_ meta.Topic, fou
 	}
 	slices.SortFunc(tps, kafka.TopicPartition.Compare)
 	for _, tp := range slices.Backward(tps) { // the highest partition tells all, so one file is read for a topic
-		text, err := log.ReadTopicID(ct.b.o.FS, ct.b.inTopics(tp.String()))
+		text, err := log.ReadTopicID(ct.b.o.FS, ct.b.cleanup.inTopics(tp.String()))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // nothing has been appended to it yet
 		}

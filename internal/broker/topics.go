@@ -240,7 +240,7 @@ func (ct *Catalog) createTopic(name string, s TopicSpec) error {
 	}
 	// The new topic overwrites the entry under its name, so an earlier deletion must have its own key by then.
 	earlier := ct.b.cleanup.named(name)
-	if err := ct.b.recordDeletions(earlier); err != nil {
+	if err := ct.b.cleanup.recordDeletions(earlier); err != nil {
 		return kafka.Certain(err)
 	}
 	info := meta.Topic{Name: name, Partitions: s.Partitions, Config: s.Config, Inert: s.Inert, State: meta.Live}
@@ -257,7 +257,7 @@ func (ct *Catalog) createTopic(name string, s TopicSpec) error {
 		return err
 	}
 	for _, d := range earlier {
-		_ = ct.b.finishDeletion(d) // a failure is reported and retried
+		_ = ct.b.cleanup.finishDeletion(d) // a failure is reported and retried
 	}
 	return nil
 }
@@ -392,8 +392,8 @@ func (ct *Catalog) loadTopics() error {
 	if err := ct.setTopics(infos); err != nil {
 		return err
 	}
-	ct.b.findStoredPartitions()
-	ct.b.startCleanup()
+	ct.b.cleanup.findStoredPartitions()
+	ct.b.cleanup.start()
 	return nil
 }
 
