@@ -98,17 +98,15 @@ type Broker struct {
 	// restored describes the last restore. It does not change after Open.
 	restored meta.Restored
 	// epochMu is held to raise the epoch, in meta and here.
-	epochMu     sync.Mutex
-	metaRetrier *retrier // runs recoverMeta
-	// Only recoverMeta uses these. metaFailed: the failure has been reported. resync: topics must be reloaded from meta.
-	metaFailed, resync bool
-	clock              clock
-	syncs              chan struct{}
-	files              *log.FileBudget
-	fileShare          *vfs.FileShare
-	logEvents          log.Events
-	flusher            flusher
-	cleaner            cleaner
+	epochMu   sync.Mutex
+	repair    storeRepair
+	clock     clock
+	syncs     chan struct{}
+	files     *log.FileBudget
+	fileShare *vfs.FileShare
+	logEvents log.Events
+	flusher   flusher
+	cleaner   cleaner
 
 	// stamp is Options.stamp from before the metadata was copied. Only a read-only broker has it.
 	stamp string
@@ -148,6 +146,7 @@ func newBroker(o Options) *Broker {
 	b.Injection.b = b
 	b.Catalog = &Catalog{b: b}
 	b.cleanup.b = b
+	b.repair.b = b
 	b.clock.wall = o.WallClock
 	return b
 }
@@ -181,7 +180,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 		}
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
-	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
+	b.repair.retrier = newRetrier(b.wheel, b.repair.recoverMeta)
 	if err := b.openStore(); err != nil {
 		return nil, err
 	}
@@ -290,7 +289,7 @@ func (b *Broker) Close() error {
 	}
 	clean := map[meta.PartitionID]int64{}
 	all := true
-	errs := []error{b.restoreMeta(), b.queues.Save()}
+	errs := []error{b.repair.restoreMeta(), b.queues.Save()}
 	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
 	for _, t := range b.Catalog.sortedTopics() {

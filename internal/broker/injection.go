@@ -76,7 +76,7 @@ func (in *Injection) RepairNow() {
 	if in.b.o.ReadOnly {
 		return
 	}
-	_ = in.b.metaRetrier.attempt() // the retriers go on after an error
+	_ = in.b.repair.retrier.attempt() // the retriers go on after an error
 	for _, t := range in.b.Catalog.sortedTopics() {
 		for _, p := range t.loadedPartitions() {
 			if p.state.Load() == int32(kafka.PartitionFailed) {

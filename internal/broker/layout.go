@@ -54,7 +54,7 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 	}
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, datadir.FileBallast),
-		NeedsRecovery: b.metaRetrier.request, Corrupt: o.metaCorrupt, Journal: b.journal, CacheID: o.FS.CacheID(dir),
+		NeedsRecovery: b.repair.retrier.request, Corrupt: o.metaCorrupt, Journal: b.journal, CacheID: o.FS.CacheID(dir),
 	})
 	if err != nil {
 		return nil, err

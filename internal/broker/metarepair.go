@@ -12,6 +12,16 @@ import (
 	"github.com/runnelmq/runnel/txn"
 )
 
+// storeRepair reopens a failed metadata store, and restores entries that damage has cost.
+type storeRepair struct {
+	b       *Broker
+	retrier *retrier // runs recoverMeta
+
+	// Only recoverMeta uses these.
+	reported bool // the failure has been reported
+	resync   bool // topics must be reloaded from meta
+}
+
 // MetadataLoss says what SkipCorruptMetadata has given up; see stream.MetadataLoss.
 type MetadataLoss struct {
 	Damage         []*kafka.CorruptError
@@ -39,53 +49,53 @@ func isMetaDamage(err error) bool {
 }
 
 // restoreMeta writes lost keys again that the engine has in memory. The next Open would fail without them.
-func (b *Broker) restoreMeta() error {
-	if !b.meta.NeedsRestore() {
+func (sr *storeRepair) restoreMeta() error {
+	if !sr.b.meta.NeedsRestore() {
 		return nil
 	}
-	b.Catalog.admin.Lock()
-	defer b.Catalog.admin.Unlock()
-	return b.restoreMetaLocked(b.meta.NewRepair())
+	sr.b.Catalog.admin.Lock()
+	defer sr.b.Catalog.admin.Unlock()
+	return sr.restoreMetaLocked(sr.b.meta.NewRepair())
 }
 
 // restoreMetaLocked is restoreMeta with Catalog.admin held.
-func (b *Broker) restoreMetaLocked(r *meta.Repair) error {
+func (sr *storeRepair) restoreMetaLocked(r *meta.Repair) error {
 	var topics []meta.Topic
-	for _, t := range b.Catalog.sortedTopics() {
+	for _, t := range sr.b.Catalog.sortedTopics() {
 		topics = append(topics, t.toMeta())
 	}
-	b.epochMu.Lock()
-	defer b.epochMu.Unlock()
-	return r.Restore(b.epoch.Load(), topics)
+	sr.b.epochMu.Lock()
+	defer sr.b.epochMu.Unlock()
+	return r.Restore(sr.b.epoch.Load(), topics)
 }
 
 // SkipCorruptMetadata durably gives up the lost keys of the metadata store; see stream.Engine.SkipCorruptMetadata.
 func (b *Broker) SkipCorruptMetadata(ctx context.Context) (MetadataLoss, error) {
-	loss, err := b.repairMeta(ctx)
+	loss, err := b.repair.repairMeta(ctx)
 	if len(loss.Damage) > 0 {
 		err = errors.Join(err, b.queues.Repaired(context.WithoutCancel(ctx))) // they must not go on with lost keys
 	}
 	return loss, err
 }
 
-func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
-	if err := b.beginWriteCall(); err != nil {
+func (sr *storeRepair) repairMeta(ctx context.Context) (MetadataLoss, error) {
+	if err := sr.b.beginWriteCall(); err != nil {
 		return MetadataLoss{}, err
 	}
-	defer b.endCall()
-	b.Catalog.admin.Lock()
-	defer b.Catalog.admin.Unlock()
-	damage, err := b.meta.Verify(ctx)
+	defer sr.b.endCall()
+	sr.b.Catalog.admin.Lock()
+	defer sr.b.Catalog.admin.Unlock()
+	damage, err := sr.b.meta.Verify(ctx)
 	if err != nil || len(damage) == 0 {
 		return MetadataLoss{}, err
 	}
-	r := b.meta.NewRepair()
-	if err := b.restoreMetaLocked(r); err != nil {
+	r := sr.b.meta.NewRepair()
+	if err := sr.restoreMetaLocked(r); err != nil {
 		return MetadataLoss{}, err
 	}
 	loss := MetadataLoss{Damage: damage, Groups: r.Groups()}
 	var ps []*Partition
-	for _, t := range b.Catalog.sortedTopics() {
+	for _, t := range sr.b.Catalog.sortedTopics() {
 		ps = append(ps, t.Partitions()...)
 	}
 	for _, p := range ps {
@@ -93,7 +103,7 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 			return MetadataLoss{}, fmt.Errorf("cannot give up the metadata of %s: %w", p.tp, err)
 		}
 	}
-	names, err := r.Names(b.Producers.openNamedProducers())
+	names, err := r.Names(sr.b.Producers.openNamedProducers())
 	if err != nil {
 		return MetadataLoss{}, err
 	}
@@ -101,11 +111,11 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	if loss.Queues, err = r.Queues(); err != nil {
 		return MetadataLoss{}, err
 	}
-	if err := b.stopGCAfterLoss(r, &loss); err != nil {
+	if err := sr.b.stopGCAfterLoss(r, &loss); err != nil {
 		return MetadataLoss{}, err
 	}
 	if loss.Groups {
-		if err := b.groups.SaveAmended(); err != nil {
+		if err := sr.b.groups.SaveAmended(); err != nil {
 			return MetadataLoss{}, err
 		}
 	}
@@ -113,12 +123,12 @@ func (b *Broker) repairMeta(ctx context.Context) (MetadataLoss, error) {
 	if err := r.CommitExceptTxns(); err != nil {
 		return MetadataLoss{}, err
 	}
-	b.o.Logger.Warn("damaged metadata given up", "offsets", loss.Offsets, "checkpoints", loss.Checkpoints,
+	sr.b.o.Logger.Warn("damaged metadata given up", "offsets", loss.Offsets, "checkpoints", loss.Checkpoints,
 		"groups", loss.Groups, "namedProducers", loss.NamedProducers, "queues", loss.Queues)
 	for _, p := range ps {
 		p.clearMetaDamage()
 	}
-	txns := b.meta.TxnsLost()
+	txns := sr.b.meta.TxnsLost()
 	if txns {
 		for _, p := range ps {
 			if err := p.checkTxnsEnded(ctx); err != nil {
@@ -215,7 +225,7 @@ func (p *Partition) checkTxnsEnded(ctx context.Context) error {
 	for _, t := range f.l.OpenTxns() {
 		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
 		_, decided := p.b.Transactions.coordinator.Decided(p.id, producer)
-		if (decided || p.b.Transactions.coordinator.Owner(producer) == "") && p.b.decisionLost(t.ProducerID) {
+		if (decided || p.b.Transactions.coordinator.Owner(producer) == "") && p.b.repair.decisionLost(t.ProducerID) {
 			return fmt.Errorf("%w: %s has a transaction of producer %d from offset %d that may have been committed; "+
 				"save its records with ReadUncommitted, end it with Admin.AbortTransaction, and try again",
 				kafka.ErrCorrupt, p.tp, t.ProducerID, t.First)
@@ -225,12 +235,12 @@ func (p *Partition) checkTxnsEnded(ctx context.Context) error {
 }
 
 // decisionLost reports whether the store may have lost a decision about a transaction of this producer.
-func (b *Broker) decisionLost(producerID int64) bool {
-	if !b.meta.TxnsLost() {
+func (sr *storeRepair) decisionLost(producerID int64) bool {
+	if !sr.b.meta.TxnsLost() {
 		return false
 	}
 	known := false
-	err := b.meta.Txns(func(_ string, t meta.Txn) error {
+	err := sr.b.meta.Txns(func(_ string, t meta.Txn) error {
 		known = known || t.ProducerID == producerID
 		return nil
 	})
@@ -271,38 +281,38 @@ func (ga *GroupAdmin) lostOffsets(group string) (ps []*Partition) {
 }
 
 // recoverMeta reopens the metadata store after a storage error, and restores the ballast after a full disk.
-func (b *Broker) recoverMeta() error {
-	if err := b.beginCall(); err != nil {
+func (sr *storeRepair) recoverMeta() error {
+	if err := sr.b.beginCall(); err != nil {
 		return nil // the next Open opens it
 	}
-	defer b.endCall()
-	failed := b.meta.Err()
-	if failed != nil && !b.metaFailed {
-		b.metaFailed, b.resync = true, true
-		b.o.Logger.Error("metadata store failed", "error", failed)
-		if b.o.Events.MetaFailed != nil {
-			b.o.Events.MetaFailed(failed)
+	defer sr.b.endCall()
+	failed := sr.b.meta.Err()
+	if failed != nil && !sr.reported {
+		sr.reported, sr.resync = true, true
+		sr.b.o.Logger.Error("metadata store failed", "error", failed)
+		if sr.b.o.Events.MetaFailed != nil {
+			sr.b.o.Events.MetaFailed(failed)
 		}
 	}
-	err := b.meta.Recover(failed)
-	if b.meta.Err() != nil {
+	err := sr.b.meta.Recover(failed)
+	if sr.b.meta.Err() != nil {
 		return err
 	}
-	if b.metaFailed {
-		b.metaFailed = false
-		b.o.Logger.Info("metadata store recovered")
-		if b.o.Events.MetaRecovered != nil {
-			b.o.Events.MetaRecovered()
+	if sr.reported {
+		sr.reported = false
+		sr.b.o.Logger.Info("metadata store recovered")
+		if sr.b.o.Events.MetaRecovered != nil {
+			sr.b.o.Events.MetaRecovered()
 		}
 	}
-	if err := b.restoreMeta(); err != nil {
+	if err := sr.restoreMeta(); err != nil {
 		return err
 	}
-	if b.resync {
-		if err := b.Catalog.resyncTopics(); err != nil {
+	if sr.resync {
+		if err := sr.b.Catalog.resyncTopics(); err != nil {
 			return err
 		}
-		b.resync = false
+		sr.resync = false
 	}
 	return err
 }

@@ -46,7 +46,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 		}
 	}()
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
-	b.metaRetrier = newRetrier(b.wheel, b.recoverMeta)
+	b.repair.retrier = newRetrier(b.wheel, b.repair.recoverMeta)
 	b.Transactions.outcomes = sync.OnceValues(b.Transactions.readOutcomes)
 	b.clusterID, err = o.dataDir().ClusterID()
 	if err != nil {
@@ -60,7 +60,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 		if err := b.viewJournal(); err != nil {
 			return nil, err
 		}
-		b.meta, err = b.o.copyMeta(memFS, b.metaRetrier.request)
+		b.meta, err = b.o.copyMeta(memFS, b.repair.retrier.request)
 	}
 	if errors.Is(err, kafka.ErrLocked) {
 		b.lockedByOther, err = true, nil
@@ -69,7 +69,7 @@ func openReadOnly(o Options) (_ *Broker, err error) {
 		return nil, err
 	}
 	if b.meta == nil {
-		if b.meta, err = emptyMeta(memFS, b.metaRetrier.request); err != nil {
+		if b.meta, err = emptyMeta(memFS, b.repair.retrier.request); err != nil {
 			return nil, err
 		}
 	}

@@ -84,7 +84,7 @@ func (s storedOutcomes) Outcome(t log.OpenTxn) (log.Outcome, error) {
 	if outcome, ok := all[txnPart{txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}, s.p.id}]; ok || err != nil {
 		return outcome, err
 	}
-	if s.p.b.decisionLost(t.ProducerID) {
+	if s.p.b.repair.decisionLost(t.ProducerID) {
 		return log.Undecided, nil
 	}
 	return log.Aborted, nil

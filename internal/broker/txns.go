@@ -101,7 +101,7 @@ func (p *Partition) resolveOpenTxns(f *LogHandle) {
 			}
 			continue
 		}
-		if p.b.decisionLost(t.ProducerID) {
+		if p.b.repair.decisionLost(t.ProducerID) {
 			p.b.o.Logger.Error("transaction stays open: its decision may be in damaged metadata",
 				"partition", p.tp, "producer", producer, "offset", t.First)
 			continue

@@ -128,7 +128,7 @@ func (v *Verifier) findMetaDamage(ctx context.Context) ([]*kafka.CorruptError, e
 	defer v.b.endCall()
 	found, err := v.b.meta.Verify(ctx)
 	if err == nil {
-		err = v.b.restoreMeta()
+		err = v.b.repair.restoreMeta()
 	}
 	if errors.Is(err, kafka.ErrCorrupt) {
 		return append(found, &kafka.CorruptError{From: -1, To: -1, File: v.b.o.metaDir(), Reason: err}), nil
