@@ -187,7 +187,7 @@ func (c *conn) topicToDelete(r *kmsg.DeleteTopicsRequestTopic) (*broker.Topic, e
 	if (r.Topic == nil) == (r.TopicID == [16]byte{}) {
 		return nil, refusef(kerr.InvalidRequest, "give either the topic's name or its id")
 	}
-	return (&topicRef{orEmpty(r.Topic), r.TopicID, r.Topic == nil}).resolve(c.b)
+	return (&topicRef{orEmpty(r.Topic), r.TopicID, r.Topic == nil}).resolve(c.b.Catalog)
 }
 
 func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {

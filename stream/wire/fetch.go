@@ -79,7 +79,7 @@ func (c *conn) fetchReady() bool {
 	missing := int64(f.req.MinBytes)
 	for i := range f.parts {
 		p := &f.parts[i]
-		if p.err = p.refresh(c.b, f.req.IsolationLevel == readCommitted); p.err != nil {
+		if p.err = p.refresh(c.b.Catalog, f.req.IsolationLevel == readCommitted); p.err != nil {
 			missing = 0
 		} else if p.offset < p.limit && missing > 0 {
 			missing -= p.available(missing)
@@ -88,9 +88,9 @@ func (c *conn) fetchReady() bool {
 	return missing <= 0 || len(f.parts) == 0
 }
 
-func (p *fetchPartition) refresh(b *broker.Broker, committed bool) (err error) {
+func (p *fetchPartition) refresh(catalog *broker.Catalog, committed bool) (err error) {
 	if p.p == nil || p.p.Topic().Deleted() {
-		if p.p, err = p.topic.partition(b, p.number); err != nil {
+		if p.p, err = p.topic.partition(catalog, p.number); err != nil {
 			return err
 		}
 	}

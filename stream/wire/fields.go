@@ -69,7 +69,7 @@ func refusef(code *kerr.Error, format string, args ...any) error {
 }
 
 func (c *conn) partitionNamed(topic string, n int32) (*broker.Partition, error) {
-	return (&topicRef{name: topic}).partition(c.b, n)
+	return (&topicRef{name: topic}).partition(c.b.Catalog, n)
 }
 
 // The operations that Kafka knows for each kind of resource. Without ACLs all are allowed.

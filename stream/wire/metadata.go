@@ -30,7 +30,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 		if !seen.first(ref) || c.ctx.Err() != nil {
 			continue
 		}
-		t, err := ref.resolve(c.b)
+		t, err := ref.resolve(c.b.Catalog)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
 			if invalid := kafka.CheckTopicName(ref.name); invalid != nil {
 				err = invalid

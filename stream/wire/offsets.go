@@ -58,7 +58,7 @@ func (s *commitSet) commit(group string, store func([]broker.Commit) int16) {
 
 // offsetPartition finds a partition of OffsetCommit or OffsetFetch, which name topics by id from version 10 on.
 func (c *conn) offsetPartition(version int16, name string, id [16]byte, n int32) (*broker.Partition, error) {
-	return (&topicRef{name, id, version >= 10}).partition(c.b, n)
+	return (&topicRef{name, id, version >= 10}).partition(c.b.Catalog, n)
 }
 
 func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {

@@ -17,23 +17,23 @@ type topicRef struct {
 }
 
 // resolve finds a topic. Its errors take no memory, since a request may have many.
-func (t *topicRef) resolve(b *broker.Broker) (*broker.Topic, error) {
+func (t *topicRef) resolve(catalog *broker.Catalog) (*broker.Topic, error) {
 	if t.byID {
-		if topic := b.Catalog.TopicByID(t.id); topic != nil {
+		if topic := catalog.TopicByID(t.id); topic != nil {
 			return topic, nil
 		}
 		return nil, kerr.UnknownTopicID
 	}
 	if len(t.name) <= kafka.MaxTopicName {
-		if topic, err := b.Catalog.Topic(t.name); err == nil {
+		if topic, err := catalog.Topic(t.name); err == nil {
 			return topic, nil
 		}
 	}
 	return nil, kafka.ErrUnknownTopic
 }
 
-func (t *topicRef) partition(b *broker.Broker, n int32) (*broker.Partition, error) {
-	topic, err := t.resolve(b)
+func (t *topicRef) partition(catalog *broker.Catalog, n int32) (*broker.Partition, error) {
+	topic, err := t.resolve(catalog)
 	if err != nil {
 		return nil, err
 	}

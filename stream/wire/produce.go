@@ -148,7 +148,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		return kerr.InvalidRequiredAcks
 	}
 	t, answer := &call.resp.Topics[b.topic], call.answer(b)
-	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b, answer.Partition)
+	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, answer.Partition)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (c *conn) describedShareMember(m queue.MemberDescription, place int) kmsg.S
 
 // topicID returns zeros for a topic that does not exist.
 func (c *conn) topicID(name string) (id [16]byte) {
-	if t, err := (&topicRef{name: name}).resolve(c.b); err == nil {
+	if t, err := (&topicRef{name: name}).resolve(c.b.Catalog); err == nil {
 		id = t.ID()
 	}
 	return id

@@ -227,7 +227,7 @@ func (c *conn) updatePartitions(session *shareSession, req *kmsg.ShareFetchReque
 
 // sharePartition returns the name of a partition, if it exists.
 func (c *conn) sharePartition(topic [16]byte, n int32) (kafka.TopicPartition, error) {
-	t, err := (&topicRef{id: topic, byID: true}).resolve(c.b)
+	t, err := (&topicRef{id: topic, byID: true}).resolve(c.b.Catalog)
 	if err != nil {
 		return kafka.TopicPartition{}, err
 	}

@@ -159,7 +159,7 @@ func (c *conn) enterTxnAtOnce(call *produceCall) {
 	for i := range call.batches {
 		b := &call.batches[i]
 		t, bt := &call.resp.Topics[b.topic], batch.Batch(b.records)
-		p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b, call.answer(b).Partition)
+		p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, call.answer(b).Partition)
 		if err != nil || len(bt) < batch.HeaderSize || !bt.Transactional() {
 			continue
 		}

@@ -154,7 +154,7 @@ func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) 
 		}
 	}
 
-	v.partitions = partitionsOfGroup(b, slices.Collect(maps.Keys(v.owners)), coveredPartitions)
+	v.partitions = partitionsOfGroup(b.Catalog, slices.Collect(maps.Keys(v.owners)), coveredPartitions)
 	for _, left := range leftOut(v.partitions, topicsOf(v.partitions)) {
 		observer.Notef("%s has no offset and no lag in %s of %s, which are not listed",
 			kafka.Printable(d.Group), count(left.partitions, "unused partition"), left.topic)
@@ -195,11 +195,11 @@ func (v *groupView) addRows(ctx context.Context, ps []*broker.Partition, failed 
 // partitionsOfGroup returns, in order, the partitions in which a group has an offset or a member, and the others of their
 // topics: a group that has stopped may never have committed in some. ofTopic selects those others.
 func partitionsOfGroup(
-	b *broker.Broker, has []stream.TopicPartition, ofTopic func(*broker.Topic) []*broker.Partition,
+	catalog *broker.Catalog, has []stream.TopicPartition, ofTopic func(*broker.Topic) []*broker.Partition,
 ) (ps []*broker.Partition) {
 	covered := map[*broker.Topic]bool{}
 	for _, tp := range has {
-		p, err := b.Catalog.Partition(tp)
+		p, err := catalog.Partition(tp)
 		if err != nil {
 			continue // deleted
 		}

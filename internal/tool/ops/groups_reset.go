@@ -133,7 +133,7 @@ func (req ResetRequest) plan(
 	if req.Offset == nil && req.Time == nil && req.Shift == nil {
 		return nil, errors.New("no position to reset to")
 	}
-	for _, left := range leftOut(ps, req.wholeTopics(internals.Broker(e), ps)) {
+	for _, left := range leftOut(ps, req.wholeTopics(internals.Broker(e).Catalog, ps)) {
 		o.Notef("%s is so large that %s get no offset, unless they are named as in %[1]s:0,1",
 			left.topic, count(left.partitions, "unused partition"))
 	}
@@ -188,12 +188,12 @@ func partitionsToReset(t *broker.Topic) []*broker.Partition {
 }
 
 // wholeTopics returns the topics of which the request means all partitions. ps is those that move.
-func (req ResetRequest) wholeTopics(b *broker.Broker, ps []*broker.Partition) (topics []*broker.Topic) {
+func (req ResetRequest) wholeTopics(catalog *broker.Catalog, ps []*broker.Partition) (topics []*broker.Topic) {
 	if len(req.Topics) == 0 && req.Shift == nil {
 		return topicsOf(ps)
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
-		t, err := b.Catalog.Topic(name)
+		t, err := catalog.Topic(name)
 		if err == nil && len(req.Topics[name]) == 0 {
 			topics = append(topics, t)
 		}
@@ -260,7 +260,7 @@ func (req ResetRequest) ownPartitions(
 		withOffset = append(withOffset, offset.Partition)
 		names = append(names, offset.Partition.TopicPartition())
 	}
-	all := partitionsOfGroup(b, names, partitionsToReset)
+	all := partitionsOfGroup(b.Catalog, names, partitionsToReset)
 	if req.Shift == nil {
 		return all, nil
 	}
@@ -278,13 +278,13 @@ func (req ResetRequest) partitions(
 	if len(req.Topics) == 0 {
 		return req.ownPartitions(b, has, o)
 	}
-	return req.namedPartitions(b)
+	return req.namedPartitions(b.Catalog)
 }
 
 // namedPartitions returns the partitions of req.Topics.
-func (req ResetRequest) namedPartitions(b *broker.Broker) (ps []*broker.Partition, _ error) {
+func (req ResetRequest) namedPartitions(catalog *broker.Catalog) (ps []*broker.Partition, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(req.Topics)) {
-		t, err := b.Catalog.Topic(name)
+		t, err := catalog.Topic(name)
 		if err != nil {
 			return nil, err
 		}
@@ -292,7 +292,7 @@ func (req ResetRequest) namedPartitions(b *broker.Broker) (ps []*broker.Partitio
 			ps = append(ps, partitionsToReset(t)...)
 		}
 		for _, n := range slices.Compact(slices.Sorted(slices.Values(req.Topics[name]))) {
-			p, err := b.Catalog.Partition(stream.TopicPartition{Topic: name, Partition: n})
+			p, err := catalog.Partition(stream.TopicPartition{Topic: name, Partition: n})
 			if err != nil {
 				return nil, err
 			}

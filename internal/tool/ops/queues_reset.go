@@ -44,9 +44,9 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		has[p.TopicPartition] = p
 	}
 	req.Committed = true // a queue sees no aborted records
-	ps, err := req.namedPartitions(b)
+	ps, err := req.namedPartitions(b.Catalog)
 	if len(req.Topics) == 0 {
-		ps = partitionsOfGroup(b, slices.Collect(maps.Keys(has)), partitionsToReset)
+		ps = partitionsOfGroup(b.Catalog, slices.Collect(maps.Keys(has)), partitionsToReset)
 	}
 	if err != nil {
 		return err

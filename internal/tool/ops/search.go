@@ -120,7 +120,7 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 	if s.cursor.Stage < 0 || s.cursor.Stage > lastStage {
 		return fmt.Errorf("%w: a search has no stage %d", stream.ErrInvalidConfig, s.cursor.Stage)
 	}
-	if err := s.run(ctx, internals.Broker(e)); err != nil && err != errLimit {
+	if err := s.run(ctx, internals.Broker(e).Catalog); err != nil && err != errLimit {
 		return err
 	}
 	return cmp.Or(s.send(s.step.Limit == ""), reader.failed.err())
@@ -128,10 +128,10 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 
 func (s *searcher) goesForward() bool { return s.req.Since != nil }
 
-func (s *searcher) run(ctx context.Context, b *broker.Broker) error {
+func (s *searcher) run(ctx context.Context, catalog *broker.Catalog) error {
 	s.deadline = time.Now().Add(s.req.MaxTime)
 	s.lastSent = time.Now()
-	t, err := b.Catalog.Topic(s.req.Topic)
+	t, err := catalog.Topic(s.req.Topic)
 	if err != nil {
 		return err
 	}

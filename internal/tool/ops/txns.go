@@ -35,11 +35,11 @@ type Txn struct {
 	Partitions    []string `json:"partitions"` // "topic-partition"
 }
 
-func (req TxnRequest) find(b *broker.Broker) ([]txn.Description, error) {
+func (req TxnRequest) find(txns *broker.Transactions) ([]txn.Description, error) {
 	if req.ID == "" {
-		return b.Transactions.Txns()
+		return txns.Txns()
 	}
-	d, err := b.Transactions.Txn(string(req.ID))
+	d, err := txns.Txn(string(req.ID))
 	if errors.Is(err, kafka.ErrUnknownTxnID) {
 		err = fmt.Errorf("%w: %s", kafka.ErrUnknownTxnID, kafka.Printable(string(req.ID)))
 	}
@@ -50,9 +50,9 @@ func (req TxnRequest) find(b *broker.Broker) ([]txn.Description, error) {
 }
 
 // partitionsOfTxn returns the partitions of a transaction that still exist, in order.
-func partitionsOfTxn(b *broker.Broker, d txn.Description) (tps []stream.TopicPartition) {
+func partitionsOfTxn(catalog *broker.Catalog, d txn.Description) (tps []stream.TopicPartition) {
 	for _, id := range d.Partitions {
-		if tp, ok := b.Catalog.PartitionName(id); ok {
+		if tp, ok := catalog.PartitionName(id); ok {
 			tps = append(tps, tp)
 		}
 	}
@@ -62,13 +62,13 @@ func partitionsOfTxn(b *broker.Broker, d txn.Description) (tps []stream.TopicPar
 
 func listTxns(_ context.Context, e *stream.Engine, req TxnRequest, out Out[Txn]) error {
 	b := internals.Broker(e)
-	found, err := req.find(b)
+	found, err := req.find(b.Transactions)
 	for _, d := range found {
 		t := Txn{Text(d.ID), string(d.State), d.Producer.ID, d.Producer.Epoch, d.Timeout.Milliseconds(), nil, []string{}}
 		if d.Started > 0 {
 			t.OpenMillis = new(max(0, b.NowMillis()-d.Started))
 		}
-		for _, tp := range partitionsOfTxn(b, d) {
+		for _, tp := range partitionsOfTxn(b.Catalog, d) {
 			t.Partitions = append(t.Partitions, tp.String())
 		}
 		if err := out.Send(t); err != nil {
@@ -88,7 +88,7 @@ func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 	if req.ID == "" {
 		return kafka.ErrUnknownTxnID
 	}
-	found, err := req.find(internals.Broker(e))
+	found, err := req.find(internals.Broker(e).Transactions)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func abortTxn(ctx context.Context, e *stream.Engine, req TxnRequest, out Out[Txn
 	}
 	err = fmt.Errorf("%w in any partition: the state of %s is %s",
 		stream.ErrNoTxn, kafka.Printable(t.ID), t.State)
-	partitions := partitionsOfTxn(internals.Broker(e), t)
+	partitions := partitionsOfTxn(internals.Broker(e).Catalog, t)
 	records, complete := openRecords(e, partitions, t.Producer.ID)
 	for _, tp := range partitions { // one may be offline, or have no record yet
 		if err = e.Admin().AbortTransaction(ctx, tp, t.Producer.ID); err == nil {
