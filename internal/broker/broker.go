@@ -143,8 +143,8 @@ func newBroker(o Options) *Broker {
 	b.QueueAdmin = &QueueAdmin{b: b}
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.Verifier = &Verifier{b: b}
-	b.Injection.b = b
 	b.Catalog = &Catalog{b: b}
+	b.Injection.b = b
 	b.cleanup.b = b
 	b.repair.b = b
 	b.clock.wall = o.WallClock

@@ -10,8 +10,9 @@ import (
 // the dead jobs of a closed queue. It also keeps the stored retention clock younger than maxDowntime.
 const longestSkip = time.Hour
 
-// idleTicks lets the cleaner leave out the rounds of an idle engine in virtual time, where a test's year would otherwise cost
-// a million of them. The rounds that remain come at the same times as without it.
+// idleTicks lets the cleaner leave out the rounds of an idle engine under Injection.VirtualTime. The rounds that remain
+// come at the same times as without it. It stays because the manual promises that a test can sleep for a year: with one
+// topic that has a retention, that year takes 0.3 s of processor time, and 21 s with all its million rounds.
 type idleTicks struct {
 	sync.Mutex // only the wheel's lock is taken under it
 

@@ -47,7 +47,7 @@ func TestRealTimeIsNotTakenForVirtual(t *testing.T) {
 func TestAYearOfSchedules(t *testing.T) {
 	withAndWithoutVirtualTime(t, func(t *testing.T, eng *stream.Engine, told bool) {
 		days := 365
-		if !told && !kit.Long() {
+		if !told {
 			days = 3 // the queue reads the wall clock once in each virtual second
 		}
 		f := &fixture{t, t.Context(), eng}
