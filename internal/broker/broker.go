@@ -1,6 +1,6 @@
-// Package broker is the in-process server half of Runnel. It joins logs, groups, transactions and metadata in one
-// struct that works on raw batches. It creates and deletes topics, routes appends and reads to partitions, and wakes
-// long polls. In the background it syncs logs and runs retention and compaction.
+// Package broker is the in-process server half of Runnel. It joins logs, groups, transactions and metadata, and works
+// on raw batches. Broker has a field for each subject, such as Catalog for topics. Partitions take appends and reads, and
+// wake long polls. In the background it syncs logs and runs retention and compaction.
 //
 // Invariants
 //
