@@ -153,7 +153,7 @@ func (c *consumer) interceptCommit(o stream.Offsets) {
 }
 
 // checkTopics refuses positions in a deleted topic: commits go by name, and a new topic may have that name. An automatic
-// commit goes on without them.
+// commit goes on without them. The check and the commit are two requests, so it misses a topic that is replaced between them.
 func (c *consumer) checkTopics(ctx context.Context, call commitCall) error {
 	m, err := c.conn.metadata(ctx, topicsOf(partitionsOf(call.offsets)))
 	if err != nil {
