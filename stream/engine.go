@@ -34,10 +34,9 @@ const (
 
 // Engine is an open directory. It implements Client and is safe for concurrent use.
 type Engine struct {
-	o        Options
-	b        *broker.Broker
-	combined *broker.Combined // only for the method Broker
-	fs       vfs.FS           // to be closed with the engine; nil if it is the caller's
+	o  Options
+	b  *broker.Broker
+	fs vfs.FS // to be closed with the engine; nil if it is the caller's
 
 	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
@@ -149,7 +148,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{o: o, b: b, combined: broker.Combine(b), fs: own, events: events, logs: logs}
+	e := &Engine{o: o, b: b, fs: own, events: events, logs: logs}
 	e.closing, e.ended = make(chan struct{}), make(chan struct{})
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
 	b.Injection.Clients = harness{e}
@@ -173,7 +172,7 @@ func minFree(fsys vfs.FS, dir string) int64 {
 // Broker returns the engine's server half.
 //
 // Deprecated: Its type is internal. Use Admin, Jobs and Metrics.
-func (e *Engine) Broker() *broker.Combined { return e.combined }
+func (e *Engine) Broker() *broker.Broker { return e.b }
 
 // register adds a producer or consumer that Close has to close.
 func (e *Engine) register(c closer) error {
