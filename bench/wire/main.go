@@ -11,6 +11,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -55,6 +56,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for Runnel's files")
 	flags.StringVar(&o.kafka, "kafka", "", "`address` of a broker; topics named runnel-bench-* are created and deleted")
 	ballast := flags.Uint("ballast", 256, "MiB of idle heap; without it, a broker's heap paces the client's GC")
+	asJSON := flags.Bool("json", false, "print a line of JSON for each workload, with the rounds of each broker")
 	profile := flags.String("cpuprofile", "", "write a CPU profile to this `file`")
 	_ = flags.Parse(args)
 	work := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return !rows.MatchString(w.name) })
@@ -77,13 +79,17 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	defer os.RemoveAll(o.dir)
-	fmt.Fprintf(out, "%v\n\n", machine.Describe(o.dir))
+	write := reportJSON
+	if !*asJSON {
+		write = report
+		fmt.Fprintf(out, "%v\n\n", machine.Describe(o.dir))
+	}
 	for _, w := range work {
 		got, err := measure(ctx, w, bs, o)
 		if err != nil {
 			return err
 		}
-		if err := report(out, w, bs, got); err != nil {
+		if err := write(out, w, bs, got); err != nil {
 			return err
 		}
 	}
@@ -105,6 +111,15 @@ func measure(ctx context.Context, w workload, bs []*broker, o options) (_ []harn
 		}})
 	}
 	return harness.Rounds{Count: o.rounds, WarmUp: 1, Rotate: true}.Run(ctx, w.name, sides)
+}
+
+// reportJSON prints the rounds of a workload, by the name of each broker.
+func reportJSON(out io.Writer, w workload, bs []*broker, got []harness.Outcome) error {
+	rounds := map[string]harness.Series{}
+	for i, b := range bs {
+		rounds[b.name] = got[i].Series
+	}
+	return json.NewEncoder(out).Encode(map[string]map[string]harness.Series{w.name: rounds})
 }
 
 // report prints a table for each metric of the workload.

@@ -26,7 +26,7 @@ func (t *Table) String() string {
 	lines := make([]string, len(all))
 	rule := ""
 	for column := range t.Head {
-		if !slices.ContainsFunc(t.rows, func(row []string) bool { return row[column] != "" }) {
+		if t.isEmpty(column) {
 			continue
 		}
 		width := 0
@@ -40,6 +40,29 @@ func (t *Table) String() string {
 	}
 	lines = slices.Insert(lines, 1, rule)
 	return fmt.Sprintf("## %s\n\n%s|\n\n", t.Title, strings.Join(lines, "|\n"))
+}
+
+// Compact is like String, but has no title and no padding, so that a new figure changes only its own line of a page.
+func (t *Table) Compact() string {
+	var b strings.Builder
+	for i, row := range append([][]string{t.Head}, t.rows...) {
+		columns := 0
+		for column, cell := range row {
+			if !t.isEmpty(column) {
+				b.WriteString("| " + cell + " ")
+				columns++
+			}
+		}
+		b.WriteString("|\n")
+		if i == 0 {
+			b.WriteString(strings.Repeat("|---", columns) + "|\n")
+		}
+	}
+	return b.String()
+}
+
+func (t *Table) isEmpty(column int) bool {
+	return !slices.ContainsFunc(t.rows, func(row []string) bool { return row[column] != "" })
 }
 
 // ColumnTitles returns the heads of Columns.

@@ -29,7 +29,7 @@ func (rep *report) charts() map[string][]panel {
 		"jobs.svg": {rep.panel("Jobs per second", "workers", `^jobs/\d+$`, harness.Rate, clients)},
 		"size.svg": {rep.panel("Written records per second", "value size", `^(P1$|P3$|size/)`, harness.Rate, size)},
 		"partitions.svg": {
-			rep.panel("Written records per second", "partitions", `^(P1$|partitions/)`, harness.Rate, partitions),
+			rep.panel("Written records per second", "partitions", `^(P1$|P1/p|partitions/)`, harness.Rate, partitions),
 		},
 		"latency.svg": {rep.tails("Synced append, 1 caller", "P5/1"), rep.tails("End to end, written", "P9")},
 		"growth.svg": {

@@ -79,15 +79,9 @@ func (rep *report) summary() *harness.Table {
 		},
 	}
 	for _, r := range rep.Results {
-		peer := r.best(rolePeer)
-		other := r.figure(peer)
-		switch {
-		case other == "" && r.Growth():
+		other := r.alternative()
+		if other == "" && r.Growth() {
 			continue
-		case other != "" && peer.Durability != r.Durability():
-			other += " (" + peer.System + ", " + peer.Durability + ")"
-		case other != "":
-			other += " (" + peer.System + ")"
 		}
 		subject := r.best(roleSubject)
 		counts := subject.Median

@@ -1,0 +1,106 @@
+// Figures measures every figure of docs/reference/benchmarks.md and of the README's table, and writes them into those
+// files, together with the charts. It needs Linux, root, and a machine that does nothing else. Run it in the root of the
+// repository.
+//
+//	go run ./bench/figures                measure, and rewrite the pages
+//	go run ./bench/figures -tiny          try every step with little work, and print the tables
+//	go run ./bench/figures -from DIR      rewrite the pages from the results of an earlier run
+//
+// A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The other programs of this
+// directory and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/internal/versus"
+)
+
+// The files that are rewritten, from the root of the repository.
+var pages = []string{"docs/reference/benchmarks.md", "README.md"}
+
+const chartsDir = "docs/reference/charts"
+
+func main() {
+	tiny := flag.Bool("tiny", false, "try every step with little work; print the tables, and change no file")
+	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		flag.Usage()
+		os.Exit(harness.ExitUsage)
+	}
+	if err := run(harness.Interruptible(), *from, *tiny); err != nil {
+		fmt.Fprintln(os.Stderr, "figures:", err)
+		os.Exit(harness.ExitFailed)
+	}
+}
+
+func run(ctx context.Context, results string, tiny bool) (err error) {
+	texts, err := readPages()
+	if err != nil {
+		return fmt.Errorf("run this command in the root of the repository: %w", err)
+	}
+	if results == "" {
+		if results, err = measure(ctx, tiny); err != nil {
+			return err
+		}
+	}
+	if results, err = filepath.Abs(results); err != nil {
+		return err
+	}
+	tables, err := allTables(results)
+	if err != nil {
+		return err
+	}
+	if texts, err = replaceTables(texts, tables); err != nil {
+		return err
+	}
+	if tiny {
+		for _, name := range slices.Sorted(maps.Keys(tables)) {
+			fmt.Printf("## %s\n\n%s\n", name, tables[name])
+		}
+		return nil
+	}
+	for i, page := range pages {
+		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
+	}
+	return errors.Join(err, drawCharts(ctx, results))
+}
+
+func readPages() (texts []string, _ error) {
+	for _, page := range pages {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			return nil, err
+		}
+		texts = append(texts, string(text))
+	}
+	return texts, nil
+}
+
+// allTables returns the tables as Markdown, by the names of their marks.
+func allTables(results string) (map[string]string, error) {
+	tables, err := versus.ManualTables(filepath.Join(results, diskFile), filepath.Join(results, memoryFile))
+	if err != nil {
+		return nil, err
+	}
+	if tables["clients"], err = clientTable(filepath.Join(results, wireFile)); err != nil {
+		return nil, err
+	}
+	benchmarks, err := readBenchmarks(results)
+	if err != nil {
+		return nil, err
+	}
+	tables["backlogs"] = benchmarks.backlogTable()
+	tables["tracing"] = benchmarks.tracingTable()
+	tables["testing"] = benchmarks.testingTable()
+	return tables, benchmarks.missing
+}

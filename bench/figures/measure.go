@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/bench/internal/versus"
+)
+
+// The files in the directory of results. Those of Go benchmarks end in benchmarkSuffix.
+const (
+	diskFile        = "disk.json"
+	memoryFile      = "memory.json"
+	wireFile        = "wire.json"
+	benchmarkSuffix = ".txt"
+)
+
+const peersDir = "bench/peers"
+
+// A step is a command that runs in a directory of the repository. If output is set, it names a file of the results.
+type step struct {
+	dir, output string
+	command     []string
+}
+
+// measure runs all steps, and returns the directory of their results.
+func measure(ctx context.Context, tiny bool) (results string, err error) {
+	root, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	programs, err := os.MkdirTemp("", "runnel-programs-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(programs)) }()
+	if results, err = os.MkdirTemp("", "runnel-figures-"); err != nil {
+		return "", err
+	}
+	fmt.Fprintln(os.Stderr, "figures: the results go to", results)
+	begin := time.Now()
+	for _, s := range slices.Concat(builds(programs), measurements(root, programs, tiny)) {
+		fmt.Fprintf(os.Stderr, "figures: [%v] %s\n", time.Since(begin).Round(time.Second), strings.Join(s.command, " "))
+		if err := s.run(ctx, results); err != nil {
+			return "", err
+		}
+	}
+	fmt.Fprintln(os.Stderr, "figures: measured in", time.Since(begin).Round(time.Second))
+	return results, nil
+}
+
+// builds come first, so that the compiler does not run beside a measurement.
+func builds(programs string) []step {
+	return []step{
+		{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}},
+		{command: []string{"go", "build", "-o", programs, "./bench/wire"}},
+		{command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "./stream", "./stream/streamtest"}},
+		{dir: "stream/otel", command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "."}},
+	}
+}
+
+func measurements(root, programs string, tiny bool) []step {
+	// size chooses between the real value of an argument and its tiny one.
+	size := func(real, small string) string {
+		if tiny {
+			return small
+		}
+		return real
+	}
+	onExt4 := filepath.Join(root, "bench", "on-ext4")
+	peers := []string{
+		filepath.Join(programs, "peers"), "-json", "-time", "150ms", "-log", "500MB", "-large-log", "3GB",
+		"-n", size("1", "0.005"), "-rounds", size("3", "1"),
+	}
+	benchmark := func(program string, args ...string) []string {
+		return append([]string{filepath.Join(programs, program+".test"), "-test.run", "^$"}, args...)
+	}
+	onDisk, inMemory := versus.ManualRows()
+	return []step{
+		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-run", onDisk})},
+		{peersDir, memoryFile, slices.Concat(
+			[]string{"env", "TMPDIR=/dev/shm", onExt4, size("2", "1")}, peers, []string{"-run", inMemory},
+			[]string{"-systems", "^(Runnel|machine|bbolt|pebble|raft-wal|tidwall/wal|JetStream)$"},
+		)},
+		// A test's directories are in GOTMPDIR if that is set, and on-ext4 sets it to a place outside the image.
+		{"stream", "backlogs" + benchmarkSuffix, slices.Concat(
+			[]string{onExt4, size("2", "1"), "env", "-u", "GOTMPDIR"},
+			benchmark("stream", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
+				"-test.bench", backlogBenchmarks(size("1M", "10k"))),
+		)},
+		{"", wireFile, []string{
+			filepath.Join(programs, "wire"), "-json", "-brokers", "^(runnel|kfake)/(pipe|tcp)$",
+			"-n", size("1", "0.001"), "-rounds", size("7", "1"),
+		}},
+		{"stream/otel", "tracing" + benchmarkSuffix, benchmark("otel",
+			"-test.bench", "Overhead", "-test.benchtime", size("100000x", "100x"), "-test.count", size("3", "1"))},
+		{"stream/streamtest", "testing" + benchmarkSuffix, benchmark("streamtest",
+			"-test.bench", "New$", "-test.benchtime", size("1000x", "10x"))},
+	}
+}
+
+func (s step) run(ctx context.Context, results string) (err error) {
+	cmd := exec.CommandContext(ctx, s.command[0], s.command[1:]...)
+	cmd.Dir = s.dir
+	cmd.Stderr = os.Stderr
+	// on-ext4 has to unmount its image, which a kill would prevent.
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	if s.output != "" {
+		file, err := os.Create(filepath.Join(results, s.output))
+		if err != nil {
+			return err
+		}
+		defer file.Close() // only the command writes to it
+		cmd.Stdout = file
+	}
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w", cmd, err)
+	}
+	return nil
+}
+
+func drawCharts(ctx context.Context, results string) error {
+	charts, err := filepath.Abs(chartsDir)
+	if err != nil {
+		return err
+	}
+	command := []string{"go", "run", ".", "-from", filepath.Join(results, diskFile), "-charts", charts}
+	return step{peersDir, "all-systems.md", command}.run(ctx, results)
+}

@@ -1,0 +1,213 @@
+package versus
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/bench/internal/harness"
+)
+
+// The keys of the rows in each table of the manual.
+var (
+	syncedKeys = strings.Fields("P5/1 P5/16 P5/64 P5/64/p16 P5/64/p256 P5/4KiB P6 P6/p16 crash/p16 " +
+		"txn/p1 txn/p10 commit/64 wire/1 wire/8")
+	writtenKeys = strings.Fields("P4 P1 size/10B P3 size/100KiB P1/p16 partitions/100 P9 P11")
+	readKeys    = strings.Fields("P7 P8 P10")
+	jobKeys     = strings.Fields("jobs/1 jobs/16 jobs/64 jobs/64/tracked jobs/idle")
+	growthKeys  = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
+		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
+		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
+	quickKeys  = strings.Fields("P5/1 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
+	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64 P1 P7")
+)
+
+// ManualRows returns the values of -run for the two runs that ManualTables needs.
+func ManualRows() (onDisk, inMemory string) {
+	pattern := func(keys []string) string { return "^(" + strings.Join(keys, "|") + ")$" }
+	return pattern(slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, growthKeys, []string{"embed"})),
+		pattern(quickKeys)
+}
+
+// ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads two files of -json, from
+// a disk and from an image in memory. It fails if a row is missing, or if a system has failed.
+func ManualTables(diskFile, memoryFile string) (map[string]string, error) {
+	var disk, memory report
+	if err := errors.Join(disk.load(diskFile), memory.load(memoryFile)); err != nil {
+		return nil, err
+	}
+	onDisk, inMemory := ManualRows()
+	if err := errors.Join(disk.checkComplete(onDisk), memory.checkComplete(inMemory)); err != nil {
+		return nil, err
+	}
+	growth := []harness.Metric{harness.PerRecord, harness.OpenTime, harness.Memory, harness.OpenFiles}
+	return map[string]string{
+		"machine":  disk.machineTable(),
+		"synced":   disk.beside(syncedKeys),
+		"written":  disk.beside(writtenKeys),
+		"reads":    disk.beside(readKeys),
+		"jobs":     disk.jobTable(),
+		"quick":    quickTable(&disk, &memory),
+		"latency":  disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.DiskPerRecord),
+		"growth":   disk.byRow(growthKeys, growth),
+		"embedded": disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
+		"speed":    disk.readmeTable(),
+	}, nil
+}
+
+func (rep *report) checkComplete(pattern string) error {
+	for key := range strings.SplitSeq(strings.Trim(pattern, "^()$"), "|") {
+		if r := rep.row(key); r.score(r.best(roleSubject)) == 0 {
+			return errors.Join(fmt.Errorf("the results have no figure of Runnel in the row %s", key), rep.failures())
+		}
+	}
+	return rep.failures()
+}
+
+// row returns the result with a key, or the zero result.
+func (rep *report) row(key string) result {
+	for _, r := range rep.Results {
+		if r.Name == key {
+			return r
+		}
+	}
+	return result{}
+}
+
+// subjectFigure is Runnel's figure, with a mark if its rounds overlap with those of the best alternative.
+func (r result) subjectFigure() string {
+	subject := r.best(roleSubject)
+	if subject.Rounds.Overlaps(r.best(rolePeer).Rounds, r.headline()) {
+		return r.figure(subject) + ` \*`
+	}
+	return r.figure(subject)
+}
+
+// alternative is the best peer's figure with its name, and with its durability if that is not the row's.
+func (r result) alternative() string {
+	peer := r.best(rolePeer)
+	switch {
+	case r.figure(peer) == "":
+		return ""
+	case peer.Durability != r.Durability():
+		return fmt.Sprintf("%s (%s, %s)", r.figure(peer), peer.System, peer.Durability)
+	}
+	return fmt.Sprintf("%s (%s)", r.figure(peer), peer.System)
+}
+
+// ratio is Runnel's speed divided by that of the best alternative.
+func (r result) ratio() string {
+	return fmt.Sprintf("%.2f", r.score(r.best(roleSubject))/r.score(r.best(rolePeer)))
+}
+
+func (rep *report) machineTable() string {
+	e := rep.Environment
+	var versions []string
+	for _, s := range rep.Systems {
+		if s.Version != "" {
+			versions = append(versions, s.Name+" "+pseudoVersion.ReplaceAllString(s.Version, "$1"))
+		}
+	}
+	table := harness.Table{Head: []string{"Part", "What was used"}}
+	table.Add("Processor", fmt.Sprintf("%d cores, %s", e.GOMAXPROCS, e.CPU))
+	table.Add("System", fmt.Sprintf("%s/%s, kernel %s, %s", e.OS, e.Arch, kernelVersion.FindString(e.Kernel), e.Go))
+	table.Add("File system", e.FileSystem)
+	table.Add("Alternatives", strings.Join(versions, ", "))
+	return table.Compact()
+}
+
+var (
+	pseudoVersion = regexp.MustCompile(`^v.*\d{14}-([0-9a-f]{7}).*`) // the group is the commit
+	kernelVersion = regexp.MustCompile(`^\d+\.\d+`)
+)
+
+// beside has Runnel beside the best alternative and the machine.
+func (rep *report) beside(keys []string) string {
+	table := harness.Table{Head: []string{"Work", "Runnel", "Best alternative", "Machine", "Syncs each", "Key"}}
+	for _, key := range keys {
+		r := rep.row(key)
+		syncs := r.best(roleSubject).Median.Show(harness.Syncs)
+		table.Add(r.Title, r.subjectFigure(), r.alternative(), r.figure(r.best(roleLimit)), syncs, key)
+	}
+	return table.Compact()
+}
+
+func (rep *report) jobTable() string {
+	queues := []string{"bbolt", "JetStream", "River", "goqite"}
+	table := harness.Table{Head: slices.Concat([]string{"Work", "Runnel"}, queues, []string{"Key"})}
+	for _, key := range jobKeys {
+		r := rep.row(key)
+		figures := map[string]string{}
+		for _, e := range r.Entries {
+			figures[e.System] = r.figure(e)
+		}
+		cells := []string{r.Title, r.subjectFigure()}
+		for _, name := range queues {
+			cells = append(cells, figures[name])
+		}
+		table.Add(append(cells, key)...)
+	}
+	return table.Compact()
+}
+
+func quickTable(disk, memory *report) string {
+	table := harness.Table{
+		Head: []string{"Work", "Runnel", "Best alternative", "Machine", "Ratio", "Ratio on the disk", "Key"},
+	}
+	for _, key := range quickKeys {
+		r := memory.row(key)
+		limit := r.figure(r.best(roleLimit))
+		table.Add(r.Title, r.subjectFigure(), r.alternative(), limit, r.ratio(), disk.row(key).ratio(), key)
+	}
+	return table.Compact()
+}
+
+func (rep *report) readmeTable() string {
+	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative"}}
+	for _, key := range readmeKeys {
+		r := rep.row(key)
+		table.Add(r.Title, r.Durability(), r.figure(r.best(roleSubject)), r.alternative())
+	}
+	e := rep.Environment
+	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
+}
+
+// bySystem has a line for each system of a row, in the order of the first metric.
+func (r result) bySystem(metrics ...harness.Metric) string {
+	table := metricTable("System", metrics)
+	byFirst := func(a, b entry) int { return cmp.Compare(a.Median[metrics[0]], b.Median[metrics[0]]) }
+	for _, e := range slices.SortedStableFunc(slices.Values(r.Entries), byFirst) {
+		table.Add(e.line(e.System, metrics)...)
+	}
+	return table.Compact()
+}
+
+// byRow has a line of Runnel's figures for each key.
+func (rep *report) byRow(keys []string, metrics []harness.Metric) string {
+	table := metricTable("Work", metrics)
+	for _, key := range keys {
+		r := rep.row(key)
+		table.Add(r.best(roleSubject).line(r.Title, metrics)...)
+	}
+	return table.Compact()
+}
+
+func metricTable(first string, metrics []harness.Metric) *harness.Table {
+	table := &harness.Table{Head: []string{first}}
+	for _, m := range metrics {
+		i := slices.IndexFunc(harness.Columns, func(c harness.Column) bool { return c.Metric == m })
+		table.Head = append(table.Head, harness.Columns[i].Title)
+	}
+	return table
+}
+
+func (e entry) line(first string, metrics []harness.Metric) []string {
+	cells := []string{first}
+	for _, m := range metrics {
+		cells = append(cells, e.show(m))
+	}
+	return cells
+}
