@@ -277,7 +277,7 @@ func (g *group) advance(m *member, owned []kafka.TopicPartition) error {
 	if err := g.updateTarget(m); err != nil {
 		return err
 	}
-	g.settleLoans(m)
+	g.settleReassignments(m)
 	g.reconcile(m, owned)
 
 	err := g.saveIfDue()
@@ -318,7 +318,7 @@ func (g *group) leaveOrDetach(m *member, detach bool) {
 	g.renewSession(m)
 
 	g.unassign(m, m.partitions(isSurplus))
-	g.lendOrphans()
+	g.reassignOrphans()
 	g.trySave()
 }
 

@@ -150,7 +150,7 @@ func (c *crowd) beat(rs ...*HeartbeatRequest) {
 }
 
 // Measures a heartbeat that changes nothing, and a join and a leave with the heartbeats of all members. With busy, the
-// first member lends out its share of what the leave frees.
+// share of the first member in what the leave frees is temporarily reassigned.
 func BenchmarkLargeGroup(b *testing.B) {
 	for _, tc := range []struct {
 		style           style

@@ -237,7 +237,7 @@ func (g *group) tryDowngrade() bool {
 	clear(g.owners)
 	g.protocol = g.selectProtocol()
 	g.incremental = false
-	g.loans = nil
+	g.reassigned = nil
 	g.orphans = nil
 	g.prepareRebalance()
 	return true

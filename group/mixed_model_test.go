@@ -408,7 +408,7 @@ func (h *mixedHistory) checkIdle() {
 	}
 	g := kit.Must(h.c.lockGroup(groupName, false))(h)
 	defer g.unlock()
-	if !g.phaseTimer.at.IsZero() || !g.lendTimer.at.IsZero() {
+	if !g.phaseTimer.at.IsZero() || !g.orphanTimer.at.IsZero() {
 		h.Fatal("a timer is left")
 	}
 }

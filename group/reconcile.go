@@ -197,7 +197,7 @@ func (g *group) hold(m *member, tp kafka.TopicPartition, h *holding) {
 
 	delete(g.orphans, tp)
 	if len(g.orphans) == 0 {
-		g.lendTimer.cancel()
+		g.orphanTimer.cancel()
 	}
 }
 

@@ -84,7 +84,7 @@ type group struct {
 	topicChanges  int64                              // Topics.Changes when topics was read
 	targetTime    time.Time                          // when the last target was set
 	targetTimer   deadline                           // runs while the target is postponed
-	lending
+	reassigning
 
 	// In a classic group:
 	leader     string   // member id
@@ -157,7 +157,7 @@ func newGroup(r *registry, name string) *group {
 		owners:        map[kafka.TopicPartition][]*member{},
 	}
 	g.initTimer(&g.phaseTimer, g.onPhaseTimeout)
-	g.initTimer(&g.lendTimer, g.lendOrphans)
+	g.initTimer(&g.orphanTimer, g.reassignOrphans)
 	g.initTimer(&g.targetTimer, g.onTargetDue)
 	return g
 }
@@ -322,14 +322,14 @@ func (g *group) setEmpty() {
 	g.protocol = ""
 	g.leader = ""
 	g.since = nil
-	g.loans = nil
+	g.reassigned = nil
 	g.orphans = nil
 	g.generation++
 	g.emptySince = g.options.Now()
 	g.dirty = true
 
 	g.phaseTimer.cancel()
-	g.lendTimer.cancel()
+	g.orphanTimer.cancel()
 	g.targetTimer.cancel()
 }
 
@@ -376,7 +376,7 @@ func (g *group) close() {
 	for id := range g.pendingIDs {
 		g.forgetPending(id)
 	}
-	g.lendTimer.cancel()
+	g.orphanTimer.cancel()
 	g.targetTimer.cancel()
 	g.phaseTimer.cancel()
 	g.evicted = true

@@ -68,7 +68,7 @@ func (g *group) header() header {
 		return h
 	}
 
-	moving := g.needsTarget() || len(g.loans) > 0
+	moving := g.needsTarget() || len(g.reassigned) > 0
 	for _, m := range g.members {
 		if m.isTransient() {
 			h.transient = true

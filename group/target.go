@@ -186,7 +186,7 @@ func (g *group) setTarget(assignor Assignor, target map[string][]kafka.TopicPart
 		m.target = slices.Compact(tps)
 	}
 
-	g.planLoans(assignor)
+	g.planReassignments(assignor)
 	g.announceTarget()
 }
 

@@ -10,30 +10,34 @@ import (
 // busyAfter is how long a local member may be out of its poll before partitions stop waiting for it.
 const busyAfter = 100 * time.Millisecond
 
-// lending keeps partitions from waiting for a new owner that is busy. Such a partition moves to the target of another
-// member, and back at the busy member's next heartbeat. Kafka has no such thing: it cannot see that a member is busy.
+// reassigning keeps partitions from waiting for a new owner that is busy. Such a partition is temporarily reassigned: it
+// moves to the target of another member, and back at the busy member's next heartbeat.
 //
-// Only a new result of the assignor leads to loans. A partition that is on its way between two members is not lent, or
-// two members that poll in turn would pass it back and forth for ever.
-type lending struct {
-	loans map[kafka.TopicPartition]loan // partitions that are not in the target that the assignor chose
+// Kafka has no such thing, because it cannot see that a member is busy. Runnel needs it for the promise of package stream
+// that a busy member delays only its own partitions. Otherwise the partitions of a member that leaves would lie unread
+// until their new owner polls again, which can take MaxPollInterval.
+//
+// Only a new result of the assignor leads to reassignments. A partition that is on its way between two members is not
+// reassigned, or two members that poll in turn would pass it back and forth for ever.
+type reassigning struct {
+	reassigned map[kafka.TopicPartition]reassignment // these are not in the target that the assignor chose
 	// orphans have had no owner since the assignor ran. The value is the member whose target has the partition.
-	orphans   map[kafka.TopicPartition]*member
-	lendTimer deadline // runs while an orphan waits for a member that may turn out to be busy
-	mayBeBusy bool     // false: no member is local or away
+	orphans     map[kafka.TopicPartition]*member
+	orphanTimer deadline // runs while an orphan waits for a member that may turn out to be busy
+	mayBeBusy   bool     // false: no member is local or away
 }
 
-// loan is the move of a partition from one member's target to another's.
-type loan struct{ from, to *member }
+// reassignment is the move of a partition from one member's target to another's.
+type reassignment struct{ from, to *member }
 
 // isBusy reports whether a partition would have to wait for m: it is a static member that is away, or a local one that
 // has been in the application's code for busyAfter.
 func (m *member) isBusy() bool { return m.away || (isLocal(m) && m.local.Busy() >= busyAfter) }
 
-// planLoans adjusts a new target. Only balancing assignors allow it: with the others it matters which member gets which
-// partition.
-func (g *group) planLoans(assignor Assignor) {
-	g.loans = map[kafka.TopicPartition]loan{}
+// planReassignments adjusts a new target. Only balancing assignors allow it: with the others it matters which member
+// gets which partition.
+func (g *group) planReassignments(assignor Assignor) {
+	g.reassigned = map[kafka.TopicPartition]reassignment{}
 	g.orphans = map[kafka.TopicPartition]*member{}
 	g.mayBeBusy = g.anyMember(func(m *member) bool { return m.away || isLocal(m) })
 	if !onlyBalances(assignor) {
@@ -54,7 +58,7 @@ func (g *group) planLoans(assignor Assignor) {
 			owner := g.owners[tp][0]
 			canKeep := isUsable(owner.held[tp]) && owner.subscribes(tp.Topic) && !owner.away
 			if canKeep && m.isBusy() {
-				g.lend(planned, tp, m, owner)
+				g.reassign(planned, tp, m, owner)
 			}
 		}
 	}
@@ -62,7 +66,7 @@ func (g *group) planLoans(assignor Assignor) {
 	g.moveOrphans()
 }
 
-// moveOrphans lends the orphans of busy members to the least loaded subscribers that are not busy.
+// moveOrphans gives the orphans of busy members to the least loaded subscribers that are not busy.
 func (g *group) moveOrphans() (moved bool) {
 	if !g.mayBeBusy {
 		return false
@@ -86,7 +90,7 @@ func (g *group) moveOrphans() (moved bool) {
 	planned := moves{}
 	var takers []*member        // the ready subscribers of the current topic
 	var loads []int             // by taker: the size of its target, with what it has gained
-	gained := map[*member]int{} // partitions lent to it in this call
+	gained := map[*member]int{} // partitions given to it in this call
 	for i, tp := range waiting {
 		if i == 0 || tp.Topic != waiting[i-1].Topic {
 			takers, loads = takers[:0], loads[:0]
@@ -99,7 +103,7 @@ func (g *group) moveOrphans() (moved bool) {
 		}
 		if len(takers) > 0 {
 			lightest := slices.Index(loads, slices.Min(loads))
-			g.lend(planned, tp, g.orphans[tp], takers[lightest])
+			g.reassign(planned, tp, g.orphans[tp], takers[lightest])
 			g.recheckWhenBusy(takers[lightest])
 			loads[lightest]++
 			gained[takers[lightest]]++
@@ -114,29 +118,29 @@ func (g *group) recheckWhenBusy(m *member) {
 		return
 	}
 	left := busyAfter - m.local.Busy()
-	if !g.lendTimer.isSet() || left < time.Until(g.lendTimer.at) {
-		g.lendTimer.set(left)
+	if !g.orphanTimer.isSet() || left < time.Until(g.orphanTimer.at) {
+		g.orphanTimer.set(left)
 	}
 }
 
-// lend plans a move and records the loan. A move back to the member that the assignor chose ends the loan.
-func (g *group) lend(planned moves, tp kafka.TopicPartition, from, to *member) {
-	planned[tp] = loan{from, to}
+// reassign plans a move and records it. A move back to the member that the assignor chose ends the reassignment.
+func (g *group) reassign(planned moves, tp kafka.TopicPartition, from, to *member) {
+	planned[tp] = reassignment{from, to}
 	if g.orphans[tp] != nil {
 		g.orphans[tp] = to
 	}
 
-	if earlier, ok := g.loans[tp]; ok {
+	if earlier, ok := g.reassigned[tp]; ok {
 		from = earlier.from // it is still owed to the member that the assignor chose
 	}
-	g.loans[tp] = loan{from, to}
+	g.reassigned[tp] = reassignment{from, to}
 	if from == to {
-		delete(g.loans, tp)
+		delete(g.reassigned, tp)
 	}
 }
 
 // moves collects changes of targets, so that each target is rewritten once.
-type moves map[kafka.TopicPartition]loan
+type moves map[kafka.TopicPartition]reassignment
 
 // apply rewrites the targets, and reports whether there was any move.
 func (mv moves) apply() (moved bool) {
@@ -157,10 +161,10 @@ func (mv moves) apply() (moved bool) {
 	return len(mv) > 0
 }
 
-// lendOrphans runs when a member may have become busy. If orphans are left, it notifies the busy members, so that the
-// first of them to poll takes them.
-func (g *group) lendOrphans() {
-	g.settleLoans(nil)
+// reassignOrphans runs when a member may have become busy. If orphans are left, it notifies the busy members, so that
+// the first of them to poll takes them.
+func (g *group) reassignOrphans() {
+	g.settleReassignments(nil)
 	if len(g.orphans) == 0 {
 		return
 	}
@@ -171,22 +175,22 @@ func (g *group) lendOrphans() {
 	}
 }
 
-// settleLoans returns to m what was lent from it, and lends the orphans that can be lent now. m may be nil. A change of
-// targets starts a new group epoch.
-func (g *group) settleLoans(m *member) {
-	if g.needsTarget() { // the next target replaces all loans
+// settleReassignments returns to m what was reassigned from it, and reassigns the orphans that can move now. m may be
+// nil. A change of targets starts a new group epoch.
+func (g *group) settleReassignments(m *member) {
+	if g.needsTarget() { // the next target ends all reassignments
 		return
 	}
 
 	planned := moves{}
-	for tp, l := range g.loans {
-		if l.from == m {
-			g.lend(planned, tp, l.to, m)
+	for tp, r := range g.reassigned {
+		if r.from == m {
+			g.reassign(planned, tp, r.to, m)
 		}
 	}
 	returned := planned.apply()
-	lent := g.moveOrphans()
-	if returned || lent {
+	moved := g.moveOrphans()
+	if returned || moved {
 		g.generation++
 		g.announceTarget()
 	}
