@@ -114,6 +114,7 @@ func New(o Options, leftOver bool) *Journal {
 
 // reset makes the journal an empty one. mu is held, and there are no holders.
 func (j *Journal) reset() {
+	j.assertUnneeded(0, 1)
 	j.mu.generations = [2]generation{{number: 1}, {obsolete: true}}
 	j.mu.current = 0
 	j.mu.unwritten = nil
@@ -178,6 +179,7 @@ func (j *Journal) changeFileIfDue() {
 	m := &j.mu
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
 	if older.obsolete && current.end >= min(minGeneration, j.fileBytes/4) {
+		j.assertUnneeded(1 - m.current)
 		*older = generation{number: current.number + 1}
 		m.current = 1 - m.current
 	}

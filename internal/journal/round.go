@@ -222,6 +222,7 @@ func (j *Journal) finish(r *Round, h header) (nextCallers int32) {
 		return nextCallers // it stays in unwritten: it may be on the disk, so its bytes must reach their targets
 	}
 
+	j.assertMaySucceed(r.file, r.pos)
 	m.generations[r.file].durable = r.pos + int64(len(r.data))
 	if older := &m.generations[1-r.file]; older.number < h.oldest {
 		older.obsolete = true
