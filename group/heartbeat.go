@@ -280,11 +280,12 @@ func (g *group) advance(m *member, owned []kafka.TopicPartition) error {
 	g.settleReassignments(m)
 	g.reconcile(m, owned)
 
-	err := g.saveIfDue()
-	if err != nil {
+	if err := g.saveIfDue(); err != nil {
 		m.revokeTimer.cancel() // it cannot be told what to give up
+		return err
 	}
-	return err
+	g.assertMayTell(m)
+	return nil
 }
 
 // leaveByHeartbeat handles a heartbeat with LeaveEpoch or StaticLeaveEpoch.

@@ -129,6 +129,7 @@ func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 
 	for tp := range m.missing {
 		if g.isFree(tp) {
+			g.assertMayTake(m, tp)
 			g.hold(m, tp, &holding{epoch: m.epoch})
 			m.mustBeTold = true
 			g.markChanged(m)

@@ -178,6 +178,7 @@ func (g *group) afterUnlock(fn func()) { g.callbacks = append(g.callbacks, fn) }
 
 // unlock releases the lock, then runs the queued callbacks.
 func (g *group) unlock() {
+	g.assertPhaseEnds()
 	callbacks := g.callbacks
 	g.callbacks = nil
 	g.mu.Unlock()

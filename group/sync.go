@@ -102,6 +102,7 @@ func (g *group) storeAssignment(assignments map[string][]byte) {
 
 // giveAssignment answers a Sync with the assignment of the generation.
 func (g *group) giveAssignment(m *member) {
+	g.assertMayTell(m)
 	g.answerSync(m, Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment})
 }
 

@@ -187,6 +187,7 @@ func (g *group) setTarget(assignor Assignor, target map[string][]kafka.TopicPart
 	}
 
 	g.planReassignments(assignor)
+	g.assertOneTargetEach(assignor)
 	g.announceTarget()
 }
 
