@@ -221,6 +221,7 @@ func (t *txn) decision(commit, bump bool) (meta.Txn, error) {
 
 // onDecided clears the pending offsets and writes the markers, once the decision is stored.
 func (t *txn) onDecided() {
+	t.assertDecided()
 	t.options.Wheel.Cancel(&t.timeoutTimer)
 	if t.clearPendingOffsets() {
 		t.options.Decided()
@@ -321,6 +322,7 @@ func (t *txn) write(r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error
 
 // writeIn is write with a batch that may have conditions.
 func (t *txn) writeIn(b *meta.Batch, r meta.Txn, offsets map[Offset]meta.Offset, sync bool) error {
+	t.assertMayWrite(r, len(offsets), sync)
 	if err := b.SetTxn(t.name, r); err != nil {
 		return err
 	}

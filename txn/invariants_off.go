@@ -1,0 +1,10 @@
+//go:build !invariants
+
+package txn
+
+import "github.com/runnelmq/runnel/internal/meta"
+
+// The assertions need the build tag invariants.
+
+func (t *txn) assertMayWrite(meta.Txn, int, bool) {}
+func (t *txn) assertDecided()                     {}
