@@ -32,8 +32,8 @@ func (c *consumer) loadBatch(pc *partitionConsumer, b batch.Batch, aborted bool,
 		return pc.loadCompressed(b, &c.decompressor)
 	case c.c.Borrow:
 		pc.copied = false // the cursor has checked it
-	case sought && b.WorthExcerpt(wanted):
-		return pc.loadExcerpt(b, wanted, &c.e.outlines), nil
+	case sought && b.WorthPartialRead(wanted):
+		return pc.loadPartial(b, wanted, &c.e.partCache), nil
 	case !c.c.Reuse && pc.next <= b.BaseOffset() && len(b) <= arenaSize:
 		b, pc.callerOwned = c.copyBytes(b), true
 	default:
@@ -56,19 +56,19 @@ func (pc *partitionConsumer) setBatch(b batch.Batch) {
 	}
 }
 
-// loadExcerpt makes a checked copy of the wanted records of b the current batch, and reports whether they are valid. It
-// takes all of b if that has no outline yet.
-func (pc *partitionConsumer) loadExcerpt(b batch.Batch, wanted int, outlines *batch.Outlines) (valid bool) {
-	if excerpt := outlines.Excerpt(b, pc.next, wanted, &pc.buf); excerpt != nil {
-		pc.setBatch(excerpt)
-		pc.cur.MoveTo(excerpt.LastOffset() + 1)
+// loadPartial makes a checked copy of the wanted records of b the current batch, and reports whether they are valid. It
+// takes all of b if that has no part checksums yet.
+func (pc *partitionConsumer) loadPartial(b batch.Batch, wanted int, partCache *batch.PartCache) (valid bool) {
+	if partial := partCache.ReadPartial(b, pc.next, wanted, &pc.buf); partial != nil {
+		pc.setBatch(partial)
+		pc.cur.MoveTo(partial.LastOffset() + 1)
 		return true
 	}
 	pc.buf = append(pc.buf[:0], b...)
 	if batch.Check(pc.buf) != nil {
 		return false
 	}
-	outlines.Add(pc.buf)
+	partCache.Add(pc.buf)
 	pc.setBatch(pc.buf)
 	return true
 }

@@ -232,8 +232,8 @@ func writeBulk(t *testing.T, r *rand.Rand, eng *stream.Engine, n int) []stream.R
 	return rs
 }
 
-// After a seek, polls of a few records get those from the offset on, also past the end of an excerpt or a batch. Nothing
-// stays of what the caller's slice held.
+// After a seek, polls of a few records get those from the offset on, also past the end of a partial read or a batch.
+// Nothing stays of what the caller's slice held.
 func TestShortPollsAfterSeeks(t *testing.T) {
 	onSim(t, func(t *testing.T, g *testDir) {
 		r, eng := kit.Rand(t), g.open()

@@ -40,8 +40,8 @@ type Engine struct {
 
 	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
-	outlines     batch.Outlines // of the batches that consumers have read at random
-	killed       atomic.Bool    // see harness.Kill
+	partCache    batch.PartCache // of the batches that consumers have read at random
+	killed       atomic.Bool     // see harness.Kill
 
 	mu struct {
 		sync.Mutex

@@ -12,7 +12,7 @@
 //   - Decompressing never gives or allocates much more than the caller's limit, whatever the bytes are or say.
 //   - A filtered batch covers the same offsets as before, and its remaining records keep their offsets and timestamps.
 //     Filler makes an empty batch that covers the offsets of removed batches. Both kinds pass Check.
-//   - A Series holds the records that Spans would find. An excerpt holds only bytes that are as they were when their
+//   - A Series holds the records that Spans would find. A partial read has only bytes that are as they were when their
 //     batch passed Check.
 //   - No function keeps a slice that it was given, except Builder.Reset (until the next Reset) and Batch.Iter (the
 //     records alias the batch). What Decompress returns aliases its buffer, what Filter.Apply returns the filter.
