@@ -50,6 +50,7 @@ func (c *Cursor) NextRun(limit int64, records, bytes int) []byte {
 // Prefetch starts to load the first n bytes after the last batch into the processor's cache, as far as it has not done
 // so yet. Checking a batch that comes from main memory takes several times as long as checking a cached one. A reader
 // hides that wait if it calls Prefetch now and then with its position in the last batch.
+// Without it, a consumer of borrowed records (the benchmark's row P8) loses more than a tenth of its speed.
 func (c *Cursor) Prefetch(n int) {
 	const (
 		atOnce = 4 << 10  // the processor would stall on more

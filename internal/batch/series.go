@@ -5,6 +5,7 @@ import "encoding/binary"
 // Series locates consecutive records that differ only in key and value: they have one timestamp, offsets without gaps
 // and no headers, and are short. Most records of a bulk producer are such. Their bytes from the attributes to the offset
 // delta can be foreseen, so one comparison replaces the parsing of those fields.
+// Without it, a consumer of borrowed records (the benchmark's row P8) loses more than a tenth of its speed.
 type Series struct {
 	Offset    int64 // of the first record
 	Timestamp int64 // ms since 1970

@@ -15,7 +15,8 @@ import (
 )
 
 // memory is a file system on the heap. It lives as long as it is referenced, so an engine that is reopened on it finds
-// its data.
+// its data. A Sim could do the same, but an engine on it is slower and takes a fifth more memory: a Sim has one lock for
+// all files, copies every window, and tracks what is durable.
 type memory struct {
 	openFiles
 	mu struct {
