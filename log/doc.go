@@ -83,8 +83,8 @@
 // # Garbage collection
 //
 //  1. Segments at the start that contain no needed record are removed as in retention.
-//  2. Each later segment is read to estimate its garbage. It is read again when a quarter of the offsets that were
-//     needed then are finished.
+//  2. Each later segment is read to estimate its garbage. The estimate is kept until the number of needed offsets in
+//     the segment has risen, or has fallen by more than a quarter. gc_plan.go has the exceptions.
 //  3. Segments that are at least a third garbage are grouped with small neighbours, and replaced as in compaction from
 //     step 2 on.
 //
@@ -98,9 +98,9 @@
 //     then goes on after it, or refuses the file (scan.go).
 //  2. The tail, which is any bytes after that end that are not zero, is copied to the quarantine directory, durably.
 //     Later segments are moved there.
-//  3. If there was a tail, the segment is cut and synced. Without the cut, a new batch could fill a hole exactly and
-//     bring the stale batch after it back. Without a tail or damage nothing is synced, and the durable end starts at
-//     the recovery point.
+//  3. If there was a tail, the segment is cut and synced. Without the cut, a new batch of the same size could
+//     overwrite the torn one, and an old batch after it would look valid again. Without a tail or damage nothing is
+//     synced, so the durable end starts at the recovery point, even if the log ends later.
 //  4. Producer state and open transactions come from the newest snapshot at or below the end, and the batches after it.
 //  5. If the log ends below its recovery point, Open fails with *kafka.CorruptError and changes nothing. If the lost
 //     offsets have been given up (Options.Skips), the log goes on after them.

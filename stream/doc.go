@@ -54,7 +54,8 @@
 // The caller may reuse a Record as soon as Produce, ProduceSync or ProduceAll returns. Consumed records belong to the
 // caller. Several of them share one buffer of at most 64 KiB plus one record, so clone a record that you keep for long.
 // With ConsumerConfig.Reuse or Borrow, records are instead valid only until the next poll, and each step of a loop over
-// Records or Batches may poll. Closing the consumer or the engine also invalidates borrowed records.
+// Records or Batches may poll. Borrowed records point into the log's own memory, so they also become invalid when the
+// consumer or the engine closes, or when their partition is unassigned or its position is set.
 //
 // # Queues
 //

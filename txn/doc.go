@@ -16,7 +16,8 @@
 //
 // How a transaction is committed:
 //
-//	T1  each partition is added before the first write to it, with the current handle of its log
+//	T1  each partition is added before the first write to it; the handle of its log is kept, since another handle
+//	    at the commit means that appends may have been lost
 //	T2  the producer appends, and waits until all records are in the logs
 //	T3  the records are staged in the journal, or else synced; so are the previous transaction's markers, except in
 //	    offline partitions

@@ -6,10 +6,11 @@
 //
 //   - A span is neighbouring jobs with the same status. It costs as much as one job. Append forms spans, and Put splits
 //     them.
-//   - A young job has changed since the last checkpoint, and is only in memory. A commit stores one key for each topic, a
-//     delta, which lists the changes. Most jobs are finished before they get a key of their own.
-//   - A checkpoint writes a key for each young job, and deletes the deltas. Only the first entries of each index then
-//     stay in memory.
+//   - A young job has changed since the last checkpoint. It is kept in memory, and its key in the store is missing or
+//     outdated. A commit makes the changes durable as a delta: one key for each topic, which lists them. Most jobs are
+//     finished before they get a key of their own.
+//   - A checkpoint is a commit that writes a key for each young job, and deletes the deltas. Only the first entries of
+//     each index then stay in memory.
 //
 // Invariants
 //

@@ -28,10 +28,10 @@
 //
 // Invariants, of which invariants.go checks those that the state shows:
 //
-//   - Results follow from the order of events, never from how far the queue has read. The limits on the work of one
-//     round may delay a decision, but never change it (budget.go, arrivals.go, catchup.go).
-//   - Only records that are durable or staged in the journal have a state. Staged ones become durable with the batch that
-//     has their state. So the store never has the state of a record that its log can lose.
+//   - Results follow from the order in which records arrive and jobs change, never from how far the queue has read. The
+//     limits on the work of one round may delay a decision, but never change it (budget.go, arrivals.go, catchup.go).
+//   - Only records that are durable or staged in the journal have a state. The sync that stores the state of a staged
+//     record makes the record durable too. So the store never has the state of a record that its log can lose.
 //   - No job starts at or above the last stable offset.
 //   - A lease reaches its caller after its attempt is durable. A job is in work exactly while it has a lease.
 //   - Changes take effect in memory at once, and the store follows, one atomic batch at a time. The changes of a failed
