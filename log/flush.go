@@ -14,26 +14,26 @@ import (
 )
 
 // groupCommit is the group commit of one log. At most one sync of its file runs. Callers that need a later sync join
-// the next round, and the first of them leads it. So each sync covers all callers that arrived during the last one.
+// the next sync group, and the first of them leads it. So each sync covers all callers that arrived during the last one.
 type groupCommit struct {
-	// running is held while the file is synced, by the leader of a round or by syncExclusive. It is a channel because it
-	// is held across a wait.
+	// running is held while the file is synced, by the leader of a sync group or by syncExclusive. It is a channel
+	// because it is held across a wait.
 	running chan struct{}
 	// The next three fields belong to the holder of running.
 	waiter      gather.Waiter
 	lastCallers int32 // that waited when the last sync ended, for it or for the next one
 	lastSync    time.Duration
-	// leaders counts the unfinished rounds; Close waits for them.
+	// leaders counts the unfinished sync groups; Close waits for them.
 	leaders sync.WaitGroup
 	mu      struct {
 		sync.Mutex
-		current *round // its sync has begun and covers what was published before
-		next    *round // waits for running; its sync will cover everything published until then
-		closed  bool   // no new round may start
+		current *syncGroup // its sync has begun and covers what was published before
+		next    *syncGroup // waits for running; its sync will cover everything published until then
+		closed  bool       // no new sync group may start
 	}
 }
 
-type round struct {
+type syncGroup struct {
 	callers atomic.Int32
 	target  int64 // set when the sync begins
 	done    chan struct{}
@@ -49,40 +49,40 @@ func (l *Log) WaitSynced(ctx context.Context, upto int64) error {
 	}
 	fl := &l.flush
 	fl.mu.Lock()
-	r := fl.mu.current
+	g := fl.mu.current
 	lead := false
-	if r == nil || upto > r.target {
-		r = fl.mu.next
-		if r == nil {
+	if g == nil || upto > g.target {
+		g = fl.mu.next
+		if g == nil {
 			if fl.mu.closed {
 				fl.mu.Unlock()
 				return l.waitResultAfterClose(upto)
 			}
-			r = &round{done: make(chan struct{})}
-			fl.mu.next = r
+			g = &syncGroup{done: make(chan struct{})}
+			fl.mu.next = g
 			fl.leaders.Add(1)
 			lead = true
 		}
 	}
-	r.callers.Add(1)
+	g.callers.Add(1)
 	fl.mu.Unlock()
 	if lead {
 		if ctx.Done() == nil {
-			l.lead(r)
+			l.lead(g)
 		} else {
-			go l.lead(r)
+			go l.lead(g)
 		}
 	}
 	select {
-	case <-r.done:
+	case <-g.done:
 	case <-ctx.Done():
 		return kafka.ContextError(ctx)
 	}
-	if r.err == nil && upto > r.target {
+	if g.err == nil && upto > g.target {
 		return fmt.Errorf("%s: %w: offset %d, the log ended at %d",
-			l.o.TopicPartition, kafka.ErrOffsetOutOfRange, upto, r.target)
+			l.o.TopicPartition, kafka.ErrOffsetOutOfRange, upto, g.target)
 	}
-	return r.err
+	return g.err
 }
 
 // waitResultAfterClose is the result of WaitSynced on a closed log: nil if Close has synced the records.
@@ -95,7 +95,7 @@ func (l *Log) waitResultAfterClose(upto int64) error {
 
 func (l *Log) closedErr() error { return fmt.Errorf("%s: %w", l.o.TopicPartition, kafka.ErrClosed) }
 
-// stop waits for the current rounds and refuses new ones.
+// stop waits for the current sync groups and refuses new ones.
 func (fl *groupCommit) stop() {
 	fl.mu.Lock()
 	fl.mu.closed = true
@@ -103,39 +103,39 @@ func (fl *groupCommit) stop() {
 	fl.leaders.Wait()
 }
 
-// lead runs round r: it waits for the running sync to end, then syncs for all callers of the round.
-func (l *Log) lead(r *round) {
+// lead runs the sync group g: it waits for the running sync to end, then syncs for all callers of the sync group.
+func (l *Log) lead(g *syncGroup) {
 	fl := &l.flush
 	defer fl.leaders.Done()
 	fl.running <- struct{}{}
 	fl.waiter.Wait(gather.Callers{
 		Expected: int(fl.lastCallers), SyncTime: fl.lastSync,
-		Arrived: func() int { return int(r.callers.Load()) },
+		Arrived: func() int { return int(g.callers.Load()) },
 	})
 	fl.mu.Lock()
 	fl.mu.next = nil
-	fl.mu.current = r
-	r.target = l.end.Load()
+	fl.mu.current = g
+	g.target = l.end.Load()
 	fl.mu.Unlock()
 	began := time.Now()
-	r.err = l.sync(r)
+	g.err = l.sync(g)
 	fl.mu.Lock()
 	fl.mu.current = nil
-	waiting := r.callers.Load()
+	waiting := g.callers.Load()
 	if next := fl.mu.next; next != nil {
 		waiting += next.callers.Load()
 	}
 	fl.lastCallers = waiting
 	fl.lastSync = time.Since(began)
 	fl.mu.Unlock()
-	close(r.done)
+	close(g.done)
 	<-fl.running
 }
 
-// sync makes everything below the round's target durable. That was published before the call, so it is in the active
+// sync makes everything below the sync group's target durable. That was published before the call, so it is in the active
 // segment or in a sealed one, which roll has synced.
-func (l *Log) sync(r *round) error {
-	target := r.target
+func (l *Log) sync(g *syncGroup) error {
+	target := g.target
 	if err := l.Err(); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (l *Log) sync(r *round) error {
 	before := s.syncedSize.Swap(size)
 	l.onSynced(target)
 	if l.staging.writer != nil {
-		l.staging.writer.NoteOwnSync(r.callers.Load(), size-before)
+		l.staging.writer.NoteOwnSync(g.callers.Load(), size-before)
 	}
 	return nil
 }

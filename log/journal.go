@@ -25,10 +25,10 @@ type staging struct {
 
 	mu struct {
 		sync.Mutex
-		round   *journal.Round // of the last copy; nil before the first
-		segment *segment       // that it was taken from
-		pos     int64          // after it in that segment
-		end     int64          // the offset after it
+		group   *journal.SyncGroup // of the last copy; nil before the first
+		segment *segment           // that it was taken from
+		pos     int64              // after it in that segment
+		end     int64              // the offset after it
 	}
 }
 
@@ -61,16 +61,16 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 	if l.durable.Load() >= upto {
 		return nil
 	}
-	round, worthCopying := l.findRound(upto)
+	group, worthCopying := l.findSyncGroup(upto)
 	if worthCopying {
 		if l.staging.writer.BeginOwnSync() {
 			defer l.staging.writer.EndOwnSync()
 		} else {
-			round = l.stage(upto)
+			group = l.stage(upto)
 		}
 	}
-	if round != nil {
-		if round.Wait(ctx) == nil {
+	if group != nil {
+		if group.Wait(ctx) == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -84,32 +84,32 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 }
 
 // Stage copies the records below upto into the journal, and waits for nothing. After true, they become durable with the
-// journal's next round at the latest, and no reopening of the log loses them. It returns false if the unsynced end is
+// journal's next sync group at the latest, and no reopening of the log loses them. It returns false if the unsynced end is
 // large, or if the log or the journal has failed.
 func (l *Log) Stage(upto int64) bool {
 	if l.durable.Load() >= upto {
 		return true
 	}
-	round := l.stage(upto)
-	if round == nil {
+	group := l.stage(upto)
+	if group == nil {
 		return l.durable.Load() >= upto
 	}
-	return !round.Failed()
+	return !group.Failed()
 }
 
-// StageAhead is Stage for records that another goroutine is going to wait for. It counts as a caller of the round, so
+// StageAhead is Stage for records that another goroutine is going to wait for. It counts as a caller of the sync group, so
 // the leader waits for as many next time.
 func (l *Log) StageAhead(upto int64) {
 	if l.durable.Load() >= upto {
 		return
 	}
-	if round := l.stage(upto); round != nil {
-		round.Join()
+	if group := l.stage(upto); group != nil {
+		group.Join()
 	}
 }
 
-// findRound returns the round that has the records below upto. Without one, it reports whether stage may succeed.
-func (l *Log) findRound(upto int64) (round *journal.Round, worthCopying bool) {
+// findSyncGroup returns the sync group that has the records below upto. Without one, it reports whether stage may succeed.
+func (l *Log) findSyncGroup(upto int64) (group *journal.SyncGroup, worthCopying bool) {
 	if l.staging.writer == nil {
 		return nil, false
 	}
@@ -117,7 +117,7 @@ func (l *Log) findRound(upto int64) (round *journal.Round, worthCopying bool) {
 	staged.Lock()
 	defer staged.Unlock()
 	if upto <= staged.end {
-		return staged.round, false
+		return staged.group, false
 	}
 	_, _, worthCopying = l.smallEnd(l.segments.Load().active)
 	return nil, worthCopying
@@ -143,8 +143,8 @@ func (l *Log) smallEnd(s *segment) (from, to int64, ok bool) {
 var copyBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // stage copies the log's unsynced end into the journal, unless that has the records below upto already. It returns
-// their round, or nil.
-func (l *Log) stage(upto int64) *journal.Round {
+// their sync group, or nil.
+func (l *Log) stage(upto int64) *journal.SyncGroup {
 	if l.staging.writer == nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (l *Log) stage(upto int64) *journal.Round {
 	staged.Lock()
 	defer staged.Unlock()
 	if upto <= staged.end {
-		return staged.round
+		return staged.group
 	}
 
 	end := l.end.Load() // before the segment: see segment.sealedSize
@@ -178,12 +178,12 @@ func (l *Log) stage(upto int64) *journal.Round {
 		return nil
 	}
 
-	round := l.staging.writer.Stage(l.journalTarget(s), vfs.Patch{Pos: from, Data: data}, end)
-	if round != nil {
-		staged.round, staged.segment = round, s
+	group := l.staging.writer.Stage(l.journalTarget(s), vfs.Patch{Pos: from, Data: data}, end)
+	if group != nil {
+		staged.group, staged.segment = group, s
 		staged.pos, staged.end = from+int64(len(data)), end
 	}
-	return round
+	return group
 }
 
 // copyBatches copies the batches in the bytes [from, to) of f that lie below the offset end. It checks the copy, since

@@ -53,13 +53,13 @@ func failByAWrite(t *testing.T, sim *vfs.Sim, l *Log) {
 	l.Quiesce()
 }
 
-// After a failed round, a waiter syncs the segment itself, and Stage no longer vouches for the records. (J5, J2)
-func TestFailedRoundFallsBackToTheSegment(t *testing.T) {
+// After a failed sync group, a waiter syncs the segment itself, and Stage no longer vouches for the records. (J5, J2)
+func TestFailedSyncGroupFallsBackToTheSegment(t *testing.T) {
 	e, sim, l := journalledLog(t)
 	kit.Eq(t, "staged", l.Stage(2), true)
 	failOps(sim, vfs.OpSync, "JOURNAL")
-	round, _ := l.findRound(2)
-	kit.Eq(t, "the round fails", round.Wait(t.Context()) != nil, true)
+	group, _ := l.findSyncGroup(2)
+	kit.Eq(t, "the round fails", group.Wait(t.Context()) != nil, true)
 	kit.Eq(t, "staged after that", l.Stage(2), false)
 
 	wait(t, l)

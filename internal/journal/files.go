@@ -76,10 +76,10 @@ func (f *files) close() {
 	}
 }
 
-// write writes a round at pos of one file, and syncs it.
-func (f *files) write(index int, pos int64, round []byte) error {
+// write writes a sync group at pos of one file, and syncs it.
+func (f *files) write(index int, pos int64, group []byte) error {
 	file := f.open[index]
-	end := pos + int64(len(round))
+	end := pos + int64(len(group))
 	size := file.Size()
 	grown := min(2*size, size+maxGrowth)
 	grown = max(grown, end+minGrowth-end%minGrowth)
@@ -89,7 +89,7 @@ func (f *files) write(index int, pos int64, round []byte) error {
 		}
 	}
 
-	if _, err := file.WriteAt(round, pos); err != nil {
+	if _, err := file.WriteAt(group, pos); err != nil {
 		return err
 	}
 	if end > size {

@@ -17,10 +17,10 @@ type Target struct {
 	Number int64
 }
 
-// header begins a round; see docs/reference/format.md.
+// header begins a sync group; see docs/reference/format.md.
 type header struct {
 	// id is the journal's. It is random, so the bytes of a record that an earlier generation has left in the file never
-	// pass for a round.
+	// pass for a sync group.
 	id         uint64
 	generation uint32
 	oldest     uint32 // the first generation that is still needed
@@ -37,30 +37,30 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func checksum(round []byte) uint32 {
-	sum := crc32.Checksum(round[:atChecksum], castagnoli)
-	return crc32.Update(sum, castagnoli, round[headerSize:])
+func checksum(group []byte) uint32 {
+	sum := crc32.Checksum(group[:atChecksum], castagnoli)
+	return crc32.Update(sum, castagnoli, group[headerSize:])
 }
 
-// seal writes the header into the start of a round.
-func (h header) seal(round []byte) {
-	binary.BigEndian.PutUint64(round, h.id)
-	binary.BigEndian.PutUint32(round[atGeneration:], h.generation)
-	binary.BigEndian.PutUint32(round[atOldest:], h.oldest)
-	binary.BigEndian.PutUint32(round[atLength:], uint32(len(round)-headerSize))
-	binary.BigEndian.PutUint32(round[atChecksum:], checksum(round))
+// seal writes the header into the start of a sync group.
+func (h header) seal(group []byte) {
+	binary.BigEndian.PutUint64(group, h.id)
+	binary.BigEndian.PutUint32(group[atGeneration:], h.generation)
+	binary.BigEndian.PutUint32(group[atOldest:], h.oldest)
+	binary.BigEndian.PutUint32(group[atLength:], uint32(len(group)-headerSize))
+	binary.BigEndian.PutUint32(group[atChecksum:], checksum(group))
 }
 
-// roundSize returns the size that the header at the start of b gives its round.
-func roundSize(b []byte) int64 { return headerSize + int64(binary.BigEndian.Uint32(b[atLength:])) }
+// groupSize returns the size that the header at the start of b gives its sync group.
+func groupSize(b []byte) int64 { return headerSize + int64(binary.BigEndian.Uint32(b[atLength:])) }
 
-// parseRound returns the round at the start of b, or nil if there is no whole one.
-func parseRound(b []byte) (h header, round []byte) {
+// parseSyncGroup returns the sync group at the start of b, or nil if there is no whole one.
+func parseSyncGroup(b []byte) (h header, group []byte) {
 	if len(b) < headerSize {
 		return h, nil
 	}
-	size := roundSize(b)
-	if size > min(int64(len(b)), maxRound) || checksum(b[:size]) != binary.BigEndian.Uint32(b[atChecksum:]) {
+	size := groupSize(b)
+	if size > min(int64(len(b)), maxSyncGroup) || checksum(b[:size]) != binary.BigEndian.Uint32(b[atChecksum:]) {
 		return h, nil
 	}
 	h.id = binary.BigEndian.Uint64(b)
@@ -74,31 +74,31 @@ const maxEntryOverhead = 2*maxName + 5*binary.MaxVarintLen64
 
 const maxName = 255
 
-// appendEntry adds a copy of the patch to a round.
-func appendEntry(round []byte, t Target, p vfs.Patch) []byte {
-	round = binary.AppendUvarint(round, uint64(len(t.Partition)))
-	round = append(round, t.Partition...)
-	round = binary.AppendUvarint(round, uint64(len(t.TopicID)))
-	round = append(round, t.TopicID...)
-	round = binary.AppendUvarint(round, uint64(t.Number))
-	round = binary.AppendUvarint(round, uint64(p.Pos))
-	round = binary.AppendUvarint(round, uint64(len(p.Data)))
-	return append(round, p.Data...)
+// appendEntry adds a copy of the patch to a sync group.
+func appendEntry(group []byte, t Target, p vfs.Patch) []byte {
+	group = binary.AppendUvarint(group, uint64(len(t.Partition)))
+	group = append(group, t.Partition...)
+	group = binary.AppendUvarint(group, uint64(len(t.TopicID)))
+	group = append(group, t.TopicID...)
+	group = binary.AppendUvarint(group, uint64(t.Number))
+	group = binary.AppendUvarint(group, uint64(p.Pos))
+	group = binary.AppendUvarint(group, uint64(len(p.Data)))
+	return append(group, p.Data...)
 }
 
-// entry is a decoded entry. Its bytes alias the round.
+// entry is a decoded entry. Its bytes alias the sync group.
 type entry struct {
 	partition, topicID []byte
 	number             int64
 	vfs.Patch
-	at int // where the data begins in the round
+	at int // where the data begins in the sync group
 }
 
 func (e *entry) target() Target { return Target{string(e.partition), string(e.topicID), e.number} }
 
-// parseEntries appends the entries of a round to dst, and reports whether all are valid.
-func parseEntries(dst []entry, round []byte) (entries []entry, valid bool) {
-	d := entryDecoder{rest: round[headerSize:]}
+// parseEntries appends the entries of a sync group to dst, and reports whether all are valid.
+func parseEntries(dst []entry, group []byte) (entries []entry, valid bool) {
+	d := entryDecoder{rest: group[headerSize:]}
 	for len(d.rest) > 0 {
 		var e entry
 		e.partition = d.bytes()
@@ -109,7 +109,7 @@ func parseEntries(dst []entry, round []byte) (entries []entry, valid bool) {
 		if d.invalid || !e.staysInside() {
 			return dst, false
 		}
-		e.at = len(round) - len(d.rest) - len(e.Data)
+		e.at = len(group) - len(d.rest) - len(e.Data)
 		dst = append(dst, e)
 	}
 	return dst, true

@@ -23,8 +23,8 @@ const (
 	// MaxFileBytes bounds each of the two files. So does a sixty-fourth of the file system.
 	MaxFileBytes = 32 << 20
 
-	// maxRound bounds the bytes of a round, and so the memory.
-	maxRound = 4 << 20
+	// maxSyncGroup bounds the bytes of a sync group, and so the memory.
+	maxSyncGroup = 4 << 20
 	// minGeneration is how many bytes a file gets before the other one has its turn.
 	minGeneration = 256 << 10
 	// retryAfter is how long a failed journal is left alone.
@@ -42,13 +42,13 @@ type Options struct {
 	FileBytes int64
 }
 
-// Journal is the journal of one data directory. It creates its files at the first round. All methods are safe for
+// Journal is the journal of one data directory. It creates its files at the first sync group. All methods are safe for
 // concurrent use.
 type Journal struct {
 	o         Options
 	fileBytes int64
 
-	// Syncs counts the rounds, and SyncNanos adds up their duration.
+	// Syncs counts the sync groups, and SyncNanos adds up their duration.
 	Syncs, SyncNanos atomic.Int64
 	SyncTimes        kafka.SharedHistogram
 
@@ -57,19 +57,19 @@ type Journal struct {
 	disk     *files // nil: not created
 	named    bool   // RUNNEL may name a journal
 	recent   recentSyncs
-	previous *Round // the last one that has had its turn
+	previous *SyncGroup // the last one that has had its turn
 
 	announced atomic.Int32   // commits that are being prepared
 	waiter    gather.Waiter  // of the leader that has its turn
-	leaders   sync.WaitGroup // of the unfinished rounds; Close waits for them
+	leaders   sync.WaitGroup // of the unfinished sync groups; Close waits for them
 
 	mu struct {
 		sync.Mutex
 		generations [2]generation // by file
-		current     int           // the file that takes new rounds
-		open        *Round        // takes entries; nil: none has been staged since the last round began
-		unwritten   []*Round      // open, running and failed rounds
-		spare       []byte        // the buffer of the last round
+		current     int           // the file that takes new sync groups
+		open        *SyncGroup    // takes entries; nil: none has been staged since the last sync group began
+		unwritten   []*SyncGroup  // open, running and failed sync groups
+		spare       []byte        // the buffer of the last sync group
 		sharing     sharing
 		privacy     vfs.Privacy // of all targets
 
@@ -85,13 +85,13 @@ type Journal struct {
 type generation struct {
 	number   uint32 // 0: the file has had none
 	end      int64  // after the last staged byte
-	durable  int64  // after the last round that has succeeded
+	durable  int64  // after the last sync group that has succeeded
 	holders  int    // writers that need its bytes
-	obsolete bool   // a durable round says that it is not needed, so a torn overwrite will not pass for damage
+	obsolete bool   // a durable sync group says that it is not needed, so a torn overwrite will not pass for damage
 	asked    bool   // Options.Filling has been called
 }
 
-// errLeftOver refuses rounds while the journal of an earlier process is there.
+// errLeftOver refuses sync groups while the journal of an earlier process is there.
 var errLeftOver = errors.New("the journal of the last run is still needed")
 
 // New returns the journal of a locked directory. leftOver says that RUNNEL names the journal of an earlier run. The
@@ -122,7 +122,7 @@ func (j *Journal) reset() {
 	j.mu.resets++
 }
 
-// Announce adds n to the number of commits of the store that are being prepared. The next round waits a little for one,
+// Announce adds n to the number of commits of the store that are being prepared. The next sync group waits a little for one,
 // which would otherwise miss it and wait for two syncs.
 func (j *Journal) Announce(n int32) {
 	if announced := j.announced.Add(n); announced == 0 {
@@ -130,7 +130,7 @@ func (j *Journal) Announce(n int32) {
 	}
 }
 
-// Protect makes the journal at least as private as p, from the next round on.
+// Protect makes the journal at least as private as p, from the next sync group on.
 func (j *Journal) Protect(p vfs.Privacy) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -144,15 +144,15 @@ func (j *Journal) Suspend(on bool) {
 	j.mu.suspended = on
 }
 
-// roundWithRoom returns the open round if it can take n more bytes, and otherwise nil. mu is held.
-func (j *Journal) roundWithRoom(n int) *Round {
+// groupWithRoom returns the open sync group if it can take n more bytes, and otherwise nil. mu is held.
+func (j *Journal) groupWithRoom(n int) *SyncGroup {
 	m := &j.mu
 	if m.refusal != nil || m.suspended || m.closed || !m.retryAt.IsZero() && time.Now().Before(m.retryAt) {
 		return nil
 	}
 	if m.open == nil {
 		j.changeFileIfDue()
-	} else if len(m.open.data)+n > maxRound {
+	} else if len(m.open.data)+n > maxSyncGroup {
 		return nil
 	}
 
@@ -161,20 +161,21 @@ func (j *Journal) roundWithRoom(n int) *Round {
 		current.asked = true
 		j.o.Filling()
 	}
-	// Without holders, the next round declares the older file obsolete. Refusing that round would block it for ever.
+	// Without holders, the next sync group declares the older file obsolete. Refusing that sync group would block it for
+	// ever.
 	if current.end+int64(n) > j.fileBytes && older.holders > 0 {
 		return nil
 	}
 
 	if m.open == nil {
-		m.open = j.newRound()
+		m.open = j.newSyncGroup()
 		m.unwritten = append(m.unwritten, m.open)
 		current.end += headerSize
 	}
 	return m.open
 }
 
-// changeFileIfDue begins the next generation if the older file is free. mu is held, and no round is open.
+// changeFileIfDue begins the next generation if the older file is free. mu is held, and no sync group is open.
 func (j *Journal) changeFileIfDue() {
 	m := &j.mu
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
@@ -200,7 +201,7 @@ func (j *Journal) Tidy() {
 	}
 }
 
-// errRenewing refuses rounds until Renew has removed the files.
+// errRenewing refuses sync groups until Renew has removed the files.
 var errRenewing = errors.New("the journal is being renewed")
 
 // Renew removes the files, and so all copies of earlier records. A new journal begins when it is next needed.
@@ -234,7 +235,7 @@ func (j *Journal) removeIfFree() {
 	j.turn <- struct{}{}
 	defer func() { <-j.turn }()
 	j.mu.Lock()
-	// A round that still waits for its turn must fail, and not be written to the next journal.
+	// A sync group that still waits for its turn must fail, and not be written to the next journal.
 	free := j.mu.refusal != nil && !j.hasHolders() && (j.mu.open == nil || !j.mu.open.led)
 	if free && j.mu.open != nil {
 		j.mu.open.end(j.mu.refusal)
@@ -266,7 +267,7 @@ func (j *Journal) closeFiles() {
 	}
 }
 
-// Close waits for the running rounds. It removes the files unless a writer still holds them: the next engine then
+// Close waits for the running sync groups. It removes the files unless a writer still holds them: the next engine then
 // writes them back.
 func (j *Journal) Close() {
 	j.mu.Lock()

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Whichever operation of the first round fails, and of the removal after it, the journal refuses until RUNNEL no longer
+// Whichever operation of the first sync group fails, and of the removal after it, the journal refuses until RUNNEL no longer
 // names it, and then works again. (J5, J9)
 func TestFailureAtEveryOperation(t *testing.T) {
 	for fail, failed := 1, true; failed; fail++ {
@@ -46,8 +46,8 @@ func TestFailureAtEveryOperation(t *testing.T) {
 	}
 }
 
-// No failed operation of the first round is passed over, even if the next ones work. (J1)
-func TestSingleFailureFailsTheRound(t *testing.T) {
+// No failed operation of the first sync group is passed over, even if the next ones work. (J1)
+func TestSingleFailureFailsTheSyncGroup(t *testing.T) {
 	for fail, failed := 1, true; failed; fail++ {
 		r, sim := newSimRig(t, 0)
 		target := sim.Ops() + fail
@@ -74,13 +74,13 @@ func TestJournalLeavesTheReserve(t *testing.T) {
 	kit.Eq(t, "the round is refused", errors.Is(err, vfs.ErrNoSpace), true)
 }
 
-// A round that no one has waited for before Close is not durable, and says so. (J1)
-func TestRoundAfterCloseFails(t *testing.T) {
+// A sync group that no one has waited for before Close is not durable, and says so. (J1)
+func TestSyncGroupAfterCloseFails(t *testing.T) {
 	r, _ := newSimRig(t, 0)
 	f := r.newFile("a-0")
-	round := f.stage("text")
+	group := f.stage("text")
 	r.Close()
-	kit.Eq(t, "the error", round.Wait(t.Context()), error(kafka.ErrClosed))
+	kit.Eq(t, "the error", group.Wait(t.Context()), error(kafka.ErrClosed))
 	kit.Eq(t, "durable", f.durable, 0)
 }
 

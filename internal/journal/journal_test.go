@@ -60,13 +60,13 @@ func (r *rig) newFile(partition string) *file {
 }
 
 // stage appends text, unless the journal refuses.
-func (f *file) stage(text string) *Round {
+func (f *file) stage(text string) *SyncGroup {
 	pos := int64(len(f.data))
-	round := f.Stage(f.target, vfs.Patch{Pos: pos, Data: []byte(text)}, pos+int64(len(text)))
-	if round != nil {
+	group := f.Stage(f.target, vfs.Patch{Pos: pos, Data: []byte(text)}, pos+int64(len(text)))
+	if group != nil {
 		f.data = append(f.data, text...)
 	}
-	return round
+	return group
 }
 
 func (f *file) sync() {
@@ -74,14 +74,14 @@ func (f *file) sync() {
 	f.Synced(f.synced)
 }
 
-// write stages text and waits for its round.
+// write stages text and waits for its sync group.
 func (r *rig) write(f *file, text string) {
 	r.Helper()
-	round := f.stage(text)
-	if round == nil {
+	group := f.stage(text)
+	if group == nil {
 		r.Fatal("the journal refuses")
 	}
-	kit.Check(r, round.Wait(context.Background()))
+	kit.Check(r, group.Wait(context.Background()))
 }
 
 // contentsOf reads the journal that a disk's RUNNEL names.
@@ -116,7 +116,7 @@ func (r *rig) format() string {
 }
 
 // After a power cut at any operation, each file has what was acknowledged, from its own syncs and the journal. No torn
-// round or half overwritten file passes for damage, and the files stay small. (J1, J3, J10)
+// sync group or half overwritten file passes for damage, and the files stay small. (J1, J3, J10)
 func TestEveryCutKeepsWhatWasAcknowledged(t *testing.T) {
 	const fileBytes = 8 << 10
 	random := kit.Rand(t)
@@ -127,7 +127,7 @@ func TestEveryCutKeepsWhatWasAcknowledged(t *testing.T) {
 
 	refused := 0
 	for range kit.Rounds(400, 5000) {
-		var round *Round
+		var group *SyncGroup
 		before := map[*file]int64{}
 		for _, f := range files {
 			before[f] = max(f.durable, f.synced)
@@ -135,13 +135,13 @@ func TestEveryCutKeepsWhatWasAcknowledged(t *testing.T) {
 				continue
 			}
 			if staged := f.stage(strings.Repeat(string(rune('a'+random.IntN(26))), 1+random.IntN(700))); staged != nil {
-				round = staged
+				group = staged
 			} else {
 				refused++
 			}
 		}
-		if round != nil {
-			kit.Check(t, round.Wait(t.Context()))
+		if group != nil {
+			kit.Check(t, group.Wait(t.Context()))
 		}
 
 		for _, image := range images {
@@ -171,7 +171,7 @@ func TestEveryCutKeepsWhatWasAcknowledged(t *testing.T) {
 	}
 }
 
-// RUNNEL names the journal from its first round on. Close removes it only if no file needs it. (J3, J9)
+// RUNNEL names the journal from its first sync group on. Close removes it only if no file needs it. (J3, J9)
 func TestFormatFollowsTheNeed(t *testing.T) {
 	for synced, want := range map[bool]string{true: "runnel 1", false: "runnel 2"} {
 		r, sim := newSimRig(t, 0)
@@ -189,14 +189,14 @@ func TestFormatFollowsTheNeed(t *testing.T) {
 	}
 }
 
-// A failed round fails the next one too, and its bytes are kept for their file. The journal returns once all files are
+// A failed sync group fails the next one too, and its bytes are kept for their file. The journal returns once all files are
 // synced and some time has passed. (J5, J6)
 func TestFailedJournalRefusesAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, sim := newSimRig(t, 0)
 		f, other := r.newFile("a-0"), r.newFile("a-1")
 		r.write(f, "one ")
-		var next *Round
+		var next *SyncGroup
 		sim.Inject(func(op vfs.Op) error {
 			if op.Kind != vfs.OpSync {
 				return nil
@@ -223,7 +223,7 @@ func TestFailedJournalRefusesAndReturns(t *testing.T) {
 	})
 }
 
-// A flipped bit before the last round is reported with its position, and costs only its round. (J7)
+// A flipped bit before the last sync group is reported with its position, and costs only its sync group. (J7)
 func TestDamageIsToldFromATornEnd(t *testing.T) {
 	r, sim := newSimRig(t, 0)
 	f := r.newFile("a-0")
@@ -267,7 +267,7 @@ func TestDamageIsToldFromATornEnd(t *testing.T) {
 	kit.Eq(t, "reports of a missing file", len(contentsOf(t, image).Damage), 1)
 }
 
-// A caller whose context ends leaves a round that hangs. The round goes on, and Close waits for it.
+// A caller whose context ends leaves a sync group that hangs. The sync group goes on, and Close waits for it.
 func TestWaitEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := newSimRig(t, 0)
@@ -296,11 +296,11 @@ func TestOwnSyncUntilFilesOverlap(t *testing.T) {
 	kit.Eq(t, "another file meanwhile", b.BeginOwnSync(), false)
 	a.EndOwnSync()
 	a.EndOwnSync()
-	rounds := 0
-	for ; !b.BeginOwnSync() && rounds < 100; rounds++ {
+	groups := 0
+	for ; !b.BeginOwnSync() && groups < 100; groups++ {
 		r.write(b, "text")
 	}
-	kit.Eq(t, "rounds of the remaining file", rounds, fullPatience+1)
+	kit.Eq(t, "rounds of the remaining file", groups, fullPatience+1)
 }
 
 // One file uses the journal once a crowd has waited for it, and for as long as half of that remains. (J10)
@@ -317,11 +317,11 @@ func TestCrowdOfOneFileUsesTheJournal(t *testing.T) {
 	staysInUse := func(callers, bytes int) bool {
 		r.mu.sharing.patience = fullPatience
 		for range fullPatience + 1 {
-			round := f.stage(strings.Repeat("x", bytes))
+			group := f.stage(strings.Repeat("x", bytes))
 			for range callers - 1 {
-				round.Join()
+				group.Join()
 			}
-			kit.Check(t, round.Wait(t.Context()))
+			kit.Check(t, group.Wait(t.Context()))
 		}
 		return r.mu.sharing.patience > 0
 	}
@@ -330,7 +330,7 @@ func TestCrowdOfOneFileUsesTheJournal(t *testing.T) {
 	kit.Eq(t, "the journal for larger records", staysInUse(crowdCallers/2, crowdCallers*crowdBytes), false)
 }
 
-// The leader of many callers sleeps until those of the previous round have run, and at most for the time of two syncs.
+// The leader of many callers sleeps until those of the previous sync group have run, and at most for the time of two syncs.
 func TestLeaderWaitsForWokenCallers(t *testing.T) {
 	const syncTime = time.Second
 	for _, c := range []struct {
@@ -358,7 +358,7 @@ func TestLeaderWaitsForWokenCallers(t *testing.T) {
 	}
 }
 
-// On a quick disk, the leader waits longer than two syncs for a commit if the previous round has had one.
+// On a quick disk, the leader waits longer than two syncs for a commit if the previous sync group has had one.
 func TestLeaderWaitsForTheNextCommit(t *testing.T) {
 	const syncTime = commitWait / 10
 	for hadCommit, want := range map[bool]time.Duration{false: 2 * syncTime, true: commitWait} {

@@ -23,7 +23,7 @@ type Contents struct {
 
 	dir    datadir.Dir
 	copies map[Target]copies
-	last   [2]lastRound
+	last   [2]lastSyncGroup
 	index  *index
 }
 
@@ -34,14 +34,14 @@ type index struct {
 	copies map[Target]copies
 }
 
-// lastRound is the last valid round of a file. Its header is zero without one.
-type lastRound struct {
+// lastSyncGroup is the last valid sync group of a file. Its header is zero without one.
+type lastSyncGroup struct {
 	header
 	pos int64
 }
 
 // Settle is Read for a locked directory, whose journal then reads the same after any crash. A killed process may have
-// left a round that is only in the page cache. If that were written back in part, metadata could lead the log.
+// left a sync group that is only in the page cache. If that were written back in part, metadata could lead the log.
 func Settle(dir datadir.Dir, id uint64) (Contents, error) {
 	if err := withFiles(dir, func(_ int, file vfs.File) error { return file.Sync() }); err != nil {
 		return Contents{}, err
@@ -51,13 +51,13 @@ func Settle(dir datadir.Dir, id uint64) (Contents, error) {
 		return Contents{}, err
 	}
 
-	// After a failed sync, cached pages pass for written ones. No round follows such a sync, so only the last one of a
+	// After a failed sync, cached pages pass for written ones. No sync group follows such a sync, so only the last one of a
 	// file has to be read from the disk.
 	err = withFiles(dir, func(i int, file vfs.File) error { return file.DropCache(contents.last[i].pos) })
 	if err != nil {
 		return Contents{}, err
 	}
-	if contents.lastRoundsAreThere() {
+	if contents.lastSyncGroupsAreThere() {
 		return contents, nil
 	}
 	return Read(dir, id)
@@ -80,8 +80,8 @@ func withFiles(dir datadir.Dir, fn func(index int, file vfs.File) error) error {
 	return nil
 }
 
-// lastRoundsAreThere reads the last round of each file again, and reports whether it is the same.
-func (c Contents) lastRoundsAreThere() bool {
+// lastSyncGroupsAreThere reads the last sync group of each file again, and reports whether it is the same.
+func (c Contents) lastSyncGroupsAreThere() bool {
 	for i, last := range c.last {
 		if last.generation == 0 {
 			continue
@@ -90,9 +90,9 @@ func (c Contents) lastRoundsAreThere() bool {
 		if err != nil {
 			return false
 		}
-		h, round, _ := r.roundAt(last.pos) // Read reports an error
+		h, group, _ := r.groupAt(last.pos) // Read reports an error
 		r.close()
-		if round == nil || h != last.header {
+		if group == nil || h != last.header {
 			return false
 		}
 	}
@@ -149,7 +149,7 @@ func read(dir datadir.Dir, id uint64, allExtents bool) (Contents, error) {
 	c := Contents{dir: dir, copies: map[Target]copies{}}
 	for i := range scans {
 		scan := &scans[i]
-		c.last[i] = lastRound{scan.last, scan.lastPos}
+		c.last[i] = lastSyncGroup{scan.last, scan.lastPos}
 		c.Damage = append(c.Damage, scan.damage(oldest, scans[1-i].last.generation)...)
 		if scan.last.generation < oldest {
 			continue

@@ -13,14 +13,14 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// Any bytes, as a file or as the entries of a round with the right checksum, give only targets inside the directory,
+// Any bytes, as a file or as the entries of a sync group with the right checksum, give only targets inside the directory,
 // and no more bytes than they have. (F16)
 func FuzzRead(f *testing.F) {
 	const id = 1<<63 | 5
 	sealed := func(entries []byte) []byte {
-		round := append(make([]byte, headerSize), entries...)
-		header{id: id, generation: 1, oldest: 1}.seal(round)
-		return round
+		group := append(make([]byte, headerSize), entries...)
+		header{id: id, generation: 1, oldest: 1}.seal(group)
+		return group
 	}
 	segment := appendEntry(nil, Target{Partition: "a-0", TopicID: "id", Number: 3}, vfs.Patch{Pos: 9, Data: []byte("text")})
 	f.Add(segment, sealed(segment))
@@ -53,10 +53,10 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// What Settle returns is on the disk: a round that a kill has left unsynced becomes durable, and one whose sync has
+// What Settle returns is on the disk: a sync group that a kill has left unsynced becomes durable, and one whose sync has
 // failed is left out. (J2, J4)
 func TestSettleReturnsWhatAnyCrashLeaves(t *testing.T) {
-	first := strings.Repeat("first", 2000) // so that the last round has pages of its own
+	first := strings.Repeat("first", 2000) // so that the last sync group has pages of its own
 	for name, want := range map[string]string{"killed": first + "last", "failed": first} {
 		r, sim := newSimRig(t, 0)
 		f := r.newFile("a-0")

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// bufferSize is how many bytes of a file are in memory at once, unless one round is larger.
+// bufferSize is how many bytes of a file are in memory at once, unless one sync group is larger.
 const bufferSize = 256 << 10
 
 // fileReader reads a file of the journal through a buffer.
@@ -23,7 +23,7 @@ type fileReader struct {
 	buf   []byte
 	start int64 // of buf in the file
 
-	entries []entry // of the last round that roundAt has returned
+	entries []entry // of the last sync group that groupAt has returned
 }
 
 func openReader(dir datadir.Dir, index int) (*fileReader, error) {
@@ -31,7 +31,7 @@ func openReader(dir datadir.Dir, index int) (*fileReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &fileReader{file: file, size: min(file.Size(), MaxFileBytes+2*maxRound)}, nil // no round lies further
+	return &fileReader{file: file, size: min(file.Size(), MaxFileBytes+2*maxSyncGroup)}, nil // no sync group lies further
 }
 
 func (r *fileReader) close() { _ = r.file.Close() } // nothing was written
@@ -54,20 +54,20 @@ func (r *fileReader) bytesFrom(pos, n int64) ([]byte, error) {
 	return r.buf[pos-r.start:], nil
 }
 
-// roundAt returns the round at pos, or nil if there is no valid one. It is valid until the next call.
-func (r *fileReader) roundAt(pos int64) (h header, round []byte, err error) {
+// groupAt returns the sync group at pos, or nil if there is no valid one. It is valid until the next call.
+func (r *fileReader) groupAt(pos int64) (h header, group []byte, err error) {
 	b, err := r.bytesFrom(pos, headerSize)
-	if err == nil && len(b) >= headerSize && roundSize(b) <= maxRound {
-		b, err = r.bytesFrom(pos, roundSize(b))
+	if err == nil && len(b) >= headerSize && groupSize(b) <= maxSyncGroup {
+		b, err = r.bytesFrom(pos, groupSize(b))
 	}
-	if h, round = parseRound(b); round == nil {
+	if h, group = parseSyncGroup(b); group == nil {
 		return h, nil, err
 	}
 	var valid bool
-	if r.entries, valid = parseEntries(r.entries[:0], round); !valid {
+	if r.entries, valid = parseEntries(r.entries[:0], group); !valid {
 		return h, nil, nil
 	}
-	return h, round, nil
+	return h, group, nil
 }
 
 // find returns the next position from pos on at which the journal's id stands, or -1.
@@ -97,8 +97,8 @@ func readFull(file vfs.File, p []byte, pos int64) error {
 	return err
 }
 
-// readRounds calls fn with the entries of each round in the first size bytes of a running journal's file.
-func readRounds(dir datadir.Dir, index int, size int64, fn func([]entry)) error {
+// readSyncGroups calls fn with the entries of each sync group in the first size bytes of a running journal's file.
+func readSyncGroups(dir datadir.Dir, index int, size int64, fn func([]entry)) error {
 	if size == 0 {
 		return nil
 	}
@@ -108,15 +108,15 @@ func readRounds(dir datadir.Dir, index int, size int64, fn func([]entry)) error 
 	}
 	defer r.close()
 	for pos := int64(0); pos < size; {
-		_, round, err := r.roundAt(pos)
+		_, group, err := r.groupAt(pos)
 		if err != nil {
 			return err
 		}
-		if round == nil {
+		if group == nil {
 			return fmt.Errorf("%w: the journal %s is damaged at byte %d", kafka.ErrCorrupt, r.file.Name(), pos)
 		}
 		fn(r.entries)
-		pos += int64(len(round))
+		pos += int64(len(group))
 	}
 	return nil
 }
@@ -130,20 +130,20 @@ type fileScan struct {
 	missing bool
 	foreign bool // the file begins with something else than this journal's id
 
-	copies  map[Target]*copies // in the valid rounds
-	gaps    [][2]int64         // the bytes before one of those that are no round
+	copies  map[Target]*copies // in the valid sync groups
+	gaps    [][2]int64         // the bytes before one of those that are no sync group
 	last    header             // of the last one; zero without one
 	lastPos int64
 	end     int64 // after it
 }
 
-// run finds the valid rounds of the file. It returns the id that they have: see Read.
+// run finds the valid sync groups of the file. It returns the id that they have: see Read.
 func (s *fileScan) run(r *fileReader, id uint64) (uint64, error) {
-	first, round, err := r.roundAt(0)
+	first, group, err := r.groupAt(0)
 	if err != nil {
 		return 0, err
 	}
-	if round != nil && (id == 0 || differInOneDigit(id, first.id)) {
+	if group != nil && (id == 0 || differInOneDigit(id, first.id)) {
 		id = first.id
 	}
 	if len(r.buf) >= headerSize {
@@ -156,18 +156,18 @@ func (s *fileScan) run(r *fileReader, id uint64) (uint64, error) {
 		if pos, err = r.find(pos, id); pos < 0 {
 			return id, err
 		}
-		h, round, err := r.roundAt(pos)
+		h, group, err := r.groupAt(pos)
 		if err != nil {
 			return id, err
 		}
-		if round == nil {
+		if group == nil {
 			pos++
 			continue
 		}
 		if h.generation < s.last.generation {
 			break // each generation overwrites the file from its start
 		}
-		s.add(pos, h, round, r.entries)
+		s.add(pos, h, group, r.entries)
 		pos = s.end
 	}
 	return id, nil
@@ -179,14 +179,14 @@ func differInOneDigit(a, b uint64) bool {
 	return difference>>(bits.TrailingZeros64(difference)&^3) < 16
 }
 
-// add notes the valid round at pos.
-func (s *fileScan) add(pos int64, h header, round []byte, entries []entry) {
+// add notes the valid sync group at pos.
+func (s *fileScan) add(pos int64, h header, group []byte, entries []entry) {
 	if pos > s.end {
 		s.gaps = append(s.gaps, [2]int64{s.end, pos})
 	}
 	s.last = h
 	s.lastPos = pos
-	s.end = pos + int64(len(round))
+	s.end = pos + int64(len(group))
 	for i := range entries {
 		e := &entries[i]
 		c := s.copies[Target{string(e.partition), string(e.topicID), e.number}] // in this form it allocates nothing

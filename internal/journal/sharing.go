@@ -6,17 +6,17 @@ type sharing struct {
 	// alone is the writer whose own sync callers are waiting for, and callers is their number.
 	alone   *Writer
 	callers int
-	// patience is how many more rounds of one and the same writer go through the journal. Without it, the first caller
-	// to come back after a round would find no other, and sync its own file.
+	// patience is how many more sync groups of one and the same writer go through the journal. Without it, the first caller
+	// to come back after a sync group would find no other, and sync its own file.
 	patience int
-	last     *Writer // of the last round
+	last     *Writer // of the last sync group
 }
 
 const fullPatience = 16
 
 // A crowd is many callers with small records. A file that is synced often takes a system call for each append, and a
 // crowd's appends would take as long as their sync. With the journal they are stores into the file's mapping, and the
-// round is one system call.
+// sync group is one system call.
 const (
 	crowdCallers = 16  // at least
 	crowdBytes   = 512 // for each caller, at most
@@ -27,11 +27,11 @@ func isCrowd(callers int32, bytes int64) bool {
 	return callers >= crowdCallers && bytes <= int64(callers)*crowdBytes
 }
 
-// onRound notes a round that has succeeded.
-func (s *sharing) onRound(r *Round) {
-	writers := r.writers
+// onSyncGroup notes a sync group that has succeeded.
+func (s *sharing) onSyncGroup(g *SyncGroup) {
+	writers := g.writers
 	// Half a crowd keeps the journal in use, so that a load near the limits does not change back and forth.
-	crowded := isCrowd(2*r.callers.Load(), int64(len(r.data)))
+	crowded := isCrowd(2*g.callers.Load(), int64(len(g.data)))
 	if crowded || len(writers) > 1 || writers[0].w != s.last {
 		s.patience = fullPatience
 	} else {

@@ -11,14 +11,14 @@ type Writer struct {
 	onDurable func(mark int64)
 
 	// Journal.mu guards the rest.
-	synced int64    // the mark up to which its own file is synced
-	holds  [2]int64 // for each file of the journal, the last mark that it needs there; 0: none
-	round  *Round   // the last one in which it has staged bytes
-	place  int      // in round.writers
+	synced int64      // the mark up to which its own file is synced
+	holds  [2]int64   // for each file of the journal, the last mark that it needs there; 0: none
+	group  *SyncGroup // the last one in which it has staged bytes
+	place  int        // in sync group.writers
 }
 
-// NewWriter returns a writer. onDurable is called with the last staged mark after each of its rounds that succeeds,
-// before the round's waiters return. It must not wait for the journal.
+// NewWriter returns a writer. onDurable is called with the last staged mark after each of its sync groups that succeeds,
+// before the sync group's waiters return. It must not wait for the journal.
 func (j *Journal) NewWriter(onDurable func(mark int64)) *Writer {
 	return &Writer{j: j, onDurable: onDurable}
 }
@@ -32,33 +32,33 @@ func (j *Journal) Inherit() *Writer {
 	return w
 }
 
-// Stage copies a patch of the target into the open round, and returns that round. All bytes before the patch must be
-// synced or staged, and mark is the progress after it. Stage returns nil if the journal refuses.
-func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *Round {
+// Stage copies a patch of the target into the open sync group, and returns that sync group. All bytes before the patch
+// must be synced or staged, and mark is the progress after it. Stage returns nil if the journal refuses.
+func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *SyncGroup {
 	j := w.j
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	r := j.roundWithRoom(maxEntryOverhead + len(p.Data))
-	if r == nil {
+	g := j.groupWithRoom(maxEntryOverhead + len(p.Data))
+	if g == nil {
 		return nil
 	}
 
-	r.data = appendEntry(r.data, t, p)
-	j.mu.generations[r.file].end = r.pos + int64(len(r.data))
+	g.data = appendEntry(g.data, t, p)
+	j.mu.generations[g.file].end = g.pos + int64(len(g.data))
 	if t.Partition == "" {
-		r.hasStore.Store(true)
+		g.hasStore.Store(true)
 		j.waiter.Wake()
 	}
-	if w.round != r {
-		w.round = r
-		w.place = len(r.writers)
-		r.writers = append(r.writers, stagedWriter{w: w})
+	if w.group != g {
+		w.group = g
+		w.place = len(g.writers)
+		g.writers = append(g.writers, stagedWriter{w: w})
 	}
-	r.writers[w.place].mark = mark
+	g.writers[w.place].mark = mark
 	if mark > w.synced {
-		w.hold(r.file, mark)
+		w.hold(g.file, mark)
 	}
-	return r
+	return g
 }
 
 // hold keeps a file of the journal until the writer is synced up to mark. mu is held.
@@ -93,7 +93,7 @@ func (w *Writer) Holds() bool {
 }
 
 // Staged returns all bytes of the target that the writer holds, and perhaps earlier ones, for a file whose own copy
-// cannot be trusted. They include those of unfinished and failed rounds. The writer must not stage meanwhile.
+// cannot be trusted. They include those of unfinished and failed sync groups. The writer must not stage meanwhile.
 func (w *Writer) Staged(t Target) ([]vfs.Patch, error) {
 	j := w.j
 	var found patchList
@@ -119,7 +119,7 @@ func (w *Writer) Staged(t Target) ([]vfs.Patch, error) {
 	j.mu.Unlock()
 
 	for file, size := range sizes {
-		if err := readRounds(j.o.Dir, file, size, collect); err != nil {
+		if err := readSyncGroups(j.o.Dir, file, size, collect); err != nil {
 			return nil, err
 		}
 	}

@@ -23,8 +23,8 @@ func TestSyncFreesOnlyWhatItCovers(t *testing.T) {
 	kit.Eq(t, "it holds the journal", f.Holds(), true)
 
 	for range 100 {
-		if round := busy.stage("some bytes of another file"); round != nil {
-			kit.Check(t, round.Wait(t.Context()))
+		if group := busy.stage("some bytes of another file"); group != nil {
+			kit.Check(t, group.Wait(t.Context()))
 		}
 		busy.sync()
 	}

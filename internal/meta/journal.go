@@ -199,8 +199,8 @@ func (f *journalledLog) SyncTo(int64) (full bool, err error) { return true, f.Sy
 // their records were staged earlier.
 func (f *journalledLog) syncThroughJournal() bool {
 	end := f.written + int64(len(f.held))
-	round := f.writer.Stage(f.target, vfs.Patch{Pos: f.written, Data: f.held}, end)
-	if round == nil || round.Wait(context.Background()) != nil {
+	group := f.writer.Stage(f.target, vfs.Patch{Pos: f.written, Data: f.held}, end)
+	if group == nil || group.Wait(context.Background()) != nil {
 		return false
 	}
 	f.durable = end
@@ -232,7 +232,7 @@ func (f *journalledLog) Close() error {
 }
 
 // writeBackLogs gives the logs of a failed database all that the journal has acknowledged. It leaves out the bytes of
-// failed rounds, whose conditions may not hold. The database is closed.
+// failed sync groups, whose conditions may not hold. The database is closed.
 func (s *Store) writeBackLogs() error {
 	for _, f := range s.journalling.unsynced() {
 		patches, err := f.writer.Staged(f.target)

@@ -152,7 +152,8 @@ func (s *Store) open(mode openMode) (err error) {
 	db, err := pebble.Open(s.o.Dir, o)
 	if err == nil {
 		if len(leftLogs) > 0 {
-			// A failed round of the journal may come back into one of those after a crash. From here on pebble ignores them.
+			// A failed sync group of the journal may come back into one of those after a crash. From here on pebble
+			// ignores them.
 			err = db.Flush()
 		}
 		if err = cmp.Or(g.err(), err); err != nil {
