@@ -30,7 +30,7 @@ func (g *group) balanceAroundBusy(assignor Assignor) map[string][]kafka.TopicPar
 // get tp gets another partition of m's target instead, if it subscribes to one. tp may be nil.
 func (g *group) keepInHand(m *member, tp *kafka.TopicPartition, target map[string][]kafka.TopicPartition) {
 	mine := target[m.id]
-	if tp == nil || slices.Contains(mine, *tp) || m.held[*tp] == nil || !m.subscribes(tp.Topic) {
+	if tp == nil || slices.Contains(mine, *tp) || m.owned[*tp] == nil || !m.subscribes(tp.Topic) {
 		return
 	}
 

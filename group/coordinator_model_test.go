@@ -305,9 +305,9 @@ type lockInput struct {
 	player     string
 }
 
-// ownership models the commits in a partition. Each generation has one owner, which never commits after a later owner
+// ownerModel models the commits in a partition. Each generation has one owner, which never commits after a later owner
 // has.
-var ownership = porcupine.Model{
+var ownerModel = porcupine.Model{
 	Partition: func(ops []porcupine.Operation) [][]porcupine.Operation {
 		parts := make([][]porcupine.Operation, modelPartitions)
 		for _, op := range ops {
@@ -338,9 +338,9 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 			if err := h.run(s); err != nil {
 				b.Fatalf("seed %d: %v", s, err)
 			}
-			if !porcupine.CheckOperations(ownership, h.ops) {
+			if !porcupine.CheckOperations(ownerModel, h.ops) {
 				for _, op := range h.ops {
-					b.Logf("%d-%d %s", op.Call, op.Return, ownership.DescribeOperation(op.Input, op.Output))
+					b.Logf("%d-%d %s", op.Call, op.Return, ownerModel.DescribeOperation(op.Input, op.Output))
 				}
 				b.Fatalf("seed %d: E1: a partition had two owners", s)
 			}

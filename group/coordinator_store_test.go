@@ -176,7 +176,7 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 			b.advance(session)
 		},
 		"a removal that fails": func(b *fixture) {
-			b.wantErr(b.c.Hold(groupName, func(Description) (bool, error) { return true, b.store.Err() }), errMetaFailed)
+			b.wantErr(b.c.WithLock(groupName, func(Description) (bool, error) { return true, b.store.Err() }), errMetaFailed)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -57,7 +57,7 @@ func TestClose(t *testing.T) {
 			s.wantErr(s.fence(id), kafka.ErrClosed)
 			s.wantErr(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
 			s.wantErr(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
-			s.wantErr(s.c.Hold(groupName, func(Description) (bool, error) {
+			s.wantErr(s.c.WithLock(groupName, func(Description) (bool, error) {
 				s.Fatal("called")
 				return false, nil
 			}), kafka.ErrClosed)

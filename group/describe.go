@@ -60,7 +60,7 @@ func (c *Coordinator) Describe(name string) (Description, error) {
 }
 
 // isUnused reports whether no member has ever asked to join. Such a group may be in memory only because a call, such as
-// Hold, is about to lock it.
+// WithLock, is about to lock it.
 func (g *group) isUnused() bool {
 	return g.protocolType == "" && g.generation == 0 && len(g.members) == 0 && len(g.pendingIDs) == 0
 }
@@ -120,13 +120,13 @@ func (g *group) describeMember(m *member) MemberDescription {
 	d.Rack = m.rack
 	d.Regexp = m.regexp()
 	d.Topics = slices.Clone(m.namedTopics)
-	d.Owned = m.partitions(isHeld)
+	d.Owned = m.partitions(isOwned)
 	d.Target = slices.Clone(m.target)
 	d.Assignment = AppendAssignment(nil, d.Owned)
 	d.Missing = maps.Clone(m.missing)
 	d.Surplus = map[kafka.TopicPartition]time.Time{}
 	for _, tp := range m.partitions(isSurplus) {
-		d.Surplus[tp] = m.held[tp].surplusSince
+		d.Surplus[tp] = m.owned[tp].surplusSince
 	}
 	return d
 }
@@ -156,11 +156,11 @@ func (c *Coordinator) Names() ([]string, error) {
 	return names, nil
 }
 
-// Hold locks a group and calls fn with its description. Until fn returns, the group does not change and no commit
+// WithLock locks a group and calls fn with its description. Until fn returns, the group does not change and no commit
 // starts. fn reports removed if it has deleted the stored state of the group, which must have no members.
 //
 // Errors: fn's, ErrClosed.
-func (c *Coordinator) Hold(name string, fn func(d Description) (removed bool, err error)) error {
+func (c *Coordinator) WithLock(name string, fn func(d Description) (removed bool, err error)) error {
 	g, err := c.lockGroup(name, true)
 	if err != nil {
 		return err

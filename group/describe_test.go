@@ -30,14 +30,14 @@ func TestDescriptionBeforeTheFirstGeneration(t *testing.T) {
 	})
 }
 
-// Hold passes the group's description. After a removal, a member that was about to join gets a new group.
+// WithLock passes the group's description. After a removal, a member that was about to join gets a new group.
 func TestHold(t *testing.T) {
 	for _, sc := range scenes {
 		onScene(t, sc.state, func(s *scene) {
 			before := s.describe()
 			ran := 0
-			hold := func() (removed bool) {
-				kit.Check(s, s.c.Hold(groupName, func(d Description) (bool, error) {
+			withLock := func() (removed bool) {
+				kit.Check(s, s.c.WithLock(groupName, func(d Description) (bool, error) {
 					ran++
 					if before.State != Dead && !reflect.DeepEqual(d, before) {
 						s.Fatalf("%+v, it was %+v", d, before)
@@ -51,7 +51,7 @@ func TestHold(t *testing.T) {
 				}))
 				return removed
 			}
-			if removed := hold(); removed != (sc.state == Dead || sc.state == Empty) || ran != 1 {
+			if removed := withLock(); removed != (sc.state == Dead || sc.state == Empty) || ran != 1 {
 				s.Fatal(removed, ran)
 			} else if !removed {
 				if d := s.describe(); !reflect.DeepEqual(d, before) {
@@ -66,7 +66,7 @@ func TestHold(t *testing.T) {
 			p.r.MemberID, p.r.RequireMemberID = "", true
 			p.r.MemberID = p.join().answer().MemberID
 			before = s.describe()
-			hold()
+			withLock()
 			kit.Check(s, p.join().answer().Err)
 		})
 	}
@@ -117,7 +117,8 @@ func TestNamesAndDescriptions(t *testing.T) {
 	})
 }
 
-// Hold puts a group into memory before it locks it. Until then the name is not a group's: it may be about to be a queue's.
+// WithLock puts a group into memory before it locks it. Until then the name is not a group's: it may be about to be a
+// queue's.
 func TestGroupThatIsAboutToBeHeldIsNotDescribed(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		kit.Must(b.c.find(groupName, true))(b)

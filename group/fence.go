@@ -104,7 +104,7 @@ func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bo
 	}
 
 	for _, tp := range tps {
-		if h := m.held[tp]; h != nil && id.Generation >= h.epoch {
+		if h := m.owned[tp]; h != nil && id.Generation >= h.epoch {
 			continue
 		}
 		if !g.mayCommitUnowned(m, id.Generation, tp) {

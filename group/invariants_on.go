@@ -20,7 +20,7 @@ func (g *group) assertMayTake(m *member, tp kafka.TopicPartition) {
 		g.violated("%s gets %s, which is not in its target", m.id, tp)
 	}
 	for _, owner := range g.owners[tp] {
-		if !owner.targets(tp) || isRevoking(owner.held[tp]) {
+		if !owner.targets(tp) || isRevoking(owner.owned[tp]) {
 			g.violated("%s gets %s before %s has given it up", m.id, tp, owner.id)
 		}
 	}

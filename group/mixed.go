@@ -72,11 +72,11 @@ func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition
 	g.targetEpoch = g.generation
 	g.topicChanges = g.options.Topics.Changes()
 
-	hold := func(m *member, tps []kafka.TopicPartition, revoking bool) {
+	ownAll := func(m *member, tps []kafka.TopicPartition, revoking bool) {
 		for _, tp := range tps {
 			topic, _ := g.options.Topics.Topic(tp.Topic) // a missing topic has no partitions
 			if tp.Partition >= 0 && tp.Partition < topic.Partitions {
-				g.hold(m, tp, &holding{epoch: m.seenEpoch, revoking: revoking})
+				g.addOwner(m, tp, &ownership{epoch: m.seenEpoch, revoking: revoking})
 			}
 		}
 	}
@@ -88,8 +88,8 @@ func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition
 		}
 		m.resolve(g.options.Topics)
 		tps, _ := ParseAssignment(m.assignment)
-		hold(m, tps, false)
-		m.target = m.partitions(isHeld)
+		ownAll(m, tps, false)
+		m.target = m.partitions(isOwned)
 		m.assignment = nil
 	}
 
@@ -97,7 +97,7 @@ func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition
 	valid := true
 	for _, m := range g.members {
 		if !m.away {
-			hold(m, revoking(m), true)
+			ownAll(m, revoking(m), true)
 		}
 		g.compareWithTarget(m)
 		assigned += len(m.target)
@@ -231,7 +231,7 @@ func (g *group) tryDowngrade() bool {
 	for _, m := range g.members {
 		m.assignment = AppendAssignment(nil, m.target)
 		m.target = nil
-		clear(m.held)
+		clear(m.owned)
 		m.rejoinTimer.cancel()
 	}
 	clear(g.owners)

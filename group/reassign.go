@@ -47,7 +47,7 @@ func (g *group) planReassignments(assignor Assignor) {
 	planned := moves{}
 	for _, m := range g.members {
 		for _, tp := range m.target {
-			if m.held[tp] != nil {
+			if m.owned[tp] != nil {
 				continue
 			}
 			if len(g.owners[tp]) == 0 {
@@ -56,7 +56,7 @@ func (g *group) planReassignments(assignor Assignor) {
 			}
 			// The present owner keeps a partition that a busy member could not take now.
 			owner := g.owners[tp][0]
-			canKeep := isUsable(owner.held[tp]) && owner.subscribes(tp.Topic) && !owner.away
+			canKeep := isUsable(owner.owned[tp]) && owner.subscribes(tp.Topic) && !owner.away
 			if canKeep && m.isBusy() {
 				g.reassign(planned, tp, m, owner)
 			}

@@ -13,10 +13,10 @@ type progress struct {
 	epoch     int32 // the member epoch: that of the latest target for which it had nothing to give up
 	seenEpoch int32 // the latest epoch that the member is known to have received
 
-	target  []kafka.TopicPartition             // what it should own, sorted
-	held    map[kafka.TopicPartition]*holding  // what it owns
-	missing map[kafka.TopicPartition]time.Time // in target and not held, and since when
-	surplus int                                // number of held partitions that it has to give up
+	target  []kafka.TopicPartition              // what it should own, sorted
+	owned   map[kafka.TopicPartition]*ownership // what it owns
+	missing map[kafka.TopicPartition]time.Time  // in target and not held, and since when
+	surplus int                                 // number of held partitions that it has to give up
 
 	mustBeTold bool // held has changed since the last response
 	requests   int  // counts its requests that report partitions, to notice one that was overtaken
@@ -24,8 +24,8 @@ type progress struct {
 	revokeTimer deadline
 }
 
-// holding is a member's ownership of a partition.
-type holding struct {
+// ownership is what a member knows of a partition that it owns.
+type ownership struct {
 	epoch        int32     // the member epoch in which it began
 	surplusSince time.Time // since when the member has to give the partition up; zero: it keeps it
 	revoking     bool      // the member has been told. It then ends even if the target changes back.
@@ -33,16 +33,16 @@ type holding struct {
 
 // These are filters for progress.partitions.
 
-func isHeld(*holding) bool       { return true }
-func isUsable(h *holding) bool   { return !h.revoking }
-func isRevoking(h *holding) bool { return h.revoking }
-func isSurplus(h *holding) bool  { return !h.surplusSince.IsZero() }
+func isOwned(*ownership) bool       { return true }
+func isUsable(h *ownership) bool   { return !h.revoking }
+func isRevoking(h *ownership) bool { return h.revoking }
+func isSurplus(h *ownership) bool  { return !h.surplusSince.IsZero() }
 
 // partitions returns the held partitions that match, sorted.
-func (p *progress) partitions(match func(*holding) bool) (tps []kafka.TopicPartition) {
-	for tp, h := range p.held {
+func (p *progress) partitions(match func(*ownership) bool) (tps []kafka.TopicPartition) {
+	for tp, h := range p.owned {
 		if match(h) {
-			tps = append(slices.Grow(tps, len(p.held)-len(tps)), tp)
+			tps = append(slices.Grow(tps, len(p.owned)-len(tps)), tp)
 		}
 	}
 	slices.SortFunc(tps, kafka.TopicPartition.Compare)
@@ -73,17 +73,17 @@ func (p *progress) targets(tp kafka.TopicPartition) bool {
 // epoch.
 func (g *group) compareWithTarget(m *member) {
 	maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool {
-		return m.held[tp] != nil || !m.targets(tp)
+		return m.owned[tp] != nil || !m.targets(tp)
 	})
 	for _, tp := range m.target {
-		if m.held[tp] == nil && m.missing[tp].IsZero() {
+		if m.owned[tp] == nil && m.missing[tp].IsZero() {
 			m.missing[tp] = time.Now()
 		}
 	}
 
 	m.surplus = 0
-	allTargeted := len(m.target)-len(m.missing) == len(m.held) // saves a search for each partition
-	for tp, h := range m.held {
+	allTargeted := len(m.target)-len(m.missing) == len(m.owned) // saves a search for each partition
+	for tp, h := range m.owned {
 		if !h.revoking && (allTargeted || m.targets(tp)) {
 			h.surplusSince = time.Time{}
 			continue
@@ -130,7 +130,7 @@ func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	for tp := range m.missing {
 		if g.isFree(tp) {
 			g.assertMayTake(m, tp)
-			g.hold(m, tp, &holding{epoch: m.epoch})
+			g.addOwner(m, tp, &ownership{epoch: m.epoch})
 			m.mustBeTold = true
 			g.markChanged(m)
 		}
@@ -144,7 +144,7 @@ func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 	var givenUp []kafka.TopicPartition
 	stillOwned := toSet(owned)
 	for _, tp := range m.partitions(isSurplus) {
-		if h := m.held[tp]; !h.revoking {
+		if h := m.owned[tp]; !h.revoking {
 			h.revoking = true
 			m.mustBeTold = true
 			if m.kind != kindLocal { // a local member does not outlive the process
@@ -175,7 +175,7 @@ func (g *group) onRebalanceTimeout(m *member, duty string) {
 // isFree reports whether a member of tp's target may take it. An application's assignor may give a partition to several
 // members, so owners that keep it are no obstacle.
 func (g *group) isFree(tp kafka.TopicPartition) bool {
-	return !slices.ContainsFunc(g.owners[tp], func(m *member) bool { return isSurplus(m.held[tp]) })
+	return !slices.ContainsFunc(g.owners[tp], func(m *member) bool { return isSurplus(m.owned[tp]) })
 }
 
 // canTake reports whether a partition is ready for m.
@@ -188,12 +188,12 @@ func (g *group) canTake(m *member) bool {
 	return false
 }
 
-// hold makes m an owner of tp, unless it is one.
-func (g *group) hold(m *member, tp kafka.TopicPartition, h *holding) {
-	if m.held[tp] != nil {
+// addOwner makes m an owner of tp, unless it is one.
+func (g *group) addOwner(m *member, tp kafka.TopicPartition, h *ownership) {
+	if m.owned[tp] != nil {
 		return
 	}
-	m.held[tp] = h
+	m.owned[tp] = h
 	g.owners[tp] = append(g.owners[tp], m)
 
 	delete(g.orphans, tp)
@@ -221,7 +221,7 @@ func (g *group) unassign(m *member, tps []kafka.TopicPartition) {
 // drop is unassign without the notifications.
 func (g *group) drop(m *member, tps []kafka.TopicPartition) {
 	for _, tp := range tps {
-		delete(m.held, tp)
+		delete(m.owned, tp)
 		g.owners[tp] = slices.DeleteFunc(g.owners[tp], m.is)
 		if len(g.owners[tp]) == 0 {
 			delete(g.owners, tp)

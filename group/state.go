@@ -165,7 +165,7 @@ func newGroup(r *registry, name string) *group {
 // newMember returns a classic member that is not in the group yet; see add.
 func (g *group) newMember(id, instanceID string) *member {
 	m := &member{id: id, instanceID: instanceID, joinedIn: g.options.LeaderEpoch()}
-	m.held = map[kafka.TopicPartition]*holding{}
+	m.owned = map[kafka.TopicPartition]*ownership{}
 	m.missing = map[kafka.TopicPartition]time.Time{}
 	g.initTimer(&m.sessionTimer, func() { g.expire(m) })
 	g.initTimer(&m.revokeTimer, func() { g.onRebalanceTimeout(m, "give up partitions") })
@@ -237,7 +237,7 @@ func (g *group) remove(m *member, err error) {
 
 	if g.incremental {
 		m.target = nil
-		g.drop(m, m.partitions(isHeld))
+		g.drop(m, m.partitions(isOwned))
 		g.abandonAssignor(m)
 		g.notify(m)
 	}

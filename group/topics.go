@@ -169,7 +169,7 @@ func (g *group) forgetTopic(name string) {
 		maps.DeleteFunc(m.missing, func(tp kafka.TopicPartition, _ time.Time) bool { return inTopic(tp) })
 
 		var lost []kafka.TopicPartition
-		for tp := range m.held {
+		for tp := range m.owned {
 			if inTopic(tp) {
 				lost = append(lost, tp)
 			}

@@ -47,14 +47,14 @@ type Image struct {
 	end      int64
 }
 
-// Hold begins an image. Without wait, it returns nil if segments are being removed or replaced.
-func (l *Log) Hold(wait bool) *Image {
+// Pin begins an image. Without wait, it returns nil if segments are being removed or replaced.
+func (l *Log) Pin(wait bool) *Image {
 	if wait {
 		l.segmentsMu.Lock()
 	} else if !l.segmentsMu.TryLock() {
 		return nil
 	}
-	l.held.Store(true)
+	l.pinned.Store(true)
 	return &Image{l: l}
 }
 
@@ -62,7 +62,7 @@ func (l *Log) Hold(wait bool) *Image {
 func (m *Image) Unpin() {
 	if !m.unpinned {
 		m.unpinned = true
-		m.l.held.Store(false)
+		m.l.pinned.Store(false)
 		m.l.segmentsMu.Unlock()
 	}
 }

@@ -228,8 +228,8 @@ func firstBatch(data []byte) (batch.Batch, error) {
 // Journalled reports whether some durable records rely on the journal.
 func (l *Log) Journalled() bool { return l.synced.Load() < l.durable.Load() }
 
-// HoldsJournal reports whether the journal is kept for records of the log, durable or not.
-func (l *Log) HoldsJournal() bool { return l.staging.writer != nil && l.staging.writer.Holds() }
+// NeedsJournal reports whether the journal is kept for records of the log, durable or not.
+func (l *Log) NeedsJournal() bool { return l.staging.writer != nil && l.staging.writer.NeedsJournal() }
 
 // LeaveJournal frees the log's records in the journal. It is for a log whose deletion is durable.
 func (l *Log) LeaveJournal() {
@@ -244,7 +244,7 @@ func (l *Log) WriteBack() error {
 	staged := &l.staging.mu
 	staged.Lock()
 	defer staged.Unlock()
-	if !l.HoldsJournal() {
+	if !l.NeedsJournal() {
 		return nil
 	}
 	s := staged.segment

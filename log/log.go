@@ -189,7 +189,7 @@ type Log struct {
 	removing    atomic.Bool  // see AwaitRemoval
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
-	held       atomic.Bool // an Image holds segmentsMu
+	pinned     atomic.Bool // an Image holds segmentsMu
 	skips      atomic.Pointer[[]Range]
 	failure    atomic.Pointer[failure]
 	// syncFailed is set by any failed sync, even if the log had failed before.

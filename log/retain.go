@@ -35,10 +35,10 @@ func TrustedNow(now int64, skew time.Duration) int64 {
 
 // Removed is the result of Retain.
 type Removed struct {
-	Segments int
-	Bytes    int64
-	LogStart int64 // log start offset now
-	Held     int   // segments that stay because the clock is in doubt
+	Segments  int
+	Bytes     int64
+	LogStart  int64 // log start offset now
+	Postponed int   // segments that stay because the clock is in doubt
 	// Next is the earliest time in ms at which Retain would remove or roll a segment by age, unless records with past
 	// timestamps are appended.
 	Next int64
@@ -69,7 +69,7 @@ func (l *Log) Retain(r Retention) (Removed, error) {
 	} else {
 		err = l.removeOrphans()
 	}
-	gone.Held, gone.Next = held, l.nextDue(r)
+	gone.Postponed, gone.Next = held, l.nextDue(r)
 	return gone, l.wrapDiskFull(errors.Join(err, rerr))
 }
 

@@ -172,7 +172,7 @@ func TestRetain(t *testing.T) {
 					e.touch(testNow - c.touch*hour)
 				}
 				gone := mustRetain(t, l, c.r)
-				if gone.LogStart != c.start || gone.Held != c.held {
+				if gone.LogStart != c.start || gone.Postponed != c.held {
 					t.Fatalf("%+v, want the start at %d and %d held", gone, c.start, c.held)
 				}
 				if len(c.hours) == 0 {
@@ -512,7 +512,7 @@ func retainRun(t *testing.T, r *rand.Rand) (err error) {
 			if err != nil {
 				return err
 			}
-			if gone.LogStart != m.start || gone.Held != held {
+			if gone.LogStart != m.start || gone.Postponed != held {
 				return fmt.Errorf("%+v of %+v at the start %d: %+v, want the start at %d and %d held",
 					ret, before, l.StartOffset(), gone, m.start, held)
 			}

@@ -122,20 +122,20 @@ func (h harness) ResumeDamaged(tp TopicPartition) { h.e.resumeDamaged(tp) }
 // Broker lets package internals find the engine behind a Client, even one that wraps it.
 func (a admin) Broker() *broker.Broker { return a.e.b }
 
-// mayHold reports whether ProduceSync must go through the buffer, where holdBack sees its record.
-func (p *producer) mayHold(pp *partitionProducer) bool {
-	return p.e.b.Injection.Faults.MayHold(pp.p.TopicPartition().Topic)
+// mayDelay reports whether ProduceSync must go through the buffer, where delayBatch sees its record.
+func (p *producer) mayDelay(pp *partitionProducer) bool {
+	return p.e.b.Injection.Faults.MayDelay(pp.p.TopicPartition().Topic)
 }
 
-// holdBack reports whether a fault delays the next batch. It then waits as before a retry: no lock is held meanwhile,
+// delayBatch reports whether a fault delays the next batch. It then waits as before a retry: no lock is held meanwhile,
 // so virtual time advances. pp.mu is held.
-func (p *producer) holdBack(pp *partitionProducer) bool {
+func (p *producer) delayBatch(pp *partitionProducer) bool {
 	a := pp.mu.acc
 	b := a.closed.all()[0]
-	if b.offered || !p.mayHold(pp) {
+	if b.offered || !p.mayDelay(pp) {
 		return false
 	}
 	b.offered = true
-	a.backingOff = p.e.b.Injection.Faults.Hold(pp.p.TopicPartition().Topic, int(b.b.Count()), func() { p.retryNow(pp) })
+	a.backingOff = p.e.b.Injection.Faults.Delay(pp.p.TopicPartition().Topic, int(b.b.Count()), func() { p.retryNow(pp) })
 	return a.backingOff
 }

@@ -43,10 +43,10 @@ type producerBatch struct {
 	clock      int64         // wall clock when it was opened, in ms
 	opened     time.Time
 	appendedAt time.Time // start of the last append attempt
-	held       int64     // bytes of buffer memory
+	memory     int64     // bytes of buffer memory
 	dropped    int       // dropped entries whose bytes are still in the builder
 	needsSync  bool      // a record has AcksSynced
-	offered    bool      // Faults.Hold has seen it
+	offered    bool      // Faults.Delay has seen it
 	hasCall    bool      // some entry has a call
 	tries      int
 	watched    bool        // watchNewBatches has seen it

@@ -175,19 +175,19 @@ const surplusShare = 16
 // cleared, and would keep the garbage collector running. So such a record takes the buffer of an earlier one, if that is
 // large enough and the batch can hold the surplus too.
 func (p *producer) takeBuffer(b *producerBatch) {
-	if b.held == int64(p.c.BatchSize) {
+	if b.memory == int64(p.c.BatchSize) {
 		b.buf = p.buffers.Get().(*[]byte)
 		return
 	}
 	if used, ok := p.large.Get().(*[]byte); ok {
-		surplus := int64(cap(*used)) - b.held
-		if surplus >= 0 && surplus <= min(b.held, p.pool.total/surplusShare) && p.pool.tryAcquire(surplus) {
+		surplus := int64(cap(*used)) - b.memory
+		if surplus >= 0 && surplus <= min(b.memory, p.pool.total/surplusShare) && p.pool.tryAcquire(surplus) {
 			b.buf = used
-			b.held += surplus
+			b.memory += surplus
 			return
 		}
 	}
-	fresh := make([]byte, 0, b.held)
+	fresh := make([]byte, 0, b.memory)
 	b.buf = &fresh
 }
 

@@ -212,7 +212,7 @@ func (q *callbacks) idle() <-chan struct{} {
 
 // recycle frees a batch and its buffer memory after all its records have been reported.
 func (p *producer) recycle(b *producerBatch) {
-	p.pool.free(b.held)
+	p.pool.free(b.memory)
 	clear(b.entries)
 	clear(b.plain)
 	b.contexts.reset()

@@ -325,7 +325,7 @@ func (p *producer) batchLimit(pp *partitionProducer) int {
 func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 	b := p.batches.Get().(*producerBatch)
 	b.pp = pp
-	b.held = held
+	b.memory = held
 	p.takeBuffer(b)
 	b.b.Reset(*b.buf)
 	b.clock = p.e.b.NowMillis()

@@ -32,7 +32,7 @@ func (p *producer) drain(pp *partitionProducer, limit int) {
 	left := limit
 	for n := p.readyBatches(a); n > 0 && left > 0; n = p.readyBatches(a) {
 		for n = min(n, left); n > 0 && a.closed.len() > 0 && !a.backingOff; n-- {
-			if p.e.b.Injection.Faults != nil && p.holdBack(pp) {
+			if p.e.b.Injection.Faults != nil && p.delayBatch(pp) {
 				break
 			}
 			left--
@@ -343,9 +343,9 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 	}
 	b.b = batch.Builder{}
 	p.returnBuffer(b)
-	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.held {
-		p.pool.free(b.held - least)
-		b.held = least
+	if least := int64(len(b.plain))*8 + int64(len(b.entries))*entryBytes + batchBytes; least < b.memory {
+		p.pool.free(b.memory - least)
+		b.memory = least
 	}
 	if err == nil && b.upto > 0 && b.log.DurableEnd() >= b.upto {
 		b.upto = 0
@@ -455,8 +455,8 @@ func (p *producer) acknowledge(b *producerBatch) {
 	flushes := b.flushes
 	b.flushes = nil
 	if b.hasCall && b.onlyCalls() {
-		p.pool.free(b.held) // before the callers wake up and need it again
-		b.held = 0
+		p.pool.free(b.memory) // before the callers wake up and need it again
+		b.memory = 0
 		b.resolveCalls()
 		p.recycle(b)
 	} else {

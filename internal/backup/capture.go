@@ -46,7 +46,7 @@ func (j *job) capture() (*meta.Snapshot, error) {
 	j.logs = map[meta.PartitionID]*capturedLog{}
 	var snap *meta.Snapshot
 	for snap == nil {
-		j.hold(j.src.Logs(), true)
+		j.takeImages(j.src.Logs(), true)
 		err := j.ctx.Err()
 		if err == nil {
 			snap, err = j.tryCapture()
@@ -61,13 +61,13 @@ func (j *job) capture() (*meta.Snapshot, error) {
 	return snap, nil
 }
 
-// hold keeps retention and compaction away from the logs that are not held yet, and reports whether it could.
-func (j *job) hold(logs iter.Seq[Log], wait bool) bool {
+// takeImages keeps retention and compaction away from the logs that have no image yet, and reports whether it could.
+func (j *job) takeImages(logs iter.Seq[Log], wait bool) bool {
 	for l := range logs {
 		if j.logs[l.ID()] != nil {
 			continue // if it has been reopened since, the held log has failed, and so does the backup
 		}
-		image := l.Hold(wait)
+		image := l.Pin(wait)
 		if image == nil {
 			return false
 		}
@@ -79,7 +79,7 @@ func (j *job) hold(logs iter.Seq[Log], wait bool) bool {
 // tryCapture pauses appends. It returns no snapshot and no error where it would have to wait for a lock.
 func (j *job) tryCapture() (snap *meta.Snapshot, err error) {
 	j.src.TryPause(func(logs iter.Seq[Log]) {
-		if !j.hold(logs, false) { // some may have been opened just now
+		if !j.takeImages(logs, false) { // some may have been opened just now
 			return
 		}
 		snap, err = j.src.Store.Snapshot()

@@ -44,8 +44,8 @@ type Engine interface {
 type Log interface {
 	ID() meta.PartitionID
 	Name() kafka.TopicPartition
-	// Hold is log.Log.Hold.
-	Hold(wait bool) *log.Image
+	// Pin is log.Log.Pin.
+	Pin(wait bool) *log.Image
 	// Err returns why the log has failed, or nil.
 	Err() error
 	// Explain replaces kafka.ErrClosed by its cause, if the topic was deleted or the log has failed.

@@ -142,7 +142,7 @@ type backupLog struct{ *LogHandle }
 
 func (f backupLog) ID() meta.PartitionID       { return f.p.id }
 func (f backupLog) Name() kafka.TopicPartition { return f.p.tp }
-func (f backupLog) Hold(wait bool) *log.Image  { return f.l.Hold(wait) }
+func (f backupLog) Pin(wait bool) *log.Image   { return f.l.Pin(wait) }
 func (f backupLog) Explain(err error) error    { return f.explainClosed(err) }
 
 // backupCopy implements backup.Copy.

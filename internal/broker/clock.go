@@ -73,7 +73,7 @@ func (w *jumpDetector) resume(last meta.Clock, now int64, asleep time.Duration) 
 	switch away := kafka.Elapsed(last.Wall, now); {
 	case away > maxDowntime:
 		w.Ahead = kafka.SaturatingAdd(w.Ahead, away)
-		w.Held = 0
+		w.Lasted = 0
 	case away < 0: // the clock has been corrected
 		w.Ahead = max(w.Ahead+away, 0)
 	}
@@ -94,12 +94,12 @@ func (w *jumpDetector) observe(now int64, asleep time.Duration) time.Duration {
 	w.Ahead = kafka.SaturatingAdd(w.Ahead, gained)
 	switch {
 	case w.Ahead <= jumpThreshold:
-		w.Ahead, w.Held = 0, 0
+		w.Ahead, w.Lasted = 0, 0
 	case before <= jumpThreshold || gained > jumpThreshold:
-		w.Held = 0
+		w.Lasted = 0
 	default:
-		if w.Held += passed; w.Held > trustAfter {
-			w.Ahead, w.Held = 0, 0
+		if w.Lasted += passed; w.Lasted > trustAfter {
+			w.Ahead, w.Lasted = 0, 0
 		}
 	}
 	return w.Ahead

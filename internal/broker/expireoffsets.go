@@ -64,7 +64,7 @@ func (ga *GroupAdmin) expireOffsetsBefore(before int64) error {
 		if _, ok := groups[name]; !ok && ga.b.meta.GroupLost(name) {
 			continue // it may have had members a moment ago
 		}
-		err := ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+		err := ga.b.groups.WithLock(name, func(d group.Description) (removed bool, err error) {
 			return ga.expireGroup(d, offsets, kept[name], before)
 		})
 		if err != nil {

@@ -279,7 +279,7 @@ func TestOffsetCommittedAfterTheLookIsKept(t *testing.T) {
 				old = append(old, oldOffset{p.id, p.t})
 			}
 			d.commit(late, id, tc.fresh...)
-			kit.Check(t, d.groups.Hold("g", func(g group.Description) (bool, error) {
+			kit.Check(t, d.groups.WithLock("g", func(g group.Description) (bool, error) {
 				removed, err := d.GroupAdmin.expireGroup(g, old, len(old), since)
 				if removed != (tc.want == nil) {
 					t.Errorf("removed %v", removed)

@@ -177,7 +177,7 @@ func (ga *GroupAdmin) DeleteGroup(name string) error {
 		return err
 	}
 	defer ga.b.endCall()
-	return ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+	return ga.b.groups.WithLock(name, func(d group.Description) (removed bool, err error) {
 		if len(d.Members) > 0 {
 			return false, fmt.Errorf("%w: %s", kafka.ErrGroupNotEmpty, kafka.Printable(name))
 		}
@@ -233,7 +233,7 @@ func (ga *GroupAdmin) DeleteOffsets(name string, ps []*Partition) error {
 		return err
 	}
 	defer ga.b.endCall()
-	return ga.b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+	return ga.b.groups.WithLock(name, func(d group.Description) (removed bool, err error) {
 		subscribed := subscribedTopics(d)
 		batch := ga.b.meta.NewBatch()
 		for _, p := range ps {

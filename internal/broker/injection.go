@@ -46,11 +46,11 @@ type Faults interface {
 	// Commit is called before a commit of a transaction, or of offsets if txnID is empty. It returns whether the
 	// commit runs, and the error to report unless the commit has one of its own.
 	Commit(txnID string) (run bool, err error)
-	// MayHold reports whether Hold needs to see the topic's records.
-	MayHold(topic string) bool
-	// Hold is called once for each batch before its append. If it returns true, the batch waits until another
+	// MayDelay reports whether Delay needs to see the topic's records.
+	MayDelay(topic string) bool
+	// Delay is called once for each batch before its append. If it returns true, the batch waits until another
 	// goroutine calls resume.
-	Hold(topic string, records int, resume func()) bool
+	Delay(topic string, records int, resume func()) bool
 }
 
 // commit runs fn, as far as the faults allow.

@@ -99,7 +99,7 @@ func (o *Options) journalCorrupt(damage []*kafka.CorruptError) {
 type unwritten struct {
 	replay *Replay
 	target journal.Target
-	hold   *journal.Writer
+	writer *journal.Writer
 	cached bool // the page cache has all of it, and the log has yet to be opened
 }
 
@@ -201,7 +201,7 @@ func (p *Partition) writeBackUnwritten() (journalledEnd int64, err error) {
 // freeUnwritten frees the journal of the last run, once the log is synced or deleted. mu is held.
 func (p *Partition) freeUnwritten() {
 	for _, u := range p.mu.unwritten {
-		u.hold.Free()
+		u.writer.Free()
 	}
 	p.mu.unwritten = nil
 	p.awaitsFirstSync.Store(false)
@@ -278,7 +278,7 @@ func (b *Broker) renewJournal(ctx context.Context) error {
 		for _, t := range b.Catalog.sortedTopics() {
 			for _, p := range t.loadedPartitions() {
 				f := p.handle.Load()
-				if f == nil || !f.l.HoldsJournal() && !p.awaitsFirstSync.Load() {
+				if f == nil || !f.l.NeedsJournal() && !p.awaitsFirstSync.Load() {
 					continue
 				}
 				err := f.WaitSynced(ctx, f.EndOffset())

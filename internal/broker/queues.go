@@ -121,7 +121,7 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 		b.QueueAdmin.startQueueAtLogStarts(batch, name, settings.Topics) // the group's offsets then replace these
 	}
 	if fromGroup != "" && fromGroup != name {
-		err := b.groups.Hold(fromGroup, func(d group.Description) (removed bool, err error) {
+		err := b.groups.WithLock(fromGroup, func(d group.Description) (removed bool, err error) {
 			_, err = b.QueueAdmin.copyOffsetsToQueue(batch, fromGroup, d, name)
 			return false, err
 		})
@@ -130,7 +130,7 @@ func (h queueHost) Claim(name, fromGroup string, settings meta.Queue, register f
 		}
 	}
 
-	return b.groups.Hold(name, func(d group.Description) (removed bool, err error) {
+	return b.groups.WithLock(name, func(d group.Description) (removed bool, err error) {
 		if fromGroup == name {
 			err = b.QueueAdmin.replaceGroup(batch, name, d)
 		} else {

@@ -100,9 +100,9 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	gone, err := c.retain(f, r)
 	p.clean.expires = gone.Next
 	p.clean.due = min(gone.Next, now+maxRetentionInterval.Milliseconds())
-	if gone.Held > 0 {
+	if gone.Postponed > 0 {
 		c.b.o.Logger.Warn("keeping segments for now that expired only because of a clock jump", "partition", p.tp,
-			"segments", gone.Held, "ahead", skew)
+			"segments", gone.Postponed, "ahead", skew)
 	}
 	if err != nil {
 		p.clean.pending.Store(true)

@@ -29,7 +29,7 @@ func (j *Journal) assertUnneeded(files ...int) {
 		return // the crash tests have to find that by themselves
 	}
 	for _, file := range files {
-		if n := j.mu.generations[file].holders; n != 0 {
+		if n := j.mu.generations[file].refs; n != 0 {
 			panic(fmt.Sprintf("journal: file %d is given up while %d writers rely on it", file, n))
 		}
 	}

@@ -86,7 +86,7 @@ type generation struct {
 	number   uint32 // 0: the file has had none
 	end      int64  // after the last staged byte
 	durable  int64  // after the last sync group that has succeeded
-	holders  int    // writers that need its bytes
+	refs     int    // writers that need its bytes
 	obsolete bool   // a durable sync group says that it is not needed, so a torn overwrite will not pass for damage
 	asked    bool   // Options.Filling has been called
 }
@@ -157,13 +157,13 @@ func (j *Journal) groupWithRoom(n int) *SyncGroup {
 	}
 
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
-	if older.holders > 0 && current.end >= j.fileBytes/2 && !current.asked {
+	if older.refs > 0 && current.end >= j.fileBytes/2 && !current.asked {
 		current.asked = true
 		j.o.Filling()
 	}
-	// Without holders, the next sync group declares the older file obsolete. Refusing that sync group would block it for
+	// Without references, the next sync group declares the older file obsolete. Refusing that sync group would block it for
 	// ever.
-	if current.end+int64(n) > j.fileBytes && older.holders > 0 {
+	if current.end+int64(n) > j.fileBytes && older.refs > 0 {
 		return nil
 	}
 
@@ -186,15 +186,15 @@ func (j *Journal) changeFileIfDue() {
 	}
 }
 
-// hasHolders reports whether any writer needs the journal. mu is held.
-func (j *Journal) hasHolders() bool {
-	return j.mu.generations[0].holders+j.mu.generations[1].holders > 0
+// hasRefs reports whether any writer needs the journal. mu is held.
+func (j *Journal) hasRefs() bool {
+	return j.mu.generations[0].refs+j.mu.generations[1].refs > 0
 }
 
 // Tidy removes a journal that has failed or is left over, once no writer holds it. A new one can then begin.
 func (j *Journal) Tidy() {
 	j.mu.Lock()
-	due := j.mu.refusal != nil && !j.hasHolders()
+	due := j.mu.refusal != nil && !j.hasRefs()
 	j.mu.Unlock()
 	if due {
 		j.removeIfFree()
@@ -236,7 +236,7 @@ func (j *Journal) removeIfFree() {
 	defer func() { <-j.turn }()
 	j.mu.Lock()
 	// A sync group that still waits for its turn must fail, and not be written to the next journal.
-	free := j.mu.refusal != nil && !j.hasHolders() && (j.mu.open == nil || !j.mu.open.led)
+	free := j.mu.refusal != nil && !j.hasRefs() && (j.mu.open == nil || !j.mu.open.led)
 	if free && j.mu.open != nil {
 		j.mu.open.end(j.mu.refusal)
 		j.mu.open = nil
@@ -297,7 +297,7 @@ func (j *Journal) oldestNeeded(file int) uint32 {
 	if sabotage.On(sabotage.JournalFreedEarly) {
 		return own.number
 	}
-	if older.holders > 0 {
+	if older.refs > 0 {
 		return min(older.number, own.number)
 	}
 	return own.number

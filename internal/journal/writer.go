@@ -12,9 +12,9 @@ type Writer struct {
 
 	// Journal.mu guards the rest.
 	synced int64      // the mark up to which its own file is synced
-	holds  [2]int64   // for each file of the journal, the last mark that it needs there; 0: none
+	needs  [2]int64   // for each file of the journal, the last mark that it needs there; 0: none
 	group  *SyncGroup // the last one in which it has staged bytes
-	place  int        // in sync group.writers
+	index  int        // in group.writers
 }
 
 // NewWriter returns a writer. onDurable is called with the last staged mark after each of its sync groups that succeeds,
@@ -28,7 +28,7 @@ func (j *Journal) Inherit() *Writer {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	w := &Writer{j: j}
-	w.hold(0, 1)
+	w.ref(0, 1)
 	return w
 }
 
@@ -51,22 +51,22 @@ func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *SyncGroup {
 	}
 	if w.group != g {
 		w.group = g
-		w.place = len(g.writers)
+		w.index = len(g.writers)
 		g.writers = append(g.writers, stagedWriter{w: w})
 	}
-	g.writers[w.place].mark = mark
+	g.writers[w.index].mark = mark
 	if mark > w.synced {
-		w.hold(g.file, mark)
+		w.ref(g.file, mark)
 	}
 	return g
 }
 
-// hold keeps a file of the journal until the writer is synced up to mark. mu is held.
-func (w *Writer) hold(file int, mark int64) {
-	if w.holds[file] == 0 {
-		w.j.mu.generations[file].holders++
+// ref keeps a file of the journal until the writer is synced up to mark. mu is held.
+func (w *Writer) ref(file int, mark int64) {
+	if w.needs[file] == 0 {
+		w.j.mu.generations[file].refs++
 	}
-	w.holds[file] = mark
+	w.needs[file] = mark
 }
 
 // Synced says that the writer's own file is synced up to mark, and frees what it has staged below.
@@ -74,10 +74,10 @@ func (w *Writer) Synced(mark int64) {
 	w.j.mu.Lock()
 	defer w.j.mu.Unlock()
 	w.synced = max(w.synced, mark)
-	for file, held := range w.holds {
-		if held != 0 && held <= mark {
-			w.holds[file] = 0
-			w.j.mu.generations[file].holders--
+	for file, needed := range w.needs {
+		if needed != 0 && needed <= mark {
+			w.needs[file] = 0
+			w.j.mu.generations[file].refs--
 		}
 	}
 }
@@ -85,11 +85,11 @@ func (w *Writer) Synced(mark int64) {
 // Free gives up all that the writer has staged or will stage: its target is synced for good, or deleted.
 func (w *Writer) Free() { w.Synced(1<<63 - 1) }
 
-// Holds reports whether the journal has bytes of the writer that its own file may lack.
-func (w *Writer) Holds() bool {
+// NeedsJournal reports whether the journal has bytes of the writer that its own file may lack.
+func (w *Writer) NeedsJournal() bool {
 	w.j.mu.Lock()
 	defer w.j.mu.Unlock()
-	return w.holds != [2]int64{}
+	return w.needs != [2]int64{}
 }
 
 // Staged returns all bytes of the target that the writer holds, and perhaps earlier ones, for a file whose own copy
@@ -111,8 +111,8 @@ func (w *Writer) Staged(t Target) ([]vfs.Patch, error) {
 		entries, _ := parseEntries(nil, r.data)
 		collect(entries)
 	}
-	for file, held := range w.holds {
-		if held != 0 {
+	for file, needed := range w.needs {
+		if needed != 0 {
 			sizes[file] = j.mu.generations[file].durable
 		}
 	}

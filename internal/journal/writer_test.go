@@ -20,7 +20,7 @@ func TestSyncFreesOnlyWhatItCovers(t *testing.T) {
 	f.synced = int64(len(f.data))
 	r.write(f, "meanwhile")
 	f.Synced(f.synced)
-	kit.Eq(t, "it holds the journal", f.Holds(), true)
+	kit.Eq(t, "it holds the journal", f.NeedsJournal(), true)
 
 	for range 100 {
 		if group := busy.stage("some bytes of another file"); group != nil {
@@ -38,7 +38,7 @@ func TestSyncedBytesHoldNothing(t *testing.T) {
 	f := r.newFile("a-0")
 	f.Synced(4)
 	r.write(f, "text")
-	kit.Eq(t, "it holds the journal", f.Holds(), false)
+	kit.Eq(t, "it holds the journal", f.NeedsJournal(), false)
 }
 
 // Staged fails if the journal's copy is damaged or unreadable: a part of it would leave a hole in the file. (J6)

@@ -20,7 +20,7 @@ type ballast struct {
 	name string
 	mu   struct {
 		sync.Mutex
-		held bool
+		reserved bool
 	}
 }
 
@@ -28,7 +28,7 @@ type ballast struct {
 func (b *ballast) fill() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.held || b.name == "" {
+	if b.mu.reserved || b.name == "" {
 		return nil
 	}
 	free, total, err := b.fs.Free(path.Dir(b.name))
@@ -58,7 +58,7 @@ func (b *ballast) fill() error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return errors.Join(err, b.fs.Remove(b.name))
 	}
-	b.mu.held = true
+	b.mu.reserved = true
 	return nil
 }
 
@@ -66,9 +66,9 @@ func (b *ballast) fill() error {
 func (b *ballast) free() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.mu.held {
+	if !b.mu.reserved {
 		return false
 	}
-	b.mu.held = false
+	b.mu.reserved = false
 	return b.fs.Remove(b.name) == nil
 }

@@ -137,9 +137,9 @@ func (s *Store) MarkClean(clean map[PartitionID]int64, all bool) error {
 
 // Clock is what retention knows of the wall clock.
 type Clock struct {
-	Wall  int64         // last reading in ms; 0: none
-	Ahead time.Duration // suspected lead over elapsed time
-	Held  time.Duration // how long the clock has been distrusted
+	Wall   int64         // last reading in ms; 0: none
+	Ahead  time.Duration // suspected lead over elapsed time
+	Lasted time.Duration // how long the clock has been distrusted
 }
 
 // lostClock stands for a clock that damage has taken. It is so old that retention doubts the wall clock.
@@ -169,7 +169,7 @@ func (s *Store) SetClock(c Clock) error { return s.set(keyClock, c.encode(), fal
 func (c Clock) encode() []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(c.Wall))
 	v = binary.BigEndian.AppendUint64(v, uint64(c.Ahead))
-	return binary.BigEndian.AppendUint64(v, uint64(c.Held))
+	return binary.BigEndian.AppendUint64(v, uint64(c.Lasted))
 }
 
 // firstProducerID is where the producer ids of a new store begin. A Kafka cluster counts from 0, so the ids in files

@@ -52,7 +52,7 @@ func (s *Store) WhilePreparing(fn func()) {
 
 // Journalled reports whether some synced writes rely on the journal.
 func (s *Store) Journalled() bool {
-	return slices.ContainsFunc(s.journalling.unsynced(), func(f *journalledLog) bool { return f.writer.Holds() })
+	return slices.ContainsFunc(s.journalling.unsynced(), func(f *journalledLog) bool { return f.writer.NeedsJournal() })
 }
 
 // LogName returns the name of the write-ahead log with this number.
@@ -131,16 +131,16 @@ type journalledLog struct {
 	target         journal.Target
 	writer         *journal.Writer
 
-	held    []byte // not yet written to the file
-	written int64  // bytes before those
-	durable int64  // bytes that the file or the journal has durably
+	buffered []byte // not yet written to the file
+	written  int64  // bytes before those
+	durable  int64  // bytes that the file or the journal has durably
 }
 
 func (f *journalledLog) Write(p []byte) (int, error) {
-	start := len(f.held)
-	f.held = append(f.held, p...)
-	setSyncedBytes(f.held[start:], uint32(f.target.Number), f.durable) // pebble writes only whole chunks
-	if len(f.held) > journal.MaxEnd {
+	start := len(f.buffered)
+	f.buffered = append(f.buffered, p...)
+	setSyncedBytes(f.buffered[start:], uint32(f.target.Number), f.durable) // pebble writes only whole chunks
+	if len(f.buffered) > journal.MaxEnd {
 		f.await(f.g.conditions.take())
 		f.writeHeld()
 	}
@@ -148,10 +148,10 @@ func (f *journalledLog) Write(p []byte) (int, error) {
 }
 
 func (f *journalledLog) writeHeld() {
-	if len(f.held) > 0 {
-		_, _ = f.File.Write(f.held)
-		f.written += int64(len(f.held))
-		f.held = f.held[:0]
+	if len(f.buffered) > 0 {
+		_, _ = f.File.Write(f.buffered)
+		f.written += int64(len(f.buffered))
+		f.buffered = f.buffered[:0]
 	}
 }
 
@@ -179,7 +179,7 @@ func failureOfCondition(err error) error {
 
 func (f *journalledLog) SyncData() error {
 	list := f.g.conditions.take()
-	mayShare := len(f.held) > 0 && f.durable == f.written && f.journalling.ownSyncs.Load() == 0 && f.g.err() == nil
+	mayShare := len(f.buffered) > 0 && f.durable == f.written && f.journalling.ownSyncs.Load() == 0 && f.g.err() == nil
 	if mayShare && len(list) == 0 && f.writer.BeginOwnSync() {
 		defer f.writer.EndOwnSync()
 		mayShare = false
@@ -198,8 +198,8 @@ func (f *journalledLog) SyncTo(int64) (full bool, err error) { return true, f.Sy
 // syncThroughJournal reports whether the journal has made the held bytes durable. All conditions then hold too, because
 // their records were staged earlier.
 func (f *journalledLog) syncThroughJournal() bool {
-	end := f.written + int64(len(f.held))
-	group := f.writer.Stage(f.target, vfs.Patch{Pos: f.written, Data: f.held}, end)
+	end := f.written + int64(len(f.buffered))
+	group := f.writer.Stage(f.target, vfs.Patch{Pos: f.written, Data: f.buffered}, end)
 	if group == nil || group.Wait(context.Background()) != nil {
 		return false
 	}
@@ -221,11 +221,11 @@ func (f *journalledLog) syncOwnFile() error {
 // Close syncs the file if it relies on the journal. Pebble has synced it before, as far as it knows.
 func (f *journalledLog) Close() error {
 	var err error
-	if len(f.held) > 0 || f.writer.Holds() {
+	if len(f.buffered) > 0 || f.writer.NeedsJournal() {
 		f.await(f.g.conditions.take())
 		err = f.syncOwnFile()
 	}
-	if !f.writer.Holds() {
+	if !f.writer.NeedsJournal() {
 		f.journalling.forget(f)
 	}
 	return errors.Join(err, f.File.Close())

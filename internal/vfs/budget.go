@@ -11,24 +11,24 @@ var process struct {
 
 // share is what one engine holds of a resource of the process.
 type share struct {
-	held atomic.Int64
+	used atomic.Int64
 	all  *atomic.Int64 // held by all engines, this one included
 }
 
 // limit returns how much the engine may hold now, given how much it might if it were alone. That is three quarters of
 // what the others leave of a pool of 4/3 × alone. So some is always left for a later engine, and engines that all want
 // more approach equal parts.
-func (s *share) limit(alone int64) int64 { return alone - max(s.all.Load()-s.held.Load(), 0)*3/4 }
+func (s *share) limit(alone int64) int64 { return alone - max(s.all.Load()-s.used.Load(), 0)*3/4 }
 
 func (s *share) add(n int64) {
 	s.all.Add(n)
-	s.held.Add(n)
+	s.used.Add(n)
 }
 
 // tryAdd adds n unless that would exceed the limit.
 func (s *share) tryAdd(n, alone int64) bool {
 	s.add(n)
-	if s.held.Load() > s.limit(alone) {
+	if s.used.Load() > s.limit(alone) {
 		s.add(-n)
 		return false
 	}
@@ -91,7 +91,7 @@ func (s *FileShare) Add(n int) {
 // CheckHost lowers Limit below what the engine holds if the process has three quarters of its files open, and restores
 // it otherwise.
 func (s *FileShare) CheckHost() {
-	held := s.files.held.Load() - otherFiles
+	held := s.files.used.Load() - otherFiles
 	if s.disk != nil && held >= modestFiles && manyFilesOpen() {
 		s.yielded.Store(s.alone - max(held-held/8, modestFiles))
 	} else {
@@ -108,7 +108,7 @@ func (s *FileShare) Limit() int {
 // Large reports whether the engine holds so many files that others could miss them. It must then call CheckHost and
 // Limit from time to time, even while it is idle: the others have no way to tell it.
 func (s *FileShare) Large() bool {
-	return s.disk != nil && s.files.held.Load()-otherFiles > max(s.alone/8, minFiles)
+	return s.disk != nil && s.files.used.Load()-otherFiles > max(s.alone/8, minFiles)
 }
 
 // Close stops counting the engine. Call it once. Segment files count until Add says that they are closed.

@@ -21,8 +21,8 @@ func TestDiskDropsTheWriterMapping(t *testing.T) {
 	f.noReserve = true
 	kit.Check(t, f.Reserve(100_000))
 	kit.Must(f.WriteAt([]byte("x"), 50_000))(t)
-	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.held.Load() != 0 {
-		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.held.Load())
+	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.used.Load() != 0 {
+		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.used.Load())
 	}
 }
 
@@ -76,8 +76,8 @@ func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 0)
 	kit.Check(t, f.Reserve(1<<20))
-	if d.mapFile(f, 1<<60, mmap.RDWR) != nil || d.addresses.held.Load() != 0 {
-		t.Fatalf("%d bytes are counted as mapped", d.addresses.held.Load())
+	if d.mapFile(f, 1<<60, mmap.RDWR) != nil || d.addresses.used.Load() != 0 {
+		t.Fatalf("%d bytes are counted as mapped", d.addresses.used.Load())
 	}
 	kit.Must(f.WriteAt([]byte("content"), 1000))(t)
 	if got := string(window(t, f, 1000, 7)); got != "content" {
@@ -170,7 +170,7 @@ func TestDiskMappingsGrowWithTheFile(t *testing.T) {
 		kit.Must(f.WriteAt([]byte("end"), size-3))(t)
 		var buf []byte
 		windows = append(windows, kit.Must(f.Window(size-3, 3, &buf))(t))
-		if n := d.addresses.held.Load(); buf != nil || f.high != size || n > 5*size {
+		if n := d.addresses.used.Load(); buf != nil || f.high != size || n > 5*size {
 			t.Fatalf("size %d: %d bytes mapped, stores up to %d, window copied: %t", size, n, f.high, buf != nil)
 		}
 	}
@@ -185,7 +185,7 @@ func TestDiskMappingsGrowWithTheFile(t *testing.T) {
 	}()
 	wantFault(t, err, f.name, minMapSize-3)
 	kit.Check(t, f.Close())
-	kit.Eq(t, "mappings and their bytes", []int64{d.maps.held.Load(), d.addresses.held.Load()}, []int64{0, 0})
+	kit.Eq(t, "mappings and their bytes", []int64{d.maps.used.Load(), d.addresses.used.Load()}, []int64{0, 0})
 }
 
 // Disks of one process share the mapping budget, and the first leaves some for the next (F12).

@@ -15,4 +15,4 @@ func UsageOf(fsys FS) Usage {
 }
 
 // Usage is for UsageOf.
-func (d *disk) Usage() Usage { return Usage{Maps: int(d.maps.held.Load()), MaxMaps: int(d.maxMaps)} }
+func (d *disk) Usage() Usage { return Usage{Maps: int(d.maps.used.Load()), MaxMaps: int(d.maxMaps)} }

@@ -32,7 +32,7 @@ type slowRecord struct {
 	resume func()
 }
 
-func (fs *faults) MayHold(topic string) bool {
+func (fs *faults) MayDelay(topic string) bool {
 	for _, f := range fs.all() {
 		if f.slow != nil && f.slow.topic == topic {
 			return true
@@ -41,7 +41,7 @@ func (fs *faults) MayHold(topic string) bool {
 	return false
 }
 
-func (fs *faults) Hold(topic string, records int, resume func()) bool {
+func (fs *faults) Delay(topic string, records int, resume func()) bool {
 	var mu sync.Mutex
 	holds := 0 // the batch may have several slow records
 	release := func() {

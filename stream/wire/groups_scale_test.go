@@ -272,7 +272,7 @@ func TestAbandonedRequestsEnd(t *testing.T) {
 func (s *site) holdGroup() (release func()) {
 	released := make(chan struct{})
 	go func() {
-		_ = internals.Broker(s.eng).Groups().Hold("g", func(group.Description) (bool, error) {
+		_ = internals.Broker(s.eng).Groups().WithLock("g", func(group.Description) (bool, error) {
 			<-released
 			return false, nil
 		})
