@@ -15,10 +15,10 @@ type progress struct {
 
 	target  []kafka.TopicPartition              // what it should own, sorted
 	owned   map[kafka.TopicPartition]*ownership // what it owns
-	missing map[kafka.TopicPartition]time.Time  // in target and not held, and since when
-	surplus int                                 // number of held partitions that it has to give up
+	missing map[kafka.TopicPartition]time.Time  // in target and not owned, and since when
+	surplus int                                 // number of owned partitions that it has to give up
 
-	mustBeTold bool // held has changed since the last response
+	mustBeTold bool // owned has changed since the last response
 	requests   int  // counts its requests that report partitions, to notice one that was overtaken
 	// revokeTimer limits the time in which a remote member gives up partitions. A local one has its poll timeout.
 	revokeTimer deadline
@@ -38,7 +38,7 @@ func isUsable(h *ownership) bool   { return !h.revoking }
 func isRevoking(h *ownership) bool { return h.revoking }
 func isSurplus(h *ownership) bool  { return !h.surplusSince.IsZero() }
 
-// partitions returns the held partitions that match, sorted.
+// partitions returns the owned partitions that match, sorted.
 func (p *progress) partitions(match func(*ownership) bool) (tps []kafka.TopicPartition) {
 	for tp, h := range p.owned {
 		if match(h) {
@@ -113,7 +113,7 @@ func (g *group) announceTarget() {
 }
 
 // reconcile takes the partitions that m has given up, or tells it which to give up. Once none is left, m gets the free
-// partitions of its target. Only a member's own request gets it partitions, so a busy member holds none that it does
+// partitions of its target. Only a member's own request gets it partitions, so a busy member owns none that it does
 // not know of. A nil owned has not changed.
 func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	if m.atTarget() && m.epoch == g.targetEpoch && m.epoch != JoinEpoch {

@@ -19,7 +19,7 @@ type garbageEstimate struct {
 }
 
 const (
-	// estimateLife is the age at which an estimate is repeated for any change. Records differ in size, so a few can matter.
+	// estimateLife is the age from which any change renews an estimate. Records differ in size, so a few can matter.
 	estimateLife = 24 * time.Hour
 	// smallShare is the part of a full segment below which one is merged into any rewritten neighbour.
 	smallShare = 1024

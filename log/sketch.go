@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// A sketch of the offsets estimates what Log.Backlog reads from the files: how many records follow an offset, and how old
+// An offset sketch estimates what Log.Backlog reads from the files: how many records follow an offset, and how old
 // the first is. It divides the offsets into a bounded number of spans. Markers and aborted batches fall between the
 // spans. When there are too many, the two neighbours are merged that lose the least precision for their age.
 //

@@ -90,8 +90,8 @@ func (w *walker) wholeAt(pos, due int64, maxEpoch int32) (batch.Batch, error) {
 	return b, checkOffsetAndEpoch(b, due, maxEpoch)
 }
 
-// checkOffsetAndEpoch checks the two fields outside the checksum: the base offset must equal due (-1: any), and the leader epoch
-// must be one that the engine has had. Recovery, readers, compaction and Verify share this rule.
+// checkOffsetAndEpoch checks the two fields outside the checksum: the base offset must equal due (-1: any), and the
+// leader epoch must be one that the engine has had. Recovery, readers, compaction and Verify share this rule.
 func checkOffsetAndEpoch(b batch.Batch, due int64, maxEpoch int32) error {
 	if base := b.BaseOffset(); due >= 0 && base != due {
 		return fmt.Errorf("%w: offset %d where %d is due", batch.ErrHeader, base, due)

@@ -112,7 +112,7 @@ func New(o Options, leftOver bool) *Journal {
 	return j
 }
 
-// reset makes the journal an empty one. mu is held, and there are no holders.
+// reset makes the journal an empty one. mu is held, and no writer needs the journal.
 func (j *Journal) reset() {
 	j.assertUnneeded(0, 1)
 	j.mu.generations = [2]generation{{number: 1}, {obsolete: true}}
@@ -161,8 +161,8 @@ func (j *Journal) groupWithRoom(n int) *SyncGroup {
 		current.asked = true
 		j.o.Filling()
 	}
-	// Without references, the next sync group declares the older file obsolete. Refusing that sync group would block it for
-	// ever.
+	// Once no writer needs the older file, the next sync group declares it obsolete. If that sync group were refused, the
+	// older file would never become free.
 	if current.end+int64(n) > j.fileBytes && older.refs > 0 {
 		return nil
 	}

@@ -87,7 +87,8 @@ func (p *partition) batchAt(offset int64) (b *indexedBatch, next int64, err erro
 	// What has a state was durable, even if a log that has just recovered does not know that yet.
 	raw, next, err := p.log.Read(offset, max(p.limit, p.table.Next(), offset+1), &q.decompressor)
 	if err != nil {
-		// A failure costs nothing. A round whose budget has ended is followed by the next at once, without the failure's pause.
+		// A failed read uses no budget. If it used up the budget, the next round would begin at once, without the pause
+		// that has to follow a failure.
 		return nil, next, err
 	}
 	q.spend(recordCost + len(raw)/bytesPerCost)
