@@ -44,8 +44,7 @@ func main() {
 }
 
 func run(ctx context.Context, results string, tiny bool) (err error) {
-	texts, err := readPages()
-	if err != nil {
+	if _, err := os.Stat(pages[0]); err != nil {
 		return fmt.Errorf("run this command in the root of the repository: %w", err)
 	}
 	if results == "" {
@@ -57,6 +56,10 @@ func run(ctx context.Context, results string, tiny bool) (err error) {
 		return err
 	}
 	tables, err := allTables(results)
+	if err != nil {
+		return err
+	}
+	texts, err := readPages() // only now, so that edits during the run are kept
 	if err != nil {
 		return err
 	}
