@@ -27,9 +27,9 @@ type Transactions struct {
 // newTxnCoordinator returns the coordinator of the transactions that meta knows.
 func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
-		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis, NewProducerID: ts.b.Producers.ids.Next,
-		Epoch: ts.b.epoch.Load, Unclean: unclean, FirstProducerID: ts.b.restored.FirstProducerID,
-		Decided: ts.b.Catalog.topics.watchers.wake,
+		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis,
+		NewProducerID: ts.b.Producers.ids.Next, FirstProducerID: ts.b.restored.FirstProducerID,
+		Epoch: ts.b.epoch.Load, Unclean: unclean, Decided: ts.b.Catalog.topics.watchers.wake,
 	})
 }
 

@@ -94,13 +94,13 @@ func (w *wallWatch) stop() {
 }
 
 func (w *wallWatch) check() {
-	now := w.clock.now()
-	switch {
-	case !w.on.Load():
-	case now.wall-now.elapsed > w.lead.Load()+wallTolerance:
-		w.on.Store(false)
-		w.onGain()
-	default:
-		w.timer.Reset(wallCheckInterval)
+	if !w.on.Load() {
+		return
 	}
+	if now := w.clock.now(); now.wall-now.elapsed <= w.lead.Load()+wallTolerance {
+		w.timer.Reset(wallCheckInterval)
+		return
+	}
+	w.on.Store(false)
+	w.onGain()
 }

@@ -152,8 +152,8 @@ func (m *shareMember) checkWindows(ctx context.Context) error {
 	s := q.mu.settings
 	for _, l := range q.mu.leases {
 		f := q.mu.fetched[l.sharePartition]
-		suspect := time.Since(l.acquired) > time.Second && (f.empty || f.end-l.offset >= s.window)
-		if offset, ok := first[l.tp]; suspect && (!ok || l.offset < offset) {
+		mayBlock := time.Since(l.acquired) > time.Second && (f.empty || f.end-l.offset >= s.window)
+		if offset, ok := first[l.tp]; mayBlock && (!ok || l.offset < offset) {
 			first[l.tp] = l.offset
 		}
 	}

@@ -206,9 +206,9 @@ func (c *conn) addJobs(out *shareResponse, leases []*queue.Lease) (throttle int3
 	for len(leases) > 0 {
 		n := neighbours(records)
 		p := out.partition(leases[0].TopicID(), leases[0].Partition)
-		excerpt := excerptOf(&builder, records[:n])
-		p.Records = append(p.Records, excerpt...)
-		sent += len(excerpt)
+		encoded := batchOf(&builder, records[:n])
+		p.Records = append(p.Records, encoded...)
+		sent += len(encoded)
 		for _, l := range leases[:n] {
 			addAcquired(p, l)
 		}
@@ -229,9 +229,9 @@ func neighbours(records []*queue.Record) int {
 	return len(records)
 }
 
-// excerptOf returns an uncompressed batch of neighbours, in the builder's memory. Kafka sends the stored batch, however
+// batchOf returns an uncompressed batch of neighbours, in the builder's memory. Kafka sends the stored batch, however
 // few of its records are acquired.
-func excerptOf(builder *batch.Builder, records []*queue.Record) batch.Batch {
+func batchOf(builder *batch.Builder, records []*queue.Record) batch.Batch {
 	builder.Reset(builder.Buffer(maxShareBytes))
 	for _, r := range records {
 		builder.AppendRecord(&r.Record, math.MaxInt32)
