@@ -18,11 +18,15 @@ type clock struct {
 	steady bool             // the clock cannot step, so one timer can cover a whole wait
 }
 
-// newClock returns the clock for Config.WallClock. The clock is steady if streamtest runs the client in virtual time,
-// which spares a test half a million readings for each job and year.
+// newClock returns the clock for Config.WallClock. The clock is steady if the client is an engine that streamtest runs in
+// virtual time, which spares a test half a million readings for each job and year. Other clients are not asked, since a
+// fake need not implement Admin.
 func newClock(client stream.Client, wall func() time.Time) clock {
-	b := internals.Broker(client)
-	return clock{wall: wall, steady: wall == nil && b != nil && b.Injection.VirtualTime.Load()}
+	c := clock{wall: wall}
+	if eng, ok := client.(*stream.Engine); ok && wall == nil {
+		c.steady = internals.Broker(eng).Injection.VirtualTime.Load()
+	}
+	return c
 }
 
 func (c clock) read() time.Time {
