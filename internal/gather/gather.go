@@ -3,7 +3,7 @@
 // A sync wakes all its callers at once, and most of them come back with their next write. If the first to come back
 // started the next sync at once, the callers would split into two groups that take turns, and each would wait for two
 // syncs. So the leader of a sync first waits for the others. The logs, the journal and the queues all do that. Without
-// the wait, a queue with 64 workers (the benchmark's row jobs/64) runs half as many jobs.
+// the wait, 16 or 64 callers (the benchmark's rows P5/16 and P5/64) produce about a third fewer records.
 //
 // The wait also ends in virtual time. There the clock stands still while a goroutine yields, so the number of yields is
 // limited as well as their time, and a sleep always has a timer.
