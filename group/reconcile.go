@@ -33,7 +33,7 @@ type ownership struct {
 
 // These are filters for progress.partitions.
 
-func isOwned(*ownership) bool       { return true }
+func isOwned(*ownership) bool      { return true }
 func isUsable(h *ownership) bool   { return !h.revoking }
 func isRevoking(h *ownership) bool { return h.revoking }
 func isSurplus(h *ownership) bool  { return !h.surplusSince.IsZero() }
