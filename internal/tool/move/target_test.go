@@ -121,7 +121,7 @@ func (f fakeTarget) Check(context.Context) error {
 }
 
 func (c *fakeCluster) log(tp stream.TopicPartition) *broker.LogHandle {
-	return kit.Must(kit.Must(internals.Broker(c).Catalog.Partition(tp))(c.t).Log())(c.t)
+	return kit.Must(kit.Must(internals.Broker(c.Engine).Catalog.Partition(tp))(c.t).Log())(c.t)
 }
 
 // isMarker recognises the record that stands for a fence's marker.
@@ -160,7 +160,7 @@ func (f fakeTarget) append(tp stream.TopicPartition, s Stamp, b batch.Batch) (in
 	write := func() (int64, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		p := kit.Must(internals.Broker(c).Catalog.Partition(tp))(c.t)
+		p := kit.Must(internals.Broker(c.Engine).Catalog.Partition(tp))(c.t)
 		switch last, known := c.producers[tp]; {
 		case s.Epoch < last.Epoch:
 			return 0, stream.ErrFenced
