@@ -32,6 +32,9 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
+	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{}); err != nil {
+		return err
+	}
 	q, err := eng.NewQueue(ctx, stream.QueueConfig{
 		Group: "mailer", Topics: []string{"mails"}, Workers: 8, DrainTimeout: 30 * time.Second,
 	})
