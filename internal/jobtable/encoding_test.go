@@ -343,6 +343,8 @@ func FuzzDecodeSummary(f *testing.F) {
 
 func FuzzReplay(f *testing.F) {
 	f.Add([]byte(storeWithADelta(f).keys[firstDelta]))
+	// This delta leaves an entry of an index without its job.
+	f.Add([]byte("\x02\x00\x00\x00\x04\b\x86\x18\x02\x02\x02i\x02r\x02\x00\x00\x00\x01\x06 \x02\x04\x00\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, delta []byte) {
 		store := storeWithADelta(t)
 		store.keys[firstDelta] = string(delta)

@@ -117,6 +117,9 @@ func (t *Table) First(i Index) (_ Job, ok bool, err error) {
 // neighbours in the log. One scan costs about as much as three single reads.
 func (t *Table) prefetch(i Index) error {
 	x := t.indexes[i]
+	if len(x.head) == 0 { // a damaged delta has left an entry without its job
+		return errMismatch
+	}
 	if x.prefetched == nil {
 		x.prefetched = map[int64]Job{}
 	}
