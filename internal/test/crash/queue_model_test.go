@@ -245,10 +245,15 @@ func (m *queueModel) onStopped(h *queueHolder) {
 	}
 }
 
-// onKillInDrain records a kill on a healthy disk. It uses no attempt of a handler whose Run has begun to stop.
+// onKillInDrain records a kill on a healthy disk. It uses no attempt of a handler whose Run has begun to stop,
+// unless the handler had overrun by then.
 func (m *queueModel) onKillInDrain() {
 	for _, j := range m.jobs {
-		if l := j.last; m.holds(l) && !l.holder.stopAt.IsZero() && time.Now().After(l.holder.stopAt) {
+		l := j.last
+		if !m.holds(l) || l.holder.stopAt.IsZero() {
+			continue
+		}
+		if time.Now().After(l.holder.stopAt) && l.holder.stopAt.Before(l.deadline) {
 			m.note(j, "killed in a drain")
 			j.used = 1 << (l.attempt - 1)
 		}
