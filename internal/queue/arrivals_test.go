@@ -77,3 +77,21 @@ func TestMarkDoesNotGrowAfterAnIDIsFreed(t *testing.T) {
 		f.wantDrained("3/1")
 	})
 }
+
+func TestArrivalsAreDatedForAnIDThatWasAcceptedAfterTheLastCommit(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: time.Second}, 0, func(f *fixture) {
+		f.log.add(withID)
+		f.wantDrained("0/1")
+		f.skew.Store(-time.Minute.Milliseconds())
+		f.log.add(record{})
+		f.wantDrained("1/1")
+		f.close()
+
+		time.Sleep(time.Minute)
+		f.start(false)
+		f.log.add(withID)
+		time.Sleep(time.Minute)
+		f.join()
+		f.wantDrained()
+	})
+}

@@ -60,7 +60,22 @@ func (p *partition) noteLoaded() {
 	p.noteMarks()
 	a := &p.queue.arrivals
 	if p.table.Spans(jobtable.AcceptedIDs) > 0 {
-		a.lastAccept = max(a.lastAccept, a.lastCommit)
+		a.lastAccept = max(a.lastAccept, p.boundOfAccepts(a.lastCommit))
+	}
+}
+
+// boundOfAccepts returns a time of the wall clock, from this one on, after which no remembered id was accepted. The last
+// commit is not such a time if the clock had been set back before it.
+func (p *partition) boundOfAccepts(from int64) int64 {
+	for step := int64(1); ; step *= 2 {
+		later, err := p.table.Entries(jobtable.AcceptedIDs, jobtable.Entry{At: from + 1}, 1)
+		switch {
+		case err != nil || len(later) > 0 && later[0].At >= maxDueMillis:
+			return maxDueMillis
+		case len(later) == 0:
+			return from
+		}
+		from = later[0].At + step
 	}
 }
 
