@@ -52,3 +52,22 @@ func TestFailedCopyIsTriedAgain(t *testing.T) {
 		})
 	}
 }
+
+func TestScanWaitsForTheCopiesOfPartitionsThatItLoads(t *testing.T) {
+	withQueue(t, meta.Queue{MaxAttempts: 5, DeadLetter: "dead"}, 1, func(f *fixture) {
+		f.engine.change(func() { f.engine.copyErr = errors.New("the topic refuses") })
+		f.answer(Ack{Lease: f.take("0/1")[0], Type: Reject})
+		f.second.add(record{})
+		f.answer(Ack{Lease: f.take("jobs1:0/1")[0], Type: Reject})
+		f.close()
+
+		// The copier ends a step while the scan waits for the first partition, and pauses.
+		f.engine.change(func() { f.engine.copyErr = nil })
+		f.start(false)
+		f.log.syncTime = time.Millisecond
+		f.log.write(record{})
+		kit.Eq(f, "dead jobs", len(f.dead()), 2)
+		synctest.Wait()
+		kit.Eq(f, "dead letters", len(f.deadLetters()), 2)
+	})
+}

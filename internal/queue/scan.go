@@ -92,14 +92,19 @@ func (q *Queue) chunks(ctx context.Context, query *Query, locked func([]Job)) it
 
 // partitionsOf returns the partitions that a filter selects. It takes mu.
 func (q *Queue) partitionsOf(ctx context.Context, f *Filter) ([]*partition, error) {
-	q.mu.Lock()
-	q.awaitCopier(ctx) // a job that the scan shows as dead is then dead for Stats too
-	q.mu.Unlock()
+	q.letCopierCatchUp(ctx)
 	if err := q.lockWithin(ctx); err != nil {
 		return nil, err
 	}
 	defer q.unlock()
 	return slices.DeleteFunc(q.partitions(), func(p *partition) bool { return !f.wantsPartition(p) }), nil
+}
+
+// letCopierCatchUp precedes a scan. A job that the scan shows as dead is then dead for Stats too. It takes mu.
+func (q *Queue) letCopierCatchUp(ctx context.Context) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.awaitCopier(ctx)
 }
 
 func partitionError(p *partition, err error) error {
@@ -117,6 +122,7 @@ func (q *Queue) scanByOffset(
 	for i, p := range partitions {
 		catchUps[i] = p.beginCatchUp(ctx, tasksOfScan)
 	}
+	q.letCopierCatchUp(ctx) // a partition that has just been loaded may owe copies
 	for i, p := range partitions {
 		s := cursor{selector: newSelector(p, query), catchUp: catchUps[i], accepted: jobtable.Start}
 		s.isChanging = locked != nil
