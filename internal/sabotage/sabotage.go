@@ -74,3 +74,15 @@ var All = []Switch{
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored,
 }
+
+// The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.
+const (
+	// OutboxListLeftOut commits the records of rows without their list.
+	OutboxListLeftOut Switch = "outbox-list-left-out"
+	// OutboxListIgnored starts a session without marking the rows of the newest list.
+	OutboxListIgnored Switch = "outbox-list-ignored"
+	// OutboxMarksTrusted takes every marked row for produced, even after a restore of the engine.
+	OutboxMarksTrusted Switch = "outbox-marks-trusted"
+	// OutboxCursor reads only the rows above the highest id that was sent.
+	OutboxCursor Switch = "outbox-has-a-cursor"
+)

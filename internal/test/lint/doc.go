@@ -11,7 +11,7 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka  stream/cron  stream/prom
+//	    internal/test/realkafka  stream/cron  stream/outbox  stream/prom
 //	    stream/cluster ─> internal/tool/move
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue

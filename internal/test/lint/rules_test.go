@@ -67,6 +67,7 @@ var layers = map[string]int{
 	"stream/cluster":          4,
 	"stream/prom":             4,
 	"stream/cron":             4,
+	"stream/outbox":           4,
 	"stream/streamtest":       4,
 	"stream/inspect":          4,
 	"stream/web":              4,

@@ -1,0 +1,96 @@
+package outbox
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"regexp"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Dialect is the kind of database.
+type Dialect int8
+
+const (
+	// SQLite is SQLite 3.38 or later. It is the default.
+	SQLite Dialect = iota
+	// Postgres is PostgreSQL.
+	Postgres
+)
+
+// Config configures an outbox. The zero value is valid, and is for SQLite.
+type Config struct {
+	// Dialect is the kind of database.
+	Dialect Dialect
+	// Name names the tables, <Name> and <Name>_once, and the relay; "": runnel_outbox. It has up to 48 lower-case
+	// letters, digits and underscores, and does not start with a digit. Two databases that share an engine or a cluster
+	// need different names. Under a new name, the relay produces all kept rows again.
+	Name string
+	// Poll is how often the relay looks for rows without a call of Notify; 0: 1 s.
+	Poll time.Duration
+	// Keep is how long a row stays in the table after it was sent; 0: 24 h. An engine that is restored from a backup of
+	// at most this age loses no row.
+	Keep time.Duration
+	// KeepOnce is how long Once remembers a job; 0: 7 times Keep. It must be at least Keep.
+	KeepOnce time.Duration
+	// Producer configures the relay's producer, such as its Partitioner and MaxMessageBytes. Leave Name and
+	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>.
+	Producer stream.ProducerConfig
+	// Logger gets the errors that Run waits through, rows that cannot be produced, and restores; nil: slog.Default.
+	Logger *slog.Logger
+}
+
+const (
+	defaultName = "runnel_outbox"
+	defaultPoll = time.Second
+	defaultKeep = 24 * time.Hour
+
+	keepOnceFactor = 7
+
+	// minMessageBytes leaves room for a list of maxRows rows.
+	minMessageBytes = 32 << 10
+)
+
+// validName leaves room for the suffixes of the indexes in PostgreSQL's 63 bytes.
+var validName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,47}$`)
+
+func (c Config) withDefaults() Config {
+	c.Name = cmp.Or(c.Name, defaultName)
+	c.Poll = cmp.Or(c.Poll, defaultPoll)
+	c.Keep = cmp.Or(c.Keep, defaultKeep)
+	if c.KeepOnce == 0 {
+		c.KeepOnce = math.MaxInt64
+		if c.Keep < math.MaxInt64/keepOnceFactor {
+			c.KeepOnce = keepOnceFactor * c.Keep
+		}
+	}
+	c.Producer.TransactionalID = "_runnel.outbox." + c.Name
+	c.Producer.MaxMessageBytes = cmp.Or(c.Producer.MaxMessageBytes, client.DefaultMaxMessageBytes)
+	return c
+}
+
+// Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
+func (c *Config) Validate() error {
+	full := c.withDefaults()
+	errs := []error{full.Producer.Validate()}
+	wrong := func(bad bool, format string, args ...any) {
+		if bad {
+			errs = append(errs, fmt.Errorf("%w: %s", stream.ErrInvalidConfig, fmt.Sprintf(format, args...)))
+		}
+	}
+	wrong(c.Dialect != SQLite && c.Dialect != Postgres, "Dialect is %d", c.Dialect)
+	wrong(!validName.MatchString(full.Name),
+		"Name, %q, is not up to 48 lower-case letters, digits and underscores, or starts with a digit", c.Name)
+	wrong(c.Poll < 0, "Poll, %v, is negative", c.Poll)
+	wrong(c.Keep < 0, "Keep, %v, is negative", c.Keep)
+	wrong(c.Keep >= 0 && full.KeepOnce < full.Keep, "KeepOnce, %v, is less than Keep, %v", full.KeepOnce, full.Keep)
+	wrong(c.Producer.TransactionalID != "", "Producer.TransactionalID is set, but the relay has its own")
+	wrong(full.Producer.MaxMessageBytes < minMessageBytes,
+		"Producer.MaxMessageBytes, %d, is less than %d", full.Producer.MaxMessageBytes, minMessageBytes)
+	return errors.Join(errs...)
+}

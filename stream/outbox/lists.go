@@ -1,0 +1,126 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// listTopic has one partition, and holds the last list of every session of every outbox.
+	listTopic = "_runnel_outbox"
+
+	// sessionLimit is above the id of every session.
+	sessionLimit = math.MaxInt64
+
+	// listWait is how long a poll for lists waits. A poll that finds only transaction markers takes that long.
+	listWait = 10 * time.Millisecond
+)
+
+var listPartition = stream.TopicPartition{Topic: listTopic}
+
+// list names the rows that one transaction has produced. Its JSON is the value of a record of listTopic.
+type list struct {
+	Session int64    `json:"session"`
+	Number  int64    `json:"list"`
+	IDs     []int64  `json:"ids"`
+	Tokens  []string `json:"tokens"`
+}
+
+// keyPrefix starts the keys of an outbox's lists. The session follows it.
+func keyPrefix(name string) string { return name + "/" }
+
+func (l list) record(name string) *stream.Record {
+	value, _ := json.Marshal(l) // numbers and strings cannot fail
+	return &stream.Record{Topic: listTopic, Key: strconv.AppendInt([]byte(keyPrefix(name)), l.Session, 10), Value: value}
+}
+
+func parseList(value []byte) (list, error) {
+	var l list
+	if err := json.Unmarshal(value, &l); err != nil {
+		return list{}, err
+	}
+	if l.Session <= 0 || l.Number <= 0 || len(l.IDs) == 0 || len(l.IDs) != len(l.Tokens) {
+		return list{}, errors.New("it lacks its session, its number or rows")
+	}
+	for _, token := range l.Tokens {
+		if !validToken.MatchString(token) {
+			return list{}, fmt.Errorf("%.40q is not a token", token)
+		}
+	}
+	return l, nil
+}
+
+// ensureListTopic creates listTopic if it is missing, and refuses one that would lose lists or their order.
+func ensureListTopic(ctx context.Context, admin stream.Admin) error {
+	infos, err := admin.Topics(ctx, listTopic)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return createListTopic(ctx, admin)
+	}
+	if err != nil {
+		return err
+	}
+	policy := infos[0].Config["cleanup.policy"]
+	if infos[0].Partitions != 1 || policy != "compact" {
+		return fmt.Errorf("%w: topic %s needs 1 partition and the cleanup.policy compact, but has %d and %q",
+			stream.ErrInvalidConfig, listTopic, infos[0].Partitions, policy)
+	}
+	return nil
+}
+
+// createListTopic asks for small segments, and for transaction markers to go soon, because each session reads the whole
+// topic. These settings give way to a cluster's policy.
+func createListTopic(ctx context.Context, admin stream.Admin) error {
+	plain := stream.TopicConfig{Partitions: 1, Cleanup: stream.CleanupCompact}
+	small := plain
+	small.SegmentBytes = 4 << 20
+	small.DeleteRetention = time.Minute
+	err := admin.CreateTopic(ctx, listTopic, small)
+	if errors.Is(err, stream.ErrInvalidConfig) {
+		err = admin.CreateTopic(ctx, listTopic, plain)
+	}
+	if errors.Is(err, stream.ErrTopicExists) {
+		return nil
+	}
+	return err
+}
+
+// readLists calls visit with the committed lists of an outbox, oldest first, and at least with those that were
+// committed before the call. It waits for the open transactions of other outboxes.
+func readLists(ctx context.Context, client stream.Client, name string, visit func(stream.Record)) error {
+	ends, err := client.Admin().EndOffsets(ctx, listPartition)
+	if err != nil {
+		return err
+	}
+	config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Reset: stream.ResetEarliest, MaxWait: listWait}
+	consumer, err := client.NewConsumer(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer consumer.Close(ctx) // it has nothing to commit
+	if err := consumer.Assign(listPartition); err != nil {
+		return err
+	}
+	for position := int64(0); position < ends[listPartition].Offset; {
+		records, err := consumer.Poll(ctx, 0)
+		if err != nil {
+			return err
+		}
+		for _, r := range records {
+			if strings.HasPrefix(string(r.Key), keyPrefix(name)) {
+				visit(r)
+			}
+		}
+		if position, err = consumer.Position(listPartition); err != nil {
+			return err
+		}
+	}
+	return nil
+}

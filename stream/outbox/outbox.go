@@ -1,0 +1,165 @@
+package outbox
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// insertColumns is the number of arguments for each record of an insert.
+	insertColumns = 3
+	// maxStatementRecords keeps a statement below SQLite's limit of 32766 arguments.
+	maxStatementRecords = 10_000
+	// recordsPerInsert is how many records Add puts into one statement. Some drivers take quadratic time to bind.
+	recordsPerInsert = 100
+)
+
+var errNilTx = fmt.Errorf("outbox: %w: the transaction is nil", stream.ErrInvalidConfig)
+
+// Outbox is the pair of tables in one database. It is safe for concurrent use. In all its calls, a nil context counts
+// as context.Background.
+type Outbox struct {
+	config  Config // with its defaults
+	invalid error  // why the configuration cannot be used
+	tables  tables
+	scope   string
+	wake    chan struct{} // holds a call of Notify until the relay waits
+}
+
+// New returns the outbox in db, without touching the database. Create its tables with Schema. Only Run uses db, so a
+// process that runs no relay may pass nil. If c is invalid, the methods return the error of Config.Validate.
+func New(db *sql.DB, c Config) *Outbox {
+	box := &Outbox{config: c.withDefaults(), wake: make(chan struct{}, 1)}
+	if err := c.Validate(); err != nil {
+		box.invalid = fmt.Errorf("outbox: %w", err)
+	}
+	box.tables = tables{db: db, dialect: c.Dialect, name: box.config.Name}
+	return box
+}
+
+// Schema returns the statements that create the tables and their indexes, unless they exist. Execute them in one call,
+// or put them into a migration. It returns "" if the configuration is invalid.
+func (o *Outbox) Schema() string {
+	if o.invalid != nil {
+		return ""
+	}
+	return o.tables.schema()
+}
+
+// Add inserts records in tx. The relay produces them, in this order, if tx commits. Add keeps none of their bytes. It
+// ignores Acks and Sequence, and replaces a header runnel.outbox with the new row's token.
+//
+// Errors: stream.ErrInvalidTopic, stream.ErrInvalidRecord and stream.ErrRecordTooLarge, after which nothing is
+// inserted. After an error of the database, roll tx back.
+func (o *Outbox) Add(ctx context.Context, tx *sql.Tx, records ...stream.Record) error {
+	args, err := o.insertArgs(records)
+	if err != nil {
+		return err
+	}
+	if tx == nil {
+		return errNilTx
+	}
+	for chunk := range slices.Chunk(args, recordsPerInsert*insertColumns) {
+		query := o.tables.insertRows(len(chunk) / insertColumns)
+		if _, err := tx.ExecContext(usercode.OrBackground(ctx), query, chunk...); err != nil {
+			return fmt.Errorf("outbox: insert into %s: %w", o.config.Name, err)
+		}
+	}
+	return nil
+}
+
+// Statement returns the insert of Add, for a transaction that is not a *sql.Tx, such as one of pgx. The arguments
+// belong to the caller, and have the rows' tokens: call Statement again for each execution. It has the errors of Add,
+// and stream.ErrInvalidConfig for more than 10 000 records.
+func (o *Outbox) Statement(records ...stream.Record) (query string, args []any, err error) {
+	if len(records) > maxStatementRecords {
+		return "", nil, fmt.Errorf("outbox: %w: a statement has room for %d records, not %d",
+			stream.ErrInvalidConfig, maxStatementRecords, len(records))
+	}
+	if args, err = o.insertArgs(records); err != nil {
+		return "", nil, err
+	}
+	return o.tables.insertRows(len(records)), args, nil
+}
+
+// insertArgs checks the records, and returns the token, topic and encoding of each.
+func (o *Outbox) insertArgs(records []stream.Record) ([]any, error) {
+	if o.invalid != nil {
+		return nil, o.invalid
+	}
+	args := make([]any, 0, insertColumns*len(records))
+	for i, record := range records {
+		token := rand.Text()
+		if err := checkRecord(withToken(record, token), o.config.Producer.MaxMessageBytes); err != nil {
+			return nil, fmt.Errorf("outbox: record %d: %w", i, err)
+		}
+		args = append(args, token, record.Topic, encodeRecord(record))
+	}
+	return args, nil
+}
+
+// Notify makes the relay of this Outbox look for rows at once, instead of at its next poll. Call it after the commit.
+// It never blocks.
+func (o *Outbox) Notify() {
+	select {
+	case o.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Once notes the job of d in tx, and reports whether this is the first time. If it is not, an earlier transaction with
+// the job has committed, and the handler should return without its change. If such a transaction is still open, Once
+// waits for its outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
+//
+// A job is known by its topic and the token of its row, so a row that is produced again is the same job. A record that
+// did not come from an outbox is known by its topic, partition, offset and timestamp. If two queues handle the same
+// records, give each a Scope.
+func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
+	query, args, err := o.OnceStatement(d)
+	if err != nil {
+		return false, err
+	}
+	if tx == nil {
+		return false, errNilTx
+	}
+	inserted, err := rowsAffected(tx.ExecContext(usercode.OrBackground(ctx), query, args...))
+	if err != nil {
+		return false, fmt.Errorf("outbox: insert into %s_once: %w", o.config.Name, err)
+	}
+	return inserted == 1, nil
+}
+
+// OnceStatement returns the insert of Once, for a transaction that is not a *sql.Tx. The statement affects one row the
+// first time, and none after that.
+func (o *Outbox) OnceStatement(d *stream.Delivery) (query string, args []any, err error) {
+	if o.invalid != nil {
+		return "", nil, o.invalid
+	}
+	if d == nil {
+		return "", nil, fmt.Errorf("outbox: %w: the delivery is nil", stream.ErrInvalidRecord)
+	}
+	return o.tables.insertOnce(), []any{onceKey(o.scope, d.Record), time.Now().UnixMilli()}, nil
+}
+
+// Scope returns the same outbox with a memory of its own for Once. Without it, the second of two queues that handle
+// one record would be told that the job is done. Use the queue's name.
+func (o *Outbox) Scope(name string) *Outbox {
+	scoped := *o
+	scoped.scope = name
+	return &scoped
+}
+
+// onceKey identifies a job. The timestamp tells apart two records to which a restored engine has given one offset.
+func onceKey(scope string, r stream.Record) string {
+	if token, ok := tokenOf(r); ok {
+		return fmt.Sprintf("%+q %s %s", scope, r.Topic, token)
+	}
+	return fmt.Sprintf("%+q %s %d %d %d", scope, r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
+}

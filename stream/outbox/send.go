@@ -1,0 +1,159 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// refusals are the errors with which a client refuses a record itself, so that sending it again would not help.
+var refusals = []error{
+	stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrInvalidTopic, stream.ErrUnknownTopic,
+	stream.ErrUnsupported,
+}
+
+// errListsLost ends a session whose cluster has lost lists under it. A later list of the session would vouch for them.
+var errListsLost = errors.New("topic " + listTopic + " has lost records")
+
+// message is a pending row with its record.
+type message struct {
+	row
+	decoded stream.Record
+}
+
+// refusedError says that a transaction was aborted because the client refused records.
+type refusedError struct {
+	results []stream.Result // by message
+}
+
+func (e *refusedError) Error() string { return "the client has refused a record" }
+
+// suspect reports whether a message may be the cause. The other records of a failed transaction can get its error too.
+func (e *refusedError) suspect(i int) bool { return isAny(e.results[i].Err, refusals) }
+
+// send produces and marks rows in their order, and stores the errors of those that cannot be produced.
+func (s *session) send(ctx context.Context, rows []row) error {
+	var failed failures
+	messages := make([]message, 0, len(rows))
+	for _, r := range rows {
+		record, err := r.decode(s.config.Producer.MaxMessageBytes)
+		if err != nil {
+			failed.add(r, err)
+			continue
+		}
+		messages = append(messages, message{row: r, decoded: record})
+	}
+	if err := s.sendMessages(ctx, messages, &failed); err != nil {
+		return err
+	}
+	return s.storeFailures(ctx, failed)
+}
+
+// decode returns the record to produce. The row may have been written with other settings, or by hand.
+func (r row) decode(maxBytes int) (stream.Record, error) {
+	if r.size > maxBytes {
+		return stream.Record{}, tooLarge(r.size, maxBytes)
+	}
+	if !validToken.MatchString(r.token) {
+		return stream.Record{}, fmt.Errorf("%w: the column token is not what Add writes", stream.ErrInvalidRecord)
+	}
+	record, err := decodeRecord(r.record)
+	if err != nil {
+		return stream.Record{}, err
+	}
+	record.Topic = r.topic
+	record = withToken(record, r.token)
+	return record, checkRecord(record, maxBytes)
+}
+
+// sendMessages tries one transaction for all messages. If records are refused, it sends each suspect alone, and the
+// messages between the suspects together. Only a record that is refused alone has failed.
+func (s *session) sendMessages(ctx context.Context, messages []message, failed *failures) error {
+	messages = failed.takeMissingTopics(messages)
+	if len(messages) == 0 {
+		return nil
+	}
+	err := s.commitAndMark(ctx, messages)
+	refused, ok := errors.AsType[*refusedError](err)
+	if !ok {
+		return err
+	}
+	if len(messages) == 1 {
+		return s.judgeRefusal(ctx, messages[0], refused.results[0].Err, failed)
+	}
+	for start := 0; start < len(messages); {
+		end := start + 1
+		for end < len(messages) && !refused.suspect(start) && !refused.suspect(end) {
+			end++
+		}
+		if err := s.sendMessages(ctx, messages[start:end], failed); err != nil {
+			return err
+		}
+		start = end
+	}
+	return nil
+}
+
+// commitAndMark produces messages and their list in one transaction, and then marks their rows.
+func (s *session) commitAndMark(ctx context.Context, messages []message) error {
+	l := list{Session: s.id, Number: s.lastLists[s.id] + 1}
+	records := make([]stream.Record, len(messages))
+	for i, m := range messages {
+		l.IDs = append(l.IDs, m.id)
+		l.Tokens = append(l.Tokens, m.token)
+		records[i] = m.decoded
+	}
+	tx, err := s.producer.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.produceAndCommit(ctx, tx, records, l); err != nil {
+		return abort(ctx, tx, err)
+	}
+	s.lastLists[s.id] = l.Number
+	s.highestID = max(s.highestID, slices.Max(l.IDs))
+	s.usedAt = time.Now().Round(0)
+	return s.mark(ctx, l)
+}
+
+func (s *session) produceAndCommit(ctx context.Context, tx stream.Txn, records []stream.Record, l list) error {
+	results, err := tx.ProduceAll(ctx, records, nil)
+	if slices.ContainsFunc(results, func(r stream.Result) bool { return isAny(r.Err, refusals) }) {
+		return &refusedError{results: results}
+	}
+	if err != nil {
+		return err
+	}
+	if sabotage.On(sabotage.OutboxListLeftOut) {
+		return tx.Commit(ctx)
+	}
+	// The list follows the records, so that no row is blamed for its failure.
+	record := l.record(s.config.Name)
+	record.Acks = stream.AcksWritten // whatever Config.Producer says, the receipt needs its offset
+	receipt, err := tx.ProduceSync(ctx, record)
+	if err != nil {
+		return fmt.Errorf("produce to %s: %w", listTopic, err)
+	}
+	if receipt.Offset < s.nextOffset {
+		return errListsLost
+	}
+	s.nextOffset = receipt.Offset + 1
+	return tx.Commit(ctx)
+}
+
+// abort ends a transaction after an error, because queues wait behind an open one. It returns the error to act on. The
+// next session finds out whether a commit with an unknown outcome took effect.
+func abort(ctx context.Context, tx stream.Txn, cause error) error {
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	err := tx.Abort(ctx)
+	if _, refused := errors.AsType[*refusedError](cause); refused && err != nil {
+		return err // the producer cannot go on with the other rows
+	}
+	return cause
+}
