@@ -7,6 +7,7 @@ updates:
       - /bench/peers
       - /examples/outbox
       - /stream/otel
+      - /stream/outbox/drivers
       - /stream/watermill
       - /stream/wire/interop
       - /tools

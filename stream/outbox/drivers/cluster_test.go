@@ -1,0 +1,73 @@
+//go:build linux
+
+package drivers
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realkafka"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// The client of a cluster talks Kafka's protocol, here to an engine.
+func TestClusterClient(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		broker := streamtest.Kafka(w.t)
+		w.eng = broker.Engine
+		streamtest.CreateTopic(w.t, w.eng, topic, 1)
+		streamtest.CreateTopic(w.t, w.eng, "probes", 1)
+		options := &cluster.Options{Dial: broker.Dial, Logger: discard}
+		client := kit.Must(cluster.Connect(w.t.Context(), []string{broker.Addr}, options))(w.t)
+		defer client.Close()
+		w.client = client
+		clusterScenario(w)
+	})
+}
+
+func clusterScenario(w *world) {
+	defer w.stop()
+	w.send("a")
+	w.sendWithoutMarks("b")
+	withID := stream.Record{Topic: topic, Headers: []stream.Header{stream.JobID("x")}}
+	w.addRecords(job("c"), withID, job("d"), stream.Record{Topic: "late", Value: []byte("waited")}, job("e"))
+	w.settle()
+	streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.client, topic), "a", "b", "c", "d", "e")
+	kit.Eq(w.t, "rows with an id", w.count("error LIKE '%runnel.id%'"), 1)
+
+	streamtest.CreateTopic(w.t, w.client, "late", 1)
+	await(w.t, "the row of the new topic", func() bool { return w.count("session IS NULL") == 1 })
+	streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.client, "late"), "waited")
+
+	old := w.relay
+	defer old.stop()
+	w.start()
+	await(w.t, "the end of the old relay", func() bool {
+		w.addRecords(stream.Record{Topic: "probes"})
+		old.Notify()
+		return old.ended() || w.relay.ended()
+	})
+	// On a cluster, the old relay can get ErrTxnAborted first, and then fences the new one.
+	if w.relay.ended() {
+		old, w.relay = w.relay, old
+	}
+	kit.Eq(w.t, "the relay is fenced", errors.Is(old.err, stream.ErrFenced), true)
+	w.send("f")
+	streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.client, topic), "a", "b", "c", "d", "e", "f")
+}
+
+func TestRealKafka(t *testing.T) {
+	kit.LongOnly(t, "needs Maven and Java")
+	kafka := kit.Must(realkafka.Start(t.Context(), realkafka.Options{}))(t)
+	defer kafka.Close()
+	client := kit.Must(cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{Logger: discard}))(t)
+	defer client.Close()
+	streamtest.CreateTopic(t, client, topic, 1)
+	streamtest.CreateTopic(t, client, "probes", 1)
+	w := newWorld(t, newSQLite(t))
+	w.client = client
+	clusterScenario(w)
+}

@@ -1,0 +1,91 @@
+package drivers_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+
+	_ "modernc.org/sqlite"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/outbox"
+)
+
+// This is the program of docs/guides/outbox.md.
+func Example() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	db, err := sql.Open("sqlite", ":memory:")
+	check(err)
+	defer db.Close()
+	db.SetMaxOpenConns(1)
+	_, err = db.Exec("CREATE TABLE orders (item TEXT); CREATE TABLE shipments (item TEXT)")
+	check(err)
+	client, err := stream.OpenMemory(nil)
+	check(err)
+	defer client.Close()
+	check(client.Admin().CreateTopic(ctx, "shipping", stream.TopicConfig{}))
+	stopped := make(chan error)
+
+	box := outbox.New(db, outbox.Config{Dialect: outbox.SQLite}) // or outbox.Postgres
+	_, err = db.ExecContext(ctx, box.Schema())                   // or put the statements into a migration
+	check(err)
+	go func() { stopped <- box.Run(ctx, client) }()
+
+	check(order(ctx, db, box, "lamp"))
+
+	queue, err := client.NewQueue(ctx, stream.QueueConfig{Group: "shippers", Topics: []string{"shipping"}})
+	check(err)
+	deliveries, err := queue.Receive(ctx, 1)
+	check(err)
+	for range 2 { // as after a crash between the commit and the acknowledgement
+		check(ship(ctx, db, box, deliveries[0]))
+	}
+	var shipped string
+	check(db.QueryRow("SELECT group_concat(item) FROM shipments").Scan(&shipped))
+	fmt.Println(shipped)
+
+	cancel()
+	fmt.Println(<-stopped)
+	// Output:
+	// lamp
+	// context canceled
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, item string) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if _, err := tx.ExecContext(ctx, "INSERT INTO orders VALUES ($1)", item); err != nil {
+		return err
+	}
+	if err := box.Add(ctx, tx, stream.Record{Topic: "shipping", Value: []byte(item)}); err != nil {
+		return err
+	}
+	defer box.Notify() // after the commit, so that the relay need not wait for its next poll
+	return tx.Commit()
+}
+
+func ship(ctx context.Context, db *sql.DB, box *outbox.Outbox, d *stream.Delivery) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	first, err := box.Once(ctx, tx, d)
+	if err != nil || !first {
+		return err // nil if an earlier attempt has committed
+	}
+	if _, err := tx.ExecContext(ctx, "INSERT INTO shipments VALUES ($1)", string(d.Value)); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
