@@ -69,6 +69,7 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
+	client.AnswerProbe(ctx, e)
 	syncTimeout := c.DeliveryTimeout > 0
 	c = c.withDefaults()
 	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
