@@ -46,6 +46,32 @@ func Example() {
 	check(err)
 }
 
+func ExampleScheduler() {
+	ctx := context.Background()
+	eng, err := stream.OpenMemory(nil)
+	check(err)
+	defer eng.Close()
+
+	s, err := cron.Open(ctx, eng, cron.SchedulerConfig{Name: "tenants"})
+	check(err)
+	defer s.Close(ctx)
+	go func() { log.Print("recurring jobs have stopped: ", s.Run(ctx)) }()
+
+	// When a tenant signs up, or chooses another time:
+	err = s.Set(ctx, cron.Job{
+		Name: "report/ann", Schedule: "0 3 * * *", Topic: "chores", Key: []byte("ann"),
+		SkipIfOpen: true, MaxLateness: 6 * time.Hour,
+	})
+	check(err)
+	status, err := s.Get(ctx, "report/ann")
+	check(err)
+	fmt.Println("the next report is at", status.Next.Format("15:04 MST"))
+
+	// When the tenant leaves:
+	check(s.Remove(ctx, "report/ann"))
+	// Output: the next report is at 03:00 UTC
+}
+
 // Berlin's clocks skip from 2:00 to 3:00 on March 29, 2026.
 func ExampleSchedule_Next() {
 	berlin, err := time.LoadLocation("Europe/Berlin")

@@ -22,8 +22,14 @@ import (
 //	*       all values; ? means the same
 //	*/15    every 15th value; also 10-40/15, and 10/15 for 10 to the last
 //
-// If neither field for the day is *, a day that matches one of them counts. An expression that no date matches, such as
-// one for February 30, is an error.
+// The fields for the day take these items too:
+//
+//	L       day of the month: the last; L-2 is two days before the last
+//	FRIL    day of the week: the month's last Friday; also 5L and FRI#L
+//	FRI#2   day of the week: the month's second Friday; also 5#2
+//
+// If neither field for the day is *, a day that matches one of them counts. That includes a field such as */7, which a
+// crontab treats as *. An expression that no date matches, such as one for February 30, is an error.
 //
 // @yearly (or @annually), @monthly, @weekly, @daily (or @midnight) and @hourly tick when that period begins; a week
 // begins on Sunday. "@every 1h30m" ticks at the multiples of a duration since 1970 UTC, whatever the zone, so restarts
@@ -74,17 +80,24 @@ func parseInterval(text string) (*Schedule, error) {
 }
 
 func parseFields(words []string) (*Schedule, error) {
-	var sets [len(fields)]set
+	var c calendar
+	sets := [len(fields)]*set{&c.minutes, &c.hours, &c.days, &c.months, &c.weekdays}
 	for i, f := range fields {
 		for item := range strings.SplitSeq(words[i], ",") {
-			values, err := f.parseItem(item)
+			into, parse := sets[i], f.parseItem
+			switch {
+			case into == &c.days && strings.HasPrefix(item, "l"):
+				into, parse = &c.lastDays, parseLastDay
+			case into == &c.weekdays && (strings.Contains(item, "#") || strings.HasSuffix(item, "l")):
+				into, parse = &c.nthWeekdays, f.parseNthWeekday
+			}
+			values, err := parse(item)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f.name, err)
 			}
-			sets[i] |= values
+			*into |= values
 		}
 	}
-	c := calendar{minutes: sets[0], hours: sets[1], days: sets[2], months: sets[3], weekdays: sets[4]}
 	if c.weekdays.has(secondSunday) {
 		c.weekdays &^= 1 << secondSunday
 		c.weekdays |= 1 << time.Sunday
@@ -94,6 +107,52 @@ func parseFields(words []string) (*Schedule, error) {
 		return nil, errors.New("none of its months has such a day")
 	}
 	return &Schedule{calendar: c}, nil
+}
+
+// parseLastDay reads L or L-n, for calendar.lastDays.
+func parseLastDay(item string) (set, error) {
+	if item == "l" {
+		return 1, nil
+	}
+	if text, ok := strings.CutPrefix(item, "l-"); ok {
+		if before, ok := parseNumber(text, 0, 30); ok {
+			return 1 << before, nil
+		}
+	}
+	return 0, fmt.Errorf("%q is not L, or L- with a number up to 30", item)
+}
+
+// parseNthWeekday reads an item such as FRI#2, FRI#L or FRIL, for calendar.nthWeekdays.
+func (f field) parseNthWeekday(item string) (set, error) {
+	dayText, nthText, hasNumber := strings.Cut(item, "#")
+	if !hasNumber {
+		dayText, nthText = strings.TrimSuffix(item, "l"), "l"
+	}
+	if dayText == "" {
+		return 0, fmt.Errorf("%q needs a day before it, as in FRIL or FRI#2", item)
+	}
+	weekday, err := f.parseValue(dayText)
+	if err != nil {
+		return 0, err
+	}
+	nth := lastInMonth
+	if nthText != "l" {
+		var ok bool
+		if nth, ok = parseNumber(nthText, 1, 5); !ok {
+			return 0, fmt.Errorf("%q after # is not L, or a number from 1 to 5", nthText)
+		}
+	}
+	return 1 << nthWeekday(nth, time.Weekday(weekday%secondSunday)), nil
+}
+
+// differsFromCrontab reports whether a valid expression has other days in a crontab. There, a day must match both
+// fields if one of them begins with *.
+func differsFromCrontab(expression string) bool {
+	words := strings.Fields(expression)
+	if len(words) != len(fields) || isWildcard(words[2]) || isWildcard(words[4]) {
+		return false
+	}
+	return words[2][0] == '*' || words[4][0] == '*'
 }
 
 func isWildcard(text string) bool { return text == "*" || text == "?" || text == "*/1" }

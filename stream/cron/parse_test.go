@@ -23,6 +23,7 @@ func TestParseSpellings(t *testing.T) {
 		"0 0 * * 1/2":          "0 0 * * 1,3,5",
 		"0 0 * * sun-sun":      "0 0 * * 0",
 		" 0\t0  * * 7\n":       "0 0 * * 0",
+		"0 0 L * FRIL,7#2":     "0 0 l-0 * 5#l,sun#2",
 		"@yearly":              "0 0 1 1 *",
 		"@annually":            "0 0 1 1 *",
 		"@monthly":             "0 0 1 * *",
@@ -43,7 +44,17 @@ func TestParseNamesTheMistake(t *testing.T) {
 		"60 * * * *":            `minute: "60" is not a number from 0 to 59`,
 		"* 24 * * *":            `hour: "24"`,
 		"* * 0 * *":             `day of the month: "0"`,
-		"* * L * *":             `day of the month: "l"`,
+		"* * LW * *":            `day of the month: "lw" is not L`,
+		"* * L-31 * *":          "up to 30",
+		"* * 15W * *":           `"15w"`,
+		"* L * * *":             `hour: "l"`,
+		"* * * * L":             "needs a day",
+		"* * * * #2":            "needs a day",
+		"* * * * 8L":            `"8"`,
+		"* * * * mon-fri#2":     `"mon-fri"`,
+		"* * * * fri#0":         "after #",
+		"* * * * fri#6":         "after #",
+		"0 0 L-29 feb *":        "such a day",
 		"* * * january *":       "a name such as jan",
 		"* * * * 8":             `day of the week: "8"`,
 		"+1 * * * *":            `"+1"`,
@@ -67,9 +78,40 @@ func TestParseNamesTheMistake(t *testing.T) {
 	}
 }
 
+func TestLastAndNthDays(t *testing.T) {
+	for expression, want := range map[string]string{
+		"0 0 L * *":           "2024-01-31 2024-02-29 2024-03-31 2024-04-30",
+		"0 0 L feb *":         "2024-02-29 2025-02-28",
+		"0 0 15,L-2 * *":      "2024-01-15 2024-01-29 2024-02-15 2024-02-27",
+		"0 0 L-30 * *":        "2024-03-01 2024-05-01",
+		"0 0 * * WEDL":        "2024-01-31 2024-02-28 2024-03-27",
+		"0 0 * * SUN#1,SUN#3": "2024-01-07 2024-01-21 2024-02-04",
+		"0 0 * feb MON#5":     "2044-02-29 2072-02-29",
+		"0 0 L * FRI#2":       "2024-01-12 2024-01-31 2024-02-09",
+	} {
+		s := kit.Must(Parse(expression, nil))(t)
+		tick := time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)
+		for date := range strings.FieldsSeq(want) {
+			tick = s.Next(tick)
+			kit.Eq(t, expression, tick.Format(time.DateOnly), date)
+		}
+	}
+}
+
+func TestDifferenceFromACrontab(t *testing.T) {
+	for expression, want := range map[string]bool{
+		"0 0 1-7 * */7": true, "0 0 */2 * MON": true,
+		"0 0 13 * FRI": false, "0 0 */2 * *": false, "0 0 ? * */2": false, "@daily": false,
+	} {
+		kit.Eq(t, expression, differsFromCrontab(expression), want)
+	}
+}
+
 // Whatever Parse accepts has a next tick, and that is the first.
 func FuzzParse(f *testing.F) {
-	for _, expression := range []string{"*/15 1-3,7 29 feb sun-7", "0 0 29 2 *", "@daily", "@every 90m", "1/ - ? , *"} {
+	for _, expression := range []string{
+		"*/15 1-3,7 29 feb sun-7", "0 0 29 2 *", "@daily", "@every 90m", "1/ - ? , *", "0 0 L-3,L * 5L", "0 0 * 2 mon#5",
+	} {
 		f.Add(expression, int32(1774746000))
 	}
 	zone := kit.Must(time.LoadLocation("Australia/Lord_Howe"))(f)

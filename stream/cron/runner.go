@@ -31,6 +31,13 @@ var permanent = []error{
 	stream.ErrInvalidConfig, stream.ErrInvalidTopic, stream.ErrRecordTooLarge,
 }
 
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+// jitter shortens a pause at random, which keeps instances from fencing each other in step.
+func jitter(pause time.Duration) time.Duration { return pause - rand.N(pause/2) }
+
 // runner enqueues one job. Only its goroutine uses it.
 type runner struct {
 	client   stream.Client
@@ -39,6 +46,7 @@ type runner struct {
 	clock    clock
 	logger   *slog.Logger
 
+	engine   localEngine
 	producer stream.Producer // of the current session
 	began    int64           // when run was called
 	done     int64           // no tick up to this instant is owed; 0 until the first start is known
@@ -54,7 +62,7 @@ func (r *runner) run(ctx context.Context) error {
 	r.began = r.clock.now()
 	for {
 		err := r.session(ctx)
-		if ctx.Err() != nil || slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
+		if ctx.Err() != nil || isAny(err, permanent...) {
 			return err
 		}
 		if errors.Is(err, stream.ErrFenced) {
@@ -64,8 +72,7 @@ func (r *runner) run(ctx context.Context) error {
 			r.logger.Warn("cron: cannot enqueue the job; trying again", "error", kafka.Printable(err.Error()))
 		}
 		r.backoff = sessionBackoff.Next(r.backoff)
-		// The random part keeps instances from fencing each other in step.
-		if err := sleep(ctx, r.backoff-rand.N(r.backoff/2)); err != nil {
+		if err := sleep(ctx, jitter(r.backoff)); err != nil {
 			return err
 		}
 	}
@@ -76,10 +83,13 @@ func (r *runner) run(ctx context.Context) error {
 func (r *runner) session(ctx context.Context) error {
 	config := stream.ProducerConfig{Name: namePrefix + r.job.Name, Partitioner: stream.ManualPartitioner()}
 	var err error
-	if r.producer, err = r.client.NewProducer(ctx, config); err != nil {
+	if r.producer, err = r.engine.newProducer(ctx, r.client, config); err != nil {
 		return err
 	}
-	defer r.closeProducer(ctx)
+	defer closeSoon(ctx, r.producer.Close) // a tick that it still holds is sent again by the next session
+	if err := r.engine.checkSupport(r.job); err != nil {
+		return err
+	}
 	if err := r.resume(ctx); err != nil {
 		return err
 	}
@@ -88,16 +98,17 @@ func (r *runner) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.enqueue(ctx, tick); err != nil {
+		if err := r.handle(ctx, tick); err != nil {
 			return err
 		}
 	}
 }
 
-func (r *runner) closeProducer(ctx context.Context) {
+// closeSoon closes a producer or a consumer whose work no longer matters, even if ctx has ended.
+func closeSoon(ctx context.Context, closeIt func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
-	_ = r.producer.Close(ctx) // a tick that it still holds is sent again by the next session
+	_ = closeIt(ctx)
 }
 
 // resume finds out from where ticks are owed.
@@ -108,6 +119,7 @@ func (r *runner) resume(ctx context.Context) error {
 			return err
 		}
 		r.done = start
+		r.warnOfKey(ctx)
 	}
 	last, err := r.producer.LastSequence(ctx, r.destination())
 	if errors.Is(err, stream.ErrUnknownTopic) { // not an error yet: producing may create the topic
@@ -120,6 +132,18 @@ func (r *runner) resume(ctx context.Context) error {
 	// The last tick stays owed, since its record may not be durable. Sending it again waits for that.
 	r.done = max(r.done, min(last, lastInstant)-1)
 	return nil
+}
+
+// warnOfKey logs that the job's key does not choose its partition, if the topic has several.
+func (r *runner) warnOfKey(ctx context.Context) {
+	if r.job.Key == nil || r.job.Partition != 0 {
+		return
+	}
+	// The producer is asked, because a fake of a client need not have an Admin.
+	if _, err := r.producer.LastSequence(ctx, stream.TopicPartition{Topic: r.job.Topic, Partition: 1}); err == nil {
+		r.logger.Warn("cron: Run sends the job to partition 0 whatever its Key, so it is not in order with the key's " +
+			"other records; a Scheduler lets the key choose")
+	}
 }
 
 // awaitTick waits until a tick is owed and due. If several are, it returns the latest.
@@ -136,18 +160,48 @@ func (r *runner) awaitTick(ctx context.Context) (int64, error) {
 			r.logger.Warn("cron: the clock has gone back, and the job waits for it; under a new name it would not",
 				"now", r.schedule.timeOf(now), "until", r.schedule.timeOf(next))
 		}
-		if err := r.clock.approach(ctx, next); err != nil {
+		if err := sleep(ctx, r.clock.until(next, r.engine.inVirtualTime())); err != nil {
 			return 0, err
 		}
 	}
 }
 
+// handle enqueues or skips a tick that is due.
+func (r *runner) handle(ctx context.Context, tick int64) error {
+	if !r.job.SkipIfOpen && r.job.MaxLateness == 0 {
+		return r.enqueue(ctx, tick)
+	}
+	last, err := r.producer.LastSequence(ctx, r.destination())
+	if err != nil && !errors.Is(err, stream.ErrUnknownTopic) {
+		return err
+	}
+	if tick <= last { // it is there, and sending it again only waits until it is durable
+		return r.enqueue(ctx, tick)
+	}
+	reason, err := r.engine.reasonToSkip(ctx, r.job, "", last, tick, r.clock.now())
+	if err != nil {
+		return err
+	}
+	if reason == "" {
+		return r.enqueue(ctx, tick)
+	}
+	// Without the mark, the next start would take the tick for one that was missed.
+	if err := r.storeMark(ctx, newStartMark(tick, r.hash())); err != nil {
+		return err
+	}
+	r.logger.Info("cron: skipped a tick", "tick", r.schedule.timeOf(tick), "reason", reason)
+	r.done = tick
+	r.backoff = 0
+	return nil
+}
+
 func (r *runner) enqueue(ctx context.Context, tick int64) error {
-	record := r.job.record(tick)
+	record := r.job.record("", tick)
+	record.Sequence = tick
 	if sabotage.On(sabotage.TickTwice) {
 		record.Sequence = r.clock.now()
 	}
-	receipt, err := r.producer.ProduceSync(ctx, record)
+	receipt, err := r.producer.ProduceSync(ctx, &record)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package cron
 
 import (
 	"math"
+	"math/bits"
 	"time"
 )
 
@@ -35,6 +36,14 @@ func (s *Schedule) Next(t time.Time) time.Time {
 		return time.Time{}
 	}
 	return s.timeOf(s.next(t.Unix()))
+}
+
+// hasSameTicks reports whether two schedules differ at most in their spelling.
+func (s *Schedule) hasSameTicks(other *Schedule) bool {
+	if s.interval > 0 {
+		return s.interval == other.interval
+	}
+	return s.calendar == other.calendar && zoneName(s.zone) == zoneName(other.zone)
 }
 
 func (s *Schedule) timeOf(instant int64) time.Time { return time.Unix(instant, 0).In(s.zone) }
@@ -124,42 +133,71 @@ const allHours set = 1<<24 - 1
 
 func (s set) has(value int) bool { return s&(1<<value) != 0 }
 
+// first returns the lowest value that is not below from.
+func (s set) first(from int) (value int, ok bool) {
+	rest := uint64(s) >> from
+	return from + bits.TrailingZeros64(rest), rest != 0
+}
+
 // calendar is a five-field expression. It knows readings only, and no zone.
 type calendar struct {
 	minutes, hours, days, months, weekdays set
-	eitherDay                              bool // a date needs to be only in days or in weekdays
+
+	lastDays    set  // more days of the month, counted back from the last, which is 0
+	nthWeekdays set  // more days of the week, by nthWeekday
+	eitherDay   bool // a date needs to match only the day of the month or the day of the week
 }
+
+// lastInMonth stands for the last of a month's four or five Fridays, for example, in nthWeekday.
+const lastInMonth = 0
+
+// nthWeekday returns the value in calendar.nthWeekdays for a month's nth such day, counted from 1.
+func nthWeekday(nth int, weekday time.Weekday) int { return 7*nth + int(weekday) }
 
 // first returns the first reading that matches and is not before from. hasDate must be true.
 func (c calendar) first(from int64) int64 {
-	t := time.Unix(from+minute-1, 0).UTC().Truncate(time.Minute)
-	for {
-		switch {
-		case !c.months.has(int(t.Month())):
-			t = time.Date(t.Year(), t.Month()+1, 1, 0, 0, 0, 0, time.UTC)
-		case !c.hasDay(t):
-			t = t.Truncate(24 * time.Hour).Add(24 * time.Hour)
-		case !c.hours.has(t.Hour()):
-			t = t.Truncate(time.Hour).Add(time.Hour)
-		case !c.minutes.has(t.Minute()):
-			t = t.Add(time.Minute)
-		default:
-			return t.Unix()
+	t := time.Unix(from+minute-1, 0).UTC()
+	earliestHour, earliestMinute := t.Hour(), t.Minute()
+	for date := t.Truncate(24 * time.Hour); ; earliestHour, earliestMinute = 0, 0 {
+		if !c.months.has(int(date.Month())) {
+			date = time.Date(date.Year(), date.Month()+1, 1, 0, 0, 0, 0, time.UTC)
+			continue
 		}
+		if seconds, ok := c.firstInDay(earliestHour, earliestMinute); ok && c.hasDay(date) {
+			return date.Unix() + seconds
+		}
+		date = date.Add(24 * time.Hour)
 	}
+}
+
+// firstInDay returns the first time of day that matches and is not before the given one, in seconds since midnight.
+func (c calendar) firstInDay(fromHour, fromMinute int) (seconds int64, ok bool) {
+	if m, ok := c.minutes.first(fromMinute); ok && c.hours.has(fromHour) {
+		return int64(fromHour*hour + m*minute), true
+	}
+	h, ok := c.hours.first(fromHour + 1)
+	m, _ := c.minutes.first(0) // no field is empty
+	return int64(h*hour + m*minute), ok
 }
 
 func (c calendar) hasDay(t time.Time) bool {
 	inMonth, inWeek := c.days.has(t.Day()), c.weekdays.has(int(t.Weekday()))
+	if c.lastDays != 0 || c.nthWeekdays != 0 {
+		daysLeft := time.Date(t.Year(), t.Month()+1, 0, 0, 0, 0, 0, time.UTC).Day() - t.Day()
+		isNth := c.nthWeekdays.has(nthWeekday((t.Day()+6)/7, t.Weekday()))
+		isLast := daysLeft < 7 && c.nthWeekdays.has(nthWeekday(lastInMonth, t.Weekday()))
+		inMonth = inMonth || c.lastDays.has(daysLeft)
+		inWeek = inWeek || isNth || isLast
+	}
 	if c.eitherDay {
 		return inMonth || inWeek
 	}
 	return inMonth && inWeek
 }
 
-// hasDate reports whether any date matches. A leap year has them all.
+// hasDate reports whether any date matches. In 28 years, each date falls on each day of the week.
 func (c calendar) hasDate() bool {
-	for t := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC); t.Year() == 2000; t = t.Add(24 * time.Hour) {
+	for t := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC); t.Year() < 2028; t = t.Add(24 * time.Hour) {
 		if c.months.has(int(t.Month())) && c.hasDay(t) {
 			return true
 		}

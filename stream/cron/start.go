@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"regexp"
+	"strconv"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
 )
 
 // startsTopic holds the first start of each job. Without it, a program that is never up at 3:00 would take each start
-// for the first, and never enqueue its nightly job. Only the sequences count; the records are for operators.
+// for the first, and never enqueue its nightly job. Only the sequences count; the records are for List.
 const startsTopic = "_runnel_cron"
 
 const hashBits = 24
@@ -25,33 +28,77 @@ func (m startMark) hash() int64    { return int64(m) & (1<<hashBits - 1) }
 
 // hash tells whether a job has changed. It covers what the schedule means, not how it is spelled. It is stored: with
 // another text here, every job would lose the tick that it misses during the upgrade.
-func (r *runner) hash() int64 {
+func (r *runner) hash() int64 { return r.hashWithZone(zoneIdentity(r.schedule.zone)) }
+
+// hashOfName is the hash that earlier versions stored, which knows the zone only by its name.
+func (r *runner) hashOfName() int64 { return r.hashWithZone(r.schedule.zone.String()) }
+
+func (r *runner) hashWithZone(zone string) int64 {
 	text := fmt.Appendf(nil, "%s %d %d", r.job.Topic, r.job.Partition, r.schedule.interval)
+	c := r.schedule.calendar
 	if r.schedule.interval == 0 {
-		c := r.schedule.calendar
-		text = fmt.Appendf(text, " %x %x %x %x %x %t %s",
-			c.minutes, c.hours, c.days, c.months, c.weekdays, c.eitherDay, r.schedule.zone)
+		text = fmt.Appendf(text, " %x %x %x %x %x %t %s", c.minutes, c.hours, c.days, c.months, c.weekdays, c.eitherDay, zone)
+	}
+	if c.lastDays != 0 || c.nthWeekdays != 0 {
+		text = fmt.Appendf(text, " %x %x", c.lastDays, c.nthWeekdays)
 	}
 	return int64(crc32.ChecksumIEEE(text) >> (32 - hashBits))
 }
 
-// firstStart returns when the job first ran in its present form. If it is new or has changed, that is began, which is
-// then stored.
+// firstStart returns when the job first ran in its present form, or last skipped a tick. If it is new or has changed,
+// that is began, which is then stored.
 func (r *runner) firstStart(ctx context.Context, began int64) (int64, error) {
 	mark, err := r.loadMark(ctx)
 	if err != nil {
 		return 0, err
 	}
-	if mark == 0 || mark.hash() != r.hash() {
-		mark = newStartMark(max(began, mark.instant()+1), r.hash()) // a sequence has to rise
+	earliest := mark.instant() + 1 // a sequence has to rise
+	switch {
+	case mark != 0 && mark.hash() == r.hash():
+		// The mark is sent again: it is dropped as a duplicate, but only once it is durable.
+	case mark != 0 && mark.hash() == r.hashOfName():
+		mark = newStartMark(earliest, r.hash())
+	default:
+		mark = newStartMark(max(began, earliest), r.hash())
 	}
-	// An old mark is sent too: it is dropped as a duplicate, but only once it is durable.
-	text := fmt.Appendf(nil, "%s (%s) to %s", r.job.Schedule, r.schedule.zone, r.destination())
+	return mark.instant(), r.storeMark(ctx, mark)
+}
+
+func (r *runner) storeMark(ctx context.Context, mark startMark) error {
+	text := fmt.Appendf(nil, "%s (%s) to %s", r.job.Schedule, zoneName(r.schedule.zone), r.destination())
 	record := &stream.Record{Topic: startsTopic, Key: []byte(r.job.Name), Value: text, Sequence: int64(mark)}
-	if _, err := r.producer.ProduceSync(ctx, record); err != nil {
-		return 0, err
+	_, err := r.producer.ProduceSync(ctx, record)
+	return err
+}
+
+// markText matches the value that storeMark writes.
+var markText = regexp.MustCompile(`(?s)^([^(]*) \((.*)\) to (.*)-(\d+)$`)
+
+// statusOfMark describes a job by the key and the value of its last record in startsTopic.
+func statusOfMark(name, text string, zones zoneCache, now time.Time) Status {
+	status := Status{Job: Job{Name: name}}
+	parts := markText.FindStringSubmatch(text)
+	if parts == nil {
+		status.Err = errUnreadable
+		return status
 	}
-	return mark.instant(), nil
+	status.Schedule, status.Topic = parts[1], parts[3]
+	partition, err := strconv.ParseInt(parts[4], 10, 32)
+	if err != nil {
+		status.Err = errUnreadable
+		return status
+	}
+	status.Partition = int32(partition)
+	if status.Location, status.Err = zones.load(parts[2]); status.Err != nil {
+		return status
+	}
+	schedule, err := Parse(status.Schedule, status.Location)
+	if err != nil {
+		status.Err = err
+		return status
+	}
+	status.Next = schedule.Next(now)
+	return status
 }
 
 // loadMark returns the stored mark. It creates startsTopic if that is missing.

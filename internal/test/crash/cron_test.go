@@ -2,6 +2,7 @@ package crash
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -29,16 +30,18 @@ type cronWorld struct {
 	began  time.Time    // the job's first start
 	peak   time.Time    // the highest time that the clock has shown
 	seen   []time.Time  // the ticks in the topic when the instances last had time to finish
+
+	usesScheduler bool // and not cron.Run
 }
 
 // Over kills, power cuts, failing disks, clock steps and rival instances, ticks only rise, none is early, none that was
 // stored is lost, and the latest is always made up for. (C5)
 func TestCronAsAModel(t *testing.T) {
 	seed := kit.Seed(t)
-	for round := range uint64(kit.Rounds(4, 100)) {
+	for round := range uint64(kit.Rounds(8, 200)) {
 		synctest.Test(t, func(t *testing.T) {
 			t.Logf("history of seed %d", seed+round)
-			w := &cronWorld{t: t, random: rand.New(rand.NewPCG(seed+round, 0))}
+			w := &cronWorld{t: t, random: rand.New(rand.NewPCG(seed+round, 0)), usesScheduler: round%2 == 1}
 			w.eng = streamtest.New(t, streamtest.WithOptions(stream.Options{
 				WallClock: w.now, Logger: slog.New(slog.DiscardHandler),
 			}))
@@ -71,7 +74,28 @@ func (w *cronWorld) startInstance() {
 		Jobs:      []cron.Job{{Name: "job", Schedule: "*/10 * * * *", Topic: "jobs"}},
 		WallClock: w.now, Logger: slog.New(slog.DiscardHandler),
 	}
-	w.stops = append(w.stops, streamtest.Go(w.t, func(ctx context.Context) error { return cron.Run(ctx, eng, config) }))
+	run := cron.Run
+	if w.usesScheduler {
+		run = runScheduler
+	}
+	w.stops = append(w.stops, streamtest.Go(w.t, func(ctx context.Context) error { return run(ctx, eng, config) }))
+}
+
+// runScheduler is cron.Run with a Scheduler. Like a program that is restarted, it tries again if its start fails.
+func runScheduler(ctx context.Context, client stream.Client, c cron.Config) error {
+	for ctx.Err() == nil {
+		s, err := cron.Open(ctx, client, cron.SchedulerConfig{Logger: c.Logger, WallClock: c.WallClock})
+		if err == nil {
+			if err = s.Set(ctx, c.Jobs...); err == nil {
+				return s.Run(ctx)
+			}
+		}
+		if errors.Is(err, stream.ErrClosed) {
+			return err
+		}
+		time.Sleep(time.Second)
+	}
+	return ctx.Err()
 }
 
 // crash stops the engine with its instances, which stay down for a while.
@@ -137,7 +161,15 @@ func (w *cronWorld) settle() {
 
 	var ticks []time.Time
 	last := w.began
-	for _, r := range streamtest.ReadAll(w.t, w.eng, "jobs") {
+	records := streamtest.ReadAll(w.t, w.eng, "jobs")
+	if w.usesScheduler { // its records move to other partitions when the topic grows
+		slices.SortStableFunc(records, func(a, b stream.Record) int {
+			first, _ := cron.Tick(a)
+			second, _ := cron.Tick(b)
+			return first.Compare(second)
+		})
+	}
+	for _, r := range records {
 		tick, _ := cron.Tick(r)
 		if !tick.After(last) {
 			w.t.Fatalf("C5: the tick %v is enqueued after that of %v", tick, last)

@@ -1,0 +1,129 @@
+package cron
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Job is a record that is produced at each tick of a schedule. Its bytes must not change until Run or Scheduler.Set
+// returns.
+type Job struct {
+	// Name identifies the job across restarts and instances, in up to 200 bytes. Under a new name it is a new job.
+	Name string
+	// Schedule is an expression such as "30 2 * * MON-FRI", "@daily" or "@every 10m"; see Parse.
+	Schedule string
+	// Location is the schedule's time zone; nil: UTC. The type Schedule has the rule for daylight saving.
+	Location *time.Location
+	// Topic and Partition say where the records go. With Run, the key does not choose the partition: that holds the
+	// last tick, and so must stay the same when the topic grows. With a Scheduler, the key chooses as it does for any
+	// record, and Partition must be 0.
+	Topic     string
+	Partition int32
+	// Key is the record's key; nil: Name.
+	Key   []byte
+	Value []byte
+	// Headers come before runnel.tick, which holds the tick in milliseconds since 1970, as decimal text; see Tick.
+	Headers []stream.Header
+	// SkipIfOpen skips a tick while the job's last record is open, that is neither finished nor dead, in any queue that
+	// has been opened on Topic. QueueConfig.DedupWindow does not matter. Each record gets a stream.JobID of its own for
+	// this, so Headers must not have one. On a cluster it is ErrUnsupported.
+	SkipIfOpen bool
+	// MaxLateness skips a tick that cannot be enqueued within this time, counted in whole seconds; 0: no limit. It does
+	// not limit how long the record then waits in a queue.
+	MaxLateness time.Duration
+}
+
+const (
+	maxNameBytes = 200
+	tickHeader   = "runnel.tick"
+)
+
+// validateJobs reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
+func validateJobs(jobs []Job) error {
+	var errs []error
+	named := make(map[string]bool, len(jobs))
+	for _, job := range jobs {
+		wrong := func(bad bool, what string) {
+			if bad {
+				errs = append(errs, job.invalid(what))
+			}
+		}
+		wrong(job.Name == "", "Name is empty")
+		wrong(len(job.Name) > maxNameBytes, "Name has more than "+strconv.Itoa(maxNameBytes)+" bytes")
+		wrong(named[job.Name], "another job has the same Name")
+		wrong(job.Topic == "", "Topic is empty")
+		wrong(isOwnTopic(job.Topic), "Topic is one that this package keeps for itself")
+		wrong(job.Partition < 0, "Partition is negative")
+		wrong(job.MaxLateness < 0, "MaxLateness is negative")
+		wrong(job.SkipIfOpen && slices.ContainsFunc(job.Headers, isJobID), "SkipIfOpen is set, and Headers has a JobID")
+		if _, err := Parse(job.Schedule, job.Location); err != nil {
+			errs = append(errs, job.describe(err))
+		}
+		named[job.Name] = true
+	}
+	return errors.Join(errs...)
+}
+
+func isJobID(h stream.Header) bool { return h.Key == stream.HeaderJobID }
+
+func (j Job) describe(err error) error { return fmt.Errorf("cron job %q: %w", j.Name, err) }
+
+func (j Job) invalid(what string) error {
+	return j.describe(fmt.Errorf("%w: %s", stream.ErrInvalidConfig, what))
+}
+
+// warn logs the settings of a valid job that probably do not do what they seem to.
+func (j Job) warn(logger *slog.Logger) {
+	if differsFromCrontab(j.Schedule) {
+		logger.Warn("cron: the schedule ticks on days that match either field, where a crontab would need both; "+
+			"write SUN#1 for a month's first Sunday", "job", kafka.Printable(j.Name), "schedule", j.Schedule)
+	}
+	if slices.ContainsFunc(j.Headers, isJobID) {
+		logger.Warn("cron: all ticks have the same JobID, so a queue drops them during its DedupWindow; "+
+			"SkipIfOpen does not", "job", kafka.Printable(j.Name))
+	}
+}
+
+// record returns the job's record for a tick. scheduler is the name of its Scheduler, or "" with Run.
+func (j Job) record(scheduler string, tick int64) stream.Record {
+	r := stream.Record{Topic: j.Topic, Partition: j.Partition, Key: j.Key, Value: j.Value, Headers: slices.Clip(j.Headers)}
+	if r.Key == nil {
+		r.Key = []byte(j.Name)
+	}
+	if j.SkipIfOpen {
+		r.Headers = append(r.Headers, stream.JobID(j.id(scheduler, tick)))
+	}
+	millis := strconv.AppendInt(nil, tick*1000, 10)
+	r.Headers = append(r.Headers, stream.Header{Key: tickHeader, Value: millis})
+	return r
+}
+
+// id returns the id by which SkipIfOpen finds a tick's record. No two ticks share one, so none is a duplicate.
+func (j Job) id(scheduler string, tick int64) string {
+	return fmt.Sprintf("cron/%s/%s@%d", scheduler, j.Name, tick)
+}
+
+// isTooLate reports whether MaxLateness skips a tick.
+func (j Job) isTooLate(tick, now int64) bool {
+	return j.MaxLateness > 0 && now-tick > int64(j.MaxLateness/time.Second)
+}
+
+// Tick returns the time, in UTC, for which a record was scheduled. It returns false if the record is not from Run.
+func Tick(r stream.Record) (time.Time, bool) {
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Key != tickHeader {
+			continue
+		}
+		if millis, err := strconv.ParseInt(string(h.Value), 10, 64); err == nil {
+			return time.UnixMilli(millis).UTC(), true
+		}
+	}
+	return time.Time{}, false
+}

@@ -1,0 +1,225 @@
+package cron
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// SchedulerConfig configures Open. The zero value is valid.
+type SchedulerConfig struct {
+	// Name identifies the set of jobs across restarts and instances; "": "default". It has up to 32 letters, digits,
+	// dots, hyphens and underscores.
+	Name string
+	// Logger gets the errors that Scheduler.Run waits through, and skipped ticks; nil: slog.Default.
+	Logger *slog.Logger
+	// WallClock is as in Config.
+	WallClock func() time.Time
+}
+
+// maxSchedulerNameBytes leaves room for the name of a job and for a tick in stream.MaxJobID.
+const maxSchedulerNameBytes = 32
+
+// Validate reports an invalid name. The error matches stream.ErrInvalidConfig.
+func (c *SchedulerConfig) Validate() error {
+	if len(c.Name) > maxSchedulerNameBytes || kafka.CheckTopicName(tablePrefix+c.Name) != nil {
+		return fmt.Errorf("%w: the scheduler's Name, %.80q, is not up to %d letters, digits, dots, hyphens and underscores",
+			stream.ErrInvalidConfig, c.Name, maxSchedulerNameBytes)
+	}
+	return nil
+}
+
+// Scheduler is a stored set of jobs that may change while the program runs. Its jobs share one producer, and none has a
+// goroutine. It writes in transactions, so a consumer must read the jobs with ReadCommitted, as a queue does.
+//
+// It is safe for concurrent use, also from a job's handler. Any number of instances may open the same name. Each of them
+// can change the jobs, and one that runs is enough. All methods return ErrClosed after Close, and ctx's error.
+type Scheduler struct {
+	name   string
+	client stream.Client
+	clock  clock
+	logger *slog.Logger
+	engine localEngine
+	closed chan struct{}
+
+	// turn is a semaphore that guards the fields below. It is held across waits, so it cannot be a mutex.
+	turn      chan struct{}
+	table     *table
+	producer  stream.Producer // nil after an error that leaves its state in doubt
+	postponed postponed
+	hasWarned bool // of the clock, since that was last ahead of all ticks
+}
+
+// Open reads the jobs of a scheduler from the compacted topic _runnel_schedules.<Name>, which it creates if it is
+// missing. Nothing is enqueued until Scheduler.Run. Errors: ErrInvalidConfig, ErrReadOnly, ErrCorrupt and other storage
+// errors.
+func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Scheduler, error) {
+	if client == nil {
+		return nil, errNilClient
+	}
+	if err := c.Validate(); err != nil {
+		return nil, err
+	}
+	ctx = usercode.OrBackground(ctx)
+	name := cmp.Or(c.Name, "default")
+	s := &Scheduler{
+		name: name, client: client, clock: clock{wall: c.WallClock},
+		logger: cmp.Or(c.Logger, slog.Default()).With("scheduler", name),
+		closed: make(chan struct{}), turn: make(chan struct{}, 1), table: newTable(client, name),
+	}
+	if _, err := client.Admin().EnsureTopic(ctx, s.topic(), tableConfig); err != nil {
+		return nil, err
+	}
+	if err := s.update(ctx, func() error { return nil }); err != nil {
+		s.release(ctx)
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Scheduler) topic() string { return tablePrefix + s.name }
+
+// Set adds jobs, or replaces those with the same names: durably, and all or none. A job that is stored already costs no
+// write, so a program may set all its jobs at each start. Pass many jobs in one call, since each call waits for the disk.
+//
+// A new job gets no tick from before the call. Nor does one whose schedule or zone changes. After any other change, a
+// tick that was missed is still enqueued.
+//
+// Location is stored by its name or its fixed offset. So it cannot be time.Local, which differs between hosts.
+//
+// Errors: ErrInvalidConfig, ErrUnsupported, ErrRecordTooLarge and storage errors. Nothing has changed then, unless the
+// error matches ErrOutcomeUnknown. The call can be repeated.
+func (s *Scheduler) Set(ctx context.Context, jobs ...Job) error {
+	if err := validateJobs(jobs); err != nil {
+		return err
+	}
+	ctx = usercode.OrBackground(ctx)
+	return s.update(ctx, func() error {
+		var records []stream.Record
+		now := s.clock.now()
+		for _, job := range jobs {
+			value, err := s.valueFor(job, now)
+			if err != nil {
+				return err
+			}
+			if value != nil {
+				job.warn(s.logger)
+				records = append(records, s.tableRecord(job.Name, value))
+			}
+		}
+		return s.commit(ctx, records)
+	})
+}
+
+// valueFor returns what Set has to store for a valid job, or nil if the job is stored as it is.
+func (s *Scheduler) valueFor(job Job, now int64) ([]byte, error) {
+	if err := s.checkJob(job); err != nil {
+		return nil, err
+	}
+	definition := encodeJob(job)
+	old := s.table.entries[job.Name]
+	switch {
+	case old == nil:
+		return encodeEntry(now, 0, definition), nil
+	case old.definition == definition:
+		return nil, nil
+	}
+	schedule, _ := Parse(job.Schedule, job.Location) // validateJobs has seen the error
+	if old.err == nil && schedule.hasSameTicks(old.schedule) {
+		return encodeEntry(old.done, old.last, definition), nil
+	}
+	return encodeEntry(max(now, old.last), old.last, definition), nil
+}
+
+// checkJob returns an error for a job that only Run could take, or that would fail at each tick.
+func (s *Scheduler) checkJob(job Job) error {
+	zone := zoneName(job.Location)
+	switch {
+	case job.Partition != 0:
+		return job.invalid("Partition is set, but a Scheduler lets the key choose")
+	case zone == localName:
+		return job.invalid("Location is time.Local, which changes with the host: name the zone with time.LoadLocation")
+	}
+	if err := kafka.CheckTopicName(job.Topic); err != nil {
+		return job.invalid(err.Error())
+	}
+	if _, err := s.table.zones.load(zone); err != nil {
+		return job.describe(err)
+	}
+	if err := s.engine.checkSupport(job); err != nil {
+		return job.describe(err)
+	}
+	return nil
+}
+
+// Remove removes jobs: durably, and all or none. It ignores names that are not there. No tick of these jobs is enqueued
+// after it has returned, but their records stay in the queue. A job that is set again later is a new job.
+//
+// Errors: storage errors. Nothing has changed then, unless the error matches ErrOutcomeUnknown. The call can be repeated.
+func (s *Scheduler) Remove(ctx context.Context, names ...string) error {
+	ctx = usercode.OrBackground(ctx)
+	return s.update(ctx, func() error {
+		var tombstones []stream.Record
+		for _, name := range names {
+			if s.table.entries[name] != nil {
+				tombstones = append(tombstones, s.tableRecord(name, nil))
+			}
+		}
+		return s.commit(ctx, tombstones)
+	})
+}
+
+// Get returns the job with this name. Errors: stream.ErrUnknownJob.
+func (s *Scheduler) Get(ctx context.Context, name string) (Status, error) {
+	var found *entry
+	if err := s.view(usercode.OrBackground(ctx), func() { found = s.table.entries[name] }); err != nil {
+		return Status{}, err
+	}
+	if found == nil {
+		return Status{}, fmt.Errorf("%w: %.300q in the scheduler %q", stream.ErrUnknownJob, name, s.name)
+	}
+	return found.status(s.name), nil
+}
+
+// List yields the jobs by name, as they were when the loop began. The loop's body may change them. An error ends it.
+func (s *Scheduler) List(ctx context.Context) iter.Seq2[Status, error] {
+	return func(yield func(Status, error) bool) {
+		var entries []*entry
+		if err := s.view(usercode.OrBackground(ctx), func() { entries = s.table.sorted() }); err != nil {
+			yield(Status{}, err)
+			return
+		}
+		for _, e := range entries {
+			if !yield(e.status(s.name), nil) {
+				return
+			}
+		}
+	}
+}
+
+// Close waits for a write that is under way, ends Run, and releases the producer. The jobs stay stored. It is idempotent.
+func (s *Scheduler) Close(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	err := s.inTurn(ctx, func() error {
+		close(s.closed)
+		s.release(ctx)
+		return nil
+	})
+	if errors.Is(err, stream.ErrClosed) {
+		return nil
+	}
+	return err
+}
+
+func (s *Scheduler) release(ctx context.Context) {
+	s.dropProducer(ctx)
+	s.table.forget(ctx)
+}
