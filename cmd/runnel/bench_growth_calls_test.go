@@ -244,6 +244,7 @@ var commandCalls = []call{
 	commandLine("queues_dead-letters", partitions, "queues dead-letters $DIR --group q"),
 	commandLine("queues_redrive", constant, "queues redrive $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("queues_delete", topics|partitions, "queues delete $DIR --group new$N").after((*world).addFreshQueue),
+	commandLine("schedules_list", topics|lagging, "schedules $DIR"),
 	commandLine("txns_list", constant, "txns $DIR --transactional-id x"),
 	commandLine("txns_list,all", topics, "txns $DIR"),
 	commandLine("txns_abort", constant, "txns abort $DIR --transactional-id x").after((*world).openTransaction),

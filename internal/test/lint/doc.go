@@ -8,10 +8,10 @@
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install
 //	4   stream/streamtest ─> stream/wire, internal/test/history
-//	    stream/inspect ─> internal/tool/ops ─> internal/tool/move
+//	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka  stream/cron  stream/outbox  stream/prom
+//	    internal/test/realkafka  stream/outbox  stream/prom
 //	    stream/cluster ─> internal/tool/move
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue

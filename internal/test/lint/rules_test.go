@@ -100,7 +100,7 @@ var sameLayer = map[string][]string{
 	"stream/streamtest": {"stream/wire", "internal/test/history"},
 	"stream/inspect":    {"internal/tool/ops"},
 	"stream/cluster":    {"internal/tool/move"},
-	"internal/tool/ops": {"internal/tool/move"},
+	"internal/tool/ops": {"internal/tool/move", "stream/cron"},
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": {"internal/tool/ops"},

@@ -103,6 +103,8 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 		return v.showRecord, ops.ReadLogs
 	case has("topic"):
 		return v.showTopic, ops.ReadLogs
+	case v.query.Get("list") == "schedules":
+		return v.showSchedules, ops.ReadLogs
 	case has("list"):
 		return v.showList, ops.ReadLogs
 	}
