@@ -214,3 +214,23 @@ func TestSeriesOfRunAreBounded(t *testing.T) {
 		kit.Eq(r.t, "producers in Metrics", len(r.eng.Metrics().Producers), 103)
 	})
 }
+
+// A skip that cannot be stored is decided again, and a missing topic does not keep a late tick from being skipped.
+func TestSkipOnAFullDisk(t *testing.T) {
+	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
+		job := hourly
+		job.SkipIfOpen = true
+		r.queue(stream.QueueConfig{Group: "pool"})
+		stop := start(job, cron.Job{Name: "late", Schedule: "@hourly", Topic: "missing", MaxLateness: time.Minute})
+		time.Sleep(90 * time.Minute)
+		r.requireLogged("later than MaxLateness")
+		lift := streamtest.FillDisk(r.t, r.eng)
+		time.Sleep(time.Hour)
+		lift()
+		time.Sleep(2 * time.Minute)
+		stop()
+		kit.Must(r.eng.Jobs("pool").Cancel(r.t.Context(), stream.JobFilter{All: true}))(r.t)
+		start(job)
+		r.requireTicks("1 01:00")
+	})
+}

@@ -534,3 +534,54 @@ func TestWrappedClientWaitsWithOneTimer(t *testing.T) {
 		}
 	}, streamtest.WithOptions(stream.Options{CleanInterval: day}))
 }
+
+// A partition that does not answer holds up the other jobs only until its record times out.
+func TestSlowPartition(t *testing.T) {
+	withRig(t, func(r *rig) {
+		streamtest.CreateTopic(r.t, r.eng, "slow", 1)
+		r.schedule(hourly, cron.Job{Name: "slow", Schedule: "@hourly", Topic: "slow"})
+		streamtest.SlowRecord(r.t, r.eng, "slow", 1, day)
+		time.Sleep(time.Hour + 45*time.Second)
+		r.requireTicks("1 01:00")
+	})
+}
+
+// A call whose context ends before its commit has no effect, and one that waits for its turn gives up.
+func TestContextEndsDuringAChange(t *testing.T) {
+	withRig(t, func(r *rig) {
+		s := r.open()
+		streamtest.SlowRecord(r.t, r.eng, tableTopic, 1, day)
+		first := make(chan error)
+		for _, patience := range []time.Duration{10 * time.Second, time.Second} {
+			ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+			defer cancel()
+			go func() { first <- s.Set(ctx, hourly) }()
+			synctest.Wait()
+		}
+		for _, second := range []int{1, 10} {
+			err := <-first
+			r.requireError(err, context.DeadlineExceeded, "")
+			kit.Eq(r.t, "second of the error", time.Now().Second(), second)
+			kit.Eq(r.t, "outcome is unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+		}
+		kit.Check(r.t, s.Set(r.t.Context(), nightly))
+		kit.Eq(r.t, "jobs", describe(s.List(r.t.Context())), "default/nightly 1 03:00 +00")
+	})
+}
+
+// Each tick of a year is on time, although the transactional id is unused for longer than it is kept.
+func TestAYearOfAScheduler(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "jobs", 1)
+		s := kit.Must(cron.Open(t.Context(), eng, cron.SchedulerConfig{}))(t)
+		kit.Check(t, s.Set(t.Context(), cron.Job{Name: "invoice", Schedule: "0 9 L * *", Topic: "jobs"}))
+		streamtest.Go(t, s.Run)
+		time.Sleep(366 * day)
+		records := streamtest.ReadAll(t, eng, "jobs")
+		kit.Eq(t, "jobs", len(records), 12)
+		for _, record := range records {
+			tick, _ := cron.Tick(record)
+			kit.Eq(t, "delay", record.Timestamp.Sub(tick), 0)
+		}
+	}, streamtest.WithOptions(stream.Options{CleanInterval: time.Hour}))
+}
