@@ -24,6 +24,8 @@ type EndRequest struct {
 	Commit   bool
 	// KeepEpoch is for older protocol versions, which keep the epoch. Otherwise End returns the next epoch.
 	KeepEpoch bool
+	// AlsoWrite, if set, adds to the batch that commits the transaction. It is not called for an abort.
+	AlsoWrite func(*meta.Batch)
 }
 
 // End commits or aborts a transaction and returns the producer for the next one. On success the decision is durable and
@@ -73,7 +75,7 @@ func (c *Coordinator) End(ctx context.Context, req EndRequest) (next Producer, e
 			}
 			t.begin() // an empty transaction still bumps the epoch
 		}
-		if err := t.end(ctx, req.Commit, !req.KeepEpoch); err != nil {
+		if err := t.endWith(ctx, req.Commit, !req.KeepEpoch, req.AlsoWrite); err != nil {
 			return err
 		}
 		next = t.current()
@@ -97,10 +99,18 @@ func (t *txn) abort(ctx context.Context) error { return t.end(ctx, false, true) 
 
 // end decides the open transaction and writes its markers. With bump, the producer gets its next epoch.
 func (t *txn) end(ctx context.Context, commit, bump bool) error {
+	return t.endWith(ctx, commit, bump, nil)
+}
+
+// endWith is end with EndRequest.AlsoWrite.
+func (t *txn) endWith(ctx context.Context, commit, bump bool, alsoWrite func(*meta.Batch)) error {
 	batch := t.options.Store.NewBatch()
 	if commit {
 		if err := t.prepareCommit(ctx, batch); err != nil {
 			return err
+		}
+		if alsoWrite != nil {
+			alsoWrite(batch)
 		}
 	}
 	decided := false
