@@ -45,9 +45,10 @@ type Engine struct {
 
 	mu struct {
 		sync.Mutex
-		closed  bool
-		clients map[closer]struct{}        // open producers and consumers
-		past    map[string]ProducerMetrics // of producers that have been closed, by name
+		closed    bool
+		clients   map[closer]struct{}        // open producers and consumers
+		past      map[string]ProducerMetrics // of producers that have been closed, by name
+		queueTxns map[string]*queueTxns      // by the name of their queue
 	}
 	closing chan struct{} // closed when Close has begun
 	ended   chan struct{} // closed when Close has ended
@@ -151,6 +152,7 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	e := &Engine{o: o, b: b, fs: own, events: events, logs: logs}
 	e.closing, e.ended = make(chan struct{}), make(chan struct{})
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
+	e.mu.queueTxns = map[string]*queueTxns{}
 	b.Injection.Clients = harness{e}
 	return e, nil
 }

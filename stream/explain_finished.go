@@ -59,6 +59,9 @@ func keptClauses(p *broker.Partition, ofTopic broker.Readers) (clauses []string,
 		if open, dead := r.Jobs(); open+dead > 0 {
 			clauses = append(clauses, fmt.Sprintf("%v keeps %d open and %d dead jobs on the disk", r, open, dead))
 		}
+		if len(r.Finished) > 0 {
+			clauses = append(clauses, fmt.Sprintf("%v keeps the finished jobs of its history on the disk", r))
+		}
 	}
 	return clauses, nil
 }

@@ -21,9 +21,13 @@ func (h harness) Kill() {
 	e.mu.closed = true
 	e.killed.Store(true)
 	clients := slices.Collect(maps.Keys(e.mu.clients))
+	txns := slices.Collect(maps.Values(e.mu.queueTxns))
 	e.mu.Unlock()
 	for _, c := range clients {
 		c.kill()
+	}
+	for _, t := range txns {
+		t.kill()
 	}
 	_ = e.b.Close() // the disk refuses what it writes
 }

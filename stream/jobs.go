@@ -1,8 +1,9 @@
 package stream
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -23,6 +24,12 @@ const (
 	HeaderDue = kafka.HeaderDue
 	// HeaderJobID holds up to 255 bytes; see JobID.
 	HeaderJobID = kafka.HeaderJobID
+	// HeaderReplace holds milliseconds as decimal text; see Replace.
+	HeaderReplace = kafka.HeaderReplace
+	// HeaderChild holds a name; see Child.
+	HeaderChild = kafka.HeaderChild
+	// HeaderKind holds the name of a job's kind, as package stream/job sets it. JobFilter and QueueMetrics know it.
+	HeaderKind = kafka.HeaderKind
 )
 
 // MaxJobID is the greatest length of a job's id in bytes.
@@ -31,11 +38,7 @@ const MaxJobID = jobtable.MaxID
 // NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
 // a millisecond. Any time is valid. A cluster refuses the record with ErrUnsupported.
 func NotBefore(t time.Time) Header {
-	due := kafka.Millis(t)
-	if t.Nanosecond()%int(time.Millisecond) != 0 {
-		due = kafka.SaturatingAdd(due, 1)
-	}
-	return Header{Key: HeaderDue, Value: kafka.FormatDue(due)}
+	return Header{Key: HeaderDue, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
 
 // JobID returns the header that gives a job an id of up to 255 bytes; "" is no id. Jobs finds the job by it.
@@ -50,7 +53,7 @@ func NotBefore(t time.Time) Header {
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
 
 var (
-	// ErrUnknownJob: the queue has no open or dead job with this id, and remembers no accepted one.
+	// ErrUnknownJob: the queue has no open or dead job with this id, and remembers no finished one.
 	ErrUnknownJob error = kafka.ErrUnknownJob
 	// ErrJobCancelled is the context.Cause of a handler whose job Jobs.Cancel has finished.
 	ErrJobCancelled error = kafka.ErrJobCancelled
@@ -62,7 +65,7 @@ type JobState int8
 const (
 	// JobReady waits for a worker.
 	JobReady JobState = iota + 1
-	// JobScheduled waits for the time of its NotBefore.
+	// JobScheduled waits for the time of its NotBefore, or is suspended.
 	JobScheduled
 	// JobHeld waits for earlier jobs of its key; see QueueConfig.PerKey.
 	JobHeld
@@ -72,7 +75,8 @@ const (
 	JobRetrying
 	// JobDead has been given up. Its copy for QueueConfig.DeadLetter may still be due.
 	JobDead
-	// JobFinished has been accepted. A queue knows of it only if it has an id, and only for QueueConfig.DedupWindow.
+	// JobFinished has been accepted, cancelled or replaced. A queue knows of it for QueueConfig.KeepFinished. Without
+	// that, it knows only of accepted jobs with an id, for QueueConfig.DedupWindow.
 	JobFinished
 )
 
@@ -126,7 +130,18 @@ type Job struct {
 	// the later of its timestamp and its NotBefore.
 	Due       time.Time
 	LastError string    // of its last failed attempt: valid UTF-8, at most 1024 bytes
-	Ended     time.Time // when it died or was accepted; zero if it is open
+	Ended     time.Time // when it died or was finished; zero if it is open
+
+	Outcome JobOutcome // 0 if it is open
+	// Result is that of Delivery.Finish, and Started is when the last attempt began. They are set for a job from the history
+	// or from Wait, as far as they are known.
+	Result  []byte
+	Started time.Time
+	// Suspended says that a signal or the end of its children can start a scheduled job before Due, which is zero if there
+	// is no limit; see Suspend.
+	Suspended bool
+	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
+	HasNotes bool
 }
 
 func newJob(j *queue.Job) Job {
@@ -137,13 +152,27 @@ func newJob(j *queue.Job) Job {
 		job.Record = ownRecord(&j.Record)
 		job.Due = time.UnixMilli(j.Due)
 	}
+	job.Suspended = status.Is(jobtable.Suspended)
+	job.HasNotes = status.Is(jobtable.HasNotes)
+	if job.Suspended && j.Due == kafka.NoTimestamp {
+		job.Due = time.Time{}
+	}
+	if j.Started != 0 {
+		job.Started = time.UnixMilli(j.Started)
+	}
 	for state := JobReady; state <= JobFinished; state++ {
 		if slices.Contains(jobStates[state].stored, status.State) {
 			job.State = state
 		}
 	}
-	if job.State == JobDead || job.State == JobFinished {
+	switch job.State {
+	case JobDead:
 		job.Ended = time.UnixMilli(status.Time)
+		job.Outcome = JobDied
+	case JobFinished:
+		job.Ended = time.UnixMilli(status.Time)
+		job.Outcome = cmp.Or(JobOutcome(j.End.Outcome), JobAccepted)
+		job.Result = bytes.Clone(j.End.Value)
 	}
 	return job
 }
@@ -159,19 +188,21 @@ type JobFilter struct {
 	Offset    *int64
 	Error     string // a part of LastError
 	ErrorKind string // see DeadCount
-	// All allows Cancel and RunNow without any other field. So an id that happens to be "" changes no job.
+	// All allows Cancel, RunNow and Reschedule without any other field. So an id that happens to be "" changes no job.
 	All bool
+	// Kind is the value of HeaderKind. The queue has to read the record of each job that the other fields select.
+	Kind string
 }
 
 func (f *JobFilter) isEmpty() bool {
 	return len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
-		f.Error == "" && f.ErrorKind == ""
+		f.Error == "" && f.ErrorKind == "" && f.Kind == ""
 }
 
 func (f *JobFilter) toQueue() (queue.Filter, error) {
 	out := queue.Filter{
 		ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error,
-		ErrorKind: f.ErrorKind,
+		ErrorKind: f.ErrorKind, Kind: f.Kind,
 	}
 	for _, state := range f.States {
 		if !state.isValid() {
@@ -199,40 +230,47 @@ type Jobs struct {
 // Jobs returns the jobs of the queue with this QueueConfig.Group. A cluster has nothing like it.
 func (e *Engine) Jobs(queue string) *Jobs { return &Jobs{engine: e, queue: queue} }
 
+// JobsOf is Engine.Jobs for any client. It asks a client that wraps another for a method Jobs like the engine's, and
+// otherwise finds the engine through Admin. For a cluster, all calls of the result return ErrUnsupported.
+func JobsOf(c Client, queue string) *Jobs {
+	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
+		return client.Jobs(queue)
+	}
+	if local, ok := c.Admin().(admin); ok {
+		return local.e.Jobs(queue)
+	}
+	return &Jobs{queue: queue}
+}
+
 func (j *Jobs) find(ctx context.Context) (*queue.Queue, error) {
+	if j.engine == nil {
+		return nil, fmt.Errorf("%w: only an engine can look at the jobs of queue %q", kafka.ErrUnsupported, j.queue)
+	}
 	return admin{j.engine}.queue(ctx, j.queue)
 }
 
 // Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
-// the one that died last. Errors: ErrUnknownJob.
+// the one that ended last among those that are dead or in the history. It never returns a replaced job.
+// Errors: ErrUnknownJob.
 func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
-	unknown := fmt.Errorf("%w: %.300q in queue %q", kafka.ErrUnknownJob, id, j.queue)
+	ctx = usercode.OrBackground(ctx)
 	if id == "" {
-		return Job{}, unknown
+		return Job{}, fmt.Errorf("%w: %q in queue %q", kafka.ErrUnknownJob, id, j.queue)
 	}
-	var dead Job
-	var unreadable error
-	for job, err := range j.List(ctx, JobFilter{ID: id}) {
-		switch {
-		case err != nil:
-			unreadable = errors.Join(unreadable, err)
-		case job.State != JobDead:
-			return job, nil
-		case dead.State == 0 || !job.Ended.Before(dead.Ended):
-			dead = job
-		}
+	q, err := j.find(ctx)
+	if err != nil {
+		return Job{}, err
 	}
-	switch {
-	case unreadable != nil:
-		return Job{}, unreadable
-	case dead.State == 0:
-		return Job{}, unknown
+	found, err := q.Get(ctx, id)
+	if err != nil {
+		return Job{}, err
 	}
-	return dead, nil
+	return newJob(&found), nil
 }
 
-// List yields the selected jobs by topic, partition and offset. The finished ones of a partition follow its others. It
-// yields an error for what it cannot read, and goes on. Its memory does not grow with the number of jobs.
+// List yields the selected jobs by topic, partition and offset. The jobs of the history come last, the newest first.
+// Without a history, the finished jobs of a partition follow its others. List yields an error for what it cannot read, and
+// goes on. Its memory does not grow with the number of jobs.
 func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 	ctx = usercode.OrBackground(ctx)
 	return func(yield func(Job, error) bool) {
@@ -276,6 +314,15 @@ func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 // it is finished as a duplicate instead, and not counted. Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, f, (*queue.Queue).RunNow)
+}
+
+// Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns
+// their number, also with an error. No crash loses a job. One that has had an attempt keeps its slot (see
+// QueueConfig.PerKey). Errors: ErrInvalidConfig for an empty filter without All.
+func (j *Jobs) Reschedule(ctx context.Context, f JobFilter, at time.Time) (int, error) {
+	return j.change(ctx, f, func(q *queue.Queue, ctx context.Context, f queue.Filter) (int64, error) {
+		return q.Reschedule(ctx, f, at)
+	})
 }
 
 func (j *Jobs) change(

@@ -22,8 +22,9 @@ const cursorFormat = "%d %d %d %d %s"
 // number of jobs. Pass "" as from for the first page, and the returned next for each later one. After the last page,
 // next is "".
 //
-// Scheduled and retrying jobs are ordered by their due time, and dead and finished ones by the time of their end. Dead
-// jobs that still lack their dead-letter copy come first. If the queue is behind its log, Page reads only a few
+// Scheduled and retrying jobs are ordered by their due time, and dead and finished ones by the time of their end. In a
+// queue with QueueConfig.KeepFinished, the newest finished job comes first. Dead jobs that still lack their dead-letter copy
+// come before the others. If the queue is behind its log, Page reads only a few
 // thousand of the unread records, where List reads them all. It returns the jobs that it could read together with the
 // first error. Errors: ErrInvalidConfig for a limit outside 1 to 100 000, an unknown state, or a from that Page has not
 // returned.

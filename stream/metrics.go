@@ -39,6 +39,9 @@ type Metrics struct {
 	// Err is the first reason why figures are missing or too low, such as ErrClosed or ErrMetaFailed. The counters and
 	// histograms are always complete.
 	Err error
+	// JobKinds has the attempts at jobs by queue and by HeaderKind. Beyond 256 kinds in a queue, the rest count as
+	// "(other)". A cluster reports none.
+	JobKinds map[string]map[string]KindMetrics
 }
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
@@ -137,9 +140,9 @@ func (e *Engine) Metrics() Metrics {
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
 	}
-	var groupsErr, queuesErr error
+	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()
-	m.Queues, queuesErr = e.queueMetrics()
+	queuesErr := e.measureQueues(&m)
 	diskErr := e.measureDisk(&m)
 	m.Err = cmp.Or(groupsErr, queuesErr, diskErr)
 

@@ -65,7 +65,18 @@ type producer struct {
 
 // NewProducer returns a producer of this engine.
 func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, error) {
-	ctx = usercode.OrBackground(ctx)
+	p, err := e.newProducer(usercode.OrBackground(ctx), c)
+	if err == nil {
+		err = e.register(p)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// newProducer returns a producer that Engine.Close does not close.
+func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
@@ -100,9 +111,6 @@ func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, e
 	}
 	p.id.Store(&id)
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
-	if err := e.register(p); err != nil {
-		return nil, err
-	}
 	return p, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -21,6 +22,8 @@ import (
 type transaction struct {
 	p  *producer
 	id txn.Producer
+	// alsoWrite is txn.EndRequest.AlsoWrite.
+	alsoWrite func(*meta.Batch)
 
 	ending chan struct{} // semaphore held by Commit or Abort
 	mu     struct {
@@ -39,7 +42,14 @@ type transaction struct {
 
 // Begin opens a transaction.
 func (p *producer) Begin(ctx context.Context) (Txn, error) {
-	ctx = usercode.OrBackground(ctx)
+	tx, err := p.begin(usercode.OrBackground(ctx))
+	if err != nil {
+		return nil, err
+	}
+	return tx, nil
+}
+
+func (p *producer) begin(ctx context.Context) (*transaction, error) {
 	if p.c.TransactionalID == "" {
 		return nil, fmt.Errorf("%w: ProducerConfig.TransactionalID is empty", kafka.ErrInvalidTxnState)
 	}
@@ -292,6 +302,12 @@ func (tx *transaction) Commit(ctx context.Context) error {
 	if err := tx.commit(ctx); err != nil {
 		return err
 	}
+	tx.keepPaceWithQueues(ctx)
+	return nil
+}
+
+// keepPaceWithQueues follows the commit; see producer.keepPaceWithQueues.
+func (tx *transaction) keepPaceWithQueues(ctx context.Context) {
 	tx.mu.Lock()
 	jobs := tx.mu.jobs
 	tx.mu.jobs = nil
@@ -299,7 +315,6 @@ func (tx *transaction) Commit(ctx context.Context) error {
 	for topic, count := range jobs {
 		tx.p.e.b.Queues().Throttle(ctx, topic, count)
 	}
-	return nil
 }
 
 // commit is Commit without the wait for queues.
@@ -374,7 +389,9 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 		tx.markDone(tx.id)
 		return nil
 	}
-	next, err := tx.p.e.b.Transactions.EndTxn(ctx, txn.EndRequest{ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content})
+	next, err := tx.p.e.b.Transactions.EndTxn(ctx, txn.EndRequest{
+		ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content, AlsoWrite: tx.alsoWrite,
+	})
 	switch {
 	case errors.Is(err, kafka.ErrTxnAborted):
 		tx.markAbortOnly(err)
@@ -436,7 +453,8 @@ func (p *producer) closeTxn(ctx context.Context) error {
 			err = nil
 		}
 	}
-	if err = errors.Join(err, p.e.b.Transactions.LeaveTxn(ctx, p.c.TransactionalID, p.identity())); errors.Is(err, kafka.ErrFenced) {
+	err = errors.Join(err, p.e.b.Transactions.LeaveTxn(ctx, p.c.TransactionalID, p.identity()))
+	if errors.Is(err, kafka.ErrFenced) {
 		return nil // the newer instance has cleaned up
 	}
 	return err

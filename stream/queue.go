@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,10 +33,10 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 // Admin.Explain and the log name the cause.
 type Queue interface {
 	// Run calls fn for each record, on QueueConfig.Workers goroutines. If fn returns nil the record is accepted; Run
-	// does not wait until that is durable. An error made by Reject makes the record dead. One made by Snooze or
-	// RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's context
-	// has the values of ctx. fn may also call Accept, Release or Reject for its delivery; what it returns is then
-	// ignored.
+	// does not wait until that is durable. An error made by Reject makes the record dead. One made by Snooze,
+	// Suspend or RetryAfter sets its delay. Any other error, a panic or runtime.Goexit releases it with the backoff. fn's
+	// context has the values of ctx. fn may also call Accept, Release, Reject or Finish for its delivery; what it returns
+	// is then ignored.
 	//
 	// Run stops when ctx ends or the queue is closed, and returns ctx's error or ErrClosed. It first gives running
 	// handlers DrainTimeout to finish. Then it ends their contexts, waits up to 100 ms for them, and returns their
@@ -62,18 +64,6 @@ type Queue interface {
 	Close(ctx context.Context) error
 }
 
-// Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
-// Accept, Release or Reject applies to.
-type Delivery struct {
-	Record
-	ID       string    // see JobID; "": none
-	Attempt  int       // starts at 1; durable before the delivery
-	Deadline time.Time // end of the lease
-	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster
-
-	lease *queue.Lease
-}
-
 // queueClient implements Queue. The state of the records is in internal/queue, and all values of one name share it.
 type queueClient struct {
 	engine  *Engine
@@ -82,6 +72,7 @@ type queueClient struct {
 	member  *queue.Member
 	life    *client.QueueLife
 	backoff client.JobBackoff
+	txns    *queueTxns
 }
 
 // NewQueue opens a queue, and creates it durably if it is new. It logs a warning if one of the topics does not exist yet,
@@ -106,6 +97,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	}
 	q := &queueClient{
 		engine: e, config: c, logger: e.o.Logger, member: member, life: client.NewQueueLife(), backoff: backoff,
+		txns: e.txnsOf(c.Group),
 	}
 	if err := e.register(q); err != nil {
 		member.Leave()
@@ -157,18 +149,18 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 	}
 	ds := make([]*Delivery, len(leases))
 	for i, l := range leases {
-		ds[i] = newDelivery(l)
+		ds[i] = q.newDelivery(l)
 	}
 	q.interceptConsume(ds...)
 	return ds, nil
 }
 
 // newDelivery takes the record out of a lease, so it is called once for each.
-func newDelivery(lease *queue.Lease) *Delivery {
+func (q *queueClient) newDelivery(lease *queue.Lease) *Delivery {
 	record := lease.TakeRecord()
 	return &Delivery{
 		Record: ownRecord(record), ID: lease.JobID(), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline,
-		Snoozed: lease.HasSnoozed(), lease: lease,
+		Snoozed: lease.HasSnoozed(), lease: lease, queue: q,
 	}
 }
 
@@ -245,10 +237,17 @@ func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delive
 	if err != nil {
 		return err
 	}
+	if commit == nil { // a lease is pinned, and its acknowledgement waits for that
+		for _, a := range acks {
+			if err := a.Lease.AwaitPins(ctx); err != nil {
+				return kafka.OutcomeUnknown(err)
+			}
+		}
+	}
 
 	// Only an accept cannot make a record dead, which takes a copy in the dead-letter topic.
 	shared := q.member.Queue()
-	if a.Type == queue.Accept {
+	if a.Type == queue.Accept && commit != nil {
 		shared.Hurry(commit)
 		return commit.Wait(ctx)
 	}
@@ -301,4 +300,13 @@ func (e *Engine) closeQueues(queues []*queueClient) {
 		all.Go(func() { _ = q.Close(ctx) }) // the broker stores the rest, and reports if it cannot
 	}
 	all.Wait()
+
+	e.mu.Lock()
+	txns := slices.Collect(maps.Values(e.mu.queueTxns))
+	e.mu.Unlock()
+	ctx, cancel = e.closeContext(context.Background())
+	defer cancel()
+	for _, t := range txns {
+		t.close(ctx)
+	}
 }

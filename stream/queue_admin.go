@@ -42,6 +42,8 @@ type QueueInfo struct {
 	Paused bool
 	// Clients are the Kafka clients that work on it through stream/wire, by MemberID. A cluster lists none.
 	Clients []QueueClient
+	// KeepFinished is one of the settings above.
+	KeepFinished time.Duration
 }
 
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.

@@ -14,8 +14,8 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, DedupWindow and KeepDead belong to the queue's name: they are stored with it,
-// and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
+// MaxAttempts, Lease, DeadLetter, PerKey, DedupWindow, KeepDead and KeepFinished belong to the queue's name: they are
+// stored with it, and those of the last NewQueue apply to all Queue values of that name, and to the Kafka clients that work on it through
 // stream/wire. The other settings belong to one Queue value, but those clients also get the Backoff and the MaxRunTime of
 // the last NewQueue, even after its Close.
 type QueueConfig struct {
@@ -81,6 +81,10 @@ type QueueConfig struct {
 	// is the same name as Group, the consumer group becomes the queue, in one durable step. It has no effect on a queue
 	// that exists, so it can stay in the program.
 	FromGroup string
+	// KeepFinished is how long a job that was accepted, cancelled or replaced stays in the queue's history, by
+	// Options.WallClock; 0: there is no history. Jobs lists it there with its record, its times and its result, so
+	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that.
+	KeepFinished time.Duration
 }
 
 const maxQueueWorkers = 100_000

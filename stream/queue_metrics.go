@@ -43,28 +43,52 @@ type QueueMetrics struct {
 	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held.
 	// After a restart, a job that had been held or in work counts from when it was due. A cluster reports 0.
 	OldestReady time.Duration
+	// Replaced counts jobs that have given their ids to later records, and Suspended attempts that ended with Suspend.
+	Replaced, Suspended int64
 }
 
-// queueMetrics returns nil if there is no queue.
-func (e *Engine) queueMetrics() (all map[string]QueueMetrics, err error) {
+// KindMetrics counts the attempts at the jobs of one kind. The fields are as in QueueMetrics, but Died has only jobs that
+// died at the end of an attempt.
+type KindMetrics struct {
+	Delivered, Accepted, Released, Died int64
+	RunTimes                            Histogram
+}
+
+// addKinds adds the kinds of a queue to Metrics.JobKinds.
+func (m *Metrics) addKinds(name string, kinds map[string]queue.KindCounts) {
+	if len(kinds) == 0 {
+		return
+	}
+	if m.JobKinds == nil {
+		m.JobKinds = map[string]map[string]KindMetrics{}
+	}
+	m.JobKinds[name] = make(map[string]KindMetrics, len(kinds))
+	for kind, c := range kinds {
+		m.JobKinds[name][kind] = KindMetrics{c.Delivered, c.Accepted, c.Released, c.Died, c.Run}
+	}
+}
+
+// measureQueues sets m.Queues and m.JobKinds.
+func (e *Engine) measureQueues(m *Metrics) (err error) {
 	for _, q := range e.b.Queues().Queues() {
-		if all == nil {
-			all = map[string]QueueMetrics{}
+		if m.Queues == nil {
+			m.Queues = map[string]QueueMetrics{}
 		}
 		d, unknown := q.Stats(queue.FromStore)    // a closed engine still has the counters
 		if !errors.Is(unknown, ErrUnknownGroup) { // deleted meanwhile
 			err = cmp.Or(err, unknown)
 		}
 		c := d.Counts
-		all[q.Name()] = QueueMetrics{
+		m.Queues[q.Name()] = QueueMetrics{
 			QueueStats: e.queueStats(d.Partitions...), Delivered: c.Delivered, Accepted: c.Accepted,
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
-			Clients: len(d.RemoteMembers), OldestReady: e.oldestReady(&d),
+			Clients: len(d.RemoteMembers), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
 		}
+		m.addKinds(q.Name(), d.Kinds)
 	}
-	return all, err
+	return err
 }
 
 func (e *Engine) oldestReady(g *queue.Stats) time.Duration {

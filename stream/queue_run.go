@@ -31,7 +31,7 @@ func RetryAfter(d time.Duration, err error) error { return &kafka.Delayed{Delay:
 // handler tell how the attempt has ended.
 func IsRejection(err error) bool { return kafka.IsRejection(err) }
 
-// IsSnooze reports whether err is or wraps an error of Snooze.
+// IsSnooze reports whether err is or wraps an error of Snooze or Suspend.
 func IsSnooze(err error) bool {
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
 	return ok && delayed.IsSnooze
@@ -91,7 +91,7 @@ func (d *runDriver) Job(lease *queue.Lease) client.Job {
 }
 
 func (d *runDriver) Deliver(lease *queue.Lease) *Delivery {
-	delivery := newDelivery(lease)
+	delivery := d.newDelivery(lease)
 	d.interceptConsume(delivery)
 	return delivery
 }
@@ -141,11 +141,13 @@ func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 		w.worker.AcceptWithNext(lease)
 		return
 	}
-	commit, err := d.member.Acknowledge(queue.Ack{
-		Lease: lease, Type: queueAckTypes[ack.Type], Delay: ack.Delay, Reason: ack.Reason,
-	})
+	a := queue.Ack{Lease: lease, Type: queueAckTypes[ack.Type], Delay: ack.Delay, Reason: ack.Reason, Until: ack.Until}
+	if ack.IsSuspension {
+		a.Type = queue.Suspend
+	}
+	commit, err := d.member.Acknowledge(a)
 	// After an error Run has stopped, or the handler has acknowledged it by itself.
-	if err != nil || ack.Type != client.Accept {
+	if commit == nil || err != nil || ack.Type != client.Accept {
 		return
 	}
 

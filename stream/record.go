@@ -2,6 +2,7 @@ package stream
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -65,6 +66,27 @@ type Record struct {
 	Sequence    int64
 	Offset      int64 // delivery only
 	LeaderEpoch int32 // delivery only: the engine's incarnation that wrote the record
+}
+
+// header returns the value of the record's last header with that key, and whether it has one.
+func (r *Record) header(key string) (value []byte, ok bool) {
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Key == key {
+			return h.Value, true
+		}
+	}
+	return nil, false
+}
+
+func (r *Record) hasHeader(key string) bool {
+	_, ok := r.header(key)
+	return ok
+}
+
+// jobID returns the value of HeaderJobID, or "".
+func (r *Record) jobID() string {
+	id, _ := r.header(HeaderJobID)
+	return string(id)
 }
 
 // Receipt says where a record went. On a cluster, LeaderEpoch is -1.

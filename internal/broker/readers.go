@@ -18,6 +18,7 @@ type Reader struct {
 	Queue       *queue.Queue // nil for a group
 	From        int64        // it needs all records from here on
 	Open, Dead  []meta.Range // and a queue these earlier ones
+	Finished    []meta.Range // and these for its history
 	Uncommitted bool         // the group has no offset in the partition
 
 	spans int64 // see queue.Unfinished
@@ -127,7 +128,9 @@ func (r Readers) Of(p *Partition) ([]Reader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("queue %s: %w", kafka.Printable(q.Name()), err)
 		}
-		all = append(all, Reader{Name: q.Name(), Queue: q, From: u.Next, Open: u.Open, Dead: u.Dead, spans: u.Spans})
+		all = append(all, Reader{
+			Name: q.Name(), Queue: q, From: u.Next, Open: u.Open, Dead: u.Dead, Finished: u.Finished, spans: u.Spans,
+		})
 	}
 	slices.SortFunc(all, func(a, b Reader) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Name, b.Name)) })
 	return all, nil
@@ -142,7 +145,7 @@ func (f *LogHandle) NeededBy(readers []Reader) log.Needed {
 	var ranges []log.Range
 	for _, r := range readers {
 		from = min(from, r.From)
-		for _, jobs := range [][]meta.Range{r.Open, r.Dead} {
+		for _, jobs := range [][]meta.Range{r.Open, r.Dead, r.Finished} {
 			for _, job := range jobs {
 				ranges = append(ranges, log.Range(job))
 			}

@@ -42,6 +42,10 @@ type Ack struct {
 	Type   AckType
 	Delay  time.Duration // of a Release or Snooze; not negative
 	Reason string        // of a Release or Reject
+
+	// A Snooze may be a suspension; see kafka.Delayed.
+	IsSuspension bool
+	Until        time.Time
 }
 
 // ReasonLastRelease is the reason for the death of a record that Queue.Release has released once too often.
@@ -113,7 +117,7 @@ func ackFor(err error) Ack {
 	case !ok:
 		return Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 	case delayed.IsSnooze:
-		return Ack{Type: Snooze, Delay: max(delayed.Delay, 0)}
+		return Ack{Type: Snooze, Delay: max(delayed.Delay, 0), IsSuspension: delayed.IsSuspension, Until: delayed.Until}
 	}
 	return Ack{Type: Release, Delay: max(delayed.Delay, 0), Reason: err.Error()}
 }

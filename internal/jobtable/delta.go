@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 )
 
 // delta lists changes of a topic's tables in their order. Each is its kind, its partition, and what the kind needs.
@@ -47,10 +48,7 @@ const (
 
 func (d *delta) add(numbers ...int64) { d.bytes = appendVarints(d.bytes, numbers...) }
 
-func (d *delta) addText(text string) {
-	d.add(int64(len(text)))
-	d.bytes = append(d.bytes, text...)
-}
+func (d *delta) addText(text string) { d.bytes = appendText(d.bytes, text) }
 
 func (d *delta) put(partition int32, old, job *Job, keepsSlotTaken bool) {
 	op := int64(opPut)
@@ -153,7 +151,7 @@ func (r *reader) op() (o op) {
 	case opAddEntry, opRemoveEntry:
 		o.index = Index(r.upTo(int64(indexCount - 1)))
 		o.Entry = Entry{r.number(), r.number()}
-		r.require(o.index == AcceptedIDs || o.index == FreedIDs || o.index == FreedSlots || o.index == Arrivals)
+		r.require(slices.Contains(withoutJobs[:], o.index))
 		if o.kind == opAddEntry {
 			o.value = []byte(r.text(math.MaxInt32))
 		}

@@ -12,6 +12,9 @@
 //   - A checkpoint is a commit that writes a key for each young job, and deletes the deltas. Only the first entries of
 //     each index then stay in memory.
 //
+// Besides its jobs, a table has their notes (notes.go), the links of children to their parents (children.go), and the
+// history of finished jobs (history.go).
+//
 // Invariants
 //
 //   - Spans do not overlap, and lie below Table.Next. An offset below Next without a job is finished.

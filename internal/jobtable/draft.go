@@ -18,6 +18,7 @@ type Batch interface {
 	Set(key, value []byte)
 	Delete(key []byte)
 	DeletePrefix(prefix []byte)
+	DeleteRange(from, to []byte)
 }
 
 // draft is the keys under one prefix, as the last checkpoint has left them. It keeps that checkpoint's changes until
@@ -29,7 +30,14 @@ type draft struct {
 	serial  int      // of the last change
 	// cleared says that the stored keys do not count. clearIsStaged says that the running commit deletes them.
 	cleared, clearIsStaged bool
+	keepsNotes             bool // the notes and links count all the same
 }
+
+// isNoteOrLink reports whether a key is one of those that a table can keep when it is cleared.
+func isNoteOrLink(key string) bool { return key != "" && (key[0] == kindNote || key[0] == kindLink) }
+
+// hides reports whether the stored key does not count.
+func (d *draft) hides(key string) bool { return d.cleared && !(d.keepsNotes && isNoteOrLink(key)) }
 
 type change struct {
 	key     string
@@ -54,8 +62,9 @@ func (d *draft) add(c change) {
 	d.changes = append(d.changes, c)
 }
 
-// clear deletes all keys.
-func (d *draft) clear() {
+// clear deletes all keys, or all but the notes and links.
+func (d *draft) clear(keepsNotes bool) {
+	d.keepsNotes = keepsNotes && (d.keepsNotes || !d.cleared)
 	d.changes = nil
 	d.cleared = true
 	d.clearIsStaged = false
@@ -75,7 +84,7 @@ func (d *draft) get(key string, fn func(value []byte) error) (found bool, err er
 		}
 		return true, fn(rest[0].value)
 	}
-	if d.cleared {
+	if d.hides(key) {
 		return false, nil
 	}
 	return d.store.Get(d.storedKey(key), fn)
@@ -95,7 +104,7 @@ func (d *draft) scan(from, to string, fn func(key, value []byte) (more bool)) (e
 		pending = pending[1:]
 	}
 
-	if !d.cleared {
+	if !d.hides(from) {
 		err = d.store.Scan(d.storedKey(from), d.storedKey(to), func(key, value []byte) bool {
 			key = key[len(d.prefix):]
 			replaced := false
@@ -126,10 +135,14 @@ func (d *draft) stage(b Batch) {
 	})
 	d.changes = slices.CompactFunc(d.changes, func(a, b change) bool { return a.key == b.key })
 
-	if d.cleared {
+	switch {
+	case d.cleared && d.keepsNotes:
+		b.DeleteRange(d.prefix, d.storedKey(string(rune(kindNote))))
+		b.DeleteRange(d.storedKey(string(rune(kindLink+1))), d.storedKey("\xff"))
+	case d.cleared:
 		b.DeletePrefix(d.prefix)
-		d.clearIsStaged = true
 	}
+	d.clearIsStaged = d.cleared
 	key := slices.Clip(d.prefix)
 	for _, c := range d.changes {
 		key = append(key[:len(d.prefix)], c.key...)

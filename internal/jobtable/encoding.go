@@ -11,7 +11,11 @@ import (
 
 // A key begins with the number of an Index, or with one of these.
 const (
-	kindKeyQueue = 'k'
+	kindHistoryID = 'h'
+	kindKeyQueue  = 'k'
+	kindNote      = 'n'
+	kindLink      = kindNote + 1
+	kindReceipt   = 'r'
 
 	// These stand under AllPartitions.
 	kindOwner  = 'i'
@@ -37,14 +41,35 @@ func CheckKey(partition int32, key, value []byte) (err error) {
 	case partition == AllPartitions:
 	case kind == kindKeyQueue:
 		_, err = decodeKeyQueue(value)
+	case kind == kindHistoryID:
+	case kind == kindNote:
+		err = checkNote(key, value)
+	case kind == kindLink:
+		_, err = decodeLink(value)
+	case kind == kindReceipt:
+		_, err = decodeReceipt(key, value)
 	default:
-		var e Entry
-		e, err = decodeEntry(key)
-		if err == nil && Index(kind) == ByOffset {
-			_, err = decodeJob(e.Offset, value)
-		} else if err == nil && Index(kind) == Arrivals {
-			_, err = decodeArrival(e, value)
-		}
+		err = checkEntry(key, value)
+	}
+	return err
+}
+
+func checkEntry(key, value []byte) error {
+	e, err := decodeEntry(key)
+	if err != nil {
+		return err
+	}
+	switch Index(key[0]) {
+	case ByOffset:
+		_, err = decodeJob(e.Offset, value)
+	case Arrivals:
+		_, err = decodeArrival(e, value)
+	case Reports:
+		_, err = decodeEnd(value)
+	case History:
+		_, err = decodeChunk(e, value)
+	case HistoryByOffset:
+		_, err = decodeRun(e, value)
 	}
 	return err
 }
@@ -54,6 +79,10 @@ func appendVarints(v []byte, numbers ...int64) []byte {
 		v = binary.AppendVarint(v, n)
 	}
 	return v
+}
+
+func appendText(v []byte, text string) []byte {
+	return append(appendVarints(v, int64(len(text))), text...)
 }
 
 // reader decodes signed varints. After a failure it returns zeros.
@@ -138,7 +167,7 @@ func decodeJob(last int64, v []byte) (Job, error) {
 	r := reader{rest: v[3:]}
 	if v[0]&extendedJob != 0 {
 		j.Followers = r.upTo(last)
-		j.Flags |= Flags(r.upTo(math.MaxUint8)) << 8
+		j.Flags |= Flags(r.upTo(math.MaxUint16)) << 8
 	}
 	j.Offset = last - j.Followers
 	j.Attempts = int32(r.upTo(math.MaxInt32))

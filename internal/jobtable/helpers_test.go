@@ -93,6 +93,13 @@ func (b *fakeBatch) DeletePrefix(prefix []byte) {
 	})
 }
 
+func (b *fakeBatch) DeleteRange(from, to []byte) {
+	first, end := string(from), string(to)
+	b.add(func(s *fakeStore) {
+		maps.DeleteFunc(s.keys, func(key, _ string) bool { return first <= key && key < end })
+	})
+}
+
 // stage returns the batch of a topic's next commit.
 func stage(topic *Topic) *fakeBatch {
 	b := new(fakeBatch)

@@ -158,7 +158,7 @@ func (t *Topic) DeadWithID(id string) (_ []Location, err error) {
 
 // ClearIDs forgets all ids. It follows the clearing of all tables.
 func (t *Topic) ClearIDs() {
-	t.ids.draft.clear()
+	t.ids.draft.clear(false)
 	t.ids.owners = nil
 	t.ids.dead = nil
 	t.mustCheckpoint = true

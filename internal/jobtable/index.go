@@ -31,8 +31,19 @@ const (
 	// Arrivals has the Arrival marks, by Event.
 	Arrivals Index = 20
 
-	indexCount Index = 22
+	// Reports has the Report entries, in the order in which they were added.
+	Reports Index = 22
+	// History has the chunks of finished jobs, the newest first. HistoryByAge has them the other way round.
+	History      Index = 23
+	HistoryByAge Index = 24
+	// HistoryByOffset has the offsets of those jobs, as runs.
+	HistoryByOffset Index = 25
+
+	indexCount Index = 26
 )
+
+// withoutJobs are the indexes whose entries are no jobs.
+var withoutJobs = [...]Index{AcceptedIDs, FreedIDs, FreedSlots, Arrivals, Reports, History, HistoryByAge, HistoryByOffset}
 
 // Entry is a position in an index.
 type Entry struct {

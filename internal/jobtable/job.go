@@ -67,7 +67,7 @@ func (s State) Index() Index { return Index(s) }
 func (s State) IsDead() bool { return s == CopyPending || s == CopyFailed || s == Dead }
 
 // Flags are the yes-or-no facts of a job. The numbers are stored.
-type Flags uint16
+type Flags uint32
 
 const (
 	// HasSlot says that the job takes one of the slots of its key.
@@ -93,6 +93,19 @@ const (
 
 	mixedAges  // the later jobs of the span have another Since than the first
 	keyIndexed // it is in the index ScheduledByKey, which the jobs of earlier versions are not
+
+	// HasNotes says that the table may have notes of the job.
+	HasNotes
+	// IsChild says that its record asks for a parent. Only a Link gives it one.
+	IsChild
+	// Suspended says that it is scheduled, and that a signal or its last child ends that.
+	Suspended
+	// Replaces says that its record takes its id from an open job.
+	Replaces
+	// Replaced says that it is Cancelled because a later record has taken its id.
+	Replaced
+	// Removed says that it is Cancelled because its record has left the log.
+	Removed
 )
 
 // MaxID is the greatest length of a job's id in bytes.
@@ -114,8 +127,10 @@ type Job struct {
 	Since      int64 // when it became due: the later of its timestamp and NotBefore
 	ReadyBatch int64 // jobs that became ready together share this number
 	RetryAt    int64 // by Summary.Steady
-	Time       int64 // of its last failure
-	Reason     string
+	// Time is that of its last failure. Before the first attempt of a job that has replaced others, it is when the first
+	// of those was due. For a Cancelled job, it is when it got that flag.
+	Time   int64
+	Reason string
 }
 
 // Is reports whether the job has one of the flags.
@@ -162,7 +177,7 @@ func (j Job) First() Job { return j.Cut(j.Offset, j.Offset+1) }
 // span's first job stays its oldest.
 func (j *Job) Absorb(next *Job) bool {
 	const private = mixedAges | keyIndexed | Undated
-	mayShare := next.ID == "" && !next.Is(HasSlot) && next.State != Finished && next.Since >= j.Since
+	mayShare := next.ID == "" && !next.Is(HasSlot|HasNotes|IsChild) && next.State != Finished && next.Since >= j.Since
 	if next.Offset != j.End() || !mayShare || next.Flags&^private != j.Flags&^private {
 		return false
 	}

@@ -2,6 +2,7 @@ package jobtable
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -27,6 +28,8 @@ type Table struct {
 	young     map[int64]*Job     // by their last offsets
 	values    map[indexed][]byte // of the young entries that have one, other than jobs
 	keyQueues keyQueues
+	buffered  buffer
+	chunk     openChunk
 
 	stored    Summary // as of the last checkpoint
 	isChanged bool    // it is in Topic.changed
@@ -93,7 +96,8 @@ func (t *Table) Spans(i Index) int64 {
 func (t *Table) Unreadable() int64 { return t.unreadable }
 
 func (t *Table) isEmpty() bool {
-	return t.Spans(ByOffset)+t.Spans(AcceptedIDs)+t.Spans(FreedIDs)+t.Spans(FreedSlots)+t.Spans(Arrivals) == 0
+	hasEntries := func(i Index) bool { return t.Spans(i) > 0 }
+	return !hasEntries(ByOffset) && !slices.ContainsFunc(withoutJobs[:], hasEntries)
 }
 
 func (t *Table) index(i Index) *index {
@@ -260,13 +264,19 @@ func (t *Table) removeEntry(i Index, e Entry) {
 }
 
 // Clear forgets all jobs, and sets Next. The owners of their ids stay, so each has to be checked against its job.
-func (t *Table) Clear(next int64) {
+func (t *Table) Clear(next int64) { t.clear(next, false) }
+
+// ClearButNotes is Clear for a queue that reads the same records again. Their notes and links stay.
+func (t *Table) ClearButNotes(next int64) { t.clear(next, true) }
+
+func (t *Table) clear(next int64, keepsNotes bool) {
+	t.dropBuffered(func(c change) bool { return !keepsNotes || !isNoteOrLink(c.key) })
 	t.topic.youngJobs -= len(t.young)
 	t.topic.mustCheckpoint = true
-	t.draft.clear()
+	t.draft.clear(keepsNotes)
 	*t = Table{
 		topic: t.topic, partition: t.partition, draft: t.draft, next: next, floor: next, sequence: t.sequence,
-		unindexedFrom: allIndexed, isChanged: t.isChanged, isYoung: t.isYoung,
+		unindexedFrom: allIndexed, isChanged: t.isChanged, isYoung: t.isYoung, buffered: t.buffered,
 	}
 	t.touchYoung()
 }

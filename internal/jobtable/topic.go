@@ -23,6 +23,8 @@ type Topic struct {
 	youngJobs   int
 	youngKeys   int // about how many a checkpoint would write, without the ids
 
+	bufferedBytes int // in the tables' buffers
+
 	delta          delta // the changes since the last commit
 	deltas         int64 // the number of those that the store may have
 	deltaBytes     int
@@ -100,6 +102,13 @@ func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t
 
 // IsFull reports whether so much is young that a commit should follow at once.
 func (t *Topic) IsFull() bool {
+	return t.needsCheckpoint() || t.bufferedBytes >= bufferFactor*t.limits.DeltaBytes
+}
+
+// bufferFactor is the size at which the buffers are full, in units of Limits.DeltaBytes.
+const bufferFactor = 4
+
+func (t *Topic) needsCheckpoint() bool {
 	return t.YoungKeys() >= t.limits.YoungKeys || t.deltaBytes+len(t.delta.bytes) >= t.limits.DeltaBytes
 }
 
@@ -112,8 +121,11 @@ func (t *Topic) RequestCheckpoint() bool {
 // Stage adds all changes to a batch. It returns the tables whose Summary belongs into the same batch. Saved or Failed
 // must follow before the next Stage.
 func (t *Topic) Stage(b Batch) []*Table {
+	for _, table := range t.changed {
+		table.sealChunk()
+	}
 	// Without a young job, a checkpoint writes little but deletions, and leaves no delta behind.
-	t.stagedCheckpoint = t.mustCheckpoint || t.IsFull() || t.youngJobs == 0
+	t.stagedCheckpoint = t.mustCheckpoint || t.needsCheckpoint() || t.youngJobs == 0
 	if t.stagedCheckpoint {
 		t.checkpoint(b)
 	} else if len(t.delta.bytes) > 0 {
@@ -127,6 +139,7 @@ func (t *Topic) Stage(b Batch) []*Table {
 	t.changed = nil
 	for _, table := range t.staged {
 		table.isChanged = false
+		table.stageBuffer(b) // after the checkpoint, which may clear the table
 	}
 	return t.staged
 }
@@ -208,6 +221,9 @@ func (t *Topic) Saved() {
 			table.draft.saved()
 		}
 	}
+	for _, table := range t.staged {
+		table.dropBuffered(func(c change) bool { return c.serial <= table.buffered.staged })
+	}
 	t.staged = nil
 }
 
@@ -222,6 +238,12 @@ func (t *Topic) Failed() {
 
 // DropCaches frees the memory that only makes the table faster.
 func (t *Table) DropCaches() {
+	if t.chunk.jobs == 0 {
+		t.chunk = openChunk{}
+	}
+	if t.buffered.changes != nil && t.buffered.changes.Len() == 0 {
+		t.buffered.changes = nil
+	}
 	for i, x := range t.indexes {
 		switch {
 		case x == nil:

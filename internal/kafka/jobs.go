@@ -7,8 +7,11 @@ import (
 
 // The headers that a queue acts on; see stream.HeaderDue.
 const (
-	HeaderDue   = "runnel.due"
-	HeaderJobID = "runnel.id"
+	HeaderDue     = "runnel.due"
+	HeaderJobID   = "runnel.id"
+	HeaderReplace = "runnel.replace"
+	HeaderChild   = "runnel.child"
+	HeaderKind    = "runnel.kind"
 )
 
 // RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker.
@@ -34,11 +37,15 @@ func (r *rejection) Error() string {
 	return r.err.Error()
 }
 
-// Delayed is the error of stream.Snooze and stream.RetryAfter.
+// Delayed is the error of stream.Snooze, stream.Suspend and stream.RetryAfter.
 type Delayed struct {
 	Delay    time.Duration
 	IsSnooze bool
 	Err      error // may be nil
+
+	// A suspension is a snooze where a queue has nothing better. Until is zero if it has no end.
+	IsSuspension bool
+	Until        time.Time
 }
 
 func (d *Delayed) Unwrap() error { return d.Err }
@@ -47,6 +54,10 @@ func (d *Delayed) Error() string {
 	switch {
 	case d.Err != nil:
 		return d.Err.Error()
+	case d.IsSuspension && d.Until.IsZero():
+		return "suspended"
+	case d.IsSuspension:
+		return "suspended until " + d.Until.UTC().Format(time.RFC3339)
 	case d.IsSnooze:
 		return "snoozed for " + d.Delay.String()
 	}

@@ -17,6 +17,14 @@ func Millis(t time.Time) int64 {
 	}
 }
 
+// MillisUp is Millis, but rounds up.
+func MillisUp(t time.Time) int64 {
+	if t.Nanosecond()%int(time.Millisecond) != 0 {
+		return SaturatingAdd(Millis(t), 1)
+	}
+	return Millis(t)
+}
+
 // Elapsed returns the time between two timestamps in ms. Beyond 292 years it is the least or greatest time.Duration.
 func Elapsed(from, to int64) time.Duration { return time.UnixMilli(to).Sub(time.UnixMilli(from)) }
 

@@ -45,12 +45,29 @@ func (s *Store) NewJobTopic(topic TopicID, queue string, limits jobtable.Limits)
 // StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.
 func (b *Batch) StageJobs(t *jobtable.Topic) []*jobtable.Table { return t.Stage(jobBatch{b}) }
 
+// SetJobReceipt adds a receipt of a queue's job in p to the batch.
+func (b *Batch) SetJobReceipt(p PartitionID, queue string, r *jobtable.Receipt) {
+	b.set(append(p.jobsPrefix(queue), r.Key()...), r.Encode())
+}
+
+// HasJobReceipt reports whether a batch with SetJobReceipt has been committed, and the receipt not removed since.
+func (s *Store) HasJobReceipt(p PartitionID, queue string, r *jobtable.Receipt) (bool, error) {
+	return s.get(append(p.jobsPrefix(queue), r.Key()...), func([]byte) error { return nil })
+}
+
+// deleteNotesFrom adds the removal of the notes of a queue's jobs in p, from an offset on, to the batch.
+func (b *Batch) deleteNotesFrom(p PartitionID, queue string, offset int64) {
+	from, to := jobtable.NotesFrom(offset)
+	b.deleteRange(append(p.jobsPrefix(queue), from...), append(p.jobsPrefix(queue), to...))
+}
+
 // jobBatch implements jobtable.Batch.
 type jobBatch struct{ b *Batch }
 
-func (j jobBatch) Set(key, value []byte)      { j.b.set(key, value) }
-func (j jobBatch) Delete(key []byte)          { j.b.delete(key) }
-func (j jobBatch) DeletePrefix(prefix []byte) { j.b.deletePrefix(prefix) }
+func (j jobBatch) Set(key, value []byte)       { j.b.set(key, value) }
+func (j jobBatch) Delete(key []byte)           { j.b.delete(key) }
+func (j jobBatch) DeletePrefix(prefix []byte)  { j.b.deletePrefix(prefix) }
+func (j jobBatch) DeleteRange(from, to []byte) { j.b.deleteRange(from, to) }
 
 // jobStore implements jobtable.Store.
 type jobStore struct{ s *Store }

@@ -31,11 +31,12 @@ type Queue struct {
 	DeadLetter  string        `json:"deadLetter,omitempty"`
 	Topics      []string      `json:"topics"` // all that it has been opened with, sorted
 
-	PerKey      int32         `json:"perKey,omitempty"`
-	DedupWindow time.Duration `json:"dedupWindowNs,omitempty"`
-	KeepDead    time.Duration `json:"keepDeadNs,omitempty"`
-	Paused      bool          `json:"paused,omitempty"`
-	MaxRunTime  time.Duration `json:"maxRunTimeNs,omitempty"` // for Kafka clients; see queue.MaxRunTime
+	PerKey       int32         `json:"perKey,omitempty"`
+	DedupWindow  time.Duration `json:"dedupWindowNs,omitempty"`
+	KeepDead     time.Duration `json:"keepDeadNs,omitempty"`
+	KeepFinished time.Duration `json:"keepFinishedNs,omitempty"`
+	Paused       bool          `json:"paused,omitempty"`
+	MaxRunTime   time.Duration `json:"maxRunTimeNs,omitempty"` // for Kafka clients; see queue.MaxRunTime
 
 	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
 	// a field above, the field holds.
@@ -60,6 +61,8 @@ var QueueSettings = []Setting{
 		Key: "runnel.dedup.window.ms", Max: MaxMillis, NotOnCluster: "have no ids"},
 	{Name: "KeepDead", IsDuration: true, Label: "Dead jobs are kept for", Zero: "for ever",
 		Key: "runnel.keep.dead.ms", Max: MaxMillis, NotOnCluster: "keep no dead jobs"},
+	{Name: "KeepFinished", IsDuration: true, Label: "Finished jobs are kept for", Zero: "not at all",
+		Key: "runnel.keep.finished.ms", Max: MaxMillis, NotOnCluster: "keep no history"},
 }
 
 // A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,
@@ -394,6 +397,7 @@ func (s *Store) ClampQueues(p PartitionID, end int64) (reached map[string]int64,
 		case e.isFloor:
 			if e.floor.Jobs != nil {
 				e.floor.Jobs.Next = end
+				b.deleteNotesFrom(p, e.queue, end) // other records will get those offsets
 			}
 			b.SetQueueFloor(p, e.queue, QueueFloor{min(end, e.floor.Offset), min(end, e.floor.Cleaned), e.floor.Jobs})
 		case e.run.From < end:

@@ -538,9 +538,10 @@ func (b *Batch) CommitNoWait() (wait func() error, err error) {
 
 // Adding a key to an in-memory batch cannot fail.
 
-func (b *Batch) set(k, v []byte)       { _ = b.b.Set(k, v, nil) }
-func (b *Batch) delete(k []byte)       { _ = b.b.Delete(k, nil) }
-func (b *Batch) deletePrefix(k []byte) { _ = b.b.DeleteRange(k, prefixEnd(k), nil) }
+func (b *Batch) set(k, v []byte)             { _ = b.b.Set(k, v, nil) }
+func (b *Batch) delete(k []byte)             { _ = b.b.Delete(k, nil) }
+func (b *Batch) deleteRange(from, to []byte) { _ = b.b.DeleteRange(from, to, nil) }
+func (b *Batch) deletePrefix(k []byte)       { b.deleteRange(k, prefixEnd(k)) }
 
 func corrupt(key string, v []byte) error {
 	return fmt.Errorf("%w: metadata key %s holds %d unexpected bytes", kafka.ErrCorrupt, key, len(v))

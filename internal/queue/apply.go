@@ -76,6 +76,7 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 	p.markUnsaved()
 	p.count(old, job, e)
 	p.trackCandidate(job)
+	p.followEnd(old, job, e)
 
 	switch job.State {
 	case jobtable.Fresh, jobtable.Ready:
@@ -86,6 +87,7 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 	case jobtable.InWork:
 		if l := q.leases[leaseKey{p, job.Offset}]; l != nil {
 			l.job = *job
+			l.announceEnd()
 		}
 	case jobtable.CopyPending:
 		q.copyFrom(p)
@@ -98,9 +100,9 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 	if old.State == jobtable.Held && job.State == jobtable.Ready {
 		p.noteHoldEnd()
 	}
-	// A job whose record has left the log has never been there, as far as its id goes.
-	if old.ID != "" && old.IsOpen() && !job.IsOpen() && e.kind != recordRemoved {
-		p.endID(old, e.kind == accepted)
+	// A job whose record has left the log has never been there, as far as its id goes. A replaced one passes its id on.
+	if old.ID != "" && old.IsOpen() && !job.IsOpen() && e.kind != recordRemoved && e.kind != replaced {
+		p.endID(old, e)
 	}
 }
 
@@ -109,7 +111,7 @@ func (p *partition) count(old, job *jobtable.Job, e *event) {
 	q := p.queue
 	c := &q.counts
 	n := job.Len()
-	if old.Is(jobtable.Cancelled) {
+	if old.Is(jobtable.Cancelled) && !e.isCommitted {
 		return
 	}
 	switch {
@@ -121,6 +123,8 @@ func (p *partition) count(old, job *jobtable.Job, e *event) {
 		c.Released += n
 	case e.kind == snoozed:
 		c.Snoozed += n
+	case e.kind == suspended:
+		c.Suspended += n
 	case e.kind == ranNow && old.State.IsDead():
 		c.Redriven += n
 	case e.kind == dismissed:

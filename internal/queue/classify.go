@@ -67,6 +67,9 @@ func (q *Queue) classifyAll(hurry bool) (more bool) {
 // An error becomes the partition's failure.
 func (p *partition) classify(g *goal) (more bool) {
 	defer p.reportRemoved()
+	if p.links.offset < g.end {
+		p.needsMaintenance() // for checkLink
+	}
 	for more = true; more; {
 		var err error
 		more, err = p.classifyStep(g)
@@ -249,7 +252,11 @@ func (c *classifier) add(rec *Record) error {
 	q := p.queue
 	q.spend(recordCost)
 	hasSameKey := q.settings.PerKey == 0 || (rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey)
-	isPlain := rec.HeaderCount() == 0
+	hasNotes, err := p.hasKeptNotes(rec.Offset)
+	if err != nil {
+		return err
+	}
+	isPlain := rec.HeaderCount() == 0 && !hasNotes
 	if isPlain && c.spanIsPlain && hasSameKey && c.span.Extend(rec.Offset, rec.Timestamp) {
 		return nil
 	}
@@ -260,6 +267,9 @@ func (c *classifier) add(rec *Record) error {
 		c.lastHash = hashKey(rec.Key)
 	}
 	job.Key = c.lastHash
+	if hasNotes {
+		job.Set(jobtable.HasNotes)
+	}
 	if job.ID != "" || job.NotBefore != 0 {
 		q.throttle.classified++
 		p.log.NoteJobs()
@@ -268,15 +278,17 @@ func (c *classifier) add(rec *Record) error {
 	if invalid != nil {
 		e.reason = invalid.Error()
 	}
-	if job.ID != "" {
-		var err error
+	switch {
+	case job.Is(jobtable.Replaces) && invalid == nil:
+		e.isSuperseded, err = p.takeID(&job, rec)
+	case job.ID != "" && !job.Is(jobtable.Replaces):
 		e.isDuplicate, err = p.isDuplicate(job.ID, rec, invalid == nil)
-		if err != nil {
-			return err
-		}
+	}
+	if err != nil {
+		return err
 	}
 
-	job, err := p.decide(&jobtable.Job{}, job, &e)
+	job, err = p.decide(&jobtable.Job{}, job, &e)
 	if err != nil || c.span.Absorb(&job) {
 		return err
 	}
@@ -284,7 +296,7 @@ func (c *classifier) add(rec *Record) error {
 		return err
 	}
 	// An id or a slot must be in the table before the next record is judged.
-	if job.ID != "" || job.Is(jobtable.HasSlot) || !job.IsOpen() {
+	if job.ID != "" || job.Is(jobtable.HasSlot|jobtable.HasNotes|jobtable.IsChild) || !job.IsOpen() {
 		return c.storeAfter(job, &e)
 	}
 	c.span = job
@@ -383,6 +395,9 @@ func unclassifiedSpan(from, to int64) jobtable.Job {
 // maxDueMillis bounds due times, so that their difference to a clock cannot overflow.
 const maxDueMillis = 1 << 61
 
+// noDeadline is the due time of a job that is suspended without one.
+const noDeadline = maxDueMillis + 1
+
 // jobOf returns the unclassified job that a record's headers describe. The error is for a header that cannot be used.
 func (q *Queue) jobOf(rec *Record) (jobtable.Job, error) {
 	job := jobtable.Job{Offset: rec.Offset, State: jobtable.Unclassified, Since: rec.Timestamp}
@@ -390,11 +405,24 @@ func (q *Queue) jobOf(rec *Record) (jobtable.Job, error) {
 		return job, nil
 	}
 
+	if _, ok := rec.Header(kafka.HeaderChild); ok {
+		job.Set(jobtable.IsChild)
+	}
 	id, _ := rec.Header(kafka.HeaderJobID)
 	if len(id) > jobtable.MaxID {
 		return job, fmt.Errorf("the header %s has %d bytes, the limit is %d", kafka.HeaderJobID, len(id), jobtable.MaxID)
 	}
 	job.ID = string(id)
+
+	if job.ID != "" {
+		_, replaces, err := replaceLimitOf(rec)
+		if replaces {
+			job.Set(jobtable.Replaces)
+		}
+		if err != nil {
+			return job, err
+		}
+	}
 
 	if text, ok := rec.Header(kafka.HeaderDue); ok {
 		due, err := q.parseDue(string(text), rec.Batch, rec.Timestamp)

@@ -268,8 +268,10 @@ func (q *Queue) AwaitCopies(ctx context.Context, acks []Ack) error {
 	return nil
 }
 
-// Drain is Flush after the copier has had a turn for the records that need a copy now.
+// Drain is Flush after the copier has had a turn for the records that need a copy now, and after the transactions
+// that acknowledgements wait for.
 func (q *Queue) Drain(ctx context.Context) error {
+	_ = q.awaitPendingAcks(ctx) // their outcomes are durable without this call
 	q.mu.Lock()
 	q.awaitCopier(ctx)
 	q.mu.Unlock()

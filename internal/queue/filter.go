@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // These are the states of the table that users see as one. Page lists them in this order.
@@ -24,6 +25,15 @@ type Filter struct {
 	Offset    *int64
 	Error     string // a part of the reason
 	ErrorKind string // see KindOf
+	Kind      string // see kafka.HeaderKind
+}
+
+// narrowTo has the filter select none but these states. It keeps the list.
+func (f *Filter) narrowTo(states []jobtable.State) {
+	f.States = slices.DeleteFunc(states, func(state jobtable.State) bool { return !f.wants(state) })
+	if len(f.States) == 0 {
+		f.States = []jobtable.State{jobtable.Finished} // none has it
+	}
 }
 
 func (f *Filter) wants(state jobtable.State) bool {
@@ -53,5 +63,10 @@ func (f *Filter) wantsStatus(job *jobtable.Job) bool {
 }
 
 func (f *Filter) wantsRecord(rec *Record) bool {
+	if f.Kind != "" {
+		if kind, _ := rec.Header(kafka.HeaderKind); string(kind) != f.Kind {
+			return false
+		}
+	}
 	return f.Key == nil || rec.Key != nil && bytes.Equal(f.Key, rec.Key)
 }

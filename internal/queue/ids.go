@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"iter"
+
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -10,34 +12,62 @@ import (
 // queue may read it much later. So an id outlives its job for as long as records that arrived before are unread, and
 // arrivals.go knows when those arrived.
 
+// idOwner is the job that has an id, or has had it last.
+type idOwner struct {
+	jobtable.Owner
+	partition *partition // attached
+}
+
+// ownersOf yields the owner of an id in each topic that has one. It ends after an error.
+func (q *Queue) ownersOf(id string) iter.Seq2[idOwner, error] {
+	return func(yield func(idOwner, error) bool) {
+		q.noteFirstArrivals()
+		for _, name := range q.settings.Topics {
+			t := q.topics[name]
+			if t == nil || len(t.partitions) == 0 {
+				continue
+			}
+			owner, err := q.ownerIn(t, id)
+			if (owner.partition != nil || err != nil) && (!yield(owner, err) || err != nil) {
+				return
+			}
+		}
+	}
+}
+
+// ownerIn returns an owner without a partition if the topic has none.
+func (q *Queue) ownerIn(t *topic, id string) (idOwner, error) {
+	if err := q.loadTopic(t); err != nil {
+		return idOwner{}, err
+	}
+	owner, found, err := t.jobs.Owner(id)
+	if !found || int(owner.Partition) >= len(t.partitions) {
+		return idOwner{}, err
+	}
+	p := t.partitions[owner.Partition]
+	if p.isAttached {
+		return idOwner{owner, p}, nil
+	}
+	if err := p.attach(); err != nil {
+		return idOwner{}, err
+	}
+	return q.ownerIn(t, id) // attaching may have ended the job
+}
+
 // isDuplicate reports whether another job blocks the id of a record. rec is nil for a dead job that would come back now. If
 // it is no duplicate, and will be open, the id is free for it afterwards.
 func (p *partition) isDuplicate(id string, rec *Record, willBeOpen bool) (bool, error) {
-	q := p.queue
-	q.noteFirstArrivals()
-	for _, name := range q.settings.Topics {
-		t := q.topics[name]
-		if t == nil || len(t.partitions) == 0 {
-			continue
-		}
-		if err := q.loadTopic(t); err != nil {
-			return false, err
-		}
-		owner, found, err := t.jobs.Owner(id)
+	for owner, err := range p.queue.ownersOf(id) {
 		if err != nil {
 			return false, err
 		}
-		if !found || int(owner.Partition) >= len(t.partitions) {
-			continue
-		}
-
-		other := t.partitions[owner.Partition]
-		if err := other.attach(); err != nil {
-			return false, err
-		}
+		other := owner.partition
 		isItself := rec != nil && other == p && owner.Offset == rec.Offset // it is read again after a rewind
 		if !isItself {
-			blocks, err := p.isBlockedBy(other, id, &owner, rec)
+			blocks, err := p.isBlockedBy(other, id, &owner.Owner, rec)
+			if blocks && rec != nil {
+				p.queue.tellIntakes(id, Place{p.tp, rec.Offset}, Place{other.tp, owner.Offset})
+			}
 			if blocks || err != nil {
 				return blocks, err
 			}
@@ -45,13 +75,17 @@ func (p *partition) isDuplicate(id string, rec *Record, willBeOpen bool) (bool, 
 		if !willBeOpen {
 			continue
 		}
-		// The id need not block earlier records any more: its next job does that.
-		if err := other.table.Forget(id, owner); err != nil {
+		if err := other.forget(id, owner.Owner); err != nil {
 			return false, err
 		}
-		other.markUnsaved()
 	}
 	return false, nil
+}
+
+// forget frees an id for its next job. It need not block earlier records any more, since that job does so.
+func (p *partition) forget(id string, owner jobtable.Owner) error {
+	p.markUnsaved()
+	return p.table.Forget(id, owner)
 }
 
 // isBlockedBy reports whether the owner of an id, which is in the partition other, makes a record of p a duplicate.
@@ -92,19 +126,28 @@ func (q *Queue) isInWindow(accepted, at int64) bool {
 }
 
 // endID follows the end of an open job with an id. The table has freed the id.
-func (p *partition) endID(job *jobtable.Job, isAccepted bool) {
+func (p *partition) endID(job *jobtable.Job, e *event) {
 	q := p.queue
 	if sabotage.On(sabotage.IDForgotten) {
 		return
 	}
-	q.noteArrivals()
-	owner := jobtable.Owner{Location: jobtable.Location{Offset: job.Offset}, Event: q.arrivals.seal()}
+	owner := jobtable.Owner{Location: jobtable.Location{Offset: job.Offset}}
+	ended := q.now.wall
+	if e.receipt == nil {
+		q.noteArrivals()
+		owner.Event = q.arrivals.seal()
+	} else {
+		// Only the marks up to the table's last commit are known to be from before the end. In doubt a record runs.
+		owner.Event = p.storedEvent
+		ended = e.receipt.Time
+	}
+
 	switch {
-	case isAccepted && q.settings.DedupWindow > 0:
+	case e.kind == accepted && q.settings.DedupWindow > 0:
 		owner.List = jobtable.AcceptedIDs
-		owner.Time = q.now.wall
+		owner.Time = ended
 		owner.Attempts = job.Attempts
-		q.arrivals.lastAccept = max(q.arrivals.lastAccept, q.now.wall)
+		q.arrivals.lastAccept = max(q.arrivals.lastAccept, ended)
 		p.needsMaintenance() // for its timer
 	case len(q.arrivals.marked) > 0:
 		owner.List = jobtable.FreedIDs

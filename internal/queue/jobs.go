@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -52,9 +53,33 @@ func (job *Job) change(fn changeFunc) (int64, error) {
 	return fn(p, span, span.Cut(job.Status.Offset, job.Status.End()))
 }
 
-// Cancel finishes the selected jobs, and interrupts those that are in work.
+// Cancel finishes the selected jobs, and interrupts those that are in work. It waits for a job whose handler is committing
+// a transaction, and does not count one that this finishes.
 func (q *Queue) Cancel(ctx context.Context, f Filter) (int64, error) {
-	return q.change(ctx, f, (*partition).cancel)
+	var pinned []*Lease
+	n, err := q.change(ctx, f, func(p *partition, span, part jobtable.Job) (int64, error) {
+		if l := q.leases[leaseKey{p, part.Offset}]; l != nil && l.isPinned() {
+			if !l.isCancelPending {
+				pinned = append(pinned, l)
+			}
+			l.isCancelPending = true
+			return 0, nil
+		}
+		return p.cancel(span, part)
+	})
+	if len(pinned) == 0 {
+		return n, err
+	}
+
+	if err := q.awaitPins(ctx, pinned, (*Lease).isPinned); err != nil {
+		return n, kafka.OutcomeUnknown(err)
+	}
+	for _, l := range pinned {
+		if l.Cancelled() {
+			n++
+		}
+	}
+	return n, cmp.Or(q.Flush(ctx), err)
 }
 
 func (p *partition) cancel(span, part jobtable.Job) (int64, error) {
@@ -75,13 +100,24 @@ func (p *partition) cancel(span, part jobtable.Job) (int64, error) {
 // RunNow makes those of the selected jobs ready that are scheduled, retrying or dead. A dead one begins with its first
 // attempt again, or is finished as a duplicate if another job blocks its id.
 func (q *Queue) RunNow(ctx context.Context, f Filter) (int64, error) {
-	states := append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, DeadStates...)
-	f.States = slices.DeleteFunc(states, func(state jobtable.State) bool { return !f.wants(state) })
-	if len(f.States) == 0 {
-		f.States = []jobtable.State{jobtable.Finished} // none has it
-	}
+	f.narrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, DeadStates...))
 	q.classifyForRevival(ctx, &f)
 	return q.change(ctx, f, (*partition).runNow)
+}
+
+// Reschedule gives those of the selected jobs that wait a new due time.
+func (q *Queue) Reschedule(ctx context.Context, f Filter, at time.Time) (int64, error) {
+	f.narrowTo(slices.Concat(ReadyStates, []jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.Retrying}))
+	e := event{kind: rescheduled, until: dueMillis(at)}
+	return q.change(ctx, f, func(p *partition, span, part jobtable.Job) (int64, error) {
+		if part.Is(jobtable.NeverRead) {
+			return 0, nil
+		}
+		if err := p.applyToAll(span, part, e); err != nil {
+			return 0, err
+		}
+		return part.Len(), nil
+	})
 }
 
 // classifyForRevival precedes the return of dead jobs. A record with the same id that has arrived before, in any

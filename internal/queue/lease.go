@@ -26,23 +26,34 @@ type Lease struct {
 	Attempt       int32
 	FirstDeadline time.Time // its end unless it is renewed; in a Pool, the end of the handler's time
 
-	record     *Record // until TakeRecord
-	member     *Member
-	pool       *Pool // nil: it is from Member.Acquire
-	partition  *partition
-	job        jobtable.Job  // as the table has it, so that an acknowledgement needs no read
-	before     waitingStatus // what Return puts back
-	id         string
-	hasSnoozed bool
-	deadline   time.Time
-	started    time.Duration // when it was handed out, since clock.began
-	timer      *wheel.Timer  // in a Pool, nil until the handler overruns
-	silences   uint32        // its member's, when it was handed out
-	handedOut  bool
-	overrun    bool
-	hasCompany bool // it was handed out in a set with others
-	revoked    bool // the partition has forgotten the attempt
-	ended      bool
+	record         *Record // until TakeRecord
+	member         *Member
+	pool           *Pool // nil: it is from Member.Acquire
+	partition      *partition
+	job            jobtable.Job  // as the table has it, so that an acknowledgement needs no read
+	before         waitingStatus // what Return puts back
+	id             string
+	hasSnoozed     bool
+	deadline       time.Time
+	started        time.Duration // when it was handed out, since clock.began
+	timer          *wheel.Timer  // in a Pool, nil until the handler overruns
+	silences       uint32        // its member's, when it was handed out
+	handedOut      bool
+	overrun        bool
+	hasCompany     bool // it was handed out in a set with others
+	revoked        bool // the partition has forgotten the attempt
+	ended          bool
+	startedAt      int64       // when it was handed out, by the wall clock
+	kind           *KindCounts // nil: its record has none
+	isWoken        bool        // see wakeJob
+	isEndAnnounced bool        // see announceEnd
+
+	// Transactions; see pin.go.
+	pins            int
+	isFinishing     bool // one of them finishes the job
+	isInDoubt       bool
+	isCancelPending bool // Cancel waits for them
+	pendingAck      *Ack // it waits for them
 
 	cancelled atomic.Bool
 	interrupt atomic.Pointer[context.CancelCauseFunc]
@@ -67,6 +78,7 @@ func (r *request) lease(p *partition, c *candidate, alone bool) {
 		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(),
 		record: rec, member: r.member, pool: r.pool, partition: p,
 		before: waitingStatus{job.State, job.Flags, job.Attempts}, id: job.ID, hasSnoozed: job.Is(jobtable.Snoozed),
+		kind: q.countsOfKind(rec),
 	}
 	l.job, _ = p.apply(c.span, job, event{kind: started, isAlone: alone}) // the job has its slot, so this needs no read
 	l.Attempt = l.job.Attempts
@@ -81,7 +93,8 @@ func (r *request) lease(p *partition, c *candidate, alone bool) {
 	}
 }
 
-func (l *Lease) queue() *Queue { return l.partition.queue }
+// Queue returns the lease's queue.
+func (l *Lease) Queue() *Queue { return l.partition.queue }
 
 // TopicID returns the id of the job's topic. Its name may have passed to another topic since.
 func (l *Lease) TopicID() meta.TopicID { return l.partition.id.Topic }
@@ -132,6 +145,8 @@ const (
 	Return
 	// Snooze makes it ready after a delay, and gives its attempt back.
 	Snooze
+	// Suspend has it wait for a time or a note without its slot, and gives its attempt back.
+	Suspend
 )
 
 // Ack ends a lease.
@@ -140,13 +155,16 @@ type Ack struct {
 	Type   AckType
 	Delay  time.Duration // for Release and Snooze
 	Reason string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
+	Until  time.Time     // for Suspend, by the wall clock; zero: no end
 
-	given  time.Duration // since clock.began, if it is applied later; else 0
-	spared bool          // a Release does not use up the last attempt
+	given       time.Duration // since clock.began, if it is applied later; else 0
+	spared      bool          // a Release does not use up the last attempt
+	result      []byte        // of an Accept
+	isCommitted bool          // see event
 }
 
 // Acknowledge applies all acknowledgements or none, and returns the commit that will store them. Queue.Hurry starts that
-// at once.
+// at once. The commit is nil if an acknowledgement has to wait for the pins of its lease.
 // Errors: kafka.ErrLeaseLost, ErrClosed.
 func (m *Member) Acknowledge(acks ...Ack) (*Commit, error) {
 	q := m.queue
@@ -161,7 +179,11 @@ func (m *Member) Acknowledge(acks ...Ack) (*Commit, error) {
 			return nil, err
 		}
 	}
-	return q.applyAcks(acks), nil
+	commit := q.applyAcks(acks)
+	if slices.ContainsFunc(acks, func(a Ack) bool { return !a.Lease.ended }) {
+		return nil, nil
+	}
+	return commit, nil
 }
 
 // applyAcks ends leases that hold, and returns the commit that will store that.
@@ -204,9 +226,9 @@ func (m *Member) Renew(leases ...*Lease) ([]time.Time, error) {
 // check returns an error unless l is a lease of the member's queue that still holds.
 func (m *Member) check(l *Lease, now time.Time) error {
 	switch {
-	case l == nil || l.queue() != m.queue:
+	case l == nil || l.Queue() != m.queue:
 		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, m.queue.name)
-	case l.ended || l.pool == nil && !now.Before(l.deadline):
+	case l.ended || l.pendingAck != nil || l.pool == nil && l.pins == 0 && !now.Before(l.deadline):
 		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
 	}
 	return nil
@@ -214,7 +236,7 @@ func (m *Member) check(l *Lease, now time.Time) error {
 
 // extend has the lease run out after the queue's lease time. Other queues call this the visibility timeout.
 func (l *Lease) extend(now time.Time) {
-	q := l.queue()
+	q := l.Queue()
 	d := min(q.settings.Lease, maxDelay)
 	l.deadline = now.Add(d)
 	q.clock.schedule(l.timer, d)
@@ -222,7 +244,7 @@ func (l *Lease) extend(now time.Time) {
 
 // expire runs on the lease's timer.
 func (l *Lease) expire() {
-	q := l.queue()
+	q := l.Queue()
 	q.mu.Lock()
 	defer q.unlock()
 	q.begin()
@@ -231,8 +253,8 @@ func (l *Lease) expire() {
 
 // endIfLate fails the attempt if the lease has run out.
 func (l *Lease) endIfLate() {
-	q := l.queue()
-	if l.ended || l.pool != nil || !l.hasRunOut() {
+	q := l.Queue()
+	if l.ended || l.pool != nil || l.pins > 0 || !l.hasRunOut() {
 		return
 	}
 	q.counts.Expired++
@@ -266,12 +288,18 @@ func (l *Lease) revoke() {
 	l.end(Ack{Type: Return})
 }
 
-// end ends the lease, if it has not ended, and gives the job its next state.
+// end ends the lease, if it has not ended, and gives the job its next state. For a pinned lease, that waits.
 func (l *Lease) end(a Ack) {
 	if l.ended {
 		return
 	}
-	q := l.queue()
+	if l.pins > 0 && !l.revoked {
+		if l.pendingAck == nil {
+			l.pendingAck = new(a)
+		}
+		return
+	}
+	q := l.Queue()
 	l.ended = true
 	l.member.inWork--
 	delete(q.leases, leaseKey{l.partition, l.Offset})
@@ -283,42 +311,63 @@ func (l *Lease) end(a Ack) {
 		q.commitWithin(commitDelay)
 	}
 
-	// An accepted job gives waiting requests nothing to do, unless they wait for its slot or for a poison candidate's turn.
-	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot) || l.job.Crashes >= candidateAfter || q.poison.blocked
+	// An accepted job gives waiting requests nothing to do, unless they wait for its slot, for its parent or for
+	// a poison candidate's turn.
+	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot|jobtable.IsChild) || l.job.Crashes >= candidateAfter ||
+		q.poison.blocked
 	if len(q.requests) > 0 && mayUnblock && !q.wakeAsked {
 		q.wakeAsked = true
 		q.wake()
 	}
 	q.poison.alone = false
 
-	l.apply(l.eventOf(l.withOverrun(a)))
+	e := l.eventOf(l.withOverrun(a))
+	counts := l.kind != nil && l.handedOut && (!l.job.Is(jobtable.Cancelled) || a.isCommitted)
+	job := l.apply(e)
+	if counts && !l.revoked {
+		l.kind.countEnd(&job, &e)
+	}
 }
 
-// apply has an event happen to the lease's job, unless the queue has forgotten that.
-func (l *Lease) apply(e event) {
+// apply has an event happen to the lease's job, unless the queue has forgotten that. It returns the result.
+func (l *Lease) apply(e event) (job jobtable.Job) {
 	if p := l.partition; !p.deleted && !l.revoked {
-		_, _ = p.apply(l.job, l.job, e) // a job in work needs no read
+		job, _ = p.apply(l.job, l.job, e) // a job in work needs no read
 	}
+	return job
 }
 
 // eventOf returns the event of an acknowledgement.
 func (l *Lease) eventOf(a Ack) event {
-	q := l.queue()
-	kinds := [...]eventKind{Accept: accepted, Release: released, Reject: rejected, Return: returned, Snooze: snoozed}
-	return event{
-		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, before: l.before,
-		retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
+	q := l.Queue()
+	kinds := [...]eventKind{
+		Accept: accepted, Release: released, Reject: rejected, Return: returned, Snooze: snoozed, Suspend: suspended,
 	}
+	e := event{
+		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, before: l.before, startedAt: l.startedAt,
+		result: a.result, isCommitted: a.isCommitted, retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
+	}
+	switch {
+	case a.Type != Suspend || l.isWoken:
+	case a.Until.IsZero():
+		e.until = noDeadline
+	default:
+		e.until = dueMillis(a.Until)
+	}
+	return e
 }
+
+// dueMillis returns a time as the NotBefore of a job.
+func dueMillis(t time.Time) int64 { return min(max(kafka.MillisUp(t), 0), maxDueMillis) }
 
 // withOverrun adds to the acknowledgement of a handler that has taken too long. Its success counts. It gets no attempt
 // back when its Run stops, or a job that always hangs would never be dead.
 func (l *Lease) withOverrun(a Ack) Ack {
-	if l.pool == nil || !l.handedOut || a.Type == Accept || l.queue().now.Before(l.deadline) {
+	if l.pool == nil || !l.handedOut || a.Type == Accept || l.Queue().now.Before(l.deadline) {
 		return a
 	}
 	if !l.overrun {
-		l.queue().counts.Overruns++ // it has returned before the pool's timer has fired
+		l.Queue().counts.Overruns++ // it has returned before the pool's timer has fired
 	}
 	reason := fmt.Sprintf("the handler took longer than MaxRunTime, %v", l.pool.runTime)
 	switch a.Type {
@@ -332,8 +381,12 @@ func (l *Lease) withOverrun(a Ack) Ack {
 
 // noteStart counts the wait of a lease that is handed out. Jobs have their times in ms.
 func (l *Lease) noteStart(now time.Time) {
-	q := l.queue()
+	q := l.Queue()
 	l.started = now.Sub(q.clock.began)
+	l.startedAt = q.now.wall + now.Sub(q.now.Time).Milliseconds()
+	if l.kind != nil {
+		l.kind.Delivered++
+	}
 	var waited time.Duration
 	if due := l.partition.dueTime(&l.job); due != kafka.NoTimestamp {
 		waited = min(max(kafka.Elapsed(due, q.now.wall), 0), maxDelay)
@@ -343,10 +396,13 @@ func (l *Lease) noteStart(now time.Time) {
 
 // noteEnd counts the run of a lease that was handed out.
 func (l *Lease) noteEnd(a Ack) {
-	q := l.queue()
+	q := l.Queue()
 	ended := a.given
 	if ended == 0 {
 		ended = q.now.Sub(q.clock.began)
 	}
 	q.times.Run.Observe(ended - l.started)
+	if l.kind != nil {
+		l.kind.Run.Observe(ended - l.started)
+	}
 }

@@ -153,6 +153,7 @@ func (p *partition) continueFrom(summary *jobtable.Summary) {
 	a := &q.arrivals
 	a.event = max(a.event, summary.Event)
 	a.seal()
+	p.storedEvent = summary.Event
 	a.lastCommit = max(a.lastCommit, summary.Wall)
 }
 
@@ -225,7 +226,7 @@ func (p *partition) attach() error {
 		return err
 	}
 	if isLost {
-		p.restartAt(max(min(lostFrom, p.bounds.Stable), p.bounds.Start))
+		p.restartAfterRepair(max(min(lostFrom, p.bounds.Stable), p.bounds.Start))
 		return nil
 	}
 	end := min(p.table.Next(), p.bounds.End)
@@ -237,6 +238,9 @@ func (p *partition) attach() error {
 		end = min(end, stored)
 	}
 	if err := p.dropJobsFrom(end); err != nil {
+		return err
+	}
+	if err := p.applyReceipts(); err != nil {
 		return err
 	}
 
@@ -298,7 +302,13 @@ func (p *partition) dropJobsFrom(end int64) error {
 		p.table.SetNext(end)
 		p.markUnsaved()
 	}
-	return nil
+
+	chunks := p.table.Spans(jobtable.History)
+	err := p.table.ForgetFrom(end)
+	if p.table.Spans(jobtable.History) != chunks {
+		p.markUnsaved()
+	}
+	return err
 }
 
 // recoverLeases gives the jobs their next states that were in work when the last process ended.
@@ -335,7 +345,7 @@ func (p *partition) dropLostTable() error {
 	from, isLost, err := p.queue.store.JobsLost(p.id, p.queue.name)
 	if isLost && err == nil {
 		floor, _ := p.table.Floor() // after an error it is only lower
-		p.restartAt(max(min(from, floor), p.bounds.Start))
+		p.restartAfterRepair(max(min(from, floor), p.bounds.Start))
 	}
 	return err
 }
@@ -386,9 +396,25 @@ func (t *topic) unload() {
 // restartAt forgets all state of a loaded partition: the offsets below this one are finished, and the others have never
 // been read. Leases are lost.
 func (p *partition) restartAt(offset int64) {
-	q := p.queue
 	p.table.Clear(offset)
+	p.restart()
+}
+
+// restartAfterRepair is restartAt, except that the jobs keep their notes and their parents.
+func (p *partition) restartAfterRepair(offset int64) {
+	p.table.ClearButNotes(offset)
+	p.restart()
+}
+
+// restart follows the clearing of the table.
+func (p *partition) restart() {
+	q := p.queue
 	p.restarts++
+	p.readAhead = readAhead{}
+	p.withoutNotes = meta.Range{}
+	p.nextNote = ""
+	p.links = linkCursor{}
+	q.outdateWatches()
 	p.hasStoredRuns = true
 	p.isAttached = true
 	p.isRecovered = true

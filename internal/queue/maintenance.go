@@ -28,7 +28,8 @@ func (set taskSet) tasks() []task {
 	case tasksOfScan:
 		return append(tasksOfGet.tasks(), (*partition).releaseScheduled, (*partition).releaseRetry)
 	}
-	return append(tasksOfScan.tasks(), (*partition).forgetID, (*partition).indexKeys, (*partition).checkCompacted)
+	return append(tasksOfScan.tasks(), (*partition).passOnReport, (*partition).checkLink, (*partition).forgetID,
+		(*partition).forgetHistory, (*partition).indexKeys, (*partition).checkCompacted)
 }
 
 // needsMaintenance has the next round do the partition's tasks and set its timer.
@@ -92,7 +93,7 @@ func (p *partition) arm() {
 		return
 	}
 
-	at := p.nextStart()
+	at := min(p.nextStart(), p.historyExpiry())
 	if !p.awaitsArrivals {
 		at = min(at, p.elapsedAtFirst(jobtable.AcceptedIDs, kafka.SaturatingAdd(q.settings.DedupWindow, forgetSlack)))
 	}
@@ -123,8 +124,13 @@ func (p *partition) elapsedAtFirst(i jobtable.Index, after time.Duration) int64 
 	if !ok {
 		return never
 	}
+	return p.elapsedAt(first.At, after)
+}
+
+// elapsedAt returns when the wall clock will be that long after a time, by clock.elapsed. That is in the future.
+func (p *partition) elapsedAt(wall int64, after time.Duration) int64 {
 	now := p.queue.now
-	wait := kafka.SaturatingAdd(kafka.Elapsed(now.wall, first.At), after)
+	wait := kafka.SaturatingAdd(kafka.Elapsed(now.wall, wall), after)
 	return now.elapsed + min(max(wait, time.Millisecond), maxDelay).Milliseconds()
 }
 

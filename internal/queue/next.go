@@ -154,6 +154,9 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if r.isEarly(&span) {
 		return instead(span, event{kind: clockWentBack})
 	}
+	if p.readsAheadFor(&span) {
+		return candidate{}, changedJob, nil
+	}
 	if r.isExhausted(span.Attempts) && span.Crashes < candidateAfter {
 		return instead(span.First(), event{kind: attemptsLowered})
 	}

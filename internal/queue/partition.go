@@ -73,7 +73,15 @@ type partition struct {
 
 	// Arrivals; see arrivals.go.
 	lastMark    jobtable.Arrival
-	hasLastMark bool // the table still has it
+	hasLastMark bool  // the table still has it
+	storedEvent int64 // jobtable.Summary.Event, as the last process has left it
+
+	readAhead readAhead // see replace.go
+
+	// Notes and children; see notes.go and children.go.
+	withoutNotes meta.Range // see hasKeptNotes
+	nextNote     string     // where the removal of the notes of the oldest report goes on
+	links        linkCursor
 
 	// Records that leave the log; see removal.go.
 	trimAt    int64 // jobs below it have been checked against the log start
@@ -97,6 +105,7 @@ type partition struct {
 	reading        bool // Queue.reading
 	unmarked       bool // arrivals.unmarked
 	awaitsArrivals bool // arrivals.waiting
+	awaitsPin      bool // Queue.awaitingPins
 }
 
 // newPartition returns a partition whose log is nil if the topic has been deleted meanwhile.
@@ -209,6 +218,7 @@ func (p *partition) abandon() {
 	p.dropCandidates()
 	p.noteMarks()
 	p.queue.resumeWaitingForArrivals()
+	p.queue.outdateWatches()
 }
 
 // stageUnsynced gets at records that are only written, and reports whether it could. If they are few, they share the sync

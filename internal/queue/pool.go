@@ -64,7 +64,7 @@ func (pool *Pool) reportOverruns() {
 }
 
 func (l *Lease) noteOverrun() {
-	q := l.queue()
+	q := l.Queue()
 	l.overrun = true
 	q.counts.Overruns++
 	l.timer = wheel.NewTimer(l.logOverrun)
@@ -81,7 +81,7 @@ func (l *Lease) noteOverrun() {
 
 // logOverrun runs on the timer of a lease whose handler has had time to notice the end of its context.
 func (l *Lease) logOverrun() {
-	q := l.queue()
+	q := l.Queue()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !l.ended {
@@ -154,12 +154,12 @@ func (w *Worker) Acquire() (*Lease, error) {
 // Workers compete for the queue's lock. This way each takes it once for a job, and only to join two lists. The round that
 // follows applies all accepts together, unless another caller of lock comes first.
 func (w *Worker) AcceptWithNext(l *Lease) {
-	w.accepted = Ack{Lease: l, Type: Accept, given: time.Since(l.queue().clock.began)}
+	w.accepted = Ack{Lease: l, Type: Accept, given: time.Since(l.Queue().clock.began)}
 }
 
 func (w *Worker) passOnAccept() {
 	if l := w.accepted.Lease; l != nil {
-		q := l.queue()
+		q := l.Queue()
 		q.accepts = append(q.accepts, w.accepted)
 		w.accepted = Ack{}
 	}

@@ -48,6 +48,7 @@ type Queue struct {
 	sessions int // among the members
 	counts   Counts
 	times    Times
+	kinds    map[string]*KindCounts
 	now      instant // see begin
 	turns    int64   // calls of begin
 	budget   int     // see budget.go
@@ -64,6 +65,10 @@ type Queue struct {
 	accepts     []Ack      // see Worker.AcceptWithNext
 	leases      map[leaseKey]*Lease
 	poison      poison
+
+	watches      map[watchKey][]*watch // see wait.go
+	pinChanged   chan struct{}         // closed at the next change of a pin; nil: no call waits for that
+	awaitingPins []*partition          // their reports wait for a pin
 
 	classifying  []*partition // see classify.go
 	maintaining  []*partition // see maintenance.go
@@ -179,6 +184,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		topics:      map[string]*topic{},
 		members:     map[*Member]struct{}{},
 		leases:      map[leaseKey]*Lease{},
+		kinds:       map[string]*KindCounts{},
 		copyNow:     make(chan struct{}, 1),
 	}
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
@@ -527,6 +533,8 @@ func (q *Queue) stop(why error) error {
 		m.leave()
 	}
 	q.stopped = why
+	q.outdateWatches()
+	q.notePinChange()
 	q.mu.Unlock()
 
 	q.post(func(in *inbox) bool {

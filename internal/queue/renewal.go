@@ -37,7 +37,7 @@ func (s *Session) Heartbeat(at, overdue time.Time) {
 
 // noteAck records that the remote member has got as far as this job.
 func (l *Lease) noteAck() {
-	q := l.queue()
+	q := l.Queue()
 	l.member.renewal.lastAck = q.now.Sub(q.clock.began)
 	l.member.renewal.lastAcked = l.started
 }
@@ -45,7 +45,7 @@ func (l *Lease) noteAck() {
 // hasRunOut reports whether the lease is past its deadline. It first applies the renewal by heartbeats, so that a
 // heartbeat need not visit each lease.
 func (l *Lease) hasRunOut() bool {
-	q := l.queue()
+	q := l.Queue()
 	if q.now.Before(l.deadline) {
 		return false
 	}

@@ -22,18 +22,22 @@ type Job struct {
 	Due    int64  // wall clock in ms of its next start, or else of when it became due; set with Record
 	// Position is set in the order ByState.
 	Position Position
+	// These are set for a job from the history or from Wait. Started is its last attempt, by the wall clock in ms, or 0.
+	End     jobtable.End
+	Started int64
 
-	partition *partition
-	span      jobtable.Job // the one that Status is a part of
-	err       error        // its record cannot be read
+	isInHistory bool
+	partition   *partition
+	span        jobtable.Job // the one that Status is a part of
+	err         error        // its record cannot be read
 }
 
 // ScanOrder is the order in which Scan yields jobs.
 type ScanOrder int8
 
 const (
-	// ByOffset is by topic, partition and offset. The accepted jobs of a partition follow its others. It covers every job
-	// whose produce or commit has returned.
+	// ByOffset is by topic, partition and offset. The accepted jobs of a partition follow its others, or else the history
+	// follows all partitions. It covers every job whose produce or commit has returned.
 	ByOffset ScanOrder = iota
 	// ByState follows the indexes of the filter's states; see Position. Its cost depends only on the number of jobs that
 	// are yielded and on that of the partitions, so it covers only what CatchUp reaches.
@@ -52,6 +56,8 @@ type Query struct {
 	Expected int
 	// Sample, if not 0, limits the jobs to about that many: of each partition its share, and there the first.
 	Sample int
+
+	hasHistory bool // the queue has one, so the finished jobs come from there
 }
 
 // Scan yields the selected jobs. It yields an error for what it cannot read, and goes on. No lock is held during the
@@ -79,13 +85,26 @@ func (q *Queue) chunks(ctx context.Context, query *Query, locked func([]Job)) it
 			yield(nil, err)
 			return
 		}
+		settings, _ := q.Use()
+		query.hasHistory = settings.KeepFinished > 0
+		wantsMore := true
+		unfinished := func(jobs []Job, err error) bool {
+			wantsMore = yield(jobs, err)
+			return wantsMore
+		}
+		isOnlyHistory := query.hasHistory && slices.Equal(query.States, []jobtable.State{jobtable.Accepted})
 		switch {
+		case query.Order == ByState && isOnlyHistory:
 		case query.Order == ByState:
 			q.scanByState(ctx, query, partitions, yield)
+			return
 		case query.ID != "":
-			q.scanID(ctx, query, partitions, locked, yield)
+			q.scanID(ctx, query, partitions, locked, unfinished)
 		default:
-			q.scanByOffset(ctx, query, partitions, locked, yield)
+			q.scanByOffset(ctx, query, partitions, locked, unfinished)
+		}
+		if wantsMore && query.hasHistory && query.wants(jobtable.Accepted) && locked == nil {
+			q.scanHistory(ctx, query, partitions, yield)
 		}
 	}
 }
@@ -362,7 +381,7 @@ func (c *cursor) spansIn(r meta.Range) ([]jobtable.Job, error) {
 // nextAccepted selects from the next jobs whose ids are remembered.
 func (c *cursor) nextAccepted() (selected []Job, err error) {
 	p := c.partition
-	if !c.query.wants(jobtable.Accepted) {
+	if !c.query.wants(jobtable.Accepted) || c.query.hasHistory {
 		c.isOver = true
 		return nil, nil
 	}

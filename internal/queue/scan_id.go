@@ -89,7 +89,8 @@ func (p *partition) selectID(ctx context.Context, query *Query, locked func([]Jo
 	return selected, err
 }
 
-// jobsWithID returns the partition's unfinished jobs with an id by offset, and then the accepted one.
+// jobsWithID returns the partition's unfinished jobs with an id by offset, and then the accepted one unless the history
+// has that.
 func (p *partition) jobsWithID(id string) (jobs []jobtable.Job, err error) {
 	q := p.queue
 	if p.table.Spans(jobtable.ByOffset)+p.table.Spans(jobtable.AcceptedIDs) == 0 {
@@ -121,10 +122,14 @@ func (p *partition) jobsWithID(id string) (jobs []jobtable.Job, err error) {
 		}
 	}
 	isAccepted := found && owner.List == jobtable.AcceptedIDs && owner.Partition == p.tp.Partition
-	if isAccepted && q.isInWindow(owner.Time, q.now.wall) {
+	if !isAccepted || !q.isInWindow(owner.Time, q.now.wall) {
+		return jobs, nil
+	}
+	_, isInHistory, err := p.inHistory(owner.Offset)
+	if !isInHistory && err == nil {
 		jobs = append(jobs, owner.AcceptedJob(id))
 	}
-	return jobs, nil
+	return jobs, err
 }
 
 // currentJob returns a single job. It does not wait for maintenance to reach one whose time has come.

@@ -176,17 +176,23 @@ func (s *stateScan) shiftOf(p *partition) int64 {
 
 // startIn returns the first entry of a partition's index that is not before s.from.
 func (s *stateScan) startIn(p *partition) jobtable.Entry {
-	if s.from.List == 0 {
+	return s.from.entryIn(p.tp, s.shiftOf(p)-s.shiftOf(s.queue.partition(s.from.TopicPartition)))
+}
+
+// entryIn returns the first entry of a partition's index that is not before the position. The times of that index are
+// ahead of the position's by shift.
+func (from *Position) entryIn(tp kafka.TopicPartition, shift int64) jobtable.Entry {
+	if from.List == 0 {
 		return jobtable.Start
 	}
-	at := s.from.At - s.shiftOf(s.queue.partition(s.from.TopicPartition)) + s.shiftOf(p)
-	switch order := p.tp.Compare(s.from.TopicPartition); {
+	at := from.At + shift
+	switch order := tp.Compare(from.TopicPartition); {
 	case order < 0:
 		return jobtable.Entry{At: at, Offset: math.MaxInt64}
 	case order > 0:
 		return jobtable.Entry{At: at}
 	}
-	return jobtable.Entry{At: at, Offset: s.from.Offset}
+	return jobtable.Entry{At: at, Offset: from.Offset}
 }
 
 // spansOf returns up to n spans of a partition. It may leave out those whose time is above until.

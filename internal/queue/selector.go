@@ -37,7 +37,7 @@ func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to in
 	if !f.wantsStatus(&part) || f.Key != nil && knowsKey && span.Key != s.keyHash {
 		return selected, end
 	}
-	if s.query.NoRecords && knowsKey {
+	if s.query.NoRecords && knowsKey && f.Kind == "" {
 		return append(selected, Job{TopicPartition: p.tp, Status: part, partition: p, span: span}), end
 	}
 
@@ -53,6 +53,14 @@ func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to in
 	return selected, end
 }
 
+// placeOnly stands for a record that has left the log.
+func placeOnly(at Place) Record {
+	rec := Record{TopicPartition: at.TopicPartition}
+	rec.Offset = at.Offset
+	rec.Timestamp = kafka.NoTimestamp
+	return rec
+}
+
 // readRecord completes a job, and reports whether the query selects it.
 func (s *selector) readRecord(job *Job) bool {
 	p := s.partition
@@ -64,9 +72,7 @@ func (s *selector) readRecord(job *Job) bool {
 		job.err = err
 		return true
 	case !ok && status.State == jobtable.Accepted:
-		job.Record = Record{TopicPartition: p.tp}
-		job.Record.Offset = status.Offset
-		job.Record.Timestamp = kafka.NoTimestamp
+		job.Record = placeOnly(job.Place())
 		return s.query.wantsRecord(&job.Record)
 	case !ok: // maintenance is about to finish it
 		return false
@@ -76,9 +82,13 @@ func (s *selector) readRecord(job *Job) bool {
 	switch {
 	case status.State == jobtable.Retrying:
 		job.Due = p.queue.now.wall + status.RetryAt - p.steady()
+	case status.State == jobtable.Scheduled && status.NotBefore == noDeadline:
+		job.Due = kafka.NoTimestamp
+	case status.State == jobtable.Scheduled && status.NotBefore == 0: // it has been woken
+		job.Due = status.Since
 	case status.State == jobtable.Scheduled:
 		job.Due = status.NotBefore
-	case status.State == jobtable.Accepted:
+	case status.State == jobtable.Accepted || job.End.Outcome == jobtable.Died:
 		described, _ := p.queue.jobOf(&rec)
 		job.Due = described.Since
 	case status.Is(jobtable.Undated):

@@ -14,6 +14,7 @@ import (
 type Counts struct {
 	Delivered, Accepted, Released, Snoozed, Expired, Overruns int64
 	Died, Redriven, Dismissed, Cancelled, Duplicates, Removed int64
+	Replaced, Suspended                                       int64
 	Syncs                                                     int64
 }
 
@@ -28,6 +29,7 @@ type Stats struct {
 	Settings      meta.Queue
 	Counts        Counts
 	Times         Times
+	Kinds         map[string]KindCounts // nil: no job has had one
 	Members       int
 	RemoteMembers []MemberDescription // among the members
 	Alone         bool                // a job runs alone, or waits to
@@ -93,7 +95,7 @@ const (
 	FromStore
 )
 
-// Stats counts the queue's jobs. If the queue has stopped, only Counts and Times are set. With FromStore, an error may also
+// Stats counts the queue's jobs. If the queue has stopped, only its totals are set. With FromStore, an error may also
 // say that some partitions are missing.
 func (q *Queue) Stats(source Source) (s Stats, err error) {
 	if source == FromLogs {
@@ -122,14 +124,14 @@ func (q *Queue) statsOfTables(source Source) (s Stats, first error) {
 	if err := q.lock(); err != nil {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		return Stats{Counts: q.counts, Times: q.times}, err
+		return Stats{Counts: q.counts, Times: q.times, Kinds: q.copyKinds()}, err
 	}
 	defer q.unlock()
 	if len(q.members) == 0 {
 		q.endDueWaits()
 	}
 	s = Stats{
-		Settings: q.settings, Counts: q.counts, Times: q.times, Members: q.memberCount(),
+		Settings: q.settings, Counts: q.counts, Times: q.times, Kinds: q.copyKinds(), Members: q.memberCount(),
 		RemoteMembers: remoteAmong(q.describeMembers()), Alone: q.poison.alone || q.poison.blocked,
 	}
 
@@ -276,7 +278,9 @@ func (p *partition) findTimes(d *PartitionStats) error {
 	q := p.queue
 	scheduled, err := p.dueIn(jobtable.Scheduled, q.now.wall)
 	d.Scheduled -= scheduled.jobs
-	d.NextDue = scheduled.next
+	if scheduled.next != noDeadline {
+		d.NextDue = scheduled.next
+	}
 	if scheduled.jobs > 0 {
 		d.Oldest = scheduled.first
 	}

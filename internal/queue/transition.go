@@ -33,11 +33,17 @@ const (
 	attemptsLowered
 	foundDamaged // also in Unclassified
 
+	// In a Scheduled job that is suspended: a signal has come, or its last child has ended.
+	woken
+	// In any state that waits.
+	rescheduled
+
 	// These happen in InWork.
 	accepted
 	released
 	rejected
 	snoozed
+	suspended
 	returned
 	crashed
 	drainBegan
@@ -53,23 +59,37 @@ const (
 	dismissed
 	// These happen in any state.
 	cancelled
+	replaced
 	recordRemoved
+	noted
 )
 
 // mayAdmit reports whether the event can end a job's wait for a time, a transaction or a slot.
 func (k eventKind) mayAdmit() bool {
-	return k == classified || k == timeCame || k == txnEnded || k == requeued || k == ranNow
+	return k == classified || k == timeCame || k == txnEnded || k == requeued || k == ranNow || k == woken || k == rescheduled
+}
+
+// keepsLease reports whether the event can happen to a job in work without ending its attempt.
+func (k eventKind) keepsLease() bool {
+	return k == drainBegan || k == overran || k == recordRemoved || k == noted
 }
 
 // event is what has happened to a job, with the facts that the job itself does not have.
 type event struct {
 	kind eventKind
 
-	isDuplicate bool // classified, ranNow: another job blocks its id
-	isBehindTxn bool // where mayAdmit: an earlier record of the partition waits for the end of a transaction
-	wasHeld     bool // gotSlot: it has really waited for the slot
-	isAlone     bool // started: no other job of the queue runs beside it
-	isSpared    bool // released: this does not use up its last attempt
+	isDuplicate  bool // classified, ranNow: another job blocks its id
+	isSuperseded bool // classified: a later record has replaced it already
+	isBehindTxn  bool // where mayAdmit: an earlier record of the partition waits for the end of a transaction
+	wasHeld      bool // gotSlot: it has really waited for the slot
+	isAlone      bool // started: no other job of the queue runs beside it
+	isSpared     bool // released: this does not use up its last attempt
+	isCommitted  bool // accepted: a transaction has finished it, so it counts even if the job has been replaced since
+
+	until     int64             // suspended, rescheduled; by the wall clock
+	startedAt int64             // of the attempt that ends, by the wall clock; 0 if there is none
+	result    []byte            // accepted
+	receipt   *jobtable.Receipt // accepted: it has happened in the last process
 
 	retryAt int64 // released, snoozed, foundDamaged, copyFailed; by the steady clock
 	// reason is the error of classified, released, rejected and crashed, and a note to the reason for copied.
@@ -95,7 +115,7 @@ type rules struct {
 //
 // A job that needs a slot of its key becomes Held. If one is free, the caller follows with gotSlot at once.
 func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
-	if job.Is(jobtable.Cancelled) && e.kind != drainBegan && e.kind != overran && e.kind != recordRemoved {
+	if job.Is(jobtable.Cancelled) && !e.kind.keepsLease() {
 		job.State = jobtable.Finished // its lease has ended
 		return job
 	}
@@ -103,7 +123,7 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 	switch e.kind {
 	case classified:
 		switch {
-		case e.isDuplicate:
+		case e.isDuplicate || e.isSuperseded:
 			job.State = jobtable.Finished
 		case e.reason != "":
 			r.giveUp(&job, e.reason)
@@ -125,6 +145,16 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		if job.IsOpen() && job.State != jobtable.Scheduled {
 			r.admit(&job, e)
 		}
+
+	case woken:
+		job.NotBefore = 0
+		job.Since = r.wall
+		r.admit(&job, e)
+	case rescheduled:
+		job.NotBefore = e.until
+		job.Since = max(e.until, min(job.Since, r.wall))
+		job.RetryAt = 0
+		r.admit(&job, e)
 
 	case started:
 		job.State = jobtable.InWork
@@ -150,9 +180,11 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		job.State = jobtable.Finished
 	case released, rejected, snoozed:
 		r.endAttempt(&job, e)
+	case suspended:
+		r.suspend(&job, e)
 	case returned:
 		job.State = e.before.state
-		job.Flags = e.before.flags
+		job.Flags = e.before.flags | job.Flags&jobtable.HasNotes
 		job.Attempts = e.before.attempts
 	case crashed:
 		r.afterCrash(&job, e)
@@ -170,14 +202,43 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 
 	case ranNow:
 		r.runNow(&job, e)
-	case cancelled, recordRemoved:
-		if job.State == jobtable.InWork { // it keeps its slot until its lease ends
-			job.Set(jobtable.Cancelled)
-		} else {
-			job.State = jobtable.Finished
-		}
+	case cancelled:
+		r.withdraw(&job, jobtable.Cancelled)
+	case replaced:
+		r.withdraw(&job, jobtable.Cancelled|jobtable.Replaced)
+	case recordRemoved:
+		r.withdraw(&job, jobtable.Cancelled|jobtable.Removed)
+	case noted:
+		job.Set(jobtable.HasNotes)
 	}
 	return job
+}
+
+// withdraw finishes a job that has not succeeded. One in work gets the flags instead, and keeps its slot until its lease
+// ends.
+func (r *rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
+	if job.State == jobtable.InWork {
+		job.Set(flags)
+		job.Time = r.wall
+	} else {
+		job.State = jobtable.Finished
+	}
+}
+
+// suspend has a job in work wait for a time or a note, without its slot. Maintenance ends a wait that is over already,
+// since taking a slot again needs a read.
+func (r *rules) suspend(job *jobtable.Job, e *event) {
+	job.Crashes = 0
+	job.Attempts--
+	if r.isExhausted(job.Attempts) { // see endAttempt
+		job.Attempts = r.MaxAttempts - 1
+	}
+	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.HasSlot)
+	job.Set(jobtable.Suspended | jobtable.Waited)
+	job.NotBefore = e.until
+	job.Since = max(e.until, r.wall)
+	job.RetryAt = 0
+	job.State = jobtable.Scheduled
 }
 
 // isEarly reports whether the job must not start yet.
@@ -199,9 +260,12 @@ func (r *rules) isExhausted(attempts int32) bool {
 // admit has a job wait for the first thing that it still needs.
 func (r *rules) admit(job *jobtable.Job, e *event) {
 	job.Clear(jobtable.Unreadable)
-	switch {
-	case r.isEarly(job):
+	if r.isEarly(job) {
 		r.schedule(job)
+		return
+	}
+	job.Clear(jobtable.Suspended)
+	switch {
 	case e.isBehindTxn && !job.Is(jobtable.Started):
 		job.State = jobtable.Deferred
 		job.Clear(jobtable.HasSlot)

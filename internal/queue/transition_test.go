@@ -40,7 +40,7 @@ func TestTransitions(t *testing.T) {
 			}
 		}
 	}
-	kit.Eq(t, "kinds of events with a case", len(hasCase), int(recordRemoved)+1)
+	kit.Eq(t, "kinds of events with a case", len(hasCase), int(noted)+1)
 }
 
 type status = jobtable.Job
@@ -50,6 +50,7 @@ const (
 	hasRun   = jobtable.Started
 	waited   = jobtable.Waited
 	unread   = jobtable.NeverRead | jobtable.Unreadable
+	sleeps   = jobtable.Suspended | waited
 	runFlags = jobtable.Alone | jobtable.Draining
 )
 
@@ -181,15 +182,26 @@ func attemptCases() []transitionCase {
 				want: after(jobtable.InWork, 1, 1, flag|jobtable.Draining)},
 			{name: "goes on", job: running(1, flag|jobtable.Alone), event: event{kind: overran},
 				want: after(jobtable.InWork, 1, 1, flag)},
-			{name: "keeps its slot", job: running(1, flag), event: event{kind: recordRemoved},
-				want: after(jobtable.InWork, 1, 1, jobtable.Cancelled)},
+			{name: "goes on", job: running(1, flag), event: event{kind: noted},
+				want: after(jobtable.InWork, 1, 1, flag|jobtable.HasNotes)},
 		}...)
 	}
-	cases = append(cases, transitionCase{
-		name: "keeps its slot", job: running(1, 0), event: event{kind: cancelled},
-		want: after(jobtable.InWork, 1, 1, jobtable.Cancelled),
-	})
-	for _, kind := range []eventKind{accepted, released, rejected, snoozed, returned, crashed} {
+	for kind, flag := range map[eventKind]jobtable.Flags{
+		cancelled: 0, replaced: jobtable.Replaced, recordRemoved: jobtable.Removed,
+	} {
+		want := after(jobtable.InWork, 1, 1, jobtable.Cancelled|flag)
+		want.Time = 1000
+		cases = append(cases, transitionCase{name: "keeps its slot", job: running(1, 0), event: event{kind: kind}, want: want})
+	}
+	cases = append(cases, []transitionCase{
+		{name: "gives up its slot", job: status{Attempts: 4, Crashes: 1, RetryAt: 9, Flags: slot | hasRun | runFlags},
+			event: event{kind: suspended, until: 2000},
+			want:  status{State: jobtable.Scheduled, Attempts: 2, NotBefore: 2000, Since: 2000, Flags: hasRun | sleeps}},
+		{name: "keeps its notes", job: status{Flags: hasRun | jobtable.HasNotes},
+			event: event{kind: returned, before: waitingStatus{state: jobtable.Fresh}},
+			want:  status{State: jobtable.Fresh, Flags: jobtable.HasNotes}},
+	}...)
+	for _, kind := range []eventKind{accepted, released, rejected, snoozed, suspended, returned, crashed} {
 		e := event{kind: kind, before: waitingStatus{state: jobtable.Fresh}}
 		cases = append(cases, transitionCase{name: "cancelled", job: running(1, jobtable.Cancelled), event: e})
 	}
@@ -218,6 +230,15 @@ func endCases() []transitionCase {
 		{name: "old enough", in: in(jobtable.Dead), event: event{kind: dismissed}},
 		{name: "not in work", in: notInWork, event: event{kind: cancelled}},
 		{name: "not in work", in: notInWork, event: event{kind: recordRemoved}},
+		{name: "not in work", in: notInWork, event: event{kind: replaced}},
+		{name: "needs a slot", in: in(jobtable.Scheduled), job: status{NotBefore: 2000, Since: 2000, Key: 1, Flags: sleeps},
+			event: event{kind: woken}, want: status{State: jobtable.Held, Since: 1000, Key: 1, Flags: waited}},
+		{name: "later", in: awaitingWorkers, job: status{Since: 5, Key: 1, Flags: slot},
+			event: event{kind: rescheduled, until: 2000},
+			want:  status{State: jobtable.Scheduled, NotBefore: 2000, Since: 2000, Key: 1, Flags: waited}},
+		{name: "earlier", in: in(jobtable.Scheduled, jobtable.Retrying),
+			job: status{NotBefore: 2000, Since: 2000, RetryAt: 900, Flags: waited}, event: event{kind: rescheduled, until: 7},
+			want: status{State: jobtable.Ready, NotBefore: 7, Since: 1000, Flags: waited}},
 
 		{name: "waiting", in: in(jobtable.Scheduled, jobtable.Retrying),
 			job: status{NotBefore: 2000, Since: 2000, RetryAt: 900, Attempts: 2, Reason: "bad"}, event: event{kind: ranNow},

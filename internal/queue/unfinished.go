@@ -13,6 +13,7 @@ import (
 // Unfinished says which records of a partition a queue still needs.
 type Unfinished struct {
 	Open, Dead []meta.Range // of the offsets below Next, sorted
+	Finished   []meta.Range // those in the history, sorted
 	Next       int64        // the queue needs all records from here on
 	Spans      int64        // that were read; the time of the call follows their number
 
@@ -64,7 +65,31 @@ func (q *Queue) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 			return u, err
 		}
 	}
+
+	// The history comes last, so a job that is finished meanwhile is in one of the two.
+	for from := int64(0); from != never; {
+		if err := q.lock(); err != nil {
+			return u, err
+		}
+		from, err = p.addHistory(&u, from)
+		q.unlock()
+		if err != nil {
+			return u, err
+		}
+	}
 	return u, nil
+}
+
+// spanChunks is the number of chunks that Unfinished reads at a time. Its spans need no records.
+const spanChunks = 8
+
+// appendRange adds a range that is not before the others.
+func appendRange(ranges []meta.Range, r meta.Range) []meta.Range {
+	if last := len(ranges) - 1; last >= 0 && ranges[last].To == r.From {
+		ranges[last].To = r.To
+		return ranges
+	}
+	return append(ranges, r)
 }
 
 // backlogStates are those of the jobs that have waited only for their turn. It makes no difference whether the queue has
@@ -74,8 +99,7 @@ var backlogStates = []jobtable.State{jobtable.Unclassified, jobtable.Fresh, jobt
 // addUnfinished adds the next jobs from an offset on, and returns the offset to go on at.
 func (p *partition) addUnfinished(u *Unfinished, from int64) (next int64, err error) {
 	q := p.queue
-	const chunks = 8 // these spans need no records
-	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: from}, chunks*q.limits.Chunk)
+	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: from}, spanChunks*q.limits.Chunk)
 	if err != nil {
 		return from, err
 	}
@@ -105,14 +129,10 @@ func (p *partition) addUnfinished(u *Unfinished, from int64) (next int64, err er
 			u.backlog += r.To - r.From
 		}
 
-		ranges := &u.Open
 		if span.State == jobtable.Dead || span.State == jobtable.CopyFailed {
-			ranges = &u.Dead
-		}
-		if last := len(*ranges) - 1; last >= 0 && (*ranges)[last].To == r.From {
-			(*ranges)[last].To = r.To
+			u.Dead = appendRange(u.Dead, r)
 		} else {
-			*ranges = append(*ranges, r)
+			u.Open = appendRange(u.Open, r)
 		}
 		next = r.To
 	}

@@ -55,6 +55,16 @@ const (
 	IDForgotten Switch = "accepted-id-forgotten"
 	// CancelIgnored leaves a scheduled job as it is when it is cancelled.
 	CancelIgnored Switch = "cancelled-job-stays"
+	// ReceiptLost commits the records of a Finish or a Save without its effect on the job.
+	ReceiptLost Switch = "records-without-receipt"
+	// NoteNotSynced lets Save return before its note is durable.
+	NoteNotSynced Switch = "note-not-synced"
+	// SignalMissed lets a job suspend although a signal has come while it was running.
+	SignalMissed Switch = "signal-during-attempt-missed"
+	// ChildUnreported does not tell a parent of a child that has died.
+	ChildUnreported Switch = "dead-child-unreported"
+	// ReplaceDropped drops a record that would replace a job in work.
+	ReplaceDropped Switch = "replacement-dropped"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.

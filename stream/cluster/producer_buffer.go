@@ -178,6 +178,9 @@ func checkNoJobHeaders(headers []stream.Header) error {
 		case kafka.HeaderJobID:
 			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids",
 				kafka.ErrUnsupported, h.Key)
+		case kafka.HeaderReplace, kafka.HeaderChild:
+			return fmt.Errorf("%w: the record has the header %s, which a cluster's queues do not know", kafka.ErrUnsupported,
+				h.Key)
 		}
 	}
 	return nil

@@ -47,12 +47,13 @@ type QueueClient struct {
 
 // QueueSettings are those that belong to a queue's name; see meta.QueueSettings.
 type QueueSettings struct {
-	MaxAttempts       int    `json:"max_attempts"`
-	LeaseMillis       int64  `json:"lease_ms"`
-	DeadLetter        string `json:"dead_letter"`
-	PerKey            int    `json:"per_key"`
-	DedupWindowMillis int64  `json:"dedup_window_ms"`
-	KeepDeadMillis    int64  `json:"keep_dead_ms"`
+	MaxAttempts        int    `json:"max_attempts"`
+	LeaseMillis        int64  `json:"lease_ms"`
+	DeadLetter         string `json:"dead_letter"`
+	PerKey             int    `json:"per_key"`
+	DedupWindowMillis  int64  `json:"dedup_window_ms"`
+	KeepDeadMillis     int64  `json:"keep_dead_ms"`
+	KeepFinishedMillis int64  `json:"keep_finished_ms"`
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {

@@ -1,0 +1,329 @@
+package jobtable
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+)
+
+// The history lists the jobs that have been finished. Those of one millisecond and one commit are a chunk, which is one
+// entry of History and one of HistoryByAge. Its neighbouring offsets share an entry of HistoryByOffset. So a job without
+// an id costs only some bytes.
+
+// Ended is a finished job, or a span of them. Times are in ms of the wall clock.
+type Ended struct {
+	Offset, Followers int64
+	End
+	ID       string
+	Attempts int32
+	Reason   string // of its last failure
+	Started  int64  // its last attempt; 0: it has had none, or that is not known
+	Time     int64
+
+	// Position is that of its first job in History. Each further job of the span comes just before the last.
+	Position Entry
+}
+
+// The limits of a chunk. Its jobs take the low bits of a position.
+const (
+	chunkJobBits  = 16
+	maxChunkJobs  = 1 << chunkJobBits
+	maxChunkBytes = 32 << 10
+)
+
+// openChunk is the jobs that have ended last, and are in no index yet.
+type openChunk struct {
+	time  int64
+	jobs  int64
+	value []byte
+	runs  []Run
+	ids   []idInHistory
+}
+
+// Run is neighbouring offsets that are in the history, up to End.
+type Run struct {
+	Offset, End int64
+	Time        int64 // at which their jobs have ended
+
+	chunk int64 // Entry.Offset in History
+}
+
+type idInHistory struct {
+	id     string
+	offset int64
+}
+
+func (c *openChunk) add(e *Ended) {
+	ran := int64(0)
+	if e.Started != 0 {
+		ran = max(e.Time-e.Started, 0) + 1
+	}
+	c.value = appendVarints(c.value, e.Offset, e.Followers, int64(e.Outcome), int64(e.Attempts), ran)
+	c.value = appendText(appendText(c.value, e.ID), e.Reason)
+	c.value = append(appendVarints(c.value, int64(len(e.Value))), e.Value...)
+	c.note(e)
+}
+
+// note is the part of add that a decoded chunk needs too.
+func (c *openChunk) note(e *Ended) {
+	c.time = e.Time
+	c.jobs += e.Followers + 1
+	c.runs = append(c.runs, Run{Offset: e.Offset, End: e.Offset + e.Followers + 1})
+	if e.ID != "" {
+		c.ids = append(c.ids, idInHistory{e.ID, e.Offset})
+	}
+}
+
+// mergedRuns returns the chunk's offsets in as few runs as possible.
+func (c *openChunk) mergedRuns() (merged []Run) {
+	slices.SortFunc(c.runs, func(a, b Run) int { return cmp.Compare(a.Offset, b.Offset) })
+	for _, run := range c.runs {
+		if last := len(merged) - 1; last >= 0 && merged[last].End == run.Offset {
+			merged[last].End = run.End
+		} else {
+			merged = append(merged, run)
+		}
+	}
+	return merged
+}
+
+// AddToHistory adds jobs that are not in the history. It keeps nothing of e, and needs no read.
+func (t *Table) AddToHistory(e Ended) {
+	for left := e.Followers + 1; left > 0; {
+		if t.chunk.time != e.Time || t.chunk.jobs == maxChunkJobs || len(t.chunk.value) >= maxChunkBytes {
+			t.sealChunk()
+		}
+		n := min(left, maxChunkJobs-t.chunk.jobs)
+		e.Followers = n - 1
+		t.chunk.add(&e)
+		e.Offset += n
+		left -= n
+	}
+	t.touchYoung()
+}
+
+// sealChunk moves the open chunk to the indexes. It precedes each read of them, and each commit.
+func (t *Table) sealChunk() {
+	c := &t.chunk
+	if c.jobs == 0 {
+		return
+	}
+	number := maxOffset - t.Sequence()<<chunkJobBits
+	t.addEntry(History, Entry{-c.time, number}, slices.Clone(c.value))
+	t.addEntry(HistoryByAge, Entry{c.time, number}, nil)
+	for _, run := range c.mergedRuns() {
+		t.addEntry(HistoryByOffset, Entry{Offset: run.End - 1}, appendVarints(nil, run.End-run.Offset, c.time, number))
+	}
+	for _, owner := range c.ids {
+		t.setKey(historyIDKey(owner.id, c.time, owner.offset), nil)
+	}
+	*c = openChunk{value: c.value[:0], runs: c.runs[:0], ids: c.ids[:0]}
+}
+
+func historyIDPrefix(id string) string { return string([]byte{kindHistoryID, byte(len(id))}) + id }
+
+// historyIDKey orders the jobs of an id from the newest to the oldest.
+func historyIDKey(id string, time, offset int64) string {
+	k := binary.BigEndian.AppendUint64([]byte(historyIDPrefix(id)), uint64(-time)^1<<63)
+	return string(binary.BigEndian.AppendUint64(k, uint64(maxOffset-offset)))
+}
+
+// decodeChunk returns the jobs of an entry of History, in the order in which they have ended.
+func decodeChunk(at Entry, v []byte) (jobs []Ended, err error) {
+	r := reader{rest: v}
+	position := at
+	for len(r.rest) > 0 && !r.failed {
+		e := Ended{Offset: r.upTo(maxOffset), Followers: r.upTo(maxChunkJobs - 1), Time: -at.At, Position: position}
+		e.Outcome = Outcome(r.upTo(int64(outcomeCount - 1)))
+		e.Attempts = int32(r.upTo(math.MaxInt32))
+		if ran := r.number(); ran > 0 {
+			e.Started = e.Time - (ran - 1)
+		}
+		e.ID = r.text(MaxID)
+		e.Reason = r.text(math.MaxInt32)
+		e.Value = append(e.Value, r.text(math.MaxInt32)...)
+		position.Offset -= e.Followers + 1
+		jobs = append(jobs, e)
+	}
+	if r.failed || len(jobs) == 0 {
+		return nil, corrupt("history of jobs", v)
+	}
+	return jobs, nil
+}
+
+func (t *Table) readChunk(at Entry) ([]Ended, error) {
+	value, found, err := t.valueOf(History, at)
+	if !found {
+		return nil, cmp.Or(err, errMismatch)
+	}
+	return decodeChunk(at, value)
+}
+
+// Job returns one job of the span.
+func (e Ended) Job(offset int64) Ended {
+	e.Position.Offset -= offset - e.Offset
+	e.Offset = offset
+	e.Followers = 0
+	return e
+}
+
+// HistoryFrom returns the next jobs from a position on, the newest first: one by one, and up to limit. It returns none
+// only at the end.
+func (t *Table) HistoryFrom(from Entry, limit int) (jobs []Ended, err error) {
+	t.sealChunk()
+	for len(jobs) == 0 {
+		entries, err := t.Entries(History, from, 1)
+		if len(entries) == 0 {
+			return nil, err
+		}
+		spans, err := t.readChunk(entries[0])
+		if err != nil {
+			return nil, err
+		}
+		for _, span := range slices.Backward(spans) {
+			last := span.Offset + span.Followers
+			if from.At == span.Position.At && from.Offset > span.Position.Offset-span.Followers {
+				last = span.Offset + (span.Position.Offset - from.Offset)
+			}
+			for offset := last; offset >= span.Offset && len(jobs) < limit; offset-- {
+				jobs = append(jobs, span.Job(offset))
+			}
+		}
+		from = entries[0].Next()
+	}
+	return jobs, nil
+}
+
+// HistoryRuns returns the runs that end after an offset, in order and up to limit.
+func (t *Table) HistoryRuns(from int64, limit int) (runs []Run, err error) {
+	t.sealChunk()
+	if t.Spans(HistoryByOffset) == 0 {
+		return nil, nil
+	}
+	add := func(e Entry, value []byte) error {
+		run, err := decodeRun(e, value)
+		runs = append(runs, run)
+		return err
+	}
+	young := t.indexes[HistoryByOffset].youngIn(Entry{Offset: from}, end, limit)
+	to := end
+	if len(young) == limit {
+		to = young[limit-1]
+	}
+	err = t.scanStored(HistoryByOffset, Entry{Offset: from}, to, limit, add)
+	for _, e := range young {
+		err = cmp.Or(err, add(e, t.values[indexed{HistoryByOffset, e}]))
+	}
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(a.Offset, b.Offset) })
+	return runs[:min(len(runs), limit)], nil
+}
+
+func decodeRun(e Entry, v []byte) (Run, error) {
+	r := reader{rest: v}
+	r.require(e.Offset <= maxOffset)
+	run := Run{Offset: e.Offset + 1 - r.upTo(e.Offset+1), End: e.Offset + 1, Time: r.number(), chunk: r.number()}
+	if r.failed {
+		return Run{}, corrupt("offsets of the history", v)
+	}
+	return run, nil
+}
+
+// InHistory returns the job at an offset.
+func (t *Table) InHistory(offset int64) (_ Ended, ok bool, err error) {
+	runs, err := t.HistoryRuns(offset, 1)
+	if len(runs) == 0 || runs[0].Offset > offset {
+		return Ended{}, false, err
+	}
+	spans, err := t.readChunk(Entry{-runs[0].Time, runs[0].chunk})
+	for _, span := range spans {
+		if span.Offset <= offset && offset <= span.Offset+span.Followers {
+			return span.Job(offset), true, nil
+		}
+	}
+	return Ended{}, false, cmp.Or(err, errMismatch)
+}
+
+// HistoryOfID returns the newest job with an id that has ended before another. That is nil for the newest of all.
+func (t *Table) HistoryOfID(id string, before *Ended) (_ Ended, ok bool, err error) {
+	t.sealChunk()
+	if t.Spans(History) == 0 || len(id) > MaxID {
+		return Ended{}, false, nil
+	}
+	from := historyIDPrefix(id)
+	to := historyIDKey(id, math.MinInt64+1, 0)
+	if before != nil {
+		from = historyIDKey(id, before.Time, before.Offset) + "\x00"
+	}
+	offset := int64(-1)
+	err = t.scanKeys(from, to, func(key, _ []byte) (more bool) {
+		if len(key) == len(to) {
+			offset = maxOffset - int64(binary.BigEndian.Uint64(key[len(key)-8:]))
+		}
+		return offset < 0
+	})
+	if err != nil || offset < 0 {
+		return Ended{}, false, err
+	}
+	job, ok, err := t.InHistory(offset)
+	if !ok || job.ID != id {
+		return Ended{}, false, cmp.Or(err, errMismatch)
+	}
+	return job, true, nil
+}
+
+// OldestInHistory returns when the oldest job of the history has ended.
+func (t *Table) OldestInHistory() (time int64, ok bool, err error) {
+	first, ok, err := t.FirstEntry(HistoryByAge)
+	if t.chunk.jobs > 0 && err == nil && (!ok || t.chunk.time < first.At) {
+		return t.chunk.time, true, nil
+	}
+	return first.At, ok, err
+}
+
+// ForgetOldest removes the oldest jobs of the history, all of one time, and returns how many keys that has changed.
+func (t *Table) ForgetOldest() (keys int, err error) {
+	t.sealChunk()
+	first, ok, err := t.FirstEntry(HistoryByAge)
+	if !ok {
+		return 0, err
+	}
+	return t.forgetChunk(first.At, first.Offset)
+}
+
+// ForgetFrom removes the jobs from an offset on from the history, and those that have ended together with them.
+func (t *Table) ForgetFrom(offset int64) error {
+	for {
+		runs, err := t.HistoryRuns(offset, 1)
+		if len(runs) == 0 {
+			return err
+		}
+		if _, err := t.forgetChunk(runs[0].Time, runs[0].chunk); err != nil {
+			return err
+		}
+	}
+}
+
+func (t *Table) forgetChunk(time, number int64) (keys int, err error) {
+	spans, err := t.readChunk(Entry{-time, number})
+	if err != nil {
+		return 0, err
+	}
+	var c openChunk
+	for _, span := range spans {
+		c.note(&span)
+	}
+	runs := c.mergedRuns()
+	t.removeEntry(History, Entry{-time, number})
+	t.removeEntry(HistoryByAge, Entry{time, number})
+	for _, run := range runs {
+		t.removeEntry(HistoryByOffset, Entry{Offset: run.End - 1})
+	}
+	for _, owner := range c.ids {
+		t.deleteKey(historyIDKey(owner.id, time, owner.offset))
+	}
+	return 2 + len(runs) + len(c.ids), nil
+}

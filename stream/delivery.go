@@ -1,0 +1,245 @@
+package stream
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
+// its methods, or Accept, Release and Reject, apply to.
+//
+// Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a
+// cluster. Finish and Save also return ErrLeaseLost for a job that has been replaced, and together with ErrJobCancelled
+// for one that has been cancelled.
+type Delivery struct {
+	Record
+	ID       string    // see JobID; "": none
+	Attempt  int       // starts at 1; durable before the delivery
+	Deadline time.Time // end of the lease
+	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster
+
+	lease *queue.Lease
+	queue *queueClient
+}
+
+// The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
+const (
+	// MaxJobValue is the greatest size in bytes of a result, a note or a signal.
+	MaxJobValue = queue.MaxValue
+	// MaxJobNotes is the most notes and signals that a job can have, and MaxJobNoteBytes the size of their names and
+	// values together.
+	MaxJobNotes, MaxJobNoteBytes = queue.MaxNotes, queue.MaxNoteBytes
+	// MaxJobChildren is the most children that a job can have.
+	MaxJobChildren = queue.MaxChildren
+)
+
+// SignalPrefix and a signal's name are the name of the note that Jobs.Signal sets.
+const SignalPrefix = "signal:"
+
+var errNoEngine = fmt.Errorf("%w: results, notes and children need the queue of an engine", kafka.ErrUnsupported)
+
+func (d *Delivery) check(ctx context.Context) error {
+	if d.leaseOrNil() == nil {
+		return errNoEngine
+	}
+	return kafka.ContextError(ctx)
+}
+
+// Finish accepts the job, keeps its result and produces the next records: all or nothing, with one sync. After a crash,
+// either all that has happened, or the job runs again. What the handler returns afterwards is ignored. Finish keeps none
+// of its arguments.
+//
+// The result may be nil. It goes to Jobs.Wait, to the job's parent, and into the history; see QueueConfig.KeepFinished.
+//
+// The records may go to any topics, and are partitioned by their keys. They are part of a transaction, so queues and
+// ReadCommitted consumers see them once. One without the header traceparent gets the job's. One for a topic of this queue
+// with the job's own id gets the header Replace, so that DedupWindow does not end a job that enqueues its next round.
+//
+// After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run
+// again. After any other error nothing has happened, and the attempt goes on. Errors: ErrRecordTooLarge; those of
+// Sender.ProduceSync; see also Delivery.
+func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) error {
+	ctx = usercode.OrBackground(ctx)
+	if err := d.check(ctx); err != nil {
+		return err
+	}
+	if err := d.finish(ctx, result, next); err != nil {
+		return err
+	}
+	d.queue.interceptAccept(d.lease)
+	return nil
+}
+
+func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) error {
+	if len(next) == 0 {
+		commit, err := d.lease.Finish(ctx, result)
+		if err != nil {
+			return err
+		}
+		return commit.Wait(ctx)
+	}
+
+	records := d.copyNext(next)
+	for i := range records {
+		if r := &records[i]; d.isNextRound(r) {
+			r.Headers = append(r.Headers, Replace(0))
+		}
+	}
+	pin, err := d.lease.PinFinish(ctx, result)
+	if err != nil {
+		return err
+	}
+	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records})
+}
+
+// isNextRound reports whether a record would be a duplicate of the job that produces it.
+func (d *Delivery) isNextRound(r *Record) bool {
+	id := d.lease.JobID()
+	return id != "" && r.jobID() == id && !r.hasHeader(HeaderReplace) && d.lease.Queue().CheckTopic(r.Topic) == nil
+}
+
+// The headers of W3C Trace Context.
+const headerTraceParent, headerTraceState = "traceparent", "tracestate"
+
+// copyNext copies records, since their transaction may outlast the call. They pass no wrapper of Client, so they get the
+// job's trace here.
+func (d *Delivery) copyNext(next []Record) []Record {
+	records := slices.Clone(next)
+	for i := range records {
+		r := &records[i]
+		r.Key = bytes.Clone(r.Key)
+		r.Value = bytes.Clone(r.Value)
+		r.Acks = AcksDefault
+		r.Headers = slices.Clone(r.Headers)
+		if !r.hasHeader(headerTraceParent) && d.hasHeader(headerTraceParent) {
+			for _, h := range d.Headers {
+				if h.Key == headerTraceParent || h.Key == headerTraceState {
+					r.Headers = append(r.Headers, h)
+				}
+			}
+		}
+		for n := range r.Headers {
+			r.Headers[n].Value = bytes.Clone(r.Headers[n].Value)
+		}
+	}
+	return records
+}
+
+// Save sets a note of the job and produces the next records, all or nothing, and returns when that is durable. A note
+// outlasts attempts, crashes and the job's death, and goes when the job is finished. So a handler can skip the work that
+// an earlier attempt has done, or show its progress. Save keeps none of its arguments.
+//
+// The name has 1 to 1024 bytes, and does not begin with SignalPrefix. The records are as for Finish. One with the header
+// Child becomes a child of the job; that takes a second sync.
+//
+// After ErrOutcomeUnknown, return the error, and ask Saved in the next attempt. Errors: ErrInvalidRecord for a bad name, or
+// one that a child has already; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
+func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) error {
+	ctx = usercode.OrBackground(ctx)
+	if err := d.check(ctx); err != nil {
+		return err
+	}
+	if strings.HasPrefix(name, SignalPrefix) {
+		return fmt.Errorf("%w: the note %.100q would be a signal, which only Jobs.Signal sets", kafka.ErrInvalidRecord, name)
+	}
+	if len(next) == 0 {
+		commit, err := d.lease.Save(name, value)
+		if err != nil {
+			return err
+		}
+		return commit.Wait(ctx)
+	}
+
+	call := &txnCall{lease: d.lease, records: d.copyNext(next)}
+	var children []queue.NewChild
+	for i, r := range call.records {
+		if name, ok := r.header(HeaderChild); ok {
+			call.children = append(call.children, i)
+			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
+		}
+	}
+	var err error
+	if call.pin, err = d.lease.PinSave(name, value, children); err != nil {
+		return err
+	}
+	return d.queue.txns.call(ctx, call)
+}
+
+// Saved returns a note of the job, which belongs to the caller. For a signal, put SignalPrefix before its name.
+func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
+	if d.leaseOrNil() == nil {
+		return nil, false, errNoEngine
+	}
+	if signal, ok := strings.CutPrefix(name, SignalPrefix); ok {
+		return d.lease.Note(jobtable.SignalNote, signal)
+	}
+	return d.lease.Note(jobtable.HandlerNote, name)
+}
+
+// Child returns the child that Save has given the job under this name.
+func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
+	if d.leaseOrNil() == nil {
+		return ChildJob{}, false, errNoEngine
+	}
+	found, ok, err := d.lease.Child(name)
+	return newChildJob(&found), ok, err
+}
+
+// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster it is time.Now.
+func (d *Delivery) Now() time.Time {
+	if d.leaseOrNil() == nil {
+		return time.Now()
+	}
+	return time.UnixMilli(d.queue.engine.b.NowMillis())
+}
+
+// Suspend returns the error with which a handler of Queue.Run has its job wait without a worker: until that time by
+// Options.WallClock, until a signal comes, or until its last open child has ended. The zero time is no limit. If a signal
+// has come or the last child has ended during this attempt, the job runs again at once. The error may be wrapped further.
+//
+// The job is scheduled meanwhile, and the attempt does not count. Unlike Snooze, Suspend gives up the job's slot (see
+// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a cluster
+// it is a Snooze, of a minute without a time.
+func Suspend(until time.Time) error {
+	delay := time.Minute
+	if !until.IsZero() {
+		delay = time.Until(until)
+	}
+	return &kafka.Delayed{Delay: delay, IsSnooze: true, IsSuspension: true, Until: until}
+}
+
+// Replace returns the header with which a record takes its JobID from the open job that has it. That job is finished, and
+// counts as replaced. So the record is never a duplicate, and the last record with an id always runs. With NotBefore, this
+// debounces a job or moves it. Without an id the header has no effect.
+//
+// A limit above 0 caps the due time at that of the first job that was replaced plus limit, so that a steady stream of
+// records still runs. It is rounded up to a millisecond.
+//
+// If the old job is in work, its handler goes on, and what it returns is ignored. With the same key and a PerKey of 1, the
+// two do not overlap. Give all records of an id the same key in any case, since order holds only in a partition. A cluster
+// refuses the record with ErrUnsupported.
+func Replace(limit time.Duration) Header {
+	millis := max(limit, 0).Milliseconds()
+	if limit%time.Millisecond > 0 {
+		millis++
+	}
+	return Header{Key: HeaderReplace, Value: strconv.AppendInt(nil, millis, 10)}
+}
+
+// Child returns the header that makes a record of Delivery.Save a child of the job. The name has 1 to 1024 bytes, and is
+// unique among the job's children. The record's topic must be one of the queue's.
+//
+// The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless a dead child is
+// brought back and succeeds while the parent is dead. Cancelling a parent leaves its children running. In any other
+// record, the header has no effect. A cluster refuses the record with ErrUnsupported.
+func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

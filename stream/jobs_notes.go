@@ -1,0 +1,147 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+)
+
+// JobOutcome says how a job has ended. It is 0 for one that is open.
+type JobOutcome int8
+
+const (
+	// JobAccepted has succeeded.
+	JobAccepted = JobOutcome(jobtable.Succeeded)
+	// JobCancelled was finished by Jobs.Cancel.
+	JobCancelled = JobOutcome(jobtable.WasCancelled)
+	// JobReplaced has given its id to a later record; see Replace.
+	JobReplaced = JobOutcome(jobtable.WasReplaced)
+	// JobDied has been given up.
+	JobDied = JobOutcome(jobtable.Died)
+	// JobDuplicate is a child that has never run, because another job had its id.
+	JobDuplicate = JobOutcome(jobtable.WasDuplicate)
+	// JobRemoved is a child whose record has left the log or the queue.
+	JobRemoved = JobOutcome(jobtable.WasRemoved)
+)
+
+var jobOutcomes = [...]string{
+	0: "open", JobAccepted: "accepted", JobCancelled: "cancelled", JobReplaced: "replaced", JobDied: "died",
+	JobDuplicate: "duplicate", JobRemoved: "removed",
+}
+
+// String returns open, accepted, cancelled, replaced, died, duplicate or removed.
+func (o JobOutcome) String() string {
+	if o < 0 || int(o) >= len(jobOutcomes) {
+		return fmt.Sprintf("JobOutcome(%d)", int8(o))
+	}
+	return jobOutcomes[o]
+}
+
+// MarshalText returns the text of String.
+func (o JobOutcome) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
+
+// UnmarshalText reads the text of String. Errors: ErrInvalidConfig.
+func (o *JobOutcome) UnmarshalText(text []byte) error {
+	for outcome, name := range jobOutcomes {
+		if name == string(text) {
+			*o = JobOutcome(outcome)
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: %.40q is not the outcome of a job", kafka.ErrInvalidConfig, text)
+}
+
+// ChildJob is what a parent knows of a child; see Child. Its bytes belong to the caller.
+type ChildJob struct {
+	Name      string
+	Topic     string // "" if the queue does not have the topic any more
+	Partition int32
+	Offset    int64
+	Outcome   JobOutcome // 0 while it is open
+	Result    []byte     // of its Delivery.Finish
+	Error     string     // why it has died
+}
+
+func newChildJob(c *queue.Child) ChildJob {
+	child := ChildJob{Name: c.Name, Topic: c.Topic, Partition: c.Partition, Offset: c.Offset, Outcome: JobOutcome(c.Outcome)}
+	if child.Outcome == JobDied {
+		child.Error = string(c.Value)
+	} else {
+		child.Result = c.Value
+	}
+	return child
+}
+
+// Signal durably gives a note to the open or dead job with this id, and ends its Suspend. The handler reads the note with
+// Delivery.Saved, also if it comes before the job's first attempt. The first signal of a name counts; a later one changes
+// nothing, and is no error. Signal keeps none of its arguments.
+//
+// Errors: ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
+func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error {
+	ctx = usercode.OrBackground(ctx)
+	q, err := j.find(ctx)
+	if err != nil {
+		return err
+	}
+	return q.Signal(ctx, id, name, value)
+}
+
+// Notes returns the notes of the open or dead job with this id. The names of its signals begin with SignalPrefix.
+// Errors: ErrUnknownJob.
+func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) {
+	ctx = usercode.OrBackground(ctx)
+	q, err := j.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at, err := q.PlaceOf(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return notesAt(ctx, q, at)
+}
+
+// NotesOf is Notes for the job with that Topic, Partition and Offset, with or without an id. A finished job has none.
+func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) {
+	ctx = usercode.OrBackground(ctx)
+	q, err := j.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return notesAt(ctx, q, placeOf(job.Topic, job.Partition, job.Offset))
+}
+
+func notesAt(ctx context.Context, q *queue.Queue, at queue.Place) (map[string][]byte, error) {
+	notes := map[string][]byte{}
+	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
+		for n, err := range q.Notes(ctx, at, kind) {
+			if err != nil {
+				return nil, err
+			}
+			notes[prefix+n.Name] = n.Value
+		}
+	}
+	return notes, nil
+}
+
+// ChildrenOf yields the children of the job with that Topic, Partition and Offset, by name. A finished job has none.
+func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, error] {
+	ctx = usercode.OrBackground(ctx)
+	return func(yield func(ChildJob, error) bool) {
+		q, err := j.find(ctx)
+		if err != nil {
+			yield(ChildJob{}, err)
+			return
+		}
+		for child, err := range q.Children(ctx, placeOf(job.Topic, job.Partition, job.Offset)) {
+			if !yield(newChildJob(&child), err) {
+				return
+			}
+		}
+	}
+}

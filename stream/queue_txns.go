@@ -1,0 +1,303 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// queueTxnPrefix begins the transactional id of a queue. Its name follows.
+const queueTxnPrefix = "_runnel.queue."
+
+// queueTxns commits the records of Delivery.Finish and Delivery.Save for one queue. No handler holds a transaction, since an
+// open one stops every job behind its first record. All calls that wait share the next transaction, and so its sync.
+type queueTxns struct {
+	engine *Engine
+	queue  string
+	ctx    context.Context // ends when the engine stops waiting for it
+	cancel context.CancelCauseFunc
+
+	mu struct {
+		sync.Mutex
+		waiting  []*txnCall
+		idle     chan struct{} // closed when run has ended; nil: it does not run
+		closed   bool
+		producer *producer // nil until it is needed; only run sets it
+	}
+}
+
+// txnCall is one call of Finish or Save.
+type txnCall struct {
+	lease    *queue.Lease
+	pin      *queue.Pin
+	records  []Record
+	children []int // indexes of records
+	result   chan error
+}
+
+// answer gives the caller its result, unless it has one.
+func (c *txnCall) answer(err error) {
+	select {
+	case c.result <- err:
+	default:
+	}
+}
+
+// txnsOf returns the transactions of the queue with that name.
+func (e *Engine) txnsOf(name string) *queueTxns {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	t := e.mu.queueTxns[name]
+	if t == nil {
+		t = &queueTxns{engine: e, queue: name}
+		t.ctx, t.cancel = context.WithCancelCause(context.Background())
+		e.mu.queueTxns[name] = t
+	}
+	return t
+}
+
+// call has the records committed, and resolves the pin. If ctx ends first, that goes on.
+func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
+	c.result = make(chan error, 1)
+	t.mu.Lock()
+	if t.mu.closed {
+		t.mu.Unlock()
+		return errors.Join(kafka.ErrClosed, c.pin.Resolve(false))
+	}
+	t.mu.waiting = append(t.mu.waiting, c)
+	if t.mu.idle == nil {
+		t.mu.idle = make(chan struct{})
+		go t.run()
+	}
+	t.mu.Unlock()
+
+	select {
+	case err := <-c.result:
+		return err
+	case <-ctx.Done():
+		return kafka.OutcomeUnknown(kafka.ContextError(ctx))
+	}
+}
+
+// run commits one transaction after the other, until no call waits.
+func (t *queueTxns) run() {
+	for {
+		t.mu.Lock()
+		calls := t.mu.waiting
+		t.mu.waiting = nil
+		if len(calls) == 0 {
+			close(t.mu.idle)
+			t.mu.idle = nil
+			t.mu.Unlock()
+			return
+		}
+		t.mu.Unlock()
+		t.commit(calls)
+	}
+}
+
+// commit answers the calls. One that fails does not take the others with it.
+func (t *queueTxns) commit(calls []*txnCall) {
+	tx, err := t.begin()
+	if err != nil {
+		t.resolve(calls, err)
+		return
+	}
+
+	if err := t.produce(tx, calls); err != nil {
+		t.abort(tx)
+		if half := len(calls) / 2; half > 0 {
+			t.commit(calls[:half])
+			t.commit(calls[half:])
+		} else {
+			t.resolve(calls, kafka.Certain(err))
+		}
+		return
+	}
+
+	tx.alsoWrite = func(b *meta.Batch) {
+		for _, c := range calls {
+			c.pin.AddReceipt(b)
+		}
+	}
+	switch err := tx.commit(t.ctx); {
+	case errors.Is(err, kafka.ErrOutcomeUnknown):
+		t.resolveDoubt(tx, calls, err)
+	case err != nil:
+		t.abort(tx)
+		t.resolve(calls, err)
+	default:
+		t.resolve(calls, nil)
+		tx.keepPaceWithQueues(t.ctx)
+	}
+}
+
+// maxNextBytes limits one record of Finish or Save, where its topic does not.
+const maxNextBytes = 64 << 20
+
+func (t *queueTxns) begin() (*transaction, error) {
+	if err := context.Cause(t.ctx); err != nil {
+		return nil, err
+	}
+	p := t.mu.producer
+	if p == nil {
+		var err error
+		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
+			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: maxNextBytes, BufferMemory: 2 * maxNextBytes,
+		})
+		if err != nil {
+			return nil, kafka.Certain(err)
+		}
+		t.setProducer(p)
+	}
+	return p.begin(t.ctx)
+}
+
+func (t *queueTxns) setProducer(p *producer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.producer = p
+}
+
+// produce appends the records of the calls, and makes the links of their children durable.
+func (t *queueTxns) produce(tx *transaction, calls []*txnCall) error {
+	var records []Record
+	for _, c := range calls {
+		records = append(records, c.records...)
+	}
+	results, err := tx.ProduceAll(t.ctx, records, nil)
+	if err != nil {
+		return err
+	}
+
+	for _, c := range calls {
+		var places []queue.Place
+		for _, i := range c.children {
+			at := results[i].Receipt
+			places = append(places, placeOf(at.Topic, at.Partition, at.Offset))
+		}
+		results = results[len(c.records):]
+		if len(places) > 0 {
+			if err := c.pin.Link(places); err != nil {
+				return err
+			}
+		}
+	}
+	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return len(c.children) > 0 }); i >= 0 {
+		return calls[i].lease.Queue().Flush(t.ctx)
+	}
+	return nil
+}
+
+// abort ends a transaction that is not committed. If it cannot, the next producer does so, or else the timeout.
+func (t *queueTxns) abort(tx *transaction) {
+	if tx.abort(t.ctx) != nil {
+		t.dropProducer(t.ctx)
+	}
+}
+
+func (t *queueTxns) dropProducer(ctx context.Context) {
+	if p := t.mu.producer; p != nil {
+		_ = p.Close(ctx) // its records belong to a transaction that has no commit
+		t.setProducer(nil)
+	}
+}
+
+// resolveDoubt finds out whether a commit has taken effect. If the engine closes first, the jobs stay in work, and the next
+// process finds out.
+func (t *queueTxns) resolveDoubt(tx *transaction, calls []*txnCall, cause error) {
+	for _, c := range calls {
+		c.pin.SetInDoubt()
+		c.answer(cause)
+	}
+	var isCommitted bool
+	isKnown := t.retry(func() error {
+		err := tx.abort(t.ctx)
+		hasEnded := err == nil || errors.Is(err, kafka.ErrInvalidTxnState) || errors.Is(err, kafka.ErrTxnDone) ||
+			errors.Is(err, kafka.ErrFenced)
+		if hasEnded {
+			isCommitted, err = hasReceipt(calls)
+		}
+		return err
+	})
+	switch {
+	case isKnown && isCommitted:
+		t.resolve(calls, nil)
+	case isKnown:
+		t.resolve(calls, cause)
+	}
+}
+
+// hasReceipt reports whether the store has the receipt of one of the calls. Those of a deleted topic are gone.
+func hasReceipt(calls []*txnCall) (bool, error) {
+	for _, c := range calls {
+		if found, err := c.pin.IsCommitted(); found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
+// retry calls fn until it succeeds, and reports whether it has before the engine closed.
+func (t *queueTxns) retry(fn func() error) bool {
+	for pause := kafka.StorageBackoff.First; fn() != nil; pause = kafka.StorageBackoff.Next(pause) {
+		select {
+		case <-time.After(pause):
+		case <-t.engine.closing:
+			return false
+		}
+	}
+	return true
+}
+
+// resolve ends the pins and answers the calls. Their transaction is committed if err is nil.
+func (t *queueTxns) resolve(calls []*txnCall, err error) {
+	if err != nil {
+		err = fmt.Errorf("cannot commit the records of the job: %w", err)
+	}
+	for _, c := range calls {
+		t.retry(func() error {
+			unreadable := c.pin.Resolve(err == nil)
+			if unreadable != nil {
+				c.pin.SetInDoubt()
+				c.answer(kafka.OutcomeUnknown(unreadable))
+			}
+			return unreadable
+		})
+		c.answer(err)
+	}
+}
+
+// close waits for the calls that are under way, but not for their retries.
+func (t *queueTxns) close(ctx context.Context) {
+	t.mu.Lock()
+	t.mu.closed = true
+	idle := t.mu.idle
+	t.mu.Unlock()
+
+	defer t.cancel(kafka.ErrClosed)
+	if idle != nil && waitFor(ctx, idle) != nil {
+		t.kill()
+		return
+	}
+	t.dropProducer(ctx)
+}
+
+// kill fails the calls, and waits for nothing.
+func (t *queueTxns) kill() {
+	t.cancel(kafka.ErrClosed)
+	t.mu.Lock()
+	t.mu.closed = true
+	p := t.mu.producer
+	t.mu.Unlock()
+	if p != nil {
+		p.kill()
+	}
+}
