@@ -227,6 +227,9 @@ func (t *queueTxns) resolveDoubt(tx *transaction, calls []*txnCall, cause error)
 		}
 		return err
 	})
+	if tx.p.txn.Load() != nil { // it is fenced, or the engine is closing
+		t.dropProducer(t.ctx)
+	}
 	switch {
 	case isKnown && isCommitted:
 		t.resolve(calls, nil)

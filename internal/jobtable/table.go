@@ -134,18 +134,24 @@ func (t *Table) Put(old, job Job) error {
 	return nil
 }
 
+// AsStored returns the job as a table has it after Put. Only that may be the old job of the next Put.
+func (j Job) AsStored() Job {
+	j.Clear(keyIndexed)
+	switch {
+	case j.State == Finished:
+		j = Job{Offset: j.Offset, Followers: j.Followers}
+	case j.State == Scheduled && j.Key != 0:
+		j.Set(keyIndexed)
+	}
+	return j
+}
+
 // change is Put once the key queue is loaded. It returns the job as the table has it.
 func (t *Table) change(old, job Job) Job {
 	if old.State == Finished && job.State == Finished {
 		return job
 	}
-	job.Clear(keyIndexed)
-	switch {
-	case job.State == Finished:
-		job = Job{Offset: job.Offset, Followers: job.Followers}
-	case job.State == Scheduled && job.Key != 0:
-		job.Set(keyIndexed)
-	}
+	job = job.AsStored()
 
 	// Without a read, the key queue cannot tell whether a job waits for the slot. So it stays taken until FreeSlot.
 	keepsSlotTaken := old.Is(HasSlot) && !job.Is(HasSlot) && t.keyQueues.mayHaveHeld(old.Key, &job)

@@ -23,7 +23,7 @@ func (p *partition) apply(old, part jobtable.Job, e event) (jobtable.Job, error)
 		return job, err
 	}
 	p.follow(&old, &job, &e)
-	return job, nil
+	return job.AsStored(), nil
 }
 
 // applyToAll is apply until all of part has had the event.

@@ -82,7 +82,7 @@ var All = []Switch{
 	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
-	CancelIgnored,
+	CancelIgnored, ReceiptLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
 }
 
 // The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.

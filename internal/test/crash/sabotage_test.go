@@ -53,6 +53,12 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.IDForgotten:   {"TestJobsAsAModel", "3", "G10"},
 	sabotage.CancelIgnored: {"TestJobsAsAModel", "3", "G11"},
 	sabotage.TickTwice:     {"TestCronAsAModel", "1", "C5"},
+
+	sabotage.ReceiptLost:     {"TestWorkflowsAsAModel", "3", anyImage},
+	sabotage.NoteNotSynced:   {"TestWorkflowsAsAModel", "3", "G15"},
+	sabotage.SignalMissed:    {"TestWorkflowsAsAModel", "3", "G16"},
+	sabotage.ChildUnreported: {"TestWorkflowsAsAModel", "3", "G16/G17"},
+	sabotage.ReplaceDropped:  {"TestWorkflowsAsAModel", "3", "G18"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.
