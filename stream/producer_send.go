@@ -471,7 +471,7 @@ func (p *producer) acknowledge(b *producerBatch) {
 // updateWatches keeps the delivery deadline and the context watches active while batches are waiting.
 func (p *producer) updateWatches(pp *partitionProducer) {
 	a := pp.mu.acc
-	waits := a.closed.len() > 0 || a.inflight.len() > 0 || a.draining && a.open != nil
+	waits := a.closed.len() > 0 || a.inflight.len() > 0 || (a.draining || a.backingOff) && a.open != nil
 	if waits {
 		p.watchNewBatches(pp)
 	} else if len(a.watches) > 0 && a.open == nil {
