@@ -169,8 +169,8 @@ func TestOnlyOtherTicksMakeAJobStartAfresh(t *testing.T) {
 
 		r.skew.Store(int64(-34 * time.Hour)) // a change does not bring back a tick that has been enqueued
 		kit.Check(r.t, s.Set(r.t.Context(), nightly))
-		time.Sleep(2 * time.Hour)
-		r.requireTicks("1 03:00")
+		time.Sleep(26 * time.Hour)
+		r.requireTicks("1 03:00, 2 03:00")
 	})
 }
 
@@ -225,6 +225,7 @@ func TestSetIsAllOrNothing(t *testing.T) {
 		r.requireError(s.Remove(ctx, hourly.Name), stream.ErrOutcomeUnknown, "")
 		streamtest.FenceNextTxn(r.t, r.eng)
 		kit.Check(r.t, s.Set(ctx, nightly))
+		kit.Eq(r.t, "seconds spent waiting for a transaction that was left open", time.Now().Second(), 0)
 		kit.Eq(r.t, "jobs", describe(s.List(ctx)), "default/hourly 1 01:00 +00, default/nightly 1 03:00 +00")
 	})
 }
@@ -543,6 +544,8 @@ func TestSlowPartition(t *testing.T) {
 		streamtest.SlowRecord(r.t, r.eng, "slow", 1, day)
 		time.Sleep(time.Hour + 45*time.Second)
 		r.requireTicks("1 01:00")
+		time.Sleep(time.Hour - 20*time.Second) // the slow job now has transactions of its own
+		r.requireTicks("1 01:00, 1 02:00")
 	})
 }
 
@@ -550,7 +553,7 @@ func TestSlowPartition(t *testing.T) {
 func TestContextEndsDuringAChange(t *testing.T) {
 	withRig(t, func(r *rig) {
 		s := r.open()
-		streamtest.SlowRecord(r.t, r.eng, tableTopic, 1, day)
+		lift := streamtest.SlowRecord(r.t, r.eng, tableTopic, 1, day)
 		first := make(chan error)
 		for _, patience := range []time.Duration{10 * time.Second, time.Second} {
 			ctx, cancel := context.WithTimeout(r.t.Context(), patience)
@@ -564,6 +567,17 @@ func TestContextEndsDuringAChange(t *testing.T) {
 			kit.Eq(r.t, "second of the error", time.Now().Second(), second)
 			kit.Eq(r.t, "outcome is unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 		}
+		lift()
+
+		ctx, cancel := context.WithCancel(r.t.Context())
+		defer cancel()
+		cancelling := func() time.Time { // Set reads the clock just before it writes
+			cancel()
+			return time.Now()
+		}
+		other := kit.Must(cron.Open(ctx, r.eng, cron.SchedulerConfig{WallClock: cancelling}))(r.t)
+		r.requireError(other.Set(ctx, hourly), context.Canceled, "")
+
 		kit.Check(r.t, s.Set(r.t.Context(), nightly))
 		kit.Eq(r.t, "jobs", describe(s.List(r.t.Context())), "default/nightly 1 03:00 +00")
 	})
