@@ -71,11 +71,13 @@ func TestStoredKeysAndNumbers(t *testing.T) {
 		Ready.Index(), Scheduled.Index(), Held.Index(), InWork.Index(), PoisonCandidate.Index(), Retrying.Index(),
 		CopyPending.Index(), Dead.Index(), ByOffset, ByAge, AcceptedIDs, FreedSlots, Fresh.Index(), Unclassified.Index(),
 		Uncommitted.Index(), Deferred.Index(), CopyFailed.Index(), ScheduledByKey, FreedIDs, Arrivals, UndatedByOffset,
+		Reports, History, HistoryByAge, HistoryByOffset,
 	} {
 		kit.Eq(t, "number of an index", i, Index(n+1))
 	}
 	for bit, flag := range []Flags{
 		HasSlot, Started, Waited, Alone, Draining, Cancelled, Unreadable, Snoozed, NeverRead, Undated, mixedAges, keyIndexed,
+		HasNotes, IsChild, Suspended, Replaces, Replaced, Removed,
 	} {
 		kit.Eq(t, "flag", flag, 1<<bit)
 	}
@@ -263,7 +265,7 @@ func TestLostKeysAreReported(t *testing.T) {
 }
 
 func FuzzCheckKey(f *testing.F) {
-	for _, store := range []*fakeStore{earlierStore(), storeWithADelta(f)} {
+	for _, store := range []*fakeStore{earlierStore(), storeWithADelta(f), storeOfAWorkflow(f)} {
 		for _, key := range slices.Sorted(maps.Keys(store.keys)) {
 			partition, suffix, _ := strings.Cut(key, "/")
 			f.Add(partition != "0", []byte(suffix), []byte(store.keys[key]))
@@ -308,7 +310,7 @@ func useDamaged(t *testing.T, store *fakeStore) {
 		for i := Index(1); i < indexCount; i++ {
 			_, _, err := tables[0].FirstEntry(i)
 			check(err)
-			if i == AcceptedIDs || i == FreedIDs || i == FreedSlots || i == Arrivals {
+			if slices.Contains(withoutJobs[:], i) {
 				continue
 			}
 			_, _, err = tables[0].First(i)
@@ -319,6 +321,12 @@ func useDamaged(t *testing.T, store *fakeStore) {
 		_, _, err = tables[0].FirstHeld(1)
 		check(err)
 		_, _, err = tables[0].ArrivalFrom(Start)
+		check(err)
+		_, _, err = tables[0].FirstReport()
+		check(err)
+		_, err = tables[0].HistoryFrom(Start, 10)
+		check(err)
+		_, _, err = tables[0].InHistory(0)
 		check(err)
 		store.checkpoint(topic)
 	}

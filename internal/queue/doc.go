@@ -13,8 +13,9 @@
 //	                                                       |                 |                |
 //	                                                       +---- RunNow --- Dead <------------+
 //
-// Cancel and the removal of its record finish a job in any state. A crash makes a job in work Ready, and repeated crashes a
-// PoisonCandidate. A job behind an open transaction is Deferred until that ends.
+// Cancel, a record that replaces it, and the removal of its record finish a job in any state. A handler that suspends its job
+// makes it Scheduled. A crash makes a job in work Ready, and repeated crashes a PoisonCandidate. A job behind an open
+// transaction is Deferred until that ends.
 //
 // To follow a job from its record to its end, read these files in order:
 //
@@ -24,6 +25,8 @@
 //   - next.go chooses the job to start, and lease.go starts it and takes its acknowledgement.
 //   - dispatch.go does all that in rounds, and commit.go stores each round's changes with one sync.
 //
+// The end of a job (end.go) goes to the history (history.go), to the callers of Wait (wait.go) and to its parent
+// (children.go). A handler can keep notes (notes.go), and commit records together with a note or the job's end (pin.go).
 // Stats (stats.go) and Scan (scan.go) read the jobs.
 //
 // Invariants, of which invariants.go checks those that the state shows:
@@ -40,6 +43,7 @@
 //     but none is lost.
 //   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
 //     lock does a bounded amount of work.
+//   - A pinned lease does not end. So a receipt in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken.
 //   - At most one open job has a given id, and the id leads to it.
 //   - A crash, or the silence of a remote member, makes a job dead only if the job had been delivered alone.

@@ -99,6 +99,8 @@ type record struct {
 	key, id string
 	due     time.Duration // from now; 0: it has no due time
 	age     time.Duration // of its timestamp
+
+	replaces, isChild bool
 }
 
 // records returns n copies of r.
@@ -160,6 +162,12 @@ func (l *fakeLog) appendBatch(stamp batch.Stamp, rs []record) {
 		}
 		if r.id != "" {
 			headers = append(headers, kafka.Header{Key: kafka.HeaderJobID, Value: []byte(r.id)})
+		}
+		if r.replaces {
+			headers = append(headers, kafka.Header{Key: kafka.HeaderReplace})
+		}
+		if r.isChild {
+			headers = append(headers, kafka.Header{Key: kafka.HeaderChild})
 		}
 		if r.due != 0 {
 			due := strconv.AppendInt(nil, time.Now().Add(r.due).UnixMilli(), 10)

@@ -22,11 +22,13 @@ const (
 	oldCopies   = "copies" // the dead-letter topic of that queue
 )
 
-// hasOldJobTable reports whether an archive has the directory oldJobTable.
-func hasOldJobTable(t *testing.T, version string) bool {
-	var number int
+// firstWithJobTable is the number of the first archive that has the directory oldJobTable.
+const firstWithJobTable = 7
+
+// numberOfArchive returns the number with which the name of an archive begins.
+func numberOfArchive(t *testing.T, version string) (number int) {
 	kit.Must(fmt.Sscanf(version, "v%d", &number))(t)
-	return number >= 7
+	return number
 }
 
 func oldJobTableConfig() stream.QueueConfig {

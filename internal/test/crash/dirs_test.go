@@ -107,8 +107,11 @@ func TestOldDirectories(t *testing.T) {
 				openOld(t, dir, want[how], version)
 			})
 		}
-		if hasOldJobTable(t, version) {
+		if numberOfArchive(t, version) >= firstWithJobTable {
 			t.Run(version+"/"+oldJobTable, func(t *testing.T) { openOldJobTable(t, filepath.Join(home, oldJobTable)) })
+		}
+		if numberOfArchive(t, version) >= firstWithWorkflows {
+			t.Run(version+"/"+oldWorkflows, func(t *testing.T) { openOldWorkflows(t, filepath.Join(home, oldWorkflows)) })
 		}
 	}
 }
@@ -309,6 +312,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	}
 	want[oldJournal] = makeOldJournalDir(t, filepath.Join(home, oldJournal))
 	makeOldJobTableDir(t, filepath.Join(home, oldJobTable))
+	makeOldWorkflowDir(t, filepath.Join(home, oldWorkflows))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

@@ -1,0 +1,261 @@
+package jobtable
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// sideModel is the history and the notes of one table, in plain slices and maps.
+type sideModel struct {
+	*testing.T
+	r       *rand.Rand
+	store   *fakeStore
+	topic   *Topic
+	table   *Table
+	running *fakeBatch // staged, and not committed
+
+	now     int64
+	free    []int64 // offsets that have not ended
+	history []Ended // single jobs, in the order of their ends
+	notes   map[string]string
+}
+
+func (m *sideModel) open() {
+	topic, tables, err := m.store.open(Limits{HeadLength: 2, YoungKeys: 20, DeltaBytes: 500}, 1)
+	kit.Check(m, err)
+	m.topic, m.table = topic, tables[0]
+}
+
+func (m *sideModel) endCommit(succeeds bool) {
+	if m.running == nil {
+		return
+	}
+	if succeeds || m.r.IntN(2) == 0 {
+		m.store.apply(m.running)
+	}
+	if succeeds {
+		m.topic.Saved()
+	} else {
+		m.topic.Failed()
+	}
+	m.running = nil
+}
+
+func (m *sideModel) endJobs() {
+	i := m.r.IntN(min(len(m.free), 8))
+	e := Ended{Offset: m.free[i], Time: m.now, Attempts: 1, End: End{Outcome: Succeeded}}
+	for m.r.IntN(2) == 0 && m.free[i+int(e.Followers)+1] == e.Offset+e.Followers+1 {
+		e.Followers++
+	}
+	if e.Followers == 0 {
+		e.ID = []string{"", "a", "ab"}[m.r.IntN(3)]
+		e.Value = fmt.Append(nil, e.Offset)
+		e.Started = m.now - 2
+	}
+	m.free = slices.Delete(m.free, i, i+int(e.Followers)+1)
+	m.table.AddToHistory(e)
+	for n := range e.Followers + 1 {
+		m.history = append(m.history, e.Job(e.Offset+n))
+	}
+}
+
+func (m *sideModel) act() {
+	offset := m.r.Int64N(3)
+	switch n := m.r.IntN(20); {
+	case n < 7:
+		m.endJobs()
+	case n < 9:
+		m.now++
+	case n < 10 && len(m.history) > 0 && m.history[0].Time < m.now:
+		oldest := m.history[0].Time
+		for at := oldest; at == oldest; at, _, _ = m.table.OldestInHistory() {
+			kit.Must(m.table.ForgetOldest())(m)
+		}
+		m.history = slices.DeleteFunc(m.history, func(e Ended) bool { return e.Time == oldest })
+	case n < 13:
+		note := Note{HandlerNote, fmt.Sprint(m.r.IntN(6)), fmt.Append(nil, m.r.Int())}
+		m.table.SetNote(offset, note)
+		m.notes[fmt.Sprint(offset, "/", note.Name)] = string(note.Value)
+	case n < 14:
+		for next := kit.Must(m.table.RemoveNotes(offset, "", 2))(m); next != ""; {
+			next = kit.Must(m.table.RemoveNotes(offset, next, 2))(m)
+		}
+		maps.DeleteFunc(m.notes, func(key, _ string) bool { return int64(key[0]-'0') == offset })
+	case n < 18 && m.running == nil:
+		m.running = stage(m.topic)
+	case n < 18:
+		m.endCommit(n > 14)
+	case n < 19:
+		m.endCommit(true)
+		m.store.commit(m.topic)
+		m.open()
+	case m.r.IntN(8) == 0:
+		m.table.Clear(0)
+		m.history = nil
+		clear(m.notes)
+	case m.r.IntN(8) == 0:
+		m.table.ClearButNotes(0)
+		m.history = nil
+	}
+}
+
+func describeEnded(jobs ...Ended) (texts []string) {
+	for _, e := range jobs {
+		e.Position = Entry{}
+		texts = append(texts, fmt.Sprint(e))
+	}
+	return texts
+}
+
+func (m *sideModel) check() {
+	var listed []Ended
+	for from := Start; ; from = listed[len(listed)-1].Position.Next() {
+		more := kit.Must(m.table.HistoryFrom(from, 1+m.r.IntN(4)))(m)
+		if len(more) == 0 {
+			break
+		}
+		listed = append(listed, more...)
+	}
+	slices.Reverse(listed)
+	kit.Eq(m, "history", describeEnded(listed...), describeEnded(m.history...))
+
+	var offsets, want []int64
+	for _, run := range kit.Must(m.table.HistoryRuns(0, math.MaxInt))(m) {
+		for offset := run.Offset; offset < run.End; offset++ {
+			offsets = append(offsets, offset)
+		}
+	}
+	withID := 0
+	for _, e := range m.history {
+		want = append(want, e.Offset)
+		found, _, err := m.table.InHistory(e.Offset)
+		kit.Check(m, err)
+		kit.Eq(m, "job", describeEnded(found), describeEnded(e))
+		if e.ID == "a" {
+			withID++
+		}
+	}
+	kit.Eq(m, "offsets", offsets, slices.Sorted(slices.Values(want)))
+	_, isListed, _ := m.table.InHistory(m.free[0])
+	kit.Eq(m, "an open job is listed", isListed, false)
+
+	for last := (*Ended)(nil); ; withID-- {
+		e, ok, err := m.table.HistoryOfID("a", last)
+		kit.Check(m, err)
+		if !ok {
+			break
+		}
+		kit.Eq(m, "it is no newer than the last", last == nil || e.Time <= last.Time, true)
+		last = &e
+	}
+	kit.Eq(m, "jobs with the id that are missing", withID, 0)
+
+	notes := map[string]string{}
+	for offset := range int64(3) {
+		for _, n := range kit.Must(m.table.Notes(offset, HandlerNote, "", math.MaxInt))(m) {
+			value, _, _ := m.table.Note(offset, HandlerNote, n.Name)
+			kit.Eq(m, "note", value, n.Value)
+			notes[fmt.Sprint(offset, "/", n.Name)] = string(n.Value)
+		}
+	}
+	kit.Eq(m, "notes", notes, m.notes)
+}
+
+// The history and the notes agree with a model through commits that overlap changes or fail, restarts and Clear.
+func TestHistoryAndNotesAsAModel(t *testing.T) {
+	seed := kit.Seed(t)
+	for round := range uint64(kit.Rounds(20, 500)) {
+		m := &sideModel{T: t, r: rand.New(rand.NewPCG(seed, round)), store: newFakeStore(), now: 10, notes: map[string]string{}}
+		for offset := range int64(2000) {
+			m.free = append(m.free, offset)
+		}
+		m.open()
+		for range 200 {
+			if m.act(); m.r.IntN(5) == 0 {
+				m.check()
+			}
+		}
+
+		m.endCommit(true)
+		kit.Check(t, m.table.ForgetFrom(0))
+		for offset := range int64(3) {
+			kit.Must(m.table.RemoveNotes(offset, "", math.MaxInt))(t)
+		}
+		m.store.checkpoint(m.topic)
+		kit.Eq(t, "keys that are left", m.store.keys, map[string]string{})
+		kit.Eq(t, "buffered bytes", m.topic.bufferedBytes, 0)
+	}
+}
+
+func TestSpanLargerThanAChunk(t *testing.T) {
+	_, tables, err := newFakeStore().open(DefaultLimits, 1)
+	kit.Check(t, err)
+	const last = 2*maxChunkJobs + 5
+	tables[0].AddToHistory(Ended{Followers: last, Time: 1, End: End{Outcome: WasCancelled}})
+	next := int64(last)
+	for from := Start; next >= 0; {
+		for _, e := range kit.Must(tables[0].HistoryFrom(from, 50_000))(t) {
+			if e.Offset != next {
+				t.Fatalf("got offset %d, want %d", e.Offset, next)
+			}
+			next--
+			from = e.Position.Next()
+		}
+	}
+}
+
+// storeOfAWorkflow has one key of each kind that notes, children, receipts and the history use.
+func storeOfAWorkflow(t testing.TB) *fakeStore {
+	store := newFakeStore()
+	topic, tables, err := store.open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	place := Place{[16]byte{15: 1}, Location{2, 3}}
+	table.SetNoteTotals(1, NoteTotals{1, 2, 3, 4})
+	table.SetNote(1, Note{HandlerNote, "a", []byte("v")})
+	table.SetNote(1, Note{SignalNote, "b", nil})
+	table.SetNote(1, Note{ChildNote, "c", (&Child{place, End{Died, []byte("r")}}).Encode()})
+	table.SetLink(2, Link{place, "c"})
+	table.AddReport(2, End{Succeeded, []byte("v")})
+	table.AddToHistory(Ended{Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5})
+	store.checkpoint(topic)
+	receipt := Receipt{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}}
+	store.keys[string(prefixOf(0))+receipt.Key()] = string(receipt.Encode())
+	kit.Eq(t, "receipts", kit.Must(table.Receipts())(t), []Receipt{receipt})
+	return store
+}
+
+// The stored bytes are those of docs/reference/format.md.
+func TestStoredKeysOfAWorkflow(t *testing.T) {
+	const place = "00000000000000000000000000000001 04 06"
+	want := map[string]string{
+		"16 8000000000000001 0000000000000002":       "02 76",
+		"17 7ffffffffffffffb 1ffffffffffe0000":       "06 00 02 04 04 0269 0272 0276",
+		"18 8000000000000005 1ffffffffffe0000":       "",
+		"19 8000000000000000 0000000000000003":       "02 0a 8080f0ffffffffff3f",
+		"68 01 69 7ffffffffffffffb 1ffffffffffffffd": "",
+		"6e 0000000000000001 00":                     "02 04 06 08",
+		"6e 0000000000000001 01 61":                  "76",
+		"6e 0000000000000001 02 62":                  "",
+		"6e 0000000000000001 03 63":                  place + "08 72",
+		"6f 0000000000000002":                        place + "63",
+		"72 0000000000000001 0000000000000002":       "00 06 0261 0276" + place + "0263",
+	}
+	store := storeOfAWorkflow(t)
+	kit.Eq(t, "keys", len(store.keys), len(want))
+	for key, value := range want {
+		stored, found := store.keys[string(prefixOf(0))+string(unhex(key))]
+		kit.Eq(t, "it has "+key, found, true)
+		wantBytes(t, key, []byte(stored), value)
+		kit.Check(t, CheckKey(0, unhex(key), []byte(stored)))
+		if key[:2] != "6e" && value != "" {
+			wantCorrupt(t, key, CheckKey(0, unhex(key), nil))
+		}
+	}
+}

@@ -1,0 +1,256 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// decide stands for the commit of a pin's transaction.
+func (f *fixture) decide(pin *Pin) {
+	b := f.store.NewBatch()
+	pin.AddReceipt(b)
+	kit.Check(f, b.Commit(true))
+}
+
+func (f *fixture) pinFinish(l *Lease) *Pin {
+	return kit.Must(l.PinFinish(f.Context(), []byte("result")))(f)
+}
+
+func (f *fixture) note(l *Lease, name string) string {
+	value, _, err := l.Note(jobtable.HandlerNote, name)
+	kit.Check(f, err)
+	return string(value)
+}
+
+// storedKeys returns the number of keys that the store has for the jobs of f.log.
+func (f *fixture) storedKeys() int {
+	synctest.Wait()
+	f.reopen(0)
+	table := f.queue.partition(jobs).table
+	keys := len(kit.Must(table.Receipts())(f)) + int(table.Spans(jobtable.Reports)+table.Spans(jobtable.History))
+	for _, first := range []int64{kit.Must(table.FirstWithNotes(0))(f), kit.Must(table.FirstWithLink(0))(f)} {
+		if first != never {
+			keys++
+		}
+	}
+	return keys
+}
+
+func TestPinnedLeaseOutlastsItsTimeAndItsMember(t *testing.T) {
+	for _, isCommitted := range []bool{false, true} {
+		withQueue(t, meta.Queue{}, 2, func(f *fixture) {
+			leases := f.take("0/1", "1/1")
+			late, left := f.pinFinish(leases[0]), f.pinFinish(leases[1])
+			_, err := leases[0].Save("note", nil)
+			f.wantError(err, kafka.ErrLeaseLost)
+			time.Sleep(2 * leaseTime)
+			f.takeNothing()
+			kit.Check(f, late.Resolve(isCommitted))
+
+			f.member.Leave()
+			drained := make(chan error, 1)
+			go func() { drained <- f.queue.Drain(f.Context()) }()
+			synctest.Wait()
+			kit.Eq(f, "Drain has returned", len(drained), 0)
+			kit.Check(f, left.Resolve(isCommitted))
+			kit.Check(f, <-drained)
+
+			f.crash()
+			if isCommitted {
+				f.wantDrained()
+			} else {
+				f.wantDrained("0/2", "1/1")
+			}
+		})
+	}
+}
+
+func TestCancelWaitsForAPin(t *testing.T) {
+	for isCommitted, want := range map[bool]int64{false: 1, true: 0} {
+		withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+			l := f.take("0/1")[0]
+			pin := f.pinFinish(l)
+			cancelled := make(chan int64, 1)
+			go func() { cancelled <- f.cancel(Filter{}) }()
+			synctest.Wait()
+			kit.Eq(f, "Cancel has returned", len(cancelled), 0)
+			kit.Check(f, pin.Resolve(isCommitted))
+			kit.Eq(f, "cancelled", <-cancelled, want)
+			f.crash()
+			f.wantDrained()
+		})
+	}
+}
+
+func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
+	for isCommitted, want := range map[bool]string{true: "0 result", false: "1 "} {
+		withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
+			f.log.add(withID)
+			pin := f.pinFinish(f.take("0/1")[0])
+			f.log.add(record{id: withID.id, replaces: true})
+			next := f.take("1/1")
+			result := make(chan string, 1)
+			go func() {
+				job, _ := f.queue.Wait(f.Context(), withID.id, &Place{jobs, 0})
+				result <- fmt.Sprintf("%d %s", job.Status.Offset, job.End.Value)
+			}()
+			synctest.Wait()
+			kit.Check(f, pin.Resolve(isCommitted))
+			f.accept(next...)
+			kit.Eq(f, "job", <-result, want)
+		})
+	}
+}
+
+func TestReceiptsAreAppliedOnceAfterACrash(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: time.Hour}, 0, func(f *fixture) {
+		f.log.add(withID, record{})
+		leases := f.take("0/1", "1/1")
+		f.decide(f.pinFinish(leases[0]))
+		f.decide(kit.Must(leases[1].PinSave("step", []byte("first"), nil))(f))
+		f.second.add(withID)
+		f.crash()
+
+		l := f.take("1/2")[0]
+		kit.Eq(f, "note", f.note(l, "step"), "first")
+		kit.Check(f, kit.Must(l.Save("step", []byte("second")))(f).Wait(f.Context()))
+		f.crash()
+		l = f.take("1/3")[0]
+		kit.Eq(f, "note", f.note(l, "step"), "second")
+		f.accept(l)
+		kit.Eq(f, "keys that are left", f.storedKeys(), 0)
+	})
+}
+
+// spawn gives a job a child at the end of f.log, up to the decision.
+func (f *fixture) spawn(parent *Lease, child record) *Pin {
+	pin := kit.Must(parent.PinSave("spawn", nil, []NewChild{{"child", jobs.Topic}}))(f)
+	offset := f.log.end
+	child.isChild = true
+	f.log.addInTxn(1, child)
+	kit.Check(f, pin.Link([]Place{{jobs, offset}}))
+	kit.Check(f, f.queue.Flush(f.Context()))
+	return pin
+}
+
+func (f *fixture) outcomeOfChild(parent *Lease) jobtable.Outcome {
+	synctest.Wait()
+	child, _, err := parent.Child("child")
+	kit.Check(f, err)
+	return child.Outcome
+}
+
+func TestChildThatEndsBeforeItsParentKnowsIt(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(withID)
+		parent := f.take("0/1")[0]
+		pin := f.spawn(parent, withID)
+		f.decide(pin)
+		f.log.commit(1)
+		synctest.Wait()
+		kit.Check(f, pin.Resolve(true))
+		kit.Eq(f, "outcome", f.outcomeOfChild(parent), jobtable.WasDuplicate)
+		f.accept(parent)
+		kit.Eq(f, "keys that are left", f.storedKeys(), 0)
+	})
+}
+
+func TestAbortedChildIsNotTakenForItsSuccessor(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		parent := f.take("0/1")[0]
+		f.leaveLinksUnchecked(func() {
+			kit.Check(f, f.spawn(parent, record{}).Resolve(false))
+			f.log.abort(1)
+			pin := f.spawn(parent, record{})
+			f.log.commit(1)
+			kit.Check(f, pin.Resolve(true))
+		})
+		child := f.take("3/1")
+		kit.Eq(f, "outcome", f.outcomeOfChild(parent), jobtable.NoOutcome)
+		f.accept(child...)
+		kit.Eq(f, "outcome", f.outcomeOfChild(parent), jobtable.Succeeded)
+		f.accept(parent)
+		kit.Eq(f, "keys that are left", f.storedKeys(), 0)
+	})
+}
+
+// leaveLinksUnchecked keeps the queue from reading f.log during fn, with a transaction that is open.
+func (f *fixture) leaveLinksUnchecked(fn func()) {
+	f.log.change(func() { f.log.openTxns = []jobtable.OpenTxn{{ProducerID: 2, First: f.log.end}} })
+	fn()
+	f.log.commit(2)
+}
+
+func TestNotesAndChildrenOutlastARepair(t *testing.T) {
+	withQueue(t, meta.Queue{}, 2, func(f *fixture) {
+		parent := f.take("0/1", "1/1")[1]
+		kit.Must(parent.Save("step", []byte("done")))(f)
+		pin := f.spawn(parent, record{})
+		f.log.commit(1)
+		kit.Check(f, pin.Resolve(true))
+
+		kit.Check(f, f.queue.lock())
+		f.queue.partition(jobs).restartAfterRepair(0)
+		f.queue.unlock()
+		kit.Check(f, f.queue.Flush(f.Context()))
+		f.crash()
+		leases := f.take("0/1", "1/1", "2/1")
+		kit.Eq(f, "notes", []string{f.note(leases[0], "step"), f.note(leases[1], "step")}, []string{"", "done"})
+		f.accept(leases[2])
+		kit.Eq(f, "outcome", f.outcomeOfChild(leases[1]), jobtable.Succeeded)
+	})
+}
+
+func TestNotesAndHistoryGoWithTheEndOfTheLog(t *testing.T) {
+	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 2, func(f *fixture) {
+		leases := f.take("0/1", "1/1")
+		kit.Must(leases[0].Save("step", []byte("done")))(f)
+		f.accept(leases[1])
+		f.close()
+		*f.log = fakeLog{engine: f.engine, epoch: 1}
+		f.start(false)
+		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}}, 0))(f)
+		f.log.add(record{}, record{})
+		f.join()
+		kit.Eq(f, "history", f.find(Filter{States: []jobtable.State{jobtable.Accepted}}), nil)
+		kit.Eq(f, "note", f.note(f.take("0/1", "1/1")[0], "step"), "")
+	})
+}
+
+func TestHistoryExpiresWithoutACall(t *testing.T) {
+	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 3, func(f *fixture) {
+		f.wantDrained("0/1", "1/1", "2/1")
+		time.Sleep(time.Hour + time.Minute)
+		synctest.Wait()
+		kit.Eq(f, "chunks", f.entries(jobtable.History), 0)
+	})
+}
+
+func TestWaitEndsWithItsContext(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		ctx, cancel := context.WithTimeout(f.Context(), time.Second)
+		defer cancel()
+		_, err := f.queue.Wait(ctx, "", &Place{jobs, 0})
+		f.wantError(err, context.DeadlineExceeded)
+		kit.Eq(f, "watches", len(f.queue.watches), 0)
+	})
+}
+
+// A call of Jobs has the queue read past an open transaction, and that must not change which record runs.
+func TestLastReplaceInTheLogWinsBehindATransaction(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.addInTxn(1, record{id: "doc", replaces: true})
+		f.log.add(record{id: "doc", replaces: true})
+		f.find(Filter{})
+		f.log.commit(1)
+		f.wantDrained("1/1")
+	})
+}
