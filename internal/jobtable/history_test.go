@@ -177,7 +177,8 @@ func TestHistoryAndNotesAsAModel(t *testing.T) {
 		}
 		m.open()
 		for range 200 {
-			if m.act(); m.r.IntN(5) == 0 {
+			m.act()
+			if m.r.IntN(5) == 0 {
 				m.check()
 			}
 		}

@@ -81,7 +81,8 @@ func (b *workflowBoot) step(ctx context.Context, d *stream.Delivery, name string
 	if !b.succeededInHandler("saved", err) {
 		return err
 	}
-	if b.update(func(m *workflowModel) { m.onSaved(name, string(token), found) }); found {
+	b.update(func(m *workflowModel) { m.onSaved(name, string(token), found) })
+	if found {
 		return nil
 	}
 	if err := b.dawdle(ctx); err != nil {
