@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/bench/peers/systems/pebble"
 	"github.com/runnelmq/runnel/bench/peers/systems/raftwal"
 	"github.com/runnelmq/runnel/bench/peers/systems/river"
+	"github.com/runnelmq/runnel/bench/peers/systems/runneloutbox"
 	"github.com/runnelmq/runnel/bench/peers/systems/runnelwire"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
 	"github.com/runnelmq/runnel/bench/peers/systems/tidwall"
@@ -85,14 +86,19 @@ var peers = []versus.System{
 	},
 	{
 		Name:   "River",
-		Module: "github.com/riverqueue/river", OpenQueue: river.OpenQueue,
+		Module: "github.com/riverqueue/river", OpenQueue: river.OpenQueue, OpenInDatabase: river.OpenInDatabase,
 		How: "On the same SQLite (`synchronous=full`), with one connection. `FetchCooldown` and `FetchPollInterval` are " +
 			"1 ms, their minimum; River adds up to 10 ms to each poll. It stores completions in batches, and a worker " +
-			"does not wait for them.",
+			"does not wait for them. Outbox: `InsertTx`, on PostgreSQL with pgx.",
 	},
 	{
 		Name: "Runnel, wire", Own: true, Open: runnelwire.Open, Wire: true,
 		Only: func(r catalog.Row) bool { return r.Kind == catalog.Requests },
 		How:  "`stream/wire` with default settings; franz-go over pipes, `acks=all`, no compression.",
+	},
+	{
+		Name: "Runnel, outbox", Own: true, OpenInDatabase: runneloutbox.OpenQueue,
+		How: "`stream/outbox` with default settings and `Notify`, on the same database and connections as River. " +
+			"A transaction inserts one row of the application and one job. Handlers do not call `Once`.",
 	},
 }

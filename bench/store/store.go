@@ -25,7 +25,14 @@ type Config struct {
 	Callers    int    // goroutines that call Append; 0 if records come from Writers
 	MaxRecords int    // the most that a partition will get
 	Address    string // of a server, for a system that is not embedded
+	Database   string // SQLite or PostgreSQL: a queue enqueues each job in a transaction that also inserts a row
 }
+
+// The values of Config.Database. PostgreSQL is the server at Config.Address.
+const (
+	SQLite     = "SQLite"
+	PostgreSQL = "PostgreSQL"
+)
 
 // Open opens or creates a log.
 type Open func(ctx context.Context, c Config) (Log, error)

@@ -61,6 +61,7 @@ type Row struct {
 	PerStep    int    `json:"per_step,omitempty"` // records in a transaction, a step or a request
 	Step       Step   `json:"step,omitempty"`
 	Tracked    bool   `json:"tracked,omitempty"`   // each job has an id, a due time and a key with a limit
+	Database   string `json:"database,omitempty"`  // each job is enqueued in a transaction of this SQL database
 	OneGroup   bool   `json:"one_group,omitempty"` // the clients commit through one consumer
 
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with

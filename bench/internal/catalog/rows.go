@@ -10,6 +10,8 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
+
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 // Sizes are those that the flags of the runner set.
@@ -21,7 +23,7 @@ type Sizes struct {
 // Rows returns all rows, in the order in which they run.
 func Rows(sizes Sizes) []Row {
 	rows := slices.Concat(
-		producing(), spread(), relays(), requests(), jobs(),
+		producing(), spread(), relays(), requests(), jobs(), outboxes(),
 		consuming(sizes), groups(), transactions(), scaling(sizes),
 	)
 	for i := range rows {
@@ -137,6 +139,23 @@ func jobs() []Row {
 		across(tracked, clients("worker"), 64),
 		[]Row{idle},
 	)
+}
+
+// outboxes has rows that last longer than others, because a database makes few commits in the usual time.
+func outboxes() (rows []Row) {
+	for _, database := range []string{store.SQLite, store.PostgreSQL} {
+		key := "outbox/" + strings.ToLower(database)
+		busy := Row{
+			Name: key + "/%s", Title: "jobs through the outbox, end to end, " + database + ", %s", Kind: Jobs,
+			Synced: true, Database: database, Timed: Timed{TimeFactor: 6},
+		}
+		idle := busy
+		idle.Name = key + "/idle"
+		idle.Title = "delay of a job through the outbox, " + database
+		idle.Kind = IdleJob
+		rows = slices.Concat(rows, across(busy, clients("worker"), 1, 16, 64), []Row{idle})
+	}
+	return rows
 }
 
 func consuming(sizes Sizes) []Row {

@@ -34,6 +34,9 @@ func (r *runner) addCommits(ctx context.Context) error {
 		if _, err := command(ctx, repo, "git", "grep", "-q", "NewQueue(", hash, "--", "stream"); err != nil {
 			tags = "noqueue"
 		}
+		if _, err := os.Stat(filepath.Join(tree, "stream", "outbox")); err != nil {
+			tags += ",nooutbox"
+		}
 		_, err = command(ctx, source, "go", "build", "-tags", tags, "-mod=mod", "-buildvcs=false", "-o", program)
 		if err != nil {
 			return err

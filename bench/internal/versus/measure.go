@@ -100,6 +100,9 @@ func (r *runner) addContenders(ctx context.Context) error {
 // newTrial limits the bytes by the time, since the machine's loops and the relays prepare their files for that much.
 func (o *options) newTrial(r row, s System) trial {
 	t := trial{row: r, System: s.Name, Address: o.kafka, Time: o.time * time.Duration(max(r.Timed.TimeFactor, 1))}
+	if r.Database == store.PostgreSQL {
+		t.Address = o.postgres
+	}
 	if r.Timed.Sustained && s.role == roleSubject {
 		t.Time = max(t.Time, o.sustain)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 // options is what the command line says.
@@ -31,6 +32,7 @@ type options struct {
 	log, largeLog            byteSize
 	json, short, reach       bool
 	dir, charts, from, kafka string
+	postgres                 string
 }
 
 // leastLog is the least size of a log, in bytes.
@@ -74,6 +76,8 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	fs.StringVar(&o.from, "from", "", "measure nothing: read the results from this `file`, written by -json")
 	fs.StringVar(&o.kafka, "kafka", "",
 		"also measure the broker at this `address`; creates and deletes topics runnel-peers-*")
+	fs.StringVar(&o.postgres, "postgres", "",
+		"also measure the rows outbox/postgresql with the server at this `URL`; creates and drops schemas runnel_peers_*")
 	fs.StringVar(&o.profiles.CPU, "cpuprofile", "",
 		"write a CPU profile to this `file`; its samples have the labels workload and side")
 	fs.StringVar(&o.profiles.Allocations, "memprofile", "", "write a profile of allocations to this `file`")
@@ -129,7 +133,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	case len(o.systems) == 0:
 		err = errors.New("-systems matches no system; Kafka needs -kafka, and -compare runs only Runnel")
 	case len(o.rows) == 0:
-		err = errors.New("-run matches no row of these systems; -h lists the rows")
+		err = errors.New("-run matches no row of these systems; -h lists the rows, and PostgreSQL needs -postgres")
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, p.name+":", err)
@@ -163,6 +167,9 @@ func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp)
 		}
 		if rowNames.String() != "" {
 			chosen = rowNames.MatchString(r.Name)
+		}
+		if r.Database == store.PostgreSQL && o.postgres == "" {
+			chosen = false
 		}
 		if chosen && slices.ContainsFunc(o.systems, r.takes) {
 			o.rows = append(o.rows, r)

@@ -32,8 +32,10 @@ func (r row) takes(s System) bool {
 	switch {
 	case r.Kind == catalog.Requests:
 		return s.Wire
+	case r.Database != "":
+		return s.OpenInDatabase != nil
 	case r.OnlyRunnel():
-		return s.role == roleSubject && !s.Wire
+		return s.role == roleSubject && !s.Wire && s.Open != nil
 	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
 		return s.OpenQueue != nil || s.role == roleLimit && s.Only(r.Row)
 	case (r.Topics || r.Kind == catalog.Crash) && !s.Shares:

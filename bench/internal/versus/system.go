@@ -33,10 +33,11 @@ type System struct {
 	Wire    bool   // its Log is a store.Requester
 	Shares  bool   // its callers share syncs; only such systems take part with many topics, and in the kill of callers
 
-	Open      store.Open                                // nil: it is no log
-	OpenQueue store.OpenQueue                           // nil: it is no queue
-	Remove    func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
-	Only      func(catalog.Row) bool                    // the rows of a log that it takes part in; nil: all
+	Open           store.Open                                // nil: it is no log
+	OpenQueue      store.OpenQueue                           // nil: it is no queue
+	OpenInDatabase store.OpenQueue                           // nil: it enqueues in no transaction of a SQL database
+	Remove         func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
+	Only           func(catalog.Row) bool                    // the rows of a log that it takes part in; nil: all
 
 	role role
 }

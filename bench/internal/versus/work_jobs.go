@@ -86,17 +86,21 @@ func (l *ledger) drain(ctx context.Context) error {
 func (t *trial) jobs(ctx context.Context) error {
 	c := t.config()
 	c.Callers = t.Clients
-	if t.system.OpenQueue == nil {
+	open := t.system.OpenQueue
+	if t.Database != "" {
+		open = t.system.OpenInDatabase
+	}
+	if open == nil {
 		return t.idleSyncs(ctx, c)
 	}
-	q, err := t.system.OpenQueue(ctx, c)
+	q, err := open(ctx, c)
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(t.work(ctx, q), q.Close()); err != nil {
 		return err
 	}
-	if q, err = t.system.OpenQueue(ctx, c); err != nil {
+	if q, err = open(ctx, c); err != nil {
 		return err
 	}
 	n, err := q.Pending()

@@ -31,6 +31,11 @@ func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) {
 	if err != nil {
 		return nil, err
 	}
+	return QueueOn(ctx, e, c)
+}
+
+// QueueOn returns the queue in an engine from Engine. It owns the engine, and closes it after an error too.
+func QueueOn(ctx context.Context, e *stream.Engine, c store.Config) (_ store.Queue, err error) {
 	q := &queue{ctx: ctx, engine: e, tracked: c.Tracked}
 	config := stream.QueueConfig{Group: queueName, Topics: []string{Topic}, Workers: c.Callers}
 	if c.Tracked {

@@ -1,4 +1,4 @@
-// Package river adapts River on SQLite in pure Go.
+// Package river adapts River on SQLite in pure Go, and on PostgreSQL with pgx.
 package river
 
 import (
@@ -8,6 +8,7 @@ import (
 	"log/slog"
 
 	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver"
 	"github.com/riverqueue/river/riverdriver/riversqlite"
 	"github.com/riverqueue/river/rivermigrate"
 
@@ -21,45 +22,53 @@ type jobArgs struct {
 
 func (jobArgs) Kind() string { return "bench" }
 
-type queue struct {
-	*sql.DB
+const countPending = "select count(*) from river_job where state != 'completed'"
+
+// workers is a client of River, on any of its drivers.
+type workers[Tx any] struct {
 	ctx    context.Context
-	client *river.Client[*sql.Tx]
+	client *river.Client[Tx]
 	handle func([]byte) // set before the client starts
 }
 
+type queue struct {
+	*sql.DB
+	workers[*sql.Tx]
+}
+
 // OpenQueue is a store.OpenQueue.
-func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) {
-	db, err := sqlite.OpenDB(c, "")
+func OpenQueue(ctx context.Context, c store.Config) (store.Queue, error) { return openSQLite(ctx, c) }
+
+func openSQLite(ctx context.Context, c store.Config) (*queue, error) {
+	db, err := sqlite.OpenOrders(c) // with one connection, as the driver's documentation recommends
 	if err != nil {
 		return nil, err
 	}
-	db.SetMaxOpenConns(1) // as the driver's documentation recommends
-	q := &queue{DB: db, ctx: ctx}
-	if err := q.open(c.Callers); err != nil {
+	q := &queue{DB: db}
+	if err := q.open(ctx, riversqlite.New(db), c.Callers); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return q, nil
 }
 
-func (q *queue) open(workers int) error {
-	driver := riversqlite.New(q.DB)
+func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int) error {
+	w.ctx = ctx
 	silent := slog.New(slog.DiscardHandler)
 	migrator, err := rivermigrate.New(driver, &rivermigrate.Config{Logger: silent})
 	if err != nil {
 		return err
 	}
-	if _, err := migrator.Migrate(q.ctx, rivermigrate.DirectionUp, nil); err != nil {
+	if _, err := migrator.Migrate(w.ctx, rivermigrate.DirectionUp, nil); err != nil {
 		return err
 	}
 	kinds := river.NewWorkers()
 	river.AddWorker(kinds, river.WorkFunc(func(_ context.Context, job *river.Job[jobArgs]) error {
-		q.handle(job.Args.Data)
+		w.handle(job.Args.Data)
 		return nil
 	}))
-	q.client, err = river.NewClient(driver, &river.Config{
+	w.client, err = river.NewClient(driver, &river.Config{
 		Logger: silent, Workers: kinds,
-		Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: workers}},
+		Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: count}},
 		// The cooldown limits the throughput, and on SQLite the poll interval decides the delay.
 		FetchCooldown: river.FetchCooldownMin, FetchPollInterval: river.FetchPollIntervalMin,
 	})
@@ -72,16 +81,16 @@ func (q *queue) Enqueue(job []byte) error {
 }
 
 // Work ends with a graceful stop, which stores the completions that River still holds.
-func (q *queue) Work(ctx context.Context, handle func([]byte)) error {
-	q.handle = handle
-	if err := q.client.Start(q.ctx); err != nil {
+func (w *workers[Tx]) Work(ctx context.Context, handle func([]byte)) error {
+	w.handle = handle
+	if err := w.client.Start(w.ctx); err != nil {
 		return err
 	}
 	<-ctx.Done()
-	return q.client.Stop(q.ctx)
+	return w.client.Stop(w.ctx)
 }
 
 func (q *queue) Pending() (n int, err error) {
-	err = q.QueryRow("select count(*) from river_job where state != 'completed'").Scan(&n)
+	err = q.QueryRow(countPending).Scan(&n)
 	return n, err
 }
