@@ -83,7 +83,7 @@ func createListTopic(ctx context.Context, admin stream.Admin) error {
 	small.SegmentBytes = 4 << 20
 	small.DeleteRetention = time.Minute
 	err := admin.CreateTopic(ctx, listTopic, small)
-	if errors.Is(err, stream.ErrInvalidConfig) {
+	if errors.Is(err, stream.ErrInvalidConfig) || errors.Is(err, stream.ErrUnsupported) {
 		err = admin.CreateTopic(ctx, listTopic, plain)
 	}
 	if errors.Is(err, stream.ErrTopicExists) {

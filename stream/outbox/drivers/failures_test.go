@@ -3,7 +3,6 @@
 package drivers
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -94,36 +93,13 @@ func TestWaitingRowsNeedNoNewerRow(t *testing.T) {
 	})
 }
 
-// lateTopicClient creates the topic, or fails, when the relay first asks for it.
-type lateTopicClient struct {
-	stream.Client
-	before func() error
-}
-
-type lateTopicAdmin struct {
-	stream.Admin
-	client *lateTopicClient
-}
-
-func (c *lateTopicClient) Admin() stream.Admin { return lateTopicAdmin{c.Client.Admin(), c} }
-
-func (a lateTopicAdmin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
-	if before := a.client.before; names[0] == topic && before != nil {
-		a.client.before = nil
-		if err := before(); err != nil {
-			return nil, err
-		}
-	}
-	return a.Admin.Topics(ctx, names...)
-}
-
 func TestTopicIsCreatedJustAfterTheRefusal(t *testing.T) {
 	for _, lookupErr := range []error{nil, errInjected} {
 		onSQLite(t, func(w *world) {
 			kit.Check(w.t, w.eng.Admin().DeleteTopic(w.t.Context(), topic))
-			w.client = &lateTopicClient{w.eng, func() error {
+			w.withFaults().beforeLookup = func() error {
 				return errors.Join(w.eng.Admin().CreateTopic(w.t.Context(), topic, stream.TopicConfig{}), lookupErr)
-			}}
+			}
 			w.send("a", "b")
 			w.want("a", "b")
 			kit.Eq(w.t, "a row has failed", strings.Contains(w.log.String(), "cannot produce"), false)
@@ -155,9 +131,40 @@ func TestLargeRows(t *testing.T) {
 			values = append(values, fmt.Sprintf("%2d", i)+strings.Repeat("x", size-2))
 		}
 		w.config.Poll = time.Hour
+		values = append(values, numbered("small", 100)...)
 		w.add(values...)
-		w.settle()
+		w.start()
+		await(w.t, "the pending rows", func() bool { return w.count(pending) == 0 })
 		w.want(values...)
 		kit.Eq(w.t, "rows in the first list", w.count("list = 1"), 9)
+		kit.Eq(w.t, "rows in the second list", w.count("list = 2"), 18)
+	})
+}
+
+// The producer cannot go on after an abort has failed, and that is what the log must say.
+func TestAbortAfterARefusalFails(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.withFaults().failAbort.Store(true)
+		w.addRecords(job("a"), stream.Record{Topic: "never"})
+		w.settle()
+		w.want("a")
+		w.wantLogged(errInjected.Error())
+	})
+}
+
+// A restore gives the id of a refused row to another row, just before the error is stored.
+func TestErrorReachesOnlyItsRow(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		kit.Check(w.t, w.eng.Admin().DeleteTopic(w.t.Context(), topic))
+		w.withFaults().beforeLookup = func() error {
+			query, args, _ := w.box().Statement(stream.Record{Topic: "probes"})
+			_, deleteErr := w.db.Exec("DELETE FROM runnel_outbox")
+			_, insertErr := w.db.Exec(query, args...)
+			return errors.Join(deleteErr, insertErr)
+		}
+		w.add("refused")
+		w.start()
+		time.Sleep(2 * time.Second)
+		kit.Eq(w.t, "rows that were sent", w.count("id = 1 AND session IS NOT NULL AND error IS NULL"), 1)
 	})
 }

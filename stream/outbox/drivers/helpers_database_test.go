@@ -62,7 +62,8 @@ type database struct {
 
 func newSQLite(t testing.TB) database {
 	file := filepath.Join(t.TempDir(), "app.db")
-	return database{outbox.SQLite, file, "file:" + file + "?_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)"}
+	const settings = "?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)"
+	return database{outbox.SQLite, file, "file:" + file + settings}
 }
 
 func newPostgres(t testing.TB) database {

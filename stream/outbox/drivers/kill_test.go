@@ -20,6 +20,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -165,14 +166,17 @@ func runVictim(settings string) error {
 		return err
 	}
 	db := v.Database.open(nil)
+	db.SetMaxOpenConns(10) // SQLite's writers wait for each other by busy_timeout
 	db.SetMaxIdleConns(10)
-	box := outbox.New(db, outbox.Config{Dialect: v.Database.Dialect, Poll: 20 * time.Millisecond, Logger: discard})
+	config := outbox.Config{Dialect: v.Database.Dialect, Poll: 20 * time.Millisecond, Logger: discard}
+	box := outbox.New(db, config)
 	var app application = sqlApplication{db, box}
 	if v.Pgx {
 		pool, err := pgxpool.New(ctx, v.Database.Source)
 		if err != nil {
 			return err
 		}
+		box = outbox.New(stdlib.OpenDBFromPool(pool), config)
 		app = pgxApplication{pool, box}
 	}
 

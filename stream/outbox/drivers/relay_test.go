@@ -81,6 +81,31 @@ func TestCrashBeforeTheMarks(t *testing.T) {
 	})
 }
 
+// A session that cannot read the newest list, or mark its rows, must send nothing.
+func TestRepairOfTheMarksFails(t *testing.T) {
+	for _, fault := range []func(w *world){
+		func(w *world) { w.onNext(marking, failBefore) },
+		func(w *world) { w.withFaults().failConsumer.Store(true) },
+	} {
+		onSQLite(t, func(w *world) {
+			w.sendWithoutMarks("a")
+			fault(w)
+			w.settle()
+			w.want("a")
+		})
+	}
+}
+
+func TestListTopicGivesWayToAPolicy(t *testing.T) {
+	for _, refusal := range []error{stream.ErrUnsupported, stream.ErrInvalidConfig} {
+		onSQLite(t, func(w *world) {
+			w.withFaults().policy = refusal
+			w.send("a")
+			w.want("a")
+		})
+	}
+}
+
 func TestNotifySparesThePoll(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		w.start()
@@ -148,8 +173,10 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			onSQLite(t, func(w *world) {
 				w.send("a")
 				lift := fault(w.t, w.eng)
-				w.add("b", "c")
-				time.Sleep(time.Minute)
+				w.add("b") // a row that fails alone is not refused
+				time.Sleep(30 * time.Second)
+				w.add("c")
+				time.Sleep(30 * time.Second)
 				w.wantLogged("trying again")
 				if tries := strings.Count(w.log.String(), "trying again"); tries > 15 {
 					w.t.Errorf("%d tries in a minute", tries)
@@ -179,6 +206,7 @@ func TestPauseShrinksAfterASuccess(t *testing.T) {
 // Queues would wait behind a transaction that a relay leaves open.
 func TestStoppedRelayLeavesNoOpenTransaction(t *testing.T) {
 	onSQLite(t, func(w *world) {
+		client := w.withFaults()
 		w.settle()
 		streamtest.SlowRecord(w.t, w.eng, listTopic, 1, 30*time.Second)
 		w.add("a")
@@ -186,6 +214,7 @@ func TestStoppedRelayLeavesNoOpenTransaction(t *testing.T) {
 		w.stop()
 		streamtest.Produce(w.t, w.eng, topic, "direct")
 		w.want("direct")
+		kit.Eq(w.t, "open producers", client.producers.Load(), 0)
 	})
 }
 
@@ -218,14 +247,18 @@ func TestFencedRelayReturns(t *testing.T) {
 	})
 }
 
-// A transactional id expires after 7 days.
+// A transactional id expires after 7 days, and the old relay is then no longer fenced.
 func TestRelayOutlivesItsTransactionalID(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		w.config.Poll = time.Hour
 		w.send("a")
-		time.Sleep(8 * 24 * time.Hour)
-		w.send("b")
-		w.want("a", "b")
+		old := w.relay
+		w.start()
+		time.Sleep(8*24*time.Hour + time.Minute)
+		w.sendWithoutMarks("b")
+		w.relay = old
+		w.send("c")
+		w.want("a", "b", "c")
 		kit.Eq(w.t, "log", w.log.String(), "")
 	})
 }

@@ -3,14 +3,11 @@
 package drivers
 
 import (
-	"context"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -120,10 +117,9 @@ func TestLostRowsAreNotPruned(t *testing.T) {
 // A later list of the session would vouch for the lists that the topic has lost.
 func TestListsAreLostUnderTheRelay(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		lossy := &lossyClient{Client: w.eng}
-		w.client = lossy
+		client := w.withFaults()
 		w.send("a")
-		lossy.lost.Store(true)
+		client.loseLists.Store(true)
 		w.send("b")
 		w.wantLogged("has lost records")
 		w.want("a", "b")
@@ -184,38 +180,4 @@ func TestRandomRestores(t *testing.T) {
 			}
 		}
 	})
-}
-
-// lossyClient gives lists the offset 0 once lost is set, as a cluster does that has lost a partition's records.
-type lossyClient struct {
-	stream.Client
-	lost atomic.Bool
-}
-
-type lossyProducer struct {
-	stream.Producer
-	lost *atomic.Bool
-}
-
-type lossyTxn struct {
-	stream.Txn
-	lost *atomic.Bool
-}
-
-func (c *lossyClient) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
-	p, err := c.Client.NewProducer(ctx, config)
-	return lossyProducer{p, &c.lost}, err
-}
-
-func (p lossyProducer) Begin(ctx context.Context) (stream.Txn, error) {
-	tx, err := p.Producer.Begin(ctx)
-	return lossyTxn{tx, p.lost}, err
-}
-
-func (tx lossyTxn) ProduceSync(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
-	receipt, err := tx.Txn.ProduceSync(ctx, r)
-	if tx.lost.Swap(false) {
-		receipt.Offset = 0
-	}
-	return receipt, err
 }
