@@ -45,6 +45,9 @@ func (h *History) addEngine(b *broker.Broker) {
 // EngineOf returns the broker of a client, or nil if the client is no engine.
 func EngineOf(c stream.Client) *broker.Broker { return internals.Broker(Unwrap(c)) }
 
+// Jobs lets stream.JobsOf find the engine under the recorder.
+func (s *Session) Jobs(queue string) *stream.Jobs { return stream.JobsOf(s.Client, queue) }
+
 // RecordsInto reports whether s is a session of h.
 func (s *Session) RecordsInto(h *History) bool { return s.history == h }
 
