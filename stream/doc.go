@@ -12,7 +12,8 @@
 //
 // # Where to start
 //
-//   - Jobs with retries, due times and ids: [Engine.NewQueue], [Queue] and [Engine.Jobs].
+//   - Typed jobs with results, and workflows: [github.com/runnelmq/runnel/stream/job].
+//   - The queue under them, with retries, due times and ids: [Engine.NewQueue], [Queue] and [Engine.Jobs].
 //   - Recurring jobs: [github.com/runnelmq/runnel/stream/cron].
 //   - Events in order: [Engine.NewConsumer] and [Consumer].
 //   - Atomic writes: [Txn]. Reading, transforming and writing exactly once: [Engine.Process].

@@ -3,7 +3,8 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
-// import stream/streamtest, stream/cluster, stream/cron, internal/test/crash and internal/test/realkafka from any layer.
+// import stream/streamtest, stream/cluster, stream/cron, stream/job, internal/test/crash and internal/test/realkafka from
+// any layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install
@@ -11,7 +12,7 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka  stream/outbox  stream/prom
+//	    internal/test/realkafka  stream/job  stream/outbox  stream/prom
 //	    stream/cluster ─> internal/tool/move
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue

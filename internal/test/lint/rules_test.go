@@ -67,6 +67,7 @@ var layers = map[string]int{
 	"stream/cluster":          4,
 	"stream/prom":             4,
 	"stream/cron":             4,
+	"stream/job":              4,
 	"stream/outbox":           4,
 	"stream/streamtest":       4,
 	"stream/inspect":          4,
@@ -108,7 +109,7 @@ var sameLayer = map[string][]string{
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
-	"stream/streamtest", "stream/cluster", "stream/cron",
+	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job",
 	"internal/test/crash", "internal/test/kit", "internal/test/realkafka",
 }
 

@@ -1,0 +1,52 @@
+// Package job runs background jobs with typed arguments, results and steps, on any stream.Client. docs/guides/queue.md
+// and docs/guides/workflows.md show it in use.
+//
+// A [Kind] names a type of work. [Kind.Enqueue] stores a job, [Kind.Handle] says how to do it, and [Queue.Run] does it, at
+// least once. The options of a job are the headers stream.NotBefore, stream.JobID and stream.Replace.
+//
+// # Workflows
+//
+// A handler that calls [Step], [Sleep], [Await] or [All] is a workflow. Each attempt calls the handler from its start.
+// Those four save what they have done under a name, and a later attempt finds it there and goes on. The code between
+// them runs at every attempt. A name has 1 to 1000 bytes, and each of the four takes a name once in an attempt.
+//
+// Return the errors of these functions, and of [Job.Finish]. Only two are the handler's to decide on: the error of a step's
+// own function, and ErrNoSignal. Any other has decided the attempt, whatever the handler returns, and all later calls
+// return it without doing anything:
+//
+//   - If the job has to wait, it is suspended, and uses neither a worker nor an attempt.
+//   - If another attempt would only repeat the work, the job is dead at once. That is so for a value that is too large or
+//     has no JSON form, for a bad name, and on a cluster, which keeps no notes.
+//   - Otherwise the attempt has failed, as after ErrWrongType or a storage error.
+//
+// A dead job keeps its notes, so stream.Jobs.RunNow goes on where it stopped.
+//
+// Steps may run on several goroutines, which the handler has to wait for. A wait stops all of them at their next call,
+// so use children for branches that wait independently.
+//
+// # What is stored
+//
+// A job is a record with the header runnel.kind, and with its arguments as the value. Results, signals and these notes
+// are JSON:
+//
+//	step:NAME    the value of the step
+//	sleep:NAME   {"until": time}
+//	await:NAME   {"until": time, "outcome": "signal" or "timeout"}; each is left out until there is one
+//	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on
+//	progress     the last value of Progress
+package job
+
+import "errors"
+
+var (
+	// ErrDead: the job or child has been given up. The message has its last error.
+	ErrDead = errors.New("the job is dead")
+	// ErrNoSignal: the timeout of Await has passed.
+	ErrNoSignal = errors.New("no signal has come")
+	// ErrUnknownKind fails the attempt of a job that has no handler. The job is tried again like any other, so it
+	// outlasts the rollback of a program.
+	ErrUnknownKind = errors.New("unknown kind of job")
+	// ErrWrongType: a stored step, result, signal or progress does not fit the type that was asked for. That includes a
+	// field that the type lacks; see also Step. json.RawMessage fits every value, and struct{} every result.
+	ErrWrongType = errors.New("wrong type")
+)

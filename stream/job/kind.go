@@ -1,0 +1,206 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const maxKindName = 255
+
+// Kind is a type of job, whose arguments have the type A. Only Name is required.
+type Kind[A any] struct {
+	// Name is stored with each job, and has 1 to 255 bytes. To rename a kind, handle both names until the old jobs are gone.
+	Name string
+	// Topic is where the jobs go; "": the topic with the queue's name, or else the queue's first topic.
+	Topic string
+	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
+	// the job's id is its key, so that a job and the one that replaces it stay in order.
+	Key func(args A) string
+	// MaxAttempts lowers QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, but the
+	// job is dead only after an attempt that fails.
+	MaxAttempts int
+	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: that of the queue.
+	Timeout time.Duration
+	// Backoff replaces QueueConfig.Backoff; nil: that of the queue.
+	Backoff func(attempt int) time.Duration
+	// Codec encodes the arguments; nil: encoding/json, which ignores fields that it does not know. A job whose arguments
+	// do not decode is dead at once.
+	Codec stream.Codec[A]
+}
+
+func (k *Kind[A]) checkName() error {
+	if k.Name == "" || len(k.Name) > maxKindName {
+		return invalid("Kind.Name has %d bytes, and needs 1 to %d", len(k.Name), maxKindName)
+	}
+	return nil
+}
+
+// Record returns a job as a record, for Job.Finish, All, a transaction, package cron or package outbox. q gives the default
+// topic, and may be nil if the kind has a Topic. The record shares the values of the headers.
+//
+// Errors: stream.ErrInvalidConfig; stream.ErrInvalidRecord if the arguments do not encode or the id is too long.
+func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Record, error) {
+	if err := k.checkName(); err != nil {
+		return stream.Record{}, err
+	}
+	r := stream.Record{Topic: k.Topic}
+	if r.Topic == "" {
+		if q == nil {
+			return stream.Record{}, invalid("kind %q has no Topic, and the queue is nil", k.Name)
+		}
+		r.Topic = q.topic
+	}
+	id := lastHeader(headers, stream.HeaderJobID)
+	if len(id) > stream.MaxJobID {
+		return stream.Record{}, fmt.Errorf("%w: the id of a job of kind %q has %d bytes, the limit is %d",
+			stream.ErrInvalidRecord, k.Name, len(id), stream.MaxJobID)
+	}
+	var err error
+	if r.Value, err = k.encode(args); err != nil {
+		return stream.Record{}, fmt.Errorf("%w: the arguments of kind %q: %w", stream.ErrInvalidRecord, k.Name, err)
+	}
+
+	if k.Key != nil {
+		if key := k.Key(args); key != "" {
+			r.Key = []byte(key)
+		}
+	}
+	if r.Key == nil && len(id) > 0 {
+		r.Key = id
+	}
+	r.Headers = append(make([]stream.Header, 0, len(headers)+1), headers...)
+	r.Headers = append(r.Headers, stream.Header{Key: stream.HeaderKind, Value: []byte(k.Name)})
+	return r, nil
+}
+
+func (k *Kind[A]) encode(args A) ([]byte, error) {
+	if k.Codec != nil {
+		return k.Codec.Append(nil, args)
+	}
+	return json.Marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
+}
+
+func (k *Kind[A]) decode(value []byte, args *A) (err error) {
+	if k.Codec != nil {
+		*args, err = k.Codec.Decode(value)
+		return err
+	}
+	return json.Unmarshal(value, args)
+}
+
+// Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.JobID,
+// stream.Replace, and any of your own. A duplicate is no error; see Ticket.
+//
+// Errors: those of Record and of stream.Jobs.Enqueue. After stream.ErrOutcomeUnknown the job may run, so give it an id if
+// you repeat the call.
+func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...stream.Header) (Ticket, error) {
+	if q == nil {
+		return Ticket{}, errNilQueue
+	}
+	r, err := k.Record(q, args, headers...)
+	if err != nil {
+		return Ticket{}, err
+	}
+	if err := q.checkTopic(k.Name, r.Topic); err != nil {
+		return Ticket{}, err
+	}
+	if len(lastHeader(headers, stream.HeaderJobID)) > 0 {
+		ticket, err := q.jobs.Enqueue(ctx, q.producer, &r)
+		return Ticket{ticket, q}, err
+	}
+
+	// A job without an id is no duplicate. So this path spares the lock of the queue, and works on a cluster.
+	at, err := q.producer.ProduceSync(ctx, &r)
+	if err != nil {
+		return Ticket{}, err
+	}
+	return Ticket{stream.Ticket{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}, q}, nil
+}
+
+// Handle has Queue.Run call fn for the jobs of this kind. What fn returns means the same as in stream.Queue.Run: nil
+// accepts the job, and an error has it tried again, unless it is one of stream.Reject, Snooze or RetryAfter.
+//
+// Call it before Run, which returns these mistakes: a second handler for one name, a Topic that is not the queue's, and a
+// MaxAttempts or Timeout above the queue's.
+func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
+	err := k.checkHandler(q, fn)
+	if err == nil {
+		var run handler = func(ctx context.Context, d *stream.Delivery) error { return k.run(ctx, q, d, fn) }
+		if _, isTaken := q.handlers.LoadOrStore(k.Name, run); !isTaken {
+			return
+		}
+		err = invalid("kind %q has two handlers", k.Name)
+	}
+	q.logger.Error("job handler not registered", "queue", q.config.Group, "error", err) // Run may have begun already
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.mistakes = append(q.mu.mistakes, err)
+}
+
+func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error) error {
+	switch limits := &q.config; {
+	case fn == nil:
+		return invalid("the handler of kind %q is nil", k.Name)
+	case k.MaxAttempts < 0 || k.Timeout < 0:
+		return invalid("kind %q has a negative MaxAttempts or Timeout", k.Name)
+	case limits.MaxAttempts > 0 && k.MaxAttempts > limits.MaxAttempts:
+		return invalid("kind %q has %d attempts; raise Config.Queue.MaxAttempts, which is %d", k.Name, k.MaxAttempts,
+			limits.MaxAttempts)
+	case k.Timeout > limits.MaxRunTime:
+		return invalid("kind %q has a Timeout of %v; raise Config.Queue.MaxRunTime, which is %v", k.Name, k.Timeout,
+			limits.MaxRunTime)
+	}
+	return cmp.Or(k.checkName(), q.checkTopic(k.Name, cmp.Or(k.Topic, q.topic)))
+}
+
+// run makes one attempt.
+func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, fn func(context.Context, *Job[A]) error) (err error) {
+	j := &Job[A]{Delivery: d}
+	j.attempt.delivery = d
+	if err := k.decode(d.Value, &j.Args); err != nil {
+		return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
+	}
+	if k.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, k.Timeout)
+		defer cancel()
+	}
+
+	number := d.Attempt
+	defer func() {
+		decided := j.attempt.decision()
+		if decided == nil && k.MaxAttempts == 0 && k.Backoff == nil {
+			return // the queue does the right thing, also after a panic
+		}
+		if panicked := recover(); panicked != nil {
+			err = fmt.Errorf("the handler panicked: %v", panicked)
+			q.logger.Error("job handler panicked", "queue", q.config.Group, "kind", k.Name, "topic", d.Topic,
+				"partition", d.Partition, "offset", d.Offset, "attempt", number, "error", err, "stack", string(debug.Stack()))
+		}
+		if decided != nil {
+			err = decided
+		}
+		err = k.applyLimits(err, number)
+	}()
+	return fn(context.WithValue(ctx, attemptKey{}, &j.attempt), j)
+}
+
+// applyLimits adds the kind's MaxAttempts and Backoff to the outcome of an attempt.
+func (k *Kind[A]) applyLimits(err error, attempt int) error {
+	if err == nil || stream.IsSnooze(err) || stream.IsRejection(err) {
+		return err
+	}
+	if k.MaxAttempts > 0 && attempt >= k.MaxAttempts {
+		return stream.Reject(err)
+	}
+	if _, hasDelay := stream.DelayOf(err); k.Backoff != nil && !hasDelay {
+		return stream.RetryAfter(k.Backoff(attempt), err)
+	}
+	return err
+}

@@ -1,0 +1,213 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const defaultHistory = 24 * time.Hour
+
+// Config configures Open. Only Name is required.
+type Config struct {
+	// Name is the name of the queue, and by default of its topic.
+	Name string
+	// Workers is how many handlers Run calls at a time; 0: Queue.Workers, or 1.
+	Workers int
+	// Queue has the other settings of the queue. Its Group is Name, and its Topics are by default only Name. A KeepFinished
+	// of 0 means a day, and a negative one no history. A cluster has no history.
+	Queue stream.QueueConfig
+	// Topic is passed to Admin.EnsureTopic for each topic of the queue. A topic that Open creates on an engine also gets
+	// DeleteFinished, unless KeepRecords is set.
+	Topic       stream.TopicConfig
+	KeepRecords bool
+	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
+	Producer stream.ProducerConfig
+	// Logger gets the panics of handlers that this package deals with, and the mistakes of Handle; nil: slog.Default.
+	Logger *slog.Logger
+}
+
+// Validate reports all invalid settings at once. The error matches stream.ErrInvalidConfig.
+func (c *Config) Validate() error {
+	queue := c.queueConfig()
+	errs := []error{queue.Validate(), c.Topic.Validate(), c.Producer.Validate()}
+	if c.Queue.Group != "" && c.Queue.Group != c.Name {
+		errs = append(errs, invalid("Queue.Group is %q, and Name is %q", c.Queue.Group, c.Name))
+	}
+	if c.Queue.Workers != 0 && c.Queue.Workers != queue.Workers {
+		errs = append(errs, invalid("Queue.Workers is %d, and Workers is %d", c.Queue.Workers, c.Workers))
+	}
+	if p := &c.Producer; p.Name != "" || p.TransactionalID != "" || p.Acks == stream.AcksNone {
+		errs = append(errs, invalid("Producer has a Name, a TransactionalID or AcksNone"))
+	}
+	return errors.Join(errs...)
+}
+
+// queueConfig returns the settings that every client accepts, so without the default history.
+func (c *Config) queueConfig() stream.QueueConfig {
+	queue := c.Queue
+	queue.Group = c.Name
+	queue.Workers = cmp.Or(c.Workers, queue.Workers)
+	queue.KeepFinished = max(queue.KeepFinished, 0)
+	queue.Topics = slices.Clone(queue.Topics)
+	if len(queue.Topics) == 0 {
+		queue.Topics = []string{c.Name}
+	}
+	return queue
+}
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", stream.ErrInvalidConfig, fmt.Sprintf(format, args...))
+}
+
+// Queue enqueues and runs jobs of any kinds. It is safe for concurrent use.
+type Queue struct {
+	config   stream.QueueConfig // with its defaults
+	topic    string             // of the kinds that name none
+	logger   *slog.Logger
+	producer stream.Producer
+	queue    stream.Queue
+	jobs     *stream.Jobs
+	handlers sync.Map // from the name of a kind to its handler
+
+	mu struct {
+		sync.Mutex
+		mistakes []error // of Handle
+	}
+}
+
+type handler = func(context.Context, *stream.Delivery) error
+
+// Open creates the queue and its topics if they are missing. No job runs before Run.
+//
+// Errors: stream.ErrInvalidConfig; those of Admin.EnsureTopic, Client.NewQueue and Client.NewProducer.
+func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
+	ctx = usercode.OrBackground(ctx)
+	if c == nil {
+		return nil, invalid("the client is nil")
+	}
+	if err := config.Validate(); err != nil {
+		return nil, err
+	}
+	q := &Queue{config: config.queueConfig(), logger: cmp.Or(config.Logger, slog.Default())}
+	q.topic = q.config.Topics[0]
+	if slices.Contains(q.config.Topics, config.Name) {
+		q.topic = config.Name
+	}
+	for _, topic := range q.config.Topics {
+		if err := ensureTopic(ctx, c.Admin(), topic, &config); err != nil {
+			return nil, fmt.Errorf("topic %s: %w", topic, err)
+		}
+	}
+
+	var err error
+	if q.queue, err = newQueue(ctx, c, &config); err != nil {
+		return nil, err
+	}
+	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {
+		return nil, errors.Join(err, q.queue.Close(ctx))
+	}
+	q.jobs = stream.JobsOf(c, config.Name)
+	client.QueueFields{
+		Workers: &q.config.Workers, MaxAttempts: &q.config.MaxAttempts,
+		Lease: &q.config.Lease, MaxRunTime: &q.config.MaxRunTime, DrainTimeout: &q.config.DrainTimeout,
+	}.SetDefaults()
+	return q, nil
+}
+
+// ensureTopic gives DeleteFinished only to a new topic, since the records of another may be meant to stay.
+func ensureTopic(ctx context.Context, admin stream.Admin, topic string, c *Config) error {
+	_, err := admin.Topics(ctx, topic)
+	isNew := errors.Is(err, stream.ErrUnknownTopic)
+	if err != nil && !isNew {
+		return err
+	}
+	if isNew && !c.KeepRecords {
+		deleting := c.Topic
+		deleting.DeleteFinished = true
+		if _, err := admin.EnsureTopic(ctx, topic, deleting); !errors.Is(err, stream.ErrUnsupported) {
+			return err
+		}
+	}
+	_, err = admin.EnsureTopic(ctx, topic, c.Topic)
+	return err
+}
+
+// newQueue opens the queue, with the default history if the client can keep one.
+func newQueue(ctx context.Context, c stream.Client, config *Config) (stream.Queue, error) {
+	if config.Queue.KeepFinished == 0 {
+		withHistory := config.queueConfig()
+		withHistory.KeepFinished = defaultHistory
+		if queue, err := c.NewQueue(ctx, withHistory); !errors.Is(err, stream.ErrUnsupported) {
+			return queue, err
+		}
+	}
+	return c.NewQueue(ctx, config.queueConfig())
+}
+
+// Jobs returns the means to find, cancel, move and retry the queue's jobs. On a cluster, all their calls return
+// stream.ErrUnsupported.
+func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
+
+// Producer returns the producer of Enqueue, for example to send many records of Kind.Record in one call. Close closes it.
+func (q *Queue) Producer() stream.Producer { return q.producer }
+
+// Run calls the handlers until ctx ends or the queue is closed, and stops as stream.Queue.Run does.
+//
+// It returns stream.ErrInvalidConfig at once if there is no handler, or if a call of Kind.Handle was wrong.
+func (q *Queue) Run(ctx context.Context) error {
+	q.mu.Lock()
+	err := errors.Join(q.mu.mistakes...)
+	q.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	for range q.handlers.Range {
+		return q.queue.Run(ctx, q.dispatch)
+	}
+	return invalid("queue %q has no handler; call Kind.Handle before Run", q.config.Group)
+}
+
+func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {
+	name := lastHeader(d.Headers, stream.HeaderKind)
+	if len(name) == 0 {
+		return fmt.Errorf("%w: the record has no header %s", ErrUnknownKind, stream.HeaderKind)
+	}
+	found, ok := q.handlers.Load(string(name))
+	if !ok {
+		return fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
+	}
+	return found.(handler)(ctx, d)
+}
+
+// lastHeader returns the value that counts for a queue, or nil.
+func lastHeader(headers []stream.Header, key string) []byte {
+	for _, h := range slices.Backward(headers) {
+		if h.Key == key {
+			return h.Value
+		}
+	}
+	return nil
+}
+
+func (q *Queue) checkTopic(kind, topic string) error {
+	if !slices.Contains(q.config.Topics, topic) {
+		return invalid("kind %q has the topic %q, which is not in Config.Queue.Topics of queue %q", kind, topic, q.config.Group)
+	}
+	return nil
+}
+
+// Close stops Run as stream.Queue.Close does, and then closes the producer. It does not close the client. It is idempotent.
+func (q *Queue) Close(ctx context.Context) error {
+	err := q.queue.Close(ctx)
+	return errors.Join(err, q.producer.Close(ctx))
+}

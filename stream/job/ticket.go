@@ -1,0 +1,70 @@
+package job
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that one.
+type Ticket struct {
+	stream.Ticket
+	// Queue is where Wait and Result look. To use a ticket after a restart, store the stream.Ticket and set Queue again.
+	Queue *Queue `json:"-"`
+}
+
+// Wait returns nil once the job has durably succeeded. If the job is replaced, Wait goes on with its successor. It does not
+// poll, and the job goes on if ctx ends.
+//
+// Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported on a
+// cluster; ctx's.
+func (t Ticket) Wait(ctx context.Context) error {
+	_, err := Result[struct{}](ctx, t)
+	return err
+}
+
+// Result is Ticket.Wait, and returns the result of the job's Finish. Further errors: ErrWrongType, also if the job has left
+// no result and R cannot be nil.
+func Result[R any](ctx context.Context, t Ticket) (R, error) {
+	if t.Queue == nil {
+		var zero R
+		return zero, invalid("the ticket has no Queue")
+	}
+	return resultOf[R](t.Queue.jobs.WaitFor(ctx, t.Ticket))
+}
+
+// ResultOf is Result for the job with this id.
+func ResultOf[R any](ctx context.Context, q *Queue, id string) (R, error) {
+	if err := checkID(q, id); err != nil {
+		var zero R
+		return zero, err
+	}
+	return resultOf[R](q.jobs.Wait(ctx, id))
+}
+
+func resultOf[R any](ended stream.Job, err error) (result R, _ error) {
+	if err == nil {
+		err = errorOf(ended.Outcome, ended.LastError)
+	}
+	if err != nil {
+		return result, err
+	}
+	if result, err = decodeOrNone[R](ended.Result); err != nil {
+		return result, fmt.Errorf("the job has succeeded, but its result: %w", err)
+	}
+	return result, nil
+}
+
+// errorOf returns nil for a success, and otherwise the same kinds of errors as stream.Jobs.Wait.
+func errorOf(outcome stream.JobOutcome, lastError string) error {
+	switch outcome {
+	case stream.JobAccepted:
+		return nil
+	case stream.JobDied:
+		return fmt.Errorf("%w: %s", ErrDead, lastError)
+	case stream.JobCancelled, stream.JobReplaced:
+		return fmt.Errorf("%w: its outcome is %q", stream.ErrJobCancelled, outcome)
+	}
+	return fmt.Errorf("%w: its outcome is %q", stream.ErrUnknownJob, outcome)
+}

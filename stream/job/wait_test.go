@@ -1,0 +1,307 @@
+package job_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func TestWorkflowOfThreeDays(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1, PerKey: 1}}, func(r *rig) {
+		handler := func(ctx ctxType, j *textJob) error {
+			_, _ = r.step(ctx, "charge")
+			_ = job.Sleep(ctx, "grace", 2*day)
+			approver, _ := job.Await[string](ctx, "approval", 2*day)
+			child := r.squareOf(7)
+			child.Key = j.Key
+			squares, err := job.All[int](ctx, "squares", child)
+			if err != nil {
+				return err
+			}
+			_, _ = r.step(ctx, "mail")
+			return j.Finish(ctx, fmt.Sprint(approver, squares))
+		}
+		start := time.Now()
+		r.run(handler)
+		r.enqueue("a")
+		for range 3 {
+			pass(day)
+			r.powerCut()
+			r.run(handler)
+		}
+		r.wantEvents("charge")
+		kit.Check(r, job.Signal(r.Context(), r.q, "a", "approval", "ann"))
+		r.wantResult("a", "ann[{49 <nil>}]")
+		r.wantEvents("charge mail")
+		kit.Eq(r, "duration", time.Since(start).Round(time.Minute), 3*day)
+	})
+}
+
+func TestSleepSuspendsWhateverTheHandlerDoes(t *testing.T) {
+	for name, handle := range map[string]func(error) error{
+		"return": func(err error) error { return err },
+		"drop":   func(error) error { return nil },
+		"text":   func(err error) error { return errors.New(err.Error()) },
+		"reject": stream.Reject,
+		"panic":  func(err error) error { panic(err) },
+	} {
+		withRig(t, job.Config{}, func(r *rig) {
+			start := time.Now()
+			r.run(func(ctx ctxType, j *textJob) error {
+				r.record(time.Since(start).Round(time.Second).String())
+				if err := job.Sleep(ctx, "a", time.Hour+time.Microsecond); err != nil {
+					return handle(err)
+				}
+				return j.Finish(ctx, fmt.Sprint(j.Attempt, time.Since(start) > time.Hour))
+			})
+			r.enqueue(name)
+			r.wantJob(name, stream.JobScheduled, 0, "")
+			kit.Check(r, job.Signal(r.Context(), r.q, name, "other", 1))
+			r.wantResult(name, "1 true")
+			r.wantEvents("0s 1s 1h0m0s")
+		})
+	}
+}
+
+func TestSleepGoesByTheClockOfTheEngine(t *testing.T) {
+	options := stream.Options{WallClock: func() time.Time { return time.Now().Add(-365 * day) }}
+	withRig(t, job.Config{}, func(r *rig) {
+		start := time.Now()
+		r.run(func(ctx ctxType, j *textJob) error {
+			_ = job.Sleep(ctx, "none", -1)
+			_ = job.Sleep(ctx, "a", time.Hour)
+			_, _ = job.Await[int](ctx, "a", time.Hour)
+			return j.Finish(ctx, time.Since(start).Round(time.Minute).String())
+		})
+		r.enqueue("a")
+		r.wantResult("a", "2h0m0s")
+	}, streamtest.WithOptions(options))
+}
+
+func TestAwait(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		ctx := r.Context()
+		timeouts := map[string]time.Duration{"early": -1, "late": time.Hour, "unlimited": 0, "never": -1, "wrong": 0}
+		for id := range timeouts {
+			r.enqueue(id)
+		}
+		anonymous := kit.Must(flow.Enqueue(ctx, r.q, ""))(r)
+		kit.Check(r, job.Signal(ctx, r.q, "early", "answer", "first"))
+		kit.Check(r, job.Signal(ctx, r.q, "early", "answer", "second"))
+		kit.Check(r, job.Signal(ctx, r.q, "wrong", "answer", 1))
+		r.run(func(ctx ctxType, j *textJob) error {
+			answer, err := job.Await[string](ctx, "answer", timeouts[j.Args])
+			if errors.Is(err, job.ErrNoSignal) {
+				answer = "timeout"
+			}
+			_ = job.Sleep(ctx, "answer", time.Hour)
+			return j.Finish(ctx, answer)
+		})
+		r.wantJob("wrong", stream.JobRetrying, 1, `await "answer": wrong type`)
+		is(r, anonymous.Wait(ctx), job.ErrDead, "without a stream.JobID")
+
+		pass(30 * time.Minute)
+		kit.Check(r, job.Signal(ctx, r.q, "late", "other", "this does not move the deadline"))
+		pass(31 * time.Minute)
+		kit.Check(r, job.Signal(ctx, r.q, "late", "answer", "too late"))
+		r.wantResult("late", "timeout")
+		r.wantResult("early", "first")
+		r.wantResult("never", "timeout")
+		pass(3 * day)
+		kit.Check(r, job.Signal(ctx, r.q, "unlimited", "answer", "at last"))
+		r.wantResult("unlimited", "at last")
+
+		is(r, job.Signal(ctx, r.q, "unlimited", "answer", 1), stream.ErrUnknownJob, "finished")
+		is(r, job.Signal(ctx, r.q, "", "answer", 1), stream.ErrUnknownJob, "empty")
+		is(r, job.Signal(ctx, nil, "wrong", "answer", 1), stream.ErrInvalidConfig, "nil")
+		is(r, job.Signal(ctx, r.q, "wrong", "other", make(chan int)), stream.ErrInvalidRecord, "no JSON form")
+	})
+}
+
+func TestSignalDuringTheAttemptIsNotMissed(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			answer, err := job.Await[string](ctx, "answer", 0)
+			if err != nil {
+				return job.Signal(ctx, r.q, j.ID, "answer", "just in time")
+			}
+			return j.Finish(ctx, answer)
+		})
+		r.enqueue("a")
+		r.wantResult("a", "just in time")
+	})
+}
+
+func TestAllReportsEveryEnd(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{Topics: []string{"jobs", "doomed"}}}, func(r *rig) {
+		ctx := r.Context()
+		later := stream.NotBefore(time.Now().Add(30 * day))
+		children := []stream.Record{
+			r.squareOf(3), r.squareOf(-1), r.squareOf(1, later, stream.JobID("cancelled")),
+			r.squareOf(1, later, stream.JobID("replaced")), r.squareOf(1, stream.JobID("a")), r.squareOf(1, later),
+		}
+		children[5].Topic = "doomed"
+		ended := make(chan []job.Outcome[int], 1)
+		r.run(func(ctx ctxType, _ *textJob) error {
+			if none, err := job.All[int](ctx, "none"); len(none) > 0 || err != nil {
+				r.Error(none, err)
+			}
+			outcomes, err := job.All[int](ctx, "some", children...)
+			children = nil // only the first call counts
+			if err == nil {
+				ended <- outcomes
+			}
+			return err
+		})
+		r.enqueue("a")
+		pass(90 * time.Minute)
+		kit.Must(r.q.Jobs().Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(r)
+		kit.Must(square.Enqueue(ctx, r.q, 1, stream.JobID("replaced"), stream.Replace(0)))(r)
+		kit.Check(r, r.eng.Admin().DeleteTopic(ctx, "doomed"))
+		pass(time.Hour)
+		r.wantJob("a", stream.JobFinished, 1, "")
+
+		outcomes := <-ended
+		kit.Eq(r, "success", outcomes[0], job.Outcome[int]{Result: 9})
+		is(r, outcomes[1].Err, job.ErrDead, `"some/00001": the job is dead: broken`)
+		is(r, outcomes[2].Err, stream.ErrJobCancelled, `"cancelled"`)
+		is(r, outcomes[3].Err, stream.ErrJobCancelled, `"replaced"`)
+		is(r, outcomes[4].Err, stream.ErrUnknownJob, `"duplicate"`)
+		is(r, outcomes[5].Err, stream.ErrUnknownJob, `"removed"`)
+	})
+}
+
+func TestAllWithDamagedNotes(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			_ = j.Save(ctx, "all:a", fmt.Appendf(nil, `{"children":%s}`, j.Args))
+			outcomes, err := job.All[int](ctx, "a")
+			if err != nil {
+				return err
+			}
+			return j.Finish(ctx, fmt.Sprint(errors.Is(outcomes[0].Err, stream.ErrUnknownJob)))
+		})
+		r.enqueue("1")
+		r.enqueue("-1")
+		r.wantResult("1", "true")
+		r.wantJob("-1", stream.JobRetrying, 1, "counts -1 children")
+	})
+}
+
+func TestResultOfAChildWithAnotherTypeIsKept(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Attempt == 1 {
+				_, _ = job.All[string](ctx, "a", r.squareOf(3))
+				return nil
+			}
+			outcomes, _ := job.All[int](ctx, "a")
+			return j.Finish(ctx, fmt.Sprint(outcomes))
+		})
+		r.enqueue("a")
+		r.wantJob("a", stream.JobRetrying, 1, "the result of child 0: wrong type")
+		r.wantResult("a", "[{9 <nil>}]")
+	})
+}
+
+func TestTenThousandChildren(t *testing.T) {
+	withRig(t, job.Config{Workers: 64, Topic: stream.TopicConfig{Partitions: 2}}, func(r *rig) {
+		var children []stream.Record
+		for i := range 10_000 {
+			children = append(children, r.squareOf(i))
+		}
+		r.run(func(ctx ctxType, j *textJob) error {
+			r.record("parent")
+			outcomes, err := job.All[int](ctx, "squares", children...)
+			for i, outcome := range outcomes {
+				if outcome != (job.Outcome[int]{Result: i * i}) {
+					return stream.Reject(fmt.Errorf("child %d: %v", i, outcome))
+				}
+			}
+			if err != nil {
+				return err
+			}
+			return j.Finish(ctx, fmt.Sprint(len(outcomes)))
+		})
+		r.enqueue("a")
+		r.wantResult("a", "10000")
+		kit.Eq(r, "at most two runs", len(r.events) <= 2, true)
+		kit.Eq(r, "the caller's headers", len(children[0].Headers), 1)
+	})
+}
+
+// Power cuts hit workflows that have every feature, and whose children are workflows too.
+func TestWorkflowsUnderPowerCuts(t *testing.T) {
+	random := kit.Rand(t)
+	for range kit.Rounds(3, 200) {
+		withRig(t, job.Config{Workers: 4, Queue: stream.QueueConfig{PerKey: 1, MaxAttempts: -1}}, func(r *rig) {
+			saved := map[string]bool{}
+			handler := func(q *job.Queue) func(ctxType, *textJob) error {
+				return func(ctx ctxType, j *textJob) error { return r.runTree(ctx, q, j, saved) }
+			}
+			r.run(handler(r.q))
+			r.enqueue("a")
+			for cut := range 12 {
+				time.Sleep(time.Duration(random.IntN(6)) * 500 * time.Millisecond) // the cut races with what is due now
+				if cut == 6 {
+					kit.Check(r, job.Signal(r.Context(), r.q, "a", "go", "!"))
+				}
+				r.powerCut()
+				r.run(handler(r.q))
+			}
+			r.wantResult("a", "a(a0(a00a01)a1(a10a11))!")
+			r.wantResult("last", "last")
+			finished := 0
+			for range r.q.Jobs().List(r.Context(), stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
+				finished++
+			}
+			kit.Eq(r, "finished jobs", finished, 8)
+		})
+	}
+}
+
+// runTree has a job with a short name start two children. saved has the steps that have returned, and r.mu guards it.
+func (r *rig) runTree(ctx ctxType, q *job.Queue, j *textJob, saved map[string]bool) error {
+	text, err := job.Step(ctx, "name", func(ctxType) (string, error) {
+		time.Sleep(time.Second)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if saved[j.Args] {
+			r.Errorf("the step of %s has run again", j.Args)
+		}
+		return j.Args, nil
+	})
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	saved[j.Args] = true
+	r.mu.Unlock()
+	_ = job.Progress(ctx, text)
+	_ = job.Sleep(ctx, "pause", time.Second)
+
+	if len(j.Args) < 3 {
+		left, _ := flow.Record(q, j.Args+"0")
+		right, _ := flow.Record(q, j.Args+"1")
+		left.Key = j.Key
+		outcomes, _ := job.All[string](ctx, "halves", left, right)
+		var parts []string
+		for _, outcome := range outcomes {
+			parts = append(parts, outcome.Result)
+		}
+		text += "(" + strings.Join(parts, "") + ")"
+	}
+	if j.Args != "a" {
+		return j.Finish(ctx, text)
+	}
+	mark, _ := job.Await[string](ctx, "go", 0)
+	last, _ := flow.Record(q, "last", stream.JobID("last"))
+	return j.Finish(ctx, text+mark, last)
+}
