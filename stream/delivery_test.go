@@ -328,3 +328,21 @@ func TestChildInADeletedTopicIsRemoved(t *testing.T) {
 		kit.Eq(t, "outcome", found.Outcome, stream.JobRemoved)
 	})
 }
+
+func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("", "parent", stream.JobID("parent"))
+		parent := r.take(r.queue(withHistory), "parent#1")
+		r.ok(r.eng.Jobs("q").Signal(r.ctx, "parent", "go", []byte("yes")))
+		r.ok(parent.Save(r.ctx, "spawned", []byte("one"), jobRecord("child", stream.Child("c"))))
+		r.ok(r.eng.Backup(r.ctx, "/backup"))
+		r.ok(r.eng.Close())
+		r.eng = kit.Must(stream.Open("/backup", &r.o))(t)
+
+		ds := r.receive(r.queue(withHistory), 0, "parent#2 child#1")
+		r.saved(ds[0], "spawned", "one")
+		r.saved(ds[0], stream.SignalPrefix+"go", "yes")
+		r.ok(ds[1].Finish(r.ctx, []byte("size")))
+		r.children(ds[0], "c accepted size")
+	})
+}

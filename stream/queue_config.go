@@ -83,7 +83,8 @@ type QueueConfig struct {
 	FromGroup string
 	// KeepFinished is how long a job that was accepted, cancelled or replaced stays in the queue's history, by
 	// Options.WallClock; 0: there is no history. Jobs lists it there with its record, its times and its result, so
-	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that.
+	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. If the
+	// disk is so full that the history cannot grow, no job starts.
 	KeepFinished time.Duration
 }
 

@@ -111,7 +111,7 @@ func (t *Table) sealChunk() {
 	}
 	number := maxOffset - t.Sequence()<<chunkJobBits
 	t.addEntry(History, Entry{-c.time, number}, slices.Clone(c.value))
-	t.addEntry(HistoryByAge, Entry{c.time, number}, nil)
+	t.addEntry(HistoryByAge, Entry{c.time, number}, appendVarints(nil, t.next))
 	for _, run := range c.mergedRuns() {
 		t.addEntry(HistoryByOffset, Entry{Offset: run.End - 1}, appendVarints(nil, run.End-run.Offset, c.time, number))
 	}
@@ -282,6 +282,23 @@ func (t *Table) OldestInHistory() (time int64, ok bool, err error) {
 		return t.chunk.time, true, nil
 	}
 	return first.At, ok, err
+}
+
+// UnreadAfter returns what Next was at the first end of a job from a time on. So all jobs from that offset on that are
+// finished have ended since. Without ok, no job of the history has ended since.
+func (t *Table) UnreadAfter(time int64) (offset int64, ok bool, err error) {
+	t.sealChunk()
+	entries, err := t.Entries(HistoryByAge, Entry{At: time}, 1)
+	if len(entries) == 0 {
+		return 0, false, err
+	}
+	value, _, err := t.valueOf(HistoryByAge, entries[0])
+	r := reader{rest: value}
+	offset = r.upTo(maxOffset)
+	if err != nil || r.failed {
+		return 0, false, cmp.Or(err, corrupt("age of the history", value))
+	}
+	return offset, true, nil
 }
 
 // ForgetOldest removes the oldest jobs of the history, all of one time, and returns how many keys that has changed.

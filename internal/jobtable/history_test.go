@@ -238,7 +238,7 @@ func TestStoredKeysOfAWorkflow(t *testing.T) {
 	want := map[string]string{
 		"16 8000000000000001 0000000000000002":       "02 76",
 		"17 7ffffffffffffffb 1ffffffffffe0000":       "06 00 02 04 04 0269 0272 0276",
-		"18 8000000000000005 1ffffffffffe0000":       "",
+		"18 8000000000000005 1ffffffffffe0000":       "00",
 		"19 8000000000000000 0000000000000003":       "02 0a 8080f0ffffffffff3f",
 		"68 01 69 7ffffffffffffffb 1ffffffffffffffd": "",
 		"6e 0000000000000001 00":                     "02 04 06 08",
@@ -255,7 +255,7 @@ func TestStoredKeysOfAWorkflow(t *testing.T) {
 		kit.Eq(t, "it has "+key, found, true)
 		wantBytes(t, key, []byte(stored), value)
 		kit.Check(t, CheckKey(0, unhex(key), []byte(stored)))
-		if key[:2] != "6e" && value != "" {
+		if key[:2] != "6e" && key[:2] != "18" && value != "" {
 			wantCorrupt(t, key, CheckKey(0, unhex(key), nil))
 		}
 	}

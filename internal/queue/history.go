@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"time"
 
@@ -53,17 +54,42 @@ func (p *partition) inHistory(offset int64) (_ Job, ok bool, err error) {
 }
 
 // addHistory adds the next offsets of finished jobs that are still listed, and returns the offset to go on at, or never.
+// The records that the queue has read within KeepFinished are all needed, so only stragglers from before are looked up.
 func (p *partition) addHistory(u *Unfinished, from int64) (next int64, err error) {
-	runs, err := p.table.HistoryRuns(from, spanChunks*p.queue.limits.Chunk)
-	next = never
+	q := p.queue
+	recent, ok, err := p.table.UnreadAfter(q.now.wall - q.settings.KeepFinished.Milliseconds() + 1)
+	if !ok || q.settings.KeepFinished == 0 {
+		return never, err
+	}
+	runs, err := p.table.HistoryRuns(from, spanChunks*q.limits.Chunk)
 	for _, run := range runs {
+		if run.Offset >= recent {
+			runs = nil
+			break
+		}
 		u.Spans++
-		if p.queue.isInHistory(run.Time) {
-			u.Finished = appendRange(u.Finished, meta.Range{From: run.Offset, To: run.End})
+		if q.isInHistory(run.Time) {
+			u.Finished = appendRange(u.Finished, meta.Range{From: run.Offset, To: min(run.End, recent)})
 		}
 		next = run.End
 	}
-	return next, err
+	if len(runs) > 0 {
+		return next, err
+	}
+	if recent < u.Next {
+		u.Finished = appendRange(u.Finished, meta.Range{From: recent, To: u.Next})
+	}
+	return never, err
+}
+
+// errNoRoomForHistory keeps jobs from starting. Their ends would take the last of the disk, and free none of it.
+var errNoRoomForHistory = fmt.Errorf("%w: the history has no room; free some space, or lower KeepFinished", kafka.ErrDiskFull)
+
+func (q *Queue) checkRoomForHistory() error {
+	if q.settings.KeepFinished > 0 && q.space() == SpaceExhausted {
+		return errNoRoomForHistory
+	}
+	return nil
 }
 
 // historyCursor goes through the history of one partition.

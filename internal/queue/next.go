@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"time"
+
 	"github.com/runnelmq/runnel/internal/jobtable"
 )
 
@@ -48,6 +50,10 @@ func (p *partition) nextJob() (candidate, finding) {
 func (p *partition) isReady() bool {
 	if p.maintainedIn != p.queue.turns && p.maintain(allTasks) {
 		p.needsMaintenance()
+	}
+	if q := p.queue; q.checkRoomForHistory() != nil {
+		p.wakeAt(q.now.elapsed + time.Second.Milliseconds())
+		return false
 	}
 	return p.isUsable()
 }

@@ -90,6 +90,9 @@ func checkTotals(totals *jobtable.NoteTotals, name string) error {
 
 // addNote sets a note within the limits. It keeps the value. After an error nothing has changed.
 func (p *partition) addNote(job *jobtable.Job, n jobtable.Note) error {
+	if p.queue.space() == SpaceExhausted { // the rest is for the store itself
+		return fmt.Errorf("%w: there is no room for the note %.100q", kafka.ErrDiskFull, n.Name)
+	}
 	totals, err := p.totalsWith(job, &n)
 	if err := cmp.Or(err, checkTotals(&totals, n.Name)); err != nil {
 		return err

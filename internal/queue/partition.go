@@ -347,7 +347,7 @@ func (p *partition) failed() error {
 
 // obstacle returns an error that holds jobs of the partition back, or nil.
 func (p *partition) obstacle() error {
-	if err := p.failed(); err != nil || p.damage.err == nil {
+	if err := cmp.Or(p.failed(), p.queue.checkRoomForHistory()); err != nil || p.damage.err == nil {
 		return err
 	}
 	if p.table.Unreadable() > 0 || p.table.Spans(jobtable.Unclassified.Index()) > 0 {

@@ -52,3 +52,18 @@ func TestBacklogDrainsInTheReserve(t *testing.T) {
 		kit.Eq(f, "jobs", len(f.acquireNow(2*smallTable)), smallTable+21)
 	})
 }
+
+func TestHistoryAndNotesLeaveTheLastSpaceToTheStore(t *testing.T) {
+	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 2, func(f *fixture) {
+		l := f.acquireNow(1)[0]
+		f.setSpace(SpaceExhausted)
+		_, err := l.Save("step", nil)
+		f.wantError(err, kafka.ErrDiskFull)
+		f.accept(l)
+		_, err = f.acquire(1, time.Minute)
+		f.wantError(err, errNoRoomForHistory)
+
+		f.engine.change(func() { f.engine.space = SpaceInReserve })
+		kit.Eq(f, "deliveries", describeLeases(kit.Must(f.acquire(1, time.Minute))(f)), []string{"1/1"})
+	})
+}

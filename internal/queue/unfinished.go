@@ -13,7 +13,7 @@ import (
 // Unfinished says which records of a partition a queue still needs.
 type Unfinished struct {
 	Open, Dead []meta.Range // of the offsets below Next, sorted
-	Finished   []meta.Range // those in the history, sorted
+	Finished   []meta.Range // those in the history, and some between them
 	Next       int64        // the queue needs all records from here on
 	Spans      int64        // that were read; the time of the call follows their number
 
