@@ -215,6 +215,17 @@ func TestSeriesOfRunAreBounded(t *testing.T) {
 	})
 }
 
+// A tick that has been enqueued is not reported as skipped by the next start.
+func TestEnqueuedTickIsNotSkipped(t *testing.T) {
+	withRig(t, func(r *rig) {
+		job := nightly
+		job.MaxLateness = time.Minute
+		r.runFor(12*time.Hour, job)
+		r.runFor(time.Minute, job)
+		kit.Eq(r.t, "records of the start and of skips", r.count("_runnel_cron"), 1)
+	})
+}
+
 // A skip that cannot be stored is decided again, and a missing topic does not keep a late tick from being skipped.
 func TestSkipOnAFullDisk(t *testing.T) {
 	withBoth(t, func(r *rig, start func(...cron.Job) func()) {

@@ -452,7 +452,11 @@ func TestDamagedTopicOfAScheduler(t *testing.T) {
 		_, err := cron.Open(ctx, r.eng, cron.SchedulerConfig{})
 		r.requireError(err, stream.ErrCorrupt, "")
 		kit.Eq(r.t, "memory of open producers", r.eng.Metrics().Producers[""].BufferMemory, open)
-		r.requireError(s.Set(ctx, hourly), stream.ErrCorrupt, "")
+		limited, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		for range 2 {
+			r.requireError(s.Set(limited, hourly), stream.ErrCorrupt, "")
+		}
 		kit.Eq(r.t, "stored jobs", describe(cron.List(ctx, r.eng)), "error, other/nightly 1 03:00 +00")
 		lift()
 		kit.Eq(r.t, "jobs", describe(s.List(ctx)), "default/hourly 1 01:00 +00")
@@ -598,4 +602,19 @@ func TestAYearOfAScheduler(t *testing.T) {
 			kit.Eq(t, "delay", record.Timestamp.Sub(tick), 0)
 		}
 	}, streamtest.WithOptions(stream.Options{CleanInterval: time.Hour}))
+}
+
+// A job that has failed is tried again after a second, and then only in a transaction of its own.
+func TestRetryOfAJob(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.schedule(cron.Job{Name: "missing", Schedule: "@hourly", Topic: "later"})
+		failedAfter := func(d time.Duration) int64 {
+			time.Sleep(d)
+			synctest.Wait()
+			return r.eng.Metrics().Producers[""].Failed
+		}
+		inTwoAttempts := failedAfter(time.Hour)
+		kit.Eq(r.t, "records have failed", inTwoAttempts > 0, true)
+		kit.Eq(r.t, "failed records", failedAfter(time.Second), inTwoAttempts/2*3)
+	})
 }
