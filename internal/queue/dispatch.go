@@ -110,7 +110,7 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 			return true
 		}
 		r.leases = slices.DeleteFunc(r.leases, func(l *Lease) bool {
-			if commitErr != nil || l.cancelled.Load() || l.job.Is(jobtable.Replaced) {
+			if commitErr != nil || l.cancelled.Load() {
 				l.end(Ack{Type: Return})
 			}
 			return l.ended

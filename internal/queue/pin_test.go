@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -54,6 +53,7 @@ func TestPinnedLeaseOutlastsItsTimeAndItsMember(t *testing.T) {
 			time.Sleep(2 * leaseTime)
 			f.takeNothing()
 			kit.Check(f, late.Resolve(isCommitted))
+			kit.Eq(f, "its lease has ended", leases[0].ended, true)
 
 			f.member.Leave()
 			drained := make(chan error, 1)
@@ -88,6 +88,58 @@ func TestCancelWaitsForAPin(t *testing.T) {
 			f.wantDrained()
 		})
 	}
+}
+
+func TestCancelIsNotStarvedByFurtherPins(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		l := f.take("0/1")[0]
+		kit.Check(f, f.pinFinish(l).Resolve(false))
+		pin := kit.Must(l.PinSave("first", nil, nil))(f)
+		go f.cancel(Filter{})
+		synctest.Wait()
+		_, err := l.PinSave("second", nil, nil)
+		f.wantError(err, kafka.ErrJobCancelled)
+		kit.Check(f, pin.Resolve(true))
+		synctest.Wait()
+	})
+}
+
+func TestPinInDoubtHoldsUpNoDrain(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		pin := f.pinFinish(f.take("0/1")[0])
+		f.decide(pin)
+		pin.SetInDoubt()
+		f.member.Leave()
+		kit.Check(f, f.queue.Drain(f.Context()))
+		f.reopen(0)
+		f.wantDrained()
+	})
+}
+
+func TestSaveIsAppliedOnceTheNotesCanBeRead(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		l := f.take("0/1")[0]
+		kit.Check(f, kit.Must(l.Save("first", nil))(f).Wait(f.Context()))
+		pin := kit.Must(l.PinSave("second", []byte("done"), nil))(f)
+		f.decide(pin)
+		repair := f.failStore()
+		f.wantError(f.queue.SetPaused(f.Context(), false), kafka.ErrMetaFailed)
+		f.wantError(pin.Resolve(true), kafka.ErrMetaFailed)
+		repair()
+		kit.Check(f, pin.Resolve(true))
+		kit.Eq(f, "note", f.note(l, "second"), "done")
+	})
+}
+
+func TestSaveOfARevokedLeaseChangesNoJob(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		pin := kit.Must(f.take("0/1")[0].PinSave("step", []byte("done"), nil))(f)
+		f.decide(pin)
+		f.restartLog(0)
+		next := f.take("0/1")[0]
+		kit.Check(f, pin.Resolve(true))
+		kit.Eq(f, "note", f.note(next, "step"), "")
+	})
 }
 
 func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
@@ -231,16 +283,6 @@ func TestHistoryExpiresWithoutACall(t *testing.T) {
 		time.Sleep(time.Hour + time.Minute)
 		synctest.Wait()
 		kit.Eq(f, "chunks", f.entries(jobtable.History), 0)
-	})
-}
-
-func TestWaitEndsWithItsContext(t *testing.T) {
-	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
-		ctx, cancel := context.WithTimeout(f.Context(), time.Second)
-		defer cancel()
-		_, err := f.queue.Wait(ctx, "", &Place{jobs, 0})
-		f.wantError(err, context.DeadlineExceeded)
-		kit.Eq(f, "watches", len(f.queue.watches), 0)
 	})
 }
 

@@ -1,0 +1,76 @@
+package stream_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// withFaults is withQueueRig for an engine that takes the faults of streamtest. It has the queue open, and one delivery.
+func withFaults(t *testing.T, fn func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery)) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		r := &queueRig{t: t, ctx: t.Context(), eng: eng}
+		create(t, eng, "jobs", 1)
+		r.enqueue("", "a")
+		q := r.queue(stream.QueueConfig{Lease: time.Hour})
+		fn(t, r, q, r.take(q, "a#1"))
+	})
+}
+
+func TestQueueFindsOutWhetherFinishWasCommitted(t *testing.T) {
+	for _, isApplied := range []bool{false, true} {
+		withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
+			streamtest.UnknownNextCommit(t, r.eng, isApplied)
+			r.is(d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrOutcomeUnknown)
+			synctest.Wait()
+			if err := q.Release(r.ctx, 0, d); isApplied {
+				r.is(err, stream.ErrLeaseLost)
+			} else {
+				r.ok(r.take(q, "a#2").Finish(r.ctx, nil, jobRecord("b")))
+			}
+			r.ok(r.take(q, "b#1").Finish(r.ctx, nil, jobRecord("c")))
+			r.take(q, "c#1")
+		})
+	}
+}
+
+func TestFinishWorksAfterItsProducerIsFenced(t *testing.T) {
+	withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
+		r.ok(d.Save(r.ctx, "first", nil, jobRecord("later", in(time.Hour))))
+		newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "_runnel.queue.q"})
+		r.is(d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrFenced)
+		r.ok(d.Finish(r.ctx, nil, jobRecord("b")))
+		r.take(q, "b#1")
+	})
+}
+
+func TestCallOutlastsItsContext(t *testing.T) {
+	withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
+		streamtest.SlowRecord(t, r.eng, "jobs", 1, time.Second)
+		ctx, cancel := context.WithTimeout(r.ctx, time.Millisecond)
+		defer cancel()
+		next := jobRecord("next")
+		r.is(d.Save(ctx, "step", nil, next), stream.ErrOutcomeUnknown)
+		copy(next.Value, "lost")
+
+		r.ok(q.Accept(r.ctx, d))
+		r.jobs(stream.JobFilter{}, "next ready")
+	})
+}
+
+func TestWaitInAReadOnlyEngine(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("", "a", stream.JobID("a"))
+		r.queue(withHistory)
+		r.o.ReadOnly = true
+		r.powerCut()
+		_, err := r.eng.Jobs("q").Wait(r.ctx, "a")
+		r.is(err, stream.ErrReadOnly)
+		r.is(r.eng.Jobs("q").Signal(r.ctx, "a", "go", nil), stream.ErrReadOnly)
+	})
+}
