@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -28,7 +27,8 @@ func TestQueueFindsOutWhetherFinishWasCommitted(t *testing.T) {
 			streamtest.UnknownNextCommit(t, r.eng, isApplied)
 			r.is(d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrOutcomeUnknown)
 			synctest.Wait()
-			if err := q.Release(r.ctx, 0, d); isApplied {
+			err := q.Release(r.ctx, 0, d)
+			if isApplied {
 				r.is(err, stream.ErrLeaseLost)
 			} else {
 				r.ok(r.take(q, "a#2").Finish(r.ctx, nil, jobRecord("b")))
