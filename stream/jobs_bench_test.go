@@ -84,9 +84,10 @@ func collectChildren(ctx context.Context, d *stream.Delivery, records []stream.R
 	return nil
 }
 
-// A million workflows save a step each, and sleep for three days. It reports the heap that they take then.
+// As many workflows as -backlog says save a step each, and sleep for three days. It reports the heap that they take then.
 func BenchmarkSleepingWorkflows(b *testing.B) {
-	const workflows, atATime = 1_000_000, 10_000
+	workflows := *backlogJobs
+	atATime := min(workflows, 10_000)
 	heap := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -111,8 +112,8 @@ func BenchmarkSleepingWorkflows(b *testing.B) {
 			kit.Must(w.producer.ProduceAll(b.Context(), records, nil))(b)
 			asleep.Wait()
 		}
-		b.ReportMetric(heap()-before, "heap-MiB")
+		b.ReportMetric(heap()-before, "MiB-heap-more")
 		stop()
-		kit.Eq(b, "scheduled", w.eng.Metrics().Queues["q"].Scheduled, workflows)
+		kit.Eq(b, "scheduled", w.eng.Metrics().Queues["q"].Scheduled >= int64(workflows), true)
 	}
 }

@@ -2,7 +2,7 @@
 // files, together with the charts. It needs Linux, root, and a machine that does nothing else. Run it in the root of the
 // repository.
 //
-//	go run ./bench/figures                measure, and rewrite the pages
+//	go run ./bench/figures -postgres URL  measure, and rewrite the pages; without a server, its rows are left out
 //	go run ./bench/figures -tiny          try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR      rewrite the pages from the results of an earlier run
 //
@@ -32,23 +32,24 @@ const chartsDir = "docs/reference/charts"
 func main() {
 	tiny := flag.Bool("tiny", false, "try every step with little work; print the tables, and change no file")
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
+	postgres := flag.String("postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(harness.ExitUsage)
 	}
-	if err := run(harness.Interruptible(), *from, *tiny); err != nil {
+	if err := run(harness.Interruptible(), *from, *postgres, *tiny); err != nil {
 		fmt.Fprintln(os.Stderr, "figures:", err)
 		os.Exit(harness.ExitFailed)
 	}
 }
 
-func run(ctx context.Context, results string, tiny bool) (err error) {
+func run(ctx context.Context, results, postgres string, tiny bool) (err error) {
 	if _, err := os.Stat(pages[0]); err != nil {
 		return fmt.Errorf("run this command in the root of the repository: %w", err)
 	}
 	if results == "" {
-		if results, err = measure(ctx, tiny); err != nil {
+		if results, err = measure(ctx, postgres, tiny); err != nil {
 			return err
 		}
 	}

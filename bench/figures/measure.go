@@ -31,7 +31,7 @@ type step struct {
 }
 
 // measure runs all steps, and returns the directory of their results.
-func measure(ctx context.Context, tiny bool) (results string, err error) {
+func measure(ctx context.Context, postgres string, tiny bool) (results string, err error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return "", err
@@ -46,7 +46,7 @@ func measure(ctx context.Context, tiny bool) (results string, err error) {
 	}
 	fmt.Fprintln(os.Stderr, "figures: the results go to", results)
 	begin := time.Now()
-	for _, s := range slices.Concat(builds(programs), measurements(root, programs, tiny)) {
+	for _, s := range slices.Concat(builds(programs), measurements(root, programs, postgres, tiny)) {
 		fmt.Fprintf(os.Stderr, "figures: [%v] %s\n", time.Since(begin).Round(time.Second), strings.Join(s.command, " "))
 		if err := s.run(ctx, results); err != nil {
 			return "", err
@@ -66,7 +66,7 @@ func builds(programs string) []step {
 	}
 }
 
-func measurements(root, programs string, tiny bool) []step {
+func measurements(root, programs, postgres string, tiny bool) []step {
 	// size chooses between the real value of an argument and its tiny one.
 	size := func(real, small string) string {
 		if tiny {
@@ -84,7 +84,7 @@ func measurements(root, programs string, tiny bool) []step {
 	}
 	onDisk, inMemory := versus.ManualRows()
 	return []step{
-		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-run", onDisk})},
+		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-postgres", postgres, "-run", onDisk})},
 		{peersDir, memoryFile, slices.Concat(
 			[]string{"env", "TMPDIR=/dev/shm", onExt4, size("2", "1")}, peers, []string{"-run", inMemory},
 			[]string{"-systems", "^(Runnel|machine|bbolt|pebble|raft-wal|tidwall/wal|JetStream)$"},

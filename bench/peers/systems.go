@@ -4,6 +4,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/bench/peers/systems/bbolt"
+	"github.com/runnelmq/runnel/bench/peers/systems/dbos"
 	"github.com/runnelmq/runnel/bench/peers/systems/goqite"
 	"github.com/runnelmq/runnel/bench/peers/systems/jetstream"
 	"github.com/runnelmq/runnel/bench/peers/systems/kafka"
@@ -14,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/bench/peers/systems/runnelwire"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
 	"github.com/runnelmq/runnel/bench/peers/systems/tidwall"
+	"github.com/runnelmq/runnel/bench/store"
 )
 
 const adapters = "github.com/runnelmq/runnel/bench/peers/systems/"
@@ -87,9 +89,16 @@ var peers = []versus.System{
 	{
 		Name:   "River",
 		Module: "github.com/riverqueue/river", OpenQueue: river.OpenQueue, OpenInDatabase: river.OpenInDatabase,
+		OpenStyled: river.OpenQueue, Styles: []store.Style{store.Typed},
 		How: "On the same SQLite (`synchronous=full`), with one connection. `FetchCooldown` and `FetchPollInterval` are " +
 			"1 ms, their minimum; River adds up to 10 ms to each poll. It stores completions in batches, and a worker " +
 			"does not wait for them. Outbox: `InsertTx`, on PostgreSQL with pgx.",
+	},
+	{
+		Name:   "DBOS",
+		Module: "github.com/dbos-inc/dbos-transact-golang", OpenStyled: dbos.OpenQueue, Styles: []store.Style{store.Steps},
+		How: "Each caller runs one workflow at a time, without a queue. On the same SQLite as River (`synchronous=full`, " +
+			"one connection), or on PostgreSQL with a connection for each caller.",
 	},
 	{
 		Name: "Runnel, wire", Own: true, Open: runnelwire.Open, Wire: true,

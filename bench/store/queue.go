@@ -22,6 +22,23 @@ type Queue interface {
 	Close() error
 }
 
+// Style says what the handler of a job does before the job counts as done. The zero value is a plain job.
+type Style string
+
+const (
+	// Typed jobs have arguments in JSON, and stay in a history.
+	Typed Style = "typed"
+	// Chain jobs are typed. Each enqueues the next of Stages jobs, and is then accepted.
+	Chain Style = "chain"
+	// AtomicChain is Chain with both as one atomic change.
+	AtomicChain Style = "atomic chain"
+	// Steps jobs are typed, and durably save the results of Stages steps, one after the other.
+	Steps Style = "steps"
+)
+
+// Stages is the number of jobs in a chain, and of steps in a job.
+const Stages = 10
+
 // Workers calls step in a loop on n goroutines, until ctx ends or a step fails.
 func Workers(ctx context.Context, n int, step func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)

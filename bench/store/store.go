@@ -17,11 +17,12 @@ const BatchBytes = 1 << 20
 type Config struct {
 	Dir        string // empty, or the directory of an earlier log of the same system
 	Partitions int
-	Topics     bool   // each partition is a topic of its own, in a system that has topics
-	ValueSize  int    // in bytes
-	Synced     bool   // an acknowledged record survives a power cut, not only kill -9
-	Borrow     bool   // a reader's bytes need to be valid only during Visit
-	Tracked    bool   // each job of a queue has an id, a due time, and a key that runs one job at a time
+	Topics     bool // each partition is a topic of its own, in a system that has topics
+	ValueSize  int  // in bytes
+	Synced     bool // an acknowledged record survives a power cut, not only kill -9
+	Borrow     bool // a reader's bytes need to be valid only during Visit
+	Tracked    bool // each job of a queue has an id, a due time, and a key that runs one job at a time
+	Style      Style
 	Callers    int    // goroutines that call Append; 0 if records come from Writers
 	MaxRecords int    // the most that a partition will get
 	Address    string // of a server, for a system that is not embedded

@@ -5,7 +5,11 @@
 // To measure a row at several sizes, wrap it in across in rows.go.
 package catalog
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/runnelmq/runnel/bench/store"
+)
 
 // A Kind is a kind of work.
 type Kind string
@@ -48,21 +52,22 @@ const (
 
 // A Row is a kind of work with its sizes.
 type Row struct {
-	Name       string `json:"name"` // the key, which -run matches; it never changes
-	Title      string `json:"work"` // for readers
-	Kind       Kind   `json:"kind"`
-	Synced     bool   `json:"synced"`
-	Borrow     bool   `json:"borrow,omitempty"`   // readers do not own the bytes
-	Size       int    `json:"value_bytes"`        // default 100
-	Partitions int    `json:"partitions"`         // default 1
-	Topics     bool   `json:"topics,omitempty"`   // each partition is a topic of its own
-	Clients    int    `json:"clients"`            // callers, producers, consumers or workers; default 1
-	Records    int    `json:"records,omitempty"`  // of a log that is written before the clock starts
-	PerStep    int    `json:"per_step,omitempty"` // records in a transaction, a step or a request
-	Step       Step   `json:"step,omitempty"`
-	Tracked    bool   `json:"tracked,omitempty"`   // each job has an id, a due time and a key with a limit
-	Database   string `json:"database,omitempty"`  // each job is enqueued in a transaction of this SQL database
-	OneGroup   bool   `json:"one_group,omitempty"` // the clients commit through one consumer
+	Name       string      `json:"name"` // the key, which -run matches; it never changes
+	Title      string      `json:"work"` // for readers
+	Kind       Kind        `json:"kind"`
+	Synced     bool        `json:"synced"`
+	Borrow     bool        `json:"borrow,omitempty"`   // readers do not own the bytes
+	Size       int         `json:"value_bytes"`        // default 100
+	Partitions int         `json:"partitions"`         // default 1
+	Topics     bool        `json:"topics,omitempty"`   // each partition is a topic of its own
+	Clients    int         `json:"clients"`            // callers, producers, consumers or workers; default 1
+	Records    int         `json:"records,omitempty"`  // of a log that is written before the clock starts
+	PerStep    int         `json:"per_step,omitempty"` // records in a transaction, a step or a request
+	Step       Step        `json:"step,omitempty"`
+	Tracked    bool        `json:"tracked,omitempty"`   // each job has an id, a due time and a key with a limit
+	Database   string      `json:"database,omitempty"`  // each job is enqueued in a transaction of this SQL database
+	Style      store.Style `json:"style,omitempty"`     // of the jobs; Database is then for the systems that need one
+	OneGroup   bool        `json:"one_group,omitempty"` // the clients commit through one consumer
 
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with
 	Timed   Timed  `json:"-"`

@@ -23,7 +23,7 @@ type Sizes struct {
 // Rows returns all rows, in the order in which they run.
 func Rows(sizes Sizes) []Row {
 	rows := slices.Concat(
-		producing(), spread(), relays(), requests(), jobs(), outboxes(),
+		producing(), spread(), relays(), requests(), jobs(), workflows(), outboxes(),
 		consuming(sizes), groups(), transactions(), scaling(sizes),
 	)
 	for i := range rows {
@@ -139,6 +139,29 @@ func jobs() []Row {
 		across(tracked, clients("worker"), 64),
 		[]Row{idle},
 	)
+}
+
+// workflows has rows that last longer than others, because each job takes many syncs.
+func workflows() []Row {
+	row := func(name, title string, style store.Style) Row {
+		return Row{
+			Name: name, Title: title + ", 64 workers", Kind: Jobs, Synced: true, Clients: 64, Style: style,
+			Timed: Timed{TimeFactor: 6},
+		}
+	}
+	typed := row("jobs/64/typed", "typed jobs with a history", store.Typed)
+	typed.RatioTo = "jobs/64"
+	chain := row("chain/64", "chains of ten jobs that enqueue the next and return", store.Chain)
+	atomic := row("chain/64/finish", "chains of ten jobs by Finish", store.AtomicChain)
+	atomic.RatioTo = chain.Name
+
+	rows := []Row{typed, chain, atomic}
+	for _, database := range []string{store.SQLite, store.PostgreSQL} {
+		steps := row("steps/"+strings.ToLower(database)+"/64", "workflows of ten steps, the peer on "+database, store.Steps)
+		steps.Database = database
+		rows = append(rows, steps)
+	}
+	return rows
 }
 
 // outboxes has rows that last longer than others, because a database makes few commits in the usual time.

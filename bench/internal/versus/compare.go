@@ -34,8 +34,10 @@ func (r *runner) addCommits(ctx context.Context) error {
 		if _, err := command(ctx, repo, "git", "grep", "-q", "NewQueue(", hash, "--", "stream"); err != nil {
 			tags = "noqueue"
 		}
-		if _, err := os.Stat(filepath.Join(tree, "stream", "outbox")); err != nil {
-			tags += ",nooutbox"
+		for _, name := range []string{"job", "outbox"} {
+			if _, err := os.Stat(filepath.Join(tree, "stream", name)); err != nil {
+				tags += ",no" + name
+			}
 		}
 		_, err = command(ctx, source, "go", "build", "-tags", tags, "-mod=mod", "-buildvcs=false", "-o", program)
 		if err != nil {

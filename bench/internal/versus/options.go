@@ -77,7 +77,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	fs.StringVar(&o.kafka, "kafka", "",
 		"also measure the broker at this `address`; creates and deletes topics runnel-peers-*")
 	fs.StringVar(&o.postgres, "postgres", "",
-		"also measure the rows outbox/postgresql with the server at this `URL`; creates and drops schemas runnel_peers_*")
+		"also measure the rows on PostgreSQL with the server at this `URL`; creates and drops schemas runnel_peers_*")
 	fs.StringVar(&o.profiles.CPU, "cpuprofile", "",
 		"write a CPU profile to this `file`; its samples have the labels workload and side")
 	fs.StringVar(&o.profiles.Allocations, "memprofile", "", "write a profile of allocations to this `file`")

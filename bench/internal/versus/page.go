@@ -18,7 +18,10 @@ var (
 	writtenKeys = strings.Fields("P4 P1 size/10B P3 size/100KiB P1/p16 partitions/100 P9 P11")
 	readKeys    = strings.Fields("P7 P8 P10")
 	jobKeys     = strings.Fields("jobs/1 jobs/16 jobs/64 jobs/64/tracked jobs/idle")
-	growthKeys  = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
+	// The rows on PostgreSQL are left out of their table unless the run has had a server.
+	workflowKeys = strings.Fields("jobs/64/typed chain/64 chain/64/finish steps/sqlite/64 outbox/sqlite/64 outbox/sqlite/idle")
+	postgresKeys = strings.Fields("steps/postgresql/64 outbox/postgresql/64 outbox/postgresql/idle")
+	growthKeys   = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
 	quickKeys  = strings.Fields("P5/1 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
@@ -28,8 +31,12 @@ var (
 // ManualRows returns the values of -run for the two runs that ManualTables needs.
 func ManualRows() (onDisk, inMemory string) {
 	pattern := func(keys []string) string { return "^(" + strings.Join(keys, "|") + ")$" }
-	return pattern(slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, growthKeys, []string{"embed"})),
-		pattern(quickKeys)
+	return pattern(slices.Concat(diskKeys(), postgresKeys)), pattern(quickKeys)
+}
+
+// diskKeys returns the rows that a run on the disk must have.
+func diskKeys() []string {
+	return slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed"})
 }
 
 // ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads two files of -json, from
@@ -39,27 +46,27 @@ func ManualTables(diskFile, memoryFile string) (map[string]string, error) {
 	if err := errors.Join(disk.load(diskFile), memory.load(memoryFile)); err != nil {
 		return nil, err
 	}
-	onDisk, inMemory := ManualRows()
-	if err := errors.Join(disk.checkComplete(onDisk), memory.checkComplete(inMemory)); err != nil {
+	if err := errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys)); err != nil {
 		return nil, err
 	}
 	growth := []harness.Metric{harness.PerRecord, harness.OpenTime, harness.Memory, harness.OpenFiles}
 	return map[string]string{
-		"machine":  disk.machineTable(),
-		"synced":   disk.beside(syncedKeys),
-		"written":  disk.beside(writtenKeys),
-		"reads":    disk.beside(readKeys),
-		"jobs":     disk.jobTable(),
-		"quick":    quickTable(&disk, &memory),
-		"latency":  disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.DiskPerRecord),
-		"growth":   disk.byRow(growthKeys, growth),
-		"embedded": disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
-		"speed":    disk.readmeTable(),
+		"machine":   disk.machineTable(),
+		"synced":    disk.beside(syncedKeys),
+		"written":   disk.beside(writtenKeys),
+		"reads":     disk.beside(readKeys),
+		"jobs":      disk.jobTable(),
+		"workflows": disk.workflowTable(),
+		"quick":     quickTable(&disk, &memory),
+		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.DiskPerRecord),
+		"growth":    disk.byRow(growthKeys, growth),
+		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
+		"speed":     disk.readmeTable(),
 	}, nil
 }
 
-func (rep *report) checkComplete(pattern string) error {
-	for key := range strings.SplitSeq(strings.Trim(pattern, "^()$"), "|") {
+func (rep *report) checkComplete(keys []string) error {
+	for _, key := range keys {
 		if r := rep.row(key); r.score(r.best(roleSubject)) == 0 {
 			return errors.Join(fmt.Errorf("the results have no figure of Runnel in the row %s", key), rep.failures())
 		}
@@ -123,6 +130,16 @@ var (
 	pseudoVersion = regexp.MustCompile(`^v.*\d{14}-([0-9a-f]{7}).*`) // the group is the commit
 	kernelVersion = regexp.MustCompile(`^\d+\.\d+`)
 )
+
+func (rep *report) workflowTable() string {
+	table := harness.Table{Head: []string{"Work", "Runnel", "Alternative", "Syncs each", "Key"}}
+	for _, key := range slices.Concat(workflowKeys, postgresKeys) {
+		if r := rep.row(key); r.Name != "" {
+			table.Add(r.Title, r.subjectFigure(), r.alternative(), r.best(roleSubject).Median.Show(harness.Syncs), key)
+		}
+	}
+	return table.Compact()
+}
 
 // beside has Runnel beside the best alternative and the machine.
 func (rep *report) beside(keys []string) string {

@@ -1,6 +1,8 @@
 package versus
 
 import (
+	"slices"
+
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
 )
@@ -32,6 +34,8 @@ func (r row) takes(s System) bool {
 	switch {
 	case r.Kind == catalog.Requests:
 		return s.Wire
+	case r.Style != "":
+		return slices.Contains(s.Styles, r.Style)
 	case r.Database != "":
 		return s.OpenInDatabase != nil
 	case r.OnlyRunnel():

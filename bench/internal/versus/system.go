@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/bench/systems/channel"
 	"github.com/runnelmq/runnel/bench/systems/limit"
 	"github.com/runnelmq/runnel/bench/systems/runnel"
+	"github.com/runnelmq/runnel/bench/systems/runneljob"
 )
 
 // A role is a system's place in the summary.
@@ -33,9 +34,11 @@ type System struct {
 	Wire    bool   // its Log is a store.Requester
 	Shares  bool   // its callers share syncs; only such systems take part with many topics, and in the kill of callers
 
-	Open           store.Open                                // nil: it is no log
-	OpenQueue      store.OpenQueue                           // nil: it is no queue
-	OpenInDatabase store.OpenQueue                           // nil: it enqueues in no transaction of a SQL database
+	Open           store.Open      // nil: it is no log
+	OpenQueue      store.OpenQueue // nil: it is no queue
+	OpenInDatabase store.OpenQueue // nil: it enqueues in no transaction of a SQL database
+	OpenStyled     store.OpenQueue // for the jobs of Styles
+	Styles         []store.Style
 	Remove         func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
 	Only           func(catalog.Row) bool                    // the rows of a log that it takes part in; nil: all
 
@@ -74,9 +77,11 @@ func consumerMode(field string) System {
 var ownSystems = []System{
 	{
 		Name: "Runnel", Package: ownPackages + "runnel", role: roleSubject, Open: runnel.Open, OpenQueue: runnel.OpenQueue,
+		OpenStyled: runneljob.OpenQueue, Styles: []store.Style{store.Typed, store.Chain, store.AtomicChain, store.Steps},
 		Shares: true,
 		How: "Default settings and polls of 500 records. Written: `AcksWritten`. Jobs: `Queue.Run`, which syncs " +
-			"each attempt before the handler. A worker does not wait for the sync of its accept.",
+			"each attempt before the handler. A worker does not wait for the sync of its accept. Typed jobs, chains and " +
+			"steps: `stream/job`.",
 	},
 	consumerMode("Reuse"),
 	{

@@ -129,7 +129,8 @@ func (t *trial) close() error {
 func (t *trial) config() store.Config {
 	c := store.Config{
 		Dir: t.Dir, Address: t.Address, Partitions: t.Partitions, ValueSize: t.Size, Synced: t.Synced, Borrow: t.Borrow,
-		Topics: t.Topics, Tracked: t.Tracked, Database: t.Database, MaxRecords: cmp.Or(t.Records, t.maxRecords()),
+		Topics: t.Topics, Tracked: t.Tracked, Database: t.Database, Style: t.Style,
+		MaxRecords: cmp.Or(t.Records, t.maxRecords()),
 	}
 	switch t.Kind {
 	case catalog.Calls, catalog.Transit, kindVictim:

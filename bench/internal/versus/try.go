@@ -17,7 +17,7 @@ var TriedRows = []string{
 	"growth/group/100", "jobs/16", "jobs/64/tracked",
 	"jobs/idle", "P5/64/p16", "P5/64/t16", "P6/p16", "crash/p16", "txn/p10", "commit/64",
 	"commit/written", "wire/8", "P8/g4", "P9/g4", "REBALANCE/10/join", "REBALANCE/2/leave", "COMMIT/16",
-	"COMMIT/16/one", "TXN/100/p10", "PROCESS/p10", "outbox/sqlite/16",
+	"COMMIT/16/one", "TXN/100/p10", "PROCESS/p10", "outbox/sqlite/16", "chain/64", "chain/64/finish", "steps/sqlite/64",
 }
 
 // ErrNotTaken says that a system takes no part in a row, or needs a server for it.

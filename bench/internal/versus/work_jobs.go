@@ -87,7 +87,9 @@ func (t *trial) jobs(ctx context.Context) error {
 	c := t.config()
 	c.Callers = t.Clients
 	open := t.system.OpenQueue
-	if t.Database != "" {
+	if t.Style != "" {
+		open = t.system.OpenStyled
+	} else if t.Database != "" {
 		open = t.system.OpenInDatabase
 	}
 	if open == nil {

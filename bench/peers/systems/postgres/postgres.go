@@ -57,6 +57,9 @@ func (p *Pool) prepare(ctx context.Context) error {
 	return err
 }
 
+// Schema returns the name of the pool's schema.
+func (p *Pool) Schema() string { return p.schema }
+
 // Order commits a row of the application together with what enqueue writes.
 func (p *Pool) Order(ctx context.Context, enqueue func(pgx.Tx) error) error {
 	return pgx.BeginFunc(ctx, p.Pool, func(tx pgx.Tx) error {
