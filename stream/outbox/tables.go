@@ -118,16 +118,23 @@ func (t tables) execInSteps(ctx context.Context, query string, args ...any) (tot
 	}
 }
 
-// someRows is a condition for the first rowsPerChange rows, in the order of an index, that match another condition.
-func someRows(condition, order string) string {
-	return fmt.Sprintf("id IN (SELECT id FROM {rows} WHERE %s ORDER BY %s LIMIT %d)", condition, order, rowsPerChange)
+// firstOf is a condition for the first rowsPerChange keys that a query selects in the order of an index.
+//
+// PostgreSQL's statistics lag behind a backlog. If it sees a limit, it may read and sort all matching rows, and if it
+// sees a join, it may scan the table. So the limit is in a subquery, and the keys are in an array.
+func (t tables) firstOf(key, query string) string {
+	if t.dialect == Postgres {
+		return fmt.Sprintf("%s = ANY (ARRAY(%s LIMIT (SELECT %d)))", key, query, rowsPerChange)
+	}
+	return fmt.Sprintf("%s IN (%s LIMIT %d)", key, query, rowsPerChange)
 }
 
 // readPending returns the pending rows with the lowest ids: at most limit, and none after the one that fills maxBytes.
 // It leaves a record above maxRecordBytes in the database. more reports whether other rows may be pending.
 func (t tables) readPending(ctx context.Context, limit, maxRecordBytes int) (rows []row, more bool, err error) {
+	// The limit is in a subquery for the reason that firstOf gives.
 	const query = `SELECT id, token, topic, length(record), CASE WHEN length(record) <= ? THEN record END
-		FROM {rows} WHERE session IS NULL AND error IS NULL ORDER BY id LIMIT ?`
+		FROM {rows} WHERE session IS NULL AND error IS NULL ORDER BY id LIMIT (SELECT CAST(? AS INTEGER))`
 	result, err := t.db.QueryContext(ctx, t.expand(query), maxRecordBytes, limit)
 	if err != nil {
 		return nil, false, err
@@ -156,7 +163,9 @@ func (t tables) mark(ctx context.Context, l list) error {
 	listed := `id IN (SELECT value FROM json_each('[' || ? || ']'))
 		AND token IN (SELECT value FROM json_each('["' || replace(?, ',', '","') || '"]'))`
 	if t.dialect == Postgres {
-		listed = `id = ANY (string_to_array(?, ',')::bigint[]) AND token IN (SELECT unnest(string_to_array(?, ',')))`
+		// The subqueries hide the arrays' length from the planner, which would scan a whole backlog for 500 ids.
+		listed = `id = ANY ((SELECT string_to_array(?, ','))::bigint[])
+			AND token = ANY ((SELECT string_to_array(?, ','))::text[])`
 	}
 	_, err := t.exec(ctx, `UPDATE {rows} SET session = ?, list = ?, sent_at = ? WHERE session IS NULL AND `+listed,
 		l.Session, l.Number, time.Now().UnixMilli(), strings.Join(ids, ","), strings.Join(l.Tokens, ","))
@@ -187,7 +196,7 @@ func (t tables) unmark(ctx context.Context, session, after int64) (int64, error)
 	// The session is tested again, because PostgreSQL does not repeat the subquery for a row that another relay has
 	// marked meanwhile.
 	query := `UPDATE {rows} SET session = NULL, list = NULL, sent_at = NULL WHERE ` +
-		someRows("session = ? AND list > ?", "list") + ` AND +session = ?`
+		t.firstOf("id", "SELECT id FROM {rows} WHERE session = ? AND list > ? ORDER BY list") + ` AND +session = ?`
 	return t.execInSteps(ctx, query, session, after, session)
 }
 
@@ -225,7 +234,8 @@ func (t tables) failedTopics(ctx context.Context, reason string) (topics []strin
 
 // retry makes the rows of a topic that have this error pending again, and returns their number.
 func (t tables) retry(ctx context.Context, topic, reason string) (int64, error) {
-	query := `UPDATE {rows} SET error = NULL WHERE ` + someRows("error = ? AND topic = ?", "topic")
+	query := `UPDATE {rows} SET error = NULL WHERE ` +
+		t.firstOf("id", "SELECT id FROM {rows} WHERE error = ? AND topic = ? ORDER BY topic")
 	return t.execInSteps(ctx, query, reason, topic)
 }
 
@@ -233,13 +243,14 @@ func (t tables) retry(ctx context.Context, topic, reason string) (int64, error) 
 // whether others may be left.
 func (t tables) prune(ctx context.Context, sentBefore, handledBefore time.Time) (more bool, err error) {
 	// The age is tested again, as the session is in unmark.
-	query := `DELETE FROM {rows} WHERE ` + someRows("session IS NOT NULL AND sent_at < ?", "sent_at") +
+	query := `DELETE FROM {rows} WHERE ` +
+		t.firstOf("id", "SELECT id FROM {rows} WHERE session IS NOT NULL AND sent_at < ? ORDER BY sent_at") +
 		` AND +session IS NOT NULL AND +sent_at < ?`
 	rows, err := t.exec(ctx, query, sentBefore.UnixMilli(), sentBefore.UnixMilli())
 	if err != nil {
 		return false, err
 	}
-	query = `DELETE FROM {once} WHERE job IN (SELECT job FROM {once} WHERE handled_at < ? ORDER BY handled_at LIMIT ?)`
-	jobs, err := t.exec(ctx, query, handledBefore.UnixMilli(), rowsPerChange)
+	query = `DELETE FROM {once} WHERE ` + t.firstOf("job", "SELECT job FROM {once} WHERE handled_at < ? ORDER BY handled_at")
+	jobs, err := t.exec(ctx, query, handledBefore.UnixMilli())
 	return max(rows, jobs) == rowsPerChange, err
 }

@@ -194,6 +194,20 @@ func await(t testing.TB, what string, done func() bool) {
 	}
 }
 
+// awaitNone waits until no row matches a condition, or the relay has ended. Each step of the lowest id starts a new
+// wait, so that a long backlog is no hang.
+func (w *world) awaitNone(condition string) {
+	w.t.Helper()
+	lowest := func() (id int64) {
+		query := "SELECT coalesce(min(id), 0) FROM runnel_outbox WHERE " + condition
+		kit.Check(w.t, w.db.QueryRow(query).Scan(&id))
+		return id
+	}
+	for id := lowest(); id != 0 && !w.relay.ended(); id = lowest() {
+		await(w.t, "the rows with "+condition, func() bool { return w.relay.ended() || lowest() != id })
+	}
+}
+
 // settle starts the relay unless it runs, and waits until no row is pending. A row of its own shows that the relay has
 // finished its start.
 func (w *world) settle() {
@@ -203,7 +217,7 @@ func (w *world) settle() {
 	}
 	w.addRecords(stream.Record{Topic: "probes"})
 	w.relay.Notify()
-	await(w.t, "the pending rows", func() bool { return w.relay.ended() || w.count(pending) == 0 })
+	w.awaitNone(pending)
 	if w.relay.ended() {
 		w.t.Fatalf("the relay returned %v", w.relay.err)
 	}
@@ -263,7 +277,7 @@ func (w *world) onNext(text string, h func(run func() error) error) (happened fu
 }
 
 // marking is part of the statement that marks the rows of a list.
-const marking = "token IN"
+const marking = "WHERE session IS NULL AND id"
 
 func failBefore(func() error) error    { return errInjected }
 func failAfter(run func() error) error { return errors.Join(run(), errInjected) }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -341,30 +342,60 @@ func TestLargeBacklog(t *testing.T) {
 		w.stop()
 		w.exec("UPDATE runnel_outbox SET sent_at = 0")
 		w.start()
-		await(w.t, "the pruning", func() bool { return w.count("true") == 0 })
+		w.awaitNone("true")
 		w.stop()
 	})
+}
+
+// relayStatements returns all statements of a relay.
+func (w *world) relayStatements() []string {
+	var mu sync.Mutex
+	var queries []string
+	w.hook.Store(new(hook(func(query string, run func() error) error {
+		mu.Lock()
+		if !slices.Contains(queries, query) && !strings.Contains(query, "min(id)") {
+			queries = append(queries, query)
+		}
+		mu.Unlock()
+		return run()
+	})))
+	w.addRecords(job("a"), stream.Record{Topic: "late"})
+	w.settle()
+	w.stop()
+	kit.Check(w.t, w.eng.Admin().DeleteTopic(w.t.Context(), listTopic))
+	streamtest.CreateTopic(w.t, w.eng, "late", 1)
+	w.settle()
+	w.stop()
+	w.hook.Store(nil)
+
+	return queries
+}
+
+// PostgreSQL has no statistics of a backlog that has just arrived, and must still neither scan nor sort it.
+func TestPlansBehindASuddenBacklog(t *testing.T) {
+	w := newWorld(t, newPostgres(t))
+	w.exec("ALTER TABLE runnel_outbox SET (autovacuum_enabled = off)")
+	queries := w.relayStatements()
+	w.exec("INSERT INTO runnel_outbox (token, topic, record) SELECT repeat('A', 26), 'jobs', repeat('x', 400)::bytea " +
+		"FROM generate_series(1, 60000)")
+	for _, query := range queries {
+		if strings.HasPrefix(query, "INSERT") {
+			continue
+		}
+		args := strings.Repeat(", '500'", strings.Count(query, "$"))[2:]
+		script := fmt.Sprintf("SET search_path = %s; PREPARE q AS %s; EXPLAIN EXECUTE q(%s)", w.Place, query, args)
+		plan := string(runClient(t, nil, "psql", "-Xc", script))
+		if strings.Contains(plan, "Seq Scan on runnel_outbox ") || strings.Contains(plan, "Sort Key") {
+			t.Errorf("%s\n%s", query, plan)
+		}
+	}
+	w.exec("DROP TABLE runnel_outbox")
 }
 
 // No statement of the relay reads or sorts the rows that are kept.
 func TestStatementsUseTheirIndexes(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		var queries []string
-		w.hook.Store(new(hook(func(query string, run func() error) error {
-			if !slices.Contains(queries, query) && !strings.Contains(query, "count(*)") {
-				queries = append(queries, query)
-			}
-			return run()
-		})))
-		w.addRecords(job("a"), stream.Record{Topic: "late"})
-		w.settle()
-		w.stop()
-		kit.Check(w.t, w.eng.Admin().DeleteTopic(w.t.Context(), listTopic))
-		streamtest.CreateTopic(w.t, w.eng, "late", 1)
-		w.settle()
-		w.stop()
-		w.hook.Store(nil)
-
+		queries := w.relayStatements()
 		var plans strings.Builder
 		for _, query := range queries {
 			args := make([]any, strings.Count(query, "?"))
