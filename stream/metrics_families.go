@@ -38,8 +38,7 @@ type MetricSample struct {
 // families in the same order, some without samples. Names begin with runnel_, and times are in seconds.
 //
 // The values of labels are valid UTF-8, and differ if the names of groups, queues or producers do. A name that is not
-// UTF-8, or has control characters other than line feeds, appears as a quoted Go string. Of the producers of cron.Run,
-// the first 100 by name have samples of their own, and the others are summed as "cron.*".
+// UTF-8, or has control characters other than line feeds, appears as a quoted Go string.
 func (m Metrics) Families() []MetricFamily {
 	engine := newMetricTable("runnel_", Metrics.rows)
 	engine.add(m)
@@ -66,7 +65,7 @@ func (m Metrics) Families() []MetricFamily {
 		lags.addEach(m.Groups[group].Topics, labelValue(group))
 	}
 	producers := newMetricTable("runnel_producer_", ProducerMetrics.rows, "producer")
-	producers.addEach(foldCronProducers(m.Producers))
+	producers.addEach(m.Producers)
 	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
 	queues.addEach(m.Queues)
 

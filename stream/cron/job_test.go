@@ -197,7 +197,8 @@ func TestMarkOfAnEarlierVersion(t *testing.T) {
 	})
 }
 
-func TestSeriesOfRunAreBounded(t *testing.T) {
+// Alerts may name any of these series.
+func TestEachJobOfRunHasItsSeries(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.runFor(time.Hour, tenants(103)...)
 		records := map[string]float64{}
@@ -208,10 +209,8 @@ func TestSeriesOfRunAreBounded(t *testing.T) {
 				}
 			}
 		}
-		kit.Eq(r.t, "series", len(records), 101)
+		kit.Eq(r.t, "series", len(records), 103)
 		kit.Eq(r.t, "a start and a tick", records["cron.report/0"], 2)
-		kit.Eq(r.t, "those of three jobs", records["cron.*"], 6)
-		kit.Eq(r.t, "producers in Metrics", len(r.eng.Metrics().Producers), 103)
 	})
 }
 
