@@ -96,9 +96,11 @@ func (p *partition) jobsWithID(id string) (jobs []jobtable.Job, err error) {
 	if p.table.Spans(jobtable.ByOffset)+p.table.Spans(jobtable.AcceptedIDs) == 0 {
 		return nil, nil
 	}
-	locations, err := p.topic.jobs.DeadWithID(id)
-	if err != nil {
-		return nil, err
+	var locations []jobtable.Location
+	if p.copiesOwed()+p.table.Spans(jobtable.Dead.Index()) > 0 { // the search costs more than all the rest
+		if locations, err = p.topic.jobs.DeadWithID(id); err != nil {
+			return nil, err
+		}
 	}
 	owner, found, err := p.topic.jobs.Owner(id)
 	if err != nil {
