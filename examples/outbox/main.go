@@ -1,98 +1,75 @@
-// Outbox ties jobs to changes in a SQLite database: each stored order is shipped once, wherever the process stops.
+// Outbox is the backend of a shop, with an SQLite database and its background work. The database has only the shop's own
+// tables and those of package outbox. Wherever the process is killed, each request that was answered has its effect.
 //
-//	go run . -dir /tmp/runnel-outbox apples pears
+//	go run . -dir /tmp/runnel-outbox
 //
-// It stores an order for each argument, ships all open orders, and exits. The pattern is in outbox.go. A service would
-// call relay on one goroutine, at its start, after each order and again after an error, and ship from Queue.Run.
+//	curl -X PUT -d photo=a.jpg -d photo=b.jpg 127.0.0.1:8080/products/tea     # index it, and make its thumbnails
+//	curl -X PUT -d product=tea -d email=ann@example.com 127.0.0.1:8080/orders/1   # charge, invoice and mail
+//	curl 127.0.0.1:8080/results/order-1                                       # wait for the result of a job
+//	curl -X PUT 127.0.0.1:8080/refunds/1                                      # this waits three days for an approval
+//	curl -X PUT 127.0.0.1:8080/refunds/1/approval
+//	curl -X PUT -d 'schedule=0 3 * * *' 127.0.0.1:8080/reports/bob@example.com   # mail the sales each night
+//	curl -X DELETE 127.0.0.1:8080/reports/bob@example.com
+//
+// work.go has the jobs, and api.go enqueues them. The API has no authentication, so keep it on a private address.
 package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"flag"
 	"fmt"
 	"log"
-	"net/url"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
 	"path/filepath"
+	"syscall"
+	"time"
 
 	"github.com/runnelmq/runnel/stream"
-	_ "modernc.org/sqlite"
 )
-
-const topic, queue = "orders", "shipping"
 
 func main() {
 	dir := flag.String("dir", "data", "directory for the database and the engine")
+	address := flag.String("listen", "127.0.0.1:8080", "address of the API")
 	flag.Parse()
-	if err := run(context.Background(), *dir, flag.Args()...); err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx, *dir, *address, printCall); !errors.Is(err, context.Canceled) {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, dir string, items ...string) (err error) {
-	eng, err := stream.Open(filepath.Join(dir, "runnel"), nil)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, eng.Close()) }()
-	db, err := openDB(dir)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	if _, err := db.ExecContext(ctx, schema); err != nil {
-		return err
-	}
-	// Sequences count in each partition. With several, give records a key, so that a repeat goes to the same one.
-	if _, err := eng.Admin().EnsureTopic(ctx, topic, stream.TopicConfig{Partitions: 1}); err != nil {
-		return err
-	}
-	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: "outbox"})
-	if err != nil {
-		return err
-	}
-	for _, item := range items {
-		if err := order(ctx, db, item); err != nil {
-			return fmt.Errorf("order %.20q: %w", item, err)
-		}
-		reached("order committed")
-	}
-	if err := relay(ctx, db, p); err != nil {
-		return err
-	}
-	return shipAll(ctx, db, eng)
+// printCall stands for the services outside the shop.
+func printCall(_ context.Context, service, key string) (string, error) {
+	fmt.Println(service, key)
+	return service + ":" + key, nil
 }
 
-// openDB opens the database with synced commits. Otherwise a power cut could undo a commit that the queue relies on.
-func openDB(dir string) (*sql.DB, error) {
-	return sql.Open("sqlite", "file:"+url.PathEscape(filepath.Join(dir, "shop.db"))+
-		"?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=fullfsync(1)")
-}
-
-// shipAll works until the queue is empty. After an error the job stays in the queue for the next run.
-func shipAll(ctx context.Context, db *sql.DB, eng *stream.Engine) error {
-	q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: queue, Topics: []string{topic}, MaxAttempts: -1})
+// serve runs until ctx ends or a part fails. It returns when running requests and jobs have ended.
+func serve(ctx context.Context, dir, address string, call callFunc) error {
+	eng, err := stream.Open(filepath.Join(dir, "runnel"), &stream.Options{Logger: slog.Default()})
 	if err != nil {
 		return err
 	}
-	for {
-		if m := eng.Metrics().Queues[queue]; m.Ready+m.Waiting == 0 {
-			return nil
-		}
-		ds, err := q.Receive(ctx, 1)
-		if err != nil {
-			return err
-		}
-		reached("job delivered")
-		if err := ship(ctx, db, ds[0]); err != nil {
-			return err
-		}
-		reached("shipment committed")
-		if err := q.Accept(ctx, ds...); err != nil {
-			return err
-		}
-		reached("job accepted")
-		fmt.Printf("shipped %s\n", ds[0].Value)
+	defer eng.Close()
+	s, err := openShop(ctx, eng, dir, call)
+	if err != nil {
+		return err
 	}
+	defer s.db.Close()
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	fmt.Println("listening", listener.Addr())
+
+	ctx, stop := context.WithCancelCause(ctx)
+	server := &http.Server{Handler: s.routes(), ReadTimeout: 10 * time.Second}
+	go func() { stop(server.Serve(listener)) }()
+	err = s.run(ctx)
+	return errors.Join(err, server.Shutdown(context.Background()))
 }
