@@ -33,12 +33,12 @@ func TestPictureOfStates(t *testing.T) {
 // everydayEvents has the events that the picture shows, by the state in which they happen. The clocks stand at 0.
 var everydayEvents = map[string][]event{
 	"[*]":       {{kind: classified}},
-	"scheduled": {{kind: timeCame}, {kind: ranNow}},
+	"scheduled": {{kind: timeCame}, {kind: woken}, {kind: ranNow}},
 	"held":      {{kind: gotSlot, wasHeld: true}},
 	"ready":     {{kind: started}, {kind: started, isAlone: true}},
 	"in_work": {
 		{kind: accepted}, {kind: rejected}, {kind: crashed},
-		{kind: released}, {kind: released, retryAt: 1}, {kind: snoozed, retryAt: 1},
+		{kind: released}, {kind: released, retryAt: 1}, {kind: snoozed, retryAt: 1}, {kind: suspended, until: 1},
 	},
 	"retrying": {{kind: timeCame}, {kind: ranNow}},
 	"dead":     {{kind: ranNow}},

@@ -1,4 +1,5 @@
 // Package job runs background jobs with typed arguments, results and steps, on any stream.Client.
+// docs/guides/queue.md and docs/guides/workflows.md show it in use.
 //
 // A [Kind] names a type of work. [Kind.Enqueue] stores a job, [Kind.Handle] says how to do it, and [Queue.Run] does it, at
 // least once. The options of a job are the headers stream.NotBefore, stream.JobID and stream.Replace.

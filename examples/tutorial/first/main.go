@@ -7,7 +7,12 @@ import (
 	"log"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
+
+type Letter struct{ To, Subject string }
+
+var Mail = job.Kind[Letter]{Name: "mail"}
 
 func main() {
 	if err := run(context.Background()); err != nil {
@@ -22,17 +27,14 @@ func run(ctx context.Context) error {
 	}
 	defer eng.Close()
 
-	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{}); err != nil {
-		return err
-	}
-	producer, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	q, err := job.Open(ctx, eng, job.Config{Name: "mailer"})
 	if err != nil {
 		return err
 	}
-	receipt, err := producer.ProduceSync(ctx, &stream.Record{Topic: "mails", Value: []byte("ann@example.com")})
+	ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann@example.com", Subject: "hello"})
 	if err != nil {
 		return err
 	}
-	fmt.Println("stored at offset", receipt.Offset)
+	fmt.Println("stored at offset", ticket.Offset)
 	return nil
 }

@@ -2,53 +2,59 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
-type api struct {
-	producer stream.Producer
-	jobs     *stream.Jobs
-}
-
-func (a api) enqueue(w http.ResponseWriter, r *http.Request) {
-	to, id := []byte(r.FormValue("to")), r.FormValue("id")
-	delay, err := time.ParseDuration(cmp.Or(r.FormValue("delay"), "0"))
-	if err != nil || len(id) > stream.MaxJobID {
-		http.Error(w, "the delay or the id is not valid", http.StatusBadRequest)
-		return
-	}
-	receipt, err := a.producer.ProduceSync(r.Context(), &stream.Record{
-		Topic: "mails", Key: to, Value: to,
-		Headers: []stream.Header{stream.JobID(id), stream.NotBefore(time.Now().Add(delay))},
+func addRoutes(q *job.Queue) {
+	route("POST /mails", func(r *http.Request) (string, error) {
+		delay, err := time.ParseDuration(cmp.Or(r.FormValue("delay"), "0"))
+		if err != nil {
+			return "", err
+		}
+		options := []stream.Header{stream.JobID(r.FormValue("id")), stream.NotBefore(time.Now().Add(delay))}
+		if r.FormValue("replace") != "" {
+			options = append(options, stream.Replace(0))
+		}
+		letter := Letter{To: r.FormValue("to"), Subject: cmp.Or(r.FormValue("subject"), "hello")}
+		ticket, err := Mail.Enqueue(r.Context(), q, letter, options...)
+		if ticket.Duplicate {
+			return fmt.Sprint("a duplicate of ", ticket.Offset), err
+		}
+		return fmt.Sprint("queued as ", ticket.Offset), err
 	})
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, "queued as", receipt.Offset)
+	route("GET /jobs/{id}", func(r *http.Request) (string, error) {
+		found, err := q.Jobs().Get(r.Context(), r.PathValue("id"))
+		return found.State.String(), err
+	})
+	route("GET /jobs/{id}/result", func(r *http.Request) (string, error) {
+		return job.ResultOf[string](r.Context(), q, r.PathValue("id"))
+	})
+	route("DELETE /jobs/{id}", func(r *http.Request) (string, error) {
+		n, err := q.Jobs().Cancel(r.Context(), stream.JobFilter{ID: r.PathValue("id")})
+		return fmt.Sprint(n, " cancelled"), err
+	})
+	route("POST /signups/{id}", func(r *http.Request) (string, error) {
+		_, err := Signup.Enqueue(r.Context(), q, r.FormValue("to"), stream.JobID(r.PathValue("id")))
+		return "started", err
+	})
+	route("POST /signups/{id}/confirm", func(r *http.Request) (string, error) {
+		return "thank you", job.Signal(r.Context(), q, r.PathValue("id"), "confirmed", r.FormValue("name"))
+	})
 }
 
-func (a api) status(w http.ResponseWriter, r *http.Request) {
-	switch job, err := a.jobs.Get(r.Context(), r.PathValue("id")); {
-	case errors.Is(err, stream.ErrUnknownJob):
-		http.NotFound(w, r)
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	default:
-		fmt.Fprintln(w, job.State)
-	}
-}
-
-func (a api) cancel(w http.ResponseWriter, r *http.Request) {
-	n, err := a.jobs.Cancel(r.Context(), stream.JobFilter{ID: r.PathValue("id")})
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, n, "cancelled")
+// route answers with a line of text, or with the error.
+func route(pattern string, fn func(*http.Request) (string, error)) {
+	http.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		answer, err := fn(r)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		fmt.Fprintln(w, answer)
+	})
 }

@@ -31,10 +31,7 @@ func run(ctx context.Context) error {
 	}
 	defer eng.Close()
 
-	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{DeleteFinished: true}); err != nil {
-		return err
-	}
-	producer, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	q, err := openQueue(ctx, eng, send)
 	if err != nil {
 		return err
 	}
@@ -45,11 +42,7 @@ func run(ctx context.Context) error {
 	defer listener.Close()
 	log.Print("listening on ", listener.Addr())
 
-	mails := api{producer, eng.Jobs("mailer")}
-	http.HandleFunc("POST /mails", mails.enqueue)
-	http.HandleFunc("GET /mails/{id}", mails.status)
-	http.HandleFunc("DELETE /mails/{id}", mails.cancel)
+	addRoutes(q)
 	go http.Serve(listener, nil)
-
-	return work(ctx, eng, send)
+	return q.Run(ctx)
 }

@@ -8,34 +8,66 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
-// work hands each job to send, until ctx ends.
-func work(ctx context.Context, client stream.Client, send func(to string) error) error {
-	queue, err := client.NewQueue(ctx, stream.QueueConfig{
-		Group: "mailer", Topics: []string{"mails"}, Workers: 4, MaxAttempts: 3,
+type Letter struct{ To, Subject string }
+
+var (
+	Mail   = job.Kind[Letter]{Name: "mail", MaxAttempts: 3, Key: func(l Letter) string { return l.To }}
+	Signup = job.Kind[string]{Name: "signup"}
+)
+
+// openQueue returns the queue with its handlers.
+func openQueue(ctx context.Context, client stream.Client, send func(Letter) (string, error)) (*job.Queue, error) {
+	q, err := job.Open(ctx, client, job.Config{Name: "mailer", Workers: 4, Queue: stream.QueueConfig{
 		PerKey:      1,              // the jobs of one key run in order
-		DedupWindow: 24 * time.Hour, // an id is remembered for so long after its job is done
-	})
+		DedupWindow: 24 * time.Hour, // an id stays taken for so long after its job is done
+	}})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return queue.Run(ctx, func(ctx context.Context, job *stream.Delivery) error {
-		to := string(job.Value)
-		if !strings.Contains(to, "@") {
+
+	Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error {
+		if !strings.Contains(j.Args.To, "@") {
 			return stream.Reject(errors.New("not an address")) // no retry can help
 		}
-		log.Printf("sending to %q, attempt %d", to, job.Attempt)
-		return send(to) // nil: done; an error: try again later
+		log.Printf("sending to %q, attempt %d", j.Args.To, j.Attempt)
+		receipt, err := send(j.Args)
+		if err != nil {
+			return err // try again later
+		}
+		return j.Finish(ctx, receipt) // done; a job without a result just returns nil
 	})
+
+	Signup.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
+		_, err := job.Step(ctx, "ask", func(context.Context) (string, error) {
+			return send(Letter{To: j.Args, Subject: "please confirm"})
+		})
+		if err != nil {
+			return err
+		}
+		name, err := job.Await[string](ctx, "confirmed", 72*time.Hour)
+		if errors.Is(err, job.ErrNoSignal) {
+			return j.Finish(ctx, "expired")
+		} else if err != nil {
+			return err
+		}
+		welcome, err := Mail.Record(q, Letter{To: j.Args, Subject: "welcome, " + name})
+		if err != nil {
+			return err
+		}
+		return j.Finish(ctx, "confirmed", welcome)
+	})
+	return q, nil
 }
 
 // send stands for a slow mail server.
-func send(to string) error {
+func send(l Letter) (receipt string, err error) {
 	time.Sleep(2 * time.Second)
-	if strings.HasSuffix(to, ".invalid") {
-		return errors.New("no such host")
+	if strings.HasSuffix(l.To, ".invalid") {
+		return "", errors.New("no such host")
 	}
-	log.Printf("sent to %q", to)
-	return nil
+	log.Printf("sent %q to %q", l.Subject, l.To)
+	return "delivered to " + l.To, nil
 }

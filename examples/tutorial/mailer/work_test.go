@@ -1,34 +1,36 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-func TestFailedMailIsSentAgain(t *testing.T) {
+func TestSignupExpires(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		var attempts atomic.Int32
-		flaky := func(string) error {
-			if attempts.Add(1) == 1 {
-				return errors.New("the server is busy")
+		var sends atomic.Int32
+		q, err := openQueue(t.Context(), eng, func(Letter) (string, error) {
+			if sends.Add(1) == 1 {
+				return "", errors.New("the server is busy")
 			}
-			return nil
+			return "delivered", nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		tomorrow := stream.NotBefore(time.Now().Add(24 * time.Hour))
-		streamtest.ProduceRecords(t, eng, "mails",
-			stream.Record{Value: []byte("ann@example.com"), Headers: []stream.Header{tomorrow}})
-		streamtest.Go(t, func(ctx context.Context) error { return work(ctx, eng, flaky) })
+		streamtest.Go(t, q.Run)
 
-		time.Sleep(24 * time.Hour)
-		streamtest.WaitCaughtUp(t, eng, "mailer")
-		if n := attempts.Load(); n != 2 {
-			t.Errorf("%d attempts, want 2", n)
+		ticket, err := Signup.Enqueue(t.Context(), q, "ann@example.com", stream.JobID("ann"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		result, err := job.Result[string](t.Context(), ticket) // three days pass
+		if result != "expired" || sends.Load() != 2 {
+			t.Errorf("got %q, %v after %d sends", result, err, sends.Load())
 		}
 	})
 }

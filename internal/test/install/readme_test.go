@@ -60,7 +60,7 @@ func readReadme(t *testing.T) readme {
 		local:      commands(scripts[1]),
 		run:        steps[len(steps)-1],
 		program:    find("go blocks", "(?s)```go\n(.+?)```", 1)[0],
-		outputs:    find("outputs", "`(offset [^`]+)`", 2),
+		outputs:    find("outputs", "`(job [^`]+)`", 2),
 		quickstart: commands(scripts[2])[0],
 	}
 }

@@ -37,21 +37,32 @@ func TestTutorial(t *testing.T) {
 
 	s := startMailer(t, dir, mailer)
 	kit.Eq(t, "the answer", s.post("bob@example.com"), "queued as 2\n")
-	s.await(`sent to "bob@example.com"`)
-	for range 2 {
-		s.call("POST", "", url.Values{"to": {"kim@example.com"}, "id": {"welcome-kim"}})
-	}
-	s.await(`sent to "kim@example.com"`)
-	s.call("POST", "", url.Values{"to": {"kim@example.com"}, "id": {"remind-kim"}, "delay": {"2h"}})
-	kit.Eq(t, "the state", s.call("GET", "/remind-kim", nil), "scheduled\n")
-	kit.Eq(t, "the answer", s.call("DELETE", "/remind-kim", nil), "1 cancelled\n")
+	s.await(`sent "hello" to "bob@example.com"`)
+	hello := url.Values{"to": {"kim@example.com"}, "id": {"hello-kim"}}
+	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "queued as 3\n")
+	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "a duplicate of 3\n")
+	kit.Eq(t, "the result", s.call("GET", "/jobs/hello-kim/result", nil), "delivered to kim@example.com\n")
+	reminder := url.Values{"to": {"kim@example.com"}, "id": {"remind-kim"}, "delay": {"2h"}}
+	s.call("POST", "/mails", reminder)
+	reminder.Set("replace", "yes")
+	kit.Eq(t, "the answer", s.call("POST", "/mails", reminder), "queued as 6\n")
+	kit.Eq(t, "the state", s.call("GET", "/jobs/remind-kim", nil), "scheduled\n")
+	kit.Eq(t, "the answer", s.call("DELETE", "/jobs/remind-kim", nil), "1 cancelled\n")
 	s.post("eve@example.com")
 	s.await(`sending to "eve@example.com", attempt 1`)
 	s.kill()
 
 	s = startMailer(t, dir, mailer)
 	s.await(`sending to "eve@example.com", attempt 2`)
-	kit.Eq(t, "the state", s.call("GET", "/welcome-kim", nil), "finished\n")
+	kit.Eq(t, "the state", s.call("GET", "/jobs/hello-kim", nil), "finished\n")
+	s.call("POST", "/signups/lee", url.Values{"to": {"lee@example.com"}})
+	s.await(`sent "please confirm" to "lee@example.com"`)
+	s.kill()
+
+	s = startMailer(t, dir, mailer)
+	s.call("POST", "/signups/lee/confirm", url.Values{"name": {"Lee"}})
+	kit.Eq(t, "the result", s.call("GET", "/jobs/lee/result", nil), "confirmed\n")
+	s.await(`sent "welcome, Lee" to "lee@example.com"`)
 	s.post("joe")
 	s.await("record is dead")
 	s.post("joe@mail.invalid")
@@ -94,11 +105,13 @@ func (s *mailerProcess) await(text string) string {
 	return ""
 }
 
-func (s *mailerProcess) post(to string) string { return s.call("POST", "", url.Values{"to": {to}}) }
+func (s *mailerProcess) post(to string) string {
+	return s.call("POST", "/mails", url.Values{"to": {to}})
+}
 
-// call makes a request for a path below /mails, and returns the answer.
+// call makes a request, and returns the answer.
 func (s *mailerProcess) call(method, path string, form url.Values) string {
-	request := kit.Must(http.NewRequest(method, "http://"+s.address+"/mails"+path, strings.NewReader(form.Encode())))(s.t)
+	request := kit.Must(http.NewRequest(method, "http://"+s.address+path, strings.NewReader(form.Encode())))(s.t)
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	resp := kit.Must(http.DefaultClient.Do(request))(s.t)
 	defer resp.Body.Close()

@@ -1,0 +1,28 @@
+package stream_test
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The README shows this example.
+func Example_stream() {
+	ctx := context.Background()
+	eng := memory()
+	defer eng.Close()
+
+	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	check(err)
+	_, err = p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("2 apples")})
+	check(err)
+
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest})
+	check(err)
+	records, err := c.Poll(ctx, 100)
+	check(err)
+	fmt.Printf("%s orders %s\n", records[0].Key, records[0].Value)
+	check(c.Commit(ctx)) // the group's next reader starts after these records
+	// Output: ann orders 2 apples
+}
