@@ -170,3 +170,16 @@ func TestOnACluster(t *testing.T) {
 		kit.Eq(t, "dead", strings.Join(dead, " "), `"step" "sleep" "await" "all" "finish" "progress"`)
 	})
 }
+
+// withoutProducers is a client whose NewProducer fails.
+type withoutProducers struct{ stream.Client }
+
+func (withoutProducers) NewProducer(ctxType, stream.ProducerConfig) (stream.Producer, error) {
+	return nil, errBroken
+}
+
+func TestFailedOpenLeavesNoQueueOpen(t *testing.T) {
+	eng := streamtest.New(t)
+	is(t, errOf(job.Open(t.Context(), withoutProducers{eng}, job.Config{Name: "jobs"})), errBroken, "")
+	kit.Check(t, eng.Admin().DeleteGroup(t.Context(), "jobs"))
+}

@@ -156,7 +156,10 @@ func TestRejectionOutranksOtherDecisions(t *testing.T) {
 
 func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 	type receipt struct{ ID string }
-	type payment struct{ Cents int }
+	type payment struct {
+		ID    string
+		Cents int
+	}
 	withRig(t, job.Config{}, func(r *rig) {
 		old := func(ctx ctxType, j *textJob) error {
 			got, _ := job.Step(ctx, "charge", value(receipt{fmt.Sprint("at attempt ", j.Attempt)}))
@@ -168,7 +171,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 		pass(time.Second)
 		r.powerCut()
 		r.run(func(ctx ctxType, _ *textJob) error {
-			if _, err := job.Step(ctx, "charge", value(payment{1})); !errors.Is(err, job.ErrWrongType) {
+			if _, err := job.Step(ctx, "charge", value(payment{"new", 1})); !errors.Is(err, job.ErrWrongType) {
 				r.Error(err)
 			}
 			return nil

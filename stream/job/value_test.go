@@ -96,3 +96,10 @@ func FuzzDecode(f *testing.F) {
 		kit.Must(decode[order](kit.Must(encode(&value))(t), allFields))(t)
 	})
 }
+
+// A child that cannot be read is not one that is unknown, which would count as removed.
+func TestErrorInReadingAChildIsNoOutcome(t *testing.T) {
+	c := call{attempt: &attempt{delivery: &stream.Delivery{}}}
+	_, _, err := c.readChildren(1)
+	kit.Eq(t, fmt.Sprint(err), errors.Is(err, stream.ErrUnsupported), true)
+}

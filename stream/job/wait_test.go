@@ -305,3 +305,60 @@ func (r *rig) runTree(ctx ctxType, q *job.Queue, j *textJob, saved map[string]bo
 	last, _ := flow.Record(q, "last", stream.JobID("last"))
 	return j.Finish(ctx, text+mark, last)
 }
+
+func TestParentAndChildAreRevivedInTurn(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		isRepaired := false
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "child" && !isRepaired {
+				return stream.Reject(errBroken)
+			} else if j.Args == "child" {
+				return j.Finish(ctx, "repaired")
+			}
+			outcomes, err := job.All[string](ctx, "a", kit.Must(flow.Record(r.q, "child", stream.JobID("child")))(r))
+			if err != nil {
+				return err
+			}
+			if outcomes[0].Err != nil {
+				return stream.Reject(outcomes[0].Err)
+			}
+			return j.Finish(ctx, outcomes[0].Result)
+		})
+		is(r, r.enqueue("parent").Wait(r.Context()), job.ErrDead, "broken")
+		isRepaired = true
+		for _, id := range []string{"child", "parent"} {
+			kit.Must(r.q.Jobs().RunNow(r.Context(), stream.JobFilter{ID: id}))(r)
+			r.wantResult(id, "repaired")
+			pass(time.Second)
+		}
+	})
+}
+
+// hookedContext calls a function when it is asked for a value that it does not have.
+type hookedContext struct {
+	ctxType
+	onMiss func()
+}
+
+func (c hookedContext) Value(key any) any {
+	value := c.ctxType.Value(key)
+	if value == nil {
+		c.onMiss()
+	}
+	return value
+}
+
+// Await asks its context whether it is inside a step, after it has read its note and before it reads the signal.
+func TestSignalThatCannotBeReadIsNotAMissingOne(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		errs := make(chan error, 1)
+		r.run(func(ctx ctxType, j *textJob) error {
+			_ = j.Save(ctx, "await:a", []byte("{}"))
+			endLease := func() { _ = j.Delivery.Finish(ctx, nil) }
+			errs <- errOf(job.Await[int](hookedContext{ctx, endLease}, "a", 0))
+			return nil
+		})
+		r.enqueue("a")
+		is(r, <-errs, stream.ErrLeaseLost, "")
+	})
+}
