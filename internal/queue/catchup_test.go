@@ -36,13 +36,13 @@ func TestLookupsSeeBehindOpenTransactions(t *testing.T) {
 	}
 }
 
-func TestLookupEndsWithItsAnswer(t *testing.T) {
+func TestLookupFindsAReplacementBehindABacklog(t *testing.T) {
 	withLimits(t, TinyLimits(1), meta.Queue{}, 0, func(f *fixture) {
 		f.leave()
-		f.log.add(distinctIDs(100)...)
-		f.second.add(withID)
-		kit.Eq(f, "job", f.find(Filter{ID: "a"}), []string{"0 fresh"})
-		kit.Eq(f, "it has read little of the other partition", f.classified() < 10, true)
+		f.log.add(withID)
+		f.second.add(distinctIDs(100)...)
+		f.second.add(record{id: withID.id, replaces: true})
+		kit.Eq(f, "job", f.find(Filter{ID: withID.id}), []string{"100 fresh"})
 	})
 }
 

@@ -3,12 +3,14 @@ package queue
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// scanID finds the jobs with an id. It classifies only until an open one is known, since the rest are its duplicates.
+// scanID finds the jobs with an id. It classifies all records first, since any of them may replace the open job.
 func (q *Queue) scanID(
 	ctx context.Context, query *Query, partitions []*partition, locked func([]Job), yield func([]Job, error) bool,
 ) {
@@ -16,15 +18,16 @@ func (q *Queue) scanID(
 	for i, p := range partitions {
 		catchUps[i] = p.beginCatchUp(ctx, tasksOfGet)
 	}
-	// All partitions advance together, so that a job near the start of one is not found after the backlog of another.
-	for left := slices.Clone(catchUps); len(left) > 0; {
-		if isOpen, err := q.hasOpenJob(ctx, query.ID); err != nil || isOpen {
-			break // the error comes again below
+	for _, c := range catchUps {
+		_ = c.finish(ctx) // the error comes again below
+	}
+	for _, c := range catchUps {
+		// A job that is known stays within reach if there is no room for the rest of the backlog.
+		if errors.Is(c.err, errReserve) || errors.Is(c.err, kafka.ErrReadOnly) {
+			if isOpen, _ := q.hasOpenJob(ctx, query.ID); isOpen {
+				c.err = nil
+			}
 		}
-		for _, c := range left {
-			c.advance(ctx)
-		}
-		left = slices.DeleteFunc(left, func(c *catchUp) bool { return c.isDone })
 	}
 
 	for i, p := range partitions {

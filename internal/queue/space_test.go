@@ -24,6 +24,7 @@ func TestClassifyingFollowsTheSpace(t *testing.T) {
 		kit.Eq(f, "small tables that are classified without a worker", f.classified()/smallTable, 1)
 		_, err := f.queue.Cancel(f.Context(), Filter{ID: "none"})
 		f.wantError(err, kafka.ErrDiskFull)
+		kit.Eq(f, "a job that is known", f.find(Filter{ID: "id 0"}), []string{"0 fresh"})
 
 		// No job ends, so the table only grows.
 		f.setSpace(SpaceExhausted)
