@@ -90,10 +90,8 @@ func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) err
 	}
 
 	records := d.copyNext(next)
-	for i := range records {
-		if r := &records[i]; d.isNextRound(r) {
-			r.Headers = append(r.Headers, Replace(0))
-		}
+	if err := d.prepareNextRound(ctx, records); err != nil {
+		return err
 	}
 	pin, err := d.lease.PinFinish(ctx, result)
 	if err != nil {
@@ -102,10 +100,33 @@ func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) err
 	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records})
 }
 
-// isNextRound reports whether a record would be a duplicate of the job that produces it.
+// prepareNextRound lets the records with the job's own id take that over.
+func (d *Delivery) prepareNextRound(ctx context.Context, records []Record) error {
+	hasNextRound := false
+	for i := range records {
+		r := &records[i]
+		if !d.isNextRound(r) {
+			continue
+		}
+		hasNextRound = true
+		if !r.hasHeader(HeaderReplace) {
+			r.Headers = append(r.Headers, Replace(0))
+		}
+	}
+	if !hasNextRound {
+		return nil
+	}
+
+	// A record that has replaced the job may be unread, and the next round would then replace that one. The lookup has the
+	// queue read it, so that the job cannot be finished. A partition that cannot be read must not end the chain.
+	_, _ = d.lease.Queue().PlaceOf(ctx, d.lease.JobID())
+	return kafka.ContextError(ctx)
+}
+
+// isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
 func (d *Delivery) isNextRound(r *Record) bool {
 	id := d.lease.JobID()
-	return id != "" && r.jobID() == id && !r.hasHeader(HeaderReplace) && d.lease.Queue().CheckTopic(r.Topic) == nil
+	return id != "" && r.jobID() == id && d.lease.Queue().CheckTopic(r.Topic) == nil
 }
 
 // The headers of W3C Trace Context.

@@ -36,3 +36,19 @@ func TestCallsByIDSeeAnUnreadReplacement(t *testing.T) {
 		r.saved(r.take(r.queue(stream.QueueConfig{}), "new#1"), stream.SignalPrefix+"go", "yes")
 	})
 }
+
+// The open transaction keeps the queue from reading the replacement by itself, as a backlog would.
+func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.enqueue("", "old", stream.JobID("poll"))
+		q := r.queue(stream.QueueConfig{})
+		old := r.take(q, "old#1")
+		tx := kit.Must(newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "other"}).Begin(r.ctx))(t)
+		kit.Must(tx.ProduceSync(r.ctx, new(jobRecord("other", in(time.Hour)))))(t)
+		r.enqueue("", "new", stream.JobID("poll"), stream.Replace(0))
+
+		r.is(old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
+		r.ok(tx.Commit(r.ctx))
+		r.take(q, "new#1")
+	})
+}
