@@ -191,15 +191,7 @@ func (l *Lease) Child(name string) (_ Child, found bool, err error) {
 	}
 	q := l.Queue()
 	defer q.unlockAndSave()
-	child, found, err := l.partition.childOf(&l.job, name)
-	if found && child.Outcome == jobtable.NoOutcome {
-		var isKnown bool
-		if isKnown, err = q.knowsChild(&child.Place); err == nil && !isKnown {
-			removed := jobtable.End{Outcome: jobtable.WasRemoved}
-			err = l.partition.endChild(l.job, name, child, removed)
-			child.End = removed
-		}
-	}
+	child, found, err := l.partition.currentChild(&l.job, name)
 	if err != nil || !found {
 		return Child{}, false, err
 	}

@@ -28,8 +28,8 @@ func (set taskSet) tasks() []task {
 	case tasksOfScan:
 		return append(tasksOfGet.tasks(), (*partition).releaseScheduled, (*partition).releaseRetry)
 	}
-	return append(tasksOfScan.tasks(), (*partition).passOnReport, (*partition).checkLink, (*partition).forgetID,
-		(*partition).forgetHistory, (*partition).indexKeys, (*partition).checkCompacted)
+	return append(tasksOfScan.tasks(), (*partition).passOnReport, (*partition).checkLink, (*partition).checkParent,
+		(*partition).forgetID, (*partition).forgetHistory, (*partition).indexKeys, (*partition).checkCompacted)
 }
 
 // needsMaintenance has the next round do the partition's tasks and set its timer.

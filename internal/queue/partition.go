@@ -82,6 +82,7 @@ type partition struct {
 	withoutNotes meta.Range // see hasKeptNotes
 	nextNote     string     // where the removal of the notes of the oldest report goes on
 	links        linkCursor
+	parents      parentCursor
 
 	// Records that leave the log; see removal.go.
 	trimAt    int64 // jobs below it have been checked against the log start

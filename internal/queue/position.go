@@ -65,6 +65,7 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	for tp, start := range offsets {
 		q.partition(tp).restartAt(start.Offset)
 	}
+	q.noteLostChildren()
 	for t, count := range restarted {
 		if count == len(t.partitions) {
 			t.jobs.ClearIDs()

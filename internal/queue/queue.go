@@ -354,6 +354,9 @@ func (q *Queue) replaceTopic(name string, t *topic) {
 	for _, p := range old.partitions {
 		p.abandon()
 	}
+	if len(old.partitions) > 0 {
+		q.noteLostChildren()
+	}
 	if t == nil {
 		delete(q.topics, name)
 		return
