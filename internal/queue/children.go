@@ -81,11 +81,13 @@ func (p *partition) tellParent(link *jobtable.Link, report *jobtable.Report) (is
 	if other == nil {
 		return true, nil
 	}
-	if !other.isUsable() { // the jobs of p must not wait for that
+	// After a repair, the parent has its notes again only once its record has been read.
+	offset := link.Parent.Offset
+	if !other.isUsable() || offset < other.bounds.End && !other.hasRead(offset) { // the jobs of p must not wait for that
 		p.wakeAt(q.now.elapsed + kafka.StorageBackoff.Longest.Milliseconds())
 		return false, nil
 	}
-	parent, err := other.table.GetSingle(link.Parent.Offset)
+	parent, err := other.table.GetSingle(offset)
 	if err != nil {
 		return false, err
 	}
@@ -95,7 +97,7 @@ func (p *partition) tellParent(link *jobtable.Link, report *jobtable.Report) (is
 	}
 
 	if !found || child.Place != p.placeOf(report.Entry.Offset) {
-		if l := q.leases[leaseKey{other, link.Parent.Offset}]; !found && l != nil && l.pins > 0 {
+		if l := q.leases[leaseKey{other, offset}]; !found && l != nil && l.pins > 0 {
 			p.enlist(&q.awaitingPins, &p.awaitsPin) // the note may be about to come
 			return false, nil
 		}

@@ -101,3 +101,19 @@ func TestNumbersOfNotesAndChildrenAreLimited(t *testing.T) {
 		kit.Check(f, kit.Must(l.PinSave("0", nil, children[1:]))(f).Resolve(false))
 	})
 }
+
+func TestReportWaitsUntilARepairedPartitionHasTheParentAgain(t *testing.T) {
+	withChild(t, nil, func(f *fixture, _ *Lease) {
+		child := f.take("0/1")
+		f.second.failRead(0, errBroken)
+		kit.Check(f, f.queue.lock())
+		f.queue.partition(kafka.TopicPartition{Topic: jobs.Topic, Partition: 1}).restartAfterRepair(0)
+		f.queue.unlock()
+		f.accept(child...)
+		time.Sleep(time.Minute)
+
+		f.second.failRead(0, nil)
+		time.Sleep(2 * kafka.StorageBackoff.Longest)
+		kit.Eq(f, "outcome", f.outcomeOfChild(f.take("jobs1:0/1")[0]), jobtable.Succeeded)
+	})
+}
