@@ -26,3 +26,9 @@ func Example_stream() {
 	check(c.Commit(ctx)) // the group's next reader starts after these records
 	// Output: ann orders 2 apples
 }
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
