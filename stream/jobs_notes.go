@@ -119,7 +119,7 @@ func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) 
 func notesAt(ctx context.Context, q *queue.Queue, at queue.Place) (map[string][]byte, error) {
 	notes := map[string][]byte{}
 	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
-		for n, err := range q.Notes(ctx, at, kind) {
+		for n, err := range q.Notes(ctx, at, kind, "") {
 			if err != nil {
 				return nil, err
 			}
@@ -138,7 +138,7 @@ func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, erro
 			yield(ChildJob{}, err)
 			return
 		}
-		for child, err := range q.Children(ctx, placeOf(job.Topic, job.Partition, job.Offset)) {
+		for child, err := range q.Children(ctx, placeOf(job.Topic, job.Partition, job.Offset), "") {
 			if !yield(newChildJob(&child), err) {
 				return
 			}

@@ -15,18 +15,30 @@ import (
 // jsonJob is a job as a line of JSON. Its times have the form of jsonRecord.Timestamp.
 type jsonJob struct {
 	jsonRecord
-	Group     ops.Text        `json:"group,omitzero"` // only in a listing of all queues
-	ID        ops.Text        `json:"job_id,omitzero"`
-	State     stream.JobState `json:"state"`
-	Attempts  int             `json:"attempts"`
-	Due       any             `json:"due,omitzero"`
-	EndedAt   any             `json:"ended_at,omitzero"`
-	LastError string          `json:"last_error,omitzero"`
+	Group     ops.Text          `json:"group,omitzero"` // only in a listing of all queues
+	ID        ops.Text          `json:"job_id,omitzero"`
+	State     stream.JobState   `json:"state"`
+	Attempts  int               `json:"attempts"`
+	Due       any               `json:"due,omitzero"`
+	EndedAt   any               `json:"ended_at,omitzero"`
+	LastError string            `json:"last_error,omitzero"`
+	Kind      ops.Text          `json:"job_kind,omitzero"`
+	Suspended bool              `json:"suspended,omitzero"`
+	Outcome   stream.JobOutcome `json:"outcome,omitzero"` // of a finished job
+	StartedAt any               `json:"started_at,omitzero"`
+	Result    ops.Text          `json:"result,omitzero"`
 }
 
 func jobToJSON(j *ops.Job) jsonJob {
 	out := jsonJob{
 		jsonRecord: toJSON(j.Topic, &j.Record), ID: j.ID, State: j.State, Attempts: j.Attempts, LastError: j.LastError,
+		Kind: ops.Text(j.Kind()), Suspended: j.Suspended, Result: ops.Text(j.Result),
+	}
+	if j.State == stream.JobFinished {
+		out.Outcome = j.Outcome
+	}
+	if j.Started != nil {
+		out.StartedAt = jsonTime(*j.Started)
 	}
 	if j.Due != nil {
 		out.Due = jsonTime(*j.Due)
@@ -39,50 +51,72 @@ func jobToJSON(j *ops.Job) jsonJob {
 
 func queuesJobs(a *app) *cobra.Command {
 	var req ops.JobRequest
+	var layout jobLayout
 	c := dirCommand("jobs", `List the jobs of one queue or of all that match all the given filters
 
-An accepted job is known only by its id, within the queue's DedupWindow. --id and --state finished find it.
+A finished job is known for the queue's KeepFinished, or by its id within DedupWindow. --id and --state finished find it.
 --json shows values and headers too.`,
 		`runnel queues jobs ./data --state scheduled,retrying
 runnel queues jobs ./data --group mail --id welcome-17 --json`,
 		func(dir string) error {
 			if req.Group == "" {
-				return a.listAllJobs(dir, req)
+				return a.listAllJobs(dir, req, layout)
 			}
-			table := a.out.table(jobColumns...)
+			table := a.out.table(layout.columns()...)
 			return list(a, dir, ops.ListJobs, req, "jobs", func(j ops.Job) error {
-				return table.row(jobToJSON(&j), jobCells(&j)...)
+				return table.row(jobToJSON(&j), layout.cells(&j)...)
 			})
 		})
 	workQueues.flag(c, &req.Group, false)
 	jobFlags(c, &req)
-	numberFlag(c, &req.Limit, "max-jobs", 1, "list at most this `number` of jobs")
+	maxJobsFlag(c, &req)
+	c.Flags().BoolVar(&layout.isWide, "wide", false, "also show each job's kind, and whether it is suspended")
 	return c
 }
 
-var jobColumns = []string{"TOPIC", "PARTITION", "OFFSET", "STATE", "ATTEMPTS", "DUE", "KEY", "ID", "LAST-ERROR"}
+func maxJobsFlag(c *cobra.Command, req *ops.JobRequest) {
+	numberFlag(c, &req.Limit, "max-jobs", 1, "list at most this `number` of jobs")
+}
 
-func jobCells(j *ops.Job) []any {
-	var id []byte
-	if j.ID != "" {
-		id = []byte(j.ID)
+// jobLayout chooses the columns of a list of jobs. Scripts count on those of the narrow one.
+type jobLayout struct{ isWide bool }
+
+func (l jobLayout) columns() []string {
+	columns := []string{"TOPIC", "PARTITION", "OFFSET", "STATE", "ATTEMPTS", "DUE", "KEY", "ID"}
+	if l.isWide {
+		columns = append(columns, "KIND", "SUSPENDED")
 	}
+	return append(columns, "LAST-ERROR")
+}
+
+func (l jobLayout) cells(j *ops.Job) []any {
 	r := &j.Record
-	return []any{
-		j.Topic, r.Partition, r.Offset, j.State, j.Attempts, optional(j.Due, formatMillis), fieldCell(r.Key),
-		fieldCell(id), j.LastError,
+	cells := []any{
+		j.Topic, r.Partition, r.Offset, j.State, j.Attempts, optional(j.Due, formatMillis), fieldCell(r.Key), idCell(j.ID),
 	}
+	if l.isWide {
+		cells = append(cells, fieldCell(j.Kind()), yesOrNo(j.Suspended))
+	}
+	return append(cells, j.LastError)
+}
+
+// idCell is fieldCell for an id or a name, of which an empty one is none.
+func idCell(id ops.Text) string {
+	if id == "" {
+		return ""
+	}
+	return fieldCell([]byte(id))
 }
 
 // listAllJobs lists the jobs of all queues, each with its queue. The request's limit is for all of them together.
-func (a *app) listAllJobs(dir string, req ops.JobRequest) error {
+func (a *app) listAllJobs(dir string, req ops.JobRequest, layout jobLayout) error {
 	limit := req.Limit
 	req.Limit = nil
 	request := func(queue ops.Text) ops.JobRequest {
 		req.Group = queue
 		return req
 	}
-	table := a.out.table(append([]string{"QUEUE"}, jobColumns...)...)
+	table := a.out.table(append([]string{"QUEUE"}, layout.columns()...)...)
 	var listed int64
 	return listInAllQueues(a, dir, ops.ListJobs, request, "jobs", func(queue ops.Text, j ops.Job) error {
 		if limit != nil && listed == *limit {
@@ -92,7 +126,7 @@ func (a *app) listAllJobs(dir string, req ops.JobRequest) error {
 		listed++
 		job := jobToJSON(&j)
 		job.Group = queue
-		return table.row(job, append([]any{queue}, jobCells(&j)...)...)
+		return table.row(job, append([]any{queue}, layout.cells(&j)...)...)
 	})
 }
 
@@ -127,10 +161,25 @@ If another job has its id by now, it is finished as a duplicate instead.`,
 runnel queues run-now ./data --group mail --id welcome-17`)
 }
 
+func queuesReschedule(a *app) *cobra.Command {
+	var due dueOptions
+	change := jobChange{name: "reschedule", outcome: "rescheduled", op: ops.RescheduleJobs, plan: ops.PlanRescheduleJobs}
+	change.complete = func(req *ops.JobRequest) { req.Due = due.time(a.now).UnixMilli() }
+	c := change.command(a, `Give a new due time to ready, scheduled, held and retrying jobs
+
+The jobs keep their records, attempts and steps.`,
+		`runnel queues reschedule ./data --group mail --id welcome-17 --at 2026-03-01T09:00:00Z
+runnel queues reschedule ./data --group mail --kind digest --delay 2h`)
+	due.addFlags(c)
+	c.MarkFlagsOneRequired("at", "delay")
+	return c
+}
+
 // jobChange is what differs between the commands that change the selected jobs.
 type jobChange struct {
 	name, outcome string
 	op, plan      ops.Op[ops.JobRequest, ops.JobsChanged]
+	complete      func(*ops.JobRequest) // adds what the command's own flags say; may be nil
 }
 
 func (change jobChange) command(a *app, help, example string) *cobra.Command {
@@ -144,6 +193,9 @@ func (change jobChange) command(a *app, help, example string) *cobra.Command {
 				return usageError(c, "select jobs with --%s, or all with --all", strings.Join(jobFilters, ", --"))
 			case filtered && req.All:
 				return usageError(c, "--all means every job, so it takes no filter")
+			}
+			if change.complete != nil {
+				change.complete(&req)
 			}
 			op, outcome := change.op, change.outcome
 			if dryRun {
@@ -161,10 +213,17 @@ func (change jobChange) command(a *app, help, example string) *cobra.Command {
 }
 
 // jobFilters are the flags of jobFlags that select jobs.
-var jobFilters = []string{"state", "id", "key", "topic", "partition", "offset", "error"}
+var jobFilters = []string{"state", "id", "key", "kind", "topic", "partition", "offset", "error"}
 
 func jobFlags(c *cobra.Command, req *ops.JobRequest) {
 	stateFlag(c, &req.States)
+	recordFilterFlags(c, req)
+	nameFlag(c, &req.Error, "error", "only jobs whose last error contains this `text`")
+}
+
+// recordFilterFlags adds the filters that depend only on a job's record.
+func recordFilterFlags(c *cobra.Command, req *ops.JobRequest) {
+	fieldFlag(c, &req.Kind, "kind", "only jobs of this `kind`")
 	idFlag(c, &req.ID, "only jobs with this `id`")
 	c.Flags().Func("key", "only jobs with this `key`, as a listing shows it", func(s string) (err error) {
 		if req.Key != nil {
@@ -177,7 +236,6 @@ func jobFlags(c *cobra.Command, req *ops.JobRequest) {
 	completeTopics(c)
 	numberFlag(c, &req.Partition, "partition", 0, "only jobs of the partition with this `number`")
 	numberFlag(c, &req.Offset, "offset", 0, "only jobs at this `offset`")
-	nameFlag(c, &req.Error, "error", "only jobs whose last error contains this `text`")
 }
 
 func stateFlag(c *cobra.Command, states *[]stream.JobState) {
@@ -200,16 +258,19 @@ func stateFlag(c *cobra.Command, states *[]stream.JobState) {
 }
 
 // idFlag adds --id.
-func idFlag(c *cobra.Command, id *ops.Text, usage string) {
-	c.Flags().Func("id", usage, func(s string) error {
-		if *id != "" {
+func idFlag(c *cobra.Command, id *ops.Text, usage string) { fieldFlag(c, id, "id", usage) }
+
+// fieldFlag adds a flag for a text that is not empty, in the form of fieldCell.
+func fieldFlag(c *cobra.Command, text *ops.Text, name, usage string) {
+	c.Flags().Func(name, usage, func(s string) error {
+		if *text != "" {
 			return errGivenTwice
 		}
 		field, err := parseFieldFlag(s)
 		if err == nil && len(field) == 0 {
 			err = errEmptyFlag
 		}
-		*id = ops.Text(field)
+		*text = ops.Text(field)
 		return err
 	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -8,6 +9,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // fillHooks leaves the queue hooks with a job in each state but in work, and an empty second topic.
@@ -82,3 +85,46 @@ func TestJobsOfAnOpenQueue(t *testing.T) {
 	_ = q.Release(t.Context(), 0, d)
 	kit.Eq(t, "afterwards", f.record("queues jobs $DIR hooks --key -", ""), "! note: no jobs\n")
 }
+
+// fillWorkflow leaves the queue orders with a suspended workflow, its three children, and a history.
+func fillWorkflow(t *testing.T, e *stream.Engine) {
+	ctx := t.Context()
+	q := kit.Must(job.Open(ctx, e, job.Config{Name: "orders", Topic: stream.TopicConfig{Partitions: 1}}))(t)
+	order, pack := job.Kind[int]{Name: "order"}, job.Kind[string]{Name: "pack\x1b[2J"}
+	pack.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
+		switch j.Args {
+		case "vase":
+			return stream.Reject(errors.New("broken\n"))
+		case "lamp":
+			return job.Sleep(ctx, "restock", time.Hour)
+		}
+		return j.Finish(ctx, strings.Repeat("é", 100))
+	})
+	order.Handle(q, func(ctx context.Context, _ *job.Job[int]) error {
+		_, err := job.Step(ctx, "charge", func(context.Context) (string, error) { return "receipt", nil })
+		if err := errors.Join(err, job.Progress(ctx, 0.5)); err != nil {
+			return err
+		}
+		var items []stream.Record
+		for _, item := range []string{"book", "vase", "lamp"} {
+			items = append(items, kit.Must(pack.Record(q, item))(t))
+		}
+		_, err = job.All[string](ctx, "items", items...)
+		return err
+	})
+	kit.Must(order.Enqueue(ctx, q, 17, stream.JobID("order-17")))(t)
+	stop := streamtest.Go(t, q.Run)
+	streamtest.WaitCaughtUp(t, e, "orders")
+	stop()
+	for range 2 {
+		kit.Must(order.Enqueue(ctx, q, 18, stream.JobID("order-18"), stream.Replace(0)))(t)
+	}
+	kit.Must(q.Jobs().Get(ctx, "order-18"))(t)
+	kit.Check(t, q.Close(ctx))
+
+	plain := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "plain", Topics: []string{"orders"}}))(t)
+	kit.Check(t, plain.Close(ctx))
+}
+
+// The commands show kinds, the history and what a workflow has done, and signal, move and replace jobs.
+func TestWorkflows(t *testing.T) { ownedTranscripts(t, "workflows", fillWorkflow) }

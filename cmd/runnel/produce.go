@@ -39,10 +39,11 @@ func produceCommand(a *app) *cobra.Command {
 	c = dirCommand("produce", `Append records from standard input
 
 Each line is a value, or with --parse-key a key and a value. \N is null, and $'a\nb' is quoted as in a shell.
-With --json each line is an object with value, and optionally key, headers, timestamp, partition, job_id and due.
+With --json each line is an object with value, and optionally key, headers, timestamp, partition, job_id, job_kind
+and due.
 With --format csv each row below the header becomes a JSON object, with a string for each column.
 
-An id and a due time are headers that only queues act on.
+An id, a due time and a kind are headers that only queues act on.
 
 It stops at the first bad line. The records before it are stored and synced.`,
 		`echo hello | runnel produce ./data --topic orders
@@ -183,7 +184,9 @@ func (p *consoleProducer) collect(input <-chan inputRecord) (more bool, err erro
 			if p.partition != nil {
 				r.Partition = *p.partition
 			}
-			p.repeats.add(p.a.out.Notef, r.line, r.Header(stream.HeaderJobID))
+			if r.Header(stream.HeaderReplace) == nil {
+				p.repeats.add(p.a.out.Notef, r.line, r.Header(stream.HeaderJobID))
+			}
 			p.req.Records, p.lines = append(p.req.Records, r.Record), append(p.lines, r.line)
 			weight += r.Weight()
 			if due == nil {
@@ -200,6 +203,7 @@ func (p *consoleProducer) send(t *ops.Target) error {
 		return nil
 	}
 	p.req.HasJobs = slices.ContainsFunc(p.req.Records, isJob)
+	p.req.Replaces = p.job.replaces
 	var done *ops.Produced
 	err := ops.Produce.Run(context.WithoutCancel(p.a.ctx), t, p.req, func(d ops.Produced) error {
 		done = &d

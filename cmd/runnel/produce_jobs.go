@@ -13,12 +13,12 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file gives the records of produce their ids and due times.
+// This file gives the records of produce their ids, due times and kinds.
 
-// jobFields are the id and the due time of a record. The zero value has neither.
+// jobFields are the id, the due time and the kind of a record. The zero value has none.
 type jobFields struct {
-	id  []byte
-	due time.Time
+	id, kind []byte
+	due      time.Time
 }
 
 // setID takes an id, of which an empty one is none. It refuses one that would make the job dead.
@@ -30,8 +30,8 @@ func (f *jobFields) setID(id []byte) error {
 	return nil
 }
 
-// setMember reads the member "job_id" or "due" of a line of JSON. The first is not named "id", so that a line of
-// the user's own data, such as {"id": 1, "value": 2}, is not taken for a record.
+// setMember reads the member "job_id", "job_kind" or "due" of a line of JSON. They are not named "id" and "kind", so
+// that a line of the user's own data, such as {"id": 1, "value": 2}, is not taken for a record.
 func (f *jobFields) setMember(name string, v []byte) error {
 	text, err := parseJSONBytes(v)
 	switch {
@@ -39,6 +39,9 @@ func (f *jobFields) setMember(name string, v []byte) error {
 		return err
 	case name == "job_id":
 		return f.setID(text)
+	case name == "job_kind":
+		f.kind = text
+		return nil
 	}
 	ms, err := notation.ParseTime(string(text))
 	f.due = time.UnixMilli(ms)
@@ -49,6 +52,9 @@ func (f *jobFields) setMember(name string, v []byte) error {
 func (f *jobFields) applyTo(r *ops.Record) {
 	if len(f.id) > 0 {
 		r.SetHeader(stream.JobID(string(f.id)))
+	}
+	if len(f.kind) > 0 {
+		r.SetHeader(stream.Header{Key: stream.HeaderKind, Value: f.kind})
 	}
 	if !f.due.IsZero() {
 		r.SetHeader(stream.NotBefore(f.due))
@@ -107,9 +113,8 @@ func (r *repeatedIDs) noteTotal(notef func(string, ...any)) {
 	}
 }
 
-// jobOptions are the flags --id, --at and --delay. They override what the input says.
-type jobOptions struct {
-	id    ops.Text
+// dueOptions are the flags --at and --delay.
+type dueOptions struct {
 	at    time.Time
 	delay *time.Duration
 }
@@ -117,8 +122,7 @@ type jobOptions struct {
 // maxDelay is far below what a time.Duration holds.
 const maxDelay = 100 * 365 * 24 * time.Hour
 
-func (o *jobOptions) addFlags(c *cobra.Command) {
-	idFlag(c, &o.id, "the job's `id`, if the input has one record")
+func (o *dueOptions) addFlags(c *cobra.Command) {
 	c.Flags().Func("at", "queues start no job before this `time`; UTC unless it has a zone", func(s string) error {
 		ms, err := notation.ParseTime(s)
 		o.at = time.UnixMilli(ms)
@@ -135,17 +139,50 @@ func (o *jobOptions) addFlags(c *cobra.Command) {
 	c.MarkFlagsMutuallyExclusive("at", "delay")
 }
 
+// time returns the zero time if neither flag is given.
+func (o *dueOptions) time(now func() time.Time) time.Time {
+	if o.delay != nil {
+		return now().Add(*o.delay)
+	}
+	return o.at
+}
+
+// jobOptions are the flags of produce that make jobs of records. They override what the input says.
+type jobOptions struct {
+	dueOptions
+	id, kind ops.Text
+	replaces bool
+}
+
+func (o *jobOptions) addFlags(c *cobra.Command) {
+	idFlag(c, &o.id, "the job's `id`, if the input has one record")
+	fieldFlag(c, &o.kind, "kind", "the `kind` of all jobs, whose values are then their arguments in JSON")
+	c.Flags().BoolVar(&o.replaces, "replace", false, "each record replaces the open job with its id, and is no duplicate")
+	o.dueOptions.addFlags(c)
+}
+
 // applyTo changes the record that has just been read, after so many earlier ones.
 func (o *jobOptions) applyTo(r *ops.Record, earlier int, now func() time.Time) error {
 	if o.id != "" && earlier > 0 {
-		return errors.New("--id is for one record, and a queue would drop this one as a duplicate; " +
-			`give each its own with --parse-id, --id-column, or "job_id" in JSON`)
+		consequence := "a queue would drop this one as a duplicate"
+		if o.replaces {
+			consequence = "this one would replace the first"
+		}
+		return errors.New("--id is for one record, and " + consequence +
+			`; give each its own with --parse-id, --id-column, or "job_id" in JSON`)
 	}
-	job := jobFields{due: o.at}
-	if o.delay != nil {
-		job.due = now().Add(*o.delay)
-	}
+	job := jobFields{due: o.time(now), kind: []byte(o.kind)}
 	err := job.setID([]byte(o.id))
 	job.applyTo(r)
-	return err
+	if err != nil || !o.replaces {
+		return err
+	}
+	if len(r.Header(stream.HeaderJobID)) == 0 {
+		return errors.New(`--replace needs an id; give one with --id, --parse-id, --id-column, or "job_id" in JSON`)
+	}
+	if r.Key == nil { // the last record of an id wins only if all are in one partition
+		r.Key = r.Header(stream.HeaderJobID)
+	}
+	r.SetHeader(stream.Replace(0))
+	return nil
 }

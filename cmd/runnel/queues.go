@@ -17,8 +17,9 @@ import (
 func init() { register(queuesCommand) }
 
 func queuesCommand(a *app) *cobra.Command {
-	return family("queues", "List, explain, pause and reset queues; find, cancel and rerun their jobs",
-		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesCancel(a), queuesRunNow(a),
+	return family("queues", "List, explain, pause and reset queues; find, show and change their jobs",
+		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesHistory(a), queuesShow(a),
+		queuesCancel(a), queuesRunNow(a), queuesReschedule(a), queuesSignal(a),
 		queuesPause(a), queuesResume(a), queuesDeadLetters(a), queuesRedrive(a), groupsReset(a, workQueues),
 		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues))
 }

@@ -86,7 +86,7 @@ func parseJSONRecord(line []byte, maxBytes int) (ops.Record, error) {
 		switch name {
 		case "timestamp":
 			return setTimestamp(&r, v, line)
-		case "job_id", "due":
+		case "job_id", "due", "job_kind":
 			return job.setMember(name, v)
 		case "group":
 			if consumedJSON.Match(line) { // a listing of all queues has printed it
@@ -128,9 +128,9 @@ func setMember(r *ops.Record, name string, v []byte, maxBytes int) (err error) {
 			r.Partition, err = parseNumber(strings.TrimSuffix(strings.Trim(string(v), `"`), ".0"), int32(-1))
 		}
 	case "topic", "offset", "attempts", "failed_at", "reason": // printed by consume and dead-letters
-	case "state", "ended_at", "last_error": // printed by jobs
+	case "state", "ended_at", "last_error", "suspended", "outcome", "started_at", "result": // printed by jobs
 	default:
-		err = errors.New("a record has key, value, headers, timestamp, partition, job_id and due; " +
+		err = errors.New("a record has key, value, headers, timestamp, partition, job_id, job_kind and due; " +
 			"--format lines stores whole lines as values")
 	}
 	return err

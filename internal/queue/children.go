@@ -214,9 +214,9 @@ func (q *Queue) knowsChild(at *jobtable.Place) (bool, error) {
 }
 
 // Children is Notes for the children of a job.
-func (q *Queue) Children(ctx context.Context, parent Place) iter.Seq2[Child, error] {
+func (q *Queue) Children(ctx context.Context, parent Place, first string) iter.Seq2[Child, error] {
 	return func(yield func(Child, error) bool) {
-		for n, err := range q.Notes(ctx, parent, jobtable.ChildNote) {
+		for n, err := range q.Notes(ctx, parent, jobtable.ChildNote, first) {
 			var stored jobtable.Child
 			if err == nil {
 				stored, err = jobtable.DecodeChild(n.Value)

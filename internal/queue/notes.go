@@ -199,11 +199,35 @@ func (q *Queue) PlaceOf(ctx context.Context, id string) (at Place, err error) {
 	return at, err
 }
 
-// Notes yields the notes of one kind that the job at a place has, by name. A job that is finished has none. No lock is
-// held during the loop's body.
-func (q *Queue) Notes(ctx context.Context, at Place, kind jobtable.NoteKind) iter.Seq2[jobtable.Note, error] {
+// Note returns a copy of one note of the job at a place. Errors: kafka.ErrUnknownJob for a place outside the queue.
+func (q *Queue) Note(ctx context.Context, at Place, kind jobtable.NoteKind, name string) (value []byte, found bool, err error) {
+	err = q.withPartition(ctx, at, func(p *partition) error {
+		job, err := p.table.GetSingle(at.Offset)
+		if err == nil {
+			value, found, err = p.noteOf(&job, kind, name)
+		}
+		return err
+	})
+	return value, found, err
+}
+
+// NoteTotals counts the notes and children of the job at a place. Errors: as for Note.
+func (q *Queue) NoteTotals(ctx context.Context, at Place) (totals jobtable.NoteTotals, err error) {
+	err = q.withPartition(ctx, at, func(p *partition) error {
+		job, err := p.table.GetSingle(at.Offset)
+		if err == nil {
+			totals, err = p.totalsOf(&job)
+		}
+		return err
+	})
+	return totals, err
+}
+
+// Notes yields the notes of one kind that the job at a place has, by name from first on. A job that is finished has none.
+// No lock is held during the loop's body.
+func (q *Queue) Notes(ctx context.Context, at Place, kind jobtable.NoteKind, first string) iter.Seq2[jobtable.Note, error] {
 	return func(yield func(jobtable.Note, error) bool) {
-		for from := ""; ; {
+		for from := first; ; {
 			var notes []jobtable.Note
 			err := q.withPartition(ctx, at, func(p *partition) error {
 				job, err := p.table.GetSingle(at.Offset)

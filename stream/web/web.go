@@ -44,8 +44,8 @@ type Options struct {
 	TrustedOrigins []string
 
 	// Hide can change the key, value and headers of a record before it is shown, downloaded or searched. It is called
-	// concurrently, with a copy that it may overwrite and must not keep. Names, sizes on disk and the errors of jobs are not
-	// hidden.
+	// concurrently, with a copy that it may overwrite and must not keep. A job's result, progress, steps and signals pass it
+	// too, each as the value of the job's record. Names, sizes on disk and the errors of jobs are not hidden.
 	Hide func(r *stream.Record)
 
 	// SearchBytes and SearchTime end a search for records, which the visitor can then continue. SearchTime also ends one

@@ -107,6 +107,21 @@ func (s *scene) bury(queue string, r stream.Record, cause string) stream.Queue {
 	return q
 }
 
+// buryWorkflow makes a dead job of a record, with a step, progress, a signal and a finished child.
+func (s *scene) buryWorkflow(r stream.Record, fill func(field string) string) {
+	ctx := s.t.Context()
+	s.produce(r)
+	config := stream.QueueConfig{Group: fill("queue"), Topics: []string{r.Topic}, KeepFinished: time.Hour, Lease: time.Hour}
+	q := kit.Must(s.engine.NewQueue(ctx, config))(s.t)
+	parent := kit.Must(q.Receive(ctx, 1))(s.t)[0]
+	child := stream.Record{Topic: r.Topic, Headers: []stream.Header{stream.Child(fill("child"))}}
+	kit.Check(s.t, parent.Save(ctx, "step:"+fill("step"), []byte(fill("note")), child))
+	kit.Check(s.t, parent.Save(ctx, "progress", []byte(fill("progress"))))
+	kit.Check(s.t, s.engine.Jobs(config.Group).Signal(ctx, parent.ID, fill("signal"), []byte(fill("answer"))))
+	kit.Check(s.t, kit.Must(q.Receive(ctx, 1))(s.t)[0].Finish(ctx, []byte(fill("result"))))
+	kit.Check(s.t, q.Reject(ctx, errors.New(fill("error")), parent))
+}
+
 func mailJob(id string) stream.Record {
 	return stream.Record{Topic: "emails", Value: []byte(id), Headers: []stream.Header{stream.JobID(id)}}
 }
@@ -276,7 +291,8 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 		Topic: topic, Key: []byte(fill("key")), Value: []byte(fill("value")),
 		Headers: []stream.Header{{Key: fill("header"), Value: []byte(fill("content"))}, stream.JobID(fill("id"))},
 	}
-	s.bury(fill("queue"), record, fill("error"))
+	record.Headers = append(record.Headers, stream.Header{Key: stream.HeaderKind, Value: []byte(fill("kind"))})
+	s.buryWorkflow(record, fill)
 	s.join(fill("group"), fill("instance"), topic)
 	s.serve(&Options{Name: fill("program"), AllowChanges: true})
 	visit := func(pairs ...string) {
@@ -307,7 +323,10 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 	s.follow("nav a", "Queues")
 	check("queue")
 	s.follow("th a", fill("queue"))
-	checkLive("queue", "id", "key", "value", "error")
+	checkLive("queue", "id", "key", "value", "error", "kind")
+	s.follow("#states a", "Finished")
+	check("result")
+	s.follow("#states a", "Dead")
 	s.follow("#errors a", "Cancel")
 	check("queue", "error")
 	s.follow("a", "Go back")
@@ -318,6 +337,8 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 	check("queue", "id", "key", "value", "error")
 
 	s.follow(".job a", fill("id"))
+	check("queue", "id", "key", "value", "error", "kind", "step", "note", "progress", "signal", "answer", "child")
+	s.follow("a", "Record")
 	check("key", "value", "header", "content", "id")
 	s.follow("a", "Hex")
 	check("key")
@@ -335,7 +356,7 @@ func tour(s *scene, topic string, fill func(field string) string, check func(fie
 	s.produce(stream.Record{Topic: topic, Key: []byte(fill("new key")), Value: []byte(fill("new value"))})
 	s.see(".record", fill("new value"))
 	check("new key", "new value")
-	visit("topic", topic, "partition", "0", "offset", "1")
+	visit("topic", topic, "partition", "0", "offset", "3")
 	s.see("#value.json", "json")
 	check()
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -14,15 +15,18 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The operations on the jobs of a queue. CancelJobs and RunJobsNow send their result also before an error. The plans
+// The operations on the jobs of a queue. Those that change jobs send their result also before an error. The plans
 // only say which jobs would change.
 var (
-	ListJobs       = define("queues.jobs", ReadAll, listJobs)
-	CancelJobs     = define("queues.cancel", Write, cancellation.execute)
-	PlanCancelJobs = define("queues.plan_cancel", ReadAll, cancellation.plan)
-	RunJobsNow     = define("queues.run_now", Write, hastening.execute)
-	PlanRunJobsNow = define("queues.plan_run_now", ReadAll, hastening.plan)
-	PauseQueue     = define("queues.pause", Write, pauseQueue)
+	ListJobs           = define("queues.jobs", ReadAll, listJobs)
+	ListHistory        = define("queues.history", ReadAll, listHistory)
+	CancelJobs         = define("queues.cancel", Write, cancellation.execute)
+	PlanCancelJobs     = define("queues.plan_cancel", ReadAll, cancellation.plan)
+	RunJobsNow         = define("queues.run_now", Write, hastening.execute)
+	PlanRunJobsNow     = define("queues.plan_run_now", ReadAll, hastening.plan)
+	RescheduleJobs     = define("queues.reschedule", Write, rescheduling.execute)
+	PlanRescheduleJobs = define("queues.plan_reschedule", ReadAll, rescheduling.plan)
+	PauseQueue         = define("queues.pause", Write, pauseQueue)
 )
 
 // JobRequest selects jobs of a queue; see stream.JobFilter.
@@ -36,15 +40,19 @@ type JobRequest struct {
 	Offset    *int64            `json:"offset,omitzero"`
 	Error     Text              `json:"error,omitzero"`
 	ErrorKind Text              `json:"error_kind,omitzero"`
+	Kind      Text              `json:"kind,omitzero"`
 	All       bool              `json:"all,omitzero"`
 	// Limit is the most jobs that ListJobs sends; nil: all.
 	Limit *int64 `json:"limit,omitzero"`
+	// Due is the time for RescheduleJobs, in ms since 1970.
+	Due int64 `json:"due,omitzero"`
 }
 
 func (req JobRequest) filter() stream.JobFilter {
 	return stream.JobFilter{
 		States: req.States, ID: string(req.ID), Key: req.Key, Topic: req.Topic, Partition: req.Partition,
-		Offset: req.Offset, Error: string(req.Error), ErrorKind: string(req.ErrorKind), All: req.All,
+		Offset: req.Offset, Error: string(req.Error), ErrorKind: string(req.ErrorKind), Kind: string(req.Kind),
+		All: req.All,
 	}
 }
 
@@ -83,12 +91,34 @@ type Job struct {
 	Due       *int64          `json:"due,omitzero"`
 	Ended     *int64          `json:"ended,omitzero"`
 	LastError string          `json:"last_error,omitzero"`
+
+	Outcome   stream.JobOutcome `json:"outcome,omitzero"`
+	Started   *int64            `json:"started,omitzero"`
+	Result    []byte            `json:"result,omitzero"`
+	Suspended bool              `json:"suspended,omitzero"`
+}
+
+// Kind returns the job's kind, or nil.
+func (j *Job) Kind() []byte {
+	if kind := j.Record.Header(stream.HeaderKind); len(kind) > 0 {
+		return kind
+	}
+	return nil
+}
+
+// RunMillis returns the time from the start of the last attempt to the job's end, if both are known.
+func (j *Job) RunMillis() (_ int64, ok bool) {
+	if j.Started == nil || j.Ended == nil {
+		return 0, false
+	}
+	return max(*j.Ended-*j.Started, 0), true // the wall clock may have stepped back
 }
 
 func jobOf(j *stream.Job) Job {
 	return Job{
 		Topic: j.Topic, Record: recordOf(&j.Record), ID: Text(j.ID), State: j.State, Attempts: j.Attempts,
 		Due: optionalMillis(j.Due), Ended: optionalMillis(j.Ended), LastError: j.LastError,
+		Outcome: j.Outcome, Started: optionalMillis(j.Started), Result: j.Result, Suspended: j.Suspended,
 	}
 }
 
@@ -116,7 +146,20 @@ func listJobs(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job
 	return failed.err()
 }
 
-// JobsChanged is the result of CancelJobs, RunJobsNow and their plans.
+// listHistory is listJobs for the finished jobs. It refuses a queue without a history, which would look like an idle one.
+func listHistory(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job]) error {
+	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+	if err != nil {
+		return err
+	}
+	if settings, _ := q.Use(); settings.KeepFinished == 0 {
+		return fmt.Errorf("queue %s keeps no history; open it with QueueConfig.KeepFinished", kafka.Printable(q.Name()))
+	}
+	req.States = []stream.JobState{stream.JobFinished}
+	return listJobs(ctx, e, req, out)
+}
+
+// JobsChanged is the result of CancelJobs, RunJobsNow, RescheduleJobs and their plans.
 type JobsChanged struct {
 	Group    Text `json:"group"`
 	Jobs     int  `json:"jobs"` // that have changed, or would
@@ -126,7 +169,7 @@ type JobsChanged struct {
 // jobChange is something that can be done to jobs.
 type jobChange struct {
 	states []stream.JobState // of the jobs that it changes
-	apply  func(*stream.Jobs, context.Context, stream.JobFilter) (int, error)
+	apply  func(context.Context, *stream.Jobs, JobRequest) (int, error)
 	note   string // a format for the queue's name and the jobs
 }
 
@@ -135,13 +178,24 @@ var (
 		states: []stream.JobState{
 			stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying, stream.JobDead,
 		},
-		apply: (*stream.Jobs).Cancel,
-		note:  "queue %s loses %s",
+		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
+			return jobs.Cancel(ctx, req.filter())
+		},
+		note: "queue %s loses %s",
 	}
 	hastening = jobChange{
 		states: []stream.JobState{stream.JobScheduled, stream.JobRetrying, stream.JobDead},
-		apply:  (*stream.Jobs).RunNow,
-		note:   "queue %s ends the wait of %s",
+		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
+			return jobs.RunNow(ctx, req.filter())
+		},
+		note: "queue %s ends the wait of %s",
+	}
+	rescheduling = jobChange{
+		states: []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying},
+		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
+			return jobs.Reschedule(ctx, req.filter(), time.UnixMilli(req.Due))
+		},
+		note: "queue %s moves %s",
 	}
 )
 
@@ -195,7 +249,7 @@ func (c jobChange) execute(ctx context.Context, e *stream.Engine, req JobRequest
 		return err
 	}
 	_, _ = c.survey(ctx, jobs, req, out) // a job whose record cannot be read may still be changed
-	n, err := c.apply(jobs, ctx, req.filter())
+	n, err := c.apply(ctx, jobs, req)
 	if err != nil && n == 0 {
 		return err
 	}

@@ -23,6 +23,8 @@ type ProduceRequest struct {
 	Records     []Record           `json:"records,omitzero"`
 	// HasJobs says that records have a due time or an id. It makes a program refuse them whose queues would ignore that.
 	HasJobs bool `json:"has_jobs,omitzero"`
+	// Replaces does the same for stream.Replace.
+	Replaces bool `json:"replaces,omitzero"`
 }
 
 // MaxProduceWeight keeps a request within the socket's limits.

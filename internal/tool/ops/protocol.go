@@ -65,6 +65,7 @@ var errorKinds = map[string]error{
 	"outcome_unknown": stream.ErrOutcomeUnknown,
 	"topic_exists":    stream.ErrTopicExists,
 	"unknown_group":   stream.ErrUnknownGroup,
+	"unknown_job":     stream.ErrUnknownJob,
 	"unknown_topic":   stream.ErrUnknownTopic,
 	"unsupported":     stream.ErrUnsupported,
 }

@@ -48,6 +48,7 @@ func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
 	request = ops.JobRequest{
 		Group: ops.Text(v.name("queue")), ID: ops.Text(v.name("id")), Topic: v.query.Get("topic"),
 		Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"), ErrorKind: ops.Text(v.name("error")),
+		Kind: ops.Text(v.name("kind")),
 	}
 	if key := v.name("key"); key != "" {
 		request.Key = []byte(key)
@@ -55,13 +56,13 @@ func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
 	if state := v.state(); state != 0 {
 		request.States = []stream.JobState{state}
 	}
-	for _, parameter := range []string{"state", "id", "key", "error", "topic", "partition", "offset"} {
+	for _, parameter := range []string{"state", "id", "key", "kind", "error", "topic", "partition", "offset"} {
 		if value := v.query.Get(parameter); value != "" {
 			terms = append(terms, setting{parameter, value})
 		}
 	}
 	if len(terms) == 0 {
-		v.refuse("no jobs are selected: give an id or a key")
+		v.refuse("no jobs are selected: give an id, a key or a kind")
 	}
 	return request, terms
 }

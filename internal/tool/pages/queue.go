@@ -36,7 +36,7 @@ var jobStates = []struct {
 		"No job waits for another attempt."},
 	{stream.JobDead, "Dead", "bad", func(q ops.Queue) int64 { return q.Dead + q.Dying }, "No job has been given up."},
 	{stream.JobFinished, "Finished", "good", nil,
-		"A finished job is remembered only if it has an id, and only for the queue's DedupWindow."},
+		"A queue lists finished jobs for its KeepFinished. Without that, it remembers those with an id for its DedupWindow."},
 }
 
 type queueScreen struct {
@@ -139,6 +139,7 @@ func (v *visit) addTabs(s *queueScreen) {
 		}
 	}
 	s.State = max(s.State, stream.JobReady)
+	s.Form.IsFinished = s.State == stream.JobFinished
 	for _, j := range jobStates {
 		t := tab{Label: j.label, Address: link("queue", s.Title, "state", j.state.String()), IsCurrent: j.state == s.State}
 		if j.count != nil {
@@ -224,6 +225,12 @@ type jobRow struct {
 	Time     int64  // of that
 	Error    string
 	Actions  []action
+
+	Page     string // the address of the job, or that of its record if the queue knows no more than the row shows
+	Kind     string
+	SameKind string // address of a search; "": the kind is too long for one
+	Took     string // the last attempt of a job in the history
+	Result   *preview
 }
 
 func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
@@ -240,6 +247,20 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 			row.Status = status{strings.ToLower(j.label), j.tone}
 		}
 	}
+	if job.Suspended {
+		row.Status.Word = "suspended"
+	}
+	row.Page = jobAddress(queue, job.Topic, job.Record.Partition, job.Record.Offset)
+	if job.State == stream.JobFinished {
+		v.addEnd(&row, &job)
+	}
+	kind := record.Header(stream.HeaderKind)
+	if len(kind) > 0 {
+		row.Kind = shortened(kind, previewLength)
+	}
+	if len(kind) <= previewLength {
+		row.SameKind = link("queue", queue, "search", "jobs", "state", job.State.String(), "kind", row.Kind)
+	}
 	if job.Ended != nil {
 		row.Time = *job.Ended
 		row.When = "ended " + formatRelative(row.Time, v.overview.Now)
@@ -251,4 +272,20 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	row.Actions = v.actions(job.State, "", link("queue", queue, "state", job.State.String(), "topic", job.Topic,
 		"partition", formatInt(job.Record.Partition), "offset", formatInt(job.Record.Offset)))
 	return row
+}
+
+// addEnd adds what the history knows of a finished job.
+func (v *visit) addEnd(row *jobRow, job *ops.Job) {
+	if job.Outcome != 0 { // an older program does not send it
+		row.Status = outcomeStatus(job.Outcome)
+	}
+	if ms, ok := job.RunMillis(); ok {
+		row.Took = (time.Duration(min(ms, maxAgeMillis)) * time.Millisecond).String()
+	}
+	if result := v.hiddenValue(job, job.Result); len(result) > 0 {
+		row.Result = new(newPreview(result))
+	}
+	if job.Started == nil && job.Result == nil {
+		row.Page = row.Address
+	}
 }

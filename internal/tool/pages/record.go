@@ -36,9 +36,15 @@ type recordRow struct {
 	Offset    int64
 	Timestamp int64
 	Key       string // "": none, or empty
-	// Value is the start of the value. After a search for text it is what stands before the Match, and Rest follows that.
-	Value, Match, Rest string
-	Remark             string // stands for a value that cannot be shown as text
+	// After a search for text, Value is what stands before the Match, and Rest follows that.
+	preview
+	Match, Rest string
+}
+
+// preview is a value in a list.
+type preview struct {
+	Value  string // its start
+	Remark string // stands for a value that cannot be shown as text
 }
 
 func recordAddress(topic string, partition int32, offset int64) string {
@@ -46,21 +52,23 @@ func recordAddress(topic string, partition int32, offset int64) string {
 }
 
 func newRecordRow(topic string, r ops.Record) recordRow {
-	row := recordRow{
+	return recordRow{
 		Address: recordAddress(topic, r.Partition, r.Offset), Partition: r.Partition, Offset: r.Offset,
-		Timestamp: r.Timestamp, Key: shortened(r.Key, previewLength),
+		Timestamp: r.Timestamp, Key: shortened(r.Key, previewLength), preview: newPreview(r.Value),
 	}
-	switch start := prefixOf(r.Value, previewLength); {
-	case r.Value == nil:
-		row.Remark = "no value"
-	case len(r.Value) == 0:
-		row.Remark = "empty"
+}
+
+func newPreview(value []byte) preview {
+	start := prefixOf(value, previewLength)
+	switch {
+	case value == nil:
+		return preview{Remark: "no value"}
+	case len(value) == 0:
+		return preview{Remark: "empty"}
 	case !isText(start):
-		row.Remark = "binary, " + formatSize(int64(len(r.Value)))
-	default:
-		row.Value = oneLine(start)
+		return preview{Remark: "binary, " + formatSize(int64(len(value)))}
 	}
-	return row
+	return preview{Value: oneLine(start)}
 }
 
 var whiteSpace = regexp.MustCompile(`\s+`)

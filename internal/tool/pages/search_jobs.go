@@ -2,6 +2,7 @@ package pages
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -11,7 +12,10 @@ import (
 )
 
 // jobForm is the fields of a search for jobs, as typed.
-type jobForm struct{ Queue, ID, Key string }
+type jobForm struct {
+	Queue, ID, Key, Kind string
+	IsFinished           bool // it searches the finished jobs, and no others
+}
 
 type jobSearchScreen struct {
 	frame
@@ -24,7 +28,7 @@ type jobSearchScreen struct {
 var errPageFull = errors.New("the page is full")
 
 func (v *visit) searchJobs() error {
-	form := jobForm{v.typed("queue"), v.typed("id"), v.typed("key")}
+	form := jobForm{v.typed("queue"), v.typed("id"), v.typed("key"), v.typed("kind"), v.state() == stream.JobFinished}
 	request, terms := v.jobSelection()
 	if _, err := v.loadOverview(); err != nil {
 		return err
@@ -34,7 +38,7 @@ func (v *visit) searchJobs() error {
 		s.Mistake = v.invalid.Error()
 		return v.render(http.StatusBadRequest, "job-search", s)
 	}
-	s.Actions = v.actions(stream.JobDead, " all", v.here("search", ""))
+	s.Actions = v.actions(cmp.Or(v.state(), stream.JobDead), " all", v.here("search", ""))
 	return v.streamSearch("job-search", s, func() (searchProgress, error) { return v.sendJobs(form.Queue, request) })
 }
 
@@ -69,19 +73,20 @@ func (v *visit) sendJobs(queue string, request ops.JobRequest) (searchProgress, 
 	return progress(". The search is complete."), nil
 }
 
-// hidesMatch reports whether the job was found by a key or an id that the program's hook hides.
+// hidesMatch reports whether the job was found by a key, an id or a kind that the program's hook hides.
 func (v *visit) hidesMatch(request ops.JobRequest, job ops.Job) bool {
 	if v.site.config.Hide == nil {
 		return false
 	}
 	shown := v.hidden(job.Topic, job.Record)
-	hidesID := !bytes.Equal(shown.Header(stream.HeaderJobID), job.Record.Header(stream.HeaderJobID))
-	return request.Key != nil && !bytes.Equal(shown.Key, request.Key) || request.ID != "" && hidesID
+	hides := func(header string) bool { return !bytes.Equal(shown.Header(header), job.Record.Header(header)) }
+	return request.Key != nil && !bytes.Equal(shown.Key, request.Key) || request.ID != "" && hides(stream.HeaderJobID) ||
+		request.Kind != "" && hides(stream.HeaderKind)
 }
 
 // hidesAnyMatch reports whether hidesMatch holds for one of the selected jobs.
 func (v *visit) hidesAnyMatch(ctx context.Context, request ops.JobRequest) (hidesAny bool, _ error) {
-	if v.site.config.Hide == nil || request.Key == nil && request.ID == "" {
+	if v.site.config.Hide == nil || request.Key == nil && request.ID == "" && request.Kind == "" {
 		return false, nil
 	}
 	err := ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {

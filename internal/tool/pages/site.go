@@ -91,6 +91,8 @@ func (v *visit) route() (screen func() error, _ ops.Access) {
 		return v.applyChange, ops.Write
 	case has("queue") && has("change"):
 		return v.confirmChange, ops.ReadAll
+	case has("queue") && has("job"):
+		return v.showJob, ops.ReadAll
 	case has("queue") && has("search"):
 		return v.searchJobs, ops.ReadAll
 	case has("queue"):

@@ -81,12 +81,14 @@ func all[Request, Result any](v *visit, op ops.Op[Request, Result], req Request)
 	return results, err
 }
 
+var errNoResult = errors.New("the operation has given no result")
+
 // one is all for an operation with one result. ok says whether that came, which it may before an error.
 func one[Request, Result any](v *visit, op ops.Op[Request, Result], req Request) (result Result, ok bool, _ error) {
 	results, err := all(v, op, req)
 	if len(results) == 0 {
 		if err == nil {
-			err = errors.New("the operation has given no result")
+			err = errNoResult
 		}
 		return result, false, err
 	}
@@ -258,7 +260,7 @@ func statusOf(err error) int {
 	_, isInput := errors.AsType[inputError](err)
 	_, isMissing := errors.AsType[notFoundError](err)
 	switch {
-	case isMissing, is(stream.ErrUnknownTopic, stream.ErrUnknownGroup, stream.ErrOffsetOutOfRange):
+	case isMissing, is(stream.ErrUnknownTopic, stream.ErrUnknownGroup, stream.ErrUnknownJob, stream.ErrOffsetOutOfRange):
 		return http.StatusNotFound
 	case isInput, is(stream.ErrInvalidConfig, stream.ErrInvalidGroup, stream.ErrInvalidTopic, stream.ErrInconsistentProtocol):
 		return http.StatusBadRequest

@@ -1,0 +1,248 @@
+package ops
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The operations on one job.
+var (
+	// ShowJob sends the job, and then its notes, its signals and its children, each in the order of their names.
+	ShowJob = define("queues.show", ReadAll, showJob)
+	// SignalJob is stream.Jobs.Signal.
+	SignalJob = define("queues.signal", Write, signalJob)
+)
+
+// ShowJobRequest names a job by its ID, or else by its topic, partition and offset.
+type ShowJobRequest struct {
+	Group     Text   `json:"group"`
+	ID        Text   `json:"id,omitzero"`
+	Topic     string `json:"topic,omitzero"`
+	Partition int32  `json:"partition,omitzero"`
+	Offset    int64  `json:"offset,omitzero"`
+
+	// Each list begins at this name.
+	NotesFrom    Text `json:"notes_from,omitzero"`
+	SignalsFrom  Text `json:"signals_from,omitzero"`
+	ChildrenFrom Text `json:"children_from,omitzero"`
+	// Limit is the length of each list at most; 0: no limit.
+	Limit int `json:"limit,omitzero"`
+}
+
+// JobPart is a result of ShowJob. One of its fields is set.
+type JobPart struct {
+	Job    *JobDetails `json:"job,omitzero"`
+	Note   *Note       `json:"note,omitzero"`
+	Signal *Note       `json:"signal,omitzero"`
+	Child  *Child      `json:"child,omitzero"`
+}
+
+// JobDetails is a job with the sums of its notes.
+type JobDetails struct {
+	Job
+	Progress     []byte `json:"progress,omitzero"`
+	Children     int64  `json:"children,omitzero"`
+	OpenChildren int64  `json:"open_children,omitzero"`
+}
+
+// Note is a note or a signal of a job.
+type Note struct {
+	Name  Text   `json:"name"`
+	Value []byte `json:"value"`
+}
+
+// progressNote is the note of job.Progress.
+const progressNote = "progress"
+
+// Call returns the call of package stream/job that has left the note, which is step, sleep, await or all, and the name
+// that the program gave it. For any other note it returns "note" and the note's name.
+func (n *Note) Call() (call string, name Text) {
+	switch call, name, _ := strings.Cut(string(n.Name), ":"); call {
+	case "step", "sleep", "await", "all":
+		if name != "" {
+			return call, Text(name)
+		}
+	}
+	return "note", n.Name
+}
+
+// Child is stream.ChildJob.
+type Child struct {
+	Name      Text              `json:"name"`
+	Topic     string            `json:"topic"`
+	Partition int32             `json:"partition"`
+	Offset    int64             `json:"offset"`
+	Outcome   stream.JobOutcome `json:"outcome"`
+	Result    []byte            `json:"result,omitzero"`
+	Error     string            `json:"error,omitzero"`
+}
+
+func childOf(c *queue.Child) *Child {
+	child := &Child{
+		Name: Text(c.Name), Topic: c.Topic, Partition: c.Partition, Offset: c.Offset, Outcome: stream.JobOutcome(c.Outcome),
+	}
+	if child.Outcome == stream.JobDied {
+		child.Error = string(c.Value)
+	} else {
+		child.Result = c.Value
+	}
+	return child
+}
+
+func showJob(ctx context.Context, e *stream.Engine, req ShowJobRequest, out Out[JobPart]) error {
+	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+	if err != nil {
+		return err
+	}
+	job, err := req.find(ctx, e.Jobs(q.Name()), q)
+	if err != nil {
+		return err
+	}
+	details := &JobDetails{Job: jobOf(&job)}
+	if !job.HasNotes {
+		return out.Send(JobPart{Job: details})
+	}
+
+	at := placeOf(&job)
+	totals, err := q.NoteTotals(ctx, at)
+	if err != nil {
+		return err
+	}
+	details.Children = totals.Children
+	details.OpenChildren = totals.OpenChildren
+	if details.Progress, _, err = q.Note(ctx, at, jobtable.HandlerNote, progressNote); err != nil {
+		return err
+	}
+	if err := out.Send(JobPart{Job: details}); err != nil {
+		return err
+	}
+	return req.sendLists(ctx, q, at, out)
+}
+
+func placeOf(job *stream.Job) queue.Place {
+	return queue.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
+}
+
+func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, q *queue.Queue) (stream.Job, error) {
+	if req.ID != "" {
+		return jobs.Get(ctx, string(req.ID))
+	}
+	if req.Topic == "" {
+		return stream.Job{}, fmt.Errorf("%w: a job needs its id or its topic", stream.ErrInvalidConfig)
+	}
+	filter := stream.JobFilter{Topic: req.Topic, Partition: &req.Partition, Offset: &req.Offset}
+	for job, err := range jobs.List(ctx, filter) {
+		return job, err
+	}
+	// Without a history, finished jobs are stored by their ids, and a search by offset would read them all.
+	if settings, _ := q.Use(); settings.KeepFinished > 0 {
+		filter.States = []stream.JobState{stream.JobFinished}
+		for job, err := range jobs.List(ctx, filter) {
+			return job, err
+		}
+	}
+	return stream.Job{}, fmt.Errorf("%w: queue %s has none at offset %d of %s-%d, and none in a history",
+		stream.ErrUnknownJob, kafka.Printable(q.Name()), req.Offset, kafka.Printable(req.Topic), req.Partition)
+}
+
+func (req ShowJobRequest) sendLists(ctx context.Context, q *queue.Queue, at queue.Place, out Out[JobPart]) error {
+	notes := q.Notes(ctx, at, jobtable.HandlerNote, string(req.NotesFrom))
+	err := sendList(notes, req.Limit, out, func(n jobtable.Note) (_ JobPart, isWanted bool) {
+		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != progressNote
+	})
+	if err != nil {
+		return err
+	}
+	signals := q.Notes(ctx, at, jobtable.SignalNote, string(req.SignalsFrom))
+	err = sendList(signals, req.Limit, out, func(n jobtable.Note) (_ JobPart, isWanted bool) {
+		return JobPart{Signal: &Note{Text(n.Name), n.Value}}, true
+	})
+	if err != nil {
+		return err
+	}
+	children := q.Children(ctx, at, string(req.ChildrenFrom))
+	return sendList(children, req.Limit, out, func(c queue.Child) (_ JobPart, isWanted bool) {
+		return JobPart{Child: childOf(&c)}, true
+	})
+}
+
+// sendList sends the wanted items up to a limit, of which 0 is none.
+func sendList[Item any](
+	items iter.Seq2[Item, error], limit int, out Out[JobPart], partOf func(Item) (_ JobPart, isWanted bool),
+) error {
+	sent := 0
+	for item, err := range items {
+		if err != nil {
+			return err
+		}
+		part, isWanted := partOf(item)
+		if !isWanted {
+			continue
+		}
+		if err := out.Send(part); err != nil {
+			return err
+		}
+		sent++
+		if sent == limit {
+			break
+		}
+	}
+	return nil
+}
+
+// SignalRequest has the arguments of SignalJob.
+type SignalRequest struct {
+	Group Text   `json:"group"`
+	ID    Text   `json:"id"`
+	Name  Text   `json:"name"`
+	Value []byte `json:"value"`
+	// Raw allows a value that is not JSON for a job that has a kind.
+	Raw bool `json:"raw,omitzero"`
+}
+
+// Signalled is the result of SignalJob.
+type Signalled struct {
+	Group Text `json:"group"`
+	ID    Text `json:"job_id"`
+	Name  Text `json:"name"`
+	// IsRepeat says that the job had a signal of this name before the call, and keeps that.
+	IsRepeat bool `json:"repeat"`
+}
+
+func signalJob(ctx context.Context, e *stream.Engine, req SignalRequest, out Out[Signalled]) error {
+	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+	if err != nil {
+		return err
+	}
+	jobs := e.Jobs(q.Name())
+	job, err := jobs.Get(ctx, string(req.ID))
+	if err != nil {
+		return err
+	}
+	if job.State == stream.JobFinished {
+		return fmt.Errorf("%w: the job %s is finished", stream.ErrUnknownJob, kafka.Printable(job.ID))
+	}
+	// No later signal replaces the first, so a value that job.Await cannot decode would fail every attempt.
+	if found := jobOf(&job); found.Kind() != nil && !req.Raw && !json.Valid(req.Value) {
+		return fmt.Errorf(`%w: a job with a kind reads its signals as JSON, such as true, "yes" or {}; `+
+			"--raw sends the value as it is", stream.ErrInvalidRecord)
+	}
+
+	_, isRepeat, err := q.Note(ctx, placeOf(&job), jobtable.SignalNote, string(req.Name))
+	if err != nil {
+		return err
+	}
+	if err := jobs.Signal(ctx, job.ID, string(req.Name), req.Value); err != nil {
+		return err
+	}
+	return out.Send(Signalled{req.Group, req.ID, req.Name, isRepeat})
+}
