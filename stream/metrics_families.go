@@ -68,9 +68,13 @@ func (m Metrics) Families() []MetricFamily {
 	producers.addEach(m.Producers)
 	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
 	queues.addEach(m.Queues)
+	kinds := newMetricTable("runnel_job_", KindMetrics.rows, "queue", "kind")
+	for _, queue := range slices.Sorted(maps.Keys(m.JobKinds)) {
+		kinds.addEach(m.JobKinds[queue], labelValue(queue))
+	}
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
-		groups.families, lags.families, producers.families, queues.families)
+		groups.families, lags.families, producers.families, queues.families, kinds.families)
 }
 
 // metricRow defines a metric, and has its value for one subject.
@@ -242,7 +246,19 @@ func (m QueueMetrics) rows() []metricRow {
 		counter("duplicates_total", "Records finished because another job had their id.", float64(m.Duplicates)),
 		counter("cancelled_total", "Records cancelled.", float64(m.Cancelled)),
 		counter("dismissed_total", "Dead records dismissed after KeepDead.", float64(m.Dismissed)),
+		counter("replaced_total", "Jobs that have given their ids to later records.", float64(m.Replaced)),
+		counter("suspended_total", "Attempts that ended with Suspend.", float64(m.Suspended)),
 		histogram("wait_duration_seconds", "Time from when an attempt could first start until it did.", m.WaitTimes),
 		histogram("run_duration_seconds", "Time from the start of an attempt to its end.", m.RunTimes),
+	}
+}
+
+func (m KindMetrics) rows() []metricRow {
+	return []metricRow{
+		counter("delivered_total", "Attempts at jobs of the kind.", float64(m.Delivered)),
+		counter("accepted_total", "Jobs of the kind that have succeeded.", float64(m.Accepted)),
+		counter("released_total", "Attempts at jobs of the kind that failed and are repeated.", float64(m.Released)),
+		counter("died_total", "Jobs of the kind that died at the end of an attempt.", float64(m.Died)),
+		histogram("run_duration_seconds", "Time from the start of an attempt at a job of the kind to its end.", m.RunTimes),
 	}
 }

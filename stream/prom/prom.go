@@ -8,6 +8,7 @@ package prom
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,7 +24,8 @@ type Source interface {
 //
 // labels, which may be nil, are added to every sample. Several sources can share a registry if their labels have the
 // same names and differ in a value. Register fails if the source is nil, or if a label is not valid or has a name that
-// the metrics use themselves: group, le, producer, queue, state or topic.
+// the metrics use themselves: group, le, producer, queue, state or topic. If labels has the name kind, the kinds of jobs get
+// the label job_kind.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
 	if source == nil {
@@ -33,9 +35,21 @@ func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector 
 		c.invalid = errors.New(`runnel: the label "le" is for the buckets of histograms`)
 	}
 	for _, f := range (stream.Metrics{}).Families() {
-		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, f.Labels, labels)
+		c.descs[f.Name] = prometheus.NewDesc(f.Name, f.Help, avoidKind(f.Labels, labels), labels)
 	}
 	return c
+}
+
+// avoidKind renames the label kind among a metric's labels while the program uses that name for a label of its own.
+func avoidKind(names []string, own prometheus.Labels) []string {
+	i := slices.Index(names, "kind")
+	for i >= 0 {
+		if _, isTaken := own[names[i]]; !isTaken {
+			break
+		}
+		names[i] = "job_" + names[i]
+	}
+	return names
 }
 
 type collector struct {

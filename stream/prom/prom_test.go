@@ -2,6 +2,7 @@ package prom_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math"
 	"os"
@@ -38,7 +39,7 @@ func busy(t *testing.T, eng *stream.Engine) stream.Metrics {
 	ctx, to := t.Context(), stream.TopicPartition{Topic: "t"}
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 1}))
 	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(t)
-	kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+	kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Headers: []stream.Header{{Key: stream.HeaderKind, Value: []byte("mail")}}}))(t)
 	kit.Check(t, eng.Admin().SetOffsets(ctx, "\xfe", stream.Offsets{to: {}}))
 	time.Sleep(1500 * time.Millisecond)
 	q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
@@ -50,6 +51,7 @@ func busy(t *testing.T, eng *stream.Engine) stream.Metrics {
 	for _, name := range oddNames {
 		m.Groups[name] = m.Groups["\xfe"]
 		m.Queues[name] = m.Queues["q"]
+		m.JobKinds[name] = map[string]stream.KindMetrics{name: m.JobKinds["q"]["mail"]}
 		m.Producers[name] = m.Producers[""]
 	}
 	return m
@@ -114,6 +116,8 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 			`runnel_group_lag_seconds{group="\"\\xfe\"", topic="t"} 1.5`,
 			`runnel_queue_wait_duration_seconds_bucket{le="1", queue="q"} 0`,
 			`runnel_queue_wait_duration_seconds_bucket{le="2.5", queue="q"} 1`,
+			`runnel_job_accepted_total{kind="mail", queue="q"} 1`,
+			`runnel_job_run_duration_seconds_count{kind="a\nb", queue="a\nb"} 1`,
 			`runnel_disk_free_bytes 1099511627777`)
 	})
 }
@@ -154,4 +158,51 @@ func TestManualNamesTheMetrics(t *testing.T) {
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
 		kit.Eq(t, alert[1]+" is in the manual", strings.Contains(page, "`"+alert[1]+"`"), true)
 	}
+}
+
+// Each figure of a kind has a series, also in a program that has a label kind of its own.
+func TestKinds(t *testing.T) {
+	m := snapshot{JobKinds: map[string]map[string]stream.KindMetrics{
+		"q": {"mail": {Delivered: 9, Accepted: 4, Released: 3, Died: 2}},
+	}}
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, prometheus.Labels{"kind": "worker"}))),
+		`runnel_job_delivered_total{job_kind="mail", kind="worker", queue="q"} 9`,
+		`runnel_job_accepted_total{job_kind="mail", kind="worker", queue="q"} 4`,
+		`runnel_job_released_total{job_kind="mail", kind="worker", queue="q"} 3`,
+		`runnel_job_died_total{job_kind="mail", kind="worker", queue="q"} 2`)
+}
+
+// The series of the queues' alerts stay at 0 while jobs are suspended, and while a history grows and loses its records.
+// A job that is woken waits for a worker only from then on.
+func TestWorkflowsRaiseNoAlert(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx := t.Context()
+		streamtest.CreateTopic(t, eng, "t", 1)
+		for _, id := range []string{"done", "done", "signal", "timer"} {
+			streamtest.ProduceRecords(t, eng, "t", stream.Record{Headers: []stream.Header{stream.JobID(id), stream.Replace(0)}})
+		}
+		q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}, KeepFinished: 100 * time.Hour}))(t)
+		stop := streamtest.Go(t, func(ctx context.Context) error {
+			return q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+				return map[string]error{"signal": stream.Suspend(time.Time{}), "timer": stream.Suspend(d.Now().Add(99 * time.Hour))}[d.ID]
+			})
+		})
+		requireCalm := func(waitedSeconds string) {
+			t.Helper()
+			requireLines(t, parse(t, gather(t, prom.NewCollector(eng, nil))),
+				`runnel_queue_oldest_ready_seconds{queue="q"} `+waitedSeconds, `runnel_queue_dead_records{queue="q"} 0`,
+				`runnel_queue_overrunning_records{queue="q"} 0`, `runnel_queue_removed_total{queue="q"} 0`,
+				`runnel_queue_suspended_total{queue="q"} 2`, `runnel_queue_replaced_total{queue="q"} 1`)
+		}
+		time.Sleep(72 * time.Hour)
+		requireCalm("0")
+		kit.Check(t, eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{{Topic: "t"}: 2}))
+		time.Sleep(time.Hour)
+		requireCalm("0")
+
+		stop()
+		kit.Check(t, eng.Jobs("q").Signal(ctx, "signal", "go", nil))
+		time.Sleep(time.Minute)
+		requireCalm("60")
+	})
 }
