@@ -37,6 +37,12 @@ func IsSnooze(err error) bool {
 	return ok && delayed.IsSnooze
 }
 
+// IsSuspension reports whether err is or wraps an error of Suspend.
+func IsSuspension(err error) bool {
+	delayed, ok := errors.AsType[*kafka.Delayed](err)
+	return ok && delayed.IsSuspension
+}
+
 // DelayOf returns the delay that was given to the Snooze or RetryAfter that err is or wraps. ok is false if there is none.
 func DelayOf(err error) (d time.Duration, ok bool) {
 	if delayed, ok := errors.AsType[*kafka.Delayed](err); ok {

@@ -17,6 +17,7 @@ import (
 // Attributes for which the conventions have no name.
 const (
 	attemptKey    = attribute.Key("runnel.job.attempt")
+	kindKey       = attribute.Key("runnel.job.kind")
 	resultKey     = attribute.Key("runnel.job.result")
 	delayKey      = attribute.Key("runnel.job.delay")
 	overrunKey    = attribute.Key("runnel.job.overrun")
@@ -49,6 +50,9 @@ func (c call) describeContent(r *stream.Record) {
 	headers := carrier{r.Headers}
 	if id := headers.Get(stream.HeaderJobID); id != "" {
 		c.span.SetAttributes(semconv.MessagingMessageID(text(id)))
+	}
+	if kind := headers.Get(stream.HeaderKind); kind != "" {
+		c.span.SetAttributes(kindKey.String(text(kind)))
 	}
 }
 

@@ -159,7 +159,7 @@ func TestMetricsFollowTheConventions(t *testing.T) {
 func seriesOf(t *testing.T, set attribute.Set) (name string) {
 	kit.Eq(t, "system", valueOf(set, "messaging.system"), "runnel")
 	for _, key := range []string{
-		"messaging.operation.name", "messaging.destination.name", "messaging.consumer.group.name", "error.type",
+		"messaging.operation.name", "messaging.destination.name", "messaging.consumer.group.name", "error.type", "runnel.job.kind",
 	} {
 		if value := valueOf(set, key); value != "" {
 			name += " " + value

@@ -20,7 +20,7 @@ func (o *operation) startRecord(ctx context.Context, r *stream.Record) (context.
 	ambient := trace.SpanContextFromContext(ctx)
 	ctx, carried := o.client.propagator.extract(ctx, r.Headers)
 	ctx, call := o.start(ctx, r.Topic, carried, ambient)
-	o.countConsumed(ctx, r.Topic, 1)
+	o.countConsumed(ctx, call.labels, 1)
 	return ctx, call
 }
 
@@ -91,7 +91,7 @@ func (o *operation) received(ctx context.Context, began time.Time, rs []stream.R
 func (c call) noteBatch(ctx context.Context, rs []stream.Record) {
 	for first, i := 0, 1; i <= len(rs); i++ {
 		if i == len(rs) || rs[i].Topic != rs[first].Topic {
-			c.operation.countConsumed(ctx, rs[first].Topic, i-first)
+			c.operation.countConsumed(ctx, c.operation.labelsOf(rs[first].Topic), i-first)
 			first = i
 		}
 	}
@@ -111,8 +111,8 @@ func (c call) noteBatch(ctx context.Context, rs []stream.Record) {
 	}
 }
 
-func (o *operation) countConsumed(ctx context.Context, topic string, records int) {
+func (o *operation) countConsumed(ctx context.Context, l *labels, records int) {
 	if consumed := o.client.meters.consumed; consumed.Enabled(ctx) {
-		consumed.Add(ctx, int64(records), o.labelsOf(topic).measurement)
+		consumed.Add(ctx, int64(records), l.measurement)
 	}
 }

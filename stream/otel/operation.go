@@ -13,6 +13,8 @@ import (
 	"go.opentelemetry.io/otel/metric"
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/runnelmq/runnel/stream"
 )
 
 // maxCachedTopics bounds the memory of an operation whose topics come and go.
@@ -56,6 +58,38 @@ type labels struct {
 	spanOptions []trace.SpanStartOption
 	attributes  []attribute.KeyValue
 	measurement metric.MeasurementOption
+
+	kinds struct {
+		sync.Mutex
+		byName map[string]*labels
+	}
+}
+
+// Producers choose the kinds of jobs, so the metrics of a topic tell only so many apart. The rest count as otherKinds.
+const (
+	maxKinds   = 256
+	otherKinds = "(other)"
+)
+
+// withKind returns the labels for the metrics of a record, which have its kind if it has one.
+func (l *labels) withKind(headers []stream.Header) *labels {
+	kind := text((&carrier{headers}).Get(stream.HeaderKind))
+	if kind == "" {
+		return l
+	}
+	l.kinds.Lock()
+	defer l.kinds.Unlock()
+	if l.kinds.byName[kind] == nil && len(l.kinds.byName) >= maxKinds {
+		kind = otherKinds
+	}
+	if l.kinds.byName == nil {
+		l.kinds.byName = map[string]*labels{}
+	}
+	if l.kinds.byName[kind] == nil {
+		attributes := slices.Clip(append(l.attributes, kindKey.String(kind)))
+		l.kinds.byName[kind] = &labels{attributes: attributes, measurement: metric.WithAttributes(attributes...)}
+	}
+	return l.kinds.byName[kind]
 }
 
 // labelsOf takes "" for a call that has no topic, or several.

@@ -176,6 +176,7 @@ func (s sending) begin(ctx context.Context, own *stream.Record) call {
 		ctx, link = withoutSpan(ctx), trace.SpanContextFromContext(ctx)
 	}
 	ctx, call := s.start(ctx, own.Topic, link)
+	call.labels = call.labels.withKind(own.Headers)
 	call.describeContent(own)
 	own.Headers = propagator.inject(ctx, own.Headers)
 	return call

@@ -13,7 +13,8 @@ import (
 
 // NewQueue returns a queue whose Run records a span "process TOPIC" for each attempt, as a child of the span that sent
 // the job. The handler's context has it; that of a stream.HandlerInterceptor does not. Receive records "receive TOPIC".
-// Accept, Release and Reject record a span of that name in the trace of each job.
+// Accept, Release and Reject record a span of that name in the trace of each job. The records of Delivery.Finish and
+// Delivery.Save have no span of their own; in Run, the attempts at them are children of the attempt that made them.
 //
 // So that no trace grows without end, a new one begins, with a link to the old one, at each attempt after a Snooze, at
 // the send of a job that enqueues itself, and after about 16 jobs in a row that have each enqueued the next.
@@ -67,6 +68,8 @@ func (c call) describeResult(ctx context.Context, err error) (failure error) {
 		result = "accepted"
 	case stream.IsRejection(err):
 		result, failure = "rejected", err
+	case stream.IsSuspension(err):
+		result = "suspended"
 	case stream.IsSnooze(err):
 		result = "snoozed"
 	default:
@@ -76,7 +79,7 @@ func (c call) describeResult(ctx context.Context, err error) (failure error) {
 		return failure
 	}
 	c.span.SetAttributes(resultKey.String(result))
-	if delay, ok := stream.DelayOf(err); ok {
+	if delay, ok := stream.DelayOf(err); ok && !stream.IsSuspension(err) {
 		c.span.SetAttributes(delayKey.Float64(max(delay, 0).Seconds()))
 	}
 	if ctx.Err() == context.DeadlineExceeded {

@@ -45,9 +45,12 @@ func (o *operation) startAttempt(ctx context.Context, d *stream.Delivery) (conte
 	}
 
 	ctx, call := o.start(ctx, d.Topic, carried, ambient)
-	o.countConsumed(ctx, d.Topic, 1)
+	call.labels = call.labels.withKind(d.Headers)
+	o.countConsumed(ctx, call.labels, 1)
 	if own := call.span.SpanContext(); own.IsValid() && !own.IsRemote() {
 		ctx = context.WithValue(ctx, runningJobKey{}, &runningJob{d.Topic, d.Key, d.Value, own.TraceID()})
+		// Delivery.Finish and Delivery.Save pass no wrapper. The engine gives their records the trace in these headers.
+		d.Headers = o.client.propagator.inject(ctx, d.Headers)
 	}
 	return ctx, call
 }
