@@ -80,24 +80,26 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 	return nil
 }
 
-func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) error {
-	if len(next) == 0 {
+func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) (err error) {
+	records := d.copyNext(next)
+	if err := d.prepareNextRound(ctx, records); err != nil {
+		return err
+	}
+	observed := d.observe(true, records)
+	defer func() { observed.returned(err) }()
+
+	if len(records) == 0 {
 		commit, err := d.lease.Finish(ctx, result)
 		if err != nil {
 			return err
 		}
 		return commit.Wait(ctx)
 	}
-
-	records := d.copyNext(next)
-	if err := d.prepareNextRound(ctx, records); err != nil {
-		return err
-	}
 	pin, err := d.lease.PinFinish(ctx, result)
 	if err != nil {
 		return err
 	}
-	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records})
+	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records, observed: observed})
 }
 
 // prepareNextRound lets the records with the job's own id take that over.
@@ -165,7 +167,7 @@ func (d *Delivery) copyNext(next []Record) []Record {
 //
 // After ErrOutcomeUnknown, return the error, and ask Saved in the next attempt. Errors: ErrInvalidRecord for a bad name, or
 // one that a child has already; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
-func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) error {
+func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) (err error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := d.check(ctx); err != nil {
 		return err
@@ -173,7 +175,11 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 	if strings.HasPrefix(name, SignalPrefix) {
 		return fmt.Errorf("%w: the note %.100q would be a signal, which only Jobs.Signal sets", kafka.ErrInvalidRecord, name)
 	}
-	if len(next) == 0 {
+	records := d.copyNext(next)
+	observed := d.observe(false, records)
+	defer func() { observed.returned(err) }()
+
+	if len(records) == 0 {
 		commit, err := d.lease.Save(name, value)
 		if err != nil {
 			return err
@@ -181,7 +187,7 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 		return commit.Wait(ctx)
 	}
 
-	call := &txnCall{lease: d.lease, records: d.copyNext(next)}
+	call := &txnCall{lease: d.lease, records: records, observed: observed}
 	var children []queue.NewChild
 	for i, r := range call.records {
 		if name, ok := r.header(HeaderChild); ok {
@@ -189,7 +195,6 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
 		}
 	}
-	var err error
 	if call.pin, err = d.lease.PinSave(name, value, children); err != nil {
 		return err
 	}

@@ -40,6 +40,9 @@ type txnCall struct {
 	records  []Record
 	children []int // indexes of records
 	result   chan error
+
+	observed observedCall
+	produced []Result // of the records, in the last transaction that has tried them
 }
 
 // answer gives the caller its result, unless it has one.
@@ -122,6 +125,9 @@ func (t *queueTxns) commit(calls []*txnCall) {
 		return
 	}
 
+	for _, c := range calls {
+		c.observed.committing(c.produced)
+	}
 	tx.alsoWrite = func(b *meta.Batch) {
 		for _, c := range calls {
 			c.pin.AddReceipt(b)
@@ -183,6 +189,7 @@ func (t *queueTxns) produce(tx *transaction, calls []*txnCall) error {
 			at := results[i].Receipt
 			places = append(places, placeOf(at.Topic, at.Partition, at.Offset))
 		}
+		c.produced = results[:len(c.records)]
 		results = results[len(c.records):]
 		if len(places) > 0 {
 			if err := c.pin.Link(places); err != nil {

@@ -20,8 +20,33 @@ type Injection struct {
 	// clock, and skips the cleaner's idle ticks. That changes no result, only the real time that a long sleep takes.
 	VirtualTime atomic.Bool
 
+	jobObservers atomic.Pointer[[]any]
+
 	b                *Broker
 	journalSuspended bool // see Injection.SuspendJournal, whose calls take turns
+}
+
+// ObserveJobs has an observer hear of each later call of stream.Delivery's Finish and Save. Package stream has the method
+// that it needs. ObserveJobs may be called at any time.
+func (in *Injection) ObserveJobs(observer any) {
+	for {
+		old := in.jobObservers.Load()
+		all := []any{observer}
+		if old != nil {
+			all = append(all, *old...)
+		}
+		if in.jobObservers.CompareAndSwap(old, &all) {
+			return
+		}
+	}
+}
+
+// JobObservers returns the observers of ObserveJobs.
+func (in *Injection) JobObservers() []any {
+	if all := in.jobObservers.Load(); all != nil {
+		return *all
+	}
+	return nil
 }
 
 // Clients is the client half of an engine.

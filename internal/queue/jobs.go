@@ -116,6 +116,7 @@ func (q *Queue) Reschedule(ctx context.Context, f Filter, at time.Time) (int64, 
 		if err := p.applyToAll(span, part, e); err != nil {
 			return 0, err
 		}
+		q.counts.Rescheduled += part.Len()
 		return part.Len(), nil
 	})
 }

@@ -14,7 +14,7 @@ import (
 type Counts struct {
 	Delivered, Accepted, Released, Snoozed, Expired, Overruns int64
 	Died, Redriven, Dismissed, Cancelled, Duplicates, Removed int64
-	Replaced, Suspended                                       int64
+	Replaced, Suspended, Rescheduled                          int64
 	Syncs                                                     int64
 }
 

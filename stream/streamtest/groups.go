@@ -59,7 +59,8 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func(broker
 // for open transactions in the topics. On an engine, the output of the group's Process is visible by then.
 //
 // It waits for jobs that retry, snooze or are held behind their key, and for the due jobs of a paused queue. To wait
-// for a scheduled job, first sleep until its NotBefore.
+// for a scheduled job, first sleep until its NotBefore. A suspended job counts as not due until its time has come, it has
+// got a signal, or its last child has ended.
 //
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
@@ -205,7 +206,7 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 		case s.Ready+s.InWork+s.Waiting+s.Held > 0:
 			err = errors.Join(err, fmt.Errorf("%s: %d ready, %d in work, %d waiting, %d held",
 				tp, s.Ready, s.InWork, s.Waiting, s.Held))
-		case s.Scheduled > 0 && !s.NextDue.After(now): // the queue has not noticed yet
+		case s.Scheduled > 0 && !s.NextDue.IsZero() && !s.NextDue.After(now): // the queue has not noticed yet
 			err = errors.Join(err, fmt.Errorf("%s: a scheduled job is due", tp))
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// job returns a record for the topic "in". It has no key if key is "".
-func job(key, value string, headers ...stream.Header) stream.Record {
+// jobRecord returns a record for the topic "in". It has no key if key is "".
+func jobRecord(key, value string, headers ...stream.Header) stream.Record {
 	r := stream.Record{Topic: "in", Value: []byte(value), Headers: headers}
 	if key != "" {
 		r.Key = []byte(key)
@@ -47,7 +47,7 @@ func (f *fixture) isBehind(want string) {
 func TestWaitCaughtUpWithScheduledJobs(t *testing.T) {
 	virtually(t, func(f *fixture) {
 		began := time.Now()
-		streamtest.ProduceRecords(f, f.eng, "in", job("", "later", dueIn(time.Hour)))
+		streamtest.ProduceRecords(f, f.eng, "in", jobRecord("", "later", dueIn(time.Hour)))
 		f.work(f.queue(), accept)
 		f.ok(f.eng.Jobs("q").Pause(f.ctx))
 		streamtest.WaitCaughtUp(f, f.eng, "q")
@@ -67,7 +67,7 @@ func TestWaitCaughtUpAfterAClockStep(t *testing.T) {
 	clock := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		f := newFixture(t, eng)
-		streamtest.ProduceRecords(f, eng, "in", job("", "later", dueIn(time.Hour)))
+		streamtest.ProduceRecords(f, eng, "in", jobRecord("", "later", dueIn(time.Hour)))
 		f.work(f.queue(), accept)
 		streamtest.WaitCaughtUp(f, eng, "q")
 		ahead.Store(int64(time.Hour))
@@ -80,7 +80,7 @@ func TestWaitCaughtUpAfterAClockStep(t *testing.T) {
 func TestWaitCaughtUpWithHeldJobs(t *testing.T) {
 	virtually(t, func(f *fixture) {
 		streamtest.ProduceRecords(f, f.eng, "in",
-			job("ann", "never", stream.JobID("1")), job("ann", "again", stream.JobID("1")), job("ann", "held"))
+			jobRecord("ann", "never", stream.JobID("1")), jobRecord("ann", "again", stream.JobID("1")), jobRecord("ann", "held"))
 		f.work(f.openQueue(f.eng, stream.QueueConfig{PerKey: 1}), func(d *stream.Delivery) error {
 			if string(d.Value) == "never" {
 				return stream.Snooze(1000 * time.Hour)

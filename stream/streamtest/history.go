@@ -16,7 +16,8 @@ import (
 // counts as having no more records after 2 s without one. History leaves out what it cannot judge:
 //
 //   - records below the log start, those that TopicConfig.DeleteFinished may have removed, and those of deleted topics;
-//   - due times with Options.WallClock, and the order of a queue's keys once a dead job has been brought back;
+//   - due times with Options.WallClock, and the order of a queue's keys once a job has been brought back or
+//     rescheduled;
 //   - the bytes from a producer with interceptors, and the order of delivery to a consumer with interceptors;
 //   - the headers of traces: traceparent, tracestate and baggage;
 //   - the commits of a group that may have moved back on purpose, as after Seek, Assign or SetOffsets;
@@ -27,7 +28,8 @@ type History struct{ h history.History }
 
 // Wrap returns a client that passes all calls to c and records them. It changes no record. Wrap every client that
 // writes to the test's topics, deletes them, moves their offsets or opens their queues; after a restart, wrap the new
-// engine. Engine.Jobs of a wrapped engine may be used as it is.
+// engine. Engine.Jobs of a wrapped engine may be used as it is, and stream.JobsOf takes the result. An engine that is
+// wrapped also reports the records of all calls of Delivery.Finish and Delivery.Save, each call as one transaction.
 func (h *History) Wrap(c stream.Client) stream.Client {
 	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
 		return c
@@ -45,7 +47,8 @@ func (h *History) AllowUnsyncedLoss() { h.h.AllowUnsyncedLoss() }
 //   - loss: acknowledged records and commits are there, and no consumer has passed over a record;
 //   - order: a producer's records are stored in call order, and delivered in offset order; no job starts before its
 //     NotBefore, or with a PerKey of 1 after a later one of its key;
-//   - duplication: no record is stored more often than it was sent, and no accepted job is delivered again;
+//   - duplication: no record is stored more often than it was sent, and no job is delivered again after it was
+//     accepted, or after the records of its Finish were committed;
 //   - wrong record: delivered records are those of the log;
 //   - transaction: each is visible whole or not at all, in line with the result of Commit or Abort;
 //   - ownership: a partition has one member in each generation, a job one worker while its lease holds or its handler
@@ -79,9 +82,9 @@ func NoDuplicates(topic string) Rule { return Rule{history.NoDuplicates(topic)} 
 
 // AtLeastOnce promises that every committed record of its topics was delivered to a consumer group or queue.
 //
-// A queue need not deliver jobs that are not due yet, duplicates, cancelled jobs, and those that SetOffsets,
+// A queue need not deliver jobs that are not due yet, duplicates, replaced and cancelled jobs, and those that SetOffsets,
 // ResetOffsets, DeleteOffsets or QueueConfig.FromGroup have passed over. Of duplicates and cancelled jobs, only the
-// number is checked.
+// number is checked. A job counts as replaced only if another record with Replace can have taken its id.
 func AtLeastOnce(group string) Rule { return Rule{history.AtLeastOnce(group)} }
 
 // ExactlyOnce promises that every committed record of its topics was delivered to a group, and that exactly one

@@ -29,17 +29,17 @@ func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
 	second := stream.Offsets{in0: {Offset: 1}}
 	for name, program := range map[string]func(f *fixture, c stream.Client){
 		"a job is not due": func(f *fixture, c stream.Client) {
-			streamtest.ProduceRecords(f, c, "in", job("", "later", dueIn(time.Hour)))
+			streamtest.ProduceRecords(f, c, "in", jobRecord("", "later", dueIn(time.Hour)))
 			f.finishAll(c, plain, accept)
 		},
 		"a job is due after later ones of its key": func(f *fixture, c stream.Client) {
-			streamtest.ProduceRecords(f, c, "in", job("ann", "later", dueIn(time.Hour)), job("ann", "now"))
+			streamtest.ProduceRecords(f, c, "in", jobRecord("ann", "later", dueIn(time.Hour)), jobRecord("ann", "now"))
 			f.finishAll(c, inOrder, accept)
 			time.Sleep(time.Hour)
 			f.finishAll(c, inOrder, accept)
 		},
 		"a job is a duplicate": func(f *fixture, c stream.Client) {
-			streamtest.ProduceRecords(f, c, "in", job("", "c", stream.JobID("1")), job("", "d", stream.JobID("1")))
+			streamtest.ProduceRecords(f, c, "in", jobRecord("", "c", stream.JobID("1")), jobRecord("", "d", stream.JobID("1")))
 			f.finishAll(c, stream.QueueConfig{DedupWindow: time.Hour}, accept)
 		},
 		"jobs are cancelled": func(f *fixture, c stream.Client) {
@@ -47,7 +47,7 @@ func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
 			kit.Must(f.eng.Jobs("q").Cancel(f.ctx, stream.JobFilter{All: true}))(f)
 		},
 		"RunNow starts a job early": func(f *fixture, c stream.Client) {
-			streamtest.ProduceRecords(f, c, "in", job("", "later", dueIn(time.Hour)))
+			streamtest.ProduceRecords(f, c, "in", jobRecord("", "later", dueIn(time.Hour)))
 			f.finishAll(c, plain, accept)
 			kit.Must(f.eng.Jobs("q").RunNow(f.ctx, stream.JobFilter{All: true}))(f)
 			f.finishAll(c, plain, accept)
@@ -99,7 +99,7 @@ func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
 		"DeleteFinished leaves gaps": func(f *fixture, c stream.Client) {
 			f.ok(c.Admin().AlterTopic(f.ctx, "in", map[string]string{"runnel.delete.finished": "true"}))
 			streamtest.ProduceRecords(f, c, "in",
-				job("", "later", dueIn(1000*time.Hour)), job("", strings.Repeat("x", 500_000)), job("", "c"))
+				jobRecord("", "later", dueIn(1000*time.Hour)), jobRecord("", strings.Repeat("x", 500_000)), jobRecord("", "c"))
 			f.finishAll(c, plain, accept)
 			time.Sleep(10 * time.Minute)
 			f.holds("in", "later")
@@ -109,7 +109,7 @@ func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
 			virtually(t, func(f *fixture) {
 				var h streamtest.History
 				c := h.Wrap(f.eng)
-				streamtest.ProduceRecords(f, c, "in", job("bob", "a"), job("bob", "b"))
+				streamtest.ProduceRecords(f, c, "in", jobRecord("bob", "a"), jobRecord("bob", "b"))
 				program(f, c)
 				f.ok(h.Check(f.ctx, c, streamtest.AtLeastOnce("q")))
 				f.ok(h.Check(f.ctx, streamtest.Restart(f, f.eng), streamtest.AtLeastOnce("q")))
@@ -123,7 +123,7 @@ func TestHistoryMissesJobs(t *testing.T) {
 	virtually(t, func(f *fixture) {
 		var h streamtest.History
 		c := h.Wrap(f.eng)
-		streamtest.ProduceRecords(f, c, "in", job("", "later", dueIn(time.Hour)), job("", "cancelled", stream.JobID("1")))
+		streamtest.ProduceRecords(f, c, "in", jobRecord("", "later", dueIn(time.Hour)), jobRecord("", "cancelled", stream.JobID("1")))
 		f.ok(f.openQueue(c, stream.QueueConfig{}).Close(f.ctx))
 		kit.Must(f.eng.Jobs("q").Cancel(f.ctx, stream.JobFilter{ID: "1"}))(f)
 		f.ok(h.Check(f.ctx, c, streamtest.AtLeastOnce("q")))
@@ -173,7 +173,7 @@ func TestHistoryCatchesAnUnrulyQueue(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			virtually(t, func(f *fixture) {
-				streamtest.ProduceRecords(f, f.eng, "in", job("ann", "a"), job("ann", "b"), job("", "c", dueIn(time.Hour)))
+				streamtest.ProduceRecords(f, f.eng, "in", jobRecord("ann", "a"), jobRecord("ann", "b"), jobRecord("", "c", dueIn(time.Hour)))
 				log := streamtest.ReadAll(f, f.eng, "in")
 				unruly := unrulyEngine{Client: f.eng}
 				for _, offset := range c.offsets {
@@ -201,7 +201,7 @@ func TestTortureOfAJobService(t *testing.T) {
 		p, err := c.NewProducer(t.Context(), stream.ProducerConfig{})
 		for i := 0; i < jobs && err == nil; i++ {
 			delay := map[int]time.Duration{1: 10 * time.Second, cancelled: time.Minute, nextYear: 9000 * time.Hour}[i]
-			r := job(fmt.Sprint(i%2), "", stream.JobID(fmt.Sprint(i)))
+			r := jobRecord(fmt.Sprint(i%2), "", stream.JobID(fmt.Sprint(i)))
 			r.Value = []byte{byte(i)}
 			if delay > 0 {
 				r.Headers = append(r.Headers, dueIn(delay))

@@ -55,7 +55,7 @@ func TestAYearOfSchedules(t *testing.T) {
 		f.ok(eng.Admin().CreateTopic(f.ctx, "nightly", stream.TopicConfig{Retention: 7 * day}))
 		for i := range 12 {
 			due := time.Now().Add(time.Duration(days) * day / 13 * time.Duration(i+1)).Truncate(time.Second)
-			streamtest.ProduceRecords(f, eng, "in", job("", due.Format(time.RFC3339), stream.NotBefore(due)))
+			streamtest.ProduceRecords(f, eng, "in", jobRecord("", due.Format(time.RFC3339), stream.NotBefore(due)))
 		}
 		streamtest.Go(f, func(ctx context.Context) error {
 			return cron.Run(ctx, eng, cron.Config{Jobs: []cron.Job{{Name: "n", Schedule: "30 2 * * *", Topic: "nightly"}}})
@@ -98,7 +98,7 @@ func TestCleanerOfAnIdleEngineIsOnTime(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		f.holds("out")
 
-		streamtest.ProduceRecords(f, eng, "in", job("", strings.Repeat("x", 500_000), dueIn(day+20*time.Minute)))
+		streamtest.ProduceRecords(f, eng, "in", jobRecord("", strings.Repeat("x", 500_000), dueIn(day+20*time.Minute)))
 		f.work(f.queue(), accept)
 		time.Sleep(day + 23*time.Minute)
 		f.holds("in")
@@ -118,7 +118,7 @@ func TestStepsOfTheWallClockAreNoticed(t *testing.T) {
 
 			f := &fixture{t, t.Context(), eng}
 			streamtest.CreateTopic(f, eng, "in", 1)
-			streamtest.ProduceRecords(f, eng, "in", job("", "scheduled", dueIn(20*time.Hour)))
+			streamtest.ProduceRecords(f, eng, "in", jobRecord("", "scheduled", dueIn(20*time.Hour)))
 			streamtest.Go(f, func(ctx context.Context) error {
 				daily := cron.Job{Name: "daily", Schedule: "@daily", Topic: "in"}
 				return cron.Run(ctx, eng, cron.Config{Jobs: []cron.Job{daily}, WallClock: wall, Logger: quiet})

@@ -92,11 +92,11 @@ func (s *lockedSource) Uint64() uint64 {
 // Faults are lifted at the crash and at the end of the check.
 func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 
-// SetIdleTimeout sets the virtual time after which t.Context ends if no record is acknowledged or delivered, and Do is
-// not called. The default is 2 minutes in a workload and 1 hour in a check; the minimum is 1 ms. The workload may then
+// SetIdleTimeout sets the virtual time after which t.Context ends if no record is acknowledged or delivered, no step
+// is saved, and Do is not called. The default is 2 minutes in a workload and 1 hour in a check; the minimum is 1 ms. The workload may then
 // return the context's error. If it is still running an hour later, it hangs, and the run fails.
 //
-// Waiting for a scheduled job is idle time, so set it above the longest delay that the workload should sit out.
+// Waiting for a scheduled or suspended job is idle time, so set it above the longest delay that the workload should sit out.
 func (t *Trial[S]) SetIdleTimeout(d time.Duration) { t.p.setIdleTimeout(max(d, time.Millisecond)) }
 
 // LostPower reports whether the run's crash is a power cut, or a fault has failed a sync before it, which loses the same

@@ -55,7 +55,8 @@ type checker struct {
 	lastOfKey map[partitionKey]int64
 	// hiddenKeys may have a later record that the snapshot does not show: a tombstone, or one that is too new.
 	hiddenKeys map[topicContent]bool
-	anyKey     bool // an interceptor may have made such a record
+	replacers  map[string][]position // by id; see mayBeReplaced
+	anyKey     bool                  // an interceptor may have made such a record
 }
 
 // Check returns what the client has done wrong, and which rules the program has broken, one finding a line.
@@ -73,6 +74,7 @@ func (h *History) Check(snapshot *Snapshot, rules ...Rule) error {
 	c.checkCommits()
 	c.checkKeyLimits()
 	c.checkKeyOrder()
+	c.checkFinishes()
 	for _, r := range rules {
 		if r.check != nil {
 			r.check(c)

@@ -53,6 +53,7 @@ func (h *History) acquireSlot(l *lease) (rivals []*lease) {
 	switch later := ofKey.highest; {
 	case later == nil || later.offset <= l.offset || h.startedOver(l, later.reader):
 		ofKey.highest = l
+	case g.jobs[l.position].hasSuspended:
 	case g.perKey == 1 && l.content.notBefore == 0: // a scheduled job joins the queue of its key only when it is due
 		g.overtaken = append(g.overtaken, overtaking{l, later})
 	}
@@ -90,7 +91,7 @@ func (c *checker) checkKeyLimits() {
 	}
 }
 
-// checkDue reports a job that has started before its NotBefore, unless Jobs.RunNow has made it due.
+// checkDue reports a job that has started before its NotBefore, unless the queue has made it due, as RunNow does.
 func (s *Session) checkDue(l *lease) {
 	if s.engine == nil || s.engine.Injection.HasCustomClock() { // that may have stepped back since the job started
 		return
@@ -106,10 +107,10 @@ func (s *Session) checkDue(l *lease) {
 }
 
 // checkKeyOrder checks that the jobs of a key have started in the order of the log. A dead job that is brought back
-// comes after later ones.
+// comes after later ones, and so may one that is rescheduled.
 func (c *checker) checkKeyOrder() {
 	for name, g := range c.groups {
-		if c.log.counts[name].Redriven > 0 || g.deleted {
+		if counts := c.log.counts[name]; counts.Redriven > 0 || counts.Rescheduled > 0 || g.deleted {
 			continue
 		}
 		for _, o := range g.overtaken {
@@ -122,8 +123,8 @@ func (c *checker) checkKeyOrder() {
 }
 
 // owed returns those of the records that a group has never got and should have. A queue does not owe a job that is not
-// due, or that it has finished by a rule of its own. Duplicates and cancelled jobs leave only a count behind, so that
-// many finished jobs are excused.
+// due, or that it has finished by a rule of its own. Duplicates, replaced and cancelled jobs leave only a count behind,
+// so that many finished jobs are excused.
 func (c *checker) owed(name string, missed []*stored) (owed []*stored) {
 	q := c.log.queues[name]
 	if q == nil {
@@ -135,11 +136,13 @@ func (c *checker) owed(name string, missed []*stored) (owed []*stored) {
 		switch {
 		case g.rewound && !slices.Contains(q.topics, r.Topic): // DeleteOffsets has removed it
 		case q.unfinished[r.position]:
-			if r.content.notBefore <= q.now {
+			if r.content.notBefore <= q.now && !q.scheduled[r.position] {
 				owed = append(owed, r)
 			}
 		case g.skippedUnknown || r.offset < g.skipped[r.TopicPartition]:
-		case r.content.hasID && spare.Duplicates > 0:
+		case spare.Replaced > 0 && c.mayBeReplaced(r):
+			spare.Replaced--
+		case r.content.id != "" && !r.content.replaces && spare.Duplicates > 0:
 			spare.Duplicates--
 		case spare.Cancelled > 0:
 			spare.Cancelled--
@@ -148,6 +151,61 @@ func (c *checker) owed(name string, missed []*stored) (owed []*stored) {
 		}
 	}
 	return owed
+}
+
+// mayBeReplaced reports whether another record can have taken the id of r: a later one, or one of another partition.
+func (c *checker) mayBeReplaced(r *stored) bool {
+	if c.replacers == nil {
+		c.findReplacers()
+	}
+	return r.content.id != "" && slices.ContainsFunc(c.replacers[r.content.id], func(other position) bool {
+		return other.TopicPartition != r.TopicPartition || other.offset > r.offset
+	})
+}
+
+// findReplacers also looks at the sends, since DeleteFinished may have removed their records.
+func (c *checker) findReplacers() {
+	c.replacers = map[string][]position{}
+	for r := range c.log.all {
+		if r.visible && r.content.replaces {
+			c.replacers[r.content.id] = append(c.replacers[r.content.id], r.position)
+		}
+	}
+	for _, s := range c.sends {
+		if s.content.replaces && !s.refused() && c.find(s) == nil {
+			c.replacers[s.content.id] = append(c.replacers[s.content.id], s.position())
+		}
+	}
+}
+
+// checkFinishes checks that each Finish has both ended its job and committed its records, or has done neither.
+func (c *checker) checkFinishes() {
+	for name, g := range c.groups {
+		for _, f := range g.finishes {
+			l := f.lease
+			j := g.jobs[l.position]
+			if g.deleted || j == nil || j.lease == nil || !c.checkable(l.delivery) || c.startedOver(l, l.reader) {
+				continue
+			}
+			hasRunAgain := j.lease.began > f.txn.commit.began && j.lease != l
+			_, missing := c.evidence(f.txn)
+			switch {
+			case c.hasCommitted(f.txn) && hasRunAgain:
+				c.add(duplication, "%v delivered %v again after %v had committed", j.lease.reader, l.stored, f.txn.commit)
+			case missing != nil && f.returned == never && j.lease == l && c.hasSucceeded(name, l):
+				c.add(loss, "%v has ended %v, but its %v is not visible", f.txn.commit, l.stored, missing)
+			}
+		}
+	}
+}
+
+// hasSucceeded reports whether a job is known to be finished, and the queue has had no other way to finish it.
+func (c *checker) hasSucceeded(name string, l *lease) bool {
+	q, counts := c.log.queues[name], c.log.counts[name]
+	if q == nil || q.unfinished[l.position] || c.log.at(l.position) == nil {
+		return false
+	}
+	return counts.Cancelled == 0 && counts.Dismissed == 0 && !c.mayBeReplaced(&l.stored)
 }
 
 // mayBeCompacted reports whether compaction may have removed a job's record, which ends its wait.

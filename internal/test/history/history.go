@@ -1,5 +1,6 @@
 // Package history records the calls that a program makes on a stream.Client, and compares them with what the log holds.
-// It uses the public interfaces, and asks an engine only for what Engine.Jobs has done, since that cannot be wrapped.
+// It uses the public interfaces, and asks an engine only for what Engine.Jobs, Delivery.Finish and Delivery.Save have done,
+// since those cannot be wrapped.
 // Package streamtest is its public face.
 //
 // The files record_*.go wrap the interfaces. snapshot.go reads the log. check_*.go hold the checks, which report only
@@ -15,6 +16,7 @@ import (
 	"math"
 	"path"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -40,6 +42,7 @@ type History struct {
 	lastLoss tick // unsynced records from before it may be lost
 
 	engines    []*broker.Broker // under the sessions
+	observed   []*broker.Broker // those that report to a jobObserver
 	sends      []*send
 	txns       []*transaction
 	readers    []*reader
@@ -125,7 +128,8 @@ func positionOf(r *stream.Record) position {
 type content struct {
 	key, value, headers string
 	noKey, tombstone    bool
-	hasID               bool
+	id                  string
+	replaces            bool
 	notBefore           int64 // ms; 0: none
 }
 
@@ -139,7 +143,9 @@ func contentOf(r *stream.Record) content {
 		case "traceparent", "tracestate", "baggage": // stream/otel writes them, perhaps between History and the log
 			continue
 		case stream.HeaderJobID:
-			c.hasID = len(h.Value) > 0
+			c.id = string(h.Value)
+		case stream.HeaderReplace:
+			c.replaces = true
 		case stream.HeaderDue:
 			c.notBefore, _ = strconv.ParseInt(string(h.Value), 10, 64) // a job with an invalid one never starts
 		}
@@ -166,7 +172,7 @@ func (c content) String() string {
 // call is a call that the program has made.
 type call struct {
 	name  string
-	stack [8]uintptr
+	stack [12]uintptr
 	began tick
 }
 
@@ -192,5 +198,5 @@ func (c call) String() string {
 // inLibrary reports whether a function is Runnel's or the runtime's, and so not the program's.
 func inLibrary(function string) bool {
 	pkg, _, _ := strings.Cut(strings.TrimPrefix(function, "github.com/runnelmq/runnel/"), ".")
-	return pkg == "stream" || pkg == "stream/streamtest" || pkg == "internal/test/history" || pkg == "runtime"
+	return slices.Contains([]string{"stream", "stream/job", "stream/streamtest", "internal/test/history", "runtime"}, pkg)
 }

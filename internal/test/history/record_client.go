@@ -31,6 +31,10 @@ func (h *History) Wrap(c stream.Client) *Session {
 	h.note(func(tick) {
 		h.sessions++
 		h.addEngine(s.engine)
+		if s.engine != nil && !slices.Contains(h.observed, s.engine) {
+			h.observed = append(h.observed, s.engine)
+			s.engine.Injection.ObserveJobs(jobObserver{s})
+		}
 	})
 	return s
 }
@@ -71,7 +75,7 @@ func (s *Session) Effect(name string) {
 	})
 }
 
-// Progress counts the records that have been acknowledged or delivered.
+// Progress counts the records that have been acknowledged or delivered, and the calls of Finish and Save.
 func (s *Session) Progress() (n int) {
 	s.history.note(func(tick) { n = s.progress })
 	return n

@@ -12,8 +12,9 @@ import (
 
 // queueState is what only a queue has of a group.
 type queueState struct {
-	jobs   map[position]*job
-	leases map[*stream.Delivery]*lease
+	jobs     map[position]*job
+	leases   map[*stream.Delivery]*lease
+	finishes []*finish
 
 	moving int  // running calls that set or delete its offsets
 	moved  tick // end of the last one
@@ -47,6 +48,8 @@ func (h *History) noteSkip(name string, o stream.Offsets) {
 type job struct {
 	lease      *lease  // the last one
 	acceptedBy *reader // durably; nil: not yet
+	// hasSuspended says that it has given up the slot of its key, so that later jobs of the key may pass it.
+	hasSuspended bool
 }
 
 // lease is a delivery of a queue.
@@ -54,6 +57,7 @@ type lease struct {
 	*delivery
 	queue        *queue
 	run          context.Context // of Run, which returns the record some time after it ends
+	began        tick
 	attempt      int
 	deadline     time.Time // zero: none
 	acknowledged bool
@@ -121,7 +125,7 @@ func (q *queue) deliver(run context.Context, d *stream.Delivery, deadline time.T
 		if q.reader.blind {
 			return
 		}
-		l = &lease{delivery: p.deliveries[0], queue: q, run: run, attempt: d.Attempt, deadline: deadline}
+		l = &lease{delivery: p.deliveries[0], queue: q, run: run, began: now, attempt: d.Attempt, deadline: deadline}
 		put(&q.reader.group().leases, d, l)
 		if l.holds() { // otherwise a later delivery may have overtaken it
 			j := entry(&q.reader.group().jobs, l.position)
@@ -136,19 +140,23 @@ func (q *queue) deliver(run context.Context, d *stream.Delivery, deadline time.T
 	}
 }
 
-// acknowledge ends the leases of ds. A copy of a delivery cannot be traced, so it ends all leases of the queue.
+// endLease ends the lease of d. A copy of a delivery cannot be traced, so it ends all leases of the queue.
+func (q *queueState) endLease(d *stream.Delivery) {
+	if l := q.leases[d]; l != nil {
+		l.acknowledged = true
+		return
+	}
+	for _, l := range q.leases {
+		l.acknowledged = true
+	}
+}
+
+// acknowledge ends the leases of ds.
 func (q *queue) acknowledge(ds ...*stream.Delivery) {
 	q.session.onCall()
 	q.session.history.note(func(tick) {
-		leases := q.reader.group().leases
 		for _, d := range ds {
-			if l := leases[d]; l != nil {
-				l.acknowledged = true
-				continue
-			}
-			for _, l := range leases {
-				l.acknowledged = true
-			}
+			q.reader.group().endLease(d)
 		}
 	})
 }
@@ -165,7 +173,10 @@ func (q *queue) Run(ctx context.Context, fn func(context.Context, *stream.Delive
 		}
 		q.deliver(ctx, d, deadline)
 		defer q.acknowledge(d)
-		return fn(handling, d)
+		at := positionOf(&d.Record)
+		err := fn(handling, d)
+		q.noteReturn(at, err)
+		return err
 	})
 }
 

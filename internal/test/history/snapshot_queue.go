@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	jobs "github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -14,6 +15,7 @@ type queueSnapshot struct {
 	now        int64 // the wall clock in ms, before the jobs were read
 	topics     []string
 	unfinished map[position]bool // the open and dead jobs
+	scheduled  map[position]bool // those that are not due yet
 }
 
 // readQueue reads the jobs of a queue. That makes it take in the records that it has not seen.
@@ -28,7 +30,11 @@ func readQueue(ctx context.Context, b *broker.Broker, name string, info *stream.
 			return nil, err
 		}
 		tp := stream.TopicPartition{Topic: job.Record.Topic, Partition: job.Record.Partition}
-		s.unfinished[position{tp, job.Status.Offset}] = true
+		at := position{tp, job.Status.Offset}
+		s.unfinished[at] = true
+		if job.Status.State == jobtable.Scheduled && job.Due > s.now {
+			put(&s.scheduled, at, true)
+		}
 	}
 	return s, nil
 }
@@ -46,6 +52,9 @@ func (h *History) countJobs(name string) (sum jobs.Counts) {
 		d, _ := q.Stats(jobs.FromStore) // a closed engine still has the counts
 		sum.Duplicates += d.Counts.Duplicates
 		sum.Cancelled += d.Counts.Cancelled
+		sum.Replaced += d.Counts.Replaced
+		sum.Rescheduled += d.Counts.Rescheduled
+		sum.Dismissed += d.Counts.Dismissed
 		sum.Redriven += d.Counts.Redriven
 	}
 	return sum

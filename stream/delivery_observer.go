@@ -1,0 +1,37 @@
+package stream
+
+// jobCallObserver is an element of Injection.JobObservers. The records of Delivery.Finish and Delivery.Save pass no wrapper
+// of Client, so this is how streamtest.History learns of them.
+type jobCallObserver interface {
+	// ObserveJobCall is called before the call has any effect, and must not keep the records. committing gets their results
+	// before their transaction's commit begins, if it comes to that, and even after the call has returned. returned gets the
+	// call's error.
+	ObserveJobCall(queue string, d *Delivery, isFinish bool, records []Record) (committing func([]Result), returned func(error))
+}
+
+// observedCall is what the observers want to hear of one call. It is empty in an ordinary engine.
+type observedCall struct {
+	onCommitting []func([]Result)
+	onReturned   []func(error)
+}
+
+func (d *Delivery) observe(isFinish bool, records []Record) (o observedCall) {
+	for _, observer := range d.queue.engine.b.Injection.JobObservers() {
+		committing, returned := observer.(jobCallObserver).ObserveJobCall(d.queue.config.Group, d, isFinish, records)
+		o.onCommitting = append(o.onCommitting, committing)
+		o.onReturned = append(o.onReturned, returned)
+	}
+	return o
+}
+
+func (o observedCall) committing(results []Result) {
+	for _, fn := range o.onCommitting {
+		fn(results)
+	}
+}
+
+func (o observedCall) returned(err error) {
+	for _, fn := range o.onReturned {
+		fn(err)
+	}
+}
