@@ -49,6 +49,8 @@ type Query struct {
 	Filter
 	Order     ScanOrder
 	NoRecords bool
+	// NoHistory takes the finished jobs from the remembered ids, also in a queue that has a history.
+	NoHistory bool
 
 	// These are for ByState.
 	From Position
@@ -86,7 +88,7 @@ func (q *Queue) chunks(ctx context.Context, query *Query, locked func([]Job)) it
 			return
 		}
 		settings, _ := q.Use()
-		query.hasHistory = settings.KeepFinished > 0
+		query.hasHistory = settings.KeepFinished > 0 && !query.NoHistory
 		wantsMore := true
 		unfinished := func(jobs []Job, err error) bool {
 			wantsMore = yield(jobs, err)

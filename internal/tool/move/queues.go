@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -28,6 +29,11 @@ type Queue struct {
 	Held      int64 `json:"held"`
 	Dead      int64 `json:"dead"`
 	Repeated  int64 `json:"repeated"` // finished or dead, and behind the first open one
+
+	// Open jobs that need more than a share group has.
+	WithNotes int64 `json:"with_notes,omitzero"`
+	Children  int64 `json:"children,omitzero"`
+	Replacing int64 `json:"replacing,omitzero"`
 
 	Paused       bool     `json:"paused"`
 	RemembersIDs bool     `json:"remembers_ids"`
@@ -65,13 +71,16 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 	slices.Sort(out.Settings)
 
 	for _, topic := range topics {
-		remembered := stream.JobFilter{Topic: topic, States: []stream.JobState{stream.JobFinished}}
-		for _, err := range s.Engine.Jobs(q.Name()).List(ctx, remembered) { // this reads the new records
+		remembered := queue.Filter{Topic: topic, States: []jobtable.State{jobtable.Accepted}}
+		for _, err := range q.Scan(ctx, queue.Query{Filter: remembered, NoHistory: true}) { // this reads the new records
 			if err != nil {
 				return nil, err
 			}
 			out.RemembersIDs = true
 			break
+		}
+		if err := out.countWorkflows(ctx, q, topic); err != nil {
+			return nil, err
 		}
 	}
 
@@ -93,6 +102,29 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		out.Dead += p.Dead
 	}
 	return out, nil
+}
+
+// countWorkflows adds the open jobs of a topic that have notes or a parent, or that replace others.
+func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic string) error {
+	for job, err := range q.Scan(ctx, queue.Query{Filter: queue.Filter{Topic: topic}, NoRecords: true}) {
+		if err != nil {
+			return err
+		}
+		status := &job.Status
+		if status.State.IsDead() {
+			continue
+		}
+		if status.Is(jobtable.HasNotes) {
+			out.WithNotes += status.Len()
+		}
+		if status.Is(jobtable.IsChild) {
+			out.Children += status.Len()
+		}
+		if status.Is(jobtable.Replaces) {
+			out.Replacing += status.Len()
+		}
+	}
+	return nil
 }
 
 func openJobs(p *queue.PartitionStats) int64 {
@@ -163,6 +195,12 @@ func (q *Queue) losses() (all []loss) {
 	add(q.Waiting > 0, jobs(q.Waiting, "retrying")+" would run early", endTheWait)
 	add(q.Held > 0, jobs(q.Held, "held")+" could overtake earlier ones of the same key",
 		"let the program finish the backlog")
+	const endTheJobs = "let the program finish them, or use 'runnel queues cancel'"
+	add(q.WithNotes > 0, jobs(q.WithNotes, "open")+" would lose steps, signals or children, which a share group cannot keep, "+
+		"and repeat what is done", endTheJobs)
+	add(q.Children > 0, jobs(q.Children, "child")+" would report to no parent, since a share group knows none", endTheJobs)
+	add(q.Replacing > 0, jobs(q.Replacing, "open")+" with Replace could not be replaced in turn, since a share group knows no ids",
+		endTheJobs)
 	add(q.Repeated > 0, jobs(q.Repeated, "accepted, cancelled, duplicate or dead")+" behind an open one would run again",
 		"let the program finish the open jobs that 'runnel queues jobs' lists, or cancel them")
 	add(q.RemembersIDs, "it would forget the ids of accepted jobs, so one that is enqueued again would run twice",

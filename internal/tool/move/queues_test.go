@@ -96,6 +96,27 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 			},
 			text: "forget the ids", remedy: func(p *pair) { kit.Check(p, p.queue().Close(p.ctx)) },
 		},
+		"remembered for longer than the history": {
+			config: stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Minute},
+			arrange: func(p *pair, q stream.Queue) {
+				p.enqueue(stream.JobID("a"))
+				kit.Check(p, q.Accept(p.ctx, next(p, q)))
+				time.Sleep(10 * time.Minute)
+			},
+			text: "forget the ids", remedy: func(*pair) { time.Sleep(time.Hour) },
+		},
+		"notes": {
+			config: stream.QueueConfig{KeepFinished: time.Hour}, // the history stops no switch
+			arrange: func(p *pair, q stream.Queue) {
+				p.enqueue()
+				kit.Check(p, next(p, q).Save(p.ctx, "step", nil))
+			},
+			text: "1 open job would lose steps", remedy: cancelFirst,
+		},
+		"replacing": {
+			arrange: func(p *pair, _ stream.Queue) { p.enqueue(stream.JobID("a"), stream.Replace(0)) },
+			text:    "1 open job with Replace", remedy: cancelFirst,
+		},
 		"paused": {
 			arrange: func(p *pair, _ stream.Queue) { p.enqueue(); kit.Check(p, p.src.Jobs("q").Pause(p.ctx)) },
 			text:    "its pause would end", remedy: func(p *pair) { kit.Check(p, p.src.Jobs("q").Resume(p.ctx)) },
@@ -128,6 +149,20 @@ func (p *pair) requireRefusal(text string) {
 		p.Fatalf("got %v, want a refusal with %q", err, text)
 	}
 	kit.Eq(p, "queues on the target", len(p.dst.queues), 0)
+}
+
+// A child stops the switch until it has ended. The notes of a dead job do not.
+func TestQueueLossOfAChild(t *testing.T) {
+	withPair(t, func(p *pair) {
+		q := p.queue()
+		p.enqueue()
+		parent := kit.Must(q.Receive(p.ctx, 1))(p)[0]
+		kit.Check(p, parent.Save(p.ctx, "all", nil, stream.Record{Topic: "t", Headers: []stream.Header{stream.Child("c")}}))
+		kit.Check(p, errors.Join(q.Reject(p.ctx, errInjected, parent), q.Close(p.ctx)))
+		p.requireRefusal("1 child job would report to no parent")
+		p.cancelOffset(1)
+		kit.Eq(p, "queues", p.finish().Queues, 1)
+	})
 }
 
 // A finished job that has left the source is still on the cluster, if an earlier run has copied it.
