@@ -6,6 +6,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -59,6 +60,10 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 	if q != nil {
 		out.Notef("deleting %s forgets %s and %s; their records stay, and a new queue of this name delivers all records again",
 			printable, count(openJobs(q.QueueStats), "open job"), count(q.Dead, "dead letter"))
+		if stored, err := internals.Broker(e).QueueAdmin.Queue(name); err == nil {
+			settings, _ := stored.Use()
+			noteHistory(out, name, &settings, "")
+		}
 		return nil
 	}
 	if len(info.Offsets) > 0 {
@@ -69,6 +74,13 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 		out.Notef("%s; a new group of this name starts where its reset policy says", text)
 	}
 	return nil
+}
+
+// noteHistory says that a queue forgets its history, if it has one. where is "" for all of it, or names a part.
+func noteHistory(o Observer, queue string, settings *meta.Queue, where string) {
+	if settings.KeepFinished > 0 {
+		o.Notef("queue %s also forgets its history of finished jobs%s, with their results", kafka.Printable(queue), where)
+	}
 }
 
 // totalLag returns nil if the lag of a partition is unknown.

@@ -83,6 +83,7 @@ func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved
 	}
 	out.Notef("removing %s makes %s forget %s and %s; their records stay, and if the queue gets the topic again, it "+
 		"delivers all of them", req.Topic, kafka.Printable(name), count(open, "open job"), count(dead, "dead letter"))
+	noteHistory(out, name, &d.Settings, " in "+req.Topic)
 	return []stream.TopicPartition{{Topic: req.Topic}}, nil
 }
 

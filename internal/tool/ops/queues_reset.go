@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -62,6 +63,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		return err
 	}
 
+	withNotes := countWithNotes(ctx, q, ps)
 	for i, p := range ps {
 		if _, ok := has[p.TopicPartition()]; !ok {
 			moves[i].Jobs = &JobsReset{}
@@ -73,7 +75,31 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		return err
 	}
 	noteQueueMoves(out, name, d.Settings, moves)
+	if slices.ContainsFunc(moves, func(m OffsetReset) bool { return m.Old != nil }) {
+		noteHistory(out, name, &d.Settings, " in these partitions")
+	}
+	if withNotes > 0 {
+		out.Notef("with these offsets %s forgets the steps, signals and children of %s", kafka.Printable(name), count(withNotes, "job"))
+	}
 	return nil
+}
+
+// countWithNotes counts the open and dead jobs that have notes in these partitions. It leaves out what cannot be read, of
+// which surveyReset tells.
+func countWithNotes(ctx context.Context, q *queue.Queue, partitions []*broker.Partition) (jobs int64) {
+	isReset := map[stream.TopicPartition]bool{}
+	for _, p := range partitions {
+		isReset[p.TopicPartition()] = true
+	}
+	// A record that the queue has not read yet has no notes, so the order by state spares reading a backlog.
+	states := slices.Concat(queue.ReadyStates, queue.DeadStates,
+		[]jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.InWork, jobtable.Retrying})
+	for job, err := range q.Scan(ctx, queue.Query{Filter: queue.Filter{States: states}, Order: queue.ByState, NoRecords: true}) {
+		if err == nil && isReset[job.TopicPartition] && job.Status.Is(jobtable.HasNotes) {
+			jobs += job.Status.Len()
+		}
+	}
+	return jobs
 }
 
 // surveyReset counts the jobs of a partition on both sides of the offset to.

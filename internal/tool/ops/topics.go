@@ -220,7 +220,7 @@ func (c topicChanger) alter(ctx context.Context, e *stream.Engine, req TopicChan
 		return err
 	}
 	if after.DeleteFinished && !before.DeleteFinished {
-		finished, err := noteFinished(ctx, t, out)
+		finished, err := noteFinished(ctx, e, t, out)
 		if err != nil {
 			return err
 		}

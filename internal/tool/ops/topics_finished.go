@@ -4,11 +4,14 @@ import (
 	"context"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // noteFinished says how many records go once a topic deletes finished ones, and returns their number. What cannot be
 // counted is noted too. It fails only if ctx ends.
-func noteFinished(ctx context.Context, t *broker.Topic, o Observer) (records int64, err error) {
+func noteFinished(ctx context.Context, e *stream.Engine, t *broker.Topic, o Observer) (records int64, err error) {
 	var failed failures
 	readers, err := t.Readers()
 	if err != nil {
@@ -26,6 +29,12 @@ func noteFinished(ctx context.Context, t *broker.Topic, o Observer) (records int
 	if records > 0 {
 		o.Notef("%s removes %s of %s that all its readers have finished", broker.DeleteFinished, count(records, "record"),
 			t.Name())
+	}
+	for _, q := range internals.Broker(e).Queues().QueuesOf(t.Name()) {
+		if settings, _ := q.Use(); settings.KeepFinished > 0 {
+			o.Notef("the records of finished jobs stay for %v, since queue %s lists them in its history",
+				settings.KeepFinished, kafka.Printable(q.Name()))
+		}
 	}
 	if err := failed.err(); err != nil {
 		o.Notef("not all finished records could be counted: %v", err)

@@ -19,12 +19,13 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Loss counts the records that a change removes. The last three figures are sums over all groups or queues.
+// Loss counts the records that a change removes. All figures but the first are sums over all groups or queues.
 type Loss struct {
 	Records     int64 `json:"records"`
 	Unread      int64 `json:"unread"` // by a consumer group
 	OpenJobs    int64 `json:"open_jobs"`
 	DeadLetters int64 `json:"dead_letters"`
+	History     int64 `json:"history,omitzero"`    // finished jobs in a history
 	Incomplete  bool  `json:"incomplete,omitzero"` // there may be more
 }
 
@@ -87,6 +88,7 @@ type lossSurvey struct {
 	records      lossCount
 	unread       map[string]*lossCount // by group
 	open, dead   map[string]*lossCount // by queue
+	history      map[string]*lossCount // by queue
 	searched     struct{ records, bytes int }
 	searchCutOff bool
 	sparedByLag  bool
@@ -102,6 +104,7 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	s := &lossSurvey{
 		engine: e, topic: t, removal: r, observer: o,
 		unread: map[string]*lossCount{}, open: map[string]*lossCount{}, dead: map[string]*lossCount{},
+		history: map[string]*lossCount{},
 	}
 	reader, err := newTopicReader(ctx, e, ConsumeRequest{Committed: true}, Out[[]Record]{Observer: o})
 	if err != nil {
@@ -122,6 +125,7 @@ func noteLoss(ctx context.Context, e *stream.Engine, t *broker.Topic, r removal,
 	queues := internals.Broker(e).Queues().QueuesOf(t.Name())
 	for _, q := range queues {
 		s.open[q.Name()], s.dead[q.Name()] = new(lossCount), new(lossCount)
+		s.history[q.Name()] = new(lossCount)
 	}
 	partitions := t.UsedPartitions()
 	for i, p := range partitions {
@@ -193,6 +197,7 @@ func (s *lossSurvey) addPartition(
 		unfinished, err := q.Unfinished(p.TopicPartition())
 		if err == nil {
 			s.dead[q.Name()].addRanges(unfinished.Dead, d)
+			s.history[q.Name()].addRanges(unfinished.Finished, d)
 			s.open[q.Name()].addRanges(unfinished.Open, d)
 			err = s.open[q.Name()].addFrom(unfinished.Next, jobs, d)
 		}
@@ -274,6 +279,10 @@ func (s *lossSurvey) report() Loss {
 		loss.DeadLetters += dead.lost
 		s.noteReader("queue "+kafka.Printable(name), "open job", *open)
 		s.noteReader("queue "+kafka.Printable(name), "dead letter", *dead)
+		if lost := s.history[name].lost; lost > 0 {
+			loss.History += lost
+			notef("the history of queue %s loses the records of %s", kafka.Printable(name), count(lost, "finished job"))
+		}
 	}
 	if s.sparedByLag {
 		notef("compaction may remove more later, when records are older than min.compaction.lag.ms")

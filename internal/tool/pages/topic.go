@@ -146,7 +146,7 @@ func retentionOf(c broker.Config) string {
 		limits = append(limits, "until their key has a newer one")
 	}
 	if c.DeleteFinished {
-		limits = append(limits, "until all readers have finished them")
+		limits = append(limits, "until all readers have finished them, and no history lists them")
 	}
 	return cmp.Or(strings.Join(limits, ", or "), "for ever")
 }
