@@ -179,6 +179,12 @@ func TestHistoryAcceptsWorkflows(t *testing.T) {
 			kit.Eq(r, "fails", d.Finish(r.Context(), nil, out) != nil, true)
 			kit.Check(r, d.Finish(r.Context(), nil, out))
 		},
+		"Finish frees the slot of its key": func(r *jobRig) {
+			r.enqueue()
+			r.enqueue()
+			kit.Check(r, r.next().Finish(r.Context(), nil))
+			kit.Check(r, r.next().Finish(r.Context(), nil))
+		},
 		"a job is replaced before it runs": func(r *jobRig) {
 			r.enqueue(stream.JobID("a"), inAnHour())
 			r.enqueue(stream.JobID("a"), stream.Replace(0))
@@ -241,11 +247,12 @@ func TestHistoryFindsBrokenWorkflows(t *testing.T) {
 			r.enqueue(stream.JobID("a"), stream.Replace(0))
 			d := r.next()
 			r.enqueue(stream.JobID("a"), stream.Replace(0))
-			r.enqueue(stream.JobID("b"))
-			r.enqueue(stream.JobID("b"))
-			kit.Must(r.engine.Jobs("q").Cancel(r.Context(), stream.JobFilter{ID: "b"}))(r)
+			for _, err := range r.engine.Jobs("q").List(r.Context(), stream.JobFilter{}) { // the queue reads the record
+				kit.Check(r, err)
+			}
 			_ = r.queue.Accept(r.Context(), d) // it has been replaced
-			moveQueue(r, 4)
+			kit.Eq(r, "replaced", r.engine.Metrics().Queues["q"].Replaced, 1)
+			moveQueue(r, 2)
 		},
 	} {
 		t.Run(finding, func(t *testing.T) {
