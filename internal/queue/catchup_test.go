@@ -66,3 +66,13 @@ func TestLookupReportsWhatItCannotRead(t *testing.T) {
 		})
 	}
 }
+
+func TestLookupEndsWithItsAnswer(t *testing.T) {
+	withLimits(t, TinyLimits(1), meta.Queue{}, 0, func(f *fixture) {
+		f.leave()
+		f.log.add(distinctIDs(100)...)
+		f.second.add(withID)
+		kit.Eq(f, "job", f.find(Filter{ID: "a"}), []string{"0 fresh"})
+		kit.Eq(f, "it has classified little of the other partition", f.classified() < 10, true)
+	})
+}

@@ -411,6 +411,7 @@ func (p *partition) restart() {
 	q := p.queue
 	p.restarts++
 	p.readAhead = readAhead{}
+	p.replacements = replaceSearch{}
 	p.withoutNotes = meta.Range{}
 	p.nextNote = ""
 	p.links = linkCursor{}

@@ -76,7 +76,9 @@ type partition struct {
 	hasLastMark bool  // the table still has it
 	storedEvent int64 // jobtable.Summary.Event, as the last process has left it
 
-	readAhead readAhead // see replace.go
+	// Replacements; see replace.go.
+	readAhead    readAhead
+	replacements replaceSearch
 
 	// Notes and children; see notes.go and children.go.
 	withoutNotes meta.Range // see hasKeptNotes

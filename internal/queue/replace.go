@@ -1,9 +1,12 @@
 package queue
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"strconv"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -116,6 +119,66 @@ func (p *partition) readsAheadFor(job *jobtable.Job) bool {
 		*r = readAhead{asOf: r.began}
 		if r.asOf == now {
 			break
+		}
+	}
+	return false
+}
+
+// replaceSearch says what is known of the replacements among a partition's unread records. Looking at their headers
+// costs a small part of classifying them.
+type replaceSearch struct {
+	next int64 // the records below it have been looked at, or were classified
+	end  int64 // none of those from this offset on replaces a job
+}
+
+// finishIfReplacing is finish, unless no record that is left can replace a job.
+func (c *catchUp) finishIfReplacing(ctx context.Context) {
+	p := c.partition
+	q := p.queue
+	for !c.isDone {
+		if err := q.lockWithin(ctx); err != nil {
+			c.err = err
+			return
+		}
+		isKnown, mayReplace := p.searchReplacements(c.goal.end)
+		q.unlock()
+		if mayReplace {
+			_ = c.finish(ctx) // the caller asks for the result
+		}
+		if isKnown {
+			return
+		}
+	}
+}
+
+// searchReplacements looks at the unread records below end, as far as the budget lasts. What it cannot read may replace.
+func (p *partition) searchReplacements(end int64) (isKnown, mayReplace bool) {
+	unread, err := p.firstUnclassified()
+	if err != nil || p.deleted {
+		return true, true
+	}
+	s := &p.replacements
+	for s.next = max(s.next, unread); s.next < end && s.end <= unread && p.queue.hasBudget(); {
+		b, next, err := p.batchAt(s.next)
+		if err != nil {
+			return true, true
+		}
+		if b != nil && hasReplacement(b.Batch) {
+			s.end = next
+		}
+		s.next = next
+	}
+	return s.next >= end || s.end > unread, s.end > unread
+}
+
+func hasReplacement(b batch.Batch) bool {
+	if !bytes.Contains(b, []byte(kafka.HeaderReplace)) {
+		return false
+	}
+	var r batch.Record
+	for it := b.Iter(); it.Next(&r); {
+		if _, ok := r.Header(kafka.HeaderReplace); ok {
+			return true
 		}
 	}
 	return false

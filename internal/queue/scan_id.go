@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// scanID finds the jobs with an id. It classifies all records first, since any of them may replace the open job.
+// scanID finds the jobs with an id. Once an open one is known, the records that are left are its duplicates, unless
+// they replace it. So it classifies only the partitions that have such a record to their ends.
 func (q *Queue) scanID(
 	ctx context.Context, query *Query, partitions []*partition, locked func([]Job), yield func([]Job, error) bool,
 ) {
@@ -18,8 +19,18 @@ func (q *Queue) scanID(
 	for i, p := range partitions {
 		catchUps[i] = p.beginCatchUp(ctx, tasksOfGet)
 	}
+	// All partitions advance together, so that a job near the start of one is not found after the backlog of another.
+	for left := slices.Clone(catchUps); len(left) > 0; {
+		if isOpen, err := q.hasOpenJob(ctx, query.ID); err != nil || isOpen {
+			break // the error comes again below
+		}
+		for _, c := range left {
+			c.advance(ctx)
+		}
+		left = slices.DeleteFunc(left, func(c *catchUp) bool { return c.isDone })
+	}
 	for _, c := range catchUps {
-		_ = c.finish(ctx) // the error comes again below
+		c.finishIfReplacing(ctx)
 	}
 	for _, c := range catchUps {
 		// A job that is known stays within reach if there is no room for the rest of the backlog.
