@@ -74,10 +74,15 @@ func (q *Queue) Cancel(ctx context.Context, f Filter) (int64, error) {
 	if err := q.awaitPins(ctx, pinned, (*Lease).isPinned); err != nil {
 		return n, kafka.OutcomeUnknown(err)
 	}
+	before := n
 	for _, l := range pinned {
 		if l.Cancelled() {
 			n++
 		}
+	}
+	if f.ID != "" && n == before && err == nil { // the job may have passed its id on to its next round
+		more, err := q.Cancel(ctx, f)
+		return n + more, err
 	}
 	return n, cmp.Or(q.Flush(ctx), err)
 }

@@ -296,3 +296,17 @@ func TestLastReplaceInTheLogWinsBehindATransaction(t *testing.T) {
 		f.wantDrained("1/1")
 	})
 }
+
+func TestCancelOfAnIDReachesTheNextRoundOfAPinnedJob(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(withID)
+		pin := f.pinFinish(f.take("0/1")[0])
+		cancelled := make(chan int64, 1)
+		go func() { cancelled <- f.cancel(Filter{ID: withID.id}) }()
+		synctest.Wait()
+		f.log.add(record{id: withID.id, replaces: true})
+		kit.Check(f, pin.Resolve(true))
+		kit.Eq(f, "cancelled", <-cancelled, 1)
+		f.wantDrained()
+	})
+}
