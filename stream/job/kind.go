@@ -44,7 +44,8 @@ func (k *Kind[A]) checkName() error {
 // Record returns a job as a record, for Job.Finish, All, a transaction, package cron or package outbox. q gives the default
 // topic, and may be nil if the kind has a Topic. The record shares the values of the headers.
 //
-// Errors: stream.ErrInvalidConfig; stream.ErrInvalidRecord if the arguments do not encode or the id is too long.
+// Errors: stream.ErrInvalidConfig; stream.ErrInvalidRecord if the arguments do not encode, the id is too long, or
+// stream.Replace lacks an id.
 func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Record, error) {
 	if err := k.checkName(); err != nil {
 		return stream.Record{}, err
@@ -60,6 +61,10 @@ func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Reco
 	if len(id) > stream.MaxJobID {
 		return stream.Record{}, fmt.Errorf("%w: the id of a job of kind %q has %d bytes, the limit is %d",
 			stream.ErrInvalidRecord, k.Name, len(id), stream.MaxJobID)
+	}
+	if len(id) == 0 && lastHeader(headers, stream.HeaderReplace) != nil {
+		return stream.Record{}, fmt.Errorf("%w: a job of kind %q has stream.Replace, but no stream.JobID", stream.ErrInvalidRecord,
+			k.Name)
 	}
 	var err error
 	if r.Value, err = k.encode(args); err != nil {
@@ -83,7 +88,7 @@ func (k *Kind[A]) encode(args A) ([]byte, error) {
 	if k.Codec != nil {
 		return k.Codec.Append(nil, args)
 	}
-	return json.Marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
+	return marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
 }
 
 func (k *Kind[A]) decode(value []byte, args *A) (err error) {

@@ -33,6 +33,11 @@ func TestRecord(t *testing.T) {
 	is(t, errOf(job.Kind[int]{Topic: "t"}.Record(nil, 0)), stream.ErrInvalidConfig, "Name")
 	is(t, errOf(job.Kind[float64]{Name: "k", Topic: "t"}.Record(nil, math.NaN())), stream.ErrInvalidRecord, "NaN")
 	is(t, errOf(kind.Record(nil, "", stream.JobID(strings.Repeat("x", 256)))), stream.ErrInvalidRecord, "256 bytes")
+	is(t, errOf(kind.Record(nil, "", stream.Replace(0))), stream.ErrInvalidRecord, "no stream.JobID")
+
+	type private struct{ to string }
+	is(t, errOf(job.Kind[private]{Name: "k", Topic: "t"}.Record(nil, private{"ann"})), stream.ErrInvalidRecord, "exported")
+	kit.Must(job.Kind[struct{}]{Name: "k", Topic: "t"}.Record(nil, struct{}{}))(t)
 }
 
 func TestKindsChooseTheirTopics(t *testing.T) {

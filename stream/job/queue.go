@@ -174,7 +174,9 @@ func (q *Queue) Run(ctx context.Context) error {
 	for range q.handlers.Range {
 		return q.queue.Run(ctx, q.dispatch)
 	}
-	return invalid("queue %q has no handler; call Kind.Handle before Run", q.config.Group)
+	err = invalid("queue %q has no handler; call Kind.Handle before Run", q.config.Group)
+	q.logger.Error("job queue does not run", "queue", q.config.Group, "error", err) // go q.Run(ctx) drops the error
+	return err
 }
 
 func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {

@@ -14,11 +14,28 @@ import (
 )
 
 func encode(value any) ([]byte, error) {
-	data, err := json.Marshal(value)
+	data, err := marshal(value)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, err)
 	}
 	return data, nil
+}
+
+// marshal is json.Marshal, but refuses a struct whose fields would all be lost because none is exported.
+func marshal(value any) ([]byte, error) {
+	data, err := json.Marshal(value)
+	if _, decidesItself := value.(json.Marshaler); err != nil || decidesItself || string(data) != "{}" {
+		return data, err
+	}
+	v := reflect.ValueOf(value)
+	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	if v.Kind() != reflect.Struct || v.IsZero() ||
+		slices.ContainsFunc(reflect.VisibleFields(v.Type()), reflect.StructField.IsExported) {
+		return data, nil
+	}
+	return nil, fmt.Errorf("%v has no exported field", v.Type())
 }
 
 // fieldRule says which fields of a type a stored value must have.

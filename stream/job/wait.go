@@ -139,8 +139,8 @@ type Outcome[R any] struct {
 	Err error
 }
 
-// childCheckInterval limits a suspension of All. Nothing wakes a parent if its child's topic is deleted or its offsets are
-// reset: the queue notices that only when it is asked for the child.
+// childCheckInterval limits a suspension of All. A repair can lose what the queue knows of a child, and only the parent
+// notices that, when it asks for the child.
 const childCheckInterval = time.Hour
 
 // All enqueues the records as children of the job, all or none, and returns their outcomes in the same order. Until the last
