@@ -1,10 +1,8 @@
 package stream
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,8 +17,8 @@ import (
 // its methods, or Accept, Release and Reject, apply to.
 //
 // Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a
-// cluster. Finish and Save also return ErrLeaseLost for a job that has been replaced, and together with ErrJobCancelled
-// for one that has been cancelled.
+// cluster. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record has left the log, and
+// together with ErrJobCancelled for one that has been cancelled.
 type Delivery struct {
 	Record
 	ID       string    // see JobID; "": none
@@ -82,6 +80,7 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 
 func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) (err error) {
 	records := d.copyNext(next)
+	d.passOnToken("", records)
 	if err := d.prepareNextRound(ctx, records); err != nil {
 		return err
 	}
@@ -131,33 +130,6 @@ func (d *Delivery) isNextRound(r *Record) bool {
 	return id != "" && r.jobID() == id && d.lease.Queue().CheckTopic(r.Topic) == nil
 }
 
-// The headers of W3C Trace Context.
-const headerTraceParent, headerTraceState = "traceparent", "tracestate"
-
-// copyNext copies records, since their transaction may outlast the call. They pass no wrapper of Client, so they get the
-// job's trace here.
-func (d *Delivery) copyNext(next []Record) []Record {
-	records := slices.Clone(next)
-	for i := range records {
-		r := &records[i]
-		r.Key = bytes.Clone(r.Key)
-		r.Value = bytes.Clone(r.Value)
-		r.Acks = AcksDefault
-		r.Headers = slices.Clone(r.Headers)
-		if !r.hasHeader(headerTraceParent) && d.hasHeader(headerTraceParent) {
-			for _, h := range d.Headers {
-				if h.Key == headerTraceParent || h.Key == headerTraceState {
-					r.Headers = append(r.Headers, h)
-				}
-			}
-		}
-		for n := range r.Headers {
-			r.Headers[n].Value = bytes.Clone(r.Headers[n].Value)
-		}
-	}
-	return records
-}
-
 // Save sets a note of the job and produces the next records, all or nothing, and returns when that is durable. A note
 // outlasts attempts, crashes and the job's death, and goes when the job is finished. So a handler can skip the work that
 // an earlier attempt has done, or show its progress. Save keeps none of its arguments.
@@ -176,6 +148,14 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 		return fmt.Errorf("%w: the note %.100q would be a signal, which only Jobs.Signal sets", kafka.ErrInvalidRecord, name)
 	}
 	records := d.copyNext(next)
+	if len(records) > 0 && d.hasHeader(kafka.HeaderOutbox) {
+		// The records of a note that is set again are further jobs, even if they look the same.
+		if _, isSet, err := d.Saved(name); err != nil {
+			return err
+		} else if !isSet {
+			d.passOnToken(name, records)
+		}
+	}
 	observed := d.observe(false, records)
 	defer func() { observed.returned(err) }()
 

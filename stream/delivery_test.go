@@ -3,6 +3,7 @@ package stream_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -344,5 +345,31 @@ func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
 		r.saved(ds[0], stream.SignalPrefix+"go", "yes")
 		r.ok(ds[1].Finish(r.ctx, []byte("size")))
 		r.children(ds[0], "c accepted size")
+	})
+}
+
+// The same job, as a restored engine runs it again, gives its records the same tokens of the outbox.
+func TestRecordsOfAJobFromAnOutboxHaveTokensOfTheirOwn(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{})
+		tokensOf := func(token string) (tokens []string) {
+			r.enqueue("", "job", stream.Header{Key: "runnel.outbox", Value: []byte(token)})
+			d := r.take(q, "job#1")
+			r.ok(d.Save(r.ctx, "step", nil, jobRecord("a"), jobRecord("a")))
+			r.ok(d.Save(r.ctx, "step", nil, jobRecord("a")))
+			r.ok(d.Finish(r.ctx, nil, jobRecord("a", d.Headers...)))
+			next := r.receive(q, 0, "a#1 a#1 a#1 a#1")
+			r.ok(q.Accept(r.ctx, next...))
+			kit.Eq(t, "headers of a repeated Save", next[2].Headers, nil)
+			for _, d := range []*stream.Delivery{next[0], next[1], next[3]} {
+				kit.Eq(t, "headers", len(d.Headers), 1)
+				tokens = append(tokens, string(d.Headers[0].Value))
+			}
+			return tokens
+		}
+		first := tokensOf("A")
+		kit.Eq(t, "tokens of the second run", tokensOf("A"), first)
+		all := slices.Concat(first, tokensOf("B"), []string{"A", "B"})
+		kit.Eq(t, "distinct tokens", len(slices.Compact(slices.Sorted(slices.Values(all)))), 8)
 	})
 }

@@ -14,6 +14,9 @@ const (
 	HeaderKind    = "runnel.kind"
 )
 
+// HeaderOutbox holds the token by which stream/outbox knows a job.
+const HeaderOutbox = "runnel.outbox"
+
 // RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker.
 const RunnelClient = "runnel"
 

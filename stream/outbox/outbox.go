@@ -118,8 +118,8 @@ func (o *Outbox) Notify() {
 // the job has committed, and the handler should return without its change. If such a transaction is still open, Once
 // waits for its outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
 //
-// A job is known by its topic and the token of its row, so a row that is produced again is the same job. A record that
-// did not come from an outbox is known by its topic, partition, offset and timestamp. If two queues handle the same
+// A job is known by its topic and the token of its row, so a row that is produced again is the same job. So are the
+// records of its Finish and Save, if they have the same keys and values. Any other record is known by its topic, partition, offset and timestamp. If two queues handle the same
 // records, give each a Scope.
 func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
 	query, args, err := o.OnceStatement(d)

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	tokenHeader = "runnel.outbox"
+	tokenHeader = kafka.HeaderOutbox
 
 	// recordVersion is the first byte of the column record. docs/reference/format.md has the rest.
 	recordVersion = 1

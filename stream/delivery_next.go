@@ -1,0 +1,54 @@
+package stream
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base32"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// The headers of W3C Trace Context.
+const headerTraceParent, headerTraceState = "traceparent", "tracestate"
+
+// copyNext copies the records of Finish or Save, since their transaction may outlast the call. They pass no wrapper of
+// Client, so they get the job's trace here.
+func (d *Delivery) copyNext(next []Record) []Record {
+	records := slices.Clone(next)
+	for i := range records {
+		r := &records[i]
+		r.Key = bytes.Clone(r.Key)
+		r.Value = bytes.Clone(r.Value)
+		r.Acks = AcksDefault
+		r.Headers = slices.Clone(r.Headers)
+		if !r.hasHeader(headerTraceParent) && d.hasHeader(headerTraceParent) {
+			for _, h := range d.Headers {
+				if h.Key == headerTraceParent || h.Key == headerTraceState {
+					r.Headers = append(r.Headers, h)
+				}
+			}
+		}
+		for n := range r.Headers {
+			r.Headers[n].Value = bytes.Clone(r.Headers[n].Value)
+		}
+	}
+	return records
+}
+
+// passOnToken gives each record an outbox token that follows from the job's, if it has one. A job that runs again after a
+// restore then produces records that outbox.Once knows. call names a call that the job makes only once.
+func (d *Delivery) passOnToken(call string, records []Record) {
+	token, ok := d.header(kafka.HeaderOutbox)
+	if !ok {
+		return
+	}
+	for i := range records {
+		r := &records[i]
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %q %q", token, d.Topic, call, i, r.Key, r.Value))
+		derived := base32.StdEncoding.AppendEncode(nil, sum[:20])
+		r.Headers = slices.DeleteFunc(r.Headers, func(h Header) bool { return h.Key == kafka.HeaderOutbox })
+		r.Headers = append(r.Headers, Header{Key: kafka.HeaderOutbox, Value: derived})
+	}
+}
