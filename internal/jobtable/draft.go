@@ -30,14 +30,20 @@ type draft struct {
 	serial  int      // of the last change
 	// cleared says that the stored keys do not count. clearIsStaged says that the running commit deletes them.
 	cleared, clearIsStaged bool
-	keepsNotes             bool // the notes and links count all the same
+	// These say the same of the notes and links, which are only cleared together with the rest.
+	notesCleared, notesClearIsStaged bool
 }
 
 // isNoteOrLink reports whether a key is one of those that a table can keep when it is cleared.
 func isNoteOrLink(key string) bool { return key != "" && (key[0] == kindNote || key[0] == kindLink) }
 
 // hides reports whether the stored key does not count.
-func (d *draft) hides(key string) bool { return d.cleared && !(d.keepsNotes && isNoteOrLink(key)) }
+func (d *draft) hides(key string) bool {
+	if isNoteOrLink(key) {
+		return d.notesCleared
+	}
+	return d.cleared
+}
 
 type change struct {
 	key     string
@@ -64,10 +70,13 @@ func (d *draft) add(c change) {
 
 // clear deletes all keys, or all but the notes and links.
 func (d *draft) clear(keepsNotes bool) {
-	d.keepsNotes = keepsNotes && (d.keepsNotes || !d.cleared)
 	d.changes = nil
 	d.cleared = true
 	d.clearIsStaged = false
+	if !keepsNotes {
+		d.notesCleared = true
+		d.notesClearIsStaged = false
+	}
 }
 
 // changesFrom returns the changes from a key on.
@@ -136,13 +145,14 @@ func (d *draft) stage(b Batch) {
 	d.changes = slices.CompactFunc(d.changes, func(a, b change) bool { return a.key == b.key })
 
 	switch {
-	case d.cleared && d.keepsNotes:
+	case d.notesCleared:
+		b.DeletePrefix(d.prefix)
+	case d.cleared:
 		b.DeleteRange(d.prefix, d.storedKey(string(rune(kindNote))))
 		b.DeleteRange(d.storedKey(string(rune(kindLink+1))), d.storedKey("\xff"))
-	case d.cleared:
-		b.DeletePrefix(d.prefix)
 	}
 	d.clearIsStaged = d.cleared
+	d.notesClearIsStaged = d.notesCleared
 	key := slices.Clip(d.prefix)
 	for _, c := range d.changes {
 		key = append(key[:len(d.prefix)], c.key...)
@@ -160,4 +170,6 @@ func (d *draft) saved() {
 	d.serial = 0
 	d.cleared = d.cleared && !d.clearIsStaged
 	d.clearIsStaged = false
+	d.notesCleared = d.notesCleared && !d.notesClearIsStaged
+	d.notesClearIsStaged = false
 }

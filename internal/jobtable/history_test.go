@@ -194,6 +194,25 @@ func TestHistoryAndNotesAsAModel(t *testing.T) {
 	}
 }
 
+// A note outlives ClearButNotes while the commit runs that stores both an earlier Clear and the note.
+func TestNoteBetweenTwoClears(t *testing.T) {
+	for _, succeeds := range []bool{true, false} {
+		m := &sideModel{T: t, r: rand.New(rand.NewPCG(1, 1)), store: newFakeStore()}
+		m.open()
+		m.table.SetNote(1, Note{HandlerNote, "old", []byte("v")})
+		m.store.commit(m.topic)
+		m.table.Clear(0)
+		want := Note{HandlerNote, "new", []byte("v")}
+		m.table.SetNote(1, want)
+		m.running = stage(m.topic)
+		m.table.ClearButNotes(0)
+		m.endCommit(succeeds)
+		m.store.commit(m.topic)
+		m.open()
+		kit.Eq(t, "notes", kit.Must(m.table.Notes(1, HandlerNote, "", math.MaxInt))(t), []Note{want})
+	}
+}
+
 func TestSpanLargerThanAChunk(t *testing.T) {
 	_, tables, err := newFakeStore().open(DefaultLimits, 1)
 	kit.Check(t, err)
