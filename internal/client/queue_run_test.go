@@ -67,8 +67,11 @@ func TestQueueRunAnswers(t *testing.T) {
 		})
 		go func() { _ = run.Run(t.Context()) }()
 		for i, want := range []Ack{
-			{Release, 1, "boom"}, {Release, 2, "the handler panicked: boom"}, {Release, 3, errGoexit.Error()},
-			{Reject, 0, "boom"}, {Accept, 0, ""},
+			{Type: Release, Delay: 1, Reason: "boom"},
+			{Type: Release, Delay: 2, Reason: "the handler panicked: boom"},
+			{Type: Release, Delay: 3, Reason: errGoexit.Error()},
+			{Type: Reject, Reason: "boom"},
+			{Type: Accept},
 		} {
 			driver.leases <- i + 1
 			kit.Eq(t, "ack", <-driver.acks, want)
