@@ -82,6 +82,25 @@ func (w *world) addFreshQueue() {
 	w.addQueue(w.fresh(), "scratch")
 }
 
+// addFreshJob leaves a queue with a finished job and an open one. The queue, its topic and the job's id have the fresh name.
+func (w *world) addFreshJob() {
+	if w.engine == nil {
+		w.engine = kit.Must(stream.Open(w.dir, nil))(w)
+		defer w.close()
+	}
+	w.check(w.engine.Admin().CreateTopic(w.ctx, w.fresh(), stream.TopicConfig{}))
+	fillPartitions(w, w.engine, w.fresh(), 1, 1)
+	config := stream.QueueConfig{Group: w.fresh(), Topics: []string{w.fresh()}, KeepFinished: time.Hour}
+	q := kit.Must(w.engine.NewQueue(w.ctx, config))(w)
+	w.check(q.Accept(w.ctx, kit.Must(q.Receive(w.ctx, 1))(w)...))
+	w.check(q.Close(w.ctx))
+
+	job := stream.Record{Topic: w.fresh(), Headers: []stream.Header{stream.JobID(w.fresh())}}
+	p := kit.Must(w.engine.NewProducer(w.ctx, stream.ProducerConfig{}))(w)
+	kit.Must(p.ProduceSync(w.ctx, &job))(w)
+	w.check(p.Close(w.ctx))
+}
+
 // readBacklog makes q read all its records. Until then each description reads a bounded number of them, which only the
 // large world has left after the first run.
 func (w *world) readBacklog() {
@@ -233,6 +252,11 @@ var commandCalls = []call{
 	commandLine("queues_jobs", wholeTopic, "queues jobs $DIR --group q --max-jobs 10"),
 	commandLine("queues_cancel", constant, "queues cancel $DIR --group new$N --state dead").after((*world).addFreshQueue),
 	commandLine("queues_run-now", constant, "queues run-now $DIR --group new$N --all").after((*world).addFreshQueue),
+	commandLine("queues_history", constant, "queues history $DIR --group new$N --max-jobs 10").after((*world).addFreshJob),
+	commandLine("queues_show", constant, "queues show $DIR --group new$N --id new$N").after((*world).addFreshJob),
+	commandLine("queues_signal", constant, "queues signal $DIR --group new$N --id new$N --name go").after((*world).addFreshJob),
+	commandLine("queues_reschedule", constant, "queues reschedule $DIR --group new$N --id new$N --delay 1h").
+		after((*world).addFreshJob),
 	commandLine("queues_pause", constant, "queues pause $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("queues_resume", constant, "queues resume $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("queues_reset", constant, "queues reset $DIR --group new$N --all-topics --to-latest --execute").
