@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -26,6 +27,30 @@ func TestEngineIsRestored(t *testing.T) {
 		w.want("a", "b", "c", "d", "e")
 		kit.Eq(w.t, "new jobs", w.handleAll(), []string{"e"})
 		w.wantLogged("the engine lacks rows")
+	})
+}
+
+// The restored engine runs a job again, which enqueues its next job at another offset.
+func TestOnceKnowsTheNextJobAfterARestore(t *testing.T) {
+	onBoth(t, func(w *world) {
+		ctx := w.t.Context()
+		runChain := func() (isNew []bool) {
+			q := kit.Must(w.eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{topic}}))(w.t)
+			first := kit.Must(q.Receive(ctx, 1))(w.t)[0]
+			kit.Check(w.t, first.Finish(ctx, nil, job("next")))
+			kit.Check(w.t, q.Close(ctx))
+			for _, r := range streamtest.ReadAll(w.t, w.eng, topic) {
+				isNew = append(isNew, w.once(w.box(), r))
+			}
+			return isNew
+		}
+		w.send("first")
+		restore := w.backUpEngine()
+		kit.Eq(w.t, "first and next", runChain(), []bool{true, true})
+
+		restore()
+		w.send("other")
+		kit.Eq(w.t, "first, other and next", runChain(), []bool{false, true, false})
 	})
 }
 
