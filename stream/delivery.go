@@ -26,6 +26,10 @@ type Delivery struct {
 	Deadline time.Time // end of the lease
 	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster
 
+	// NextTrace, unless nil, has the headers traceparent and tracestate that the records of Finish and Save get in place of
+	// the job's. An interceptor sets it before the handler runs.
+	NextTrace []Header
+
 	lease *queue.Lease
 	queue *queueClient
 }

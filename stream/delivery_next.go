@@ -16,6 +16,10 @@ const headerTraceParent, headerTraceState = "traceparent", "tracestate"
 // copyNext copies the records of Finish or Save, since their transaction may outlast the call. They pass no wrapper of
 // Client, so they get the job's trace here.
 func (d *Delivery) copyNext(next []Record) []Record {
+	trace := Record{Headers: d.Headers}
+	if d.NextTrace != nil {
+		trace.Headers = d.NextTrace
+	}
 	records := slices.Clone(next)
 	for i := range records {
 		r := &records[i]
@@ -23,8 +27,8 @@ func (d *Delivery) copyNext(next []Record) []Record {
 		r.Value = bytes.Clone(r.Value)
 		r.Acks = AcksDefault
 		r.Headers = slices.Clone(r.Headers)
-		if !r.hasHeader(headerTraceParent) && d.hasHeader(headerTraceParent) {
-			for _, h := range d.Headers {
+		if !r.hasHeader(headerTraceParent) && trace.hasHeader(headerTraceParent) {
+			for _, h := range trace.Headers {
 				if h.Key == headerTraceParent || h.Key == headerTraceState {
 					r.Headers = append(r.Headers, h)
 				}

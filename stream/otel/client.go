@@ -71,8 +71,7 @@ func Wrap(c stream.Client, o *Options) *Client {
 // Context returns ctx with the trace that a delivered record's headers carry, and with its baggage if the propagator
 // reads that. Without a trace in the headers, the span of ctx stays. The result refers to no bytes of the headers.
 //
-// For a record of Consumer.Records, the span is that of the loop's body, and for a job of Queue.Run that of the attempt.
-// For all others it is the one that sent them.
+// For a record of Consumer.Records, the span is that of the loop's body. For all others it is the one that sent them.
 func (c *Client) Context(ctx context.Context, headers []stream.Header) context.Context {
 	ctx = orBackground(ctx)
 	extracted, carried := c.propagator.extract(ctx, headers)

@@ -50,7 +50,7 @@ func (o *operation) startAttempt(ctx context.Context, d *stream.Delivery) (conte
 	if own := call.span.SpanContext(); own.IsValid() && !own.IsRemote() {
 		ctx = context.WithValue(ctx, runningJobKey{}, &runningJob{d.Topic, d.Key, d.Value, own.TraceID()})
 		// Delivery.Finish and Delivery.Save pass no wrapper. The engine gives their records the trace in these headers.
-		d.Headers = o.client.propagator.inject(ctx, d.Headers)
+		d.NextTrace = o.client.propagator.inject(ctx, nil)
 	}
 	return ctx, call
 }

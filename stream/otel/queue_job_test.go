@@ -8,6 +8,7 @@ import (
 
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -46,6 +47,8 @@ func TestWorkflow(t *testing.T) {
 			if d.ID == "" {
 				return nil
 			}
+			named := trace.SpanContextFromContext(r.Context(context.Background(), d.Headers))
+			kit.Eq(t, "the span that the job's headers name", named.SpanID(), sent.SpanID())
 			if _, isApproved, _ := d.Saved(stream.SignalPrefix + "approval"); isApproved {
 				return d.Finish(ctx, nil, ofKind("mail"))
 			}
