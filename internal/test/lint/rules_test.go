@@ -51,6 +51,7 @@ var layers = map[string]int{
 	"internal/journal": 1,
 
 	"internal/client": 1,
+	"stream/remote":   1,
 
 	"log":   2,
 	"group": 2,
