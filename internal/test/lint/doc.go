@@ -3,7 +3,7 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
-// import stream/streamtest, stream/cluster, stream/cron, stream/job, internal/test/crash and internal/test/realkafka from
+// import stream/streamtest, stream/cluster, stream/cron, stream/job, and crash, memstore and realkafka of internal/test from
 // any layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
@@ -15,7 +15,7 @@
 //	    internal/test/realkafka  stream/job  stream/outbox  stream/prom
 //	    stream/cluster ─> internal/tool/move
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
-//	2   log  group  txn  internal/queue
+//	2   log  group  txn  internal/queue  internal/test/memstore
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/jobtable  internal/gather

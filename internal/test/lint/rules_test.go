@@ -59,6 +59,8 @@ var layers = map[string]int{
 
 	"internal/queue": 2,
 
+	"internal/test/memstore": 2,
+
 	"internal/internals": 3,
 	"internal/backup":    3,
 	"internal/broker":    3,
@@ -111,7 +113,7 @@ var sameLayer = map[string][]string{
 // helpers are packages that test files import from any layer.
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job",
-	"internal/test/crash", "internal/test/kit", "internal/test/realkafka",
+	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka",
 }
 
 // fileFuncs are the functions that touch files.
