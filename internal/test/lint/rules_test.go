@@ -44,6 +44,7 @@ var layers = map[string]int{
 	"internal/gather": 0,
 
 	"internal/jobtable": 0,
+	"internal/object":   0,
 
 	"index":            1,
 	"internal/meta":    1,

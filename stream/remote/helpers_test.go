@@ -1,0 +1,34 @@
+package remote
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// The test of what all stores promise is in package bucket, which can import them all.
+
+func TestMain(m *testing.M) {
+	vfs.SkipSyncs(kit.ShortForm())
+	os.Exit(m.Run())
+}
+
+func names(t *testing.T, store Store) (names []string) {
+	t.Helper()
+	for o, err := range store.List(t.Context(), "", "") {
+		kit.Check(t, err)
+		names = append(names, o.Name)
+	}
+	return names
+}
+
+func wantError(t *testing.T, err, kind error, text string) {
+	t.Helper()
+	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
+		t.Fatalf("got the error %q, want %q with %q", err, kind, text)
+	}
+}
