@@ -3,8 +3,8 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
-// import stream/streamtest, stream/cluster, stream/cron, stream/job, and crash, memstore and realkafka of internal/test from
-// any layer.
+// import stream/streamtest, stream/cluster, stream/cron, stream/job, stream/remote/bucket, and crash, memstore, realkafka
+// and realminio of internal/test from any layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install
@@ -12,7 +12,8 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka  stream/job  stream/outbox  stream/prom
+//	    internal/test/realkafka  internal/test/realminio
+//	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
 //	2   log  group  txn  internal/queue  internal/test/memstore
@@ -28,6 +29,7 @@
 //	layers 0 to 3   mmap-go, x/sys, syscall, unsafe, io/ioutil and the functions of os and path/filepath that touch
 //	                files are used by internal/vfs only
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
+//	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	everywhere      no statement assigns three or more values
 //	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and bench/wire only
 //	everywhere      internal/test/kit is imported by internal/test/crash only

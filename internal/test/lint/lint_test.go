@@ -178,6 +178,7 @@ func TestRulesBite(t *testing.T) {
 		{"stream/wire/a.go", imports(`"github.com/twmb/franz-go/pkg/kmsg"`), ""},
 		{"stream/cluster/a.go", imports(`"github.com/twmb/franz-go/pkg/kgo"`), ""},
 		{"stream/a_test.go", imports(`"github.com/twmb/franz-go/pkg/kgo"`), ""},
+		{"stream/remote/a.go", imports(`"github.com/aws/smithy-go"`), "the AWS SDK is for"},
 
 		{"internal/broker/a.go", own("log"), ""},
 		{"internal/broker/a.go", imports(`tape "` + module + `/log"`), alias},

@@ -83,6 +83,8 @@ var layers = map[string]int{
 	"internal/tool/offline":   4,
 	"internal/tool/ops":       4,
 	"internal/test/realkafka": 4,
+	"internal/test/realminio": 4,
+	"stream/remote/bucket":    4,
 
 	"cmd/…":              program,
 	"bench/…":            program,
@@ -113,8 +115,8 @@ var sameLayer = map[string][]string{
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
-	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job",
-	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka",
+	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket",
+	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
 }
 
 // fileFuncs are the functions that touch files.
@@ -255,6 +257,10 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
 		f.pkg != "examples/kafka_clients" && f.pkg != "bench/wire" {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
+	}
+	if within(imp, "github.com/aws") && f.layer <= adapters && f.pkg != "stream/remote/bucket" &&
+		f.pkg != "internal/test/realminio" {
+		f.report(spec.Pos(), "the AWS SDK is for stream/remote/bucket")
 	}
 }
 

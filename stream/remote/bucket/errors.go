@@ -1,0 +1,121 @@
+package bucket
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/url"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// failure turns an error of the SDK into one of the store, and nil into nil. The result never wraps the SDK's error: a
+// missing token file in it would match fs.ErrNotExist, and pass for a missing object.
+func (s *store) failure(ctx context.Context, verb, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s %s: %w", verb, s.url(name), s.cause(ctx, err))
+}
+
+func (s *store) cause(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return kafka.ContextError(ctx)
+	}
+	if credentials, ok := errors.AsType[*credentialsError](err); ok {
+		return fmt.Errorf("%w: %v", fs.ErrPermission, credentials)
+	}
+	if certificate, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("%w: %v; AWS_CA_BUNDLE can name a file of certificates to trust", kafka.ErrInvalidConfig, certificate)
+	}
+	if _, ok := errors.AsType[smithy.APIError](err); ok {
+		return s.refusal(err)
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		return errors.New(request.Error()) // without the SDK's words around it
+	}
+	return errors.New(err.Error())
+}
+
+// refusal explains an error that the service has sent. Its words are quoted and bounded, since they end up in logs.
+func (s *store) refusal(err error) error {
+	sent, _ := errors.AsType[smithy.APIError](err)
+	status, code := statusOf(err), sent.ErrorCode()
+	said := fmt.Sprintf("status %d, %.300q", status, code+": "+sent.ErrorMessage())
+	switch {
+	case code == "NoSuchBucket" || code == "InvalidBucketName":
+		return fmt.Errorf("%w: there is no bucket %s (%s)", kafka.ErrInvalidConfig, s.bucket, said)
+	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed" ||
+		code == "IllegalLocationConstraintException":
+		return fmt.Errorf("%w: %s (%s)", kafka.ErrInvalidConfig, s.regionHint(err), said)
+	case code == "RequestTimeTooSkewed": // Its status is 403, but it passes when the clock is set.
+		return fmt.Errorf("this machine's clock differs too much from the service's (%s)", said)
+	case code == "InvalidAccessKeyId" || code == "SignatureDoesNotMatch" || code == "ExpiredToken" || code == "InvalidToken":
+		return fmt.Errorf("%w: the credentials are wrong or have expired (%s)", fs.ErrPermission, said)
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return fmt.Errorf("%w: the credentials must allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket (%s)",
+			fs.ErrPermission, said)
+	}
+	return errors.New(said)
+}
+
+func (s *store) regionHint(err error) string {
+	if response := responseOf(err); response != nil {
+		if region := response.Header.Get("X-Amz-Bucket-Region"); regionName.MatchString(region) {
+			return fmt.Sprintf("the bucket is in another region: add region=%s to the URL", region)
+		}
+	}
+	return fmt.Sprintf("the service refuses the region %s: set region= and endpoint= in the URL", s.client.Options().Region)
+}
+
+// responseOf returns the bucket's response that has caused err, or nil.
+func responseOf(err error) *http.Response {
+	if failed, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && failed.Response != nil {
+		return failed.Response.Response
+	}
+	return nil
+}
+
+// statusOf returns the status of responseOf, or 0.
+func statusOf(err error) int {
+	if response := responseOf(err); response != nil {
+		return response.StatusCode
+	}
+	return 0
+}
+
+// isNoSuchKey goes by the code, since a missing bucket or a proxy has the status 404 too.
+func isNoSuchKey(err error) bool {
+	sent, ok := errors.AsType[smithy.APIError](err)
+	return ok && sent.ErrorCode() == "NoSuchKey"
+}
+
+// markedCredentials turns the errors of a provider into a credentialsError.
+type markedCredentials struct{ aws.CredentialsProvider }
+
+func (m markedCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
+	credentials, err := m.CredentialsProvider.Retrieve(ctx)
+	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
+		// The SDK's error repeats what the program has printed, which may be a key.
+		return aws.Credentials{}, &credentialsError{"the profile's credential_process has failed, or its output is invalid"}
+	}
+	if err != nil {
+		return aws.Credentials{}, &credentialsError{err.Error()}
+	}
+	return credentials, nil
+}
+
+// credentialsError keeps only the text of its cause, so that a response of another service is not taken for the bucket's.
+type credentialsError struct{ cause string }
+
+func (e *credentialsError) Error() string {
+	return fmt.Sprintf("found no credentials; %s (%s)", credentialsHint, e.cause)
+}

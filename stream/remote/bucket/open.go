@@ -1,0 +1,97 @@
+// Package bucket opens a remote.Store in Amazon S3 or a compatible service.
+//
+// It is the only package of Runnel that links the AWS SDK.
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/logging"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+const (
+	defaultRegion = "us-east-1"
+	// idleConnections leaves room above the 16 requests that an engine makes at once.
+	idleConnections = 32
+	// These two end a request on a dead connection even if its context has no deadline.
+	responseTimeout = time.Minute
+	requestTimeout  = 10 * time.Minute
+)
+
+// Open returns the store that a URL names:
+//
+//	s3://name/prefix
+//	s3://name/prefix?endpoint=https://minio.example.com:9000&region=eu-1
+//	file:///absolute/path
+//
+// The last is a remote.Dir. The prefix is optional, and each engine needs one of its own. The parameters are:
+//
+//	endpoint=URL    a compatible service; default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or else Amazon S3
+//	region=NAME     default: AWS_REGION, the profile's, or else us-east-1
+//	virtual-hosted  puts the bucket's name into the endpoint's host name instead of the path
+//	unfenced        for a service that lacks If-None-Match. Nothing then keeps two processes from overwriting each
+//	                other's objects, so never run a standby or a second engine on such a store
+//
+// Credentials come from where the AWS SDK looks: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the shared files, or the role
+// of the container or instance. A URL with credentials is refused, and no error repeats a refused URL.
+//
+// Open sends no request to the bucket, and ctx covers only this call. Its errors match stream.ErrInvalidConfig. Those of
+// the store match fs.ErrPermission for missing or refused credentials, and stream.ErrInvalidConfig for a missing bucket, a
+// wrong region or an untrusted certificate. The store does not repeat requests, and needs no closing.
+func Open(ctx context.Context, url string) (remote.Store, error) {
+	at, err := parseURL(url)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the store's URL: %w", kafka.ErrInvalidConfig, err)
+	}
+	if at.dir != "" {
+		return remote.Dir(at.dir), nil
+	}
+	client, err := newClient(ctx, at)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the AWS settings: %v", kafka.ErrInvalidConfig, err)
+	}
+	return &store{client: client, location: at}, nil
+}
+
+func newClient(ctx context.Context, at location) (*s3.Client, error) {
+	transport := func(t *http.Transport) {
+		t.MaxIdleConnsPerHost = idleConnections
+		t.ResponseHeaderTimeout = responseTimeout
+	}
+	settings, err := config.LoadDefaultConfig(ctx,
+		config.WithRegion(at.region),
+		config.WithDefaultRegion(defaultRegion),
+		config.WithHTTPClient(awshttp.NewBuildableClient().WithTimeout(requestTimeout).WithTransportOptions(transport)),
+		config.WithLogger(logging.Nop{}))
+	if err != nil {
+		return nil, err
+	}
+	client := s3.NewFromConfig(settings, func(o *s3.Options) {
+		if endpoint := cmp.Or(at.endpoint, aws.ToString(o.BaseEndpoint)); endpoint != "" {
+			o.BaseEndpoint = &endpoint
+			o.UsePathStyle = !at.virtualHosted
+		}
+		o.Credentials = markedCredentials{o.Credentials}
+		// The engine repeats calls. A repeat in the SDK would also turn a lost response into a taken name.
+		o.Retryer = aws.NopRetryer{}
+		// Other services refuse the optional checksums, and objects have their own. So a payload is hashed only for the
+		// signature, and over TLS not at all.
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+	})
+	if endpoint := client.Options().BaseEndpoint; endpoint != nil {
+		return client, checkEndpoint(*endpoint)
+	}
+	return client, nil
+}

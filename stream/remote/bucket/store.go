@@ -1,0 +1,88 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/object"
+)
+
+type store struct {
+	location
+	client *s3.Client
+}
+
+func (s *store) String() string { return s.url("") }
+
+// url names an object in errors.
+func (s *store) url(name string) string { return "s3://" + s.bucket + "/" + s.prefix + name }
+
+func (s *store) key(name string) *string { return aws.String(s.prefix + name) }
+
+func (s *store) Create(ctx context.Context, name string, data []byte) error {
+	if err := object.CheckNew(name, data); err != nil {
+		return err
+	}
+	put := &s3.PutObjectInput{Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data)}
+	if s.unfenced {
+		return s.createUnfenced(ctx, name, put)
+	}
+	put.IfNoneMatch = aws.String("*")
+	_, err := s.client.PutObject(ctx, put)
+	switch statusOf(err) {
+	case http.StatusPreconditionFailed:
+		return s.taken(name)
+	case http.StatusNotImplemented:
+		return fmt.Errorf("create %s: %w: %w: the service lacks If-None-Match, so it cannot fence; see ?unfenced",
+			s.url(name), kafka.ErrInvalidConfig, kafka.ErrUnsupported)
+	}
+	return s.failure(ctx, "create", name, err)
+}
+
+func (s *store) taken(name string) error {
+	return &fs.PathError{Op: "create", Path: s.url(name), Err: fs.ErrExist}
+}
+
+func (s *store) Get(ctx context.Context, name string) ([]byte, error) {
+	if err := object.CheckName(name); err != nil {
+		return nil, err
+	}
+	got, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.bucket, Key: s.key(name)})
+	if isNoSuchKey(err) {
+		return nil, &fs.PathError{Op: "get", Path: s.url(name), Err: fs.ErrNotExist}
+	}
+	if err != nil {
+		return nil, s.failure(ctx, "get", name, err)
+	}
+	defer got.Body.Close()
+	announced := max(aws.ToInt64(got.ContentLength), 0) // 0 also if the response does not say
+	if err := object.CheckStoredSize(name, announced); err != nil {
+		return nil, err
+	}
+	body := bytes.NewBuffer(make([]byte, 0, announced+bytes.MinRead))
+	size, err := body.ReadFrom(io.LimitReader(got.Body, object.MaxStoredBytes+1))
+	if err := errors.Join(s.failure(ctx, "get", name, err), object.CheckStoredSize(name, size)); err != nil {
+		return nil, err
+	}
+	return body.Bytes(), nil
+}
+
+func (s *store) Delete(ctx context.Context, name string) error {
+	if err := object.CheckName(name); err != nil {
+		return err
+	}
+	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: s.key(name)})
+	if isNoSuchKey(err) { // S3 reports success, but not every service does.
+		return nil
+	}
+	return s.failure(ctx, "delete", name, err)
+}
