@@ -120,7 +120,8 @@ func partitionKind(k []byte) byte {
 func essential(k []byte) bool {
 	switch k[0] {
 	case spaceEngine:
-		return !bytes.Equal(k, keyClean) && !bytes.Equal(k, keyCacheID) && !bytes.Equal(k, keyDueEpoch)
+		optional := [][]byte{keyClean, keyCacheID, keyDueEpoch, keyLineage, keyAcknowledged, keyUnknownProducers}
+		return !slices.ContainsFunc(optional, func(o []byte) bool { return bytes.Equal(k, o) })
 	case spaceTopic, spaceName, spaceDirty, spaceTxn, spaceJobs:
 		return true
 	}

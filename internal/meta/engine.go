@@ -164,7 +164,12 @@ func (s *Store) Clock() (c Clock, err error) {
 }
 
 // SetClock records c, not synced.
-func (s *Store) SetClock(c Clock) error { return s.set(keyClock, c.encode(), false) }
+func (s *Store) SetClock(c Clock) error {
+	b := s.NewBatch()
+	b.recording = recordedAsMinor // or an idle engine would keep sending it
+	b.set(keyClock, c.encode())
+	return b.Commit(false)
+}
 
 func (c Clock) encode() []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(c.Wall))

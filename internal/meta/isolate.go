@@ -93,6 +93,7 @@ func (s *Store) rewrite(db *pebble.DB) error {
 		return err
 	}
 	s.damage.Store(&all) // first, so that no reader takes a lost key for an absent one
+	defer s.invalidateRecording()
 	everything := pebble.KeyRange{Start: allKeys.From, End: allKeys.To}
 	_, err = db.IngestAndExcise(context.Background(), []string{name}, nil, nil, everything)
 	if s.NeedsRestore() {

@@ -147,10 +147,9 @@ func (s *Store) SetTxnIndex(p PartitionID, base int64, t TxnIndex, sync bool) er
 
 // DropTxnIndexes forgets the transaction indexes of p's segments below base. Not synced.
 func (s *Store) DropTxnIndexes(p PartitionID, base int64) error {
-	return s.write(func(db *pebble.DB) error {
-		return db.DeleteRange(p.key(kindTxnIndex, string(putInt64(0))), p.key(kindTxnIndex, string(putInt64(base))),
-			pebble.NoSync)
-	})
+	b := s.NewBatch()
+	b.deleteRange(p.key(kindTxnIndex, string(putInt64(0))), p.key(kindTxnIndex, string(putInt64(base))))
+	return b.Commit(false)
 }
 
 // MarkDirty records that p is about to be appended to, and that its batches carry this leader epoch from offset start

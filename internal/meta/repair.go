@@ -59,7 +59,7 @@ func (r *Repair) commit(rest damageList) error {
 			b.delete(keyDamage)
 			b.deletePrefix([]byte{spaceOlder})
 		}
-		if err := s.writeError(db.Apply(&b.b, pebble.Sync)); err != nil {
+		if err := s.writeError(s.apply(db, b, true)); err != nil {
 			return err
 		}
 		r.damage = &rest

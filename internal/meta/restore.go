@@ -13,6 +13,10 @@ var (
 	// value is the time of the backup in ms, 0 if it is unknown.
 	keyOutdated = []byte("\x00outdated")
 	keyRestored = []byte("\x00restored")
+	// keyAcknowledged, beside keyOutdated, says that the store lacks nothing that was acknowledged as synced.
+	keyAcknowledged = []byte("\x00acknowledged")
+	// keyUnknownProducers is Restored.UnknownProducers, where that differs from Restored.FirstProducerID.
+	keyUnknownProducers = []byte("\x00unknown-producers")
 )
 
 // Loss says that a log may have lost its end, so that its offsets now stand for other records.
@@ -50,6 +54,8 @@ func (s *Store) Loss(p PartitionID) (l Loss, err error) {
 type Restored struct {
 	Loss                  // of all logs
 	FirstProducerID int64 // lower ids were issued before
+	// UnknownProducers is the FirstProducerID of the last restore that may have lost acknowledged steps of transactions.
+	UnknownProducers int64
 }
 
 // Restored returns what CatchUp has recorded.
@@ -64,6 +70,14 @@ func (s *Store) Restored() (r Restored, err error) {
 	if isLost(err) {
 		return Restored{}, nil
 	}
+	if err != nil {
+		return r, err
+	}
+	r.UnknownProducers = r.FirstProducerID
+	_, err = s.get(keyUnknownProducers, func(v []byte) (err error) {
+		r.UnknownProducers, err = getInt64("unknown-producers", v)
+		return err
+	})
 	return r, err
 }
 
@@ -120,6 +134,9 @@ func (s *Store) CatchUp(isBackup bool, now int64) error {
 	b.set(keyProducerID, putInt64(restored.FirstProducerID))
 	b.set(keyRestored, append(restored.Loss.encode(), putInt64(restored.FirstProducerID)...))
 	b.delete(keyOutdated)
+	if err := s.noteUnknownProducers(b); err != nil {
+		return err
+	}
 	groups, err := s.Groups()
 	if err != nil {
 		return err
@@ -130,6 +147,22 @@ func (s *Store) CatchUp(isBackup bool, now int64) error {
 		}
 	}
 	return b.Commit(true)
+}
+
+// noteUnknownProducers lets the transactions of Kafka clients go on, if the store has all that they were told.
+func (s *Store) noteUnknownProducers(b *Batch) error {
+	hasAll, err := s.get(keyAcknowledged, func([]byte) error { return nil })
+	if err != nil {
+		return err
+	}
+	b.delete(keyAcknowledged)
+	if !hasAll {
+		b.delete(keyUnknownProducers)
+		return nil
+	}
+	before, err := s.Restored()
+	b.set(keyUnknownProducers, putInt64(before.UnknownProducers))
+	return err
 }
 
 // afterRestore returns the group without the members of other processes, and margin generations later.

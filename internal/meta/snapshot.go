@@ -19,7 +19,7 @@ import (
 
 // Snapshot is the contents of a store at one instant, for a backup.
 //
-// The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the cache ids.
+// The clean mark is left out, so that an engine on the copy gets a new leader epoch. So are the other local keys.
 type Snapshot struct {
 	source *Store
 	it     *pebble.Iterator // nil after Close
@@ -78,7 +78,7 @@ func (snap *Snapshot) writeTables(out vfs.File, format sstable.TableFormat) (tab
 func (snap *Snapshot) fillTable(w *sstable.Writer) (size int, err error) {
 	for it := snap.it; it.Valid() && size < snapshotTableBytes; it.Next() {
 		key := it.Key()
-		if bytes.Equal(key, keyClean) || bytes.Equal(key, keyCacheID) || partitionKind(key) == kindCacheID {
+		if isLocalKey(key) {
 			continue
 		}
 		value, err := it.ValueAndErr()
@@ -91,6 +91,12 @@ func (snap *Snapshot) fillTable(w *sstable.Writer) (size int, err error) {
 		size += len(key) + len(value)
 	}
 	return size, nil
+}
+
+// isLocalKey reports whether a key is true only of this directory, and not of a copy.
+func isLocalKey(key []byte) bool {
+	isCacheID := bytes.Equal(key, keyCacheID) || partitionKind(key) == kindCacheID
+	return isCacheID || bytes.Equal(key, keyClean) || bytes.Equal(key, keyLineage)
 }
 
 // load gives the empty store s, which is in memory, the contents of the snapshot. They stay in spill.
@@ -122,17 +128,23 @@ func (snap *Snapshot) Create(memory vfs.FS, dir string, spill vfs.File) (*Store,
 	if err := snap.load(s, spill); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	next, err := s.nextProducerID()
-	if err == nil { // the source goes on issuing ids, and remote producers keep them across a restore
-		err = s.set(keyProducerID, putInt64(next+idMargin), false)
-	}
-	if err == nil {
-		err = s.markOutdated(time.Now())
-	}
-	if err != nil {
+	if err := s.markAsCopy(time.Now()); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+// markAsCopy prepares a store whose original may have gone on since the given time.
+func (s *Store) markAsCopy(taken time.Time) error {
+	next, err := s.nextProducerID()
+	if err != nil {
+		return err
+	}
+	// The original goes on issuing ids, and remote producers keep them across a restore.
+	if err := s.set(keyProducerID, putInt64(next+idMargin), false); err != nil {
+		return err
+	}
+	return s.markOutdated(taken)
 }
 
 // Generation returns a word that changes each time the store in dir is opened, by any version. It is the name of the

@@ -41,6 +41,8 @@ type Options struct {
 	NoCompactions bool
 	// Journal lets commits share their syncs with records. It may be nil; Batch.After must not be used then.
 	Journal *journal.Journal
+	// Recorder gets all changes, for a remote copy. It may be nil.
+	Recorder Recorder
 }
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
@@ -59,10 +61,12 @@ type Store struct {
 	}
 	// writes is held for reading by each change, and for writing to keep changes out. It is taken after current.
 	writes    sync.RWMutex
+	order     sync.Mutex                 // held to record and apply a batch, if there is a Recorder; taken after writes
 	damage    atomic.Pointer[damageList] // changed with writes locked
 	reported  sync.Map                   // places that Options.Corrupt has been told of
 	metDamage atomic.Bool                // a compaction has met damage that Recover has to isolate
 
+	reopenings  atomic.Int64
 	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
 	unclaimedID atomic.Int64 // no producer id from here on has been handed out
 	dueEpoch    atomic.Int32 // as of MarkOpen, for Repair.Restore
@@ -303,11 +307,16 @@ func (s *Store) Recover(failed error) error {
 	return s.ballast.fill()
 }
 
+// Reopenings counts the attempts to reopen a failed database. Each may have lost changes that were not synced.
+func (s *Store) Reopenings() int64 { return s.reopenings.Load() }
+
 func (s *Store) reopen() error {
 	s.current.Lock()
 	defer s.current.Unlock()
 	s.closeDB()
 	s.offsetIndex.drop()
+	s.reopenings.Add(1)
+	s.invalidateRecording()
 	if _, err := s.o.FS.Stat(s.o.Dir); err != nil {
 		return err // if the directory was removed, pebble would start to recreate it
 	}
@@ -423,7 +432,12 @@ func writeOptions(sync bool) *pebble.WriteOptions {
 }
 
 func (s *Store) set(k, v []byte, sync bool) error {
-	return s.write(func(db *pebble.DB) error { return db.Set(k, v, writeOptions(sync)) })
+	if s.o.Recorder == nil { // pebble reuses its own batches
+		return s.write(func(db *pebble.DB) error { return db.Set(k, v, writeOptions(sync)) })
+	}
+	b := s.NewBatch()
+	b.set(k, v)
+	return b.Commit(sync)
 }
 
 // get calls fn with the value of k, which is valid during the call only, and reports whether it is there. fn must not
@@ -502,6 +516,7 @@ type Batch struct {
 
 	offsets    []offsetKey // those that it sets
 	conditions []Condition
+	recording  recording
 }
 
 // NewBatch begins a batch. It ends with Commit.
@@ -512,7 +527,7 @@ func (b *Batch) Commit(sync bool) error {
 	defer b.s.offsetIndex.written(b.offsets)
 	return b.s.write(func(db *pebble.DB) error {
 		b.s.guard.Load().conditions.add(b.conditions)
-		return db.Apply(&b.b, writeOptions(sync))
+		return b.s.apply(db, b, sync)
 	})
 }
 
@@ -526,7 +541,7 @@ func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	b.s.writes.RLock()
 	defer b.s.writes.RUnlock()
 	b.s.guard.Load().conditions.add(b.conditions)
-	if err := b.s.writeError(b.s.current.db.ApplyNoSyncWait(&b.b, pebble.Sync)); err != nil {
+	if err := b.s.writeError(b.s.applyNoWait(b.s.current.db, b, true)); err != nil {
 		b.s.unpinDB()
 		return nil, err
 	}
