@@ -95,7 +95,12 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	if needsSync {
 		err = l.syncFile(c.f)
 	}
-	if err = errors.Join(err, c.f.Close()); err == nil && p.gc != nil {
+	err = errors.Join(err, c.f.Close())
+	if err == nil && l.o.Rewritten != nil {
+		done := l.o.Rewritten(ImageFile{Path: c.t.name(suffixCleaned), Size: c.pos, Segment: SegmentID{c.t}})
+		defer done()
+	}
+	if err == nil && p.gc != nil {
 		err = l.confirmGC(*p.gc, first.base, last.next)
 	}
 	if err == nil {

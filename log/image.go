@@ -110,6 +110,57 @@ type ImageFile struct {
 	Hint   bool          // it can be rebuilt, and Path may be removed or rewritten at any time
 	// A segment has the offsets [Base, End).
 	Base, End int64
+	// Segment is the segment that the file is or describes. It is zero for a file that may change while that stays.
+	Segment SegmentID
+}
+
+// SegmentID tells a segment from all others of the process, also from the one that replaces it under the same name.
+type SegmentID struct{ s *segment }
+
+// Stamp changes whenever the files of a log do, hints apart. It is zero for a log without files.
+type Stamp struct {
+	segments  *segmentList
+	size, end int64
+}
+
+// Stamp returns the present stamp. It takes no lock.
+func (l *Log) Stamp() Stamp {
+	m := Image{l: l}
+	m.Capture()
+	return m.Stamp()
+}
+
+// Stamp returns the stamp of the image's instant.
+func (m *Image) Stamp() Stamp {
+	if m.segments.active == nil {
+		return Stamp{}
+	}
+	return Stamp{m.segments, m.size, m.end}
+}
+
+// GrowthSince returns how many bytes the active segment has gained. ok is false if the log has other segments now.
+func (s Stamp) GrowthSince(earlier Stamp) (bytes int64, ok bool) {
+	return s.size - earlier.size, s.segments == earlier.segments
+}
+
+// Active returns the active segment, which the image must have. Call it before Unpin.
+func (m *Image) Active() ImageFile { return m.segmentFile(m.segments.active, 0) }
+
+// Covering returns an offset that lies after all batches in the image's files, also after one that was being published.
+func (m *Image) Covering() int64 {
+	m.l.mu.Lock()
+	defer m.l.mu.Unlock()
+	return m.l.end.Load()
+}
+
+// IsImageName reports whether an Image can have a file of this name.
+func IsImageName(name string) bool {
+	offset, suffix, ok := parseName(name)
+	switch suffix {
+	case suffixLog, suffixIndex, suffixTimeIndex, suffixTxnIndex, suffixSnapshot:
+		return ok && name == fileName("", offset, suffix)
+	}
+	return name == fileMetadata
 }
 
 // FileMetadata is the name of the file that has the id of a log's topic.
@@ -173,6 +224,7 @@ func (m *Image) Files() ([]ImageFile, error) {
 			ok = s != nil || active.base < offset && offset <= m.end
 		case suffixIndex, suffixTimeIndex, suffixTxnIndex:
 			ok = s != nil && s != active && !s.swapped
+			f.Segment = SegmentID{s}
 		default:
 			if ok = s != nil && f.Path == s.name(suffixLog); ok {
 				f = m.segmentFile(s, i.Size)
@@ -186,7 +238,7 @@ func (m *Image) Files() ([]ImageFile, error) {
 }
 
 func (m *Image) segmentFile(s *segment, fileSize int64) ImageFile {
-	f := ImageFile{Name: fileName("", s.base, suffixLog), Path: s.name(suffixLog), Size: m.size}
+	f := ImageFile{Name: fileName("", s.base, suffixLog), Path: s.name(suffixLog), Size: m.size, Segment: SegmentID{s}}
 	f.Base, f.End = s.base, m.end
 	if s != m.segments.active {
 		f.End = s.next

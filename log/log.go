@@ -116,6 +116,9 @@ type Options struct {
 	Advanced func()
 	// Gate pauses appends; shared by the logs of an engine. It may be nil.
 	Gate *Gate
+	// Rewritten is called with a durable segment that compaction or garbage collection is about to swap in. It may wait.
+	// The function that it returns is called after the swap has succeeded or failed. Rewritten may be nil.
+	Rewritten func(f ImageFile) (done func())
 	// Outcomes lets a read-only log track transactions. nil: it does not.
 	Outcomes Outcomes
 	// Pace is called with the size of each batch that Open scans or Verify reads. It may wait, and may be nil.
