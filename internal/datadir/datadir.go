@@ -3,6 +3,7 @@
 package datadir
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,6 +31,8 @@ const (
 	Staging    = "backup.new"   // in a destination: the backup that is being built
 	Pins       = "backup.links" // in a source: links that keep files until a backup has copied them
 	Extra      = "backup.extra" // files that were found in a backup, and are not part of it
+	RemotePins = "remote.links" // links that keep files until they are in the remote copy
+	Superseded = "superseded"   // the data of a writer whose remote copy another has continued
 )
 
 // Dir is a data directory or a backup.
@@ -106,6 +109,11 @@ const lockInterval = 20 * time.Millisecond
 // Lock creates the directory and locks it. It waits up to timeout for another engine to close. Only a wait uses the
 // logger.
 func (d Dir) Lock(timeout time.Duration, logger *slog.Logger) (io.Closer, error) {
+	return d.LockContext(context.Background(), timeout, logger)
+}
+
+// LockContext is Lock with a context that ends the wait.
+func (d Dir) LockContext(ctx context.Context, timeout time.Duration, logger *slog.Logger) (io.Closer, error) {
 	if err := d.create(); err != nil {
 		return nil, fmt.Errorf("create directory: %w", err)
 	}
@@ -120,6 +128,8 @@ func (d Dir) Lock(timeout time.Duration, logger *slog.Logger) (io.Closer, error)
 			return nil, fmt.Errorf("%w: %w", kafka.ErrUnsupported, err)
 		case !errors.As(err, &held):
 			return nil, fmt.Errorf("lock directory: %w", err)
+		case ctx.Err() != nil:
+			return nil, kafka.ContextError(ctx)
 		case left <= 0 && first:
 			return nil, fmt.Errorf("%w: %w", kafka.ErrLocked, err)
 		case left <= 0:

@@ -30,6 +30,8 @@ const (
 	RunnelUnfinished = "runnel unfinished copy\n"
 	// RunnelSwitching: the staged backup is verified and durable. Each of its parts is still staged, or in its place.
 	RunnelSwitching = "runnel switching to backup.new\n"
+	// RunnelSuperseded: the directory's parts are being moved to Superseded. Each is in its old place or its new one.
+	RunnelSuperseded = "runnel moving to superseded\n"
 )
 
 // CheckCopyFinished returns an error if a text of RUNNEL says that a backup or restore into the directory has not
@@ -38,6 +40,8 @@ func CheckCopyFinished(runnel string) error {
 	switch runnel {
 	case RunnelUnfinished:
 		return fmt.Errorf("%w: the directory is a backup or restore that has not finished; run that again", kafka.ErrCorrupt)
+	case RunnelSuperseded:
+		return fmt.Errorf("%w: the directory was being moved to %s; open it with its remote copy", kafka.ErrCorrupt, Superseded)
 	case RunnelSwitching:
 		return fmt.Errorf("the files of this backup are still partly in %s; restore it, or update it again", Staging)
 	}
@@ -84,7 +88,7 @@ func parseRunnel(text string) (made, known bool, err error) {
 		return true, true, nil
 	case ours && strings.HasSuffix(text, metaNew):
 		return false, true, nil
-	case text == RunnelUnfinished:
+	case text == RunnelUnfinished, text == RunnelSuperseded:
 		return false, false, CheckCopyFinished(text)
 	case strings.HasPrefix(text, journalFormatLine):
 		return false, false, nil // its next line is damaged
@@ -109,26 +113,40 @@ const (
 )
 
 // NewRunnel returns the text of RUNNEL with a new id. made says that the store exists.
-func NewRunnel(made bool) string {
+func NewRunnel(made bool) string { return RunnelOf(NewEngineID(), made) }
+
+// NewEngineID returns a new id for RUNNEL: 32 hexadecimal digits.
+func NewEngineID() string {
 	var id [16]byte
 	rand.Read(id[copy(id[:], clusterTag):])
+	return hex.EncodeToString(id[:])
+}
+
+// RunnelOf returns the text of RUNNEL with this id.
+func RunnelOf(id string, made bool) string {
 	state := metaNew
 	if made {
 		state = metaMade
 	}
-	return FormatLine + "id " + hex.EncodeToString(id[:]) + "\n" + state
+	return FormatLine + "id " + id + "\n" + state
 }
 
 var idLine = regexp.MustCompile(`(?m)^id ([0-9a-f]{32})$`)
 
+// EngineID returns the id in a text of RUNNEL, or "".
+func EngineID(runnel string) string {
+	if found := idLine.FindStringSubmatch(runnel); found != nil {
+		return found[1]
+	}
+	return ""
+}
+
 // ClusterID returns 16 bytes in base64, as Kafka's cluster ids are.
 func (d Dir) ClusterID() (string, error) {
 	text, err := ReadText(d.FS, d.Part(FileRunnel))
-	if found := idLine.FindStringSubmatch(text); found != nil {
-		id, _ := hex.DecodeString(found[1]) // it has matched
-		if bytes.HasPrefix(id, []byte(clusterTag)) {
-			return base64.RawURLEncoding.EncodeToString(id), nil
-		}
+	id, _ := hex.DecodeString(EngineID(text)) // that is hexadecimal
+	if bytes.HasPrefix(id, []byte(clusterTag)) {
+		return base64.RawURLEncoding.EncodeToString(id), nil
 	}
 	return sharedClusterID, err
 }
