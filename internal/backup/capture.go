@@ -43,6 +43,8 @@ func (j *job) capture() (*meta.Snapshot, error) {
 			j.src.Dir.Part(datadir.Meta))
 	}
 
+	endCapture := j.src.BeginCapture()
+	defer endCapture()
 	j.logs = map[meta.PartitionID]*capturedLog{}
 	var snap *meta.Snapshot
 	for snap == nil {

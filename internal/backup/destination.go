@@ -51,6 +51,9 @@ func (d destination) lock(runnel string, update bool) (io.Closer, error) {
 	return lock, nil
 }
 
+// LockForRestore creates and locks a directory that is missing, empty or an unfinished copy, and refuses any other.
+func LockForRestore(dir datadir.Dir) (io.Closer, error) { return destination{dir}.lock("", false) }
+
 // check accepts a directory that is missing, empty or an unfinished copy. With update, it also accepts an unchanged
 // backup of the engine whose RUNNEL has the given text.
 func (d destination) check(runnel string, update bool) error {

@@ -33,6 +33,8 @@ type Engine interface {
 	OpenLogs(ctx context.Context) error
 	// Logs yields the open logs.
 	Logs() iter.Seq[Log]
+	// BeginCapture waits until no other capture runs. Two would wait for each other's pins.
+	BeginCapture() (end func())
 	// TryPause calls fn with the open logs, while no append runs and no topic changes. Appends wait meanwhile with their
 	// locks held, so neither TryPause nor fn may wait for a lock: TryPause returns without calling fn instead.
 	TryPause(fn func(logs iter.Seq[Log]))

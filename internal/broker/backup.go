@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/datadir"
@@ -24,6 +25,7 @@ type Backups struct {
 	b          *Broker
 	gate       log.Gate
 	turn       chan struct{}  // held by the running backup
+	capturing  sync.Mutex     // see backup.Engine.BeginCapture
 	writableFS vfs.FS         // Options.FS without the wrapper of a read-only broker
 	survey     *backup.Survey // nil unless the broker is read-only, and its directory is a backup that lists its files
 }
@@ -104,6 +106,11 @@ func (s backupSource) OpenLogs(ctx context.Context) error {
 }
 
 func (s backupSource) Logs() iter.Seq[backup.Log] { return openLogsOf(s.b.Catalog.sortedTopics()) }
+
+func (s backupSource) BeginCapture() (end func()) {
+	s.b.Backups.capturing.Lock()
+	return s.b.Backups.capturing.Unlock
+}
 
 func (s backupSource) TryPause(fn func(logs iter.Seq[backup.Log])) {
 	topics := &s.b.Catalog.topics

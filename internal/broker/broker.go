@@ -18,12 +18,12 @@
 //   - A named producer's sequence is durably checkpointed before the records that carry it are removed.
 //   - An append, wait or read uses one LogHandle, and never gets its result from a later one.
 //
-// Open does the following, in order: take the lock, read RUNNEL, write back the journal, open the metadata, remove the
-// clean mark, finish interrupted deletions, set aside stray directories, recover dirty partitions. Other partitions
-// open on first use.
+// Open does the following, in order: take the lock, acquire the remote copy, read RUNNEL, write back the journal, open the
+// metadata, remove the clean mark, finish interrupted deletions, set aside stray directories, recover dirty partitions.
+// Other partitions open on first use.
 //
-// Goroutines: the wheel's clock and its workers for timers and repairs, the flusher and its helpers, the cleaner, and
-// the leaders of syncs whose callers may return early. Close waits for all of them.
+// Goroutines: the wheel's clock and its workers for timers and repairs, the flusher and its helpers, the cleaner,
+// the leaders of syncs whose callers may return early, and those of the remote copy. Close waits for all of them.
 package broker
 
 import (
@@ -42,6 +42,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
 	"github.com/runnelmq/runnel/log"
@@ -64,7 +65,8 @@ type Options struct {
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
 	Events          Events
-	AutoCreate      *TopicTemplate // nil: topics are not created on first use
+	AutoCreate      *TopicTemplate    // nil: topics are not created on first use
+	Remote          *replica.Settings // nil: no remote copy
 
 	staged []string    // see datadir.Dir.Staged
 	pace   func(n int) // becomes log.Options.Pace
@@ -87,6 +89,8 @@ type Broker struct {
 	*Backups      // taking and reading backups
 	*Verifier     // the search for damage
 	*Catalog      // topics and their partitions
+
+	Remote *Remote // the remote copy, and the waits for it
 
 	o    Options
 	lock io.Closer
@@ -145,6 +149,7 @@ func newBroker(o Options) *Broker {
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.Verifier = &Verifier{b: b}
 	b.Catalog = &Catalog{b: b}
+	b.Remote = &Remote{b: b}
 	b.Injection.b = b
 	b.cleanup.b = b
 	b.repair.b = b
@@ -153,19 +158,26 @@ func newBroker(o Options) *Broker {
 }
 
 // Open opens the directory, and creates it if it is missing.
-func Open(o Options) (*Broker, error) {
+func Open(o Options) (*Broker, error) { return OpenContext(context.Background(), o) }
+
+// OpenContext is Open with a context that ends its waits for other instances and for the remote store.
+func OpenContext(ctx context.Context, o Options) (*Broker, error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
 	}
-	b, err := openForWriting(o)
-	if err == nil && b.Transactions.coordinator.HasOngoing() {
+	b, err := openForWriting(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	if b.Transactions.coordinator.HasOngoing() {
 		b.queues.MarkArrivals() // only now, since it makes calls, which wait for the end of openForWriting
 	}
-	return b, err
+	b.Remote.start()
+	return b, nil
 }
 
-func openForWriting(o Options) (_ *Broker, err error) {
-	lock, err := o.dataDir().Lock(o.LockTimeout, o.Logger)
+func openForWriting(ctx context.Context, o Options) (_ *Broker, err error) {
+	lock, err := o.dataDir().LockContext(ctx, o.LockTimeout, o.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -180,6 +192,9 @@ func openForWriting(o Options) (_ *Broker, err error) {
 			err = errors.Join(err, b.undoOpen())
 		}
 	}()
+	if err := b.Remote.acquire(ctx); err != nil {
+		return nil, err
+	}
 	b.wheel = wheel.New(wheel.Options{OnPanic: func(v any) { o.Logger.Error("timer panicked", "panic", v) }})
 	b.repair.retrier = newRetrier(b.wheel, b.repair.recoverMeta)
 	if err := b.openStore(); err != nil {
@@ -232,6 +247,7 @@ func openForWriting(o Options) (_ *Broker, err error) {
 
 // undoOpen frees what Open has acquired, without recording a clean shutdown.
 func (b *Broker) undoOpen() error {
+	b.Remote.Abandon()
 	if b.queues != nil {
 		b.queues.Close()
 	}
@@ -288,9 +304,21 @@ func (b *Broker) Close() error {
 	if b.o.ReadOnly {
 		return b.undoOpen()
 	}
+	errs := []error{b.repair.restoreMeta(), b.queues.Save()}
+	closeLogs := sync.OnceValue(b.closeLogs)
+	released := b.Remote.release(closeLogs)
+	errs = append(errs, closeLogs(), released, b.meta.Close())
+	b.closeJournal()
+	errs = append(errs, b.lock.Close())
+	b.fileShare.Close()
+	return errors.Join(errs...)
+}
+
+// closeLogs seals the open logs, and records the shutdown.
+func (b *Broker) closeLogs() error {
 	clean := map[meta.PartitionID]int64{}
 	all := true
-	errs := []error{b.repair.restoreMeta(), b.queues.Save()}
+	var errs []error
 	var mu sync.Mutex // guards clean, all and errs
 	var ps []*Partition
 	for _, t := range b.Catalog.sortedTopics() {
@@ -308,11 +336,7 @@ func (b *Broker) Close() error {
 			clean[p.id] = end
 		}
 	})
-	errs = append(errs, b.meta.MarkClean(clean, all), b.meta.Close())
-	b.closeJournal()
-	errs = append(errs, b.lock.Close())
-	b.fileShare.Close()
-	return errors.Join(errs...)
+	return errors.Join(append(errs, b.meta.MarkClean(clean, all))...)
 }
 
 // forEachParallel calls fn for every element, up to maxSyncs at a time.

@@ -30,6 +30,7 @@ import (
 type deletion struct {
 	topic       meta.Topic
 	recorded    bool                            // step 1 is known to be durable
+	inDoubt     atomic.Bool                     // step 1 has failed, so the store may still have the topic
 	partitions  []*Partition                    // until then, the journal keeps their records
 	keysDropped bool                            // ahead of step 4
 	last        atomic.Pointer[deletionAttempt] // nil before the first
@@ -116,7 +117,9 @@ func (cl *cleanup) recordDeletions(ds []*deletion) error {
 		if d.recorded {
 			continue
 		}
-		if err := cl.b.meta.BeginDeletion(d.topic); err != nil {
+		err := cl.b.meta.BeginDeletion(d.topic)
+		d.inDoubt.Store(err != nil)
+		if err != nil {
 			return err
 		}
 		d.recorded = true

@@ -26,6 +26,7 @@ type Events struct {
 	PollTimeout    func(group, member string, tp kafka.TopicPartition, offset int64, elapsed time.Duration)
 
 	QueueRecordsRemoved func(queue string, tp kafka.TopicPartition, records int64)
+	TakenOver           func(handedOver bool) // package stream calls it
 }
 
 // logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.

@@ -232,6 +232,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Advanced:       p.watchers.wake,
 		MayBegin:       p.verifyTxn,
 		Gate:           &b.Backups.gate,
+		Rewritten:      b.Remote.rewritten(),
 		Pace:           b.o.pace,
 	}
 	o.ReadOnly = b.o.ReadOnly

@@ -113,23 +113,27 @@ func (o *Options) copyMeta(memFS vfs.FS, needsRecovery func()) (s *meta.Store, e
 		if held {
 			return nil, fmt.Errorf("%w (process %d)", kafka.ErrLocked, pid)
 		}
-		dir := fmt.Sprint(dirCopy, i)
-		if err = copyDir(memFS, dir, o.FS, o.metaDir()); errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w: %s is there, but the metadata in %s is missing: %w", kafka.ErrCorrupt,
-				datadir.FileRunnel, datadir.Meta, err)
-		}
-		if err != nil {
-			continue
-		}
-		s, err = meta.Open(meta.Options{
-			FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + datadir.FileBallast,
-			NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt, NoCompactions: true, CacheID: o.FS.CacheID(o.metaDir()),
-		})
-		if err == nil {
+		if s, err = o.openCopyOfMeta(memFS, fmt.Sprint(dirCopy, i), needsRecovery); err == nil {
 			return s, nil
 		}
 	}
 	return nil, err
+}
+
+// openCopyOfMeta copies the metadata store into a new directory of memFS, and opens it there.
+func (o *Options) openCopyOfMeta(memFS vfs.FS, dir string, needsRecovery func()) (*meta.Store, error) {
+	err := copyDir(memFS, dir, o.FS, o.metaDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: %s is there, but the metadata in %s is missing: %w", kafka.ErrCorrupt,
+			datadir.FileRunnel, datadir.Meta, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return meta.Open(meta.Options{
+		FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + datadir.FileBallast,
+		NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt, NoCompactions: true, CacheID: o.FS.CacheID(o.metaDir()),
+	})
 }
 
 func copyDir(dst vfs.FS, to string, src vfs.FS, from string) error {

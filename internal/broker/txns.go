@@ -28,7 +28,7 @@ type Transactions struct {
 func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
 		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis,
-		NewProducerID: ts.b.Producers.ids.Next, FirstProducerID: ts.b.restored.FirstProducerID,
+		NewProducerID: ts.b.Producers.ids.Next, FirstProducerID: ts.b.restored.UnknownProducers,
 		Epoch: ts.b.epoch.Load, Unclean: unclean, Decided: ts.b.Catalog.topics.watchers.wake,
 	})
 }

@@ -104,12 +104,21 @@ func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)
 	if err != nil {
 		return err
 	}
+	return f.verify(ctx, report)
+}
+
+func (f *LogHandle) verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	return f.explainClosed(f.l.Verify(ctx, func(d *kafka.CorruptError) {
-		if d.From < d.To && !f.l.Skipped(d.From, d.To) {
-			p.markDamaged(d)
+		if f.losesRecords(d) {
+			f.p.markDamaged(d)
 		}
 		report(d)
 	}))
+}
+
+// losesRecords reports whether damage affects records that have not been given up.
+func (f *LogHandle) losesRecords(d *kafka.CorruptError) bool {
+	return d.From < d.To && !f.l.Skipped(d.From, d.To)
 }
 
 func (v *Verifier) verifyMeta(ctx context.Context, report func(*kafka.CorruptError)) error {

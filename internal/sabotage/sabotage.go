@@ -85,6 +85,26 @@ var All = []Switch{
 	CancelIgnored, ReceiptLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
 }
 
+// The switches of the remote copy.
+const (
+	// RemoteLateMetadata sends metadata of a later instant than the records.
+	RemoteLateMetadata Switch = "remote-metadata-after-records"
+	// RemoteAhead sends what the directory does not hold durably.
+	RemoteAhead Switch = "remote-ahead-of-disk"
+	// RemoteNoFence lets a writer go on when another has taken the name of its increment.
+	RemoteNoFence Switch = "remote-taken-name-ignored"
+	// RemoteVoidClaim accepts a claim whose name was free only because it had been collected.
+	RemoteVoidClaim Switch = "remote-claim-not-checked"
+	// RemoteCollectLive collects objects that the oldest base still names.
+	RemoteCollectLive Switch = "remote-live-object-collected"
+	// RemoteCollectClaims collects claims like other increments.
+	RemoteCollectClaims Switch = "remote-claim-collected"
+	// RemoteAckEarly lets acknowledgements go before the store has their increment.
+	RemoteAckEarly Switch = "remote-ack-before-store"
+	// RemoteOpenUnfinished lets a directory be opened before its download is complete.
+	RemoteOpenUnfinished Switch = "remote-restore-opens-unfinished"
+)
+
 // The switches of stream/outbox. Their tests need a database, so TestSabotage in stream/outbox/drivers runs them.
 const (
 	// OutboxListLeftOut commits the records of rows without their list.

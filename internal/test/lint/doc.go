@@ -15,7 +15,7 @@
 //	    internal/test/realkafka  internal/test/realminio
 //	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
-//	3   internal/internals ─> stream ─> internal/broker ─> internal/backup
+//	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
 //	2   log  group  txn  internal/queue  internal/test/memstore
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir

@@ -64,6 +64,7 @@ var layers = map[string]int{
 
 	"internal/internals": 3,
 	"internal/backup":    3,
+	"internal/replica":   3,
 	"internal/broker":    3,
 	"stream":             3,
 
@@ -99,9 +100,10 @@ var sameLayer = map[string][]string{
 	"internal/meta":    {"internal/journal"},
 	"internal/journal": {"internal/datadir"},
 
-	"stream":              {"internal/broker", "internal/backup"},
+	"stream":              {"internal/broker", "internal/backup", "internal/replica"},
 	"internal/internals":  {"stream", "internal/broker"},
-	"internal/broker":     {"internal/backup"},
+	"internal/broker":     {"internal/backup", "internal/replica"},
+	"internal/replica":    {"internal/backup"},
 	"internal/test/crash": {"internal/tool/offline"},
 
 	"stream/streamtest": {"stream/wire", "internal/test/history"},

@@ -1,0 +1,201 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/log"
+)
+
+// Remote is a broker's remote copy. Its methods also work on a broker that has none.
+type Remote struct {
+	b      *Broker
+	writer *replica.Writer // nil without Options.Remote
+	syncs  bool
+}
+
+// Writer returns the writer of the copy, or nil.
+func (r *Remote) Writer() *replica.Writer { return r.writer }
+
+// Syncs reports whether acknowledgements wait for the store.
+func (r *Remote) Syncs() bool { return r.syncs }
+
+// Ticket returns what an acknowledgement of the writes that are visible now has to wait for. It is 0 unless Syncs.
+func (r *Remote) Ticket() replica.Ticket {
+	if !r.syncs {
+		return 0
+	}
+	return r.writer.Ticket()
+}
+
+// Covers reports whether Wait would return nil at once.
+func (r *Remote) Covers(t replica.Ticket) bool { return t == 0 || r.writer.Covers(t) }
+
+// Wait waits until the store has the writes of a ticket. An error matches kafka.ErrOutcomeUnknown. The caller must hold no
+// lock, and must not be within beginCall.
+func (r *Remote) Wait(ctx context.Context, t replica.Ticket) error {
+	if t == 0 {
+		return nil
+	}
+	if err := r.writer.Wait(ctx, t); err != nil {
+		return kafka.OutcomeUnknown(fmt.Errorf("wait for the remote store: %w", err))
+	}
+	return nil
+}
+
+// Await is Wait for the writes that are visible now.
+func (r *Remote) Await(ctx context.Context) error { return r.Wait(ctx, r.Ticket()) }
+
+// HoldsLease reports whether jobs may run. If Syncs, they may only while no standby can have taken over.
+func (r *Remote) HoldsLease() bool { return !r.syncs || r.writer.HoldsLease() }
+
+// OnLeaseChange sets the one function that is called when HoldsLease changes. It must not wait for the store.
+func (r *Remote) OnLeaseChange(listener func(held bool)) {
+	if r.syncs {
+		r.writer.OnLeaseChange(listener)
+	}
+}
+
+// StoresAttempts reports whether an attempt must be in the store before its job runs. That is so for a while after the last
+// writer has died, so that a job which kills machines uses up its attempts.
+func (r *Remote) StoresAttempts() bool { return r.syncs && r.writer.HasJustSeized() }
+
+// Abandon stops all requests to the store, as a kill would.
+func (r *Remote) Abandon() {
+	if r.writer != nil {
+		r.writer.Abandon()
+	}
+}
+
+// acquire brings the locked directory up to date with the copy, and waits until this broker may write to both.
+func (r *Remote) acquire(ctx context.Context) (err error) {
+	o := &r.b.o
+	replica.RemovePins(o.dataDir())
+	if o.Remote == nil {
+		return nil
+	}
+	r.writer, err = replica.Acquire(ctx, replica.Options{
+		Settings: *o.Remote, Dir: o.dataDir(), Logger: o.Logger, Now: r.b.clock.millis, Asleep: r.b.clock.timeAsleep,
+		MinFree: o.MinFree, LockTimeout: o.LockTimeout, ReadLineage: o.readLineage,
+	})
+	r.syncs = err == nil && o.Remote.Sync
+	return err
+}
+
+// readLineage reads a copy of the metadata store. Opening the original would change it.
+func (o *Options) readLineage() (l meta.Lineage, err error) {
+	dir := o.dataDir().WithStagedParts()
+	view := dir.FS
+	id, err := dir.Journal()
+	if err == nil && id != 0 {
+		var replay *Replay
+		if replay, err = ReadJournal(dir, id); err == nil {
+			view, err = replay.View()
+		}
+	}
+	if err != nil {
+		return l, err
+	}
+
+	memory := vfs.NewMemory()
+	defer func() { err = errors.Join(err, memory.Close()) }()
+	source := Options{FS: view, Dir: o.Dir, Logger: o.Logger, staged: dir.Staged}
+	store, err := source.openCopyOfMeta(memory, dirCopy, nil)
+	if err != nil {
+		return l, err
+	}
+	l, err = store.Lineage()
+	return l, errors.Join(err, store.Close())
+}
+
+func (r *Remote) recorder() meta.Recorder {
+	if r.writer == nil {
+		return nil
+	}
+	return r.writer.Recorder()
+}
+
+// rewritten returns log.Options.Rewritten.
+func (r *Remote) rewritten() func(log.ImageFile) (done func()) {
+	if r.writer == nil {
+		return nil
+	}
+	return func(f log.ImageFile) func() { return r.writer.UploadAhead(r.b.cleaner.ctx, f) }
+}
+
+func (r *Remote) start() {
+	if r.writer != nil {
+		r.writer.Start(remoteSource{backupSource{r.b}})
+	}
+}
+
+// release is replica.Writer.Release.
+func (r *Remote) release(closeLogs func() error) error {
+	if r.writer == nil {
+		return nil
+	}
+	return r.writer.Release(r.b.o.CloseTimeout, closeLogs)
+}
+
+// remoteSource implements replica.Source. Close waits for the writer, which therefore needs no beginCall.
+type remoteSource struct{ backupSource }
+
+func (s remoteSource) Store() *meta.Store { return s.b.meta }
+
+func (s remoteSource) CheckLogs(ctx context.Context) error {
+	if err := errors.Join(s.b.meta.Err(), s.OpenLogs(ctx)); err != nil {
+		return err
+	}
+	for l := range s.backupSource.Logs() {
+		if err := l.Err(); err != nil {
+			return err
+		}
+	}
+	for _, d := range s.b.cleanup.pending() {
+		if d.inDoubt.Load() {
+			return fmt.Errorf("%w: the deletion of topic %s is not stored yet", kafka.ErrMetaFailed, d.topic.Name)
+		}
+	}
+	return nil
+}
+
+func (s remoteSource) Logs() iter.Seq[replica.Log] { return remoteLogs(s.backupSource.Logs()) }
+
+func (s remoteSource) TryPause(fn func(logs iter.Seq[replica.Log])) {
+	s.backupSource.TryPause(func(logs iter.Seq[backup.Log]) { fn(remoteLogs(logs)) })
+}
+
+func remoteLogs(logs iter.Seq[backup.Log]) iter.Seq[replica.Log] {
+	return func(yield func(replica.Log) bool) {
+		for l := range logs {
+			if !yield(remoteLog{l.(backupLog)}) {
+				return
+			}
+		}
+	}
+}
+
+// remoteLog implements replica.Log.
+type remoteLog struct{ backupLog }
+
+func (f remoteLog) Stamp() log.Stamp { return f.l.Stamp() }
+func (f remoteLog) Deleted() bool    { return f.p.t.Deleted() }
+
+func (f remoteLog) FindDamage(ctx context.Context) (damage error) {
+	err := f.verify(ctx, func(d *kafka.CorruptError) {
+		if damage == nil && f.losesRecords(d) {
+			damage = d
+		}
+	})
+	if f.Deleted() {
+		return nil
+	}
+	return errors.Join(damage, err)
+}

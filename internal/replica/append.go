@@ -1,0 +1,285 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+var (
+	errClaimLost = errors.New("another instance has claimed the copy first")
+	errVoidClaim = errors.New("the name of the claim was free only because it had been collected")
+)
+
+// claim makes w the writer of a chain, which it takes over. After an error the chain is unchanged.
+func (w *Writer) claim(ctx context.Context, c chain) error {
+	previous := c.head
+	isDownload := !w.local.hasData()
+	isOwn := w.local.isWriterOf(&previous)
+	h := header{
+		Number: previous.Number + 1, Previous: c.digest, Written: w.o.Now(),
+		Engine: cmp.Or(previous.Engine, w.local.engine, datadir.NewEngineID()),
+		Run:    w.run, Continues: w.local.lineage.Prepared.Run, Term: previous.Number + 1,
+		Rank: w.o.Rank, Lease: w.o.Lease.Milliseconds(),
+		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,
+		Sync: w.o.Sync && (previous.Sync || previous.Released),
+	}
+	if previous.Number == 0 {
+		h.AsOf = h.Written
+		h.Incomplete = !isDownload
+	}
+
+	sent := w.lease.now()
+	inc, err := w.createClaim(ctx, &h)
+	if err != nil {
+		return err
+	}
+	if err := c.extend(inc); err != nil {
+		return err
+	}
+
+	w.state.Lock()
+	w.state.chain = c
+	w.state.Unlock()
+	w.term = h.Term
+	w.origin = previous.Version
+	if previous.Number > 0 && !previous.Released && !isOwn {
+		w.seizedAt = time.Now()
+	}
+	// The copy has the directory's metadata if that came from it, or has not changed since it went there. A store that is
+	// open already has changed.
+	isReleasedByOwn := previous.Released && previous.Version == w.local.lineage.Prepared && w.local.unchanged
+	if (isDownload || isReleasedByOwn) && w.src == nil && previous.Version != (meta.Version{}) {
+		w.changes.restart()
+	}
+	w.lease.renew(sent)
+	close(w.claimed)
+	w.heartbeats.Go(w.sendHeartbeats)
+	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync)
+	return nil
+}
+
+func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error) {
+	object := h.encode(nil)
+	won, err := w.client.compete(ctx, patiently, incrementName(h.Number), object)
+	if err != nil {
+		return nil, err
+	}
+	if !won {
+		return nil, errClaimLost
+	}
+
+	// Only increments before a base are collected, and a pointer goes only once there is a later one.
+	bases, err := w.client.bases(ctx, patiently, h.Number)
+	if err != nil {
+		return nil, err
+	}
+	if sabotage.On(sabotage.RemoteVoidClaim) {
+		bases = nil
+	}
+	if len(bases) > 0 {
+		return nil, errVoidClaim
+	}
+	if h.Number == 1 { // the history begins here
+		pointer := basePointer{number: 1, asOf: h.AsOf}
+		if err := w.client.create(ctx, patiently, pointer.name(), newObject(kindBase, nil)); err != nil {
+			return nil, err
+		}
+	}
+	return decodeIncrement(h.Number, object)
+}
+
+// reconnect claims the copy for an engine that has opened while the store was down. It tries until ctx ends or the writer
+// is fenced.
+func (w *Writer) reconnect(ctx context.Context) error {
+	for {
+		err := w.tryReconnect(ctx)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		w.health.set(storeFault, err)
+		sleep(ctx, w.o.Lease/retriesPerLease)
+	}
+}
+
+func (w *Writer) tryReconnect(ctx context.Context) error {
+	f := &follower{reader: reader{client: w.client}}
+	if err := f.open(ctx); err != nil {
+		return err
+	}
+	head := &f.head
+	if err := w.local.check(head); err != nil {
+		return err
+	}
+	// An earlier attempt may have left its claim, which names this run.
+	isFree := head.Number == 0 || head.Released || w.local.isWriterOf(head) || head.Run == w.run
+	if !isFree || !w.local.lineage.Contains(head.Version) {
+		return w.fence()
+	}
+	if err := w.client.probe(ctx, contenders); err != nil {
+		return err
+	}
+	if err := w.claim(ctx, f.chain); err != nil {
+		return err
+	}
+	w.health.set(storeFault, nil)
+	return nil
+}
+
+// fence ends a writer whose copy another has claimed. It is called at most once.
+func (w *Writer) fence() error {
+	w.o.Logger.Error("another instance has taken over the remote copy; closing")
+	w.end(ErrFenced)
+	close(w.fenced)
+	return ErrFenced
+}
+
+// current returns the head and the manifest. The manifest changes when a capture or a base is stored.
+func (w *Writer) current() (header, *manifest) {
+	w.state.Lock()
+	defer w.state.Unlock()
+	return w.state.head, w.state.manifest
+}
+
+func (w *Writer) nextObjectID() objectID { return objectID{Term: w.term, Number: w.lastSerial.Add(1)} }
+
+// draft is the next increment. It begins as a heartbeat.
+type draft struct {
+	header
+	inline   []byte
+	changes  *changes
+	manifest *manifest
+}
+
+// withTurn calls fn with the next increment, while no other can be created.
+func (w *Writer) withTurn(fn func(d *draft) error) error {
+	select {
+	case w.turn <- struct{}{}:
+		defer func() { <-w.turn }()
+	case <-w.ctx.Done():
+	}
+	if w.ctx.Err() != nil {
+		return context.Cause(w.ctx)
+	}
+
+	d := &draft{header: w.state.head}
+	d.Number++
+	d.Previous = w.state.digest
+	d.Written = w.o.Now()
+	d.AsOf = cmp.Or(w.confirmed.Load(), d.AsOf)
+	d.Changes = nil
+	d.Manifest = nil
+	return fn(d)
+}
+
+// heartbeat appends an empty increment, unless another was sent within the interval.
+func (w *Writer) heartbeat(interval time.Duration) error {
+	return w.withTurn(func(d *draft) error {
+		if age, _ := w.lease.age(); age < interval {
+			return nil
+		}
+		return w.append(d)
+	})
+}
+
+// maxInlineListing is how many bytes of changes or of a manifest an increment carries itself.
+const maxInlineListing = 4 << 20
+
+// attach stores the JSON of changes or of a manifest for a draft, and returns its extents.
+func (w *Writer) attach(d *draft, text []byte) ([]extent, error) {
+	p := w.newPacker(w.ctx, nil)
+	defer p.close()
+	var b blob
+	if err := p.add(&b, w.encoder.EncodeAll(text, nil)); err != nil {
+		return nil, err
+	}
+	inline, err := p.flushOrInline(maxInlineListing)
+	extents := p.stored(&b)
+	if inline != nil {
+		extents[0].At = int64(len(d.inline))
+		d.inline = append(d.inline, inline...)
+	}
+	return extents, err
+}
+
+// append creates an increment, and makes it the head. The caller has the turn.
+//
+// An attempt that fails may still take effect, so append repeats the same bytes until the store has decided. Once it has
+// made an attempt, it fails only when the writer has ended.
+func (w *Writer) append(d *draft) (err error) {
+	if d.changes != nil {
+		d.Changes, err = w.attach(d, marshal(d.changes))
+	}
+	if d.manifest != nil {
+		d.Manifest, err = w.attach(d, marshal(d.manifest))
+	}
+	if err != nil {
+		return err
+	}
+	object := d.encode(d.inline)
+	inc, err := d.asStored(object)
+	if err != nil {
+		return err
+	}
+
+	sent := w.lease.now()
+	policy := retryPolicy{timeout: w.o.Lease / retriesPerLease, maxPause: min(w.o.Lease/retriesPerLease, patiently.maxPause)}
+	policy.failed = func(err error) error {
+		w.health.set(storeFault, err)
+		return nil
+	}
+	won, err := w.client.compete(w.ctx, policy, incrementName(d.Number), object)
+	if err != nil {
+		return err
+	}
+	if sabotage.On(sabotage.RemoteNoFence) {
+		won = true
+	}
+	if !won {
+		return w.fence()
+	}
+	return w.advanceHead(inc, sent)
+}
+
+// asStored returns the draft as a reader will see it. So no increment that a reader would refuse reaches the store.
+func (d *draft) asStored(object []byte) (*increment, error) {
+	inc, err := decodeIncrement(d.Number, object)
+	if err == nil && d.changes != nil {
+		err = d.changes.adopt(d.Number)
+	}
+	if err == nil && d.manifest != nil {
+		err = d.manifest.adopt(d.Number)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the next increment is not valid: %w", err)
+	}
+	inc.changes = d.changes
+	inc.manifest = d.manifest
+	return inc, nil
+}
+
+func (w *Writer) advanceHead(inc *increment, sent instant) error {
+	w.state.Lock()
+	err := w.state.extend(inc)
+	w.state.Unlock()
+	if err != nil {
+		w.health.set(captureFault, err)
+		w.end(err) // later increments could only add to the damage
+		return err
+	}
+
+	w.health.set(storeFault, nil)
+	if inc.Released {
+		w.cancel(nil) // no heartbeat may follow
+		return nil
+	}
+	w.lease.renew(sent)
+	signal(w.appended)
+	return nil
+}

@@ -1,0 +1,296 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+// client calls a store. It counts, limits and repeats the calls.
+type client struct {
+	store remote.Store
+
+	creates, gets, lists, deletes atomic.Int64
+	sent, received, failures      atomic.Int64
+}
+
+// retryPolicy says how a request is repeated.
+type retryPolicy struct {
+	timeout  time.Duration // of the first attempt; it doubles after each that reaches it, since the link may be slow
+	patience time.Duration // how long after the first failure the last attempt begins; 0: until the context ends
+	maxPause time.Duration
+	// failed is told of each failure, also of a permanent one, which is then repeated: the rights may be corrected. It ends
+	// the request by returning an error. It may be nil.
+	failed func(error) error
+}
+
+const (
+	firstPause = 50 * time.Millisecond
+	maxTimeout = 5 * time.Minute
+)
+
+var (
+	// briefly is for small requests whose caller has something better to do than to wait.
+	briefly = retryPolicy{timeout: 5 * time.Second, patience: 2 * time.Second, maxPause: time.Second}
+	// patiently is for requests on which much work depends.
+	patiently = retryPolicy{timeout: 30 * time.Second, patience: time.Minute, maxPause: 2 * time.Second}
+)
+
+// isPermanent reports whether repeating a request is of no use until someone acts.
+func isPermanent(err error) bool {
+	permanent := []error{fs.ErrPermission, kafka.ErrInvalidConfig, kafka.ErrCorrupt, kafka.ErrUnsupported}
+	return slices.ContainsFunc(permanent, func(kind error) bool { return errors.Is(err, kind) })
+}
+
+// outageError is the error of a request that may succeed later.
+type outageError struct{ error }
+
+func (e outageError) Unwrap() error { return e.error }
+
+func isOutage(err error) bool {
+	_, ok := errors.AsType[outageError](err)
+	return ok
+}
+
+// do repeats a request until it succeeds, or returns the error expected, which may be nil.
+func (c *client) do(ctx context.Context, p retryPolicy, what string, expected error, call func(context.Context) error) error {
+	pauses := kafka.Backoff{First: min(firstPause, p.maxPause), Longest: p.maxPause}
+	var firstFailure time.Time
+	for failures := 1; ctx.Err() == nil; failures++ {
+		timedOut, err := attempt(ctx, p.timeout, call)
+		if err == nil || expected != nil && errors.Is(err, expected) {
+			return err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		c.failures.Add(1)
+		if timedOut {
+			// The caller must not take it for the end of its own context.
+			err = fmt.Errorf("no answer within %v", p.timeout)
+			p.timeout = min(2*p.timeout, maxTimeout)
+		}
+		err = kafka.Storage(fmt.Errorf("%s: %w", what, err))
+
+		if failures == 1 {
+			firstFailure = time.Now()
+		}
+		if p.failed != nil {
+			if err := p.failed(err); err != nil {
+				return err
+			}
+		} else if isPermanent(err) {
+			return err
+		}
+		if p.patience > 0 && time.Since(firstFailure) >= p.patience {
+			return outageError{err}
+		}
+		sleep(ctx, pauses.After(failures))
+	}
+	return kafka.ContextError(ctx)
+}
+
+// attempt makes one call. A store may be the application's code, and its panic must not end the process.
+func attempt(ctx context.Context, timeout time.Duration, call func(context.Context) error) (timedOut bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("the store has panicked: %v", v)
+		}
+	}()
+	err = call(ctx)
+	return ctx.Err() != nil, err
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+// tryCreate returns fs.ErrExist if the name is taken, be it by an earlier attempt of this call.
+func (c *client) tryCreate(ctx context.Context, p retryPolicy, name string, object []byte) error {
+	return c.do(ctx, p, "create "+name, fs.ErrExist, func(ctx context.Context) error {
+		c.creates.Add(1)
+		c.sent.Add(int64(len(object)))
+		return c.store.Create(ctx, name, object)
+	})
+}
+
+// create stores an object whose name no other caller would give to other contents.
+func (c *client) create(ctx context.Context, p retryPolicy, name string, object []byte) error {
+	if err := c.tryCreate(ctx, p, name, object); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+// compete stores an object whose name another instance may take first, and reports whether the store has these bytes.
+func (c *client) compete(ctx context.Context, p retryPolicy, name string, object []byte) (won bool, err error) {
+	for {
+		if err := c.tryCreate(ctx, p, name, object); !errors.Is(err, fs.ErrExist) {
+			return err == nil, err
+		}
+		stored, err := c.get(ctx, p, name)
+		if !errors.Is(err, fs.ErrNotExist) {
+			return bytes.Equal(stored, object), err
+		}
+		sleep(ctx, firstPause) // it has just been collected
+	}
+}
+
+// get returns fs.ErrNotExist for a missing object.
+func (c *client) get(ctx context.Context, p retryPolicy, name string) (object []byte, err error) {
+	err = c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) (err error) {
+		c.gets.Add(1)
+		object, err = c.store.Get(ctx, name)
+		c.received.Add(int64(len(object)))
+		return err
+	})
+	return object, err
+}
+
+// list returns the objects with a prefix whose names lie between after and before. "" is no bound.
+func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before string) (found []remote.Object, err error) {
+	err = c.do(ctx, p, "list "+prefix, nil, func(ctx context.Context) error {
+		c.lists.Add(1)
+		for o, err := range c.store.List(ctx, prefix, after) {
+			if err != nil || before != "" && o.Name >= before {
+				return err
+			}
+			found = append(found, o)
+			after = o.Name // the next attempt goes on here
+		}
+		return nil
+	})
+	return found, err
+}
+
+func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
+	err := c.do(ctx, p, "delete "+name, fs.ErrNotExist, func(ctx context.Context) error {
+		c.deletes.Add(1)
+		return c.store.Delete(ctx, name)
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// bases returns the pointers to bases from this number on, oldest first.
+func (c *client) bases(ctx context.Context, p retryPolicy, from int64) (bases []basePointer, err error) {
+	objects, err := c.list(ctx, p, prefixBases, fmt.Sprintf("%s%020d", prefixBases, from), "")
+	for _, o := range objects {
+		if pointer, ok := parseBasePointer(o); ok {
+			bases = append(bases, pointer)
+		}
+	}
+	return bases, err
+}
+
+// incrementsAfter returns the numbers of the increments after this one, ascending.
+func (c *client) incrementsAfter(ctx context.Context, p retryPolicy, number int64) (numbers []int64, err error) {
+	objects, err := c.list(ctx, p, prefixIncrements, incrementName(number), "")
+	for _, o := range objects {
+		if id, ok := parseObjectName(o.Name); ok {
+			numbers = append(numbers, id.Number)
+		}
+	}
+	return numbers, err
+}
+
+// probe creates one new name from several goroutines at once, and deletes it. More than one success shows a store that
+// would let two engines write.
+func (c *client) probe(ctx context.Context, contenders int) error {
+	name := prefixProbes + randomID()
+	results := make([]error, contenders)
+	var all sync.WaitGroup
+	for i := range results {
+		all.Go(func() { results[i] = c.tryCreate(ctx, briefly, name, newObject(kindProbe, nil)) })
+	}
+	all.Wait()
+
+	winners := 0
+	for _, err := range results {
+		if err == nil {
+			winners++
+		} else if !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	err := c.delete(ctx, briefly, name)
+	if winners > 1 {
+		return fmt.Errorf("%w: the store has let %d requests create the same object, so it cannot keep a second engine "+
+			"from writing; it must support conditional writes (If-None-Match)", kafka.ErrUnsupported, winners)
+	}
+	return err
+}
+
+const randomIDBytes = 12
+
+// randomID returns a name that nothing else has, in hexadecimal.
+func randomID() string {
+	var id [randomIDBytes]byte
+	rand.Read(id[:])
+	return hex.EncodeToString(id[:])
+}
+
+func isRandomID(s string) bool {
+	id, err := hex.DecodeString(s)
+	return err == nil && len(id) == randomIDBytes
+}
+
+// inOrder calls fetch for up to width elements at a time, and use with each result, in order and on the caller's
+// goroutine. It stops at the first error, and leaves no goroutine behind.
+func inOrder[E, R any](
+	ctx context.Context, elements []E, width int, fetch func(context.Context, E) (R, error), use func(E, R) error,
+) error {
+	type result struct {
+		value R
+		err   error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+
+	var pending []chan result
+	for i, element := range elements {
+		for len(pending) < width && i+len(pending) < len(elements) {
+			next, done := elements[i+len(pending)], make(chan result, 1)
+			pending = append(pending, done)
+			running.Go(func() {
+				value, err := fetch(ctx, next)
+				done <- result{value, err}
+			})
+		}
+		r := <-pending[0]
+		pending = pending[1:]
+		if r.err != nil {
+			return r.err
+		}
+		if err := use(element, r.value); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,44 @@
+// Package replica keeps a copy of an engine in an object store, restores it, and decides which of several instances may
+// write to it. The package sees the broker through Source. docs/reference/format.md describes the objects.
+//
+// # Terms
+//
+//   - A capture fixes one instant of the engine: the ends of all logs, and the metadata.
+//   - An increment is an object that says what has changed since the increment before it. Their numbers have no gaps.
+//   - An extent is a range of bytes in an object. A file is a list of extents, and so is the stream of metadata changes.
+//   - The manifest lists all files, and the metadata, as of one increment.
+//   - A base is an increment that carries the whole manifest, so that a reader can start there.
+//   - A claim is a writer's first increment, and its number is the writer's term. A heartbeat is an increment without
+//     changes. A released increment is a writer's last.
+//
+// # Invariants
+//
+//  1. An increment holds what a kill at its instant would have left, and the directory has that durably first.
+//  2. Increments form one chain. Clocks decide when to claim, and never which claim has won: only Store.Create does.
+//  3. All that an increment names exists before it. An object that a manifest has dropped is never named again.
+//  4. A fenced writer's next name is that of its successor's claim, and claims are never deleted.
+//  5. Progress covers a ticket only once the chain has its writes, so every successor has them.
+//  6. A restored directory is whole, or cannot be opened.
+//
+// # Writing
+//
+// The writer (writer.go) repeats these steps, at most once in each interval:
+//
+//  1. Pin the logs that have changed, pause appends, and note the end of the metadata changes and of each log (capture.go).
+//  2. Copy small tails into memory, link other files, and let the logs go on (pins.go).
+//  3. Wait until the logs are durable.
+//  4. Upload the bytes that the manifest lacks (upload.go, packer.go).
+//  5. Store the directory's lineage with a sync, which makes the metadata durable.
+//  6. Create the next increment, with the same bytes in each attempt. Only then change the manifest (append.go).
+//
+// A capture that fails before step 6 is dropped, and the next one reuses its uploads. Bases are built in the background
+// (base.go), and each is followed by the collection of old objects (collect.go).
+//
+// # Opening
+//
+// Acquire (standby.go) reads the chain (chain.go), compares it with the directory (directory.go), and downloads what that
+// lacks (download.go). It follows the chain until the writer has released it or has been silent for its lease, and then
+// claims it.
+//
+// Not guaranteed: without Options.Sync, a writer that cannot reach the store goes on, also after another has taken over.
+package replica

@@ -1,0 +1,84 @@
+package replica
+
+import (
+	"cmp"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// fault is a part of a writer that can fail by itself.
+type fault int
+
+const (
+	storeFault   fault = iota // requests fail
+	captureFault              // the engine cannot be read
+	baseFault                 // a base, or the collection after it, has failed
+	faults
+)
+
+var faultMessages = [faults]struct{ begins, ends string }{
+	storeFault:   {"cannot write to the remote store; will retry", "the remote store works again"},
+	captureFault: {"cannot capture the engine for the remote copy; will retry", "the engine can be captured again"},
+	baseFault:    {"cannot tidy the remote copy; will retry", "the remote copy can be tidied again"},
+}
+
+// health is how well a writer keeps up. It logs changes.
+type health struct {
+	logger *slog.Logger
+	mu     struct {
+		sync.Mutex
+		errs    [faults]error
+		current time.Time // the last instant whose state the copy is known to have
+	}
+}
+
+// set notes the last result of a part.
+func (h *health) set(f fault, err error) {
+	h.mu.Lock()
+	before := h.mu.errs[f]
+	h.mu.errs[f] = err
+	h.mu.Unlock()
+	switch {
+	case before == nil && err != nil:
+		h.logger.Error(faultMessages[f].begins, "error", err)
+	case before != nil && err == nil:
+		h.logger.Info(faultMessages[f].ends)
+	}
+}
+
+func (h *health) get(f fault) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.mu.errs[f]
+}
+
+func (h *health) setCurrent(t time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.current = t
+}
+
+// Metrics is stream.RemoteMetrics.
+type Metrics struct {
+	Lag                           time.Duration
+	Err                           error
+	Errors                        int64
+	Creates, Gets, Lists, Deletes int64
+	SentBytes, ReceivedBytes      int64
+}
+
+// Metrics returns the counters since Acquire.
+func (w *Writer) Metrics() Metrics {
+	c := w.client
+	m := Metrics{
+		Errors:  c.failures.Load(),
+		Creates: c.creates.Load(), Gets: c.gets.Load(), Lists: c.lists.Load(), Deletes: c.deletes.Load(),
+		SentBytes: c.sent.Load(), ReceivedBytes: c.received.Load(),
+	}
+	w.health.mu.Lock()
+	defer w.health.mu.Unlock()
+	m.Lag = time.Since(w.health.mu.current)
+	m.Err = cmp.Or(w.health.mu.errs[:]...)
+	return m
+}

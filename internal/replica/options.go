@@ -1,0 +1,62 @@
+package replica
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/backup"
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/log"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+// Settings is stream.Remote with its defaults filled in.
+type Settings struct {
+	Store                 remote.Store
+	Sync                  bool
+	Interval, Keep, Lease time.Duration
+	Rank                  int64
+	MustExist             bool
+	Progress              func(done, total int64) // bytes of a download; it may be nil
+}
+
+// Options configures Acquire. All fields are needed.
+type Options struct {
+	Settings
+	Dir         datadir.Dir // locked by the caller
+	Logger      *slog.Logger
+	Now         func() int64         // wall clock in ms
+	Asleep      func() time.Duration // see vfs.Asleep
+	MinFree     int64                // bytes of the file system that appends leave free
+	LockTimeout time.Duration        // how long to be the standby of a writer that is alive
+	// ReadLineage reads the lineage of the directory, which has a metadata store, and does not change it.
+	ReadLineage func() (meta.Lineage, error)
+}
+
+// Source is the open engine that a Writer copies. The engine keeps all of it usable until the Writer has ended.
+type Source interface {
+	Store() *meta.Store
+	// CheckLogs opens the logs that may have records. It returns an error if a log or a topic is in a state that no kill
+	// could have left.
+	CheckLogs(ctx context.Context) error
+	// Logs, BeginCapture and TryPause are those of backup.Engine.
+	Logs() iter.Seq[Log]
+	BeginCapture() (end func())
+	TryPause(fn func(logs iter.Seq[Log]))
+}
+
+// Log is one opening of a partition's log. Two values are equal if they stand for the same opening.
+type Log interface {
+	backup.Log
+	Stamp() log.Stamp
+	// Deleted reports whether the topic has been deleted.
+	Deleted() bool
+	// Stage and WaitDurable are those of log.Log.
+	Stage(upto int64) bool
+	WaitDurable(ctx context.Context, upto int64) error
+	// FindDamage reads the whole log, and returns the first damage of its records that has not been skipped.
+	FindDamage(ctx context.Context) error
+}

@@ -1,0 +1,294 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/log"
+)
+
+// Fractions of the lease.
+const (
+	heartbeatsPerLease = 3
+	retriesPerLease    = 6 // at least
+	handoverPolls      = 15
+)
+
+// ErrFenced is the cause of the errors of a writer whose copy another instance has claimed.
+var ErrFenced = fmt.Errorf("%w: another instance has taken over the remote copy", kafka.ErrClosed)
+
+// Writer sends an engine's changes to the store. Its methods are safe for concurrent use.
+//
+// Its goroutines send heartbeats from the claim on. After Start they also capture the engine, compress changes of the
+// metadata, build bases, and look for a request to hand over.
+type Writer struct {
+	*Progress
+	o       *Options
+	client  *client
+	local   local // the directory as Acquire has left it
+	run     string
+	encoder *zstd.Encoder
+	changes changeLog
+	health  health
+	lease   lease
+	buffers sync.Pool // of *objectBuffer
+	src     Source    // set by Start
+
+	ctx        context.Context // ends when the store gets nothing more
+	cancel     context.CancelCauseFunc
+	working    context.Context // ends earlier, when the last capture is due
+	stopWork   context.CancelFunc
+	workers    sync.WaitGroup // end with working
+	heartbeats sync.WaitGroup // ends with ctx
+
+	// Set by the claim.
+	claimed    chan struct{}
+	term       int64
+	origin     meta.Version // the state that the copy had
+	seizedAt   time.Time    // when it has replaced a writer that had not released the copy; zero if it has not
+	lastSerial atomic.Int64 // of the data objects
+
+	turn  chan struct{} // held to create an increment
+	state struct {
+		sync.Mutex // changes need turn too
+		chain
+	}
+	appended chan struct{} // signals a new increment
+	// confirmed is the last wall time in ms at which the engine is known to have had the state of the head; 0 before the
+	// first capture.
+	confirmed atomic.Int64
+
+	// Only the goroutine that captures uses these.
+	shipped    map[meta.PartitionID]*shippedLog
+	downloaded map[string]uint64 // the ids of the files that Acquire has written, until the first capture is stored
+
+	uploads struct {
+		sync.Mutex
+		of map[log.SegmentID]*upload
+	}
+
+	fenced, asked chan struct{}
+	successor     atomic.Pointer[int64]
+}
+
+func newWriter(o *Options, c *client, l local) *Writer {
+	w := &Writer{
+		Progress: newProgress(), o: o, client: c, local: l, run: randomID(),
+		claimed: make(chan struct{}), fenced: make(chan struct{}), asked: make(chan struct{}),
+		turn: make(chan struct{}, 1), appended: make(chan struct{}, 1),
+		shipped: map[meta.PartitionID]*shippedLog{},
+	}
+	// The options are valid, so this cannot fail.
+	w.encoder, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
+		zstd.WithWindowSize(zstdWindow), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithSingleSegment(false))
+	w.changes.encoder = w.encoder
+	w.changes.filled = make(chan struct{}, 1)
+	w.health.logger = o.Logger
+	w.health.setCurrent(time.Now())
+	w.lease.length = o.Lease
+	w.lease.asleep = o.Asleep
+	w.uploads.of = map[log.SegmentID]*upload{}
+	w.ctx, w.cancel = context.WithCancelCause(context.Background())
+	w.working, w.stopWork = context.WithCancel(w.ctx)
+	return w
+}
+
+// Recorder returns the recorder with which the engine opens its metadata store.
+func (w *Writer) Recorder() meta.Recorder { return &w.changes }
+
+// Start begins to copy the engine. Call Release or Abandon before the source closes.
+func (w *Writer) Start(src Source) {
+	w.src = src
+	w.workers.Go(w.captureAll)
+	w.workers.Go(w.compressChanges)
+	w.workers.Go(w.buildBases)
+	w.workers.Go(w.awaitHandover)
+}
+
+// Fenced is closed when another instance is known to have claimed the copy.
+func (w *Writer) Fenced() <-chan struct{} { return w.fenced }
+
+// Asked is closed when a standby of higher rank has asked the writer to hand over.
+func (w *Writer) Asked() <-chan struct{} { return w.asked }
+
+// HasReleased reports whether the store has the writer's last increment.
+func (w *Writer) HasReleased() bool {
+	head, _ := w.current()
+	return head.Released
+}
+
+// HoldsLease reports whether no standby can have taken over yet.
+func (w *Writer) HoldsLease() bool { return w.lease.left() > 0 }
+
+// OnLeaseChange sets the one function that is called when HoldsLease changes. It must not wait for the store.
+func (w *Writer) OnLeaseChange(listener func(held bool)) { w.lease.listen(listener) }
+
+// HasJustSeized reports whether less than a lease has passed since the writer replaced one that had fallen silent.
+func (w *Writer) HasJustSeized() bool {
+	return w.isClaimed() && !w.seizedAt.IsZero() && time.Since(w.seizedAt) < w.o.Lease
+}
+
+func (w *Writer) isClaimed() bool {
+	select {
+	case <-w.claimed:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitClaim reports false if the work ends before the copy is claimed.
+func (w *Writer) awaitClaim() bool {
+	select {
+	case <-w.claimed:
+		return true
+	case <-w.working.Done():
+		return false
+	}
+}
+
+// captureAll captures the engine once in each interval. A waiting caller need not sit out an interval in which nothing
+// was sent.
+func (w *Writer) captureAll() {
+	if !w.isClaimed() && w.reconnect(w.working) != nil {
+		return
+	}
+	var pause time.Duration
+	for w.working.Err() == nil {
+		began := time.Now()
+		sent, err := w.capture(nil)
+		if w.ctx.Err() != nil {
+			return
+		}
+
+		if err == nil || isOutage(err) {
+			w.health.set(captureFault, nil)
+			pause = 0
+		} else {
+			w.client.failures.Add(1)
+			w.health.set(captureFault, err)
+			pause = kafka.StorageBackoff.Next(pause)
+		}
+		switch {
+		case err != nil:
+			sleep(w.working, max(pause, w.o.Interval))
+		case sent:
+			sleep(w.working, w.o.Interval-time.Since(began))
+		default:
+			w.awaitCaller()
+		}
+	}
+}
+
+func (w *Writer) awaitCaller() {
+	timer := time.NewTimer(w.o.Interval)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-w.wanted:
+	case <-w.working.Done():
+	}
+}
+
+func (w *Writer) compressChanges() {
+	for {
+		select {
+		case <-w.changes.filled:
+			w.changes.compressClosed()
+		case <-w.working.Done():
+			return
+		}
+	}
+}
+
+// sendHeartbeats keeps the lease while no other increment does.
+func (w *Writer) sendHeartbeats() {
+	interval := w.o.Lease / heartbeatsPerLease
+	for w.ctx.Err() == nil {
+		age, _ := w.lease.age()
+		switch {
+		case age < interval:
+			sleep(w.ctx, interval-age)
+		case w.o.Sync && w.health.get(captureFault) != nil:
+			// Nothing can be acknowledged here, so a standby should take over.
+			sleep(w.ctx, w.o.Lease/handoverPolls)
+		default:
+			_ = w.heartbeat(interval) // it fails only once the writer has ended
+		}
+	}
+}
+
+// awaitHandover looks for a standby's request until there is one.
+func (w *Writer) awaitHandover() {
+	if !w.awaitClaim() {
+		return
+	}
+	name := handoverName(w.term)
+	for {
+		sleep(w.working, w.o.Lease/handoverPolls)
+		object, err := w.client.get(w.working, briefly, name)
+		if w.working.Err() != nil {
+			return
+		}
+		if err != nil { // most often fs.ErrNotExist; the heartbeats report a store that fails
+			continue
+		}
+		if request, err := decodeHandover(name, object); err == nil && request.Rank > w.o.Rank {
+			w.o.Logger.Info("handing over to a standby of higher rank", "rank", request.Rank)
+			w.successor.Store(&request.Rank)
+			close(w.asked)
+			return
+		}
+	}
+}
+
+// Release sends the last increment, which lets a standby take over at once. The engine must have stopped all work. Release
+// calls closeLogs after it has read the logs, unless it fails before. The changes of metadata that closeLogs makes are
+// part of the increment. Release gives up after timeout, unless that is 0.
+func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
+	defer w.Abandon()
+	if timeout > 0 {
+		late := fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
+		timer := time.AfterFunc(timeout, func() { w.cancel(late) })
+		defer timer.Stop()
+	}
+	w.stopWork()
+	w.workers.Wait()
+
+	err := context.Cause(w.ctx)
+	if err == nil && !w.isClaimed() {
+		err = w.reconnect(w.ctx)
+	}
+	if err == nil {
+		_, err = w.capture(closeLogs)
+	}
+	if err == nil {
+		return nil
+	}
+	if ended := context.Cause(w.ctx); ended != nil {
+		err = errors.Join(ended, w.health.get(storeFault))
+	}
+	return fmt.Errorf("the remote copy may lack the last changes: %w", err)
+}
+
+// Abandon ends the writer as a kill would, and waits for its goroutines. A second call does nothing.
+func (w *Writer) Abandon() {
+	w.end(kafka.ErrClosed)
+	w.workers.Wait()
+	w.heartbeats.Wait()
+}
+
+// end stops all requests, and fails all waits.
+func (w *Writer) end(cause error) {
+	w.cancel(cause)
+	w.Progress.end(cause)
+	w.lease.renew(instant{})
+}
