@@ -63,7 +63,25 @@ var _ Client = (*Engine)(nil)
 // Other errors: ErrCorrupt if the metadata is missing, or so damaged that the topics, the leader epoch or the next
 // producer id are unknown (for other damage see SkipCorruptMetadata); ErrUnsupported if the directory has a newer
 // format or its file system has no locks; ErrInvalidConfig; file system errors.
-func Open(dir string, o *Options) (*Engine, error) {
+func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.Background(), dir, o) }
+
+// OpenContext is Open with a context, which ends its waits for another instance and for the remote store. The context has
+// no effect once OpenContext has returned.
+//
+// With Options.Remote, an empty directory is restored from the store. If the last instance that wrote there has not closed,
+// this one follows it as a standby. It takes over when that closes, hands over, or has been silent for its Remote.Lease. A
+// writer that shows life ends the wait after Options.LockTimeout, with ErrLocked, unless its Remote.Rank is lower. A
+// directory that the copy has left behind is moved to superseded/ within it, and replaces the one that was moved there
+// before. Without Remote.Sync, the last writer's own directory opens even while the store is down.
+//
+// Further errors: ErrInvalidConfig if the store holds another engine's copy, or has gone on since the backup or the time
+// that the directory was restored from; ErrCorrupt for a damaged or missing object, or a wrong key; ErrUnsupported for a
+// store that cannot keep two instances from writing; ErrDiskFull; the store's errors; ctx's.
+func OpenContext(ctx context.Context, dir string, o *Options) (*Engine, error) {
+	ctx = usercode.OrBackground(ctx)
+	if err := kafka.ContextError(ctx); err != nil {
+		return nil, err
+	}
 	if dir == "" {
 		return nil, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
@@ -76,10 +94,10 @@ func Open(dir string, o *Options) (*Engine, error) {
 		opts = *o
 	}
 	if opts.FS != nil {
-		return open(opts, vfs.NameOf(dir), nil)
+		return open(ctx, opts, vfs.NameOf(dir), nil)
 	}
 	opts.FS = vfs.NewDisk()
-	return open(opts, vfs.NameOf(abs), opts.FS)
+	return open(ctx, opts, vfs.NameOf(abs), opts.FS)
 }
 
 // OpenMemory opens the same engine with its storage on the heap. Close discards all data. Use it for tests and for
@@ -93,10 +111,10 @@ func OpenMemory(o *Options) (*Engine, error) {
 	if opts.MinFree == 0 {
 		opts.MinFree = -1
 	}
-	return open(opts, "/runnel", opts.FS)
+	return open(context.Background(), opts, "/runnel", opts.FS)
 }
 
-func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
+func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	defer func() {
 		if err != nil && own != nil {
 			err = errors.Join(err, own.Close())
@@ -137,14 +155,14 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	if c := o.AutoCreate; c != nil {
 		auto = &broker.TopicTemplate{Partitions: max(c.Partitions, 1), Config: c.settings()}
 	}
-	b, err := broker.Open(broker.Options{
+	b, err := broker.OpenContext(ctx, broker.Options{
 		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout, AutoCreate: auto,
 		SyncInterval: o.SyncInterval, SyncBytes: cmp.Or(o.SyncBytes, defaultSyncBytes),
 		SpareBursts: o.SyncBytes == 0 && o.SyncInterval <= defaultSyncInterval,
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,
-		CloseTimeout: o.CloseTimeout,
+		CloseTimeout: o.CloseTimeout, Remote: o.remoteSettings(),
 	})
 	if err != nil {
 		return nil, err
@@ -154,6 +172,9 @@ func open(o Options, dir string, own vfs.FS) (_ *Engine, err error) {
 	e.mu.clients, e.mu.past = map[closer]struct{}{}, map[string]ProducerMetrics{}
 	e.mu.queueTxns = map[string]*queueTxns{}
 	b.Injection.Clients = harness{e}
+	if writer := b.Remote.Writer(); writer != nil {
+		go e.closeWhenTakenOver(writer)
+	}
 	return e, nil
 }
 

@@ -27,7 +27,8 @@ type closer interface {
 //     the next if one takes over a second.
 //  3. It closes the producers, which get a last CloseTimeout unless the flush has run out of time. Records that are left
 //     fail with ErrClosed, and open transactions are aborted.
-//  4. It makes everything durable and unlocks the directory.
+//  4. It makes everything durable and unlocks the directory. With Options.Remote it first sends the last changes, within
+//     another CloseTimeout, which lets a standby take over at once.
 //
 // Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A deferred
 // Close that runs because its goroutine panics does not commit them; see Consumer.Close.

@@ -62,6 +62,10 @@ type Events struct {
 	// offsets, which includes markers and aborted records. A removal by compaction in that part is reported when the
 	// queue reads it.
 	QueueRecordsRemoved func(queue string, tp TopicPartition, records int64)
+	// TakenOver: the engine has closed itself, because another instance writes to its remote copy now. Calls return
+	// ErrClosed. handedOver says that the other instance has all data. Otherwise what the store lacked is only in this
+	// directory.
+	TakenOver func(handedOver bool)
 }
 
 // runOn wraps each function so that it runs on queue, and logs a panic. Most events happen under locks.

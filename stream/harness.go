@@ -23,6 +23,7 @@ func (h harness) Kill() {
 	clients := slices.Collect(maps.Keys(e.mu.clients))
 	txns := slices.Collect(maps.Values(e.mu.queueTxns))
 	e.mu.Unlock()
+	e.b.Remote.Abandon()
 	for _, c := range clients {
 		c.kill()
 	}

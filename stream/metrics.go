@@ -42,6 +42,8 @@ type Metrics struct {
 	// JobKinds has the attempts at jobs by queue and by HeaderKind. Beyond 256 kinds in a queue, the rest count as
 	// "(other)". A cluster reports none.
 	JobKinds map[string]map[string]KindMetrics
+	// Remote describes the remote copy. It is nil without Options.Remote.
+	Remote *RemoteMetrics
 }
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
@@ -139,6 +141,7 @@ func (e *Engine) Metrics() Metrics {
 		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
+		Remote: e.remoteMetrics(),
 	}
 	var groupsErr error
 	m.Groups, groupsErr = e.groupMetrics()

@@ -64,11 +64,14 @@ type Options struct {
 	// CloseTimeout limits each step of Engine.Close: queues, consumers, producers; 0: 30 s.
 	CloseTimeout time.Duration
 	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked; 0: it
-	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits.
+	// does not wait. It lets a new process start while the old one shuts down. ReadOnly never waits. With Remote, it is
+	// also how long Open stays the standby of an instance that is alive; see OpenContext.
 	LockTimeout time.Duration
 	// WallClock feeds timestamps, retention and due times; nil: time.Now. For tests that step the clock: timers follow
 	// package time, and a queue notices a step within a second.
 	WallClock func() time.Time
+	// Remote keeps a copy of the engine in an object store; nil: none.
+	Remote *Remote
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.
@@ -85,6 +88,12 @@ func (o *Options) Validate() error {
 	}
 	if o.AutoCreate != nil {
 		errs = append(errs, o.AutoCreate.Validate())
+	}
+	if o.Remote != nil {
+		errs = append(errs, o.Remote.validate())
+	}
+	if o.Remote != nil && o.ReadOnly {
+		errs = append(errs, fmt.Errorf("%w: ReadOnly and Remote are both set", kafka.ErrInvalidConfig))
 	}
 	return errors.Join(errs...)
 }

@@ -1,0 +1,202 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+// Remote configures a continuous copy of an engine in an object store. The copy has records, offsets, transactions and jobs
+// of one instant. Open restores it into an empty directory, and only one instance at a time can write to it. See OpenContext.
+type Remote struct {
+	// Store holds the copy, and nothing of another engine. It is required. See package remote/bucket for S3.
+	Store remote.Store
+	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is
+	// lost with the machine. While the store is out of reach, those calls wait and jobs stop. Without Sync no call waits,
+	// and the loss of the machine costs the last Interval and one upload.
+	Sync bool
+	// Interval is the least time between two uploads of changes; 0: 1 s, or 100 ms with Sync. Each is a request that the
+	// store may charge for. An engine without changes only sends a heartbeat.
+	Interval time.Duration
+	// Keep is how far back RestoreRemote can go; 0: 24 h; at least 1 h. Deleted records stay in the store for up to a day
+	// longer.
+	Keep time.Duration
+	// Lease is how long a standby waits for a silent writer before it takes over; 0: 30 s; from 1 s to 24 h.
+	Lease time.Duration
+	// Rank orders instances, for example by the time of their deploy. A standby asks a writer of lower rank to close, once
+	// it has caught up. Instances of equal rank never ask each other.
+	Rank int64
+	// MustExist makes Open fail if both the store and the directory are empty, as they are after a mistake in the prefix.
+	MustExist bool
+	// Progress is called often while Open restores the directory, on the caller's goroutine. It may be nil.
+	Progress func(BackupProgress)
+}
+
+// Defaults and limits of Remote.
+const (
+	defaultRemoteInterval     = time.Second
+	defaultRemoteSyncInterval = 100 * time.Millisecond
+	defaultRemoteKeep         = 24 * time.Hour
+	minRemoteKeep             = time.Hour
+	defaultRemoteLease        = 30 * time.Second
+	minRemoteLease            = time.Second
+)
+
+func (r *Remote) validate() error {
+	errs := []error{notNegative("Remote.Interval", r.Interval)}
+	if r.Store == nil {
+		errs = append(errs, fmt.Errorf("%w: Remote.Store is nil", kafka.ErrInvalidConfig))
+	}
+	if r.Keep != 0 && r.Keep < minRemoteKeep {
+		errs = append(errs, fmt.Errorf("%w: Remote.Keep is less than %v", kafka.ErrInvalidConfig, minRemoteKeep))
+	}
+	if r.Lease != 0 && (r.Lease < minRemoteLease || r.Lease > replica.MaxLease) {
+		errs = append(errs, fmt.Errorf("%w: Remote.Lease is not between %v and %v", kafka.ErrInvalidConfig,
+			minRemoteLease, replica.MaxLease))
+	}
+	return errors.Join(errs...)
+}
+
+// remoteSettings returns Options.Remote with its defaults, or nil.
+func (o *Options) remoteSettings() *replica.Settings {
+	r := o.Remote
+	if r == nil {
+		return nil
+	}
+	s := &replica.Settings{
+		Store: r.Store, Sync: r.Sync, Rank: r.Rank, MustExist: r.MustExist,
+		Interval: cmp.Or(r.Interval, defaultRemoteInterval),
+		Keep:     cmp.Or(r.Keep, defaultRemoteKeep),
+		Lease:    cmp.Or(r.Lease, defaultRemoteLease),
+	}
+	if r.Sync {
+		s.Interval = cmp.Or(r.Interval, defaultRemoteSyncInterval)
+	}
+	if r.Progress != nil {
+		s.Progress = func(done, total int64) {
+			client.CallRecovering(o.Logger, func() { r.Progress(BackupProgress{Done: done, Total: total}) })
+		}
+	}
+	return s
+}
+
+// RemoteMetrics describes the remote copy. Counters run from the start of Open.
+type RemoteMetrics struct {
+	// Lag is the time since the last instant of which the store is known to have everything. While all is well it stays
+	// below Remote.Interval and one upload, also in an idle engine.
+	Lag time.Duration
+	// Err is why the copy does not advance, or why its old objects are not removed. It is nil once that works again.
+	Err error
+	// Errors counts the requests and the readings of the engine that have failed.
+	Errors int64
+	// The calls of each method of the Store, and the bytes of the objects in them.
+	Creates, Gets, Lists, Deletes int64
+	SentBytes, ReceivedBytes      int64
+}
+
+func (e *Engine) remoteMetrics() *RemoteMetrics {
+	writer := e.b.Remote.Writer()
+	if writer == nil {
+		return nil
+	}
+	return new(RemoteMetrics(writer.Metrics()))
+}
+
+// WaitRemote waits until the store has all that the engine had written before the call. Records that a producer still
+// buffers are not written yet: flush it first. With an engine that has Remote.Sync, it adds the records of AcksWritten.
+//
+// Errors: ErrInvalidConfig without Options.Remote; ErrClosed, also if another instance has taken over; ctx's.
+func (e *Engine) WaitRemote(ctx context.Context) error {
+	writer := e.b.Remote.Writer()
+	if writer == nil {
+		return fmt.Errorf("%w: the engine has no Options.Remote", kafka.ErrInvalidConfig)
+	}
+	err := writer.Wait(usercode.OrBackground(ctx), writer.Ticket())
+	if cause := writer.Metrics().Err; err != nil && cause != nil {
+		return fmt.Errorf("%w; the remote copy does not advance: %v", err, cause)
+	}
+	return err
+}
+
+// closeWhenTakenOver closes the engine once another instance has claimed its copy, or has asked for it.
+func (e *Engine) closeWhenTakenOver(writer *replica.Writer) {
+	select {
+	case <-e.closing:
+		return
+	case <-writer.Asked():
+	case <-writer.Fenced():
+	}
+	closed := make(chan error, 1)
+	go func() { closed <- e.Close() }()
+
+	var err error
+	select {
+	case err = <-closed:
+	case <-writer.Fenced():
+		e.stopHandlers()
+		err = <-closed
+	}
+	if err != nil {
+		e.o.Logger.Warn("closed for another instance", "error", err)
+	}
+	if e.o.Events.TakenOver != nil && !e.killed.Load() {
+		e.o.Events.TakenOver(writer.HasReleased())
+	}
+}
+
+// stopHandlers ends the jobs of a fenced engine without a drain, since they run on the new writer too.
+func (e *Engine) stopHandlers() {
+	e.mu.Lock()
+	clients := slices.Collect(maps.Keys(e.mu.clients))
+	e.mu.Unlock()
+	for _, q := range clientsOfType[*queueClient](clients) {
+		q.life.Abort()
+	}
+}
+
+// RestoreRemote creates the data directory dir from the remote copy in a store, as the engine was at the given time by its
+// own clock. The zero time means the newest state. It only reads the store, so the engine may be running. dir must be
+// missing, empty, or left by an interrupted restore. Of the options it uses Rate and Progress. Each byte is compared with
+// the checksum that the engine gave it.
+//
+// The result is like a restored backup. To go on from an earlier time with a remote copy, give it an empty prefix.
+//
+// Errors: ErrInvalidConfig if dir holds something else, the store is empty, or the time lies before its history;
+// ErrCorrupt for a damaged or missing object, or a wrong key; ErrUnsupported for a newer format; ErrLocked if dir is in
+// use; ErrDiskFull; ErrStorage with the store's error; ctx's.
+func RestoreRemote(
+	ctx context.Context, store remote.Store, dir string, at time.Time, o BackupOptions,
+) (_ BackupInfo, err error) {
+	if store == nil || dir == "" {
+		return BackupInfo{}, fmt.Errorf("%w: the store is nil, or the directory path is empty", kafka.ErrInvalidConfig)
+	}
+	abs, err := filepath.Abs(dir)
+	if err != nil {
+		return BackupInfo{}, err
+	}
+	disk := vfs.NewDisk()
+	defer func() { err = errors.Join(err, disk.Close()) }()
+
+	to := replica.RestoreOptions{Store: store, Dir: datadir.Dir{FS: disk, Path: vfs.NameOf(abs)}, At: at, Rate: max(o.Rate, 0)}
+	if o.Progress != nil {
+		to.Progress = func(done, total int64) { o.Progress(BackupProgress{Done: done, Total: total}) }
+	}
+	r, err := replica.RestoreTo(usercode.OrBackground(ctx), to)
+	if err != nil {
+		return BackupInfo{}, fmt.Errorf("restore the remote copy to %s: %w", dir, err)
+	}
+	return BackupInfo{Time: r.Time, Topics: r.Topics, Partitions: r.Partitions, Copied: r.Bytes, Metadata: r.Metadata}, nil
+}
