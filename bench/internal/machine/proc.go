@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // procField returns the first value of a name in a file of "name: value" lines, or "".
@@ -23,6 +24,20 @@ func Memory(pid int) int64 {
 	field := procField(fmt.Sprintf("/proc/%d/status", pid), "RssAnon")
 	kib, _ := strconv.ParseInt(strings.TrimSuffix(field, " kB"), 10, 64)
 	return kib << 10
+}
+
+// CPU returns the user and system time of a process, in steps of 10 ms, or 0 on a host without /proc.
+func CPU(pid int) time.Duration {
+	// The fields are counted from the end of the program's name, which may contain spaces.
+	const userField, systemField, tick = 11, 12, 10 * time.Millisecond
+	stat := readText(fmt.Sprintf("/proc/%d/stat", pid))
+	fields := strings.Fields(stat[strings.LastIndex(stat, ")")+1:])
+	if len(fields) <= systemField {
+		return 0
+	}
+	user, _ := strconv.Atoi(fields[userField])
+	system, _ := strconv.Atoi(fields[systemField])
+	return time.Duration(user+system) * tick
 }
 
 // OpenFiles returns the number of this process's file descriptors, or 0 on a host without /proc.

@@ -134,6 +134,24 @@ func (s *Server) awaitStart(ctx context.Context) error {
 	}
 }
 
+// Remove deletes the objects of a prefix, to free the disk.
+func (s *Server) Remove(ctx context.Context, prefix string) error {
+	client := s.client()
+	pages := s3.NewListObjectsV2Paginator(client, &s3.ListObjectsV2Input{Bucket: new(Bucket), Prefix: new(prefix + "/")})
+	for pages.HasMorePages() {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return err
+		}
+		for _, object := range page.Contents {
+			if _, err := client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: new(Bucket), Key: object.Key}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Kill ends the server as kill -9 does. Its data stays.
 func (s *Server) Kill() {
 	if s.cmd != nil {
