@@ -18,8 +18,9 @@ type chain struct {
 
 	// What decides when the next base is due.
 	weight, baseWeight int64
-	baseWritten        int64 // ms
-	resets             int   // of the metadata stream
+	base               basePointer // the last one, without the store's time
+	steppedBack        bool        // the writer's clock has gone back since, so that a search by time needs a new start
+	resets             int         // of the metadata stream
 }
 
 // A reader pays for each request and each extent as for so many bytes.
@@ -28,6 +29,12 @@ const (
 	extentWeight    = 1 << 10
 )
 
+// clockTolerance is how far clocks may differ, or go back, before that counts as a step.
+const clockTolerance = 10 * time.Second
+
+// isStepBack compares two readings of a clock, in ms.
+func isStepBack(first, second int64) bool { return second < first-clockTolerance.Milliseconds() }
+
 // extend makes a loaded increment the head. After an error the chain must not be used.
 func (c *chain) extend(inc *increment) error {
 	switch {
@@ -35,20 +42,22 @@ func (c *chain) extend(inc *increment) error {
 		c.manifest = inc.manifest
 		c.weight = 0
 		c.baseWeight = lengthOf(c.manifest.Metadata) + extentWeight*int64(len(c.manifest.extents()))
-		c.baseWritten = inc.Written
+		c.base = basePointer{number: inc.Number, asOf: inc.AsOf}
+		c.steppedBack = false
 	case inc.Number == 1:
 		c.manifest = newManifest()
-		c.baseWritten = inc.Written
+		c.manifest.Purged = inc.Written
+		c.base = basePointer{number: inc.Number, asOf: inc.AsOf}
 	default:
 		c.weight += incrementWeight + int64(inc.size)
+		c.steppedBack = c.steppedBack || isStepBack(c.head.AsOf, inc.AsOf)
 	}
 
 	if changes := inc.changes; changes != nil {
 		if err := c.manifest.apply(changes); err != nil {
 			return damaged(incrementName(inc.Number), err.Error())
 		}
-		c.weight += extentWeight * int64(len(changes.extents()))
-		c.weighMetadata(changes)
+		c.weigh(changes)
 	}
 	if inc.isClaim() {
 		c.manifest.Claims = append(c.manifest.Claims, inc.Number)
@@ -58,15 +67,17 @@ func (c *chain) extend(inc *increment) error {
 	return nil
 }
 
-// weighMetadata counts the changes of metadata that lie outside their increment.
-func (c *chain) weighMetadata(changes *changes) {
+// weigh counts the extents of changes, and their bytes in temporary objects.
+func (c *chain) weigh(changes *changes) {
+	extents := changes.extents()
 	if changes.ResetMetadata {
 		c.resets++
 		c.baseWeight = max(c.baseWeight, lengthOf(changes.Metadata)) // a base would only send it again
-		return
+		extents = extents[len(changes.Metadata):]
 	}
-	for _, e := range changes.Metadata {
-		if e.Term != 0 {
+	for _, e := range extents {
+		c.weight += extentWeight
+		if e.Term != 0 && e.Of == 0 {
 			c.weight += e.Length
 		}
 	}
@@ -202,7 +213,7 @@ func (f *follower) accept(ctx context.Context, inc *increment) error {
 		clear(f.before)
 	}
 	if inc.changes != nil {
-		f.remember(inc)
+		f.remember(objectID{Number: inc.Number}, inc.body)
 		for _, e := range inc.changes.extents() {
 			f.before[e.objectID] = f.head.AsOf
 		}

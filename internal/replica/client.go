@@ -199,12 +199,7 @@ func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
 // bases returns the pointers to bases from this number on, oldest first.
 func (c *client) bases(ctx context.Context, p retryPolicy, from int64) (bases []basePointer, err error) {
 	objects, err := c.list(ctx, p, prefixBases, fmt.Sprintf("%s%020d", prefixBases, from), "")
-	for _, o := range objects {
-		if pointer, ok := parseBasePointer(o); ok {
-			bases = append(bases, pointer)
-		}
-	}
-	return bases, err
+	return pointersAmong(objects), err
 }
 
 // incrementsAfter returns the numbers of the increments after this one, ascending.

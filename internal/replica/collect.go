@@ -10,50 +10,102 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// collect deletes what no restore within Keep needs. It returns the number of the oldest base that stays. done is its last
-// result, or 0.
+// maxCollectionPause limits the time between two collections, since the writer's timers may stand still while the machine sleeps.
+const maxCollectionPause = 30 * time.Minute
+
+// collect deletes what no restore within Keep needs. It returns the time until it should run again.
 //
 // All that it deletes is dead for good, so it does no harm if the writer has been fenced meanwhile.
-func (w *Writer) collect(done int64) (oldest int64, err error) {
-	ctx := w.working
-	bases, err := w.client.bases(ctx, patiently, 0)
-	if err != nil || len(bases) == 0 {
-		return done, err
+func (w *Writer) collect(ctx context.Context) (pause time.Duration, err error) {
+	listed, err := w.client.list(ctx, patiently, prefixBases, "", "")
+	if err != nil {
+		return 0, err
 	}
-	// The newest pointer was just created, and tells the time by the store's clock. The writer's may be wrong.
-	horizon := bases[len(bases)-1].created.Add(-w.o.Keep)
-	first := 0
-	for i, base := range bases {
-		if !base.created.After(horizon) {
-			first = i
-		}
+	bases := pointersAmong(listed)
+	isInterrupted := slices.ContainsFunc(listed, func(o remote.Object) bool { return o.Name == collectingName })
+	if err := w.addMissingPointer(ctx, bases); err != nil {
+		return 0, err
 	}
-	oldest = bases[first].number
-	if oldest == done || oldest == 1 {
-		return done, nil
+	if len(bases) == 0 || len(bases) == 1 && !isInterrupted {
+		return maxCollectionPause, nil
 	}
 
-	r := reader{client: w.client}
-	base, err := r.loadBase(ctx, oldest)
+	now, err := w.storeTime(ctx)
 	if err != nil {
-		return done, err
+		return 0, err
+	}
+	horizon := now.Add(-w.o.Keep)
+	oldest := 0
+	for i, base := range bases {
+		if !base.created.After(horizon) {
+			oldest = i
+		}
+	}
+	pause = maxCollectionPause
+	if oldest+1 < len(bases) {
+		pause = min(pause, bases[oldest+1].created.Sub(horizon)+maxHeadAge)
+	}
+	if bases[oldest].number == 1 || oldest == 0 && !isInterrupted {
+		return pause, nil
+	}
+	return pause, w.collectBefore(ctx, bases[oldest], bases[:oldest], horizon)
+}
+
+// addMissingPointer completes the last base, if its writer has not got that far.
+func (w *Writer) addMissingPointer(ctx context.Context, bases []basePointer) error {
+	w.state.Lock()
+	last := w.state.base
+	w.state.Unlock()
+	if len(bases) > 0 && bases[len(bases)-1].number >= last.number {
+		return nil
+	}
+	return w.createPointer(ctx, last)
+}
+
+// maxHeadAge is how far storeTime may be behind, however long the lease is.
+const maxHeadAge = time.Minute
+
+// storeTime returns when the store has got the head, by its own clock. The writer's may be wrong. The time is zero if a
+// successor has collected the head.
+func (w *Writer) storeTime(ctx context.Context) (time.Time, error) {
+	if w.health.get(captureFault) == nil { // otherwise a standby may be meant to take over
+		if err := w.heartbeat(maxHeadAge); err != nil {
+			return time.Time{}, err
+		}
+	}
+	head, _ := w.current()
+	found, err := w.client.list(ctx, patiently, prefixIncrements, incrementName(head.Number-1), incrementName(head.Number+1))
+	if len(found) == 0 {
+		return time.Time{}, err
+	}
+	return found[0].Time, err
+}
+
+// collectBefore makes a base the oldest.
+func (w *Writer) collectBefore(ctx context.Context, oldest basePointer, older []basePointer, horizon time.Time) error {
+	r := reader{client: w.client}
+	base, err := r.loadBase(ctx, oldest.number)
+	if err != nil {
+		return err
+	}
+	if err := w.client.create(ctx, patiently, collectingName, newObject(kindCollecting, nil)); err != nil {
+		return err
 	}
 	// The pointers go first, so that no reader starts from a base whose objects are going.
-	var pointers []string
-	for _, p := range bases[:first] {
-		pointers = append(pointers, p.name())
-	}
-	if err := w.deleteAll(ctx, pointers); err != nil {
-		return done, err
+	for _, p := range older {
+		if err := w.client.delete(ctx, patiently, p.name()); err != nil {
+			return err
+		}
 	}
 	dead, err := w.findDead(ctx, base, horizon)
-	if err == nil {
-		err = w.deleteAll(ctx, dead)
-	}
 	if err != nil {
-		return done, err
+		return err
 	}
-	return oldest, nil
+	err = forEachParallel(dead, parallelIncrements, func(name string) error { return w.client.delete(ctx, patiently, name) })
+	if err != nil {
+		return err
+	}
+	return w.client.delete(ctx, patiently, collectingName)
 }
 
 // findDead returns the objects that neither a base nor any increment after it needs.
@@ -103,8 +155,4 @@ func isDead(prefix string, o remote.Object, needed map[objectID]bool, horizon ti
 	}
 	id, ok := parseObjectName(o.Name)
 	return ok && !needed[id]
-}
-
-func (w *Writer) deleteAll(ctx context.Context, names []string) error {
-	return forEachParallel(names, parallelData, func(name string) error { return w.client.delete(ctx, patiently, name) })
 }

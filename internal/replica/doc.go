@@ -8,6 +8,7 @@
 //   - An extent is a range of bytes in an object. A file is a list of extents, and so is the stream of metadata changes.
 //   - The manifest lists all files, and the metadata, as of one increment.
 //   - A base is an increment that carries the whole manifest, so that a reader can start there.
+//   - A purge is a base that names no object with deleted bytes. There is one each day.
 //   - A claim is a writer's first increment, and its number is the writer's term. A heartbeat is an increment without
 //     changes. A released increment is a writer's last.
 //
@@ -32,7 +33,7 @@
 //  6. Create the next increment, with the same bytes in each attempt. Only then change the manifest (append.go).
 //
 // A capture that fails before step 6 is dropped, and the next one reuses its uploads. Bases are built in the background
-// (base.go), and each is followed by the collection of old objects (collect.go).
+// (maintenance.go, base.go, rewrite.go). Once a base is older than Keep, all that only earlier times need is deleted (collect.go).
 //
 // # Opening
 //

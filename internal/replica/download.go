@@ -238,9 +238,7 @@ func (d *download) checkSpace(need int64) error {
 
 // writeFiles gets each object once, whatever number of files it serves.
 func (d *download) writeFiles(ctx context.Context, byObject map[objectID][]placement, total int64) error {
-	objects := slices.SortedFunc(maps.Keys(byObject), func(a, b objectID) int {
-		return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Number, b.Number))
-	})
+	objects := slices.SortedFunc(maps.Keys(byObject), objectID.compare)
 	var done int64
 	d.report(done, total)
 	err := inOrder(ctx, objects, parallelData, d.from.body, func(id objectID, body []byte) error {

@@ -52,7 +52,7 @@ func List(ctx context.Context, store remote.Store) (History, error) {
 		return History{}, errEmptyStore
 	}
 	h := History{
-		Engine: head.Engine, From: time.UnixMilli(f.baseWritten), To: time.UnixMilli(head.AsOf),
+		Engine: head.Engine, From: time.UnixMilli(f.base.asOf), To: time.UnixMilli(head.AsOf),
 		Increment: head.Number, Term: head.Term, Rank: head.Rank, Released: head.Released, Sync: head.Sync,
 		Lease: head.lease(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
 	}
@@ -179,7 +179,7 @@ func (v *verifier) check(ctx context.Context, f *follower, inc *increment) error
 	}
 
 	f.forget()
-	f.remember(inc)
+	f.remember(objectID{Number: inc.Number}, inc.body)
 	type result struct {
 		body []byte
 		err  error

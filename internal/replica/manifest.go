@@ -19,8 +19,9 @@ type extent struct {
 	objectID
 	At     int64  `json:"at,omitempty"`
 	Length int64  `json:"length"`
-	CRC    uint32 `json:"crc"`          // CRC-32 (IEEE)
-	Of     int64  `json:"of,omitempty"` // the size of a data object's body, which tells how much of it is dead
+	CRC    uint32 `json:"crc"` // CRC-32 (IEEE)
+	// Of is the size of the object's body, which tells how much of it is dead. It is 0 for an increment or a temporary object.
+	Of int64 `json:"of,omitempty"`
 }
 
 func lengthOf(extents []extent) (bytes int64) {
@@ -68,6 +69,9 @@ type manifest struct {
 	Claims   []int64               `json:"claims"`   // ascending
 	// Floor is set in a base. No later increment names a data object before it, unless the base does.
 	Floor objectID `json:"floor"`
+	// Purged is when the last purge began, in ms, and Settled the last data object that was begun before it ended.
+	Purged  int64    `json:"purged"`
+	Settled objectID `json:"settled"`
 }
 
 // changes is the difference between two manifests.
@@ -119,7 +123,7 @@ func (m *manifest) extents() []extent {
 	return slices.AppendSeq(slices.Clone(m.Metadata), m.fileExtents())
 }
 
-// extents returns all that c names.
+// extents returns all that c names, the metadata first.
 func (c *changes) extents() []extent {
 	all := slices.Clone(c.Metadata)
 	for _, l := range c.Logs {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -22,6 +23,10 @@ const (
 	prefixHandovers  = "handovers/"
 	prefixProbes     = "probes/"
 )
+
+// collectingName is that of an object which exists while a collection is unfinished. It lies among the pointers to bases, so
+// that one listing shows both.
+const collectingName = prefixBases + "collecting"
 
 func incrementName(number int64) string { return fmt.Sprintf("%s%020d", prefixIncrements, number) }
 func handoverName(term int64) string    { return fmt.Sprintf("%s%020d", prefixHandovers, term) }
@@ -45,6 +50,11 @@ func (id objectID) name() string {
 		return incrementName(id.Number)
 	}
 	return fmt.Sprintf("%s%020d/%020d", prefixData, id.Term, id.Number)
+}
+
+// compare orders increments before data objects, and each kind by age.
+func (id objectID) compare(other objectID) int {
+	return cmp.Or(cmp.Compare(id.Term, other.Term), cmp.Compare(id.Number, other.Number))
 }
 
 // parseObjectName is the inverse of objectID.name.
@@ -76,6 +86,15 @@ func parseBasePointer(o remote.Object) (p basePointer, ok bool) {
 	return p, ok && p.name() == o.Name
 }
 
+func pointersAmong(objects []remote.Object) (bases []basePointer) {
+	for _, o := range objects {
+		if pointer, ok := parseBasePointer(o); ok {
+			bases = append(bases, pointer)
+		}
+	}
+	return bases
+}
+
 // Each object has the same envelope:
 //
 //	+--------+------------+---------+------+----------------------------------+
@@ -91,11 +110,12 @@ const (
 type kind byte
 
 const (
-	kindIncrement kind = 'i'
-	kindData      kind = 'd'
-	kindBase      kind = 'b' // the body is empty
-	kindHandover  kind = 'h'
-	kindProbe     kind = 'p' // the body is empty
+	kindIncrement  kind = 'i'
+	kindData       kind = 'd'
+	kindBase       kind = 'b' // the body is empty
+	kindHandover   kind = 'h'
+	kindCollecting kind = 'c' // the body is empty
+	kindProbe      kind = 'p' // the body is empty
 )
 
 // beginObject overwrites buf with the head of an object. The caller appends the body, and calls endObject.

@@ -20,10 +20,10 @@ type packer struct {
 	// check is called before each upload and after each failure. Its error ends the packer. It may be nil.
 	check func() error
 
-	id      objectID // of the object that is being filled
-	object  []byte   // nil: none is
-	sentAny bool
-	inlined objectID // the object that has become part of an increment
+	// Large runs of segments go into lasting objects, where they stay until they are deleted. All other bytes go into temporary
+	// ones, which the next base empties. So no records are sent twice because the metadata beside them is dead.
+	lasting, temporary filling
+	inlined            map[objectID]int64 // the objects that have become part of an increment, and their positions in it
 
 	slots   chan struct{}
 	running sync.WaitGroup
@@ -33,40 +33,54 @@ type packer struct {
 	}
 }
 
+// filling is the object of one kind that a packer is filling.
+type filling struct {
+	id      objectID
+	object  []byte // nil: none
+	sentAny bool
+}
+
 // newPacker returns a packer, which the caller closes.
 func (w *Writer) newPacker(ctx context.Context, check func() error) *packer {
-	p := &packer{w: w, check: check, slots: make(chan struct{}, parallelData)}
+	p := &packer{w: w, check: check, inlined: map[objectID]int64{}, slots: make(chan struct{}, parallelData)}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	p.mu.stored = map[objectID]int64{}
 	return p
 }
 
 // blob is a sequence of bytes on its way into extents.
-type blob struct{ extents []extent }
+type blob struct {
+	extents   []extent
+	isLasting bool
+}
 
 // add appends data to a blob.
 func (p *packer) add(b *blob, data []byte) error {
+	f := &p.temporary
+	if b.isLasting {
+		f = &p.lasting
+	}
 	for len(data) > 0 {
-		if p.object == nil {
-			p.id = p.w.nextObjectID()
-			p.object = beginObject(nil, kindData)
+		if f.object == nil {
+			f.id = p.w.nextObjectID()
+			f.object = beginObject(nil, kindData)
 		}
-		at := len(p.object) - envelopeHead
+		at := len(f.object) - envelopeHead
 		part := data[:min(len(data), maxBodyBytes-at)]
 		data = data[len(part):]
-		p.grow(len(part))
-		p.object = append(p.object, part...)
+		p.grow(f, len(part))
+		f.object = append(f.object, part...)
 
 		last := len(b.extents) - 1
-		if last < 0 || b.extents[last].objectID != p.id || b.extents[last].At+b.extents[last].Length != int64(at) {
-			b.extents = append(b.extents, extent{objectID: p.id, At: int64(at)})
+		if last < 0 || b.extents[last].objectID != f.id || b.extents[last].At+b.extents[last].Length != int64(at) {
+			b.extents = append(b.extents, extent{objectID: f.id, At: int64(at)})
 			last++
 		}
 		b.extents[last].Length += int64(len(part))
 		b.extents[last].CRC = crc32.Update(b.extents[last].CRC, crc32.IEEETable, part)
 
 		if at+len(part) == maxBodyBytes {
-			if err := p.send(); err != nil {
+			if err := p.send(f); err != nil {
 				return err
 			}
 		}
@@ -78,23 +92,26 @@ func (p *packer) add(b *blob, data []byte) error {
 type objectBuffer = [remote.MaxObjectBytes]byte
 
 // grow moves an object that will be large into a buffer that is reused, and never has to grow again.
-func (p *packer) grow(more int) {
-	if cap(p.object) >= remote.MaxObjectBytes || len(p.object)+more <= envelopeHead+maxInlineBytes {
+func (p *packer) grow(f *filling, more int) {
+	if cap(f.object) >= remote.MaxObjectBytes || len(f.object)+more <= envelopeHead+maxInlineBytes {
 		return
 	}
 	buf, _ := p.w.buffers.Get().(*objectBuffer)
 	if buf == nil {
 		buf = new(objectBuffer)
 	}
-	p.object = append(buf[:0], p.object...)
+	f.object = append(buf[:0], f.object...)
 }
 
 // send begins the upload of the object that is being filled, once fewer than parallelData are running.
-func (p *packer) send() error {
-	id, object := p.id, p.object
+func (p *packer) send(f *filling) error {
+	if f.object == nil {
+		return nil
+	}
+	id, object := f.id, f.object
 	size := len(object) - envelopeHead
-	p.object = nil
-	p.sentAny = true
+	f.object = nil
+	f.sentAny = true
 	select {
 	case p.slots <- struct{}{}:
 	case <-p.ctx.Done():
@@ -126,7 +143,11 @@ func (p *packer) upload(id objectID, object []byte) error {
 		p.w.health.set(storeFault, err)
 		return p.mayGoOn()
 	}
-	return p.w.client.create(p.ctx, policy, id.name(), object)
+	isStored, err := p.w.client.compete(p.ctx, policy, id.name(), object)
+	if err == nil && !isStored { // the store has lost the claim of an earlier writer, which had the same term
+		return damaged(id.name(), "it exists already, with other bytes")
+	}
+	return err
 }
 
 func (p *packer) mayGoOn() error {
@@ -138,8 +159,8 @@ func (p *packer) mayGoOn() error {
 
 // flush waits until the store has all that was added.
 func (p *packer) flush() error {
-	if p.object != nil {
-		if err := p.send(); err != nil {
+	for _, f := range []*filling{&p.lasting, &p.temporary} {
+		if err := p.send(f); err != nil {
 			return err
 		}
 	}
@@ -147,17 +168,18 @@ func (p *packer) flush() error {
 	return context.Cause(p.ctx)
 }
 
-// flushOrInline is flush, unless at most limit bytes were added. It then returns them, to begin the body of an increment.
+// flushOrInline is flush, but leaves out each kind of object whose bytes all fit within limit. It returns those bytes, to begin
+// the body of an increment.
 func (p *packer) flushOrInline(limit int) (inline []byte, err error) {
-	if p.sentAny || len(p.object) > envelopeHead+limit {
-		return nil, p.flush()
+	for _, f := range []*filling{&p.temporary, &p.lasting} {
+		if f.object == nil || f.sentAny || len(inline)+len(f.object) > envelopeHead+limit {
+			continue
+		}
+		p.inlined[f.id] = int64(len(inline))
+		inline = append(inline, f.object[envelopeHead:]...)
+		f.object = nil
 	}
-	if p.object != nil {
-		inline = p.object[envelopeHead:]
-		p.inlined = p.id
-		p.object = nil
-	}
-	return inline, nil
+	return inline, p.flush()
 }
 
 // stored returns the first extents of a blob, as far as they are in the store or inline.
@@ -166,13 +188,15 @@ func (p *packer) stored(b *blob) (extents []extent) {
 	defer p.mu.Unlock()
 	for _, e := range b.extents {
 		size, isStored := p.mu.stored[e.objectID]
+		position, isInlined := p.inlined[e.objectID]
 		switch {
-		case e.objectID == p.inlined:
+		case isInlined:
 			e.objectID = objectID{}
-		case isStored:
-			e.Of = size
-		default:
+			e.At += position
+		case !isStored:
 			return extents
+		case b.isLasting:
+			e.Of = size
 		}
 		extents = append(extents, e)
 	}

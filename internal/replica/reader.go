@@ -45,16 +45,16 @@ type objectError struct {
 
 func (e objectError) Unwrap() error { return e.error }
 
-// remember keeps the body of an increment, if there is room.
-func (r *reader) remember(inc *increment) {
-	if r.cachedBytes+len(inc.body) > maxCachedBytes {
+// remember keeps the body of an object, if there is room.
+func (r *reader) remember(id objectID, body []byte) {
+	if r.cached[id] != nil || r.cachedBytes+len(body) > maxCachedBytes {
 		return
 	}
 	if r.cached == nil {
 		r.cached = map[objectID][]byte{}
 	}
-	r.cached[objectID{Number: inc.Number}] = inc.body
-	r.cachedBytes += len(inc.body)
+	r.cached[id] = body
+	r.cachedBytes += len(body)
 }
 
 func (r *reader) forget() {

@@ -63,7 +63,7 @@ func (w *Writer) UploadAhead(ctx context.Context, f log.ImageFile) (done func())
 	w.setUpload(f.Segment, &upload{first: first, until: math.MaxInt64})
 
 	p := w.newPacker(ctx, func() error { return errors.Join(w.ctx.Err(), w.health.get(storeFault)) })
-	var b blob
+	b := blob{isLasting: true}
 	if in, err := w.o.Dir.FS.OpenRead(f.Path); err == nil {
 		if _, err := addBatches(p, &b, in, 0, 0, f.Size); err == nil {
 			_ = p.flush() // stored tells how far it has got
@@ -137,6 +137,7 @@ func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err er
 	}
 	f.uploaded = c.w.uploadedFor(f)
 	from := f.kept + lengthOf(f.uploaded)
+	f.blob.isLasting = f.IsSegment() && f.Size-from >= smallExtent
 	if f.IsSegment() && from < f.Size {
 		// An earlier upload may end within a batch, so the check starts before it.
 		from, err = addBatches(p, &f.blob, in, f.kept, from-f.kept, f.Size)

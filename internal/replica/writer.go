@@ -49,6 +49,8 @@ type Writer struct {
 	workers    sync.WaitGroup // end with working
 	heartbeats sync.WaitGroup // ends with ctx
 
+	maintenance *maintenance
+
 	// Set by the claim.
 	claimed    chan struct{}
 	term       int64
@@ -98,6 +100,7 @@ func newWriter(o *Options, c *client, l local) *Writer {
 	w.uploads.of = map[log.SegmentID]*upload{}
 	w.ctx, w.cancel = context.WithCancelCause(context.Background())
 	w.working, w.stopWork = context.WithCancel(w.ctx)
+	w.maintenance = newMaintenance(w)
 	return w
 }
 
@@ -109,7 +112,7 @@ func (w *Writer) Start(src Source) {
 	w.src = src
 	w.workers.Go(w.captureAll)
 	w.workers.Go(w.compressChanges)
-	w.workers.Go(w.buildBases)
+	w.workers.Go(w.maintenance.run)
 	w.workers.Go(w.awaitHandover)
 }
 
@@ -181,7 +184,7 @@ func (w *Writer) captureAll() {
 		case err != nil:
 			sleep(w.working, max(pause, w.o.Interval))
 		case sent:
-			sleep(w.working, w.o.Interval-time.Since(began))
+			sleep(w.maintenance.unhurried, w.o.Interval-time.Since(began))
 		default:
 			w.awaitCaller()
 		}
@@ -260,6 +263,7 @@ func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
 		timer := time.AfterFunc(timeout, func() { w.cancel(late) })
 		defer timer.Stop()
 	}
+	w.maintenance.finishOverdue(timeout / 2)
 	w.stopWork()
 	w.workers.Wait()
 

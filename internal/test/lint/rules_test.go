@@ -275,6 +275,7 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
 	case slices.Contains(sameLayer[f.pkg], to):
 	case f.test && slices.Contains(helpers, to):
+	case f.test && f.pkg == "internal/replica" && n == f.layer: // its tests copy whole engines
 	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):
 	case n == f.layer:
 		f.report(spec.Pos(), "imports %s, which is in the same layer (%d)", to, n)

@@ -1,0 +1,227 @@
+package replica_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+const (
+	dataDir = "/data"
+	events  = "events" // the topic of most tests
+	day     = 24 * time.Hour
+)
+
+var (
+	ctx    = context.Background()
+	newest time.Time // as the time of a restore
+)
+
+// withStore runs a test in virtual time.
+func withStore(t *testing.T, test func(t *testing.T, store *memstore.Store)) {
+	synctest.Test(t, func(t *testing.T) { test(t, memstore.New()) })
+}
+
+// runWithStore is withStore for a subtest.
+func runWithStore(t *testing.T, name string, test func(t *testing.T, store *memstore.Store)) {
+	t.Run(name, func(t *testing.T) { withStore(t, test) })
+}
+
+// machine is a disk, and the engine on it while that is open.
+type machine struct {
+	*stream.Engine
+	t        *testing.T
+	disk     *vfs.Sim
+	options  stream.Options
+	producer stream.Producer
+}
+
+// newMachine returns a machine with an empty disk. Its timers are slow, so that days pass quickly. The store may be nil.
+func newMachine(t *testing.T, store remote.Store) *machine {
+	m := &machine{t: t, disk: vfs.NewSim(1)}
+	m.options = stream.Options{AutoCreate: &stream.TopicConfig{}, CleanInterval: time.Hour}
+	t.Cleanup(m.kill)
+	return m.use(store)
+}
+
+func (m *machine) use(store remote.Store) *machine {
+	m.options.Remote = nil
+	if store != nil {
+		m.options.Remote = &stream.Remote{Store: store, Interval: time.Minute, Lease: time.Hour}
+	}
+	return m
+}
+
+func (m *machine) tryOpen() (err error) {
+	internals.SetFS(&m.options, m.disk)
+	m.producer = nil
+	m.Engine, err = stream.Open(dataDir, &m.options)
+	return err
+}
+
+func (m *machine) open() *machine {
+	m.t.Helper()
+	kit.Check(m.t, m.tryOpen())
+	return m
+}
+
+func (m *machine) close() *machine {
+	m.t.Helper()
+	kit.Check(m.t, m.Close())
+	m.Engine = nil
+	return m
+}
+
+// kill ends the process, and keeps the disk.
+func (m *machine) kill() {
+	if m.Engine == nil {
+		return
+	}
+	m.disk.Halt(errors.New("killed"))
+	internals.Broker(m.Engine).Injection.Clients.Kill()
+	m.disk = m.disk.Crash()
+	m.Engine = nil
+}
+
+func (m *machine) produce(records ...stream.Record) {
+	m.t.Helper()
+	if m.producer == nil {
+		m.producer = kit.Must(m.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(m.t)
+	}
+	kit.Must(m.producer.ProduceAll(ctx, records, nil))(m.t)
+}
+
+// write appends a value to the topic events.
+func (m *machine) write(value string) *machine {
+	m.t.Helper()
+	m.produce(stream.Record{Topic: events, Value: []byte(value)})
+	return m
+}
+
+// fill appends about so many bytes that cannot be compressed.
+func (m *machine) fill(topic string, size int) *machine {
+	m.t.Helper()
+	value := noise(min(size, 64<<10))
+	for range size / len(value) {
+		m.produce(stream.Record{Topic: topic, Value: value})
+	}
+	return m
+}
+
+// ship waits until the store has all writes, and the work that follows from them is done.
+func (m *machine) ship() *machine {
+	m.t.Helper()
+	kit.Check(m.t, m.WaitRemote(ctx))
+	synctest.Wait()
+	return m
+}
+
+// restartAfter closes the engine for a while. After a day, it returns with a new base.
+func (m *machine) restartAfter(d time.Duration) *machine {
+	m.t.Helper()
+	m.close()
+	time.Sleep(d)
+	return m.open().ship().ship()
+}
+
+// read returns the committed values in the first partition of a topic, with spaces between them.
+func (m *machine) read(topic string) string {
+	m.t.Helper()
+	config := stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1, Isolation: stream.ReadCommitted}
+	c := kit.Must(m.NewConsumer(ctx, config))(m.t)
+	defer c.Close(ctx)
+	kit.Check(m.t, c.Assign(stream.TopicPartition{Topic: topic}))
+	var values []string
+	for {
+		records := kit.Must(c.Poll(ctx, 0))(m.t)
+		if len(records) == 0 {
+			return strings.Join(values, " ")
+		}
+		for _, r := range records {
+			values = append(values, string(r.Value))
+		}
+	}
+}
+
+func (m *machine) restore(store remote.Store, at time.Time) error {
+	_, err := replica.RestoreTo(ctx, replica.RestoreOptions{Store: store, Dir: datadir.Dir{FS: m.disk, Path: dataDir}, At: at})
+	return err
+}
+
+// restored returns the values of the topic events after a restore, which must be intact.
+func restored(t *testing.T, store remote.Store, at time.Time) string {
+	t.Helper()
+	m := newMachine(t, nil)
+	kit.Check(t, m.restore(store, at))
+	defer m.open().close()
+	kit.Check(t, m.Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
+	return m.read(events)
+}
+
+// files returns the digest of each file below a directory, except the lock.
+func (m *machine) files(dir string) (all []string) {
+	infos, _ := m.disk.List(dir) // a missing directory has none
+	for _, info := range infos {
+		name := path.Join(dir, info.Name)
+		switch {
+		case info.Dir:
+			all = append(all, m.files(name)...)
+		case info.Name != datadir.FileLock:
+			in := kit.Must(m.disk.OpenRead(name))(m.t)
+			data := make([]byte, min(info.Size, 1<<20)) // the rest is only reserved
+			_, _ = in.ReadAt(data, 0)
+			kit.Check(m.t, in.Close())
+			all = append(all, fmt.Sprintf("%s %d %.4x", name, info.Size, sha256.Sum256(data)))
+		}
+	}
+	return all
+}
+
+func noise(size int) []byte {
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
+	return data
+}
+
+// objectsWith returns the names of the objects that contain these bytes.
+func objectsWith(store *memstore.Store, data []byte) (names []string) {
+	for _, o := range store.Objects("") {
+		if bytes.Contains(store.Bytes(o.Name), data) {
+			names = append(names, o.Name)
+		}
+	}
+	return names
+}
+
+// damageIn returns what Verify reports.
+func damageIn(t *testing.T, store remote.Store) (found []error) {
+	t.Helper()
+	kit.Must(replica.Verify(ctx, store, func(damage error) { found = append(found, damage) }))(t)
+	return found
+}
+
+func wantError(t *testing.T, err, kind error, text string) {
+	t.Helper()
+	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
+		t.Fatalf("got %v, want %q with %q", err, kind, text)
+	}
+}
+
+func increment(number int64) string { return fmt.Sprintf("increments/%020d", number) }

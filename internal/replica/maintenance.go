@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// A base is due when the increments since the last outweigh both that and minBaseWeight.
+	minBaseWeight = 64 << 20
+	// purgeInterval is the time between two purges: bases that name no object with deleted bytes. It leaves an hour for
+	// the work, so that those bytes are gone after Keep and a day.
+	purgeInterval = 23 * time.Hour
+	// maintenanceInterval is the longest time between two looks for work, and the pause after a failure.
+	maintenanceInterval = time.Minute
+)
+
+// maintenance builds a writer's bases, and collects what the history no longer needs.
+type maintenance struct {
+	w            *Writer
+	collectAt    time.Time     // when the next collection is due
+	hasCollected atomic.Bool   // in this run
+	stepped      chan struct{} // signals the end of a step
+
+	// unhurried ends when Close waits for a base, whose capture then must not sit out its interval.
+	unhurried context.Context
+	hurry     context.CancelFunc
+}
+
+func newMaintenance(w *Writer) *maintenance {
+	m := &maintenance{w: w, stepped: make(chan struct{}, 1)}
+	m.unhurried, m.hurry = context.WithCancel(w.working)
+	return m
+}
+
+func (m *maintenance) run() {
+	w := m.w
+	const firstCapture Ticket = 1
+	if w.Wait(w.working, firstCapture) != nil {
+		return
+	}
+	ticker := time.NewTicker(maintenanceInterval)
+	defer ticker.Stop()
+	for {
+		err := m.step()
+		if w.working.Err() != nil {
+			return
+		}
+		w.health.set(baseFault, err)
+		signal(m.stepped)
+		if err != nil {
+			sleep(w.working, maintenanceInterval)
+		}
+		select {
+		case <-w.appended:
+		case <-ticker.C:
+		case <-w.working.Done():
+			return
+		}
+	}
+}
+
+// step does what is due. Neither a base nor a collection depends on the success of the other.
+func (m *maintenance) step() error {
+	var collectErr error
+	if !time.Now().Before(m.collectAt) {
+		collectErr = m.collect()
+	}
+	if !m.baseIsDue(1) {
+		return collectErr
+	}
+	switch err := m.w.buildBase(m.purgeIsDue()); {
+	case errors.Is(err, errBaseOutdated):
+		return collectErr // the increment that has outdated it starts the next step
+	case err != nil:
+		m.collectAt = time.Time{} // it adds the pointer, if only that is missing
+		return errors.Join(collectErr, err)
+	}
+	return m.collect()
+}
+
+func (m *maintenance) collect() error {
+	m.collectAt = time.Time{}
+	pause, err := m.w.collect(m.w.working)
+	if err != nil {
+		return err
+	}
+	m.collectAt = time.Now().Add(pause)
+	m.hasCollected.Store(true)
+	signal(m.stepped)
+	return nil
+}
+
+// baseIsDue lets the increments weigh factor times as much as they should.
+func (m *maintenance) baseIsDue(factor int64) bool {
+	if m.purgeIsDue() {
+		return true
+	}
+	c := &m.w.state
+	c.Lock()
+	defer c.Unlock()
+	return c.steppedBack || c.weight >= factor*max(c.baseWeight, minBaseWeight)
+}
+
+func (m *maintenance) purgeIsDue() bool {
+	now := m.w.o.Now()
+	c := &m.w.state
+	c.Lock()
+	defer c.Unlock()
+	return now-c.manifest.Purged >= purgeInterval.Milliseconds() || isStepBack(c.manifest.Purged, now)
+}
+
+// finishOverdue waits for work that earlier runs have left, or a program that only runs briefly would never get it done. It
+// gives up after timeout, and does not keep a successor waiting.
+func (m *maintenance) finishOverdue(timeout time.Duration) {
+	w := m.w
+	if !w.isClaimed() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(w.working, timeout)
+	defer cancel()
+	for w.Metrics().Err == nil && (!m.hasCollected.Load() || m.baseIsDue(2)) {
+		m.hurry()
+		signal(w.appended)
+		select {
+		case <-m.stepped:
+		case <-w.asked:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
