@@ -17,6 +17,7 @@ type lease struct {
 		timer     *time.Timer
 		listener  func(held bool)
 		announced bool // what the listener has heard last
+		hadRunOut bool // since then
 	}
 	announcing sync.Mutex // keeps the listener's calls in order; taken before mu
 }
@@ -32,23 +33,30 @@ func (l *lease) now() instant { return instant{time.Now(), l.asleep()} }
 // age returns the time since the last increment was sent. ok is false if there is none.
 func (l *lease) age() (age time.Duration, ok bool) {
 	l.mu.Lock()
-	sent := l.mu.sent
-	l.mu.Unlock()
-	slept := (l.asleep() - sent.asleep).Truncate(time.Millisecond) // less is the error of two readings
-	return time.Since(sent.at) + slept, !sent.at.IsZero()
+	defer l.mu.Unlock()
+	return l.since(l.mu.sent), !l.mu.sent.at.IsZero()
 }
+
+func (l *lease) since(i instant) time.Duration {
+	slept := (l.asleep() - i.asleep).Truncate(time.Millisecond) // less is the error of two readings
+	return time.Since(i.at) + slept
+}
+
+func (l *lease) safeLength() time.Duration { return l.length * 4 / 5 }
 
 func (l *lease) left() time.Duration {
 	age, ok := l.age()
 	if !ok {
 		return 0
 	}
-	return l.length*4/5 - age
+	return l.safeLength() - age
 }
 
 // renew notes that the store has an increment that was first sent at this instant. The zero instant ends the lease.
 func (l *lease) renew(sent instant) {
 	l.mu.Lock()
+	// A caller may have seen the lease run out before the timer has fired, and now waits for the listener.
+	l.mu.hadRunOut = l.mu.hadRunOut || l.since(l.mu.sent) >= l.safeLength()
 	l.mu.sent = sent
 	l.mu.Unlock()
 	l.announce()
@@ -70,7 +78,8 @@ func (l *lease) announce() {
 	held := left > 0
 
 	l.mu.Lock()
-	listener, changed := l.mu.listener, held != l.mu.announced
+	listener, changed := l.mu.listener, held != l.mu.announced || l.mu.hadRunOut
+	l.mu.hadRunOut = false
 	l.mu.announced = held
 	if l.mu.timer != nil {
 		l.mu.timer.Stop()
