@@ -25,7 +25,7 @@ func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) erro
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	return a.e.b.Catalog.CreateTopic(name, max(c.Partitions, 1), c.settings())
+	return a.e.confirm(ctx, a.e.b.Catalog.CreateTopic(name, max(c.Partitions, 1), c.settings()))
 }
 
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
@@ -33,7 +33,7 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.Catalog.DeleteTopic(name)
+	return a.e.confirm(ctx, a.e.b.Catalog.DeleteTopic(name))
 }
 
 func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
@@ -41,7 +41,7 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.Catalog.AddPartitions(topic, total)
+	return a.e.confirm(ctx, a.e.b.Catalog.AddPartitions(topic, total))
 }
 
 func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error) {
@@ -215,7 +215,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.b.Catalog.AlterTopic(topic, set, unset)
+	return a.e.confirm(ctx, a.e.b.Catalog.AlterTopic(topic, set, unset))
 }
 
 func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error {
@@ -231,5 +231,5 @@ func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int6
 		}
 		errs = append(errs, err)
 	}
-	return errors.Join(errs...)
+	return a.e.confirm(ctx, errors.Join(errs...))
 }

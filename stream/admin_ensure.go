@@ -45,5 +45,5 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c TopicConfig) (Top
 			change.Settings = append(change.Settings, SettingChange{Name: k, Old: old.Config[k], New: set[k]})
 		}
 	}
-	return change, nil
+	return change, a.e.b.Remote.Await(ctx)
 }

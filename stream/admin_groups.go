@@ -66,13 +66,13 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 		return err
 	}
 	if queues := a.e.b.Queues(); queues.Has(group) {
-		return queues.Delete(ctx, group)
+		return a.e.confirm(ctx, queues.Delete(ctx, group))
 	}
 	err := a.e.b.GroupAdmin.DeleteGroup(group)
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}
-	return err
+	return a.e.confirm(ctx, err)
 }
 
 func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
@@ -81,7 +81,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 		return err
 	}
 	if q := a.e.b.Queues().Queue(group); q != nil {
-		return a.setQueueOffsets(ctx, q, o)
+		return a.e.confirm(ctx, a.setQueueOffsets(ctx, q, o))
 	}
 	cs, err := a.e.resolveCommits(o)
 	if err != nil {
@@ -90,7 +90,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err = a.e.b.Offsets.SetOffsets(ctx, group, cs); err == nil {
 		a.e.pollTimeouts.forget(group) // they are not why records repeat after a rewind
 	}
-	return err
+	return a.e.confirm(ctx, err)
 }
 
 func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error {
@@ -99,7 +99,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 		return err
 	}
 	if q := a.e.b.Queues().Queue(group); q != nil {
-		return deleteQueueOffsets(ctx, q, tps)
+		return a.e.confirm(ctx, deleteQueueOffsets(ctx, q, tps))
 	}
 	ps := make([]*broker.Partition, 0, len(tps))
 	for _, tp := range tps {
@@ -113,7 +113,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}
-	return err
+	return a.e.confirm(ctx, err)
 }
 
 func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tps ...TopicPartition) (Offsets, error) {

@@ -41,5 +41,5 @@ func (e *Engine) Compact(ctx context.Context, topic string) (CompactInfo, error)
 		return CompactInfo{}, err
 	}
 	info, err := t.CompactNow(ctx)
-	return CompactInfo(info), err
+	return CompactInfo(info), e.confirm(ctx, err)
 }

@@ -201,7 +201,13 @@ func (c *consumer) Close(ctx context.Context) error {
 	if usercode.Unwinding() {
 		c.closedByPanic.Store(true)
 	}
-	return c.close(ctx)
+	c.mu.Lock()
+	commits := c.autoCommitEnabled() && !c.mu.closing
+	c.mu.Unlock()
+	if !commits {
+		return c.close(ctx)
+	}
+	return c.e.confirmClose(ctx, c.close(ctx))
 }
 
 func (c *consumer) insideCallback() bool {

@@ -23,6 +23,7 @@ func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Com
 	}
 	err = c.sendCommit(ctx, id, cs)
 	end()
+	err = c.e.confirm(ctx, err)
 	_ = c.commitQueue.callbacks.Flush(ctx) // those of earlier commits come first; the outcome of this one stands
 	if err == nil {
 		c.interceptCommit(cs)

@@ -58,14 +58,14 @@ func (c *consumer) runAsyncCommits() {
 		}
 		merged, err := len(due) > 1, error(nil)
 		if merged {
-			err = c.sendCommit(context.Background(), due[0].id, mergeCommits(due))
+			err = c.sendAsyncCommit(due[0].id, mergeCommits(due))
 			merged = err == nil || errors.Is(err, kafka.ErrOutcomeUnknown)
 		}
 		for _, a := range due {
 			if merged {
 				a.err = err
 			} else if a.err == nil { // commit separately, so that one bad commit does not fail the others
-				a.err = c.sendCommit(context.Background(), a.id, a.cs)
+				a.err = c.sendAsyncCommit(a.id, a.cs)
 			}
 			if a.err == nil && len(c.c.Interceptors) > 0 {
 				c.commitQueue.callbacks.Add(func() { c.interceptCommit(a.cs) })
@@ -76,6 +76,11 @@ func (c *consumer) runAsyncCommits() {
 			close(a.ended)
 		}
 	}
+}
+
+func (c *consumer) sendAsyncCommit(id committer, cs []broker.Commit) error {
+	ctx := context.Background()
+	return c.e.confirm(ctx, c.sendCommit(ctx, id, cs))
 }
 
 // nextGroup removes n commits from the queue. It returns the next commit and those after it that can be merged with it.

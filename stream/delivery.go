@@ -96,7 +96,7 @@ func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) (er
 		if err != nil {
 			return err
 		}
-		return commit.Wait(ctx)
+		return d.queue.engine.confirm(ctx, commit.Wait(ctx))
 	}
 	pin, err := d.lease.PinFinish(ctx, result)
 	if err != nil {
@@ -168,7 +168,7 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 		if err != nil {
 			return err
 		}
-		return commit.Wait(ctx)
+		return d.queue.engine.confirm(ctx, commit.Wait(ctx))
 	}
 
 	call := &txnCall{lease: d.lease, records: records, observed: observed}

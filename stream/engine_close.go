@@ -91,11 +91,12 @@ func (e *Engine) callUnlessClosing(fn func()) {
 	}
 }
 
+var errCloseTimeout = fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
+
 // closeContext returns a context that outlives ctx and ends after Options.CloseTimeout. Its timer is not on the wheel,
 // which stops when the engine closes.
 func (e *Engine) closeContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	cause := fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
-	return context.WithTimeoutCause(context.WithoutCancel(ctx), e.o.CloseTimeout, cause)
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), e.o.CloseTimeout, errCloseTimeout)
 }
 
 func clientsOfType[T closer](clients []closer) (found []T) {

@@ -337,7 +337,7 @@ func (j *Jobs) change(
 		return 0, err
 	}
 	n, err := apply(q, ctx, filter)
-	return int(n), err
+	return int(n), j.engine.confirm(ctx, err)
 }
 
 // Pause durably stops the start of jobs until Resume, also over restarts. Running jobs finish.
@@ -352,5 +352,5 @@ func (j *Jobs) setPaused(ctx context.Context, paused bool) error {
 	if err != nil {
 		return err
 	}
-	return q.SetPaused(ctx, paused)
+	return j.engine.confirm(ctx, q.SetPaused(ctx, paused))
 }

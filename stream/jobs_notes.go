@@ -88,7 +88,7 @@ func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error 
 	if err != nil {
 		return err
 	}
-	return q.Signal(ctx, id, name, value)
+	return j.engine.confirm(ctx, q.Signal(ctx, id, name, value))
 }
 
 // Notes returns the notes of the open or dead job with this id. The names of its signals begin with SignalPrefix.

@@ -86,5 +86,8 @@ func (j *Jobs) wait(ctx context.Context, id string, at *queue.Place) (Job, error
 	if found.Topic == "" {
 		return Job{}, err
 	}
+	if err := j.engine.b.Remote.Await(ctx); err != nil {
+		return Job{}, kafka.Certain(err) // the call has changed nothing
+	}
 	return newJob(&found), err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -31,7 +32,7 @@ type producer struct {
 	id             atomic.Pointer[txn.Producer] // id and epoch; they change between transactions
 	named          *broker.NamedProducer        // nil without a name
 	maxRecordBytes int                          // of a record in a batch of its own
-	// syncTimeout is true if DeliveryTimeout was set explicitly. It then applies to ProduceSync too.
+	// syncTimeout says that DeliveryTimeout applies to ProduceSync too.
 	syncTimeout bool
 	manual      bool // the partitioner is ManualPartitioner
 	sticky      bool // the partitioner is KeyPartitioner
@@ -82,6 +83,12 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	}
 	client.AnswerProbe(ctx, e)
 	syncTimeout := c.DeliveryTimeout > 0
+	ackers := maxAckers
+	if e.b.Remote.Syncs() {
+		syncTimeout = true
+		c.MaxInFlight = cmp.Or(c.MaxInFlight, defaultRemoteMaxInFlight)
+		ackers = math.MaxInt // a partition that queued for one would wait for the next upload
+	}
 	c = c.withDefaults()
 	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
 	p.pool.init(c.BufferMemory)
@@ -91,7 +98,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 		return &compressor{c: batch.NewCompressor(batch.Codec(c.Compression), c.CompressionLevel)}
 	}
 	p.senders.work, p.senders.maxWorkers = p.sendLingered, maxSenders
-	p.ackers.work, p.ackers.maxWorkers = p.awaitSync, maxAckers
+	p.ackers.work, p.ackers.maxWorkers = p.awaitSync, ackers
 	p.callbacks.p = p
 	p.callbacks.timer.Init(p.callbacks.startNow)
 	_, p.sticky = c.Partitioner.(*keyPartitioner)

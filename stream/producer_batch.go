@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/replica"
 )
 
 // batchEntry tracks one record of a batch. A duplicate has an entry but no bytes, and shares the outcome of its
@@ -62,6 +63,8 @@ type producerBatch struct {
 	written  int64 // bytes in the log
 	unsynced int64 // its part of producer.unsynced
 	upto     int64 // the log must be synced up to here before the callbacks run; 0: no wait
+
+	ticket replica.Ticket // unless upto is 0, the remote store must have these writes too
 }
 
 // count is the number of records.

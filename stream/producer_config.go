@@ -49,8 +49,8 @@ type ProducerConfig struct {
 	// MaxBlock is how long a call waits for buffer memory; 0: 60 s; negative: not at all (max.block.ms).
 	MaxBlock time.Duration
 	// DeliveryTimeout limits the time from Produce or ProduceAll to a record's outcome; 0: Linger + 120 s
-	// (delivery.timeout.ms). It must exceed Linger. If set, it also limits the sync of a ProduceSync, which otherwise
-	// only ctx does.
+	// (delivery.timeout.ms). It must exceed Linger. If set, or with Remote.Sync, it also limits the sync of a
+	// ProduceSync, which otherwise only ctx does.
 	DeliveryTimeout time.Duration
 	// Retries is how often a batch is retried after a storage error that wrote nothing; 0: never; negative: until
 	// DeliveryTimeout (retries). The backoff grows from 0.1 s to 1 s (retry.backoff.ms).
@@ -65,7 +65,7 @@ type ProducerConfig struct {
 	// BatchSize is the size in bytes at which a batch is full, before compression; 0: 16 KiB; 1: every record is a batch
 	// (batch.size).
 	BatchSize int
-	// MaxInFlight is how many appended batches per partition may be waiting for a sync; 0: 5
+	// MaxInFlight is how many appended batches per partition may be waiting for a sync; 0: 5, or 1000 with Remote.Sync
 	// (max.in.flight.requests.per.connection). Above 1, consecutive full batches of at least 8 KiB count as one, because
 	// one sync covers them. A ProduceSync that finds nothing buffered does not count.
 	MaxInFlight int
@@ -88,6 +88,8 @@ type ProducerConfig struct {
 const (
 	defaultBatchSize   = 16 << 10
 	defaultMaxInFlight = 5
+	// An upload takes hundreds of times as long as a sync.
+	defaultRemoteMaxInFlight = 1000
 )
 
 // withDefaults returns the configuration with defaults filled in.

@@ -138,6 +138,7 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		// The original of a duplicate may have been written with weaker Acks, so wait for it too.
 		b.upto = max(b.upto, pp.mu.state.NextOffset())
 	}
+	b.ticket = p.e.b.Remote.Ticket()
 	return nil
 }
 
@@ -347,7 +348,7 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 		p.pool.free(b.memory - least)
 		b.memory = least
 	}
-	if err == nil && b.upto > 0 && b.log.DurableEnd() >= b.upto {
+	if err == nil && b.upto > 0 && p.isDurable(b) {
 		b.upto = 0
 	}
 	if b.upto > 0 && err == nil && p.forceClose.Load() {
@@ -375,6 +376,11 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 		p.acking.Add(1)
 		p.ackers.enqueue(pp)
 	}
+}
+
+// isDurable reports whether a batch that waits for a sync can be acknowledged.
+func (p *producer) isDurable(b *producerBatch) bool {
+	return b.log.DurableEnd() >= b.upto && p.e.b.Remote.Covers(b.ticket)
 }
 
 // A producer writes in bulk if it is this many bytes ahead of the disk: in all, and for each partition that waits.
@@ -408,12 +414,16 @@ func (p *producer) awaitSync(pp *partitionProducer) {
 	if a.inflight.len() > 0 {
 		first := a.inflight.all()[0]
 		handle, upto := first.log, first.upto
+		ticket := first.ticket
 		wait := handle.WaitDurable
 		if p.inBulk(first) {
 			wait = handle.WaitSynced // its bytes are not written twice
 		}
 		pp.mu.Unlock()
-		err := wait(p.ctx, upto)
+		err := p.e.b.Remote.Wait(p.ctx, ticket)
+		if err == nil {
+			err = wait(p.ctx, upto)
+		}
 		pp.mu.Lock()
 		p.acknowledgeUpTo(pp, handle, upto, err)
 	}
@@ -433,7 +443,7 @@ func (p *producer) acknowledgeUpTo(pp *partitionProducer, handle *broker.LogHand
 		b := a.inflight.all()[0]
 		switch {
 		case b.err != nil || b.upto == 0:
-		case b.log.DurableEnd() >= b.upto:
+		case p.isDurable(b):
 		case err != nil && b.log == handle && b.upto <= upto:
 			b.err = kafka.OutcomeUnknown(err)
 		default:
@@ -512,6 +522,9 @@ func (p *producer) timedOut(last error) error {
 	err := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
 	if last != nil {
 		err = fmt.Errorf("%w; last attempt: %w", err, last)
+	}
+	if p.e.b.Remote.Syncs() {
+		return p.e.b.Remote.Explain(err)
 	}
 	return err
 }

@@ -3,7 +3,6 @@ package stream
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -167,23 +166,29 @@ func (p *producer) cancelCall(pp *partitionProducer, c *syncCall, err error) {
 	p.dropMissed(pp)
 }
 
-// waitDurable waits until the log is synced up to upto. DeliveryTimeout applies only if it was set explicitly.
+// waitDurable waits until the log is synced up to upto, and with Remote.Sync until the store has that.
 func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, upto int64) error {
 	if !p.syncTimeout {
 		return handle.WaitDurable(ctx, upto)
 	}
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	late := fmt.Errorf("%w: ProducerConfig.DeliveryTimeout, %v, has passed", kafka.ErrTimeout, p.c.DeliveryTimeout)
-	timeout := wheel.NewTimer(func() { cancel(late) })
+	timeout := wheel.NewTimer(func() { cancel(errLate) })
 	p.e.b.Wheel().Schedule(timeout, p.c.DeliveryTimeout)
 	defer p.e.b.Wheel().Cancel(timeout)
-	err := handle.WaitDurable(bounded, upto)
-	if errors.Is(err, late) {
-		return late
+	remote := p.e.b.Remote
+	err := remote.Wait(bounded, remote.Ticket())
+	if err == nil {
+		err = handle.WaitDurable(bounded, upto)
+	}
+	if errors.Is(err, errLate) {
+		return p.timedOut(nil)
 	}
 	return err
 }
+
+// errLate ends a wait at DeliveryTimeout. No caller sees it.
+var errLate = errors.New("late")
 
 func (p *producer) ProduceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
 	ctx = usercode.OrBackground(ctx)

@@ -24,6 +24,8 @@ type transaction struct {
 	id txn.Producer
 	// alsoWrite is txn.EndRequest.AlsoWrite.
 	alsoWrite func(*meta.Batch)
+	// skipsRemote lets a commit return before the store of Remote.Sync has it.
+	skipsRemote bool
 
 	ending chan struct{} // semaphore held by Commit or Abort
 	mu     struct {
@@ -392,11 +394,19 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 	next, err := tx.p.e.b.Transactions.EndTxn(ctx, txn.EndRequest{
 		ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content, AlsoWrite: tx.alsoWrite,
 	})
+	wasCommitted := errors.Is(err, kafka.ErrInvalidTxnState) && !commit // by a call whose outcome was not known
+	isCommitted := wasCommitted || commit && err == nil
+	if isCommitted && !tx.skipsRemote {
+		// After an error the transaction stays open, so that the caller can ask again.
+		if err := tx.p.e.b.Remote.Await(ctx); err != nil {
+			return err
+		}
+	}
 	switch {
 	case errors.Is(err, kafka.ErrTxnAborted):
 		tx.markAbortOnly(err)
 		return err
-	case errors.Is(err, kafka.ErrInvalidTxnState) && !commit: // a commit whose outcome was not known
+	case wasCommitted:
 		tx.markDone(next)
 		return fmt.Errorf("%w: it has been committed", kafka.ErrInvalidTxnState)
 	case err != nil:

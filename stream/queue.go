@@ -99,7 +99,11 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 		engine: e, config: c, logger: e.o.Logger, member: member, life: client.NewQueueLife(), backoff: backoff,
 		txns: e.txnsOf(c.Group),
 	}
-	if err := e.register(q); err != nil {
+	err = e.b.Remote.Await(ctx)
+	if err == nil {
+		err = e.register(q)
+	}
+	if err != nil {
 		member.Leave()
 		return nil, err
 	}
@@ -249,9 +253,10 @@ func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delive
 	shared := q.member.Queue()
 	if a.Type == queue.Accept && commit != nil {
 		shared.Hurry(commit)
-		return commit.Wait(ctx)
+		return q.engine.confirm(ctx, commit.Wait(ctx))
 	}
-	return errors.Join(shared.AwaitCopies(ctx, acks), shared.Flush(ctx))
+	copyErr := shared.AwaitCopies(ctx, acks)
+	return errors.Join(copyErr, q.engine.confirm(ctx, shared.Flush(ctx)))
 }
 
 func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
@@ -282,7 +287,7 @@ func (q *queueClient) Close(ctx context.Context) error {
 	defer q.engine.unregister(q)
 	err := q.member.Queue().Drain(ctx)
 	if first {
-		return err
+		return q.engine.confirmClose(ctx, err)
 	}
 	return q.engine.errIfKilled()
 }

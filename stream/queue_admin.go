@@ -155,7 +155,7 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 		filter = func(d queue.Job) bool { return only(newDeadLetter(&d)) }
 	}
 	n, err := q.Redrive(ctx, filter)
-	return int(n), err
+	return int(n), a.e.confirm(ctx, err)
 }
 
 func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error) {
@@ -250,6 +250,9 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 	say := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	if d.Err != nil {
 		say("records are held back: %v", d.Err)
+	}
+	if err := a.e.b.Remote.CheckLease(); err != nil {
+		say("no job starts: %v", err)
 	}
 	if p, err := a.e.b.Catalog.Partition(d.TopicPartition); err == nil {
 		if s, err := p.Health(); s == kafka.PartitionFailed {

@@ -106,14 +106,14 @@ func (d *runDriver) Drain() { d.pool.Drain() }
 
 func (d *runDriver) Finish(ctx context.Context) error {
 	d.pool.Close()
-	return d.member.Queue().Drain(ctx)
+	return d.engine.confirmClose(ctx, d.member.Queue().Drain(ctx))
 }
 
 // runWorker implements client.QueueWorker on an engine.
 type runWorker struct {
 	driver *runDriver
 	worker *queue.Worker
-	// scope is the parent of its handlers' contexts, until Jobs.Cancel ends it with interrupt. One for each job would cost
+	// scope is the parent of its handlers' contexts, until the queue ends it with interrupt. One for each job would cost
 	// more, and all workers would compete for the lock of the context above.
 	scope     context.Context
 	interrupt *context.CancelCauseFunc
@@ -143,6 +143,9 @@ var queueAckTypes = [...]queue.AckType{
 
 func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 	d := w.driver
+	if w.wasFenced() { // the handler was cut short, so its result says nothing about the job
+		ack = client.Ack{Type: client.Return}
+	}
 	if ack.Type == client.Accept && len(d.config.Interceptors) == 0 {
 		w.worker.AcceptWithNext(lease)
 		return
@@ -165,6 +168,11 @@ func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 			d.interceptAccept(lease)
 		}
 	})
+}
+
+// wasFenced reports whether the last handler's context was ended because a standby may have taken over.
+func (w *runWorker) wasFenced() bool {
+	return w.scope != nil && w.scope.Err() != nil && errors.Is(context.Cause(w.scope), kafka.ErrLeaseLost)
 }
 
 func (w *runWorker) Close() {

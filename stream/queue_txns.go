@@ -83,7 +83,7 @@ func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
 
 	select {
 	case err := <-c.result:
-		return err
+		return t.engine.confirm(ctx, err)
 	case <-ctx.Done():
 		return kafka.OutcomeUnknown(kafka.ContextError(ctx))
 	}
@@ -128,6 +128,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 	for _, c := range calls {
 		c.observed.committing(c.produced)
 	}
+	tx.skipsRemote = true // each call waits by itself, while the next transaction runs
 	tx.alsoWrite = func(b *meta.Batch) {
 		for _, c := range calls {
 			c.pin.AddReceipt(b)

@@ -27,6 +27,10 @@ type Remote struct {
 	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is
 	// lost with the machine. While the store is out of reach, those calls wait and jobs stop. Without Sync no call waits,
 	// and the loss of the machine costs the last Interval and one upload.
+	//
+	// A call that gives up the wait returns ErrOutcomeUnknown. Reads do not wait, nor do automatic commits and the accepts
+	// of Queue.Run. When the store has been silent for four fifths of the Lease, handlers' contexts end with a cause that
+	// matches ErrLeaseLost, and their jobs go back without using an attempt.
 	Sync bool
 	// Interval is the least time between two uploads of changes; 0: 1 s, or 100 ms with Sync. Each is a request that the
 	// store may charge for. An engine without changes only sends a heartbeat.
@@ -124,11 +128,27 @@ func (e *Engine) WaitRemote(ctx context.Context) error {
 	if writer == nil {
 		return fmt.Errorf("%w: the engine has no Options.Remote", kafka.ErrInvalidConfig)
 	}
-	err := writer.Wait(usercode.OrBackground(ctx), writer.Ticket())
-	if cause := writer.Metrics().Err; err != nil && cause != nil {
-		return fmt.Errorf("%w; the remote copy does not advance: %v", err, cause)
+	return e.b.Remote.Wait(usercode.OrBackground(ctx), writer.Ticket())
+}
+
+// confirm ends a call whose change is durable unless it has failed with err. With Remote.Sync, it waits until the store has
+// the change.
+func (e *Engine) confirm(ctx context.Context, err error) error {
+	if err != nil {
+		return err
 	}
-	return err
+	return e.b.Remote.Await(ctx)
+}
+
+// confirmClose is confirm for the end of a client. An outage must not keep a program from stopping, so it gives up after
+// Options.CloseTimeout.
+func (e *Engine) confirmClose(ctx context.Context, err error) error {
+	if !e.b.Remote.Syncs() {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, e.o.CloseTimeout, errCloseTimeout)
+	defer cancel()
+	return e.confirm(ctx, err)
 }
 
 // closeWhenTakenOver closes the engine once another instance has claimed its copy, or has asked for it.

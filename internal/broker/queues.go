@@ -25,10 +25,14 @@ func (qa *QueueAdmin) openQueues() error {
 	if err != nil {
 		return err
 	}
+	var fence queue.Fence
+	if qa.b.Remote.Syncs() {
+		fence = qa.b.Remote
+	}
 	qa.b.queues, err = queue.New(queue.Options{
 		Store: qa.b.meta, Host: queueHost{qa.b}, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
 		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.Injection.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
-		DueEpoch: dueEpoch,
+		DueEpoch: dueEpoch, Fence: fence,
 	})
 	return err
 }

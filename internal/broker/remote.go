@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/backup"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -19,53 +20,15 @@ type Remote struct {
 	b      *Broker
 	writer *replica.Writer // nil without Options.Remote
 	syncs  bool
+	lease  struct {
+		sync.Mutex
+		ctx context.Context // ends when the writer's lease does; only set if syncs
+		end context.CancelCauseFunc
+	}
 }
 
 // Writer returns the writer of the copy, or nil.
 func (r *Remote) Writer() *replica.Writer { return r.writer }
-
-// Syncs reports whether acknowledgements wait for the store.
-func (r *Remote) Syncs() bool { return r.syncs }
-
-// Ticket returns what an acknowledgement of the writes that are visible now has to wait for. It is 0 unless Syncs.
-func (r *Remote) Ticket() replica.Ticket {
-	if !r.syncs {
-		return 0
-	}
-	return r.writer.Ticket()
-}
-
-// Covers reports whether Wait would return nil at once.
-func (r *Remote) Covers(t replica.Ticket) bool { return t == 0 || r.writer.Covers(t) }
-
-// Wait waits until the store has the writes of a ticket. An error matches kafka.ErrOutcomeUnknown. The caller must hold no
-// lock, and must not be within beginCall.
-func (r *Remote) Wait(ctx context.Context, t replica.Ticket) error {
-	if t == 0 {
-		return nil
-	}
-	if err := r.writer.Wait(ctx, t); err != nil {
-		return kafka.OutcomeUnknown(fmt.Errorf("wait for the remote store: %w", err))
-	}
-	return nil
-}
-
-// Await is Wait for the writes that are visible now.
-func (r *Remote) Await(ctx context.Context) error { return r.Wait(ctx, r.Ticket()) }
-
-// HoldsLease reports whether jobs may run. If Syncs, they may only while no standby can have taken over.
-func (r *Remote) HoldsLease() bool { return !r.syncs || r.writer.HoldsLease() }
-
-// OnLeaseChange sets the one function that is called when HoldsLease changes. It must not wait for the store.
-func (r *Remote) OnLeaseChange(listener func(held bool)) {
-	if r.syncs {
-		r.writer.OnLeaseChange(listener)
-	}
-}
-
-// StoresAttempts reports whether an attempt must be in the store before its job runs. That is so for a while after the last
-// writer has died, so that a job which kills machines uses up its attempts.
-func (r *Remote) StoresAttempts() bool { return r.syncs && r.writer.HasJustSeized() }
 
 // Abandon stops all requests to the store, as a kill would.
 func (r *Remote) Abandon() {
@@ -131,6 +94,10 @@ func (r *Remote) rewritten() func(log.ImageFile) (done func()) {
 }
 
 func (r *Remote) start() {
+	if r.syncs {
+		r.onLeaseChange(true)
+		r.writer.OnLeaseChange(r.onLeaseChange)
+	}
 	if r.writer != nil {
 		r.writer.Start(remoteSource{backupSource{r.b}})
 	}

@@ -82,6 +82,7 @@ type Options struct {
 	Now      func() int64 // wall clock in ms
 	ReadOnly bool
 	DueEpoch int32 // see meta.Store.DueEpoch
+	Fence    Fence // it may be nil
 	// NowIsSteady, if set, reports whether Now keeps in step with package time for good, as it does in virtual time.
 	NowIsSteady func() bool
 	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.

@@ -43,7 +43,10 @@ func (q *Queue) round() (hasMembers bool) {
 	q.renewBudget()
 	q.maintainAll()
 	q.renewBudget()
-	q.serving = q.assign()
+	q.isUndecided = false
+	if mayRun := q.enforceFence(); mayRun {
+		q.serving = q.assign()
+	}
 	q.endLastLooks()
 	q.throttle.grant(q.limits.Credit, len(q.classifying) == 0 || len(q.members) == 0)
 	if hasMore || len(q.maintaining) > 0 {
@@ -60,6 +63,9 @@ func (q *Queue) round() (hasMembers bool) {
 	var err error
 	if hasAttempts || commitIsDue {
 		err = q.commit()
+	}
+	if hasAttempts && err == nil {
+		err = q.confirmAttempts()
 	}
 	served := q.settle(err)
 	if q.hasUnsaved() {
@@ -133,7 +139,6 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 
 // assign creates leases for the waiting requests, and returns the requests that have got some.
 func (q *Queue) assign() (served []*request) {
-	q.isUndecided = false
 	if len(q.requests) == 0 || q.poison.alone || q.settings.Paused {
 		return nil
 	}

@@ -113,11 +113,13 @@ func (l *Lease) TakeRecord() *Record {
 }
 
 // InterruptWith has *interrupt called with kafka.ErrJobCancelled if the job is cancelled before the lease ends, or has
-// been.
+// been. It also gets the error of Fence.CheckLease.
 func (l *Lease) InterruptWith(interrupt *context.CancelCauseFunc) {
 	l.interrupt.Store(interrupt)
 	if l.cancelled.Load() {
 		(*interrupt)(kafka.ErrJobCancelled)
+	} else if cause := l.Queue().checkFence(); cause != nil {
+		(*interrupt)(cause)
 	}
 }
 

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -138,7 +139,7 @@ func (m *Member) worksOn(t *topic) bool { return slices.Contains(m.topics, t) }
 
 // obstacle returns an error that keeps jobs from the member, or nil.
 func (m *Member) obstacle() error {
-	err := m.queue.storeFailure.err
+	err := cmp.Or(m.queue.storeFailure.err, m.queue.checkFence())
 	for _, t := range m.topics {
 		for _, p := range t.partitions {
 			if err == nil {
