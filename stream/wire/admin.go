@@ -12,10 +12,10 @@ import (
 )
 
 var adminAPIs = []api{
-	inTurn(topicTurns, handler(0, 7, (*conn).createTopics)),
-	inTurn(topicTurns, handler(0, 6, (*conn).deleteTopics)),
-	inTurn(topicTurns, handler(0, 3, (*conn).createPartitions)),
-	inTurn(topicTurns, handler(0, 2, (*conn).deleteRecords)),
+	durable(inTurn(topicTurns, handler(0, 7, (*conn).createTopics))),
+	durable(inTurn(topicTurns, handler(0, 6, (*conn).deleteTopics))),
+	durable(inTurn(topicTurns, handler(0, 3, (*conn).createPartitions))),
+	durable(inTurn(topicTurns, handler(0, 2, (*conn).deleteRecords))),
 	handler(0, 2, (*conn).describeCluster),
 	handler(0, 2, (*conn).describeQuorum),
 	handler(0, 4, (*conn).describeLogDirs),

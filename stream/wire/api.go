@@ -26,6 +26,18 @@ func handler[Q kmsg.Request, R kmsg.Response](oldest, newest int16, fn func(c *c
 	}}
 }
 
+// durable marks an API whose response promises that a change is durable. With stream.Remote.Sync, it waits for the store.
+func durable(a api) api {
+	handle := a.handle
+	a.handle = func(c *conn, req kmsg.Request, resp kmsg.Response) {
+		handle(c, req, resp)
+		if c.b.Remote.Await(c.ctx) != nil {
+			c.hangUp() // every client takes that for an unknown outcome
+		}
+	}
+	return a
+}
+
 const (
 	keyProduce     = int16(kmsg.Produce)
 	keyFetch       = int16(kmsg.Fetch)

@@ -14,8 +14,8 @@ import (
 
 var configAPIs = []api{
 	handler(0, 4, (*conn).describeConfigs),
-	inTurn(topicTurns, handler(0, 2, (*conn).alterConfigs)),
-	inTurn(topicTurns, handler(0, 1, (*conn).incrementalAlterConfigs)),
+	durable(inTurn(topicTurns, handler(0, 2, (*conn).alterConfigs))),
+	durable(inTurn(topicTurns, handler(0, 1, (*conn).incrementalAlterConfigs))),
 	handler(0, 1, (*conn).listConfigResources),
 }
 

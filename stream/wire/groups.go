@@ -23,7 +23,7 @@ var groupAPIs = []api{
 	handler(0, 5, (*conn).leaveGroup),
 	inTurn(groupTurns, handler(0, 6, (*conn).describeGroups)),
 	inTurn(groupTurns, handler(0, 5, (*conn).listGroups)),
-	inTurn(groupTurns, handler(0, 2, (*conn).deleteGroups)),
+	durable(inTurn(groupTurns, handler(0, 2, (*conn).deleteGroups))),
 	handler(0, 1, (*conn).consumerGroupHeartbeat),
 	handler(0, 1, (*conn).consumerGroupDescribe),
 }

@@ -22,6 +22,7 @@ type site struct {
 	disk   *vfs.Sim
 	dir    string
 	o      Options
+	remote *stream.Remote
 	logger *slog.Logger
 	eng    *stream.Engine
 	server atomic.Pointer[Server]
@@ -42,7 +43,7 @@ func onSite(t *testing.T, fn func(t *testing.T, s *site)) {
 }
 
 func (s *site) open() {
-	s.eng = kit.Must(stream.Open(s.dir, &stream.Options{FS: s.disk, Logger: s.logger}))(s.t)
+	s.eng = kit.Must(stream.Open(s.dir, &stream.Options{FS: s.disk, Logger: s.logger, Remote: s.remote}))(s.t)
 	s.server.Store(kit.Must(Serve(s.eng, nil, &s.o))(s.t))
 	s.raw = s.connect()
 }

@@ -15,9 +15,9 @@ import (
 )
 
 var offsetAPIs = []api{
-	handler(0, 10, (*conn).offsetCommit),
+	durable(handler(0, 10, (*conn).offsetCommit)),
 	handler(0, 10, (*conn).offsetFetch),
-	inTurn(groupTurns, handler(0, 0, (*conn).offsetDelete)),
+	durable(inTurn(groupTurns, handler(0, 0, (*conn).offsetDelete))),
 }
 
 // commitSet collects the offsets of one request. Of two for a partition, the later counts.

@@ -13,10 +13,15 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/txn"
 )
 
 const acksAll = -1
+
+// minRemoteWait is how long a request waits for the remote store even if its own timeout is shorter. That one is meant for
+// replicas in the same data centre.
+const minRemoteWait = 5 * time.Second
 
 // produceCall is a Produce request on its way to its response.
 type produceCall struct {
@@ -29,6 +34,11 @@ type produceCall struct {
 	resp     kmsg.ProduceResponse // has an entry for each batch, in the same order
 
 	waitedForQueues time.Duration
+
+	// With stream.Remote.Sync, the store stands for Kafka's replicas.
+	timeout  time.Duration  // of the wait for them
+	ticket   replica.Ticket // 0: the answer does not wait
+	deadline time.Time
 }
 
 type producedBatch struct {
@@ -39,6 +49,8 @@ type producedBatch struct {
 	unsynced *broker.LogHandle
 	end      int64
 }
+
+func (b producedBatch) isUnsynced() bool { return b.unsynced != nil }
 
 var produceCalls = sync.Pool{New: func() any { return new(produceCall) }}
 
@@ -68,7 +80,8 @@ func (p *produceCall) decode(h header, body []byte) error {
 		p.txnID = d.text(p.txnID)
 	}
 	p.acks = d.Int16()
-	d.Int32() // the timeout is for replicas
+	p.timeout = time.Duration(d.Int32()) * time.Millisecond
+	p.ticket = 0
 	topics := d.length()
 	for i := 0; i < topics && d.Ok(); i++ {
 		p.resp.Topics = slices.Grow(p.resp.Topics, 1)[:i+1]
@@ -137,6 +150,10 @@ func (c *conn) produce(h header, body []byte) error {
 		p.free()
 		return failure // as in Kafka: only a closed connection makes such a client refresh its metadata
 	}
+	if c.syncsFirst(p) && c.b.Remote.Syncs() && slices.ContainsFunc(p.batches, producedBatch.isUnsynced) {
+		p.ticket = c.b.Remote.Ticket()
+		p.deadline = time.Now().Add(min(max(p.timeout, minRemoteWait), c.o.IdleTimeout))
+	}
 	return c.acknowledge(p)
 }
 
@@ -146,6 +163,10 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		return kerr.UnsupportedVersion
 	case call.acks < acksAll || call.acks > 1:
 		return kerr.InvalidRequiredAcks
+	}
+	if err := c.b.Remote.CheckLease(); err != nil && c.syncsFirst(call) {
+		// Otherwise a client without idempotence would add a duplicate with each retry of a long outage.
+		return refusef(kerr.NotEnoughReplicas, "the remote store cannot be reached")
 	}
 	t, answer := &call.resp.Topics[b.topic], call.answer(b)
 	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, answer.Partition)
@@ -187,4 +208,9 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 }
 
 // syncsFirst reports whether the batches of a call are acknowledged only once they are durable.
-func (c *conn) syncsFirst(call *produceCall) bool { return call.acks == acksAll && !c.o.AckBeforeSync }
+func (c *conn) syncsFirst(call *produceCall) bool {
+	if call.txnID != "" && call.acks != 0 && c.b.Remote.Syncs() {
+		return true // a successor could not tell that it lacks a batch of the transaction
+	}
+	return call.acks == acksAll && !c.o.AckBeforeSync
+}

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -31,7 +33,7 @@ type acker struct {
 // acknowledge answers p after the earlier calls, and after the syncs that it needs.
 func (c *conn) acknowledge(p *produceCall) error {
 	a := &c.acker
-	if a.backlog.Load() == 0 && (!c.syncsFirst(p) || a.quick.Load()) {
+	if a.backlog.Load() == 0 && p.ticket == 0 && (!c.syncsFirst(p) || a.quick.Load()) {
 		p.stage()
 		for i := range p.batches {
 			c.awaitSync(p, &p.batches[i])
@@ -92,16 +94,42 @@ func (c *conn) runAcker() {
 
 func (c *conn) syncAndAnswer(calls []*produceCall) {
 	defer c.catchPanic()
-	c.syncTogether(calls)
+	if !c.b.Remote.Syncs() { // an upload syncs all logs together
+		c.syncTogether(calls)
+	}
 	for _, p := range calls {
+		c.awaitRemote(p)
 		for i := range p.batches {
 			c.awaitSync(p, &p.batches[i])
 		}
 		c.acker.out.response(p.header, &p.resp)
 		p.free()
 	}
+	c.writeAnswers()
+}
+
+func (c *conn) writeAnswers() {
 	if c.write(&c.acker.out) != nil {
 		c.hangUp()
+	}
+}
+
+// awaitRemote returns when the remote store has the batches of p, or they have failed.
+func (c *conn) awaitRemote(p *produceCall) {
+	if c.b.Remote.Covers(p.ticket) {
+		return
+	}
+	c.writeAnswers() // those of earlier calls need not wait for this upload
+	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
+	defer cancel()
+	if c.b.Remote.Wait(ctx, p.ticket) == nil {
+		return
+	}
+	for i := range p.batches {
+		if b := &p.batches[i]; b.isUnsynced() {
+			b.unsynced = nil
+			p.fail(b, refusef(kerr.RequestTimedOut, "the remote store has not confirmed the records"))
+		}
 	}
 }
 

@@ -154,6 +154,11 @@ func (a *acknowledger) finish() error {
 			acks.report(refusef(kerr.KafkaStorageError, "%v", err))
 		}
 	}
+	if len(a.applied) > 0 {
+		if err := a.b.Remote.Await(a.ctx); err != nil {
+			return err
+		}
+	}
 	if a.hasEnded {
 		return errNoShareSession
 	}

@@ -30,8 +30,8 @@ var shareAPIs = []api{
 	handler(1, 2, (*conn).shareFetch),
 	handler(1, 2, (*conn).shareAcknowledge),
 	inTurn(groupTurns, handler(0, 1, (*conn).describeShareGroupOffsets)),
-	inTurn(groupTurns, handler(0, 0, (*conn).alterShareGroupOffsets)),
-	inTurn(groupTurns, handler(0, 0, (*conn).deleteShareGroupOffsets)),
+	durable(inTurn(groupTurns, handler(0, 0, (*conn).alterShareGroupOffsets))),
+	durable(inTurn(groupTurns, handler(0, 0, (*conn).deleteShareGroupOffsets))),
 }
 
 // The epochs with which a member or a session begins and ends.

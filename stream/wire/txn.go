@@ -15,12 +15,12 @@ import (
 )
 
 var txnAPIs = []api{
-	handler(0, 5, (*conn).initProducerID),
-	handler(0, 3, (*conn).addPartitionsToTxn), // later versions are for brokers
-	handler(0, 4, (*conn).addOffsetsToTxn),
-	handler(0, 5, (*conn).txnOffsetCommit),
-	handler(0, 5, (*conn).endTxn),
-	handler(0, 1, (*conn).writeTxnMarkers),
+	durable(handler(0, 5, (*conn).initProducerID)),
+	durable(handler(0, 3, (*conn).addPartitionsToTxn)), // later versions are for brokers
+	durable(handler(0, 4, (*conn).addOffsetsToTxn)),
+	durable(handler(0, 5, (*conn).txnOffsetCommit)),
+	durable(handler(0, 5, (*conn).endTxn)),
+	durable(handler(0, 1, (*conn).writeTxnMarkers)),
 	handler(0, 0, (*conn).describeProducers),
 	handler(0, 0, (*conn).describeTransactions),
 	handler(0, 2, (*conn).listTransactions),

@@ -1,0 +1,160 @@
+package wire
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// remoteSite is a site with a remote copy.
+type remoteSite struct {
+	*site
+	store *memstore.Store
+	link  *memstore.View
+}
+
+func onRemoteSite(t *testing.T, sync bool, fn func(t *testing.T, s *remoteSite)) {
+	onSite(t, func(t *testing.T, plain *site) {
+		s := &remoteSite{site: plain, store: memstore.New()}
+		s.remote = &stream.Remote{Sync: sync, Lease: 2 * time.Second}
+		s.newLink()
+		s.restartOn(s.disk)
+		kit.Check(t, s.eng.WaitRemote(t.Context()))
+		fn(t, s)
+	})
+}
+
+func (s *remoteSite) newLink() {
+	s.link = s.store.View()
+	s.link.Inject(memstore.Latency(10 * time.Millisecond))
+	s.remote.Store = s.link
+}
+
+// loseMachine starts the server again on an empty disk.
+func (s *remoteSite) loseMachine() {
+	s.link.SetDown(true)
+	internals.Broker(s.eng).Injection.Clients.Kill()
+	s.newLink()
+	s.restartOn(vfs.NewSim(1))
+}
+
+// With Sync, a transaction goes on after the loss of the machine at any of its steps (R5).
+func TestTxnOutlivesTheMachine(t *testing.T) {
+	for _, v := range []int16{keepsEpoch, raisesEpoch} {
+		for lossAfter := range 7 {
+			onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+				p := s.newInstance(v)
+				steps := []func() int16{
+					func() int16 { return 0 },
+					func() int16 { return s.addPartitions(v, p, 0)[0].ErrorCode },
+					func() int16 { return s.produceInTxn(v, acksAll, p, 0, 0, "a") },
+					func() int16 { return s.addOffsets(v, p) },
+					func() int16 { return s.sendOffset(v, p, 1) },
+					func() int16 { return s.produceInTxn(v, acksAll, p, 0, 1, "b") },
+					func() int16 { return s.endTxn(v, p, true).ErrorCode },
+				}
+				for i, step := range steps {
+					s.is("step", step(), nil)
+					if i == lossAfter {
+						s.loseMachine()
+						s.loseMachine() // before the successor has sent anything of its own
+					}
+				}
+				kit.Eq(t, "values", s.committedValues(), []string{"a", "b"})
+				group := kit.Must(s.eng.Admin().Groups(t.Context(), "g"))(t)[0]
+				kit.Eq(t, "offset", group.Offsets[stream.TopicPartition{Topic: "t"}].Offset, 1)
+			})
+		}
+	}
+}
+
+// A transaction never commits without a record that was acknowledged before the machine was lost (D1).
+func TestTxnIsWholeAfterALostMachine(t *testing.T) {
+	for sync, acks := range map[bool]int16{false: acksAll, true: 1} {
+		onRemoteSite(t, sync, func(t *testing.T, s *remoteSite) {
+			p := s.newInstance(raisesEpoch)
+			s.is("first", s.produceInTxn(raisesEpoch, acksAll, p, 0, 0, "a"), nil)
+			kit.Check(t, s.eng.WaitRemote(t.Context()))
+			s.is("second", s.produceInTxn(raisesEpoch, acks, p, 0, 1, "b"), nil)
+			s.loseMachine()
+			isCommitted := s.endTxn(raisesEpoch, p, true).ErrorCode == 0
+			if values := s.committedValues(); isCommitted && len(values) != 2 || !isCommitted && len(values) > 0 {
+				t.Errorf("with Sync %v, committed is %v, and the values are %q", sync, isCommitted, values)
+			}
+		})
+	}
+}
+
+// In an outage, a request for all replicas times out. Later ones are refused before they append (R5).
+func TestProduceWithoutTheStore(t *testing.T) {
+	onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+		r := s.rig()
+		req := r.produceRequest(sizedBatch(1), 0)
+		req.TimeoutMillis = 7000
+		s.link.SetDown(true)
+		began := time.Now()
+		s.is("first", r.produced(req).ErrorCode, kerr.RequestTimedOut)
+		kit.Eq(t, "wait", time.Since(began), 7*time.Second)
+		s.is("retry", r.produced(req).ErrorCode, kerr.NotEnoughReplicas)
+		req.Acks = 1
+		kit.Eq(t, "offset with acks=1", r.produced(req).BaseOffset, 1)
+	})
+}
+
+// Each kind of request that changes something is answered only once the store has all (R5).
+func TestChangesWaitForTheStore(t *testing.T) {
+	keys := []kmsg.Key{
+		kmsg.CreateTopics, kmsg.DeleteTopics, kmsg.CreatePartitions, kmsg.DeleteRecords, kmsg.AlterConfigs,
+		kmsg.IncrementalAlterConfigs, kmsg.DeleteGroups, kmsg.OffsetCommit, kmsg.OffsetDelete, kmsg.AlterShareGroupOffsets,
+		kmsg.DeleteShareGroupOffsets, kmsg.AddOffsetsToTxn, kmsg.WriteTxnMarkers,
+	}
+	onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+		for _, key := range keys {
+			s.link.SetDown(true)
+			s.write(1)
+			began := time.Now()
+			time.AfterFunc(time.Second, func() { s.link.SetDown(false) })
+			call[kmsg.Response](s.raw, key.Request())
+			kit.Eq(t, key.Name()+" has waited", time.Since(began) >= time.Second, true)
+		}
+	})
+}
+
+// A job that a Kafka client has accepted stays finished (R5).
+func TestShareAcknowledgementOutlivesTheMachine(t *testing.T) {
+	onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+		r := &rig{rawClient: s.raw, s: s.server.Load(), eng: s.eng, id: s.topicID()}
+		kit.Check(t, r.openQueue(stream.QueueConfig{}).Close(t.Context()))
+		r.enqueue(2)
+		w := r.worker("w").join()
+		w.take(1)
+		s.is("accept", w.ack(0, 0, ackAccept), nil)
+		s.loseMachine()
+		r.eng = s.eng
+		kit.Eq(t, "ready jobs", r.queueInfo().Ready, 1)
+	})
+}
+
+// A fenced server confirms nothing: it hangs up (R5).
+func TestFencedServerHangsUp(t *testing.T) {
+	onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {
+		old, oldLink := s.rig(), s.link
+		defer s.eng.Close()
+		oldLink.SetDown(true)
+		topic := kmsg.CreateTopicsRequestTopic{Topic: "u", NumPartitions: 1, ReplicationFactor: 1}
+		old.send(&kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{topic}})
+		s.newLink()
+		s.disk = vfs.NewSim(1)
+		s.open()
+		oldLink.SetDown(false)
+		old.awaitClose()
+	})
+}
