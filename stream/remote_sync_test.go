@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -45,8 +44,7 @@ func onSyncedMachine(t *testing.T, fn func(t *testing.T, m *syncedMachine)) {
 func (m *syncedMachine) start() {
 	m.link = m.store.View()
 	m.link.Inject(memstore.Latency(syncedPut))
-	o := &stream.Options{MinFree: -1, Remote: &stream.Remote{Store: m.link, Sync: true}}
-	internals.SetFS(o, vfs.NewMemory())
+	o := &stream.Options{FS: vfs.NewMemory(), MinFree: -1, Remote: &stream.Remote{Store: m.link, Sync: true}}
 	eng := kit.Must(stream.Open("/data", o))(m.t)
 	m.t.Cleanup(func() { _ = eng.Close() }) // it fails if the store is down
 	m.Engine = eng
@@ -55,7 +53,7 @@ func (m *syncedMachine) start() {
 // replace loses the machine, and starts another.
 func (m *syncedMachine) replace() {
 	m.link.SetDown(true)
-	internals.Broker(m.Engine).Injection.Clients.Kill()
+	m.Broker().Injection.Clients.Kill()
 	m.start()
 }
 
