@@ -18,6 +18,7 @@
 //   - Events in order: [Engine.NewConsumer] and [Consumer].
 //   - Atomic writes: [Txn]. Reading, transforming and writing exactly once: [Engine.Process].
 //   - Backups of a running engine: [Engine.Backup] and [Restore].
+//   - A continuous copy in an object store, and a standby: [Remote] and [OpenContext].
 //   - Tests with virtual time, faults and crashes: [github.com/runnelmq/runnel/stream/streamtest].
 //   - Serving Kafka clients: [github.com/runnelmq/runnel/stream/wire].
 //   - The same program on Apache Kafka: [Client] and [github.com/runnelmq/runnel/stream/cluster].
