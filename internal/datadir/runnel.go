@@ -63,21 +63,34 @@ func (d Dir) IsMade() (bool, error) {
 
 // EnsureRunnel reads RUNNEL, writing it if it is missing or if a crash left it torn before there was anything else.
 func (d Dir) EnsureRunnel() (made bool, err error) {
-	text, err := ReadText(d.FS, d.Join(FileRunnel))
+	made, known, err := d.CheckRunnel()
+	if known || err != nil {
+		return made, err
+	}
+	return false, d.ReplaceRunnel(NewRunnel(false))
+}
+
+// CheckRunnel is EnsureRunnel, and writes nothing. known is false if RUNNEL has yet to be written.
+func (d Dir) CheckRunnel() (made, known bool, err error) {
+	text, err := ReadText(d.FS, d.Part(FileRunnel))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+		return false, false, err
 	}
 	if err == nil {
 		if made, known, err := parseRunnel(text); known || err != nil {
-			return made, err
+			return made, known, err
 		}
 	}
 	for _, name := range []string{Meta, Topics} {
-		if infos, err := d.FS.List(d.Join(name)); err == nil && len(infos) > 0 {
-			return false, fmt.Errorf("%w: %s is missing or damaged, but %s is not empty", kafka.ErrCorrupt, FileRunnel, name)
+		infos, err := d.FS.List(d.Join(name))
+		if len(infos) > 0 {
+			err = fmt.Errorf("%w: %s is missing or damaged, but %s is not empty", kafka.ErrCorrupt, FileRunnel, name)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, false, err
 		}
 	}
-	return false, d.ReplaceRunnel(NewRunnel(false))
+	return false, false, nil
 }
 
 // parseRunnel parses the text of RUNNEL. known is false if the text is torn, damaged or something else.

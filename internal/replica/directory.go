@@ -34,9 +34,7 @@ func inspectDirectory(o *Options) (l local, err error) {
 	case text == datadir.RunnelUnfinished:
 		return l, nil
 	}
-	made, _ := dir.IsMade()
-	if !made {
-		_, err := dir.EnsureRunnel() // it refuses data that has lost its RUNNEL, and unknown formats
+	if made, _, err := dir.CheckRunnel(); err != nil || !made {
 		return l, err
 	}
 
