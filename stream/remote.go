@@ -54,7 +54,7 @@ const (
 	defaultRemoteInterval     = time.Second
 	defaultRemoteSyncInterval = 100 * time.Millisecond
 	defaultRemoteKeep         = 24 * time.Hour
-	minRemoteKeep             = time.Hour
+	minRemoteKeep             = replica.MinKeep
 	defaultRemoteLease        = 30 * time.Second
 	minRemoteLease            = time.Second
 )

@@ -195,8 +195,12 @@ const maxInlineListing = 4 << 20
 func (w *Writer) attach(d *draft, text []byte) ([]extent, error) {
 	p := w.newPacker(w.ctx, nil)
 	defer p.close()
+	frames, err := compressListing(w.encoder, text)
+	if err != nil {
+		return nil, err
+	}
 	var b blob
-	if err := p.add(&b, w.encoder.EncodeAll(text, nil)); err != nil {
+	if err := p.add(&b, frames); err != nil {
 		return nil, err
 	}
 	inline, err := p.flushOrInline(maxInlineListing)

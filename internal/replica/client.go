@@ -202,15 +202,15 @@ func (c *client) bases(ctx context.Context, p retryPolicy, from int64) (bases []
 	return pointersAmong(objects), err
 }
 
-// incrementsAfter returns the numbers of the increments after this one, ascending.
-func (c *client) incrementsAfter(ctx context.Context, p retryPolicy, number int64) (numbers []int64, err error) {
-	objects, err := c.list(ctx, p, prefixIncrements, incrementName(number), "")
+// listIDs is list for increments or data objects. It leaves out all other names.
+func (c *client) listIDs(ctx context.Context, prefix, after, before string) (ids []objectID, err error) {
+	objects, err := c.list(ctx, briefly, prefix, after, before)
 	for _, o := range objects {
 		if id, ok := parseObjectName(o.Name); ok {
-			numbers = append(numbers, id.Number)
+			ids = append(ids, id)
 		}
 	}
-	return numbers, err
+	return ids, err
 }
 
 // probe creates one new name from several goroutines at once, and deletes it. More than one success shows a store that

@@ -37,7 +37,7 @@
 //
 // # Opening
 //
-// Acquire (standby.go) reads the chain (chain.go), compares it with the directory (directory.go), and downloads what that
+// Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what that
 // lacks (download.go). It follows the chain until the writer has released it or has been silent for its lease, and then
 // claims it.
 //

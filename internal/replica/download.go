@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"path"
@@ -42,8 +41,11 @@ const syncInterval = 30 * time.Second
 
 // start empties the directory, which has no data that is needed, and aims at the follower's head.
 func (d *download) start() error {
-	if err := d.dir.ReplaceRunnel(datadir.RunnelUnfinished); err != nil {
-		return err
+	// An earlier attempt may have filled the disk, so nothing is written before its files are gone.
+	if text, _ := datadir.ReadText(d.dir.FS, d.dir.Join(datadir.FileRunnel)); text != datadir.RunnelUnfinished {
+		if err := d.dir.ReplaceRunnel(datadir.RunnelUnfinished); err != nil {
+			return err
+		}
 	}
 	if sabotage.On(sabotage.RemoteOpenUnfinished) {
 		_ = d.dir.ReplaceRunnel(datadir.NewRunnel(false))
@@ -163,7 +165,7 @@ func (d *download) catchUp(ctx context.Context) error {
 		err = d.replay(ctx)
 	}
 	if err != nil {
-		return d.from.explainContents(err)
+		return d.from.explainObject(ctx, err)
 	}
 	d.report(total, total)
 	d.from.forget()
@@ -294,8 +296,7 @@ func (d *download) replay(ctx context.Context) (err error) {
 	if len(d.metadata) == 0 {
 		return nil
 	}
-	err = d.from.decompress(ctx, d.metadata, nil, func(changes io.Reader) error { return d.store.Replay(changes) })
-	if err != nil {
+	if err := d.from.readMetadata(ctx, d.metadata, d.store.Replay); err != nil {
 		return kafka.Certain(err)
 	}
 	d.metadataBytes += lengthOf(d.metadata)

@@ -61,6 +61,8 @@ func (h *header) validate() error {
 		return errors.New("its engine id is not valid")
 	case h.Lease < 1 || h.Lease > MaxLease.Milliseconds():
 		return errors.New("its lease is not valid")
+	case h.isClaim() && (h.Changes != nil || h.Manifest != nil):
+		return errors.New("it is a claim, and has contents")
 	case h.Changes != nil && h.Manifest != nil:
 		return errors.New("it has both changes and a manifest")
 	}
@@ -77,6 +79,17 @@ type increment struct {
 	// What header.Changes or header.Manifest holds, once it is loaded.
 	changes  *changes
 	manifest *manifest
+}
+
+// extents returns those of the files and of the metadata that a loaded increment names.
+func (inc *increment) extents() []extent {
+	switch {
+	case inc.manifest != nil:
+		return inc.manifest.extents()
+	case inc.changes != nil:
+		return inc.changes.extents()
+	}
+	return nil
 }
 
 func (h *header) encode(inline []byte) []byte {

@@ -103,6 +103,13 @@ func (m *manifest) clone() *manifest {
 	return &c
 }
 
+// hasFilesOf reports whether two manifests have files of the same names and sizes.
+func (m *manifest) hasFilesOf(other *manifest) bool {
+	return maps.EqualFunc(m.Logs, other.Logs, func(a, b *storedLog) bool {
+		return maps.EqualFunc(a.Files, b.Files, func(a, b file) bool { return a.Size == b.Size })
+	})
+}
+
 // fileExtents yields the extents of all files.
 func (m *manifest) fileExtents() iter.Seq[extent] {
 	return func(yield func(extent) bool) {
@@ -136,7 +143,8 @@ func (c *changes) extents() []extent {
 
 // adopt checks a manifest that the increment with this number has brought.
 func (m *manifest) adopt(number int64) error {
-	if m.Logs == nil || !slices.IsSorted(m.Claims) {
+	hasFloor := m.Floor.Term >= 1 && m.Floor.Term <= number && m.Floor.Number >= 1
+	if m.Logs == nil || !hasFloor || !slices.IsSorted(m.Claims) {
 		return errors.New("its manifest is not valid")
 	}
 	for dir, l := range m.Logs {

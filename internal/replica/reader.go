@@ -1,14 +1,13 @@
 package replica
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -23,8 +22,6 @@ const (
 
 	// maxCachedBytes limits the increments that a reader keeps because their extents will be needed.
 	maxCachedBytes = 64 << 20
-	// maxListingBytes limits the JSON of changes or of a manifest. That is about ten million extents, or 80 TB.
-	maxListingBytes = 1 << 30
 	// zstdWindow is the largest window of a frame.
 	zstdWindow = 1 << 20
 )
@@ -98,24 +95,28 @@ func (e extent) in(body []byte) ([]byte, error) {
 	return body[e.At : e.At+e.Length], nil
 }
 
-// decompress calls use with the contents of extents that hold zstd frames. own is the increment that has brought them,
-// or nil.
-func (r *reader) decompress(ctx context.Context, extents []extent, own *increment, use func(io.Reader) error) (err error) {
+// readMetadata calls use with the stream of changes in extents.
+func (r *reader) readMetadata(ctx context.Context, extents []extent, use func(io.Reader) error) error {
+	frames := r.readExtents(ctx, extents, nil)
+	err := r.decompress(frames, use)
+	if frames.err != nil {
+		return frames.err // which is no fault of the frames
+	}
+	return err
+}
+
+// decompress calls use with the contents of zstd frames.
+func (r *reader) decompress(frames io.Reader, use func(io.Reader) error) (err error) {
 	if r.decoder == nil {
 		r.decoder, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(zstdWindow))
 		if err != nil {
 			return err
 		}
 	}
-	frames := &extentReader{ctx: ctx, reader: r, extents: extents, own: own}
 	if err := r.decoder.Reset(frames); err != nil {
 		return err
 	}
-	err = use(damageOnError{r.decoder})
-	if frames.err != nil {
-		return frames.err // which is no fault of the frames
-	}
-	return err
+	return use(damageOnError{r.decoder})
 }
 
 // damageOnError takes each error of a decoder for damage.
@@ -129,69 +130,65 @@ func (d damageOnError) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// extentReader reads extents one after the other, and gets a few at a time.
+// extentReader reads extents one after the other. It gets a few objects at a time, each once for all its extents nearby.
 type extentReader struct {
 	ctx     context.Context
 	reader  *reader
 	extents []extent
 	own     *increment
-	ready   bytes.Buffer
+	bodies  map[objectID][]byte
+	unread  []byte // of the extent before extents
 	err     error
 }
 
-func (x *extentReader) Read(p []byte) (int, error) {
-	if x.ready.Len() == 0 && len(x.extents) > 0 && x.err == nil {
-		x.err = x.fill()
-	}
-	if x.err != nil {
-		return 0, x.err
-	}
-	return x.ready.Read(p)
+// readExtents returns the bytes of extents. own is the increment that has brought them, or nil.
+func (r *reader) readExtents(ctx context.Context, extents []extent, own *increment) *extentReader {
+	return &extentReader{ctx: ctx, reader: r, extents: extents, own: own}
 }
 
-func (x *extentReader) fill() error {
-	next := x.extents[:min(len(x.extents), parallelData)]
-	x.extents = x.extents[len(next):]
-	fetch := func(ctx context.Context, e extent) ([]byte, error) {
-		if x.own != nil && e.objectID == (objectID{Number: x.own.Number}) {
+func (x *extentReader) Read(p []byte) (int, error) {
+	if len(x.unread) == 0 && x.err == nil {
+		if len(x.extents) == 0 {
+			return 0, io.EOF
+		}
+		x.unread, x.err = x.next()
+	}
+	n := copy(p, x.unread)
+	x.unread = x.unread[n:]
+	return n, x.err
+}
+
+func (x *extentReader) next() ([]byte, error) {
+	if x.ctx.Err() != nil {
+		return nil, kafka.ContextError(x.ctx)
+	}
+	e := x.extents[0]
+	if x.bodies[e.objectID] == nil {
+		if err := x.getBodies(); err != nil {
+			return nil, err
+		}
+	}
+	x.extents = x.extents[1:]
+	return e.in(x.bodies[e.objectID])
+}
+
+// getBodies replaces the bodies by those of the next extents.
+func (x *extentReader) getBodies() error {
+	var ids []objectID
+	for i := 0; i < len(x.extents) && len(ids) < parallelData; i++ {
+		if id := x.extents[i].objectID; !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	fetch := func(ctx context.Context, id objectID) ([]byte, error) {
+		if x.own != nil && id == (objectID{Number: x.own.Number}) {
 			return x.own.body, nil
 		}
-		return x.reader.body(ctx, e.objectID)
+		return x.reader.body(ctx, id)
 	}
-	return inOrder(x.ctx, next, parallelData, fetch, func(e extent, body []byte) error {
-		contents, err := e.in(body)
-		x.ready.Write(contents)
-		return err
-	})
-}
-
-// load reads and checks the changes or the manifest of an increment.
-func (r *reader) load(ctx context.Context, inc *increment) error {
-	switch {
-	case inc.Changes != nil:
-		inc.changes = new(changes)
-		return loadListing(ctx, r, inc, inc.Changes, inc.changes)
-	case inc.Manifest != nil:
-		inc.manifest = new(manifest)
-		return loadListing(ctx, r, inc, inc.Manifest, inc.manifest)
-	}
-	return nil
-}
-
-type listing interface {
-	*changes | *manifest
-	adopt(number int64) error
-}
-
-func loadListing[T listing](ctx context.Context, r *reader, inc *increment, extents []extent, into T) error {
-	return r.decompress(ctx, extents, inc, func(text io.Reader) error {
-		err := json.NewDecoder(io.LimitReader(text, maxListingBytes)).Decode(into)
-		if err == nil {
-			err = into.adopt(inc.Number)
-		}
-		if err != nil {
-			return damaged(incrementName(inc.Number), err.Error())
-		}
+	x.bodies = map[objectID][]byte{}
+	return inOrder(x.ctx, ids, parallelData, fetch, func(id objectID, body []byte) error {
+		x.bodies[id] = body
 		return nil
 	})
 }

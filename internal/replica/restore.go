@@ -52,7 +52,6 @@ func RestoreTo(ctx context.Context, o RestoreOptions) (Restored, error) {
 }
 
 func restore(ctx context.Context, o RestoreOptions, f *follower) (r Restored, err error) {
-	f.extended = nil
 	if err := f.open(ctx); err != nil {
 		return r, err
 	}

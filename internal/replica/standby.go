@@ -104,12 +104,7 @@ func (s *standby) load(ctx context.Context) error {
 		s.download.abandon()
 		s.download = nil
 	}
-	s.follower.extended = nil
-	err := s.follower.open(ctx)
-	for s.follower.isOvertaken(ctx, err) {
-		err = s.follower.open(ctx)
-	}
-	if err != nil {
+	if err := s.follower.open(ctx); err != nil {
 		return err
 	}
 	s.isLoaded = true

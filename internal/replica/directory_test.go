@@ -1,0 +1,253 @@
+package replica_test
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+// wantRefusal checks that Open fails, and changes neither the store nor the directory.
+func (m *machine) wantRefusal(store *memstore.Store, kind error, text string) {
+	m.t.Helper()
+	objects, files := store.Objects(""), m.files(dataDir)
+	wantError(m.t, m.tryOpen(), kind, text)
+	kit.Eq(m.t, "objects", store.Objects(""), objects)
+	kit.Eq(m.t, "files", m.files(dataDir), files)
+}
+
+// openAtOnce is open for a machine that need not wait for a lease.
+func (m *machine) openAtOnce() *machine {
+	m.t.Helper()
+	began := time.Now()
+	m.open()
+	kit.Eq(m.t, "Open has waited", time.Since(began) > time.Minute, false)
+	return m
+}
+
+// superseded returns the values of the topic events in the data that Open has moved aside.
+func (m *machine) superseded() string {
+	aside := newMachine(m.t, nil)
+	aside.disk = m.disk.Crash()
+	kit.Check(m.t, aside.disk.Rename(dataDir, "/outer"))
+	kit.Check(m.t, aside.disk.Rename("/outer/superseded", dataDir))
+	return aside.open().read(events)
+}
+
+// Open restores an empty directory, and shows its progress. (R6)
+func TestOpenRestoresAnEmptyDirectory(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store)
+		m.options.Remote.MustExist = true
+		m.wantRefusal(store, stream.ErrInvalidConfig, "MustExist")
+		wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "no remote copy")
+
+		newMachine(t, store).open().write("a").close()
+		var logged bytes.Buffer
+		var last stream.BackupProgress
+		m.options.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+		m.options.Remote.Progress = func(p stream.BackupProgress) { last = p }
+		kit.Eq(t, "records", m.openAtOnce().read(events), "a")
+		m.close()
+		kit.Eq(t, "the progress is complete", last.Done > 0 && last.Done == last.Total, true)
+		kit.Eq(t, "the log shows it", strings.Contains(logged.String(), "restoring from the remote copy"), true)
+	})
+}
+
+// Open goes on with a directory that has all of the copy. (R2)
+func TestOpenKeepsADirectory(t *testing.T) {
+	runWithStore(t, "a restore of the newest state", func(t *testing.T, store *memstore.Store) {
+		newMachine(t, store).open().write("a").close()
+		m := newMachine(t, store)
+		kit.Check(t, m.restore(store, newest))
+		m.openAtOnce().write("b").close()
+		kit.Eq(t, "superseded files", m.files(dataDir+"/superseded"), nil)
+		kit.Eq(t, "records", restored(t, store, newest), "a b")
+	})
+	runWithStore(t, "the writer's own", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").ship().write("b")
+		m.kill()
+		m.openAtOnce().close()
+		m.use(nil).open().write("c").close()
+		m.use(store).openAtOnce().close()
+		kit.Eq(t, "records", restored(t, store, newest), "a b c")
+	})
+	runWithStore(t, "the writer's own, while the store is down", func(t *testing.T, store *memstore.Store) {
+		view := store.View()
+		m := newMachine(t, view).open().write("a").close()
+		view.SetDown(true)
+		newMachine(t, view).wantRefusal(store, stream.ErrStorage, "cannot be reached")
+		m.options.Remote.Sync = true
+		m.wantRefusal(store, stream.ErrStorage, "cannot be reached")
+		m.use(view).openAtOnce().write("b")
+		view.SetDown(false)
+		m.ship()
+		kit.Eq(t, "records", restored(t, store, newest), "a b")
+	})
+	runWithStore(t, "any, if the store is empty", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, memstore.New()).open().write("a").close().use(store)
+		m.options.Remote.MustExist = true
+		m.openAtOnce().close()
+		kit.Eq(t, "records", restored(t, store, newest), "a")
+	})
+}
+
+// Open moves the data aside that the copy has left behind. (R7)
+func TestOpenSupersedesADirectory(t *testing.T) {
+	runWithStore(t, "a former writer's", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a")
+		for _, shared := range []string{"a", "a b"} {
+			m.close().use(nil).open().write("lost").close()
+			newMachine(t, store).open().write("b").close()
+			kit.Eq(t, "records", m.use(store).open().read(events), shared+" b")
+			kit.Eq(t, "superseded records", m.superseded(), shared+" lost")
+		}
+	})
+	runWithStore(t, "set back", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").ship()
+		snapshot := m.disk.Crash()
+		m.write("b").close()
+		m.disk = snapshot
+		kit.Eq(t, "records", m.open().read(events), "a b")
+		kit.Eq(t, "superseded records", m.superseded(), "a")
+	})
+}
+
+// Open refuses a directory with another history than the copy's. (R7)
+func TestOpenRefusesADirectory(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").ship()
+		then := time.Now()
+		m.restartAfter(time.Minute).write("b").close()
+		wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "holds a data directory")
+
+		other := newMachine(t, nil).open().write("other").close()
+		other.use(store).wantRefusal(store, stream.ErrInvalidConfig, "another engine")
+
+		earlier := newMachine(t, store)
+		kit.Check(t, earlier.restore(store, then))
+		earlier.wantRefusal(store, stream.ErrInvalidConfig, "earlier time")
+		kit.Eq(t, "records with a new prefix", earlier.use(memstore.New()).open().read(events), "a")
+
+		kit.Check(t, m.disk.Remove(dataDir+"/RUNNEL"))
+		m.wantRefusal(store, stream.ErrCorrupt, "RUNNEL is missing")
+	})
+}
+
+// A read of RUNNEL that fails does not make a directory look empty. (R7)
+func TestOpenWithAFailingRead(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		other := newMachine(t, nil).open().write("other").close().use(store)
+		newMachine(t, store).open().write("a").close()
+		files := other.files(dataDir)
+		for n := range 10 {
+			other.disk.Inject(func(op vfs.Op) error {
+				if path.Base(op.Name) != datadir.FileRunnel {
+					return nil
+				}
+				n--
+				if n == -1 {
+					return errors.New("read error")
+				}
+				return nil
+			})
+			kit.Eq(t, "Open fails", other.tryOpen() != nil, true)
+			other.disk.Inject(nil)
+			kit.Eq(t, "files", other.files(dataDir), files)
+		}
+	})
+}
+
+// Files of the user survive, also where they have the name of a part. (R7)
+func TestOtherFilesInTheDirectory(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		newMachine(t, store).open().write("a").close()
+		for name, opens := range map[string]bool{"notes": true, "topics/notes": false, "meta/notes": false, "topics": false} {
+			m := newMachine(t, store.Clone())
+			name = path.Join(dataDir, name)
+			kit.Check(t, datadir.MkdirAll(m.disk, path.Dir(name)))
+			kit.Check(t, datadir.CreateSynced(m.disk, name, []byte("mine")))
+			wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "is not empty")
+			kit.Eq(t, "Open succeeds beside "+name, m.tryOpen() == nil, opens)
+			kit.Eq(t, name, kit.Must(datadir.ReadText(m.disk, name))(t), "mine")
+		}
+	})
+}
+
+// A store that refuses requests, or cannot fence, fails Open on the writer's directory and on an empty one. (R7)
+func TestOpenRefusesAStore(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		view := store.View()
+		for _, m := range []*machine{newMachine(t, view).open().write("a").close(), newMachine(t, view)} {
+			for _, op := range []memstore.Op{memstore.List, memstore.Get, memstore.Create} {
+				view.Inject(refuse(op, ""))
+				m.wantRefusal(store, fs.ErrPermission, string(op))
+			}
+			view.Inject(nil)
+			view.SetOverwrite(true)
+			m.wantRefusal(store, stream.ErrUnsupported, "conditional writes")
+			view.SetOverwrite(false)
+		}
+	})
+}
+
+// A wrong key, a missing one and a needless one are told apart. A new key works beside the old. (R7)
+func TestKeys(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		first, second := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+		with := func(key []byte, older ...[]byte) remote.Store {
+			return kit.Must(remote.Encrypt(store, key, older...))(t)
+		}
+		writer := newMachine(t, with(first)).open().write("a secret").close()
+		for _, m := range []*machine{writer, newMachine(t, nil)} {
+			m.use(with(second)).wantRefusal(store, stream.ErrCorrupt, "wrong key")
+			m.use(store).wantRefusal(store, stream.ErrCorrupt, "no key is given")
+		}
+
+		writer.use(with(second, first)).open().write("b").close()
+		kit.Eq(t, "records", restored(t, with(second, first), newest), "a secret b")
+		newMachine(t, with(first)).wantRefusal(store, stream.ErrCorrupt, "wrong key")
+		kit.Eq(t, "Verify needs the old key", len(damageIn(t, with(second))) > 0, true)
+		writer.open().restartAfter(day).restartAfter(2 * day).close()
+		kit.Eq(t, "damage without the old key", damageIn(t, with(second)), nil)
+		kit.Eq(t, "objects with plain records", objectsWith(store, []byte("a secret")), nil)
+
+		store = memstore.New()
+		writer.use(store).open().close().use(with(first)).wantRefusal(store, stream.ErrCorrupt, "not encrypted")
+	})
+}
+
+// A store whose first upload was cut short is neither empty nor a copy. The directory that began it can finish it. (R6, R7)
+func TestDiskLostDuringTheFirstUpload(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		view := store.View()
+		view.Inject(refuse(memstore.Create, "data/"))
+		m := newMachine(t, nil).open().write("a").fill("large", 1100<<10).close().use(view).open()
+		time.Sleep(time.Second)
+		m.kill()
+		then, before := time.Now(), store.Objects("")
+
+		wantError(t, newMachine(t, store).tryOpen(), stream.ErrCorrupt, "first upload")
+		wantError(t, newMachine(t, nil).restore(store, newest), stream.ErrCorrupt, "first upload")
+		wantError(t, errors.Join(damageIn(t, store)...), stream.ErrCorrupt, "first upload")
+		_, err := replica.List(ctx, store)
+		wantError(t, err, stream.ErrCorrupt, "first upload")
+		kit.Eq(t, "objects", store.Objects(""), before)
+
+		m.use(store).open().close()
+		wantError(t, newMachine(t, nil).restore(store, then), stream.ErrInvalidConfig, "first upload")
+		kit.Eq(t, "records at the start of the history", restored(t, store, kit.Must(replica.List(ctx, store))(t).From), "a")
+	})
+}

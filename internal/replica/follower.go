@@ -1,0 +1,169 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// follower reads a chain from the store. It is not safe for concurrent use.
+type follower struct {
+	reader
+	chain
+	pointers []basePointer // the history when it began
+	start    int64         // the base at which it has begun
+	// until is the last header.AsOf that it accepts; 0: any. stopped says that it has met a later one.
+	until       int64
+	stopped     bool
+	stopsAtStep bool // an increment also counts as later if the writer's clock has gone back
+	// extended is called with each increment, before the manifest changes. It may be nil.
+	extended func(*increment) error
+}
+
+// open reads the chain from a base on: the newest, or the one for until. The head of an empty store is zero.
+func (f *follower) open(ctx context.Context) error {
+	for {
+		if err := f.tryOpen(ctx); !f.isOvertaken(ctx, err) {
+			return err
+		}
+	}
+}
+
+func (f *follower) tryOpen(ctx context.Context) (err error) {
+	*f = follower{reader: reader{client: f.client}, until: f.until}
+	if f.pointers, err = f.history(ctx); err != nil {
+		return err
+	}
+	if len(f.pointers) == 0 {
+		f.start = 1
+		return nil
+	}
+	index := len(f.pointers) - 1
+	if f.until != 0 {
+		index, f.stopsAtStep = baseFor(f.pointers, f.until)
+	}
+	if index < 0 {
+		return errBeforeHistory(f.until, f.pointers[0].asOf)
+	}
+
+	err = f.readFrom(ctx, f.pointers[index].number)
+	if err != nil && f.head.Number == 0 {
+		return f.explainObject(ctx, objectError{err, objectID{Number: f.start}})
+	}
+	return err
+}
+
+// readFrom reads a base, and all increments after it.
+func (f *follower) readFrom(ctx context.Context, base int64) error {
+	f.start = base
+	inc, err := f.loadBase(ctx, base)
+	if err != nil {
+		return err
+	}
+	if err := f.advance(inc); err != nil {
+		return err
+	}
+	return f.readListed(ctx)
+}
+
+// listedIncrements is how many increments are listed at a time. A day can have a million, of which a restore needs few.
+const listedIncrements = 2000
+
+// readListed reads all increments that listings show after the head. A gap among them is damage.
+func (f *follower) readListed(ctx context.Context) error {
+	for {
+		numbers, hasMore, err := f.listNext(ctx)
+		if err != nil {
+			return err
+		}
+		err = inOrder(ctx, numbers, parallelIncrements, f.getIncrement, func(_ int64, inc *increment) error {
+			return f.accept(ctx, inc)
+		})
+		// A restore to the last good time does without the increment after it.
+		hasArrived := f.until != 0 && f.head.AsOf == f.until && f.manifest != nil
+		if errors.Is(err, errLater) || hasArrived && errors.Is(err, kafka.ErrCorrupt) {
+			f.stopped = true
+			return nil
+		}
+		if err != nil || !hasMore {
+			return f.explain(err, nil)
+		}
+	}
+}
+
+// listNext returns the numbers of the next increments that must exist.
+func (f *follower) listNext(ctx context.Context) (numbers []int64, hasMore bool, err error) {
+	head := f.head.Number
+	last := head + listedIncrements
+	listed, err := f.listIDs(ctx, prefixIncrements, incrementName(head), incrementName(last+1))
+	if err == nil && len(listed) < listedIncrements {
+		var afterGap []objectID
+		afterGap, err = f.listIDs(ctx, prefixIncrements, incrementName(last), "")
+		listed = append(listed, afterGap...)
+	}
+	for i := range listed {
+		numbers = append(numbers, head+1+int64(i)) // a listing may skip what is created while it runs
+	}
+	return numbers, len(listed) >= listedIncrements, err
+}
+
+// sequentialReads is how many increments poll asks for one by one, before it takes itself to be far behind.
+const sequentialReads = 16
+
+// poll reads the increments that follow the head without a gap.
+func (f *follower) poll(ctx context.Context) error {
+	for range sequentialReads {
+		number := f.head.Number + 1
+		object, err := f.get(ctx, briefly, incrementName(number))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		var inc *increment
+		if err == nil {
+			inc, err = decodeIncrement(number, object)
+		}
+		if err == nil {
+			err = f.accept(ctx, inc)
+		}
+		if err != nil {
+			return f.explain(err, nil)
+		}
+	}
+	return f.readListed(ctx)
+}
+
+// errLater ends reading at an increment that until does not allow.
+var errLater = errors.New("the increment is too late")
+
+// accept makes the next increment the head.
+func (f *follower) accept(ctx context.Context, inc *increment) error {
+	if f.until != 0 && inc.AsOf > f.until || f.stopsAtStep && isStepBack(f.head.AsOf, inc.AsOf) {
+		return errLater
+	}
+	hasNewTerm := inc.Term != f.head.Term
+	if inc.Previous != f.digest || hasNewTerm != inc.isClaim() || f.head.Number > 0 && inc.Engine != f.head.Engine {
+		return damaged(incrementName(inc.Number), "it does not follow the increment before it")
+	}
+	if err := f.load(ctx, inc); err != nil {
+		return err
+	}
+	if inc.manifest != nil && !inc.manifest.hasFilesOf(f.manifest) {
+		return damaged(incrementName(inc.Number), "its manifest has other files than the increments before it")
+	}
+	return f.advance(inc)
+}
+
+// advance makes a loaded increment the head.
+func (f *follower) advance(inc *increment) error {
+	if f.extended != nil {
+		if err := f.extended(inc); err != nil {
+			return err
+		}
+	}
+	if inc.changes != nil {
+		f.remember(objectID{Number: inc.Number}, inc.body)
+	}
+	return f.extend(inc)
+}
