@@ -103,3 +103,9 @@ func splitAddress(addr string) (host string, port int32, ok bool) {
 	n, err := strconv.ParseUint(p, 10, 16)
 	return host, int32(n), err == nil && n > 0 && host != "" && len(host) <= 255
 }
+
+// Validate reports all invalid settings at once, as Serve would. The error matches stream.ErrInvalidConfig.
+func (o *Options) Validate() error {
+	_, err := o.withDefaults()
+	return err
+}
