@@ -81,3 +81,16 @@ func TestPoisonRecord(t *testing.T) {
 		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "dead"), "not a number")
 	})
 }
+
+func TestOrderSurvivesTheMachine(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "orders", 1)
+		if err := shop.Order(t.Context(), eng, "1"); err != nil {
+			t.Fatal(err)
+		}
+		eng = streamtest.LoseDisk(t, eng)
+		streamtest.Go(t, shop.Billing(eng, nil))
+		streamtest.WaitCaughtUp(t, eng, "billing")
+		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "invoices"), "invoice 1")
+	}, streamtest.WithRemote(stream.Remote{Sync: true}))
+}

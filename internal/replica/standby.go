@@ -215,7 +215,7 @@ func (s *standby) isFree(ctx context.Context) (bool, error) {
 	switch {
 	case head.Successor != nil && *head.Successor > s.o.Rank:
 		return silence >= head.lease()/heartbeatsPerLease, nil // the standby that has asked goes first
-	case head.Number == 0 || head.Released || s.local.isWriterOf(head):
+	case head.Number == 0 || head.Released || s.local.isWriterOf(head) || isWriterKilled(ctx):
 		return true, nil
 	case !s.probedAt.IsZero():
 		return silence >= head.lease() && time.Since(s.probedAt) >= head.lease()/2, nil

@@ -1,10 +1,12 @@
 package streamtest
 
 import (
+	"context"
 	"sync"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/replica"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -43,7 +45,7 @@ func crash(t testing.TB, eng *stream.Engine, image func(*vfs.Sim) *vfs.Sim) *str
 	}
 	m.current = nil
 	in.kill()
-	eng, err := m.boot(image(in.disk))
+	eng, err := m.boot(replica.WithWriterKilled(context.Background()), image(in.disk))
 	if err != nil {
 		t.Fatalf("streamtest: open the engine after the crash: %v", err)
 	}
@@ -53,7 +55,7 @@ func crash(t testing.TB, eng *stream.Engine, image func(*vfs.Sim) *vfs.Sim) *str
 	return eng
 }
 
-const staleEngine = "the engine has been stopped; use the one that Restart or PowerCut returned"
+const staleEngine = "the engine has been stopped; use the one that Restart, PowerCut or LoseDisk returned"
 
 // instanceOf fails the test unless this package has opened eng.
 func instanceOf(t testing.TB, eng *stream.Engine) *instance {
@@ -77,8 +79,8 @@ type machine struct {
 }
 
 // boot opens the next engine. mu is held, or m is new.
-func (m *machine) boot(disk *vfs.Sim) (*stream.Engine, error) {
-	in, err := openInstance(disk, m.o)
+func (m *machine) boot(ctx context.Context, disk *vfs.Sim) (*stream.Engine, error) {
+	in, err := openInstance(ctx, disk, m.o)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ var errKilled = fmt.Errorf("%w: the test has stopped the engine", stream.ErrClos
 type instance struct {
 	eng     *stream.Engine
 	disk    *vfs.Sim
-	machine *machine // nil unless the engine is from New, Restart or PowerCut
+	machine *machine // nil unless the engine is from New, or is a successor of such an engine
 	halted  atomic.Bool
 	faults  *faults
 	minFree int64 // Options.MinFree; 0: none
@@ -31,7 +31,7 @@ type instance struct {
 
 // openInstance opens an engine on disk. The caller closes or kills it. Faults use disk.Inject; disk.OnOp is the
 // caller's.
-func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
+func openInstance(ctx context.Context, disk *vfs.Sim, o stream.Options) (*instance, error) {
 	in := &instance{disk: disk, minFree: max(o.MinFree, 0)}
 	internals.SetFS(&o, disk)
 	if o.MinFree == 0 {
@@ -42,7 +42,7 @@ func openInstance(disk *vfs.Sim, o stream.Options) (*instance, error) {
 	}
 	muteEvents(&o.Events, &in.halted)
 	var err error
-	if in.eng, err = stream.Open(dataDir, &o); err != nil {
+	if in.eng, err = stream.OpenContext(ctx, dataDir, &o); err != nil {
 		return nil, err
 	}
 	internals.Broker(in.eng).Injection.Injector = in

@@ -24,8 +24,8 @@ type KafkaBroker struct {
 // Kafka returns an engine as New does, with Kafka's protocol in front of it. Both end with the test. Topics may ask for
 // any replication factor. For other wire.Options, call wire.Serve on an engine from New.
 //
-// After k.Engine = Restart(t, k.Engine), or PowerCut, clients lose their connections, and Addr and Dial lead to the new
-// engine.
+// After k.Engine = Restart(t, k.Engine), PowerCut or LoseDisk, clients lose their connections, and Addr and Dial lead to
+// the new engine.
 func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	t.Helper()
 	eng := New(t, opts...)

@@ -22,11 +22,13 @@
 // as far as other faults allow. You may call it more than once and from any goroutine, but not from a function of
 // Options.Events or from a logger. Faults that are left are lifted before the engine is closed at the end of the test.
 //
-// Restart and PowerCut crash an engine and return its successor. Torture crashes a whole program at random moments, and
-// History checks the calls on any client against the log; see docs/guides/torture.md.
+// Restart, PowerCut and LoseDisk crash an engine and return its successor. Torture crashes a whole program at random
+// moments, and History checks the calls on any client against the log; see docs/guides/torture.md.
 package streamtest
 
 import (
+	"cmp"
+	"context"
 	"log/slog"
 	"testing"
 
@@ -39,7 +41,8 @@ type Option func(*config)
 
 type config struct {
 	o      stream.Options
-	faults bool // see WithFaults
+	remote *stream.Remote // see WithRemote
+	faults bool           // see WithFaults
 }
 
 // WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
@@ -59,7 +62,7 @@ func New(t testing.TB, opts ...Option) *stream.Engine {
 		o.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
 	m := &machine{o: o}
-	eng, err := m.boot(vfs.NewSim(0))
+	eng, err := m.boot(context.Background(), vfs.NewSim(0))
 	if err != nil {
 		t.Fatalf("open an engine in memory: %v", err)
 	}
@@ -75,6 +78,7 @@ func newConfig(opts []Option) (c config) {
 	for _, o := range opts {
 		o(&c)
 	}
+	c.o.Remote = cmp.Or(c.remote, c.o.Remote)
 	return c
 }
 

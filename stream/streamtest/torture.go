@@ -39,6 +39,9 @@ func Torture[S any](
 		t.Fatalf("streamtest: Torture needs a workload and at least 1 run; runs is %d", runs)
 	}
 	c := newCampaign(workload, check, opts)
+	if c.config.o.Remote != nil {
+		t.Fatalf("streamtest: the runs of Torture cannot share a remote copy; use Run and LoseDisk")
+	}
 	if text := os.Getenv(seedVariable); text != "" {
 		var err error
 		if c.replay, err = strconv.ParseUint(text, 10, 64); err != nil || c.replay == 0 {
