@@ -56,6 +56,11 @@ func (m Metrics) Families() []MetricFamily {
 		states.add(m.PartitionStates[state], strings.ReplaceAll(state.String(), " ", "_"))
 	}
 
+	remote := newMetricTable("runnel_remote_", RemoteMetrics.rows)
+	if m.Remote != nil {
+		remote.add(*m.Remote)
+	}
+
 	topics := newMetricTable("runnel_topic_", TopicMetrics.rows, "topic")
 	topics.addEach(m.ByTopic)
 	groups := newMetricTable("runnel_group_", GroupMetrics.rows, "group")
@@ -74,7 +79,7 @@ func (m Metrics) Families() []MetricFamily {
 	}
 
 	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
-		groups.families, lags.families, producers.families, queues.families, kinds.families)
+		groups.families, lags.families, producers.families, queues.families, kinds.families, remote.families)
 }
 
 // metricRow defines a metric, and has its value for one subject.
@@ -176,6 +181,21 @@ func (m Metrics) fileSystemRows() []metricRow {
 
 func stateRows(partitions int) []metricRow {
 	return []metricRow{gauge("partitions_by_state", "Partitions in a state.", float64(partitions))}
+}
+
+// The kinds of requests have no label, since a new label could collide with one that a program gives to its collector.
+func (m RemoteMetrics) rows() []metricRow {
+	return []metricRow{
+		gauge("lag_seconds", "Time since the last instant of which the remote copy has everything.", m.Lag.Seconds()),
+		gauge("failing", "1 while the remote copy cannot advance or remove its old objects, else 0.", oneIf(m.Err != nil)),
+		counter("errors_total", "Failed requests to the remote store, and failed readings of the engine.", float64(m.Errors)),
+		counter("create_requests_total", "Requests to create an object.", float64(m.Creates)),
+		counter("get_requests_total", "Requests to read an object.", float64(m.Gets)),
+		counter("list_requests_total", "Listings of objects.", float64(m.Lists)),
+		counter("delete_requests_total", "Requests to delete an object.", float64(m.Deletes)),
+		counter("sent_bytes_total", "Bytes of objects sent to the remote store.", float64(m.SentBytes)),
+		counter("received_bytes_total", "Bytes of objects read from the remote store.", float64(m.ReceivedBytes)),
+	}
 }
 
 func (m TopicMetrics) rows() []metricRow {

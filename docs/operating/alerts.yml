@@ -88,6 +88,22 @@ groups:
         annotations:
           summary: 'One sync in 100 takes longer than {{ $value | humanizeDuration }}'
 
+      # A restarted program begins without lag or error, so the next two rules take the highest value of the last minutes.
+      - alert: RunnelRemoteLagging
+        expr: max_over_time(runnel_remote_lag_seconds[5m]) > 60
+        for: 6m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The remote copy is up to {{ $value | humanizeDuration }} behind'
+
+      # This also covers a copy that advances, but cannot remove its old objects.
+      - alert: RunnelRemoteFailing
+        expr: max_over_time(runnel_remote_failing[5m]) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The remote copy keeps failing'
+
       - alert: RunnelMetricsIncomplete
         expr: last_over_time(runnel_metrics_incomplete[3m]) == 1
         for: 5m

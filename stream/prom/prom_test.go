@@ -48,6 +48,7 @@ func busy(t *testing.T, eng *stream.Engine) stream.Metrics {
 	m := eng.Metrics()
 	kit.Check(t, m.Err)
 	m.FreeBytes, m.CapacityBytes = 1<<40+1, 1<<41 // the simulated disk has no size
+	m.Remote = &stream.RemoteMetrics{}
 	for _, name := range oddNames {
 		m.Groups[name] = m.Groups["\xfe"]
 		m.Queues[name] = m.Queues["q"]
@@ -170,6 +171,24 @@ func TestKinds(t *testing.T) {
 		`runnel_job_accepted_total{job_kind="mail", kind="worker", queue="q"} 4`,
 		`runnel_job_released_total{job_kind="mail", kind="worker", queue="q"} 3`,
 		`runnel_job_died_total{job_kind="mail", kind="worker", queue="q"} 2`)
+}
+
+// Each figure of the remote copy has a series, and an engine without a copy has none.
+func TestRemoteCopy(t *testing.T) {
+	m := snapshot{Remote: &stream.RemoteMetrics{
+		Lag: 1500 * time.Millisecond, Err: stream.ErrStorage, Errors: 2,
+		Creates: 3, Gets: 4, Lists: 5, Deletes: 6, SentBytes: 7, ReceivedBytes: 8,
+	}}
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))),
+		"runnel_remote_lag_seconds 1.5", "runnel_remote_failing 1", "runnel_remote_errors_total 2",
+		"runnel_remote_create_requests_total 3", "runnel_remote_get_requests_total 4",
+		"runnel_remote_list_requests_total 5", "runnel_remote_delete_requests_total 6",
+		"runnel_remote_sent_bytes_total 7", "runnel_remote_received_bytes_total 8")
+	m.Remote.Err = nil
+	requireLines(t, parse(t, gather(t, prom.NewCollector(m, nil))), "runnel_remote_failing 0")
+
+	without := gather(t, prom.NewCollector(snapshot{}, nil))
+	kit.Eq(t, "series without a copy", bytes.Count(without, []byte("runnel_remote_")), 0)
 }
 
 // The series of the queues' alerts stay at 0 while jobs are suspended, and while a history grows and loses its records.

@@ -246,3 +246,43 @@ tests:
           - {labels: '{instance="restart"}', value: 36}
           - {labels: '{instance="crash-loop"}', value: 36}
           - {labels: '{instance="new"}', value: 16}
+
+  - name: RunnelRemoteLagging
+    interval: 1m
+    input_series:
+      # The fault outlasts a restart at minute 20.
+      - {series: 'runnel_remote_lag_seconds{instance="restart"}', values: 600+60x19 stale _ 10+60x18}
+      # The program restarts every 4 minutes.
+      - {series: 'runnel_remote_lag_seconds{instance="crash-loop"}', values: 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10+60x2 stale 10}
+      # An instance has the fault from its first scrape, at minute 20.
+      - {series: 'runnel_remote_lag_seconds{instance="new"}', values: _x20 70+60x20}
+      - {series: 'runnel_remote_lag_seconds{instance="healthy"}', values: 1x19 stale _ 1x18}
+      # The store is down for little more than a minute.
+      - {series: 'runnel_remote_lag_seconds{instance="healthy-outage"}', values: 1x9 10 70 1x28}
+    promql_expr_test:
+      - expr: sum by (instance) (count_over_time(ALERTS{alertname="RunnelRemoteLagging",alertstate="firing"}[1d]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{instance="restart"}', value: 35}
+          - {labels: '{instance="crash-loop"}', value: 34}
+          - {labels: '{instance="new"}', value: 15}
+
+  - name: RunnelRemoteFailing
+    interval: 1m
+    input_series:
+      # The fault outlasts a restart at minute 20.
+      - {series: 'runnel_remote_failing{instance="restart"}', values: 1x19 stale _ 0 1x17}
+      # The program restarts every 4 minutes.
+      - {series: 'runnel_remote_failing{instance="crash-loop"}', values: 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0 1 1 stale 0}
+      # An instance has the fault from its first scrape, at minute 20.
+      - {series: 'runnel_remote_failing{instance="new"}', values: _x20 1x20}
+      - {series: 'runnel_remote_failing{instance="healthy"}', values: 0x19 stale _ 0x18}
+      # A scrape meets a failed request now and then.
+      - {series: 'runnel_remote_failing{instance="healthy-retries"}', values: 0x9 1 0x9 1 0x18}
+    promql_expr_test:
+      - expr: sum by (instance) (count_over_time(ALERTS{alertname="RunnelRemoteFailing",alertstate="firing"}[1d]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{instance="restart"}', value: 26}
+          - {labels: '{instance="crash-loop"}', value: 25}
+          - {labels: '{instance="new"}', value: 6}

@@ -22,7 +22,19 @@ tests:
       - {series: 'runnel_log_sync_duration_seconds_bucket{le="1"}', values: 0x20}
       - {series: 'runnel_log_sync_duration_seconds_bucket{le="+Inf"}', values: 0+10x20}
       - {series: 'runnel_metrics_incomplete', values: 1x20}
+      - {series: 'runnel_remote_lag_seconds', values: 0+60x20}
+      - {series: 'runnel_remote_failing', values: 1x20}
     alert_rule_test:
+      - alertname: RunnelRemoteLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: 'The remote copy is up to 20m 0s behind'}
+      - alertname: RunnelRemoteFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: 'The remote copy keeps failing'}
       - alertname: RunnelGroupLagging
         eval_time: 20m
         exp_alerts:
