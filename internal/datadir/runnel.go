@@ -39,7 +39,8 @@ const (
 func CheckCopyFinished(runnel string) error {
 	switch runnel {
 	case RunnelUnfinished:
-		return fmt.Errorf("%w: the directory is a backup or restore that has not finished; run that again", kafka.ErrCorrupt)
+		return fmt.Errorf("%w: the directory is a backup or restore that has not finished; run that again. "+
+			"If it was a standby's, open it with its remote copy", kafka.ErrCorrupt)
 	case RunnelSuperseded:
 		return fmt.Errorf("%w: the directory was being moved to %s; open it with its remote copy", kafka.ErrCorrupt, Superseded)
 	case RunnelSwitching:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
@@ -26,6 +27,9 @@ func Repair(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 
 	if _, err := s.readRunnel(); err != nil { // before LOCK is created
+		if locked := s.checkUnlocked(); errors.Is(locked, kafka.ErrLocked) {
+			return Summary{}, locked // a standby's directory is unfinished, but not damaged
+		}
 		return Summary{}, err
 	}
 	held, err := lock(s.FS, s.Dir)

@@ -41,6 +41,9 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	if err != nil {
 		return nil, err
 	}
+	if err := checkFinished(dir); err != nil {
+		return nil, err
+	}
 	t := &Target{observer: o.Observer}
 	held, pid := lockHolder(abs)
 	why := errNoSocket
@@ -129,6 +132,19 @@ func CheckDir(dir string, access Access) error {
 			"'runnel restore' makes a copy to work on", dir)
 	}
 	return CheckOwner(dir)
+}
+
+// checkFinished refuses a directory that a standby, a restore or a first backup has not completed. That is no damage while
+// the process runs, and no repair helps afterwards.
+func checkFinished(dir string) error {
+	text, _ := os.ReadFile(filepath.Join(dir, datadir.FileRunnel)) // opening the engine reports any error
+	if string(text) != datadir.RunnelUnfinished && string(text) != datadir.RunnelSuperseded {
+		return nil
+	}
+	if held, _ := lockHolder(dir); held {
+		return fmt.Errorf("%s cannot be read yet: its program is a standby, or is still copying into it", dir)
+	}
+	return datadir.CheckCopyFinished(string(text))
 }
 
 // CheckOwner refuses to let root write to another user's data directory.
