@@ -48,11 +48,19 @@ func Restore(ctx context.Context, dir string, req BackupRequest, o Observer) (Co
 	if err := CheckDir(dir, ReadAll); err != nil {
 		return Copied{}, err
 	}
-	if err := CheckOwner(string(req.To)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := req.checkOwner(); err != nil {
 		return Copied{}, err
 	}
 	info, err := stream.Restore(ctx, dir, string(req.To), req.options(o))
 	return req.result(info), err
+}
+
+// checkOwner is CheckOwner for the destination, which may be missing.
+func (req BackupRequest) checkOwner() error {
+	if err := CheckOwner(string(req.To)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func (req BackupRequest) options(o Observer) stream.BackupOptions {

@@ -34,6 +34,8 @@ type Overview struct {
 	Unhealthy int         `json:"unhealthy"`         // partitions
 	Troubles  []Partition `json:"troubles,omitzero"` // the first maxTroubles of them, without figures
 
+	Remote *RemoteStatus `json:"remote,omitzero"` // nil unless a running program keeps a remote copy
+
 	Topics []TopicSummary `json:"topics"`
 	Groups []GroupSummary `json:"groups"`
 	Queues []QueueSummary `json:"queues"`
@@ -86,7 +88,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 	o := Overview{
 		Now: internals.Broker(e).NowMillis(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
-		Appended: m.AppendedRecords,
+		Appended: m.AppendedRecords, Remote: remoteStatusOf(m.Remote),
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.ByTopic)) {
 		o.Topics = append(o.Topics, TopicSummary{name, m.ByTopic[name].Partitions, m.ByTopic[name].Bytes})

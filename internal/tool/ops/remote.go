@@ -1,0 +1,66 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
+)
+
+// RemoteStatus is stream.RemoteMetrics.
+type RemoteStatus struct {
+	LagMillis     int64  `json:"lag_ms"`
+	Error         string `json:"error,omitzero"`
+	Errors        int64  `json:"errors"`
+	Creates       int64  `json:"creates"`
+	Gets          int64  `json:"gets"`
+	Lists         int64  `json:"lists"`
+	Deletes       int64  `json:"deletes"`
+	SentBytes     int64  `json:"sent_bytes"`
+	ReceivedBytes int64  `json:"received_bytes"`
+}
+
+// Requests counts the requests of all kinds.
+func (s RemoteStatus) Requests() int64 { return s.Creates + s.Gets + s.Lists + s.Deletes }
+
+// remoteStatusOf returns nil for nil.
+func remoteStatusOf(m *stream.RemoteMetrics) *RemoteStatus {
+	if m == nil {
+		return nil
+	}
+	s := &RemoteStatus{
+		LagMillis: m.Lag.Milliseconds(), Errors: m.Errors, SentBytes: m.SentBytes, ReceivedBytes: m.ReceivedBytes,
+		Creates: m.Creates, Gets: m.Gets, Lists: m.Lists, Deletes: m.Deletes,
+	}
+	if m.Err != nil {
+		s.Error = m.Err.Error()
+	}
+	return s
+}
+
+// ShowRemote describes the remote copy of a running program.
+var ShowRemote = define("remote.status", ReadAll, showRemote)
+
+func showRemote(_ context.Context, e *stream.Engine, _ struct{}, out Out[RemoteStatus]) error {
+	if !out.inProgram() {
+		return errors.New("no program has the directory open; 'runnel remote list URL' shows what a store has")
+	}
+	status := remoteStatusOf(e.Metrics().Remote)
+	if status == nil {
+		return errors.New("the running program keeps no remote copy")
+	}
+	return out.Send(*status)
+}
+
+// RestoreRemote is Restore for a remote copy. It also returns the time of the restored state.
+func RestoreRemote(
+	ctx context.Context, store remote.Store, at time.Time, req BackupRequest, o Observer,
+) (Copied, time.Time, error) {
+	if err := req.checkOwner(); err != nil {
+		return Copied{}, time.Time{}, err
+	}
+	info, err := stream.RestoreRemote(ctx, store, string(req.To), at, req.options(o))
+	return req.result(info), info.Time, err
+}

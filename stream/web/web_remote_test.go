@@ -1,0 +1,36 @@
+package web_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/web"
+)
+
+// The overview shows the lag of the remote copy, and its error as text for as long as that lasts.
+func TestRemoteCopy(t *testing.T) {
+	store := memstore.New().View()
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		h := web.Handler(eng, nil)
+		kit.Check(t, eng.WaitRemote(t.Context()))
+		shows(t, get(t, h, "?"), "Healthy", "Remote copy", "working")
+
+		store.Inject(func(memstore.Request) memstore.Fault { return memstore.Fault{Err: errors.New("no luck " + odd)} })
+		streamtest.Produce(t, eng, "t", "a")
+		time.Sleep(10*time.Minute + 30*time.Second)
+		shows(t, get(t, h, "?"), "Copy failing", "no luck", "10 minutes")
+
+		store.Inject(nil)
+		time.Sleep(time.Minute)
+		shows(t, get(t, h, "?"), "Healthy", "working")
+
+		without := get(t, web.Handler(streamtest.New(t), nil), "?")
+		kit.Eq(t, "shown without a copy", strings.Contains(without, "Remote copy"), false)
+	}, streamtest.WithRemote(stream.Remote{Store: store}))
+}
