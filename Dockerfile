@@ -11,6 +11,7 @@ WORKDIR /empty
 FROM scratch
 LABEL org.opencontainers.image.title=runnel org.opencontainers.image.licenses=Apache-2.0
 COPY LICENSE /LICENSE
+# The binary brings its own root certificates; see cmd/runnel/roots.go.
 COPY runnel /usr/local/bin/runnel
 # A new volume takes its owner from /data. The socket for other commands goes to /tmp if the volume cannot hold it.
 COPY --from=directories --chown=65532:65532 /empty /data
