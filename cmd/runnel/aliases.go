@@ -69,6 +69,7 @@ var meantFlags = map[string][]string{
 	"c": {"max-messages", "config"}, "r": {"replication-factor"}, "g": {"group", "from-group"},
 	"K": {"key-separator"}, "z": {"compression-codec"}, "J": {"json"},
 	"group": {"from-group"}, "queue": {"group"}, "entity-name": {"topic"},
+	"remote-key": {"remote-key-file"}, "key-file": {"remote-key-file"},
 	"reason": {"error"}, "error": {"reason"}, "limit": {"max-jobs", "max-messages"}, "max-messages": {"max-jobs"},
 }
 
@@ -162,6 +163,10 @@ var flagsForFields = strings.NewReplacer(
 	"the seeds are", "--to is",
 	"set MoveOptions.AcceptQueueLoss", "add --accept-queue-loss",
 	"MaxRequestBytes is", "--max-request-size is",
+	"Remote.Keep", "--remote-keep",
+	"Remote.Lease", "--remote-lease",
+	"Remote.Interval", "--remote-interval",
+	"MustExist is", "--remote-must-exist is",
 	"Options.SASL", "--sasl",
 	"Options.TLS", "--tls",
 	"Options.RequestTimeout", "the time limit of a request",

@@ -63,7 +63,7 @@ func (a *app) execute(args []string) int {
 		a.out.message("error", "interrupted")
 		return exitInterrupted
 	}
-	text := flagsForFields.Replace(err.Error())
+	text := hideURLSecrets(flagsForFields.Replace(err.Error()))
 	if len(args) > 0 && commandHints[args[0]] != "" {
 		text = fmt.Sprintf("unknown command %q; %s", args[0], commandHints[args[0]])
 	}

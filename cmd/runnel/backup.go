@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
-func init() { register((*app).backupCommand, (*app).restoreCommand) }
+func init() { register((*app).backupCommand) }
 
 func (a *app) backupCommand() *cobra.Command {
 	var req ops.BackupRequest
@@ -32,28 +32,15 @@ On the same file system, sealed segments are hard links, which do not protect ag
 	return withDestination(c, "DIR BACKUP", &req)
 }
 
-func (a *app) restoreCommand() *cobra.Command {
-	var req ops.BackupRequest
-	c := dirCommand("restore", `Create a data directory from a backup
-
-DIR must be missing or empty. Run the command as the user that will open DIR. The backup is not changed.`,
-		"runnel restore /mnt/backups/data ./data",
-		func(backup string) error {
-			r, err := ops.Restore(a.ctx, backup, req, a.out)
-			if err != nil {
-				return err
-			}
-			return a.showCopied("restored", r)
-		})
-	return withDestination(c, "BACKUP DIR", &req)
-}
-
 // withDestination gives a command a second directory and --throttle.
 func withDestination(c *cobra.Command, arguments string, req *ops.BackupRequest) *cobra.Command {
 	c.Use = c.Name() + " " + arguments
 	c.Args = func(c *cobra.Command, args []string) error {
 		if len(args) != 2 || args[1] == "" {
 			return usageError(c, "two directories are needed: %s", arguments)
+		}
+		if isURL(args[1]) {
+			return usageError(c, urlForDirectory)
 		}
 		to, err := filepath.Abs(args[1])
 		req.To = ops.Text(to)

@@ -274,7 +274,10 @@ func TestGrowthCoversEverything(t *testing.T) {
 		}
 	}
 	addLeaves(newApp(t.Context(), nil, io.Discard, io.Discard).rootCommand())
-	delete(missing, "version") // it reads no directory
+	for _, name := range []string{"version", "remote_list", "remote_verify"} { // these read no directory
+		delete(missing, name)
+	}
+	delete(missing, "remote_status") // it is one call of Metrics
 	for _, c := range slices.Concat(apiCalls, commandCalls) {
 		subject, _, _ := strings.Cut(c.name, ",")
 		delete(missing, subject)

@@ -1,12 +1,10 @@
 package main
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -80,16 +78,9 @@ func (r *consoleConsumer) setOffset(s string) error {
 }
 
 func (r *consoleConsumer) setSince(s string) error {
-	if ms, err := notation.ParseDuration(s); err == nil {
-		r.req.Since = new(max(0, r.a.now().UnixMilli()-ms))
-		return nil
-	}
-	ms, err := notation.ParseTime(s)
-	if err != nil {
-		return fmt.Errorf("%w, or a duration like 15m", err)
-	}
+	ms, err := r.a.parsePastTime(s)
 	r.req.Since = &ms
-	return nil
+	return err
 }
 
 func (r *consoleConsumer) run(dir string) error {

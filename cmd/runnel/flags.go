@@ -7,9 +7,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // numberFlag adds a flag for a decimal number of at least least. *p stays nil unless it is given.
@@ -32,6 +35,30 @@ func parseNumber[T int32 | int64](s string, least T) (T, error) {
 		return 0, fmt.Errorf("want at least %d", least)
 	}
 	return T(n), nil
+}
+
+// durationFlag adds a flag for a duration above 0.
+func durationFlag(c *cobra.Command, p *time.Duration, name, usage string) {
+	c.Flags().Func(name, usage, func(s string) error {
+		ms, err := notation.ParseDuration(s)
+		if err == nil && (ms <= 0 || ms > maxDelay.Milliseconds()) {
+			return errors.New("want at least 1ms, and at most 100 years")
+		}
+		*p = time.Duration(ms) * time.Millisecond
+		return err
+	})
+}
+
+// parsePastTime returns the ms since 1970 of a time, or of a duration before now.
+func (a *app) parsePastTime(s string) (int64, error) {
+	if ms, err := notation.ParseDuration(s); err == nil {
+		return max(0, a.now().UnixMilli()-ms), nil
+	}
+	ms, err := notation.ParseTime(s)
+	if err != nil {
+		return 0, fmt.Errorf("%w, or a duration like 15m", err)
+	}
+	return ms, nil
 }
 
 var (

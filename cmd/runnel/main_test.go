@@ -1,13 +1,26 @@
 package main
 
 import (
+	"errors"
+	"os"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realminio"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
+// asCommandVariable makes the test binary act as the command.
+const asCommandVariable = "RUNNEL_TEST_AS_COMMAND"
+
 func TestMain(m *testing.M) {
+	if os.Getenv(asCommandVariable) != "" {
+		main()
+	}
+	// No test may use the keys or the role of this machine.
+	if err := errors.Join(realminio.SetEnvironment(), os.Unsetenv(keyVariable)); err != nil {
+		panic(err)
+	}
 	vfs.SkipSyncs(kit.ShortForm())
 	m.Run()
 }

@@ -78,8 +78,9 @@ var shellWord = regexp.MustCompile(`"(\\.|[^"\\])*"|\S+`)
 
 // args splits a command line. Words in double quotes are Go strings.
 func (f *fixture) args(line string) (args []string) {
+	variables := strings.NewReplacer("$DIR", f.dir, "$TMP", f.tmp, "$BROKER", f.broker, "$URL", storeURL(f.tmp))
 	for _, word := range shellWord.FindAllString(line, -1) {
-		args = append(args, strings.NewReplacer("$DIR", f.dir, "$TMP", f.tmp, "$BROKER", f.broker).Replace(unquote(word)))
+		args = append(args, variables.Replace(unquote(word)))
 	}
 	return args
 }

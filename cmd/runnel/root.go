@@ -50,6 +50,10 @@ func usageError(c *cobra.Command, format string, args ...any) error {
 	return fmt.Errorf("%s; see '%s --help'", fmt.Sprintf(format, args...), c.CommandPath())
 }
 
+// urlForDirectory refuses an argument that would otherwise create a directory named "s3:".
+const urlForDirectory = "a directory is needed in place of the URL; " +
+	"'runnel serve DIR --remote URL' writes a remote copy, and 'runnel restore URL DIR' reads one"
+
 // dirCommand returns a command whose only argument is the data directory. The first line of help is its summary.
 func dirCommand(name, help, example string, fn func(dir string) error) *cobra.Command {
 	short, _, _ := strings.Cut(help, "\n")
@@ -59,6 +63,8 @@ func dirCommand(name, help, example string, fn func(dir string) error) *cobra.Co
 			switch {
 			case len(args) == 0:
 				return usageError(c, "the data directory is missing")
+			case isURL(args[0]):
+				return usageError(c, urlForDirectory)
 			case len(args) > 1 && c.HasSubCommands():
 				return usageError(c, "neither %q nor %q is a command", args[0], args[1])
 			case len(args) > 1:

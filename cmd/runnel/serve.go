@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"crypto/subtle"
 	"crypto/tls"
@@ -30,6 +31,8 @@ type serveFlags struct {
 	autoCreate      bool
 	partitions      *int32
 	page            pageFlags
+	monitor         string
+	remote          remoteFlags
 }
 
 func serveCommand(a *app) *cobra.Command {
@@ -37,8 +40,13 @@ func serveCommand(a *app) *cobra.Command {
 	c := dirCommand("serve", `Serve the directory to Kafka clients until interrupted
 
 The directory is created if it is missing. Other runnel commands work on it meanwhile.
-There are no ACLs: every client that is let in can read, write and delete everything.`,
+There are no ACLs: every client that is let in can read, write and delete everything.
+
+With --remote, it stands by for as long as another instance writes to the copy, and refuses connections meanwhile.
+When another instance takes over, the exit status is 0 after a handover, and otherwise 2.
+`+storeHelp,
 		"runnel serve ./data\n"+
+			"runnel serve ./data --remote s3://backups/shop --remote-sync\n"+
 			"runnel serve ./data --listen :9093 --allow-remote --tls-cert cert.pem --tls-key key.pem --sasl-user app",
 		func(dir string) error { return a.serve(dir, f) })
 	flags := c.Flags()
@@ -55,6 +63,9 @@ There are no ACLs: every client that is let in can read, write and delete everyt
 	nameFlag(c, &f.page.listen, "web", "also serve the page for the browser on this loopback `host:port`")
 	flags.BoolVar(&f.page.allowChanges, "web-allow-changes", false, "let that page run jobs now, cancel them and pause queues")
 	f.page.addOriginFlag(c, "web-trusted-origin")
+	nameFlag(c, &f.monitor, "monitor", "serve /livez, /readyz and /metrics on this `host:port`, without TLS or a password")
+	f.remote.addFlags(c)
+	c.PreRunE = f.remote.checkUsage
 	c.MarkFlagsRequiredTogether("tls-cert", "tls-key")
 	return c
 }
@@ -83,62 +94,137 @@ func (f *serveFlags) loadCredentials() error {
 	return nil
 }
 
-func (a *app) serve(dir string, f serveFlags) (err error) {
-	if err := errors.Join(f.loadCredentials(), ops.CheckDir(dir, ops.Create)); err != nil {
-		return err
-	}
-	addr, err := net.ResolveTCPAddr("tcp", f.listen)
+// listenOn listens on an address that the flags allow. flag names it in errors.
+func (f *serveFlags) listenOn(flag, address string) (net.Listener, error) {
+	addr, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {
-		return fmt.Errorf("--listen needs host:port: %w", err)
+		return nil, fmt.Errorf("%s needs host:port: %w", flag, err)
 	}
 	if !addr.IP.IsLoopback() && !f.wire.AllowRemote {
-		return fmt.Errorf("other machines could reach %q; add --allow-remote if they should", f.listen)
+		return nil, fmt.Errorf("other machines could reach %q; add --allow-remote if they should", address)
 	}
-	ln, err := net.ListenTCP("tcp", addr)
-	if err != nil {
+	return net.Listen("tcp", addr.String())
+}
+
+// server is one run of the command serve.
+type server struct {
+	*app
+	dir         string
+	flags       serveFlags
+	kafka, page net.Listener // nil while the port is closed
+	monitor     monitor
+}
+
+// serve checks all that it can before it opens the engine, so that a mistake does not depose a working instance.
+func (a *app) serve(dir string, f serveFlags) error {
+	if err := errors.Join(f.loadCredentials(), f.wire.Validate(), ops.CheckDir(dir, ops.Create)); err != nil {
 		return err
 	}
-	defer ln.Close()
-	var pageListener net.Listener
-	if f.page.listen != "" {
-		if pageListener, err = listenForPage("--web", f.page.listen); err != nil {
+	s := &server{app: a, dir: dir, flags: f}
+	defer s.closePorts()
+	if err := s.openPorts(); err != nil {
+		return err
+	}
+	if f.monitor != "" {
+		ln, err := f.listenOn("--monitor", f.monitor)
+		if err != nil {
 			return err
 		}
-		defer pageListener.Close()
-	} else if f.page.allowChanges {
-		return errors.New("--web-allow-changes needs --web")
-	} else if len(f.page.trustedOrigins) > 0 {
-		return errors.New("--web-trusted-origin needs --web")
+		stop := a.serveHTTP(ln, "--monitor", s.monitor.handler())
+		defer stop()
+		a.out.Notef("health checks and metrics are at http://%s", ln.Addr())
 	}
 
 	o := stream.Options{WallClock: a.clock, Logger: a.logger()}
 	if f.autoCreate {
 		o.AutoCreate = &stream.TopicConfig{Partitions: int(*f.partitions)}
 	}
-	eng, err := stream.Open(dir, &o)
+	takenOver, err := a.configureRemote(&o, f.remote)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, eng.Close()) }() // also closes both servers
-	if err := inspect.Serve(eng); err != nil {
-		a.out.Notef("other commands can read only topics and records: %v", err)
+	if o.Remote != nil {
+		// A port that accepts connections would attract a standby's load balancer, and keep clients waiting.
+		s.closePorts()
 	}
-	if _, err := wire.Serve(eng, ln, &f.wire); err != nil {
+	eng, err := stream.OpenContext(a.ctx, dir, &o)
+	if errors.Is(err, context.Canceled) {
+		return nil // a signal is the ordinary end of a standby too
+	}
+	if err != nil {
 		return err
 	}
-	started := map[string]string{"address": ln.Addr().String()}
+	err = s.serveClients(eng, takenOver)
+	return errors.Join(err, eng.Close()) // also closes the socket and Kafka's server
+}
+
+// openPorts does nothing if they are open.
+func (s *server) openPorts() (err error) {
+	if s.kafka != nil {
+		return nil
+	}
+	if s.kafka, err = s.flags.listenOn("--listen", s.flags.listen); err != nil {
+		return err
+	}
+	switch page := s.flags.page; {
+	case page.listen != "":
+		s.page, err = listenForPage("--web", page.listen)
+	case page.allowChanges:
+		err = errors.New("--web-allow-changes needs --web")
+	case len(page.trustedOrigins) > 0:
+		err = errors.New("--web-trusted-origin needs --web")
+	}
+	return err
+}
+
+func (s *server) closePorts() {
+	for _, ln := range []net.Listener{s.kafka, s.page} {
+		if ln != nil {
+			_ = ln.Close() // its server may have closed it
+		}
+	}
+	s.kafka, s.page = nil, nil
+}
+
+// serveClients returns at a signal, or when another instance has taken over.
+func (s *server) serveClients(eng *stream.Engine, takenOver <-chan bool) error {
+	if err := s.openPorts(); err != nil {
+		return err
+	}
+	if err := inspect.Serve(eng); err != nil {
+		s.out.Notef("other commands can read only topics and records: %v", err)
+	}
+	_, err := wire.Serve(eng, s.kafka, &s.flags.wire)
+	if errors.Is(err, stream.ErrClosed) { // another instance has taken over already
+		return s.awaitEnd(takenOver)
+	}
+	if err != nil {
+		return err
+	}
+	s.monitor.engine.Store(eng)
+	defer s.monitor.engine.Store(nil)
+
+	started := map[string]string{"address": s.kafka.Addr().String()}
 	text := "listening on " + started["address"]
-	if pageListener != nil {
-		address, stop := a.servePage(pageListener, dir, pages.UseEngine(eng), f.page)
+	if s.page != nil {
+		address, stop := s.servePage(s.page, s.dir, pages.UseEngine(eng), s.flags.page)
 		defer stop()
 		started["url"] = address
 		text += "; the page is at " + address
 	}
-	if err := a.out.result(started, "%s", text); err != nil {
+	if err := s.out.result(started, "%s", text); err != nil {
 		return err
 	}
-	<-a.ctx.Done()
-	return nil
+	return s.awaitEnd(takenOver)
+}
+
+func (s *server) awaitEnd(takenOver <-chan bool) error {
+	select {
+	case <-s.ctx.Done():
+		return nil
+	case handedOver := <-takenOver:
+		return s.reportTakeover(handedOver)
+	}
 }
 
 // noteWriter prints each write as a note.

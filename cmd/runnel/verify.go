@@ -32,7 +32,7 @@ Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
 			if err == nil {
 				err = a.printSummary(s)
 			}
-			return withDamage(err, s, "'runnel repair' shows what can be done")
+			return withDamage(err, s.Damage, "'runnel repair' shows what can be done")
 		})
 }
 
@@ -80,7 +80,7 @@ Every file that is replaced or removed is kept in DIR/repair. Run an interrupted
 			case apply:
 				return a.out.textf("Repaired. The old files and a report are in %s.", s.Kept)
 			case s.Damage > 0:
-				return withDamage(nil, s, "nothing was changed; --apply repairs it")
+				return withDamage(nil, s.Damage, "nothing was changed; --apply repairs it")
 			}
 			return a.out.textf("Nothing was changed. The directory works as it is; --apply performs these steps.")
 		})
@@ -157,9 +157,9 @@ func (a *app) printSummary(s offline.Summary) error {
 }
 
 // withDamage adds the error that gives exitDamage, if damage was found.
-func withDamage(err error, s offline.Summary, advice string) error {
-	if s.Damage == 0 {
+func withDamage(err error, places int, advice string) error {
+	if places == 0 {
 		return err
 	}
-	return errors.Join(err, damageError(fmt.Sprintf("damage in %s; %s", english.Plural(s.Damage, "place", ""), advice)))
+	return errors.Join(err, damageError(fmt.Sprintf("damage in %s; %s", english.Plural(places, "place", ""), advice)))
 }

@@ -93,7 +93,7 @@ func listenForPage(flag, address string) (net.Listener, error) {
 		return nil, fmt.Errorf("other machines could reach %q; give %s a loopback address such as 127.0.0.1:7070, "+
 			"and forward that with ssh -L", address, flag)
 	}
-	return net.ListenTCP("tcp", resolved)
+	return net.Listen("tcp", resolved.String())
 }
 
 // servePage serves the page of a directory in the background, and returns its address.
@@ -109,11 +109,17 @@ func (a *app) servePage(ln net.Listener, dir string, use pages.UseFunc, f pageFl
 		http.Error(w, "The token is missing or wrong. Open the address that runnel has printed.", http.StatusForbidden)
 		return false
 	}
+	site := pages.New(pages.Config{
+		Use: use, Logger: a.logger(), Name: nameOf(dir), AllowChanges: f.allowChanges, Authenticate: hasToken,
+		AllowRemote: len(f.trustedOrigins) > 0, TrustedOrigins: f.trustedOrigins, OriginFlag: f.originFlag,
+	})
+	return "http://" + ln.Addr().String() + path, a.serveHTTP(ln, "the page", site)
+}
+
+// serveHTTP serves a handler in the background. what names it in a note.
+func (a *app) serveHTTP(ln net.Listener, what string, handler http.Handler) (stop func()) {
 	server := &http.Server{
-		Handler: pages.New(pages.Config{
-			Use: use, Logger: a.logger(), Name: nameOf(dir), AllowChanges: f.allowChanges, Authenticate: hasToken,
-			AllowRemote: len(f.trustedOrigins) > 0, TrustedOrigins: f.trustedOrigins, OriginFlag: f.originFlag,
-		}),
+		Handler:           handler,
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(a.logger().Handler(), slog.LevelError),
 	}
@@ -121,10 +127,10 @@ func (a *app) servePage(ln net.Listener, dir string, use pages.UseFunc, f pageFl
 	go func() {
 		defer close(stopped)
 		if err := server.Serve(ln); err != http.ErrServerClosed {
-			a.out.Notef("the page has stopped: %v", err)
+			a.out.Notef("%s has stopped: %v", what, err)
 		}
 	}()
-	return "http://" + ln.Addr().String() + path, func() {
+	return func() {
 		_ = server.Close() // only the listener can fail
 		<-stopped
 	}

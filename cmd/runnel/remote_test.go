@@ -1,0 +1,105 @@
+package main
+
+import (
+	"errors"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/inspect"
+	"github.com/runnelmq/runnel/stream/remote"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// storeDir is the directory of the store that command lines name by $URL.
+func storeDir(tmp string) string { return filepath.Join(tmp, "store") }
+
+func storeURL(tmp string) string {
+	u := url.URL{Scheme: "file", Path: path.Join("/", filepath.ToSlash(storeDir(tmp)))}
+	return u.String()
+}
+
+// expect runs a command line, checks its status and that it prints each text, and returns all its output.
+func (f *fixture) expect(line string, status int, texts ...string) string {
+	f.t.Helper()
+	stdout, stderr, got := f.run(line, "")
+	output := stdout + stderr
+	if got != status {
+		f.t.Fatalf("%s: exit status %d, want %d:\n%s", line, got, status, output)
+	}
+	for _, text := range texts {
+		if !strings.Contains(output, text) {
+			f.t.Fatalf("%s does not print %q:\n%s", line, text, output)
+		}
+	}
+	return output
+}
+
+// newRemoteFixture has a closed directory with a copy at $URL. It got one order two hours ago, and another an hour ago.
+func newRemoteFixture(t *testing.T) *fixture {
+	f := newFixture(t, closed, nil)
+	for i, value := range []string{"tea", "cake"} {
+		now := testTime.Add(time.Duration(i-2) * time.Hour)
+		eng := kit.Must(stream.Open(f.dir, &stream.Options{
+			WallClock: func() time.Time { return now }, Remote: &stream.Remote{Store: remote.Dir(storeDir(f.tmp)), Rank: 7},
+		}))(t)
+		streamtest.Produce(t, eng, "orders", value)
+		kit.Check(t, eng.Close())
+	}
+	return f
+}
+
+// A remote copy is listed, verified and restored to any time. Mistakes are named, and show no secret (R7).
+func TestRemote(t *testing.T) {
+	f := newRemoteFixture(t)
+	f.mask(`[0-9a-f]{32}`, "ID")
+	f.mask(`[1-9][\d.]* (B|KiB)`, "N B")
+	f.mask(`\d+ objects`, "N objects")
+	f.mask(`(bytes|objects|term)":[1-9]\d*`, `$1":N`)
+	f.transcript("remote")
+	if _, err := os.Stat(filepath.Join(f.tmp, "never")); err == nil {
+		t.Error("a refused command has created its directory")
+	}
+}
+
+// A damaged object gives the exit status of damage, and is named (R7).
+func TestRemoteDamage(t *testing.T) {
+	f := newRemoteFixture(t)
+	increments := kit.Must(os.ReadDir(filepath.Join(storeDir(f.tmp), "increments")))(t)
+	name := "increments/" + increments[len(increments)-1].Name()
+	file := filepath.Join(storeDir(f.tmp), name)
+	kit.Check(t, os.WriteFile(file, memstore.FlipBit(kit.Must(os.ReadFile(file))(t)), 0o600))
+
+	output := f.expect("remote verify $URL", exitDamage, "damage: ", name, "damage in 1 place")
+	kit.Eq(t, "denies the damage", strings.Contains(output, "no damage"), false)
+	f.expect("remote verify $URL --json", exitDamage, `{"damage":true,"problem":`, `{"summary":{"damaged":1,`)
+	f.expect("remote list $URL", exitDamage, name)
+	f.expect("restore $URL $TMP/new", exitDamage, name)
+	f.expect("restore $URL $TMP/new --at 90m", 0)
+}
+
+// The status of a running program has its store's error as text, and then fails.
+func TestRemoteStatus(t *testing.T) {
+	newFixture(t, socket, nil).expect("remote status $DIR", exitError, "keeps no remote copy")
+
+	f := newFixture(t, closed, nil)
+	store := memstore.New().View()
+	eng := kit.Must(stream.Open(f.dir, &stream.Options{Remote: &stream.Remote{Store: store, Interval: time.Millisecond}}))(t)
+	defer eng.Close()
+	kit.Check(t, inspect.Serve(eng))
+	f.expect("remote status $DIR", 0, "LAG", "\nok ")
+	f.expect("remote status $DIR --json", 0, `"lag_ms":`, `"errors":0`)
+
+	store.Inject(func(memstore.Request) memstore.Fault { return memstore.Fault{Err: errors.New("no luck\x1b[2J")} })
+	defer store.Inject(nil)
+	streamtest.Produce(t, eng, "orders", "tea")
+	await(t, "an error of the copy", func() bool { return eng.Metrics().Remote.Err != nil })
+	f.expect("remote status $DIR", exitError, "\nfailing ", `no luck\x1b[2J`)
+}

@@ -1,0 +1,248 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/replica"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/remote"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// Patterns of what serve prints.
+const (
+	listening  = `listening on (\S+)\n`
+	standingBy = `standing by`
+	monitoring = `metrics are at (\S+)\n`
+)
+
+// poll waits for what another process, or a command with real sockets, brings about. Two minutes count as a hang.
+func poll(isDone func() bool) bool {
+	hang := time.After(2 * time.Minute)
+	for !isDone() {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-hang:
+			return false
+		}
+	}
+	return true
+}
+
+func await(t *testing.T, what string, isDone func() bool) {
+	t.Helper()
+	if !poll(isDone) {
+		t.Fatalf("still waiting for %s", what)
+	}
+}
+
+// running is a command or a process in the background, with all its output.
+type running struct {
+	t      *testing.T
+	signal func()
+	ended  atomic.Bool
+	status int // valid once it has ended
+
+	mu     sync.Mutex
+	output strings.Builder
+}
+
+// start calls run in the background, and signal at the end of the test.
+func (r *running) start(run func() (status int)) {
+	go func() {
+		r.status = run()
+		r.ended.Store(true)
+	}()
+	r.t.Cleanup(func() { r.interrupt() })
+}
+
+func (r *running) Write(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.output.Write(b)
+}
+
+func (r *running) String() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.output.String()
+}
+
+// await waits until the output matches a pattern, and returns the pattern's last group.
+func (r *running) await(pattern string) string {
+	r.t.Helper()
+	re := regexp.MustCompile(pattern)
+	poll(func() bool { return r.ended.Load() || re.MatchString(r.String()) })
+	match := re.FindStringSubmatch(r.String())
+	if match == nil {
+		r.t.Fatalf("the output does not match %s:\n%s", pattern, r)
+	}
+	return match[len(match)-1]
+}
+
+func (r *running) wait() (status int) {
+	r.t.Helper()
+	await(r.t, "the end of the command", r.ended.Load)
+	return r.status
+}
+
+func (r *running) interrupt() (status int) {
+	r.t.Helper()
+	r.signal()
+	return r.wait()
+}
+
+// get checks the answer of --monitor to a request, and returns its body.
+func (r *running) get(path string, status int) string {
+	r.t.Helper()
+	response := kit.Must(http.Get(r.await(monitoring) + path))(r.t)
+	defer response.Body.Close()
+	kit.Eq(r.t, "status of "+path, response.StatusCode, status)
+	return string(kit.Must(io.ReadAll(response.Body))(r.t))
+}
+
+// serveRemote starts the command serve with the copy at $URL, as on a terminal.
+func (f *fixture) serveRemote(arguments string) *running {
+	ctx, cancel := context.WithCancel(f.t.Context())
+	r := &running{t: f.t, signal: cancel}
+	a := newApp(ctx, nil, r, r)
+	a.out.progress = progressLine{w: r, width: 80}
+	args := f.args("serve --listen 127.0.0.1:0 --monitor 127.0.0.1:0 --remote $URL --remote-interval 10ms " + arguments)
+	r.start(func() int { return a.execute(args) })
+	return r
+}
+
+// unusedAddress has a port below those that the system hands out, so that no other test gets it while it is closed.
+func unusedAddress(t *testing.T) (address string) {
+	await(t, "a free port", func() bool {
+		address = fmt.Sprint("127.0.0.1:", 10_000+rand.IntN(10_000))
+		ln, err := net.Listen("tcp", address)
+		return err == nil && ln.Close() == nil
+	})
+	return address
+}
+
+// A standby shows its download, is alive but takes no clients, and serves once the writer has ended.
+func TestServeStandsBy(t *testing.T) {
+	f := newRemoteFixture(t)
+	writer := f.serveRemote("$DIR --remote-lease 1h --remote-sync --remote-rank 3")
+	writer.await(listening)
+	f.expect("remote list $URL", 0, "last seen", "rank 3, lease 1h0m0s, sync true")
+
+	address := unusedAddress(t)
+	standby := f.serveRemote("$TMP/standby --remote-lease 3s --listen " + address)
+	standby.await(`\rrestoring: `)
+	standby.await(standingBy)
+	standby.get("/livez", http.StatusOK)
+	standby.get("/readyz", http.StatusServiceUnavailable)
+	kit.Eq(t, "metrics of a standby", standby.get("/metrics", http.StatusOK), "")
+	kit.Check(t, kit.Must(net.Listen("tcp", address))(t).Close()) // its port is closed
+
+	// A sign of the writer's life does not end the wait.
+	client := kit.Must(cluster.Connect(t.Context(), []string{writer.await(listening)}, nil))(t)
+	streamtest.Produce(t, client, "news", "alive")
+	kit.Check(t, client.Close())
+	await(t, "the standby's copy", func() bool {
+		_, err := os.Stat(filepath.Join(f.tmp, "standby", datadir.Topics, "news-0"))
+		return err == nil
+	})
+
+	kit.Eq(t, "the writer's exit status", writer.interrupt(), 0)
+	kit.Eq(t, "address", standby.await(listening), address)
+	standby.get("/readyz", http.StatusOK)
+	kit.Eq(t, "has metrics", strings.Contains(standby.get("/metrics", http.StatusOK), "\nrunnel_remote_failing 0\n"), true)
+	f.expect("consume $TMP/standby orders", 0, "tea\ncake\n")
+}
+
+// Commands refuse a standby's directory, and call it no damage while that runs. A signal ends the wait with success.
+func TestCommandsOnAStandby(t *testing.T) {
+	f := newRemoteFixture(t)
+	f.expect("backup $DIR $TMP/backup", 0)
+	f.serveRemote("$DIR --remote-lease 1h").await(listening)
+	standby := f.serveRemote("$TMP/standby")
+	standby.await(standingBy)
+
+	commands := []string{
+		"topics $TMP/standby", "topics create $TMP/standby t", "verify $TMP/standby", "backup $TMP/standby $TMP/never",
+		"remote status $TMP/standby",
+	}
+	for _, command := range commands {
+		f.expect(command, exitError, "is a standby")
+	}
+	f.expect("repair $TMP/standby --apply", exitError, "stop the program")
+	f.expect("restore $URL $TMP/standby", exitError, "lock")
+
+	kit.Eq(t, "exit status", standby.interrupt(), 0)
+	for _, command := range append(commands, "repair $TMP/standby --apply", "serve $TMP/standby --listen 127.0.0.1:0") {
+		f.expect(command, exitDamage, "If it was a standby's")
+	}
+	f.expect("restore $TMP/backup $TMP/standby", 0)
+	f.expect("verify $TMP/standby", 0, "2 records")
+}
+
+// A higher rank ends the writer with success, and gets what a command has written while no program ran. An instance
+// with a mistake in its flags does not take over.
+func TestServeHandsOver(t *testing.T) {
+	f := newRemoteFixture(t)
+	f.run("produce $DIR orders", "jam\n")
+	old := f.serveRemote("$DIR")
+	for _, mistake := range []string{"--advertise nowhere", "--web-allow-changes", "--listen " + old.await(listening)} {
+		mistaken := f.serveRemote("$TMP/next --remote-rank 1 " + mistake)
+		kit.Eq(t, mistake, mistaken.wait(), exitError)
+		f.expect("remote list $URL", 0, "last seen", "rank 0")
+	}
+
+	f.serveRemote("$TMP/next --remote-rank 1").await(listening)
+	old.await("handed over to another instance")
+	kit.Eq(t, "exit status", old.wait(), 0)
+	f.expect("consume $TMP/next orders", 0, "tea\ncake\njam\n")
+}
+
+// A fenced server fails. Its next start moves its data aside, where commands ignore it unless it is named.
+func TestServeIsFenced(t *testing.T) {
+	f := newRemoteFixture(t)
+	old := f.serveRemote("$DIR --remote-lease 1s")
+	old.await(listening)
+	o := stream.Options{Remote: &stream.Remote{Store: remote.Dir(storeDir(f.tmp))}}
+	successor := kit.Must(stream.OpenContext(replica.WithWriterKilled(t.Context()), filepath.Join(f.tmp, "next"), &o))(t)
+	streamtest.Produce(t, successor, "orders", "jam")
+	kit.Check(t, successor.Close())
+	old.await("error: another instance has taken over")
+	kit.Eq(t, "exit status", old.wait(), exitError)
+
+	again := f.serveRemote("$DIR")
+	again.await(listening)
+	kit.Eq(t, "exit status", again.interrupt(), 0)
+	links := filepath.Join(f.dir, datadir.RemotePins) // as a kill during an upload leaves them
+	kit.Check(t, os.MkdirAll(links, 0o700))
+	kit.Check(t, os.WriteFile(filepath.Join(links, "1"), []byte("a segment"), 0o600))
+
+	f.expect("verify $DIR", 0, "3 records")
+	f.expect("repair $DIR --apply", 0, "no damage")
+	f.expect("dump $DIR --topic orders", 0)
+	f.expect("backup $DIR $TMP/backup", 0)
+	for _, name := range []string{datadir.Superseded, datadir.RemotePins} {
+		if _, err := os.Stat(filepath.Join(f.tmp, "backup", name)); err == nil {
+			t.Errorf("the backup has %s", name)
+		}
+	}
+	f.expect("topics create $DIR more", 0)
+	f.expect("verify $DIR/superseded", 0)
+	kit.Eq(t, "superseded records", f.expect("consume $DIR/superseded orders", 0), "tea\ncake\n")
+}
