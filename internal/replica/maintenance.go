@@ -48,6 +48,9 @@ func (m *maintenance) run() {
 		if w.working.Err() != nil {
 			return
 		}
+		if isOutage(err) && w.health.get(storeFault) != nil {
+			err = nil // the outage is known, and the increment that ends it starts the next step
+		}
 		w.health.set(baseFault, err)
 		signal(m.stepped)
 		if err != nil {
