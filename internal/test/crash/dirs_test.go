@@ -113,6 +113,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithWorkflows {
 			t.Run(version+"/"+oldWorkflows, func(t *testing.T) { openOldWorkflows(t, filepath.Join(home, oldWorkflows)) })
 		}
+		if numberOfArchive(t, version) >= firstWithRemote {
+			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
+		}
 	}
 }
 
@@ -313,6 +316,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	want[oldJournal] = makeOldJournalDir(t, filepath.Join(home, oldJournal))
 	makeOldJobTableDir(t, filepath.Join(home, oldJobTable))
 	makeOldWorkflowDir(t, filepath.Join(home, oldWorkflows))
+	makeOldRemoteDirs(t, filepath.Join(home, oldRemote))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
