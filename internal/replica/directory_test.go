@@ -251,3 +251,19 @@ func TestDiskLostDuringTheFirstUpload(t *testing.T) {
 		kit.Eq(t, "records at the start of the history", restored(t, store, kit.Must(replica.List(ctx, store))(t).From), "a")
 	})
 }
+
+// Settings that cannot work are refused by their name. (R7)
+func TestOpenRefusesSettings(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		for field, r := range map[string]stream.Remote{
+			"Store":    {},
+			"Interval": {Store: store, Interval: -1},
+			"Keep":     {Store: store, Keep: time.Hour - 1},
+			"Lease":    {Store: store, Lease: day + 1},
+		} {
+			m := newMachine(t, nil)
+			m.options.Remote = &r
+			m.wantRefusal(store, stream.ErrInvalidConfig, "Remote."+field)
+		}
+	})
+}
