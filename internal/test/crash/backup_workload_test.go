@@ -43,6 +43,12 @@ func newBackupLoad(t *testing.T, dir string, o stream.Options) *backupLoad {
 	o.CleanRate = -1
 	w := &backupLoad{eng: kit.Must(stream.Open(dir, &o))(t), ctx: t.Context()}
 	t.Cleanup(func() { _ = w.eng.Close() })
+	w.createTopics(t)
+	w.openClients(t)
+	return w
+}
+
+func (w *backupLoad) createTopics(t *testing.T) {
 	for _, name := range []string{"first", "second", "left", "right", "table", "jobs", "done", "churn", "bulk"} {
 		c := stream.TopicConfig{Partitions: 1, SegmentBytes: 1 << 10, RetentionBytes: 2 << 10}
 		c.Config = map[string]string{"index.interval.bytes": "200"}
@@ -54,11 +60,13 @@ func newBackupLoad(t *testing.T, dir string, o stream.Options) *backupLoad {
 		}
 		kit.Check(t, w.eng.Admin().CreateTopic(w.ctx, name, c))
 	}
+}
+
+func (w *backupLoad) openClients(t *testing.T) {
 	w.named = kit.Must(w.eng.NewProducer(w.ctx, stream.ProducerConfig{Name: "chain", Acks: stream.AcksWritten}))(t)
 	w.plain = kit.Must(w.eng.NewProducer(w.ctx, stream.ProducerConfig{Acks: stream.AcksWritten}))(t)
 	w.tx = kit.Must(w.eng.NewProducer(w.ctx, stream.ProducerConfig{TransactionalID: "tx"}))(t)
 	w.queue = kit.Must(w.eng.NewQueue(w.ctx, backupQueue))(t)
-	return w
 }
 
 func (w *backupLoad) acknowledged() (s backupSteps) {
@@ -193,8 +201,8 @@ type backupCheck struct {
 }
 
 // checkBackup opens a copy. It must have the steps acked, and each later step only up to some point. The result counts
-// the steps that show in it.
-func checkBackup(t *testing.T, dir string, o stream.Options, acked backupSteps) (have backupSteps) {
+// the steps that show in it. more are further checks of the open engine.
+func checkBackup(t *testing.T, dir string, o stream.Options, acked backupSteps, more ...func(backupCheck)) (have backupSteps) {
 	t.Helper()
 	o.Events.OffsetClamped = func(group string, tp stream.TopicPartition, _, _ int64) {
 		t.Errorf("H1: the offset of %s lies after the end of %s", group, tp)
@@ -212,12 +220,12 @@ func checkBackup(t *testing.T, dir string, o stream.Options, acked backupSteps) 
 	c.within("committed offset", c.offset("reader", "second").Offset, max(first-1, acked[chainWorker])/8*8, second)
 	c.within("right", c.last("right"), left, left)
 	kit.Eq(t, "H1: offset of the transaction", c.offset("tx", "left").Metadata, fmt.Sprint(left))
-	table := c.read("table")
-	for i := range min(left, tableKeys) {
-		c.within("table", table[len(table)-1-int(i)], left-i, left-i)
-	}
+	c.within("table", c.lastCompacted("table"), left, left)
 	jobs := c.last("jobs")
 	c.within("jobs", jobs, done, done+1)
+	for _, check := range more {
+		check(c)
+	}
 	if o.ReadOnly {
 		return have
 	}
@@ -280,6 +288,16 @@ func (c backupCheck) last(topic string) (last int64) {
 			c.within("first value in "+topic, n, 1, before+1)
 		}
 		last = n
+	}
+	return last
+}
+
+// lastCompacted returns the last value of a compacted topic, and checks that each key has its last value.
+func (c backupCheck) lastCompacted(topic string) int64 {
+	ns := append([]int64{0}, c.read(topic)...)
+	last := ns[len(ns)-1]
+	for i := range min(last, tableKeys) {
+		c.within("value in "+topic, ns[len(ns)-1-int(i)], last-i, last-i)
 	}
 	return last
 }
