@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
@@ -233,12 +234,7 @@ func (w *Writer) append(d *draft) (err error) {
 	}
 
 	sent := w.lease.now()
-	policy := retryPolicy{timeout: w.o.Lease / retriesPerLease, maxPause: min(w.o.Lease/retriesPerLease, patiently.maxPause)}
-	policy.failed = func(err error) error {
-		w.health.set(storeFault, err)
-		return nil
-	}
-	won, err := w.client.compete(w.ctx, policy, incrementName(d.Number), object)
+	won, err := w.createIncrement(incrementName(d.Number), object)
 	if err != nil {
 		return err
 	}
@@ -249,6 +245,47 @@ func (w *Writer) append(d *draft) (err error) {
 		return w.fence()
 	}
 	return w.advanceHead(inc, sent)
+}
+
+// createIncrement reports whether the store has these bytes under the name. It tries until it knows, or the writer ends.
+//
+// The timeouts of its attempts grow, since the link may be slow. But an attempt that an outage has swallowed must not keep
+// the writer silent while a standby reaches the store again. So short attempts run beside the long ones.
+func (w *Writer) createIncrement(name string, object []byte) (won bool, err error) {
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	decisions := make(chan bool, 2)
+	try := func(policy retryPolicy) {
+		if won, err := w.client.compete(ctx, policy, name, object); err == nil {
+			decisions <- won
+			cancel()
+		}
+	}
+
+	short := w.o.Lease / retriesPerLease
+	var beside sync.WaitGroup
+	beside.Go(func() {
+		ticker := time.NewTicker(short)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				try(retryPolicy{timeout: short, failed: func(err error) error { return err }})
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	try(retryPolicy{timeout: short, maxPause: min(short, patiently.maxPause), failed: func(err error) error {
+		w.health.set(storeFault, err)
+		return nil
+	}})
+	beside.Wait()
+
+	if len(decisions) == 0 {
+		return false, context.Cause(w.ctx)
+	}
+	return <-decisions, nil
 }
 
 // asStored returns the draft as a reader will see it. So no increment that a reader would refuse reaches the store.
