@@ -53,6 +53,12 @@ func isPermanent(err error) bool {
 	return slices.ContainsFunc(permanent, func(kind error) bool { return errors.Is(err, kind) })
 }
 
+// isUnreadable reports whether an error is about an object that exists, and that this instance cannot open. One with a newer
+// key or of a newer version may have written it.
+func isUnreadable(err error) bool {
+	return errors.Is(err, kafka.ErrCorrupt) || errors.Is(err, kafka.ErrUnsupported)
+}
+
 // outageError is the error of a request that may succeed later.
 type outageError struct{ error }
 
@@ -146,11 +152,23 @@ func (c *client) create(ctx context.Context, p retryPolicy, name string, object 
 
 // compete stores an object whose name another instance may take first, and reports whether the store has these bytes.
 func (c *client) compete(ctx context.Context, p retryPolicy, name string, object []byte) (won bool, err error) {
+	reading := p
+	if p.failed != nil {
+		reading.failed = func(err error) error {
+			if isUnreadable(err) {
+				return err
+			}
+			return p.failed(err)
+		}
+	}
 	for {
 		if err := c.tryCreate(ctx, p, name, object); !errors.Is(err, fs.ErrExist) {
 			return err == nil, err
 		}
-		stored, err := c.get(ctx, p, name)
+		stored, err := c.get(ctx, reading, name)
+		if isUnreadable(err) {
+			return false, nil
+		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return bytes.Equal(stored, object), err
 		}

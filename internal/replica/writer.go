@@ -234,23 +234,39 @@ func (w *Writer) awaitHandover() {
 	if !w.awaitClaim() {
 		return
 	}
-	name := handoverName(w.term)
 	for {
 		sleep(w.working, w.o.Lease/handoverPolls)
-		object, err := w.client.get(w.working, briefly, name)
+		request, err := w.readHandover()
 		if w.working.Err() != nil {
 			return
 		}
 		if err != nil { // most often fs.ErrNotExist; the heartbeats report a store that fails
 			continue
 		}
-		if request, err := decodeHandover(name, object); err == nil && request.Rank > w.o.Rank {
+		if request.Rank > w.o.Rank {
 			w.o.Logger.Info("handing over to a standby of higher rank", "rank", request.Rank)
 			w.successor.Store(&request.Rank)
 			close(w.asked)
 			return
 		}
 	}
+}
+
+func (w *Writer) readHandover() (request handover, err error) {
+	name := handoverName(w.term)
+	object, err := w.client.get(w.working, briefly, name)
+	if err == nil {
+		request, err = decodeHandover(name, object)
+	}
+	if isUnreadable(err) && w.isListed(name) { // only a standby of higher rank creates this name
+		return handover{Rank: w.o.Rank + 1}, nil
+	}
+	return request, err
+}
+
+func (w *Writer) isListed(name string) bool {
+	found, _ := w.client.list(w.working, briefly, name, "", "") // after an error, the caller looks again later
+	return len(found) > 0
 }
 
 // Release sends the last increment, which lets a standby take over at once. The engine must have stopped all work. Release
