@@ -189,6 +189,16 @@ func (w *Writer) heartbeat(interval time.Duration) error {
 	})
 }
 
+// lookForSuccessor fences a writer that sends nothing, if another instance has taken the name of its next increment.
+func (w *Writer) lookForSuccessor() {
+	_ = w.withTurn(func(d *draft) error { // it fails only once the writer has ended
+		if _, err := w.client.get(w.ctx, briefly, incrementName(d.Number)); err == nil || isUnreadable(err) {
+			return w.fence()
+		}
+		return nil
+	})
+}
+
 // maxInlineListing is how many bytes of changes or of a manifest an increment carries itself.
 const maxInlineListing = 4 << 20
 

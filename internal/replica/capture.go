@@ -65,12 +65,13 @@ func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	return sent, nil
 }
 
+// hasChanges also reports true for a part of the engine that has failed, so that the capture reports that.
 func (w *Writer) hasChanges() bool {
-	if _, changed := w.changes.state(); changed || w.confirmed.Load() == 0 {
+	if _, changed := w.changes.state(); changed || w.confirmed.Load() == 0 || w.src.Store().Err() != nil {
 		return true
 	}
 	for l := range w.src.Logs() {
-		if w.differs(l) {
+		if w.differs(l) || l.Err() != nil {
 			return true
 		}
 	}

@@ -223,6 +223,7 @@ func (w *Writer) sendHeartbeats() {
 		case w.o.Sync && w.health.get(captureFault) != nil:
 			// Nothing can be acknowledged here, so a standby should take over.
 			sleep(w.ctx, w.o.Lease/handoverPolls)
+			w.lookForSuccessor()
 		default:
 			_ = w.heartbeat(interval) // it fails only once the writer has ended
 		}
