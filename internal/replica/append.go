@@ -243,6 +243,9 @@ func (w *Writer) append(d *draft) (err error) {
 		return err
 	}
 
+	if d.Released {
+		w.lease.renew(instant{}) // a standby may claim before the response is back
+	}
 	sent := w.lease.now()
 	won, err := w.createIncrement(incrementName(d.Number), object)
 	if err != nil {

@@ -305,6 +305,7 @@ func (w *Writer) Abandon() {
 	w.end(kafka.ErrClosed)
 	w.workers.Wait()
 	w.heartbeats.Wait()
+	w.lease.renew(instant{}) // an increment that was on its way may have renewed it
 }
 
 // end stops all requests, and fails all waits.
