@@ -146,6 +146,13 @@ func (s Stamp) GrowthSince(earlier Stamp) (bytes int64, ok bool) {
 // Active returns the active segment, which the image must have. Call it before Unpin.
 func (m *Image) Active() ImageFile { return m.segmentFile(m.segments.active, 0) }
 
+// HasFile reports whether the path of a file of an earlier image still names that file: the log is open, and has not removed or
+// replaced the file's segment. The result holds until Unpin.
+func (m *Image) HasFile(f ImageFile) bool {
+	s := f.Segment.s
+	return !m.l.closing.Load() && (s == nil || m.l.segments.Load().at(s.base) == s)
+}
+
 // Covering returns an offset that lies after all batches in the image's files, also after one that was being published.
 func (m *Image) Covering() int64 {
 	m.l.mu.Lock()

@@ -155,9 +155,6 @@ func (c *capture) fixInstant() error {
 
 // takeLateMetadata is the sabotage of invariant 1.
 func (c *capture) takeLateMetadata() {
-	for _, l := range c.changed {
-		l.image.Unpin()
-	}
 	time.Sleep(20 * time.Millisecond)
 	c.chunks, _ = c.w.changes.pending()
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -35,7 +36,8 @@ type capturedFile struct {
 	isSameFile bool
 	isDropped  bool // it is a hint that cannot be read, and stays out of the copy
 
-	tail     []byte // its bytes from tailFrom on; nil: they are in Path
+	link     string // a second name of Path; "": none
+	tail     []byte // its bytes from tailFrom on; nil: they are on the disk
 	tailFrom int64
 	uploaded []extent // follow kept, and are from before this capture
 	blob     blob     // follows uploaded
@@ -48,24 +50,18 @@ type pins struct {
 	links  []string
 }
 
-// secureFiles decides which files may differ from the copy, and lets each log go on once those cannot vanish. Without
-// hard links, a log stays pinned until it is uploaded.
+// secureFiles decides which files may differ from the copy, keeps their bytes, and lets each log go on.
 func (c *capture) secureFiles() error {
 	for _, l := range c.changed {
 		if err := c.listFiles(l); err != nil {
 			return l.Explain(err)
 		}
-		isSecured := true
 		for _, f := range l.files {
-			ok, err := c.secure(f)
-			if err != nil {
+			if err := c.secure(f); err != nil {
 				return fmt.Errorf("%s: %w", l.Name(), err)
 			}
-			isSecured = isSecured && ok
 		}
-		if isSecured {
-			l.image.Unpin()
-		}
+		l.image.Unpin()
 	}
 	return nil
 }
@@ -167,12 +163,12 @@ func (c *capture) examine(f *capturedFile, isKnown bool) (isUnchanged bool, err 
 	return isUntouched && info.ID == f.stored.ID, nil
 }
 
-// secure keeps the bytes of a file that the upload will read. It reports false if only the log's pin does.
-func (c *capture) secure(f *capturedFile) (ok bool, err error) {
+// secure keeps the bytes of a file that the upload will read. Without hard links, a large file stays unsecured.
+func (c *capture) secure(f *capturedFile) (err error) {
 	from := max(f.kept, 0)
 	size := f.Size - from
 	if f.Encode != nil || size == 0 && f.kept >= 0 {
-		return true, nil
+		return nil
 	}
 	if size <= maxTailBytes && c.pins.copied+size <= maxCopiedBytes {
 		c.pins.copied += size
@@ -180,16 +176,38 @@ func (c *capture) secure(f *capturedFile) (ok bool, err error) {
 		f.tail, err = readRange(c.w.o.Dir.FS, f.Path, from, size)
 		if f.Hint && err != nil {
 			f.isDropped = true
-			return true, nil
+			return nil
 		}
-		return true, err
+		return err
 	}
 
-	link, err := c.pins.link(c.w, f.Path)
-	if err == nil {
-		f.Path = link
+	f.link, _ = c.pins.link(c.w, f.Path) // fileReader does without
+	return nil
+}
+
+var errFileGone = errors.New("the log has given up a file before its upload")
+
+// fileReader reads a captured file from the disk. It holds nothing between two reads, so the log never waits for the store.
+// Even an open file would be too much, since Windows cannot replace it.
+type fileReader struct {
+	fsys vfs.FS
+	log  Log
+	file *capturedFile
+}
+
+// ReadAt returns errFileGone if the file has no link, and the log has removed or replaced it.
+func (r fileReader) ReadAt(p []byte, at int64) (int, error) {
+	image := r.log.Pin(true)
+	defer image.Unpin()
+	if r.file.link == "" && !image.HasFile(r.file.ImageFile) {
+		return 0, errFileGone
 	}
-	return err == nil, nil
+	in, err := r.fsys.OpenRead(cmp.Or(r.file.link, r.file.Path))
+	if err != nil {
+		return 0, err
+	}
+	n, err := in.ReadAt(p, at)
+	return n, errors.Join(err, in.Close())
 }
 
 func readRange(fsys vfs.FS, name string, from, size int64) ([]byte, error) {

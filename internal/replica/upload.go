@@ -110,7 +110,6 @@ func (c *capture) uploadFiles(p *packer) error {
 			}
 			f.tail = nil
 		}
-		l.image.Unpin()
 	}
 	return nil
 }
@@ -120,15 +119,14 @@ func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err er
 	if f.isDropped || f.kept == f.Size && f.Encode == nil {
 		return nil
 	}
-	in, closeFile, err := c.open(f)
-	if f.Hint && err != nil {
+	in, err := c.open(l, f)
+	if f.Hint && err != nil && !errors.Is(err, errFileGone) {
 		f.isDropped = true
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, closeFile()) }()
 
 	if f.kept < 0 {
 		if f.kept, err = c.compare(f, in); err != nil {
@@ -152,23 +150,20 @@ func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err er
 }
 
 // open returns the captured bytes of a file. A hint is read whole, since it may change at any time.
-func (c *capture) open(f *capturedFile) (in io.ReaderAt, closeFile func() error, err error) {
-	fsys := c.w.o.Dir.FS
+func (c *capture) open(l Log, f *capturedFile) (in io.ReaderAt, err error) {
+	onDisk := fileReader{fsys: c.w.o.Dir.FS, log: l, file: f}
 	switch {
 	case f.Encode != nil:
 		f.tail = f.Encode()
 		f.Size = int64(len(f.tail))
 		f.next.Size = f.Size
 	case f.tail == nil && f.Hint:
-		f.tail, err = readRange(fsys, f.Path, 0, f.Size)
+		f.tail = make([]byte, f.Size)
+		err = readFull(onDisk, f.tail, 0)
 	case f.tail == nil:
-		opened, err := fsys.OpenRead(f.Path)
-		if err != nil {
-			return nil, nil, err
-		}
-		return opened, opened.Close, nil
+		return onDisk, nil
 	}
-	return tailReader{f.tail, f.tailFrom}, func() error { return nil }, err
+	return tailReader{f.tail, f.tailFrom}, err
 }
 
 // tailReader reads the end of a file from memory.

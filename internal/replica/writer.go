@@ -172,7 +172,7 @@ func (w *Writer) captureAll() {
 			return
 		}
 
-		if err == nil || isOutage(err) {
+		if !isEngineFault(err) {
 			w.health.set(captureFault, nil)
 			pause = 0
 		} else {
@@ -189,6 +189,11 @@ func (w *Writer) captureAll() {
 			w.awaitCaller()
 		}
 	}
+}
+
+// isEngineFault reports whether a capture has failed, and neither by the store nor by a deletion that has overtaken it.
+func isEngineFault(err error) bool {
+	return err != nil && !isOutage(err) && !errors.Is(err, errFileGone) && !errors.Is(err, kafka.ErrUnknownTopic)
 }
 
 func (w *Writer) awaitCaller() {
