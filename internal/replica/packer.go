@@ -4,6 +4,7 @@ import (
 	"context"
 	"hash/crc32"
 	"sync"
+	"time"
 
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -17,7 +18,7 @@ type packer struct {
 	w      *Writer
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	// check is called before each upload and after each failure. Its error ends the packer. It may be nil.
+	// check is called before each upload, after each failure, and while add waits. Its error ends the packer. It may be nil.
 	check func() error
 
 	// Large runs of segments go into lasting objects, where they stay until they are deleted. All other bytes go into temporary
@@ -112,10 +113,8 @@ func (p *packer) send(f *filling) error {
 	size := len(object) - envelopeHead
 	f.object = nil
 	f.sentAny = true
-	select {
-	case p.slots <- struct{}{}:
-	case <-p.ctx.Done():
-		return context.Cause(p.ctx)
+	if err := p.acquireSlot(); err != nil {
+		return err
 	}
 
 	p.running.Go(func() {
@@ -132,6 +131,24 @@ func (p *packer) send(f *filling) error {
 		p.mu.stored[id] = int64(size)
 	})
 	return nil
+}
+
+// checkInterval bounds how long uploads that hang keep a packer's caller from giving up what it holds of the engine.
+const checkInterval = time.Second
+
+func (p *packer) acquireSlot() error {
+	for {
+		select {
+		case p.slots <- struct{}{}:
+			return nil
+		case <-p.ctx.Done():
+			return context.Cause(p.ctx)
+		case <-time.After(checkInterval):
+			if err := p.mayGoOn(); err != nil {
+				p.cancel(err)
+			}
+		}
+	}
 }
 
 func (p *packer) upload(id objectID, object []byte) error {
