@@ -27,6 +27,8 @@ type Lineage struct {
 	Generation string `json:"generation,omitempty"`
 	// Rewound says that the directory was restored to an earlier state than the newest.
 	Rewound bool `json:"rewound,omitempty"`
+	// Replaced says that the run has ended because another instance took the copy over, or asked for it.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // Contains reports whether the directory has all that a state of the copy has.

@@ -58,7 +58,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		return nil, err
 	}
 	err = s.connect(ctx)
-	if isOutage(err) && !s.o.Sync && s.local.lineage.Prepared.Run != "" {
+	if isOutage(err) && !s.o.Sync && s.mayBeLastWriter() {
 		s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
 		return newWriter(s.o, s.follower.client, s.local), nil
 	}
@@ -85,6 +85,14 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		}
 		sleep(ctx, s.pollInterval())
 	}
+}
+
+// mayBeLastWriter reports whether the directory has written to the copy, and nothing is known of a successor.
+func (s *standby) mayBeLastWriter() bool {
+	if s.local.lineage.Prepared.Run == "" || s.local.lineage.Replaced {
+		return false
+	}
+	return !s.isLoaded || s.local.isWriterOf(&s.follower.head)
 }
 
 // connect reads the chain, and tests the store.

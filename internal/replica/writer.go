@@ -279,6 +279,7 @@ func (w *Writer) isListed(name string) bool {
 // calls closeLogs after it has read the logs, unless it fails before. The changes of metadata that closeLogs makes are
 // part of the increment. Release gives up after timeout, unless that is 0.
 func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
+	defer w.noteReplacement()
 	defer w.Abandon()
 	if timeout > 0 {
 		late := fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.ErrTimeout)
@@ -303,6 +304,24 @@ func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
 		err = errors.Join(ended, w.health.get(storeFault))
 	}
 	return fmt.Errorf("the remote copy may lack the last changes: %w", err)
+}
+
+// noteReplacement keeps a directory that has a successor from opening while the store is down.
+func (w *Writer) noteReplacement() {
+	select {
+	case <-w.asked:
+	case <-w.fenced:
+	default:
+		return
+	}
+	lineage, err := w.src.Store().Lineage()
+	if err == nil && lineage.Prepared.Run != "" {
+		lineage.Replaced = true
+		err = w.src.Store().SetLineage(lineage)
+	}
+	if err != nil {
+		w.o.Logger.Warn("cannot note in the directory that another instance has taken over", "error", err)
+	}
 }
 
 // Abandon ends the writer as a kill would, and waits for its goroutines. A second call does nothing.
