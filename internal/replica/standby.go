@@ -181,8 +181,11 @@ func (s *standby) updateDirectory(ctx context.Context) error {
 		if s.local.lineage.Contains(head.Version) {
 			return nil
 		}
-		s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside",
-			"to", s.o.Dir.Join(datadir.Superseded))
+		aside := s.o.Dir.Join(datadir.Superseded)
+		s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside", "to", aside)
+		if _, err := s.o.Dir.FS.Stat(aside); err == nil {
+			s.o.Logger.Warn("removing the data that was moved aside before", "dir", aside)
+		}
 		if err := supersede(s.o.Dir); err != nil {
 			return err
 		}
