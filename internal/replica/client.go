@@ -107,17 +107,37 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	return kafka.ContextError(ctx)
 }
 
-// attempt makes one call. A store may be the application's code, and its panic must not end the process.
+// cancelGrace is how long a call of the store may go on after its caller's context has ended.
+const cancelGrace = time.Second
+
+// attempt makes one call. A store may be the application's code: its panic must not end the process, and if it ignores its
+// context, Close must still return. So after an error the call may still be running, if ctx has ended.
 func attempt(ctx context.Context, timeout time.Duration, call func(context.Context) error) (timedOut bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("the store has panicked: %v", v)
-		}
+	result := make(chan error, 1)
+	go func() {
+		err := errors.New("the store has ended its goroutine")
+		defer func() {
+			if v := recover(); v != nil {
+				err = fmt.Errorf("the store has panicked: %v", v)
+			}
+			result <- err
+		}()
+		err = call(limited)
 	}()
-	err = call(ctx)
-	return ctx.Err() != nil, err
+
+	select {
+	case err := <-result:
+		return limited.Err() != nil, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return false, err
+	case <-time.After(cancelGrace):
+		return false, ctx.Err()
+	}
 }
 
 // sleep waits for d, or until ctx ends.
@@ -177,19 +197,24 @@ func (c *client) compete(ctx context.Context, p retryPolicy, name string, object
 }
 
 // get returns fs.ErrNotExist for a missing object.
-func (c *client) get(ctx context.Context, p retryPolicy, name string) (object []byte, err error) {
-	err = c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) (err error) {
+func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, error) {
+	var object []byte
+	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) (err error) {
 		c.gets.Add(1)
 		object, err = c.store.Get(ctx, name)
 		c.received.Add(int64(len(object)))
 		return err
 	})
-	return object, err
+	if err != nil {
+		return nil, err
+	}
+	return object, nil
 }
 
 // list returns the objects with a prefix whose names lie between after and before. "" is no bound.
-func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before string) (found []remote.Object, err error) {
-	err = c.do(ctx, p, "list "+prefix, nil, func(ctx context.Context) error {
+func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before string) ([]remote.Object, error) {
+	var found []remote.Object
+	err := c.do(ctx, p, "list "+prefix, nil, func(ctx context.Context) error {
 		c.lists.Add(1)
 		for o, err := range c.store.List(ctx, prefix, after) {
 			if err != nil || before != "" && o.Name >= before {
@@ -200,7 +225,10 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 		}
 		return nil
 	})
-	return found, err
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
 }
 
 func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
