@@ -138,6 +138,7 @@ func (c *capture) fixInstant() error {
 	if src.Store().Damaged() {
 		return fmt.Errorf("%w: the metadata has damage; repair or skip it", kafka.ErrCorrupt)
 	}
+	defer c.w.health.watchDisk()() // only now, since opening many logs takes long on a healthy disk
 	if err := c.pause(); err != nil {
 		return err
 	}
@@ -249,6 +250,7 @@ func (c *capture) awaitDurable() error {
 	if sabotage.On(sabotage.RemoteAhead) {
 		return nil
 	}
+	defer c.w.health.watchDisk()()
 	type logEnd struct {
 		Log
 		upto int64
@@ -283,6 +285,7 @@ func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 			return err
 		}
 	}
+	defer w.health.watchDisk()()
 	if err := w.src.Store().SetLineage(lineage); err != nil {
 		return kafka.Certain(err)
 	}

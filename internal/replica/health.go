@@ -2,9 +2,12 @@ package replica
 
 import (
 	"cmp"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // fault is a part of a writer that can fail by itself.
@@ -13,6 +16,7 @@ type fault int
 const (
 	storeFault   fault = iota // requests fail
 	captureFault              // the engine cannot be read
+	stallFault                // a capture waits for the disk
 	baseFault                 // a base, or the collection after it, has failed
 	faults
 )
@@ -20,6 +24,7 @@ const (
 var faultMessages = [faults]struct{ begins, ends string }{
 	storeFault:   {"cannot write to the remote store; will retry", "the remote store works again"},
 	captureFault: {"cannot capture the engine for the remote copy; will retry", "the engine can be captured again"},
+	stallFault:   {"the remote copy waits for the disk", "the disk answers again"},
 	baseFault:    {"cannot tidy the remote copy; will retry", "the remote copy can be tidied again"},
 }
 
@@ -52,6 +57,27 @@ func (h *health) get(f fault) error {
 	defer h.mu.Unlock()
 	return h.mu.errs[f]
 }
+
+// stallTimeout is the time after which a step that only uses the disk is taken to hang.
+const stallTimeout = 30 * time.Second
+
+// watchDisk reports a stall from stallTimeout on, until the step calls done.
+func (h *health) watchDisk() (done func()) {
+	reported := make(chan struct{})
+	timer := time.AfterFunc(stallTimeout, func() {
+		defer close(reported)
+		h.set(stallFault, fmt.Errorf("%w: the disk has not answered for %v", kafka.ErrStorage, stallTimeout))
+	})
+	return func() {
+		if !timer.Stop() {
+			<-reported
+			h.set(stallFault, nil)
+		}
+	}
+}
+
+// canCapture reports whether the engine works well enough for the copy to advance.
+func (h *health) canCapture() bool { return h.get(captureFault) == nil && h.get(stallFault) == nil }
 
 func (h *health) setCurrent(t time.Time) {
 	h.mu.Lock()

@@ -190,19 +190,20 @@ var errFileGone = errors.New("the log has given up a file before its upload")
 // fileReader reads a captured file from the disk. It holds nothing between two reads, so the log never waits for the store.
 // Even an open file would be too much, since Windows cannot replace it.
 type fileReader struct {
-	fsys vfs.FS
+	w    *Writer
 	log  Log
 	file *capturedFile
 }
 
 // ReadAt returns errFileGone if the file has no link, and the log has removed or replaced it.
 func (r fileReader) ReadAt(p []byte, at int64) (int, error) {
+	defer r.w.health.watchDisk()()
 	image := r.log.Pin(true)
 	defer image.Unpin()
 	if r.file.link == "" && !image.HasFile(r.file.ImageFile) {
 		return 0, errFileGone
 	}
-	in, err := r.fsys.OpenRead(cmp.Or(r.file.link, r.file.Path))
+	in, err := r.w.o.Dir.FS.OpenRead(cmp.Or(r.file.link, r.file.Path))
 	if err != nil {
 		return 0, err
 	}

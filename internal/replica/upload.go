@@ -151,7 +151,7 @@ func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err er
 
 // open returns the captured bytes of a file. A hint is read whole, since it may change at any time.
 func (c *capture) open(l Log, f *capturedFile) (in io.ReaderAt, err error) {
-	onDisk := fileReader{fsys: c.w.o.Dir.FS, log: l, file: f}
+	onDisk := fileReader{w: c.w, log: l, file: f}
 	switch {
 	case f.Encode != nil:
 		f.tail = f.Encode()

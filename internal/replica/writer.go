@@ -225,7 +225,7 @@ func (w *Writer) sendHeartbeats() {
 		switch {
 		case age < interval:
 			sleep(w.ctx, interval-age)
-		case w.o.Sync && w.health.get(captureFault) != nil:
+		case w.o.Sync && !w.health.canCapture():
 			// Nothing can be acknowledged here, so a standby should take over.
 			sleep(w.ctx, w.o.Lease/handoverPolls)
 			w.lookForSuccessor()
