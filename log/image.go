@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"path"
+	"sync"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
@@ -47,22 +48,36 @@ type Image struct {
 	end      int64
 }
 
-// Pin begins an image. Without wait, it returns nil if segments are being removed or replaced.
+// Pin begins an image, beside any others. Without wait, it returns nil where it would have to wait, as it does while segments
+// are being removed or replaced.
 func (l *Log) Pin(wait bool) *Image {
-	if wait {
-		l.segmentsMu.Lock()
-	} else if !l.segmentsMu.TryLock() {
+	lock := func(mu *sync.Mutex) bool {
+		if !wait {
+			return mu.TryLock()
+		}
+		mu.Lock()
+		return true
+	}
+	if !lock(&l.pinsMu) {
 		return nil
 	}
-	l.pinned.Store(true)
+	defer l.pinsMu.Unlock()
+	if l.pins.Load() == 0 && !lock(&l.segmentsMu) {
+		return nil
+	}
+	l.pins.Add(1)
 	return &Image{l: l}
 }
 
-// Unpin lets the log remove files again. A second call does nothing.
+// Unpin lets the log remove files again, unless it has another image. A second call does nothing.
 func (m *Image) Unpin() {
-	if !m.unpinned {
-		m.unpinned = true
-		m.l.pinned.Store(false)
+	if m.unpinned {
+		return
+	}
+	m.unpinned = true
+	m.l.pinsMu.Lock()
+	defer m.l.pinsMu.Unlock()
+	if m.l.pins.Add(-1) == 0 {
 		m.l.segmentsMu.Unlock()
 	}
 }

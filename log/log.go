@@ -192,7 +192,9 @@ type Log struct {
 	removing    atomic.Bool  // see AwaitRemoval
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
-	pinned     atomic.Bool // an Image holds segmentsMu
+	// pins counts the Images, which hold segmentsMu together. pinsMu is held to change it; taken before segmentsMu.
+	pins   atomic.Int32
+	pinsMu sync.Mutex
 	skips      atomic.Pointer[[]Range]
 	failure    atomic.Pointer[failure]
 	// syncFailed is set by any failed sync, even if the log had failed before.

@@ -243,7 +243,7 @@ const keptSnapshots = 3
 // dropSnapshot removes the snapshot that exceeds keptSnapshots, now that there is one after s.
 func (l *Log) dropSnapshot(s *segment) error {
 	old := l.segments.Load().before(s.base, keptSnapshots-1)
-	if old == nil || l.pinned.Load() { // an Image may need it; it goes with its segment, or at the next Open
+	if old == nil || l.pins.Load() > 0 { // an Image may need it; it goes with its segment, or at the next Open
 		return nil
 	}
 	return removeFile(l.o.FS, fileName(l.o.Dir, old.base, suffixSnapshot))
