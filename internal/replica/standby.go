@@ -15,6 +15,9 @@ import (
 const (
 	// contenders is how many requests race for one name, to test the store.
 	contenders = 4
+	// slowProbe is the duration from which that race proves nothing against the store: this process may have been paused, and
+	// the writer may have collected the name between two requests.
+	slowProbe = time.Second
 	// pollsPerLease is how often a standby looks for the next increment: each second, by default.
 	pollsPerLease = 30
 	// handoverPoll is the longest time between two looks after it has asked for a handover.
@@ -103,7 +106,12 @@ func (s *standby) connect(ctx context.Context) error {
 	if s.o.MustExist && s.follower.head.Number == 0 && !s.local.hasData() {
 		return fmt.Errorf("%w: the store and the directory are both empty, and MustExist is set", kafka.ErrInvalidConfig)
 	}
-	return s.follower.probe(ctx, contenders)
+	began := time.Now()
+	err := s.follower.probe(ctx, contenders)
+	if errors.Is(err, kafka.ErrUnsupported) && time.Since(began) >= slowProbe {
+		return s.follower.probe(ctx, contenders)
+	}
+	return err
 }
 
 // load reads the chain from its newest base on. A download starts again.
