@@ -83,6 +83,8 @@ var All = []Switch{
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored, ReceiptLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
+	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
+	RemoteOpenUnfinished,
 }
 
 // The switches of the remote copy.

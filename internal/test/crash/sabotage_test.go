@@ -59,6 +59,15 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.SignalMissed:    {"TestWorkflowsAsAModel", "3", "G16"},
 	sabotage.ChildUnreported: {"TestWorkflowsAsAModel", "3", "G16/G17"},
 	sabotage.ReplaceDropped:  {"TestWorkflowsAsAModel", "3", "G18"},
+
+	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
+	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
+	sabotage.RemoteNoFence:        {"TestRemoteWriterCutOff", "1", "R5"},
+	sabotage.RemoteVoidClaim:      {"TestRemoteSurvivesEveryPause", "3", "R2"},
+	sabotage.RemoteCollectLive:    {"TestRemoteSurvivesEveryPause", "3", "R3"},
+	sabotage.RemoteCollectClaims:  {"TestRemoteSurvivesEveryPause", "3", "R4"},
+	sabotage.RemoteAckEarly:       {"TestRemoteSurvivesEveryPause", "3", "R5"},
+	sabotage.RemoteOpenUnfinished: {"TestRemoteSurvivesEveryCut", "5", "R6"},
 }
 
 // anyImage starts the message of any failure of a campaign. With concurrent callers, the first thing missed varies.
