@@ -39,8 +39,8 @@ type claimant struct {
 // claimState is the store and all instances. An instance's id is its index plus one, and 0 stands for none.
 type claimState struct {
 	instances [modelInstances]claimant
-	stored    [modelNames]int8 // who has created the object that has the name now
-	chain     [modelNames]int8 // who has created it first
+	stored    [modelNames]int8 // the creator of the object that has the name now
+	chain     [modelNames]int8 // the first creator of the name
 	isClaim   [modelNames]bool // in the chain
 	head      int8
 	base      int8 // the newest with a pointer, which is never deleted

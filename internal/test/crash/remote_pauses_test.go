@@ -211,8 +211,8 @@ func (r *relay) checkEnd() {
 	r.mu.Unlock()
 
 	for _, in := range started {
-		if in.hasReturned() {
-			kit.Check(r.t, in.err)
+		if in.hasReturned() && in.err != nil {
+			r.t.Fatalf("R3: Open: %v", in.err)
 		}
 	}
 	slices.SortFunc(terms, func(a, b relayTerm) int { return a.position - b.position })

@@ -69,7 +69,8 @@ func TestRemoteOutageHoldsNoLog(t *testing.T) {
 					time.Sleep(5 * time.Second)
 
 					// A wait for the log would stop virtual time, and so the test.
-					if admin := writer.eng.Admin(); deletesTopic {
+					admin := writer.eng.Admin()
+					if deletesTopic {
 						kit.Check(t, admin.DeleteTopic(t.Context(), "large"))
 					} else {
 						kit.Check(t, admin.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{largePartition: 75}))
@@ -137,8 +138,8 @@ func TestRemoteResumesAnUpload(t *testing.T) {
 
 		writer := s.instanceOn(plain.close(), stream.Remote{Sync: true})
 		writer.view.Inject(func(r memstore.Request) (fault memstore.Fault) {
-			if strings.HasPrefix(r.Name, "data/") && !strings.HasSuffix(r.Name, "001") {
-				fault = memstore.Fault{Err: memstore.ErrInjected, Delay: 10 * time.Second}
+			if r.Op == memstore.Create && strings.HasPrefix(r.Name, "data/") && !strings.HasSuffix(r.Name, "001") {
+				fault = memstore.Fault{Err: memstore.ErrInjected, Delay: time.Second}
 			}
 			return fault
 		})
