@@ -73,10 +73,17 @@ type Download struct {
 
 // FinishDownload makes the store fit for an engine, without a sync.
 func (s *Store) FinishDownload(d Download) error {
+	// Ends lacks a log that had stored its cache id, but had no segment yet. The id would say that its directory is lost.
+	withCacheID, err := s.partitionsWithCacheID()
+	if err != nil {
+		return err
+	}
 	b := s.NewBatch()
 	b.delete(keyCacheID)
-	for p, end := range d.Ends {
+	for _, p := range withCacheID {
 		b.delete(p.key(kindCacheID, ""))
+	}
+	for p, end := range d.Ends {
 		if end > 0 { // so that later damage is never taken for a torn tail
 			b.set(p.key(kindRecovery, ""), putInt64(end))
 		}
@@ -91,4 +98,14 @@ func (s *Store) FinishDownload(d Download) error {
 		return err
 	}
 	return s.markAsCopy(d.Time)
+}
+
+func (s *Store) partitionsWithCacheID() (found []PartitionID, err error) {
+	err = s.scan([]byte{spacePartition}, func(k, _ []byte) error {
+		if p, kind, _, ok := splitPartitionKey(k); ok && kind == kindCacheID {
+			found = append(found, p)
+		}
+		return nil
+	})
+	return found, err
 }

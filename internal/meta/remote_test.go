@@ -55,3 +55,13 @@ func TestFinishDownload(t *testing.T) {
 		kit.Eq(t, "older producers are unknown", restored.UnknownProducers > 0, d.Outdated && !d.HasAllAcknowledged)
 	}
 }
+
+// A log stores its cache id before it has a segment, so a copy may have the id and no files. With the id, the engine would
+// take the partition's directory for lost. (R6)
+func TestFinishDownloadOfALogWithoutFiles(t *testing.T) {
+	p := id(1, 0)
+	s, _ := openRecorded(t, vfs.NewSim(1))
+	kit.Check(t, s.SetCacheID(p, "cache"))
+	kit.Check(t, s.FinishDownload(Download{}))
+	kit.Eq(t, "cache id", kit.Must(s.CacheID(p))(t), "")
+}
