@@ -108,8 +108,8 @@ func TestCostOfBulk(t *testing.T) {
 	})
 }
 
-// Many partitions that grow slowly cost the same on each day of a week. With -long -scale 100, there are 1000 partitions and
-// a record each second. (R8)
+// Many partitions that grow slowly cost the same on each day of a week. With -long -scale 100, there are 1000 partitions, a
+// record each second, and an increment every 20 seconds. (R8)
 func TestCostOfATrickle(t *testing.T) {
 	kit.CountsCosts(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
@@ -117,24 +117,31 @@ func TestCostOfATrickle(t *testing.T) {
 		partitions := kit.Rounds(10, 10)
 		pause := kit.Size(4*time.Hour, 1000*time.Second) / time.Duration(partitions)
 		records := int64(day / pause)
+		perIncrement := max(int64(20*time.Second/pause), 1) // more increments would only take longer
+		interval := time.Duration(perIncrement) * pause
 		m := newMachine(t, store)
-		m.options.Remote.Interval = pause
+		m.options.Remote.Interval = interval
 		kit.Check(t, m.open().Admin().CreateTopic(ctx, events, stream.TopicConfig{Partitions: partitions}))
 
 		value := noise(100)
+		time.Sleep(interval / 2) // so that each capture finds writes
 		for days := 1; days <= 7; days++ {
 			sent := costOf(store, func() {
-				for range records {
-					m.produce(stream.Record{Topic: events, Partition: random.Int32N(int32(partitions)), Value: value})
-					time.Sleep(pause)
+				for range day / interval {
+					for range perIncrement {
+						m.produce(stream.Record{
+							Topic: events, Partition: random.Int32N(int32(partitions)), Value: value, Acks: stream.AcksWritten,
+						})
+					}
+					time.Sleep(interval)
 				}
 			})
 			frozen := store.Clone()
 			restore := costOf(frozen, func() { kit.Check(t, newMachine(t, nil).restore(frozen, newest)) })
 			objects, stored := frozen.Size()
 			t.Logf("day %d: %d bytes stored for %d in the logs", days, stored, kit.Must(replica.List(ctx, frozen))(t).Bytes)
-			atMost(t, "  objects", int64(objects), 2*records+200)
-			atMost(t, "  extents", replica.CountExtents(t, frozen), partitions*(8+4*days)+1100)
+			atMost(t, "  objects", int64(objects), int64(2*day/interval)+200)
+			atMost(t, "  extents", replica.CountExtents(t, frozen), partitions*(8+4*days)+1100*int(perIncrement))
 			atMost(t, "  bytes sent", sent.BytesIn, 2000*records+50_000)
 			atMost(t, "  requests of a restore", restore.Gets+restore.Lists, 1500)
 		}
