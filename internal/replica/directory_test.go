@@ -115,6 +115,21 @@ func TestOpenSupersedesADirectory(t *testing.T) {
 			kit.Eq(t, "superseded records", m.superseded(), shared+" lost")
 		}
 	})
+	runWithStore(t, "interrupted", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").close()
+		newMachine(t, store).open().write("b").close()
+		m.disk.Inject(func(op vfs.Op) error {
+			if op.Kind == vfs.OpRename && path.Base(op.Name) == datadir.Meta {
+				return errors.New("disk error")
+			}
+			return nil
+		})
+		wantError(t, m.tryOpen(), stream.ErrStorage, "disk error")
+		m.disk = m.disk.Cut(vfs.Cut{})
+		m.use(nil).wantRefusal(store, stream.ErrCorrupt, "was being moved")
+		kit.Eq(t, "records", m.use(store).open().read(events), "a b")
+		kit.Eq(t, "superseded records", m.superseded(), "a")
+	})
 	runWithStore(t, "set back", func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).open().write("a").ship()
 		snapshot := m.disk.Crash()

@@ -118,3 +118,30 @@ func TestDataObjectOfALostTerm(t *testing.T) {
 		kit.Eq(t, "damage", damageIn(t, store), nil)
 	})
 }
+
+// The last good time lies before an increment that has the same time as the one before it. Verify goes on at the next base.
+// (R7)
+func TestDamageWithinAMillisecond(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open()
+		var l timeline
+		l.write(m)
+		m.close()
+		time.Sleep(day)
+		m.open().close() // the base has the time of the capture before it
+		time.Sleep(time.Hour)
+		m.open().fill("small", 1).ship().fill("large", 1100<<10).close()
+		base := increment(kit.Must(replica.List(ctx, store))(t).Bases[1].Increment)
+		data := store.Objects("data/")
+		last := data[len(data)-1].Name
+
+		for _, name := range []string{base, last} {
+			harmed := store.Clone()
+			harmed.Remove(name)
+			checkHarmed(t, harmed, name, &l)
+		}
+		store.Remove(increment(2))
+		store.Remove(last)
+		kit.Eq(t, "reports", len(damageIn(t, store)), 2)
+	})
+}

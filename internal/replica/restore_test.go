@@ -251,3 +251,32 @@ func TestRestoreFromAFailingStore(t *testing.T) {
 		wantError(t, err, context.Canceled, "")
 	})
 }
+
+// A single write or sync that fails ends a restore. The next one works even if the first has filled the disk. (R6, R7)
+func TestRestoreFailsOnce(t *testing.T) {
+	withStore(t, func(t *testing.T, store *memstore.Store) {
+		newMachine(t, store).open().write("a").close()
+		for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
+			m := newMachine(t, nil)
+			m.disk.Inject(func(op vfs.Op) error {
+				if op.Kind == kind && strings.Contains(op.Name, datadir.Topics) {
+					return vfs.ErrNoSpace
+				}
+				return nil
+			})
+			wantError(t, m.restore(store, newest), stream.ErrDiskFull, "")
+
+			var hasRoom atomic.Bool
+			m.disk.Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpRemove && strings.Contains(op.Name, datadir.Topics) {
+					hasRoom.Store(true)
+				}
+				if op.Kind == vfs.OpWrite && !hasRoom.Load() {
+					return vfs.ErrNoSpace
+				}
+				return nil
+			})
+			kit.Check(t, m.restore(store, newest))
+		}
+	})
+}
