@@ -40,6 +40,8 @@ type standby struct {
 	hasHeard bool      // the head has moved
 	askedIn  int64     // the term whose writer it has asked to hand over
 	toldOf   int64     // the term whose writer the log has told of
+
+	toldOfOutage bool
 }
 
 // Acquire makes the directory hold the newest state of the copy, and returns once this instance is its writer. The caller
@@ -85,8 +87,17 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		default:
 			// The writer has not reached the store either, and must get its whole lease once that is back.
 			s.beginSilence()
+			s.reportOutage(err)
 		}
 		sleep(ctx, s.pollInterval())
+	}
+}
+
+// reportOutage logs the first error since the head has last moved.
+func (s *standby) reportOutage(err error) {
+	if !s.toldOfOutage {
+		s.toldOfOutage = true
+		s.o.Logger.Error("the standby cannot use the remote store; will retry", "error", err)
 	}
 }
 
@@ -174,6 +185,7 @@ func (s *standby) noteLife(read func() error) error {
 	err := read()
 	if s.follower.head.Number != before {
 		s.hasHeard = true
+		s.toldOfOutage = false
 		s.beginSilence()
 	}
 	return err
