@@ -65,13 +65,14 @@ func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	return sent, nil
 }
 
-// hasChanges also reports true for a part of the engine that has failed, so that the capture reports that.
+// hasChanges also reports true for a metadata store that has failed, so that the capture reports that. A failed log shows
+// as a change, since each attempt to reopen it raises the leader epoch.
 func (w *Writer) hasChanges() bool {
 	if _, changed := w.changes.state(); changed || w.confirmed.Load() == 0 || w.src.Store().Err() != nil {
 		return true
 	}
 	for l := range w.src.Logs() {
-		if w.differs(l) || l.Err() != nil {
+		if w.differs(l) {
 			return true
 		}
 	}
