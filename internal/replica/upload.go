@@ -141,6 +141,9 @@ func (c *capture) uploadFile(p *packer, l *capturedLog, f *capturedFile) (err er
 		from, err = addBatches(p, &f.blob, in, f.kept, from-f.kept, f.Size)
 		if errors.Is(err, errInvalidBatch) {
 			err = l.FindDamage(c.w.ctx) // damage that the engine has skipped is copied as it is
+			// That result is about the log's present file, and not about a copy of it or a link to a former one.
+			f.link = ""
+			in = fileReader{w: c.w, log: l, file: f}
 		}
 	}
 	if err != nil {

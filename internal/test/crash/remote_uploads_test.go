@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -212,6 +213,42 @@ func TestRemoteStopsAtDamage(t *testing.T) {
 		writer.kill()
 		kit.Eq(t, "R5: notes", s.instance(stream.Remote{}).open().notes(), []int64{1, 3, 4})
 	})
+}
+
+// Bytes that only one read has got wrong do not pass for damage that was skipped. (R1)
+func TestRemoteReadsInvalidBytesAgain(t *testing.T) {
+	withSite(t, func(t *testing.T, s *site) {
+		writer := s.instance(stream.Remote{})
+		disk := &misreadingFS{FS: writer.disk}
+		writer.options.FS = disk
+		kit.Check(t, writer.open().confirm(1))
+		disk.isArmed.Store(true)
+		kit.Check(t, writer.confirm(2))
+		kit.Eq(t, "the fault is still to come", disk.isArmed.Load(), false)
+		kit.Eq(t, "R1: notes", s.storedNotes(), []int64{1, 2})
+	})
+}
+
+// misreadingFS returns wrong bytes from the next segment that is opened for reading.
+type misreadingFS struct {
+	vfs.FS
+	isArmed atomic.Bool
+}
+
+func (f *misreadingFS) OpenRead(name string) (vfs.File, error) {
+	file, err := f.FS.OpenRead(name)
+	if err == nil && strings.Contains(name, datadir.Topics) && f.isArmed.Swap(false) {
+		return misreadFile{file}, nil
+	}
+	return file, err
+}
+
+type misreadFile struct{ vfs.File }
+
+func (f misreadFile) ReadAt(p []byte, at int64) (int, error) {
+	n, err := f.File.ReadAt(p, at)
+	memstore.FlipBit(p[:n])
+	return n, err
 }
 
 // Close and a cancelled OpenContext return although the store ignores its contexts. (F1)
