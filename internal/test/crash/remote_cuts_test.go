@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -224,5 +225,25 @@ func TestRemoteSurvivesFailingOperations(t *testing.T) {
 			t.Logf("%d runs", runs)
 			return
 		}
+	}
+}
+
+// If the disk cannot make the records or the metadata of a capture durable, the store does not get them. So after a power
+// cut the directory is still the writer's, and has all that the copy has. (R1)
+func TestRemoteStaysBehindAFailingDisk(t *testing.T) {
+	for _, part := range []string{"/" + datadir.Topics, "/" + datadir.Meta} {
+		withSite(t, func(t *testing.T, s *site) {
+			writer := s.instance(stream.Remote{})
+			writer.options.SyncInterval = time.Hour
+			// The records are too large for the journal, so only their segment can make them durable.
+			writer.open().writeLarge("large", 1)
+			kit.Check(t, writer.waitRemote())
+			writer.writeLarge("large", 1)
+			before := len(s.store.Objects("increments/"))
+			failUnder(writer.disk, part)
+			time.Sleep(5 * time.Second)
+			kit.Eq(t, "R1: increments while "+part+" fails", len(s.store.Objects("increments/")), before)
+			s.requireCopy(s.instanceOn(writer.kill().Cut(vfs.Cut{}), stream.Remote{}).start().opensWithin(time.Second))
+		})
 	}
 }

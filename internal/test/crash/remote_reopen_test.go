@@ -124,6 +124,18 @@ func TestRemoteReconnectFindsASuccessor(t *testing.T) {
 	})
 }
 
+// Nor does it take the copy from a successor that has only claimed it so far. (R2)
+func TestRemoteReconnectRespectsAClaim(t *testing.T) {
+	withSite(t, func(t *testing.T, s *site) {
+		former := s.startCutOff(s.firstWriter(stream.Remote{}).close(), stream.Remote{}).opensWithin(remoteLease)
+		successor := s.instance(stream.Remote{})
+		successor.view.Inject(memstore.Latency(time.Millisecond))
+		successor.open().view.SetDown(true)
+		former.view.SetDown(false)
+		former.awaitTakeover(remoteLease / 2)
+	})
+}
+
 // A copy whose first upload is not finished does not pass for an empty one. The directory that began it finishes it. (R6)
 func TestRemoteFirstUploadInterrupted(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {

@@ -233,6 +233,39 @@ func TestRemoteOutageDeposesNoWriter(t *testing.T) {
 	}
 }
 
+// An outage that reaches the standby later than the writer also restarts the standby's wait.
+func TestRemoteOutageRestartsTheWait(t *testing.T) {
+	withSite(t, func(t *testing.T, s *site) {
+		writer := s.firstWriter(stream.Remote{})
+		standby := s.instance(stream.Remote{}).standBy()
+		for _, step := range []struct {
+			*instance
+			isDown bool
+		}{{writer, true}, {standby, true}, {standby, false}, {writer, false}} {
+			step.view.SetDown(step.isDown)
+			standby.keepsWaiting(remoteLease * 3 / 5)
+		}
+	})
+}
+
+// A claim counts only once a listing has shown that it is not void. (R2)
+func TestRemoteClaimNeedsItsCheck(t *testing.T) {
+	withSite(t, func(t *testing.T, s *site) {
+		writer := s.firstWriter(stream.Remote{})
+		standby := s.instance(stream.Remote{}).standBy()
+		standby.view.Inject(func(r memstore.Request) (fault memstore.Fault) {
+			if r.Name == "bases/" {
+				fault.Err = memstore.ErrInjected
+			}
+			return fault
+		})
+		writer.close()
+		standby.keepsWaiting(3 * remoteLease)
+		standby.view.Inject(nil)
+		kit.Eq(t, "R5: notes", standby.opensWithin(takeoverTime).notes(), []int64{1})
+	})
+}
+
 // A writer that alone is cut off goes on, and closes once it reaches the store. Its later writes end in superseded/, and
 // the log says so when they replace earlier ones. (R4, R7)
 func TestRemoteWriterCutOff(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/remote"
 )
 
 const (
@@ -128,6 +129,29 @@ func TestRemoteOutageFreesSpace(t *testing.T) {
 	})
 }
 
+// A capture is dropped if the metadata store fails during its upload, also if that is repaired at once: the store may have
+// lost changes that the capture has. (R1)
+func TestRemoteDropsACaptureOfFailedMetadata(t *testing.T) {
+	kit.Slow(t)
+	for _, isLasting := range []bool{false, true} {
+		withSite(t, func(t *testing.T, s *site) {
+			writer := s.firstWriter(stream.Remote{})
+			writer.view.Inject(onCreates("data/", memstore.Fault{Delay: 20 * time.Second}))
+			writer.writeLarge("large", manyLargeRecords)
+			time.Sleep(2*time.Second + time.Millisecond)
+			failUnder(writer.disk, "/"+datadir.Meta)
+			_ = writer.eng.Admin().CreateTopic(t.Context(), "other", stream.TopicConfig{}) // it makes the store fail
+			if isLasting {
+				time.Sleep(2 * time.Second)
+				requireKind(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrMetaFailed)
+			}
+			writer.disk.Inject(nil)
+			s.requireCopy(writer)
+			kit.Eq(t, "R1: a capture was dropped", strings.Contains(writer.log.String(), "cannot capture"), true)
+		})
+	}
+}
+
 // A capture that is given up after a minute of errors keeps the lease, and the next sends only the rest of its segments,
 // and all metadata that it had. (R1, R8)
 func TestRemoteResumesAnUpload(t *testing.T) {
@@ -139,7 +163,7 @@ func TestRemoteResumesAnUpload(t *testing.T) {
 
 		writer := s.instanceOn(plain.close(), stream.Remote{Sync: true})
 		writer.view.Inject(func(r memstore.Request) (fault memstore.Fault) {
-			if r.Op == memstore.Create && strings.HasPrefix(r.Name, "data/") && !strings.HasSuffix(r.Name, "001") {
+			if r.Op == memstore.Create && strings.HasPrefix(r.Name, "data/") && r.Size < remote.MaxObjectBytes {
 				fault = memstore.Fault{Err: memstore.ErrInjected, Delay: time.Second}
 			}
 			return fault
