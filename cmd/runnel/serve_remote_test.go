@@ -214,15 +214,35 @@ func TestServeHandsOver(t *testing.T) {
 	f.expect("consume $TMP/next orders", 0, "tea\ncake\njam\n")
 }
 
+// fenceWriter takes the copy at $URL from its writer without asking, and adds an order.
+func (f *fixture) fenceWriter() {
+	t := f.t
+	o := stream.Options{Remote: &stream.Remote{Store: remote.Dir(storeDir(f.tmp))}}
+	successor := kit.Must(stream.OpenContext(replica.WithWriterKilled(t.Context()), filepath.Join(f.tmp, "next"), &o))(t)
+	streamtest.Produce(t, successor, "orders", "jam")
+	kit.Check(t, successor.Close())
+}
+
+// A server that cannot send its last changes at a signal does not report success.
+func TestServeFailsToRelease(t *testing.T) {
+	f := newRemoteFixture(t)
+	old := f.serveRemote("$DIR --remote-lease 24h --remote-interval 1h")
+	old.await(listening)
+	// After its first upload it sends nothing, so it learns of the successor only when it closes.
+	await(t, "the first upload", func() bool {
+		history := kit.Must(replica.List(t.Context(), remote.Dir(storeDir(f.tmp))))(t)
+		return history.Increment > history.Term
+	})
+	f.fenceWriter()
+	kit.Eq(t, "exit status", old.interrupt(), exitError)
+}
+
 // A fenced server fails. Its next start moves its data aside, where commands ignore it unless it is named.
 func TestServeIsFenced(t *testing.T) {
 	f := newRemoteFixture(t)
 	old := f.serveRemote("$DIR --remote-lease 1s")
 	old.await(listening)
-	o := stream.Options{Remote: &stream.Remote{Store: remote.Dir(storeDir(f.tmp))}}
-	successor := kit.Must(stream.OpenContext(replica.WithWriterKilled(t.Context()), filepath.Join(f.tmp, "next"), &o))(t)
-	streamtest.Produce(t, successor, "orders", "jam")
-	kit.Check(t, successor.Close())
+	f.fenceWriter()
 	old.await("error: another instance has taken over")
 	kit.Eq(t, "exit status", old.wait(), exitError)
 
