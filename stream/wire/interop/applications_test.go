@@ -32,55 +32,65 @@ const (
 	inputKeys   = 7
 )
 
+var applicationNames = []string{"flink", "streams"}
+
 // Flink's exactly-once sink and Kafka Streams number the records of each key. The engine is killed again and again while
 // they have a transaction open. Readers of committed records must get each record once, in order and with its count.
 func TestApplications(t *testing.T) {
 	if !*applications {
 		t.Skip("needs -applications")
 	}
-	for _, name := range []string{"flink", "streams"} {
+	for _, name := range applicationNames {
 		t.Run(name, func(t *testing.T) {
 			classPath := buildApplication(t, name)
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang takes that long
-			defer cancel()
 			engine := newEngineProcess(t)
-			uncommitted := startApplication(t, classPath, engine.address())
-			numbers := newNumbers(t, engine.address())
-
-			for range engineKills {
-				numbers.produce(ctx, 200)
-				numbers.await(ctx) // the application has recovered
-				for len(uncommitted) > 0 {
-					<-uncommitted
-				}
-				numbers.produce(ctx, 200)
-				select {
-				case <-uncommitted:
-				case <-time.After(5 * time.Second): // it has committed them already
-				}
+			disturbApplication(t, classPath, engine.address(), func() {
 				engine.kill()
 				engine.start()
-			}
-			numbers.produce(ctx, 200)
-			numbers.await(ctx)
+			})
 		})
 	}
+}
+
+// disturbApplication runs an application and checks its output. It calls replaceEngine while a transaction is open.
+func disturbApplication(t *testing.T, classPath, broker string, replaceEngine func()) {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang takes that long
+	defer cancel()
+	uncommitted := startApplication(t, classPath, broker)
+	numbers := newNumbers(t, broker)
+
+	for range engineKills {
+		numbers.produce(ctx, 200)
+		numbers.await(ctx) // the application has recovered
+		for len(uncommitted) > 0 {
+			<-uncommitted
+		}
+		numbers.produce(ctx, 200)
+		select {
+		case <-uncommitted:
+		case <-time.After(5 * time.Second): // it has committed them already
+		}
+		replaceEngine()
+	}
+	numbers.produce(ctx, 200)
+	numbers.await(ctx)
 }
 
 // buildApplication fetches the jars of testdata/name, compiles its program, and returns the class path.
 func buildApplication(t *testing.T, name string) string {
 	dir, source := t.TempDir(), filepath.Join("testdata", name)
 	classPath := dir + string(os.PathListSeparator) + filepath.Join(dir, "*")
-	for _, command := range [][]string{
-		{"mvn", "-B", "-q", "-f", filepath.Join(source, "pom.xml"), "-DoutputDirectory=" + dir,
-			"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"},
-		{"javac", "-proc:none", "-cp", classPath, "-d", dir, filepath.Join(source, "Numbering.java")},
-	} {
-		if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", command[0], err, out)
-		}
-	}
+	runCommand(t, "mvn", "-B", "-q", "-f", filepath.Join(source, "pom.xml"), "-DoutputDirectory="+dir,
+		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies")
+	runCommand(t, "javac", "-proc:none", "-cp", classPath, "-d", dir, filepath.Join(source, "Numbering.java"))
 	return classPath
+}
+
+func runCommand(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", name, err, out)
+	}
 }
 
 // startApplication runs it until the test ends. The channel gets a value when it says that a transaction is open.
@@ -172,8 +182,8 @@ type numbers struct {
 }
 
 func newNumbers(t *testing.T, broker string) *numbers {
-	client := kit.Must(kgo.NewClient(kgo.SeedBrokers(broker), kgo.ConsumeTopics("out"), kgo.DefaultProduceTopic("in"),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted())))(t)
+	client := newBalancedClient(t, broker, kgo.ConsumeTopics("out"), kgo.DefaultProduceTopic("in"),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	t.Cleanup(client.Close)
 	return &numbers{t: t, client: client, seen: map[string]bool{}}
 }
