@@ -33,7 +33,8 @@
 //  6. Create the next increment, with the same bytes in each attempt. Only then change the manifest (append.go).
 //
 // A capture that fails before step 6 is dropped, and the next one reuses its uploads. Bases are built in the background
-// (maintenance.go, base.go, rewrite.go). Once a base is older than Keep, all that only earlier times need is deleted (collect.go).
+// (maintenance.go, base.go, rewrite.go). Once a base is older than Keep, all that only earlier times need is deleted
+// (collect.go).
 //
 // # Opening
 //

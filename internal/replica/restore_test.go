@@ -50,7 +50,7 @@ func TestRestoreToAnyTime(t *testing.T) {
 		for time.Since(began) < 3*day {
 			l.write(m)
 			l.write(m)
-			time.Sleep(time.Duration(random.Int64N(int64(kit.Size(8*time.Hour, time.Hour)))))
+			time.Sleep(time.Duration(random.Int64N(int64(kit.Size(8*time.Hour, 2*time.Hour)))))
 			switch random.IntN(4) {
 			case 0:
 				m.restartAfter(time.Hour)

@@ -159,13 +159,13 @@ func TestLongOutage(t *testing.T) {
 		before := heapBytes()
 		peak := before
 
-		// The long form writes 144 MB of metadata that cannot be compressed, and overwrites it.
+		// With -long -scale 100, it writes 144 MB of metadata that cannot be compressed, and overwrites it.
 		const steps = 36
 		metadata := noise(4 << 20)
 		for range steps {
 			began := time.Now()
 			m.write("more")
-			for i := range kit.Size(1, 1000) {
+			for i := range min(kit.Rounds(1, 10), 1000) {
 				offsets := stream.Offsets{{Topic: events}: {Metadata: string(metadata[i*4000:][:4000])}}
 				kit.Check(t, m.Admin().SetOffsets(ctx, "group", offsets))
 			}
