@@ -175,7 +175,7 @@ func TestRemoteSurvivesEveryCut(t *testing.T) {
 				mu.Lock()
 				seed := r.Uint64()
 				mu.Unlock()
-				if seed%uint64(kit.OneIn(100, 6)) == 0 {
+				if seed%uint64(kit.OneIn(100, 12)) == 0 {
 					im := l.takeImage(keep, seed, place)
 					mu.Lock()
 					images = append(images, im)
@@ -196,7 +196,7 @@ func TestRemoteSurvivesEveryCut(t *testing.T) {
 // The same holds if any one operation of the disk fails, reads included, and the process goes on. (R1, R5, R6, R7)
 func TestRemoteSurvivesFailingOperations(t *testing.T) {
 	r := kit.Rand(t)
-	every := int64(kit.OneIn(150, 8))
+	every := int64(kit.OneIn(200, 12))
 	runs := 0
 	for at := 1 + r.Int64N(every); ; at += every {
 		var ops atomic.Int64

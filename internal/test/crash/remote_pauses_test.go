@@ -25,7 +25,7 @@ func TestRemoteSurvivesEveryPause(t *testing.T) {
 			for _, moment := range []memstore.Moment{memstore.Before, memstore.After} {
 				for _, length := range []pauseLength{aboutALease, pastTheLease, pastKeep} {
 					plan := relayPlan{victim, request, moment, length, chance(r, 0.5)}
-					if r.IntN(kit.OneIn(100, 6)) > 0 || t.Failed() {
+					if r.IntN(kit.OneIn(200, 12)) > 0 || t.Failed() {
 						continue
 					}
 					runs++

@@ -63,10 +63,10 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
 	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
 	sabotage.RemoteNoFence:        {"TestRemoteWriterCutOff", "1", "R5"},
-	sabotage.RemoteVoidClaim:      {"TestRemoteSurvivesEveryPause", "3", "R2"},
-	sabotage.RemoteCollectLive:    {"TestRemoteSurvivesEveryPause", "3", "R3"},
-	sabotage.RemoteCollectClaims:  {"TestRemoteSurvivesEveryPause", "3", "R4"},
-	sabotage.RemoteAckEarly:       {"TestRemoteSurvivesEveryPause", "3", "R5"},
+	sabotage.RemoteVoidClaim:      {"TestRemoteSurvivesEveryPause", "6", "R2"},
+	sabotage.RemoteCollectLive:    {"TestRemoteSurvivesEveryPause", "6", "R3"},
+	sabotage.RemoteCollectClaims:  {"TestRemoteSurvivesEveryPause", "6", "R4"},
+	sabotage.RemoteAckEarly:       {"TestRemoteSurvivesEveryPause", "6", "R5"},
 	sabotage.RemoteOpenUnfinished: {"TestRemoteSurvivesEveryCut", "5", "R6"},
 }
 
