@@ -193,10 +193,10 @@ type Log struct {
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
 	segmentsMu sync.Mutex
 	// pins counts the Images, which hold segmentsMu together. pinsMu is held to change it; taken before segmentsMu.
-	pins   atomic.Int32
-	pinsMu sync.Mutex
-	skips      atomic.Pointer[[]Range]
-	failure    atomic.Pointer[failure]
+	pins    atomic.Int32
+	pinsMu  sync.Mutex
+	skips   atomic.Pointer[[]Range]
+	failure atomic.Pointer[failure]
 	// syncFailed is set by any failed sync, even if the log had failed before.
 	syncFailed atomic.Bool
 	closing    atomic.Bool // closing or closed: no work starts, and readers write no index files
