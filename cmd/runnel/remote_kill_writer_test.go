@@ -102,7 +102,8 @@ func TestKilledWriter(t *testing.T) {
 
 func (w *killedWriter) open() {
 	logger := slog.New(slog.NewTextHandler(os.Stdout, nil)) // one file, so that lines do not mix
-	w.eng = kit.Must(stream.Open(w.Dir, &stream.Options{Logger: logger, Remote: &stream.Remote{
+	// A late request of the killed writer looks like life, which without a LockTimeout gives ErrLocked.
+	w.eng = kit.Must(stream.Open(w.Dir, &stream.Options{Logger: logger, LockTimeout: 5 * time.Minute, Remote: &stream.Remote{
 		Store: kit.Must(bucket.Open(w.ctx, w.URL))(w.t), Sync: w.Sync, MustExist: w.Round > 0,
 		Interval: 20 * time.Millisecond, Lease: time.Second,
 	}}))(w.t)
