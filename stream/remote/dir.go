@@ -57,7 +57,7 @@ func (d *dirStore) check(ctx context.Context) error {
 	info, err := d.fs.Stat(d.root)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && wasSeen:
-		return fmt.Errorf("%w: the store's directory %s has disappeared", kafka.ErrStorage, d.root)
+		return d.errDisappeared()
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
@@ -66,7 +66,27 @@ func (d *dirStore) check(ctx context.Context) error {
 		return fmt.Errorf("%w: the store %s is not a directory", kafka.ErrInvalidConfig, d.root)
 	}
 	d.rootSeen.Store(true)
-	return nil
+	return d.checkMounted()
+}
+
+// checkMounted fails if all the subdirectories that Create has used are gone. A root that is a mount point stays when its
+// disk is unmounted. One missing subdirectory proves nothing, since someone may have removed the empty ones.
+func (d *dirStore) checkMounted() (err error) {
+	for key := range d.durableDirs.Range {
+		dir := key.(string)
+		if !strings.HasPrefix(dir, d.root+"/") {
+			continue
+		}
+		if _, err := d.fs.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		err = d.errDisappeared()
+	}
+	return err
+}
+
+func (d *dirStore) errDisappeared() error {
+	return fmt.Errorf("%w: the store in %s has disappeared; is its disk mounted?", kafka.ErrStorage, d.root)
 }
 
 // find returns the file of an object. The error matches fs.ErrNotExist if there is none.

@@ -77,6 +77,9 @@ func (d *dirStore) makeDir(dir string) error {
 }
 
 func (d *dirStore) makePrivateDir(dir string) error {
+	if err := d.checkMounted(); err != nil { // the disk may have gone since the call began
+		return err
+	}
 	if err := d.fs.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}

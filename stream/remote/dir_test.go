@@ -112,6 +112,24 @@ func TestDirNoticesThatItHasDisappeared(t *testing.T) {
 	kit.Eq(t, "objects", names(t, store), []string{"a"})
 }
 
+// The same holds if the store's path is the mount point, which stays as an empty directory.
+func TestDirNoticesAnEmptyMountPoint(t *testing.T) {
+	root := filepath.Join(t.TempDir(), "store")
+	store := Dir(root)
+	kit.Check(t, store.Create(t.Context(), "a/1", nil))
+	kit.Check(t, os.Rename(root, root+"-away"))
+	kit.Check(t, os.Mkdir(root, 0o700))
+	wantError(t, store.Create(t.Context(), "a/2", nil), kafka.ErrStorage, "has disappeared")
+	_, err := store.Get(t.Context(), "a/1")
+	wantError(t, err, kafka.ErrStorage, "has disappeared")
+
+	kit.Check(t, os.Remove(root))
+	kit.Check(t, os.Rename(root+"-away", root))
+	kit.Check(t, os.Remove(filepath.Join(root, tempDir))) // as a cleaner of empty directories would
+	kit.Check(t, store.Create(t.Context(), "a/3", nil))
+	kit.Eq(t, "objects", names(t, store), []string{"a/1", "a/3"})
+}
+
 func TestDirWithForeignFiles(t *testing.T) {
 	root := t.TempDir()
 	store := Dir(root)
