@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
@@ -31,6 +32,9 @@ func (s *store) cause(ctx context.Context, err error) error {
 		return kafka.ContextError(ctx)
 	}
 	if credentials, ok := errors.AsType[*credentialsError](err); ok {
+		if credentials.isOutage {
+			return credentials
+		}
 		return fmt.Errorf("%w: %v", fs.ErrPermission, credentials)
 	}
 	if certificate, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
@@ -76,7 +80,7 @@ func (s *store) regionHint(err error) string {
 	return fmt.Sprintf("the service refuses the region %s: set region= and endpoint= in the URL", s.client.Options().Region)
 }
 
-// responseOf returns the bucket's response that has caused err, or nil.
+// responseOf returns the response that has caused err, or nil.
 func responseOf(err error) *http.Response {
 	if failed, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && failed.Response != nil {
 		return failed.Response.Response
@@ -99,23 +103,44 @@ func isNoSuchKey(err error) bool {
 }
 
 // markedCredentials turns the errors of a provider into a credentialsError.
-type markedCredentials struct{ aws.CredentialsProvider }
+type markedCredentials struct {
+	aws.CredentialsProvider
+	hasWorked atomic.Bool
+}
 
-func (m markedCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
+func (m *markedCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	credentials, err := m.CredentialsProvider.Retrieve(ctx)
+	if err == nil {
+		m.hasWorked.Store(true)
+		return credentials, nil
+	}
+	failure := &credentialsError{cause: err.Error(), isOutage: m.isOutage(err)}
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok {
 		// The SDK's error repeats what the program has printed, which may be a key.
-		return aws.Credentials{}, &credentialsError{"the profile's credential_process has failed, or its output is invalid"}
+		failure.cause = "the profile's credential_process has failed, or its output is invalid"
 	}
-	if err != nil {
-		return aws.Credentials{}, &credentialsError{err.Error()}
+	return aws.Credentials{}, failure
+}
+
+// isOutage reports whether a provider's error may pass by itself. A network error counts only once the provider has
+// worked: on a machine without any credentials, the SDK's search also ends in one.
+func (m *markedCredentials) isOutage(err error) bool {
+	status := statusOf(err)
+	if status == http.StatusUnauthorized || status == http.StatusForbidden {
+		return false
 	}
-	return credentials, nil
+	return m.hasWorked.Load() || status == http.StatusTooManyRequests || status >= http.StatusInternalServerError
 }
 
 // credentialsError keeps only the text of its cause, so that a response of another service is not taken for the bucket's.
-type credentialsError struct{ cause string }
+type credentialsError struct {
+	cause    string
+	isOutage bool
+}
 
 func (e *credentialsError) Error() string {
+	if e.isOutage {
+		return fmt.Sprintf("cannot fetch credentials (%s)", e.cause)
+	}
 	return fmt.Sprintf("found no credentials; %s (%s)", credentialsHint, e.cause)
 }

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/object"
@@ -117,6 +121,28 @@ func TestMissingCredentials(t *testing.T) {
 		t.Setenv("AWS_CONFIG_FILE", profile)
 		check(t, "credential_process")
 	})
+}
+
+// An outage of the token service is no refusal, which would end a standby.
+func TestOutageOfCredentials(t *testing.T) {
+	var failure error
+	fetch := func(context.Context) (aws.Credentials, error) { return aws.Credentials{}, failure }
+	provider := &markedCredentials{CredentialsProvider: aws.CredentialsProviderFunc(fetch)}
+	after := func(cause error) error {
+		failure = cause
+		_, err := provider.Retrieve(t.Context())
+		return new(store).failure(t.Context(), "get", "a", err)
+	}
+	status := func(code int) error {
+		return &smithyhttp.ResponseError{Response: &smithyhttp.Response{Response: &http.Response{StatusCode: code}}}
+	}
+	unreachable := errors.New("no route")
+
+	wantOnly(t, after(unreachable), fs.ErrPermission, "found no credentials")
+	wantOnly(t, after(status(503)), nil, "503")
+	kit.Check(t, after(nil))
+	wantOnly(t, after(unreachable), nil, "no route")
+	wantOnly(t, after(status(403)), fs.ErrPermission, "403")
 }
 
 func TestGetOfABadBody(t *testing.T) {

@@ -82,7 +82,7 @@ func newClient(ctx context.Context, at location) (*s3.Client, error) {
 			o.BaseEndpoint = &endpoint
 			o.UsePathStyle = !at.virtualHosted
 		}
-		o.Credentials = markedCredentials{o.Credentials}
+		o.Credentials = &markedCredentials{CredentialsProvider: o.Credentials}
 		// The engine repeats calls. A repeat in the SDK would also turn a lost response into a taken name.
 		o.Retryer = aws.NopRetryer{}
 		// Other services refuse the optional checksums, and objects have their own. So a payload is hashed only for the
