@@ -74,9 +74,10 @@ func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.
 // directory that the copy has left behind is moved to superseded/ within it, and replaces the one that was moved there
 // before. Without Remote.Sync, the last writer's own directory opens even while the store is down.
 //
-// Further errors: ErrInvalidConfig if the store holds another engine's copy, or has gone on since the backup or the time
-// that the directory was restored from; ErrCorrupt for a damaged or missing object, or a wrong key; ErrUnsupported for a
-// store that cannot keep two instances from writing; ErrDiskFull; the store's errors; ctx's.
+// Further errors: ErrInvalidConfig if the store holds another engine's copy, or another copy than the directory was last
+// used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for a damaged or
+// missing object, or a wrong key; ErrUnsupported for a store that cannot keep two instances from writing; ErrDiskFull;
+// the store's errors; ctx's.
 func OpenContext(ctx context.Context, dir string, o *Options) (*Engine, error) {
 	ctx = usercode.OrBackground(ctx)
 	if err := kafka.ContextError(ctx); err != nil {

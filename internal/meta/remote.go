@@ -19,6 +19,8 @@ type Version struct {
 
 // Lineage says how a directory is related to its remote copy.
 type Lineage struct {
+	// Chain is the id of the copy. It tells apart the copies that one engine has had in several stores. "" matches any.
+	Chain string `json:"chain,omitempty"`
 	// Prepared is the last state that the directory has made durable in order to send it.
 	Prepared Version `json:"prepared"`
 	// Origin is the state that the copy had when that run began, or from which the directory was restored.

@@ -26,6 +26,7 @@ func (w *Writer) claim(ctx context.Context, c chain) error {
 	h := header{
 		Number: previous.Number + 1, Previous: c.digest, Written: w.o.Now(),
 		Engine: cmp.Or(previous.Engine, w.local.engine, datadir.NewEngineID()),
+		Chain:  cmp.Or(previous.Chain, w.run),
 		Run:    w.run, Continues: w.local.lineage.Prepared.Run, Term: previous.Number + 1,
 		Rank: w.o.Rank, Lease: w.o.Lease.Milliseconds(),
 		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,

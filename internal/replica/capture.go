@@ -273,7 +273,8 @@ func (c *capture) awaitDurable() error {
 // syncMetadata makes the captured metadata durable, together with the lineage that says so.
 func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 	w := c.w
-	lineage := meta.Lineage{Prepared: c.version(), Origin: w.origin}
+	head, _ := w.current()
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Origin: w.origin}
 	if closeLogs != nil {
 		if err := closeLogs(); err != nil {
 			return err

@@ -161,6 +161,21 @@ func TestOpenRefusesADirectory(t *testing.T) {
 	})
 }
 
+// A directory that has moved to another prefix, on purpose or by a typing error, is not replaced by its former copy. (R7)
+func TestOpenRefusesAFormerPrefix(t *testing.T) {
+	withStore(t, func(t *testing.T, former *memstore.Store) {
+		present := memstore.New()
+		writer := newMachine(t, former).open().write("a").close().use(present).open().write("b").close()
+		successor := newMachine(t, present).open().close()
+		copied := newMachine(t, nil)
+		kit.Check(t, copied.restore(present, newest))
+		for _, m := range []*machine{writer, successor, copied} {
+			m.use(former).wantRefusal(former, stream.ErrInvalidConfig, "another store or prefix")
+			kit.Eq(t, "records", m.use(present.Clone()).open().read(events), "a b")
+		}
+	})
+}
+
 // A read of RUNNEL that fails does not make a directory look empty. (R7)
 func TestOpenWithAFailingRead(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {

@@ -23,6 +23,7 @@ type header struct {
 	Number   int64  `json:"number"`
 	Previous string `json:"previous,omitempty"` // the digest of the increment before
 	Engine   string `json:"engine"`             // the id in RUNNEL
+	Chain    string `json:"chain,omitempty"`    // the id of this copy: the run that has begun it
 	Written  int64  `json:"written"`            // by the writer's wall clock
 
 	// The writer.

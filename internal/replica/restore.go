@@ -89,6 +89,7 @@ func restore(ctx context.Context, o RestoreOptions, f *follower) (r Restored, er
 		r.Partitions += t.Partitions
 	}
 	how := meta.Download{Outdated: head.Version != meta.Version{}, Time: r.Time}
-	_, err = d.finish(head.Engine, f.manifest, how, meta.Lineage{Origin: head.Version, Rewound: f.stopped})
+	lineage := meta.Lineage{Chain: head.Chain, Origin: head.Version, Rewound: f.stopped}
+	_, err = d.finish(head.Engine, f.manifest, how, lineage)
 	return r, err
 }

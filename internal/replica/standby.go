@@ -338,8 +338,8 @@ func (s *standby) finishDownload(w *Writer, previous *header) (err error) {
 		Time:               time.UnixMilli(previous.AsOf),
 		HasAllAcknowledged: previous.Sync,
 	}
-	lineage := meta.Lineage{Prepared: meta.Version{Run: w.run}, Origin: previous.Version}
 	head, m := w.current()
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: meta.Version{Run: w.run}, Origin: previous.Version}
 	w.downloaded, err = s.download.finish(head.Engine, m, how, lineage)
 	return err
 }
