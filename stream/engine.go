@@ -72,7 +72,9 @@ func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.
 // this one follows it as a standby. It takes over when that closes, hands over, or has been silent for its Remote.Lease. A
 // writer that shows life ends the wait after Options.LockTimeout, with ErrLocked, unless its Remote.Rank is lower. A
 // directory that the copy has left behind is moved to superseded/ within it, and replaces the one that was moved there
-// before. Without Remote.Sync, the last writer's own directory opens even while the store is down.
+// before. If it was closed and the copy has gone on from all of its data, that is discarded instead.
+//
+// Without Remote.Sync, the last writer's own directory opens even while the store is down.
 //
 // Further errors: ErrInvalidConfig if the store holds another engine's copy, or another copy than the directory was last
 // used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for a damaged or

@@ -23,6 +23,8 @@ type Lineage struct {
 	Chain string `json:"chain,omitempty"`
 	// Prepared is the last state that the directory has made durable in order to send it.
 	Prepared Version `json:"prepared"`
+	// Term is that of the run which has prepared it; 0 before its first capture.
+	Term int64 `json:"term,omitempty"`
 	// Origin is the state that the copy had when that run began, or from which the directory was restored.
 	Origin Version `json:"origin"`
 	// Generation is set by the last capture of a run. While Generation returns it, the store has not changed since.

@@ -274,7 +274,7 @@ func (c *capture) awaitDurable() error {
 func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 	w := c.w
 	head, _ := w.current()
-	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Origin: w.origin}
+	lineage := meta.Lineage{Chain: head.Chain, Prepared: c.version(), Term: w.term, Origin: w.origin}
 	if closeLogs != nil {
 		if err := closeLogs(); err != nil {
 			return err

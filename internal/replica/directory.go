@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -79,6 +80,17 @@ func (l local) isWriterOf(head *header) bool {
 	return run == head.Run || run == head.Continues
 }
 
+// uncopiedParts are the parts of a directory that a download does not replace.
+var uncopiedParts = append([]string{datadir.Quarantine}, datadir.JournalFiles[:]...)
+
+// hasUncopiedParts also reports true if it cannot tell.
+func hasUncopiedParts(dir datadir.Dir) bool {
+	return slices.ContainsFunc(uncopiedParts, func(name string) bool {
+		_, err := dir.FS.Stat(dir.Join(name))
+		return !errors.Is(err, fs.ErrNotExist)
+	})
+}
+
 // supersede moves the data of a directory to superseded/, where it can be opened as a directory of its own.
 func supersede(dir datadir.Dir) error {
 	text, err := datadir.ReadText(dir.FS, dir.Join(datadir.FileRunnel))
@@ -106,7 +118,7 @@ func finishSuperseding(dir datadir.Dir) error {
 	if err := datadir.MkdirAll(dir.FS, aside); err != nil { // it may have been removed to make room
 		return err
 	}
-	parts := append([]string{datadir.Topics, datadir.Meta, datadir.Quarantine}, datadir.JournalFiles[:]...)
+	parts := append([]string{datadir.Topics, datadir.Meta}, uncopiedParts...)
 	for _, name := range parts {
 		if err := dir.FS.Rename(dir.Join(name), path.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

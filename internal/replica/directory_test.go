@@ -116,7 +116,8 @@ func TestOpenSupersedesADirectory(t *testing.T) {
 		}
 	})
 	runWithStore(t, "interrupted", func(t *testing.T, store *memstore.Store) {
-		m := newMachine(t, store).open().write("a").close()
+		m := newMachine(t, store).open().write("a").ship()
+		m.kill()
 		newMachine(t, store).open().write("b").close()
 		m.disk.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpRename && path.Base(op.Name) == datadir.Meta {
@@ -129,6 +130,28 @@ func TestOpenSupersedesADirectory(t *testing.T) {
 		m.use(nil).wantRefusal(store, stream.ErrCorrupt, "was being moved")
 		kit.Eq(t, "records", m.use(store).open().read(events), "a b")
 		kit.Eq(t, "superseded records", m.superseded(), "a")
+	})
+	runWithStore(t, "only if the copy lacks some of it", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("a").ship()
+		store = store.Clone() // it loses the release
+		m.write("lost").close()
+		newMachine(t, store).open().write("b").close()
+		m.use(store).open().write("c").close()
+		newMachine(t, store).open().write("d").close()
+
+		var images []*vfs.Sim
+		m.disk.OnOp(func(op vfs.Op) {
+			if op.Kind == vfs.OpRemove && strings.Contains(op.Name, datadir.Topics) {
+				images = append(images, m.disk.Crash(), m.disk.Cut(vfs.Cut{}))
+			}
+		})
+		m.use(store.Clone()).open().close()
+		for _, m.disk = range images {
+			kit.Eq(t, "records", m.use(store.Clone()).open().read(events), "a b c d")
+			kit.Eq(t, "superseded records", m.close().superseded(), "a lost")
+		}
+		kit.Eq(t, "superseded records", m.superseded(), "a lost")
+		kit.Eq(t, "there are images", len(images) > 0, true)
 	})
 	runWithStore(t, "set back", func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).open().write("a").ship()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/datadir"
@@ -201,12 +202,7 @@ func (s *standby) updateDirectory(ctx context.Context) error {
 		if s.local.lineage.Contains(head.Version) {
 			return nil
 		}
-		aside := s.o.Dir.Join(datadir.Superseded)
-		s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside", "to", aside)
-		if _, err := s.o.Dir.FS.Stat(aside); err == nil {
-			s.o.Logger.Warn("removing the data that was moved aside before", "dir", aside)
-		}
-		if err := supersede(s.o.Dir); err != nil {
+		if err := s.vacateDirectory(ctx); err != nil {
 			return err
 		}
 		s.local = local{}
@@ -224,6 +220,40 @@ func (s *standby) updateDirectory(ctx context.Context) error {
 		s.download.progress = nil // it only follows from here on
 	}
 	return err
+}
+
+// vacateDirectory makes room for a download. It keeps the data unless the copy has gone on from all of it.
+func (s *standby) vacateDirectory(ctx context.Context) error {
+	isContinued, err := s.isDirectoryContinued(ctx)
+	if err != nil {
+		return err
+	}
+	if isContinued && !hasUncopiedParts(s.o.Dir) {
+		s.o.Logger.Info("the remote copy has gone on from all that this directory has; replacing its data")
+		return s.o.Dir.ReplaceRunnel(datadir.RunnelUnfinished) // the download removes the rest, also after a crash
+	}
+
+	aside := s.o.Dir.Join(datadir.Superseded)
+	s.o.Logger.Warn("the remote copy has gone on without this directory; moving its data aside", "to", aside)
+	if _, err := s.o.Dir.FS.Stat(aside); err == nil {
+		s.o.Logger.Warn("removing the data that was moved aside before", "dir", aside)
+	}
+	return supersede(s.o.Dir)
+}
+
+// isDirectoryContinued reports whether the next writer has claimed exactly the state that the directory still has. A
+// confirmed release would prove less, since the store may have lost it afterwards.
+func (s *standby) isDirectoryContinued(ctx context.Context) (bool, error) {
+	lineage, claims := s.local.lineage, s.follower.manifest.Claims
+	own := slices.Index(claims, lineage.Term)
+	if !s.local.unchanged || own < 0 || own == len(claims)-1 {
+		return false, nil
+	}
+	next, err := s.follower.getIncrement(ctx, claims[own+1])
+	if isUnreadable(err) { // an old claim may have a key that is no longer given
+		return false, nil
+	}
+	return err == nil && next.Version == lineage.Prepared, err
 }
 
 func (s *standby) reportProgress() func(done, total int64) {
