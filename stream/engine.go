@@ -74,7 +74,9 @@ func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.
 // directory that the copy has left behind is moved to superseded/ within it, and replaces the one that was moved there
 // before. If it was closed and the copy has gone on from all of its data, that is discarded instead.
 //
-// Without Remote.Sync, the last writer's own directory opens even while the store is down.
+// Without Remote.Sync, the last writer's own directory opens even while the store is down. Since another instance may
+// have taken over, it first tries the store for Options.LockTimeout or three times Remote.Lease, whichever is less, and
+// for at least 2 s.
 //
 // Further errors: ErrInvalidConfig if the store holds another engine's copy, or another copy than the directory was last
 // used with, or has gone on since the backup or the time that the directory was restored from; ErrCorrupt for a damaged or

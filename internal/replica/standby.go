@@ -21,6 +21,8 @@ const (
 	slowProbe = time.Second
 	// pollsPerLease is how often a standby looks for the next increment: each second, by default.
 	pollsPerLease = 30
+	// outageLeases is for how many leases at most the last writer waits for the store, before it opens without it.
+	outageLeases = 3
 	// handoverPoll is the longest time between two looks after it has asked for a handover.
 	handoverPoll = 100 * time.Millisecond
 	// progressInterval is the time between two lines in the log about a download.
@@ -64,9 +66,15 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		return nil, err
 	}
 	err = s.connect(ctx)
-	if isOutage(err) && !s.o.Sync && s.mayBeLastWriter() {
-		s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
-		return newWriter(s.o, s.follower.client, s.local), nil
+	for isOutage(err) && !s.o.Sync && s.mayBeLastWriter() {
+		// A program with a LockTimeout expects other instances, and one of them may be the writer by now.
+		if s.hasTimedOut() || time.Since(s.began) >= outageLeases*s.o.Lease {
+			s.o.Logger.Warn("the remote store does not answer; opening without it", "error", err)
+			return newWriter(s.o, s.follower.client, s.local), nil
+		}
+		s.reportOutage(err)
+		sleep(ctx, s.pollInterval())
+		err = s.connect(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -132,6 +140,7 @@ func (s *standby) load(ctx context.Context) error {
 		s.download.abandon()
 		s.download = nil
 	}
+	s.isLoaded = false
 	if err := s.follower.open(ctx); err != nil {
 		return err
 	}

@@ -17,9 +17,10 @@ func (s *site) withoutRemote(disk *vfs.Sim) *instance {
 	return in.open()
 }
 
-// startCutOff starts an instance that cannot reach the store.
+// startCutOff starts an instance that cannot reach the store, and does not wait for it.
 func (s *site) startCutOff(disk *vfs.Sim, r stream.Remote) *instance {
 	in := s.instanceOn(disk, r)
+	in.options.LockTimeout = 0
 	in.view.SetDown(true)
 	return in.start()
 }
