@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,7 @@ type Writer struct {
 		of map[log.SegmentID]*upload
 	}
 
+	hurry         chan struct{} // signals that a handover waits for the next capture
 	fenced, asked chan struct{}
 	successor     atomic.Pointer[int64]
 }
@@ -85,7 +87,7 @@ func newWriter(o *Options, c *client, l local) *Writer {
 	w := &Writer{
 		Progress: newProgress(), o: o, client: c, local: l, run: randomID(),
 		claimed: make(chan struct{}), fenced: make(chan struct{}), asked: make(chan struct{}),
-		turn: make(chan struct{}, 1), appended: make(chan struct{}, 1),
+		turn: make(chan struct{}, 1), appended: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
 		shipped: map[meta.PartitionID]*shippedLog{},
 	}
 	// The options are valid, so this cannot fail.
@@ -184,9 +186,9 @@ func (w *Writer) captureAll() {
 		case err != nil:
 			sleep(w.working, max(pause, w.o.Interval))
 		case sent:
-			sleep(w.maintenance.unhurried, w.o.Interval-time.Since(began))
+			sleepUnless(w.maintenance.unhurried, w.o.Interval-time.Since(began), w.hurry)
 		default:
-			w.awaitCaller()
+			sleepUnless(w.working, w.o.Interval, w.wanted)
 		}
 	}
 }
@@ -196,13 +198,14 @@ func isEngineFault(err error) bool {
 	return err != nil && !isOutage(err) && !errors.Is(err, errFileGone) && !errors.Is(err, kafka.ErrUnknownTopic)
 }
 
-func (w *Writer) awaitCaller() {
-	timer := time.NewTimer(w.o.Interval)
+// sleepUnless is a sleep that a signal ends early.
+func sleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-w.wanted:
-	case <-w.working.Done():
+	case <-wake:
+	case <-ctx.Done():
 	}
 }
 
@@ -249,11 +252,38 @@ func (w *Writer) awaitHandover() {
 		if err != nil { // most often fs.ErrNotExist; the heartbeats report a store that fails
 			continue
 		}
-		if request.Rank > w.o.Rank {
+		if request.Rank > w.o.Rank && w.catchUp() {
 			w.o.Logger.Info("handing over to a standby of higher rank", "rank", request.Rank)
 			w.successor.Store(&request.Rank)
 			close(w.asked)
 			return
+		}
+	}
+}
+
+// catchUpTime is how soon the store must have all writes for the copy to count as caught up. The last capture then has only
+// the writes of that time to send.
+const catchUpTime = 10 * time.Second
+
+// catchUp waits until Release is likely to succeed, since the successor never gets what the copy lacks. It reports false
+// if the work ends first.
+func (w *Writer) catchUp() bool {
+	for isFirst := true; ; isFirst = false {
+		if w.o.Sync && !w.health.canCapture() {
+			return true // the copy has all that was acknowledged, and only the successor can go on
+		}
+		ticket := w.Ticket()
+		signal(w.hurry)
+		ctx, cancel := context.WithTimeout(w.working, catchUpTime)
+		err := w.Wait(ctx, ticket)
+		cancel()
+		if err == nil || w.working.Err() != nil {
+			return err == nil
+		}
+		if isFirst {
+			m := w.Metrics()
+			cause := cmp.Or(m.Err, errors.New("an upload is under way"))
+			w.o.Logger.Warn("the handover waits until the remote copy has caught up", "lag", m.Lag, "cause", cause)
 		}
 	}
 }

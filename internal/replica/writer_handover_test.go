@@ -1,0 +1,51 @@
+package replica_test
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// A writer whose copy has stalled hands over only when that has caught up, and says why it waits. (R5)
+func TestHandoverWaitsForTheCopy(t *testing.T) {
+	for cause, stall := range map[string]func(*vfs.Sim, *memstore.View){
+		"permission denied": func(_ *vfs.Sim, view *memstore.View) { view.Inject(refuse(memstore.Create, "data/")) },
+		"read error": func(disk *vfs.Sim, _ *memstore.View) {
+			disk.Inject(func(op vfs.Op) error {
+				if op.Kind == vfs.OpRead {
+					return errors.New("read error")
+				}
+				return nil
+			})
+		},
+	} {
+		runWithStore(t, cause, func(t *testing.T, store *memstore.Store) {
+			var logged bytes.Buffer
+			view := store.View()
+			writer := newMachine(t, view)
+			writer.options.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+			writer.open().write("a").ship().write("b").fill("large", 1100<<10)
+			disk := writer.disk
+			stall(disk, view)
+			time.AfterFunc(10*time.Minute, func() {
+				disk.Inject(nil)
+				view.Inject(nil)
+			})
+
+			next := newMachine(t, store)
+			next.options.Remote.Rank = 1
+			kit.Eq(t, "records", next.open().read(events), "a b")
+			writer.close()
+			_, rest, _ := strings.Cut(logged.String(), "the handover waits")
+			line, _, _ := strings.Cut(rest, "\n")
+			kit.Eq(t, "the log has the cause", strings.Contains(line, cause), true)
+		})
+	}
+}
