@@ -23,6 +23,7 @@ type client struct {
 
 	creates, gets, lists, deletes atomic.Int64
 	sent, received, failures      atomic.Int64
+	abandoned                     atomic.Int64 // calls that still run, and that no caller waits for
 }
 
 // retryPolicy says how a request is repeated.
@@ -74,7 +75,7 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	pauses := kafka.Backoff{First: min(firstPause, p.maxPause), Longest: p.maxPause}
 	var firstFailure time.Time
 	for failures := 1; ctx.Err() == nil; failures++ {
-		timedOut, err := attempt(ctx, p.timeout, call)
+		timedOut, err := c.attempt(ctx, p.timeout, call)
 		if err == nil || expected != nil && errors.Is(err, expected) {
 			return err
 		}
@@ -107,12 +108,20 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	return kafka.ContextError(ctx)
 }
 
-// cancelGrace is how long a call of the store may go on after its caller's context has ended.
+// cancelGrace is how long a call of the store may go on after its context has ended.
 const cancelGrace = time.Second
 
+// maxAbandoned is the number of abandoned calls from which no more are begun. Each may hold a thread and an object.
+const maxAbandoned = 32
+
 // attempt makes one call. A store may be the application's code: its panic must not end the process, and if it ignores its
-// context, Close must still return. So after an error the call may still be running, if ctx has ended.
-func attempt(ctx context.Context, timeout time.Duration, call func(context.Context) error) (timedOut bool, err error) {
+// context, Open and Close must still return. So after an error the call may still be running, with a context that has ended.
+func (c *client) attempt(
+	ctx context.Context, timeout time.Duration, call func(context.Context) error,
+) (timedOut bool, err error) {
+	if n := c.abandoned.Load(); n >= maxAbandoned {
+		return false, fmt.Errorf("no answer to %d earlier requests", n)
+	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	result := make(chan error, 1)
@@ -130,14 +139,19 @@ func attempt(ctx context.Context, timeout time.Duration, call func(context.Conte
 	select {
 	case err := <-result:
 		return limited.Err() != nil, err
-	case <-ctx.Done():
+	case <-limited.Done():
 	}
 	select {
 	case err := <-result:
-		return false, err
+		return true, err
 	case <-time.After(cancelGrace):
-		return false, ctx.Err()
 	}
+	c.abandoned.Add(1)
+	go func() {
+		<-result
+		c.abandoned.Add(-1)
+	}()
+	return true, limited.Err()
 }
 
 // sleep waits for d, or until ctx ends.
@@ -198,30 +212,48 @@ func (c *client) compete(ctx context.Context, p retryPolicy, name string, object
 
 // get returns fs.ErrNotExist for a missing object.
 func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, error) {
-	var object []byte
-	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) (err error) {
+	var found atomic.Pointer[[]byte] // an abandoned attempt may still set it, to the same bytes
+	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) error {
 		c.gets.Add(1)
-		object, err = c.store.Get(ctx, name)
+		object, err := c.store.Get(ctx, name)
+		if err == nil {
+			found.Store(&object)
+		}
 		c.received.Add(int64(len(object)))
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return object, nil
+	return *found.Load(), nil
 }
 
 // list returns the objects with a prefix whose names lie between after and before. "" is no bound.
 func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before string) ([]remote.Object, error) {
 	var found []remote.Object
+	var mu sync.Mutex // guards found and after against an abandoned attempt
+	add := func(ctx context.Context, o remote.Object) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		found = append(found, o)
+		after = o.Name // the next attempt goes on here
+		return nil
+	}
 	err := c.do(ctx, p, "list "+prefix, nil, func(ctx context.Context) error {
 		c.lists.Add(1)
-		for o, err := range c.store.List(ctx, prefix, after) {
+		mu.Lock()
+		from := after
+		mu.Unlock()
+		for o, err := range c.store.List(ctx, prefix, from) {
 			if err != nil || before != "" && o.Name >= before {
 				return err
 			}
-			found = append(found, o)
-			after = o.Name // the next attempt goes on here
+			if err := add(ctx, o); err != nil {
+				return err
+			}
 		}
 		return nil
 	})

@@ -123,7 +123,8 @@ func (p *packer) send(f *filling) error {
 			p.cancel(err)
 			return
 		}
-		if cap(object) == remote.MaxObjectBytes {
+		// An abandoned attempt may still read the buffer.
+		if cap(object) == remote.MaxObjectBytes && p.w.client.abandoned.Load() == 0 {
 			p.w.buffers.Put((*objectBuffer)(object[:remote.MaxObjectBytes]))
 		}
 		p.mu.Lock()
