@@ -204,10 +204,12 @@ func (c *consumer) Close(ctx context.Context) error {
 	c.mu.Lock()
 	commits := c.autoCommitEnabled() && !c.mu.closing
 	c.mu.Unlock()
+	ctx, cancel := c.e.limitClose(ctx)
+	defer cancel()
 	if !commits {
 		return c.close(ctx)
 	}
-	return c.e.confirmClose(ctx, c.close(ctx))
+	return c.e.confirm(ctx, c.close(ctx))
 }
 
 func (c *consumer) insideCallback() bool {

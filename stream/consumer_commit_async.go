@@ -58,29 +58,42 @@ func (c *consumer) runAsyncCommits() {
 		}
 		merged, err := len(due) > 1, error(nil)
 		if merged {
-			err = c.sendAsyncCommit(due[0].id, mergeCommits(due))
+			err = c.sendCommit(context.Background(), due[0].id, mergeCommits(due))
 			merged = err == nil || errors.Is(err, kafka.ErrOutcomeUnknown)
 		}
 		for _, a := range due {
 			if merged {
 				a.err = err
 			} else if a.err == nil { // commit separately, so that one bad commit does not fail the others
-				a.err = c.sendAsyncCommit(a.id, a.cs)
+				a.err = c.sendCommit(context.Background(), a.id, a.cs)
 			}
-			if a.err == nil && len(c.c.Interceptors) > 0 {
-				c.commitQueue.callbacks.Add(func() { c.interceptCommit(a.cs) })
-			}
-			if a.done != nil {
-				c.commitQueue.callbacks.Add(func() { c.e.callRecovering(func() { a.done(a.o, a.err) }) })
-			}
+			c.reportAsyncCommit(a)
 			close(a.ended)
 		}
 	}
 }
 
-func (c *consumer) sendAsyncCommit(id committer, cs []broker.Commit) error {
-	ctx := context.Background()
-	return c.e.confirm(ctx, c.sendCommit(ctx, id, cs))
+// reportAsyncCommit queues the callbacks of a commit. Only they wait for the remote store, so later commits and polls go on.
+func (c *consumer) reportAsyncCommit(a *asyncCommit) {
+	callbacks := &c.commitQueue.callbacks
+	isIntercepted := a.err == nil && len(c.c.Interceptors) > 0
+	if ticket := c.e.b.Remote.Ticket(); ticket != 0 && a.err == nil && (isIntercepted || a.done != nil) {
+		callbacks.Add(func() {
+			if err := c.e.b.Remote.Wait(context.Background(), ticket); err != nil {
+				a.err = kafka.OutcomeUnknown(err)
+			}
+		})
+	}
+	if isIntercepted {
+		callbacks.Add(func() {
+			if a.err == nil {
+				c.interceptCommit(a.cs)
+			}
+		})
+	}
+	if a.done != nil {
+		callbacks.Add(func() { c.e.callRecovering(func() { a.done(a.o, a.err) }) })
+	}
 }
 
 // nextGroup removes n commits from the queue. It returns the next commit and those after it that can be merged with it.

@@ -42,6 +42,7 @@ type Engine struct {
 	pollTimeouts pollTimeouts
 	partCache    batch.PartCache // of the batches that consumers have read at random
 	killed       atomic.Bool     // see harness.Kill
+	isTakenOver  atomic.Bool     // it closes for another instance
 
 	mu struct {
 		sync.Mutex

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ type closer interface {
 //
 // Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a
 // callback a few seconds after the step's timeout. The error says what was not finished. If step 4 was not, the next
-// Open has to recover.
+// Open has to recover. After Events.TakenOver, Close returns an error unless the other instance has all data.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	first := !e.mu.closed
@@ -50,10 +51,11 @@ func (e *Engine) Close() error {
 	}
 	if !first {
 		awaited := e.events.IsCurrent() || e.logs.IsCurrent() || slices.ContainsFunc(clients, closer.insideCallback)
-		if !awaited { // otherwise the first Close waits for the caller
-			<-e.ended
+		if awaited { // the first Close waits for the caller
+			return e.errIfKilled()
 		}
-		return e.errIfKilled()
+		<-e.ended
+		return cmp.Or(e.errIfKilled(), e.errIfUnreleased())
 	}
 	close(e.closing)
 	defer close(e.ended)

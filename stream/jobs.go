@@ -337,7 +337,7 @@ func (j *Jobs) change(
 		return 0, err
 	}
 	n, err := apply(q, ctx, filter)
-	return int(n), j.engine.confirm(ctx, err)
+	return j.engine.confirmCount(ctx, n, err)
 }
 
 // Pause durably stops the start of jobs until Resume, also over restarts. Running jobs finish.

@@ -33,6 +33,18 @@ func (p *producer) LastSequence(ctx context.Context, tp TopicPartition) (int64, 
 	if err := c.wait(ctx); err != nil {
 		return 0, err
 	}
+	last, err := p.unblockSequences(pp)
+	if err == nil {
+		err = kafka.Certain(p.e.b.Remote.Await(ctx)) // the caller will not send those records again
+	}
+	if err != nil {
+		return 0, err
+	}
+	return last, nil
+}
+
+// unblockSequences forgets the missed records of a partition, and returns its last sequence.
+func (p *producer) unblockSequences(pp *partitionProducer) (int64, error) {
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
 	if err := p.beginAppend(pp); err != nil {

@@ -155,7 +155,7 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 		filter = func(d queue.Job) bool { return only(newDeadLetter(&d)) }
 	}
 	n, err := q.Redrive(ctx, filter)
-	return int(n), a.e.confirm(ctx, err)
+	return a.e.confirmCount(ctx, n, err)
 }
 
 func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error) {

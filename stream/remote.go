@@ -28,9 +28,9 @@ type Remote struct {
 	// lost with the machine. While the store is out of reach, those calls wait and jobs stop. Without Sync no call waits,
 	// and the loss of the machine costs the last Interval and one upload.
 	//
-	// A call that gives up the wait returns ErrOutcomeUnknown. Reads do not wait, nor do automatic commits and the accepts
-	// of Queue.Run. When the store has been silent for four fifths of the Lease, handlers' contexts end with a cause that
-	// matches ErrLeaseLost, and their jobs go back without using an attempt.
+	// A call that gives up the wait returns ErrOutcomeUnknown. Reads do not wait, nor do automatic commits, the accepts
+	// of Queue.Run, and the skipping of damage. When the store has been silent for four fifths of the Lease, handlers'
+	// contexts end with a cause that matches ErrLeaseLost, and their jobs go back without using an attempt.
 	Sync bool
 	// Interval is the least time between two uploads of changes; 0: 1 s, or 100 ms with Sync. Each is a request that the
 	// store may charge for. An engine without changes only sends a heartbeat.
@@ -134,21 +134,44 @@ func (e *Engine) WaitRemote(ctx context.Context) error {
 // confirm ends a call whose change is durable unless it has failed with err. With Remote.Sync, it waits until the store has
 // the change.
 func (e *Engine) confirm(ctx context.Context, err error) error {
-	if err != nil {
+	// A caller that repeats a call takes these errors for the success of the first.
+	isDone := errors.Is(err, kafka.ErrTopicExists) || errors.Is(err, kafka.ErrUnknownTopic) || errors.Is(err, kafka.ErrUnknownGroup)
+	if err != nil && !isDone {
 		return err
 	}
-	return e.b.Remote.Await(ctx)
+	return cmp.Or(e.b.Remote.Await(ctx), err)
 }
 
-// confirmClose is confirm for the end of a client. An outage must not keep a program from stopping, so it gives up after
-// Options.CloseTimeout.
-func (e *Engine) confirmClose(ctx context.Context, err error) error {
-	if !e.b.Remote.Syncs() {
-		return err
+// confirmCount is confirm for a call that may have changed some jobs before its error.
+func (e *Engine) confirmCount(ctx context.Context, changed int64, err error) (int, error) {
+	if err == nil || changed > 0 {
+		err = cmp.Or(e.b.Remote.Await(ctx), err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, e.o.CloseTimeout, errCloseTimeout)
+	return int(changed), err
+}
+
+// limitClose returns the context for the end of a client. An outage must not keep a program with Remote.Sync from stopping,
+// so that gives up after Options.CloseTimeout.
+func (e *Engine) limitClose(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !e.b.Remote.Syncs() {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, e.o.CloseTimeout, errCloseTimeout)
+}
+
+// confirmClose is confirm within limitClose.
+func (e *Engine) confirmClose(ctx context.Context, err error) error {
+	ctx, cancel := e.limitClose(ctx)
 	defer cancel()
 	return e.confirm(ctx, err)
+}
+
+// errIfUnreleased returns an error if the engine has closed itself for an instance that may lack its last changes.
+func (e *Engine) errIfUnreleased() error {
+	if e.isTakenOver.Load() && !e.b.Remote.Writer().HasReleased() {
+		return fmt.Errorf("%w, and may lack the last changes of this one", replica.ErrFenced)
+	}
+	return nil
 }
 
 // closeWhenTakenOver closes the engine once another instance has claimed its copy, or has asked for it.
@@ -159,6 +182,7 @@ func (e *Engine) closeWhenTakenOver(writer *replica.Writer) {
 	case <-writer.Asked():
 	case <-writer.Fenced():
 	}
+	e.isTakenOver.Store(true)
 	closed := make(chan error, 1)
 	go func() { closed <- e.Close() }()
 

@@ -163,7 +163,7 @@ func TestSyncedCallsWaitForTheStore(t *testing.T) {
 
 func checkCallInOutage(t *testing.T, m *syncedMachine, name string, isFenced bool) {
 	call := m.clients().promisingCalls(t.Context())[name]
-	link := m.link
+	old, link := m.Engine, m.link
 	link.SetDown(true)
 	result := make(chan error, 1)
 	go func() { result <- call() }()
@@ -181,6 +181,30 @@ func checkCallInOutage(t *testing.T, m *syncedMachine, name string, isFenced boo
 	if err := <-result; !errors.Is(err, want) {
 		t.Fatalf("got %v, want %v", err, want)
 	}
+	time.Sleep(time.Minute)
+	kit.Eq(t, "Close reports a loss", old.Close() != nil, isFenced)
+}
+
+// A call that is repeated after an unknown outcome does not tell of the first one's effect before the store has it (R5).
+func TestSyncedRepeatsWaitToo(t *testing.T) {
+	onSyncedMachine(t, func(t *testing.T, m *syncedMachine) {
+		p := newProducer(t, m.Engine, stream.ProducerConfig{Name: "p"})
+		createTopic := func(ctx context.Context) error { return m.Admin().CreateTopic(ctx, "u", stream.TopicConfig{}) }
+		m.link.SetDown(true)
+		for i, call := range []func(context.Context) error{
+			createTopic, createTopic,
+			func(ctx context.Context) error {
+				return errOnly(p.ProduceSync(ctx, &stream.Record{Topic: "t", Sequence: 1}))
+			},
+			func(ctx context.Context) error { return errOnly(p.LastSequence(ctx, tp("t", 0))) },
+		} {
+			brief, cancel := context.WithTimeout(t.Context(), time.Second)
+			if err := call(brief); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("call %d: %v", i, err)
+			}
+			cancel()
+		}
+	})
 }
 
 // Each record waits for one interval and one request at most, however many partitions and callers wait, and is then in the
@@ -224,6 +248,7 @@ func TestSyncedEngineInAnOutage(t *testing.T) {
 
 		began := time.Now()
 		kit.Must(c.producer.ProduceSync(ctx, &stream.Record{Topic: "t", Acks: stream.AcksWritten}))(t)
+		c.consumer.CommitAsync(stream.Offsets{tp("t", 0): {}}, func(stream.Offsets, error) {})
 		kit.Must(c.consumer.Poll(ctx, 1))(t)
 		kit.Eq(t, "automatic commit", committed(t, c.consumer, tp("t", 0)), 1)
 		kit.Eq(t, "wait", time.Since(began), 0)
@@ -234,6 +259,7 @@ func TestSyncedEngineInAnOutage(t *testing.T) {
 		containsAll(t, err, "held back", memstore.ErrDown.Error())
 		err = c.queue.Run(brief, func(context.Context, *stream.Delivery) error { return nil })
 		containsAll(t, err, "CloseTimeout")
+		containsAll(t, c.consumer.Close(ctx), "CloseTimeout")
 	})
 }
 

@@ -85,7 +85,7 @@ func ExampleOpen() {
 func Example_encrypted() {
 	key, err := hex.DecodeString(os.Getenv("RUNNEL_REMOTE_KEY")) // from: openssl rand -hex 32
 	check(err)
-	store, err := remote.Encrypt(remote.Dir("/mnt/copy"), key) // or the result of bucket.Open
+	store, err := remote.Encrypt(remote.Dir("/mnt/copy/mailer"), key) // or the result of bucket.Open
 	check(err)
 	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store}})
 	check(err)
