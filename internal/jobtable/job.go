@@ -106,6 +106,8 @@ const (
 	Replaced
 	// Removed says that it is Cancelled because its record has left the log.
 	Removed
+	// Numbered says that it is in work in another process, under a lease that outlives this one; see Job.LeaseNumber.
+	Numbered
 )
 
 // MaxID is the greatest length of a job's id in bytes.
@@ -142,6 +144,18 @@ func (j *Job) Set(flags Flags) { j.Flags |= flags }
 // Clear turns the flags off.
 func (j *Job) Clear(flags Flags) { j.Flags &^= flags }
 
+// LeaseNumber returns the number of a Numbered job's lease. A job in work needs no ReadyBatch, so that field holds it.
+func (j *Job) LeaseNumber() int64 { return j.ReadyBatch }
+
+// SetLeaseNumber makes the job Numbered, or for 0 ends that.
+func (j *Job) SetLeaseNumber(number int64) {
+	j.ReadyBatch = number
+	j.Clear(Numbered)
+	if number != 0 {
+		j.Set(Numbered)
+	}
+}
+
 // IsOpen reports whether the job may still run, or runs and has not been cancelled.
 func (j *Job) IsOpen() bool {
 	return j.State != Finished && j.State != Accepted && !j.State.IsDead() && !j.Is(Cancelled)
@@ -177,7 +191,7 @@ func (j Job) First() Job { return j.Cut(j.Offset, j.Offset+1) }
 // span's first job stays its oldest.
 func (j *Job) Absorb(next *Job) bool {
 	const private = mixedAges | keyIndexed | Undated
-	mayShare := next.ID == "" && !next.Is(HasSlot|HasNotes|IsChild) && next.State != Finished && next.Since >= j.Since
+	mayShare := next.ID == "" && !next.Is(HasSlot|HasNotes|IsChild|Numbered) && next.State != Finished && next.Since >= j.Since
 	if next.Offset != j.End() || !mayShare || next.Flags&^private != j.Flags&^private {
 		return false
 	}

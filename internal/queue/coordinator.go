@@ -287,6 +287,9 @@ func (c *Coordinator) Join(
 	}
 
 	err = c.change(ctx, func() error {
+		if !c.Has(name) && options.Rejoins {
+			return kafka.UnknownQueue(name)
+		}
 		if !c.Has(name) {
 			// join adds the topics, unless the queue has to be their reader from the moment at which it replaces a group.
 			first := settings

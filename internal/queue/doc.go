@@ -43,6 +43,7 @@
 //     but none is lost.
 //   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
 //     lock does a bounded amount of work.
+//   - A numbered lease ends only by its holder or by its time, not with its member or this process (numbered.go).
 //   - A pinned lease does not end. So a receipt in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken.
 //   - At most one open job has a given id, and the id leads to it.

@@ -67,6 +67,7 @@ func (p *partition) isDuplicate(id string, rec *Record, willBeOpen bool) (bool, 
 			blocks, err := p.isBlockedBy(other, id, &owner.Owner, rec)
 			if blocks && rec != nil {
 				p.queue.tellIntakes(id, Place{p.tp, rec.Offset}, Place{other.tp, owner.Offset})
+				p.queue.duplicates.add(leaseKey{p, rec.Offset}, leaseKey{other, owner.Offset})
 			}
 			if blocks || err != nil {
 				return blocks, err

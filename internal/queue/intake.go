@@ -59,3 +59,65 @@ func (q *Queue) tellIntakes(id string, record, blocker Place) {
 		}
 	}
 }
+
+// maxRecentDuplicates is far more than arrive while a producer in another process makes one round trip.
+const maxRecentDuplicates = 4096
+
+// recentDuplicates spares a producer in another process a call of WatchIntake before each record.
+type recentDuplicates struct {
+	isWanted bool       // set by ExpectRemoteProducers
+	records  []leaseKey // oldest first
+	blockers map[leaseKey]leaseKey
+}
+
+func (d *recentDuplicates) add(record, blocker leaseKey) {
+	if !d.isWanted {
+		d.forget(record)
+		return
+	}
+	if len(d.records) == maxRecentDuplicates {
+		d.forget(d.records[0])
+		d.records = d.records[1:]
+	}
+	d.records = append(d.records, record)
+	d.blockers[record] = blocker
+}
+
+func (d *recentDuplicates) forget(record leaseKey) {
+	delete(d.blockers, record)
+	record.partition.duplicatesFrom = max(record.partition.duplicatesFrom, record.offset+1)
+}
+
+// ExpectRemoteProducers has the queue remember its last duplicates from now on, for JobOf.
+func (q *Queue) ExpectRemoteProducers() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.duplicates.isWanted {
+		q.duplicates = recentDuplicates{isWanted: true, blockers: map[leaseKey]leaseKey{}}
+	}
+}
+
+// JobOf is Intake.JobOf for a record with this id that has just been stored without a watch. If the queue has been restarted
+// since, and the id's job has left it, the error is kafka.ErrUnknownJob.
+func (q *Queue) JobOf(ctx context.Context, id string, record Place) (job Place, err error) {
+	job = record
+	isKnown := false
+	err = q.withPartition(ctx, record, func(p *partition) error {
+		blocker, isDuplicate := q.duplicates.blockers[leaseKey{p, record.Offset}]
+		if isDuplicate {
+			job = Place{blocker.partition.tp, blocker.offset}
+		}
+		isKnown = isDuplicate || record.Offset >= max(p.duplicatesFrom, p.bounds.OpenedAt)
+		return nil
+	})
+	if isKnown || err != nil {
+		return job, err
+	}
+
+	q.ExpectRemoteProducers()
+	owner, err := q.Get(ctx, id)
+	if err != nil {
+		return record, err
+	}
+	return Place{owner.Record.TopicPartition, owner.Status.Offset}, nil
+}

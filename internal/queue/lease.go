@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -33,6 +34,9 @@ type Lease struct {
 	job            jobtable.Job  // as the table has it, so that an acknowledgement needs no read
 	before         waitingStatus // what Return puts back
 	id             string
+	number         int64         // see numbered.go; 0: none
+	isTrial        bool          // see session.go
+	runTime        time.Duration // its handler's limit, as far as the queue knows it
 	hasSnoozed     bool
 	deadline       time.Time
 	started        time.Duration // when it was handed out, since clock.began
@@ -76,11 +80,12 @@ func (r *request) lease(p *partition, c *candidate, alone bool) {
 	p.noteStarted(&job)
 	l := &Lease{
 		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(),
-		record: rec, member: r.member, pool: r.pool, partition: p,
-		before: waitingStatus{job.State, job.Flags, job.Attempts}, id: job.ID, hasSnoozed: job.Is(jobtable.Snoozed),
-		kind: q.countsOfKind(rec),
+		record: rec, member: r.member, pool: r.pool, partition: p, number: r.number,
+		before: waitingStatus{job.State, job.Flags, job.Attempts, job.ReadyBatch}, id: job.ID,
+		hasSnoozed: job.Is(jobtable.Snoozed), kind: q.countsOfKind(rec),
 	}
-	l.job, _ = p.apply(c.span, job, event{kind: started, isAlone: alone}) // the job has its slot, so this needs no read
+	start := event{kind: started, isAlone: alone, leaseNumber: r.number}
+	l.job, _ = p.apply(c.span, job, start) // the job has its slot, so this needs no read
 	l.Attempt = l.job.Attempts
 	q.spend(-jobCost) // the budget is for work that hands out no job
 
@@ -133,7 +138,7 @@ func (l *Lease) cancel() {
 	}
 }
 
-// AckType says what becomes of a leased job.
+// AckType says what becomes of a leased job. The numbers are sent to other processes.
 type AckType int8
 
 const (
@@ -163,6 +168,19 @@ type Ack struct {
 	spared      bool          // a Release does not use up the last attempt
 	result      []byte        // of an Accept
 	isCommitted bool          // see event
+}
+
+var ackTypes = [...]AckType{
+	client.Accept: Accept, client.Release: Release, client.Reject: Reject, client.Return: Return, client.Snooze: Snooze,
+}
+
+// AckOf returns the acknowledgement for a handler's result, without its lease.
+func AckOf(result client.Ack) Ack {
+	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until}
+	if result.IsSuspension {
+		a.Type = Suspend
+	}
+	return a
 }
 
 // Acknowledge applies all acknowledgements or none, and returns the commit that will store them. Queue.Hurry starts that
@@ -237,11 +255,15 @@ func (m *Member) check(l *Lease, now time.Time) error {
 }
 
 // extend has the lease run out after the queue's lease time. Other queues call this the visibility timeout.
-func (l *Lease) extend(now time.Time) {
-	q := l.Queue()
-	d := min(q.settings.Lease, maxDelay)
+func (l *Lease) extend(now time.Time) { l.extendBy(now, l.Queue().settings.Lease) }
+
+func (l *Lease) extendBy(now time.Time, d time.Duration) {
+	d = min(d, maxDelay)
+	if l.number != 0 && now.Add(d).Before(l.deadline) {
+		return // the lease time was lowered, and the holder may not learn of it
+	}
 	l.deadline = now.Add(d)
-	q.clock.schedule(l.timer, d)
+	l.Queue().clock.schedule(l.timer, d)
 }
 
 // expire runs on the lease's timer.
@@ -256,7 +278,7 @@ func (l *Lease) expire() {
 // endIfLate fails the attempt if the lease has run out.
 func (l *Lease) endIfLate() {
 	q := l.Queue()
-	if l.ended || l.pool != nil || l.pins > 0 || !l.hasRunOut() {
+	if l.ended || q.stopped != nil || l.pool != nil || l.pins > 0 || !l.hasRunOut() {
 		return
 	}
 	q.counts.Expired++
@@ -313,10 +335,10 @@ func (l *Lease) end(a Ack) {
 		q.commitWithin(commitDelay)
 	}
 
-	// An accepted job gives waiting requests nothing to do, unless they wait for its slot, for its parent or for
-	// a poison candidate's turn.
+	// An accepted job gives waiting requests nothing to do, unless they wait for its slot, for its parent, for
+	// a poison candidate's turn or for the end of a trial.
 	mayUnblock := a.Type != Accept || l.job.Is(jobtable.HasSlot|jobtable.IsChild) || l.job.Crashes >= candidateAfter ||
-		q.poison.blocked
+		q.poison.blocked || l.isTrial
 	if len(q.requests) > 0 && mayUnblock && !q.wakeAsked {
 		q.wakeAsked = true
 		q.wake()
@@ -365,13 +387,14 @@ func dueMillis(t time.Time) int64 { return min(max(kafka.MillisUp(t), 0), maxDue
 // withOverrun adds to the acknowledgement of a handler that has taken too long. Its success counts. It gets no attempt
 // back when its Run stops, or a job that always hangs would never be dead.
 func (l *Lease) withOverrun(a Ack) Ack {
-	if l.pool == nil || !l.handedOut || a.Type == Accept || l.Queue().now.Before(l.deadline) {
+	isLate := l.overrun || l.pool != nil && l.handedOut && !l.Queue().now.Before(l.deadline)
+	if !isLate || a.Type == Accept {
 		return a
 	}
 	if !l.overrun {
 		l.Queue().counts.Overruns++ // it has returned before the pool's timer has fired
 	}
-	reason := fmt.Sprintf("the handler took longer than MaxRunTime, %v", l.pool.runTime)
+	reason := fmt.Sprintf("the handler took longer than MaxRunTime, %v", l.runTime)
 	switch a.Type {
 	case Return:
 		a = Ack{Type: Release, Reason: reason}

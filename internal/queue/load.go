@@ -12,7 +12,7 @@ import (
 //
 //  1. load opens its table. That reads only the store, and is enough for metrics.
 //  2. attach opens its log, and fits the table to it.
-//  3. recoverLeases ends the attempts that were running when the last process ended.
+//  3. recoverLeases ends the attempts that were running when the last process ended, or resumes their leases.
 
 // loadTopic opens the jobs of a topic, with the tables that have deltas.
 func (q *Queue) loadTopic(t *topic) error {
@@ -329,6 +329,10 @@ func (p *partition) recoverLeases() error {
 		p.trackCandidate(&job)
 	}
 	for _, span := range inWork {
+		if span.Is(jobtable.Numbered) {
+			p.resumeLease(span)
+			continue
+		}
 		if err := p.applyToAll(span, span, event{kind: crashed, reason: p.queue.crashReason()}); err != nil {
 			return err
 		}

@@ -19,6 +19,10 @@ type MemberOptions struct {
 	FromGroup  string  // see Host.Claim
 	// Backoff becomes that of the queue's remote members, also after the member has left.
 	Backoff *client.JobBackoff
+	// Remote, unless nil, describes a member in another process, which takes numbered leases.
+	Remote *Remote
+	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
+	Rejoins bool
 }
 
 // Member takes jobs of some of a queue's topics. Its methods are safe for concurrent use.
@@ -36,7 +40,9 @@ type Member struct {
 	inWork     int       // its leases
 	silences   uint32    // its leases that have ended without an acknowledgement
 
-	remote    *Remote // nil unless it is from JoinRemote
+	takesNumbered bool // see numbered.go
+
+	remote    *Remote // nil for a session, and for a member in this process
 	sessionOf string  // the remote member's id, if it is a Session's
 	trial     *Lease  // a session's last job that it had to hold alone
 	renewal   renewal
@@ -44,6 +50,8 @@ type Member struct {
 
 func newMember(q *Queue, topics []string, options MemberOptions) *Member {
 	m := &Member{queue: q, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate)}
+	m.remote = options.Remote
+	m.takesNumbered = options.Remote != nil
 	m.paceTimer.Init(q.wake)
 	m.topicNames = sortedSet(topics)
 	if m.prioritize {
@@ -64,7 +72,8 @@ type request struct {
 
 	unlisted bool // see unlist
 
-	// For a call of Session.Take.
+	// For a call of Take.
+	number     int64 // of its leases, or 0
 	order      *Order
 	bytes      int  // of the records
 	isLastLook bool // see askForLastLook
@@ -77,7 +86,10 @@ func (m *Member) Queue() *Queue { return m.queue }
 // Acquire waits for up to max jobs and returns their leases, once their attempts are durable. It waits through storage
 // errors. Errors: kafka.ErrClosed; ctx's, together with any error that holds jobs back.
 func (m *Member) Acquire(ctx context.Context, max int) ([]*Lease, error) {
-	r := &request{member: m, max: max, ctx: ctx, done: make(chan struct{}, 1)}
+	return m.await(&request{member: m, max: max, ctx: ctx, done: make(chan struct{}, 1)})
+}
+
+func (m *Member) await(r *request) ([]*Lease, error) {
 	m.queue.mu.Lock()
 	if !r.submit() {
 		return nil, kafka.ErrClosed
@@ -85,7 +97,7 @@ func (m *Member) Acquire(ctx context.Context, max int) ([]*Lease, error) {
 
 	select {
 	case <-r.done:
-	case <-ctx.Done():
+	case <-r.ctx.Done():
 		if err := r.giveUp(); err != nil {
 			return nil, err
 		}
@@ -248,7 +260,8 @@ func (m *Member) stopAcquiring() {
 	m.queue.clock.cancel(&m.paceTimer)
 }
 
-// Leave ends the member's requests and returns its leases. Queue.Flush makes that durable. It is idempotent.
+// Leave ends the member's requests and returns its leases, unless they are numbered. Queue.Flush makes that durable. It is
+// idempotent.
 func (m *Member) Leave() {
 	m.queue.mu.Lock()
 	defer m.queue.mu.Unlock()
@@ -262,7 +275,7 @@ func (m *Member) leave() {
 	q := m.queue
 	m.stopAcquiring()
 	m.left = true
-	q.giveBack(func(l *Lease) bool { return l.member == m })
+	q.giveBack(func(l *Lease) bool { return l.member == m && l.number == 0 })
 	delete(q.members, m)
 	if m.isSession() {
 		q.sessions--

@@ -33,17 +33,19 @@ type partition struct {
 	woken   atomic.Bool  // it is in the inbox
 
 	// Loading; see load.go.
-	table         *jobtable.Table // nil until it is loaded
-	isAttached    bool
-	isRecovered   bool
-	changes       int64 // calls of markUnsaved
-	restarts      int64 // calls of restartAt
-	isNew         bool  // the store has no floor for it
-	isRestarting  bool  // see loadForRestart
-	predatesQueue bool  // it existed when this process added its topic to the queue
-	hasStoredRuns bool  // the next commit deletes them
-	cleanedBefore int64 // see meta.QueueFloor
-	steadyShift   int64 // see steady
+	table       *jobtable.Table // nil until it is loaded
+	isAttached  bool
+	isRecovered bool
+	// Queue.duplicates has all duplicates that this process has found from this offset on.
+	duplicatesFrom int64
+	changes        int64 // calls of markUnsaved
+	restarts       int64 // calls of restartAt
+	isNew          bool  // the store has no floor for it
+	isRestarting   bool  // see loadForRestart
+	predatesQueue  bool  // it existed when this process added its topic to the queue
+	hasStoredRuns  bool  // the next commit deletes them
+	cleanedBefore  int64 // see meta.QueueFloor
+	steadyShift    int64 // see steady
 
 	// The log, as of readBounds.
 	bounds  Bounds

@@ -39,7 +39,7 @@ func (l *Lease) lock() error {
 	q.begin()
 	err := l.member.check(l, q.now.Time)
 	switch {
-	case l.member.left:
+	case l.member.left && l.number == 0 || q.stopped != nil:
 		err = kafka.ErrClosed
 	case err == nil && l.partition.deleted:
 		err = fmt.Errorf("%w: %s has left the queue", kafka.ErrLeaseLost, l.TopicPartition)

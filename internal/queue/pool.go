@@ -31,6 +31,7 @@ func (m *Member) NewPool(runTime time.Duration) *Pool {
 
 // start gives a lease its deadline. That comes after all earlier ones, so one timer serves them all.
 func (pool *Pool) start(l *Lease, now time.Time) {
+	l.runTime = pool.runTime
 	l.deadline = now.Add(pool.runTime)
 	if !pool.timerSet {
 		pool.timerSet = true
@@ -64,11 +65,15 @@ func (pool *Pool) reportOverruns() {
 }
 
 func (l *Lease) noteOverrun() {
+	l.markOverrun()
+	l.timer = wheel.NewTimer(l.logOverrun)
+	l.Queue().clock.schedule(l.timer, client.OverrunGrace)
+}
+
+func (l *Lease) markOverrun() {
 	q := l.Queue()
 	l.overrun = true
 	q.counts.Overruns++
-	l.timer = wheel.NewTimer(l.logOverrun)
-	q.clock.schedule(l.timer, client.OverrunGrace)
 
 	// It may never return, so no job waits for it to end: neither to run alone, nor because this one does.
 	if l.job.Is(jobtable.Alone) {

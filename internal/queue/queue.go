@@ -53,6 +53,8 @@ type Queue struct {
 	turns    int64   // calls of begin
 	budget   int     // see budget.go
 
+	storedLease time.Duration // the lease time with which the last process has handed out jobs
+
 	hasAllTables bool  // see loadAllTables
 	isWatching   bool  // the logs wake the partitions; see updateWatch
 	tookWokenIn  int64 // the value of turns at the last takeWoken
@@ -67,6 +69,7 @@ type Queue struct {
 	poison      poison
 
 	watches      map[watchKey][]*watch // see wait.go
+	duplicates   recentDuplicates      // see intake.go
 	pinChanged   chan struct{}         // closed at the next change of a pin; nil: no call waits for that
 	awaitingPins []*partition          // their reports wait for a pin
 
@@ -181,6 +184,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		readOnly:    c.options.ReadOnly,
 		onRemoved:   c.options.Removed,
 		settings:    settings,
+		storedLease: settings.Lease,
 		topics:      map[string]*topic{},
 		members:     map[*Member]struct{}{},
 		leases:      map[leaseKey]*Lease{},
@@ -425,14 +429,17 @@ func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error
 		return nil, err
 	}
 
-	q.warnOfChanges(settings)
 	m := newMember(q, settings.Topics, options)
+	if options.Rejoins && q.checkSettingsKnown() == nil {
+		settings = q.settings
+	}
+	q.warnOfChanges(settings)
 	q.members[m] = struct{}{} // before the partitions are read, which set their timers only for members
 	settings.Paused = q.settings.Paused
 	settings.GroupConfig = q.settings.GroupConfig
 	settings.Topics = q.settings.Topics
 	q.settings = settings
-	q.backoff = options.Backoff
+	q.backoff = cmp.Or(options.Backoff, q.backoff)
 
 	q.begin()
 	q.addTopics(m.topicNames)
@@ -552,6 +559,11 @@ func (q *Queue) stop(why error) error {
 	q.begin()
 	if q.isWatching && q.remembersIDs() {
 		q.noteArrivals()
+	}
+	for _, l := range q.leases { // numbered ones stay in work
+		if l.timer != nil {
+			q.clock.cancel(l.timer)
+		}
 	}
 	q.clock.cancel(&q.idleTimer)
 	q.wallWatch.stop()

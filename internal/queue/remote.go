@@ -198,7 +198,7 @@ func (q *Queue) describeMembers() (all []MemberDescription) {
 		switch {
 		case m.isSession():
 		case m.remote != nil:
-			all = append(all, MemberDescription{*m.remote, m.topicNames, inSessions[m.remote.ID]})
+			all = append(all, MemberDescription{*m.remote, m.topicNames, m.inWork + inSessions[m.remote.ID]})
 		default:
 			all = append(all, MemberDescription{Topics: m.topicNames, InWork: m.inWork})
 		}

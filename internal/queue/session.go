@@ -54,6 +54,9 @@ func (q *Queue) OpenSession(memberID string) (*Session, error) {
 
 func (m *Member) isSession() bool { return m.sessionOf != "" }
 
+// mayFallSilent reports whether the member holds the jobs of another process.
+func (m *Member) mayFallSilent() bool { return m.isSession() || m.takesNumbered }
+
 // Queue returns the session's queue.
 func (s *Session) Queue() *Queue { return s.member.queue }
 
@@ -97,7 +100,7 @@ func (l *Lease) endSilently(reason string) {
 // one that is still held, or one that has ended in silence while this one was waiting behind it.
 func (l *Lease) sharesBlame() bool {
 	m := l.member
-	return m.isSession() && (l.hasCompany || m.inWork > 1 || m.silences != l.silences)
+	return m.mayFallSilent() && (l.hasCompany || m.inWork > 1 || m.silences != l.silences)
 }
 
 // Order says what a session asks for.
@@ -159,10 +162,12 @@ func (m *Member) workOn(wanted map[[16]byte]map[int32]bool) {
 // requests of a session can wait at the same time.
 func (m *Member) isFull() bool {
 	switch {
-	case !m.isSession():
+	case !m.mayFallSilent():
 		return false
 	case m.trial != nil && !m.trial.ended:
 		return true
+	case m.takesNumbered:
+		return false // it asks only for what its workers can run
 	case len(m.queue.leases) > crowdedLeases:
 		return m.inWork >= fewSessionLeases
 	}
@@ -197,7 +202,7 @@ func (q *Queue) endLastLooks() {
 
 // wants reports whether the request takes jobs of a partition of its member's topics.
 func (r *request) wants(p *partition) bool {
-	return r.order == nil || r.order.Partitions[p.id.Topic][p.tp.Partition]
+	return !r.member.isSession() || r.order.Partitions[p.id.Topic][p.tp.Partition]
 }
 
 // makeRoomFor reports whether the job fits into the set of a session's request, and limits the set for it. A job that
@@ -226,13 +231,16 @@ func wasSilent(job *jobtable.Job) bool {
 
 // noteInSession follows the leasing of a job to a session's request.
 func (r *request) noteInSession(l *Lease) {
-	l.apply(event{kind: drainBegan})
+	if l.number == 0 {
+		l.apply(event{kind: drainBegan})
+	}
 	r.bytes += l.record.Size()
 	if r.bytes >= r.order.MaxBytes {
 		r.max = len(r.leases)
 	}
 	if wasSilent(&l.job) && l.partition.rules().isExhausted(l.Attempt) {
 		r.member.trial = l
+		l.isTrial = true
 	}
 }
 

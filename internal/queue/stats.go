@@ -188,7 +188,7 @@ func (q *Queue) overruns() map[*partition][]Overrun {
 	all := map[*partition][]Overrun{}
 	for _, l := range q.leases {
 		if l.overrun {
-			running := q.now.Sub(l.deadline) + l.pool.runTime
+			running := q.now.Sub(q.clock.began) - l.started
 			all[l.partition] = append(all[l.partition], Overrun{l.Offset, running})
 		}
 	}

@@ -91,6 +91,8 @@ type event struct {
 	result    []byte            // accepted
 	receipt   *jobtable.Receipt // accepted: it has happened in the last process
 
+	leaseNumber int64 // started; 0: the lease ends with this process
+
 	retryAt int64 // released, snoozed, foundDamaged, copyFailed; by the steady clock
 	// reason is the error of classified, released, rejected and crashed, and a note to the reason for copied.
 	reason string
@@ -99,9 +101,10 @@ type event struct {
 
 // waitingStatus is what the start of a job changes, and a return puts back.
 type waitingStatus struct {
-	state    jobtable.State
-	flags    jobtable.Flags
-	attempts int32
+	state      jobtable.State
+	flags      jobtable.Flags
+	attempts   int32
+	readyBatch int64
 }
 
 // rules is the settings and the time by which a transition is decided. Times are in ms.
@@ -163,6 +166,9 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		if e.isAlone {
 			job.Set(jobtable.Alone)
 		}
+		if e.leaseNumber != 0 {
+			job.SetLeaseNumber(e.leaseNumber)
+		}
 	case clockWentBack:
 		r.schedule(&job)
 	case attemptsLowered:
@@ -186,6 +192,7 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		job.State = e.before.state
 		job.Flags = e.before.flags | job.Flags&jobtable.HasNotes
 		job.Attempts = e.before.attempts
+		job.ReadyBatch = e.before.readyBatch
 	case crashed:
 		r.afterCrash(&job, e)
 	case drainBegan:
@@ -210,6 +217,9 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		r.withdraw(&job, jobtable.Cancelled|jobtable.Removed)
 	case noted:
 		job.Set(jobtable.HasNotes)
+	}
+	if job.Is(jobtable.Numbered) && job.State != jobtable.InWork {
+		job.SetLeaseNumber(0)
 	}
 	return job
 }

@@ -1,0 +1,196 @@
+package queue
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// A Queue value in another process joins with MemberOptions.Remote, and takes numbered leases. The number is stored with the
+// attempt, so such a lease outlives its member and this process. Only its holder or its timer ends it. The rules of
+// session.go for silent workers apply.
+
+// LeaseID names a numbered lease. The leases of one call of Take share their number.
+type LeaseID struct {
+	Place
+	Number int64
+}
+
+// LeaseStatus says what a LeaseID stands for. The numbers are sent to other processes.
+type LeaseStatus int8
+
+const (
+	// LeaseUnreadable is in a partition whose state cannot be read for now.
+	LeaseUnreadable LeaseStatus = 0
+	// LeaseHeld holds.
+	LeaseHeld LeaseStatus = 1
+	// LeaseCancelled holds, but its job has been cancelled.
+	LeaseCancelled LeaseStatus = 2
+	// LeaseEnded has been acknowledged, has run out, or has never been stored.
+	LeaseEnded LeaseStatus = 3
+)
+
+// Holds reports whether the lease can be renewed and acknowledged.
+func (s LeaseStatus) Holds() bool { return s == LeaseHeld || s == LeaseCancelled }
+
+// Take is Acquire for numbered leases. number is positive, and new for each call. No job is added once the records have
+// maxBytes.
+func (m *Member) Take(ctx context.Context, number int64, maxJobs, maxBytes int) ([]*Lease, error) {
+	return m.await(&request{
+		member: m, max: maxJobs, number: number, order: &Order{MaxBytes: maxBytes}, ctx: ctx, done: make(chan struct{}, 1),
+	})
+}
+
+// IsTrial reports whether the job becomes dead if its holder falls silent while it has no other job. The holder should run
+// it alone.
+func (l *Lease) IsTrial() bool { return l.isTrial }
+
+// resumeLease gives a job that the last process has handed out under a number a whole lease, in which its holder can come back.
+func (p *partition) resumeLease(job jobtable.Job) {
+	q := p.queue
+	key := leaseKey{p, job.Offset}
+	if q.leases[key] != nil { // the recovery is being repeated
+		return
+	}
+	before := job
+	before.Clear(jobtable.Numbered | jobtable.Alone)
+	l := &Lease{
+		TopicPartition: p.tp, Offset: job.Offset, Attempt: job.Attempts, number: job.LeaseNumber(),
+		member: &Member{queue: q, left: true, takesNumbered: true, inWork: 1}, partition: p, job: job, id: job.ID,
+		before:    waitingStatus{state: jobtable.Ready, flags: before.Flags, attempts: job.Attempts - 1},
+		handedOut: true, started: q.now.Sub(q.clock.began),
+		hasCompany: true,                      // nothing says which other jobs its holder has
+		isWoken:    job.Is(jobtable.HasNotes), // a signal may have come during this attempt
+	}
+	if job.Is(jobtable.Cancelled) && !job.Is(jobtable.Replaced|jobtable.Removed) {
+		l.cancel()
+	}
+	q.leases[key] = l
+	p.trackCandidate(&job)
+	if q.readOnly {
+		return
+	}
+	l.timer = wheel.NewTimer(l.expire)
+	l.extendBy(q.now.Time, max(q.settings.Lease, q.storedLease))
+}
+
+// findLease returns the lease if it has not ended, even if it waits for a transaction to do so.
+func (q *Queue) findLease(id LeaseID) (*Lease, LeaseStatus) {
+	p := q.partition(id.TopicPartition)
+	if p != nil && !p.isRecovered && !p.isUsable() {
+		return nil, LeaseUnreadable
+	}
+	l := q.leases[leaseKey{p, id.Offset}]
+	switch {
+	case l == nil || l.number == 0 || l.number != id.Number || !l.handedOut:
+		return nil, LeaseEnded
+	case l.member.check(l, q.now.Time) != nil:
+		return l, LeaseEnded
+	case l.Cancelled():
+		return l, LeaseCancelled
+	}
+	return l, LeaseHeld
+}
+
+// FindLease returns a numbered lease, which is nil unless it holds or is about to end. Errors: kafka.ErrClosed,
+// ErrUnknownGroup.
+func (q *Queue) FindLease(id LeaseID) (*Lease, LeaseStatus, error) {
+	if err := q.lock(); err != nil {
+		return nil, 0, err
+	}
+	defer q.unlockAndSave()
+	l, status := q.findLease(id)
+	return l, status, nil
+}
+
+// LeaseReport is a holder's word on a numbered lease.
+type LeaseReport struct {
+	LeaseID
+	// Ack is for AcknowledgeNumbered. The queue sets its Lease.
+	Ack
+	// Overran is the holder's MaxRunTime if the handler has taken longer, and otherwise 0.
+	Overran time.Duration
+	// Status is set by the queue, to what the lease was before the report.
+	Status LeaseStatus
+}
+
+// findLeases completes the reports, and reports whether all their leases hold.
+func (q *Queue) findLeases(reports []LeaseReport) (allHold bool) {
+	allHold = true
+	for i := range reports {
+		r := &reports[i]
+		r.Lease, r.Status = q.findLease(r.LeaseID)
+		allHold = allHold && r.Status.Holds()
+		if r.Status.Holds() && r.Overran > 0 && !r.Lease.overrun {
+			r.Lease.runTime = r.Overran
+			r.Lease.markOverrun()
+		}
+	}
+	return allHold
+}
+
+// RenewNumbered restarts the leases that hold, makes them the member's, and returns their length. A cancelled job is renewed
+// too, since it keeps the slot of its key while its handler runs. With allOrNone, a cancelled job or an ended lease leaves
+// all as they are. Errors: kafka.ErrClosed; that of the fence.
+func (m *Member) RenewNumbered(reports []LeaseReport, allOrNone bool) (time.Duration, error) {
+	q := m.queue
+	if err := q.lock(); err != nil {
+		return 0, kafka.ErrClosed
+	}
+	defer q.unlockAndSave()
+	if err := q.checkFence(); err != nil {
+		return 0, err
+	}
+	q.findLeases(reports)
+	for _, r := range reports {
+		if allOrNone && r.Status != LeaseHeld {
+			return 0, nil
+		}
+	}
+	for _, r := range reports {
+		if r.Status.Holds() {
+			r.Lease.member.inWork--
+			r.Lease.member = m
+			m.inWork++
+			r.Lease.extend(q.now.Time)
+		}
+	}
+	return min(q.settings.Lease, maxDelay), nil
+}
+
+// AcknowledgeNumbered ends the leases that hold, or with allOrNone does so only if all hold. The commit also covers an
+// earlier call with the same reports. Errors: kafka.ErrClosed, ErrUnknownGroup.
+func (q *Queue) AcknowledgeNumbered(reports []LeaseReport, allOrNone bool) (*Commit, error) {
+	if err := q.lock(); err != nil {
+		return nil, err
+	}
+	defer q.unlock()
+	if allHold := q.findLeases(reports); allHold || !allOrNone {
+		for _, r := range reports {
+			if r.Status.Holds() {
+				r.Lease.end(r.Ack)
+			}
+		}
+	}
+	return q.commitWithin(commitDelay), nil
+}
+
+// ReturnNumbered gives back the jobs of calls of Take whose results have not reached their holder.
+func (q *Queue) ReturnNumbered(numbers map[int64]bool) error {
+	if err := q.lock(); err != nil {
+		return err
+	}
+	defer q.unlockAndSave()
+	for _, t := range q.topics {
+		for _, p := range q.usedPartitions(t) {
+			if !p.isRecovered {
+				p.isUsable() // it resumes the leases of the last process
+			}
+		}
+	}
+	q.giveBack(func(l *Lease) bool { return l.number != 0 && numbers[l.number] })
+	return nil
+}
