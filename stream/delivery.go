@@ -30,8 +30,9 @@ type Delivery struct {
 	// the job's. An interceptor sets it before the handler runs.
 	NextTrace []Header
 
-	lease *queue.Lease
-	queue *queueClient
+	lease  *queue.Lease
+	queue  *queueClient
+	remote remoteAttempt // in place of those two, if the queue runs in another process
 }
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
@@ -50,8 +51,10 @@ const SignalPrefix = "signal:"
 
 var errNoEngine = fmt.Errorf("%w: results, notes and children need the queue of an engine", kafka.ErrUnsupported)
 
+func (d *Delivery) isRemote() bool { return d != nil && d.remote != nil }
+
 func (d *Delivery) check(ctx context.Context) error {
-	if d.leaseOrNil() == nil {
+	if d.leaseOrNil() == nil && !d.isRemote() {
 		return errNoEngine
 	}
 	return kafka.ContextError(ctx)
@@ -75,16 +78,19 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 	if err := d.check(ctx); err != nil {
 		return err
 	}
-	if err := d.finish(ctx, result, next); err != nil {
+	records := d.copyNext(next)
+	d.passOnToken("", records)
+	if d.isRemote() {
+		return d.remote.Finish(ctx, result, records)
+	}
+	if err := d.finish(ctx, result, records); err != nil {
 		return err
 	}
 	d.queue.interceptAccept(d.lease)
 	return nil
 }
 
-func (d *Delivery) finish(ctx context.Context, result []byte, next []Record) (err error) {
-	records := d.copyNext(next)
-	d.passOnToken("", records)
+func (d *Delivery) finish(ctx context.Context, result []byte, records []Record) (err error) {
 	if err := d.prepareNextRound(ctx, records); err != nil {
 		return err
 	}
@@ -160,6 +166,9 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 			d.passOnToken(name, records)
 		}
 	}
+	if d.isRemote() {
+		return d.remote.Save(ctx, name, value, records)
+	}
 	observed := d.observe(false, records)
 	defer func() { observed.returned(err) }()
 
@@ -187,6 +196,9 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 
 // Saved returns a note of the job, which belongs to the caller. For a signal, put SignalPrefix before its name.
 func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
+	if d.isRemote() {
+		return d.remote.Saved(name)
+	}
 	if d.leaseOrNil() == nil {
 		return nil, false, errNoEngine
 	}
@@ -198,6 +210,9 @@ func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 
 // Child returns the child that Save has given the job under this name.
 func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
+	if d.isRemote() {
+		return d.remote.Child(name)
+	}
 	if d.leaseOrNil() == nil {
 		return ChildJob{}, false, errNoEngine
 	}
@@ -207,6 +222,9 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 
 // Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster it is time.Now.
 func (d *Delivery) Now() time.Time {
+	if d.isRemote() {
+		return d.remote.Now()
+	}
 	if d.leaseOrNil() == nil {
 		return time.Now()
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -224,6 +225,7 @@ func (f *JobFilter) toQueue() (queue.Filter, error) {
 // change is in effect in this process, and is stored as soon as possible.
 type Jobs struct {
 	engine *Engine
+	remote remoteJobs // in place of engine, if the queue runs in another process
 	queue  string
 }
 
@@ -236,8 +238,11 @@ func JobsOf(c Client, queue string) *Jobs {
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)
 	}
-	if local, ok := c.Admin().(admin); ok {
-		return local.e.Jobs(queue)
+	switch a := c.Admin().(type) {
+	case admin:
+		return a.e.Jobs(queue)
+	case remoteJobs:
+		return &Jobs{remote: a, queue: queue}
 	}
 	return &Jobs{queue: queue}
 }
@@ -254,6 +259,9 @@ func (j *Jobs) find(ctx context.Context) (*queue.Queue, error) {
 // Errors: ErrUnknownJob.
 func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.GetJob(ctx, j.queue, id)
+	}
 	if id == "" {
 		return Job{}, fmt.Errorf("%w: %q in queue %q", kafka.ErrUnknownJob, id, j.queue)
 	}
@@ -273,6 +281,9 @@ func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
 // goes on. Its memory does not grow with the number of jobs.
 func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.ListJobs(ctx, j.queue, f)
+	}
 	return func(yield func(Job, error) bool) {
 		q, filter, err := j.resolve(ctx, &f)
 		if err != nil {
@@ -306,37 +317,44 @@ func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.F
 // the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. Errors: ErrInvalidConfig
 // for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, f, (*queue.Queue).Cancel)
+	return j.change(ctx, client.Cancel, f, time.Time{})
 }
 
 // RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
 // with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again. If another job blocks its id,
 // it is finished as a duplicate instead, and not counted. Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, f, (*queue.Queue).RunNow)
+	return j.change(ctx, client.RunNow, f, time.Time{})
 }
 
 // Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns
 // their number, also with an error. No crash loses a job. One that has had an attempt keeps its slot (see
 // QueueConfig.PerKey). Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Reschedule(ctx context.Context, f JobFilter, at time.Time) (int, error) {
-	return j.change(ctx, f, func(q *queue.Queue, ctx context.Context, f queue.Filter) (int64, error) {
-		return q.Reschedule(ctx, f, at)
-	})
+	return j.change(ctx, client.Reschedule, f, at)
 }
 
-func (j *Jobs) change(
-	ctx context.Context, f JobFilter, apply func(*queue.Queue, context.Context, queue.Filter) (int64, error),
-) (int, error) {
+func (j *Jobs) change(ctx context.Context, change client.JobChange, f JobFilter, at time.Time) (int, error) {
 	ctx = usercode.OrBackground(ctx)
 	if f.isEmpty() && !f.All {
 		return 0, fmt.Errorf("%w: the JobFilter is empty; set All to change all jobs", kafka.ErrInvalidConfig)
+	}
+	if j.remote != nil {
+		return j.remote.ChangeJobs(ctx, j.queue, change, f, at)
 	}
 	q, filter, err := j.resolve(ctx, &f)
 	if err != nil {
 		return 0, err
 	}
-	n, err := apply(q, ctx, filter)
+	var n int64
+	switch change {
+	case client.Cancel:
+		n, err = q.Cancel(ctx, filter)
+	case client.RunNow:
+		n, err = q.RunNow(ctx, filter)
+	case client.Reschedule:
+		n, err = q.Reschedule(ctx, filter, at)
+	}
 	return j.engine.confirmCount(ctx, n, err)
 }
 
@@ -348,6 +366,9 @@ func (j *Jobs) Resume(ctx context.Context) error { return j.setPaused(ctx, false
 
 func (j *Jobs) setPaused(ctx context.Context, paused bool) error {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.PauseJobs(ctx, j.queue, paused)
+	}
 	q, err := j.find(ctx)
 	if err != nil {
 		return err

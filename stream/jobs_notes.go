@@ -84,6 +84,9 @@ func newChildJob(c *queue.Child) ChildJob {
 // Errors: ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
 func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.SignalJob(ctx, j.queue, id, name, value)
+	}
 	q, err := j.find(ctx)
 	if err != nil {
 		return err
@@ -95,6 +98,9 @@ func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error 
 // Errors: ErrUnknownJob.
 func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.JobNotes(ctx, j.queue, id, nil)
+	}
 	q, err := j.find(ctx)
 	if err != nil {
 		return nil, err
@@ -109,6 +115,9 @@ func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) 
 // NotesOf is Notes for the job with that Topic, Partition and Offset, with or without an id. A finished job has none.
 func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.JobNotes(ctx, j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
+	}
 	q, err := j.find(ctx)
 	if err != nil {
 		return nil, err
@@ -132,6 +141,9 @@ func notesAt(ctx context.Context, q *queue.Queue, at queue.Place) (map[string][]
 // ChildrenOf yields the children of the job with that Topic, Partition and Offset, by name. A finished job has none.
 func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, error] {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.JobChildren(ctx, j.queue, placeOf(job.Topic, job.Partition, job.Offset))
+	}
 	return func(yield func(ChildJob, error) bool) {
 		q, err := j.find(ctx)
 		if err != nil {

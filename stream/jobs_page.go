@@ -33,6 +33,9 @@ func (j *Jobs) Page(ctx context.Context, state JobState, from string, limit int)
 	if err := checkJobLimit(limit); err != nil {
 		return nil, "", err
 	}
+	if j.remote != nil {
+		return j.remote.PageJobs(ctx, j.queue, state, from, limit)
+	}
 	var at queue.Position
 	if from != "" {
 		_, err := fmt.Sscanf(from, cursorFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
@@ -80,6 +83,9 @@ type DeadCount struct {
 // reads no record. Errors: ErrInvalidConfig for a limit outside 1 to 100 000.
 func (j *Jobs) CountDead(ctx context.Context, limit int) ([]DeadCount, error) {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.CountDeadJobs(ctx, j.queue, limit)
+	}
 	if err := checkJobLimit(limit); err != nil {
 		return nil, err
 	}

@@ -30,20 +30,15 @@ func placeOf(topic string, partition int32, offset int64) queue.Place {
 // ProduceSync. If the record is stored and the queue cannot read it now, the error matches ErrOutcomeUnknown.
 func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, error) {
 	ctx = usercode.OrBackground(ctx)
-	q, err := j.find(ctx)
-	if err != nil {
-		return Ticket{}, err
-	}
 	if r == nil {
 		return Ticket{}, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}
-	if err := q.CheckTopic(r.Topic); err != nil {
+	id := r.jobID()
+	intake, err := j.watchIntake(ctx, r)
+	if err != nil {
 		return Ticket{}, err
 	}
-	id := r.jobID()
-	var intake *queue.Intake
-	if id != "" && !r.hasHeader(HeaderReplace) {
-		intake = q.WatchIntake(id)
+	if intake != nil {
 		defer intake.Close()
 	}
 
@@ -64,6 +59,31 @@ func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, erro
 	return Ticket{job.Topic, job.Partition, job.Offset, id, job != record}, err
 }
 
+// intake tells whether a record that is about to be produced is a duplicate; see queue.Intake.
+type intake interface {
+	JobOf(ctx context.Context, record queue.Place) (queue.Place, error)
+	Close()
+}
+
+// watchIntake checks the record's topic. It returns nil for a record that cannot be a duplicate.
+func (j *Jobs) watchIntake(ctx context.Context, r *Record) (intake, error) {
+	mayRepeat := r.jobID() != "" && !r.hasHeader(HeaderReplace)
+	if j.remote != nil {
+		if err := j.remote.CheckJobTopic(ctx, j.queue, r.Topic); err != nil || !mayRepeat {
+			return nil, err
+		}
+		return remoteIntake{j, r.jobID()}, nil
+	}
+	q, err := j.find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.CheckTopic(r.Topic); err != nil || !mayRepeat {
+		return nil, err
+	}
+	return q.WatchIntake(r.jobID()), nil
+}
+
 // Wait returns the job that Get would return, once it is durably finished or dead. If the job is replaced, Wait goes on
 // with the one that has replaced it. It does not poll. A job that is dead is no error: look at Job.State.
 //
@@ -78,6 +98,9 @@ func (j *Jobs) WaitFor(ctx context.Context, t Ticket) (Job, error) {
 
 func (j *Jobs) wait(ctx context.Context, id string, at *queue.Place) (Job, error) {
 	ctx = usercode.OrBackground(ctx)
+	if j.remote != nil {
+		return j.remote.WaitForJob(ctx, j.queue, id, at)
+	}
 	q, err := j.find(ctx)
 	if err != nil {
 		return Job{}, err

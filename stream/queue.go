@@ -82,16 +82,8 @@ type queueClient struct {
 // if that group has members; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed; ErrClosed.
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
-	if err := e.checkQueue(ctx, &c); err != nil {
-		return nil, err
-	}
-	c.setDefaults()
-
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
-	settings := meta.Queue{Topics: c.Topics, MaxRunTime: c.MaxRunTime}
-	meta.CopyQueueSettings(&settings, &c)
-	options := queue.MemberOptions{Rate: c.Rate, Prioritize: c.Prioritize, FromGroup: c.FromGroup, Backoff: &backoff}
-	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
+	member, err := e.joinQueue(ctx, &c, queue.MemberOptions{Backoff: &backoff})
 	if err != nil {
 		return nil, err
 	}
@@ -99,11 +91,30 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 		engine: e, config: c, logger: e.o.Logger, member: member, life: client.NewQueueLife(), backoff: backoff,
 		txns: e.txnsOf(c.Group),
 	}
-	err = e.b.Remote.Await(ctx)
-	if err == nil {
-		err = e.register(q)
+	if err := e.register(q); err != nil {
+		member.Leave()
+		return nil, err
 	}
+	return q, nil
+}
+
+// joinQueue checks c and fills in its defaults. It completes the options from c.
+func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options queue.MemberOptions) (*queue.Member, error) {
+	if err := e.checkQueue(ctx, c); err != nil {
+		return nil, err
+	}
+	c.setDefaults()
+
+	settings := meta.Queue{Topics: c.Topics, MaxRunTime: c.MaxRunTime}
+	meta.CopyQueueSettings(&settings, c)
+	options.Rate = c.Rate
+	options.Prioritize = c.Prioritize
+	options.FromGroup = c.FromGroup
+	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
 	if err != nil {
+		return nil, err
+	}
+	if err := e.b.Remote.Await(ctx); err != nil {
 		member.Leave()
 		return nil, err
 	}
@@ -112,7 +123,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 			e.o.Logger.Warn(client.WarnMissingTopic, "queue", c.Group, "topic", topic)
 		}
 	}
-	return q, nil
+	return member, nil
 }
 
 // checkQueue checks the arguments of NewQueue, and creates the topics if Options.AutoCreate is set.

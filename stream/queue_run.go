@@ -136,11 +136,6 @@ func (w *runWorker) Limit(parent context.Context, lease *queue.Lease) (context.C
 	return context.WithDeadline(w.scope, lease.FirstDeadline)
 }
 
-var queueAckTypes = [...]queue.AckType{
-	client.Accept: queue.Accept, client.Release: queue.Release, client.Reject: queue.Reject, client.Return: queue.Return,
-	client.Snooze: queue.Snooze,
-}
-
 func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 	d := w.driver
 	if w.wasFenced() { // the handler was cut short, so its result says nothing about the job
@@ -150,10 +145,8 @@ func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 		w.worker.AcceptWithNext(lease)
 		return
 	}
-	a := queue.Ack{Lease: lease, Type: queueAckTypes[ack.Type], Delay: ack.Delay, Reason: ack.Reason, Until: ack.Until}
-	if ack.IsSuspension {
-		a.Type = queue.Suspend
-	}
+	a := queue.AckOf(ack)
+	a.Lease = lease
 	commit, err := d.member.Acknowledge(a)
 	// After an error Run has stopped, or the handler has acknowledged it by itself.
 	if commit == nil || err != nil || ack.Type != client.Accept {

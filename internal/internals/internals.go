@@ -2,9 +2,13 @@
 package internals
 
 import (
+	"context"
+	"errors"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -30,3 +34,34 @@ func ResolveOffset(
 	//lint:ignore SA1019 it is deprecated for users only
 	return s.Resolve(committed, start, end, atTime)
 }
+
+// FindOpenJob is client.JobFinder.FindOpen for an engine.
+func FindOpenJob(ctx context.Context, eng *stream.Engine, topic, id string) (queue, state string, err error) {
+	for _, q := range Broker(eng).Queues().QueuesOf(topic) {
+		found, err := eng.Jobs(q.Name()).Get(ctx, id)
+		switch {
+		case errors.Is(err, stream.ErrUnknownJob), errors.Is(err, stream.ErrUnknownGroup): // finished, or the queue is gone
+		case err != nil:
+			return "", "", err
+		case found.Ended.IsZero():
+			return q.Name(), found.State.String(), nil
+		}
+	}
+	return "", "", nil
+}
+
+// RemoteAttempt stands behind a delivery whose queue runs in another process.
+type RemoteAttempt = client.RemoteAttempt[stream.Record, stream.ChildJob]
+
+// Queues has what package keeper needs of package stream. See the methods in stream/queue_remote.go.
+type Queues interface {
+	JoinQueue(ctx context.Context, c stream.QueueConfig, options queue.MemberOptions) (*queue.Member, error)
+	DeliveryOf(lease *queue.Lease) *stream.Delivery
+	RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt
+}
+
+// QueuesOf returns the Queues of an engine.
+func QueuesOf(eng *stream.Engine) Queues { return eng.Admin().(Queues) }
+
+// RemoteAttemptOf returns the field of a delivery that makes it one of a queue in another process.
+func RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt { return QueuesOf(nil).RemoteAttemptOf(d) }

@@ -130,6 +130,9 @@ func (w *Writer) HasReleased() bool {
 	return head.Released
 }
 
+// LeaseLeft returns for how long HoldsLease stays true if the store confirms nothing more.
+func (w *Writer) LeaseLeft() time.Duration { return w.lease.left() }
+
 // HoldsLease reports whether no standby can have taken over yet.
 func (w *Writer) HoldsLease() bool { return w.lease.left() > 0 }
 

@@ -2,7 +2,6 @@ package cron
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -14,11 +13,13 @@ import (
 // localEngine is the engine behind a client, however that is wrapped. It is known once a producer has been opened, and
 // stays nil on a cluster.
 type localEngine struct {
-	found atomic.Pointer[stream.Engine]
+	found  atomic.Pointer[stream.Engine]
+	remote atomic.Pointer[client.JobFinder] // of a cluster's client with full queues
 }
 
 // newProducer opens a producer, and notes which engine has answered.
 func (l *localEngine) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
+	ctx = client.WithProbe(ctx, l.remote.Store)
 	return c.NewProducer(client.WithProbe(ctx, l.found.Store), config)
 }
 
@@ -30,8 +31,8 @@ func (l *localEngine) inVirtualTime() bool {
 
 // checkSupport returns an error if the job needs an engine, and there is none.
 func (l *localEngine) checkSupport(job Job) error {
-	if job.SkipIfOpen && l.found.Load() == nil {
-		return fmt.Errorf("%w: SkipIfOpen needs an engine in this process", stream.ErrUnsupported)
+	if job.SkipIfOpen && l.found.Load() == nil && l.remote.Load() == nil {
+		return fmt.Errorf("%w: SkipIfOpen needs an engine in this process, or cluster.Options.FullQueues", stream.ErrUnsupported)
 	}
 	return nil
 }
@@ -44,16 +45,16 @@ func (l *localEngine) reasonToSkip(ctx context.Context, job Job, scheduler strin
 	if err := l.checkSupport(job); err != nil || !job.SkipIfOpen || last == 0 {
 		return "", err
 	}
-	eng := l.found.Load()
-	for _, q := range internals.Broker(eng).Queues().QueuesOf(job.Topic) {
-		found, err := eng.Jobs(q.Name()).Get(ctx, job.id(scheduler, last))
-		switch {
-		case errors.Is(err, stream.ErrUnknownJob), errors.Is(err, stream.ErrUnknownGroup): // finished, or the queue is gone
-		case err != nil:
-			return "", err
-		case found.Ended.IsZero():
-			return fmt.Sprintf("the last one is %v in the queue %q", found.State, q.Name()), nil
-		}
+	queue, state, err := l.findOpen(ctx, job.Topic, job.id(scheduler, last))
+	if queue == "" {
+		return "", err
 	}
-	return "", nil
+	return fmt.Sprintf("the last one is %s in the queue %q", state, queue), nil
+}
+
+func (l *localEngine) findOpen(ctx context.Context, topic, id string) (queue, state string, err error) {
+	if remote := l.remote.Load(); remote != nil {
+		return remote.FindOpen(ctx, topic, id)
+	}
+	return internals.FindOpenJob(ctx, l.found.Load(), topic, id)
 }

@@ -69,6 +69,7 @@ var layers = map[string]int{
 	"stream":             3,
 
 	"stream/wire":             4,
+	"internal/keeper":         4,
 	"stream/cluster":          4,
 	"stream/prom":             4,
 	"stream/cron":             4,
@@ -108,7 +109,8 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest": {"stream/wire", "internal/test/history"},
 	"stream/inspect":    {"internal/tool/ops"},
-	"stream/cluster":    {"internal/tool/move"},
+	"stream/cluster":    {"internal/tool/move", "internal/keeper"},
+	"stream/wire":       {"internal/keeper"},
 	"internal/tool/ops": {"internal/tool/move", "stream/cron"},
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
@@ -117,7 +119,7 @@ var sameLayer = map[string][]string{
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
-	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket",
+	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
 }
 

@@ -1,0 +1,94 @@
+package keeper
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// call holds the arguments and the results of one call.
+//
+//	request: kind, the queue's name, arguments
+//	reply:   error, results
+//
+// Results are sent with an error too.
+type call interface {
+	arguments(c *codec)
+	results(c *codec)
+	// serve runs in the keeper, and sets the results.
+	serve(ctx context.Context, in *incoming) error
+}
+
+// calls has the type of each kind. Their positions are sent, so new ones go at the end.
+var calls = []reflect.Type{
+	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](),
+	reflect.TypeFor[takeCall](), reflect.TypeFor[renewCall](), reflect.TypeFor[ackCall](),
+	reflect.TypeFor[finishCall](), reflect.TypeFor[saveCall](), reflect.TypeFor[savedCall](), reflect.TypeFor[childCall](),
+	reflect.TypeFor[getCall](), reflect.TypeFor[waitCall](), reflect.TypeFor[listCall](), reflect.TypeFor[pageCall](),
+	reflect.TypeFor[countDeadCall](), reflect.TypeFor[changeCall](), reflect.TypeFor[pauseCall](),
+	reflect.TypeFor[signalCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[checkTopicCall](),
+	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
+	reflect.TypeFor[explainCall](),
+}
+
+func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
+
+// noResults is embedded in a call that returns only an error.
+type noResults struct{}
+
+func (noResults) results(*codec) {}
+
+func encodeRequest(queue string, request call) []byte {
+	c := codec{buf: make([]byte, 0, 128)}
+	number(&c, new(kindOf(request)))
+	c.text(&queue)
+	request.arguments(&c)
+	return c.buf
+}
+
+func decodeRequest(message []byte) (queue string, request call, err error) {
+	c := codec{isReading: true, buf: message}
+	var kind int
+	number(&c, &kind)
+	if kind < 0 || kind >= len(calls) {
+		return "", nil, fmt.Errorf("%w: this release does not know the call %d of a queue", kafka.ErrUnsupported, kind)
+	}
+	request = reflect.New(calls[kind]).Interface().(call)
+	c.text(&queue)
+	request.arguments(&c)
+	return queue, request, c.finish()
+}
+
+func encodeReply(served call, err error) []byte {
+	c := codec{buf: make([]byte, 0, 64)}
+	c.error(&err)
+	served.results(&c)
+	return c.buf
+}
+
+// decodeReply sets the results of a call, and returns its error.
+func decodeReply(message []byte, into call) (err error) {
+	c := codec{isReading: true, buf: message}
+	c.error(&err)
+	into.results(&c)
+	if malformed := c.finish(); malformed != nil {
+		return kafka.OutcomeUnknown(malformed)
+	}
+	return err
+}
+
+// IsPatient reports whether a request may wait for days, and so should give way when memory is scarce.
+func IsPatient(request []byte) bool {
+	kind, _ := binary.Varint(request)
+	return kind == int64(kindOf((*waitCall)(nil)))
+}
+
+// Memory returns about how many bytes the keeper needs to decode and serve a request of this size.
+func Memory(size int) int {
+	const goroutine, decodedPerByte = 8 << 10, 32
+	return goroutine + decodedPerByte*min(size, 32<<20)
+}

@@ -1,0 +1,186 @@
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// The calls in this file are the methods of stream.Delivery.
+
+// statusError returns the error of a call that needs a lease which holds, and whose job is not cancelled.
+func statusError(id queue.LeaseID, status queue.LeaseStatus) error {
+	switch status {
+	case queue.LeaseHeld:
+		return nil
+	case queue.LeaseUnreadable:
+		return fmt.Errorf("%w: the queue cannot read its jobs in %s", kafka.ErrStorage, id.TopicPartition)
+	case queue.LeaseCancelled:
+		return fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, id.TopicPartition, id.Offset, kafka.ErrJobCancelled)
+	}
+	return fmt.Errorf("%w: %s offset %d", kafka.ErrLeaseLost, id.TopicPartition, id.Offset)
+}
+
+// delivery returns the keeper's own delivery for a lease.
+func (in *incoming) delivery(id queue.LeaseID) (*stream.Delivery, error) {
+	q, err := in.queue()
+	if err != nil {
+		return nil, err
+	}
+	lease, status, err := q.FindLease(id)
+	if err != nil {
+		return nil, err
+	}
+	if !status.Holds() {
+		return nil, statusError(id, status)
+	}
+	return internals.QueuesOf(in.engine).DeliveryOf(lease), nil
+}
+
+// settle waits for what earlier calls have begun with a lease, until it is durable. It returns the lease's status after that.
+func (in *incoming) settle(ctx context.Context, id queue.LeaseID) (queue.LeaseStatus, error) {
+	q, err := in.queue()
+	if err != nil {
+		return 0, err
+	}
+	lease, status, err := q.FindLease(id)
+	if lease != nil {
+		if err = lease.AwaitPins(ctx); err == nil {
+			_, status, err = q.FindLease(id)
+		}
+	}
+	if err == nil {
+		err = q.Flush(ctx)
+	}
+	if err == nil {
+		err = in.broker.Remote.Await(ctx)
+	}
+	return status, err
+}
+
+type finishCall struct {
+	lease   queue.LeaseID
+	result  []byte
+	records []stream.Record
+
+	// hadEnded says that the call has failed because the lease has durably ended, perhaps by an earlier copy of the call.
+	hadEnded bool
+}
+
+func (f *finishCall) arguments(c *codec) {
+	c.leaseID(&f.lease)
+	c.bytes(&f.result)
+	list(c, &f.records, (*codec).record)
+}
+
+func (f *finishCall) results(c *codec) { c.flag(&f.hadEnded) }
+
+func (f *finishCall) serve(ctx context.Context, in *incoming) error {
+	d, err := in.delivery(f.lease)
+	if err == nil {
+		err = d.Finish(ctx, f.result, f.records...)
+	}
+	if !errors.Is(err, kafka.ErrLeaseLost) {
+		return err
+	}
+	status, unsettled := in.settle(ctx, f.lease)
+	if unsettled != nil {
+		return unsettled
+	}
+	f.hadEnded = status == queue.LeaseEnded
+	return err
+}
+
+type saveCall struct {
+	lease   queue.LeaseID
+	name    string
+	value   []byte
+	records []stream.Record
+	// changesNote says that the note had another value, or none, before the first copy of this call. If it has this value
+	// now, an earlier copy has produced the records.
+	changesNote bool
+	noResults
+}
+
+func (s *saveCall) arguments(c *codec) {
+	c.leaseID(&s.lease)
+	c.text(&s.name)
+	c.bytes(&s.value)
+	list(c, &s.records, (*codec).record)
+	c.flag(&s.changesNote)
+}
+
+func (s *saveCall) serve(ctx context.Context, in *incoming) error {
+	return in.exclusively(ctx, exclusiveKey{s.lease, s.name}, func(ctx context.Context) error {
+		d, err := in.delivery(s.lease)
+		if err != nil {
+			return err
+		}
+		if s.changesNote {
+			if _, err := in.settle(ctx, s.lease); err != nil {
+				return err
+			}
+			if value, ok, err := d.Saved(s.name); err != nil || ok && bytes.Equal(value, s.value) {
+				return err
+			}
+		}
+		return d.Save(ctx, s.name, s.value, s.records...)
+	})
+}
+
+// noteArguments names a note or a child.
+type noteArguments struct {
+	lease queue.LeaseID
+	name  string
+}
+
+func (n *noteArguments) arguments(c *codec) {
+	c.leaseID(&n.lease)
+	c.text(&n.name)
+}
+
+type savedCall struct {
+	noteArguments
+
+	value []byte
+	ok    bool
+}
+
+func (s *savedCall) results(c *codec) {
+	c.bytes(&s.value)
+	c.flag(&s.ok)
+}
+
+func (s *savedCall) serve(_ context.Context, in *incoming) error {
+	d, err := in.delivery(s.lease)
+	if err == nil {
+		s.value, s.ok, err = d.Saved(s.name)
+	}
+	return err
+}
+
+type childCall struct {
+	noteArguments
+
+	child stream.ChildJob
+	ok    bool
+}
+
+func (h *childCall) results(c *codec) {
+	c.child(&h.child)
+	c.flag(&h.ok)
+}
+
+func (h *childCall) serve(_ context.Context, in *incoming) error {
+	d, err := in.delivery(h.lease)
+	if err == nil {
+		h.child, h.ok, err = d.Child(h.name)
+	}
+	return err
+}

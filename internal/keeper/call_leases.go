@@ -1,0 +1,249 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// takeTime limits the wait of a take. The worker adds that wait to the lease, by a clock that may run at another speed.
+	takeTime = time.Minute
+	// maxReplyBytes is the size of records at which a reply takes no further job.
+	maxReplyBytes = 1 << 20
+)
+
+// takeCall waits for jobs.
+type takeCall struct {
+	worker  string
+	number  int64
+	maxJobs int
+	// needsWholeLease says that the worker does not renew by itself.
+	needsWholeLease bool
+
+	jobs  []takenJob
+	grant time.Duration // from the call's arrival to the end of the leases
+	now   int64         // the keeper's wall clock in ms
+}
+
+type takenJob struct {
+	record     stream.Record
+	id         string
+	attempt    int
+	hasSnoozed bool
+	isTrial    bool // see queue.Lease.IsTrial
+}
+
+func (t *takeCall) arguments(c *codec) {
+	c.text(&t.worker)
+	number(c, &t.number)
+	c.require(t.number > 0)
+	number(c, &t.maxJobs)
+	c.flag(&t.needsWholeLease)
+}
+
+func (t *takeCall) results(c *codec) {
+	list(c, &t.jobs, func(c *codec, j *takenJob) {
+		c.record(&j.record)
+		c.text(&j.id)
+		number(c, &j.attempt)
+		c.flag(&j.hasSnoozed)
+		c.flag(&j.isTrial)
+	})
+	c.require(len(t.jobs) <= t.maxJobs)
+	number(c, &t.grant)
+	number(c, &t.now)
+}
+
+func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: queue.LeaseID{Number: number}} }
+
+func (t *takeCall) serve(ctx context.Context, in *incoming) error {
+	session, err := in.session(t.worker)
+	if err != nil {
+		return err
+	}
+	var leases []*queue.Lease
+	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, takeTime)
+		defer cancel()
+		leases, err = session.member.Take(ctx, t.number, client.PollLimit(t.maxJobs), maxReplyBytes)
+		return err
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if t.grant, err = t.grantFor(ctx, in, leases[0].FirstDeadline); err != nil {
+		return err // the worker gives the number back
+	}
+
+	t.now = in.broker.NowMillis()
+	t.jobs = make([]takenJob, len(leases))
+	for i, l := range leases {
+		l.InterruptWith(&session.interrupt)
+		r := l.TakeRecord()
+		t.jobs[i] = takenJob{id: l.JobID(), attempt: int(l.Attempt), hasSnoozed: l.HasSnoozed(), isTrial: l.IsTrial()}
+		t.jobs[i].record = stream.Record{
+			Topic: l.Topic, Partition: l.Partition, Offset: l.Offset, LeaderEpoch: l.LeaderEpoch,
+			Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
+		}
+	}
+	return nil
+}
+
+// grantFor returns the time that the worker may count on. A standby knows only of the attempts that the remote store has.
+// Waiting for the store would slow down every job, so a worker that renews gets a lease that ends before any takeover.
+func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Time) (time.Duration, error) {
+	remote := in.broker.Remote
+	grant := deadline.Sub(in.arrived)
+	if !remote.Syncs() || t.needsWholeLease {
+		return grant, remote.Await(ctx)
+	}
+	return min(grant, time.Since(in.arrived)+remote.Writer().LeaseLeft()), nil
+}
+
+// statuses describes the results of a call with reports.
+func (c *codec) statuses(reports []queue.LeaseReport) {
+	for i := range reports {
+		number(c, &reports[i].Status)
+	}
+}
+
+// renewCall restarts leases.
+type renewCall struct {
+	worker    string
+	reports   []queue.LeaseReport
+	allOrNone bool
+
+	grant time.Duration
+}
+
+func (r *renewCall) arguments(c *codec) {
+	c.text(&r.worker)
+	list(c, &r.reports, func(c *codec, report *queue.LeaseReport) {
+		c.leaseID(&report.LeaseID)
+		number(c, &report.Overran)
+	})
+	c.flag(&r.allOrNone)
+}
+
+func (r *renewCall) results(c *codec) {
+	c.statuses(r.reports)
+	number(c, &r.grant)
+}
+
+func (r *renewCall) serve(ctx context.Context, in *incoming) error {
+	session, err := in.session(r.worker)
+	if err != nil {
+		return err
+	}
+	if r.grant, err = session.member.RenewNumbered(r.reports, r.allOrNone); err != nil {
+		return fmt.Errorf("%w: %v", ErrAway, err) // it is closing or fenced, so another keeper may follow
+	}
+	for _, report := range r.reports {
+		if report.Status == queue.LeaseHeld {
+			report.Lease.InterruptWith(&session.interrupt)
+		}
+	}
+	return in.broker.Remote.Await(ctx) // see takeCall.grantFor
+}
+
+// ackWait says what an ackCall waits for. The numbers are sent.
+type ackWait int8
+
+const (
+	// untilSynced is for the acknowledgements of Run, which share the sync of the next attempts.
+	untilSynced ackWait = 0
+	// untilConfirmed is for Accept, Release and Reject, which apply to all their leases or to none.
+	untilConfirmed ackWait = 1
+	// untilDrained is for the end of Run and for Close, and covers all earlier acknowledgements.
+	untilDrained ackWait = 2
+)
+
+// ackCall ends leases. It needs no session.
+type ackCall struct {
+	reports    []queue.LeaseReport
+	unanswered []int64 // the numbers of takes whose replies have not arrived
+	wait       ackWait
+}
+
+func (a *ackCall) arguments(c *codec) {
+	list(c, &a.reports, func(c *codec, r *queue.LeaseReport) {
+		c.leaseID(&r.LeaseID)
+		number(c, &r.Overran)
+		number(c, &r.Type)
+		number(c, &r.Delay)
+		c.require(queue.Accept <= r.Type && r.Type <= queue.Suspend && r.Delay >= 0)
+		c.text(&r.Reason)
+		c.time(&r.Until)
+	})
+	list(c, &a.unanswered, number)
+	number(c, &a.wait)
+}
+
+func (a *ackCall) results(c *codec) { c.statuses(a.reports) }
+
+func (a *ackCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err != nil {
+		return err
+	}
+	if err := a.returnUnanswered(in, q); err != nil {
+		return err
+	}
+	commit, err := q.AcknowledgeNumbered(a.reports, a.wait == untilConfirmed)
+	if err != nil {
+		return err
+	}
+
+	var copyErr error
+	switch a.wait {
+	case untilSynced:
+		return commit.Wait(ctx)
+	case untilConfirmed:
+		copyErr = a.awaitEnds(ctx, q)
+		err = q.Flush(ctx)
+	default:
+		err = q.Drain(ctx)
+	}
+	if err == nil {
+		err = in.broker.Remote.Await(ctx)
+	}
+	return errors.Join(copyErr, err)
+}
+
+func (a *ackCall) returnUnanswered(in *incoming, q *queue.Queue) error {
+	if len(a.unanswered) == 0 {
+		return nil
+	}
+	numbers := map[int64]bool{}
+	for _, number := range a.unanswered {
+		in.interruptCall(takeKey(number))
+		numbers[number] = true
+	}
+	return q.ReturnNumbered(numbers)
+}
+
+// awaitEnds waits for the transactions that pin the leases, and for the copies of the jobs that have died.
+func (a *ackCall) awaitEnds(ctx context.Context, q *queue.Queue) error {
+	var failed []queue.Ack
+	for _, r := range a.reports {
+		if r.Lease == nil {
+			continue
+		}
+		if err := r.Lease.AwaitPins(ctx); err != nil {
+			return err
+		}
+		if r.Type != queue.Accept {
+			failed = append(failed, r.Ack)
+		}
+	}
+	return q.AwaitCopies(ctx, failed)
+}

@@ -1,0 +1,118 @@
+package keeper
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// ListJobs is stream.Jobs.List.
+func (c *Client) ListJobs(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
+	return func(yield func(stream.Job, error) bool) {
+		c.list(ctx, queue, listCall{filter: f}, func(i listItem) bool { return yield(i.job, i.err) })
+	}
+}
+
+// JobChildren is stream.Jobs.ChildrenOf.
+func (c *Client) JobChildren(ctx context.Context, queue string, at queue.Place) iter.Seq2[stream.ChildJob, error] {
+	return func(yield func(stream.ChildJob, error) bool) {
+		c.list(ctx, queue, listCall{parent: &at}, func(i listItem) bool { return yield(i.child, i.err) })
+	}
+}
+
+// closeCursorTime is how long a list waits to free its cursor, which otherwise expires.
+const closeCursorTime = time.Second
+
+func (c *Client) list(ctx context.Context, queue string, request listCall, yield func(listItem) bool) {
+	request.cursor = randomNumber()
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeCursorTime)
+		defer cancel()
+		_ = c.try(ctx, queue, &listCall{cursor: request.cursor, serial: closesCursor})
+	}()
+	for ; !request.page.isLast; request.serial++ {
+		if err := c.read(ctx, queue, &request); err != nil {
+			yield(listItem{err: err})
+			return
+		}
+		for _, item := range request.page.items {
+			if !yield(item) {
+				return
+			}
+		}
+	}
+}
+
+// closesCursor stands in place of the serial of a page.
+const closesCursor = -1
+
+// listCall returns a page of jobs, or of a job's children. The first page opens the cursor.
+type listCall struct {
+	cursor int64
+	serial int
+	filter stream.JobFilter
+	parent *queue.Place
+
+	page page
+}
+
+type page struct {
+	items  []listItem
+	isLast bool
+}
+
+type listItem struct {
+	job   stream.Job
+	child stream.ChildJob
+	err   error
+}
+
+func (l *listCall) arguments(c *codec) {
+	number(c, &l.cursor)
+	number(c, &l.serial)
+	c.filter(&l.filter)
+	optional(c, &l.parent, (*codec).place)
+}
+
+func (l *listCall) results(c *codec) {
+	list(c, &l.page.items, func(c *codec, item *listItem) {
+		c.error(&item.err)
+		if l.parent == nil {
+			c.job(&item.job)
+		} else {
+			c.child(&item.child)
+		}
+	})
+	c.flag(&l.page.isLast)
+}
+
+func (l *listCall) serve(ctx context.Context, in *incoming) (err error) {
+	switch l.serial {
+	case closesCursor:
+		in.cursors.close(l.cursor)
+		return nil
+	case 0:
+		if _, err := in.queue(); err != nil {
+			return err
+		}
+		if err := in.cursors.open(l.cursor, l.items(in.jobs())); err != nil {
+			return err
+		}
+	}
+	l.page, err = in.cursors.page(ctx, l.cursor, l.serial)
+	return err
+}
+
+func (l *listCall) items(jobs *stream.Jobs) source {
+	return func(ctx context.Context, yield func(listItem) bool) {
+		if l.parent == nil {
+			jobs.List(ctx, l.filter)(func(j stream.Job, err error) bool { return yield(listItem{job: j, err: err}) })
+			return
+		}
+		children := jobs.ChildrenOf(ctx, jobAt(l.parent))
+		children(func(c stream.ChildJob, err error) bool { return yield(listItem{child: c, err: err}) })
+	}
+}

@@ -1,0 +1,141 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// setting is one of meta.QueueSettings. They travel by name, so a new one needs no new version.
+type setting struct {
+	name   string
+	number int64
+	text   string
+}
+
+func (c *codec) setting(s *setting) {
+	c.text(&s.name)
+	number(c, &s.number)
+	c.text(&s.text)
+}
+
+type settingsHolder interface {
+	*stream.QueueConfig | *stream.QueueInfo
+}
+
+// settingsOf returns the settings that are set.
+func settingsOf[T settingsHolder](holder T) (settings []setting) {
+	for _, s := range meta.QueueSettings {
+		value := setting{name: s.Name, number: s.Number(holder)}
+		if s.IsTopic {
+			value.text = s.Text(holder)
+		}
+		if value.number != 0 || value.text != "" {
+			settings = append(settings, value)
+		}
+	}
+	return settings
+}
+
+// applySettings sets those that this release knows, and returns an error if there is another.
+func applySettings[T settingsHolder](holder T, settings []setting) (err error) {
+	for _, value := range settings {
+		i := slices.IndexFunc(meta.QueueSettings, func(s meta.Setting) bool { return s.Name == value.name })
+		if i < 0 {
+			err = fmt.Errorf("%w: the server's Runnel is older, and has no QueueConfig.%.100s", kafka.ErrUnsupported, value.name)
+			continue
+		}
+		meta.QueueSettings[i].Set(holder, value.number, value.text)
+	}
+	return err
+}
+
+// Limits of what a worker can make the keeper store.
+const (
+	maxWorkerID = 64
+	maxTopics   = 1000
+)
+
+// openCall opens a session.
+type openCall struct {
+	worker   string
+	rejoins  bool // see queue.MemberOptions
+	config   stream.QueueConfig
+	settings []setting
+	noResults
+}
+
+func (o *openCall) arguments(c *codec) {
+	c.text(&o.worker)
+	c.flag(&o.rejoins)
+	list(c, &o.config.Topics, (*codec).text)
+	c.flag(&o.config.Prioritize)
+	c.float(&o.config.Rate)
+	c.text(&o.config.FromGroup)
+	number(c, &o.config.MaxRunTime)
+	list(c, &o.settings, (*codec).setting)
+}
+
+func (o *openCall) serve(ctx context.Context, in *incoming) error {
+	switch {
+	case o.worker == "" || len(o.worker) > maxWorkerID:
+		return errMalformed
+	case len(o.config.Topics) > maxTopics:
+		return fmt.Errorf("%w: a queue in another process can have at most %d Topics", kafka.ErrInvalidConfig, maxTopics)
+	}
+	o.config.Group = in.queueName
+	if err := applySettings(&o.config, o.settings); err != nil {
+		return err
+	}
+	options := queue.MemberOptions{Remote: &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host}, Rejoins: o.rejoins}
+	member, err := internals.QueuesOf(in.engine).JoinQueue(ctx, o.config, options)
+	if err != nil {
+		return err
+	}
+	member.Queue().ExpectRemoteProducers()
+	return in.addSession(sessionKey{in.queueName, o.worker}, member)
+}
+
+// watchCall keeps a session alive, and returns early if the worker should renew its leases to learn which job was cancelled.
+type watchCall struct {
+	worker string
+
+	isInterrupted bool
+}
+
+func (w *watchCall) arguments(c *codec) { c.text(&w.worker) }
+func (w *watchCall) results(c *codec)   { c.flag(&w.isInterrupted) }
+
+func (w *watchCall) serve(ctx context.Context, in *incoming) error {
+	session, err := in.session(w.worker)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-session.interrupted:
+		w.isInterrupted = true
+	case <-time.After(watchTime):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// leaveCall ends a session.
+type leaveCall struct {
+	worker string
+	noResults
+}
+
+func (l *leaveCall) arguments(c *codec) { c.text(&l.worker) }
+
+func (l *leaveCall) serve(_ context.Context, in *incoming) error {
+	in.removeSession(sessionKey{in.queueName, l.worker})
+	return nil
+}

@@ -1,0 +1,109 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Client calls a keeper. It is safe for concurrent use.
+type Client struct {
+	transport Transport
+	logger    *slog.Logger
+	timeout   time.Duration
+
+	checkedTopics sync.Map // from a queue and a topic to the time.Time of CheckJobTopic
+}
+
+// NewClient returns a client whose calls give up with kafka.ErrTimeout once the keeper has been away for timeout. A call
+// that the keeper is working on has no limit.
+func NewClient(transport Transport, logger *slog.Logger, timeout time.Duration) *Client {
+	return &Client{transport: transport, logger: logger, timeout: timeout}
+}
+
+// retryBackoff is short, since each pause adds to the gap of a restart.
+var retryBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: 500 * time.Millisecond}
+
+// try sends a call once, and sets its results.
+func (c *Client) try(ctx context.Context, queue string, request call) error {
+	if err := kafka.ContextError(ctx); err != nil {
+		return err
+	}
+	reply, err := c.transport.Call(ctx, func(int16) []byte { return encodeRequest(queue, request) })
+	if err != nil {
+		return err
+	}
+	return decodeReply(reply, request)
+}
+
+// stall describes a call that has not got through so far.
+type stall struct {
+	since      time.Time
+	mayHaveRun bool
+}
+
+// patience says whether a call is sent again.
+type patience func(stall) bool
+
+func forEver(stall) bool { return true }
+
+func (c *Client) isBrief(s stall) bool { return time.Since(s.since) < c.timeout }
+
+// repeat sends a call until the keeper has served it. mayHaveRun says that a copy may have had an effect of which the results
+// say nothing. The error matches kafka.ErrOutcomeUnknown only if the keeper's does.
+func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn patience) (mayHaveRun bool, err error) {
+	var s stall
+	for failures := 1; ; failures++ {
+		err := c.try(ctx, queue, request)
+		s.mayHaveRun = s.mayHaveRun || errors.Is(err, kafka.ErrOutcomeUnknown)
+		if !errors.Is(err, ErrAway) {
+			return s.mayHaveRun, kafka.Certain(err)
+		}
+		if failures == 1 {
+			s.since = time.Now()
+		}
+		if !goesOn(s) {
+			return s.mayHaveRun, fmt.Errorf("%w: %v", kafka.ErrTimeout, kafka.Certain(err))
+		}
+		sleep(ctx, retryBackoff.After(failures))
+		if ctx.Err() != nil {
+			return s.mayHaveRun, fmt.Errorf("%w; %v", kafka.ContextError(ctx), kafka.Certain(err))
+		}
+	}
+}
+
+// read is repeat for a call that changes nothing.
+func (c *Client) read(ctx context.Context, queue string, request call) error {
+	_, err := c.repeat(ctx, queue, request, c.isBrief)
+	return err
+}
+
+// write is repeat for a call that changes something.
+func (c *Client) write(ctx context.Context, queue string, request call, goesOn patience) error {
+	return withDoubt(c.repeat(ctx, queue, request, goesOn))
+}
+
+func withDoubt(mayHaveRun bool, err error) error {
+	if err != nil && mayHaveRun && !errors.Is(err, kafka.ErrOutcomeUnknown) {
+		return kafka.OutcomeUnknown(err)
+	}
+	return err
+}
+
+// sleep waits for d, which is positive, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// randomNumber is positive. A counter would repeat itself after a restore, or in another worker.
+func randomNumber() int64 { return 1 + rand.Int64N(math.MaxInt64) }

@@ -1,0 +1,26 @@
+// Package keeper lets programs on many machines work on the queues of one process, the keeper. The keeper runs
+// internal/queue, so there is one set of rules. A worker is a stream.Queue value in another process.
+//
+// Server is the keeper's end, and Client the other. Both exchange calls as bytes, and know no network: stream/wire and
+// stream/cluster carry the calls (transport.go). Each call is one type, which describes its bytes and serves itself
+// (call_*.go).
+//
+// # A job's way
+//
+//  1. A worker opens a session, which is its membership of the queue. It opens it again whenever the keeper has lost it.
+//  2. It takes as many jobs as it has free handlers, under a random number. The keeper stores that with the attempts.
+//  3. It renews the leases after each third of their time, and when the keeper tells it that a job was cancelled.
+//  4. It acknowledges each job until the keeper has confirmed that.
+//
+// # Invariants
+//
+//   - A worker counts a lease from when it has sent the call, and the keeper from later on. So a handler's context ends
+//     before the keeper can give the job to another worker.
+//   - A lease depends on neither a connection nor a session. A keeper that starts leaves it in work for its whole time.
+//   - A take without a reply is never repeated. The worker gives its number back, which returns the jobs and their attempts.
+//   - While a lease holds by the worker's clock, only the worker can have ended it. So a repeated acknowledgement that finds
+//     the lease ended has succeeded before.
+//   - With stream.Remote.Sync, a lease that the store may lack ends before a standby can take over.
+//
+// Not guaranteed: a worker that freezes beyond its lease may wake up in a handler whose job runs elsewhere.
+package keeper

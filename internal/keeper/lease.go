@@ -1,0 +1,205 @@
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// lease is a worker's view of one attempt. It implements internals.RemoteAttempt.
+type lease struct {
+	worker      *Worker
+	run         *run // nil: it is from Receive, and only Renew renews it
+	id          queue.LeaseID
+	attempt     int
+	leaderEpoch int32
+	isTrial     bool
+	delivery    *stream.Delivery // until takeDelivery
+	// The keeper's wall clock showed wall when this process's showed takenAt.
+	wall, takenAt time.Time
+	// isResent says that ack may have reached the keeper before. Only sendAcks uses it.
+	isResent bool
+
+	// Worker.mu guards the rest.
+	until     time.Time               // it holds until then
+	limit     time.Time               // the end of its handler's MaxRunTime; zero: no handler runs
+	overran   time.Duration           // see queue.LeaseReport
+	cause     error                   // why its handler must stop; nil: it need not
+	interrupt context.CancelCauseFunc // of its handler's context, or nil
+	ack       *queue.Ack              // nil unless the worker's goroutine has to send it
+	ending    int                     // running calls that end it
+	ended     bool                    // the keeper no longer has it
+}
+
+// addLeases follows a take that was sent at the given time. It needs mu.
+func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
+	now := time.Now()
+	leases := make([]*lease, len(take.jobs))
+	for i, j := range take.jobs {
+		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
+		l := &lease{
+			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial,
+			id:   queue.LeaseID{Place: queue.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number},
+			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
+		}
+		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
+		*internals.RemoteAttemptOf(l.delivery) = l
+		w.mu.leases[l] = struct{}{}
+		leases[i] = l
+	}
+	leases[0].setAlarms(now)
+	return leases
+}
+
+// takeDelivery returns the delivery, once. From then on the lease does not keep the record in memory.
+func (l *lease) takeDelivery() *stream.Delivery {
+	d := l.delivery
+	l.delivery = nil
+	return d
+}
+
+// leasesOf returns the leases of deliveries. Any worker of the queue may have received them.
+func (w *Worker) leasesOf(ctx context.Context, deliveries []*stream.Delivery) ([]*lease, error) {
+	if err := kafka.ContextError(ctx); err != nil {
+		return nil, err
+	}
+	if w.ctx.Err() != nil {
+		return nil, kafka.ErrClosed
+	}
+	leases := make([]*lease, len(deliveries))
+	for i, d := range deliveries {
+		if d != nil {
+			leases[i], _ = (*internals.RemoteAttemptOf(d)).(*lease)
+		}
+		l := leases[i]
+		if l == nil || l.worker.config.Group != w.config.Group {
+			return nil, fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, w.config.Group)
+		}
+		if l.isOver() {
+			return nil, l.lost()
+		}
+	}
+	return leases, nil
+}
+
+func (l *lease) lost() error { return statusError(l.id, queue.LeaseEnded) }
+
+// isOver reports whether the lease has been acknowledged or is known to be lost. It takes mu.
+func (l *lease) isOver() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return l.ended || l.ack != nil
+}
+
+// isInTime reports whether the lease cannot have run out yet. It takes mu.
+func (l *lease) isInTime() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return time.Now().Before(l.until)
+}
+
+// whileInTime is the patience of a call that needs the lease.
+func (l *lease) whileInTime(stall) bool { return l.isInTime() }
+
+// stopHandler ends the context of the handler, also of one that starts later. It needs mu.
+func (l *lease) stopHandler(cause error) {
+	if l.cause == nil {
+		l.cause = cause
+	}
+	if l.interrupt != nil {
+		l.interrupt(cause)
+	}
+}
+
+// end notes that the keeper no longer has the lease. It needs mu.
+func (l *lease) end() {
+	l.ended = true
+	delete(l.worker.mu.leases, l)
+	l.worker.noteChange()
+}
+
+// beginEnding keeps a renewal from taking the lease for lost while a call ends it. It reports whether no other call does.
+func (l *lease) beginEnding() (isFirst bool) {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.ending++
+	return l.ending == 1
+}
+
+func (l *lease) finishEnding(hasEnded bool) {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.ending--
+	if hasEnded {
+		l.end()
+	}
+}
+
+// interceptAccept calls OnCommit for an accept that is durable. Each interceptor gets a map of its own.
+func (l *lease) interceptAccept() {
+	for _, interceptor := range l.worker.config.Interceptors {
+		after := stream.Offsets{l.id.TopicPartition: {Offset: l.id.Offset + 1, LeaderEpoch: l.leaderEpoch}}
+		client.CallRecovering(l.worker.client.logger, func() { interceptor.OnCommit(after) })
+	}
+}
+
+// send is Client.repeat for a method of the delivery.
+func (l *lease) send(ctx context.Context, request call, goesOn patience) (mayHaveRun bool, err error) {
+	w := l.worker
+	switch {
+	case w.ctx.Err() != nil:
+		return false, kafka.ErrClosed
+	case l.isOver():
+		return false, l.lost()
+	}
+	return w.client.repeat(ctx, w.config.Group, request, goesOn)
+}
+
+func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record) error {
+	isFirst := l.beginEnding()
+	finish := finishCall{lease: l.id, result: result, records: next}
+	mayHaveRun, err := l.send(ctx, &finish, l.whileInTime)
+	if finish.hadEnded && mayHaveRun && isFirst && l.isInTime() && !l.isOver() {
+		err = nil // only an earlier copy of this call can have ended the lease
+	}
+	l.finishEnding(err == nil)
+	if err == nil {
+		l.interceptAccept()
+	}
+	return withDoubt(mayHaveRun, err)
+}
+
+func (l *lease) Save(ctx context.Context, name string, value []byte, next []stream.Record) error {
+	save := saveCall{lease: l.id, name: name, value: value, records: next}
+	if len(next) > 0 {
+		before := savedCall{noteArguments: noteArguments{l.id, name}}
+		if _, err := l.send(ctx, &before, l.whileInTime); err != nil {
+			return err
+		}
+		save.changesNote = !before.ok || !bytes.Equal(before.value, value)
+	}
+	isRepeatable := len(next) == 0 || save.changesNote
+	return withDoubt(l.send(ctx, &save, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
+}
+
+func (l *lease) Saved(name string) (value []byte, ok bool, err error) {
+	saved := savedCall{noteArguments: noteArguments{l.id, name}}
+	_, err = l.send(l.worker.ctx, &saved, l.whileInTime)
+	return saved.value, saved.ok, err
+}
+
+func (l *lease) Child(name string) (child stream.ChildJob, ok bool, err error) {
+	request := childCall{noteArguments: noteArguments{l.id, name}}
+	_, err = l.send(l.worker.ctx, &request, l.whileInTime)
+	return request.child, request.ok, err
+}
+
+// Now follows the keeper's clock, which decides when a suspended job wakes.
+func (l *lease) Now() time.Time { return l.wall.Add(time.Since(l.takenAt)).Truncate(time.Millisecond) }

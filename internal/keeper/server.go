@@ -1,0 +1,205 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// watchTime is how long a watchCall waits, and so how often an idle worker is heard of.
+	watchTime = 20 * time.Second
+	// sessionTimeout is how long a silent worker counts as a member. Its leases have their own time.
+	sessionTimeout = 45 * time.Second
+	maxSessions    = 10_000
+)
+
+// Server serves the queues of an engine to other processes. It is safe for concurrent use.
+type Server struct {
+	engine  *stream.Engine
+	broker  *broker.Broker
+	cursors cursors
+	mu      struct {
+		sync.Mutex
+		sessions map[sessionKey]*session
+		running  map[exclusiveKey]*exclusiveCall
+	}
+}
+
+// NewServer returns a server, which has no goroutine or timer until it gets a call.
+func NewServer(engine *stream.Engine) *Server {
+	s := &Server{engine: engine, broker: internals.Broker(engine)}
+	s.mu.sessions = map[sessionKey]*session{}
+	s.mu.running = map[exclusiveKey]*exclusiveCall{}
+	return s
+}
+
+// Peer describes where a call comes from, for the descriptions of a queue.
+type Peer struct{ ClientID, Host string }
+
+// incoming is the surroundings of a call that is being served.
+type incoming struct {
+	*Server
+	Peer
+	queueName string
+	arrived   time.Time
+}
+
+func (in *incoming) queue() (*queue.Queue, error) { return in.broker.QueueAdmin.Queue(in.queueName) }
+func (in *incoming) jobs() *stream.Jobs           { return in.engine.Jobs(in.queueName) }
+
+// Serve does a call, which may wait until ctx ends, and returns the reply. It keeps the request. An error says that the
+// request is none of a worker.
+func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []byte, err error) {
+	name, decoded, err := decodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	err = decoded.serve(ctx, &incoming{Server: s, Peer: from, queueName: name, arrived: time.Now()})
+	return encodeReply(decoded, err), nil
+}
+
+// Close ends the sessions, but not their leases. No call of Serve may run or follow.
+func (s *Server) Close() {
+	s.cursors.closeAll()
+	s.mu.Lock()
+	sessions := s.mu.sessions
+	s.mu.sessions = nil
+	s.mu.Unlock()
+	for _, session := range sessions {
+		session.end()
+	}
+}
+
+type sessionKey struct{ queue, worker string }
+
+// session is a worker's membership of a queue.
+type session struct {
+	member *queue.Member
+	expiry *time.Timer
+	// interrupted signals that a job of the worker has been cancelled, and interrupt is what its leases call for that.
+	interrupted chan struct{}
+	interrupt   context.CancelCauseFunc
+}
+
+func (s *session) end() {
+	s.expiry.Stop()
+	s.member.Leave()
+}
+
+// addSession takes over the member.
+func (s *Server) addSession(key sessionKey, member *queue.Member) error {
+	added := &session{member: member, interrupted: make(chan struct{}, 1)}
+	added.interrupt = func(cause error) {
+		if cause == kafka.ErrJobCancelled { // a worker learns of a fence by its renewals, which fail
+			signal(added.interrupted)
+		}
+	}
+	s.mu.Lock()
+	isRepeated := s.mu.sessions[key] != nil
+	isFull := len(s.mu.sessions) >= maxSessions
+	if !isRepeated && !isFull {
+		added.expiry = time.AfterFunc(sessionTimeout, func() { s.removeSession(key) })
+		s.mu.sessions[key] = added
+	}
+	s.mu.Unlock()
+
+	if isRepeated || isFull {
+		member.Leave()
+	}
+	if isFull && !isRepeated {
+		return fmt.Errorf("%w: %d queues are open in other processes", kafka.ErrGroupFull, maxSessions)
+	}
+	return nil
+}
+
+func (s *Server) removeSession(key sessionKey) {
+	s.mu.Lock()
+	removed := s.mu.sessions[key]
+	delete(s.mu.sessions, key)
+	s.mu.Unlock()
+	if removed != nil {
+		removed.end()
+	}
+}
+
+// session returns a worker's session, and notes that it is alive. Errors: kafka.ErrUnknownMember.
+func (in *incoming) session(worker string) (*session, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	found := in.mu.sessions[sessionKey{in.queueName, worker}]
+	if found == nil {
+		return nil, kafka.ErrUnknownMember
+	}
+	found.expiry.Reset(sessionTimeout)
+	return found, nil
+}
+
+// exclusiveKey names a take by its number, or a note by its lease and its name.
+type exclusiveKey struct {
+	lease queue.LeaseID
+	note  string
+}
+
+type exclusiveCall struct {
+	cancel context.CancelFunc
+	ended  chan struct{}
+}
+
+// exclusively runs fn once no other call with the same key runs. A call whose connection has broken may still be running when
+// the worker asks about it.
+func (s *Server) exclusively(ctx context.Context, key exclusiveKey, fn func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	own := &exclusiveCall{cancel: cancel, ended: make(chan struct{})}
+	for other := s.tryBegin(key, own); other != nil; other = s.tryBegin(key, own) {
+		select {
+		case <-other.ended:
+		case <-ctx.Done():
+			return kafka.ContextError(ctx)
+		}
+	}
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.mu.running, key)
+		close(own.ended)
+	}()
+	return fn(ctx)
+}
+
+// tryBegin registers a call, or returns the one that runs.
+func (s *Server) tryBegin(key exclusiveKey, own *exclusiveCall) (other *exclusiveCall) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if other = s.mu.running[key]; other == nil {
+		s.mu.running[key] = own
+	}
+	return other
+}
+
+// interruptCall ends the call with this key, if one runs, and waits for it.
+func (s *Server) interruptCall(key exclusiveKey) {
+	s.mu.Lock()
+	running := s.mu.running[key]
+	s.mu.Unlock()
+	if running != nil {
+		running.cancel()
+		<-running.ended
+	}
+}
+
+// signal wakes the goroutine that reads c, which has room for one value.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

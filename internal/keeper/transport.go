@@ -1,0 +1,45 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+)
+
+// The versions of the calls that this release speaks. Both ends use the newest that they share. A new version may add calls
+// and fields, and testdata/calls.golden pins the bytes of the released ones.
+const (
+	OldestVersion int16 = 1
+	NewestVersion int16 = 1
+)
+
+// Transport carries calls to a keeper. It is safe for concurrent use.
+type Transport interface {
+	// Call sends the result of encode once, and returns the reply, which belongs to the caller. The end of ctx also ends the
+	// keeper's work. An error matches ErrAway if a later call may succeed, and kafka.ErrOutcomeUnknown if the keeper may have
+	// got the call.
+	Call(ctx context.Context, encode func(version int16) []byte) (reply []byte, err error)
+}
+
+// ErrAway says that a call has not got through to a keeper that could serve it.
+var ErrAway = errors.New("the process that runs the queue cannot be reached")
+
+// In Kafka's protocol, calls travel in a private request, on a connection of their own. Its responses come in any order.
+const (
+	// APIKey is far above Kafka's own keys.
+	APIKey int16 = 30_000
+	// Software is the name with which a client is shown APIKey in the response to ApiVersions.
+	Software = "runnel-queues"
+)
+
+// The first byte of the private request.
+const (
+	RequestCall   byte = 1 // the call follows
+	RequestCancel byte = 2 // ends the call with the same correlation id
+	RequestPing   byte = 3 // the reply is the size of the largest request, as an int32
+)
+
+// The first byte of its response.
+const (
+	ResponseReply byte = 1 // the reply follows
+	ResponseBusy  byte = 2 // the server has no memory for the call
+)

@@ -1,0 +1,296 @@
+package keeper
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Worker implements stream.Queue on a keeper. Its three goroutines watch the session, renew leases (worker_renew.go) and send
+// acknowledgements (worker_ack.go). Each call of Run has one more, which takes its jobs (worker_run.go).
+type Worker struct {
+	client  *Client
+	id      string
+	config  stream.QueueConfig
+	life    *client.QueueLife
+	backoff client.JobBackoff
+
+	ctx        context.Context // ends its goroutines
+	stop       context.CancelFunc
+	goroutines sync.WaitGroup
+	closed     chan struct{}
+	renewNow   chan struct{}
+	sendNow    chan struct{}
+	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
+	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
+
+	mu struct {
+		sync.Mutex
+		leases      map[*lease]struct{} // that the keeper may hold for this worker
+		unsent      []*lease            // their acknowledgements wait for the next call
+		unanswered  []int64             // see ackCall
+		unconfirmed int                 // acknowledgements and numbers, sent or not
+		unreported  int                 // confirmed accepts whose OnCommit has not returned
+		takes       int                 // calls of take that are running
+		changed     chan struct{}       // see awaitState; nil: no call waits
+		interrupts  int                 // counts the keeper's notices of cancelled jobs
+		renewal     alarm
+		expiry      alarm
+	}
+}
+
+// NewWorker is stream.Client.NewQueue.
+func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Worker, error) {
+	if err := config.Validate(); err != nil {
+		return nil, err
+	}
+	client.QueueFields{
+		Workers: &config.Workers, MaxAttempts: &config.MaxAttempts,
+		Lease: &config.Lease, MaxRunTime: &config.MaxRunTime, DrainTimeout: &config.DrainTimeout,
+	}.SetDefaults()
+	config.Topics = slices.Clone(config.Topics)
+	config.Interceptors = slices.Clone(config.Interceptors)
+
+	w := &Worker{
+		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(),
+		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
+		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
+	}
+	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
+		return nil, err
+	}
+	w.mu.leases = map[*lease]struct{}{}
+	w.mu.renewal.ring = func() { signal(w.renewNow) }
+	w.mu.expiry.ring = w.expireLeases
+	w.ctx, w.stop = context.WithCancel(context.Background())
+	w.goroutines.Go(w.watch)
+	w.goroutines.Go(func() { w.whenSignalled(w.renewNow, w.renewLeases) })
+	w.goroutines.Go(func() { w.whenSignalled(w.sendNow, w.sendAcks) })
+	return w, nil
+}
+
+func (w *Worker) openCall(rejoins bool) *openCall {
+	return &openCall{worker: w.id, rejoins: rejoins, config: w.config, settings: settingsOf(&w.config)}
+}
+
+// inSession runs a call that needs the session, and opens that again if the keeper has lost it.
+func (w *Worker) inSession(ctx context.Context, send func() error) error {
+	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
+		return err
+	}
+	err := w.client.read(ctx, w.config.Group, w.openCall(true))
+	if errors.Is(err, kafka.ErrUnknownGroup) {
+		w.client.logger.Error("the server no longer has the queue: it was deleted, or the server has lost data; creating it again",
+			"queue", w.config.Group)
+		err = w.client.read(ctx, w.config.Group, w.openCall(false))
+	}
+	if err != nil {
+		return err
+	}
+	signal(w.renewNow) // the leases become the new session's
+	return send()
+}
+
+func (w *Worker) tryInSession(ctx context.Context, request call) error {
+	return w.inSession(ctx, func() error { return w.client.try(ctx, w.config.Group, request) })
+}
+
+// persist calls step until it succeeds or ctx ends. It returns the last failure that ctx has not caused.
+func (w *Worker) persist(ctx context.Context, step func() error) (failure error) {
+	for failures := 1; ctx.Err() == nil; failures++ {
+		err := step()
+		if err == nil {
+			if w.isFailing.CompareAndSwap(true, false) {
+				w.client.logger.Info("the queue works again", "queue", w.config.Group)
+			}
+			return nil
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		failure = kafka.Certain(err)
+		if failures == 1 && !w.isFailing.Swap(true) {
+			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
+		}
+		sleep(ctx, retryBackoff.After(failures))
+	}
+	return failure
+}
+
+// whenSignalled has step succeed once after each signal, until the worker stops.
+func (w *Worker) whenSignalled(signals chan struct{}, step func() error) {
+	for {
+		select {
+		case <-signals:
+			_ = w.persist(w.ctx, step) // it has logged the failure
+		case <-w.ctx.Done():
+			return
+		}
+	}
+}
+
+// watch keeps the session alive, and has the leases renewed when a job may have been cancelled.
+func (w *Worker) watch() {
+	for w.ctx.Err() == nil {
+		_ = w.persist(w.ctx, func() error {
+			watch := watchCall{worker: w.id}
+			err := w.tryInSession(w.ctx, &watch)
+			if watch.isInterrupted || errors.Is(err, kafka.ErrOutcomeUnknown) {
+				w.mu.Lock()
+				w.mu.interrupts++
+				w.mu.Unlock()
+				signal(w.renewNow)
+			}
+			return err
+		})
+	}
+}
+
+// take waits for up to maxJobs jobs, through any outage. r is nil for Receive. Errors: kafka.ErrClosed; ctx's.
+func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*lease, err error) {
+	w.count(&w.mu.takes, 1)
+	defer w.count(&w.mu.takes, -1)
+	taking, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(w.life.Closing, cancel)()
+
+	var failure error
+	for len(leases) == 0 && taking.Err() == nil && !w.life.IsClosing() {
+		failure = w.persist(taking, func() (err error) {
+			leases, err = w.takeOnce(taking, maxJobs, r)
+			return err
+		})
+	}
+	switch {
+	case len(leases) > 0:
+		return leases, nil
+	case w.life.IsClosing():
+		return nil, kafka.ErrClosed
+	case failure != nil:
+		return nil, fmt.Errorf("%w; records are held back: %v", kafka.ContextError(ctx), failure)
+	}
+	return nil, kafka.ContextError(ctx)
+}
+
+// count changes a field of mu, which it takes.
+func (w *Worker) count(field *int, change int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	*field += change
+	w.noteChange()
+}
+
+func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*lease, error) {
+	w.mu.Lock()
+	interrupts := w.mu.interrupts
+	w.mu.Unlock()
+	take := takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}
+	sent := time.Now()
+	err := w.tryInSession(ctx, &take)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if errors.Is(err, kafka.ErrOutcomeUnknown) {
+		w.mu.unanswered = append(w.mu.unanswered, take.number)
+		w.mu.unconfirmed++
+		signal(w.sendNow)
+	}
+	if err != nil || len(take.jobs) == 0 {
+		return nil, err
+	}
+	if w.mu.interrupts != interrupts { // the notice may have overtaken its job
+		signal(w.renewNow)
+	}
+	return w.addLeases(&take, sent, r), nil
+}
+
+// Receive implements stream.Queue.
+func (w *Worker) Receive(ctx context.Context, max int) ([]*stream.Delivery, error) {
+	leases, err := w.take(usercode.OrBackground(ctx), client.PollLimit(max), nil)
+	if err != nil {
+		return nil, err
+	}
+	deliveries := make([]*stream.Delivery, len(leases))
+	for i, l := range leases {
+		deliveries[i] = l.takeDelivery()
+	}
+	w.interceptConsume(deliveries...)
+	return deliveries, nil
+}
+
+func (w *Worker) interceptConsume(deliveries ...*stream.Delivery) {
+	recordOf := func(d *stream.Delivery) *stream.Record { return &d.Record }
+	client.InterceptDeliveries(w.client.logger, w.config.Interceptors, deliveries, recordOf)
+}
+
+// awaitState waits until isReached, which runs with mu held, reports true. noteChange has it asked again.
+func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for !isReached() {
+		if err := kafka.ContextError(ctx); err != nil {
+			return err
+		}
+		if w.mu.changed == nil {
+			w.mu.changed = make(chan struct{})
+		}
+		changed := w.mu.changed
+		w.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		w.mu.Lock()
+	}
+	return nil
+}
+
+// noteChange needs mu.
+func (w *Worker) noteChange() {
+	if w.mu.changed != nil {
+		close(w.mu.changed)
+		w.mu.changed = nil
+	}
+}
+
+// leaveTime is how long Close tries to return jobs and to end the session after its context has ended. Both would expire.
+const leaveTime = time.Second
+
+// Close implements stream.Queue.
+func (w *Worker) Close(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
+	first := w.life.BeginClose()
+	defer context.AfterFunc(ctx, w.life.Abort)()
+	if !first {
+		<-w.closed
+		return nil
+	}
+	defer close(w.closed)
+	w.life.AwaitRuns()
+	_ = w.awaitState(context.Background(), func() bool { return w.mu.takes == 0 }) // BeginClose has ended them
+	err := w.drain(w.life.Aborted, func(*lease) bool { return true })
+
+	last, cancel := context.WithTimeout(context.Background(), leaveTime)
+	defer cancel()
+	_ = w.awaitState(last, func() bool { return w.mu.unconfirmed == 0 })
+	w.stop()
+	w.goroutines.Wait()
+	_ = w.client.try(last, w.config.Group, &leaveCall{worker: w.id})
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	clear(w.mu.leases)
+	w.mu.renewal.clear()
+	w.mu.expiry.clear()
+	return err
+}

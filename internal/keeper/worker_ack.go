@@ -1,0 +1,198 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// maxReports keeps a call of the worker's goroutines below 1 MiB.
+const maxReports = 512
+
+// Accept implements stream.Queue.
+func (w *Worker) Accept(ctx context.Context, deliveries ...*stream.Delivery) error {
+	return w.acknowledge(ctx, queue.Ack{Type: queue.Accept}, deliveries)
+}
+
+// Release implements stream.Queue.
+func (w *Worker) Release(ctx context.Context, after time.Duration, deliveries ...*stream.Delivery) error {
+	return w.acknowledge(ctx, queue.Ack{Type: queue.Release, Delay: after}, deliveries)
+}
+
+// Reject implements stream.Queue.
+func (w *Worker) Reject(ctx context.Context, reason error, deliveries ...*stream.Delivery) error {
+	return w.acknowledge(ctx, queue.Ack{Type: queue.Reject, Reason: clip(kafka.Reject(reason).Error())}, deliveries)
+}
+
+// clip drops the part of a reason that the keeper would drop, but lets it see that there was more.
+func clip(reason string) string { return reason[:min(len(reason), queue.MaxReason+1)] }
+
+// acknowledge gives all deliveries the same acknowledgement, and waits until it is durable.
+func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*stream.Delivery) error {
+	ctx = usercode.OrBackground(ctx)
+	leases, err := w.leasesOf(ctx, deliveries)
+	if err != nil {
+		return err
+	}
+	request := ackCall{wait: untilConfirmed, reports: make([]queue.LeaseReport, len(leases))}
+	for i, l := range leases {
+		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: ack}
+		if ack.Delay < 0 {
+			request.reports[i].Delay = w.backoff.Delay(l.attempt)
+		}
+	}
+	for _, l := range leases {
+		l.beginEnding()
+	}
+	mayHaveRun, err := w.client.repeat(ctx, w.config.Group, &request, w.client.isBrief)
+	refusal := refusalOf(request.reports, leases, mayHaveRun)
+	isInDoubt := err != nil && mayHaveRun
+
+	for i, l := range leases {
+		if isInDoubt { // the caller must not repeat it
+			l.ackLater(request.reports[i].Ack)
+		}
+		l.finishEnding(refusal == nil && !isInDoubt)
+	}
+	if err == nil {
+		err = refusal
+	}
+	for i, l := range leases {
+		if err == nil && ack.Type == queue.Accept && request.reports[i].Status != queue.LeaseCancelled {
+			l.interceptAccept()
+		}
+	}
+	return withDoubt(mayHaveRun, err)
+}
+
+// refusalOf returns nil if the keeper has applied all reports, in this call or in an earlier copy of it.
+func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) error {
+	wasApplied := mayHaveRun
+	for i, l := range leases {
+		wasApplied = wasApplied && reports[i].Status == queue.LeaseEnded && l.isInTime()
+	}
+	for _, r := range reports {
+		if !r.Status.Holds() && !wasApplied {
+			return statusError(r.LeaseID, r.Status)
+		}
+	}
+	return nil
+}
+
+// ackLater has the worker's goroutine send an acknowledgement, unless the lease has one. It takes mu.
+func (l *lease) ackLater(ack queue.Ack) {
+	w := l.worker
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if l.ended || l.ack != nil {
+		return
+	}
+	if !l.limit.IsZero() && !time.Now().Before(l.limit) {
+		l.overran = w.config.MaxRunTime
+	}
+	l.ack = &ack
+	w.mu.unsent = append(w.mu.unsent, l)
+	w.mu.unconfirmed++
+	signal(w.sendNow)
+}
+
+// sendAcks sends the oldest acknowledgements, and gives back the numbers of unanswered takes.
+func (w *Worker) sendAcks() error {
+	w.mu.Lock()
+	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), maxReports)])
+	request := ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}
+	for i, l := range leases {
+		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: *l.ack, Overran: l.overran}
+	}
+	w.mu.Unlock()
+	if len(leases) == 0 && len(request.unanswered) == 0 {
+		return nil
+	}
+
+	err := w.client.try(w.ctx, w.config.Group, &request)
+	if errors.Is(err, kafka.ErrUnknownGroup) { // the queue has been deleted with its leases
+		err = nil
+	}
+	for i, l := range leases {
+		if err == nil {
+			l.followAck(request.reports[i].Status)
+		}
+		l.isResent = l.isResent || errors.Is(err, kafka.ErrOutcomeUnknown)
+	}
+	if err != nil {
+		return err
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range leases {
+		l.end()
+	}
+	w.mu.unsent = slices.Delete(w.mu.unsent, 0, len(leases))
+	w.mu.unanswered = w.mu.unanswered[len(request.unanswered):]
+	w.mu.unconfirmed -= len(leases) + len(request.unanswered)
+	w.noteChange()
+	if w.mu.unconfirmed > 0 {
+		signal(w.sendNow)
+	}
+	return nil
+}
+
+// followAck tells the interceptors or the log what has become of an accept.
+func (l *lease) followAck(status queue.LeaseStatus) {
+	w := l.worker
+	isApplied := status == queue.LeaseHeld || status == queue.LeaseEnded && l.isResent && l.isInTime()
+	switch {
+	case l.ack.Type != queue.Accept || status == queue.LeaseCancelled:
+	case !isApplied:
+		w.client.logger.Warn("the server has not confirmed the success of a job, so it may run again", "queue", w.config.Group,
+			"partition", l.id.TopicPartition, "offset", l.id.Offset, "attempt", l.attempt)
+	case len(w.config.Interceptors) > 0:
+		w.count(&w.mu.unreported, 1)
+		w.callbacks.Add(func() {
+			defer w.count(&w.mu.unreported, -1)
+			l.interceptAccept()
+		})
+	}
+}
+
+// drain returns the jobs of the chosen leases that have no acknowledgement, and waits until all acknowledgements so far are
+// durable. It gives up after the client's timeout, so that an outage cannot keep a program from stopping.
+func (w *Worker) drain(ctx context.Context, chosen func(*lease) bool) error {
+	var leases []*lease
+	w.mu.Lock()
+	for l := range w.mu.leases {
+		if chosen(l) {
+			leases = append(leases, l)
+		}
+	}
+	w.mu.Unlock()
+	for _, l := range leases {
+		l.ackLater(queue.Ack{Type: queue.Return})
+	}
+
+	limited, cancel := context.WithTimeout(ctx, w.client.timeout)
+	defer cancel()
+	err := w.awaitState(limited, func() bool {
+		leases = slices.DeleteFunc(leases, func(l *lease) bool { return l.ended })
+		return len(leases) == 0 && len(w.mu.unanswered) == 0
+	})
+	if err == nil {
+		_, err = w.client.repeat(limited, w.config.Group, &ackCall{wait: untilDrained}, forEver)
+	}
+	w.callbacks.Settle()
+	switch {
+	case err == nil || errors.Is(err, kafka.ErrUnknownGroup):
+		return nil
+	case limited.Err() != nil && ctx.Err() == nil:
+		err = fmt.Errorf("%w: the server has not confirmed the last acknowledgements within %v", kafka.ErrTimeout, w.client.timeout)
+	}
+	return withDoubt(true, err)
+}

@@ -1,0 +1,184 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// renewalsPerLease lets two renewals fail.
+const renewalsPerLease = 3
+
+// alarm is one timer for the earliest of many deadlines. Worker.mu guards it.
+type alarm struct {
+	ring  func() // it must lead to clear
+	at    time.Time
+	timer *time.Timer // nil: it is not set
+}
+
+func (a *alarm) ringBy(at time.Time) {
+	if a.timer != nil && !at.Before(a.at) {
+		return
+	}
+	a.clear()
+	a.at = at
+	a.timer = time.AfterFunc(max(time.Until(at), time.Nanosecond), a.ring)
+}
+
+func (a *alarm) clear() {
+	if a.timer != nil {
+		a.timer.Stop()
+		a.timer = nil
+	}
+}
+
+// setAlarms has the lease renewed, and ended if that fails. It needs mu.
+func (l *lease) setAlarms(now time.Time) {
+	w := l.worker
+	if l.cause == nil {
+		w.mu.expiry.ringBy(l.until)
+	}
+	if l.run == nil {
+		return
+	}
+	pause := l.until.Sub(now) / renewalsPerLease
+	if pause <= 0 {
+		pause = retryBackoff.Longest
+	}
+	w.mu.renewal.ringBy(now.Add(max(pause, time.Millisecond)))
+}
+
+var errNotRenewed = fmt.Errorf("%w: the server has not renewed it in time", kafka.ErrLeaseLost)
+
+// expireLeases stops the handlers whose jobs may run elsewhere from now on. Their leases are still renewed if that is
+// possible, so that their keys stay blocked until they have returned.
+func (w *Worker) expireLeases() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.expiry.clear()
+	now := time.Now()
+	for l := range w.mu.leases {
+		switch {
+		case now.Before(l.until):
+			w.mu.expiry.ringBy(l.until)
+		case l.run != nil:
+			l.stopHandler(errNotRenewed)
+		case l.ack == nil:
+			delete(w.mu.leases, l) // a keeper that has restarted may still take its acknowledgement
+			w.noteChange()
+		}
+	}
+}
+
+// renewLeases renews all leases of Run.
+func (w *Worker) renewLeases() error {
+	for leases := range slices.Chunk(w.leasesToRenew(), maxReports) {
+		renew := renewCall{worker: w.id, reports: w.renewalReports(leases)}
+		sent := time.Now()
+		if err := w.tryInSession(w.ctx, &renew); err != nil {
+			return err
+		}
+		w.mu.Lock()
+		for i, l := range leases {
+			l.noteRenewal(renew.reports[i].Status, sent.Add(renew.grant))
+		}
+		w.mu.Unlock()
+	}
+	return nil
+}
+
+func (w *Worker) leasesToRenew() (leases []*lease) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.renewal.clear()
+	for l := range w.mu.leases {
+		if l.run != nil {
+			leases = append(leases, l)
+		}
+	}
+	return leases
+}
+
+// renewalReports also logs the handlers that have not heeded MaxRunTime.
+func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
+	reports := make([]queue.LeaseReport, len(leases))
+	var overruns []*lease
+	w.mu.Lock()
+	for i, l := range leases {
+		if l.ack == nil && l.overran == 0 && !l.limit.IsZero() {
+			if due := l.limit.Add(client.OverrunGrace); time.Now().Before(due) {
+				w.mu.renewal.ringBy(due)
+			} else {
+				l.overran = w.config.MaxRunTime
+				overruns = append(overruns, l)
+				w.noteChange()
+			}
+		}
+		reports[i] = queue.LeaseReport{LeaseID: l.id, Overran: l.overran}
+	}
+	w.mu.Unlock()
+
+	for _, l := range overruns {
+		w.client.logger.Warn(client.WarnOverrun, "queue", w.config.Group, "partition", l.id.TopicPartition,
+			"offset", l.id.Offset, "attempt", l.attempt, "limit", w.config.MaxRunTime)
+	}
+	return reports
+}
+
+// noteRenewal needs mu.
+func (l *lease) noteRenewal(status queue.LeaseStatus, until time.Time) {
+	switch {
+	case l.ended:
+		return
+	case status == queue.LeaseEnded && l.ack == nil && l.ending == 0:
+		l.stopHandler(l.lost())
+		l.end()
+		return
+	case status == queue.LeaseCancelled:
+		l.stopHandler(kafka.ErrJobCancelled)
+	}
+	if status.Holds() && until.After(l.until) {
+		l.until = until
+		l.worker.mu.leases[l] = struct{}{}
+	}
+	l.setAlarms(time.Now())
+}
+
+// Renew implements stream.Queue.
+func (w *Worker) Renew(ctx context.Context, deliveries ...*stream.Delivery) error {
+	ctx = usercode.OrBackground(ctx)
+	leases, err := w.leasesOf(ctx, deliveries)
+	if err != nil {
+		return err
+	}
+	renew := renewCall{worker: w.id, allOrNone: true}
+	for _, l := range leases {
+		renew.reports = append(renew.reports, queue.LeaseReport{LeaseID: l.id})
+	}
+	sent := time.Now()
+	if err := w.inSession(ctx, func() error { return w.client.read(ctx, w.config.Group, &renew) }); err != nil {
+		return err
+	}
+	for _, report := range renew.reports {
+		if err := statusError(report.LeaseID, report.Status); err != nil {
+			return err
+		}
+	}
+
+	for i, l := range leases {
+		l.worker.mu.Lock()
+		l.noteRenewal(queue.LeaseHeld, sent.Add(renew.grant))
+		if l.run == nil {
+			deliveries[i].Deadline = l.until
+		}
+		l.worker.mu.Unlock()
+	}
+	return nil
+}

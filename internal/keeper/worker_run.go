@@ -1,0 +1,172 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// run is one call of Run. It implements client.QueueDriver, and client.QueueWorker for all its goroutines.
+type run struct {
+	worker *Worker
+	taking context.Context // ends when the drain begins
+	stop   context.CancelFunc
+	ended  chan struct{} // closed when takeJobs has returned
+
+	free  atomic.Int64  // handlers that wait, and for which no job has been taken
+	freed chan struct{} // signals that free has risen
+	ready chan *lease   // has room for a job for each handler
+}
+
+// Run implements stream.Queue.
+func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
+	ctx = usercode.OrBackground(ctx)
+	r := &run{worker: w, ended: make(chan struct{}), freed: make(chan struct{}, 1), ready: make(chan *lease, w.config.Workers)}
+	r.taking, r.stop = context.WithCancel(ctx)
+	go r.takeJobs()
+	defer r.Drain()
+
+	loop := client.QueueRun[*lease, *stream.Delivery]{
+		Driver: r, Life: w.life, Handler: fn,
+		Interceptors: client.HandlerInterceptors[*stream.Delivery](w.config.Interceptors),
+		Workers:      w.config.Workers, DrainTimeout: w.config.DrainTimeout, Backoff: &w.backoff,
+		Logger: w.client.logger, Queue: w.config.Group,
+	}
+	return loop.Run(ctx)
+}
+
+// takeJobs asks for as many jobs as handlers are free. It fetches none ahead, since another worker could run those.
+func (r *run) takeJobs() {
+	defer close(r.ended)
+	for r.awaitFreeHandler() {
+		leases, err := r.worker.take(r.taking, int(r.free.Load()), r)
+		if err != nil {
+			return
+		}
+		r.free.Add(-int64(len(leases)))
+		for _, l := range leases {
+			if l.isTrial {
+				_ = r.worker.awaitState(r.taking, l.isAlone) // a Run that is stopping gives the job back
+			}
+			r.ready <- l
+		}
+	}
+}
+
+func (r *run) awaitFreeHandler() bool {
+	for r.free.Load() == 0 {
+		select {
+		case <-r.freed:
+		case <-r.taking.Done():
+			return false
+		}
+	}
+	// Jobs whose acknowledgements pile up would all run again after a crash.
+	w := r.worker
+	return w.awaitState(r.taking, func() bool { return w.mu.unconfirmed+w.mu.unreported <= 2*w.config.Workers }) == nil
+}
+
+// isAlone reports whether the worker has no other job that can be expected to end. It needs mu.
+func (l *lease) isAlone() bool {
+	for other := range l.worker.mu.leases {
+		if !other.isTrial && other.overran == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *run) NewWorker() client.QueueWorker[*lease] { return r }
+
+func (r *run) Job(l *lease) client.Job {
+	return client.Job{Partition: l.id.TopicPartition, Offset: l.id.Offset, Attempt: l.attempt}
+}
+
+func (r *run) Deliver(l *lease) *stream.Delivery {
+	d := l.takeDelivery()
+	r.worker.interceptConsume(d)
+	return d
+}
+
+// Drain gives back at once the jobs that no handler has begun.
+func (r *run) Drain() {
+	r.stop()
+	<-r.ended
+	for {
+		select {
+		case l := <-r.ready:
+			l.ackLater(queue.Ack{Type: queue.Return})
+		default:
+			return
+		}
+	}
+}
+
+func (r *run) Finish(ctx context.Context) error {
+	return r.worker.drain(ctx, func(l *lease) bool { return l.run == r })
+}
+
+func (r *run) Acquire(context.Context) (*lease, error) {
+	for r.taking.Err() == nil {
+		r.free.Add(1)
+		signal(r.freed)
+		select {
+		case l := <-r.ready:
+			if l.mayStart() {
+				return l, nil
+			}
+			l.ackLater(queue.Ack{Type: queue.Return})
+		case <-r.taking.Done():
+		}
+	}
+	return nil, kafka.ErrClosed
+}
+
+// mayStart asks the clock itself, since the timers of a process that was frozen are late. It takes mu.
+func (l *lease) mayStart() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return l.cause == nil && time.Now().Before(l.until)
+}
+
+func (r *run) Limit(parent context.Context, l *lease) (context.Context, context.CancelFunc) {
+	w := r.worker
+	limit := time.Now().Add(w.config.MaxRunTime)
+	l.delivery.Deadline = limit
+	scope, interrupt := context.WithCancelCause(parent)
+	ctx, cancel := context.WithDeadline(scope, limit)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	l.limit = limit
+	l.interrupt = interrupt
+	w.mu.renewal.ringBy(limit.Add(client.OverrunGrace))
+	if l.cause != nil {
+		interrupt(l.cause)
+	}
+	return ctx, func() {
+		cancel()
+		interrupt(nil)
+	}
+}
+
+func (r *run) Acknowledge(l *lease, result client.Ack) {
+	ack := queue.AckOf(result)
+	ack.Reason = clip(ack.Reason)
+	r.worker.mu.Lock()
+	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || ack.Type != queue.Accept && !time.Now().Before(l.until)
+	r.worker.mu.Unlock()
+	if wasCutShort { // its result says nothing about the job
+		ack = queue.Ack{Type: queue.Return}
+	}
+	l.ackLater(ack)
+}
+
+func (r *run) Close() {}

@@ -1,0 +1,60 @@
+package stream
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// This file joins Jobs and Delivery to a queue in another process. Package internal/keeper has both ends.
+
+// remoteJobs is an Admin that has another process do the calls of Jobs.
+type remoteJobs interface {
+	GetJob(ctx context.Context, queue, id string) (Job, error)
+	WaitForJob(ctx context.Context, queue, id string, at *queue.Place) (Job, error)
+	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
+	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
+	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
+	ChangeJobs(ctx context.Context, queue string, change client.JobChange, f JobFilter, at time.Time) (int, error)
+	PauseJobs(ctx context.Context, queue string, paused bool) error
+	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
+	JobNotes(ctx context.Context, queue, id string, at *queue.Place) (map[string][]byte, error)
+	JobChildren(ctx context.Context, queue string, at queue.Place) iter.Seq2[ChildJob, error]
+	CheckJobTopic(ctx context.Context, queue, topic string) error
+	JobOfRecord(ctx context.Context, queue, id string, record queue.Place) (queue.Place, error)
+}
+
+// remoteIntake implements intake. The other process remembers its last duplicates, so it needs no watch.
+type remoteIntake struct {
+	jobs *Jobs
+	id   string
+}
+
+func (in remoteIntake) JobOf(ctx context.Context, record queue.Place) (queue.Place, error) {
+	return in.jobs.remote.JobOfRecord(ctx, in.jobs.queue, in.id, record)
+}
+
+func (remoteIntake) Close() {}
+
+type remoteAttempt = client.RemoteAttempt[Record, ChildJob]
+
+// JoinQueue is NewQueue for a Queue value in another process. Package internals calls it.
+func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options queue.MemberOptions) (*queue.Member, error) {
+	return a.e.joinQueue(ctx, &c, options)
+}
+
+// DeliveryOf returns a delivery without a record, whose methods work on the lease. Package internals calls it.
+func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
+	name := lease.Queue().Name()
+	return &Delivery{
+		Record: Record{Topic: lease.Topic, Partition: lease.Partition, Offset: lease.Offset},
+		ID:     lease.JobID(), Attempt: int(lease.Attempt), lease: lease,
+		queue: &queueClient{engine: a.e, config: QueueConfig{Group: name}, txns: a.e.txnsOf(name)},
+	}
+}
+
+// RemoteAttemptOf lets package internals reach a field. It needs no engine.
+func (admin) RemoteAttemptOf(d *Delivery) *remoteAttempt { return &d.remote }
