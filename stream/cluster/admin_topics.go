@@ -46,8 +46,8 @@ const (
 )
 
 // checkConfig is c.Validate, and also refuses what a cluster cannot do.
-func checkConfig(c stream.TopicConfig) error {
-	if err := c.Validate(); err != nil {
+func (a admin) checkConfig(c stream.TopicConfig) error {
+	if err := c.Validate(); err != nil || a.client.options.FullQueues {
 		return err
 	}
 	if given, _ := broker.ParseConfig(c.Config); c.DeleteFinished || given.DeleteFinished {
@@ -58,10 +58,14 @@ func checkConfig(c stream.TopicConfig) error {
 }
 
 // namedSettings returns the settings that c names, by Kafka's names.
-func namedSettings(c stream.TopicConfig) map[string]string {
+func (a admin) namedSettings(c stream.TopicConfig) map[string]string {
 	m := map[string]string{}
 	maps.Copy(m, c.Config)
-	delete(m, broker.DeleteFinished) // it is off: see checkConfig
+	if !a.client.options.FullQueues {
+		delete(m, broker.DeleteFinished) // it is off: see checkConfig
+	} else if c.DeleteFinished {
+		m[broker.DeleteFinished] = "true"
+	}
 	for name, n := range map[string]int64{
 		"segment.bytes": c.SegmentBytes, "retention.bytes": c.RetentionBytes,
 		"retention.ms": ceilMillis(c.Retention), "delete.retention.ms": ceilMillis(c.DeleteRetention),
@@ -87,12 +91,12 @@ func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfi
 }
 
 func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
-	if err := cmp.Or(checkConfig(c), kafka.CheckTopicName(name)); err != nil {
+	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name)); err != nil {
 		return err
 	}
 	partitions := max(c.Partitions, 1)
 	settings := maps.Clone(a.client.options.TopicDefaults)
-	maps.Copy(settings, namedSettings(c))
+	maps.Copy(settings, a.namedSettings(c))
 	err := a.requestTopic(ctx, name, partitions, settings, mode)
 
 	// Only the controller can tell whether it knows the setting: during an upgrade, it may be older than the brokers.
@@ -162,10 +166,10 @@ func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
 	ctx = usercode.OrBackground(ctx)
 	var none stream.TopicChange
-	if err := checkConfig(c); err != nil {
+	if err := a.checkConfig(c); err != nil {
 		return none, err
 	}
-	set := namedSettings(c)
+	set := a.namedSettings(c)
 	m, err := a.conn.lookup(ctx, partition(name, 0))
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		if err = a.CreateTopic(ctx, name, c); err == nil {
@@ -349,7 +353,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 
 // wantedSettings checks the arguments of AlterTopic, and returns them as those of alterSettings.
 func (a admin) wantedSettings(set map[string]string, unset []string) (map[string]string, error) {
-	errs := []error{checkConfig(stream.TopicConfig{Config: set})} // Kafka reports only the first fault
+	errs := []error{a.checkConfig(stream.TopicConfig{Config: set})} // Kafka reports only the first fault
 	want := map[string]string{}
 	maps.Copy(want, set)
 	for _, k := range unset {
@@ -358,7 +362,9 @@ func (a admin) wantedSettings(set map[string]string, unset []string) (map[string
 		}
 		want[k] = a.client.options.TopicDefaults[k]
 	}
-	delete(want, broker.DeleteFinished) // it is off already, and Kafka does not know the name
+	if !a.client.options.FullQueues {
+		delete(want, broker.DeleteFinished) // it is off already, and Kafka does not know the name
+	}
 	return want, errors.Join(errs...)
 }
 

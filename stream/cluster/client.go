@@ -17,6 +17,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,7 +27,7 @@ import (
 // for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
 //
 // No broker is refused for its version. A later call that needs a request that the broker lacks returns
-// stream.ErrUnsupported.
+// stream.ErrUnsupported. With Options.FullQueues, Connect itself returns that if the server has no such queues.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
 	ctx = usercode.OrBackground(ctx)
 	full, err := o.withDefaults()
@@ -57,6 +58,12 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 		c.conn.Close()
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, full.connectError(err))
 	}
+	if full.FullQueues {
+		if err := c.connectToKeeper(ctx); err != nil {
+			c.conn.Close()
+			return nil, err
+		}
+	}
 	return c, nil
 }
 
@@ -81,6 +88,8 @@ type clusterClient struct {
 	seeds        []string
 	conn         *conn          // for requests that a broker answers without waiting
 	logs         usercode.Queue // runs the calls of Options.Logger
+	keeper       *keeper.Client // nil without Options.FullQueues
+	keeperLink   *keeperLink    // its transport
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings
@@ -152,8 +161,11 @@ func (c *clusterClient) Close() error {
 	defer close(closed)
 	defer c.logs.Settle()
 	defer c.conn.Close()
+	if c.keeper != nil {
+		defer c.keeperLink.close()
+	}
 	// Handlers may need their producers, and output is flushed before its input is committed.
-	queuesErr := closeAll(c, open, (*queue).Close)
+	queuesErr := errors.Join(closeAll(c, open, (*queue).Close), closeAll(c, open, (*fullQueue).Close))
 	producersErr := closeAll(c, open, (*producer).Close)
 	consumersErr := closeAll(c, open, (*consumer).close)
 	return errors.Join(queuesErr, producersErr, consumersErr)
@@ -175,7 +187,12 @@ func closeAll[T child](c *clusterClient, open []child, closeOne func(T, context.
 	return usercode.CloseAll(ctx, childrenOfType[T](open), T.insideCallback, closeOne)
 }
 
-func (c *clusterClient) Admin() stream.Admin { return c.admin() }
+func (c *clusterClient) Admin() stream.Admin {
+	if c.keeper != nil {
+		return fullAdmin{c.admin(), c.keeper}
+	}
+	return c.admin()
+}
 
 func (c *clusterClient) admin() admin { return admin{client: c, conn: c.conn} }
 

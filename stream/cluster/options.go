@@ -31,6 +31,11 @@ type Options struct {
 	// SASL authenticates every connection (sasl.mechanism). Default: no authentication.
 	SASL SASL
 
+	// FullQueues gives the client all that the queues of an engine have, in place of share groups: due times, ids, PerKey,
+	// results, workflows and stream.JobsOf. The server must be a Runnel, which then runs the queues. NewQueue stores all
+	// settings of its QueueConfig there. The seeds may name the server and its standbys.
+	FullQueues bool
+
 	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
 	ReplicationFactor int
 	// TopicDefaults are settings of new topics, by Kafka's names. They may include those that stream.TopicConfig does

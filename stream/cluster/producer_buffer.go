@@ -124,7 +124,9 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	}
 
 	t, err := p.choosePartition(e.ctx, r)
-	err = cmp.Or(err, checkNoJobHeaders(r.Headers))
+	if !p.client.options.FullQueues {
+		err = cmp.Or(err, checkNoJobHeaders(r.Headers))
+	}
 	switch {
 	case err != nil:
 		return err

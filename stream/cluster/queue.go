@@ -100,6 +100,9 @@ type lease struct {
 // NewQueue stores the settings with the share group, and joins it.
 func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
 	ctx = usercode.OrBackground(ctx)
+	if c.keeper != nil {
+		return c.newFullQueue(ctx, cfg)
+	}
 	var settings shareSettings
 	cfg, err := queueDefaults(cfg)
 	if err == nil {

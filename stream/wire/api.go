@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
 )
 
 // api is one kind of request, with the versions that are served.
@@ -85,6 +86,11 @@ func (c *conn) apiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsR
 			resp.ApiKeys = append(resp.ApiKeys,
 				kmsg.ApiVersionsResponseApiKey{ApiKey: a.key, MinVersion: a.min, MaxVersion: a.max})
 		}
+	}
+	if req.ClientSoftwareName == keeper.Software { // other clients may not cope with a key that Kafka does not have
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+			ApiKey: keeper.APIKey, MinVersion: keeper.OldestVersion, MaxVersion: keeper.NewestVersion,
+		})
 	}
 	resp.FinalizedFeaturesEpoch = 1
 	feature := func(name string, level int16) {

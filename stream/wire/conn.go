@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/keeper"
 )
 
 const (
@@ -57,8 +58,9 @@ type conn struct {
 	watchTimer *time.Timer
 	watchEnded chan struct{}
 
-	acker   acker
-	fetcher fetcher
+	acker      acker
+	fetcher    fetcher
+	queueCalls *queueCalls // nil until the first of them
 
 	hasShareSessions bool // it has opened one, or taken one over
 }
@@ -69,6 +71,7 @@ func (c *conn) serve() {
 	defer nc.Close()
 	defer c.settle()
 	defer c.endShareSessions()
+	defer c.endQueueCalls()
 	defer c.hangUp()
 	defer context.AfterFunc(c.ctx, func() { _ = nc.Close() })()
 	defer c.stopAcker()
@@ -205,7 +208,8 @@ func (c *conn) readFrame() ([]byte, error) {
 // readLarge reads the rest of a request that begins with head.
 func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	key := int16(binary.BigEndian.Uint16(head))
-	if key != keyProduce && size > maxDecoded {
+	isForKmsg := key != keyProduce && key != keeper.APIKey
+	if isForKmsg && size > maxDecoded {
 		return nil, fmt.Errorf("%s request of %d bytes; the limit is %d", kmsg.NameForKey(key), size, maxDecoded)
 	}
 	if err := c.reserve(&c.requestMemory, bufferSize(size)); err != nil {
@@ -213,7 +217,7 @@ func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	}
 	c.frame = getBuffer(size)
 	p := (*c.frame)[:size]
-	if _, err := io.ReadFull(c.in, p[copy(p, head):]); err != nil || key == keyProduce {
+	if _, err := io.ReadFull(c.in, p[copy(p, head):]); err != nil || !isForKmsg {
 		return p, err
 	}
 	c.watch() // the whole request has been read, so a hang-up shows
@@ -267,6 +271,12 @@ func (c *conn) dispatch(frame []byte) error {
 func (c *conn) handle(h header, body []byte) error {
 	if !c.auth.permits(h.key) {
 		return errors.New("the client has not authenticated")
+	}
+	if h.key == keeper.APIKey {
+		return c.queueCall(h, body)
+	}
+	if c.queueCalls != nil {
+		return errMixedRequests
 	}
 	a := findAPI(h.key)
 	served := a != nil && a.min <= h.version && h.version <= a.max

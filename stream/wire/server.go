@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -39,6 +40,7 @@ type Server struct {
 	close   func() error
 
 	requestMemory, decodeMemory, fetchMemory budget // taken in this order
+	callMemory                               budget // for the calls of queues, which never wait for it
 
 	validators               chan *validator // one is held for each batch that is being decompressed
 	produceQuota, fetchQuota quota
@@ -46,6 +48,7 @@ type Server struct {
 	sessionIDs               atomic.Int32
 	shareMembers             shareMembers
 	shareSessions            shareSessions
+	keeper                   *keeper.Server
 	txnJobs                  txnJobs
 
 	warnings struct {
@@ -88,10 +91,11 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 				kafka.ErrInvalidConfig, a)
 		}
 	}
-	for _, b := range []*budget{&s.requestMemory, &s.decodeMemory, &s.fetchMemory} {
+	for _, b := range []*budget{&s.requestMemory, &s.decodeMemory, &s.fetchMemory, &s.callMemory} {
 		b.size = s.o.RequestMemory
 	}
 	s.produceQuota.rate, s.fetchQuota.rate = s.o.ProduceRate, s.o.FetchRate
+	s.keeper = keeper.NewServer(eng)
 	s.validators = newValidators()
 	for kind := range s.turns {
 		s.turns[kind] = make(chan struct{}, maxTurns)
@@ -154,6 +158,7 @@ func (s *Server) Addr() string {
 func (s *Server) Close() error {
 	err := s.close()
 	s.running.Wait()
+	s.keeper.Close()
 	s.shareSessions.closeAll()
 	s.shareMembers.removeAll()
 	s.b.Servers.DetachServer(s)

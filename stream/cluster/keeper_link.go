@@ -1,0 +1,237 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
+)
+
+// keeperLink implements keeper.Transport with one connection to a Runnel. The seeds may name the server and its standbys, of
+// which only one listens.
+type keeperLink struct {
+	options *Options
+	seeds   []string
+
+	ctx     context.Context // ends at close
+	cancel  context.CancelCauseFunc
+	running sync.WaitGroup
+	mu      struct {
+		sync.Mutex
+		last *connecting
+	}
+}
+
+// connecting is one attempt to connect, which all calls of that time share.
+type connecting struct {
+	done chan struct{}
+	conn *keeperConn
+	err  error
+}
+
+func (c *connecting) hasFailed() bool {
+	select {
+	case <-c.done:
+		return c.err != nil || c.conn.ctx.Err() != nil
+	default:
+		return false
+	}
+}
+
+func newKeeperLink(options *Options, seeds []string) *keeperLink {
+	l := &keeperLink{options: options, seeds: seeds}
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	return l
+}
+
+func (l *keeperLink) close() {
+	l.mu.Lock()
+	l.cancel(kafka.ErrClosed)
+	l.mu.Unlock()
+	l.running.Wait()
+}
+
+func (l *keeperLink) Call(ctx context.Context, encode func(version int16) []byte) ([]byte, error) {
+	conn, err := l.connection(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return conn.call(ctx, encode(conn.version))
+}
+
+// connection returns the open connection, or opens one.
+func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
+	l.mu.Lock()
+	if l.ctx.Err() != nil {
+		l.mu.Unlock()
+		return nil, kafka.ErrClosed
+	}
+	attempt := l.mu.last
+	if attempt == nil || attempt.hasFailed() {
+		attempt = &connecting{done: make(chan struct{})}
+		l.mu.last = attempt
+		l.running.Go(func() { l.connectToAny(attempt) })
+	}
+	l.mu.Unlock()
+
+	select {
+	case <-attempt.done:
+		return attempt.conn, attempt.err
+	case <-ctx.Done():
+		return nil, kafka.ContextError(ctx)
+	}
+}
+
+// connectToAny tries all seeds at once, since a machine that is lost refuses nothing.
+func (l *keeperLink) connectToAny(attempt *connecting) {
+	defer close(attempt.done)
+	ctx, cancel := context.WithTimeout(l.ctx, dialTimeout)
+	defer cancel()
+	conns := make([]*keeperConn, len(l.seeds))
+	errs := make([]error, len(l.seeds))
+	var all sync.WaitGroup
+	for i, seed := range l.seeds {
+		all.Go(func() {
+			if conns[i], errs[i] = l.connect(ctx, seed); errs[i] == nil {
+				cancel()
+			}
+		})
+	}
+	all.Wait()
+
+	conns = slices.DeleteFunc(conns, func(k *keeperConn) bool { return k == nil })
+	if len(conns) == 0 {
+		attempt.err = errors.Join(errs...)
+		if !isAny(attempt.err, ErrAccessDenied, kafka.ErrUnsupported) {
+			attempt.err = fmt.Errorf("%w: %v", keeper.ErrAway, attempt.err)
+		}
+		return
+	}
+	for _, spare := range conns[1:] {
+		spare.fail(nil)
+	}
+	attempt.conn = conns[0]
+	l.running.Go(attempt.conn.readResponses)
+	l.running.Go(attempt.conn.writeFrames)
+}
+
+func (l *keeperLink) connect(ctx context.Context, address string) (*keeperConn, error) {
+	nc, err := l.options.dial(ctx, "tcp", withKafkaPort(address))
+	if err != nil {
+		return nil, err
+	}
+	k := &keeperConn{nc: nc, clientID: l.options.ClientID, frames: make(chan []byte, maxUnsentCalls)}
+	k.in = bufio.NewReaderSize(k, callBuffer)
+	k.mu.waiting = map[int32]chan []byte{}
+	k.ctx, k.fail = context.WithCancelCause(l.ctx)
+	context.AfterFunc(k.ctx, func() { _ = nc.Close() })
+
+	detach := context.AfterFunc(ctx, func() { k.fail(ctx.Err()) })
+	err = k.shakeHands(ctx, address, l.options.SASL.mechanism)
+	if !detach() {
+		err = ctx.Err()
+	}
+	if err != nil {
+		k.fail(err)
+		return nil, fmt.Errorf("%s: %w", address, err)
+	}
+	return k, nil
+}
+
+// withKafkaPort completes a seed as franz-go does.
+func withKafkaPort(seed string) string {
+	if _, _, err := net.SplitHostPort(seed); err == nil {
+		return seed
+	}
+	return net.JoinHostPort(strings.Trim(seed, "[]"), "9092")
+}
+
+// shakeHands agrees on a version, logs in unless the mechanism is nil, and asks for the server's limit.
+func (k *keeperConn) shakeHands(ctx context.Context, address string, mechanism sasl.Mechanism) error {
+	if err := k.chooseVersion(); err != nil {
+		return err
+	}
+	if mechanism != nil {
+		if err := k.logIn(ctx, address, mechanism); err != nil {
+			return err
+		}
+	}
+	pong, err := k.roundTrip(k.frame(0, keeper.RequestPing, nil))
+	if err != nil {
+		return err
+	}
+	if len(pong) < 1+4 {
+		return errors.New("the response to a ping is incomplete")
+	}
+	k.maxRequestBytes = int(int32(binary.BigEndian.Uint32(pong[1:])))
+	return nil
+}
+
+func (k *keeperConn) roundTrip(frame []byte) ([]byte, error) {
+	if _, err := k.nc.Write(frame); err != nil {
+		return nil, err
+	}
+	_, body, err := k.readResponse()
+	return body, err
+}
+
+// exchange sends one of Kafka's requests, in a version whose response has no tags in its header.
+func (k *keeperConn) exchange(req kmsg.Request, resp kmsg.Response) error {
+	body, err := k.roundTrip(kmsg.NewRequestFormatter(kmsg.FormatterClientID(k.clientID)).AppendRequest(nil, req, 0))
+	if err != nil {
+		return err
+	}
+	resp.SetVersion(req.GetVersion())
+	return resp.ReadFrom(body)
+}
+
+func (k *keeperConn) chooseVersion() error {
+	var resp kmsg.ApiVersionsResponse
+	req := kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: keeper.Software, ClientSoftwareVersion: "1"}
+	if err := k.exchange(&req, &resp); err != nil && resp.ErrorCode == 0 {
+		return err
+	}
+	i := slices.IndexFunc(resp.ApiKeys, func(a kmsg.ApiVersionsResponseApiKey) bool { return a.ApiKey == keeper.APIKey })
+	if i < 0 {
+		return fmt.Errorf("%w: Options.FullQueues needs a Runnel that serves queues, and this is Kafka or an older Runnel",
+			kafka.ErrUnsupported)
+	}
+	served := resp.ApiKeys[i]
+	k.version = min(served.MaxVersion, keeper.NewestVersion)
+	if k.version < max(served.MinVersion, keeper.OldestVersion) {
+		return fmt.Errorf("%w: the server has the versions %d to %d of the calls of queues, and this program %d to %d",
+			kafka.ErrUnsupported, served.MinVersion, served.MaxVersion, keeper.OldestVersion, keeper.NewestVersion)
+	}
+	return nil
+}
+
+// logIn needs one step, since a Runnel has only the mechanism PLAIN.
+func (k *keeperConn) logIn(ctx context.Context, address string, mechanism sasl.Mechanism) error {
+	var offered kmsg.SASLHandshakeResponse
+	if err := k.exchange(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanism.Name()}, &offered); err != nil {
+		return err
+	}
+	if err := codeError(offered.ErrorCode, "SASL", nil); err != nil {
+		return err
+	}
+	_, token, err := mechanism.Authenticate(ctx, address)
+	if err != nil {
+		return err
+	}
+	var result kmsg.SASLAuthenticateResponse
+	if err := k.exchange(&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: token}, &result); err != nil {
+		return err
+	}
+	return codeError(result.ErrorCode, "SASL", result.ErrorMessage)
+}

@@ -1,0 +1,114 @@
+package wire
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"sync"
+
+	"github.com/runnelmq/runnel/internal/keeper"
+)
+
+// queueCalls serves a connection of cluster.Options.FullQueues. Each call has a goroutine, and one more writes the responses
+// in the order in which the calls end.
+type queueCalls struct {
+	*conn
+	responses chan callResponse
+	cancels   sync.Map // from the correlation id of a running call to its *context.CancelFunc
+	calls     sync.WaitGroup
+}
+
+type callResponse struct {
+	id     int32
+	status byte
+	reply  []byte
+	memory int // its call's share of callMemory, which is free once the response is written
+}
+
+// maxUnwritten is how many responses can share a write.
+const maxUnwritten = 256
+
+var errMixedRequests = errors.New("the connection carries the calls of queues, and nothing else")
+
+// queueCall handles the private request.
+func (c *conn) queueCall(h header, body []byte) error {
+	if len(body) == 0 || h.version < keeper.OldestVersion || h.version > keeper.NewestVersion {
+		return errors.New("not supported")
+	}
+	if c.queueCalls == nil {
+		c.acker.pending.Wait()
+		if err := c.flush(); err != nil {
+			return err
+		}
+		c.queueCalls = &queueCalls{conn: c, responses: make(chan callResponse, maxUnwritten)}
+		c.running.Go(c.queueCalls.writeResponses)
+	}
+
+	q := c.queueCalls
+	switch body[0] {
+	case keeper.RequestCall:
+		q.start(h.id, body[1:])
+	case keeper.RequestCancel:
+		if cancel, ok := q.cancels.Load(h.id); ok {
+			(*cancel.(*context.CancelFunc))()
+		}
+	case keeper.RequestPing:
+		limit := binary.BigEndian.AppendUint32(nil, uint32(min(c.o.MaxRequestBytes, math.MaxInt32)))
+		q.responses <- callResponse{id: h.id, status: keeper.ResponseReply, reply: limit}
+	default:
+		return errors.New("not supported")
+	}
+	return nil
+}
+
+// start never waits for memory, since the renewals of leases may be next on the connection.
+func (q *queueCalls) start(id int32, request []byte) {
+	memory := keeper.Memory(len(request))
+	if keeper.IsPatient(request) && q.callMemory.scarce() || q.callMemory.tryAcquire(memory) != nil {
+		q.responses <- callResponse{id: id, status: keeper.ResponseBusy}
+		return
+	}
+	request = bytes.Clone(request)
+	from := keeper.Peer{ClientID: q.clientID, Host: q.clientHost}
+	ctx, cancel := context.WithCancel(q.ctx)
+	q.cancels.Store(id, &cancel)
+	q.calls.Go(func() {
+		response := callResponse{id: id, status: keeper.ResponseReply, memory: memory}
+		defer func() { q.responses <- response }()
+		defer q.cancels.CompareAndDelete(id, &cancel)
+		defer cancel()
+		defer q.catchPanic()
+
+		var err error
+		if response.reply, err = q.keeper.Serve(ctx, from, request); err != nil {
+			q.warn("closing Kafka connection", "remote", q.clientHost, "error", err)
+			q.hangUp()
+		}
+	})
+}
+
+// writeResponses also takes the responses after a hang-up, to free their memory.
+func (q *queueCalls) writeResponses() {
+	var out encoder
+	for r := range q.responses {
+		out.int32(int32(4 + 1 + len(r.reply)))
+		out.int32(r.id)
+		out.buf = append(append(out.buf, r.status), r.reply...)
+		if len(q.responses) == 0 || len(out.buf) > readBuffer {
+			if q.write(&out) != nil {
+				q.hangUp()
+			}
+		}
+		q.callMemory.free(r.memory)
+	}
+}
+
+// endQueueCalls follows the end of the connection's context.
+func (c *conn) endQueueCalls() {
+	if q := c.queueCalls; q != nil {
+		q.calls.Wait()
+		close(q.responses)
+	}
+}
