@@ -69,8 +69,8 @@ func TestWaitInAReadOnlyEngine(t *testing.T) {
 		r.queue(withHistory)
 		r.o.ReadOnly = true
 		r.powerCut()
-		_, err := r.eng.Jobs("q").Wait(r.ctx, "a")
+		_, err := r.jobsOf("q").Wait(r.ctx, "a")
 		r.is(err, stream.ErrReadOnly)
-		r.is(r.eng.Jobs("q").Signal(r.ctx, "a", "go", nil), stream.ErrReadOnly)
+		r.is(r.jobsOf("q").Signal(r.ctx, "a", "go", nil), stream.ErrReadOnly)
 	})
 }

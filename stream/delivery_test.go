@@ -32,7 +32,7 @@ func (r *queueRig) take(q stream.Queue, want string) *stream.Delivery {
 func (r *queueRig) finished(want ...string) {
 	r.t.Helper()
 	var got []string
-	for job, err := range r.eng.Jobs("q").List(r.ctx, stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
+	for job, err := range r.jobsOf("q").List(r.ctx, stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
 		kit.Check(r.t, err)
 		got = append(got, strings.TrimSpace(fmt.Sprintf("%s %v %s", job.Value, job.Outcome, job.Result)))
 	}
@@ -139,7 +139,7 @@ func TestLimitsOfResultsAndNotes(t *testing.T) {
 			r.is(d.Save(r.ctx, "", nil, next...), stream.ErrInvalidRecord)
 			r.is(d.Save(r.ctx, stream.SignalPrefix+"n", nil, next...), stream.ErrInvalidRecord)
 		}
-		r.is(r.eng.Jobs("q").Signal(r.ctx, "a", "n", large), stream.ErrRecordTooLarge)
+		r.is(r.jobsOf("q").Signal(r.ctx, "a", "n", large), stream.ErrRecordTooLarge)
 
 		fits := stream.MaxJobNoteBytes/stream.MaxJobValue - 1
 		for i := range fits {
@@ -180,9 +180,9 @@ func TestNotesOutlastCrashesAndDeath(t *testing.T) {
 		r.jobs(stream.JobFilter{}, "1 in-work", "next scheduled")
 
 		job := stream.Job{Record: d.Record}
-		kit.Eq(t, "notes", len(kit.Must(r.eng.Jobs("q").NotesOf(r.ctx, job))(t)), 2)
+		kit.Eq(t, "notes", len(kit.Must(r.jobsOf("q").NotesOf(r.ctx, job))(t)), 2)
 		r.ok(d.Finish(r.ctx, nil))
-		kit.Eq(t, "notes", len(kit.Must(r.eng.Jobs("q").NotesOf(r.ctx, job))(t)), 0)
+		kit.Eq(t, "notes", len(kit.Must(r.jobsOf("q").NotesOf(r.ctx, job))(t)), 0)
 	})
 }
 
@@ -202,17 +202,17 @@ func TestSuspendedJobFreesItsSlotAndIsWokenByASignal(t *testing.T) {
 		config := stream.QueueConfig{PerKey: 1, MaxAttempts: 1}
 		r.run(r.queue(config), handler)
 		time.Sleep(time.Minute)
-		job := kit.Must(r.eng.Jobs("q").Get(r.ctx, "w"))(t)
+		job := kit.Must(r.jobsOf("q").Get(r.ctx, "w"))(t)
 		kit.Eq(t, "job", fmt.Sprint(job.State, job.Suspended, job.Due.IsZero()), "scheduled true true")
 		kit.Eq(t, "next due", r.metrics().NextDue, time.Time{})
 
 		r.powerCut()
-		r.ok(r.eng.Jobs("q").Signal(r.ctx, "w", "approval", []byte("yes")))
-		r.ok(r.eng.Jobs("q").Signal(r.ctx, "w", "approval", []byte("no")))
+		r.ok(r.jobsOf("q").Signal(r.ctx, "w", "approval", []byte("yes")))
+		r.ok(r.jobsOf("q").Signal(r.ctx, "w", "approval", []byte("no")))
 		r.powerCut()
 		r.run(r.queue(config), handler)
 		kit.Eq(t, "runs", runs, []string{"waits#1 ", "other#1 ", "waits#1 yes"})
-		r.is(r.eng.Jobs("q").Signal(r.ctx, "w", "approval", nil), stream.ErrUnknownJob)
+		r.is(r.jobsOf("q").Signal(r.ctx, "w", "approval", nil), stream.ErrUnknownJob)
 	})
 }
 
@@ -226,7 +226,7 @@ func TestSignalVoidsTheSuspendOfARunningJob(t *testing.T) {
 			if len(starts) == 3 {
 				return nil
 			}
-			report(t, r.eng.Jobs("q").Signal(ctx, "a", "once", nil))
+			report(t, r.jobsOf("q").Signal(ctx, "a", "once", nil))
 			return stream.Suspend(d.Now().Add(time.Minute))
 		})
 		time.Sleep(2 * time.Minute)
@@ -240,7 +240,7 @@ func (r *queueRig) children(d *stream.Delivery, want ...string) {
 	r.t.Helper()
 	synctest.Wait()
 	var got []string
-	for c, err := range r.eng.Jobs("q").ChildrenOf(r.ctx, stream.Job{Record: d.Record}) {
+	for c, err := range r.jobsOf("q").ChildrenOf(r.ctx, stream.Job{Record: d.Record}) {
 		kit.Check(r.t, err)
 		got = append(got, strings.TrimSpace(fmt.Sprintf("%s %v %s%s", c.Name, c.Outcome, c.Result, c.Error)))
 	}
@@ -248,7 +248,7 @@ func (r *queueRig) children(d *stream.Delivery, want ...string) {
 }
 
 func TestEveryEndOfAChildReachesItsParent(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "more", 1)
 		config := stream.QueueConfig{Topics: []string{"jobs", "more"}, Prioritize: true, Lease: time.Hour}
 		r.enqueue("", "taken", stream.JobID("taken"), in(time.Hour))
@@ -308,7 +308,7 @@ func TestLastChildWakesItsParent(t *testing.T) {
 			report(t, d.Save(ctx, "spawned", nil, records...))
 			return stream.Suspend(time.Time{})
 		})
-		job := kit.Must(r.eng.Jobs("q").Wait(r.ctx, "parent"))(t)
+		job := kit.Must(r.jobsOf("q").Wait(r.ctx, "parent"))(t)
 		kit.Eq(t, "result and runs", fmt.Sprintf("%s %d", job.Result, parentRuns), "499 2")
 	})
 }
@@ -331,7 +331,7 @@ func TestChildInADeletedTopicIsRemoved(t *testing.T) {
 }
 
 func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "parent", stream.JobID("parent"))
 		parent := r.take(r.queue(withHistory), "parent#1")
 		r.ok(r.eng.Jobs("q").Signal(r.ctx, "parent", "go", []byte("yes")))

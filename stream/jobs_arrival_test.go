@@ -94,9 +94,9 @@ var hindrances = map[string]hindrance{
 		return func() stream.Queue { return q } // no worker asks for a job
 	},
 	"paused": func(r *queueRig, q stream.Queue, _ stream.QueueConfig) func() stream.Queue {
-		r.ok(r.eng.Jobs("q").Pause(r.ctx))
+		r.ok(r.jobsOf("q").Pause(r.ctx))
 		return func() stream.Queue {
-			r.ok(r.eng.Jobs("q").Resume(r.ctx))
+			r.ok(r.jobsOf("q").Resume(r.ctx))
 			return q
 		}
 	},
@@ -364,17 +364,17 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 			kit.Eq(r.t, "waiting, dead, dying", []int64{m.Waiting, m.Dead, m.Dying}, []int64{0, 1, 1})
 		},
 		"Groups": func(r *queueRig) {
-			s := kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(r.t)[0].Queue
+			s := kit.Must(r.client().Admin().Groups(r.ctx, "q"))(r.t)[0].Queue
 			kit.Eq(r.t, "waiting, dead, dying", []int64{s.Waiting, s.Dead, s.Dying}, []int64{0, 1, 1})
 		},
 		"DeadLetters": func(r *queueRig) { r.dead("0#1 rejected") },
 		"Redrive": func(r *queueRig) {
-			kit.Eq(r.t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(r.t), 1)
+			kit.Eq(r.t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(r.t), 1)
 			r.jobs(stream.JobFilter{}, "0 ready")
 		},
 		"Redrive with a function": func(r *queueRig) {
 			all := func(stream.DeadLetter) bool { return true }
-			kit.Eq(r.t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", all))(r.t), 1)
+			kit.Eq(r.t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", all))(r.t), 1)
 		},
 	}
 	for name, check := range checks {
@@ -402,7 +402,7 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 func TestReasonOfAJobThatKills(t *testing.T) {
 	for _, hasOtherQueue := range []bool{false, true} {
 		t.Run(fmt.Sprint("other queue ", hasOtherQueue), func(t *testing.T) {
-			withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
 				c := stream.QueueConfig{MaxAttempts: 1}
 				for attempt := 1; attempt <= 2; attempt++ { // the second is the one that it has alone
 					if hasOtherQueue {

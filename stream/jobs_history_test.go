@@ -32,12 +32,12 @@ func TestHistoryListsWhatHasEndedAndBlocksNoID(t *testing.T) {
 		r.jobs(stream.JobFilter{States: []stream.JobState{stream.JobFinished}, Kind: "index"}, "second finished", "first finished")
 		r.jobs(stream.JobFilter{States: []stream.JobState{stream.JobFinished}, Offset: new(int64(0))}, "first finished")
 		r.jobs(stream.JobFilter{})
-		job := kit.Must(r.eng.Jobs("q").Get(r.ctx, "reindex"))(t)
+		job := kit.Must(r.jobsOf("q").Get(r.ctx, "reindex"))(t)
 		kit.Eq(t, "job", fmt.Sprintf("%s %d %v", job.Result, job.Attempts, job.Ended.Sub(job.Started)), "of second 1 1s")
 
 		time.Sleep(time.Hour - time.Second)
 		r.finished("plain cancelled")
-		_, err := r.eng.Jobs("q").Get(r.ctx, "reindex")
+		_, err := r.jobsOf("q").Get(r.ctx, "reindex")
 		r.is(err, stream.ErrUnknownJob)
 	})
 }
@@ -59,7 +59,7 @@ func TestPagesOfTheHistory(t *testing.T) {
 		seen := map[string]bool{}
 		var ends []time.Time
 		for from, isFirst := "", true; from != "" || isFirst; isFirst = false {
-			jobs, next, err := r.eng.Jobs("q").Page(r.ctx, stream.JobFinished, from, 33)
+			jobs, next, err := r.jobsOf("q").Page(r.ctx, stream.JobFinished, from, 33)
 			r.ok(err)
 			for _, job := range jobs {
 				seen[fmt.Sprint(job.Partition, job.Offset)] = true
@@ -92,7 +92,7 @@ func TestDeleteFinishedWaitsForTheHistory(t *testing.T) {
 // wait starts a call of Wait, and returns a function that describes its result, or says that it still waits.
 func (r *queueRig) wait(call func(*stream.Jobs) (stream.Job, error)) func() string {
 	result := make(chan string, 1)
-	jobs := r.eng.Jobs("q")
+	jobs := r.jobsOf("q")
 	go func() {
 		job, err := call(jobs)
 		text := fmt.Sprintf("%s %v %s", job.Value, job.Outcome, job.Result)
@@ -126,7 +126,7 @@ func (r *queueRig) waitFor(ticket stream.Ticket) func() string {
 
 func (r *queueRig) ticket(value string, headers ...stream.Header) stream.Ticket {
 	r.t.Helper()
-	return kit.Must(r.eng.Jobs("q").Enqueue(r.ctx, r.producer(), new(jobRecord(value, headers...))))(r.t)
+	return kit.Must(r.jobsOf("q").Enqueue(r.ctx, r.producer(), new(jobRecord(value, headers...))))(r.t)
 }
 
 func TestWait(t *testing.T) {
@@ -227,7 +227,7 @@ func TestBadReplaceHeaderReplacesNothing(t *testing.T) {
 }
 
 func TestReschedule(t *testing.T) {
-	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 3, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{PerKey: 1})
 		ds := r.receive(q, 2, "0#1 1#1")
 		r.ok(q.Release(r.ctx, time.Hour, ds[0]))

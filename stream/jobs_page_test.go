@@ -55,7 +55,7 @@ func (r *queueRig) stirJobs(random *rand.Rand, q stream.Queue) {
 }
 
 func (r *queueRig) listJobs(f stream.JobFilter) (jobs []stream.Job) {
-	for job, err := range r.eng.Jobs("q").List(r.ctx, f) {
+	for job, err := range r.jobsOf("q").List(r.ctx, f) {
 		r.ok(err)
 		jobs = append(jobs, job)
 	}
@@ -68,7 +68,7 @@ func (r *queueRig) checkPages(random *rand.Rand, state stream.JobState) {
 	var got []stream.Job
 	for from := ""; ; {
 		limit := 1 + random.IntN(1<<random.IntN(6))
-		page, next, err := r.eng.Jobs("q").Page(r.ctx, state, from, limit)
+		page, next, err := r.jobsOf("q").Page(r.ctx, state, from, limit)
 		r.ok(err)
 		got = append(got, page...)
 		if len(page) > limit || len(got) > len(want) || next != "" && len(page) < limit {
@@ -93,7 +93,7 @@ func (r *queueRig) checkPages(random *rand.Rand, state stream.JobState) {
 }
 
 func (r *queueRig) checkDeadCounts() {
-	counts := kit.Must(r.eng.Jobs("q").CountDead(r.ctx, 1000))(r.t)
+	counts := kit.Must(r.jobsOf("q").CountDead(r.ctx, 1000))(r.t)
 	total := 0
 	for _, count := range counts {
 		kit.Eq(r.t, count.ErrorKind, len(r.listJobs(stream.JobFilter{
@@ -148,7 +148,7 @@ func TestRetriesOfPartitionsComeByDueTime(t *testing.T) {
 		r.ok(q.Release(r.ctx, 5*time.Minute, r.receive(q, 0, "1#1")...))
 		from := ""
 		for _, want := range []string{"0", "1"} {
-			page, next, err := r.eng.Jobs("q").Page(r.ctx, stream.JobRetrying, from, 1)
+			page, next, err := r.jobsOf("q").Page(r.ctx, stream.JobRetrying, from, 1)
 			r.ok(err)
 			kit.Eq(t, "job", string(page[0].Value), want)
 			from = next
@@ -160,7 +160,7 @@ func TestRetriesOfPartitionsComeByDueTime(t *testing.T) {
 func TestJobPagesRefuseBadArguments(t *testing.T) {
 	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 		r.queue(stream.QueueConfig{})
-		jobs := r.eng.Jobs("q")
+		jobs := r.jobsOf("q")
 		for _, bad := range []struct {
 			state stream.JobState
 			from  string
@@ -171,7 +171,7 @@ func TestJobPagesRefuseBadArguments(t *testing.T) {
 		}
 		_, err := jobs.CountDead(r.ctx, 0)
 		r.is(err, stream.ErrInvalidConfig)
-		_, _, err = r.eng.Jobs("none").Page(r.ctx, stream.JobReady, "", 1)
+		_, _, err = r.jobsOf("none").Page(r.ctx, stream.JobReady, "", 1)
 		r.is(err, stream.ErrUnknownGroup)
 	})
 }
@@ -185,7 +185,7 @@ func TestDeadJobsByKind(t *testing.T) {
 			r.ok(q.Reject(r.ctx, errors.New(reasons[i]), d))
 			time.Sleep(time.Second)
 		}
-		count := func(limit int) string { return fmt.Sprint(kit.Must(r.eng.Jobs("q").CountDead(r.ctx, limit))(t)) }
+		count := func(limit int) string { return fmt.Sprint(kit.Must(r.jobsOf("q").CountDead(r.ctx, limit))(t)) }
 		kit.Eq(t, "all", count(5), "[{no user * 3} {declined 2}]")
 		kit.Eq(t, "the first", count(3), "[{no user * 2} {declined 1}]")
 		r.cancel(stream.JobFilter{ErrorKind: "no user"}, 0)
@@ -196,7 +196,7 @@ func TestDeadJobsByKind(t *testing.T) {
 
 // Some partitions are explained as they are among all, for a queue and for a group. A missing topic always is.
 func TestExplainSomePartitions(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 2, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "more", 3)
 		r.queue(stream.QueueConfig{Topics: []string{"jobs", "more"}})
 		c := newConsumer(t, r.eng, stream.ConsumerConfig{

@@ -15,7 +15,7 @@ func withUnreadReplacement(t *testing.T, test func(t *testing.T, r *queueRig, jo
 		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
 		r.ticket("old", stream.JobID("doc"))
 		r.enqueue("", "new", stream.JobID("doc"), stream.Replace(0))
-		test(t, r, r.eng.Jobs("q"))
+		test(t, r, r.jobsOf("q"))
 	})
 }
 

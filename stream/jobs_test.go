@@ -102,7 +102,7 @@ func TestDueInAnotherUnit(t *testing.T) {
 
 // Release 705e877 wrote each time as a bare integer. Its records keep their meaning, and later ones are judged.
 func TestDueStoredBeforeTheUpgrade(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		due := func(text string) stream.Header { return stream.Header{Key: stream.HeaderDue, Value: []byte(text)} }
 		r.enqueue("", "1970", due("1803891600"))
 		r.enqueue("", "far", due("1803891600000000"))
@@ -143,7 +143,7 @@ func (r *queueRig) dropMetaKey(key string) {
 
 func (r *queueRig) get(id, want string) {
 	r.t.Helper()
-	job, err := r.eng.Jobs("q").Get(r.ctx, id)
+	job, err := r.jobsOf("q").Get(r.ctx, id)
 	got := fmt.Sprintf("%s %v after %d", job.Value, job.State, job.Attempts)
 	if errors.Is(err, stream.ErrUnknownJob) {
 		got = "unknown"
@@ -235,7 +235,7 @@ func (r *queueRig) jobsInEveryState() (stream.Queue, *stream.Delivery) {
 }
 
 func TestJobFilter(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.jobsInEveryState()
 		for state := stream.JobReady; state <= stream.JobFinished; state++ {
 			r.jobs(stream.JobFilter{States: []stream.JobState{state}}, fmt.Sprint(state, " ", state))
@@ -318,7 +318,7 @@ func TestCancelDuringTheSyncOfAnAttempt(t *testing.T) {
 			if first {
 				first = false
 				go func() {
-					n, _ := r.eng.Jobs("q").Cancel(r.ctx, stream.JobFilter{Offset: new(int64(0))})
+					n, _ := r.jobsOf("q").Cancel(r.ctx, stream.JobFilter{Offset: new(int64(0))})
 					cancelled <- n
 				}()
 				time.Sleep(time.Millisecond)
@@ -345,14 +345,14 @@ func TestPause(t *testing.T) {
 	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		ds := r.receive(q, 1, "0#1")
-		r.ok(r.eng.Jobs("q").Pause(r.ctx))
+		r.ok(r.jobsOf("q").Pause(r.ctx))
 		r.ok(q.Accept(r.ctx, ds...))
 		r.powerCut()
 		q = r.queue(stream.QueueConfig{})
 		r.receiveWithin(time.Hour, q, 0, "")
 		r.explains("the queue is paused")
 		kit.Eq(t, "metric", r.metrics().Paused, true)
-		time.AfterFunc(time.Second, func() { report(t, r.eng.Jobs("q").Resume(r.ctx)) })
+		time.AfterFunc(time.Second, func() { report(t, r.jobsOf("q").Resume(r.ctx)) })
 		r.receiveWithin(time.Minute, q, 0, "1#1")
 	})
 }
@@ -371,7 +371,7 @@ func TestManyJobs(t *testing.T) {
 		kit.Must(r.producer().ProduceAll(r.ctx, records, nil))(t)
 		r.queue(stream.QueueConfig{})
 		next := int64(0)
-		for job, err := range r.eng.Jobs("q").List(r.ctx, stream.JobFilter{}) {
+		for job, err := range r.jobsOf("q").List(r.ctx, stream.JobFilter{}) {
 			r.ok(err)
 			kit.Eq(t, "offset", job.Offset, next)
 			next++
@@ -383,7 +383,7 @@ func TestManyJobs(t *testing.T) {
 		r.powerCut()
 		r.counts(int64(n-n/3), 0, 0, 0)
 		r.cancel(stream.JobFilter{All: true}, n-n/3)
-		kit.Eq(t, "floor", kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, int64(n))
+		kit.Eq(t, "floor", kit.Must(r.client().Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, int64(n))
 	})
 }
 
@@ -410,7 +410,7 @@ func TestJobsWithLostKeys(t *testing.T) {
 }
 
 func TestBackupKeepsJobs(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.jobsInEveryState()
 		r.jobs(stream.JobFilter{ID: "dead"}, "dead dead")
 		time.Sleep(time.Second)

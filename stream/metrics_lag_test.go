@@ -73,7 +73,7 @@ func lagText(l stream.LagMetrics) string { return fmt.Sprint(l.Lag, " ", l.LagTi
 // A scrape has the lag of groups without members, the backlog of a queue and the sizes, and opens or reads no log: while
 // those are open, after a restart, in a read-only engine, and after a power cut.
 func TestMetricsReadNoLog(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		scrape := r.watch(r.sim)
 		create(t, r.eng, "other", 3)
 		began := time.Now()

@@ -26,7 +26,7 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.powerCut()
 		r.dead("0#1 bad", "1#1 bad", "2#1 bad", "3#1 \uFFFD"+strings.Repeat("é", 509)+"...")
-		kit.Eq(t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
+		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
 			r.metrics() // no lock is held
 			return d.Offset == 1 && d.Time.Equal(died)
 		}))(t), 1)
@@ -34,7 +34,7 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		q = r.queue(stream.QueueConfig{})
 		r.receive(q, 0, "1#1")
 		r.receive(q, 0, "")
-		kit.Eq(t, "redriven", kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t), 3)
+		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t), 3)
 		r.receive(q, 0, "0#1 2#1 3#1")
 		kit.Eq(t, "log end", endOf(t, r.eng, jobs0), 4)
 	})
@@ -101,7 +101,7 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 		r.ok(q.Reject(r.ctx, errors.New(strings.Repeat("bad ", 500)), kit.Must(q.Receive(r.ctx, 2))(t)...))
 		r.powerCut()
 		r.counts(0, 0, 0, 2)
-		for d, err := range r.eng.Admin().DeadLetters(r.ctx, "q") {
+		for d, err := range r.client().Admin().DeadLetters(r.ctx, "q") {
 			r.ok(err)
 			why := []string{"has no key", "max.message.bytes"}[d.Offset]
 			containsAll(t, errors.New(d.Reason), "bad bad", "dlq has no copy", why)
@@ -121,7 +121,7 @@ func (r *queueRig) inEveryState() (q stream.Queue, inWork *stream.Delivery) {
 
 // Groups, Explain and metrics show a queue, in a read-only engine too. DeleteGroup makes it begin again.
 func TestQueueIsDescribed(t *testing.T) {
-	withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 6, func(t *testing.T, r *queueRig) {
 		r.inEveryState()
 		r.queue(stream.QueueConfig{Group: "\xff"})
 		r.ok(r.eng.Admin().SetOffsets(r.ctx, "z", stream.Offsets{jobs0: {}}))
@@ -166,7 +166,7 @@ func TestQueueIsDescribed(t *testing.T) {
 // Records that leave the log count as finished in whatever state they were, and are reported once.
 func TestQueueRemovedRecords(t *testing.T) {
 	for _, how := range []string{"DeleteRecords", "retention", "compaction"} {
-		withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
+		withEngineRig(t, 6, func(t *testing.T, r *queueRig) {
 			q, inWork := r.inEveryState()
 			admin := r.eng.Admin()
 			switch how {
@@ -197,7 +197,7 @@ func TestQueueRefusesDeadLetterLoop(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		first, c := r.queue(stream.QueueConfig{}), stream.QueueConfig{Group: "q", Topics: []string{"other"}}
 		c.DeadLetter = "jobs"
-		_, err := r.eng.NewQueue(r.ctx, c)
+		_, err := r.client().NewQueue(r.ctx, c)
 		r.is(err, stream.ErrInvalidConfig)
 		r.ok(first.Close(r.ctx))
 		r.queue(c)
@@ -257,7 +257,7 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 		marker.Close()
 		r.dead("1#1 rejected", "3#1 rejected")
 		kit.Eq(t, "removed", r.removed.Load(), 2) // the earlier values of "k"
-		kit.Must(r.eng.Admin().Redrive(r.ctx, "q", nil))(t)
+		kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
 	})
 }
@@ -311,15 +311,15 @@ func TestAdminCallsWaitForAQueueThatIsBeingCreated(t *testing.T) {
 			synctest.Wait()
 		}
 		start(func() error { // with FromGroup, the name is held during a sync
-			_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, FromGroup: "q"})
+			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, FromGroup: "q"})
 			return err
 		})
 		start(func() error {
-			_, err := r.eng.Admin().Redrive(r.ctx, "q", nil)
+			_, err := r.client().Admin().Redrive(r.ctx, "q", nil)
 			return err
 		})
 		start(func() error {
-			_, err := r.eng.Admin().Explain(r.ctx, "q")
+			_, err := r.client().Admin().Explain(r.ctx, "q")
 			return err
 		})
 		close(resumed)

@@ -45,7 +45,7 @@ func sleepWithin(ctx context.Context, d time.Duration) error {
 
 // Healthy jobs that two kills have made poison candidates do not stall the queue.
 func TestQueueOutlastsTwoKills(t *testing.T) {
-	withQueueRig(t, 200, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 200, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 100}
 		handler := func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, 30*time.Second) }
 		r.killDuring(c, 5*time.Second, nil, handler)
@@ -61,7 +61,7 @@ func TestQueueOutlastsTwoKills(t *testing.T) {
 // A job that kills the process becomes dead and its neighbours do not, however few attempts there are.
 func TestQueueIsolatesJobThatKills(t *testing.T) {
 	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 2}, {3, 2, 5}, {40, 1, 6}, {40, 10, 10}} {
-		withQueueRig(t, 100, func(t *testing.T, r *queueRig) {
+		withEngineRig(t, 100, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{Workers: c.workers, MaxAttempts: c.attempts}
 			kills := -1
 			for m := (stream.QueueMetrics{}); kills < 0 || m.Ready+m.InWork > 0; m = r.metrics() {
@@ -85,7 +85,7 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 
 // A long job that outlives many kills runs beside the others until its last attempt.
 func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{MaxAttempts: 5}
 		for attempt := 1; attempt <= 4; attempt++ {
 			r.fill(jobs0, attempt, attempt+1)
@@ -105,7 +105,7 @@ func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
 
 // A kill while Run is stopping uses no attempt and casts no suspicion.
 func TestQueueKilledDuringItsDrain(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "1", stream.JobID("in the table"))
 		c := stream.QueueConfig{Workers: 2, MaxAttempts: 1}
 		for range 3 {
@@ -235,7 +235,7 @@ func TestQueueSnoozeAndRetryAfter(t *testing.T) {
 			return results[len(got)-1]
 		})
 		time.Sleep(90 * time.Minute)
-		for job := range r.eng.Jobs("q").List(r.ctx, stream.JobFilter{}) {
+		for job := range r.jobsOf("q").List(r.ctx, stream.JobFilter{}) {
 			kit.Eq(t, "job", fmt.Sprintln(job.State, job.Attempts, job.LastError, job.Due.Sub(began)),
 				"retrying 1 busy 2h1m0s\n")
 		}
@@ -249,7 +249,7 @@ func TestQueueSnoozeAndRetryAfter(t *testing.T) {
 
 // The jobs of a key start in order, one at a time. A retry keeps its place, also over a crash; a death frees it.
 func TestQueuePerKey(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		for _, job := range []string{"a1", "a2", "b1", "a3", "b2"} {
 			r.enqueue(job[:1], job)
 		}
@@ -442,7 +442,7 @@ func TestQueueFromGroup(t *testing.T) {
 			r.ok(r.eng.Admin().SetOffsets(r.ctx, group, stream.Offsets{jobs0: {Offset: 2}}))
 			member := newConsumer(t, r.eng, stream.ConsumerConfig{Group: group, Topics: []string{"jobs"}})
 			c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, FromGroup: group}
-			_, err := r.eng.NewQueue(r.ctx, c)
+			_, err := r.client().NewQueue(r.ctx, c)
 			r.is(err, stream.ErrGroupNotEmpty)
 			r.ok(member.Close(r.ctx))
 
@@ -452,13 +452,13 @@ func TestQueueFromGroup(t *testing.T) {
 			r.sim.OnOp(nil)
 			for _, image := range append(images, r.sim) {
 				r.restartOn(image)
-				reader := kit.Must(r.eng.Admin().Groups(r.ctx, group))(t)[0]
+				reader := kit.Must(r.client().Admin().Groups(r.ctx, group))(t)[0]
 				kit.Eq(t, "the topic has its reader at", reader.Offsets[jobs0].Offset, 2)
 				q := r.queue(c)
 				r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 3#1")...))
 			}
 			r.receive(r.queue(c), 0, "")
-			kit.Eq(t, "groups", len(kit.Must(r.eng.Admin().Groups(r.ctx))(t)), map[string]int{"q": 1, "old": 2}[group])
+			kit.Eq(t, "groups", len(kit.Must(r.client().Admin().Groups(r.ctx))(t)), map[string]int{"q": 1, "old": 2}[group])
 			r.receive(r.queue(stream.QueueConfig{Group: "new", FromGroup: "none"}), 1, "0#1")
 		})
 	}
@@ -466,7 +466,7 @@ func TestQueueFromGroup(t *testing.T) {
 
 // No job waits for a handler that hangs: neither to run alone, nor because that one runs alone.
 func TestQueueOutlastsAHangingPoisonCandidate(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 2, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 3, MaxAttempts: 2, MaxRunTime: time.Minute}
 		r.receive(r.queue(c), 1, "0#1")
 		r.powerCut()

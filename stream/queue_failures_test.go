@@ -32,7 +32,7 @@ func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
 func TestQueueOutlastsFailedStore(t *testing.T) {
 	for kind, cause := range map[vfs.OpKind]error{vfs.OpSync: syscall.EIO, vfs.OpWrite: vfs.ErrNoSpace} {
 		for _, answerFirst := range []bool{true, false} {
-			withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, 3, func(t *testing.T, r *queueRig) {
 				q := r.queue(stream.QueueConfig{Lease: time.Hour})
 				ds := r.receive(q, 2, "0#1 1#1")
 				r.failOps(kind, "/meta/", cause)
@@ -104,7 +104,7 @@ func TestQueuePausesForAFailedLog(t *testing.T) {
 
 // A read error passes without a further call or append, for new records, retries and those that run alone.
 func TestQueueRetriesFailedReads(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
 		for _, want := range []string{"0#1", "0#2", "0#3"} {
 			r.powerCut()
 			r.failOps(vfs.OpWindow, "/jobs-0/", syscall.EIO)
@@ -141,7 +141,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		r.receiveWithin(time.Minute, q, 0, "")
 		r.counts(0, 0, 1, 2)
 		r.explains("offsets [3,4) are corrupt")
-		n, err := r.eng.Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
+		n, err := r.client().Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
 		r.is(err, stream.ErrCorrupt)
 		kit.Eq(t, "redriven", n, 1)
 		r.ok(r.eng.SkipCorrupt(r.ctx, jobs0, 0, 5))
@@ -263,7 +263,7 @@ func (r *queueRig) failStoreDuring(fn func()) {
 func TestPauseOutlastsAFailedCommit(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
-		r.failStoreDuring(func() { r.is(r.eng.Jobs("q").Pause(r.ctx), stream.ErrOutcomeUnknown) })
+		r.failStoreDuring(func() { r.is(r.jobsOf("q").Pause(r.ctx), stream.ErrOutcomeUnknown) })
 		r.receive(q, 0, "")
 		r.powerCut()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "")
@@ -290,7 +290,7 @@ func TestFailedNewQueueLeavesNoMember(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
 		r.failStoreDuring(func() {
-			_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
+			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
 			r.is(err, stream.ErrMetaFailed)
 		})
 		r.ok(r.eng.Admin().DeleteGroup(r.ctx, "q"))
@@ -318,10 +318,10 @@ func TestTopicReturnsAfterAFailedRemoval(t *testing.T) {
 		time.Sleep(1234 * time.Millisecond) // the store and the queue then try again at different times
 		r.sim.Inject(nil)
 
-		q, err := r.eng.NewQueue(r.ctx, c)
+		q, err := r.client().NewQueue(r.ctx, c)
 		for began := time.Now(); errors.Is(err, stream.ErrMetaFailed) && time.Since(began) < time.Minute; {
 			time.Sleep(10 * time.Millisecond)
-			q, err = r.eng.NewQueue(r.ctx, c)
+			q, err = r.client().NewQueue(r.ctx, c)
 		}
 		r.ok(err)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "0#1 1#1")...))
@@ -332,7 +332,7 @@ func TestTopicReturnsAfterAFailedRemoval(t *testing.T) {
 
 // Only crashes in a row make the queue run jobs in smaller sets. An attempt that ends in order begins the count again.
 func TestAnswerResetsTheCountOfCrashes(t *testing.T) {
-	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 4, func(t *testing.T, r *queueRig) {
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1 1#1 2#1 3#1")
 		r.powerCut()
 		q := r.queue(stream.QueueConfig{})

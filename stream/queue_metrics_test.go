@@ -116,7 +116,7 @@ func TestOldestReadyCountsFromTheEndOfOtherWaits(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 				scrape := r.watch(r.sim)
 				q := r.queue(stream.QueueConfig{})
 				makeReadyInAnHour(r, q)
@@ -147,7 +147,7 @@ func TestOldestReadyOfAClosedQueue(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 				leave(r, r.queue(stream.QueueConfig{}))
 				r.watch(r.sim)
 				r.readyAfter(30*time.Minute, "before its time", 0)
@@ -157,7 +157,7 @@ func TestOldestReadyOfAClosedQueue(t *testing.T) {
 	}
 	for _, key := range []string{"", "k"} {
 		t.Run("in work at a crash, with key "+key, func(t *testing.T) {
-			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 				r.enqueue(key, "a")
 				r.receive(r.queue(stream.QueueConfig{PerKey: 1}), 1, "a#1")
 				r.powerCut()
@@ -166,7 +166,7 @@ func TestOldestReadyOfAClosedQueue(t *testing.T) {
 		})
 	}
 	t.Run("held", func(t *testing.T) {
-		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 			r.enqueue("k", "a")
 			r.enqueue("k", "b")
 			q := r.queue(stream.QueueConfig{PerKey: 1})
@@ -210,9 +210,9 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 		r.fill(tp("other", 0), 0, 1)
 		r.readyAfter(time.Minute, "wait", 2*time.Minute)
 
-		r.ok(r.eng.Jobs("q").Pause(r.ctx))
+		r.ok(r.jobsOf("q").Pause(r.ctx))
 		r.readyAfter(time.Minute, "paused", 0)
-		r.ok(r.eng.Jobs("q").Resume(r.ctx))
+		r.ok(r.jobsOf("q").Resume(r.ctx))
 		r.readyAfter(0, "resumed", 3*time.Minute)
 
 		var text strings.Builder
@@ -224,7 +224,7 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 // Behind a large backlog, the gauge follows the next job as the workers advance, within the error of lag.
 func TestOldestReadyOfALargeBacklog(t *testing.T) {
 	const minutes, perMinute = 40, 2500
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		scrape := r.watch(r.sim)
 		q := r.queue(stream.QueueConfig{})
 		for i := range minutes {

@@ -47,7 +47,7 @@ func TestQueueTopicIsRemoved(t *testing.T) {
 		r.ok(r.eng.Admin().DeleteOffsets(r.ctx, "q", jobs0))
 		r.counts(0, 0, 0, 0)
 		r.powerCut()
-		kit.Eq(t, "topics", kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Queue.Topics, []string{"new"})
+		kit.Eq(t, "topics", kit.Must(r.client().Admin().Groups(r.ctx, "q"))(t)[0].Queue.Topics, []string{"new"})
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1 1#1 2#1 3#1 4#1")
 	})
 }

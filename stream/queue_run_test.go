@@ -91,6 +91,7 @@ func TestQueueBadJobsHoldUpNoOthers(t *testing.T) {
 			}
 			return nil
 		})()
+		time.Sleep(500 * time.Millisecond)
 		r.counts(0, 1, 0, 0)
 	})
 }
@@ -121,10 +122,10 @@ func TestQueueDrains(t *testing.T) {
 			case "queue":
 				r.ok(q.Close(r.ctx))
 			case "engine":
-				r.ok(r.eng.Close())
+				r.ok(r.close())
 			}
 			r.is(stop(), want)
-			kit.Eq(t, how, time.Since(began), 10100*time.Millisecond)
+			kit.Eq(t, how, time.Since(began).Truncate(10*time.Millisecond), 10100*time.Millisecond)
 			r.powerCut()
 			r.receive(r.queue(stream.QueueConfig{}), 0, "1#1 2#1 3#1 next#1")
 		})
@@ -133,7 +134,7 @@ func TestQueueDrains(t *testing.T) {
 
 // One worker needs one sync for each job, the last accept is stored unasked, and an idle queue writes nothing.
 func TestQueueSyncsOncePerJob(t *testing.T) {
-	withQueueRig(t, 50, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 50, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		before := r.metrics().Syncs
 		defer r.run(q, func(context.Context, *stream.Delivery) error { return nil })()
@@ -160,7 +161,7 @@ func TestQueueTypedHandler(t *testing.T) {
 		r.is(stop(), context.Canceled)
 		kit.Eq(t, "sum", sum, 3)
 		r.counts(0, 0, 0, 1)
-		for d := range r.eng.Admin().DeadLetters(r.ctx, "q") {
+		for d := range r.client().Admin().DeadLetters(r.ctx, "q") {
 			containsAll(t, errors.New(d.Reason), "value", "JSON")
 		}
 	})

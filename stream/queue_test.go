@@ -17,7 +17,7 @@ import (
 
 // A new queue begins at the log start, and each queue gets every record.
 func TestQueueBeginsAtLogStart(t *testing.T) {
-	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 4, func(t *testing.T, r *queueRig) {
 		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 2}))
 		names := []string{"q", "q\x00", "\xff\xfe", "\xff\xfd", strings.Repeat("q", 255)}
 		for _, name := range names {
@@ -42,7 +42,7 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 		admin := r.eng.Admin()
 		newConsumer(t, r.eng, stream.ConsumerConfig{Group: "member", Topics: []string{"jobs"}})
 		for _, name := range []string{"offsets", "member"} {
-			_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
+			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
 			r.is(err, stream.ErrInconsistentProtocol)
 			_, err = admin.Redrive(r.ctx, name, nil)
 			r.is(err, stream.ErrInconsistentProtocol)
@@ -70,7 +70,7 @@ func TestQueueDeliversCommittedRecords(t *testing.T) {
 		time.AfterFunc(time.Millisecond, func() { report(t, tx.Commit(r.ctx)) })
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "committed#1")...))
 		r.receive(q, 0, "")
-		kit.Eq(t, "floor", kit.Must(r.eng.Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
+		kit.Eq(t, "floor", kit.Must(r.client().Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
 		kit.Eq(t, "removed", r.removed.Load(), 0)
 	})
 }
@@ -178,7 +178,7 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 		r.powerCut()
 		r.dead("0#2 released at its last attempt")
 		kit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
-		i := kit.Must(r.eng.Admin().Groups(r.ctx))(t)[0].Queue
+		i := kit.Must(r.client().Admin().Groups(r.ctx))(t)[0].Queue
 		kit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics),
 			"2 1h0m0s dlq [jobs more]\n")
 	})
@@ -200,7 +200,11 @@ func TestQueueFollowsTopics(t *testing.T) {
 		create(t, r.eng, "jobs", 2)
 		r.fill(jobs0, 10, 12)
 		r.fill(tp("jobs", 1), 20, 22)
-		r.ok(q.Accept(r.ctx, old...))
+		if err := q.Accept(r.ctx, old...); r.isWorker {
+			r.is(err, stream.ErrLeaseLost) // it names the lease by its topic, which is now another
+		} else {
+			r.ok(err)
+		}
 		r.receive(q, 0, "10#1 20#1 11#1 21#1")
 	})
 }
@@ -223,16 +227,16 @@ func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
 // NewQueue names every bad setting, and creates nothing.
 func TestQueueConfigIsChecked(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		_, err := r.eng.NewQueue(r.ctx, stream.QueueConfig{
+		_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{
 			Group: strings.Repeat("g", 256), Topics: []string{"a/b", "d"}, DeadLetter: "d", Workers: math.MaxInt,
 			Lease: -1, MaxRunTime: -1, DrainTimeout: -1, Interceptors: []stream.ConsumerInterceptor{nil},
 		})
 		r.is(err, stream.ErrInvalidConfig)
 		containsAll(t, err, "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout",
 			"Interceptors")
-		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DeadLetter: "none"})
+		_, err = r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DeadLetter: "none"})
 		r.is(err, stream.ErrUnknownTopic)
-		_, err = r.eng.Admin().Groups(r.ctx, "q")
+		_, err = r.client().Admin().Groups(r.ctx, "q")
 		r.is(err, stream.ErrUnknownGroup)
 	})
 }

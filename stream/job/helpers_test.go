@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -34,6 +35,7 @@ var (
 type rig struct {
 	*testing.T
 	eng    *stream.Engine
+	client stream.Client // the engine, or a worker of it
 	config job.Config
 	q      *job.Queue
 	stop   func()
@@ -42,18 +44,30 @@ type rig struct {
 	events []string
 }
 
+// withRig runs fn on an engine, and as a worker in another process.
 func withRig(t *testing.T, config job.Config, fn func(r *rig), opts ...streamtest.Option) {
-	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+	t.Run("engine", func(t *testing.T) { runRig(t, false, config, fn, opts) })
+	t.Run("worker", func(t *testing.T) { runRig(t, true, config, fn, opts) })
+}
+
+func runRig(t *testing.T, isWorker bool, config job.Config, fn func(r *rig), opts []streamtest.Option) {
+	synctest.Test(t, func(t *testing.T) {
+		server := streamtest.Kafka(t, opts...)
 		config.Name = "jobs"
 		config.Queue.Backoff = func(int) time.Duration { return time.Minute }
 		config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
-		r := &rig{T: t, eng: eng, config: config}
+		r := &rig{T: t, eng: server.Engine, client: server.Engine, config: config}
+		if isWorker {
+			o := &cluster.Options{Dial: server.Dial, FullQueues: true, Logger: config.Logger}
+			r.client = kit.Must(cluster.Connect(t.Context(), []string{"runnel:9092"}, o))(t)
+			t.Cleanup(func() { kit.Check(t, r.client.Close()) })
+		}
 		r.open()
 		fn(r)
-	}, opts...)
+	})
 }
 
-func (r *rig) open() { r.q = kit.Must(job.Open(r.Context(), r.eng, r.config))(r) }
+func (r *rig) open() { r.q = kit.Must(job.Open(r.Context(), r.client, r.config))(r) }
 
 // run handles the kind flow with fn, and the kind square.
 func (r *rig) run(fn func(ctxType, *textJob) error) {
@@ -71,7 +85,11 @@ func (r *rig) start() { r.stop = streamtest.Go(r, r.q.Run) }
 
 // powerCut leaves a queue without handlers.
 func (r *rig) powerCut() {
+	isEmbedded := r.client == r.eng
 	r.eng = streamtest.PowerCut(r, r.eng)
+	if isEmbedded {
+		r.client = r.eng
+	}
 	r.stop()
 	r.open()
 }
