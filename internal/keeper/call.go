@@ -42,12 +42,15 @@ type noResults struct{}
 
 func (noResults) results(*codec) {}
 
-func encodeRequest(queue string, request call) []byte {
+func encodeRequest(queue string, request call) ([]byte, error) {
 	c := codec{buf: make([]byte, 0, 128)}
 	number(&c, new(kindOf(request)))
 	c.text(&queue)
 	request.arguments(&c)
-	return c.buf
+	if c.elements > maxElements {
+		return nil, fmt.Errorf("%w: the call has over %d records, headers or deliveries", kafka.ErrRecordTooLarge, maxElements)
+	}
+	return c.buf, nil
 }
 
 func decodeRequest(message []byte) (queue string, request call, err error) {

@@ -36,7 +36,11 @@ func (c *Client) try(ctx context.Context, queue string, request call) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	reply, err := c.transport.Call(ctx, func(int16) []byte { return encodeRequest(queue, request) })
+	message, err := encodeRequest(queue, request)
+	if err != nil {
+		return err
+	}
+	reply, err := c.transport.Call(ctx, message)
 	if err != nil {
 		return err
 	}

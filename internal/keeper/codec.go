@@ -13,7 +13,11 @@ type codec struct {
 	isReading bool
 	buf       []byte // what has been written, or is left to read
 	failed    bool
+	elements  int // of all lists so far
 }
+
+// maxElements limits the records, headers and leases of a message, each of which takes far more memory than bytes.
+const maxElements = 1 << 20
 
 var errMalformed = errors.New("a call of a queue or its reply is malformed")
 
@@ -114,8 +118,9 @@ func (c *codec) time(v *time.Time) {
 func list[T any](c *codec, v *[]T, element func(*codec, *T)) {
 	n := len(*v)
 	number(c, &n)
+	c.elements += n
 	if c.isReading {
-		c.require(0 <= n && n <= len(c.buf))
+		c.require(0 <= n && n <= len(c.buf) && c.elements <= maxElements)
 		*v = nil
 	}
 	for i := 0; i < n && !c.failed; i++ {

@@ -14,10 +14,10 @@ const (
 
 // Transport carries calls to a keeper. It is safe for concurrent use.
 type Transport interface {
-	// Call sends the result of encode once, and returns the reply, which belongs to the caller. The end of ctx also ends the
+	// Call sends a request once, and returns the reply, which belongs to the caller. The end of ctx also ends the
 	// keeper's work. An error matches ErrAway if a later call may succeed, and kafka.ErrOutcomeUnknown if the keeper may have
 	// got the call.
-	Call(ctx context.Context, encode func(version int16) []byte) (reply []byte, err error)
+	Call(ctx context.Context, request []byte) (reply []byte, err error)
 }
 
 // ErrAway says that a call has not got through to a keeper that could serve it.

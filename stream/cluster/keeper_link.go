@@ -62,12 +62,12 @@ func (l *keeperLink) close() {
 	l.running.Wait()
 }
 
-func (l *keeperLink) Call(ctx context.Context, encode func(version int16) []byte) ([]byte, error) {
+func (l *keeperLink) Call(ctx context.Context, request []byte) ([]byte, error) {
 	conn, err := l.connection(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return conn.call(ctx, encode(conn.version))
+	return conn.call(ctx, request)
 }
 
 // connection returns the open connection, or opens one.

@@ -65,7 +65,8 @@ func (c *conn) queueCall(h header, body []byte) error {
 
 // start never waits for memory, since the renewals of leases may be next on the connection.
 func (q *queueCalls) start(id int32, request []byte) {
-	memory := keeper.Memory(len(request))
+	// Patient calls may hold half of the budget for days, and the largest call must fit beside them.
+	memory := min(keeper.Memory(len(request)), q.callMemory.size/6)
 	if keeper.IsPatient(request) && q.callMemory.scarce() || q.callMemory.tryAcquire(memory) != nil {
 		q.responses <- callResponse{id: id, status: keeper.ResponseBusy}
 		return

@@ -1,0 +1,163 @@
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var rewrite = flag.Bool("rewrite", false, "rewrite testdata/calls.golden")
+
+// sampleCalls returns a call of each kind, with all its arguments and results.
+func sampleCalls() []call {
+	at := time.Unix(1_800_000_000, 5)
+	place := queue.Place{TopicPartition: kafka.TopicPartition{Topic: "t", Partition: 1}, Offset: 2}
+	id := queue.LeaseID{Place: place, Number: 3}
+	headers := []stream.Header{{Key: "\xff", Value: []byte{}}, {Key: "h"}}
+	record := stream.Record{Topic: "t", Partition: 1, Offset: 2, LeaderEpoch: 3, Timestamp: at, Value: []byte("v"), Headers: headers}
+	records := []stream.Record{record}
+	job := stream.Job{
+		Record: record, ID: "id", State: stream.JobDead, Attempts: 4, Due: at, LastError: "e", Ended: at.Add(1),
+		Outcome: stream.JobDied, Result: []byte("r"), Started: at.Add(2), Suspended: true, HasNotes: true,
+	}
+	child := stream.ChildJob{Name: "c", Topic: "t", Partition: 1, Offset: 2, Outcome: stream.JobDied, Result: []byte("r"), Error: "e"}
+	filter := stream.JobFilter{
+		States: []stream.JobState{stream.JobHeld}, ID: "id", Key: []byte{}, Topic: "t", Partition: new(int32(0)),
+		Offset: new(int64(2)), Error: "e", ErrorKind: "*", All: true, Kind: "k",
+	}
+	stats := stream.QueueStats{
+		Ready: 1, InWork: 2, Waiting: 3, Dead: 4, WaitingUntil: at, Oldest: 5, Scheduled: 6, NextDue: at.Add(1), Held: 7,
+		Overrunning: 8, Dying: 9,
+	}
+	config := stream.QueueConfig{Topics: []string{"t"}, Prioritize: true, Rate: 0.5, FromGroup: "g", MaxRunTime: time.Hour}
+	settings := settingsOf(&stream.QueueConfig{PerKey: 2, DeadLetter: "d"})
+	info := stream.QueueInfo{
+		QueueStats: stats, Topics: []string{"t"}, Open: 1, Paused: true,
+		Clients: []stream.QueueClient{{MemberID: "w", ClientID: "c", Host: "h", InWork: 2}},
+	}
+	ack := queue.Ack{Type: queue.Suspend, Delay: 4, Reason: "e", Until: at}
+	return []call{
+		&openCall{worker: "w", rejoins: true, config: config, settings: settings},
+		&watchCall{"w", true},
+		&leaveCall{worker: "w"},
+		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5},
+		&renewCall{"w", []queue.LeaseReport{{LeaseID: id, Overran: 4, Status: queue.LeaseCancelled}}, true, time.Second},
+		&ackCall{[]queue.LeaseReport{{LeaseID: id, Ack: ack, Overran: 5, Status: queue.LeaseEnded}}, []int64{6}, untilDrained},
+		&finishCall{id, []byte("r"), records, true},
+		&saveCall{lease: id, name: "n", value: []byte("v"), records: records, changesNote: true},
+		&savedCall{noteArguments{id, "n"}, []byte("v"), true},
+		&childCall{noteArguments{id, "c"}, child, true},
+		&getCall{"id", job},
+		&waitCall{jobArguments{"id", &place}, job},
+		&listCall{cursor: 1, filter: filter, page: page{[]listItem{{job: job}}, true}},
+		&pageCall{stream.JobDead, "from", 1, []stream.Job{job}, "next"},
+		&countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
+		&changeCall{client.Reschedule, filter, at, 1},
+		&pauseCall{paused: true},
+		&signalCall{id: "id", name: "n", value: []byte("v")},
+		&notesCall{jobArguments{"id", &place}, headers},
+		&checkTopicCall{topic: "t"},
+		&jobOfCall{"id", place, place},
+		&findOpenCall{"t", "id", "q", "held"},
+		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
+		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
+	}
+}
+
+// Each call arrives whole, and keeps its bytes, so that two releases can work together during a deploy.
+func TestCallsKeepTheirBytes(t *testing.T) {
+	var text strings.Builder
+	kit.Eq(t, "samples", len(sampleCalls()), len(calls))
+	for _, sent := range sampleCalls() {
+		request, reply := kit.Must(encodeRequest("q", sent))(t), encodeReply(sent, nil)
+		fmt.Fprintf(&text, "%s %x %x\n", reflect.TypeOf(sent).Elem().Name(), request, reply)
+		_, got, err := decodeRequest(request)
+		kit.Check(t, err)
+		kit.Check(t, decodeReply(reply, got))
+		if !reflect.DeepEqual(got, sent) {
+			t.Errorf("got %#v, want %#v", got, sent)
+		}
+		for size := range len(request) {
+			if _, _, err := decodeRequest(request[:size]); err == nil {
+				t.Errorf("%d bytes of %T pass for a request", size, sent)
+			}
+		}
+	}
+	for i, kind := range errorKinds {
+		fmt.Fprintf(&text, "error %d %v\n", i, kind)
+	}
+	const golden = "testdata/calls.golden"
+	if *rewrite {
+		kit.Check(t, os.WriteFile(golden, []byte(text.String()), 0o644))
+	}
+	kit.Eq(t, golden, text.String(), string(kit.Must(os.ReadFile(golden))(t)))
+}
+
+// An older keeper refuses a setting that it does not know, by name.
+func TestUnknownSettingIsRefused(t *testing.T) {
+	err := applySettings(new(stream.QueueConfig), []setting{{name: "Future", number: 1}})
+	kit.Eq(t, "refused", errors.Is(err, kafka.ErrUnsupported) && strings.Contains(err.Error(), "Future"), true)
+}
+
+// No request or reply makes a decoder panic, and a request that decodes has a stable form (F16).
+func FuzzCall(f *testing.F) {
+	for _, sample := range sampleCalls() {
+		f.Add(kit.Must(encodeRequest("q", sample))(f), encodeReply(sample, kafka.ErrClosed))
+	}
+	f.Fuzz(func(t *testing.T, request, reply []byte) {
+		name, decoded, err := decodeRequest(request)
+		if err != nil {
+			return
+		}
+		encoded := kit.Must(encodeRequest(name, decoded))(t)
+		name, again, err := decodeRequest(encoded)
+		if err != nil || !bytes.Equal(kit.Must(encodeRequest(name, again))(t), encoded) {
+			t.Fatalf("%#v has become %#v: %v", decoded, again, err)
+		}
+		_ = decodeReply(reply, decoded)
+	})
+}
+
+// No request harms a queue that has a job in work (F16).
+func FuzzServe(f *testing.F) {
+	for _, sample := range sampleCalls() {
+		f.Add(kit.Must(encodeRequest("q", sample))(f))
+	}
+	f.Fuzz(func(t *testing.T, request []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			eng := kit.Must(stream.OpenMemory(nil))(t)
+			defer eng.Close()
+			kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 2}))
+			p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+			for range 4 {
+				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Partition: 1}))(t)
+			}
+			s := NewServer(eng)
+			defer s.Close()
+			open := &openCall{worker: "w", config: stream.QueueConfig{Topics: []string{"t"}}}
+			for _, c := range []call{open, &takeCall{worker: "w", number: 3, maxJobs: 3}} {
+				kit.Check(t, decodeReply(kit.Must(s.Serve(ctx, Peer{}, kit.Must(encodeRequest("q", c))(t)))(t), c))
+			}
+
+			_, _ = s.Serve(ctx, Peer{}, request)
+			synctest.Wait()
+			kit.Check(t, s.broker.Queues().Queue("q").CheckInvariants())
+		})
+	})
+}

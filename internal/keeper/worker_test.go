@@ -1,0 +1,309 @@
+package keeper_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/wire"
+)
+
+// A running job goes on through the loss of its connection or its server, and keeps the slot of its key (G3, G9).
+func TestLeaseOutlivesTheServer(t *testing.T) {
+	for name, stop := range map[string]func(*site){"Close": (*site).stop, "power cut": (*site).cutPower, "machine": (*site).loseMachine} {
+		t.Run(name, func(t *testing.T) {
+			(&site{store: memstore.New()}).run(t, func(s *site) {
+				config := stream.QueueConfig{PerKey: 1, Workers: 2}
+				attempts := s.connect().run(config)
+				s.enqueue("a", "key")
+				s.enqueue("b", "key")
+				a := next(s, attempts)
+				others := s.connect().run(config)
+				pass(5 * time.Second)
+
+				stop(s)
+				pass(time.Second)
+				s.start()
+				pass(2 * time.Minute)
+				kit.Check(s, context.Cause(a.ctx))
+				kit.Eq(s, "other attempts", len(attempts)+len(others), 0)
+				kit.Check(s, a.Finish(a.ctx, []byte("result")))
+				s.wantJob("a", stream.JobFinished, 1)
+				s.wantJob("b", stream.JobInWork, 1)
+			})
+		})
+	}
+}
+
+// A worker that is cut off stops its handler no later than the job goes to another. Its late result changes nothing (G3).
+func TestWorkerThatIsCutOff(t *testing.T) {
+	onSite(t, func(s *site) {
+		first := s.connect()
+		s.enqueue("a", "")
+		old := next(s, first.run(stream.QueueConfig{}))
+		others := s.connect().run(stream.QueueConfig{})
+		pass(15 * time.Second)
+		first.isCutOff.Store(true)
+
+		kit.Eq(s, "attempt", next(s, others).Attempt, 2)
+		pass(0)
+		is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
+		pass(time.Minute)
+		kit.Eq(s, "members", kit.Must(s.eng.Admin().Groups(s.Context(), "q"))(s)[0].Queue.Open, 1)
+		first.reconnect()
+		s.wantJob("a", stream.JobInWork, 2)
+	})
+}
+
+// An outage longer than the lease uses no attempt, and keeps the success of a job that has ended within its lease (G4).
+func TestLongOutage(t *testing.T) {
+	onSite(t, func(s *site) {
+		attempts := s.connect().run(stream.QueueConfig{Workers: 2, MaxAttempts: 1})
+		s.enqueue("done", "")
+		done := next(s, attempts)
+		s.enqueue("stopped", "")
+		stopped := next(s, attempts)
+		s.stop()
+		done.result <- nil
+		pass(2 * time.Minute)
+		is(s, context.Cause(stopped.ctx), stream.ErrLeaseLost)
+		s.start()
+		s.wantJob("done", stream.JobFinished, 1)
+		kit.Eq(s, "attempt", next(s, attempts).Attempt, 1)
+	})
+}
+
+// With Sync, a job whose attempt is lost with the machine is stopped before the standby starts it again (G3).
+func TestAttemptThatTheStoreLacks(t *testing.T) {
+	(&site{store: memstore.New()}).run(t, func(s *site) {
+		s.enqueue("a", "", stream.NotBefore(time.Now().Add(2*time.Second)))
+		attempts := s.connect().run(stream.QueueConfig{Lease: time.Hour})
+		s.link.SetDown(true)
+		a := next(s, attempts)
+		pass(5 * time.Second)
+		s.loseMachine()
+		s.start()
+		is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
+	})
+}
+
+// A call whose reply is lost has its effect once, and reports it (G4, G5, G14).
+func TestLostReplies(t *testing.T) {
+	onSite(t, func(s *site) {
+		ctx, in := s.Context(), s.connect()
+		q := in.queue(stream.QueueConfig{})
+		for _, id := range []string{"a", "b", "c"} {
+			s.enqueue(id, "")
+		}
+		in.loseReplies()
+		ds := kit.Must(q.Receive(ctx, 3))(s)
+		kit.Eq(s, "attempt", ds[0].Attempt, 1)
+
+		in.loseReplies()
+		kit.Check(s, q.Accept(ctx, ds[0]))
+		is(s, q.Accept(ctx, ds[0]), stream.ErrLeaseLost)
+		in.loseReplies()
+		kit.Check(s, ds[1].Finish(ctx, nil, stream.Record{Topic: "out", Value: []byte("finished")}))
+		kit.Eq(s, "output", s.output(), []string{"finished"})
+
+		in.loseReplies()
+		_, err := in.jobs().Cancel(ctx, stream.JobFilter{ID: "c"})
+		is(s, err, stream.ErrOutcomeUnknown)
+		in.loseReplies()
+		is(s, ds[2].Finish(ctx, nil), stream.ErrJobCancelled)
+	})
+}
+
+// The records of a Save are produced once, although its connection breaks after the commit (G14).
+func TestRepeatedSave(t *testing.T) {
+	(&site{store: memstore.New()}).run(t, func(s *site) {
+		in := s.connect()
+		s.enqueue("a", "")
+		a := next(s, in.run(stream.QueueConfig{}))
+		for _, want := range []error{nil, stream.ErrOutcomeUnknown} { // the second one leaves no trace in the note
+			pass(time.Second)
+			time.AfterFunc(10*time.Millisecond, in.reconnect) // while the call waits for the store
+			is(s, a.Save(a.ctx, "step", nil, stream.Record{Topic: "out", Value: []byte("v")}), want)
+		}
+		kit.Eq(s, "output", s.output(), []string{"v", "v"})
+	})
+}
+
+// A Finish that gets through only after its lease has run out does not pass for a success (G14).
+func TestFinishAfterTheLease(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		s.enqueue("a", "")
+		s.enqueue("b", "")
+		q := in.queue(stream.QueueConfig{Lease: 2 * time.Second})
+		for _, end := range []func(*stream.Delivery) error{
+			func(d *stream.Delivery) error { return d.Finish(s.Context(), nil) },
+			func(d *stream.Delivery) error { return q.Accept(s.Context(), d) },
+		} {
+			d := kit.Must(q.Receive(s.Context(), 1))(s)[0]
+			in.isCutOff.Store(true)
+			time.AfterFunc(3*time.Second, in.reconnect)
+			is(s, end(d), stream.ErrOutcomeUnknown)
+			s.wantJob(d.ID, stream.JobReady, d.Attempt)
+		}
+	})
+}
+
+// A signal, a cancel, a wait and the newest settings all hold across a restart of the server (G11, G16).
+func TestRestartDuringAttempts(t *testing.T) {
+	onSite(t, func(s *site) {
+		ctx, in := s.Context(), s.connect()
+		attempts := in.run(stream.QueueConfig{Workers: 2, MaxAttempts: 3})
+		s.enqueue("signalled", "")
+		signalled := next(s, attempts)
+		s.enqueue("cancelled", "")
+		cancelled := next(s, attempts)
+		kit.Check(s, in.queue(stream.QueueConfig{MaxAttempts: 7}).Close(ctx))
+		kit.Check(s, in.jobs().Signal(ctx, "signalled", "go", nil))
+		waited := make(chan error, 1)
+		go func() {
+			_, err := in.jobs().Wait(ctx, "cancelled")
+			waited <- err
+		}()
+
+		pass(time.Second)
+		s.stop()
+		s.start()
+		pass(time.Second)
+		kit.Must(in.jobs().Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(s)
+		pass(0)
+		is(s, context.Cause(cancelled.ctx), stream.ErrJobCancelled)
+		is(s, next(s, waited), stream.ErrJobCancelled)
+		signalled.result <- stream.Suspend(time.Time{})
+		kit.Eq(s, "woken", next(s, attempts).ID, "signalled")
+		kit.Eq(s, "MaxAttempts", kit.Must(in.Admin().Groups(ctx, "q"))(s)[0].Queue.MaxAttempts, 7)
+	})
+}
+
+// A job that kills each worker that runs it becomes dead, and no job beside it does, however busy the workers are (G6).
+func TestJobThatKillsWorkers(t *testing.T) {
+	onSite(t, func(s *site) {
+		s.enqueue("poison", "")
+		for i := range 20 {
+			s.enqueue(strconv.Itoa(i), "")
+		}
+		for range 10 {
+			in := s.connect()
+			ctx, kill := context.WithTimeout(s.Context(), time.Minute)
+			_ = in.queue(stream.QueueConfig{Workers: 4, MaxAttempts: 2}).Run(ctx, func(_ context.Context, d *stream.Delivery) error {
+				if d.ID == "poison" {
+					in.isCutOff.Store(true)
+					kill()
+				}
+				time.Sleep(time.Second)
+				return stream.Snooze(0)
+			})
+			kill()
+			_ = in.Close()
+		}
+		var dead []string
+		for job, err := range s.eng.Jobs("q").List(s.Context(), stream.JobFilter{States: []stream.JobState{stream.JobDead}}) {
+			kit.Check(s, err)
+			dead = append(dead, job.ID)
+		}
+		kit.Eq(s, "dead", dead, []string{"poison"})
+	})
+}
+
+// A long list survives lost replies, frees its cursor, and never takes a restart of the server for its end (G13).
+func TestLongList(t *testing.T) {
+	const jobs = 1000
+	onSite(t, func(s *site) {
+		ctx, in := s.Context(), s.connect()
+		in.queue(stream.QueueConfig{})
+		records := make([]stream.Record, jobs)
+		for i := range records {
+			records[i].Topic = "jobs"
+		}
+		kit.Must(kit.Must(in.NewProducer(ctx, stream.ProducerConfig{}))(s).ProduceAll(ctx, records, nil))(s)
+		list := func(atFirst func()) (n int64, last error) {
+			for job, err := range in.jobs().List(ctx, stream.JobFilter{}) {
+				if n == 0 {
+					atFirst()
+				}
+				last = err
+				if err == nil && job.Offset == n {
+					n++
+				}
+			}
+			return n, last
+		}
+		kit.Eq(s, "listed", kit.Must(list(in.loseReplies))(s), jobs)
+		_, err := list(func() {
+			s.stop()
+			s.start()
+		})
+		is(s, err, stream.ErrTimeout)
+
+		for range 200 {
+			for _, err := range in.jobs().List(ctx, stream.JobFilter{Offset: new(int64(0))}) {
+				kit.Check(s, err)
+			}
+		}
+		page, from, err := in.jobs().Page(ctx, stream.JobReady, "", 150)
+		kit.Check(s, err)
+		kit.Eq(s, "page", fmt.Sprint(len(page), page[149].Offset, from != ""), "150 149 true")
+	})
+}
+
+// The calls need the server's password, and keep to its limits. Callers of Wait leave memory for the workers.
+func TestLimitsOfTheServer(t *testing.T) {
+	options := wire.Options{
+		MaxRequestBytes: 1 << 20, RequestMemory: 1 << 20,
+		Authenticate: func(_, password string) bool { return password == "right" },
+	}
+	(&site{options: options}).run(t, func(s *site) {
+		ctx, in := s.Context(), &instance{site: s}
+		o := &cluster.Options{Dial: in.dial, FullQueues: true, SASL: cluster.Plain("ann", "wrong")}
+		_, err := cluster.Connect(ctx, []string{"runnel"}, o)
+		is(s, err, cluster.ErrAccessDenied)
+		o.SASL = cluster.Plain("ann", "right")
+		in.Client = kit.Must(cluster.Connect(ctx, []string{"runnel"}, o))(s)
+		defer in.Close()
+
+		s.enqueue("a", "")
+		a := next(s, in.run(stream.QueueConfig{Lease: 3 * time.Second}))
+		is(s, a.Finish(ctx, nil, stream.Record{Topic: "out", Value: make([]byte, 1<<20)}), stream.ErrRecordTooLarge)
+		var waits sync.WaitGroup
+		var finished atomic.Int32
+		for range 200 {
+			waits.Go(func() {
+				if _, err := in.jobs().Wait(ctx, "a"); err == nil {
+					finished.Add(1)
+				}
+			})
+		}
+		pass(5 * time.Second)
+		kit.Check(s, a.Finish(a.ctx, nil, stream.Record{Topic: "out", Value: make([]byte, 100<<10)}))
+		waits.Wait()
+		kit.Eq(s, "waits", finished.Load(), 200)
+	})
+}
+
+// A recurring job can skip its ticks while the last one is open on the server (C5).
+func TestRecurringJobSkipsIfOpen(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		attempts := in.run(stream.QueueConfig{Workers: 2})
+		ctx, cancel := context.WithTimeout(s.Context(), 330*time.Second)
+		defer cancel()
+		time.AfterFunc(210*time.Second, func() { (<-attempts).result <- nil })
+		job := cron.Job{Name: "tick", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
+		is(s, cron.Run(ctx, in, cron.Config{Jobs: []cron.Job{job}}), context.DeadlineExceeded)
+		kit.Eq(s, "attempts after the first", len(attempts), 1)
+	})
+}
