@@ -11,7 +11,8 @@ import (
 )
 
 // Client is the interface to a stream: an *Engine in this process, or a cluster.
-// docs/guides/cluster.md lists the promises that are weaker, stronger or different on a cluster.
+// docs/reference/cluster-differences.md lists the promises that are weaker, stronger or different on a cluster. What the
+// doc comments say of jobs and queues on a cluster does not apply with cluster.Options.FullQueues: an engine runs those.
 //
 // In all calls of a client and of the values that it returns, a nil context counts as context.Background.
 type Client interface {

@@ -229,11 +229,12 @@ type Jobs struct {
 	queue  string
 }
 
-// Jobs returns the jobs of the queue with this QueueConfig.Group. A cluster has nothing like it.
+// Jobs returns the jobs of the queue with this QueueConfig.Group. JobsOf does so for any client.
 func (e *Engine) Jobs(queue string) *Jobs { return &Jobs{engine: e, queue: queue} }
 
 // JobsOf is Engine.Jobs for any client. It asks a client that wraps another for a method Jobs like the engine's, and
-// otherwise finds the engine through Admin. For a cluster, all calls of the result return ErrUnsupported.
+// otherwise finds the engine through Admin. For a cluster without cluster.Options.FullQueues, all calls of the result
+// return ErrUnsupported.
 func JobsOf(c Client, queue string) *Jobs {
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)

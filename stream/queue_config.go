@@ -47,7 +47,8 @@ type QueueConfig struct {
 	// value of this name.
 	DeadLetter string
 	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms); 0: 30 s. Then the
-	// attempt has failed, and the record is available at once.
+	// attempt has failed, and the record is available at once. With cluster.Options.FullQueues, it is also how long a
+	// handler of Run keeps its job without contact with the server.
 	Lease time.Duration
 	// MaxRunTime is how long a handler of Run may take; 0: 1 h. Then its context ends. A handler that goes on is
 	// counted, named by Admin.Explain, and logged after another second. It keeps its worker and its record until it

@@ -1,7 +1,7 @@
 // Package cluster implements stream.Client on an Apache Kafka cluster. A program that has outgrown one machine replaces
 // stream.Open with Connect.
 //
-// The doc comments of package stream apply, with these main differences. docs/guides/cluster.md lists them all.
+// The doc comments of package stream apply, with these main differences. docs/reference/cluster-differences.md lists them all.
 //
 //   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk.
 //   - A named producer writes in transactions. Only ReadCommitted consumers see each of its records once.
@@ -13,6 +13,8 @@
 //     at most 2000 further offsets of its partition. Every delivery uses an attempt. MaxAttempts is from 2 to 10, and
 //     Lease from 15 s to 60 s.
 //   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
+//
+// If the server is a Runnel, Options.FullQueues lifts the limits of queues; see docs/guides/cluster.md.
 //
 // # What franz-go does
 //

@@ -45,7 +45,7 @@ type Options struct {
 	// Default: 100 MiB; at most 1 GiB.
 	MaxRequestBytes int
 	// RequestMemory limits the bytes of all large requests in progress (queued.max.request.bytes). Further ones wait.
-	// Decoded requests, and records that are copied for fetches, each get as much again.
+	// Decoded requests, records that are copied for fetches, and the calls of cluster.Options.FullQueues each get as much again.
 	// Default: 256 MiB, or MaxRequestBytes if that is more.
 	RequestMemory int
 	// MaxConnections limits the open connections (max.connections). A further one replaces one that has sent no
