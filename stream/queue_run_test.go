@@ -91,7 +91,6 @@ func TestQueueBadJobsHoldUpNoOthers(t *testing.T) {
 			}
 			return nil
 		})()
-		time.Sleep(500 * time.Millisecond)
 		r.counts(0, 1, 0, 0)
 	})
 }
@@ -125,7 +124,7 @@ func TestQueueDrains(t *testing.T) {
 				r.ok(r.close())
 			}
 			r.is(stop(), want)
-			kit.Eq(t, how, time.Since(began).Truncate(10*time.Millisecond), 10100*time.Millisecond)
+			kit.Eq(t, how, time.Since(began), 10100*time.Millisecond)
 			r.powerCut()
 			r.receive(r.queue(stream.QueueConfig{}), 0, "1#1 2#1 3#1 next#1")
 		})

@@ -108,6 +108,8 @@ const (
 	Removed
 	// Numbered says that it is in work in another process, under a lease that outlives this one; see Job.LeaseNumber.
 	Numbered
+	// Woken says that it is Numbered, and that a signal has come or its last child has ended during this attempt.
+	Woken
 )
 
 // MaxID is the greatest length of a job's id in bytes.
@@ -150,7 +152,7 @@ func (j *Job) LeaseNumber() int64 { return j.ReadyBatch }
 // SetLeaseNumber makes the job Numbered, or for 0 ends that.
 func (j *Job) SetLeaseNumber(number int64) {
 	j.ReadyBatch = number
-	j.Clear(Numbered)
+	j.Clear(Numbered | Woken)
 	if number != 0 {
 		j.Set(Numbered)
 	}

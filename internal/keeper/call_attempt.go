@@ -69,8 +69,8 @@ type finishCall struct {
 	result  []byte
 	records []stream.Record
 
-	// hadEnded says that the call has failed because the lease has durably ended, perhaps by an earlier copy of the call.
-	hadEnded bool
+	// wasFinished says that the call has failed because the job is durably finished, perhaps by an earlier copy of the call.
+	wasFinished bool
 }
 
 func (f *finishCall) arguments(c *codec) {
@@ -79,7 +79,7 @@ func (f *finishCall) arguments(c *codec) {
 	list(c, &f.records, (*codec).record)
 }
 
-func (f *finishCall) results(c *codec) { c.flag(&f.hadEnded) }
+func (f *finishCall) results(c *codec) { c.flag(&f.wasFinished) }
 
 func (f *finishCall) serve(ctx context.Context, in *incoming) error {
 	d, err := in.delivery(f.lease)
@@ -93,7 +93,7 @@ func (f *finishCall) serve(ctx context.Context, in *incoming) error {
 	if unsettled != nil {
 		return unsettled
 	}
-	f.hadEnded = status == queue.LeaseEnded
+	f.wasFinished = status == queue.LeaseFinished
 	return err
 }
 

@@ -74,7 +74,7 @@ func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
 }
 
 // maxPageJobs limits the jobs of a pageCall, each of which may have a large record.
-const maxPageJobs = 64
+const maxPageJobs = 16
 
 // PageJobs is stream.Jobs.Page.
 func (c *Client) PageJobs(
@@ -149,7 +149,7 @@ func (c *Client) ChangeJobs(
 	ctx context.Context, queue string, change client.JobChange, f stream.JobFilter, at time.Time,
 ) (int, error) {
 	request := changeCall{change: change, filter: f, at: at}
-	err := c.write(ctx, queue, &request, func(s stall) bool { return !s.mayHaveRun && request.changed == 0 && c.isBrief(s) })
+	err := c.write(ctx, queue, &request, func(s stall) bool { return request.changed == 0 && c.unlessSent(s) })
 	return request.changed, err
 }
 
@@ -202,9 +202,9 @@ func (p *pauseCall) serve(ctx context.Context, in *incoming) error {
 	return in.jobs().Resume(ctx)
 }
 
-// SignalJob is stream.Jobs.Signal.
+// SignalJob is stream.Jobs.Signal. A second copy could reach the next job with this id.
 func (c *Client) SignalJob(ctx context.Context, queue, id, name string, value []byte) error {
-	return c.write(ctx, queue, &signalCall{id: id, name: name, value: value}, c.isBrief)
+	return c.write(ctx, queue, &signalCall{id: id, name: name, value: value}, c.unlessSent)
 }
 
 type signalCall struct {

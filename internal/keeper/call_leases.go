@@ -29,6 +29,8 @@ type takeCall struct {
 	jobs  []takenJob
 	grant time.Duration // from the call's arrival to the end of the leases
 	now   int64         // the keeper's wall clock in ms
+	// isProvisional says that a standby may not know of the leases until they are renewed.
+	isProvisional bool
 }
 
 type takenJob struct {
@@ -58,6 +60,7 @@ func (t *takeCall) results(c *codec) {
 	c.require(len(t.jobs) <= t.maxJobs)
 	number(c, &t.grant)
 	number(c, &t.now)
+	c.flag(&t.isProvisional)
 }
 
 func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: queue.LeaseID{Number: number}} }
@@ -71,7 +74,8 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, takeTime)
 		defer cancel()
-		leases, err = session.member.Take(ctx, t.number, client.PollLimit(t.maxJobs), maxReplyBytes)
+		order := queue.Order{MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, IsStanding: !t.needsWholeLease}
+		leases, err = session.member.Take(ctx, t.number, order)
 		return err
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -106,6 +110,7 @@ func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Tim
 	if !remote.Syncs() || t.needsWholeLease {
 		return grant, remote.Await(ctx)
 	}
+	t.isProvisional = true
 	return min(grant, time.Since(in.arrived)+remote.Writer().LeaseLeft()), nil
 }
 
@@ -159,7 +164,7 @@ func (r *renewCall) serve(ctx context.Context, in *incoming) error {
 type ackWait int8
 
 const (
-	// untilSynced is for the acknowledgements of Run, which share the sync of the next attempts.
+	// untilSynced is for the acknowledgements of Run, which do not wait for a remote store.
 	untilSynced ackWait = 0
 	// untilConfirmed is for Accept, Release and Reject, which apply to all their leases or to none.
 	untilConfirmed ackWait = 1

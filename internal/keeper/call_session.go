@@ -94,6 +94,10 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 	if err := applySettings(&o.config, o.settings); err != nil {
 		return err
 	}
+	if q, err := in.queue(); err == nil && o.rejoins {
+		stored, _ := q.Use()
+		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
+	}
 	options := queue.MemberOptions{Remote: &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host}, Rejoins: o.rejoins}
 	member, err := internals.QueuesOf(in.engine).JoinQueue(ctx, o.config, options)
 	if err != nil {

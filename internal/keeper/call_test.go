@@ -54,7 +54,7 @@ func sampleCalls() []call {
 		&openCall{worker: "w", rejoins: true, config: config, settings: settings},
 		&watchCall{"w", true},
 		&leaveCall{worker: "w"},
-		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5},
+		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5, true},
 		&renewCall{"w", []queue.LeaseReport{{LeaseID: id, Overran: 4, Status: queue.LeaseCancelled}}, true, time.Second},
 		&ackCall{[]queue.LeaseReport{{LeaseID: id, Ack: ack, Overran: 5, Status: queue.LeaseEnded}}, []int64{6}, untilDrained},
 		&finishCall{id, []byte("r"), records, true},

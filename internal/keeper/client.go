@@ -60,6 +60,8 @@ func forEver(stall) bool { return true }
 
 func (c *Client) isBrief(s stall) bool { return time.Since(s.since) < c.timeout }
 
+func (c *Client) unlessSent(s stall) bool { return !s.mayHaveRun && c.isBrief(s) }
+
 // repeat sends a call until the keeper has served it. mayHaveRun says that a copy may have had an effect of which the results
 // say nothing. The error matches kafka.ErrOutcomeUnknown only if the keeper's does.
 func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn patience) (mayHaveRun bool, err error) {

@@ -18,8 +18,8 @@
 //     before the keeper can give the job to another worker.
 //   - A lease depends on neither a connection nor a session. A keeper that starts leaves it in work for its whole time.
 //   - A take without a reply is never repeated. The worker gives its number back, which returns the jobs and their attempts.
-//   - While a lease holds by the worker's clock, only the worker can have ended it. So a repeated acknowledgement that finds
-//     the lease ended has succeeded before.
+//   - While a lease holds by the worker's clock, only the worker can have finished its job. So a repeated accept that finds
+//     the job finished has succeeded before.
 //   - With stream.Remote.Sync, a lease that the store may lack ends before a standby can take over.
 //
 // Not guaranteed: a worker that freezes beyond its lease may wake up in a handler whose job runs elsewhere.

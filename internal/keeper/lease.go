@@ -34,6 +34,7 @@ type lease struct {
 	cause     error                   // why its handler must stop; nil: it need not
 	interrupt context.CancelCauseFunc // of its handler's context, or nil
 	ack       *queue.Ack              // nil unless the worker's goroutine has to send it
+	isSaving  bool                    // a Save with records runs
 	ending    int                     // running calls that end it
 	ended     bool                    // the keeper no longer has it
 }
@@ -55,6 +56,9 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
 		leases[i] = l
 	}
 	leases[0].setAlarms(now)
+	if take.isProvisional {
+		w.mu.renewal.ringBy(now.Add(provisionalTime))
+	}
 	return leases
 }
 
@@ -166,7 +170,7 @@ func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record)
 	isFirst := l.beginEnding()
 	finish := finishCall{lease: l.id, result: result, records: next}
 	mayHaveRun, err := l.send(ctx, &finish, l.whileInTime)
-	if finish.hadEnded && mayHaveRun && isFirst && l.isInTime() && !l.isOver() {
+	if finish.wasFinished && mayHaveRun && isFirst && l.isInTime() && !l.isOver() {
 		err = nil // only an earlier copy of this call can have ended the lease
 	}
 	l.finishEnding(err == nil)
@@ -179,6 +183,10 @@ func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record)
 func (l *lease) Save(ctx context.Context, name string, value []byte, next []stream.Record) error {
 	save := saveCall{lease: l.id, name: name, value: value, records: next}
 	if len(next) > 0 {
+		if err := l.worker.awaitState(ctx, l.tryBeginSave); err != nil {
+			return err
+		}
+		defer l.endSave()
 		before := savedCall{noteArguments: noteArguments{l.id, name}}
 		if _, err := l.send(ctx, &before, l.whileInTime); err != nil {
 			return err
@@ -187,6 +195,20 @@ func (l *lease) Save(ctx context.Context, name string, value []byte, next []stre
 	}
 	isRepeatable := len(next) == 0 || save.changesNote
 	return withDoubt(l.send(ctx, &save, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
+}
+
+// tryBeginSave lets calls with records take turns, or the keeper would take one for a copy of another. It needs mu.
+func (l *lease) tryBeginSave() bool {
+	wasSaving := l.isSaving
+	l.isSaving = true
+	return !wasSaving
+}
+
+func (l *lease) endSave() {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.isSaving = false
+	l.worker.noteChange()
 }
 
 func (l *lease) Saved(name string) (value []byte, ok bool, err error) {

@@ -25,8 +25,11 @@ type Worker struct {
 	life    *client.QueueLife
 	backoff client.JobBackoff
 
-	ctx        context.Context // ends its goroutines
-	stop       context.CancelFunc
+	ctx  context.Context // ends its goroutines
+	stop context.CancelFunc
+	// serving ends with the reason why the worker will get no further job.
+	serving    context.Context
+	giveUp     context.CancelCauseFunc
 	goroutines sync.WaitGroup
 	closed     chan struct{}
 	renewNow   chan struct{}
@@ -73,6 +76,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 	w.mu.renewal.ring = func() { signal(w.renewNow) }
 	w.mu.expiry.ring = w.expireLeases
 	w.ctx, w.stop = context.WithCancel(context.Background())
+	w.serving, w.giveUp = context.WithCancelCause(context.Background())
 	w.goroutines.Go(w.watch)
 	w.goroutines.Go(func() { w.whenSignalled(w.renewNow, w.renewLeases) })
 	w.goroutines.Go(func() { w.whenSignalled(w.sendNow, w.sendAcks) })
@@ -90,9 +94,8 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	}
 	err := w.client.read(ctx, w.config.Group, w.openCall(true))
 	if errors.Is(err, kafka.ErrUnknownGroup) {
-		w.client.logger.Error("the server no longer has the queue: it was deleted, or the server has lost data; creating it again",
-			"queue", w.config.Group)
-		err = w.client.read(ctx, w.config.Group, w.openCall(false))
+		// A new queue would run all records of its topics again.
+		w.giveUp(fmt.Errorf("%w; it was deleted, or the server has lost its data", err))
 	}
 	if err != nil {
 		return err
@@ -156,16 +159,16 @@ func (w *Worker) watch() {
 	}
 }
 
-// take waits for up to maxJobs jobs, through any outage. r is nil for Receive. Errors: kafka.ErrClosed; ctx's.
+// take waits for up to maxJobs jobs, through any outage. r is nil for Receive. Errors: kafka.ErrClosed, ErrUnknownGroup; ctx's.
 func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*lease, err error) {
 	w.count(&w.mu.takes, 1)
 	defer w.count(&w.mu.takes, -1)
 	taking, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(w.life.Closing, cancel)()
+	defer context.AfterFunc(w.serving, cancel)()
 
 	var failure error
-	for len(leases) == 0 && taking.Err() == nil && !w.life.IsClosing() {
+	for len(leases) == 0 && taking.Err() == nil && w.serving.Err() == nil {
 		failure = w.persist(taking, func() (err error) {
 			leases, err = w.takeOnce(taking, maxJobs, r)
 			return err
@@ -176,6 +179,8 @@ func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*lease
 		return leases, nil
 	case w.life.IsClosing():
 		return nil, kafka.ErrClosed
+	case w.serving.Err() != nil:
+		return nil, context.Cause(w.serving)
 	case failure != nil:
 		return nil, fmt.Errorf("%w; records are held back: %v", kafka.ContextError(ctx), failure)
 	}
@@ -270,6 +275,7 @@ const leaveTime = time.Second
 func (w *Worker) Close(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	first := w.life.BeginClose()
+	w.giveUp(kafka.ErrClosed)
 	defer context.AfterFunc(ctx, w.life.Abort)()
 	if !first {
 		<-w.closed
@@ -277,7 +283,7 @@ func (w *Worker) Close(ctx context.Context) error {
 	}
 	defer close(w.closed)
 	w.life.AwaitRuns()
-	_ = w.awaitState(context.Background(), func() bool { return w.mu.takes == 0 }) // BeginClose has ended them
+	_ = w.awaitState(context.Background(), func() bool { return w.mu.takes == 0 }) // giveUp has ended them
 	err := w.drain(w.life.Aborted, func(*lease) bool { return true })
 
 	last, cancel := context.WithTimeout(context.Background(), leaveTime)

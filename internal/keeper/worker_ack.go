@@ -76,7 +76,7 @@ func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*s
 func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) error {
 	wasApplied := mayHaveRun
 	for i, l := range leases {
-		wasApplied = wasApplied && reports[i].Status == queue.LeaseEnded && l.isInTime()
+		wasApplied = wasApplied && looksApplied(reports[i]) && l.isInTime()
 	}
 	for _, r := range reports {
 		if !r.Status.Holds() && !wasApplied {
@@ -84,6 +84,11 @@ func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) er
 		}
 	}
 	return nil
+}
+
+// looksApplied reports whether the keeper is in the state that an acknowledgement would have left.
+func looksApplied(r queue.LeaseReport) bool {
+	return r.Status == queue.LeaseFinished || r.Status == queue.LeaseEnded && r.Type != queue.Accept
 }
 
 // ackLater has the worker's goroutine send an acknowledgement, unless the lease has one. It takes mu.
@@ -105,8 +110,16 @@ func (l *lease) ackLater(ack queue.Ack) {
 
 // sendAcks sends the oldest acknowledgements, and gives back the numbers of unanswered takes.
 func (w *Worker) sendAcks() error {
+	err := w.sendOldestAcks(maxReports)
+	for n := maxReports / 2; n > 0 && errors.Is(err, kafka.ErrRecordTooLarge); n /= 2 {
+		err = w.sendOldestAcks(n)
+	}
+	return err
+}
+
+func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.Lock()
-	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), maxReports)])
+	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
 	request := ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}
 	for i, l := range leases {
 		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: *l.ack, Overran: l.overran}
@@ -117,6 +130,12 @@ func (w *Worker) sendAcks() error {
 	}
 
 	err := w.client.try(w.ctx, w.config.Group, &request)
+	for i, r := range request.reports {
+		// A partition that stays unreadable must not hold up the others for ever.
+		if err == nil && r.Status == queue.LeaseUnreadable && leases[i].isInTime() {
+			err = kafka.OutcomeUnknown(statusError(r.LeaseID, r.Status))
+		}
+	}
 	if errors.Is(err, kafka.ErrUnknownGroup) { // the queue has been deleted with its leases
 		err = nil
 	}
@@ -148,7 +167,7 @@ func (w *Worker) sendAcks() error {
 // followAck tells the interceptors or the log what has become of an accept.
 func (l *lease) followAck(status queue.LeaseStatus) {
 	w := l.worker
-	isApplied := status == queue.LeaseHeld || status == queue.LeaseEnded && l.isResent && l.isInTime()
+	isApplied := status == queue.LeaseHeld || status == queue.LeaseFinished && l.isResent && l.isInTime()
 	switch {
 	case l.ack.Type != queue.Accept || status == queue.LeaseCancelled:
 	case !isApplied:

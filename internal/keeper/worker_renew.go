@@ -16,6 +16,9 @@ import (
 // renewalsPerLease lets two renewals fail.
 const renewalsPerLease = 3
 
+// provisionalTime is how long a job runs before it is worth a wait for the remote store; see takeCall.grantFor.
+const provisionalTime = time.Second
+
 // alarm is one timer for the earliest of many deadlines. Worker.mu guards it.
 type alarm struct {
 	ring  func() // it must lead to clear
@@ -137,14 +140,14 @@ func (l *lease) noteRenewal(status queue.LeaseStatus, until time.Time) {
 	switch {
 	case l.ended:
 		return
-	case status == queue.LeaseEnded && l.ack == nil && l.ending == 0:
+	case status.HasEnded() && l.ack == nil && l.ending == 0:
 		l.stopHandler(l.lost())
 		l.end()
 		return
 	case status == queue.LeaseCancelled:
 		l.stopHandler(kafka.ErrJobCancelled)
 	}
-	if status.Holds() && until.After(l.until) {
+	if status.Holds() { // a shorter time counts too: the queue may have restarted with a lower Lease
 		l.until = until
 		l.worker.mu.leases[l] = struct{}{}
 	}

@@ -27,10 +27,16 @@ type run struct {
 
 // Run implements stream.Queue.
 func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, cancel := context.WithCancelCause(usercode.OrBackground(ctx))
+	defer cancel(nil)
 	r := &run{worker: w, ended: make(chan struct{}), freed: make(chan struct{}, 1), ready: make(chan *lease, w.config.Workers)}
 	r.taking, r.stop = context.WithCancel(ctx)
-	go r.takeJobs()
+	go func() {
+		defer close(r.ended)
+		if err := r.takeJobs(); errors.Is(err, kafka.ErrUnknownGroup) {
+			cancel(err)
+		}
+	}()
 	defer r.Drain()
 
 	loop := client.QueueRun[*lease, *stream.Delivery]{
@@ -39,25 +45,39 @@ func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream
 		Workers:      w.config.Workers, DrainTimeout: w.config.DrainTimeout, Backoff: &w.backoff,
 		Logger: w.client.logger, Queue: w.config.Group,
 	}
-	return loop.Run(ctx)
+	err := loop.Run(ctx)
+	if cause := context.Cause(ctx); errors.Is(cause, kafka.ErrUnknownGroup) {
+		return cause // without context.Canceled, which callers take for a clean stop
+	}
+	return err
 }
 
 // takeJobs asks for as many jobs as handlers are free. It fetches none ahead, since another worker could run those.
-func (r *run) takeJobs() {
-	defer close(r.ended)
+func (r *run) takeJobs() error {
 	for r.awaitFreeHandler() {
 		leases, err := r.worker.take(r.taking, int(r.free.Load()), r)
 		if err != nil {
-			return
+			return err
 		}
 		r.free.Add(-int64(len(leases)))
 		for _, l := range leases {
 			if l.isTrial {
-				_ = r.worker.awaitState(r.taking, l.isAlone) // a Run that is stopping gives the job back
+				r.awaitAlone(l)
 			}
 			r.ready <- l
 		}
 	}
+	return nil
+}
+
+const maxTrialWait = 30 * time.Second
+
+// awaitAlone lets the other jobs end before a trial. No job starts meanwhile, so it does not wait for long ones. The keeper
+// blames no job that has had company.
+func (r *run) awaitAlone(trial *lease) {
+	ctx, cancel := context.WithTimeout(r.taking, maxTrialWait)
+	defer cancel()
+	_ = r.worker.awaitState(ctx, trial.isAlone)
 }
 
 func (r *run) awaitFreeHandler() bool {

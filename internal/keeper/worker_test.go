@@ -2,8 +2,10 @@ package keeper_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -305,5 +308,101 @@ func TestRecurringJobSkipsIfOpen(t *testing.T) {
 		job := cron.Job{Name: "tick", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
 		is(s, cron.Run(ctx, in, cron.Config{Jobs: []cron.Job{job}}), context.DeadlineExceeded)
 		kit.Eq(s, "attempts after the first", len(attempts), 1)
+	})
+}
+
+// A worker keeps its job although the server comes back with a shorter lease, and without the worker's dead-letter topic (G3).
+func TestRestartWithOtherSettings(t *testing.T) {
+	onSite(t, func(s *site) {
+		s.enqueue("a", "")
+		a := next(s, s.connect().run(stream.QueueConfig{Lease: time.Hour, DeadLetter: "out"}))
+		kit.Check(s, a.Save(a.ctx, "step", nil))
+		s.connect().run(stream.QueueConfig{})
+		kit.Check(s, s.eng.Admin().DeleteTopic(s.Context(), "out"))
+		s.stop()
+		s.start()
+		pass(2 * time.Minute)
+		s.wantJob("a", stream.JobInWork, 1)
+		a.result <- stream.Suspend(time.Time{})
+		s.wantJob("a", stream.JobScheduled, 0)
+	})
+}
+
+// A job that was handed to an instance that was dead already gets another attempt. That is its trial, and a trial that hangs
+// stops no other job for good (G6, G12).
+func TestJobOfADeadInstance(t *testing.T) {
+	onSite(t, func(s *site) {
+		config := stream.QueueConfig{MaxAttempts: 1, Workers: 2, MaxRunTime: time.Minute}
+		dead := s.connect()
+		dead.run(config)
+		dead.isCutOff.Store(true)
+		s.enqueue("hangs", "")
+		started := make(chan string, 2)
+		go s.connect().queue(config).Run(s.Context(), func(_ context.Context, d *stream.Delivery) error {
+			started <- d.ID
+			<-s.Context().Done()
+			return nil
+		})
+		kit.Eq(s, "first", next(s, started), "hangs")
+		s.enqueue("other", "")
+		kit.Eq(s, "second", next(s, started), "other")
+	})
+}
+
+// A Finish does not pass for a success if the next server has never heard of the attempt (G14).
+func TestFinishAtAServerThatWasSetBack(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		q := in.queue(stream.QueueConfig{})
+		s.enqueue("a", "")
+		s.wantJob("a", stream.JobReady, 0)
+		earlier := s.disk.Cut(vfs.Cut{})
+		d := kit.Must(q.Receive(s.Context(), 1))(s)[0]
+		in.isCutOff.Store(true)
+		result := make(chan error, 1)
+		go func() { result <- d.Finish(s.Context(), nil) }()
+		pass(time.Second)
+		s.stop()
+		s.disk = earlier
+		s.start()
+		in.reconnect()
+		is(s, next(s, result), stream.ErrLeaseLost)
+	})
+}
+
+// A queue does not start over in silence if its server has lost it.
+func TestServerWithoutTheQueue(t *testing.T) {
+	onSite(t, func(s *site) {
+		q := s.connect().queue(stream.QueueConfig{})
+		s.loseMachine()
+		s.start()
+		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+		defer cancel()
+		err := q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
+		is(s, err, stream.ErrUnknownGroup)
+		kit.Eq(s, "a clean stop", errors.Is(err, context.Canceled), false)
+	})
+}
+
+// Long reasons reach a server that takes only small requests, and concurrent calls of Save each produce their records.
+func TestManyCallsAtOnce(t *testing.T) {
+	const jobs = 100
+	(&site{options: wire.Options{MaxRequestBytes: 20_000}}).run(t, func(s *site) {
+		attempts := s.connect().run(stream.QueueConfig{Workers: jobs})
+		var running []attempt
+		for i := range jobs {
+			s.enqueue(strconv.Itoa(i), "")
+			running = append(running, next(s, attempts))
+		}
+		for range 10 {
+			go running[0].Save(s.Context(), "same", nil, stream.Record{Topic: "out"})
+		}
+		pass(time.Second)
+		kit.Eq(s, "records", len(s.output()), 10)
+		for _, a := range running {
+			a.result <- stream.Reject(errors.New(strings.Repeat("x", 5000)))
+		}
+		pass(time.Second)
+		kit.Eq(s, "dead", s.eng.Metrics().Queues["q"].Dead, jobs)
 	})
 }

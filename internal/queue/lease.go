@@ -36,6 +36,7 @@ type Lease struct {
 	id             string
 	number         int64         // see numbered.go; 0: none
 	isTrial        bool          // see session.go
+	isBlameless    bool          // see Order.IsStanding
 	runTime        time.Duration // its handler's limit, as far as the queue knows it
 	hasSnoozed     bool
 	deadline       time.Time

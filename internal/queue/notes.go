@@ -183,6 +183,9 @@ func (p *partition) wakeJob(job jobtable.Job) (jobtable.Job, error) {
 			l.isWoken = false
 		}
 	}
+	if job.Is(jobtable.Numbered) { // its attempt may end in the next process
+		return p.apply(job, job, event{kind: wokenInWork})
+	}
 	if !job.Is(jobtable.Suspended) {
 		return job, nil
 	}

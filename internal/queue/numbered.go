@@ -31,17 +31,19 @@ const (
 	LeaseCancelled LeaseStatus = 2
 	// LeaseEnded has been acknowledged, has run out, or has never been stored.
 	LeaseEnded LeaseStatus = 3
+	// LeaseFinished is LeaseEnded for a job that is known to be finished.
+	LeaseFinished LeaseStatus = 4
 )
 
 // Holds reports whether the lease can be renewed and acknowledged.
 func (s LeaseStatus) Holds() bool { return s == LeaseHeld || s == LeaseCancelled }
 
-// Take is Acquire for numbered leases. number is positive, and new for each call. No job is added once the records have
-// maxBytes.
-func (m *Member) Take(ctx context.Context, number int64, maxJobs, maxBytes int) ([]*Lease, error) {
-	return m.await(&request{
-		member: m, max: maxJobs, number: number, order: &Order{MaxBytes: maxBytes}, ctx: ctx, done: make(chan struct{}, 1),
-	})
+// HasEnded reports whether the lease is known not to hold.
+func (s LeaseStatus) HasEnded() bool { return s == LeaseEnded || s == LeaseFinished }
+
+// Take is Acquire for numbered leases. number is positive, and new for each call. The order needs no Partitions or Wait.
+func (m *Member) Take(ctx context.Context, number int64, o Order) ([]*Lease, error) {
+	return m.await(&request{member: m, max: o.MaxJobs, number: number, order: &o, ctx: ctx, done: make(chan struct{}, 1)})
 }
 
 // IsTrial reports whether the job becomes dead if its holder falls silent while it has no other job. The holder should run
@@ -56,14 +58,18 @@ func (p *partition) resumeLease(job jobtable.Job) {
 		return
 	}
 	before := job
-	before.Clear(jobtable.Numbered | jobtable.Alone)
+	before.Clear(jobtable.Numbered | jobtable.Woken | jobtable.Alone)
+	before.State = jobtable.Ready
+	if job.Crashes >= candidateAfter {
+		before.State = jobtable.PoisonCandidate
+	}
 	l := &Lease{
 		TopicPartition: p.tp, Offset: job.Offset, Attempt: job.Attempts, number: job.LeaseNumber(),
 		member: &Member{queue: q, left: true, takesNumbered: true, inWork: 1}, partition: p, job: job, id: job.ID,
-		before:    waitingStatus{state: jobtable.Ready, flags: before.Flags, attempts: job.Attempts - 1},
+		before:    waitingStatus{state: before.State, flags: before.Flags, attempts: job.Attempts - 1},
 		handedOut: true, started: q.now.Sub(q.clock.began),
-		hasCompany: true,                      // nothing says which other jobs its holder has
-		isWoken:    job.Is(jobtable.HasNotes), // a signal may have come during this attempt
+		hasCompany: true, // nothing says which other jobs its holder has
+		isWoken:    job.Is(jobtable.Woken),
 	}
 	if job.Is(jobtable.Cancelled) && !job.Is(jobtable.Replaced|jobtable.Removed) {
 		l.cancel()
@@ -85,6 +91,8 @@ func (q *Queue) findLease(id LeaseID) (*Lease, LeaseStatus) {
 	}
 	l := q.leases[leaseKey{p, id.Offset}]
 	switch {
+	case l == nil && p != nil && p.hasFinished(id.Offset):
+		return nil, LeaseFinished
 	case l == nil || l.number == 0 || l.number != id.Number || !l.handedOut:
 		return nil, LeaseEnded
 	case l.member.check(l, q.now.Time) != nil:
@@ -93,6 +101,14 @@ func (q *Queue) findLease(id LeaseID) (*Lease, LeaseStatus) {
 		return l, LeaseCancelled
 	}
 	return l, LeaseHeld
+}
+
+func (p *partition) hasFinished(offset int64) bool {
+	if offset < 0 || offset >= p.table.Next() {
+		return false
+	}
+	job, err := p.table.Get(offset)
+	return err == nil && job.State == jobtable.Finished
 }
 
 // FindLease returns a numbered lease, which is nil unless it holds or is about to end. Errors: kafka.ErrClosed,
@@ -175,7 +191,7 @@ func (q *Queue) AcknowledgeNumbered(reports []LeaseReport, allOrNone bool) (*Com
 			}
 		}
 	}
-	return q.commitWithin(commitDelay), nil
+	return q.commitWithin(0), nil // the holder's next acknowledgements wait for it
 }
 
 // ReturnNumbered gives back the jobs of calls of Take whose results have not reached their holder.

@@ -100,7 +100,7 @@ func (l *Lease) endSilently(reason string) {
 // one that is still held, or one that has ended in silence while this one was waiting behind it.
 func (l *Lease) sharesBlame() bool {
 	m := l.member
-	return m.mayFallSilent() && (l.hasCompany || m.inWork > 1 || m.silences != l.silences)
+	return m.mayFallSilent() && (l.hasCompany || l.isBlameless || m.inWork > 1 || m.silences != l.silences)
 }
 
 // Order says what a session asks for.
@@ -110,6 +110,9 @@ type Order struct {
 	MaxJobs    int // at least 1
 	MaxBytes   int // no job is added once the records have this size
 	Wait       time.Duration
+	// IsStanding says that the member waits for jobs at all times, so its process may have died before these have reached it.
+	// Silence then makes a job dead only in a trial.
+	IsStanding bool
 }
 
 // Take returns jobs once their attempts are durable. It returns none if there are none within the order's wait, which
@@ -164,7 +167,7 @@ func (m *Member) isFull() bool {
 	switch {
 	case !m.mayFallSilent():
 		return false
-	case m.trial != nil && !m.trial.ended:
+	case m.trial != nil && !m.trial.ended && !m.trial.overrun:
 		return true
 	case m.takesNumbered:
 		return false // it asks only for what its workers can run
@@ -242,6 +245,7 @@ func (r *request) noteInSession(l *Lease) {
 		r.member.trial = l
 		l.isTrial = true
 	}
+	l.isBlameless = r.order.IsStanding && !l.isTrial
 }
 
 // Return gives back jobs that Take has returned, and that have not reached the remote member.

@@ -48,6 +48,7 @@ const (
 	crashed
 	drainBegan
 	overran
+	wokenInWork
 
 	// In CopyPending and CopyFailed.
 	copied
@@ -71,7 +72,7 @@ func (k eventKind) mayAdmit() bool {
 
 // keepsLease reports whether the event can happen to a job in work without ending its attempt.
 func (k eventKind) keepsLease() bool {
-	return k == drainBegan || k == overran || k == recordRemoved || k == noted
+	return k == drainBegan || k == overran || k == wokenInWork || k == recordRemoved || k == noted
 }
 
 // event is what has happened to a job, with the facts that the job itself does not have.
@@ -197,6 +198,8 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		r.afterCrash(&job, e)
 	case drainBegan:
 		job.Set(jobtable.Draining)
+	case wokenInWork:
+		job.Set(jobtable.Woken)
 	case overran:
 		job.Clear(jobtable.Alone)
 

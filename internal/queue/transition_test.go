@@ -161,7 +161,7 @@ func attemptCases() []transitionCase {
 			want: after(jobtable.Ready, 0, 0, waited|jobtable.Snoozed)},
 		{name: "beyond the last attempt", job: running(5, 0), event: event{kind: snoozed},
 			want: after(jobtable.Ready, 2, 0, waited|jobtable.Snoozed)},
-		{name: "as before", job: running(1, runFlags), event: event{kind: returned, before: waitingStatus{jobtable.Fresh, slot, 0}},
+		{name: "as before", job: running(1, runFlags), event: event{kind: returned, before: waitingStatus{jobtable.Fresh, slot, 0, 0}},
 			want: status{State: jobtable.Fresh, Crashes: 1, Flags: slot, Reason: "old"}},
 
 		{name: "once", job: status{Attempts: 1, Flags: hasRun | waited}, event: event{kind: crashed},

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -93,6 +95,9 @@ func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
 	}
 }
 
+// standbyPause is the time between two attempts at a seed that has refused.
+const standbyPause = 500 * time.Millisecond
+
 // connectToAny tries all seeds at once, since a machine that is lost refuses nothing.
 func (l *keeperLink) connectToAny(attempt *connecting) {
 	defer close(attempt.done)
@@ -101,11 +106,19 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 	conns := make([]*keeperConn, len(l.seeds))
 	errs := make([]error, len(l.seeds))
 	var all sync.WaitGroup
+	var untried atomic.Int64
+	untried.Store(int64(len(l.seeds)))
 	for i, seed := range l.seeds {
 		all.Go(func() {
-			if conns[i], errs[i] = l.connect(ctx, seed); errs[i] == nil {
+			conns[i], errs[i] = l.connect(ctx, seed)
+			if left := untried.Add(-1); left == 0 {
 				cancel()
 			}
+			for conns[i] == nil && ctx.Err() == nil { // a standby may take over while another seed is silent
+				sleep(ctx, standbyPause)
+				conns[i], _ = l.connect(ctx, seed) // the first error says more than that of a cancelled dial
+			}
+			cancel()
 		})
 	}
 	all.Wait()
