@@ -34,7 +34,11 @@ func runInstance(ctx context.Context, dir, url string, rank int64, serve func(co
 	if err != nil {
 		return err
 	}
-	return errors.Join(serve(ctx, eng), eng.Close())
+	err = serve(ctx, eng)
+	if errors.Is(err, context.Canceled) || errors.Is(err, stream.ErrClosed) {
+		err = nil // Close tells whether the copy has everything
+	}
+	return errors.Join(err, eng.Close())
 }
 
 // A newer deploy starts on an empty disk, and takes over from the older one.
