@@ -113,7 +113,7 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 	for failures := 1; ctx.Err() == nil; failures++ {
 		err := step()
 		if err == nil {
-			if w.isFailing.CompareAndSwap(true, false) {
+			if failures > 1 && w.isFailing.CompareAndSwap(true, false) {
 				w.client.logger.Info("the queue works again", "queue", w.config.Group)
 			}
 			return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -404,5 +405,27 @@ func TestManyCallsAtOnce(t *testing.T) {
 		}
 		pass(time.Second)
 		kit.Eq(s, "dead", s.eng.Metrics().Queues["q"].Dead, jobs)
+	})
+}
+
+// Producers follow the queue to the other seed as soon as the pings have found their server frozen.
+func TestProducerLeavesAFrozenServer(t *testing.T) {
+	onSite(t, func(s *site) {
+		ways := map[string]*instance{"first:9092": {site: s}, "standby:9092": {site: s}}
+		ways["standby:9092"].isCutOff.Store(true)
+		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+			return ways[address].dial(ctx, network, address)
+		}
+		c := kit.Must(cluster.Connect(s.Context(), []string{"first", "standby"}, &cluster.Options{Dial: dial, FullQueues: true}))(s)
+		defer c.Close()
+		p := kit.Must(c.NewProducer(s.Context(), stream.ProducerConfig{}))(s)
+		kit.Must(p.ProduceSync(s.Context(), &stream.Record{Topic: "out"}))(s)
+
+		ways["first:9092"].losesReplies.Store(true)
+		time.AfterFunc(13*time.Second, ways["standby:9092"].reconnect)
+		ctx, cancel := context.WithTimeout(s.Context(), 16*time.Second)
+		defer cancel()
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "out"}))(s)
+		kit.Eq(s, "records", len(s.output()), 2)
 	})
 }

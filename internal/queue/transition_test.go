@@ -180,6 +180,8 @@ func attemptCases() []transitionCase {
 		cases = append(cases, []transitionCase{
 			{name: "goes on", job: running(1, flag), event: event{kind: drainBegan},
 				want: after(jobtable.InWork, 1, 1, flag|jobtable.Draining)},
+			{name: "goes on", job: running(1, flag), event: event{kind: wokenInWork},
+				want: after(jobtable.InWork, 1, 1, flag|jobtable.Woken)},
 			{name: "goes on", job: running(1, flag|jobtable.Alone), event: event{kind: overran},
 				want: after(jobtable.InWork, 1, 1, flag)},
 			{name: "goes on", job: running(1, flag), event: event{kind: noted},

@@ -47,6 +47,10 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	c.mu.open = map[child]struct{}{}
 	c.mu.producers = map[string]stream.ProducerMetrics{}
 	c.mu.queues = map[string]stream.QueueMetrics{}
+	if full.FullQueues {
+		c.keeperLink = newKeeperLink(&c.options, c.seeds)
+		c.keeper = keeper.NewClient(c.keeperLink, c.options.Logger, full.RequestTimeout)
+	}
 	if c.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
@@ -54,17 +58,22 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	// franz-go connects on first use. A wrong address or password should fail here, and not in some later call.
 	ctx, cancel := context.WithTimeout(ctx, full.RequestTimeout)
 	defer cancel()
-	if err := c.conn.Ping(ctx); err != nil {
-		c.conn.Close()
-		return nil, fmt.Errorf("cluster at %v: %w", seeds, full.connectError(err))
-	}
+	greet := c.ping
 	if full.FullQueues {
-		if err := c.connectToKeeper(ctx); err != nil {
-			c.conn.Close()
-			return nil, err
-		}
+		greet = c.connectToKeeper
+	}
+	if err := greet(ctx); err != nil {
+		c.conn.Close()
+		return nil, fmt.Errorf("cluster at %v: %w", seeds, err)
 	}
 	return c, nil
+}
+
+func (c *clusterClient) ping(ctx context.Context) error {
+	if err := c.conn.Ping(ctx); err != nil {
+		return c.options.connectError(err)
+	}
+	return nil
 }
 
 // connectError names the likely cause if a listener expects other security settings. Brokers often just hang up.

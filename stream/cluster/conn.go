@@ -57,7 +57,11 @@ func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 
 // dial returns the only type of error after which franz-go tries another broker, whatever Options.Dial has returned.
 func (c *clusterClient) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	nc, err := c.options.dial(ctx, network, address)
+	dial := c.options.dial
+	if c.keeperLink != nil {
+		dial = c.keeperLink.dial
+	}
+	nc, err := dial(ctx, network, address)
 	if op, ok := errors.AsType[*net.OpError](err); err != nil && (!ok || op.Op != "dial") {
 		err = &net.OpError{Op: "dial", Net: network, Err: err}
 	}

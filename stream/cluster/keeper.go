@@ -16,8 +16,6 @@ import (
 
 // connectToKeeper fails unless the server has full queues. Producers rely on that when they let the headers of jobs pass.
 func (c *clusterClient) connectToKeeper(ctx context.Context) error {
-	c.keeperLink = newKeeperLink(&c.options, c.seeds)
-	c.keeper = keeper.NewClient(c.keeperLink, c.options.Logger, c.options.RequestTimeout)
 	_, err := c.keeperLink.connection(ctx)
 	if err != nil {
 		c.keeperLink.close()

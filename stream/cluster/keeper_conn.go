@@ -33,6 +33,7 @@ const (
 type keeperConn struct {
 	nc       net.Conn
 	in       *bufio.Reader
+	address  string
 	clientID string
 	// The handshake sets these.
 	version         int16

@@ -95,6 +95,30 @@ func (l *keeperLink) connection(ctx context.Context) (*keeperConn, error) {
 	}
 }
 
+// dial opens a connection for Kafka's requests to the server that has the queues. It ends with the link's own connection,
+// whose pings find a frozen server long before those requests would time out.
+func (l *keeperLink) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	leader, err := l.connection(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %v", errConnect, err)
+	}
+	nc, err := l.options.dial(ctx, network, leader.address)
+	if err != nil {
+		return nil, err
+	}
+	return tiedConn{nc, context.AfterFunc(leader.ctx, func() { _ = nc.Close() })}, nil
+}
+
+type tiedConn struct {
+	net.Conn
+	untie func() bool
+}
+
+func (c tiedConn) Close() error {
+	c.untie()
+	return c.Conn.Close()
+}
+
 // standbyPause is the time between two attempts at a seed that has refused.
 const standbyPause = 500 * time.Millisecond
 
@@ -140,11 +164,12 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 }
 
 func (l *keeperLink) connect(ctx context.Context, address string) (*keeperConn, error) {
-	nc, err := l.options.dial(ctx, "tcp", withKafkaPort(address))
+	address = withKafkaPort(address)
+	nc, err := l.options.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	k := &keeperConn{nc: nc, clientID: l.options.ClientID, frames: make(chan []byte, maxUnsentCalls)}
+	k := &keeperConn{nc: nc, address: address, clientID: l.options.ClientID, frames: make(chan []byte, maxUnsentCalls)}
 	k.in = bufio.NewReaderSize(k, callBuffer)
 	k.mu.waiting = map[int32]chan []byte{}
 	k.ctx, k.fail = context.WithCancelCause(l.ctx)
@@ -172,8 +197,10 @@ func withKafkaPort(seed string) string {
 
 // shakeHands agrees on a version, logs in unless the mechanism is nil, and asks for the server's limit.
 func (k *keeperConn) shakeHands(ctx context.Context, address string, mechanism sasl.Mechanism) error {
-	if err := k.chooseVersion(); err != nil {
+	if err := k.chooseVersion(); errors.Is(err, kafka.ErrUnsupported) {
 		return err
+	} else if err != nil {
+		return fmt.Errorf("%w (check that Options.TLS fits the listener)", err)
 	}
 	if mechanism != nil {
 		if err := k.logIn(ctx, address, mechanism); err != nil {
@@ -181,6 +208,9 @@ func (k *keeperConn) shakeHands(ctx context.Context, address string, mechanism s
 		}
 	}
 	pong, err := k.roundTrip(k.frame(0, keeper.RequestPing, nil))
+	if err != nil && mechanism == nil {
+		return fmt.Errorf("%w (if the server needs a password, set Options.SASL)", err)
+	}
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@
 //
 //   - If the job has to wait, it is suspended, and uses neither a worker nor an attempt.
 //   - If another attempt would only repeat the work, the job is dead at once. That is so for a value that is too large or
-//     has no JSON form, for a bad name, and on a cluster, which keeps no notes.
+//     has no JSON form, for a bad name, and on a cluster without FullQueues, which keeps no notes.
 //   - Otherwise the attempt has failed, as after ErrWrongType or a storage error.
 //
 // A dead job keeps its notes, so stream.Jobs.RunNow goes on where it stopped.

@@ -24,7 +24,7 @@ type Config struct {
 	// Workers is how many handlers Run calls at a time; 0: Queue.Workers, or 1.
 	Workers int
 	// Queue has the other settings of the queue. Its Group is Name, and its Topics are by default only Name. A KeepFinished
-	// of 0 means a day, and a negative one no history. A cluster has no history.
+	// of 0 means a day, and a negative one no history. A cluster without FullQueues has no history.
 	Queue stream.QueueConfig
 	// Topic is passed to Admin.EnsureTopic for each topic of the queue. A topic that Open creates on an engine also gets
 	// DeleteFinished, unless KeepRecords is set.
@@ -154,7 +154,7 @@ func newQueue(ctx context.Context, c stream.Client, config *Config) (stream.Queu
 	return c.NewQueue(ctx, config.queueConfig())
 }
 
-// Jobs returns the means to find, cancel, move and retry the queue's jobs. On a cluster, all their calls return
+// Jobs returns the means to find, cancel, move and retry the queue's jobs. On a cluster without FullQueues, all their calls return
 // stream.ErrUnsupported.
 func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
 

@@ -18,7 +18,7 @@ type Ticket struct {
 // poll, and the job goes on if ctx ends.
 //
 // Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported on a
-// cluster; ctx's.
+// cluster without FullQueues; ctx's.
 func (t Ticket) Wait(ctx context.Context) error {
 	_, err := Result[struct{}](ctx, t)
 	return err
