@@ -113,6 +113,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithWorkflows {
 			t.Run(version+"/"+oldWorkflows, func(t *testing.T) { openOldWorkflows(t, filepath.Join(home, oldWorkflows)) })
 		}
+		if numberOfArchive(t, version) >= firstWithLeases {
+			t.Run(version+"/"+oldLeases, func(t *testing.T) { openOldLeases(t, filepath.Join(home, oldLeases)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -317,6 +320,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldJobTableDir(t, filepath.Join(home, oldJobTable))
 	makeOldWorkflowDir(t, filepath.Join(home, oldWorkflows))
 	makeOldRemoteDirs(t, filepath.Join(home, oldRemote))
+	makeOldLeaseDirs(t, filepath.Join(home, oldLeases))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

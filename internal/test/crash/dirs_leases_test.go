@@ -1,0 +1,45 @@
+package crash
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// oldLeases names a directory with two engines, one "closed" and one "killed", while a worker in another process had a job
+// under oldLeaseNumber. Its first archive has the number firstWithLeases.
+const (
+	oldLeases       = "leases"
+	firstWithLeases = 10
+	oldLeaseNumber  = 1<<63 - 1
+)
+
+// makeOldLeaseDirs creates the directory oldLeases at home.
+func makeOldLeaseDirs(t *testing.T, home string) {
+	closed := filepath.Join(home, "closed")
+	eng := openAt(t, closed, stream.Options{MinFree: -1})
+	createTopic(t, eng, oldTasks, stream.TopicConfig{})
+	produceOldJobs(t, eng, oldJob(0, "key", "in work"))
+	config := stream.QueueConfig{Group: oldLeases, Topics: []string{oldTasks}, PerKey: 1, Lease: time.Hour}
+	options := queue.MemberOptions{Remote: &queue.Remote{ID: "worker"}}
+	member := kit.Must(internals.QueuesOf(eng).JoinQueue(t.Context(), config, options))(t)
+	kit.Must(member.Take(t.Context(), oldLeaseNumber, queue.Order{MaxJobs: 1}))(t)
+	kit.Check(t, errors.Join(CopyLiveDir(filepath.Join(home, "killed"), closed), eng.Close()))
+}
+
+// openOldLeases checks that the worker still has its job.
+func openOldLeases(t *testing.T, home string) {
+	for _, name := range []string{"closed", "killed"} {
+		eng := openAt(t, filepath.Join(home, name), stream.Options{MinFree: -1})
+		id := queue.LeaseID{Place: queue.Place{TopicPartition: part(oldTasks, 0)}, Number: oldLeaseNumber}
+		_, status, err := internals.Broker(eng).Queues().Queue(oldLeases).FindLease(id)
+		kit.Check(t, errors.Join(err, eng.Close()))
+		kit.Eq(t, "F15: the lease of the "+name+" engine", status, queue.LeaseHeld)
+	}
+}
