@@ -133,12 +133,28 @@ func (s *Store) Replay(r io.Reader) error {
 		}
 		full := b
 		b = s.NewBatch()
-		return full.Commit(false)
+		if err := full.Commit(false); err != nil {
+			return err
+		}
+		return s.awaitFlushes()
 	})
 	if err != nil {
 		return err
 	}
 	return b.Commit(false)
+}
+
+const maxUnflushedTables = 8
+
+// awaitFlushes keeps a replay from running ahead of the disk. The store never stalls a commit, so the changes of ten million
+// jobs would otherwise take gigabytes of memory.
+func (s *Store) awaitFlushes() error {
+	return s.write(func(db *pebble.DB) error {
+		if db.Metrics().MemTable.Count <= maxUnflushedTables {
+			return nil
+		}
+		return db.Flush()
+	})
 }
 
 // CheckChanges reads a stream of changes to its end. Its errors are those of Replay.

@@ -13,6 +13,10 @@ import (
 	"sync"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -183,5 +187,34 @@ func FuzzChanges(f *testing.F) {
 		kit.Check(t, s.Replay(bytes.NewReader(changes)))
 		kit.Check(t, s.current.db.Flush())
 		kit.Check(t, CheckChanges(bytes.NewReader(exported(t, s))))
+	})
+}
+
+// slowTables takes a second to create a table.
+type slowTables struct{ vfs.FS }
+
+func (s slowTables) Pebble() pebblevfs.FS { return slowPebbleTables{s.FS.Pebble()} }
+
+type slowPebbleTables struct{ pebblevfs.FS }
+
+func (s slowPebbleTables) Create(name string, category pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	if strings.HasSuffix(name, ".sst") {
+		time.Sleep(time.Second)
+	}
+	return s.FS.Create(name, category)
+}
+
+// The memory of a replay does not grow with its length, however slow the disk is. (R8)
+func TestReplayWaitsForTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := kit.Must(Open(Options{FS: slowTables{vfs.NewMemory()}, Dir: dir, Create: true}))(t)
+		defer s.Close()
+		change := appendString(appendString([]byte{changeSet}, []byte("key")), make([]byte, changeChunkBytes))
+		for range 40 {
+			kit.Check(t, s.Replay(bytes.NewReader(change)))
+			if n := s.current.db.Metrics().MemTable.Count; n > maxUnflushedTables {
+				t.Fatalf("%d memtables wait", n)
+			}
+		}
 	})
 }
