@@ -429,3 +429,39 @@ func TestProducerLeavesAFrozenServer(t *testing.T) {
 		kit.Eq(s, "records", len(s.output()), 2)
 	})
 }
+
+// An accept that has given up is sent all the same. One that finds its job finished after the lease claims no success, since
+// another worker may have finished it (G5).
+func TestAcceptInDoubt(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		config := stream.QueueConfig{Lease: 5 * time.Second}
+		q := in.queue(config)
+		s.enqueue("a", "")
+		s.enqueue("b", "")
+		ds := kit.Must(q.Receive(s.Context(), 2))(s)
+		in.isCutOff.Store(true)
+		brief, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		is(s, q.Accept(brief, ds[0]), stream.ErrOutcomeUnknown)
+		in.reconnect()
+		s.wantJob("a", stream.JobFinished, 1)
+
+		go s.connect().queue(config).Run(s.Context(), func(context.Context, *stream.Delivery) error { return nil })
+		in.isCutOff.Store(true)
+		time.AfterFunc(6*time.Second, in.reconnect)
+		is(s, q.Accept(s.Context(), ds[1]), stream.ErrLeaseLost)
+	})
+}
+
+// With Sync, a worker's accept is in the store when it returns (R5).
+func TestAcceptOutlivesTheMachine(t *testing.T) {
+	(&site{store: memstore.New()}).run(t, func(s *site) {
+		q := s.connect().queue(stream.QueueConfig{})
+		s.enqueue("a", "")
+		kit.Check(s, q.Accept(s.Context(), kit.Must(q.Receive(s.Context(), 1))(s)...))
+		s.loseMachine()
+		s.start()
+		s.wantJob("a", stream.JobFinished, 1)
+	})
+}
