@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -42,6 +43,8 @@ func TestRemoteSurvivesEveryPause(t *testing.T) {
 const (
 	relayInstances = 3
 	relayLease     = 3 * time.Second
+
+	firstContactRequests = 16 // at most so many requests read the copy's head and probe the store
 )
 
 type pauseLength string
@@ -118,7 +121,7 @@ func runRelay(s *site, plan relayPlan) (requests [relayInstances]int) {
 	s.instances[2].view.SetDown(false)
 	r.start(4)
 	time.Sleep(4 * relayLease)
-	r.checkEnd()
+	r.checkEnd(plan)
 	return requests
 }
 
@@ -201,7 +204,7 @@ func (r *relay) checkChange(c memstore.Change) {
 	}
 }
 
-func (r *relay) checkEnd() {
+func (r *relay) checkEnd(plan relayPlan) {
 	r.mu.Lock()
 	started := r.mu.started
 	var terms []relayTerm
@@ -211,7 +214,12 @@ func (r *relay) checkEnd() {
 	r.mu.Unlock()
 
 	for _, in := range started {
-		if in.hasReturned() && in.err != nil {
+		if !in.hasReturned() || in.err == nil {
+			continue
+		}
+		// To the instance, the longest pause is a store that does not answer. Open reports that if it happens at first contact.
+		mayGiveUp := in == r.instances[plan.victim] && plan.length == pastKeep && plan.request <= firstContactRequests
+		if !mayGiveUp || !errors.Is(in.err, stream.ErrStorage) {
 			r.t.Fatalf("R3: Open: %v", in.err)
 		}
 	}
