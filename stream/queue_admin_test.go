@@ -56,9 +56,10 @@ func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 		r.sim.OnOp(nil)
 		for _, image := range images {
 			r.restartOn(image)
-			if r.metrics().Ready == 1 {
+			if m := r.metrics(); m.Ready+m.InWork == 1 { // a worker's lease outlives the restart
 				continue
 			}
+			r.queue(stream.QueueConfig{DeadLetter: "dlq"}) // it writes a copy that is still owed
 			time.Sleep(time.Millisecond)
 			kit.Eq(t, "copied", endOf(t, r.eng, tp("dlq", 0)) > 1, true)
 			c := readAll(t, r.eng, tp("dlq", 0))[1]
