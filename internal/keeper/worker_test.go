@@ -465,3 +465,39 @@ func TestAcceptOutlivesTheMachine(t *testing.T) {
 		s.wantJob("a", stream.JobFinished, 1)
 	})
 }
+
+// An accept that arrives late does not end the next attempt of its job (G3).
+func TestLateAcceptSparesTheNextAttempt(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		config := stream.QueueConfig{Lease: 5 * time.Second}
+		q := in.queue(config)
+		s.enqueue("a", "")
+		ds := kit.Must(q.Receive(s.Context(), 1))(s)
+		s.connect().run(config)
+		in.isCutOff.Store(true)
+		time.AfterFunc(8*time.Second, in.reconnect)
+		kit.Eq(s, "accepted", q.Accept(s.Context(), ds...) == nil, false)
+		pass(5 * time.Second)
+		s.wantJob("a", stream.JobInWork, 2)
+	})
+}
+
+// A trial begins when the other jobs of its worker have ended (G6).
+func TestTrialWaitsForOtherJobs(t *testing.T) {
+	onSite(t, func(s *site) {
+		config := stream.QueueConfig{MaxAttempts: 1, Workers: 2, Lease: 5 * time.Second}
+		dead := s.connect()
+		dead.run(config)
+		dead.isCutOff.Store(true)
+		s.enqueue("suspect", "")
+		pass(time.Second)
+		s.enqueue("other", "")
+		attempts := s.connect().run(config)
+		other := next(s, attempts)
+		pass(20 * time.Second)
+		kit.Eq(s, "attempts beside it", len(attempts), 0)
+		other.result <- nil
+		kit.Eq(s, "next", next(s, attempts).ID, "suspect")
+	})
+}
