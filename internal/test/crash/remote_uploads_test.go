@@ -244,6 +244,7 @@ func TestRemoteReadsInvalidBytesAgain(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
 		writer := s.instance(stream.Remote{})
 		disk := &misreadingFS{FS: writer.disk}
+		//lint:ignore SA1019 this disk injects faults
 		writer.options.FS = disk
 		kit.Check(t, writer.open().confirm(1))
 		disk.isArmed.Store(true)
