@@ -130,7 +130,7 @@ func liveHeap() int64 {
 // memory.
 func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 	kit.Slow(t)
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
 		const n, size = 40, 1_000_000
 		p := newProducer(t, r.eng, stream.ProducerConfig{Compression: stream.CompressionLZ4})
 		rec := stream.Record{Headers: []stream.Header{{Key: "h", Value: make([]byte, size)}}}
