@@ -203,6 +203,9 @@ func isEngineFault(err error) bool {
 
 // sleepUnless is a sleep that a signal ends early.
 func sleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	if d <= 0 {
+		return
+	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
