@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -94,6 +95,15 @@ func statusOf(err error) int {
 		return response.StatusCode
 	}
 	return 0
+}
+
+// isHangUp reports whether the service has accepted the connection, and has closed it without a response.
+func isHangUp(err error) bool {
+	if network, ok := errors.AsType[*net.OpError](err); ok && network.Op == "dial" {
+		return false
+	}
+	request, ok := errors.AsType[*url.Error](err)
+	return ok && !request.Timeout()
 }
 
 // isNoSuchKey goes by the code, since a missing bucket or a proxy has the status 404 too.

@@ -209,3 +209,17 @@ func TestRefusalsOfMinIO(t *testing.T) {
 		}
 	}
 }
+
+func TestCreateAfterAHangUp(t *testing.T) {
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			panic(http.ErrAbortHandler)
+		}
+		if !strings.HasSuffix(r.URL.Path, "/taken") {
+			w.WriteHeader(http.StatusNotFound)
+		}
+	})
+	store := open(t, s.storeURL("p"))
+	wantOnly(t, store.Create(t.Context(), "taken", make([]byte, 1<<20)), fs.ErrExist, "")
+	wantOnly(t, store.Create(t.Context(), "free", make([]byte, 1<<20)), nil, "Put")
+}

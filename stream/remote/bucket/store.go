@@ -45,7 +45,18 @@ func (s *store) Create(ctx context.Context, name string, data []byte) error {
 		return fmt.Errorf("create %s: %w: %w: the service lacks If-None-Match, so it cannot fence; see ?unfenced",
 			s.url(name), kafka.ErrInvalidConfig, kafka.ErrUnsupported)
 	}
+	// A service that refuses a large object may hang up before it has read it, and so destroy its own response. The object
+	// may also be this call's own. A caller has to expect that anyway, since it repeats calls.
+	if isHangUp(err) && s.head(ctx, name) == nil {
+		return s.taken(name)
+	}
 	return s.failure(ctx, "create", name, err)
+}
+
+// head returns nil if the object exists, and otherwise the SDK's error.
+func (s *store) head(ctx context.Context, name string) error {
+	_, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.bucket, Key: s.key(name)})
+	return err
 }
 
 func (s *store) taken(name string) error {

@@ -15,7 +15,7 @@ func (s *store) createUnfenced(ctx context.Context, name string, put *s3.PutObje
 		return s.failure(ctx, "create", name, err)
 	}
 	defer unlock()
-	_, err = s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: put.Bucket, Key: put.Key})
+	err = s.head(ctx, name)
 	if err == nil {
 		return s.taken(name)
 	}
