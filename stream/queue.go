@@ -119,7 +119,7 @@ func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options queue.Me
 		return nil, err
 	}
 	for _, topic := range c.Topics {
-		if _, err := e.b.Catalog.Topic(topic); errors.Is(err, kafka.ErrUnknownTopic) {
+		if _, err := e.b.Catalog.Topic(topic); errors.Is(err, kafka.ErrUnknownTopic) && !e.b.IsCache() {
 			e.o.Logger.Warn(client.WarnMissingTopic, "queue", c.Group, "topic", topic)
 		}
 	}
@@ -139,6 +139,8 @@ func (e *Engine) checkQueue(ctx context.Context, c *QueueConfig) error {
 		return fmt.Errorf("%w: %q has open consumers", kafka.ErrGroupNotEmpty, c.Group)
 	case len(e.consumers(c.Group)) > 0:
 		return kafka.NotAQueue(c.Group)
+	case e.b.IsCache():
+		return nil // the worker has looked for the topics in its cluster
 	}
 	for _, t := range c.Topics {
 		if _, err := e.topic(t); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {

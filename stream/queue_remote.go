@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 )
 
@@ -58,3 +59,10 @@ func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
 
 // RemoteAttemptOf lets package internals reach a field. It needs no engine.
 func (admin) RemoteAttemptOf(d *Delivery) *remoteAttempt { return &d.remote }
+
+// clusterTxn produces records, calls link with their results, and commits them together with the receipts. After an error,
+// either nothing has happened, or nothing that the engine does counts any more.
+type clusterTxn = func(records []Record, link func([]Result) error, receipts func(*meta.Batch)) error
+
+// CommitOnCluster has a queue's records of Finish and Save go to a cluster. Package internals calls it before the queue is used.
+func (a admin) CommitOnCluster(queue string, commit clusterTxn) { a.e.txnsOf(queue).onCluster = commit }

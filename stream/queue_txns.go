@@ -23,6 +23,8 @@ type queueTxns struct {
 	queue  string
 	ctx    context.Context // ends when the engine stops waiting for it
 	cancel context.CancelCauseFunc
+	// onCluster, unless nil, runs the transactions in place of the engine.
+	onCluster clusterTxn
 
 	mu struct {
 		sync.Mutex
@@ -108,6 +110,10 @@ func (t *queueTxns) run() {
 
 // commit answers the calls. One that fails does not take the others with it.
 func (t *queueTxns) commit(calls []*txnCall) {
+	if t.onCluster != nil {
+		t.commitOnCluster(calls)
+		return
+	}
 	tx, err := t.begin()
 	if err != nil {
 		t.resolve(calls, err)
@@ -116,12 +122,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 
 	if err := t.produce(tx, calls); err != nil {
 		t.abort(tx)
-		if half := len(calls) / 2; half > 0 {
-			t.commit(calls[:half])
-			t.commit(calls[half:])
-		} else {
-			t.resolve(calls, kafka.Certain(err))
-		}
+		t.commitHalves(calls, err)
 		return
 	}
 
@@ -129,11 +130,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 		c.observed.committing(c.produced)
 	}
 	tx.skipsRemote = true // each call waits by itself, while the next transaction runs
-	tx.alsoWrite = func(b *meta.Batch) {
-		for _, c := range calls {
-			c.pin.AddReceipt(b)
-		}
-	}
+	tx.alsoWrite = receiptsOf(calls)
 	switch err := tx.commit(t.ctx); {
 	case errors.Is(err, kafka.ErrOutcomeUnknown):
 		t.resolveDoubt(tx, calls, err)
@@ -146,8 +143,39 @@ func (t *queueTxns) commit(calls []*txnCall) {
 	}
 }
 
-// maxNextBytes limits one record of Finish or Save, where its topic does not.
-const maxNextBytes = 64 << 20
+// commitHalves looks for the call that has made a transaction fail.
+func (t *queueTxns) commitHalves(calls []*txnCall, failure error) {
+	if half := len(calls) / 2; half > 0 {
+		t.commit(calls[:half])
+		t.commit(calls[half:])
+	} else {
+		t.resolve(calls, kafka.Certain(failure))
+	}
+}
+
+func (t *queueTxns) commitOnCluster(calls []*txnCall) {
+	err := t.onCluster(recordsOf(calls), func(results []Result) error { return t.link(calls, results) }, receiptsOf(calls))
+	if err == nil || errors.Is(err, kafka.ErrTimeout) { // in an outage, each half would wait as long again
+		t.resolve(calls, err)
+		return
+	}
+	t.commitHalves(calls, err)
+}
+
+func recordsOf(calls []*txnCall) (records []Record) {
+	for _, c := range calls {
+		records = append(records, c.records...)
+	}
+	return records
+}
+
+func receiptsOf(calls []*txnCall) func(*meta.Batch) {
+	return func(b *meta.Batch) {
+		for _, c := range calls {
+			c.pin.AddReceipt(b)
+		}
+	}
+}
 
 func (t *queueTxns) begin() (*transaction, error) {
 	if err := context.Cause(t.ctx); err != nil {
@@ -157,7 +185,7 @@ func (t *queueTxns) begin() (*transaction, error) {
 	if p == nil {
 		var err error
 		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
-			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: maxNextBytes, BufferMemory: 2 * maxNextBytes,
+			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: queue.MaxNextBytes, BufferMemory: 2 * queue.MaxNextBytes,
 		})
 		if err != nil {
 			return nil, kafka.Certain(err)
@@ -175,15 +203,14 @@ func (t *queueTxns) setProducer(p *producer) {
 
 // produce appends the records of the calls, and makes the links of their children durable.
 func (t *queueTxns) produce(tx *transaction, calls []*txnCall) error {
-	var records []Record
-	for _, c := range calls {
-		records = append(records, c.records...)
-	}
-	results, err := tx.ProduceAll(t.ctx, records, nil)
+	results, err := tx.ProduceAll(t.ctx, recordsOf(calls), nil)
 	if err != nil {
 		return err
 	}
+	return t.link(calls, results)
+}
 
+func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 	for _, c := range calls {
 		var places []queue.Place
 		for _, i := range c.children {

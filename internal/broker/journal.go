@@ -26,7 +26,7 @@ type recovery struct {
 // opened. A segment that cannot be written fails only its partition.
 func (b *Broker) openJournal() error {
 	dir := b.o.dataDir()
-	if vfs.IsVolatile(dir.FS) {
+	if vfs.IsVolatile(dir.FS) || b.IsCache() {
 		return nil // a sync costs nothing
 	}
 	id, err := dir.Journal()

@@ -55,7 +55,7 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, datadir.FileBallast),
 		NeedsRecovery: b.repair.retrier.request, Corrupt: o.metaCorrupt, Journal: b.journal, CacheID: o.FS.CacheID(dir),
-		Recorder: b.Remote.recorder(),
+		Recorder: b.storeRecorder(), IsCache: b.IsCache(),
 	})
 	if err != nil {
 		return nil, err

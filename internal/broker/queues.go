@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/runnelmq/runnel/group"
@@ -29,8 +30,14 @@ func (qa *QueueAdmin) openQueues() error {
 	if qa.b.Remote.Syncs() {
 		fence = qa.b.Remote
 	}
+	var host queue.Host = queueHost{qa.b}
+	if hosting := qa.b.o.hosting; hosting != nil {
+		hosting.Store = qa.b.meta
+		host = hosting.Host
+		dueEpoch = math.MinInt32 // the cluster's epochs say nothing about releases
+	}
 	qa.b.queues, err = queue.New(queue.Options{
-		Store: qa.b.meta, Host: queueHost{qa.b}, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
+		Store: qa.b.meta, Host: host, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
 		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.Injection.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
 		DueEpoch: dueEpoch, Fence: fence,
 	})

@@ -189,3 +189,9 @@ func (d Dir) ReplaceRunnel(text string) error {
 	}
 	return d.FS.SyncDir(d.Path)
 }
+
+// IsClusterID reports whether a cluster id is that of a Runnel of any release.
+func IsClusterID(id string) bool {
+	raw, err := base64.RawURLEncoding.DecodeString(id)
+	return err == nil && bytes.HasPrefix(raw, []byte(clusterTag))
+}

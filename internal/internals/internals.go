@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -53,11 +54,12 @@ func FindOpenJob(ctx context.Context, eng *stream.Engine, topic, id string) (que
 // RemoteAttempt stands behind a delivery whose queue runs in another process.
 type RemoteAttempt = client.RemoteAttempt[stream.Record, stream.ChildJob]
 
-// Queues has what package keeper needs of package stream. See the methods in stream/queue_remote.go.
+// Queues has what the packages keeper and elected need of package stream. See the methods in stream/queue_remote.go.
 type Queues interface {
 	JoinQueue(ctx context.Context, c stream.QueueConfig, options queue.MemberOptions) (*queue.Member, error)
 	DeliveryOf(lease *queue.Lease) *stream.Delivery
 	RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt
+	CommitOnCluster(queue string, commit func([]stream.Record, func([]stream.Result) error, func(*meta.Batch)) error)
 }
 
 // QueuesOf returns the Queues of an engine.

@@ -45,6 +45,7 @@ func (s *Store) apply(db *pebble.DB, b *Batch, sync bool) error {
 	if s.o.Recorder == nil {
 		return db.Apply(&b.b, writeOptions(sync))
 	}
+	sync = sync && !s.o.IsCache
 	if err := s.applyNoWait(db, b, sync); err != nil || !sync {
 		return err
 	}
@@ -57,7 +58,7 @@ func (s *Store) applyNoWait(db *pebble.DB, b *Batch, sync bool) error {
 		s.order.Lock()
 		defer s.order.Unlock()
 		if b.recording != notRecorded && !b.b.Empty() {
-			recorder.Record(b.b.Repr()[batchrepr.HeaderLen:], b.recording == recordedAsMinor)
+			recorder.Record(b.Changes(), b.recording == recordedAsMinor)
 		}
 	}
 	if sync {
@@ -65,6 +66,9 @@ func (s *Store) applyNoWait(db *pebble.DB, b *Batch, sync bool) error {
 	}
 	return db.Apply(&b.b, pebble.NoSync)
 }
+
+// Changes returns what the Recorder will get. It is valid until the batch is changed or committed.
+func (b *Batch) Changes() []byte { return b.b.Repr()[batchrepr.HeaderLen:] }
 
 // invalidateRecording is called when the contents change in another way than by a batch.
 func (s *Store) invalidateRecording() {

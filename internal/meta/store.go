@@ -43,6 +43,8 @@ type Options struct {
 	Journal *journal.Journal
 	// Recorder gets all changes, for a remote copy. It may be nil.
 	Recorder Recorder
+	// IsCache says that no commit has to be durable, because the Recorder keeps the changes. CommitNoWait must not be used then.
+	IsCache bool
 }
 
 // Store is the open key space. All methods are safe for concurrent use; none may be called after Close.
@@ -151,6 +153,7 @@ func (s *Store) open(mode openMode) (err error) {
 		// Both thresholds are out of reach: a commit must fail, not stall, when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
+	o.DisableWAL = s.o.IsCache
 	o.DisableAutomaticCompactions = s.o.NoCompactions
 	o.Experimental.CompactionScheduler = compactions
 	db, err := pebble.Open(s.o.Dir, o)

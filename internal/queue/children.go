@@ -210,7 +210,8 @@ func (q *Queue) knowsChild(at *jobtable.Place) (bool, error) {
 		return true, nil
 	}
 	_, found, err := p.table.Link(at.Offset)
-	return found && at.Offset < p.bounds.End, err
+	_, mayLag := p.log.(CopiedLog)
+	return found && (at.Offset < p.bounds.End || mayLag), err
 }
 
 // Children is Notes for the children of a job.

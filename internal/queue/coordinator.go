@@ -73,6 +73,13 @@ type Log interface {
 	Count(from, to int64) (records, first int64, err error)
 }
 
+// CopiedLog is a Log that holds copies of a partition's unfinished records, and lags behind that.
+type CopiedLog interface {
+	Log
+	// RestartAt drops the copies, and begins again at an offset.
+	RestartAt(offset int64) error
+}
+
 // Options configures a coordinator.
 type Options struct {
 	Store    *meta.Store
@@ -125,6 +132,16 @@ func New(o Options) (*Coordinator, error) {
 // records arrive, even if it is not open.
 func (c *Coordinator) Start() {
 	c.forEachWithWindow(func(q *Queue) { q.setWatch(true) })
+}
+
+// StartFilled is Start for a store that has been filled since New. No call may have come before it.
+func (c *Coordinator) StartFilled() error {
+	c.beganAt = c.options.Now()
+	if err := c.loadQueues(); err != nil {
+		return err
+	}
+	c.Start()
+	return nil
 }
 
 // MarkArrivals follows Start if a transaction of the last process may still commit. After that commit, nothing would say

@@ -22,6 +22,9 @@ import (
 //  3. Pin.AddReceipt adds the effect on the job to the batch that commits the transaction.
 //  4. Pin.Resolve applies that effect. After a crash, applyReceipts does so instead.
 
+// MaxNextBytes limits one record of such a transaction, where its topic does not.
+const MaxNextBytes = 64 << 20
+
 // Pin is a change of a job that waits for the outcome of a transaction.
 type Pin struct {
 	lease    *Lease

@@ -63,7 +63,13 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	}
 
 	for tp, start := range offsets {
-		q.partition(tp).restartAt(start.Offset)
+		p := q.partition(tp)
+		if copied, ok := p.log.(CopiedLog); ok {
+			if err := copied.RestartAt(start.Offset); err != nil {
+				return err
+			}
+		}
+		p.restartAt(start.Offset)
 	}
 	q.noteLostChildren()
 	for t, count := range restarted {
