@@ -16,6 +16,7 @@
 //	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
 //	    stream/cluster, stream/wire ─> internal/keeper
+//	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
 //	2   log  group  txn  internal/queue  internal/test/memstore
 //	1   index  internal/client

@@ -70,6 +70,9 @@ var layers = map[string]int{
 
 	"stream/wire":             4,
 	"internal/keeper":         4,
+	"internal/elected":        4,
+	"internal/mirror":         4,
+	"internal/statelog":       4,
 	"stream/cluster":          4,
 	"stream/prom":             4,
 	"stream/cron":             4,
@@ -109,7 +112,8 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest": {"stream/wire", "internal/test/history"},
 	"stream/inspect":    {"internal/tool/ops"},
-	"stream/cluster":    {"internal/tool/move", "internal/keeper"},
+	"stream/cluster":    {"internal/tool/move", "internal/keeper", "internal/elected"},
+	"internal/elected":  {"internal/keeper", "internal/mirror", "internal/statelog"},
 	"stream/wire":       {"internal/keeper"},
 	"internal/tool/ops": {"internal/tool/move", "stream/cron"},
 

@@ -1,0 +1,88 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"sort"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+const copiesPerStep = 256
+
+// Collect removes the copies that the queue does not need any more. It calls pace after each step that has changed the store.
+func (m *Mirror) Collect(ctx context.Context, q *queue.Queue, pace func(context.Context) error) error {
+	for _, topic := range m.Topics() {
+		for _, p := range m.Partitions(topic) {
+			if err := p.collect(ctx, q, pace); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (p *Partition) collect(ctx context.Context, q *queue.Queue, pace func(context.Context) error) error {
+	p.mu.Lock()
+	restarts := p.mu.restarts
+	p.mu.Unlock()
+	needed, err := q.Unfinished(p.TopicPartition)
+	if err == nil {
+		err = q.Flush(ctx)
+	}
+
+	for from := int64(0); err == nil && from < needed.Next; {
+		b := p.store.NewBatch()
+		if from, err = p.addRemovals(b, &needed, from); err != nil {
+			return err
+		}
+		if len(b.Changes()) == 0 {
+			err = ctx.Err()
+		} else if err = p.commitUnlessRestarted(b, restarts); err == nil {
+			err = pace(ctx)
+		}
+	}
+	return err
+}
+
+// addRemovals looks at the next copies from an offset on, and returns the offset after them.
+func (p *Partition) addRemovals(b *meta.Batch, needed *queue.Unfinished, from int64) (next int64, err error) {
+	isNeeded := func(r *batch.Record) bool {
+		return r.Offset >= needed.Next || covers(needed.Open, r.Offset) || covers(needed.Dead, r.Offset) ||
+			covers(needed.Finished, r.Offset)
+	}
+	copies, err := p.store.Copies(p.id, from, copiesPerStep)
+	if err != nil || len(copies) == 0 {
+		return needed.Next, err
+	}
+	var filter batch.Filter
+	for _, c := range copies {
+		switch rest, kept, err := filter.Apply(c, isNeeded, -1); {
+		case err != nil:
+			return 0, err
+		case kept == 0:
+			b.DeleteCopy(p.id, c.LastOffset())
+		case kept < int(c.Count()):
+			b.SetCopy(p.id, rest)
+		}
+	}
+	return copies[len(copies)-1].LastOffset() + 1, nil
+}
+
+func covers(sorted []meta.Range, offset int64) bool {
+	i := sort.Search(len(sorted), func(i int) bool { return sorted[i].To > offset })
+	return i < len(sorted) && sorted[i].From <= offset
+}
+
+// commitUnlessRestarted keeps the copies of jobs that SetOffsets has brought back meanwhile.
+func (p *Partition) commitUnlessRestarted(b *meta.Batch, restarts int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.isRemoved || p.mu.restarts != restarts {
+		return kafka.ErrUnknownTopic
+	}
+	return b.Commit(false)
+}

@@ -1,0 +1,172 @@
+package mirror
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// copyBytes is the size at which a copy takes no further record. A job that starts out of order reads its whole copy.
+const copyBytes = 8 << 10
+
+// Partition is the copies of one partition. It is safe for concurrent use.
+type Partition struct {
+	kafka.TopicPartition
+	id       meta.PartitionID
+	store    *meta.Store
+	openedAt int64
+	mu       struct {
+		sync.Mutex
+		at        meta.MirrorPosition
+		isRemoved bool
+		restarts  int
+		watcher   *reader       // nil: none
+		moved     chan struct{} // nil: no call waits
+	}
+}
+
+func emptyAt(offset int64) meta.MirrorPosition {
+	return meta.MirrorPosition{Start: offset, End: offset, Epoch: -1}
+}
+
+// load precedes all other calls.
+func (p *Partition) load() (err error) {
+	if p.mu.at, err = p.store.MirrorPosition(p.id); err == nil && p.mu.at.LostFrom != nil {
+		err = p.truncate(*p.mu.at.LostFrom)
+	}
+	p.openedAt = p.mu.at.End
+	return err
+}
+
+// truncate drops the jobs and the copies from an offset on, since the cluster gives those offsets to other records.
+func (p *Partition) truncate(end int64) error {
+	if _, err := p.store.ClampQueues(p.id, end); err != nil {
+		return err
+	}
+	copies, err := p.store.Copies(p.id, end, 1)
+	if err != nil {
+		return err
+	}
+	var kept []stream.Record
+	for _, straddling := range copies {
+		var r batch.Record
+		for it := straddling.Iter(); it.Next(&r) && r.Offset < end; {
+			kept = append(kept, stream.Record{
+				Offset: r.Offset, LeaderEpoch: straddling.LeaderEpoch(), Timestamp: time.UnixMilli(r.Timestamp),
+				Key: r.Key, Value: r.Value, Headers: r.AppendHeaders(nil),
+			})
+		}
+	}
+	b := p.store.NewBatch()
+	b.DeleteCopiesFrom(p.id, end)
+	p.addCopies(b, kept)
+	return p.moveTo(b, meta.MirrorPosition{Start: min(p.mu.at.Start, end), End: end, Epoch: -1})
+}
+
+// End returns the offset at which copying goes on, and the leader epoch before that, or -1.
+func (p *Partition) End() (offset int64, epoch int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.at.End, p.mu.at.Epoch
+}
+
+// Behind returns nil if the copy has reached an offset, or has been removed. Otherwise the channel is closed at its next step.
+func (p *Partition) Behind(end int64) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.at.End >= end || p.mu.isRemoved {
+		return nil
+	}
+	if p.mu.moved == nil {
+		p.mu.moved = make(chan struct{})
+	}
+	return p.mu.moved
+}
+
+// Append copies all committed records between End and a new end, and returns their size. It keeps none of them.
+func (p *Partition) Append(records []stream.Record, end int64, epoch int32) (bytes int, err error) {
+	b := p.store.NewBatch()
+	p.addCopies(b, records)
+	bytes = len(b.Changes())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at := p.mu.at
+	at.End = end
+	at.Epoch = epoch
+	return bytes, p.moveTo(b, at)
+}
+
+// addCopies puts neighbouring records of one leader epoch into the same copy.
+func (p *Partition) addCopies(b *meta.Batch, records []stream.Record) {
+	var builder batch.Builder
+	var buffer []byte
+	for len(records) > 0 {
+		first := &records[0]
+		builder.Reset(buffer[:0])
+		for i, r := range records {
+			if r.Offset != first.Offset+int64(i) || r.LeaderEpoch != first.LeaderEpoch || builder.Len() >= copyBytes {
+				break
+			}
+			builder.Append(r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
+		}
+		records = records[builder.Count():]
+		sealed := builder.Seal(batch.NoProducer())
+		sealed.SetOffset(first.Offset, first.LeaderEpoch)
+		b.SetCopy(p.id, sealed)
+		buffer = sealed
+	}
+}
+
+// MarkLost notes that the cluster has lost the records from an offset on. It takes effect at the next Load.
+func (p *Partition) MarkLost(from int64) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at := p.mu.at
+	at.LostFrom = &from
+	return p.moveTo(p.store.NewBatch(), at)
+}
+
+// moveTo commits a batch together with a position. It needs mu.
+func (p *Partition) moveTo(b *meta.Batch, at meta.MirrorPosition) error {
+	if err := p.check(); err != nil {
+		return err
+	}
+	b.SetMirrorPosition(p.id, at)
+	if err := b.Commit(false); err != nil {
+		return err
+	}
+	p.mu.at = at
+	p.notify()
+	return nil
+}
+
+// check needs mu.
+func (p *Partition) check() error {
+	if p.mu.isRemoved {
+		return fmt.Errorf("%w: %s has been deleted", kafka.ErrUnknownTopic, p.TopicPartition)
+	}
+	return nil
+}
+
+// notify needs mu.
+func (p *Partition) notify() {
+	if p.mu.watcher != nil {
+		p.mu.watcher.wake()
+	}
+	if p.mu.moved != nil {
+		close(p.mu.moved)
+		p.mu.moved = nil
+	}
+}
+
+func (p *Partition) remove() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.isRemoved = true
+	p.notify()
+}

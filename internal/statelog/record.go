@@ -1,0 +1,144 @@
+package statelog
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Log is the partition. Only Bounds and Trim run at the same time as other calls.
+type Log interface {
+	// Append returns the offsets once the replicas have the records. After an error, any of them may be there.
+	Append(ctx context.Context, records []stream.Record) (offsets []int64, err error)
+	// Read waits for records from an offset on. It may return none. Errors: kafka.ErrOffsetOutOfRange.
+	Read(ctx context.Context, from int64, isolation stream.Isolation) (records []stream.Record, next int64, err error)
+	// Bounds returns the log start, and the end that is visible after that.
+	Bounds(ctx context.Context, isolation stream.Isolation) (start, end int64, err error)
+	// Trim removes the records below an offset.
+	Trim(ctx context.Context, before int64) error
+}
+
+const (
+	magic = "runnel.state"
+	// format also covers the keys and values of the store. It rises with any change that an earlier release would misread.
+	format = 1
+	// partBytes fits into the smallest request that a client can be limited to.
+	partBytes = 64 << 10
+	// recordOverhead is about what a record in a batch of its own takes beside its value.
+	recordOverhead = 100
+)
+
+// kind says what a record belongs to. The numbers are stored.
+type kind int64
+
+const (
+	kindCreation kind = 1
+	kindClaim    kind = 2
+	kindDecision kind = 3 // changes that are part of a transaction
+	// The others are entries, which have serial numbers.
+	kindChanges kind = 4
+	kindBegin   kind = 5 // of a rewrite
+	kindPiece   kind = 6
+	kindEnd     kind = 7
+)
+
+// header is the key of a record.
+type header struct {
+	kind        kind
+	term        int64
+	serial      int64 // random unless it is an entry
+	part, parts int64
+	confirmed   int64 // the last entry that the writer knew to be in the log
+	minOffset   int64 // a record at a lower offset follows a loss of the log's end, and is void
+}
+
+func (h *header) fields() [7]*int64 {
+	return [...]*int64{(*int64)(&h.kind), &h.term, &h.serial, &h.part, &h.parts, &h.confirmed, &h.minOffset}
+}
+
+func (h *header) encode() []byte {
+	key := append([]byte(magic), format)
+	for _, field := range h.fields() {
+		key = binary.AppendVarint(key, *field)
+	}
+	return key
+}
+
+// headerOf returns the zero header for a record that another program has put into the topic.
+func headerOf(r *stream.Record) (h header, err error) {
+	rest, ok := bytes.CutPrefix(r.Key, []byte(magic))
+	if !ok || len(rest) == 0 {
+		return header{}, nil
+	}
+	if rest[0] != format {
+		return header{}, fmt.Errorf("%w: offset %d has the format %d of a later Runnel, and this program reads %d",
+			kafka.ErrUnsupported, r.Offset, rest[0], format)
+	}
+	rest = rest[1:]
+	for _, field := range h.fields() {
+		value, size := binary.Varint(rest)
+		ok = ok && size > 0 && value >= 0
+		*field = value
+		rest = rest[max(size, 0):]
+	}
+	if !ok || h.kind < kindCreation || h.kind > kindEnd || h.part >= h.parts {
+		return header{}, fmt.Errorf("%w: the key at offset %d is not valid", kafka.ErrCorrupt, r.Offset)
+	}
+	return h, nil
+}
+
+// records divides a payload, which may be empty, into its parts.
+func (h header) records(payload []byte) []stream.Record {
+	records := make([]stream.Record, max((len(payload)+partBytes-1)/partBytes, 1))
+	h.parts = int64(len(records))
+	for i := range records {
+		size := min(len(payload), partBytes)
+		records[i] = stream.Record{Key: h.encode(), Value: payload[:size]}
+		if size == 0 {
+			records[i].Value = []byte{} // compaction would remove a tombstone
+		}
+		payload = payload[size:]
+		h.part++
+		h.minOffset++
+	}
+	return records
+}
+
+// Create marks an empty log as that of a new queue. In any other log it has no effect.
+func Create(ctx context.Context, log Log) error {
+	_, err := log.Append(ctx, header{kind: kindCreation, serial: rand.Int64()}.records(nil))
+	return err
+}
+
+// Claim stops all earlier writers, and returns the new term.
+func Claim(ctx context.Context, log Log) (term int64, err error) {
+	offsets, err := log.Append(ctx, header{kind: kindClaim, serial: rand.Int64()}.records(nil))
+	if err != nil {
+		return 0, err
+	}
+	return offsets[0], nil
+}
+
+// assembly joins the parts of a payload.
+type assembly struct {
+	serial, next int64
+	payload      []byte
+}
+
+// add reports whether the payload is whole. It ignores a part that is not the next one.
+func (a *assembly) add(h *header, value []byte) (isWhole bool) {
+	if h.part == 0 && h.serial != a.serial {
+		*a = assembly{serial: h.serial, payload: a.payload[:0]}
+	}
+	if h.serial != a.serial || h.part != a.next {
+		return false
+	}
+	a.payload = append(a.payload, value...)
+	a.next++
+	return a.next == h.parts
+}

@@ -1,0 +1,94 @@
+package statelog
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	// pieceBytes is how much of the state is read while the store takes no changes.
+	pieceBytes = 512 << 10
+	// maxBaseAge bounds how long a quiet queue keeps the bytes of its finished jobs.
+	maxBaseAge = 24 * time.Hour
+)
+
+func (w *Writer) noteGrowth(changeBytes int64) {
+	w.mu.Lock()
+	w.mu.base.changeBytes += changeBytes
+	w.mu.Unlock()
+	if w.NeedsRewrite() {
+		signal(w.grown)
+	}
+}
+
+// Grown signals that NeedsRewrite may have become true.
+func (w *Writer) Grown() <-chan struct{} { return w.grown }
+
+// NeedsRewrite reports whether the log has twice the size of the state, or has not been rewritten for a day.
+func (w *Writer) NeedsRewrite() bool {
+	b := w.base()
+	return b.changeBytes > max(b.stateBytes, w.minBytes) || time.Since(b.time) > maxBaseAge
+}
+
+func (w *Writer) base() base {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.base
+}
+
+// IsCut reports whether the log is known to have lost records that a reader would need. Rewrite mends that.
+func (w *Writer) IsCut() bool {
+	start, _, err := w.log.Bounds(w.ctx, stream.ReadUncommitted)
+	return err == nil && start > w.base().offset && w.Confirm(w.ctx) == nil
+}
+
+// Rewrite appends the whole state, while changes go on. Only one may run at a time. An error stops the writer.
+//
+// Each piece has the values of the moment of its place in the log. So a reader that begins here with an empty store has a part of
+// the true state at each step, and all of it at the end.
+func (w *Writer) Rewrite() error {
+	w.deciding <- struct{}{}
+	begin := w.add(kindBegin, nil)
+	err := w.await(w.ctx, begin)
+	<-w.deciding
+	if err != nil {
+		return err
+	}
+
+	next := base{offset: begin.beginOffset, time: time.Now()}
+	changesBefore := w.base().changeBytes
+	if next.stateBytes, err = w.appendPieces(); err != nil {
+		w.stop(err)
+		return err
+	}
+	if err := w.await(w.ctx, w.add(kindEnd, nil)); err != nil {
+		return err
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	next.changeBytes = w.mu.base.changeBytes - changesBefore
+	w.mu.base = next
+	return nil
+}
+
+func (w *Writer) appendPieces() (size int64, err error) {
+	var from []byte
+	for {
+		var c *commit
+		from, err = w.store.ExportQueues(from, pieceBytes, func(changes []byte) {
+			c = w.add(kindPiece, changes)
+			size += int64(len(changes))
+		})
+		if err == nil {
+			err = w.await(w.ctx, c)
+		}
+		if err != nil || from == nil {
+			return size, err
+		}
+	}
+}
+
+// Trim removes the records before the last rewrite. The writer goes on after an error.
+func (w *Writer) Trim() error { return w.log.Trim(w.ctx, w.base().offset) }

@@ -1,0 +1,263 @@
+package statelog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var (
+	// ErrReplaced says that another writer has claimed the log.
+	ErrReplaced = errors.New("another instance has taken over")
+
+	errEndLost     = errors.New("the cluster has lost the end of the topic, so recent jobs may run again")
+	errStoreFailed = errors.New("the cache has failed")
+)
+
+const (
+	// Changes that no call waits for are appended after lazyDelay, or when they have entryBytes.
+	lazyDelay  = 100 * time.Millisecond
+	entryBytes = 1 << 20
+)
+
+// Writer appends the changes of a store. It implements meta.Recorder, and is safe for concurrent use. It stops for good at its
+// first error, because it cannot know then what the log has.
+type Writer struct {
+	ctx  context.Context // its cause is why the writer has stopped
+	stop context.CancelCauseFunc
+	log  Log
+
+	// Start sets these.
+	store *meta.Store
+	term  int64
+
+	hasChanges, isUrgent chan struct{} // capacity 1
+	// deciding is a lock that keeps a rewrite from beginning while the log has a decision that the store lacks.
+	deciding chan struct{}
+	grown    chan struct{} // capacity 1; see Grown
+	minBytes int64         // of changes that are worth a rewrite
+
+	// Only Run uses these.
+	serial, nextOffset int64
+
+	mu struct {
+		sync.Mutex
+		open *commit // nil before Start
+		base base
+	}
+}
+
+// commit is the entries of one append.
+type commit struct {
+	entries     []entry
+	done        chan struct{} // closed when they are confirmed
+	beginOffset int64         // of its entry of kindBegin
+}
+
+type entry struct {
+	kind    kind
+	payload []byte
+}
+
+func newCommit() *commit { return &commit{done: make(chan struct{})} }
+
+// NewWriter returns a writer that ignores all changes until Start. It stops when ctx ends, and ends ctx by stop if it fails.
+// minBytes is the least amount of changes between two rewrites.
+func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBytes int64) *Writer {
+	return &Writer{
+		ctx: ctx, stop: stop, log: log, minBytes: minBytes,
+		hasChanges: make(chan struct{}, 1), isUrgent: make(chan struct{}, 1),
+		deciding: make(chan struct{}, 1), grown: make(chan struct{}, 1),
+	}
+}
+
+// Start follows Claim and Reader.Finish. Run must follow.
+func (w *Writer) Start(store *meta.Store, term int64, at Position) {
+	w.store = store
+	w.term = term
+	w.serial = at.serial
+	w.nextOffset = term + 1
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.open = newCommit()
+	w.mu.base = at.base
+}
+
+// Record implements meta.Recorder.
+func (w *Writer) Record(changes []byte, _ bool) {
+	if meta.ChangesQueue(changes) {
+		w.add(kindChanges, changes)
+	}
+}
+
+// Invalidate implements meta.Recorder.
+func (w *Writer) Invalidate() { w.stop(errStoreFailed) }
+
+// add copies a payload into the next commit, and returns that.
+func (w *Writer) add(k kind, payload []byte) *commit {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c := w.mu.open
+	if c == nil || w.ctx.Err() != nil {
+		return c
+	}
+	if n := len(c.entries); n == 0 || c.entries[n-1].kind != k || len(c.entries[n-1].payload) >= entryBytes {
+		c.entries = append(c.entries, entry{kind: k})
+	}
+	last := &c.entries[len(c.entries)-1]
+	last.payload = append(last.payload, payload...)
+	signal(w.hasChanges)
+	if len(last.payload) >= entryBytes {
+		signal(w.isUrgent)
+	}
+	return c
+}
+
+// Confirm waits until the log has all changes so far, in an append that has begun after this call. Errors: why the writer has
+// stopped, such as ErrReplaced; ctx's. Before Start it does nothing.
+func (w *Writer) Confirm(ctx context.Context) error {
+	if c := w.add(kindChanges, nil); c != nil {
+		return w.await(ctx, c)
+	}
+	return nil
+}
+
+func (w *Writer) await(ctx context.Context, c *commit) error {
+	signal(w.isUrgent)
+	select {
+	case <-c.done:
+		return context.Cause(w.ctx) // a commit that was open when the writer stopped lacks the later changes
+	case <-w.ctx.Done():
+		return context.Cause(w.ctx)
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}
+
+// Run appends until the writer stops.
+func (w *Writer) Run() {
+	for w.awaitWork() {
+		w.mu.Lock()
+		c := w.mu.open
+		w.mu.open = newCommit()
+		w.mu.Unlock()
+		if err := w.append(c); err != nil {
+			w.stop(err)
+			return
+		}
+		close(c.done)
+	}
+}
+
+func (w *Writer) awaitWork() bool {
+	select {
+	case <-w.isUrgent:
+	case <-w.ctx.Done():
+	case <-w.hasChanges:
+		select {
+		case <-w.isUrgent:
+		case <-w.ctx.Done():
+		case <-time.After(lazyDelay):
+		}
+	}
+	return w.ctx.Err() == nil
+}
+
+func (w *Writer) append(c *commit) error {
+	if err := w.store.Err(); err != nil {
+		return fmt.Errorf("%w: %w", errStoreFailed, err)
+	}
+	if len(c.entries) == 0 {
+		return nil
+	}
+	var records []stream.Record
+	var begin, changeBytes int
+	confirmed := w.serial
+	for _, e := range c.entries {
+		if e.kind == kindBegin {
+			begin = len(records)
+		}
+		if e.kind != kindPiece {
+			changeBytes += len(e.payload) + recordOverhead
+		}
+		w.serial++
+		h := header{kind: e.kind, term: w.term, serial: w.serial, confirmed: confirmed, minOffset: w.nextOffset + int64(len(records))}
+		records = append(records, h.records(e.payload)...)
+	}
+
+	offsets, err := w.log.Append(w.ctx, records)
+	if err != nil {
+		return err
+	}
+	for _, offset := range offsets {
+		if err := w.checkGap(offset); err != nil {
+			return err
+		}
+		w.nextOffset = offset + 1
+	}
+	c.beginOffset = offsets[begin]
+	w.noteGrowth(int64(changeBytes))
+	return nil
+}
+
+// checkGap looks for a claim among the records that others have appended before an offset.
+func (w *Writer) checkGap(end int64) error {
+	if end < w.nextOffset {
+		return errEndLost
+	}
+	for from := w.nextOffset; from < end; {
+		records, next, err := w.log.Read(w.ctx, from, stream.ReadUncommitted)
+		if errors.Is(err, kafka.ErrOffsetOutOfRange) { // a later writer has trimmed its own claim
+			return ErrReplaced
+		}
+		if err != nil {
+			return err
+		}
+		for i := 0; i < len(records) && records[i].Offset < end; i++ {
+			if h, err := headerOf(&records[i]); h.kind == kindClaim || err != nil { // a later release may claim in its own format
+				return ErrReplaced
+			}
+		}
+		from = next
+	}
+	return nil
+}
+
+// Decide commits a batch of the store together with an open transaction. produce appends records to the log in that
+// transaction. After an error the caller aborts it: it is not committed, or else the writer has stopped.
+func (w *Writer) Decide(b *meta.Batch, produce func([]stream.Record) error, commit func() error) error {
+	w.deciding <- struct{}{}
+	defer func() { <-w.deciding }()
+	if err := produce(header{kind: kindDecision, term: w.term, serial: rand.Int64()}.records(b.Changes())); err != nil {
+		return err
+	}
+	if err := w.Confirm(w.ctx); err != nil {
+		return err
+	}
+
+	err := commit()
+	if err == nil {
+		err = b.Commit(false)
+	} else if replaced := w.Confirm(w.ctx); replaced != nil { // that is the usual cause
+		err = replaced
+	}
+	if err != nil {
+		w.stop(err) // the next reader finds out
+	}
+	return err
+}
+
+// signal wakes the goroutine that reads c, which has room for one value.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
