@@ -32,7 +32,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[countDeadCall](), reflect.TypeFor[changeCall](), reflect.TypeFor[pauseCall](),
 	reflect.TypeFor[signalCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[checkTopicCall](),
 	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
-	reflect.TypeFor[explainCall](),
+	reflect.TypeFor[explainCall](), reflect.TypeFor[offsetsCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -82,6 +82,14 @@ func decodeReply(message []byte, into call) (err error) {
 		return kafka.OutcomeUnknown(malformed)
 	}
 	return err
+}
+
+// QueueOf returns the name of the queue that a Client's request is for.
+func QueueOf(request []byte) (queue string) {
+	c := codec{isReading: true, buf: request}
+	number(&c, new(int))
+	c.text(&queue)
+	return queue
 }
 
 // IsPatient reports whether a request may wait for days, and so should give way when memory is scarce.

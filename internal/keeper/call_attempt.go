@@ -84,6 +84,7 @@ func (f *finishCall) results(c *codec) { c.flag(&f.wasFinished) }
 func (f *finishCall) serve(ctx context.Context, in *incoming) error {
 	d, err := in.delivery(f.lease)
 	if err == nil {
+		in.awaitReplacements(ctx, d.ID, f.records)
 		err = d.Finish(ctx, f.result, f.records...)
 	}
 	if !errors.Is(err, kafka.ErrLeaseLost) {

@@ -106,5 +106,8 @@ func (e *explainCall) serve(ctx context.Context, in *incoming) (err error) {
 	if _, err = in.queue(); err == nil {
 		e.explanations, err = in.engine.Admin().Explain(ctx, in.queueName)
 	}
+	for i := 0; i < len(e.explanations) && in.lagging != nil; i++ {
+		e.explanations[i].Text = in.lagging.Error() + "; " + e.explanations[i].Text
+	}
 	return err
 }

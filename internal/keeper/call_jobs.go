@@ -320,10 +320,10 @@ func (j *jobOfCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// FindOpenJob is client.JobFinder.FindOpen.
-func (c *Client) FindOpenJob(ctx context.Context, topic, id string) (queue, state string, err error) {
+// FindOpenJob is client.JobFinder.FindOpen. Where each queue has its own keeper, it asks that of the queue keeperOf.
+func (c *Client) FindOpenJob(ctx context.Context, keeperOf, topic, id string) (queue, state string, err error) {
 	find := findOpenCall{topic: topic, id: id}
-	err = c.read(ctx, "", &find)
+	err = c.read(ctx, keeperOf, &find)
 	return find.queue, find.state, err
 }
 

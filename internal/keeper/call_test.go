@@ -75,6 +75,7 @@ func sampleCalls() []call {
 		&findOpenCall{"t", "id", "q", "held"},
 		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
 		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
+		&offsetsCall{starts: []queue.Place{place}, removed: []string{"t"}},
 	}
 }
 

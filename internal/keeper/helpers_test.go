@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -26,6 +27,10 @@ type site struct {
 	options wire.Options
 	store   *memstore.Store // unless nil, the engine has Remote.Sync
 	link    *memstore.View
+	// isKafka says that the server only stands in for Kafka, and that the instances elect the keeper.
+	isKafka bool
+	terms   atomic.Int64
+	keeper  atomic.Pointer[instance] // of the last term
 	eng     *stream.Engine
 	server  atomic.Pointer[wire.Server]
 }
@@ -89,7 +94,7 @@ func jobRecord(id, key string, headers ...stream.Header) *stream.Record {
 func (s *site) wantJob(id string, state stream.JobState, attempts int) {
 	s.Helper()
 	pass(time.Second)
-	job := kit.Must(s.eng.Jobs("q").Get(s.Context(), id))(s)
+	job := kit.Must(s.queueEngine().Jobs("q").Get(s.Context(), id))(s)
 	if job.State != state || job.Attempts != attempts {
 		s.Fatalf("job %s is %v after %d attempts (%s), want %v after %d", id, job.State, job.Attempts, job.LastError, state, attempts)
 	}
@@ -114,18 +119,38 @@ func (s *site) output() (values []string) {
 // instance is a program on another machine, with a network that can fail.
 type instance struct {
 	stream.Client
-	site *site
+	site  *site
+	cache atomic.Pointer[stream.Engine] // of its last term
 
-	isCutOff     atomic.Bool // all bytes vanish, and dials fail
-	losesReplies atomic.Bool // the bytes from the server vanish
-	conns        sync.Map    // *faultyConn
+	isCutOff     atomic.Bool                   // all bytes vanish, and dials fail
+	losesReplies atomic.Bool                   // the bytes from the server vanish
+	thawed       atomic.Pointer[chan struct{}] // all bytes wait until it is closed
+	conns        sync.Map                      // *faultyConn
 }
 
 func (s *site) connect() *instance {
 	in := &instance{site: s}
-	in.Client = kit.Must(cluster.Connect(s.Context(), []string{"runnel:9092"}, &cluster.Options{Dial: in.dial, FullQueues: true}))(s)
+	ctx := s.Context()
+	if s.isKafka {
+		ctx = elected.WithTuning(ctx, elected.Tuning{FS: vfs.NewMemory(), RewriteBytes: 4 << 10, OnTerm: in.noteTerm})
+	}
+	in.Client = kit.Must(cluster.Connect(ctx, []string{"runnel:9092"}, &cluster.Options{Dial: in.dial, FullQueues: true}))(s)
 	s.Cleanup(func() { _ = in.Close() })
 	return in
+}
+
+func (in *instance) noteTerm(_ string, cache *stream.Engine) {
+	in.cache.Store(cache)
+	in.site.keeper.Store(in)
+	in.site.terms.Add(1)
+}
+
+// queueEngine returns the engine that runs the queue.
+func (s *site) queueEngine() *stream.Engine {
+	if s.isKafka {
+		return s.keeper.Load().cache.Load()
+	}
+	return s.eng
 }
 
 func (in *instance) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -158,12 +183,27 @@ func (in *instance) loseReplies() {
 	time.AfterFunc(time.Second, in.reconnect)
 }
 
+// freeze holds back all bytes for a time, and then delivers them late.
+func (in *instance) freeze(d time.Duration) {
+	thawed := make(chan struct{})
+	in.thawed.Store(&thawed)
+	time.Sleep(d)
+	close(thawed)
+}
+
+func (in *instance) awaitThaw() {
+	if thawed := in.thawed.Load(); thawed != nil {
+		<-*thawed
+	}
+}
+
 type faultyConn struct {
 	net.Conn
 	of *instance
 }
 
 func (c *faultyConn) Write(p []byte) (int, error) {
+	c.of.awaitThaw()
 	if c.of.isCutOff.Load() {
 		return len(p), nil
 	}
@@ -173,6 +213,7 @@ func (c *faultyConn) Write(p []byte) (int, error) {
 func (c *faultyConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
+		c.of.awaitThaw()
 		if err != nil || !c.of.isCutOff.Load() && !c.of.losesReplies.Load() {
 			return n, err
 		}

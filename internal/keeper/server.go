@@ -25,6 +25,7 @@ const (
 type Server struct {
 	engine  *stream.Engine
 	broker  *broker.Broker
+	feed    Feed // nil if the engine has the topics
 	cursors cursors
 	mu      struct {
 		sync.Mutex
@@ -50,6 +51,7 @@ type incoming struct {
 	Peer
 	queueName string
 	arrived   time.Time
+	lagging   error // why the feed has not caught up, for a call that goes on all the same
 }
 
 func (in *incoming) queue() (*queue.Queue, error) { return in.broker.QueueAdmin.Queue(in.queueName) }
@@ -62,7 +64,8 @@ func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []
 	if err != nil {
 		return nil, err
 	}
-	err = decoded.serve(ctx, &incoming{Server: s, Peer: from, queueName: name, arrived: time.Now()})
+	in := &incoming{Server: s, Peer: from, queueName: name, arrived: time.Now()}
+	err = in.serve(ctx, decoded)
 	return encodeReply(decoded, err), nil
 }
 

@@ -3,6 +3,9 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // The versions of the calls that this release speaks. Both ends use the newest that they share. A new version may add calls
@@ -11,6 +14,16 @@ const (
 	OldestVersion int16 = 1
 	NewestVersion int16 = 1
 )
+
+// SharedVersion returns the version for a peer that has these. Errors: kafka.ErrUnsupported.
+func SharedVersion(oldest, newest int16) (int16, error) {
+	version := min(newest, NewestVersion)
+	if version < max(oldest, OldestVersion) {
+		return 0, fmt.Errorf("%w: the server has the versions %d to %d of the calls of queues, and this program %d to %d",
+			kafka.ErrUnsupported, oldest, newest, OldestVersion, NewestVersion)
+	}
+	return version, nil
+}
 
 // Transport carries calls to a keeper. It is safe for concurrent use.
 type Transport interface {
@@ -22,6 +35,12 @@ type Transport interface {
 
 // ErrAway says that a call has not got through to a keeper that could serve it.
 var ErrAway = errors.New("the process that runs the queue cannot be reached")
+
+// ErrLost is how a Transport says that no keeper can ever serve the queue again. Its workers then stop.
+var ErrLost = errors.New("the queue cannot go on")
+
+// ErrAccessDenied is cluster.ErrAccessDenied. A keeper on Kafka passes it on.
+var ErrAccessDenied = errors.New("access denied")
 
 // In Kafka's protocol, calls travel in a private request, on a connection of their own. Its responses come in any order.
 const (

@@ -83,6 +83,9 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 	return w, nil
 }
 
+// DrainTimeout returns that of the configuration, or its default.
+func (w *Worker) DrainTimeout() time.Duration { return w.config.DrainTimeout }
+
 func (w *Worker) openCall(rejoins bool) *openCall {
 	return &openCall{worker: w.id, rejoins: rejoins, config: w.config, settings: settingsOf(&w.config)}
 }
@@ -122,6 +125,9 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 			break
 		}
 		failure = kafka.Certain(err)
+		if errors.Is(failure, ErrLost) {
+			w.giveUp(failure)
+		}
 		if failures == 1 && !w.isFailing.Swap(true) {
 			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
 		}

@@ -114,8 +114,11 @@ func (v *service) upTo(d time.Duration) time.Duration {
 
 func (v *service) disturb() {
 	i := v.random.IntN(len(v.instances))
+	if keeper := slices.Index(v.instances[:], v.keeper.Load()); keeper >= 0 && v.random.IntN(2) == 0 {
+		i = keeper
+	}
 	in := v.instances[i]
-	switch kind := v.random.IntN(6); kind {
+	switch kind := v.random.IntN(7); kind {
 	case 0: // a kill
 		in.isCutOff.Store(true)
 		v.replace(i)
@@ -134,6 +137,8 @@ func (v *service) disturb() {
 		} else {
 			in.reconnect()
 		}
+	case 6:
+		in.freeze(v.upTo(20 * time.Second))
 	}
 }
 
@@ -157,20 +162,20 @@ func (v *service) check() {
 	}
 	slices.Sort(want)
 	kit.Eq(v, "G14: output", slices.Sorted(slices.Values(v.output())), want)
+	kit.Check(v, internals.Broker(v.queueEngine()).Queues().Queue("q").CheckInvariants())
 	kit.Check(v, errors.Join(v.instances[0].Close(), v.instances[1].Close(), v.instances[2].Close()))
 	v.closing.Wait()
 	kit.Eq(v, "G1: jobs that have run", len(v.runs), len(v.due))
-	kit.Check(v, internals.Broker(v.eng).Queues().Queue("q").CheckInvariants())
 }
 
-// Under kills, cut networks, lost replies, restarts, power cuts and lost machines, no job is lost or early, none runs after
+// Under kills, freezes, cut networks, lost replies, restarts, power cuts and lost machines, no job is lost or early, none runs after
 // its Finish, and no key has two handlers whose leases hold (G1, G8, G9, G10, G14).
 func TestWorkersAsAModel(t *testing.T) {
 	first := kit.Seed(t)
-	for round := range uint64(kit.Rounds(2, 20)) {
+	for round := range uint64(kit.Rounds(3, 21)) {
 		seed := first + round
-		s := new(site)
-		if seed%2 == 0 {
+		s := &site{isKafka: seed%3 == 1}
+		if seed%3 == 0 {
 			s.store = memstore.New()
 		}
 		t.Run("seed "+strconv.FormatUint(seed, 10), func(t *testing.T) {
@@ -199,6 +204,26 @@ func TestRollingDeploys(t *testing.T) {
 			v.restart(v.stop, 2*time.Second)
 		}
 		v.check()
+		for id, runs := range v.runs {
+			kit.Eq(s, "runs of "+id, runs, 1)
+		}
+	})
+}
+
+// On Kafka, each of the deploys moves the queue to another instance.
+func TestRollingDeploysOnKafka(t *testing.T) {
+	seed := kit.Seed(t)
+	(&site{isKafka: true}).run(t, func(s *site) {
+		v := newService(s, seed)
+		deploys := kit.Rounds(4, 20)
+		for range deploys {
+			for i := range v.instances {
+				v.load()
+				v.replace(i)
+			}
+		}
+		v.check()
+		kit.Eq(s, "the keeper has changed", s.terms.Load() > int64(deploys/2), true)
 		for id, runs := range v.runs {
 			kit.Eq(s, "runs of "+id, runs, 1)
 		}

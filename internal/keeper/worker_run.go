@@ -33,7 +33,7 @@ func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream
 	r.taking, r.stop = context.WithCancel(ctx)
 	go func() {
 		defer close(r.ended)
-		if err := r.takeJobs(); errors.Is(err, kafka.ErrUnknownGroup) {
+		if err := r.takeJobs(); endsRun(err) {
 			cancel(err)
 		}
 	}()
@@ -46,11 +46,13 @@ func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream
 		Logger: w.client.logger, Queue: w.config.Group,
 	}
 	err := loop.Run(ctx)
-	if cause := context.Cause(ctx); errors.Is(cause, kafka.ErrUnknownGroup) {
+	if cause := context.Cause(ctx); endsRun(cause) {
 		return cause // without context.Canceled, which callers take for a clean stop
 	}
 	return err
 }
+
+func endsRun(err error) bool { return errors.Is(err, kafka.ErrUnknownGroup) || errors.Is(err, ErrLost) }
 
 // takeJobs asks for as many jobs as handlers are free. It fetches none ahead, since another worker could run those.
 func (r *run) takeJobs() error {

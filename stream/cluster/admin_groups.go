@@ -133,33 +133,50 @@ func (c *conn) topicWithID(ctx context.Context, id [16]byte, topics []string) st
 }
 
 // Groups without names leaves out the groups that it cannot describe. With names, each must be described.
-func (a admin) Groups(ctx context.Context, names ...string) (out []stream.GroupInfo, err error) {
+func (a admin) Groups(ctx context.Context, names ...string) (_ []stream.GroupInfo, err error) {
 	ctx = usercode.OrBackground(ctx)
 	all := len(names) == 0
 	if all {
-		err := query(ctx, a.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
-			names = nil
-			for _, g := range resp.Groups {
-				names = append(names, g.Group)
-			}
-			return codeError(resp.ErrorCode, "groups", nil)
-		})
-		if err != nil {
+		if names, err = a.groupNames(ctx); err != nil {
 			return nil, err
 		}
+	}
+	return describeEach(ctx, names, all, a.groupInfo)
+}
+
+func (a admin) groupNames(ctx context.Context) (names []string, err error) {
+	err = query(ctx, a.conn, kmsg.NewPtrListGroupsRequest(), func(resp *kmsg.ListGroupsResponse) error {
+		names = nil
+		for _, g := range resp.Groups {
+			names = append(names, g.Group)
+		}
+		return codeError(resp.ErrorCode, "groups", nil)
+	})
+	return names, err
+}
+
+// describeEach is Groups for the names that the caller has given, or for all that the cluster has listed.
+func describeEach(
+	ctx context.Context, names []string, all bool, describe func(context.Context, string) (stream.GroupInfo, error),
+) (out []stream.GroupInfo, _ error) {
+	if all {
 		names = slices.Compact(slices.Sorted(slices.Values(names)))
 	}
-
 	for _, name := range names {
-		switch g, err := a.group(ctx, name); {
+		switch g, err := describe(ctx, name); {
 		case all && isAny(err, kafka.ErrUnknownGroup, ErrAccessDenied): // deleted, of another type, or another tenant's
 		case err != nil:
 			return nil, err
 		default:
-			out = append(out, g.GroupInfo)
+			out = append(out, g)
 		}
 	}
 	return out, nil
+}
+
+func (a admin) groupInfo(ctx context.Context, name string) (stream.GroupInfo, error) {
+	g, err := a.group(ctx, name)
+	return g.GroupInfo, err
 }
 
 // groupReport is a group with its offsets and lag.
@@ -290,6 +307,20 @@ func (a admin) ResetOffsets(
 		return nil, err
 	}
 
+	o, err := a.resolveOffsets(ctx, to, old, tps)
+	if err == nil {
+		err = a.SetOffsets(ctx, group, o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return o, nil
+}
+
+// resolveOffsets returns the new offsets of these partitions, or without any of those that have an old one.
+func (a admin) resolveOffsets(
+	ctx context.Context, to stream.OffsetSpec, old stream.Offsets, tps []stream.TopicPartition,
+) (stream.Offsets, error) {
 	if len(tps) == 0 {
 		tps = partitionsOf(old)
 	}
@@ -310,10 +341,6 @@ func (a admin) ResetOffsets(
 			return nil, err
 		}
 		o[tp] = stream.OffsetMetadata{Offset: offset, LeaderEpoch: -1}
-	}
-
-	if err := a.SetOffsets(ctx, group, o); err != nil {
-		return nil, err
 	}
 	return o, nil
 }

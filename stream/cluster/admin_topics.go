@@ -61,9 +61,7 @@ func (a admin) checkConfig(c stream.TopicConfig) error {
 func (a admin) namedSettings(c stream.TopicConfig) map[string]string {
 	m := map[string]string{}
 	maps.Copy(m, c.Config)
-	if !a.client.options.FullQueues {
-		delete(m, broker.DeleteFinished) // it is off: see checkConfig
-	} else if c.DeleteFinished {
+	if c.DeleteFinished {
 		m[broker.DeleteFinished] = "true"
 	}
 	for name, n := range map[string]int64{
@@ -82,7 +80,23 @@ func (a admin) namedSettings(c stream.TopicConfig) map[string]string {
 	if policy, ok := policies[c.Cleanup]; ok {
 		m["cleanup.policy"] = policy
 	}
+	a.translateDeleteFinished(m)
 	return m
+}
+
+// finishedRetention stands for DeleteFinished on Kafka. A full queue has its own copies of the jobs that take longer.
+const finishedRetention = 7 * 24 * time.Hour
+
+// translateDeleteFinished replaces a setting that Kafka does not know. Without FullQueues it is off; see checkConfig.
+func (a admin) translateDeleteFinished(settings map[string]string) {
+	if a.client.keeperLink != nil {
+		return
+	}
+	given, _ := broker.ParseConfig(map[string]string{broker.DeleteFinished: settings[broker.DeleteFinished]})
+	if given.DeleteFinished && settings["retention.ms"] == "" {
+		settings["retention.ms"] = strconv.FormatInt(finishedRetention.Milliseconds(), 10)
+	}
+	delete(settings, broker.DeleteFinished)
 }
 
 // CreateTopic returns when all brokers show the topic, so that the next call finds it whichever broker it asks.
@@ -362,9 +376,7 @@ func (a admin) wantedSettings(set map[string]string, unset []string) (map[string
 		}
 		want[k] = a.client.options.TopicDefaults[k]
 	}
-	if !a.client.options.FullQueues {
-		delete(want, broker.DeleteFinished) // it is off already, and Kafka does not know the name
-	}
+	a.translateDeleteFinished(want)
 	return want, errors.Join(errs...)
 }
 

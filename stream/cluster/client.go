@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -27,7 +28,7 @@ import (
 // for concurrent use. Errors: stream.ErrInvalidConfig, ErrAccessDenied, and those of the network.
 //
 // No broker is refused for its version. A later call that needs a request that the broker lacks returns
-// stream.ErrUnsupported. With Options.FullQueues, Connect itself returns that if the server has no such queues.
+// stream.ErrUnsupported. With Options.FullQueues, Connect itself returns that for a Runnel of a release without them.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {
 	ctx = usercode.OrBackground(ctx)
 	full, err := o.withDefaults()
@@ -40,17 +41,8 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 		return nil, err
 	}
 
-	c := &clusterClient{
-		options: full, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()},
-	}
+	c := newClient(seeds, full)
 	c.options.Logger = usercode.Logger(full.Logger.Handler(), &c.logs)
-	c.mu.open = map[child]struct{}{}
-	c.mu.producers = map[string]stream.ProducerMetrics{}
-	c.mu.queues = map[string]stream.QueueMetrics{}
-	if full.FullQueues {
-		c.keeperLink = newKeeperLink(&c.options, c.seeds)
-		c.keeper = keeper.NewClient(c.keeperLink, c.options.Logger, full.RequestTimeout)
-	}
 	if c.conn, err = c.newConn(); err != nil {
 		return nil, err
 	}
@@ -60,13 +52,22 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	defer cancel()
 	greet := c.ping
 	if full.FullQueues {
-		greet = c.connectToKeeper
+		greet = c.connectFullQueues
 	}
 	if err := greet(ctx); err != nil {
 		c.conn.Close()
 		return nil, fmt.Errorf("cluster at %v: %w", seeds, err)
 	}
 	return c, nil
+}
+
+// newClient returns a client that still needs its conn.
+func newClient(seeds []string, o Options) *clusterClient {
+	c := &clusterClient{options: o, seeds: slices.Clone(seeds), decompressor: &decompressor{others: kgo.DefaultDecompressor()}}
+	c.mu.open = map[child]struct{}{}
+	c.mu.producers = map[string]stream.ProducerMetrics{}
+	c.mu.queues = map[string]stream.QueueMetrics{}
+	return c
 }
 
 func (c *clusterClient) ping(ctx context.Context) error {
@@ -95,10 +96,11 @@ func (o *Options) connectError(err error) error {
 type clusterClient struct {
 	options      Options
 	seeds        []string
-	conn         *conn          // for requests that a broker answers without waiting
-	logs         usercode.Queue // runs the calls of Options.Logger
-	keeper       *keeper.Client // nil without Options.FullQueues
-	keeperLink   *keeperLink    // its transport
+	conn         *conn           // for requests that a broker answers without waiting
+	logs         usercode.Queue  // runs the calls of Options.Logger
+	keeper       *keeper.Client  // nil without Options.FullQueues
+	keeperLink   *keeperLink     // its transport, if the server is a Runnel
+	elected      *elected.Queues // its transport otherwise
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings
@@ -170,8 +172,11 @@ func (c *clusterClient) Close() error {
 	defer close(closed)
 	defer c.logs.Settle()
 	defer c.conn.Close()
-	if c.keeper != nil {
+	if c.keeperLink != nil {
 		defer c.keeperLink.close()
+	}
+	if c.elected != nil {
+		defer c.elected.Close()
 	}
 	// Handlers may need their producers, and output is flushed before its input is committed.
 	queuesErr := errors.Join(closeAll(c, open, (*queue).Close), closeAll(c, open, (*fullQueue).Close))
@@ -197,6 +202,9 @@ func closeAll[T child](c *clusterClient, open []child, closeOne func(T, context.
 }
 
 func (c *clusterClient) Admin() stream.Admin {
+	if c.elected != nil {
+		return electedAdmin{fullAdmin{c.admin(), c.keeper}, c.elected}
+	}
 	if c.keeper != nil {
 		return fullAdmin{c.admin(), c.keeper}
 	}

@@ -14,7 +14,7 @@
 //     Lease from 15 s to 60 s.
 //   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
 //
-// If the server is a Runnel, Options.FullQueues lifts the limits of queues; see docs/guides/cluster.md.
+// Options.FullQueues lifts the limits of queues; see docs/guides/cluster.md.
 //
 // # What franz-go does
 //

@@ -10,10 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
 )
 
 // ErrAccessDenied means that the cluster refused the credentials, or that its ACLs forbid the operation.
-var ErrAccessDenied = errors.New("access denied")
+var ErrAccessDenied = keeper.ErrAccessDenied
 
 var (
 	errConnect    = errors.New("cannot connect")

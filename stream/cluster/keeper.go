@@ -4,47 +4,123 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// With Options.FullQueues, the server runs the queues, and internal/keeper makes this client one of their workers.
+// With Options.FullQueues, internal/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
+// and otherwise one of the instances.
 
-// connectToKeeper fails unless the server has full queues. Producers rely on that when they let the headers of jobs pass.
-func (c *clusterClient) connectToKeeper(ctx context.Context) error {
-	_, err := c.keeperLink.connection(ctx)
-	if err != nil {
-		c.keeperLink.close()
+// connectFullQueues finds out which of the two it is. It precedes all use of c.conn.
+func (c *clusterClient) connectFullQueues(ctx context.Context) error {
+	tuning, isTuned := elected.TuningOf(ctx)
+	if !isTuned {
+		if err := c.connectToRunnel(ctx); !errors.Is(err, errNoQueueCalls) {
+			return err
+		}
 	}
-	return err
+	if err := c.ping(ctx); err != nil {
+		return err
+	}
+	if !isTuned {
+		if err := c.refuseOlderRunnel(ctx); err != nil {
+			return err
+		}
+	}
+	c.elected = c.newElected(tuning)
+	c.keeper = keeper.NewClient(c.elected, c.options.Logger, c.options.RequestTimeout)
+	return nil
+}
+
+func (c *clusterClient) connectToRunnel(ctx context.Context) error {
+	link := newKeeperLink(&c.options, c.seeds)
+	link.isProbing.Store(true)
+	defer link.isProbing.Store(false)
+	_, err := link.connection(ctx)
+	// With a standby among the seeds, none may listen during a takeover.
+	for len(c.seeds) > 1 && errors.Is(err, keeper.ErrAway) && ctx.Err() == nil {
+		sleep(ctx, standbyPause)
+		if _, again := link.connection(ctx); ctx.Err() == nil {
+			err = again
+		}
+	}
+	if err != nil {
+		link.close()
+		return err
+	}
+	c.keeperLink = link
+	c.keeper = keeper.NewClient(link, c.options.Logger, c.options.RequestTimeout)
+	return nil
+}
+
+// refuseOlderRunnel keeps the client from taking one for Kafka. After its upgrade, it would begin each queue anew.
+func (c *clusterClient) refuseOlderRunnel(ctx context.Context) error {
+	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}
+	return query(ctx, c.conn, req, func(resp *kmsg.MetadataResponse) error {
+		if datadir.IsClusterID(orEmpty(resp.ClusterID)) {
+			return fmt.Errorf("%w: it is an older Runnel; upgrade it, or connect without Options.FullQueues", errNoQueueCalls)
+		}
+		return nil
+	})
 }
 
 // fullQueue is a worker that the client's Close closes.
 type fullQueue struct {
 	*keeper.Worker
-	client *clusterClient
+	client  *clusterClient
+	name    string
+	closing semaphore
+	leave   func(context.Context) // see elected.Queues.Open; nil once it has been called, and on a Runnel
 }
 
 func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
-	worker, err := c.keeper.NewWorker(ctx, config)
+	q := &fullQueue{client: c, name: config.Group, closing: make(semaphore, 1)}
+	err := config.Validate()
+	if err == nil && c.elected != nil {
+		q.leave, err = c.elected.Open(ctx, config)
+	}
+	if err == nil {
+		q.Worker, err = c.keeper.NewWorker(ctx, config)
+	}
 	if err != nil {
+		q.handOver(ctx, c.options.RequestTimeout)
 		return nil, err
 	}
-	q := &fullQueue{worker, c}
 	if err := c.register(q); err != nil {
-		_ = worker.Close(ctx) // it has no jobs
+		_ = q.Close(ctx) // it has no jobs
 		return nil, err
 	}
 	return q, nil
 }
 
 func (q *fullQueue) Close(ctx context.Context) error {
+	ctx = usercode.OrBackground(ctx)
 	defer q.client.unregister(q)
+	defer q.handOver(ctx, q.DrainTimeout())
 	return q.Worker.Close(ctx)
+}
+
+func (q *fullQueue) handOver(ctx context.Context, limit time.Duration) {
+	if q.closing.acquire(ctx) != nil {
+		return
+	}
+	defer q.closing.release()
+	if q.leave != nil {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		q.leave(ctx)
+		q.leave = nil
+	}
 }
 
 // insideCallback is false, because Close waits for a handler no longer than DrainTimeout.

@@ -25,6 +25,8 @@ import (
 type keeperLink struct {
 	options *Options
 	seeds   []string
+	// isProbing says that the server may be Kafka. One broker can tell that, so the others are not waited for.
+	isProbing atomic.Bool
 
 	ctx     context.Context // ends at close
 	cancel  context.CancelCauseFunc
@@ -135,7 +137,7 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 	for i, seed := range l.seeds {
 		all.Go(func() {
 			conns[i], errs[i] = l.connect(ctx, seed)
-			if left := untried.Add(-1); left == 0 {
+			if left := untried.Add(-1); left == 0 || l.isProbing.Load() && errors.Is(errs[i], errNoQueueCalls) {
 				cancel()
 			}
 			for conns[i] == nil && ctx.Err() == nil { // a standby may take over while another seed is silent
@@ -239,7 +241,9 @@ func (k *keeperConn) exchange(req kmsg.Request, resp kmsg.Response) error {
 	return resp.ReadFrom(body)
 }
 
-func (k *keeperConn) chooseVersion() error {
+var errNoQueueCalls = fmt.Errorf("%w: the server does not run full queues", kafka.ErrUnsupported)
+
+func (k *keeperConn) chooseVersion() (err error) {
 	var resp kmsg.ApiVersionsResponse
 	req := kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: keeper.Software, ClientSoftwareVersion: "1"}
 	if err := k.exchange(&req, &resp); err != nil && resp.ErrorCode == 0 {
@@ -247,16 +251,10 @@ func (k *keeperConn) chooseVersion() error {
 	}
 	i := slices.IndexFunc(resp.ApiKeys, func(a kmsg.ApiVersionsResponseApiKey) bool { return a.ApiKey == keeper.APIKey })
 	if i < 0 {
-		return fmt.Errorf("%w: Options.FullQueues needs a Runnel that serves queues, and this is Kafka or an older Runnel",
-			kafka.ErrUnsupported)
+		return errNoQueueCalls
 	}
-	served := resp.ApiKeys[i]
-	k.version = min(served.MaxVersion, keeper.NewestVersion)
-	if k.version < max(served.MinVersion, keeper.OldestVersion) {
-		return fmt.Errorf("%w: the server has the versions %d to %d of the calls of queues, and this program %d to %d",
-			kafka.ErrUnsupported, served.MinVersion, served.MaxVersion, keeper.OldestVersion, keeper.NewestVersion)
-	}
-	return nil
+	k.version, err = keeper.SharedVersion(resp.ApiKeys[i].MinVersion, resp.ApiKeys[i].MaxVersion)
+	return err
 }
 
 // logIn needs one step, since a Runnel has only the mechanism PLAIN.

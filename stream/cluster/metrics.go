@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,7 +21,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()
 	var requests sync.WaitGroup
-	for name := range c.counters().Queues {
+	for _, name := range c.queuesToMeasure() {
 		requests.Go(func() { c.refreshQueueStats(ctx, name) })
 	}
 
@@ -33,12 +34,33 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		m.AppendedRecords += p.Records
 		m.AppendedBytes += p.WrittenBytes
 	}
+	if c.elected != nil {
+		c.elected.AddMetrics(&m)
+	}
 	return m
+}
+
+// queuesToMeasure leaves out the full queues that the client has closed, since it might have to run them to find out.
+func (c *clusterClient) queuesToMeasure() (names []string) {
+	if c.keeper == nil {
+		return slices.Collect(maps.Keys(c.counters().Queues))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, q := range childrenOfType[*fullQueue](slices.Collect(maps.Keys(c.mu.open))) {
+		names = append(names, q.name)
+	}
+	maps.DeleteFunc(c.mu.queues, func(name string, _ stream.QueueMetrics) bool { return !slices.Contains(names, name) })
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // refreshQueueStats keeps the last figures after an error, since zeros would look like an empty queue.
 func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
-	g, err := c.admin().group(ctx, name)
+	describe := c.admin().groupInfo
+	if c.keeper != nil {
+		describe = c.keeper.DescribeQueue
+	}
+	g, err := describe(ctx, name)
 	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
 		c.options.Logger.Warn("cannot read the queue's backlog", "queue", kafka.Printable(name), "error", err)
 		return
@@ -49,6 +71,7 @@ func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
 	m.QueueStats = stream.QueueStats{}
 	if g.Queue != nil {
 		m.QueueStats = g.Queue.QueueStats
+		m.Paused = g.Queue.Paused
 	}
 	c.mu.queues[name] = m
 }

@@ -10,6 +10,8 @@ import (
 	"maps"
 	"math"
 	"net"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -32,9 +34,14 @@ type Options struct {
 	SASL SASL
 
 	// FullQueues gives the client all that the queues of an engine have, in place of share groups: due times, ids, PerKey,
-	// results, workflows and stream.JobsOf. The server must be a Runnel, which then runs the queues. NewQueue stores all
-	// settings of its QueueConfig there. The seeds may name the server and its standbys.
+	// results, workflows and stream.JobsOf. NewQueue stores all settings of its QueueConfig for all instances.
+	//
+	// If the server is a Runnel, it runs the queues, and the seeds may name its standbys too. On Kafka 3.5 or later, the instances
+	// that have a queue open elect one of themselves to run it, and keep its state in the topics _runnel.<queue>.*.
 	FullQueues bool
+	// CacheDir is where an instance keeps its copy of a full queue's jobs while it runs that queue on Kafka. The copy is removed
+	// afterwards, and may be lost at any time. Processes can share the directory. Default: os.TempDir.
+	CacheDir string
 
 	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
 	ReplicationFactor int
@@ -115,6 +122,10 @@ func (o *Options) withDefaults() (Options, error) {
 
 	if d.RequestTimeout < 0 || d.MetadataMaxAge < 0 {
 		errs = append(errs, fmt.Errorf("%w: RequestTimeout or MetadataMaxAge is negative", kafka.ErrInvalidConfig))
+	}
+	d.CacheDir = cmp.Or(d.CacheDir, os.TempDir())
+	if absolute, err := filepath.Abs(d.CacheDir); err == nil { // otherwise its first use fails
+		d.CacheDir = absolute
 	}
 	d.ClientID = cmp.Or(d.ClientID, "runnel")
 	d.ReplicationFactor = cmp.Or(d.ReplicationFactor, -1)

@@ -69,7 +69,7 @@ func producerDefaults(c stream.ProducerConfig) stream.ProducerConfig {
 func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (stream.Producer, error) {
 	ctx = usercode.OrBackground(ctx)
 	if c.keeper != nil {
-		client.AnswerProbe(ctx, &client.JobFinder{FindOpen: c.keeper.FindOpenJob})
+		client.AnswerProbe(ctx, &client.JobFinder{FindOpen: c.findOpenJob})
 	}
 	err := errors.Join(cfg.Validate(), checkLength("Name or TransactionalID", cfg.Name, cfg.TransactionalID))
 	if err != nil {

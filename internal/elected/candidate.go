@@ -1,0 +1,222 @@
+package elected
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// termBackoff precedes a term after one that has failed, since each reads the whole state.
+var termBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
+
+const (
+	// healthyTerm is how long a term must last for earlier failures to be forgotten.
+	healthyTerm = time.Minute
+	// successorInterval is how often a keeper that is leaving looks for its successor.
+	successorInterval = 250 * time.Millisecond
+)
+
+// candidate is a member of a queue's group, and runs a term whenever the group chooses it.
+type candidate struct {
+	link  *link
+	since time.Time
+
+	standing context.Context // ends when it begins to leave
+	leave    context.CancelFunc
+	lasting  context.Context // ends when it may not wait for a successor any longer
+	giveUp   context.CancelFunc
+	closed   chan struct{}
+
+	// Only run uses these.
+	member      Member
+	joins       uint32
+	term        *term // nil: none
+	termBegan   time.Time
+	failedTerms int // in a row
+	terms       sync.WaitGroup
+	published   string // see publishTopics
+}
+
+func newCandidate(l *link) *candidate {
+	c := &candidate{link: l, since: time.Now(), closed: make(chan struct{})}
+	c.lasting, c.giveUp = context.WithCancel(l.ctx)
+	c.standing, c.leave = context.WithCancel(c.lasting)
+	return c
+}
+
+func (c *candidate) run() {
+	l := c.link
+	defer close(c.closed)
+	defer c.giveUp()
+	var err error
+	if c.member, err = l.Cluster.NewMember(l.queue, l.slowed(sessionTimeout)); err != nil {
+		l.noteFailure(err)
+		return
+	}
+	for failures := 0; c.standing.Err() == nil; {
+		if err := c.runGeneration(); err == nil {
+			failures = 0
+		} else if c.standing.Err() == nil {
+			failures++
+			l.noteFailure(fmt.Errorf("cannot join the queue's group: %w", err))
+			pause(c.standing, termBackoff.After(min(failures, 6)), nil)
+		}
+	}
+
+	if c.term != nil {
+		c.term.withdraw()
+	}
+	ctx, cancel := farewell()
+	defer cancel()
+	c.member.Close(ctx)
+	if c.term != nil {
+		c.awaitSuccessor()
+		c.term.end(errResigned)
+	}
+	c.terms.Wait()
+}
+
+// runGeneration joins the group, and returns when it has to do so again.
+func (c *candidate) runGeneration() error {
+	c.forgetEndedTerm()
+	isChosen, err := c.member.Join(c.standing, c.offer(), choose)
+	switch {
+	case err != nil:
+		return err
+	case isChosen && c.term == nil:
+		c.beginTerm()
+	case !isChosen && c.link.dismissStandIn() != nil:
+		return nil
+	case !isChosen && c.term != nil:
+		c.term.withdraw() // after its claim it serves on, until the chosen one claims
+	}
+
+	var termEnded <-chan struct{}
+	if c.term != nil {
+		termEnded = c.term.ctx.Done()
+	}
+	for pause(c.standing, c.link.slowed(heartbeatInterval), termEnded) && !isClosed(termEnded) {
+		if c.member.Heartbeat(c.standing) != nil {
+			break
+		}
+		c.publishTopics()
+	}
+	return nil
+}
+
+// offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose.
+func (c *candidate) offer() []byte {
+	var isOpen, incumbency uint64
+	if c.link.isOpen() {
+		isOpen = 1
+	}
+	switch {
+	case c.term.isServing():
+		incumbency = 2 + uint64(c.term.number)
+	case c.term != nil && c.failedTerms == 0:
+		incumbency = 1
+	}
+	reliability := uint64(math.MaxInt32 - c.failedTerms)
+	youth := uint64(c.since.UnixNano()) // in a rolling deploy, the youngest instance stays
+	c.joins++                           // the group chooses anew only if an offer has changed
+
+	var offer []byte
+	for _, field := range []uint64{isOpen, incumbency, reliability, youth, uint64(c.joins)} {
+		offer = binary.BigEndian.AppendUint64(offer, field)
+	}
+	return offer
+}
+
+func choose(offers [][]byte) (best int) {
+	for i, offer := range offers {
+		if slices.Compare(offer, offers[best]) > 0 {
+			best = i
+		}
+	}
+	return best
+}
+
+func (c *candidate) beginTerm() {
+	l := c.link
+	t := newTerm(context.Background(), l.site)
+	c.term = t
+	c.termBegan = time.Now()
+	c.published = ""
+	failures := c.failedTerms
+	c.terms.Go(func() {
+		defer t.close()
+		if failures > 0 && !pause(t.ctx, termBackoff.After(failures), nil) {
+			return
+		}
+		t.run(func() { l.noteTerm(t) })
+		if cause := context.Cause(t.ctx); isFailure(cause) {
+			l.noteFailure(cause)
+		} else {
+			l.Logger.Info("this instance has stopped running the queue", "queue", l.queue, "cause", cause)
+		}
+	})
+}
+
+func isFailure(cause error) bool {
+	return cause != errResigned && !errors.Is(cause, statelog.ErrReplaced)
+}
+
+func (c *candidate) forgetEndedTerm() {
+	if c.term == nil || c.term.ctx.Err() == nil {
+		return
+	}
+	if isClosed(c.term.serving) && time.Since(c.termBegan) > healthyTerm+termBackoff.Longest {
+		c.failedTerms = 0
+	}
+	if isFailure(context.Cause(c.term.ctx)) {
+		c.failedTerms++
+	}
+	c.term = nil
+}
+
+// Kafka keeps up to maxTopicList bytes with an offset. anyTopic stands for a longer list.
+const (
+	maxTopicList = 4096
+	anyTopic     = "*"
+)
+
+// publishTopics commits an offset whose metadata lists the queue's topics, for Queues.MayWorkOn. The offset also keeps the group
+// alive while it has no members, so that no share group takes the name and runs all jobs again.
+func (c *candidate) publishTopics() {
+	if !c.term.isServing() {
+		return
+	}
+	list := strings.Join(c.term.topics(), ",")
+	if len(list) > maxTopicList {
+		list = anyTopic
+	}
+	offsets := stream.Offsets{firstOf(c.link.calls): {LeaderEpoch: -1, Metadata: list}}
+	if list != c.published && c.member.Commit(c.standing, offsets) == nil {
+		c.published = list
+	}
+}
+
+// awaitSuccessor lets the term go on until another instance has claimed the state, or none is left to do so.
+func (c *candidate) awaitSuccessor() {
+	t := c.term
+	ctx, cancel := within(c.lasting, t.ctx)
+	defer cancel()
+	for {
+		if t.isServing() && t.writer.Confirm(ctx) != nil {
+			return
+		}
+		if g, err := t.Cluster.Group(ctx, t.queue); err != nil || g.Members == 0 || !pause(ctx, successorInterval, nil) {
+			return
+		}
+	}
+}

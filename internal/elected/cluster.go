@@ -1,0 +1,79 @@
+package elected
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Cluster is what package stream/cluster does for this one. Its calls repeat their requests for Options.Timeout.
+type Cluster interface {
+	// Admin knows nothing of full queues.
+	Admin() stream.Admin
+	NewProducer(ctx context.Context, c stream.ProducerConfig) (stream.Producer, error)
+	NewFetcher() (Fetcher, error)
+	NewMember(group string, sessionTimeout time.Duration) (Member, error)
+
+	// Topics returns those of the topics that exist. With nil it returns all that the client may see.
+	Topics(ctx context.Context, names []string) (map[string]Topic, error)
+	// AwaitTopic waits until all brokers show a topic that another client has created.
+	AwaitTopic(ctx context.Context, name string) error
+	// IsDeleted reports whether all brokers agree that no topic has this name and id.
+	IsDeleted(ctx context.Context, name string, id meta.TopicID) bool
+	// Settings returns those that are in effect for a topic.
+	Settings(ctx context.Context, topic string) (map[string]string, error)
+	// CheckRights returns keeper.ErrAccessDenied if the cluster says that the client lacks one of these rights on a topic.
+	CheckRights(ctx context.Context, byTopic map[string][]string) error
+	// Ends returns the ends of logs as readers see them.
+	Ends(ctx context.Context, isolation stream.Isolation, tps ...stream.TopicPartition) (stream.Offsets, error)
+	// Group returns the zero value if there is none of this name.
+	Group(ctx context.Context, name string) (Group, error)
+}
+
+// Topic describes a topic.
+type Topic struct {
+	ID              meta.TopicID
+	Leaders, Epochs []int32 // by partition; -1: none
+}
+
+// Group describes a group.
+type Group struct {
+	IsShareGroup bool
+	Members      int
+	Offsets      stream.Offsets
+}
+
+// Fetcher has its own connection to each broker, on which it runs one call at a time.
+type Fetcher interface {
+	// Fetch sends one request, which waits for records, and sets the results in the cursors.
+	Fetch(ctx context.Context, leader int32, isolation stream.Isolation, wait time.Duration, cursors ...*Cursor)
+	Close()
+}
+
+// Cursor is a position in a partition.
+type Cursor struct {
+	stream.TopicPartition
+	TopicID     meta.TopicID
+	LeaderEpoch int32
+	Offset      int64
+	Epoch       int32 // of the batch before Offset, or -1
+	IsVerified  bool  // this leader is known to have that batch
+
+	Records []stream.Record
+	Err     error
+	// LostFrom is set, with an error, if the log has lost its records from there on, and Offset was among them.
+	LostFrom *int64
+}
+
+// Member is a member of a group of Kafka's classic protocol. It is not safe for concurrent use.
+type Member interface {
+	// Join takes part in a rebalance. The group's leader calls choose with the offers of all members, which returns an index.
+	Join(ctx context.Context, offer []byte, choose func(offers [][]byte) int) (isChosen bool, err error)
+	// Heartbeat returns an error if the member has to join again.
+	Heartbeat(ctx context.Context) error
+	Commit(ctx context.Context, offsets stream.Offsets) error
+	// Close tries to leave the group until ctx ends.
+	Close(ctx context.Context)
+}

@@ -1,0 +1,23 @@
+// Package elected runs full queues on Kafka. The instances that have a queue open elect one of themselves as its keeper, and are
+// its workers through package keeper. Kafka holds all that must last, so any instance can be lost with its disk.
+//
+//	the user's topics ----> feed ----> mirror <---- internal/queue ----> statelog ----> _runnel.<queue>.state
+//	                                                      ^
+//	worker ----> caller ----> _runnel.<queue>.calls ----> server ----> _runnel.<queue>.replies ----> caller
+//
+// Queues belongs to a client, and has a link for each queue in use (link.go). A link is a candidate in the Kafka group of the
+// queue's name (candidate.go). The one that the group chooses begins a term (term.go): it fills a cache from the state topic,
+// claims that topic, and serves until another instance claims it. The cache is an engine without topics (cache.go). Calls and
+// replies travel on connections, which are sequences of records (segment.go). The keeper's own calls take a shortcut.
+//
+// # Invariants
+//
+//   - The state topic fences, and the group only elects. So a keeper serves through rebalances, and while its successor reads.
+//   - Nothing leaves a keeper before statelog.Writer.Confirm: no reply, no dead letter, and no commit of a handler's records. So
+//     a keeper that has been replaced hands out no job, renews no lease, and gives no stale lookup.
+//   - A keeper reads only the calls that follow its claim. So at most one keeper accepts a connection, and runs a call on it.
+//   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew.
+//   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
+//
+// Not guaranteed: a record counts as arrived when the keeper has copied it, and not when Kafka has stored it.
+package elected

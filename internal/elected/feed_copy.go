@@ -1,0 +1,104 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// unconfirmedBytes is how far the copy from one leader may run ahead of the state topic.
+const unconfirmedBytes = 1 << 20
+
+// copyFrom copies the partitions of one leader until ctx ends. One that fails holds up no other.
+func (f *feed) copyFrom(ctx context.Context, leader int32, cursors []*Cursor) {
+	t := f.term
+	var retryAt time.Time // of those that have failed
+	failures, unconfirmed := 0, 0
+	for ctx.Err() == nil {
+		cursors = append(cursors[1:], cursors[0]) // the first partitions fill a response
+		active, wait := cursors, t.slowed(fetchWait)
+		if left := time.Until(retryAt); left > 0 {
+			active = slices.DeleteFunc(slices.Clone(cursors), hasFailed)
+			wait = left
+		}
+		if len(active) == 0 {
+			pause(ctx, wait, nil)
+			continue
+		}
+
+		f.fetcher.Fetch(ctx, leader, stream.ReadCommitted, wait, active...)
+		for i := 0; i < len(active) && ctx.Err() == nil; i++ {
+			size, err := f.store(ctx, active[i])
+			if err != nil {
+				t.end(err)
+			}
+			unconfirmed += size
+		}
+		if unconfirmed >= unconfirmedBytes {
+			unconfirmed = 0
+			_ = t.writer.Confirm(ctx) // any error ends ctx
+		}
+
+		if ctx.Err() == nil && slices.ContainsFunc(active, hasFailed) {
+			failures++
+			retryAt = time.Now().Add(retryBackoff.After(failures))
+			signal(f.isStale)
+		} else if len(active) == len(cursors) {
+			failures = 0
+		}
+	}
+}
+
+func hasFailed(c *Cursor) bool { return c.Err != nil }
+
+// store puts the result of a fetch into the mirror, and returns its size. An error ends the term.
+func (f *feed) store(ctx context.Context, c *Cursor) (size int, _ error) {
+	t := f.term
+	p := t.mirror.Partition(c.TopicPartition)
+	if errors.Is(c.Err, kafka.ErrOffsetOutOfRange) {
+		f.returnToRange(ctx, c)
+	}
+	if c.LostFrom != nil { // the queue's tables can follow only while they are loaded
+		if err := errors.Join(p.MarkLost(*c.LostFrom), t.writer.Confirm(t.ctx)); err != nil {
+			return 0, err
+		}
+		return 0, fmt.Errorf("the cluster has lost offsets %d to %d of %s, and with them their jobs", *c.LostFrom, c.Offset-1,
+			c.TopicPartition)
+	}
+
+	if c.Err != nil {
+		last, hadFailed := f.failures.Swap(c.TopicPartition, c.Err)
+		if needsOperator(c.Err) && !(hadFailed && needsOperator(last.(error))) {
+			t.Logger.Error("queue cannot read partition; will retry", "queue", t.queue, "partition", c.TopicPartition, "error", c.Err)
+		}
+		return 0, nil
+	}
+	f.failures.Delete(c.TopicPartition)
+	if end, _ := p.End(); end == c.Offset {
+		return 0, nil
+	}
+	return p.Append(c.Records, c.Offset, c.Epoch)
+}
+
+// returnToRange finds out at which end a log has lost the cursor's offset.
+func (f *feed) returnToRange(ctx context.Context, c *Cursor) {
+	t := f.term
+	switch start, end, err := t.bounds(ctx, stream.ReadUncommitted, c.TopicPartition); {
+	case err != nil:
+		c.Err = err
+	case end < c.Offset:
+		c.LostFrom = &end
+	case start > c.Offset:
+		t.Logger.Error("records were removed from the log before the queue had read them", "queue", t.queue,
+			"partition", c.TopicPartition, "records", start-c.Offset)
+		f.removed.Add(start - c.Offset)
+		c.Offset = start
+		c.Epoch = -1
+		c.Err = nil
+	}
+}

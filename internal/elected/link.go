@@ -1,0 +1,264 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// routeTime is how long a call waits for a keeper before it returns keeper.ErrAway. An orderly takeover is shorter.
+const routeTime = 5 * time.Second
+
+// link is a client's way to the keeper of one queue, which may be the client itself. It is safe for concurrent use.
+type link struct {
+	*site
+	ctx     context.Context // ends at close
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	// Queues.mu guards these.
+	users int
+	idle  *time.Timer
+
+	producer stream.Producer // of calls; nil until it is needed. Only connect uses it
+
+	mu struct {
+		sync.Mutex
+		open      int        // Queue values
+		candidate *candidate // nil: none, or it is leaving
+		term      *term      // the last one that has served
+		caller    *caller    // nil: connect does not run
+		failure   error      // the last reason why there is no keeper; nil once there is one
+		failures  int
+		changed   chan struct{} // closed at the next change of the above
+	}
+}
+
+func newLink(s *site) *link {
+	l := &link{site: s}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.mu.changed = make(chan struct{})
+	return l
+}
+
+// update changes fields of mu.
+func (l *link) update(change func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	change()
+	close(l.mu.changed)
+	l.mu.changed = make(chan struct{})
+}
+
+func (l *link) noteTerm(t *term) {
+	l.update(func() {
+		l.mu.term = t
+		if l.mu.caller != nil {
+			l.mu.caller.fail(errKeeperChanged)
+		}
+		l.mu.failure = nil
+	})
+}
+
+// noteFailure is for the candidate.
+func (l *link) noteFailure(err error) {
+	l.Logger.Error("cannot run the queue in this instance", "queue", l.queue, "error", err)
+	l.update(func() { l.setFailure(err) })
+}
+
+// setFailure needs mu.
+func (l *link) setFailure(err error) {
+	l.mu.failure = kafka.Certain(err)
+	l.mu.failures++
+}
+
+// route is a term or a caller.
+type route interface {
+	call(ctx context.Context, request []byte) ([]byte, error)
+}
+
+func (l *link) call(ctx context.Context, request []byte) ([]byte, error) {
+	l.mu.Lock()
+	r := l.currentRoute()
+	l.mu.Unlock()
+	if r != nil {
+		return r.call(ctx, request)
+	}
+
+	limited, cancel := context.WithTimeout(ctx, min(routeTime, l.Timeout))
+	defer cancel()
+	r, err := l.awaitRoute(limited, isFinal)
+	switch {
+	case r != nil:
+		return r.call(ctx, request)
+	case ctx.Err() != nil:
+		return nil, kafka.ContextError(ctx)
+	case errors.Is(err, statelog.ErrIncomplete):
+		return nil, fmt.Errorf("%w: %w", keeper.ErrLost, err)
+	case errors.Is(err, kafka.ErrUnknownGroup):
+		return nil, deletedError{err}
+	case isFinal(err), err == kafka.ErrClosed:
+		return nil, err
+	}
+	return nil, fmt.Errorf("%w: %v", keeper.ErrAway, err)
+}
+
+func isFinal(err error) bool { return needsOperator(err) || errors.Is(err, kafka.ErrUnknownGroup) }
+
+// deletedError stops the workers of a queue that does not exist, and keeps the words that an engine has for that.
+type deletedError struct{ error }
+
+func (e deletedError) Unwrap() []error { return []error{e.error, keeper.ErrLost} }
+
+// currentRoute returns nil if there is none. It needs mu.
+func (l *link) currentRoute() route {
+	switch {
+	case l.mu.term.isServing():
+		return l.mu.term
+	case l.mu.caller.isOpen():
+		return l.mu.caller
+	}
+	return nil
+}
+
+// awaitRoute waits for a keeper, or for a new failure at which givesUp. At the end of ctx it returns the last failure.
+func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (route, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for seen := l.mu.failures; ; seen = l.mu.failures {
+		if r := l.currentRoute(); r != nil {
+			return r, nil
+		}
+		if l.ctx.Err() != nil {
+			return nil, kafka.ErrClosed
+		}
+		if l.mu.caller == nil {
+			c := newCaller(l.ctx, l.site)
+			l.mu.caller = c
+			l.running.Go(func() { l.runCaller(c) })
+		}
+
+		changed := l.mu.changed
+		l.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		l.mu.Lock()
+		switch failure := l.mu.failure; {
+		case failure != nil && (ctx.Err() != nil || l.mu.failures > seen && givesUp(failure)):
+			return nil, failure
+		case ctx.Err() != nil:
+			return nil, errNoKeeper
+		}
+	}
+}
+
+func (l *link) runCaller(c *caller) {
+	c.fail(l.connect(c))
+	err := context.Cause(c.ctx)
+	hasFailed := err != errKeeperChanged && err != errNoKeeper && l.ctx.Err() == nil
+	if hasFailed && !isFinal(err) {
+		pause(l.ctx, retryBackoff.Longest/4, nil)
+	}
+	l.update(func() {
+		l.mu.caller = nil
+		if hasFailed && l.currentRoute() == nil {
+			l.setFailure(err)
+		}
+	})
+}
+
+// connect returns when the connection has ended.
+func (l *link) connect(c *caller) (err error) {
+	if err := l.checkExists(c.ctx); err != nil {
+		return err
+	}
+	l.standInIfNeeded(c.ctx)
+	if l.producer == nil {
+		if l.producer, err = l.newProducer(c.ctx); err != nil {
+			return err
+		}
+	}
+	return c.run(l.producer, func() { l.update(func() { l.mu.failure = nil }) })
+}
+
+// checkExists returns the error that an engine has for a name that is no queue's.
+func (l *link) checkExists(ctx context.Context) error {
+	if exists, err := l.exists(ctx); exists || err != nil {
+		return err
+	}
+	if !l.hasCandidate() {
+		if err := l.checkName(ctx, ""); errors.Is(err, kafka.ErrInconsistentProtocol) {
+			return err
+		}
+	}
+	return kafka.UnknownQueue(l.queue)
+}
+
+func (l *link) hasCandidate() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.candidate != nil
+}
+
+// standInIfNeeded has this client run a queue that is open nowhere, so that its calls are served.
+func (l *link) standInIfNeeded(ctx context.Context) {
+	if l.hasCandidate() {
+		return
+	}
+	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits for a keeper
+		l.update(l.stand)
+	}
+}
+
+// stand makes sure that there is a candidate. It needs mu.
+func (l *link) stand() {
+	if l.mu.candidate == nil && l.ctx.Err() == nil {
+		l.mu.candidate = newCandidate(l)
+		l.running.Go(l.mu.candidate.run)
+	}
+}
+
+// isOpen reports whether the client has a Queue value. Otherwise its candidate only stands in.
+func (l *link) isOpen() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.open > 0
+}
+
+// dismissStandIn has the candidate leave unless the queue is open here. It returns nil if there is no such candidate.
+func (l *link) dismissStandIn() (dismissed *candidate) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.open > 0 || l.mu.candidate == nil {
+		return nil
+	}
+	dismissed = l.mu.candidate
+	dismissed.leave()
+	l.mu.candidate = nil
+	return dismissed
+}
+
+// handOver is dismissStandIn, and waits for the candidate. That serves on for a successor until ctx ends.
+func (l *link) handOver(ctx context.Context) {
+	if c := l.dismissStandIn(); c != nil {
+		defer context.AfterFunc(ctx, c.giveUp)()
+		<-c.closed
+	}
+}
+
+func (l *link) close() {
+	l.update(l.cancel)
+	l.running.Wait()
+	if l.producer != nil {
+		closeProducer(l.producer)
+	}
+}

@@ -1,0 +1,64 @@
+package elected
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Options has the fields of cluster.Options that concern full queues, with their defaults.
+type Options struct {
+	Cluster        Cluster
+	ClientID       string
+	CacheDir       string
+	TopicDefaults  map[string]string
+	Timeout        time.Duration
+	MetadataMaxAge time.Duration
+	Logger         *slog.Logger
+	Tuning
+}
+
+// Tuning is for tests.
+type Tuning struct {
+	FS           vfs.FS           // of the cache; default: the disk
+	WallClock    func() time.Time // of the keeper
+	Slowdown     int              // multiplies the intervals below; up to 180
+	RewriteBytes int64            // see statelog.NewWriter
+	// OnTerm is called when the client has become a keeper, before the queue is loaded.
+	OnTerm func(queue string, keeper *stream.Engine)
+}
+
+// The intervals of an idle queue.
+const (
+	heartbeatInterval = time.Second
+	sessionTimeout    = 10 * time.Second
+	fetchWait         = 5 * time.Second
+	pingInterval      = 2 * time.Second
+	// maxSilence is how long either end of a connection waits for a sign of life.
+	maxSilence          = 8 * time.Second
+	maintenanceInterval = time.Minute
+)
+
+const defaultRewriteBytes = 16 << 20
+
+func (t *Tuning) slowed(d time.Duration) time.Duration { return d * time.Duration(max(t.Slowdown, 1)) }
+
+type tuningKey struct{}
+
+// WithTuning returns a context for cluster.Connect. The client then takes any server for Kafka, also a Runnel.
+func WithTuning(ctx context.Context, t Tuning) context.Context {
+	return context.WithValue(ctx, tuningKey{}, t)
+}
+
+// TuningOf returns the argument of WithTuning.
+func TuningOf(ctx context.Context) (_ Tuning, ok bool) {
+	t, ok := ctx.Value(tuningKey{}).(Tuning)
+	return t, ok
+}
+
+// retryBackoff follows a failed request. Most only say that a leader has moved.
+var retryBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: time.Second}

@@ -1,0 +1,176 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// output produces the records that a keeper writes to the user's topics: those of Finish and Save, and dead letters.
+type output struct {
+	term          *term
+	turn          turn            // held to use transactional
+	transactional stream.Producer // nil until it is needed
+	deadLetters   stream.Producer // likewise; only the queue's copier uses it
+}
+
+// endEarlierTransaction aborts what the last keeper has left open, which would hold up the queue until its timeout.
+func (o *output) endEarlierTransaction() {
+	if o.turn.take(o.term.ctx) == nil {
+		defer o.turn.release()
+		_ = o.ensureTransactional() // a queue whose handlers produce nothing needs no right for it
+	}
+}
+
+func (o *output) ensureTransactional() (err error) {
+	if o.transactional == nil {
+		o.transactional, err = o.newProducer(o.term.transactionalID, statePartitioner{stream.KeyPartitioner(), o.term.state})
+	}
+	return err
+}
+
+func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner) (stream.Producer, error) {
+	return o.term.Cluster.NewProducer(o.term.ctx, stream.ProducerConfig{
+		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: o.term.Timeout,
+		MaxMessageBytes: queue.MaxNextBytes, BufferMemory: 2 * queue.MaxNextBytes,
+	})
+}
+
+// statePartitioner keeps decisions in the first partition, even if the state topic has been given more.
+type statePartitioner struct {
+	others stream.Partitioner
+	state  string
+}
+
+func (p statePartitioner) Partition(r *stream.Record, partitions int) int32 {
+	if r.Topic == p.state {
+		return 0
+	}
+	return p.others.Partition(r, partitions)
+}
+
+// commit is the argument of internals.Queues.CommitOnCluster.
+func (o *output) commit(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
+	t := o.term
+	if !t.enter() {
+		return kafka.ErrClosed
+	}
+	defer t.users.Done()
+	if err := o.turn.take(t.ctx); err != nil {
+		return err
+	}
+	defer o.turn.release()
+
+	err := o.commitOnce(records, link, receipts)
+	if errors.Is(err, kafka.ErrFenced) { // by an earlier keeper that was late
+		err = o.commitOnce(records, link, receipts)
+	}
+	return kafka.Certain(err)
+}
+
+func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
+	t := o.term
+	tx, err := o.begin()
+	if err != nil {
+		return err
+	}
+	results, err := tx.ProduceAll(t.ctx, records, nil)
+	if err == nil {
+		err = t.feed.knowPartitions(results)
+	}
+	if err == nil {
+		err = link(results)
+	}
+	if err == nil {
+		err = o.decide(tx, receipts)
+	}
+	if err != nil && t.ctx.Err() == nil && (tx.Abort(t.ctx) != nil || errors.Is(err, kafka.ErrFenced)) {
+		o.dropTransactional()
+	}
+	return err
+}
+
+func (o *output) begin() (stream.Txn, error) {
+	t := o.term
+	if o.transactional == nil { // a keeper that has been replaced must not fence its successor
+		if err := t.writer.Confirm(t.ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := o.ensureTransactional(); err != nil {
+		return nil, err
+	}
+	tx, err := o.transactional.Begin(t.ctx)
+	if err != nil {
+		o.dropTransactional()
+	}
+	return tx, err
+}
+
+func (o *output) decide(tx stream.Txn, receipts func(*meta.Batch)) error {
+	t := o.term
+	b := t.store.NewBatch()
+	receipts(b)
+	produce := func(decision []stream.Record) error {
+		_, err := tx.ProduceAll(t.ctx, t.toState(decision), nil)
+		return err
+	}
+	return t.writer.Decide(b, produce, func() error { return tx.Commit(t.ctx) })
+}
+
+func (o *output) dropTransactional() {
+	closeProducer(o.transactional)
+	o.transactional = nil
+}
+
+// Copy implements queue.Host.
+func (o *output) Copy(topic string, copies []queue.Copy) []error {
+	ctx := o.term.ctx
+	partitions, err := o.prepareCopies(ctx, topic)
+	errs := slices.Repeat([]error{err}, len(copies))
+	if err != nil {
+		return errs
+	}
+	records := make([]stream.Record, len(copies))
+	for i, c := range copies {
+		records[i] = stream.Record{
+			Topic: topic, Partition: c.Partition % partitions, Key: c.Key, Value: c.Value, Headers: append(c.Headers, c.Errors...),
+		}
+	}
+	results, _ := o.deadLetters.ProduceAll(ctx, records, nil) // each result has its own error
+	for i, r := range results {
+		errs[i] = r.Err
+	}
+	return errs
+}
+
+func (o *output) prepareCopies(ctx context.Context, topic string) (partitions int32, err error) {
+	found, err := o.term.Cluster.Topics(ctx, []string{topic})
+	if err != nil {
+		return 0, err
+	}
+	if len(found[topic].Leaders) == 0 {
+		return 0, fmt.Errorf("%w: %q", kafka.ErrUnknownTopic, topic)
+	}
+	if o.deadLetters == nil {
+		if o.deadLetters, err = o.newProducer("", stream.ManualPartitioner()); err != nil {
+			return 0, err
+		}
+	}
+	return int32(len(found[topic].Leaders)), o.term.writer.Confirm(ctx)
+}
+
+// close follows that of the engine.
+func (o *output) close() {
+	for _, p := range []stream.Producer{o.transactional, o.deadLetters} {
+		if p != nil {
+			closeProducer(p)
+		}
+	}
+}

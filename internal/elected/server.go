@@ -1,0 +1,284 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Limits of what other instances can make a keeper hold.
+const (
+	maxConns = 10_000
+	// callMemory is for running calls and unsent replies, and once more for calls that have not arrived as a whole.
+	callMemory = 512 << 20
+)
+
+// server serves the calls of other instances. One goroutine reads them, one sends the replies, and each call has its own.
+type server struct {
+	term       *term
+	partitions int32 // of the replies
+	producer   stream.Producer
+	sendNow    chan struct{}
+	mu         struct {
+		sync.Mutex
+		conns      map[connID]*serverConn
+		unsent     map[*serverConn]struct{}
+		closed     map[connID]struct{} // their clients have not been told
+		memory     int
+		incomplete int // bytes
+	}
+}
+
+// serverConn is guarded by server.mu.
+type serverConn struct {
+	id      connID
+	peer    keeper.Peer
+	in      inStream
+	out     outStream
+	silence *time.Timer
+	calls   map[int64]context.CancelFunc
+}
+
+func (t *term) startServer() error {
+	found, err := t.Cluster.Topics(t.ctx, []string{t.replies})
+	if err != nil {
+		return err
+	}
+	calls, err := t.newTailAtEnd(t.ctx, firstOf(t.calls))
+	if err != nil {
+		return err
+	}
+	t.onClose(calls.fetcher.Close)
+
+	s := &server{term: t, partitions: int32(len(found[t.replies].Leaders)), sendNow: make(chan struct{}, 1)}
+	s.mu.conns = map[connID]*serverConn{}
+	s.mu.unsent = map[*serverConn]struct{}{}
+	s.mu.closed = map[connID]struct{}{}
+	if s.producer, err = t.newProducer(t.ctx); err != nil {
+		return err
+	}
+	t.onClose(s.close)
+	t.spawn(func() { t.end(s.receive(calls)) })
+	t.spawn(func() { t.end(s.send()) })
+	return nil
+}
+
+// close tells the clients, which then look for the next keeper without waiting for maxSilence.
+func (s *server) close() {
+	s.mu.Lock()
+	for _, c := range s.mu.conns {
+		s.drop(c)
+	}
+	s.mu.Unlock()
+	ctx, cancel := farewell()
+	defer cancel()
+	records, _ := s.takeRecords()
+	_, _ = s.producer.ProduceAll(ctx, records, nil)
+	_ = s.producer.Close(ctx)
+}
+
+func (s *server) receive(calls *tail) error {
+	for {
+		records, err := calls.next(s.term.ctx, stream.ReadUncommitted)
+		if err != nil {
+			return fmt.Errorf("cannot read %s: %w", s.term.calls, err)
+		}
+		s.mu.Lock()
+		for _, r := range records {
+			s.handleSegment(decodeSegment(r.Value))
+		}
+		s.mu.Unlock()
+	}
+}
+
+// handleSegment needs mu.
+func (s *server) handleSegment(next segment) {
+	c := s.mu.conns[next.conn]
+	if next.kind == segmentClose && c != nil {
+		s.drop(c)
+	}
+	if next.kind != segmentData || next.conn.partition() >= s.partitions {
+		return
+	}
+	if c == nil && (next.number != 0 || len(s.mu.conns) >= maxConns) {
+		s.tellClosed(next.conn)
+		return
+	}
+	if c == nil {
+		c = s.accept(next.conn)
+	}
+
+	c.silence.Reset(s.term.slowed(maxSilence))
+	s.mu.incomplete -= len(c.in.incomplete)
+	messages, err := c.in.add(next)
+	s.mu.incomplete += len(c.in.incomplete)
+	if err != nil || len(c.in.incomplete) > messageHeader+maxCallBytes || s.mu.incomplete > callMemory {
+		s.drop(c)
+		return
+	}
+	for _, m := range messages {
+		s.handleMessage(c, m)
+	}
+}
+
+// accept needs mu.
+func (s *server) accept(id connID) *serverConn {
+	c := &serverConn{id: id, calls: map[int64]context.CancelFunc{}}
+	c.silence = time.AfterFunc(s.term.slowed(maxSilence), func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.drop(c)
+	})
+	s.mu.conns[id] = c
+	return c
+}
+
+// drop ends a connection and its calls. It needs mu.
+func (s *server) drop(c *serverConn) {
+	if s.mu.conns[c.id] != c {
+		return
+	}
+	c.silence.Stop()
+	for _, cancel := range c.calls {
+		cancel()
+	}
+	s.mu.incomplete -= len(c.in.incomplete)
+	s.mu.memory -= len(c.out.unsent)
+	delete(s.mu.conns, c.id)
+	delete(s.mu.unsent, c)
+	s.tellClosed(c.id)
+}
+
+// tellClosed needs mu.
+func (s *server) tellClosed(id connID) {
+	if len(s.mu.closed) < maxConns {
+		s.mu.closed[id] = struct{}{}
+	}
+	signal(s.sendNow)
+}
+
+// handleMessage needs mu.
+func (s *server) handleMessage(c *serverConn, m message) {
+	switch m.kind {
+	case messageHello:
+		c.peer.ClientID, _ = readHello(m.body) // the client gets the same error from the answer
+		s.reply(c, hello(s.term.number, ""))
+	case messagePing:
+		s.reply(c, message{kind: messagePing})
+	case messageCancel:
+		if cancel := c.calls[m.id]; cancel != nil {
+			cancel()
+		}
+	case messageCall:
+		s.beginCall(c, m)
+	}
+}
+
+// beginCall needs mu.
+func (s *server) beginCall(c *serverConn, call message) {
+	// Half of the memory is kept for short and small calls, so that leases are still renewed.
+	memory := min(keeper.Memory(len(call.body)), callMemory/4)
+	limit := callMemory
+	if keeper.IsPatient(call.body) || len(call.body) > segmentBytes {
+		limit /= 2
+	}
+	if s.mu.memory+memory > limit || c.calls[call.id] != nil {
+		s.reply(c, message{kind: messageBusy, id: call.id})
+		return
+	}
+
+	ctx, cancel := context.WithCancel(s.term.ctx)
+	c.calls[call.id] = cancel
+	s.mu.memory += memory
+	peer := c.peer
+	s.term.spawn(func() {
+		defer cancel()
+		reply := s.serve(ctx, peer, call)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(c.calls, call.id)
+		s.mu.memory -= memory
+		if ctx.Err() == nil {
+			s.reply(c, reply)
+		}
+	})
+}
+
+func (s *server) serve(ctx context.Context, from keeper.Peer, call message) message {
+	var reply []byte
+	err := errors.New("the call is for another queue")
+	if keeper.QueueOf(call.body) == s.term.queue {
+		reply, err = s.term.keeper.Serve(ctx, from, call.body)
+	}
+	if err != nil {
+		return message{messageRefuse, call.id, []byte(err.Error())}
+	}
+	return message{messageCall, call.id, reply}
+}
+
+// reply needs mu.
+func (s *server) reply(c *serverConn, m message) {
+	c.out.add(m)
+	s.mu.memory += messageHeader + len(m.body)
+	s.mu.unsent[c] = struct{}{}
+	signal(s.sendNow)
+}
+
+// send announces the term, and then sends the replies. All that are ready share one confirmation.
+func (s *server) send() error {
+	t := s.term
+	var records []stream.Record
+	for n := range s.partitions {
+		records = append(records, segment{kind: segmentAnnounce, number: t.number}.record(t.replies, n))
+	}
+	for memory := 0; ; records, memory = s.takeRecords() {
+		if len(records) > 0 {
+			if err := t.writer.Confirm(t.ctx); err != nil {
+				return err
+			}
+		}
+		for i := range records {
+			s.producer.Produce(t.ctx, &records[i], s.checkSent)
+		}
+		s.mu.Lock()
+		s.mu.memory -= memory
+		s.mu.Unlock()
+
+		select {
+		case <-s.sendNow:
+		case <-t.ctx.Done():
+			return nil
+		}
+	}
+}
+
+// checkSent ends the term unless only one partition may be at fault. Its clients notice the loss, and choose another.
+func (s *server) checkSent(_ stream.Receipt, err error) {
+	if err != nil && !errors.Is(err, stream.ErrTimeout) {
+		s.term.end(fmt.Errorf("cannot write to %s: %w", s.term.replies, err))
+	}
+}
+
+func (s *server) takeRecords() (records []stream.Record, memory int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var segments []segment
+	for c := range s.mu.unsent {
+		memory += len(c.out.unsent)
+		segments = append(segments, c.out.take(c.id)...)
+	}
+	for id := range s.mu.closed {
+		segments = append(segments, segment{kind: segmentClose, conn: id})
+	}
+	clear(s.mu.unsent)
+	clear(s.mu.closed)
+	for _, next := range segments {
+		records = append(records, next.record(s.term.replies, next.conn.partition()))
+	}
+	return records, memory
+}

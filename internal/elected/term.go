@@ -1,0 +1,260 @@
+package elected
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/mirror"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// errResigned ends a term that has not failed.
+var errResigned = errors.New("the instance has stopped running the queue")
+
+// term is the time for which this instance is a queue's keeper, with the rebuild before it.
+type term struct {
+	*site
+	ctx     context.Context // its cause is why the term has ended
+	end     context.CancelCauseFunc
+	claims  sync.Once     // decides between the claim and withdraw
+	serving chan struct{} // closed when all fields are set
+
+	number int64 // the offset of its claim
+	log    *stateLog
+	writer *statelog.Writer
+	engine *stream.Engine
+	store  *meta.Store
+	mirror mirror.Mirror
+	feed   *feed
+	output *output
+	keeper *keeper.Server
+
+	cleanups []func()
+	users    sync.WaitGroup // of the engine
+	entry    sync.Mutex     // held to add to users, so that none comes after close has begun to wait
+}
+
+func newTerm(ctx context.Context, s *site) *term {
+	t := &term{site: s, serving: make(chan struct{})}
+	t.ctx, t.end = context.WithCancelCause(ctx)
+	t.output = &output{term: t, turn: make(turn, 1)}
+	return t
+}
+
+// run returns when the term has ended. close must follow.
+func (t *term) run(onServing func()) {
+	began := time.Now()
+	t.Logger.Info("reading the state of the queue, to run it in this instance", "queue", t.queue)
+	for _, step := range []func() error{t.checkTopics, t.openEngine, t.rebuild, t.startQueue, t.startServer} {
+		if err := step(); err != nil {
+			t.end(err)
+			return
+		}
+	}
+	t.Logger.Info("this instance runs the queue", "queue", t.queue, "term", t.number, "took", time.Since(began))
+	close(t.serving)
+	onServing()
+	t.end(t.maintain())
+}
+
+// checkTopics also brings back a topic of replies that has been deleted, since that held nothing of value.
+func (t *term) checkTopics() error {
+	if err := t.checkState(t.ctx); err != nil {
+		return err
+	}
+	if exists, err := t.hasTopic(t.ctx, t.replies); exists || err != nil {
+		return err
+	}
+	return t.createTransient(t.ctx, t.replies, replyPartitions)
+}
+
+// host implements queue.Host.
+type host struct {
+	*mirror.Mirror
+	*output
+}
+
+func (t *term) openEngine() (err error) {
+	if t.log, err = t.openStateLog(t.ctx); err != nil {
+		return err
+	}
+	t.onClose(t.log.close)
+	t.onClose(t.output.close)
+	t.writer = statelog.NewWriter(t.ctx, t.end, t.log, cmp.Or(t.RewriteBytes, defaultRewriteBytes))
+
+	dir, err := t.newCacheDir()
+	if err != nil {
+		return err
+	}
+	t.onClose(func() {
+		if err := dir.remove(); err != nil {
+			t.Logger.Warn("cannot remove the cache of the queue", "queue", t.queue, "error", err)
+		}
+	})
+	hosting := &broker.Hosting{Host: host{&t.mirror, t.output}, Recorder: t.writer}
+	if t.engine, err = t.openCache(t.ctx, dir, hosting); err != nil {
+		return err
+	}
+	t.onClose(func() { _ = t.engine.Close() }) // nothing in it has to last
+	t.store = hosting.Store
+	return nil
+}
+
+// rebuild reads first and claims then, so that the last keeper can serve for most of the time.
+func (t *term) rebuild() (err error) {
+	reader := statelog.NewReader(t.log, t.store)
+	if err := reader.CatchUp(t.ctx); err != nil {
+		return t.stateError(err)
+	}
+	t.claims.Do(func() {})
+	if t.number, err = statelog.Claim(t.ctx, t.log); err != nil {
+		return err
+	}
+	t.spawn(t.output.endEarlierTransaction)
+	at, err := reader.Finish(t.ctx, t.number)
+	if err != nil {
+		return t.stateError(err)
+	}
+	t.writer.Start(t.store, t.number, at)
+	t.spawn(t.writer.Run)
+	return nil
+}
+
+// withdraw ends a term that has not come to its claim.
+func (t *term) withdraw() { t.claims.Do(func() { t.end(errResigned) }) }
+
+func (t *term) startQueue() (err error) {
+	if t.OnTerm != nil {
+		t.OnTerm(t.queue, t.engine)
+	}
+	internals.QueuesOf(t.engine).CommitOnCluster(t.queue, t.output.commit)
+	if err := t.mirror.Load(t.store); err != nil {
+		return err
+	}
+	if err := t.coordinator().StartFilled(); err != nil {
+		return err
+	}
+	if t.feed, err = newFeed(t, t.topics); err != nil {
+		return err
+	}
+	t.spawn(t.feed.run)
+	t.keeper = keeper.NewFedServer(t.engine, t.feed)
+	t.onClose(t.keeper.Close)
+	return nil
+}
+
+func (t *term) coordinator() *queue.Coordinator { return internals.Broker(t.engine).Queues() }
+
+// topics returns those that the queue works on.
+func (t *term) topics() []string {
+	q := t.coordinator().Queue(t.queue)
+	if q == nil {
+		return nil
+	}
+	settings, _ := q.Use()
+	return settings.Topics
+}
+
+// maintain keeps the state topic short and whole, until the term ends.
+func (t *term) maintain() error {
+	needsTrim := true // the last keeper may not have got to it
+	for pause(t.ctx, t.slowed(maintenanceInterval), t.writer.Grown()) {
+		isCut := t.writer.IsCut()
+		if isCut {
+			t.Logger.Error("the state topic has been cut; writing the state again", "queue", t.queue, "topic", t.state)
+		}
+		if isCut || t.writer.NeedsRewrite() {
+			if err := t.rewrite(); err != nil {
+				return err
+			}
+			needsTrim = true
+		}
+		if needsTrim {
+			err := t.writer.Trim()
+			if needsTrim = err != nil; needsTrim && t.ctx.Err() == nil {
+				t.Logger.Warn("cannot trim the state topic; will retry", "queue", t.queue, "topic", t.state, "error", err)
+			}
+		}
+	}
+	return nil
+}
+
+func (t *term) rewrite() error {
+	if q := t.coordinator().Queue(t.queue); q != nil {
+		if err := t.mirror.Collect(t.ctx, q, t.writer.Confirm); err != nil {
+			return err
+		}
+	}
+	return t.writer.Rewrite()
+}
+
+func (t *term) isServing() bool { return t != nil && isClosed(t.serving) && t.ctx.Err() == nil }
+
+// call is keeper.Transport.Call for the workers of this instance.
+func (t *term) call(ctx context.Context, request []byte) ([]byte, error) {
+	if !t.enter() {
+		return nil, t.away()
+	}
+	defer t.users.Done()
+	serving, cancel := within(ctx, t.ctx)
+	defer cancel()
+	reply, err := t.keeper.Serve(serving, keeper.Peer{ClientID: t.ClientID}, request)
+	if err != nil {
+		return nil, err
+	}
+	err = t.writer.Confirm(ctx)
+	switch {
+	case ctx.Err() != nil: // a reply would tell of that in words only
+		return nil, kafka.OutcomeUnknown(kafka.ContextError(ctx))
+	case err != nil:
+		return nil, kafka.OutcomeUnknown(t.away())
+	}
+	return reply, nil
+}
+
+func (t *term) away() error { return fmt.Errorf("%w: %v", keeper.ErrAway, context.Cause(t.ctx)) }
+
+// enter keeps the engine open until users.Done, unless the term has ended.
+func (t *term) enter() bool {
+	t.entry.Lock()
+	defer t.entry.Unlock()
+	if t.ctx.Err() != nil {
+		return false
+	}
+	t.users.Add(1)
+	return true
+}
+
+// spawn starts a goroutine that close waits for, unless the term has ended.
+func (t *term) spawn(fn func()) {
+	if t.enter() {
+		go func() {
+			defer t.users.Done()
+			fn()
+		}()
+	}
+}
+
+func (t *term) onClose(cleanup func()) { t.cleanups = append(t.cleanups, cleanup) }
+
+func (t *term) close() {
+	t.entry.Lock()
+	t.end(errResigned)
+	t.entry.Unlock()
+	t.users.Wait()
+	for _, cleanup := range slices.Backward(t.cleanups) {
+		cleanup()
+	}
+}

@@ -1,0 +1,217 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/statelog"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const (
+	topicPrefix = "_runnel."
+	// replyPartitions divides the replies among the clients, each of which reads one partition.
+	replyPartitions = 8
+)
+
+// site is the place of one queue in a cluster.
+type site struct {
+	*Options
+	queue                 string // also the name of its group
+	state, calls, replies string // its topics
+	transactionalID       string
+}
+
+func newSite(o *Options, queue string) *site {
+	prefix := topicPrefix + escape(queue)
+	return &site{
+		Options: o, queue: queue,
+		state: prefix + ".state", calls: prefix + ".calls", replies: prefix + ".replies", transactionalID: prefix + ".records",
+	}
+}
+
+// escape leaves no dot, so a right on one queue's prefix covers no other queue. Kafka also takes "." and "_" for the same.
+func escape(queue string) string {
+	var escaped []byte
+	for _, c := range []byte(queue) {
+		if c == '-' || '0' <= c && c <= '9' || 'A' <= c && c <= 'Z' || 'a' <= c && c <= 'z' {
+			escaped = append(escaped, c)
+		} else {
+			escaped = fmt.Appendf(escaped, "_%02x", c)
+		}
+	}
+	return string(escaped)
+}
+
+// QueueOfTopic returns the queue that has created a topic for itself, or "".
+func QueueOfTopic(topic string) string {
+	escaped, _, _ := strings.Cut(strings.TrimPrefix(topic, topicPrefix), ".")
+	queue, _ := url.PathUnescape(strings.ReplaceAll(escaped, "_", "%"))
+	if s := newSite(nil, queue); topic == s.state || topic == s.calls || topic == s.replies {
+		return queue
+	}
+	return ""
+}
+
+func firstOf(topic string) stream.TopicPartition { return stream.TopicPartition{Topic: topic} }
+
+func (s *site) hasTopic(ctx context.Context, name string) (bool, error) {
+	found, err := s.Cluster.Topics(ctx, []string{name})
+	return len(found) > 0, err
+}
+
+func (s *site) exists(ctx context.Context) (bool, error) { return s.hasTopic(ctx, s.calls) }
+
+// checkName returns an error if a new queue cannot have the name. fromGroup is that of its configuration.
+func (s *site) checkName(ctx context.Context, fromGroup string) error {
+	if kafka.CheckTopicName(s.replies) != nil {
+		return fmt.Errorf("%w: the queue's name is too long for its topic %s", kafka.ErrInvalidGroup, s.replies)
+	}
+	g, err := s.Cluster.Group(ctx, s.queue)
+	delete(g.Offsets, firstOf(s.calls)) // of a queue that has been deleted
+	switch {
+	case err != nil:
+		return err
+	case g.IsShareGroup:
+		return fmt.Errorf("%w: %q is a share group, which only a client without FullQueues can use; choose another name",
+			kafka.ErrInconsistentProtocol, s.queue)
+	case fromGroup != s.queue && (g.Members > 0 || len(g.Offsets) > 0):
+		return fmt.Errorf("%w; QueueConfig.FromGroup turns it into one", kafka.NotAQueue(s.queue))
+	case fromGroup == "":
+		return nil
+	}
+	if g, err = s.Cluster.Group(ctx, fromGroup); err != nil {
+		return err
+	}
+	if isQueue, _ := newSite(s.Options, fromGroup).exists(ctx); isQueue || g.IsShareGroup { // its topics may be hidden
+		return kafka.NotAGroup(fromGroup)
+	}
+	if g.Members > 0 {
+		return fmt.Errorf("%w: %q still reads, so a queue cannot start where it is", kafka.ErrGroupNotEmpty, fromGroup)
+	}
+	return nil
+}
+
+// ensure creates the queue's topics unless it exists. Other instances may do so at the same time.
+func (s *site) ensure(ctx context.Context, fromGroup string) error {
+	if exists, err := s.exists(ctx); exists || err != nil {
+		return err
+	}
+	if refusal := s.checkName(ctx, fromGroup); refusal != nil {
+		if exists, _ := s.exists(ctx); exists { // the group is that of a quicker instance
+			return nil
+		}
+		return refusal
+	}
+	if err := s.createState(ctx); err != nil {
+		return err
+	}
+	log, err := s.openStateLog(ctx)
+	if err != nil {
+		return err
+	}
+	defer log.close()
+	if err := statelog.Create(ctx, log); err != nil {
+		return err
+	}
+	return s.publish(ctx)
+}
+
+// keepsAll has the settings without which Kafka would remove parts of the state.
+var keepsAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+
+func (s *site) createState(ctx context.Context) error {
+	settings := s.unlessGiven(map[string]string{"segment.bytes": "67108864", "segment.ms": "86400000"})
+	for name, value := range keepsAll {
+		settings[name] = value
+	}
+	return s.createTopic(ctx, s.state, 1, settings)
+}
+
+// publish follows the writing of a state, and makes the queue exist.
+func (s *site) publish(ctx context.Context) error {
+	if err := s.createTransient(ctx, s.replies, replyPartitions); err != nil {
+		return err
+	}
+	return s.createTransient(ctx, s.calls, 1)
+}
+
+func (s *site) createTransient(ctx context.Context, name string, partitions int) error {
+	settings := s.unlessGiven(map[string]string{"retention.ms": "3600000", "segment.ms": "3600000"})
+	settings["cleanup.policy"] = "delete"
+	return s.createTopic(ctx, name, partitions, settings)
+}
+
+// unlessGiven lets the program's defaults win, since a policy of the cluster may demand them. -1 is the client's own default.
+func (s *site) unlessGiven(settings map[string]string) map[string]string {
+	for name := range settings {
+		if given := s.TopicDefaults[name]; given != "" && given != "-1" {
+			delete(settings, name)
+		}
+	}
+	return settings
+}
+
+func (s *site) createTopic(ctx context.Context, name string, partitions int, settings map[string]string) error {
+	err := s.Cluster.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: partitions, Config: settings})
+	if errors.Is(err, kafka.ErrTopicExists) {
+		err = s.Cluster.AwaitTopic(ctx, name)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot create the queue's topic: %w", err)
+	}
+	return nil
+}
+
+// checkState returns an error if the state topic of a queue that exists is missing, or is set to lose records.
+func (s *site) checkState(ctx context.Context) error {
+	found, err := s.Cluster.Topics(ctx, []string{s.state, s.calls})
+	switch {
+	case err != nil:
+		return err
+	case found[s.calls].Leaders == nil:
+		return kafka.UnknownQueue(s.queue)
+	case found[s.state].Leaders == nil:
+		return s.stateError(fmt.Errorf("%w: the topic has been deleted", statelog.ErrIncomplete))
+	case found[s.state].ID == meta.TopicID{}:
+		return fmt.Errorf("%w: the cluster has no topic ids; FullQueues needs Kafka 3.5 or later", kafka.ErrUnsupported)
+	}
+	settings, err := s.Cluster.Settings(ctx, s.state)
+	for name, want := range keepsAll {
+		if got, isShown := settings[name]; isShown && got != want {
+			return fmt.Errorf("%w: %s has %s=%.40q, but must be neither compacted nor cut; set %s=%s", kafka.ErrCorrupt,
+				s.state, name, got, name, want)
+		}
+	}
+	return err
+}
+
+// stateError adds the topic, and the way out, to an error in reading the state.
+func (s *site) stateError(err error) error {
+	if errors.Is(err, statelog.ErrIncomplete) {
+		err = fmt.Errorf("%w; Admin.DeleteGroup starts the queue over, which runs all records of its topics again", err)
+	}
+	return fmt.Errorf("cannot read %s: %w", s.state, err)
+}
+
+// remove deletes the queue's topics and its group. After an error it can be repeated. Errors: kafka.ErrGroupNotEmpty.
+func (s *site) remove(ctx context.Context) error {
+	admin := s.Cluster.Admin()
+	switch err := admin.DeleteGroup(ctx, s.queue); {
+	case errors.Is(err, kafka.ErrGroupNotEmpty):
+		return kafka.QueueIsOpen(s.queue)
+	case err != nil && !errors.Is(err, kafka.ErrUnknownGroup):
+		return err
+	}
+	for _, topic := range []string{s.calls, s.replies, s.state} {
+		if err := admin.DeleteTopic(ctx, topic); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Feed brings the records of a cluster to a keeper that has no topics of its own. It is safe for concurrent use.
+type Feed interface {
+	// Follow begins to copy the topics of a configuration, and calls join, which makes them the queue's.
+	Follow(ctx context.Context, config stream.QueueConfig, join func() error) error
+	// CatchUp waits until the queue can see all records that were stored before the call, and Reach until it can see one.
+	// Errors: kafka.ErrTimeout if the copy stands still.
+	CatchUp(ctx context.Context) error
+	Reach(ctx context.Context, record queue.Place) error
+	// SetOffsets and RemoveTopics are those of queue.Queue.
+	SetOffsets(ctx context.Context, q *queue.Queue, starts []queue.Place) error
+	RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error
+}
+
+// NewFedServer is NewServer for an engine that is only the cache of a queue.
+func NewFedServer(engine *stream.Engine, feed Feed) *Server {
+	s := NewServer(engine)
+	s.feed = feed
+	return s
+}
+
+// briefCatchUp is how long a call waits for the feed if it can do without. Figures are needed most during an outage.
+const briefCatchUp = time.Second
+
+// serve has the feed, if there is one, bring the records that a call has to cover.
+func (in *incoming) serve(ctx context.Context, request call) (err error) {
+	if in.feed == nil {
+		return request.serve(ctx, in)
+	}
+	switch r := request.(type) {
+	case *openCall:
+		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
+	case *getCall, *pageCall, *countDeadCall, *changeCall, *signalCall, *notesCall, *findOpenCall:
+		err = in.feed.CatchUp(ctx)
+	case *listCall:
+		if r.serial == 0 {
+			err = in.feed.CatchUp(ctx)
+		}
+	case *waitCall:
+		if err = in.feed.CatchUp(ctx); errors.Is(err, kafka.ErrTimeout) {
+			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
+		}
+	case *jobOfCall:
+		err = in.feed.Reach(ctx, r.record)
+	case *describeCall, *explainCall:
+		in.lagging = in.catchUpBriefly(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return request.serve(ctx, in)
+}
+
+func (in *incoming) catchUpBriefly(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, briefCatchUp)
+	defer cancel()
+	return in.feed.CatchUp(ctx)
+}
+
+// awaitReplacements precedes the Finish of a job that enqueues its own id. That record would replace one that has replaced the
+// job, if the queue could not see it yet. As in an engine, a partition that cannot be read does not end the chain.
+func (in *incoming) awaitReplacements(ctx context.Context, id string, next []stream.Record) {
+	if in.feed == nil || id == "" {
+		return
+	}
+	for _, r := range next {
+		for _, h := range r.Headers {
+			if h.Key == kafka.HeaderJobID && string(h.Value) == id {
+				_ = in.catchUpBriefly(ctx)
+				return
+			}
+		}
+	}
+}
+
+// SetQueueOffsets is stream.Admin.SetOffsets for a queue on Kafka.
+func (c *Client) SetQueueOffsets(ctx context.Context, name string, offsets stream.Offsets) error {
+	var request offsetsCall
+	for tp, at := range offsets {
+		request.starts = append(request.starts, queue.Place{TopicPartition: tp, Offset: at.Offset})
+	}
+	return c.write(ctx, name, &request, c.unlessSent)
+}
+
+// RemoveQueueTopics is stream.Admin.DeleteOffsets for a queue on Kafka.
+func (c *Client) RemoveQueueTopics(ctx context.Context, name string, topics []string) error {
+	return c.write(ctx, name, &offsetsCall{removed: topics}, c.isBrief)
+}
+
+// offsetsCall sets offsets, or else removes topics. A Runnel has Kafka's requests for both.
+type offsetsCall struct {
+	starts  []queue.Place
+	removed []string
+	noResults
+}
+
+func (o *offsetsCall) arguments(c *codec) {
+	list(c, &o.starts, func(c *codec, start *queue.Place) {
+		c.place(start)
+		c.require(start.Offset >= 0)
+	})
+	list(c, &o.removed, (*codec).text)
+}
+
+func (o *offsetsCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	switch {
+	case err != nil:
+		return err
+	case in.feed == nil:
+		return kafka.ErrUnsupported
+	case len(o.starts) > 0:
+		return in.feed.SetOffsets(ctx, q, o.starts)
+	}
+	return in.feed.RemoveTopics(ctx, q, o.removed)
+}

@@ -1,0 +1,163 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// On Kafka, the instances with Options.FullQueues elect one of themselves to run each queue. This file and elected_member.go send
+// the requests of package elected.
+
+func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
+	o := &c.options
+	inner := newClient(c.seeds, *o)
+	inner.conn = c.conn
+	return elected.New(elected.Options{
+		Cluster: electedCluster{inner}, ClientID: o.ClientID, CacheDir: o.CacheDir, TopicDefaults: o.TopicDefaults,
+		Timeout: o.RequestTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
+	})
+}
+
+// electedCluster implements elected.Cluster. It has a client of its own, so that its producers stay out of the program's metrics,
+// and can still be opened while the program's client drains its queues.
+type electedCluster struct{ *clusterClient }
+
+func (c electedCluster) Topics(ctx context.Context, names []string) (map[string]elected.Topic, error) {
+	m, err := c.conn.metadata(ctx, names)
+	topics := map[string]elected.Topic{}
+	for name, t := range m {
+		topics[name] = elected.Topic{ID: t.id, Leaders: t.leaders, Epochs: t.epochs}
+		if cached, ok := c.topics.Load(name); ok && len(cached.(*cachedTopic).leaders) < len(t.leaders) {
+			c.topicChanged(name)
+		}
+	}
+	return topics, err
+}
+
+func (c electedCluster) AwaitTopic(ctx context.Context, name string) error {
+	return c.admin().awaitPartitions(ctx, name, 1)
+}
+
+func (c electedCluster) IsDeleted(ctx context.Context, name string, id meta.TopicID) bool {
+	brokers, _ := c.conn.brokers(ctx)
+	for _, b := range brokers {
+		if m, err := readMetadata(ctx, c.conn.Broker(int(b.NodeID)), []string{name}); err != nil || m[name].id == id {
+			return false
+		}
+	}
+	return len(brokers) > 0
+}
+
+func (c electedCluster) Settings(ctx context.Context, topic string) (map[string]string, error) {
+	all, _, err := c.conn.settings(ctx, topicResource(topic))
+	return all, err
+}
+
+func (c electedCluster) CheckRights(ctx context.Context, byTopic map[string][]string) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.IncludeTopicAuthorizedOperations = true
+	for _, name := range slices.Sorted(maps.Keys(byTopic)) {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	return query(ctx, c.conn, req, func(resp *kmsg.MetadataResponse) error {
+		var missing []error
+		for _, t := range resp.Topics {
+			for _, right := range byTopic[orEmpty(t.Topic)] {
+				operation, _ := kmsg.ParseACLOperation(right)
+				if t.ErrorCode == 0 && t.AuthorizedOperations > 0 && t.AuthorizedOperations&(1<<operation) == 0 {
+					missing = append(missing, fmt.Errorf("%w: the queue needs %s on the topic %s", ErrAccessDenied, right, *t.Topic))
+				}
+			}
+		}
+		return errors.Join(missing...)
+	})
+}
+
+func (c electedCluster) Ends(ctx context.Context, iso stream.Isolation, tps ...stream.TopicPartition) (stream.Offsets, error) {
+	return c.conn.listOffsets(ctx, atEnd, iso, tps)
+}
+
+func (c electedCluster) Group(ctx context.Context, name string) (elected.Group, error) {
+	g, err := describeBy(ctx, name, c.conn.describeClassicGroup, c.conn.describeConsumerGroup, c.conn.describeShareGroup)
+	if errors.Is(err, kafka.ErrUnknownGroup) {
+		return elected.Group{}, nil
+	}
+	if err != nil || g.Queue != nil {
+		return elected.Group{IsShareGroup: g.Queue != nil}, err
+	}
+	offsets, err := c.conn.committed(ctx, name, nil, false)
+	return elected.Group{Members: len(g.Members), Offsets: offsets}, err
+}
+
+func (c electedCluster) NewFetcher() (elected.Fetcher, error) {
+	conn, err := c.newConn()
+	return electedFetcher{c.clusterClient, conn}, err
+}
+
+// electedFetchBytes limits a response to a keeper.
+const electedFetchBytes = 4 << 20
+
+type electedFetcher struct {
+	client *clusterClient
+	*conn
+}
+
+func (f electedFetcher) Fetch(
+	ctx context.Context, leader int32, iso stream.Isolation, wait time.Duration, cursors ...*elected.Cursor,
+) {
+	parts := make([]*partitionFetch, len(cursors))
+	for i, c := range cursors {
+		parts[i] = &partitionFetch{
+			tp: c.TopicPartition, topicID: c.TopicID, offset: c.Offset,
+			leaderEpoch: c.LeaderEpoch, batchEpoch: c.Epoch, newLeader: !c.IsVerified,
+		}
+		if leader < 0 {
+			parts[i].err = codeError(kerr.LeaderNotAvailable.Code, c.TopicPartition, nil)
+		}
+	}
+	if leader >= 0 {
+		f.fetchVerified(ctx, f.Broker(int(leader)), fetchOptions{isolation: iso, wait: wait}, parts)
+	}
+
+	for i, p := range parts {
+		c := cursors[i]
+		c.Offset = p.offset
+		c.Epoch = p.batchEpoch
+		c.IsVerified = p.err == nil
+		c.Err = p.err
+		c.Records = make([]stream.Record, len(p.records))
+		for n, r := range p.records {
+			c.Records[n] = toRecord(r)
+		}
+		if lost, ok := errors.AsType[*truncation](p.err); ok {
+			c.LostFrom = &lost.end
+		}
+	}
+}
+
+func (f electedFetcher) fetchVerified(ctx context.Context, leader kmsg.Requestor, o fetchOptions, parts []*partitionFetch) {
+	o.minBytes = 1
+	o.maxBytes = electedFetchBytes
+	verified := findTruncations(ctx, leader, parts)
+	if len(verified) < len(parts) {
+		o.wait = 0
+	}
+	if len(verified) > 0 {
+		f.client.fetch(ctx, leader, o, verified...)
+	}
+	if errors.Is(parts[0].err, errConnect) {
+		_, _ = f.brokers(ctx) // the broker may have a new address
+	}
+}

@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// electedAdmin is fullAdmin for Kafka, which knows a full queue only as a group and three topics.
+type electedAdmin struct {
+	fullAdmin
+	queues *elected.Queues
+}
+
+// Topics without names leaves out those of the queues, as it does Kafka's own.
+func (a electedAdmin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo, error) {
+	topics, err := a.admin.Topics(ctx, names...)
+	if len(names) == 0 {
+		topics = slices.DeleteFunc(topics, func(t stream.TopicInfo) bool { return elected.QueueOfTopic(t.Name) != "" })
+	}
+	return topics, err
+}
+
+func (a electedAdmin) Groups(ctx context.Context, names ...string) ([]stream.GroupInfo, error) {
+	ctx = usercode.OrBackground(ctx)
+	if len(names) > 0 {
+		return describeEach(ctx, names, false, a.groupOrQueue)
+	}
+	groups, err := a.groupNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	queues, err := a.queues.Names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return describeEach(ctx, append(groups, queues...), true, a.groupOrQueue)
+}
+
+func (a electedAdmin) groupOrQueue(ctx context.Context, name string) (stream.GroupInfo, error) {
+	switch isQueue, err := a.queues.Has(ctx, name); {
+	case err != nil:
+		return stream.GroupInfo{}, err
+	case isQueue:
+		return a.DescribeQueue(ctx, name)
+	}
+	return a.groupInfo(ctx, name)
+}
+
+func (a electedAdmin) Explain(ctx context.Context, group string) ([]stream.Explanation, error) {
+	ctx = usercode.OrBackground(ctx)
+	switch isQueue, err := a.queues.Has(ctx, group); {
+	case err != nil:
+		return nil, err
+	case isQueue:
+		return a.ExplainQueue(ctx, group)
+	}
+	return a.admin.Explain(ctx, group)
+}
+
+func (a electedAdmin) DeleteGroup(ctx context.Context, group string) error {
+	ctx = usercode.OrBackground(ctx)
+	switch isQueue, err := a.queues.Has(ctx, group); {
+	case err != nil:
+		return err
+	case isQueue:
+		return a.queues.Delete(ctx, group)
+	}
+	return a.admin.DeleteGroup(ctx, group)
+}
+
+func (a electedAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {
+	ctx = usercode.OrBackground(ctx)
+	switch isQueue, err := a.queues.Has(ctx, group); {
+	case err != nil:
+		return err
+	case !isQueue:
+		return a.admin.SetOffsets(ctx, group, o)
+	}
+	if err := a.conn.checkOffsets(ctx, o); err != nil {
+		return err
+	}
+	starts, err := a.conn.listOffsets(ctx, atStart, stream.ReadUncommitted, partitionsOf(o))
+	if err != nil {
+		return err
+	}
+	for tp, at := range o {
+		starts[tp] = stream.OffsetMetadata{Offset: max(at.Offset, starts[tp].Offset)}
+	}
+	return a.SetQueueOffsets(ctx, group, starts)
+}
+
+func (a electedAdmin) ResetOffsets(
+	ctx context.Context, group string, to stream.OffsetSpec, tps ...stream.TopicPartition,
+) (stream.Offsets, error) {
+	ctx = usercode.OrBackground(ctx)
+	switch isQueue, err := a.queues.Has(ctx, group); {
+	case err != nil:
+		return nil, err
+	case !isQueue:
+		return a.admin.ResetOffsets(ctx, group, to, tps...)
+	}
+	g, err := a.DescribeQueue(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	o, err := a.resolveOffsets(ctx, to, g.Offsets, tps)
+	if err == nil {
+		err = a.SetQueueOffsets(ctx, group, o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return o, nil
+}
+
+func (a electedAdmin) DeleteOffsets(ctx context.Context, group string, tps ...stream.TopicPartition) error {
+	ctx = usercode.OrBackground(ctx)
+	switch isQueue, err := a.queues.Has(ctx, group); {
+	case err != nil:
+		return err
+	case isQueue:
+		return a.RemoveQueueTopics(ctx, group, topicsOf(tps))
+	}
+	return a.admin.DeleteOffsets(ctx, group, tps...)
+}
+
+// findOpenJob is client.JobFinder.FindOpen.
+func (c *clusterClient) findOpenJob(ctx context.Context, topic, id string) (queue, state string, err error) {
+	if c.elected == nil {
+		return c.keeper.FindOpenJob(ctx, "", topic, id)
+	}
+	names, err := c.elected.Names(ctx)
+	for i := 0; i < len(names) && queue == "" && err == nil; i++ {
+		if c.elected.MayWorkOn(ctx, names[i], topic) {
+			queue, state, err = c.keeper.FindOpenJob(ctx, names[i], topic, id)
+		}
+		if isAny(err, kafka.ErrUnknownGroup, ErrAccessDenied) { // deleted, or another tenant's
+			err = nil
+		}
+	}
+	return queue, state, err
+}
