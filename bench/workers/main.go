@@ -1,214 +1,108 @@
 // Workers measures a queue whose workers connect with cluster.Options.FullQueues, beside the embedded queue.
 //
-//	go run ./bench/workers -dir /mnt/data
+//	go run ./bench/workers -dir /mnt/data [-kafka 4.4.0]
 //
 // The server and the instances share this process, and talk over loopback TCP. Jobs have 100 bytes, an id and a key. A job
-// that runs twice gives exit status 1.
+// that runs twice gives exit status 1. -kafka starts one broker on this machine, which needs Java and Maven.
 package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
-	"net"
 	"os"
+	"regexp"
 	"slices"
-	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
-	"github.com/runnelmq/runnel/stream"
-	"github.com/runnelmq/runnel/stream/cluster"
-	"github.com/runnelmq/runnel/stream/wire"
+	"github.com/runnelmq/runnel/internal/test/realkafka"
 )
 
+// place says which process runs the queue.
+type place string
+
 const (
-	name    = "jobs" // of the topic and the queue
-	callers = 256
-	keys    = 10_000
+	embedded place = "embedded"
+	onRunnel place = "Runnel"
+	onKafka  place = "Kafka"
 )
 
 type row struct {
 	title     string
-	instances int // 0: the queue is embedded
+	place     place
+	instances int
 	measure   func(*service) (float64, error)
 }
 
-func rows() []row {
-	all := []row{
-		{"jobs/s, 256 workers, embedded", 0, rate(100_000, 256, 0)},
-		{"jobs/s, 256 workers, 1 instance", 1, rate(100_000, 256, 0)},
-		{"µs from Enqueue to an idle handler, embedded", 0, delay},
-		{"µs from Enqueue to an idle handler, 1 instance", 1, delay},
-	}
-	for _, n := range []int{1, 2, 4, 8} {
-		title := fmt.Sprintf("jobs/s of 20 ms each, %d × 16 workers", n)
-		all = append(all, row{title, n, rate(1600*n, 16, 20*time.Millisecond)})
-	}
-	return all
-}
+func (r row) String() string { return fmt.Sprintf("%s, %s, %d", r.title, r.place, r.instances) }
 
-func main() {
-	dir := flag.String("dir", os.TempDir(), "directory for the engine's files")
-	rounds := flag.Int("rounds", 3, "rounds, in each of which all rows take turns")
-	flag.Parse()
-	fmt.Printf("%v\n\n", machine.Describe(*dir))
-
-	ctx := harness.Interruptible()
-	results := map[string][]float64{}
-	for range max(*rounds, 1) {
-		for _, r := range rows() {
-			result, err := r.run(ctx, *dir)
-			if err != nil {
-				log.Fatalf("%s: %v", r.title, err)
-			}
-			results[r.title] = append(results[r.title], result)
+func rows(backlog int) []row {
+	const rateTitle, delayTitle = "jobs/s with 256 workers", "µs from Enqueue to an idle handler"
+	all := []row{{rateTitle, embedded, 1, rate(100_000, 256, 0)}, {delayTitle, embedded, 1, delay}}
+	for _, p := range []place{onRunnel, onKafka} {
+		all = append(all, row{rateTitle, p, 1, rate(100_000, 256, 0)}, row{rateTitle, p, 4, rate(100_000, 64, 0)})
+		all = append(all, row{delayTitle, p, 2, delay})
+		for _, n := range []int{1, 2, 4, 8} {
+			all = append(all, row{"jobs/s of 20 ms with 16 workers each", p, n, rate(1600*n, 16, 20*time.Millisecond)})
 		}
 	}
-	for _, r := range rows() {
-		all := results[r.title]
-		fmt.Printf("%-48s %8.0f (%.0f to %.0f)\n", r.title, median(all), slices.Min(all), slices.Max(all))
+	return append(all,
+		row{"ms of pause at a kill", onKafka, 2, takeover(backlog, true)},
+		row{"ms of pause at a deploy", onKafka, 2, takeover(backlog, false)})
+}
+
+var (
+	parentDir    = flag.String("dir", os.TempDir(), "directory for the engine's files, and for the caches")
+	rounds       = flag.Int("rounds", 3, "rounds, in each of which all rows take turns")
+	kafkaVersion = flag.String("kafka", "", "also measure on this version of Apache Kafka")
+	backlog      = flag.Int("backlog", 1_000_000, "scheduled jobs at a takeover")
+	only         = flag.String("rows", "", "regular expression for the rows to measure")
+	verbose      = flag.Bool("v", false, "show the log of the instances")
+)
+
+func main() {
+	flag.Parse()
+	if err := run(harness.Interruptible()); err != nil {
+		log.Fatal(err)
 	}
+}
+
+func run(ctx context.Context) error {
+	wanted, err := regexp.Compile(*only)
+	if err != nil {
+		return err
+	}
+	var brokers []string
+	if *kafkaVersion != "" {
+		kafka, err := realkafka.Start(ctx, realkafka.Options{Version: *kafkaVersion})
+		if err != nil {
+			return err
+		}
+		defer kafka.Close()
+		brokers = kafka.Addrs
+	}
+	chosen := slices.DeleteFunc(rows(*backlog), func(r row) bool {
+		return r.place == onKafka && brokers == nil || !wanted.MatchString(r.String())
+	})
+	fmt.Printf("%v\n\nfigure, keeper, instances\n", machine.Describe(*parentDir))
+
+	results := make([][]float64, len(chosen))
+	for range max(*rounds, 1) {
+		for i, r := range chosen {
+			result, err := r.run(ctx, brokers)
+			if err != nil {
+				return fmt.Errorf("%v: %w", r, err)
+			}
+			results[i] = append(results[i], result)
+		}
+	}
+	for i, all := range results {
+		fmt.Printf("%-52v %8.0f (%.0f to %.0f)\n", chosen[i], median(all), slices.Min(all), slices.Max(all))
+	}
+	return nil
 }
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
-
-// service is the clients of one measurement. The first one enqueues.
-type service struct {
-	ctx      context.Context
-	clients  []stream.Client
-	producer stream.Producer
-	jobs     *stream.Jobs
-}
-
-func (r row) run(ctx context.Context, parent string) (_ float64, err error) {
-	dir, err := os.MkdirTemp(parent, "runnel-bench-")
-	if err != nil {
-		return 0, err
-	}
-	defer os.RemoveAll(dir)
-	eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{}})
-	if err != nil {
-		return 0, err
-	}
-	s := &service{ctx: ctx}
-	defer func() {
-		for _, c := range append(s.clients, eng) {
-			err = errors.Join(err, c.Close())
-		}
-	}()
-	if err := s.connect(eng, r.instances); err != nil {
-		return 0, err
-	}
-	if s.producer, err = s.clients[0].NewProducer(ctx, stream.ProducerConfig{}); err != nil {
-		return 0, err
-	}
-	s.jobs = stream.JobsOf(s.clients[0], name)
-	return r.measure(s)
-}
-
-func (s *service) connect(eng *stream.Engine, instances int) error {
-	if instances == 0 {
-		s.clients = []stream.Client{eng}
-		return nil
-	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	server, err := wire.Serve(eng, listener, nil)
-	if err != nil {
-		return err
-	}
-	for range instances {
-		c, err := cluster.Connect(s.ctx, []string{server.Addr()}, &cluster.Options{FullQueues: true})
-		if err != nil {
-			return err
-		}
-		s.clients = append(s.clients, c)
-	}
-	return nil
-}
-
-// work runs the queue on each client. The channel gets the id of each job whose work is done.
-func (s *service) work(jobs, workers int, each time.Duration) (<-chan string, error) {
-	done := make(chan string, 2*jobs)
-	for _, c := range s.clients {
-		config := stream.QueueConfig{Group: name, Topics: []string{name}, Workers: workers, PerKey: 1, DedupWindow: time.Hour}
-		q, err := c.NewQueue(s.ctx, config)
-		if err != nil {
-			return nil, err
-		}
-		go q.Run(s.ctx, func(_ context.Context, d *stream.Delivery) error {
-			time.Sleep(each)
-			done <- d.ID
-			return nil
-		})
-	}
-	return done, nil
-}
-
-func (s *service) enqueue(n int) error {
-	_, err := s.jobs.Enqueue(s.ctx, s.producer, &stream.Record{
-		Topic: name, Key: []byte(strconv.Itoa(n % keys)), Value: make([]byte, 100),
-		Headers: []stream.Header{stream.JobID(strconv.Itoa(n))},
-	})
-	return err
-}
-
-// await waits for that many different jobs.
-func (s *service) await(done <-chan string, jobs int) error {
-	seen := make(map[string]bool, jobs)
-	for range jobs {
-		select {
-		case id := <-done:
-			if seen[id] {
-				return fmt.Errorf("job %s has run twice", id)
-			}
-			seen[id] = true
-		case <-s.ctx.Done():
-			return s.ctx.Err()
-		}
-	}
-	return nil
-}
-
-// rate measures how many jobs are enqueued and run in a second.
-func rate(jobs, workers int, each time.Duration) func(*service) (float64, error) {
-	return func(s *service) (float64, error) {
-		done, err := s.work(jobs, workers, each)
-		if err != nil {
-			return 0, err
-		}
-		began := time.Now()
-		var last atomic.Int64
-		err = harness.Parallel(callers, func(int) (err error) {
-			for n := int(last.Add(1)); n <= jobs && err == nil; n = int(last.Add(1)) {
-				err = s.enqueue(n)
-			}
-			return err
-		})
-		if err == nil {
-			err = s.await(done, jobs)
-		}
-		return float64(jobs) / time.Since(began).Seconds(), err
-	}
-}
-
-func delay(s *service) (float64, error) {
-	delays := make([]float64, 200)
-	done, err := s.work(len(delays), 8, 0)
-	for n := 0; n < len(delays) && err == nil; n++ {
-		time.Sleep(5 * time.Millisecond)
-		began := time.Now()
-		if err = s.enqueue(n); err == nil {
-			err = s.await(done, 1)
-		}
-		delays[n] = float64(time.Since(began).Microseconds())
-	}
-	return median(delays), err
-}
