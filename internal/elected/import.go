@@ -70,7 +70,10 @@ func (t *term) copyTopics() error {
 	if err != nil {
 		return err
 	}
-	if t.feed, err = newFeed(t, func() []string { return queues[t.queue].Topics }); err != nil {
+	if t.feed, err = newFeed(t, t.mirror.Topics); err != nil {
+		return err
+	}
+	if err := t.feed.change(t.ctx, queues[t.queue].Topics, nil, func() error { return nil }); err != nil {
 		return err
 	}
 	t.spawn(t.feed.run)

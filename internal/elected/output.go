@@ -151,6 +151,11 @@ func (o *output) Copy(topic string, copies []queue.Copy) []error {
 }
 
 func (o *output) prepareCopies(ctx context.Context, topic string) (partitions int32, err error) {
+	select {
+	case <-o.term.serving: // an import leaves the letters to the first keeper
+	case <-ctx.Done():
+		return 0, kafka.ErrClosed
+	}
 	found, err := o.term.Cluster.Topics(ctx, []string{topic})
 	if err != nil {
 		return 0, err

@@ -21,7 +21,7 @@ import (
 )
 
 // errResigned ends a term that has not failed.
-var errResigned = errors.New("the instance has stopped running the queue")
+var errResigned = errors.New("the queue is not open here any more")
 
 // term is the time for which this instance is a queue's keeper, with the rebuild before it.
 type term struct {
