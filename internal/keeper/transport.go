@@ -59,6 +59,7 @@ const (
 
 // The first byte of its response.
 const (
-	ResponseReply byte = 1 // the reply follows
-	ResponseBusy  byte = 2 // the server has no memory for the call
+	ResponseReply   byte = 1 // the reply follows
+	ResponseBusy    byte = 2 // the server has no memory for the call
+	ResponseDropped byte = 3 // it has served the call, but has no memory for the reply
 )

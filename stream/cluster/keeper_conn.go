@@ -173,16 +173,25 @@ func (k *keeperConn) call(ctx context.Context, request []byte) ([]byte, error) {
 
 	select {
 	case body := <-response:
-		if body[0] != keeper.ResponseReply {
-			return nil, fmt.Errorf("%w: the server has no room in its RequestMemory", keeper.ErrAway)
-		}
-		return body[1:], nil
+		return replyIn(body)
 	case <-k.ctx.Done():
 		return nil, kafka.OutcomeUnknown(k.lost())
 	case <-ctx.Done():
 		go k.cancel(id) // the connection may be congested
 		return nil, kafka.OutcomeUnknown(kafka.ContextError(ctx))
 	}
+}
+
+var errServerBusy = fmt.Errorf("%w: the server has no room in its RequestMemory", keeper.ErrAway)
+
+func replyIn(response []byte) ([]byte, error) {
+	switch response[0] {
+	case keeper.ResponseReply:
+		return response[1:], nil
+	case keeper.ResponseBusy:
+		return nil, errServerBusy
+	}
+	return nil, kafka.OutcomeUnknown(errServerBusy)
 }
 
 func (k *keeperConn) cancel(id int32) {

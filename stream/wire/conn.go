@@ -125,6 +125,9 @@ func (c *conn) open() error {
 
 func (c *conn) serveRequest() error {
 	frame, err := c.readFrame()
+	if err == errCallRefused {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -212,7 +215,7 @@ func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	if isForKmsg && size > maxDecoded {
 		return nil, fmt.Errorf("%s request of %d bytes; the limit is %d", kmsg.NameForKey(key), size, maxDecoded)
 	}
-	if err := c.reserve(&c.requestMemory, bufferSize(size)); err != nil {
+	if err := c.reserveFrame(head, size); err != nil {
 		return nil, err
 	}
 	c.frame = getBuffer(size)
@@ -227,6 +230,13 @@ func (c *conn) readLarge(head []byte, size int) ([]byte, error) {
 	}
 	c.reserved = size * decodedFactor
 	return p, nil
+}
+
+func (c *conn) reserveFrame(head []byte, size int) error {
+	if c.queueCalls != nil {
+		return c.queueCalls.reserveRequest(head, size)
+	}
+	return c.reserve(&c.requestMemory, bufferSize(size))
 }
 
 // reserve takes n bytes of b. The wait does not count against the client's time to send.

@@ -24,7 +24,9 @@ type callResponse struct {
 	id     int32
 	status byte
 	reply  []byte
-	memory int // its call's share of callMemory, which is free once the response is written
+	// These are free once the response is written.
+	memory int // its call's share of callMemory
+	copied int // its reply's share of fetchMemory
 }
 
 // maxUnwritten is how many responses can share a write.
@@ -87,7 +89,37 @@ func (q *queueCalls) start(id int32, request []byte) {
 			q.warn("closing Kafka connection", "remote", q.clientHost, "error", err)
 			q.hangUp()
 		}
+		q.reserveReply(&response)
 	})
+}
+
+// reserveReply counts a reply that is larger than its call's share. Without room it drops the reply, which would take its
+// memory while it waited. The client deals with that as with any lost reply.
+func (q *queueCalls) reserveReply(r *callResponse) {
+	switch {
+	case len(r.reply) <= r.memory:
+	case q.fetchMemory.tryAcquire(cap(r.reply)) == nil:
+		r.copied = cap(r.reply)
+	default:
+		r.status = keeper.ResponseDropped
+		r.reply = nil
+	}
+}
+
+// errCallRefused says that a request has been skipped and answered.
+var errCallRefused = errors.New("no room for the call")
+
+// reserveRequest takes the memory for a large request that begins with head, or skips the request. Like start, it never waits.
+func (q *queueCalls) reserveRequest(head []byte, size int) error {
+	if q.requestMemory.tryAcquire(bufferSize(size)) == nil {
+		return nil
+	}
+	id := int32(binary.BigEndian.Uint32(head[4:]))
+	if _, err := q.in.Discard(size - len(head)); err != nil {
+		return err
+	}
+	q.responses <- callResponse{id: id, status: keeper.ResponseBusy}
+	return errCallRefused
 }
 
 // writeResponses also takes the responses after a hang-up, to free their memory.
@@ -96,13 +128,24 @@ func (q *queueCalls) writeResponses() {
 	for r := range q.responses {
 		out.int32(int32(4 + 1 + len(r.reply)))
 		out.int32(r.id)
-		out.buf = append(append(out.buf, r.status), r.reply...)
+		out.buf = append(out.buf, r.status)
+		if len(r.reply) > freeFetchBytes { // a copy would double its memory
+			q.writeOrHangUp(&out)
+			q.writeOrHangUp(&encoder{buf: r.reply})
+		} else {
+			out.buf = append(out.buf, r.reply...)
+		}
 		if len(q.responses) == 0 || len(out.buf) > readBuffer {
-			if q.write(&out) != nil {
-				q.hangUp()
-			}
+			q.writeOrHangUp(&out)
 		}
 		q.callMemory.free(r.memory)
+		q.fetchMemory.free(r.copied)
+	}
+}
+
+func (q *queueCalls) writeOrHangUp(e *encoder) {
+	if q.write(e) != nil {
+		q.hangUp()
 	}
 }
 
