@@ -230,6 +230,9 @@ type Admin interface {
 	Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 	// DeleteGroup removes a group without members, and its offsets, durably. Errors: ErrUnknownGroup, ErrGroupNotEmpty.
 	// It also removes a queue that is not open, with the state of all its records.
+	//
+	// If a worker of cluster.Options.FullQueues holds a job but is not connected, the call waits until the worker is back or
+	// its lease has ended. So do SetOffsets, ResetOffsets and DeleteOffsets.
 	DeleteGroup(ctx context.Context, group string) error
 	// SetOffsets sets the committed offsets of a group without members, durably and atomically. They may move backwards.
 	// Errors: ErrGroupNotEmpty, ErrOffsetOutOfRange.

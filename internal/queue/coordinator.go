@@ -334,14 +334,14 @@ func (c *Coordinator) Join(
 
 // Delete durably removes a queue and its state. Errors: kafka.ErrUnknownGroup, ErrGroupNotEmpty.
 func (c *Coordinator) Delete(ctx context.Context, name string) error {
-	return c.change(ctx, func() error {
+	return c.changeWhenIdle(ctx, name, func() error {
 		q := c.Queue(name)
 		unknown := kafka.UnknownQueue(name)
 		if q == nil {
 			return unknown
 		}
-		if q.hasMembers() {
-			return kafka.QueueIsOpen(name)
+		if err := q.checkDeletable(); err != nil {
+			return err
 		}
 		if err := q.Flush(ctx); err != nil {
 			return kafka.Certain(err)

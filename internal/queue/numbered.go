@@ -201,11 +201,7 @@ func (q *Queue) ReturnNumbered(numbers map[int64]bool) error {
 	}
 	defer q.unlockAndSave()
 	for _, t := range q.topics {
-		for _, p := range q.usedPartitions(t) {
-			if !p.isRecovered {
-				p.isUsable() // it resumes the leases of the last process
-			}
-		}
+		q.resumeLeasesOf(t)
 	}
 	q.giveBack(func(l *Lease) bool { return l.number != 0 && numbers[l.number] })
 	return nil

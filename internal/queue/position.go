@@ -23,7 +23,7 @@ func (s Start) isIn(p *partition) bool { return p != nil && p.id.Topic == s.Topi
 // in those partitions, and takes topics that it does not have yet. The logs must be durable up to the offsets.
 // Errors: kafka.ErrGroupNotEmpty, ErrUnknownTopic.
 func (q *Queue) SetOffsets(ctx context.Context, offsets map[kafka.TopicPartition]Start) error {
-	return q.coordinator.change(ctx, func() error {
+	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
 		if err := q.restartPartitions(offsets); err != nil {
 			return err
 		}
@@ -36,8 +36,8 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 		return err
 	}
 	defer q.unlockAndSave()
-	if q.memberCount() > 0 {
-		return kafka.QueueIsOpen(q.name)
+	if err := q.checkIdle(); err != nil {
+		return err
 	}
 	if err := q.checkRemovalsStored(); err != nil {
 		return err
@@ -92,7 +92,7 @@ func (q *Queue) partition(tp kafka.TopicPartition) *partition {
 // RemoveTopics durably takes topics out of the queue, with all their jobs. It passes over those that the queue does not
 // have. Errors: kafka.ErrGroupSubscribed if a member works on one.
 func (q *Queue) RemoveTopics(ctx context.Context, names []string) error {
-	return q.coordinator.change(ctx, func() error {
+	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
 		if err := q.dropTopics(sortedSet(names)); err != nil {
 			return err
 		}
@@ -104,12 +104,15 @@ func (q *Queue) dropTopics(names []string) error {
 	if err := q.lock(); err != nil {
 		return err
 	}
-	defer q.unlock()
+	defer q.unlockAndSave()
 	isNamed := func(name string) bool { return slices.Contains(names, name) }
 	for m := range q.members {
 		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 && !m.isSession() {
 			return kafka.QueueIsOpenOn(q.name, m.topicNames[i])
 		}
+	}
+	if err := q.checkNoHolder(names); err != nil {
+		return err
 	}
 	q.endSessions(names)
 

@@ -510,10 +510,13 @@ func (q *Queue) addTopics(names []string) {
 	}
 }
 
-func (q *Queue) hasMembers() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.memberCount() > 0
+// checkDeletable takes mu.
+func (q *Queue) checkDeletable() error {
+	if err := q.lock(); err != nil {
+		return err
+	}
+	defer q.unlockAndSave()
+	return q.checkIdle()
 }
 
 // rewrite marks all that is in memory as unsaved, and retries the partitions that could not be loaded. Tables that a

@@ -1,0 +1,52 @@
+package keeper_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// restartWithout restarts the server while the instance is cut off.
+func (s *site) restartWithout(in *instance) {
+	in.isCutOff.Store(true)
+	s.stop()
+	s.start()
+}
+
+// A queue does not forget a job that may be running, although its worker is no member. The call waits until the worker is
+// back, or its lease has ended (G3).
+func TestAdminWaitsForAbsentWorkers(t *testing.T) {
+	tp := stream.TopicPartition{Topic: "jobs"}
+	for name, c := range map[string]struct {
+		refusal error
+		call    func(context.Context, stream.Admin) error
+	}{
+		"DeleteGroup":   {stream.ErrGroupNotEmpty, func(ctx context.Context, a stream.Admin) error { return a.DeleteGroup(ctx, "q") }},
+		"DeleteOffsets": {stream.ErrGroupSubscribed, func(ctx context.Context, a stream.Admin) error { return a.DeleteOffsets(ctx, "q", tp) }},
+		"SetOffsets": {stream.ErrGroupNotEmpty, func(ctx context.Context, a stream.Admin) error {
+			return a.SetOffsets(ctx, "q", stream.Offsets{tp: {}})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSite(t, func(s *site) {
+				in := s.connect()
+				s.enqueue("a", "")
+				a := next(s, in.run(stream.QueueConfig{}))
+				s.restartWithout(in)
+				brief, cancel := context.WithTimeout(s.Context(), time.Second)
+				defer cancel()
+				is(s, c.call(brief, s.eng.Admin()), context.DeadlineExceeded)
+				time.AfterFunc(time.Second, in.reconnect)
+				is(s, c.call(s.Context(), s.eng.Admin()), c.refusal)
+				s.wantJob("a", stream.JobInWork, 1)
+
+				s.restartWithout(in)
+				kit.Check(s, c.call(s.Context(), s.eng.Admin()))
+				is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
+			})
+		})
+	}
+}
