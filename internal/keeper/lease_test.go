@@ -50,3 +50,26 @@ func TestAdminWaitsForAbsentWorkers(t *testing.T) {
 		})
 	}
 }
+
+// A worker that has not learnt of a lower Lease keeps the old one through restarts. Later leases are short again (G3).
+func TestLoweredLease(t *testing.T) {
+	onSite(t, func(s *site) {
+		first, second := s.connect(), s.connect()
+		s.enqueue("a", "")
+		old := next(s, first.run(stream.QueueConfig{Lease: time.Minute}))
+		first.isCutOff.Store(true)
+		others := second.run(stream.QueueConfig{Lease: 3 * time.Second})
+		for range 2 {
+			s.cutPower()
+			s.start()
+			pass(time.Second)
+		}
+		kit.Eq(s, "attempt", next(s, others).Attempt, 2)
+		is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
+
+		s.restartWithout(second)
+		s.wantJob("a", stream.JobInWork, 2)
+		pass(3 * time.Second)
+		s.wantJob("a", stream.JobReady, 2)
+	})
+}

@@ -38,6 +38,9 @@ type Queue struct {
 	Paused       bool          `json:"paused,omitempty"`
 	MaxRunTime   time.Duration `json:"maxRunTimeNs,omitempty"` // for Kafka clients; see queue.MaxRunTime
 
+	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
+	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
+
 	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
 	// a field above, the field holds.
 	GroupConfig map[string]string `json:"groupConfig,omitempty"`

@@ -192,6 +192,7 @@ type stagedChanges struct {
 
 // stage adds all changes to b.
 func (q *Queue) stage(b *meta.Batch) *stagedChanges {
+	q.updateLongerLease()
 	staged := &stagedChanges{settings: q.settingsUnsaved, removedTopics: len(q.removedTopics)}
 	if staged.settings {
 		b.SetQueue(q.name, q.settings)

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
@@ -81,6 +82,35 @@ func (p *partition) resumeLease(job jobtable.Job) {
 	}
 	l.timer = wheel.NewTimer(l.expire)
 	l.extendBy(q.now.Time, max(q.settings.Lease, q.storedLease))
+}
+
+// updateLongerLease precedes a commit. It has the settings say for how long the next process must resume leases.
+func (q *Queue) updateLongerLease() {
+	if !q.settingsUnsaved && q.settings.LongerLease == 0 {
+		return
+	}
+	q.settingsUnsaved = true
+	q.settings.LongerLease = 0
+	if longest := q.longestLease(); longest > q.settings.Lease {
+		q.settings.LongerLease = longest
+	}
+}
+
+// longestLease returns the most time that a numbered lease has left, even one that has not been resumed yet.
+func (q *Queue) longestLease() (longest time.Duration) {
+	awaitsRecovery := func(p *partition) bool { return !p.isRecovered }
+	for _, name := range q.settings.Topics {
+		if t := q.topics[name]; t == nil || slices.ContainsFunc(t.partitions, awaitsRecovery) {
+			longest = q.storedLease
+		}
+	}
+	now := time.Now()
+	for _, l := range q.leases {
+		if l.number != 0 && l.handedOut {
+			longest = max(longest, l.deadline.Sub(now))
+		}
+	}
+	return longest
 }
 
 // findLease returns the lease if it has not ended, even if it waits for a transaction to do so.

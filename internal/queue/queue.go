@@ -53,7 +53,7 @@ type Queue struct {
 	turns    int64   // calls of begin
 	budget   int     // see budget.go
 
-	storedLease time.Duration // the lease time with which the last process has handed out jobs
+	storedLease time.Duration // the longest lease that the last process may have left behind
 
 	hasAllTables bool  // see loadAllTables
 	isWatching   bool  // the logs wake the partitions; see updateWatch
@@ -184,7 +184,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		readOnly:    c.options.ReadOnly,
 		onRemoved:   c.options.Removed,
 		settings:    settings,
-		storedLease: settings.Lease,
+		storedLease: max(settings.Lease, settings.LongerLease),
 		topics:      map[string]*topic{},
 		members:     map[*Member]struct{}{},
 		leases:      map[leaseKey]*Lease{},
