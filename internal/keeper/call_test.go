@@ -26,7 +26,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite testdata/calls.golden")
 func sampleCalls() []call {
 	at := time.Unix(1_800_000_000, 5)
 	place := queue.Place{TopicPartition: kafka.TopicPartition{Topic: "t", Partition: 1}, Offset: 2}
-	id := queue.LeaseID{Place: place, Number: 3}
+	id := queue.LeaseID{Place: place, Number: 3, Started: 4}
 	headers := []stream.Header{{Key: "\xff", Value: []byte{}}, {Key: "h"}}
 	record := stream.Record{Topic: "t", Partition: 1, Offset: 2, LeaderEpoch: 3, Timestamp: at, Value: []byte("v"), Headers: headers}
 	records := []stream.Record{record}

@@ -22,6 +22,7 @@ func (c *codec) place(p *queue.Place) {
 func (c *codec) leaseID(id *queue.LeaseID) {
 	c.place(&id.Place)
 	number(c, &id.Number)
+	number(c, &id.Started)
 }
 
 func (c *codec) header(h *stream.Header) {

@@ -47,7 +47,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
 		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
 		l := &lease{
 			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial,
-			id:   queue.LeaseID{Place: queue.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number},
+			id:   queue.LeaseID{Place: queue.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
 			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
 		}
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}

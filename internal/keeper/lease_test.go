@@ -73,3 +73,37 @@ func TestLoweredLease(t *testing.T) {
 		s.wantJob("a", stream.JobReady, 2)
 	})
 }
+
+// An attempt that ends after a restart of the server has its start in the history, and counts for its kind.
+func TestResumedLeaseKeepsItsFacts(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := s.connect()
+		s.enqueue("a", "", stream.Header{Key: stream.HeaderKind, Value: []byte("mail")})
+		a := next(s, in.run(stream.QueueConfig{}))
+		started := time.Now()
+		pass(5 * time.Second)
+		s.stop()
+		s.start()
+		kit.Check(s, a.Finish(a.ctx, nil))
+		job := kit.Must(in.jobs().Get(s.Context(), "a"))(s)
+		kit.Eq(s, "Started", job.Started.UnixMilli(), started.UnixMilli())
+		kit.Eq(s, "accepted", s.eng.Metrics().JobKinds["q"]["mail"].Accepted, 1)
+	})
+}
+
+// The lease of a job outlasts its topic, as in an engine, and is not taken for that of the topic's successor.
+func TestLeaseInADeletedTopic(t *testing.T) {
+	onSite(t, func(s *site) {
+		ctx := s.Context()
+		q := s.connect().queue(stream.QueueConfig{})
+		s.enqueue("old", "")
+		old := kit.Must(q.Receive(ctx, 1))(s)
+		kit.Check(s, s.eng.Admin().DeleteTopic(ctx, "jobs"))
+		kit.Check(s, q.Renew(ctx, old...))
+		kit.Check(s, s.eng.Admin().CreateTopic(ctx, "jobs", stream.TopicConfig{}))
+		s.enqueue("new", "")
+		kit.Must(q.Receive(ctx, 1))(s)
+		kit.Check(s, q.Accept(ctx, old...))
+		s.wantJob("new", stream.JobInWork, 1)
+	})
+}

@@ -52,6 +52,7 @@ type Lease struct {
 	kind           *KindCounts // nil: its record has none
 	isWoken        bool        // see wakeJob
 	isEndAnnounced bool        // see announceEnd
+	lacksFacts     bool        // see completeResumed
 
 	// Transactions; see pin.go.
 	pins            int

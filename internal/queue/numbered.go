@@ -18,6 +18,8 @@ import (
 type LeaseID struct {
 	Place
 	Number int64
+	// Started is when the attempt began, in ms of the wall clock. The store lacks it, so a resumed lease takes the holder's word.
+	Started int64
 }
 
 // LeaseStatus says what a LeaseID stands for. The numbers are sent to other processes.
@@ -71,6 +73,7 @@ func (p *partition) resumeLease(job jobtable.Job) {
 		handedOut: true, started: q.now.Sub(q.clock.began),
 		hasCompany: true, // nothing says which other jobs its holder has
 		isWoken:    job.Is(jobtable.Woken),
+		lacksFacts: true,
 	}
 	if job.Is(jobtable.Cancelled) && !job.Is(jobtable.Replaced|jobtable.Removed) {
 		l.cancel()
@@ -82,6 +85,22 @@ func (p *partition) resumeLease(job jobtable.Job) {
 	}
 	l.timer = wheel.NewTimer(l.expire)
 	l.extendBy(q.now.Time, max(q.settings.Lease, q.storedLease))
+}
+
+// completeResumed finds out what only the history and the metrics need, and so does without a record that cannot be read.
+func (l *Lease) completeResumed(startedAt int64) {
+	q := l.Queue()
+	l.lacksFacts = false
+	if 0 < startedAt && startedAt <= q.now.wall {
+		l.startedAt = startedAt
+		l.started = q.now.Sub(q.clock.began) - kafka.Elapsed(startedAt, q.now.wall)
+	}
+	if l.partition.deleted {
+		return
+	}
+	if rec, ok, _, _ := l.partition.recordAt(l.Offset); ok {
+		l.kind = q.countsOfKind(&rec)
+	}
 }
 
 // updateLongerLease precedes a commit. It has the settings say for how long the next process must resume leases.
@@ -125,6 +144,11 @@ func (q *Queue) findLease(id LeaseID) (*Lease, LeaseStatus) {
 		return nil, LeaseFinished
 	case l == nil || l.number == 0 || l.number != id.Number || !l.handedOut:
 		return nil, LeaseEnded
+	}
+	if l.lacksFacts {
+		l.completeResumed(id.Started)
+	}
+	switch {
 	case l.member.check(l, q.now.Time) != nil:
 		return l, LeaseEnded
 	case l.Cancelled():
