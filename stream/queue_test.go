@@ -200,12 +200,7 @@ func TestQueueFollowsTopics(t *testing.T) {
 		create(t, r.eng, "jobs", 2)
 		r.fill(jobs0, 10, 12)
 		r.fill(tp("jobs", 1), 20, 22)
-		err := q.Accept(r.ctx, old...)
-		if r.isWorker {
-			r.is(err, stream.ErrLeaseLost) // it names the lease by its topic, which is now another
-		} else {
-			r.ok(err)
-		}
+		r.ok(q.Accept(r.ctx, old...))
 		r.receive(q, 0, "10#1 20#1 11#1 21#1")
 	})
 }

@@ -329,6 +329,9 @@ func (l *Lease) end(a Ack) {
 	l.ended = true
 	l.member.inWork--
 	delete(q.leases, leaseKey{l.partition, l.Offset})
+	if l.partition.deleted {
+		delete(q.orphans, l.orphanKey())
+	}
 	if l.timer != nil {
 		q.clock.cancel(l.timer)
 	}

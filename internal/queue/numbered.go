@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -132,13 +133,32 @@ func (q *Queue) longestLease() (longest time.Duration) {
 	return longest
 }
 
+// orphanKey finds a numbered lease whose topic is gone. The topic's name may stand for another one by now.
+type orphanKey struct {
+	Place
+	number int64
+}
+
+func (l *Lease) orphanKey() orphanKey {
+	return orphanKey{Place{TopicPartition: l.TopicPartition, Offset: l.Offset}, l.number}
+}
+
+// noteOrphans follows the loss of a topic.
+func (q *Queue) noteOrphans() {
+	for _, l := range q.leases {
+		if l.number != 0 && l.partition.deleted {
+			q.orphans[l.orphanKey()] = l
+		}
+	}
+}
+
 // findLease returns the lease if it has not ended, even if it waits for a transaction to do so.
 func (q *Queue) findLease(id LeaseID) (*Lease, LeaseStatus) {
 	p := q.partition(id.TopicPartition)
 	if p != nil && !p.isRecovered && !p.isUsable() {
 		return nil, LeaseUnreadable
 	}
-	l := q.leases[leaseKey{p, id.Offset}]
+	l := cmp.Or(q.orphans[orphanKey{id.Place, id.Number}], q.leases[leaseKey{p, id.Offset}])
 	switch {
 	case l == nil && p != nil && p.hasFinished(id.Offset):
 		return nil, LeaseFinished

@@ -66,6 +66,7 @@ type Queue struct {
 	isUndecided bool       // a partition could not tell within this round's budget whether it has a job
 	accepts     []Ack      // see Worker.AcceptWithNext
 	leases      map[leaseKey]*Lease
+	orphans     map[orphanKey]*Lease // among leases
 	poison      poison
 
 	watches      map[watchKey][]*watch // see wait.go
@@ -188,6 +189,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		topics:      map[string]*topic{},
 		members:     map[*Member]struct{}{},
 		leases:      map[leaseKey]*Lease{},
+		orphans:     map[orphanKey]*Lease{},
 		kinds:       map[string]*KindCounts{},
 		copyNow:     make(chan struct{}, 1),
 	}
@@ -360,6 +362,7 @@ func (q *Queue) replaceTopic(name string, t *topic) {
 	}
 	if len(old.partitions) > 0 {
 		q.noteLostChildren()
+		q.noteOrphans()
 	}
 	if t == nil {
 		delete(q.topics, name)
