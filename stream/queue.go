@@ -83,7 +83,7 @@ type queueClient struct {
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
-	member, err := e.joinQueue(ctx, &c, queue.MemberOptions{Backoff: &backoff})
+	member, err := e.joinQueue(ctx, &c, queue.MemberOptions{Backoff: &backoff, DefersSettings: client.DefersSettings(ctx)})
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ type call interface {
 
 // calls has the type of each kind. Their positions are sent, so new ones go at the end.
 var calls = []reflect.Type{
-	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](),
+	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](), reflect.TypeFor[adoptCall](),
 	reflect.TypeFor[takeCall](), reflect.TypeFor[renewCall](), reflect.TypeFor[ackCall](),
 	reflect.TypeFor[finishCall](), reflect.TypeFor[saveCall](), reflect.TypeFor[savedCall](), reflect.TypeFor[childCall](),
 	reflect.TypeFor[getCall](), reflect.TypeFor[waitCall](), reflect.TypeFor[listCall](), reflect.TypeFor[pageCall](),

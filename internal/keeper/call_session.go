@@ -65,16 +65,18 @@ const (
 
 // openCall opens a session.
 type openCall struct {
-	worker   string
-	rejoins  bool // see queue.MemberOptions
-	config   stream.QueueConfig
-	settings []setting
+	worker         string
+	rejoins        bool // see queue.MemberOptions
+	defersSettings bool
+	config         stream.QueueConfig
+	settings       []setting
 	noResults
 }
 
 func (o *openCall) arguments(c *codec) {
 	c.text(&o.worker)
 	c.flag(&o.rejoins)
+	c.flag(&o.defersSettings)
 	list(c, &o.config.Topics, (*codec).text)
 	c.flag(&o.config.Prioritize)
 	c.float(&o.config.Rate)
@@ -94,17 +96,39 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 	if err := applySettings(&o.config, o.settings); err != nil {
 		return err
 	}
-	if q, err := in.queue(); err == nil && o.rejoins {
+	if q, err := in.queue(); err == nil && o.rejoins && !o.defersSettings {
 		stored, _ := q.Use()
 		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
 	}
-	options := queue.MemberOptions{Remote: &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host}, Rejoins: o.rejoins}
+	options := queue.MemberOptions{
+		Remote:  &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
+		Rejoins: o.rejoins, DefersSettings: o.defersSettings,
+	}
 	member, err := internals.QueuesOf(in.engine).JoinQueue(ctx, o.config, options)
 	if err != nil {
 		return err
 	}
 	member.Queue().ExpectRemoteProducers()
 	return in.addSession(sessionKey{in.queueName, o.worker}, member)
+}
+
+// adoptCall makes a session's deferred settings the queue's. A take would do so too, but its reply may never come.
+type adoptCall struct {
+	worker string
+	noResults
+}
+
+func (a *adoptCall) arguments(c *codec) { c.text(&a.worker) }
+
+func (a *adoptCall) serve(ctx context.Context, in *incoming) error {
+	session, err := in.session(a.worker)
+	if err != nil {
+		return err
+	}
+	if err := session.member.StoreDeferred(ctx); err != nil {
+		return err
+	}
+	return in.broker.Remote.Await(ctx)
 }
 
 // watchCall keeps a session alive, and returns early if the worker should renew its leases to learn which job was cancelled.

@@ -51,9 +51,10 @@ func sampleCalls() []call {
 	}
 	ack := queue.Ack{Type: queue.Suspend, Delay: 4, Reason: "e", Until: at}
 	return []call{
-		&openCall{worker: "w", rejoins: true, config: config, settings: settings},
+		&openCall{worker: "w", rejoins: true, defersSettings: true, config: config, settings: settings},
 		&watchCall{"w", true},
 		&leaveCall{worker: "w"},
+		&adoptCall{worker: "w"},
 		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5, true},
 		&renewCall{"w", []queue.LeaseReport{{LeaseID: id, Overran: 4, Status: queue.LeaseCancelled}}, true, time.Second},
 		&ackCall{[]queue.LeaseReport{{LeaseID: id, Ack: ack, Overran: 5, Status: queue.LeaseEnded}}, []int64{6}, untilDrained},

@@ -37,6 +37,8 @@ type Worker struct {
 	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
 	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
 
+	defersSettings atomic.Bool // see client.DeferSettings
+
 	mu struct {
 		sync.Mutex
 		leases      map[*lease]struct{} // that the keeper may hold for this worker
@@ -69,6 +71,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
 		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
 	}
+	w.defersSettings.Store(client.DefersSettings(ctx))
 	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
 		return nil, err
 	}
@@ -87,7 +90,9 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 func (w *Worker) DrainTimeout() time.Duration { return w.config.DrainTimeout }
 
 func (w *Worker) openCall(rejoins bool) *openCall {
-	return &openCall{worker: w.id, rejoins: rejoins, config: w.config, settings: settingsOf(&w.config)}
+	return &openCall{
+		worker: w.id, rejoins: rejoins, defersSettings: w.defersSettings.Load(), config: w.config, settings: settingsOf(&w.config),
+	}
 }
 
 // inSession runs a call that needs the session, and opens that again if the keeper has lost it.
@@ -202,6 +207,13 @@ func (w *Worker) count(field *int, change int) {
 }
 
 func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*lease, error) {
+	if w.defersSettings.Load() {
+		if err := w.tryInSession(ctx, &adoptCall{worker: w.id}); err != nil {
+			return nil, err
+		}
+		w.defersSettings.Store(false)
+	}
+
 	w.mu.Lock()
 	interrupts := w.mu.interrupts
 	w.mu.Unlock()

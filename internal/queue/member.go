@@ -23,6 +23,8 @@ type MemberOptions struct {
 	Remote *Remote
 	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
 	Rejoins bool
+	// DefersSettings says that its settings replace those of an existing queue only when it first asks for a job.
+	DefersSettings bool
 }
 
 // Member takes jobs of some of a queue's topics. Its methods are safe for concurrent use.
@@ -40,7 +42,8 @@ type Member struct {
 	inWork     int       // its leases
 	silences   uint32    // its leases that have ended without an acknowledgement
 
-	takesNumbered bool // see numbered.go
+	takesNumbered bool              // see numbered.go
+	deferred      *deferredSettings // nil once they are applied
 
 	remote    *Remote // nil for a session, and for a member in this process
 	sessionOf string  // the remote member's id, if it is a Session's
@@ -115,6 +118,7 @@ func (r *request) submit() bool {
 		q.unlock()
 		return false
 	}
+	r.member.applyDeferred()
 	q.requests = append(q.requests, r)
 	q.gatherer.arrive()
 	mustWake := !q.wakeAsked

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -423,8 +422,7 @@ func sortedSet(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
-// join adds a member. Its settings replace the queue's, except that topics are only ever added, and that a pause and
-// what only Kafka clients can set stay.
+// join adds a member with its topics, and adopts its settings unless the options say otherwise.
 func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error) {
 	q.mu.Lock()
 	defer q.unlock()
@@ -433,39 +431,20 @@ func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error
 	}
 
 	m := newMember(q, settings.Topics, options)
-	if options.Rejoins && q.checkSettingsKnown() == nil {
-		settings = q.settings
+	hasSettings := q.checkSettingsKnown() == nil
+	switch {
+	case hasSettings && options.DefersSettings:
+		m.deferred = &deferredSettings{settings, options.Backoff}
+		q.backoff = cmp.Or(q.backoff, options.Backoff)
+	case !hasSettings || !options.Rejoins:
+		q.adoptSettings(m, settings, options.Backoff)
 	}
-	q.warnOfChanges(settings)
 	q.members[m] = struct{}{} // before the partitions are read, which set their timers only for members
-	settings.Paused = q.settings.Paused
-	settings.GroupConfig = q.settings.GroupConfig
-	settings.Topics = q.settings.Topics
-	q.settings = settings
-	q.backoff = cmp.Or(options.Backoff, q.backoff)
 
 	q.begin()
 	q.addTopics(m.topicNames)
 	q.enter(m)
 	return m, nil
-}
-
-// warnOfChanges logs the settings that a new member is about to change for the others.
-func (q *Queue) warnOfChanges(to meta.Queue) {
-	if q.memberCount() == 0 {
-		return
-	}
-	from := q.settings
-	var changes []string
-	for _, s := range meta.QueueSettings {
-		changes = client.AppendChange(changes, s.Name, s.Text(&from), s.Text(&to))
-	}
-	if q.sessions > 0 { // each member in this process has its own
-		changes = client.AppendChange(changes, "MaxRunTime", MaxRunTime(from), MaxRunTime(to))
-	}
-	if len(changes) > 0 {
-		q.logger.Warn(client.WarnChangedSettings, "queue", q.name, "changes", strings.Join(changes, ", "))
-	}
 }
 
 // enter makes m a member. Its topics are the queue's already.

@@ -89,6 +89,9 @@ type handler = func(context.Context, *stream.Delivery) error
 
 // Open creates the queue and its topics if they are missing. No job runs before Run.
 //
+// A queue that exists keeps its stored settings, such as PerKey, until Run. So a program that only enqueues does not change
+// them for the workers. On a cluster without FullQueues, Open itself stores them.
+//
 // Errors: stream.ErrInvalidConfig; those of Admin.EnsureTopic, Client.NewQueue and Client.NewProducer.
 func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	ctx = usercode.OrBackground(ctx)
@@ -110,7 +113,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	if q.queue, err = newQueue(ctx, c, &config); err != nil {
+	if q.queue, err = newQueue(client.DeferSettings(ctx), c, &config); err != nil {
 		return nil, err
 	}
 	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {

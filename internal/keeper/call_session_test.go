@@ -1,0 +1,36 @@
+package keeper_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Deferred settings outlast a restart of the server, and are applied only once, even by a worker that never gets a job.
+func TestDeferredSettings(t *testing.T) {
+	onSite(t, func(s *site) {
+		ctx, in := s.Context(), s.connect()
+		wantAfterRestart := func(perKey int, deadLetter string) {
+			s.Helper()
+			pass(time.Second)
+			s.cutPower()
+			s.start()
+			pass(time.Second)
+			info := kit.Must(s.eng.Admin().Groups(ctx, "q"))(s)[0].Queue
+			kit.Eq(s, "PerKey", info.PerKey, perKey)
+			kit.Eq(s, "DeadLetter", info.DeadLetter, deadLetter)
+		}
+		in.queue(stream.QueueConfig{PerKey: 1})
+		config := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, PerKey: 2, DeadLetter: "out"}
+		q := kit.Must(in.NewQueue(client.DeferSettings(ctx), config))(s)
+		wantAfterRestart(1, "")
+		go q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
+		wantAfterRestart(2, "out")
+		in.queue(stream.QueueConfig{PerKey: 3})
+		wantAfterRestart(3, "")
+	})
+}
