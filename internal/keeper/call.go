@@ -15,7 +15,7 @@ import (
 //	request: kind, the queue's name, arguments
 //	reply:   error, results
 //
-// Results are sent with an error too.
+// Results are sent with an error too, unless the keeper does not know the kind.
 type call interface {
 	arguments(c *codec)
 	results(c *codec)
@@ -73,11 +73,19 @@ func encodeReply(served call, err error) []byte {
 	return c.buf
 }
 
+func encodeRefusal(err error) []byte {
+	var c codec
+	c.error(&err)
+	return c.buf
+}
+
 // decodeReply sets the results of a call, and returns its error.
 func decodeReply(message []byte, into call) (err error) {
 	c := codec{isReading: true, buf: message}
 	c.error(&err)
-	into.results(&c)
+	if err == nil || len(c.buf) > 0 {
+		into.results(&c)
+	}
 	if malformed := c.finish(); malformed != nil {
 		return kafka.OutcomeUnknown(malformed)
 	}

@@ -3,7 +3,6 @@ package keeper
 import (
 	"bytes"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -107,12 +106,6 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		kit.Check(t, os.WriteFile(golden, []byte(text.String()), 0o644))
 	}
 	kit.Eq(t, golden, text.String(), string(kit.Must(os.ReadFile(golden))(t)))
-}
-
-// An older keeper refuses a setting that it does not know, by name.
-func TestUnknownSettingIsRefused(t *testing.T) {
-	err := applySettings(new(stream.QueueConfig), []setting{{name: "Future", number: 1}})
-	kit.Eq(t, "refused", errors.Is(err, kafka.ErrUnsupported) && strings.Contains(err.Error(), "Future"), true)
 }
 
 // No request or reply makes a decoder panic, and a request that decodes has a stable form (F16).

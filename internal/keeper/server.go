@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -61,6 +62,9 @@ func (in *incoming) jobs() *stream.Jobs           { return in.engine.Jobs(in.que
 // request is none of a worker.
 func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []byte, err error) {
 	name, decoded, err := decodeRequest(request)
+	if errors.Is(err, kafka.ErrUnsupported) {
+		return encodeRefusal(err), nil
+	}
 	if err != nil {
 		return nil, err
 	}
