@@ -77,6 +77,19 @@ func codeError(code int16, subject any, message *string) error {
 	return requestError(err)
 }
 
+// diskFullError returns ErrDiskFull if a Runnel's message says that it has refused a batch for that reason, and otherwise nil.
+// Kafka's protocol has one code for all storage errors.
+func diskFullError(code int16, tp kafka.TopicPartition, message *string) error {
+	if code != kerr.KafkaStorageError.Code || message == nil {
+		return nil
+	}
+	cause, isFull := strings.CutPrefix(*message, fmt.Sprintf("%s: %v: ", tp, kafka.ErrDiskFull))
+	if !isFull || strings.Contains(cause, kafka.ErrOutcomeUnknown.Error()) {
+		return nil
+	}
+	return fmt.Errorf("%s: %w: %s: %w", tp, kafka.ErrDiskFull, kafka.Printable(cause), kerr.KafkaStorageError)
+}
+
 // requestError gives an error of franz-go its kind.
 func requestError(err error) error {
 	code, hasCode := errors.AsType[*kerr.Error](err)

@@ -228,7 +228,7 @@ func (d *delivery) attempt(ctx context.Context) error {
 // returns it if it is replaced after the append.
 func isRefusal(err error) bool {
 	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
-		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kerr.NotEnoughReplicas,
+		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kerr.NotEnoughReplicas,
 		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions)
 }
 
@@ -376,6 +376,9 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 					call.invalid = append(call.invalid, record.RelativeOffset)
 				}
 				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
+				if full := diskFullError(r.ErrorCode, call.tp, r.ErrorMessage); full != nil && p.client.options.FullQueues {
+					call.err = full
+				}
 				close(call.done)
 			}
 		}

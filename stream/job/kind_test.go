@@ -137,12 +137,8 @@ func TestTickets(t *testing.T) {
 		is(r, r.enqueue("late", stream.NotBefore(time.Now().Add(day))).Wait(impatient), context.DeadlineExceeded, "")
 
 		streamtest.FillDisk(r, r.eng)
-		full := stream.ErrDiskFull
-		if r.client != r.eng {
-			full = stream.ErrPartitionFailed // Kafka's protocol has one code for all errors of a disk
-		}
-		is(r, errOf(square.Enqueue(ctx, r.q, 1)), full, "disk is full")
-		is(r, errOf(square.Enqueue(ctx, r.q, 1, stream.JobID("b"))), full, "disk is full")
+		is(r, errOf(square.Enqueue(ctx, r.q, 1)), stream.ErrDiskFull, "disk is full")
+		is(r, errOf(square.Enqueue(ctx, r.q, 1, stream.JobID("b"))), stream.ErrDiskFull, "disk is full")
 	})
 }
 
