@@ -11,8 +11,8 @@ import (
 )
 
 // Client is the interface to a stream: an *Engine in this process, or a cluster.
-// docs/reference/cluster-differences.md lists the promises that are weaker, stronger or different on a cluster. What the
-// doc comments say of jobs and queues on a cluster does not apply with cluster.Options.FullQueues: an engine runs those.
+// docs/reference/cluster-differences.md lists the promises that are weaker, stronger or different on a cluster.
+// FullQueues in the doc comments is cluster.Options.FullQueues, with which a cluster has the queues of an engine.
 //
 // In all calls of a client and of the values that it returns, a nil context counts as context.Background.
 type Client interface {
@@ -22,7 +22,8 @@ type Client interface {
 	// A cluster refuses Visibility Durable (ErrUnsupported), and a SessionTimeout outside its range (ErrInvalidConfig).
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
 	// NewQueue returns a queue. Queues with the same Group share the records of their topics, one by one.
-	// A cluster returns ErrUnsupported without share groups, and ErrInvalidConfig for settings beyond their limits.
+	// A cluster without FullQueues returns ErrUnsupported if it has no share groups, and ErrInvalidConfig for settings
+	// beyond their limits.
 	NewQueue(ctx context.Context, c QueueConfig) (Queue, error)
 	// Process runs consume, transform, produce exactly once; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
@@ -254,14 +255,14 @@ type Admin interface {
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it
 	// cannot read, and goes on. These errors end it: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's.
-	// A cluster keeps no list of dead records, and yields ErrUnsupported.
+	// A cluster without FullQueues keeps no list of dead records, and yields ErrUnsupported.
 	//
 	// Deprecated: Use Jobs.List of Engine.Jobs, with the state JobDead.
 	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
 	// Redrive durably makes the dead records for which only is true (nil: all) available to this queue again, with
 	// attempts from 0. It returns their number, also with an error. Errors: those of DeadLetters; ErrReadOnly;
 	// ErrOutcomeUnknown.
-	// A cluster returns ErrUnsupported.
+	// A cluster without FullQueues returns ErrUnsupported.
 	//
 	// Deprecated: Use Jobs.RunNow of Engine.Jobs, with the state JobDead.
 	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)

@@ -17,14 +17,14 @@ import (
 // its methods, or Accept, Release and Reject, apply to.
 //
 // Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a
-// cluster. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record has left the log, and
-// together with ErrJobCancelled for one that has been cancelled.
+// cluster without FullQueues. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record
+// has left the log, and together with ErrJobCancelled for one that has been cancelled.
 type Delivery struct {
 	Record
 	ID       string    // see JobID; "": none
 	Attempt  int       // starts at 1; durable before the delivery
 	Deadline time.Time // end of the lease
-	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster
+	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster without FullQueues
 
 	// NextTrace, unless nil, has the headers traceparent and tracestate that the records of Finish and Save get in place of
 	// the job's. An interceptor sets it before the handler runs.
@@ -220,7 +220,8 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 	return newChildJob(&found), ok, err
 }
 
-// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster it is time.Now.
+// Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster without
+// FullQueues it is time.Now.
 func (d *Delivery) Now() time.Time {
 	if d.isRemote() {
 		return d.remote.Now()
@@ -236,8 +237,8 @@ func (d *Delivery) Now() time.Time {
 // has come or the last child has ended during this attempt, the job runs again at once. The error may be wrapped further.
 //
 // The job is scheduled meanwhile, and the attempt does not count. Unlike Snooze, Suspend gives up the job's slot (see
-// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a cluster
-// it is a Snooze, of a minute without a time.
+// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a
+// cluster without FullQueues it is a Snooze, of a minute without a time.
 func Suspend(until time.Time) error {
 	delay := time.Minute
 	if !until.IsZero() {
@@ -254,8 +255,8 @@ func Suspend(until time.Time) error {
 // records still runs. It is rounded up to a millisecond.
 //
 // If the old job is in work, its handler goes on, and what it returns is ignored. With the same key and a PerKey of 1, the
-// two do not overlap. Give all records of an id the same key in any case, since order holds only in a partition. A cluster
-// refuses the record with ErrUnsupported.
+// two do not overlap. Give all records of an id the same key in any case, since order holds only in a partition. A
+// cluster without FullQueues refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {
 	millis := max(limit, 0).Milliseconds()
 	if limit%time.Millisecond > 0 {
@@ -269,5 +270,5 @@ func Replace(limit time.Duration) Header {
 //
 // The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless a dead child is
 // brought back and succeeds while the parent is dead. Cancelling a parent leaves its children running. In any other
-// record, the header has no effect. A cluster refuses the record with ErrUnsupported.
+// record, the header has no effect. A cluster without FullQueues refuses the record with ErrUnsupported.
 func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

@@ -37,7 +37,7 @@ const (
 const MaxJobID = jobtable.MaxID
 
 // NotBefore returns the header with which a queue does not start a job before t, by Options.WallClock. t is rounded up to
-// a millisecond. Any time is valid. A cluster refuses the record with ErrUnsupported.
+// a millisecond. Any time is valid. A cluster without FullQueues refuses the record with ErrUnsupported.
 func NotBefore(t time.Time) Header {
 	return Header{Key: HeaderDue, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
@@ -50,7 +50,7 @@ func NotBefore(t time.Time) Header {
 // however late the queue reads it. A duplicate is finished without running. If several unread records in different
 // partitions have the same id, any one of them may become the job.
 //
-// A cluster refuses the record with ErrUnsupported.
+// A cluster without FullQueues refuses the record with ErrUnsupported.
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
 
 var (

@@ -141,7 +141,7 @@ type TopicConfig struct {
 	// DeleteFinished removes the records that every queue of the topic has finished and every group has committed
 	// (runnel.delete.finished). A group counts while it subscribes to the topic or has an offset in it. Open and dead
 	// jobs stay, with their offsets. Without a queue or group, nothing is removed. Retention and compaction still apply,
-	// and wait for no reader. A cluster returns ErrUnsupported.
+	// and wait for no reader. A cluster without FullQueues returns ErrUnsupported.
 	DeleteFinished bool
 	// Config has the rest, by Kafka's names: segment.ms, segment.index.bytes, index.interval.bytes, max.message.bytes,
 	// message.timestamp.type, min.compaction.lag.ms, min.cleanable.dirty.ratio, and those of the fields above. Do not

@@ -40,7 +40,8 @@ type QueueInfo struct {
 	KeepDead    time.Duration
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
-	// Clients are the Kafka clients that work on it through stream/wire, by MemberID. A cluster lists none.
+	// Clients are the Kafka clients that work on it through stream/wire, and the workers of FullQueues, by MemberID. A
+	// cluster without FullQueues lists none.
 	Clients []QueueClient
 	// KeepFinished is one of the settings above.
 	KeepFinished time.Duration

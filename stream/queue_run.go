@@ -18,13 +18,14 @@ func Reject(err error) error { return kafka.Reject(err) }
 // Snooze returns the error with which a handler of Queue.Run says "not now". The job is delivered again after d, and the
 // attempt does not count. It keeps its slot (see QueueConfig.PerKey). The error may be wrapped further.
 //
-// On a cluster the attempt counts, so a job that snoozes at its last one is dead. See also RetryAfter.
+// On a cluster without FullQueues the attempt counts, so a job that snoozes at its last one is dead. See also RetryAfter.
 func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }
 
 // RetryAfter returns the error with which a handler of Queue.Run fails its attempt, with d in place of the backoff. It
 // may be wrapped further. It has the text of err and matches it. err may be nil.
 //
-// On a cluster the client keeps the job locked for d. The delay ends early if the queue closes or loses its connection.
+// On a cluster without FullQueues the client keeps the job locked for d. The delay ends early if the queue closes or
+// loses its connection.
 func RetryAfter(d time.Duration, err error) error { return &kafka.Delayed{Delay: d, Err: err} }
 
 // IsRejection reports whether err is or wraps an error of Reject. With IsSnooze and DelayOf, it lets code that wraps a

@@ -120,7 +120,7 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 		return Ticket{ticket, q}, err
 	}
 
-	// A job without an id is no duplicate. So this path spares the lock of the queue, and works on a cluster.
+	// A job without an id is no duplicate. So this path spares the lock of the queue, and works on share groups.
 	at, err := q.producer.ProduceSync(ctx, &r)
 	if err != nil {
 		return Ticket{}, err
