@@ -257,16 +257,28 @@ func (n *notesCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's.
-const topicCheckAge = 5 * time.Second
+// topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's. It goes on doing so if the keeper
+// takes longer than topicRecheckTime to repeat it.
+const (
+	topicCheckAge    = 5 * time.Second
+	topicRecheckTime = 250 * time.Millisecond
+)
 
 // CheckJobTopic returns an error unless the queue works on the topic.
 func (c *Client) CheckJobTopic(ctx context.Context, queue, topic string) error {
 	key := [2]string{queue, topic}
-	if at, ok := c.checkedTopics.Load(key); ok && time.Since(at.(time.Time)) < topicCheckAge {
+	at, wasChecked := c.checkedTopics.Load(key)
+	if wasChecked && time.Since(at.(time.Time)) < topicCheckAge {
 		return nil
 	}
-	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil {
+	if wasChecked { // Kafka takes records while the queue has no keeper
+		c.checkedTopics.Store(key, time.Now())
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, topicRecheckTime)
+		defer cancel()
+	}
+	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil && (!wasChecked || ctx.Err() == nil) {
+		c.checkedTopics.Delete(key)
 		return err
 	}
 	c.checkedTopics.Store(key, time.Now())
