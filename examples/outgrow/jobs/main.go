@@ -4,6 +4,7 @@
 //	go run ./examples/outgrow/jobs -dir data                             # one process
 //	go run ./examples/outgrow/jobs -dir data -remote file:///tmp/copy    # a second one, with another -dir, stands by
 //	go run ./examples/outgrow/jobs -servers localhost:9092               # any number of these, beside runnel serve
+//	go run ./examples/outgrow/jobs -servers kafka1:9092,kafka2:9092      # the same on Kafka
 package main
 
 import (
@@ -31,7 +32,7 @@ import (
 func main() {
 	dir := flag.String("dir", "", "the engine's directory")
 	remote := flag.String("remote", "", "with -dir: the `URL` of its remote copy")
-	servers := flag.String("servers", "", "a Runnel and its standbys, as host:port,host:port")
+	servers := flag.String("servers", "", "a Runnel and its standbys, or brokers of Kafka, as host:port,host:port")
 	flag.Parse()
 	if (*dir == "") == (*servers == "") || *remote != "" && *dir == "" {
 		log.Fatal("give either -dir, with or without -remote, or -servers")
