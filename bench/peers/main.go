@@ -11,6 +11,7 @@
 //	go run -C bench/peers . -compare main,HEAD       Runnel at two commits, taking turns
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also the outbox on a PostgreSQL server
+//	go run -C bench/peers ./workers -postgres URL    workers in other processes, beside River
 //
 // This module has only the adapters of those systems. The rows are in bench/internal/catalog, and
 // bench/internal/versus measures them.
