@@ -96,6 +96,7 @@ var layers = map[string]int{
 	"examples/…":         program,
 	"internal/test/lint": program,
 
+	"internal/test/fleet":   program,
 	"internal/test/install": program,
 }
 
