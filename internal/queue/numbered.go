@@ -67,14 +67,19 @@ func (p *partition) resumeLease(job jobtable.Job) {
 	if job.Crashes >= candidateAfter {
 		before.State = jobtable.PoisonCandidate
 	}
+	// Nothing says which other jobs its holder has. So the holders that do not come back count as one.
+	if q.absent == nil {
+		q.absent = &Member{queue: q, left: true, takesNumbered: true}
+	}
+	q.absent.inWork++
 	l := &Lease{
 		TopicPartition: p.tp, Offset: job.Offset, Attempt: job.Attempts, number: job.LeaseNumber(),
-		member: &Member{queue: q, left: true, takesNumbered: true, inWork: 1}, partition: p, job: job, id: job.ID,
+		member: q.absent, partition: p, job: job, id: job.ID,
 		before:    waitingStatus{state: before.State, flags: before.Flags, attempts: job.Attempts - 1},
 		handedOut: true, started: q.now.Sub(q.clock.began),
-		hasCompany: true, // nothing says which other jobs its holder has
-		isWoken:    job.Is(jobtable.Woken),
-		lacksFacts: true,
+		isBlameless: !wasSilent(&job), // on Kafka, a job that kills its worker may take the keeper along each time
+		isWoken:     job.Is(jobtable.Woken),
+		lacksFacts:  true,
 	}
 	if job.Is(jobtable.Cancelled) && !job.Is(jobtable.Replaced|jobtable.Removed) {
 		l.cancel()

@@ -44,7 +44,8 @@ type Queue struct {
 	backoff  *client.JobBackoff // see remoteBackoff
 	topics   map[string]*topic
 	members  map[*Member]struct{}
-	sessions int // among the members
+	absent   *Member // holds the leases of the last process until they are renewed; see resumeLease
+	sessions int     // among the members
 	counts   Counts
 	times    Times
 	kinds    map[string]*KindCounts
