@@ -57,8 +57,8 @@ func (a admin) checkConfig(c stream.TopicConfig) error {
 	return nil
 }
 
-// namedSettings returns the settings that c names, by Kafka's names.
-func (a admin) namedSettings(c stream.TopicConfig) map[string]string {
+// namedSettings returns the settings that c names, by Kafka's names. before has those that the topic would have otherwise.
+func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map[string]string {
 	m := map[string]string{}
 	maps.Copy(m, c.Config)
 	if c.DeleteFinished {
@@ -80,20 +80,21 @@ func (a admin) namedSettings(c stream.TopicConfig) map[string]string {
 	if policy, ok := policies[c.Cleanup]; ok {
 		m["cleanup.policy"] = policy
 	}
-	a.translateDeleteFinished(m)
+	a.translateDeleteFinished(m, before)
 	return m
 }
 
 // finishedRetention stands for DeleteFinished on Kafka. A full queue has its own copies of the jobs that take longer.
 const finishedRetention = 7 * 24 * time.Hour
 
-// translateDeleteFinished replaces a setting that Kafka does not know. Without FullQueues it is off; see checkConfig.
-func (a admin) translateDeleteFinished(settings map[string]string) {
+// translateDeleteFinished replaces a setting that Kafka does not know. Without FullQueues it is off; see checkConfig. A
+// retention that the topic had before stays.
+func (a admin) translateDeleteFinished(settings, before map[string]string) {
 	if a.client.keeperLink != nil {
 		return
 	}
 	given, _ := broker.ParseConfig(map[string]string{broker.DeleteFinished: settings[broker.DeleteFinished]})
-	if given.DeleteFinished && settings["retention.ms"] == "" {
+	if given.DeleteFinished && settings["retention.ms"] == "" && cmp.Or(before["retention.ms"], "-1") == "-1" {
 		settings["retention.ms"] = strconv.FormatInt(finishedRetention.Milliseconds(), 10)
 	}
 	delete(settings, broker.DeleteFinished)
@@ -110,7 +111,7 @@ func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfi
 	}
 	partitions := max(c.Partitions, 1)
 	settings := maps.Clone(a.client.options.TopicDefaults)
-	maps.Copy(settings, a.namedSettings(c))
+	maps.Copy(settings, a.namedSettings(c, settings))
 	err := a.requestTopic(ctx, name, partitions, settings, mode)
 
 	// Only the controller can tell whether it knows the setting: during an upgrade, it may be older than the brokers.
@@ -183,10 +184,10 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 	if err := a.checkConfig(c); err != nil {
 		return none, err
 	}
-	set := a.namedSettings(c)
 	m, err := a.conn.lookup(ctx, partition(name, 0))
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		if err = a.CreateTopic(ctx, name, c); err == nil {
+			set := a.namedSettings(c, a.client.options.TopicDefaults)
 			return stream.TopicChange{
 				Created: true, PartitionsAdded: max(c.Partitions, 1), Settings: settingChanges(nil, set),
 			}, nil
@@ -203,14 +204,14 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 	if c.Partitions != 0 && c.Partitions < have {
 		return none, fmt.Errorf("%w: %s has %d, not %d", kafka.ErrInvalidPartitions, name, have, c.Partitions)
 	}
-	var own map[string]string
-	if len(set) > 0 { // reading them takes a right of its own
-		if _, own, err = a.conn.settings(ctx, topicResource(name)); err != nil {
+	var all, own map[string]string
+	if len(a.namedSettings(c, nil)) > 0 { // reading them takes a right of its own
+		if all, own, err = a.conn.settings(ctx, topicResource(name)); err != nil {
 			return none, err
 		}
 	}
 
-	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
+	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, a.namedSettings(c, all))}
 	if len(change.Settings) > 0 {
 		if err := a.alterSettings(ctx, topicResource(name), newValues(change.Settings)); err != nil {
 			return none, err
@@ -358,6 +359,14 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
 	}
+	if a.client.elected != nil && set[broker.DeleteFinished] != "" && a.checkConfig(stream.TopicConfig{Config: set}) == nil {
+		before, _, err := a.conn.settings(ctx, topicResource(topic))
+		if err != nil {
+			return err
+		}
+		set = maps.Clone(set)
+		a.translateDeleteFinished(set, before)
+	}
 	want, err := a.wantedSettings(set, unset)
 	if err != nil {
 		return err
@@ -376,7 +385,7 @@ func (a admin) wantedSettings(set map[string]string, unset []string) (map[string
 		}
 		want[k] = a.client.options.TopicDefaults[k]
 	}
-	a.translateDeleteFinished(want)
+	a.translateDeleteFinished(want, nil)
 	return want, errors.Join(errs...)
 }
 
