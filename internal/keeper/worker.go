@@ -133,7 +133,8 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 		if errors.Is(failure, ErrLost) {
 			w.giveUp(failure)
 		}
-		if failures == 1 && !w.isFailing.Swap(true) {
+		isHandover := failures == 1 && errors.Is(err, ErrAway) // the next keeper may be there already
+		if !isHandover && !w.isFailing.Swap(true) {
 			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
 		}
 		sleep(ctx, retryBackoff.After(failures))
