@@ -113,7 +113,9 @@ func (c *caller) receive(replies *tail, onEstablished func()) error {
 		}
 		for _, r := range records {
 			switch next := decodeSegment(r.Value); {
-			case next.kind == segmentAnnounce && next.number > c.term, next.kind == segmentClose && next.conn == c.id:
+			case next.kind == segmentAnnounce && next.number > c.term:
+				return errKeeperChanged
+			case next.kind == segmentClose && next.conn == c.id && next.number >= c.term:
 				return errKeeperChanged
 			case next.kind == segmentData && next.conn == c.id:
 				silence.Reset(c.slowed(maxSilence))

@@ -73,8 +73,10 @@ func (c *candidate) run() {
 		}
 	}
 
-	if c.term != nil {
-		c.term.withdraw()
+	if t := c.term; t != nil {
+		defer context.AfterFunc(c.lasting, func() { t.end(errResigned) })()
+		t.withdraw()
+		t.mendBeforeLeaving()
 	}
 	ctx, cancel := farewell()
 	defer cancel()
@@ -95,7 +97,7 @@ func (c *candidate) runGeneration() error {
 		return err
 	case isChosen && c.term == nil:
 		c.beginTerm()
-	case !isChosen && c.link.dismissStandIn() != nil:
+	case !isChosen && c.link.dismissStandIn():
 		return nil
 	case !isChosen && c.term != nil:
 		c.term.withdraw() // after its claim it serves on, until the chosen one claims
@@ -122,7 +124,7 @@ func (c *candidate) offer() []byte {
 	}
 	switch {
 	case c.term.isServing():
-		incumbency = 2 + uint64(c.term.number)
+		incumbency = 2 + uint64(c.term.claim.Number)
 	case c.term != nil && c.failedTerms == 0:
 		incumbency = 1
 	}
@@ -209,8 +211,7 @@ func (c *candidate) publishTopics() {
 // awaitSuccessor lets the term go on until another instance has claimed the state, or none is left to do so.
 func (c *candidate) awaitSuccessor() {
 	t := c.term
-	ctx, cancel := within(c.lasting, t.ctx)
-	defer cancel()
+	ctx := t.ctx
 	for {
 		if t.isServing() && t.writer.Confirm(ctx) != nil {
 			return

@@ -20,12 +20,14 @@ type Cluster interface {
 	Topics(ctx context.Context, names []string) (map[string]Topic, error)
 	// AwaitTopic waits until all brokers show a topic that another client has created.
 	AwaitTopic(ctx context.Context, name string) error
-	// IsDeleted reports whether all brokers agree that no topic has this name and id.
+	// IsDeleted reports whether all brokers agree that no topic has this name and id. The zero id stands for any.
 	IsDeleted(ctx context.Context, name string, id meta.TopicID) bool
 	// Settings returns those that are in effect for a topic.
 	Settings(ctx context.Context, topic string) (map[string]string, error)
 	// CheckRights returns keeper.ErrAccessDenied if the cluster says that the client lacks one of these rights on a topic.
 	CheckRights(ctx context.Context, byTopic map[string][]string) error
+	// CheckGroup returns keeper.ErrAccessDenied if the client may not join a group.
+	CheckGroup(ctx context.Context, name string) error
 	// Ends returns the ends of logs as readers see them.
 	Ends(ctx context.Context, isolation stream.Isolation, tps ...stream.TopicPartition) (stream.Offsets, error)
 	// Group returns the zero value if there is none of this name.

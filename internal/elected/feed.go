@@ -1,14 +1,11 @@
 package elected
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -18,10 +15,10 @@ import (
 // feed keeps the mirror in step with the queue's topics. It implements keeper.Feed.
 type feed struct {
 	term     *term
-	wanted   func() []string // the topics
 	fetcher  Fetcher
 	isStale  chan struct{} // signals that a fetch has failed
 	failures sync.Map      // from a stream.TopicPartition to the error of its last fetch
+	wasShort atomic.Bool   // the log has told that the cache lacks room
 	removed  atomic.Int64  // offsets that have left their logs before they were copied
 
 	// turn is held to change the mirror's topics and the fields up to the next blank line.
@@ -37,13 +34,13 @@ type feed struct {
 	ends     stream.Offsets
 }
 
-func newFeed(t *term, wanted func() []string) (*feed, error) {
+func newFeed(t *term) (*feed, error) {
 	fetcher, err := t.Cluster.NewFetcher()
 	if err != nil {
 		return nil, err
 	}
 	f := &feed{
-		term: t, wanted: wanted, fetcher: fetcher, isStale: make(chan struct{}, 1),
+		term: t, fetcher: fetcher, isStale: make(chan struct{}, 1),
 		turn: make(turn, 1), looking: make(turn, 1), stopFetches: func() {},
 	}
 	t.onClose(func() {
@@ -79,7 +76,7 @@ func (f *feed) change(ctx context.Context, further []string, from stream.Offsets
 		return err
 	}
 	defer f.turn.release()
-	wanted := f.wanted()
+	wanted := f.term.topics()
 	found, err := f.term.Cluster.Topics(ctx, append(append([]string{}, wanted...), further...))
 	if err != nil {
 		return err
@@ -90,7 +87,7 @@ func (f *feed) change(ctx context.Context, further []string, from stream.Offsets
 		return err
 	}
 	for name, topic := range found {
-		if err := f.extend(ctx, name, topic, !slices.Contains(wanted, name), from); err != nil {
+		if err := f.extend(ctx, name, topic, f.term.isImport || !slices.Contains(wanted, name), from); err != nil {
 			return err
 		}
 	}
@@ -188,6 +185,9 @@ func (f *feed) Follow(ctx context.Context, config stream.QueueConfig, join func(
 }
 
 func (f *feed) SetOffsets(ctx context.Context, q *queue.Queue, starts []queue.Place) error {
+	if err := q.AwaitAbsent(ctx, f.term.topics()); err != nil {
+		return err
+	}
 	var topics []string
 	for _, start := range starts {
 		topics = append(topics, start.Topic)
@@ -205,6 +205,9 @@ func (f *feed) SetOffsets(ctx context.Context, q *queue.Queue, starts []queue.Pl
 
 // RemoveTopics needs no request, so it also works for a topic that the keeper may not look up any more.
 func (f *feed) RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error {
+	if err := q.AwaitAbsent(ctx, topics); err != nil {
+		return err
+	}
 	if err := f.turn.take(ctx); err != nil {
 		return err
 	}
@@ -215,86 +218,12 @@ func (f *feed) RemoveTopics(ctx context.Context, q *queue.Queue, topics []string
 
 // knowPartitions makes sure that the queue has the partitions to which its children have gone.
 func (f *feed) knowPartitions(produced []stream.Result) error {
-	wanted := f.wanted()
+	wanted := f.term.topics()
 	for _, r := range produced {
-		if _, known := f.term.mirror.Topic(r.Receipt.Topic); int(r.Receipt.Partition) >= known && slices.Contains(wanted, r.Receipt.Topic) {
+		tp := stream.TopicPartition{Topic: r.Receipt.Topic, Partition: r.Receipt.Partition}
+		if f.term.mirror.Partition(tp) == nil && slices.Contains(wanted, tp.Topic) {
 			return f.refresh(f.term.ctx)
 		}
-	}
-	return nil
-}
-
-func (f *feed) CatchUp(ctx context.Context) error {
-	ends, err := f.lookAtEnds(ctx)
-	if err != nil {
-		return fmt.Errorf("cannot find the ends of the queue's topics: %w", err)
-	}
-	for tp, end := range ends {
-		if err := f.await(ctx, tp, end.Offset); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (f *feed) lookAtEnds(ctx context.Context) (stream.Offsets, error) {
-	earlier := f.looks.Load()
-	ctx, cancel := context.WithTimeoutCause(ctx, 2*f.term.Timeout, kafka.ErrTimeout) // in an outage, no look can be shared
-	defer cancel()
-	if err := f.looking.take(ctx); err != nil {
-		return nil, err
-	}
-	defer f.looking.release()
-	if f.lastLook > earlier {
-		return f.ends, nil
-	}
-
-	look := f.looks.Add(1)
-	if err := f.refresh(ctx); err != nil {
-		return nil, err
-	}
-	var tps []stream.TopicPartition
-	for _, topic := range f.term.mirror.Topics() {
-		for _, p := range f.term.mirror.Partitions(topic) {
-			tps = append(tps, p.TopicPartition)
-		}
-	}
-	// The last stable offset would not do: a job whose produce has returned may lie behind an open transaction.
-	ends, err := f.term.Cluster.Ends(ctx, stream.ReadUncommitted, tps...)
-	if err == nil {
-		f.lastLook = look
-		f.ends = ends
-	}
-	return ends, err
-}
-
-func (f *feed) Reach(ctx context.Context, record queue.Place) error {
-	if f.term.mirror.Partition(record.TopicPartition) == nil {
-		return f.CatchUp(ctx)
-	}
-	return f.await(ctx, record.TopicPartition, record.Offset+1)
-}
-
-// await waits until the copy of a partition has reached an offset, for as long as it moves.
-func (f *feed) await(ctx context.Context, tp stream.TopicPartition, end int64) error {
-	p := f.term.mirror.Partition(tp)
-	if p == nil {
-		return nil
-	}
-	for moved := p.Behind(end); moved != nil; moved = p.Behind(end) {
-		select {
-		case <-moved:
-			continue
-		case <-time.After(f.term.Timeout):
-		case <-ctx.Done():
-		}
-		at, _ := p.End()
-		cause := "it is behind a backlog or an open transaction"
-		if failure, ok := f.failures.Load(tp); ok {
-			cause = failure.(error).Error()
-		}
-		return fmt.Errorf("%w: the queue has read %s only up to offset %d of %d: %s",
-			cmp.Or[error](ctx.Err(), kafka.ErrTimeout), tp, at, end, cause)
 	}
 	return nil
 }

@@ -42,6 +42,7 @@ func (f *feed) copyFrom(ctx context.Context, leader int32, cursors []*Cursor) {
 		if unconfirmed >= unconfirmedBytes {
 			unconfirmed = 0
 			_ = t.writer.Confirm(ctx) // any error ends ctx
+			f.awaitRoom(ctx, cursors)
 		}
 
 		if ctx.Err() == nil && slices.ContainsFunc(active, hasFailed) {

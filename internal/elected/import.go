@@ -27,6 +27,7 @@ func (qs *Queues) Import(ctx context.Context, queue string, fill func(dst *meta.
 	}
 
 	t := newTerm(ctx, s)
+	t.isImport = true
 	defer t.close()
 	if err := t.importState(fill); err != nil {
 		return cmp.Or(context.Cause(t.ctx), err)
@@ -39,7 +40,7 @@ func (t *term) importState(fill func(*meta.Store) error) (err error) {
 	if err := t.openEngine(); err != nil {
 		return err
 	}
-	if t.number, err = statelog.Claim(t.ctx, t.log); err != nil {
+	if t.claim, err = statelog.Claim(t.ctx, t.log); err != nil {
 		return err
 	}
 	if err := t.mirror.Load(t.store); err != nil {
@@ -51,31 +52,31 @@ func (t *term) importState(fill func(*meta.Store) error) (err error) {
 	if err := t.copyTopics(); err != nil {
 		return err
 	}
-	if err := t.coordinator().StartFilled(); err != nil {
+	if err := t.loadQueue(); err != nil {
 		return err
 	}
-	if q := t.coordinator().Queue(t.queue); q != nil {
-		if err := t.mirror.Collect(t.ctx, q, t.writer.Confirm); err != nil {
-			return err
-		}
+	if err := t.collect(); err != nil {
+		return err
 	}
-	t.writer.Start(t.store, t.number, statelog.Position{})
+	t.writer.Start(t.store, t.claim, statelog.Position{})
 	t.spawn(t.writer.Run)
 	return t.writer.Rewrite()
 }
 
 // copyTopics precedes the loading of the queue, which would drop the jobs that have no copies yet.
 func (t *term) copyTopics() error {
-	queues, err := t.store.Queues()
-	if err != nil {
+	if err := t.startFeed(); err != nil {
 		return err
 	}
-	if t.feed, err = newFeed(t, t.mirror.Topics); err != nil {
+	if err := t.feed.CatchUp(t.ctx); err != nil {
 		return err
 	}
-	if err := t.feed.change(t.ctx, queues[t.queue].Topics, nil, func() error { return nil }); err != nil {
-		return err
+	for _, topic := range t.storedTopics { // the first keeper would drop the jobs of a topic that one broker has not shown
+		if t.mirror.Partitions(topic) == nil {
+			if err := t.confirmMissing(t.ctx, topic, nil); err != nil {
+				return err
+			}
+		}
 	}
-	t.spawn(t.feed.run)
-	return t.feed.CatchUp(t.ctx)
+	return nil
 }

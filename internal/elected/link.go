@@ -33,6 +33,7 @@ type link struct {
 		sync.Mutex
 		open      int        // Queue values
 		candidate *candidate // nil: none, or it is leaving
+		leaving   *candidate // the last one that was dismissed
 		term      *term      // the last one that has served
 		caller    *caller    // nil: connect does not run
 		failure   error      // the last reason why there is no keeper; nil once there is one
@@ -70,7 +71,21 @@ func (l *link) noteTerm(t *term) {
 // noteFailure is for the candidate.
 func (l *link) noteFailure(err error) {
 	l.Logger.Error("cannot run the queue in this instance", "queue", l.queue, "error", err)
-	l.update(func() { l.setFailure(err) })
+	if errors.Is(err, kafka.ErrUnsupported) && l.hasOtherCandidates() { // one of them may be of a later release
+		err = errors.New(err.Error())
+	}
+	isDismissed := isFinal(err) && l.dismissStandIn()
+	l.update(func() {
+		l.setFailure(err)
+		if isDismissed && l.mu.caller != nil { // the next call stands in again
+			l.mu.caller.fail(errNoKeeper)
+		}
+	})
+}
+
+func (l *link) hasOtherCandidates() bool {
+	g, _ := l.Cluster.Group(l.ctx, l.queue)
+	return g.Members > 1
 }
 
 // setFailure needs mu.
@@ -195,12 +210,13 @@ func (l *link) checkExists(ctx context.Context) error {
 	if exists, err := l.exists(ctx); exists || err != nil {
 		return err
 	}
+	verdict := kafka.UnknownQueue(l.queue)
 	if !l.hasCandidate() {
 		if err := l.checkName(ctx, ""); errors.Is(err, kafka.ErrInconsistentProtocol) {
-			return err
+			verdict = err
 		}
 	}
-	return kafka.UnknownQueue(l.queue)
+	return l.confirmMissing(ctx, l.calls, verdict)
 }
 
 func (l *link) hasCandidate() bool {
@@ -214,7 +230,7 @@ func (l *link) standInIfNeeded(ctx context.Context) {
 	if l.hasCandidate() {
 		return
 	}
-	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits for a keeper
+	if g, err := l.Cluster.Group(ctx, l.queue); err == nil && g.Members == 0 { // a client without the right waits
 		l.update(l.stand)
 	}
 }
@@ -234,22 +250,26 @@ func (l *link) isOpen() bool {
 	return l.mu.open > 0
 }
 
-// dismissStandIn has the candidate leave unless the queue is open here. It returns nil if there is no such candidate.
-func (l *link) dismissStandIn() (dismissed *candidate) {
+// dismissStandIn has the candidate leave unless the queue is open here, and reports whether it does.
+func (l *link) dismissStandIn() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.open > 0 || l.mu.candidate == nil {
-		return nil
+		return false
 	}
-	dismissed = l.mu.candidate
-	dismissed.leave()
+	l.mu.leaving = l.mu.candidate
+	l.mu.leaving.leave()
 	l.mu.candidate = nil
-	return dismissed
+	return true
 }
 
 // handOver is dismissStandIn, and waits for the candidate. That serves on for a successor until ctx ends.
 func (l *link) handOver(ctx context.Context) {
-	if c := l.dismissStandIn(); c != nil {
+	l.dismissStandIn()
+	l.mu.Lock()
+	c := l.mu.leaving
+	l.mu.Unlock()
+	if c != nil {
 		defer context.AfterFunc(ctx, c.giveUp)()
 		<-c.closed
 	}

@@ -154,6 +154,9 @@ func (s *site) prepare(ctx context.Context, config stream.QueueConfig) error {
 	}
 	_ = dir.remove() // it is empty
 
+	if err := s.Cluster.CheckGroup(ctx, s.queue); err != nil {
+		return err
+	}
 	if err := s.ensure(ctx, config.FromGroup); err != nil {
 		return err
 	}

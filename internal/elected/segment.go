@@ -19,7 +19,7 @@ import (
 // Both ends ignore kinds that they do not know. The numbers are sent.
 const (
 	segmentData  byte = 1 // the one with the number 0 opens a connection
-	segmentClose byte = 2
+	segmentClose byte = 2 // a keeper's has its term as the number
 	// A new keeper sends this to all partitions, with its term as the number. It closes all other connections.
 	segmentAnnounce byte = 3
 

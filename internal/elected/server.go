@@ -167,7 +167,7 @@ func (s *server) handleMessage(c *serverConn, m message) {
 	switch m.kind {
 	case messageHello:
 		c.peer.ClientID, _ = readHello(m.body) // the client gets the same error from the answer
-		s.reply(c, hello(s.term.number, ""))
+		s.reply(c, hello(s.term.claim.Number, ""))
 	case messagePing:
 		s.reply(c, message{kind: messagePing})
 	case messageCancel:
@@ -234,7 +234,7 @@ func (s *server) send() error {
 	t := s.term
 	var records []stream.Record
 	for n := range s.partitions {
-		records = append(records, segment{kind: segmentAnnounce, number: t.number}.record(t.replies, n))
+		records = append(records, segment{kind: segmentAnnounce, number: t.claim.Number}.record(t.replies, n))
 	}
 	for memory := 0; ; records, memory = s.takeRecords() {
 		if len(records) > 0 {
@@ -273,7 +273,7 @@ func (s *server) takeRecords() (records []stream.Record, memory int) {
 		segments = append(segments, c.out.take(c.id)...)
 	}
 	for id := range s.mu.closed {
-		segments = append(segments, segment{kind: segmentClose, conn: id})
+		segments = append(segments, segment{kind: segmentClose, conn: id, number: s.term.claim.Number})
 	}
 	clear(s.mu.unsent)
 	clear(s.mu.closed)

@@ -108,7 +108,7 @@ type stateLog struct {
 // newProducer returns a producer for the queue's own topics.
 func (s *site) newProducer(ctx context.Context) (stream.Producer, error) {
 	return s.Cluster.NewProducer(ctx, stream.ProducerConfig{
-		Partitioner: stream.ManualPartitioner(), Compression: stream.CompressionSnappy,
+		Partitioner: stream.ManualPartitioner(), Compression: stream.CompressionSnappy, DeliveryTimeout: s.Timeout,
 	})
 }
 

@@ -31,7 +31,7 @@ type term struct {
 	claims  sync.Once     // decides between the claim and withdraw
 	serving chan struct{} // closed when all fields are set
 
-	number int64 // the offset of its claim
+	claim  statelog.Term
 	log    *stateLog
 	writer *statelog.Writer
 	engine *stream.Engine
@@ -41,13 +41,18 @@ type term struct {
 	output *output
 	keeper *keeper.Server
 
+	storedTopics []string // of the queue, until that is loaded
+	isImport     bool
+	needsRoom    chan struct{} // signals that the cache is full
+	rewriting    turn
+
 	cleanups []func()
 	users    sync.WaitGroup // of the engine
 	entry    sync.Mutex     // held to add to users, so that none comes after close has begun to wait
 }
 
 func newTerm(ctx context.Context, s *site) *term {
-	t := &term{site: s, serving: make(chan struct{})}
+	t := &term{site: s, serving: make(chan struct{}), rewriting: make(turn, 1), needsRoom: make(chan struct{}, 1)}
 	t.ctx, t.end = context.WithCancelCause(ctx)
 	t.output = &output{term: t, turn: make(turn, 1)}
 	return t
@@ -63,10 +68,10 @@ func (t *term) run(onServing func()) {
 			return
 		}
 	}
-	t.Logger.Info("this instance runs the queue", "queue", t.queue, "term", t.number, "took", time.Since(began))
+	t.Logger.Info("this instance runs the queue", "queue", t.queue, "term", t.claim.Number, "took", time.Since(began))
 	close(t.serving)
 	onServing()
-	t.end(t.maintain())
+	t.maintain()
 }
 
 // checkTopics also brings back a topic of replies that has been deleted, since that held nothing of value.
@@ -119,15 +124,15 @@ func (t *term) rebuild() (err error) {
 		return t.stateError(err)
 	}
 	t.claims.Do(func() {})
-	if t.number, err = statelog.Claim(t.ctx, t.log); err != nil {
+	if t.claim, err = statelog.Claim(t.ctx, t.log); err != nil {
 		return err
 	}
 	t.spawn(t.output.endEarlierTransaction)
-	at, err := reader.Finish(t.ctx, t.number)
+	at, err := reader.Finish(t.ctx, t.claim)
 	if err != nil {
 		return t.stateError(err)
 	}
-	t.writer.Start(t.store, t.number, at)
+	t.writer.Start(t.store, t.claim, at)
 	t.spawn(t.writer.Run)
 	return nil
 }
@@ -143,15 +148,46 @@ func (t *term) startQueue() (err error) {
 	if err := t.mirror.Load(t.store); err != nil {
 		return err
 	}
-	if err := t.coordinator().StartFilled(); err != nil {
+	if err := t.startFeed(); err != nil {
 		return err
 	}
-	if t.feed, err = newFeed(t, t.topics); err != nil {
+	// What has arrived without a keeper may replace a job, or repeat its id. So it is copied before any job starts or ends.
+	ctx, cancel := context.WithTimeout(t.ctx, firstCatchUp)
+	defer cancel()
+	_ = t.feed.CatchUp(ctx) // a large backlog, or a partition without a leader, must not hold up all jobs
+	if err := t.loadQueue(); err != nil {
+		return err
+	}
+	t.keeper = keeper.NewFedServer(t.engine, t.feed)
+	t.onClose(t.keeper.Close)
+	return nil
+}
+
+// firstCatchUp is how long a new keeper copies before it serves.
+const firstCatchUp = 2 * time.Second
+
+// startFeed precedes loadQueue.
+func (t *term) startFeed() error {
+	stored, err := t.store.Queues()
+	if err != nil {
+		return err
+	}
+	t.storedTopics = stored[t.queue].Topics
+	if t.feed, err = newFeed(t); err != nil {
 		return err
 	}
 	t.spawn(t.feed.run)
-	t.keeper = keeper.NewFedServer(t.engine, t.feed)
-	t.onClose(t.keeper.Close)
+	return nil
+}
+
+func (t *term) loadQueue() error {
+	t.mirror.MarkOpened()
+	if err := t.coordinator().StartFilled(); err != nil {
+		return err
+	}
+	if q := t.coordinator().Queue(t.queue); q != nil {
+		q.ExpectRemoteProducers()
+	}
 	return nil
 }
 
@@ -161,43 +197,10 @@ func (t *term) coordinator() *queue.Coordinator { return internals.Broker(t.engi
 func (t *term) topics() []string {
 	q := t.coordinator().Queue(t.queue)
 	if q == nil {
-		return nil
+		return t.storedTopics
 	}
 	settings, _ := q.Use()
 	return settings.Topics
-}
-
-// maintain keeps the state topic short and whole, until the term ends.
-func (t *term) maintain() error {
-	needsTrim := true // the last keeper may not have got to it
-	for pause(t.ctx, t.slowed(maintenanceInterval), t.writer.Grown()) {
-		isCut := t.writer.IsCut()
-		if isCut {
-			t.Logger.Error("the state topic has been cut; writing the state again", "queue", t.queue, "topic", t.state)
-		}
-		if isCut || t.writer.NeedsRewrite() {
-			if err := t.rewrite(); err != nil {
-				return err
-			}
-			needsTrim = true
-		}
-		if needsTrim {
-			err := t.writer.Trim()
-			if needsTrim = err != nil; needsTrim && t.ctx.Err() == nil {
-				t.Logger.Warn("cannot trim the state topic; will retry", "queue", t.queue, "topic", t.state, "error", err)
-			}
-		}
-	}
-	return nil
-}
-
-func (t *term) rewrite() error {
-	if q := t.coordinator().Queue(t.queue); q != nil {
-		if err := t.mirror.Collect(t.ctx, q, t.writer.Confirm); err != nil {
-			return err
-		}
-	}
-	return t.writer.Rewrite()
 }
 
 func (t *term) isServing() bool { return t != nil && isClosed(t.serving) && t.ctx.Err() == nil }

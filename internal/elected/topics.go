@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"strings"
 
@@ -67,6 +68,14 @@ func (s *site) hasTopic(ctx context.Context, name string) (bool, error) {
 
 func (s *site) exists(ctx context.Context) (bool, error) { return s.hasTopic(ctx, s.calls) }
 
+// confirmMissing returns verdict if all brokers agree that there is no such topic. One of them may be behind the others.
+func (s *site) confirmMissing(ctx context.Context, topic string, verdict error) error {
+	if s.Cluster.IsDeleted(ctx, topic, meta.TopicID{}) {
+		return verdict
+	}
+	return fmt.Errorf("%w: a broker does not show the topic %s, and not all agree", kafka.ErrTimeout, topic)
+}
+
 // checkName returns an error if a new queue cannot have the name. fromGroup is that of its configuration.
 func (s *site) checkName(ctx context.Context, fromGroup string) error {
 	if kafka.CheckTopicName(s.replies) != nil {
@@ -127,9 +136,7 @@ var keepsAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1
 
 func (s *site) createState(ctx context.Context) error {
 	settings := s.unlessGiven(map[string]string{"segment.bytes": "67108864", "segment.ms": "86400000"})
-	for name, value := range keepsAll {
-		settings[name] = value
-	}
+	maps.Copy(settings, keepsAll)
 	return s.createTopic(ctx, s.state, 1, settings)
 }
 
@@ -175,9 +182,9 @@ func (s *site) checkState(ctx context.Context) error {
 	case err != nil:
 		return err
 	case found[s.calls].Leaders == nil:
-		return kafka.UnknownQueue(s.queue)
+		return s.confirmMissing(ctx, s.calls, kafka.UnknownQueue(s.queue))
 	case found[s.state].Leaders == nil:
-		return s.stateError(fmt.Errorf("%w: the topic has been deleted", statelog.ErrIncomplete))
+		return s.confirmMissing(ctx, s.state, s.stateError(fmt.Errorf("%w: the topic has been deleted", statelog.ErrIncomplete)))
 	case found[s.state].ID == meta.TopicID{}:
 		return fmt.Errorf("%w: the cluster has no topic ids; FullQueues needs Kafka 3.5 or later", kafka.ErrUnsupported)
 	}
@@ -204,7 +211,7 @@ func (s *site) remove(ctx context.Context) error {
 	admin := s.Cluster.Admin()
 	switch err := admin.DeleteGroup(ctx, s.queue); {
 	case errors.Is(err, kafka.ErrGroupNotEmpty):
-		return kafka.QueueIsOpen(s.queue)
+		return fmt.Errorf("%w, or another client has looked at it within the last minute", kafka.QueueIsOpen(s.queue))
 	case err != nil && !errors.Is(err, kafka.ErrUnknownGroup):
 		return err
 	}

@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"math"
@@ -167,4 +168,24 @@ func (s *Store) ExportQueues(from []byte, limit int, emit func(changes []byte)) 
 		return nil
 	})
 	return next, err
+}
+
+// Room follows a large write to a cache, and waits for its disk. It returns the size of the store, and the bytes that are free.
+func (s *Store) Room() (used, free int64, err error) {
+	if err := s.awaitFlushes(); err != nil {
+		return 0, 0, err
+	}
+	files, _ := s.o.FS.List(s.o.Dir)
+	for _, file := range files {
+		used += file.Size
+	}
+	if free, _, err = s.o.FS.Free(s.o.Dir); err != nil {
+		free = math.MaxInt64 // a write will tell
+	}
+	return used, free, nil
+}
+
+// CompactQueues gives the space of deleted keys back to the disk. Pebble would wait for further writes.
+func (s *Store) CompactQueues(ctx context.Context) error {
+	return s.read(func(db *pebble.DB) error { return readError(db.Compact(ctx, queueKeys.From, queueKeys.To, false)) })
 }

@@ -15,11 +15,9 @@ const copiesPerStep = 256
 
 // Collect removes the copies that the queue does not need any more. It calls pace after each step that has changed the store.
 func (m *Mirror) Collect(ctx context.Context, q *queue.Queue, pace func(context.Context) error) error {
-	for _, topic := range m.Topics() {
-		for _, p := range m.Partitions(topic) {
-			if err := p.collect(ctx, q, pace); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
-				return err
-			}
+	for _, p := range m.All() {
+		if err := p.collect(ctx, q, pace); err != nil && !errors.Is(err, kafka.ErrUnknownTopic) {
+			return err
 		}
 	}
 	return nil

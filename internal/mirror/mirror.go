@@ -56,6 +56,23 @@ func (m *Mirror) Load(store *meta.Store) error {
 	return store.DropStrayQueueState(func(id meta.TopicID) bool { return m.withID(id) != nil })
 }
 
+// MarkOpened precedes the loading of the queue. That dates the records so far by their timestamps, as an engine does after a restart.
+func (m *Mirror) MarkOpened() {
+	for _, p := range m.All() {
+		p.mu.Lock()
+		p.mu.openedAt = p.mu.at.End
+		p.mu.Unlock()
+	}
+}
+
+// All returns the partitions of all topics.
+func (m *Mirror) All() (partitions []*Partition) {
+	for _, topic := range m.Topics() {
+		partitions = append(partitions, m.Partitions(topic)...)
+	}
+	return partitions
+}
+
 func (m *Mirror) newPartition(topic string, id meta.TopicID, n int32) *Partition {
 	return &Partition{
 		TopicPartition: kafka.TopicPartition{Topic: topic, Partition: n},
@@ -106,7 +123,6 @@ func (m *Mirror) Extend(topic string, id meta.TopicID, starts []int64) error {
 	b := m.store.NewBatch()
 	for _, start := range starts {
 		p := m.newPartition(topic, id, int32(len(partitions)))
-		p.openedAt = start
 		p.mu.at = emptyAt(start)
 		b.SetMirrorPosition(p.id, p.mu.at)
 		partitions = append(partitions, p)
@@ -176,5 +192,5 @@ func (m *Mirror) Claim(_, _ string, _ meta.Queue, register func()) error {
 	return nil
 }
 
-// Space implements queue.Host. A cache that fills its disk fails, and another instance takes over.
+// Space implements queue.Host. The caller of Append leaves room for the jobs of its records.
 func (m *Mirror) Space() queue.Space { return queue.SpaceAmple }

@@ -17,12 +17,12 @@ const copyBytes = 8 << 10
 // Partition is the copies of one partition. It is safe for concurrent use.
 type Partition struct {
 	kafka.TopicPartition
-	id       meta.PartitionID
-	store    *meta.Store
-	openedAt int64
-	mu       struct {
+	id    meta.PartitionID
+	store *meta.Store
+	mu    struct {
 		sync.Mutex
 		at        meta.MirrorPosition
+		openedAt  int64 // see Mirror.MarkOpened
 		isRemoved bool
 		restarts  int
 		watcher   *reader       // nil: none
@@ -39,7 +39,6 @@ func (p *Partition) load() (err error) {
 	if p.mu.at, err = p.store.MirrorPosition(p.id); err == nil && p.mu.at.LostFrom != nil {
 		err = p.truncate(*p.mu.at.LostFrom)
 	}
-	p.openedAt = p.mu.at.End
 	return err
 }
 

@@ -32,7 +32,7 @@ func (r *reader) Bounds() (queue.Bounds, error) {
 	defer r.mu.Unlock()
 	at := r.mu.at
 	return queue.Bounds{
-		Start: at.Start, Durable: at.End, Stable: at.End, End: at.End, OpenedAt: min(r.openedAt, at.End), Epoch: max(at.Epoch, 0),
+		Start: at.Start, Durable: at.End, Stable: at.End, End: at.End, OpenedAt: min(r.mu.openedAt, at.End), Epoch: max(at.Epoch, 0),
 	}, r.check()
 }
 

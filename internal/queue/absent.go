@@ -37,6 +37,31 @@ func (c *Coordinator) changeWhenIdle(ctx context.Context, name string, fn func()
 	return err
 }
 
+// AwaitAbsent does the waiting of SetOffsets and RemoveTopics, for a caller that keeps holders from joining during those.
+func (q *Queue) AwaitAbsent(ctx context.Context, topics []string) error {
+	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
+		if err := q.lock(); err != nil {
+			return err
+		}
+		defer q.unlockAndSave()
+		if q.checkNotOpenOn(topics) != nil {
+			return nil // the change itself says so
+		}
+		return q.checkNoHolder(topics)
+	})
+}
+
+// checkNotOpenOn returns an error if a member other than a session works on one of the topics.
+func (q *Queue) checkNotOpenOn(topics []string) error {
+	isNamed := func(name string) bool { return slices.Contains(topics, name) }
+	for m := range q.members {
+		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 && !m.isSession() {
+			return kafka.QueueIsOpenOn(q.name, m.topicNames[i])
+		}
+	}
+	return nil
+}
+
 // checkIdle returns an error while the queue is open, or an absent holder has a lease.
 func (q *Queue) checkIdle() error {
 	if q.memberCount() > 0 {

@@ -107,7 +107,7 @@ func (q *Queue) JobOf(ctx context.Context, id string, record Place) (job Place, 
 		if isDuplicate {
 			job = Place{blocker.partition.tp, blocker.offset}
 		}
-		isKnown = isDuplicate || record.Offset >= max(p.duplicatesFrom, p.bounds.OpenedAt)
+		isKnown = isDuplicate || record.Offset >= p.duplicatesFrom
 		return nil
 	})
 	if isKnown || err != nil {

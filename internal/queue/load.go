@@ -244,6 +244,7 @@ func (p *partition) attach() error {
 		return err
 	}
 
+	p.duplicatesFrom = p.table.Next()
 	cleaned := p.cleanerPoint()
 	if p.isNew && p.predatesQueue {
 		p.table.SetNext(max(p.table.Next(), p.bounds.Start))

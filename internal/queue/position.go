@@ -106,10 +106,8 @@ func (q *Queue) dropTopics(names []string) error {
 	}
 	defer q.unlockAndSave()
 	isNamed := func(name string) bool { return slices.Contains(names, name) }
-	for m := range q.members {
-		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 && !m.isSession() {
-			return kafka.QueueIsOpenOn(q.name, m.topicNames[i])
-		}
+	if err := q.checkNotOpenOn(names); err != nil {
+		return err
 	}
 	if err := q.checkNoHolder(names); err != nil {
 		return err

@@ -2,9 +2,10 @@
 // and a Writer appends the store's changes. docs/reference/format.md has the bytes.
 //
 // A writer first appends a claim, whose offset is its term. All its records name that term, and readers ignore those that follow
-// a later claim. A writer whose records get higher offsets than it expects reads the gap, and stops if it finds a claim.
+// a later claim. A writer whose records get higher offsets than it expects reads the gap, and stops if it finds a claim, or
+// if its own last record is gone.
 //
-// Changes take effect in the store at once, and the log follows. So whoever acts on the store's contents calls Writer.Confirm
+// Changes take effect in the store at once, and the log follows. So a caller that acts on the store's contents calls Writer.Confirm
 // first. The log is kept short by rewrites, which repeat the whole state in pieces between the changes, and then trim the rest.
 //
 // # Invariants
@@ -12,7 +13,8 @@
 //   - A reader's store equals the writer's after some batch. It has all batches that were recorded before a successful Confirm.
 //   - Confirm succeeds only if no other writer had claimed the log when it was called.
 //   - A decision counts exactly if its transaction commits. It lies before the next claim, so the next writer waits for that.
-//   - Entries are numbered across all terms, and each names the last confirmed one. So a reader notices any that is missing.
+//   - Entries are numbered across all terms, and each names the last confirmed one. So a reader notices one that is missing
+//     before the last two appends.
 //   - The log begins with the queue's creation, or has a whole rewrite. Any other log is ErrIncomplete, and never an empty queue.
 //   - No two records have the same key, so compaction removes none.
 //

@@ -35,17 +35,21 @@ type Reader struct {
 	store *meta.Store
 
 	start, next int64 // offsets
-	term        int64
+	term        Term
 	at          Position
 	isWhole     bool  // the store has the whole state
 	rewrite     *base // that has begun in this term, and has not ended
 
+	// orphans has the first entry of each writer that has not fitted. That is normal for its last append, and damage otherwise.
+	orphans         map[Term]int64
 	entry, decision assembly
 	unapplied       []byte
 }
 
 // NewReader returns a reader for a store without queues.
-func NewReader(log Log, store *meta.Store) *Reader { return &Reader{log: log, store: store} }
+func NewReader(log Log, store *meta.Store) *Reader {
+	return &Reader{log: log, store: store, orphans: map[Term]int64{}}
+}
 
 // A writer that is still at work keeps a reader from ever reaching the end. What is left is read while the queue stands still.
 const (
@@ -77,17 +81,19 @@ func (r *Reader) readToEnd(ctx context.Context, visibleTo stream.Isolation) erro
 		return err
 	}
 	if start > r.next { // the writer has trimmed the log after a rewrite
-		*r = Reader{log: r.log, store: r.store, start: start, next: start}
+		*r = *NewReader(r.log, r.store)
+		r.start = start
+		r.next = start
 	}
 	return r.readUpTo(ctx, end)
 }
 
 // Finish reads up to the claim of a term. It follows a successful CatchUp, and has its errors.
-func (r *Reader) Finish(ctx context.Context, term int64) (Position, error) {
-	if term < r.next {
+func (r *Reader) Finish(ctx context.Context, term Term) (Position, error) {
+	if term.Number < r.next {
 		return Position{}, errEndLost
 	}
-	err := r.readUpTo(ctx, term)
+	err := r.readUpTo(ctx, term.Number)
 	return r.at, err
 }
 
@@ -101,11 +107,20 @@ func (r *Reader) checkWhole() error {
 	return fmt.Errorf("%w: retention or DeleteRecords has cut the topic at offset %d", ErrIncomplete, r.start)
 }
 
+// maxStall is longer than the transaction of a writer that has died stays open.
+const maxStall = 90 * time.Second
+
 func (r *Reader) readUpTo(ctx context.Context, end int64) error {
-	for r.next < end {
+	for moved := time.Now(); r.next < end; {
 		records, next, err := r.log.Read(ctx, r.next, stream.ReadCommitted)
 		if err != nil {
 			return err
+		}
+		if next > r.next {
+			moved = time.Now()
+		} else if time.Since(moved) > maxStall {
+			return fmt.Errorf("%w at offset %d of %d: the topic has lost its end, or has a hanging transaction (see "+
+				"Admin.AbortTransaction)", kafka.ErrTimeout, next, end)
 		}
 		for i := 0; i < len(records) && records[i].Offset < end; i++ {
 			if err := r.add(&records[i]); err != nil {
@@ -133,13 +148,11 @@ func (r *Reader) add(record *stream.Record) error {
 		r.at.base.time = record.Timestamp
 		return nil
 	case h.kind == kindClaim:
-		r.beginTerm(record.Offset)
+		r.beginTerm(Term{record.Offset, h.term.writer})
 		return nil
-	case h.kind <= kindCreation || h.term < r.term || record.Offset < h.minOffset:
+	case h.kind <= kindCreation || h.term.Number < r.term.Number:
 		return nil
-	case h.term > r.term && r.isWhole:
-		return gapBefore(record)
-	case h.term > r.term: // its claim has been trimmed
+	case h.term.Number > r.term.Number && !r.isWhole: // its claim has been trimmed
 		r.beginTerm(h.term)
 	}
 
@@ -153,15 +166,24 @@ func (r *Reader) add(record *stream.Record) error {
 			return err
 		}
 	}
-	if h.confirmed > r.at.serial {
-		return gapBefore(record)
+	if h.term != r.term || h.kind != kindDecision && h.serial > r.at.serial+1 {
+		return r.addOrphan(&h, record.Offset)
 	}
 	r.addPart(&h, record)
 	return nil
 }
 
-func gapBefore(record *stream.Record) error {
-	return fmt.Errorf("%w: the topic has been compacted or damaged before offset %d", ErrIncomplete, record.Offset)
+// addOrphan passes over a record whose append has failed in its middle, or has followed a loss of the log's end. Its writer has
+// stopped there. If that has gone on instead, the log has lost records in its middle.
+func (r *Reader) addOrphan(h *header, offset int64) error {
+	switch first, ok := r.orphans[h.term]; {
+	case h.kind == kindDecision:
+	case !ok:
+		r.orphans[h.term] = h.serial
+	case h.confirmed >= first:
+		return fmt.Errorf("%w: the topic has been compacted or damaged before offset %d", ErrIncomplete, offset)
+	}
+	return nil
 }
 
 func (r *Reader) count(k kind, size int64) {
@@ -175,7 +197,7 @@ func (r *Reader) count(k kind, size int64) {
 }
 
 // beginTerm drops what the last writer has left unfinished.
-func (r *Reader) beginTerm(term int64) {
+func (r *Reader) beginTerm(term Term) {
 	r.term = term
 	r.rewrite = nil
 	r.entry = assembly{}
@@ -188,8 +210,7 @@ func (r *Reader) addPart(h *header, record *stream.Record) {
 		}
 		return
 	}
-	// The last append of a writer may have failed in its middle.
-	if h.serial != r.at.serial+1 || !r.entry.add(h, record.Value) {
+	if h.serial <= r.at.serial || !r.entry.add(h, record.Value) {
 		return
 	}
 

@@ -47,18 +47,27 @@ const (
 	kindEnd     kind = 7
 )
 
+// Term is the time of one writer.
+type Term struct {
+	Number int64 // the offset of its claim
+	writer int64 // random, since a log that has lost its end gives that offset to another record
+}
+
+func (t Term) claim() []stream.Record {
+	return header{kind: kindClaim, term: Term{writer: t.writer}}.records(nil)
+}
+
 // header is the key of a record.
 type header struct {
 	kind        kind
-	term        int64
-	serial      int64 // random unless it is an entry
+	term        Term
+	serial      int64 // random for a creation and a decision
 	part, parts int64
 	confirmed   int64 // the last entry that the writer knew to be in the log
-	minOffset   int64 // a record at a lower offset follows a loss of the log's end, and is void
 }
 
 func (h *header) fields() [7]*int64 {
-	return [...]*int64{(*int64)(&h.kind), &h.term, &h.serial, &h.part, &h.parts, &h.confirmed, &h.minOffset}
+	return [...]*int64{(*int64)(&h.kind), &h.term.Number, &h.term.writer, &h.serial, &h.part, &h.parts, &h.confirmed}
 }
 
 func (h *header) encode() []byte {
@@ -104,7 +113,6 @@ func (h header) records(payload []byte) []stream.Record {
 		}
 		payload = payload[size:]
 		h.part++
-		h.minOffset++
 	}
 	return records
 }
@@ -116,12 +124,13 @@ func Create(ctx context.Context, log Log) error {
 }
 
 // Claim stops all earlier writers, and returns the new term.
-func Claim(ctx context.Context, log Log) (term int64, err error) {
-	offsets, err := log.Append(ctx, header{kind: kindClaim, serial: rand.Int64()}.records(nil))
-	if err != nil {
-		return 0, err
+func Claim(ctx context.Context, log Log) (Term, error) {
+	term := Term{writer: rand.Int64()}
+	offsets, err := log.Append(ctx, term.claim())
+	if err == nil {
+		term.Number = offsets[0]
 	}
-	return offsets[0], nil
+	return term, err
 }
 
 // assembly joins the parts of a payload.

@@ -1,6 +1,7 @@
 package statelog
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ type Writer struct {
 
 	// Start sets these.
 	store *meta.Store
-	term  int64
+	term  Term
 
 	hasChanges, isUrgent chan struct{} // capacity 1
 	// deciding is a lock that keeps a rewrite from beginning while the log has a decision that the store lacks.
@@ -46,6 +47,7 @@ type Writer struct {
 
 	// Only Run uses these.
 	serial, nextOffset int64
+	lastKey            []byte // of the record before nextOffset
 
 	mu struct {
 		sync.Mutex
@@ -79,11 +81,12 @@ func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBy
 }
 
 // Start follows Claim and Reader.Finish. Run must follow.
-func (w *Writer) Start(store *meta.Store, term int64, at Position) {
+func (w *Writer) Start(store *meta.Store, term Term, at Position) {
 	w.store = store
 	w.term = term
 	w.serial = at.serial
-	w.nextOffset = term + 1
+	w.nextOffset = term.Number + 1
+	w.lastKey = term.claim()[0].Key
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.open = newCommit()
@@ -188,7 +191,7 @@ func (w *Writer) append(c *commit) error {
 			changeBytes += len(e.payload) + recordOverhead
 		}
 		w.serial++
-		h := header{kind: e.kind, term: w.term, serial: w.serial, confirmed: confirmed, minOffset: w.nextOffset + int64(len(records))}
+		h := header{kind: e.kind, term: w.term, serial: w.serial, confirmed: confirmed}
 		records = append(records, h.records(e.payload)...)
 	}
 
@@ -196,38 +199,52 @@ func (w *Writer) append(c *commit) error {
 	if err != nil {
 		return err
 	}
-	for _, offset := range offsets {
-		if err := w.checkGap(offset); err != nil {
-			return err
+	for i, offset := range offsets {
+		// A decision may have taken the place of a record that the log has lost.
+		if offset != w.nextOffset || i == 0 && len(w.deciding) > 0 {
+			if err := w.checkUpTo(offset); err != nil {
+				return err
+			}
 		}
 		w.nextOffset = offset + 1
+		w.lastKey = records[i].Key
 	}
 	c.beginOffset = offsets[begin]
 	w.noteGrowth(int64(changeBytes))
 	return nil
 }
 
-// checkGap looks for a claim among the records that others have appended before an offset.
-func (w *Writer) checkGap(end int64) error {
+// checkUpTo makes sure that the log still has the writer's last record, and no claim between that and an offset.
+func (w *Writer) checkUpTo(end int64) error {
 	if end < w.nextOffset {
 		return errEndLost
 	}
-	for from := w.nextOffset; from < end; {
+	last := w.nextOffset - 1
+	for from := last; from < end; {
 		records, next, err := w.log.Read(w.ctx, from, stream.ReadUncommitted)
-		if errors.Is(err, kafka.ErrOffsetOutOfRange) { // a later writer has trimmed its own claim
+		switch isTrimmed := errors.Is(err, kafka.ErrOffsetOutOfRange); {
+		case isTrimmed && from == last:
+			next = w.nextOffset
+		case isTrimmed: // a later writer has trimmed its own claim
 			return ErrReplaced
-		}
-		if err != nil {
+		case err != nil:
 			return err
+		case from == last && next > last && (len(records) == 0 || !bytes.Equal(records[0].Key, w.lastKey)):
+			return errEndLost
 		}
-		for i := 0; i < len(records) && records[i].Offset < end; i++ {
-			if h, err := headerOf(&records[i]); h.kind == kindClaim || err != nil { // a later release may claim in its own format
+		for i := range records {
+			if r := &records[i]; last < r.Offset && r.Offset < end && w.isOfSuccessor(r) {
 				return ErrReplaced
 			}
 		}
 		from = next
 	}
 	return nil
+}
+
+func (w *Writer) isOfSuccessor(r *stream.Record) bool {
+	h, err := headerOf(r)
+	return h.kind == kindClaim || h.term.Number > w.term.Number || err != nil // a later release may claim in its own format
 }
 
 // Decide commits a batch of the store together with an open transaction. produce appends records to the log in that

@@ -22,8 +22,9 @@ import (
 // groupDescription is a group's state and members. A queue's has Queue.Open.
 type groupDescription struct {
 	stream.GroupInfo
-	topics    []string             // to which members subscribe by name; may repeat
-	ownership map[string]ownership // by member id; only of a consumer group
+	topics     []string             // to which members subscribe by name; may repeat
+	ownership  map[string]ownership // by member id; only of a consumer group
+	isElection bool                 // of a full queue on Kafka
 }
 
 // describer describes one type of group.
@@ -66,6 +67,7 @@ func (c *conn) describeClassicGroup(ctx context.Context, name string) (info grou
 			return fmt.Errorf("%w: %s", kafka.ErrUnknownGroup, kafka.Printable(name))
 		}
 		info.GroupInfo = stream.GroupInfo{Group: name, State: g.State, Assignor: g.Protocol, Generation: -1}
+		info.isElection = g.ProtocolType == electionProtocolType
 		info.ownership = map[string]ownership{}
 		for _, m := range g.Members {
 			var tps []stream.TopicPartition
@@ -250,6 +252,9 @@ func (a admin) idleGroup(ctx context.Context, name string) (g groupDescription, 
 	}
 	if g, err = a.describe(ctx, name); errors.Is(err, kafka.ErrUnknownGroup) {
 		return g, checkLength("the group", name)
+	}
+	if g.isElection {
+		return g, errFullQueue(name)
 	}
 	if g.Queue != nil && g.Queue.Open > 0 {
 		return g, kafka.QueueIsOpen(name)

@@ -25,12 +25,14 @@ import (
 // task is something that a program does, with the rights that the manual gives it.
 type task struct {
 	name string
-	// rights are "operation kind name". A $ stands for rightsRun.name.
+	// rights are "operation kind name". A $ stands for rightsRun.name. A name that ends in a dot is a prefix.
 	rights []string
 	// prepare, if set, runs with all rights. Topic $ exists by then, and has one record.
-	prepare func(r rightsRun)
-	do      func(r rightsRun) error
-	queue   bool
+	prepare    func(r rightsRun)
+	beside     func(r rightsRun) // is prepare with a client that stays open
+	do         func(r rightsRun) error
+	queue      bool
+	fullQueues bool
 }
 
 // rightsRun is one run of a task, or its preparation.
@@ -83,6 +85,22 @@ var tasks = []task{
 			kit.Check(r, r.Admin().SetOffsets(r.ctx, r.name+".from", stream.Offsets{tp(r.name, 0): {}}))
 		},
 		do: func(r rightsRun) error { return r.work(stream.QueueConfig{FromGroup: r.name + ".from"}) }},
+	{name: "full queue", fullQueues: true, do: rightsRun.finishAndReject,
+		prepare: func(r rightsRun) {
+			create(r.T, r.Client, r.name+".out", 1)
+			create(r.T, r.Client, r.name+".dead", 1)
+			kit.Check(r, r.produce())
+		},
+		rights: []string{
+			"Read topic _runnel.$.", "Write topic _runnel.$.", "Delete topic _runnel.$.", "DescribeConfigs topic _runnel.$.",
+			"Create topic _runnel.$.", "Read group $", "Read topic $", "Write topic $.dead",
+			"Write topic $.out", "Write transactional_id _runnel.$.records", "Delete group $",
+		}},
+	{name: "JobsOf", fullQueues: true, rights: []string{"Write topic _runnel.$.calls", "Read topic _runnel.$.replies"},
+		beside: func(r rightsRun) {
+			kit.Must(r.NewQueue(r.ctx, stream.QueueConfig{Group: r.name, Topics: []string{r.name}}))(r)
+		},
+		do: func(r rightsRun) error { return stream.JobsOf(r.Client, r.name).Pause(r.ctx) }},
 	{name: "EnsureTopic finds", rights: []string{"Describe topic $"},
 		do: func(r rightsRun) error { return r.ensure(r.name, stream.TopicConfig{}) }},
 	{name: "EnsureTopic compares", rights: []string{"Describe topic $", "DescribeConfigs topic $"},
@@ -178,6 +196,16 @@ func (r rightsRun) work(cfg stream.QueueConfig) error {
 	return r.ctx.Err()
 }
 
+func (r rightsRun) finishAndReject() error {
+	q, err := r.NewQueue(r.ctx, stream.QueueConfig{Group: r.name, Topics: []string{r.name}, DeadLetter: r.name + ".dead"})
+	if err != nil {
+		return err
+	}
+	return cmp.Or(
+		kit.Must(q.Receive(r.ctx, 1))(r)[0].Finish(r.ctx, nil, stream.Record{Topic: r.name + ".out"}),
+		q.Reject(r.ctx, nil, kit.Must(q.Receive(r.ctx, 1))(r)...), q.Close(r.ctx), r.Admin().DeleteGroup(r.ctx, r.name))
+}
+
 func (r rightsRun) ensure(topic string, c stream.TopicConfig) error {
 	_, err := r.Admin().EnsureTopic(r.ctx, topic, c)
 	return err
@@ -223,10 +251,14 @@ func (b *secureBroker) grantOnly(t *testing.T, rights []string) {
 	grant := &kmsg.CreateACLsRequest{}
 	for _, right := range rights {
 		words := strings.Fields(right)
+		pattern := kmsg.ACLResourcePatternTypeLiteral
+		if strings.HasSuffix(right, ".") {
+			pattern = kmsg.ACLResourcePatternTypePrefixed
+		}
 		grant.Creations = append(grant.Creations, kmsg.CreateACLsRequestCreation{
 			Operation:    kit.Must(kmsg.ParseACLOperation(words[0]))(t),
 			ResourceType: kit.Must(kmsg.ParseACLResourceType(words[1]))(t), ResourceName: words[2],
-			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral, Principal: *user, Host: "*",
+			ResourcePatternType: pattern, Principal: *user, Host: "*",
 			PermissionType: kmsg.ACLPermissionTypeAllow,
 		})
 	}
@@ -242,7 +274,8 @@ func (b *secureBroker) run(t *testing.T, task task, rights []string) error {
 	defer cancel()
 	b.runs++
 	r := rightsRun{T: t, ctx: ctx, name: fmt.Sprint("r", b.runs)}
-	o := cluster.Options{TLS: b.tls, Dial: b.dial, SASL: cluster.Plain("admin", "right")}
+	o := cluster.Options{TLS: b.tls, Dial: b.dial, SASL: cluster.Plain("admin", "right"), FullQueues: task.fullQueues}
+	o.CacheDir = t.TempDir()
 	if task.name == "DeadLetter" {
 		o.TopicDefaults = map[string]string{"errors.deadletterqueue.group.enable": "true"}
 	}
@@ -252,7 +285,12 @@ func (b *secureBroker) run(t *testing.T, task task, rights []string) error {
 	if task.prepare != nil {
 		task.prepare(r)
 	}
-	kit.Check(t, r.Close())
+	if task.beside != nil {
+		task.beside(r)
+		defer r.Close()
+	} else {
+		kit.Check(t, r.Close())
+	}
 
 	var named []string
 	for _, right := range rights {

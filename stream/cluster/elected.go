@@ -53,7 +53,8 @@ func (c electedCluster) AwaitTopic(ctx context.Context, name string) error {
 func (c electedCluster) IsDeleted(ctx context.Context, name string, id meta.TopicID) bool {
 	brokers, _ := c.conn.brokers(ctx)
 	for _, b := range brokers {
-		if m, err := readMetadata(ctx, c.conn.Broker(int(b.NodeID)), []string{name}); err != nil || m[name].id == id {
+		m, err := readMetadata(ctx, c.conn.Broker(int(b.NodeID)), []string{name})
+		if t, exists := m[name]; err != nil || exists && (t.id == id || id == meta.TopicID{}) {
 			return false
 		}
 	}

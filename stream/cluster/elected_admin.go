@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/elected"
@@ -38,7 +39,13 @@ func (a electedAdmin) Groups(ctx context.Context, names ...string) ([]stream.Gro
 	if err != nil {
 		return nil, err
 	}
-	return describeEach(ctx, append(groups, queues...), true, a.groupOrQueue)
+	return describeEach(ctx, append(groups, queues...), true, func(ctx context.Context, name string) (stream.GroupInfo, error) {
+		g, err := a.groupOrQueue(ctx, name)
+		if isAny(err, kafka.ErrCorrupt, kafka.ErrUnsupported) { // one such queue must not hide the others
+			return a.groupInfo(ctx, name)
+		}
+		return g, err
+	})
 }
 
 func (a electedAdmin) groupOrQueue(ctx context.Context, name string) (stream.GroupInfo, error) {
@@ -70,7 +77,14 @@ func (a electedAdmin) DeleteGroup(ctx context.Context, group string) error {
 	case isQueue:
 		return a.queues.Delete(ctx, group)
 	}
+	if g, _ := a.describe(ctx, group); g.isElection { // its topics are hidden from this client, or gone
+		return a.queues.Delete(ctx, group)
+	}
 	return a.admin.DeleteGroup(ctx, group)
+}
+
+func errFullQueue(name string) error {
+	return fmt.Errorf("%w, which only a client with FullQueues and the rights on its topics can change", kafka.NotAGroup(name))
 }
 
 func (a electedAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {

@@ -114,3 +114,12 @@ func (m *electionMember) Close(ctx context.Context) {
 		_ = query(ctx, m.conn, req, func(resp *kmsg.LeaveGroupResponse) error { return codeError(resp.ErrorCode, m.group.Group, nil) })
 	}
 }
+
+// CheckGroup sends the heartbeat of a member that does not exist. A broker checks the right first.
+func (c electedCluster) CheckGroup(ctx context.Context, name string) error {
+	stranger := electionMember{conn: c.conn, group: stream.GroupMetadata{Group: name, MemberID: "none", Generation: -1}}
+	if err := stranger.Heartbeat(ctx); errors.Is(err, ErrAccessDenied) {
+		return fmt.Errorf("the queue needs Read on its group: %w", err)
+	}
+	return nil
+}

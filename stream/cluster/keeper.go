@@ -50,7 +50,8 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 	// With a standby among the seeds, none may listen during a takeover.
 	for len(c.seeds) > 1 && errors.Is(err, keeper.ErrAway) && ctx.Err() == nil {
 		sleep(ctx, standbyPause)
-		if _, again := link.connection(ctx); ctx.Err() == nil {
+		_, again := link.connection(ctx)
+		if ctx.Err() == nil {
 			err = again
 		}
 	}

@@ -4,7 +4,8 @@
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
 // import stream/streamtest, stream/cluster, stream/cron, stream/job, stream/remote/bucket, stream/wire, and crash, memstore,
-// realkafka and realminio of internal/test from any layer. The tests of internal/replica may import all of their own layer.
+// realkafka and realminio of internal/test, and internal/elected, from any layer.
+// The tests of internal/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
 //	    internal/test/lint  internal/test/install  internal/test/fleet

@@ -1,0 +1,68 @@
+package elected_test
+
+import (
+	"bytes"
+	"compress/gzip"
+	"flag"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/vfs"
+	"github.com/runnelmq/runnel/stream"
+)
+
+var newSample = flag.String("newsample", "", "add testdata/NAME.gz, a cluster with a queue as this version leaves it")
+
+var sampleConfig = stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Hour}
+
+// writeSample leaves a rewrite, decisions, and a keeper that was killed with a job in work. Only the state topic has the records.
+func writeSample(r *rig) {
+	r.tuning.RewriteBytes = 1
+	in := r.open(sampleConfig)
+	r.produce(job("later", nextYear()), job("done"), job("dead"))
+	taken := in.receive("done#1 dead#1")
+	r.ok(taken[0].Finish(r.ctx, []byte("result")))
+	r.ok(in.queue.Reject(r.ctx, nil, taken[1]))
+	r.ok(in.Close())
+
+	r.tuning.RewriteBytes = 0
+	in = r.open(sampleConfig)
+	r.produce(job("parent"))
+	r.ok(in.receive("parent#1")[0].Save(r.ctx, "step", []byte("note"), job("child", stream.Child("c"))))
+	time.Sleep(time.Second)
+	in.kill()
+	r.cut("jobs")
+	r.ok(r.kafka.Close())
+
+	var image bytes.Buffer
+	packed := gzip.NewWriter(&image)
+	r.ok(r.disk.Cut(vfs.Cut{}).Dump(packed))
+	r.ok(packed.Close())
+	r.ok(os.WriteFile(filepath.Join("testdata", *newSample+".gz"), image.Bytes(), 0o644))
+}
+
+func TestStoredQueues(t *testing.T) {
+	if *newSample != "" {
+		withRig(t, writeSample)
+	}
+	samples := kit.Must(filepath.Glob("testdata/*.gz"))(t)
+	kit.Eq(t, "there are samples", len(samples) > 0, true)
+	for _, sample := range samples {
+		withRig(t, func(r *rig) {
+			image := kit.Must(gzip.NewReader(bytes.NewReader(kit.Must(os.ReadFile(sample))(r))))(r)
+			r.restartOn(kit.Must(vfs.LoadSim(image))(r))
+			in := r.open(sampleConfig)
+			r.produce(job("done"))
+			in.wantJobs("later scheduled", "dead dead", "parent in-work", "child ready")
+			kit.Eq(r, "result", string(kit.Must(in.jobs.Get(r.ctx, "done"))(r).Result), "result")
+			kit.Eq(r, "notes", kit.Must(in.jobs.Notes(r.ctx, "parent"))(r), map[string][]byte{"step": []byte("note")})
+			in.accept("child#1")
+			child, _, err := in.receive("parent#2")[0].Child("c")
+			r.ok(err)
+			kit.Eq(r, "outcome of the child", child.Outcome, stream.JobAccepted)
+		})
+	}
+}

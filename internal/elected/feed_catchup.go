@@ -1,0 +1,85 @@
+package elected
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/stream"
+)
+
+func (f *feed) CatchUp(ctx context.Context) error {
+	ends, err := f.lookAtEnds(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot find the ends of the queue's topics: %w", err)
+	}
+	for tp, end := range ends {
+		if err := f.await(ctx, tp, end.Offset); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *feed) lookAtEnds(ctx context.Context) (stream.Offsets, error) {
+	earlier := f.looks.Load()
+	ctx, cancel := context.WithTimeoutCause(ctx, 2*f.term.Timeout, kafka.ErrTimeout) // in an outage, no look can be shared
+	defer cancel()
+	if err := f.looking.take(ctx); err != nil {
+		return nil, err
+	}
+	defer f.looking.release()
+	if f.lastLook > earlier {
+		return f.ends, nil
+	}
+
+	look := f.looks.Add(1)
+	if err := f.refresh(ctx); err != nil {
+		return nil, err
+	}
+	var tps []stream.TopicPartition
+	for _, p := range f.term.mirror.All() {
+		tps = append(tps, p.TopicPartition)
+	}
+	// The last stable offset would not do: a job whose produce has returned may lie behind an open transaction.
+	ends, err := f.term.Cluster.Ends(ctx, stream.ReadUncommitted, tps...)
+	if err == nil {
+		f.lastLook = look
+		f.ends = ends
+	}
+	return ends, err
+}
+
+func (f *feed) Reach(ctx context.Context, record queue.Place) error {
+	if f.term.mirror.Partition(record.TopicPartition) == nil {
+		return f.CatchUp(ctx)
+	}
+	return f.await(ctx, record.TopicPartition, record.Offset+1)
+}
+
+// await waits until the copy of a partition has reached an offset, for as long as it moves.
+func (f *feed) await(ctx context.Context, tp stream.TopicPartition, end int64) error {
+	p := f.term.mirror.Partition(tp)
+	if p == nil {
+		return nil
+	}
+	for moved := p.Behind(end); moved != nil; moved = p.Behind(end) {
+		select {
+		case <-moved:
+			continue
+		case <-time.After(f.term.Timeout):
+		case <-ctx.Done():
+		}
+		at, _ := p.End()
+		cause := "it is behind a backlog or an open transaction"
+		if failure, ok := f.failures.Load(tp); ok {
+			cause = failure.(error).Error()
+		}
+		return fmt.Errorf("%w: the queue has read %s only up to offset %d of %d: %s",
+			cmp.Or[error](ctx.Err(), kafka.ErrTimeout), tp, at, end, cause)
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package elected
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// Instances of two releases work together during a deploy.
+func TestSegmentsKeepTheirBytes(t *testing.T) {
+	out := outStream{next: 3}
+	out.add(message{messageCall, 4, []byte("c")})
+	kit.Eq(t, "bytes", hex.EncodeToString(out.take(7<<connPartitionShift | 2)[0].record("", 0).Value),
+		"01"+"0007000000000002"+"0000000000000003"+"03"+"0000000000000004"+"00000001"+"63")
+
+	kit.Eq(t, "a peer that also has later versions", kit.Must(readHello([]byte("\x00\x01\x00\x63id")))(t), "id")
+	_, err := readHello([]byte("\x00\x62\x00\x63id"))
+	kit.Eq(t, "one that has only those is refused", errors.Is(err, kafka.ErrUnsupported), true)
+}
+
+func TestLostAndRepeatedSegments(t *testing.T) {
+	var out outStream
+	var in inStream
+	out.add(message{kind: messagePing})
+	out.add(message{messageCall, 1, make([]byte, 2*segmentBytes)})
+	segments := out.take(1)
+	kit.Eq(t, "messages", len(kit.Must(in.add(segments[0]))(t)), 1)
+	kit.Eq(t, "repeated messages", len(kit.Must(in.add(segments[0]))(t)), 0)
+	_, err := in.add(segments[2])
+	kit.Eq(t, "error", err, errLostSegment)
+}
+
+// However a stream is cut, its messages and its rest are the stream.
+func FuzzSegments(f *testing.F) {
+	var sample outStream
+	sample.add(hello(0, "id"))
+	sample.add(message{messageCall, 1, []byte("call")})
+	f.Add(sample.unsent, uint8(4))
+	f.Fuzz(func(t *testing.T, data []byte, size uint8) {
+		decodeSegment(data)
+		var in inStream
+		var again outStream
+		for part := range slices.Chunk(data, int(size)+1) {
+			sent := segment{segmentData, 1, in.next, part}.record("", 0)
+			for _, m := range kit.Must(in.add(decodeSegment(sent.Value)))(t) {
+				_, _ = readHello(m.body)
+				again.add(m)
+			}
+		}
+		kit.Eq(t, "the same bytes", bytes.Equal(append(again.unsent, in.incomplete...), data), true)
+	})
+}

@@ -1,0 +1,79 @@
+package elected
+
+import "time"
+
+// maintain keeps the state topic short and whole, until the term ends.
+func (t *term) maintain() {
+	needsTrim := true // the last keeper may not have got to it
+	for {
+		select {
+		case <-time.After(t.slowed(maintenanceInterval)):
+		case <-t.writer.Grown():
+		case <-t.needsRoom:
+			t.reclaim()
+			needsTrim = true
+		case <-t.ctx.Done():
+			return
+		}
+		if t.rewriteIf(t.isCut) || t.rewriteIf(t.writer.NeedsRewrite) || needsTrim {
+			err := t.writer.Trim()
+			needsTrim = err != nil
+			if needsTrim && t.ctx.Err() == nil {
+				t.Logger.Warn("cannot trim the state topic; will retry", "queue", t.queue, "topic", t.state, "error", err)
+			}
+		}
+	}
+}
+
+// reclaim frees the space of finished jobs, in this cache and in that of a successor.
+func (t *term) reclaim() {
+	if t.rewriteIf(func() bool { return true }) {
+		if err := t.store.CompactQueues(t.ctx); err != nil {
+			t.end(err)
+		}
+	}
+}
+
+func (t *term) isCut() bool {
+	isCut := t.writer.IsCut()
+	if isCut {
+		t.Logger.Error("the state topic has been cut; writing the state again", "queue", t.queue, "topic", t.state)
+	}
+	return isCut
+}
+
+// rewriteIf reports whether it has rewritten the state. A failure ends the term.
+func (t *term) rewriteIf(isNeeded func() bool) bool {
+	if t.rewriting.take(t.ctx) != nil {
+		return false
+	}
+	defer t.rewriting.release()
+	if !isNeeded() {
+		return false
+	}
+	err := t.collect()
+	if err == nil {
+		err = t.writer.Rewrite()
+	}
+	if err != nil {
+		t.end(err)
+	}
+	return err == nil
+}
+
+func (t *term) collect() error {
+	if q := t.coordinator().Queue(t.queue); q != nil {
+		return t.mirror.Collect(t.ctx, q, t.writer.Confirm)
+	}
+	return nil
+}
+
+// mendBeforeLeaving keeps a keeper from discarding the only whole state.
+func (t *term) mendBeforeLeaving() {
+	if t.isServing() && t.enter() {
+		defer t.users.Done()
+		if t.writer.IsCut() { // otherwise it need not wait for a rewrite that is running
+			t.rewriteIf(t.isCut)
+		}
+	}
+}

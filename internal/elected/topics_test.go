@@ -1,0 +1,157 @@
+package elected_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// K3
+func TestDamagedStateTopic(t *testing.T) {
+	remove := func(r *rig) { r.ok(r.kafka.Admin().DeleteTopic(r.ctx, stateTopic)) }
+	for cause, damage := range map[string]func(*rig){
+		"has cut the topic": func(r *rig) { r.cut(stateTopic) },
+		"has been deleted":  remove,
+		"has been created again": func(r *rig) {
+			remove(r)
+			r.ok(r.kafka.Admin().CreateTopic(r.ctx, stateTopic, stream.TopicConfig{}))
+		},
+	} {
+		withRig(t, func(r *rig) {
+			first, second := r.open(plain), r.open(plain)
+			r.produce(job("a"))
+			second.accept("a#1")
+			first.kill()
+			damage(r)
+			r.wantError(second.queue.Run(r.ctx, func(context.Context, *stream.Delivery) error {
+				r.Error("the queue has started over")
+				return nil
+			}), stream.ErrCorrupt, cause)
+			_ = second.Close()
+
+			in := r.connect()
+			r.wantError(in.tryOpen(plain), stream.ErrCorrupt, cause)
+			r.wantError(in.jobs.Pause(r.ctx), stream.ErrCorrupt, cause)
+			r.ok(in.Admin().DeleteGroup(r.ctx, "q"))
+			r.ok(in.tryOpen(plain))
+			in.receive("a#1")
+		})
+	}
+}
+
+func TestKeeperMendsACut(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("a"), job("b", nextYear()))
+		in.accept("a#1")
+		time.Sleep(time.Second)
+		r.cut(stateTopic)
+		time.Sleep(time.Minute)
+		r.wantLog("has been cut")
+		r.cut(stateTopic)
+		r.ok(in.Close())
+		r.connect().wantJobs("b scheduled")
+	})
+}
+
+func TestSettingsThatWouldLoseTheState(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.ok(r.open(plain).Close())
+		in := r.connect()
+		for name, value := range map[string]string{"cleanup.policy": "compact", "retention.ms": "86400000", "retention.bytes": "9999999"} {
+			r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{name: value}))
+			r.wantError(in.tryOpen(plain), stream.ErrCorrupt, "set "+name)
+			r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, nil, name))
+		}
+		r.ok(in.tryOpen(plain))
+	})
+}
+
+func TestStateOfALaterRelease(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.ok(r.open(plain).Close())
+		r.produce(stream.Record{Topic: stateTopic, Key: []byte("runnel.state\x02")})
+		r.wantError(r.connect().tryOpen(plain), stream.ErrUnsupported, "later Runnel")
+	})
+}
+
+func TestStrayRecordsAndDeletedReplies(t *testing.T) {
+	withRig(t, func(r *rig) {
+		first, second := r.open(plain), r.open(plain)
+		for _, topic := range []string{stateTopic, "_runnel.q.calls", "_runnel.q.replies"} {
+			r.produce(stream.Record{Topic: topic}, stream.Record{Topic: topic, Value: []byte("a line from a console producer")})
+		}
+		r.produce(job("a"))
+		second.accept("a#1")
+		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "_runnel.q.replies"))
+		for _, in := range []*instance{second, first} {
+			r.produce(job("b"))
+			in.accept("b#1")
+		}
+	})
+}
+
+func TestNames(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.connect()
+		open := func(c stream.Client, name string) error {
+			q, err := c.NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
+			if err == nil {
+				time.Sleep(2 * time.Second)
+				err = q.Close(r.ctx)
+			}
+			return err
+		}
+		r.wantError(in.jobs.Pause(r.ctx), stream.ErrUnknownGroup, "")
+		r.ok(open(r.kafka, "shared"))
+		r.wantError(open(in, "shared"), stream.ErrInconsistentProtocol, "share group")
+		r.ok(in.Admin().SetOffsets(r.ctx, "group", stream.Offsets{{Topic: "jobs"}: {}}))
+		r.wantError(open(in, "group"), stream.ErrInconsistentProtocol, "FromGroup")
+		r.wantError(open(in, strings.Repeat("ü", 100)), stream.ErrInvalidGroup, "too long")
+		kit.Eq(r, "topics so far", len(kit.Must(r.kafka.Admin().Topics(r.ctx))(r)), 2)
+
+		r.ok(errors.Join(open(in, "a.b"), open(in, "a_b"), open(in, "ü /%")))
+		r.wantError(open(r.kafka, "a.b"), stream.ErrInconsistentProtocol, "")
+		var names []string
+		for _, g := range kit.Must(in.Admin().Groups(r.ctx))(r) {
+			if g.Queue != nil {
+				names = append(names, g.Group)
+			}
+		}
+		kit.Eq(r, "queues", names, []string{"a.b", "a_b", "shared", "ü /%"})
+		kit.Eq(r, "topics that it shows", len(kit.Must(in.Admin().Topics(r.ctx))(r)), 2)
+	})
+}
+
+func TestInstancesCreateAQueueTogether(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.produce(job("a"))
+		opened := make(chan error)
+		instances := []*instance{r.connect(), r.connect(), r.connect()}
+		for _, in := range instances {
+			go func() { opened <- in.tryOpen(plain) }()
+		}
+		r.ok(errors.Join(<-opened, <-opened, <-opened))
+		instances[0].accept("a#1")
+		instances[1].wantJobs()
+		r.wantError(instances[2].Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty, "")
+	})
+}
+
+func TestDeleteFinishedBecomesARetention(t *testing.T) {
+	withRig(t, func(r *rig) {
+		admin := r.connect().Admin()
+		for retention, want := range map[time.Duration]string{0: "604800000", time.Hour: "3600000"} {
+			r.ok(admin.CreateTopic(r.ctx, want, stream.TopicConfig{DeleteFinished: true, Retention: retention}))
+			r.ok(admin.AlterTopic(r.ctx, want, map[string]string{"runnel.delete.finished": "true"}))
+			kit.Must(admin.EnsureTopic(r.ctx, want, stream.TopicConfig{DeleteFinished: true}))(r)
+			settings := kit.Must(r.kafka.Admin().Topics(r.ctx, want))(r)[0].Config
+			kit.Eq(r, "settings", settings["retention.ms"]+settings["runnel.delete.finished"], want)
+		}
+	})
+}
