@@ -13,7 +13,7 @@
 //     each index then stay in memory.
 //
 // Besides its jobs, a table has their notes (notes.go), the links of children to their parents (children.go), and the
-// history of finished jobs (history.go).
+// history of finished jobs (history.go). A Translation carries all that over to a copy of the log with other offsets.
 //
 // Invariants
 //

@@ -105,13 +105,16 @@ func (t *Table) AddToHistory(e Ended) {
 
 // sealChunk moves the open chunk to the indexes. It precedes each read of them, and each commit.
 func (t *Table) sealChunk() {
-	c := &t.chunk
-	if c.jobs == 0 {
-		return
+	if t.chunk.jobs > 0 {
+		t.sealChunkAs(maxOffset-t.Sequence()<<chunkJobBits, t.next)
 	}
-	number := maxOffset - t.Sequence()<<chunkJobBits
+}
+
+// sealChunkAs is sealChunk with the chunk's number, and with the offset for UnreadAfter.
+func (t *Table) sealChunkAs(number, unread int64) {
+	c := &t.chunk
 	t.addEntry(History, Entry{-c.time, number}, slices.Clone(c.value))
-	t.addEntry(HistoryByAge, Entry{c.time, number}, appendVarints(nil, t.next))
+	t.addEntry(HistoryByAge, Entry{c.time, number}, appendVarints(nil, unread))
 	for _, run := range c.mergedRuns() {
 		t.addEntry(HistoryByOffset, Entry{Offset: run.End - 1}, appendVarints(nil, run.End-run.Offset, c.time, number))
 	}
@@ -293,12 +296,19 @@ func (t *Table) UnreadAfter(time int64) (offset int64, ok bool, err error) {
 		return 0, false, err
 	}
 	value, _, err := t.valueOf(HistoryByAge, entries[0])
-	r := reader{rest: value}
-	offset = r.upTo(maxOffset)
-	if err != nil || r.failed {
-		return 0, false, cmp.Or(err, corrupt("age of the history", value))
+	if err == nil {
+		offset, err = decodeUnread(value)
 	}
-	return offset, true, nil
+	return offset, err == nil, err
+}
+
+func decodeUnread(v []byte) (int64, error) {
+	r := reader{rest: v}
+	offset := r.upTo(maxOffset)
+	if r.failed {
+		return 0, corrupt("age of the history", v)
+	}
+	return offset, nil
 }
 
 // ForgetOldest removes the oldest jobs of the history, all of one time, and returns how many keys that has changed.
@@ -311,11 +321,11 @@ func (t *Table) ForgetOldest() (keys int, err error) {
 	return t.forgetChunk(first.At, first.Offset)
 }
 
-// ForgetFrom removes the jobs from an offset on from the history, and those that have ended together with them.
+// ForgetFrom removes the jobs from an offset up to NoRecord from the history, and those that have ended together with them.
 func (t *Table) ForgetFrom(offset int64) error {
 	for {
 		runs, err := t.HistoryRuns(offset, 1)
-		if len(runs) == 0 {
+		if len(runs) == 0 || runs[0].Offset >= NoRecord {
 			return err
 		}
 		if _, err := t.forgetChunk(runs[0].Time, runs[0].chunk); err != nil {

@@ -38,8 +38,11 @@ func checkJobKey(k, v []byte) error {
 
 // NewJobTopic opens the jobs of a queue in a topic; see jobtable.NewTopic.
 func (s *Store) NewJobTopic(topic TopicID, queue string, limits jobtable.Limits) *jobtable.Topic {
-	prefix := func(partition int32) []byte { return PartitionID{topic, partition}.jobsPrefix(queue) }
-	return jobtable.NewTopic(jobStore{s}, prefix, limits)
+	return jobtable.NewTopic(jobStore{s}, jobsPrefixes(topic, queue), limits)
+}
+
+func jobsPrefixes(topic TopicID, queue string) func(partition int32) []byte {
+	return func(partition int32) []byte { return PartitionID{topic, partition}.jobsPrefix(queue) }
 }
 
 // StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.

@@ -457,7 +457,7 @@ func (s *Store) get(k []byte, fn func(v []byte) error) (found bool, err error) {
 	return found && err == nil, err
 }
 
-func getFrom(db *pebble.DB, k []byte, fn func(v []byte) error) (found bool, err error) {
+func getFrom(db pebble.Reader, k []byte, fn func(v []byte) error) (found bool, err error) {
 	v, c, err := db.Get(k)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil

@@ -63,6 +63,9 @@ func (p *partition) recordIn(b *indexedBatch, offset int64) (rec Record, ok bool
 
 // batchOfJob is batchAt for an offset that has been classified. Without a batch, it returns the gap or an error.
 func (p *partition) batchOfJob(offset int64) (*indexedBatch, gap, error) {
+	if offset >= jobtable.NoRecord {
+		return nil, gap{end: never}, nil
+	}
 	if offset < p.bounds.Start {
 		return nil, gap{end: p.bounds.Start}, nil
 	}

@@ -1,0 +1,45 @@
+package jobtable
+
+import "iter"
+
+// NoRecord is the first of the offsets that no log reaches. A finished job gets one when its queue is translated and its
+// record has no copy: the history, the ids and a parent all need an offset that is the job's alone.
+const NoRecord = maxOffset / 2
+
+// Stretch is the offsets [From, To) of a log, whose records have neighbouring offsets from Base in a copy of that log.
+type Stretch struct{ From, To, Base int64 }
+
+// OffsetMap leads from a log to a copy that has some of its records, in the same order. It returns the first stretch that ends
+// after an offset. If there is none, From and To are math.MaxInt64, and Base is the end of the copy.
+type OffsetMap func(offset int64) Stretch
+
+// Of returns the new offset of a job. It is NoRecord or higher if the record has no copy.
+func (m OffsetMap) Of(offset int64) int64 { return m.firstPart(offset, offset+1).Base }
+
+// AtOrAfter returns the new offset of the first copied record from an offset on, or the end of the copy.
+func (m OffsetMap) AtOrAfter(offset int64) int64 {
+	s := m(offset)
+	return s.Base + max(offset-s.From, 0)
+}
+
+// firstPart returns as much of [from, to) as keeps neighbouring offsets.
+func (m OffsetMap) firstPart(from, to int64) Stretch {
+	s := m(from)
+	if from < s.From {
+		return Stretch{from, min(to, s.From), NoRecord | from}
+	}
+	return Stretch{from, min(to, s.To), s.Base + from - s.From}
+}
+
+// parts yields all parts of [from, to), also those without a copy.
+func (m OffsetMap) parts(from, to int64) iter.Seq[Stretch] {
+	return func(yield func(Stretch) bool) {
+		for at := from; at < to; {
+			part := m.firstPart(at, to)
+			if !yield(part) {
+				return
+			}
+			at = part.To
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package jobtable
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+)
+
+// Translation fills an empty Topic with the jobs of another, for copies of its logs. The queue must have read all records:
+// the marks of arrival and the freed ids, which only serve to judge unread ones, are left out.
+type Translation struct {
+	// From and To have opened the table of each partition, in order. From has been replayed, and is of no use afterwards. Its
+	// store must not change meanwhile, and must allow reads during a scan.
+	From, To *Topic
+	// Offsets has the map of each partition.
+	Offsets []OffsetMap
+	// Place translates the place of a parent or a child, which may be in any topic.
+	Place func(Place) Place
+	// Commit stores the changes of To. Run calls it whenever memory is full, and at the end.
+	Commit func() error
+}
+
+// Run does the translation. After an error, To has some of the jobs.
+func (tr *Translation) Run() error {
+	tr.From.checkpoint(noBatch{}) // a scan of the keys now sees the deltas too
+	for n, from := range tr.From.tables {
+		t := tableTranslation{Translation: tr, from: from, to: tr.To.tables[n], offsets: tr.Offsets[n]}
+		if err := t.run(); err != nil {
+			return err
+		}
+	}
+	if err := tr.forEachKey(&tr.From.ids.draft, kindOwner, tr.addOwner); err != nil {
+		return err
+	}
+	return tr.commit()
+}
+
+// noBatch is a Batch that is never committed.
+type noBatch struct{}
+
+func (noBatch) Set(_, _ []byte)         {}
+func (noBatch) Delete([]byte)           {}
+func (noBatch) DeletePrefix([]byte)     {}
+func (noBatch) DeleteRange(_, _ []byte) {}
+
+// commit always writes a checkpoint, since no delta can describe keepSlotTaken.
+func (tr *Translation) commit() error {
+	tr.To.RequestCheckpoint()
+	return tr.Commit()
+}
+
+func (tr *Translation) commitIfFull() error {
+	if !tr.To.IsFull() {
+		return nil
+	}
+	return tr.commit()
+}
+
+// forEachKey calls add for the keys of one kind. Key and value are valid during the call.
+func (tr *Translation) forEachKey(d *draft, kind byte, add func(key, value []byte) error) (err error) {
+	scanErr := d.scan(string([]byte{kind}), string([]byte{kind + 1}), func(key, value []byte) (more bool) {
+		if err = add(key, value); err == nil {
+			err = tr.commitIfFull()
+		}
+		return err == nil
+	})
+	return cmp.Or(scanErr, err)
+}
+
+// addOwner adds a remembered id. The ids of open and dead jobs follow from those.
+func (tr *Translation) addOwner(key, value []byte) error {
+	owner, err := decodeOwner(value)
+	if err != nil || owner.List != AcceptedIDs || int(owner.Partition) >= len(tr.Offsets) {
+		return err
+	}
+	owner.Offset = tr.Offsets[owner.Partition].Of(owner.Offset)
+	owner.Event = 0 // each record that is still to be read arrives after the job's end
+	tr.To.tables[owner.Partition].Remember(string(key[1:]), owner)
+	return nil
+}
+
+// tableTranslation is the part of a Translation for one partition.
+type tableTranslation struct {
+	*Translation
+	from, to *Table
+	offsets  OffsetMap
+}
+
+func (t *tableTranslation) run() error {
+	t.to.sequence = t.from.sequence
+	t.to.SetNext(t.offsets.AtOrAfter(t.from.next))
+	for _, step := range []func() error{
+		func() error { return t.forEachEntry(ByOffset, t.addSpan) },
+		func() error { return t.forEachEntry(FreedSlots, t.addFreedSlot) },
+		func() error { return t.forEachEntry(Reports, t.addReport) },
+		func() error { return t.forEachEntry(HistoryByAge, t.addChunk) },
+		func() error { return t.forEachKey(&t.from.draft, kindNote, t.addNote) },
+		func() error { return t.forEachKey(&t.from.draft, kindLink, t.addLink) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forEachEntry is forEachKey for an index. It fails if an entry is missing, since a missing job would count as finished.
+func (t *tableTranslation) forEachEntry(i Index, add func(e Entry, value []byte) error) error {
+	left := t.from.Spans(i)
+	err := t.from.scanStored(i, Start, end, math.MaxInt, func(e Entry, value []byte) error {
+		left--
+		if err := add(e, value); err != nil {
+			return err
+		}
+		return t.commitIfFull()
+	})
+	if err == nil && left > 0 {
+		return errMismatch
+	}
+	return err
+}
+
+func (t *tableTranslation) addSpan(e Entry, value []byte) error {
+	span, err := decodeJob(e.Offset, value)
+	if err != nil {
+		return err
+	}
+	for part := range t.offsets.parts(span.Offset, span.End()) {
+		job := span.Cut(part.From, part.To)
+		job.Offset = part.Base
+		switch {
+		case job.Offset < NoRecord:
+			err = t.to.Put(Job{}, job)
+		case job.Is(HasSlot): // it ends with its record, and the next job of its key gets the slot
+			err = t.to.keepSlotTaken(job.Key)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tableTranslation) addFreedSlot(e Entry, _ []byte) error { return t.to.keepSlotTaken(e.At) }
+
+// keepSlotTaken adds an entry of FreedSlots for a job that the table has never had.
+func (t *Table) keepSlotTaken(key int64) error {
+	if _, err := t.KeyQueue(key); err != nil {
+		return err
+	}
+	q := t.keyQueues.loaded[key]
+	q.Slots++
+	t.setKeyQueue(key, q)
+	t.addEntry(FreedSlots, Entry{key, t.Sequence()}, nil)
+	return nil
+}
+
+func (t *tableTranslation) addReport(e Entry, value []byte) error {
+	t.to.addEntry(Reports, Entry{e.At, t.offsets.Of(e.Offset)}, bytes.Clone(value))
+	return nil
+}
+
+// addChunk adds a chunk of the history. It keeps its number, and with that its position.
+func (t *tableTranslation) addChunk(e Entry, value []byte) error {
+	unread, err := decodeUnread(value)
+	if err != nil {
+		return err
+	}
+	spans, err := t.from.readChunk(Entry{-e.At, e.Offset})
+	if err != nil {
+		return err
+	}
+	for _, span := range spans {
+		for part := range t.offsets.parts(span.Offset, span.Offset+span.Followers+1) {
+			ended := span
+			ended.Offset = part.Base
+			ended.Followers = part.To - part.From - 1
+			t.to.chunk.add(&ended)
+		}
+	}
+	t.to.sealChunkAs(e.Offset, t.offsets.AtOrAfter(unread))
+	return nil
+}
+
+func (t *tableTranslation) addNote(key, value []byte) error {
+	if err := checkNote(key, value); err != nil {
+		return err
+	}
+	offset, _ := decodeOffsetKey(key)
+	note := Note{NoteKind(key[offsetKeyLength]), string(key[offsetKeyLength+1:]), bytes.Clone(value)}
+	if note.Kind == ChildNote {
+		child, _ := DecodeChild(value)
+		child.Place = t.Place(child.Place)
+		note.Value = child.Encode()
+	}
+	if offset = t.offsets.Of(offset); offset < NoRecord {
+		t.to.SetNote(offset, note)
+	}
+	return nil
+}
+
+func (t *tableTranslation) addLink(key, value []byte) error {
+	offset, keyErr := decodeOffsetKey(key)
+	link, err := decodeLink(value)
+	if err := cmp.Or(keyErr, err); err != nil {
+		return err
+	}
+	offset = t.offsets.Of(offset)
+	link.Parent = t.Place(link.Parent)
+	t.to.SetLink(offset, link)
+	if offset >= NoRecord { // if the child has ended as usual, its own report comes first
+		t.to.AddReport(offset, End{Outcome: WasRemoved})
+	}
+	return nil
+}
