@@ -75,6 +75,9 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 	q.spend(jobCost)
 	p.markUnsaved()
 	p.count(old, job, e)
+	if e.kind.isEdit() {
+		q.edits++
+	}
 	p.trackCandidate(job)
 	p.followEnd(old, job, e)
 

@@ -165,6 +165,9 @@ func (c *Coordinator) forEachWithWindow(fn func(*Queue)) {
 	}
 }
 
+// Store is for tests that write a queue to it. Repaired then loads that queue.
+func (c *Coordinator) Store() *meta.Store { return c.options.Store }
+
 // SetLimits is for tests. It must precede the first use of a queue.
 func (c *Coordinator) SetLimits(limits Limits) {
 	c.mu.Lock()

@@ -415,6 +415,7 @@ func (p *partition) restartAfterRepair(offset int64) {
 func (p *partition) restart() {
 	q := p.queue
 	p.restarts++
+	q.edits++
 	p.readAhead = readAhead{}
 	p.replacements = replaceSearch{}
 	p.withoutNotes = meta.Range{}

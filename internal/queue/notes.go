@@ -97,6 +97,7 @@ func (p *partition) addNote(job *jobtable.Job, n jobtable.Note) error {
 	if err := cmp.Or(err, checkTotals(&totals, n.Name)); err != nil {
 		return err
 	}
+	p.queue.edits++
 	return p.setNotes(job, totals, n)
 }
 

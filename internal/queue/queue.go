@@ -51,6 +51,7 @@ type Queue struct {
 	kinds    map[string]*KindCounts
 	now      instant // see begin
 	turns    int64   // calls of begin
+	edits    int64   // see Edits
 	budget   int     // see budget.go
 
 	storedLease time.Duration // the longest lease that the last process may have left behind
