@@ -20,6 +20,9 @@ var (
 		}))
 )
 
+// Otherwise a chunk would cross the socket without its records.
+var _ attached = (*move.Chunk)(nil)
+
 // answer turns a method of move.Local into an operation with one result.
 func answer[Request, Result any](
 	fn func(move.Local, context.Context, Request) (Result, error),

@@ -49,7 +49,7 @@ type reply = replyOf[any]
 type attached interface {
 	Attachment() []byte
 	Attach(n int) []byte // returns the memory to read it into
-	Release()            // the server has sent it
+	Free()               // the server has sent it
 }
 
 // errorKinds are the sentinels that an error still matches after it has crossed the socket.

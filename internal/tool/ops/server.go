@@ -174,7 +174,7 @@ type replier struct {
 func (r *replier) send(v reply) error {
 	var raw []byte
 	if a, ok := v.Result.(attached); ok {
-		defer a.Release()
+		defer a.Free()
 		raw = a.Attachment()
 		if u, ok := r.conn.(*net.UnixConn); ok {
 			_ = u.SetWriteBuffer(len(raw)) // saves context switches
