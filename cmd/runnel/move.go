@@ -24,10 +24,15 @@ func (a *app) moveCommand() *cobra.Command {
 2. Stop the program, and run it with --switch. That copies the rest, offsets and sequences.
 3. When that has succeeded, start the program on the cluster.
 
-Each run first says what the queues would lose. The switch is refused while jobs would run early or twice.
+With --full-queues, each job arrives in its state, for a program that sets cluster.Options.FullQueues.
+Otherwise queues become share groups. Each run then first says what they would lose, and the switch is
+refused while jobs would run early or twice.
 A run that fails or is killed can be repeated, and writes no record twice. DIR keeps its data.`,
 		"runnel move ./data --to kafka1:9092,kafka2:9092\nrunnel move ./data --to kafka1:9092,kafka2:9092 --switch",
 		func(dir string) error {
+			if err := o.Validate(); err != nil {
+				return err
+			}
 			access := ops.ReadAll
 			if o.Switch {
 				access = ops.Write // the lock keeps the program from starting
@@ -41,6 +46,8 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 	to.add(c)
 	namesFlag(c, &o.Topics, "topic", "move only these `topics`")
 	c.Flags().BoolVar(&o.Switch, "switch", false, "end the move; the program must be stopped")
+	c.Flags().BoolVar(&o.FullQueues, "full-queues", false, "move each queue with all its jobs, ids and settings")
+	nameFlag(c, &to.options.CacheDir, "cache-dir", "`directory` in which --full-queues builds each queue (default: the temporary one)")
 	c.Flags().BoolVar(&o.SkipQueues, "skip-queues", false, "do not move the queues' starts, which need share groups")
 	c.Flags().BoolVar(&o.AcceptQueueLoss, "accept-queue-loss", false, "switch even if jobs then run early or twice")
 	compressionFlag(c, &o.Compression, "compression-codec")
@@ -48,6 +55,7 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 }
 
 func (a *app) move(t *ops.Target, to *clusterFlags, o move.Options) error {
+	to.options.FullQueues = o.FullQueues
 	client, err := to.connect(a.ctx)
 	if err != nil {
 		return err

@@ -124,6 +124,7 @@ var tasks = []task{
 			"DescribeConfigs topic _runnel_move",
 			"Create topic _runnel_sequences", "Write topic _runnel_sequences", "DescribeConfigs topic _runnel_sequences",
 		}},
+	fullMoveTask,
 }
 
 func (r rightsRun) produce() error { return r.send(stream.ProducerConfig{}, 0) }

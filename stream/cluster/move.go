@@ -12,6 +12,7 @@ import (
 var (
 	// ErrMoveConflict means that a topic on the cluster cannot become an exact copy: it has foreign records, has lost
 	// some, or is the copy of another source. Repeating Move does not help. Deleting that topic starts it over.
+	// With MoveOptions.FullQueues, it also means that the cluster has another queue of the same name.
 	ErrMoveConflict = move.ErrConflict
 	// ErrMoveBusy means that the engine was used during the switch, or has an open transaction or queue.
 	ErrMoveBusy = move.ErrBusy
@@ -38,6 +39,10 @@ type MoveOptions struct {
 	// AcceptQueueLoss switches even if a queue is paused, remembers ids, has scheduled, retrying or held jobs, or has
 	// finished or dead jobs behind an open one. On the cluster, every job from the first open one on runs at once.
 	AcceptQueueLoss bool
+	// FullQueues has the switch move each queue whole: its settings, each job in its state, the ids and the history. The client
+	// needs Options.FullQueues, and so does the program afterwards. All topics of a queue must switch together. It excludes
+	// SkipQueues and AcceptQueueLoss. Without it, the queues become share groups.
+	FullQueues bool
 }
 
 // MoveInfo is the result of Move. After an error only Copied, CopiedBytes and Notes are meaningful.
@@ -72,7 +77,7 @@ func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveO
 	}
 	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options{
 		Topics: o.Topics, Switch: o.Switch, SkipQueues: o.SkipQueues, Compression: o.Compression, Progress: o.Progress,
-		AcceptQueueLoss: o.AcceptQueueLoss,
+		AcceptQueueLoss: o.AcceptQueueLoss, FullQueues: o.FullQueues,
 	})
 	return MoveInfo(info), err
 }

@@ -182,6 +182,9 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 
 // CheckQueues returns ErrUnsupported unless the cluster has share groups.
 func (m *moveTarget) CheckQueues(ctx context.Context) error {
+	if m.producer.client.elected != nil {
+		return errNoShareGroups
+	}
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName = "runnel"
 	req.ClientSoftwareVersion = "1"

@@ -185,7 +185,7 @@ func (r *run) copyPartition(ctx context.Context, p *partition) error {
 				stream.ErrInvalidConfig)
 		default:
 			restarts++
-			err = r.restart(ctx, p)
+			err = r.restart(ctx, p, "compaction may have removed tombstones before they were copied")
 		}
 		if err != nil {
 			return err
@@ -255,8 +255,8 @@ func (r *run) pipeline(ctx context.Context, p *partition) error {
 }
 
 // restart abandons what was copied of p. The new copy follows it on the target, and the switch deletes the old one.
-func (r *run) restart(ctx context.Context, p *partition) error {
-	r.notef("%s is copied again: compaction may have removed tombstones before they were copied", p.tp)
+func (r *run) restart(ctx context.Context, p *partition, cause string) error {
+	r.notef("%s is copied again: %s", p.tp, cause)
 	if err := r.verify(ctx, p, false); err != nil {
 		return err
 	}

@@ -19,4 +19,6 @@
 //   - The first error ends an attempt. The next attempt does all recovery, starting from the journal.
 //
 // The journal also maps source offsets to target offsets, so the source's records are not needed for that.
+//
+// A queue becomes a share group, which gets only its start (queues.go), or it moves whole (fullqueues.go).
 package move

@@ -28,6 +28,7 @@ const (
 	opAdopt         = "adopt"    // the partition was read back up to Offset, and Rival has arrived
 	opBaseline      = "baseline" // see history.baseline
 	opRestart       = "restart"  // the partition is copied again; the switch deletes the first copy
+	opImport        = "import"   // Queue, whose topics have these Names, is about to be imported
 	opFinalSettings = "release"  // the topic is about to get its retention and compaction
 	opSwitched      = "switched" // the topic now belongs to the program
 )
@@ -45,6 +46,7 @@ type entry struct {
 	Span      Span     `json:"span,omitzero"`
 	Offset    int64    `json:"offset,omitzero"`
 	Names     []string `json:"names,omitzero"`
+	Queue     []byte   `json:"queue,omitzero"`
 	Stamp     Stamp    `json:"stamp,omitzero"`
 	Chunks    int      `json:"chunks,omitzero"`
 	Rival     int      `json:"rival,omitzero"`
@@ -154,9 +156,10 @@ func (p *partitionState) countFrom(offset int64) (n int64) {
 type journal struct {
 	target Target
 
-	mu     sync.Mutex
-	topics map[string]*topicState
-	queue  []entry // applied, but not yet sent
+	mu      sync.Mutex
+	topics  map[string]*topicState
+	imports map[string][]string // the topics of each queue, at its last opImport
+	queue   []entry             // applied, but not yet sent
 
 	sending chan struct{} // a lock for the rest, at which a synctest bubble counts as blocked
 	failed  error         // of the first write that has failed; all later ones return it
@@ -180,7 +183,7 @@ func openJournal(ctx context.Context, admin stream.Admin, target Target) (*journ
 
 	j := &journal{
 		target: target, stamp: target.Stamp(), end: ends[journalPartition].Offset, topics: map[string]*topicState{},
-		sending: make(chan struct{}, 1),
+		imports: map[string][]string{}, sending: make(chan struct{}, 1),
 	}
 	return j, target.Scan(ctx, journalPartition, 0, j.end, func(b batch.Batch) error {
 		var r batch.Record
@@ -244,6 +247,8 @@ func (j *journal) apply(e entry) error {
 		p.chunks = nil
 		p.verifiedChunks = 0
 		p.restarted = true
+	case e.Op == opImport:
+		j.imports[string(e.Queue)] = e.Names
 	case e.Op == opFinalSettings:
 		t.hasFinalSettings = true
 	case e.Op == opSwitched:

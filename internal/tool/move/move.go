@@ -42,9 +42,26 @@ type Options struct {
 	Compression     stream.Compression
 	Progress        func(done, total int64)
 	AcceptQueueLoss bool
+	FullQueues      bool
 	// Note, if set, gets each of Info.Notes as soon as it is known, one call at a time.
 	Note func(string)
 }
+
+// Validate returns stream.ErrInvalidConfig for options that contradict each other.
+func (o *Options) Validate() error {
+	switch {
+	case o.FullQueues && o.SkipQueues:
+		return fmt.Errorf("%w: MoveOptions.FullQueues moves the queues, and MoveOptions.SkipQueues leaves them out",
+			stream.ErrInvalidConfig)
+	case o.FullQueues && o.AcceptQueueLoss:
+		return fmt.Errorf("%w: with MoveOptions.FullQueues the queues lose nothing, so do not set MoveOptions.AcceptQueueLoss",
+			stream.ErrInvalidConfig)
+	}
+	return nil
+}
+
+// usesShareGroups reports whether the queues become share groups, which get only their starts.
+func (o *Options) usesShareGroups() bool { return !o.SkipQueues && !o.FullQueues }
 
 // Info is cluster.MoveInfo.
 type Info struct {
@@ -78,7 +95,7 @@ type run struct {
 	journal   *journal
 	rounds    rounds
 	stuck     bool // the cluster keeps refusing a rival's stamp
-	announced bool // what the queues would lose
+	announced bool // what would become of the queues
 
 	mu          sync.Mutex // guards the rest while workers run
 	info        Info
@@ -88,6 +105,9 @@ type run struct {
 
 // Run copies what the target lacks, and switches if o says so. After an error, Info has the notes and what was copied.
 func Run(ctx context.Context, source Source, client stream.Client, o Options) (Info, error) {
+	if err := o.Validate(); err != nil {
+		return Info{}, err
+	}
 	r := &run{options: o, source: source, admin: client.Admin(), noted: map[string]bool{}}
 	var err error
 	for failures := 0; failures < maxAttempts; failures++ {
@@ -118,6 +138,11 @@ func (r *run) resume(ctx context.Context) (err error) {
 	opener, ok := r.admin.(Opener)
 	if !ok {
 		return fmt.Errorf("%w: the target of a move must come from cluster.Connect", stream.ErrUnsupported)
+	}
+	if r.options.FullQueues {
+		if err := opener.CheckFullQueues(); err != nil {
+			return err
+		}
 	}
 	local, ok := r.source.(Local)
 	if r.options.Switch && !ok {
@@ -151,7 +176,7 @@ func (r *run) resume(ctx context.Context) (err error) {
 	if err := r.target.CheckSequences(ctx); err != nil {
 		r.notef("the switch will fail if there are named producers: %v", err)
 	}
-	if snapshot.Queues > 0 && !r.options.SkipQueues {
+	if snapshot.Queues > 0 && r.options.usesShareGroups() {
 		if err := r.target.CheckQueues(ctx); err != nil {
 			r.notef("the switch will fail unless it skips queues: %v", err)
 		}
@@ -166,6 +191,9 @@ func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
 		topics, err := r.prepare(ctx, snapshot)
 		if err != nil {
 			return err
+		}
+		if r.options.FullQueues {
+			r.announceFullQueues(ctx, snapshot, topics)
 		}
 		began := time.Now()
 		if err := r.copyAll(ctx, partsOf(topics)); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A queue on the cluster has only a start in each partition, and runs every record from there on at once. This file
+// A share group has only a start in each partition, and runs every record from there on at once. This file
 // finds out what else the source's queues know.
 
 // Queue is what a queue would lose in some topics.
@@ -261,7 +261,8 @@ func (r *run) checkLosses(queues []Queue) error {
 	if refusal.Len() == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w:\n%sto switch all the same, set MoveOptions.AcceptQueueLoss", ErrQueueLoss, &refusal)
+	return fmt.Errorf("%w:\n%sto switch all the same, set MoveOptions.AcceptQueueLoss\n"+
+		"to keep each job in its state, set MoveOptions.FullQueues", ErrQueueLoss, &refusal)
 }
 
 // checkCopies is checkLosses for the finished records that earlier runs have copied, and that compaction or

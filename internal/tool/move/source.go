@@ -28,6 +28,8 @@ type Snapshot struct {
 	Topics []Topic `json:"topics"`
 	Queues int     `json:"queues"`
 	Cleans bool    `json:"cleans"` // retention and compaction are running
+	// QueueTopics is empty for a program of an earlier release.
+	QueueTopics []QueueTopics `json:"queue_topics,omitzero"`
 }
 
 // Topic describes a source topic.
@@ -111,7 +113,7 @@ func (s Local) Describe(ctx context.Context, names []string) (Snapshot, error) {
 		return Snapshot{}, err
 	}
 
-	out := Snapshot{Queues: len(b.Queues().Queues()), Cleans: b.Cleans()}
+	out := Snapshot{Queues: len(b.Queues().Queues()), Cleans: b.Cleans(), QueueTopics: s.queueTopics()}
 	for _, info := range topics {
 		t := Topic{info.Name, info.ID, info.Config, make([]Partition, info.Partitions)}
 		err := forEach(ctx, info.Partitions, func(ctx context.Context, n int) (err error) {

@@ -22,22 +22,28 @@ type Span struct {
 // runs yields the ranges [from, to) of offsets that have records. It stops at malformed data.
 func (s *Span) runs() iter.Seq2[int64, int64] {
 	return func(yield func(from, to int64) bool) {
-		for p, at := s.Runs, s.From; len(p) > 0; {
-			var edges [2]int64
-			for i := range edges {
-				v, n := binary.Uvarint(p)
-				if n <= 0 || v > uint64(s.Next-at) {
-					return
-				}
-				p = p[n:]
-				at += int64(v)
-				edges[i] = at
-			}
-			if !yield(edges[0], edges[1]) {
+		for rest := *s; ; {
+			from, to, ok := rest.cutRun()
+			if !ok || !yield(from, to) {
 				return
 			}
 		}
 	}
+}
+
+// cutRun returns the first run, and moves From and Runs beyond it.
+func (s *Span) cutRun() (from, to int64, ok bool) {
+	var edges [2]int64
+	for i := range edges {
+		v, n := binary.Uvarint(s.Runs)
+		if n <= 0 || v > uint64(s.Next-s.From) {
+			return 0, 0, false
+		}
+		s.Runs = s.Runs[n:]
+		s.From += int64(v)
+		edges[i] = s.From
+	}
+	return edges[0], edges[1], true
 }
 
 // countBefore returns the number of records below a source offset.

@@ -31,13 +31,17 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	if err != nil {
 		return err
 	}
-	at, err := source.positions(ctx, byName, r.options.SkipQueues)
+	fullQueues, err := r.settleFullQueues(ctx, source, snapshot, topics)
+	if err != nil {
+		return err
+	}
+	at, err := source.positions(ctx, byName, r.options.usesShareGroups())
 	if err != nil {
 		return err
 	}
 	if len(at.queues) > 0 {
 		if err := r.target.CheckQueues(ctx); err != nil {
-			return about("the queues cannot be moved, but can be skipped", err)
+			return about("the queues cannot become share groups, but can be skipped or moved with MoveOptions.FullQueues", err)
 		}
 	}
 	if len(at.sequences) > 0 {
@@ -50,11 +54,14 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	}
 
 	steps := []func() error{
+		func() error { return r.restartTrimmed(ctx, fullQueues, parts) },
 		func() error { return r.copyAll(ctx, parts) },
 		func() error { return r.checkCopies(queues, at, byName) },
 		func() error { return r.seal(ctx, parts) },
 		func() error { return r.trim(ctx, parts) },
 		func() error { return r.setPositions(ctx, at, byName) },
+		func() error { return r.importQueues(ctx, fullQueues, topics) },
+		func() error { return checkQueuesUnchanged(fullQueues) },
 		func() error { return r.checkUnchanged(ctx, source, snapshot, at, byName) },
 		func() error { return r.markTopics(ctx, topics, opFinalSettings) },
 		func() error { return eachTopic(ctx, topics, r.applyFinalSettings) },
@@ -71,14 +78,14 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 
 	r.summarize(snapshot)
 	r.info.Groups = len(at.groups)
-	r.info.Queues = len(at.queues)
+	r.info.Queues = len(at.queues) + len(fullQueues)
 	r.info.Producers = len(at.sequences)
 	return nil
 }
 
-// queuesToSwitch says what the queues of these topics would lose, unless they are skipped.
+// queuesToSwitch says what the queues of these topics would lose, if they become share groups.
 func (r *run) queuesToSwitch(ctx context.Context, source Local, topics []*topic) ([]Queue, error) {
-	if r.options.SkipQueues {
+	if !r.options.usesShareGroups() {
 		return nil, nil
 	}
 	var names []string
@@ -154,28 +161,34 @@ func (r *run) setPositions(ctx context.Context, at positions, byName map[stream.
 func (r *run) checkUnchanged(
 	ctx context.Context, source Local, was Snapshot, at positions, byName map[stream.TopicPartition]*partition,
 ) error {
-	current, err := source.Describe(ctx, r.options.Topics)
+	isSame, err := r.hasSameTopics(ctx, source, was)
 	if err != nil {
 		return err
 	}
-	sameEnd := func(a, b Partition) bool { return a.End == b.End }
-	sameTopic := func(a, b Topic) bool {
-		return a.ID == b.ID && maps.Equal(a.Config, b.Config) && slices.EqualFunc(a.Partitions, b.Partitions, sameEnd)
-	}
-	if !slices.EqualFunc(current.Topics, was.Topics, sameTopic) {
+	if !isSame {
 		return fmt.Errorf("%w: records were written or topics changed during the switch", ErrBusy)
 	}
 
-	now, err := source.positions(ctx, byName, r.options.SkipQueues)
+	now, err := source.positions(ctx, byName, r.options.usesShareGroups())
 	if err == nil && !reflect.DeepEqual(now, at) {
 		return fmt.Errorf("%w: a group or a queue advanced during the switch", ErrBusy)
 	}
 	return err
 }
 
+// hasSameTopics reports whether the source still has the topics of a snapshot, with the same settings and ends.
+func (r *run) hasSameTopics(ctx context.Context, source Local, was Snapshot) (bool, error) {
+	current, err := source.Describe(ctx, r.options.Topics)
+	sameEnd := func(a, b Partition) bool { return a.End == b.End }
+	sameTopic := func(a, b Topic) bool {
+		return a.ID == b.ID && maps.Equal(a.Config, b.Config) && slices.EqualFunc(a.Partitions, b.Partitions, sameEnd)
+	}
+	return slices.EqualFunc(current.Topics, was.Topics, sameTopic), err
+}
+
 // applyFinalSettings gives a topic its final settings, and with them its retention and compaction.
 func (r *run) applyFinalSettings(ctx context.Context, t *topic) error {
-	return r.alter(ctx, t, r.limits.finalSettings(t.Config))
+	return r.alter(ctx, t, r.settingsAtSwitch(t))
 }
 
 // markTopics writes an entry of kind op for each topic.
@@ -201,7 +214,7 @@ type queuePosition struct {
 
 // positions returns the positions in some partitions. It returns ErrBusy if a transaction or a queue is open in them.
 func (s Local) positions(
-	ctx context.Context, byName map[stream.TopicPartition]*partition, noQueues bool,
+	ctx context.Context, byName map[stream.TopicPartition]*partition, withQueues bool,
 ) (positions, error) {
 	b := internals.Broker(s.Engine)
 	at := positions{
@@ -241,12 +254,14 @@ func (s Local) positions(
 			if len(g.Offsets) > 0 {
 				at.groups[g.Group] = g.Offsets
 			}
-		} else if !noQueues {
+		} else if withQueues {
 			err = about("queue "+kafka.Printable(g.Group), s.addQueue(at, g.Group, byName))
 		}
 	}
 	return at, err
 }
+
+var errQueueOpen = fmt.Errorf("%w: close the queue before the switch", ErrBusy)
 
 // addQueue adds a queue's position to at, if it reads any of the partitions.
 func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartition]*partition) error {
@@ -263,7 +278,7 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 		case p.Floor < 0:
 			return about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
 		case p.Members > 0:
-			return fmt.Errorf("%w: close the queue before the switch", ErrBusy)
+			return errQueueOpen
 		}
 		unfinished, err := q.Unfinished(p.TopicPartition)
 		if err != nil {

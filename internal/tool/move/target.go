@@ -8,6 +8,7 @@ import (
 	"math"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -15,6 +16,8 @@ import (
 type Opener interface {
 	// OpenMove returns a Target that supersedes all earlier ones of the cluster.
 	OpenMove(ctx context.Context, c stream.Compression) (Target, error)
+	// CheckFullQueues returns an error unless the client and the cluster are of the kind that Target.Import needs.
+	CheckFullQueues() error
 }
 
 var (
@@ -84,5 +87,10 @@ type Target interface {
 	CheckQueues(ctx context.Context) error
 	// SetQueueStart sets the offsets at which a queue without workers begins.
 	SetQueueStart(ctx context.Context, queue string, o stream.Offsets) error
+	// CheckImport returns the errors of Import that it can foresee, and reports whether the cluster has the queue.
+	CheckImport(ctx context.Context, queue string) (exists bool, err error)
+	// Import creates a full queue, or replaces one that is not open, all or nothing. fill writes its state to an empty store.
+	// Afterwards its jobs do not depend on the records in its topics.
+	Import(ctx context.Context, queue string, fill func(dst *meta.Store) error) error
 	Close()
 }

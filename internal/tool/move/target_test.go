@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -216,6 +217,26 @@ func (f fakeTarget) CheckQueues(context.Context) error {
 func (f fakeTarget) SetQueueStart(_ context.Context, queue string, o stream.Offsets) error {
 	f.c.queues[queue] = o
 	return nil
+}
+
+func (a fakeAdmin) CheckFullQueues() error { return nil }
+
+func (f fakeTarget) CheckImport(_ context.Context, queue string) (bool, error) {
+	return internals.Broker(f.c.Engine).Queues().Has(queue), f.c.hook("check import")
+}
+
+// Import has the engine run the queue on its own topics.
+func (f fakeTarget) Import(ctx context.Context, queue string, fill func(*meta.Store) error) error {
+	return f.c.change("import", func() error {
+		queues := internals.Broker(f.c.Engine).Queues()
+		if queues.Has(queue) {
+			kit.Check(f.c.t, queues.Delete(ctx, queue))
+		}
+		if err := fill(queues.Store()); err != nil {
+			return errors.Join(err, queues.Store().DeleteQueue(queue))
+		}
+		return queues.Repaired(ctx)
+	})
 }
 
 // readFrom returns the records from an offset, or from the log start if that is later.

@@ -38,6 +38,20 @@ func (l Limits) finalSettings(source map[string]string) map[string]string {
 	return settings
 }
 
+// settingsAtSwitch is finalSettings, except that a client with full queues gets DeleteFinished, and makes a retention of it.
+func (r *run) settingsAtSwitch(t *topic) map[string]string {
+	settings := r.limits.finalSettings(t.Config)
+	if r.gainsRetention(t) {
+		delete(settings, "retention.ms")
+		settings[broker.DeleteFinished] = "true"
+	}
+	return settings
+}
+
+func (r *run) gainsRetention(t *topic) bool {
+	return r.options.FullQueues && t.config.DeleteFinished && t.Config["retention.ms"] == ""
+}
+
 // stagedSettings returns a topic's settings until the switch. They admit ordinary chunks, and one of batchBytes.
 func (l Limits) stagedSettings(source map[string]string, batchBytes int) map[string]string {
 	settings := l.finalSettings(source)
@@ -92,7 +106,7 @@ func (t *topic) settingsBeyond(set map[string]string) []string {
 // checkFinalSettings asks the cluster whether it would accept a topic's final settings. At the switch, a refusal would come
 // after the whole copy, with the program stopped.
 func (r *run) checkFinalSettings(ctx context.Context, t *topic) error {
-	set := r.limits.finalSettings(t.Config)
+	set := r.settingsAtSwitch(t)
 	return about("cannot give it its final settings at the switch",
 		r.target.CheckAlter(ctx, t.Name, set, t.settingsBeyond(set)))
 }
@@ -113,12 +127,16 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, error) 
 			return nil, fmt.Errorf("%w: topic %s has delete.retention.ms=0, so the move could miss tombstones: raise it",
 				stream.ErrInvalidConfig, source.Name)
 		}
-		if config.DeleteFinished {
+		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
+		t := &topic{Topic: source, config: config, limit: limit}
+		if r.gainsRetention(t) {
+			r.notef("topic %s: %s becomes a retention of 7 days; queues keep their older jobs, but consumer groups lose them",
+				source.Name, broker.DeleteFinished)
+		} else if config.DeleteFinished {
 			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",
 				source.Name, broker.DeleteFinished)
 		}
-		limit, _ := strconv.Atoi(r.limits.stagedSettings(source.Config, 0)["max.message.bytes"])
-		topics = append(topics, &topic{Topic: source, config: config, limit: limit})
+		topics = append(topics, t)
 	}
 	if err := eachTopic(ctx, topics, r.inspect); err != nil {
 		return nil, err

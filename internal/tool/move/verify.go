@@ -22,15 +22,19 @@ func (r *run) locate(ctx context.Context, parts []*partition) error {
 		p.start = starts[p.tp].Offset
 		p.end = ends[p.tp].Offset
 
-		first := p.translate(p.source.Start)
 		lostEnd := p.end < p.checkedOffset
-		lostStart := !p.topic.hasFinalSettings && first < min(p.start, p.checkedOffset) // with the final settings, retention may act
+		lostStart := !p.topic.hasFinalSettings && p.hasLostStart() // with the final settings, retention may act
 		if lostEnd || lostStart {
 			return about(p.tp.String(), conflictf("the cluster has lost records: it has offsets %d to %d of %d to %d",
-				p.start, p.end, first, p.checkedOffset))
+				p.start, p.end, p.translate(p.source.Start), p.checkedOffset))
 		}
 	}
 	return nil
+}
+
+// hasLostStart reports whether the target has deleted verified records that the source still has.
+func (p *partition) hasLostStart() bool {
+	return p.translate(p.source.Start) < min(p.start, p.checkedOffset)
 }
 
 // verify reads the target up to p.end, and compares it with the journal. If resuming, the last chunk may be absent.
