@@ -34,7 +34,8 @@
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	everywhere      no statement assigns three or more values
-//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and bench/wire only
+//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients, bench/wire and
+//	                internal/test/realkafka only
 //	everywhere      internal/test/kit is imported by internal/test/crash only
 //
 // The rules for all files:
