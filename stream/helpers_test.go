@@ -128,29 +128,29 @@ func tp(topic string, partition int32) stream.TopicPartition {
 	return stream.TopicPartition{Topic: topic, Partition: partition}
 }
 
-func create(t testing.TB, eng *stream.Engine, topic string, partitions int) {
+func create(t testing.TB, client stream.Client, topic string, partitions int) {
 	t.Helper()
-	kit.Check(t, eng.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
+	kit.Check(t, client.Admin().CreateTopic(t.Context(), topic, stream.TopicConfig{Partitions: partitions}))
 }
 
-func newProducer(t testing.TB, eng *stream.Engine, c stream.ProducerConfig) stream.Producer {
+func newProducer(t testing.TB, client stream.Client, c stream.ProducerConfig) stream.Producer {
 	t.Helper()
-	return kit.Must(eng.NewProducer(t.Context(), c))(t)
+	return kit.Must(client.NewProducer(t.Context(), c))(t)
 }
 
 // newConsumer returns a consumer that does not wait for records unless c sets MaxWait.
-func newConsumer(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) stream.Consumer {
+func newConsumer(t testing.TB, client stream.Client, c stream.ConsumerConfig) stream.Consumer {
 	t.Helper()
 	if c.MaxWait == 0 {
 		c.MaxWait = -1
 	}
-	return kit.Must(eng.NewConsumer(t.Context(), c))(t)
+	return kit.Must(client.NewConsumer(t.Context(), c))(t)
 }
 
 // fill appends records with the values from, from+1, … to-1 to a partition.
-func fill(t testing.TB, eng *stream.Engine, to stream.TopicPartition, first, end int) {
+func fill(t testing.TB, client stream.Client, to stream.TopicPartition, first, end int) {
 	t.Helper()
-	p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
+	p := newProducer(t, client, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
 	var rs []stream.Record
 	for i := first; i < end; i++ {
 		rs = append(rs, stream.Record{Topic: to.Topic, Partition: to.Partition, Value: []byte(strconv.Itoa(i))})
@@ -174,9 +174,9 @@ func values(rs []stream.Record) []string {
 }
 
 // readAll returns the records of a partition, from the first.
-func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (all []stream.Record) {
+func readAll(t testing.TB, client stream.Client, tps ...stream.TopicPartition) (all []stream.Record) {
 	t.Helper()
-	c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	c := newConsumer(t, client, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	kit.Check(t, c.Assign(tps...))
 	for {
 		rs := kit.Must(c.Poll(t.Context(), 0))(t)
@@ -189,9 +189,9 @@ func readAll(t testing.TB, eng *stream.Engine, tps ...stream.TopicPartition) (al
 }
 
 // endOf returns the log end offset of a partition.
-func endOf(t testing.TB, eng *stream.Engine, p stream.TopicPartition) int64 {
+func endOf(t testing.TB, client stream.Client, p stream.TopicPartition) int64 {
 	t.Helper()
-	return kit.Must(eng.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
+	return kit.Must(client.Admin().EndOffsets(t.Context(), p))(t)[p].Offset
 }
 
 // committed returns the offset that c's group has committed, -1 if none.
