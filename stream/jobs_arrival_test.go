@@ -175,7 +175,7 @@ func TestWindowEndsWhileTheEngineIsDown(t *testing.T) {
 			if how == "power cut" {
 				disk = r.sim.Cut(vfs.Cut{})
 			}
-			r.ok(r.eng.Close())
+			r.ok(r.close())
 			time.Sleep(3 * time.Second)
 			r.start(disk)
 			r.store(jobAt(jobs0, "after", "x"))

@@ -31,7 +31,7 @@ func TestNotBefore(t *testing.T) {
 		r.ok(q.Accept(r.ctx, r.receiveWithin(2*time.Hour, q, 0, "a#1")...))
 		kit.Eq(t, "started after", time.Since(began), time.Hour+time.Millisecond)
 
-		r.ok(r.eng.Close())
+		r.ok(r.close())
 		time.Sleep(3*time.Hour - time.Millisecond)
 		r.start(r.sim)
 		m := r.metrics()

@@ -518,7 +518,7 @@ func TestQueuePerKeyAfterALongStop(t *testing.T) {
 		kit.Must(r.producer().ProduceAll(r.ctx, slices.Repeat([]stream.Record{other}, 5000), nil))(t)
 		c := stream.QueueConfig{PerKey: 1}
 		r.receive(r.queue(c), 0, "")
-		r.ok(r.eng.Close())
+		r.ok(r.close())
 		time.Sleep(time.Hour)
 		r.start(r.sim)
 		for _, d := range kit.Must(r.queue(c).Receive(r.ctx, 2))(t) {

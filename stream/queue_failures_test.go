@@ -129,7 +129,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		}
 		q := r.queue(stream.QueueConfig{})
 		r.ok(q.Reject(r.ctx, nil, r.receive(q, 2, "0#1 1#1")...))
-		r.ok(r.eng.Close())
+		r.ok(r.close())
 		f := kit.Must(r.sim.Open("/data/topics/jobs-0/00000000000000000000.log", 0))(t)
 		for _, offset := range []int64{0, 3} {
 			kit.Must(f.WriteAt([]byte("x"), (offset+1)*batchSize-2))(t)

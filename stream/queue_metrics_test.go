@@ -281,7 +281,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		r.queue(stream.QueueConfig{})
 		r.jobs(stream.JobFilter{}, "a scheduled")
 		id := meta.PartitionID{Topic: kit.Must(r.eng.Broker().Topic("jobs"))(t).ID()}
-		r.ok(r.eng.Close())
+		r.ok(r.close())
 
 		// The store keeps the count of the jobs, and loses the jobs.
 		store := kit.Must(meta.Open(meta.Options{FS: r.sim, Dir: "/data/meta"}))(t)
