@@ -34,15 +34,19 @@ var maxVersions = map[kmsg.Key]int16{
 	kmsg.ShareFetch: 2, kmsg.ShareAcknowledge: 2,
 }
 
+// versions keeps franz-go from picking the newest that the broker knows. Building them is much of the cost of newConn.
+var versions = sync.OnceValue(func() *kversion.Versions {
+	all := kversion.Stable()
+	for key, v := range maxVersions {
+		all.SetMaxKeyVersion(int16(key), v)
+	}
+	return all
+})
+
 // newConn returns a set of connections, which are opened on first use. opts override the client's own.
 func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
-	// franz-go would otherwise pick the newest version that the broker knows.
-	versions := kversion.Stable()
-	for key, v := range maxVersions {
-		versions.SetMaxKeyVersion(int16(key), v)
-	}
 	all := []kgo.Opt{kgo.SeedBrokers(c.seeds...), kgo.ClientID(c.options.ClientID), kgo.Dialer(c.dial),
-		kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
+		kgo.MaxVersions(versions()), kgo.DisableClientMetrics(), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.RetryBackoffFn(backoff), kgo.RequestRetries(5), kgo.BrokerMaxReadBytes(1 << 30)}
 	if m := c.options.SASL.mechanism; m != nil {
 		all = append(all, kgo.SASL(m))
