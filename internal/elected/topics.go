@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/url"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -80,6 +81,9 @@ func (s *site) confirmMissing(ctx context.Context, topic string, verdict error) 
 func (s *site) checkName(ctx context.Context, fromGroup string) error {
 	if kafka.CheckTopicName(s.replies) != nil {
 		return fmt.Errorf("%w: the queue's name is too long for its topic %s", kafka.ErrInvalidGroup, s.replies)
+	}
+	if !utf8.ValidString(s.queue) {
+		return fmt.Errorf("%w: %q is not UTF-8, which Kafka needs for the queue's group", kafka.ErrInvalidGroup, s.queue)
 	}
 	g, err := s.Cluster.Group(ctx, s.queue)
 	delete(g.Offsets, firstOf(s.calls)) // of a queue that has been deleted
