@@ -323,8 +323,11 @@ func explainRemoteMembers(members []queue.MemberDescription, topic string) strin
 	if count == 0 {
 		return ""
 	}
-	text := fmt.Sprintf("the Kafka client %q at %s holds %d of the queue's jobs", busiest.Remote.ClientID,
-		strings.TrimPrefix(busiest.Remote.Host, "/"), busiest.InWork)
+	text := fmt.Sprintf("the Kafka client %q", busiest.Remote.ClientID)
+	if host := strings.TrimPrefix(busiest.Remote.Host, "/"); host != "" { // a keeper on Kafka knows no addresses
+		text += " at " + host
+	}
+	text += fmt.Sprintf(" holds %d of the queue's jobs", busiest.InWork)
 	if count > 1 {
 		text += fmt.Sprintf(", the most of %d clients", count)
 	}
