@@ -95,7 +95,11 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer qs.release(l)
-	return l.call(ctx, request)
+	reply, err := l.call(ctx, request)
+	if errors.Is(err, keeper.ErrAway) && l.ctx.Err() != nil { // the caller would otherwise pause for a retry, beyond Close
+		return nil, kafka.OutcomeUnknown(kafka.ErrClosed)
+	}
+	return reply, err
 }
 
 // Open precedes the opening of a worker with a valid configuration. It creates the queue's topics if it is new, makes the client
