@@ -26,8 +26,10 @@ type Options struct {
 type Tuning struct {
 	FS           vfs.FS           // of the cache; default: the disk
 	WallClock    func() time.Time // of the keeper
-	Slowdown     int              // multiplies the intervals below; up to 180
+	Slowdown     int              // multiplies the intervals below, and those of keeper.NewFedServer; up to 180
 	RewriteBytes int64            // see statelog.NewWriter
+	// OnNew is called with the client's Queues, whose Open gives a queue a keeper without a worker.
+	OnNew func(*Queues)
 	// OnTerm is called when the client has become a keeper, before the queue is loaded.
 	OnTerm func(queue string, keeper *stream.Engine)
 }

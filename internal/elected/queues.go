@@ -33,6 +33,9 @@ type Queues struct {
 func New(o Options) *Queues {
 	qs := &Queues{options: o}
 	qs.mu.links = map[string]*link{}
+	if o.OnNew != nil {
+		o.OnNew(qs)
+	}
 	return qs
 }
 

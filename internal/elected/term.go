@@ -158,7 +158,7 @@ func (t *term) startQueue() (err error) {
 	if err := t.loadQueue(); err != nil {
 		return err
 	}
-	t.keeper = keeper.NewFedServer(t.engine, t.feed)
+	t.keeper = keeper.NewFedServer(t.engine, t.feed, t.slowed)
 	t.onClose(t.keeper.Close)
 	return nil
 }

@@ -72,7 +72,7 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 	}
 	var leases []*queue.Lease
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, takeTime)
+		ctx, cancel := context.WithTimeout(ctx, in.slowed(takeTime))
 		defer cancel()
 		order := queue.Order{MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, IsStanding: !t.needsWholeLease}
 		leases, err = session.member.Take(ctx, t.number, order)

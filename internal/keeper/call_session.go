@@ -149,7 +149,7 @@ func (w *watchCall) serve(ctx context.Context, in *incoming) error {
 	select {
 	case <-session.interrupted:
 		w.isInterrupted = true
-	case <-time.After(watchTime):
+	case <-time.After(in.slowed(watchTime)):
 	case <-ctx.Done():
 	}
 	return nil

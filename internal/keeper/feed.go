@@ -24,10 +24,12 @@ type Feed interface {
 	RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error
 }
 
-// NewFedServer is NewServer for an engine that is only the cache of a queue.
-func NewFedServer(engine *stream.Engine, feed Feed) *Server {
+// NewFedServer is NewServer for an engine that is only the cache of a queue. slowed lets tests stretch the intervals at which
+// an idle worker calls.
+func NewFedServer(engine *stream.Engine, feed Feed, slowed func(time.Duration) time.Duration) *Server {
 	s := NewServer(engine)
 	s.feed = feed
+	s.slowed = slowed
 	return s
 }
 

@@ -27,6 +27,7 @@ type Server struct {
 	engine  *stream.Engine
 	broker  *broker.Broker
 	feed    Feed // nil if the engine has the topics
+	slowed  func(time.Duration) time.Duration
 	cursors cursors
 	mu      struct {
 		sync.Mutex
@@ -38,6 +39,7 @@ type Server struct {
 // NewServer returns a server, which has no goroutine or timer until it gets a call.
 func NewServer(engine *stream.Engine) *Server {
 	s := &Server{engine: engine, broker: internals.Broker(engine)}
+	s.slowed = func(d time.Duration) time.Duration { return d }
 	s.mu.sessions = map[sessionKey]*session{}
 	s.mu.running = map[exclusiveKey]*exclusiveCall{}
 	return s
@@ -113,7 +115,7 @@ func (s *Server) addSession(key sessionKey, member *queue.Member) error {
 	isRepeated := s.mu.sessions[key] != nil
 	isFull := len(s.mu.sessions) >= maxSessions
 	if !isRepeated && !isFull {
-		added.expiry = time.AfterFunc(sessionTimeout, func() { s.removeSession(key) })
+		added.expiry = time.AfterFunc(s.slowed(sessionTimeout), func() { s.removeSession(key) })
 		s.mu.sessions[key] = added
 	}
 	s.mu.Unlock()
@@ -145,7 +147,7 @@ func (in *incoming) session(worker string) (*session, error) {
 	if found == nil {
 		return nil, kafka.ErrUnknownMember
 	}
-	found.expiry.Reset(sessionTimeout)
+	found.expiry.Reset(in.slowed(sessionTimeout))
 	return found, nil
 }
 
