@@ -35,10 +35,10 @@ func (r *queueRig) runParent(beforeSuspend func()) stream.Queue {
 }
 
 func TestParentIsWokenWhenTheQueueForgetsItsChildren(t *testing.T) {
-	deleteTopic := func(r *queueRig) { report(r.t, r.eng.Admin().DeleteTopic(r.ctx, "more")) }
+	deleteTopic := func(r *queueRig) { report(r.t, r.admin().DeleteTopic(r.ctx, "more")) }
 	skipChildren := func(r *queueRig) {
-		ends := kit.Must(r.eng.Admin().EndOffsets(r.ctx, tp("more", 0)))(r.t)
-		r.ok(r.eng.Admin().SetOffsets(r.ctx, "q", ends))
+		ends := kit.Must(r.admin().EndOffsets(r.ctx, tp("more", 0)))(r.t)
+		r.ok(r.admin().SetOffsets(r.ctx, "q", ends))
 	}
 	for name, lose := range map[string]func(*queueRig){
 		"deleted while it is suspended": func(r *queueRig) {
@@ -66,7 +66,7 @@ func TestParentIsWokenWhenTheQueueForgetsItsChildren(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-				create(t, r.eng, "more", 1)
+				create(t, r.direct(), "more", 1)
 				r.enqueue("", "parent")
 				lose(r)
 				time.Sleep(time.Second)

@@ -64,7 +64,7 @@ func TestCallOutlastsItsContext(t *testing.T) {
 }
 
 func TestWaitInAReadOnlyEngine(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "a", stream.JobID("a"))
 		r.queue(withHistory)
 		r.o.ReadOnly = true

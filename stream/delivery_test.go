@@ -75,7 +75,7 @@ func TestFinishIsAllOrNothing(t *testing.T) {
 }
 
 func TestFinishTakesOneSync(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "state", 1)
 		ds := r.receive(r.queue(withHistory), 0, "0#1 1#1")
 		r.ok(ds[0].Finish(r.ctx, nil, stream.Record{Topic: "state"}))
@@ -248,9 +248,9 @@ func (r *queueRig) children(d *stream.Delivery, want ...string) {
 }
 
 func TestEveryEndOfAChildReachesItsParent(t *testing.T) {
-	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 1)
-		config := stream.QueueConfig{Topics: []string{"jobs", "more"}, Prioritize: true, Lease: time.Hour}
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		create(t, r.direct(), "more", 1)
+		config := stream.QueueConfig{Topics: []string{"jobs", "more"}, Prioritize: true}
 		r.enqueue("", "taken", stream.JobID("taken"), in(time.Hour))
 		parent := r.take(r.queue(config), "0#1")
 		r.ok(parent.Save(r.ctx, "spawned", nil,
@@ -262,10 +262,18 @@ func TestEveryEndOfAChildReachesItsParent(t *testing.T) {
 		))
 		r.is(parent.Save(r.ctx, "again", nil, jobRecord("a", stream.Child("a"))), stream.ErrInvalidRecord)
 		r.powerCut()
-		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("more", 0): 1}))
+		if r.differs(removesRecords) {
+			r.ok(r.admin().DeleteTopic(r.ctx, "more"))
+		} else {
+			r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("more", 0): 1}))
+		}
 
 		q := r.queue(config)
 		ds := r.receive(q, 0, "0#2 a#1 b#1")
+		if r.cluster != nil {
+			_, _, err := ds[0].Child("f") // a child in a deleted topic is open until its parent asks
+			r.ok(err)
+		}
 		r.children(parent, "a open", "b open", "c open", "d open", "e duplicate", "f removed")
 		r.ok(ds[1].Finish(r.ctx, []byte("size")))
 		r.ok(q.Reject(r.ctx, fmt.Errorf("broken"), ds[2]))
@@ -315,14 +323,14 @@ func TestLastChildWakesItsParent(t *testing.T) {
 
 func TestChildInADeletedTopicIsRemoved(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 1)
-		create(t, r.eng, "foreign", 1)
+		create(t, r.direct(), "more", 1)
+		create(t, r.direct(), "foreign", 1)
 		parent := r.take(r.queue(stream.QueueConfig{Topics: []string{"jobs", "more"}}), "0#1")
 		child := stream.Record{Topic: "foreign", Headers: []stream.Header{stream.Child("c")}}
 		r.is(parent.Save(r.ctx, "spawned", nil, child), stream.ErrInvalidConfig)
 		child.Topic = "more"
 		r.ok(parent.Save(r.ctx, "spawned", nil, child))
-		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "more"))
+		r.ok(r.admin().DeleteTopic(r.ctx, "more"))
 		synctest.Wait()
 		found, _, err := parent.Child("c")
 		r.ok(err)
@@ -331,7 +339,7 @@ func TestChildInADeletedTopicIsRemoved(t *testing.T) {
 }
 
 func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "parent", stream.JobID("parent"))
 		parent := r.take(r.queue(withHistory), "parent#1")
 		r.ok(r.eng.Jobs("q").Signal(r.ctx, "parent", "go", []byte("yes")))

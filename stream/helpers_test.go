@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 	if kit.ShortForm() {
 		debug.SetGCPercent(400) // the heap is small, so at the default the collector takes a third of the time
 	}
-	goleak.VerifyTestMain(m)
+	goleak.VerifyTestMain(backend.Main{M: m})
 }
 
 // testDir is a directory on some file system, in which one engine is opened and closed repeatedly.

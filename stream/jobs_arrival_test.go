@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,15 +29,16 @@ func jobAt(at stream.TopicPartition, value, id string, more ...stream.Header) st
 // store durably produces records into the partitions that they name.
 func (r *queueRig) store(rs ...stream.Record) {
 	r.t.Helper()
-	p := newProducer(r.t, r.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksSynced})
+	p := newProducer(r.t, r.direct(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksSynced})
 	kit.Must(p.ProduceAll(r.ctx, rs, nil))(r.t)
 	r.ok(p.Close(r.ctx))
+	r.awaitArrival()
 }
 
 // storeInTxn produces records in a new transaction, and leaves that open.
 func (r *queueRig) storeInTxn(transactionalID string, rs ...stream.Record) stream.Txn {
 	r.t.Helper()
-	tx := begin(r.t, newProducer(r.t, r.eng, stream.ProducerConfig{
+	tx := begin(r.t, newProducer(r.t, r.direct(), stream.ProducerConfig{
 		Partitioner: stream.ManualPartitioner(), TransactionalID: transactionalID, TransactionTimeout: 10 * time.Minute,
 	}))
 	kit.Must(tx.ProduceAll(r.ctx, rs, nil))(r.t)
@@ -61,7 +62,7 @@ func (r *queueRig) drain(q stream.Queue, want ...string) {
 func withJobTopics(t *testing.T, name string, window time.Duration, fn func(*queueRig, stream.QueueConfig)) {
 	t.Run(name, func(t *testing.T) {
 		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-			create(t, r.eng, "more", 2)
+			create(t, r.direct(), "more", 2)
 			fn(r, stream.QueueConfig{Topics: []string{"jobs", "more"}, DedupWindow: window})
 		})
 	})
@@ -101,7 +102,7 @@ var hindrances = map[string]hindrance{
 		}
 	},
 	"closed":    closedUntil(func(*queueRig) {}),
-	"restart":   closedUntil(func(r *queueRig) { r.restartOn(r.sim) }),
+	"restart":   closedUntil(func(r *queueRig) { r.restart() }),
 	"power cut": closedUntil((*queueRig).powerCut),
 }
 
@@ -171,13 +172,16 @@ func TestWindowEndsWhileTheEngineIsDown(t *testing.T) {
 		withJobTopics(t, how, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
 			r.ok(r.acceptFirst(c).Close(r.ctx))
 			r.store(jobAt(jobs0, "within", "x"))
-			disk := r.sim
 			if how == "power cut" {
-				disk = r.sim.Cut(vfs.Cut{})
+				if r.differs(arrivesWhenCopied) {
+					time.Sleep(time.Second) // the keeper stores the copy
+				}
+				r.crash()
+			} else {
+				r.ok(r.close())
 			}
-			r.ok(r.close())
 			time.Sleep(3 * time.Second)
-			r.start(disk)
+			r.start()
 			r.store(jobAt(jobs0, "after", "x"))
 			r.drain(r.queue(c), "after")
 		})
@@ -202,29 +206,33 @@ func TestWindowIgnoresTimestamps(t *testing.T) {
 // A record in a transaction arrives at its commit, and never if that is aborted.
 func TestTransactionalJobArrivesAtCommit(t *testing.T) {
 	for _, how := range []string{"busy", "paused", "closed"} {
-		run := func(name string, act func(r *queueRig, tx stream.Txn), want string) {
+		run := func(name string, act func(r *queueRig, tx stream.Txn), want, wantOnKafka string) {
 			withJobTopics(t, how+", "+name, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
 				end := hindrances[how](r, r.acceptFirst(c), c)
 				act(r, r.storeInTxn("a", jobAt(jobs0, "in the transaction", "x")))
-				r.drain(end(), want)
+				if want != wantOnKafka && r.differs(seesPastTxns) {
+					r.drain(end(), wantOnKafka)
+				} else {
+					r.drain(end(), want)
+				}
 			})
 		}
 		run("committed within the window", func(r *queueRig, tx stream.Txn) {
 			r.ok(tx.Commit(r.ctx))
 			time.Sleep(3 * time.Second)
 			r.store(jobAt(jobs0, "after", "x"))
-		}, "after")
+		}, "after", "after")
 		run("committed after the window", func(r *queueRig, tx stream.Txn) {
 			r.store(jobAt(jobs0, "within, behind the transaction", "x"))
 			time.Sleep(3 * time.Second)
 			r.ok(tx.Commit(r.ctx))
-		}, "in the transaction")
+		}, "in the transaction", "in the transaction")
 		run("aborted", func(r *queueRig, tx stream.Txn) {
 			r.store(jobAt(jobs0, "within, behind the transaction", "x"))
 			time.Sleep(3 * time.Second)
 			r.store(jobAt(jobs0, "after", "x"))
 			r.ok(tx.Abort(r.ctx))
-		}, "after")
+		}, "after", "within, behind the transaction")
 	}
 }
 
@@ -245,9 +253,14 @@ func TestDuplicateOutlastsItsOriginal(t *testing.T) {
 				ds := r.receive(q, 0, "first#1")
 				tx := r.storeInTxn("a", jobAt(jobs0, "aborted", "y")) // no worker can get the records behind it
 				r.store(jobAt(jobs0, "duplicate", "x"))
+				abort := sync.OnceFunc(func() { r.ok(tx.Abort(r.ctx)) })
+				if r.differs(seesPastTxns) {
+					abort()
+					r.awaitArrival()
+				}
 				finish(r, q, ds)
 				r.store(jobAt(jobs0, "later", "x"))
-				r.ok(tx.Abort(r.ctx))
+				abort()
 				r.drain(hindrances[how](r, q, c)(), "later")
 			})
 		}
@@ -283,7 +296,9 @@ func TestJobsBehindAnOpenTransaction(t *testing.T) {
 	}
 	for name, call := range calls {
 		for _, end := range []string{"commit", "abort", "power cut"} {
-			withJobTopics(t, name+", "+end, 0, func(r *queueRig, c stream.QueueConfig) {
+			scenario := func(t *testing.T, r *queueRig) {
+				create(t, r.eng, "more", 2)
+				c := stream.QueueConfig{Topics: []string{"jobs", "more"}}
 				q := r.queue(c)
 				tx := r.storeInTxn("a", jobAt(jobs0, "own", "own"))
 				r.store(jobAt(jobs0, "now", "now"))
@@ -304,7 +319,7 @@ func TestJobsBehindAnOpenTransaction(t *testing.T) {
 					r.ok(tx.Abort(r.ctx))
 				case "power cut":
 					r.powerCut()
-					newProducer(r.t, r.eng, stream.ProducerConfig{TransactionalID: "a"}) // aborts the transaction
+					newProducer(r.t, r.direct(), stream.ProducerConfig{TransactionalID: "a"}) // aborts the transaction
 					q = r.queue(c)
 				}
 				r.drain(q, want...)
@@ -313,7 +328,8 @@ func TestJobsBehindAnOpenTransaction(t *testing.T) {
 				} else {
 					r.jobs(stream.JobFilter{})
 				}
-			})
+			}
+			t.Run(name+", "+end, func(t *testing.T) { withRunnelRig(t, seesPastTxns, 0, scenario) })
 		}
 	}
 }
@@ -325,7 +341,12 @@ func TestKeyOrderBehindAnOpenTransaction(t *testing.T) {
 		r.enqueue("k", "before")
 		tx := r.storeInTxn("a", stream.Record{Topic: "jobs", Key: []byte("k"), Value: []byte("own")})
 		r.enqueue("k", "behind")
-		r.jobs(stream.JobFilter{}, "before ready", "behind ready")
+		if r.differs(seesPastTxns) {
+			_, err := r.jobsOf("q").Get(r.ctx, "any")
+			r.is(err, stream.ErrTimeout)
+		} else {
+			r.jobs(stream.JobFilter{}, "before ready", "behind ready")
+		}
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "before#1")...))
 		r.receive(q, 0, "")
 		r.ok(tx.Commit(r.ctx))
@@ -381,12 +402,12 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restart %t", name, restart), func(t *testing.T) {
 				withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-					create(t, r.eng, "dlq", 1)
+					create(t, r.direct(), "dlq", 1)
 					q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
-					r.ok(r.eng.Admin().DeleteTopic(r.ctx, "dlq"))
+					r.ok(r.admin().DeleteTopic(r.ctx, "dlq"))
 					_ = q.Reject(r.ctx, nil, r.receive(q, 0, "0#1")...) // it may report the failed copy
 					if restart {
-						r.restartOn(r.sim)
+						r.restart()
 						r.jobs(stream.JobFilter{}, "0 dead") // loads the queue
 					}
 					time.Sleep(time.Second)
@@ -402,7 +423,7 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 func TestReasonOfAJobThatKills(t *testing.T) {
 	for _, hasOtherQueue := range []bool{false, true} {
 		t.Run(fmt.Sprint("other queue ", hasOtherQueue), func(t *testing.T) {
-			withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, crashesWithTheEngine, 1, func(t *testing.T, r *queueRig) {
 				c := stream.QueueConfig{MaxAttempts: 1}
 				for attempt := 1; attempt <= 2; attempt++ { // the second is the one that it has alone
 					if hasOtherQueue {
@@ -414,7 +435,7 @@ func TestReasonOfAJobThatKills(t *testing.T) {
 				}
 				r.receive(r.queue(c), 0, "")
 				r.jobs(stream.JobFilter{Error: "crash"}, "0 dead")
-				for job, err := range r.eng.Jobs("q").List(r.ctx, stream.JobFilter{}) {
+				for job, err := range r.jobsOf("q").List(r.ctx, stream.JobFilter{}) {
 					r.ok(err)
 					if !hasOtherQueue {
 						kit.Eq(t, "reason", job.LastError, "the process crashed while only this record was in work")
@@ -453,7 +474,7 @@ func TestDuplicateInAPartitionThatWasEmpty(t *testing.T) {
 	withJobTopics(t, "closed", 0, func(r *queueRig, c stream.QueueConfig) {
 		r.ok(r.queue(c).Close(r.ctx))
 		r.store(jobAt(more0, "other", "y"), jobAt(more0, "first", "x"))
-		r.restartOn(r.sim)
+		r.restart()
 		cancelAt := func(offset int64) {
 			r.cancel(stream.JobFilter{Topic: "more", Partition: new(int32(0)), Offset: &offset}, 1)
 		}
@@ -466,9 +487,9 @@ func TestDuplicateInAPartitionThatWasEmpty(t *testing.T) {
 
 // However large MinFree is, a queue works off its backlog while the disk has room for its state.
 func TestQueueDrainsFarBelowALargeMinFree(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.o.MinFree = 1 << 30
-		r.restartOn(r.sim)
+		r.restart()
 		var records []stream.Record
 		for i := range 3000 {
 			records = append(records, jobAt(jobs0, "later", strconv.Itoa(i), in(time.Hour)))
@@ -513,9 +534,9 @@ func TestMetricsOfAClosedQueueFollowTheTime(t *testing.T) {
 
 // On a disk that is all but full, many jobs that wait for their time keep no other from running.
 func TestScheduledJobsHoldUpNoOthersOnAFullDisk(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.o.MinFree = 64 << 20
-		r.restartOn(r.sim)
+		r.restart()
 		var records []stream.Record
 		for i := range 3000 {
 			records = append(records, jobAt(jobs0, "later", strconv.Itoa(i), in(time.Hour)))
@@ -553,7 +574,7 @@ func TestInvalidRecordFreesNoID(t *testing.T) {
 		r.store(jobAt(tp("more", 1), "duplicate", "x"))
 		time.Sleep(3 * time.Second)
 		r.store(jobAt(more0, "invalid", "x", stream.Header{Key: stream.HeaderDue, Value: []byte("soon")}))
-		r.restartOn(r.sim)
+		r.restart()
 		r.drain(r.queue(c))
 	})
 }

@@ -44,7 +44,7 @@ func TestHistoryListsWhatHasEndedAndBlocksNoID(t *testing.T) {
 
 func TestPagesOfTheHistory(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 3)
+		create(t, r.direct(), "more", 3)
 		config := withHistory
 		config.Topics = []string{"more"}
 		r.queue(config)
@@ -73,7 +73,7 @@ func TestPagesOfTheHistory(t *testing.T) {
 }
 
 func TestDeleteFinishedWaitsForTheHistory(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, removesRecords, 0, func(t *testing.T, r *queueRig) {
 		r.ok(r.eng.Admin().CreateTopic(r.ctx, "gc", stream.TopicConfig{Partitions: 1, DeleteFinished: true}))
 		r.fill(tp("gc", 0), 0, 2)
 		q := r.queue(stream.QueueConfig{Topics: []string{"gc"}, KeepFinished: time.Hour})
@@ -163,7 +163,7 @@ func TestWait(t *testing.T) {
 				kit.Eq(t, "late result", wait(), want[i])
 			}
 			kit.Eq(t, "unknown id", r.waitID("z")(), "unknown job")
-			r.powerCut()
+			r.restart()
 			kit.Eq(t, "at Close", closed(), stream.ErrClosed.Error())
 		})
 	}
@@ -227,20 +227,21 @@ func TestBadReplaceHeaderReplacesNothing(t *testing.T) {
 }
 
 func TestReschedule(t *testing.T) {
-	withEngineRig(t, 3, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{PerKey: 1})
 		ds := r.receive(q, 2, "0#1 1#1")
 		r.ok(q.Release(r.ctx, time.Hour, ds[0]))
 		r.enqueue("key", "ready")
 		r.enqueue("key", "held")
 		r.enqueue("", "scheduled", in(time.Hour))
-		moved := kit.Must(r.eng.Jobs("q").Reschedule(r.ctx, stream.JobFilter{All: true}, time.Now().Add(time.Minute)))(t)
+		due := time.Now().Add(time.Minute)
+		moved := kit.Must(r.jobsOf("q").Reschedule(r.ctx, stream.JobFilter{All: true}, due))(t)
 		kit.Eq(t, "moved", moved, 5)
 		r.powerCut()
 
 		q = r.queue(stream.QueueConfig{PerKey: 1})
 		r.ok(q.Accept(r.ctx, r.take(q, "1#2")))
-		r.receiveWithin(59*time.Second, q, 0, "")
+		r.receiveWithin(time.Until(due)-time.Second, q, 0, "")
 		r.receiveWithin(2*time.Second, q, 0, "0#2 2#1 ready#1 scheduled#1")
 	})
 }
@@ -253,7 +254,7 @@ func TestMetricsByKind(t *testing.T) {
 		}
 		ds := r.receive(q, 0, "0#1 k#1 k#1 k#1 k#1")
 		r.ok(errors.Join(q.Accept(r.ctx, ds[0], ds[1]), q.Release(r.ctx, time.Hour, ds[2]), q.Reject(r.ctx, nil, ds[3])))
-		kinds := r.eng.Metrics().JobKinds["q"]
+		kinds := r.allMetrics().JobKinds["q"]
 		m := kinds["mail"]
 		kit.Eq(t, "mail", []int64{m.Delivered, m.Accepted, m.Released, m.Died, m.RunTimes.Count()}, []int64{3, 1, 1, 1, 3})
 		kit.Eq(t, "kinds", []int64{int64(len(kinds)), kinds["(other)"].Delivered}, []int64{2, 1})

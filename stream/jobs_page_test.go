@@ -18,7 +18,7 @@ func placeOfJob(j stream.Job) string { return fmt.Sprint(j.Topic, "-", j.Partiti
 
 // stirJobs adds plain and tracked jobs to five partitions of two topics, and answers some in every way.
 func (r *queueRig) stirJobs(random *rand.Rand, q stream.Queue) {
-	p := newProducer(r.t, r.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+	p := newProducer(r.t, r.direct(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	defer p.Close(r.ctx)
 	places := []stream.TopicPartition{jobs0, tp("more", 0), tp("more", 1), tp("more", 2), tp("more", 3)}
 	for range random.IntN(40) {
@@ -35,6 +35,7 @@ func (r *queueRig) stirJobs(random *rand.Rand, q stream.Queue) {
 		}
 		kit.Must(p.ProduceSync(r.ctx, &job))(r.t)
 	}
+	r.awaitArrival()
 	ctx, cancel := context.WithTimeout(r.ctx, time.Millisecond)
 	defer cancel()
 	deliveries, _ := q.Receive(ctx, 1+random.IntN(30))
@@ -111,7 +112,8 @@ func TestJobPagesAsAModel(t *testing.T) {
 	random := kit.Rand(t)
 	for range kit.Rounds(6, 200) {
 		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-			create(t, r.eng, "more", 4)
+			r.keepFinishedRecords()
+			create(t, r.direct(), "more", 4)
 			config := stream.QueueConfig{
 				Topics: []string{"jobs", "more"}, PerKey: random.IntN(3), Lease: time.Hour, DedupWindow: time.Hour,
 			}
@@ -120,7 +122,7 @@ func TestJobPagesAsAModel(t *testing.T) {
 				r.stirJobs(random, q)
 				isRestart := random.IntN(4) == 0
 				if isRestart {
-					r.restartOn(r.sim)
+					r.restart()
 				}
 				for state := stream.JobReady; state <= stream.JobFinished; state++ {
 					r.checkPages(random, state)
@@ -137,12 +139,12 @@ func TestJobPagesAsAModel(t *testing.T) {
 // A partition that gets its first retry after a restart counts time from another start than the others.
 func TestRetriesOfPartitionsComeByDueTime(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 1)
+		create(t, r.direct(), "more", 1)
 		config := stream.QueueConfig{Topics: []string{"jobs", "more"}}
 		q := r.queue(config)
 		r.ok(q.Release(r.ctx, 11*time.Minute, r.receive(q, 0, "0#1")...))
 		time.Sleep(10 * time.Minute)
-		r.restartOn(r.sim)
+		r.restart()
 		r.fill(tp("more", 0), 1, 2)
 		q = r.queue(config)
 		r.ok(q.Release(r.ctx, 5*time.Minute, r.receive(q, 0, "1#1")...))
@@ -152,7 +154,7 @@ func TestRetriesOfPartitionsComeByDueTime(t *testing.T) {
 			r.ok(err)
 			kit.Eq(t, "job", string(page[0].Value), want)
 			from = next
-			r.restartOn(r.sim)
+			r.restart()
 		}
 	})
 }
@@ -196,7 +198,7 @@ func TestDeadJobsByKind(t *testing.T) {
 
 // Some partitions are explained as they are among all, for a queue and for a group. A missing topic always is.
 func TestExplainSomePartitions(t *testing.T) {
-	withEngineRig(t, 2, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutTheEngine, 2, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "more", 3)
 		r.queue(stream.QueueConfig{Topics: []string{"jobs", "more"}})
 		c := newConsumer(t, r.eng, stream.ConsumerConfig{

@@ -43,12 +43,17 @@ func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
 		r.enqueue("", "old", stream.JobID("poll"))
 		q := r.queue(stream.QueueConfig{})
 		old := r.take(q, "old#1")
-		tx := kit.Must(newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "other"}).Begin(r.ctx))(t)
+		tx := kit.Must(newProducer(t, r.direct(), stream.ProducerConfig{TransactionalID: "other"}).Begin(r.ctx))(t)
 		kit.Must(tx.ProduceSync(r.ctx, new(jobRecord("other", in(time.Hour)))))(t)
 		r.enqueue("", "new", stream.JobID("poll"), stream.Replace(0))
 
+		open := 10 * time.Second
+		if r.differs(seesPastTxns) {
+			open = time.Second / 2 // Finish waits a second for the transaction
+		}
+		time.AfterFunc(open, func() { report(t, tx.Commit(r.ctx)) })
 		r.is(old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
-		r.ok(tx.Commit(r.ctx))
+		time.Sleep(open)
 		r.take(q, "new#1")
 	})
 }

@@ -33,7 +33,7 @@ func TestNotBefore(t *testing.T) {
 
 		r.ok(r.close())
 		time.Sleep(3*time.Hour - time.Millisecond)
-		r.start(r.sim)
+		r.start()
 		m := r.metrics()
 		kit.Eq(t, "ready, scheduled, oldest", fmt.Sprint(m.Ready, m.Scheduled, m.Oldest), "2 1 2h0m0s")
 		r.receive(r.queue(stream.QueueConfig{}), 0, "b#1 c#1")
@@ -79,10 +79,10 @@ func TestDueInAnotherUnit(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		due := func(text string) stream.Header { return stream.Header{Key: stream.HeaderDue, Value: []byte(text)} }
 		r.enqueue("", "stored", due("1803891600"))
-		r.restartOn(r.sim)
+		r.restart()
 		q := r.queue(stream.QueueConfig{})
 		r.enqueue("", "produced", due("1803891600000000"))
-		p := newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
+		p := newProducer(t, r.direct(), stream.ProducerConfig{TransactionalID: "x"})
 		tx := kit.Must(p.Begin(r.ctx))(t)
 		r.send(tx, stream.Record{Value: []byte("committed"), Headers: []stream.Header{due("202703010900")}})
 		r.ok(tx.Commit(r.ctx))
@@ -102,7 +102,7 @@ func TestDueInAnotherUnit(t *testing.T) {
 
 // Release 705e877 wrote each time as a bare integer. Its records keep their meaning, and later ones are judged.
 func TestDueStoredBeforeTheUpgrade(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		due := func(text string) stream.Header { return stream.Header{Key: stream.HeaderDue, Value: []byte(text)} }
 		r.enqueue("", "1970", due("1803891600"))
 		r.enqueue("", "far", due("1803891600000000"))
@@ -110,7 +110,7 @@ func TestDueStoredBeforeTheUpgrade(t *testing.T) {
 		r.ok(r.eng.Close())
 		r.dropMetaKey("\x00due-epoch")
 
-		r.start(r.sim)
+		r.start()
 		r.enqueue("", "new", due("1803891600"))
 		r.ok(r.eng.Backup(r.ctx, "/backup"))
 		r.powerCut()
@@ -156,7 +156,8 @@ func (r *queueRig) get(id, want string) {
 // An id is blocked over all topics while its job is open and for the window after it, also over a crash.
 func TestJobIDs(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 2)
+		r.keepFinishedRecords()
+		create(t, r.direct(), "more", 2)
 		c := stream.QueueConfig{Topics: []string{"jobs", "more"}, DedupWindow: time.Hour}
 		q := r.queue(c)
 		r.get("x", "unknown")
@@ -177,8 +178,12 @@ func TestJobIDs(t *testing.T) {
 		r.receive(q, 0, "")
 		r.get("x", "first finished after 1")
 		r.jobs(stream.JobFilter{States: []stream.JobState{stream.JobFinished}}, "first finished")
-		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: -1}))
-		r.get("x", " finished after 1")
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: -1}))
+		if r.differs(removesRecords) {
+			r.get("x", "first finished after 1")
+		} else {
+			r.get("x", " finished after 1")
+		}
 
 		time.Sleep(time.Minute)
 		r.get("x", "unknown")
@@ -235,7 +240,8 @@ func (r *queueRig) jobsInEveryState() (stream.Queue, *stream.Delivery) {
 }
 
 func TestJobFilter(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.keepFinishedRecords()
 		r.jobsInEveryState()
 		for state := stream.JobReady; state <= stream.JobFinished; state++ {
 			r.jobs(stream.JobFilter{States: []stream.JobState{state}}, fmt.Sprint(state, " ", state))
@@ -255,17 +261,22 @@ func TestJobFilter(t *testing.T) {
 			r.jobs(none)
 		}
 
-		jobs := r.eng.Jobs("q")
+		jobs := r.jobsOf("q")
 		for _, bad := range []stream.JobFilter{{}, {ID: ""}, {States: []stream.JobState{0}}} {
 			_, err := jobs.Cancel(r.ctx, bad)
 			r.is(err, stream.ErrInvalidConfig)
 		}
-		r.is(r.eng.Jobs("unknown").Pause(r.ctx), stream.ErrUnknownGroup)
+		r.is(r.jobsOf("unknown").Pause(r.ctx), stream.ErrUnknownGroup)
+	})
+}
 
+func TestJobsOfAReadOnlyEngine(t *testing.T) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
+		r.jobsInEveryState()
 		r.o.ReadOnly = true
 		r.powerCut()
 		r.get("retrying", "retrying retrying after 1")
-		_, err := r.eng.Jobs("q").RunNow(r.ctx, stream.JobFilter{All: true})
+		_, err := r.jobsOf("q").RunNow(r.ctx, stream.JobFilter{All: true})
 		r.is(err, stream.ErrReadOnly)
 	})
 }
@@ -310,7 +321,7 @@ func TestCancelInterruptsAHandler(t *testing.T) {
 
 // A job that is cancelled while its attempt is being stored is not delivered.
 func TestCancelDuringTheSyncOfAnAttempt(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		cancelled := make(chan int, 1)
 		first := true
@@ -410,7 +421,7 @@ func TestJobsWithLostKeys(t *testing.T) {
 }
 
 func TestBackupKeepsJobs(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.jobsInEveryState()
 		r.jobs(stream.JobFilter{ID: "dead"}, "dead dead")
 		time.Sleep(time.Second)

@@ -73,7 +73,7 @@ func lagText(l stream.LagMetrics) string { return fmt.Sprint(l.Lag, " ", l.LagTi
 // A scrape has the lag of groups without members, the backlog of a queue and the sizes, and opens or reads no log: while
 // those are open, after a restart, in a read-only engine, and after a power cut.
 func TestMetricsReadNoLog(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		scrape := r.watch(r.sim)
 		create(t, r.eng, "other", 3)
 		began := time.Now()
@@ -123,9 +123,9 @@ func TestMetricsReadNoLog(t *testing.T) {
 
 // The times of old records survive a crash, although recovery does not read those records.
 func TestLagTimeSurvivesACrash(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
 		r.o.SyncInterval = time.Second
-		r.restartOn(r.sim)
+		r.restart()
 		p := r.producer()
 		for range 5 {
 			r.send(p, stream.Record{Value: make([]byte, 10_000)})
@@ -139,7 +139,7 @@ func TestLagTimeSurvivesACrash(t *testing.T) {
 
 // Without a sketch, as in a directory of an older version, offsets count as records of the time of the last write.
 func TestLagWithoutASketch(t *testing.T) {
-	withEngineRig(t, 5, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutTheEngine, 5, func(t *testing.T, r *queueRig) {
 		r.commit("g", jobs0, 2)
 		id := kit.Must(r.eng.Broker().Topic("jobs"))(t).ID()
 		r.ok(r.eng.Close())
@@ -156,7 +156,7 @@ func TestLagWithoutASketch(t *testing.T) {
 
 // Markers and aborted records are no lag, so a member that has read all committed records shows 0.
 func TestLagLeavesOutMarkersAndAborts(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
 		p := newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "t"})
 		for _, end := range []func(stream.Txn, context.Context) error{
 			stream.Txn.Abort, stream.Txn.Commit, stream.Txn.Commit, stream.Txn.Abort,
@@ -179,7 +179,7 @@ func TestLagLeavesOutMarkersAndAborts(t *testing.T) {
 
 // Records that compaction or DeleteRecords has removed are no lag.
 func TestLagFollowsRemovals(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
 		admin, p := r.eng.Admin(), r.producer()
 		r.commit("g", jobs0, 0)
 		r.ok(admin.AlterTopic(r.ctx, "jobs", map[string]string{"cleanup.policy": "compact", "segment.ms": "1"}))

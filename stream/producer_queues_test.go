@@ -13,7 +13,7 @@ import (
 // withSlowQueue runs fn with an open queue that has tiny limits and no worker. Its records all have the same id, so
 // duplicates counts those that it has read, without making it read.
 func withSlowQueue(t *testing.T, fn func(r *queueRig, duplicates func() int64)) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
 		r.eng.Broker().Queues().SetLimits(queue.TinyLimits(3))
 		r.queue(stream.QueueConfig{})
 		r.store(jobAt(jobs0, "first", "a"))

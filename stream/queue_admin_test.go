@@ -36,37 +36,32 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		r.receive(q, 0, "")
 		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t), 3)
 		r.receive(q, 0, "0#1 2#1 3#1")
-		kit.Eq(t, "log end", endOf(t, r.eng, jobs0), 4)
+		kit.Eq(t, "log end", endOf(t, r.direct(), jobs0), 4)
 	})
 }
 
 // Wherever the power fails, a rejected record is delivered again or ends dead with its copy.
 func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "dlq", 1)
+		create(t, r.direct(), "dlq", 1)
 		r.fill(tp("dlq", 0), 0, 1)
 		r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{
 			{Key: "h", Value: []byte("x")}, {Key: "__dlq.errors.group", Value: []byte("earlier")},
 		}})
 		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
 		ds := r.receive(q, 0, "v#1")
-		var images []*vfs.Sim
-		r.sim.OnOp(func(vfs.Op) { images = append(images, r.sim.Cut(vfs.Cut{})) })
-		r.ok(q.Reject(r.ctx, errors.New("bad"), ds...))
-		r.sim.OnOp(nil)
-		for _, image := range images {
-			r.restartOn(image)
+		r.afterEachCut(func() { r.ok(q.Reject(r.ctx, errors.New("bad"), ds...)) }, func() {
 			if m := r.metrics(); m.Ready+m.InWork == 1 { // a worker's lease outlives the restart
-				continue
+				return
 			}
 			r.queue(stream.QueueConfig{DeadLetter: "dlq"}) // it writes a copy that is still owed
 			time.Sleep(time.Millisecond)
-			kit.Eq(t, "copied", endOf(t, r.eng, tp("dlq", 0)) > 1, true)
-			c := readAll(t, r.eng, tp("dlq", 0))[1]
+			kit.Eq(t, "copied", endOf(t, r.direct(), tp("dlq", 0)) > 1, true)
+			c := streamtest.ReadAll(t, r.direct(), "dlq")[1]
 			kit.Eq(t, "copy", fmt.Sprintf("%s %s %s", c.Key, c.Value, c.Headers), strings.ReplaceAll(
 				"k v [{h x} {*topic jobs} {*partition 0} {*offset 0} {*group q} {*delivery.count 1} {*message bad}]",
 				"*", "__dlq.errors."))
-		}
+		})
 		r.dead("v#1 bad")
 	})
 }
@@ -74,9 +69,9 @@ func TestQueueDeadLetterCopyComesFirst(t *testing.T) {
 // A record whose copy fails is dead, holds up no other, and is copied when that works.
 func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "dlq", 1)
+		create(t, r.direct(), "dlq", 1)
 		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
-		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "dlq"))
+		r.ok(r.admin().DeleteTopic(r.ctx, "dlq"))
 		r.is(q.Reject(r.ctx, nil, r.receive(q, 1, "0#1")...), stream.ErrUnknownTopic)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		r.powerCut()
@@ -84,9 +79,9 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.explains("dead-letter copies missing: 1, retrying after: cannot copy jobs-0 offset 0 to dead-letter topic dlq")
 		r.jobs(stream.JobFilter{}, "0 dead")
-		create(t, r.eng, "dlq", 1)
+		create(t, r.direct(), "dlq", 1)
 		time.Sleep(11 * time.Second)
-		kit.Eq(t, "copies", values(readAll(t, r.eng, tp("dlq", 0))), []string{"0"})
+		kit.Eq(t, "copies", values(streamtest.ReadAll(t, r.direct(), "dlq")), []string{"0"})
 		r.dead("0#1 rejected")
 	})
 }
@@ -94,9 +89,9 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 // A record that the dead-letter topic can never take is dead all the same, and says why it has no copy.
 func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		r.ok(r.eng.Admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
-		r.ok(r.eng.Admin().AlterTopic(r.ctx, "jobs", map[string]string{"max.message.bytes": "4000000"}))
-		p := newProducer(t, r.eng, stream.ProducerConfig{MaxMessageBytes: 4_000_000})
+		r.ok(r.admin().CreateTopic(r.ctx, "dlq", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
+		r.ok(r.admin().AlterTopic(r.ctx, "jobs", map[string]string{"max.message.bytes": "4000000"}))
+		p := newProducer(t, r.direct(), stream.ProducerConfig{MaxMessageBytes: 4_000_000})
 		r.send(p, stream.Record{Key: []byte("k"), Value: make([]byte, 2<<20)})
 		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
 		r.ok(q.Reject(r.ctx, errors.New(strings.Repeat("bad ", 500)), kit.Must(q.Receive(r.ctx, 2))(t)...))
@@ -104,7 +99,7 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 		r.counts(0, 0, 0, 2)
 		for d, err := range r.client().Admin().DeadLetters(r.ctx, "q") {
 			r.ok(err)
-			why := []string{"has no key", "max.message.bytes"}[d.Offset]
+			why := []string{"has no key", "record is too large"}[d.Offset]
 			containsAll(t, errors.New(d.Reason), "bad bad", "dlq has no copy", why)
 			kit.Eq(t, "the reason fits", len(d.Reason) <= 1024, true)
 		}
@@ -120,27 +115,43 @@ func (r *queueRig) inEveryState() (q stream.Queue, inWork *stream.Delivery) {
 	return q, ds[3]
 }
 
-// Groups, Explain and metrics show a queue, in a read-only engine too. DeleteGroup makes it begin again.
+// Groups, Explain and metrics show a queue. DeleteGroup makes it begin again.
 func TestQueueIsDescribed(t *testing.T) {
-	withEngineRig(t, 6, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
 		r.inEveryState()
-		r.queue(stream.QueueConfig{Group: "\xff"})
-		r.ok(r.eng.Admin().SetOffsets(r.ctx, "z", stream.Offsets{jobs0: {}}))
+		odd := "\xff"
+		if r.differs(namesTopics) {
+			odd = "é"
+		}
+		r.queue(stream.QueueConfig{Group: odd})
+		r.ok(r.admin().SetOffsets(r.ctx, "z", stream.Offsets{jobs0: {}}))
 		time.Sleep(time.Minute)
-		for _, names := range [][]string{nil, {"q", "z", "\xff"}} {
-			gs := kit.Must(r.eng.Admin().Groups(r.ctx, names...))(t)
-			kit.Eq(t, "names", gs[0].Group+gs[1].Group+gs[2].Group, "qz\xff")
+		for _, names := range [][]string{nil, {"q", "z", odd}} {
+			gs := kit.Must(r.admin().Groups(r.ctx, names...))(t)
+			kit.Eq(t, "names", gs[0].Group+gs[1].Group+gs[2].Group, "qz"+odd)
 			kit.Eq(t, "lag", gs[0].Lag[jobs0], stream.Lag{Records: 4, Time: time.Minute})
 			kit.Eq(t, "waiting", time.Until(gs[0].Queue.WaitingUntil), 59*time.Minute)
 		}
 		r.explains("no worker is free; 2 ready, 1 in work, 1 waiting until 2000-01-01T01:00:00", "1 dead", "1m0s old")
 		var page strings.Builder
-		r.ok(r.eng.Metrics().WritePrometheus(&page))
+		r.ok(r.allMetrics().WritePrometheus(&page))
 		containsAll(t, errors.New(page.String()), `runnel_queue_ready_records{queue="q"} 2`,
 			`runnel_queue_oldest_seconds{queue="q"} 60`, `runnel_queue_delivered_total{queue="q"} 4`)
 		kit.Eq(t, "UTF-8", utf8.ValidString(page.String()), true)
-		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
+		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
 
+		r.restart()
+		r.deleteQueue()
+		r.powerCut()
+		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrUnknownGroup)
+		r.inEveryState()
+	})
+}
+
+// A read-only engine shows a queue, and refuses to change it.
+func TestQueueOfAReadOnlyEngine(t *testing.T) {
+	withEngineRig(t, aboutFiles, 6, func(t *testing.T, r *queueRig) {
+		r.inEveryState()
 		r.o.ReadOnly = true
 		beside := kit.Must(stream.Open("/data", &r.o))(t)
 		_, err := beside.Admin().Redrive(r.ctx, "q", nil)
@@ -149,25 +160,18 @@ func TestQueueIsDescribed(t *testing.T) {
 		r.powerCut()
 		r.dead("1#1 rejected") // first: only an open log knows its end after a crash
 		r.counts(3, 0, 1, 1)
-		_, err = r.eng.Admin().Redrive(r.ctx, "q", nil)
+		_, err = r.admin().Redrive(r.ctx, "q", nil)
 		r.is(err, stream.ErrReadOnly)
 		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
 		r.is(err, stream.ErrReadOnly)
-		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrReadOnly)
-
-		r.o.ReadOnly = false
-		r.restartOn(r.sim)
-		r.ok(r.eng.Admin().DeleteGroup(r.ctx, "q"))
-		r.powerCut()
-		r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrUnknownGroup)
-		r.inEveryState()
+		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrReadOnly)
 	})
 }
 
 // Records that leave the log count as finished in whatever state they were, and are reported once.
 func TestQueueRemovedRecords(t *testing.T) {
 	for _, how := range []string{"DeleteRecords", "retention", "compaction"} {
-		withEngineRig(t, 6, func(t *testing.T, r *queueRig) {
+		withEngineRig(t, removesRecords, 6, func(t *testing.T, r *queueRig) {
 			q, inWork := r.inEveryState()
 			admin := r.eng.Admin()
 			switch how {
@@ -179,7 +183,7 @@ func TestQueueRemovedRecords(t *testing.T) {
 				r.ok(admin.AlterTopic(r.ctx, "jobs", map[string]string{"cleanup.policy": "compact", "segment.ms": "1"}))
 			}
 			time.Sleep(10 * time.Minute)
-			kit.Eq(t, how+" is reported unasked", r.removed.Load() >= 3, true)
+			kit.Eq(t, how+" is reported unasked", r.removedRecords() >= 3, true)
 			r.ok(q.Release(r.ctx, 0, inWork))
 			r.counts(0, 0, 0, 0)
 			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("new")})
@@ -188,7 +192,7 @@ func TestQueueRemovedRecords(t *testing.T) {
 			r.receive(r.queue(stream.QueueConfig{Group: "later"}), 0, "new#1")
 			r.powerCut()
 			r.counts(1, 0, 0, 0)
-			kit.Eq(t, how, r.removed.Load(), 5)
+			kit.Eq(t, how, r.removedRecords(), 5)
 		})
 	}
 }
@@ -209,21 +213,22 @@ func TestQueueRefusesDeadLetterLoop(t *testing.T) {
 func TestQueueReportsRemovalsInUnseenPartitions(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.queue(stream.QueueConfig{Topics: []string{"later"}})
-		r.restartOn(r.sim)
-		create(t, r.eng, "later", 1)
+		r.restart()
+		create(t, r.direct(), "later", 1)
 		r.fill(tp("later", 0), 0, 5)
-		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("later", 0): 3}))
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{tp("later", 0): 3}))
+		r.noticeTopics()
 		r.counts(2, 0, 0, 0)
 		r.receive(r.queue(stream.QueueConfig{Group: "new", Topics: []string{"later"}}), 0, "3#1 4#1")
-		kit.Eq(t, "removed", r.removed.Load(), 3)
+		kit.Eq(t, "removed", r.removedRecords(), 3)
 	})
 }
 
 // A panic in the event neither ends the process nor leaves the queue locked.
 func TestQueueOutlastsPanicInEvent(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutTheEngine, 2, func(t *testing.T, r *queueRig) {
 		r.o.Events.QueueRecordsRemoved = func(string, stream.TopicPartition, int64) { panic("event") }
-		r.restartOn(r.sim)
+		r.restart()
 		q := r.queue(stream.QueueConfig{})
 		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 1}))
 		r.receive(q, 0, "1#1")
@@ -233,7 +238,7 @@ func TestQueueOutlastsPanicInEvent(t *testing.T) {
 // When compaction has removed aborted records and their markers, committed records keep their state and no aborted one
 // is delivered.
 func TestQueueOutlastsMarkerRemoval(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, removesRecords, 0, func(t *testing.T, r *queueRig) {
 		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
 		for i := range 6 {
 			tx, v := kit.Must(p.Begin(r.ctx))(t), fmt.Append(nil, i)
@@ -257,7 +262,7 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 		kit.Eq(t, "the first marker is gone", kit.Must(marker.Next(2))(t).Empty(), true)
 		marker.Close()
 		r.dead("1#1 rejected", "3#1 rejected")
-		kit.Eq(t, "removed", r.removed.Load(), 2) // the earlier values of "k"
+		kit.Eq(t, "removed", r.removedRecords(), 2) // the earlier values of "k"
 		kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
 	})
@@ -297,7 +302,7 @@ func TestAdminCallsWhileAQueueIsCreated(t *testing.T) {
 
 // A call that has had to wait for the creation of a queue finds that queue.
 func TestAdminCallsWaitForAQueueThatIsBeingCreated(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		resumed := make(chan struct{})
 		r.eng.Broker().SuspendJournal(true)
 		r.sim.Inject(func(op vfs.Op) error {

@@ -29,9 +29,8 @@ func (r *queueRig) killDuring(
 	case <-kill:
 	case <-time.After(d):
 	}
-	image := r.sim.Cut(vfs.Cut{})
+	r.powerCut()
 	_ = stop()
-	r.restartOn(image)
 }
 
 func sleepWithin(ctx context.Context, d time.Duration) error {
@@ -45,7 +44,7 @@ func sleepWithin(ctx context.Context, d time.Duration) error {
 
 // Healthy jobs that two kills have made poison candidates do not stall the queue.
 func TestQueueOutlastsTwoKills(t *testing.T) {
-	withEngineRig(t, 200, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 200, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 100}
 		handler := func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, 30*time.Second) }
 		r.killDuring(c, 5*time.Second, nil, handler)
@@ -61,7 +60,7 @@ func TestQueueOutlastsTwoKills(t *testing.T) {
 // A job that kills the process becomes dead and its neighbours do not, however few attempts there are.
 func TestQueueIsolatesJobThatKills(t *testing.T) {
 	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 2}, {3, 2, 5}, {40, 1, 6}, {40, 10, 10}} {
-		withEngineRig(t, 100, func(t *testing.T, r *queueRig) {
+		withEngineRig(t, crashesWithTheEngine, 100, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{Workers: c.workers, MaxAttempts: c.attempts}
 			kills := -1
 			for m := (stream.QueueMetrics{}); kills < 0 || m.Ready+m.InWork > 0; m = r.metrics() {
@@ -85,7 +84,7 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 
 // A long job that outlives many kills runs beside the others until its last attempt.
 func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
-	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{MaxAttempts: 5}
 		for attempt := 1; attempt <= 4; attempt++ {
 			r.fill(jobs0, attempt, attempt+1)
@@ -97,7 +96,9 @@ func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
 		q := r.queue(c)
 		alone := r.receive(q, 0, "0#5")
 		r.receive(q, 0, "")
-		r.explains("runs alone")
+		if r.worker == nil { // a worker's trial holds up only that worker
+			r.explains("runs alone")
+		}
 		r.ok(q.Accept(r.ctx, alone...))
 		r.receive(q, 0, "5#1")
 	})
@@ -105,7 +106,7 @@ func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
 
 // A kill while Run is stopping uses no attempt and casts no suspicion.
 func TestQueueKilledDuringItsDrain(t *testing.T) {
-	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, crashesWithTheEngine, 1, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "1", stream.JobID("in the table"))
 		c := stream.QueueConfig{Workers: 2, MaxAttempts: 1}
 		for range 3 {
@@ -126,7 +127,7 @@ func TestQueueHandlerOverruns(t *testing.T) {
 	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
 		var logged bytes.Buffer
 		r.o.Logger = slog.New(slog.NewTextHandler(&logged, nil))
-		r.restartOn(r.sim)
+		r.restart()
 		var starts atomic.Int64
 		free := make(chan struct{})
 		q := r.queue(stream.QueueConfig{Workers: 8, MaxRunTime: time.Minute})
@@ -157,7 +158,7 @@ func TestQueueHandlerOverruns(t *testing.T) {
 func (r *queueRig) logTo() (logged func() string) {
 	var text bytes.Buffer
 	r.o.Logger = slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	r.restartOn(r.sim)
+	r.restart()
 	return func() string {
 		synctest.Wait()
 		return text.String()
@@ -183,7 +184,7 @@ func TestQueueHandlerObeysMaxRunTime(t *testing.T) {
 // NewQueue warns of a topic that does not exist, and of the settings that it changes for the workers of an open queue.
 func TestNewQueueWarns(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "dead", 1)
+		create(t, r.direct(), "dead", 1)
 		logged := r.logTo()
 		r.ok(r.queue(stream.QueueConfig{PerKey: 5}).Close(r.ctx))
 		r.queue(stream.QueueConfig{PerKey: 1})
@@ -249,13 +250,13 @@ func TestQueueSnoozeAndRetryAfter(t *testing.T) {
 
 // The jobs of a key start in order, one at a time. A retry keeps its place, also over a crash; a death frees it.
 func TestQueuePerKey(t *testing.T) {
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		for _, job := range []string{"a1", "a2", "b1", "a3", "b2"} {
 			r.enqueue(job[:1], job)
 		}
 		r.enqueue("", "x")
 		r.enqueue("", "y")
-		c := stream.QueueConfig{PerKey: 1, Lease: time.Hour}
+		c := stream.QueueConfig{PerKey: 1}
 		q := r.queue(c)
 		ds := r.receive(q, 0, "a1#1 b1#1 x#1 y#1")
 		r.explains("3 held behind earlier jobs of their keys (PerKey is 1)")
@@ -410,7 +411,7 @@ func TestQueueRate(t *testing.T) {
 
 func TestQueuePrioritize(t *testing.T) {
 	withQueueRig(t, 3, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "urgent", 1)
+		create(t, r.direct(), "urgent", 1)
 		r.fill(tp("urgent", 0), 10, 12)
 		q := r.queue(stream.QueueConfig{Topics: []string{"urgent", "jobs"}, Prioritize: true})
 		r.receive(q, 3, "10#1 11#1 0#1")
@@ -439,24 +440,19 @@ func TestQueueKeepDead(t *testing.T) {
 func TestQueueFromGroup(t *testing.T) {
 	for _, group := range []string{"q", "old"} {
 		withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
-			r.ok(r.eng.Admin().SetOffsets(r.ctx, group, stream.Offsets{jobs0: {Offset: 2}}))
-			member := newConsumer(t, r.eng, stream.ConsumerConfig{Group: group, Topics: []string{"jobs"}})
+			r.ok(r.admin().SetOffsets(r.ctx, group, stream.Offsets{jobs0: {Offset: 2}}))
+			member := newConsumer(t, r.direct(), stream.ConsumerConfig{Group: group, Topics: []string{"jobs"}})
 			c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, FromGroup: group}
 			_, err := r.client().NewQueue(r.ctx, c)
 			r.is(err, stream.ErrGroupNotEmpty)
 			r.ok(member.Close(r.ctx))
 
-			var images []*vfs.Sim
-			r.sim.OnOp(func(vfs.Op) { images = append(images, r.sim.Cut(vfs.Cut{})) })
-			r.queue(c)
-			r.sim.OnOp(nil)
-			for _, image := range append(images, r.sim) {
-				r.restartOn(image)
+			r.afterEachCut(func() { r.queue(c) }, func() {
 				reader := kit.Must(r.client().Admin().Groups(r.ctx, group))(t)[0]
 				kit.Eq(t, "the topic has its reader at", reader.Offsets[jobs0].Offset, 2)
 				q := r.queue(c)
 				r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 3#1")...))
-			}
+			})
 			r.receive(r.queue(c), 0, "")
 			kit.Eq(t, "groups", len(kit.Must(r.client().Admin().Groups(r.ctx))(t)), map[string]int{"q": 1, "old": 2}[group])
 			r.receive(r.queue(stream.QueueConfig{Group: "new", FromGroup: "none"}), 1, "0#1")
@@ -466,7 +462,7 @@ func TestQueueFromGroup(t *testing.T) {
 
 // No job waits for a handler that hangs: neither to run alone, nor because that one runs alone.
 func TestQueueOutlastsAHangingPoisonCandidate(t *testing.T) {
-	withEngineRig(t, 2, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, crashesWithTheEngine, 2, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 3, MaxAttempts: 2, MaxRunTime: time.Minute}
 		r.receive(r.queue(c), 1, "0#1")
 		r.powerCut()
@@ -495,7 +491,7 @@ func TestQueueOutlastsAHangingPoisonCandidate(t *testing.T) {
 
 // A running job keeps its place although its record has left the log.
 func TestQueuePerKeyWithRemovedRecord(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, removesRecords, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("a", "1")
 		r.enqueue("a", "2")
 		q := r.queue(stream.QueueConfig{PerKey: 1})
@@ -505,7 +501,7 @@ func TestQueuePerKeyWithRemovedRecord(t *testing.T) {
 		r.jobs(stream.JobFilter{}, "2 held")
 		r.ok(q.Release(r.ctx, 0, ds...))
 		r.receive(q, 0, "2#1")
-		kit.Eq(t, "removed", r.removed.Load(), 1)
+		kit.Eq(t, "removed", r.removedRecords(), 1)
 	})
 }
 
@@ -520,7 +516,7 @@ func TestQueuePerKeyAfterALongStop(t *testing.T) {
 		r.receive(r.queue(c), 0, "")
 		r.ok(r.close())
 		time.Sleep(time.Hour)
-		r.start(r.sim)
+		r.start()
 		for _, d := range kit.Must(r.queue(c).Receive(r.ctx, 2))(t) {
 			if string(d.Value) == "second" {
 				t.Error("the second job of its key has started first")

@@ -32,7 +32,7 @@ func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
 func TestQueueOutlastsFailedStore(t *testing.T) {
 	for kind, cause := range map[vfs.OpKind]error{vfs.OpSync: syscall.EIO, vfs.OpWrite: vfs.ErrNoSpace} {
 		for _, answerFirst := range []bool{true, false} {
-			withEngineRig(t, 3, func(t *testing.T, r *queueRig) {
+			withEngineRig(t, aboutFiles, 3, func(t *testing.T, r *queueRig) {
 				q := r.queue(stream.QueueConfig{Lease: time.Hour})
 				ds := r.receive(q, 2, "0#1 1#1")
 				r.failOps(kind, "/meta/", cause)
@@ -56,7 +56,7 @@ func TestQueueOutlastsFailedStore(t *testing.T) {
 
 // A partition that loses its end has not delivered that end, and the offsets' new records are delivered.
 func TestQueueOutlastsFailedPartition(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{Lease: time.Hour})
 		ds := r.receive(q, 1, "0#1")
 		r.failOps(vfs.OpSync, "/jobs-0/", syscall.EIO)
@@ -74,7 +74,7 @@ func TestQueueOutlastsFailedPartition(t *testing.T) {
 // A log that fails between the read of an unsynced record and the commit of its attempt holds up all commits. The queue
 // then pauses. If it tried its other jobs again and again, the virtual clock would stop too.
 func TestQueuePausesForAFailedLog(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		create(t, r.eng, "other", 1)
 		q := r.queue(stream.QueueConfig{Topics: []string{"jobs", "other"}, Lease: time.Hour})
 		r.send(r.producer(), stream.Record{Value: []byte("staged"), Acks: stream.AcksWritten})
@@ -104,7 +104,7 @@ func TestQueuePausesForAFailedLog(t *testing.T) {
 
 // A read error passes without a further call or append, for new records, retries and those that run alone.
 func TestQueueRetriesFailedReads(t *testing.T) {
-	withEngineRig(t, 1, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 		for _, want := range []string{"0#1", "0#2", "0#3"} {
 			r.powerCut()
 			r.failOps(vfs.OpWindow, "/jobs-0/", syscall.EIO)
@@ -122,7 +122,7 @@ func TestQueueRetriesFailedReads(t *testing.T) {
 
 // Damaged records stay open and hold up no others, until SkipCorrupt gives them up.
 func TestQueuePassesOverDamage(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		const batchSize = 69
 		for i := range 5 {
 			r.fill(jobs0, i, i+1)
@@ -135,7 +135,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 			kit.Must(f.WriteAt([]byte("x"), (offset+1)*batchSize-2))(t)
 		}
 		r.ok(errors.Join(f.Sync(), f.Close()))
-		r.start(r.sim)
+		r.start()
 		q = r.queue(stream.QueueConfig{})
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 4#1")...))
 		r.receiveWithin(time.Minute, q, 0, "")
@@ -236,7 +236,7 @@ func TestQueueIsDeletedWithoutItsSettings(t *testing.T) {
 
 // A Run whose last outcomes cannot be stored does not look like one that has stopped cleanly.
 func TestQueueRunReportsFailedLastStore(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 		ctx, cancel := context.WithCancel(r.ctx)
 		defer cancel()
 		err := r.queue(stream.QueueConfig{}).Run(ctx, func(context.Context, *stream.Delivery) error {
@@ -261,7 +261,7 @@ func (r *queueRig) failStoreDuring(fn func()) {
 
 // A pause whose commit has failed holds, and is stored once that is possible.
 func TestPauseOutlastsAFailedCommit(t *testing.T) {
-	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		r.failStoreDuring(func() { r.is(r.jobsOf("q").Pause(r.ctx), stream.ErrOutcomeUnknown) })
 		r.receive(q, 0, "")
@@ -273,7 +273,7 @@ func TestPauseOutlastsAFailedCommit(t *testing.T) {
 
 // New offsets whose commit has failed still replace all that the queue had stored.
 func TestQueueOffsetsOutlastAFailedCommit(t *testing.T) {
-	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 4, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		ds := r.receive(q, 0, "0#1 1#1 2#1 3#1")
 		r.ok(errors.Join(q.Accept(r.ctx, ds[1]), q.Reject(r.ctx, nil, ds[3]), q.Close(r.ctx)))
@@ -287,7 +287,7 @@ func TestQueueOffsetsOutlastAFailedCommit(t *testing.T) {
 
 // A NewQueue that has failed does not keep the queue open.
 func TestFailedNewQueueLeavesNoMember(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
 		r.failStoreDuring(func() {
 			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
@@ -299,7 +299,7 @@ func TestFailedNewQueueLeavesNoMember(t *testing.T) {
 
 // A queue whose deletion has not reached the disk goes on with its state.
 func TestQueueOutlastsAFailedDeletion(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		r.ok(errors.Join(q.Accept(r.ctx, r.receive(q, 1, "0#1")...), q.Close(r.ctx)))
 		r.failStoreDuring(func() { r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrMetaFailed) })
@@ -309,7 +309,7 @@ func TestQueueOutlastsAFailedDeletion(t *testing.T) {
 
 // A topic that is added again right after the failed commit of its removal begins anew, and keeps what is done then.
 func TestTopicReturnsAfterAFailedRemoval(t *testing.T) {
-	withQueueRig(t, 2, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}
 		q := r.queue(c)
 		r.ok(errors.Join(q.Accept(r.ctx, r.receive(q, 1, "0#1")...), q.Close(r.ctx)))
@@ -332,7 +332,7 @@ func TestTopicReturnsAfterAFailedRemoval(t *testing.T) {
 
 // Only crashes in a row make the queue run jobs in smaller sets. An attempt that ends in order begins the count again.
 func TestAnswerResetsTheCountOfCrashes(t *testing.T) {
-	withEngineRig(t, 4, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, crashesWithTheEngine, 4, func(t *testing.T, r *queueRig) {
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1 1#1 2#1 3#1")
 		r.powerCut()
 		q := r.queue(stream.QueueConfig{})

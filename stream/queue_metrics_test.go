@@ -20,9 +20,18 @@ func (r *queueRig) readyAfter(pass time.Duration, what string, want time.Duratio
 	r.t.Helper()
 	time.Sleep(pass)
 	synctest.Wait()
-	m := r.eng.Metrics()
+	m := r.allMetrics()
 	r.ok(m.Err)
 	kit.Eq(r.t, what, m.Queues["q"].OldestReady, want)
+}
+
+// restartWatched is watch for the engine's own handlers, and otherwise a plain restart.
+func (r *queueRig) restartWatched() (scrape func() stream.Metrics) {
+	if r.worker == nil {
+		return r.watch(r.sim)
+	}
+	r.restart()
+	return r.allMetrics
 }
 
 // A queue whose jobs wait for something other than a worker has no wait, however old they are.
@@ -116,15 +125,15 @@ func TestOldestReadyCountsFromTheEndOfOtherWaits(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
-				scrape := r.watch(r.sim)
+			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+				scrape := r.restartWatched()
 				q := r.queue(stream.QueueConfig{})
 				makeReadyInAnHour(r, q)
 				r.readyAfter(time.Minute, "open", time.Minute)
 				r.ok(q.Close(r.ctx))
 				r.readyAfter(time.Minute, "closed", 2*time.Minute)
 				scrape() // it reads no log
-				scrape = r.watch(r.sim)
+				scrape = r.restartWatched()
 				r.readyAfter(time.Minute, "restarted", 3*time.Minute)
 				scrape()
 				kit.Must(r.queue(stream.QueueConfig{}).Receive(r.ctx, 1))(t)
@@ -147,9 +156,9 @@ func TestOldestReadyOfAClosedQueue(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 				leave(r, r.queue(stream.QueueConfig{}))
-				r.watch(r.sim)
+				r.restart()
 				r.readyAfter(30*time.Minute, "before its time", 0)
 				r.readyAfter(50*time.Minute, "after it", 20*time.Minute)
 			})
@@ -157,16 +166,17 @@ func TestOldestReadyOfAClosedQueue(t *testing.T) {
 	}
 	for _, key := range []string{"", "k"} {
 		t.Run("in work at a crash, with key "+key, func(t *testing.T) {
-			withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 				r.enqueue(key, "a")
 				r.receive(r.queue(stream.QueueConfig{PerKey: 1}), 1, "a#1")
 				r.powerCut()
-				r.readyAfter(time.Hour, "wait", time.Hour)
+				time.Sleep(time.Hour)
+				kit.Eq(t, "wait", r.metrics().OldestReady.Truncate(time.Minute), time.Hour) // a worker's lease has taken a little more
 			})
 		})
 	}
 	t.Run("held", func(t *testing.T) {
-		withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 			r.enqueue("k", "a")
 			r.enqueue("k", "b")
 			q := r.queue(stream.QueueConfig{PerKey: 1})
@@ -201,7 +211,7 @@ func TestOldestReadyLeavesOutTheHold(t *testing.T) {
 // in work before them.
 func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "other", 1)
+		create(t, r.direct(), "other", 1)
 		q := r.queue(stream.QueueConfig{Topics: []string{"jobs", "other"}, Lease: 24 * time.Hour})
 		kit.Must(q.Receive(r.ctx, 1))(t)
 		time.Sleep(time.Hour)
@@ -216,7 +226,7 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 		r.readyAfter(0, "resumed", 3*time.Minute)
 
 		var text strings.Builder
-		r.ok(r.eng.Metrics().WritePrometheus(&text))
+		r.ok(r.allMetrics().WritePrometheus(&text))
 		containsAll(t, errors.New(text.String()), "\nrunnel_queue_oldest_ready_seconds{queue=\"q\"} 180\n")
 	})
 }
@@ -224,7 +234,7 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 // Behind a large backlog, the gauge follows the next job as the workers advance, within the error of lag.
 func TestOldestReadyOfALargeBacklog(t *testing.T) {
 	const minutes, perMinute = 40, 2500
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		scrape := r.watch(r.sim)
 		q := r.queue(stream.QueueConfig{})
 		for i := range minutes {
@@ -276,7 +286,7 @@ func TestOldestReadyOfManyHeldJobs(t *testing.T) {
 
 // A queue whose state cannot be read makes the snapshot incomplete, so that its figures of 0 do not look healthy.
 func TestMetricsReportAnUnreadableQueue(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "a", in(time.Hour))
 		r.queue(stream.QueueConfig{})
 		r.jobs(stream.JobFilter{}, "a scheduled")
@@ -294,7 +304,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		batch.SetQueueFloor(id, "q", *floor)
 		r.ok(errors.Join(batch.Commit(true), store.Close()))
 
-		r.start(r.sim)
+		r.start()
 		m := r.eng.Metrics()
 		r.is(m.Err, stream.ErrCorrupt)
 		kit.Eq(t, "incomplete", exposition(t, m)["runnel_metrics_incomplete"], 1)

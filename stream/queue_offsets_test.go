@@ -14,7 +14,7 @@ func TestQueueOffsetsAreSet(t *testing.T) {
 		r.enqueue("", "5", stream.JobID("x"), in(time.Hour))
 		q, _ := r.inEveryState()
 		r.jobs(stream.JobFilter{}, "1 dead", "2 retrying", "3 in-work", "4 ready", "5 scheduled")
-		admin := r.eng.Admin()
+		admin := r.admin()
 		r.is(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {}}), stream.ErrGroupNotEmpty)
 		r.ok(q.Close(r.ctx))
 		r.is(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {Offset: 7}}), stream.ErrOffsetOutOfRange)
@@ -22,9 +22,9 @@ func TestQueueOffsetsAreSet(t *testing.T) {
 		r.ok(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {Offset: 2}}))
 		r.powerCut()
 		r.jobs(stream.JobFilter{}, "2 ready", "3 ready", "4 ready", "5 scheduled")
-		kit.Eq(t, "shifted", kit.Must(r.eng.Admin().ResetOffsets(r.ctx, "q", stream.ToShift(-2)))(t)[jobs0].Offset, 0)
+		kit.Eq(t, "shifted", kit.Must(r.admin().ResetOffsets(r.ctx, "q", stream.ToShift(-2)))(t)[jobs0].Offset, 0)
 		r.jobs(stream.JobFilter{Offset: new(int64(0))}, "0 ready")
-		kit.Must(r.eng.Admin().ResetOffsets(r.ctx, "q", stream.ToEnd()))(t)
+		kit.Must(r.admin().ResetOffsets(r.ctx, "q", stream.ToEnd()))(t)
 
 		r.powerCut()
 		r.enqueue("", "6", stream.JobID("x"))
@@ -36,15 +36,15 @@ func TestQueueOffsetsAreSet(t *testing.T) {
 // A topic that a release no longer names can be removed, with its backlog and its ids.
 func TestQueueTopicIsRemoved(t *testing.T) {
 	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "new", 1)
+		create(t, r.direct(), "new", 1)
 		r.enqueue("", "4", stream.JobID("x"))
 		q, _ := r.inEveryState()
 		r.jobs(stream.JobFilter{ID: "x"}, "4 ready")
-		r.is(r.eng.Admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrGroupSubscribed)
+		r.is(r.admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrGroupSubscribed)
 		r.ok(q.Close(r.ctx))
 
 		r.queue(stream.QueueConfig{Topics: []string{"new"}})
-		r.ok(r.eng.Admin().DeleteOffsets(r.ctx, "q", jobs0))
+		r.ok(r.admin().DeleteOffsets(r.ctx, "q", jobs0))
 		r.counts(0, 0, 0, 0)
 		r.powerCut()
 		kit.Eq(t, "topics", kit.Must(r.client().Admin().Groups(r.ctx, "q"))(t)[0].Queue.Topics, []string{"new"})

@@ -41,7 +41,7 @@ func TestQueueHandlerFailures(t *testing.T) {
 	withQueueRig(t, 6, func(t *testing.T, r *queueRig) {
 		var logged bytes.Buffer
 		r.o.Logger = slog.New(slog.NewTextHandler(&logged, nil))
-		r.restartOn(r.sim)
+		r.restart()
 		q := r.queue(stream.QueueConfig{
 			MaxAttempts: 2, MaxRunTime: time.Minute, Backoff: func(int) time.Duration { panic("backoff") },
 		})
@@ -133,7 +133,7 @@ func TestQueueDrains(t *testing.T) {
 
 // One worker needs one sync for each job, the last accept is stored unasked, and an idle queue writes nothing.
 func TestQueueSyncsOncePerJob(t *testing.T) {
-	withEngineRig(t, 50, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, aboutFiles, 50, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		before := r.metrics().Syncs
 		defer r.run(q, func(context.Context, *stream.Delivery) error { return nil })()

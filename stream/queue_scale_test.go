@@ -92,7 +92,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 // A large compressed batch is not decompressed again for each record, nor for retries in any order.
 func TestQueueDecodesBatchOnce(t *testing.T) {
 	kit.CountsCosts(t)
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+	withRunnelRig(t, countsMemory, 0, func(t *testing.T, r *queueRig) {
 		const n, size = 300, 2000
 		p := newProducer(t, r.eng, stream.ProducerConfig{
 			Compression: stream.CompressionSnappy, BatchSize: 1 << 20, Linger: time.Second,
@@ -130,7 +130,7 @@ func liveHeap() int64 {
 // memory.
 func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 	kit.Slow(t)
-	withEngineRig(t, 0, func(t *testing.T, r *queueRig) {
+	withEngineRig(t, countsMemory, 0, func(t *testing.T, r *queueRig) {
 		const n, size = 40, 1_000_000
 		p := newProducer(t, r.eng, stream.ProducerConfig{Compression: stream.CompressionLZ4})
 		rec := stream.Record{Headers: []stream.Header{{Key: "h", Value: make([]byte, size)}}}

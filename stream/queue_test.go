@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -17,18 +16,26 @@ import (
 
 // A new queue begins at the log start, and each queue gets every record.
 func TestQueueBeginsAtLogStart(t *testing.T) {
-	withEngineRig(t, 4, func(t *testing.T, r *queueRig) {
-		r.ok(r.eng.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 2}))
+	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{jobs0: 2}))
 		names := []string{"q", "q\x00", "\xff\xfe", "\xff\xfd", strings.Repeat("q", 255)}
+		if r.differs(namesTopics) {
+			for _, name := range names[2:] {
+				_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
+				r.is(err, stream.ErrInvalidGroup)
+			}
+			kit.Eq(t, "groups", len(kit.Must(r.admin().Groups(r.ctx))(t)), 0)
+			names = append(names[:2], "é", strings.Repeat("q", 233))
+		}
 		for _, name := range names {
 			q := r.queue(stream.QueueConfig{Group: name})
 			r.ok(q.Accept(r.ctx, r.receive(q, 0, "2#1 3#1")[1]))
 		}
 		r.powerCut()
 		for _, name := range names {
-			r.receive(r.queue(stream.QueueConfig{Group: name}), 0, "2#2")
+			r.receiveWithin(time.Minute, r.queue(stream.QueueConfig{Group: name}), 0, "2#2")
 		}
-		kit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Eq(t, "removed", r.removedRecords(), 0)
 	})
 }
 
@@ -37,19 +44,23 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		offsets := stream.Offsets{jobs0: {Offset: 1}}
 		r.queue(stream.QueueConfig{})
-		r.ok(r.eng.Admin().SetOffsets(r.ctx, "offsets", offsets))
+		r.ok(r.admin().SetOffsets(r.ctx, "offsets", offsets))
 		r.powerCut()
-		admin := r.eng.Admin()
-		newConsumer(t, r.eng, stream.ConsumerConfig{Group: "member", Topics: []string{"jobs"}})
+		admin := r.admin()
+		newConsumer(t, r.direct(), stream.ConsumerConfig{Group: "member", Topics: []string{"jobs"}})
 		for _, name := range []string{"offsets", "member"} {
 			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
 			r.is(err, stream.ErrInconsistentProtocol)
 			_, err = admin.Redrive(r.ctx, name, nil)
 			r.is(err, stream.ErrInconsistentProtocol)
 		}
-		_, err := r.eng.NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q"})
+		c, err := r.direct().NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q", Topics: []string{"jobs"}})
+		if err == nil && r.cluster != nil { // a cluster's consumer joins in the background
+			_, err = c.Poll(r.ctx, 0)
+			r.ok(c.Close(r.ctx))
+		}
 		r.is(err, stream.ErrInconsistentProtocol)
-		r.ok(admin.DeleteGroup(r.ctx, "q"))
+		r.deleteQueue()
 		r.ok(admin.SetOffsets(r.ctx, "q", offsets))
 	})
 }
@@ -57,12 +68,16 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 // An open transaction holds back what follows it. Aborted records and markers are never delivered and leave no state.
 func TestQueueDeliversCommittedRecords(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "x"})
+		q, p := r.queue(stream.QueueConfig{}), newProducer(t, r.direct(), stream.ProducerConfig{TransactionalID: "x"})
 		tx := kit.Must(p.Begin(r.ctx))(t)
 		r.send(tx, stream.Record{Value: []byte("aborted")})
 		r.fill(jobs0, 1, 2)
 		r.receive(q, 0, "")
-		r.explains("open transaction x")
+		if r.differs(seesPastTxns) {
+			r.explains("an open transaction", `client "worker" holds 0`)
+		} else {
+			r.explains("open transaction x")
+		}
 		r.ok(tx.Abort(r.ctx))
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		tx = kit.Must(p.Begin(r.ctx))(t)
@@ -71,7 +86,7 @@ func TestQueueDeliversCommittedRecords(t *testing.T) {
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "committed#1")...))
 		r.receive(q, 0, "")
 		kit.Eq(t, "floor", kit.Must(r.client().Admin().Groups(r.ctx, "q"))(t)[0].Offsets[jobs0].Offset, 5)
-		kit.Eq(t, "removed", r.removed.Load(), 0)
+		kit.Eq(t, "removed", r.removedRecords(), 0)
 	})
 }
 
@@ -85,7 +100,7 @@ func TestQueueAcceptFollowsTheLog(t *testing.T) {
 		r.ok(q.Accept(r.ctx, r.receive(q, 1, "1#1")...))
 		kit.Eq(t, "time", time.Since(began), 0)
 		r.powerCut()
-		kit.Eq(t, "log end", endOf(t, r.eng, jobs0), 2)
+		kit.Eq(t, "log end", endOf(t, r.direct(), jobs0), 2)
 		r.receive(r.queue(stream.QueueConfig{}), 0, "")
 	})
 }
@@ -127,7 +142,7 @@ func TestQueueAttemptsAreDurable(t *testing.T) {
 		r.is(q.Accept(r.ctx, ds...), stream.ErrClosed)
 		r.powerCut()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
-		r.restartOn(r.sim)
+		r.restart()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
 	})
 }
@@ -163,8 +178,8 @@ func TestQueueDelayAndClockSteps(t *testing.T) {
 // The last NewQueue sets attempts, lease and dead-letter topic for all values. Topics and backoff stay with each.
 func TestQueueSettingsOfNameAndValue(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
-		create(t, r.eng, "more", 1)
-		create(t, r.eng, "dlq", 1)
+		create(t, r.direct(), "more", 1)
+		create(t, r.direct(), "dlq", 1)
 		r.fill(tp("more", 0), 7, 8)
 		first := r.queue(stream.QueueConfig{Backoff: func(int) time.Duration { return 0 }})
 		last := r.queue(stream.QueueConfig{
@@ -177,7 +192,7 @@ func TestQueueSettingsOfNameAndValue(t *testing.T) {
 		r.ok(first.Release(r.ctx, -1, r.receive(first, 0, "0#2")...))
 		r.powerCut()
 		r.dead("0#2 released at its last attempt")
-		kit.Eq(t, "copies", endOf(t, r.eng, tp("dlq", 0)), 1)
+		kit.Eq(t, "copies", endOf(t, r.direct(), tp("dlq", 0)), 1)
 		i := kit.Must(r.client().Admin().Groups(r.ctx))(t)[0].Queue
 		kit.Eq(t, "stored", fmt.Sprintln(i.MaxAttempts, i.Lease, i.DeadLetter, i.Topics),
 			"2 1h0m0s dlq [jobs more]\n")
@@ -191,13 +206,15 @@ func TestQueueFollowsTopics(t *testing.T) {
 		old := r.receive(q, 0, "0#1")
 		var later sync.WaitGroup
 		later.Go(func() { r.receive(q, 0, "5#1") })
-		synctest.Wait()
-		r.ok(r.eng.Admin().AddPartitions(r.ctx, "jobs", 2))
+		time.Sleep(time.Millisecond)
+		r.ok(r.admin().AddPartitions(r.ctx, "jobs", 2))
+		r.noticeTopics()
 		r.fill(tp("jobs", 1), 5, 6)
 		later.Wait()
-		r.ok(r.eng.Admin().DeleteTopic(r.ctx, "jobs"))
+		r.ok(r.admin().DeleteTopic(r.ctx, "jobs"))
 		r.explains("no topic of this name")
-		create(t, r.eng, "jobs", 2)
+		create(t, r.direct(), "jobs", 2)
+		r.noticeTopics()
 		r.fill(jobs0, 10, 12)
 		r.fill(tp("jobs", 1), 20, 22)
 		r.ok(q.Accept(r.ctx, old...))
@@ -240,7 +257,7 @@ func TestQueueConfigIsChecked(t *testing.T) {
 // A Receive that is cancelled or closed while its attempt is being stored loses no record and uses no attempt.
 func TestQueueReceiveEndsDuringSync(t *testing.T) {
 	for _, want := range []error{context.Canceled, stream.ErrClosed} {
-		withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
+		withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 			q, returned := r.queue(stream.QueueConfig{}), make(chan struct{})
 			ctx, cancel := context.WithCancel(r.ctx)
 			defer cancel()

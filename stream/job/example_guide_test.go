@@ -7,8 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -26,9 +28,15 @@ func withGuide(t *testing.T, fn func(ctx context.Context, r *rig, q *job.Queue))
 	withRig(t, job.Config{}, func(r *rig) { fn(r.Context(), r, r.q) })
 }
 
-// withEngine is withGuide for code that opens its own queue.
-func withEngine(t *testing.T, fn func(ctx context.Context, r *rig, eng *stream.Engine)) {
-	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) { fn(t.Context(), &rig{T: t, eng: eng}, eng) })
+// withClient is withGuide for code that opens its own queue.
+func withClient(t *testing.T, fn func(ctx context.Context, r *rig, eng stream.Client)) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		synctest.Test(t, func(t *testing.T) {
+			r := &rig{T: t}
+			r.connect(kind, stream.Options{})
+			fn(t.Context(), r, r.client)
+		})
+	})
 }
 
 // send records the time of day and the letter.
@@ -43,7 +51,7 @@ func (r *rig) runMail(q *job.Queue) {
 }
 
 func TestGuideFirstJob(t *testing.T) {
-	withEngine(t, func(ctx context.Context, r *rig, eng *stream.Engine) {
+	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		send := r.send
 		q, err := job.Open(ctx, eng, job.Config{Name: "jobs", Workers: 8})
 		check(err)
@@ -161,7 +169,7 @@ func enqueueCalls(r *rig, q *job.Queue, tenant string, n int) (last job.Ticket) 
 }
 
 func TestGuideFairness(t *testing.T) {
-	withEngine(t, func(ctx context.Context, r *rig, eng *stream.Engine) {
+	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		q, err := job.Open(ctx, eng, job.Config{Name: "webhooks", Workers: 16, Queue: stream.QueueConfig{PerKey: 4}})
 		check(err)
 		Webhook.Handle(q, func(context.Context, *job.Job[Call]) error {
@@ -184,7 +192,7 @@ func TestGuideFairness(t *testing.T) {
 }
 
 func TestGuideRateForEachTenant(t *testing.T) {
-	withEngine(t, func(ctx context.Context, r *rig, eng *stream.Engine) {
+	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		q := kit.Must(job.Open(ctx, eng, job.Config{Name: "webhooks", Queue: stream.QueueConfig{PerKey: 1}}))(r)
 		start := time.Now()
 		deliver := func(_ context.Context, c Call) error {
@@ -209,7 +217,7 @@ func TestGuideRateForEachTenant(t *testing.T) {
 }
 
 func TestGuideUrgentFirst(t *testing.T) {
-	withEngine(t, func(ctx context.Context, r *rig, eng *stream.Engine) {
+	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		var Alert = job.Kind[Letter]{Name: "alert", Topic: "urgent"}
 
 		q, err := job.Open(ctx, eng, job.Config{
@@ -227,7 +235,7 @@ func TestGuideUrgentFirst(t *testing.T) {
 
 func TestGuideDeadJobs(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		eng := r.eng
+		eng := r.client
 		Mail.Handle(q, func(context.Context, *job.Job[Letter]) error { return errors.New("timeout") })
 		r.start()
 		is(r, kit.Must(Mail.Enqueue(ctx, q, Letter{}))(r).Wait(ctx), job.ErrDead, "timeout")
@@ -253,7 +261,7 @@ func TestGuideDeadJobs(t *testing.T) {
 }
 
 func TestGuidePlainRecords(t *testing.T) {
-	withEngine(t, func(ctx context.Context, r *rig, eng *stream.Engine) {
+	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		streamtest.Produce(r, eng, "events", "a")
 		q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "pool", Topics: []string{"events"}, Workers: 8})
 		check(err)
@@ -296,13 +304,14 @@ func TestGuideSteps(t *testing.T) {
 		})
 		r.runMail(q)
 		kit.Must(Checkout.Enqueue(ctx, q, Order{ID: "7", Email: "ann:"}))(r)
-		pass(day)
+		pass(3 * time.Hour)
 		r.wantEvents("00:00:00 bank 02:00:00 ann:r7.pdf")
 	})
 }
 
 func TestGuideApproval(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
+	withDaysRig(t, job.Config{}, func(r *rig) {
+		ctx, q := r.Context(), r.q
 		type Answer struct{ By string }
 		Refund := job.Kind[Order]{Name: "refund"}
 		Refund.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {

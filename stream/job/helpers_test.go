@@ -4,18 +4,26 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // the heap is small, and the scenarios on a cluster allocate much
+	os.Exit(backend.Main{M: m}.Run())
+}
 
 const day = 24 * time.Hour
 
@@ -34,37 +42,69 @@ var (
 // rig is a queue "jobs" in virtual time. Its backoff is a minute.
 type rig struct {
 	*testing.T
-	eng    *stream.Engine
-	client stream.Client // the engine, or a worker of it
-	config job.Config
-	q      *job.Queue
-	stop   func()
+	eng     *stream.Engine   // nil if the keeper is elected
+	cluster *backend.Cluster // nil unless it is
+	client  stream.Client    // the engine, or a worker
+	config  job.Config
+	q       *job.Queue
+	stop    func()
 
 	mu     sync.Mutex
 	events []string
 }
 
-// withRig runs fn on an engine, and as a worker in another process.
-func withRig(t *testing.T, config job.Config, fn func(r *rig), opts ...streamtest.Option) {
-	t.Run("engine", func(t *testing.T) { runRig(t, false, config, fn, opts) })
-	t.Run("worker", func(t *testing.T) { runRig(t, true, config, fn, opts) })
+// withRig runs fn on each backend.
+func withRig(t *testing.T, config job.Config, fn func(r *rig)) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) { runRig(t, kind, stream.Options{}, config, fn) })
 }
 
-func runRig(t *testing.T, isWorker bool, config job.Config, fn func(r *rig), opts []streamtest.Option) {
+// withDaysRig is withRig for a scenario that sleeps for days, in which the clients of the other backends send many heartbeats.
+func withDaysRig(t *testing.T, config job.Config, fn func(r *rig)) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		if kind != backend.Engine {
+			kit.LongOnly(t, "sleeps for days")
+		}
+		runRig(t, kind, stream.Options{}, config, fn)
+	})
+}
+
+// withDiskRig is withRig for a scenario that makes the disk of an engine fail.
+func withDiskRig(t *testing.T, config job.Config, fn func(r *rig)) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		if kind.IsElected() {
+			t.Skip("it breaks or fills the files of an engine")
+		}
+		runRig(t, kind, stream.Options{}, config, fn)
+	})
+}
+
+func runRig(t *testing.T, kind backend.Kind, options stream.Options, config job.Config, fn func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		server := streamtest.Kafka(t, opts...)
 		config.Name = "jobs"
 		config.Queue.Backoff = func(int) time.Duration { return time.Minute }
 		config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
-		r := &rig{T: t, eng: server.Engine, client: server.Engine, config: config}
-		if isWorker {
-			o := &cluster.Options{Dial: server.Dial, FullQueues: true, Logger: config.Logger}
-			r.client = kit.Must(cluster.Connect(t.Context(), []string{"runnel:9092"}, o))(t)
-			t.Cleanup(func() { kit.Check(t, r.client.Close()) })
-		}
+		r := &rig{T: t, config: config}
+		r.connect(kind, options)
 		r.open()
 		fn(r)
 	})
+}
+
+func (r *rig) connect(kind backend.Kind, options stream.Options) {
+	if kind.IsElected() {
+		options.Logger = r.config.Logger
+		r.cluster = backend.NewCluster(r.T, kind, &options)
+		r.client = r.cluster.Start()
+		return
+	}
+	server := streamtest.Kafka(r.T, streamtest.WithOptions(options))
+	r.eng = server.Engine
+	r.client = server.Engine
+	if kind == backend.Worker {
+		o := &cluster.Options{Dial: server.Dial, FullQueues: true, Logger: r.config.Logger}
+		r.client = kit.Must(cluster.Connect(r.Context(), []string{"runnel:9092"}, o))(r)
+		r.Cleanup(func() { kit.Check(r, r.client.Close()) })
+	}
 }
 
 func (r *rig) open() { r.q = kit.Must(job.Open(r.Context(), r.client, r.config))(r) }
@@ -83,12 +123,17 @@ func (r *rig) run(fn func(ctxType, *textJob) error) {
 
 func (r *rig) start() { r.stop = streamtest.Go(r, r.q.Run) }
 
-// powerCut leaves a queue without handlers.
+// powerCut hits the process that runs the queue, and leaves the queue without handlers.
 func (r *rig) powerCut() {
-	isEmbedded := r.client == r.eng
-	r.eng = streamtest.PowerCut(r, r.eng)
-	if isEmbedded {
+	switch {
+	case r.cluster != nil:
+		r.cluster.KillKeeper()
+		r.cluster.Start()
+	case r.client == r.eng:
+		r.eng = streamtest.PowerCut(r, r.eng)
 		r.client = r.eng
+	default:
+		r.eng = streamtest.PowerCut(r, r.eng)
 	}
 	r.stop()
 	r.open()
@@ -143,6 +188,14 @@ func (r *rig) step(ctx ctxType, name string) (string, error) {
 		r.record(name)
 		return name, nil
 	})
+}
+
+// sized returns small for a worker in the short form, and otherwise full.
+func sized[T any](r *rig, small, full T) T {
+	if r.client == r.eng {
+		return full
+	}
+	return kit.Size(small, full)
 }
 
 func pass(d time.Duration) {

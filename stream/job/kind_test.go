@@ -54,7 +54,7 @@ func TestKindsChooseTheirTopics(t *testing.T) {
 		kit.Check(r, last.Wait(r.Context()))
 		r.wantEvents("urgent:b jobs:a")
 
-		streamtest.CreateTopic(r, r.eng, "other", 1)
+		streamtest.CreateTopic(r, r.client, "other", 1)
 		urgent.Topic = "other"
 		is(r, errOf(urgent.Enqueue(r.Context(), r.q, "")), stream.ErrInvalidConfig, `"other"`)
 	})
@@ -135,7 +135,13 @@ func TestTickets(t *testing.T) {
 		impatient, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		is(r, r.enqueue("late", stream.NotBefore(time.Now().Add(day))).Wait(impatient), context.DeadlineExceeded, "")
+	})
+}
 
+func TestEnqueueOnAFullDisk(t *testing.T) {
+	withDiskRig(t, job.Config{}, func(r *rig) {
+		ctx := r.Context()
+		r.enqueue("a")
 		streamtest.FillDisk(r, r.eng)
 		is(r, errOf(square.Enqueue(ctx, r.q, 1)), stream.ErrDiskFull, "disk is full")
 		is(r, errOf(square.Enqueue(ctx, r.q, 1, stream.JobID("b"))), stream.ErrDiskFull, "disk is full")

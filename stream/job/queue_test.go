@@ -54,7 +54,7 @@ func TestOnlyNewTopicsDeleteFinishedRecords(t *testing.T) {
 
 func TestHistoryLastsADayByDefault(t *testing.T) {
 	for keep, lasts := range map[time.Duration]time.Duration{0: day, 3 * day: 3 * day, -1: 0} {
-		withRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: keep}}, func(r *rig) {
+		withDaysRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: keep}}, func(r *rig) {
 			r.run(succeed)
 			ticket := r.enqueue("a")
 			if lasts > 0 {
@@ -102,7 +102,7 @@ func TestUnknownKindOutlastsARollback(t *testing.T) {
 		newer := job.Kind[string]{Name: "newer"}
 		r.run(succeed)
 		ticket := kit.Must(newer.Enqueue(r.Context(), r.q, "", stream.JobID("a")))(r)
-		streamtest.ProduceRecords(r, r.eng, "jobs", stream.Record{Headers: []stream.Header{stream.JobID("plain")}})
+		streamtest.ProduceRecords(r, r.client, "jobs", stream.Record{Headers: []stream.Header{stream.JobID("plain")}})
 		r.wantJob("a", stream.JobRetrying, 1, `no handler for "newer"`)
 		r.wantJob("plain", stream.JobRetrying, 1, "no header runnel.kind")
 		newer.Handle(r.q, succeed)

@@ -222,7 +222,7 @@ func TestWorkIsSavedAfterTheContextHasEnded(t *testing.T) {
 }
 
 func TestStepThatIsNotSavedFailsTheAttempt(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
+	withDiskRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
 			lift := func() {}
 			_, err := job.Step(ctx, "a", func(ctxType) (int, error) {

@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
-	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 func TestWorkflowOfThreeDays(t *testing.T) {
-	withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1, PerKey: 1}}, func(r *rig) {
+	withDaysRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1, PerKey: 1}}, func(r *rig) {
 		handler := func(ctx ctxType, j *textJob) error {
 			_, _ = r.step(ctx, "charge")
 			_ = job.Sleep(ctx, "grace", 2*day)
@@ -72,7 +72,7 @@ func TestSleepSuspendsWhateverTheHandlerDoes(t *testing.T) {
 
 func TestSleepGoesByTheClockOfTheEngine(t *testing.T) {
 	options := stream.Options{WallClock: func() time.Time { return time.Now().Add(-365 * day) }}
-	withRig(t, job.Config{}, func(r *rig) {
+	scenario := func(r *rig) {
 		start := time.Now()
 		r.run(func(ctx ctxType, j *textJob) error {
 			_ = job.Sleep(ctx, "none", -1)
@@ -82,7 +82,8 @@ func TestSleepGoesByTheClockOfTheEngine(t *testing.T) {
 		})
 		r.enqueue("a")
 		r.wantResult("a", "2h0m0s")
-	}, streamtest.WithOptions(options))
+	}
+	backend.Each(t, func(t *testing.T, kind backend.Kind) { runRig(t, kind, options, job.Config{}, scenario) })
 }
 
 func TestAwait(t *testing.T) {
@@ -114,7 +115,7 @@ func TestAwait(t *testing.T) {
 		r.wantResult("late", "timeout")
 		r.wantResult("early", "first")
 		r.wantResult("never", "timeout")
-		pass(3 * day)
+		pass(sized(r, 3*time.Hour, 3*day))
 		kit.Check(r, job.Signal(ctx, r.q, "unlimited", "answer", "at last"))
 		r.wantResult("unlimited", "at last")
 
@@ -164,7 +165,7 @@ func TestAllReportsEveryEnd(t *testing.T) {
 		pass(90 * time.Minute)
 		kit.Must(r.q.Jobs().Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(r)
 		kit.Must(square.Enqueue(ctx, r.q, 1, stream.JobID("replaced"), stream.Replace(0)))(r)
-		kit.Check(r, r.eng.Admin().DeleteTopic(ctx, "doomed"))
+		kit.Check(r, r.client.Admin().DeleteTopic(ctx, "doomed"))
 		pass(time.Hour)
 		r.wantJob("a", stream.JobFinished, 1, "")
 
@@ -214,7 +215,7 @@ func TestResultOfAChildWithAnotherTypeIsKept(t *testing.T) {
 func TestTenThousandChildren(t *testing.T) {
 	withRig(t, job.Config{Workers: 64, Topic: stream.TopicConfig{Partitions: 2}}, func(r *rig) {
 		var children []stream.Record
-		for i := range 10_000 {
+		for i := range sized(r, 300, 10_000) {
 			children = append(children, r.squareOf(i))
 		}
 		r.run(func(ctx ctxType, j *textJob) error {
@@ -231,7 +232,7 @@ func TestTenThousandChildren(t *testing.T) {
 			return j.Finish(ctx, fmt.Sprint(len(outcomes)))
 		})
 		r.enqueue("a")
-		r.wantResult("a", "10000")
+		r.wantResult("a", fmt.Sprint(len(children)))
 		kit.Eq(r, "at most two runs", len(r.events) <= 2, true)
 		kit.Eq(r, "the caller's headers", len(children[0].Headers), 1)
 	})

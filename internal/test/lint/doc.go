@@ -3,7 +3,7 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
-// import stream/streamtest, stream/cluster, stream/cron, stream/job, stream/remote/bucket, stream/wire, and crash, memstore,
+// import stream/streamtest, stream/cluster, stream/cron, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
 // realkafka and realminio of internal/test, and internal/elected, from any layer.
 // The tests of internal/replica may import all of their own layer.
 //
@@ -13,7 +13,8 @@
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
 //	    internal/test/crash ─> internal/tool/offline
-//	    internal/test/realkafka  internal/test/realminio
+//	    internal/test/backend ─> stream/cluster, stream/wire, internal/elected, internal/test/realkafka
+//	    internal/test/realminio
 //	    stream/job  stream/outbox  stream/prom  stream/remote/bucket
 //	    stream/cluster ─> internal/tool/move
 //	    stream/cluster, stream/wire ─> internal/keeper
@@ -35,8 +36,8 @@
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	everywhere      no statement assigns three or more values
 //	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients, bench/wire and
-//	                internal/test/realkafka only
-//	everywhere      internal/test/kit is imported by internal/test/crash only
+//	                internal/test only
+//	everywhere      internal/test/kit is imported by internal/test/crash and internal/test/backend only
 //
 // The rules for all files:
 //

@@ -82,6 +82,7 @@ var layers = map[string]int{
 	"stream/inspect":          4,
 	"stream/web":              4,
 	"internal/tool/pages":     4,
+	"internal/test/backend":   4,
 	"internal/test/crash":     4,
 	"internal/test/history":   4,
 	"internal/tool/move":      4,
@@ -120,11 +121,13 @@ var sameLayer = map[string][]string{
 
 	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
 	"internal/tool/pages": {"internal/tool/ops"},
+
+	"internal/test/backend": {"stream/cluster", "stream/wire", "internal/elected", "internal/test/realkafka"},
 }
 
 // helpers are packages that test files import from any layer.
 var helpers = []string{
-	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire",
+	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backend",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
 	"internal/elected",
 }
@@ -248,7 +251,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 	if f.test {
 		return
 	}
-	if imp == kitPath && f.pkg != "internal/test/crash" {
+	if imp == kitPath && f.pkg != "internal/test/crash" && f.pkg != "internal/test/backend" {
 		f.report(spec.Pos(), "internal/test/kit is for tests: it defines flags")
 	}
 	if f.layer <= library {
@@ -265,7 +268,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
 	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
-		f.pkg != "examples/kafka_clients" && f.pkg != "bench/wire" && f.pkg != "internal/test/realkafka" {
+		f.pkg != "examples/kafka_clients" && f.pkg != "bench/wire" && !within(f.pkg, "internal/test") {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
 	}
 	if within(imp, "github.com/aws") && f.layer <= adapters && f.pkg != "stream/remote/bucket" &&
