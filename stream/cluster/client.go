@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -42,6 +43,9 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	}
 
 	c := newClient(seeds, full)
+	if tuning, _ := elected.TuningOf(ctx); tuning.Slowdown > 1 {
+		c.connOptions = []kgo.Opt{kgo.ConnIdleTimeout(15 * time.Minute)} // or each slowed heartbeat would connect anew
+	}
 	c.options.Logger = usercode.Logger(full.Logger.Handler(), &c.logs)
 	if c.conn, err = c.newConn(); err != nil {
 		return nil, err
@@ -96,6 +100,7 @@ func (o *Options) connectError(err error) error {
 type clusterClient struct {
 	options      Options
 	seeds        []string
+	connOptions  []kgo.Opt       // only tests have any
 	conn         *conn           // for requests that a broker answers without waiting
 	logs         usercode.Queue  // runs the calls of Options.Logger
 	keeper       *keeper.Client  // nil without Options.FullQueues

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -52,7 +53,7 @@ func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 		all = append(all, kgo.SASL(m))
 	}
 
-	cl, err := kgo.NewClient(append(all, opts...)...)
+	cl, err := kgo.NewClient(slices.Concat(all, c.connOptions, opts)...)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kafka.ErrInvalidConfig, err)
 	}

@@ -24,6 +24,7 @@ func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 	o := &c.options
 	inner := newClient(c.seeds, *o)
 	inner.conn = c.conn
+	inner.connOptions = c.connOptions
 	return elected.New(elected.Options{
 		Cluster: electedCluster{inner}, ClientID: o.ClientID, CacheDir: o.CacheDir, TopicDefaults: o.TopicDefaults,
 		Timeout: o.RequestTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
