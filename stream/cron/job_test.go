@@ -17,7 +17,7 @@ import (
 
 func (r *rig) queue(c stream.QueueConfig) stream.Queue {
 	c.Topics = []string{"jobs"}
-	return kit.Must(r.eng.NewQueue(r.t.Context(), c))(r.t)
+	return kit.Must(r.client.NewQueue(r.t.Context(), c))(r.t)
 }
 
 // zoneWithChange returns a zone that has had an offset since 1970, and another one before.
@@ -109,6 +109,7 @@ func (c answeredBy) NewProducer(ctx context.Context, config stream.ProducerConfi
 func TestSkipIfOpenWithoutAnAnswer(t *testing.T) {
 	withRig(t, func(r *rig) {
 		other := &rig{t: r.t, eng: streamtest.New(r.t)}
+		other.client = other.eng
 		streamtest.CreateTopic(r.t, other.eng, "jobs", 1)
 		other.queue(stream.QueueConfig{Group: "pool"})
 		kit.Check(r.t, other.eng.Close())

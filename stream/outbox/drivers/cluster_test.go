@@ -3,10 +3,12 @@
 package drivers
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
@@ -17,20 +19,20 @@ import (
 // The client of a cluster talks Kafka's protocol, here to an engine.
 func TestClusterClient(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(cluster.Options{})
+		w.connect(w.t.Context(), cluster.Options{})
 		clusterScenario(w)
 	})
 }
 
 // connect gives the world a new engine, and a client that reaches it by Kafka's protocol.
-func (w *world) connect(options cluster.Options) {
+func (w *world) connect(ctx context.Context, options cluster.Options) {
 	broker := streamtest.Kafka(w.t)
 	w.eng = broker.Engine
 	streamtest.CreateTopic(w.t, w.eng, topic, 1)
 	streamtest.CreateTopic(w.t, w.eng, "probes", 1)
 	options.Dial = broker.Dial
 	options.Logger = discard
-	client := kit.Must(cluster.Connect(w.t.Context(), []string{broker.Addr}, &options))(w.t)
+	client := kit.Must(cluster.Connect(ctx, []string{broker.Addr}, &options))(w.t)
 	w.t.Cleanup(func() { _ = client.Close() })
 	w.client = client
 }
@@ -38,29 +40,41 @@ func (w *world) connect(options cluster.Options) {
 // With FullQueues, rows keep their ids and due times, and a relay that starts again repeats none.
 func TestFullQueues(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(cluster.Options{FullQueues: true})
-		defer w.stop()
-		ctx := w.t.Context()
-		q := kit.Must(w.client.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{topic}}))(w.t)
-		with := func(value string, h stream.Header) stream.Record {
-			return stream.Record{Topic: topic, Value: []byte(value), Headers: []stream.Header{h}}
-		}
-		w.send("a")
-		w.sendWithoutMarks("b")
-		w.addRecords(with("first", stream.JobID("x")), with("duplicate", stream.JobID("x")),
-			with("later", stream.NotBefore(time.Now().Add(time.Hour))))
-		w.settle()
-
-		var states []string
-		for j, err := range stream.JobsOf(w.client, "q").List(ctx, stream.JobFilter{}) {
-			kit.Check(w.t, err)
-			states = append(states, string(j.Value)+" "+j.State.String())
-		}
-		kit.Eq(w.t, "jobs", states, []string{"a ready", "b ready", "first ready", "later scheduled"})
-		d := kit.Must(q.Receive(ctx, 1))(w.t)[0]
-		kit.Eq(w.t, "the first delivery is new", w.once(w.box(), d.Record), true)
-		kit.Eq(w.t, "the second is new", w.once(w.box(), d.Record), false)
+		w.connect(w.t.Context(), cluster.Options{FullQueues: true})
+		fullQueueScenario(w)
 	})
+}
+
+// The same holds if the client takes the server for Kafka, and is elected to run the queue.
+func TestElectedKeeper(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		w.connect(elected.WithTuning(w.t.Context(), elected.Tuning{}), cluster.Options{FullQueues: true, CacheDir: w.t.TempDir()})
+		fullQueueScenario(w)
+	})
+}
+
+func fullQueueScenario(w *world) {
+	defer w.stop()
+	ctx := w.t.Context()
+	q := kit.Must(w.client.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{topic}}))(w.t)
+	with := func(value string, h stream.Header) stream.Record {
+		return stream.Record{Topic: topic, Value: []byte(value), Headers: []stream.Header{h}}
+	}
+	w.send("a")
+	w.sendWithoutMarks("b")
+	w.addRecords(with("first", stream.JobID("x")), with("duplicate", stream.JobID("x")),
+		with("later", stream.NotBefore(time.Now().Add(time.Hour))))
+	w.settle()
+
+	var states []string
+	for j, err := range stream.JobsOf(w.client, "q").List(ctx, stream.JobFilter{}) {
+		kit.Check(w.t, err)
+		states = append(states, string(j.Value)+" "+j.State.String())
+	}
+	kit.Eq(w.t, "jobs", states, []string{"a ready", "b ready", "first ready", "later scheduled"})
+	d := kit.Must(q.Receive(ctx, 1))(w.t)[0]
+	kit.Eq(w.t, "the first delivery is new", w.once(w.box(), d.Record), true)
+	kit.Eq(w.t, "the second is new", w.once(w.box(), d.Record), false)
 }
 
 func clusterScenario(w *world) {

@@ -1,0 +1,68 @@
+package cron_test
+
+import (
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/backend"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+func TestMain(m *testing.M) { os.Exit(backend.Main{M: m}.Run()) }
+
+// withEachBackend is withRig wherever a full queue can run. The rig has no engine.
+func withEachBackend(t *testing.T, fn func(r *rig)) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		synctest.Test(t, func(t *testing.T) {
+			client := clientOf(t, kind)
+			streamtest.CreateTopic(t, client, "jobs", 2)
+			fn(&rig{t: t, client: client})
+		})
+	})
+}
+
+func clientOf(t *testing.T, kind backend.Kind) stream.Client {
+	if kind.IsElected() {
+		return backend.NewCluster(t, kind, &stream.Options{}).Start()
+	}
+	server := streamtest.Kafka(t)
+	if kind == backend.Engine {
+		return server.Engine
+	}
+	worker := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial, FullQueues: true}))(t)
+	t.Cleanup(func() { kit.Check(t, worker.Close()) })
+	return worker
+}
+
+// Ticks are skipped until the last one has ended in both queues, of which one is closed.
+func TestSkipIfOpenOnEachBackend(t *testing.T) {
+	job := cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
+	for name, start := range map[string]func(*rig){
+		"Run":       func(r *rig) { r.start(job) },
+		"Scheduler": func(r *rig) { r.schedule(job) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEachBackend(t, func(r *rig) {
+				ctx := r.t.Context()
+				kit.Check(r.t, r.queue(stream.QueueConfig{Group: "closed"}).Close(ctx))
+				q := r.queue(stream.QueueConfig{Group: "busy", Lease: time.Hour})
+				start(r)
+				first := kit.Must(q.Receive(ctx, 1))(r.t)
+				time.Sleep(90 * time.Second)
+				kit.Check(r.t, q.Accept(ctx, first...))
+				time.Sleep(time.Minute)
+				kit.Must(stream.JobsOf(r.client, "closed").Cancel(ctx, stream.JobFilter{All: true}))(r.t)
+				time.Sleep(time.Minute)
+				kit.Must(stream.JobsOf(r.client, "closed").Cancel(ctx, stream.JobFilter{All: true}))(r.t)
+				time.Sleep(time.Minute)
+				r.requireTicks("1 00:01, 1 00:04")
+			})
+		})
+	}
+}
