@@ -60,7 +60,7 @@ func TestQueueOutlastsTwoKills(t *testing.T) {
 // A job that kills the process becomes dead and its neighbours do not, however few attempts there are.
 func TestQueueIsolatesJobThatKills(t *testing.T) {
 	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 2}, {3, 2, 5}, {40, 1, 6}, {40, 10, 10}} {
-		withEngineRig(t, crashesWithTheEngine, 100, func(t *testing.T, r *queueRig) {
+		withQueueRig(t, 100, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{Workers: c.workers, MaxAttempts: c.attempts}
 			kills := -1
 			for m := (stream.QueueMetrics{}); kills < 0 || m.Ready+m.InWork > 0; m = r.metrics() {
@@ -77,7 +77,11 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 				}
 			}
 			r.jobs(stream.JobFilter{}, "37 dead")
-			r.jobs(stream.JobFilter{Error: "the process crashed while only this record was in work"}, "37 dead")
+			reason := "the process crashed while only this record was in work"
+			if r.worker != nil {
+				reason = "the lease ran out"
+			}
+			r.jobs(stream.JobFilter{Error: reason}, "37 dead")
 		})
 	}
 }
