@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/backend"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -110,30 +111,37 @@ func (r *queueRig) checkDeadCounts() {
 // Pages of any size hold the jobs that List yields, each once and in the promised order, also after a restart.
 func TestJobPagesAsAModel(t *testing.T) {
 	random := kit.Rand(t)
-	for range kit.Rounds(6, 200) {
-		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-			r.keepFinishedRecords()
-			create(t, r.direct(), "more", 4)
-			config := stream.QueueConfig{
-				Topics: []string{"jobs", "more"}, PerKey: random.IntN(3), Lease: time.Hour, DedupWindow: time.Hour,
+	scenario := func(t *testing.T, r *queueRig) {
+		r.keepFinishedRecords()
+		create(t, r.direct(), "more", 4)
+		config := stream.QueueConfig{
+			Topics: []string{"jobs", "more"}, PerKey: random.IntN(3), Lease: time.Hour, DedupWindow: time.Hour,
+		}
+		q := r.queue(config)
+		for range 4 {
+			r.stirJobs(random, q)
+			isRestart := random.IntN(4) == 0
+			if isRestart {
+				r.restart()
 			}
-			q := r.queue(config)
-			for range 4 {
-				r.stirJobs(random, q)
-				isRestart := random.IntN(4) == 0
-				if isRestart {
-					r.restart()
-				}
-				for state := stream.JobReady; state <= stream.JobFinished; state++ {
-					r.checkPages(random, state)
-				}
-				r.checkDeadCounts()
-				if isRestart {
-					q = r.queue(config)
-				}
+			for state := stream.JobReady; state <= stream.JobFinished; state++ {
+				r.checkPages(random, state)
 			}
-		})
+			r.checkDeadCounts()
+			if isRestart {
+				q = r.queue(config)
+			}
+		}
 	}
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		rounds := kit.Rounds(6, 200)
+		if kind.IsElected() { // each page takes several requests
+			rounds = kit.Rounds(1, 10)
+		}
+		for range rounds {
+			runQueueRig(t, kind, 0, scenario)
+		}
+	})
 }
 
 // A partition that gets its first retry after a restart counts time from another start than the others.

@@ -49,6 +49,7 @@ func (r *queueRig) receiveWithin(d time.Duration, q stream.Queue, max int, want 
 
 // run starts Run. stop ends its context and returns its result.
 func (r *queueRig) run(q stream.Queue, fn func(context.Context, *stream.Delivery) error) (stop func() error) {
+	r.awaitArrival()
 	ctx, cancel := context.WithCancel(r.ctx)
 	result := make(chan error, 1)
 	go func() { result <- q.Run(ctx, fn) }()

@@ -45,7 +45,7 @@ const (
 	aboutFiles           exemption = "it watches, breaks, copies or fills the files of an engine"
 	aboutTheEngine       exemption = "it is about a call, an event or a figure that only an engine has"
 	countsMemory         exemption = "it counts memory, and all backends share the test's process"
-	crashesWithTheEngine exemption = "its handlers crash together with the queue"
+	crashesWithTheEngine exemption = "it counts the crashes of an engine, and workers have the rules of silence instead"
 	removesRecords       exemption = "on Kafka, jobs are copies that neither keep their records nor go with them"
 	arrivesWhenCopied    exemption = "on Kafka, a record arrives when the state topic has its copy"
 	dropsFinishedCopies  exemption = "on Kafka, a finished job loses its record at the next rewrite, unless KeepFinished is set"

@@ -47,7 +47,7 @@ func (r *rig) send(_ context.Context, l Letter) error {
 
 func (r *rig) runMail(q *job.Queue) {
 	Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error { return r.send(ctx, j.Args) })
-	streamtest.Go(r, q.Run)
+	r.startQueue(q)
 }
 
 func TestGuideFirstJob(t *testing.T) {
@@ -179,7 +179,7 @@ func TestGuideFairness(t *testing.T) {
 		for tenant := range 8 {
 			enqueueCalls(r, q, fmt.Sprint(tenant), 40)
 		}
-		streamtest.Go(r, q.Run)
+		r.startQueue(q)
 		pass(1500 * time.Millisecond)
 
 		// Ahead of it are the 4 jobs of each busy tenant, and not their backlogs of 20 s.
@@ -207,7 +207,7 @@ func TestGuideRateForEachTenant(t *testing.T) {
 			nextStart.Store(j.Args.Tenant, time.Now().Add(time.Second/5)) // 5 a second
 			return deliver(ctx, j.Args)
 		})
-		streamtest.Go(r, q.Run)
+		r.startQueue(q)
 		last := enqueueCalls(r, q, "a:", 4)
 		pass(300 * time.Millisecond)
 		enqueueCalls(r, q, "b:", 2)

@@ -121,7 +121,14 @@ func (r *rig) run(fn func(ctxType, *textJob) error) {
 	r.start()
 }
 
-func (r *rig) start() { r.stop = streamtest.Go(r, r.q.Run) }
+func (r *rig) start() { r.startQueue(r.q) }
+
+func (r *rig) startQueue(q *job.Queue) {
+	if r.cluster != nil {
+		synctest.Wait() // the keeper copies the jobs that have been enqueued
+	}
+	r.stop = streamtest.Go(r, q.Run)
+}
 
 // powerCut hits the process that runs the queue, and leaves the queue without handlers.
 func (r *rig) powerCut() {

@@ -241,31 +241,39 @@ func TestTenThousandChildren(t *testing.T) {
 // Power cuts hit workflows that have every feature, and whose children are workflows too.
 func TestWorkflowsUnderPowerCuts(t *testing.T) {
 	random := kit.Rand(t)
-	for range kit.Rounds(3, 200) {
-		withRig(t, job.Config{Workers: 4, Queue: stream.QueueConfig{PerKey: 1, MaxAttempts: -1}}, func(r *rig) {
-			saved := map[string]bool{}
-			handler := func(q *job.Queue) func(ctxType, *textJob) error {
-				return func(ctx ctxType, j *textJob) error { return r.runTree(ctx, q, j, saved) }
+	config := job.Config{Workers: 4, Queue: stream.QueueConfig{PerKey: 1, MaxAttempts: -1}}
+	scenario := func(r *rig) {
+		saved := map[string]bool{}
+		handler := func(q *job.Queue) func(ctxType, *textJob) error {
+			return func(ctx ctxType, j *textJob) error { return r.runTree(ctx, q, j, saved) }
+		}
+		r.run(handler(r.q))
+		r.enqueue("a")
+		for cut := range 12 {
+			time.Sleep(time.Duration(random.IntN(6)) * 500 * time.Millisecond) // the cut races with what is due now
+			if cut == 6 {
+				kit.Check(r, job.Signal(r.Context(), r.q, "a", "go", "!"))
 			}
+			r.powerCut()
 			r.run(handler(r.q))
-			r.enqueue("a")
-			for cut := range 12 {
-				time.Sleep(time.Duration(random.IntN(6)) * 500 * time.Millisecond) // the cut races with what is due now
-				if cut == 6 {
-					kit.Check(r, job.Signal(r.Context(), r.q, "a", "go", "!"))
-				}
-				r.powerCut()
-				r.run(handler(r.q))
-			}
-			r.wantResult("a", "a(a0(a00a01)a1(a10a11))!")
-			r.wantResult("last", "last")
-			finished := 0
-			for range r.q.Jobs().List(r.Context(), stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
-				finished++
-			}
-			kit.Eq(r, "finished jobs", finished, 8)
-		})
+		}
+		r.wantResult("a", "a(a0(a00a01)a1(a10a11))!")
+		r.wantResult("last", "last")
+		finished := 0
+		for range r.q.Jobs().List(r.Context(), stream.JobFilter{States: []stream.JobState{stream.JobFinished}}) {
+			finished++
+		}
+		kit.Eq(r, "finished jobs", finished, 8)
 	}
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		rounds := kit.Rounds(3, 200)
+		if kind.IsElected() { // a new keeper costs more than a restart
+			rounds = kit.Rounds(1, 5)
+		}
+		for range rounds {
+			runRig(t, kind, stream.Options{}, config, scenario)
+		}
+	})
 }
 
 // runTree has a job with a short name start two children. saved has the steps that have returned, and r.mu guards it.
