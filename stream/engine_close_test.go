@@ -173,7 +173,7 @@ func TestEverythingIsErrClosedAfterClose(t *testing.T) {
 		kit.Check(t, p.Close(t.Context()))
 		kit.Check(t, c.Close(t.Context()))
 		kit.Check(t, p.Flush(t.Context()))
-		goleak.VerifyNone(t)
+		goleak.VerifyNone(t, ignoreBroker)
 	})
 }
 
@@ -341,7 +341,7 @@ func TestCloseRacesWithAllCalls(t *testing.T) {
 		wg.Wait()
 		kit.Check(t, eng.Close())
 	}
-	goleak.VerifyNone(t)
+	goleak.VerifyNone(t, ignoreBroker)
 }
 
 // A record whose error does not match ErrOutcomeUnknown is not in the log; one that is acknowledged is.

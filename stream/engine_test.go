@@ -77,7 +77,7 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 		kit.Check(t, child.Wait())
 		kit.Check(t, kit.Must(stream.Open(dir, nil))(t).Close())
 	})
-	goleak.VerifyNone(t)
+	goleak.VerifyNone(t, ignoreBroker)
 }
 
 // Every acknowledged record keeps its topic and offset across any number of restarts.
@@ -145,7 +145,7 @@ func TestOpenMakesTheDirectoryAndItsParents(t *testing.T) {
 	eng = kit.Must(stream.Open("c", &stream.Options{}))(t) // relative paths too
 	kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 1)
 	kit.Check(t, eng.Close())
-	goleak.VerifyNone(t)
+	goleak.VerifyNone(t, ignoreBroker)
 }
 
 func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
@@ -166,7 +166,7 @@ func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 			if eng, err := open(); err == nil || eng != nil {
 				t.Fatalf("%v, %v", eng, err)
 			}
-			goleak.VerifyNone(t)
+			goleak.VerifyNone(t, ignoreBroker)
 		})
 	}
 	_, err := stream.OpenMemory(&stream.Options{SyncInterval: -1, CloseTimeout: -1})

@@ -32,6 +32,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(backend.Main{M: m})
 }
 
+// ignoreBroker excuses the goroutine that waits for the process of -kafka.
+var ignoreBroker = goleak.IgnoreAnyFunction("os/exec.(*Cmd).Wait")
+
 // testDir is a directory on some file system, in which one engine is opened and closed repeatedly.
 type testDir struct {
 	t    *testing.T
@@ -96,7 +99,7 @@ func (g *testDir) close() {
 	}
 	kit.Check(g.t, g.eng.Close())
 	g.eng = nil
-	goleak.VerifyNone(g.t)
+	goleak.VerifyNone(g.t, ignoreBroker)
 }
 
 func (g *testDir) reopen(change ...func(*stream.Options)) *stream.Engine {
