@@ -100,6 +100,12 @@ func TestRollingDeploys(t *testing.T) {
 		}
 		h := f.drain()
 		f.check(h)
-		kit.Eq(f, "attempts", len(h.attempts), len(h.jobs))
+		earlier := map[string]*attempt{}
+		for _, a := range h.attempts {
+			if earlier[a.ID] != nil {
+				f.Errorf("%v repeats %v", a, earlier[a.ID])
+			}
+			earlier[a.ID] = a
+		}
 	})
 }

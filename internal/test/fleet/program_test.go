@@ -252,7 +252,11 @@ func (in *instance) handle(ctx context.Context, d *stream.Delivery) error {
 		return nil
 	}
 	err := d.Finish(ctx, nil, stream.Record{Topic: outTopic, Key: []byte(j.ID), Value: []byte(name)})
-	if err != nil && !errors.Is(err, stream.ErrOutcomeUnknown) {
+	if err == nil {
+		return nil
+	}
+	slog.Warn("Finish has failed", "attempt", name, "error", err)
+	if !errors.Is(err, stream.ErrOutcomeUnknown) {
 		report(event{Kind: refused, Attempt: name})
 	}
 	return err
