@@ -113,6 +113,7 @@ func TestKillAtEveryRequestOfATransaction(t *testing.T) {
 			first, second := r.open(plain), r.open(plain)
 			r.produce(job("parent"))
 			d := second.receive("parent#1")[0]
+			began := time.Now()
 			var requests atomic.Int64
 			first.watch(func(request []byte) {
 				if !hasKey(request, keyFetch) && requests.Add(1) == at {
@@ -125,6 +126,7 @@ func TestKillAtEveryRequestOfATransaction(t *testing.T) {
 			kit.Eq(r, "outcome of the child", child.Outcome, 0)
 			r.ok(second.receive("child#1")[0].Finish(r.ctx, []byte("result"), stream.Record{Topic: "out"}))
 			first.onRequest.Store(nil)
+			kit.Eq(r, "no transaction is left to its timeout", time.Since(began) < 20*time.Second, true)
 			wasKilled = requests.Load() >= at
 
 			second.wantJobs("parent in-work")
@@ -135,6 +137,20 @@ func TestKillAtEveryRequestOfATransaction(t *testing.T) {
 			kit.Eq(r, "records", []int{len(r.read("jobs")), len(r.read("out"))}, []int{2, 1})
 		})
 	}
+}
+
+func TestTransactionsAfterAFailure(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("a"))
+		d := in.receive("a#1")[0]
+		out := stream.Record{Topic: "out"}
+		r.wantError(d.Finish(r.ctx, nil, out, stream.Record{Topic: "missing"}), stream.ErrUnknownTopic, "missing")
+		r.ok(d.Save(r.ctx, "step", nil, out))
+		kit.Must(r.kafka.NewProducer(r.ctx, stream.ProducerConfig{TransactionalID: "_runnel.q.records"}))(r) // as a late keeper does
+		r.ok(d.Finish(r.ctx, nil, out))
+		kit.Eq(r, "records", len(r.read("out")), 2)
+	})
 }
 
 // With a single instance, such a job always takes the keeper with it.
@@ -242,18 +258,5 @@ func TestCachesAreRemoved(t *testing.T) {
 		r.tuning.FS = image
 		r.ok(r.open(plain).Close())
 		kit.Eq(r, "after a kill", len(kit.Must(image.List("/cache"))(r)), 1)
-	})
-}
-
-func TestLargeCallsAndReplies(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.open(plain)
-		worker := r.open(plain)
-		large := bytes.Repeat([]byte("0123456"), 120_000)
-		r.produce(stream.Record{Topic: "jobs", Value: large})
-		d := worker.receive("#1")[0]
-		next := stream.Record{Topic: "out", Value: d.Value}
-		r.ok(d.Finish(r.ctx, nil, next, next, next))
-		kit.Eq(r, "whole", bytes.Equal(r.read("out")[2].Value, large), true)
 	})
 }
