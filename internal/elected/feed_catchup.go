@@ -1,7 +1,6 @@
 package elected
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -78,8 +77,7 @@ func (f *feed) await(ctx context.Context, tp stream.TopicPartition, end int64) e
 		if failure, ok := f.failures.Load(tp); ok {
 			cause = failure.(error).Error()
 		}
-		return fmt.Errorf("%w: the queue has read %s only up to offset %d of %d: %s",
-			cmp.Or[error](ctx.Err(), kafka.ErrTimeout), tp, at, end, cause)
+		return kafka.QueueErrorf(kafka.ErrTimeout, "the queue has read %s only up to offset %d of %d: %s", tp, at, end, cause)
 	}
 	return nil
 }

@@ -107,7 +107,7 @@ func (e *explainCall) serve(ctx context.Context, in *incoming) (err error) {
 		e.explanations, err = in.engine.Admin().Explain(ctx, in.queueName)
 	}
 	for i := 0; i < len(e.explanations) && in.lagging != nil; i++ {
-		e.explanations[i].Text = in.lagging.Error() + "; " + e.explanations[i].Text
+		e.explanations[i].Text = in.lagging.Error() + "; as far as it has read: " + e.explanations[i].Text
 	}
 	return err
 }

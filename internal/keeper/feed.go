@@ -57,18 +57,14 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
 	case *describeCall, *explainCall:
-		in.lagging = in.catchUpBriefly(ctx)
+		brief, cancel := context.WithTimeout(ctx, briefCatchUp)
+		defer cancel()
+		in.lagging = in.feed.CatchUp(brief)
 	}
 	if err != nil {
 		return err
 	}
 	return request.serve(ctx, in)
-}
-
-func (in *incoming) catchUpBriefly(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, briefCatchUp)
-	defer cancel()
-	return in.feed.CatchUp(ctx)
 }
 
 // awaitReplacements precedes the Finish of a job that enqueues its own id. That record would replace one that has replaced the
@@ -80,7 +76,7 @@ func (in *incoming) awaitReplacements(ctx context.Context, id string, next []str
 	for _, r := range next {
 		for _, h := range r.Headers {
 			if h.Key == kafka.HeaderJobID && string(h.Value) == id {
-				_ = in.catchUpBriefly(ctx)
+				_ = in.feed.CatchUp(ctx)
 				return
 			}
 		}
