@@ -68,10 +68,18 @@ func (o *output) commit(records []stream.Record, link func([]stream.Result) erro
 	defer o.turn.release()
 
 	err := o.commitOnce(records, link, receipts)
-	if errors.Is(err, kafka.ErrFenced) { // by an earlier keeper that was late
+	for retries := 0; retries < maxFences && isFenced(err); retries++ {
 		err = o.commitOnce(records, link, receipts)
 	}
 	return kafka.Certain(err)
+}
+
+// maxFences is how often a transaction is repeated because an earlier keeper, which was late, has ended it.
+const maxFences = 3
+
+// isFenced includes ErrTxnAborted, since a producer cannot always tell a rival from a timeout.
+func isFenced(err error) bool {
+	return errors.Is(err, kafka.ErrFenced) || errors.Is(err, kafka.ErrTxnAborted)
 }
 
 func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
@@ -90,7 +98,7 @@ func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) 
 	if err == nil {
 		err = o.decide(tx, receipts)
 	}
-	if err != nil && t.ctx.Err() == nil && (tx.Abort(t.ctx) != nil || errors.Is(err, kafka.ErrFenced)) {
+	if err != nil && t.ctx.Err() == nil && (tx.Abort(t.ctx) != nil || isFenced(err)) {
 		o.dropTransactional()
 	}
 	return err
