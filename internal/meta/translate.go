@@ -88,7 +88,7 @@ func (t *queueTranslation) translateTopic(ctx context.Context, id TopicID) error
 			return err
 		}
 		to.Saved()
-		return nil
+		return t.dst.awaitFlushes()
 	}
 	translation := jobtable.Translation{From: from, To: to, Offsets: target.Offsets, Place: t.place, Commit: commit}
 	return translation.Run()
