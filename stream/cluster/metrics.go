@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -21,8 +22,10 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()
 	var requests sync.WaitGroup
-	for _, name := range c.queuesToMeasure() {
-		requests.Go(func() { c.refreshQueueStats(ctx, name) })
+	names := c.queuesToMeasure()
+	errs := make([]error, len(names))
+	for i, name := range names {
+		requests.Go(func() { errs[i] = c.refreshQueueStats(ctx, name) })
 	}
 
 	requests.Wait()
@@ -33,6 +36,9 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		m.AppendedBatches += p.Batches
 		m.AppendedRecords += p.Records
 		m.AppendedBytes += p.WrittenBytes
+	}
+	if c.keeper != nil { // nothing else may show that a queue has no keeper
+		m.Err = errors.Join(errs...)
 	}
 	if c.elected != nil {
 		c.elected.AddMetrics(&m)
@@ -55,7 +61,7 @@ func (c *clusterClient) queuesToMeasure() (names []string) {
 }
 
 // refreshQueueStats keeps the last figures after an error, since zeros would look like an empty queue.
-func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
+func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) error {
 	describe := c.admin().groupInfo
 	if c.keeper != nil {
 		describe = c.keeper.DescribeQueue
@@ -63,7 +69,7 @@ func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
 	g, err := describe(ctx, name)
 	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
 		c.options.Logger.Warn("cannot read the queue's backlog", "queue", kafka.Printable(name), "error", err)
-		return
+		return fmt.Errorf("queue %q: %w", name, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,6 +80,7 @@ func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) {
 		m.Paused = g.Queue.Paused
 	}
 	c.mu.queues[name] = m
+	return nil
 }
 
 // counters adds the counters of open producers and queues to those of closed ones. It sends no request.
