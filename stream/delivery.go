@@ -49,7 +49,7 @@ const (
 // SignalPrefix and a signal's name are the name of the note that Jobs.Signal sets.
 const SignalPrefix = "signal:"
 
-var errNoEngine = fmt.Errorf("%w: results, notes and children need the queue of an engine", kafka.ErrUnsupported)
+var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
 
 func (d *Delivery) isRemote() bool { return d != nil && d.remote != nil }
 

@@ -250,7 +250,7 @@ func JobsOf(c Client, queue string) *Jobs {
 
 func (j *Jobs) find(ctx context.Context) (*queue.Queue, error) {
 	if j.engine == nil {
-		return nil, fmt.Errorf("%w: only an engine can look at the jobs of queue %q", kafka.ErrUnsupported, j.queue)
+		return nil, fmt.Errorf("%w: the jobs of queue %q need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported, j.queue)
 	}
 	return admin{j.engine}.queue(ctx, j.queue)
 }

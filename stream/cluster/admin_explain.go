@@ -22,6 +22,9 @@ func (a admin) Explain(ctx context.Context, group string) (out []stream.Explanat
 	if err != nil && (len(awaited) == 0 || !errors.Is(err, kafka.ErrUnknownGroup)) {
 		return nil, err
 	}
+	if g.isElection {
+		return nil, errFullQueue(group)
+	}
 	g.topics = slices.Concat(g.topics, awaited)
 	txns, err := a.transactions(ctx, "Ongoing", "PrepareCommit", "PrepareAbort")
 	if err != nil && !errors.Is(err, kafka.ErrUnsupported) { // the rest still helps on a broker before Kafka 3.0

@@ -201,6 +201,9 @@ func (a admin) group(ctx context.Context, name string) (g groupReport, err error
 	}
 
 	slices.SortFunc(g.Members, func(x, y stream.MemberInfo) int { return cmp.Compare(x.MemberID, y.MemberID) })
+	if g.isElection { // its one offset is no position
+		return g, nil
+	}
 	if g.Offsets, err = a.conn.committed(ctx, name, nil, false); err != nil {
 		return g, err
 	}

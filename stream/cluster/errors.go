@@ -24,6 +24,9 @@ var (
 	errNoDeadList = fmt.Errorf("%w: a cluster keeps no list of dead records", kafka.ErrUnsupported)
 )
 
+// withoutFullQueues ends an error about what share groups lack.
+const withoutFullQueues = " without Options.FullQueues"
+
 // kinds maps Kafka's errors to those of package stream. A stale producer epoch is missing: see transaction.explain.
 var kinds = map[*kerr.Error]error{
 	kerr.UnknownTopicOrPartition:            kafka.ErrUnknownTopic,

@@ -175,14 +175,14 @@ func checkNoJobHeaders(headers []stream.Header) error {
 	for _, h := range headers {
 		switch h.Key {
 		case kafka.HeaderDue:
-			return fmt.Errorf("%w: the record has the header %s (NotBefore), and a cluster's queues have no due times",
+			return fmt.Errorf("%w: the record has the header %s (NotBefore), and a cluster's queues have no due times"+withoutFullQueues,
 				kafka.ErrUnsupported, h.Key)
 		case kafka.HeaderJobID:
-			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids",
+			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids"+withoutFullQueues,
 				kafka.ErrUnsupported, h.Key)
 		case kafka.HeaderReplace, kafka.HeaderChild:
-			return fmt.Errorf("%w: the record has the header %s, which a cluster's queues do not know", kafka.ErrUnsupported,
-				h.Key)
+			return fmt.Errorf("%w: the record has the header %s, which a cluster's queues do not know"+withoutFullQueues,
+				kafka.ErrUnsupported, h.Key)
 		}
 	}
 	return nil

@@ -81,7 +81,8 @@ func checkShareable(c *stream.QueueConfig) error {
 	var errs []error
 	refuseIf := func(isSet bool, field, why string) {
 		if isSet {
-			errs = append(errs, fmt.Errorf("%w: %s is set, and a cluster's queues %s", kafka.ErrUnsupported, field, why))
+			errs = append(errs, fmt.Errorf("%w: %s is set, and a cluster's queues %s%s", kafka.ErrUnsupported, field, why,
+				withoutFullQueues))
 		}
 	}
 	for _, s := range meta.QueueSettings {
@@ -142,6 +143,8 @@ func (a admin) configureShareGroup(ctx context.Context, cfg stream.QueueConfig) 
 	case errors.Is(err, kafka.ErrUnknownGroup):
 	case err != nil:
 		return s, err
+	case g.isElection:
+		return s, errFullQueue(cfg.Group)
 	case g.Queue == nil && cfg.FromGroup == cfg.Group:
 		return s, fmt.Errorf("%w: FromGroup is the queue's own name, and a cluster cannot turn a consumer group into "+
 			"a queue; give the queue another name", kafka.ErrUnsupported)
