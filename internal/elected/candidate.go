@@ -80,6 +80,7 @@ func (c *candidate) run() {
 	}
 	ctx, cancel := farewell()
 	defer cancel()
+	c.publishTopics(ctx)
 	c.member.Close(ctx)
 	if c.term != nil {
 		c.awaitSuccessor()
@@ -111,7 +112,7 @@ func (c *candidate) runGeneration() error {
 		if c.member.Heartbeat(c.standing) != nil {
 			break
 		}
-		c.publishTopics()
+		c.publishTopics(c.standing)
 	}
 	return nil
 }
@@ -194,7 +195,7 @@ const (
 
 // publishTopics commits an offset whose metadata lists the queue's topics, for Queues.MayWorkOn. The offset also keeps the group
 // alive while it has no members, so that no share group takes the name and runs all jobs again.
-func (c *candidate) publishTopics() {
+func (c *candidate) publishTopics(ctx context.Context) {
 	if !c.term.isServing() {
 		return
 	}
@@ -203,7 +204,7 @@ func (c *candidate) publishTopics() {
 		list = anyTopic
 	}
 	offsets := stream.Offsets{firstOf(c.link.calls): {LeaderEpoch: -1, Metadata: list}}
-	if list != c.published && c.member.Commit(c.standing, offsets) == nil {
+	if list != c.published && c.member.Commit(ctx, offsets) == nil {
 		c.published = list
 	}
 }

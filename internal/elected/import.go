@@ -12,12 +12,9 @@ import (
 // and job tables into an empty store, with the cluster's topic ids and offsets. Import itself copies the records of the topics.
 func (qs *Queues) Import(ctx context.Context, queue string, fill func(dst *meta.Store) error) error {
 	s := qs.site(queue)
-	exists, err := qs.Has(ctx, queue)
+	exists, err := qs.CheckImport(ctx, queue, func(string) error { return nil })
 	if exists {
 		err = qs.Delete(ctx, queue)
-	}
-	if err == nil {
-		err = s.checkName(ctx, "")
 	}
 	if err == nil {
 		err = s.createState(ctx)
@@ -33,6 +30,26 @@ func (qs *Queues) Import(ctx context.Context, queue string, fill func(dst *meta.
 		return cmp.Or(context.Cause(t.ctx), err)
 	}
 	return s.publish(ctx)
+}
+
+// CheckImport returns the errors of Import that show without a change to the cluster, and reports whether Import would replace a
+// queue. checkCreate asks the cluster whether it would create a topic.
+func (qs *Queues) CheckImport(ctx context.Context, queue string, checkCreate func(topic string) error) (exists bool, err error) {
+	s := qs.site(queue)
+	topics := []string{s.state, s.calls, s.replies}
+	// Has would not do. It takes a queue that the client may not see for none, and Import would then overwrite its state.
+	if found, err := s.Cluster.Topics(ctx, topics); len(found) > 0 || err != nil {
+		return len(found) > 0, err
+	}
+	if err := s.checkName(ctx, ""); err != nil {
+		return false, err
+	}
+	for _, topic := range topics {
+		if err := checkCreate(topic); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
 }
 
 // importState leaves a log without a creation, which no keeper accepts before the end of its rewrite.

@@ -207,11 +207,18 @@ func (l *link) connect(c *caller) (err error) {
 
 // checkExists returns the error that an engine has for a name that is no queue's.
 func (l *link) checkExists(ctx context.Context) error {
-	if exists, err := l.exists(ctx); exists || err != nil {
+	exists, err := l.exists(ctx)
+	if err != nil {
 		return err
 	}
-	verdict := kafka.UnknownQueue(l.queue)
-	if !l.hasCandidate() {
+	hasState, hidden := l.hasTopic(ctx, l.state) // a client that only calls needs no right on it
+	verdict := l.unknown(hasState)
+	switch {
+	case exists && (hasState || hidden != nil):
+		return nil
+	case exists:
+		return l.checkState(ctx)
+	case !hasState && !l.hasCandidate():
 		if err := l.checkName(ctx, ""); errors.Is(err, kafka.ErrInconsistentProtocol) {
 			verdict = err
 		}

@@ -201,11 +201,12 @@ func (qs *Queues) Names(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// MayWorkOn reports whether it is worth asking a queue about a topic. It needs no keeper.
+// MayWorkOn reports whether it is worth asking a queue about a topic. It needs no keeper. A closed queue that has published no
+// list is not, since the caller would have to run it.
 func (qs *Queues) MayWorkOn(ctx context.Context, queue, topic string) bool {
 	g, _ := qs.options.Cluster.Group(ctx, queue)
 	list := g.Offsets[firstOf(qs.site(queue).calls)].Metadata
-	return list == "" || list == anyTopic || slices.Contains(strings.Split(list, ","), topic)
+	return list == "" && g.Members > 0 || list == anyTopic || slices.Contains(strings.Split(list, ","), topic)
 }
 
 // Delete removes a queue with its state. Errors: kafka.ErrGroupNotEmpty.

@@ -8,6 +8,9 @@ func (t *term) maintain() {
 	for {
 		select {
 		case <-time.After(t.slowed(maintenanceInterval)):
+			if err := t.checkState(t.ctx); needsOperator(err) {
+				t.Logger.Error("no instance could take over the queue", "queue", t.queue, "error", err)
+			}
 		case <-t.writer.Grown():
 		case <-t.needsRoom:
 			t.reclaim()

@@ -91,7 +91,7 @@ func (s *site) checkName(ctx context.Context, fromGroup string) error {
 	case err != nil:
 		return err
 	case g.IsShareGroup:
-		return fmt.Errorf("%w: %q is a share group, which only a client without FullQueues can use; choose another name",
+		return fmt.Errorf("%w: %q is a share group, which only a client without FullQueues can use; delete it, or choose another name",
 			kafka.ErrInconsistentProtocol, s.queue)
 	case fromGroup != s.queue && (g.Members > 0 || len(g.Offsets) > 0):
 		return fmt.Errorf("%w; QueueConfig.FromGroup turns it into one", kafka.NotAQueue(s.queue))
@@ -186,7 +186,7 @@ func (s *site) checkState(ctx context.Context) error {
 	case err != nil:
 		return err
 	case found[s.calls].Leaders == nil:
-		return s.confirmMissing(ctx, s.calls, kafka.UnknownQueue(s.queue))
+		return s.confirmMissing(ctx, s.calls, s.unknown(found[s.state].Leaders != nil))
 	case found[s.state].Leaders == nil:
 		return s.confirmMissing(ctx, s.state, s.stateError(fmt.Errorf("%w: the topic has been deleted", statelog.ErrIncomplete)))
 	case found[s.state].ID == meta.TopicID{}:
@@ -198,6 +198,15 @@ func (s *site) checkState(ctx context.Context) error {
 			return fmt.Errorf("%w: %s has %s=%.40q, but must be neither compacted nor cut; set %s=%s", kafka.ErrCorrupt,
 				s.state, name, got, name, want)
 		}
+	}
+	return err
+}
+
+// unknown is the error for a queue without its topic of calls.
+func (s *site) unknown(hasState bool) error {
+	err := kafka.UnknownQueue(s.queue)
+	if hasState {
+		return fmt.Errorf("%w: %s is missing; the state is there, so opening the queue brings it back", err, s.calls)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 )
 
 // K3
@@ -28,11 +29,15 @@ func TestDamagedStateTopic(t *testing.T) {
 			second.accept("a#1")
 			first.kill()
 			damage(r)
+			began := time.Now()
 			r.wantError(second.queue.Run(r.ctx, func(context.Context, *stream.Delivery) error {
 				r.Error("the queue has started over")
 				return nil
 			}), stream.ErrCorrupt, cause)
-			_ = second.Close()
+			kit.Eq(r, "the metrics show it", second.Metrics().Err != nil, true)
+			r.wantError(second.Close(), stream.ErrCorrupt, cause)
+			kit.Eq(r, "it stops without a timeout", time.Since(began) < 25*time.Second, true)
+			time.Sleep(11 * time.Second) // the group drops the first instance
 
 			in := r.connect()
 			r.wantError(in.tryOpen(plain), stream.ErrCorrupt, cause)
@@ -69,6 +74,36 @@ func TestSettingsThatWouldLoseTheState(t *testing.T) {
 			r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, nil, name))
 		}
 		r.ok(in.tryOpen(plain))
+		r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{"cleanup.policy": "compact"}))
+		time.Sleep(61 * time.Second)
+		r.wantLog("no instance could take over")
+	})
+}
+
+func TestDeletedTopicOfCalls(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("a"), job("b", nextYear()))
+		in.accept("a#1")
+		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "_runnel.q.calls"))
+		_, err := in.queue.Receive(r.ctx, 1)
+		r.wantError(err, stream.ErrUnknownGroup, "_runnel.q.calls")
+		r.ok(in.Close())
+		r.open(plain).wantJobs("b scheduled")
+	})
+}
+
+func TestClientWithoutTheOption(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.connect()
+		r.ok(errors.Join(in.tryOpen(plain), in.Close()))
+		c := kit.Must(cluster.Connect(r.ctx, []string{"kafka:9092"}, &cluster.Options{Dial: r.server.Load().Dial}))(r)
+		defer c.Close()
+		_, errOpen := c.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
+		_, errExplain := c.Admin().Explain(r.ctx, "q")
+		for _, err := range []error{errOpen, errExplain, c.Admin().SetOffsets(r.ctx, "q", stream.Offsets{{Topic: "jobs"}: {}})} {
+			r.wantError(err, stream.ErrInconsistentProtocol, "FullQueues")
+		}
 	})
 }
 

@@ -28,8 +28,11 @@ type Worker struct {
 	ctx  context.Context // ends its goroutines
 	stop context.CancelFunc
 	// serving ends with the reason why the worker will get no further job.
-	serving    context.Context
-	giveUp     context.CancelCauseFunc
+	serving context.Context
+	giveUp  context.CancelCauseFunc
+	// lost ends with an error of ErrLost. No acknowledgement is waited for then.
+	lost       context.Context
+	lose       context.CancelCauseFunc
 	goroutines sync.WaitGroup
 	closed     chan struct{}
 	renewNow   chan struct{}
@@ -80,6 +83,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 	w.mu.expiry.ring = w.expireLeases
 	w.ctx, w.stop = context.WithCancel(context.Background())
 	w.serving, w.giveUp = context.WithCancelCause(context.Background())
+	w.lost, w.lose = context.WithCancelCause(context.Background())
 	w.goroutines.Go(w.watch)
 	w.goroutines.Go(func() { w.whenSignalled(w.renewNow, w.renewLeases) })
 	w.goroutines.Go(func() { w.whenSignalled(w.sendNow, w.sendAcks) })
@@ -132,6 +136,7 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 		failure = kafka.Certain(err)
 		if errors.Is(failure, ErrLost) {
 			w.giveUp(failure)
+			w.lose(failure)
 		}
 		isHandover := failures == 1 && errors.Is(err, ErrAway) // the next keeper may be there already
 		if !isHandover && !w.isFailing.Swap(true) {

@@ -199,6 +199,7 @@ func (w *Worker) drain(ctx context.Context, chosen func(*lease) bool) error {
 
 	limited, cancel := context.WithTimeout(ctx, w.client.timeout)
 	defer cancel()
+	defer context.AfterFunc(w.lost, cancel)()
 	err := w.awaitState(limited, func() bool {
 		leases = slices.DeleteFunc(leases, func(l *lease) bool { return l.ended })
 		return len(leases) == 0 && len(w.mu.unanswered) == 0
@@ -207,9 +208,14 @@ func (w *Worker) drain(ctx context.Context, chosen func(*lease) bool) error {
 		_, err = w.client.repeat(limited, w.config.Group, &ackCall{wait: untilDrained}, forEver)
 	}
 	w.callbacks.Settle()
+	if err != nil && w.lost.Err() != nil {
+		err = context.Cause(w.lost)
+	}
 	switch {
 	case err == nil || errors.Is(err, kafka.ErrUnknownGroup):
 		return nil
+	case errors.Is(err, ErrLost):
+		return err
 	case limited.Err() != nil && ctx.Err() == nil:
 		err = fmt.Errorf("%w: the server has not confirmed the last acknowledgements within %v", kafka.ErrTimeout, w.client.timeout)
 	}
