@@ -132,6 +132,9 @@ func (r *queueRig) ticket(value string, headers ...stream.Header) stream.Ticket 
 func TestWait(t *testing.T) {
 	for _, keep := range []time.Duration{0, time.Hour} {
 		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+			if keep == 0 {
+				r.keepFinishedRecords()
+			}
 			q := r.queue(stream.QueueConfig{KeepFinished: keep})
 			plain := r.ticket("plain")
 			r.ticket("old", stream.JobID("a"), in(time.Hour))

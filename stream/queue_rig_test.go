@@ -239,7 +239,7 @@ func (r *queueRig) noticeTopics() {
 	}
 }
 
-// keepFinishedRecords is for a scenario that looks at the records of jobs in their DedupWindow.
+// keepFinishedRecords is for a scenario that looks at the records of finished jobs without KeepFinished.
 func (r *queueRig) keepFinishedRecords() {
 	if r.differs(dropsFinishedCopies) {
 		r.cluster.RewriteBytes = math.MaxInt32
