@@ -153,6 +153,24 @@ func TestTransactionsAfterAFailure(t *testing.T) {
 	})
 }
 
+// Kafka does this when the last keeper's producer closes late.
+func TestTransactionThatTheClusterAborts(t *testing.T) {
+	withRig(t, func(r *rig) {
+		in := r.open(plain)
+		r.produce(job("a"))
+		d := in.receive("a#1")[0]
+		in.watch(func(request []byte) {
+			out := stream.TopicPartition{Topic: "out"}
+			if open, _ := r.kafka.Admin().Producers(r.ctx, out); len(open) > 0 && bytes.Contains(request, []byte("_runnel.q.records")) {
+				in.onRequest.Store(nil)
+				r.ok(r.kafka.Admin().AbortTransaction(r.ctx, out, open[0].ProducerID))
+			}
+		})
+		r.ok(d.Finish(r.ctx, nil, stream.Record{Topic: "out"}))
+		kit.Eq(r, "once, after the abort", len(r.read("out")) == 1 && in.onRequest.Load() == nil, true)
+	})
+}
+
 // With a single instance, such a job always takes the keeper with it.
 func TestJobThatKillsKeepers(t *testing.T) {
 	withRig(t, func(r *rig) {
