@@ -30,6 +30,8 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 	options := queue.MemberOptions{Remote: &queue.Remote{ID: "worker"}}
 	member := kit.Must(internals.QueuesOf(eng).JoinQueue(t.Context(), config, options))(t)
 	kit.Must(member.Take(t.Context(), oldLeaseNumber, queue.Order{MaxJobs: 1}))(t)
+	config.Lease = time.Minute // so the settings have to keep the longer one
+	kit.Must(eng.NewQueue(t.Context(), config))(t)
 	kit.Check(t, errors.Join(CopyLiveDir(filepath.Join(home, "killed"), closed), eng.Close()))
 }
 
@@ -39,7 +41,9 @@ func openOldLeases(t *testing.T, home string) {
 		eng := openAt(t, filepath.Join(home, name), stream.Options{MinFree: -1})
 		id := queue.LeaseID{Place: queue.Place{TopicPartition: part(oldTasks, 0)}, Number: oldLeaseNumber}
 		_, status, err := internals.Broker(eng).Queues().Queue(oldLeases).FindLease(id)
+		settings, _ := internals.Broker(eng).Queues().Queue(oldLeases).Use()
 		kit.Check(t, errors.Join(err, eng.Close()))
+		kit.Eq(t, "F15: it has its time", max(settings.Lease, settings.LongerLease) > 30*time.Minute, true)
 		kit.Eq(t, "F15: the lease of the "+name+" engine", status, queue.LeaseHeld)
 	}
 }
