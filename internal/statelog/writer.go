@@ -73,6 +73,7 @@ func newCommit() *commit { return &commit{done: make(chan struct{})} }
 // NewWriter returns a writer that ignores all changes until Start. It stops when ctx ends, and ends ctx by stop if it fails.
 // minBytes is the least amount of changes between two rewrites.
 func NewWriter(ctx context.Context, stop context.CancelCauseFunc, log Log, minBytes int64) *Writer {
+	minBytes = max(minBytes, 5*recordOverhead) // or the begin and the end of one rewrite would call for the next
 	return &Writer{
 		ctx: ctx, stop: stop, log: log, minBytes: minBytes,
 		hasChanges: make(chan struct{}, 1), isUrgent: make(chan struct{}, 1),
