@@ -22,6 +22,7 @@ const (
 type server struct {
 	term       *term
 	partitions int32 // of the replies
+	calls      *tail
 	producer   stream.Producer
 	sendNow    chan struct{}
 	mu         struct {
@@ -44,7 +45,7 @@ type serverConn struct {
 	calls   map[int64]context.CancelFunc
 }
 
-func (t *term) startServer() error {
+func (t *term) openServer() error {
 	found, err := t.Cluster.Topics(t.ctx, []string{t.replies})
 	if err != nil {
 		return err
@@ -55,7 +56,7 @@ func (t *term) startServer() error {
 	}
 	t.onClose(calls.fetcher.Close)
 
-	s := &server{term: t, partitions: int32(len(found[t.replies].Leaders)), sendNow: make(chan struct{}, 1)}
+	s := &server{term: t, calls: calls, partitions: int32(len(found[t.replies].Leaders)), sendNow: make(chan struct{}, 1)}
 	s.mu.conns = map[connID]*serverConn{}
 	s.mu.unsent = map[*serverConn]struct{}{}
 	s.mu.closed = map[connID]struct{}{}
@@ -63,8 +64,7 @@ func (t *term) startServer() error {
 		return err
 	}
 	t.onClose(s.close)
-	t.spawn(func() { t.end(s.receive(calls)) })
-	t.spawn(func() { t.end(s.send()) })
+	t.server = s
 	return nil
 }
 
@@ -82,9 +82,9 @@ func (s *server) close() {
 	_ = s.producer.Close(ctx)
 }
 
-func (s *server) receive(calls *tail) error {
+func (s *server) receive() error {
 	for {
-		records, err := calls.next(s.term.ctx, stream.ReadUncommitted)
+		records, err := s.calls.next(s.term.ctx, stream.ReadUncommitted)
 		if err != nil {
 			return fmt.Errorf("cannot read %s: %w", s.term.calls, err)
 		}

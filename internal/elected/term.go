@@ -40,6 +40,7 @@ type term struct {
 	feed   *feed
 	output *output
 	keeper *keeper.Server
+	server *server
 
 	storedTopics []string // of the queue, until that is loaded
 	isImport     bool
@@ -62,7 +63,7 @@ func newTerm(ctx context.Context, s *site) *term {
 func (t *term) run(onServing func()) {
 	began := time.Now()
 	t.Logger.Info("reading the state of the queue, to run it in this instance", "queue", t.queue)
-	for _, step := range []func() error{t.checkTopics, t.openEngine, t.rebuild, t.startQueue, t.startServer} {
+	for _, step := range []func() error{t.checkTopics, t.openEngine, t.rebuild, t.startQueue, t.openServer} {
 		if err := step(); err != nil {
 			t.end(err)
 			return
@@ -70,7 +71,10 @@ func (t *term) run(onServing func()) {
 	}
 	t.Logger.Info("this instance runs the queue", "queue", t.queue, "term", t.claim.Number, "took", time.Since(began))
 	close(t.serving)
+	// This instance must never reach itself through the topics. A call on the shortcut could overtake an earlier one there.
 	onServing()
+	t.spawn(func() { t.end(t.server.receive()) })
+	t.spawn(func() { t.end(t.server.send()) })
 	t.maintain()
 }
 
