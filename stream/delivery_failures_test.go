@@ -39,6 +39,23 @@ func TestQueueFindsOutWhetherFinishWasCommitted(t *testing.T) {
 	}
 }
 
+func TestCloseDoesNotWaitBehindACommitInDoubt(t *testing.T) {
+	withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, first *stream.Delivery) {
+		r.ok(first.Save(r.ctx, "step", nil, jobRecord("b")))
+		second := r.take(q, "b#1")
+		time.Sleep(time.Minute)
+		defer streamtest.FailMetadata(t, r.eng)()
+		r.is(first.Finish(r.ctx, nil, jobRecord("c")), stream.ErrOutcomeUnknown)
+		go second.Finish(r.ctx, nil, jobRecord("d"))
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		_ = q.Close(ctx)
+		r.ok(ctx.Err())
+	})
+}
+
 func TestFinishWorksAfterItsProducerIsFenced(t *testing.T) {
 	withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
 		r.ok(d.Save(r.ctx, "first", nil, jobRecord("later", in(time.Hour))))

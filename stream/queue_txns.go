@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -28,10 +29,11 @@ type queueTxns struct {
 
 	mu struct {
 		sync.Mutex
-		waiting  []*txnCall
-		idle     chan struct{} // closed when run has ended; nil: it does not run
-		closed   bool
-		producer *producer // nil until it is needed; only run sets it
+		waiting    []*txnCall
+		unresolved map[*txnCall]struct{} // those, and the ones that run has taken
+		idle       chan struct{}         // closed when run has ended; nil: it does not run
+		closed     bool
+		producer   *producer // nil until it is needed; only run sets it
 	}
 }
 
@@ -63,6 +65,7 @@ func (e *Engine) txnsOf(name string) *queueTxns {
 	if t == nil {
 		t = &queueTxns{engine: e, queue: name}
 		t.ctx, t.cancel = context.WithCancelCause(context.Background())
+		t.mu.unresolved = map[*txnCall]struct{}{}
 		e.mu.queueTxns[name] = t
 	}
 	return t
@@ -77,6 +80,7 @@ func (t *queueTxns) call(ctx context.Context, c *txnCall) error {
 		return errors.Join(kafka.ErrClosed, c.pin.Resolve(false))
 	}
 	t.mu.waiting = append(t.mu.waiting, c)
+	t.mu.unresolved[c] = struct{}{}
 	if t.mu.idle == nil {
 		t.mu.idle = make(chan struct{})
 		go t.run()
@@ -286,6 +290,7 @@ func hasReceipt(calls []*txnCall) (bool, error) {
 // retry calls fn until it succeeds, and reports whether it has before the engine closed.
 func (t *queueTxns) retry(fn func() error) bool {
 	for pause := kafka.StorageBackoff.First; fn() != nil; pause = kafka.StorageBackoff.Next(pause) {
+		t.setAllInDoubt()
 		select {
 		case <-time.After(pause):
 		case <-t.engine.closing:
@@ -293,6 +298,16 @@ func (t *queueTxns) retry(fn func() error) bool {
 		}
 	}
 	return true
+}
+
+// setAllInDoubt keeps a drain from waiting for the calls that are held up behind a failure.
+func (t *queueTxns) setAllInDoubt() {
+	t.mu.Lock()
+	calls := slices.Collect(maps.Keys(t.mu.unresolved))
+	t.mu.Unlock()
+	for _, c := range calls {
+		c.pin.SetInDoubt()
+	}
 }
 
 // resolve ends the pins and answers the calls. Their transaction is committed if err is nil.
@@ -309,6 +324,9 @@ func (t *queueTxns) resolve(calls []*txnCall, err error) {
 			}
 			return unreadable
 		})
+		t.mu.Lock()
+		delete(t.mu.unresolved, c)
+		t.mu.Unlock()
 		c.answer(err)
 	}
 }
