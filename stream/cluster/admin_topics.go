@@ -90,7 +90,7 @@ const finishedRetention = 7 * 24 * time.Hour
 // translateDeleteFinished replaces a setting that Kafka does not know. Without FullQueues it is off; see checkConfig. A
 // retention that the topic had before stays.
 func (a admin) translateDeleteFinished(settings, before map[string]string) {
-	if a.client.keeperLink != nil {
+	if a.client.keeperLink.Load() != nil {
 		return
 	}
 	given, _ := broker.ParseConfig(map[string]string{broker.DeleteFinished: settings[broker.DeleteFinished]})

@@ -98,14 +98,18 @@ func (o *Options) connectError(err error) error {
 // of topics, and connections for short requests. Each of them has connections of its own for requests that wait. The
 // types producer, consumer and queue describe their files; conn.go has the retries that all use.
 type clusterClient struct {
-	options      Options
-	seeds        []string
-	connOptions  []kgo.Opt       // only tests have any
-	conn         *conn           // for requests that a broker answers without waiting
-	logs         usercode.Queue  // runs the calls of Options.Logger
-	keeper       *keeper.Client  // nil without Options.FullQueues
-	keeperLink   *keeperLink     // its transport, if the server is a Runnel
-	elected      *elected.Queues // its transport otherwise
+	options     Options
+	seeds       []string
+	connOptions []kgo.Opt      // only tests have any
+	conn        *conn          // for requests that a broker answers without waiting
+	logs        usercode.Queue // runs the calls of Options.Logger
+
+	keeper *keeper.Client // nil without Options.FullQueues
+	// keeperLink is its transport if the server is a Runnel. Connect sets it when conn may already dial, because franz-go
+	// refreshes its metadata unasked.
+	keeperLink atomic.Pointer[keeperLink]
+	elected    *elected.Queues // its transport otherwise
+
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings
@@ -177,8 +181,8 @@ func (c *clusterClient) Close() error {
 	defer close(closed)
 	defer c.logs.Settle()
 	defer c.conn.Close()
-	if c.keeperLink != nil {
-		defer c.keeperLink.close()
+	if link := c.keeperLink.Load(); link != nil {
+		defer link.close()
 	}
 	if c.elected != nil {
 		defer c.elected.Close()

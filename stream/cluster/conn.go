@@ -63,8 +63,8 @@ func (c *clusterClient) newConn(opts ...kgo.Opt) (*conn, error) {
 // dial returns the only type of error after which franz-go tries another broker, whatever Options.Dial has returned.
 func (c *clusterClient) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	dial := c.options.dial
-	if c.keeperLink != nil {
-		dial = c.keeperLink.dial
+	if link := c.keeperLink.Load(); link != nil {
+		dial = link.dial
 	}
 	nc, err := dial(ctx, network, address)
 	if op, ok := errors.AsType[*net.OpError](err); err != nil && (!ok || op.Op != "dial") {

@@ -21,7 +21,7 @@ import (
 // With Options.FullQueues, internal/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
 // and otherwise one of the instances.
 
-// connectFullQueues finds out which of the two it is. It precedes all use of c.conn.
+// connectFullQueues finds out which of the two it is.
 func (c *clusterClient) connectFullQueues(ctx context.Context) error {
 	tuning, isTuned := elected.TuningOf(ctx)
 	if !isTuned {
@@ -59,7 +59,7 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 		link.close()
 		return err
 	}
-	c.keeperLink = link
+	c.keeperLink.Store(link)
 	c.keeper = keeper.NewClient(link, c.options.Logger, c.options.RequestTimeout)
 	return nil
 }
