@@ -3,6 +3,8 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
@@ -149,7 +151,7 @@ func (p *producer) finish(b *producerBatch, err error) {
 
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
-		if cause := cmp.Or(err, b.refusal); cause != nil {
+		if cause := cmp.Or(err, b.refusal); cause != nil && !b.tellsCallersOfFence() {
 			p.client.options.Logger.Warn("cannot write batch",
 				"partition", pp.tp, "records", len(b.entries)-int(b.stored.records), "error", cause)
 		}
@@ -157,6 +159,13 @@ func (p *producer) finish(b *producerBatch, err error) {
 	})
 	close(b.done)
 	p.mu.freed.broadcast()
+}
+
+// tellsCallersOfFence reports whether the batch was fenced, and calls return that for all its records. Only those know whether it
+// is a fault: the instances of a recurring job fence each other at every tick.
+func (b *producerBatch) tellsCallersOfFence() bool {
+	hasNoCaller := func(e entry) bool { return !e.awaited || e.detached }
+	return errors.Is(b.err, kafka.ErrFenced) && !slices.ContainsFunc(b.entries, hasNoCaller)
 }
 
 // runCallbacks reports the outcomes of a batch's records from index next on.

@@ -4,12 +4,17 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"strconv"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // A named producer's sequences prevent duplicates across a restart and a second instance, which fences the first.
@@ -101,5 +106,27 @@ func TestSequenceResentEarly(t *testing.T) {
 			kit.Check(t, err)
 		}
 		kit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), 2)
+	})
+}
+
+// A fence is logged only if no call returns it.
+func TestFenceWithoutACallerIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		server := streamtest.Kafka(t)
+		c := connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		create(t, c, "t", 1)
+		var producers [3]stream.Producer
+		for i := range producers {
+			producers[i] = kit.Must(c.NewProducer(t.Context(), stream.ProducerConfig{Name: "n"}))(t)
+			kit.Must(producers[i].ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: int64(i + 1)}))(t)
+		}
+
+		_, err := producers[0].ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 9})
+		kit.Eq(t, "is fenced", errors.Is(err, stream.ErrFenced), true)
+		producers[1].Produce(t.Context(), &stream.Record{Topic: "t", Sequence: 9}, nil)
+		time.Sleep(time.Second)
+		synctest.Wait()
+		kit.Eq(t, "messages", strings.Count(log.String(), "cannot write batch"), 1)
 	})
 }

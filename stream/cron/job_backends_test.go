@@ -1,6 +1,7 @@
 package cron_test
 
 import (
+	"log/slog"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -65,4 +66,27 @@ func TestSkipIfOpenOnEachBackend(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Instances fence each other at each tick. That is their normal work, so their clients do not warn of it.
+func TestInstancesOnAClusterAreQuiet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := streamtest.Kafka(t)
+		streamtest.CreateTopic(t, server.Engine, "jobs", 2)
+		r := &rig{t: t}
+		o := &cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(r, nil))}
+		for range 2 {
+			client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, o))(t)
+			t.Cleanup(func() { kit.Check(t, client.Close()) })
+			r.client = client
+			r.start(cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs"})
+			time.Sleep(10 * time.Second)
+		}
+		time.Sleep(3 * time.Minute)
+		r.requireTicks("1 00:01, 1 00:02, 1 00:03")
+
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		kit.Eq(t, "log", r.mu.log.String(), "")
+	})
 }
