@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"net/url"
+	"path"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -22,13 +25,35 @@ func TestBothBackends(t *testing.T) {
 		}
 		defer worker.Close()
 		for _, c := range []stream.Client{streamtest.New(t), worker} {
-			ctx, stop := context.WithCancel(t.Context())
-			time.AfterFunc(time.Minute, stop)
-			var out strings.Builder
-			err := serve(ctx, c, strings.NewReader("ann hello\nann hello\nann bye\n"), &out)
-			if want := "sent: ann hello\nsent: ann bye\n"; err != nil || out.String() != want {
-				t.Fatalf("got %q and %v, want %q", out.String(), err, want)
-			}
+			wantMails(t, c, "ann hello\nann hello\nann bye\n", "sent: ann hello\nsent: ann bye\n")
 		}
 	})
+}
+
+// A new machine knows from the copy which mails have been sent.
+func TestCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		remote := url.URL{Scheme: "file", Path: path.Join("/", filepath.ToSlash(t.TempDir()))}
+		onNewMachine := func(input, want string) {
+			c, err := open(t.Context(), t.TempDir(), remote.String(), "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			wantMails(t, c, input, want)
+		}
+		onNewMachine("ann hello\n", "sent: ann hello\n")
+		onNewMachine("ann hello\nann bye\n", "sent: ann bye\n")
+	})
+}
+
+// wantMails runs the service for a minute.
+func wantMails(t *testing.T, c stream.Client, input, want string) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	time.AfterFunc(time.Minute, stop)
+	var out strings.Builder
+	if err := serve(ctx, c, strings.NewReader(input), &out); err != nil || out.String() != want {
+		t.Fatalf("got %q and %v, want %q", out.String(), err, want)
+	}
 }
