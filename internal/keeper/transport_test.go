@@ -106,3 +106,26 @@ func TestServerOfAnotherRelease(t *testing.T) {
 		}
 	})
 }
+
+// With a standby among its addresses, an instance can start while neither server listens.
+func TestConnectWaitsForATakeover(t *testing.T) {
+	onSite(t, func(s *site) {
+		in := &instance{site: s}
+		connect := func(seeds ...string) (err error) {
+			in.Client, err = cluster.Connect(s.Context(), seeds, &cluster.Options{Dial: in.dial, FullQueues: true})
+			return err
+		}
+		in.isCutOff.Store(true)
+		began := time.Now()
+		is(s, connect("server"), keeper.ErrAway)
+		kit.Eq(s, "wait for one address", time.Since(began), 0)
+		is(s, connect("server", "standby"), keeper.ErrAway)
+		kit.Eq(s, "wait for two", time.Since(began), 30*time.Second)
+
+		time.AfterFunc(20*time.Second, in.reconnect)
+		kit.Check(s, connect("server", "standby"))
+		defer in.Close()
+		s.enqueue("a", "")
+		kit.Eq(s, "job", next(s, in.run(stream.QueueConfig{})).ID, "a")
+	})
+}
