@@ -39,6 +39,7 @@ type Worker struct {
 	sendNow    chan struct{}
 	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
 	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
+	rejoins    atomic.Int64   // how often it has opened its session again
 
 	defersSettings atomic.Bool // see client.DeferSettings
 
@@ -112,6 +113,8 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err != nil {
 		return err
 	}
+	w.rejoins.Add(1)
+	w.noteRecovery()   // send may wait long for its reply
 	signal(w.renewNow) // the leases become the new session's
 	return send()
 }
@@ -122,11 +125,12 @@ func (w *Worker) tryInSession(ctx context.Context, request call) error {
 
 // persist calls step until it succeeds or ctx ends. It returns the last failure that ctx has not caused.
 func (w *Worker) persist(ctx context.Context, step func() error) (failure error) {
+	rejoins := w.rejoins.Load()
 	for failures := 1; ctx.Err() == nil; failures++ {
 		err := step()
 		if err == nil {
-			if failures > 1 && w.isFailing.CompareAndSwap(true, false) {
-				w.client.logger.Info("the queue works again", "queue", w.config.Group)
+			if failures > 1 {
+				w.noteRecovery()
 			}
 			return nil
 		}
@@ -138,6 +142,10 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 			w.giveUp(failure)
 			w.lose(failure)
 		}
+		if now := w.rejoins.Load(); now != rejoins { // the earlier failures were those of another session
+			rejoins = now
+			failures = 1
+		}
 		isHandover := failures == 1 && errors.Is(err, ErrAway) // the next keeper may be there already
 		if !isHandover && !w.isFailing.Swap(true) {
 			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
@@ -145,6 +153,12 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 		sleep(ctx, retryBackoff.After(failures))
 	}
 	return failure
+}
+
+func (w *Worker) noteRecovery() {
+	if w.isFailing.CompareAndSwap(true, false) {
+		w.client.logger.Info("the queue works again", "queue", w.config.Group)
+	}
 }
 
 // whenSignalled has step succeed once after each signal, until the worker stops.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -499,5 +500,33 @@ func TestTrialWaitsForOtherJobs(t *testing.T) {
 		kit.Eq(s, "attempts beside it", len(attempts), 0)
 		other.result <- nil
 		kit.Eq(s, "next", next(s, attempts).ID, "suspect")
+	})
+}
+
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	l <- string(line)
+	return len(line), nil
+}
+
+// An idle worker does not wait for the reply to its long call to say so.
+func TestWorkerLogsTheEndOfAnOutage(t *testing.T) {
+	onSite(t, func(s *site) {
+		lines := make(logLines, 100)
+		in := &instance{site: s}
+		o := &cluster.Options{Dial: in.dial, FullQueues: true, Logger: slog.New(slog.NewTextHandler(lines, nil))}
+		in.Client = kit.Must(cluster.Connect(s.Context(), []string{"runnel"}, o))(s)
+		defer in.Close()
+		in.queue(stream.QueueConfig{})
+
+		s.stop()
+		pass(time.Minute)
+		s.start()
+		pass(5 * time.Second)
+		kit.Eq(s, "lines", len(lines), 2)
+		for _, want := range []string{"cannot work on the queue", "the queue works again"} {
+			kit.Eq(s, want, strings.Contains(next(s, lines), want), true)
+		}
 	})
 }
