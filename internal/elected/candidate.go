@@ -119,10 +119,8 @@ func (c *candidate) runGeneration() error {
 
 // offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose.
 func (c *candidate) offer() []byte {
-	var isOpen, incumbency uint64
-	if c.link.isOpen() {
-		isOpen = 1
-	}
+	isOpen, isWorker := c.link.role() // a program that only enqueues may be small, or about to exit
+	var incumbency uint64
 	switch {
 	case c.term.isServing():
 		incumbency = 2 + uint64(c.term.claim.Number)
@@ -134,10 +132,17 @@ func (c *candidate) offer() []byte {
 	c.joins++                           // the group chooses anew only if an offer has changed
 
 	var offer []byte
-	for _, field := range []uint64{isOpen, incumbency, reliability, youth, uint64(c.joins)} {
+	for _, field := range []uint64{oneIf(isOpen), incumbency, reliability, oneIf(isWorker), youth, uint64(c.joins)} {
 		offer = binary.BigEndian.AppendUint64(offer, field)
 	}
 	return offer
+}
+
+func oneIf(condition bool) uint64 {
+	if condition {
+		return 1
+	}
+	return 0
 }
 
 func choose(offers [][]byte) (best int) {

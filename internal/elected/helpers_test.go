@@ -199,12 +199,15 @@ func (in *instance) tryOpen(c stream.QueueConfig) (err error) {
 	return err
 }
 
+// settleTime is enough for a rebalance of members that are alive.
+const settleTime = 2500 * time.Millisecond
+
 // open starts an instance with the queue, and lets the group settle. The first one is the keeper.
 func (r *rig) open(c stream.QueueConfig) *instance {
 	r.Helper()
 	in := r.connect()
 	r.ok(in.tryOpen(c))
-	time.Sleep(2500 * time.Millisecond)
+	time.Sleep(settleTime)
 	return in
 }
 

@@ -32,6 +32,7 @@ type link struct {
 	mu struct {
 		sync.Mutex
 		open      int        // Queue values
+		isWorker  bool       // one of them has been meant for running jobs, since the first was opened
 		candidate *candidate // nil: none, or it is leaving
 		leaving   *candidate // the last one that was dismissed
 		term      *term      // the last one that has served
@@ -250,11 +251,11 @@ func (l *link) stand() {
 	}
 }
 
-// isOpen reports whether the client has a Queue value. Otherwise its candidate only stands in.
-func (l *link) isOpen() bool {
+// role reports whether the client has a Queue value, without which its candidate only stands in, and whether it runs jobs.
+func (l *link) role() (isOpen, isWorker bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.open > 0
+	return l.mu.open > 0, l.mu.isWorker
 }
 
 // dismissStandIn has the candidate leave unless the queue is open here, and reports whether it does.

@@ -119,10 +119,14 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave fu
 	}
 	l.update(func() {
 		l.mu.open++
+		l.mu.isWorker = l.mu.isWorker || !client.DefersSettings(ctx)
 		l.stand()
 	})
 	leave = func(ctx context.Context) {
-		l.update(func() { l.mu.open-- })
+		l.update(func() {
+			l.mu.open--
+			l.mu.isWorker = l.mu.isWorker && l.mu.open > 0
+		})
 		l.handOver(ctx)
 		qs.release(l)
 	}
@@ -134,6 +138,17 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave fu
 		return nil, errors.Join(kafka.ContextError(ctx), err)
 	}
 	return leave, nil
+}
+
+// NoteWorker says that the client runs jobs of a queue that it has opened. Open assumes so, except with client.DeferSettings.
+// The next election prefers such a client.
+func (qs *Queues) NoteWorker(queue string) {
+	l, err := qs.use(queue)
+	if err != nil {
+		return
+	}
+	defer qs.release(l)
+	l.update(func() { l.mu.isWorker = l.mu.open > 0 })
 }
 
 // prepare creates the queue's topics, and checks all that this instance would need as its keeper. A fault would otherwise show

@@ -104,6 +104,13 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 	return q, nil
 }
 
+func (q *fullQueue) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
+	if q.client.elected != nil {
+		q.client.elected.NoteWorker(q.name)
+	}
+	return q.Worker.Run(ctx, fn)
+}
+
 func (q *fullQueue) Close(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	defer q.client.unregister(q)
