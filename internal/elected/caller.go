@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/tick"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -80,7 +81,7 @@ func (c *caller) post(m message) {
 }
 
 func (c *caller) send(producer stream.Producer) error {
-	pings := time.NewTicker(c.slowed(pingInterval))
+	pings := tick.Every(c.slowed(pingInterval))
 	defer pings.Stop()
 	for {
 		select {

@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/tick"
 )
 
 var (
@@ -279,7 +280,7 @@ func (w *Writer) createIncrement(name string, object []byte) (won bool, err erro
 	short := w.o.Lease / retriesPerLease
 	var beside sync.WaitGroup
 	beside.Go(func() {
-		ticker := time.NewTicker(short)
+		ticker := tick.Every(short)
 		defer ticker.Stop()
 		for {
 			select {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync/atomic"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/tick"
 )
 
 const (
@@ -41,7 +43,7 @@ func (m *maintenance) run() {
 	if w.Wait(w.working, firstCapture) != nil {
 		return
 	}
-	ticker := time.NewTicker(maintenanceInterval)
+	ticker := tick.Every(maintenanceInterval)
 	defer ticker.Stop()
 	for {
 		err := m.step()

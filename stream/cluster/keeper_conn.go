@@ -16,6 +16,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
+	"github.com/runnelmq/runnel/internal/tick"
 )
 
 const (
@@ -103,7 +104,7 @@ func (k *keeperConn) readResponses() {
 
 func (k *keeperConn) writeFrames() {
 	out := bufio.NewWriterSize(k.nc, callBuffer)
-	pings := time.NewTicker(pingInterval)
+	pings := tick.Every(pingInterval)
 	defer pings.Stop()
 	for {
 		var frame []byte

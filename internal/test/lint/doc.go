@@ -23,7 +23,7 @@
 //	2   log  group  txn  internal/queue  internal/test/memstore
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
-//	0   internal/vfs  internal/batch  internal/wheel  internal/jobtable  internal/gather
+//	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather
 //	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object
 //	    internal/kafka  internal/test/kit             base
 //

@@ -40,6 +40,7 @@ var layers = map[string]int{
 	"internal/vfs":   0,
 	"internal/batch": 0,
 	"internal/wheel": 0,
+	"internal/tick":  0,
 
 	"internal/gather": 0,
 
