@@ -149,9 +149,10 @@ func (p *producer) finish(b *producerBatch, err error) {
 		p.countFailures(b)
 	}
 
+	isTold := b.tellsCallersOfFence() // once b is done, they may end their contexts
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
-		if cause := cmp.Or(err, b.refusal); cause != nil && !b.tellsCallersOfFence() {
+		if cause := cmp.Or(err, b.refusal); cause != nil && !isTold {
 			p.client.options.Logger.Warn("cannot write batch",
 				"partition", pp.tp, "records", len(b.entries)-int(b.stored.records), "error", cause)
 		}
@@ -161,10 +162,10 @@ func (p *producer) finish(b *producerBatch, err error) {
 	p.mu.freed.broadcast()
 }
 
-// tellsCallersOfFence reports whether the batch was fenced, and calls return that for all its records. Only those know whether it
-// is a fault: the instances of a recurring job fence each other at every tick.
+// tellsCallersOfFence reports whether the batch was fenced, and calls return that for all its records. Only the callers know
+// whether it is a fault: the instances of a recurring job fence each other at every tick.
 func (b *producerBatch) tellsCallersOfFence() bool {
-	hasNoCaller := func(e entry) bool { return !e.awaited || e.detached }
+	hasNoCaller := func(e entry) bool { return !e.awaited || e.detached || e.ctx.Err() != nil }
 	return errors.Is(b.err, kafka.ErrFenced) && !slices.ContainsFunc(b.entries, hasNoCaller)
 }
 
