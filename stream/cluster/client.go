@@ -105,10 +105,10 @@ type clusterClient struct {
 	logs        usercode.Queue // runs the calls of Options.Logger
 
 	keeper *keeper.Client // nil without Options.FullQueues
-	// keeperLink is its transport if the server is a Runnel. Connect sets it when conn may already dial, because franz-go
+	// keeperLink is keeper's transport if the server is a Runnel. Connect sets it when conn may already dial, because franz-go
 	// refreshes its metadata unasked.
 	keeperLink atomic.Pointer[keeperLink]
-	elected    *elected.Queues // its transport otherwise
+	elected    *elected.Queues // keeper's transport otherwise
 
 	decompressor kgo.Decompressor
 	topics       sync.Map     // name → *cachedTopic
