@@ -22,6 +22,8 @@ var termBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: 30 * tim
 const (
 	// healthyTerm is how long a term must last for earlier failures to be forgotten.
 	healthyTerm = time.Minute
+	// failureMemory is how long they count against an instance that has had no term since.
+	failureMemory = 10 * time.Minute
 	// successorInterval is how often a keeper that is leaving looks for its successor.
 	successorInterval = 250 * time.Millisecond
 )
@@ -42,6 +44,7 @@ type candidate struct {
 	joins       uint32
 	term        *term // nil: none
 	termBegan   time.Time
+	termEnded   time.Time
 	failedTerms int // in a row
 	terms       sync.WaitGroup
 	published   string // see publishTopics
@@ -117,7 +120,8 @@ func (c *candidate) runGeneration() error {
 	return nil
 }
 
-// offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose.
+// offer returns bytes that are the greater, the better a keeper this instance would be. So a leader of any release can choose,
+// as long as the fields keep their places.
 func (c *candidate) offer() []byte {
 	isOpen, isWorker := c.link.role() // a program that only enqueues may be small, or about to exit
 	var incumbency uint64
@@ -180,6 +184,9 @@ func isFailure(cause error) bool {
 }
 
 func (c *candidate) forgetEndedTerm() {
+	if c.term == nil && time.Since(c.termEnded) > failureMemory {
+		c.failedTerms = 0
+	}
 	if c.term == nil || c.term.ctx.Err() == nil {
 		return
 	}
@@ -190,6 +197,7 @@ func (c *candidate) forgetEndedTerm() {
 		c.failedTerms++
 	}
 	c.term = nil
+	c.termEnded = time.Now()
 }
 
 // Kafka keeps up to maxTopicList bytes with an offset. anyTopic stands for a longer list.

@@ -42,6 +42,20 @@ func TestWorkersAreElectedFirst(t *testing.T) {
 	})
 }
 
+func TestFailedTermIsForgotten(t *testing.T) {
+	withRig(t, func(r *rig) {
+		first, second := r.open(plain), r.open(plain)
+		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "_runnel.q.replies"))
+		time.Sleep(15 * time.Minute)
+		kit.Eq(r, "the second has taken over", r.keeper.Load() == second, true)
+
+		r.openTyped()
+		r.ok(second.Close())
+		time.Sleep(settleTime)
+		kit.Eq(r, "the first is back", r.keeper.Load() == first, true)
+	})
+}
+
 // Handovers are no outage, even if one call of an idle worker waits through several.
 func TestHandoversAreQuiet(t *testing.T) {
 	withRig(t, func(r *rig) {

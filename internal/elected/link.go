@@ -32,7 +32,7 @@ type link struct {
 	mu struct {
 		sync.Mutex
 		open      int        // Queue values
-		isWorker  bool       // one of them has been meant for running jobs, since the first was opened
+		isWorker  bool       // see Queues.NoteWorker; it lasts until the last of them is closed
 		candidate *candidate // nil: none, or it is leaving
 		leaving   *candidate // the last one that was dismissed
 		term      *term      // the last one that has served
@@ -251,7 +251,7 @@ func (l *link) stand() {
 	}
 }
 
-// role reports whether the client has a Queue value, without which its candidate only stands in, and whether it runs jobs.
+// role reports whether the client has a Queue value, without which its candidate only stands in, and mu.isWorker.
 func (l *link) role() (isOpen, isWorker bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
