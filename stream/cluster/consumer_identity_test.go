@@ -28,6 +28,16 @@ func onClusters(t *testing.T, fn func(t *testing.T, p protocol, c stream.Client,
 	}
 }
 
+// awaitJoin waits until a newcomer has raised a member's generation. It polls the newcomer, since only a poll falls back to the
+// classic protocol on Kafka 3.
+func awaitJoin(t *testing.T, newcomer, member stream.Consumer, before stream.GroupMetadata) {
+	t.Helper()
+	eventually(t, "the generation has risen", func() bool {
+		kit.Must(newcomer.Poll(t.Context(), 0))(t)
+		return member.Group().Generation > before.Generation
+	})
+}
+
 // A transaction of any client and process can commit offsets under the identity that a member had before others came.
 func TestSendOffsetsAfterRebalance(t *testing.T) {
 	onClusters(t, func(t *testing.T, p protocol, c stream.Client, dial func() stream.Client) {
@@ -38,8 +48,7 @@ func TestSendOffsetsAfterRebalance(t *testing.T) {
 		before := co.Group()
 		other := p.config()
 		other.Topics = []string{"u"}
-		newConsumer(t, c, other)
-		eventually(t, "the generation has risen", func() bool { return co.Group().Generation > before.Generation })
+		awaitJoin(t, newConsumer(t, c, other), co, before)
 
 		for i, writer := range []stream.Client{c, dial(), dial()} {
 			if i == 2 {
@@ -105,8 +114,7 @@ func TestSendOffsetsForAMemberOfAnotherProcess(t *testing.T) {
 		create(t, c, "u", 1)
 		unrelated := p.config()
 		unrelated.Topics = []string{"u"}
-		newConsumer(t, c, unrelated)
-		eventually(t, "the generation has risen", func() bool { return co.Group().Generation > back.Generation })
+		awaitJoin(t, newConsumer(t, c, unrelated), co, back)
 		is(t, "a rebalance later", send(moved), stream.ErrTxnAborted)
 	})
 }
