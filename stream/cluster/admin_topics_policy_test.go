@@ -84,13 +84,18 @@ func TestPolicies(t *testing.T) {
 		t.Cleanup(func() { kit.Check(t, k.Close()) })
 		testPolicies(t, k.Addrs, nil)
 
-		c := connect(t, k.Addrs, cluster.Options{})
+		c := connect(t, k.Addrs, cluster.Options{MaxRequestBytes: 1 << 20})
 		create(t, c, "wide", 4)
 		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		kit.Must(p.ProduceAll(t.Context(), spread("wide", 4, 1), nil))(t) // a new leader may refuse the first batch
 		before := p.Metrics().Retries
 		kit.Must(p.ProduceAll(t.Context(), spread("wide", 50_000, 1000), nil))(t)
 		kit.Eq(t, "retries with requests of 1 MiB", p.Metrics().Retries-before, 0)
+
+		// Without the option, the broker hangs up on the large request of a backlog, and gets small ones instead.
+		p = newProducer(t, connect(t, k.Addrs, cluster.Options{}), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+		results := kit.Must(p.ProduceAll(t.Context(), spread("wide", 50_000, 1000), nil))(t)
+		kit.Eq(t, "the last offset", results[len(results)-1].Receipt.Offset, 2*50_000/4)
 	})
 }
 
