@@ -15,6 +15,7 @@ import (
 func FuzzNames(f *testing.F) {
 	f.Add(incrementName(7))
 	f.Add(objectID{Term: 3, Number: 9}.name())
+	f.Add(objectID{Term: -3, Number: 9}.name())
 	f.Add(basePointer{number: 5, asOf: -1}.name())
 	f.Add(prefixIncrements + "+0000000000000000007")
 	f.Fuzz(func(t *testing.T, name string) {

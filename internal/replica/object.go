@@ -64,7 +64,9 @@ func parseObjectName(name string) (id objectID, ok bool) {
 		return id, ok
 	}
 	term, serial, _ := strings.Cut(strings.TrimPrefix(name, prefixData), "/")
-	id.Term, _ = parseNumber(term)
+	if id.Term, ok = parseNumber(term); !ok {
+		return id, false
+	}
 	id.Number, ok = parseNumber(serial)
 	return id, ok && id.name() == name
 }
