@@ -145,14 +145,15 @@ func (m *workflowModel) checkEnd(records []stream.Record, history []stream.Job) 
 			m.fail("G14: %s has never finished", id)
 		}
 	}
-	for id, exists := range m.pollers {
-		if exists && m.effect(fmt.Sprintf("%s/%d/end", id, pollerRounds-1)).known == "" {
-			m.fail("G14: the chain of %s has ended early", id)
-		}
-	}
 	for id, d := range m.documents {
 		if d.ran < d.acknowledged {
 			m.fail("G18: version %d of %s was acknowledged, and the last to run was %d", d.acknowledged, id, d.ran)
+		}
+	}
+	// A lost replacement also ends a chain, so the check that names it comes first.
+	for id, exists := range m.pollers {
+		if exists && m.effect(fmt.Sprintf("%s/%d/end", id, pollerRounds-1)).known == "" {
+			m.fail("G14: the chain of %s has ended early", id)
 		}
 	}
 }
