@@ -30,6 +30,7 @@ type Delivery struct {
 	// the job's. An interceptor sets it before the handler runs.
 	NextTrace []Header
 
+	origin deliveryOrigin
 	lease  *queue.Lease
 	queue  *queueClient
 	remote remoteAttempt // in place of those two, if the queue runs in another process

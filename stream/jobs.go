@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -151,6 +152,7 @@ func newJob(j *queue.Job) Job {
 	job.Record = Record{Topic: j.Record.Topic, Partition: j.Record.Partition, Offset: status.Offset, LeaderEpoch: -1}
 	if j.Record.Batch != nil {
 		job.Record = ownRecord(&j.Record)
+		_, job.Headers = identity.CutOrigin(job.Headers, job.Offset)
 		job.Due = time.UnixMilli(j.Due)
 	}
 	job.Suspended = status.Is(jobtable.Suspended)

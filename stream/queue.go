@@ -175,10 +175,12 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 // newDelivery takes the record out of a lease, so it is called once for each.
 func (q *queueClient) newDelivery(lease *queue.Lease) *Delivery {
 	record := lease.TakeRecord()
-	return &Delivery{
+	d := &Delivery{
 		Record: ownRecord(record), ID: lease.JobID(), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline,
 		Snoozed: lease.HasSnoozed(), lease: lease, queue: q,
 	}
+	d.identify(q.config.Group)
+	return d
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.

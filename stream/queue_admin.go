@@ -115,7 +115,7 @@ func (e *Engine) queueStats(ps ...queue.PartitionStats) (s QueueStats) {
 var deadJobs = queue.Filter{States: queue.DeadStates}
 
 func newDeadLetter(d *queue.Job) DeadLetter {
-	return DeadLetter{ownRecord(&d.Record), d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
+	return DeadLetter{newJob(d).Record, d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
 }
 
 func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {

@@ -60,6 +60,10 @@ func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
 // RemoteAttemptOf lets package internals reach a field. It needs no engine.
 func (admin) RemoteAttemptOf(d *Delivery) *remoteAttempt { return &d.remote }
 
+// Identify and FirstOffsetOf let package internals reach those methods. They need no engine.
+func (admin) Identify(d *Delivery, queue string) { d.identify(queue) }
+func (admin) FirstOffsetOf(d *Delivery) int64    { return d.firstOffset() }
+
 // clusterTxn produces records, calls link with their results, and commits them together with the receipts. After an error,
 // either nothing has happened, or nothing that the engine does counts any more.
 type clusterTxn = func(records []Record, link func([]Result) error, receipts func(*meta.Batch)) error

@@ -59,6 +59,8 @@ type Queues interface {
 	JoinQueue(ctx context.Context, c stream.QueueConfig, options queue.MemberOptions) (*queue.Member, error)
 	DeliveryOf(lease *queue.Lease) *stream.Delivery
 	RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt
+	Identify(d *stream.Delivery, queue string)
+	FirstOffsetOf(d *stream.Delivery) int64
 	CommitOnCluster(queue string, commit func([]stream.Record, func([]stream.Result) error, func(*meta.Batch)) error)
 }
 
@@ -67,3 +69,9 @@ func QueuesOf(eng *stream.Engine) Queues { return eng.Admin().(Queues) }
 
 // RemoteAttemptOf returns the field of a delivery that makes it one of a queue in another process.
 func RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt { return QueuesOf(nil).RemoteAttemptOf(d) }
+
+// Identify gives a delivery that has just been made from a record its Token.
+func Identify(d *stream.Delivery, queue string) { QueuesOf(nil).Identify(d, queue) }
+
+// FirstOffsetOf returns the offset that the record of a delivery had before any move.
+func FirstOffsetOf(d *stream.Delivery) int64 { return QueuesOf(nil).FirstOffsetOf(d) }

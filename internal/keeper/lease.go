@@ -52,6 +52,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
 		}
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
 		*internals.RemoteAttemptOf(l.delivery) = l
+		internals.Identify(l.delivery, w.config.Group)
 		w.mu.leases[l] = struct{}{}
 		leases[i] = l
 	}

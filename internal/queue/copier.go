@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -31,9 +32,10 @@ func (job *Job) deadLetter(queue string) Copy {
 	header := func(name, value string) kafka.Header {
 		return kafka.Header{Key: errorHeaders + name, Value: []byte(value)}
 	}
+	_, headers := identity.CutOrigin(d.AppendHeaders(nil), d.Offset)
 	return Copy{
 		Partition: d.Partition, Key: d.Key, Value: d.Value,
-		Headers: slices.DeleteFunc(d.AppendHeaders(nil), func(h kafka.Header) bool {
+		Headers: slices.DeleteFunc(headers, func(h kafka.Header) bool {
 			return strings.HasPrefix(h.Key, errorHeaders) // of an earlier death
 		}),
 		Errors: []kafka.Header{

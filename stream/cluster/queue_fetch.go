@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -195,6 +196,7 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 			case found:
 				l.delivery = &stream.Delivery{Record: ownRecord(read.Records[i]), Attempt: l.attempt}
 				l.delivery.ID = jobID(l.delivery.Headers)
+				internals.Identify(l.delivery, q.config.Group)
 				l.leaderEpoch = l.delivery.LeaderEpoch
 				q.mu.ready = append(q.mu.ready, l)
 				if !q.isLastAttempt(l) { // its caller may have left

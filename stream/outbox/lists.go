@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -51,7 +52,7 @@ func parseList(value []byte) (list, error) {
 		return list{}, errors.New("it lacks its session, its number or rows")
 	}
 	for _, token := range l.Tokens {
-		if !validToken.MatchString(token) {
+		if !identity.IsRowToken(token) {
 			return list{}, fmt.Errorf("%.40q is not a token", token)
 		}
 	}

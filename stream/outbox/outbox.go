@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/identity"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -119,8 +121,8 @@ func (o *Outbox) Notify() {
 // waits for its outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
 //
 // A job is known by its topic and the token of its row, so a row that is produced again is the same job. So are the
-// records of its Finish and Save, if they have the same keys and values. Any other record is known by its topic, partition, offset and timestamp. If two queues handle the same
-// records, give each a Scope.
+// records of its Finish and Save, if they have the same keys and values. Any other job is known by its topic, partition and
+// timestamp, and by the offset that it had before any move. If two queues handle the same records, give each a Scope.
 func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
 	query, args, err := o.OnceStatement(d)
 	if err != nil {
@@ -145,7 +147,7 @@ func (o *Outbox) OnceStatement(d *stream.Delivery) (query string, args []any, er
 	if d == nil {
 		return "", nil, fmt.Errorf("outbox: %w: the delivery is nil", stream.ErrInvalidRecord)
 	}
-	return o.tables.insertOnce(), []any{onceKey(o.scope, d.Record), time.Now().UnixMilli()}, nil
+	return o.tables.insertOnce(), []any{onceKey(o.scope, d), time.Now().UnixMilli()}, nil
 }
 
 // Scope returns the same outbox with a memory of its own for Once. Without it, the second of two queues that handle
@@ -156,10 +158,9 @@ func (o *Outbox) Scope(name string) *Outbox {
 	return &scoped
 }
 
-// onceKey identifies a job. The timestamp tells apart two records to which a restored engine has given one offset.
-func onceKey(scope string, r stream.Record) string {
-	if token, ok := tokenOf(r); ok {
-		return fmt.Sprintf("%+q %s %s", scope, r.Topic, token)
-	}
-	return fmt.Sprintf("%+q %s %d %d %d", scope, r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
+// onceKey identifies a job by the fields of its delivery, which the caller may have made from a consumer's record.
+func onceKey(scope string, d *stream.Delivery) string {
+	tp := stream.TopicPartition{Topic: d.Topic, Partition: d.Partition}
+	record := identity.Of(tp, internals.FirstOffsetOf(d), d.Timestamp.UnixMilli(), nil, nil, d.Headers)
+	return fmt.Sprintf("%+q %s", scope, record.Name())
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"time"
 
@@ -22,9 +21,6 @@ const (
 	absent = -1
 )
 
-// validToken matches what crypto/rand.Text returns, which may become longer.
-var validToken = regexp.MustCompile(`^[A-Z2-7]{26,32}$`)
-
 var errBadRecord = fmt.Errorf("%w: the column record is not what Add writes", stream.ErrInvalidRecord)
 
 func isTokenHeader(h stream.Header) bool { return h.Key == tokenHeader }
@@ -35,15 +31,6 @@ func withToken(r stream.Record, token string) stream.Record {
 	headers = slices.DeleteFunc(append(headers, r.Headers...), isTokenHeader)
 	r.Headers = append(headers, stream.Header{Key: tokenHeader, Value: []byte(token)})
 	return r
-}
-
-// tokenOf returns the token of a record that a relay has produced.
-func tokenOf(r stream.Record) (token []byte, ok bool) {
-	i := slices.IndexFunc(r.Headers, isTokenHeader)
-	if i < 0 || !validToken.Match(r.Headers[i].Value) {
-		return nil, false
-	}
-	return r.Headers[i].Value, true
 }
 
 // checkRecord finds the faults that are known without the client, so that the application can still roll back.

@@ -51,9 +51,9 @@ func TestStoredForms(t *testing.T) {
 	kit.Eq(t, "value", string(record.Value), `{"session":7,"list":2,"ids":[41],"tokens":["`+token+`"]}`)
 
 	job := stream.Record{Topic: "mail", Partition: 1, Offset: 9, Timestamp: time.UnixMilli(1000)}
-	kit.Eq(t, "job without a token", onceKey("", job), `"" mail 1 9 1000`)
-	kit.Eq(t, "job with a token", onceKey("a\x00", withToken(job, token)), `"a\x00" mail `+token)
-	kit.Eq(t, "job with a false token", onceKey("", withToken(job, "\x00")), `"" mail 1 9 1000`)
+	kit.Eq(t, "job without a token", onceKey("", &stream.Delivery{Record: job}), `"" mail 1 9 1000`)
+	kit.Eq(t, "job with a token", onceKey("a\x00", &stream.Delivery{Record: withToken(job, token)}), `"a\x00" mail `+token)
+	kit.Eq(t, "job with a false token", onceKey("", &stream.Delivery{Record: withToken(job, "\x00")}), `"" mail 1 9 1000`)
 }
 
 func FuzzDecodeRecord(f *testing.F) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -59,7 +60,7 @@ func (r row) decode(maxBytes int) (stream.Record, error) {
 	if r.size > maxBytes {
 		return stream.Record{}, tooLarge(r.size, maxBytes)
 	}
-	if !validToken.MatchString(r.token) {
+	if !identity.IsRowToken(r.token) {
 		return stream.Record{}, fmt.Errorf("%w: the column token is not what Add writes", stream.ErrInvalidRecord)
 	}
 	record, err := decodeRecord(r.record)

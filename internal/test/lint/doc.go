@@ -24,7 +24,7 @@
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather
-//	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object
+//	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity
 //	    internal/kafka  internal/test/kit             base
 //
 // The rules, test files apart:

@@ -1,0 +1,79 @@
+// Package identity tells the record of a job from all others. A place alone cannot: a restore, a move and a new topic of the same
+// name each give it to another record. Tickets, idempotency keys and the outbox's Once all rest on this package.
+//
+// Invariants
+//
+//   - An identity follows from the record alone, so it costs a queue no stored byte, and any release can be the keeper.
+//   - Name and Token never change for a record. Databases and other services have stored them.
+package identity
+
+import (
+	"crypto/sha256"
+	"encoding/base32"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Record is the identity of a record.
+type Record struct {
+	kafka.TopicPartition
+	Offset    int64  // at which it was first stored; see HeaderOrigin
+	Timestamp int64  // ms
+	Checksum  uint32 // see Checksum
+	Row       string // the token of its row in an outbox; "": none
+}
+
+// Of returns the identity of a record that was first stored at an offset. It keeps none of the bytes.
+func Of(tp kafka.TopicPartition, first, timestamp int64, key, value []byte, headers []kafka.Header) Record {
+	return Record{tp, first, timestamp, Checksum(key, value), rowOf(headers)}
+}
+
+func rowOf(headers []kafka.Header) string {
+	i := slices.IndexFunc(headers, func(h kafka.Header) bool { return h.Key == kafka.HeaderOutbox })
+	if i < 0 || !IsRowToken(string(headers[i].Value)) {
+		return ""
+	}
+	return string(headers[i].Value)
+}
+
+// IsRowToken reports whether a text looks like one of crypto/rand.Text, which may become longer.
+func IsRowToken(text string) bool {
+	return 26 <= len(text) && len(text) <= 32 && strings.Trim(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Checksum sums up a record's key and value. It is never 0, which stands for an unknown one. It leaves out the headers, since
+// tracing adds some on the way to the log.
+func Checksum(key, value []byte) uint32 {
+	sum := crc32.Update(uint32(len(key)), castagnoli, key)
+	return max(crc32.Update(sum, castagnoli, value), 1)
+}
+
+// Name is the text by which the outbox's Once knows a record. A row that is sent again keeps it. The timestamp tells apart two
+// records to which a restored engine has given one offset.
+func (r *Record) Name() string {
+	if r.Row != "" {
+		return r.Topic + " " + r.Row
+	}
+	return fmt.Sprintf("%s %d %d %d", r.Topic, r.Partition, r.Offset, r.Timestamp)
+}
+
+// Token is the idempotency key of the record's job in a queue. Other services get the keys of many engines, whose records can
+// share a place and a millisecond. So the checksum counts too.
+func (r *Record) Token(queue string) string {
+	if r.Row != "" {
+		return Digest(fmt.Sprintf("%+q %s", queue, r.Name()))
+	}
+	return Digest(fmt.Sprintf("%+q %s %d", queue, r.Name(), r.Checksum))
+}
+
+// Digest returns 32 characters that stand for a text. They are safe in a URL, an HTTP header and a file name.
+func Digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return base32.StdEncoding.EncodeToString(sum[:20])
+}

@@ -1,0 +1,48 @@
+package stream
+
+import "github.com/runnelmq/runnel/internal/identity"
+
+// deliveryOrigin is what a delivery stands for, whatever becomes of its fields. It is zero if the application has made the
+// delivery.
+type deliveryOrigin struct {
+	queue  string
+	record identity.Record
+	offset int64 // the record's present one
+}
+
+// identify is the first call for a delivery of a queue. Interceptors and handlers get the record as it was before any move.
+func (d *Delivery) identify(queue string) {
+	d.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
+}
+
+// cutOrigin removes the header that a move has added, and returns the record's identity.
+func (r *Record) cutOrigin() identity.Record {
+	var first int64
+	first, r.Headers = identity.CutOrigin(r.Headers, r.Offset)
+	tp := TopicPartition{Topic: r.Topic, Partition: r.Partition}
+	return identity.Of(tp, first, r.Timestamp.UnixMilli(), r.Key, r.Value, r.Headers)
+}
+
+// Token returns the job's idempotency key, for a service that drops repeated requests: 32 letters and digits. It is the same in
+// each attempt, after a restore and after a move, and for an outbox row that is sent again. Each other job has another, also one
+// with the same ID, and so has the same record in another queue. Offset is no such key, since a restore or a move gives it to
+// other jobs.
+func (d *Delivery) Token() string {
+	if d == nil {
+		return ""
+	}
+	if d.origin.queue == "" {
+		made := d.Record
+		return new(made.cutOrigin()).Token("")
+	}
+	return d.origin.record.Token(d.origin.queue)
+}
+
+// firstOffset returns the offset that the record had before any move.
+func (d *Delivery) firstOffset() int64 {
+	if d.origin.queue != "" && d.Offset == d.origin.offset {
+		return d.origin.record.Offset
+	}
+	first, _ := identity.CutOrigin(d.Headers, d.Offset)
+	return first
+}
