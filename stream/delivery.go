@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -38,7 +38,7 @@ type Delivery struct {
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
-	// MaxJobValue is the greatest size in bytes of a result, a note or a signal.
+	// MaxJobValue is the greatest size in bytes of a result, a note or a signal. A step of package job may save 1 MiB.
 	MaxJobValue = queue.MaxValue
 	// MaxJobNotes is the most notes and signals that a job can have, and MaxJobNoteBytes the size of their names and
 	// values together.
@@ -48,7 +48,7 @@ const (
 )
 
 // SignalPrefix and a signal's name are the name of the note that Jobs.Signal sets.
-const SignalPrefix = "signal:"
+const SignalPrefix = kafka.SignalPrefix
 
 var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
 
@@ -69,7 +69,8 @@ func (d *Delivery) check(ctx context.Context) error {
 //
 // The records may go to any topics, and are partitioned by their keys. They are part of a transaction, so queues and
 // ReadCommitted consumers see them once. One without the header traceparent gets the job's. One for a topic of this queue
-// with the job's own id gets the header Replace, so that DedupWindow does not end a job that enqueues its next round.
+// with the job's own id gets the header Replace, so that DedupWindow does not end a job that enqueues its next round. That
+// round counts only if no other record replaces the job meanwhile.
 //
 // After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run
 // again. After any other error nothing has happened, and the attempt goes on. Errors: ErrRecordTooLarge; those of
@@ -92,12 +93,16 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 }
 
 func (d *Delivery) finish(ctx context.Context, result []byte, records []Record) (err error) {
-	if err := d.prepareNextRound(ctx, records); err != nil {
-		return err
+	nextRounds := d.prepareNextRounds(records)
+	if len(nextRounds) > 0 {
+		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
+		_, _ = d.lease.Queue().PlaceOf(ctx, d.lease.JobID()) // a partition that cannot be read must not end the chain
+		if err := kafka.ContextError(ctx); err != nil {
+			return err
+		}
 	}
 	observed := d.observe(true, records)
 	defer func() { observed.returned(err) }()
-
 	if len(records) == 0 {
 		commit, err := d.lease.Finish(ctx, result)
 		if err != nil {
@@ -105,34 +110,27 @@ func (d *Delivery) finish(ctx context.Context, result []byte, records []Record) 
 		}
 		return d.queue.engine.confirm(ctx, commit.Wait(ctx))
 	}
+
 	pin, err := d.lease.PinFinish(ctx, result)
 	if err != nil {
 		return err
 	}
-	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records, observed: observed})
+	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records, linked: nextRounds, observed: observed})
 }
 
-// prepareNextRound lets the records with the job's own id take that over.
-func (d *Delivery) prepareNextRound(ctx context.Context, records []Record) error {
-	hasNextRound := false
+// prepareNextRounds lets the records with the job's own id take that over, and returns their indexes.
+func (d *Delivery) prepareNextRounds(records []Record) (indexes []int) {
 	for i := range records {
 		r := &records[i]
 		if !d.isNextRound(r) {
 			continue
 		}
-		hasNextRound = true
+		indexes = append(indexes, i)
 		if !r.hasHeader(HeaderReplace) {
 			r.Headers = append(r.Headers, Replace(0))
 		}
 	}
-	if !hasNextRound {
-		return nil
-	}
-
-	// A record that has replaced the job may be unread, and the next round would then replace that one. The lookup has the
-	// queue read it, so that the job cannot be finished. A partition that cannot be read must not end the chain.
-	_, _ = d.lease.Queue().PlaceOf(ctx, d.lease.JobID())
-	return kafka.ContextError(ctx)
+	return indexes
 }
 
 // isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
@@ -150,8 +148,12 @@ func (d *Delivery) isNextRound(r *Record) bool {
 //
 // After ErrOutcomeUnknown, return the error, and ask Saved in the next attempt. Errors: ErrInvalidRecord for a bad name, or
 // one that a child has already; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
-func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) (err error) {
-	ctx = usercode.OrBackground(ctx)
+func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...Record) error {
+	return d.save(usercode.OrBackground(ctx), client.Note{Name: name, Value: value}, next)
+}
+
+func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) (err error) {
+	name := note.Name
 	if err := d.check(ctx); err != nil {
 		return err
 	}
@@ -168,13 +170,13 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 		}
 	}
 	if d.isRemote() {
-		return d.remote.Save(ctx, name, value, records)
+		return d.remote.Save(ctx, note, records)
 	}
 	observed := d.observe(false, records)
 	defer func() { observed.returned(err) }()
 
 	if len(records) == 0 {
-		commit, err := d.lease.Save(name, value)
+		commit, err := d.lease.Save(note)
 		if err != nil {
 			return err
 		}
@@ -185,11 +187,12 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 	var children []queue.NewChild
 	for i, r := range call.records {
 		if name, ok := r.header(HeaderChild); ok {
-			call.children = append(call.children, i)
+			call.linked = append(call.linked, i)
 			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
 		}
 	}
-	if call.pin, err = d.lease.PinSave(name, value, children); err != nil {
+	call.hasChildren = len(children) > 0
+	if call.pin, err = d.lease.PinSave(note, children); err != nil {
 		return err
 	}
 	return d.queue.txns.call(ctx, call)
@@ -203,10 +206,18 @@ func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	if d.leaseOrNil() == nil {
 		return nil, false, errNoEngine
 	}
-	if signal, ok := strings.CutPrefix(name, SignalPrefix); ok {
-		return d.lease.Note(jobtable.SignalNote, signal)
+	return d.lease.Note(name)
+}
+
+// recall is Saved for package job.
+func (d *Delivery) recall(names []string) (client.Memory, error) {
+	if d.isRemote() {
+		return d.remote.Recall(names)
 	}
-	return d.lease.Note(jobtable.HandlerNote, name)
+	if d.leaseOrNil() == nil {
+		return client.Memory{}, errNoEngine
+	}
+	return d.lease.Recall(names)
 }
 
 // Child returns the child that Save has given the job under this name.
@@ -252,12 +263,17 @@ func Suspend(until time.Time) error {
 // counts as replaced. So the record is never a duplicate, and the last record with an id always runs. With NotBefore, this
 // debounces a job or moves it. Without an id the header has no effect.
 //
-// A limit above 0 caps the due time at that of the first job that was replaced plus limit, so that a steady stream of
-// records still runs. It is rounded up to a millisecond.
+// Dead jobs with the id stay, but Jobs.RunNow finishes them as replaced. Once Jobs.Enqueue has returned, no earlier record of the id
+// starts, in any topic. With a plain producer, give all records of an id the same key, since order holds only in a partition.
 //
 // If the old job is in work, its handler goes on, and what it returns is ignored. With the same key and a PerKey of 1, the
-// two do not overlap. Give all records of an id the same key in any case, since order holds only in a partition. A
-// cluster without FullQueues refuses the record with ErrUnsupported.
+// two do not overlap.
+//
+// A limit above 0 caps the due time at that of the first job that was replaced plus limit, so that a steady stream of
+// records still runs. It is rounded up to a millisecond. Once it has run out, a new record keeps the old job's place among those
+// that wait. If the old job is in work by then, its success counts, and the new one starts after its attempt.
+//
+// A cluster without FullQueues refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {
 	millis := max(limit, 0).Milliseconds()
 	if limit%time.Millisecond > 0 {
@@ -269,7 +285,7 @@ func Replace(limit time.Duration) Header {
 // Child returns the header that makes a record of Delivery.Save a child of the job. The name has 1 to 1024 bytes, and is
 // unique among the job's children. The record's topic must be one of the queue's.
 //
-// The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless a dead child is
-// brought back and succeeds while the parent is dead. Cancelling a parent leaves its children running. In any other
+// The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless the parent dies
+// and is brought back: then it sees what has become of its dead children since. Cancelling a parent leaves its children running. In any other
 // record, the header has no effect. A cluster without FullQueues refuses the record with ErrUnsupported.
 func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -55,4 +56,14 @@ func (d *Delivery) passOnToken(call string, records []Record) {
 		r.Headers = slices.DeleteFunc(r.Headers, func(h Header) bool { return h.Key == kafka.HeaderOutbox })
 		r.Headers = append(r.Headers, Header{Key: kafka.HeaderOutbox, Value: derived})
 	}
+}
+
+// nextPartitioner chooses the partitions of the records of Finish and Save.
+type nextPartitioner struct{ byKey keyPartitioner }
+
+func (p *nextPartitioner) Partition(r *Record, partitions int) int32 {
+	if r.Offset == client.KeepsPartition {
+		return r.Partition
+	}
+	return p.byKey.Partition(r, partitions)
 }

@@ -144,6 +144,8 @@ type Job struct {
 	Suspended bool
 	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
 	HasNotes bool
+	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
+	ResultForgotten bool
 }
 
 func newJob(j *queue.Job) Job {
@@ -176,6 +178,7 @@ func newJob(j *queue.Job) Job {
 		job.Ended = time.UnixMilli(status.Time)
 		job.Outcome = cmp.Or(JobOutcome(j.End.Outcome), JobAccepted)
 		job.Result = bytes.Clone(j.End.Value)
+		job.ResultForgotten = j.End.Outcome == jobtable.NoOutcome
 	}
 	return job
 }
@@ -317,15 +320,18 @@ func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.F
 // Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so
 // it is how they are dismissed. If a selected job is running, its handler's context ends with the cause
 // ErrJobCancelled, and what the handler returns is ignored. The job's id is free at once. Until the handler returns,
-// the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. Errors: ErrInvalidConfig
+// the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work. A selected job cannot
+// escape by finishing with its next round during the call. Errors: ErrInvalidConfig
 // for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, client.Cancel, f, time.Time{})
 }
 
 // RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
-// with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again. If another job blocks its id,
-// it is finished as a duplicate instead, and not counted. Errors: ErrInvalidConfig for an empty filter without All.
+// with an error. QueueConfig.PerKey still applies. A dead job begins with attempt 1 again, and a dead parent after its
+// children. Only the last job of an id comes back: an earlier one is finished as replaced, if the call selects the later one too or
+// that has the header Replace. One whose id an open job blocks is finished as a duplicate. Those two are logged, and not counted.
+// Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, client.RunNow, f, time.Time{})
 }

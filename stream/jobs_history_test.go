@@ -137,9 +137,10 @@ func TestWait(t *testing.T) {
 			}
 			q := r.queue(stream.QueueConfig{KeepFinished: keep})
 			plain := r.ticket("plain")
-			r.ticket("old", stream.JobID("a"), in(time.Hour))
+			original := r.ticket("old", stream.JobID("a"), in(time.Hour))
 			duplicate := r.ticket("repeat", stream.JobID("a"))
-			kit.Eq(t, "ticket", duplicate, stream.Ticket{Topic: "jobs", Offset: 1, ID: "a", Duplicate: true})
+			original.Duplicate = true
+			kit.Eq(t, "ticket", duplicate, original)
 			r.ticket("dies", stream.JobID("b"))
 			r.ticket("cancelled", stream.JobID("c"))
 			never := r.ticket("never", in(time.Hour))

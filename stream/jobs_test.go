@@ -220,7 +220,7 @@ func TestDeadJobBlocksNoID(t *testing.T) {
 		r.cancel(stream.JobFilter{ID: "x", States: []stream.JobState{stream.JobScheduled}}, 1)
 		r.get("x", "b dead after 1")
 		r.runNow(stream.JobFilter{ID: "x"}, 1)
-		r.jobs(stream.JobFilter{}, "a ready")
+		r.jobs(stream.JobFilter{}, "b ready")
 	})
 }
 

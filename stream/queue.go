@@ -110,6 +110,9 @@ func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options queue.Me
 	options.Rate = c.Rate
 	options.Prioritize = c.Prioritize
 	options.FromGroup = c.FromGroup
+	if logger := client.JobLogger(ctx); logger != nil && !e.o.Logger.Enabled(ctx, slog.LevelWarn) {
+		options.Drops = usercode.Logger(escapingHandler{logger.Handler()}, e.logs)
+	}
 	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 // remoteJobs is an Admin that has another process do the calls of Jobs.
 type remoteJobs interface {
 	GetJob(ctx context.Context, queue, id string) (Job, error)
-	WaitForJob(ctx context.Context, queue, id string, at *queue.Place) (Job, error)
+	WaitForJob(ctx context.Context, queue string, t queue.Ticket) (Job, error)
 	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
 	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
@@ -26,19 +26,33 @@ type remoteJobs interface {
 	JobChildren(ctx context.Context, queue string, at queue.Place) iter.Seq2[ChildJob, error]
 	CheckJobTopic(ctx context.Context, queue, topic string) error
 	JobOfRecord(ctx context.Context, queue, id string, record queue.Place) (queue.Place, error)
+	TicketAt(ctx context.Context, queue string, at queue.Place) (queue.Ticket, error)
+	ReadReplacements(ctx context.Context, queue string) error
+	AnnounceReplacement(ctx context.Context, queue, id string, record queue.Place)
 }
 
-// remoteIntake implements intake. The other process remembers its last duplicates, so it needs no watch.
-type remoteIntake struct {
-	jobs *Jobs
-	id   string
+// remoteIntake implements intake.
+type remoteIntake struct{ *Jobs }
+
+// watch has nothing to do, since the other process remembers its last duplicates.
+func (in remoteIntake) watch(id string) (func(context.Context, queue.Place) (queue.Place, error), func()) {
+	jobOf := func(ctx context.Context, record queue.Place) (queue.Place, error) {
+		return in.remote.JobOfRecord(ctx, in.queue, id, record)
+	}
+	return jobOf, func() {}
 }
 
-func (in remoteIntake) JobOf(ctx context.Context, record queue.Place) (queue.Place, error) {
-	return in.jobs.remote.JobOfRecord(ctx, in.jobs.queue, in.id, record)
+func (in remoteIntake) ticketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
+	return in.remote.TicketAt(ctx, in.queue, at)
 }
 
-func (remoteIntake) Close() {}
+func (in remoteIntake) readReplacements(ctx context.Context) error {
+	return in.remote.ReadReplacements(ctx, in.queue)
+}
+
+func (in remoteIntake) announce(ctx context.Context, id string, record queue.Place) {
+	in.remote.AnnounceReplacement(ctx, in.queue, id, record)
+}
 
 type remoteAttempt = client.RemoteAttempt[Record, ChildJob]
 
@@ -60,9 +74,18 @@ func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
 // RemoteAttemptOf lets package internals reach a field. It needs no engine.
 func (admin) RemoteAttemptOf(d *Delivery) *remoteAttempt { return &d.remote }
 
-// Identify and FirstOffsetOf let package internals reach those methods. They need no engine.
-func (admin) Identify(d *Delivery, queue string) { d.identify(queue) }
-func (admin) FirstOffsetOf(d *Delivery) int64    { return d.firstOffset() }
+// These let package internals reach methods of a delivery. They need no engine.
+func (admin) Identify(d *Delivery, queue string)                        { d.identify(queue) }
+func (admin) FirstOffsetOf(d *Delivery) int64                           { return d.firstOffset() }
+func (admin) Recall(d *Delivery, names []string) (client.Memory, error) { return d.recall(names) }
+
+func (admin) SaveNote(ctx context.Context, d *Delivery, note client.Note, next []Record) error {
+	return d.save(ctx, note, next)
+}
+
+// TicketOf and HasFullQueues do so for package job.
+func (admin) TicketOf(p Producer, r *Record, receipt Receipt) Ticket { return ticketOf(p, r, receipt) }
+func (admin) HasFullQueues(j *Jobs) bool                             { return j.engine != nil || j.remote != nil }
 
 // clusterTxn produces records, calls link with their results, and commits them together with the receipts. After an error,
 // either nothing has happened, or nothing that the engine does counts any more.

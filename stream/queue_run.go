@@ -97,6 +97,8 @@ func (d *runDriver) Job(lease *queue.Lease) client.Job {
 	return client.Job{Partition: lease.TopicPartition, Offset: lease.Offset, Attempt: int(lease.Attempt)}
 }
 
+func (d *runDriver) ContextOf(lease *queue.Lease) *client.HandlerContext { return &lease.Handler }
+
 func (d *runDriver) Deliver(lease *queue.Lease) *Delivery {
 	delivery := d.newDelivery(lease)
 	d.interceptConsume(delivery)

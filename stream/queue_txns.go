@@ -39,11 +39,12 @@ type queueTxns struct {
 
 // txnCall is one call of Finish or Save.
 type txnCall struct {
-	lease    *queue.Lease
-	pin      *queue.Pin
-	records  []Record
-	children []int // indexes of records
-	result   chan error
+	lease       *queue.Lease
+	pin         *queue.Pin
+	records     []Record
+	linked      []int // the indexes of the records that are children or next rounds
+	hasChildren bool
+	result      chan error
 
 	observed observedCall
 	produced []Result // of the records, in the last transaction that has tried them
@@ -190,6 +191,7 @@ func (t *queueTxns) begin() (*transaction, error) {
 		var err error
 		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
 			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: queue.MaxNextBytes, BufferMemory: 2 * queue.MaxNextBytes,
+			Partitioner: &nextPartitioner{},
 		})
 		if err != nil {
 			return nil, kafka.Certain(err)
@@ -217,7 +219,7 @@ func (t *queueTxns) produce(tx *transaction, calls []*txnCall) error {
 func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 	for _, c := range calls {
 		var places []queue.Place
-		for _, i := range c.children {
+		for _, i := range c.linked {
 			at := results[i].Receipt
 			places = append(places, placeOf(at.Topic, at.Partition, at.Offset))
 		}
@@ -229,7 +231,7 @@ func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 			}
 		}
 	}
-	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return len(c.children) > 0 }); i >= 0 {
+	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return c.hasChildren }); i >= 0 {
 		return calls[i].lease.Queue().Flush(t.ctx)
 	}
 	return nil

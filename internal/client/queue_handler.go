@@ -41,7 +41,9 @@ const useBackoff = -1
 type Ack struct {
 	Type   AckType
 	Delay  time.Duration // of a Release or Snooze; not negative
-	Reason string        // of a Release or Reject
+	Reason string        // of a Release or Reject, and of a Snooze that follows a failure
+	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit; see kafka.Extend.
+	Extends bool
 
 	// A Snooze may be a suspension; see kafka.Delayed.
 	IsSuspension bool
@@ -66,19 +68,23 @@ func HandlerInterceptors[Delivery, Interceptor any](all []Interceptor) (found []
 	return found
 }
 
-// handle runs the handler for a lease, and acknowledges it however it ends.
-func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) {
+// handle runs the handler for a lease, and acknowledges it however it ends. It reports whether the worker is needed no more.
+func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Lease) (isSurplus bool) {
+	scope := r.Driver.ContextOf(lease)
+	*scope = HandlerContext{lease: lease, shift: r.crew.beginShift()}
+	defer func() { isSurplus = scope.shift.end() }()
+
 	// If the record and the stop have come together, the job runs only if its attempt would be lost otherwise.
 	stopping := r.taking.Err() != nil || r.Life.IsClosing()
 	if stopping && !r.ReturnUsesAttempt {
 		worker.Acknowledge(lease, Ack{Type: Return})
-		return
+		return false
 	}
 	ctx, cancel := worker.Limit(r.handling, lease)
 	defer cancel()
 	if ctx.Err() != nil && errors.Is(context.Cause(ctx), kafka.ErrJobCancelled) {
 		worker.Acknowledge(lease, Ack{Type: Return})
-		return
+		return false
 	}
 
 	var (
@@ -89,7 +95,10 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	)
 	defer func() {
 		panicked := recover()
-		if !returned {
+		if !returned && scope.exitError != nil {
+			err = scope.exitError
+			ack = ackFor(err)
+		} else if !returned {
 			err = r.reportCrash(lease, panicked)
 			ack = Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 		}
@@ -98,10 +107,12 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	}()
 
 	delivery := r.Driver.Deliver(lease)
-	ctx, ends = r.interceptHandle(ctx, delivery)
+	scope.Context = ctx
+	ctx, ends = r.interceptHandle(scope, delivery)
 	err = r.Handler(ctx, delivery)
 	ack = ackFor(err) // the error's methods may panic too
 	returned = true
+	return false
 }
 
 // ackFor returns what a handler asks for by returning err.
@@ -113,13 +124,19 @@ func ackFor(err error) Ack {
 		return Ack{Type: Reject, Reason: err.Error()}
 	}
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
-	switch {
-	case !ok:
-		return Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
-	case delayed.IsSnooze:
-		return Ack{Type: Snooze, Delay: max(delayed.Delay, 0), IsSuspension: delayed.IsSuspension, Until: delayed.Until}
+	if ok && delayed.IsSnooze {
+		ack := Ack{Type: Snooze, Delay: max(delayed.Delay, 0), IsSuspension: delayed.IsSuspension, Until: delayed.Until}
+		if delayed.Err != nil {
+			ack.Reason = delayed.Err.Error()
+		}
+		return ack
 	}
-	return Ack{Type: Release, Delay: max(delayed.Delay, 0), Reason: err.Error()}
+
+	ack := Ack{Type: Release, Delay: useBackoff, Reason: err.Error(), Extends: kafka.IsExtended(err)}
+	if ok {
+		ack.Delay = max(delayed.Delay, 0)
+	}
+	return ack
 }
 
 var errGoexit = errors.New("the handler called runtime.Goexit")

@@ -9,7 +9,8 @@ import (
 // be produced. The types are parameters only because this package lies below package stream.
 type RemoteAttempt[Record, ChildJob any] interface {
 	Finish(ctx context.Context, result []byte, next []Record) error
-	Save(ctx context.Context, name string, value []byte, next []Record) error
+	Save(ctx context.Context, note Note, next []Record) error
+	Recall(names []string) (Memory, error)
 	Saved(name string) (value []byte, ok bool, err error)
 	Child(name string) (child ChildJob, ok bool, err error)
 	Now() time.Time

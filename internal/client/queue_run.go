@@ -14,6 +14,9 @@ import (
 // handlerGrace is how long Run waits for handlers after it has ended their contexts.
 const handlerGrace = 100 * time.Millisecond
 
+// stepsShareOfDrain divides DrainTimeout. In the first part a short workflow can still finish, and the rest is for the last step.
+const stepsShareOfDrain = 10
+
 // QueueDriver is the backend of one call of Queue.Run. A Lease is its hold on one record, and a Delivery is what the
 // handler gets. All workers call it at once.
 type QueueDriver[Lease, Delivery any] interface {
@@ -21,6 +24,8 @@ type QueueDriver[Lease, Delivery any] interface {
 	NewWorker() QueueWorker[Lease]
 	// Job names the record and the attempt.
 	Job(Lease) Job
+	// ContextOf returns the memory for the context of the lease's handler.
+	ContextOf(Lease) *HandlerContext
 	// Deliver returns the record for the handler, after the interceptors' OnConsume.
 	Deliver(Lease) Delivery
 	// Drain is called when Run begins to stop.
@@ -61,12 +66,13 @@ type QueueRun[Lease, Delivery any] struct {
 	handling context.Context // ends when the drain is over
 	busy     atomic.Int64    // goroutines, and one for Run until it drains
 	idle     chan struct{}   // closed when busy reaches 0
+	crew     crew
 }
 
 // Run calls the handler on Workers goroutines until ctx ends or the queue closes. Then it stops in steps:
 //
 //  1. Workers take no further record.
-//  2. Running handlers have DrainTimeout to finish, unless Close runs out of time.
+//  2. Running handlers have DrainTimeout to finish, unless Close runs out of time. After a tenth of it, workflows are put down.
 //  3. Their contexts end, and they have handlerGrace to return. Whatever they return now, their records go back.
 //  4. The driver takes back the records of handlers that are stuck, and makes all acknowledgements durable.
 func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
@@ -83,6 +89,8 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 	r.taking = ctx
 	r.handling = handling
 	r.idle = make(chan struct{})
+	r.crew.turns = make(chan struct{}, r.Workers)
+	r.crew.hire = func() { r.Go(r.work) }
 	r.busy.Add(1)
 	for range r.Workers {
 		r.Go(r.work)
@@ -97,7 +105,9 @@ func (r *QueueRun[Lease, Delivery]) Run(ctx context.Context) error {
 
 	r.Driver.Drain()
 	r.done()
-	r.awaitIdle(r.DrainTimeout, r.Life.Aborted.Done())
+	r.awaitIdle(r.DrainTimeout/stepsShareOfDrain, r.Life.Aborted.Done())
+	r.crew.isStopping.Store(true)
+	r.awaitIdle(r.DrainTimeout-r.DrainTimeout/stepsShareOfDrain, r.Life.Aborted.Done())
 	stopHandlers()
 	r.awaitIdle(handlerGrace, nil)
 
@@ -128,6 +138,9 @@ func (r *QueueRun[Lease, Delivery]) done() {
 
 // awaitIdle waits until all goroutines have ended, limit has passed, or abort is closed.
 func (r *QueueRun[Lease, Delivery]) awaitIdle(limit time.Duration, abort <-chan struct{}) {
+	if limit <= 0 {
+		return
+	}
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
@@ -149,10 +162,9 @@ func (r *QueueRun[Lease, Delivery]) work() {
 	defer worker.Close()
 	for {
 		lease, err := worker.Acquire(r.taking)
-		if err != nil {
+		if err != nil || r.handle(worker, lease) {
 			stopped = true
 			return
 		}
-		r.handle(worker, lease)
 	}
 }

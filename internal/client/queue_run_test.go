@@ -18,6 +18,7 @@ type channels struct {
 	leases   chan int
 	acks     chan Ack
 	finished error
+	handler  HandlerContext
 }
 
 func (c *channels) Acquire(ctx context.Context) (int, error) {
@@ -33,6 +34,8 @@ func (c *channels) Limit(parent context.Context, _ int) (context.Context, contex
 	return parent, func() {}
 }
 
+func (c *channels) ContextOf(int) *HandlerContext { return &c.handler }
+
 func (c *channels) NewWorker() QueueWorker[int]  { return c }
 func (c *channels) Drain()                       {}
 func (c *channels) Close()                       {}
@@ -43,10 +46,12 @@ func (c *channels) Finish(context.Context) error { return c.finished }
 
 func newRun(handler func(context.Context, int) error) (*QueueRun[int, int], *channels) {
 	driver := &channels{leases: make(chan int), acks: make(chan Ack, 1)}
-	return &QueueRun[int, int]{
+	run := &QueueRun[int, int]{
 		Driver: driver, Life: NewQueueLife(), Handler: handler, Workers: 1, DrainTimeout: time.Minute, Logger: discard,
 		Backoff: &JobBackoff{Custom: func(attempt int) time.Duration { return time.Duration(attempt) }},
-	}, driver
+	}
+	run.crew.turns = make(chan struct{}, 1) // for the tests that call handle without Run
+	return run, driver
 }
 
 // One worker acknowledges for a handler however that ends, and goes on.

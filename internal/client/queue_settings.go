@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"context"
+	"log/slog"
+)
 
 type deferSettingsKey struct{}
 
@@ -13,3 +16,17 @@ func DeferSettings(ctx context.Context) context.Context {
 
 // DefersSettings reports whether ctx stems from DeferSettings.
 func DefersSettings(ctx context.Context) bool { return ctx.Value(deferSettingsKey{}) != nil }
+
+type jobLoggerKey struct{}
+
+// WithJobLogger returns a context with which NewQueue gives a queue the logger of package job, which may be nil. If the queue
+// runs in this process, and its client has no logger, it tells that one what it drops.
+func WithJobLogger(ctx context.Context, logger *slog.Logger) context.Context {
+	return context.WithValue(ctx, jobLoggerKey{}, logger)
+}
+
+// JobLogger returns the logger of WithJobLogger, or nil.
+func JobLogger(ctx context.Context) *slog.Logger {
+	logger, _ := ctx.Value(jobLoggerKey{}).(*slog.Logger)
+	return logger
+}

@@ -10,6 +10,7 @@ import (
 const (
 	WarnMissingTopic    = "a topic of the queue does not exist; the queue waits for it"
 	WarnChangedSettings = "NewQueue has changed the settings of a queue that is open; the new ones apply to all its workers"
+	WarnUnannounced     = "a replacement is stored, but the queue has not confirmed it; the old job ends when the queue reads the record"
 	WarnOverrun         = "queue handler has not returned within MaxRunTime; its job and its worker wait for it"
 )
 

@@ -27,11 +27,7 @@ type feed struct {
 	stopFetches context.CancelFunc
 	fetches     sync.WaitGroup
 
-	// Callers of CatchUp share a look at the ends of the logs that has begun after their calls.
-	looking  turn
-	looks    atomic.Int64 // that have begun
-	lastLook int64        // the one that has found ends
-	ends     stream.Offsets
+	logEnds, stableEnds endsLook
 }
 
 func newFeed(t *term) (*feed, error) {
@@ -41,7 +37,9 @@ func newFeed(t *term) (*feed, error) {
 	}
 	f := &feed{
 		term: t, fetcher: fetcher, isStale: make(chan struct{}, 1),
-		turn: make(turn, 1), looking: make(turn, 1), stopFetches: func() {},
+		turn: make(turn, 1), stopFetches: func() {},
+		logEnds:    endsLook{isolation: stream.ReadUncommitted, looking: make(turn, 1)},
+		stableEnds: endsLook{isolation: stream.ReadCommitted, looking: make(turn, 1)},
 	}
 	t.onClose(func() {
 		f.stopFetching()

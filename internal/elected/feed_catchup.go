@@ -3,6 +3,7 @@ package elected
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -10,8 +11,22 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-func (f *feed) CatchUp(ctx context.Context) error {
-	ends, err := f.lookAtEnds(ctx)
+// endsLook lets callers share a look at the ends of the logs that has begun after their calls.
+type endsLook struct {
+	isolation stream.Isolation
+	looking   turn
+	looks     atomic.Int64 // that have begun
+	lastLook  int64        // the one that has found ends
+	ends      stream.Offsets
+}
+
+// CatchUp goes beyond the last stable offset: a job whose produce has returned may lie behind an open transaction.
+func (f *feed) CatchUp(ctx context.Context) error { return f.catchUp(ctx, &f.logEnds) }
+
+func (f *feed) catchUpToStable(ctx context.Context) error { return f.catchUp(ctx, &f.stableEnds) }
+
+func (f *feed) catchUp(ctx context.Context, l *endsLook) error {
+	ends, err := f.lookAtEnds(ctx, l)
 	if err != nil {
 		return fmt.Errorf("cannot find the ends of the queue's topics: %w", err)
 	}
@@ -23,19 +38,19 @@ func (f *feed) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-func (f *feed) lookAtEnds(ctx context.Context) (stream.Offsets, error) {
-	earlier := f.looks.Load()
+func (f *feed) lookAtEnds(ctx context.Context, l *endsLook) (stream.Offsets, error) {
+	earlier := l.looks.Load()
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*f.term.Timeout, kafka.ErrTimeout) // in an outage, no look can be shared
 	defer cancel()
-	if err := f.looking.take(ctx); err != nil {
+	if err := l.looking.take(ctx); err != nil {
 		return nil, err
 	}
-	defer f.looking.release()
-	if f.lastLook > earlier {
-		return f.ends, nil
+	defer l.looking.release()
+	if l.lastLook > earlier {
+		return l.ends, nil
 	}
 
-	look := f.looks.Add(1)
+	look := l.looks.Add(1)
 	if err := f.refresh(ctx); err != nil {
 		return nil, err
 	}
@@ -43,11 +58,10 @@ func (f *feed) lookAtEnds(ctx context.Context) (stream.Offsets, error) {
 	for _, p := range f.term.mirror.All() {
 		tps = append(tps, p.TopicPartition)
 	}
-	// The last stable offset would not do: a job whose produce has returned may lie behind an open transaction.
-	ends, err := f.term.Cluster.Ends(ctx, stream.ReadUncommitted, tps...)
+	ends, err := f.term.Cluster.Ends(ctx, l.isolation, tps...)
 	if err == nil {
-		f.lastLook = look
-		f.ends = ends
+		l.lastLook = look
+		l.ends = ends
 	}
 	return ends, err
 }

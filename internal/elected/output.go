@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -51,6 +52,9 @@ type statePartitioner struct {
 func (p statePartitioner) Partition(r *stream.Record, partitions int) int32 {
 	if r.Topic == p.state {
 		return 0
+	}
+	if r.Offset == client.KeepsPartition {
+		return r.Partition
 	}
 	return p.others.Partition(r, partitions)
 }

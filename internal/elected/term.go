@@ -95,6 +95,10 @@ type host struct {
 	*output
 }
 
+// CatchUp and CatchUpToStable implement queue.CopyingHost.
+func (h host) CatchUp(ctx context.Context) error         { return h.term.feed.CatchUp(ctx) }
+func (h host) CatchUpToStable(ctx context.Context) error { return h.term.feed.catchUpToStable(ctx) }
+
 func (t *term) openEngine() (err error) {
 	if t.log, err = t.openStateLog(t.ctx); err != nil {
 		return err

@@ -54,13 +54,17 @@ func FindOpenJob(ctx context.Context, eng *stream.Engine, topic, id string) (que
 // RemoteAttempt stands behind a delivery whose queue runs in another process.
 type RemoteAttempt = client.RemoteAttempt[stream.Record, stream.ChildJob]
 
-// Queues has what the packages keeper and elected need of package stream. See the methods in stream/queue_remote.go.
+// Queues has what the packages keeper, elected and job need of package stream. See the methods in stream/queue_remote.go.
 type Queues interface {
 	JoinQueue(ctx context.Context, c stream.QueueConfig, options queue.MemberOptions) (*queue.Member, error)
 	DeliveryOf(lease *queue.Lease) *stream.Delivery
 	RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt
 	Identify(d *stream.Delivery, queue string)
 	FirstOffsetOf(d *stream.Delivery) int64
+	Recall(d *stream.Delivery, names []string) (client.Memory, error)
+	SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error
+	TicketOf(p stream.Producer, r *stream.Record, receipt stream.Receipt) stream.Ticket
+	HasFullQueues(j *stream.Jobs) bool
 	CommitOnCluster(queue string, commit func([]stream.Record, func([]stream.Result) error, func(*meta.Batch)) error)
 }
 
@@ -75,3 +79,21 @@ func Identify(d *stream.Delivery, queue string) { QueuesOf(nil).Identify(d, queu
 
 // FirstOffsetOf returns the offset that the record of a delivery had before any move.
 func FirstOffsetOf(d *stream.Delivery) int64 { return QueuesOf(nil).FirstOffsetOf(d) }
+
+// Recall is Delivery.Saved for several notes, and says what a workflow has to know of its job. It marks no signal as read.
+func Recall(d *stream.Delivery, names ...string) (client.Memory, error) {
+	return QueuesOf(nil).Recall(d, names)
+}
+
+// SaveNote is Delivery.Save for the note of a workflow's call.
+func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {
+	return QueuesOf(nil).SaveNote(ctx, d, note, next)
+}
+
+// TicketOf returns the ticket of a record that a producer has stored.
+func TicketOf(p stream.Producer, r *stream.Record, receipt stream.Receipt) stream.Ticket {
+	return QueuesOf(nil).TicketOf(p, r, receipt)
+}
+
+// HasFullQueues reports whether a queue is more than a share group.
+func HasFullQueues(j *stream.Jobs) bool { return QueuesOf(nil).HasFullQueues(j) }

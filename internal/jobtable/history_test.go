@@ -83,8 +83,10 @@ func (m *sideModel) act() {
 		m.table.SetNote(offset, note)
 		m.notes[fmt.Sprint(offset, "/", note.Name)] = string(note.Value)
 	case n < 14:
-		for next := kit.Must(m.table.RemoveNotes(offset, "", 2))(m); next != ""; {
-			next = kit.Must(m.table.RemoveNotes(offset, next, 2))(m)
+		for next, isFirst := "", true; isFirst || next != ""; isFirst = false {
+			var err error
+			next, _, err = m.table.RemoveNotes(offset, next, 2)
+			kit.Check(m, err)
 		}
 		maps.DeleteFunc(m.notes, func(key, _ string) bool { return int64(key[0]-'0') == offset })
 	case n < 18 && m.running == nil:
@@ -186,7 +188,8 @@ func TestHistoryAndNotesAsAModel(t *testing.T) {
 		m.endCommit(true)
 		kit.Check(t, m.table.ForgetFrom(0))
 		for offset := range int64(3) {
-			kit.Must(m.table.RemoveNotes(offset, "", math.MaxInt))(t)
+			_, _, err := m.table.RemoveNotes(offset, "", math.MaxInt)
+			kit.Check(t, err)
 		}
 		m.store.checkpoint(m.topic)
 		kit.Eq(t, "keys that are left", m.store.keys, map[string]string{})
@@ -237,7 +240,7 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 	kit.Check(t, err)
 	table := tables[0]
 	place := Place{[16]byte{15: 1}, Location{2, 3}}
-	table.SetNoteTotals(1, NoteTotals{1, 2, 3, 4})
+	table.SetNoteTotals(1, NoteTotals{Notes: 1, Bytes: 2, Children: 3, OpenChildren: 4})
 	table.SetNote(1, Note{HandlerNote, "a", []byte("v")})
 	table.SetNote(1, Note{SignalNote, "b", nil})
 	table.SetNote(1, Note{ChildNote, "c", (&Child{place, End{Died, []byte("r")}}).Encode()})

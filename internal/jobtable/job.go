@@ -110,6 +110,15 @@ const (
 	Numbered
 	// Woken says that it is Numbered, and that a signal has come or its last child has ended during this attempt.
 	Woken
+	// Superseded says that it is dead, and that a later record of its id has taken its place.
+	Superseded
+	// Overdue says that the limit of its debounce has run out. If it waits, it has the place in the line of the job that it has
+	// replaced. If it is Replaced, its attempt may still succeed.
+	Overdue
+	// Interrupted says that an attempt has ended without a word from its handler, which may have been in a step.
+	Interrupted
+	// Extended says that its handler has asked for further attempts, whatever the queue's limit.
+	Extended
 )
 
 // MaxID is the greatest length of a job's id in bytes.
@@ -162,6 +171,9 @@ func (j *Job) SetLeaseNumber(number int64) {
 func (j *Job) IsOpen() bool {
 	return j.State != Finished && j.State != Accepted && !j.State.IsDead() && !j.Is(Cancelled)
 }
+
+// MayStillSucceed reports whether the job has given its id to a later record, and may finish its attempt all the same.
+func (j *Job) MayStillSucceed() bool { return j.Is(Replaced) && j.Is(Overdue) }
 
 // Len returns the number of offsets in the span.
 func (j *Job) Len() int64 { return j.Followers + 1 }

@@ -16,6 +16,12 @@ const (
 	SignalNote NoteKind = 2
 	// ChildNote holds a Child.
 	ChildNote NoteKind = 3
+
+	// 9c9eeab6 lacks the others. It passes over them, and removes those of a job together with the rest.
+	signalFactsNote NoteKind = 4
+	childFactsNote  NoteKind = 5
+	successorNote   NoteKind = 6
+	overdueNote     NoteKind = 7
 )
 
 // NoteKind says where a note comes from. Each kind has names of its own.
@@ -65,24 +71,31 @@ func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (note
 	return notes, err
 }
 
-// RemoveNotes removes up to limit notes of a job. from is "" or the next of the last call, which is "" if none is left.
-func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, err error) {
+// RemoveNotes removes up to limit notes of a job. from is "" or the next of the last call, which is "" if none is left. It also
+// returns the signals among them that no handler has read.
+func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, unread []SignalFacts, err error) {
 	var keys []string
 	from = max(from, offsetKey(kindNote, offset))
-	err = t.scanKeys(from, offsetKey(kindNote, offset+1), func(key, _ []byte) (more bool) {
+	err = t.scanKeys(from, offsetKey(kindNote, offset+1), func(key, value []byte) (more bool) {
 		keys = append(keys, string(key))
+		if len(key) > offsetKeyLength && NoteKind(key[offsetKeyLength]) == signalFactsNote {
+			if facts, err := decodeSignalFacts(string(key[offsetKeyLength+1:]), value); err == nil && !facts.WasRead {
+				unread = append(unread, facts)
+			}
+		}
 		return len(keys) < limit
 	})
 	if err != nil {
-		return from, err
+		return from, nil, err
 	}
+
 	for _, key := range keys {
 		t.deleteKey(key)
 	}
 	if len(keys) < limit {
-		return "", nil
+		return "", unread, nil
 	}
-	return keys[limit-1] + "\x00", nil
+	return keys[limit-1] + "\x00", unread, nil
 }
 
 // FirstWithNotes returns the lowest offset from this one on that has notes, or math.MaxInt64.
@@ -109,10 +122,15 @@ func NotesFrom(offset int64) (from, to string) {
 	return offsetKey(kindNote, offset), string([]byte{kindNote + 1})
 }
 
-// NoteTotals counts the notes of a job.
+// NoteTotals counts the notes of a job, and has the few other numbers that only a job with notes needs.
 type NoteTotals struct {
 	Notes, Bytes           int64 // of its handler and its signals
 	Children, OpenChildren int64
+
+	// A keeper of 9c9eeab6 sets these back to 0.
+	Reached   int64 // the most calls that its handler had begun when it saved one
+	RevivedAt int64 // when it was last brought back from the dead
+	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
 }
 
 // NoteTotals returns zeros for a job without notes.
@@ -126,12 +144,21 @@ func (t *Table) NoteTotals(offset int64) (totals NoteTotals, err error) {
 
 // SetNoteTotals stores the totals.
 func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
-	t.setKey(noteKey(offset, noteTotals, ""), appendVarints(nil, n.Notes, n.Bytes, n.Children, n.OpenChildren))
+	v := appendVarints(nil, n.Notes, n.Bytes, n.Children, n.OpenChildren)
+	if n.Reached != 0 || n.HurriedAt != 0 {
+		v = appendVarints(v, n.Reached, n.RevivedAt, n.HurriedAt)
+	}
+	t.setKey(noteKey(offset, noteTotals, ""), v)
 }
 
 func decodeNoteTotals(v []byte) (NoteTotals, error) {
 	r := reader{rest: v}
-	totals := NoteTotals{r.number(), r.number(), r.number(), r.number()}
+	totals := NoteTotals{Notes: r.number(), Bytes: r.number(), Children: r.number(), OpenChildren: r.number()}
+	if len(r.rest) > 0 {
+		totals.Reached = r.number()
+		totals.RevivedAt = r.number()
+		totals.HurriedAt = r.number()
+	}
 	if r.failed {
 		return NoteTotals{}, corrupt("totals of notes", v)
 	}
@@ -142,11 +169,20 @@ func checkNote(key, value []byte) (err error) {
 	if _, err := decodeOffsetKey(key); err != nil || len(key) == offsetKeyLength {
 		return corrupt("note of a job", key)
 	}
+	name := string(key[offsetKeyLength+1:])
 	switch NoteKind(key[offsetKeyLength]) {
 	case noteTotals:
 		_, err = decodeNoteTotals(value)
 	case ChildNote:
 		_, err = DecodeChild(value)
+	case signalFactsNote:
+		_, err = decodeSignalFacts(name, value)
+	case childFactsNote:
+		_, err = decodeChildFacts(value)
+	case successorNote:
+		_, err = decodeSuccessor(name, value)
+	case overdueNote:
+		_, err = decodeOverdue(name)
 	}
 	return err
 }

@@ -16,6 +16,7 @@ type Receipt struct {
 	Finishes bool   // the job is accepted; otherwise it gets a HandlerNote
 	Name     string // of the note
 	Value    []byte // the result, or that of the note
+	// Children are those of a note. A receipt that finishes its job has the job's next rounds here, without names.
 	Children []NamedChild
 }
 
@@ -32,11 +33,7 @@ func (r *Receipt) Key() string {
 
 // Encode returns the value for Key.
 func (r *Receipt) Encode() []byte {
-	var finishes int64
-	if r.Finishes {
-		finishes = 1
-	}
-	v := appendText(appendVarints(nil, finishes, r.Time), r.Name)
+	v := appendText(appendVarints(nil, oneIf(r.Finishes), r.Time), r.Name)
 	v = appendText(v, string(r.Value))
 	for _, c := range r.Children {
 		v = appendText(c.Place.appendTo(v), c.Name)

@@ -31,6 +31,8 @@ type Table struct {
 	buffered  buffer
 	chunk     openChunk
 
+	lacksOverdue bool // it is known to have no OverdueEntry
+
 	stored    Summary // as of the last checkpoint
 	isChanged bool    // it is in Topic.changed
 	isYoung   bool    // it is in Topic.youngTables

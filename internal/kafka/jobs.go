@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"strings"
 	"time"
 )
 
@@ -13,6 +14,9 @@ const (
 	HeaderChild   = "runnel.child"
 	HeaderKind    = "runnel.kind"
 )
+
+// SignalPrefix is stream.SignalPrefix.
+const SignalPrefix = "signal:"
 
 // HeaderOutbox holds the token by which stream/outbox knows a job.
 const HeaderOutbox = "runnel.outbox"
@@ -40,6 +44,20 @@ func (r *rejection) Error() string {
 	return r.err.Error()
 }
 
+// Extend returns the error with which a handler fails its attempt, and leaves the job another one whatever the queue's limit. It
+// has the text of err and matches it.
+func Extend(err error) error { return &extension{err} }
+
+// IsExtended reports whether err is or wraps an error of Extend.
+func IsExtended(err error) bool {
+	_, ok := errors.AsType[*extension](err)
+	return ok
+}
+
+type extension struct{ error }
+
+func (e *extension) Unwrap() error { return e.error }
+
 // Delayed is the error of stream.Snooze, stream.Suspend and stream.RetryAfter.
 type Delayed struct {
 	Delay    time.Duration
@@ -65,4 +83,18 @@ func (d *Delayed) Error() string {
 		return "snoozed for " + d.Delay.String()
 	}
 	return "retry after " + d.Delay.String()
+}
+
+// MaxReason is the greatest length in bytes of the error text that a job keeps.
+const MaxReason = 1024
+
+// Shorten returns the reason as valid UTF-8 of at most limit bytes, in memory of its own.
+func Shorten(reason string, limit int) string {
+	const more = "..."
+	cut := len(reason) > limit
+	reason = strings.ToValidUTF8(reason[:min(len(reason), limit)], "\uFFFD")
+	if cut || len(reason) > limit {
+		return strings.ToValidUTF8(reason[:min(len(reason), limit-len(more))], "") + more
+	}
+	return strings.Clone(reason)
 }

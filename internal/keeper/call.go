@@ -23,6 +23,13 @@ type call interface {
 	serve(ctx context.Context, in *incoming) error
 }
 
+// refinement is a call that adds to an older one. A keeper that refuses it gets the older one, whose results it shares. On Kafka
+// any call may reach another keeper than the last, so a client keeps no version in mind.
+type refinement interface {
+	call
+	older() call
+}
+
 // calls has the type of each kind. Their positions are sent, so new ones go at the end.
 var calls = []reflect.Type{
 	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](), reflect.TypeFor[adoptCall](),
@@ -33,6 +40,10 @@ var calls = []reflect.Type{
 	reflect.TypeFor[signalCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[checkTopicCall](),
 	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
 	reflect.TypeFor[explainCall](), reflect.TypeFor[offsetsCall](),
+	// 9c9eeab6 has only those above.
+	reflect.TypeFor[extendingAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
+	reflect.TypeFor[waitForTicketCall](), reflect.TypeFor[ticketCall](), reflect.TypeFor[readReplacementsCall](),
+	reflect.TypeFor[announceCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -103,7 +114,7 @@ func QueueOf(request []byte) (queue string) {
 // IsPatient reports whether a request may wait for days, and so should give way when memory is scarce.
 func IsPatient(request []byte) bool {
 	kind, _ := binary.Varint(request)
-	return kind == int64(kindOf((*waitCall)(nil)))
+	return kind == int64(kindOf((*waitCall)(nil))) || kind == int64(kindOf((*waitForTicketCall)(nil)))
 }
 
 // Memory returns about how many bytes the keeper needs to decode and serve a request of this size.

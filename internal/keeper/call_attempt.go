@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -117,7 +118,9 @@ func (s *saveCall) arguments(c *codec) {
 	c.flag(&s.changesNote)
 }
 
-func (s *saveCall) serve(ctx context.Context, in *incoming) error {
+func (s *saveCall) serve(ctx context.Context, in *incoming) error { return s.serveAt(ctx, in, 0) }
+
+func (s *saveCall) serveAt(ctx context.Context, in *incoming, position int64) error {
 	return in.exclusively(ctx, exclusiveKey{s.lease, s.name}, func(ctx context.Context) error {
 		d, err := in.delivery(s.lease)
 		if err != nil {
@@ -131,8 +134,25 @@ func (s *saveCall) serve(ctx context.Context, in *incoming) error {
 				return err
 			}
 		}
-		return d.Save(ctx, s.name, s.value, s.records...)
+		return internals.SaveNote(ctx, d, client.Note{Name: s.name, Value: s.value, Position: position}, s.records)
 	})
+}
+
+// saveStepCall has the client.Note.Position of a workflow's call.
+type saveStepCall struct {
+	saveCall
+	position int64
+}
+
+func (s *saveStepCall) older() call { return &s.saveCall }
+
+func (s *saveStepCall) arguments(c *codec) {
+	s.saveCall.arguments(c)
+	number(c, &s.position)
+}
+
+func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
+	return s.serveAt(ctx, in, s.position)
 }
 
 // noteArguments names a note or a child.
@@ -162,6 +182,42 @@ func (s *savedCall) serve(_ context.Context, in *incoming) error {
 	d, err := in.delivery(s.lease)
 	if err == nil {
 		s.value, s.ok, err = d.Saved(s.name)
+	}
+	return err
+}
+
+// maxRecalled bounds the reply of a recallCall.
+const maxRecalled = 8
+
+type recallCall struct {
+	lease queue.LeaseID
+	names []string
+
+	memory client.Memory
+}
+
+func (r *recallCall) arguments(c *codec) {
+	c.leaseID(&r.lease)
+	list(c, &r.names, (*codec).text)
+	c.require(len(r.names) <= maxRecalled)
+}
+
+func (r *recallCall) results(c *codec) {
+	m := &r.memory
+	list(c, &m.Notes, func(c *codec, n *client.RecalledNote) {
+		c.bytes(&n.Value)
+		number(c, &n.Time)
+	})
+	for _, field := range [...]*int64{&m.Count, &m.Bytes, &m.Reached, &m.RevivedAt, &m.HurriedAt} {
+		number(c, field)
+	}
+	c.flag(&m.WasInterrupted)
+}
+
+func (r *recallCall) serve(_ context.Context, in *incoming) error {
+	d, err := in.delivery(r.lease)
+	if err == nil {
+		r.memory, err = internals.Recall(d, r.names...)
 	}
 	return err
 }

@@ -49,30 +49,6 @@ func (g *getCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// WaitForJob is stream.Jobs.Wait, or with a place WaitFor. It waits through an outage of any length.
-func (c *Client) WaitForJob(ctx context.Context, queue, id string, at *queue.Place) (stream.Job, error) {
-	wait := waitCall{jobArguments: jobArguments{id, at}}
-	_, err := c.repeat(ctx, queue, &wait, forEver)
-	return wait.job, err
-}
-
-type waitCall struct {
-	jobArguments
-
-	job stream.Job
-}
-
-func (w *waitCall) results(c *codec) { c.job(&w.job) }
-
-func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
-	if w.at == nil {
-		w.job, err = in.jobs().Wait(ctx, w.id)
-		return err
-	}
-	w.job, err = in.jobs().WaitFor(ctx, stream.Ticket{Topic: w.at.Topic, Partition: w.at.Partition, Offset: w.at.Offset, ID: w.id})
-	return err
-}
-
 // maxPageJobs limits the jobs of a pageCall, each of which may have a large record.
 const maxPageJobs = 16
 
@@ -253,81 +229,6 @@ func (n *notesCall) serve(ctx context.Context, in *incoming) (err error) {
 	}
 	for name, value := range notes {
 		n.notes = append(n.notes, stream.Header{Key: name, Value: value})
-	}
-	return err
-}
-
-// topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's. It goes on doing so if the keeper
-// takes longer than topicRecheckTime to repeat it.
-const (
-	topicCheckAge    = 5 * time.Second
-	topicRecheckTime = 250 * time.Millisecond
-)
-
-// CheckJobTopic returns an error unless the queue works on the topic.
-func (c *Client) CheckJobTopic(ctx context.Context, queue, topic string) error {
-	key := [2]string{queue, topic}
-	at, wasChecked := c.checkedTopics.Load(key)
-	if wasChecked && time.Since(at.(time.Time)) < topicCheckAge {
-		return nil
-	}
-	if wasChecked { // Kafka takes records while the queue has no keeper
-		c.checkedTopics.Store(key, time.Now())
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, topicRecheckTime)
-		defer cancel()
-	}
-	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil && (!wasChecked || ctx.Err() == nil) {
-		c.checkedTopics.Delete(key)
-		return err
-	}
-	c.checkedTopics.Store(key, time.Now())
-	return nil
-}
-
-type checkTopicCall struct {
-	topic string
-	noResults
-}
-
-func (t *checkTopicCall) arguments(c *codec) { c.text(&t.topic) }
-
-func (t *checkTopicCall) serve(_ context.Context, in *incoming) error {
-	q, err := in.queue()
-	if err != nil {
-		return err
-	}
-	q.ExpectRemoteProducers()
-	return q.CheckTopic(t.topic)
-}
-
-// JobOfRecord is queue.Queue.JobOf. With an error it returns the record's place.
-func (c *Client) JobOfRecord(ctx context.Context, queue, id string, record queue.Place) (queue.Place, error) {
-	request := jobOfCall{id: id, record: record}
-	if err := c.read(ctx, queue, &request); err != nil {
-		return record, err
-	}
-	return request.job, nil
-}
-
-type jobOfCall struct {
-	id     string
-	record queue.Place
-
-	job queue.Place
-}
-
-func (j *jobOfCall) arguments(c *codec) {
-	c.text(&j.id)
-	c.place(&j.record)
-}
-
-func (j *jobOfCall) results(c *codec) { c.place(&j.job) }
-
-func (j *jobOfCall) serve(ctx context.Context, in *incoming) error {
-	q, err := in.queue()
-	if err == nil {
-		j.job, err = q.JobOf(ctx, j.id, j.record)
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -222,6 +223,26 @@ func (a *ackCall) serve(ctx context.Context, in *incoming) error {
 		err = in.broker.Remote.Await(ctx)
 	}
 	return errors.Join(copyErr, err)
+}
+
+// extendingAckCall has the queue.Ack.Extends of each report.
+type extendingAckCall struct{ ackCall }
+
+func (a *extendingAckCall) older() call { return &a.ackCall }
+
+func (a *extendingAckCall) arguments(c *codec) {
+	a.ackCall.arguments(c)
+	for i := range a.reports {
+		c.flag(&a.reports[i].Extends)
+	}
+}
+
+// simplest returns the call that any keeper knows, if that can say the same.
+func (a *extendingAckCall) simplest() call {
+	if slices.ContainsFunc(a.reports, func(r queue.LeaseReport) bool { return r.Extends }) {
+		return a
+	}
+	return a.older()
 }
 
 func (a *ackCall) returnUnanswered(in *incoming, q *queue.Queue) error {

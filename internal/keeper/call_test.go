@@ -5,6 +5,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"reflect"
 	"strings"
@@ -48,6 +49,10 @@ func sampleCalls() []call {
 		QueueStats: stats, Topics: []string{"t"}, Open: 1, Paused: true,
 		Clients: []stream.QueueClient{{MemberID: "w", ClientID: "c", Host: "h", InWork: 2}},
 	}
+	memory := client.Memory{
+		Notes: []client.RecalledNote{{Value: []byte("v"), Time: 1}}, Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
+		WasInterrupted: true,
+	}
 	ack := queue.Ack{Type: queue.Suspend, Delay: 4, Reason: "e", Until: at}
 	return []call{
 		&openCall{worker: "w", rejoins: true, defersSettings: true, config: config, settings: settings},
@@ -76,6 +81,13 @@ func sampleCalls() []call {
 		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
 		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
 		&offsetsCall{starts: []queue.Place{place}, removed: []string{"t"}},
+		&extendingAckCall{ackCall{reports: []queue.LeaseReport{{LeaseID: id, Ack: queue.Ack{Type: queue.Release, Extends: true}}}}},
+		&saveStepCall{saveCall{lease: id, name: "n", value: []byte("v")}, 5},
+		&recallCall{id, []string{"n"}, memory},
+		&waitForTicketCall{waitCall{jobArguments{"id", &place}, job}, 5, math.MaxUint32, &id},
+		&ticketCall{place, queue.Ticket{Kind: "k", Timestamp: 5, Checksum: math.MaxUint32}},
+		&readReplacementsCall{},
+		&announceCall{"id", place, true},
 	}
 }
 

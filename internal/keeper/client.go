@@ -20,6 +20,7 @@ type Client struct {
 	timeout   time.Duration
 
 	checkedTopics sync.Map // from a queue and a topic to the time.Time of CheckJobTopic
+	onePartition  sync.Map // from a queue to the bool of its last announceCall
 }
 
 // NewClient returns a client whose calls give up with kafka.ErrTimeout once the keeper has been away for timeout. A call
@@ -44,7 +45,11 @@ func (c *Client) try(ctx context.Context, queue string, request call) error {
 	if err != nil {
 		return err
 	}
-	return decodeReply(reply, request)
+	err = decodeReply(reply, request)
+	if refined, ok := request.(refinement); ok && errors.Is(err, kafka.ErrUnsupported) {
+		return c.try(ctx, queue, refined.older())
+	}
+	return err
 }
 
 // stall describes a call that has not got through so far.

@@ -55,6 +55,9 @@ func (c *codec) job(j *stream.Job) {
 	c.time(&j.Started)
 	c.flag(&j.Suspended)
 	c.flag(&j.HasNotes)
+	if c.isReading { // no release sends it, and a job of the history has had a start
+		j.ResultForgotten = j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
+	}
 }
 
 func (c *codec) child(j *stream.ChildJob) {

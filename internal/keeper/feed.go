@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -44,13 +45,17 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	switch r := request.(type) {
 	case *openCall:
 		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
-	case *getCall, *pageCall, *countDeadCall, *changeCall, *signalCall, *notesCall, *findOpenCall:
+	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall:
 		err = in.feed.CatchUp(ctx)
+	case *changeCall:
+		if r.change != client.Cancel { // that one catches up by itself, once no job can escape it
+			err = in.feed.CatchUp(ctx)
+		}
 	case *listCall:
 		if r.serial == 0 {
 			err = in.feed.CatchUp(ctx)
 		}
-	case *waitCall:
+	case *waitCall, *waitForTicketCall:
 		if err = in.feed.CatchUp(ctx); errors.Is(err, kafka.ErrTimeout) {
 			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
 		}

@@ -3,6 +3,7 @@ package keeper
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -22,6 +23,7 @@ type lease struct {
 	leaderEpoch int32
 	isTrial     bool
 	delivery    *stream.Delivery // until takeDelivery
+	handler     client.HandlerContext
 	// The keeper's wall clock showed wall when this process's showed takenAt.
 	wall, takenAt time.Time
 	// isResent says that ack may have reached the keeper before. Only sendAcks uses it.
@@ -181,21 +183,25 @@ func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record)
 	return withDoubt(mayHaveRun, err)
 }
 
-func (l *lease) Save(ctx context.Context, name string, value []byte, next []stream.Record) error {
-	save := saveCall{lease: l.id, name: name, value: value, records: next}
+func (l *lease) Save(ctx context.Context, note client.Note, next []stream.Record) error {
+	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note.Position}
+	request := call(&save)
+	if note.Position == 0 {
+		request = save.older()
+	}
 	if len(next) > 0 {
 		if err := l.worker.awaitState(ctx, l.tryBeginSave); err != nil {
 			return err
 		}
 		defer l.endSave()
-		before := savedCall{noteArguments: noteArguments{l.id, name}}
+		before := savedCall{noteArguments: noteArguments{l.id, note.Name}}
 		if _, err := l.send(ctx, &before, l.whileInTime); err != nil {
 			return err
 		}
-		save.changesNote = !before.ok || !bytes.Equal(before.value, value)
+		save.changesNote = !before.ok || !bytes.Equal(before.value, note.Value)
 	}
 	isRepeatable := len(next) == 0 || save.changesNote
-	return withDoubt(l.send(ctx, &save, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
+	return withDoubt(l.send(ctx, request, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
 }
 
 // tryBeginSave lets calls with records take turns, or the keeper would take one for a copy of another. It needs mu.
@@ -216,6 +222,32 @@ func (l *lease) Saved(name string) (value []byte, ok bool, err error) {
 	saved := savedCall{noteArguments: noteArguments{l.id, name}}
 	_, err = l.send(l.worker.ctx, &saved, l.whileInTime)
 	return saved.value, saved.ok, err
+}
+
+func (l *lease) Recall(names []string) (client.Memory, error) {
+	recall := recallCall{lease: l.id, names: names}
+	switch _, err := l.send(l.worker.ctx, &recall, l.whileInTime); {
+	case errors.Is(err, kafka.ErrUnsupported):
+		return l.recallFromOlderKeeper(names)
+	case err != nil:
+		return client.Memory{}, err
+	case len(recall.memory.Notes) != len(names):
+		return client.Memory{}, errMalformed
+	}
+	return recall.memory, nil
+}
+
+// recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
+func (l *lease) recallFromOlderKeeper(names []string) (client.Memory, error) {
+	memory := client.Memory{WasInterrupted: l.attempt > 1}
+	for _, name := range names {
+		value, ok, err := l.Saved(name)
+		if err != nil {
+			return client.Memory{}, err
+		}
+		memory.Notes = append(memory.Notes, client.Recalled(value, ok))
+	}
+	return memory, nil
 }
 
 func (l *lease) Child(name string) (child stream.ChildJob, ok bool, err error) {

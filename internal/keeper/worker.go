@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ type Worker struct {
 	config  stream.QueueConfig
 	life    *client.QueueLife
 	backoff client.JobBackoff
+	drops   *slog.Logger // see client.WithJobLogger
 
 	ctx  context.Context // ends its goroutines
 	stop context.CancelFunc
@@ -71,7 +73,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 	config.Interceptors = slices.Clone(config.Interceptors)
 
 	w := &Worker{
-		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(),
+		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(), drops: client.JobLogger(ctx),
 		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
 		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
 	}
@@ -105,7 +107,7 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
 		return err
 	}
-	err := w.client.read(ctx, w.config.Group, w.openCall(true))
+	err := w.client.read(client.WithJobLogger(ctx, w.drops), w.config.Group, w.openCall(true))
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		// A new queue would run all records of its topics again.
 		w.giveUp(fmt.Errorf("%w; it was deleted, or the server has lost its data", err))

@@ -120,7 +120,7 @@ func (w *Worker) sendAcks() error {
 func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.Lock()
 	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
-	request := ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}
+	request := extendingAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}}
 	for i, l := range leases {
 		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: *l.ack, Overran: l.overran}
 	}
@@ -129,7 +129,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 		return nil
 	}
 
-	err := w.client.try(w.ctx, w.config.Group, &request)
+	err := w.client.try(w.ctx, w.config.Group, request.simplest())
 	for i, r := range request.reports {
 		// A partition that stays unreadable must not hold up the others for ever.
 		if err == nil && r.Status == queue.LeaseUnreadable && leases[i].isInTime() {

@@ -66,7 +66,11 @@ func (r *run) takeJobs() error {
 			if l.isTrial {
 				r.awaitAlone(l)
 			}
-			r.ready <- l
+			select {
+			case r.ready <- l:
+			case <-r.taking.Done(): // there are more handlers than Workers while some stand aside
+				l.ackLater(queue.Ack{Type: queue.Return})
+			}
 		}
 	}
 	return nil
@@ -110,6 +114,8 @@ func (r *run) NewWorker() client.QueueWorker[*lease] { return r }
 func (r *run) Job(l *lease) client.Job {
 	return client.Job{Partition: l.id.TopicPartition, Offset: l.id.Offset, Attempt: l.attempt}
 }
+
+func (r *run) ContextOf(l *lease) *client.HandlerContext { return &l.handler }
 
 func (r *run) Deliver(l *lease) *stream.Delivery {
 	d := l.takeDelivery()

@@ -79,6 +79,7 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 		q.edits++
 	}
 	p.trackCandidate(job)
+	p.trackOverdue(old, job)
 	p.followEnd(old, job, e)
 
 	switch job.State {
@@ -90,6 +91,7 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 	case jobtable.InWork:
 		if l := q.leases[leaseKey{p, job.Offset}]; l != nil {
 			l.job = *job
+			l.trackOverdue()
 			l.announceEnd()
 		}
 	case jobtable.CopyPending:
@@ -120,6 +122,7 @@ func (p *partition) count(old, job *jobtable.Job, e *event) {
 	switch {
 	case e.isDuplicate:
 		c.Duplicates += n
+	case e.isSuperseded: // followEnd counts it
 	case e.kind == accepted:
 		c.Accepted += n
 	case e.kind == released && job.IsOpen():
@@ -139,8 +142,8 @@ func (p *partition) count(old, job *jobtable.Job, e *event) {
 	countsAsDead := func(s jobtable.State) bool { return s == jobtable.Dead || s == jobtable.CopyFailed }
 	if countsAsDead(job.State) && !countsAsDead(old.State) {
 		c.Died += n
-		q.logger.Warn("record is dead", "queue", q.name, "partition", p.tp, "offset", job.Offset, "attempts", job.Attempts,
-			"reason", job.Reason)
+		q.logger.Warn("record is dead", "queue", q.name, "partition", p.tp, "offset", job.Offset, "id", job.ID,
+			"attempts", job.Attempts, "reason", job.Reason)
 	}
 }
 

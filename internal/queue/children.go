@@ -103,9 +103,12 @@ func (p *partition) tellParent(link *jobtable.Link, report *jobtable.Report) (is
 		}
 		return true, nil
 	}
-	isRevived := child.Outcome == jobtable.Died && report.Outcome == jobtable.Succeeded && parent.State.IsDead()
-	if child.Outcome == jobtable.NoOutcome || isRevived {
+	isRevived := child.Outcome == jobtable.Died && report.Outcome == jobtable.Succeeded
+	switch {
+	case child.Outcome == jobtable.NoOutcome || isRevived && parent.State.IsDead():
 		err = other.endChild(parent, link.Name, child, report.End)
+	case isRevived:
+		err = other.keepSuccess(&parent, link.Name, report.End)
 	}
 	return err == nil, err
 }
@@ -193,7 +196,11 @@ func (l *Lease) Child(name string) (_ Child, found bool, err error) {
 	}
 	q := l.Queue()
 	defer q.unlockAndSave()
-	child, found, err := l.partition.currentChild(&l.job, name)
+	job := l.job
+	child, found, err := l.partition.currentChild(&job, name)
+	if err == nil && child.Outcome == jobtable.Died {
+		child, err = l.partition.refreshChild(&job, name, child)
+	}
 	if err != nil || !found {
 		return Child{}, false, err
 	}

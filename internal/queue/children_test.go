@@ -87,18 +87,18 @@ func TestNumbersOfNotesAndChildrenAreLimited(t *testing.T) {
 	withLimits(t, DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
 		l := f.take("0/1")[0]
 		for i := range MaxNotes {
-			kit.Must(l.Save(fmt.Sprint(i), nil))(f)
+			kit.Must(l.Save(note(fmt.Sprint(i), "")))(f)
 		}
-		_, err := l.Save("more", nil)
+		_, err := l.Save(note("more", ""))
 		f.wantError(err, kafka.ErrRecordTooLarge)
 
 		children := make([]NewChild, MaxChildren+1)
 		for i := range children {
 			children[i] = NewChild{fmt.Sprint(i), jobs.Topic}
 		}
-		_, err = l.PinSave("0", nil, children)
+		_, err = l.PinSave(note("0", ""), children)
 		f.wantError(err, kafka.ErrRecordTooLarge)
-		kit.Check(f, kit.Must(l.PinSave("0", nil, children[1:]))(f).Resolve(false))
+		kit.Check(f, kit.Must(l.PinSave(note("0", ""), children[1:]))(f).Resolve(false))
 	})
 }
 

@@ -74,7 +74,7 @@ func (p *partition) classify(g *goal) (more bool) {
 		var err error
 		more, err = p.classifyStep(g)
 		if err == nil && (!more || !p.queue.hasBudget()) {
-			err = p.dropArrivals()
+			err = cmp.Or(p.dropArrivals(), p.dropReadSuccessors())
 		}
 		if err != nil {
 			p.failTable(err)
@@ -283,6 +283,9 @@ func (c *classifier) add(rec *Record) error {
 		e.isSuperseded, err = p.takeID(&job, rec)
 	case job.ID != "" && !job.Is(jobtable.Replaces):
 		e.isDuplicate, err = p.isDuplicate(job.ID, rec, invalid == nil)
+		if e.isDuplicate {
+			q.logIfOtherKind(job.ID, rec)
+		}
 	}
 	if err != nil {
 		return err
@@ -338,10 +341,14 @@ func (c *classifier) storeAfter(job jobtable.Job, e *event) error {
 	default:
 		err = cmp.Or(c.finishUpTo(job.Offset), c.replace(job))
 	}
-	if err == nil {
-		p.follow(&jobtable.Job{}, &job, e)
+	if err != nil {
+		return err
 	}
-	return err
+	if p.successors != nil {
+		p.successors.Remove(job.Offset, job.End())
+	}
+	p.follow(&jobtable.Job{}, &job, e)
+	return nil
 }
 
 // finishUpTo finishes the offsets that are left below end.
@@ -361,6 +368,7 @@ func (c *classifier) replace(job jobtable.Job) error {
 	if err := c.p.table.Put(c.source, job); err != nil {
 		return err
 	}
+	c.p.outdateWatchesOfUnread(&job)
 	if job.End() < c.source.End() {
 		c.source = c.source.Cut(job.End(), c.source.End())
 	} else {

@@ -37,6 +37,14 @@ type Host interface {
 	Space() Space
 }
 
+// CopyingHost is a Host whose logs are CopiedLogs.
+type CopyingHost interface {
+	// CatchUp waits until the logs have all records that were stored before the call.
+	CatchUp(ctx context.Context) error
+	// CatchUpToStable leaves out those behind an open transaction, and so waits for none.
+	CatchUpToStable(ctx context.Context) error
+}
+
 // Bounds are the offsets of a log at one moment.
 type Bounds struct {
 	Start, Durable, Stable, End int64 // Stable is the last stable offset

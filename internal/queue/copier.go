@@ -140,7 +140,7 @@ func (job *Job) endCopy(topic string, copyErr error) {
 	e := event{kind: copied}
 	switch {
 	case errors.Is(copyErr, kafka.ErrRecordTooLarge) || errors.Is(copyErr, kafka.ErrInvalidRecord):
-		e.reason = shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), MaxReason/2)
+		e.reason = kafka.Shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), MaxReason/2)
 	case copyErr != nil:
 		e = p.copyFailedEvent(fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", p.tp, job.Status.Offset,
 			topic, kafka.Certain(copyErr)))

@@ -116,7 +116,7 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 			return true
 		}
 		r.leases = slices.DeleteFunc(r.leases, func(l *Lease) bool {
-			if commitErr != nil || l.cancelled.Load() {
+			if commitErr != nil || l.job.Is(jobtable.Cancelled) {
 				l.end(Ack{Type: Return})
 			}
 			return l.ended

@@ -84,7 +84,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *event) {
 		}
 		p.table.AddToHistory(ended)
 	}
-	if !hasEndedInWork { // see Lease.announceEnd
+	if !hasEndedInWork || old.MayStillSucceed() { // see Lease.announceEnd
 		p.tellWatches(&ended, job.State)
 	}
 	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && outcome != jobtable.Died
@@ -100,12 +100,15 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *event) {
 // announceEnd tells the callers of Wait at once that a job in work is cancelled, replaced or removed. While the lease is
 // pinned, the job may still succeed, so unpin calls it again.
 func (l *Lease) announceEnd() {
-	if l.pins == 0 && !l.ended && l.job.Is(jobtable.Cancelled) && !l.isEndAnnounced {
+	if !l.maySucceed() && !l.ended && l.job.Is(jobtable.Cancelled) && !l.isEndAnnounced {
 		l.isEndAnnounced = true
 		ended := endOf(&l.job, outcomeInWork(&l.job), l.job.Time)
 		l.partition.tellWatches(&ended, jobtable.Finished)
 	}
 }
+
+// maySucceed reports whether the job can succeed even if it has the flag Cancelled.
+func (l *Lease) maySucceed() bool { return l.pins > 0 || l.job.MayStillSucceed() }
 
 // finishedJob returns a job that has ended, without its record. state is a dead one, or jobtable.Finished.
 func (p *partition) finishedJob(e *jobtable.Ended, state jobtable.State) Job {

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,28 +71,25 @@ func (job *Job) hasEndedAfter(other *Job) bool {
 	return job.Status.Time > other.Status.Time
 }
 
-// getAt returns the job at a place, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob.
-func (q *Queue) getAt(ctx context.Context, at Place, id string) (job Job, err error) {
-	err = q.withPartition(ctx, at, func(p *partition) error {
-		span, err := p.table.Get(at.Offset)
-		if err != nil || span.State != jobtable.Finished {
-			job = Job{TopicPartition: p.tp, Status: span.Cut(at.Offset, at.Offset+1), partition: p}
-			return err
-		}
-		var ok bool
-		if job, ok, err = p.inHistory(at.Offset); ok || err != nil {
-			return err
-		}
+// jobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob.
+func (p *partition) jobAt(offset int64, id string) (Job, error) {
+	span, err := p.table.Get(offset)
+	if err != nil {
+		return Job{}, err
+	}
+	if span.State != jobtable.Finished {
+		return Job{TopicPartition: p.tp, Status: span.Cut(offset, offset+1), partition: p}, nil
+	}
+	if job, ok, err := p.inHistory(offset); ok || err != nil {
+		return job, err
+	}
 
-		owner, ok, err := p.topic.jobs.Owner(id)
-		isThisJob := ok && owner.Location == jobtable.Location{Partition: at.Partition, Offset: at.Offset}
-		if err == nil && (!isThisJob || owner.List != jobtable.AcceptedIDs) {
-			return q.unknownPlace(at)
-		}
-		job = Job{TopicPartition: p.tp, Status: owner.AcceptedJob(id), partition: p}
-		return err
-	})
-	return job, err
+	owner, ok, err := p.topic.jobs.Owner(id)
+	isThisJob := ok && owner.Location == jobtable.Location{Partition: p.tp.Partition, Offset: offset}
+	if err != nil || !isThisJob || owner.List != jobtable.AcceptedIDs {
+		return Job{}, cmp.Or(err, p.queue.unknownPlace(Place{p.tp, offset}))
+	}
+	return Job{TopicPartition: p.tp, Status: owner.AcceptedJob(id), partition: p}, nil
 }
 
 // withPartition calls fn with mu held, once the queue has read the record at a place.

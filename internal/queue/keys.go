@@ -60,7 +60,7 @@ func (p *partition) passOnSlot() (worked bool, err error) {
 	}
 
 	if queue.Held > 0 && p.queue.hasFreeSlot(queue.Slots-1) {
-		held, _, err := p.table.FirstHeld(freed.At)
+		held, err := p.nextInLine(freed.At)
 		if err == nil {
 			_, err = p.apply(held, held.First(), event{kind: gotSlot, wasHeld: true})
 		}
@@ -93,7 +93,7 @@ const maxScheduledBefore = 64
 func (p *partition) turnOf(job *jobtable.Job) (turn, error) {
 	r := p.rules()
 	switch {
-	case !r.isLimited(job) || job.Is(jobtable.HasSlot) && job.Is(jobtable.Started):
+	case !r.isLimited(job) || job.Is(jobtable.HasSlot) && job.Is(jobtable.Started|jobtable.Overdue):
 		return mayStart, nil
 	case !job.Is(jobtable.HasSlot):
 		return mustRequeue, nil
@@ -180,8 +180,7 @@ func (p *partition) regroupSome() (worked bool, err error) {
 func (p *partition) regroup(span jobtable.Job) error {
 	q := p.queue
 	p.regroupAt = max(p.regroupAt, span.Offset)
-	isUnread := span.State == jobtable.Unclassified || span.State == jobtable.Uncommitted || span.Is(jobtable.NeverRead)
-	if isUnread || span.State == jobtable.InWork || span.Key == 0 && q.settings.PerKey == 0 {
+	if isUnread(&span) || span.State == jobtable.InWork || span.Key == 0 && q.settings.PerKey == 0 {
 		q.spend(recordCost)
 		p.regroupAt = span.End()
 		return nil

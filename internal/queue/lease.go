@@ -19,13 +19,15 @@ import (
 // maxDelay caps leases and delays, so that sums of times do not overflow.
 const maxDelay = 100 * 365 * 24 * time.Hour
 
-// Lease is the right to acknowledge one delivery of a job. Its exported fields do not change.
+// Lease is the right to acknowledge one delivery of a job. The queue does not change its exported fields.
 type Lease struct {
 	kafka.TopicPartition
 	Offset        int64
 	LeaderEpoch   int32
 	Attempt       int32
 	FirstDeadline time.Time // its end unless it is renewed; in a Pool, the end of the handler's time
+
+	Handler client.HandlerContext // it belongs to the worker of a Pool
 
 	record         *Record // until TakeRecord
 	member         *Member
@@ -53,6 +55,9 @@ type Lease struct {
 	isWoken        bool        // see wakeJob
 	isEndAnnounced bool        // see announceEnd
 	lacksFacts     bool        // see completeResumed
+
+	// Steps; see doubtAfter.
+	hasReadNotes, hasSavedStep, hasLostStep bool
 
 	// Transactions; see pin.go.
 	pins            int
@@ -163,9 +168,12 @@ type Ack struct {
 	Lease  *Lease
 	Type   AckType
 	Delay  time.Duration // for Release and Snooze
-	Reason string        // for Release and Reject; see MaxReason. "": ReasonLastRelease if the job dies
+	Reason string        // for Release, Reject and Snooze; see MaxReason. "": ReasonLastRelease if the job dies
 	Until  time.Time     // for Suspend, by the wall clock; zero: no end
+	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit.
+	Extends bool
 
+	isSilent    bool          // it is the queue's own, for a holder that has said nothing
 	given       time.Duration // since clock.began, if it is applied later; else 0
 	spared      bool          // a Release does not use up the last attempt
 	result      []byte        // of an Accept
@@ -178,7 +186,7 @@ var ackTypes = [...]AckType{
 
 // AckOf returns the acknowledgement for a handler's result, without its lease.
 func AckOf(result client.Ack) Ack {
-	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until}
+	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until, Extends: result.Extends}
 	if result.IsSuspension {
 		a.Type = Suspend
 	}
@@ -329,6 +337,8 @@ func (l *Lease) end(a Ack) {
 	l.ended = true
 	l.member.inWork--
 	delete(q.leases, leaseKey{l.partition, l.Offset})
+	l.trackOverdue()
+	q.stalls.NoteFreeWorker(q.now.Time)
 	if l.partition.deleted {
 		delete(q.orphans, l.orphanKey())
 	}
@@ -350,7 +360,9 @@ func (l *Lease) end(a Ack) {
 	}
 	q.poison.alone = false
 
+	a.isCommitted = a.isCommitted || a.Type == Accept && l.job.MayStillSucceed()
 	e := l.eventOf(l.withOverrun(a))
+	e.doubt = l.doubtAfter(&a)
 	counts := l.kind != nil && l.handedOut && (!l.job.Is(jobtable.Cancelled) || a.isCommitted)
 	job := l.apply(e)
 	if counts && !l.revoked {
@@ -373,7 +385,7 @@ func (l *Lease) eventOf(a Ack) event {
 		Accept: accepted, Release: released, Reject: rejected, Return: returned, Snooze: snoozed, Suspend: suspended,
 	}
 	e := event{
-		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, before: l.before, startedAt: l.startedAt,
+		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, isExtended: a.Extends, before: l.before, startedAt: l.startedAt,
 		result: a.result, isCommitted: a.isCommitted, retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
 	}
 	switch {
@@ -384,6 +396,18 @@ func (l *Lease) eventOf(a Ack) event {
 		e.until = dueMillis(a.Until)
 	}
 	return e
+}
+
+// doubtAfter says whether the attempt that ends may have run a step without saving it. A handler reads its notes before each step.
+// One that saves a step has taken an earlier doubt into that note.
+func (l *Lease) doubtAfter(a *Ack) doubt {
+	switch {
+	case l.hasLostStep || l.hasReadNotes && (a.Type == Return || a.isSilent):
+		return doubtRaised
+	case l.hasSavedStep:
+		return doubtSettled
+	}
+	return doubtStays
 }
 
 // dueMillis returns a time as the NotBefore of a job.

@@ -334,7 +334,7 @@ func (p *partition) recoverLeases() error {
 			p.resumeLease(span)
 			continue
 		}
-		if err := p.applyToAll(span, span, event{kind: crashed, reason: p.queue.crashReason()}); err != nil {
+		if err := p.applyToAll(span, span, event{kind: crashed, reason: p.queue.crashReason(), doubt: doubtRaised}); err != nil {
 			return err
 		}
 	}
@@ -394,6 +394,7 @@ func (t *topic) unload() {
 	t.jobs = nil
 	for _, p := range t.partitions {
 		p.table = nil
+		p.unloadSuccessors()
 		delete(p.queue.arrivals.marked, p)
 	}
 }
@@ -418,6 +419,7 @@ func (p *partition) restart() {
 	q.edits++
 	p.readAhead = readAhead{}
 	p.replacements = replaceSearch{}
+	p.unloadSuccessors()
 	p.withoutNotes = meta.Range{}
 	p.nextNote = ""
 	p.links = linkCursor{}

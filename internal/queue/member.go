@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -19,6 +20,9 @@ type MemberOptions struct {
 	FromGroup  string  // see Host.Claim
 	// Backoff becomes that of the queue's remote members, also after the member has left.
 	Backoff *client.JobBackoff
+	// Drops, unless nil, becomes the logger that is told what the queue drops; see drops.go.
+	Drops *slog.Logger
+
 	// Remote, unless nil, describes a member in another process, which takes numbered leases.
 	Remote *Remote
 	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
@@ -142,6 +146,7 @@ func (r *request) giveUp() error {
 	}
 
 	q.begin()
+	q.stalls.NoteFreeWorker(q.now.Time)
 	r.unlist()
 	r.cancel()
 	if err := r.member.obstacle(); err != nil {

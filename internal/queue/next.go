@@ -163,7 +163,10 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if p.readsAheadFor(&span) {
 		return candidate{}, changedJob, nil
 	}
-	if r.isExhausted(span.Attempts) && span.Crashes < candidateAfter {
+	if p.awaitsSuccession(&span) {
+		return instead(span, event{kind: postponed, retryAt: r.steady + successionPause.Milliseconds()})
+	}
+	if r.hasNoAttemptLeft(&span) && span.Crashes < candidateAfter {
 		return instead(span.First(), event{kind: attemptsLowered})
 	}
 	switch turn, err := p.turnOf(&span); {

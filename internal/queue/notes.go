@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -24,11 +26,17 @@ const (
 	MaxNotes     = 10_000   // of a job's handler and its signals
 	MaxNoteBytes = 16 << 20 // of their names and values
 	MaxChildren  = 100_000  // of a job
+
+	// MaxStepValue takes the place of MaxValue for the note of a step; see client.Note.
+	MaxStepValue = 1 << 20
+	// stepAllowance multiplies the limits of a job for such a note. Its handler checks them before the step, and a step that has
+	// run must not be refused because others have run beside it.
+	stepAllowance = 2
 )
 
-func checkValue(what string, value []byte) error {
-	if len(value) > MaxValue {
-		return fmt.Errorf("%w: %s has %d bytes, the limit is %d", kafka.ErrRecordTooLarge, what, len(value), MaxValue)
+func checkValue(what string, value []byte, limit int) error {
+	if len(value) > limit {
+		return fmt.Errorf("%w: %s has %d bytes, the limit is %d", kafka.ErrRecordTooLarge, what, len(value), limit)
 	}
 	return nil
 }
@@ -41,11 +49,15 @@ func checkName(what, name string) error {
 	return nil
 }
 
-func checkNote(what, name string, value []byte) error {
-	if err := checkName(what, name); err != nil || len(value) <= MaxValue {
+func checkNote(what string, n *client.Note) error {
+	limit := MaxValue
+	if n.Position > 0 {
+		limit = MaxStepValue
+	}
+	if err := checkName(what, n.Name); err != nil || len(n.Value) <= limit {
 		return err
 	}
-	return checkValue(fmt.Sprintf("the %s %.100q", what, name), value)
+	return checkValue(fmt.Sprintf("the %s %.100q", what, n.Name), n.Value, limit)
 }
 
 // noteOf is Table.Note, without a read for a job that has no notes.
@@ -75,12 +87,16 @@ func (p *partition) totalsWith(job *jobtable.Job, n *jobtable.Note) (totals jobt
 	return totals, cmp.Or(totalsErr, err)
 }
 
-func checkTotals(totals *jobtable.NoteTotals, name string) error {
+func checkTotals(totals *jobtable.NoteTotals, n *client.Note) error {
+	allowance := int64(1)
+	if n.Position > 0 {
+		allowance = stepAllowance
+	}
 	switch {
-	case totals.Notes > MaxNotes:
-		return fmt.Errorf("%w: with %.100q the job would have more than %d notes", kafka.ErrRecordTooLarge, name, MaxNotes)
-	case totals.Bytes > MaxNoteBytes:
-		return fmt.Errorf("%w: with %.100q the notes of the job would have more than %d bytes", kafka.ErrRecordTooLarge, name,
+	case totals.Notes > allowance*MaxNotes:
+		return fmt.Errorf("%w: with %.100q the job would have more than %d notes", kafka.ErrRecordTooLarge, n.Name, MaxNotes)
+	case totals.Bytes > allowance*MaxNoteBytes:
+		return fmt.Errorf("%w: with %.100q the notes of the job would have more than %d bytes", kafka.ErrRecordTooLarge, n.Name,
 			MaxNoteBytes)
 	case totals.Children > MaxChildren:
 		return fmt.Errorf("%w: the job would have more than %d children", kafka.ErrRecordTooLarge, MaxChildren)
@@ -88,17 +104,19 @@ func checkTotals(totals *jobtable.NoteTotals, name string) error {
 	return nil
 }
 
-// addNote sets a note within the limits. It keeps the value. After an error nothing has changed.
-func (p *partition) addNote(job *jobtable.Job, n jobtable.Note) error {
+// addNote sets a note within the limits. It copies the value. After an error nothing has changed.
+func (p *partition) addNote(job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) error {
 	if p.queue.space() == SpaceExhausted { // the rest is for the store itself
 		return fmt.Errorf("%w: there is no room for the note %.100q", kafka.ErrDiskFull, n.Name)
 	}
-	totals, err := p.totalsWith(job, &n)
-	if err := cmp.Or(err, checkTotals(&totals, n.Name)); err != nil {
+	note := jobtable.Note{Kind: kind, Name: n.Name, Value: bytes.Clone(n.Value)}
+	totals, err := p.totalsWith(job, &note)
+	if err := cmp.Or(err, checkTotals(&totals, n)); err != nil {
 		return err
 	}
+	totals.Reached = max(totals.Reached, n.Position)
 	p.queue.edits++
-	return p.setNotes(job, totals, n)
+	return p.setNotes(job, totals, note)
 }
 
 // setNotes stores notes with the totals that include them. After an error nothing has changed.
@@ -120,8 +138,8 @@ func (p *partition) setNotes(job *jobtable.Job, totals jobtable.NoteTotals, note
 
 // Save sets a note of the job, and returns the commit that stores it, which starts at once. It copies the value.
 // Errors: kafka.ErrLeaseLost, ErrClosed; ErrInvalidRecord and ErrRecordTooLarge for the limits.
-func (l *Lease) Save(name string, value []byte) (*Commit, error) {
-	if err := checkNote("note", name, value); err != nil {
+func (l *Lease) Save(n client.Note) (*Commit, error) {
+	if err := checkNote("note", &n); err != nil {
 		return nil, err
 	}
 	q := l.Queue()
@@ -130,7 +148,12 @@ func (l *Lease) Save(name string, value []byte) (*Commit, error) {
 	}
 	defer q.unlock()
 	job := l.job
-	if err := l.partition.addNote(&job, jobtable.Note{Kind: jobtable.HandlerNote, Name: name, Value: bytes.Clone(value)}); err != nil {
+	err := l.partition.addNote(&job, jobtable.HandlerNote, &n)
+	if n.Position > 0 {
+		l.hasSavedStep = true
+		l.hasLostStep = err != nil
+	}
+	if err != nil {
 		return nil, err
 	}
 	if sabotage.On(sabotage.NoteNotSynced) {
@@ -141,13 +164,68 @@ func (l *Lease) Save(name string, value []byte) (*Commit, error) {
 	return q.commitWithin(0), nil
 }
 
-// Note returns a copy of one of the job's notes. Errors: kafka.ErrLeaseLost, ErrClosed.
-func (l *Lease) Note(kind jobtable.NoteKind, name string) (value []byte, found bool, err error) {
+// Note returns a copy of one of the job's notes. A signal counts as read from now on. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) Note(name string) (value []byte, found bool, err error) {
 	if err := l.lock(); err != nil {
 		return nil, false, err
 	}
 	defer l.Queue().unlock()
-	return l.partition.noteOf(&l.job, kind, name)
+	value, found, facts, err := l.recall(name)
+	if facts != nil && !facts.WasRead {
+		facts.WasRead = true
+		l.partition.table.SetSignalFacts(l.Offset, *facts)
+		l.partition.markUnsaved()
+	}
+	return value, found, err
+}
+
+// Recall returns copies of some notes, and what a workflow has to know of its job. Errors: kafka.ErrLeaseLost, ErrClosed.
+func (l *Lease) Recall(names []string) (client.Memory, error) {
+	if err := l.lock(); err != nil {
+		return client.Memory{}, err
+	}
+	defer l.Queue().unlock()
+	totals, err := l.partition.totalsOf(&l.job)
+	if err != nil {
+		return client.Memory{}, err
+	}
+
+	m := client.Memory{
+		Notes: make([]client.RecalledNote, len(names)), Count: totals.Notes, Bytes: totals.Bytes,
+		Reached: totals.Reached, RevivedAt: totals.RevivedAt, HurriedAt: totals.HurriedAt,
+		WasInterrupted: l.job.Is(jobtable.Interrupted),
+	}
+	for i, name := range names {
+		value, found, facts, err := l.recall(name)
+		if err != nil {
+			return client.Memory{}, err
+		}
+		m.Notes[i] = client.Recalled(value, found)
+		if facts != nil {
+			m.Notes[i].Time = facts.Time
+		}
+	}
+	return m, nil
+}
+
+// recall reads a note by the name that a handler has for it. The facts are nil unless it is a signal that has some.
+func (l *Lease) recall(name string) (value []byte, found bool, _ *jobtable.SignalFacts, err error) {
+	p := l.partition
+	l.hasReadNotes = true
+	signal, isSignal := strings.CutPrefix(name, kafka.SignalPrefix)
+	if !isSignal {
+		value, found, err = p.noteOf(&l.job, jobtable.HandlerNote, name)
+		return value, found, nil, err
+	}
+
+	if value, found, err = p.noteOf(&l.job, jobtable.SignalNote, signal); !found {
+		return nil, false, nil, err
+	}
+	facts, hasFacts, err := p.table.SignalFacts(l.Offset, signal)
+	if !hasFacts {
+		return value, err == nil, nil, err
+	}
+	return value, true, &facts, nil
 }
 
 // Signal durably gives the job with an id a note, unless it has a signal of that name, and wakes it.
@@ -156,19 +234,27 @@ func (q *Queue) Signal(ctx context.Context, id, name string, value []byte) error
 	if q.readOnly {
 		return kafka.ErrReadOnly
 	}
-	if err := checkNote("signal", name, value); err != nil {
+	signal := client.Note{Name: name, Value: value}
+	if err := checkNote("signal", &signal); err != nil {
 		return err
 	}
+
 	err := q.withJob(ctx, id, func(p *partition, job jobtable.Job) error {
-		if _, found, err := p.noteOf(&job, jobtable.SignalNote, name); found || err != nil {
+		if first, found, err := p.noteOf(&job, jobtable.SignalNote, name); found || err != nil {
+			if found && !bytes.Equal(first, value) {
+				q.logSecondSignal(id, name)
+			}
 			return err
 		}
 		// Waking comes first: it does no harm if the note fails, and no commit falls between the two.
 		job, err := p.wakeJob(job)
-		if err != nil {
-			return err
+		if err == nil {
+			err = p.addNote(&job, jobtable.SignalNote, &signal)
 		}
-		return p.addNote(&job, jobtable.Note{Kind: jobtable.SignalNote, Name: name, Value: bytes.Clone(value)})
+		if err == nil {
+			p.table.SetSignalFacts(job.Offset, jobtable.SignalFacts{Name: name, Time: q.now.wall, JobID: id})
+		}
+		return err
 	})
 	if err != nil {
 		return err
@@ -276,7 +362,9 @@ func (p *partition) removeNotes(offset int64) (isDone bool, err error) {
 		return err == nil, err // the log has lost its end, and this is another job
 	}
 	q := p.queue
-	p.nextNote, err = p.table.RemoveNotes(offset, p.nextNote, q.limits.Chunk)
+	next, unread, err := p.table.RemoveNotes(offset, p.nextNote, q.limits.Chunk)
+	q.logUnreadSignals(unread)
+	p.nextNote = next
 	if p.nextNote != "" {
 		q.spend(q.limits.Chunk * jobCost)
 	}

@@ -79,12 +79,13 @@ func (p *partition) resumeLease(job jobtable.Job) {
 		handedOut: true, started: q.now.Sub(q.clock.began),
 		isBlameless: !wasSilent(&job), // on Kafka, a job that kills its worker may take the keeper along each time
 		isWoken:     job.Is(jobtable.Woken),
-		lacksFacts:  true,
+		lacksFacts:  true, hasReadNotes: true,
 	}
 	if job.Is(jobtable.Cancelled) && !job.Is(jobtable.Replaced|jobtable.Removed) {
 		l.cancel()
 	}
 	q.leases[key] = l
+	l.trackOverdue()
 	p.trackCandidate(&job)
 	if q.readOnly {
 		return

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/succession"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
@@ -81,6 +82,8 @@ type partition struct {
 	// Replacements; see replace.go.
 	readAhead    readAhead
 	replacements replaceSearch
+	successors   *succession.Partition // nil until they are loaded
+	unreadAtOpen meta.Range            // the records that had come while the queue was closed
 
 	// Notes and children; see notes.go and children.go.
 	withoutNotes meta.Range // see hasKeptNotes
@@ -221,6 +224,7 @@ func (p *partition) abandon() {
 	p.deleted = true
 	p.suspend()
 	p.dropCandidates()
+	p.unloadSuccessors()
 	p.noteMarks()
 	p.queue.resumeWaitingForArrivals()
 	p.queue.outdateWatches()

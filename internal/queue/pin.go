@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -18,7 +19,7 @@ import (
 // the transaction, in these steps:
 //
 //  1. PinFinish or PinSave. From then on the job stays in work: whatever would end the lease waits.
-//  2. The records are appended. Pin.Link follows if some are children.
+//  2. The records are appended. Pin.Link follows if some are children or next rounds.
 //  3. Pin.AddReceipt adds the effect on the job to the batch that commits the transaction.
 //  4. Pin.Resolve applies that effect. After a crash, applyReceipts does so instead.
 
@@ -30,6 +31,7 @@ type Pin struct {
 	lease    *Lease
 	receipt  jobtable.Receipt
 	children []NewChild
+	position int64 // see client.Note
 }
 
 // NewChild is a record that is about to become a child.
@@ -62,6 +64,8 @@ func (l *Lease) lockForChange() error {
 	switch {
 	case l.isFinishing:
 		why = errors.New("another call is finishing the job")
+	case l.job.MayStillSucceed() && !l.isCancelPending:
+		return nil
 	case l.job.Is(jobtable.Replaced):
 		why = errors.New("a later record has replaced the job")
 	case l.job.Is(jobtable.Removed):
@@ -72,6 +76,10 @@ func (l *Lease) lockForChange() error {
 		return nil
 	}
 	l.Queue().unlock()
+	return l.lostTo(why)
+}
+
+func (l *Lease) lostTo(why error) error {
 	return fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, why)
 }
 
@@ -89,7 +97,7 @@ func (l *Lease) Finish(ctx context.Context, result []byte) (*Commit, error) {
 
 // lockToFinish is lockForChange once the lease has no pins.
 func (l *Lease) lockToFinish(ctx context.Context, result []byte) error {
-	if err := checkValue("the result", result); err != nil {
+	if err := checkValue("the result", result, MaxValue); err != nil {
 		return err
 	}
 	for {
@@ -108,15 +116,18 @@ func (l *Lease) PinFinish(ctx context.Context, result []byte) (*Pin, error) {
 	if err := l.lockToFinish(ctx, result); err != nil {
 		return nil, err
 	}
-	defer l.Queue().unlock()
+	defer l.Queue().unlockAndSave()
+	if l.cancelIfSwept() {
+		return nil, l.lostTo(kafka.ErrJobCancelled)
+	}
 	l.isFinishing = true
 	return l.pin(jobtable.Receipt{Finishes: true, Value: result}), nil
 }
 
 // PinSave is Save for a transaction. Resolve must follow. Further errors: kafka.ErrInvalidConfig for a child in a topic
 // of another queue.
-func (l *Lease) PinSave(name string, value []byte, children []NewChild) (*Pin, error) {
-	if err := checkNote("note", name, value); err != nil {
+func (l *Lease) PinSave(n client.Note, children []NewChild) (*Pin, error) {
+	if err := checkNote("note", &n); err != nil {
 		return nil, err
 	}
 	if err := l.lockForChange(); err != nil {
@@ -124,14 +135,15 @@ func (l *Lease) PinSave(name string, value []byte, children []NewChild) (*Pin, e
 	}
 	defer l.Queue().unlock()
 	p := l.partition
-	totals, err := p.totalsWith(&l.job, &jobtable.Note{Kind: jobtable.HandlerNote, Name: name, Value: value})
+	totals, err := p.totalsWith(&l.job, &jobtable.Note{Kind: jobtable.HandlerNote, Name: n.Name, Value: n.Value})
 	if err == nil {
 		err = p.checkChildren(&l.job, children, &totals)
 	}
-	if err := cmp.Or(err, checkTotals(&totals, name)); err != nil {
+	if err := cmp.Or(err, checkTotals(&totals, &n)); err != nil {
 		return nil, err
 	}
-	pin := l.pin(jobtable.Receipt{Name: name, Value: value})
+	pin := l.pin(jobtable.Receipt{Name: n.Name, Value: n.Value})
+	pin.position = n.Position
 	pin.children = children
 	return pin, nil
 }
@@ -145,8 +157,8 @@ func (l *Lease) pin(r jobtable.Receipt) *Pin {
 	return &Pin{lease: l, receipt: r}
 }
 
-// Link gives the children of PinSave their parent, now that their records are at these places. Queue.Flush must follow
-// before the transaction is committed, so that no child ends without its link.
+// Link says where the children of PinSave are, or the next rounds of PinFinish. After children, Queue.Flush must follow before the
+// transaction is committed, so that no child ends without its link.
 func (pin *Pin) Link(places []Place) error {
 	l := pin.lease
 	q := l.Queue()
@@ -154,7 +166,7 @@ func (pin *Pin) Link(places []Place) error {
 		return err
 	}
 	defer q.unlock()
-	pin.receipt.Children = nil
+	pin.unlink() // the transaction is being tried again
 	for i, at := range places {
 		p := q.partition(at.TopicPartition)
 		if p == nil {
@@ -163,6 +175,15 @@ func (pin *Pin) Link(places []Place) error {
 		if !p.isUsable() {
 			return p.failed()
 		}
+		if pin.receipt.Finishes {
+			q.loadSuccessors()
+			if err := p.expectNextRound(at.Offset, &l.job); err != nil {
+				return err
+			}
+			pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Place: p.placeOf(at.Offset)})
+			continue
+		}
+
 		name := pin.children[i].Name
 		p.table.SetLink(at.Offset, jobtable.Link{Parent: l.partition.placeOf(l.Offset), Name: name})
 		p.markUnsaved()
@@ -172,6 +193,16 @@ func (pin *Pin) Link(places []Place) error {
 		pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Name: name, Place: p.placeOf(at.Offset)})
 	}
 	return nil
+}
+
+// unlink follows the abort of a transaction. The links of children go when the queue passes their offsets.
+func (pin *Pin) unlink() {
+	for _, c := range pin.receipt.Children {
+		if p := pin.lease.Queue().partitionAt(&c.Place); pin.receipt.Finishes && p != nil && p.successors != nil {
+			p.successors.Remove(c.Place.Offset, c.Place.Offset+1)
+		}
+	}
+	pin.receipt.Children = nil
 }
 
 // AddReceipt adds the change to the batch that commits the transaction. It needs no lock.
@@ -209,9 +240,12 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 
 	isKnown := !p.deleted && !l.revoked
 	if isCommitted && isKnown && !pin.receipt.Finishes {
-		if err := p.applySave(l.job, &pin.receipt); err != nil {
+		if err := p.applySave(l.job, &pin.receipt, pin.position); err != nil {
 			return err
 		}
+	}
+	if !isCommitted {
+		pin.unlink()
 	}
 	l.pins--
 	if pin.receipt.Finishes {
@@ -234,8 +268,8 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 // unpin does what has waited for the last pin.
 func (l *Lease) unpin() {
 	l.isInDoubt = false
-	if l.isCancelPending && !l.ended && !l.partition.deleted && !l.job.Is(jobtable.Cancelled) {
-		_, _ = l.partition.cancel(l.job, l.job) // a job in work needs no read
+	if l.isCancelPending {
+		l.withdraw()
 	}
 	l.announceEnd()
 	if l.pendingAck != nil {
@@ -295,12 +329,13 @@ func (q *Queue) awaitPendingAcks(ctx context.Context) error {
 }
 
 // applySave gives a job the note and the children of a receipt. After an error nothing has changed.
-func (p *partition) applySave(job jobtable.Job, r *jobtable.Receipt) error {
+func (p *partition) applySave(job jobtable.Job, r *jobtable.Receipt, position int64) error {
 	notes := []jobtable.Note{{Kind: jobtable.HandlerNote, Name: r.Name, Value: r.Value}}
 	totals, err := p.totalsWith(&job, &notes[0])
 	if err != nil {
 		return err
 	}
+	totals.Reached = max(totals.Reached, position)
 	hasChildren := totals.Children > 0
 	for _, c := range r.Children {
 		if hasChildren { // a concurrent call may have taken the name
@@ -318,6 +353,19 @@ func (p *partition) applySave(job jobtable.Job, r *jobtable.Receipt) error {
 	return p.setNotes(&job, totals, notes...)
 }
 
+// applyFinish is applySave for the receipt of an earlier process that finishes its job.
+func (p *partition) applyFinish(job jobtable.Job, r *jobtable.Receipt) error {
+	for _, next := range r.Children {
+		if other := p.queue.partitionAt(&next.Place); other != nil {
+			if err := other.expectNextRound(next.Place.Offset, &job); err != nil {
+				return err
+			}
+		}
+	}
+	_, err := p.apply(job, job, event{kind: accepted, result: r.Value, isCommitted: true, receipt: r})
+	return err
+}
+
 // applyReceipts applies the transactions that the last process has committed, and whose effects it has not stored.
 func (p *partition) applyReceipts() error {
 	if p.table.Spans(jobtable.InWork.Index()) == 0 {
@@ -332,9 +380,9 @@ func (p *partition) applyReceipts() error {
 		switch {
 		case err != nil || job.State != jobtable.InWork:
 		case r.Finishes:
-			_, err = p.apply(job, job, event{kind: accepted, result: r.Value, isCommitted: true, receipt: &r})
+			err = p.applyFinish(job, &r)
 		default:
-			err = p.applySave(job, &r)
+			err = p.applySave(job, &r, 0)
 		}
 		if err != nil {
 			return err

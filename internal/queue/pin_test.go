@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -24,7 +25,7 @@ func (f *fixture) pinFinish(l *Lease) *Pin {
 }
 
 func (f *fixture) note(l *Lease, name string) string {
-	value, _, err := l.Note(jobtable.HandlerNote, name)
+	value, _, err := l.Note(name)
 	kit.Check(f, err)
 	return string(value)
 }
@@ -48,7 +49,7 @@ func TestPinnedLeaseOutlastsItsTimeAndItsMember(t *testing.T) {
 		withQueue(t, meta.Queue{}, 2, func(f *fixture) {
 			leases := f.take("0/1", "1/1")
 			late, left := f.pinFinish(leases[0]), f.pinFinish(leases[1])
-			_, err := leases[0].Save("note", nil)
+			_, err := leases[0].Save(note("note", ""))
 			f.wantError(err, kafka.ErrLeaseLost)
 			time.Sleep(2 * leaseTime)
 			f.takeNothing()
@@ -94,10 +95,10 @@ func TestCancelIsNotStarvedByFurtherPins(t *testing.T) {
 	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
 		l := f.take("0/1")[0]
 		kit.Check(f, f.pinFinish(l).Resolve(false))
-		pin := kit.Must(l.PinSave("first", nil, nil))(f)
+		pin := kit.Must(l.PinSave(note("first", ""), nil))(f)
 		go f.cancel(Filter{})
 		synctest.Wait()
-		_, err := l.PinSave("second", nil, nil)
+		_, err := l.PinSave(note("second", ""), nil)
 		f.wantError(err, kafka.ErrJobCancelled)
 		kit.Check(f, pin.Resolve(true))
 		synctest.Wait()
@@ -119,8 +120,8 @@ func TestPinInDoubtHoldsUpNoDrain(t *testing.T) {
 func TestSaveIsAppliedOnceTheNotesCanBeRead(t *testing.T) {
 	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
 		l := f.take("0/1")[0]
-		kit.Check(f, kit.Must(l.Save("first", nil))(f).Wait(f.Context()))
-		pin := kit.Must(l.PinSave("second", []byte("done"), nil))(f)
+		kit.Check(f, kit.Must(l.Save(note("first", "")))(f).Wait(f.Context()))
+		pin := kit.Must(l.PinSave(note("second", "done"), nil))(f)
 		f.decide(pin)
 		repair := f.failStore()
 		f.wantError(f.queue.SetPaused(f.Context(), false), kafka.ErrMetaFailed)
@@ -133,7 +134,7 @@ func TestSaveIsAppliedOnceTheNotesCanBeRead(t *testing.T) {
 
 func TestSaveOfARevokedLeaseChangesNoJob(t *testing.T) {
 	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
-		pin := kit.Must(f.take("0/1")[0].PinSave("step", []byte("done"), nil))(f)
+		pin := kit.Must(f.take("0/1")[0].PinSave(note("step", "done"), nil))(f)
 		f.decide(pin)
 		f.restartLog(0)
 		next := f.take("0/1")[0]
@@ -151,7 +152,7 @@ func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
 			next := f.take("1/1")
 			result := make(chan string, 1)
 			go func() {
-				job, _ := f.queue.Wait(f.Context(), withID.id, &Place{jobs, 0})
+				job, _ := f.queue.Wait(f.Context(), Ticket{ID: withID.id, At: &Place{jobs, 0}})
 				result <- fmt.Sprintf("%d %s", job.Status.Offset, job.End.Value)
 			}()
 			synctest.Wait()
@@ -167,13 +168,13 @@ func TestReceiptsAreAppliedOnceAfterACrash(t *testing.T) {
 		f.log.add(withID, record{})
 		leases := f.take("0/1", "1/1")
 		f.decide(f.pinFinish(leases[0]))
-		f.decide(kit.Must(leases[1].PinSave("step", []byte("first"), nil))(f))
+		f.decide(kit.Must(leases[1].PinSave(note("step", "first"), nil))(f))
 		f.second.add(withID)
 		f.crash()
 
 		l := f.take("1/2")[0]
 		kit.Eq(f, "note", f.note(l, "step"), "first")
-		kit.Check(f, kit.Must(l.Save("step", []byte("second")))(f).Wait(f.Context()))
+		kit.Check(f, kit.Must(l.Save(note("step", "second")))(f).Wait(f.Context()))
 		f.crash()
 		l = f.take("1/3")[0]
 		kit.Eq(f, "note", f.note(l, "step"), "second")
@@ -184,7 +185,7 @@ func TestReceiptsAreAppliedOnceAfterACrash(t *testing.T) {
 
 // spawn gives a job a child at the end of f.log, up to the decision.
 func (f *fixture) spawn(parent *Lease, child record) *Pin {
-	pin := kit.Must(parent.PinSave("spawn", nil, []NewChild{{"child", jobs.Topic}}))(f)
+	pin := kit.Must(parent.PinSave(note("spawn", ""), []NewChild{{"child", jobs.Topic}}))(f)
 	offset := f.log.end
 	child.isChild = true
 	f.log.addInTxn(1, child)
@@ -244,7 +245,7 @@ func (f *fixture) leaveLinksUnchecked(fn func()) {
 func TestNotesAndChildrenOutlastARepair(t *testing.T) {
 	withQueue(t, meta.Queue{}, 2, func(f *fixture) {
 		parent := f.take("0/1", "1/1")[1]
-		kit.Must(parent.Save("step", []byte("done")))(f)
+		kit.Must(parent.Save(note("step", "done")))(f)
 		pin := f.spawn(parent, record{})
 		f.log.commit(1)
 		kit.Check(f, pin.Resolve(true))
@@ -264,7 +265,7 @@ func TestNotesAndChildrenOutlastARepair(t *testing.T) {
 func TestNotesAndHistoryGoWithTheEndOfTheLog(t *testing.T) {
 	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 2, func(f *fixture) {
 		leases := f.take("0/1", "1/1")
-		kit.Must(leases[0].Save("step", []byte("done")))(f)
+		kit.Must(leases[0].Save(note("step", "done")))(f)
 		f.accept(leases[1])
 		f.close()
 		*f.log = fakeLog{engine: f.engine, epoch: 1}
@@ -310,3 +311,5 @@ func TestCancelOfAnIDReachesTheNextRoundOfAPinnedJob(t *testing.T) {
 		f.wantDrained()
 	})
 }
+
+func note(name, value string) client.Note { return client.Note{Name: name, Value: []byte(value)} }

@@ -15,6 +15,8 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/stall"
+	"github.com/runnelmq/runnel/internal/queue/succession"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -70,10 +72,22 @@ type Queue struct {
 	orphans     map[orphanKey]*Lease // among leases
 	poison      poison
 
-	watches      map[watchKey][]*watch // see wait.go
-	duplicates   recentDuplicates      // see intake.go
-	pinChanged   chan struct{}         // closed at the next change of a pin; nil: no call waits for that
-	awaitingPins []*partition          // their reports wait for a pin
+	// The succession of ids; see successors.go, debounce.go and cancel.go.
+	lines            succession.Lines
+	hasAllSuccessors bool
+	overdue          map[string]*Lease // by id; their jobs have been replaced, and may still succeed
+	sweeps           []*sweep
+
+	stalls     stall.Detector[*Lease, *watch] // see wait_stall.go
+	stallTimer wheel.Timer
+	drops      *slog.Logger // see drops.go
+
+	watches         map[watchKey][]*watch // see watch.go
+	watchesOfUnread map[*watch]Place      // those among them that have found a record that was not classified
+
+	duplicates   recentDuplicates // see intake.go
+	pinChanged   chan struct{}    // closed at the next change of a pin; nil: no call waits for that
+	awaitingPins []*partition     // their reports wait for a pin
 
 	classifying  []*partition // see classify.go
 	maintaining  []*partition // see maintenance.go
@@ -191,6 +205,8 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 		members:     map[*Member]struct{}{},
 		leases:      map[leaseKey]*Lease{},
 		orphans:     map[orphanKey]*Lease{},
+		overdue:     map[string]*Lease{},
+		drops:       client.SparingLogger(c.options.Logger),
 		kinds:       map[string]*KindCounts{},
 		copyNow:     make(chan struct{}, 1),
 	}
@@ -199,6 +215,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q.arrivals = arrivals{marked: map[*partition]struct{}{}, lastAccept: noTime, lastCommit: noTime}
 	q.decompressor.IsTrusting = true
 	q.commitTimer.Init(q.wake)
+	q.stallTimer.Init(q.checkStallOnTimer)
 	q.idleTimer.Init(q.dropCachesIfIdle)
 	q.wallWatch.init(q.clock, func() {
 		q.post(func(in *inbox) bool {
@@ -345,6 +362,7 @@ func (q *Queue) resolveTopics(known []string) {
 			p.predatesQueue = !isKnown
 			t.partitions = append(t.partitions, p)
 			q.hasAllTables = false
+			q.hasAllSuccessors = false
 			q.arrivals.hasMarkedAll = false
 			if q.isWatching {
 				p.log.Watch(true)
@@ -433,6 +451,9 @@ func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error
 	}
 
 	m := newMember(q, settings.Topics, options)
+	if options.Drops != nil {
+		q.drops = client.SparingLogger(options.Drops)
+	}
 	hasSettings := q.checkSettingsKnown() == nil
 	switch {
 	case hasSettings && options.DefersSettings:
@@ -462,6 +483,9 @@ func (q *Queue) enter(m *Member) {
 	for _, p := range q.partitions() {
 		p.resume()
 		p.isUsable() // a new partition gets its floor
+		if len(q.members) == 1 {
+			p.noteUnreadAtOpen()
+		}
 	}
 	q.wake()
 }
@@ -553,6 +577,7 @@ func (q *Queue) stop(why error) error {
 		}
 	}
 	q.clock.cancel(&q.idleTimer)
+	q.clock.cancel(&q.stallTimer)
 	q.wallWatch.stop()
 	for _, p := range q.partitions() {
 		p.suspend()

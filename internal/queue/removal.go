@@ -90,7 +90,7 @@ func (p *partition) checkCompacted() (worked bool, err error) {
 func (p *partition) checkRecords(span jobtable.Job) error {
 	q := p.queue
 	p.checkAt = max(p.checkAt, span.Offset)
-	if span.State == jobtable.Unclassified || span.State == jobtable.Uncommitted || span.Is(jobtable.NeverRead) {
+	if isUnread(&span) {
 		q.spend(recordCost)
 		p.checkAt = span.End()
 		if span.Is(jobtable.NeverRead) { // the damage may have been given up

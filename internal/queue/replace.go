@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
@@ -28,60 +29,102 @@ func replaceLimitOf(rec *Record) (limit int64, ok bool, _ error) {
 	return min(limit, maxDueMillis), true, nil
 }
 
-// takeID frees the id for a job that replaces others, and caps the job's due time. isSuperseded says that the id stays
-// with a later record, which the queue has read first.
+// takeID frees the id for a job that replaces others, and gives the job what it inherits from them. isSuperseded says that the id
+// stays with a later record.
 func (p *partition) takeID(job *jobtable.Job, rec *Record) (isSuperseded bool, err error) {
-	for owner, err := range p.queue.ownersOf(job.ID) {
-		if err != nil {
-			return false, err
-		}
-		other := owner.partition
-		isOpen := false
-		if owner.IsOpen() && (other != p || owner.Offset != rec.Offset) {
-			isOpen, err = other.hasOpenJob(job.ID, owner.Offset)
-			if err != nil {
-				return false, err
-			}
-		}
-		if !isOpen {
-			if err := other.forget(job.ID, owner.Owner); err != nil {
-				return false, err
-			}
-			continue
-		}
-
-		old, err := other.table.GetSingle(owner.Offset)
-		if err != nil {
-			return false, err
-		}
-		isLater := other == p && old.Offset > job.Offset && old.Is(jobtable.Replaces)
-		if sabotage.On(sabotage.ReplaceDropped) {
-			isLater = isLater || old.State == jobtable.InWork
-		}
-		if isLater {
-			return true, nil
-		}
-		if _, err := other.apply(old, old, event{kind: replaced}); err != nil {
-			return false, err
-		}
-		limit, _, _ := replaceLimitOf(rec) // jobOf has checked it
-		capDueTime(job, &old, limit, rec.Timestamp)
+	q := p.queue
+	q.loadSuccessors()
+	if err := p.loadSuccessors(); err != nil {
+		return false, err
 	}
+	expected := p.successors.At(job.Offset, job.ID)
+	if expected.IsSuperseded {
+		return true, nil
+	}
+	if !expected.IsNextRound {
+		q.lines.SupersedeNextRounds(job.ID)
+		if err := p.supersedeDead(job); err != nil {
+			return false, err
+		}
+	}
+
+	for owner, err := range q.ownersOf(job.ID) {
+		if err == nil && !isSuperseded {
+			isSuperseded, err = p.takeIDFrom(owner, job, rec, expected.IsNextRound)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return isSuperseded, nil
+}
+
+// takeIDFrom is the part of takeID for the owner in one topic.
+func (p *partition) takeIDFrom(owner idOwner, job *jobtable.Job, rec *Record, isNextRound bool) (isSuperseded bool, err error) {
+	other := owner.partition
+	isOpen := false
+	if owner.IsOpen() && (other != p || owner.Offset != rec.Offset) {
+		if isOpen, err = other.hasOpenJob(job.ID, owner.Offset); err != nil {
+			return false, err
+		}
+	}
+	if !isOpen {
+		return false, other.forget(job.ID, owner.Owner)
+	}
+
+	old, err := other.table.GetSingle(owner.Offset)
+	if err != nil {
+		return false, err
+	}
+	isLater := p.isReplacedBy(other, &old, rec)
+	if sabotage.On(sabotage.ReplaceDropped) {
+		isLater = isLater || old.State == jobtable.InWork
+	}
+	if isLater {
+		return true, nil
+	}
+
+	e := event{kind: replaced}
+	heir := *job
+	if !isNextRound {
+		limit, _, _ := replaceLimitOf(rec) // jobOf has checked it
+		e.isOverdue = debounce(&heir, &old, limit, rec.Timestamp, p.queue.now.wall)
+	}
+	if other != p {
+		heir.ReadyBatch = 0 // each partition has a line of its own
+	}
+	if _, err := other.apply(old, old, e); err != nil {
+		return false, err
+	}
+	*job = heir
 	return false, nil
 }
 
-// capDueTime has a job that replaces old be due at most limit after the first job that was replaced without having run.
-func capDueTime(job, old *jobtable.Job, limit, timestamp int64) {
-	if old.Is(jobtable.Started) {
-		return
+// isReplacedBy reports whether an open job of the partition other is a later replacement than a record of p.
+func (p *partition) isReplacedBy(other *partition, open *jobtable.Job, rec *Record) bool {
+	if !open.Is(jobtable.Replaces) {
+		return false
 	}
-	job.Time = old.Since
-	if old.Is(jobtable.Replaces) && old.Time != 0 {
-		job.Time = old.Time
+	if other == p {
+		return open.Offset > rec.Offset
 	}
-	if limit > 0 {
-		job.NotBefore = min(job.NotBefore, max(min(job.Time, maxDueMillis)+limit, 0))
-		job.Since = max(timestamp, job.NotBefore)
+
+	// An open queue reads records as they come. Of those that came while it was closed, only the timestamps have the order.
+	if !p.cameWhileClosed(rec.Offset) || !other.cameWhileClosed(open.Offset) {
+		return false
+	}
+	rival, ok, _, _ := other.recordAt(open.Offset)
+	return ok && rival.Timestamp > rec.Timestamp
+}
+
+func (p *partition) cameWhileClosed(offset int64) bool {
+	return p.unreadAtOpen.From <= offset && offset < p.unreadAtOpen.To
+}
+
+// noteUnreadAtOpen follows the joining of the queue's first member.
+func (p *partition) noteUnreadAtOpen() {
+	if p.isUsable() {
+		p.unreadAtOpen = meta.Range{From: p.table.Next(), To: p.bounds.End}
 	}
 }
 

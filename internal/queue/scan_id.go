@@ -111,7 +111,7 @@ func (p *partition) jobsWithID(id string) (jobs []jobtable.Job, err error) {
 		return nil, nil
 	}
 	var locations []jobtable.Location
-	if p.copiesOwed()+p.table.Spans(jobtable.Dead.Index()) > 0 { // the search costs more than all the rest
+	if p.hasDead() { // the search costs more than all the rest
 		if locations, err = p.topic.jobs.DeadWithID(id); err != nil {
 			return nil, err
 		}

@@ -16,6 +16,16 @@ func newSelector(p *partition, query *Query) selector {
 	return selector{partition: p, query: query, keyHash: hashKey(query.Key)}
 }
 
+// selects applies a query to a single job, outside a scan. It is false if the record is needed and cannot be read.
+func (p *partition) selects(query *Query, job jobtable.Job) bool {
+	if p.deleted || !query.wantsPartition(p) || !p.look() {
+		return false
+	}
+	s := newSelector(p, query)
+	selected, _ := s.appendSelected(nil, job, job.Offset, job.End())
+	return len(selected) > 0 && selected[0].err == nil
+}
+
 // isFull reports whether a step has to end with these jobs.
 func (s *selector) isFull(selected []Job) bool {
 	q := s.partition.queue

@@ -93,7 +93,7 @@ func (q *Queue) endSessions(topics []string) {
 func (l *Lease) endSilently(reason string) {
 	spared := l.sharesBlame()
 	l.member.silences++
-	l.end(Ack{Type: Release, Reason: reason, spared: spared})
+	l.end(Ack{Type: Release, Reason: reason, spared: spared, isSilent: true})
 }
 
 // sharesBlame reports whether another job of a session may be why this one has no acknowledgement: one of the same set,

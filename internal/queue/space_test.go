@@ -58,7 +58,7 @@ func TestHistoryAndNotesLeaveTheLastSpaceToTheStore(t *testing.T) {
 	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 2, func(f *fixture) {
 		l := f.acquireNow(1)[0]
 		f.setSpace(SpaceExhausted)
-		_, err := l.Save("step", nil)
+		_, err := l.Save(note("step", ""))
 		f.wantError(err, kafka.ErrDiskFull)
 		f.accept(l)
 		_, err = f.acquire(1, time.Minute)

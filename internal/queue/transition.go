@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"strings"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
 )
@@ -31,6 +31,7 @@ const (
 	started
 	clockWentBack
 	attemptsLowered
+	postponed    // its id is not its own yet, or not any more
 	foundDamaged // also in Unclassified
 
 	// In a Scheduled job that is suspended: a signal has come, or its last child has ended.
@@ -56,6 +57,9 @@ const (
 
 	// In Scheduled, Retrying and the dead states.
 	ranNow
+	// In the dead states: a later record of its id has taken its place.
+	superseded
+
 	// In Dead, after KeepDead.
 	dismissed
 	// These happen in any state.
@@ -72,7 +76,7 @@ func (k eventKind) mayAdmit() bool {
 
 // keepsLease reports whether the event can happen to a job in work without ending its attempt.
 func (k eventKind) keepsLease() bool {
-	return k == drainBegan || k == overran || k == wokenInWork || k == recordRemoved || k == noted
+	return k == drainBegan || k == overran || k == wokenInWork || k == recordRemoved || k == noted || k == replaced
 }
 
 // event is what has happened to a job, with the facts that the job itself does not have.
@@ -80,12 +84,16 @@ type event struct {
 	kind eventKind
 
 	isDuplicate  bool // classified, ranNow: another job blocks its id
-	isSuperseded bool // classified: a later record has replaced it already
+	isSuperseded bool // classified, ranNow: a later record has replaced it already
 	isBehindTxn  bool // where mayAdmit: an earlier record of the partition waits for the end of a transaction
 	wasHeld      bool // gotSlot: it has really waited for the slot
 	isAlone      bool // started: no other job of the queue runs beside it
 	isSpared     bool // released: this does not use up its last attempt
-	isCommitted  bool // accepted: a transaction has finished it, so it counts even if the job has been replaced since
+	isExtended   bool // released: the job gets another attempt, whatever the queue's limit
+	isCommitted  bool // accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
+	isOverdue    bool // replaced: the limit of its debounce has run out
+
+	doubt doubt // where an attempt ends
 
 	until     int64             // suspended, rescheduled; by the wall clock
 	startedAt int64             // of the attempt that ends, by the wall clock; 0 if there is none
@@ -94,11 +102,20 @@ type event struct {
 
 	leaseNumber int64 // started; 0: the lease ends with this process
 
-	retryAt int64 // released, snoozed, foundDamaged, copyFailed; by the steady clock
-	// reason is the error of classified, released, rejected and crashed, and a note to the reason for copied.
+	retryAt int64 // released, snoozed, postponed, foundDamaged, copyFailed; by the steady clock
+	// reason is the error of classified, released, rejected, snoozed and crashed, and a note to the reason for copied.
 	reason string
 	before waitingStatus // returned
 }
+
+// doubt is what the end of an attempt says of the flag jobtable.Interrupted.
+type doubt int8
+
+const (
+	doubtStays doubt = iota
+	doubtRaised
+	doubtSettled
+)
 
 // waitingStatus is what the start of a job changes, and a return puts back.
 type waitingStatus struct {
@@ -164,6 +181,7 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		job.State = jobtable.InWork
 		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
 		job.Set(jobtable.Started)
+		job.Clear(jobtable.Overdue)
 		if e.isAlone {
 			job.Set(jobtable.Alone)
 		}
@@ -174,6 +192,10 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 		r.schedule(&job)
 	case attemptsLowered:
 		r.giveUp(&job, fmt.Sprintf("MaxAttempts was lowered to %d", r.MaxAttempts))
+	case postponed:
+		job.State = jobtable.Retrying
+		job.RetryAt = e.retryAt
+		job.Set(jobtable.Waited)
 	case foundDamaged:
 		if job.State == jobtable.Unclassified || job.State == jobtable.Uncommitted {
 			job.Key = 0
@@ -205,21 +227,33 @@ func transition(job jobtable.Job, e *event, r *rules) jobtable.Job {
 
 	case copied:
 		job.State = jobtable.Dead
-		job.Reason = shorten(job.Reason, MaxReason-len(e.reason)) + e.reason
+		job.Reason = kafka.Shorten(job.Reason, MaxReason-len(e.reason)) + e.reason
 	case copyFailed:
 		job.State = jobtable.CopyFailed
 		job.RetryAt = e.retryAt
 
 	case ranNow:
 		r.runNow(&job, e)
+	case superseded:
+		job.Set(jobtable.Superseded)
 	case cancelled:
 		r.withdraw(&job, jobtable.Cancelled)
 	case replaced:
+		job.Clear(jobtable.Overdue)
+		if e.isOverdue {
+			job.Set(jobtable.Overdue)
+		}
 		r.withdraw(&job, jobtable.Cancelled|jobtable.Replaced)
 	case recordRemoved:
 		r.withdraw(&job, jobtable.Cancelled|jobtable.Removed)
 	case noted:
 		job.Set(jobtable.HasNotes)
+	}
+	switch e.doubt {
+	case doubtRaised:
+		job.Set(jobtable.Interrupted)
+	case doubtSettled:
+		job.Clear(jobtable.Interrupted)
 	}
 	if job.Is(jobtable.Numbered) && job.State != jobtable.InWork {
 		job.SetLeaseNumber(0)
@@ -243,7 +277,7 @@ func (r *rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
 func (r *rules) suspend(job *jobtable.Job, e *event) {
 	job.Crashes = 0
 	job.Attempts--
-	if r.isExhausted(job.Attempts) { // see endAttempt
+	if r.hasNoAttemptLeft(job) { // see endAttempt
 		job.Attempts = r.MaxAttempts - 1
 	}
 	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.HasSlot)
@@ -268,6 +302,11 @@ func (r *rules) isLimited(job *jobtable.Job) bool { return job.Key != 0 && r.Per
 // isExhausted reports whether a job has had all its attempts.
 func (r *rules) isExhausted(attempts int32) bool {
 	return r.MaxAttempts > 0 && attempts >= r.MaxAttempts
+}
+
+// hasNoAttemptLeft is isExhausted for a job whose handler may have a higher limit. Crashes count against the queue's.
+func (r *rules) hasNoAttemptLeft(job *jobtable.Job) bool {
+	return r.isExhausted(job.Attempts) && !job.Is(jobtable.Extended)
 }
 
 // admit has a job wait for the first thing that it still needs.
@@ -303,7 +342,9 @@ func (r *rules) schedule(job *jobtable.Job) {
 
 // makeReady has a job that needs no further slot wait for its next attempt.
 func (r *rules) makeReady(job *jobtable.Job) {
-	job.ReadyBatch = 0 // the partition gives a ready job its number
+	if !job.Is(jobtable.Overdue) {
+		job.ReadyBatch = 0 // the partition gives a ready job its number
+	}
 	switch {
 	case job.RetryAt > r.steady:
 		job.State = jobtable.Retrying
@@ -336,18 +377,25 @@ func (r *rules) endAttempt(job *jobtable.Job, e *event) {
 		job.Set(jobtable.Snoozed)
 		job.Attempts--
 	}
+	switch {
+	case e.isExtended:
+		job.Set(jobtable.Extended)
+	case e.kind == released && !e.isSpared:
+		job.Clear(jobtable.Extended)
+	}
 	// A poison candidate may have had more than its share, so a snooze leaves it one attempt too.
-	if (e.isSpared || e.kind == snoozed) && r.isExhausted(job.Attempts) {
+	if (e.isSpared || e.kind == snoozed) && r.hasNoAttemptLeft(job) {
 		job.Attempts = r.MaxAttempts - 1
 	}
-	if e.kind == rejected || r.isExhausted(job.Attempts) {
+	if e.kind == rejected || r.hasNoAttemptLeft(job) {
 		r.giveUp(job, cmp.Or(e.reason, client.ReasonLastRelease))
 		return
 	}
-
 	if e.kind == released {
 		job.Time = r.wall
-		job.Reason = shorten(e.reason, MaxReason)
+	}
+	if e.kind == released || e.reason != "" {
+		job.Reason = kafka.Shorten(e.reason, MaxReason)
 	}
 	if sabotage.On(sabotage.KeyOutOfOrder) {
 		job.Clear(jobtable.HasSlot)
@@ -380,9 +428,9 @@ func (r *rules) afterCrash(job *jobtable.Job, e *event) {
 
 // giveUp makes a job dead. That frees its slot and its id.
 func (r *rules) giveUp(job *jobtable.Job, reason string) {
-	job.Clear(jobtable.HasSlot | jobtable.Unreadable)
+	job.Clear(jobtable.HasSlot | jobtable.Unreadable | jobtable.Overdue | jobtable.Extended)
 	job.Time = r.wall
-	job.Reason = shorten(reason, MaxReason)
+	job.Reason = kafka.Shorten(reason, MaxReason)
 	job.State = jobtable.Dead
 	if r.DeadLetter != "" {
 		job.State = jobtable.CopyPending
@@ -392,7 +440,7 @@ func (r *rules) giveUp(job *jobtable.Job, reason string) {
 
 // runNow ends the wait of a job for a time. A dead one begins with its first attempt again.
 func (r *rules) runNow(job *jobtable.Job, e *event) {
-	if e.isDuplicate {
+	if e.isDuplicate || e.isSuperseded {
 		job.State = jobtable.Finished
 		return
 	}
@@ -413,15 +461,4 @@ func (r *rules) runNow(job *jobtable.Job, e *event) {
 }
 
 // MaxReason is the greatest length in bytes of the error text that a job keeps.
-const MaxReason = 1024
-
-// shorten returns the reason as valid UTF-8 of at most limit bytes, in memory of its own.
-func shorten(reason string, limit int) string {
-	const more = "..."
-	cut := len(reason) > limit
-	reason = strings.ToValidUTF8(reason[:min(len(reason), limit)], "\uFFFD")
-	if cut || len(reason) > limit {
-		return strings.ToValidUTF8(reason[:min(len(reason), limit-len(more))], "") + more
-	}
-	return strings.Clone(reason)
-}
+const MaxReason = kafka.MaxReason

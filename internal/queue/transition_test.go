@@ -25,7 +25,7 @@ type transitionCase struct {
 
 func TestTransitions(t *testing.T) {
 	hasCase := map[eventKind]bool{}
-	for _, cases := range [][]transitionCase{admissionCases(), startCases(), attemptCases(), endCases()} {
+	for _, cases := range [][]transitionCase{admissionCases(), startCases(), attemptCases(), endCases(), successionCases(), handlerCases()} {
 		for _, c := range cases {
 			hasCase[c.event.kind] = true
 			r := rules{Queue: &meta.Queue{MaxAttempts: 3, PerKey: 1, DeadLetter: c.deadLetter}, wall: 1000, steady: 500}
@@ -254,5 +254,40 @@ func endCases() []transitionCase {
 			want: status{State: jobtable.Deferred, RetryAt: 500}},
 		{name: "never read", in: in(jobtable.Retrying), job: status{Flags: unread}, event: event{kind: ranNow},
 			want: status{State: jobtable.Unclassified}},
+	}
+}
+
+func successionCases() []transitionCase {
+	const overdue, replacedInWork = jobtable.Overdue | waited, jobtable.Cancelled | jobtable.Replaced
+	return []transitionCase{
+		{name: "it keeps its slot", in: awaitingWorkers, job: status{Key: 1, Flags: slot}, event: event{kind: postponed, retryAt: 600},
+			want: status{State: jobtable.Retrying, Key: 1, Flags: slot | waited, RetryAt: 600}},
+		{name: "it stays dead", in: DeadStates, event: event{kind: superseded}, keepsState: true, want: status{Flags: jobtable.Superseded}},
+		{name: "it does not come back", in: DeadStates, event: event{kind: ranNow, isSuperseded: true}},
+		{name: "an overdue job keeps its place", in: in(jobtable.Unclassified), job: status{Flags: overdue, ReadyBatch: 7},
+			event: event{kind: classified}, want: status{State: jobtable.Ready, Flags: overdue, ReadyBatch: 7}},
+		{name: "its start ends that", in: awaitingWorkers, job: status{Flags: overdue}, event: event{kind: started},
+			want: status{State: jobtable.InWork, Flags: hasRun | waited, Attempts: 1}},
+		{name: "an overdue attempt may succeed", in: inWork, event: event{kind: replaced, isOverdue: true},
+			want: status{State: jobtable.InWork, Flags: replacedInWork | jobtable.Overdue, Time: 1000}},
+		{name: "Cancel ends that", in: inWork, job: status{Flags: replacedInWork | jobtable.Overdue}, event: event{kind: replaced},
+			want: status{State: jobtable.InWork, Flags: replacedInWork, Time: 1000}},
+	}
+}
+
+// handlerCases has what package job asks for.
+func handlerCases() []transitionCase {
+	const extended = jobtable.Extended
+	return []transitionCase{
+		{name: "a kind has more attempts", in: inWork, job: status{Attempts: 3}, event: event{kind: released, isExtended: true},
+			want: status{State: jobtable.Ready, Flags: extended | waited, Attempts: 3, Time: 1000}},
+		{name: "each failure has to say so", in: inWork, job: status{Attempts: 4, Flags: extended}, event: event{kind: released, reason: "e"},
+			want: status{State: jobtable.Dead, Attempts: 4, Time: 1000, Reason: "e"}},
+		{name: "a snooze keeps their count", in: inWork, job: status{Attempts: 9, Flags: extended}, event: event{kind: snoozed, reason: "e"},
+			want: status{State: jobtable.Ready, Flags: extended | waited | jobtable.Snoozed, Attempts: 8, Reason: "e"}},
+		{name: "a return leaves a doubt", in: inWork, event: event{kind: returned, doubt: doubtRaised, before: waitingStatus{state: jobtable.Ready}},
+			want: status{State: jobtable.Ready, Flags: jobtable.Interrupted}},
+		{name: "a step settles it", in: inWork, job: status{Attempts: 1, Flags: jobtable.Interrupted},
+			event: event{kind: snoozed, doubt: doubtSettled}, want: status{State: jobtable.Ready, Flags: waited | jobtable.Snoozed}},
 	}
 }

@@ -1,147 +1,77 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// A watch collects what happens to one job, or to all jobs with an id. A caller registers it before it looks at the
-// tables, so it misses nothing, even in a queue without a history. Queue.mu guards it.
-type watch struct {
-	key     watchKey
-	changed chan struct{} // capacity 1
-
-	ended []Job // without their records
-	// isStale says that a partition has forgotten its jobs, or that the queue has stopped.
-	isStale bool
-
-	// blockers is set for an Intake. For each duplicate, it has the job that blocks its id.
-	blockers map[Place]Place
+// wait is a running call of Wait.
+type wait struct {
+	queue   *Queue
+	watch   watch
+	handler *Lease  // of the caller, if that is a handler of this queue
+	ticket  *Ticket // nil unless it still waits for the record of a ticket
+	at      *Place  // nil: it waits for the job that Get returns
 }
 
-// watchKey has either an id or a place.
-type watchKey struct {
-	id string
-	at Place
-}
-
-// addWatch takes mu. removeWatch must follow.
-func (q *Queue) addWatch(w *watch) {
-	w.changed = make(chan struct{}, 1)
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.watches == nil {
-		q.watches = map[watchKey][]*watch{}
+// Wait returns the job of a ticket once that is durably finished or dead. If a job with an id is replaced, Wait goes on with its
+// successor. Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job; ErrInvalidConfig if ctx is a handler's, and
+// all workers wait like this one.
+func (q *Queue) Wait(ctx context.Context, t Ticket) (Job, error) {
+	w := &wait{queue: q, watch: watch{key: watchKey{id: t.ID}}, at: t.At}
+	if t.At != nil {
+		w.ticket = &t
 	}
-	q.watches[w.key] = append(q.watches[w.key], w)
-}
-
-func (q *Queue) removeWatch(w *watch) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.watches[w.key] = slices.DeleteFunc(q.watches[w.key], func(other *watch) bool { return other == w })
-	if len(q.watches[w.key]) == 0 {
-		delete(q.watches, w.key)
+	if t.At != nil && t.ID == "" {
+		w.watch.key.at = *t.At
 	}
-}
-
-func (w *watch) signal() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
+	if l, ok := client.LeaseOf[*Lease](ctx); ok && l.Queue() == q {
+		w.handler = l
 	}
-}
-
-// tellWatches follows the end of a job or a span. state is a dead one, or jobtable.Finished.
-func (p *partition) tellWatches(ended *jobtable.Ended, state jobtable.State) {
-	q := p.queue
-	tell := func(key watchKey, offset int64) {
-		for _, w := range q.watches[key] {
-			if w.blockers == nil && (key.id == "" || ended.Outcome != jobtable.WasDuplicate) {
-				job := ended.Job(offset)
-				w.ended = append(w.ended, p.finishedJob(&job, state))
-				w.signal()
-			}
-		}
-	}
-	switch {
-	case len(q.watches) == 0:
-	case ended.Followers == 0:
-		tell(watchKey{at: Place{p.tp, ended.Offset}}, ended.Offset)
-		if ended.ID != "" {
-			tell(watchKey{id: ended.ID}, ended.Offset)
-		}
-	default:
-		for key := range q.watches {
-			if at := key.at; at.TopicPartition == p.tp && ended.Offset <= at.Offset && at.Offset <= ended.Offset+ended.Followers {
-				tell(key, at.Offset)
-			}
-		}
-	}
-}
-
-// outdateWatches has all callers of Wait look at their jobs again.
-func (q *Queue) outdateWatches() {
-	for _, watches := range q.watches {
-		for _, w := range watches {
-			w.isStale = true
-			w.signal()
-		}
-	}
-}
-
-// Wait returns a job once it is durably finished or dead. It is the job at a place or, if that is nil, the one that Get
-// returns for the id. With both, id is that of the job. If a job with an id is replaced, Wait goes on with its successor.
-// Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job.
-func (q *Queue) Wait(ctx context.Context, id string, at *Place) (Job, error) {
-	w := &watch{key: watchKey{id: id}}
-	if id == "" && at != nil {
-		w.key.at = *at
-	}
-	q.addWatch(w)
-	defer q.removeWatch(w)
+	q.addWatch(&w.watch)
+	defer q.removeWatch(&w.watch)
 
 	for {
-		job, hasEnded, err := q.awaitEnd(ctx, w, at)
+		job, hasEnded, err := w.awaitEnd(ctx)
 		switch {
 		case err != nil:
 			return Job{}, err
 		case !hasEnded:
-		case job.End.Outcome == jobtable.WasReplaced && id != "":
-			at = nil
-		default:
+		case job.End.Outcome != jobtable.WasReplaced || t.ID == "":
 			return q.completeWait(ctx, job)
+		default:
+			if err := w.followSuccessor(ctx, &job); err != nil {
+				return Job{}, err
+			}
 		}
 	}
 }
 
 // awaitEnd looks at the job once, and waits for its end. Without hasEnded, the caller has to look again.
-func (q *Queue) awaitEnd(ctx context.Context, w *watch, at *Place) (job Job, hasEnded bool, err error) {
-	if at != nil {
-		job, err = q.getAt(ctx, *at, w.key.id)
-	} else {
-		job, err = q.get(ctx, Query{Filter: Filter{ID: w.key.id}, NoRecords: true})
-	}
-	if err != nil && !errors.Is(err, kafka.ErrUnknownJob) {
+func (w *wait) awaitEnd(ctx context.Context) (job Job, hasEnded bool, err error) {
+	q := w.queue
+	job, err = w.look(ctx)
+	if err != nil && !errors.Is(err, kafka.ErrUnknownJob) || errors.Is(err, errOtherRecord) {
 		return job, false, err
 	}
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	isOpen := err == nil && job.Status.IsOpen()
-	if isOpen {
+	at := w.at
+	if err == nil && job.Status.IsOpen() {
 		at = new(job.Place())
-	} else if l := q.leaseOfEnded(w, at, &job); l != nil && l.pins > 0 {
-		at = &Place{l.TopicPartition, l.Offset} // it may still succeed
+	} else if l := q.leaseOfEnded(&w.watch, at, &job); l != nil && l.maySucceed() {
+		at = &Place{l.TopicPartition, l.Offset}
 	} else if l != nil {
 		ended := endOf(&l.job, outcomeInWork(&l.job), l.job.Time)
 		return l.partition.finishedJob(&ended, jobtable.Finished), true, nil
-	} else if ended, ok := w.take(at); ok {
+	} else if ended, ok := w.watch.take(at); ok {
 		return ended, true, nil
 	} else {
 		return job, true, err
@@ -149,15 +79,66 @@ func (q *Queue) awaitEnd(ctx context.Context, w *watch, at *Place) (job Job, has
 	if q.readOnly {
 		return job, false, fmt.Errorf("%w: the job is open, and nothing runs it", kafka.ErrReadOnly)
 	}
+	return w.sleep(ctx, at)
+}
+
+// look returns the job as it is now.
+func (w *wait) look(ctx context.Context) (Job, error) {
+	q, id := w.queue, w.watch.key.id
+	if w.at == nil {
+		return q.get(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+	}
+
+	job, err := w.lookAtPlace(ctx)
+	if w.ticket == nil || w.ticket.Timestamp == 0 || id == "" || !errors.Is(err, kafka.ErrUnknownJob) {
+		return job, err
+	}
+	moved, isMoved, moveErr := q.findMoved(ctx, w.ticket)
+	if !isMoved || moved == *w.at {
+		return job, cmp.Or(moveErr, err)
+	}
+	w.at = &moved
+	return w.lookAtPlace(ctx)
+}
+
+func (w *wait) lookAtPlace(ctx context.Context) (job Job, err error) {
+	q := w.queue
+	err = q.withPartition(ctx, *w.at, func(p *partition) error {
+		job, err = p.jobAt(w.at.Offset, w.watch.key.id)
+		if w.ticket != nil && !p.mayHold(w.ticket, w.at.Offset, &job) {
+			return fmt.Errorf("%w: %w", q.unknownPlace(*w.at), errOtherRecord)
+		}
+		if err == nil && isUnread(&job.Status) {
+			q.watchesOfUnread[&w.watch] = *w.at
+		}
+		return err
+	})
+	return job, err
+}
+
+// sleep is the part of awaitEnd for an open job. It releases mu meanwhile.
+func (w *wait) sleep(ctx context.Context, at *Place) (job Job, hasEnded bool, err error) {
+	q := w.queue
+	if w.handler != nil {
+		q.addHandlerWait(w.handler, &w.watch)
+		defer q.stalls.Remove(&w.watch)
+	}
 
 	for {
-		if ended, ok := w.take(at); ok || w.isStale {
-			w.isStale = false
-			return ended, ok, nil
+		if w.watch.isStale {
+			w.watch.isStale = false
+			return job, false, nil
 		}
+		if ended, ok := w.watch.take(at); ok {
+			return ended, true, nil
+		}
+		if w.watch.isStalled {
+			return job, false, q.stallError()
+		}
+
 		q.mu.Unlock()
 		select {
-		case <-w.changed:
+		case <-w.watch.changed:
 		case <-ctx.Done():
 		}
 		q.mu.Lock()
@@ -165,6 +146,50 @@ func (q *Queue) awaitEnd(ctx context.Context, w *watch, at *Place) (job Job, has
 			return job, false, err
 		}
 	}
+}
+
+// followSuccessor goes on from a job that was replaced to the first one after it that was not. The id may have had further jobs
+// since, such as next rounds.
+func (w *wait) followSuccessor(ctx context.Context, replaced *Job) error {
+	q := w.queue
+	var first *Job
+	consider := func(job Job) {
+		if job.End.Outcome != jobtable.WasReplaced && replaced.precedes(&job) && (first == nil || job.precedes(first)) {
+			first = &job
+		}
+	}
+	for job, err := range q.Scan(ctx, Query{Filter: Filter{ID: w.watch.key.id}, NoRecords: true, Expected: 2}) {
+		if err != nil {
+			return err
+		}
+		if job.isInHistory && job.Status.Time < replaced.Status.Time && !replaced.precedes(&job) {
+			break
+		}
+		consider(job)
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, job := range w.watch.ended { // without a history, only the watch knows of them
+		consider(job)
+	}
+
+	w.ticket = nil
+	w.at = nil
+	if first != nil {
+		w.at = new(first.Place())
+	}
+	return nil
+}
+
+// precedes reports whether the job has had its id before another.
+func (job *Job) precedes(other *Job) bool {
+	switch {
+	case job.partition == other.partition:
+		return job.Status.Offset < other.Status.Offset
+	case job.Status.IsOpen() || other.Status.IsOpen():
+		return other.Status.IsOpen()
+	}
+	return job.Status.Time <= other.Status.Time
 }
 
 // leaseOfEnded returns the lease of the watched job if that is cancelled, replaced or removed, and its handler still runs.
@@ -183,17 +208,6 @@ func (q *Queue) leaseOfEnded(w *watch, at *Place, known *Job) *Lease {
 		}
 	}
 	return nil
-}
-
-// take returns the last end of the job at a place, or of any job if that is nil. It forgets the ends up to that one.
-func (w *watch) take(at *Place) (_ Job, ok bool) {
-	for i, job := range slices.Backward(w.ended) {
-		if at == nil || job.Place() == *at {
-			w.ended = w.ended[i+1:]
-			return job, true
-		}
-	}
-	return Job{}, false
 }
 
 // completeWait makes the end of a job durable, and adds the job's record.

@@ -15,7 +15,7 @@ import (
 func (f *fixture) waitForFirst(ctx context.Context) <-chan error {
 	result := make(chan error, 1)
 	go func() {
-		_, err := f.queue.Wait(ctx, "", &Place{jobs, 0})
+		_, err := f.queue.Wait(ctx, Ticket{At: &Place{jobs, 0}})
 		result <- err
 	}()
 	synctest.Wait()

@@ -65,6 +65,14 @@ const (
 	ChildUnreported Switch = "dead-child-unreported"
 	// ReplaceDropped drops a record that would replace a job in work.
 	ReplaceDropped Switch = "replacement-dropped"
+	// FailureForgotten lets Try run a step again that has failed for good.
+	FailureForgotten Switch = "failed-step-runs-again"
+	// TicketUnchecked gives a ticket the job that has its place.
+	TicketUnchecked Switch = "ticket-names-a-place"
+	// OldVersionWins brings back the first dead job of an id, and not the last.
+	OldVersionWins Switch = "first-dead-version-revived"
+	// ChildStaysDead hides from a revived parent what has become of its dead children.
+	ChildStaysDead Switch = "revived-child-unseen"
 	// JournalNoSync acknowledges a round of the journal that is only written.
 	JournalNoSync Switch = "ack-before-journal-sync"
 	// JournalFreedEarly overwrites a file of the journal before its targets are synced.

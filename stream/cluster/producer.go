@@ -281,3 +281,6 @@ func (p *producer) shutDown(ctx context.Context, txn *transaction) error {
 	}
 	return nil
 }
+
+// IsLiteral tells stream.Jobs.Enqueue whether keys and values are stored as they are given.
+func (p *producer) IsLiteral() bool { return len(p.config.Interceptors) == 0 }

@@ -83,6 +83,7 @@ type lease struct {
 	leaderEpoch int32 // of the record
 	attempt     int
 	delivery    *stream.Delivery
+	handler     client.HandlerContext
 	run         *runDriver // nil with Receive
 	runDeadline time.Time  // the end of MaxRunTime; unlike Delivery.Deadline, the handler cannot change it
 	started     time.Time  // when the caller got it

@@ -95,6 +95,8 @@ func (q *queue) logOverrun(l *lease) {
 	}
 }
 
+func (d *runDriver) ContextOf(l *lease) *client.HandlerContext { return &l.handler }
+
 func (d *runDriver) Deliver(l *lease) *stream.Delivery {
 	d.queue.interceptConsume(l.delivery)
 	return l.delivery

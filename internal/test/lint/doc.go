@@ -21,7 +21,7 @@
 //	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
 //	2   log  group  txn  internal/queue  internal/test/memstore
-//	1   index  internal/client
+//	1   index  internal/client  internal/queue/stall  internal/queue/succession
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather
 //	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity

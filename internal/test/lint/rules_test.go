@@ -53,6 +53,9 @@ var layers = map[string]int{
 	"internal/datadir": 1,
 	"internal/journal": 1,
 
+	"internal/queue/stall":      1,
+	"internal/queue/succession": 1,
+
 	"internal/client": 1,
 	"stream/remote":   1,
 

@@ -1,0 +1,67 @@
+package client
+
+import "context"
+
+// A handler's context leads to its lease and its Run. It passes through the application's interceptors and handlers, which know
+// nothing of either.
+
+type leaseKey struct{}
+type crewKey struct{}
+type exitKey struct{}
+
+// HandlerContext is that context. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
+type HandlerContext struct {
+	context.Context
+	lease any // its type is the driver's; see LeaseOf
+	shift shift
+
+	exitError error // see SetExitError
+}
+
+// Value implements context.Context.
+func (c *HandlerContext) Value(key any) any {
+	switch key.(type) {
+	case leaseKey:
+		return c.lease
+	case crewKey:
+		return &c.shift
+	case exitKey:
+		return &c.exitError
+	}
+	return c.Context.Value(key)
+}
+
+// WithLease returns a context for a call that a handler in another process makes.
+func WithLease[Lease any](ctx context.Context, lease Lease) context.Context {
+	return context.WithValue(ctx, leaseKey{}, lease)
+}
+
+// LeaseOf returns the lease of the handler whose context ctx stems from, if that has this type.
+func LeaseOf[Lease any](ctx context.Context) (lease Lease, ok bool) {
+	lease, ok = ctx.Value(leaseKey{}).(Lease)
+	return lease, ok
+}
+
+// IsStopping reports whether the Run of a handler has been stopping for a tenth of its DrainTimeout. A workflow then begins no
+// further step.
+func IsStopping(ctx context.Context) bool {
+	s, ok := ctx.Value(crewKey{}).(*shift)
+	return ok && s.crew.isStopping.Load()
+}
+
+// StandAside lets another handler run in the place of this one, which has to wait for something that other jobs bring about.
+// resume ends that. It waits until no more than Workers handlers run, or until ctx ends.
+func StandAside(ctx context.Context) (resume func()) {
+	s, ok := ctx.Value(crewKey{}).(*shift)
+	if !ok || !s.standAside() {
+		return func() {}
+	}
+	return func() { s.resume(ctx) }
+}
+
+// SetExitError says what a handler would have returned whose goroutine is ending by runtime.Goexit. Call it on that goroutine.
+func SetExitError(ctx context.Context, err error) {
+	if exitError, ok := ctx.Value(exitKey{}).(*error); ok {
+		*exitError = err
+	}
+}

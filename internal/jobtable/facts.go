@@ -1,0 +1,71 @@
+package jobtable
+
+// The notes of signals and children have no room for further fields that 9c9eeab6 would pass over. So what a queue knows of them
+// besides is in notes of the same names. Those count towards no limit.
+
+// SignalFacts says what has become of a signal.
+type SignalFacts struct {
+	Name    string
+	Time    int64 // at which it came, in ms of the wall clock
+	WasRead bool
+	JobID   string // for the log, once the job is gone
+}
+
+// SignalFacts returns those of a job's signal. One that 9c9eeab6 has stored has none.
+func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
+	found, err = t.getKey(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
+		facts, err = decodeSignalFacts(name, value)
+		return err
+	})
+	return facts, found && err == nil, err
+}
+
+// SetSignalFacts stores them.
+func (t *Table) SetSignalFacts(offset int64, f SignalFacts) {
+	t.setKey(noteKey(offset, signalFactsNote, f.Name), appendText(appendVarints(nil, f.Time, oneIf(f.WasRead)), f.JobID))
+}
+
+func decodeSignalFacts(name string, v []byte) (SignalFacts, error) {
+	r := reader{rest: v}
+	facts := SignalFacts{Name: name, Time: r.number(), WasRead: r.upTo(1) == 1, JobID: r.text(MaxID)}
+	if r.failed {
+		return SignalFacts{}, corrupt("signal of a job", v)
+	}
+	return facts, nil
+}
+
+// ChildFacts is what a parent has yet to see of a child that has died.
+type ChildFacts struct {
+	CheckedAt int64 // the parent's NoteTotals.RevivedAt when it last looked at the child
+	End             // the child's success since, if any
+}
+
+// ChildFacts returns zeros if there are none.
+func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err error) {
+	_, err = t.getKey(noteKey(offset, childFactsNote, name), func(value []byte) (err error) {
+		facts, err = decodeChildFacts(value)
+		return err
+	})
+	return facts, err
+}
+
+// SetChildFacts stores them.
+func (t *Table) SetChildFacts(offset int64, name string, f ChildFacts) {
+	t.setKey(noteKey(offset, childFactsNote, name), f.End.appendTo(appendVarints(nil, f.CheckedAt)))
+}
+
+func decodeChildFacts(v []byte) (ChildFacts, error) {
+	r := reader{rest: v}
+	facts := ChildFacts{r.number(), r.end()}
+	if r.failed {
+		return ChildFacts{}, corrupt("dead child of a job", v)
+	}
+	return facts, nil
+}
+
+func oneIf(condition bool) int64 {
+	if condition {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,173 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// The calls in this file serve stream.Jobs.Enqueue.
+
+// topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's. It goes on doing so if the keeper
+// takes longer than topicRecheckTime to repeat it.
+const (
+	topicCheckAge    = 5 * time.Second
+	topicRecheckTime = 250 * time.Millisecond
+)
+
+// CheckJobTopic returns an error unless the queue works on the topic.
+func (c *Client) CheckJobTopic(ctx context.Context, queue, topic string) error {
+	key := [2]string{queue, topic}
+	at, wasChecked := c.checkedTopics.Load(key)
+	if wasChecked && time.Since(at.(time.Time)) < topicCheckAge {
+		return nil
+	}
+	if wasChecked { // Kafka takes records while the queue has no keeper
+		c.checkedTopics.Store(key, time.Now())
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, topicRecheckTime)
+		defer cancel()
+	}
+	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil && (!wasChecked || ctx.Err() == nil) {
+		c.checkedTopics.Delete(key)
+		return err
+	}
+	c.checkedTopics.Store(key, time.Now())
+	return nil
+}
+
+type checkTopicCall struct {
+	topic string
+	noResults
+}
+
+func (t *checkTopicCall) arguments(c *codec) { c.text(&t.topic) }
+
+func (t *checkTopicCall) serve(_ context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err != nil {
+		return err
+	}
+	q.ExpectRemoteProducers()
+	return q.CheckTopic(t.topic)
+}
+
+// JobOfRecord is queue.Queue.JobOf. With an error it returns the record's place.
+func (c *Client) JobOfRecord(ctx context.Context, queue, id string, record queue.Place) (queue.Place, error) {
+	request := jobOfCall{id: id, record: record}
+	if err := c.read(ctx, queue, &request); err != nil {
+		return record, err
+	}
+	return request.job, nil
+}
+
+type jobOfCall struct {
+	id     string
+	record queue.Place
+
+	job queue.Place
+}
+
+func (j *jobOfCall) arguments(c *codec) {
+	c.text(&j.id)
+	c.place(&j.record)
+}
+
+func (j *jobOfCall) results(c *codec) { c.place(&j.job) }
+
+func (j *jobOfCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err == nil {
+		j.job, err = q.JobOf(ctx, j.id, j.record)
+	}
+	return err
+}
+
+// TicketAt is queue.Queue.TicketAt.
+func (c *Client) TicketAt(ctx context.Context, queue string, at queue.Place) (queue.Ticket, error) {
+	request := ticketCall{at: at}
+	err := c.read(ctx, queue, &request)
+	return request.ticket, err
+}
+
+type ticketCall struct {
+	at queue.Place
+
+	ticket queue.Ticket // without its id and its place
+}
+
+func (t *ticketCall) arguments(c *codec) { c.place(&t.at) }
+
+func (t *ticketCall) results(c *codec) {
+	checksum := int64(t.ticket.Checksum)
+	c.text(&t.ticket.Kind)
+	number(c, &t.ticket.Timestamp)
+	number(c, &checksum)
+	t.ticket.Checksum = uint32(checksum)
+}
+
+func (t *ticketCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err == nil {
+		t.ticket, err = q.TicketAt(ctx, t.at)
+	}
+	return err
+}
+
+// ReadReplacements is queue.Queue.ReadReplacements. It spares the round trip if the queue had one partition at the last look.
+func (c *Client) ReadReplacements(ctx context.Context, queue string) error {
+	if hasOne, _ := c.onePartition.Load(queue); hasOne == true {
+		return nil
+	}
+	return c.read(ctx, queue, &readReplacementsCall{})
+}
+
+type readReplacementsCall struct{ noResults }
+
+func (*readReplacementsCall) arguments(*codec) {}
+
+func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err != nil {
+		return err
+	}
+	return q.ReadReplacements(ctx)
+}
+
+// AnnounceReplacement is queue.Queue.Announce, and logs its failure. A keeper of 9c9eeab6 finds the record by itself, in time.
+func (c *Client) AnnounceReplacement(ctx context.Context, queue, id string, record queue.Place) {
+	request := announceCall{id: id, record: record}
+	switch err := c.write(ctx, queue, &request, c.isBrief); {
+	case err == nil:
+		c.onePartition.Store(queue, request.hasOnePartition)
+	case !errors.Is(err, kafka.ErrUnsupported):
+		c.logger.Warn(client.WarnUnannounced, "queue", queue, "id", id, "error", err)
+	}
+}
+
+type announceCall struct {
+	id     string
+	record queue.Place
+
+	hasOnePartition bool
+}
+
+func (a *announceCall) arguments(c *codec) {
+	c.text(&a.id)
+	c.place(&a.record)
+}
+
+func (a *announceCall) results(c *codec) { c.flag(&a.hasOnePartition) }
+
+func (a *announceCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err != nil {
+		return err
+	}
+	a.hasOnePartition = q.HasOnePartition()
+	return q.Announce(ctx, a.id, a.record)
+}

@@ -1,0 +1,89 @@
+package keeper
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// WaitForJob is stream.Jobs.Wait, or with a place WaitFor. It waits through an outage of any length.
+func (c *Client) WaitForJob(ctx context.Context, queue string, t queue.Ticket) (stream.Job, error) {
+	wait := waitForTicketCall{waitCall: waitCall{jobArguments: jobArguments{t.ID, t.At}}, timestamp: t.Timestamp, checksum: int64(t.Checksum)}
+	if l, ok := client.LeaseOf[*lease](ctx); ok && l.worker.config.Group == queue {
+		wait.handler = &l.id
+	}
+	_, err := c.repeat(ctx, queue, &wait, forEver)
+
+	// A keeper of 9c9eeab6 returns whichever job has the place.
+	if job := &wait.job; t.At != nil && job.Topic != "" && !isJobOf(&t, job) {
+		return stream.Job{}, fmt.Errorf("%w: another job has %s offset %d", kafka.ErrUnknownJob, t.At.TopicPartition, t.At.Offset)
+	}
+	return wait.job, err
+}
+
+// isJobOf reports whether a job can be that of a ticket, or its successor.
+func isJobOf(t *queue.Ticket, job *stream.Job) bool {
+	if sabotage.On(sabotage.TicketUnchecked) {
+		return true
+	}
+	hasPlace := job.Topic == t.At.Topic && job.Partition == t.At.Partition && job.Offset == t.At.Offset
+	if hasPlace && !job.Timestamp.IsZero() && t.ID == "" {
+		return t.Matches(job.ID, job.Timestamp.UnixMilli(), job.Key, job.Value)
+	}
+	return t.ID == "" || t.ID == job.ID
+}
+
+type waitCall struct {
+	jobArguments
+
+	job stream.Job
+}
+
+func (w *waitCall) results(c *codec) { c.job(&w.job) }
+
+func (w *waitCall) serve(ctx context.Context, in *incoming) error {
+	return w.serveFor(ctx, in, stream.Ticket{})
+}
+
+// serveFor completes the ticket, if the call has a place.
+func (w *waitCall) serveFor(ctx context.Context, in *incoming, t stream.Ticket) (err error) {
+	if w.at == nil {
+		w.job, err = in.jobs().Wait(ctx, w.id)
+		return err
+	}
+	t.Topic, t.Partition = w.at.Topic, w.at.Partition
+	t.Offset = w.at.Offset
+	t.ID = w.id
+	w.job, err = in.jobs().WaitFor(ctx, t)
+	return err
+}
+
+// waitForTicketCall has the rest of a ticket, and the lease of the handler that waits.
+type waitForTicketCall struct {
+	waitCall
+	timestamp, checksum int64
+	handler             *queue.LeaseID
+}
+
+func (w *waitForTicketCall) older() call { return &w.waitCall }
+
+func (w *waitForTicketCall) arguments(c *codec) {
+	w.waitCall.arguments(c)
+	number(c, &w.timestamp)
+	number(c, &w.checksum)
+	optional(c, &w.handler, (*codec).leaseID)
+}
+
+func (w *waitForTicketCall) serve(ctx context.Context, in *incoming) error {
+	if q, err := in.queue(); err == nil && w.handler != nil {
+		if lease, _, _ := q.FindLease(*w.handler); lease != nil {
+			ctx = client.WithLease(ctx, lease)
+		}
+	}
+	return w.serveFor(ctx, in, stream.Ticket{UnixMilli: w.timestamp, Checksum: uint32(w.checksum)})
+}

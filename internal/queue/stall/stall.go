@@ -1,0 +1,73 @@
+// Package stall notices that all workers of a queue wait for jobs of that queue, which none of them is free to run. It decides
+// which wait has to fail. Nothing here is safe for concurrent use.
+package stall
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// Patience is how long all workers wait before one wait fails.
+	Patience = 10 * time.Second
+	// memory is how long further stalls end at once. A backlog of such jobs would otherwise take Patience for each.
+	memory = time.Minute
+)
+
+// Detector has the waits of a queue's handlers. Worker and Wait are its caller's names for those. The zero value has none.
+type Detector[Worker, Wait comparable] struct {
+	waits      []wait[Worker, Wait] // oldest first
+	lastChange time.Time
+	lastStall  time.Time
+}
+
+type wait[Worker, Wait comparable] struct {
+	worker Worker
+	wait   Wait
+}
+
+// Add notes that a worker has begun to wait.
+func (d *Detector[Worker, Wait]) Add(worker Worker, w Wait, now time.Time) {
+	d.waits = append(d.waits, wait[Worker, Wait]{worker, w})
+	d.lastChange = now
+}
+
+// Remove undoes Add.
+func (d *Detector[Worker, Wait]) Remove(w Wait) {
+	d.waits = slices.DeleteFunc(d.waits, func(other wait[Worker, Wait]) bool { return other.wait == w })
+}
+
+// NoteFreeWorker says that a worker has just been free. One in another process is not seen between two of its calls.
+func (d *Detector[Worker, Wait]) NoteFreeWorker(now time.Time) { d.lastChange = now }
+
+// Check returns the wait that has to fail now, and removes it. workers is the number of those that have a job or ask for one.
+// isBlocked says whether a wait still holds up its worker.
+func (d *Detector[Worker, Wait]) Check(now time.Time, workers int, isBlocked func(Worker, Wait) bool) (newest Wait, isStalled bool) {
+	isDue := now.Sub(d.lastChange) >= Patience || now.Sub(d.lastStall) < memory
+	if !isDue || len(d.waits) < workers {
+		return newest, false
+	}
+
+	blocked := map[Worker]bool{}
+	for _, w := range d.waits {
+		if isBlocked(w.worker, w.wait) {
+			blocked[w.worker] = true
+			newest = w.wait
+		}
+	}
+	if len(blocked) == 0 || len(blocked) < workers {
+		return newest, false
+	}
+	d.lastStall = now
+	d.Remove(newest)
+	return newest, true
+}
+
+// NextCheck returns how long the next call of Check can wait. Without ok, none is needed before the next Add.
+func (d *Detector[Worker, Wait]) NextCheck(now time.Time) (_ time.Duration, ok bool) {
+	left := Patience - now.Sub(d.lastChange)
+	if left <= 0 {
+		left = Patience
+	}
+	return left, len(d.waits) > 0
+}

@@ -1,0 +1,91 @@
+package queue
+
+import (
+	"context"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/identity"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// Ticket names a job by its id, its place, or both. The other fields tell its record from another that has got the same place
+// after a restore, a move or the deletion of a topic. They are 0 or "" if they are not known.
+type Ticket struct {
+	ID        string
+	At        *Place
+	Timestamp int64  // ms
+	Checksum  uint32 // see identity.Checksum
+	Kind      string // only TicketAt sets it
+}
+
+var errOtherRecord = errors.New("another record has the place of the ticket, as after a restore or a move")
+
+// TicketAt returns the ticket of the job at a place, as far as its record is still there.
+func (q *Queue) TicketAt(ctx context.Context, at Place) (Ticket, error) {
+	t := Ticket{At: &at}
+	err := q.withPartition(ctx, at, func(p *partition) error {
+		if rec, ok := p.knownRecordAt(at.Offset); ok {
+			kind, _ := rec.Header(kafka.HeaderKind)
+			t.Kind = kindName(kind)
+			t.Timestamp = rec.Timestamp
+			t.Checksum = identity.Checksum(rec.Key, rec.Value)
+		}
+		return nil
+	})
+	return t, err
+}
+
+// knownRecordAt is recordAt for any offset, and for a caller that can do without the record.
+func (p *partition) knownRecordAt(offset int64) (_ Record, ok bool) {
+	if offset >= p.table.Next() {
+		return Record{}, false
+	}
+	rec, ok, _, _ := p.recordAt(offset)
+	return rec, ok
+}
+
+// mayHold reports whether the record at an offset can be that of a ticket. job is what the tables have there, or zero. Only its id
+// is left to check if its record has left the log.
+func (p *partition) mayHold(t *Ticket, offset int64, job *Job) bool {
+	if sabotage.On(sabotage.TicketUnchecked) {
+		return true
+	}
+	if rec, ok := p.knownRecordAt(offset); ok {
+		// The ticket of a duplicate can be younger than a move, and then has the offset of the copy.
+		return t.describes(&rec) && (t.Timestamp == 0 || t.ID != "" || rec.firstOffset() == t.At.Offset)
+	}
+	return t.ID == "" || job.partition == nil || isUnread(&job.Status) || job.Status.ID == t.ID
+}
+
+// describes compares all but the place. A program may make a ticket from a receipt, and leave out the id.
+func (t *Ticket) describes(rec *Record) bool {
+	id, _ := rec.Header(kafka.HeaderJobID)
+	return t.Matches(string(id), rec.Timestamp, rec.Key, rec.Value)
+}
+
+// Matches reports whether a record with these contents can be that of the ticket.
+func (t *Ticket) Matches(id string, timestamp int64, key, value []byte) bool {
+	return (t.ID == "" || t.ID == id) && (t.Timestamp == 0 || t.Timestamp == timestamp) &&
+		(t.Checksum == 0 || t.Checksum == identity.Checksum(key, value))
+}
+
+// firstOffset returns the offset that the record had before any move.
+func (rec *Record) firstOffset() int64 {
+	first, _ := identity.CutOrigin(rec.AppendHeaders(nil), rec.Offset)
+	return first
+}
+
+// findMoved looks among the jobs of a ticket's id for one whose record a move has taken from the ticket's place.
+func (q *Queue) findMoved(ctx context.Context, t *Ticket) (_ Place, found bool, _ error) {
+	filter := Filter{ID: t.ID, Topic: t.At.Topic, Partition: &t.At.Partition}
+	for job, err := range q.Scan(ctx, Query{Filter: filter}) {
+		if err != nil {
+			return Place{}, false, err
+		}
+		if rec := &job.Record; rec.Batch != nil && t.describes(rec) && rec.firstOffset() == t.At.Offset {
+			return job.Place(), true, nil
+		}
+	}
+	return Place{}, false, nil
+}
