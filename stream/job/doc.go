@@ -6,15 +6,16 @@
 //
 // # Workflows
 //
-// A handler that calls [Step], [Sleep], [Await] or [All] is a workflow. Each attempt calls the handler from its start.
+// A handler that calls [Try], [Sleep], [Await] or [All] is a workflow. Each attempt calls the handler from its start.
 // Those four save what they have done under a name, and a later attempt finds it there and goes on. The code between
 // them runs at every attempt. A name has 1 to 1000 bytes, and each of the four takes a name once in an attempt.
 //
-// Return the errors of these functions, and of [Job.Finish]. Only two are the handler's to decide on: the error of a step's
-// own function, and ErrNoSignal. Any other has decided the attempt, whatever the handler returns, and all later calls
-// return it without doing anything:
+// Return the errors of these functions, and of [Job.Finish]. Only two are the handler's to decide on: a [*StepError] and
+// ErrNoSignal. Any other has decided the attempt, whatever the handler returns, and all later calls return it without doing
+// anything:
 //
-//   - If the job has to wait, it is suspended, and uses neither a worker nor an attempt.
+//   - If the job has to wait, it uses neither a worker nor an attempt. That is so for a wait of its own, between two attempts of
+//     a step, when its queue is stopping, and when the attempt's time has run out on a full disk.
 //   - If another attempt would only repeat the work, the job is dead at once. That is so for a value that is too large or
 //     has no JSON form, for a bad name, and on a cluster without FullQueues, which keeps no notes.
 //   - Otherwise the attempt has failed, as after ErrWrongType or a storage error.
@@ -30,7 +31,8 @@
 // are JSON:
 //
 //	step:NAME    the value of the step
-//	sleep:NAME   {"until": time}
+//	try:NAME     its failures: {"attempts": count, "error": text, "in_doubt", "until": time, "failed", "passed", "run_now": ms}
+//	sleep:NAME   {"until": time, "outcome": "timeout"}; the outcome is left out until it is over
 //	await:NAME   {"until": time, "outcome": "signal" or "timeout"}; each is left out until there is one
 //	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on
 //	progress     the last value of Progress
@@ -47,6 +49,6 @@ var (
 	// outlasts the rollback of a program.
 	ErrUnknownKind = errors.New("unknown kind of job")
 	// ErrWrongType: a stored step, result, signal or progress does not fit the type that was asked for. That includes a
-	// field that the type lacks; see also Step. json.RawMessage fits every value, and struct{} every result.
+	// field that the type lacks, unless it is zero; see also Try. json.RawMessage fits every value, and struct{} every result.
 	ErrWrongType = errors.New("wrong type")
 )

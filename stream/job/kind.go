@@ -3,11 +3,10 @@ package job
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"runtime/debug"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,15 +21,16 @@ type Kind[A any] struct {
 	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
 	// the job's id is its key, so that a job and the one that replaces it stay in order.
 	Key func(args A) string
-	// MaxAttempts lowers QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, but the
-	// job is dead only after an attempt that fails.
+	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: that of the queue. An attempt that a crash ends is counted, but the
+	// job is dead only after an attempt that fails, or if it keeps crashing the process. On a cluster without FullQueues it can
+	// only be lower than the queue's.
 	MaxAttempts int
 	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: that of the queue.
 	Timeout time.Duration
 	// Backoff replaces QueueConfig.Backoff; nil: that of the queue.
 	Backoff func(attempt int) time.Duration
-	// Codec encodes the arguments; nil: encoding/json, which ignores fields that it does not know. A job whose arguments
-	// do not decode is dead at once.
+	// Codec encodes the arguments; nil: encoding/json. A stored field that A lacks is logged, and otherwise ignored. A job whose
+	// arguments do not decode is dead at once.
 	Codec stream.Codec[A]
 }
 
@@ -91,12 +91,13 @@ func (k *Kind[A]) encode(args A) ([]byte, error) {
 	return marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
 }
 
-func (k *Kind[A]) decode(value []byte, args *A) (err error) {
+// decode also returns why the arguments have lost a stored field, if they have.
+func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
 	if k.Codec != nil {
 		*args, err = k.Codec.Decode(value)
-		return err
+		return nil, err
 	}
-	return json.Unmarshal(value, args)
+	return decodeArguments(value, args)
 }
 
 // Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.JobID,
@@ -125,14 +126,14 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 	if err != nil {
 		return Ticket{}, err
 	}
-	return Ticket{stream.Ticket{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}, q}, nil
+	return Ticket{internals.TicketOf(q.producer, &r, at), q}, nil
 }
 
 // Handle has Queue.Run call fn for the jobs of this kind. What fn returns means the same as in stream.Queue.Run: nil
 // accepts the job, and an error has it tried again, unless it is one of stream.Reject, Snooze or RetryAfter.
 //
 // Call it before Run, which returns these mistakes: a second handler for one name, a Topic that is not the queue's, and a
-// MaxAttempts or Timeout above the queue's.
+// Timeout above the queue's MaxRunTime.
 func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
 	err := k.checkHandler(q, fn)
 	if err == nil {
@@ -154,7 +155,7 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 		return invalid("the handler of kind %q is nil", k.Name)
 	case k.MaxAttempts < 0 || k.Timeout < 0:
 		return invalid("kind %q has a negative MaxAttempts or Timeout", k.Name)
-	case limits.MaxAttempts > 0 && k.MaxAttempts > limits.MaxAttempts:
+	case q.exceedsMaxAttempts(k.MaxAttempts) && !internals.HasFullQueues(q.jobs):
 		return invalid("kind %q has %d attempts; raise Config.Queue.MaxAttempts, which is %d", k.Name, k.MaxAttempts,
 			limits.MaxAttempts)
 	case k.Timeout > limits.MaxRunTime:
@@ -165,47 +166,22 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 }
 
 // run makes one attempt.
-func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, fn func(context.Context, *Job[A]) error) (err error) {
+func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, fn func(context.Context, *Job[A]) error) error {
 	j := &Job[A]{Delivery: d}
-	j.attempt.delivery = d
-	if err := k.decode(d.Value, &j.Args); err != nil {
-		return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
-	}
-	if k.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, k.Timeout)
-		defer cancel()
-	}
+	a := &j.attempt
+	a.queue = q
+	a.kind = k.Name
+	a.retry = Retry{k.MaxAttempts, k.Timeout, k.Backoff}
+	a.delivery = d
 
-	number := d.Attempt
-	defer func() {
-		decided := j.attempt.decision()
-		if decided == nil && k.MaxAttempts == 0 && k.Backoff == nil {
-			return // the queue does the right thing, also after a panic
+	return a.run(ctx, func(ctx context.Context) error {
+		lost, err := k.decode(d.Value, &j.Args)
+		if err != nil {
+			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
 		}
-		if panicked := recover(); panicked != nil {
-			err = fmt.Errorf("the handler panicked: %v", panicked)
-			q.logger.Error("job handler panicked", "queue", q.config.Group, "kind", k.Name, "topic", d.Topic,
-				"partition", d.Partition, "offset", d.Offset, "attempt", number, "error", err, "stack", string(debug.Stack()))
+		if lost != nil && q.isFirstWarning(k.Name, lost.Error()) {
+			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", a.logAttrs("error", lost)...)
 		}
-		if decided != nil {
-			err = decided
-		}
-		err = k.applyLimits(err, number)
-	}()
-	return fn(context.WithValue(ctx, attemptKey{}, &j.attempt), j)
-}
-
-// applyLimits adds the kind's MaxAttempts and Backoff to the outcome of an attempt.
-func (k *Kind[A]) applyLimits(err error, attempt int) error {
-	if err == nil || stream.IsSnooze(err) || stream.IsRejection(err) {
-		return err
-	}
-	if k.MaxAttempts > 0 && attempt >= k.MaxAttempts {
-		return stream.Reject(err)
-	}
-	if _, hasDelay := stream.DelayOf(err); k.Backoff != nil && !hasDelay {
-		return stream.RetryAfter(k.Backoff(attempt), err)
-	}
-	return err
+		return fn(ctx, j)
+	})
 }

@@ -32,7 +32,9 @@ type Config struct {
 	KeepRecords bool
 	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
 	Producer stream.ProducerConfig
-	// Logger gets the panics of handlers that this package deals with, and the mistakes of Handle; nil: slog.Default.
+	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. It gets at most ten
+	// such lines a minute for each kind. If the queue runs in this process and its client has no logger, this one is also told of
+	// the signals and jobs that the queue drops.
 	Logger *slog.Logger
 }
 
@@ -77,11 +79,17 @@ type Queue struct {
 	producer stream.Producer
 	queue    stream.Queue
 	jobs     *stream.Jobs
+	admin    stream.Admin
+
+	partitioner stream.Partitioner // of the producer; nil: the default
+	partitions  sync.Map           // from a topic to its partitionCount
+
 	handlers sync.Map // from the name of a kind to its handler
 
 	mu struct {
 		sync.Mutex
 		mistakes []error // of Handle
+		warnings map[[2]string]bool
 	}
 }
 
@@ -101,7 +109,11 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	q := &Queue{config: config.queueConfig(), logger: cmp.Or(config.Logger, slog.Default())}
+	logger := cmp.Or(config.Logger, slog.Default())
+	q := &Queue{
+		config: config.queueConfig(), logger: client.SparingLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
+	}
+	q.mu.warnings = map[[2]string]bool{}
 	q.topic = q.config.Topics[0]
 	if slices.Contains(q.config.Topics, config.Name) {
 		q.topic = config.Name
@@ -113,7 +125,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	if q.queue, err = newQueue(client.DeferSettings(ctx), c, &config); err != nil {
+	if q.queue, err = newQueue(client.WithJobLogger(client.DeferSettings(ctx), logger), c, &config); err != nil {
 		return nil, err
 	}
 	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {
@@ -184,14 +196,16 @@ func (q *Queue) Run(ctx context.Context) error {
 
 func (q *Queue) dispatch(ctx context.Context, d *stream.Delivery) error {
 	name := lastHeader(d.Headers, stream.HeaderKind)
+	if found, ok := q.handlers.Load(string(name)); ok {
+		return found.(handler)(ctx, d)
+	}
+
+	err := fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
 	if len(name) == 0 {
-		return fmt.Errorf("%w: the record has no header %s", ErrUnknownKind, stream.HeaderKind)
+		err = fmt.Errorf("%w: the record has no header %s", ErrUnknownKind, stream.HeaderKind)
 	}
-	found, ok := q.handlers.Load(string(name))
-	if !ok {
-		return fmt.Errorf("%w: this program has no handler for %.255q", ErrUnknownKind, name)
-	}
-	return found.(handler)(ctx, d)
+	q.logOutcome(ctx, string(name[:min(len(name), maxKindName)]), d, d.Attempt, err)
+	return err
 }
 
 // lastHeader returns the value that counts for a queue, or nil.

@@ -79,13 +79,12 @@ func TestRunReportsMistakesOfHandle(t *testing.T) {
 	}
 	is(t, run(open()), stream.ErrInvalidConfig, "no handler")
 	for text, kind := range map[string]job.Kind[string]{
-		"two handlers":                   flow,
-		"has 0 bytes":                    {},
-		"has 256 bytes":                  {Name: strings.Repeat("x", 256)},
-		"negative":                       {Name: "a", Timeout: -1},
-		"raise Config.Queue.MaxAttempts": {Name: "a", MaxAttempts: 11},
-		"raise Config.Queue.MaxRunTime":  {Name: "a", Timeout: 2 * time.Hour},
-		"not in Config.Queue.Topics":     {Name: "a", Topic: "other"},
+		"two handlers":                  flow,
+		"has 0 bytes":                   {},
+		"has 256 bytes":                 {Name: strings.Repeat("x", 256)},
+		"negative":                      {Name: "a", Timeout: -1},
+		"raise Config.Queue.MaxRunTime": {Name: "a", Timeout: 2 * time.Hour},
+		"not in Config.Queue.Topics":    {Name: "a", Topic: "other"},
 	} {
 		q := open()
 		flow.Handle(q, succeed)

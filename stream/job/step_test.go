@@ -89,8 +89,8 @@ func TestErrorsDecideTheAttempt(t *testing.T) {
 		state stream.JobState
 		call  func(ctxType, *textJob) error
 	}{
-		`"step:big" has 65538 bytes`: {stream.JobDead, func(ctx ctxType, _ *textJob) error {
-			return errOf(job.Step(ctx, "big", value(huge)))
+		`"step:big" has 1048578 bytes`: {stream.JobDead, func(ctx ctxType, _ *textJob) error {
+			return errOf(job.Step(ctx, "big", value(strings.Repeat(huge, 16))))
 		}},
 		"the result has 65538 bytes": {stream.JobDead, func(ctx ctxType, j *textJob) error { return j.Finish(ctx, huge) }},
 		`step "chan": invalid record: the value has no JSON form`: {stream.JobDead, func(ctx ctxType, _ *textJob) error {
@@ -156,10 +156,7 @@ func TestRejectionOutranksOtherDecisions(t *testing.T) {
 
 func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 	type receipt struct{ ID string }
-	type payment struct {
-		ID    string
-		Cents int
-	}
+	type payment struct{ Cents int }
 	withRig(t, job.Config{}, func(r *rig) {
 		old := func(ctx ctxType, j *textJob) error {
 			got, _ := job.Step(ctx, "charge", value(receipt{fmt.Sprint("at attempt ", j.Attempt)}))
@@ -171,7 +168,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 		pass(time.Second)
 		r.powerCut()
 		r.run(func(ctx ctxType, _ *textJob) error {
-			if _, err := job.Step(ctx, "charge", value(payment{"new", 1})); !errors.Is(err, job.ErrWrongType) {
+			if _, err := job.Step(ctx, "charge", value(payment{1})); !errors.Is(err, job.ErrWrongType) {
 				r.Error(err)
 			}
 			return nil

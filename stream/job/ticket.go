@@ -2,12 +2,14 @@ package job
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that one.
+// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that one. Its Kind may
+// be another, since an id applies to all kinds.
 type Ticket struct {
 	stream.Ticket
 	// Queue is where Wait and Result look. To use a ticket after a restart, store the stream.Ticket and set Queue again.
@@ -15,7 +17,7 @@ type Ticket struct {
 }
 
 // Wait returns nil once the job has durably succeeded. If the job is replaced, Wait goes on with its successor. It does not
-// poll, and the job goes on if ctx ends.
+// poll, and the job goes on if ctx ends. In a handler, use All instead; see stream.Jobs.Wait.
 //
 // Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported on a
 // cluster without FullQueues; ctx's.
@@ -25,7 +27,7 @@ func (t Ticket) Wait(ctx context.Context) error {
 }
 
 // Result is Ticket.Wait, and returns the result of the job's Finish. Further errors: ErrWrongType, also if the job has left
-// no result and R cannot be nil.
+// no result and R cannot be nil; stream.ErrUnknownJob also if the queue remembers only the job's id, for its DedupWindow.
 func Result[R any](ctx context.Context, t Ticket) (R, error) {
 	if t.Queue == nil {
 		var zero R
@@ -50,7 +52,13 @@ func resultOf[R any](ended stream.Job, err error) (result R, _ error) {
 	if err != nil {
 		return result, err
 	}
-	if result, err = decodeOrNone[R](ended.Result); err != nil {
+
+	result, err = decodeOrNone[R](ended.Result)
+	if ended.ResultForgotten && !ignoresValue[R]() {
+		forgotten := fmt.Errorf("%w: it has succeeded, but has left the history with its result", stream.ErrUnknownJob)
+		return result, errors.Join(forgotten, err)
+	}
+	if err != nil {
 		return result, fmt.Errorf("the job has succeeded, but its result: %w", err)
 	}
 	return result, nil

@@ -13,19 +13,56 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// encode is for a result, a signal or progress, which other programs may read as bytes. It escapes HTML as json.Marshal does, unless
+// the value would be too large then.
 func encode(value any) ([]byte, error) {
 	data, err := marshal(value)
+	if err != nil || len(data) > stream.MaxJobValue {
+		return encodeCompactly(value)
+	}
+	return data, nil
+}
+
+// encodeCompactly is for the note of a call.
+func encodeCompactly(value any) ([]byte, error) {
+	var buffer bytes.Buffer
+	encoder := json.NewEncoder(&buffer)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	data := bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
+	if err == nil {
+		err = checkExported(value, data)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, err)
 	}
 	return data, nil
 }
 
-// marshal is json.Marshal, but refuses a struct whose fields would all be lost because none is exported.
+// addressOf returns a pointer to a copy of the value, so that a MarshalJSON with either receiver is called.
+func addressOf(value any) any {
+	v := reflect.ValueOf(value)
+	if v.Kind() == reflect.Pointer {
+		return value
+	}
+	pointer := reflect.New(v.Type())
+	pointer.Elem().Set(v)
+	return pointer.Interface()
+}
+
+// marshal is json.Marshal with checkExported.
 func marshal(value any) ([]byte, error) {
 	data, err := json.Marshal(value)
-	if _, decidesItself := value.(json.Marshaler); err != nil || decidesItself || string(data) != "{}" {
-		return data, err
+	if err != nil {
+		return nil, err
+	}
+	return data, checkExported(value, data)
+}
+
+// checkExported refuses a struct whose fields have all been lost because none is exported.
+func checkExported(value any, data []byte) error {
+	if _, decidesItself := value.(json.Marshaler); decidesItself || string(data) != "{}" {
+		return nil
 	}
 	v := reflect.ValueOf(value)
 	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
@@ -33,26 +70,26 @@ func marshal(value any) ([]byte, error) {
 	}
 	if v.Kind() != reflect.Struct || v.IsZero() ||
 		slices.ContainsFunc(reflect.VisibleFields(v.Type()), reflect.StructField.IsExported) {
-		return data, nil
+		return nil
 	}
-	return nil, fmt.Errorf("%v has no exported field", v.Type())
+	return fmt.Errorf("%v has no exported field", v.Type())
 }
 
-// fieldRule says which fields of a type a stored value must have.
-type fieldRule bool
+// writer says which code has written a stored value.
+type writer bool
 
 const (
-	allFields  fieldRule = true  // for a step, which the same code has written
-	someFields fieldRule = false // for a value from other code, which may leave fields out
+	sameCode  writer = true  // a step, so a null says that the type has changed
+	otherCode writer = false // it may write null for a field that it leaves out
 )
 
 // decode is json.Unmarshal for a value that must fit T. Unmarshal alone turns any object into any struct, and null into
 // anything. So the value is encoded again, and has to come out in the same shape.
-func decode[T any](data []byte, rule fieldRule) (T, error) {
+func decode[T any](data []byte, by writer) (T, error) {
 	var value T
 	err := json.Unmarshal(data, &value)
 	if err == nil {
-		err = checkShape(data, &value, rule)
+		err = checkShape(data, &value, by)
 	}
 	if err != nil {
 		var zero T
@@ -64,11 +101,11 @@ func decode[T any](data []byte, rule fieldRule) (T, error) {
 // decodeOrNone is decode for a result or a signal, which may be empty or of no interest.
 func decodeOrNone[T any](data []byte) (T, error) {
 	var zero T
-	if reflect.TypeFor[T]() == reflect.TypeFor[struct{}]() {
+	if ignoresValue[T]() {
 		return zero, nil
 	}
 	if len(data) > 0 {
-		return decode[T](data, someFields)
+		return decode[T](data, otherCode)
 	}
 	switch reflect.TypeFor[T]().Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
@@ -77,7 +114,54 @@ func decodeOrNone[T any](data []byte) (T, error) {
 	return zero, fmt.Errorf("%w: there is no value for %v", ErrWrongType, reflect.TypeFor[T]())
 }
 
-func checkShape[T any](data []byte, value *T, rule fieldRule) error {
+func ignoresValue[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[struct{}]() }
+
+// decodeArguments is json.Unmarshal. lost says why the arguments lack a stored field, if they do.
+func decodeArguments[A any](data []byte, args *A) (lost, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	if decoder.Decode(args) == nil && decoder.InputOffset() == int64(len(data)) {
+		return nil, nil
+	}
+
+	*args = *new(A)
+	if err := json.Unmarshal(data, args); err != nil {
+		return nil, err
+	}
+	return checkFields[A](data), nil
+}
+
+// checkFields returns an error if T lacks a stored field that is not zero.
+func checkFields[T any](data []byte) error {
+	err := decodeStrictly(data, new(T))
+	if err == nil {
+		return nil
+	}
+	var stored any
+	if decodeStrictly(data, &stored) != nil {
+		return err
+	}
+	dropZeros(stored)
+	pruned, marshalErr := json.Marshal(stored)
+	return cmp.Or(marshalErr, decodeStrictly(pruned, new(T)))
+}
+
+// dropZeros removes the fields of a decoded value that are what a zero value of Go gives, and reports whether it is one itself.
+func dropZeros(value any) (isZero bool) {
+	switch value := value.(type) {
+	case map[string]any:
+		maps.DeleteFunc(value, func(_ string, field any) bool { return dropZeros(field) })
+		return len(value) == 0
+	case []any:
+		for _, element := range value {
+			dropZeros(element)
+		}
+		return len(value) == 0
+	}
+	return value == nil || value == false || value == json.Number("0") || value == "" || value == "0001-01-01T00:00:00Z"
+}
+
+func checkShape[T any](data []byte, value *T, by writer) error {
 	if _, decidesItself := any(value).(json.Unmarshaler); decidesItself {
 		return nil
 	}
@@ -86,13 +170,13 @@ func checkShape[T any](data []byte, value *T, rule fieldRule) error {
 		return err
 	}
 	var stored, decoded any
-	if err := cmp.Or(decodeStrictly(data, new(T)), decodeStrictly(data, &stored), decodeStrictly(again, &decoded)); err != nil {
+	if err := cmp.Or(checkFields[T](data), decodeStrictly(data, &stored), decodeStrictly(again, &decoded)); err != nil {
 		return err
 	}
 	if stored == nil && decoded != nil {
 		return errors.New("it is null")
 	}
-	return compareShapes("", stored, decoded, rule)
+	return compareShapes("", stored, decoded, by)
 }
 
 // decodeStrictly refuses unknown fields. It keeps numbers as text, since they need not fit a float64.
@@ -103,11 +187,11 @@ func decodeStrictly(data []byte, value any) error {
 	return decoder.Decode(value)
 }
 
-// compareShapes finds new fields, and arrays of another length. It leaves scalars alone, since a type may normalize them.
-func compareShapes(path string, stored, decoded any, rule fieldRule) error {
+// compareShapes finds nulls that have become values, and arrays of another length. It leaves scalars alone, since a type may normalize them.
+func compareShapes(path string, stored, decoded any, by writer) error {
 	switch stored := stored.(type) {
 	case nil:
-		if decoded != nil && rule == allFields {
+		if decoded != nil && by == sameCode {
 			return fmt.Errorf("%.200q is null", path)
 		}
 	case []any:
@@ -116,7 +200,7 @@ func compareShapes(path string, stored, decoded any, rule fieldRule) error {
 			return fmt.Errorf("the array %.200q has %d elements, and that of the type has %d", path, len(stored), len(decoded))
 		}
 		for i := range decoded {
-			if err := compareShapes(path+"[]", stored[i], decoded[i], rule); err != nil {
+			if err := compareShapes(path+"[]", stored[i], decoded[i], by); err != nil {
 				return err
 			}
 		}
@@ -124,10 +208,10 @@ func compareShapes(path string, stored, decoded any, rule fieldRule) error {
 		decoded, _ := decoded.(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(decoded)) {
 			field, isStored := stored[name]
-			if !isStored && rule == allFields {
-				return fmt.Errorf("the field %.200q is new; tag it omitzero if old jobs can do without it", path+"."+name)
+			if !isStored {
+				continue
 			}
-			if err := compareShapes(path+"."+name, field, decoded[name], rule); err != nil {
+			if err := compareShapes(path+"."+name, field, decoded[name], by); err != nil {
 				return err
 			}
 		}

@@ -32,7 +32,7 @@ func (l *lenient) UnmarshalJSON(data []byte) error {
 
 // fits says whether data fits T as a step, and as a result.
 func fits[T any](data string) [2]bool {
-	_, stepErr := decode[T]([]byte(data), allFields)
+	_, stepErr := decode[T]([]byte(data), sameCode)
 	_, resultErr := decodeOrNone[T]([]byte(data))
 	return [2]bool{!errors.Is(stepErr, ErrWrongType), !errors.Is(resultErr, ErrWrongType)}
 }
@@ -48,14 +48,18 @@ func TestStoredValuesMustFitTheirType(t *testing.T) {
 		"its own decoder":      {fits[lenient](`{"Old":1}`), both},
 		"raw":                  {fits[json.RawMessage](`[1, {}]`), both},
 		"null for a pointer":   {fits[*item](`null`), both},
-		"a new field":          {fits[item](`{}`), onlyResult},
-		"a new nested field":   {fits[order](`{"Items":[{}],"Point":[1,2]}`), onlyResult},
-		"another case":         {fits[item](`{"name":"a"}`), onlyResult},
+		"a new field":          {fits[item](`{}`), both},
+		"a new nested field":   {fits[order](`{"Items":[{}],"Point":[1,2]}`), both},
+		"another case":         {fits[item](`{"name":"a"}`), both},
+		"lost zeros":           {fits[item](`{"Name":"a","N":0,"B":false,"S":"","P":null,"L":[],"O":{"N":0},"T":"0001-01-01T00:00:00Z"}`), both},
+		"a lost nested zero":   {fits[order](`{"Items":[{"Name":"a","Size":0}],"Point":[0,0]}`), both},
+		"a lost verdict":       {fits[item](`{"Name":"a","Rejected":true}`), neither},
+		"a lost list of zeros": {fits[item](`{"Name":"a","Votes":[0]}`), neither},
 		"a null field":         {fits[item](`{"Name":null}`), onlyResult},
 		"no interest":          {fits[struct{}](`{"Name":"a"}`), onlyResult},
 		"nothing for a slice":  {fits[[]int](``), onlyResult},
 		"nothing for a time":   {fits[time.Time](``), neither},
-		"another struct":       {fits[item](`{"Cents":0}`), neither},
+		"another struct":       {fits[item](`{"Cents":1}`), neither},
 		"a lost nested field":  {fits[order](`{"Items":[{"Name":"a","Size":1}],"Point":[1,2]}`), neither},
 		"a longer array":       {fits[order](`{"Items":null,"Point":[1,2,3]}`), neither},
 		"null for a struct":    {fits[item](`null`), neither},
@@ -87,13 +91,13 @@ func FuzzDecode(f *testing.F) {
 		if note, err := decodeWaitNote(data); err == nil && (note.Children < 0 || note.Children > stream.MaxJobChildren) {
 			t.Fatalf("%d children", note.Children)
 		}
-		_, stepErr := decode[order](data, allFields)
+		_, stepErr := decode[order](data, sameCode)
 		value, err := decodeOrNone[order](data)
 		if err != nil {
 			kit.Eq(t, fmt.Sprint(err), errors.Is(err, ErrWrongType) && errors.Is(stepErr, ErrWrongType), true)
 			return
 		}
-		kit.Must(decode[order](kit.Must(encode(&value))(t), allFields))(t)
+		kit.Must(decode[order](kit.Must(encode(&value))(t), sameCode))(t)
 	})
 }
 

@@ -16,27 +16,28 @@ type waitNote struct {
 	Children int       `json:"children,omitzero"`
 }
 
-// The outcomes of Await.
+// The outcomes of Await. A Sleep that is over has timed out.
 const signalled, timedOut = "signal", "timeout"
 
 // beginWait is begin for a call that may suspend the job. The note is zero if there is none yet.
-func beginWait(ctx context.Context, verb, name string) (c *call, note waitNote, err error) {
-	if c, err = begin(ctx, verb, name); err != nil {
+func beginWait(ctx context.Context, verb, name, related string) (c *call, note waitNote, err error) {
+	if c, err = begin(ctx, verb, name, related); err != nil {
 		return nil, note, err
 	}
-	if ctx.Value(stepKey{}) == c.attempt { // the step's function would run again after the wait
+	if c.isInStep { // the step's function would run again after the wait
 		return nil, note, c.fail(invalid("a job cannot wait inside a step"))
 	}
-	if c.saved != nil {
-		if note, err = decodeWaitNote(c.saved); err != nil {
-			return nil, note, c.fail(err)
-		}
+	if c.saved == nil {
+		return c, note, c.checkLimits()
+	}
+	if note, err = decodeWaitNote(c.saved); err != nil {
+		return nil, note, c.fail(err)
 	}
 	return c, note, nil
 }
 
 func decodeWaitNote(data []byte) (waitNote, error) {
-	note, err := decode[waitNote](data, someFields)
+	note, err := decode[waitNote](data, otherCode)
 	if err == nil && (note.Children < 0 || note.Children > stream.MaxJobChildren) {
 		err = fmt.Errorf("%w: the note counts %d children", ErrWrongType, note.Children)
 	}
@@ -51,62 +52,48 @@ func (c *call) after(d time.Duration) time.Time {
 // Sleep returns nil once d has passed since the job first got here, by Options.WallClock. Until then it returns an error
 // that suspends the job, which then uses no worker, no attempt and no slot of its key. Jobs.RunNow does not shorten it.
 func Sleep(ctx context.Context, name string, d time.Duration) error {
-	c, note, err := beginWait(ctx, "sleep", name)
-	if err != nil {
+	c, note, err := beginWait(ctx, "sleep", name, "")
+	if err != nil || note.Outcome != "" {
 		return err
 	}
 	if c.saved == nil {
 		note.Until = c.after(d)
+	}
+	// The end is saved too, or a clock that is set back would put a job to sleep that has gone on.
+	if !c.delivery.Now().Before(note.Until) {
+		note.Outcome = timedOut
+	}
+	if c.saved == nil || note.Outcome != "" {
 		if err := c.save(ctx, note); err != nil {
 			return err
 		}
 	}
-	if c.delivery.Now().Before(note.Until) {
+	if note.Outcome == "" {
 		return c.suspend(note.Until)
 	}
 	return nil
 }
 
 // Await returns the value of the job's Signal with this name, also of one that came earlier. Until there is one, it suspends
-// the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. Later attempts get the same
-// outcome, even if the signal has come since.
+// the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. The timeout counts from the first
+// call. A signal that comes after it does not count, even if no worker has got to the job since.
 //
 // The job needs an id, and is dead without one. A signal that does not fit T fails the attempt with ErrWrongType.
 func Await[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
 	var zero T
-	c, note, err := beginWait(ctx, "await", name)
-	if err != nil {
+	c, note, err := awaitSignal(ctx, name, timeout)
+	switch {
+	case err != nil:
 		return zero, err
+	case note.Outcome == "":
+		return zero, c.suspend(note.Until)
+	case note.Outcome == timedOut:
+		return zero, c.describe(ErrNoSignal)
 	}
-	if c.delivery.ID == "" {
-		return zero, c.fail(fmt.Errorf("%w: no signal can reach a job without a stream.JobID", stream.ErrInvalidRecord))
-	}
-	signal, hasSignal, err := c.delivery.Saved(stream.SignalPrefix + name)
+
+	signal, _, err := c.delivery.Saved(stream.SignalPrefix + name) // this marks it as read
 	if err != nil {
 		return zero, c.fail(err)
-	}
-
-	if c.saved == nil && timeout != 0 {
-		note.Until = c.after(timeout)
-	}
-	wasOpen := note.Outcome == ""
-	switch {
-	case wasOpen && hasSignal:
-		note.Outcome = signalled
-	case wasOpen && !note.Until.IsZero() && !c.delivery.Now().Before(note.Until):
-		note.Outcome = timedOut
-	}
-	if c.saved == nil || wasOpen && note.Outcome != "" {
-		if err := c.save(ctx, note); err != nil {
-			return zero, err
-		}
-	}
-
-	switch note.Outcome {
-	case "":
-		return zero, c.suspend(note.Until)
-	case timedOut:
-		return zero, fmt.Errorf("await %.100q: %w", name, ErrNoSignal)
 	}
 	value, err := decodeOrNone[T](signal)
 	if err != nil {
@@ -115,8 +102,39 @@ func Await[T any](ctx context.Context, name string, timeout time.Duration) (T, e
 	return value, nil
 }
 
+// awaitSignal returns the saved note of Await, with its outcome if it has one by now.
+func awaitSignal(ctx context.Context, name string, timeout time.Duration) (c *call, note waitNote, err error) {
+	a, err := attemptOf(ctx)
+	if err != nil {
+		return nil, note, err
+	}
+	now := a.delivery.Now() // a signal that the lookup misses has come after this
+	if c, note, err = beginWait(ctx, "await", name, stream.SignalPrefix); err != nil || note.Outcome != "" {
+		return c, note, err
+	}
+	if c.delivery.ID == "" {
+		return nil, note, c.fail(fmt.Errorf("%w: no signal can reach a job without a stream.JobID", stream.ErrInvalidRecord))
+	}
+
+	isFirst := c.saved == nil
+	if isFirst && timeout != 0 {
+		note.Until = c.after(max(timeout, 0))
+	}
+	hasDeadline := !note.Until.IsZero()
+	switch signal := c.related; {
+	case signal.Value != nil && (isFirst || !hasDeadline || signal.Time <= note.Until.UnixMilli()):
+		note.Outcome = signalled
+	case signal.Value != nil || isFirst && timeout < 0 || hasDeadline && !now.Before(note.Until):
+		note.Outcome = timedOut
+	}
+	if isFirst || note.Outcome != "" {
+		err = c.save(ctx, note)
+	}
+	return c, note, err
+}
+
 // Signal durably gives a value to Await in the open or dead job with this id, as JSON. The first signal of a name counts; a
-// later one changes nothing, and is no error.
+// later one changes nothing, and is no error. The queue logs one that has another value, and a signal that the job never reads.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
 func Signal[T any](ctx context.Context, q *Queue, id, name string, value T) error {
@@ -147,10 +165,10 @@ const childCheckInterval = time.Hour
 // has ended, it suspends the job as Sleep does. A child that fails is no error of All, and stops no other.
 //
 // The records come from Kind.Record, and their topics must be the queue's. Only those of the first call count: later
-// attempts ignore theirs, so get a list that may change from a Step. A result that does not fit R fails the attempt with
+// attempts ignore theirs, so get a list that may change from a step. A result that does not fit R fails the attempt with
 // ErrWrongType. Use struct{} to ignore the results.
 func All[R any](ctx context.Context, name string, records ...stream.Record) ([]Outcome[R], error) {
-	c, note, err := beginWait(ctx, "all", name)
+	c, note, err := beginWait(ctx, "all", name, "")
 	if err != nil {
 		return nil, err
 	}

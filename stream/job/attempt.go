@@ -1,0 +1,137 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// attempt is what the calls of one handler share. Its context carries it.
+type attempt struct {
+	ctx      context.Context // the handler's
+	queue    *Queue
+	kind     string
+	retry    Retry // the kind's
+	delivery *stream.Delivery
+
+	mu struct {
+		sync.Mutex
+		notes      map[string]bool // those that a call has claimed
+		calls      int64           // that have begun
+		isLive     bool            // a call has had no note, so the replay is over
+		memory     *client.Memory  // of the first call; nil before that
+		failure    error
+		pause      pause
+		failures   []*StepError // that Try has returned
+		unpassed   []*try       // the failed steps that the handler has not gone past
+		failedStep string       // the note of the last Step, if that has failed
+		hasRun     bool         // a step has run on the handler's own goroutine
+
+		hasWarnedOfLimits bool
+	}
+}
+
+// pause is the waits that an attempt has come to. If several goroutines wait, the earliest time counts.
+type pause struct {
+	isSet      bool
+	until      time.Time // by the queue's clock; zero: no limit
+	keepsSlot  bool      // it is a snooze, and no suspension
+	isOnlyStop bool      // nothing but the stop of Run calls for it
+	cause      error     // for the job's LastError; nil: none
+}
+
+type attemptKey struct{}
+
+func attemptOf(ctx context.Context) (*attempt, error) {
+	if a, ok := usercode.OrBackground(ctx).Value(attemptKey{}).(*attempt); ok {
+		return a, nil
+	}
+	return nil, invalid("the context is not that of a handler of package job")
+}
+
+// decision returns the error with which the attempt ends, or nil if that is still up to the handler.
+func (a *attempt) decision() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.failure == nil && a.mu.pause.isSet {
+		return a.errorOf(&a.mu.pause)
+	}
+	return a.mu.failure
+}
+
+func (a *attempt) errorOf(p *pause) error {
+	if !p.keepsSlot {
+		return stream.Suspend(p.until)
+	}
+	return &kafka.Delayed{IsSnooze: true, Delay: max(p.until.Sub(a.delivery.Now()), 0), Err: p.cause}
+}
+
+// decisionInStep is decision for a call inside a step. A stop waits for the end of that step.
+func (a *attempt) decisionInStep() error {
+	a.mu.Lock()
+	isOnlyStop := a.mu.failure == nil && a.mu.pause.isOnlyStop
+	a.mu.Unlock()
+	if isOnlyStop {
+		return nil
+	}
+	return a.decision()
+}
+
+// fail decides the attempt. Otherwise a handler could take a step that was not saved for one that has not happened.
+func (a *attempt) fail(err error) error {
+	if errors.Is(err, errNoRoom) {
+		return a.wait(pause{until: a.delivery.Now().Add(noRoomDelay), keepsSlot: true, cause: err})
+	}
+
+	err = rejectIfFinal(err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.failure == nil || stream.IsRejection(err) && !stream.IsRejection(a.mu.failure) {
+		a.mu.failure = err
+	}
+	return err
+}
+
+// rejectIfFinal makes a rejection of an error that each further attempt would get too, after repeating the work.
+func rejectIfFinal(err error) error {
+	for _, final := range []error{stream.ErrRecordTooLarge, stream.ErrInvalidRecord, stream.ErrUnsupported} {
+		if errors.Is(err, final) {
+			return stream.Reject(err)
+		}
+	}
+	return err
+}
+
+// wait decides the attempt, and returns the error for the call that has to wait.
+func (a *attempt) wait(p pause) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := &a.mu.pause
+	if all.until.IsZero() || !p.until.IsZero() && p.until.Before(all.until) {
+		all.until = p.until
+	}
+	all.isOnlyStop = p.isOnlyStop && (all.isOnlyStop || !all.isSet)
+	all.isSet = true
+	all.keepsSlot = all.keepsSlot || p.keepsSlot
+	all.cause = cmp.Or(p.cause, all.cause)
+	return a.errorOf(&p)
+}
+
+func (a *attempt) suspend(until time.Time) error { return a.wait(pause{until: until}) }
+
+// putDown ends the attempt of a stopping queue. The next process goes on at once.
+func (a *attempt) putDown() error {
+	return a.wait(pause{until: a.delivery.Now(), keepsSlot: true, isOnlyStop: true})
+}
+
+// logAttrs names the job in a line of the log.
+func (a *attempt) logAttrs(more ...any) []any {
+	return append(a.queue.logAttrs(a.kind, a.delivery), more...)
+}

@@ -1,0 +1,82 @@
+package job
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+)
+
+const progressNote = "progress"
+
+// Progress durably replaces the job's progress with a value, as JSON. ProgressOf reads it. Each call waits for a sync, so
+// report about once a second rather than for each item. A call that an earlier attempt had gone past does nothing, so a replay does
+// not set the progress back. Its error does not decide the attempt, and may be ignored.
+func Progress[T any](ctx context.Context, value T) error {
+	a, err := attemptOf(ctx)
+	if err != nil {
+		return err
+	}
+	if err := a.decisionInStep(); err != nil {
+		return err
+	}
+
+	data, err := encode(&value)
+	if err == nil && !a.isReplaying() {
+		err = a.delivery.Save(ctx, progressNote, data)
+	}
+	if err != nil {
+		return rejectIfFinal(fmt.Errorf("progress: %w", err))
+	}
+	return nil
+}
+
+// isReplaying reports whether an earlier attempt has saved a call that the handler has yet to come to.
+func (a *attempt) isReplaying() bool {
+	a.mu.Lock()
+	memory := a.mu.memory
+	a.mu.Unlock()
+	if memory == nil {
+		recalled, err := internals.Recall(a.delivery)
+		if err != nil {
+			return false // the saving reports it
+		}
+		memory = &recalled
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.memory = memory
+	return !a.mu.isLive && a.mu.calls < memory.Reached
+}
+
+// ProgressOf returns the last Progress of the open or dead job with this id. ok is false if it has reported none.
+//
+// Errors: stream.ErrUnknownJob, also for a job that is finished; ErrWrongType; those of stream.Jobs.
+func ProgressOf[T any](ctx context.Context, q *Queue, id string) (value T, ok bool, err error) {
+	if err := checkID(q, id); err != nil {
+		return value, false, err
+	}
+	notes, err := q.jobs.Notes(ctx, id)
+	data, ok := notes[progressNote]
+	if !ok {
+		return value, false, err
+	}
+	if value, err = decode[T](data, otherCode); err != nil {
+		return value, false, fmt.Errorf("the progress of job %q: %w", id, err)
+	}
+	return value, true, nil
+}
+
+var errNilQueue = invalid("the queue is nil")
+
+func checkID(q *Queue, id string) error {
+	switch {
+	case q == nil:
+		return errNilQueue
+	case id == "":
+		return fmt.Errorf("%w: the id is empty", stream.ErrUnknownJob)
+	}
+	return nil
+}

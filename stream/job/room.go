@@ -1,0 +1,43 @@
+package job
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// roomBackoff is the pause between two tries to store something on a full disk.
+var roomBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 2 * time.Second}
+
+// noRoomDelay follows an attempt that has ended in that wait. The next one repeats its work, so it should not come soon.
+const noRoomDelay = 5 * time.Minute
+
+var errNoRoom = errors.New("the attempt has ended while it waited for room")
+
+// whenThereIsRoom repeats store while the disk is full. The work has been done, and another attempt would do it again. Other jobs run
+// meanwhile, since it is their ends that make room.
+func (a *attempt) whenThereIsRoom(store func() error) error {
+	isFull := func(err error) bool {
+		return errors.Is(err, stream.ErrDiskFull) && !errors.Is(err, stream.ErrOutcomeUnknown)
+	}
+	err := store()
+	if !isFull(err) {
+		return err
+	}
+
+	a.queue.logger.Warn("job waits for room on a full disk", a.logAttrs("error", err)...)
+	defer client.StandAside(a.ctx)()
+	for tries := 1; isFull(err); tries++ {
+		select {
+		case <-time.After(roomBackoff.After(tries)):
+			err = store()
+		case <-a.ctx.Done():
+			return fmt.Errorf("%w: %w", errNoRoom, err)
+		}
+	}
+	return err
+}

@@ -1,0 +1,328 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Retry says how often a step is tried. A field that is zero has the value of the job's Kind, or else of its queue.
+type Retry struct {
+	// MaxAttempts is the most calls of the step's function that may fail; negative: no limit. A call that a crash ends is counted
+	// only if it was the last one. With 1, the function is called at most once.
+	MaxAttempts int
+	// Timeout ends the context of one call. That also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
+	Timeout time.Duration
+	// Backoff returns the delay after a failed call, the first of which is 1.
+	Backoff func(attempt int) time.Duration
+}
+
+// StepError is the failure of a step that has no attempt left. Try returns it as a *StepError.
+type StepError struct {
+	Step     string
+	Message  string // of its last error: valid UTF-8, at most 1024 bytes
+	Attempts int
+	// InDoubt says that the step may have had its effect all the same: a crash, a panic or the end of its context has cut a call short.
+	InDoubt bool
+}
+
+func (e *StepError) Error() string {
+	text := fmt.Sprintf("step %.100q has failed in attempt %d: %s", e.Step, e.Attempts, e.Message)
+	if e.InDoubt {
+		text += "; it may have had its effect"
+	}
+	return text
+}
+
+// A step's value has the same note under Try and Step. Its failures have another.
+const stepVerb, tryPrefix = "step", "try:"
+
+// Try calls fn until it succeeds or has no attempt left, and durably saves the outcome under the name. In later attempts of the job
+// it returns that outcome without calling fn: the value, or a *StepError. So a handler may act on either. ctx is the handler's
+// context, or derived from it.
+//
+// Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
+// keeps the slot of its key. fn can end its attempts with stream.Reject, choose the delay with stream.RetryAfter, and wait without
+// using one with stream.Snooze. Only the text of its error is saved, so return an answer that the handler needs, such as a decline,
+// as a value.
+//
+// A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
+// gone on to another call.
+//
+// fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
+// ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
+// ctx, as an errgroup does, the step has failed for good. fn may call Try, but not Sleep, Await or All.
+//
+// The value has been through JSON, where it has at most 1 MiB. T may gain fields, which are zero in old jobs. If it lacks a field
+// that is stored and not zero, the attempt fails with ErrWrongType. For such a change, give T an UnmarshalJSON method, which then
+// decides alone.
+func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (T, error) {
+	var value T
+	c, err := begin(ctx, stepVerb, name, tryPrefix)
+	if err != nil {
+		return value, err
+	}
+	if c.saved != nil {
+		return valueOf[T](c)
+	}
+
+	t := &try{call: c, retry: r}
+	var result T
+	err = t.run(ctx, func(ctx context.Context) (err error) {
+		result, err = fn(ctx)
+		return err
+	})
+	if err == nil {
+		err = c.save(ctx, &result)
+	}
+	if err != nil {
+		return value, err
+	}
+	return valueOf[T](c)
+}
+
+// try is a call of Try whose step has no value yet.
+type try struct {
+	*call
+	retry Retry
+	note  tryNote
+}
+
+// tryNote is what a job remembers of the failures of a step.
+type tryNote struct {
+	Attempts int       `json:"attempts"`
+	Error    string    `json:"error,omitzero"`
+	InDoubt  bool      `json:"in_doubt,omitzero"`
+	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
+	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
+	IsPassed bool      `json:"passed,omitzero"` // the handler has gone on to another call
+	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
+	RunNow int64 `json:"run_now,omitzero"`
+}
+
+// run makes the step's next attempt, if one is due. It returns nil if fn has succeeded.
+func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
+	if err := t.loadNote(); err != nil {
+		return t.fail(err)
+	}
+	switch {
+	case t.note.IsFailed:
+		return t.failure()
+	case t.memory.HurriedAt <= t.note.RunNow && t.delivery.Now().Before(t.note.Until):
+		return t.awaitRetry()
+	}
+	if err := t.prepareStep(); err != nil {
+		return err
+	}
+
+	t.note.Until = time.Time{}
+	t.note.InDoubt = t.mayHaveBeenCut() || t.note.InDoubt
+	switch {
+	case t.isCancelledByHandler(ctx):
+		t.note.Error = cmp.Or(t.note.Error, ctx.Err().Error())
+		return t.giveUp(ctx)
+	case ctx.Err() != nil:
+		return t.fail(ctx.Err())
+	}
+
+	if t.isLast(t.note.Attempts + 1) {
+		// This note stands if the call never returns.
+		lost := tryNote{Attempts: t.note.Attempts + 1, Error: "the call was cut short", InDoubt: true, IsFailed: true}
+		if err := t.saveTry(ctx, lost); err != nil {
+			return err
+		}
+	}
+	if err := t.invoke(ctx, fn); err != nil {
+		return t.afterFailure(ctx, err)
+	}
+	return nil
+}
+
+// loadNote gives new attempts to a failed step that its job has died of, once that has been brought back.
+func (t *try) loadNote() error {
+	if t.related.Value == nil {
+		return nil
+	}
+	if err := json.Unmarshal(t.related.Value, &t.note); err != nil {
+		return fmt.Errorf("%w: the note of its failures: %w", ErrWrongType, err)
+	}
+	isRenewed := t.note.IsFailed && !t.note.IsPassed && t.memory.RevivedAt > t.note.RunNow
+	if sabotage.On(sabotage.FailureForgotten) {
+		isRenewed = t.note.IsFailed
+	}
+	if isRenewed {
+		t.note = tryNote{InDoubt: t.note.InDoubt}
+	}
+	return nil
+}
+
+// mayHaveBeenCut reports whether this can be the step in which the job was interrupted. On the handler's own goroutine, that is only
+// the first that runs. Other goroutines come in any order.
+func (t *try) mayHaveBeenCut() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.mu.memory.WasInterrupted || t.isInStep || !usercode.CalledBy(runFunction) {
+		return t.mu.memory.WasInterrupted
+	}
+	isFirst := !t.mu.hasRun
+	t.mu.hasRun = true
+	return isFirst
+}
+
+func (t *try) isCancelledByHandler(ctx context.Context) bool {
+	return ctx.Err() == context.Canceled && t.ctx.Err() == nil && t.decisionInStep() == nil
+}
+
+func (t *try) isLast(attempt int) bool {
+	limit := cmp.Or(t.retry.MaxAttempts, t.attempt.retry.MaxAttempts, t.queue.config.MaxAttempts)
+	return limit > 0 && attempt >= limit
+}
+
+// invoke calls fn. A panic becomes its error.
+func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err error) {
+	scope := context.WithValue(ctx, stepKey{}, t.attempt)
+	if t.retry.Timeout > 0 {
+		var cancel context.CancelFunc
+		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
+		defer cancel()
+	}
+
+	hasReturned := false
+	defer func() {
+		if hasReturned {
+			t.note.InDoubt = t.note.InDoubt || err != nil && (scope.Err() != nil || isTimeout(err))
+			return
+		}
+		t.note.InDoubt = true
+		panicked := recover()
+		err = t.reportCrash("the step", panicked)
+		if panicked == nil { // the goroutine ends, so run does not get the error
+			_ = t.afterFailure(ctx, err)
+		}
+	}()
+	err = fn(scope)
+	hasReturned = true
+	return err
+}
+
+// isTimeout includes those of the step's own clients, such as http.Client.Timeout.
+func isTimeout(err error) bool {
+	var timeout interface{ Timeout() bool }
+	return errors.As(err, &timeout) && timeout.Timeout()
+}
+
+// afterFailure saves a failed call, and returns the error for the handler.
+func (t *try) afterFailure(ctx context.Context, err error) error {
+	isLast := t.isLast(t.note.Attempts + 1)
+	decided := t.decisionInStep()
+	isCutOff := t.ctx.Err() == context.Canceled || decided != nil && (ctx.Err() != nil || errors.Is(err, decided) || stream.IsSnooze(err))
+	delay, hasDelay := stream.DelayOf(err)
+	switch {
+	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
+		if err := t.saveTry(ctx, t.note); err != nil {
+			return err
+		}
+		if decided != nil {
+			return decided
+		}
+		return t.fail(err)
+	case !isCutOff && stream.IsSnooze(err):
+		return t.retryAfter(ctx, delay)
+	}
+
+	t.note.Attempts++
+	t.note.Error = kafka.Shorten(err.Error(), kafka.MaxReason)
+	_, isInnerFailure := errors.AsType[*StepError](err)
+	if isLast || isInnerFailure || stream.IsRejection(err) || t.isCancelledByHandler(ctx) {
+		t.queue.logger.Warn("step has failed for good", t.logAttrs("step", t.name, "step_attempts", t.note.Attempts, "error", err)...)
+		return t.giveUp(ctx)
+	}
+
+	if t.note.Attempts == 1 {
+		t.queue.logger.Warn("step has failed, and is tried again", t.logAttrs("step", t.name, "error", err)...)
+	}
+	if !hasDelay {
+		delay = t.backoff(t.retry.Backoff, t.note.Attempts)
+	}
+	return t.retryAfter(ctx, delay)
+}
+
+func (t *try) retryAfter(ctx context.Context, delay time.Duration) error {
+	t.note.Until = t.after(max(delay, 0))
+	if err := t.saveTry(ctx, t.note); err != nil {
+		return err
+	}
+	return t.awaitRetry()
+}
+
+func (t *try) awaitRetry() error {
+	p := pause{until: t.note.Until, keepsSlot: true}
+	if t.note.Error != "" {
+		p.cause = fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.note.Attempts, t.note.Error)
+	}
+	return t.wait(p)
+}
+
+func (t *try) giveUp(ctx context.Context) error {
+	t.note.IsFailed = true
+	if err := t.saveTry(ctx, t.note); err != nil {
+		return err
+	}
+	return t.failure()
+}
+
+func (t *try) saveTry(ctx context.Context, note tryNote) error {
+	note.RunNow = t.memory.HurriedAt
+	data, err := encodeCompactly(note)
+	if err == nil {
+		err = t.saveNote(ctx, client.Note{Name: tryPrefix + t.name, Value: data, Position: t.position})
+	}
+	if err != nil {
+		return t.fail(err)
+	}
+	return nil
+}
+
+// failure returns the saved failure to the handler.
+func (t *try) failure() error {
+	failure := &StepError{Step: t.name, Message: t.note.Error, Attempts: t.note.Attempts, InDoubt: t.note.InDoubt}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.failures = append(t.mu.failures, failure)
+	if !t.note.IsPassed {
+		t.mu.unpassed = append(t.mu.unpassed, t)
+	}
+	return failure
+}
+
+// goPastFailures precedes a new call. The handler has acted on the steps that have failed so far, so they must stay failed.
+func (a *attempt) goPastFailures(ctx context.Context) error {
+	a.mu.Lock()
+	unpassed := a.mu.unpassed
+	a.mu.unpassed = nil
+	a.mu.Unlock()
+	for _, t := range unpassed {
+		t.note.IsPassed = true
+		if err := t.saveTry(ctx, t.note); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isStepFailure reports whether err is or wraps one that Try has returned in this attempt. Another attempt would get it again.
+func (a *attempt) isStepFailure(err error) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.ContainsFunc(a.mu.failures, func(failure *StepError) bool { return errors.Is(err, failure) })
+}
