@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,13 +57,14 @@ func Run(ctx context.Context, client stream.Client, c Config) error {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	logger := cmp.Or(c.Logger, slog.Default())
+	wall := clock{wall: c.WallClock}
 
 	var runners sync.WaitGroup // a goroutine for each job, so that one partition's trouble delays no other
 	for _, job := range c.Jobs {
 		schedule, _ := Parse(job.Schedule, job.Location) // Validate has seen the error
-		job.warn(logger)
+		warnOfJobs(logger, slices.Values([]Job{job}), wall.now())
 		r := &runner{
-			client: client, job: job, schedule: schedule, clock: clock{wall: c.WallClock},
+			client: client, job: job, schedule: schedule, clock: wall,
 			logger: logger.With("job", kafka.Printable(job.Name)),
 		}
 		runners.Go(func() { stop(job.describe(r.run(running))) })

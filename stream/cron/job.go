@@ -3,12 +3,10 @@ package cron
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -77,18 +75,6 @@ func (j Job) describe(err error) error { return fmt.Errorf("cron job %q: %w", j.
 
 func (j Job) invalid(what string) error {
 	return j.describe(fmt.Errorf("%w: %s", stream.ErrInvalidConfig, what))
-}
-
-// warn logs the settings of a valid job that probably do not do what they seem to.
-func (j Job) warn(logger *slog.Logger) {
-	if differsFromCrontab(j.Schedule) {
-		logger.Warn("cron: the schedule ticks on days that match either field, where a crontab would need both; "+
-			"write SUN#1 for a month's first Sunday", "job", kafka.Printable(j.Name), "schedule", j.Schedule)
-	}
-	if slices.ContainsFunc(j.Headers, isJobID) {
-		logger.Warn("cron: all ticks have the same JobID, so a queue drops them during its DedupWindow; "+
-			"SkipIfOpen does not", "job", kafka.Printable(j.Name))
-	}
 }
 
 // record returns the job's record for a tick. scheduler is the name of its Scheduler, or "" with Run.

@@ -29,7 +29,8 @@ import (
 //	FRI#2   day of the week: the month's second Friday; also 5#2
 //
 // If neither field for the day is *, a day that matches one of them counts. That includes a field such as */7, which a
-// crontab treats as *. An expression that no date matches, such as one for February 30, is an error.
+// crontab treats as *; Run and a Scheduler log a warning if that changes the ticks. An expression that no date matches,
+// such as one for February 30, is an error.
 //
 // @yearly (or @annually), @monthly, @weekly, @daily (or @midnight) and @hourly tick when that period begins; a week
 // begins on Sunday. "@every 1h30m" ticks at the multiples of a duration since 1970 UTC, whatever the zone, so restarts
@@ -143,16 +144,6 @@ func (f field) parseNthWeekday(item string) (set, error) {
 		}
 	}
 	return 1 << nthWeekday(nth, time.Weekday(weekday%secondSunday)), nil
-}
-
-// differsFromCrontab reports whether a valid expression has other days in a crontab. There, a day must match both
-// fields if one of them begins with *.
-func differsFromCrontab(expression string) bool {
-	words := strings.Fields(expression)
-	if len(words) != len(fields) || isWildcard(words[2]) || isWildcard(words[4]) {
-		return false
-	}
-	return words[2][0] == '*' || words[4][0] == '*'
 }
 
 func isWildcard(text string) bool { return text == "*" || text == "?" || text == "*/1" }

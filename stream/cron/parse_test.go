@@ -98,15 +98,6 @@ func TestLastAndNthDays(t *testing.T) {
 	}
 }
 
-func TestDifferenceFromACrontab(t *testing.T) {
-	for expression, want := range map[string]bool{
-		"0 0 1-7 * */7": true, "0 0 */2 * MON": true,
-		"0 0 13 * FRI": false, "0 0 */2 * *": false, "0 0 ? * */2": false, "@daily": false,
-	} {
-		kit.Eq(t, expression, differsFromCrontab(expression), want)
-	}
-}
-
 // Whatever Parse accepts has a next tick, and that is the first.
 func FuzzParse(f *testing.F) {
 	for _, expression := range []string{

@@ -195,10 +195,26 @@ func (c calendar) hasDay(t time.Time) bool {
 	return inMonth && inWeek
 }
 
-// hasDate reports whether any date matches. In 28 years, each date falls on each day of the week.
+func (c calendar) matches(date time.Time) bool {
+	return c.months.has(int(date.Month())) && c.hasDay(date)
+}
+
+// cycleYears is the time in which each date falls on each day of the week.
+const cycleYears = 28
+
+// cycleDates yields the dates of one such cycle.
+func cycleDates(yield func(time.Time) bool) {
+	for date := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC); date.Year() < 2000+cycleYears; date = date.Add(24 * time.Hour) {
+		if !yield(date) {
+			return
+		}
+	}
+}
+
+// hasDate reports whether any date matches.
 func (c calendar) hasDate() bool {
-	for t := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC); t.Year() < 2028; t = t.Add(24 * time.Hour) {
-		if c.months.has(int(t.Month())) && c.hasDay(t) {
+	for date := range cycleDates {
+		if c.matches(date) {
 			return true
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -82,6 +83,8 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 		s.release(ctx)
 		return nil, err
 	}
+	// Set is silent about a job that is stored already, so each start repeats its warnings here.
+	warnOfJobs(s.logger, s.table.usableJobs, s.clock.now())
 	return s, nil
 }
 
@@ -102,7 +105,9 @@ func (s *Scheduler) Set(ctx context.Context, jobs ...Job) error {
 		return err
 	}
 	ctx = usercode.OrBackground(ctx)
-	return s.update(ctx, func() error {
+	var changed []Job
+	err := s.update(ctx, func() error {
+		changed = nil
 		var records []stream.Record
 		now := s.clock.now()
 		for _, job := range jobs {
@@ -111,12 +116,14 @@ func (s *Scheduler) Set(ctx context.Context, jobs ...Job) error {
 				return err
 			}
 			if value != nil {
-				job.warn(s.logger)
+				changed = append(changed, job)
 				records = append(records, s.tableRecord(job.Name, value))
 			}
 		}
 		return s.commit(ctx, records)
 	})
+	warnOfJobs(s.logger, slices.Values(changed), s.clock.now()) // also after an error, whose outcome may be unknown
+	return err
 }
 
 // valueFor returns what Set has to store for a valid job, or nil if the job is stored as it is.

@@ -230,6 +230,15 @@ func (t *table) sorted() []*entry {
 	return slices.SortedFunc(maps.Values(t.entries), func(a, b *entry) int { return strings.Compare(a.name, b.name) })
 }
 
+// usableJobs yields the jobs that can run on this host. No entry may be out of the heap.
+func (t *table) usableJobs(yield func(Job) bool) {
+	for _, e := range t.due {
+		if !yield(e.job()) {
+			return
+		}
+	}
+}
+
 // dueHeap implements heap.Interface. The entry with the earliest next tick is first.
 type dueHeap []*entry
 

@@ -1,0 +1,75 @@
+package cron
+
+import (
+	"iter"
+	"log/slog"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// maxWarnedSchedules bounds the lines of one call of warnOfJobs, and the work for them.
+const maxWarnedSchedules = 20
+
+// jobGroup is the jobs that share a warning.
+type jobGroup struct {
+	first Job
+	count int
+}
+
+func (g *jobGroup) add(job Job) {
+	if g.count == 0 {
+		g.first = job
+	}
+	g.count++
+}
+
+func (g *jobGroup) warn(logger *slog.Logger, message string, args ...any) {
+	logger.With("job", kafka.Printable(g.first.Name), "jobs", g.count).Warn(message, args...)
+}
+
+// warnOfJobs logs the settings of valid jobs that probably do not do what they seem to. Jobs with the same schedule and
+// zone share a line, which names the first of them.
+func warnOfJobs(logger *slog.Logger, jobs iter.Seq[Job], now int64) {
+	type key struct{ schedule, zone string }
+	var (
+		withID     jobGroup
+		bySchedule = map[key]*jobGroup{}
+		inOrder    []*jobGroup
+	)
+	for job := range jobs {
+		if slices.ContainsFunc(job.Headers, isJobID) {
+			withID.add(job)
+		}
+		k := key{job.Schedule, zoneName(job.Location)}
+		if bySchedule[k] == nil {
+			bySchedule[k] = &jobGroup{}
+			inOrder = append(inOrder, bySchedule[k])
+		}
+		bySchedule[k].add(job)
+	}
+	if withID.count > 0 {
+		withID.warn(logger, "cron: all ticks have the same JobID, so a queue drops them during its DedupWindow; "+
+			"SkipIfOpen does not")
+	}
+	warnOfSchedules(logger, inOrder, now)
+}
+
+func warnOfSchedules(logger *slog.Logger, groups []*jobGroup, now int64) {
+	warned := 0
+	for _, g := range groups {
+		differences := crontabDifferences(g.first.Schedule, g.first.Location, now)
+		if len(differences) == 0 {
+			continue
+		}
+		if warned == maxWarnedSchedules {
+			logger.Warn("cron: a crontab reads further schedules differently; correct those above to see them")
+			return
+		}
+		warned++
+		for _, d := range differences {
+			g.warn(logger, "cron: a crontab reads the schedule differently", "schedule", g.first.Schedule,
+				"zone", zoneName(g.first.Location), "reading", d.reading, "advice", d.advice, "to_keep_the_ticks", d.keep)
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package cron_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
+)
+
+// takeLines returns the lines of the log that have a text, and empties the log.
+func (r *rig) takeLines(text string) (lines []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for line := range strings.Lines(r.mu.log.String()) {
+		if strings.Contains(line, text) {
+			lines = append(lines, line)
+		}
+	}
+	r.mu.log.Reset()
+	return lines
+}
+
+// A program that sets the same jobs at each start is warned at each start, once.
+func TestEachStartWarns(t *testing.T) {
+	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
+		odd := cron.Job{Name: "odd", Schedule: "0 0 */2 * MON", Topic: "jobs", Headers: []stream.Header{stream.JobID("odd")}}
+		for range 2 {
+			start(odd, nightly)()
+			r.requireLogged(`job=odd jobs=1 schedule="0 0 */2 * MON"`)
+			r.requireLogged("the same JobID")
+			kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 2)
+		}
+	})
+}
+
+func TestWarningsOfManyJobsAreFew(t *testing.T) {
+	withRig(t, func(r *rig) {
+		jobs := tenants(600)
+		for i := range jobs {
+			jobs[i].Schedule = fmt.Sprint(i%60, " 0 */2 * MON")
+		}
+		r.open(jobs...)
+		r.requireLogged("job=report/19 jobs=10")
+		r.requireLogged("further schedules")
+		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 21)
+	})
+}
