@@ -18,7 +18,7 @@ import (
 type Config struct {
 	// Jobs must not be empty.
 	Jobs []Job
-	// Logger gets the errors that Run waits through, and late jobs; nil: slog.Default.
+	// Logger gets the errors that Run waits through, warnings, late jobs, and ticks that give no job; nil: slog.Default.
 	Logger *slog.Logger
 	// WallClock says when ticks are due; nil: time.Now. For tests that step the clock, as stream.Options.WallClock:
 	// timers follow package time. Several goroutines call it.
@@ -58,13 +58,15 @@ func Run(ctx context.Context, client stream.Client, c Config) error {
 	defer stop(nil)
 	logger := cmp.Or(c.Logger, slog.Default())
 	wall := clock{wall: c.WallClock}
+	drops := &dropLog{logger: logger}
+	defer drops.flush()
 
 	var runners sync.WaitGroup // a goroutine for each job, so that one partition's trouble delays no other
 	for _, job := range c.Jobs {
 		schedule, _ := Parse(job.Schedule, job.Location) // Validate has seen the error
 		warnOfJobs(logger, slices.Values([]Job{job}), wall.now())
 		r := &runner{
-			client: client, job: job, schedule: schedule, clock: wall,
+			client: client, job: job, schedule: schedule, clock: wall, drops: drops,
 			logger: logger.With("job", kafka.Printable(job.Name)),
 		}
 		runners.Go(func() { stop(job.describe(r.run(running))) })

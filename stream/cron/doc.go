@@ -7,7 +7,8 @@
 //
 //   - No tick is enqueued twice, whatever crashes, however the clock steps, and however many instances run.
 //   - No tick is enqueued before its time.
-//   - If ticks were missed because the program was down or the disk was full, only the latest is enqueued.
+//   - If ticks were missed because the program was down or the disk was full, only the latest is enqueued. The others
+//     are logged.
 //   - A new job gets no tick from before its first start. Nor does one whose schedule or zone has changed.
 //
 // # What is stored

@@ -9,7 +9,7 @@ import (
 )
 
 // entry is a job of a Scheduler, as the last record with its name has it. docs/reference/format.md has the bytes. Only
-// the last three fields change: a new record makes a new entry.
+// the last four fields change: a new record makes a new entry.
 type entry struct {
 	name       string
 	definition string // the Job, encoded; it takes a fraction of the memory that way
@@ -20,6 +20,7 @@ type entry struct {
 	next     int64     // the first tick after done
 	err      error     // why the job cannot run on this host
 
+	logged      int64 // the missed ticks up to this instant have been logged, after a commit in doubt
 	index       int32 // in table.due, or notInHeap
 	isPostponed bool  // it was postponed when it last left the heap
 	hasFailed   bool  // it has been postponed at least once
@@ -148,6 +149,11 @@ func (e *entry) job() Job {
 		job.Location = e.schedule.zone
 	}
 	return job
+}
+
+// missed returns the ticks up to an instant that are owed, and have not been logged.
+func (e *entry) missed(cause dropCause, upTo int64) drop {
+	return drop{cause: cause, job: e.name, schedule: e.schedule, after: max(e.next-1, e.logged), upTo: upTo}
 }
 
 func (e *entry) status(scheduler string) Status {

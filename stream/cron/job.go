@@ -96,6 +96,8 @@ func (j Job) id(scheduler string, tick int64) string {
 	return fmt.Sprintf("cron/%s/%s@%d", scheduler, j.Name, tick)
 }
 
+func (j Job) maySkip() bool { return j.SkipIfOpen || j.MaxLateness > 0 }
+
 // isTooLate reports whether MaxLateness skips a tick.
 func (j Job) isTooLate(tick, now int64) bool {
 	return j.MaxLateness > 0 && now-tick > int64(j.MaxLateness/time.Second)

@@ -45,12 +45,14 @@ type runner struct {
 	schedule *Schedule
 	clock    clock
 	logger   *slog.Logger
+	drops    *dropLog
 
-	engine   localEngine
-	producer stream.Producer // of the current session
-	began    int64           // when run was called
-	done     int64           // no tick up to this instant is owed; 0 until the first start is known
-	backoff  time.Duration   // after the last error; 0 if a job has been enqueued since
+	engine    localEngine
+	producer  stream.Producer // of the current session
+	began     int64           // when run was called
+	done      int64           // no tick up to this instant is owed; 0 until the first start is known
+	accounted int64           // each tick up to this instant has been enqueued, or logged as dropped; it may be behind done
+	backoff   time.Duration   // after the last error; 0 if a job has been enqueued since
 }
 
 func (r *runner) destination() stream.TopicPartition {
@@ -98,11 +100,21 @@ func (r *runner) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.handle(ctx, tick); err != nil {
+		after := max(r.done, r.accounted)
+		err = r.handle(ctx, tick)
+		if mayHaveWritten(err) {
+			r.drops.add(drop{cause: merged, job: r.job.Name, schedule: r.schedule, after: after, upTo: tick - 1})
+			r.accounted = max(r.accounted, tick-1)
+		}
+		if err != nil {
 			return err
 		}
 	}
 }
+
+// mayHaveWritten reports whether missed ticks are to be logged after the write of the latest. Before the write, another
+// instance may have enqueued them unnoticed. After it, nothing that is stored shows that they were missed.
+func mayHaveWritten(err error) bool { return err == nil || errors.Is(err, stream.ErrOutcomeUnknown) }
 
 // closeSoon closes a producer or a consumer whose work no longer matters, even if ctx has ended.
 func closeSoon(ctx context.Context, closeIt func(context.Context) error) {
@@ -120,6 +132,8 @@ func (r *runner) resume(ctx context.Context) error {
 		}
 		r.done = start
 		r.warnOfKey(ctx)
+	} else if err := r.noteSkipsOfOthers(ctx); err != nil {
+		return err
 	}
 	last, err := r.producer.LastSequence(ctx, r.destination())
 	if errors.Is(err, stream.ErrUnknownTopic) { // not an error yet: producing may create the topic
@@ -131,7 +145,20 @@ func (r *runner) resume(ctx context.Context) error {
 	}
 	// The last tick stays owed, since its record may not be durable. Sending it again waits for that.
 	r.done = max(r.done, min(last, lastInstant)-1)
+	r.accounted = max(r.accounted, min(last, lastInstant))
 	return nil
+}
+
+// noteSkipsOfOthers keeps the ticks that another instance has skipped from being logged as missed.
+func (r *runner) noteSkipsOfOthers(ctx context.Context) error {
+	if !r.job.maySkip() {
+		return nil
+	}
+	mark, err := r.loadMark(ctx)
+	if err == nil && mark.hash() == r.hash() {
+		r.accounted = max(r.accounted, mark.instant())
+	}
+	return err
 }
 
 // warnOfKey logs that the job's key does not choose its partition, if the topic has several.
@@ -168,7 +195,7 @@ func (r *runner) awaitTick(ctx context.Context) (int64, error) {
 
 // handle enqueues or skips a tick that is due.
 func (r *runner) handle(ctx context.Context, tick int64) error {
-	if !r.job.SkipIfOpen && r.job.MaxLateness == 0 {
+	if !r.job.maySkip() {
 		return r.enqueue(ctx, tick)
 	}
 	last, err := r.producer.LastSequence(ctx, r.destination())
@@ -189,7 +216,7 @@ func (r *runner) handle(ctx context.Context, tick int64) error {
 	if err := r.storeMark(ctx, newStartMark(tick, r.hash())); err != nil {
 		return err
 	}
-	r.logger.Info("cron: skipped a tick", "tick", r.schedule.timeOf(tick), "reason", reason)
+	r.drops.add(skipOf(r.job.Name, r.schedule, tick, reason))
 	r.done = tick
 	r.backoff = 0
 	return nil

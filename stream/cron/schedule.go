@@ -77,6 +77,21 @@ func (s *Schedule) latest(first, now int64) int64 {
 	return high
 }
 
+// maxCountedTicks bounds the work of count. It covers a year of hours.
+const maxCountedTicks = 10_000
+
+// count returns the number of ticks from the tick first to the tick last.
+func (s *Schedule) count(first, last int64) (n int64, isLowerBound bool) {
+	if s.interval > 0 {
+		return (last-first)/s.interval + 1, false
+	}
+	tick := first
+	for n = 1; tick < last && n < maxCountedTicks; n++ {
+		tick = s.next(tick)
+	}
+	return n, tick < last
+}
+
 // nextShown returns the next instant at which the clocks show a reading of the calendar.
 func (s *Schedule) nextShown(after int64) int64 {
 	for from := after + 1; ; {

@@ -20,7 +20,7 @@ type SchedulerConfig struct {
 	// Name identifies the set of jobs across restarts and instances; "": "default". It has up to 32 letters, digits,
 	// dots, hyphens and underscores.
 	Name string
-	// Logger gets the errors that Scheduler.Run waits through, and skipped ticks; nil: slog.Default.
+	// Logger gets the errors that Scheduler.Run waits through, warnings, and ticks that give no job; nil: slog.Default.
 	Logger *slog.Logger
 	// WallClock is as in Config.
 	WallClock func() time.Time
@@ -48,6 +48,7 @@ type Scheduler struct {
 	client stream.Client
 	clock  clock
 	logger *slog.Logger
+	drops  dropLog
 	engine localEngine
 	closed chan struct{}
 
@@ -76,6 +77,7 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 		logger: cmp.Or(c.Logger, slog.Default()).With("scheduler", name),
 		closed: make(chan struct{}), turn: make(chan struct{}, 1), table: newTable(client, name),
 	}
+	s.drops.logger = s.logger
 	if _, err := client.Admin().EnsureTopic(ctx, s.topic(), tableConfig); err != nil {
 		return nil, err
 	}
@@ -109,41 +111,53 @@ func (s *Scheduler) Set(ctx context.Context, jobs ...Job) error {
 	err := s.update(ctx, func() error {
 		changed = nil
 		var records []stream.Record
+		var drops []drop
 		now := s.clock.now()
 		for _, job := range jobs {
-			value, err := s.valueFor(job, now)
+			value, missed, err := s.valueFor(job, now)
 			if err != nil {
 				return err
 			}
 			if value != nil {
 				changed = append(changed, job)
+				drops = append(drops, missed...)
 				records = append(records, s.tableRecord(job.Name, value))
 			}
 		}
-		return s.commit(ctx, records)
+		err := s.commit(ctx, records)
+		if mayHaveWritten(err) {
+			for _, d := range drops {
+				s.drops.add(d)
+			}
+		}
+		return err
 	})
 	warnOfJobs(s.logger, slices.Values(changed), s.clock.now()) // also after an error, whose outcome may be unknown
 	return err
 }
 
-// valueFor returns what Set has to store for a valid job, or nil if the job is stored as it is.
-func (s *Scheduler) valueFor(job Job, now int64) ([]byte, error) {
+// valueFor returns what Set has to store for a valid job, or nil if the job is stored as it is. It also returns the missed
+// ticks that this drops.
+func (s *Scheduler) valueFor(job Job, now int64) (value []byte, missed []drop, err error) {
 	if err := s.checkJob(job); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	definition := encodeJob(job)
 	old := s.table.entries[job.Name]
 	switch {
 	case old == nil:
-		return encodeEntry(now, 0, definition), nil
+		return encodeEntry(now, 0, definition), nil, nil
 	case old.definition == definition:
-		return nil, nil
+		return nil, nil, nil
 	}
 	schedule, _ := Parse(job.Schedule, job.Location) // validateJobs has seen the error
 	if old.err == nil && schedule.hasSameTicks(old.schedule) {
-		return encodeEntry(old.done, old.last, definition), nil
+		return encodeEntry(old.done, old.last, definition), nil, nil
 	}
-	return encodeEntry(max(now, old.last), old.last, definition), nil
+	if old.err == nil && old.next <= now {
+		missed = []drop{old.missed(rescheduled, now)}
+	}
+	return encodeEntry(max(now, old.last), old.last, definition), missed, nil
 }
 
 // checkJob returns an error for a job that only Run could take, or that would fail at each tick.
@@ -229,4 +243,5 @@ func (s *Scheduler) Close(ctx context.Context) error {
 func (s *Scheduler) release(ctx context.Context) {
 	s.dropProducer(ctx)
 	s.table.forget(ctx)
+	s.drops.flush()
 }

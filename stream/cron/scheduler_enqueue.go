@@ -127,12 +127,9 @@ func (s *Scheduler) prepare(ctx context.Context, e *entry, now int64) (dueTick, 
 // commitTicks writes the records of ticks, and notes in the table that they are done, in one transaction.
 func (s *Scheduler) commitTicks(ctx context.Context, ticks []dueTick) error {
 	records := make([]stream.Record, 0, 2*len(ticks))
-	var skipped []dueTick
 	for _, t := range ticks {
 		if t.skipReason == "" {
 			records = append(records, t.record)
-		} else {
-			skipped = append(skipped, t)
 		}
 	}
 	for _, t := range ticks {
@@ -142,15 +139,18 @@ func (s *Scheduler) commitTicks(ctx context.Context, ticks []dueTick) error {
 		}
 		records = append(records, s.tableRecord(t.entry.name, encodeEntry(t.tick, last, t.entry.definition)))
 	}
-	if err := s.commit(ctx, records); err != nil {
+	err := s.commit(ctx, records)
+	if !mayHaveWritten(err) {
 		return err
 	}
-	if len(skipped) > 0 {
-		first := skipped[0]
-		s.logger.Info("cron: skipped ticks", "jobs", len(skipped), "first", kafka.Printable(first.entry.name),
-			"tick", first.entry.schedule.timeOf(first.tick), "reason", first.skipReason)
+	for _, t := range ticks {
+		s.drops.add(t.entry.missed(merged, t.tick-1))
+		t.entry.logged = t.tick - 1
+		if t.skipReason != "" {
+			s.drops.add(skipOf(t.entry.name, t.entry.schedule, t.tick, t.skipReason))
+		}
 	}
-	return nil
+	return err
 }
 
 // commitOrPostpone commits the ticks of one partition, and postpones those that fail. It returns an error only if the

@@ -19,6 +19,7 @@ import (
 // has been closed.
 func (s *Scheduler) Run(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
+	defer s.drops.flush()
 	changed := make(chan struct{}, 1)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()

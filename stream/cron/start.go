@@ -59,6 +59,9 @@ func (r *runner) firstStart(ctx context.Context, began int64) (int64, error) {
 	case mark != 0 && mark.hash() == r.hashOfName():
 		mark = newStartMark(earliest, r.hash())
 	default:
+		if mark != 0 { // the mark has only a hash of the old schedule, so its ticks cannot be counted
+			r.logger.Info("cron: the job has changed, so a tick that it has missed until now is dropped")
+		}
 		mark = newStartMark(max(began, earliest), r.hash())
 	}
 	return mark.instant(), r.storeMark(ctx, mark)
