@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -255,7 +256,7 @@ func (c *consumer) take(call *pollCall) {
 			c.mu.lastPolled[pc] = r.Offset
 		}
 		previous = pc
-		call.records = append(call.records, toRecord(r))
+		call.records = append(call.records, withoutOrigin(toRecord(r)))
 		pc.buffered[0] = nil
 		pc.buffered = pc.buffered[1:]
 		pc.position = r.Offset + 1
@@ -279,6 +280,12 @@ func recordSize(r *kgo.Record) int {
 		size += kafka.HeaderSize(stream.Header(h))
 	}
 	return size
+}
+
+// withoutOrigin removes the header that a move has added. toRecord keeps it, since a queue needs it for its jobs' tokens.
+func withoutOrigin(r stream.Record) stream.Record {
+	_, r.Headers = identity.CutOrigin(r.Headers, r.Offset)
+	return r
 }
 
 // toRecord converts a fetched record. It shares the bytes of the response.
