@@ -61,7 +61,8 @@ type MoveInfo struct {
 }
 
 // Move copies an engine's topics and committed records to a cluster, reads them back and compares checksums. Records
-// keep their partition, order, key, value, headers and timestamp, but not their offset. client comes from Connect.
+// keep their partition, order, key, value, headers and timestamp, but not their offset. Jobs keep their Token and their key for the
+// outbox's Once, unless the queues are skipped. client comes from Connect.
 //
 // Call it while the engine is in use, as often as needed: each call copies what is new, and returns when it has caught
 // up or stops gaining. Then call it with MoveOptions.Switch. A call that fails or is killed can be repeated, and writes

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,7 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -221,4 +224,52 @@ func (r rightsRun) moveFullQueue() error {
 	kit.Check(r, kit.Must(e.NewQueue(r.ctx, stream.QueueConfig{Group: r.name, Topics: []string{topic}}))(r).Close(r.ctx))
 	_, err := cluster.Move(r.ctx, e, r.Client, fullSwitch)
 	return err
+}
+
+// A job at the size limit of its topic moves, and no program sees the header that names its first offset.
+func TestMoveKeepsHeaders(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		const limit = 2000
+		ctx, b, at := t.Context(), streamtest.Kafka(t), tp("whole", 0)
+		config := stream.TopicConfig{Config: map[string]string{"max.message.bytes": fmt.Sprint(limit)}}
+		kit.Check(t, e.Admin().CreateTopic(ctx, at.Topic, config))
+		largest := make([]byte, limit)
+		for batch.HeaderSize+new(batch.Builder).SizeOf(0, nil, largest, nil) > limit {
+			largest = largest[1:]
+		}
+		want := [][]stream.Header{nil, {{Key: "h", Value: []byte("v")}}}
+		for _, r := range []stream.Record{{}, {Value: largest}, {Headers: want[1]}} {
+			streamtest.ProduceRecords(t, e, at.Topic, r)
+		}
+		kit.Check(t, e.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{at: 1}))
+		kit.Check(t, kit.Must(e.NewQueue(ctx, movedQueue))(t).Close(ctx))
+
+		c := connectForImport(t, b)
+		kit.Must(cluster.Move(ctx, e, c, fullSwitch))(t)
+		requireHeaders := func(of string, rs []stream.Record) {
+			t.Helper()
+			kit.Eq(t, "headers of "+of, [][]stream.Header{rs[0].Headers, rs[1].Headers}, want)
+		}
+		kit.Eq(t, "stored", streamtest.ReadAll(t, b.Engine, at.Topic)[0].Headers, []stream.Header{identity.Origin(1, 0)})
+		requireHeaders("a consumer", drain(t, c, stream.ReadCommitted, at))
+
+		var listed []stream.Record
+		for job, err := range stream.JobsOf(c, movedQueue.Group).List(ctx, stream.JobFilter{}) {
+			kit.Check(t, err)
+			listed = append(listed, job.Record)
+		}
+		requireHeaders("jobs", listed)
+
+		process := stream.ProcessConfig{
+			Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{at.Topic}, Reset: stream.ResetEarliest},
+			Producer: stream.ProducerConfig{TransactionalID: "x"},
+		}
+		processing, cancel := context.WithCancel(ctx)
+		defer cancel()
+		is(t, "Process", c.Process(processing, process, func(_ context.Context, _ stream.Txn, rs []stream.Record) error {
+			requireHeaders("Process", rs)
+			cancel()
+			return nil
+		}), context.Canceled)
+	})
 }

@@ -112,10 +112,14 @@ func (r *run) read(ctx context.Context, p *partition, from, to int64) (*Chunk, e
 		return nil, errDeleted
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the source: %w", err)
-	case chunk == nil || chunk.Next <= from || !chunk.intact():
-		return nil, fmt.Errorf("the source sent a malformed chunk for offset %d", from)
+	case chunk == nil || chunk.Next <= from || !chunk.valid() || !chunk.intact():
+		return nil, malformedChunk(from)
 	}
 	return chunk, nil
+}
+
+func malformedChunk(offset int64) error {
+	return fmt.Errorf("the source sent a malformed chunk for offset %d", offset)
 }
 
 // readFitting is read for a chunk that the target takes. A source has one size of chunks, so it is asked for fewer
@@ -131,6 +135,15 @@ func (r *run) readFitting(ctx context.Context, p *partition, from, to int64) (*C
 		to = chunk.From + max(int64(share*float64(chunk.Next-chunk.From)), 1)
 		chunk.Free()
 	}
+}
+
+// readCopy returns the chunk that continues p from a source offset, as it is to be written at the target offset base.
+func (r *run) readCopy(ctx context.Context, p *partition, from, base int64) (*Chunk, error) {
+	chunk, err := r.readFitting(ctx, p, from, p.source.Stable)
+	if err == nil && p.topic.needsOrigins {
+		err = chunk.addOrigins(base, r.limits.chunkBytes())
+	}
+	return chunk, err
 }
 
 // checkHistory refuses a source that lacks what has been copied. A restored backup has the same topic ids.
@@ -172,9 +185,15 @@ func (p *partition) mayLackTombstone(c *Chunk) bool {
 	return hasCompactedGap && cleanedSince && mayHaveExpired
 }
 
-// copyPartition copies p up to its stable offset. It starts over if compaction may have taken a tombstone.
+// copyPartition copies p up to its stable offset. It starts over if copies lack their origins, or if compaction may have taken a
+// tombstone.
 func (r *run) copyPartition(ctx context.Context, p *partition) error {
-	for restarts := 0; p.nextOffset() < p.source.Stable; {
+	for restarts := 0; p.nextOffset() < p.source.Stable || p.lacksOrigins(); {
+		if p.lacksOrigins() { // a rival can bring such copies back
+			if err := r.restart(ctx, p, "an earlier run has not kept the idempotency keys of its jobs"); err != nil {
+				return err
+			}
+		}
 		err := r.pipeline(ctx, p)
 		switch {
 		case err == nil:
@@ -204,9 +223,9 @@ var errTombstone = errors.New("a tombstone may be missing")
 // pipeline appends chunks while it reads the next and verifies earlier ones. It leaves the last ones unverified. It
 // stops after a chunk that has rivals, because the winner decides where the next one begins.
 func (r *run) pipeline(ctx context.Context, p *partition) error {
-	read := func(from int64) *future[*Chunk] {
+	read := func(from, base int64) *future[*Chunk] {
 		return start(ctx, func(ctx context.Context) (*Chunk, error) {
-			return r.readFitting(ctx, p, from, p.source.Stable)
+			return r.readCopy(ctx, p, from, base)
 		})
 	}
 	var comparing *future[entry]
@@ -218,7 +237,7 @@ func (r *run) pipeline(ctx context.Context, p *partition) error {
 		return r.journal.enqueue(p.labelEntry(e))
 	}
 
-	reading := read(p.nextOffset())
+	reading := read(p.nextOffset(), p.end)
 	r.rounds.addMembers(1)
 	defer func() {
 		r.rounds.addMembers(-1)
@@ -237,7 +256,7 @@ func (r *run) pipeline(ctx context.Context, p *partition) error {
 
 		reading = nil
 		if chunk.Next < p.source.Stable && len(p.rivals) == 0 {
-			reading = read(chunk.Next)
+			reading = read(chunk.Next, p.end+chunk.Count)
 		}
 		if err := r.appendChunk(ctx, p, chunk); err != nil {
 			return err
@@ -269,7 +288,7 @@ func (r *run) restart(ctx context.Context, p *partition, cause string) error {
 // appendChunk describes a chunk in the journal, and then writes it to the target.
 func (r *run) appendChunk(ctx context.Context, p *partition, chunk *Chunk) error {
 	before := p.remaining()
-	e := entry{Op: opChunk, Span: chunk.Span, Offset: p.end, Stamp: p.nextStamp(r.target.Stamp())}
+	e := entry{Op: opChunk, Span: chunk.Span, Offset: p.end, Stamp: p.nextStamp(r.target.Stamp()), Origins: p.topic.needsOrigins}
 	if len(p.chunks) == 0 {
 		e.Cleaner = p.source.Cleaner
 	} else if chunk.From > p.nextOffset() {

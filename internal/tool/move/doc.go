@@ -20,5 +20,6 @@
 //
 // The journal also maps source offsets to target offsets, so the source's records are not needed for that.
 //
-// A queue becomes a share group, which gets only its start (queues.go), or it moves whole (fullqueues.go).
+// A queue becomes a share group, which gets only its start (queues.go), or it moves whole (fullqueues.go). Either way, a record
+// of its topics that gets another offset names its first one in a header (origin.go).
 package move

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,7 +19,7 @@ import (
 )
 
 // After any history of a queue, and any failed switches, the target lists the source's jobs. From then on the same calls have
-// the same results on both.
+// the same results on both, and the moved jobs have the same tokens.
 func TestFullQueuesAsAModel(t *testing.T) {
 	RunQueueModel(t, kit.Rounds(1, 8), nil)
 }
@@ -46,7 +47,11 @@ func sleepToNextMinute() { time.Sleep(time.Until(time.Now().Truncate(time.Minute
 
 var queuePartitions = []stream.TopicPartition{t0, {Topic: "u"}, {Topic: "u", Partition: 1}}
 
-const modelIDs = 12
+const (
+	modelIDs                = 12
+	stepsBefore, stepsAfter = 40, 16 // the switch
+	recordsPerStep          = 1000   // at most
+)
 
 type queueModel struct {
 	model
@@ -67,7 +72,6 @@ func (m *queueModel) run() {
 	kit.Check(m, m.src.Admin().CreateTopic(m.ctx, "u", stream.TopicConfig{Partitions: 2, DeleteFinished: true, SegmentBytes: 1024}))
 	kit.Check(m, m.open(m.src).Close(m.ctx))
 
-	const stepsBefore, stepsAfter = 40, 16
 	crashAt := m.n(stepsBefore)
 	for n := range stepsBefore {
 		sleepToNextMinute()
@@ -170,7 +174,7 @@ func (m *queueModel) program(c stream.Client, step int) *program {
 	}
 	return &program{
 		pair: m.pair, config: m.config, client: c, jobs: stream.JobsOf(c, "q"),
-		rand: rand.New(rand.NewPCG(m.seed, uint64(step+1))), records: 1000 * step,
+		rand: rand.New(rand.NewPCG(m.seed, uint64(step+1))), records: recordsPerStep * step,
 	}
 }
 
@@ -255,7 +259,10 @@ func (p *program) work() {
 	}
 	slices.SortFunc(attempts, func(a, b attempt) int { return bytes.Compare(a.Value, b.Value) })
 	for _, a := range attempts {
-		p.see(string(a.Value), a.ID, a.Attempt)
+		p.see(string(a.Value), a.ID, a.Attempt, headerKeys(a.Headers))
+		if kit.Must(strconv.Atoi(string(a.Value)))(p) < recordsPerStep*stepsBefore { // later records differ in their places
+			p.see(string(a.Value), a.Token())
+		}
 		a.result <- p.handle(a.Delivery)
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -290,7 +297,7 @@ func (p *program) handle(d *stream.Delivery) error {
 func (p *program) list() {
 	for job, err := range p.jobs.List(p.ctx, stream.JobFilter{}) {
 		kit.Check(p, err)
-		p.see(describeJob(job), string(job.Value), job.Due.Truncate(time.Minute).Unix())
+		p.see(describeJob(job), string(job.Value), job.Due.Truncate(time.Minute).Unix(), headerKeys(job.Headers))
 		if job.HasNotes {
 			p.see(string(job.Value), kit.Must(p.jobs.NotesOf(p.ctx, job))(p))
 			for child, err := range p.jobs.ChildrenOf(p.ctx, job) {
@@ -312,6 +319,13 @@ func (p *program) list() {
 		job, err := p.jobs.Get(p.ctx, fmt.Sprint(id))
 		p.see("get", describeJob(job), err)
 	}
+}
+
+func headerKeys(headers []stream.Header) (keys []string) {
+	for _, h := range headers {
+		keys = append(keys, h.Key)
+	}
+	return keys
 }
 
 func describeJob(j stream.Job) string {

@@ -23,7 +23,7 @@ var journalPartition = stream.TopicPartition{Topic: JournalTopic}
 const (
 	opClaim         = "claim"    // the topic was empty, and now belongs to the source topic
 	opSettings      = "settings" // the topic has got the source's settings with these Names
-	opChunk         = "chunk"    // Span is about to be written at Offset, with Stamp
+	opChunk         = "chunk"    // Span is about to be written at Offset, with Stamp; see placedSpan for Origins
 	opVerified      = "verified" // Chunks were read back, up to Offset; with Dropped, the last has not arrived
 	opAdopt         = "adopt"    // the partition was read back up to Offset, and Rival has arrived
 	opBaseline      = "baseline" // see history.baseline
@@ -52,6 +52,7 @@ type entry struct {
 	Rival     int      `json:"rival,omitzero"`
 	Dropped   bool     `json:"dropped,omitzero"`
 	Cleaner   Cleaner  `json:"cleaner,omitzero"`
+	Origins   bool     `json:"origins,omitzero"`
 }
 
 // topicState is what the journal says of a topic.
@@ -95,7 +96,8 @@ func (h *history) last() *placedSpan { return &h.chunks[len(h.chunks)-1] }
 // placedSpan is a span whose records have consecutive target offsets from base.
 type placedSpan struct {
 	Span
-	base int64
+	base       int64
+	hasOrigins bool // each record that gets another offset names its first; see origin.go
 }
 
 // matches reports whether a batch on the target is this chunk: at its offset, with its records and their timestamps.
@@ -224,7 +226,7 @@ func (j *journal) apply(e entry) error {
 		if len(p.chunks) == 0 {
 			p.baseline = e.Cleaner
 		}
-		p.chunks = append(p.chunks, placedSpan{e.Span, e.Offset})
+		p.chunks = append(p.chunks, placedSpan{e.Span, e.Offset, e.Origins})
 		if e.Span.Count > 0 {
 			p.stamp = e.Stamp
 			p.stampCount = e.Span.Count

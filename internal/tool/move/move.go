@@ -97,6 +97,10 @@ type run struct {
 	stuck     bool // the cluster keeps refusing a rival's stamp
 	announced bool // what would become of the queues
 
+	// See findQueueTopics.
+	hasAsked    bool
+	askedQueues []QueueTopics
+
 	mu          sync.Mutex // guards the rest while workers run
 	info        Info
 	noted       map[string]bool
@@ -195,6 +199,7 @@ func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
 		if r.options.FullQueues {
 			r.announceFullQueues(ctx, snapshot, topics)
 		}
+		r.markQueueTopics(topics, r.findQueueTopics(ctx, snapshot, topics))
 		began := time.Now()
 		if err := r.copyAll(ctx, partsOf(topics)); err != nil {
 			return err

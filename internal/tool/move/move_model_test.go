@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -21,7 +22,8 @@ import (
 func histories() int { return kit.Rounds(1, 30) }
 
 // After any history of writes, cleaning, power cuts, failed runs, late batches and competing runs, the target has the
-// source's records once and in order, and each group has the same records ahead of it.
+// source's records once and in order, and each group has the same records ahead of it. The records of a queue that is
+// created on the way keep their first offsets.
 func TestMoveAsAModel(t *testing.T) {
 	first := kit.Seed(t)
 	for seed := first; seed < first+uint64(histories()) && !t.Failed(); seed++ {
@@ -67,13 +69,25 @@ func (m *model) run() {
 		}
 		return nil
 	}
-	for range 60 {
+	const steps = 60
+	queueAt := m.n(steps)
+	for n := range steps {
+		if n == queueAt {
+			m.createQueue()
+		}
 		m.step()
 	}
-	for !m.attempt(Local{m.src}, Options{Switch: true}) {
+	for !m.attempt(Local{m.src}, Options{Switch: true, AcceptQueueLoss: true}) {
 	}
 	m.dst.deliver()
 	m.check()
+}
+
+// createQueue gives two of the three topics a queue.
+func (m *model) createQueue() {
+	without := m.n(3)
+	topics := slices.Delete([]string{"compacted", "expiring", "t"}, without, without+1)
+	kit.Check(m, kit.Must(m.src.NewQueue(m.ctx, stream.QueueConfig{Group: "q", Topics: topics}))(m).Close(m.ctx))
 }
 
 // attempt reports whether a run succeeded.
@@ -92,7 +106,7 @@ func (m *model) step() {
 	offset := start + int64(m.n(int(end-start)+1))
 	switch m.n(20) {
 	case 0, 1, 2:
-		m.attempt(smallChunks{Local{m.src}, m}, Options{})
+		m.attempt(smallChunks{Local{m.src}, m}, Options{SkipQueues: m.n(4) == 0})
 	case 3:
 		var wg sync.WaitGroup
 		for range 2 {
@@ -168,6 +182,9 @@ func (m *model) check() {
 		kit.Eq(m, "sequence", m.dst.sequences["named"][tp], kit.Must(named.LastSequence(m.ctx, tp))(m))
 	}
 	for _, g := range kit.Must(m.src.Admin().Groups(m.ctx))(m) {
+		if g.Queue != nil {
+			continue
+		}
 		for tp, o := range g.Offsets {
 			moved := kit.Must(m.dst.Admin().Groups(m.ctx, g.Group))(m)[0].Offsets[tp]
 			kit.Eq(m, "metadata", moved.Metadata, o.Metadata)
@@ -177,14 +194,21 @@ func (m *model) check() {
 }
 
 // requireSame compares a partition from an offset on each side. The copy of a compacted one may have more records, in
-// order, if they do not change the outcome.
+// order, if they do not change the outcome. In the topic of a queue, the records' first offsets count too.
 func (p *pair) requireSame(tp stream.TopicPartition, source, target int64) {
 	p.Helper()
 	want := readFrom(p.T, p.src, tp, source, stream.ReadCommitted)
 	got := readFrom(p.T, p.dst.Engine, tp, target, stream.ReadUncommitted)
+	hasQueue := slices.ContainsFunc(Local{p.src}.queueTopics(), func(q QueueTopics) bool {
+		return slices.Contains(q.Topics, tp.Topic)
+	})
 	for _, rs := range [][]stream.Record{want, got} {
 		for i := range rs {
-			rs[i].Offset, rs[i].LeaderEpoch = 0, 0
+			var first int64
+			if hasQueue {
+				first, rs[i].Headers = identity.CutOrigin(rs[i].Headers, rs[i].Offset)
+			}
+			rs[i].Offset, rs[i].LeaderEpoch = first, 0
 			if tp == compacted && i > 0 && !rs[i].Timestamp.After(rs[i-1].Timestamp) {
 				p.Fatalf("%s: record %d is out of order", tp, i)
 			}

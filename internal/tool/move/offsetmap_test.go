@@ -24,7 +24,7 @@ func TestOffsetMap(t *testing.T) {
 		}
 		b.closeRun()
 		b.Next = offset
-		p.chunks = append(p.chunks, placedSpan{b.Span, p.checkedOffset})
+		p.chunks = append(p.chunks, placedSpan{Span: b.Span, base: p.checkedOffset})
 		p.checkedOffset += b.Count + rand.Int64N(2) // a marker
 		offset += rand.Int64N(2)
 	}

@@ -15,8 +15,8 @@ type Span struct {
 	Count int64 `json:"count,omitzero"`
 	// Runs holds pairs of uvarints: a number of offsets without a record, then a number of consecutive records.
 	Runs []byte `json:"runs,omitzero"`
-	Sum  uint32 `json:"sum,omitzero"`  // checksum of all records
-	Last uint32 `json:"last,omitzero"` // checksum of the last record
+	Sum  uint32 `json:"sum,omitzero"`  // checksum of all records; in the journal, of their copies
+	Last uint32 `json:"last,omitzero"` // checksum of the last record, as the source has it
 }
 
 // runs yields the ranges [from, to) of offsets that have records. It stops at malformed data.
@@ -26,6 +26,19 @@ func (s *Span) runs() iter.Seq2[int64, int64] {
 			from, to, ok := rest.cutRun()
 			if !ok || !yield(from, to) {
 				return
+			}
+		}
+	}
+}
+
+// offsets yields the offset of each record.
+func (s *Span) offsets() iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		for from, to := range s.runs() {
+			for offset := from; offset < to; offset++ {
+				if !yield(offset) {
+					return
+				}
 			}
 		}
 	}
@@ -92,7 +105,7 @@ func (b *spanBuilder) closeRun() {
 	}
 }
 
-// finish returns the span, which ends before next. records is the batch of all records that were added.
+// finish returns the span, which ends before next. records is a batch that begins with those that were added.
 func (b *spanBuilder) finish(next int64, records batch.Batch) Span {
 	b.closeRun()
 	var r batch.Record

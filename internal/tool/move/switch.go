@@ -39,6 +39,7 @@ func (r *run) switchOver(ctx context.Context, source Local, snapshot Snapshot) e
 	if err != nil {
 		return err
 	}
+	r.markQueueTopics(topics, source.queueTopics()) // at may have a queue that is newer than the snapshot
 	if len(at.queues) > 0 {
 		if err := r.target.CheckQueues(ctx); err != nil {
 			return about("the queues cannot become share groups, but can be skipped or moved with MoveOptions.FullQueues", err)

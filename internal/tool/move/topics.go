@@ -72,8 +72,9 @@ func raise(settings map[string]string, name string, least int) {
 type topic struct {
 	Topic
 	*topicState
-	config broker.Config
-	parts  []*partition
+	config       broker.Config
+	parts        []*partition
+	needsOrigins bool // see origin.go
 
 	mu    sync.Mutex
 	limit int // the target accepts batches of this size
