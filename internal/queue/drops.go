@@ -53,3 +53,11 @@ func (p *partition) logNotRevived(job *jobtable.Job, e *event) {
 	}
 	p.queue.drops.Warn(message, "queue", p.queue.name, "id", job.ID, "partition", p.tp, "offset", job.Offset, "reason", job.Reason)
 }
+
+// logUnseenDeath tells package job of a death that none of its handlers has caused. The queue's own logger gets all deaths.
+func (p *partition) logUnseenDeath(job *jobtable.Job, e *event) {
+	isHandlers := e.kind == rejected || e.kind == released && !wasSilent(job)
+	if q := p.queue; q.hasJobLogger && !isHandlers {
+		q.drops.Error("job is dead", "queue", q.name, "id", job.ID, "partition", p.tp, "offset", job.Offset, "error", job.Reason)
+	}
+}

@@ -68,6 +68,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *event) {
 		ended.Time = old.Time
 	case outcome == jobtable.Died:
 		ended.Value = []byte(job.Reason)
+		p.logUnseenDeath(job, e)
 	case outcome == jobtable.Succeeded:
 		ended.Value = e.result
 		if e.receipt != nil {

@@ -80,7 +80,9 @@ type Queue struct {
 
 	stalls     stall.Detector[*Lease, *watch] // see wait_stall.go
 	stallTimer wheel.Timer
-	drops      *slog.Logger // see drops.go
+
+	drops        *slog.Logger // see drops.go
+	hasJobLogger bool         // drops is that of package job
 
 	watches         map[watchKey][]*watch // see watch.go
 	watchesOfUnread map[*watch]Place      // those among them that have found a record that was not classified
@@ -453,6 +455,7 @@ func (q *Queue) join(settings meta.Queue, options MemberOptions) (*Member, error
 	m := newMember(q, settings.Topics, options)
 	if options.Drops != nil {
 		q.drops = client.SparingLogger(options.Drops)
+		q.hasJobLogger = true
 	}
 	hasSettings := q.checkSettingsKnown() == nil
 	switch {

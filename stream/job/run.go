@@ -103,7 +103,7 @@ func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery,
 	switch {
 	case isLast || stream.IsRejection(err):
 		q.logger.Error("job is dead", append(q.logAttrs(kind, d), "error", err)...)
-	case number == 1:
+	case q.isFirstWarning(kind, "failure") || number == 1: // the first failure may have been in another process
 		q.logger.Warn("job has failed, and is tried again", append(q.logAttrs(kind, d), "error", err)...)
 	}
 }

@@ -117,6 +117,9 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 	}
 	switch {
 	case t.note.IsFailed:
+		if !t.note.IsPassed {
+			t.mayHaveBeenCut() // no earlier attempt has got beyond this step
+		}
 		return t.failure()
 	case t.memory.HurriedAt <= t.note.RunNow && t.delivery.Now().Before(t.note.Until):
 		return t.awaitRetry()

@@ -63,11 +63,11 @@ type Note struct {
 // progressNote is the note of job.Progress.
 const progressNote = "progress"
 
-// Call returns the call of package stream/job that has left the note, which is step, sleep, await or all, and the name
-// that the program gave it. For any other note it returns "note" and the note's name.
+// Call returns the call of package stream/job that has left the note, which is step, sleep, await or all, or try for
+// the failures of a step, and the name that the program gave it. For any other note it returns "note" and the note's name.
 func (n *Note) Call() (call string, name Text) {
 	switch call, name, _ := strings.Cut(string(n.Name), ":"); call {
-	case "step", "sleep", "await", "all":
+	case "step", "try", "sleep", "await", "all":
 		if name != "" {
 			return call, Text(name)
 		}
