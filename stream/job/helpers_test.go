@@ -3,9 +3,11 @@ package job_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -51,6 +53,30 @@ type rig struct {
 
 	mu     sync.Mutex
 	events []string
+	log    strings.Builder // of the queue and of its keeper
+}
+
+// Write is for the loggers.
+func (r *rig) Write(line []byte) (int, error) {
+	r.mu.Lock()
+	r.log.Write(line)
+	r.mu.Unlock()
+	return r.Output().Write(line)
+}
+
+// wantLog checks the number of lines that have all the texts.
+func (r *rig) wantLog(want int, texts ...string) {
+	r.Helper()
+	pass(time.Second)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	got := 0
+	for line := range strings.Lines(r.log.String()) {
+		if !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) }) {
+			got++
+		}
+	}
+	kit.Eq(r, fmt.Sprintf("lines with %q", texts), got, want)
 }
 
 // withRig runs fn on each backend.
@@ -58,11 +84,11 @@ func withRig(t *testing.T, config job.Config, fn func(r *rig)) {
 	backend.Each(t, func(t *testing.T, kind backend.Kind) { runRig(t, kind, stream.Options{}, config, fn) })
 }
 
-// withDaysRig is withRig for a scenario that sleeps for days, in which the clients of the other backends send many heartbeats.
+// withDaysRig is withRig for a scenario that the other backends would spend long on, with calls or days of heartbeats.
 func withDaysRig(t *testing.T, config job.Config, fn func(r *rig)) {
 	backend.Each(t, func(t *testing.T, kind backend.Kind) {
 		if kind != backend.Engine {
-			kit.LongOnly(t, "sleeps for days")
+			kit.LongOnly(t, "takes long on this backend")
 		}
 		runRig(t, kind, stream.Options{}, config, fn)
 	})
@@ -82,8 +108,8 @@ func runRig(t *testing.T, kind backend.Kind, options stream.Options, config job.
 	synctest.Test(t, func(t *testing.T) {
 		config.Name = "jobs"
 		config.Queue.Backoff = func(int) time.Duration { return time.Minute }
-		config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 		r := &rig{T: t, config: config}
+		r.config.Logger = slog.New(slog.NewTextHandler(r, nil))
 		r.connect(kind, options)
 		r.open()
 		fn(r)
@@ -91,8 +117,11 @@ func runRig(t *testing.T, kind backend.Kind, options stream.Options, config job.
 }
 
 func (r *rig) connect(kind backend.Kind, options stream.Options) {
+	options.Logger = r.config.Logger
+	if kind == backend.Engine { // it has none, as in the README
+		options.Logger = slog.New(slog.DiscardHandler)
+	}
 	if kind.IsElected() {
-		options.Logger = r.config.Logger
 		r.cluster = backend.NewCluster(r.T, kind, &options)
 		r.client = r.cluster.Start()
 		return
@@ -187,6 +216,53 @@ func (r *rig) wantEvents(want string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kit.Eq(r, "events", strings.Join(r.events, " "), want)
+}
+
+func (r *rig) runNow(f stream.JobFilter, want int) {
+	r.Helper()
+	kit.Eq(r, "jobs made ready", kit.Must(r.q.Jobs().RunNow(r.Context(), f))(r), want)
+}
+
+// retryAll is what the button of that name does.
+func (r *rig) retryAll(want int) {
+	r.Helper()
+	r.runNow(stream.JobFilter{States: []stream.JobState{stream.JobDead}}, want)
+}
+
+// deploy stops the queue in order, and opens it again without handlers.
+func (r *rig) deploy() {
+	r.stop()
+	kit.Check(r, r.q.Close(r.Context()))
+	r.open()
+}
+
+// try records its name at each call, and has the results of fn. calls counts from 1.
+func (r *rig) try(ctx ctxType, name string, retry job.Retry, fn func(ctx ctxType, calls int) error) (string, error) {
+	return job.Try(ctx, name, retry, func(ctx ctxType) (string, error) {
+		r.record(name)
+		return name, fn(ctx, r.count(name))
+	})
+}
+
+func (r *rig) count(event string) (n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, other := range r.events {
+		if other == event {
+			n++
+		}
+	}
+	return n
+}
+
+// failFirst returns a step that fails that many times.
+func failFirst(failures int) func(ctxType, int) error {
+	return func(_ ctxType, calls int) error {
+		if calls <= failures {
+			return errBroken
+		}
+		return nil
+	}
 }
 
 // step records its name when it runs, and has that as its value.

@@ -129,7 +129,13 @@ func TestOnACluster(t *testing.T) {
 		withHistory := job.Config{Name: "jobs", Queue: stream.QueueConfig{KeepFinished: day}}
 		is(t, errOf(job.Open(ctx, client, withHistory)), stream.ErrUnsupported, "KeepFinished")
 
-		q := kit.Must(job.Open(ctx, client, job.Config{Name: "jobs"}))(t)
+		quiet := job.Config{Name: "jobs", Logger: slog.New(slog.DiscardHandler)}
+		q := kit.Must(job.Open(ctx, client, quiet))(t)
+		job.Kind[string]{Name: "patient", MaxAttempts: 11}.Handle(q, succeed)
+		kit.Check(t, q.Close(ctx))
+		is(t, q.Run(ctx), stream.ErrInvalidConfig, "raise Config.Queue.MaxAttempts")
+
+		q = kit.Must(job.Open(ctx, client, quiet))(t)
 		flow.Handle(q, func(ctx ctxType, j *textJob) error {
 			switch j.Args {
 			case "step":

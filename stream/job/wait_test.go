@@ -1,9 +1,11 @@
 package job_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -369,5 +371,140 @@ func TestSignalThatCannotBeReadIsNotAMissingOne(t *testing.T) {
 		})
 		r.enqueue("a")
 		is(r, <-errs, stream.ErrLeaseLost, "")
+	})
+}
+
+func TestSignalAfterTheDeadlineDoesNotCount(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		handler := func(ctx ctxType, j *textJob) error {
+			answer, err := job.Await[string](ctx, "approval", time.Minute)
+			if errors.Is(err, job.ErrNoSignal) {
+				return j.Finish(ctx, "nobody")
+			}
+			return cmp.Or(err, j.Finish(ctx, answer))
+		}
+		r.run(handler)
+		r.enqueue("in time")
+		r.enqueue("late")
+		pass(time.Second)
+		r.deploy() // no worker is there until both signals are
+
+		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
+		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
+		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "cem"))
+		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "aproval", "ann"))
+		r.wantLog(1, "signal is dropped", `id="in time"`, "signal=approval")
+		pass(time.Minute)
+		kit.Check(r, job.Signal(r.Context(), r.q, "late", "approval", "bob"))
+		r.run(handler)
+
+		r.wantResult("in time", "ann")
+		r.wantResult("late", "nobody")
+		r.wantLog(2, "without reading a signal")
+		r.wantLog(1, "without reading a signal", "id=late", "signal=approval")
+		r.wantLog(1, "without reading a signal", "signal=aproval")
+	})
+}
+
+func TestSleepStaysOverWhenTheClockIsSetBack(t *testing.T) {
+	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+		var skew atomic.Int64
+		options := stream.Options{WallClock: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }}
+		runRig(t, kind, options, job.Config{}, func(r *rig) {
+			r.run(func(ctx ctxType, j *textJob) error {
+				if err := job.Sleep(ctx, "grace", time.Second); err != nil {
+					return err
+				}
+				answer, err := job.Await[string](ctx, "approval", 0)
+				return cmp.Or(err, j.Finish(ctx, answer))
+			})
+			r.enqueue("a")
+			pass(time.Minute)
+			skew.Store(int64(-time.Hour))
+			kit.Check(r, job.Signal(r.Context(), r.q, "a", "approval", "ann"))
+			r.wantJob("a", stream.JobFinished, 1, "")
+		})
+	})
+}
+
+// family is a handler for a chain of generations, such as "a", "a/child" and "a/child/child". The last fails while isBroken is set,
+// and each parent dies of its child.
+func (r *rig) family(isBroken *atomic.Bool) func(ctxType, *textJob) error {
+	return func(ctx ctxType, j *textJob) error {
+		if strings.Count(j.Args, "/") == 2 {
+			time.Sleep(time.Second)
+			return map[bool]error{true: stream.Reject(errBroken)}[isBroken.Load()]
+		}
+		name := j.Args + "/child"
+		outcomes, err := job.All[struct{}](ctx, "child", kit.Must(flow.Record(r.q, name, stream.JobID(name)))(r))
+		if err != nil {
+			return err
+		}
+		if outcomes[0].Err != nil {
+			return stream.Reject(outcomes[0].Err)
+		}
+		return nil
+	}
+}
+
+// (G23)
+func TestFamilyComesBackInAnyOrder(t *testing.T) {
+	byID := func(ids ...string) func(*rig) {
+		return func(r *rig) {
+			kit.Check(r, r.q.Jobs().Pause(r.Context()))
+			for _, id := range ids {
+				r.runNow(stream.JobFilter{ID: id}, 1)
+			}
+			kit.Check(r, r.q.Jobs().Resume(r.Context()))
+		}
+	}
+	for name, revive := range map[string]func(*rig){
+		"retry all":      func(r *rig) { r.retryAll(3) },
+		"parents first":  byID("a", "a/child", "a/child/child"),
+		"children first": byID("a/child/child", "a/child", "a"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
+				var isBroken atomic.Bool
+				isBroken.Store(true)
+				r.run(r.family(&isBroken))
+				is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "broken")
+				revive(r)
+				pass(5 * time.Second)
+				r.wantJob("a", stream.JobDead, 1, "broken")
+
+				isBroken.Store(false)
+				revive(r)
+				pass(5 * time.Second)
+				r.wantJob("a", stream.JobFinished, 1, "")
+			})
+		})
+	}
+}
+
+// The child succeeds while its parent is open. That parent has acted on the death, and sees the success only after its own.
+func TestOpenParentKeepsTheDeathOfItsChild(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "child" {
+				_, err := r.try(ctx, "work", once, failFirst(1))
+				return err
+			}
+			outcomes, err := job.All[struct{}](ctx, "child", kit.Must(flow.Record(r.q, "child", stream.JobID("child")))(r))
+			if err := cmp.Or(err, job.Sleep(ctx, "pause", time.Minute)); err != nil {
+				return err
+			}
+			if outcomes[0].Err != nil {
+				return stream.Reject(outcomes[0].Err)
+			}
+			return nil
+		})
+		parent := r.enqueue("parent")
+		pass(time.Second)
+		r.retryAll(1)
+		r.wantJob("child", stream.JobFinished, 1, "")
+		is(r, parent.Wait(r.Context()), job.ErrDead, "broken")
+		r.retryAll(1)
+		r.wantJob("parent", stream.JobFinished, 1, "")
 	})
 }

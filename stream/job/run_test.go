@@ -1,0 +1,97 @@
+package job_test
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+func TestKindHasItsOwnLimitsHoweverItsHandlerEnds(t *testing.T) {
+	for name, end := range map[string]func() error{
+		"broken":   func() error { return errBroken },
+		"panicked": func() error { panic("no") },
+		"Goexit":   func() error { runtime.Goexit(); return nil },
+	} {
+		for _, limit := range []int{2, 25} {
+			withRig(t, job.Config{}, func(r *rig) {
+				kind := job.Kind[string]{Name: "flow", MaxAttempts: limit, Backoff: func(int) time.Duration { return time.Second }}
+				kind.Handle(r.q, func(_ ctxType, j *textJob) error {
+					if j.Attempt == 15 && !j.Snoozed {
+						return stream.Snooze(0) // this keeps the count
+					}
+					r.record("")
+					return end()
+				})
+				r.enqueue("a")
+				r.start()
+				pass(30 * time.Second)
+				r.wantJob("a", stream.JobDead, limit, name)
+				kit.Eq(r, "calls", len(r.events), limit)
+				r.wantLog(1, "job has failed", "kind=flow", "id=a", name)
+				r.wantLog(1, "job is dead", "kind=flow", "id=a", name)
+			})
+		}
+	}
+}
+
+func TestOtherKindsKeepTheLimitOfTheQueue(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 2}}, func(r *rig) {
+		job.Kind[int]{Name: "patient", MaxAttempts: 25}.Handle(r.q, func(ctxType, *job.Job[int]) error { return nil })
+		r.run(func(ctxType, *textJob) error { return errBroken })
+		r.enqueue("a")
+		kit.Must(job.Kind[int]{Name: "unknown"}.Enqueue(r.Context(), r.q, 1, stream.JobID("b")))(r)
+		pass(2 * time.Minute)
+		r.wantJob("a", stream.JobDead, 2, "broken")
+		r.wantLog(1, "job is dead", "id=a", "attempt=2")
+		r.wantLog(1, "job is dead", "kind=unknown", "no handler")
+	})
+}
+
+func TestLogOfFailuresIsBounded(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctxType, *textJob) error { return stream.Reject(errBroken) })
+		for i := range 30 {
+			r.enqueue(fmt.Sprint(i))
+		}
+		kit.Must(square.Enqueue(r.Context(), r.q, -1))(r)
+		r.wantLog(10, "job is dead", "kind=flow")
+		r.wantLog(1, "job is dead", "kind=square")
+
+		pass(time.Minute)
+		r.enqueue("later")
+		r.wantLog(1, "job is dead", "id=later", "omitted=20")
+	})
+}
+
+func TestLostFieldOfArgumentsIsLogged(t *testing.T) {
+	type before struct {
+		To, Copy string
+		Urgent   bool
+	}
+	type after struct{ To string }
+	withRig(t, job.Config{}, func(r *rig) {
+		job.Kind[after]{Name: "mail"}.Handle(r.q, func(_ ctxType, j *job.Job[after]) error {
+			r.record(j.Args.To)
+			return nil
+		})
+		r.start()
+		for _, args := range []before{{To: "ann"}, {To: "bob", Copy: "cem"}, {To: "dan", Copy: "eve"}} {
+			kit.Check(r, kit.Must(job.Kind[before]{Name: "mail"}.Enqueue(r.Context(), r.q, args))(r).Wait(r.Context()))
+		}
+		r.wantEvents("ann bob dan")
+		r.wantLog(1, "stored field", "kind=mail", "Copy")
+		r.wantLog(1, "stored field")
+	})
+}
+
+func TestDeathThatNoHandlerSeesIsLogged(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a", stream.Header{Key: stream.HeaderDue, Value: []byte("soon")})
+		r.wantLog(1, "is dead", "id=a", "soon")
+	})
+}

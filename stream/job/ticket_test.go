@@ -1,0 +1,173 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// stored returns the ticket as a program finds it in its database.
+func (r *rig) stored(t job.Ticket) job.Ticket {
+	var stored job.Ticket
+	kit.Check(r, json.Unmarshal(kit.Must(json.Marshal(t))(r), &stored))
+	stored.Queue = r.q
+	return stored
+}
+
+func (r *rig) wantUnknown(t job.Ticket) {
+	r.Helper()
+	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+	defer cancel()
+	is(r, errOf(job.Result[string](ctx, r.stored(t))), stream.ErrUnknownJob, "")
+}
+
+// All records have the same places and the same time as those of the first topic (G22).
+func TestTicketsOfADeletedTopic(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		enqueue := func(name string, headers ...stream.Header) job.Ticket {
+			return kit.Must(flow.Enqueue(r.Context(), r.q, name, headers...))(r)
+		}
+		tickets := []job.Ticket{enqueue("ann"), enqueue("cem"), enqueue("eve", stream.JobID("eve"))}
+		kit.Check(r, r.q.Close(r.Context()))
+		kit.Check(r, r.client.Admin().DeleteTopic(r.Context(), "jobs"))
+		r.open()
+		later := stream.NotBefore(time.Now().Add(day))
+		bob := enqueue("bob")
+		enqueue("dan", later)
+		enqueue("fay", stream.JobID("fay"), later)
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
+
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), r.stored(bob)))(r), "bob")
+		kit.Eq(r, "offset", bob.Offset, tickets[0].Offset)
+		for _, ticket := range tickets {
+			r.wantUnknown(ticket)
+		}
+		r.wantUnknown(job.Ticket{Ticket: stream.Ticket{Topic: "jobs", Offset: 2, ID: "eve"}}) // as 9c9eeab6 has stored it
+	})
+}
+
+// rewriting changes each value on its way to the log, as encryption would.
+type rewriting struct{}
+
+func (rewriting) OnSend(r *stream.Record)                 { r.Value = []byte(`"changed"`) }
+func (rewriting) OnAcknowledgement(stream.Receipt, error) {}
+
+func TestTicketOfARecordThatAnInterceptorChanges(t *testing.T) {
+	withRig(t, job.Config{Producer: stream.ProducerConfig{Interceptors: []stream.ProducerInterceptor{rewriting{}}}}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
+		ticket := kit.Must(flow.Enqueue(r.Context(), r.q, "ann"))(r)
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), ticket))(r), "changed")
+	})
+}
+
+func TestForgottenResultIsNoEmptyOne(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Minute}}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, []string{j.Args}) })
+		kit.Eq(r, "result", kit.Must(job.Result[[]string](r.Context(), r.enqueue("a")))(r), []string{"a"})
+		pass(2 * time.Minute)
+
+		repeat := r.enqueue("a")
+		kit.Eq(r, "it is a duplicate", repeat.Duplicate, true)
+		is(r, errOf(job.Result[[]string](r.Context(), repeat)), stream.ErrUnknownJob, "left the history")
+		is(r, errOf(job.ResultOf[*string](r.Context(), r.q, "a")), stream.ErrUnknownJob, "left the history")
+		kit.Check(r, repeat.Wait(r.Context())) // the success is still known
+	})
+}
+
+func TestDuplicateOfAnotherKind(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		kit.Eq(r, "kind", r.enqueue("order-7").Kind, "flow")
+		r.enqueue("order-7")
+		ticket := kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("order-7")))(r)
+		kit.Eq(r, "kind of the job that has the id", ticket.Kind, "flow")
+		r.wantLog(1, "another kind")
+		r.wantLog(1, "kind=square", "id=order-7", "other_kind=flow")
+
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, "invoiced") })
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), ticket))(r), "invoiced")
+	})
+}
+
+func TestTicketLeadsToItsSuccessorAndNoFurther(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		enqueue := func(name string) job.Ticket {
+			return kit.Must(flow.Enqueue(r.Context(), r.q, name, stream.JobID("x"), stream.Replace(0)))(r)
+		}
+		first := enqueue("first")
+		enqueue("second")
+		third := enqueue("third")
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
+		kit.Check(r, third.Wait(r.Context()))
+		kit.Check(r, enqueue("unrelated").Wait(r.Context()))
+		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), first))(r), "third")
+	})
+}
+
+func TestResultWithAPointerReceiver(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, struct{ Sum big.Int }{*big.NewInt(42)}) })
+		result := kit.Must(job.Result[struct{ Sum big.Int }](r.Context(), r.enqueue("a")))(r)
+		kit.Eq(r, "sum", result.Sum.String(), "42")
+	})
+}
+
+// waitingHandler enqueues a job, and keeps its worker until that has a result.
+func (r *rig) waitingHandler(ctx ctxType, j *textJob) error {
+	ticket, err := square.Enqueue(ctx, r.q, 3)
+	if err == nil {
+		err = ticket.Wait(ctx)
+	}
+	if err != nil {
+		return stream.Reject(err)
+	}
+	return nil
+}
+
+func TestWorkersThatAllWaitGetGoing(t *testing.T) {
+	withRig(t, job.Config{Workers: 3}, func(r *rig) {
+		for i := range 20 {
+			r.enqueue(fmt.Sprint(i))
+		}
+		r.run(r.waitingHandler)
+		pass(8 * time.Second)
+		r.wantLog(0, "job is dead")
+		pass(2 * time.Second)
+
+		outcomes := map[stream.JobOutcome]int{}
+		for j, err := range r.q.Jobs().List(r.Context(), stream.JobFilter{Kind: "flow", States: []stream.JobState{stream.JobDead, stream.JobFinished}}) {
+			kit.Check(r, err)
+			outcomes[j.Outcome]++
+		}
+		kit.Eq(r, "jobs that have ended", outcomes[stream.JobAccepted]+outcomes[stream.JobDied], 20)
+		kit.Eq(r, "the oldest waits have succeeded", outcomes[stream.JobAccepted] >= 2, true)
+		r.wantJob("10", stream.JobDead, 1, "job.All")
+	})
+}
+
+// One worker of another instance is enough, whether it is idle or busy.
+func TestHandlerMayWaitWhileAnyWorkerCanGoOn(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			return kit.Must(job.Kind[int]{Name: "slow"}.Enqueue(ctx, r.q, 1, stream.NotBefore(time.Now().Add(time.Minute))))(r).Wait(ctx)
+		})
+		ticket := r.enqueue("a")
+		pass(time.Second)
+
+		other := kit.Must(job.Open(r.Context(), r.client, r.config))(r)
+		job.Kind[int]{Name: "slow"}.Handle(other, func(ctxType, *job.Job[int]) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		streamtest.Go(r, other.Run)
+		kit.Check(r, ticket.Wait(r.Context()))
+		r.wantJob("a", stream.JobFinished, 1, "")
+	})
+}
