@@ -8,8 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// The versions of the calls that this release speaks. Both ends use the newest that they share. A new version may add calls
-// and fields, and testdata/calls.golden pins the bytes of the released ones.
+// The versions of the calls that this release speaks. Both ends use the newest that they share. A new call needs no new
+// version, since a keeper refuses one that it does not know. testdata/calls.golden pins their bytes.
 const (
 	OldestVersion int16 = 1
 	NewestVersion int16 = 1

@@ -29,6 +29,9 @@
 // (children.go). A handler can keep notes (notes.go), and commit records together with a note or the job's end (pin.go).
 // Stats (stats.go) and Scan (scan.go) read the jobs.
 //
+// The records of one id form a line of succession: replace.go passes the id on, successors.go orders the records that are
+// unread, and versions.go the dead jobs. cancel.go and revive.go have the calls of an operator.
+//
 // Invariants, of which invariants.go checks those that the state shows:
 //
 //   - Results follow from the order in which records arrive and jobs change, never from how far the queue has read. The
