@@ -34,6 +34,9 @@ func (r *runner) addCommits(ctx context.Context) error {
 		if _, err := command(ctx, repo, "git", "grep", "-q", "NewQueue(", hash, "--", "stream"); err != nil {
 			tags = "noqueue"
 		}
+		if _, err := command(ctx, repo, "git", "grep", "-qF", "func Try[", hash, "--", "stream/job"); err != nil {
+			tags += ",notry"
+		}
 		for _, name := range []string{"job", "outbox"} {
 			if _, err := os.Stat(filepath.Join(tree, "stream", name)); err != nil {
 				tags += ",no" + name
