@@ -101,7 +101,7 @@ func fillWorkflow(t *testing.T, e *stream.Engine) {
 		return j.Finish(ctx, strings.Repeat("é", 100))
 	})
 	order.Handle(q, func(ctx context.Context, _ *job.Job[int]) error {
-		_, err := job.Step(ctx, "charge", func(context.Context) (string, error) { return "receipt", nil })
+		_, err := job.Try(ctx, "charge", job.Retry{}, func(context.Context) (string, error) { return "receipt", nil })
 		if err := errors.Join(err, job.Progress(ctx, 0.5)); err != nil {
 			return err
 		}

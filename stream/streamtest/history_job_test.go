@@ -33,7 +33,8 @@ func openOrders(ctx context.Context, c stream.Client, charge func(id string) err
 	}
 	parcelKind.Handle(q, func(ctx context.Context, j *job.Job[int]) error { return j.Finish(ctx, j.Args) })
 	orderKind.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
-		if _, err := job.Step(ctx, "charge", func(context.Context) (bool, error) { return true, charge(j.ID) }); err != nil {
+		_, err := job.Try(ctx, "charge", job.Retry{}, func(context.Context) (bool, error) { return true, charge(j.ID) })
+		if err != nil {
 			return err
 		}
 		if err := job.Sleep(ctx, "grace", 72*time.Hour); err != nil {

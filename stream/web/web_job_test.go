@@ -38,7 +38,7 @@ func runAlbum(t *testing.T, eng *stream.Engine, children int, text string) {
 		return j.Finish(ctx, fmt.Sprint(j.Args, " ", text))
 	})
 	album.Handle(q, func(ctx context.Context, _ *job.Job[string]) error {
-		_, err := job.Step(ctx, "charge", func(context.Context) (string, error) { return "receipt " + text, nil })
+		_, err := job.Try(ctx, "charge", job.Retry{}, func(context.Context) (string, error) { return "receipt " + text, nil })
 		if err := errors.Join(err, job.Progress(ctx, "half "+text)); err != nil {
 			return err
 		}
