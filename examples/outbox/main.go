@@ -44,9 +44,9 @@ func main() {
 }
 
 // printCall stands for the services outside the shop.
-func printCall(_ context.Context, service, key string) (string, error) {
-	fmt.Println(service, key)
-	return service + ":" + key, nil
+func printCall(_ context.Context, service, request, _ string) (string, error) {
+	fmt.Println(service, request)
+	return service + ":" + request, nil
 }
 
 // serve runs until ctx ends or a part fails. It returns when running requests and jobs have ended.

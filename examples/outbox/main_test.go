@@ -25,8 +25,8 @@ func TestMain(m *testing.M) {
 	}
 	quietTime = 0
 	var calls atomic.Int64
-	log.Fatal(serve(context.Background(), os.Args[1], "127.0.0.1:0", func(ctx context.Context, service, key string) (string, error) {
-		answer, err := printCall(ctx, service, key)
+	call := func(ctx context.Context, service, request, key string) (string, error) {
+		answer, err := printCall(ctx, service, request, key)
 		if calls.Add(1) == int64(last) {
 			if self, err := os.FindProcess(os.Getpid()); err != nil || self.Kill() != nil {
 				panic("cannot kill the process")
@@ -34,7 +34,8 @@ func TestMain(m *testing.M) {
 			select {}
 		}
 		return answer, err
-	}))
+	}
+	log.Fatal(serve(context.Background(), os.Args[1], "127.0.0.1:0", call))
 }
 
 // Each run of the program gets new work, and is killed after one of its calls to the outside. The requests, the relay and the

@@ -20,9 +20,9 @@ const schema = `
 CREATE TABLE IF NOT EXISTS products (name TEXT PRIMARY KEY, photos TEXT NOT NULL, sold INTEGER NOT NULL DEFAULT 0);
 CREATE TABLE IF NOT EXISTS orders   (id TEXT PRIMARY KEY, product TEXT NOT NULL, email TEXT NOT NULL, receipt TEXT);`
 
-// callFunc calls a service outside the shop, such as for a payment. A crash can repeat a call, so the service gets a key by
-// which it knows a repeat.
-type callFunc func(ctx context.Context, service, key string) (answer string, err error)
+// callFunc calls a service outside the shop, such as for a payment. A crash can repeat a call, so the service gets an idempotency
+// key by which it knows a repeat.
+type callFunc func(ctx context.Context, service, request, key string) (answer string, err error)
 
 type shop struct {
 	eng     *stream.Engine

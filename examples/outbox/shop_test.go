@@ -27,12 +27,13 @@ type testShop struct {
 
 	mu       sync.Mutex
 	calls    []string
-	failures map[string]int // how often a call is still to fail
+	keys     map[string]string // from an idempotency key to its call
+	failures map[string]int    // how often a call is still to fail
 }
 
 func withShop(t *testing.T, failures map[string]int, fn func(s *testShop)) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		s := &testShop{T: t, dir: t.TempDir(), failures: failures}
+		s := &testShop{T: t, dir: t.TempDir(), keys: map[string]string{}, failures: failures}
 		s.start(eng)
 		fn(s)
 	})
@@ -54,16 +55,20 @@ func (s *testShop) powerCut() {
 	s.start(eng)
 }
 
-func (s *testShop) call(_ context.Context, service, key string) (string, error) {
+func (s *testShop) call(_ context.Context, service, request, key string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	call := service + " " + key
+	call := service + " " + request
 	s.calls = append(s.calls, call)
+	if earlier, ok := s.keys[key]; ok && earlier != call {
+		s.Errorf("%q has the key of %q", call, earlier)
+	}
+	s.keys[key] = call
 	if s.failures[call] > 0 {
 		s.failures[call]--
 		return "", errors.New("the service is down")
 	}
-	return service + ":" + key, nil
+	return service + ":" + request, nil
 }
 
 // request takes a method and a path. want is the start of the status and the answer.
@@ -130,6 +135,7 @@ func TestEditsAreIndexedOnceAndGetTheirThumbnails(t *testing.T) {
 		s.powerCut()
 		s.after(time.Minute, "index tea", "resize b", "resize bad", "resize bad", "resize bad", "resize c",
 			"publish gallery-tea resize:b,resize:c")
+		s.request("GET /results/gallery-tea", `200 {"Files":["resize:b","resize:c"],"Missing":{"bad":"child`)
 	})
 }
 

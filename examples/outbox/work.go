@@ -36,15 +36,15 @@ func (s *shop) handleJobs() {
 	gallery.Handle(s.queue, s.gallery)
 	report.Handle(s.queue, s.report)
 	mail.Handle(s.queue, func(ctx context.Context, j *job.Job[letter]) error {
-		_, err := s.call(ctx, "mail", j.Args.To+" "+j.Args.Subject)
+		_, err := s.call(ctx, "mail", j.Args.To+" "+j.Args.Subject, j.Token())
 		return err
 	})
 	reindex.Handle(s.queue, func(ctx context.Context, j *job.Job[string]) error {
-		_, err := s.call(ctx, "index", j.Args)
+		_, err := s.call(ctx, "index", j.Args, j.Token())
 		return err
 	})
 	thumbnail.Handle(s.queue, func(ctx context.Context, j *job.Job[string]) error {
-		file, err := s.call(ctx, "resize", j.Args)
+		file, err := s.call(ctx, "resize", j.Args, j.Token())
 		if err != nil {
 			return err
 		}
@@ -55,15 +55,17 @@ func (s *shop) handleJobs() {
 // checkout is a workflow: after a failure or a crash, it goes on behind the last step that was saved.
 func (s *shop) checkout(ctx context.Context, j *job.Job[order]) error {
 	o := j.Args
-	receipt, err := job.Step(ctx, "charge", func(ctx context.Context) (string, error) { return s.call(ctx, "charge", o.ID) })
+	receipt, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (string, error) {
+		return s.call(ctx, "charge", o.ID, job.Token(ctx, "charge"))
+	})
 	if err != nil {
 		return err
 	}
-	invoice, err := job.Step(ctx, "invoice", func(ctx context.Context) (string, error) {
+	invoice, err := job.Try(ctx, "invoice", job.Retry{}, func(ctx context.Context) (string, error) {
 		if err := s.recordSale(ctx, j, receipt); err != nil {
 			return "", err
 		}
-		return s.call(ctx, "invoice", o.ID)
+		return s.call(ctx, "invoice", o.ID, job.Token(ctx, "invoice"))
 	})
 	if err != nil {
 		return err
@@ -97,7 +99,10 @@ func (s *shop) refund(ctx context.Context, j *job.Job[order]) error {
 	} else if err != nil {
 		return err
 	}
-	receipt, err := s.call(ctx, "refund", j.Args.ID)
+	receipt, err := job.Try(ctx, "refund", job.Retry{}, func(ctx context.Context) (string, error) {
+		// A later request for this order is another job, with another Token, and must not pay again. So the key names the order.
+		return s.call(ctx, "refund", j.Args.ID, "refund-"+j.Args.ID)
+	})
 	if err != nil {
 		return err
 	}
@@ -108,7 +113,13 @@ func (s *shop) refund(ctx context.Context, j *job.Job[order]) error {
 	return j.Finish(ctx, receipt, next)
 }
 
-// gallery has a child make each thumbnail, and publishes those that have succeeded.
+// galleryResult accounts for each photo.
+type galleryResult struct {
+	Files   []string
+	Missing map[string]string // from a photo to the reason
+}
+
+// gallery has a child make each thumbnail. It publishes those that have succeeded, and names the others in its result.
 func (s *shop) gallery(ctx context.Context, j *job.Job[[]string]) error {
 	var children []stream.Record
 	for _, photo := range j.Args {
@@ -122,16 +133,21 @@ func (s *shop) gallery(ctx context.Context, j *job.Job[[]string]) error {
 	if err != nil {
 		return err
 	}
-	var files []string
-	for _, outcome := range outcomes {
-		if outcome.Err == nil {
-			files = append(files, outcome.Result)
+	result := galleryResult{Missing: map[string]string{}}
+	for i, outcome := range outcomes {
+		if outcome.Err != nil {
+			result.Missing[j.Args[i]] = outcome.Err.Error()
+		} else {
+			result.Files = append(result.Files, outcome.Result)
 		}
 	}
-	if _, err := s.call(ctx, "publish", j.ID+" "+strings.Join(files, ",")); err != nil {
+	_, err = job.Try(ctx, "publish", job.Retry{}, func(ctx context.Context) (string, error) {
+		return s.call(ctx, "publish", j.ID+" "+strings.Join(result.Files, ","), job.Token(ctx, "publish"))
+	})
+	if err != nil {
 		return err
 	}
-	return j.Finish(ctx, files)
+	return j.Finish(ctx, result)
 }
 
 // report runs at each tick of a schedule.

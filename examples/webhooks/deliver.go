@@ -26,7 +26,8 @@ func (s *service) deliver(ctx context.Context, job *stream.Delivery) error {
 		return stream.Reject(err)
 	}
 	request.Header.Set("Content-Type", "application/json")
-	request.Header.Set("Idempotency-Key", job.ID) // a crash can repeat a delivery, and the customer can tell by this
+	request.Header.Set("Webhook-Name", job.ID)
+	request.Header.Set("Idempotency-Key", job.Token()) // a crash can repeat a delivery, and the customer can tell by this
 
 	// A redirect would lead to a URL that is not configured.
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -74,6 +74,27 @@ func TestSendInTwoHours(t *testing.T) {
 	})
 }
 
+// A retry has the same idempotency key. A new webhook has another, even if its id has been used before.
+func TestIdempotencyKeys(t *testing.T) {
+	keys := make(chan string, 3)
+	customer := func(answer http.ResponseWriter, r *http.Request) {
+		keys <- r.Header.Get("Idempotency-Key")
+		if len(keys) == 1 {
+			answer.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}
+	inWorld(t, customer, func(w *world) {
+		w.put("ann/1", "first")
+		time.Sleep(queueConfig.DedupWindow + time.Hour)
+		w.put("ann/1", "second")
+		time.Sleep(time.Minute)
+	})
+	close(keys)
+	if first, retry, second := <-keys, <-keys, <-keys; retry != first || second == first || second == "" {
+		t.Errorf("the keys are %q, %q and %q", first, retry, second)
+	}
+}
+
 // The report comes once each night, and once for the nights that the service was down.
 func TestNightlyReport(t *testing.T) {
 	inWorld(t, http.NotFound, func(w *world) {
@@ -92,7 +113,7 @@ func TestNightlyReport(t *testing.T) {
 // Each state shows under the webhook's id, and a cancel ends a webhook in each.
 func TestStatusAndCancel(t *testing.T) {
 	customer := func(answer http.ResponseWriter, r *http.Request) {
-		switch r.Header.Get("Idempotency-Key") {
+		switch r.Header.Get("Webhook-Name") {
 		case "ann/slow":
 			takes(20*time.Second)(answer, r)
 		case "bob/refused":

@@ -94,8 +94,11 @@ func serve(ctx context.Context, c stream.Client, in io.Reader, out io.Writer) er
 func enqueueLines(ctx context.Context, q *job.Queue, in io.Reader) {
 	lines := bufio.NewScanner(in)
 	for lines.Scan() {
-		if _, err := mail.Enqueue(ctx, q, lines.Text(), stream.JobID(lines.Text())); err != nil {
+		switch ticket, err := mail.Enqueue(ctx, q, lines.Text(), stream.JobID(lines.Text())); {
+		case err != nil:
 			log.Printf("%q: %v", lines.Text(), err)
+		case ticket.Duplicate:
+			log.Printf("%q is a repeat, and is not sent again", lines.Text())
 		}
 	}
 	if err := lines.Err(); err != nil {
