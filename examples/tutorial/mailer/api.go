@@ -39,7 +39,10 @@ func addRoutes(q *job.Queue) {
 		return fmt.Sprint(n, " cancelled"), err
 	})
 	route("POST /signups/{id}", func(r *http.Request) (string, error) {
-		_, err := Signup.Enqueue(r.Context(), q, r.FormValue("to"), stream.JobID(r.PathValue("id")))
+		ticket, err := Signup.Enqueue(r.Context(), q, r.FormValue("to"), stream.JobID(r.PathValue("id")))
+		if ticket.Duplicate {
+			return "the id is taken by a job of the kind " + ticket.Kind, err
+		}
 		return "started", err
 	})
 	route("POST /signups/{id}/confirm", func(r *http.Request) (string, error) {

@@ -19,7 +19,7 @@ var (
 )
 
 // openQueue returns the queue with its handlers.
-func openQueue(ctx context.Context, client stream.Client, send func(Letter) (string, error)) (*job.Queue, error) {
+func openQueue(ctx context.Context, client stream.Client, send func(Letter, string) (string, error)) (*job.Queue, error) {
 	q, err := job.Open(ctx, client, job.Config{Name: "mailer", Workers: 4, Queue: stream.QueueConfig{
 		PerKey:      1,              // the jobs of one key run in order
 		DedupWindow: 24 * time.Hour, // an id stays taken for so long after its job is done
@@ -33,7 +33,7 @@ func openQueue(ctx context.Context, client stream.Client, send func(Letter) (str
 			return stream.Reject(errors.New("not an address")) // no retry can help
 		}
 		log.Printf("sending to %q, attempt %d", j.Args.To, j.Attempt)
-		receipt, err := send(j.Args)
+		receipt, err := send(j.Args, j.Token())
 		if err != nil {
 			return err // try again later
 		}
@@ -41,8 +41,8 @@ func openQueue(ctx context.Context, client stream.Client, send func(Letter) (str
 	})
 
 	Signup.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
-		_, err := job.Step(ctx, "ask", func(context.Context) (string, error) {
-			return send(Letter{To: j.Args, Subject: "please confirm"})
+		_, err := job.Try(ctx, "ask", job.Retry{}, func(ctx context.Context) (string, error) {
+			return send(Letter{To: j.Args, Subject: "please confirm"}, job.Token(ctx, "ask"))
 		})
 		if err != nil {
 			return err
@@ -62,12 +62,12 @@ func openQueue(ctx context.Context, client stream.Client, send func(Letter) (str
 	return q, nil
 }
 
-// send stands for a slow mail server.
-func send(l Letter) (receipt string, err error) {
+// send stands for a slow mail server. A real one would drop a mail whose token it has seen.
+func send(l Letter, token string) (receipt string, err error) {
 	time.Sleep(2 * time.Second)
 	if strings.HasSuffix(l.To, ".invalid") {
 		return "", errors.New("no such host")
 	}
-	log.Printf("sent %q to %q", l.Subject, l.To)
+	log.Printf("sent %q to %q, token %s", l.Subject, l.To, token)
 	return "delivered to " + l.To, nil
 }

@@ -13,7 +13,7 @@ import (
 func TestSignupExpires(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		var sends atomic.Int32
-		q, err := openQueue(t.Context(), eng, func(Letter) (string, error) {
+		q, err := openQueue(t.Context(), eng, func(Letter, string) (string, error) {
 			if sends.Add(1) == 1 {
 				return "", errors.New("the server is busy")
 			}

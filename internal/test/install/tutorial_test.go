@@ -57,6 +57,7 @@ func TestTutorial(t *testing.T) {
 	kit.Eq(t, "the state", s.call("GET", "/jobs/hello-kim", nil), "finished\n")
 	s.call("POST", "/signups/lee", url.Values{"to": {"lee@example.com"}})
 	s.await(`sent "please confirm" to "lee@example.com"`)
+	kit.Eq(t, "the answer", s.call("POST", "/signups/hello-kim", nil), "the id is taken by a job of the kind mail\n")
 	s.kill()
 
 	s = startMailer(t, dir, mailer)
@@ -64,10 +65,10 @@ func TestTutorial(t *testing.T) {
 	kit.Eq(t, "the result", s.call("GET", "/jobs/lee/result", nil), "confirmed\n")
 	s.await(`sent "welcome, Lee" to "lee@example.com"`)
 	s.post("joe")
-	s.await("record is dead")
+	s.await("job is dead")
 	s.post("joe@mail.invalid")
 	s.await(`sending to "joe@mail.invalid", attempt 3`)
-	s.await("record is dead")
+	s.await("job is dead")
 }
 
 // mailerProcess is the tutorial's running service.
