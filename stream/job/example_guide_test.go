@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,13 +53,13 @@ func (r *rig) runMail(q *job.Queue) {
 
 func TestGuideFirstJob(t *testing.T) {
 	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
-		send := r.send
+		send, stopped := r.send, make(chan error, 1)
 		q, err := job.Open(ctx, eng, job.Config{Name: "jobs", Workers: 8})
 		check(err)
 		Mail.Handle(q, func(ctx context.Context, j *job.Job[Letter]) error {
 			return send(ctx, j.Args) // nil: done; an error: try again later
 		})
-		go q.Run(ctx) // until ctx ends
+		go func() { stopped <- q.Run(ctx) }() // until ctx ends
 
 		ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"})
 		check(err) // the job now survives a power cut
@@ -89,6 +90,7 @@ func TestGuideLaterAndRepeats(t *testing.T) {
 			ticket, err := Mail.Enqueue(ctx, q, Letter{To: "ann"},
 				stream.JobID("reminder-17"), stream.NotBefore(time.Now().Add(2*time.Hour)))
 			check(err)
+			fmt.Println(ticket.Duplicate) // true: another job has the id, and this one does not run
 			kit.Eq(r, "duplicate", ticket.Duplicate, isRepeat)
 		}
 
@@ -263,49 +265,112 @@ func TestGuideDeadJobs(t *testing.T) {
 func TestGuidePlainRecords(t *testing.T) {
 	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
 		streamtest.Produce(r, eng, "events", "a")
+		stopped := make(chan error, 1)
 		q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "pool", Topics: []string{"events"}, Workers: 8})
 		check(err)
-		go q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
-			fmt.Printf("job %q, attempt %d\n", d.Value, d.Attempt)
-			return nil
-		})
+		go func() {
+			stopped <- q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
+				fmt.Printf("job %q, attempt %d\n", d.Value, d.Attempt)
+				return nil
+			})
+		}()
 		streamtest.WaitCaughtUp(r, eng, "pool")
 	})
 }
 
-type Order struct{ ID, Email string }
+type Order struct{ ID string }
+
+type Payment struct {
+	Receipt    string
+	IsDeclined bool
+}
+
+// guideShop stands for the services of the guide's checkout. An order's id says what goes wrong with it.
+type guideShop struct {
+	*rig
+	tokens sync.Map // from a token to its call
+}
+
+func (s *guideShop) call(what, token string) {
+	s.record(time.Now().UTC().Format("15:04 ") + what)
+	if earlier, _ := s.tokens.LoadOrStore(token, what); earlier != what {
+		s.Errorf("%q has the token of %q", what, earlier)
+	}
+}
+
+func (s *guideShop) charge(_ context.Context, o Order, token string) (Payment, error) {
+	s.call("charge "+o.ID, token)
+	return Payment{Receipt: "r-" + o.ID, IsDeclined: o.ID == "poor"}, nil
+}
+
+func (s *guideShop) ship(_ context.Context, o Order, token string) (string, error) {
+	s.call("ship "+o.ID, token)
+	switch o.ID {
+	case "heavy":
+		return "", errBroken
+	case "slow":
+		return "", context.DeadlineExceeded
+	}
+	return "parcel-" + o.ID, nil
+}
+
+func (s *guideShop) refund(_ context.Context, p Payment, token string) (string, error) {
+	s.call("refund "+p.Receipt, token)
+	return "refunded", nil
+}
+
+var Checkout = job.Kind[Order]{Name: "checkout"}
+
+func (s *guideShop) handleCheckout(q *job.Queue) {
+	charge, shipOrRefund := s.charge, s.shipOrRefund
+	Checkout.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {
+		payment, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (Payment, error) {
+			return charge(ctx, j.Args, job.Token(ctx, "charge"))
+		})
+		if err != nil {
+			return err
+		}
+		if payment.IsDeclined { // a value, since an error would be retried
+			return j.Finish(ctx, "declined")
+		}
+		if err := job.Sleep(ctx, "grace", 2*time.Hour); err != nil {
+			return err
+		}
+		return shipOrRefund(ctx, j, payment)
+	})
+}
+
+func (s *guideShop) shipOrRefund(ctx context.Context, j *job.Job[Order], payment Payment) error {
+	ship, refund := s.ship, s.refund
+	result, err := job.Try(ctx, "ship", job.Retry{MaxAttempts: 3}, func(ctx context.Context) (string, error) {
+		return ship(ctx, j.Args, job.Token(ctx, "ship"))
+	})
+	if failure, ok := errors.AsType[*job.StepError](err); ok && !failure.InDoubt {
+		result, err = job.Try(ctx, "refund", job.Retry{}, func(ctx context.Context) (string, error) {
+			return refund(ctx, payment, job.Token(ctx, "refund"))
+		})
+	}
+	if err != nil {
+		return err
+	}
+	return j.Finish(ctx, result)
+}
 
 func TestGuideSteps(t *testing.T) {
-	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
-		Checkout := job.Kind[Order]{Name: "checkout"}
-		charge := func(ctx context.Context, id string) (string, error) { return "r" + id, r.send(ctx, Letter{To: "bank"}) }
-		invoice := func(_ context.Context, receipt string) (string, error) { return receipt + ".pdf", nil }
-		Checkout.Handle(q, func(ctx context.Context, j *job.Job[Order]) error {
-			receipt, err := job.Step(ctx, "charge", func(ctx context.Context) (string, error) {
-				return charge(ctx, j.Args.ID)
-			})
-			if err != nil {
-				return err
-			}
-			if err := job.Sleep(ctx, "grace", 2*time.Hour); err != nil {
-				return err
-			}
-			file, err := job.Step(ctx, "invoice", func(ctx context.Context) (string, error) {
-				return invoice(ctx, receipt)
-			})
-			if err != nil {
-				return err
-			}
-			mail, err := Mail.Record(q, Letter{To: j.Args.Email, Text: file})
-			if err != nil {
-				return err
-			}
-			return j.Finish(ctx, receipt, mail)
-		})
-		r.runMail(q)
-		kit.Must(Checkout.Enqueue(ctx, q, Order{ID: "7", Email: "ann:"}))(r)
-		pass(3 * time.Hour)
-		r.wantEvents("00:00:00 bank 02:00:00 ann:r7.pdf")
+	withRig(t, job.Config{}, func(r *rig) {
+		(&guideShop{rig: r}).handleCheckout(r.q)
+		r.start()
+		for _, id := range []string{"poor", "fine", "heavy", "slow"} {
+			kit.Must(Checkout.Enqueue(r.Context(), r.q, Order{ID: id}, stream.JobID(id)))(r)
+			pass(10 * time.Minute)
+		}
+		r.wantResult("poor", "declined")
+		r.wantResult("fine", "parcel-fine")
+		r.wantResult("heavy", "refunded")
+		_, err := job.ResultOf[string](r.Context(), r.q, "slow")
+		is(r, err, job.ErrDead, "it may have had its effect")
+		r.wantEvents("00:00 charge poor 00:10 charge fine 00:20 charge heavy 00:30 charge slow 02:10 ship fine " +
+			"02:20 ship heavy 02:21 ship heavy 02:22 ship heavy 02:22 refund r-heavy 02:30 ship slow 02:31 ship slow 02:32 ship slow")
 	})
 }
 
@@ -325,9 +390,8 @@ func TestGuideApproval(t *testing.T) {
 		})
 		r.start()
 		kit.Must(Refund.Enqueue(ctx, q, Order{}, stream.JobID("refund-8")))(r)
+		kit.Must(Refund.Enqueue(ctx, q, Order{ID: "7"}, stream.JobID("refund-7")))(r)
 
-		_, err := Refund.Enqueue(ctx, q, Order{ID: "7"}, stream.JobID("refund-7"))
-		check(err)
 		check(job.Signal(ctx, q, "refund-7", "approval", Answer{By: "ann"})) // at any time, from any goroutine
 		r.wantResult("refund-7", "approved by ann")
 		r.wantResult("refund-8", "not approved")
@@ -337,9 +401,10 @@ func TestGuideApproval(t *testing.T) {
 func TestGuideChildren(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
 		Album, Resize := job.Kind[[]string]{Name: "album"}, job.Kind[string]{Name: "resize"}
+		var canReadPNG atomic.Bool
 		Resize.Handle(q, func(ctx context.Context, j *textJob) error {
-			if !strings.HasSuffix(j.Args, ".jpg") {
-				return stream.Reject(nil)
+			if strings.HasSuffix(j.Args, ".png") && !canReadPNG.Load() {
+				return stream.Reject(errBroken)
 			}
 			return j.Finish(ctx, "small-"+j.Args)
 		})
@@ -357,23 +422,28 @@ func TestGuideChildren(t *testing.T) {
 				return err
 			}
 			var thumbnails []string
-			for _, outcome := range outcomes { // in the order of the records
-				if outcome.Err == nil {
-					thumbnails = append(thumbnails, outcome.Result)
+			for i, outcome := range outcomes { // in the order of the records
+				if outcome.Err != nil {
+					return stream.Reject(fmt.Errorf("photo %s: %w", j.Args[i], outcome.Err))
 				}
+				thumbnails = append(thumbnails, outcome.Result)
 			}
 			return j.Finish(ctx, thumbnails)
 		})
 		r.start()
-		ticket := kit.Must(Album.Enqueue(ctx, q, []string{"a.jpg", "b.txt", "c.jpg"}))(r)
-		kit.Eq(r, "result", kit.Must(job.Result[[]string](ctx, ticket))(r), []string{"small-a.jpg", "small-c.jpg"})
+		ticket := kit.Must(Album.Enqueue(ctx, q, []string{"a.jpg", "b.png"}))(r)
+		is(r, ticket.Wait(ctx), job.ErrDead, "photo b.png")
+
+		canReadPNG.Store(true)
+		kit.Eq(r, "revived", kit.Must(q.Jobs().RunNow(ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(r), 2)
+		kit.Eq(r, "result", kit.Must(job.Result[[]string](ctx, ticket))(r), []string{"small-a.jpg", "small-b.png"})
 	})
 }
 
 func TestGuideProgress(t *testing.T) {
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
 		r.run(func(ctx context.Context, _ *textJob) error {
-			_ = job.Progress(ctx, 40) // in the handler; any value that has a JSON form
+			_ = job.Progress(ctx, 40) // in the handler; any JSON value. An error does not fail the job
 			return stream.Snooze(time.Hour)
 		})
 		r.enqueue("export-7")

@@ -26,6 +26,13 @@ func openQueue(ctx context.Context) (*stream.Engine, *job.Queue) {
 	return eng, q
 }
 
+// work runs the jobs until the engine is closed.
+func work(ctx context.Context, q *job.Queue) {
+	if err := q.Run(ctx); !errors.Is(err, stream.ErrClosed) {
+		check(err)
+	}
+}
+
 func Example() {
 	type Letter struct{ To string }
 	mail := job.Kind[Letter]{Name: "mail", MaxAttempts: 5, Timeout: time.Minute}
@@ -41,7 +48,7 @@ func Example() {
 		fmt.Println("mail to", j.Args.To)
 		return nil
 	})
-	go q.Run(ctx)
+	go work(ctx, q)
 
 	ticket, err := mail.Enqueue(ctx, q, Letter{To: "ann"})
 	check(err)
@@ -62,7 +69,7 @@ func ExampleResult() {
 	check(err)
 
 	report.Handle(q, func(ctx context.Context, j *job.Job[string]) error { return j.Finish(ctx, j.Args+".pdf") })
-	go q.Run(ctx)
+	go work(ctx, q)
 	file, err := job.Result[string](ctx, ticket)
 	fmt.Println(ticket.Duplicate, file, err)
 	// Output: true first.pdf <nil>
@@ -82,7 +89,7 @@ func ExampleJob_Finish() {
 		return j.Finish(ctx, nil, next) // both, or neither
 	})
 	mail.Handle(q, func(ctx context.Context, j *job.Job[string]) error { return j.Finish(ctx, "sent "+j.Args) })
-	go q.Run(ctx)
+	go work(ctx, q)
 
 	ticket, err := invoice.Enqueue(ctx, q, 7)
 	check(err)
@@ -91,38 +98,42 @@ func ExampleJob_Finish() {
 	// Output: sent invoice-7.pdf <nil>
 }
 
-// The second attempt does not charge again.
-func ExampleStep() {
+// The first step runs once, although the handler runs again for the retry of the second. That one fails for good.
+func ExampleTry() {
 	ctx := context.Background()
 	eng, q := openQueue(ctx)
 	defer eng.Close()
 
 	order := job.Kind[int]{Name: "order", Backoff: func(int) time.Duration { return 0 }}
 	order.Handle(q, func(ctx context.Context, j *job.Job[int]) error {
-		receipt, err := job.Step(ctx, "charge", func(context.Context) (string, error) {
+		receipt, err := job.Try(ctx, "charge", job.Retry{}, func(context.Context) (string, error) {
 			fmt.Println("charging", j.Args)
 			return "r-1", nil
 		})
 		if err != nil {
 			return err
 		}
-		if err := job.Sleep(ctx, "pause", time.Millisecond); err != nil {
+		parcel, err := job.Try(ctx, "ship", job.Retry{MaxAttempts: 2}, func(context.Context) (string, error) {
+			fmt.Println("shipping")
+			return "", errors.New("no van")
+		})
+		if failure, ok := errors.AsType[*job.StepError](err); ok && !failure.InDoubt {
+			return j.Finish(ctx, "refund "+receipt+": "+failure.Message)
+		} else if err != nil {
 			return err
 		}
-		if j.Attempt == 1 {
-			return errors.New("the mail server is down")
-		}
-		fmt.Println("mailing", receipt, "at attempt", j.Attempt)
-		return nil
+		return j.Finish(ctx, parcel)
 	})
-	go q.Run(ctx)
+	go work(ctx, q)
 
 	ticket, err := order.Enqueue(ctx, q, 500)
 	check(err)
-	check(ticket.Wait(ctx))
+	fmt.Println(job.Result[string](ctx, ticket))
 	// Output:
 	// charging 500
-	// mailing r-1 at attempt 2
+	// shipping
+	// shipping
+	// refund r-1: no van <nil>
 }
 
 func ExampleAwait() {
@@ -138,7 +149,7 @@ func ExampleAwait() {
 		}
 		return j.Finish(ctx, approved)
 	})
-	go q.Run(ctx)
+	go work(ctx, q)
 
 	ticket, err := refund.Enqueue(ctx, q, 500, stream.JobID("refund-7"))
 	check(err)
@@ -174,7 +185,7 @@ func ExampleAll() {
 		}
 		return err
 	})
-	go q.Run(ctx)
+	go work(ctx, q)
 
 	ticket, err := album.Enqueue(ctx, q, []string{"cat.jpg", "notes.txt"})
 	check(err)

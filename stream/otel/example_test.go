@@ -2,6 +2,7 @@ package otel_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 
@@ -38,12 +39,15 @@ func Example() {
 
 	q, err := client.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"orders"}})
 	check(err)
-	_ = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
+	err = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
 		attempt := trace.SpanContextFromContext(ctx)
 		fmt.Println("same trace:", attempt.TraceID() == request.SpanContext().TraceID())
 		stop() // a service would keep running
 		return nil
 	})
+	if !errors.Is(err, context.Canceled) {
+		check(err)
+	}
 	// Output: same trace: true
 }
 
