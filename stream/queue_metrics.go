@@ -13,7 +13,7 @@ import (
 // is not open, some of the jobs whose time has come may still count as scheduled or waiting. Oldest covers them.
 type QueueMetrics struct {
 	QueueStats
-	// Delivered counts attempts. Of those, Accepted have succeeded and Released have failed and are tried again.
+	// Delivered counts attempts. Of those, Accepted have succeeded and Released have failed, or a step of theirs has, and are tried again.
 	Delivered, Accepted, Released int64
 	// Expired counts leases of Receive that ran out. Each also counts as Released or Died.
 	Expired int64

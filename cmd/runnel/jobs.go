@@ -156,7 +156,8 @@ func queuesRunNow(a *app) *cobra.Command {
 		`End the wait of scheduled, retrying and dead jobs
 
 A pause and the queue's PerKey still apply. A dead job begins with attempt 1 again.
-If another job has its id by now, it is finished as a duplicate instead.`,
+Only the last job of an id comes back. An earlier one is finished as replaced, or as a
+duplicate if an open job has its id.`,
 		`runnel queues run-now ./data --group mail --state retrying
 runnel queues run-now ./data --group mail --id welcome-17`)
 }

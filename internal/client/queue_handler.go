@@ -124,10 +124,10 @@ func ackFor(err error) Ack {
 		return Ack{Type: Reject, Reason: err.Error()}
 	}
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
-	if ok && delayed.IsSnooze {
+	if kafka.UsesNoAttempt(err) {
 		ack := Ack{Type: Snooze, Delay: max(delayed.Delay, 0), IsSuspension: delayed.IsSuspension, Until: delayed.Until}
-		if delayed.Err != nil {
-			ack.Reason = delayed.Err.Error()
+		if delayed.IsSpared {
+			ack.Reason = delayed.Error()
 		}
 		return ack
 	}

@@ -64,9 +64,19 @@ type Delayed struct {
 	IsSnooze bool
 	Err      error // may be nil
 
+	// IsSpared says that Err is a failure which uses none of the job's attempts, such as that of a step. Interceptors and metrics
+	// see a failure, and the queue gets a snooze with a reason.
+	IsSpared bool
+
 	// A suspension is a snooze where a queue has nothing better. Until is zero if it has no end.
 	IsSuspension bool
 	Until        time.Time
+}
+
+// UsesNoAttempt reports whether err is or wraps a snooze, a suspension or a spared failure.
+func UsesNoAttempt(err error) bool {
+	delayed, ok := errors.AsType[*Delayed](err)
+	return ok && (delayed.IsSnooze || delayed.IsSpared)
 }
 
 func (d *Delayed) Unwrap() error { return d.Err }

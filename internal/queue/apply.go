@@ -125,7 +125,7 @@ func (p *partition) count(old, job *jobtable.Job, e *event) {
 	case e.isSuperseded: // followEnd counts it
 	case e.kind == accepted:
 		c.Accepted += n
-	case e.kind == released && job.IsOpen():
+	case e.isFailure() && job.IsOpen():
 		c.Released += n
 	case e.kind == snoozed:
 		c.Snoozed += n

@@ -46,7 +46,7 @@ func (c *KindCounts) countEnd(job *jobtable.Job, e *event) {
 		c.Accepted++
 	case job.State.IsDead():
 		c.Died++
-	case e.kind == released:
+	case e.isFailure():
 		c.Released++
 	}
 }

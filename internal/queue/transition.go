@@ -108,6 +108,9 @@ type event struct {
 	before waitingStatus // returned
 }
 
+// isFailure reports whether an attempt has failed. A snooze with a reason is the failure of a step, which has attempts of its own.
+func (e *event) isFailure() bool { return e.kind == released || e.kind == snoozed && e.reason != "" }
+
 // doubt is what the end of an attempt says of the flag jobtable.Interrupted.
 type doubt int8
 
@@ -374,8 +377,10 @@ func (r *rules) endAttempt(job *jobtable.Job, e *event) {
 	job.Crashes = 0
 	job.Clear(jobtable.Alone | jobtable.Draining)
 	if e.kind == snoozed {
-		job.Set(jobtable.Snoozed)
 		job.Attempts--
+	}
+	if e.kind == snoozed && !e.isFailure() {
+		job.Set(jobtable.Snoozed)
 	}
 	switch {
 	case e.isExtended:
@@ -394,7 +399,7 @@ func (r *rules) endAttempt(job *jobtable.Job, e *event) {
 	if e.kind == released {
 		job.Time = r.wall
 	}
-	if e.kind == released || e.reason != "" {
+	if e.isFailure() {
 		job.Reason = kafka.Shorten(e.reason, MaxReason)
 	}
 	if sabotage.On(sabotage.KeyOutOfOrder) {

@@ -284,7 +284,7 @@ func handlerCases() []transitionCase {
 		{name: "each failure has to say so", in: inWork, job: status{Attempts: 4, Flags: extended}, event: event{kind: released, reason: "e"},
 			want: status{State: jobtable.Dead, Attempts: 4, Time: 1000, Reason: "e"}},
 		{name: "a snooze keeps their count", in: inWork, job: status{Attempts: 9, Flags: extended}, event: event{kind: snoozed, reason: "e"},
-			want: status{State: jobtable.Ready, Flags: extended | waited | jobtable.Snoozed, Attempts: 8, Reason: "e"}},
+			want: status{State: jobtable.Ready, Flags: extended | waited, Attempts: 8, Reason: "e"}},
 		{name: "a return leaves a doubt", in: inWork, event: event{kind: returned, doubt: doubtRaised, before: waitingStatus{state: jobtable.Ready}},
 			want: status{State: jobtable.Ready, Flags: jobtable.Interrupted}},
 		{name: "a step settles it", in: inWork, job: status{Attempts: 1, Flags: jobtable.Interrupted},

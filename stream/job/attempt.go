@@ -44,7 +44,7 @@ type pause struct {
 	until      time.Time // by the queue's clock; zero: no limit
 	keepsSlot  bool      // it is a snooze, and no suspension
 	isOnlyStop bool      // nothing but the stop of Run calls for it
-	cause      error     // for the job's LastError; nil: none
+	cause      error     // the failure that it follows, or nil
 }
 
 type attemptKey struct{}
@@ -70,7 +70,7 @@ func (a *attempt) errorOf(p *pause) error {
 	if !p.keepsSlot {
 		return stream.Suspend(p.until)
 	}
-	return &kafka.Delayed{IsSnooze: true, Delay: max(p.until.Sub(a.delivery.Now()), 0), Err: p.cause}
+	return &kafka.Delayed{IsSnooze: p.cause == nil, IsSpared: p.cause != nil, Delay: max(p.until.Sub(a.delivery.Now()), 0), Err: p.cause}
 }
 
 // decisionInStep is decision for a call inside a step. A stop waits for the end of that step.

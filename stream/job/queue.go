@@ -32,8 +32,8 @@ type Config struct {
 	KeepRecords bool
 	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
 	Producer stream.ProducerConfig
-	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. It gets at most ten
-	// such lines a minute for each kind. If the queue runs in this process and its client has no logger, this one is also told of
+	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. It gets each of these
+	// at most ten times a minute for a kind. If the queue runs in this process and its client has no logger, this one is also told of
 	// the signals and jobs that the queue drops.
 	Logger *slog.Logger
 }

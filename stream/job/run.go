@@ -63,7 +63,7 @@ func (a *attempt) outcome(err error, number int) error {
 	case err == nil:
 		a.warnIfStepFailed("")
 		return nil
-	case stream.IsSnooze(err) || stream.IsRejection(err):
+	case kafka.UsesNoAttempt(err) || stream.IsRejection(err):
 		return err
 	case a.isStepFailure(err) || a.retry.MaxAttempts > 0 && number >= a.retry.MaxAttempts:
 		return stream.Reject(err)
@@ -95,7 +95,7 @@ func (q *Queue) exceedsMaxAttempts(attempts int) bool {
 
 // logOutcome logs a job's first failure and its death. What a handler returns after the queue has cut it short does not count.
 func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery, number int, err error) {
-	if err == nil || stream.IsSnooze(err) && !stream.IsRejection(err) || ctx.Err() == context.Canceled ||
+	if err == nil || kafka.UsesNoAttempt(err) && !stream.IsRejection(err) || ctx.Err() == context.Canceled ||
 		errors.Is(err, stream.ErrLeaseLost) {
 		return
 	}

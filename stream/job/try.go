@@ -122,7 +122,7 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 		}
 		return t.failure()
 	case t.memory.HurriedAt <= t.note.RunNow && t.delivery.Now().Before(t.note.Until):
-		return t.awaitRetry()
+		return t.wait(pause{until: t.note.Until, keepsSlot: true})
 	}
 	if err := t.prepareStep(); err != nil {
 		return err
@@ -228,7 +228,7 @@ func isTimeout(err error) bool {
 func (t *try) afterFailure(ctx context.Context, err error) error {
 	isLast := t.isLast(t.note.Attempts + 1)
 	decided := t.decisionInStep()
-	isCutOff := t.ctx.Err() == context.Canceled || decided != nil && (ctx.Err() != nil || errors.Is(err, decided) || stream.IsSnooze(err))
+	isCutOff := t.ctx.Err() == context.Canceled || decided != nil && (ctx.Err() != nil || errors.Is(err, decided) || kafka.UsesNoAttempt(err))
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
@@ -240,7 +240,7 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 		}
 		return t.fail(err)
 	case !isCutOff && stream.IsSnooze(err):
-		return t.retryAfter(ctx, delay)
+		return t.retryAfter(ctx, delay, nil)
 	}
 
 	t.note.Attempts++
@@ -257,23 +257,15 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	if !hasDelay {
 		delay = t.backoff(t.retry.Backoff, t.note.Attempts)
 	}
-	return t.retryAfter(ctx, delay)
+	return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.note.Attempts, t.note.Error))
 }
 
-func (t *try) retryAfter(ctx context.Context, delay time.Duration) error {
+func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) error {
 	t.note.Until = t.after(max(delay, 0))
 	if err := t.saveTry(ctx, t.note); err != nil {
 		return err
 	}
-	return t.awaitRetry()
-}
-
-func (t *try) awaitRetry() error {
-	p := pause{until: t.note.Until, keepsSlot: true}
-	if t.note.Error != "" {
-		p.cause = fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.note.Attempts, t.note.Error)
-	}
-	return t.wait(p)
+	return t.wait(pause{until: t.note.Until, keepsSlot: true, cause: cause})
 }
 
 func (t *try) giveUp(ctx context.Context) error {

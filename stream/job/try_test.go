@@ -107,6 +107,11 @@ func TestTryWaitsWithoutAWorkerAndKeepsItsSlot(t *testing.T) {
 		r.wantJob("a2", stream.JobFinished, 1, "")
 		r.wantEvents("a1 b1 a1 a1 a2")
 		r.wantLog(1, "step has failed, and is tried again", "id=a1", "error=broken")
+		if r.eng != nil { // alerts on failures see those of steps
+			m := r.eng.Metrics()
+			kit.Eq(r, "failures and snoozes", [3]int64{m.Queues["jobs"].Released, m.JobKinds["jobs"]["keyed"].Released, m.Queues["jobs"].Snoozed},
+				[3]int64{2, 2, 0})
+		}
 	})
 }
 
