@@ -105,6 +105,15 @@ func TestRetryAllRunsTheLastVersion(t *testing.T) {
 	}
 }
 
+func TestRedriveRunsTheLastVersion(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q := r.versions()
+		notLast := func(d stream.DeadLetter) bool { return string(d.Value) != "v3" }
+		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", notLast))(t), 1)
+		r.receive(q, 0, "v2#1")
+	})
+}
+
 func TestDeadJobStaysReplaced(t *testing.T) {
 	first := stream.JobFilter{Offset: new(int64(0))}
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

@@ -44,6 +44,8 @@ type Ack struct {
 	Reason string        // of a Release or Reject, and of a Snooze that follows a failure
 	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit; see kafka.Extend.
 	Extends bool
+	// IsOrderly says that a Return is the handler's own, and has cut no step short.
+	IsOrderly bool
 
 	// A Snooze may be a suspension; see kafka.Delayed.
 	IsSuspension bool
@@ -124,6 +126,9 @@ func ackFor(err error) Ack {
 		return Ack{Type: Reject, Reason: err.Error()}
 	}
 	delayed, ok := errors.AsType[*kafka.Delayed](err)
+	if ok && delayed.IsPutDown {
+		return Ack{Type: Return, IsOrderly: true}
+	}
 	if kafka.UsesNoAttempt(err) {
 		ack := Ack{Type: Snooze, Delay: max(delayed.Delay, 0), IsSuspension: delayed.IsSuspension, Until: delayed.Until}
 		if delayed.IsSpared {

@@ -11,6 +11,8 @@ type Note struct {
 	// Position is not 0 for the note of a workflow's call. It is the number of calls that the handler has begun in this attempt.
 	// Such a note may be larger than others, and may exceed the limits of the job, since its step has run.
 	Position int64
+	// SettlesDoubt says that the notes now show all that Memory.WasInterrupted stood for.
+	SettlesDoubt bool
 }
 
 // Memory is what a queue remembers of a job in work. A keeper of 9c9eeab6 gives only the values of the notes.

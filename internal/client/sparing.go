@@ -33,8 +33,8 @@ type lineCounts struct {
 type lineKey struct{ message, kind string }
 
 type lineCount struct {
-	since         time.Time // the beginning of its period
-	lines, missed int
+	since time.Time // the beginning of its period
+	lines int
 }
 
 func (h sparingHandler) Handle(ctx context.Context, r slog.Record) error {
@@ -45,22 +45,22 @@ func (h sparingHandler) Handle(ctx context.Context, r slog.Record) error {
 		}
 	}
 
-	count := h.lines.add(key)
-	if count.lines > sparingLines {
+	lines, omitted := h.lines.add(key)
+	if lines > sparingLines {
 		return nil
 	}
 	r = r.Clone()
-	if count.missed > 0 {
-		r.AddAttrs(slog.Int("omitted", count.missed))
+	if omitted > 0 {
+		r.AddAttrs(slog.Int("omitted", omitted))
 	}
-	if count.lines == sparingLines {
+	if lines == sparingLines {
 		r.AddAttrs(slog.String("note", "further lines like this are omitted for up to a minute"))
 	}
 	return h.Handler.Handle(ctx, r)
 }
 
-// add counts a line. The result has the lines of the period, and those of the last period that were left out and not yet reported.
-func (l *lineCounts) add(key lineKey) (result lineCount) {
+// add counts a line, and returns the lines of its period. With the first, it also returns how many the last period has left out.
+func (l *lineCounts) add(key lineKey) (lines, omitted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, isKnown := l.counts[key]; !isKnown && len(l.counts) >= sparingKinds {
@@ -68,13 +68,12 @@ func (l *lineCounts) add(key lineKey) (result lineCount) {
 	}
 	count := l.counts[key]
 	if time.Since(count.since) >= sparingPeriod {
-		result.missed = max(count.lines-sparingLines, 0)
+		omitted = max(count.lines-sparingLines, 0)
 		count = lineCount{since: time.Now()}
 	}
 	count.lines++
 	l.counts[key] = count
-	result.lines = count.lines
-	return result
+	return count.lines, omitted
 }
 
 func (h sparingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {

@@ -67,6 +67,8 @@ type Delayed struct {
 	// IsSpared says that Err is a failure which uses none of the job's attempts, such as that of a step. Interceptors and metrics
 	// see a failure, and the queue gets a snooze with a reason.
 	IsSpared bool
+	// IsPutDown says that a snooze is only for the stop of its queue, which gets the job back as it was.
+	IsPutDown bool
 
 	// A suspension is a snooze where a queue has nothing better. Until is zero if it has no end.
 	IsSuspension bool

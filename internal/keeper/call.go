@@ -41,7 +41,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
 	reflect.TypeFor[explainCall](), reflect.TypeFor[offsetsCall](),
 	// 9c9eeab6 has only those above.
-	reflect.TypeFor[extendingAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
+	reflect.TypeFor[detailedAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
 	reflect.TypeFor[waitForTicketCall](), reflect.TypeFor[ticketCall](), reflect.TypeFor[readReplacementsCall](),
 	reflect.TypeFor[announceCall](),
 }

@@ -118,9 +118,13 @@ func (s *saveCall) arguments(c *codec) {
 	c.flag(&s.changesNote)
 }
 
-func (s *saveCall) serve(ctx context.Context, in *incoming) error { return s.serveAt(ctx, in, 0) }
+func (s *saveCall) serve(ctx context.Context, in *incoming) error {
+	return s.serveAs(ctx, in, client.Note{})
+}
 
-func (s *saveCall) serveAt(ctx context.Context, in *incoming, position int64) error {
+// serveAs completes the note.
+func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) error {
+	note.Name, note.Value = s.name, s.value
 	return in.exclusively(ctx, exclusiveKey{s.lease, s.name}, func(ctx context.Context) error {
 		d, err := in.delivery(s.lease)
 		if err != nil {
@@ -134,14 +138,15 @@ func (s *saveCall) serveAt(ctx context.Context, in *incoming, position int64) er
 				return err
 			}
 		}
-		return internals.SaveNote(ctx, d, client.Note{Name: s.name, Value: s.value, Position: position}, s.records)
+		return internals.SaveNote(ctx, d, note, s.records)
 	})
 }
 
-// saveStepCall has the client.Note.Position of a workflow's call.
+// saveStepCall has the rest of the client.Note of a workflow's call.
 type saveStepCall struct {
 	saveCall
-	position int64
+	position     int64
+	settlesDoubt bool
 }
 
 func (s *saveStepCall) older() call { return &s.saveCall }
@@ -149,10 +154,11 @@ func (s *saveStepCall) older() call { return &s.saveCall }
 func (s *saveStepCall) arguments(c *codec) {
 	s.saveCall.arguments(c)
 	number(c, &s.position)
+	c.flag(&s.settlesDoubt)
 }
 
 func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
-	return s.serveAt(ctx, in, s.position)
+	return s.serveAs(ctx, in, client.Note{Position: s.position, SettlesDoubt: s.settlesDoubt})
 }
 
 // noteArguments names a note or a child.

@@ -225,21 +225,22 @@ func (a *ackCall) serve(ctx context.Context, in *incoming) error {
 	return errors.Join(copyErr, err)
 }
 
-// extendingAckCall has the queue.Ack.Extends of each report.
-type extendingAckCall struct{ ackCall }
+// detailedAckCall has the rest of the queue.Ack of each report.
+type detailedAckCall struct{ ackCall }
 
-func (a *extendingAckCall) older() call { return &a.ackCall }
+func (a *detailedAckCall) older() call { return &a.ackCall }
 
-func (a *extendingAckCall) arguments(c *codec) {
+func (a *detailedAckCall) arguments(c *codec) {
 	a.ackCall.arguments(c)
 	for i := range a.reports {
 		c.flag(&a.reports[i].Extends)
+		c.flag(&a.reports[i].IsOrderly)
 	}
 }
 
 // simplest returns the call that any keeper knows, if that can say the same.
-func (a *extendingAckCall) simplest() call {
-	if slices.ContainsFunc(a.reports, func(r queue.LeaseReport) bool { return r.Extends }) {
+func (a *detailedAckCall) simplest() call {
+	if slices.ContainsFunc(a.reports, func(r queue.LeaseReport) bool { return r.Extends || r.IsOrderly }) {
 		return a
 	}
 	return a.older()

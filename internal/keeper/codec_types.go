@@ -42,7 +42,16 @@ func (c *codec) record(r *stream.Record) {
 	list(c, &r.Headers, (*codec).header)
 }
 
+// looksForgotten stands in for stream.Job.ResultForgotten, for which a job of 9c9eeab6 has no room.
+func looksForgotten(j *stream.Job) bool {
+	return j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
+}
+
 func (c *codec) job(j *stream.Job) {
+	if !c.isReading && looksForgotten(j) && !j.ResultForgotten { // a crash has lost the time of its start
+		j = new(*j)
+		j.Started = j.Ended
+	}
 	c.record(&j.Record)
 	c.text(&j.ID)
 	number(c, &j.State)
@@ -55,8 +64,8 @@ func (c *codec) job(j *stream.Job) {
 	c.time(&j.Started)
 	c.flag(&j.Suspended)
 	c.flag(&j.HasNotes)
-	if c.isReading { // no release sends it, and a job of the history has had a start
-		j.ResultForgotten = j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
+	if c.isReading {
+		j.ResultForgotten = looksForgotten(j)
 	}
 }
 

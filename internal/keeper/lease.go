@@ -184,7 +184,7 @@ func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record)
 }
 
 func (l *lease) Save(ctx context.Context, note client.Note, next []stream.Record) error {
-	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note.Position}
+	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note.Position, note.SettlesDoubt}
 	request := call(&save)
 	if note.Position == 0 {
 		request = save.older()

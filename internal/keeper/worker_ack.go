@@ -120,7 +120,7 @@ func (w *Worker) sendAcks() error {
 func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.Lock()
 	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
-	request := extendingAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}}
+	request := detailedAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}}
 	for i, l := range leases {
 		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: *l.ack, Overran: l.overran}
 	}

@@ -60,9 +60,14 @@ func (q *Queue) Reschedule(ctx context.Context, f Filter, at time.Time) (int64, 
 		if part.Is(jobtable.NeverRead) {
 			return 0, nil
 		}
-		if err := p.applyToAll(span, part, e); err != nil {
+		totals, err := p.totalsOf(&part)
+		if err == nil {
+			err = p.applyToAll(span, part, e)
+		}
+		if err != nil {
 			return 0, err
 		}
+		p.noteHurry(&part, totals)
 		q.counts.Rescheduled += part.Len()
 		return part.Len(), nil
 	})

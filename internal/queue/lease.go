@@ -57,7 +57,7 @@ type Lease struct {
 	lacksFacts     bool        // see completeResumed
 
 	// Steps; see doubtAfter.
-	hasReadNotes, hasSavedStep, hasLostStep bool
+	hasReadNotes, hasSettledDoubt, hasLostStep bool
 
 	// Transactions; see pin.go.
 	pins            int
@@ -172,6 +172,8 @@ type Ack struct {
 	Until  time.Time     // for Suspend, by the wall clock; zero: no end
 	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit.
 	Extends bool
+	// IsOrderly says that a Return has cut no step short.
+	IsOrderly bool
 
 	isSilent    bool          // it is the queue's own, for a holder that has said nothing
 	given       time.Duration // since clock.began, if it is applied later; else 0
@@ -186,7 +188,8 @@ var ackTypes = [...]AckType{
 
 // AckOf returns the acknowledgement for a handler's result, without its lease.
 func AckOf(result client.Ack) Ack {
-	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until, Extends: result.Extends}
+	a := Ack{Type: ackTypes[result.Type], Delay: result.Delay, Reason: result.Reason, Until: result.Until}
+	a.Extends, a.IsOrderly = result.Extends, result.IsOrderly
 	if result.IsSuspension {
 		a.Type = Suspend
 	}
@@ -399,12 +402,11 @@ func (l *Lease) eventOf(a Ack) event {
 }
 
 // doubtAfter says whether the attempt that ends may have run a step without saving it. A handler reads its notes before each step.
-// One that saves a step has taken an earlier doubt into that note.
 func (l *Lease) doubtAfter(a *Ack) doubt {
 	switch {
-	case l.hasLostStep || l.hasReadNotes && (a.Type == Return || a.isSilent):
+	case l.hasLostStep || l.hasReadNotes && (a.Type == Return && !a.IsOrderly || a.isSilent):
 		return doubtRaised
-	case l.hasSavedStep:
+	case l.hasSettledDoubt:
 		return doubtSettled
 	}
 	return doubtStays

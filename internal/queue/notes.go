@@ -150,7 +150,7 @@ func (l *Lease) Save(n client.Note) (*Commit, error) {
 	job := l.job
 	err := l.partition.addNote(&job, jobtable.HandlerNote, &n)
 	if n.Position > 0 {
-		l.hasSavedStep = true
+		l.hasSettledDoubt = l.hasSettledDoubt || n.SettlesDoubt && err == nil
 		l.hasLostStep = err != nil
 	}
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 
 // revival is a running call of RunNow or Redrive.
 type revival struct {
-	queue *Queue
-	query *Query // nil: a function selects the jobs
+	queue   *Queue
+	selects func(*partition, jobtable.Job) bool
 	// parents come back last. Otherwise one could run, and die of a child that the call is about to bring back.
 	parents []deadParent
 }
@@ -26,7 +26,8 @@ type deadParent struct {
 func (q *Queue) RunNow(ctx context.Context, f Filter) (int64, error) {
 	f.narrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, DeadStates...))
 	q.classifyForRevival(ctx, &f)
-	r := revival{queue: q, query: &Query{Filter: f, NoRecords: true}}
+	query := &Query{Filter: f, NoRecords: true}
+	r := revival{queue: q, selects: func(p *partition, job jobtable.Job) bool { return p.selects(query, job) }}
 	n, err := q.change(ctx, f, r.runOrDefer)
 	if len(r.parents) == 0 {
 		return n, err
@@ -43,12 +44,20 @@ func (q *Queue) Redrive(ctx context.Context, only func(Job) bool) (n int64, firs
 	}
 
 	q.classifyForRevival(ctx, &dead)
-	r := revival{queue: q}
+	var chosen []Job // all are chosen first, since only the last of an id may come back
+	isChosen := map[Place]bool{}
 	for job, err := range q.Scan(ctx, Query{Filter: dead}) {
-		var changed int64
+		first = cmp.Or(first, err)
 		if err == nil && only(job) {
-			changed, err = q.changeIfStillDead(ctx, &job, r.runOrDefer)
+			job.Record = Record{}
+			chosen = append(chosen, job)
+			isChosen[job.Place()] = true
 		}
+	}
+
+	r := revival{queue: q, selects: func(p *partition, job jobtable.Job) bool { return isChosen[Place{p.tp, job.Offset}] }}
+	for i := range chosen {
+		changed, err := q.changeIfStillDead(ctx, &chosen[i], r.runOrDefer)
 		first = cmp.Or(first, err)
 		n += changed
 	}
@@ -79,7 +88,7 @@ func (r *revival) runOrDefer(p *partition, span, part jobtable.Job) (int64, erro
 		return p.runNow(span, part)
 	}
 	if part.ID != "" {
-		err := r.supersedeEarlierVersions(p, &part)
+		err := r.supersedeEarlierVersions(&part)
 		if err == nil {
 			part, err = p.table.GetSingle(part.Offset) // it may be superseded now
 		}
@@ -173,13 +182,19 @@ func (p *partition) runNow(span, part jobtable.Job) (int64, error) {
 		return 0, nil
 	}
 
-	// The steps of a workflow have attempts and waits of their own, which its handler renews by these times.
-	if part.Is(jobtable.HasNotes) && part.State != jobtable.Scheduled {
-		totals.HurriedAt = max(p.queue.now.wall, totals.HurriedAt+1)
-		if part.State.IsDead() {
-			totals.RevivedAt = totals.HurriedAt
-		}
-		p.table.SetNoteTotals(part.Offset, totals)
-	}
+	p.noteHurry(&part, totals)
 	return part.Len(), nil
+}
+
+// noteHurry follows an operator's call that has ended the retry delay or the death of a job. The steps of a workflow have attempts
+// and delays of their own, which its handler renews by these times.
+func (p *partition) noteHurry(old *jobtable.Job, totals jobtable.NoteTotals) {
+	if !old.Is(jobtable.HasNotes) || old.State != jobtable.Retrying && !old.State.IsDead() {
+		return
+	}
+	totals.HurriedAt = max(p.queue.now.wall, totals.HurriedAt+1)
+	if old.State.IsDead() {
+		totals.RevivedAt = totals.HurriedAt
+	}
+	p.table.SetNoteTotals(old.Offset, totals)
 }

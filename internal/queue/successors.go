@@ -32,17 +32,13 @@ func (q *Queue) loadSuccessors() {
 		return
 	}
 	q.hasAllSuccessors = true
-	q.loadAllTables()
-	for _, p := range q.partitions() {
-		if p.table == nil {
-			continue
-		}
-		err := p.loadSuccessors()
-		if err == nil && p.table.Spans(jobtable.InWork.Index()) > 0 {
-			err = p.attach()
-		}
-		if err != nil {
-			q.hasAllSuccessors = false
+	for _, t := range q.topics {
+		for _, p := range q.usedPartitions(t) {
+			err := p.loadSuccessors()
+			if err == nil && p.table.Spans(jobtable.InWork.Index()) > 0 {
+				err = p.attach()
+			}
+			q.hasAllSuccessors = q.hasAllSuccessors && err == nil
 		}
 	}
 }
@@ -64,7 +60,7 @@ func (p *partition) loadSuccessors() error {
 	}
 
 	p.successors = p.queue.lines.Open(successorStore{p}, stored)
-	if _, mayLag := p.log.(CopiedLog); !mayLag && len(stored) > 0 { // a power cut may have taken their records
+	if _, mayLag := p.log.(CopiedLog); !mayLag && len(stored) > 0 && p.restarts == 0 { // a power cut may have taken their records
 		p.successors.Remove(p.bounds.OpenedAt, never)
 	}
 	return nil

@@ -89,7 +89,7 @@ func (p *partition) supersedeDead(replacement *jobtable.Job) error {
 
 // supersedeEarlierVersions precedes the return of a dead job with an id. Of the versions that the call selects, only the last may
 // come back. Nor may one that a dead replacement follows, which 9c9eeab6 has not marked.
-func (r *revival) supersedeEarlierVersions(p *partition, job *jobtable.Job) error {
+func (r *revival) supersedeEarlierVersions(job *jobtable.Job) error {
 	if job.Is(jobtable.Superseded) {
 		return nil
 	}
@@ -100,7 +100,7 @@ func (r *revival) supersedeEarlierVersions(p *partition, job *jobtable.Job) erro
 
 	hasLaterReplacement, hasLaterSelected := false, false
 	for _, v := range slices.Backward(versions) {
-		isSelected := v.partition == p && v.job.Offset == job.Offset || r.query != nil && v.partition.selects(r.query, v.job)
+		isSelected := r.selects(v.partition, v.job)
 		if hasLaterReplacement || hasLaterSelected && isSelected {
 			if err := v.supersede(); err != nil {
 				return err

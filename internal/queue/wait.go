@@ -18,13 +18,15 @@ type wait struct {
 	handler *Lease  // of the caller, if that is a handler of this queue
 	ticket  *Ticket // nil unless it still waits for the record of a ticket
 	at      *Place  // nil: it waits for the job that Get returns
+
+	isForTicket bool // so it must not go on to an unrelated job of the id
 }
 
 // Wait returns the job of a ticket once that is durably finished or dead. If a job with an id is replaced, Wait goes on with its
 // successor. Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job; ErrInvalidConfig if ctx is a handler's, and
 // all workers wait like this one.
 func (q *Queue) Wait(ctx context.Context, t Ticket) (Job, error) {
-	w := &wait{queue: q, watch: watch{key: watchKey{id: t.ID}}, at: t.At}
+	w := &wait{queue: q, watch: watch{key: watchKey{id: t.ID}}, at: t.At, isForTicket: t.At != nil}
 	if t.At != nil {
 		w.ticket = &t
 	}
@@ -167,18 +169,42 @@ func (w *wait) followSuccessor(ctx context.Context, replaced *Job) error {
 		}
 		consider(job)
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
+
+	if err := q.lockWithin(ctx); err != nil {
+		return err
+	}
+	defer q.unlockAndSave()
 	for _, job := range w.watch.ended { // without a history, only the watch knows of them
 		consider(job)
 	}
 
+	if l := q.leaseOfEnded(&w.watch, nil, &Job{}); l != nil { // it was cancelled in work, so no scan finds it
+		consider(Job{TopicPartition: l.TopicPartition, Status: l.job.First(), partition: l.partition})
+	}
+
 	w.ticket = nil
 	w.at = nil
-	if first != nil {
+	switch {
+	case first != nil && first.mayReplace():
 		w.at = new(first.Place())
+	case w.isForTicket:
+		return fmt.Errorf("%w: it was replaced, and its successor is forgotten", q.unknownPlace(replaced.Place()))
 	}
 	return nil
+}
+
+// mayReplace is false for a job that is known to have taken its id from no other. mu is held.
+func (job *Job) mayReplace() bool {
+	p := job.partition
+	if p.deleted || !p.look() {
+		return true
+	}
+	rec, ok := p.knownRecordAt(job.Status.Offset)
+	if !ok {
+		return true
+	}
+	_, hasHeader := rec.Header(kafka.HeaderReplace)
+	return hasHeader
 }
 
 // precedes reports whether the job has had its id before another.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -174,10 +175,14 @@ type deadLetter = stream.DeadLetter
 
 func deadJobs() stream.JobFilter { return stream.JobFilter{States: []stream.JobState{stream.JobDead}} }
 
+func deadLetterOf(job *stream.Job) deadLetter {
+	return deadLetter{Record: job.Record, Reason: job.LastError, Time: job.Ended, Attempts: job.Attempts}
+}
+
 func (a fullAdmin) DeadLetters(ctx context.Context, queue string) iter.Seq2[deadLetter, error] {
 	return func(yield func(deadLetter, error) bool) {
 		for job, err := range stream.JobsOf(a.client, queue).List(ctx, deadJobs()) {
-			if !yield(deadLetter{Record: job.Record, Reason: job.LastError, Time: job.Ended, Attempts: job.Attempts}, err) {
+			if !yield(deadLetterOf(&job), err) {
 				return
 			}
 		}
@@ -189,15 +194,29 @@ func (a fullAdmin) Redrive(ctx context.Context, queue string, only func(deadLett
 	if only == nil {
 		return jobs.RunNow(ctx, deadJobs())
 	}
-	for letter, unreadable := range a.DeadLetters(ctx, queue) {
+
+	var chosen []stream.Job
+	for job, unreadable := range jobs.List(ctx, deadJobs()) {
 		err = cmp.Or(err, unreadable)
-		if unreadable != nil || !only(letter) {
+		if unreadable == nil && only(deadLetterOf(&job)) {
+			job.Key, job.Value = nil, nil
+			chosen = append(chosen, job)
+		}
+	}
+	// A child has died before its parent, and has to come back first. Of the jobs with one id, the earlier ones stay dead.
+	slices.SortStableFunc(chosen, func(a, b stream.Job) int { return a.Ended.Compare(b.Ended) })
+	lastOfID := map[string]int{}
+	for i, job := range chosen {
+		lastOfID[job.ID] = i
+	}
+	for i, job := range chosen {
+		if job.ID != "" && lastOfID[job.ID] != i {
 			continue
 		}
 		one := deadJobs()
-		one.Topic = letter.Topic
-		one.Partition = &letter.Partition
-		one.Offset = &letter.Offset
+		one.Topic = job.Topic
+		one.Partition = &job.Partition
+		one.Offset = &job.Offset
 		n, err := jobs.RunNow(ctx, one)
 		redriven += n
 		if err != nil {
