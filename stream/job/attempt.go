@@ -25,7 +25,7 @@ type attempt struct {
 		sync.Mutex
 		notes      map[string]bool // those that a call has claimed
 		calls      int64           // that have begun
-		isLive     bool            // a call has had no note, so the replay is over
+		isLive     bool            // a call has lacked its note or saved one, so the replay is over
 		memory     *client.Memory  // of the first call; nil before that
 		failure    error
 		pause      pause
@@ -33,6 +33,9 @@ type attempt struct {
 		unpassed   []*try       // the failed steps that the handler has not gone past
 		failedStep string       // the note of the last Step, if that has failed
 		hasRun     bool         // a step has run on the handler's own goroutine
+
+		running  int           // steps, without those inside others
+		noneRuns chan struct{} // closed when running falls to 0; nil: no call waits for that
 
 		hasWarnedOfLimits bool
 	}
@@ -43,7 +46,8 @@ type pause struct {
 	isSet      bool
 	until      time.Time // by the queue's clock; zero: no limit
 	keepsSlot  bool      // it is a snooze, and no suspension
-	isOnlyStop bool      // nothing but the stop of Run calls for it
+	isStop     bool      // the stop of Run calls for it
+	isOnlyStop bool      // nothing else does
 	cause      error     // the failure that it follows, or nil
 }
 
@@ -70,7 +74,11 @@ func (a *attempt) errorOf(p *pause) error {
 	if !p.keepsSlot {
 		return stream.Suspend(p.until)
 	}
-	return &kafka.Delayed{IsSnooze: p.cause == nil, IsSpared: p.cause != nil, Delay: max(p.until.Sub(a.delivery.Now()), 0), Err: p.cause}
+	delay := max(p.until.Sub(a.delivery.Now()), 0)
+	if p.cause != nil {
+		return &kafka.Delayed{IsSpared: true, Delay: delay, Err: p.cause}
+	}
+	return &kafka.Delayed{IsSnooze: true, IsPutDown: p.isStop, Delay: delay}
 }
 
 // decisionInStep is decision for a call inside a step. A stop waits for the end of that step.
@@ -117,7 +125,8 @@ func (a *attempt) wait(p pause) error {
 	if all.until.IsZero() || !p.until.IsZero() && p.until.Before(all.until) {
 		all.until = p.until
 	}
-	all.isOnlyStop = p.isOnlyStop && (all.isOnlyStop || !all.isSet)
+	all.isOnlyStop = p.isStop && (all.isOnlyStop || !all.isSet)
+	all.isStop = all.isStop || p.isStop
 	all.isSet = true
 	all.keepsSlot = all.keepsSlot || p.keepsSlot
 	all.cause = cmp.Or(p.cause, all.cause)
@@ -125,11 +134,6 @@ func (a *attempt) wait(p pause) error {
 }
 
 func (a *attempt) suspend(until time.Time) error { return a.wait(pause{until: until}) }
-
-// putDown ends the attempt of a stopping queue. The next process goes on at once.
-func (a *attempt) putDown() error {
-	return a.wait(pause{until: a.delivery.Now(), keepsSlot: true, isOnlyStop: true})
-}
 
 // logAttrs names the job in a line of the log.
 func (a *attempt) logAttrs(more ...any) []any {

@@ -22,6 +22,7 @@ type call struct {
 	verb, name string
 	position   int64 // see client.Note
 	isInStep   bool
+	isRunning  bool // it counts in attempt.mu.running, which guards it
 
 	memory  client.Memory
 	saved   []byte              // nil if no earlier attempt has saved the note
@@ -35,12 +36,7 @@ func begin(ctx context.Context, verb, name, related string) (*call, error) {
 		return nil, err
 	}
 	c := &call{attempt: a, verb: verb, name: name, isInStep: ctx.Value(stepKey{}) == a}
-	if c.isInStep {
-		err = a.decisionInStep()
-	} else {
-		err = a.decision()
-	}
-	if err != nil {
+	if err := c.decisionAfterSteps(); err != nil {
 		return nil, err
 	}
 	if name == "" || len(name) > maxName {
@@ -53,8 +49,8 @@ func begin(ctx context.Context, verb, name, related string) (*call, error) {
 	if err := c.recall(related); err != nil {
 		return nil, c.fail(err)
 	}
-	// A call that a failed sibling has cancelled says nothing of where the handler is going.
-	if c.isNew(related) && ctx.Err() == nil {
+	// A step that a failed sibling has cancelled does not run, and says nothing of where the handler is going.
+	if c.isNew(related) && (verb != stepVerb || ctx.Err() == nil) {
 		if err := a.goPastFailures(ctx); err != nil {
 			return nil, err
 		}
@@ -64,19 +60,21 @@ func begin(ctx context.Context, verb, name, related string) (*call, error) {
 
 func (c *call) note() string { return c.verb + ":" + c.name }
 
-// claim reports whether the note was free. A call inside a step has the position of that step, since a replay leaves it out.
+// claim reports whether the note was free. A replay leaves out the calls inside a step, and the repeats of a Step that
+// has failed, so those get no position of their own.
 func (c *call) claim() bool {
 	c.warnIfStepFailed(c.note())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.notes[c.note()] {
+	isTaken, hasFailed := c.mu.notes[c.note()]
+	if isTaken {
 		return false
 	}
 	if c.mu.notes == nil {
 		c.mu.notes = map[string]bool{}
 	}
 	c.mu.notes[c.note()] = true
-	if !c.isInStep {
+	if !c.isInStep && !hasFailed {
 		c.mu.calls++
 	}
 	c.position = c.mu.calls
@@ -140,19 +138,11 @@ func (c *call) warnOfLimits() {
 	}
 }
 
-// prepareStep precedes the function of a step.
-func (c *call) prepareStep() error {
-	if !c.isInStep && client.IsStopping(c.ctx) {
-		return c.putDown()
-	}
-	return c.checkLimits()
-}
-
 // save sets the call's note.
 func (c *call) save(ctx context.Context, value any, next ...stream.Record) error {
 	data, err := encodeCompactly(value)
 	if err == nil {
-		err = c.saveNote(ctx, client.Note{Name: c.note(), Value: data, Position: c.position}, next...)
+		err = c.saveNote(ctx, c.note(), data, next...)
 	}
 	if err != nil {
 		return c.fail(err)
@@ -162,13 +152,19 @@ func (c *call) save(ctx context.Context, value any, next ...stream.Record) error
 }
 
 // saveNote goes on after ctx has ended, because what it records has happened.
-func (a *attempt) saveNote(ctx context.Context, note client.Note, next ...stream.Record) error {
+func (c *call) saveNote(ctx context.Context, name string, value []byte, next ...stream.Record) error {
 	ctx = context.WithoutCancel(ctx)
-	next, err := a.queue.choosePartitions(ctx, next)
+	next, err := c.queue.choosePartitions(ctx, next)
 	if err != nil {
 		return err
 	}
-	return a.whenThereIsRoom(func() error { return internals.SaveNote(ctx, a.delivery, note, next) })
+	c.mu.Lock()
+	c.mu.isLive = true
+	c.mu.Unlock()
+
+	// Another goroutine may have yet to come to the step that was interrupted.
+	note := client.Note{Name: name, Value: value, Position: c.position, SettlesDoubt: c.memory.WasInterrupted && c.isSequential()}
+	return c.whenThereIsRoom(func() error { return internals.SaveNote(ctx, c.delivery, note, next) })
 }
 
 // valueOf returns the saved value of a step.

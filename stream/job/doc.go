@@ -31,7 +31,7 @@
 // are JSON:
 //
 //	step:NAME    the value of the step
-//	try:NAME     its failures: {"attempts": count, "error": text, "in_doubt", "until": time, "failed", "passed", "run_now": ms}
+//	try:NAME     its failures: {"attempts": count, "error": text, "in_doubt", "until": time, "failed", "passed", "last_call", "run_now": ms}
 //	sleep:NAME   {"until": time, "outcome": "timeout"}; the outcome is left out until it is over
 //	await:NAME   {"until": time, "outcome": "signal" or "timeout"}; each is left out until there is one
 //	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on

@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"fmt"
+	"log/slog"
 
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -26,9 +27,8 @@ type Job[A any] struct {
 // Return its error. If the result or a record is too large, the job is dead with its notes.
 func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) error {
 	a := &j.attempt
-	if a.queue == nil { // a test has made the job, and has no queue to share records with
-		a.ctx = context.Background()
-		a.queue = new(Queue)
+	if a.queue == nil { // the application has made the job from a delivery
+		a = &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: slog.Default()}, delivery: j.Delivery}
 	}
 	if err := a.decision(); err != nil {
 		return err

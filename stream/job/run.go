@@ -12,9 +12,6 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// runFunction is on the stack of a handler's own goroutine.
-const runFunction = "github.com/runnelmq/runnel/stream/job.(*attempt).run"
-
 // run calls the handler, and returns what becomes of the job.
 func (a *attempt) run(ctx context.Context, handler func(context.Context) error) (err error) {
 	number := a.delivery.Attempt // the handler may change the field

@@ -19,13 +19,17 @@ func Step[T any](ctx context.Context, name string, fn func(ctx context.Context) 
 	if c.saved != nil {
 		return valueOf[T](c)
 	}
-	if err := c.prepareStep(); err != nil {
+	defer c.leaveStep()
+	if err := c.enterStep(); err != nil {
 		return value, err
 	}
 
 	var result T
 	if err = ctx.Err(); err == nil {
-		result, err = fn(context.WithValue(ctx, stepKey{}, c.attempt))
+		err = c.callStep(ctx, func(ctx context.Context) (err error) {
+			result, err = fn(ctx)
+			return err
+		})
 	}
 	if err != nil {
 		c.noteFailedStep()

@@ -171,3 +171,21 @@ func TestHandlerMayWaitWhileAnyWorkerCanGoOn(t *testing.T) {
 		r.wantJob("a", stream.JobFinished, 1, "")
 	})
 }
+
+func TestTicketOfADeadJobWhoseSuccessorIsForgotten(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: time.Minute}}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			return map[bool]error{true: stream.Reject(errBroken)}[j.Offset == 0]
+		})
+		dead := r.enqueue("a")
+		is(r, dead.Wait(r.Context()), job.ErrDead, "broken")
+		r.enqueue("a", stream.Replace(0))
+		pass(2 * time.Minute)
+		r.retryAll(0)
+		r.wantLog(1, "finished as replaced", "id=a")
+
+		r.wantUnknown(dead)
+		r.enqueue("a")
+		r.wantUnknown(dead)
+	})
+}

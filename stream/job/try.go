@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -52,7 +51,7 @@ const stepVerb, tryPrefix = "step", "try:"
 // context, or derived from it.
 //
 // Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
-// keeps the slot of its key. fn can end its attempts with stream.Reject, choose the delay with stream.RetryAfter, and wait without
+// keeps the slot of its key. It first lets the steps on other goroutines end. fn can end its attempts with stream.Reject, choose the delay with stream.RetryAfter, and wait without
 // using one with stream.Snooze. Only the text of its error is saved, so return an answer that the handler needs, such as a decline,
 // as a value.
 //
@@ -76,6 +75,7 @@ func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.C
 		return valueOf[T](c)
 	}
 
+	defer c.leaveStep()
 	t := &try{call: c, retry: r}
 	var result T
 	err = t.run(ctx, func(ctx context.Context) (err error) {
@@ -106,6 +106,8 @@ type tryNote struct {
 	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
 	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
 	IsPassed bool      `json:"passed,omitzero"` // the handler has gone on to another call
+	// IsLastCall is saved before the last attempt. If the step has no value in a replay, that call has never returned.
+	IsLastCall bool `json:"last_call,omitzero"`
 	// RunNow is the job's client.Memory.HurriedAt when the note was saved.
 	RunNow int64 `json:"run_now,omitzero"`
 }
@@ -122,9 +124,9 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 		}
 		return t.failure()
 	case t.memory.HurriedAt <= t.note.RunNow && t.delivery.Now().Before(t.note.Until):
-		return t.wait(pause{until: t.note.Until, keepsSlot: true})
+		return t.pauseAfterSteps(pause{until: t.note.Until, keepsSlot: true})
 	}
-	if err := t.prepareStep(); err != nil {
+	if err := t.enterStep(); err != nil {
 		return err
 	}
 
@@ -135,13 +137,11 @@ func (t *try) run(ctx context.Context, fn func(context.Context) error) error {
 		t.note.Error = cmp.Or(t.note.Error, ctx.Err().Error())
 		return t.giveUp(ctx)
 	case ctx.Err() != nil:
-		return t.fail(ctx.Err())
+		return t.cutOff(ctx.Err())
 	}
 
 	if t.isLast(t.note.Attempts + 1) {
-		// This note stands if the call never returns.
-		lost := tryNote{Attempts: t.note.Attempts + 1, Error: "the call was cut short", InDoubt: true, IsFailed: true}
-		if err := t.saveTry(ctx, lost); err != nil {
+		if err := t.saveTry(ctx, tryNote{Attempts: t.note.Attempts + 1, IsLastCall: true}); err != nil {
 			return err
 		}
 	}
@@ -159,6 +159,9 @@ func (t *try) loadNote() error {
 	if err := json.Unmarshal(t.related.Value, &t.note); err != nil {
 		return fmt.Errorf("%w: the note of its failures: %w", ErrWrongType, err)
 	}
+	if t.note.IsLastCall {
+		t.note = tryNote{Attempts: t.note.Attempts, Error: "the call was cut short", InDoubt: true, IsFailed: true, RunNow: t.note.RunNow}
+	}
 	isRenewed := t.note.IsFailed && !t.note.IsPassed && t.memory.RevivedAt > t.note.RunNow
 	if sabotage.On(sabotage.FailureForgotten) {
 		isRenewed = t.note.IsFailed
@@ -174,7 +177,7 @@ func (t *try) loadNote() error {
 func (t *try) mayHaveBeenCut() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.mu.memory.WasInterrupted || t.isInStep || !usercode.CalledBy(runFunction) {
+	if !t.mu.memory.WasInterrupted || t.isInStep || !usercode.CalledBy(handlerFunction) {
 		return t.mu.memory.WasInterrupted
 	}
 	isFirst := !t.mu.hasRun
@@ -183,7 +186,7 @@ func (t *try) mayHaveBeenCut() bool {
 }
 
 func (t *try) isCancelledByHandler(ctx context.Context) bool {
-	return ctx.Err() == context.Canceled && t.ctx.Err() == nil && t.decisionInStep() == nil
+	return ctx.Err() == context.Canceled && t.ctx.Err() == nil && t.decision() == nil
 }
 
 func (t *try) isLast(attempt int) bool {
@@ -193,7 +196,7 @@ func (t *try) isLast(attempt int) bool {
 
 // invoke calls fn. A panic becomes its error.
 func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err error) {
-	scope := context.WithValue(ctx, stepKey{}, t.attempt)
+	scope := ctx
 	if t.retry.Timeout > 0 {
 		var cancel context.CancelFunc
 		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
@@ -213,7 +216,7 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 			_ = t.afterFailure(ctx, err)
 		}
 	}()
-	err = fn(scope)
+	err = t.callStep(scope, fn)
 	hasReturned = true
 	return err
 }
@@ -227,18 +230,15 @@ func isTimeout(err error) bool {
 // afterFailure saves a failed call, and returns the error for the handler.
 func (t *try) afterFailure(ctx context.Context, err error) error {
 	isLast := t.isLast(t.note.Attempts + 1)
-	decided := t.decisionInStep()
-	isCutOff := t.ctx.Err() == context.Canceled || decided != nil && (ctx.Err() != nil || errors.Is(err, decided) || kafka.UsesNoAttempt(err))
+	hasInnerCallEnded := t.decisionInStep() != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
+	isCutOff := t.ctx.Err() == context.Canceled || ctx.Err() != nil && t.decision() != nil || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
 		if err := t.saveTry(ctx, t.note); err != nil {
 			return err
 		}
-		if decided != nil {
-			return decided
-		}
-		return t.fail(err)
+		return t.cutOff(err)
 	case !isCutOff && stream.IsSnooze(err):
 		return t.retryAfter(ctx, delay, nil)
 	}
@@ -260,12 +260,20 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.note.Attempts, t.note.Error))
 }
 
+// cutOff returns the error for a step whose context has ended, unless another call has decided the attempt.
+func (t *try) cutOff(err error) error {
+	if decided := t.decision(); decided != nil {
+		return decided
+	}
+	return t.fail(err)
+}
+
 func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) error {
 	t.note.Until = t.after(max(delay, 0))
 	if err := t.saveTry(ctx, t.note); err != nil {
 		return err
 	}
-	return t.wait(pause{until: t.note.Until, keepsSlot: true, cause: cause})
+	return t.pauseAfterSteps(pause{until: t.note.Until, keepsSlot: true, cause: cause})
 }
 
 func (t *try) giveUp(ctx context.Context) error {
@@ -280,7 +288,7 @@ func (t *try) saveTry(ctx context.Context, note tryNote) error {
 	note.RunNow = t.memory.HurriedAt
 	data, err := encodeCompactly(note)
 	if err == nil {
-		err = t.saveNote(ctx, client.Note{Name: tryPrefix + t.name, Value: data, Position: t.position})
+		err = t.saveNote(ctx, tryPrefix+t.name, data)
 	}
 	if err != nil {
 		return t.fail(err)

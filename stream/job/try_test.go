@@ -2,7 +2,6 @@ package job_test
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -231,38 +229,30 @@ func TestRunNowRenewsOnlyTheStepThatAJobHasDiedOf(t *testing.T) {
 	})
 }
 
-// The first failure of a group cancels the others. A replay must find the same, and RunNow renews them all.
-func TestStepsInAGroup(t *testing.T) {
+// The handler goes on to a refund although the kind's timeout has ended its context.
+func TestStepStaysFailedAfterARefundByAChild(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
-		r.run(func(ctx ctxType, _ *textJob) error {
-			group, cancel := context.WithCancelCause(ctx)
-			defer cancel(nil)
-			var both sync.WaitGroup
-			both.Go(func() {
-				_, err := r.try(group, "flight", job.Retry{MaxAttempts: 2, Backoff: quickly}, func(_ ctxType, calls int) error {
-					time.Sleep(time.Second)
-					return failFirst(2)(group, calls)
-				})
-				if err != nil {
-					cancel(err)
-				}
-			})
-			_, err := r.try(group, "hotel", job.Retry{}, func(ctx ctxType, calls int) error {
-				if calls <= 2 {
-					<-ctx.Done()
-				}
-				return ctx.Err()
-			})
-			both.Wait()
-			return cmp.Or(context.Cause(group), err)
+		job.Kind[string]{Name: "flow", Timeout: 10 * time.Second}.Handle(r.q, func(ctx ctxType, _ *textJob) error {
+			_, err := r.try(ctx, "ship", once, takes(time.Minute))
+			return cmp.Or(errOf(job.All[struct{}](ctx, "refund", r.squareOf(1))), err)
 		})
-		r.enqueue("a")
-		pass(time.Minute)
-		r.wantJob("a", stream.JobDead, 1, `step "flight" has failed in attempt 2`)
+		square.Handle(r.q, func(ctxType, *job.Job[int]) error { return nil })
+		r.start()
+		is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "may have had its effect")
 		r.retryAll(1)
-		pass(time.Minute)
-		r.wantJob("a", stream.JobFinished, 1, "")
-		kit.Eq(r, "calls", [2]int{r.count("flight"), r.count("hotel")}, [2]int{3, 3})
+		r.wantJob("a", stream.JobDead, 1, "ship")
+		r.wantEvents("ship")
+	})
+}
+
+func TestRescheduleMovesTheRetryOfAStep(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, _ *textJob) error { return errOf(r.try(ctx, "s", job.Retry{}, failFirst(1))) })
+		r.enqueue("a")
+		pass(time.Second)
+		kit.Must(r.q.Jobs().Reschedule(r.Context(), stream.JobFilter{ID: "a"}, time.Now().Add(time.Second)))(r)
+		pass(2 * time.Second)
+		r.wantEvents("s s")
 	})
 }
 

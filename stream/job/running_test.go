@@ -1,0 +1,156 @@
+package job_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// inGroup does what errgroup.WithContext does.
+func inGroup(ctx ctxType, branches ...func(ctxType) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var all sync.WaitGroup
+	for _, branch := range branches {
+		all.Go(func() {
+			if err := branch(ctx); err != nil {
+				cancel(err)
+			}
+		})
+	}
+	all.Wait()
+	return context.Cause(ctx)
+}
+
+// takes returns a step that heeds its context.
+func takes(d time.Duration) func(ctxType, int) error {
+	return func(ctx ctxType, _ int) error {
+		select {
+		case <-time.After(d):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (r *rig) branch(name string, retry job.Retry, fn func(ctxType, int) error) func(ctxType) error {
+	return func(ctx ctxType) error { return errOf(r.try(ctx, name, retry, fn)) }
+}
+
+// (G21)
+func TestStopAndRetryCutNoStepOfAGroup(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		handler := func(ctx ctxType, j *textJob) error {
+			first := func(ctx ctxType) error {
+				if err := r.branch("first", once, takes(5*time.Second))(ctx); err != nil {
+					return err
+				}
+				return r.branch("second", job.Retry{Backoff: quickly}, failFirst(1))(ctx)
+			}
+			pay := func(ctx ctxType) error {
+				if err := r.branch("pay", once, takes(10*time.Second))(ctx); err != nil {
+					return err
+				}
+				return r.branch("ship", once, takes(10*time.Second))(ctx)
+			}
+			return cmp.Or(inGroup(ctx, first, pay), j.Finish(ctx, fmt.Sprint("snoozed: ", j.Snoozed)))
+		}
+		r.enqueue("a")
+		r.run(handler)
+		pass(500 * time.Millisecond)
+		r.deploy()
+		kit.Eq(r, "steps before the stop", len(r.events), 2)
+		r.run(handler)
+
+		r.wantResult("a", "snoozed: false")
+		kit.Eq(r, "calls", [4]int{r.count("first"), r.count("second"), r.count("pay"), r.count("ship")}, [4]int{1, 2, 1, 1})
+	})
+}
+
+// A step may call another with the context of its handler.
+func TestStopWaitsForAStepInsideAStep(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.enqueue("a")
+		r.run(func(ctx ctxType, _ *textJob) error {
+			return r.branch("outer", once, func(ctxType, int) error {
+				time.Sleep(5 * time.Second)
+				return r.branch("inner", once, failFirst(0))(ctx)
+			})(ctx)
+		})
+		pass(500 * time.Millisecond)
+		r.deploy()
+		r.wantJob("a", stream.JobFinished, 1, "")
+	})
+}
+
+// The failure of one step cancels the others for good. RunNow renews them all.
+func TestFailureInAGroup(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, _ *textJob) error {
+			flight := func(ctx ctxType, calls int) error {
+				return cmp.Or(takes(time.Second)(ctx, calls), failFirst(1)(ctx, calls))
+			}
+			return inGroup(ctx, r.branch("flight", once, flight), r.branch("hotel", job.Retry{}, takes(5*time.Second)))
+		})
+		is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, `step "flight" has failed`)
+		r.retryAll(1)
+		pass(10 * time.Second)
+		r.wantJob("a", stream.JobFinished, 1, "")
+		kit.Eq(r, "calls", [2]int{r.count("flight"), r.count("hotel")}, [2]int{2, 2})
+	})
+}
+
+// After the crash, one step fails and ends the attempt before the other has begun (G20).
+func TestDoubtWaitsForALateGoroutine(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{Lease: 3 * time.Second, DrainTimeout: time.Second}}, func(r *rig) {
+		script := func(second error) func(ctxType, int) error {
+			return func(ctx ctxType, calls int) error {
+				if calls == 1 {
+					return takes(time.Hour)(ctx, calls)
+				}
+				return map[int]error{2: second}[calls]
+			}
+		}
+		handler := reporting(func(ctx ctxType) (err error) {
+			var both sync.WaitGroup
+			both.Go(func() { _ = r.branch("mail", job.Retry{Backoff: quickly}, script(errBroken))(ctx) })
+			both.Go(func() {
+				time.Sleep(100 * time.Millisecond)
+				err = r.branch("pay", job.Retry{}, script(stream.Reject(errBroken)))(ctx)
+			})
+			both.Wait()
+			return err
+		})
+		r.enqueue("a")
+		r.run(handler)
+		pass(time.Second)
+		r.powerCut()
+		r.run(handler)
+		r.wantResult("a", "{Step:pay Message:broken Attempts:1 InDoubt:true}")
+	})
+}
+
+func TestOrderlyStopLeavesNoDoubt(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		handler := reporting(func(ctx ctxType) error {
+			if err := r.branch("first", once, takes(5*time.Second))(ctx); err != nil {
+				return err
+			}
+			return r.branch("second", once, failFirst(1))(ctx)
+		})
+		r.enqueue("a")
+		r.run(handler)
+		pass(500 * time.Millisecond)
+		r.deploy()
+		r.run(handler)
+		r.wantResult("a", "{Step:second Message:broken Attempts:1 InDoubt:false}")
+	})
+}
