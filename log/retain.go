@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -21,17 +22,9 @@ type Retention struct {
 	Most int
 }
 
-// maxSkew is the longest skew that is taken as measured. A longer one may have been cut off by the range of its type.
-const maxSkew = 290 * 365 * 24 * time.Hour
-
 // TrustedNow returns the time in ms that has surely been reached if the clock says now and may be ahead by skew. If
 // that is unknown, it returns a time so early that nothing has expired and no delete horizon is set.
-func TrustedNow(now int64, skew time.Duration) int64 {
-	if skew > maxSkew {
-		return math.MinInt64 / 4
-	}
-	return now - skew.Milliseconds()
-}
+func TrustedNow(now int64, skew time.Duration) int64 { return clockguard.TrustedNow(now, skew) }
 
 // Removed is the result of Retain.
 type Removed struct {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -52,7 +53,7 @@ type cleaner struct {
 
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
-	clock                       jumpDetector
+	clock                       clockguard.Detector
 	jumped                      bool // the jump has been reported
 	scheduled                   bool // the timer is set, or its round has yet to begin
 	roundOwed                   bool // a pass took a request for a round, and ran only a part of it

@@ -7,7 +7,7 @@ import (
 )
 
 // longestSkip bounds how late a round comes that neither a change nor retention asks for, such as the one that dismisses
-// the dead jobs of a closed queue. It also keeps the stored retention clock younger than maxDowntime.
+// the dead jobs of a closed queue. It also keeps the stored retention clock younger than clockguard.MaxDowntime.
 const longestSkip = time.Hour
 
 // idleTicks lets the cleaner leave out the rounds of an idle engine under Injection.VirtualTime. The rounds that remain

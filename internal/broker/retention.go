@@ -24,7 +24,7 @@ func (c *cleaner) loadClock(now int64) {
 		c.b.o.Logger.Warn("cannot read the retention clock", "error", err)
 		return
 	}
-	c.clock.resume(last, now, c.b.clock.timeAsleep())
+	c.clock.Resume(last, c.b.clock.reading(now))
 }
 
 // hasRetentionChecks reports whether segments are removed or rolled by time or size.
@@ -49,13 +49,13 @@ func (c *cleaner) applyRetention(topics []*Topic) bool {
 
 // checkClock returns how far the wall clock may be ahead, and reports a jump once.
 func (c *cleaner) checkClock(now int64) time.Duration {
-	if c.clock.at.IsZero() {
+	if !c.clock.HasResumed() {
 		c.loadClock(now)
-		if c.clock.at.IsZero() {
+		if !c.clock.HasResumed() {
 			return forever
 		}
 	}
-	skew := c.clock.observe(now, c.b.clock.timeAsleep())
+	skew := c.clock.Observe(c.b.clock.reading(now))
 	if skew > 0 && !c.jumped {
 		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
 			"ahead", skew)
@@ -65,7 +65,7 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 	}
 	c.jumped = skew > 0
 	if c.b.beginCall() == nil {
-		if err := c.b.meta.SetClock(c.clock.Clock); err != nil {
+		if err := c.b.meta.SetClock(c.clock.State); err != nil {
 			c.b.o.Logger.Warn("cannot save the retention clock", "error", err)
 		}
 		c.b.endCall()

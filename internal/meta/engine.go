@@ -5,6 +5,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/clockguard"
 )
 
 const (
@@ -136,11 +138,7 @@ func (s *Store) MarkClean(clean map[PartitionID]int64, all bool) error {
 }
 
 // Clock is what retention knows of the wall clock.
-type Clock struct {
-	Wall   int64         // last reading in ms; 0: none
-	Ahead  time.Duration // suspected lead over elapsed time
-	Lasted time.Duration // how long the clock has been distrusted
-}
+type Clock = clockguard.State
 
 // lostClock stands for a clock that damage has taken. It is so old that retention doubts the wall clock.
 var lostClock = Clock{Wall: 1}
@@ -152,8 +150,9 @@ func (s *Store) Clock() (c Clock, err error) {
 			return corrupt("clock", v)
 		}
 		c = Clock{
-			int64(binary.BigEndian.Uint64(v)), time.Duration(binary.BigEndian.Uint64(v[8:])),
-			time.Duration(binary.BigEndian.Uint64(v[16:])),
+			Wall:   int64(binary.BigEndian.Uint64(v)),
+			Ahead:  time.Duration(binary.BigEndian.Uint64(v[8:])),
+			Lasted: time.Duration(binary.BigEndian.Uint64(v[16:])),
 		}
 		return nil
 	})
@@ -167,11 +166,11 @@ func (s *Store) Clock() (c Clock, err error) {
 func (s *Store) SetClock(c Clock) error {
 	b := s.NewBatch()
 	b.recording = recordedAsMinor // or an idle engine would keep sending it
-	b.set(keyClock, c.encode())
+	b.set(keyClock, encodeClock(c))
 	return b.Commit(false)
 }
 
-func (c Clock) encode() []byte {
+func encodeClock(c Clock) []byte {
 	v := binary.BigEndian.AppendUint64(nil, uint64(c.Wall))
 	v = binary.BigEndian.AppendUint64(v, uint64(c.Ahead))
 	return binary.BigEndian.AppendUint64(v, uint64(c.Lasted))

@@ -44,7 +44,7 @@ func (s *Store) Distrust(epoch int32, producerID int64) error {
 	b := s.NewBatch()
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(epoch+epochMargin)))
 	b.set(keyProducerID, putInt64(max(producerID, firstProducerID)+idMargin))
-	b.set(keyClock, lostClock.encode())
+	b.set(keyClock, encodeClock(lostClock))
 	b.set(keyOutdated, putInt64(0))
 	b.delete(keyClean)
 	b.deletePrefix([]byte{spaceJobs})

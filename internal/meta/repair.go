@@ -86,7 +86,7 @@ func (r *Repair) Restore(incarnation int32, topics []Topic) error {
 	r.propose(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
 	r.propose(keyProducerID, putInt64(r.s.unclaimedID.Load()))
 	r.propose(keyDueEpoch, binary.BigEndian.AppendUint32(nil, uint32(r.s.dueEpoch.Load())))
-	r.propose(keyClock, lostClock.encode())
+	r.propose(keyClock, encodeClock(lostClock))
 	for _, t := range topics {
 		v, err := json.Marshal(t)
 		if err != nil {

@@ -23,7 +23,7 @@
 //	2   log  group  txn  internal/queue  internal/test/memstore
 //	1   index  internal/client  internal/queue/stall  internal/queue/succession
 //	    internal/meta ─> internal/journal ─> internal/datadir
-//	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather
+//	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather  internal/clockguard
 //	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity
 //	    internal/kafka  internal/test/kit             base
 //

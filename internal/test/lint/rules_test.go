@@ -44,6 +44,8 @@ var layers = map[string]int{
 
 	"internal/gather": 0,
 
+	"internal/clockguard": 0,
+
 	"internal/jobtable": 0,
 	"internal/object":   0,
 	"internal/identity": 0,
