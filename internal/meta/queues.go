@@ -40,6 +40,8 @@ type Queue struct {
 
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
+	// Clock is what the queue knows of the wall clock; nil: it has never distrusted that.
+	Clock *Clock `json:"clock,omitempty"`
 
 	// GroupConfig has the settings that Kafka clients have given the share group, by Kafka's names. Where one stands for
 	// a field above, the field holds.

@@ -56,7 +56,7 @@ func (q *Queue) remembersIDs() bool {
 		return false
 	}
 	q.loadAllTables()
-	return q.arrivals.lastAccept != noTime && q.isInWindow(q.arrivals.lastAccept, q.now.wall)
+	return q.arrivals.lastAccept != noTime && q.isKept(q.arrivals.lastAccept, q.settings.DedupWindow)
 }
 
 // noteArrivals has marks cover all records whose produce or commit has returned, and that are not classified. A partition

@@ -193,6 +193,7 @@ type stagedChanges struct {
 // stage adds all changes to b.
 func (q *Queue) stage(b *meta.Batch) *stagedChanges {
 	q.updateLongerLease()
+	q.updateStoredClock()
 	staged := &stagedChanges{settings: q.settingsUnsaved, removedTopics: len(q.removedTopics)}
 	if staged.settings {
 		b.SetQueue(q.name, q.settings)

@@ -77,7 +77,7 @@ func (p *partition) jobAt(offset int64, id string) (Job, error) {
 	if err != nil {
 		return Job{}, err
 	}
-	if span.State != jobtable.Finished {
+	if span.State != jobtable.Finished && !p.queue.hasExpired(&span) {
 		return Job{TopicPartition: p.tp, Status: span.Cut(offset, offset+1), partition: p}, nil
 	}
 	if job, ok, err := p.inHistory(offset); ok || err != nil {
@@ -86,7 +86,7 @@ func (p *partition) jobAt(offset int64, id string) (Job, error) {
 
 	owner, ok, err := p.topic.jobs.Owner(id)
 	isThisJob := ok && owner.Location == jobtable.Location{Partition: p.tp.Partition, Offset: offset}
-	if err != nil || !isThisJob || owner.List != jobtable.AcceptedIDs {
+	if err != nil || !isThisJob || owner.List != jobtable.AcceptedIDs || !p.queue.isInWindow(owner.Time, p.queue.now.wall) {
 		return Job{}, cmp.Or(err, p.queue.unknownPlace(Place{p.tp, offset}))
 	}
 	return Job{TopicPartition: p.tp, Status: owner.AcceptedJob(id), partition: p}, nil

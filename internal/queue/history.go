@@ -24,7 +24,7 @@ func (q *Queue) isInHistory(ended int64) bool {
 func (p *partition) forgetHistory() (worked bool, err error) {
 	q := p.queue
 	oldest, ok, err := p.table.OldestInHistory()
-	if !ok || q.isInHistory(oldest) || q.readOnly {
+	if !ok || q.isKept(oldest, q.settings.KeepFinished) || q.readOnly {
 		return false, err
 	}
 	keys, err := p.table.ForgetOldest()
@@ -41,7 +41,7 @@ func (p *partition) historyExpiry() int64 {
 	}
 	keep := p.queue.settings.KeepFinished
 	slack := min(max(keep/100, forgetSlack), time.Minute)
-	return p.elapsedAt(oldest, kafka.SaturatingAdd(keep, slack))
+	return p.queue.keptUntil(oldest, kafka.SaturatingAdd(keep, slack))
 }
 
 // inHistory returns the finished job at an offset, without its record.
@@ -53,12 +53,16 @@ func (p *partition) inHistory(offset int64) (_ Job, ok bool, err error) {
 	return p.finishedJob(&ended, jobtable.Finished), ok && p.queue.isInHistory(ended.Time), err
 }
 
-// addHistory adds the next offsets of finished jobs that are still listed, and returns the offset to go on at, or never.
+// addHistory adds the next offsets of finished jobs that are still kept, and returns the offset to go on at, or never.
 // The records that the queue has read within KeepFinished are all needed, so only stragglers from before are looked up.
 func (p *partition) addHistory(u *Unfinished, from int64) (next int64, err error) {
 	q := p.queue
-	recent, ok, err := p.table.UnreadAfter(q.now.wall - q.settings.KeepFinished.Milliseconds() + 1)
-	if !ok || q.settings.KeepFinished == 0 {
+	keep := q.settings.KeepFinished
+	if keep == 0 {
+		return never, nil
+	}
+	recent, ok, err := p.table.UnreadAfter(q.trustedNow() - keep.Milliseconds() + 1)
+	if !ok {
 		return never, err
 	}
 	runs, err := p.table.HistoryRuns(from, spanChunks*q.limits.Chunk)
@@ -68,7 +72,7 @@ func (p *partition) addHistory(u *Unfinished, from int64) (next int64, err error
 			break
 		}
 		u.Spans++
-		if q.isInHistory(run.Time) {
+		if q.isKept(run.Time, keep) {
 			u.Finished = appendRange(u.Finished, meta.Range{From: run.Offset, To: min(run.End, recent)})
 		}
 		next = run.End

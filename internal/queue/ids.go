@@ -167,7 +167,7 @@ func (p *partition) forgetID() (worked bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if !ok || list == jobtable.AcceptedIDs && q.isInWindow(first.At, q.now.wall) {
+		if !ok || list == jobtable.AcceptedIDs && q.isKept(first.At, q.settings.DedupWindow) {
 			continue
 		}
 

@@ -95,10 +95,10 @@ func (p *partition) arm() {
 
 	at := min(p.nextStart(), p.historyExpiry())
 	if !p.awaitsArrivals {
-		at = min(at, p.elapsedAtFirst(jobtable.AcceptedIDs, kafka.SaturatingAdd(q.settings.DedupWindow, forgetSlack)))
+		at = min(at, p.firstKeptUntil(jobtable.AcceptedIDs, kafka.SaturatingAdd(q.settings.DedupWindow, forgetSlack)))
 	}
 	if q.settings.KeepDead > 0 {
-		at = min(at, p.elapsedAtFirst(jobtable.Dead.Index(), q.settings.KeepDead))
+		at = min(at, p.firstKeptUntil(jobtable.Dead.Index(), q.settings.KeepDead))
 	}
 	if at != never {
 		p.wakeAt(at)
@@ -110,28 +110,19 @@ func (p *partition) arm() {
 
 // nextStart returns when the next scheduled or retrying job is due, by clock.elapsed; never if there is none.
 func (p *partition) nextStart() int64 {
-	at := p.elapsedAtFirst(jobtable.Scheduled.Index(), 0)
+	at := int64(never)
+	if first, ok, _ := p.table.FirstEntry(jobtable.Scheduled.Index()); ok {
+		at = p.queue.elapsedIn(kafka.Elapsed(p.queue.now.wall, first.At))
+	}
 	if first, ok, _ := p.table.FirstEntry(jobtable.Retrying.Index()); ok {
 		at = min(at, max(first.At-p.steadyShift, p.queue.now.elapsed+1))
 	}
 	return at
 }
 
-// elapsedAtFirst returns when the wall clock will be that long after the first entry of an index, by clock.elapsed. That
-// is in the future, and never for an empty index.
-func (p *partition) elapsedAtFirst(i jobtable.Index, after time.Duration) int64 {
-	first, ok, _ := p.table.FirstEntry(i)
-	if !ok {
-		return never
-	}
-	return p.elapsedAt(first.At, after)
-}
-
-// elapsedAt returns when the wall clock will be that long after a time, by clock.elapsed. That is in the future.
-func (p *partition) elapsedAt(wall int64, after time.Duration) int64 {
-	now := p.queue.now
-	wait := kafka.SaturatingAdd(kafka.Elapsed(now.wall, wall), after)
-	return now.elapsed + min(max(wait, time.Millisecond), maxDelay).Milliseconds()
+// elapsedIn returns when a wait ends that begins now, by clock.elapsed. That is in the future.
+func (q *Queue) elapsedIn(wait time.Duration) int64 {
+	return q.now.elapsed + min(max(wait, time.Millisecond), maxDelay).Milliseconds()
 }
 
 // applyToFirst has an event happen to the first span of a state, if its position in that index is not after now.
@@ -173,14 +164,6 @@ func (p *partition) release(state jobtable.State, now int64) (worked bool, err e
 		q.releasesLeft--
 	}
 	return worked, err
-}
-
-func (p *partition) dismissDead() (worked bool, err error) {
-	q := p.queue
-	if q.settings.KeepDead == 0 {
-		return false, nil
-	}
-	return p.applyToFirst(jobtable.Dead, q.now.wall-q.settings.KeepDead.Milliseconds(), dismissed)
 }
 
 // indexKeys brings the table of an earlier version up to date.

@@ -96,6 +96,7 @@ type Queue struct {
 	releasesLeft int          // in this turn; see partition.release
 	arrivals     arrivals
 	wallWatch    wallWatch
+	guard        clockGuard // see expiry.go
 
 	lastSpace       Space // see space.go
 	spaceHoldsUntil int64 // by clock.elapsed
@@ -215,6 +216,7 @@ func newQueue(c *Coordinator, name string, settings meta.Queue) *Queue {
 	q.inbox = inbox{signal: make(chan struct{}, 1), topicsChanged: true, stopped: q.readOnly}
 	q.gatherer.waiter = gather.NewWaiter()
 	q.arrivals = arrivals{marked: map[*partition]struct{}{}, lastAccept: noTime, lastCommit: noTime}
+	q.guard = newClockGuard(q.clock.now(), settings.Clock)
 	q.decompressor.IsTrusting = true
 	q.commitTimer.Init(q.wake)
 	q.stallTimer.Init(q.checkStallOnTimer)

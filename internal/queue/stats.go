@@ -297,7 +297,7 @@ func (p *partition) findTimes(d *PartitionStats) error {
 	err = cmp.Or(err, retryErr)
 
 	if q.settings.KeepDead > 0 {
-		dead, deadErr := p.dueIn(jobtable.Dead, q.now.wall-q.settings.KeepDead.Milliseconds())
+		dead, deadErr := p.expiredDead()
 		d.Dead -= dead.jobs
 		err = cmp.Or(err, deadErr)
 	}
