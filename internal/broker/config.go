@@ -47,6 +47,25 @@ const DeleteFinished = "runnel.delete.finished"
 // finishedSegmentBytes is the default of segment.bytes with DeleteFinished. Space is freed by segments.
 const finishedSegmentBytes = 64 << 20
 
+// On a small disk that default is lowered to a part of the disk, but not below leastFinishedSegment.
+const (
+	finishedSegmentsPerDisk = 32
+	leastFinishedSegment    = 1 << 20
+)
+
+// logSettings returns the settings of a topic's logs. GC must find room in the reserve to copy a segment, and a segment is the
+// least that the history of a queue can give up.
+func (b *Broker) logSettings(cfg *topicConfig) log.Settings {
+	settings := cfg.Settings
+	if _, isGiven := cfg.given["segment.bytes"]; isGiven || !cfg.DeleteFinished || b.o.MinFree <= 0 {
+		return settings
+	}
+	if _, total, err := b.o.FS.Free(b.o.Dir); err == nil {
+		settings.SegmentBytes = min(settings.SegmentBytes, max(total/finishedSegmentsPerDisk, leastFinishedSegment))
+	}
+	return settings
+}
+
 // MinSegmentBytes is the minimum of segment.bytes.
 const MinSegmentBytes = 1 << 10
 

@@ -150,7 +150,7 @@ func (p *Partition) installLog(f *LogHandle) {
 	p.sketch.unloaded.Store(nil)
 	for cfg := (*topicConfig)(nil); cfg != p.t.config.Load(); { // the settings may change concurrently
 		cfg = p.t.config.Load()
-		f.l.Configure(cfg.Settings)
+		f.l.Configure(p.b.logSettings(cfg))
 	}
 	p.clean.markPending()
 	if f.l.StartOffset() > 0 {
@@ -221,7 +221,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		RecoveryPoint:  st.RecoveryPoint,
 		JournalledEnd:  journalledEnd,
 		Epoch:          b.epoch.Load(),
-		Settings:       p.t.config.Load().Settings,
+		Settings:       p.b.logSettings(p.t.config.Load()),
 		MinFree:        b.o.MinFree,
 		Reserve:        b.reserve,
 		Syncs:          b.syncs,

@@ -478,10 +478,11 @@ func (t *Topic) configure(given map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", t.Name(), err)
 	}
-	t.config.Store(&topicConfig{given, c})
+	cfg := &topicConfig{given, c}
+	t.config.Store(cfg)
 	for _, p := range t.loadedPartitions() {
 		if f := p.handle.Load(); f != nil {
-			f.l.Configure(c.Settings)
+			f.l.Configure(t.b.logSettings(cfg))
 		}
 		p.clean.markPending()
 	}
