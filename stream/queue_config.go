@@ -75,8 +75,11 @@ type QueueConfig struct {
 	// start.
 	Prioritize bool
 	// DedupWindow is how long the id of an accepted job is remembered, by Options.WallClock; 0: not at all. See JobID.
+	// An id that has expired only by a jump of that clock is remembered again if the clock is corrected within a day.
 	DedupWindow time.Duration
-	// KeepDead is how long a dead job is kept before it is dismissed, by Options.WallClock; 0: for ever.
+	// KeepDead is how long a dead job is kept before it is dismissed, by Options.WallClock; 0: for ever. A job that has
+	// expired only by a jump of that clock is out of sight, but is dismissed up to a day later. If the clock is corrected
+	// before that, the job is back.
 	KeepDead time.Duration
 	// FromGroup names a consumer group without members. A new queue starts at its committed offsets, if it has any. If it
 	// is the same name as Group, the consumer group becomes the queue, in one durable step. It has no effect on a queue
@@ -84,8 +87,9 @@ type QueueConfig struct {
 	FromGroup string
 	// KeepFinished is how long a job that was accepted, cancelled or replaced stays in the queue's history, by
 	// Options.WallClock; 0: there is no history. Jobs lists it there with its record, its times and its result, so
-	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. If the
-	// disk is so full that the history cannot grow, no job starts.
+	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It
+	// outlasts a jump of the clock as dead jobs do. When the disk is short of room, the oldest jobs leave it early, and the
+	// log says how many.
 	KeepFinished time.Duration
 }
 

@@ -50,6 +50,7 @@ type cleaner struct {
 	}
 	txnsLeft atomic.Bool // transactional ids may have to expire
 	idle     idleTicks
+	room     roomRequests
 
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
@@ -80,6 +81,7 @@ func (c *cleaner) start(b *Broker) {
 	c.b = b
 	c.kick, c.done = make(chan struct{}, 1), make(chan struct{})
 	c.calls = make(chan func())
+	c.room.signal = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.limiter = vfs.RateLimiter{Rate: b.o.Clean.Rate}
 	c.timer.Init(c.wake)
@@ -161,6 +163,10 @@ func (c *cleaner) run() {
 			return
 		case fn := <-c.calls:
 			fn()
+			c.resumeOwedRound()
+			continue
+		case <-c.room.signal:
+			c.makeRoom()
 			c.resumeOwedRound()
 			continue
 		case <-c.kick:

@@ -133,10 +133,15 @@ func (c *cleaner) beforeSwap(p *Partition) error {
 	return p.checkpointProducers()
 }
 
-// throttleCompaction leaves disk bandwidth for other work, and runs retention and GC if a round has been requested.
+// throttleCompaction leaves disk bandwidth for other work, and runs retention and GC, and makes room, if that is requested.
 func (c *cleaner) throttleCompaction(n int) error {
 	if c.retainIfRequested() {
 		c.collectGarbage(c.b.Catalog.sortedTopics(), c.throttleGC)
+	}
+	select {
+	case <-c.room.signal:
+		c.makeRoom()
+	default:
 	}
 	return c.limiter.Wait(c.ctx, n)
 }

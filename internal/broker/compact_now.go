@@ -102,7 +102,7 @@ func (c *cleaner) cleanNow(ctx context.Context, f *LogHandle, sealedEnd int64, i
 		if err != nil {
 			return err
 		}
-		collected, err := c.collectLog(ctx, f, readers, c.throttleGC, true)
+		collected, err := c.collectLog(ctx, f, readers, c.throttleGC, gcThorough)
 		unreadable = collected.Unreadable
 		if err != nil && !errors.Is(err, errGCOutdated) {
 			return err

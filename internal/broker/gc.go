@@ -103,14 +103,14 @@ func (c *cleaner) collectGarbage(topics []*Topic, pace func(n int) error) (any b
 				return true
 			}
 			if !time.Now().Before(p.gc.restUntil) {
-				c.reportGCError(p, c.collectPartition(p, readers, pace))
+				c.reportGCError(p, c.collectPartition(p, readers, pace, gcCheap))
 			}
 		}
 	}
 	return any
 }
 
-func (c *cleaner) collectPartition(p *Partition, ofTopic func() (Readers, error), pace func(n int) error) error {
+func (c *cleaner) collectPartition(p *Partition, ofTopic func() (Readers, error), pace func(n int) error, effort gcEffort) error {
 	f, err := p.Log()
 	if err != nil || f.l.Err() != nil || f.l.StartOffset() == f.l.EndOffset() {
 		return nil // the partition reports its failure itself
@@ -119,13 +119,24 @@ func (c *cleaner) collectPartition(p *Partition, ofTopic func() (Readers, error)
 	if err != nil {
 		return err
 	}
-	_, err = c.collectLog(c.ctx, f, all, pace, false)
+	_, err = c.collectLog(c.ctx, f, all, pace, effort)
 	return err
 }
 
-// collectLog is one GC run. A thorough one removes every finished record, whatever that costs.
+// gcEffort says how much a GC run may cost.
+type gcEffort int8
+
+const (
+	gcCheap gcEffort = iota
+	// gcPrompt does not wait until the partition is quiet.
+	gcPrompt
+	// gcThorough removes every finished record, whatever that costs.
+	gcThorough
+)
+
+// collectLog is one GC run.
 func (c *cleaner) collectLog(
-	ctx context.Context, f *LogHandle, all Readers, pace func(n int) error, thorough bool,
+	ctx context.Context, f *LogHandle, all Readers, pace func(n int) error, effort gcEffort,
 ) (log.GCResult, error) {
 	p := f.p
 	readers, err := all.Of(p)
@@ -137,8 +148,8 @@ func (c *cleaner) collectLog(
 	s := &collector{c: c, f: f, needed: f.NeededBy(readers)}
 	done, err := f.l.CollectGarbage(ctx, log.GC{
 		Needed:          s.needed,
-		Quiet:           p.gc.isQuiet(f.l.EndOffset(), s.needed.From()) || thorough,
-		Thorough:        thorough,
+		Quiet:           p.gc.isQuiet(f.l.EndOffset(), s.needed.From()) || effort >= gcPrompt,
+		Thorough:        effort == gcThorough,
 		Now:             c.trustedNow(),
 		DeleteRetention: cfg.DeleteRetention,
 		MergeSpan:       cfg.mergeSpan(),

@@ -10,9 +10,10 @@ import (
 // Hosting turns an engine into the cache of a queue whose records and state are kept on Kafka. It has no topics, and its store
 // does not survive a crash. See package elected.
 type Hosting struct {
-	Host     queue.Host    // stands in for the engine's topics
-	Recorder meta.Recorder // gets the store's changes
-	Store    *meta.Store   // set by Open
+	Host        queue.Host    // stands in for the engine's topics
+	Recorder    meta.Recorder // gets the store's changes
+	HistoryGrew func() bool   // see queue.Options
+	Store       *meta.Store   // set by Open
 }
 
 type hostingKey struct{}

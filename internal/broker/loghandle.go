@@ -52,6 +52,7 @@ func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error)
 	if err != nil {
 		if errors.Is(err, kafka.ErrDiskFull) {
 			p.refusedBytes.Store(n)
+			p.b.cleaner.room.askForAppend(n)
 			p.setState(kafka.PartitionDiskFull, err)
 		}
 		if p.b.closed.Load() && (errors.Is(err, kafka.ErrInvalidTxnState) || errors.Is(err, kafka.ErrFenced)) {

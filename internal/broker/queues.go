@@ -31,15 +31,17 @@ func (qa *QueueAdmin) openQueues() error {
 		fence = qa.b.Remote
 	}
 	var host queue.Host = queueHost{qa.b}
+	historyGrew := qa.b.noteHistoryGrowth
 	if hosting := qa.b.o.hosting; hosting != nil {
 		hosting.Store = qa.b.meta
 		host = hosting.Host
+		historyGrew = hosting.HistoryGrew
 		dueEpoch = math.MinInt32 // the cluster's epochs say nothing about releases
 	}
 	qa.b.queues, err = queue.New(queue.Options{
 		Store: qa.b.meta, Host: host, Wheel: qa.b.wheel, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
 		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.Injection.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
-		DueEpoch: dueEpoch, Fence: fence,
+		DueEpoch: dueEpoch, Fence: fence, HistoryGrew: historyGrew,
 	})
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -90,6 +91,15 @@ func (r Readers) Names() (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// slowestGroup returns the offset from which some group needs the records of a partition; math.MaxInt64 without a group.
+func (r Readers) slowestGroup(p *Partition) int64 {
+	from := int64(math.MaxInt64)
+	for _, offsets := range r.committed {
+		from = min(from, offsets[p])
+	}
+	return from
 }
 
 // subscribers returns the groups of which a member subscribes to the topic.

@@ -67,6 +67,9 @@ func (b *Broker) reserve() int64 {
 	return b.o.MinFree + collected + min(kept, maxUntilGC)
 }
 
+// exhaustedBelow returns the bytes that must be free, or the space is queue.SpaceExhausted.
+func (b *Broker) exhaustedBelow() int64 { return min(b.o.MinFree/4, storeRoom) }
+
 // Space also has the cleaner collect garbage each second while the disk is full, since the queue is using up the reserve.
 func (h queueHost) Space() queue.Space {
 	b := h.b
@@ -83,7 +86,8 @@ func (h queueHost) Space() queue.Space {
 		next.Store(now.Add(time.Second).UnixNano())
 		b.cleaner.wake()
 	}
-	if free < min(b.o.MinFree/4, storeRoom) {
+	if free < b.exhaustedBelow() {
+		b.cleaner.room.ask() // notes are refused now
 		return queue.SpaceExhausted
 	}
 	return queue.SpaceInReserve

@@ -10,24 +10,18 @@ const (
 	roomInterval = 250 * time.Millisecond
 	// reclaimInterval is how often a cache that stays full looks for copies to remove, which reads all of it.
 	reclaimInterval = 5 * time.Minute
-	// unflushedBytes is what the store may have in memory, and not yet on its disk.
-	unflushedBytes = 8 << 20
 )
 
 // awaitRoom leaves a backlog in Kafka while the cache has no room for it. A state that outgrew this disk would stop each successor
-// too. Twice the store's size stays free, for the jobs of its records and for compactions.
+// too.
 func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 	t := f.term
 	for reclaimed := (time.Time{}); ctx.Err() == nil; pause(ctx, roomInterval, nil) {
-		used, free, err := t.store.Room()
-		if err != nil {
-			t.end(err)
-		}
-		if err != nil || free-unflushedBytes >= 2*used {
+		if t.measureRoom().excess(feedLimit) <= 0 {
 			return
 		}
 
-		err = fmt.Errorf("the cache in %s (Options.CacheDir) has no room for further jobs", t.CacheDir)
+		err := fmt.Errorf("the cache in %s (Options.CacheDir) has no room for further jobs", t.CacheDir)
 		for _, c := range cursors {
 			f.failures.Store(c.TopicPartition, err)
 		}
@@ -36,7 +30,7 @@ func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 		}
 		if time.Since(reclaimed) > reclaimInterval && t.isServing() && t.engine.Metrics().Queues[t.queue].Ready == 0 {
 			reclaimed = time.Now()
-			signal(t.needsRoom)
+			t.spawn(func() { t.reclaim(feedLimit) })
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
@@ -44,7 +45,9 @@ type term struct {
 
 	storedTopics []string // of the queue, until that is loaded
 	isImport     bool
-	needsRoom    chan struct{} // signals that the cache is full
+	historyGrew  chan struct{} // capacity 1
+	needsTrim    chan struct{} // capacity 1; signals a rewrite by reclaim
+	isShedding   atomic.Bool   // see boundHistory
 	rewriting    turn
 
 	cleanups []func()
@@ -53,7 +56,9 @@ type term struct {
 }
 
 func newTerm(ctx context.Context, s *site) *term {
-	t := &term{site: s, serving: make(chan struct{}), rewriting: make(turn, 1), needsRoom: make(chan struct{}, 1)}
+	t := &term{site: s, serving: make(chan struct{}), rewriting: make(turn, 1)}
+	t.historyGrew = make(chan struct{}, 1)
+	t.needsTrim = make(chan struct{}, 1)
 	t.ctx, t.end = context.WithCancelCause(ctx)
 	t.output = &output{term: t, turn: make(turn, 1)}
 	return t
@@ -75,6 +80,7 @@ func (t *term) run(onServing func()) {
 	onServing()
 	t.spawn(func() { t.end(t.server.receive()) })
 	t.spawn(func() { t.end(t.server.send()) })
+	t.spawn(t.boundHistory)
 	t.maintain()
 }
 
@@ -116,7 +122,7 @@ func (t *term) openEngine() (err error) {
 			t.Logger.Warn("cannot remove the cache of the queue", "queue", t.queue, "error", err)
 		}
 	})
-	hosting := &broker.Hosting{Host: host{&t.mirror, t.output}, Recorder: t.writer}
+	hosting := &broker.Hosting{Host: host{&t.mirror, t.output}, Recorder: t.writer, HistoryGrew: t.noteHistoryGrowth}
 	if t.engine, err = t.openCache(t.ctx, dir, hosting); err != nil {
 		return err
 	}

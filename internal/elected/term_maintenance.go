@@ -12,8 +12,7 @@ func (t *term) maintain() {
 				t.Logger.Error("no instance could take over the queue", "queue", t.queue, "error", err)
 			}
 		case <-t.writer.Grown():
-		case <-t.needsRoom:
-			t.reclaim()
+		case <-t.needsTrim:
 			needsTrim = true
 		case <-t.ctx.Done():
 			return
@@ -24,15 +23,6 @@ func (t *term) maintain() {
 			if needsTrim && t.ctx.Err() == nil {
 				t.Logger.Warn("cannot trim the state topic; will retry", "queue", t.queue, "topic", t.state, "error", err)
 			}
-		}
-	}
-}
-
-// reclaim frees the space of finished jobs, in this cache and in that of a successor.
-func (t *term) reclaim() {
-	if t.rewriteIf(func() bool { return true }) {
-		if err := t.store.CompactQueues(t.ctx); err != nil {
-			t.end(err)
 		}
 	}
 }

@@ -311,14 +311,36 @@ func decodeUnread(v []byte) (int64, error) {
 	return offset, nil
 }
 
-// ForgetOldest removes the oldest jobs of the history, all of one time, and returns how many keys that has changed.
-func (t *Table) ForgetOldest() (keys int, err error) {
+// Forgotten counts what has left the history.
+type Forgotten struct {
+	Jobs, Bytes int64
+	Keys        int // that this has changed
+}
+
+// ForgetOldest removes the oldest jobs of the history, all of one time.
+func (t *Table) ForgetOldest() (Forgotten, error) {
 	t.sealChunk()
 	first, ok, err := t.FirstEntry(HistoryByAge)
 	if !ok {
-		return 0, err
+		return Forgotten{}, err
+	}
+	// That index has the chunks of one millisecond from the newest to the oldest, but GC gains most from the first records.
+	runs, err := t.HistoryRuns(0, 1)
+	if err != nil {
+		return Forgotten{}, err
+	}
+	if len(runs) > 0 && runs[0].Time == first.At {
+		first.Offset = runs[0].chunk
 	}
 	return t.forgetChunk(first.At, first.Offset)
+}
+
+// KeyRange is the keys of the store from From up to To.
+type KeyRange struct{ From, To []byte }
+
+// HistoryKeys returns the keys that hold the jobs which have ended up to a time, and their results.
+func (t *Table) HistoryKeys(until int64) KeyRange {
+	return KeyRange{t.draft.storedKey(Entry{At: -until}.key(History)), t.draft.storedKey(end.key(History))}
 }
 
 // ForgetFrom removes the jobs from an offset up to NoRecord from the history, and those that have ended together with them.
@@ -334,14 +356,14 @@ func (t *Table) ForgetFrom(offset int64) error {
 	}
 }
 
-func (t *Table) forgetChunk(time, number int64) (keys int, err error) {
+func (t *Table) forgetChunk(time, number int64) (gone Forgotten, err error) {
 	spans, err := t.readChunk(Entry{-time, number})
 	if err != nil {
-		return 0, err
+		return gone, err
 	}
 	var c openChunk
 	for _, span := range spans {
-		c.note(&span)
+		c.add(&span)
 	}
 	runs := c.mergedRuns()
 	t.removeEntry(History, Entry{-time, number})
@@ -352,5 +374,5 @@ func (t *Table) forgetChunk(time, number int64) (keys int, err error) {
 	for _, owner := range c.ids {
 		t.deleteKey(historyIDKey(owner.id, time, owner.offset))
 	}
-	return 2 + len(runs) + len(c.ids), nil
+	return Forgotten{Jobs: c.jobs, Bytes: int64(len(c.value)), Keys: 2 + len(runs) + len(c.ids)}, nil
 }

@@ -3,7 +3,6 @@ package meta
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"math"
@@ -11,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
 )
 
 // Only the cache of a queue on Kafka has these keys. They hold its copies of the cluster's records; see package mirror.
@@ -170,22 +170,26 @@ func (s *Store) ExportQueues(from []byte, limit int, emit func(changes []byte)) 
 	return next, err
 }
 
-// Room follows a large write to a cache, and waits for its disk. It returns the size of the store, and the bytes that are free.
+// Room follows a large write to a cache, and waits for its disk. It returns the size of the store, and the bytes that are free
+// once the tables that it has replaced are gone.
 func (s *Store) Room() (used, free int64, err error) {
 	if err := s.awaitFlushes(); err != nil {
 		return 0, 0, err
 	}
-	files, _ := s.o.FS.List(s.o.Dir)
-	for _, file := range files {
-		used += file.Size
+	err = s.read(func(db *pebble.DB) error {
+		used = db.Metrics().Total().TablesSize
+		return nil
+	})
+	files, _ := s.tableFileBytes()
+	free, _, freeErr := s.o.FS.Free(s.o.Dir)
+	if freeErr != nil {
+		return used, math.MaxInt64, err // a write will tell
 	}
-	if free, _, err = s.o.FS.Free(s.o.Dir); err != nil {
-		free = math.MaxInt64 // a write will tell
-	}
-	return used, free, nil
+	return used, free + max(files-used, 0), err
 }
 
-// CompactQueues gives the space of deleted keys back to the disk. Pebble would wait for further writes.
-func (s *Store) CompactQueues(ctx context.Context) error {
-	return s.read(func(db *pebble.DB) error { return readError(db.Compact(ctx, queueKeys.From, queueKeys.To, false)) })
+// CompactQueues is Compact for all keys of queues and their copies.
+func (s *Store) CompactQueues() error {
+	_, err := s.Compact(jobtable.KeyRange{From: queueKeys.From, To: queueKeys.To})
+	return err
 }

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"path"
-	"strings"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,9 +14,10 @@ import (
 // which would wake an idle process ten times a second.
 type scheduler struct {
 	pebble.CompactionScheduler
-	db      pebble.DBForCompaction
-	running atomic.Bool
-	hasRoom func() bool
+	db          pebble.DBForCompaction
+	running     atomic.Bool
+	hasRoom     func() bool
+	ignoresRoom atomic.Bool // see Store.compact
 }
 
 func newScheduler(hasRoom func() bool) *scheduler {
@@ -40,7 +40,9 @@ func (p pausable) Schedule(grant pebble.CompactionGrantHandle) bool {
 	return p.scheduler.mayCompact() && p.DBForCompaction.Schedule(grant)
 }
 
-func (s *scheduler) mayCompact() bool { return s.running.Load() && s.hasRoom() }
+func (s *scheduler) mayCompact() bool {
+	return s.running.Load() && (s.ignoresRoom.Load() || s.hasRoom())
+}
 
 // pause keeps new compactions from starting.
 func (s *scheduler) pause() { s.running.Store(false) }
@@ -49,6 +51,11 @@ func (s *scheduler) pause() { s.running.Store(false) }
 // closed again and again is never compacted, until it takes no more writes.
 func (s *scheduler) resume() {
 	s.running.Store(true)
+	s.grantWaiting()
+}
+
+// grantWaiting starts a compaction that has been refused, if it may start now.
+func (s *scheduler) grantWaiting() {
 	if waiting, _ := s.db.GetWaitingCompaction(); !waiting {
 		return
 	}
@@ -65,21 +72,16 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	return s.CompactionScheduler.TrySchedule()
 }
 
-// maxCompactionBytes is about the most that one compaction writes before it deletes its inputs.
-const maxCompactionBytes = 96 << 20
+// MaxCompactionBytes is about the most that one compaction writes before it deletes its inputs.
+const MaxCompactionBytes = 96 << 20
 
 // hasRoomToCompact reports whether a compaction would fit on the disk. One that does not would fail the store, again after
 // each Open, when commits and the deletions that free space could still go on. The next flush asks again.
 func (s *Store) hasRoomToCompact() bool {
 	free, _, err := s.o.FS.Free(path.Dir(s.o.Dir))
-	if err != nil || free >= maxCompactionBytes {
+	if err != nil || free >= MaxCompactionBytes {
 		return true
 	}
-	files, err := s.o.FS.List(s.o.Dir)
-	for _, file := range files {
-		if strings.HasSuffix(file.Name, ".sst") {
-			free -= file.Size
-		}
-	}
-	return err != nil || free >= 0
+	tables, err := s.tableFileBytes()
+	return err != nil || free >= tables
 }

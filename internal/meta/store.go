@@ -67,6 +67,8 @@ type Store struct {
 	damage    atomic.Pointer[damageList] // changed with writes locked
 	reported  sync.Map                   // places that Options.Corrupt has been told of
 	metDamage atomic.Bool                // a compaction has met damage that Recover has to isolate
+	// endCompact wakes the last call of Compact, which holds current.
+	endCompact atomic.Pointer[func()]
 
 	reopenings  atomic.Int64
 	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
@@ -314,6 +316,9 @@ func (s *Store) Recover(failed error) error {
 func (s *Store) Reopenings() int64 { return s.reopenings.Load() }
 
 func (s *Store) reopen() error {
+	if end := s.endCompact.Load(); end != nil {
+		(*end)()
+	}
 	s.current.Lock()
 	defer s.current.Unlock()
 	s.closeDB()

@@ -102,6 +102,8 @@ type Options struct {
 	NowIsSteady func() bool
 	// Removed, if set, is told of unfinished records that have left the log. It runs with the queue locked.
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
+	// HistoryGrew, if set, has the host look at its room. It runs with the queue locked. See history_room.go.
+	HistoryGrew func() (isShort bool)
 }
 
 // Coordinator holds the queues of an engine. All methods are safe for concurrent use.

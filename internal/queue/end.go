@@ -83,7 +83,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *event) {
 		if p.table.Spans(jobtable.HistoryByAge) == 0 {
 			p.needsMaintenance() // for its timer
 		}
-		p.table.AddToHistory(ended)
+		p.addToHistory(&ended)
 	}
 	if !hasEndedInWork || old.MayStillSucceed() { // see Lease.announceEnd
 		p.tellWatches(&ended, job.State)

@@ -3,7 +3,6 @@ package queue
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"time"
 
@@ -27,10 +26,15 @@ func (p *partition) forgetHistory() (worked bool, err error) {
 	if !ok || q.isKept(oldest, q.settings.KeepFinished) || q.readOnly {
 		return false, err
 	}
-	keys, err := p.table.ForgetOldest()
-	q.spend(keys * jobCost)
-	p.markUnsaved()
+	_, err = p.forgetOldest()
 	return err == nil, err
+}
+
+func (p *partition) forgetOldest() (jobtable.Forgotten, error) {
+	gone, err := p.table.ForgetOldest()
+	p.queue.spend(gone.Keys * jobCost)
+	p.markUnsaved()
+	return gone, err
 }
 
 // historyExpiry returns when forgetHistory is next worth a commit, by clock.elapsed. No reader sees the delay.
@@ -84,16 +88,6 @@ func (p *partition) addHistory(u *Unfinished, from int64) (next int64, err error
 		u.Finished = appendRange(u.Finished, meta.Range{From: recent, To: u.Next})
 	}
 	return never, err
-}
-
-// errNoRoomForHistory keeps jobs from starting. Their ends would take the last of the disk, and free none of it.
-var errNoRoomForHistory = fmt.Errorf("%w: the history has no room; free some space, or lower KeepFinished", kafka.ErrDiskFull)
-
-func (q *Queue) checkRoomForHistory() error {
-	if q.settings.KeepFinished > 0 && q.space() == SpaceExhausted {
-		return errNoRoomForHistory
-	}
-	return nil
 }
 
 // historyCursor goes through the history of one partition.

@@ -51,7 +51,7 @@ func (p *partition) isReady() bool {
 	if p.maintainedIn != p.queue.turns && p.maintain(allTasks) {
 		p.needsMaintenance()
 	}
-	if q := p.queue; q.checkRoomForHistory() != nil {
+	if q := p.queue; q.awaitsRoom() {
 		p.wakeAt(q.now.elapsed + time.Second.Milliseconds())
 		return false
 	}

@@ -55,6 +55,7 @@ type partition struct {
 	syncing bool  // a goroutine waits for the log's sync
 
 	spanLimit int64 // if not 0, how far the table may grow while the disk is full
+	shed      shedKeys
 
 	// Each of these is the value of Queue.turns at which that was last done.
 	lookedIn, classifiedIn, maintainedIn int64

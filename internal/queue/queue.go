@@ -100,6 +100,7 @@ type Queue struct {
 
 	lastSpace       Space // see space.go
 	spaceHoldsUntil int64 // by clock.elapsed
+	historyRoom     historyRoom
 
 	// Reading; see read.go and cache.go.
 	decompressor    batch.Decompressor
@@ -584,6 +585,7 @@ func (q *Queue) stop(why error) error {
 	q.clock.cancel(&q.idleTimer)
 	q.clock.cancel(&q.stallTimer)
 	q.wallWatch.stop()
+	q.warnOfShed()
 	for _, p := range q.partitions() {
 		p.suspend()
 	}

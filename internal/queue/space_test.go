@@ -55,16 +55,22 @@ func TestBacklogDrainsInTheReserve(t *testing.T) {
 }
 
 func TestHistoryAndNotesLeaveTheLastSpaceToTheStore(t *testing.T) {
-	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 2, func(f *fixture) {
+	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 3, func(f *fixture) {
 		l := f.acquireNow(1)[0]
 		f.setSpace(SpaceExhausted)
 		_, err := l.Save(note("step", ""))
 		f.wantError(err, kafka.ErrDiskFull)
 		f.accept(l)
+		l = f.acquireNow(1)[0]
+		f.queue.mu.Lock()
+		f.queue.historyRoom.sinceGrant = growthPerGrant // and this host makes no room
+		f.queue.mu.Unlock()
+		f.accept(l)
+		time.Sleep(grantTimeout)
 		_, err = f.acquire(1, time.Minute)
 		f.wantError(err, errNoRoomForHistory)
 
 		f.engine.change(func() { f.engine.space = SpaceInReserve })
-		kit.Eq(f, "deliveries", describeLeases(kit.Must(f.acquire(1, time.Minute))(f)), []string{"1/1"})
+		kit.Eq(f, "deliveries", describeLeases(kit.Must(f.acquire(1, time.Minute))(f)), []string{"2/1"})
 	})
 }

@@ -1,0 +1,218 @@
+package broker
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// When work finds the disk short of room, the cleaner has the oldest history of the queues give way, and frees its records and
+// its keys. A disk that fills while nothing is appended and no job ends costs no history.
+
+const (
+	// maxRoomMargin bounds how early the history begins to give way, so that an append is rarely refused.
+	maxRoomMargin = 32 << 20
+	// refusalInterval is how often refused appends ask for room.
+	refusalInterval = 100 * time.Millisecond
+	// The store is compacted once the history has left that part of it, and at least so many bytes.
+	compactedPart  = 16
+	leastCompacted = 256 << 10
+)
+
+// roomRequests is what work asks of the cleaner. Its methods may be called under any lock.
+type roomRequests struct {
+	signal      chan struct{} // capacity 1
+	refused     atomic.Int64  // bytes of the last append that has asked
+	nextRefusal atomic.Int64  // when the next may ask, in ns
+}
+
+func (r *roomRequests) ask() {
+	select {
+	case r.signal <- struct{}{}:
+	default:
+	}
+}
+
+func (r *roomRequests) askForAppend(bytes int64) {
+	if now := time.Now(); now.UnixNano() >= r.nextRefusal.Load() {
+		r.nextRefusal.Store(now.Add(refusalInterval).UnixNano())
+		r.refused.Store(bytes)
+		r.ask()
+	}
+}
+
+// makesRoom reports whether the history ever gives way. Without a reserve, there would be no room to do that in.
+func (b *Broker) makesRoom() bool { return b.cleaner.enabled() && b.o.MinFree > 0 }
+
+// noteHistoryGrowth is queue.Options.HistoryGrew.
+func (b *Broker) noteHistoryGrowth() (isShort bool) {
+	if !b.makesRoom() {
+		return false
+	}
+	// On most disks the store need not be measured.
+	free, _, err := b.o.FS.Free(b.o.Dir)
+	worst := room{b: b, free: free, toCompact: meta.MaxCompactionBytes}
+	if err != nil || !worst.isShortFor(roomForCompactions) {
+		return false
+	}
+	r := room{b: b}
+	if r.measure() != nil || !r.isShortFor(roomForCompactions) {
+		return false
+	}
+	b.cleaner.room.ask()
+	return true
+}
+
+// roomNeed is a kind of work. Each needs at least as many free bytes as the one before.
+type roomNeed int8
+
+const (
+	roomForJobs roomNeed = iota
+	roomForAppends
+	roomForCompactions // without which the store would never give back any room
+)
+
+// room is a measurement of the disk, in bytes.
+type room struct {
+	b         *Broker
+	refused   int64 // see roomRequests
+	free      int64 // once the store has deleted its transient tables
+	toCompact int64 // that the store needs for a compaction
+}
+
+func (r *room) measure() error {
+	toCompact, transient, err := r.b.meta.TableBytes()
+	if err != nil {
+		return err
+	}
+	free, _, err := r.b.o.FS.Free(r.b.o.Dir)
+	r.free = free + transient
+	r.toCompact = toCompact
+	return err
+}
+
+// lacks returns how many more bytes would have to be free for a kind of work. It is negative if there are more.
+func (r *room) lacks(need roomNeed) int64 {
+	bytes := r.b.exhaustedBelow()
+	if need >= roomForCompactions {
+		bytes += r.toCompact
+	}
+	if need >= roomForAppends {
+		bytes = max(bytes, r.b.reserve()+r.refused)
+	}
+	return bytes - r.free
+}
+
+// margin is how far above a need the history begins to give way. It stops at twice that.
+func (r *room) margin() int64 { return min(r.b.o.MinFree/2, maxRoomMargin) }
+
+func (r *room) isShortFor(need roomNeed) bool { return r.lacks(need)+r.margin() > 0 }
+
+// toFree returns how many bytes the history still has to give up, once it has begun.
+func (r *room) toFree(need roomNeed) int64 { return r.lacks(need) + 2*r.margin() }
+
+// roomMaker is one run of makeRoom.
+type roomMaker struct {
+	c       *cleaner
+	room    room // as last measured
+	history *queue.History
+	holding []*Partition // those that lose records as the history gives way
+}
+
+// makeRoom answers the roomRequests.
+func (c *cleaner) makeRoom() {
+	if !c.b.makesRoom() {
+		return
+	}
+	waiting := c.b.queues.AwaitingRoom()
+	m := &roomMaker{c: c, room: room{b: c.b, refused: c.room.refused.Swap(0)}}
+	if err := m.run(len(waiting) > 0); err != nil {
+		return // the store and the queues report their failures, and work that still lacks room asks again
+	}
+	for _, q := range waiting {
+		q.GrantRoom()
+	}
+}
+
+func (m *roomMaker) run(jobsWait bool) error {
+	if err := m.room.measure(); err != nil || !m.room.isShortFor(roomForCompactions) {
+		return err
+	}
+	m.history = m.c.b.queues.History()
+	most := m.history.StoreBytes + m.findHeldRecords()
+	need, isWorthIt := m.chooseNeed(most, jobsWait)
+	if most == 0 || !isWorthIt {
+		return nil
+	}
+
+	return m.history.Shed(m.c.ctx, func() (share float64, err error) {
+		err = m.reclaim()
+		return float64(m.room.toFree(need)) / float64(most), err
+	})
+}
+
+// chooseNeed returns the greatest need that can be met if the history frees at most so many bytes. If something else has filled
+// the disk there may be none, and the history stays until jobs wait for its room.
+func (m *roomMaker) chooseNeed(most int64, jobsWait bool) (_ roomNeed, isWorthIt bool) {
+	without := m.room
+	without.free += most
+	without.toCompact = max(without.toCompact-m.history.StoreBytes, 0)
+	for _, need := range []roomNeed{roomForCompactions, roomForAppends} {
+		if without.lacks(need) <= 0 {
+			return need, m.room.isShortFor(need)
+		}
+	}
+	isExhausted := m.room.lacks(roomForJobs) > 0
+	return roomForJobs, isExhausted && (jobsWait || without.lacks(roomForJobs) <= 0)
+}
+
+// findHeldRecords sets holding, and returns the most bytes that those partitions can lose.
+func (m *roomMaker) findHeldRecords() (bytes int64) {
+	withHistory := m.history.Partitions()
+	for _, t := range m.c.b.Catalog.sortedTopics() {
+		if !t.DeletesFinished() {
+			continue
+		}
+		readers := sync.OnceValues(t.Readers)
+		for _, p := range t.UsedPartitions() {
+			if !withHistory[p.tp] {
+				continue
+			}
+			f, logErr := p.Log()
+			all, err := readers()
+			if logErr == nil && err == nil {
+				m.holding = append(m.holding, p)
+				bytes += f.bytesBefore(all.slowestGroup(p))
+			}
+		}
+	}
+	return bytes
+}
+
+// bytesBefore estimates the bytes of the records before an offset.
+func (f *LogHandle) bytesBefore(offset int64) int64 {
+	start, end, _ := f.Bounds()
+	if offset <= start || end == start {
+		return 0
+	}
+	return int64(float64(f.l.BatchBytes()) * float64(min(offset, end)-start) / float64(end-start))
+}
+
+// reclaim frees the records and the keys that the history has left, and measures again.
+func (m *roomMaker) reclaim() error {
+	for _, p := range m.holding {
+		// A large segment may find no room for its copy until more of it can go.
+		if err := m.c.collectPartition(p, p.t.Readers, m.c.throttleGC, gcPrompt); !errors.Is(err, kafka.ErrDiskFull) {
+			m.c.reportGCError(p, err)
+		}
+	}
+	if err := m.history.Compact(max(m.room.toCompact/compactedPart, leastCompacted)); err != nil {
+		return err
+	}
+	return m.room.measure()
+}

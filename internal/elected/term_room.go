@@ -1,0 +1,95 @@
+package elected
+
+import "time"
+
+const (
+	// unflushedBytes is what the store may have in memory, and not yet on its disk.
+	unflushedBytes = 8 << 20
+
+	// These are shares of the room that the cache has. Above feedLimit no further records are copied, so that twice the store's
+	// size stays free for their jobs and for compactions. Results can take it further, up to historyLimit.
+	feedLimit    = 1.0 / 3
+	historyLimit = 0.4
+	// shedTo is the part of a limit down to which the history gives way. Each time costs a rewrite, which must not come too often.
+	shedTo = 0.8
+
+	// shedPause follows a shedding that has not made enough room.
+	shedPause = 10 * time.Second
+)
+
+// cacheRoom is the size of the store, and what it could grow to, in bytes.
+type cacheRoom struct{ used, capacity float64 }
+
+// excess returns by how many bytes the store exceeds a share of its capacity.
+func (r cacheRoom) excess(share float64) float64 { return r.used - share*r.capacity }
+
+// measureRoom ends the term if it fails, and then reports no excess.
+func (t *term) measureRoom() cacheRoom {
+	used, free, err := t.store.Room()
+	if err != nil {
+		t.end(err)
+		return cacheRoom{}
+	}
+	return cacheRoom{used: float64(used), capacity: float64(used) + float64(free) - unflushedBytes}
+}
+
+// noteHistoryGrowth is queue.Options.HistoryGrew. Measuring waits for the disk, so that is left to boundHistory.
+func (t *term) noteHistoryGrowth() (isShort bool) {
+	signal(t.historyGrew)
+	return t.isShedding.Load()
+}
+
+// boundHistory keeps results from filling the cache, until the term ends.
+func (t *term) boundHistory() {
+	for {
+		select {
+		case <-t.historyGrew:
+		case <-t.ctx.Done():
+			return
+		}
+		if t.measureRoom().excess(historyLimit) <= 0 {
+			continue
+		}
+		t.isShedding.Store(true)
+		t.reclaim(historyLimit)
+		t.isShedding.Store(false)
+		for _, q := range t.coordinator().AwaitingRoom() {
+			q.GrantRoom()
+		}
+		if t.measureRoom().excess(historyLimit) > 0 {
+			pause(t.ctx, shedPause, nil)
+		}
+	}
+}
+
+// reclaim frees the space of finished jobs, in this cache and in that of a successor. If the store still exceeds a limit, the
+// oldest history gives way.
+func (t *term) reclaim(limit float64) {
+	isRewritten := t.rewriteIf(func() bool {
+		if err := t.shedHistory(limit); err != nil {
+			t.end(err)
+		}
+		return t.ctx.Err() == nil
+	})
+	if isRewritten {
+		signal(t.needsTrim)
+	}
+}
+
+// shedHistory is the part of reclaim that concerns this cache. rewriting is held.
+func (t *term) shedHistory(limit float64) error {
+	isShort := false
+	return t.coordinator().History().Shed(t.ctx, func() (share float64, err error) {
+		if err := t.collect(); err != nil {
+			return 0, err
+		}
+		err = t.store.CompactQueues()
+		room := t.measureRoom()
+		// Without any capacity something else has filled the disk, and the loss of the history would be in vain.
+		isShort = room.capacity > 0 && (isShort || room.excess(limit) > 0)
+		if !isShort {
+			return 0, err
+		}
+		return room.excess(shedTo*limit) / room.used, err
+	})
+}
