@@ -35,8 +35,9 @@ func TestStoredValues(t *testing.T) {
 			Offset: 3, State: Retrying, Attempts: 2, Crashes: 1, ID: "i", Key: 3, NotBefore: 4, Since: 5, ReadyBatch: 6,
 			RetryAt: -1, Time: 7, Reason: "r", Flags: HasSlot | Unreadable,
 		},
-		"8d0000 04 00 0000000000000000": {Offset: 1, Followers: 2, State: Fresh},
-		"8e0000 00 04 0000000000000000": {Offset: 3, State: Unclassified, Flags: Undated},
+		"8d0000 04 00 0000000000000000":     {Offset: 1, Followers: 2, State: Fresh},
+		"8e0000 00 04 0000000000000000":     {Offset: 3, State: Unclassified, Flags: Undated},
+		"880000 00 80c007 0000000000000000": {Offset: 3, State: Dead, Flags: Superseded | Overdue | Interrupted | Extended},
 	} {
 		wantBytes(t, "job", job.encode(), want)
 		kit.Eq(t, "decoded job", kit.Must(decodeJob(3, unhex(want)))(t), job)
@@ -77,7 +78,7 @@ func TestStoredKeysAndNumbers(t *testing.T) {
 	}
 	for bit, flag := range []Flags{
 		HasSlot, Started, Waited, Alone, Draining, Cancelled, Unreadable, Snoozed, NeverRead, Undated, mixedAges, keyIndexed,
-		HasNotes, IsChild, Suspended, Replaces, Replaced, Removed,
+		HasNotes, IsChild, Suspended, Replaces, Replaced, Removed, Numbered, Woken, Superseded, Overdue, Interrupted, Extended,
 	} {
 		kit.Eq(t, "flag", flag, 1<<bit)
 	}
@@ -216,19 +217,25 @@ func TestCheckKeyRefusesDamage(t *testing.T) {
 		partition  int32
 		key, value string
 	}{
-		"short entry":              {0, job[:16], ""},
-		"short job":                {0, job, "010000 00000000000000"},
-		"finished job":             {0, job, "000000 0000000000000000"},
-		"accepted job":             {0, job, "0b0000 0000000000000000"},
-		"span that begins below 0": {0, job, "810000 08 00 0000000000000000"},
-		"negative attempts":        {0, job, "010000 0100000000000000"},
-		"id beyond the value":      {0, job, "010000 0000000000000004 61"},
-		"short key queue":          {0, keyQueueKey(1), "0202"},
-		"half a transaction":       {0, Entry{}.key(Arrivals), "000000 02"},
-		"owner in no list":         {AllPartitions, ownerKey("a"), "0000 0000 0200"},
-		"unknown change":           {AllPartitions, deltaKey(0), "0000"},
-		"entry of a job's index":   {AllPartitions, deltaKey(0), "08 00 12 00 00"},
-		"change to no state":       {AllPartitions, deltaKey(0), "02 00 00 00 01 12 00"},
+		"short entry":               {0, job[:16], ""},
+		"short job":                 {0, job, "010000 00000000000000"},
+		"finished job":              {0, job, "000000 0000000000000000"},
+		"accepted job":              {0, job, "0b0000 0000000000000000"},
+		"span that begins below 0":  {0, job, "810000 08 00 0000000000000000"},
+		"negative attempts":         {0, job, "010000 0100000000000000"},
+		"id beyond the value":       {0, job, "010000 0000000000000004 61"},
+		"short key queue":           {0, keyQueueKey(1), "0202"},
+		"half a transaction":        {0, Entry{}.key(Arrivals), "000000 02"},
+		"half of the later totals":  {0, noteKey(1, noteTotals, ""), "02040608 0a0c"},
+		"signal that is read twice": {0, noteKey(1, signalFactsNote, "a"), "02 04 00"},
+		"child without an end":      {0, noteKey(1, childFactsNote, "a"), "02"},
+		"successor without an id":   {0, noteKey(tableNotes, successorNote, numberName(1)), "00 00"},
+		"short successor":           {0, noteKey(tableNotes, successorNote, "a"), "00 00 0269"},
+		"short overdue job":         {0, noteKey(tableNotes, overdueNote, numberName(1, 2)), ""},
+		"owner in no list":          {AllPartitions, ownerKey("a"), "0000 0000 0200"},
+		"unknown change":            {AllPartitions, deltaKey(0), "0000"},
+		"entry of a job's index":    {AllPartitions, deltaKey(0), "08 00 12 00 00"},
+		"change to no state":        {AllPartitions, deltaKey(0), "02 00 00 00 01 12 00"},
 	} {
 		wantCorrupt(t, name, CheckKey(c.partition, []byte(c.key), unhex(c.value)))
 	}

@@ -233,7 +233,7 @@ func TestSpanLargerThanAChunk(t *testing.T) {
 	}
 }
 
-// storeOfAWorkflow has one key of each kind that notes, children, receipts and the history use.
+// storeOfAWorkflow has a key of each kind that notes, children, successors, receipts and the history use.
 func storeOfAWorkflow(t testing.TB) *fakeStore {
 	store := newFakeStore()
 	topic, tables, err := store.open(DefaultLimits, 1)
@@ -244,13 +244,24 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 	table.SetNote(1, Note{HandlerNote, "a", []byte("v")})
 	table.SetNote(1, Note{SignalNote, "b", nil})
 	table.SetNote(1, Note{ChildNote, "c", (&Child{place, End{Died, []byte("r")}}).Encode()})
+	table.SetSignalFacts(1, SignalFacts{Name: "b", Time: 2, WasRead: true, JobID: "i"})
+	table.SetChildFacts(1, "c", ChildFacts{2, End{Succeeded, []byte("v")}})
+	table.SetNoteTotals(2, NoteTotals{Notes: 1, Bytes: 2, Reached: 5, RevivedAt: 6, HurriedAt: 7})
+	table.SetSuccessor(Successor{Offset: 4, ID: "i", IsNextRound: true})
+	table.SetSuccessor(Successor{Offset: 5, ID: "i", IsSuperseded: true})
+	table.AddOverdue(OverdueEntry{Key: -1, NotBefore: 2, Offset: 3})
 	table.SetLink(2, Link{place, "c"})
 	table.AddReport(2, End{Succeeded, []byte("v")})
 	table.AddToHistory(Ended{Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5})
 	store.checkpoint(topic)
-	receipt := Receipt{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}}
-	store.keys[string(prefixOf(0))+receipt.Key()] = string(receipt.Encode())
-	kit.Eq(t, "receipts", kit.Must(table.Receipts())(t), []Receipt{receipt})
+	receipts := []Receipt{
+		{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}},
+		{Offset: 1, Serial: 3, Time: 3, Finishes: true, Value: []byte("v"), Children: []NamedChild{{Place: place}}},
+	}
+	for _, receipt := range receipts {
+		store.keys[string(prefixOf(0))+receipt.Key()] = string(receipt.Encode())
+	}
+	kit.Eq(t, "receipts", kit.Must(table.Receipts())(t), receipts)
 	return store
 }
 
@@ -267,8 +278,17 @@ func TestStoredKeysOfAWorkflow(t *testing.T) {
 		"6e 0000000000000001 01 61":                  "76",
 		"6e 0000000000000001 02 62":                  "",
 		"6e 0000000000000001 03 63":                  place + "08 72",
+		"6e 0000000000000001 04 62":                  "04 02 0269",
+		"6e 0000000000000001 05 63":                  "04 02 76",
+		"6e 0000000000000002 00":                     "02 04 00 00 0a 0c 0e",
 		"6f 0000000000000002":                        place + "63",
 		"72 0000000000000001 0000000000000002":       "00 06 0261 0276" + place + "0263",
+		"72 0000000000000001 0000000000000003":       "02 06 00 0276" + place + "00",
+
+		// The notes of no job.
+		"6e 2000000000000000 06 0000000000000004":                                   "02 00 0269",
+		"6e 2000000000000000 06 0000000000000005":                                   "00 02 0269",
+		"6e 2000000000000000 07 ffffffffffffffff 0000000000000002 0000000000000003": "",
 	}
 	store := storeOfAWorkflow(t)
 	kit.Eq(t, "keys", len(store.keys), len(want))
@@ -281,4 +301,22 @@ func TestStoredKeysOfAWorkflow(t *testing.T) {
 			wantCorrupt(t, key, CheckKey(0, unhex(key), nil))
 		}
 	}
+}
+
+// What storeOfAWorkflow has stored comes back after a restart.
+func TestFactsAndSuccessorsAreReadBack(t *testing.T) {
+	_, tables, err := storeOfAWorkflow(t).open(DefaultLimits, 1)
+	kit.Check(t, err)
+	table := tables[0]
+	signal, _, err := table.SignalFacts(1, "b")
+	kit.Check(t, err)
+	overdue, _, err := table.FirstOverdue(-1)
+	kit.Check(t, err)
+
+	kit.Eq(t, "signal", signal, SignalFacts{Name: "b", Time: 2, WasRead: true, JobID: "i"})
+	kit.Eq(t, "overdue job", overdue, OverdueEntry{Key: -1, NotBefore: 2, Offset: 3})
+	kit.Eq(t, "child", kit.Must(table.ChildFacts(1, "c"))(t), ChildFacts{2, End{Succeeded, []byte("v")}})
+	kit.Eq(t, "totals", kit.Must(table.NoteTotals(2))(t), NoteTotals{Notes: 1, Bytes: 2, Reached: 5, RevivedAt: 6, HurriedAt: 7})
+	kit.Eq(t, "successors", kit.Must(table.Successors())(t),
+		[]Successor{{Offset: 4, ID: "i", IsNextRound: true}, {Offset: 5, ID: "i", IsSuperseded: true}})
 }
