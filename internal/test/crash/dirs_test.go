@@ -116,6 +116,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithLeases {
 			t.Run(version+"/"+oldLeases, func(t *testing.T) { openOldLeases(t, filepath.Join(home, oldLeases)) })
 		}
+		if numberOfArchive(t, version) >= firstWithSuccession {
+			t.Run(version+"/"+oldSuccession, func(t *testing.T) { openOldSuccession(t, filepath.Join(home, oldSuccession)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -321,6 +324,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldWorkflowDir(t, filepath.Join(home, oldWorkflows))
 	makeOldRemoteDirs(t, filepath.Join(home, oldRemote))
 	makeOldLeaseDirs(t, filepath.Join(home, oldLeases))
+	makeOldSuccessionDir(t, filepath.Join(home, oldSuccession))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
