@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -30,6 +33,7 @@ func writeSample(r *rig) {
 
 	r.tuning.RewriteBytes = 0
 	in = r.open(sampleConfig)
+	addSuccession(in)
 	r.produce(job("parent"))
 	r.ok(in.receive("parent#1")[0].Save(r.ctx, "step", []byte("note"), job("child", stream.Child("c"))))
 	time.Sleep(time.Second)
@@ -44,6 +48,34 @@ func writeSample(r *rig) {
 	r.ok(os.WriteFile(filepath.Join("testdata", *newSample+".gz"), image.Bytes(), 0o644))
 }
 
+var largeStep = client.Note{Name: "step", Value: make([]byte, queue.MaxStepValue), Position: 3}
+
+// addSuccession adds what the sample v1 lacks: a decision with a next round, the facts of a signal, a large step with the
+// longer totals, and a superseded job.
+func addSuccession(in *instance) {
+	r := in.rig
+	r.produce(job("round"))
+	r.ok(in.receive("round#1")[0].Finish(r.ctx, nil, job("round")))
+	second := in.receive("round#1")[0]
+	r.ok(in.jobs.Signal(r.ctx, "round", "go", []byte("yes")))
+	r.ok(internals.SaveNote(r.ctx, second, largeStep, nil))
+	r.ok(in.queue.Reject(r.ctx, nil, second))
+	r.produce(job("dead", stream.Replace(0), nextYear()))
+	kit.Must(in.jobs.Cancel(r.ctx, stream.JobFilter{ID: "dead", States: []stream.JobState{stream.JobScheduled}}))(r)
+}
+
+func checkSuccession(in *instance) {
+	r := in.rig
+	kit.Must(in.jobs.RunNow(r.ctx, stream.JobFilter{ID: "round"}))(r)
+	round := in.receive("round#1")[0]
+	memory := kit.Must(internals.Recall(round, largeStep.Name, stream.SignalPrefix+"go"))(r)
+	kit.Eq(r, "size of the step", len(memory.Notes[0].Value), len(largeStep.Value))
+	kit.Eq(r, "calls reached", memory.Reached, largeStep.Position)
+	kit.Eq(r, "the signal has a time", memory.Notes[1].Time > 0, true)
+
+	kit.Eq(r, "superseded jobs that come back", kit.Must(in.jobs.RunNow(r.ctx, stream.JobFilter{ID: "dead"}))(r), 0)
+}
+
 func TestStoredQueues(t *testing.T) {
 	if *newSample != "" {
 		withRig(t, writeSample)
@@ -56,13 +88,21 @@ func TestStoredQueues(t *testing.T) {
 			r.restartOn(kit.Must(vfs.LoadSim(image))(r))
 			in := r.open(sampleConfig)
 			r.produce(job("done"))
-			in.wantJobs("later scheduled", "dead dead", "parent in-work", "child ready")
+			hasSuccession := filepath.Base(sample) != "v1.gz"
+			if hasSuccession {
+				in.wantJobs("later scheduled", "dead dead", "round dead", "parent in-work", "child ready")
+			} else {
+				in.wantJobs("later scheduled", "dead dead", "parent in-work", "child ready")
+			}
 			kit.Eq(r, "result", string(kit.Must(in.jobs.Get(r.ctx, "done"))(r).Result), "result")
 			kit.Eq(r, "notes", kit.Must(in.jobs.Notes(r.ctx, "parent"))(r), map[string][]byte{"step": []byte("note")})
 			in.accept("child#1")
 			child, _, err := in.receive("parent#2")[0].Child("c")
 			r.ok(err)
 			kit.Eq(r, "outcome of the child", child.Outcome, stream.JobAccepted)
+			if hasSuccession {
+				checkSuccession(in)
+			}
 		})
 	}
 }
