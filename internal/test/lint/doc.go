@@ -8,7 +8,7 @@
 // The tests of internal/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
-//	    internal/test/lint  internal/test/install  internal/test/fleet
+//	    internal/test/lint  internal/test/install  internal/test/fleet  internal/test/upgrade
 //	4   stream/streamtest ─> stream/wire, internal/test/history
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops

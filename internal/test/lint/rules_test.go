@@ -106,6 +106,7 @@ var layers = map[string]int{
 
 	"internal/test/fleet":   program,
 	"internal/test/install": program,
+	"internal/test/upgrade": program,
 }
 
 // sameLayer are the imports between packages on one layer.

@@ -1,0 +1,19 @@
+//go:build released
+
+package main
+
+import (
+	"context"
+
+	"github.com/runnelmq/runnel/internal/test/upgrade"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+const (
+	version          = "released"
+	stubbornAttempts = upgrade.QueueAttempts
+)
+
+func step[T any](ctx context.Context, name string, fn func(context.Context) (T, error)) (T, error) {
+	return job.Step(ctx, name, fn)
+}
