@@ -145,7 +145,8 @@ type Job struct {
 	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
 	HasNotes bool
 	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
-	ResultForgotten bool
+	// JSON leaves it out if it is false, since a worker of 9c9eeab6 refuses a saved step with a field that it does not know.
+	ResultForgotten bool `json:",omitzero"`
 }
 
 func newJob(j *queue.Job) Job {

@@ -24,6 +24,7 @@ var scenarios = []struct {
 	{"state", releaseReadsNewState},
 	{"announcement", releaseReadsAnnouncement},
 	{"features", newFeaturesMeetReleasedKeeper},
+	{"lookup", func(s *site) { savedValueCrossesVersions(s, "lookup") }},
 }
 
 func TestBesideTheRelease(t *testing.T) {

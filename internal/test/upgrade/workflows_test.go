@@ -158,3 +158,20 @@ func chainsStory(p *process, prefix string, want tally) func(*process) {
 		}
 	}
 }
+
+// savedValueCrossesVersions has each version replay a step that the other has saved, and whose value has a type of the library. The
+// release refuses a value with a field that its type lacks.
+func savedValueCrossesVersions(s *site, kind string) {
+	s.passTo(checkout)
+	p := s.instances[checkout]
+	for _, saver := range versions {
+		id := "saved by " + string(saver)
+		s.work(saver)
+		t := p.enqueue(Order{Kind: kind, ID: id, Args: id})
+		p.awaitJob(id, awaitsSignal)
+		s.work(saver.other())
+		p.signal(id, "go")
+		p.wantResult(t, id)
+	}
+	s.end()
+}

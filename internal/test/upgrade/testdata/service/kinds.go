@@ -23,7 +23,7 @@ type task = job.Job[string]
 func (s *Service) handleKinds() {
 	for name, handler := range map[string]func(context.Context, *task) error{
 		"echo": s.echo, "order": s.order, "chain": s.chain, "fragile": s.fragile, "parent": s.parent, "poll": s.poll,
-		"blocker": s.blocker, "card": s.card, "large": s.large,
+		"blocker": s.blocker, "card": s.card, "large": s.large, "lookup": s.lookup,
 	} {
 		job.Kind[string]{Name: name}.Handle(s.queue, handler)
 	}
@@ -197,4 +197,16 @@ func (s *Service) large(ctx context.Context, j *task) error {
 		return err
 	}
 	return j.Finish(ctx, fmt.Sprint("whole: ", saved == whole))
+}
+
+// lookup saves a stream.Job, and waits for the signal "go".
+func (s *Service) lookup(ctx context.Context, j *task) error {
+	found, err := step(ctx, "get", func(ctx context.Context) (stream.Job, error) { return s.jobs.Get(ctx, j.ID) })
+	if err != nil {
+		return err
+	}
+	if _, err := job.Await[string](ctx, "go", 0); err != nil {
+		return err
+	}
+	return j.Finish(ctx, found.ID)
 }
