@@ -21,6 +21,9 @@ type Ended struct {
 	Started  int64  // its last attempt; 0: it has had none, or that is not known
 	Time     int64
 
+	// RecordTime is the timestamp of its record, or 0 if that is not known. Of the calls that read, only InHistory sets it.
+	RecordTime int64
+
 	// Position is that of its first job in History. Each further job of the span comes just before the last.
 	Position Entry
 }
@@ -39,6 +42,9 @@ type openChunk struct {
 	value []byte
 	runs  []Run
 	ids   []idInHistory
+
+	recordTimes    []byte // for each span, the difference to the last one
+	lastRecordTime int64
 }
 
 // Run is neighbouring offsets that are in the history, up to End.
@@ -62,6 +68,8 @@ func (c *openChunk) add(e *Ended) {
 	c.value = appendVarints(c.value, e.Offset, e.Followers, int64(e.Outcome), int64(e.Attempts), ran)
 	c.value = appendText(appendText(c.value, e.ID), e.Reason)
 	c.value = append(appendVarints(c.value, int64(len(e.Value))), e.Value...)
+	c.recordTimes = appendVarints(c.recordTimes, e.RecordTime-c.lastRecordTime)
+	c.lastRecordTime = e.RecordTime
 	c.note(e)
 }
 
@@ -114,14 +122,14 @@ func (t *Table) sealChunk() {
 func (t *Table) sealChunkAs(number, unread int64) {
 	c := &t.chunk
 	t.addEntry(History, Entry{-c.time, number}, slices.Clone(c.value))
-	t.addEntry(HistoryByAge, Entry{c.time, number}, appendVarints(nil, unread))
+	t.addEntry(HistoryByAge, Entry{c.time, number}, append(appendVarints(nil, unread), c.recordTimes...))
 	for _, run := range c.mergedRuns() {
 		t.addEntry(HistoryByOffset, Entry{Offset: run.End - 1}, appendVarints(nil, run.End-run.Offset, c.time, number))
 	}
 	for _, owner := range c.ids {
 		t.setKey(historyIDKey(owner.id, c.time, owner.offset), nil)
 	}
-	*c = openChunk{value: c.value[:0], runs: c.runs[:0], ids: c.ids[:0]}
+	*c = openChunk{value: c.value[:0], runs: c.runs[:0], ids: c.ids[:0], recordTimes: c.recordTimes[:0]}
 }
 
 func historyIDPrefix(id string) string { return string([]byte{kindHistoryID, byte(len(id))}) + id }
@@ -161,6 +169,36 @@ func (t *Table) readChunk(at Entry) ([]Ended, error) {
 		return nil, cmp.Or(err, errMismatch)
 	}
 	return decodeChunk(at, value)
+}
+
+// readChunkWithRecordTimes is readChunk, and sets RecordTime. Those times follow the value of HistoryByAge, where 9c9eeab6 passes
+// over them.
+func (t *Table) readChunkWithRecordTimes(time, number int64) ([]Ended, error) {
+	spans, err := t.readChunk(Entry{-time, number})
+	if err != nil {
+		return nil, err
+	}
+	value, _, err := t.valueOf(HistoryByAge, Entry{time, number})
+	if err != nil {
+		return nil, err
+	}
+	return spans, decodeRecordTimes(value, spans)
+}
+
+func decodeRecordTimes(v []byte, spans []Ended) error {
+	r := reader{rest: v}
+	r.number()
+	if len(r.rest) > 0 {
+		recordTime := int64(0)
+		for i := range spans {
+			recordTime += r.number()
+			spans[i].RecordTime = recordTime
+		}
+	}
+	if r.failed {
+		return corrupt("age of the history", v)
+	}
+	return nil
 }
 
 // Job returns one job of the span.
@@ -241,13 +279,16 @@ func (t *Table) InHistory(offset int64) (_ Ended, ok bool, err error) {
 	if len(runs) == 0 || runs[0].Offset > offset {
 		return Ended{}, false, err
 	}
-	spans, err := t.readChunk(Entry{-runs[0].Time, runs[0].chunk})
+	spans, err := t.readChunkWithRecordTimes(runs[0].Time, runs[0].chunk)
+	if err != nil {
+		return Ended{}, false, err
+	}
 	for _, span := range spans {
 		if span.Offset <= offset && offset <= span.Offset+span.Followers {
 			return span.Job(offset), true, nil
 		}
 	}
-	return Ended{}, false, cmp.Or(err, errMismatch)
+	return Ended{}, false, errMismatch
 }
 
 // HistoryOfID returns the newest job with an id that has ended before another. That is nil for the newest of all.

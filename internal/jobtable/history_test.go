@@ -252,7 +252,7 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 	table.AddOverdue(OverdueEntry{Key: -1, NotBefore: 2, Offset: 3})
 	table.SetLink(2, Link{place, "c"})
 	table.AddReport(2, End{Succeeded, []byte("v")})
-	table.AddToHistory(Ended{Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5})
+	table.AddToHistory(Ended{Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5, RecordTime: 3})
 	store.checkpoint(topic)
 	receipts := []Receipt{
 		{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}},
@@ -265,13 +265,22 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 	return store
 }
 
+func TestRecordTimesOfAChunk(t *testing.T) {
+	for value, want := range map[string][2]int64{"00 06 01": {3, 2}, "00 06 05": {3, 0}, "00": {0, 0}} {
+		spans := make([]Ended, 2)
+		kit.Check(t, decodeRecordTimes(unhex(value), spans))
+		kit.Eq(t, value, [2]int64{spans[0].RecordTime, spans[1].RecordTime}, want)
+	}
+	wantCorrupt(t, "a missing time", decodeRecordTimes(unhex("00 06"), make([]Ended, 2)))
+}
+
 // The stored bytes are those of docs/reference/format.md.
 func TestStoredKeysOfAWorkflow(t *testing.T) {
 	const place = "00000000000000000000000000000001 04 06"
 	want := map[string]string{
 		"16 8000000000000001 0000000000000002":       "02 76",
 		"17 7ffffffffffffffb 1ffffffffffe0000":       "06 00 02 04 04 0269 0272 0276",
-		"18 8000000000000005 1ffffffffffe0000":       "00",
+		"18 8000000000000005 1ffffffffffe0000":       "00 06",
 		"19 8000000000000000 0000000000000003":       "02 0a 8080f0ffffffffff3f",
 		"68 01 69 7ffffffffffffffb 1ffffffffffffffd": "",
 		"6e 0000000000000001 00":                     "02 04 06 08",

@@ -166,7 +166,7 @@ func (t *tableTranslation) addChunk(e Entry, value []byte) error {
 	if err != nil {
 		return err
 	}
-	spans, err := t.from.readChunk(Entry{-e.At, e.Offset})
+	spans, err := t.from.readChunkWithRecordTimes(e.At, e.Offset)
 	if err != nil {
 		return err
 	}

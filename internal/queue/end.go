@@ -62,6 +62,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *event) {
 	}
 	ended := endOf(job, outcome, q.now.wall)
 	ended.Started = e.startedAt
+	ended.RecordTime = e.recordTime
 	hasEndedInWork := old.Is(jobtable.Cancelled) && outcome != jobtable.Succeeded
 	switch {
 	case hasEndedInWork:
@@ -117,5 +118,8 @@ func (p *partition) finishedJob(e *jobtable.Ended, state jobtable.State) Job {
 		state = jobtable.Accepted
 	}
 	status := jobtable.Job{Offset: e.Offset, State: state, ID: e.ID, Attempts: e.Attempts, Reason: e.Reason, Time: e.Time}
-	return Job{TopicPartition: p.tp, Status: status, End: e.End, Started: e.Started, partition: p, span: status}
+	return Job{
+		TopicPartition: p.tp, Status: status, End: e.End, Started: e.Started,
+		recordTime: e.RecordTime, partition: p, span: status,
+	}
 }

@@ -51,6 +51,7 @@ type Lease struct {
 	revoked        bool // the partition has forgotten the attempt
 	ended          bool
 	startedAt      int64       // when it was handed out, by the wall clock
+	recordTime     int64       // the timestamp of its record; 0 while it lacks facts
 	kind           *KindCounts // nil: its record has none
 	isWoken        bool        // see wakeJob
 	isEndAnnounced bool        // see announceEnd
@@ -87,7 +88,7 @@ func (r *request) lease(p *partition, c *candidate, alone bool) {
 	p.noteStarted(&job)
 	l := &Lease{
 		TopicPartition: p.tp, Offset: rec.Offset, LeaderEpoch: rec.Batch.LeaderEpoch(),
-		record: rec, member: r.member, pool: r.pool, partition: p, number: r.number,
+		record: rec, recordTime: rec.Timestamp, member: r.member, pool: r.pool, partition: p, number: r.number,
 		before: waitingStatus{job.State, job.Flags, job.Attempts, job.ReadyBatch}, id: job.ID,
 		hasSnoozed: job.Is(jobtable.Snoozed), kind: q.countsOfKind(rec),
 	}
@@ -389,7 +390,8 @@ func (l *Lease) eventOf(a Ack) event {
 	}
 	e := event{
 		kind: kinds[a.Type], reason: a.Reason, isSpared: a.spared, isExtended: a.Extends, before: l.before, startedAt: l.startedAt,
-		result: a.result, isCommitted: a.isCommitted, retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
+		recordTime: l.recordTime, result: a.result, isCommitted: a.isCommitted,
+		retryAt: q.clock.elapsedAfter(q.now, a.Delay) + l.partition.steadyShift,
 	}
 	switch {
 	case a.Type != Suspend || l.isWoken:

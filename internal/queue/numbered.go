@@ -107,6 +107,7 @@ func (l *Lease) completeResumed(startedAt int64) {
 	}
 	if rec, ok, _, _ := l.partition.recordAt(l.Offset); ok {
 		l.kind = q.countsOfKind(&rec)
+		l.recordTime = rec.Timestamp
 	}
 }
 

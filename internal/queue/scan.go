@@ -27,6 +27,7 @@ type Job struct {
 	Started int64
 
 	isInHistory bool
+	recordTime  int64 // see jobtable.Ended
 	partition   *partition
 	span        jobtable.Job // the one that Status is a part of
 	err         error        // its record cannot be read

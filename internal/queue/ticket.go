@@ -45,8 +45,8 @@ func (p *partition) knownRecordAt(offset int64) (_ Record, ok bool) {
 	return rec, ok
 }
 
-// mayHold reports whether the record at an offset can be that of a ticket. job is what the tables have there, or zero. Only its id
-// is left to check if its record has left the log.
+// mayHold reports whether the record at an offset can be that of a ticket. job is what the tables have there, or zero. If the record
+// has left the log, its id and what the history knows of its time are left to check.
 func (p *partition) mayHold(t *Ticket, offset int64, job *Job) bool {
 	if sabotage.On(sabotage.TicketUnchecked) {
 		return true
@@ -54,6 +54,9 @@ func (p *partition) mayHold(t *Ticket, offset int64, job *Job) bool {
 	if rec, ok := p.knownRecordAt(offset); ok {
 		// The ticket of a duplicate can be younger than a move, and then has the offset of the copy.
 		return t.describes(&rec) && (t.Timestamp == 0 || t.ID != "" || rec.firstOffset() == t.At.Offset)
+	}
+	if t.Timestamp != 0 && job.recordTime != 0 && t.Timestamp != job.recordTime {
+		return false
 	}
 	return t.ID == "" || job.partition == nil || isUnread(&job.Status) || job.Status.ID == t.ID
 }

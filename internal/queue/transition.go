@@ -95,10 +95,11 @@ type event struct {
 
 	doubt doubt // where an attempt ends
 
-	until     int64             // suspended, rescheduled; by the wall clock
-	startedAt int64             // of the attempt that ends, by the wall clock; 0 if there is none
-	result    []byte            // accepted
-	receipt   *jobtable.Receipt // accepted: it has happened in the last process
+	until      int64             // suspended, rescheduled; by the wall clock
+	startedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
+	recordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
+	result     []byte            // accepted
+	receipt    *jobtable.Receipt // accepted: it has happened in the last process
 
 	leaseNumber int64 // started; 0: the lease ends with this process
 

@@ -54,6 +54,26 @@ func TestTicketsOfADeletedTopic(t *testing.T) {
 	})
 }
 
+func TestTicketsOnceTheRecordsHaveLeftTheLog(t *testing.T) {
+	withDiskRig(t, job.Config{Topic: stream.TopicConfig{Retention: time.Hour}}, func(r *rig) {
+		ann := kit.Must(flow.Enqueue(r.Context(), r.q, "ann"))(r)
+		kit.Check(r, r.q.Close(r.Context()))
+		kit.Check(r, r.client.Admin().DeleteTopic(r.Context(), "jobs"))
+		pass(time.Hour)
+		r.open()
+		bob := kit.Must(flow.Enqueue(r.Context(), r.q, "bob"))(r)
+		pass(time.Second)
+		cem := kit.Must(flow.Enqueue(r.Context(), r.q, "cem"))(r)
+		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
+		for range 20 {
+			pass(time.Hour)
+			r.wantUnknown(ann)
+			kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), bob))(r), "bob")
+			kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), cem))(r), "cem")
+		}
+	})
+}
+
 // rewriting changes each value on its way to the log, as encryption would.
 type rewriting struct{}
 
