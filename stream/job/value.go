@@ -17,6 +17,7 @@ import (
 // the value would be too large then.
 func encode(value any) ([]byte, error) {
 	data, err := marshal(value)
+	data = toSavedTickets(data)
 	if err != nil || len(data) > stream.MaxJobValue {
 		return encodeCompactly(value)
 	}
@@ -36,7 +37,7 @@ func encodeCompactly(value any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, err)
 	}
-	return data, nil
+	return toSavedTickets(data), nil
 }
 
 // addressOf returns a pointer to a copy of the value, so that a MarshalJSON with either receiver is called.
@@ -87,6 +88,7 @@ const (
 // anything. So the value is encoded again, and has to come out in the same shape.
 func decode[T any](data []byte, by writer) (T, error) {
 	var value T
+	data = fromSavedTickets(data)
 	err := json.Unmarshal(data, &value)
 	if err == nil {
 		err = checkShape(data, &value, by)

@@ -1,0 +1,42 @@
+package job
+
+import (
+	"bytes"
+	"regexp"
+)
+
+// A worker of 9c9eeab6 refuses a saved value with a field that its type lacks, and its Ticket lacks three. So in a saved value
+// these come first, under names that differ from older ones only in case. That worker takes them for the older fields, and
+// overwrites them with the real ones.
+
+const (
+	jsonString      = `"(?:[^"\\]|\\.)*"`
+	releasedMembers = `(?P<released>"Topic":` + jsonString + `,"Partition":-?\d+,"Offset":-?\d+,"ID":` + jsonString +
+		`,"Duplicate":(?:true|false))`
+	kindMember     = `(?P<kind>` + jsonString + `)`
+	timeMember     = `(?P<time>-?\d+)`
+	checksumMember = `(?P<checksum>\d+)`
+)
+
+var (
+	plainTicket = regexp.MustCompile(releasedMembers + `,"Kind":` + kindMember + `,"UnixMilli":` + timeMember +
+		`,"Checksum":` + checksumMember)
+	savedTicket = regexp.MustCompile(`"TOPIC":` + kindMember + `,"OFFSET":` + timeMember + `,"OFFSEt":` + checksumMember +
+		`,` + releasedMembers)
+)
+
+// toSavedTickets gives the tickets in a value's JSON their saved form.
+func toSavedTickets(data []byte) []byte {
+	if !bytes.Contains(data, []byte(`"UnixMilli":`)) {
+		return data
+	}
+	return plainTicket.ReplaceAll(data, []byte(`"TOPIC":$kind,"OFFSET":$time,"OFFSEt":$checksum,$released`))
+}
+
+// fromSavedTickets undoes toSavedTickets.
+func fromSavedTickets(data []byte) []byte {
+	if !bytes.Contains(data, []byte(`"OFFSEt":`)) {
+		return data
+	}
+	return savedTicket.ReplaceAll(data, []byte(`$released,"Kind":$kind,"UnixMilli":$time,"Checksum":$checksum`))
+}
