@@ -25,6 +25,7 @@ var scenarios = []struct {
 	{"announcement", releaseReadsAnnouncement},
 	{"features", newFeaturesMeetReleasedKeeper},
 	{"lookup", func(s *site) { savedValueCrossesVersions(s, "lookup") }},
+	{"relay", func(s *site) { savedValueCrossesVersions(s, "relay") }},
 }
 
 func TestBesideTheRelease(t *testing.T) {

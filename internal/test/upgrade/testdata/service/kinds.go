@@ -23,7 +23,7 @@ type task = job.Job[string]
 func (s *Service) handleKinds() {
 	for name, handler := range map[string]func(context.Context, *task) error{
 		"echo": s.echo, "order": s.order, "chain": s.chain, "fragile": s.fragile, "parent": s.parent, "poll": s.poll,
-		"blocker": s.blocker, "card": s.card, "large": s.large, "lookup": s.lookup,
+		"blocker": s.blocker, "card": s.card, "large": s.large, "lookup": s.lookup, "relay": s.relay,
 	} {
 		job.Kind[string]{Name: name}.Handle(s.queue, handler)
 	}
@@ -209,4 +209,23 @@ func (s *Service) lookup(ctx context.Context, j *task) error {
 		return err
 	}
 	return j.Finish(ctx, found.ID)
+}
+
+// relay saves the ticket of a job that it enqueues, and waits for the signal "go".
+func (s *Service) relay(ctx context.Context, j *task) error {
+	ticket, err := step(ctx, "enqueue", func(ctx context.Context) (job.Ticket, error) {
+		return job.Kind[string]{Name: "echo"}.Enqueue(ctx, s.queue, j.Args)
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := job.Await[string](ctx, "go", 0); err != nil {
+		return err
+	}
+	ticket.Queue = s.queue
+	result, err := job.Result[string](ctx, ticket)
+	if err != nil {
+		return err
+	}
+	return j.Finish(ctx, result)
 }
