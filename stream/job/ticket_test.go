@@ -159,7 +159,7 @@ func TestWorkersThatAllWaitGetGoing(t *testing.T) {
 		r.run(r.waitingHandler)
 		pass(8 * time.Second)
 		r.wantLog(0, "job is dead")
-		pass(2 * time.Second)
+		pass(3 * time.Second)
 
 		outcomes := map[stream.JobOutcome]int{}
 		for j, err := range r.q.Jobs().List(r.Context(), stream.JobFilter{Kind: "flow", States: []stream.JobState{stream.JobDead, stream.JobFinished}}) {

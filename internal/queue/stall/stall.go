@@ -12,6 +12,9 @@ const (
 	Patience = 10 * time.Second
 	// memory is how long further stalls end at once. A backlog of such jobs would otherwise take Patience for each.
 	memory = time.Minute
+	// recheck is the time between two checks meanwhile. A remote worker can begin a wait before its last job's acknowledgement has
+	// arrived, and is counted twice until then.
+	recheck = 50 * time.Millisecond
 )
 
 // Detector has the waits of a queue's handlers. Worker and Wait are its caller's names for those. The zero value has none.
@@ -43,7 +46,7 @@ func (d *Detector[Worker, Wait]) NoteFreeWorker(now time.Time) { d.lastChange = 
 // Check returns the wait that has to fail now, and removes it. workers is the number of those that have a job or ask for one.
 // isBlocked says whether a wait still holds up its worker.
 func (d *Detector[Worker, Wait]) Check(now time.Time, workers int, isBlocked func(Worker, Wait) bool) (newest Wait, isStalled bool) {
-	isDue := now.Sub(d.lastChange) >= Patience || now.Sub(d.lastStall) < memory
+	isDue := now.Sub(d.lastChange) >= Patience || d.hasJustStalled(now)
 	if !isDue || len(d.waits) < workers {
 		return newest, false
 	}
@@ -66,8 +69,15 @@ func (d *Detector[Worker, Wait]) Check(now time.Time, workers int, isBlocked fun
 // NextCheck returns how long the next call of Check can wait. Without ok, none is needed before the next Add.
 func (d *Detector[Worker, Wait]) NextCheck(now time.Time) (_ time.Duration, ok bool) {
 	left := Patience - now.Sub(d.lastChange)
-	if left <= 0 {
+	switch {
+	case d.hasJustStalled(now):
+		left = recheck
+	case left <= 0:
 		left = Patience
 	}
 	return left, len(d.waits) > 0
+}
+
+func (d *Detector[Worker, Wait]) hasJustStalled(now time.Time) bool {
+	return now.Sub(d.lastStall) < memory
 }
