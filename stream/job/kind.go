@@ -132,8 +132,8 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 // Handle has Queue.Run call fn for the jobs of this kind. What fn returns means the same as in stream.Queue.Run: nil
 // accepts the job, and an error has it tried again, unless it is one of stream.Reject, Snooze or RetryAfter.
 //
-// Call it before Run, which returns these mistakes: a second handler for one name, a Topic that is not the queue's, and a
-// Timeout above the queue's MaxRunTime.
+// Call it before Run, which returns these mistakes: a second handler for one name, a Topic that is not the queue's, a
+// negative MaxAttempts or Timeout, and a Timeout above the queue's MaxRunTime.
 func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
 	err := k.checkHandler(q, fn)
 	if err == nil {

@@ -62,7 +62,11 @@ func (a *attempt) outcome(err error, number int) error {
 		return nil
 	case kafka.UsesNoAttempt(err) || stream.IsRejection(err):
 		return err
-	case a.isStepFailure(err) || a.retry.MaxAttempts > 0 && number >= a.retry.MaxAttempts:
+	}
+	if failure := a.stepFailureIn(err); failure != nil {
+		return stream.Reject(failure)
+	}
+	if a.retry.MaxAttempts > 0 && number >= a.retry.MaxAttempts {
 		return stream.Reject(err)
 	}
 

@@ -18,7 +18,7 @@ import (
 // Retry says how often a step is tried. A field that is zero has the value of the job's Kind, or else of its queue.
 type Retry struct {
 	// MaxAttempts is the most calls of the step's function that may fail; negative: no limit. A call that a crash ends is counted
-	// only if it was the last one. With 1, the function is called at most once.
+	// only if it was the last one. So is one that DrainTimeout ends. With 1, the function is called at most once.
 	MaxAttempts int
 	// Timeout ends the context of one call. That also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
 	Timeout time.Duration
@@ -31,7 +31,8 @@ type StepError struct {
 	Step     string
 	Message  string // of its last error: valid UTF-8, at most 1024 bytes
 	Attempts int
-	// InDoubt says that the step may have had its effect all the same: a crash, a panic or the end of its context has cut a call short.
+	// InDoubt says that the step may have had its effect all the same: a crash, a panic or the end of its context has cut a call
+	// short, or a call has returned an error that wraps a timeout. RunNow does not clear it.
 	InDoubt bool
 }
 
@@ -51,12 +52,12 @@ const stepVerb, tryPrefix = "step", "try:"
 // context, or derived from it.
 //
 // Between two calls of fn, Try returns an error that has the job wait. That uses no worker and none of the job's attempts, and
-// keeps the slot of its key. It first lets the steps on other goroutines end. fn can end its attempts with stream.Reject, choose the delay with stream.RetryAfter, and wait without
-// using one with stream.Snooze. Only the text of its error is saved, so return an answer that the handler needs, such as a decline,
-// as a value.
+// keeps the slot of its key. It first lets the steps on other goroutines end. fn can end its attempts with stream.Reject, choose
+// the delay with stream.RetryAfter, and wait without using one with stream.Snooze. Only the text of its error is saved, so return
+// an answer that the handler needs, such as a decline, as a value.
 //
 // A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
-// gone on to another call.
+// gone on, on any goroutine, to another Try, Sleep, Await, All or Finish.
 //
 // fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
 // ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
@@ -247,7 +248,8 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	t.note.Error = kafka.Shorten(err.Error(), kafka.MaxReason)
 	_, isInnerFailure := errors.AsType[*StepError](err)
 	if isLast || isInnerFailure || stream.IsRejection(err) || t.isCancelledByHandler(ctx) {
-		t.queue.logger.Warn("step has failed for good", t.logAttrs("step", t.name, "step_attempts", t.note.Attempts, "error", err)...)
+		attrs := t.logAttrs("step", t.name, "step_attempts", t.note.Attempts, "in_doubt", t.note.InDoubt, "error", err)
+		t.queue.logger.Warn("step has failed for good", attrs...)
 		return t.giveUp(ctx)
 	}
 
@@ -323,9 +325,17 @@ func (a *attempt) goPastFailures(ctx context.Context) error {
 	return nil
 }
 
-// isStepFailure reports whether err is or wraps one that Try has returned in this attempt. Another attempt would get it again.
-func (a *attempt) isStepFailure(err error) bool {
+// stepFailureIn returns err if that is or wraps one that Try has returned in this attempt, and else nil. Another attempt would get
+// it again. If that holds even after RunNow, the error says so.
+func (a *attempt) stepFailureIn(err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.ContainsFunc(a.mu.failures, func(failure *StepError) bool { return errors.Is(err, failure) })
+	i := slices.IndexFunc(a.mu.failures, func(failure *StepError) bool { return errors.Is(err, failure) })
+	if i < 0 {
+		return nil
+	}
+	if slices.ContainsFunc(a.mu.unpassed, func(t *try) bool { return t.name == a.mu.failures[i].Step }) {
+		return err
+	}
+	return fmt.Errorf("%w; the handler has gone on after that step, so RunNow does not call it again", err)
 }

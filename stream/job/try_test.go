@@ -224,7 +224,7 @@ func TestRunNowRenewsOnlyTheStepThatAJobHasDiedOf(t *testing.T) {
 
 		r.retryAll(2)
 		r.wantResult("dies", "booked")
-		r.wantJob("refunds", stream.JobDead, 1, "broken")
+		r.wantJob("refunds", stream.JobDead, 1, "broken; the handler has gone on")
 		r.wantEvents("dies:hotel refunds:hotel refund dies:hotel")
 	})
 }
