@@ -53,6 +53,7 @@
 //   - A crash, or the silence of a remote member, makes a job dead only if the job had been delivered alone.
 //   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
 //     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
+//     Those are removed only by the trusted time (expiry.go), or when the history gives way on a full disk (history_shed.go).
 //
 // Goroutines: a queue has a dispatcher while it has members or work (dispatch.go), a copier while dead jobs lack their
 // copies (copier.go), and one for each log sync that it waits for. An idle queue without waiting jobs has no timer.
