@@ -271,3 +271,26 @@ func TestHistoryOnADiskThatOthersHaveFilled(t *testing.T) {
 		})
 	}
 }
+
+// The jobs that wait for room come first in the line, and only the backlog behind them can make it.
+func TestLargeNextRecordsOnAFullDisk(t *testing.T) {
+	size, jobs := kit.Size[int64](32<<20, 128<<20), kit.Size(20, 200)
+	withSmallDisk(t, size, load{argBytes: 20_000}, func(d *smallDisk) {
+		q := d.open[0]
+		var mails atomic.Int64
+		flow.Handle(q, func(ctx ctxType, j *textJob) error {
+			mails.Add(1)
+			return j.Finish(ctx, nil, kit.Must(blob.Record(q, noise(500_000)))(d))
+		})
+		for range jobs {
+			kit.Must(flow.Enqueue(d.Context(), q, "mail"))(d)
+		}
+		for errOf(d.enqueue()) == nil {
+		}
+
+		d.sent += jobs
+		d.run()
+		d.wantDrained()
+		kit.Eq(d, "mails", mails.Load(), int64(jobs))
+	})
+}
