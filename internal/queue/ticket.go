@@ -86,9 +86,30 @@ func (q *Queue) findMoved(ctx context.Context, t *Ticket) (_ Place, found bool, 
 		if err != nil {
 			return Place{}, false, err
 		}
-		if rec := &job.Record; rec.Batch != nil && t.describes(rec) && rec.firstOffset() == t.At.Offset {
+		if rec := &job.Record; rec.Batch != nil && t.isOriginOf(rec) {
 			return job.Place(), true, nil
 		}
 	}
+	return q.findMovedInWork(ctx, t)
+}
+
+// findMovedInWork looks among the jobs that are cancelled or replaced, and still with their workers. No id leads to those.
+func (q *Queue) findMovedInWork(ctx context.Context, t *Ticket) (_ Place, found bool, _ error) {
+	if err := q.lockWithin(ctx); err != nil {
+		return Place{}, false, err
+	}
+	defer q.unlockAndSave()
+	for _, l := range q.leases {
+		if l.id != t.ID || l.TopicPartition != t.At.TopicPartition {
+			continue
+		}
+		if rec, ok := l.partition.knownRecordAt(l.Offset); ok && t.isOriginOf(&rec) {
+			return Place{l.TopicPartition, l.Offset}, true, nil
+		}
+	}
 	return Place{}, false, nil
+}
+
+func (t *Ticket) isOriginOf(rec *Record) bool {
+	return t.describes(rec) && rec.firstOffset() == t.At.Offset
 }

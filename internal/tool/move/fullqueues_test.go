@@ -213,6 +213,24 @@ func TestFullQueueKeepsALease(t *testing.T) {
 	})
 }
 
+// A ticket finds its job at the new offset, also if that is cancelled and still with its worker. Its id does not lead to such a job.
+func TestFullQueueFindsACancelledJobInWork(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.enqueue()
+		p.deleteBefore(p.src, 1)
+		kit.Check(p, p.queueWith(stream.QueueConfig{KeepFinished: time.Hour}).Close(p.ctx))
+		producer := kit.Must(p.src.NewProducer(p.ctx, stream.ProducerConfig{}))(p)
+		record := &stream.Record{Topic: "t", Headers: []stream.Header{stream.JobID("a")}}
+		ticket := kit.Must(p.src.Jobs("q").Enqueue(p.ctx, producer, record))(p)
+		kit.Check(p, producer.Close(p.ctx))
+		p.takeRemotely()
+		kit.Must(p.src.Jobs("q").Cancel(p.ctx, stream.JobFilter{ID: "a"}))(p)
+		p.finishFull()
+		_, err := p.dst.Jobs("q").WaitFor(p.ctx, ticket)
+		p.requireError(err, stream.ErrJobCancelled, "offset 0")
+	})
+}
+
 // A child in work whose record has left the source frees its key, and its parent learns of its end.
 func TestFullQueueEndsAJobWithoutARecord(t *testing.T) {
 	withPair(t, func(p *pair) {
