@@ -344,7 +344,7 @@ func (c *classifier) storeAfter(job jobtable.Job, e *event) error {
 	if err != nil {
 		return err
 	}
-	if p.successors != nil {
+	if p.successors != nil && !isUnread(&job) {
 		p.successors.Remove(job.Offset, job.End())
 	}
 	p.follow(&jobtable.Job{}, &job, e)

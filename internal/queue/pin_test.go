@@ -313,3 +313,21 @@ func TestCancelOfAnIDReachesTheNextRoundOfAPinnedJob(t *testing.T) {
 }
 
 func note(name, value string) client.Note { return client.Note{Name: name, Value: []byte(value)} }
+
+// A call of Jobs reads past the open transaction of a next round. That round still loses to the replacement before it.
+func TestNextRoundLosesAfterAScanHasPassedIt(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(withID)
+		pin := f.pinFinish(f.take("0/1")[0])
+		f.log.add(record{id: "a", replaces: true})
+		f.log.addInTxn(1, record{id: "a", replaces: true})
+		kit.Check(f, pin.Link([]Place{{jobs, 2}}))
+		for _, err := range f.queue.Scan(f.Context(), Query{}) {
+			kit.Check(f, err)
+		}
+		f.log.commit(1)
+		kit.Check(f, pin.Resolve(true))
+		synctest.Wait()
+		f.wantDrained("1/1")
+	})
+}
