@@ -16,6 +16,8 @@
 //     or BankWorkload.
 //   - The queue's tests (queue_*_test.go) use both. Their campaign runs in virtual time, continues on each image, and
 //     reports the history of the record that failed in place of an image.
+//   - The model of a user's program (program_*_test.go) runs random workflows of package job on each backend. It judges
+//     only what their handlers and their operator see.
 //   - The journal's tests (journal_*_test.go) run a Campaign of concurrent callers in virtual time, on a disk that may
 //     fail. They count the images in which only the journal has what was acknowledged, and go on until they have found
 //     some. In all campaigns and loops, odd seeds and rounds get journal files of 8 KiB, which take turns often.

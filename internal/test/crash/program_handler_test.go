@@ -1,0 +1,216 @@
+package crash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// This file is the user's program. It reports all that it sees and does to the oracle, and learns nothing from that.
+
+const (
+	stepTimeout    = longestStep + flowTick
+	stepBackoff    = 2 * flowTick
+	stepRetryAfter = 12 * flowTick
+)
+
+// A flowAttempt is one call of the handler.
+type flowAttempt struct {
+	*flowProcess
+	job    *flowJob
+	number int // among the attempts of all jobs
+}
+
+// report ends the goroutine if its process has been killed.
+func (a *flowAttempt) report(e flowEvent) {
+	e.attempt = a.number
+	if !a.observe(func(o *flowOracle) { o.add(a.job, e) }) {
+		<-a.isGone
+		runtime.Goexit()
+	}
+}
+
+func (p *flowProcess) handle(ctx context.Context, j *job.Job[string]) error {
+	planned, _ := p.world.jobs.Load(j.Args)
+	a := &flowAttempt{flowProcess: p, job: planned.(*flowJob), number: int(p.world.attempts.Add(1))}
+	a.report(flowEvent{what: jobStarts, text: j.Token()})
+	err := a.follow(ctx, j)
+	a.report(flowEvent{what: attemptEnds, text: fmt.Sprint(err)})
+	return err
+}
+
+// follow makes the calls of the job's program. Its result names the job, and has all outcomes on its way.
+func (a *flowAttempt) follow(ctx context.Context, j *job.Job[string]) error {
+	result := a.job.name
+	var lastFailure error
+	for c := a.job.first; c != nil; {
+		if c.verb == verbGiveUp {
+			if !a.world.isHealed.Load() {
+				return a.die(c, lastFailure)
+			}
+			c = c.then
+			continue
+		}
+
+		a.report(flowEvent{what: callBegins, call: c})
+		outcome, err := a.call(ctx, c)
+		if stream.IsSnooze(err) {
+			a.report(flowEvent{what: callWaits, call: c})
+		}
+		if err != nil {
+			return err
+		}
+		a.report(flowEvent{what: callReturns, call: c, outcome: outcome})
+
+		result += fmt.Sprintf(" %s=%v", c.name, outcome)
+		switch {
+		case outcome.failure == nil:
+			c = c.then
+		case c.isFatal && (c.verb == verbTry || errors.Is(outcome.failure, job.ErrDead)):
+			return a.die(c, outcome.failure)
+		default:
+			lastFailure = outcome.failure
+			c = c.otherwise
+		}
+	}
+	return a.finish(ctx, j, result)
+}
+
+// die returns a StepError as it is, since that alone has to make the job dead.
+func (a *flowAttempt) die(c *flowCall, failure error) error {
+	a.report(flowEvent{what: jobDies, call: c})
+	if _, isOfStep := errors.AsType[*job.StepError](failure); isOfStep {
+		return failure
+	}
+	return stream.Reject(failure)
+}
+
+func (a *flowAttempt) finish(ctx context.Context, j *job.Job[string], result string) error {
+	next := a.job.nextRound
+	var records []stream.Record
+	if next != nil {
+		records = append(records, a.recordOf(next))
+	}
+	a.report(flowEvent{what: finishBegins, text: result})
+	err := j.Finish(ctx, result, records...)
+	if err == nil {
+		a.report(flowEvent{what: finishReturns, text: result})
+	}
+	return err
+}
+
+func (a *flowAttempt) recordOf(j *flowJob) stream.Record {
+	record, err := job.Kind[string]{Name: j.kind}.Record(a.queue, j.name, stream.JobID(j.id))
+	if err != nil {
+		panic(err)
+	}
+	return record
+}
+
+// A flowOutcome is what a call has returned for the handler to act on.
+type flowOutcome struct {
+	values  []string // one, or one for each child; see flowAnswer
+	failure error    // a *StepError, ErrNoSignal, or the errors of children
+}
+
+func (o flowOutcome) String() string { return "(" + strings.Join(o.values, ", ") + ")" }
+
+// These stand in for the result of a job that has none.
+const (
+	answerDead      = "dead"
+	answerCancelled = "cancelled"
+	answerUnknown   = "unknown"
+)
+
+// flowAnswer returns a job's result, or what stands in for it. It returns "" for an error that says nothing of the job.
+func flowAnswer(result string, err error) string {
+	switch {
+	case errors.Is(err, job.ErrDead):
+		return answerDead
+	case errors.Is(err, stream.ErrJobCancelled):
+		return answerCancelled
+	case errors.Is(err, stream.ErrUnknownJob):
+		return answerUnknown
+	}
+	return result
+}
+
+// call returns an error only if the handler has to return that.
+func (a *flowAttempt) call(ctx context.Context, c *flowCall) (flowOutcome, error) {
+	var value string
+	var err error
+	switch c.verb {
+	case verbTry:
+		retry := job.Retry{MaxAttempts: c.maxAttempts, Timeout: stepTimeout, Backoff: func(int) time.Duration { return stepBackoff }}
+		value, err = job.Try(ctx, c.name, retry, func(ctx context.Context) (string, error) { return a.step(ctx, c) })
+	case verbSleep:
+		err = job.Sleep(ctx, c.name, c.duration)
+	case verbAwait:
+		value, err = job.Await[string](ctx, c.name, c.duration)
+	case verbAll:
+		return a.all(ctx, c)
+	}
+	if _, isOfStep := errors.AsType[*job.StepError](err); isOfStep || errors.Is(err, job.ErrNoSignal) {
+		return flowOutcome{values: []string{err.Error()}, failure: err}, nil
+	}
+	return flowOutcome{values: []string{value}}, err
+}
+
+func (a *flowAttempt) all(ctx context.Context, c *flowCall) (outcome flowOutcome, _ error) {
+	var records []stream.Record
+	for _, child := range c.children {
+		records = append(records, a.recordOf(child))
+	}
+	children, err := job.All[string](ctx, c.name, records...)
+	for _, child := range children {
+		outcome.values = append(outcome.values, flowAnswer(child.Result, child.Err))
+		outcome.failure = errors.Join(outcome.failure, child.Err)
+	}
+	return outcome, err
+}
+
+// A stepReply is what the service behind a step does with one call.
+type stepReply string
+
+const (
+	replyDone    stepReply = "done"
+	replyLost    stepReply = "lost" // it has the effect, and the call times out
+	replyFailed  stepReply = "failed"
+	replyRefused stepReply = "refused"
+	replyBusy    stepReply = "busy"
+)
+
+// step calls the service. Each success has a value of its own.
+func (a *flowAttempt) step(ctx context.Context, c *flowCall) (string, error) {
+	reply := replyDone
+	r := random(a.world.seed, uint64(1000+a.world.attempts.Add(1)))
+	if !a.world.isHealed.Load() && (a.world.isOutage.Load() || chance(r, c.failureRate)) {
+		reply = pickFrom(r, replyFailed, replyFailed, replyRefused, replyBusy, replyLost)
+	}
+	a.report(flowEvent{what: stepRuns, call: c, reply: reply, text: job.Token(ctx, c.name)})
+
+	if reply == replyLost {
+		<-ctx.Done()
+	}
+	if c.duration > 0 && !pause(ctx, c.duration) || reply == replyLost {
+		return "", ctx.Err()
+	}
+	err := errors.New(string(reply))
+	switch reply {
+	case replyDone:
+		return stepValue(a.number, c), nil
+	case replyRefused:
+		return "", stream.Reject(err)
+	case replyBusy:
+		return "", stream.RetryAfter(stepRetryAfter, err)
+	}
+	return "", err
+}
+
+func stepValue(attempt int, c *flowCall) string { return fmt.Sprint(c.name, "@", attempt) }

@@ -1,0 +1,228 @@
+package crash
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A flowHistory is all that the program and its operator have seen. The oracle has no other state, so a restore only has to
+// forget what came after the backup.
+type flowHistory struct {
+	clock  int // numbers the events, orders and faults
+	jobs   []*flowJob
+	events map[*flowJob]flowEvents
+	orders []*flowOrder
+	faults []int // each has cut short the attempts that were running
+}
+
+type flowWhat string
+
+const (
+	jobSent       flowWhat = "is sent" // it may exist from now on
+	jobStored     flowWhat = "is stored"
+	jobDuplicate  flowWhat = "is a duplicate"
+	jobStarts     flowWhat = "starts" // text: its token
+	callBegins    flowWhat = "calls"
+	callWaits     flowWhat = "waits in"
+	callReturns   flowWhat = "returns from"
+	stepRuns      flowWhat = "runs" // text: the step's token
+	jobDies       flowWhat = "dies of"
+	finishBegins  flowWhat = "calls Finish" // text: the result
+	finishReturns flowWhat = "has finished"
+	attemptEnds   flowWhat = "ends its attempt"
+)
+
+type flowEvent struct {
+	at      int // 0: there is no such event
+	time    time.Time
+	attempt int
+	what    flowWhat
+	call    *flowCall
+	text    string
+	reply   stepReply
+	outcome flowOutcome
+}
+
+type flowEvents []flowEvent
+
+// of returns the events of one sort. A nil call matches all.
+func (es flowEvents) of(what flowWhat, c *flowCall) (found flowEvents) {
+	for _, e := range es {
+		if e.what == what && (c == nil || e.call == c) {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
+func (es flowEvents) after(at int) flowEvents {
+	i, _ := slices.BinarySearchFunc(es, at+1, func(e flowEvent, at int) int { return e.at - at })
+	return es[i:]
+}
+
+func (es flowEvents) first() flowEvent {
+	if len(es) == 0 {
+		return flowEvent{}
+	}
+	return es[0]
+}
+
+func (es flowEvents) last() flowEvent { return es[max(len(es)-1, 0):].first() }
+
+func (es flowEvents) has(what flowWhat) bool { return len(es.of(what, nil)) > 0 }
+
+// firstAt returns when something first happened, or notYet.
+func (es flowEvents) firstAt(what flowWhat) int { return cmp.Or(es.of(what, nil).first().at, notYet) }
+
+const notYet = math.MaxInt
+
+type orderVerb string
+
+const (
+	orderEnqueue orderVerb = "Enqueue"
+	orderPause   orderVerb = "Pause or Resume"
+	orderRetry   orderVerb = "RunNow"
+	orderCancel  orderVerb = "Cancel"
+	orderReplace orderVerb = "Replace"
+	orderSignal  orderVerb = "Signal"
+)
+
+// A flowOrder is a call of the operator. It takes effect between from and to, and for certain only if it is done.
+type flowOrder struct {
+	verb        orderVerb
+	id, kind    string     // "": any
+	replacement *flowJob   // of Replace
+	dead        []*flowJob // that the operator has listed before RunNow
+	name, value string     // of Signal
+
+	from, to   int
+	began, end time.Time
+	isDone     bool
+}
+
+func (o *flowOrder) selects(j *flowJob) bool {
+	return (o.id == "" || o.id == j.id) && (o.kind == "" || o.kind == j.kind) && o.replacement != j.firstRound
+}
+
+func (h *flowHistory) tick() int {
+	h.clock++
+	return h.clock
+}
+
+func (h *flowHistory) record(j *flowJob, e flowEvent) {
+	e.at = h.tick()
+	e.time = time.Now()
+	if !slices.Contains(h.jobs, j) {
+		h.jobs = append(h.jobs, j)
+	}
+	h.events[j] = append(h.events[j], e)
+}
+
+func (h *flowHistory) recordOnce(j *flowJob, what flowWhat) {
+	if j != nil && !h.events[j].has(what) {
+		h.record(j, flowEvent{what: what})
+	}
+}
+
+func (h *flowHistory) beginOrder(o *flowOrder) {
+	o.from = h.tick()
+	o.to = notYet
+	o.began = time.Now()
+	h.orders = append(h.orders, o)
+}
+
+func (h *flowHistory) endOrder(o *flowOrder, isDone bool) {
+	o.to = h.tick()
+	o.end = time.Now()
+	o.isDone = isDone
+}
+
+// addFault also ends the call that the operator is making.
+func (h *flowHistory) addFault() {
+	if n := len(h.orders); n > 0 && h.orders[n-1].to == notYet {
+		h.endOrder(h.orders[n-1], false)
+	}
+	h.faults = append(h.faults, h.tick())
+}
+
+// forgetAfter leaves what a kill at that moment would have left.
+func (h *flowHistory) forgetAfter(at int) {
+	for j, events := range h.events {
+		h.events[j] = events[:len(events)-len(events.after(at))]
+	}
+	h.jobs = slices.DeleteFunc(h.jobs, func(j *flowJob) bool { return len(h.events[j]) == 0 })
+	h.orders = slices.DeleteFunc(h.orders, func(o *flowOrder) bool { return o.from > at })
+	h.addFault()
+}
+
+// ordersFor returns the orders that may have hit a job after a moment.
+func (h *flowHistory) ordersFor(j *flowJob, since int, verbs ...orderVerb) (orders []*flowOrder) {
+	for _, o := range h.orders {
+		if o.to > since && slices.Contains(verbs, o.verb) && o.selects(j) {
+			orders = append(orders, o)
+		}
+	}
+	return orders
+}
+
+func (h *flowHistory) hasFault(from, to int) bool {
+	return slices.ContainsFunc(h.faults, func(at int) bool { return from < at && at < to })
+}
+
+// isCutShort reports whether a fault has hit the attempt of an event. That includes an order which has stopped the attempt, and
+// which a crash has undone before it returned.
+func (h *flowHistory) isCutShort(j *flowJob, e flowEvent) bool {
+	attempt := slices.DeleteFunc(slices.Clone(h.events[j]), func(other flowEvent) bool { return other.attempt != e.attempt })
+	start, end := attempt.firstAt(jobStarts), attempt.firstAt(attemptEnds)
+	mayBeUndone := func(o *flowOrder) bool { return o.from < end && o.to != notYet && !o.isDone }
+	return h.hasFault(start, end) || slices.ContainsFunc(h.ordersFor(j, start, orderCancel, orderReplace), mayBeUndone)
+}
+
+// line returns the jobs that may exist and have the id of j, in the order in which they were sent.
+func (h *flowHistory) line(j *flowJob) (jobs []*flowJob) {
+	for _, other := range h.jobs {
+		if (other == j || j.id != "" && other.id == j.id) && !h.events[other].has(jobDuplicate) {
+			jobs = append(jobs, other)
+		}
+	}
+	return jobs
+}
+
+// successors returns the part of the line after j.
+func (h *flowHistory) successors(j *flowJob) []*flowJob {
+	line := h.line(j)
+	return line[slices.Index(line, j)+1:]
+}
+
+// describe lists the events of a job, its line and its children, together with the orders and faults.
+func (h *flowHistory) describe(j *flowJob) string {
+	lines := map[int]string{}
+	for _, other := range slices.Concat(h.line(j), j.family()) {
+		for _, e := range h.events[other] {
+			call := cmp.Or(e.call, new(flowCall))
+			lines[e.at] = fmt.Sprintf("%s %s (id %q, %s) attempt %d %s %s %s%s%s", e.time.Format("04:05.000"), other.name, other.id,
+				other.kind, e.attempt, e.what, call.name, e.reply, e.text, strings.Join(e.outcome.values, ", "))
+		}
+	}
+	for _, o := range h.orders {
+		if o.verb != orderEnqueue && o.verb != orderPause && slices.ContainsFunc(j.family(), o.selects) {
+			lines[o.from] = fmt.Sprintf("%s OPERATOR: %s id %q kind %q %s %s, until %d, done: %v", o.began.Format("04:05.000"), o.verb,
+				o.id, o.kind, o.name, o.value, o.to, o.isDone)
+		}
+	}
+	for _, at := range h.faults {
+		lines[at] = "FAULT"
+	}
+
+	var text strings.Builder
+	for at := range h.clock + 1 {
+		if line, ok := lines[at]; ok {
+			fmt.Fprintf(&text, "\n%5d %s", at, line)
+		}
+	}
+	return text.String()
+}

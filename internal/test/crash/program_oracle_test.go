@@ -1,0 +1,395 @@
+package crash
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// The flowOracle judges each event by the history before it. It knows the documented rules, and nothing of how they are kept.
+// Where a fault or a race leaves two possibilities, it allows both.
+type flowOracle struct {
+	flowHistory
+	err error // the first violation
+
+	// A restore leaves these alone.
+	tokens map[flowStep]string
+	owners map[string]flowStep // by token
+	lostAt map[*flowJob]int    // the last restore of a backup that may have lacked the job
+
+	isMoved, hasDedupWindow bool
+}
+
+// A flowStep without a call is the job itself.
+type flowStep struct {
+	job  *flowJob
+	call *flowCall
+}
+
+func newFlowOracle() *flowOracle {
+	o := &flowOracle{tokens: map[flowStep]string{}, owners: map[string]flowStep{}, lostAt: map[*flowJob]int{}}
+	o.events = map[*flowJob]flowEvents{}
+	return o
+}
+
+func (o *flowOracle) require(isKept bool, j *flowJob, format string, args ...any) {
+	if !isKept && o.err == nil {
+		o.err = fmt.Errorf("%s; the history of %s at %s:%s", fmt.Sprintf(format, args...), j.name, time.Now().Format("04:05.000"),
+			o.describe(j))
+	}
+}
+
+// add judges an event of a handler, and records it with what follows from it.
+func (o *flowOracle) add(j *flowJob, e flowEvent) {
+	var sent, stored []*flowJob
+	switch e.what {
+	case jobStarts:
+		o.checkStart(j)
+		o.checkToken(flowStep{job: j}, e.text)
+		o.recordOnce(j, jobStored)
+	case callBegins:
+		sent = e.call.children
+	case callWaits:
+		stored = e.call.children
+	case stepRuns:
+		o.checkRun(j, e.call)
+		o.checkToken(flowStep{j, e.call}, e.text)
+	case callReturns:
+		o.checkOutcome(j, e.call, e.outcome)
+		stored = e.call.children
+	case finishBegins:
+		next, result := o.interpret(j)
+		o.require(next == nil && result == e.text, j, "branch: the result is %q, and not %q", e.text, result)
+		sent = append(sent, j.nextRound)
+	case finishReturns:
+		stored = append(stored, j.nextRound)
+	}
+	o.record(j, e)
+	for _, other := range sent {
+		o.recordOnce(other, jobSent)
+	}
+	for _, other := range stored {
+		o.recordOnce(other, jobStored)
+	}
+}
+
+// interpret follows a program through the outcomes that its handler has seen. It returns the first call that has none, or has one
+// that is fatal, and the result up to there.
+func (o *flowOracle) interpret(j *flowJob) (next *flowCall, result string) {
+	result = j.name
+	for c := j.first; c != nil; {
+		seen := o.events[j].of(callReturns, c).last()
+		switch {
+		case c.verb == verbGiveUp:
+			c = c.then
+			continue
+		case seen.at == 0:
+			return c, result
+		}
+		result += fmt.Sprintf(" %s=%v", c.name, seen.outcome)
+		switch {
+		case seen.outcome.failure == nil:
+			c = c.then
+		case c.isFatal && (c.verb == verbTry || slices.Contains(seen.outcome.values, answerDead)):
+			return c, result
+		default:
+			c = c.otherwise
+		}
+	}
+	return nil, result
+}
+
+// mayBeRevived reports whether a job may have died after a moment, and come back.
+func (o *flowOracle) mayBeRevived(j *flowJob, since int) bool {
+	return len(o.ordersFor(j, o.events[j].after(since).firstAt(jobDies), orderRetry)) > 0
+}
+
+// mayBeRenewed reports whether a step that has failed may have got new attempts. It gets none once the handler has gone on.
+func (o *flowOracle) mayBeRenewed(j *flowJob, c *flowCall) bool {
+	returns := o.events[j].of(callReturns, c)
+	seen := returns.last()
+	if seen.outcome.failure == nil {
+		return false
+	}
+	for _, e := range o.events[j].of(callBegins, nil) {
+		if slices.ContainsFunc(returns, func(r flowEvent) bool { return r.attempt == e.attempt && r.at < e.at }) {
+			return false
+		}
+	}
+	return o.mayBeRevived(j, seen.at)
+}
+
+// mayBeStopped reports whether the operator may have cancelled or replaced a job, or an earlier round of it.
+func (o *flowOracle) mayBeStopped(j *flowJob) bool {
+	return len(o.ordersFor(j, o.events[j.firstRound].firstAt(jobSent), orderCancel, orderReplace)) > 0
+}
+
+// mayBeDisplaced reports whether a later job has taken the id of a dead one, which RunNow then finishes.
+func (o *flowOracle) mayBeDisplaced(j *flowJob) bool {
+	isRival := func(later *flowJob) bool { return later.firstRound != j.firstRound }
+	return o.events[j].has(jobDies) && slices.ContainsFunc(o.successors(j), isRival)
+}
+
+func (o *flowOracle) checkStart(j *flowJob) {
+	events := o.events[j]
+	o.require(events.has(jobSent), j, "start: the job has not been sent")
+	o.require(!events.has(jobDuplicate), j, "start: a duplicate runs")
+	o.require(!events.has(finishReturns), j, "start: a finished job runs")
+	if death := events.of(jobDies, nil).last(); death.at > 0 && !events.after(death.at).has(jobStarts) {
+		mayBeUnsaved := o.isCutShort(j, death) || o.hasFault(death.at, notYet)
+		o.require(mayBeUnsaved || o.mayBeRevived(j, death.at-1), j, "start: a dead job runs")
+	}
+
+	// An order also stops the later rounds of the jobs that it finds.
+	storedAt := o.events[j.firstRound].firstAt(jobStored)
+	for _, order := range o.ordersFor(j, storedAt, orderCancel, orderReplace, orderRetry) {
+		// A handler that has been called just before the order returns may report its start just after.
+		if !order.isDone || order.from < storedAt || !time.Now().After(order.end) {
+			continue
+		}
+		o.require(order.verb == orderRetry, j, "succession: the job starts after %s has returned", order.verb)
+		if slices.Contains(order.dead, j) {
+			isLast := !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool { return slices.Contains(order.dead, later) })
+			o.require(isLast, j, "succession: the job has come back, and is not the last dead one of its id")
+		}
+	}
+}
+
+func (o *flowOracle) checkToken(step flowStep, token string) {
+	if earlier, ok := o.tokens[step]; ok {
+		o.require(token == earlier, step.job, "token: %s has changed to %s", earlier, token)
+	}
+	if owner, ok := o.owners[token]; ok {
+		o.require(owner == step, step.job, "token: %s is also that of %s", token, owner.job.name)
+	}
+	o.tokens[step] = token
+	o.owners[token] = step
+}
+
+// restore forgets all after a backup. A child or a round that the backup may lack is made again, as a new job.
+func (o *flowOracle) restore(backupAt int) {
+	jobs := slices.Clone(o.jobs)
+	o.forgetAfter(backupAt)
+	for _, j := range jobs {
+		if !o.events[j].has(jobStored) {
+			o.lostAt[j] = o.tick()
+		}
+	}
+	for step := range o.tokens {
+		if !o.events[step.job].has(jobStored) {
+			delete(o.tokens, step)
+		}
+	}
+}
+
+// runsOf returns the calls of a step's function that have led to no outcome yet.
+func (o *flowOracle) runsOf(j *flowJob, c *flowCall) flowEvents {
+	return o.events[j].after(o.events[j].of(callReturns, c).last().at).of(stepRuns, c)
+}
+
+// checkRun judges an effect.
+func (o *flowOracle) checkRun(j *flowJob, c *flowCall) {
+	next, _ := o.interpret(j)
+	if o.events[j].of(callReturns, c).last().at > 0 {
+		o.require(o.mayBeRenewed(j, c), j, "branch: %s runs again, though the handler has acted on its outcome", c.name)
+	} else {
+		o.require(c == next, j, "branch: %s runs, and is not the next call", c.name)
+	}
+
+	used := 0
+	for _, run := range o.runsOf(j, c) {
+		// A call that a fault has cut short counts only if it was the last one.
+		isCutShort := o.isCutShort(j, run)
+		if !isCutShort || used == c.maxAttempts-1 {
+			used++
+		}
+		if isCutShort {
+			continue
+		}
+		o.require(run.reply != replyDone && run.reply != replyRefused, j, "repeat: %s was %s, and runs again", c.name, run.reply)
+		delay := stepBackoff
+		if run.reply == replyBusy {
+			delay = stepRetryAfter
+		}
+		isHurried := len(o.ordersFor(j, run.at, orderRetry)) > 0
+		o.require(isHurried || time.Since(run.time) >= c.duration+delay, j, "repeat: %s runs before its delay is over", c.name)
+	}
+	o.require(used < c.maxAttempts, j, "repeat: %s has used its %d attempts, and runs again", c.name, c.maxAttempts)
+}
+
+// checkOutcome judges what a call returns: in a replay by what it has returned before, and otherwise by its own rules.
+func (o *flowOracle) checkOutcome(j *flowJob, c *flowCall, outcome flowOutcome) {
+	seen := o.events[j].of(callReturns, c).last()
+	isSame := slices.Equal(outcome.values, seen.outcome.values)
+	switch {
+	case c.verb == verbAll:
+		o.checkChildren(j, c, outcome, seen)
+	case isSame && len(o.runsOf(j, c)) == 0:
+	case seen.at > 0 && !(c.verb == verbTry && o.mayBeRenewed(j, c)):
+		o.require(false, j, "branch: %s returns %v, and has returned %v before", c.name, outcome, seen.outcome)
+	case c.verb == verbTry:
+		o.checkStep(j, c, outcome, seen)
+	case c.verb == verbSleep:
+		o.require(time.Since(o.events[j].of(callBegins, c).first().time) >= c.duration, j, "wait: %s ends early", c.name)
+	case c.verb == verbAwait:
+		o.checkSignal(j, c, outcome)
+	}
+}
+
+func (o *flowOracle) checkStep(j *flowJob, c *flowCall, outcome flowOutcome, seen flowEvent) {
+	runs := o.runsOf(j, c)
+	failure, hasFailed := errors.AsType[*job.StepError](outcome.failure)
+	if !hasFailed {
+		isSource := func(run flowEvent) bool {
+			return run.reply == replyDone && stepValue(run.attempt, c) == outcome.values[0]
+		}
+		o.require(slices.ContainsFunc(runs, isSource), j, "step: no call of %s has given %v", c.name, outcome)
+		return
+	}
+
+	// A fault can come between the counting of the last attempt and its call.
+	began := o.events[j].after(seen.at).of(callBegins, c).first()
+	hasFault := o.isCutShort(j, began) || o.hasFault(began.at, notYet)
+	isRefused := slices.ContainsFunc(runs, func(run flowEvent) bool { return run.reply == replyRefused })
+	isUsedUp := len(runs) >= c.maxAttempts || hasFault && len(runs) == c.maxAttempts-1
+	o.require(isRefused || isUsedUp, j, "step: %s has failed with attempts left", c.name)
+	for _, run := range o.events[j].of(stepRuns, c) {
+		o.require(run.reply != replyDone || o.isCutShort(j, run), j, "step: %s has succeeded, and returns %v", c.name, outcome)
+		hasEffect := run.reply == replyDone || run.reply == replyLost
+		o.require(!hasEffect || failure.InDoubt, j, "doubt: %s has had its effect, and is not InDoubt", c.name)
+	}
+}
+
+func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
+	// The deadline is set between the first call and the first wait. A queue counts in milliseconds.
+	events := o.events[j]
+	earliest := events.of(callBegins, c).first().time.Add(max(c.duration, 0))
+	isLate := func(signal *flowOrder) bool {
+		wait := events.of(callWaits, c).first()
+		return c.duration != 0 && wait.at > 0 && signal.began.After(wait.time.Add(max(c.duration, 0)+time.Millisecond))
+	}
+
+	for _, signal := range o.ordersFor(j, events.firstAt(jobSent), orderSignal) {
+		if signal.name != c.name {
+			continue
+		}
+		if signal.value == outcome.values[0] {
+			o.require(!isLate(signal), j, "signal: %s has come after the deadline, and counts", signal.value)
+			return
+		}
+		// While a job is open, no other has its id.
+		isForJob := signal.isDone && events.firstAt(jobStored) < signal.from && signal.to < events.firstAt(jobDies) && !o.mayBeStopped(j)
+		isInTime := c.duration == 0 || signal.end.Before(earliest)
+		o.require(!isForJob || !isInTime, j, "signal: %s is missed, and Await returns %v", signal.value, outcome)
+	}
+	o.require(outcome.failure != nil, j, "signal: %v was not for this job", outcome)
+	o.require(c.duration != 0 && !time.Now().Before(earliest), j, "wait: Await %s ends early", c.name)
+}
+
+func (o *flowOracle) checkChildren(j *flowJob, c *flowCall, outcome flowOutcome, seen flowEvent) {
+	o.require(len(outcome.values) == len(c.children), j, "child: %s has %d outcomes", c.name, len(outcome.values))
+	for i, answer := range outcome.values[:min(len(outcome.values), len(c.children))] {
+		child := c.children[i]
+		o.require(o.mayEndWith(child, answer), j, "child: %s has not ended with %q", child.name, answer)
+		if seen.at > 0 {
+			earlier := seen.outcome.values[i]
+			mayChange := earlier == answerDead && o.mayBeRevived(j, seen.at)
+			o.require(answer == earlier || mayChange, j, "branch: %s was %q, and is %q", child.name, earlier, answer)
+		}
+	}
+}
+
+// mayEndWith reports whether an answer can be true of a job.
+func (o *flowOracle) mayEndWith(j *flowJob, answer string) bool {
+	events := o.events[j]
+	switch answer {
+	case answerDead:
+		return events.has(jobDies)
+	case answerCancelled, answerUnknown:
+		isStopped := answer == answerCancelled && o.mayBeStopped(j)
+		return !events.has(finishReturns) && (isStopped || o.mayBeDisplaced(j))
+	}
+	return slices.ContainsFunc(events.of(finishBegins, nil), func(e flowEvent) bool { return e.text == answer })
+}
+
+// mayHoldID reports whether a job may have been open, or remembered, at some time since a moment.
+func (o *flowOracle) mayHoldID(j *flowJob, since int) bool {
+	return o.hasDedupWindow || o.events[j].firstAt(finishReturns) > since
+}
+
+// A flowTicket is a ticket as a user stores it.
+type flowTicket struct {
+	json []byte
+	at   int        // in the history
+	jobs []*flowJob // it names one of these; only for a duplicate can there be several
+}
+
+// enqueued judges the return of Enqueue, and returns the jobs that its ticket may name.
+func (o *flowOracle) enqueued(j *flowJob, isReplacement, isDuplicate bool) (named []*flowJob) {
+	sentAt := o.events[j].firstAt(jobSent)
+	for _, other := range o.line(j) {
+		if other.firstRound == j || !o.mayHoldID(other, sentAt) {
+			continue
+		}
+		named = append(named, other)
+		events := o.events[other]
+		isOpen := events.firstAt(jobStored) < sentAt && !events.has(finishBegins) && !events.has(jobDies) && !o.mayBeStopped(other)
+		o.require(!isOpen || isDuplicate, j, "duplicate: %s is open, and the job is no duplicate", other.name)
+	}
+	if !isDuplicate {
+		o.recordOnce(j, jobStored)
+		return []*flowJob{j}
+	}
+	o.require(!isReplacement && len(named) > 0 && !o.events[j].has(jobStarts), j, "duplicate: the job is none")
+	o.recordOnce(j, jobDuplicate)
+	return named
+}
+
+// checkTicket judges the answer of Result.
+func (o *flowOracle) checkTicket(t flowTicket, answer string, err error) {
+	if o.err != nil { // the ticket may name no job
+		return
+	}
+	isRight := slices.ContainsFunc(t.jobs, func(j *flowJob) bool {
+		if !o.events[j].has(jobSent) { // a restore has lost it
+			return answer == answerUnknown
+		}
+		// After a move, a job without an id may have another offset.
+		if answer == answerUnknown && (o.lostAt[j] > t.at || o.isMoved && j.id == "") {
+			return true
+		}
+		// The wait for a job that is replaced goes on with its successor.
+		mayBeReplaced := !o.events[j].has(finishReturns) && (o.mayBeStopped(j) || o.mayBeDisplaced(j))
+		return o.mayEndWith(j, answer) ||
+			mayBeReplaced && slices.ContainsFunc(o.successors(j), func(later *flowJob) bool { return o.mayEndWith(later, answer) })
+	})
+	o.require(isRight, t.jobs[0], "ticket: %s gives %q, %v", t.json, answer, err)
+}
+
+// mayStayDead reports whether a job has died of a child that can no longer succeed. Of a dead child, a parent learns nothing but
+// its success.
+func (o *flowOracle) mayStayDead(j *flowJob) bool {
+	next, _ := o.interpret(j)
+	return next != nil && slices.ContainsFunc(next.children, func(child *flowJob) bool {
+		isDismissed := !o.events[child].has(finishReturns) && (o.mayBeStopped(child) || o.mayBeDisplaced(child))
+		return o.events[child].has(jobDies) && (isDismissed || o.mayStayDead(child))
+	})
+}
+
+// checkEnd follows a "retry all" without faults, after which no job is open.
+func (o *flowOracle) checkEnd(dead []*flowJob) {
+	for _, j := range dead {
+		o.require(o.mayStayDead(j), j, "stuck: the job is dead again, though nothing fails any more")
+	}
+	for _, j := range o.jobs {
+		events := o.events[j]
+		isExcused := slices.Contains(dead, j) || o.mayBeStopped(j) || o.mayBeDisplaced(j)
+		if events.has(jobStored) && !isExcused {
+			o.require(events.has(finishBegins), j, "lost: the job has not finished")
+			o.recordOnce(j.nextRound, jobStored)
+		}
+	}
+}

@@ -1,0 +1,319 @@
+package crash
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// A user's program sees only what a plain interpreter of it allows: under the calls of an operator, and through stops, kills,
+// power cuts, restores and a move. Once nothing fails any more, one "retry all" finishes every job. (G20 to G24)
+//
+// The generator draws programs, the handler follows them, and the world breaks down around it. The handler and the operator, which
+// is in this file, report to the oracle. That judges each report by the history.
+func TestProgramsAsAModel(t *testing.T) {
+	first := kit.Seed(t)
+	counts := map[string]int{}
+	for seed := first; seed < first+uint64(kit.Rounds(8, 200)); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { playProgram(t, seed, counts) })
+		})
+	}
+	t.Log(counts)
+}
+
+// A flowOperator enqueues jobs, makes one call after the other, and decides on the faults.
+type flowOperator struct {
+	*flowWorld
+	generator flowGenerator
+	tickets   []flowTicket
+	signals   int
+	diligence float64 // the share of its chances at which it retries jobs; dead ones pile up if that is low
+}
+
+func playProgram(t *testing.T, seed uint64, counts map[string]int) {
+	r := random(seed, 52)
+	w := &flowWorld{T: t, seed: seed, r: r, counts: counts, oracle: newFlowOracle(), dir: engineDir, disk: newDisk(seed)}
+	w.hasServer = chance(r, 0.3)
+	w.oracle.hasDedupWindow = chance(r, 0.3)
+	w.config = job.Config{Name: "jobs", Logger: flowLogger, Topic: stream.TopicConfig{Partitions: between(r, 1, 3)}}
+	w.config.Queue = stream.QueueConfig{
+		MaxAttempts: -1, PerKey: r.IntN(2), Lease: 50 * flowTick, DrainTimeout: 12 * flowTick,
+		Backoff: func(int) time.Duration { return flowTick },
+	}
+	if w.oracle.hasDedupWindow {
+		w.config.Queue.DedupWindow = time.Hour
+	}
+	defer w.shutDown()
+	w.openEngine()
+	w.start()
+
+	op := &flowOperator{flowWorld: w, generator: flowGenerator{r: r}, diligence: pickFrom(r, 0.1, 1)}
+	const acts = 80
+	moveAt := r.IntN(3 * acts)
+	for i := range acts {
+		switch {
+		case i == moveAt:
+			op.do("moves", w.move)
+		case chance(r, 0.15):
+			op.breakSomething()
+		default:
+			op.act()
+		}
+		op.check()
+	}
+	op.heal()
+}
+
+func (op *flowOperator) do(name string, f func()) {
+	op.counts[name]++
+	f()
+}
+
+// check ends the run at the oracle's first complaint.
+func (op *flowOperator) check() {
+	op.judge(func(o *flowOracle) {
+		if o.err != nil {
+			op.Fatalf("seed %d (server: %v, moved: %v): %v", op.seed, op.hasServer, o.isMoved, o.err)
+		}
+	})
+}
+
+func (op *flowOperator) breakSomething() {
+	hasEngine := op.cluster == nil
+	switch n := op.r.IntN(100); {
+	case n < 20:
+		op.do("deploys", op.deploy)
+	case n < 35 && (op.hasServer || !hasEngine):
+		op.do("keeper crashes", op.crashKeeper)
+	case n < 45 && op.hasServer && hasEngine:
+		op.do("worker kills", op.killWorker)
+	case n < 70 || !hasEngine:
+		op.do("crashes", func() { op.crash(op.act) })
+	case n < 85 || op.backup == nil:
+		op.takeBackup()
+	default:
+		op.do("restores", op.restore)
+	}
+}
+
+// act makes a call, and may let time pass. Without that, the next call races with the handlers.
+func (op *flowOperator) act() {
+	r := op.r
+	sharedID := fmt.Sprint("shared", r.IntN(3))
+	switch n := r.IntN(100); {
+	case n < 20:
+		op.enqueue(pickFrom(r, "", "", op.generator.newID(), sharedID), false)
+	case n < 32:
+		op.enqueue(pickFrom(r, sharedID, sharedID, op.pickID(isUnderWay)), true)
+	case n < 57:
+		op.signal(pickFrom(r, op.pickID(isUnderWay), op.pickID(isAwaiting)), pickFrom(r, flowSignals[0], pickFrom(r, flowSignals...)))
+	case n < 73:
+		if chance(r, op.diligence) {
+			op.retry(pickFrom(r, stream.JobFilter{ID: op.pickID(isUnderWay)}, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))
+		}
+	case n < 77:
+		op.cancel(stream.JobFilter{ID: op.pickID(isUnderWay)})
+	case n < 78:
+		op.cancel(stream.JobFilter{Kind: pickFrom(r, flowKinds...)})
+	case n < 83:
+		op.isOutage.Store(chance(r, 0.4))
+	case n < 92: // a pause stands for busy workers
+		op.setPaused(chance(r, 0.25))
+	case len(op.tickets) > 0:
+		p := op.process
+		ticket := pickFrom(r, op.tickets...)
+		op.leftovers.Go(func() { _ = p.redeem(p.ctx, ticket) })
+	}
+	pause(op.process.ctx, pickFrom(r, 0, flowTicks(r, 1, 8)))
+}
+
+func isUnderWay(events flowEvents) bool { return events.has(jobStarts) && !events.has(finishBegins) }
+
+func isAwaiting(events flowEvents) bool {
+	last := events.of(callBegins, nil).last()
+	return last.at > 0 && last.call.verb == verbAwait && !events.after(last.at).has(callReturns)
+}
+
+// pickID returns the id of one of the last jobs that fit, if there is one.
+func (op *flowOperator) pickID(fits func(flowEvents) bool) string {
+	ids := []string{"shared0"}
+	op.judge(func(o *flowOracle) {
+		for _, j := range o.jobs {
+			if j.id != "" && fits(o.events[j]) {
+				ids = append(ids, j.id)
+			}
+		}
+	})
+	// One draw, whatever the number of ids, keeps the later ones the same in each run of a seed.
+	return ids[max(len(ids)-1-op.r.IntN(6), 0)]
+}
+
+// order reports a call to the oracle. Only a crash may make it fail.
+func (op *flowOperator) order(order *flowOrder, call func(ctx context.Context, q *job.Queue) error) {
+	p := op.process
+	if !p.observe(func(o *flowOracle) { o.beginOrder(order) }) {
+		return
+	}
+	err := call(p.ctx, p.queue)
+	p.observe(func(o *flowOracle) {
+		op.counts[string(order.verb)]++
+		o.endOrder(order, err == nil)
+		hasMissedJob := order.verb == orderSignal && errors.Is(err, stream.ErrUnknownJob)
+		hasMissedServer := p.hasLostServer && errors.Is(err, stream.ErrOutcomeUnknown)
+		if !hasMissedJob && !hasMissedServer {
+			kit.Check(op, err)
+		}
+	})
+}
+
+func (op *flowOperator) enqueue(id string, isReplacement bool) {
+	j := op.generator.job(id, op.r.IntN(3))
+	for _, member := range j.family() {
+		op.jobs.Store(member.name, member)
+	}
+	headers := []stream.Header{stream.JobID(id)}
+	if chance(op.r, 0.2) {
+		headers = append(headers, stream.NotBefore(time.Now().Add(flowTicks(op.r, 1, 10))))
+	}
+	order := &flowOrder{verb: orderEnqueue}
+	if isReplacement {
+		headers = append(headers, stream.Replace(pickFrom(op.r, 0, 0, 5*flowTick)))
+		order = &flowOrder{verb: orderReplace, id: id, replacement: j}
+	}
+
+	op.order(order, func(ctx context.Context, q *job.Queue) error {
+		op.process.observe(func(o *flowOracle) { o.recordOnce(j, jobSent) })
+		ticket, err := job.Kind[string]{Name: j.kind}.Enqueue(ctx, q, j.name, headers...)
+		if err == nil {
+			op.process.observe(func(o *flowOracle) {
+				stored := flowTicket{json: kit.Must(json.Marshal(ticket))(op), at: o.tick()}
+				stored.jobs = o.enqueued(j, isReplacement, ticket.Duplicate)
+				op.tickets = append(op.tickets, stored)
+			})
+		}
+		return err
+	})
+}
+
+func (op *flowOperator) signal(id, name string) {
+	op.signals++
+	value := fmt.Sprint("signal", op.signals)
+	op.order(&flowOrder{verb: orderSignal, id: id, name: name, value: value}, func(ctx context.Context, q *job.Queue) error {
+		return job.Signal(ctx, q, id, name, value)
+	})
+}
+
+func (op *flowOperator) retry(filter stream.JobFilter) {
+	dead := op.list(stream.JobDead)
+	op.order(&flowOrder{verb: orderRetry, id: filter.ID, dead: dead}, func(ctx context.Context, q *job.Queue) error {
+		_, err := q.Jobs().RunNow(ctx, filter)
+		return err
+	})
+}
+
+func (op *flowOperator) cancel(filter stream.JobFilter) {
+	op.order(&flowOrder{verb: orderCancel, id: filter.ID, kind: filter.Kind}, func(ctx context.Context, q *job.Queue) error {
+		_, err := q.Jobs().Cancel(ctx, filter)
+		return err
+	})
+}
+
+func (op *flowOperator) setPaused(isPaused bool) {
+	op.order(&flowOrder{verb: orderPause}, func(ctx context.Context, q *job.Queue) error {
+		if isPaused {
+			return q.Jobs().Pause(ctx)
+		}
+		return q.Jobs().Resume(ctx)
+	})
+}
+
+func (op *flowOperator) list(states ...stream.JobState) (jobs []*flowJob) {
+	p := op.process
+	for listed, err := range p.queue.Jobs().List(p.ctx, stream.JobFilter{States: states}) {
+		p.observe(func(o *flowOracle) {
+			kit.Check(op, err)
+			var name string
+			kit.Check(op, json.Unmarshal(listed.Value, &name))
+			planned, _ := op.jobs.Load(name)
+			j := planned.(*flowJob)
+			o.require(listed.State != stream.JobDead || o.events[j].has(jobDies), j, "death: %s", listed.LastError)
+			jobs = append(jobs, j)
+		})
+	}
+	return jobs
+}
+
+// redeem waits for the job of a stored ticket. It returns an error if it has got no answer.
+func (p *flowProcess) redeem(ctx context.Context, stored flowTicket) error {
+	ticket := job.Ticket{Queue: p.queue}
+	if err := json.Unmarshal(stored.json, &ticket); err != nil {
+		return err
+	}
+	result, err := job.Result[string](ctx, ticket)
+	answer := flowAnswer(result, err)
+	if answer == "" && err != nil {
+		return err
+	}
+	p.observe(func(o *flowOracle) { o.checkTicket(stored, answer, err) })
+	return nil
+}
+
+// flowPatience is more than any program takes, and less than the hour after which All looks at its children by itself.
+const flowPatience = 5 * time.Minute
+
+// heal ends the faults. Jobs still die of the failures that they have saved, and one "retry all" has to cure that.
+func (op *flowOperator) heal() {
+	op.isHealed.Store(true)
+	time.Sleep(10 * flowTick) // the client finds its server again
+	op.setPaused(false)
+	op.settle()
+	op.retry(stream.JobFilter{All: true})
+	op.settle()
+	dead := op.list(stream.JobDead)
+	op.judge(func(o *flowOracle) {
+		o.checkEnd(dead)
+		op.counts["jobs"] += len(o.jobs)
+	})
+
+	for _, ticket := range op.tickets {
+		ctx, cancel := context.WithTimeout(op.Context(), flowPatience)
+		err := op.process.redeem(ctx, ticket)
+		cancel()
+		op.judge(func(o *flowOracle) {
+			o.require(err == nil, ticket.jobs[0], "ticket: %s gives no answer: %v", ticket.json, err)
+		})
+		op.check()
+	}
+	op.check()
+}
+
+// settle waits until no job is open, and sends the signals that jobs wait for without a deadline.
+func (op *flowOperator) settle() {
+	for began := time.Now(); ; time.Sleep(10 * flowTick) {
+		synctest.Wait()
+		open := op.list(stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobRetrying, stream.JobInWork)
+		if len(open) == 0 {
+			return
+		}
+		for _, j := range open {
+			var next *flowCall
+			op.judge(func(o *flowOracle) {
+				o.require(time.Since(began) < flowPatience, j, "stuck: the job stays open")
+				next, _ = o.interpret(j)
+			})
+			if next != nil && next.verb == verbAwait && next.duration == 0 {
+				op.signal(j.id, next.name)
+			}
+		}
+		op.check()
+	}
+}
