@@ -91,6 +91,7 @@ var All = []Switch{
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored, ReceiptLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,
+	FailureForgotten, TicketUnchecked, OldVersionWins, ChildStaysDead,
 	RemoteLateMetadata, RemoteAhead, RemoteNoFence, RemoteVoidClaim, RemoteCollectLive, RemoteCollectClaims, RemoteAckEarly,
 	RemoteOpenUnfinished,
 }

@@ -60,6 +60,11 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.ChildUnreported: {"TestWorkflowsAsAModel", "3", "G16/G17"},
 	sabotage.ReplaceDropped:  {"TestWorkflowsAsAModel", "3", "G18"},
 
+	sabotage.FailureForgotten: {"TestProgramsAsAModel", "1", "branch"},
+	sabotage.TicketUnchecked:  {"TestProgramsAsAModel", "1", "ticket"},
+	sabotage.OldVersionWins:   {"TestProgramsAsAModel", "1", "succession"},
+	sabotage.ChildStaysDead:   {"TestProgramsAsAModel", "1", "stuck"},
+
 	sabotage.RemoteLateMetadata:   {"TestRemoteRestoresEveryIncrement", "1", "R1"},
 	sabotage.RemoteAhead:          {"TestRemoteRestoresEveryIncrement", "1", "R1: the directory is behind"},
 	sabotage.RemoteNoFence:        {"TestRemoteWriterCutOff", "1", "R5"},
