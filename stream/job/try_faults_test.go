@@ -116,3 +116,18 @@ func TestWaitForAJobThatHasLeftTheHistory(t *testing.T) {
 		r.wantUnknown(ticket)
 	})
 }
+
+func TestSleepWarnsOfTheLimitOfNotes(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, _ *textJob) error {
+			for i := range 9 { // the last one takes the job past the half
+				large := func(ctxType) (string, error) { return strings.Repeat("x", 1000_000), nil }
+				kit.Must(job.Try(ctx, fmt.Sprint(i), job.Retry{}, large))(r)
+			}
+			r.wantLog(0, "over half of its notes")
+			return job.Sleep(ctx, "rest", 0)
+		})
+		kit.Check(r, r.enqueue("a").Wait(r.Context()))
+		r.wantLog(1, "over half of its notes")
+	})
+}
