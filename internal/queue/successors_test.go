@@ -107,3 +107,14 @@ func TestAnnouncedReplacementHoldsBackItsID(t *testing.T) {
 		f.wantNoSuccessor()
 	})
 }
+
+// The announcement is durable, and a power cut has taken its record.
+func TestLostReplacementHoldsBackNothing(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.leave()
+		f.log.add(withID)
+		kit.Check(f, f.queue.Announce(f.Context(), "a", Place{jobs, 1}))
+		f.crash()
+		f.wantDrained("0/1")
+	})
+}

@@ -94,7 +94,8 @@ func TestStepStaysFailedAfterAFinishThatFails(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
 			_, err := r.try(ctx, "card", once, failFirst(1))
-			if r.record("finish"); r.count("finish") == 1 {
+			r.record("finish")
+			if r.count("finish") == 1 {
 				return j.Finish(ctx, strings.Repeat("x", stream.MaxJobValue))
 			}
 			return j.Finish(ctx, fmt.Sprint("declined: ", err != nil))
