@@ -10,9 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -60,9 +62,10 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	}
 	logger := cmp.Or(o.config.Logger, slog.Default()).With("outbox", o.config.Name)
 	var pause time.Duration
+	clock := new(pruneClock)
 	for {
 		s := &session{
-			config: o.config, tables: o.tables, wake: o.wake, client: client, logger: logger,
+			config: o.config, tables: o.tables, wake: o.wake, client: client, logger: logger, clock: clock,
 			id: 1 + rand.Int64N(sessionLimit-1), rowLimit: maxRows,
 		}
 		err := s.run(ctx)
@@ -104,6 +107,7 @@ type session struct {
 	wake   <-chan struct{}
 	client stream.Client
 	logger *slog.Logger
+	clock  *pruneClock
 
 	id       int64
 	producer stream.Producer
@@ -208,7 +212,8 @@ func (s *session) maintain(ctx context.Context) (err error) {
 	if !s.pruning {
 		return nil
 	}
-	if s.pruning, err = s.tables.prune(ctx, now.Add(-s.config.Keep), now.Add(-s.config.KeepOnce)); err != nil {
+	reached := s.clock.reached(clockguard.Reading{Wall: now.UnixMilli(), At: now, Asleep: vfs.Asleep()})
+	if s.pruning, err = s.tables.prune(ctx, reached.Add(-s.config.Keep), reached.Add(-s.config.KeepOnce)); err != nil {
 		return fmt.Errorf("delete old rows: %w", err)
 	}
 	return nil
