@@ -286,6 +286,7 @@ func Replace(limit time.Duration) Header {
 // unique among the job's children. The record's topic must be one of the queue's.
 //
 // The parent learns of every end of its child; see Delivery.Child and Suspend. The first end stands, unless the parent dies
-// and is brought back: then it sees what has become of its dead children since. Cancelling a parent leaves its children running. In any other
-// record, the header has no effect. A cluster without FullQueues refuses the record with ErrUnsupported.
+// and is brought back: then it sees which of its dead children have succeeded since. Cancelling a parent leaves its children
+// running. In any other record, the header has no effect. A cluster without FullQueues refuses the record with
+// ErrUnsupported.
 func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }

@@ -252,7 +252,9 @@ func storeOfAWorkflow(t testing.TB) *fakeStore {
 	table.AddOverdue(OverdueEntry{Key: -1, NotBefore: 2, Offset: 3})
 	table.SetLink(2, Link{place, "c"})
 	table.AddReport(2, End{Succeeded, []byte("v")})
-	table.AddToHistory(Ended{Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5, RecordTime: 3})
+	table.AddToHistory(Ended{
+		Offset: 3, End: End{Succeeded, []byte("v")}, ID: "i", Attempts: 2, Reason: "r", Started: 4, Time: 5, RecordTime: 3,
+	})
 	store.checkpoint(topic)
 	receipts := []Receipt{
 		{Offset: 1, Serial: 2, Time: 3, Name: "a", Value: []byte("v"), Children: []NamedChild{{"c", place}}},

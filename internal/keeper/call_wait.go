@@ -13,7 +13,9 @@ import (
 
 // WaitForJob is stream.Jobs.Wait, or with a place WaitFor. It waits through an outage of any length.
 func (c *Client) WaitForJob(ctx context.Context, queue string, t queue.Ticket) (stream.Job, error) {
-	wait := waitForTicketCall{waitCall: waitCall{jobArguments: jobArguments{t.ID, t.At}}, timestamp: t.Timestamp, checksum: int64(t.Checksum)}
+	wait := waitForTicketCall{
+		waitCall: waitCall{jobArguments: jobArguments{t.ID, t.At}}, timestamp: t.Timestamp, checksum: int64(t.Checksum),
+	}
 	if l, ok := client.LeaseOf[*lease](ctx); ok && l.worker.config.Group == queue {
 		wait.handler = &l.id
 	}

@@ -189,7 +189,8 @@ func decodeStrictly(data []byte, value any) error {
 	return decoder.Decode(value)
 }
 
-// compareShapes finds nulls that have become values, and arrays of another length. It leaves scalars alone, since a type may normalize them.
+// compareShapes finds nulls that have become values, and arrays of another length. It leaves scalars alone, since a type may
+// normalize them.
 func compareShapes(path string, stored, decoded any, by writer) error {
 	switch stored := stored.(type) {
 	case nil:
