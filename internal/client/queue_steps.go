@@ -27,6 +27,9 @@ type Memory struct {
 	WasInterrupted bool
 }
 
+// UnknownCount is the Count of a Memory from a keeper of 9c9eeab6.
+const UnknownCount = -1
+
 // RecalledNote is a note in a Memory.
 type RecalledNote struct {
 	Value []byte // nil if the job lacks the note

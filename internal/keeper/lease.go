@@ -239,7 +239,7 @@ func (l *lease) Recall(names []string) (client.Memory, error) {
 
 // recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
 func (l *lease) recallFromOlderKeeper(names []string) (client.Memory, error) {
-	memory := client.Memory{WasInterrupted: l.attempt > 1}
+	memory := client.Memory{Count: client.UnknownCount, WasInterrupted: l.attempt > 1}
 	for _, name := range names {
 		value, ok, err := l.Saved(name)
 		if err != nil {

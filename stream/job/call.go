@@ -83,14 +83,15 @@ func (c *call) claim() bool {
 
 func (c *call) recall(related string) (err error) {
 	names := []string{c.note()}
-	if related != "" {
+	mayHaveRelated := related != "" && (related != tryPrefix || !c.beganWithoutNotes())
+	if mayHaveRelated {
 		names = append(names, related+c.name)
 	}
 	if c.memory, err = internals.Recall(c.delivery, names...); err != nil {
 		return err
 	}
 	c.saved = c.memory.Notes[0].Value
-	if related != "" {
+	if mayHaveRelated {
 		c.related = c.memory.Notes[1]
 	}
 
@@ -99,6 +100,13 @@ func (c *call) recall(related string) (err error) {
 	c.mu.memory = cmp.Or(c.mu.memory, &c.memory)
 	c.mu.isLive = c.mu.isLive || c.isNew(related)
 	return nil
+}
+
+// beganWithoutNotes reports whether it is known that no earlier attempt has left a note. That saves each step a read.
+func (c *call) beganWithoutNotes() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.memory != nil && c.mu.memory.Count == 0
 }
 
 // isNew reports whether no earlier attempt has left a note of the call.
