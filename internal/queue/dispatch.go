@@ -116,7 +116,8 @@ func (q *Queue) settle(commitErr error) (served []*request) {
 			return true
 		}
 		r.leases = slices.DeleteFunc(r.leases, func(l *Lease) bool {
-			if commitErr != nil || l.job.Is(jobtable.Cancelled) {
+			// An overdue job keeps its attempt, since its successor has begun a new burst.
+			if commitErr != nil || l.job.Is(jobtable.Cancelled) && !l.job.MayStillSucceed() {
 				l.end(Ack{Type: Return})
 			}
 			return l.ended
