@@ -14,6 +14,34 @@
 //
 // The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
 // with other systems added, and the program in figures makes the figures of the manual.
+//
+// # Method
+//
+// The systems take turns within each round, and a figure is the median of the rounds. The manual marks a figure whose
+// rounds overlap with those of the best alternative. Runnel has its default settings. The machine is only a rough guide,
+// and Runnel can exceed it in a short burst.
+//
+// A measurement lasts for -time. In the rows of synced calls, Runnel works for at least -sustain, so that it pays for a
+// background sync too. The default is too short for the syncs that the journal postpones; -sustain 12s includes them.
+//
+// In the output, Flushes are those of the device, for all processes, and Verified counts the records that were read back.
+// The runner can count syncs only as root, with tracefs mounted, and its count of the disk's bytes includes what other
+// programs write. The script on-ext4 takes care of both. Its loop device adds to the time of each sync.
+//
+// Kafka does not sync before it acknowledges, so the comparable setting of Runnel is wire.Options.AckBeforeSync.
+//
+// # Go benchmarks
+//
+// These measure the rest. Run one with go test PACKAGE -run '^$' -benchtime 1x -timeout 0 -bench NAME.
+//
+//	./stream          QueueSteady        the rate, the disk's bytes and the heap of a queue that runs for long
+//	./stream          QueueBacklog       jobs that are scheduled, retrying, held or dead; -backlog sets their number
+//	./stream          QueueFirstRetries  retries from large compressed batches
+//	./stream          QueueIdleHeap      the heap of idle queues
+//	./stream          Metrics$           Metrics with many partitions
+//	./stream/web      Many, OpenPage     the screens of the web page, and what an open page costs a producer
+//	./stream/cluster  Produce            producing to Kafka, beside franz-go alone; it needs -kafka 1
+//	./cmd/runnel      Growth, Topics     every method of Admin and every command, at several sizes
 package main
 
 import (

@@ -1,5 +1,15 @@
 // Runnel looks inside a data directory and changes it, whether or not a program has it open.
 // See docs/operating/cli.md, or run runnel --help.
+//
+// # Cost
+//
+// A command costs about as much as the size of its result suggests, with these exceptions:
+//
+//   - On a closed directory, it first reads the metadata and lists the directories of the partitions. For each partition
+//     that it reads, it loads the indexes of the last segment. With --since it also looks at the end of each older segment.
+//   - If a program has the directory open but serves no socket, it reads the whole last segment of each partition that it
+//     needs. runnel topics then reads one file for each topic.
+//   - runnel txns on a closed directory opens every log that has records, and runnel verify reads everything.
 package main
 
 import (
