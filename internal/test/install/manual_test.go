@@ -136,7 +136,7 @@ func withoutTabs(code string) string { return strings.ReplaceAll(code, "\t", "")
 
 // pages lists the manual's files, relative to the module's root.
 func pages(t *testing.T) []string {
-	return append(findFiles(t, "docs", ".md"), "README.md", "CONTRIBUTING.md")
+	return append(findFiles(t, "docs", ".md"), "README.md", "CHANGELOG.md", "CONTRIBUTING.md")
 }
 
 // findFiles lists the files under dir whose names end in suffix. It skips hidden directories.
