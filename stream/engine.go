@@ -272,7 +272,18 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 //
 // An index that a crash has left incomplete is no damage: the engine builds it again when it needs it.
 //
-// Verify also logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
+// docs/reference/limits.md lists the damage that cannot be detected. Other damage is reported, but may have side effects:
+//
+//   - A transaction whose marker has more than one damaged byte counts as aborted, unless a snapshot or the metadata
+//     store still has its outcome.
+//   - If damage has cut a log, a named producer's LastSequence follows the remaining records. If none of its records
+//     remain, it may be ahead of them.
+//   - After a kill during a failing sync, the unsynced records that were lost are reported as damage.
+//
+// Verify does not notice the loss of the metadata store's last write in a crash. If that write created a topic, the
+// engine sets the topic's directories aside, and never deletes them.
+//
+// Verify logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	ctx = usercode.OrBackground(ctx)
 	if report == nil {

@@ -46,6 +46,7 @@ type Options struct {
 	// MinFree is how many bytes appends must leave free on the file system, or fail with ErrDiskFull. 0: the lesser of
 	// 64 MiB and 5 % of the file system; negative: no minimum. Queues need space to work off a backlog of jobs with ids
 	// or due times, so appends leave that free too: about 256 bytes for each job, up to about 150 MB for a partition.
+	// MinFree has no effect on a file system that cannot report its free space.
 	MinFree int64
 	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
 	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.

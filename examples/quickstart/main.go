@@ -25,6 +25,19 @@
 // carries a checksum of the input up to its line, so a change is noticed and refused. Standard input cannot be read
 // again: each run adds its lines to those of earlier runs, and lines that a killed run had read but not stored are
 // gone.
+//
+// # Try it with kill -9
+//
+//	go build -o /tmp/quickstart ./examples/quickstart
+//	seq 1 3000000 > /tmp/runnel-lines
+//	rm -rf /tmp/runnel-kill
+//	for delay in 0.1 0.2 0.3 0.5 0.2 0.4 0.1; do
+//	  /tmp/quickstart -dir /tmp/runnel-kill /tmp/runnel-lines &
+//	  sleep $delay; kill -9 $!; wait $!
+//	done
+//	/tmp/quickstart -dir /tmp/runnel-kill /tmp/runnel-lines
+//
+// The last line is "3000000 lines counted".
 package main
 
 import (

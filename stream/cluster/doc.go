@@ -1,7 +1,8 @@
 // Package cluster implements stream.Client on an Apache Kafka cluster. A program that has outgrown one machine replaces
 // stream.Open with Connect.
 //
-// The doc comments of package stream apply, with these main differences. docs/reference/cluster-differences.md lists them all.
+// The doc comments of package stream apply, with these main differences. docs/reference/cluster-differences.md has more, and
+// the edge cases follow below.
 //
 //   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk.
 //   - A named producer writes in transactions. Only ReadCommitted consumers see each of its records once.
@@ -33,4 +34,62 @@
 //   - The membership of a consumer none of whose topics exists. franz-go would not join the group.
 //   - A consumer's fetches and positions. franz-go decodes a whole response at once, which can take thousands of times
 //     MaxBytes. It hides how far a position has passed markers and gaps, and wraps timestamps after the year 2262.
+//
+// # Edge cases of producers
+//
+//   - BatchSize is 1 MB by default, and each partition has one batch in flight at a time. That batch cannot be cancelled.
+//   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
+//   - Records without a key rotate over the partitions regardless of their backlog.
+//   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.
+//   - The time after which Kafka forgets a producer is producer.id.expiration.ms.
+//   - If a group commits outside a transaction that has its offsets, Kafka keeps the outside commit.
+//   - TransactionTimeout may not exceed the broker's limit, and the broker checks it only every 10 s. A timeout gives
+//     ErrFenced on Kafka 3, or after a broker's failure.
+//   - While a new producer takes over a transactional id, either producer can get ErrTxnAborted first. Kafka forgets an
+//     id that is unused for 7 days, and then no longer fences an old producer that has not yet got ErrFenced.
+//   - If one write of a named producer fails, all its buffered records fail. Its sequences never expire, but deleting the
+//     topic _runnel_sequences resets them. NewProducer fails unless that topic's cleanup.policy is compact.
+//
+// # Edge cases of consumers
+//
+//   - In a classic group, a rebalance waits for a busy member's poll. Assignors run on a background goroutine, a new
+//     group starts after 3 s, and SessionTimeout must be from 6 s to 30 min by default.
+//   - In Records, an interceptor gets one record at a time. Records and Batches also end after ErrFenced.
+//   - MinBytes applies to each broker separately. With a negative MaxWait, a poll returns only what earlier polls have
+//     fetched.
+//   - Consumers and Process leave out the header runnel.origin that Move has added. An engine's consumers show it.
+//   - Kafka lets a member commit any offset in any partition, so the client checks commits itself. SendOffsets can check
+//     the owner of a partition only for consumers of the same client. For those, it accepts a GroupMetadata from before a
+//     rebalance if the member has kept the partitions.
+//
+// # Edge cases of share groups
+//
+//   - NewQueue returns ErrUnsupported if the brokers cannot renew leases. The first job can take several seconds to
+//     arrive.
+//   - job.Open sets neither DeleteFinished nor KeepFinished, so give the topic a retention.
+//   - A transaction cannot commit after a record with NotBefore, JobID, Replace or Child was refused. Remove those
+//     headers from a record of another client before you forward it.
+//   - Rate limits each Queue value separately, and fetches a job at most 500 ms before its start.
+//   - A handler that overruns MaxRunTime keeps its job, but only its own client counts the overrun.
+//   - FromGroup needs Describe on that group. A queue with the same name as the group gives ErrUnsupported.
+//   - After the loss of the connection, a running handler's context ends with the cause ErrLeaseLost, usually within 5 s.
+//   - An acknowledgement of several jobs can fail in one partition and succeed in the others. Run only logs a lost
+//     acknowledgement. Pass Accept, Release and Reject the *Delivery that you got, not a copy. The reason of Reject goes
+//     only to the log.
+//   - In a queue's statistics, InWork and Waiting count only this client's jobs. All other unfinished jobs count as
+//     Ready, and Dead is 0. Oldest can miss a job that another client has leased.
+//   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for other topics. After a crash, it
+//     counts as open for 45 s.
+//   - If the broker is a server of stream/wire, the client refuses the same settings and headers. But the engine runs the
+//     queue, so the serving program's due times, ids and PerKey apply, and no job blocks a partition. The client's
+//     NewQueue overwrites the queue's MaxAttempts, Lease and DeadLetter.
+//
+// # Edge cases of Admin
+//
+//   - TopicConfig.Config and AlterTopic refuse the settings that only Kafka has; see Options.TopicDefaults. Topics that
+//     other tools have made usually keep their records for 7 days. Names that differ only in case do not collide.
+//   - If a response is lost, a call can return ErrTopicExists or ErrUnknownTopic for its own change.
+//   - To abort a transaction that the cluster has forgotten, use kafka-transactions.sh abort.
+//   - Transactions lists those of the whole cluster. Groups omits a classic group's leader and generation.
+//   - Metrics reports no groups or disk, and counts 0 topics, partitions and syncs.
 package cluster

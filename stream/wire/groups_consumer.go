@@ -31,6 +31,13 @@ const waitingInterval = 100 * time.Millisecond
 // consumerGroupHeartbeat serves the members that speak KIP-848. docs/reference/wire-differences.md lists the main
 // differences from Kafka 4.4. These are the others:
 //
+//   - A commit in a partition that another member owns or is about to get fails with STALE_MEMBER_EPOCH or
+//     ILLEGAL_GENERATION.
+//   - The heartbeat interval is 1 s, and 100 ms while partitions change owners. Kafka's is 5 s.
+//   - A partition moves as soon as its owner has given it up, not once that has given up all. It also moves at once from
+//     a static member that has closed.
+//   - A join or a leave gives a new assignment at once. From 128 members on, assignments are 1 ms for each member apart.
+//   - DescribeGroups describes such a group, where Kafka says GROUP_ID_NOT_FOUND.
 //   - A group's first epoch is 1, not 2. A member with nothing to give up is advanced to a new epoch at once, not in
 //     its next heartbeat. A response that changes only the epoch repeats the assignment.
 //   - A member that joins with a regular expression gets the matching topics at once, not in a later heartbeat.

@@ -50,7 +50,7 @@ func codeName(code int16) string {
 	return kerr.TypedErrorForCode(code).Message
 }
 
-// want compares an answer with Kafka's. A second text is Runnel's, where docs/reference/wire-differences.md says so.
+// want compares an answer with Kafka's. A second text is Runnel's, where the manual or package wire says so.
 func (s *sharer) want(what, got string, texts ...string) {
 	s.Helper()
 	want := texts[0]
