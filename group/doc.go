@@ -11,6 +11,21 @@
 //
 //	has a surplus ──── gives it up ────▶ enters the target's epoch ──── takes what is free ────▶ at its target
 //
+// This is how a local member B joins a group that has the member A:
+//
+//	new member B               Coordinator                         member A
+//	  |------ heartbeat -------->| epoch+1, new target                |
+//	  |<--- free partitions -----|------------- notify -------------->| woken in its poll
+//	  |                          |<----------- heartbeat -------------|
+//	  |                          |---------- what it keeps ---------->| commits, calls the listener
+//	  |<------- notify ----------|<---- heartbeat: what it owns ------|
+//	  |------ heartbeat -------->|                                    |
+//	  |<--- A's partitions ------|                                    |
+//
+// A heartbeat (heartbeat.go) notices changes of topics, computes the target if that is due (target.go), moves the member
+// towards it (reconcile.go), and saves the group (store.go). If the save fails, the member keeps what it has and repeats
+// the heartbeat. busy.go and reassign.go keep partitions from waiting for a member that is not polling.
+//
 // Remote members are Kafka clients. They send heartbeats all the time, and are removed after a session timeout without
 // one. Local members run in this process. They send a heartbeat only when they are notified or have changed, and the
 // consumer's poll timeout detects one that is stuck.

@@ -64,6 +64,19 @@
 //  4. Space is reserved in growing steps. A full disk is an error here and has no effect.
 //  5. The batch gets its offset and leader epoch, and is copied into the segment, indexed and published.
 //
+// # Syncs
+//
+// One sync of a log runs at a time, and covers all callers that arrived during the last one (flush.go). Before it syncs,
+// their leader waits briefly for the callers of the last sync to return; see package gather.
+//
+// # Reading
+//
+// The segment list is a copy-on-write B-tree behind an atomic pointer. A Cursor loads the log end, takes a reference on
+// the segment, and finds the batch through the index. It checks the CRC, the base offset and the leader epoch.
+//
+// The log and each cursor have a reference on a segment, which is unmapped when the last one is dropped. So files can be
+// unlinked or swapped at once: a reader finishes its old segment, and then looks up the next offset in the current list.
+//
 // # Retention and trimming
 //
 //  1. The active segment is rolled if it has reached its age, or if all of it has expired.

@@ -17,7 +17,21 @@ import (
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
-// consumer implements Consumer on an engine.
+// consumer implements Consumer on an engine. Its polls take turns, and each takes these steps:
+//
+//  1. consumer_poll.go makes a due commit, and takes part in a rebalance (consumer_group.go). Then it reads the
+//     partitions in rotation, so that a busy one starves no other.
+//  2. consumer_partition.go starts at the committed offset or by the reset policy. It reads up to the log end, the
+//     durable end or the last stable offset.
+//  3. consumer_decode.go copies the batch and checks the copy, so that later changes to the file cannot affect it. With
+//     Borrow, records usually point into the mapped file. A short poll after a seek reads only a part; see
+//     batch.PartCache.
+//  4. Interceptors run, and the position moves.
+//  5. With nothing to return, the poll arms a timer, registers as a watcher, checks again and sleeps. If no record comes,
+//     a loop closes its cursors and sleeps without the timer (consumer_idle.go).
+//
+// One queue keeps synchronous and asynchronous commits in order. Delivering a record arms a timer, which tells the poll
+// when an automatic commit is due.
 type consumer struct {
 	e *Engine
 	c ConsumerConfig

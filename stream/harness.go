@@ -9,6 +9,10 @@ import (
 )
 
 // harness implements broker.Clients: what package streamtest does to an engine from outside.
+//
+// A crash halts the disk, so that every later change fails with ErrClosed, and mutes the logger and the events. It then
+// marks each client closed, closes the broker, and opens an image of the disk. A new kind of client needs a kill method
+// that waits for nothing.
 type harness struct{ e *Engine }
 
 func (h harness) Kill() {

@@ -30,6 +30,9 @@
 // T6 and T7 happen with the next transaction, or shortly afterwards in the background. A crash before T4 aborts the
 // transaction. After a crash between T4 and T7 the markers are written again.
 //
+// If the outcome of T4 is unknown, the next call or a timer reads the store to find out. An offline partition gets its
+// marker when it is reopened, before any read. A repeated marker has no effect.
+//
 // A local producer runs in this process, and its transaction ends with the process. So nothing about the transaction is
 // stored before T4. If the next process finds it open in a log, no decision can come, and AbortOrphan aborts it. A
 // remote producer is a Kafka client and may outlive the process, so its partitions and offsets are synced to the store

@@ -1,29 +1,3 @@
-// Package broker is the in-process server half of Runnel. It joins logs, groups, transactions and metadata, and works
-// on raw batches. Broker has a field for each subject, such as Catalog for topics. Partitions take appends and reads, and
-// wake long polls. In the background it syncs logs and runs retention and compaction.
-//
-// Invariants
-//
-//   - One engine owns a directory: LOCK is held from the first byte read to the last byte written. A read-only engine
-//     (readonly.go) takes no lock and writes nothing.
-//   - After CreateTopic succeeds, the topic survives a crash. After DeleteTopic succeeds, the topic, its records and
-//     all offsets committed in it are gone, even if the name is reused.
-//   - A directory is removed only for a deletion that the metadata store knows of (delete.go). A directory that cannot
-//     be removed or set aside is reported and retried, and never fails Open.
-//   - A committed offset is never durable before the log is durable up to it.
-//   - A transaction that can no longer be decided is aborted when its log is opened, before any append.
-//   - A failed or damaged partition affects neither other partitions nor the host process.
-//   - A failed partition or metadata store is reopened in the same process, with retries until it works (retrier).
-//     Durable data survives, and the partition's leader epoch rises.
-//   - A named producer's sequence is durably checkpointed before the records that carry it are removed.
-//   - An append, wait or read uses one LogHandle, and never gets its result from a later one.
-//
-// Open does the following, in order: take the lock, acquire the remote copy, read RUNNEL, write back the journal, open the
-// metadata, remove the clean mark, finish interrupted deletions, set aside stray directories, recover dirty partitions.
-// Other partitions open on first use.
-//
-// Goroutines: the wheel's clock and its workers for timers and repairs, the flusher and its helpers, the cleaner,
-// the leaders of syncs whose callers may return early, and those of the remote copy. Close waits for all of them.
 package broker
 
 import (

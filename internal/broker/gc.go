@@ -19,6 +19,10 @@ import (
 //  1. The cleaner asks the readers what they need, and the log plans by that.
 //  2. Before each removal it asks again, since a reader may have joined or gone back. Then it makes the answers durable.
 //  3. A reader that arrives after that stops the removal or, if it has begun, waits for it: see AdmitReader.
+//
+// To make the answers durable, the cleaner flushes the queues and syncs the GC watermark, which covers the groups'
+// commits too. Gaps are normal below the watermark, so a queue reports no lost jobs there. The cleaner point does not
+// move, since queues would then read all their waiting jobs again.
 
 const (
 	// quietAfter is how long a partition's end and its slowest reader must stand still, until it counts as quiet.

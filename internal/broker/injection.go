@@ -66,7 +66,7 @@ type Clients interface {
 	ResumeDamaged(tp kafka.TopicPartition)
 }
 
-// Faults are those that a disk cannot aim at one call.
+// Faults are those that a disk cannot aim at one call. Besides, a slow write would hold Log.mu, which stops virtual time.
 type Faults interface {
 	// Commit is called before a commit of a transaction, or of offsets if txnID is empty. It returns whether the
 	// commit runs, and the error to report unless the commit has one of its own.

@@ -22,11 +22,28 @@
 //   - RUNNEL names the journal from before its first sync group until nothing needs it. Versions that do not know the
 //     journal refuse the directory for that time. A journal that RUNNEL does not name is ignored.
 //
+// # The way of a sync
+//
+//  1. A caller syncs its own file if more than MaxEnd of it is unsynced, or if its producer writes in bulk (inBulk in
+//     package stream). It also does so if no other file needs a sync, unless a crowd waits for this one (sharing.go).
+//  2. Otherwise it copies the unsynced end from the segment, checks the copy, and stages it (log/journal.go).
+//  3. A metadata batch joins the sync group of the records that it refers to, or a later one, and reaches pebble's own
+//     file only after that sync. If the journal refuses the batch, the store first waits until those records are durable
+//     (meta.Condition).
+//  4. The first caller to wait writes and syncs for all (syncgroup.go). If that fails, each caller syncs its own file.
+//  5. The broker's flusher syncs the segments themselves after 10 s, or when one of the journal's files is half full.
+//  6. After a crash, the broker writes the bytes back before it opens the store (broker.Replay). If only the process
+//     died, the segments lack nothing. They are then only compared, and the old journal stays until they are synced.
+//     Read-only engines and tools see the journal's bytes through a view of the file system.
+//
+// The journal is not kept in the store, because pebble would write each byte a third time, and producers would depend on
+// it.
+//
 // # Space
 //
 // There are two files, which are overwritten in turns: a sync is quickest where the file's blocks are already
 // allocated. Each turn is a generation. The owner of the journal syncs the targets in the background, which frees the
-// older file.
+// older file. A file grows to MaxFileBytes, or to a sixty-fourth of the file system if that is less.
 //
 // # Locks
 //

@@ -20,6 +20,7 @@
 //     Repair.
 //   - A key that may be lost never reads as an older value. It can be written again. Until then it reads as an error if
 //     essential in damage.go lists it, and as absent otherwise.
+//   - Every write passes changes.go, which records it for the remote copy.
 //
 // docs/reference/format.md lists all keys and their values. Package jobtable encodes those of the job tables.
 //

@@ -9,4 +9,14 @@
 //   - A Queue without work has no goroutine and no timer.
 //
 // Go cannot stop a goroutine, so a callback that never returns keeps its goroutine for ever.
+//
+// # Where callbacks run
+//
+//   - The callbacks of producers and commits run on a Queue of their client. Close leaves them behind after its context
+//     ends.
+//   - A listener, OnConsume and an assignor run on the polling goroutine. If one blocks, other calls give up at their
+//     limit, and Engine.Close leaves the consumer behind.
+//   - Events and the logger run on a Queue of the engine. Their caller may hold locks; see Queue.Notify.
+//
+// A call made inside a callback must not wait for that callback. Queue.IsCurrent identifies those calls.
 package usercode

@@ -89,4 +89,15 @@
 //   - The response to a share group's acknowledgement is sent once the acknowledgement is durable. A member of a share
 //     group changes no setting of its queue.
 //   - A malformed request, or a panic in its handler, closes its connection and nothing else.
+//
+// # How a connection is served
+//
+// One goroutine reads a connection's requests, handles them and responds (conn.go). Two APIs have their own paths:
+//
+//   - Produce is decoded in place, validated and appended from the read buffer. Responses that need a sync go to the
+//     connection's acker (produce_ack.go), while the next requests are appended. Any other request waits for the acker.
+//   - Fetch waits as a watcher, and then reads once. No cursor stays open: the segment remembers where recent fetches
+//     ended. Only a *net.TCPConn gets mapped bytes, because writev turns a memory fault into an error.
+//
+// share_members.go says how share groups are served.
 package wire
