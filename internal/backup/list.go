@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// fileList is the contents of BACKUP; see docs/reference/format.md.
+// fileList is the contents of BACKUP; see docs/dev/format.md.
 type fileList struct {
 	time  string
 	id    string

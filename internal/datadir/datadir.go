@@ -1,5 +1,5 @@
 // Package datadir knows the top level of an engine's directory: its names, its lock, and the file RUNNEL, which says
-// what state the directory is in. The broker and the backup share it. See docs/reference/format.md.
+// what state the directory is in. The broker and the backup share it. See docs/dev/format.md.
 package datadir
 
 import (

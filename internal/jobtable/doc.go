@@ -23,6 +23,6 @@
 //   - Put reads before it changes anything. It needs no read to end the attempt of a job.
 //   - Every commit has all changes so far. After a failed one, the next is a checkpoint.
 //
-// docs/reference/format.md has the stored bytes. Nothing here is safe for concurrent use, but a Topic may be used while
+// docs/dev/format.md has the stored bytes. Nothing here is safe for concurrent use, but a Topic may be used while
 // a batch that it has filled is being committed.
 package jobtable

@@ -28,7 +28,7 @@ func wantBytes(t *testing.T, what string, got []byte, want string) {
 	kit.Eq(t, what, hex.EncodeToString(got), hex.EncodeToString(unhex(want)))
 }
 
-// The stored bytes are those of docs/reference/format.md. The first job, and the first two owners, are as 705e877 has them.
+// The stored bytes are those of docs/dev/format.md. The first job, and the first two owners, are as 705e877 has them.
 func TestStoredValues(t *testing.T) {
 	for want, job := range map[string]Job{
 		"064101 04 06 08 0a 0c 01 0e 02 69 72": {

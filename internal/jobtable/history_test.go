@@ -276,7 +276,7 @@ func TestRecordTimesOfAChunk(t *testing.T) {
 	wantCorrupt(t, "a missing time", decodeRecordTimes(unhex("00 06"), make([]Ended, 2)))
 }
 
-// The stored bytes are those of docs/reference/format.md.
+// The stored bytes are those of docs/dev/format.md.
 func TestStoredKeysOfAWorkflow(t *testing.T) {
 	const place = "00000000000000000000000000000001 04 06"
 	want := map[string]string{

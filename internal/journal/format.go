@@ -17,7 +17,7 @@ type Target struct {
 	Number int64
 }
 
-// header begins a sync group; see docs/reference/format.md.
+// header begins a sync group; see docs/dev/format.md.
 type header struct {
 	// id is the journal's. It is random, so the bytes of a record that an earlier generation has left in the file never
 	// pass for a sync group.

@@ -22,7 +22,7 @@
 //     essential in damage.go lists it, and as absent otherwise.
 //   - Every write passes changes.go, which records it for the remote copy.
 //
-// docs/reference/format.md lists all keys and their values. Package jobtable encodes those of the job tables.
+// docs/dev/format.md lists all keys and their values. Package jobtable encodes those of the job tables.
 //
 // Crash behaviour is pebble's: after a crash the store has every synced write and a prefix of the others. After
 // Close, no write is only in pebble's write-ahead log.

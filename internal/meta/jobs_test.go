@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The stored bytes are those of docs/reference/format.md. Package jobtable tests what follows the prefix.
+// The stored bytes are those of docs/dev/format.md. Package jobtable tests what follows the prefix.
 func TestPrefixOfJobs(t *testing.T) {
 	prefix := PartitionID{TopicID{15: 1}, 2}.jobsPrefix("q")
 	kit.Eq(t, "prefix", fmt.Sprintf("%x", prefix), fmt.Sprintf("0b%032x%08x0171", 1, 2))

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// The stored bytes are those of docs/reference/format.md.
+// The stored bytes are those of docs/dev/format.md.
 func TestQueueFormat(t *testing.T) {
 	p := PartitionID{TopicID{15: 1}, 2}
 	r := QueueRun{3, 5, RecordStatus{Dead, 1, 6, 7, 8, "r"}}

@@ -232,7 +232,7 @@ const maxOpenFiles = 64
 
 // PebbleFormat is pebble's format major version of a new store, whatever the pebble that the program is built with
 // could write: an older version of Runnel, with its older pebble, can still read what this one writes. It rises only
-// together with the version in RUNNEL (docs/reference/format.md, "Changing the format").
+// together with the version in RUNNEL (docs/dev/format.md, "Changing the format").
 const PebbleFormat pebble.FormatMajorVersion = 24
 
 // checkFormat refuses a store with a format above PebbleFormat, even if this program's pebble could open it.

@@ -1,5 +1,5 @@
 // Package replica keeps a copy of an engine in an object store, restores it, and decides which of several instances may
-// write to it. The package sees the broker through Source. docs/reference/format.md describes the objects.
+// write to it. The package sees the broker through Source. docs/dev/format.md describes the objects.
 //
 // # Terms
 //

@@ -1,5 +1,5 @@
 // Package statelog keeps the metadata store of a queue in one partition of a Kafka topic. A Reader fills an empty store from it,
-// and a Writer appends the store's changes. docs/reference/format.md has the bytes.
+// and a Writer appends the store's changes. docs/dev/format.md has the bytes.
 //
 // A writer first appends a claim, whose offset is its term. All its records name that term, and readers ignore those that follow
 // a later claim. A writer whose records get higher offsets than it expects reads the gap, and stops if it finds a claim, or

@@ -14,7 +14,7 @@
 // # What is stored
 //
 // A Scheduler has a compacted topic with a record for each job, which includes its last tick. One transaction writes a
-// tick's record and the job's new record. docs/reference/format.md has the bytes.
+// tick's record and the job's new record. docs/dev/format.md has the bytes.
 //
 // With Run, each job has a named producer, "cron.<Name>", and all its state is in that producer's sequences.
 // Sequences outlast their records, so retention does no harm.

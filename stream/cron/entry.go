@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// entry is a job of a Scheduler, as the last record with its name has it. docs/reference/format.md has the bytes. Only
+// entry is a job of a Scheduler, as the last record with its name has it. docs/dev/format.md has the bytes. Only
 // the last four fields change: a new record makes a new entry.
 type entry struct {
 	name       string

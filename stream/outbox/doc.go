@@ -28,7 +28,7 @@
 //  2. It takes the mark from each row whose list the engine lacks, because the engine was restored. Numbers alone would
 //     not tell that: a restored engine would go on to use the numbers of the lost lists.
 //
-// docs/reference/format.md describes the tables and the topic.
+// docs/dev/format.md describes the tables and the topic.
 //
 // # Not promised
 //

@@ -15,7 +15,7 @@ import (
 const (
 	tokenHeader = kafka.HeaderOutbox
 
-	// recordVersion is the first byte of the column record. docs/reference/format.md has the rest.
+	// recordVersion is the first byte of the column record. docs/dev/format.md has the rest.
 	recordVersion = 1
 	// absent stands for a zero Timestamp, and is the length of nil bytes.
 	absent = -1

@@ -41,7 +41,7 @@ func TestRecordsSurviveTheirColumn(t *testing.T) {
 	}
 }
 
-// Databases and engines hold these forms, so they must not change. docs/reference/format.md describes them.
+// Databases and engines hold these forms, so they must not change. docs/dev/format.md describes them.
 func TestStoredForms(t *testing.T) {
 	const token = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	kit.Eq(t, "column", hex.EncodeToString(encodeRecord(sampleRecords[3])), "0106d00f026b0a76616c756506026101000002610200")

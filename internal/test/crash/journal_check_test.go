@@ -64,7 +64,7 @@ func (t *journalTally) String() string {
 	return fmt.Sprint(t.counts)
 }
 
-// The layout of a round's header, from docs/reference/format.md.
+// The layout of a round's header, from docs/dev/format.md.
 const (
 	roundGenerationAt = 8
 	roundLengthAt     = 16

@@ -112,7 +112,7 @@ func randomBytes(r *rand.Rand, n int) []byte {
 }
 
 // Kafka's tool reads the parts of the format that are Kafka's after a clean shutdown: segments, indexes (also with
-// index.interval.bytes=0) and producer state. See docs/reference/format.md.
+// index.interval.bytes=0) and producer state. See docs/dev/format.md.
 func TestKafkaDump(t *testing.T) {
 	needKafkaDump(t)
 	r := random(kit.Seed(t), 77)

@@ -23,7 +23,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Names of docs/reference/format.md.
+// Names of docs/dev/format.md.
 const (
 	fileBackup   = "BACKUP" // describes the store, so it goes with it
 	fileMetadata = "partition.metadata"
