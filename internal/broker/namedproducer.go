@@ -61,7 +61,7 @@ func (n *NamedProducer) set(id int64, epoch int16) {
 }
 
 // OpenNamedProducer makes the caller the only live instance of the named producer: earlier ones get kafka.ErrFenced
-// from now on.
+// from now on. The log alone would fence them only after the new instance's first write. The epoch is durable by the return.
 func (ps *Producers) OpenNamedProducer(name string) (n *NamedProducer, id int64, epoch int16, err error) {
 	if err := ps.b.beginWriteCall(); err != nil {
 		return nil, 0, 0, err
