@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // members parses one line per member: id, topics, and after a bar its partitions in generation 1.
@@ -99,9 +100,7 @@ type javaCase struct {
 func javaCases(t *testing.T) (cases []javaCase) {
 	t.Helper()
 	file, err := os.Open("testdata/kafka/assignments.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer file.Close()
 	lines := bufio.NewScanner(file)
 	for n := 1; lines.Scan(); n++ {
@@ -139,11 +138,7 @@ func javaCases(t *testing.T) (cases []javaCase) {
 
 func number(t *testing.T, s string) int64 {
 	t.Helper()
-	n, err := strconv.ParseInt(s, 10, 32)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
+	return kit.Must(strconv.ParseInt(s, 10, 32))(t)
 }
 
 func dash(s string) string {

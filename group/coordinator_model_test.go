@@ -291,7 +291,7 @@ func (h *history) converge() error {
 			return err
 		}
 	}
-	h.advance(time.Minute) // ids that were given out are awaited too
+	kit.Advance(time.Minute) // ids that were given out are awaited too
 	if d := h.describe(); d.State != Empty || len(d.Members) > 0 {
 		return fmt.Errorf("%+v", d)
 	}

@@ -26,12 +26,12 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 			leader, f, s := b.remote("leader"), b.remote("f"), b.remote("s").withInstanceID("i")
 			b.stable(leader, f, s)
 			before := b.describe()
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			b.restart(how)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(before) {
 				b.Fatalf("%+v\nwas %+v", after, before)
 			}
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			for _, a := range []*actor{leader, f, s} {
 				kit.Check(b, a.heartbeat())
 				kit.Check(b, a.fence())
@@ -42,7 +42,7 @@ func TestRestartOfRemoteMembers(t *testing.T) {
 			}
 			id := f.identity()
 			id.Generation--
-			b.wantErr(b.fence(id), illegal)
+			kit.Is(b, b.fence(id), illegal)
 			b.wantState(Stable, leader, f, s)
 			b.wantAfter(session, "all are out", func() bool { return !b.has(leader) && !b.has(f) && !b.has(s) })
 			if d := b.describe(); d.State != Empty || d.Generation <= before.Generation {
@@ -83,13 +83,13 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 			b.stable(a, n)
 			b.storeAsLocal(a, n)
 			generation := b.describe().Generation
-			b.advance(time.Minute)
+			kit.Advance(time.Minute)
 			b.restart(how)
 			if d := b.describe(); d.State != Empty || d.Generation <= generation || d.EmptySince != time.Now().UnixMilli() {
 				b.Fatalf("%+v", d)
 			}
-			b.wantErr(a.heartbeat(), unknown)
-			b.wantErr(a.fence(), unknown)
+			kit.Is(b, a.heartbeat(), unknown)
+			kit.Is(b, a.fence(), unknown)
 			kit.Check(b, b.fence(Identity{Group: groupName, Generation: -1}))
 			next := b.steady("next")
 			b.stable(next)
@@ -104,8 +104,8 @@ func TestRestartWithoutLocalMembers(t *testing.T) {
 			generation := b.describe().Generation
 			b.restart(how)
 			b.wantState(PreparingRebalance, f, g)
-			b.wantErr(a.heartbeat(), unknown)
-			b.wantErr(f.heartbeat(), again)
+			kit.Is(b, a.heartbeat(), unknown)
+			kit.Is(b, f.heartbeat(), again)
 			kit.Check(b, g.fence())
 			joins := []*call[Joined]{f.join(), g.join()}
 			for _, j := range joins {
@@ -141,7 +141,7 @@ func TestRestartOfStaticMembers(t *testing.T) {
 			before := b.describe()
 			b.restart(how)
 			b.wantState(Stable, leader, s)
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			lead, next := leader.nextInstance(), s.nextInstance()
 			lead.r.Protocols = append(lead.r.Protocols, Protocol{Name: "that was not written"})
 			for _, x := range []struct{ is, was *actor }{{next, s}, {lead, leader}} {
@@ -152,12 +152,12 @@ func TestRestartOfStaticMembers(t *testing.T) {
 				if y := x.is.sync().answer(); string(y.Assignment) != string(share(before.Generation, x.was.r.MemberID)) {
 					b.Fatalf("%+v", y)
 				}
-				b.wantErr(x.was.fence(), fenced)
+				kit.Is(b, x.was.fence(), fenced)
 			}
 			b.wantState(Stable, lead, next)
 			b.restart(how) // fenced ids stay fenced
-			b.wantErr(s.fence(), fenced)
-			b.wantErr(leader.heartbeat(), fenced)
+			kit.Is(b, s.fence(), fenced)
+			kit.Is(b, leader.heartbeat(), fenced)
 			b.wantState(Stable, lead, next)
 			b.wantAfter(session, "all are out", func() bool { return !b.has(lead) && !b.has(next) })
 			b.wantState(Empty)
@@ -177,11 +177,11 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			n := b.remote("n")
 			waiting := n.join()
 			b.restart(how)
-			b.wantErr(waiting.answer().Err, errClosed)
+			kit.Is(b, waiting.answer().Err, errClosed)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(stable) {
 				b.Fatalf("%+v\nwas %+v", after, stable)
 			}
-			b.wantErr(n.join().answer().Err, unknown)
+			kit.Is(b, n.join().answer().Err, unknown)
 			n.r.MemberID = ""
 			joins := []*call[Joined]{n.join(), leader.join(), f.join(), s.join()}
 			for _, j := range joins {
@@ -190,14 +190,14 @@ func TestRestartInTheMiddleOfARebalance(t *testing.T) {
 			b.wantState(CompletingRebalance, leader, f, s, n)
 			sync := f.sync()
 			b.restart(how)
-			b.wantErr(sync.answer().Err, errClosed)
+			kit.Is(b, sync.answer().Err, errClosed)
 			if after := b.describe(); fmt.Sprint(after) != fmt.Sprint(stable) {
 				b.Fatalf("%+v\nwas %+v", after, stable)
 			}
-			b.wantErr(f.heartbeat(), illegal)
-			b.wantErr(f.fence(), illegal)
-			b.wantErr(leader.sync().answer().Err, illegal)
-			b.wantErr(n.fence(), unknown)
+			kit.Is(b, f.heartbeat(), illegal)
+			kit.Is(b, f.fence(), illegal)
+			kit.Is(b, leader.sync().answer().Err, illegal)
+			kit.Is(b, n.fence(), unknown)
 			kit.Check(b, b.fence(old))
 			joins = []*call[Joined]{leader.join(), f.join(), s.join()}
 			for _, j := range joins {
@@ -220,8 +220,8 @@ func TestRestartBeforeTheFirstAssignment(t *testing.T) {
 			if d := b.describe(); d.State != Dead {
 				b.Fatalf("%+v", d)
 			}
-			b.wantErr(f.heartbeat(), unknown)
-			b.wantErr(s.fence(), unknown)
+			kit.Is(b, f.heartbeat(), unknown)
+			kit.Is(b, s.fence(), unknown)
 			next := s.nextInstance()
 			kit.Check(b, next.join().answer().Err)
 		})
@@ -242,9 +242,9 @@ func TestRestartOfAnEmptyGroup(t *testing.T) {
 			if how == inOrder && fmt.Sprint(after) != fmt.Sprint(before) {
 				b.Fatalf("%+v\nwas %+v", after, before)
 			}
-			b.advance(session)
+			kit.Advance(session)
 			b.wantState(Empty)
-			b.wantErr(f.heartbeat(), unknown)
+			kit.Is(b, f.heartbeat(), unknown)
 			n := b.remote("n")
 			b.stable(n)
 			if n.joined().Generation <= generation {

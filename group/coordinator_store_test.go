@@ -30,7 +30,7 @@ func (b *fixture) failStore() {
 	})
 	batch := b.store.NewBatch()
 	batch.DeleteGroup("another")
-	b.wantErr(batch.Commit(true), errMetaFailed)
+	kit.Is(b, batch.Commit(true), errMetaFailed)
 }
 
 // repairStore makes the disk and the store work again.
@@ -67,13 +67,13 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 				}
 			}
 			b.wantState(PreparingRebalance, leader, f, n, s)
-			b.wantErr(s.sync().answer().Err, again)
+			kit.Is(b, s.sync().answer().Err, again)
 			for _, m := range b.describe().Members {
 				if m.Assignment != nil {
 					b.Fatalf("%+v", m)
 				}
 			}
-			b.wantErr(f.heartbeat(), again)
+			kit.Is(b, f.heartbeat(), again)
 			joins = []*call[Joined]{n.join(), s.join(), leader.join(), f.join()}
 		}
 		b.repairStore()
@@ -82,7 +82,7 @@ func TestAssignmentCannotBeWritten(t *testing.T) {
 			b.Fatalf("%+v", leader.joined())
 		}
 		last = leader.joined().Generation
-		b.wantErr(b.fence(before), illegal)
+		kit.Is(b, b.fence(before), illegal)
 		b.restart(power)
 		b.wantState(Stable, leader, f, n, s)
 		joins = []*call[Joined]{leader.join(), n.join(), f.join(), s.join()}
@@ -102,8 +102,8 @@ func TestAssignmentCannotBeWrittenWithoutWaiters(t *testing.T) {
 		b.joinAll(leader, f)
 		waits := f.sync()
 		b.failStore()
-		b.wantErr(leader.sync().answer().Err, errMetaFailed)
-		b.wantErr(waits.answer().Err, errMetaFailed)
+		kit.Is(b, leader.sync().answer().Err, errMetaFailed)
+		kit.Is(b, waits.answer().Err, errMetaFailed)
 		b.wantAfter(session, "f is out", func() bool { return !b.has(f) })
 		b.wantAfter(rebalance-session, "leader is out", func() bool { return !b.has(leader) })
 		b.repairStore()
@@ -132,7 +132,7 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 	t.Run("tries again", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			leader, next := comesBack(b)
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			b.repairStore()
 			next.r.MemberID = ""
 			kit.Check(b, next.join().answer().Err)
@@ -154,7 +154,7 @@ func TestStaticMemberCannotBeWritten(t *testing.T) {
 			leader, _ := comesBack(b)
 			b.repairStore()
 			b.wantAfter(session, "it is out", func() bool { return len(b.describe().Members) == 1 })
-			b.wantErr(leader.heartbeat(), again)
+			kit.Is(b, leader.heartbeat(), again)
 		})
 	})
 }
@@ -167,16 +167,16 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 		"a bad Join": func(b *fixture) {
 			bad := b.remote("bad")
 			bad.r.SessionTimeout = 0
-			b.wantErr(bad.join().answer().Err, kafka.ErrSessionTimeout)
+			kit.Is(b, bad.join().answer().Err, kafka.ErrSessionTimeout)
 		},
 		"a Join that is not followed up": func(b *fixture) {
 			p := b.remote("p")
 			p.r.RequireMemberID = true
 			p.join()
-			b.advance(session)
+			kit.Advance(session)
 		},
 		"a removal that fails": func(b *fixture) {
-			b.wantErr(b.c.WithLock(groupName, func(Description) (bool, error) { return true, b.store.Err() }), errMetaFailed)
+			kit.Is(b, b.c.WithLock(groupName, func(Description) (bool, error) { return true, b.store.Err() }), errMetaFailed)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -198,10 +198,10 @@ func TestEmptinessCannotBeWritten(t *testing.T) {
 				if j.Err != nil || j.Generation <= last || len(j.Members) != 1 {
 					b.Fatalf("%+v", j)
 				}
-				b.wantErr(f.heartbeat(), unknown)
-				b.wantErr(f.fence(), unknown)
+				kit.Is(b, f.heartbeat(), unknown)
+				kit.Is(b, f.fence(), unknown)
 				b.syncAll(n)
-				b.advance(10 * time.Minute)
+				kit.Advance(10 * time.Minute)
 				b.wantState(Stable, n)
 			})
 		})
@@ -217,7 +217,7 @@ func TestGroupCannotBeRead(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		_, err := b.c.Describe(groupName)
-		b.wantErr(err, errMetaFailed)
+		kit.Is(b, err, errMetaFailed)
 		b.repairStore()
 		b.stable(b.steady("a"))
 	})
@@ -232,14 +232,14 @@ var endings = map[string]func(b *fixture) (end func()){
 	},
 	"its session ends": func(b *fixture) func() {
 		b.stable(b.remote("f"))
-		return func() { b.advance(session) }
+		return func() { kit.Advance(session) }
 	},
 	"it does not join again": func(b *fixture) func() {
 		a, n := b.steady("a"), b.steady("n")
 		b.stable(a)
 		n.join()
 		kit.Check(b, n.leave()) // the rebalance that it has begun waits for a
-		return func() { b.advance(rebalance) }
+		return func() { kit.Advance(rebalance) }
 	},
 	"it goes into a rebalance and leaves": func(b *fixture) func() {
 		a, f := b.steady("a"), b.remote("f")
@@ -323,8 +323,7 @@ func TestStartDoesNotSyncEachGroup(t *testing.T) {
 			b.disk.OnOp(nil)
 			for range 2 {
 				for i := range groups {
-					d, err := b.c.Describe(fmt.Sprint("g", i))
-					kit.Check(b, err)
+					d := kit.Must(b.c.Describe(fmt.Sprint("g", i)))(b)
 					if d.State != Empty || d.Generation != 8 || len(d.Members) > 0 {
 						b.Fatalf("%+v", d)
 					}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Callbacks run with no lock held: each can call the coordinator before the triggering call has returned.
@@ -14,16 +15,16 @@ func TestCallbacksMayCallBack(t *testing.T) {
 		a := b.steady("a")
 		var joined func(Joined)
 		synced := func(s Synced) {
-			b.wantErr(s.Err, nil)
+			kit.Is(b, s.Err, nil)
 			if rounds++; rounds < 5 {
 				b.c.Join(a.r, joined)
 			}
 		}
 		joined = func(j Joined) {
-			b.wantErr(j.Err, nil)
+			kit.Is(b, j.Err, nil)
 			a.r.MemberID = j.MemberID
 			id := Identity{Group: groupName, MemberID: j.MemberID, Generation: j.Generation}
-			b.wantErr(b.c.Heartbeat(id), nil)
+			kit.Is(b, b.c.Heartbeat(id), nil)
 			if _, err := b.c.Describe(groupName); err != nil {
 				b.Error(err)
 			}
@@ -47,25 +48,25 @@ func TestClose(t *testing.T) {
 			s.c.Close()
 			s.c.Close()
 			if sc.state != Dead && sc.state != Empty {
-				s.wantErr(waits.answer().Err, kafka.ErrClosed)
+				kit.Is(s, waits.answer().Err, kafka.ErrClosed)
 			}
-			s.wantErr(s.remote.join().answer().Err, kafka.ErrClosed)
+			kit.Is(s, s.remote.join().answer().Err, kafka.ErrClosed)
 			c := newCall[Synced](s.fixture, nil)
 			s.c.Sync(SyncRequest{Identity: id}, c.done)
-			s.wantErr(c.answer().Err, kafka.ErrClosed)
-			s.wantErr(s.c.Heartbeat(id), kafka.ErrClosed)
-			s.wantErr(s.fence(id), kafka.ErrClosed)
-			s.wantErr(s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
-			s.wantErr(s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
-			s.wantErr(s.c.WithLock(groupName, func(Description) (bool, error) {
+			kit.Is(s, c.answer().Err, kafka.ErrClosed)
+			kit.Is(s, s.c.Heartbeat(id), kafka.ErrClosed)
+			kit.Is(s, s.fence(id), kafka.ErrClosed)
+			kit.Is(s, s.fence(Identity{Group: groupName, Generation: -1}), kafka.ErrClosed)
+			kit.Is(s, s.c.Leave(groupName, id.MemberID, ""), kafka.ErrClosed)
+			kit.Is(s, s.c.WithLock(groupName, func(Description) (bool, error) {
 				s.Fatal("called")
 				return false, nil
 			}), kafka.ErrClosed)
 			_, err := s.c.Describe(groupName)
-			s.wantErr(err, kafka.ErrClosed)
+			kit.Is(s, err, kafka.ErrClosed)
 			_, err = s.c.Names()
-			s.wantErr(err, kafka.ErrClosed)
-			s.advance(time.Hour) // no timer is left
+			kit.Is(s, err, kafka.ErrClosed)
+			kit.Advance(time.Hour) // no timer is left
 		})
 	}
 }

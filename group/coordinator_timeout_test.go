@@ -12,10 +12,10 @@ import (
 // sync and commit renews the session (E2, E6).
 func TestSessionTimeout(t *testing.T) {
 	signs := map[string]func(b *fixture, a *actor){
-		"heartbeat": func(b *fixture, a *actor) { b.wantErr(a.heartbeat(), nil) },
-		"join":      func(b *fixture, a *actor) { b.wantErr(a.join().answer().Err, nil) },
-		"sync":      func(b *fixture, a *actor) { b.wantErr(a.sync().answer().Err, nil) },
-		"commit":    func(b *fixture, a *actor) { b.wantErr(a.fence(), nil) },
+		"heartbeat": func(b *fixture, a *actor) { kit.Is(b, a.heartbeat(), nil) },
+		"join":      func(b *fixture, a *actor) { kit.Is(b, a.join().answer().Err, nil) },
+		"sync":      func(b *fixture, a *actor) { kit.Is(b, a.sync().answer().Err, nil) },
+		"commit":    func(b *fixture, a *actor) { kit.Is(b, a.fence(), nil) },
 	}
 	for name, sign := range signs {
 		t.Run(name, func(t *testing.T) {
@@ -23,15 +23,15 @@ func TestSessionTimeout(t *testing.T) {
 				other, a := b.steady("other"), b.remote("a")
 				b.stable(other, a)
 				for range 3 {
-					b.advance(session - moment)
+					kit.Advance(session - moment)
 					sign(b, a)
 				}
-				b.advance(session / 20)
+				kit.Advance(session / 20)
 				sign(b, a)
 				b.wantAfter(session, "member is out", func() bool { return !b.has(a) })
-				b.wantErr(a.heartbeat(), kafka.ErrUnknownMember)
-				b.wantErr(a.fence(), kafka.ErrUnknownMember)
-				b.wantErr(other.heartbeat(), kafka.ErrRebalance)
+				kit.Is(b, a.heartbeat(), kafka.ErrUnknownMember)
+				kit.Is(b, a.fence(), kafka.ErrUnknownMember)
+				kit.Is(b, other.heartbeat(), kafka.ErrRebalance)
 			})
 		})
 	}
@@ -44,7 +44,7 @@ func TestSessionBeginsWithTheGeneration(t *testing.T) {
 		slow, f := b.steady("slow"), b.remote("f")
 		b.stable(slow)
 		j := f.join()
-		b.advance(session / 2)
+		kit.Advance(session / 2)
 		slow.join()
 		kit.Check(b, j.answer().Err)
 		b.wantAfter(session, "f is out", func() bool { return !b.has(f) })
@@ -57,15 +57,15 @@ func TestRefusalsDoNotProlongTheSession(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		other, a := b.steady("other"), b.remote("a")
 		b.stable(other, a)
-		b.advance(session - moment)
+		kit.Advance(session - moment)
 		id := a.identity()
 		id.Generation++
-		b.wantErr(b.c.Heartbeat(id), kafka.ErrIllegalGeneration)
-		b.wantErr(b.fence(id), kafka.ErrIllegalGeneration)
-		b.c.Sync(SyncRequest{Identity: id}, func(s Synced) { b.wantErr(s.Err, kafka.ErrIllegalGeneration) })
+		kit.Is(b, b.c.Heartbeat(id), kafka.ErrIllegalGeneration)
+		kit.Is(b, b.fence(id), kafka.ErrIllegalGeneration)
+		b.c.Sync(SyncRequest{Identity: id}, func(s Synced) { kit.Is(b, s.Err, kafka.ErrIllegalGeneration) })
 		r := a.r
 		r.Protocols = protocols("unsupported")
-		b.c.Join(r, func(j Joined) { b.wantErr(j.Err, kafka.ErrInconsistentProtocol) })
+		b.c.Join(r, func(j Joined) { kit.Is(b, j.Err, kafka.ErrInconsistentProtocol) })
 		b.wantAfter(moment, "member is out", func() bool { return !b.has(a) })
 	})
 }
@@ -79,7 +79,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 		kit.Check(b, waiting.answer().Err)
 		n := b.remote("n")
 		joins := []*call[Joined]{n.join(), a.join()}
-		b.advance(rebalance - moment) // of six sessions
+		kit.Advance(rebalance - moment) // of six sessions
 		for _, c := range joins {
 			c.waits()
 		}
@@ -89,7 +89,7 @@ func TestWaitingMembersDoNotExpire(t *testing.T) {
 			kit.Check(b, c.answer().Err)
 		}
 		syncs := []*call[Synced]{a.sync(), n.sync()}
-		b.advance(rebalance - moment)
+		kit.Advance(rebalance - moment)
 		for _, c := range syncs {
 			c.waits()
 		}
@@ -120,9 +120,9 @@ func TestJoinPhaseEnds(t *testing.T) {
 			b.Fatalf("%+v", j)
 		}
 		b.wantState(CompletingRebalance, a, static)
-		b.wantErr(late.heartbeat(), kafka.ErrUnknownMember)
-		b.wantErr(gone.heartbeat(), kafka.ErrUnknownMember)
-		b.wantErr(late.fence(), kafka.ErrUnknownMember)
+		kit.Is(b, late.heartbeat(), kafka.ErrUnknownMember)
+		kit.Is(b, gone.heartbeat(), kafka.ErrUnknownMember)
+		kit.Is(b, late.fence(), kafka.ErrUnknownMember)
 	})
 }
 
@@ -147,9 +147,9 @@ func TestSyncPhaseEnds(t *testing.T) {
 			b.joinAll(leader, a)
 			waiting := a.sync()
 			b.wantAfter(rebalance, "sync is answered", waiting.answered)
-			b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+			kit.Is(b, waiting.answer().Err, kafka.ErrRebalance)
 			b.wantState(PreparingRebalance, a)
-			b.wantErr(leader.sync().answer().Err, kafka.ErrUnknownMember)
+			kit.Is(b, leader.sync().answer().Err, kafka.ErrUnknownMember)
 			kit.Check(b, a.join().answer().Err)
 			b.syncAll(a)
 		})
@@ -160,12 +160,12 @@ func TestSyncPhaseEnds(t *testing.T) {
 			f.r.SessionTimeout = 10 * rebalance
 			b.joinAll(leader, a, f)
 			kit.Check(b, leader.sync().answer().Err)
-			b.advance(rebalance - moment)
+			kit.Advance(rebalance - moment)
 			b.wantState(Stable, leader, a, f)
 			kit.Check(b, f.sync().answer().Err)
 			b.wantAfter(moment, "a is out", func() bool { return !b.has(a) })
 			b.wantState(PreparingRebalance, leader, f)
-			b.wantErr(f.heartbeat(), kafka.ErrRebalance)
+			kit.Is(b, f.heartbeat(), kafka.ErrRebalance)
 		})
 	})
 	t.Run("in time", func(t *testing.T) {
@@ -173,9 +173,9 @@ func TestSyncPhaseEnds(t *testing.T) {
 			leader, a := b.steady("leader"), b.steady("a")
 			b.joinAll(leader, a)
 			kit.Check(b, leader.sync().answer().Err)
-			b.advance(rebalance - moment)
+			kit.Advance(rebalance - moment)
 			kit.Check(b, a.sync().answer().Err)
-			b.advance(10 * rebalance)
+			kit.Advance(10 * rebalance)
 			b.wantState(Stable, leader, a)
 		})
 	})
@@ -195,9 +195,9 @@ func TestInitialDelay(t *testing.T) {
 	t.Run("arrivals", func(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			calls := []*call[Joined]{b.remote("a").join()}
-			b.advance(2 * time.Second)
+			kit.Advance(2 * time.Second)
 			calls = append(calls, b.remote("b").join(), b.steady("c").join())
-			b.advance(3 * time.Second) // in the second step
+			kit.Advance(3 * time.Second) // in the second step
 			calls = append(calls, b.remote("d").join())
 			b.wantAfter(4*time.Second, "generation begins", calls[0].answered) // with the third
 			for _, c := range calls {
@@ -213,7 +213,7 @@ func TestInitialDelay(t *testing.T) {
 			first.r.RebalanceTimeout = 10 * time.Second
 			j := first.join()
 			for range 9 {
-				b.advance(time.Second)
+				kit.Advance(time.Second)
 				b.remote("more").join()
 			}
 			j.waits()
@@ -231,7 +231,7 @@ func TestInitialDelay(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			a := b.remote("a")
 			a.join()
-			b.advance(delay)
+			kit.Advance(delay)
 			kit.Check(b, a.sync().answer().Err)
 			n := b.remote("n").join()
 			a.join()
@@ -242,7 +242,7 @@ func TestInitialDelay(t *testing.T) {
 		bubble(t, o, func(b *fixture) {
 			a := b.remote("a")
 			a.join()
-			b.advance(delay)
+			kit.Advance(delay)
 			kit.Check(b, a.leave())
 			j := b.remote("b").join()
 			b.wantAfter(delay, "generation begins", j.answered)
@@ -253,7 +253,7 @@ func TestInitialDelay(t *testing.T) {
 			a := b.remote("a")
 			j := a.join()
 			kit.Check(b, a.leave())
-			b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
+			kit.Is(b, j.answer().Err, kafka.ErrUnknownMember)
 			b.wantState(Empty)
 			b.wantAfter(delay, "generation begins", b.remote("n").join().answered)
 		})
@@ -270,11 +270,11 @@ func TestNewMemberExpiresInJoin(t *testing.T) {
 				b.stable(slow)
 				calls := []*call[Joined]{n.join(), static.join()}
 				if twice {
-					b.advance(time.Minute)
+					kit.Advance(time.Minute)
 					calls = append(calls, n.join(), static.join())
-					b.advance(-time.Minute + newMemberTimeout - moment)
+					kit.Advance(-time.Minute + newMemberTimeout - moment)
 				} else {
-					b.advance(newMemberTimeout - moment)
+					kit.Advance(newMemberTimeout - moment)
 				}
 				b.wantState(PreparingRebalance, slow, n, static)
 				b.wantAfter(moment, "the new ones are out", func() bool { return !b.has(n) && !b.has(static) })

@@ -25,7 +25,7 @@ func TestDescriptionBeforeTheFirstGeneration(t *testing.T) {
 		f.join()
 		n.join()
 		said(PreparingRebalance, "says to sticky", "says to range")
-		b.advance(rebalance)
+		kit.Advance(rebalance)
 		said(CompletingRebalance, "says to range", "says to range")
 	})
 }
@@ -85,12 +85,10 @@ func TestNamesAndDescriptions(t *testing.T) {
 		past.join()
 		past.sync()
 		kit.Check(b, past.leave())
-		names, err := b.c.Names()
-		kit.Check(b, err)
+		names := kit.Must(b.c.Names())(b)
 		got := map[string]State{}
 		for _, n := range names {
-			d, err := b.c.Describe(n)
-			kit.Check(b, err)
+			d := kit.Must(b.c.Describe(n))(b)
 			got[n] = d.State
 		}
 		if want := map[string]State{

@@ -41,7 +41,7 @@ func TestHeartbeatAdmission(t *testing.T) {
 			r := s.request()
 			tc.change(&r)
 			_, err := b.c.ConsumerHeartbeat(r)
-			b.wantErr(err, tc.want)
+			kit.Is(b, err, tc.want)
 			kit.Eq(b, "group", b.describe(), before)
 		}
 	})
@@ -55,9 +55,9 @@ func TestRevocationTimeout(t *testing.T) {
 		b.pollAll(slow)
 		b.pollAll(n)
 		b.failStore()
-		b.repeatFor(2*rebalance, func() { b.wantErr(slow.send(), errMetaFailed) })
+		b.repeatFor(2*rebalance, func() { kit.Is(b, slow.send(), errMetaFailed) })
 		b.repairStore()
-		b.repeatFor(rebalance-moment, func() { b.wantErr(slow.send(), nil) })
+		b.repeatFor(rebalance-moment, func() { kit.Is(b, slow.send(), nil) })
 		b.wantAfter(moment, "it is out", func() bool { return !slow.isIn(b.describe()) })
 		b.pollAll(n)
 		b.wantReads(map[*peer]int{n: 6})
@@ -74,9 +74,9 @@ func TestCommitOfAnEarlierOwnership(t *testing.T) {
 		kept, moved := a.reads[0], n.reads[0]
 		n.close()
 		b.pollAll(a)
-		b.wantErr(b.fence(old, kept), nil)
-		b.wantErr(b.fence(old, kept, moved), kafka.ErrStaleEpoch)
-		b.wantErr(b.fence(a.identity(), kept, moved), nil)
+		kit.Is(b, b.fence(old, kept), nil)
+		kit.Is(b, b.fence(old, kept, moved), kafka.ErrStaleEpoch)
+		kit.Is(b, b.fence(a.identity(), kept, moved), nil)
 	})
 }
 
@@ -141,10 +141,7 @@ func crowdMember(s style, topic string) *HeartbeatRequest {
 
 func (c *crowd) beat(rs ...*HeartbeatRequest) {
 	for _, r := range rs {
-		resp, err := c.c.ConsumerHeartbeat(*r)
-		if err != nil {
-			c.Fatal(err)
-		}
+		resp := kit.Must(c.c.ConsumerHeartbeat(*r))(c)
 		r.Generation, r.Owned = resp.Epoch, resp.Assignment
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // fakeTopics implements Topics.
@@ -386,6 +387,6 @@ func (b *fixture) repeatFor(d time.Duration, fn func()) {
 	for ; d > 0; d -= session / 2 {
 		fn()
 		synctest.Wait()
-		b.advance(min(d, session/2))
+		kit.Advance(min(d, session/2))
 	}
 }

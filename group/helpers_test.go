@@ -2,7 +2,6 @@ package group
 
 import (
 	"cmp"
-	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -338,9 +337,7 @@ func (b *fixture) stable(as ...*actor) {
 func (b *fixture) describe() Description {
 	b.Helper()
 	synctest.Wait()
-	d, err := b.c.Describe(groupName)
-	kit.Check(b, err)
-	return d
+	return kit.Must(b.c.Describe(groupName))(b)
 }
 
 // wantState requires a state and a set of members.
@@ -372,29 +369,15 @@ func (b *fixture) has(a *actor) bool {
 	return false
 }
 
-// advance advances virtual time.
-func (b *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
 // wantAfter requires that something becomes true when d has passed, and not a tick before.
 func (b *fixture) wantAfter(d time.Duration, what string, is func() bool) {
 	b.Helper()
-	b.advance(d - moment)
+	kit.Advance(d - moment)
 	if is() {
 		b.Fatalf("%s: not later than %v", what, d-moment)
 	}
-	b.advance(moment)
+	kit.Advance(moment)
 	if !is() {
 		b.Fatalf("%s: not after %v", what, d)
-	}
-}
-
-// wantErr requires a kind of error, nil for none.
-func (b *fixture) wantErr(err, kind error) {
-	b.Helper()
-	if kind == nil && err != nil || kind != nil && !errors.Is(err, kind) {
-		b.Fatalf("%v, want %v", err, kind)
 	}
 }

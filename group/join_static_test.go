@@ -24,13 +24,13 @@ func TestStaticMemberComesBack(t *testing.T) {
 			b.Fatalf("%+v", y)
 		}
 		b.wantState(Stable, leader, next)
-		b.wantErr(s.heartbeat(), fenced)
-		b.wantErr(s.fence(), fenced)
-		b.wantErr(s.sync().answer().Err, fenced)
-		b.wantErr(s.join().answer().Err, fenced)
-		b.wantErr(s.leave(), fenced)
+		kit.Is(b, s.heartbeat(), fenced)
+		kit.Is(b, s.fence(), fenced)
+		kit.Is(b, s.sync().answer().Err, fenced)
+		kit.Is(b, s.join().answer().Err, fenced)
+		kit.Is(b, s.leave(), fenced)
 		b.wantState(Stable, leader, next)
-		b.wantErr(next.fence(), nil)
+		kit.Is(b, next.fence(), nil)
 	})
 }
 
@@ -42,7 +42,7 @@ func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 		join := s.join()
 		next := s.nextInstance()
 		joins := []*call[Joined]{next.join()}
-		b.wantErr(join.answer().Err, fenced)
+		kit.Is(b, join.answer().Err, fenced)
 		joins[0].waits()
 		b.wantState(PreparingRebalance, leader, next)
 		joins = append(joins, leader.join())
@@ -52,7 +52,7 @@ func TestStaticMemberComesBackWhileItsLastInstanceWaits(t *testing.T) {
 		sync := next.sync()
 		third := next.nextInstance()
 		joins = []*call[Joined]{third.join()} // the leader has been told of the second
-		b.wantErr(sync.answer().Err, fenced)
+		kit.Is(b, sync.answer().Err, fenced)
 		b.wantState(PreparingRebalance, leader, third)
 		leader.join()
 		kit.Check(b, joins[0].answer().Err)
@@ -150,7 +150,7 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 	})
 	t.Run("in time", func(t *testing.T) {
 		gone(t, func(b *fixture, leader, s *actor) {
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			next := s.nextInstance()
 			kit.Check(b, next.join().answer().Err)
 			kit.Check(b, next.sync().answer().Err)
@@ -164,7 +164,7 @@ func TestStaticMemberIsAwaited(t *testing.T) {
 			n.r.RebalanceTimeout, leader.r.RebalanceTimeout = session, session
 			joins := []*call[Joined]{n.join(), leader.join()}
 			joins[0].waits()
-			b.advance(session / 2)
+			kit.Advance(session / 2)
 			joins = append(joins, s.nextInstance().join())
 			for _, j := range joins {
 				kit.Check(b, j.answer().Err)
@@ -192,10 +192,10 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		if j := leader.joined(); len(j.Members) != 3 {
 			b.Fatalf("%+v", j)
 		}
-		b.wantErr(s.heartbeat(), illegal) // it has to join
+		kit.Is(b, s.heartbeat(), illegal) // it has to join
 		kit.Check(b, leader.sync().answer().Err)
 		kit.Check(b, n.sync().answer().Err)
-		b.advance(rebalance) // nor is it out for not having asked for its assignment
+		kit.Advance(rebalance) // nor is it out for not having asked for its assignment
 		b.wantState(Stable, leader, s, n)
 		next := s.nextInstance()
 		j := next.join().answer()
@@ -212,8 +212,8 @@ func TestStaticMembersMissAGeneration(t *testing.T) {
 		n := b.steady("n")
 		j := n.join()
 		kit.Check(b, n.leave())
-		b.wantErr(j.answer().Err, kafka.ErrUnknownMember)
-		b.advance(3*rebalance - moment)
+		kit.Is(b, j.answer().Err, kafka.ErrUnknownMember)
+		kit.Advance(3*rebalance - moment)
 		b.wantState(PreparingRebalance, s1, s2)
 		b.wantAfter(moment, "s2 is out", func() bool { return !b.has(s2) })
 		b.wantAfter(2*rebalance, "s1 is out", func() bool { return !b.has(s1) })

@@ -70,7 +70,7 @@ func TestProtocolsChange(t *testing.T) {
 			}
 		}
 		a.r.Protocols = protocols("x")
-		b.wantErr(a.join().answer().Err, kafka.ErrInconsistentProtocol)
+		kit.Is(b, a.join().answer().Err, kafka.ErrInconsistentProtocol)
 		b.wantState(CompletingRebalance, a, f) // refused, but still a member
 		kit.Check(b, f.leave())
 		if j := a.join().answer(); j.Err != nil || j.Protocol != "x" {
@@ -96,7 +96,7 @@ func TestProtocolTypeOfAGroupThatAMemberIsAboutToJoin(t *testing.T) {
 		kit.Check(b, slow.leave()) // the last one; the rebalance waits for p
 		p.r.ProtocolType = "connect"
 		j := p.join()
-		b.advance(rebalance)
+		kit.Advance(rebalance)
 		if a := j.answer(); a.Err == nil && a.ProtocolType != "connect" {
 			b.Fatalf("%+v", a)
 		}
@@ -111,7 +111,7 @@ func TestGroupSize(t *testing.T) {
 		b.stable(a, s)
 		p.r.MemberID = p.join().answer().MemberID
 		for _, more := range []*actor{b.steady("more"), b.remote("more"), b.remote("more").withInstanceID("j")} {
-			b.wantErr(more.join().answer().Err, kafka.ErrGroupFull)
+			kit.Is(b, more.join().answer().Err, kafka.ErrGroupFull)
 		}
 		b.wantState(Stable, a, s)
 		next := s.nextInstance() // reuses a slot
@@ -120,7 +120,7 @@ func TestGroupSize(t *testing.T) {
 		for _, j := range joins {
 			kit.Check(b, j.answer().Err) // members of a full group go on
 		}
-		b.wantErr(b.steady("more").join().answer().Err, kafka.ErrGroupFull)
+		kit.Is(b, b.steady("more").join().answer().Err, kafka.ErrGroupFull)
 		kit.Check(b, a.leave())
 		n := b.steady("n")
 		n.join()
@@ -165,7 +165,7 @@ func TestLeader(t *testing.T) {
 		b.syncAll(as[1:]...)
 		as[3].r.Protocols = []Protocol{{"range", []byte("says to range")}, {"other", nil}} // changed
 		joins = []*call[Joined]{as[3].join(), as[2].join()}
-		b.advance(rebalance) // the leader does not come
+		kit.Advance(rebalance) // the leader does not come
 		for _, j := range joins {
 			kit.Check(b, j.answer().Err)
 		}
@@ -212,7 +212,7 @@ func TestRejoinOfAStableGroup(t *testing.T) {
 		}
 		j := leader.join()
 		j.waits()
-		b.wantErr(f.heartbeat(), kafka.ErrRebalance)
+		kit.Is(b, f.heartbeat(), kafka.ErrRebalance)
 		f.join()
 		if a := j.answer(); a.Generation != before.Generation+1 || len(a.Members) != 2 {
 			b.Fatalf("%+v", a)
@@ -235,14 +235,14 @@ func TestRejoinWhileTheAssignmentIsMade(t *testing.T) {
 		waiting := f.sync()
 		n := b.steady("n")
 		n.join()
-		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		kit.Is(b, waiting.answer().Err, kafka.ErrRebalance)
 		leader.join()
 		f.join()
 		b.wantState(CompletingRebalance, leader, f, n)
 		waiting = f.sync()
 		leader.r.Protocols = protocols("range", "more")
 		leader.join()
-		b.wantErr(waiting.answer().Err, kafka.ErrRebalance)
+		kit.Is(b, waiting.answer().Err, kafka.ErrRebalance)
 		b.wantState(PreparingRebalance, leader, f, n)
 	})
 }
@@ -255,7 +255,7 @@ func TestDuplicates(t *testing.T) {
 		n := b.steady("n")
 		joins := []*call[Joined]{n.join(), n.join(), f.join(), f.join(), n.join()}
 		for _, j := range []int{0, 1, 2} {
-			b.wantErr(joins[j].answer().Err, kafka.ErrRebalance)
+			kit.Is(b, joins[j].answer().Err, kafka.ErrRebalance)
 		}
 		joins[3].waits()
 		joins[4].waits()
@@ -265,7 +265,7 @@ func TestDuplicates(t *testing.T) {
 			kit.Check(b, j.answer().Err)
 		}
 		syncs := []*call[Synced]{f.sync(), f.sync(), n.sync()}
-		b.wantErr(syncs[0].answer().Err, kafka.ErrRebalance)
+		kit.Is(b, syncs[0].answer().Err, kafka.ErrRebalance)
 		kit.Check(b, leader.sync().answer().Err)
 		for _, s := range syncs[1:] {
 			kit.Check(b, s.answer().Err)
@@ -305,7 +305,7 @@ func TestPendingMember(t *testing.T) {
 		p := b.remote("p")
 		p.r.RequireMemberID = true
 		j := p.join().answer()
-		b.wantErr(j.Err, kafka.ErrMemberIDRequired)
+		kit.Is(b, j.Err, kafka.ErrMemberIDRequired)
 		if j.MemberID == "" || j.Generation != -1 {
 			b.Fatalf("%+v", j)
 		}
@@ -315,22 +315,22 @@ func TestPendingMember(t *testing.T) {
 	t.Run("joins", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			p := pend(b)
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			id := p.r.MemberID
 			j := p.join().answer()
 			kit.Check(b, j.Err)
 			if j.MemberID != id {
 				b.Fatalf("%+v, want %s", j, id)
 			}
-			b.advance(session - moment)
+			kit.Advance(session - moment)
 			b.wantState(CompletingRebalance, p)
 		})
 	})
 	t.Run("too late", func(t *testing.T) {
 		bubble(t, Options{}, func(b *fixture) {
 			p := pend(b)
-			b.advance(session)
-			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
+			kit.Advance(session)
+			kit.Is(b, p.join().answer().Err, kafka.ErrUnknownMember)
 			if d := b.describe(); d.State != Dead {
 				b.Fatalf("%+v", d) // nothing is left of it
 			}
@@ -341,7 +341,7 @@ func TestPendingMember(t *testing.T) {
 			a := b.steady("a")
 			b.stable(a)
 			pend(b)
-			b.advance(2 * session)
+			kit.Advance(2 * session)
 			b.wantState(Stable, a)
 		})
 	})
@@ -358,7 +358,7 @@ func TestPendingMember(t *testing.T) {
 			a := b.steady("a")
 			b.joinAll(a)
 			pend(b)
-			b.advance(2 * session)
+			kit.Advance(2 * session)
 			b.wantState(CompletingRebalance, a)
 		})
 	})
@@ -367,12 +367,12 @@ func TestPendingMember(t *testing.T) {
 			a, n := b.steady("a"), b.steady("n")
 			b.stable(a)
 			p := pend(b)
-			b.advance(time.Second)
+			kit.Advance(time.Second)
 			calls := []*call[Joined]{n.join(), a.join()}
 			calls[0].waits()
 			b.wantAfter(session-time.Second, "generation begins", calls[0].answered)
 			b.wantState(CompletingRebalance, a, n)
-			b.wantErr(p.join().answer().Err, kafka.ErrUnknownMember)
+			kit.Is(b, p.join().answer().Err, kafka.ErrUnknownMember)
 		})
 	})
 	t.Run("a rebalance goes on when it leaves", func(t *testing.T) {
@@ -466,7 +466,7 @@ func TestJoinAdmission(t *testing.T) {
 					a.r.MemberID = s.remote.r.MemberID
 					tc.change(s, &a.r)
 					j := a.join().answer()
-					s.wantErr(j.Err, tc.want)
+					kit.Is(s, j.Err, tc.want)
 					if j.Generation != -1 || j.MemberID != a.r.MemberID {
 						s.Fatalf("%+v", j)
 					}

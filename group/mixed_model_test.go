@@ -120,7 +120,7 @@ func (h *mixedHistory) step(p *peer) {
 	case n < 170:
 		h.act(p)
 	case n < 192:
-		h.advance(pick(h.r, busyAfter/2, busyAfter, time.Second, time.Second))
+		kit.Advance(pick(h.r, busyAfter/2, busyAfter, time.Second, time.Second))
 	case n < 193:
 		h.stall(p)
 	case n < 195:
@@ -282,7 +282,7 @@ func (h *mixedHistory) check() {
 	}
 	d, err := h.c.Describe(groupName)
 	if err != nil {
-		h.wantErr(err, errMetaFailed)
+		kit.Is(h, err, errMetaFailed)
 	}
 	h.noteChange(d)
 	for _, p := range h.peers {
@@ -354,7 +354,7 @@ func (h *mixedHistory) converge() {
 		if round > 100 {
 			h.Fatalf("E6: the group does not converge: %+v", h.last)
 		}
-		h.advance(time.Second / 2)
+		kit.Advance(time.Second / 2)
 		h.check()
 	}
 }

@@ -35,9 +35,9 @@ func TestSlowCooperativeMemberStays(t *testing.T) {
 		b.pollAll(c)
 		b.pollAll(l)
 		for range 2 {
-			b.repeatFor(rebalance-moment, func() { b.wantErr(c.onError(b.c.Heartbeat(c.identity())), again) })
-			b.wantErr(c.poll(), nil) // Join
-			b.wantErr(c.poll(), nil) // Sync
+			b.repeatFor(rebalance-moment, func() { kit.Is(b, c.onError(b.c.Heartbeat(c.identity())), again) })
+			kit.Is(b, c.poll(), nil) // Join
+			kit.Is(b, c.poll(), nil) // Sync
 		}
 		b.pollAll(l)
 		b.wantReads(map[*peer]int{c: 3, l: 3})
@@ -77,8 +77,8 @@ func TestUpgradeWithAnOldClaim(t *testing.T) {
 		s.join()
 		c.join()
 		b.peer("n", eager).join() // before the assignment, so only the claims are left
-		b.wantErr(l.poll(), nil)
-		b.wantErr(b.fence(Identity{Group: groupName, MemberID: c.id, Generation: c.entered.Load()}, c.reads...), nil)
+		kit.Is(b, l.poll(), nil)
+		kit.Is(b, b.fence(Identity{Group: groupName, MemberID: c.id, Generation: c.entered.Load()}, c.reads...), nil)
 	})
 }
 
@@ -87,7 +87,7 @@ func TestUpgradeByTheNextInstance(t *testing.T) {
 	bubble(t, Options{InitialDelay: rebalance}, func(b *fixture) {
 		b.peer("s", eager).static().join()
 		next := b.peer("s", local).static()
-		b.wantErr(next.poll(), nil)
+		kit.Is(b, next.poll(), nil)
 		b.wantReads(map[*peer]int{next: 6})
 	})
 }
@@ -96,7 +96,7 @@ func TestUpgradeByTheNextInstance(t *testing.T) {
 func TestUpgradeIsRefused(t *testing.T) {
 	onScene(t, Stable, func(s *scene) {
 		before := s.describe()
-		s.wantErr(s.peer("l", local).poll(), kafka.ErrInconsistentProtocol)
+		kit.Is(s, s.peer("l", local).poll(), kafka.ErrInconsistentProtocol)
 		kit.Eq(s, "group", s.describe(), before)
 	})
 }
@@ -107,9 +107,9 @@ func TestSyncAfterTheTopicWasReplaced(t *testing.T) {
 		l, c := b.peer("l", local), b.peer("c", eager)
 		b.pollAll(l, c)
 		c.join()
-		b.wantErr(c.receive(), nil)
+		kit.Is(b, c.receive(), nil)
 		b.topics.delete("t")
 		b.topics.grow("t", 6)
-		b.wantErr(c.poll(), again)
+		kit.Is(b, c.poll(), again)
 	})
 }

@@ -3,6 +3,8 @@ package group
 import (
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Partitions without an owner go to the first member that polls, however long it was busy itself. The other member
@@ -19,7 +21,7 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 			if bothBusy {
 				a.work()
 			}
-			b.advance(time.Second)
+			kit.Advance(time.Second)
 			b.pollAll(a)
 			b.wantReads(map[*peer]int{a: 4, slow: 2})
 			b.pollAll(a, slow)

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"os"
 	"reflect"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // javaBytes is a message encoded by Kafka's client, with its input.
@@ -29,17 +29,11 @@ func (j *javaBytes) String() string { return j.kind + " " + j.name }
 // readJavaBytes reads testdata/kafka/bytes.txt. testdata/java/README.md says what is in it.
 func readJavaBytes(t testing.TB, kind string) (all []javaBytes) {
 	t.Helper()
-	file, err := os.Open("testdata/kafka/bytes.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	file := kit.Must(os.Open("testdata/kafka/bytes.txt"))(t)
 	defer file.Close()
 	for lines := bufio.NewScanner(file); lines.Scan(); {
 		f := strings.Fields(lines.Text())
-		b, err := hex.DecodeString(f[3])
-		if err != nil {
-			t.Fatal(err)
-		}
+		b := kit.Must(hex.DecodeString(f[3]))(t)
 		if f[0] == kind {
 			all = append(all, javaBytes{f[0], f[1], int64(f[2][0] - '0'), b, f[4:]})
 		}
@@ -56,11 +50,7 @@ func data(t *testing.T, s string) []byte {
 	if s == "null" {
 		return nil
 	}
-	b, err := hex.DecodeString(s[1:])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
+	return kit.Must(hex.DecodeString(s[1:]))(t)
 }
 
 // Subscriptions of Kafka's client parse in every version, and ours match its version 3 byte for byte. Kafka sorts
@@ -249,15 +239,14 @@ func testHugeCount(t *testing.T, huge string) {
 		{"assigned topics", assignment, "\x00\x00" + huge + "\x00\x01a\x00\x00"},
 		{"assigned partitions", assignment, "\x00\x00\x00\x00\x00\x01\x00\x01a" + huge + "\x00"},
 	} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for range times {
-			if c.parse([]byte(c.bytes)) == nil {
-				t.Fatalf("%s parse", c.what)
+		allocated := kit.Allocated(func() {
+			for range times {
+				if c.parse([]byte(c.bytes)) == nil {
+					t.Fatalf("%s parse", c.what)
+				}
 			}
-		}
-		runtime.ReadMemStats(&after)
-		if each := (after.TotalAlloc - before.TotalAlloc) / times; each > 1024 {
+		})
+		if each := allocated / times; each > 1024 {
 			t.Errorf("%s of %x cost %d bytes", c.what, huge, each)
 		}
 	}
@@ -274,15 +263,10 @@ func FuzzSubscription(f *testing.F) {
 			t.Fatalf("%d topics and %d partitions of %d bytes", len(s.Topics), len(s.Owned), len(b))
 		}
 		if err != nil {
-			if !errors.Is(err, kafka.ErrInconsistentProtocol) {
-				t.Fatal(err)
-			}
+			kit.Is(t, err, kafka.ErrInconsistentProtocol)
 			return
 		}
-		again, err := group.ParseSubscription(s.Append(nil))
-		if err != nil {
-			t.Fatal(err)
-		}
+		again := kit.Must(group.ParseSubscription(s.Append(nil)))(t)
 		s.Owned, again.Owned = sorted(s.Owned), sorted(again.Owned)
 		if !reflect.DeepEqual(s, again) {
 			t.Fatalf("%+v is read again as %+v", s, again)
@@ -308,9 +292,7 @@ func FuzzAssignment(f *testing.F) {
 			t.Fatalf("%d partitions of %d bytes", len(list), len(b))
 		}
 		if err != nil {
-			if !errors.Is(err, kafka.ErrInconsistentProtocol) {
-				t.Fatal(err)
-			}
+			kit.Is(t, err, kafka.ErrInconsistentProtocol)
 			return
 		}
 		again, err := group.ParseAssignment(group.AppendAssignment(nil, list))

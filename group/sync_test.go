@@ -199,7 +199,7 @@ func TestFenceWithoutMember(t *testing.T) {
 				if want == fine && err != nil || want != fine && !errors.Is(err, want) {
 					s.Fatalf("%v, want %v", err, want)
 				}
-				s.wantErr(s.fence(Identity{Generation: -1}), kafka.ErrInvalidGroup)
+				kit.Is(s, s.fence(Identity{Generation: -1}), kafka.ErrInvalidGroup)
 			})
 		})
 	}
@@ -220,9 +220,9 @@ func TestFenceOfRemoteTransactions(t *testing.T) {
 					want++
 					old := s.of(s.remote)
 					old.Generation--
-					s.wantErr(fence(old), kafka.ErrIllegalGeneration)
+					kit.Is(s, fence(old), kafka.ErrIllegalGeneration)
 				}
-				s.wantErr(fence(Identity{Group: groupName, MemberID: "unknown", Generation: 1}), kafka.ErrUnknownMember)
+				kit.Is(s, fence(Identity{Group: groupName, MemberID: "unknown", Generation: 1}), kafka.ErrUnknownMember)
 				if ran != want {
 					s.Fatalf("ran %d times, want %d", ran, want)
 				}
@@ -256,7 +256,7 @@ func TestSyncSaysTheProtocol(t *testing.T) {
 				s.c.Sync(SyncRequest{
 					Identity: s.of(s.leader), ProtocolType: tc.kind, Protocol: tc.protocol, Assignments: map[string][]byte{},
 				}, c.done)
-				s.wantErr(c.answer().Err, tc.want)
+				kit.Is(s, c.answer().Err, tc.want)
 			}
 		})
 	}
@@ -270,19 +270,19 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 		before := a.identity()
 		remote := f.identity()
 		n.join()
-		b.wantErr(b.fence(before), nil)
-		b.wantErr(b.fence(remote), nil)
+		kit.Is(b, b.fence(before), nil)
+		kit.Is(b, b.fence(remote), nil)
 		a.join()
-		b.wantErr(b.fence(before), nil)
+		kit.Is(b, b.fence(before), nil)
 		f.join()
 		b.wantState(CompletingRebalance, a, f, n)
-		b.wantErr(b.fence(remote), illegal)
-		b.wantErr(a.fence(), again)
-		b.wantErr(f.fence(), again)
-		b.wantErr(n.fence(), again)
+		kit.Is(b, b.fence(remote), illegal)
+		kit.Is(b, a.fence(), again)
+		kit.Is(b, f.fence(), again)
+		kit.Is(b, n.fence(), again)
 		joins := []*call[Joined]{m.join()} // the generation of three never has an assignment
 		b.wantState(PreparingRebalance, a, f, n, m)
-		b.wantErr(b.fence(remote), illegal)
+		kit.Is(b, b.fence(remote), illegal)
 		for _, x := range []*actor{a, f, n} {
 			joins = append(joins, x.join())
 		}
@@ -291,9 +291,9 @@ func TestHowLongAGenerationLasts(t *testing.T) {
 		}
 		kit.Check(b, a.sync().answer().Err)
 		b.wantState(Stable, a, f, n, m)
-		b.wantErr(b.fence(before), illegal)
+		kit.Is(b, b.fence(before), illegal)
 		kit.Check(b, a.sync().answer().Err)
-		b.wantErr(a.fence(), nil)
+		kit.Is(b, a.fence(), nil)
 	})
 }
 
@@ -309,17 +309,17 @@ func TestNoCommitPastAGenerationThatWasMissed(t *testing.T) {
 		}
 		kit.Check(b, lead.sync().answer().Err)
 		kit.Check(b, n.sync().answer().Err)
-		b.wantErr(n.fence(), nil)
-		b.wantErr(b.fence(before), illegal)
+		kit.Is(b, n.fence(), nil)
+		kit.Is(b, b.fence(before), illegal)
 		// And the one after it begins, without slow having asked for its assignment.
 		joins = []*call[Joined]{lead.join(), n.join(), slow.join()}
-		b.wantErr(b.fence(before), illegal)
+		kit.Is(b, b.fence(before), illegal)
 		for _, j := range joins {
 			kit.Check(b, j.answer().Err)
 		}
 		b.wantState(CompletingRebalance, lead, slow, n)
-		b.wantErr(b.fence(before), illegal)
-		b.wantErr(n.fence(), again)
+		kit.Is(b, b.fence(before), illegal)
+		kit.Is(b, n.fence(), again)
 	})
 }
 

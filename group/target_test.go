@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // customPeer returns a local peer with its own assignor. The next Assign calls the function that is sent to next.
@@ -72,8 +73,8 @@ func TestInstanceReplacedDuringAssign(t *testing.T) {
 		r.MemberID = ""
 		next <- func() { b.pollAll(s) }
 		_, err := b.c.ConsumerHeartbeat(r)
-		b.wantErr(err, fenced)
-		b.wantErr(b.fence(s.identity(), s.reads[0]), nil)
+		kit.Is(b, err, fenced)
+		kit.Is(b, b.fence(s.identity(), s.reads[0]), nil)
 	})
 }
 
@@ -100,7 +101,7 @@ func TestAssignorDoesNotReturn(t *testing.T) {
 			n, next := b.customPeer("n")
 			b.pollAll(a)
 			next <- end
-			go func() { b.wantErr(n.poll(), kafka.ErrInconsistentProtocol) }()
+			go func() { kit.Is(b, n.poll(), kafka.ErrInconsistentProtocol) }()
 			synctest.Wait()
 			b.pollAll(a)
 			b.wantReads(map[*peer]int{a: 3})

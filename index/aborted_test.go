@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // history is a random transaction history of a partition with several segments. It holds each segment's index and all
@@ -73,7 +75,7 @@ func (h *history) collect(from, upTo int64) (found []AbortedTxn) {
 // A reader gets exactly the aborted transactions with records in its range, including those whose marker is in a later
 // segment (B2).
 func TestCollectFindsWhatIsAborted(t *testing.T) {
-	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+	kit.EachSeed(t, rounds(), func(t *testing.T, rng *rand.Rand) {
 		h := randomHistory(rng)
 		for range 50 {
 			from := rng.Int64N(h.end + 1)
@@ -209,10 +211,7 @@ func TestAbortedFile(t *testing.T) {
 		{"zeros", one + strings.Repeat("00", 34), "entry 1", 0},
 		{"below the base", "0000 0000000000000007 0000000000000026 0000000000000027 0000000000000028", "entry 0", 0},
 	} {
-		data, err := hex.DecodeString(strings.ReplaceAll(c.hex, " ", ""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		data := kit.Must(hex.DecodeString(strings.ReplaceAll(c.hex, " ", "")))(t)
 		x, err := LoadAborted(40, data)
 		switch {
 		case c.text == "" && (err != nil || x.Len() != c.n):

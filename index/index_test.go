@@ -21,23 +21,9 @@ var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 // rounds is the number of seeds of the model tests.
 func rounds() int { return kit.Rounds(100, 300) }
 
-// eachSeed runs f with a random source for each seed, and names the seed of a failure.
-func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := kit.SeedOr(1); s < kit.SeedOr(1)+uint64(rounds()) && !t.Failed(); s++ {
-		func() {
-			defer func() {
-				if t.Failed() {
-					t.Logf("seed %d: repeat with -seed %d -scale 0", s, s)
-				}
-			}()
-			f(t, rand.New(rand.NewPCG(s, 0)))
-		}()
-	}
-}
-
 // Offset index lookups match a linear scan of the log (A14).
 func TestOffsetsAnswerAsAScan(t *testing.T) {
-	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+	kit.EachSeed(t, rounds(), func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
 		x := NewOffsets(base)
 		var want []OffsetEntry
@@ -68,10 +54,7 @@ func TestOffsetsAnswerAsAScan(t *testing.T) {
 		if len(data) != 4+OffsetEntrySize*len(want) || string(data[:4]) != "kept" {
 			t.Fatalf("file form has %d bytes of %d entries", len(data), len(want))
 		}
-		loaded, err := LoadOffsets(base, append(data[4:], make([]byte, OffsetEntrySize*rng.IntN(3))...))
-		if err != nil {
-			t.Fatal(err)
-		}
+		loaded := kit.Must(LoadOffsets(base, append(data[4:], make([]byte, OffsetEntrySize*rng.IntN(3))...)))(t)
 		checkOffsets(t, loaded, want)
 		if len(want) > 0 {
 			from := rng.IntN(len(want) + 1)
@@ -137,7 +120,7 @@ func wantLookup[K int32 | int64](
 // A time index keeps only new maximum timestamps, and its lookups match a linear scan. Timestamps may go backwards,
 // repeat, or be far in the future (A13).
 func TestTimesAnswerAsAScan(t *testing.T) {
-	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+	kit.EachSeed(t, rounds(), func(t *testing.T, rng *rand.Rand) {
 		base := []int64{0, 1, 1 << 40, math.MaxInt64 - math.MaxInt32}[rng.IntN(4)]
 		x := NewTimes(base)
 		type stamped struct{ timestamp, offset int64 }
@@ -186,10 +169,7 @@ func TestTimesAnswerAsAScan(t *testing.T) {
 		if len(data) != 4+TimeEntrySize*len(want) || string(data[:4]) != "kept" {
 			t.Fatalf("file form has %d bytes of %d entries", len(data), len(want))
 		}
-		loaded, err := LoadTimes(base, append(data[4:], make([]byte, TimeEntrySize*rng.IntN(3))...))
-		if err != nil {
-			t.Fatal(err)
-		}
+		loaded := kit.Must(LoadTimes(base, append(data[4:], make([]byte, TimeEntrySize*rng.IntN(3))...)))(t)
 		checkTimes(t, loaded, want)
 		if len(want) > 0 {
 			from := rng.IntN(len(want) + 1)
@@ -312,14 +292,9 @@ func TestGolden(t *testing.T) {
 	}{{"offsets.txt", offsets.AppendTo(nil, 0)}, {"times.txt", times.AppendTo(nil, 0)}} {
 		got, file := hex.Dump(c.data), filepath.Join("testdata", "golden", c.file)
 		if *rewrite {
-			if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, os.WriteFile(file, []byte(got), 0o644))
 		}
-		want, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		want := kit.Must(os.ReadFile(file))(t)
 		if got != string(want) {
 			t.Errorf("%s: got\n%swant\n%s", c.file, got, want)
 		}
@@ -369,9 +344,7 @@ func TestLoadRefuses(t *testing.T) {
 	} {
 		digits, isTime := strings.CutPrefix(c.hex, "t")
 		data, err := hex.DecodeString(strings.ReplaceAll(digits, " ", ""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		var x interface{ Len() int }
 		if isTime {
 			x, err = LoadTimes(base, data)

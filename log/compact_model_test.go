@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -57,9 +58,7 @@ var packers = func() (cs []*batch.Compressor) {
 
 func newCleanRun(t *testing.T, r *rand.Rand) *cleanRun {
 	fsys := vfs.NewMemory()
-	if err := fsys.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, fsys.Mkdir("/d"))
 	c := &cleanRun{
 		r: r, e: newEnv(t, fsys, "/d"), segment: 1 << 10 << r.IntN(4), keys: 1 + r.IntN(20), now: 1000,
 		retain: time.Duration(r.IntN(3)) * time.Second, mapSize: int64(r.IntN(1 << 16)),

@@ -190,10 +190,7 @@ func put(t *testing.T, l *Log, recs ...string) {
 // left returns the log's records in the format of put.
 func left(t *testing.T, l *Log) (recs []string) {
 	t.Helper()
-	got, err := readAll(l, l.StartOffset())
-	if err != nil {
-		t.Fatal(err)
-	}
+	got := kit.Must(readAll(l, l.StartOffset()))(t)
 	for _, r := range got {
 		s := string(r.key)
 		if r.value != nil {
@@ -213,20 +210,14 @@ func wantLeft(t *testing.T, l *Log, want ...string) {
 
 func mustCompact(t *testing.T, l *Log, now int64) Compacted {
 	t.Helper()
-	done, err := l.Compact(context.Background(), Compaction{Now: now, DeleteRetention: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return done
+	return kit.Must(l.Compact(context.Background(), Compaction{Now: now, DeleteRetention: time.Second}))(t)
 }
 
 // flip damages the last byte of a segment's file.
 func (e *env) flip(base int64) {
 	e.t.Helper()
 	f, err := e.fs.Open(fileName(e.options().Dir, base, suffixLog), 0)
-	if err != nil {
-		e.t.Fatal(err)
-	}
+	kit.Check(e.t, err)
 	b := make([]byte, 1)
 	if _, err = f.ReadAt(b, f.Size()-1); err == nil {
 		b[0] ^= 1
@@ -264,9 +255,7 @@ func TestCompactLeavesDamageAlone(t *testing.T) {
 	e.flip(2)
 	name := fileName(e.options().Dir, 2, suffixLog)
 	before, err := readFile(e.fs, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	l = e.open()
 	defer func() { l.Abandon() }()
 	done := mustCompact(t, l, 10_000)
@@ -306,10 +295,7 @@ func TestCompactKeepsTombstonesBehindDamage(t *testing.T) {
 		mustCompact(t, l, 10_000*(i+1))
 		put(t, l, "x=2", "x=3", "x=4")
 	}
-	recs, err := readAll(l, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	recs := kit.Must(readAll(l, 2))(t)
 	for _, r := range recs {
 		if string(r.key) == "a" {
 			return
@@ -425,10 +411,7 @@ func TestCompactMakesFewSegments(t *testing.T) {
 func (e *env) fileIDs(bases []int64) (ids []uint64) {
 	e.t.Helper()
 	for _, base := range bases {
-		info, err := e.fs.Stat(fileName(e.options().Dir, base, suffixLog))
-		if err != nil {
-			e.t.Fatal(err)
-		}
+		info := kit.Must(e.fs.Stat(fileName(e.options().Dir, base, suffixLog)))(e.t)
 		ids = append(ids, info.ID)
 	}
 	return ids
@@ -494,10 +477,7 @@ func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
 	put(t, l, "k=old", "a=1", "k", "b=1", "x=1")
 	e.close(l)
 	name := fileName(e.options().Dir, 0, suffixLog)
-	before, err := readFile(e.fs, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := kit.Must(readFile(e.fs, name))(t)
 	e.flip(0)
 	l = e.open()
 	for i := range int64(3) {
@@ -505,19 +485,14 @@ func TestDeletedKeyStaysDeletedWhenDamageHeals(t *testing.T) {
 		put(t, l, "x=2")
 	}
 	e.close(l)
-	if err := writeFile(e.fs, name, before, true); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, writeFile(e.fs, name, before, true))
 	for i := range int64(4) { // restarts
 		l = e.open()
 		for k := range int64(3) {
 			put(t, l, "x=3")
 			mustCompact(t, l, 100_000*(3*i+k+1))
 			var last []byte
-			recs, err := readAll(l, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			recs := kit.Must(readAll(l, 0))(t)
 			for _, r := range recs {
 				if string(r.key) == "k" {
 					last = r.value
@@ -597,9 +572,7 @@ func TestSwapFailsHalfWay(t *testing.T) {
 			ends(t, l, "Verify", func() { _ = l.Verify(context.Background(), func(*kafka.CorruptError) {}) })
 			next, err := e.reopenFailed(l)
 			l.Abandon()
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			defer next.Abandon()
 			mustCompact(t, next, 10_000)
 			wantLeft(t, next, "a=2", "b=2", "c=1", "d=1", "x=1")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -35,9 +36,7 @@ func TestActiveFileIsSyncedBeforeItIsClosed(t *testing.T) {
 func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 	for how, remove := range map[string]func(t *testing.T, l *Log){
 		"trimmed": func(t *testing.T, l *Log) {
-			if err := l.TrimTo(t.Context(), 4); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, l.TrimTo(t.Context(), 4))
 		},
 		"compacted": func(t *testing.T, l *Log) {
 			if done := mustCompact(t, l, 10_000); done.Segments == 0 {
@@ -55,15 +54,11 @@ func TestReaderKeepsTheFileOfARemovedSegment(t *testing.T) {
 			c := l.NewCursor(0)
 			defer c.Close()
 			b, err := c.Next(2)
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			want := bytes.Clone(b)
 			remove(t, l)
 			for range 3 { // files come and go
-				if _, err := readAll(l, 4); err != nil {
-					t.Fatal(err)
-				}
+				kit.Must(readAll(l, 4))(t)
 			}
 			got := make([]byte, len(want))
 			if _, err := c.File().ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {

@@ -89,13 +89,9 @@ type env struct {
 
 func newEnv(t testing.TB, fsys vfs.FS, root string) *env {
 	e := &env{t: t, fs: fsys, dir: root, cp: &checkpoints{}}
-	if err := fsys.Mkdir(path.Join(root, "topics")); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, fsys.Mkdir(path.Join(root, "topics")))
 	for _, dir := range []string{root, path.Dir(root)} {
-		if err := fsys.SyncDir(dir); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, fsys.SyncDir(dir))
 	}
 	return e
 }
@@ -103,9 +99,7 @@ func newEnv(t testing.TB, fsys vfs.FS, root string) *env {
 func memEnv(t testing.TB) *env {
 	fsys := vfs.NewMemory()
 	t.Cleanup(func() { fsys.Close() })
-	if err := fsys.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, fsys.Mkdir("/d"))
 	return newEnv(t, fsys, "/d")
 }
 
@@ -137,20 +131,13 @@ func (e *env) options() Options {
 
 func (e *env) open() *Log {
 	e.t.Helper()
-	l, err := Open(e.options())
-	if err != nil {
-		e.t.Fatal(err)
-	}
-	return l
+	return kit.Must(Open(e.options()))(e.t)
 }
 
 // close closes cleanly, as the broker does.
 func (e *env) close(l *Log) {
 	e.t.Helper()
-	end, err := l.Close()
-	if err != nil {
-		e.t.Fatal(err)
-	}
+	end := kit.Must(l.Close())(e.t)
 	e.cp.dirty, e.cp.recoveryPoint = false, end
 }
 
@@ -182,11 +169,7 @@ func val(i, size int) record {
 
 func mustAppend(t testing.TB, l *Log, b batch.Batch) Appended {
 	t.Helper()
-	a, err := l.Append(b)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a
+	return kit.Must(l.Append(b))(t)
 }
 
 // readAll reads every record from an offset to the log's end.
@@ -218,10 +201,7 @@ func copyRecords(c *Cursor, b batch.Batch, from int64, recs []record) (_ []recor
 
 func wantRecords(t testing.TB, l *Log, want []record) {
 	t.Helper()
-	got, err := readAll(l, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	got := kit.Must(readAll(l, 0))(t)
 	if len(got) != len(want) {
 		t.Fatalf("%d records, want %d", len(got), len(want))
 	}
@@ -235,9 +215,7 @@ func wantRecords(t testing.TB, l *Log, want []record) {
 
 func wait(t testing.TB, l *Log) {
 	t.Helper()
-	if err := l.WaitDurable(context.Background(), l.EndOffset()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, l.WaitDurable(context.Background(), l.EndOffset()))
 }
 
 // note records a batch that is in the log.
@@ -295,11 +273,7 @@ func (e *env) readOnly(change ...func(*Options)) *Log {
 	for _, f := range change {
 		f(&o)
 	}
-	l, err := Open(o)
-	if err != nil {
-		e.t.Fatal(err)
-	}
-	return l
+	return kit.Must(Open(o))(e.t)
 }
 
 // slowStart blocks SetLogStart.

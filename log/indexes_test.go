@@ -105,9 +105,7 @@ func checkTimes(t testing.TB, l *Log, all []record, rng *rand.Rand, n int) {
 			}
 		}
 		f, ok, err := l.OffsetForTime(at, l.EndOffset())
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		if ok != (want >= 0) || ok && (f.Offset != int64(want) || f.Timestamp != all[want].ts) {
 			t.Fatalf("time %d: found %v %+v, want offset %d", at, ok, f, want)
 		}
@@ -214,9 +212,7 @@ func TestIndexesAreHintsInRecovery(t *testing.T) {
 			mustAppend(t, l, plain(r))
 			all = append(all, r)
 			if rng.IntN(10) == 0 {
-				if err := l.Flush(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, l.Flush(t.Context()))
 			}
 		}
 		l.Abandon()

@@ -2,7 +2,6 @@ package log
 
 import (
 	"log/slog"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -36,12 +35,7 @@ func journalledLog(t *testing.T) (*env, *vfs.Sim, *Log) {
 
 // failOps makes one kind of operation fail on the files whose names contain part.
 func failOps(sim *vfs.Sim, kind vfs.OpKind, part string) {
-	sim.Inject(func(op vfs.Op) error {
-		if op.Kind == kind && strings.Contains(op.Name, part) {
-			return syscall.EIO
-		}
-		return nil
-	})
+	sim.Inject(vfs.Failing(kind, part, syscall.EIO))
 }
 
 // failByAWrite fails the log without a failed sync.

@@ -109,9 +109,7 @@ func readOne(l *Log, at int64) (recs []record, err error) {
 // simEnv is a log on a simulated disk.
 func simEnv(t testing.TB) (*env, *vfs.Sim) {
 	s := vfs.NewSim(1)
-	if err := s.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, s.Mkdir("/d"))
 	return newEnv(t, s, "/d"), s
 }
 
@@ -120,9 +118,7 @@ func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsys := vfs.NewMemory()
 		defer fsys.Close()
-		if err := fsys.Mkdir("/d"); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, fsys.Mkdir("/d"))
 		e := newEnv(t, fsys, "/d")
 		slots := make(chan struct{}, 1)
 		e.opts = func(o *Options) { o.Syncs = slots }
@@ -194,9 +190,7 @@ func TestFailedSync(t *testing.T) {
 					errors.Is(err, kafka.ErrOutcomeUnknown) {
 					t.Fatalf("append: %v", err)
 				}
-				if err := l.WaitDurable(context.Background(), 2); !errors.Is(err, kafka.ErrPartitionFailed) {
-					t.Fatalf("wait again: %v", err)
-				}
+				kit.ErrorOf(t, "wait again", l.WaitDurable(context.Background(), 2), kafka.ErrPartitionFailed)
 			}
 			if _, err := l.Close(); !errors.Is(err, kafka.ErrPartitionFailed) {
 				t.Fatalf("close: %v", err)
@@ -282,9 +276,7 @@ func TestSealWaitsForTheSyncThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMemory()
 		defer mem.Close()
-		if err := mem.Mkdir("/d"); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, mem.Mkdir("/d"))
 		fsys := &onceBadFS{FS: mem, begun: make(chan struct{}), fail: make(chan struct{})}
 		e := newEnv(t, fsys, "/d")
 		e.opts = func(o *Options) { o.SegmentBytes = 1 << 10 }
@@ -301,12 +293,8 @@ func TestSealWaitsForTheSyncThatRuns(t *testing.T) {
 		}()
 		synctest.Wait()
 		close(fsys.fail)
-		if err := <-led; !errors.Is(err, kafka.ErrPartitionFailed) {
-			t.Fatalf("the leader: %v", err)
-		}
-		if err := <-rolled; !errors.Is(err, kafka.ErrPartitionFailed) {
-			t.Fatalf("the append that rolls: %v", err)
-		}
+		kit.ErrorOf(t, "the leader", <-led, kafka.ErrPartitionFailed)
+		kit.ErrorOf(t, "the append that rolls", <-rolled, kafka.ErrPartitionFailed)
 		if l.DurableEnd() != 0 || e.cp.recoveryPoint != 0 {
 			t.Fatalf("durable end %d, recovery point %d", l.DurableEnd(), e.cp.recoveryPoint)
 		}

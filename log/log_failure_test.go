@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -60,9 +61,7 @@ func (f *hookFile) Sync() error {
 func hooked(t *testing.T) (*env, *hookFS) {
 	mem := vfs.NewMemory()
 	t.Cleanup(func() { mem.Close() })
-	if err := mem.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, mem.Mkdir("/d"))
 	h := &hookFS{FS: mem}
 	return newEnv(t, h, "/d"), h
 }
@@ -109,9 +108,7 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	}()
 	<-at
 	heal := failSyncs(h)
-	if err := l.WaitDurable(context.Background(), 2); !errors.Is(err, kafka.ErrPartitionFailed) {
-		t.Fatal(err)
-	}
+	kit.Is(t, l.WaitDurable(context.Background(), 2), kafka.ErrPartitionFailed)
 	heal()
 	settled := make(chan struct{})
 	go func() {
@@ -129,10 +126,7 @@ func TestAppendUnderWayWhenASyncFails(t *testing.T) {
 	close(on)
 	<-settled
 	<-appended
-	second, err := e.reopenFailed(l)
-	if err != nil {
-		t.Fatal(err)
-	}
+	second := kit.Must(e.reopenFailed(l))(t)
 	l.Abandon()
 	if end := second.EndOffset(); end != 1 {
 		t.Fatalf("end %d", end)
@@ -169,9 +163,7 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	heal()
 	second, err := e.reopenFailed(l)
 	l.Abandon()
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer second.Abandon()
 	if end := second.EndOffset(); end != 5 {
 		t.Fatalf("end %d", end)
@@ -179,9 +171,7 @@ func TestDamageBelowTheDurableEndOfAFailedLog(t *testing.T) {
 	c := second.NewCursor(0)
 	defer c.Close()
 	for range 2 {
-		if _, err := c.Next(5); err != nil {
-			t.Fatal(err)
-		}
+		kit.Must(c.Next(5))(t)
 	}
 	var damage *kafka.CorruptError
 	if _, err := c.Next(5); !errors.As(err, &damage) || damage.From != 2 || damage.To != 3 {
@@ -217,9 +207,7 @@ func TestWaitDurableBeyondTheEnd(t *testing.T) {
 	l := memEnv(t).open()
 	defer l.Abandon()
 	mustAppend(t, l, one("0"))
-	if err := l.WaitDurable(context.Background(), 100); !errors.Is(err, kafka.ErrOffsetOutOfRange) {
-		t.Fatal(err)
-	}
+	kit.Is(t, l.WaitDurable(context.Background(), 100), kafka.ErrOffsetOutOfRange)
 }
 
 // moody is a metadata store that can be made to fail.
@@ -321,9 +309,7 @@ func TestQuiesceWaitsForRetain(t *testing.T) {
 	<-retained
 	next, err := e.reopenFailed(l)
 	l.Abandon()
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer next.Abandon()
 	if next.StartOffset() != 3 || e.cp.logStart != 3 {
 		t.Fatalf("A11: the log starts at %d, its checkpoint is %d", next.StartOffset(), e.cp.logStart)

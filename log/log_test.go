@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 func onAll(t *testing.T, fn func(t *testing.T, e *env)) {
@@ -79,9 +80,7 @@ func TestFlushMovesTheRecoveryPoint(t *testing.T) {
 		if l.DurableEnd() != 0 || e.cp.recoveryPoint != 0 {
 			t.Fatal("durable without a sync")
 		}
-		if err := l.Flush(context.Background()); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, l.Flush(context.Background()))
 		if l.DurableEnd() != 300 || e.cp.recoveryPoint != 300 {
 			t.Fatalf("durable end %d, recovery point %d", l.DurableEnd(), e.cp.recoveryPoint)
 		}

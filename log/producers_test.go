@@ -115,9 +115,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	}
 	enc := ps.encode(markers{}, nil)
 	got, ms, _, err := decodeProducers(enc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	if !bytes.Equal(got.encode(ms, nil), enc) {
 		t.Fatal("another snapshot")
 	}
@@ -193,9 +191,7 @@ func TestExpireProducersBesideAppends(t *testing.T) {
 				}
 				forgotten(t, l) // its idle time starts now
 				time.Sleep(ProducerExpiry + time.Second)
-				if err := l.ExpireProducers(time.Now().UnixMilli(), settle); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, l.ExpireProducers(time.Now().UnixMilli(), settle))
 				if !tc.during {
 					_ = goOn()
 				}
@@ -213,9 +209,7 @@ func TestExpireProducersBesideAppends(t *testing.T) {
 // forgotten returns the producers that the log still knows after idle ones have expired.
 func forgotten(t *testing.T, l *Log) (ids []int64) {
 	t.Helper()
-	if err := l.ExpireProducers(time.Now().UnixMilli(), func() error { return nil }); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, l.ExpireProducers(time.Now().UnixMilli(), func() error { return nil }))
 	for _, p := range l.Producers() {
 		ids = append(ids, p.ProducerID)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A read-only log derives the writer's producer state from the newest valid snapshot and the batches after it, and
@@ -35,9 +36,7 @@ func TestReadProducers(t *testing.T) {
 	look := func(what string) {
 		t.Helper()
 		r, err := Open(options())
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		defer r.Abandon()
 		if got, err := r.ReadProducers(); err != nil || fmt.Sprintf("%+v", got) != want {
 			t.Fatalf("%s: %+v, %v\nwant %s", what, got, err, want)
@@ -66,9 +65,7 @@ func TestVerifyThatCannotLookAgain(t *testing.T) {
 	e.flip(1)
 	ro := e.readOnly()
 	defer ro.Abandon()
-	if err := e.fs.Remove(fileName(e.options().Dir, 3, suffixLog)); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, e.fs.Remove(fileName(e.options().Dir, 3, suffixLog)))
 	var found []int64
 	err := ro.Verify(t.Context(), func(d *kafka.CorruptError) { found = append(found, d.From) })
 	if err == nil || !slices.Contains(found, 1) {
@@ -100,9 +97,7 @@ func TestOffsetForTimeBesideAWriter(t *testing.T) {
 			change(t, l)
 			for at := int64(999); at < 1010; at++ {
 				want, wok, err := l.OffsetForTime(at, math.MaxInt64)
-				if err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, err)
 				if got, ok, err := ro.OffsetForTime(at, math.MaxInt64); err != nil || got != want || ok != wok {
 					t.Fatalf("A13: time %d: %+v %v, want %+v %v; %v", at, got, ok, want, wok, err)
 				}

@@ -19,22 +19,13 @@ import (
 func (e *env) edit(name string, fn func(b []byte) []byte) {
 	e.t.Helper()
 	full := path.Join(e.dir, "topics", "t-0", name)
-	b, err := readFile(e.fs, full)
-	if err != nil {
-		e.t.Fatal(err)
-	}
-	if err := writeFile(e.fs, full, fn(b), false); err != nil {
-		e.t.Fatal(err)
-	}
+	b := kit.Must(readFile(e.fs, full))(e.t)
+	kit.Check(e.t, writeFile(e.fs, full, fn(b), false))
 }
 
 func (e *env) read(name string) []byte {
 	e.t.Helper()
-	b, err := readFile(e.fs, path.Join(e.dir, "topics", "t-0", name))
-	if err != nil {
-		e.t.Fatal(err)
-	}
-	return b
+	return kit.Must(readFile(e.fs, path.Join(e.dir, "topics", "t-0", name)))(e.t)
 }
 
 func (e *env) list(suffix string) (names []string) {
@@ -94,10 +85,7 @@ func TestTornTails(t *testing.T) {
 				for round := range 2 { // the second one must find nothing to do
 					e.epoch++
 					l = e.open()
-					got, err := readAll(l, 0)
-					if err != nil {
-						t.Fatal(err)
-					}
+					got := kit.Must(readAll(l, 0))(t)
 					if n := len(got); n != 19 && n != 20 {
 						t.Fatalf("%d records of 20", n)
 					}
@@ -200,10 +188,7 @@ func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 				var at []int
 				for pos := 0; pos < len(b); {
 					at = append(at, pos)
-					size, err := batch.Peek(b[pos:])
-					if err != nil {
-						t.Fatal(err)
-					}
+					size := kit.Must(batch.Peek(b[pos:]))(t)
 					pos += size
 				}
 				k := rng.IntN(len(at))
@@ -221,9 +206,7 @@ func TestDamageBelowTheRecoveryPoint(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			defer l.Abandon()
 			if l.EndOffset() != n {
 				t.Fatalf("the log ends at %d", l.EndOffset())
@@ -279,9 +262,7 @@ func TestLogShorterThanRecoveryPoint(t *testing.T) {
 		if !bytes.Equal(before, e.read(first+".log")) {
 			t.Fatal("the file was changed")
 		}
-		if err := e.fs.Remove(path.Join(e.dir, "topics", "t-0", first+".log")); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, e.fs.Remove(path.Join(e.dir, "topics", "t-0", first+".log")))
 		if _, err := Open(e.options()); !errors.Is(err, kafka.ErrCorrupt) {
 			t.Fatalf("without the file: %v", err)
 		}
@@ -330,9 +311,7 @@ func TestStrayDirectory(t *testing.T) {
 // If the disk fails while a torn tail is quarantined, the tail stays in place and recovery can be repeated.
 func TestRecoveryMeetsAFullDisk(t *testing.T) {
 	sim := vfs.NewSim(1)
-	if err := sim.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, sim.Mkdir("/d"))
 	e := newEnv(t, sim, "/d")
 	l := e.open()
 	for i := range 20 {
@@ -396,9 +375,7 @@ func TestRecoveryOverSeveralSegments(t *testing.T) {
 		}
 		if rng.IntN(2) == 0 {
 			for _, name := range append(e.list(".index"), e.list(".timeindex")...) {
-				if err := e.fs.Remove(path.Join(e.dir, "topics", "t-0", name)); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, e.fs.Remove(path.Join(e.dir, "topics", "t-0", name)))
 			}
 		}
 		e.cp.dirty, e.cp.recoveryPoint = true, 0
@@ -420,9 +397,7 @@ func TestFirstSegmentMissing(t *testing.T) {
 	}
 	e.close(l)
 	logs := e.list(".log")
-	if err := e.fs.Remove(path.Join(e.dir, "topics", "t-0", logs[0])); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, e.fs.Remove(path.Join(e.dir, "topics", "t-0", logs[0])))
 	l = e.open()
 	defer l.Abandon()
 	next, _, _ := parseName(logs[1])

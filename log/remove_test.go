@@ -10,16 +10,14 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
 // names lists the partition's directory.
 func (e *env) names() (all []string) {
 	e.t.Helper()
-	infos, err := e.fs.List(path.Join(e.dir, "topics", "t-0"))
-	if err != nil {
-		e.t.Fatal(err)
-	}
+	infos := kit.Must(e.fs.List(path.Join(e.dir, "topics", "t-0")))(e.t)
 	for _, i := range infos {
 		all = append(all, i.Name)
 	}
@@ -29,9 +27,7 @@ func (e *env) names() (all []string) {
 // put creates a file in the partition's directory.
 func (e *env) put(name, text string) {
 	e.t.Helper()
-	if err := writeFile(e.fs, path.Join(e.dir, "topics", "t-0", name), []byte(text), false); err != nil {
-		e.t.Fatal(err)
-	}
+	kit.Check(e.t, writeFile(e.fs, path.Join(e.dir, "topics", "t-0", name), []byte(text), false))
 }
 
 // severalSegments returns an environment whose log has been closed, and the names of its segments.
@@ -63,9 +59,7 @@ func TestCleanedWithoutItsSources(t *testing.T) {
 	var want [][]byte
 	for range 2 {
 		want = append(want, e.read(logs[0]))
-		if err := e.fs.Rename(path.Join(dir, logs[0]), path.Join(dir, logs[0]+".cleaned")); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, e.fs.Rename(path.Join(dir, logs[0]), path.Join(dir, logs[0]+".cleaned")))
 		l := e.open()
 		_, err := readAll(l, 0)
 		var lost *kafka.CorruptError
@@ -90,9 +84,7 @@ func TestCleanedWhoseSourceHasExpired(t *testing.T) {
 	e, logs := severalSegments(t)
 	e.put(logs[0]+".cleaned", "half")
 	e.cp.logStart, _, _ = parseName(logs[1])
-	if err := e.fs.Remove(path.Join(e.dir, "topics", "t-0", logs[0])); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, e.fs.Remove(path.Join(e.dir, "topics", "t-0", logs[0])))
 	e.close(e.open())
 	if slices.Contains(e.names(), logs[0]+".cleaned") {
 		t.Errorf("left are %v", e.names())
@@ -145,9 +137,7 @@ func TestRemove(t *testing.T) {
 	dir, own := path.Join(e.dir, "topics", "t-0"), e.options().TopicID
 	e.put("Thumbs.db", "pictures")
 	e.put(logs[0]+".bak", "mine")
-	if err := e.fs.Mkdir(path.Join(dir, "@eaDir")); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, e.fs.Mkdir(path.Join(dir, "@eaDir")))
 	all := e.names()
 	if _, err := Remove(e.fs, dir, strings.Repeat("B", 22)); !errors.Is(err, ErrStray) || !slices.Equal(e.names(), all) {
 		t.Fatalf("of another topic: %v, left are %v", err, e.names())
@@ -162,9 +152,7 @@ func TestRemove(t *testing.T) {
 	// One file cannot be removed: the others are, and partition.metadata stays.
 	disk := errors.New("operation not permitted")
 	left, err := Remove(refuses{e.fs, logs[1], disk}, dir, own)
-	if !errors.Is(err, disk) {
-		t.Fatal(err)
-	}
+	kit.Is(t, err, disk)
 	foreign := []string{logs[0] + ".bak", "@eaDir", "Thumbs.db"}
 	slices.Sort(foreign)
 	want := append(slices.Clone(foreign), logs[1], fileMetadata)

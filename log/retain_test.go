@@ -43,9 +43,7 @@ func aged(t testing.TB, l *Log, hours ...int64) {
 func (e *env) touch(ms int64) {
 	e.t.Helper()
 	for _, name := range e.list(".log") {
-		if err := e.fs.SetModTime(e.options().Dir+"/"+name, time.UnixMilli(ms)); err != nil {
-			e.t.Fatal(err)
-		}
+		kit.Check(e.t, e.fs.SetModTime(e.options().Dir+"/"+name, time.UnixMilli(ms)))
 	}
 }
 
@@ -81,10 +79,7 @@ func keepAll() Retention { return Retention{Now: testNow, Age: -1, Bytes: -1, Mo
 
 func mustRetain(t testing.TB, l *Log, r Retention) Removed {
 	t.Helper()
-	gone, err := l.Retain(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	gone := kit.Must(l.Retain(r))(t)
 	if gone.LogStart != l.StartOffset() {
 		t.Fatalf("%+v, but the log starts at %d", gone, l.StartOffset())
 	}
@@ -302,9 +297,7 @@ func TestTrimTo(t *testing.T) {
 			t.Fatalf("%d records, %v", len(recs), err)
 		}
 		e.close(l)
-		if err := l.TrimTo(ctx, n+1); !errors.Is(err, kafka.ErrClosed) {
-			t.Fatalf("closed: %v", err)
-		}
+		kit.ErrorOf(t, "closed", l.TrimTo(ctx, n+1), kafka.ErrClosed)
 		if _, err := l.Retain(keepAll()); !errors.Is(err, kafka.ErrClosed) {
 			t.Fatalf("closed: %v", err)
 		}
@@ -592,9 +585,7 @@ func TestRetainOnAFullDisk(t *testing.T) {
 	r.Age = 50 * time.Hour
 	sim.SetFree(0)
 	gone, err := l.Retain(r)
-	if !errors.Is(err, kafka.ErrDiskFull) {
-		t.Fatalf("F2: %v", err)
-	}
+	kit.ErrorOf(t, "F2", err, kafka.ErrDiskFull)
 	if gone.Segments != 3 || l.StartOffset() != 3 || !slices.Equal(e.bases(), []int64{3}) {
 		t.Fatalf("F2: %+v, files %v", gone, e.bases())
 	}

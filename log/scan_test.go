@@ -33,9 +33,7 @@ func withSegments(t testing.TB, segments map[int64][]byte) *env {
 	for base, b := range segments {
 		err = errors.Join(err, writeFile(e.fs, fileName(dir, base, suffixLog), b, false))
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	return e
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // txnState returns producers with open and finished transactions, and the markers of a segment with n aborted ones.
@@ -142,9 +143,7 @@ func TestSnapshotOfEarlierVersions(t *testing.T) {
 		what := []string{"before transactions", "Kafka's"}[i]
 		for _, file := range e.list(suffixSnapshot) {
 			if file != name {
-				if err := e.fs.Remove(e.options().Dir + "/" + file); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, e.fs.Remove(e.options().Dir+"/"+file))
 			}
 		}
 		if i == 0 && !bytes.Equal(e.read(name), resealed(b)) {

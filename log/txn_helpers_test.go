@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -29,11 +30,7 @@ func ending(id int64, epoch int16, commit bool) TxnEnd {
 
 func mustMark(t testing.TB, l *Log, e TxnEnd) Appended {
 	t.Helper()
-	a, err := l.AppendMarker(e)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return a
+	return kit.Must(l.AppendMarker(e))(t)
 }
 
 // committed is a record that a reader of committed records gets.
@@ -86,10 +83,7 @@ func committedIn(c *Cursor, b batch.Batch, from int64, recs []committed) (_ []co
 // values returns the values of the committed records from the log start on.
 func values(t testing.TB, l *Log) (vs []string) {
 	t.Helper()
-	recs, err := readCommitted(l, l.StartOffset(), l.LastStableOffset())
-	if err != nil {
-		t.Fatal(err)
-	}
+	recs := kit.Must(readCommitted(l, l.StartOffset(), l.LastStableOffset()))(t)
 	for _, r := range recs {
 		vs = append(vs, string(r.value))
 	}

@@ -321,9 +321,7 @@ type txnClient struct {
 
 func newTxnRun(t testing.TB, r *rand.Rand) *txnRun {
 	disk := vfs.NewSim(r.Uint64())
-	if err := disk.Mkdir("/d"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, disk.Mkdir("/d"))
 	h := &txnRun{r: r, disk: disk, e: newEnv(t, disk, "/d"), marks: &txnMarks{}, now: 5000}
 	segment, interval := int64(150+r.IntN(1500)), int64(r.IntN(500))
 	h.e.opts = func(o *Options) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -239,9 +240,7 @@ func TestMarkOnAFullDisk(t *testing.T) {
 	for i := 0; err == nil && i < 1000; i++ { // reserved space is still usable
 		_, err = l.Append(plain(kv("fill", "x")))
 	}
-	if !errors.Is(err, kafka.ErrDiskFull) {
-		t.Fatal(err)
-	}
+	kit.Is(t, err, kafka.ErrDiskFull)
 	segments := l.Segments()
 	for id := range int64(n) {
 		if id == n-100 {
@@ -289,14 +288,9 @@ func TestAbortedBesideTrim(t *testing.T) {
 		var d AbortFilter
 		for read := 0; read < 3; read++ {
 			limit := l.LastStableOffset()
-			b, err := c.Next(limit)
-			if err != nil {
-				t.Fatal(err)
-			}
+			b := kit.Must(c.Next(limit))(t)
 			if read == 2 {
-				if err := l.TrimTo(t.Context(), l.segments.Load().active.base); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, l.TrimTo(t.Context(), l.segments.Load().active.base))
 			} else if !known {
 				continue
 			}
@@ -345,9 +339,7 @@ func TestProducersOutliveALostSnapshot(t *testing.T) {
 	fill(t, l)
 	before := fmt.Sprint(l.Producers(), l.OpenTxns())
 	for _, name := range e.list(suffixSnapshot) {
-		if err := e.fs.Remove(e.options().Dir + "/" + name); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, e.fs.Remove(e.options().Dir+"/"+name))
 	}
 	for trims := range 2 {
 		l.Abandon()
@@ -357,9 +349,7 @@ func TestProducersOutliveALostSnapshot(t *testing.T) {
 			t.Fatalf("opened with %d segments: %s, before %s", l.Segments(), after, before)
 		}
 		if trims == 0 {
-			if err := l.TrimTo(t.Context(), l.segments.Load().active.base); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, l.TrimTo(t.Context(), l.segments.Load().active.base))
 		}
 	}
 	l.Abandon()
@@ -385,10 +375,7 @@ func TestCompactWaitsForMarkers(t *testing.T) {
 	e.epoch++
 	l = e.open()
 	defer l.Abandon()
-	recs, err := readAll(l, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	recs := kit.Must(readAll(l, 0))(t)
 	if has := func(v string) bool {
 		return slices.ContainsFunc(recs, func(r record) bool { return string(r.value) == v })
 	}; !has("old") && l.LastStableOffset() < l.EndOffset() {
@@ -440,9 +427,7 @@ func TestCompactTransactionOverManySegments(t *testing.T) {
 		e.close(l)
 		if again != "closed" {
 			for _, name := range e.list(suffixTxnIndex) {
-				if err := e.fs.Remove(e.options().Dir + "/" + name); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, e.fs.Remove(e.options().Dir+"/"+name))
 			}
 		}
 		l = e.open()
@@ -456,9 +441,7 @@ func TestCompactTransactionOverManySegments(t *testing.T) {
 	markers := 0
 	for {
 		b, err := c.Next(l.EndOffset())
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		if b == nil {
 			break
 		}
@@ -503,10 +486,7 @@ func TestCompactTombstonesOfTransactions(t *testing.T) {
 		}
 		fill(t, l)
 	}
-	recs, err := readCommitted(l, 0, l.LastStableOffset())
-	if err != nil {
-		t.Fatal(err)
-	}
+	recs := kit.Must(readCommitted(l, 0, l.LastStableOffset()))(t)
 	have := map[string]string{}
 	for _, r := range recs {
 		if r.value == nil {
@@ -557,9 +537,7 @@ func TestCompactKeepsWhatTellsOfAbortedRecords(t *testing.T) {
 			l.Abandon()
 			e.epoch++
 			if when != "killed" {
-				if err := e.fs.Remove(fileName(e.options().Dir, 0, suffixTxnIndex)); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, e.fs.Remove(fileName(e.options().Dir, 0, suffixTxnIndex)))
 			}
 			l = e.open()
 		}
@@ -629,11 +607,7 @@ func TestDamageDecidesNothing(t *testing.T) {
 			b = slices.Clone(b)
 			b[23] = 0x40 // lastOffsetDelta
 		}
-		gone, err := d.Aborted(c, b, limit)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return gone
+		return kit.Must(d.Aborted(c, b, limit))(t)
 	}
 	if is(true) {
 		t.Error("a committed one is aborted")

@@ -49,19 +49,13 @@ func TestManyAbortedTransactionsAreReadOnce(t *testing.T) {
 	limit := l.LastStableOffset()
 	batches, asked, entries, seen := 0, 0, 0, 0
 	for {
-		b, err := c.Next(limit)
-		if err != nil {
-			t.Fatal(err)
-		}
+		b := kit.Must(c.Next(limit))(t)
 		if b == nil {
 			break
 		}
 		batches++
 		from, to := d.from, d.to
-		gone, err := d.Aborted(c, b, limit)
-		if err != nil {
-			t.Fatal(err)
-		}
+		gone := kit.Must(d.Aborted(c, b, limit))(t)
 		if d.from != from || d.to != to {
 			asked++
 			entries += len(d.all)
@@ -294,9 +288,7 @@ func TestAbortedThoughTheMetadataForgets(t *testing.T) {
 		e.cp.txns = nil
 		if !snapshots {
 			for _, name := range e.list(suffixSnapshot) {
-				if err := e.fs.Remove(path.Join(e.options().Dir, name)); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, e.fs.Remove(path.Join(e.options().Dir, name)))
 			}
 		}
 		for range 2 {

@@ -56,10 +56,10 @@ func TestDeleteRecords(t *testing.T) {
 			kit.Eq(t, "end", endOf(t, eng, a), 140)
 		}
 		for _, bad := range []int64{141, 1 << 40, -2, -1 << 40} {
-			wantErr(t, trim(eng, a, bad), stream.ErrOffsetOutOfRange)
+			kit.Is(t, trim(eng, a, bad), stream.ErrOffsetOutOfRange)
 		}
-		wantErr(t, trim(eng, tp("a", 7), 0), stream.ErrUnknownTopic)
-		wantErr(t, trim(eng, tp("b", 0), 0), stream.ErrUnknownTopic)
+		kit.Is(t, trim(eng, tp("a", 7), 0), stream.ErrUnknownTopic)
+		kit.Is(t, trim(eng, tp("b", 0), 0), stream.ErrUnknownTopic)
 		eng = g.reopen()
 		kit.Eq(t, "log start", startOf(t, eng, a), 123)
 		kit.Eq(t, "records", values(readAll(t, eng, a)), numbers(123, 140))
@@ -96,19 +96,19 @@ func TestDeleteRecordsOfSeveralPartitions(t *testing.T) {
 	err := eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{
 		tp("a", 0): 20, tp("a", 1): 61, tp("a", 2): -1, tp("a", 9): 5, tp("gone", 0): 1,
 	})
-	wantErr(t, err, stream.ErrOffsetOutOfRange)
-	wantErr(t, err, stream.ErrUnknownTopic)
-	containsAll(t, err, "a-1", "a-9", "gone")
+	kit.Is(t, err, stream.ErrOffsetOutOfRange)
+	kit.Is(t, err, stream.ErrUnknownTopic)
+	kit.Contains(t, err.Error(), "a-1", "a-9", "gone")
 	for i, want := range []int64{20, 0, 60, 0} {
 		kit.Eq(t, "log start", startOf(t, eng, tp("a", int32(i))), want)
 	}
 	gone, cancel := context.WithCancel(ctx)
 	cancel()
-	wantErr(t, eng.Admin().DeleteRecords(gone, map[stream.TopicPartition]int64{tp("a", 3): 5}), context.Canceled)
+	kit.Is(t, eng.Admin().DeleteRecords(gone, map[stream.TopicPartition]int64{tp("a", 3): 5}), context.Canceled)
 	kit.Eq(t, "log start", startOf(t, eng, tp("a", 3)), 0)
 	kit.Check(t, eng.Admin().DeleteRecords(ctx, nil))
 	kit.Check(t, eng.Close())
-	wantErr(t, trim(eng, tp("a", 0), 30), stream.ErrClosed)
+	kit.Is(t, trim(eng, tp("a", 0), 30), stream.ErrClosed)
 }
 
 func openMemory(t *testing.T) *stream.Engine {
@@ -257,12 +257,7 @@ func TestDeleteRecordsWhileTheDiskFails(t *testing.T) {
 		kit.Check(t, trim(eng, a, 5)) // durable up to there
 		for _, kind := range []vfs.OpKind{vfs.OpRemove, vfs.OpSyncDir} {
 			start := startOf(t, eng, a)
-			g.sim.Inject(func(op vfs.Op) error {
-				if op.Kind == kind && strings.Contains(op.Name, "/topics/") {
-					return errors.New("injected")
-				}
-				return nil
-			})
+			g.sim.Inject(vfs.Failing(kind, "/topics/", errors.New("injected")))
 			err := trim(eng, a, start+30)
 			g.sim.Inject(nil)
 			now := startOf(t, eng, a)
@@ -343,10 +338,10 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 					}
 				}
 				_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Key: []byte("k"), Sequence: 999})
-				wantErr(t, err, stream.ErrUnknownTopic)
-				wantErr(t, trim(eng, a, 0), stream.ErrUnknownTopic)
-				wantErr(t, eng.SkipCorrupt(ctx, a, 0, 5), stream.ErrUnknownTopic)
-				wantErr(t, admin.AlterTopic(ctx, "a", nil), stream.ErrUnknownTopic)
+				kit.Is(t, err, stream.ErrUnknownTopic)
+				kit.Is(t, trim(eng, a, 0), stream.ErrUnknownTopic)
+				kit.Is(t, eng.SkipCorrupt(ctx, a, 0, 5), stream.ErrUnknownTopic)
+				kit.Is(t, admin.AlterTopic(ctx, "a", nil), stream.ErrUnknownTopic)
 			}
 			kit.Check(t, p.Close(ctx))
 			if life == 2 {
@@ -521,9 +516,9 @@ func TestHealthOfAPendingDeletion(t *testing.T) {
 		kit.Eq(t, "events", seen.take(), "a-0 deleting")
 		kit.Eq(t, "logged", strings.Contains(logged.String(), "@eaDir"), true)
 		kit.Eq(t, "state", health(t, eng, a).State, stream.PartitionDeleting)
-		containsAll(t, health(t, eng, a).Err, "@eaDir")
+		kit.Contains(t, health(t, eng, a).Err.Error(), "@eaDir")
 		_, err := eng.Admin().Health(ctx, tp("a", 1))
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 
 		create(t, eng, "a", 1)
 		fill(t, eng, a, 0, 1)
@@ -549,7 +544,7 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 		for life := range int64(5) {
 			g.topic("a", config)
 			g.keyed(a, 300, 10)
-			g.wait(time.Duration(1+7*life) * time.Second)
+			kit.Advance(time.Duration(1+7*life) * time.Second)
 			at := time.Now()
 			kit.Check(t, g.eng.Admin().DeleteTopic(t.Context(), "a"))
 			if d := time.Since(at); d > time.Second {
@@ -561,9 +556,9 @@ func TestDeleteTopicInTheMiddleOfAPass(t *testing.T) {
 		g.topic("b", config)
 		g.topic("a", config)
 		g.keyed(a, 20, 10)
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		g.keyed(b, 300, 10)
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		kit.Eq(t, "records", len(readAll(t, g.eng, a)) <= 20, true)
 		if n := len(readAll(t, g.eng, b)); n > 30 {
 			t.Errorf("%d records of another topic are left", n)

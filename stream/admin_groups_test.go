@@ -20,7 +20,7 @@ func TestGroupsShowAssignments(t *testing.T) {
 		fill(t, eng, tp("a", 1), 0, 4)
 		kit.Eq(t, "groups", len(kit.Must(admin.Groups(t.Context()))(t)), 0)
 		_, err := admin.Groups(t.Context(), "g")
-		wantErr(t, err, stream.ErrUnknownGroup)
+		kit.Is(t, err, stream.ErrUnknownGroup)
 		x := newMember(t, eng, stream.ConsumerConfig{InstanceID: "x"})
 		y := newMember(t, eng, stream.ConsumerConfig{})
 		time.Sleep(3 * time.Second)
@@ -61,7 +61,7 @@ func TestGroupsShowAssignments(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		_, err = admin.Groups(ended)
-		wantErr(t, err, context.Canceled)
+		kit.Is(t, err, context.Canceled)
 	})
 }
 
@@ -113,11 +113,11 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		kit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10, q: 0, tp("b", 0): 0})
 		m := newMember(t, g.eng, stream.ConsumerConfig{})
 		before := offsets()
-		wantErr(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
-		wantErr(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart(), p)), stream.ErrGroupNotEmpty)
-		wantErr(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
-		wantErr(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
-		wantErr(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
+		kit.Is(t, admin.SetOffsets(ctx, "g", stream.Offsets{p: {Offset: 3}}), stream.ErrGroupNotEmpty)
+		kit.Is(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart(), p)), stream.ErrGroupNotEmpty)
+		kit.Is(t, errOf(admin.ResetOffsets(ctx, "g", stream.ToStart())), stream.ErrGroupNotEmpty)
+		kit.Is(t, admin.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
+		kit.Is(t, admin.DeleteOffsets(ctx, "g", tp("b", 0), p), stream.ErrGroupSubscribed)
 		kit.Eq(t, "nothing has changed", offsets(), before)
 		kit.Check(t, admin.DeleteOffsets(ctx, "g", tp("b", 0))) // has no subscriber
 		kit.Check(t, m.Close(ctx))
@@ -139,7 +139,7 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 			"delete a group, none":   {admin.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup},
 			"explain, no such group": {errOf(admin.Explain(ctx, "none")), stream.ErrUnknownGroup},
 		} {
-			wantErr(t, tc.err, tc.want)
+			kit.Is(t, tc.err, tc.want)
 			if tc.err == nil {
 				t.Errorf("%s: no error", what)
 			}
@@ -149,11 +149,11 @@ func TestOffsetsOfAGroupAreSetAndDeleted(t *testing.T) {
 		g.reopen()
 		kit.Eq(t, "after a restart", offsets(), map[stream.TopicPartition]int64{p: 10})
 		kit.Check(t, g.eng.Admin().DeleteGroup(ctx, "g"))
-		wantErr(t, g.eng.Admin().DeleteGroup(ctx, "g"), stream.ErrUnknownGroup)
+		kit.Is(t, g.eng.Admin().DeleteGroup(ctx, "g"), stream.ErrUnknownGroup)
 		g.reopen()
 		kit.Eq(t, "groups", len(kit.Must(g.eng.Admin().Groups(ctx))(t)), 1)
 		_, err := g.eng.Admin().Groups(ctx, "g")
-		wantErr(t, err, stream.ErrUnknownGroup)
+		kit.Is(t, err, stream.ErrUnknownGroup)
 		m = newMember(t, g.eng, stream.ConsumerConfig{})
 		kit.Eq(t, "a new group begins anew", len(m.pollOnce(t)), 8)
 		kit.Check(t, m.Close(ctx))

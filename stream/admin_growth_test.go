@@ -2,7 +2,6 @@ package stream_test
 
 import (
 	"fmt"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -35,11 +34,7 @@ func TestCreatingIsLinear(t *testing.T) {
 		const few, many, sample = 20, 200, 10
 		var bytes []uint64
 		for i := range many {
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
-			create(i)
-			runtime.ReadMemStats(&after)
-			bytes = append(bytes, after.TotalAlloc-before.TotalAlloc)
+			bytes = append(bytes, kit.Allocated(func() { create(i) }))
 		}
 		early, late := slices.Min(bytes[few-sample:few]), slices.Min(bytes[many-sample:])
 		if late > early*5/4 {

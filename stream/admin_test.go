@@ -41,20 +41,10 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 		kit.Eq(t, "named topics, in the order of the names", kit.Must(eng.Admin().Topics(ctx, "b", "a"))(t),
 			[]stream.TopicInfo{before[1], before[0]})
 		_, err := eng.Admin().Topics(ctx, "a", "c")
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		eng = g.reopen()
 		kit.Eq(t, "topics after reopening", kit.Must(eng.Admin().Topics(ctx))(t), before)
 	})
-}
-
-// wantErr fails the test unless err matches all of want.
-func wantErr(t testing.TB, err error, want ...error) {
-	t.Helper()
-	for _, w := range want {
-		if !errors.Is(err, w) {
-			t.Fatalf("error %v, want one that matches %q", err, w)
-		}
-	}
 }
 
 func TestTopicNamesAreThoseOfKafkaAndOfEveryFileSystem(t *testing.T) {
@@ -91,7 +81,7 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 	onFileSystems(t, func(t *testing.T, g *testDir) {
 		eng := g.open()
 		create := func(c stream.TopicConfig) error { return eng.Admin().CreateTopic(t.Context(), "a", c) }
-		wantErr(t, create(stream.TopicConfig{
+		kit.Is(t, create(stream.TopicConfig{
 			Partitions: -1, Cleanup: stream.CleanupCompact, SegmentBytes: 1,
 			Config: map[string]string{"segment.bytes": "5000", "no.such": "1", "max.message.bytes": "x"},
 		}), stream.ErrInvalidPartitions, stream.ErrInvalidConfig)
@@ -101,15 +91,15 @@ func TestTopicConfigReportsAllFaultsAtOnce(t *testing.T) {
 				t.Errorf("%q does not name %s", err, name)
 			}
 		}
-		wantErr(t, create(stream.TopicConfig{Retention: -1}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{RetentionBytes: -1}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{DeleteRetention: 1, Config: map[string]string{"delete.retention.ms": "0"}}),
+		kit.Is(t, create(stream.TopicConfig{Retention: -1}), stream.ErrInvalidConfig)
+		kit.Is(t, create(stream.TopicConfig{RetentionBytes: -1}), stream.ErrInvalidConfig)
+		kit.Is(t, create(stream.TopicConfig{DeleteRetention: 1, Config: map[string]string{"delete.retention.ms": "0"}}),
 			stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1023}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{SegmentBytes: 1 << 31}), stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}),
+		kit.Is(t, create(stream.TopicConfig{SegmentBytes: 1023}), stream.ErrInvalidConfig)
+		kit.Is(t, create(stream.TopicConfig{SegmentBytes: 1 << 31}), stream.ErrInvalidConfig)
+		kit.Is(t, create(stream.TopicConfig{Config: map[string]string{"cleanup.policy": "compact,x"}}),
 			stream.ErrInvalidConfig)
-		wantErr(t, create(stream.TopicConfig{
+		kit.Is(t, create(stream.TopicConfig{
 			Config: map[string]string{"min.compaction.lag.ms": "2", "max.compaction.lag.ms": "1"},
 		}), stream.ErrInvalidConfig)
 		kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
@@ -125,15 +115,15 @@ func TestAddPartitionsKeepsRecordsAndIsSeenByAll(t *testing.T) {
 		c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("0")}))(t)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1})
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		kit.Eq(t, "first poll", poll(t, c, 10), numbers(0, 1))
 
 		for _, total := range []int{-1, 0, 1} {
-			wantErr(t, eng.Admin().AddPartitions(ctx, "a", total), stream.ErrInvalidPartitions)
+			kit.Is(t, eng.Admin().AddPartitions(ctx, "a", total), stream.ErrInvalidPartitions)
 		}
-		wantErr(t, eng.Admin().AddPartitions(ctx, "b", 3), stream.ErrUnknownTopic)
+		kit.Is(t, eng.Admin().AddPartitions(ctx, "b", 3), stream.ErrUnknownTopic)
 		kit.Check(t, eng.Admin().AddPartitions(ctx, "a", 3))
-		wantErr(t, eng.Admin().AddPartitions(ctx, "a", 2), stream.ErrInvalidPartitions)
+		kit.Is(t, eng.Admin().AddPartitions(ctx, "a", 2), stream.ErrInvalidPartitions)
 
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 2, Value: []byte("1")}))(t)
 		kit.Eq(t, "second poll", poll(t, c, 10), numbers(1, 2))
@@ -160,11 +150,11 @@ func TestDeletedTopicLeavesNothing(t *testing.T) {
 		kit.Check(t, c.Commit(ctx))
 
 		kit.Check(t, eng.Admin().DeleteTopic(ctx, "a"))
-		wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrUnknownTopic)
+		kit.Is(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrUnknownTopic)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		_, err = eng.Admin().EndOffsets(ctx, tp("a", 0))
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		for _, i := range kit.Must(g.fs.List(g.dir + "/topics"))(t) {
 			if !vfs.IsRemoved(i.Name) { // on Windows, until the consumer lets go of it
 				t.Fatalf("left on the disk: %v", i)
@@ -266,16 +256,16 @@ func TestTopicsAreMadeByUseOnlyWithAutoCreate(t *testing.T) {
 		eng := g.open()
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		c := newConsumer(t, eng, stream.ConsumerConfig{})
-		wantErr(t, c.Assign(tp("a", 0)), stream.ErrUnknownTopic)
+		kit.Is(t, c.Assign(tp("a", 0)), stream.ErrUnknownTopic)
 		kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(ctx))(t)), 0)
 
 		eng = g.reopen(func(o *stream.Options) { o.AutoCreate = &stream.TopicConfig{Partitions: 2} })
 		p = newProducer(t, eng, stream.ProducerConfig{})
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "produced"}))(t)
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "con"})
-		wantErr(t, err, stream.ErrInvalidTopic)
+		kit.Is(t, err, stream.ErrInvalidTopic)
 		c = newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"subscribed"}})
 		kit.Eq(t, "assigned", len(c.Assignment()), 2)
 		kit.Check(t, c.Assign(tp("assigned", 1)))
@@ -308,25 +298,25 @@ func TestAlterTopicReportsAllFaults(t *testing.T) {
 			"retention.weeks": "1", "max.message.bytes": "",
 		}
 		err := admin.AlterTopic(ctx, "a", bad)
-		wantErr(t, err, stream.ErrInvalidConfig)
+		kit.Is(t, err, stream.ErrInvalidConfig)
 		for name := range bad {
-			containsAll(t, err, name)
+			kit.Contains(t, err.Error(), name)
 		}
 		err = admin.AlterTopic(ctx, "a", map[string]string{
 			"retention.bytes": "77", "nonsense": "1", "cleanup.policy": "compact,compact,wrong",
 		})
-		wantErr(t, err, stream.ErrInvalidConfig)
-		containsAll(t, err, "nonsense", "cleanup.policy")
+		kit.Is(t, err, stream.ErrInvalidConfig)
+		kit.Contains(t, err.Error(), "nonsense", "cleanup.policy")
 		for _, v := range []string{"", "NaN", "Inf", "-0.1", "2"} {
-			wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"min.cleanable.dirty.ratio": v}), stream.ErrInvalidConfig)
+			kit.Is(t, admin.AlterTopic(ctx, "a", map[string]string{"min.cleanable.dirty.ratio": v}), stream.ErrInvalidConfig)
 		}
-		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"cleanup.policy": ""}), stream.ErrInvalidConfig)
+		kit.Is(t, admin.AlterTopic(ctx, "a", map[string]string{"cleanup.policy": ""}), stream.ErrInvalidConfig)
 		// below the other
-		wantErr(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig)
-		wantErr(t, admin.AlterTopic(ctx, "missing", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
+		kit.Is(t, admin.AlterTopic(ctx, "a", map[string]string{"max.compaction.lag.ms": "400"}), stream.ErrInvalidConfig)
+		kit.Is(t, admin.AlterTopic(ctx, "missing", map[string]string{"retention.ms": "1"}), stream.ErrUnknownTopic)
 		err = admin.AlterTopic(ctx, "a", map[string]string{"retention.ms": "5", "nonsense": "1"}, "retention.ms")
-		wantErr(t, err, stream.ErrInvalidConfig)
-		containsAll(t, err, "retention.ms", "nonsense")
+		kit.Is(t, err, stream.ErrInvalidConfig)
+		kit.Contains(t, err.Error(), "retention.ms", "nonsense")
 		kit.Eq(t, "config", g.configOf("a"), was)
 		g.crash(true, 1)
 		kit.Eq(t, "config", g.configOf("a"), was)
@@ -348,16 +338,16 @@ func TestTopicConfigReportsAllFaults(t *testing.T) {
 		Config: map[string]string{"retention.msx": "1", "max.compaction.lag.ms": "x"},
 	}
 	err := c.Validate()
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "RetentionBytes", "Retention", "DeleteRetention", "Cleanup", "retention.msx", "max.compaction.lag.ms")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "RetentionBytes", "Retention", "DeleteRetention", "Cleanup", "retention.msx", "max.compaction.lag.ms")
 	c = stream.TopicConfig{Retention: time.Hour, RetentionBytes: 5, DeleteRetention: time.Hour,
 		Cleanup: stream.CleanupCompact,
 		Config: map[string]string{
 			"retention.ms": "1", "retention.bytes": "1", "delete.retention.ms": "1", "cleanup.policy": "delete",
 		}}
 	err = c.Validate()
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "retention.ms", "retention.bytes", "delete.retention.ms", "cleanup.policy")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "retention.ms", "retention.bytes", "delete.retention.ms", "cleanup.policy")
 	for _, c := range []stream.TopicConfig{
 		{Retention: time.Nanosecond, RetentionBytes: 1, DeleteRetention: 1, Cleanup: stream.CleanupCompactDelete},
 		{Retention: 1<<63 - 1},
@@ -395,18 +385,18 @@ func TestAlterTopicAtRunTime(t *testing.T) {
 		kit.Eq(t, "config", g.configOf("a"), map[string]string{
 			"segment.bytes": "1024", "retention.bytes": "-1", "retention.ms": "1800000",
 		})
-		g.wait(15 * time.Minute)
+		kit.Advance(15 * time.Minute)
 		start, now = now, startOf(t, g.eng, a)
 		if now < start+10 {
 			t.Fatalf("the log starts at %d, before at %d", now, start)
 		}
 		g.alter("a", nil, "retention.ms", "retention.bytes", "max.message.bytes")
 		kit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
-		g.wait(1000 * time.Hour)
+		kit.Advance(1000 * time.Hour)
 		kit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		g.reopen()
 		kit.Eq(t, "config", g.configOf("a"), map[string]string{"segment.bytes": "1024"})
-		g.wait(1000 * time.Hour)
+		kit.Advance(1000 * time.Hour)
 		kit.Eq(t, "log start", startOf(t, g.eng, a), now)
 		// No new segment is needed once segment.bytes is raised or unset.
 		g.alter("a", map[string]string{"segment.bytes": "1000000"})
@@ -431,19 +421,14 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				g.topic("a", stream.TopicConfig{})
 				g.write(a, 100, time.Minute)
 				was := maps.Clone(g.configOf("a"))
-				g.sim().Inject(func(op vfs.Op) error {
-					if op.Kind == kind && strings.Contains(op.Name, "/meta/") {
-						return errors.New("injected")
-					}
-					return nil
-				})
+				g.sim().Inject(vfs.Failing(kind, "/meta/", errors.New("injected")))
 				err := g.eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"retention.ms": "60000"})
-				wantErr(t, err, stream.ErrMetaFailed)
+				kit.Is(t, err, stream.ErrMetaFailed)
 				kit.Eq(t, "config", g.configOf("a"), was)
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 				g.sim().Inject(nil)
-				g.wait(time.Hour)
+				kit.Advance(time.Hour)
 				is := maps.Clone(g.configOf("a"))
 				if _, set := is["retention.ms"]; set && !errors.Is(err, stream.ErrOutcomeUnknown) {
 					t.Errorf("the error was %v, and the settings are %v", err, is)
@@ -457,7 +442,7 @@ func TestAlterTopicWhileTheStoreFails(t *testing.T) {
 				kit.Eq(t, "config", g.configOf("a"), is)
 				g.alter("a", map[string]string{"retention.ms": "60000"})
 				synctest.Wait()
-				g.wait(2 * time.Minute)
+				kit.Advance(2 * time.Minute)
 				kit.Eq(t, "bounds", g.bounds(a), [2]int64{100, 100})
 			})
 		})
@@ -548,7 +533,7 @@ func TestOffsetsForTimeLeavesOutPartitionsWithoutSuchARecord(t *testing.T) {
 		kit.Eq(t, "at 11", at(11), stream.Offsets{tp("a", 2): {}})
 		kit.Eq(t, "at 21", at(21), stream.Offsets{})
 		_, err := eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 3))
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		kit.Eq(t, "starts", kit.Must(eng.Admin().StartOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 0)
 		kit.Eq(t, "ends", kit.Must(eng.Admin().EndOffsets(t.Context(), all...))(t)[tp("a", 1)].Offset, 1)
 		kit.Eq(t, "end of an empty one", endOf(t, eng, tp("a", 0)), 0)

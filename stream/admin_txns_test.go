@@ -70,7 +70,7 @@ func TestTransactionsAndProducersAreDescribed(t *testing.T) {
 	kit.Check(t, begin(t, x).Commit(t.Context()))
 	kit.Eq(t, "of nothing", info("x").State, "Empty")
 	_, err := eng.Admin().Producers(t.Context(), tp("a", 9))
-	wantErr(t, err, stream.ErrUnknownTopic)
+	kit.Is(t, err, stream.ErrUnknownTopic)
 }
 
 // An operator's abort covers all partitions of a transaction and releases its offsets. Every call of its producer
@@ -89,12 +89,12 @@ func TestOperatorAbortsATxn(t *testing.T) {
 			fill(t, eng, tp("a", 0), 0, 1)
 			fill(t, eng, tp("a", 1), 0, 1)
 			id := kit.Must(a.Transactions(t.Context()))(t)[0].ProducerID
-			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 0), id+100), stream.ErrNoTxn)
-			wantErr(t, a.AbortTransaction(t.Context(), tp("b", 0), id), stream.ErrUnknownTopic)
+			kit.Is(t, a.AbortTransaction(t.Context(), tp("a", 0), id+100), stream.ErrNoTxn)
+			kit.Is(t, a.AbortTransaction(t.Context(), tp("b", 0), id), stream.ErrUnknownTopic)
 			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{})
 			kit.Check(t, a.AbortTransaction(t.Context(), tp("a", 1), id))
 			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"0", "0"})
-			wantErr(t, a.AbortTransaction(t.Context(), tp("a", 1), id), stream.ErrNoTxn)
+			kit.Is(t, a.AbortTransaction(t.Context(), tp("a", 1), id), stream.ErrNoTxn)
 			c := newConsumer(t, eng, stream.ConsumerConfig{
 				Group: "g", Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
 			})

@@ -118,9 +118,9 @@ func TestInterruptedCopyOfABackup(t *testing.T) {
 			case errors.Is(err, stream.ErrCorrupt):
 				refused++
 				_, err = recordsIn(t, mirror, stream.Options{ReadOnly: true})
-				wantErr(t, err, stream.ErrCorrupt)
+				kit.Is(t, err, stream.ErrCorrupt)
 				_, err = recordsIn(t, mirror, stream.Options{})
-				containsAll(t, err, "copy it again")
+				kit.Contains(t, err.Error(), "copy it again")
 			case err != nil || len(got) != recordsOfSuccessor && len(got) != backupRecords:
 				t.Fatalf("%s, after %s: %d records, %v", order, name, len(got), err)
 			}
@@ -164,8 +164,8 @@ func TestDamagedBackup(t *testing.T) {
 				_, verifyErr := recordsIn(t, dir, stream.Options{ReadOnly: true})
 				_, openErr := recordsIn(t, dir, stream.Options{})
 				for _, err := range []error{restoreErr, verifyErr, openErr} {
-					wantErr(t, err, stream.ErrCorrupt)
-					containsAll(t, err, dir+c.file)
+					kit.Is(t, err, stream.ErrCorrupt)
+					kit.Contains(t, err.Error(), dir+c.file)
 				}
 				return
 			}
@@ -193,7 +193,7 @@ func TestRestoreRefusesACutOffLabel(t *testing.T) {
 	for _, size := range []int{0, 3, 20} {
 		kit.Check(t, os.WriteFile("second/BACKUP", label[:size], 0o644))
 		_, err := restoredRecords(t, "second")
-		wantErr(t, err, stream.ErrCorrupt)
+		kit.Is(t, err, stream.ErrCorrupt)
 	}
 }
 
@@ -212,5 +212,5 @@ func TestRestoreBesideAnUpdateThatFails(t *testing.T) {
 	defer reader.Close()
 	const segment = "/topics/a-0/00000000000000000000.log"
 	kit.Check(t, os.WriteFile("backup"+segment, kit.Must(os.ReadFile("later"+segment))(t), 0o644))
-	wantErr(t, reader.Backup(t.Context(), "restored"), stream.ErrLocked)
+	kit.Is(t, reader.Backup(t.Context(), "restored"), stream.ErrLocked)
 }

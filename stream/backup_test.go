@@ -80,9 +80,9 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 		openUntilCleanup(t, "x/plain", stream.Options{}).Close()))
 	label := kit.Must(os.ReadFile("x/used/BACKUP"))(t)
 	used := openUntilCleanup(t, "x/used", stream.Options{})
-	wantErr(t, eng.Backup(ctx, "x/used"), stream.ErrLocked)
+	kit.Is(t, eng.Backup(ctx, "x/used"), stream.ErrLocked)
 	_, err := stream.Restore(ctx, "x/used", "new", stream.BackupOptions{})
-	wantErr(t, err, stream.ErrLocked)
+	kit.Is(t, err, stream.ErrLocked)
 	kit.Check(t, used.Close())
 	kit.Check(t, os.WriteFile("x/used/BACKUP", label, 0o644)) // as an older version leaves it
 	reasons := map[string]string{
@@ -96,11 +96,11 @@ func TestBackupRefusesOtherDestinations(t *testing.T) {
 	before := filesUnder(t, "x")
 	for dir, reason := range reasons {
 		err := eng.Backup(ctx, dir)
-		wantErr(t, err, stream.ErrInvalidConfig)
-		containsAll(t, err, dir, reason)
+		kit.Is(t, err, stream.ErrInvalidConfig)
+		kit.Contains(t, err.Error(), dir, reason)
 	}
 	_, err = stream.Restore(ctx, "x/used", "x/other", stream.BackupOptions{})
-	wantErr(t, err, stream.ErrInvalidConfig)
+	kit.Is(t, err, stream.ErrInvalidConfig)
 	kit.Eq(t, "files", filesUnder(t, "x"), before)
 }
 
@@ -188,7 +188,7 @@ func TestBackupWithASkippedLastBatch(t *testing.T) {
 	pos := kit.Must(kit.Must(eng.Broker().Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
 	fill(t, eng, tp("a", 0), 1, 2)
 	overwriteAt(t, disk, "/data"+segmentZero+".log", pos+22)
-	wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
+	kit.Is(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
 	kit.Check(t, errors.Join(eng.SkipCorrupt(ctx, tp("a", 0), 1, 2), eng.Backup(ctx, "/backup")))
 	wantBackup(t, disk, "/backup", 1)
 	kit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}).Backup(ctx, "/restored"))
@@ -218,9 +218,9 @@ func TestRestoreNoticesAShortBackup(t *testing.T) {
 	fill(t, eng, tp("a", 0), 0, 3)
 	kit.Check(t, errors.Join(eng.Backup(t.Context(), "backup"), os.Truncate("backup"+segmentZero+".log", 20)))
 	_, err := stream.Restore(t.Context(), "backup", "restored", stream.BackupOptions{})
-	wantErr(t, err, stream.ErrCorrupt)
+	kit.Is(t, err, stream.ErrCorrupt)
 	_, err = stream.Open("restored", nil)
-	containsAll(t, err, "has not finished")
+	kit.Contains(t, err.Error(), "has not finished")
 }
 
 // A slow backup keeps its rate and its instant, and holds up neither writers nor deletions. Cancel and Close end it.
@@ -252,11 +252,11 @@ func TestSlowBackup(t *testing.T) {
 		cancelled, cancel := context.WithCancel(ctx)
 		start(cancelled)
 		cancel()
-		wantErr(t, <-done, context.Canceled)
+		kit.Is(t, <-done, context.Canceled)
 		start(ctx)
 		kit.Check(t, eng.Close())
-		wantErr(t, <-done, stream.ErrClosed)
-		wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrClosed)
+		kit.Is(t, <-done, stream.ErrClosed)
+		kit.Is(t, eng.Backup(ctx, "/backup"), stream.ErrClosed)
 		wantBackup(t, disk, "/backup", backupRecords)
 	})
 }
@@ -276,7 +276,7 @@ func TestCrashDuringBackup(t *testing.T) {
 		}()
 		synctest.Wait()
 		next := streamtest.Restart(t, eng)
-		wantErr(t, <-done, stream.ErrClosed)
+		kit.Is(t, <-done, stream.ErrClosed)
 		wantBackup(t, nil, dir, 3)
 		kit.Check(t, next.Backup(t.Context(), dir))
 		wantBackup(t, nil, dir, 5)
@@ -286,16 +286,11 @@ func TestCrashDuringBackup(t *testing.T) {
 // A backup works without hard links, and stops before it takes the space that appends need.
 func TestBackupOnALimitedFileSystem(t *testing.T) {
 	disk := vfs.NewSim(1)
-	disk.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpLink {
-			return errors.ErrUnsupported
-		}
-		return nil
-	})
+	disk.Inject(vfs.Failing(vfs.OpLink, "", errors.ErrUnsupported))
 	eng := backupSource(t, "/data", stream.Options{FS: disk, MinFree: 1 << 20})
 	kit.Check(t, errors.Join(eng.Backup(t.Context(), "/backup"), eng.Backup(t.Context(), "/backup")))
 	disk.SetFree(2<<20 + 1000)
-	wantErr(t, eng.Backup(t.Context(), "/backup"), stream.ErrDiskFull)
+	kit.Is(t, eng.Backup(t.Context(), "/backup"), stream.ErrDiskFull)
 	fill(t, eng, tp("a", 0), backupRecords, 50)
 	kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
 	wantBackup(t, disk, "/backup", backupRecords)
@@ -315,10 +310,10 @@ func TestReadOnlyEngineNoticesALaterWriter(t *testing.T) {
 		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		time.Sleep(time.Second) // until the reader looks for new records
 		_, err := c.Poll(ctx, 0)
-		wantErr(t, err, stream.ErrLocked)
+		kit.Is(t, err, stream.ErrLocked)
 		_, err = openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true}).NewConsumer(ctx, config)
-		wantErr(t, err, stream.ErrLocked)
+		kit.Is(t, err, stream.ErrLocked)
 		kit.Check(t, writer.Close())
-		wantErr(t, reader.Backup(ctx, "/backup"), stream.ErrLocked)
+		kit.Is(t, reader.Backup(ctx, "/backup"), stream.ErrLocked)
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -91,7 +90,7 @@ func TestBackupReread(t *testing.T) {
 	wantBackup(t, disk, "/backup", backupRecords)
 	kit.Check(t, disk.FlipBit("/data"+segmentZero+".log", 30))
 	_, err := eng.BackupWith(ctx, "/backup", o)
-	wantErr(t, err, stream.ErrCorrupt)
+	kit.Is(t, err, stream.ErrCorrupt)
 	wantBackup(t, disk, "/backup", backupRecords)
 }
 
@@ -120,7 +119,7 @@ func TestBackupUpdateVerifiesTheChange(t *testing.T) {
 					eng = openUntilCleanup(t, "/data", stream.Options{FS: disk})
 				}
 				kit.Check(t, harm(disk, segments, end))
-				wantErr(t, eng.Backup(t.Context(), "/backup"), stream.ErrCorrupt)
+				kit.Is(t, eng.Backup(t.Context(), "/backup"), stream.ErrCorrupt)
 				wantBackup(t, disk, "/backup", backupRecords)
 			})
 		}
@@ -166,7 +165,7 @@ func TestBackupUpdateAppendsSafely(t *testing.T) {
 		}
 		return nil
 	})
-	wantErr(t, eng.Backup(ctx, "/backup"), stream.ErrStorage)
+	kit.Is(t, eng.Backup(ctx, "/backup"), stream.ErrStorage)
 	disk.Inject(nil)
 	kit.Eq(t, "the segment has grown", size(segment) > listed, true)
 	wantBackup(t, disk, "/backup", 3)
@@ -207,16 +206,10 @@ func TestBackupStreamsTheStore(t *testing.T) {
 	}
 	kit.Check(t, eng.Close())
 
-	liveBytes := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	before, peak := liveBytes(), int64(0)
+	before, peak := kit.LiveHeap(), int64(0)
 	disk := vfs.NewDisk()
 	defer disk.Close()
-	watched := createWatcher{disk, func() { peak = max(peak, liveBytes()) }}
+	watched := createWatcher{disk, func() { peak = max(peak, kit.LiveHeap()) }}
 	eng = openUntilCleanup(t, "data", stream.Options{FS: watched, ReadOnly: true})
 	kit.Check(t, eng.Backup(t.Context(), "backup"))
 	// Pebble's cache of 8 MiB is on Go's heap without cgo, and in half of the runs with the race detector.

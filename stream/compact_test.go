@@ -261,8 +261,7 @@ func TestMaxCompactionLagErasesAValue(t *testing.T) {
 				r := &stream.Record{Topic: "a", Key: []byte("ann"), Value: value, Timestamp: time.Now().Add(ahead)}
 				kit.Must(p.ProduceSync(ctx, r))(t)
 			}
-			time.Sleep(67 * time.Minute) // a cleaner that has just found the log empty looks again after 5 minutes
-			synctest.Wait()
+			kit.Advance(67 * time.Minute) // a cleaner that has just found the log empty looks again after 5 minutes
 			kit.Eq(t, fmt.Sprint("files, with timestamps ahead by ", ahead), filesWith(t, sim, "/data", secret), nil)
 		})
 	}

@@ -38,7 +38,7 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 		stranger := newMember(t, eng, stream.ConsumerConfig{Assignors: both[2:], MaxWait: time.Minute})
 		for range 2 {
 			_, err := stranger.Poll(t.Context(), 1)
-			wantErr(t, err, stream.ErrInconsistentProtocol)
+			kit.Is(t, err, stream.ErrInconsistentProtocol)
 			pollUntilStable(t, eng, ms...)
 			owners(t, ms, 3, 3)
 		}
@@ -202,8 +202,8 @@ func TestAssignorThatPanics(t *testing.T) {
 		for range 4 {
 			for _, m := range ms {
 				if _, err := m.Poll(t.Context(), 0); err != nil {
-					wantErr(t, err, stream.ErrInconsistentProtocol)
-					containsAll(t, err, "on purpose", "own")
+					kit.Is(t, err, stream.ErrInconsistentProtocol)
+					kit.Contains(t, err.Error(), "on purpose", "own")
 					failed++
 				}
 			}
@@ -270,11 +270,11 @@ func TestMemberWhoseAssignorFailsIsOut(t *testing.T) {
 				kit.Check(t, failing.Subscribe("a", "b")) // its next poll runs the assignor
 				kit.Eq(t, "the other one has", other.Assignment(), nil)
 				_, err := failing.Poll(t.Context(), 0)
-				wantErr(t, err, stream.ErrInconsistentProtocol)
-				containsAll(t, err, "on purpose")
+				kit.Is(t, err, stream.ErrInconsistentProtocol)
+				kit.Contains(t, err.Error(), "on purpose")
 				kit.Eq(t, "it has", failing.Assignment(), nil)
 				kit.Eq(t, "member", failing.Group().MemberID, "")
-				wantErr(t, failing.Commit(t.Context()), stream.ErrUnknownMember)
+				kit.Is(t, failing.Commit(t.Context()), stream.ErrUnknownMember)
 				pollUntilStable(t, eng, other)
 				kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 4))
 				kit.Eq(t, "and reads", len(other.read()), 20) // nothing was committed

@@ -97,7 +97,7 @@ func TestWrongAsynchronousCommitFailsAlone(t *testing.T) {
 						kit.Eq(t, "number", s.n, i)
 						kit.Eq(t, "offsets", s.o, os[i])
 						if i == bad {
-							wantErr(t, s.err, wrong.err)
+							kit.Is(t, s.err, wrong.err)
 							continue
 						}
 						kit.Check(t, s.err)
@@ -225,7 +225,7 @@ func TestAsynchronousCommitsAreMadeInOrder(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantDuration(t, "a commit with a deadline", time.Second, func() {
-			wantErr(t, c.Commit(short), context.DeadlineExceeded)
+			kit.Is(t, c.Commit(short), context.DeadlineExceeded)
 		})
 		time.AfterFunc(time.Second, release)
 		kit.Check(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 5}}))
@@ -345,7 +345,7 @@ func TestAsynchronousCommitsShareAnUnknownOutcome(t *testing.T) {
 		time.Sleep(time.Minute)
 		kit.Eq(t, "callbacks", len(errs), cap(errs))
 		for range cap(errs) {
-			wantErr(t, <-errs, stream.ErrOutcomeUnknown)
+			kit.Is(t, <-errs, stream.ErrOutcomeUnknown)
 		}
 	})
 }

@@ -108,11 +108,11 @@ func TestCommitOfNoMember(t *testing.T) {
 			simple.Commit(t.Context()), simple.CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
 			newConsumer(t, eng, c).CommitOffsets(t.Context(), stream.Offsets{tp("a", 1): {Offset: 1}}),
 		} {
-			wantErr(t, err, stream.ErrUnknownMember)
+			kit.Is(t, err, stream.ErrUnknownMember)
 		}
 		done := make(chan error)
 		simple.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
-		wantErr(t, <-done, stream.ErrUnknownMember)
+		kit.Is(t, <-done, stream.ErrUnknownMember)
 		time.Sleep(2 * time.Second)
 		kit.Eq(t, "it reads on", poll(t, simple, 1), numbers(3, 4))
 		kit.Eq(t, "committed", committed(t, simple, tp("a", 0)), 5)
@@ -217,11 +217,11 @@ func TestMemberCommitsOnlyWhatItHas(t *testing.T) {
 			}
 		}
 		kit.Eq(t, "the late record", late.Offset, 9)
-		wantErr(t, a.CommitRecords(t.Context(), late), stream.ErrNotAssigned)
-		wantErr(t, a.CommitOffsets(t.Context(), offsetAt(moved, 10)), stream.ErrNotAssigned)
+		kit.Is(t, a.CommitRecords(t.Context(), late), stream.ErrNotAssigned)
+		kit.Is(t, a.CommitOffsets(t.Context(), offsetAt(moved, 10)), stream.ErrNotAssigned)
 		told := make(chan error)
 		a.CommitAsync(offsetAt(moved, 10), func(_ stream.Offsets, err error) { told <- err })
-		wantErr(t, <-told, stream.ErrNotAssigned)
+		kit.Is(t, <-told, stream.ErrNotAssigned)
 		p := txnProducer(t, eng, "x")
 		tx := begin(t, p)
 		put(t, tx, tp("out", 0), "from a record of another member")
@@ -244,10 +244,10 @@ func TestRecordOfADeletedTopicIsNotCommitted(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{Topics: []string{"a", "b"}, ManualCommit: true})
 		rs := m.pollOnce(t)
 		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "a"))
-		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
+		kit.Is(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
 		create(t, eng, "a", 1)
 		fill(t, eng, tp("a", 0), 10, 20)
-		wantErr(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
+		kit.Is(t, m.CommitRecords(t.Context(), rs[7]), stream.ErrUnknownTopic)
 		kit.Check(t, m.Commit(t.Context())) // of existing records
 		kit.Eq(t, "committed in b", committed(t, m, tp("b", 0)), 10)
 		kit.Check(t, m.Close(t.Context()))
@@ -293,11 +293,10 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 							if rs, err := a.Poll(ctx, 0); len(rs) > 0 {
 								t.Fatalf("read %v", values(rs))
 							} else if err != nil {
-								wantErr(t, err, context.DeadlineExceeded)
+								kit.Is(t, err, context.DeadlineExceeded)
 								return
 							}
-							_, err := b.Poll(t.Context(), 0)
-							kit.Check(t, err)
+							kit.Must(b.Poll(t.Context(), 0))(t)
 						}
 					})
 					kit.Eq(t, "assignment", a.Assignment(), partitionsOf("a", 0, 2))

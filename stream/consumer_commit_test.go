@@ -31,7 +31,7 @@ func TestCommitCoversWhatPollReturned(t *testing.T) {
 		kit.Eq(t, "records covered", before[tp("a", 0)].Offset+before[tp("a", 1)].Offset, 7)
 		kit.Eq(t, "named partition", kit.Must(c.Committed(ctx, tp("a", 1)))(t)[tp("a", 1)], before[tp("a", 1)])
 		_, err := c.Committed(ctx, tp("a", 2))
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		kit.Eq(t, "polled", len(poll(t, c, 2)), 2)
 		kit.Check(t, c.Close(ctx)) // ManualCommit: commits nothing
 
@@ -68,8 +68,8 @@ func TestCommitRecordsTakesTheGreatestOfEachPartition(t *testing.T) {
 		kit.Check(t, c.CommitRecords(t.Context()))
 		kit.Check(t, c.CommitRecords(t.Context(), rs[0])) // explicit commits may go back
 		kit.Eq(t, "after going back", committed(t, c, tp(rs[0].Topic, rs[0].Partition)), rs[0].Offset+1)
-		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a", Offset: 5}), stream.ErrOffsetOutOfRange)
-		wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "b"}), stream.ErrUnknownTopic)
+		kit.Is(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a", Offset: 5}), stream.ErrOffsetOutOfRange)
+		kit.Is(t, c.CommitRecords(t.Context(), stream.Record{Topic: "b"}), stream.ErrUnknownTopic)
 	})
 }
 
@@ -107,7 +107,7 @@ func TestCommitOffsetsAnywhereInTheLog(t *testing.T) {
 		}
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
-		wantErr(t, c.CommitOffsets(ended, stream.Offsets{tp("a", 1): {}}), context.Canceled)
+		kit.Is(t, c.CommitOffsets(ended, stream.Offsets{tp("a", 1): {}}), context.Canceled)
 		kit.Check(t, c.CommitOffsets(ctx, nil))
 		eng = g.reopen()
 		c = newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
@@ -138,11 +138,11 @@ func TestCommitNeedsAGroup(t *testing.T) {
 	eng := streamtest.New(t)
 	create(t, eng, "a", 1)
 	c := newConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
-	wantErr(t, c.Commit(t.Context()), stream.ErrInvalidGroup)
-	wantErr(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a"}), stream.ErrInvalidGroup)
-	wantErr(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {}}), stream.ErrInvalidGroup)
+	kit.Is(t, c.Commit(t.Context()), stream.ErrInvalidGroup)
+	kit.Is(t, c.CommitRecords(t.Context(), stream.Record{Topic: "a"}), stream.ErrInvalidGroup)
+	kit.Is(t, c.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {}}), stream.ErrInvalidGroup)
 	_, err := c.Committed(t.Context())
-	wantErr(t, err, stream.ErrInvalidGroup)
+	kit.Is(t, err, stream.ErrInvalidGroup)
 }
 
 // Close commits the records returned by all polls, including the last.
@@ -265,12 +265,7 @@ func TestFailedPartitionDoesNotStopTheOthers(t *testing.T) {
 			Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest, CommitInterval: 1,
 		})
 		kit.Eq(t, "polled", len(poll(t, c, 10)), 10)
-		g.sim.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
-				return errors.New("injected")
-			}
-			return nil
-		})
+		g.sim.Inject(vfs.Failing(vfs.OpSync, "/a-0/", errors.New("injected")))
 		fill(t, eng, tp("a", 1), 5, 6)
 		var got []string
 		for range 3 { // the failed partition may be reported once, as *PartitionError
@@ -302,7 +297,7 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 				fail := func() {
 					failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
 					_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-					wantErr(t, err, stream.ErrPartitionFailed)
+					kit.Is(t, err, stream.ErrPartitionFailed)
 				}
 				met := 0
 				fails = func() {
@@ -371,7 +366,7 @@ func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
 					kit.Check(t, m.Commit(t.Context()))
 					kit.Eq(t, "polled", poll(t, m, 6), numbers(2, 8))
 					failing(eng, d.Sim, "/meta/", vfs.OpSync)
-					wantErr(t, commit(t, m), stream.ErrOutcomeUnknown)
+					kit.Is(t, commit(t, m), stream.ErrOutcomeUnknown)
 					d.Inject(nil)
 					time.Sleep(time.Minute)
 					kit.Eq(t, "committed, as it turns out", committed(t, m, tp("a", 0)), 8)
@@ -398,7 +393,7 @@ func TestAutomaticCommitGoesOnAfterAnUnknownOne(t *testing.T) {
 		m := newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Minute})
 		kit.Eq(t, "polled", poll(t, m, 5), numbers(0, 5))
 		failing(eng, d.Sim, "/meta/", vfs.OpSync)
-		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}), stream.ErrOutcomeUnknown)
+		kit.Is(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 1}}), stream.ErrOutcomeUnknown)
 		d.Inject(nil)
 		for n := range 3 {
 			time.Sleep(2 * time.Minute)
@@ -420,7 +415,7 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 				kit.Check(t, m.Commit(t.Context()))
 				kit.Eq(t, "polled", poll(t, m, 8), numbers(2, 10))
 				failing(eng, d.Sim, "/meta/", vfs.OpWrite)
-				wantErr(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
+				kit.Is(t, m.Commit(t.Context()), stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(2 * time.Minute)
 				kit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
@@ -596,7 +591,7 @@ func TestContextThatEndsBetweenPollAndCommit(t *testing.T) {
 		for _, err := range []error{
 			m.Commit(ctx), m.CommitRecords(ctx, rs...), m.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 4}}),
 		} {
-			wantErr(t, err, context.Canceled)
+			kit.Is(t, err, context.Canceled)
 		}
 		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 		kit.Eq(t, "the position stays", poll(t, m, 2), numbers(4, 6))
@@ -619,16 +614,16 @@ func TestWhatAFailedCommitLeaves(t *testing.T) {
 		defer release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantErr(t, m.Commit(ctx), context.DeadlineExceeded)
+		kit.Is(t, m.Commit(ctx), context.DeadlineExceeded)
 		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 		kit.Eq(t, "position", kit.Must(m.Position(tp("a", 0)))(t), 10)
 		release()
 		kit.Eq(t, "polled", poll(t, m, 1), numbers(10, 11))
 		time.Sleep(2 * limit)
-		wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
+		kit.Is(t, m.Commit(t.Context()), stream.ErrUnknownMember)
 		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 2)
 		_, err := m.Poll(t.Context(), 1)
-		wantErr(t, err, stream.ErrTimeout)
+		kit.Is(t, err, stream.ErrTimeout)
 		kit.Eq(t, "after it has joined again", poll(t, m, 99), numbers(2, 12))
 		kit.Check(t, m.Commit(t.Context()))
 		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 12)
@@ -668,8 +663,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 				case 3:
 					m.CommitAsync(nil, nil)
 				}
-				time.Sleep(time.Millisecond)
-				synctest.Wait()
+				kit.Advance(time.Millisecond)
 				if step == at {
 					for p, o := range groupOf(t, eng).Offsets {
 						known[p] = o.Offset

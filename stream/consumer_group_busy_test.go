@@ -31,10 +31,7 @@ func work(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig, body func(s
 }
 
 func longJob(t testing.TB) {
-	select {
-	case <-time.After(time.Hour):
-	case <-t.Context().Done():
-	}
+	kit.Pause(t.Context(), time.Hour)
 }
 
 // busyGroup starts n members on topic a. Each has four partitions with records, and works on one record for an hour.
@@ -197,8 +194,7 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 			settle(busy, gone)
 			time.Sleep(busyFor)
 			kit.Check(t, gone.Close(t.Context()))
-			time.Sleep(wait)
-			synctest.Wait()
+			kit.Advance(wait)
 			kit.Eq(t, "partitions of the polling member", len(ready.Assignment()), 4)
 			settle(busy)
 			owners(t, []*member{busy, ready}, 3, 3)

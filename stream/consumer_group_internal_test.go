@@ -24,8 +24,7 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						e, c := groupOfOne(t)
 						if again {
-							_, err := c.Poll(t.Context(), 1)
-							kit.Check(t, err)
+							kit.Must(c.Poll(t.Context(), 1))(t)
 							kit.Check(t, c.Subscribe("a", "b"))
 						}
 						ended := make(chan error, 1)
@@ -44,8 +43,7 @@ func TestMembershipEndsBesideAPoll(t *testing.T) {
 								at, n, c.Group().MemberID, c.Assignment())
 						}
 						kit.Check(t, c.Subscribe("a"))
-						_, err = c.Poll(t.Context(), 1)
-						kit.Check(t, err)
+						kit.Must(c.Poll(t.Context(), 1))(t)
 						if n := memberCount(t, e); n != 1 || len(c.Assignment()) != 2 {
 							t.Errorf("before step %d: later the group has %d members, and this one has %v", at, n, c.Assignment())
 						}
@@ -67,8 +65,7 @@ func (noopListener) Lost([]TopicPartition)     {}
 // groupOfOne returns a consumer that has not polled yet.
 func groupOfOne(t *testing.T) (*Engine, *consumer) {
 	t.Helper()
-	e, err := OpenMemory(nil)
-	kit.Check(t, err)
+	e := kit.Must(OpenMemory(nil))(t)
 	kit.Check(t, e.Admin().CreateTopic(t.Context(), "a", TopicConfig{Partitions: 2}))
 	c, err := e.NewConsumer(t.Context(), ConsumerConfig{
 		Group: "g", Topics: []string{"a"}, Listener: noopListener{}, MaxWait: -1,

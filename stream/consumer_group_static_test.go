@@ -84,11 +84,11 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 				} else {
 					kit.Check(t, y.Close(t.Context()))
 				}
-				g.wait(time.Minute - time.Millisecond)
+				kit.Advance(time.Minute - time.Millisecond)
 				x.pollOnce(t)
 				x.pollOnce(t)
 				kit.Eq(t, "before", len(x.Assignment()), 2)
-				g.wait(2 * time.Millisecond)
+				kit.Advance(2 * time.Millisecond)
 				pollUntilStable(t, g.eng, x)
 				kit.Eq(t, "after", len(x.Assignment()), 4)
 				y = static("y")
@@ -117,18 +117,18 @@ func TestSecondStaticMemberFencesTheFirst(t *testing.T) {
 		second := newListener(t, eng, c)
 		second.pollOnce(t)
 		kit.Eq(t, "the second has", second.Assignment(), mine)
-		wantErr(t, first.Commit(t.Context()), stream.ErrFenced)
-		wantErr(t, first.CommitRecords(t.Context(), rs...), stream.ErrFenced)
+		kit.Is(t, first.Commit(t.Context()), stream.ErrFenced)
+		kit.Is(t, first.CommitRecords(t.Context(), rs...), stream.ErrFenced)
 		for range 3 {
 			_, err := first.Poll(t.Context(), 1)
-			wantErr(t, err, stream.ErrFenced)
+			kit.Is(t, err, stream.ErrFenced)
 			if !stream.IsFatal(err) || stream.IsRetriable(err) {
 				t.Errorf("%v is not fatal", err)
 			}
 		}
 		kit.Eq(t, "heard", first.listenerEvents(), []string{fmt.Sprint("lost ", mine)})
 		for _, err := range first.Records(t.Context()) { // ends with it
-			wantErr(t, err, stream.ErrFenced)
+			kit.Is(t, err, stream.ErrFenced)
 		}
 		kit.Check(t, first.Close(t.Context()))
 		second.pollOnce(t)
@@ -149,7 +149,7 @@ func TestFencedPollEndsAtOnce(t *testing.T) {
 		time.Sleep(time.Second)
 		wantDuration(t, "fencing", 0, func() {
 			second := newMember(t, eng, c)
-			wantErr(t, <-ended, stream.ErrFenced)
+			kit.Is(t, <-ended, stream.ErrFenced)
 			kit.Eq(t, "second", len(second.Assignment()), 1)
 		})
 	})

@@ -74,7 +74,7 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 		}
 		kit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
 		_, err := late.Poll(t.Context(), 1)
-		wantErr(t, err, stream.ErrTimeout)
+		kit.Is(t, err, stream.ErrTimeout)
 		for range 4 {
 			late.pollOnce(t)
 			kit.Eq(t, "assignment while the others have it", len(late.Assignment()), 0)
@@ -244,7 +244,7 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 		kit.Check(t, m.Seek(tp("a", 0), 6))
 		kit.Check(t, m.Commit(t.Context()))
 		kit.Check(t, m.Seek(tp("a", 0), 7))
-		wantErr(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
+		kit.Is(t, m.Commit(t.Context()), stream.ErrOffsetOutOfRange)
 		kit.Eq(t, "committed", committed(t, m, tp("a", 0)), 6)
 		b := newMember(t, eng, stream.ConsumerConfig{})
 		pollUntilStable(t, eng, b, m) // the position past the end blocks no member
@@ -303,7 +303,7 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		time.Sleep(2 * limit)
 		for _, c := range []stream.Consumer{named, matching} {
 			_, err := c.Poll(t.Context(), 0)
-			wantErr(t, err, stream.ErrTimeout)
+			kit.Is(t, err, stream.ErrTimeout)
 			kit.Eq(t, "of the new partition", poll(t, c, 0), numbers(0, 5))
 		}
 	})
@@ -364,11 +364,11 @@ func TestCloseFromAnywhere(t *testing.T) {
 			}
 			for range 10 {
 				if _, err := m.Poll(t.Context(), 0); err != nil {
-					wantErr(t, err, stream.ErrClosed)
+					kit.Is(t, err, stream.ErrClosed)
 				}
 				if when == "revoked" && len(m.Assignment()) > 0 {
 					if err := m.Unsubscribe(); err != nil {
-						wantErr(t, err, stream.ErrClosed)
+						kit.Is(t, err, stream.ErrClosed)
 					}
 					break
 				}

@@ -68,7 +68,7 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				pollUntilStable(t, eng, other)
 				kit.Eq(t, "the other one has", other.Assignment(), partitionsOf("a", 0, 2))
 				kit.Eq(t, "it reads", other.read(), numbers(1, 2))
-				wantErr(t, m.Commit(t.Context()), stream.ErrUnknownMember)
+				kit.Is(t, m.Commit(t.Context()), stream.ErrUnknownMember)
 				var late *stream.PollTimeoutError
 				if err := <-ended; !errors.As(err, &late) { // and not the record, which belongs to the other member
 					t.Errorf("error %v", err)
@@ -116,8 +116,8 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 			told <- m.Close(t.Context())
 			m.CommitAsync(nil, func(_ stream.Offsets, err error) { told <- err })
 		})
-		wantErr(t, <-told, stream.ErrUnsupported)
-		wantErr(t, <-told, stream.ErrUnsupported)
+		kit.Is(t, <-told, stream.ErrUnsupported)
+		kit.Is(t, <-told, stream.ErrUnsupported)
 		kit.Check(t, <-told)
 		h.consume = func([]stream.Record) {
 			_, err := m.Poll(t.Context(), 0)
@@ -128,7 +128,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		}
 		fill(t, eng, tp("a", 0), 5, 6)
 		rs, err := m.Poll(t.Context(), 0)
-		wantErr(t, err, stream.ErrClosed)
+		kit.Is(t, err, stream.ErrClosed)
 		kit.Eq(t, "records of a consumer that is closed", len(rs), 0)
 		kit.Eq(t, "committed", offsetOf(t, eng, tp("a", 0)), 5)
 
@@ -140,7 +140,7 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 		other.pollOnce(t)
 		time.Sleep(2 * time.Second)
 		_, err = other.Poll(t.Context(), 0) // commits first
-		wantErr(t, err, stream.ErrClosed)
+		kit.Is(t, err, stream.ErrClosed)
 	})
 }
 
@@ -213,7 +213,7 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 		kit.Check(t, m.Commit(t.Context()))
 		kit.Check(t, m.CommitRecords(t.Context(), rs[0]))
 		kit.Check(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 7, Metadata: "m"}}))
-		wantErr(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 70}}), stream.ErrOffsetOutOfRange)
+		kit.Is(t, m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 70}}), stream.ErrOffsetOutOfRange)
 		done := make(chan struct{})
 		m.CommitAsync(stream.Offsets{tp("a", 0): {Offset: 1}}, func(stream.Offsets, error) { close(done) })
 		<-done

@@ -469,7 +469,7 @@ func onBusy(
 			wg.Go(func() {
 				for r, err := range other.Records(t.Context()) {
 					if err != nil {
-						wantErr(t, err, stream.ErrClosed)
+						kit.Is(t, err, stream.ErrClosed)
 						return
 					}
 					read = append(read, r)
@@ -544,7 +544,7 @@ func TestPollWaitsForTheListenerOfAnother(t *testing.T) {
 			defer cancel()
 			wantDuration(t, "a loop", time.Second, func() {
 				for _, err := range b.Records(ctx) {
-					wantErr(t, err, context.DeadlineExceeded)
+					kit.Is(t, err, context.DeadlineExceeded)
 				}
 			})
 			err := <-polled
@@ -563,7 +563,7 @@ func TestCallsFromWithinTheListener(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				within := func(t *testing.T, b *busyMember) {
 					_, err := b.Poll(t.Context(), 1)
-					wantErr(t, err, stream.ErrRebalance)
+					kit.Is(t, err, stream.ErrRebalance)
 					wantDuration(t, name, 0, func() { kit.Check(t, change.call(t, b)) })
 					if name == "Close" {
 						wantDuration(t, "Close again", 0, func() { kit.Check(t, b.Close(t.Context())) })
@@ -602,7 +602,7 @@ func TestEagerMemberRewindsOnlyInANewGeneration(t *testing.T) {
 		report(t, h.Check(t.Context(), eng))
 		p := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "x"}))(t)
 		tx := kit.Must(p.Begin(t.Context()))(t)
-		wantErr(t, tx.SendOffsets(t.Context(), before, stream.Offsets{tp("b", 0): {Offset: 2}}), stream.ErrIllegalGeneration)
+		kit.Is(t, tx.SendOffsets(t.Context(), before, stream.Offsets{tp("b", 0): {Offset: 2}}), stream.ErrIllegalGeneration)
 	})
 }
 

@@ -85,7 +85,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 						kit.Eq(t, "and has read", other.read(), numbers(0, 6)) // nothing was committed
 						kit.Eq(t, "what is in hand", string(rs[len(rs)-1].Value), "1")
 						for _, err := range []error{slow.Commit(t.Context()), slow.CommitRecords(t.Context(), rs...)} {
-							wantErr(t, err, stream.ErrUnknownMember)
+							kit.Is(t, err, stream.ErrUnknownMember)
 						}
 						kit.Eq(t, "committed", committed(t, other, tp("a", 0)), -1)
 						kit.Eq(t, "heard while it does not poll", slow.listenerEvents(), nil)
@@ -150,7 +150,7 @@ func TestLoopThatIsOutStopsDelivering(t *testing.T) {
 		for r, err := range m.Records(t.Context()) {
 			if err != nil {
 				got = append(got, "error")
-				wantErr(t, err, stream.ErrTimeout)
+				kit.Is(t, err, stream.ErrTimeout)
 				continue
 			}
 			got = append(got, string(r.Value))
@@ -253,7 +253,7 @@ func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 					t.Fatalf("%v", err)
 				}
 				kit.Eq(t, "error", *e, tc.want)
-				containsAll(t, err, e.Member, "16s")
+				kit.Contains(t, err.Error(), e.Member, "16s")
 				m.pollOnce(t)
 				kit.Eq(t, "is in again", len(m.Assignment()), 3)
 			})
@@ -328,7 +328,7 @@ func TestBorrowedRecordsOutliveAnEviction(t *testing.T) {
 				pollUntilStable(t, eng, other)
 				kit.Eq(t, "borrowed", values(rs), numbers(0, 3))
 				_, err := m.Poll(t.Context(), 0)
-				wantErr(t, err, stream.ErrTimeout)
+				kit.Is(t, err, stream.ErrTimeout)
 				kit.Eq(t, "heard", m.listenerEvents(), []string{"assigned [a-0]", "lost [a-0]"})
 			})
 		})
@@ -347,7 +347,7 @@ func TestLoopThatStopsIsOut(t *testing.T) {
 		defer cancel()
 		for _, err := range m.Records(ctx) {
 			if err != nil {
-				wantErr(t, err, stream.ErrTimeout)
+				kit.Is(t, err, stream.ErrTimeout)
 				break
 			}
 			if n++; n < 40 {
@@ -380,7 +380,7 @@ func TestPollsWithAnEndedContextDoNotHoldUpARebalance(t *testing.T) {
 		cancel()
 		for range 4 {
 			_, err := m.Poll(ctx, 1)
-			wantErr(t, err, context.Canceled)
+			kit.Is(t, err, context.Canceled)
 			time.Sleep(limit / 3)
 		}
 		kit.Eq(t, "handed over", next.Assignment(), partitionsOf("a", 0, 2))

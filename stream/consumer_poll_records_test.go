@@ -161,7 +161,7 @@ func TestLoopEndsWhenTheConsumerCloses(t *testing.T) {
 				go func() { closed <- c.Close(context.Background()) }()
 			}
 		}
-		wantErr(t, last, stream.ErrClosed)
+		kit.Is(t, last, stream.ErrClosed)
 		kit.Check(t, <-closed)
 		kit.Eq(t, "records", n, 10)
 	})
@@ -181,7 +181,7 @@ func TestLoopYieldsPartitionErrorsAndGoesOn(t *testing.T) {
 		switch {
 		case errors.As(err, &part):
 			kit.Eq(t, "partition", part.TopicPartition, tp("a", 1))
-			wantErr(t, err, stream.ErrNoOffset)
+			kit.Is(t, err, stream.ErrNoOffset)
 			failures++
 		case err != nil:
 			t.Fatal(err)
@@ -394,7 +394,7 @@ func TestRecordsLoopDropsLostRecords(t *testing.T) {
 				var got []string
 				for r, err := range m.Records(ctx) {
 					if err != nil {
-						wantErr(t, err, context.DeadlineExceeded)
+						kit.Is(t, err, context.DeadlineExceeded)
 						break
 					}
 					if got = append(got, string(r.Value)); len(got) == yielded {
@@ -434,8 +434,7 @@ func TestBorrowedRecordsOutliveTheLoop(t *testing.T) {
 					kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 4999}))
 					next = numbers(4999, 5000)
 				}
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				kit.Advance(time.Minute)
 				kit.Eq(t, "yielded", values(got), numbers(0, 3))
 				kit.Eq(t, "polled", poll(t, c, 1), next)
 			})

@@ -82,7 +82,7 @@ func TestPollReturnsWhenTheRecordComes(t *testing.T) {
 		defer cancel()
 		wantDuration(t, "poll with a deadline", 3*time.Second, func() {
 			_, err := c.Poll(ctx, 1)
-			wantErr(t, err, context.DeadlineExceeded)
+			kit.Is(t, err, context.DeadlineExceeded)
 		})
 	})
 }
@@ -266,7 +266,7 @@ func TestPollWaitsForAnotherNoLongerThanItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Poll(ctx, 1)
-		wantErr(t, err, context.DeadlineExceeded)
+		kit.Is(t, err, context.DeadlineExceeded)
 		kit.Eq(t, "the second poll took", time.Since(begin), time.Second)
 		kit.Check(t, <-first)
 		kit.Eq(t, "the first poll took", time.Since(begin), time.Hour)
@@ -371,10 +371,10 @@ func TestPollEndsWithItsContext(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { _, err := c.Poll(ctx, 1); ended <- err }()
 		cancel()
-		wantErr(t, <-ended, context.Canceled)
+		kit.Is(t, <-ended, context.Canceled)
 		fill(t, eng, tp("a", 0), 0, 1)
 		_, err := c.Poll(ctx, 1)
-		wantErr(t, err, context.Canceled) // although there is a record
+		kit.Is(t, err, context.Canceled) // although there is a record
 		kit.Eq(t, "a failed poll moved no position", kit.Must(c.Position(tp("a", 0)))(t), 0)
 		kit.Eq(t, "the record", poll(t, c, 1), numbers(0, 1))
 	})
@@ -433,7 +433,7 @@ func TestMinBytesWaitForSoMuch(t *testing.T) {
 		defer cancel()
 		wantDuration(t, "a deadline", time.Second, func() {
 			_, err := m.Poll(ctx, 1)
-			wantErr(t, err, context.DeadlineExceeded)
+			kit.Is(t, err, context.DeadlineExceeded)
 		})
 		kit.Check(t, m.Close(t.Context()))
 		none := newMember(t, eng, stream.ConsumerConfig{MinBytes: 3000})

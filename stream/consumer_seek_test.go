@@ -41,7 +41,7 @@ func TestSeekMovesThePosition(t *testing.T) {
 		kit.Check(t, c.SeekToStart(zero))
 		kit.Check(t, c.SeekToEnd(zero))
 		pos(9, 0)
-		wantErr(t, c.Seek(zero, -1), stream.ErrOffsetOutOfRange)
+		kit.Is(t, c.Seek(zero, -1), stream.ErrOffsetOutOfRange)
 		pos(9, 0)
 
 		for at, want := range map[int64]int64{-5: 0, 0: 0, 1: 1, 10: 1, 79: 8, 80: 8, 81: 9} {
@@ -144,7 +144,7 @@ func TestResetPolicyAppliesWhereTheLogHasNoSuchOffset(t *testing.T) {
 					}
 					rs, err := c.Poll(t.Context(), 1)
 					if tc.err != nil {
-						wantErr(t, err, tc.err)
+						kit.Is(t, err, tc.err)
 						continue
 					}
 					kit.Check(t, err)

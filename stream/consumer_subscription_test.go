@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -24,10 +23,10 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		}
 		c := newConsumer(t, eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 		_, err := c.Poll(t.Context(), 1)
-		wantErr(t, err, stream.ErrNoSubscription)
-		wantErr(t, c.Assign(tp("a", 0), tp("a", 2)), stream.ErrUnknownTopic)
-		wantErr(t, c.Assign(tp("a", -1)), stream.ErrUnknownTopic)
-		wantErr(t, c.Assign(tp("c", 0)), stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrNoSubscription)
+		kit.Is(t, c.Assign(tp("a", 0), tp("a", 2)), stream.ErrUnknownTopic)
+		kit.Is(t, c.Assign(tp("a", -1)), stream.ErrUnknownTopic)
+		kit.Is(t, c.Assign(tp("c", 0)), stream.ErrUnknownTopic)
 
 		kit.Check(t, c.Assign(tp("b", 0), tp("a", 1), tp("b", 0)))
 		kit.Eq(t, "assignment, by topic and number", c.Assignment(), []stream.TopicPartition{tp("a", 1), tp("b", 0)})
@@ -38,15 +37,15 @@ func TestAssignReadsThesePartitionsAndKeepsPositionsOfThoseThatStay(t *testing.T
 		slices.Sort(got)
 		kit.Eq(t, "polled", got, numbers(0, 6))
 		_, err = c.Position(tp("a", 1))
-		wantErr(t, err, stream.ErrNotAssigned)
-		wantErr(t, c.Seek(tp("a", 1), 0), stream.ErrNotAssigned)
-		wantErr(t, c.SeekToStart(tp("a", 1)), stream.ErrNotAssigned)
-		wantErr(t, c.SeekToEnd(tp("a", 1)), stream.ErrNotAssigned)
-		wantErr(t, c.SeekToTime(t.Context(), time.Unix(0, 0), tp("a", 1)), stream.ErrNotAssigned)
+		kit.Is(t, err, stream.ErrNotAssigned)
+		kit.Is(t, c.Seek(tp("a", 1), 0), stream.ErrNotAssigned)
+		kit.Is(t, c.SeekToStart(tp("a", 1)), stream.ErrNotAssigned)
+		kit.Is(t, c.SeekToEnd(tp("a", 1)), stream.ErrNotAssigned)
+		kit.Is(t, c.SeekToTime(t.Context(), time.Unix(0, 0), tp("a", 1)), stream.ErrNotAssigned)
 
 		kit.Check(t, c.Unsubscribe())
 		_, err = c.Poll(t.Context(), 1)
-		wantErr(t, err, stream.ErrNoSubscription)
+		kit.Is(t, err, stream.ErrNoSubscription)
 	})
 }
 
@@ -176,8 +175,7 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 							ended <- err
 							return false
 						})
-						time.Sleep(time.Second)
-						synctest.Wait()
+						kit.Advance(time.Second)
 						wantDuration(t, to, 0, func() {
 							if to == "Assign" {
 								kit.Check(t, c.Assign(tp("b", 0)))

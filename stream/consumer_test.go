@@ -52,7 +52,7 @@ func TestLagIsExactOverHoles(t *testing.T) {
 		g.writeWith(stream.ProducerConfig{}, tp("a", 0), 200, time.Second, func(i int, r *stream.Record) {
 			r.Key = fmt.Append(nil, i%7*(i%3))
 		})
-		g.wait(time.Hour) // compacted
+		kit.Advance(time.Hour) // compacted
 		begun := time.Now()
 		if len(g.seen.compactions()) == 0 {
 			t.Fatal("nothing was compacted")
@@ -82,14 +82,14 @@ func TestLagIsExactOverHoles(t *testing.T) {
 		kit.Eq(t, "empty", lag(1), stream.Lag{})
 		kit.Eq(t, "without names", len(kit.Must(m.Lag(t.Context()))(t)), 2)
 		_, err := m.Lag(t.Context(), tp("a", 2))
-		wantErr(t, err, stream.ErrNotAssigned)
+		kit.Is(t, err, stream.ErrNotAssigned)
 		time.Sleep(time.Minute)
 		g.write2(tp("a", 1))
 		time.Sleep(90 * time.Second)
 		kit.Eq(t, "later", lag(1), stream.Lag{Records: 1, Time: 90 * time.Second})
 		kit.Check(t, m.Close(t.Context()))
 		_, err = m.Lag(t.Context())
-		wantErr(t, err, stream.ErrClosed)
+		kit.Is(t, err, stream.ErrClosed)
 	})
 }
 
@@ -156,7 +156,7 @@ func TestPartitionErrorStopsOnePartition(t *testing.T) {
 			} else {
 				c.Resume(tp("a", 0))
 				_, err := c.Poll(t.Context(), 10)
-				wantErr(t, err, stream.ErrOffsetOutOfRange)
+				kit.Is(t, err, stream.ErrOffsetOutOfRange)
 			}
 		}
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -29,8 +28,7 @@ func (r *queueRig) runParent(beforeSuspend func()) stream.Queue {
 		beforeSuspend()
 		return stream.Suspend(time.Time{})
 	})
-	time.Sleep(time.Second)
-	synctest.Wait()
+	kit.Advance(time.Second)
 	return q
 }
 

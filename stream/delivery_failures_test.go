@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -25,11 +26,11 @@ func TestQueueFindsOutWhetherFinishWasCommitted(t *testing.T) {
 	for _, isApplied := range []bool{false, true} {
 		withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
 			streamtest.UnknownNextCommit(t, r.eng, isApplied)
-			r.is(d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrOutcomeUnknown)
+			kit.Is(r.t, d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrOutcomeUnknown)
 			synctest.Wait()
 			err := q.Release(r.ctx, 0, d)
 			if isApplied {
-				r.is(err, stream.ErrLeaseLost)
+				kit.Is(r.t, err, stream.ErrLeaseLost)
 			} else {
 				r.ok(r.take(q, "a#2").Finish(r.ctx, nil, jobRecord("b")))
 			}
@@ -45,7 +46,7 @@ func TestCloseDoesNotWaitBehindACommitInDoubt(t *testing.T) {
 		second := r.take(q, "b#1")
 		time.Sleep(time.Minute)
 		defer streamtest.FailMetadata(t, r.eng)()
-		r.is(first.Finish(r.ctx, nil, jobRecord("c")), stream.ErrOutcomeUnknown)
+		kit.Is(r.t, first.Finish(r.ctx, nil, jobRecord("c")), stream.ErrOutcomeUnknown)
 		go second.Finish(r.ctx, nil, jobRecord("d"))
 		synctest.Wait()
 
@@ -60,7 +61,7 @@ func TestFinishWorksAfterItsProducerIsFenced(t *testing.T) {
 	withFaults(t, func(t *testing.T, r *queueRig, q stream.Queue, d *stream.Delivery) {
 		r.ok(d.Save(r.ctx, "first", nil, jobRecord("later", in(time.Hour))))
 		newProducer(t, r.eng, stream.ProducerConfig{TransactionalID: "_runnel.queue.q"})
-		r.is(d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrFenced)
+		kit.Is(r.t, d.Finish(r.ctx, nil, jobRecord("b")), stream.ErrFenced)
 		r.ok(d.Finish(r.ctx, nil, jobRecord("b")))
 		r.take(q, "b#1")
 	})
@@ -72,7 +73,7 @@ func TestCallOutlastsItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(r.ctx, time.Millisecond)
 		defer cancel()
 		next := jobRecord("next")
-		r.is(d.Save(ctx, "step", nil, next), stream.ErrOutcomeUnknown)
+		kit.Is(r.t, d.Save(ctx, "step", nil, next), stream.ErrOutcomeUnknown)
 		copy(next.Value, "lost")
 
 		r.ok(q.Accept(r.ctx, d))
@@ -87,7 +88,7 @@ func TestWaitInAReadOnlyEngine(t *testing.T) {
 		r.o.ReadOnly = true
 		r.powerCut()
 		_, err := r.jobsOf("q").Wait(r.ctx, "a")
-		r.is(err, stream.ErrReadOnly)
-		r.is(r.jobsOf("q").Signal(r.ctx, "a", "go", nil), stream.ErrReadOnly)
+		kit.Is(r.t, err, stream.ErrReadOnly)
+		kit.Is(r.t, r.jobsOf("q").Signal(r.ctx, "a", "go", nil), stream.ErrReadOnly)
 	})
 }

@@ -58,7 +58,7 @@ func TestFinishIsAllOrNothing(t *testing.T) {
 			q := r.queue(withHistory)
 			d := r.take(q, "a#1")
 			r.ok(d.Finish(r.ctx, []byte("done"), jobRecord("b"), jobRecord("c")))
-			r.is(d.Finish(r.ctx, nil), stream.ErrLeaseLost)
+			kit.Is(r.t, d.Finish(r.ctx, nil), stream.ErrLeaseLost)
 			if cut {
 				r.powerCut()
 				r.enqueue("", "again", stream.JobID("a"))
@@ -106,7 +106,7 @@ func TestFinishWithABadRecordLeavesTheOthersAlone(t *testing.T) {
 		}
 		all.Wait()
 
-		r.is(errs[5], stream.ErrUnknownTopic)
+		kit.Is(r.t, errs[5], stream.ErrUnknownTopic)
 		errs[5] = nil
 		kit.Eq(t, "errors", errs, make([]error, 8))
 		r.receive(q, 0, strings.TrimSpace(strings.Repeat("next#1 ", 7)))
@@ -134,27 +134,27 @@ func TestLimitsOfResultsAndNotes(t *testing.T) {
 		d := r.take(r.queue(stream.QueueConfig{Lease: time.Hour}), "a#1")
 		large := make([]byte, stream.MaxJobValue+1)
 		for _, next := range [][]stream.Record{nil, {jobRecord("next")}} {
-			r.is(d.Finish(r.ctx, large, next...), stream.ErrRecordTooLarge)
-			r.is(d.Save(r.ctx, "n", large, next...), stream.ErrRecordTooLarge)
-			r.is(d.Save(r.ctx, "", nil, next...), stream.ErrInvalidRecord)
-			r.is(d.Save(r.ctx, stream.SignalPrefix+"n", nil, next...), stream.ErrInvalidRecord)
+			kit.Is(r.t, d.Finish(r.ctx, large, next...), stream.ErrRecordTooLarge)
+			kit.Is(r.t, d.Save(r.ctx, "n", large, next...), stream.ErrRecordTooLarge)
+			kit.Is(r.t, d.Save(r.ctx, "", nil, next...), stream.ErrInvalidRecord)
+			kit.Is(r.t, d.Save(r.ctx, stream.SignalPrefix+"n", nil, next...), stream.ErrInvalidRecord)
 		}
-		r.is(r.jobsOf("q").Signal(r.ctx, "a", "n", large), stream.ErrRecordTooLarge)
+		kit.Is(r.t, r.jobsOf("q").Signal(r.ctx, "a", "n", large), stream.ErrRecordTooLarge)
 
 		fits := stream.MaxJobNoteBytes/stream.MaxJobValue - 1
 		for i := range fits {
 			r.ok(d.Save(r.ctx, fmt.Sprint(i), large[1:]))
 		}
-		r.is(d.Save(r.ctx, "more", large[1:]), stream.ErrRecordTooLarge)
-		r.is(d.Save(r.ctx, "more", large[1:], jobRecord("next")), stream.ErrRecordTooLarge)
+		kit.Is(r.t, d.Save(r.ctx, "more", large[1:]), stream.ErrRecordTooLarge)
+		kit.Is(r.t, d.Save(r.ctx, "more", large[1:], jobRecord("next")), stream.ErrRecordTooLarge)
 		r.ok(d.Save(r.ctx, "0", nil))
 		r.ok(d.Save(r.ctx, "more", large[1:]))
 		r.jobs(stream.JobFilter{}, "a in-work")
 		r.ok(d.Finish(r.ctx, large[1:]))
 
 		var foreign stream.Delivery
-		r.is(foreign.Finish(r.ctx, nil), stream.ErrUnsupported)
-		r.is(foreign.Save(r.ctx, "n", nil), stream.ErrUnsupported)
+		kit.Is(r.t, foreign.Finish(r.ctx, nil), stream.ErrUnsupported)
+		kit.Is(r.t, foreign.Save(r.ctx, "n", nil), stream.ErrUnsupported)
 	})
 }
 
@@ -212,7 +212,7 @@ func TestSuspendedJobFreesItsSlotAndIsWokenByASignal(t *testing.T) {
 		r.powerCut()
 		r.run(r.queue(config), handler)
 		kit.Eq(t, "runs", runs, []string{"waits#1 ", "other#1 ", "waits#1 yes"})
-		r.is(r.jobsOf("q").Signal(r.ctx, "w", "approval", nil), stream.ErrUnknownJob)
+		kit.Is(r.t, r.jobsOf("q").Signal(r.ctx, "w", "approval", nil), stream.ErrUnknownJob)
 	})
 }
 
@@ -229,8 +229,7 @@ func TestSignalVoidsTheSuspendOfARunningJob(t *testing.T) {
 			report(t, r.jobsOf("q").Signal(ctx, "a", "once", nil))
 			return stream.Suspend(d.Now().Add(time.Minute))
 		})
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		kit.Advance(2 * time.Minute)
 		kit.Eq(t, "starts", starts, []time.Duration{0, 0, time.Minute})
 	})
 }
@@ -260,7 +259,7 @@ func TestEveryEndOfAChildReachesItsParent(t *testing.T) {
 			jobRecord("e", stream.Child("e"), stream.JobID("taken")),
 			stream.Record{Topic: "more", Headers: []stream.Header{stream.Child("f")}},
 		))
-		r.is(parent.Save(r.ctx, "again", nil, jobRecord("a", stream.Child("a"))), stream.ErrInvalidRecord)
+		kit.Is(r.t, parent.Save(r.ctx, "again", nil, jobRecord("a", stream.Child("a"))), stream.ErrInvalidRecord)
 		r.powerCut()
 		if r.differs(removesRecords) {
 			r.ok(r.admin().DeleteTopic(r.ctx, "more"))
@@ -327,7 +326,7 @@ func TestChildInADeletedTopicIsRemoved(t *testing.T) {
 		create(t, r.direct(), "foreign", 1)
 		parent := r.take(r.queue(stream.QueueConfig{Topics: []string{"jobs", "more"}}), "0#1")
 		child := stream.Record{Topic: "foreign", Headers: []stream.Header{stream.Child("c")}}
-		r.is(parent.Save(r.ctx, "spawned", nil, child), stream.ErrInvalidConfig)
+		kit.Is(r.t, parent.Save(r.ctx, "spawned", nil, child), stream.ErrInvalidConfig)
 		child.Topic = "more"
 		r.ok(parent.Save(r.ctx, "spawned", nil, child))
 		r.ok(r.admin().DeleteTopic(r.ctx, "more"))

@@ -201,7 +201,7 @@ func TestCloseEndsAPollThatWaits(t *testing.T) {
 							wg.Go(func() { report(t, eng.Close()) })
 						}
 					}
-					wantErr(t, <-ended, stream.ErrClosed)
+					kit.Is(t, <-ended, stream.ErrClosed)
 					wg.Wait()
 				}
 			})
@@ -231,7 +231,7 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 			go func() { first <- p.Close(context.Background()) }()
 			for { // the first Close has begun when the producer refuses records
 				if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}); err != nil {
-					wantErr(t, err, stream.ErrClosed)
+					kit.Is(t, err, stream.ErrClosed)
 					break
 				}
 			}
@@ -421,7 +421,7 @@ func TestCloseFlushesBeforeItCommits(t *testing.T) {
 			poll(t, newConsumer(t, eng, config), 1)
 			lift := streamtest.FillDisk(t, eng)
 			newProducer(t, eng, stream.ProducerConfig{Retries: -1}).Produce(t.Context(), &stream.Record{Topic: "out"}, nil)
-			wantErr(t, eng.Close(), stream.ErrClosed)
+			kit.Is(t, eng.Close(), stream.ErrClosed)
 			lift()
 			kit.Eq(t, "read again", poll(t, newConsumer(t, streamtest.Restart(t, eng), config), 1), []string{"1"})
 		})
@@ -551,7 +551,7 @@ func TestCloseCallsListenersInTurn(t *testing.T) {
 				Group: strconv.Itoa(i), Topics: []string{"a"}, Reset: stream.ResetEarliest, Listener: listener,
 			}), 1)
 		}
-		wantErr(t, eng.Close(), stream.ErrTimeout)
+		kit.Is(t, eng.Close(), stream.ErrTimeout)
 		streamtest.RequireValues(t, streamtest.ReadAll(t, streamtest.Restart(t, eng), "a"), "1", "bye", "bye")
 	})
 }
@@ -578,7 +578,7 @@ func TestInterceptorOutlivesClose(t *testing.T) {
 		})
 		go c.Poll(t.Context(), 1)
 		synctest.Wait()
-		wantErr(t, eng.Close(), stream.ErrTimeout)
+		kit.Is(t, eng.Close(), stream.ErrTimeout)
 		kit.Eq(t, "the value", <-read, "0")
 	})
 }

@@ -107,7 +107,7 @@ func (c *compactedTopic) change(n, keys int) {
 func (c *compactedTopic) check(where string) (records int) {
 	t := c.g.t
 	t.Helper()
-	c.g.wait(time.Second) // let the cleaner finish
+	kit.Advance(time.Second) // let the cleaner finish
 	for i, h := range c.parts {
 		p := tp(c.name, int32(i))
 		b := c.g.bounds(p)
@@ -195,7 +195,7 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 			c := newCompactedTopic(g, r, "a", 3)
 			for step := range 40 {
 				c.change(1+r.IntN(80), 30)
-				g.wait(time.Duration(r.IntN(300)) * time.Second)
+				kit.Advance(time.Duration(r.IntN(300)) * time.Second)
 				where := fmt.Sprintf("step %d", step)
 				c.check(where)
 				switch r.IntN(6) {
@@ -217,7 +217,7 @@ func TestCompactedTopicAsAModel(t *testing.T) {
 			// Active segments are not compacted, so age them until they roll.
 			g.alter("a", map[string]string{"segment.ms": "1000", "delete.retention.ms": "0"})
 			for range 4 {
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				c.change(3, 30)
 			}
 			total := 0

@@ -34,13 +34,13 @@ func TestMinCompactionLag(t *testing.T) {
 		})
 		for range 6 {
 			g.keyed(a, 50, 5)
-			g.wait(9 * time.Minute)
+			kit.Advance(9 * time.Minute)
 		}
-		g.wait(4 * time.Minute) // 58 minutes
+		kit.Advance(4 * time.Minute) // 58 minutes
 		kit.Eq(t, "passes", len(g.seen.compactions()), 0)
 		kit.Eq(t, "records", len(readAll(t, g.eng, a)), 300)
 		for i := range 5 {
-			g.wait(9 * time.Minute)
+			kit.Advance(9 * time.Minute)
 			rs := readAll(t, g.eng, a)
 			young := int64(50 * (i + 1)) // from there on
 			n := 0
@@ -57,7 +57,7 @@ func TestMinCompactionLag(t *testing.T) {
 		// A lower lag applies immediately.
 		g.alter("a", map[string]string{"min.compaction.lag.ms": "0"})
 		synctest.Wait()
-		g.wait(time.Second)
+		kit.Advance(time.Second)
 		if n := len(readAll(t, g.eng, a)); n > 30 {
 			t.Errorf("%d records are left", n)
 		}
@@ -77,18 +77,18 @@ func TestMaxCompactionLag(t *testing.T) {
 		g.alter("b", nil, "max.compaction.lag.ms")
 		g.keyed(a, 100, 5)
 		g.keyed(b, 100, 5)
-		g.wait(119 * time.Minute)
+		kit.Advance(119 * time.Minute)
 		kit.Eq(t, "passes", len(g.seen.compactions()), 0)
-		g.wait(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 		kit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
 		for range 5 {
 			g.keyed(a, 100, 5)
-			g.wait(119 * time.Minute)
+			kit.Advance(119 * time.Minute)
 			kit.Eq(t, "records", len(readAll(t, g.eng, a)), 105)
-			g.wait(2 * time.Minute)
+			kit.Advance(2 * time.Minute)
 			kit.Eq(t, "records", len(readAll(t, g.eng, a)), 5)
 		}
-		g.wait(24 * time.Hour)
+		kit.Advance(24 * time.Hour)
 		kit.Eq(t, "records without the limit", len(readAll(t, g.eng, b)), 100)
 		for _, p := range g.seen.compactions() {
 			kit.Eq(t, "partition", p.tp, a)
@@ -127,14 +127,14 @@ func TestDirtyRatio(t *testing.T) {
 					}
 				}
 				write(200, 100)
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				g.alter("a", map[string]string{"min.cleanable.dirty.ratio": fmt.Sprint(ratio)})
 				for range 4 {
 					clean, dirty := g.sealedBytes(a), int64(0)
 					for passes := len(g.seen.compactions()); len(g.seen.compactions()) == passes && dirty < 100_000; {
 						dirty = g.sealedBytes(a) - clean
 						write(5, 5)
-						g.wait(31 * time.Second)
+						kit.Advance(31 * time.Second)
 					}
 					of := func(dirty int64) float64 { return float64(dirty) / float64(clean+dirty) }
 					if of(dirty) > ratio || of(dirty+1500) < ratio {
@@ -153,10 +153,10 @@ func TestSegmentsSealedDuringAPass(t *testing.T) {
 		g.reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 100, 24*time.Hour })
 		g.topic("a", stream.TopicConfig{Cleanup: stream.CleanupCompact, SegmentBytes: 1024})
 		g.keyed(a, 50, 2)
-		g.wait(time.Second)
+		kit.Advance(time.Second)
 		kit.Eq(t, "passes that have ended", len(g.seen.compactions()), 0)
 		g.keyed(a, 200, 2)
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		if n := len(readAll(t, g.eng, a)); n > 50 {
 			t.Errorf("%d records are left for 2 keys", n)
 		}
@@ -176,11 +176,11 @@ func TestCleanRate(t *testing.T) {
 		g.keyed(a, 2000, 100)
 		g.write(tp("old", 0), 50, 0)
 		before, _ := logBytes(t, g.fs, "/data", a)
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		from := time.Now()
 		for len(g.seen.compactions()) == 0 {
 			// Retention, producers and readers continue meanwhile.
-			g.wait(time.Second)
+			kit.Advance(time.Second)
 			g.keyed(tp("old", 0), 1, 1)
 			if n := len(readAll(t, g.eng, tp("old", 0))); time.Since(from) > 40*time.Second && n > 50 {
 				t.Fatalf("%d records of another topic are left after %v", n, time.Since(from))
@@ -202,7 +202,7 @@ func TestCleanRate(t *testing.T) {
 
 		// Another pass is interrupted.
 		g.keyed(a, 2000, 100)
-		g.wait(70 * time.Second)
+		kit.Advance(70 * time.Second)
 		n, at := len(g.seen.compactions()), time.Now()
 		records := len(readAll(t, g.eng, a))
 		g.close()
@@ -215,7 +215,7 @@ func TestCleanRate(t *testing.T) {
 		if n := len(readAll(t, g.eng, a)); n > records {
 			t.Errorf("%d records are there, before there were %d", n, records)
 		}
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		if n := len(readAll(t, g.eng, a)); n > 300 {
 			t.Errorf("%d records are left", n)
 		}
@@ -234,7 +234,7 @@ func TestCompactedEvents(t *testing.T) {
 		for range 20 {
 			g.keyed(a, 50, 7)
 			var size int64
-			g.wait(time.Minute)
+			kit.Advance(time.Minute)
 			size, _ = logBytes(t, g.fs, "/data", a)
 			for _, p := range g.seen.compactions()[seen:] {
 				kit.Eq(t, "partition", p.tp, a)
@@ -253,7 +253,7 @@ func TestCompactedEvents(t *testing.T) {
 		}
 		g.reopen()
 		g.keyed(a, 50, 7)
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		if p := g.seen.compactions()[seen]; p.from != next {
 			t.Errorf("after an open a pass begins at %d, the last ended at %d", p.from, next)
 		}
@@ -373,7 +373,7 @@ func TestTombstonesGo(t *testing.T) {
 			for i := range 40 {
 				put(fmt.Sprint("other ", i%3), []byte("0123456789"))
 			}
-			g.wait(31 * time.Second)
+			kit.Advance(31 * time.Second)
 		}
 		find := func(key string) (values []string) {
 			for _, r := range readAll(t, g.eng, a) {
@@ -392,13 +392,13 @@ func TestTombstonesGo(t *testing.T) {
 		others()
 		kit.Eq(t, "tombstone", find("gone"), []string{" true"})
 		for range 5 {
-			g.wait(10 * time.Minute)
+			kit.Advance(10 * time.Minute)
 			others()
 			kit.Eq(t, "tombstone", find("gone"), []string{" true"})
 		}
 		g.reopen()
 		p = newProducer(t, g.eng, stream.ProducerConfig{})
-		g.wait(20 * time.Minute)
+		kit.Advance(20 * time.Minute)
 		others()
 		others()
 		kit.Eq(t, "tombstone", find("gone"), nil)
@@ -416,25 +416,25 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			g.topic(name, stream.TopicConfig{Cleanup: policy})
 			p := newProducer(t, g.eng, stream.ProducerConfig{})
 			_, err := p.ProduceSync(ctx, &stream.Record{Topic: name, Value: []byte("v")})
-			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Is(t, err, stream.ErrInvalidRecord)
 			got := make(chan error, 1)
 			p.Produce(ctx, &stream.Record{Topic: name, Value: []byte("v")}, func(_ stream.Receipt, err error) { got <- err })
-			wantErr(t, <-got, stream.ErrInvalidRecord)
+			kit.Is(t, <-got, stream.ErrInvalidRecord)
 			p.Produce(ctx, &stream.Record{Topic: name, Acks: stream.AcksNone}, func(_ stream.Receipt, err error) { got <- err })
-			wantErr(t, <-got, stream.ErrInvalidRecord)
+			kit.Is(t, <-got, stream.ErrInvalidRecord)
 			out, err := p.ProduceAll(ctx, []stream.Record{
 				{Topic: name, Key: []byte("k")}, {Topic: name}, {Topic: name, Key: []byte{}},
 			}, nil)
-			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Is(t, err, stream.ErrInvalidRecord)
 			kit.Eq(t, "results", []error{out[0].Err, out[2].Err}, []error{nil, nil})
-			wantErr(t, out[1].Err, stream.ErrInvalidRecord)
+			kit.Is(t, out[1].Err, stream.ErrInvalidRecord)
 			typed := stream.NewTypedProducer(p, nullableCodec{}, nullableCodec{}) // its keys are never nil
 			kit.Must(typed.ProduceSync(ctx,
 				&stream.TypedRecord[string, string]{Topic: name, Key: "no key", Value: "value"}))(t)
 			kit.Must(typed.Tombstone(ctx, name, "no key"))(t)
 			named := newProducer(t, g.eng, stream.ProducerConfig{Name: "n"})
 			_, err = named.ProduceSync(ctx, &stream.Record{Topic: name, Sequence: 1})
-			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Is(t, err, stream.ErrInvalidRecord)
 			kit.Eq(t, "last sequence", kit.Must(named.LastSequence(ctx, tp(name, 0)))(t), 0)
 			kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: name, Key: []byte("k"), Sequence: 1}))(t)
 			kit.Eq(t, "records", len(readAll(t, g.eng, tp(name, 0))), 5)
@@ -445,7 +445,7 @@ func TestCompactedTopicWantsKeys(t *testing.T) {
 			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: name}))(t)
 			g.alter(name, map[string]string{"cleanup.policy": "compact"})
 			_, err = p.ProduceSync(ctx, &stream.Record{Topic: name})
-			wantErr(t, err, stream.ErrInvalidRecord)
+			kit.Is(t, err, stream.ErrInvalidRecord)
 			kit.Check(t, errors.Join(p.Close(ctx), named.Close(ctx)))
 		}
 	})
@@ -460,7 +460,7 @@ func TestCommitsInHoles(t *testing.T) {
 			Cleanup: stream.CleanupCompact, Config: map[string]string{"min.cleanable.dirty.ratio": "0"},
 		})
 		g.writeWith(stream.ProducerConfig{}, a, 100, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%4) })
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		all := readAll(t, g.eng, a)
 		if all[0].Offset == 0 || len(all) > 30 {
 			t.Fatalf("%d records from %d on", len(all), all[0].Offset)
@@ -508,7 +508,7 @@ func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 		}
 		for i := range 60 {
 			c.change(60, 20)
-			g.wait(time.Duration(r.IntN(9000)) * time.Millisecond)
+			kit.Advance(time.Duration(r.IntN(9000)) * time.Millisecond)
 			set := maps.Clone(policies[r.IntN(len(policies))])
 			g.alter("a", set)
 			if i%10 == 9 {
@@ -523,10 +523,10 @@ func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
 		}
 		// A topic that is not compacted any more is left alone.
 		g.alter("a", map[string]string{"cleanup.policy": "delete"})
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		n := len(g.seen.compactions())
 		c.change(200, 20)
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		kit.Eq(t, "passes", len(g.seen.compactions()), n)
 		c.check("at the end")
 	})
@@ -542,15 +542,15 @@ func TestPassOfATopicThatIsNotCompactedAnyMore(t *testing.T) {
 			Config:  map[string]string{"min.cleanable.dirty.ratio": "0", "min.compaction.lag.ms": "60000"},
 		})
 		g.keyed(a, 300, 5)
-		g.wait(61 * time.Second)
+		kit.Advance(61 * time.Second)
 		for seconds := range 60 { // the pass takes about a minute
-			g.wait(time.Second)
+			kit.Advance(time.Second)
 			if seconds < 40 {
 				continue
 			}
 			g.alter("a", map[string]string{"cleanup.policy": "delete"})
 			is := len(readAll(t, g.eng, a))
-			g.wait(time.Hour)
+			kit.Advance(time.Hour)
 			kit.Eq(t, "records", len(readAll(t, g.eng, a)), is)
 			if is < 20 {
 				t.Fatalf("%d records: the pass had ended before", is)

@@ -110,9 +110,9 @@ func TestDamagedRecords(t *testing.T) {
 			kit.Eq(t, "end", endOf(t, eng, a), 105)
 
 			// Skipping half of the range is not enough.
-			wantErr(t, eng.SkipCorrupt(t.Context(), a, to, from), stream.ErrOffsetOutOfRange)
-			wantErr(t, eng.SkipCorrupt(t.Context(), a, from, from), stream.ErrOffsetOutOfRange)
-			wantErr(t, eng.SkipCorrupt(t.Context(), a, -1, to), stream.ErrOffsetOutOfRange)
+			kit.Is(t, eng.SkipCorrupt(t.Context(), a, to, from), stream.ErrOffsetOutOfRange)
+			kit.Is(t, eng.SkipCorrupt(t.Context(), a, from, from), stream.ErrOffsetOutOfRange)
+			kit.Is(t, eng.SkipCorrupt(t.Context(), a, -1, to), stream.ErrOffsetOutOfRange)
 			if to-from > 1 && len(got.errs) == 1 {
 				kit.Check(t, eng.SkipCorrupt(t.Context(), a, from, from+1))
 				if len(w.read(a).errs) == 0 {
@@ -306,7 +306,7 @@ func TestLostEnd(t *testing.T) {
 			}
 			p := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new")})
-			wantErr(t, err, stream.ErrCorrupt)
+			kit.Is(t, err, stream.ErrCorrupt)
 			if errors.Is(err, stream.ErrOutcomeUnknown) {
 				t.Errorf("nothing was appended, and the error is %v", err)
 			}
@@ -332,9 +332,9 @@ func TestLostEnd(t *testing.T) {
 			// A partial skip changes nothing.
 			err = eng.SkipCorrupt(ctx, a, kept, 104)
 			if kept < 104 {
-				wantErr(t, err, stream.ErrCorrupt)
+				kit.Is(t, err, stream.ErrCorrupt)
 				_, err = eng.Admin().EndOffsets(ctx, a)
-				wantErr(t, err, stream.ErrCorrupt)
+				kit.Is(t, err, stream.ErrCorrupt)
 			}
 			kit.Check(t, eng.SkipCorrupt(ctx, a, kept, 105))
 			kit.Eq(t, "end", endOf(t, eng, a), 105)
@@ -411,9 +411,9 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		file := g.damage(a, 67)
 		size := kit.Must(g.fs.Stat(file))(t).Size
 		g.open()
-		g.wait(30 * time.Minute)
+		kit.Advance(30 * time.Minute)
 		kit.Eq(t, "events before the first read", len(g.seen.damages()), 0)
-		g.wait(45 * time.Minute)
+		kit.Advance(45 * time.Minute)
 		kit.Eq(t, "events", len(g.seen.damages()), 1)
 		d := g.seen.damages()[0]
 		if d.TopicPartition != a || d.From > 67 || d.To <= 67 || d.File != file {
@@ -433,7 +433,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 					break
 				}
 				if err != nil {
-					wantErr(t, err, stream.ErrCorrupt)
+					kit.Is(t, err, stream.ErrCorrupt)
 					kit.Check(t, c.Seek(a, 68))
 				}
 				for _, r := range rs {
@@ -455,7 +455,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		}
 		for range 3 {
 			g.keyed(a, 100, 5)
-			g.wait(2 * time.Hour)
+			kit.Advance(2 * time.Hour)
 			if n := count(); n > 35 {
 				t.Errorf("%d records are left", n)
 			}
@@ -463,7 +463,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		kit.Eq(t, "events", len(g.seen.damages()), 1)
 		g.reopen()
 		g.keyed(a, 100, 5)
-		g.wait(2 * time.Hour)
+		kit.Advance(2 * time.Hour)
 		if n := count(); n > 35 {
 			t.Errorf("%d records are left", n)
 		}
@@ -471,7 +471,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 		kit.Check(t, g.eng.SkipCorrupt(t.Context(), a, 67, 68))
 		n := len(g.seen.damages())
 		g.keyed(a, 100, 5)
-		g.wait(2 * time.Hour)
+		kit.Advance(2 * time.Hour)
 		kit.Eq(t, "events", len(g.seen.damages()), n)
 		kit.Eq(t, "errors", len(readAll(t, g.eng, a)) < 35, true)
 	})
@@ -502,7 +502,7 @@ func TestRetentionPassesOverDamage(t *testing.T) {
 				if c.Cleanup == stream.CleanupCompactDelete {
 					g.alter("a", map[string]string{"cleanup.policy": "compact,delete"})
 				}
-				g.wait(30 * time.Hour)
+				kit.Advance(30 * time.Hour)
 				if name == "deletion" {
 					kit.Check(t, trim(g.eng, a, 50))
 					kit.Eq(t, "log start", startOf(t, g.eng, a), 50)
@@ -612,7 +612,7 @@ func TestDamageOfANamedProducersRecordsStopsNothing(t *testing.T) {
 	for name, remove := range map[string]func(g *timedDir, a stream.TopicPartition) error{
 		"retention": func(g *timedDir, a stream.TopicPartition) error {
 			g.alter("a", map[string]string{"retention.ms": "3600000"})
-			g.wait(24 * time.Hour)
+			kit.Advance(24 * time.Hour)
 			return nil
 		},
 		"deletion": func(g *timedDir, a stream.TopicPartition) error { return trim(g.eng, a, -1) },

@@ -92,11 +92,9 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 
 		survivors := (jobs + oneIn - 2) / oneIn
 		survivorBytes := survivors * (jobBytes + 300) // with a batch header, a filler and index entries
-		time.Sleep(time.Second)
-		synctest.Wait()
+		kit.Advance(time.Second)
 		busy, busySegments := size(partition)
-		time.Sleep(settle)
-		synctest.Wait()
+		kit.Advance(settle)
 		quiet, quietSegments := size(partition)
 		store, _ := size(path.Join(dir, "meta"))
 		t.Logf("%d MB of jobs, %d survive: at most %d bytes; %d in %d segments at the end; %d in %d when quiet; meta/ has %d",

@@ -93,7 +93,7 @@ func (g *timedDir) setOffset(group string, p stream.TopicPartition, offset int64
 
 func (g *timedDir) explains(name string, texts ...string) {
 	g.t.Helper()
-	containsAll(g.t, fmt.Errorf("%v", kit.Must(g.eng.Admin().Explain(g.t.Context(), name))(g.t)), texts...)
+	kit.Contains(g.t, fmt.Sprint(kit.Must(g.eng.Admin().Explain(g.t.Context(), name))(g.t)), texts...)
 }
 
 func (g *timedDir) jobBytes() int64 {
@@ -105,7 +105,7 @@ func (g *timedDir) jobBytes() int64 {
 func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
 	withFinishedTopic(t, 200, func(t *testing.T, g *timedDir) {
 		g.work("q", []int64{35, 36, 199}, []int64{120})
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(35, 36, 120, 199)
 		if n, files := logBytes(t, g.fs, "/data", jobs0); n > 1000 || files > 3 || startOf(t, g.eng, jobs0) == 0 {
 			t.Errorf("%d bytes in %d segments, from offset %d", n, files, startOf(t, g.eng, jobs0))
@@ -113,14 +113,14 @@ func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
 		g.explains("q", "queue q keeps 1 open and 3 dead jobs on the disk")
 
 		ops := g.sim().Ops()
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		kit.Eq(t, "changes of the disk while nothing happens", g.sim().Ops()-ops, 0)
 
 		g.crash(true, 1)
-		g.wait(24 * time.Hour)
+		kit.Advance(24 * time.Hour)
 		kit.Must(g.eng.Admin().Redrive(t.Context(), "q", nil))(t)
 		kit.Eq(t, "jobs", slices.Sorted(slices.Values(g.work("q", nil, nil))), []int64{35, 36, 120, 199})
-		g.wait(settle)
+		kit.Advance(settle)
 		kit.Eq(t, "bounds", g.bounds(jobs0), [2]int64{200, 200})
 		kit.Eq(t, "bytes", g.jobBytes(), 0)
 		kit.Eq(t, "jobs reported as removed", g.eng.Metrics().Queues["q"].Removed, 0)
@@ -131,30 +131,30 @@ func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
 func TestDeleteFinishedWaitsForEveryReader(t *testing.T) {
 	withFinishedTopic(t, 50, func(t *testing.T, g *timedDir) {
 		all := offsetsBetween(0, 50)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(all...)
 
 		c := newConsumer(t, g.eng, stream.ConsumerConfig{Group: "g", MaxPollInterval: time.Hour})
 		kit.Check(t, c.Subscribe("jobs"))
 		g.work("q", []int64{3}, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(all...)
 		g.explains("q", "group g keeps all records on the disk, because it has committed none")
 
 		kit.Check(t, g.jobQueue("closed").Close(t.Context()))
 		kit.Check(t, c.Close(t.Context()))
 		g.setOffset("g", jobs0, 45)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(all...)
 		g.explains("g", "queue closed keeps the records from offset 0")
 
 		g.work("closed", []int64{17}, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(3, 17, 45, 46, 47, 48, 49)
 		g.explains("q", "group g keeps the records from offset 45")
 
 		kit.Check(t, g.eng.Admin().DeleteGroup(t.Context(), "g"))
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(3, 17)
 	})
 }
@@ -165,7 +165,7 @@ func TestDeleteFinishedWaitsForAGroupInAllPartitions(t *testing.T) {
 		kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "jobs", 2))
 		g.setOffset("g", tp("jobs", 1), 0)
 		g.work("q", nil, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(offsetsBetween(0, 30)...)
 	})
 }
@@ -187,10 +187,10 @@ func TestDeleteFinishedSparesAReaderThatArrives(t *testing.T) {
 				g.setOffset("g", jobs0, 0)
 				g.work("q", []int64{0}, nil)
 				g.setOffset("g", jobs0, 50)
-				g.wait(40 * time.Second)
+				kit.Advance(40 * time.Second)
 				kit.Must(g.fs.Stat("/data/topics/jobs-0/00000000000000000000.log.cleaned"))(t)
 				arrive(g)
-				g.wait(time.Hour)
+				kit.Advance(time.Hour)
 				g.left(offsetsBetween(0, 50)...)
 			})
 		})
@@ -202,7 +202,7 @@ func TestDeleteFinishedSparesAReaderThatArrives(t *testing.T) {
 func TestReadersPassOverFinishedRecords(t *testing.T) {
 	withFinishedTopic(t, 100, func(t *testing.T, g *timedDir) {
 		g.work("q", []int64{0, 40, 41, 77}, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.alter("jobs", nil, deleteFinished)
 		g.write(jobs0, 2, 0)
 		g.crash(true, 1)
@@ -212,7 +212,7 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 		g.setOffset("g", jobs0, 0)
 		g.explains("g", "6 records wait")
 		q := g.jobQueue("late")
-		g.wait(time.Second)
+		kit.Advance(time.Second)
 		kit.Eq(t, "ready", g.eng.Metrics().Queues["late"].Ready, 6)
 		kit.Check(t, q.Close(t.Context()))
 		kit.Eq(t, "jobs", g.work("late", nil, nil), want)
@@ -220,7 +220,7 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 		kit.Eq(t, "jobs after a rewind", g.work("q", nil, nil), want)
 		queues := g.eng.Metrics().Queues
 		kit.Eq(t, "jobs reported as removed", []int64{queues["late"].Removed, queues["q"].Removed}, []int64{0, 0})
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(want...)
 
 		kit.Check(t, g.eng.Verify(t.Context(), func(err *stream.CorruptError) { t.Error(err) }))
@@ -228,7 +228,7 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 		backup := kit.Must(stream.Open("/copy", &stream.Options{FS: g.fs, MinFree: -1}))(t)
 		defer func() { kit.Check(t, backup.Close()) }()
 		kit.Eq(t, "records in the backup", len(readAll(t, backup, jobs0)), len(want))
-		containsAll(t, fmt.Errorf("%v", kit.Must(backup.Admin().Explain(t.Context(), "g"))(t)), "6 records wait")
+		kit.Contains(t, fmt.Sprint(kit.Must(backup.Admin().Explain(t.Context(), "g"))(t)), "6 records wait")
 	})
 }
 
@@ -248,7 +248,7 @@ func TestDeleteFinishedWithIDsAndDueTimes(t *testing.T) {
 		enqueue("done", 0)
 		kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
 		kit.Must(g.eng.Jobs("q").Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(t)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(0)
 		kit.Eq(t, "state", kit.Must(g.eng.Jobs("q").Get(ctx, "done"))(t).State, stream.JobFinished)
 
@@ -277,7 +277,7 @@ func TestDeleteFinishedSplitsBatches(t *testing.T) {
 			kit.Check(t, p.Close(t.Context()))
 			dead := []int64{0, 1, 2, 3, 4, 6, 7, 8, 9}
 			g.work("q", dead, nil)
-			g.wait(settle)
+			kit.Advance(settle)
 			kit.Eq(t, "values", strings.Join(values(readAll(t, g.eng, jobs0)), ""), "012346789")
 			if n := g.jobBytes(); n > 300 {
 				t.Errorf("%d bytes are left", n)
@@ -317,18 +317,18 @@ func TestDeleteFinishedWithTransactions(t *testing.T) {
 		}
 		open, first := begin(20)
 		g.work("q", dead, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(append(slices.Clone(dead), offsetsBetween(first, first+20)...)...)
 		kit.Check(t, open.Abort(ctx))
 		g.write(jobs0, 1, 0)
 		kit.Eq(t, "jobs", g.work("q", nil, nil), []int64{first + 21})
-		g.wait(settle)
+		kit.Advance(settle)
 		if n := g.jobBytes(); n > 2000 {
 			t.Errorf("%d bytes are left", n)
 		}
 
 		// Without snapshots, the next Open learns of transactions only from the batches and markers that are left.
-		g.wait(72 * time.Hour)
+		kit.Advance(72 * time.Hour)
 		g.close()
 		dir := "/data/topics/jobs-0"
 		for _, file := range kit.Must(g.fs.List(dir))(t) {
@@ -352,7 +352,7 @@ func TestDeleteFinishedKeepsSequences(t *testing.T) {
 		}
 		send()
 		g.work("q", []int64{0}, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(0)
 		g.crash(true, 1)
 		send()
@@ -367,7 +367,7 @@ func TestRetentionWinsOverOpenJobs(t *testing.T) {
 		for i := range int64(6) {
 			g.write(jobs0, 10, 0)
 			g.work("q", []int64{10 * i}, nil)
-			g.wait(25 * time.Minute)
+			kit.Advance(25 * time.Minute)
 		}
 		g.left(30, 40, 50)
 		g.work("q", nil, nil)
@@ -381,12 +381,12 @@ func TestDeleteFinishedWithCompaction(t *testing.T) {
 		g.topic("jobs", stream.TopicConfig{DeleteFinished: true})
 		g.keyed(jobs0, 60, 50)
 		g.work("q", []int64{5, 20, 55}, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(5, 20, 55)
 		g.alter("jobs", map[string]string{"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"})
 		g.keyed(jobs0, 20, 3)
 		g.work("q", nil, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left(20, 55)
 	})
 }
@@ -400,7 +400,7 @@ func TestDeleteFinishedLeavesDamageAlone(t *testing.T) {
 		size := kit.Must(g.fs.Stat(first))(t).Size
 		kit.Check(t, g.sim().FlipBit(first, 80))
 		g.setOffset("g", jobs0, 50)
-		g.wait(settle)
+		kit.Advance(settle)
 		kit.Eq(t, "size", kit.Must(g.fs.Stat(first))(t).Size, size)
 		if n := g.jobBytes(); n > size+500 || len(g.seen.damages()) == 0 {
 			t.Errorf("%d bytes are left, and the damage is %v", n, g.seen.damages())
@@ -422,10 +422,10 @@ func TestDeleteFinishedOnAFailingDisk(t *testing.T) {
 				}
 				return nil
 			})
-			g.wait(settle)
+			kit.Advance(settle)
 			g.left(offsetsBetween(0, 50)...)
 			g.sim().Inject(nil)
-			g.wait(2 * settle)
+			kit.Advance(2 * settle)
 			g.left(0)
 			g.seen.mu.Lock()
 			defer g.seen.mu.Unlock()
@@ -441,9 +441,9 @@ func TestDeleteFinishedDuringACompaction(t *testing.T) {
 		g.topic("table", stream.TopicConfig{})
 		g.keyed(tp("table", 0), 200, 5)
 		g.alter("table", map[string]string{"cleanup.policy": "compact"})
-		g.wait(time.Second)
+		kit.Advance(time.Second)
 		g.work("q", nil, nil)
-		g.wait(settle)
+		kit.Advance(settle)
 		g.left()
 		kit.Eq(t, "finished compactions", len(g.seen.compactions()), 0)
 	})
@@ -463,7 +463,7 @@ func TestDeleteFinishedWritesLittle(t *testing.T) {
 		for i := range int64(rounds) {
 			g.write(jobs0, 4, 0)
 			g.work("q", []int64{4 * i}, nil)
-			g.wait(settle)
+			kit.Advance(settle)
 		}
 		synctest.Wait()
 		left, files := logBytes(t, g.fs, "/data", jobs0)

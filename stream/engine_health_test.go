@@ -115,17 +115,17 @@ func TestFailedPartitionComesBack(t *testing.T) {
 
 		failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("lost")})
-		wantErr(t, err, stream.ErrPartitionFailed)
-		wantErr(t, err, stream.ErrOutcomeUnknown)
+		kit.Is(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrOutcomeUnknown)
 		time.Sleep(time.Minute) // every attempt to open it fails
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("refused")})
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		if errors.Is(err, stream.ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
 		h := health(t, eng, tp("a", 0))
 		kit.Eq(t, "health", h.State, stream.PartitionFailed)
-		wantErr(t, h.Err, stream.ErrPartitionFailed)
+		kit.Is(t, h.Err, stream.ErrPartitionFailed)
 		kit.Eq(t, "health of the other", health(t, eng, tp("a", 1)).State, stream.PartitionOK)
 		kit.Eq(t, "events", seen.take(), "a-0 failed")
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
@@ -136,9 +136,9 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		if !errors.As(err, &perr) || perr.TopicPartition != tp("a", 0) {
 			t.Fatal(err)
 		}
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		kit.Eq(t, "the other partition", len(kit.Must(c.Poll(ctx, 100))(t)), 1)
-		wantErr(t, c.Commit(ctx), stream.ErrPartitionFailed) // it would cover what is not durable
+		kit.Is(t, c.Commit(ctx), stream.ErrPartitionFailed) // it would cover what is not durable
 
 		sim.Inject(nil)
 		time.Sleep(10 * time.Second)
@@ -187,13 +187,13 @@ func TestMetadataStoreComesBack(t *testing.T) {
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 		err := c.Commit(ctx)
-		wantErr(t, err, stream.ErrMetaFailed)
-		wantErr(t, err, stream.ErrOutcomeUnknown)
+		kit.Is(t, err, stream.ErrMetaFailed)
+		kit.Is(t, err, stream.ErrOutcomeUnknown)
 		for range 10 {
 			time.Sleep(10 * time.Second)
-			wantErr(t, c.Commit(ctx), stream.ErrMetaFailed)
-			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
-			wantErr(t, eng.Admin().DeleteTopic(ctx, "c"), stream.ErrUnknownTopic)
+			kit.Is(t, c.Commit(ctx), stream.ErrMetaFailed)
+			kit.Is(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
+			kit.Is(t, eng.Admin().DeleteTopic(ctx, "c"), stream.ErrUnknownTopic)
 			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 		}
@@ -218,13 +218,13 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 			p := newProducer(t, eng, stream.ProducerConfig{})
 			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			failing(eng, sim, "/meta/", kind)
-			wantErr(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrOutcomeUnknown)
+			kit.Is(t, eng.Admin().DeleteTopic(ctx, "a"), stream.ErrOutcomeUnknown)
 			_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a"})
-			wantErr(t, err, stream.ErrUnknownTopic)
+			kit.Is(t, err, stream.ErrUnknownTopic)
 			sim.Inject(nil)
 			time.Sleep(time.Second)
 			failing(eng, sim, "/meta/", kind)
-			wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
+			kit.Is(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(time.Second)
 			kit.Eq(t, "events", seen.take(), "meta failed, meta recovered, meta failed, meta recovered")
@@ -260,7 +260,7 @@ func TestFullDiskPasses(t *testing.T) {
 				n++
 			}
 		}
-		wantErr(t, err, stream.ErrDiskFull)
+		kit.Is(t, err, stream.ErrDiskFull)
 		kit.Eq(t, "retriable", stream.IsRetriable(err), true)
 		kit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionDiskFull)
 		kit.Eq(t, "events", seen.take(), "a-0 disk full")
@@ -269,7 +269,7 @@ func TestFullDiskPasses(t *testing.T) {
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
 		kit.Check(t, eng.Admin().DeleteTopic(ctx, "b"))
 		_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
-		wantErr(t, err, stream.ErrDiskFull)
+		kit.Is(t, err, stream.ErrDiskFull)
 		kit.Eq(t, "events", seen.take(), "")
 		sim.SetFree(2 * free)
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)}))(t)
@@ -295,7 +295,7 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 			for err = nil; err == nil; {
 				_, err = p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: make([]byte, size)})
 			}
-			wantErr(t, err, stream.ErrDiskFull)
+			kit.Is(t, err, stream.ErrDiskFull)
 		}
 		end := endOf(t, eng, tp("a", 0))
 		meta := strings.Repeat("m", 4000)
@@ -307,7 +307,7 @@ func TestMetadataStoreOnAFullDisk(t *testing.T) {
 				acked = i % (end + 1)
 				continue
 			}
-			wantErr(t, err, stream.ErrMetaFailed)
+			kit.Is(t, err, stream.ErrMetaFailed)
 			break
 		}
 		if commits < 40 { // a sixteenth of the disk is 256 KiB
@@ -333,7 +333,7 @@ func loseUnsynced(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	failing(eng, sim, "topics/a-0", vfs.OpSync)
 	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
-	wantErr(t, err, stream.ErrPartitionFailed)
+	kit.Is(t, err, stream.ErrPartitionFailed)
 	sim.Inject(nil)
 	time.Sleep(11 * time.Second)
 	kit.Eq(t, "health", health(t, eng, tp("a", 0)).State, stream.PartitionOK)
@@ -366,7 +366,7 @@ func TestCommitAfterAPartitionFailed(t *testing.T) {
 			case "Commit":
 				kit.Check(t, c.Commit(ctx))
 			case "CommitRecords":
-				wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
+				kit.Is(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 			}
 			kit.Check(t, c.Close(ctx))
 			c = newConsumer(t, eng, config)
@@ -398,7 +398,7 @@ func TestCommitOfOffsetsAfterAPartitionFailed(t *testing.T) {
 			for range 5 {
 				kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 			}
-			wantErr(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
+			kit.Is(t, c.CommitRecords(ctx, read...), stream.ErrOffsetOutOfRange)
 		}
 		kit.Check(t, c.CommitRecords(ctx, read[0]))
 		kit.Check(t, c.CommitOffsets(ctx, stream.Offsets{tp("a", 0): {Offset: 9}}))
@@ -440,13 +440,13 @@ func TestPollWhileTheMetadataStoreIsDown(t *testing.T) {
 		kit.Check(t, c.Seek(tp("a", 1), 0))
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 		failing(eng, sim, "/meta/", vfs.OpSync, vfs.OpWrite, vfs.OpCreate)
-		wantErr(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
+		kit.Is(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
 		synctest.Wait()
 		for range 4 {
 			kit.Eq(t, "read", len(kit.Must(c.Poll(ctx, 10))(t)), 1)
 			begin := time.Now()
 			_, err := c.Poll(ctx, 10)
-			wantErr(t, err, stream.ErrMetaFailed)
+			kit.Is(t, err, stream.ErrMetaFailed)
 			kit.Eq(t, "waited", time.Since(begin), time.Second)
 			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "a", Partition: 1}))(t)
 		}
@@ -491,7 +491,7 @@ func TestSyncFailsAfterALossOfPower(t *testing.T) {
 				p = newProducer(t, eng, stream.ProducerConfig{})
 				failing(eng, sim, "topics/a-0", vfs.OpSync)
 				_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("lost")})
-				wantErr(t, err, stream.ErrPartitionFailed)
+				kit.Is(t, err, stream.ErrPartitionFailed)
 				sim.Inject(nil)
 				time.Sleep(15 * time.Second)
 				got := values(readAll(t, eng, tp("a", 0)))

@@ -368,12 +368,7 @@ func TestJournalOfAKillSurvivesEachFailure(t *testing.T) {
 // A log that cannot be opened does not keep the journal of a killed engine from the other partitions. (J5)
 func TestUnusableLogFreesTheJournal(t *testing.T) {
 	withKilledJournal(t, func(t *testing.T, disk *vfs.Sim) {
-		disk.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpWindow && strings.Contains(op.Name, "topics/a-0/") {
-				return syscall.EIO
-			}
-			return nil
-		})
+		disk.Inject(vfs.Failing(vfs.OpWindow, "topics/a-0/", syscall.EIO))
 		eng := openOn(t, disk)
 		defer eng.Close()
 		synctest.Wait()
@@ -429,12 +424,7 @@ func TestFailedWriteBackAtOpen(t *testing.T) {
 }
 
 func failWrites(disk *vfs.Sim, part string, cause error) {
-	disk.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpWrite && strings.Contains(op.Name, part) {
-			return cause
-		}
-		return nil
-	})
+	disk.Inject(vfs.Failing(vfs.OpWrite, part, cause))
 }
 
 // A read-only engine reports damage in the journal too. (J7, J8)
@@ -472,12 +462,7 @@ func TestJournalOfAKilledCloseGoes(t *testing.T) {
 // A segment whose first sync after a kill keeps failing keeps the journal, and gets its records back from that. (J3, J6)
 func TestJournalOfAKillOutlastsAFailingSync(t *testing.T) {
 	withKilledJournal(t, func(t *testing.T, disk *vfs.Sim) {
-		disk.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "topics/a-0/") {
-				return syscall.EIO
-			}
-			return nil
-		})
+		disk.Inject(vfs.Failing(vfs.OpSync, "topics/a-0/", syscall.EIO))
 		eng := openOn(t, disk)
 		defer eng.Close()
 		time.Sleep(time.Minute)
@@ -491,12 +476,7 @@ func TestJournalOfAKillOutlastsAFailingSync(t *testing.T) {
 // The journal of a killed engine goes once the segments are synced, even if their indexes cannot be written. (J5)
 func TestJournalOfAKillGoesWithoutIndexes(t *testing.T) {
 	withKilledJournal(t, func(t *testing.T, disk *vfs.Sim) {
-		disk.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpCreate && strings.Contains(op.Name, "topics/a-0/") {
-				return vfs.ErrNoSpace
-			}
-			return nil
-		})
+		disk.Inject(vfs.Failing(vfs.OpCreate, "topics/a-0/", vfs.ErrNoSpace))
 		eng := openOn(t, disk)
 		defer eng.Close()
 		synctest.Wait()

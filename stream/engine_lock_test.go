@@ -20,11 +20,11 @@ func TestLockTimeout(t *testing.T) {
 		old := kit.Must(open(time.Hour))(t)
 		defer old.Close()
 		_, err := open(-1)
-		wantErr(t, err, stream.ErrInvalidConfig)
+		kit.Is(t, err, stream.ErrInvalidConfig)
 		for _, timeout := range []time.Duration{0, 1234 * time.Millisecond} {
 			begin := time.Now()
 			_, err := open(timeout)
-			wantErr(t, err, stream.ErrLocked)
+			kit.Is(t, err, stream.ErrLocked)
 			kit.Eq(t, "wait", time.Since(begin), timeout)
 		}
 		begin := time.Now()

@@ -77,7 +77,7 @@ func TestReadOnlyWritesNothing(t *testing.T) {
 			"DeleteRecords": a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("a", 0): 1}),
 			"SkipCorrupt":   eng.SkipCorrupt(t.Context(), tp("a", 0), 0, 1),
 		} {
-			wantErr(t, err, stream.ErrReadOnly)
+			kit.Is(t, err, stream.ErrReadOnly)
 			if err == nil {
 				t.Error(name)
 			}
@@ -117,7 +117,7 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 	kit.Eq(t, "first record that is left", poll(t, c, 1)[0] >= "100", true)
 	g := newConsumer(t, ro, stream.ConsumerConfig{Group: "g"})
 	_, err := g.Committed(t.Context(), tp("a", 1))
-	wantErr(t, err, stream.ErrLocked)
+	kit.Is(t, err, stream.ErrLocked)
 	kit.Check(t, g.Close(t.Context()))
 	kit.Check(t, c.Close(t.Context()))
 }
@@ -170,7 +170,7 @@ func TestReadOnlyListsTransactionsAndProducers(t *testing.T) {
 	beside := openReadOnly(t, dir)
 	kit.Eq(t, "producers, beside the engine", producers(beside), writers)
 	_, err := beside.Admin().Transactions(t.Context())
-	wantErr(t, err, stream.ErrLocked)
+	kit.Is(t, err, stream.ErrLocked)
 
 	killed := copyTree(t, dir)
 	before := snapshotDir(t, killed)
@@ -225,7 +225,7 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 			o.ReadOnly, o.Logger = true, slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		})
 		kit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		kit.Eq(t, "bounds", g.bounds(a), [2]int64{10, 30})
 		g.close()
 		kit.Eq(t, "warnings", out.String(), "")

@@ -69,7 +69,7 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 		"failed sync": func(t *testing.T, sim *vfs.Sim) *vfs.Sim {
 			f := kit.Must(sim.Open(firstSegment, 0))(t)
 			sim.Inject(func(vfs.Op) error { return syscall.EIO })
-			wantErr(t, f.Sync(), syscall.EIO)
+			kit.Is(t, f.Sync(), syscall.EIO)
 			return sim.Crash()
 		},
 	} {
@@ -91,8 +91,8 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 			kit.Eq(t, file, strings.HasSuffix(file, ".60-batches.tail"), true)
 			kit.Eq(t, "Verify", w.verify(), []string{"t-0 [239,239) " + file + " 0"})
 			kit.Check(t, w.eng.Verify(t.Context(), func(e *stream.CorruptError) {
-				wantErr(t, e, stream.ErrQuarantined)
-				containsAll(t, e, "60 whole batches")
+				kit.Is(t, e, stream.ErrQuarantined)
+				kit.Contains(t, e.Error(), "60 whole batches")
 			}))
 			kit.Check(t, sim.Remove(file))
 			kit.Eq(t, "Verify without the file", len(w.verify()), 0)
@@ -134,8 +134,8 @@ func TestBrokerFilesAreRefused(t *testing.T) {
 		segment := append(brokerBatch(0, 0, batch.NoProducer()), second...)
 		w := withBrokerFiles(t, map[string][]byte{name: segment})
 		_, err := w.open().Admin().EndOffsets(t.Context(), tp("t", 0))
-		wantErr(t, err, stream.ErrUnsupported)
-		containsAll(t, err, reason, name)
+		kit.Is(t, err, stream.ErrUnsupported)
+		kit.Contains(t, err.Error(), reason, name)
 		kit.Eq(t, "Verify", w.verify(), []string{withoutReason(w.corrupt(err))})
 		w.write(tp("t", 1), 0, 1)
 		w.close()
@@ -169,5 +169,5 @@ func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
 	w.dir = "/data"
 	kit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
 	_, err := w.open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), tp("t", 0))
-	containsAll(t, w.corrupt(err), "directory is missing")
+	kit.Contains(t, w.corrupt(err).Error(), "directory is missing")
 }

@@ -45,19 +45,19 @@ func TestClockJumpsForward(t *testing.T) {
 				if by > 3*24*time.Hour {
 					g.alter("a", map[string]string{"retention.ms": fmt.Sprint((36 * time.Hour).Milliseconds())})
 				}
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				before := g.segmentsOf(a)
 				kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 				g.off.Add(int64(by))
 				from := time.Now()
 				for range 4 {
-					g.wait(4*time.Minute + 50*time.Second)
+					kit.Advance(4*time.Minute + 50*time.Second)
 					n := g.segmentsOf(a)
 					if gone := before - n; gone > before/10+1 {
 						t.Fatalf("%d of %d segments have gone within %v", gone, before, time.Since(from))
 					}
 					before = n
-					g.wait(10 * time.Second)
+					kit.Advance(10 * time.Second)
 				}
 				if before == 101 || before < 60 {
 					t.Fatalf("%d segments are left after %v", before, time.Since(from))
@@ -68,9 +68,9 @@ func TestClockJumpsForward(t *testing.T) {
 				}
 				// Records written after the jump stay. The rest are removed within a day, regardless of the clock.
 				g.write(a, 1, 0)
-				g.wait(time.Hour)
+				kit.Advance(time.Hour)
 				g.write(a, 1, 0)
-				g.wait(24 * time.Hour)
+				kit.Advance(24 * time.Hour)
 				kit.Eq(t, "events", len(g.seen.jumps), 1)
 				if n := g.segmentsOf(a); n > 8 {
 					t.Errorf("%d segments are left after a day", n)
@@ -85,15 +85,15 @@ func TestClockIsTrustedAfterADay(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(20 * 24 * time.Hour)
 		g.off.Add(int64(2 * time.Hour)) // nothing is too old for it
-		g.wait(23 * time.Hour)
+		kit.Advance(23 * time.Hour)
 		kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 		kit.Eq(t, "events", len(g.seen.jumps), 1)
 		g.off.Add(int64(365 * 24 * time.Hour))
-		g.wait(70 * time.Minute)
+		kit.Advance(70 * time.Minute)
 		if n := g.segmentsOf(a); n < 15 {
 			t.Fatalf("an hour after a jump of a year %d segments are left", n)
 		}
-		g.wait(24 * time.Hour)
+		kit.Advance(24 * time.Hour)
 		if n := g.segmentsOf(a); n > 2 {
 			t.Errorf("%d segments are left after a day", n)
 		}
@@ -106,12 +106,12 @@ func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 		t.Run(after.String(), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := g.hundred(1000 * time.Hour)
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				g.off.Add(int64(2 * time.Hour))
-				g.wait(after)
+				kit.Advance(after)
 				// By the clock they are two hours older than they are.
 				g.alter("a", map[string]string{"retention.ms": fmt.Sprint((after + time.Hour).Milliseconds())})
-				g.wait(time.Second)
+				kit.Advance(time.Second)
 				n := g.segmentsOf(a)
 				if after < 24*time.Hour && n < 85 || after > 24*time.Hour && n > 2 {
 					t.Errorf("%d segments are left, %v after the jump", n, after)
@@ -128,14 +128,14 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 		for i := range 3 {
 			before := startOf(t, g.eng, a)
 			g.off.Add(int64(30 * 24 * time.Hour))
-			g.wait(6 * time.Minute)
+			kit.Advance(6 * time.Minute)
 			kit.Eq(t, "events", len(g.seen.jumps), i+1)
 			start := startOf(t, g.eng, a)
 			if start == before && i == 0 {
 				t.Error("nothing has gone")
 			}
 			g.off.Store(0)
-			g.wait(time.Hour)
+			kit.Advance(time.Hour)
 			kit.Eq(t, "log start", startOf(t, g.eng, a), start)
 			kit.Eq(t, "events", len(g.seen.jumps), i+1)
 		}
@@ -167,22 +167,22 @@ func TestClockJumpsBack(t *testing.T) {
 					t.Errorf("the time of offset 30 is found at %d", at)
 				}
 				// Old records and their files now have future times, so they expire later.
-				g.wait(4 * time.Hour)
+				kit.Advance(4 * time.Hour)
 				g.write(a, 3, time.Minute)
-				g.wait(4 * time.Hour)
+				kit.Advance(4 * time.Hour)
 				if start := startOf(t, g.eng, a); by > 8*time.Hour && start != 0 || by < 8*time.Hour && start < 60 {
 					t.Errorf("the log starts at %d", start)
 				}
 				if by > 8*time.Hour {
 					g.off.Store(0)
-					g.wait(26 * time.Hour)
+					kit.Advance(26 * time.Hour)
 					if start := startOf(t, g.eng, a); start < 60 {
 						t.Errorf("the clock is right again, and the log starts at %d", start)
 					}
 				}
 				g.crash(true, 3)
 				g.write(a, 3, time.Minute)
-				g.wait(4 * time.Hour)
+				kit.Advance(4 * time.Hour)
 				kit.Eq(t, "bounds", g.bounds(a)[1], 66)
 			})
 		})
@@ -193,11 +193,11 @@ func TestClockJumpsBack(t *testing.T) {
 func TestClockJumpsWhileClosed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		g.close()
 		g.off.Add(int64(365 * 24 * time.Hour))
 		g.open()
-		g.wait(4 * time.Minute)
+		kit.Advance(4 * time.Minute)
 		if n := g.segmentsOf(a); n < 85 {
 			t.Fatalf("%d segments are left", n)
 		}
@@ -205,7 +205,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 		// The clock is still suspect after a reopen.
 		for range 20 {
 			g.reopen()
-			g.wait(10 * time.Second)
+			kit.Advance(10 * time.Second)
 		}
 		if n := g.segmentsOf(a); n < 70 {
 			t.Errorf("%d segments are left, some minutes later and opened again and again", n)
@@ -218,12 +218,12 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 func TestRetentionInShortRuns(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := g.hundred(48 * time.Hour)
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		for range 12 * 5 { // days
 			g.close()
 			time.Sleep(2 * time.Hour)
 			g.open()
-			g.wait(4 * time.Minute)
+			kit.Advance(4 * time.Minute)
 		}
 		if n := g.segmentsOf(a); n > 10 {
 			t.Errorf("after five days %d segments are left, retention is two", n)
@@ -242,7 +242,7 @@ func TestRetentionInOfficeHours(t *testing.T) {
 			g.close()
 			time.Sleep(16 * time.Hour)
 			g.open()
-			g.wait(8 * time.Hour)
+			kit.Advance(8 * time.Hour)
 		}
 		day()
 		kit.Eq(t, "bounds after a day", g.bounds(a), [2]int64{0, 3})
@@ -269,14 +269,14 @@ func TestRetentionAfterTheClockIsRightAgain(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				a := tp("a", 0)
 				g.topic("a", stream.TopicConfig{Retention: 2 * time.Hour})
-				g.wait(time.Minute)
+				kit.Advance(time.Minute)
 				g.off.Store(int64(365 * 24 * time.Hour))
-				g.wait(10 * time.Minute)
+				kit.Advance(10 * time.Minute)
 				right(g)
 				g.write(a, 3, 0)
-				g.wait(110 * time.Minute)
+				kit.Advance(110 * time.Minute)
 				kit.Eq(t, "bounds before two hours are over", g.bounds(a), [2]int64{0, 3})
-				g.wait(30 * time.Minute)
+				kit.Advance(30 * time.Minute)
 				kit.Eq(t, "bounds behind two hours", g.bounds(a), [2]int64{3, 3})
 			})
 		})

@@ -153,12 +153,6 @@ func (g *timedDir) crash(cut bool, seed uint64, change ...func(*stream.Options))
 	return g.open(change...)
 }
 
-// wait advances time and lets due work finish.
-func (g *timedDir) wait(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
 // topic creates a topic with segments of 1 KiB.
 func (g *timedDir) topic(name string, c stream.TopicConfig) {
 	g.t.Helper()
@@ -226,10 +220,10 @@ func TestNothingExpiresUnasked(t *testing.T) {
 		g.topic("b", stream.TopicConfig{Config: map[string]string{"retention.ms": "-1", "retention.bytes": "-1"}})
 		g.write(tp("a", 0), 100, 0)
 		g.write(tp("b", 0), 100, 0)
-		g.wait(time.Hour) // background syncs
+		kit.Advance(time.Hour) // background syncs
 		asks, ops := g.asks.Load(), g.sim().Ops()
 		_, files := logBytes(t, g.fs, "/data", tp("a", 0))
-		g.wait(3 * 365 * 24 * time.Hour)
+		kit.Advance(3 * 365 * 24 * time.Hour)
 		if files < 5 {
 			t.Fatalf("%d segments", files)
 		}
@@ -243,14 +237,14 @@ func TestNothingExpiresUnasked(t *testing.T) {
 
 		// The cleaner checks the topic only while it has a policy.
 		g.alter("a", map[string]string{"retention.ms": "999999999999"})
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		if g.asks.Load() < asks+100 {
 			t.Error("the cleaner does not check a topic with a policy")
 		}
 		g.alter("a", nil, "retention.ms")
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		asks = g.asks.Load()
-		g.wait(1000 * time.Hour)
+		kit.Advance(1000 * time.Hour)
 		kit.Eq(t, "looks at the clock", g.asks.Load()-asks, 0)
 	})
 }
@@ -271,7 +265,7 @@ func TestRetentionByTime(t *testing.T) {
 					g.writeWith(stream.ProducerConfig{}, tp("a", 1), 8, apart, func(int, *stream.Record) {
 						times = append(times, time.Now())
 					})
-					g.wait(31 * time.Second)
+					kit.Advance(31 * time.Second)
 					now := g.bounds(tp("a", 1))[0]
 					if now < start {
 						t.Fatalf("log start went back from %d to %d", start, now)
@@ -319,7 +313,7 @@ func TestExpiredEvents(t *testing.T) {
 		g.seen.mu.Lock()
 		g.seen.removed = nil
 		g.seen.mu.Unlock()
-		g.wait(30 * time.Minute)
+		kit.Advance(30 * time.Minute)
 		var segments, bytes, start int64
 		for _, r := range g.seen.removals() {
 			kit.Eq(t, "partition", r.tp, tp("a", 0))
@@ -344,7 +338,7 @@ func TestRetentionByBytes(t *testing.T) {
 		var start int64
 		for i := range 30 {
 			g.write(tp("a", 0), 20, 0)
-			g.wait(time.Minute)
+			kit.Advance(time.Minute)
 			// Space reserved for the active segment does not count.
 			var size int64
 			for _, r := range readAll(t, g.eng, tp("a", 0)) {
@@ -363,12 +357,12 @@ func TestRetentionByBytes(t *testing.T) {
 			t.Fatalf("the log starts at %d", start)
 		}
 		// Retention by size ignores age. One more segment is removed when segment.ms rolls the active one, and then none.
-		g.wait(200 * time.Hour)
+		kit.Advance(200 * time.Hour)
 		now := startOf(t, g.eng, tp("a", 0))
 		if now > start+10 {
 			t.Errorf("the log started at %d, and now at %d", start, now)
 		}
-		g.wait(300 * time.Hour)
+		kit.Advance(300 * time.Hour)
 		kit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), now)
 	})
 }
@@ -383,11 +377,11 @@ func TestIdleTopicExpires(t *testing.T) {
 		g.writeWith(stream.ProducerConfig{}, tp("far", 0), 10, 0, func(i int, r *stream.Record) {
 			r.Timestamp = time.Now().Add(time.Duration(i+1) * 1000 * time.Hour)
 		})
-		g.wait(59 * time.Minute)
+		kit.Advance(59 * time.Minute)
 		kit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{0, 10})
-		g.wait(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 		kit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{10, 10})
-		g.wait(time.Minute) // how far the modification time may lag
+		kit.Advance(time.Minute) // how far the modification time may lag
 		kit.Eq(t, "bounds with times in the future", g.bounds(tp("far", 0)), [2]int64{10, 10})
 		kit.Eq(t, "offset of a time",
 			len(kit.Must(g.eng.Admin().OffsetsForTime(t.Context(), time.UnixMilli(0), tp("a", 0)))(t)), 0)
@@ -411,12 +405,12 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		a := tp("a", 0)
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, SegmentBytes: 1 << 20})
-		g.wait(5 * time.Minute)
+		kit.Advance(5 * time.Minute)
 		for i := range int64(5) {
 			g.write(a, 3, 0)
-			g.wait(59 * time.Minute)
+			kit.Advance(59 * time.Minute)
 			kit.Eq(t, "bounds", g.bounds(a), [2]int64{3 * i, 3*i + 3})
-			g.wait(2 * time.Minute)
+			kit.Advance(2 * time.Minute)
 			kit.Eq(t, "bounds", g.bounds(a), [2]int64{3*i + 3, 3*i + 3})
 			switch i {
 			case 1:
@@ -424,7 +418,7 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 			case 2:
 				g.crash(true, 1)
 			}
-			g.wait(time.Duration(i) * 24 * time.Hour)
+			kit.Advance(time.Duration(i) * 24 * time.Hour)
 		}
 	})
 }
@@ -434,10 +428,10 @@ func TestFewRecordsExpireAgainAndAgain(t *testing.T) {
 func TestFirstRecordsExpireInTime(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, g *timedDir) {
 		g.topic("a", stream.TopicConfig{Retention: time.Minute, SegmentBytes: 1 << 20})
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		for end := int64(3); end < 10; end += 3 {
 			g.write(tp("a", 0), 3, 0)
-			g.wait(2 * time.Minute)
+			kit.Advance(2 * time.Minute)
 			kit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{end, end})
 		}
 	})
@@ -452,14 +446,14 @@ func TestFutureTimestampsExpire(t *testing.T) {
 				r.Timestamp = time.Now().Add(10 * 365 * 24 * time.Hour)
 			}
 		})
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		kit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), 0)
-		g.wait(70 * time.Minute)
+		kit.Advance(70 * time.Minute)
 		start := startOf(t, g.eng, tp("a", 0))
 		if start < 35 || start > 60 {
 			t.Fatalf("the log starts at %d", start)
 		}
-		g.wait(2 * time.Hour)
+		kit.Advance(2 * time.Hour)
 		kit.Eq(t, "bounds", g.bounds(tp("a", 0)), [2]int64{100, 100})
 	})
 }
@@ -470,7 +464,7 @@ func TestSecondLookRemovesNothing(t *testing.T) {
 		g.topic("a", stream.TopicConfig{Retention: time.Hour, RetentionBytes: 20_000})
 		g.write(tp("a", 0), 300, 10*time.Second)
 		for i := range 20 {
-			g.wait(47 * time.Second)
+			kit.Advance(47 * time.Second)
 			// Several segments are too old, or too many, at once.
 			g.alter("a", map[string]string{
 				"retention.ms": fmt.Sprint(3_600_000 - 170_000*i), "retention.bytes": fmt.Sprint(20_000 - 900*i),
@@ -508,7 +502,7 @@ func TestConsumerWhosePositionExpires(t *testing.T) {
 					inHand := kit.Must(c.Poll(ctx, 1))(t)
 					kit.Eq(t, "offset", inHand[0].Offset, 3)
 					write(40, 60)
-					g.wait(time.Minute)
+					kit.Advance(time.Minute)
 					start := startOf(t, g.eng, tp("a", 0))
 					if start < 15 {
 						t.Fatalf("the log starts at %d", start)
@@ -592,11 +586,11 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 		end   func(g *timedDir, a stream.TopicPartition)
 	}{
 		"retention": {
-			stream.TopicConfig{Retention: time.Hour}, func(g *timedDir, a stream.TopicPartition) { g.wait(2 * time.Hour) },
+			stream.TopicConfig{Retention: time.Hour}, func(g *timedDir, a stream.TopicPartition) { kit.Advance(2 * time.Hour) },
 		},
 		"bytes": {stream.TopicConfig{RetentionBytes: 2000}, func(g *timedDir, a stream.TopicPartition) {
 			g.write(a, 60, 0)
-			g.wait(time.Minute)
+			kit.Advance(time.Minute)
 		}},
 		"deletion": {stream.TopicConfig{}, func(g *timedDir, a stream.TopicPartition) {
 			kit.Check(g.t, g.eng.Admin().DeleteRecords(g.t.Context(), map[stream.TopicPartition]int64{a: -1}))
@@ -607,7 +601,7 @@ func TestLastSequenceSurvivesItsRecords(t *testing.T) {
 			// Other producers write the same keys, so the state of the named producer's batches is removed too.
 			for range 3 {
 				g.writeWith(stream.ProducerConfig{}, a, 60, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i%5) })
-				g.wait(10 * time.Minute)
+				kit.Advance(10 * time.Minute)
 			}
 		}},
 	}
@@ -674,7 +668,7 @@ func TestProducersLiveThroughRetention(t *testing.T) {
 				kit.Eq(t, "offset", rc.Offset, at+1)
 				at += 2
 			}
-			g.wait(2 * time.Hour)
+			kit.Advance(2 * time.Hour)
 			kit.Eq(t, "bounds", g.bounds(a), [2]int64{at, at})
 			if _, err := old.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 500}); !errors.Is(err, stream.ErrFenced) {
 				t.Fatalf("the older instance got %v", err)
@@ -698,14 +692,14 @@ func TestRetentionWhileTheStoreFails(t *testing.T) {
 			}
 			return nil
 		})
-		g.wait(2 * time.Hour)
+		kit.Advance(2 * time.Hour)
 		kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 		kit.Eq(t, "records", len(readAll(t, g.eng, a)), 50)
 		if n := g.segmentsOf(a); n < files {
 			t.Fatalf("%d of %d segments are left", n, files)
 		}
 		g.sim().Inject(nil)
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		kit.Eq(t, "bounds", g.bounds(a), [2]int64{50, 50})
 		g.seen.failed = nil
 	})

@@ -171,7 +171,7 @@ func newScaleMeter(t *testing.T, dir string) *scaleMeter {
 
 // engine records the usage of an engine without partitions as the baseline.
 func (m *scaleMeter) engine() {
-	m.heap, m.goroutines, m.begin = heapInUse(), runtime.NumGoroutine(), time.Now()
+	m.heap, m.goroutines, m.begin = uint64(kit.LiveHeap()), runtime.NumGoroutine(), time.Now()
 }
 
 // budgets fails the test if too much is open.
@@ -191,12 +191,12 @@ func (m *scaleMeter) step(what string, open int) {
 	m.t.Helper()
 	took := time.Since(m.begin)
 	m.budgets(what)
-	heap, goroutines := heapInUse(), runtime.NumGoroutine()
+	heap, goroutines := uint64(kit.LiveHeap()), runtime.NumGoroutine()
 	each := ""
 	if open > 0 {
 		limit := m.heap + uint64(open)*(4<<10) + scaleMeta
 		for tries := 0; heap > limit && tries < 100; tries++ {
-			heap = min(heap, heapInUse()) // allocations of the background sync do not count towards partitions
+			heap = min(heap, uint64(kit.LiveHeap())) // allocations of the background sync do not count towards partitions
 		}
 		if heap > limit {
 			m.t.Errorf("F10: %d partitions take %d bytes of the heap", open, heap-m.heap)
@@ -211,19 +211,10 @@ func (m *scaleMeter) step(what string, open int) {
 	m.mostFiles, m.mostIn, m.begin = 0, 0, time.Now()
 }
 
-func heapInUse() uint64 {
-	var s runtime.MemStats
-	runtime.GC()
-	runtime.GC() // frees what the first collection only removed from pools
-	runtime.ReadMemStats(&s)
-	return s.HeapAlloc
-}
-
 func residentKiB(t *testing.T) (kib int) {
 	t.Helper()
 	_, text, _ := strings.Cut(string(kit.Must(os.ReadFile("/proc/self/status"))(t)), "VmRSS:")
-	_, err := fmt.Sscan(text, &kib)
-	kit.Check(t, err)
+	kit.Must(fmt.Sscan(text, &kib))(t)
 	return kib
 }
 
@@ -245,7 +236,7 @@ func TestMoreSegmentsThanFilesAreCompacted(t *testing.T) {
 		a := tp("a", 0)
 		const before = 300 // not counted, because the pass may be over by the time that small returns
 		g.small(before)
-		g.wait(10 * time.Minute)
+		kit.Advance(10 * time.Minute)
 		if n := g.segmentsOf(a); n > before/2 {
 			t.Errorf("%d segments are left of %d", n, before)
 		}
@@ -273,7 +264,7 @@ func TestOthersAppendWhileManySegmentsAreCompacted(t *testing.T) {
 			for i := range int32(others) {
 				kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "b", Partition: i, Value: make([]byte, 100)}))(t)
 			}
-			g.wait(10 * time.Second)
+			kit.Advance(10 * time.Second)
 		}
 		kit.Eq(t, "passes", len(g.seen.compactions()) > 0, true)
 		kit.Eq(t, "events of damage", len(g.seen.damages()), 0)
@@ -331,7 +322,7 @@ func TestAppendWhileNoFileIsLeft(t *testing.T) {
 		g.sim().SetMaxOpen(1)
 		for range tries {
 			if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 300)}); err != nil {
-				wantErr(t, err, stream.ErrStorage)
+				kit.Is(t, err, stream.ErrStorage)
 			} else {
 				written++
 			}

@@ -45,7 +45,7 @@ func holdEngine(dir string) {
 func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	locked := func(t *testing.T, err error, pid int) {
 		t.Helper()
-		wantErr(t, err, stream.ErrLocked)
+		kit.Is(t, err, stream.ErrLocked)
 		if !strings.Contains(err.Error(), strconv.Itoa(pid)) {
 			t.Fatalf("%q does not name process %d", err, pid)
 		}
@@ -112,7 +112,7 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 		send := func(eng *stream.Engine) {
 			create := eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{})
 			if create != nil {
-				wantErr(t, create, stream.ErrTopicExists)
+				kit.Is(t, create, stream.ErrTopicExists)
 			}
 			rec := kit.Must(newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(),
 				&stream.Record{Topic: "a"}))(t)
@@ -171,13 +171,13 @@ func TestOpenThatFailsLeavesNothingRunning(t *testing.T) {
 	}
 	_, err := stream.OpenMemory(&stream.Options{SyncInterval: -1, CloseTimeout: -1})
 	for _, name := range []string{"SyncInterval", "CloseTimeout"} {
-		wantErr(t, err, stream.ErrInvalidConfig)
+		kit.Is(t, err, stream.ErrInvalidConfig)
 		if !strings.Contains(err.Error(), name) {
 			t.Fatalf("%q does not name %s", err, name)
 		}
 	}
 	_, err = stream.OpenMemory(&stream.Options{ReadOnly: true, AutoCreate: &stream.TopicConfig{}})
-	wantErr(t, err, stream.ErrInvalidConfig)
+	kit.Is(t, err, stream.ErrInvalidConfig)
 }
 
 func TestMemoryEnginesAreStrangersToEachOther(t *testing.T) {
@@ -210,9 +210,9 @@ func TestEngineCloseFailsWhatCannotBeFinished(t *testing.T) {
 		<-syncing
 		closed := make(chan error)
 		go func() { closed <- eng.Close() }()
-		wantErr(t, <-failed, stream.ErrClosed, stream.ErrOutcomeUnknown)
+		kit.Is(t, <-failed, stream.ErrClosed, stream.ErrOutcomeUnknown)
 		close(release)
-		wantErr(t, <-closed, stream.ErrClosed)
+		kit.Is(t, <-closed, stream.ErrClosed)
 		g.sim.Inject(nil)
 		eng = g.open()
 		kit.Eq(t, "records", len(readAll(t, eng, tp("a", 0))), 2)

@@ -88,10 +88,10 @@ func TestLongestDurations(t *testing.T) {
 			break
 		}
 		kit.Eq(t, "waited", time.Since(began).Round(time.Second), 2*time.Hour)
-		g.wait(time.Hour)
+		kit.Advance(time.Hour)
 		kit.Check(t, c.Commit(ctx))
 		g.reopen()
-		g.wait(time.Minute)
+		kit.Advance(time.Minute)
 		kit.Eq(t, "log start", startOf(t, g.eng, a), 0)
 	})
 }
@@ -103,7 +103,7 @@ func TestClockJumpsByCenturies(t *testing.T) {
 			g.topic("a", stream.TopicConfig{Retention: time.Hour})
 			g.write(tp("a", 0), 3, time.Minute)
 			g.reopen(func(o *stream.Options) { o.WallClock = func() time.Time { return to } })
-			g.wait(2 * time.Minute)
+			kit.Advance(2 * time.Minute)
 			kit.Eq(t, "log start", startOf(t, g.eng, tp("a", 0)), 0)
 			kit.Eq(t, "events", len(g.seen.jumps), 1)
 		})

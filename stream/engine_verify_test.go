@@ -85,9 +85,9 @@ func TestVerifyOfAHealthyDirectory(t *testing.T) {
 		}
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
-		wantErr(t, eng.Verify(gone, func(*stream.CorruptError) {}), context.Canceled)
+		kit.Is(t, eng.Verify(gone, func(*stream.CorruptError) {}), context.Canceled)
 		kit.Check(t, eng.Close())
-		wantErr(t, eng.Verify(ctx, func(*stream.CorruptError) {}), stream.ErrClosed)
+		kit.Is(t, eng.Verify(ctx, func(*stream.CorruptError) {}), stream.ErrClosed)
 	})
 }
 
@@ -259,7 +259,7 @@ func verifyDamagedMetadata(t *testing.T) {
 			}
 			eng, err := stream.Open(w.dir, &stream.Options{MinFree: -1})
 			if err != nil {
-				wantErr(t, err, stream.ErrCorrupt)
+				kit.Is(t, err, stream.ErrCorrupt)
 				told++
 				continue
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -87,7 +88,9 @@ func TestErrorStructsMatchTheirKindAndTheirReason(t *testing.T) {
 		{&stream.PollTimeoutError{Member: "m", Limit: time.Second}, []error{stream.ErrTimeout}},
 	} {
 		err := fmt.Errorf("wrapped: %w", tc.err)
-		wantErr(t, err, tc.want...)
+		for _, kind := range tc.want {
+			kit.Is(t, err, kind)
+		}
 		if tc.err.Error() == "" {
 			t.Errorf("%T says nothing", tc.err)
 		}
@@ -116,27 +119,27 @@ func TestConfigsReportAllFaultsAtOnce(t *testing.T) {
 	_, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
 		Acks: 9, BatchSize: -1, MaxInFlight: -1, Name: "n", TransactionalID: "t", Linger: -1,
 	})
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "Acks", "BatchSize", "MaxInFlight", "Linger", "TransactionalID")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "Acks", "BatchSize", "MaxInFlight", "Linger", "TransactionalID")
 	_, err = eng.NewProducer(t.Context(), stream.ProducerConfig{TransactionTimeout: time.Hour})
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "without a TransactionalID", "15m")
-	wantErr(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), stream.ErrInvalidConfig)
-	containsAll(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), "Producer.TransactionalID",
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "without a TransactionalID", "15m")
+	kit.Is(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil), stream.ErrInvalidConfig)
+	kit.Contains(t, eng.Process(t.Context(), stream.ProcessConfig{MaxRecords: -1}, nil).Error(), "Producer.TransactionalID",
 		"Consumer.Group", "MaxRecords")
 	_, err = eng.NewProducer(t.Context(), stream.ProducerConfig{
 		Compression: 5, BufferMemory: 1, Linger: 2, DeliveryTimeout: 1, Interceptors: []stream.ProducerInterceptor{nil},
 	})
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "Compression", "BufferMemory", "DeliveryTimeout", "interceptor")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "Compression", "BufferMemory", "DeliveryTimeout", "interceptor")
 	_, err = eng.NewConsumer(t.Context(), stream.ConsumerConfig{Reset: 9, MaxBytes: -1, CommitInterval: -1, InstanceID: "i"})
-	wantErr(t, err, stream.ErrInvalidConfig)
-	containsAll(t, err, "Reset", "MaxBytes", "CommitInterval", "InstanceID")
+	kit.Is(t, err, stream.ErrInvalidConfig)
+	kit.Contains(t, err.Error(), "Reset", "MaxBytes", "CommitInterval", "InstanceID")
 	for _, c := range []stream.ConsumerConfig{{Visibility: 9}, {Visibility: -1}, {Isolation: 9}, {Isolation: -1}} {
 		if _, err := eng.NewConsumer(t.Context(), c); !errors.Is(err, stream.ErrInvalidConfig) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
 	_, err = eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"a/b"}})
-	wantErr(t, err, stream.ErrInvalidTopic)
+	kit.Is(t, err, stream.ErrInvalidTopic)
 }

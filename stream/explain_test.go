@@ -91,7 +91,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			kit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
 			_, err := x.Poll(t.Context(), 1)
-			wantErr(t, err, stream.ErrNoOffset)
+			kit.Is(t, err, stream.ErrNoOffset)
 			return map[string]stream.Consumer{"x": x}
 		}, "member x stopped at offset 0 until Seek or Resume: a-0: " + stream.ErrNoOffset.Error()},
 	} {
@@ -135,14 +135,9 @@ func TestExplainWhatIsNotDurableAndWhatHasFailed(t *testing.T) {
 		xs := kit.Must(eng.Admin().Explain(t.Context(), "g"))(t)
 		kit.Eq(t, "owner", []any{len(xs), xs[0].TopicPartition, xs[0].Member}, []any{1, tp("a", 0), m.Group().MemberID})
 
-		d.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/a-0/") {
-				return errors.New("injected")
-			}
-			return nil
-		})
+		d.Inject(vfs.Failing(vfs.OpSync, "/a-0/", errors.New("injected")))
 		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		text := explained(t, eng, tp("a", 0), nil)
 		if !strings.HasPrefix(text, "the partition is offline after a storage error: ") || !strings.Contains(text, "injected") {
 			t.Errorf("explained: %s", text)

@@ -219,16 +219,6 @@ func numbers(first, end int) []string {
 
 const forever = 24 * time.Hour // longer than any test: a wait that has to be ended by something else
 
-// containsAll fails the test unless the error's text has all of these.
-func containsAll(t testing.TB, err error, texts ...string) {
-	t.Helper()
-	for _, s := range texts {
-		if !strings.Contains(err.Error(), s) {
-			t.Errorf("%q does not say %s", err, s)
-		}
-	}
-}
-
 // A slowDisk is a simulated disk whose file syncs can be delayed. It holds no lock meanwhile, so it works in virtual
 // time.
 type slowDisk struct {

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -54,7 +53,7 @@ func (r *queueRig) drain(q stream.Queue, want ...string) {
 		return nil
 	})
 	time.Sleep(time.Second)
-	r.is(stop(), context.Canceled)
+	kit.Is(r.t, stop(), context.Canceled)
 	kit.Eq(r.t, "jobs that ran", slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want)))
 }
 
@@ -141,7 +140,7 @@ func TestListEnqueuedTwiceRunsOnce(t *testing.T) {
 				return err
 			})
 			time.Sleep(time.Minute)
-			r.is(stop(), context.Canceled)
+			kit.Is(r.t, stop(), context.Canceled)
 			idsByRuns := map[int32]int{}
 			for i := range runs {
 				idsByRuns[runs[i].Load()]++
@@ -343,7 +342,7 @@ func TestKeyOrderBehindAnOpenTransaction(t *testing.T) {
 		r.enqueue("k", "behind")
 		if r.differs(seesPastTxns) {
 			_, err := r.jobsOf("q").Get(r.ctx, "any")
-			r.is(err, stream.ErrTimeout)
+			kit.Is(r.t, err, stream.ErrTimeout)
 		} else {
 			r.jobs(stream.JobFilter{}, "before ready", "behind ready")
 		}
@@ -410,8 +409,7 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 						r.restart()
 						r.jobs(stream.JobFilter{}, "0 dead") // loads the queue
 					}
-					time.Sleep(time.Second)
-					synctest.Wait()
+					kit.Advance(time.Second)
 					check(r)
 				})
 			})

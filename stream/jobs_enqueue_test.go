@@ -2,8 +2,6 @@ package stream_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -152,12 +150,7 @@ func TestWaitForARecordThatBecomesNoJob(t *testing.T) {
 					r.ok(tx.Abort(r.ctx))
 				}
 
-				select {
-				case err := <-result:
-					kit.Eq(t, fmt.Sprint(err, " is ErrUnknownJob"), errors.Is(err, stream.ErrUnknownJob), true)
-				case <-time.After(time.Minute):
-					t.Fatal("it hangs")
-				}
+				kit.Is(t, kit.Receive(t, time.Minute, "the result", result), stream.ErrUnknownJob)
 			})
 		})
 	}

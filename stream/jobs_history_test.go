@@ -38,7 +38,7 @@ func TestHistoryListsWhatHasEndedAndBlocksNoID(t *testing.T) {
 		time.Sleep(time.Hour - time.Second)
 		r.finished("plain cancelled")
 		_, err := r.jobsOf("q").Get(r.ctx, "reindex")
-		r.is(err, stream.ErrUnknownJob)
+		kit.Is(r.t, err, stream.ErrUnknownJob)
 	})
 }
 
@@ -185,8 +185,7 @@ func TestReplaceDebouncesUpToItsLimit(t *testing.T) {
 			r.enqueue("", fmt.Sprint(i), stream.JobID("doc"), stream.Replace(15*time.Second), in(10*time.Second))
 			time.Sleep(4 * time.Second)
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		kit.Advance(time.Minute)
 		kit.Eq(t, "runs", runs, []string{"6 at 25s", "9 at 46s"})
 		kit.Eq(t, "replaced", r.metrics().Replaced, 8)
 	})
@@ -200,7 +199,7 @@ func TestReplacedJobInWorkGoesOnAndDoesNotOverlap(t *testing.T) {
 		r.enqueue("key", "new", stream.JobID("doc"), stream.Replace(0))
 		r.receive(q, 0, "")
 		r.ok(q.Renew(r.ctx, old))
-		r.is(old.Finish(r.ctx, nil, jobRecord("next")), stream.ErrLeaseLost)
+		kit.Is(r.t, old.Finish(r.ctx, nil, jobRecord("next")), stream.ErrLeaseLost)
 		r.ok(q.Reject(r.ctx, nil, old))
 		r.take(q, "new#1")
 		r.finished("old replaced")

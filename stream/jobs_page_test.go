@@ -177,12 +177,12 @@ func TestJobPagesRefuseBadArguments(t *testing.T) {
 			limit int
 		}{{stream.JobReady, "", 0}, {stream.JobReady, "", 100_001}, {0, "", 1}, {8, "", 1}, {stream.JobDead, "x", 1}} {
 			_, _, err := jobs.Page(r.ctx, bad.state, bad.from, bad.limit)
-			r.is(err, stream.ErrInvalidConfig)
+			kit.Is(r.t, err, stream.ErrInvalidConfig)
 		}
 		_, err := jobs.CountDead(r.ctx, 0)
-		r.is(err, stream.ErrInvalidConfig)
+		kit.Is(r.t, err, stream.ErrInvalidConfig)
 		_, _, err = r.jobsOf("none").Page(r.ctx, stream.JobReady, "", 1)
-		r.is(err, stream.ErrUnknownGroup)
+		kit.Is(r.t, err, stream.ErrUnknownGroup)
 	})
 }
 

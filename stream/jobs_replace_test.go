@@ -52,7 +52,7 @@ func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
 			open = time.Second / 2 // Finish waits a second for the transaction
 		}
 		time.AfterFunc(open, func() { report(t, tx.Commit(r.ctx)) })
-		r.is(old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
+		kit.Is(r.t, old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
 		time.Sleep(open)
 		r.take(q, "new#1")
 	})

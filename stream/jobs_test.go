@@ -264,9 +264,9 @@ func TestJobFilter(t *testing.T) {
 		jobs := r.jobsOf("q")
 		for _, bad := range []stream.JobFilter{{}, {ID: ""}, {States: []stream.JobState{0}}} {
 			_, err := jobs.Cancel(r.ctx, bad)
-			r.is(err, stream.ErrInvalidConfig)
+			kit.Is(r.t, err, stream.ErrInvalidConfig)
 		}
-		r.is(r.jobsOf("unknown").Pause(r.ctx), stream.ErrUnknownGroup)
+		kit.Is(r.t, r.jobsOf("unknown").Pause(r.ctx), stream.ErrUnknownGroup)
 	})
 }
 
@@ -277,7 +277,7 @@ func TestJobsOfAReadOnlyEngine(t *testing.T) {
 		r.powerCut()
 		r.get("retrying", "retrying retrying after 1")
 		_, err := r.jobsOf("q").RunNow(r.ctx, stream.JobFilter{All: true})
-		r.is(err, stream.ErrReadOnly)
+		kit.Is(r.t, err, stream.ErrReadOnly)
 	})
 }
 
@@ -286,7 +286,7 @@ func TestCancelInEveryState(t *testing.T) {
 		q, inWork := r.jobsInEveryState()
 		r.cancel(stream.JobFilter{All: true}, 6)
 		r.cancel(stream.JobFilter{All: true}, 0)
-		r.is(q.Renew(r.ctx, inWork), stream.ErrJobCancelled)
+		kit.Is(r.t, q.Renew(r.ctx, inWork), stream.ErrJobCancelled)
 		r.powerCut()
 		r.receiveWithin(2*time.Hour, r.queue(stream.QueueConfig{PerKey: 1}), 0, "")
 		r.jobs(stream.JobFilter{})

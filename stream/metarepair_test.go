@@ -209,7 +209,7 @@ func TestLostOffsets(t *testing.T) {
 		f.open(func(o *stream.Options) { o.ReadOnly = true })
 		kit.Eq(f, "damaged directory", path.Dir(f.verify()[0].File), "/data/meta")
 		_, err := f.eng.SkipCorruptMetadata(ctx)
-		wantErr(f, err, stream.ErrReadOnly)
+		kit.Is(f, err, stream.ErrReadOnly)
 		for range 3 {
 			f.open()
 			kit.Eq(f, "groups", len(kit.Must(f.eng.Admin().Groups(ctx))(f)), metaGroups)

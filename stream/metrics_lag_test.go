@@ -223,7 +223,7 @@ func TestMetricsTimeJobs(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Minute)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		kit.Eq(t, "wait in Run", r.metrics().WaitTimes.Since(before.WaitTimes).Seconds(), 5)
 		kit.Eq(t, "run in Run", r.metrics().RunTimes.Since(before.RunTimes).Seconds(), 7)
 	})
@@ -236,7 +236,7 @@ func TestMetricsShowStatesAndSyncs(t *testing.T) {
 		put(t, p, tp("a", 0), "opens the log")
 		failing(eng, d.Sim, "topics/a-0", vfs.OpSync)
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrOutcomeUnknown)
+		kit.Is(t, err, stream.ErrOutcomeUnknown)
 		values := exposition(t, eng.Metrics())
 		for state, want := range map[string]float64{"ok": 2, "failed": 1, "disk_full": 0} {
 			kit.Eq(t, state, values[`runnel_partitions_by_state{state="`+state+`"}`], want)

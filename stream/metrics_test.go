@@ -32,9 +32,9 @@ func TestMetricsCountWhatWasDone(t *testing.T) {
 		zip.Produce(context.Background(), &stream.Record{Topic: "a", Key: []byte("k"), Value: make([]byte, 500)}, nil)
 	}
 	_, err := plain.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 2<<20)})
-	wantErr(t, err, stream.ErrRecordTooLarge)
+	kit.Is(t, err, stream.ErrRecordTooLarge)
 	_, err = plain.ProduceSync(t.Context(), &stream.Record{Topic: "missing"})
-	wantErr(t, err, stream.ErrUnknownTopic)
+	kit.Is(t, err, stream.ErrUnknownTopic)
 	kit.Check(t, plain.Flush(t.Context()))
 	kit.Check(t, zip.Flush(t.Context()))
 
@@ -157,7 +157,7 @@ func TestMetricsCountAFailedSync(t *testing.T) {
 				put(t, p, tp("a", 0), "opens the log")
 				failing(eng, d.Sim, "topics/a-0", vfs.OpSync)
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a"})
-				wantErr(t, err, stream.ErrOutcomeUnknown)
+				kit.Is(t, err, stream.ErrOutcomeUnknown)
 				d.Inject(nil)
 				time.Sleep(time.Minute) // the partition recovers
 				kit.Eq(t, "failed records", p.Metrics().Failed, 1)
@@ -169,5 +169,5 @@ func TestMetricsCountAFailedSync(t *testing.T) {
 func TestMetricsReportAFailedWrite(t *testing.T) {
 	reader, writer := io.Pipe()
 	kit.Check(t, reader.Close())
-	wantErr(t, stream.Metrics{}.WritePrometheus(writer), io.ErrClosedPipe)
+	kit.Is(t, stream.Metrics{}.WritePrometheus(writer), io.ErrClosedPipe)
 }

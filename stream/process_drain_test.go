@@ -45,10 +45,7 @@ func TestProcessDrains(t *testing.T) {
 					time.Sleep(6 * time.Second) // does not count yet
 					cancel()
 					ended = time.Now()
-					select {
-					case <-ctx.Done():
-					case <-time.After(work):
-					}
+					kit.Pause(ctx, work)
 					return c.result
 				})
 				if !isA(err, context.Canceled) || c.also != nil && !isA(err, c.also) {
@@ -60,5 +57,5 @@ func TestProcessDrains(t *testing.T) {
 			})
 		})
 	}
-	containsAll(t, (&stream.ProcessConfig{DrainTimeout: -1}).Validate(), "DrainTimeout is negative")
+	kit.Contains(t, (&stream.ProcessConfig{DrainTimeout: -1}).Validate().Error(), "DrainTimeout is negative")
 }

@@ -96,12 +96,7 @@ func start(
 func (r *runningProcess) stop(t testing.TB) {
 	t.Helper()
 	r.cancel()
-	select {
-	case err := <-r.ended:
-		wantErr(t, err, context.Canceled)
-	case <-time.After(time.Minute): // guards against a hang
-		t.Fatal("Process does not return")
-	}
+	kit.Is(t, kit.Receive(t, time.Minute, "the end of Process", r.ended), context.Canceled)
 }
 
 // Process forwards each input exactly once for read-committed consumers, whatever happens to an iteration. It retries
@@ -174,8 +169,8 @@ func TestProcessThroughTrouble(t *testing.T) {
 			return x.ctx.Err()
 		}, context.Canceled},
 		"Commit and Abort": {func(x turn) error {
-			wantErr(x.t, x.tx.Commit(x.ctx), stream.ErrUnsupported)
-			wantErr(x.t, x.tx.Abort(x.ctx), stream.ErrUnsupported)
+			kit.Is(x.t, x.tx.Commit(x.ctx), stream.ErrUnsupported)
+			kit.Is(x.t, x.tx.Abort(x.ctx), stream.ErrUnsupported)
 			return nil
 		}, nil},
 		"ErrRebalance of fn": {func(turn) error { return stream.ErrRebalance }, nil},
@@ -216,12 +211,11 @@ func TestProcessThroughTrouble(t *testing.T) {
 						return fn(ctx, tx, rs)
 					})
 					close(ready)
-					time.Sleep(time.Hour)
-					synctest.Wait()
+					kit.Advance(time.Hour)
 					if c.want != nil {
 						select {
 						case err := <-r.ended:
-							wantErr(t, err, c.want)
+							kit.Is(t, err, c.want)
 						default:
 							t.Fatal("Process goes on")
 						}
@@ -287,7 +281,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 				if !inFn {
 					kit.Check(t, eng.Close())
 				}
-				wantErr(t, <-r.ended, stream.ErrClosed)
+				kit.Is(t, <-r.ended, stream.ErrClosed)
 				eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
 				r = start(t, eng, processConfig("x"), forwardRecords)
 				synctest.Wait()
@@ -361,14 +355,13 @@ func TestProcessEndsInCommit(t *testing.T) {
 					}
 					return forwardRecords(ctx, tx, rs)
 				})
-				time.Sleep(after)
-				synctest.Wait()
+				kit.Advance(after)
 				if turns < 2 { // more if the waiting transaction times out
 					t.Errorf("%d turns", turns)
 				}
 				began := time.Now()
 				r.cancel()
-				wantErr(t, <-r.ended, context.Canceled)
+				kit.Is(t, <-r.ended, context.Canceled)
 				if took := time.Since(began); took > time.Minute {
 					t.Errorf("Process ends after %v", took)
 				}
@@ -393,14 +386,13 @@ func TestTxnOfProcessIsDoneAfterItsTurn(t *testing.T) {
 			}
 			return forwardRecords(ctx, tx, rs)
 		})
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		kit.Advance(time.Minute)
 		r.stop(t)
 		kit.Eq(t, "turns", len(kept), 4)
 		for _, tx := range kept {
 			_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "out"})
-			wantErr(t, err, stream.ErrTxnDone)
-			wantErr(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("in", 0), 0)), stream.ErrTxnDone)
+			kit.Is(t, err, stream.ErrTxnDone)
+			kit.Is(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("in", 0), 0)), stream.ErrTxnDone)
 		}
 		wantOnce(t, eng, 1, 20)
 	})
@@ -587,9 +579,7 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 				}
 				return nil
 			})
-			if !errors.Is(err, context.Canceled) {
-				t.Fatal(err)
-			}
+			kit.Is(t, err, context.Canceled)
 			got := map[string]int{}
 			for _, v := range drained(t, reader(t, eng, stream.ReadCommitted)) {
 				got[v]++
@@ -703,7 +693,7 @@ func TestProcessEndsWhenAnOutputTopicIsDeleted(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				wantErr(t, eng.Process(ctx, processConfig("x"), fn), stream.ErrUnknownTopic)
+				kit.Is(t, eng.Process(ctx, processConfig("x"), fn), stream.ErrUnknownTopic)
 				kit.Eq(t, "committed offset", offsetOf(t, eng, tp("in", 0)), 7)
 			})
 		})
@@ -716,7 +706,7 @@ func TestProcessIntoATopicThatIsNotThere(t *testing.T) {
 		createProcessTopics(t, eng, 1, 5)
 		for _, waits := range []bool{true, false} {
 			calls := 0
-			wantErr(t, eng.Process(t.Context(), processConfig("p"),
+			kit.Is(t, eng.Process(t.Context(), processConfig("p"),
 				func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 					if calls++; calls > 1 {
 						return errors.Join(stream.ErrUnknownTopic, context.Canceled) // ends the retries
@@ -754,7 +744,7 @@ func TestProcessResolvesUnknownOutcomes(t *testing.T) {
 				tx.Produce(ctx, &stream.Record{Topic: "out"}, nil)
 				return nil
 			})
-			wantErr(t, err, context.DeadlineExceeded)
+			kit.Is(t, err, context.DeadlineExceeded)
 			kit.Eq(t, "outcomes", outcomes, []stream.TxnOutcome{want})
 			kit.Eq(t, "there is output", len(streamtest.ReadAll(t, eng, "out")) == 1, applied)
 		})

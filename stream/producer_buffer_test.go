@@ -70,7 +70,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 						want = time.Minute
 					}
 					kit.Eq(t, "Produce waited", took, max(want, 0))
-					wantErr(t, a.next().err, stream.ErrBufferFull)
+					kit.Is(t, a.next().err, stream.ErrBufferFull)
 					// In the other partition nothing is in flight, and yet there is no memory. A ProduceSync needs none there.
 					for n := range int32(2) {
 						if name == "ProduceSync" && n == 1 {
@@ -78,7 +78,7 @@ func TestMaxBlockIsExact(t *testing.T) {
 						}
 						begin := time.Now()
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Partition: n, Value: make([]byte, 400)})
-						wantErr(t, err, stream.ErrBufferFull)
+						kit.Is(t, err, stream.ErrBufferFull)
 						kit.Eq(t, "retriable", stream.IsRetriable(err), true)
 						kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 						kit.Eq(t, name+" waited", time.Since(begin), max(want, 0))
@@ -126,7 +126,7 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 				synctest.Wait()
 				ended := len(a.list)
 				for _, got := range a.some(ended) {
-					wantErr(t, got.err, context.Canceled)
+					kit.Is(t, got.err, context.Canceled)
 				}
 				b := newAnswers(t)
 				fill, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -141,7 +141,7 @@ func TestContextEndsTheWaitForMemory(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
 				defer cancel()
 				_, err := produce(p, ctx, &stream.Record{Topic: "a", Value: make([]byte, wholeValue)})
-				wantErr(t, err, context.DeadlineExceeded)
+				kit.Is(t, err, context.DeadlineExceeded)
 				kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 				kit.Eq(t, "waited", time.Since(begin), 11*time.Second)
 				release()
@@ -258,9 +258,9 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		cancel()
-		wantErr(t, outer.next().err, context.Canceled)
+		kit.Is(t, outer.next().err, context.Canceled)
 		for i, got := range inner.some(3) {
-			wantErr(t, got.err, stream.ErrBufferFull)
+			kit.Is(t, got.err, stream.ErrBufferFull)
 			kit.Eq(t, "order", got.n, i)
 			kit.Eq(t, "answered after", got.at, time.Second)
 		}
@@ -306,7 +306,7 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 					t.Fatalf("the first waiter gave up at %v, and the one behind it returned at %v", want, got)
 				}
 				release()
-				wantErr(t, <-large, tc.want)
+				kit.Is(t, <-large, tc.want)
 				kit.Check(t, <-small)
 				everythingFits(t, p)
 			})

@@ -140,7 +140,7 @@ func TestCallbacksOfAClosedProducerRunOneAtATime(t *testing.T) {
 			if running.Add(1) != 1 {
 				t.Error("two promises at once")
 			}
-			wantErr(t, err, stream.ErrClosed)
+			kit.Is(t, err, stream.ErrClosed)
 			ran.Add(1)
 			running.Add(-1)
 			done <- struct{}{}
@@ -241,7 +241,7 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 					p.Produce(how.ctx, &stream.Record{Topic: "a", Value: make([]byte, how.size)}, func(_ stream.Receipt, err error) {
 						time.Sleep(time.Second)
 						ran = true
-						wantErr(t, err, how.want)
+						kit.Is(t, err, how.want)
 					})
 					kit.Check(t, p.Flush(t.Context()))
 					kit.Eq(t, "Flush waited", time.Since(begin), time.Second)
@@ -283,7 +283,7 @@ func TestFlushWaitsForTheCallbacksOrItsContext(t *testing.T) {
 	p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(stream.Receipt, error) { <-release; ran = true })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	wantErr(t, p.Flush(ctx), context.Canceled)
+	kit.Is(t, p.Flush(ctx), context.Canceled)
 	close(release)
 	kit.Check(t, p.Flush(t.Context()))
 	if !ran {

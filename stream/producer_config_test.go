@@ -71,7 +71,7 @@ func TestProducerSettingsWorkOrAreRefused(t *testing.T) {
 			create(t, eng, "a", 1)
 			p, err := eng.NewProducer(t.Context(), s.c)
 			if s.refused {
-				wantErr(t, err, stream.ErrInvalidConfig)
+				kit.Is(t, err, stream.ErrInvalidConfig)
 				return
 			}
 			kit.Check(t, err)
@@ -123,7 +123,7 @@ func TestCompressionLevelsWorkOrAreRefused(t *testing.T) {
 				create(t, eng, "a", 1)
 				p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{Compression: codec, CompressionLevel: level})
 				if err != nil {
-					wantErr(t, err, stream.ErrInvalidConfig)
+					kit.Is(t, err, stream.ErrInvalidConfig)
 					return
 				}
 				value := strings.Repeat("what is said twice is compressed. ", 200)
@@ -162,7 +162,7 @@ func TestRecordOfExactlyTheGreatestSize(t *testing.T) {
 					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Value: random[:value]}))(t)
 					if whose == "producer" || codec == stream.CompressionNone {
 						_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: random})
-						wantErr(t, err, stream.ErrRecordTooLarge)
+						kit.Is(t, err, stream.ErrRecordTooLarge)
 						kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 					}
 					kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)

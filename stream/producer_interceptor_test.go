@@ -99,8 +99,7 @@ func TestInterceptorsSeeEveryRecordInTheirOrder(t *testing.T) {
 			}
 		}
 		// Records are validated after the interceptors have changed them.
-		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: -1})
-		kit.Check(t, err)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: -1}))(t)
 	})
 }
 
@@ -147,7 +146,7 @@ func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 // An interceptor that panics is reported, and holds up neither records nor the other interceptors.
 func TestInterceptorThatPanics(t *testing.T) {
 	for verb, produce := range verbs {
-		var log syncBuffer
+		var log kit.Log
 		eng := streamtest.New(t, streamtest.WithOptions(stream.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
 		create(t, eng, "a", 1)
 		ns := &notes{}
@@ -163,22 +162,4 @@ func TestInterceptorThatPanics(t *testing.T) {
 			}
 		}
 	}
-}
-
-// syncBuffer collects a logger's output.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
 }

@@ -499,7 +499,7 @@ func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 	}
 	d := h.d
 	for ctx.Err() == nil && kind != "" {
-		wait(ctx, time.Duration(r.IntN(300))*time.Millisecond)
+		kit.Pause(ctx, time.Duration(r.IntN(300))*time.Millisecond)
 		if ctx.Err() != nil {
 			return
 		}
@@ -532,18 +532,7 @@ func (h *producerHistory) injectFaults(ctx context.Context, r *rand.Rand) {
 				time.Sleep(time.Duration(seed%uint64(most)) * time.Millisecond)
 			})
 		}
-		wait(ctx, time.Duration(r.IntN(600))*time.Millisecond)
+		kit.Pause(ctx, time.Duration(r.IntN(600))*time.Millisecond)
 		h.heal()
-	}
-}
-
-// wait sleeps for d, or until ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	if d <= 0 { // no timer that is due: see "Timers in virtual time" in docs/dev/testing.md
-		return
-	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }

@@ -173,7 +173,7 @@ func TestCancelledRecordOfALingeringBatch(t *testing.T) {
 			synctest.Wait()
 			kit.Eq(t, "answers at once", len(a.list), len(which))
 			for _, got := range a.some(len(which)) {
-				wantErr(t, got.err, context.Canceled)
+				kit.Is(t, got.err, context.Canceled)
 				if errors.Is(got.err, stream.ErrOutcomeUnknown) {
 					t.Fatal(got.err)
 				}
@@ -200,7 +200,7 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 		defer cancel()
 		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(0))
 		got := a.next()
-		wantErr(t, got.err, context.DeadlineExceeded)
+		kit.Is(t, got.err, context.DeadlineExceeded)
 		kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 		kit.Eq(t, "answered after", got.at, 17*time.Second)
 		time.Sleep(2 * time.Hour)
@@ -263,7 +263,7 @@ func TestBatchesBehindAWindowThatOpensUnseen(t *testing.T) {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Partition: 4, Value: []byte("2")}, a.promise(2))
 		time.Sleep(6 * time.Second)
 		got := a.next()
-		wantErr(t, got.err, stream.ErrOutcomeUnknown)
+		kit.Is(t, got.err, stream.ErrOutcomeUnknown)
 		release() // at 11 s
 		got = a.next()
 		kit.Eq(t, "answered after", got.at, 11*time.Second)
@@ -330,7 +330,7 @@ func TestCancelledAfterTheWindow(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		kit.Eq(t, "answers", len(a.list), 1)
-		wantErr(t, a.next().err, context.Canceled)
+		kit.Is(t, a.next().err, context.Canceled)
 	})
 }
 

@@ -45,7 +45,7 @@ func TestDeliveryTimeoutBehindAFullDisk(t *testing.T) {
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Value: value}, a.promise(20+i))
 			}
 			for i, got := range a.some(25) {
-				wantErr(t, got.err, stream.ErrTimeout)
+				kit.Is(t, got.err, stream.ErrTimeout)
 				kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 				kit.Eq(t, "retriable", stream.IsRetriable(got.err), true)
 				want := 10 * time.Second
@@ -108,7 +108,7 @@ func TestRetriesAreCounted(t *testing.T) {
 			a := newAnswers(t)
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 			got := a.next()
-			wantErr(t, got.err, stream.ErrDiskFull)
+			kit.Is(t, got.err, stream.ErrDiskFull)
 			kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 			switch {
 			case retries == 0:
@@ -161,7 +161,7 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		got := a.next()
-		wantErr(t, got.err, context.Canceled)
+		kit.Is(t, got.err, context.Canceled)
 		kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
 		kit.Eq(t, "answered after", got.at, 2500*time.Millisecond)
 		space()
@@ -315,7 +315,7 @@ func TestDeliveryTimeoutBehindASyncThatHangs(t *testing.T) {
 				defer release()
 				begin := time.Now()
 				_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
-				wantErr(t, err, stream.ErrTimeout, stream.ErrOutcomeUnknown)
+				kit.Is(t, err, stream.ErrTimeout, stream.ErrOutcomeUnknown)
 				kit.Eq(t, "retriable", stream.IsRetriable(err), false)
 				kit.Eq(t, "answered after", time.Since(begin), 3*time.Second)
 				release()
@@ -343,7 +343,7 @@ func TestDeliveryTimeoutKnowsWhatHasBeenHandedOver(t *testing.T) {
 			kit.Eq(t, "handed over", endOf(t, eng, tp("a", 0)), int64(1+inFlight))
 			unknown := 0
 			for _, got := range a.some(6) {
-				wantErr(t, got.err, stream.ErrTimeout)
+				kit.Is(t, got.err, stream.ErrTimeout)
 				kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), got.n < inFlight)
 				if got.n < inFlight {
 					unknown++

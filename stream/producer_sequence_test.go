@@ -33,7 +33,7 @@ func TestNamedProducerAppendsEachSequenceOnce(t *testing.T) {
 		p := newProducer(t, eng, name)
 		kit.Eq(t, "last of none", lastSequence(t, p, tp("a", 0)), 0)
 		_, err := p.LastSequence(t.Context(), tp("a", 2))
-		wantErr(t, err, stream.ErrUnknownTopic)
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		end := int64(0)
 		for _, s := range []int64{1, 2, 5, 100} { // with gaps
 			for _, produce := range verbs {
@@ -104,7 +104,7 @@ func TestDuplicateOfARecordThatFailedIsNoDuplicate(t *testing.T) {
 		g.sim.SetFree(32 << 20)
 		rs := []stream.Record{{Topic: "a", Sequence: 1}, {Topic: "a", Sequence: 1}}
 		out, err := p.ProduceAll(t.Context(), rs, nil)
-		wantErr(t, err, stream.ErrDiskFull)
+		kit.Is(t, err, stream.ErrDiskFull)
 		for i, r := range out {
 			if !errors.Is(r.Err, stream.ErrDiskFull) {
 				t.Errorf("record %d: %+v", i, r)
@@ -167,13 +167,13 @@ func TestSecondInstanceFencesTheFirst(t *testing.T) {
 			}
 		}
 		_, err := first.LastSequence(t.Context(), tp("a", 0))
-		wantErr(t, err, stream.ErrFenced)
+		kit.Is(t, err, stream.ErrFenced)
 		kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 1)
 		kit.Eq(t, "last", lastSequence(t, second, tp("a", 0)), 1)
 		kit.Eq(t, "offset",
 			kit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 2}))(t).Offset, 1)
 		_, err = first.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9})
-		wantErr(t, err, stream.ErrFenced)
+		kit.Is(t, err, stream.ErrFenced)
 		kit.Must(bystander.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1}))(t)
 		kit.Check(t, first.Close(t.Context()))
 		kit.Must(second.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 3}))(t)
@@ -185,9 +185,9 @@ func TestSequencesAreForNamedProducers(t *testing.T) {
 	create(t, eng, "a", 1)
 	p := newProducer(t, eng, stream.ProducerConfig{})
 	_, err := p.LastSequence(t.Context(), tp("a", 0))
-	wantErr(t, err, stream.ErrUnsupported)
+	kit.Is(t, err, stream.ErrUnsupported)
 	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1})
-	wantErr(t, err, stream.ErrInvalidRecord)
+	kit.Is(t, err, stream.ErrInvalidRecord)
 	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }
 
@@ -384,7 +384,7 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	kit.Must(last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 8, Value: []byte("8")}))(t)
 	next := newProducer(t, eng, stream.ProducerConfig{Name: "n"})
 	_, err := last.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 9, Value: []byte("fenced")})
-	wantErr(t, err, stream.ErrFenced)
+	kit.Is(t, err, stream.ErrFenced)
 	for range 2 {
 		kit.Eq(t, "last sequence", kit.Must(next.LastSequence(t.Context(), tp("a", 0)))(t), 8)
 		kit.Eq(t, "duplicate",
@@ -457,7 +457,7 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 				release()
 				kit.Check(t, p.Flush(t.Context()))
 				for i, got := range a.some(2) {
-					wantErr(t, got.err, how.want)
+					kit.Is(t, got.err, how.want)
 					kit.Eq(t, "order", got.n, i+1)
 				}
 				kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
@@ -486,8 +486,8 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 					}
 					send(ended, 1)
 					send(t.Context(), 2)
-					wantErr(t, a.next().err, context.Canceled)
-					wantErr(t, a.next().err, context.Canceled)
+					kit.Is(t, a.next().err, context.Canceled)
+					kit.Is(t, a.next().err, context.Canceled)
 					send(t.Context(), 1)
 					send(ended, 2)
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")})
@@ -496,10 +496,10 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 						if got.n == 1 {
 							kit.Check(t, got.err)
 						} else {
-							wantErr(t, got.err, context.Canceled)
+							kit.Is(t, got.err, context.Canceled)
 						}
 					}
-					wantErr(t, err, context.Canceled)
+					kit.Is(t, err, context.Canceled)
 					kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"1"})
 					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
 					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")}))(t)
@@ -524,8 +524,7 @@ func TestSequenceCancelledInItsBatch(t *testing.T) {
 		for range 2 {
 			a.next()
 		}
-		rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")})
-		kit.Check(t, err)
+		rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}))(t)
 		kit.Eq(t, "duplicate", rec.Duplicate, false)
 	})
 }
@@ -541,7 +540,7 @@ func TestDuplicateOfASequenceThatFails(t *testing.T) {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(2))
 		got := a.next()
 		kit.Eq(t, "n", got.n, 1)
-		wantErr(t, got.err, stream.ErrTimeout)
+		kit.Is(t, got.err, stream.ErrTimeout)
 		space()
 		got = a.next()
 		rs := values(readAll(t, eng, tp("a", 0)))
@@ -574,12 +573,12 @@ func TestLostRecordOfANamedProducer(t *testing.T) {
 		})
 		synctest.Wait()
 		_, err := p.LastSequence(ctx, tp("a", 0))
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		sim.Inject(nil)
 		time.Sleep(11 * time.Second)
-		wantErr(t, <-errs, stream.ErrOutcomeUnknown)
+		kit.Is(t, <-errs, stream.ErrOutcomeUnknown)
 		_, err = send(50, stream.AcksSynced)
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		for _, s := range []int64{20, 21, 30, 40, 50} {
 			kit.Eq(t, "duplicate", kit.Must(send(s, stream.AcksSynced))(t).Duplicate, false)
 		}
@@ -611,11 +610,11 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 5)
 		failing(eng, sim, "topics/a-0", vfs.OpSync)
 		_, err := newProducer(t, eng, stream.ProducerConfig{}).ProduceSync(ctx, &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrPartitionFailed)
-		wantErr(t, send(p, 5), stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, send(p, 5), stream.ErrPartitionFailed)
 		sim.Inject(nil)
 		time.Sleep(11 * time.Second)
-		wantErr(t, send(p, 6), stream.ErrPartitionFailed)
+		kit.Is(t, send(p, 6), stream.ErrPartitionFailed)
 		kit.Eq(t, "last", lastSequence(t, p, tp("a", 0)), 0)
 		kit.Check(t, send(p, 1))
 	})

@@ -79,7 +79,7 @@ func TestContextEndsDuringTheSync(t *testing.T) {
 				<-syncing
 				cancel()
 				err := <-failed
-				wantErr(t, err, context.Canceled, stream.ErrOutcomeUnknown)
+				kit.Is(t, err, context.Canceled, stream.ErrOutcomeUnknown)
 				if stream.IsRetriable(err) {
 					t.Fatalf("%v is retriable", err)
 				}
@@ -120,10 +120,10 @@ func TestProduceAllGivesOneResultPerRecord(t *testing.T) {
 		for i, res := range out {
 			switch i {
 			case 10:
-				wantErr(t, res.Err, stream.ErrUnknownTopic)
+				kit.Is(t, res.Err, stream.ErrUnknownTopic)
 				continue
 			case 20:
-				wantErr(t, res.Err, stream.ErrRecordTooLarge)
+				kit.Is(t, res.Err, stream.ErrRecordTooLarge)
 				continue
 			}
 			want := next[i%3]
@@ -173,7 +173,7 @@ func TestCallbackBesideACallThatWasGivenUp(t *testing.T) {
 		}()
 		synctest.Wait()
 		cancel()
-		wantErr(t, <-ended, context.Canceled)
+		kit.Is(t, <-ended, context.Canceled)
 		release()
 		kit.Check(t, p.Flush(t.Context()))
 		kit.Eq(t, "log", values(readAll(t, eng, tp("a", 0))), []string{"", "1", "2"})
@@ -191,12 +191,11 @@ func TestResultsOfACallThatWasGivenUpAreLeftAlone(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		out, err := p.ProduceAll(ctx, []stream.Record{{Topic: "a", Value: []byte("1")}}, nil)
-		wantErr(t, err, stream.ErrOutcomeUnknown)
+		kit.Is(t, err, stream.ErrOutcomeUnknown)
 		ctx2, cancel2 := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel2()
 		time.AfterFunc(time.Second, release)
-		out, err = p.ProduceAll(ctx2, []stream.Record{{Topic: "a", Value: []byte("2")}}, out)
-		kit.Check(t, err)
+		out = kit.Must(p.ProduceAll(ctx2, []stream.Record{{Topic: "a", Value: []byte("2")}}, out))(t)
 		kit.Eq(t, "offset", out[0].Receipt.Offset, 2)
 	})
 }

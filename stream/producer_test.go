@@ -248,8 +248,8 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 			})
 			var got error
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { got = err })
-			wantDuration(t, "close", 0, func() { wantErr(t, p.Close(ended), stream.ErrClosed) })
-			wantErr(t, got, stream.ErrClosed, stream.ErrOutcomeUnknown)
+			wantDuration(t, "close", 0, func() { kit.Is(t, p.Close(ended), stream.ErrClosed) })
+			kit.Is(t, got, stream.ErrClosed, stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(2 * time.Minute)
 		}
@@ -306,7 +306,7 @@ func TestFlushAfterClose(t *testing.T) {
 		ran := false
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) {
 			time.Sleep(time.Second)
-			wantErr(t, err, stream.ErrClosed)
+			kit.Is(t, err, stream.ErrClosed)
 			ran = true
 		})
 		kit.Check(t, p.Flush(t.Context()))
@@ -350,12 +350,12 @@ func TestCloseWithoutTime(t *testing.T) {
 			kit.Eq(t, "answers when Close has returned", len(a.list), 5)
 			for i, got := range a.some(5) {
 				kit.Eq(t, "order", got.n, i)
-				wantErr(t, got.err, stream.ErrClosed)
+				kit.Is(t, got.err, stream.ErrClosed)
 				kit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
 				kit.Eq(t, "answered after", got.at, timeout)
 			}
 			err := <-call
-			wantErr(t, err, stream.ErrClosed)
+			kit.Is(t, err, stream.ErrClosed)
 			kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 			release()
 			kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 3)

@@ -122,7 +122,7 @@ func TestProduceRacesCommit(t *testing.T) {
 			one, other = other, one
 		}
 		kit.Check(t, one)
-		wantErr(t, other, stream.ErrTxnDone)
+		kit.Is(t, other, stream.ErrTxnDone)
 		mu.Lock()
 		kit.Eq(t, "answers", answers, senders*each)
 		if commit {
@@ -231,7 +231,7 @@ func TestAbortWhileProduceWaitsForMemory(t *testing.T) {
 		failing(eng, sim, "topics/a-0", vfs.OpSync, vfs.OpWrite, vfs.OpRead, vfs.OpCreate)
 		other := newProducer(t, eng, stream.ProducerConfig{})
 		_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-		wantErr(t, err, stream.ErrPartitionFailed)
+		kit.Is(t, err, stream.ErrPartitionFailed)
 		sent := make(chan struct{})
 		go func() {
 			defer close(sent)
@@ -313,8 +313,8 @@ func TestCallbackProducesDuringCommit(t *testing.T) {
 			release()
 			kit.Check(t, <-ended)
 			kit.Check(t, p.Flush(t.Context()))
-			wantErr(t, *late.Load(), stream.ErrInvalidTxnState)
-			wantErr(t, *other.Load(), stream.ErrInvalidTxnState)
+			kit.Is(t, *late.Load(), stream.ErrInvalidTxnState)
+			kit.Is(t, *other.Load(), stream.ErrInvalidTxnState)
 			kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{"in time"})
 			kit.Eq(t, "offset", offsetOf(t, eng, tp("a", 0)), -1)
 		}

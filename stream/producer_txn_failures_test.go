@@ -29,7 +29,7 @@ func TestPartitionFailsDuringATxn(t *testing.T) {
 				kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 1), 1)))
 				failing(eng, sim, "topics/a-0", vfs.OpSync)
 				_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-				wantErr(t, err, stream.ErrPartitionFailed)
+				kit.Is(t, err, stream.ErrPartitionFailed)
 				if back {
 					sim.Inject(nil)
 					time.Sleep(15 * time.Second)
@@ -96,9 +96,9 @@ func TestStoreFailsInCommit(t *testing.T) {
 						if err := tx.Abort(t.Context()); err == nil {
 							count = 0
 						} else {
-							wantErr(t, err, stream.ErrInvalidTxnState)
+							kit.Is(t, err, stream.ErrInvalidTxnState)
 							count = 1
-							wantErr(t, tx.Commit(t.Context()), stream.ErrTxnDone)
+							kit.Is(t, tx.Commit(t.Context()), stream.ErrTxnDone)
 						}
 						wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 					case "new instance":
@@ -138,13 +138,13 @@ func TestDiskFullDuringATxn(t *testing.T) {
 		for err == nil {
 			_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 100<<10)})
 		}
-		wantErr(t, err, stream.ErrDiskFull)
+		kit.Is(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
 		kit.Check(t, tx.Abort(t.Context()))
 		kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), []string{})
 		tx = begin(t, p)
 		_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 1<<20-1000)})
-		wantErr(t, err, stream.ErrDiskFull)
+		kit.Is(t, err, stream.ErrDiskFull)
 		wantAbort(t, tx.Commit(t.Context()), stream.ErrDiskFull)
 		kit.Check(t, tx.Abort(t.Context()))
 		sim.SetFree(3 * free)
@@ -175,7 +175,7 @@ func TestTopicDeletedDuringATxn(t *testing.T) {
 				switch with {
 				case "a record later":
 					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "b"})
-					wantErr(t, err, stream.ErrUnknownTopic)
+					kit.Is(t, err, stream.ErrUnknownTopic)
 				case "a new topic of that name":
 					create(t, eng, "b", 1)
 					put(t, tx, tp("b", 0), "new")
@@ -225,7 +225,7 @@ func TestRecordOfATxnThatEndedDaysAgo(t *testing.T) {
 				}
 				_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("late")})
 				if how == "another instance" {
-					wantErr(t, err, stream.ErrFenced)
+					kit.Is(t, err, stream.ErrFenced)
 				} else {
 					wantAbort(t, err)
 					kit.Check(t, tx.Abort(t.Context()))
@@ -250,7 +250,7 @@ func TestCommittedTxnIsWholeWhenAPartitionComesBack(t *testing.T) {
 			failing(eng, sim, "topics/a-0", vfs.OpSync)
 			other := newProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 			_, err := other.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-			wantErr(t, err, stream.ErrPartitionFailed)
+			kit.Is(t, err, stream.ErrPartitionFailed)
 			time.Sleep(offline)
 			sim.Inject(nil)
 			for health(t, eng, tp("a", 0)).State != stream.PartitionOK {

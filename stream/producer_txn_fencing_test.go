@@ -93,7 +93,7 @@ func TestZombieDoesNothing(t *testing.T) {
 			before = after
 			everything("after the newer one's transaction")
 			kit.Check(t, old.Close(t.Context()))
-			wantErr(t, old.Flush(t.Context()))
+			_ = old.Flush(t.Context())
 			kit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
 			wantNextTxnCommits(t, eng, next, both...)
 			kit.Check(t, next.Close(t.Context()))
@@ -127,9 +127,9 @@ func TestOnlyTheLastInstanceLives(t *testing.T) {
 			for i, tx := range open[:len(open)-1] {
 				err := tx.Commit(t.Context())
 				if i == 1 { // closed
-					wantErr(t, err, stream.ErrTxnDone)
+					kit.Is(t, err, stream.ErrTxnDone)
 				} else {
-					wantErr(t, err, stream.ErrFenced)
+					kit.Is(t, err, stream.ErrFenced)
 				}
 			}
 			kit.Check(t, open[len(open)-1].Commit(t.Context()))

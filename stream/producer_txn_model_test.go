@@ -354,7 +354,7 @@ func (m *txnIDModel) step() {
 		i.sendOffsets(h)
 	case n < 67:
 		_, err := i.p.Begin(h.t.Context())
-		wantErr(h.t, err, stream.ErrInvalidTxnState)
+		kit.Is(h.t, err, stream.ErrInvalidTxnState)
 	case n < 69:
 		h.check(i.p.Flush(h.t.Context()))
 	case n < 72:
@@ -456,7 +456,7 @@ func (i *txnInstance) end(h *txnHistory, commit bool) {
 	}
 	h.check(err)
 	if h.r.IntN(5) == 0 {
-		wantErr(h.t, what(context.Background()), stream.ErrTxnDone)
+		kit.Is(h.t, what(context.Background()), stream.ErrTxnDone)
 	}
 	if commit && bad {
 		h.fatal("%s is committed without all of its records", st)

@@ -74,7 +74,7 @@ func offsetAt(p stream.TopicPartition, offset int64) stream.Offsets {
 // wantAbort checks that err has the given cause, requires an abort, and is neither retriable nor fatal.
 func wantAbort(t testing.TB, err error, why ...error) {
 	t.Helper()
-	wantErr(t, err, append(why, stream.ErrTxnAborted)...)
+	kit.Is(t, err, stream.ErrTxnAborted, why...)
 	if !stream.NeedsAbort(err) || stream.IsFatal(err) || stream.IsRetriable(err) {
 		t.Fatalf("%v: needs an abort %t, fatal %t, retriable %t",
 			err, stream.NeedsAbort(err), stream.IsFatal(err), stream.IsRetriable(err))
@@ -124,8 +124,7 @@ func everyCall(t testing.TB, tx stream.Txn, to stream.TopicPartition, judge func
 // Read-committed consumers see a transaction's records in all partitions at Commit, and never after Abort.
 // Read-uncommitted consumers see them immediately (D1, B2).
 func TestTransaction(t *testing.T) {
-	eng, err := stream.OpenMemory(nil)
-	kit.Check(t, err)
+	eng := kit.Must(stream.OpenMemory(nil))(t)
 	defer eng.Close()
 	create(t, eng, "a", 3)
 	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{
@@ -139,8 +138,7 @@ func TestTransaction(t *testing.T) {
 	committed, all := reader(t, eng, stream.ReadCommitted), reader(t, eng, stream.ReadUncommitted)
 	var want []string
 	for i, commit := range []bool{true, false, true, true, false} {
-		tx, err := p.Begin(t.Context())
-		kit.Check(t, err)
+		tx := kit.Must(p.Begin(t.Context()))(t)
 		var sent []string
 		for n := range int32(3) {
 			v := fmt.Sprint("tx", i, "-", n)
@@ -159,9 +157,7 @@ func TestTransaction(t *testing.T) {
 		}
 		kit.Eq(t, "ended, committed reader", drained(t, committed), want)
 		kit.Eq(t, "ended, other reader", drained(t, all), nil)
-		if err := tx.Commit(t.Context()); !errors.Is(err, stream.ErrTxnDone) {
-			t.Fatal(err)
-		}
+		kit.Is(t, tx.Commit(t.Context()), stream.ErrTxnDone)
 	}
 	kit.Check(t, p.Close(t.Context()))
 }
@@ -178,8 +174,7 @@ func reader(t *testing.T, eng *stream.Engine, i stream.Isolation) stream.Consume
 // drained polls until no records are left.
 func drained(t *testing.T, c stream.Consumer) (vs []string) {
 	for {
-		rs, err := c.Poll(context.Background(), 100)
-		kit.Check(t, err)
+		rs := kit.Must(c.Poll(context.Background(), 100))(t)
 		if len(rs) == 0 {
 			return vs
 		}
@@ -200,14 +195,14 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 		t.Helper()
 		told := make(chan error, 1)
 		p.Produce(t.Context(), &r, func(_ stream.Receipt, err error) { told <- err })
-		wantErr(t, <-told, stream.ErrNoTxn)
+		kit.Is(t, <-told, stream.ErrNoTxn)
 		p.Produce(t.Context(), &r, nil)
 		_, err := p.ProduceSync(t.Context(), &r)
-		wantErr(t, err, stream.ErrNoTxn)
+		kit.Is(t, err, stream.ErrNoTxn)
 		out, err := p.ProduceAll(t.Context(), []stream.Record{r, r}, nil)
-		wantErr(t, err, stream.ErrNoTxn)
-		wantErr(t, out[0].Err, stream.ErrNoTxn)
-		wantErr(t, out[1].Err, stream.ErrNoTxn)
+		kit.Is(t, err, stream.ErrNoTxn)
+		kit.Is(t, out[0].Err, stream.ErrNoTxn)
+		kit.Is(t, out[1].Err, stream.ErrNoTxn)
 		kit.Check(t, p.Flush(t.Context()))
 	}
 	outside("before the first transaction")
@@ -215,7 +210,7 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 	tx := begin(t, p)
 	put(t, tx, tp("a", 0), "one")
 	_, err := p.Begin(t.Context())
-	wantErr(t, err, stream.ErrInvalidTxnState)
+	kit.Is(t, err, stream.ErrInvalidTxnState)
 	outside("beside a transaction")
 	put(t, tx, tp("a", 0), "two")
 	kit.Check(t, tx.Commit(t.Context()))
@@ -225,17 +220,17 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = p.Begin(ended)
-	wantErr(t, err, context.Canceled)
+	kit.Is(t, err, context.Canceled)
 	_, err = p.LastSequence(t.Context(), tp("a", 0))
-	wantErr(t, err, stream.ErrUnsupported)
+	kit.Is(t, err, stream.ErrUnsupported)
 	wantNextTxnCommits(t, eng, p, tp("a", 0))
 	kit.Check(t, p.Close(t.Context()))
 	_, err = p.Begin(t.Context())
-	wantErr(t, err, stream.ErrClosed)
+	kit.Is(t, err, stream.ErrClosed)
 
 	plain := newProducer(t, eng, stream.ProducerConfig{})
 	_, err = plain.Begin(t.Context())
-	wantErr(t, err, stream.ErrInvalidTxnState)
+	kit.Is(t, err, stream.ErrInvalidTxnState)
 	put(t, plain, tp("a", 0), "plain")
 }
 
@@ -249,7 +244,7 @@ func TestTxnConfigIsChecked(t *testing.T) {
 		{TransactionalID: "x", TransactionTimeout: 15*time.Minute + 1},
 	} {
 		_, err := eng.NewProducer(t.Context(), c)
-		wantErr(t, err, stream.ErrInvalidConfig)
+		kit.Is(t, err, stream.ErrInvalidConfig)
 	}
 	for _, d := range []time.Duration{0, time.Millisecond, 15 * time.Minute} {
 		newProducer(t, eng, stream.ProducerConfig{TransactionalID: "x", TransactionTimeout: d})
@@ -261,7 +256,7 @@ func TestTxnConfigIsChecked(t *testing.T) {
 		{Producer: stream.ProducerConfig{TransactionalID: "x"}, Consumer: stream.ConsumerConfig{Group: "g"}, MaxRecords: -1},
 	} {
 		err := eng.Process(t.Context(), c, func(context.Context, stream.Txn, []stream.Record) error { return nil })
-		wantErr(t, err, stream.ErrInvalidConfig)
+		kit.Is(t, err, stream.ErrInvalidConfig)
 	}
 }
 
@@ -309,8 +304,7 @@ func TestTxnOfNothing(t *testing.T) {
 		kit.Check(t, begin(t, p).Commit(t.Context()))
 		kit.Check(t, begin(t, p).Abort(t.Context()))
 		tx := begin(t, p)
-		out, err := tx.ProduceAll(t.Context(), nil, nil)
-		kit.Check(t, err)
+		out := kit.Must(tx.ProduceAll(t.Context(), nil, nil))(t)
 		kit.Eq(t, "results", len(out), 0)
 		kit.Check(t, tx.SendOffsets(t.Context(), noMember, nil))
 		kit.Check(t, tx.Commit(t.Context()))
@@ -355,7 +349,7 @@ func TestRefusedOffsetsLeaveTheTxnAsItIs(t *testing.T) {
 				case "other offsets":
 					kit.Check(t, tx.SendOffsets(t.Context(), noMember, offsetAt(tp("a", 0), 1)))
 				}
-				wantErr(t, tx.SendOffsets(refused.ctx, refused.g, refused.o), refused.want)
+				kit.Is(t, tx.SendOffsets(refused.ctx, refused.g, refused.o), refused.want)
 				kit.Check(t, tx.Commit(t.Context()))
 				want := int64(-1)
 				if with == "other offsets" {
@@ -464,13 +458,13 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 						tx.Produce(c.ctx, &c.r, nil)
 						kit.Check(t, p.Flush(t.Context()))
 					} else {
-						wantErr(t, send(c.ctx, tx, c.r), c.want)
+						kit.Is(t, send(c.ctx, tx, c.r), c.want)
 					}
 					_, err := tx.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: 1})
-					wantErr(t, err, stream.ErrTxnAborted, c.want)
+					kit.Is(t, err, stream.ErrTxnAborted, c.want)
 					for range 2 {
 						err := tx.Commit(t.Context())
-						wantErr(t, err, c.want, stream.ErrTxnAborted)
+						kit.Is(t, err, c.want, stream.ErrTxnAborted)
 						if !stream.NeedsAbort(err) || stream.IsFatal(err) {
 							t.Fatalf("%v: needs an abort %t, fatal %t", err, stream.NeedsAbort(err), stream.IsFatal(err))
 						}
@@ -479,7 +473,7 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 						}
 					}
 					kit.Check(t, tx.Abort(t.Context()))
-					wantErr(t, tx.Abort(t.Context()), stream.ErrTxnDone)
+					kit.Is(t, tx.Abort(t.Context()), stream.ErrTxnDone)
 					kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0), tp("a", 1)), []string{"goes on"})
 					wantNextTxnCommits(t, eng, p, tp("a", 0), tp("a", 1))
 				})
@@ -563,7 +557,7 @@ func TestTypedProducerInATxn(t *testing.T) {
 	kit.Check(t, tx.Abort(t.Context()))
 	typed := stream.NewTypedProducer(tx, stream.StringCodec(), stream.JSONCodec[map[string]any]())
 	_, err := typed.ProduceSync(t.Context(), &stream.TypedRecord[string, map[string]any]{Topic: "a"})
-	wantErr(t, err, stream.ErrTxnDone)
+	kit.Is(t, err, stream.ErrTxnDone)
 	kit.Eq(t, "aborted", read(), []int{1, 2})
 }
 
@@ -585,7 +579,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 				if hung {
 					tx.Produce(t.Context(), &stream.Record{Topic: "a", Acks: stream.AcksSynced}, answers.promise(0))
 					flush, cancel := context.WithTimeout(t.Context(), time.Second)
-					wantErr(t, p.Flush(flush), context.DeadlineExceeded)
+					kit.Is(t, p.Flush(flush), context.DeadlineExceeded)
 					cancel()
 				} else {
 					release()
@@ -607,7 +601,7 @@ func TestCloseWithAnOpenTxn(t *testing.T) {
 					t.Error(a.err)
 				}
 				_, err = p.Begin(t.Context())
-				wantErr(t, err, stream.ErrClosed)
+				kit.Is(t, err, stream.ErrClosed)
 				release()
 				next := txnProducer(t, eng, "x")
 				kit.Eq(t, "seen", seen(t, eng, stream.ReadCommitted, tp("a", 0)), numbers(0, 1))

@@ -93,7 +93,7 @@ func TestTimeoutThenAbortOrNothing(t *testing.T) {
 		put(t, tx, tp("a", 0), "late")
 		time.Sleep(61 * time.Second)
 		next := txnProducer(t, eng, "x")
-		wantErr(t, tx.Commit(t.Context()), stream.ErrFenced)
+		kit.Is(t, tx.Commit(t.Context()), stream.ErrFenced)
 		wantNextTxnCommits(t, eng, next, tp("a", 0))
 		kit.Check(t, p.Close(t.Context()))
 		wantNextTxnCommits(t, eng, next, tp("a", 0))
@@ -165,7 +165,7 @@ func TestCommitAgainAfterItsContextHasEnded(t *testing.T) {
 						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 						err := tx.Commit(ctx)
 						cancel()
-						wantErr(t, err, context.DeadlineExceeded)
+						kit.Is(t, err, context.DeadlineExceeded)
 						if stream.NeedsAbort(err) || stream.IsFatal(err) {
 							t.Fatal(err)
 						}

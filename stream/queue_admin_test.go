@@ -72,7 +72,7 @@ func TestQueueDeadLetterCopyIsRetried(t *testing.T) {
 		create(t, r.direct(), "dlq", 1)
 		q := r.queue(stream.QueueConfig{DeadLetter: "dlq"})
 		r.ok(r.admin().DeleteTopic(r.ctx, "dlq"))
-		r.is(q.Reject(r.ctx, nil, r.receive(q, 1, "0#1")...), stream.ErrUnknownTopic)
+		kit.Is(r.t, q.Reject(r.ctx, nil, r.receive(q, 1, "0#1")...), stream.ErrUnknownTopic)
 		r.ok(q.Accept(r.ctx, r.receive(q, 0, "1#1")...))
 		r.powerCut()
 		r.counts(0, 0, 0, 1)
@@ -100,7 +100,7 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 		for d, err := range r.client().Admin().DeadLetters(r.ctx, "q") {
 			r.ok(err)
 			why := []string{"has no key", "record is too large"}[d.Offset]
-			containsAll(t, errors.New(d.Reason), "bad bad", "dlq has no copy", why)
+			kit.Contains(t, d.Reason, "bad bad", "dlq has no copy", why)
 			kit.Eq(t, "the reason fits", len(d.Reason) <= 1024, true)
 		}
 	})
@@ -135,15 +135,15 @@ func TestQueueIsDescribed(t *testing.T) {
 		r.explains("no worker is free; 2 ready, 1 in work, 1 waiting until 2000-01-01T01:00:00", "1 dead", "1m0s old")
 		var page strings.Builder
 		r.ok(r.allMetrics().WritePrometheus(&page))
-		containsAll(t, errors.New(page.String()), `runnel_queue_ready_records{queue="q"} 2`,
+		kit.Contains(t, page.String(), `runnel_queue_ready_records{queue="q"} 2`,
 			`runnel_queue_oldest_seconds{queue="q"} 60`, `runnel_queue_delivered_total{queue="q"} 4`)
 		kit.Eq(t, "UTF-8", utf8.ValidString(page.String()), true)
-		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
+		kit.Is(r.t, r.admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty)
 
 		r.restart()
 		r.deleteQueue()
 		r.powerCut()
-		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrUnknownGroup)
+		kit.Is(r.t, r.admin().DeleteGroup(r.ctx, "q"), stream.ErrUnknownGroup)
 		r.inEveryState()
 	})
 }
@@ -156,15 +156,15 @@ func TestQueueOfAReadOnlyEngine(t *testing.T) {
 		beside := kit.Must(stream.Open("/data", &r.o))(t)
 		_, err := beside.Admin().Redrive(r.ctx, "q", nil)
 		r.ok(beside.Close())
-		r.is(err, stream.ErrLocked)
+		kit.Is(r.t, err, stream.ErrLocked)
 		r.powerCut()
 		r.dead("1#1 rejected") // first: only an open log knows its end after a crash
 		r.counts(3, 0, 1, 1)
 		_, err = r.admin().Redrive(r.ctx, "q", nil)
-		r.is(err, stream.ErrReadOnly)
+		kit.Is(r.t, err, stream.ErrReadOnly)
 		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
-		r.is(err, stream.ErrReadOnly)
-		r.is(r.admin().DeleteGroup(r.ctx, "q"), stream.ErrReadOnly)
+		kit.Is(r.t, err, stream.ErrReadOnly)
+		kit.Is(r.t, r.admin().DeleteGroup(r.ctx, "q"), stream.ErrReadOnly)
 	})
 }
 
@@ -203,7 +203,7 @@ func TestQueueRefusesDeadLetterLoop(t *testing.T) {
 		first, c := r.queue(stream.QueueConfig{}), stream.QueueConfig{Group: "q", Topics: []string{"other"}}
 		c.DeadLetter = "jobs"
 		_, err := r.client().NewQueue(r.ctx, c)
-		r.is(err, stream.ErrInvalidConfig)
+		kit.Is(r.t, err, stream.ErrInvalidConfig)
 		r.ok(first.Close(r.ctx))
 		r.queue(c)
 	})

@@ -330,7 +330,7 @@ func BenchmarkQueueFirstRetries(b *testing.B) {
 // the engine's heap has grown once their workers are idle.
 func BenchmarkQueueIdleHeap(b *testing.B) {
 	atSizes(b, "", []int{40_000}, func(b *testing.B, e *timedEngine, jobs int) {
-		before := liveHeap()
+		before := kit.LiveHeap()
 		for i := range 6 {
 			q := e.newQueue(fmt.Sprint("q", i), stream.QueueConfig{})
 			q.burst(largeBatches, jobs, numberedJob)
@@ -346,7 +346,7 @@ func BenchmarkQueueIdleHeap(b *testing.B) {
 			stop := q.start(func(context.Context, *stream.Delivery) error { return nil })
 			defer stop()
 		}
-		b.ReportMetric(float64(liveHeap()-before)/1e6, "MB-heap")
+		b.ReportMetric(float64(kit.LiveHeap()-before)/1e6, "MB-heap")
 		for name, m := range e.Metrics().Queues {
 			kit.Eq(b, "accepted and waiting jobs of "+name, []int64{m.Accepted, m.Waiting}, []int64{int64(jobs) - 1, 1})
 		}
@@ -398,7 +398,7 @@ func BenchmarkQueueSteady(b *testing.B) {
 		var heaps []float64
 		for range 10 {
 			enqueue(jobs / 10)
-			heaps = append(heaps, float64(liveHeap())/1e6)
+			heaps = append(heaps, float64(kit.LiveHeap())/1e6)
 		}
 		reportCosts(b, began, jobs)
 		b.ReportMetric(heaps[0], "MB-heap-first")

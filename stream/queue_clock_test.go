@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -67,7 +66,7 @@ func TestQueueOutlastsAClockJump(t *testing.T) {
 				}
 				for _, id := range []string{"dead", "done"} {
 					_, err := r.jobsOf("q").Get(r.ctx, id)
-					r.is(err, stream.ErrUnknownJob)
+					kit.Is(r.t, err, stream.ErrUnknownJob)
 				}
 				r.counts(0, 0, 0, 0)
 				r.runNow(stream.JobFilter{ID: "dead"}, 0)
@@ -118,8 +117,7 @@ func TestQueueTrustsAClockThatStaysAhead(t *testing.T) {
 		kit.Eq(t, "syncs", r.metrics().Syncs, syncs)
 		kit.Eq(t, "dismissed in doubt", r.metrics().Dismissed, 0)
 
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		kit.Advance(time.Hour)
 		kit.Eq(t, "dismissed", r.metrics().Dismissed, 1)
 		r.skew.Store(0)
 		r.jobs(endedJobs)

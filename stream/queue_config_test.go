@@ -199,7 +199,7 @@ func TestNewQueueWarns(t *testing.T) {
 			Topics: []string{"jobs", "jbos"}, MaxAttempts: 3, Lease: time.Hour, DeadLetter: "dead", DedupWindow: time.Second,
 			KeepDead: time.Minute,
 		})
-		containsAll(t, errors.New(logged()), `does not exist; the queue waits for it" queue=q topic=jbos`,
+		kit.Contains(t, logged(), `does not exist; the queue waits for it" queue=q topic=jbos`,
 			`queue=q changes="MaxAttempts from 10 to 3, Lease from 30s to 1h0m0s, DeadLetter from none to dead, `+
 				`PerKey from 1 to 0, DedupWindow from 0s to 1s, KeepDead from 0s to 1m0s"`)
 		kit.Eq(t, "lines", strings.Count(logged(), "\n"), 2)
@@ -218,7 +218,7 @@ func TestQueueCountsTheAttemptOfAHandlerThatHangs(t *testing.T) {
 				return nil
 			})
 			time.Sleep(time.Hour)
-			r.is(stop(), context.Canceled)
+			kit.Is(r.t, stop(), context.Canceled)
 		}
 		r.dead("0#2 the handler took longer than MaxRunTime, 1m0s")
 	})
@@ -232,7 +232,7 @@ func TestQueueSnoozeAndRetryAfter(t *testing.T) {
 			stream.Snooze(time.Hour), fmt.Errorf("not now: %w", stream.Snooze(-1)), stream.RetryAfter(time.Minute, errBusy),
 			stream.Snooze(time.Hour), stream.RetryAfter(time.Second, nil),
 		}
-		r.is(results[2], errBusy)
+		kit.Is(r.t, results[2], errBusy)
 		began := time.Now()
 		var got []string
 		stop := r.run(r.queue(stream.QueueConfig{MaxAttempts: 2}), func(_ context.Context, d *stream.Delivery) error {
@@ -245,7 +245,7 @@ func TestQueueSnoozeAndRetryAfter(t *testing.T) {
 				"retrying 1 busy 2h1m0s\n")
 		}
 		time.Sleep(time.Hour)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		kit.Eq(t, "attempts", got, []string{"1 at 0s", "1 at 1h0m0s", "1 at 1h0m0s", "2 at 1h1m0s", "2 at 2h1m0s"})
 		kit.Eq(t, "snoozed", r.metrics().Snoozed, 3)
 		r.dead("0#2 retry after 1s")
@@ -448,7 +448,7 @@ func TestQueueFromGroup(t *testing.T) {
 			member := newConsumer(t, r.direct(), stream.ConsumerConfig{Group: group, Topics: []string{"jobs"}})
 			c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, FromGroup: group}
 			_, err := r.client().NewQueue(r.ctx, c)
-			r.is(err, stream.ErrGroupNotEmpty)
+			kit.Is(r.t, err, stream.ErrGroupNotEmpty)
 			r.ok(member.Close(r.ctx))
 
 			r.afterEachCut(func() { r.queue(c) }, func() {

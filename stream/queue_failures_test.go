@@ -20,12 +20,7 @@ import (
 // failOps makes operations of a kind fail on files whose path has part.
 func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
 	r.eng.Broker().SuspendJournal(true)
-	r.sim.Inject(func(op vfs.Op) error {
-		if op.Kind == kind && strings.Contains(op.Name, part) {
-			return err
-		}
-		return nil
-	})
+	r.sim.Inject(vfs.Failing(kind, part, err))
 }
 
 // While the store is down nothing is delivered and no attempt is used. Answers are stored when it is back.
@@ -39,11 +34,11 @@ func TestQueueOutlastsFailedStore(t *testing.T) {
 				if !answerFirst {
 					r.receive(q, 0, "")
 				}
-				r.is(q.Reject(r.ctx, nil, ds[0]), stream.ErrOutcomeUnknown)
+				kit.Is(r.t, q.Reject(r.ctx, nil, ds[0]), stream.ErrOutcomeUnknown)
 				ctx, cancel := context.WithTimeout(r.ctx, time.Second)
 				defer cancel()
 				_, err := q.Receive(ctx, 0)
-				r.is(err, stream.ErrMetaFailed)
+				kit.Is(r.t, err, stream.ErrMetaFailed)
 				r.explains("metadata store failed")
 				r.sim.Inject(nil)
 				r.receiveWithin(time.Minute, q, 0, "2#1")
@@ -142,7 +137,7 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		r.counts(0, 0, 1, 2)
 		r.explains("offsets [3,4) are corrupt")
 		n, err := r.client().Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
-		r.is(err, stream.ErrCorrupt)
+		kit.Is(r.t, err, stream.ErrCorrupt)
 		kit.Eq(t, "redriven", n, 1)
 		r.ok(r.eng.SkipCorrupt(r.ctx, jobs0, 0, 5))
 		synctest.Wait() // the queue reads the log again in the background
@@ -211,7 +206,7 @@ func TestFailedQueueOffsetsChangeNoOtherTopic(t *testing.T) {
 		r.eng = f.eng
 
 		for range 40 { // the topics are loaded in any order
-			r.is(f.eng.Admin().SetOffsets(r.ctx, "q", stream.Offsets{f.a: {Offset: 9}, f.b: {Offset: 9}}), stream.ErrCorrupt)
+			kit.Is(r.t, f.eng.Admin().SetOffsets(r.ctx, "q", stream.Offsets{f.a: {Offset: 9}, f.b: {Offset: 9}}), stream.ErrCorrupt)
 		}
 		r.receive(r.queue(c), 1, "2#1")
 	})
@@ -246,7 +241,7 @@ func TestQueueRunReportsFailedLastStore(t *testing.T) {
 		})
 		r.sim.Inject(nil)
 		time.Sleep(time.Minute)
-		r.is(err, stream.ErrOutcomeUnknown)
+		kit.Is(r.t, err, stream.ErrOutcomeUnknown)
 		kit.Eq(t, "matches context.Canceled", errors.Is(err, context.Canceled), false)
 	})
 }
@@ -263,7 +258,7 @@ func (r *queueRig) failStoreDuring(fn func()) {
 func TestPauseOutlastsAFailedCommit(t *testing.T) {
 	withRunnelRig(t, aboutFiles, 1, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
-		r.failStoreDuring(func() { r.is(r.jobsOf("q").Pause(r.ctx), stream.ErrOutcomeUnknown) })
+		r.failStoreDuring(func() { kit.Is(r.t, r.jobsOf("q").Pause(r.ctx), stream.ErrOutcomeUnknown) })
 		r.receive(q, 0, "")
 		r.powerCut()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "")
@@ -278,7 +273,7 @@ func TestQueueOffsetsOutlastAFailedCommit(t *testing.T) {
 		ds := r.receive(q, 0, "0#1 1#1 2#1 3#1")
 		r.ok(errors.Join(q.Accept(r.ctx, ds[1]), q.Reject(r.ctx, nil, ds[3]), q.Close(r.ctx)))
 		r.failStoreDuring(func() {
-			r.is(r.eng.Admin().SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {}}), stream.ErrOutcomeUnknown)
+			kit.Is(r.t, r.eng.Admin().SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {}}), stream.ErrOutcomeUnknown)
 		})
 		r.powerCut()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#1 1#1 2#1 3#1")
@@ -291,7 +286,7 @@ func TestFailedNewQueueLeavesNoMember(t *testing.T) {
 		r.ok(r.queue(stream.QueueConfig{}).Close(r.ctx))
 		r.failStoreDuring(func() {
 			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
-			r.is(err, stream.ErrMetaFailed)
+			kit.Is(r.t, err, stream.ErrMetaFailed)
 		})
 		r.ok(r.eng.Admin().DeleteGroup(r.ctx, "q"))
 	})
@@ -302,7 +297,7 @@ func TestQueueOutlastsAFailedDeletion(t *testing.T) {
 	withRunnelRig(t, aboutFiles, 2, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
 		r.ok(errors.Join(q.Accept(r.ctx, r.receive(q, 1, "0#1")...), q.Close(r.ctx)))
-		r.failStoreDuring(func() { r.is(r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrMetaFailed) })
+		r.failStoreDuring(func() { kit.Is(r.t, r.eng.Admin().DeleteGroup(r.ctx, "q"), stream.ErrMetaFailed) })
 		r.receive(r.queue(stream.QueueConfig{}), 0, "1#1")
 	})
 }
@@ -314,7 +309,7 @@ func TestTopicReturnsAfterAFailedRemoval(t *testing.T) {
 		q := r.queue(c)
 		r.ok(errors.Join(q.Accept(r.ctx, r.receive(q, 1, "0#1")...), q.Close(r.ctx)))
 		r.failOps(vfs.OpWrite, "/meta/", syscall.EIO)
-		r.is(r.eng.Admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrOutcomeUnknown)
+		kit.Is(r.t, r.eng.Admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrOutcomeUnknown)
 		time.Sleep(1234 * time.Millisecond) // the store and the queue then try again at different times
 		r.sim.Inject(nil)
 

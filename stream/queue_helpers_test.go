@@ -86,19 +86,12 @@ func (r *queueRig) dead(want ...string) {
 
 func (r *queueRig) explains(texts ...string) {
 	r.t.Helper()
-	containsAll(r.t, fmt.Errorf("%v", kit.Must(r.client().Admin().Explain(r.ctx, "q"))(r.t)), texts...)
+	kit.Contains(r.t, fmt.Sprint(kit.Must(r.client().Admin().Explain(r.ctx, "q"))(r.t)), texts...)
 }
 
 func (r *queueRig) ok(err error) {
 	r.t.Helper()
 	kit.Check(r.t, err)
-}
-
-func (r *queueRig) is(err, want error) {
-	r.t.Helper()
-	if !errors.Is(err, want) {
-		r.t.Fatalf("got %v, want %v", err, want)
-	}
 }
 
 // send produces one record for "jobs" in a batch of its own.

@@ -18,8 +18,7 @@ import (
 // readyAfter lets time pass, and then checks OldestReady.
 func (r *queueRig) readyAfter(pass time.Duration, what string, want time.Duration) {
 	r.t.Helper()
-	time.Sleep(pass)
-	synctest.Wait()
+	kit.Advance(pass)
 	m := r.allMetrics()
 	r.ok(m.Err)
 	kit.Eq(r.t, what, m.Queues["q"].OldestReady, want)
@@ -65,7 +64,7 @@ func TestOldestReadyOfAHealthyQueue(t *testing.T) {
 				if c.due == 0 && name != "dead" {
 					kit.Eq(t, "age", r.metrics().Oldest, 25*time.Minute)
 				}
-				r.is(stop(), context.Canceled)
+				kit.Is(r.t, stop(), context.Canceled)
 			})
 		})
 	}
@@ -86,7 +85,7 @@ func TestOldestReadyBehindABusyWorker(t *testing.T) {
 		r.readyAfter(25*time.Minute, "wait of a scheduled and a held job", 0)
 		r.enqueue("", "ready")
 		r.readyAfter(10*time.Minute, "wait of a ready job", 10*time.Minute)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 	})
 }
 
@@ -227,7 +226,7 @@ func TestOldestReadyWithAPauseAndPartitions(t *testing.T) {
 
 		var text strings.Builder
 		r.ok(r.allMetrics().WritePrometheus(&text))
-		containsAll(t, errors.New(text.String()), "\nrunnel_queue_oldest_ready_seconds{queue=\"q\"} 180\n")
+		kit.Contains(t, text.String(), "\nrunnel_queue_oldest_ready_seconds{queue=\"q\"} 180\n")
 	})
 }
 
@@ -306,7 +305,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 
 		r.start()
 		m := r.eng.Metrics()
-		r.is(m.Err, stream.ErrCorrupt)
+		kit.Is(r.t, m.Err, stream.ErrCorrupt)
 		kit.Eq(t, "incomplete", exposition(t, m)["runnel_metrics_incomplete"], 1)
 	})
 }

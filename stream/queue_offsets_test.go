@@ -15,9 +15,9 @@ func TestQueueOffsetsAreSet(t *testing.T) {
 		q, _ := r.inEveryState()
 		r.jobs(stream.JobFilter{}, "1 dead", "2 retrying", "3 in-work", "4 ready", "5 scheduled")
 		admin := r.admin()
-		r.is(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {}}), stream.ErrGroupNotEmpty)
+		kit.Is(r.t, admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {}}), stream.ErrGroupNotEmpty)
 		r.ok(q.Close(r.ctx))
-		r.is(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {Offset: 7}}), stream.ErrOffsetOutOfRange)
+		kit.Is(r.t, admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {Offset: 7}}), stream.ErrOffsetOutOfRange)
 
 		r.ok(admin.SetOffsets(r.ctx, "q", stream.Offsets{jobs0: {Offset: 2}}))
 		r.powerCut()
@@ -40,7 +40,7 @@ func TestQueueTopicIsRemoved(t *testing.T) {
 		r.enqueue("", "4", stream.JobID("x"))
 		q, _ := r.inEveryState()
 		r.jobs(stream.JobFilter{ID: "x"}, "4 ready")
-		r.is(r.admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrGroupSubscribed)
+		kit.Is(r.t, r.admin().DeleteOffsets(r.ctx, "q", jobs0), stream.ErrGroupSubscribed)
 		r.ok(q.Close(r.ctx))
 
 		r.queue(stream.QueueConfig{Topics: []string{"new"}})

@@ -163,8 +163,7 @@ func (r *queueRig) powerCut() {
 	r.crash()
 	r.start()
 	if hasLeases {
-		time.Sleep(kit.Must(r.admin().Groups(r.ctx, "q"))(r.t)[0].Queue.Lease + time.Millisecond)
-		synctest.Wait()
+		kit.Advance(kit.Must(r.admin().Groups(r.ctx, "q"))(r.t)[0].Queue.Lease + time.Millisecond)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestQueueDefaultBackoff(t *testing.T) {
 			return fmt.Errorf("failure %d", d.Attempt)
 		})
 		time.Sleep(5 * time.Hour)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		r.dead("0#10 failure 10")
 		for i, want := 1, time.Second; i < len(at); i, want = i+1, min(3*want, time.Hour) {
 			if d := at[i].Sub(at[i-1]); d < want*8/10 || d > want*12/10 {
@@ -64,12 +64,12 @@ func TestQueueHandlerFailures(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Hour)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		r.dead("0#2 the handler panicked: boom", "1#2 the handler called runtime.Goexit", "2#1 wrapped: bad",
 			"3#2 the handler panicked: runtime error: invalid memory address or nil pointer dereference",
 			"4#2 the handler took longer than MaxRunTime, 1m0s: context deadline exceeded")
 		r.counts(0, 0, 0, 5)
-		containsAll(t, errors.New(logged.String()), "boom", "queue_run_test.go")
+		kit.Contains(t, logged.String(), "boom", "queue_run_test.go")
 	})
 }
 
@@ -123,7 +123,7 @@ func TestQueueDrains(t *testing.T) {
 			case "engine":
 				r.ok(r.close())
 			}
-			r.is(stop(), want)
+			kit.Is(r.t, stop(), want)
 			kit.Eq(t, how, time.Since(began), 10100*time.Millisecond)
 			r.powerCut()
 			r.receive(r.queue(stream.QueueConfig{}), 0, "1#1 2#1 3#1 next#1")
@@ -157,11 +157,11 @@ func TestQueueTypedHandler(t *testing.T) {
 				sum += job.Value
 				return nil
 			}))
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		kit.Eq(t, "sum", sum, 3)
 		r.counts(0, 0, 0, 1)
 		for d := range r.client().Admin().DeadLetters(r.ctx, "q") {
-			containsAll(t, errors.New(d.Reason), "value", "JSON")
+			kit.Contains(t, d.Reason, "value", "JSON")
 		}
 	})
 }
@@ -203,7 +203,7 @@ func TestQueueInterceptors(t *testing.T) {
 			return nil
 		})
 		time.Sleep(time.Minute)
-		r.is(stop(), context.Canceled)
+		kit.Is(r.t, stop(), context.Canceled)
 		kit.Eq(t, "calls", j.calls,
 			[]string{"commit 1", "seen1", "end the handler panicked: boom", "seen2", "end <nil>", "commit 2"})
 	})

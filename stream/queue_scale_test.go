@@ -36,7 +36,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		for i := range partitions * 10 {
 			r.fill(tp("jobs", int32(i%partitions)), 0, each/10)
 		}
-		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), liveHeap(), time.Now()
+		q, before, began := r.queue(stream.QueueConfig{Lease: time.Hour}), kit.LiveHeap(), time.Now()
 		var quarters []time.Duration
 		for done := 0; done < partitions*each; {
 			ds := kit.Must(q.Receive(r.ctx, 2500))(t)
@@ -61,7 +61,7 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 				quarters, began = append(quarters, time.Since(began)), time.Now()
 			}
 		}
-		grown := liveHeap() - before
+		grown := kit.LiveHeap() - before
 		g.close()
 
 		db := kit.Must(pebble.Open(g.dir+"/meta",
@@ -104,26 +104,17 @@ func TestQueueDecodesBatchOnce(t *testing.T) {
 		r.ok(p.Flush(r.ctx))
 		kit.Eq(t, "batches", p.Metrics().Batches, 1)
 		q, rng := r.queue(stream.QueueConfig{}), kit.Rand(t)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for range 2 * n {
-			d := kit.Must(q.Receive(r.ctx, 1))(t)[0]
-			kit.Eq(t, "value", string(d.Value), fmt.Sprint(d.Offset))
-			r.ok(q.Release(r.ctx, time.Duration(1+rng.IntN(1000))*time.Millisecond, d))
-		}
-		runtime.ReadMemStats(&after)
-		if each := (after.TotalAlloc - before.TotalAlloc) / (2 * n); each > n*size/10 {
+		allocated := kit.Allocated(func() {
+			for range 2 * n {
+				d := kit.Must(q.Receive(r.ctx, 1))(t)[0]
+				kit.Eq(t, "value", string(d.Value), fmt.Sprint(d.Offset))
+				r.ok(q.Release(r.ctx, time.Duration(1+rng.IntN(1000))*time.Millisecond, d))
+			}
+		})
+		if each := allocated / (2 * n); each > n*size/10 {
 			t.Errorf("%d bytes allocated for each delivery", each)
 		}
 	})
-}
-
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the pools
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }
 
 // One Receive reads a bounded number of bytes, whichever part of a batch holds them. Its deliveries keep no batch in
@@ -137,7 +128,7 @@ func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 		for range n {
 			r.send(p, rec)
 		}
-		q, before := r.queue(stream.QueueConfig{}), liveHeap()
+		q, before := r.queue(stream.QueueConfig{}), kit.LiveHeap()
 		ds := kit.Must(q.Receive(r.ctx, n))(t)
 		if len(ds) == n {
 			t.Errorf("one Receive has read %d bytes", n*size)
@@ -147,7 +138,7 @@ func TestQueueDeliveriesHoldNoBatches(t *testing.T) {
 		for _, d := range ds {
 			d.Headers = nil
 		}
-		if grown := liveHeap() - before; grown > n*size/2 {
+		if grown := kit.LiveHeap() - before; grown > n*size/2 {
 			t.Errorf("the deliveries hold %d bytes", grown)
 		}
 		r.ok(q.Accept(r.ctx, ds...))

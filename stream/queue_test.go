@@ -22,7 +22,7 @@ func TestQueueBeginsAtLogStart(t *testing.T) {
 		if r.differs(namesTopics) {
 			for _, name := range names[2:] {
 				_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
-				r.is(err, stream.ErrInvalidGroup)
+				kit.Is(r.t, err, stream.ErrInvalidGroup)
 			}
 			kit.Eq(t, "groups", len(kit.Must(r.admin().Groups(r.ctx))(t)), 0)
 			names = append(names[:2], "é", strings.Repeat("q", 233))
@@ -50,16 +50,16 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 		newConsumer(t, r.direct(), stream.ConsumerConfig{Group: "member", Topics: []string{"jobs"}})
 		for _, name := range []string{"offsets", "member"} {
 			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
-			r.is(err, stream.ErrInconsistentProtocol)
+			kit.Is(r.t, err, stream.ErrInconsistentProtocol)
 			_, err = admin.Redrive(r.ctx, name, nil)
-			r.is(err, stream.ErrInconsistentProtocol)
+			kit.Is(r.t, err, stream.ErrInconsistentProtocol)
 		}
 		c, err := r.direct().NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q", Topics: []string{"jobs"}})
 		if err == nil && r.cluster != nil { // a cluster's consumer joins in the background
 			_, err = c.Poll(r.ctx, 0)
 			r.ok(c.Close(r.ctx))
 		}
-		r.is(err, stream.ErrInconsistentProtocol)
+		kit.Is(r.t, err, stream.ErrInconsistentProtocol)
 		r.deleteQueue()
 		r.ok(admin.SetOffsets(r.ctx, "q", offsets))
 	})
@@ -118,14 +118,14 @@ func TestQueueLease(t *testing.T) {
 		kit.Eq(t, "late by", time.Since(ds[0].Deadline), 0)
 		foreign := r.receive(r.queue(stream.QueueConfig{Group: "other"}), 1, "0#1")[0]
 		for _, d := range []*stream.Delivery{ds[0], foreign, {}, nil} {
-			r.is(q.Accept(r.ctx, ds[1], d), stream.ErrLeaseLost)
-			r.is(q.Release(r.ctx, -1, d), stream.ErrLeaseLost)
-			r.is(q.Reject(r.ctx, nil, d), stream.ErrLeaseLost)
-			r.is(q.Renew(r.ctx, d), stream.ErrLeaseLost)
+			kit.Is(r.t, q.Accept(r.ctx, ds[1], d), stream.ErrLeaseLost)
+			kit.Is(r.t, q.Release(r.ctx, -1, d), stream.ErrLeaseLost)
+			kit.Is(r.t, q.Reject(r.ctx, nil, d), stream.ErrLeaseLost)
+			kit.Is(r.t, q.Renew(r.ctx, d), stream.ErrLeaseLost)
 		}
 		r.counts(0, 2, 0, 0)
 		r.ok(q.Accept(r.ctx, ds[1], ds[1]))
-		r.is(q.Accept(r.ctx, ds[1]), stream.ErrLeaseLost)
+		kit.Is(r.t, q.Accept(r.ctx, ds[1]), stream.ErrLeaseLost)
 		time.Sleep(time.Minute)
 		r.dead("0#2 the lease ran out")
 	})
@@ -139,7 +139,7 @@ func TestQueueAttemptsAreDurable(t *testing.T) {
 		q := r.queue(stream.QueueConfig{})
 		ds := r.receive(q, 0, "0#2")
 		r.ok(q.Close(r.ctx))
-		r.is(q.Accept(r.ctx, ds...), stream.ErrClosed)
+		kit.Is(r.t, q.Accept(r.ctx, ds...), stream.ErrClosed)
 		r.powerCut()
 		r.receive(r.queue(stream.QueueConfig{}), 0, "0#2")
 		r.restart()
@@ -244,13 +244,13 @@ func TestQueueConfigIsChecked(t *testing.T) {
 			Group: strings.Repeat("g", 256), Topics: []string{"a/b", "d"}, DeadLetter: "d", Workers: math.MaxInt,
 			Lease: -1, MaxRunTime: -1, DrainTimeout: -1, Interceptors: []stream.ConsumerInterceptor{nil},
 		})
-		r.is(err, stream.ErrInvalidConfig)
-		containsAll(t, err, "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout",
+		kit.Is(r.t, err, stream.ErrInvalidConfig)
+		kit.Contains(t, err.Error(), "Group", "a/b", "DeadLetter", "Workers", "Lease", "MaxRunTime", "DrainTimeout",
 			"Interceptors")
 		_, err = r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, DeadLetter: "none"})
-		r.is(err, stream.ErrUnknownTopic)
+		kit.Is(r.t, err, stream.ErrUnknownTopic)
 		_, err = r.client().Admin().Groups(r.ctx, "q")
-		r.is(err, stream.ErrUnknownGroup)
+		kit.Is(r.t, err, stream.ErrUnknownGroup)
 	})
 }
 
@@ -272,7 +272,7 @@ func TestQueueReceiveEndsDuringSync(t *testing.T) {
 			r.sim.OnOp(func(vfs.Op) { interrupt() })
 			_, err := q.Receive(ctx, 0)
 			close(returned)
-			r.is(err, want)
+			kit.Is(r.t, err, want)
 			time.Sleep(time.Second)
 			r.powerCut()
 			r.receive(r.queue(stream.QueueConfig{}), 0, "0#1")

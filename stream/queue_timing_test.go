@@ -90,7 +90,7 @@ func (l *backlog) measure() (costs backlogCosts) {
 	b := l.b
 	kit.Check(b, l.eng.Close())
 	l.eng, l.queue = nil, nil
-	heapBefore := liveHeap()
+	heapBefore := kit.LiveHeap()
 	began := time.Now()
 	l.open()
 	costs.open = time.Since(began)
@@ -115,7 +115,7 @@ func (l *backlog) measure() (costs backlogCosts) {
 	}
 	costs.latency = durationAt(latencies, 0.5)
 	costs.metrics = durationAt(scrapes, 0.5)
-	costs.heap = liveHeap() - heapBefore
+	costs.heap = kit.LiveHeap() - heapBefore
 	kit.Check(b, l.eng.Close())
 	run.Wait()
 	return costs
@@ -125,11 +125,11 @@ func (l *backlog) measure() (costs backlogCosts) {
 func BenchmarkQueueBacklog(b *testing.B) {
 	for _, state := range []stream.JobState{stream.JobScheduled, stream.JobRetrying, stream.JobHeld, stream.JobDead} {
 		b.Run(state.String(), func(b *testing.B) {
-			heapBefore := liveHeap()
+			heapBefore := kit.LiveHeap()
 			began := time.Now()
 			full := newBacklog(b, state, *backlogJobs)
 			b.ReportMetric(float64(*backlogJobs)/time.Since(began).Seconds(), "filled/s")
-			b.ReportMetric(float64(liveHeap()-heapBefore)/(1<<20), "MiB-heap-when-filled")
+			b.ReportMetric(float64(kit.LiveHeap()-heapBefore)/(1<<20), "MiB-heap-when-filled")
 
 			costs := full.measure()
 			empty := newBacklog(b, stream.JobScheduled, 0).measure()

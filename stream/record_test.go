@@ -172,7 +172,7 @@ func TestGreatestRecordPassesAndOneByteMoreDoesNot(t *testing.T) {
 			next := int64(0)
 			for _, produce := range verbs {
 				_, err := produce(p, t.Context(), ofSize(t, name, tc.limit+1))
-				wantErr(t, err, stream.ErrRecordTooLarge)
+				kit.Is(t, err, stream.ErrRecordTooLarge)
 				rec := kit.Must(produce(p, t.Context(), ofSize(t, name, tc.limit)))(t)
 				kit.Eq(t, "offset", rec.Offset, next)
 				next++
@@ -365,7 +365,7 @@ func TestRecordsGetTheTimeOfTheirAppend(t *testing.T) {
 		p := newProducer(t, eng, stream.ProducerConfig{})
 		rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Timestamp: time.UnixMilli(77)}))(t)
 		kit.Eq(t, "its own time", rec.Timestamp.UnixMilli(), 77)
-		wantErr(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}),
+		kit.Is(t, eng.Admin().AlterTopic(t.Context(), "a", map[string]string{"message.timestamp.type": "now"}),
 			stream.ErrInvalidConfig)
 	})
 }

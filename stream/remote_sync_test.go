@@ -178,9 +178,7 @@ func checkCallInOutage(t *testing.T, m *syncedMachine, name string, isFenced boo
 		want = stream.ErrOutcomeUnknown
 	}
 	link.SetDown(false)
-	if err := <-result; !errors.Is(err, want) {
-		t.Fatalf("got %v, want %v", err, want)
-	}
+	kit.Is(t, <-result, want)
 	time.Sleep(time.Minute)
 	kit.Eq(t, "Close reports a loss", old.Close() != nil, isFenced)
 }
@@ -244,7 +242,7 @@ func TestSyncedEngineInAnOutage(t *testing.T) {
 		m.link.SetDown(true)
 		_, err := c.producer.ProduceSync(ctx, &stream.Record{Topic: "t"})
 		kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown) && errors.Is(err, stream.ErrTimeout), true)
-		containsAll(t, err, memstore.ErrDown.Error())
+		kit.Contains(t, err.Error(), memstore.ErrDown.Error())
 
 		began := time.Now()
 		kit.Must(c.producer.ProduceSync(ctx, &stream.Record{Topic: "t", Acks: stream.AcksWritten}))(t)
@@ -256,10 +254,10 @@ func TestSyncedEngineInAnOutage(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err = c.queue.Receive(brief, 1)
-		containsAll(t, err, "held back", memstore.ErrDown.Error())
+		kit.Contains(t, err.Error(), "held back", memstore.ErrDown.Error())
 		err = c.queue.Run(brief, func(context.Context, *stream.Delivery) error { return nil })
-		containsAll(t, err, "CloseTimeout")
-		containsAll(t, c.consumer.Close(ctx), "CloseTimeout")
+		kit.Contains(t, err.Error(), "CloseTimeout")
+		kit.Contains(t, c.consumer.Close(ctx).Error(), "CloseTimeout")
 	})
 }
 
@@ -279,9 +277,7 @@ func TestSyncedCommitCanBeAskedAgain(t *testing.T) {
 				cancel()
 			}
 			m.link.SetDown(false)
-			if err := again(t.Context()); !errors.Is(err, want) {
-				t.Fatalf("got %v, want %v", err, want)
-			}
+			kit.Is(t, again(t.Context()), want)
 
 			m.replace()
 			config := stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted}

@@ -118,16 +118,16 @@ func TestTypedProducerSendsNothingThatItCannotEncode(t *testing.T) {
 	p, _ := typedPair(t, eng)
 	bad := stream.TypedRecord[int, string]{Topic: "a", Value: "bad"}
 	_, err := p.ProduceSync(t.Context(), &bad)
-	wantErr(t, err, errBad)
+	kit.Is(t, err, errBad)
 	promised := make(chan error, 2)
 	p.Produce(t.Context(), &bad, func(_ stream.Receipt, err error) { promised <- err })
-	wantErr(t, <-promised, errBad)
+	kit.Is(t, <-promised, errBad)
 	p.Produce(t.Context(), &bad, nil)
 	out, err := p.ProduceAll(t.Context(), []stream.TypedRecord[int, string]{{Topic: "a"}, bad, {Topic: "a"}}, nil)
-	wantErr(t, err, errBad)
+	kit.Is(t, err, errBad)
 	kit.Eq(t, "results", len(out), 3)
 	for _, r := range out {
-		wantErr(t, r.Err, errBad)
+		kit.Is(t, r.Err, errBad)
 	}
 	kit.Eq(t, "end", endOf(t, eng, tp("a", 0)), 0)
 }

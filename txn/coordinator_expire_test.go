@@ -13,8 +13,7 @@ import (
 // ids lists the known transactional ids.
 func (b *fixture) ids() (ids []string) {
 	b.Helper()
-	ds, err := b.c.List()
-	kit.Check(b, err)
+	ds := kit.Must(b.c.List())(b)
 	for _, d := range ds {
 		ids = append(ids, d.ID)
 	}
@@ -23,8 +22,7 @@ func (b *fixture) ids() (ids []string) {
 
 func (b *fixture) expire(left bool, want ...string) {
 	b.Helper()
-	got, err := b.c.Expire(context.Background())
-	kit.Check(b, err)
+	got := kit.Must(b.c.Expire(context.Background()))(b)
 	if got != left {
 		b.Fatalf("left %v, want %v", got, left)
 	}
@@ -39,18 +37,18 @@ func TestExpire(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		b.expire(false)
 		idle, used := b.remote("idle").mustInit(), b.remote("used").mustInit()
-		b.advance(Expiry / 2)
+		kit.Advance(Expiry / 2)
 		used.wrote("a", p0)
 		used.commit()
-		b.advance(Expiry / 2)
+		kit.Advance(Expiry / 2)
 		b.expire(true, "idle", "used")
-		b.advance(moment)
+		kit.Advance(moment)
 		b.expire(true, "used")
-		is(b, idle.add(p0), kafka.ErrUnknownTxnID)
-		is(b, idle.end(true), kafka.ErrUnknownTxnID)
+		kit.Is(b, idle.add(p0), kafka.ErrUnknownTxnID)
+		kit.Is(b, idle.end(true), kafka.ErrUnknownTxnID)
 		_, err := b.c.Describe("idle")
-		is(b, err, kafka.ErrUnknownTxnID)
-		b.advance(Expiry/2 + 2*finishAfter)
+		kit.Is(b, err, kafka.ErrUnknownTxnID)
+		kit.Advance(Expiry/2 + 2*finishAfter)
 		b.expire(false)
 		b.restart(power)
 		if ids := b.ids(); len(ids) > 0 {
@@ -68,12 +66,12 @@ func TestExpire(t *testing.T) {
 func TestExpireInUse(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.local("x").mustInit()
-		b.advance(Expiry + moment)
+		kit.Advance(Expiry + moment)
 		b.expire(true, "x")
 		p.wrote("a", p0)
 		b.expire(true, "x")
 		p.commit()
-		b.advance(Expiry + 2*finishAfter)
+		kit.Advance(Expiry + 2*finishAfter)
 		b.expire(true, "x")
 		kit.Check(b, p.leave())
 		b.expire(false)
@@ -84,11 +82,9 @@ func TestExpireInUse(t *testing.T) {
 func TestExpireWithOffsets(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.remote("x").mustInit()
-		b.advance(Expiry + moment)
+		kit.Advance(Expiry + moment)
 		p.offsets("g", p2, 7)
-		if _, err := b.c.Expire(context.Background()); err != nil {
-			b.Fatal(err)
-		}
+		kit.Must(b.c.Expire(context.Background()))(b)
 		b.wantPending("g", p2, "x")
 		p.commit()
 		b.wantOffset("g", p2, 7)
@@ -102,12 +98,12 @@ func TestExpireInDoubt(t *testing.T) {
 		bubble(t, func(b *fixture) {
 			p := b.remote("x").mustInit()
 			was := p.now
-			b.advance(Expiry + moment)
+			kit.Advance(Expiry + moment)
 			b.failNextWrite(h, func() error { _, err := b.c.Expire(context.Background()); return err })
 			b.repairStore()
 			err := p.add(p0)
 			if h.landed {
-				is(b, err, kafka.ErrUnknownTxnID)
+				kit.Is(b, err, kafka.ErrUnknownTxnID)
 				p.mustInit()
 				if p.now.ID == was.ID {
 					b.Fatal(p.now)
@@ -128,14 +124,14 @@ func TestInitOfAnExpiredProducer(t *testing.T) {
 		first := b.local("first").mustInit() // the first of all producer ids
 		p := b.remote("x").mustInit()
 		old := p.now
-		b.advance(Expiry + moment)
+		kit.Advance(Expiry + moment)
 		b.expire(true, "first")
 		kit.Check(b, p.initAs(&old))
 		if p.now.ID == old.ID || p.now.Epoch != 0 {
 			b.Fatalf("%v after %v", p.now, old)
 		}
 		q := *p
-		is(b, q.initAs(&first.now), kafka.ErrFenced)
+		kit.Is(b, q.initAs(&first.now), kafka.ErrFenced)
 		p.wrote("a", p0)
 		p.commit()
 		b.wantOutcome("a", committed, p0)
@@ -150,14 +146,14 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 		"finished transaction": func(p *producer) {
 			p.wrote("v", p0)
 			p.commit()
-			p.b.advance(2 * finishAfter)
+			kit.Advance(2 * finishAfter)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(b *fixture) {
 				b.remote("idle").mustInit()
 				p := b.remote("used").mustInit()
-				b.advance(Expiry + moment)
+				kit.Advance(Expiry + moment)
 				var left bool
 				done := make(chan error, 1)
 				// Expire takes the ids in order, so it waits for "idle" after its scan.
@@ -186,9 +182,9 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		p := b.remote("x").mustInit()
-		b.advance(Expiry + moment)
+		kit.Advance(Expiry + moment)
 		b.failStore()
-		is(b, p.add(p0), kafka.ErrMetaFailed)
+		kit.Is(b, p.add(p0), kafka.ErrMetaFailed)
 		b.repairStore()
 		b.wantState("x", Ongoing, p.now)
 		_, err := b.c.Expire(bg)

@@ -145,9 +145,8 @@ func (m *model) deliver(b *fixture, p *producer, x message, n int) {
 			b.Fatalf("the next is %v", next)
 		}
 	}
-	is(b, got, want)
-	d, err := b.c.Describe(p.id)
-	kit.Check(b, err)
+	kit.Is(b, got, want)
+	d := kit.Must(b.c.Describe(p.id))(b)
 	if d.Producer != m.first.later(m.epoch) || (d.State == Ongoing) != m.open {
 		b.Fatalf("%v %v, want epoch %d, open %v", d.State, d.Producer, m.epoch, m.open)
 	}
@@ -196,10 +195,10 @@ func TestReorderedMessages(t *testing.T) {
 					}
 					m.deliver(b, p, x, n)
 					if rng.IntN(50) == 0 {
-						b.advance(2 * finishAfter)
+						kit.Advance(2 * finishAfter)
 					}
 					if rng.IntN(100) == 0 {
-						b.advance(timeout + moment)
+						kit.Advance(timeout + moment)
 						if m.open {
 							m.decide(false, true)
 						}
@@ -385,7 +384,7 @@ func TestCrowd(t *testing.T) {
 				if b.store.Err() != nil { // a write's failure may have reached the store after the last repair
 					b.repairStore()
 				}
-				b.advance(2*timeout + 2*kafka.StorageBackoff.Longest)
+				kit.Advance(2*timeout + 2*kafka.StorageBackoff.Longest)
 				got := b.agrees()
 				n := 0
 				for v, o := range got {

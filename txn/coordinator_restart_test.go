@@ -103,14 +103,14 @@ var scripts = []script{
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p1, p2)
 		s.txn(p, "t3", 3, true, p0, p2)
-		s.b.advance(2 * finishAfter)
+		kit.Advance(2 * finishAfter)
 	}},
 	{"of a remote producer", func(s *play) {
 		p := s.began(s.b.remote("f"))
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p2)
 		s.write(p, "t3", p1, p2)
-		s.b.advance(timeout + 2*finishAfter)
+		kit.Advance(timeout + 2*finishAfter)
 	}},
 	{"of one that keeps its epoch", func(s *play) {
 		p := s.began(s.b.remote("f").keepingEpoch())
@@ -199,14 +199,13 @@ func bubbleOf(t *testing.T, im image, fn func(b *fixture)) {
 func (b *fixture) recovers(im image) {
 	b.Helper()
 	remote := map[string]Description{}
-	ds, err := b.c.List()
-	kit.Check(b, err)
+	ds := kit.Must(b.c.List())(b)
 	for _, d := range ds {
 		if d.State == Ongoing {
 			remote[d.ID] = d
 		}
 	}
-	b.advance(2 * finishAfter)
+	kit.Advance(2 * finishAfter)
 	for p := range b.logs.logs {
 		b.logs.at(p, func(l *fakeLog) {
 			for _, prod := range l.openTxns() {
@@ -224,7 +223,7 @@ func (b *fixture) recovers(im image) {
 		p.now = d.Producer
 		kit.Check(b, p.add(p0))
 	}
-	b.advance(timeout + 2*finishAfter)
+	kit.Advance(timeout + 2*finishAfter)
 	outcomes := b.agrees()
 	newest := int64(-1)
 	for v, o := range outcomes {
@@ -295,7 +294,7 @@ func TestManyAreFinished(t *testing.T) {
 				t.Fatalf("%s is %s", v, o)
 			}
 		}
-		b.advance(2 * finishAfter)
+		kit.Advance(2 * finishAfter)
 		b.wantState("x999", CompleteCommit, Producer{999, 1})
 	})
 	took = time.Since(began)
@@ -321,11 +320,11 @@ func TestDecidedIsMarkedLater(t *testing.T) {
 		b.load()
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.Recover()
-		b.advance(time.Minute)
+		kit.Advance(time.Minute)
 		b.wantOutcome("a", open, p0, p1)
-		is(b, p.add(p0), kafka.ErrConcurrentTxns)
+		kit.Is(b, p.add(p0), kafka.ErrConcurrentTxns)
 		b.logs.setHook(nil)
-		b.advance(kafka.StorageBackoff.Longest)
+		kit.Advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", committed, p0, p1)
 	})
 }
@@ -367,10 +366,10 @@ func TestStopOftenAtRandom(t *testing.T) {
 						end(p, false)
 					case 1: // it stays open
 					case 2:
-						b.advance(timeout + moment)
+						kit.Advance(timeout + moment)
 						for _, p := range ps {
 							if len(writes[p]) > 0 {
-								is(b, p.end(true), kafka.ErrTxnAborted)
+								kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 								end(p, false)
 							}
 						}
@@ -379,7 +378,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 					}
 				}
 				b.restart(losses[rng.IntN(len(losses))])
-				b.advance(2*finishAfter + timeout)
+				kit.Advance(2*finishAfter + timeout)
 				got := b.agrees()
 				for v, o := range told {
 					if got[v] != o && (o == committed || got[v] != "") {

@@ -42,12 +42,12 @@ func TestInit(t *testing.T) {
 		b.wantMarkers(p0, old.now.later(1).String()+" commit=false")
 		b.wantOffset("g", p2, -1)
 		b.wantPending("g", p2, "")
-		is(b, b.logs.append(p0, old.now, "late"), kafka.ErrFenced)
-		is(b, old.add(p0), kafka.ErrFenced)
-		is(b, old.offset("g", p2, 8), kafka.ErrFenced)
-		is(b, old.end(true), kafka.ErrFenced)
-		is(b, old.end(false), kafka.ErrFenced)
-		is(b, old.leave(), kafka.ErrFenced)
+		kit.Is(b, b.logs.append(p0, old.now, "late"), kafka.ErrFenced)
+		kit.Is(b, old.add(p0), kafka.ErrFenced)
+		kit.Is(b, old.offset("g", p2, 8), kafka.ErrFenced)
+		kit.Is(b, old.end(true), kafka.ErrFenced)
+		kit.Is(b, old.end(false), kafka.ErrFenced)
+		kit.Is(b, old.leave(), kafka.ErrFenced)
 		b.wantState("x", Empty, p.now)
 		p.wrote("b", p0)
 		p.commit()
@@ -74,9 +74,9 @@ func TestInitOfAResumingProducer(t *testing.T) {
 		if p.now != first.later(2) {
 			b.Fatalf("%v", p.now)
 		}
-		is(b, p.initAs(&first), kafka.ErrFenced)
-		is(b, p.initAs(&Producer{first.ID + 1, first.Epoch}), kafka.ErrFenced)
-		is(b, p.initAs(&Producer{first.ID, first.Epoch + 9}), kafka.ErrFenced)
+		kit.Is(b, p.initAs(&first), kafka.ErrFenced)
+		kit.Is(b, p.initAs(&Producer{first.ID + 1, first.Epoch}), kafka.ErrFenced)
+		kit.Is(b, p.initAs(&Producer{first.ID, first.Epoch + 9}), kafka.ErrFenced)
 	})
 }
 
@@ -99,7 +99,7 @@ func TestInitOfAProducerThatMissedTheEnd(t *testing.T) {
 		p.wrote("b", p0)
 		p.commit()
 		b.wantOutcome("b", committed, p0)
-		is(b, p.initAs(&old), kafka.ErrFenced)
+		kit.Is(b, p.initAs(&old), kafka.ErrFenced)
 	})
 }
 
@@ -127,10 +127,10 @@ func TestInitTimeouts(t *testing.T) {
 		} {
 			p := b.local(d.String())
 			p.timeout = d
-			is(b, p.init(), want)
+			kit.Is(b, p.init(), want)
 			_, err := b.c.Describe(p.id)
 			if want != nil {
-				is(b, err, kafka.ErrUnknownTxnID)
+				kit.Is(b, err, kafka.ErrUnknownTxnID)
 			}
 		}
 		p := b.local("default")
@@ -139,7 +139,7 @@ func TestInitTimeouts(t *testing.T) {
 		if d, err := b.c.Describe("default"); err != nil || d.Timeout != DefaultTimeout {
 			b.Fatal(d, err)
 		}
-		is(b, b.local("").init(), kafka.ErrUnknownTxnID)
+		kit.Is(b, b.local("").init(), kafka.ErrUnknownTxnID)
 	})
 }
 
@@ -150,22 +150,22 @@ func TestStrangers(t *testing.T) {
 		ghost := b.local("unknown")
 		ghost.now = other.now
 		for range 2 { // the first call leaves nothing
-			is(b, ghost.add(p0), kafka.ErrUnknownTxnID)
-			is(b, ghost.add(p0), kafka.ErrProducerIDMapping)
-			is(b, ghost.offset("g", p2, 1), kafka.ErrUnknownTxnID)
-			is(b, ghost.end(true), kafka.ErrUnknownTxnID)
-			is(b, ghost.leave(), kafka.ErrUnknownTxnID)
+			kit.Is(b, ghost.add(p0), kafka.ErrUnknownTxnID)
+			kit.Is(b, ghost.add(p0), kafka.ErrProducerIDMapping)
+			kit.Is(b, ghost.offset("g", p2, 1), kafka.ErrUnknownTxnID)
+			kit.Is(b, ghost.end(true), kafka.ErrUnknownTxnID)
+			kit.Is(b, ghost.leave(), kafka.ErrUnknownTxnID)
 		}
 		p.mustInit()
 		p.wrote("a", p0)
 		for _, prod := range []Producer{other.now, p.now.later(1), p.now.later(-1), {p.now.ID + 5, p.now.Epoch}, {-1, -1}} {
 			q := *p
 			q.now = prod
-			is(b, q.add(p1), kafka.ErrFenced)
-			is(b, q.offset("g", p2, 1), kafka.ErrFenced)
-			is(b, q.end(true), kafka.ErrFenced)
-			is(b, q.end(false), kafka.ErrFenced)
-			is(b, q.leave(), kafka.ErrFenced)
+			kit.Is(b, q.add(p1), kafka.ErrFenced)
+			kit.Is(b, q.offset("g", p2, 1), kafka.ErrFenced)
+			kit.Is(b, q.end(true), kafka.ErrFenced)
+			kit.Is(b, q.end(false), kafka.ErrFenced)
+			kit.Is(b, q.leave(), kafka.ErrFenced)
 		}
 		b.wantState("x", Ongoing, p.now)
 		b.wantPending("g", p2, "")
@@ -208,12 +208,11 @@ func TestEpochsRunOut(t *testing.T) {
 			if p.now.ID == old.ID || p.now.Epoch != 0 {
 				b.Fatalf("%v after %v", p.now, old)
 			}
-			next, err := p.endAs(old, commit)
-			kit.Check(b, err)
+			next := kit.Must(p.endAs(old, commit))(b)
 			if next != p.now {
 				b.Fatalf("%v, the answer was %v", next, p.now)
 			}
-			is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
+			kit.Is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
 			stale := *p
 			stale.now = old
 			if stale.add(p0) == nil {
@@ -226,7 +225,7 @@ func TestEpochsRunOut(t *testing.T) {
 			b.wantOutcome("a", map[bool]outcome{true: committed, false: aborted}[commit], p0, p1)
 			b.wantOffset("g", p2, map[bool]int64{true: 7, false: -1}[commit])
 			p.mustInit()
-			is(b, p.initAs(&old), kafka.ErrFenced)
+			kit.Is(b, p.initAs(&old), kafka.ErrFenced)
 		})
 	}
 }
@@ -235,7 +234,7 @@ func TestEpochsRunOut(t *testing.T) {
 // the markers are written.
 func TestEpochsRunOutOtherwise(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
-		"timeout": func(p *producer) { p.b.advance(timeout + moment); p.abort() },
+		"timeout": func(p *producer) { kit.Advance(timeout + moment); p.abort() },
 		"init":    func(p *producer) { p.mustInit() },
 		"restart": func(p *producer) {
 			p.b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
@@ -259,7 +258,7 @@ func TestEpochsRunOutOtherwise(t *testing.T) {
 				if p.now.ID == old.ID {
 					b.Fatalf("%v after %v", p.now, old)
 				}
-				is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
+				kit.Is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
 			})
 		})
 	}
@@ -290,9 +289,9 @@ func TestLeave(t *testing.T) {
 		b.logs.setHook(nil)
 		q := *p
 		if err := p.leave(); err != nil { // its epoch is not current any more
-			is(b, err, kafka.ErrTxnAborted)
+			kit.Is(b, err, kafka.ErrTxnAborted)
 		}
-		b.advance(kafka.StorageBackoff.Longest)
+		kit.Advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", aborted, p0)
 		p.mustInit()
 		if p.now.Epoch <= q.now.Epoch {
@@ -300,7 +299,7 @@ func TestLeave(t *testing.T) {
 		}
 		kit.Check(b, p.leave())
 		kit.Check(b, p.leave())
-		is(b, q.leave(), kafka.ErrFenced)
+		kit.Is(b, q.leave(), kafka.ErrFenced)
 		p.wrote("b", p0)
 		p.commit()
 	})
@@ -346,14 +345,14 @@ func TestClose(t *testing.T) {
 		b.wantOutcome("n", aborted, p0)
 		b.wantOutcome("f", open, p0, p1)
 		for _, p := range []*producer{n, f, d} {
-			is(b, p.add(p0), kafka.ErrClosed)
-			is(b, p.offset("g", p2, 1), kafka.ErrClosed)
-			is(b, p.end(true), kafka.ErrClosed)
-			is(b, p.leave(), kafka.ErrClosed)
-			is(b, p.init(), kafka.ErrClosed)
+			kit.Is(b, p.add(p0), kafka.ErrClosed)
+			kit.Is(b, p.offset("g", p2, 1), kafka.ErrClosed)
+			kit.Is(b, p.end(true), kafka.ErrClosed)
+			kit.Is(b, p.leave(), kafka.ErrClosed)
+			kit.Is(b, p.init(), kafka.ErrClosed)
 		}
 		b.c.Close(bg)
-		b.advance(time.Hour)
+		kit.Advance(time.Hour)
 		b.wantOutcome("f", open, p0, p1)
 		states := map[string]State{}
 		kit.Check(b, b.store.Txns(func(id string, r meta.Txn) error {

@@ -24,7 +24,7 @@ var hows = []writeOutcome{{"lost", failing, false}, {"kept", failSync, true}}
 // failNextWrite makes the next store write fail. The write may still be there after the repair.
 func (b *fixture) failNextWrite(h writeOutcome, write func() error) {
 	b.Helper()
-	b.advance(0) // keep the failure away from the store's background work
+	kit.Advance(0) // keep the failure away from the store's background work
 	b.disk.Inject(h.rule)
 	if err := write(); !errors.Is(err, kafka.ErrOutcomeUnknown) || !errors.Is(err, kafka.ErrMetaFailed) {
 		b.Fatal(err)
@@ -53,12 +53,12 @@ func TestCommitInDoubt(t *testing.T) {
 				p.offsets("g", p2, 7)
 				old := p.now
 				b.failNextWrite(h, func() error { return p.end(true) })
-				b.advance(time.Second)
+				kit.Advance(time.Second)
 				b.wantOutcome("a", open, p0, p1)
 				b.wantPending("g", p2, "x")
-				is(b, p.end(true), kafka.ErrMetaFailed)
-				is(b, p.end(false), kafka.ErrMetaFailed)
-				is(b, p.add(p2), kafka.ErrMetaFailed)
+				kit.Is(b, p.end(true), kafka.ErrMetaFailed)
+				kit.Is(b, p.end(false), kafka.ErrMetaFailed)
+				kit.Is(b, p.add(p2), kafka.ErrMetaFailed)
 				b.wantMarkers(p0)
 				b.repairStore()
 				want := aborted
@@ -72,19 +72,19 @@ func TestCommitInDoubt(t *testing.T) {
 				case "abort":
 					err := p.end(false)
 					if h.landed {
-						is(b, err, kafka.ErrInvalidTxnState)
+						kit.Is(b, err, kafka.ErrInvalidTxnState)
 					} else {
 						kit.Check(b, err)
 					}
 				case "nothing":
-					b.advance(timeout) // it is resolved or aborted
+					kit.Advance(timeout) // it is resolved or aborted
 				case "begin":
 					err := p.add(p2)
 					switch {
 					case !h.landed || p.keep:
 						kit.Check(b, err)
 					default:
-						is(b, err, kafka.ErrFenced)
+						kit.Is(b, err, kafka.ErrFenced)
 					}
 					if !h.landed {
 						p.abort()
@@ -99,7 +99,7 @@ func TestCommitInDoubt(t *testing.T) {
 						b.wantOutcome("a", aborted, p0, p1)
 					}
 				}
-				b.advance(2 * finishAfter)
+				kit.Advance(2 * finishAfter)
 				b.wantOutcome("a", want, p0, p1)
 				b.wantPending("g", p2, "")
 				b.wantOffset("g", p2, map[outcome]int64{committed: 7, aborted: -1}[want])
@@ -139,18 +139,18 @@ func TestFirstInitInDoubt(t *testing.T) {
 		other := b.local("other").mustInit() // the first of all producer ids
 		b.failNextWrite(h, p.init)
 		ghost := *p
-		is(b, ghost.add(p0), kafka.ErrMetaFailed)
+		kit.Is(b, ghost.add(p0), kafka.ErrMetaFailed)
 		b.repairStore()
 		for _, prod := range []Producer{{}, other.now, {-1, -1}} {
 			ghost.now = prod
 			err := ghost.add(p0)
 			if !h.landed {
-				is(b, err, kafka.ErrUnknownTxnID)
-				is(b, ghost.end(true), kafka.ErrUnknownTxnID)
+				kit.Is(b, err, kafka.ErrUnknownTxnID)
+				kit.Is(b, ghost.end(true), kafka.ErrUnknownTxnID)
 				_, err := b.c.Describe("x")
-				is(b, err, kafka.ErrUnknownTxnID)
+				kit.Is(b, err, kafka.ErrUnknownTxnID)
 			} else {
-				is(b, err, kafka.ErrFenced)
+				kit.Is(b, err, kafka.ErrFenced)
 			}
 		}
 		other.wrote("o", p1)
@@ -201,13 +201,13 @@ func TestPartitionsInDoubt(t *testing.T) {
 		p.mustInit()
 		p.wrote("a", p0)
 		b.failNextWrite(h, func() error { return p.add(p1) })
-		is(b, p.add(p1), kafka.ErrMetaFailed)
+		kit.Is(b, p.add(p1), kafka.ErrMetaFailed)
 		b.repairStore()
 		p.wrote("a", p1)
 		b.restart(inOrder)
 		b.wantOutcome("a", open, p0, p1)
 		p.commit()
-		b.advance(2 * finishAfter)
+		kit.Advance(2 * finishAfter)
 		b.wantOutcome("a", committed, p0, p1)
 	})
 }
@@ -221,7 +221,7 @@ func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 		p.commit()
 		before, _, err := b.store.Txn("x")
 		kit.Check(b, err)
-		b.advance(2 * finishAfter)
+		kit.Advance(2 * finishAfter)
 		b.wantState("x", CompleteCommit, p.now)
 		p.offsets("g", p2, 7)
 		b.failNextWrite(hows[0], func() error { return p.end(true) })
@@ -265,7 +265,7 @@ func TestEachOperationFails(t *testing.T) {
 					if !told && b.markersOf(value) != "" {
 						b.Fatalf("operation %d: %s: %v", n, b.markersOf(value), err)
 					}
-					b.advance(5 * time.Second)
+					kit.Advance(5 * time.Second)
 					b.disk.Inject(nil)
 					if b.store.Err() != nil {
 						b.repairStore()
@@ -273,7 +273,7 @@ func TestEachOperationFails(t *testing.T) {
 					if err := p.end(true); err == nil {
 						told = true
 					}
-					b.advance(timeout + 2*finishAfter)
+					kit.Advance(timeout + 2*finishAfter)
 					outcomes := b.agrees()
 					got := outcomes[value]
 					if got == open || told && got == aborted {

@@ -131,7 +131,7 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 				tr := b.trace()
 				took := func(what, want string) {
 					b.Helper()
-					b.advance(0)
+					kit.Advance(0)
 					if got := tr.took(); got != want {
 						b.Errorf("%s:\n%s\nwant:\n%s", what, got, want)
 					}
@@ -145,7 +145,7 @@ mark p1 producer 0 epoch 1 commit=false as 2`,
 				took("the next", tc.begin2)
 				p.abort()
 				took("abort", tc.abort)
-				b.advance(finishAfter)
+				kit.Advance(finishAfter)
 				took("finish", tc.finish)
 				b.disk.OnOp(nil)
 			})
@@ -163,20 +163,20 @@ func TestNoMarkerBeforeData(t *testing.T) {
 			b.logs.hold(last)
 			done := make(chan error)
 			go func() { done <- p.end(true) }()
-			b.advance(timeout / 2)
+			kit.Advance(timeout / 2)
 			before, _, err := b.store.Txn("x")
 			kit.Check(b, err)
 			if State(before.State).prepared() {
 				b.Fatal("decided")
 			}
 			b.logs.fail(last, 0)
-			is(b, <-done, kafka.ErrTxnAborted)
+			kit.Is(b, <-done, kafka.ErrTxnAborted)
 			b.logs.reopen(b.c, last, b.epoch)
 			b.wantOffset("g", p2, -1)
 			for _, x := range []meta.PartitionID{p0, p1, p2} {
 				b.wantMarkers(x)
 			}
-			b.advance(timeout)
+			kit.Advance(timeout)
 			for v, o := range b.agrees() {
 				if o != aborted {
 					b.Fatal(v, o)
@@ -199,8 +199,7 @@ func TestDecisionIsDurableBeforeMarkers(t *testing.T) {
 					return nil
 				}
 				marks++
-				s, err := meta.Open(meta.Options{FS: b.disk.Cut(vfs.Cut{}), Dir: "/meta"})
-				kit.Check(b, err)
+				s := kit.Must(meta.Open(meta.Options{FS: b.disk.Cut(vfs.Cut{}), Dir: "/meta"}))(b)
 				defer s.Close()
 				r, _, err := s.Txn("x")
 				kit.Check(b, err)
@@ -239,7 +238,7 @@ func TestEnd(t *testing.T) {
 				b.Fatalf("%v after %v", p.now, old)
 			}
 			for _, wait := range []time.Duration{0, time.Hour} { // also when it is finished
-				b.advance(wait)
+				kit.Advance(wait)
 				for range 2 {
 					next, err := p.endAs(old, commit)
 					kit.Check(b, err)
@@ -249,9 +248,9 @@ func TestEnd(t *testing.T) {
 					_, err = p.endAs(old, !commit)
 					kind := kafka.ErrInvalidTxnState
 					if commit || p.keep {
-						is(b, err, kind)
+						kit.Is(b, err, kind)
 					} else {
-						is(b, err, kafka.ErrTxnAborted) // what a commit is told of a transaction that was aborted
+						kit.Is(b, err, kafka.ErrTxnAborted) // what a commit is told of a transaction that was aborted
 					}
 				}
 			}
@@ -272,7 +271,7 @@ func (p *producer) endsNothing(commit bool) {
 	p.b.Helper()
 	next, err := p.endAs(p.now, commit)
 	if commit || p.keep {
-		is(p.b, err, kafka.ErrInvalidTxnState)
+		kit.Is(p.b, err, kafka.ErrInvalidTxnState)
 		return
 	}
 	kit.Check(p.b, err)
@@ -322,11 +321,11 @@ func TestEndComesLate(t *testing.T) {
 				case first == late && (err != nil || next != p.now):
 					b.Fatal(next, err)
 				case first && !late:
-					is(b, err, kafka.ErrInvalidTxnState)
+					kit.Is(b, err, kafka.ErrInvalidTxnState)
 				case !first && late:
-					is(b, err, kafka.ErrTxnAborted)
+					kit.Is(b, err, kafka.ErrTxnAborted)
 				}
-				is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
+				kit.Is(b, b.logs.append(p0, old, "late"), kafka.ErrFenced)
 				q := *p
 				q.now = old
 				if q.add(p2) == nil || q.offset("g", p2, 9) == nil {
@@ -365,7 +364,7 @@ func TestCommitIsCancelled(t *testing.T) {
 		ctx, cancel := context.WithTimeout(bg, time.Second)
 		defer cancel()
 		_, err := b.c.End(ctx, EndRequest{ID: "x", Producer: p.now, Commit: true, KeepEpoch: p.keep})
-		is(b, err, context.DeadlineExceeded)
+		kit.Is(b, err, context.DeadlineExceeded)
 		b.wantState("x", Ongoing, p.now)
 		b.wantMarkers(p0)
 		letGo()
@@ -383,14 +382,14 @@ func TestLogWasReopened(t *testing.T) {
 			p.wrote("a", p0, p1)
 			b.logs.fail(p0, 0)
 			if asked {
-				is(b, p.end(true), kafka.ErrTxnAborted)
+				kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 			}
 			b.logs.reopen(b.c, p0, b.epoch)
 			for range 2 {
 				kit.Check(b, p.add(p0))
-				is(b, p.end(true), kafka.ErrTxnAborted)
+				kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 			}
-			b.advance(time.Second)
+			kit.Advance(time.Second)
 			b.wantMarkers(p1)
 			p.abort()
 			b.wantOutcome("a", aborted, p1)
@@ -412,9 +411,9 @@ func TestCommitIsNotTriedAgain(t *testing.T) {
 			}
 			return nil
 		})
-		is(b, p.end(true), kafka.ErrTxnAborted)
+		kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 		b.logs.setHook(nil)
-		is(b, p.end(true), kafka.ErrTxnAborted)
+		kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 		p.abort()
 		b.wantOutcome("a", aborted, p0, p1)
 		p.wrote("b", p0)
@@ -437,7 +436,7 @@ func TestLogWasReopenedSinceTheRestart(t *testing.T) {
 			}
 			b.logs.fail(p0, 0)
 			b.logs.reopen(b.c, p0, b.epoch)
-			is(b, p.end(true), kafka.ErrTxnAborted)
+			kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 			p.abort()
 			b.wantOutcome("a", aborted, p1)
 		})

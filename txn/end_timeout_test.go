@@ -16,16 +16,16 @@ import (
 func TestTimeout(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
-		b.advance(time.Hour) // only an open transaction can time out
+		kit.Advance(time.Hour) // only an open transaction can time out
 		p.wrote("a", p0)
-		b.advance(timeout / 2)
+		kit.Advance(timeout / 2)
 		p.wrote("a", p0, p1)
 		p.offsets("g", p2, 7)
-		b.advance(timeout/2 - moment)
+		kit.Advance(timeout/2 - moment)
 		b.wantState("x", Ongoing, p.now)
 		b.wantOutcome("a", open, p0, p1)
 		b.wantPending("g", p2, "x")
-		b.advance(2 * moment)
+		kit.Advance(2 * moment)
 		b.wantState("x", PrepareAbort, p.now.later(1))
 		b.wantOutcome("a", aborted, p0, p1)
 		b.wantPending("g", p2, "")
@@ -33,13 +33,13 @@ func TestTimeout(t *testing.T) {
 		if n := b.decided.Load(); n != 1 {
 			b.Fatalf("offset waiters were woken %d times", n)
 		}
-		is(b, b.logs.append(p0, p.now, "late"), kafka.ErrFenced)
+		kit.Is(b, b.logs.append(p0, p.now, "late"), kafka.ErrFenced)
 		old := p.now
 		for _, wait := range []time.Duration{0, 2 * finishAfter} {
-			b.advance(wait)
-			is(b, p.add(p2), kafka.ErrTxnAborted)
-			is(b, p.offset("g", p2, 7), kafka.ErrTxnAborted)
-			is(b, p.end(true), kafka.ErrTxnAborted)
+			kit.Advance(wait)
+			kit.Is(b, p.add(p2), kafka.ErrTxnAborted)
+			kit.Is(b, p.offset("g", p2, 7), kafka.ErrTxnAborted)
+			kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 			b.wantMarkers(p2)
 		}
 		b.wantState("x", CompleteAbort, old.later(1))
@@ -49,11 +49,11 @@ func TestTimeout(t *testing.T) {
 		}
 		p.wrote("b", p0, p1)
 		p.offsets("g", p2, 8)
-		b.advance(timeout - moment)
+		kit.Advance(timeout - moment)
 		p.commit()
 		b.wantOutcome("b", committed, p0, p1)
 		b.wantOffset("g", p2, 8)
-		b.advance(2 * timeout)
+		kit.Advance(2 * timeout)
 		b.wantState("x", CompleteCommit, p.now)
 	})
 }
@@ -64,16 +64,16 @@ func TestTimeoutOfTheNext(t *testing.T) {
 		p.mustInit()
 		for i := range 4 {
 			p.wrote("a", p0)
-			b.advance(timeout - moment)
+			kit.Advance(timeout - moment)
 			b.wantState("x", Ongoing, p.now)
 			kit.Check(b, p.end(i%2 == 0))
 		}
 		p.timeout = time.Second
 		p.mustInit()
 		p.wrote("b", p0)
-		b.advance(time.Second - moment)
+		kit.Advance(time.Second - moment)
 		b.wantState("x", Ongoing, p.now)
-		b.advance(2 * moment)
+		kit.Advance(2 * moment)
 		b.wantOutcome("b", aborted, p0)
 	})
 }
@@ -87,26 +87,26 @@ func TestTimeoutWhileACommitWaits(t *testing.T) {
 		letGo := b.logs.hold(p1)
 		done := make(chan error)
 		go func() { done <- p.end(true) }()
-		b.advance(timeout - moment)
+		kit.Advance(timeout - moment)
 		b.wantOutcome("a", open, p0, p1)
 		letGo()
 		kit.Check(b, <-done)
 		b.wantOutcome("a", committed, p0, p1)
-		b.advance(2 * finishAfter)
+		kit.Advance(2 * finishAfter)
 		p.wrote("b", p0, p1)
 		old := p.now
 		letGo = b.logs.hold(p1)
 		go func() { done <- p.end(true) }()
-		b.advance(timeout + 2*moment)
+		kit.Advance(timeout + 2*moment)
 		err := <-done
-		is(b, err, kafka.ErrTimeout)
+		kit.Is(b, err, kafka.ErrTimeout)
 		if errors.Is(err, context.Canceled) {
 			b.Fatal(err) // no context was cancelled
 		}
 		b.wantOutcome("b", aborted, p0, p1)
 		b.wantState("x", PrepareAbort, old.later(1))
 		letGo()
-		is(b, p.end(true), kafka.ErrTxnAborted)
+		kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 		p.abort()
 		p.wrote("c", p0, p1)
 		p.commit()
@@ -125,15 +125,15 @@ func TestTimeoutRacesEnd(t *testing.T) {
 				p.wrote(value, p0, p1)
 				time.Sleep(timeout + moment/2*time.Duration(i%3-1))
 				err := p.end(true)
-				b.advance(0)
+				kit.Advance(0)
 				saw[err == nil]++
 				if err == nil {
 					b.wantOutcome(value, committed, p0, p1)
 				} else {
 					if !errors.Is(err, kafka.ErrTimeout) {
-						is(b, err, kafka.ErrTxnAborted)
+						kit.Is(b, err, kafka.ErrTxnAborted)
 					}
-					b.advance(moment)
+					kit.Advance(moment)
 					b.wantOutcome(value, aborted, p0, p1)
 					p.abort()
 				}
@@ -157,10 +157,10 @@ func TestTimeoutWhileTheStoreIsDown(t *testing.T) {
 			p.mustInit()
 			p.wrote("a", p0, p1)
 			p.offsets("g", p2, 7)
-			b.advance(timeout / 2)
+			kit.Advance(timeout / 2)
 			b.failStore()
-			is(b, p.end(true), kafka.ErrMetaFailed)
-			b.advance(time.Hour)
+			kit.Is(b, p.end(true), kafka.ErrMetaFailed)
+			kit.Advance(time.Hour)
 			b.wantOutcome("a", open, p0, p1)
 			b.wantPending("g", p2, "x")
 			b.repairStore()
@@ -168,11 +168,11 @@ func TestTimeoutWhileTheStoreIsDown(t *testing.T) {
 			if commits && p.end(true) == nil {
 				want = committed
 			}
-			b.advance(2 * time.Second)
+			kit.Advance(2 * time.Second)
 			b.wantOutcome("a", want, p0, p1)
 			b.wantPending("g", p2, "")
 			if want == aborted {
-				is(b, p.end(true), kafka.ErrTxnAborted)
+				kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 				p.abort()
 			}
 			p.wrote("b", p0)
@@ -186,14 +186,14 @@ func TestTimeoutIsLongerThanTheStoresFailure(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
 		p.mustInit()
 		p.wrote("a", p0)
-		b.advance(timeout / 4)
+		kit.Advance(timeout / 4)
 		b.failStore()
-		is(b, p.end(true), kafka.ErrMetaFailed)
-		b.advance(timeout / 4)
+		kit.Is(b, p.end(true), kafka.ErrMetaFailed)
+		kit.Advance(timeout / 4)
 		b.repairStore()
-		b.advance(timeout/2 - moment)
+		kit.Advance(timeout/2 - moment)
 		b.wantState("x", Ongoing, p.now)
-		b.advance(2 * moment)
+		kit.Advance(2 * moment)
 		b.wantOutcome("a", aborted, p0)
 	})
 }
@@ -206,10 +206,10 @@ func TestTimeoutBehindAMarker(t *testing.T) {
 		p.commit()
 		letGo := b.logs.hold(p0)
 		p.wrote("b", p1)
-		b.advance(timeout + 3*finishAfter)
+		kit.Advance(timeout + 3*finishAfter)
 		b.wantOutcome("b", aborted, p1)
 		letGo()
-		b.advance(kafka.StorageBackoff.Longest)
+		kit.Advance(kafka.StorageBackoff.Longest)
 		b.wantOutcome("a", committed, p0)
 	})
 }
@@ -226,10 +226,10 @@ func TestTimeoutCannotBeMarked(t *testing.T) {
 			}
 			return nil
 		})
-		b.advance(timeout + moment)
-		is(b, p.end(true), kafka.ErrTxnAborted)
+		kit.Advance(timeout + moment)
+		kit.Is(b, p.end(true), kafka.ErrTxnAborted)
 		p.abort()
-		is(b, p.add(p0), kafka.ErrConcurrentTxns)
+		kit.Is(b, p.add(p0), kafka.ErrConcurrentTxns)
 		b.logs.setHook(nil)
 		p.wrote("b", p0)
 		b.wantOutcome("a", aborted, p0, p1)

@@ -2,7 +2,6 @@ package txn
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -26,14 +25,6 @@ import (
 func interleavings() int { return kit.Rounds(1000, 10_000) }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// is requires a kind of error, nil for none.
-func is(t testing.TB, err, kind error) {
-	t.Helper()
-	if kind == nil && err != nil || kind != nil && !errors.Is(err, kind) {
-		t.Fatalf("%v, want %v", err, kind)
-	}
-}
 
 const (
 	timeout = 10 * time.Second // the producers' default
@@ -170,12 +161,6 @@ func (b *fixture) restart(how loss) {
 	b.start()
 }
 
-// advance advances virtual time.
-func (b *fixture) advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
 // failing is a rule under which nothing can be written.
 func failing(op vfs.Op) error {
 	if op.Kind == vfs.OpRead || op.Kind == vfs.OpWindow {
@@ -185,12 +170,7 @@ func failing(op vfs.Op) error {
 }
 
 // failSync is a rule under which writes succeed and syncs fail.
-func failSync(op vfs.Op) error {
-	if op.Kind == vfs.OpSync {
-		return syscall.EIO
-	}
-	return nil
-}
+var failSync = vfs.Failing(vfs.OpSync, "", syscall.EIO)
 
 // failStore makes disk writes fail and lets the store notice.
 func (b *fixture) failStore() {
@@ -198,7 +178,7 @@ func (b *fixture) failStore() {
 	b.disk.Inject(failing)
 	batch := b.store.NewBatch()
 	batch.DeleteGroup("another")
-	is(b, batch.Commit(true), kafka.ErrMetaFailed)
+	kit.Is(b, batch.Commit(true), kafka.ErrMetaFailed)
 }
 
 // repairStore makes the disk and the store work again.
@@ -316,8 +296,7 @@ func (p Producer) later(n int16) Producer { return Producer{p.ID, p.Epoch + n} }
 func (b *fixture) wantState(id string, s State, now Producer) {
 	b.Helper()
 	synctest.Wait()
-	d, err := b.c.Describe(id)
-	kit.Check(b, err)
+	d := kit.Must(b.c.Describe(id))(b)
 	if d.State != s || d.Producer != now {
 		b.Fatalf("%s: %v %v, want %v %v", id, d.State, d.Producer, s, now)
 	}

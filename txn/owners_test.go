@@ -22,7 +22,7 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"commit":       (*producer).commit,
 		"abort":        (*producer).abort,
-		"timeout":      func(p *producer) { p.b.advance(timeout) },
+		"timeout":      func(p *producer) { kit.Advance(timeout) },
 		"leave":        func(p *producer) { kit.Check(p.b, p.leave()) },
 		"new instance": func(p *producer) { p.mustInit() },
 		"commit and new instance": func(p *producer) {
@@ -32,7 +32,7 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 		"commit and Init of unknown outcome": func(p *producer) {
 			p.commit()
 			p.b.disk.Inject(failSync)
-			is(p.b, p.init(), kafka.ErrOutcomeUnknown)
+			kit.Is(p.b, p.init(), kafka.ErrOutcomeUnknown)
 			p.b.repairStore()
 		},
 		"commit and restart": func(p *producer) {
@@ -48,7 +48,7 @@ func TestFinishedTransactionLeavesNoOwner(t *testing.T) {
 					b.Fatalf("producer ids %v have an owner, want only %d", ids, p.now.ID)
 				}
 				end(p)
-				b.advance(2 * finishAfter)
+				kit.Advance(2 * finishAfter)
 				if ids := b.owners(); len(ids) > 0 {
 					b.Fatalf("all transactions are finished, and producer ids %v still have an owner", ids)
 				}

@@ -50,12 +50,11 @@ func TestOffsets(t *testing.T) {
 func TestOffsetsAreReleased(t *testing.T) {
 	for name, end := range map[string]func(p *producer){
 		"abort":   func(p *producer) { p.abort() },
-		"timeout": func(p *producer) { p.b.advance(timeout + moment) },
+		"timeout": func(p *producer) { kit.Advance(timeout + moment) },
 		"leave":   func(p *producer) { kit.Check(p.b, p.leave()) },
 		"init":    func(p *producer) { p.mustInit() },
 		"operator": func(p *producer) {
-			known, err := p.b.c.Abort(bg, p.now)
-			kit.Check(p.b, err)
+			known := kit.Must(p.b.c.Abort(bg, p.now))(p.b)
 			if !known {
 				p.b.Fatal("unknown")
 			}
@@ -63,7 +62,7 @@ func TestOffsetsAreReleased(t *testing.T) {
 		"commit that cannot be": func(p *producer) {
 			p.b.logs.fail(p0, 1)
 			p.b.logs.reopen(p.b.c, p0, p.b.epoch)
-			is(p.b, p.end(true), kafka.ErrTxnAborted)
+			kit.Is(p.b, p.end(true), kafka.ErrTxnAborted)
 			p.b.wantPending("g", p2, "x")
 			p.abort()
 		},
@@ -74,7 +73,7 @@ func TestOffsetsAreReleased(t *testing.T) {
 				p.wrote("a", p0)
 				p.offsets("g", p2, 7)
 				end(p)
-				b.advance(0)
+				kit.Advance(0)
 				b.wantPending("g", p2, "")
 				b.wantOffset("g", p2, -1)
 				b.wantOutcome("a", aborted, p0)
@@ -100,7 +99,7 @@ func TestOffsetsAreFenced(t *testing.T) {
 				b.wantPending("g", p2, "")
 				return refused
 			})
-		is(b, err, refused)
+		kit.Is(b, err, refused)
 		b.wantPending("g", p2, "")
 		kit.Check(b, b.c.CommitOffsets(bg, "x", p.now, "g", map[meta.PartitionID]meta.Offset{p1: {Offset: 2}},
 			func(_ bool, hold func() error) error {
@@ -174,7 +173,7 @@ func TestOffsetsAfterRestart(t *testing.T) {
 			b.wantOffset("g", p2, -1)
 			p.mustInit()
 			b.wantPending("g", p2, "")
-			b.advance(time.Minute)
+			kit.Advance(time.Minute)
 			b.wantOffset("g", p2, -1)
 		})
 	}
@@ -194,7 +193,7 @@ func TestOffsetsOutliveTheProcess(t *testing.T) {
 				if err := p.end(true); err == nil {
 					b.wantOffset("g", p2, 7)
 				} else {
-					is(b, err, kafka.ErrTxnAborted)
+					kit.Is(b, err, kafka.ErrTxnAborted)
 					p.abort()
 					b.wantOffset("g", p2, -1)
 				}

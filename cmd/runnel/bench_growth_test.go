@@ -162,7 +162,7 @@ func (w *world) measure(t testing.TB, c call) cost {
 		c.prepare(w)
 	}
 	var cpu time.Duration
-	bytes := allocated(func() {
+	bytes := kit.Allocated(func() {
 		before := cpuTime()
 		c.run(w)
 		cpu = cpuTime() - before

@@ -189,7 +189,7 @@ func TestInputTooLong(t *testing.T) {
 		}
 		input := io.MultiReader(strings.NewReader(c.start), io.LimitReader(filler, int64(length)), strings.NewReader(c.last))
 		var err error
-		memory := allocated(func() {
+		memory := kit.Allocated(func() {
 			for r := range c.format.records(input, func(string, ...any) {}) {
 				err = r.err
 			}
@@ -208,7 +208,7 @@ func TestInputTooManyHeaders(t *testing.T) {
 		[]byte(`{"value":"a","headers":[` + strings.Repeat(`{"key":"","value":0},`, headers) + `{"key":"","value":0}]}`),
 	} {
 		var err error
-		memory := allocated(func() { _, err = parseJSONRecord(line, 3*headers) })
+		memory := kit.Allocated(func() { _, err = parseJSONRecord(line, 3*headers) })
 		if !strings.Contains(fmt.Sprint(err), "the headers alone exceed") || memory > uint64(len(line)) {
 			t.Errorf("%.40s: %v, with %d bytes allocated for a line of %d", line, err, memory, len(line))
 		}

@@ -44,7 +44,7 @@ func killAndWipe(t *testing.T, c writerConfig) {
 		writer.await(wordPromised)
 		killAfter(writer, time.Duration(random.IntN(700))*time.Millisecond)
 		history.check(t, c.Round, writer.String())
-		writer.output.Reset()
+		writer.Reset()
 	}
 
 	c.Round = *minioKills

@@ -100,6 +100,6 @@ func TestRemoteStatus(t *testing.T) {
 	store.Inject(func(memstore.Request) memstore.Fault { return memstore.Fault{Err: errors.New("no luck\x1b[2J")} })
 	defer store.Inject(nil)
 	streamtest.Produce(t, eng, "orders", "tea")
-	await(t, "an error of the copy", func() bool { return eng.Metrics().Remote.Err != nil })
+	kit.Await(t, hang, "an error of the copy", func() bool { return eng.Metrics().Remote.Err != nil })
 	f.expect("remote status $DIR", exitError, "\nfailing ", `no luck\x1b[2J`)
 }

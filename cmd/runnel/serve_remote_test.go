@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,25 +31,8 @@ const (
 	monitoring = `metrics are at (\S+)\n`
 )
 
-// poll waits for what another process, or a command with real sockets, brings about. Two minutes count as a hang.
-func poll(isDone func() bool) bool {
-	hang := time.After(2 * time.Minute)
-	for !isDone() {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-hang:
-			return false
-		}
-	}
-	return true
-}
-
-func await(t *testing.T, what string, isDone func() bool) {
-	t.Helper()
-	if !poll(isDone) {
-		t.Fatalf("still waiting for %s", what)
-	}
-}
+// hang is how long another process, or a command with real sockets, may take to bring something about.
+const hang = 2 * time.Minute
 
 // running is a command or a process in the background, with all its output.
 type running struct {
@@ -58,9 +40,7 @@ type running struct {
 	signal func()
 	ended  atomic.Bool
 	status int // valid once it has ended
-
-	mu     sync.Mutex
-	output strings.Builder
+	kit.Log
 }
 
 // start calls run in the background, and signal at the end of the test.
@@ -69,36 +49,29 @@ func (r *running) start(run func() (status int)) {
 		r.status = run()
 		r.ended.Store(true)
 	}()
-	r.t.Cleanup(func() { r.interrupt() })
-}
-
-func (r *running) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.output.Write(b)
-}
-
-func (r *running) String() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.output.String()
+	r.t.Cleanup(func() {
+		if r.t.Failed() {
+			r.t.Logf("the output:\n%s", r)
+		}
+		r.interrupt()
+	})
 }
 
 // await waits until the output matches a pattern, and returns the pattern's last group.
 func (r *running) await(pattern string) string {
 	r.t.Helper()
 	re := regexp.MustCompile(pattern)
-	poll(func() bool { return r.ended.Load() || re.MatchString(r.String()) })
+	kit.Await(r.t, hang, "output that matches "+pattern, func() bool { return r.ended.Load() || re.MatchString(r.String()) })
 	match := re.FindStringSubmatch(r.String())
 	if match == nil {
-		r.t.Fatalf("the output does not match %s:\n%s", pattern, r)
+		r.t.Fatalf("the output does not match %s", pattern)
 	}
 	return match[len(match)-1]
 }
 
 func (r *running) wait() (status int) {
 	r.t.Helper()
-	await(r.t, "the end of the command", r.ended.Load)
+	kit.Await(r.t, hang, "the end of the command", r.ended.Load)
 	return r.status
 }
 
@@ -130,7 +103,7 @@ func (f *fixture) serveRemote(arguments string) *running {
 
 // unusedAddress has a port below those that the system hands out, so that no other test gets it while it is closed.
 func unusedAddress(t *testing.T) (address string) {
-	await(t, "a free port", func() bool {
+	kit.Await(t, hang, "a free port", func() bool {
 		address = fmt.Sprint("127.0.0.1:", 10_000+rand.IntN(10_000))
 		ln, err := net.Listen("tcp", address)
 		return err == nil && ln.Close() == nil
@@ -158,7 +131,7 @@ func TestServeStandsBy(t *testing.T) {
 	client := kit.Must(cluster.Connect(t.Context(), []string{writer.await(listening)}, nil))(t)
 	streamtest.Produce(t, client, "news", "alive")
 	kit.Check(t, client.Close())
-	await(t, "the standby's copy", func() bool {
+	kit.Await(t, hang, "the standby's copy", func() bool {
 		_, err := os.Stat(filepath.Join(f.tmp, "standby", datadir.Topics, "news-0"))
 		return err == nil
 	})
@@ -229,7 +202,7 @@ func TestServeFailsToRelease(t *testing.T) {
 	old := f.serveRemote("$DIR --remote-lease 24h --remote-interval 1h")
 	old.await(listening)
 	// After its first upload it sends nothing, so it learns of the successor only when it closes.
-	await(t, "the first upload", func() bool {
+	kit.Await(t, hang, "the first upload", func() bool {
 		history := kit.Must(replica.List(t.Context(), remote.Dir(storeDir(f.tmp))))(t)
 		return history.Increment > history.Term
 	})

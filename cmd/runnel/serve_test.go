@@ -8,7 +8,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"io"
 	"net"
 	"os"
@@ -66,9 +65,7 @@ func TestServe(t *testing.T) {
 		t.Cleanup(c.Close)
 		return c
 	}
-	if err := client("guess").Ping(ctx); !errors.Is(err, kerr.SaslAuthenticationFailed) {
-		t.Fatalf("with a wrong password: %v", err)
-	}
+	kit.ErrorOf(t, "with a wrong password", client("guess").Ping(ctx), kerr.SaslAuthenticationFailed)
 	kit.Check(t, client("secret").ProduceSync(ctx, &kgo.Record{Topic: "orders", Value: []byte("tea")}).FirstErr())
 	t.Setenv(passwordVariable, "")
 	f.transcript("serve")

@@ -18,8 +18,7 @@ func TestSlowTablePrintsAsItGoes(t *testing.T) {
 		want := "A  B\n"
 		for range 2 {
 			kit.Check(t, table.row(nil, 1, 2))
-			time.Sleep(time.Second)
-			synctest.Wait()
+			kit.Advance(time.Second)
 			want += "1  2\n"
 			kit.Eq(t, "output", got.String(), want)
 		}

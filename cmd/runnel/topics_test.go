@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -136,15 +135,6 @@ func TestTopicsAlterCountsCompactionLag(t *testing.T) {
 	}
 }
 
-// allocated returns the bytes that the process allocates while fn runs.
-func allocated(fn func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	fn()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
-}
-
 // No command takes memory for the unused partitions of a topic, and the error for too many names the limit.
 func TestMillionPartitions(t *testing.T) {
 	for _, m := range []mode{closed, socket} {
@@ -166,7 +156,7 @@ func TestMillionPartitions(t *testing.T) {
 			{"topics delete $DIR --topic t", "", "destroys 2 records"},
 		} {
 			var got string
-			bytes := allocated(func() { got = f.record(c.command, c.stdin) })
+			bytes := kit.Allocated(func() { got = f.record(c.command, c.stdin) })
 			failed := strings.Contains(got, "exit status") != strings.Contains(c.command, "1000001")
 			if failed || !strings.Contains(got, c.want) || bytes > 64<<20 {
 				t.Fatalf("%s, %s: allocated %d MB, want %q in:\n%s", m, c.command, bytes>>20, c.want, got)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
@@ -68,20 +69,13 @@ func TestGolden(t *testing.T) {
 			text := fmt.Sprintf("crc %08x\n%s", b.CRC(), hex.Dump(b))
 			file := filepath.Join("testdata", "golden", v.name+".txt")
 			if *rewrite {
-				if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, os.WriteFile(file, []byte(text), 0o644))
 			}
-			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			want := kit.Must(os.ReadFile(file))(t)
 			if text != string(want) {
 				t.Fatalf("got\n%swant\n%s", text, want)
 			}
-			if err := validate(b); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, validate(b))
 			wantRecords(t, b, v.recs)
 		})
 	}

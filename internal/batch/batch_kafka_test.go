@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // The vectors in testdata/kafka are made by Kafka's Java client; testdata/java/README.md says how.
@@ -22,14 +24,8 @@ var codecs = []Codec{None, Gzip, Snappy, LZ4, Zstd}
 
 func javaVector(t testing.TB, name string) (b Batch, text string) {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("testdata", "kafka", name+".batch"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	says, err := os.ReadFile(filepath.Join("testdata", "kafka", name+".txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	b = kit.Must(os.ReadFile(filepath.Join("testdata", "kafka", name+".batch")))(t)
+	says := kit.Must(os.ReadFile(filepath.Join("testdata", "kafka", name+".txt")))(t)
 	return b, string(says)
 }
 
@@ -54,14 +50,8 @@ func describe(t testing.TB, b Batch) string {
 	}
 	fmt.Fprintf(&s, "\nmax timestamp %d records %d\n", b.MaxTimestamp(), b.Count())
 	var buf []byte
-	plain, err := new(Decompressor).Decompress(b, &buf, maxRecords)
-	if err != nil {
-		t.Fatal(err)
-	}
-	all, err := read(plain, (*Iter).Next)
-	if err != nil {
-		t.Fatal(err)
-	}
+	plain := kit.Must(new(Decompressor).Decompress(b, &buf, maxRecords))(t)
+	all := kit.Must(read(plain, (*Iter).Next))(t)
 	for _, r := range all {
 		fmt.Fprintf(&s, "%d at %d %s %s", r.offset, r.ts, text(r.key), text(r.value))
 		for _, h := range r.headers {
@@ -92,9 +82,7 @@ func TestReadsWhatJavaWrites(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".batch")
 		t.Run(name, func(t *testing.T) {
 			b, want := javaVector(t, name)
-			if err := Check(b); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, Check(b))
 			if got := describe(t, b); got != want {
 				t.Errorf("got\n%swant\n%s", got, want)
 			}
@@ -185,22 +173,16 @@ func TestWriteForJava(t *testing.T) {
 	if *forJava == "" {
 		t.Skip("no -java")
 	}
-	if err := os.MkdirAll(*forJava, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.MkdirAll(*forJava, 0o755))
 	save := func(name string, b Batch) {
 		for ext, content := range map[string][]byte{".batch": b, ".txt": []byte(describe(t, b))} {
-			if err := os.WriteFile(filepath.Join(*forJava, name+ext), content, 0o644); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, os.WriteFile(filepath.Join(*forJava, name+ext), content, 0o644))
 		}
 	}
 	var f Filter
 	filtered := func(b Batch, keep func(r *Record) bool, horizon int64) Batch {
 		out, _, err := f.Apply(b, keep, horizon)
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		return out
 	}
 	for _, c := range codecs {
@@ -229,11 +211,7 @@ func TestWriteForJava(t *testing.T) {
 // packed is b compressed, in fresh memory.
 func packed(t testing.TB, c *Compressor, b Batch) Batch {
 	t.Helper()
-	out, err := c.Compress(nil, b)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
+	return kit.Must(c.Compress(nil, b))(t)
 }
 
 // randomBatch makes a batch of records at random, some long enough for several blocks of any codec.

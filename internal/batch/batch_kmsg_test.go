@@ -18,9 +18,7 @@ import (
 func kmsgRead(t testing.TB, b Batch) []got {
 	t.Helper()
 	var k kmsg.RecordBatch
-	if err := k.ReadFrom(b); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, k.ReadFrom(b))
 	theirs := []any{k.FirstOffset, int(k.Length) + lengthEnd, k.PartitionLeaderEpoch, k.Magic, uint32(k.CRC),
 		k.Attributes, k.LastOffsetDelta,
 		k.FirstTimestamp, k.MaxTimestamp, k.ProducerID, k.ProducerEpoch, k.FirstSequence, k.NumRecords}
@@ -35,9 +33,7 @@ func kmsgRead(t testing.TB, b Batch) []got {
 	for p := k.Records; len(p) > 0; {
 		n, size := binary.Varint(p)
 		var r kmsg.Record
-		if err := r.ReadFrom(p[:size+int(n)]); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, r.ReadFrom(p[:size+int(n)]))
 		p = p[size+int(n):]
 		g := got{k.FirstOffset + int64(r.OffsetDelta), rec{k.FirstTimestamp + r.TimestampDelta64, r.Key, r.Value, nil}}
 		for _, h := range r.Headers {

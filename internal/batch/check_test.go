@@ -6,6 +6,8 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 func put16(at int, v int16) func([]byte) []byte {
@@ -46,9 +48,7 @@ func TestPeek(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := sample()
 			size, err := Peek(c.change(b))
-			if !errors.Is(err, c.want) {
-				t.Fatalf("got %v, want %v", err, c.want)
-			}
+			kit.Is(t, err, c.want)
 			if err == nil && size != len(b) {
 				t.Fatalf("size is %d, want %d", size, len(b))
 			}
@@ -231,9 +231,7 @@ func TestCheckTakesWhatACompactionLeaves(t *testing.T) {
 	put32(posCount, 0)(b)
 	put64(posBaseTimestamp, -1)(b)
 	reseal(b)
-	if err := Check(b); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, Check(b))
 	wantRecords(t, b, nil)
 	if got := Batch(b).LastOffset(); got != 101 {
 		t.Errorf("last offset is %d, want 101", got)

@@ -20,20 +20,6 @@ import (
 // rounds is the number of seeds of the random tests.
 func rounds() int { return kit.Rounds(20, 60) }
 
-// eachSeed runs f with a random source for each seed, and names the seed of a failure.
-func eachSeed(t *testing.T, f func(t *testing.T, rng *rand.Rand)) {
-	for s := kit.SeedOr(1); s < kit.SeedOr(1)+uint64(rounds()) && !t.Failed(); s++ {
-		func() {
-			defer func() {
-				if t.Failed() {
-					t.Logf("seed %d: repeat with -seed %d -scale 0", s, s)
-				}
-			}()
-			f(t, rand.New(rand.NewPCG(s, 0)))
-		}()
-	}
-}
-
 // Compression round-trips for every codec and level: the records byte for byte, and every header field but codec,
 // length and checksum. Compressors and buffers are reused, as in a log.
 func TestCompressedComesBack(t *testing.T) {
@@ -48,7 +34,7 @@ func TestCompressedComesBack(t *testing.T) {
 		}
 	}
 	var dst, buf []byte
-	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+	kit.EachSeed(t, rounds(), func(t *testing.T, rng *rand.Rand) {
 		b := randomBatch(rng)
 		kept := bytes.Clone(b)
 		for _, i := range rng.Perm(len(compressors))[:5] {
@@ -145,29 +131,20 @@ func TestReadsWhatOtherClientsWrite(t *testing.T) {
 	lz4Frame := func(p []byte, options ...lz4.Option) []byte {
 		var out bytes.Buffer
 		w := lz4.NewWriter(&out)
-		if err := errors.Join(w.Apply(options...), writeAll(w, p)); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, errors.Join(w.Apply(options...), writeAll(w, p)))
 		return out.Bytes()
 	}
 	gzipMember := func(p []byte) []byte {
 		var out bytes.Buffer
 		w := gzip.NewWriter(&out)
 		w.Name, w.Comment = "name", "comment"
-		if err := writeAll(w, p); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, writeAll(w, p))
 		return out.Bytes()
 	}
 	zstdFrame := func(p []byte, options ...zstd.EOption) []byte {
 		var out bytes.Buffer
-		w, err := zstd.NewWriter(&out, append(options, zstd.WithEncoderConcurrency(1))...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := writeAll(w, p); err != nil {
-			t.Fatal(err)
-		}
+		w := kit.Must(zstd.NewWriter(&out, append(options, zstd.WithEncoderConcurrency(1))...))(t)
+		kit.Check(t, writeAll(w, p))
 		return out.Bytes()
 	}
 	xerial := func(size int) []byte {
@@ -286,10 +263,7 @@ func TestFramesAreThoseOfJava(t *testing.T) {
 	var buf []byte
 	for c, shape := range map[Codec]func([]byte) string{LZ4: lz4Shape, Snappy: xerialShape} {
 		theirs, _ := javaVector(t, "large-"+c.String())
-		plain, err := new(Decompressor).Decompress(theirs, &buf, maxRecords)
-		if err != nil {
-			t.Fatal(err)
-		}
+		plain := kit.Must(new(Decompressor).Decompress(theirs, &buf, maxRecords))(t)
 		ours := packed(t, NewCompressor(c, 0), plain)
 		if got, want := shape(ours[HeaderSize:]), shape(theirs[HeaderSize:]); got != want {
 			t.Errorf("%s: got\n%swant\n%s", c, got, want)

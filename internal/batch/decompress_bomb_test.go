@@ -10,6 +10,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/s2"
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // bomb is a small input that decompresses to a huge output.
@@ -29,14 +31,9 @@ func bombs(t testing.TB) []bomb {
 
 	var member bytes.Buffer
 	zw := gzip.NewWriter(&member)
-	if err := writeAll(zw, zeros); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, writeAll(zw, zeros))
 	block := make([]byte, lz4.CompressBlockBound(len(zeros)))
-	n, err := new(lz4.Compressor).CompressBlock(zeros, block)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := kit.Must(new(lz4.Compressor).CompressBlock(zeros, block))(t)
 	block = append(binary.LittleEndian.AppendUint32(nil, uint32(n)), block[:n]...)
 	frame := "\x04\x22\x4d\x18\x60\x70\x73" // independent blocks of 4 MiB
 

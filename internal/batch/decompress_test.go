@@ -6,6 +6,8 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A limit is exact, for each codec (F9).
@@ -109,9 +111,7 @@ func TestBatchesDoNotSeeEachOther(t *testing.T) {
 		}
 		return nil, err
 	}
-	if _, err := frame("\x06\x00\x00\x80secret"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Must(frame("\x06\x00\x00\x80secret"))(t)
 	// No literal, and 4 bytes from 6 back; then 5 literals.
 	if packed, err := frame("\x09\x00\x00\x00\x00\x06\x00\x50AAAAA"); !errors.Is(err, ErrCodec) ||
 		strings.Contains(err.Error(), "header checksum") {

@@ -6,13 +6,15 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // Filter matches a model that decodes, drops records and derives the header: for all codecs, existing gaps, log append
 // time, and every combination of delete horizons (A12).
 func TestFilterAgainstAModel(t *testing.T) {
 	var f Filter // its memory is reused across codecs
-	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
+	kit.EachSeed(t, rounds(), func(t *testing.T, rng *rand.Rand) {
 		b := randomBatch(rng)
 		b.setAttributes([]int16{0, AttrTransactional, AttrLogAppendTime, AttrTransactional | AttrControl}[rng.IntN(4)])
 		b.finish()
@@ -24,14 +26,8 @@ func TestFilterAgainstAModel(t *testing.T) {
 			odds := []int{0, 1, 2, 10, 100}[rng.IntN(5)]
 			var seen, want []got
 			var buf []byte
-			plain, err := new(Decompressor).Decompress(b, &buf, maxRecords)
-			if err != nil {
-				t.Fatal(err)
-			}
-			all, err := read(plain, (*Iter).Next)
-			if err != nil {
-				t.Fatal(err)
-			}
+			plain := kit.Must(new(Decompressor).Decompress(b, &buf, maxRecords))(t)
+			all := kit.Must(read(plain, (*Iter).Next))(t)
 			out, kept, err := f.Apply(b, func(r *Record) bool {
 				g := got{r.Offset, rec{r.Timestamp, bytes.Clone(r.Key), bytes.Clone(r.Value), r.AppendHeaders(nil)}}
 				seen = append(seen, g)
@@ -41,9 +37,7 @@ func TestFilterAgainstAModel(t *testing.T) {
 				}
 				return false
 			}, horizon)
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			if kept != len(want) || len(seen) != len(all) {
 				t.Fatalf("%d records stay, want %d; keep has seen %d of %d", kept, len(want), len(seen), len(all))
 			}
@@ -61,14 +55,9 @@ func TestFilterAgainstAModel(t *testing.T) {
 
 func checkFiltered(t *testing.T, b, out Batch, want []got, horizon int64) {
 	t.Helper()
-	if err := Check(out); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, Check(out))
 	var buf []byte
-	plain, err := new(Decompressor).Decompress(out, &buf, maxRecords)
-	if err != nil {
-		t.Fatal(err)
-	}
+	plain := kit.Must(new(Decompressor).Decompress(out, &buf, maxRecords))(t)
 	left, err := read(plain, (*Iter).Next)
 	if err != nil || len(left) != len(want) {
 		t.Fatalf("%d records are left, want %d; %v", len(left), len(want), err)
@@ -152,9 +141,7 @@ func TestFiller(t *testing.T) {
 		{0, 1}, {5, 6}, {1000, 1500}, {7, 7 + 1<<31}, {math.MaxInt64 - 1, math.MaxInt64},
 	} {
 		b := Filler(room, c.from, c.to, 9)
-		if err := Check(b); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, Check(b))
 		if &b[0] != &room[:1][0] || len(b) != HeaderSize {
 			t.Error("the memory is not used")
 		}
@@ -175,9 +162,7 @@ func TestMarkers(t *testing.T) {
 	room := make([]byte, 0, 200)
 	for _, m := range []Marker{{true, 0}, {false, 1}, {true, math.MaxInt32}, {false, -1}} {
 		b := m.Seal(room, 1<<40, 3, 500)
-		if err := Check(b); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, Check(b))
 		if got, err := b.Marker(); err != nil || got != m {
 			t.Errorf("%+v comes back as %+v, %v", m, got, err)
 		}

@@ -13,8 +13,7 @@ import (
 // before the next record.
 func wantPartial(t testing.TB, partial Batch, all []got, offset int64, n int) {
 	t.Helper()
-	have, err := read(partial, nextWide)
-	kit.Check(t, err)
+	have := kit.Must(read(partial, nextWide))(t)
 	kit.Eq(t, "the partial read reaches the offset", partial.LastOffset() >= offset, true)
 	from := offset
 	if len(have) > 0 {

@@ -31,32 +31,26 @@ func tryOpen(sim *vfs.Sim, ev Events) (*Broker, error) {
 
 func open(t testing.TB, sim *vfs.Sim) *Broker {
 	t.Helper()
-	b, err := tryOpen(sim, Events{})
-	kit.Check(t, err)
-	return b
+	return kit.Must(tryOpen(sim, Events{}))(t)
 }
 
 // put appends records to a partition, durably.
 func put(t testing.TB, b *Broker, tp kafka.TopicPartition, n int) {
 	t.Helper()
-	p, err := b.Catalog.Partition(tp)
-	kit.Check(t, err)
+	p := kit.Must(b.Catalog.Partition(tp))(t)
 	for i := range n {
 		var bt batch.Builder
 		bt.Reset(nil)
 		bt.Append(1, nil, fmt.Append(nil, i), nil)
-		f, err := p.Log()
-		kit.Check(t, err)
-		a, err := f.Append(bt.Seal(batch.NoProducer()))
-		kit.Check(t, err)
+		f := kit.Must(p.Log())(t)
+		a := kit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
 		kit.Check(t, f.WaitDurable(context.Background(), a.Last+1))
 	}
 }
 
 func end(t testing.TB, b *Broker, tp kafka.TopicPartition) int64 {
 	t.Helper()
-	p, err := b.Catalog.Partition(tp)
-	kit.Check(t, err)
+	p := kit.Must(b.Catalog.Partition(tp))(t)
 	_, end, _, err := p.Bounds()
 	kit.Check(t, err)
 	return end

@@ -46,15 +46,15 @@ func TestSleepIsNoClockJump(t *testing.T) {
 		kit.Check(c.T, c.b.Catalog.AlterTopic("a", week, nil))
 		c.set("k", []byte("v"))
 		for day := 1; day <= 7; day++ {
-			advance(time.Second)
+			kit.Advance(time.Second)
 			asleep.Add(int64(24 * time.Hour))
 			c.ahead.Add(int64(24 * time.Hour))
-			advance(cleanInterval)
+			kit.Advance(cleanInterval)
 			kit.Eq(c.T, "expired", c.handle.Load().l.StartOffset() > 0, day == 7)
 		}
 		asleep.Add(int64(8 * time.Hour))
 		c.ahead.Add(int64(10 * time.Hour))
-		advance(cleanInterval)
+		kit.Advance(cleanInterval)
 		kit.Eq(c.T, "jump", c.b.cleaner.clock.Ahead, 2*time.Hour)
 	})
 }

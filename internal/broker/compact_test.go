@@ -44,8 +44,7 @@ func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 			"cleanup.policy": "compact", "segment.bytes": "1024", "min.cleanable.dirty.ratio": "0",
 			"delete.retention.ms": "3600000",
 		}))
-		c.Partition, err = b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
-		kit.Check(t, err)
+		c.Partition = kit.Must(b.Catalog.Partition(kafka.TopicPartition{Topic: "a"}))(t)
 		fn(c)
 	})
 }
@@ -53,13 +52,11 @@ func withCompactingBroker(t *testing.T, fn func(c *compactingBroker)) {
 // set appends a record of a key; without a value a tombstone.
 func (c *compactingBroker) set(key string, value []byte) {
 	c.Helper()
-	f, err := c.Partition.Log()
-	kit.Check(c.T, err)
+	f := kit.Must(c.Partition.Log())(c.T)
 	var bt batch.Builder
 	bt.Reset(nil)
 	bt.Append(time.Now().UnixMilli(), []byte(key), value, nil)
-	_, err = f.Append(bt.Seal(batch.NoProducer()))
-	kit.Check(c.T, err)
+	kit.Must(f.Append(bt.Seal(batch.NoProducer())))(c.T)
 }
 
 // roll fills a segment, which seals the existing records, and lets the cleaner run.
@@ -67,19 +64,17 @@ func (c *compactingBroker) roll() {
 	c.Helper()
 	c.set("filler", make([]byte, 900))
 	c.set("filler", make([]byte, 900))
-	advance(time.Second)
+	kit.Advance(time.Second)
 }
 
 // keys are those of all records in the log, in order.
 func (c *compactingBroker) keys() (keys []string) {
 	c.Helper()
-	f, err := c.Partition.Log()
-	kit.Check(c.T, err)
+	f := kit.Must(c.Partition.Log())(c.T)
 	cur := f.NewCursor(0)
 	defer cur.Close()
 	for {
-		b, err := cur.Next(f.EndOffset())
-		kit.Check(c.T, err)
+		b := kit.Must(cur.Next(f.EndOffset()))(c.T)
 		if b == nil {
 			return keys
 		}
@@ -97,7 +92,7 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 		c.set("gone", nil)
 		c.roll() // the first pass that meets the tombstone: its hour begins
 		c.ahead.Store(int64(365 * 24 * time.Hour))
-		advance(cleanInterval)
+		kit.Advance(cleanInterval)
 		there := func() bool { return slices.Contains(c.keys(), "gone") }
 		for minutes := 0; minutes < 60; minutes += 20 {
 			before := c.passes.Load()
@@ -108,9 +103,9 @@ func TestTombstonesOutliveAClockThatJumps(t *testing.T) {
 			if !there() {
 				c.Fatalf("A12: the wall clock has jumped by a year, and a tombstone that is to stay for an hour went after %d minutes", minutes)
 			}
-			advance(19 * time.Minute)
+			kit.Advance(19 * time.Minute)
 		}
-		advance(5 * time.Minute)
+		kit.Advance(5 * time.Minute)
 		c.roll()
 		if there() {
 			c.Fatal("the tombstone is there after more than an hour")
@@ -136,7 +131,7 @@ func TestFailedCompactionIsTriedAgain(t *testing.T) {
 		if tries == 0 || c.passes.Load() != 0 {
 			c.Fatalf("%d tries have failed, %d passes have not: this test needs one that fails", tries, c.passes.Load())
 		}
-		advance(2 * cleanInterval)
+		kit.Advance(2 * cleanInterval)
 		if c.passes.Load() == 0 {
 			c.Fatalf("a pass has failed, and none was tried within %v after that", 2*cleanInterval)
 		}

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -29,8 +28,7 @@ func TestConfigDefaults(t *testing.T) {
 		MaxLag:          forever,
 		DirtyRatio:      0.5,
 	}
-	got, err := ParseConfig(nil)
-	kit.Check(t, err)
+	got := kit.Must(ParseConfig(nil))(t)
 	if got != want {
 		t.Fatalf("the defaults are\n%+v, want\n%+v", got, want)
 	}
@@ -41,9 +39,7 @@ func TestConfigFaultsAreReportedTogether(t *testing.T) {
 	_, err := ParseConfig(map[string]string{
 		"segment.bytes": "1", "cleanup.policy": "compress", "no.such": "x", "segment.ms": "-1",
 	})
-	if !errors.Is(err, kafka.ErrInvalidConfig) {
-		t.Fatal(err)
-	}
+	kit.Is(t, err, kafka.ErrInvalidConfig)
 	for _, name := range []string{"segment.bytes", "cleanup.policy", "no.such", "segment.ms"} {
 		if !strings.Contains(err.Error(), name) {
 			t.Errorf("%s is missing in %v", name, err)

@@ -82,8 +82,7 @@ func (x *dirTest) crash() {
 func (x *dirTest) create(name string, partitions, records int) meta.Topic {
 	x.Helper()
 	kit.Check(x, x.b.Catalog.CreateTopic(name, partitions, nil))
-	t, err := x.b.Catalog.Topic(name)
-	kit.Check(x, err)
+	t := kit.Must(x.b.Catalog.Topic(name))(x)
 	for _, p := range t.Partitions() {
 		put(x, x.b, p.tp, records)
 	}
@@ -103,14 +102,7 @@ func (x *dirTest) refuse(suffix string, kinds ...vfs.OpKind) {
 // allow ends the failures and waits for the retries.
 func (x *dirTest) allow() {
 	x.sim.Inject(nil)
-	advance(3 * kafka.StorageBackoff.Longest)
-}
-
-func (x *dirTest) wantErr(err, want error) {
-	x.Helper()
-	if !errors.Is(err, want) {
-		x.Fatalf("error %v, want %v", err, want)
-	}
+	kit.Advance(3 * kafka.StorageBackoff.Longest)
 }
 
 func (x *dirTest) wantEvents(want ...string) {
@@ -125,8 +117,7 @@ func (x *dirTest) wantEvents(want ...string) {
 
 func (x *dirTest) wantEntries(dir string, want ...string) {
 	x.Helper()
-	infos, err := x.sim.List(topicsPath(dir))
-	kit.Check(x, err)
+	infos := kit.Must(x.sim.List(topicsPath(dir)))(x)
 	if !slices.EqualFunc(infos, want, func(i vfs.Info, name string) bool { return i.Name == name }) {
 		x.Fatalf("topics/%s has %v, want %q", dir, infos, want)
 	}
@@ -144,16 +135,14 @@ func (x *dirTest) wantRefused(partition string, want error) {
 	p, err := x.b.Catalog.Partition(parseDir(partition))
 	kit.Check(x, err)
 	_, err = p.Log()
-	x.wantErr(err, want)
+	kit.Is(x, err, want)
 }
 
 // wantPending checks the number of pending deletions, and that the old topic's other keys are gone.
 func (x *dirTest) wantPending(want int) {
 	x.Helper()
-	ds, err := x.b.meta.Deletions()
-	kit.Check(x, err)
-	st, err := x.b.meta.Partition(meta.PartitionID{Topic: x.old.ID})
-	kit.Check(x, err)
+	ds := kit.Must(x.b.meta.Deletions())(x)
+	st := kit.Must(x.b.meta.Partition(meta.PartitionID{Topic: x.old.ID}))(x)
 	if len(ds) != want || st != (meta.Partition{}) {
 		x.Fatalf("pending deletions %v, want %d; the old partition has %+v", ds, want, st)
 	}
@@ -210,16 +199,16 @@ func TestDeletionChecksTheID(t *testing.T) {
 func TestDeletionIsRetried(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.Catalog.DeleteTopic("a"), fs.ErrPermission)
+		kit.Is(x, x.b.Catalog.DeleteTopic("a"), fs.ErrPermission)
 		x.create("a", 1, 1)
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		x.wantEvents("a-0 deleting", "a-1 deleting")
 		for _, readOnly := range []bool{true, false} {
 			x.reopen(readOnly)
 			x.wantEvents("a-0 deleting", "a-1 deleting")
 			x.wantEnd("a-0", 1)
 		}
-		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
+		kit.Is(x, x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.wantEvents("a-0 deleting")
 		x.create("A", 1, 2)
 		x.wantPending(2)
@@ -260,7 +249,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 				want = append(want, x.doomed("a-0")+".0-stray")
 			}
 			x.refuse("", vfs.OpRename, vfs.OpRemove)
-			x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
+			kit.Is(x, x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 			x.create("a", 1, 0)
 			x.wantRefused("a-0", kafka.ErrStorage)
 			for _, readOnly := range []bool{true, false} {
@@ -281,7 +270,7 @@ func TestNewPartitionWaitsForItsDirectory(t *testing.T) {
 func TestNewTopicInAnotherCase(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse("", vfs.OpRename, vfs.OpRemove)
-		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
+		kit.Is(x, x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.create("A", 1, 1)
 		x.reopen(false)
 		x.allow()
@@ -294,7 +283,7 @@ func TestNewTopicInAnotherCase(t *testing.T) {
 func TestRetryKeepsNewRecords(t *testing.T) {
 	withTopicA(t, func(x *dirTest) {
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
+		kit.Is(x, x.b.Catalog.DeleteTopic("a"), kafka.ErrStorage)
 		x.create("a", 2, 1)
 		x.close()
 		x.allow()
@@ -316,7 +305,7 @@ func TestStrayThatCannotBeMoved(t *testing.T) {
 		x.refuse("", vfs.OpRename)
 		x.reopen(false)
 		x.create("b", 1, 0)
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		x.wantEvents("stray b-0", "stray mount", "a-1 damaged")
 		x.wantRefused("b-0", kafka.ErrStorage)
 		x.allow()
@@ -332,7 +321,7 @@ func TestDeletionOfALongName(t *testing.T) {
 		x.old = x.create(name, 3, 1)
 		kit.Check(x, x.sim.Rename(topicsPath(name+"-0"), topicsPath(vfs.FitName(name+"-0", x.doomed("")))))
 		x.refuse(".log", vfs.OpRemove)
-		x.wantErr(x.b.Catalog.DeleteTopic(name), kafka.ErrStorage)
+		kit.Is(x, x.b.Catalog.DeleteTopic(name), kafka.ErrStorage)
 		x.reopen(false)
 		x.wantEvents(name+"-0 deleting", name+"-1 deleting", name+"-2 deleting")
 		x.create(name, 3, 1)
@@ -345,15 +334,10 @@ func TestDeletionOfALongName(t *testing.T) {
 func TestDeletionOfUnknownOutcome(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
 		withTopicA(t, func(x *dirTest) {
-			x.sim.Inject(func(op vfs.Op) error {
-				if op.Kind == kind && strings.Contains(op.Name, "/meta/") {
-					return errors.New("input/output error")
-				}
-				return nil
-			})
-			x.wantErr(x.b.Catalog.DeleteTopic("a"), kafka.ErrOutcomeUnknown)
-			advance(time.Second)
-			x.wantErr(x.b.Catalog.CreateTopic("a", 1, nil), kafka.ErrMetaFailed)
+			x.sim.Inject(vfs.Failing(kind, "/meta/", errors.New("input/output error")))
+			kit.Is(x, x.b.Catalog.DeleteTopic("a"), kafka.ErrOutcomeUnknown)
+			kit.Advance(time.Second)
+			kit.Is(x, x.b.Catalog.CreateTopic("a", 1, nil), kafka.ErrMetaFailed)
 			x.wantEntries("", "a-0", "a-1")
 			x.allow()
 			x.wantEntries("")
@@ -391,8 +375,7 @@ func TestCutAtEveryOperationOfAnOldDeletion(t *testing.T) {
 				x.reopen(false)
 				x.wantPending(0)
 				x.wantEvents()
-				infos, err := x.b.meta.Topics()
-				kit.Check(x, err)
+				infos := kit.Must(x.b.meta.Topics())(x)
 				switch {
 				case im.done > 0:
 					x.wantEnd("a-0", 1)

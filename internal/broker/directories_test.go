@@ -22,20 +22,16 @@ func TestStrayDirectories(t *testing.T) {
 	topics := path.Join(root, datadir.Topics)
 	for _, name := range []string{"a-1", "b-0", "notes", "a-00", "a--1"} {
 		kit.Check(t, sim.Mkdir(path.Join(topics, name)))
-		f, err := sim.Create(path.Join(topics, name, "keep"), 0)
-		kit.Check(t, err)
+		f := kit.Must(sim.Create(path.Join(topics, name, "keep"), 0))(t)
 		kit.Check(t, f.Close())
 	}
 	// A partition of ours with another topic's id.
-	f, err := sim.Open(path.Join(topics, "a-0", "partition.metadata"), 0)
-	kit.Check(t, err)
-	_, err = f.WriteAt([]byte("AAAA"), int64(len("version: 0\ntopic_id: ")))
-	kit.Check(t, err)
+	f := kit.Must(sim.Open(path.Join(topics, "a-0", "partition.metadata"), 0))(t)
+	kit.Must(f.WriteAt([]byte("AAAA"), int64(len("version: 0\ntopic_id: "))))(t)
 	kit.Check(t, f.Close())
 
 	var moved []string
-	b, err = tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }})
-	kit.Check(t, err)
+	b = kit.Must(tryOpen(sim, Events{StrayDirectory: func(from, to string) { moved = append(moved, path.Base(from)) }}))(t)
 	defer b.Close()
 	p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
 	kit.Check(t, err)

@@ -46,16 +46,13 @@ func withAgingBroker(t *testing.T, fn func(a *agingBroker)) {
 
 func (a *agingBroker) partition(topic string) *Partition {
 	a.Helper()
-	p, err := a.Catalog.Partition(kafka.TopicPartition{Topic: topic})
-	kit.Check(a, err)
-	return p
+	return kit.Must(a.Catalog.Partition(kafka.TopicPartition{Topic: topic}))(a)
 }
 
 // state returns the group's state.
 func (a *agingBroker) state() group.State {
 	a.Helper()
-	d, err := a.GroupAdmin.DescribeGroup("g")
-	kit.Check(a, err)
+	d := kit.Must(a.GroupAdmin.DescribeGroup("g"))(a)
 	return d.State
 }
 
@@ -211,9 +208,7 @@ func newManualClockBroker(t *testing.T) *manualClockBroker {
 
 func (d *manualClockBroker) partition(topic string) *Partition {
 	d.Helper()
-	p, err := d.Catalog.Partition(kafka.TopicPartition{Topic: topic})
-	kit.Check(d, err)
-	return p
+	return kit.Must(d.Catalog.Partition(kafka.TopicPartition{Topic: topic}))(d)
 }
 
 // commit commits offsets at the given time, as a member or as a non-member.

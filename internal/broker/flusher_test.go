@@ -55,16 +55,13 @@ func withFlusher(t *testing.T, fn func(t *testing.T, d *syncHook, p *Partition, 
 		kit.Check(t, err)
 		defer func() { kit.Check(t, b.Close()) }()
 		kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
-		p, err := b.Catalog.Partition(kafka.TopicPartition{Topic: "a"})
-		kit.Check(t, err)
-		f, err := p.Log()
-		kit.Check(t, err)
+		p := kit.Must(b.Catalog.Partition(kafka.TopicPartition{Topic: "a"}))(t)
+		f := kit.Must(p.Log())(t)
 		fn(t, d, p, func() {
 			var bt batch.Builder
 			bt.Reset(nil)
 			bt.Append(1, nil, []byte("v"), nil)
-			_, err := f.Append(bt.Seal(batch.NoProducer()))
-			kit.Check(t, err)
+			kit.Must(f.Append(bt.Seal(batch.NoProducer())))(t)
 		})
 	})
 }
@@ -78,12 +75,12 @@ func TestAppendBesideTheBackgroundSync(t *testing.T) {
 		}
 		d.before.Store(&beside)
 		write()
-		advance(1100 * time.Millisecond)
+		kit.Advance(1100 * time.Millisecond)
 		if _, end, durable, err := p.Bounds(); err != nil || end != 2 || durable != 1 {
 			t.Fatalf("the log ends at %d and is durable up to %d, %v: this test needs an append beside the first sync",
 				end, durable, err)
 		}
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		if _, end, durable, _ := p.Bounds(); durable != end {
 			t.Fatalf("a minute after the last append the log ends at %d and is durable up to %d", end, durable)
 		}
@@ -94,7 +91,7 @@ func TestAppendBesideTheBackgroundSync(t *testing.T) {
 func TestBackgroundSyncMakesRecoveryPointsDurable(t *testing.T) {
 	withFlusher(t, func(t *testing.T, d *syncHook, p *Partition, write func()) {
 		write()
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		s, err := meta.Open(meta.Options{FS: d.Cut(vfs.Cut{}), Dir: path.Join(root, datadir.Meta)})
 		kit.Check(t, err)
 		defer func() { kit.Check(t, s.Close()) }()
@@ -117,7 +114,7 @@ func TestBurstWaitsForTheSyncInterval(t *testing.T) {
 			if _, end, durable, _ := p.Bounds(); end-durable != step.unsynced {
 				t.Fatalf("step %d: %d records are not synced, want %d", i, end-durable, step.unsynced)
 			}
-			advance(1100 * time.Millisecond)
+			kit.Advance(1100 * time.Millisecond)
 		}
 	})
 }

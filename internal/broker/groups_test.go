@@ -23,8 +23,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	tp := kafka.TopicPartition{Topic: "a"}
 	kit.Check(t, b.Catalog.CreateTopic("a", 1, nil))
 	put(t, b, tp, 5)
-	p, err := b.Catalog.Partition(tp)
-	kit.Check(t, err)
+	p := kit.Must(b.Catalog.Partition(tp))(t)
 	kit.Check(t, b.Offsets.CommitOffsets(context.Background(), group.Identity{Group: "g", Generation: -1},
 		[]Commit{{Partition: p, Offset: 5, Metadata: "m"}}))
 	kit.Check(t, b.Close())
@@ -43,8 +42,7 @@ func TestCommittedOffsetAfterTheEnd(t *testing.T) {
 	}})
 	kit.Check(t, err)
 	defer b.Close()
-	p, err = b.Catalog.Partition(tp)
-	kit.Check(t, err)
+	p = kit.Must(b.Catalog.Partition(tp))(t)
 	put(t, b, tp, 5)
 	o, ok, err := b.Offsets.CommittedOffset("g", p)
 	kit.Check(t, err)

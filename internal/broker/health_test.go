@@ -32,18 +32,17 @@ func TestDamageOutlastsAFailure(t *testing.T) {
 					l.wantState(p, kafka.PartitionDamaged)
 				}
 				l.failing(p)
-				f, err := p.Log()
-				kit.Check(l, err)
+				f := kit.Must(p.Log())(l)
 				if f.l.ProbeSync() == nil {
 					l.Fatal("the sync has not failed")
 				}
-				advance(time.Second)
+				kit.Advance(time.Second)
 				l.wantState(p, kafka.PartitionFailed)
 				if !tc.before {
 					tc.damage(l, p)
 				}
 				l.sim.Inject(nil)
-				advance(time.Minute)
+				kit.Advance(time.Minute)
 				l.wantState(p, kafka.PartitionDamaged)
 			})
 		})
@@ -87,7 +86,6 @@ func (l *txnBroker) findsDamage(p *Partition) {
 func (l *txnBroker) losesItsFile(p *Partition) {
 	l.Helper()
 	l.sim.Inject(nil)
-	file, err := l.sim.Open(firstSegment(p), 0)
-	kit.Check(l, err)
+	file := kit.Must(l.sim.Open(firstSegment(p), 0))(l)
 	kit.Check(l, errors.Join(file.Truncate(0), file.Close()))
 }

@@ -45,12 +45,12 @@ func TestHandlesStayComparableAcrossSkipCorrupt(t *testing.T) {
 			return f
 		}
 		write()
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		fail()
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		second := fail()
 		kit.Check(t, d.Remove(segment))
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		var lost *kafka.CorruptError
 		if _, err := p.Log(); !errors.As(err, &lost) {
 			t.Fatalf("without its segment the partition reports %v", err)

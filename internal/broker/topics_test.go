@@ -20,8 +20,7 @@ func TestSettingsChangeWhileALogOpens(t *testing.T) {
 	kit.Check(t, b.Close())
 	b = open(t, sim)
 	defer func() { kit.Check(t, b.Close()) }()
-	p, err := b.Catalog.Partition(tp)
-	kit.Check(t, err)
+	p := kit.Must(b.Catalog.Partition(tp))(t)
 	var changed atomic.Bool
 	sim.Inject(func(op vfs.Op) error {
 		if op.Kind == vfs.OpRead && strings.Contains(op.Name, "/a-0/") && !changed.Swap(true) {
@@ -29,8 +28,7 @@ func TestSettingsChangeWhileALogOpens(t *testing.T) {
 		}
 		return nil
 	})
-	f, err := p.Log()
-	kit.Check(t, err)
+	f := kit.Must(p.Log())(t)
 	sim.Inject(nil)
 	if !changed.Load() {
 		t.Fatal("opening the log has read nothing: this test needs a change meanwhile")

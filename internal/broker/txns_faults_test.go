@@ -153,12 +153,12 @@ func TestTransactionsAmongFailures(t *testing.T) {
 				f.fail(rng)
 			}
 			all.Wait()
-			advance(time.Minute)
+			kit.Advance(time.Minute)
 			f.verify(s)
 			sim := l.sim.Cut(vfs.Cut{Seed: s, Keep: -1})
 			_ = l.Close()
 			l.next(sim)
-			advance(time.Minute)
+			kit.Advance(time.Minute)
 			f.verify(s)
 			for _, c := range f.told {
 				if c {

@@ -63,9 +63,7 @@ func (l *txnBroker) next(sim *vfs.Sim) *txnBroker {
 
 func (l *txnBroker) part(topic string, n int32) *Partition {
 	l.Helper()
-	p, err := l.Catalog.Partition(kafka.TopicPartition{Topic: topic, Partition: n})
-	kit.Check(l, err)
-	return p
+	return kit.Must(l.Catalog.Partition(kafka.TopicPartition{Topic: topic, Partition: n}))(l)
 }
 
 func (l *txnBroker) out(ns ...int32) (ps []*Partition) {
@@ -93,9 +91,7 @@ func (l *txnBroker) writer(id string, local bool) *writer {
 
 func (w *writer) begin() {
 	w.l.Helper()
-	var err error
-	w.producer, err = w.tryBegin()
-	kit.Check(w.l, err)
+	w.producer = kit.Must(w.tryBegin())(w.l)
 }
 
 func (w *writer) tryBegin() (txn.Producer, error) {
@@ -176,23 +172,20 @@ func (l *txnBroker) offsetOf(name string) int64 {
 // readCommitted returns a partition's committed values, and whether all its transactions are decided.
 func (l *txnBroker) readCommitted(p *Partition) (values string, all bool) {
 	l.Helper()
-	f, err := p.Log()
-	kit.Check(l, err)
+	f := kit.Must(p.Log())(l)
 	limit := f.LastStableOffset()
 	c := f.NewCursor(f.l.StartOffset())
 	defer c.Close()
 	var d log.AbortFilter
 	for {
-		b, err := c.Next(limit)
-		kit.Check(l, err)
+		b := kit.Must(c.Next(limit))(l)
 		if b == nil {
 			return values, limit == f.EndOffset()
 		}
 		if b.Control() {
 			continue
 		}
-		gone, err := d.Aborted(c, b, limit)
-		kit.Check(l, err)
+		gone := kit.Must(d.Aborted(c, b, limit))(l)
 		if gone {
 			continue
 		}
@@ -212,12 +205,6 @@ func (l *txnBroker) wantCommitted(want ...string) {
 			l.Fatalf("partition %d shows %q, decided %v, want %q", n, got, all, w)
 		}
 	}
-}
-
-// advance lets time go by.
-func advance(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
 }
 
 // Records in three partitions and an offset become visible at the commit, and never after an abort. Only the latest
@@ -243,9 +230,7 @@ func TestTransaction(t *testing.T) {
 			if l.Transactions.PendingOffsetTxn("g", l.part("in", 0)) != "" || l.offset() != 5 {
 				l.Fatal(l.offset())
 			}
-			if err := old.append("late", l.part("out", 0)); !errors.Is(err, kafka.ErrFenced) {
-				l.Fatal(err)
-			}
+			kit.Is(l, old.append("late", l.part("out", 0)), kafka.ErrFenced)
 			w.wrote("b", l.out(0, 1)...)
 			w.offset(6)
 			kit.Check(t, w.end(false))
@@ -266,15 +251,13 @@ func TestTransactionTakesTooLong(t *testing.T) {
 		w := l.writer("x", true)
 		w.wrote("a", l.out(0, 1)...)
 		w.offset(5)
-		advance(txnTimeout - time.Millisecond)
+		kit.Advance(txnTimeout - time.Millisecond)
 		if _, all := l.readCommitted(l.part("out", 0)); all {
 			l.Fatal("too early")
 		}
-		advance(2 * time.Millisecond)
+		kit.Advance(2 * time.Millisecond)
 		l.wantCommitted("", "", "")
-		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
-			l.Fatal(err)
-		}
+		kit.Is(l, w.end(true), kafka.ErrTxnAborted)
 		kit.Check(t, w.end(false))
 		w.wrote("b", l.out(0)...)
 		kit.Check(t, w.end(true))
@@ -300,15 +283,11 @@ func TestPartitionFailsInATransaction(t *testing.T) {
 		w.wrote("a", l.out(0, 1, 2)...)
 		w.offset(5)
 		l.failing(l.part("out", 1))
-		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
-			l.Fatal(err)
-		}
+		kit.Is(l, w.end(true), kafka.ErrTxnAborted)
 		l.sim.Inject(nil)
-		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
-			l.Fatal(err)
-		}
+		kit.Is(l, w.end(true), kafka.ErrTxnAborted)
 		kit.Check(t, w.end(false))
-		advance(time.Minute)
+		kit.Advance(time.Minute)
 		l.wantCommitted("", "", "")
 		if l.offset() != -1 {
 			l.Fatal(l.offset())
@@ -331,20 +310,19 @@ func TestMarkerIsLost(t *testing.T) {
 			}
 			p := l.part("out", 1)
 			l.failing(p)
-			f, err := p.Log()
-			kit.Check(t, err)
+			f := kit.Must(p.Log())(t)
 			if f.WaitDurable(l.ctx(), f.EndOffset()) == nil {
 				t.Fatal("the sync has not failed")
 			}
 			l.sim.Inject(nil)
-			advance(5 * time.Second)
+			kit.Advance(5 * time.Second)
 			if values, all := l.readCommitted(p); values != "a" || !all {
 				t.Fatalf("next %v: %q, %v", next, values, all)
 			}
 			if next {
 				kit.Check(t, w.end(true))
 			}
-			advance(5 * time.Second)
+			kit.Advance(5 * time.Second)
 			sim := l.sim.Cut(vfs.Cut{})
 			_ = l.Close()
 			l.next(sim)
@@ -378,15 +356,11 @@ func TestTopicOfATransactionIsDeleted(t *testing.T) {
 func TestAbortTxn(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("x", true)
-		if err := l.Transactions.AbortTxn(l.ctx(), l.part("out", 0), w.producer.ID); !errors.Is(err, kafka.ErrNoTxn) {
-			l.Fatal(err)
-		}
+		kit.Is(l, l.Transactions.AbortTxn(l.ctx(), l.part("out", 0), w.producer.ID), kafka.ErrNoTxn)
 		w.wrote("a", l.out(0, 1)...)
 		kit.Check(t, l.Transactions.AbortTxn(l.ctx(), l.part("out", 1), w.producer.ID))
 		l.wantCommitted("", "", "")
-		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
-			l.Fatal(err)
-		}
+		kit.Is(l, w.end(true), kafka.ErrTxnAborted)
 		kit.Check(t, w.end(false))
 		hung := l.writer("h", true)
 		hung.wrote("h", l.out(2)...)
@@ -407,12 +381,9 @@ func TestCloseInATransaction(t *testing.T) {
 		w.wrote("a", l.out(0, 1)...)
 		f.wrote("f", l.out(2)...)
 		kit.Check(t, l.Close())
-		if err := w.end(true); !errors.Is(err, kafka.ErrClosed) {
-			t.Fatal(err)
-		}
+		kit.Is(t, w.end(true), kafka.ErrClosed)
 		l.next(l.sim)
-		ds, err := l.Transactions.Txns()
-		kit.Check(t, err)
+		ds := kit.Must(l.Transactions.Txns())(t)
 		if len(ds) != 2 || ds[0].State != txn.Ongoing || ds[1].State != txn.CompleteAbort {
 			t.Fatalf("%+v", ds)
 		}
@@ -431,15 +402,12 @@ func TestTransactionLosesRecordsWithThePower(t *testing.T) {
 	withTxnBroker(t, func(l *txnBroker) {
 		w := l.writer("f", false)
 		w.wrote("a", l.out(0, 1)...)
-		f, err := l.part("out", 0).Log()
-		kit.Check(t, err)
+		f := kit.Must(l.part("out", 0).Log())(t)
 		kit.Check(t, f.WaitDurable(l.ctx(), f.EndOffset())) // one of two
 		sim := l.sim.Cut(vfs.Cut{})
 		kit.Check(t, l.Close())
 		l.next(sim)
-		if err := w.end(true); !errors.Is(err, kafka.ErrTxnAborted) {
-			t.Fatal(err)
-		}
+		kit.Is(t, w.end(true), kafka.ErrTxnAborted)
 		kit.Check(t, w.end(false))
 		l.wantCommitted("", "", "")
 		w.wrote("b", l.out(0, 1)...)
@@ -473,13 +441,13 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				w.offset(2)
 				kit.Check(t, w.end(false))
 				note("b", "aborted")
-				advance(3 * time.Second)
+				kit.Advance(3 * time.Second)
 				w.wrote("c", l.out(0, 1, 2)...)
 				w.offset(3)
 				kit.Check(t, w.end(true))
 				note("c", "committed")
 				w.wrote("d", l.out(0, 1, 2)...)
-				advance(2 * time.Second)
+				kit.Advance(2 * time.Second)
 			})
 		})
 		for i, im := range all {
@@ -495,7 +463,7 @@ func TestCutAtEveryOperationOfATransaction(t *testing.T) {
 				if local {
 					l.wantAtomic(im, tells[im.done])
 				}
-				advance(txnTimeout + time.Second)
+				kit.Advance(txnTimeout + time.Second)
 				l.wantAtomic(im, tells[im.done])
 				w := l.writer("x", local)
 				w.wrote("z", l.out(0, 1, 2)...)
@@ -559,7 +527,7 @@ func TestCloseBesideTransactions(t *testing.T) {
 			<-done
 		}
 		l.next(l.sim)
-		advance(txnTimeout + time.Second)
+		kit.Advance(txnTimeout + time.Second)
 		a, _ := l.readCommitted(l.part("out", 0))
 		b, _ := l.readCommitted(l.part("out", 1))
 		c, _ := l.readCommitted(l.part("out", 2))
@@ -579,9 +547,7 @@ func TestOffsetsOfNoMemberInATransaction(t *testing.T) {
 		},
 			func(j group.Joined) { joined <- j })
 		kit.Check(l, (<-joined).Err)
-		if err := l.writer("local", true).offsetOf("g", 5); !errors.Is(err, kafka.ErrUnknownMember) {
-			l.Fatal(err)
-		}
+		kit.Is(l, l.writer("local", true).offsetOf("g", 5), kafka.ErrUnknownMember)
 		w := l.writer("remote", false)
 		w.offset(5)
 		kit.Check(l, w.end(true))

@@ -29,8 +29,7 @@ func FuzzRunnelFile(f *testing.F) {
 		d := Dir{FS: fs, Path: root}
 		kit.Check(t, MkdirAll(fs, path.Join(root, Meta)))
 		if store {
-			put, err := fs.Create(path.Join(root, Meta, "x"), 0)
-			kit.Check(t, err)
+			put := kit.Must(fs.Create(path.Join(root, Meta, "x"), 0))(t)
 			kit.Check(t, put.Close())
 		}
 		file, err := fs.Create(path.Join(root, FileRunnel), 0)

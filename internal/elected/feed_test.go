@@ -25,7 +25,7 @@ func TestRetentionTakesOnlyJobsWithoutACopy(t *testing.T) {
 
 		in = r.open(plain)
 		in.wantJobs("copied ready", "new ready")
-		r.wantLog("records=2")
+		kit.Contains(r, r.log.String(), "records=2")
 		kit.Eq(r, "removed", in.Metrics().Queues["q"].Removed, 2)
 		elsewhere := r.open(plain).Metrics().Queues["q"]
 		kit.Eq(r, "backlog in another instance", elsewhere.Ready == 2 && elsewhere.Paused, true)
@@ -51,7 +51,7 @@ func TestJobTopicLosesItsEnd(t *testing.T) {
 				want = append(want, id+" ready")
 			}
 			r.open(plain).wantJobs(want...)
-			r.wantLog("lost offsets 1 to 2 of jobs-0")
+			kit.Contains(r, r.log.String(), "lost offsets 1 to 2 of jobs-0")
 		})
 	}
 }
@@ -82,7 +82,7 @@ func TestLookupsWaitForAnOpenTransaction(t *testing.T) {
 		kit.Eq(r, "outcome of a child without a copy", child.Outcome, 0)
 
 		_, err = in.jobs.Cancel(r.ctx, stream.JobFilter{ID: "child"})
-		r.wantError(err, stream.ErrTimeout, "open transaction")
+		kit.Says(r, err, stream.ErrTimeout, "open transaction")
 		explanation := kit.Must(in.Admin().Explain(r.ctx, "q"))(r)[0].Text
 		kit.Eq(r, explanation, strings.Contains(explanation, "open transaction"), true)
 		time.AfterFunc(time.Second, func() { _ = tx.Abort(r.ctx) })

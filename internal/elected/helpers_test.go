@@ -2,12 +2,10 @@ package elected_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -35,7 +33,7 @@ type rig struct {
 	kafka  *stream.Engine
 	server atomic.Pointer[wire.Server]
 	keeper atomic.Pointer[instance] // of the last term
-	log    logBuffer
+	log    kit.Log
 	tuning elected.Tuning // of the next instance
 }
 
@@ -72,41 +70,9 @@ func (r *rig) restartOn(image *vfs.Sim) {
 	r.start(image)
 }
 
-type logBuffer struct {
-	mu   sync.Mutex
-	text []byte
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.text = append(l.text, p...)
-	return len(p), nil
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return string(l.text)
-}
-
-func (r *rig) wantLog(text string) {
-	r.Helper()
-	if !strings.Contains(r.log.String(), text) {
-		r.Fatalf("the log lacks %q", text)
-	}
-}
-
 func (r *rig) ok(err error) {
 	r.Helper()
 	kit.Check(r, err)
-}
-
-func (r *rig) wantError(err, kind error, text string) {
-	r.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
-		r.Fatalf("got %v, want %v with %q", err, kind, text)
-	}
 }
 
 func job(id string, headers ...stream.Header) stream.Record {

@@ -44,7 +44,7 @@ func TestKeeperDiesBeforeItsReply(t *testing.T) {
 			}
 		})
 		_, err := second.jobs.Cancel(r.ctx, stream.JobFilter{ID: "a"})
-		r.wantError(err, stream.ErrOutcomeUnknown, "")
+		kit.Says(r, err, stream.ErrOutcomeUnknown, "")
 		second.wantJobs()
 	})
 }

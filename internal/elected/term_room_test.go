@@ -35,12 +35,12 @@ func TestHistoryGivesWayInTheCache(t *testing.T) {
 					r.ok(in.receive(id + "#1")[0].Finish(r.ctx, value[size.record:]))
 					time.Sleep(10 * time.Millisecond)
 				}
-				r.wantLog("left the history")
+				kit.Contains(r, r.log.String(), "left the history")
 				r.ok(in.Close())
 
 				in = r.open(config)
 				_, err := in.jobs.Get(r.ctx, "0")
-				r.wantError(err, stream.ErrUnknownJob, "")
+				kit.Says(r, err, stream.ErrUnknownJob, "")
 				recent := kit.Must(in.jobs.Get(r.ctx, fmt.Sprint(jobs-jobs/8)))(r)
 				kit.Eq(r, "bytes of a recent job", len(recent.Value)+len(recent.Result), size.record+size.result)
 			})

@@ -99,7 +99,7 @@ func TestNothingLeavesBeforeTheState(t *testing.T) {
 		defer cancel()
 		go second.queue.Reject(ctx, nil, dies...)
 		_, err := second.queue.Receive(ctx, 1)
-		r.wantError(err, context.DeadlineExceeded, "")
+		kit.Says(r, err, context.DeadlineExceeded, "")
 		kit.Eq(r, "dead letters", len(r.read("out")), 0)
 		second.receive("a#1")
 	})
@@ -145,7 +145,7 @@ func TestTransactionsAfterAFailure(t *testing.T) {
 		r.produce(job("a"))
 		d := in.receive("a#1")[0]
 		out := stream.Record{Topic: "out"}
-		r.wantError(d.Finish(r.ctx, nil, out, stream.Record{Topic: "missing"}), stream.ErrUnknownTopic, "missing")
+		kit.Says(r, d.Finish(r.ctx, nil, out, stream.Record{Topic: "missing"}), stream.ErrUnknownTopic, "missing")
 		r.ok(d.Save(r.ctx, "step", nil, out))
 		kit.Must(r.kafka.NewProducer(r.ctx, stream.ProducerConfig{TransactionalID: "_runnel.q.records"}))(r) // as a late keeper does
 		r.ok(d.Finish(r.ctx, nil, out))
@@ -231,10 +231,10 @@ func TestCacheThatFails(t *testing.T) {
 			first.accept("#1")
 		}
 		kit.Eq(r, "the other has taken over", r.keeper.Load() == second, true)
-		r.wantLog("cache")
+		kit.Contains(r, r.log.String(), "cache")
 
 		r.tuning.FS = disk
-		r.wantError(r.connect().tryOpen(plain), vfs.ErrNoSpace, "CacheDir")
+		kit.Says(r, r.connect().tryOpen(plain), vfs.ErrNoSpace, "CacheDir")
 	})
 }
 
@@ -253,7 +253,7 @@ func TestBacklogThatExceedsTheCache(t *testing.T) {
 		r.tuning.FS = disk
 		in := r.open(plain)
 		_, err := in.jobs.Get(r.ctx, "a")
-		r.wantError(err, stream.ErrTimeout, "CacheDir")
+		kit.Says(r, err, stream.ErrTimeout, "CacheDir")
 		for range jobs {
 			r.ok(in.queue.Accept(r.ctx, kit.Must(in.queue.Receive(r.ctx, 1))(r)...))
 		}

@@ -30,18 +30,18 @@ func TestDamagedStateTopic(t *testing.T) {
 			first.kill()
 			damage(r)
 			began := time.Now()
-			r.wantError(second.queue.Run(r.ctx, func(context.Context, *stream.Delivery) error {
+			kit.Says(r, second.queue.Run(r.ctx, func(context.Context, *stream.Delivery) error {
 				r.Error("the queue has started over")
 				return nil
 			}), stream.ErrCorrupt, cause)
 			kit.Eq(r, "the metrics show it", second.Metrics().Err != nil, true)
-			r.wantError(second.Close(), stream.ErrCorrupt, cause)
+			kit.Says(r, second.Close(), stream.ErrCorrupt, cause)
 			kit.Eq(r, "it stops without a timeout", time.Since(began) < 25*time.Second, true)
 			time.Sleep(11 * time.Second) // the group drops the first instance
 
 			in := r.connect()
-			r.wantError(in.tryOpen(plain), stream.ErrCorrupt, cause)
-			r.wantError(in.jobs.Pause(r.ctx), stream.ErrCorrupt, cause)
+			kit.Says(r, in.tryOpen(plain), stream.ErrCorrupt, cause)
+			kit.Says(r, in.jobs.Pause(r.ctx), stream.ErrCorrupt, cause)
 			r.ok(in.Admin().DeleteGroup(r.ctx, "q"))
 			r.ok(in.tryOpen(plain))
 			in.receive("a#1")
@@ -57,7 +57,7 @@ func TestKeeperMendsACut(t *testing.T) {
 		time.Sleep(time.Second)
 		r.cut(stateTopic)
 		time.Sleep(time.Minute)
-		r.wantLog("has been cut")
+		kit.Contains(r, r.log.String(), "has been cut")
 		r.cut(stateTopic)
 		r.ok(in.Close())
 		r.connect().wantJobs("b scheduled")
@@ -70,13 +70,13 @@ func TestSettingsThatWouldLoseTheState(t *testing.T) {
 		in := r.connect()
 		for name, value := range map[string]string{"cleanup.policy": "compact", "retention.ms": "86400000", "retention.bytes": "9999999"} {
 			r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{name: value}))
-			r.wantError(in.tryOpen(plain), stream.ErrCorrupt, "set "+name)
+			kit.Says(r, in.tryOpen(plain), stream.ErrCorrupt, "set "+name)
 			r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, nil, name))
 		}
 		r.ok(in.tryOpen(plain))
 		r.ok(r.kafka.Admin().AlterTopic(r.ctx, stateTopic, map[string]string{"cleanup.policy": "compact"}))
 		time.Sleep(61 * time.Second)
-		r.wantLog("no instance could take over")
+		kit.Contains(r, r.log.String(), "no instance could take over")
 	})
 }
 
@@ -87,7 +87,7 @@ func TestDeletedTopicOfCalls(t *testing.T) {
 		in.accept("a#1")
 		r.ok(r.kafka.Admin().DeleteTopic(r.ctx, "_runnel.q.calls"))
 		_, err := in.queue.Receive(r.ctx, 1)
-		r.wantError(err, stream.ErrUnknownGroup, "_runnel.q.calls")
+		kit.Says(r, err, stream.ErrUnknownGroup, "_runnel.q.calls")
 		r.ok(in.Close())
 		r.open(plain).wantJobs("b scheduled")
 	})
@@ -102,7 +102,7 @@ func TestClientWithoutTheOption(t *testing.T) {
 		_, errOpen := c.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
 		_, errExplain := c.Admin().Explain(r.ctx, "q")
 		for _, err := range []error{errOpen, errExplain, c.Admin().SetOffsets(r.ctx, "q", stream.Offsets{{Topic: "jobs"}: {}})} {
-			r.wantError(err, stream.ErrInconsistentProtocol, "FullQueues")
+			kit.Says(r, err, stream.ErrInconsistentProtocol, "FullQueues")
 		}
 	})
 }
@@ -111,7 +111,7 @@ func TestStateOfALaterRelease(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.ok(r.open(plain).Close())
 		r.produce(stream.Record{Topic: stateTopic, Key: []byte("runnel.state\x02")})
-		r.wantError(r.connect().tryOpen(plain), stream.ErrUnsupported, "later Runnel")
+		kit.Says(r, r.connect().tryOpen(plain), stream.ErrUnsupported, "later Runnel")
 	})
 }
 
@@ -142,16 +142,16 @@ func TestNames(t *testing.T) {
 			}
 			return err
 		}
-		r.wantError(in.jobs.Pause(r.ctx), stream.ErrUnknownGroup, "")
+		kit.Says(r, in.jobs.Pause(r.ctx), stream.ErrUnknownGroup, "")
 		r.ok(open(r.kafka, "shared"))
-		r.wantError(open(in, "shared"), stream.ErrInconsistentProtocol, "share group")
+		kit.Says(r, open(in, "shared"), stream.ErrInconsistentProtocol, "share group")
 		r.ok(in.Admin().SetOffsets(r.ctx, "group", stream.Offsets{{Topic: "jobs"}: {}}))
-		r.wantError(open(in, "group"), stream.ErrInconsistentProtocol, "FromGroup")
-		r.wantError(open(in, strings.Repeat("ü", 100)), stream.ErrInvalidGroup, "too long")
+		kit.Says(r, open(in, "group"), stream.ErrInconsistentProtocol, "FromGroup")
+		kit.Says(r, open(in, strings.Repeat("ü", 100)), stream.ErrInvalidGroup, "too long")
 		kit.Eq(r, "topics so far", len(kit.Must(r.kafka.Admin().Topics(r.ctx))(r)), 2)
 
 		r.ok(errors.Join(open(in, "a.b"), open(in, "a_b"), open(in, "ü /%")))
-		r.wantError(open(r.kafka, "a.b"), stream.ErrInconsistentProtocol, "")
+		kit.Says(r, open(r.kafka, "a.b"), stream.ErrInconsistentProtocol, "")
 		var names []string
 		for _, g := range kit.Must(in.Admin().Groups(r.ctx))(r) {
 			if g.Queue != nil {
@@ -174,7 +174,7 @@ func TestInstancesCreateAQueueTogether(t *testing.T) {
 		r.ok(errors.Join(<-opened, <-opened, <-opened))
 		instances[0].accept("a#1")
 		instances[1].wantJobs()
-		r.wantError(instances[2].Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty, "")
+		kit.Says(r, instances[2].Admin().DeleteGroup(r.ctx, "q"), stream.ErrGroupNotEmpty, "")
 	})
 }
 

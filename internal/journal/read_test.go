@@ -67,7 +67,7 @@ func TestSettleReturnsWhatAnyCrashLeaves(t *testing.T) {
 				image = sim.Crash()
 			}
 		})
-		sim.Inject(failing(vfs.OpSync, syscall.EIO))
+		sim.Inject(vfs.Failing(vfs.OpSync, "", syscall.EIO))
 		kit.Eq(t, "the round fails", f.stage("last").Wait(t.Context()) != nil, true)
 		sim.Inject(nil)
 		if image == nil {
@@ -78,16 +78,6 @@ func TestSettleReturnsWhatAnyCrashLeaves(t *testing.T) {
 		settled := kit.Must(Settle(dir, kit.Must(dir.Journal())(t)))(t)
 		kit.Eq(t, name+": settled", string(f.restoredFrom(t, settled)) == want, true)
 		kit.Eq(t, name+": after a power cut", string(f.restoredFrom(t, contentsOf(t, image.Cut(vfs.Cut{})))) == want, true)
-	}
-}
-
-// failing returns a rule by which all operations of one kind fail.
-func failing(kind vfs.OpKind, err error) func(vfs.Op) error {
-	return func(op vfs.Op) error {
-		if op.Kind == kind {
-			return err
-		}
-		return nil
 	}
 }
 

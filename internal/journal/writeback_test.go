@@ -33,7 +33,7 @@ func TestWriteBackMakesTheFileDurable(t *testing.T) {
 			kit.Must(segment.WriteAt([]byte(text), 0))(t)
 		}
 		if state == "failed" {
-			sim.Inject(failing(vfs.OpSync, syscall.EIO))
+			sim.Inject(vfs.Failing(vfs.OpSync, "", syscall.EIO))
 			kit.Eq(t, "the sync fails", segment.Sync() != nil, true)
 			sim.Inject(nil)
 		}
@@ -43,7 +43,7 @@ func TestWriteBackMakesTheFileDurable(t *testing.T) {
 		for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite, vfs.OpRead} {
 			image := sim.Crash()
 			contents := contentsOf(t, image)
-			image.Inject(failing(kind, syscall.EIO))
+			image.Inject(vfs.Failing(kind, "", syscall.EIO))
 			kit.Eq(t, state+": failed "+kind.String(), errors.Is(contents.WriteBack(f.target, name), syscall.EIO), true)
 		}
 

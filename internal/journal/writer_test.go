@@ -46,7 +46,7 @@ func TestStagedReportsALostCopy(t *testing.T) {
 	r, sim := newSimRig(t, 0)
 	f := r.newFile("a-0")
 	r.write(f, "text")
-	sim.Inject(failing(vfs.OpRead, syscall.EIO))
+	sim.Inject(vfs.Failing(vfs.OpRead, "", syscall.EIO))
 	_, err := f.Staged(f.target)
 	kit.Eq(t, "unreadable", errors.Is(err, syscall.EIO), true)
 	sim.Inject(nil)

@@ -57,11 +57,11 @@ func TestRepeatedFinishThatIsNotDurable(t *testing.T) {
 				defer q.Close(s.Context())
 				s.enqueue("a", "")
 				d := kit.Must(q.Receive(s.Context(), 1))(s)[0]
-				pass(time.Second)
+				kit.Advance(time.Second)
 
 				c.fail(s)
 				err := d.Finish(losingFirstReply(s.Context()), []byte("result"))
-				is(s, err, stream.ErrOutcomeUnknown)
+				kit.Is(s, err, stream.ErrOutcomeUnknown)
 				if errors.Is(err, stream.ErrLeaseLost) {
 					s.Fatalf("got %v, want the cause of the doubt", err)
 				}

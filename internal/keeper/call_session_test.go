@@ -16,10 +16,10 @@ func TestDeferredSettings(t *testing.T) {
 		ctx, in := s.Context(), s.connect()
 		wantAfterRestart := func(perKey int, deadLetter string) {
 			s.Helper()
-			pass(time.Second)
+			kit.Advance(time.Second)
 			s.cutPower()
 			s.start()
-			pass(time.Second)
+			kit.Advance(time.Second)
 			info := kit.Must(s.eng.Admin().Groups(ctx, "q"))(s)[0].Queue
 			kit.Eq(s, "PerKey", info.PerKey, perKey)
 			kit.Eq(s, "DeadLetter", info.DeadLetter, deadLetter)

@@ -93,7 +93,7 @@ func jobRecord(id, key string, headers ...stream.Header) *stream.Record {
 // wantJob lets a second pass first.
 func (s *site) wantJob(id string, state stream.JobState, attempts int) {
 	s.Helper()
-	pass(time.Second)
+	kit.Advance(time.Second)
 	job := kit.Must(s.queueEngine().Jobs("q").Get(s.Context(), id))(s)
 	if job.State != state || job.Attempts != attempts {
 		s.Fatalf("job %s is %v after %d attempts (%s), want %v after %d", id, job.State, job.Attempts, job.LastError, state, attempts)
@@ -255,24 +255,7 @@ func (in *instance) run(c stream.QueueConfig) chan attempt {
 }
 
 // next fails unless a value comes within ten minutes. Pings would keep a test that hangs from being noticed.
-func next[T any](t testing.TB, values <-chan T) (value T) {
+func next[T any](t testing.TB, values <-chan T) T {
 	t.Helper()
-	select {
-	case value = <-values:
-	case <-time.After(10 * time.Minute):
-		t.Fatal("nothing has come")
-	}
-	return value
-}
-
-func pass(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
-func is(t testing.TB, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Fatalf("got %v, want %v", err, want)
-	}
+	return kit.Receive(t, 10*time.Minute, "the next value", values)
 }

@@ -38,14 +38,14 @@ func TestAdminWaitsForAbsentWorkers(t *testing.T) {
 				s.restartWithout(in)
 				brief, cancel := context.WithTimeout(s.Context(), time.Second)
 				defer cancel()
-				is(s, c.call(brief, s.eng.Admin()), context.DeadlineExceeded)
+				kit.Is(s, c.call(brief, s.eng.Admin()), context.DeadlineExceeded)
 				time.AfterFunc(time.Second, in.reconnect)
-				is(s, c.call(s.Context(), s.eng.Admin()), c.refusal)
+				kit.Is(s, c.call(s.Context(), s.eng.Admin()), c.refusal)
 				s.wantJob("a", stream.JobInWork, 1)
 
 				s.restartWithout(in)
 				kit.Check(s, c.call(s.Context(), s.eng.Admin()))
-				is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
+				kit.Is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
 			})
 		})
 	}
@@ -62,14 +62,14 @@ func TestLoweredLease(t *testing.T) {
 		for range 2 {
 			s.cutPower()
 			s.start()
-			pass(time.Second)
+			kit.Advance(time.Second)
 		}
 		kit.Eq(s, "attempt", next(s, others).Attempt, 2)
-		is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
+		kit.Is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
 
 		s.restartWithout(second)
 		s.wantJob("a", stream.JobInWork, 2)
-		pass(3 * time.Second)
+		kit.Advance(3 * time.Second)
 		s.wantJob("a", stream.JobReady, 2)
 	})
 }
@@ -81,7 +81,7 @@ func TestResumedLeaseKeepsItsFacts(t *testing.T) {
 		s.enqueue("a", "", stream.Header{Key: stream.HeaderKind, Value: []byte("mail")})
 		a := next(s, in.run(stream.QueueConfig{}))
 		started := time.Now()
-		pass(5 * time.Second)
+		kit.Advance(5 * time.Second)
 		s.stop()
 		s.start()
 		kit.Check(s, a.Finish(a.ctx, nil))

@@ -64,8 +64,8 @@ func TestTLSAndPassword(t *testing.T) {
 	(&site{options: options}).run(t, func(s *site) {
 		right := cluster.Plain("ann", "right")
 		kit.Check(s, s.workWith(cluster.Options{TLS: trusting, SASL: right}))
-		is(s, s.workWith(cluster.Options{TLS: trusting, SASL: cluster.Plain("ann", "wrong")}), cluster.ErrAccessDenied)
-		is(s, s.workWith(cluster.Options{TLS: trusting, SASL: cluster.ScramSHA256("ann", "right")}), cluster.ErrAccessDenied)
+		kit.Is(s, s.workWith(cluster.Options{TLS: trusting, SASL: cluster.Plain("ann", "wrong")}), cluster.ErrAccessDenied)
+		kit.Is(s, s.workWith(cluster.Options{TLS: trusting, SASL: cluster.ScramSHA256("ann", "right")}), cluster.ErrAccessDenied)
 		s.wantRefusal(cluster.Options{TLS: trusting}, "SASL")
 		s.wantRefusal(cluster.Options{SASL: right}, "TLS")
 		s.wantRefusal(cluster.Options{TLS: &tls.Config{RootCAs: x509.NewCertPool()}, SASL: right}, "unknown authority")
@@ -101,7 +101,7 @@ func TestServerOfAnotherRelease(t *testing.T) {
 		}
 		kit.Check(s, s.workWith(serving(keeper.OldestVersion-1, keeper.NewestVersion+1)))
 		for _, only := range []int16{keeper.OldestVersion - 1, keeper.NewestVersion + 1} {
-			is(s, s.workWith(serving(only, only)), stream.ErrUnsupported)
+			kit.Is(s, s.workWith(serving(only, only)), stream.ErrUnsupported)
 			s.wantRefusal(serving(only, only), "the server has the versions")
 		}
 	})
@@ -117,9 +117,9 @@ func TestConnectWaitsForATakeover(t *testing.T) {
 		}
 		in.isCutOff.Store(true)
 		began := time.Now()
-		is(s, connect("server"), keeper.ErrAway)
+		kit.Is(s, connect("server"), keeper.ErrAway)
 		kit.Eq(s, "wait for one address", time.Since(began), 0)
-		is(s, connect("server", "standby"), keeper.ErrAway)
+		kit.Is(s, connect("server", "standby"), keeper.ErrAway)
 		kit.Eq(s, "wait for two", time.Since(began), 30*time.Second)
 
 		time.AfterFunc(20*time.Second, in.reconnect)

@@ -68,12 +68,12 @@ func TestAckForAnUnreadablePartition(t *testing.T) {
 				})
 				s.stop()
 				a.result <- nil
-				pass(time.Second)
+				kit.Advance(time.Second)
 				b.result <- c.resultOfB
 				mend := s.startWithout(c.partition)
-				pass(5 * time.Second)
+				kit.Advance(5 * time.Second)
 				mend()
-				pass(time.Minute)
+				kit.Advance(time.Minute)
 				s.wantJob("a", stream.JobFinished, 1)
 				s.wantJob("b", c.stateOfB, 1)
 				kit.Eq(s, "commits", counter.commits.Load(), c.commits)
@@ -92,9 +92,9 @@ func TestAckForAPartitionThatStaysUnreadable(t *testing.T) {
 		s.stop()
 		a.result <- nil
 		s.startWithout("jobs-0")
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		b.result <- nil
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Eq(s, "commits", counter.commits.Load(), 1)
 	})
 }

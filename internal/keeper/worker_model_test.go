@@ -59,10 +59,7 @@ func (v *service) handle(ctx context.Context, d *stream.Delivery) error {
 	time.Sleep(time.Microsecond) // a lease that runs out at this instant has ended its handler's context by then
 	n, _ := strconv.Atoi(d.ID)
 	v.noteStart(ctx, d)
-	select {
-	case <-time.After(time.Duration(n*7919%6000+1) * time.Millisecond):
-	case <-ctx.Done():
-	}
+	kit.Pause(ctx, time.Duration(n*7919%6000+1)*time.Millisecond)
 	v.mu.Lock()
 	if v.holders[string(d.Key)] == ctx {
 		delete(v.holders, string(d.Key))

@@ -33,12 +33,12 @@ func TestLeaseOutlivesTheServer(t *testing.T) {
 				s.enqueue("b", "key")
 				a := next(s, attempts)
 				others := s.connect().run(config)
-				pass(5 * time.Second)
+				kit.Advance(5 * time.Second)
 
 				stop(s)
-				pass(time.Second)
+				kit.Advance(time.Second)
 				s.start()
-				pass(2 * time.Minute)
+				kit.Advance(2 * time.Minute)
 				kit.Check(s, context.Cause(a.ctx))
 				kit.Eq(s, "other attempts", len(attempts)+len(others), 0)
 				kit.Check(s, a.Finish(a.ctx, []byte("result")))
@@ -56,13 +56,13 @@ func TestWorkerThatIsCutOff(t *testing.T) {
 		s.enqueue("a", "")
 		old := next(s, first.run(stream.QueueConfig{}))
 		others := s.connect().run(stream.QueueConfig{})
-		pass(15 * time.Second)
+		kit.Advance(15 * time.Second)
 		first.isCutOff.Store(true)
 
 		kit.Eq(s, "attempt", next(s, others).Attempt, 2)
-		pass(0)
-		is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
-		pass(time.Minute)
+		kit.Advance(0)
+		kit.Is(s, context.Cause(old.ctx), stream.ErrLeaseLost)
+		kit.Advance(time.Minute)
 		kit.Eq(s, "members", kit.Must(s.eng.Admin().Groups(s.Context(), "q"))(s)[0].Queue.Open, 1)
 		first.reconnect()
 		s.wantJob("a", stream.JobInWork, 2)
@@ -79,8 +79,8 @@ func TestLongOutage(t *testing.T) {
 		stopped := next(s, attempts)
 		s.stop()
 		done.result <- nil
-		pass(2 * time.Minute)
-		is(s, context.Cause(stopped.ctx), stream.ErrLeaseLost)
+		kit.Advance(2 * time.Minute)
+		kit.Is(s, context.Cause(stopped.ctx), stream.ErrLeaseLost)
 		s.start()
 		s.wantJob("done", stream.JobFinished, 1)
 		kit.Eq(s, "attempt", next(s, attempts).Attempt, 1)
@@ -94,10 +94,10 @@ func TestAttemptThatTheStoreLacks(t *testing.T) {
 		attempts := s.connect().run(stream.QueueConfig{Lease: time.Hour})
 		s.link.SetDown(true)
 		a := next(s, attempts)
-		pass(5 * time.Second)
+		kit.Advance(5 * time.Second)
 		s.loseMachine()
 		s.start()
-		is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
+		kit.Is(s, context.Cause(a.ctx), stream.ErrLeaseLost)
 	})
 }
 
@@ -115,16 +115,16 @@ func TestLostReplies(t *testing.T) {
 
 		in.loseReplies()
 		kit.Check(s, q.Accept(ctx, ds[0]))
-		is(s, q.Accept(ctx, ds[0]), stream.ErrLeaseLost)
+		kit.Is(s, q.Accept(ctx, ds[0]), stream.ErrLeaseLost)
 		in.loseReplies()
 		kit.Check(s, ds[1].Finish(ctx, nil, stream.Record{Topic: "out", Value: []byte("finished")}))
 		kit.Eq(s, "output", s.output(), []string{"finished"})
 
 		in.loseReplies()
 		_, err := in.jobs().Cancel(ctx, stream.JobFilter{ID: "c"})
-		is(s, err, stream.ErrOutcomeUnknown)
+		kit.Is(s, err, stream.ErrOutcomeUnknown)
 		in.loseReplies()
-		is(s, ds[2].Finish(ctx, nil), stream.ErrJobCancelled)
+		kit.Is(s, ds[2].Finish(ctx, nil), stream.ErrJobCancelled)
 	})
 }
 
@@ -135,9 +135,9 @@ func TestRepeatedSave(t *testing.T) {
 		s.enqueue("a", "")
 		a := next(s, in.run(stream.QueueConfig{}))
 		for _, want := range []error{nil, stream.ErrOutcomeUnknown} { // the second one leaves no trace in the note
-			pass(time.Second)
+			kit.Advance(time.Second)
 			time.AfterFunc(10*time.Millisecond, in.reconnect) // while the call waits for the store
-			is(s, a.Save(a.ctx, "step", nil, stream.Record{Topic: "out", Value: []byte("v")}), want)
+			kit.Is(s, a.Save(a.ctx, "step", nil, stream.Record{Topic: "out", Value: []byte("v")}), want)
 		}
 		kit.Eq(s, "output", s.output(), []string{"v", "v"})
 	})
@@ -157,7 +157,7 @@ func TestFinishAfterTheLease(t *testing.T) {
 			d := kit.Must(q.Receive(s.Context(), 1))(s)[0]
 			in.isCutOff.Store(true)
 			time.AfterFunc(3*time.Second, in.reconnect)
-			is(s, end(d), stream.ErrOutcomeUnknown)
+			kit.Is(s, end(d), stream.ErrOutcomeUnknown)
 			s.wantJob(d.ID, stream.JobReady, d.Attempt)
 		}
 	})
@@ -180,14 +180,14 @@ func TestRestartDuringAttempts(t *testing.T) {
 			waited <- err
 		}()
 
-		pass(time.Second)
+		kit.Advance(time.Second)
 		s.stop()
 		s.start()
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Must(in.jobs().Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(s)
-		pass(0)
-		is(s, context.Cause(cancelled.ctx), stream.ErrJobCancelled)
-		is(s, next(s, waited), stream.ErrJobCancelled)
+		kit.Advance(0)
+		kit.Is(s, context.Cause(cancelled.ctx), stream.ErrJobCancelled)
+		kit.Is(s, next(s, waited), stream.ErrJobCancelled)
 		signalled.result <- stream.Suspend(time.Time{})
 		kit.Eq(s, "woken", next(s, attempts).ID, "signalled")
 		kit.Eq(s, "MaxAttempts", kit.Must(in.Admin().Groups(ctx, "q"))(s)[0].Queue.MaxAttempts, 7)
@@ -252,7 +252,7 @@ func TestLongList(t *testing.T) {
 			s.stop()
 			s.start()
 		})
-		is(s, err, stream.ErrTimeout)
+		kit.Is(s, err, stream.ErrTimeout)
 
 		for range 200 {
 			for _, err := range in.jobs().List(ctx, stream.JobFilter{Offset: new(int64(0))}) {
@@ -275,14 +275,14 @@ func TestLimitsOfTheServer(t *testing.T) {
 		ctx, in := s.Context(), &instance{site: s}
 		o := &cluster.Options{Dial: in.dial, FullQueues: true, SASL: cluster.Plain("ann", "wrong")}
 		_, err := cluster.Connect(ctx, []string{"runnel"}, o)
-		is(s, err, cluster.ErrAccessDenied)
+		kit.Is(s, err, cluster.ErrAccessDenied)
 		o.SASL = cluster.Plain("ann", "right")
 		in.Client = kit.Must(cluster.Connect(ctx, []string{"runnel"}, o))(s)
 		defer in.Close()
 
 		s.enqueue("a", "")
 		a := next(s, in.run(stream.QueueConfig{Lease: 3 * time.Second}))
-		is(s, a.Finish(ctx, nil, stream.Record{Topic: "out", Value: make([]byte, 1<<20)}), stream.ErrRecordTooLarge)
+		kit.Is(s, a.Finish(ctx, nil, stream.Record{Topic: "out", Value: make([]byte, 1<<20)}), stream.ErrRecordTooLarge)
 		var waits sync.WaitGroup
 		var finished atomic.Int32
 		for range 200 {
@@ -292,7 +292,7 @@ func TestLimitsOfTheServer(t *testing.T) {
 				}
 			})
 		}
-		pass(5 * time.Second)
+		kit.Advance(5 * time.Second)
 		kit.Check(s, a.Finish(a.ctx, nil, stream.Record{Topic: "out", Value: make([]byte, 100<<10)}))
 		waits.Wait()
 		kit.Eq(s, "waits", finished.Load(), 200)
@@ -308,7 +308,7 @@ func TestRecurringJobSkipsIfOpen(t *testing.T) {
 		defer cancel()
 		time.AfterFunc(210*time.Second, func() { (<-attempts).result <- nil })
 		job := cron.Job{Name: "tick", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
-		is(s, cron.Run(ctx, in, cron.Config{Jobs: []cron.Job{job}}), context.DeadlineExceeded)
+		kit.Is(s, cron.Run(ctx, in, cron.Config{Jobs: []cron.Job{job}}), context.DeadlineExceeded)
 		kit.Eq(s, "attempts after the first", len(attempts), 1)
 	})
 }
@@ -323,7 +323,7 @@ func TestRestartWithOtherSettings(t *testing.T) {
 		kit.Check(s, s.eng.Admin().DeleteTopic(s.Context(), "out"))
 		s.stop()
 		s.start()
-		pass(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 		s.wantJob("a", stream.JobInWork, 1)
 		a.result <- stream.Suspend(time.Time{})
 		s.wantJob("a", stream.JobScheduled, 0)
@@ -363,12 +363,12 @@ func TestFinishAtAServerThatWasSetBack(t *testing.T) {
 		in.isCutOff.Store(true)
 		result := make(chan error, 1)
 		go func() { result <- d.Finish(s.Context(), nil) }()
-		pass(time.Second)
+		kit.Advance(time.Second)
 		s.stop()
 		s.disk = earlier
 		s.start()
 		in.reconnect()
-		is(s, next(s, result), stream.ErrLeaseLost)
+		kit.Is(s, next(s, result), stream.ErrLeaseLost)
 	})
 }
 
@@ -381,7 +381,7 @@ func TestServerWithoutTheQueue(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 		defer cancel()
 		err := q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil })
-		is(s, err, stream.ErrUnknownGroup)
+		kit.Is(s, err, stream.ErrUnknownGroup)
 		kit.Eq(s, "a clean stop", errors.Is(err, context.Canceled), false)
 	})
 }
@@ -399,12 +399,12 @@ func TestManyCallsAtOnce(t *testing.T) {
 		for range 10 {
 			go running[0].Save(s.Context(), "same", nil, stream.Record{Topic: "out"})
 		}
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Eq(s, "records", len(s.output()), 10)
 		for _, a := range running {
 			a.result <- stream.Reject(errors.New(strings.Repeat("x", 5000)))
 		}
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Eq(s, "dead", s.eng.Metrics().Queues["q"].Dead, jobs)
 	})
 }
@@ -444,14 +444,14 @@ func TestAcceptInDoubt(t *testing.T) {
 		in.isCutOff.Store(true)
 		brief, cancel := context.WithTimeout(s.Context(), time.Second)
 		defer cancel()
-		is(s, q.Accept(brief, ds[0]), stream.ErrOutcomeUnknown)
+		kit.Is(s, q.Accept(brief, ds[0]), stream.ErrOutcomeUnknown)
 		in.reconnect()
 		s.wantJob("a", stream.JobFinished, 1)
 
 		go s.connect().queue(config).Run(s.Context(), func(context.Context, *stream.Delivery) error { return nil })
 		in.isCutOff.Store(true)
 		time.AfterFunc(6*time.Second, in.reconnect)
-		is(s, q.Accept(s.Context(), ds[1]), stream.ErrLeaseLost)
+		kit.Is(s, q.Accept(s.Context(), ds[1]), stream.ErrLeaseLost)
 	})
 }
 
@@ -479,7 +479,7 @@ func TestLateAcceptSparesTheNextAttempt(t *testing.T) {
 		in.isCutOff.Store(true)
 		time.AfterFunc(8*time.Second, in.reconnect)
 		kit.Eq(s, "accepted", q.Accept(s.Context(), ds...) == nil, false)
-		pass(5 * time.Second)
+		kit.Advance(5 * time.Second)
 		s.wantJob("a", stream.JobInWork, 2)
 	})
 }
@@ -492,11 +492,11 @@ func TestTrialWaitsForOtherJobs(t *testing.T) {
 		dead.run(config)
 		dead.isCutOff.Store(true)
 		s.enqueue("suspect", "")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		s.enqueue("other", "")
 		attempts := s.connect().run(config)
 		other := next(s, attempts)
-		pass(20 * time.Second)
+		kit.Advance(20 * time.Second)
 		kit.Eq(s, "attempts beside it", len(attempts), 0)
 		other.result <- nil
 		kit.Eq(s, "next", next(s, attempts).ID, "suspect")
@@ -521,9 +521,9 @@ func TestWorkerLogsTheEndOfAnOutage(t *testing.T) {
 		in.queue(stream.QueueConfig{})
 
 		s.stop()
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		s.start()
-		pass(5 * time.Second)
+		kit.Advance(5 * time.Second)
 		kit.Eq(s, "lines", len(lines), 2)
 		for _, want := range []string{"cannot work on the queue", "the queue works again"} {
 			kit.Eq(s, want, strings.Contains(next(s, lines), want), true)

@@ -22,8 +22,7 @@ import (
 
 // newestTable returns the name and the bytes of the table that was written last.
 func newestTable(t *testing.T, sim *vfs.Sim) (name string, data []byte) {
-	infos, err := sim.List(dir)
-	kit.Check(t, err)
+	infos := kit.Must(sim.List(dir))(t)
 	for _, i := range infos {
 		if strings.HasSuffix(i.Name, ".sst") && !strings.HasPrefix(i.Name, prefixDamaged) {
 			name, data = path.Join(dir, i.Name), make([]byte, i.Size)
@@ -168,8 +167,7 @@ func TestDamageRevivesNoOlderValue(t *testing.T) {
 				flipBits(t, sim, r.IntN(5000), 0xff)
 			}
 			if round == 1 { // the second damage meets what the first has left
-				_, err := s.Verify(t.Context())
-				kit.Check(t, err)
+				kit.Must(s.Verify(t.Context()))(t)
 				s.current.compactions.pause()
 			}
 		}

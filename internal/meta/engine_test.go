@@ -90,8 +90,7 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 	for run := range 3 {
 		ids := s.ProducerIDs()
 		for range idBlock + 3 + run {
-			n, err := ids.Next()
-			kit.Check(t, err)
+			n := kit.Must(ids.Next())(t)
 			if given[n] {
 				t.Fatalf("%d again", n)
 			}
@@ -109,8 +108,7 @@ func TestProducerIDsAreGivenOutOnce(t *testing.T) {
 	}
 	for i, im := range images {
 		s := open(t, im.sim)
-		n, err := s.ProducerIDs().Next()
-		kit.Check(t, err)
+		n := kit.Must(s.ProducerIDs().Next())(t)
 		for _, old := range order[:im.given] {
 			if old == n {
 				t.Fatalf("image %d gives out %d again", i, n)

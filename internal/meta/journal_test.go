@@ -52,12 +52,7 @@ func (s *journalledStore) commitAfter(key string, condition error) error {
 
 // failSyncs makes the syncs of the files fail whose names contain part.
 func (s *journalledStore) failSyncs(part string) {
-	s.sim.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpSync && strings.Contains(op.Name, part) {
-			return syscall.EIO
-		}
-		return nil
-	})
+	s.sim.Inject(vfs.Failing(vfs.OpSync, part, syscall.EIO))
 }
 
 func has(t *testing.T, s *Store, key string) bool {

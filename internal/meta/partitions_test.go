@@ -24,8 +24,7 @@ func TestDirtyMarkSurvivesAPowerCut(t *testing.T) {
 		}
 		kit.Check(t, s.MarkDirty(p, epoch, 0))
 		after := open(t, sim.Cut(vfs.Cut{}))
-		dirty, err := after.DirtyPartitions()
-		kit.Check(t, err)
+		dirty := kit.Must(after.DirtyPartitions())(t)
 		if !slices.Contains(dirty, p) {
 			t.Errorf("A9: in %s a power cut after MarkDirty leaves the partition marked clean", run)
 		}
@@ -40,8 +39,7 @@ func TestPartitionState(t *testing.T) {
 	s := open(t, vfs.NewSim(4))
 	defer s.Close()
 	p := id(1, 7)
-	st, err := s.Partition(p)
-	kit.Check(t, err)
+	st := kit.Must(s.Partition(p))(t)
 	if st != (Partition{}) {
 		t.Fatalf("%+v", st)
 	}
@@ -50,24 +48,20 @@ func TestPartitionState(t *testing.T) {
 	kit.Check(t, s.MarkDirty(p, 5, 300))
 	kit.Check(t, s.MarkDirty(id(1, 8), 0, 0))
 	kit.Check(t, s.SetRecoveryPoint(p, 42, false))
-	st, err = s.Partition(p)
-	kit.Check(t, err)
+	st = kit.Must(s.Partition(p))(t)
 	if st != (Partition{Dirty: true, RecoveryPoint: 42}) {
 		t.Fatalf("%+v", st)
 	}
-	es, err := s.Epochs(p)
-	kit.Check(t, err)
+	es := kit.Must(s.Epochs(p))(t)
 	if fmt.Sprint(es) != "[{3 100} {5 300}]" {
 		t.Fatalf("epochs %v", es)
 	}
 	kit.Check(t, s.MarkClean(map[PartitionID]int64{p: 50}, true))
-	st, err = s.Partition(p)
-	kit.Check(t, err)
+	st = kit.Must(s.Partition(p))(t)
 	if st != (Partition{RecoveryPoint: 50}) {
 		t.Fatalf("%+v", st)
 	}
-	dirty, err := s.DirtyPartitions()
-	kit.Check(t, err)
+	dirty := kit.Must(s.DirtyPartitions())(t)
 	if fmt.Sprint(dirty) != fmt.Sprint([]PartitionID{id(1, 8)}) {
 		t.Fatalf("dirty %v", dirty)
 	}

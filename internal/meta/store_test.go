@@ -22,11 +22,7 @@ const dir = "/meta"
 
 func open(t testing.TB, sim *vfs.Sim) *Store {
 	t.Helper()
-	s, err := Open(Options{FS: sim, Dir: dir, Create: true, Ballast: "/BALLAST"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
+	return kit.Must(Open(Options{FS: sim, Dir: dir, Create: true, Ballast: "/BALLAST"}))(t)
 }
 
 func id(topic byte, partition int32) PartitionID {
@@ -120,8 +116,7 @@ func hold(t *testing.T) *heldStore {
 	h.fail = func() { close(fails) }
 	b := h.NewBatch()
 	b.SetOffset(id(1, 0), "g", Offset{Offset: 7})
-	wait, err := b.CommitNoWait()
-	kit.Check(t, err)
+	wait := kit.Must(b.CommitNoWait())(t)
 	h.wait = wait
 	go func() {
 		func() {
@@ -138,27 +133,10 @@ func hold(t *testing.T) *heldStore {
 	return h
 }
 
-// mustReturn fails the test if f hangs.
-func mustReturn(t *testing.T, what string, f func()) {
-	t.Helper()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f()
-	}()
-	select {
-	case <-done:
-	case <-time.After(time.Minute):
-		t.Fatalf("%s hangs", what)
-	}
-}
-
 // finish ends the batch, and checks that the store works again and has the batch's writes.
 func (h *heldStore) finish(t *testing.T) {
 	t.Helper()
-	if err := h.wait(); !errors.Is(err, kafka.ErrOutcomeUnknown) {
-		t.Fatalf("error %v", err)
-	}
+	kit.Is(t, h.wait(), kafka.ErrOutcomeUnknown)
 	kit.Check(t, <-h.recovered)
 	o, ok, err := h.Offset(id(1, 0), "g")
 	kit.Check(t, err)
@@ -195,7 +173,7 @@ func TestDatabaseHolderMayUseTheStore(t *testing.T) {
 				runtime.Gosched()
 			}
 			h.fail()
-			mustReturn(t, name, func() {
+			kit.Returns(t, time.Minute, name, func() {
 				if err := <-called; !errors.Is(err, kafka.ErrMetaFailed) {
 					t.Errorf("error %v", err)
 				}
@@ -223,7 +201,7 @@ func TestStoreIsReadWithALockThatItsHolderNeeds(t *testing.T) {
 		runtime.Gosched()
 	}
 	h.fail()
-	mustReturn(t, "the lock", func() {
+	kit.Returns(t, time.Minute, "the lock", func() {
 		mu.Lock()
 		defer mu.Unlock()
 	})

@@ -46,10 +46,8 @@ func TestDropTopicDropsAllOfItAndNothingElse(t *testing.T) {
 			p := PartitionID{topic.ID, 1}
 			o, ok, err := s.Offset(p, "g")
 			kit.Check(t, err)
-			q, err := s.Sequence(p, "n")
-			kit.Check(t, err)
-			st, err := s.Partition(p)
-			kit.Check(t, err)
+			q := kit.Must(s.Sequence(p, "n"))(t)
+			st := kit.Must(s.Partition(p))(t)
 			gone := i <= k
 			if ok == gone || (q == Sequence{}) != gone || (st == Partition{}) != gone {
 				t.Fatalf("after dropping %q: %q has %+v %+v %+v", dropped.Name, topic.Name, o, q, st)
@@ -69,8 +67,7 @@ func TestTopicsComeBackAsTheyWere(t *testing.T) {
 		Name: "Orders", ID: TopicID{1, 2, 3}, Partitions: 4, State: Deleting, Config: map[string]string{"segment.ms": "1"},
 	}
 	kit.Check(t, s.PutTopic(want))
-	got, err := s.Topics()
-	kit.Check(t, err)
+	got := kit.Must(s.Topics())(t)
 	if len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(want) {
 		t.Fatalf("%v", got)
 	}

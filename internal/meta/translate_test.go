@@ -136,9 +136,7 @@ func TestTranslateQueueFails(t *testing.T) {
 				damage(b)
 				kit.Check(t, b.Commit(false))
 			}
-			if err := r.translate(ctx, withoutOffset3); !errors.Is(err, want) {
-				t.Fatalf("got %v, want %v", err, want)
-			}
+			kit.Is(t, r.translate(ctx, withoutOffset3), want)
 			kit.Eq(t, "queues", len(kit.Must(r.dst.Queues())(t)), 0)
 		})
 	}

@@ -109,7 +109,7 @@ func TestPurgeFailsWithItsReads(t *testing.T) {
 		kit.Check(t, m.disk.FlipBit(dataDir+"/topics/events-0/00000000000000000000.log", 68))
 		view.Inject(refuse(memstore.Get, "increments/"))
 		time.Sleep(time.Hour + 5*time.Minute)
-		wantError(t, m.Metrics().Remote.Err, fs.ErrPermission, "get")
+		kit.Says(t, m.Metrics().Remote.Err, fs.ErrPermission, "get")
 	})
 }
 

@@ -21,9 +21,9 @@ func TestStoreThatIgnoresItsContext(t *testing.T) {
 		defer pause.Resume()
 		m.write("b")
 		time.Sleep(20 * time.Minute)
-		wantError(t, m.Metrics().Remote.Err, stream.ErrStorage, "no answer")
+		kit.Says(t, m.Metrics().Remote.Err, stream.ErrStorage, "no answer")
 		kit.Eq(t, "the calls are bounded", view.Requests()-before < 40, true)
-		wantError(t, newMachine(t, view).tryOpen(), stream.ErrStorage, "no answer")
+		kit.Says(t, newMachine(t, view).tryOpen(), stream.ErrStorage, "no answer")
 
 		pause.Resume()
 		kit.Check(t, m.ship().Metrics().Remote.Err)

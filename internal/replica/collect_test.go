@@ -129,7 +129,7 @@ func TestInterruptedCollectionIsFinished(t *testing.T) {
 			m.open().write("a").restartAfter(day)
 			view.Inject(rule)
 			m.restartAfter(2 * time.Hour)
-			wantError(t, m.Metrics().Remote.Err, fs.ErrPermission, "")
+			kit.Says(t, m.Metrics().Remote.Err, fs.ErrPermission, "")
 			kit.Eq(t, "damage", damageIn(t, store), nil)
 
 			view.Inject(nil)

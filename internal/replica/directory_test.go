@@ -23,7 +23,7 @@ import (
 func (m *machine) wantRefusal(store *memstore.Store, kind error, text string) {
 	m.t.Helper()
 	objects, files := store.Objects(""), m.files(dataDir)
-	wantError(m.t, m.tryOpen(), kind, text)
+	kit.Says(m.t, m.tryOpen(), kind, text)
 	kit.Eq(m.t, "objects", store.Objects(""), objects)
 	kit.Eq(m.t, "files", m.files(dataDir), files)
 }
@@ -52,7 +52,7 @@ func TestOpenRestoresAnEmptyDirectory(t *testing.T) {
 		m := newMachine(t, store)
 		m.options.Remote.MustExist = true
 		m.wantRefusal(store, stream.ErrInvalidConfig, "MustExist")
-		wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "no remote copy")
+		kit.Says(t, m.restore(store, newest), stream.ErrInvalidConfig, "no remote copy")
 
 		newMachine(t, store).open().write("a").close()
 		var logged bytes.Buffer
@@ -125,7 +125,7 @@ func TestOpenSupersedesADirectory(t *testing.T) {
 			}
 			return nil
 		})
-		wantError(t, m.tryOpen(), stream.ErrStorage, "disk error")
+		kit.Says(t, m.tryOpen(), stream.ErrStorage, "disk error")
 		m.disk = m.disk.Cut(vfs.Cut{})
 		m.use(nil).wantRefusal(store, stream.ErrCorrupt, "was being moved")
 		kit.Eq(t, "records", m.use(store).open().read(events), "a b")
@@ -169,7 +169,7 @@ func TestOpenRefusesADirectory(t *testing.T) {
 		m := newMachine(t, store).open().write("a").ship()
 		then := time.Now()
 		m.restartAfter(time.Minute).write("b").close()
-		wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "holds a data directory")
+		kit.Says(t, m.restore(store, newest), stream.ErrInvalidConfig, "holds a data directory")
 
 		other := newMachine(t, nil).open().write("other").close()
 		other.use(store).wantRefusal(store, stream.ErrInvalidConfig, "another engine")
@@ -232,7 +232,7 @@ func TestOtherFilesInTheDirectory(t *testing.T) {
 			name = path.Join(dataDir, name)
 			kit.Check(t, datadir.MkdirAll(m.disk, path.Dir(name)))
 			kit.Check(t, datadir.CreateSynced(m.disk, name, []byte("mine")))
-			wantError(t, m.restore(store, newest), stream.ErrInvalidConfig, "is not empty")
+			kit.Says(t, m.restore(store, newest), stream.ErrInvalidConfig, "is not empty")
 			kit.Eq(t, "Open succeeds beside "+name, m.tryOpen() == nil, opens)
 			kit.Eq(t, name, kit.Must(datadir.ReadText(m.disk, name))(t), "mine")
 		}
@@ -292,15 +292,15 @@ func TestDiskLostDuringTheFirstUpload(t *testing.T) {
 		m.kill()
 		then, before := time.Now(), store.Objects("")
 
-		wantError(t, newMachine(t, store).tryOpen(), stream.ErrCorrupt, "first upload")
-		wantError(t, newMachine(t, nil).restore(store, newest), stream.ErrCorrupt, "first upload")
-		wantError(t, errors.Join(damageIn(t, store)...), stream.ErrCorrupt, "first upload")
+		kit.Says(t, newMachine(t, store).tryOpen(), stream.ErrCorrupt, "first upload")
+		kit.Says(t, newMachine(t, nil).restore(store, newest), stream.ErrCorrupt, "first upload")
+		kit.Says(t, errors.Join(damageIn(t, store)...), stream.ErrCorrupt, "first upload")
 		_, err := replica.List(ctx, store)
-		wantError(t, err, stream.ErrCorrupt, "first upload")
+		kit.Says(t, err, stream.ErrCorrupt, "first upload")
 		kit.Eq(t, "objects", store.Objects(""), before)
 
 		m.use(store).open().close()
-		wantError(t, newMachine(t, nil).restore(store, then), stream.ErrInvalidConfig, "first upload")
+		kit.Says(t, newMachine(t, nil).restore(store, then), stream.ErrInvalidConfig, "first upload")
 		kit.Eq(t, "records at the start of the history", restored(t, store, kit.Must(replica.List(ctx, store))(t).From), "a")
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -172,11 +171,7 @@ func TestListingsThatCompressWell(t *testing.T) {
 		compress(`{"metadata":[`), bytes.Repeat(compress(strings.Repeat("{},", 100_000)), 30), compress(`{}]}`),
 	)
 	f := newForgery().add(frames, func(h *header) { h.Changes = inlineExtent(frames) })
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	wantDamage(t, "three million extents", f.restore(t))
-	runtime.ReadMemStats(&after)
-	allocated := after.TotalAlloc - before.TotalAlloc
+	allocated := kit.Allocated(func() { wantDamage(t, "three million extents", f.restore(t)) })
 	kit.Eq(t, fmt.Sprint(allocated, " bytes are too many"), allocated > 16<<20, false)
 
 	frames = compress("{}")

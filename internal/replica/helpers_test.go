@@ -217,11 +217,4 @@ func damageIn(t *testing.T, store remote.Store) (found []error) {
 	return found
 }
 
-func wantError(t *testing.T, err, kind error, text string) {
-	t.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got %v, want %q with %q", err, kind, text)
-	}
-}
-
 func increment(number int64) string { return fmt.Sprintf("increments/%020d", number) }

@@ -63,11 +63,11 @@ func checkHarmed(t *testing.T, store *memstore.Store, name string, l *timeline) 
 
 	tried := map[string]bool{}
 	for _, err := range errs {
-		wantError(t, err, stream.ErrCorrupt, name)
+		kit.Says(t, err, stream.ErrCorrupt, name)
 		if name == increment(1) {
 			continue // nothing lies before it
 		}
-		wantError(t, err, stream.ErrCorrupt, "the last good time is")
+		kit.Says(t, err, stream.ErrCorrupt, "the last good time is")
 		text := lastGoodTime.FindStringSubmatch(err.Error())[1]
 		if !tried[text] {
 			tried[text] = true

@@ -34,9 +34,9 @@ func TestRestoreRemoteOnDisk(t *testing.T) {
 	m := &machine{t: t, Engine: kit.Must(stream.Open(dir, nil))(t)}
 	defer m.close()
 	kit.Eq(t, "records", m.read(events), "a")
-	wantError(t, m.WaitRemote(ctx), stream.ErrInvalidConfig, "no Options.Remote")
+	kit.Says(t, m.WaitRemote(ctx), stream.ErrInvalidConfig, "no Options.Remote")
 	_, err := stream.RestoreRemote(ctx, store, dir, newest, o)
-	wantError(t, err, stream.ErrLocked, dir)
+	kit.Says(t, err, stream.ErrLocked, dir)
 	_, err = stream.RestoreRemote(ctx, nil, dir, newest, o)
-	wantError(t, err, stream.ErrInvalidConfig, "nil")
+	kit.Says(t, err, stream.ErrInvalidConfig, "nil")
 }

@@ -76,7 +76,7 @@ func TestRestoreToAnyTime(t *testing.T) {
 			}
 		}
 		for _, at := range []time.Time{began, h.From.Add(-time.Millisecond), time.Unix(-1, 0)} {
-			wantError(t, newMachine(t, nil).restore(store, at), stream.ErrInvalidConfig, "its history begins at")
+			kit.Says(t, newMachine(t, nil).restore(store, at), stream.ErrInvalidConfig, "its history begins at")
 		}
 		kit.Eq(t, "damage", damageIn(t, store), nil)
 	})
@@ -126,7 +126,7 @@ func TestCollectionDuringARead(t *testing.T) {
 			},
 			"restore to a time": func(s *switchingStore) {
 				if err := newMachine(t, nil).restore(s, then); err != nil {
-					wantError(t, err, stream.ErrInvalidConfig, "its history begins at")
+					kit.Says(t, err, stream.ErrInvalidConfig, "its history begins at")
 				}
 			},
 		} {
@@ -185,7 +185,7 @@ func TestRestoreFailsAtEachOperation(t *testing.T) {
 				return nil
 			})
 			if err := m.restore(store, newest); err != nil {
-				wantError(t, err, stream.ErrDiskFull, "")
+				kit.Says(t, err, stream.ErrDiskFull, "")
 			}
 			for _, m.disk = range []*vfs.Sim{m.disk.Crash(), m.disk.Cut(vfs.Cut{})} {
 				if made, _ := (datadir.Dir{FS: m.disk, Path: dataDir}).IsMade(); !made {
@@ -205,9 +205,9 @@ func TestDiskTooSmall(t *testing.T) {
 		before := store.Objects("")
 		m := newMachine(t, store)
 		m.disk.SetFree(1 << 20)
-		wantError(t, m.restore(store, newest), stream.ErrDiskFull, "more bytes")
-		wantError(t, m.tryOpen(), stream.ErrDiskFull, "more bytes")
-		wantError(t, m.use(nil).tryOpen(), stream.ErrCorrupt, "has not finished")
+		kit.Says(t, m.restore(store, newest), stream.ErrDiskFull, "more bytes")
+		kit.Says(t, m.tryOpen(), stream.ErrDiskFull, "more bytes")
+		kit.Says(t, m.use(nil).tryOpen(), stream.ErrCorrupt, "has not finished")
 		kit.Eq(t, "objects", store.Objects(""), before)
 
 		m.disk.SetFree(1 << 30)
@@ -239,7 +239,7 @@ func TestRestoreFromAFailingStore(t *testing.T) {
 				return f
 			})
 			err := newMachine(t, nil).restore(failing, newest)
-			wantError(t, err, stream.ErrStorage, "cannot be reached")
+			kit.Says(t, err, stream.ErrStorage, "cannot be reached")
 			kit.Eq(t, "it is damage", errors.Is(err, stream.ErrCorrupt), false)
 		}
 
@@ -248,7 +248,7 @@ func TestRestoreFromAFailingStore(t *testing.T) {
 		_, err := replica.RestoreTo(cancelled, replica.RestoreOptions{
 			Store: store, Dir: datadir.Dir{FS: vfs.NewSim(1), Path: dataDir}, Progress: func(_, _ int64) { cancel() },
 		})
-		wantError(t, err, context.Canceled, "")
+		kit.Says(t, err, context.Canceled, "")
 	})
 }
 
@@ -258,13 +258,8 @@ func TestRestoreFailsOnce(t *testing.T) {
 		newMachine(t, store).open().write("a").close()
 		for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpSync} {
 			m := newMachine(t, nil)
-			m.disk.Inject(func(op vfs.Op) error {
-				if op.Kind == kind && strings.Contains(op.Name, datadir.Topics) {
-					return vfs.ErrNoSpace
-				}
-				return nil
-			})
-			wantError(t, m.restore(store, newest), stream.ErrDiskFull, "")
+			m.disk.Inject(vfs.Failing(kind, datadir.Topics, vfs.ErrNoSpace))
+			kit.Says(t, m.restore(store, newest), stream.ErrDiskFull, "")
 
 			var hasRoom atomic.Bool
 			m.disk.Inject(func(op vfs.Op) error {

@@ -1,7 +1,6 @@
 package replica_test
 
 import (
-	"runtime"
 	"testing"
 	"time"
 
@@ -156,7 +155,7 @@ func TestLongOutage(t *testing.T) {
 		view := store.View()
 		m := newMachine(t, view).open().write("first").ship()
 		view.SetDown(true)
-		before := heapBytes()
+		before := kit.LiveHeap()
 		peak := before
 
 		// With -long -scale 100, it writes 144 MB of metadata that cannot be compressed, and overwrites it.
@@ -172,22 +171,15 @@ func TestLongOutage(t *testing.T) {
 			kit.Eq(t, "the writes have waited", time.Since(began) > time.Second, false)
 			time.Sleep(6 * time.Hour / steps)
 			if kit.Long() {
-				peak = max(peak, heapBytes())
+				peak = max(peak, kit.LiveHeap())
 			}
 		}
 		atMost(t, "added bytes of memory, with the simulated disk", peak-before, 128<<20)
-		wantError(t, m.Metrics().Remote.Err, memstore.ErrDown, "")
+		kit.Says(t, m.Metrics().Remote.Err, memstore.ErrDown, "")
 		kit.Eq(t, "the lag shows the outage", m.Metrics().Remote.Lag >= 6*time.Hour, true)
 
 		view.SetDown(false)
 		kit.Check(t, m.ship().Metrics().Remote.Err)
 		kit.Eq(t, "records", restored(t, store, newest), m.read(events))
 	})
-}
-
-func heapBytes() int64 {
-	runtime.GC()
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc)
 }

@@ -18,12 +18,7 @@ func TestHandoverWaitsForTheCopy(t *testing.T) {
 	for cause, stall := range map[string]func(*vfs.Sim, *memstore.View){
 		"permission denied": func(_ *vfs.Sim, view *memstore.View) { view.Inject(refuse(memstore.Create, "data/")) },
 		"read error": func(disk *vfs.Sim, _ *memstore.View) {
-			disk.Inject(func(op vfs.Op) error {
-				if op.Kind == vfs.OpRead {
-					return errors.New("read error")
-				}
-				return nil
-			})
+			disk.Inject(vfs.Failing(vfs.OpRead, "", errors.New("read error")))
 		},
 	} {
 		runWithStore(t, cause, func(t *testing.T, store *memstore.Store) {

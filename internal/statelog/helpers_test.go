@@ -160,10 +160,3 @@ func (k *keeper) state() map[string]int {
 	}
 	return sizes
 }
-
-func wantError(t testing.TB, err, kind error, text string) {
-	t.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got %v, want %v with %q", err, kind, text)
-	}
-}

@@ -47,7 +47,7 @@ func newHistory(t *testing.T, random *rand.Rand, steps int) *history {
 		case 4:
 			if replaced != nil {
 				replaced.set("stale", size)
-				wantError(t, replaced.Rewrite(), ErrReplaced, "")
+				kit.Says(t, replaced.Rewrite(), ErrReplaced, "")
 			}
 		default:
 			k.set(name, size)
@@ -103,7 +103,7 @@ func TestCutAtEveryRecord(t *testing.T) {
 		for start := 1; start <= end; start++ {
 			k, err := tryTakeOver(t, h.log.part(start, end))
 			if start > h.lastBase {
-				wantError(t, err, ErrIncomplete, "cut the topic at offset "+strconv.Itoa(start))
+				kit.Says(t, err, ErrIncomplete, "cut the topic at offset "+strconv.Itoa(start))
 				continue
 			}
 			kit.Check(t, err)
@@ -128,7 +128,7 @@ func TestMissingRecordIsNoticed(t *testing.T) {
 		damaged := log.part(0, len(log.records))
 		damaged.records[offset].Key = nil
 		_, err := tryTakeOver(t, damaged)
-		wantError(t, err, ErrIncomplete, "")
+		kit.Says(t, err, ErrIncomplete, "")
 	}
 }
 
@@ -143,7 +143,7 @@ func TestLateCreationStartsNothingOver(t *testing.T) {
 	kit.Check(t, log.Trim(t.Context(), int64(len(log.records))))
 	kit.Check(t, Create(t.Context(), log))
 	_, err := tryTakeOver(t, log)
-	wantError(t, err, ErrIncomplete, "cut")
+	kit.Says(t, err, ErrIncomplete, "cut")
 }
 
 func TestTrimDuringARebuild(t *testing.T) {
@@ -183,7 +183,7 @@ func (stalledLog) Read(_ context.Context, from int64, _ stream.Isolation) ([]str
 func TestRebuildThatStandsStill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, err := tryTakeOver(t, stalledLog{newLog(t)})
-		wantError(t, err, kafka.ErrTimeout, "hanging transaction")
+		kit.Says(t, err, kafka.ErrTimeout, "hanging transaction")
 	})
 }
 
@@ -191,9 +191,9 @@ func TestLaterFormat(t *testing.T) {
 	log := newLog(t)
 	k := takeOver(t, log)
 	kit.Check(t, k.produce([]stream.Record{{Key: append([]byte(magic), format+1)}}))
-	wantError(t, k.confirm(), ErrReplaced, "")
+	kit.Says(t, k.confirm(), ErrReplaced, "")
 	_, err := tryTakeOver(t, log)
-	wantError(t, err, kafka.ErrUnsupported, "later Runnel")
+	kit.Says(t, err, kafka.ErrUnsupported, "later Runnel")
 }
 
 // Whatever record follows a state, a reader either refuses the log, or leaves one that the next reader agrees on.

@@ -31,7 +31,7 @@ func TestReplacedWriterConfirmsNothing(t *testing.T) {
 				kit.Check(t, next.Trim())
 				kit.Eq(t, "it takes that for a cut", k.IsCut(), false)
 			}
-			wantError(t, k.confirm(), ErrReplaced, "")
+			kit.Says(t, k.confirm(), ErrReplaced, "")
 			kit.Check(t, next.confirm())
 		})
 	}
@@ -44,17 +44,17 @@ func TestReplacedWriterDecidesNothing(t *testing.T) {
 			t.Error("K2: it commits")
 			return nil
 		})
-		wantError(t, err, ErrReplaced, "")
+		kit.Says(t, err, ErrReplaced, "")
 	})
 }
 
 // After a commit without an answer, only a reader knows the outcome.
 func TestDecisionInDoubtStopsTheWriter(t *testing.T) {
 	withKeeper(t, func(t *testing.T, log *memoryLog, k *keeper) {
-		wantError(t, k.Decide(k.batch("a", 1), func([]stream.Record) error { return errBroker }, nil), errBroker, "")
+		kit.Says(t, k.Decide(k.batch("a", 1), func([]stream.Record) error { return errBroker }, nil), errBroker, "")
 		kit.Check(t, k.confirm())
-		wantError(t, k.Decide(k.batch("b", 1), k.produce, func() error { return errBroker }), errBroker, "")
-		wantError(t, k.confirm(), errBroker, "")
+		kit.Says(t, k.Decide(k.batch("b", 1), k.produce, func() error { return errBroker }), errBroker, "")
+		kit.Says(t, k.confirm(), errBroker, "")
 		kit.Eq(t, "store", takeOver(t, log).state(), map[string]int{"first": 1, "b": 1})
 	})
 }
@@ -84,7 +84,7 @@ func TestAppendThatFailsInItsMiddle(t *testing.T) {
 		k.set("torn", 2*partBytes)
 		k.add(kindBegin, nil)
 		k.set("after", 1)
-		wantError(t, k.confirm(), errBroker, "")
+		kit.Says(t, k.confirm(), errBroker, "")
 		kit.Eq(t, "store", takeOver(t, log).state(), onlyFirst)
 	})
 }
@@ -95,7 +95,7 @@ func TestLostEnd(t *testing.T) {
 		k.commit("lost", 1)
 		log.records = log.records[:kept]
 		k.set("void", 2*partBytes)
-		wantError(t, k.confirm(), errEndLost, "")
+		kit.Says(t, k.confirm(), errEndLost, "")
 		kit.Eq(t, "store", takeOver(t, log).state(), onlyFirst)
 	})
 }
@@ -111,7 +111,7 @@ func TestLostEndAndASuccessor(t *testing.T) {
 			next := takeOver(t, log)
 			next.commit("next", 5*partBytes)
 			old.set("void", 1)
-			wantError(t, old.confirm(), errEndLost, "")
+			kit.Says(t, old.confirm(), errEndLost, "")
 			kit.Eq(t, "store", takeOver(t, log).state(), next.state())
 		})
 	}
@@ -122,7 +122,7 @@ func TestDecisionHidesNoLostEnd(t *testing.T) {
 		kit.Check(t, k.confirm())
 		last := len(log.records) - 1
 		log.records = log.records[:last]
-		wantError(t, k.Decide(k.batch("a", 1), k.produce, func() error { return nil }), errEndLost, "")
+		kit.Says(t, k.Decide(k.batch("a", 1), k.produce, func() error { return nil }), errEndLost, "")
 		log.records[last].Key = nil // it is aborted
 		kit.Eq(t, "store", takeOver(t, log).state(), onlyFirst)
 	})
@@ -131,12 +131,12 @@ func TestDecisionHidesNoLostEnd(t *testing.T) {
 func TestFailedStoreConfirmsNothing(t *testing.T) {
 	withKeeper(t, func(t *testing.T, _ *memoryLog, k *keeper) {
 		k.store.Fail(errBroker)
-		wantError(t, k.confirm(), errStoreFailed, "")
+		kit.Says(t, k.confirm(), errStoreFailed, "")
 	})
 	withKeeper(t, func(t *testing.T, _ *memoryLog, k *keeper) {
 		k.store.Fail(errBroker)
 		kit.Check(t, k.store.Recover(k.store.Err()))
-		wantError(t, k.confirm(), errStoreFailed, "")
+		kit.Says(t, k.confirm(), errStoreFailed, "")
 	})
 }
 

@@ -17,8 +17,7 @@ func TestCacheIDChangesWithAFailedSync(t *testing.T) {
 	if id == "" {
 		t.Skip("this kernel or file system has no cache id")
 	}
-	f, err := d.Create(path.Join(dir, "f"), 0)
-	kit.Check(t, err)
+	f := kit.Must(d.Create(path.Join(dir, "f"), 0))(t)
 	kit.Check(t, f.Sync())
 	kit.Check(t, f.Close())
 	if got := next.CacheID(dir); got != id || id == otherID {

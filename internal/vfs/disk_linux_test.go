@@ -100,7 +100,7 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 
 func wantFault(t *testing.T, err error, name string, off int64) {
 	t.Helper()
-	wantIs(t, err, ErrFault)
+	kit.Is(t, err, ErrFault)
 	var fe *FaultError
 	if !errors.As(err, &fe) || fe.File != name || fe.Off != off {
 		t.Fatalf("error %v, want a fault at %d of %s", err, off, name)
@@ -197,8 +197,8 @@ func testDiskFull(t *testing.T, dir string) {
 		f := kit.Must(d.Create(filepath.Join(dir, "f"), limit))(t)
 		kit.Check(t, f.Reserve(100_000))
 		kit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 100_000), 0))(t)
-		wantIs(t, f.Reserve(64<<20), ErrNoSpace)
-		wantIs(t, f.Reserve(64<<20), syscall.ENOSPC)
+		kit.Is(t, f.Reserve(64<<20), ErrNoSpace)
+		kit.Is(t, f.Reserve(64<<20), syscall.ENOSPC)
 		if st := kit.Must(d.Stat(f.Name()))(t); st.Size != 100_000 || f.Size() != 100_000 {
 			t.Fatalf("size %d (%d)", st.Size, f.Size())
 		}
@@ -206,7 +206,7 @@ func testDiskFull(t *testing.T, dir string) {
 			t.Fatalf("a failed Reserve has left %d of %d free (%v)", free, total, err)
 		}
 		_, err := f.WriteAt(make([]byte, 32<<20), 100_000)
-		wantIs(t, err, ErrNoSpace)
+		kit.Is(t, err, ErrNoSpace)
 		kit.Check(t, f.Truncate(100_000))
 		kit.Check(t, f.Reserve(200_000))
 		if w := window(t, f, 0, 200_000); len(bytes.Trim(w, "\x00")) != 100_000 {
@@ -307,8 +307,7 @@ func TestDiskConcurrentUse(t *testing.T) {
 func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	d := NewDisk()
 	defer d.Close()
-	f, err := d.Create(filepath.Join(t.TempDir(), "x"), 16<<20)
-	kit.Check(t, err)
+	f := kit.Must(d.Create(filepath.Join(t.TempDir(), "x"), 16<<20))(t)
 	defer f.Close()
 	kit.Check(t, f.Reserve(8<<20))
 	want := make([]byte, 0, 8<<20)
@@ -317,8 +316,7 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 		for i := range piece {
 			piece[i] = byte(n + i*7)
 		}
-		_, err := f.WriteAt(piece, int64(len(want)))
-		kit.Check(t, err)
+		kit.Must(f.WriteAt(piece, int64(len(want))))(t)
 		want = append(want, piece...)
 		if n == 80 {
 			kit.Check(t, f.Sync())
@@ -328,17 +326,14 @@ func TestLetGoKeepsWhatWasStored(t *testing.T) {
 	if kept := f.(*diskFile).mu.kept; f.(*diskFile).writer.Load() != nil && kept < 4<<20 {
 		t.Fatalf("only %d bytes were let go", kept)
 	}
-	_, err = f.WriteAt([]byte("again"), 12345)
-	kit.Check(t, err)
+	kit.Must(f.WriteAt([]byte("again"), 12345))(t)
 	copy(want[12345:], "again")
 	kit.Check(t, f.Sync())
 	for range 2 {
 		got := make([]byte, len(want))
-		_, err := f.ReadAt(got, 0)
-		kit.Check(t, err)
+		kit.Must(f.ReadAt(got, 0))(t)
 		var buf []byte
-		w, err := f.Window(0, len(want), &buf)
-		kit.Check(t, err)
+		w := kit.Must(f.Window(0, len(want), &buf))(t)
 		if !bytes.Equal(got, want) || !bytes.Equal(w, want) {
 			t.Fatal("the file holds something else")
 		}

@@ -60,9 +60,9 @@ func TestDiskLockedWritesNothing(t *testing.T) {
 	full := kit.Must(d.Create(filepath.Join(rw, "full"), 0))(t)
 	defer full.Close()
 	_, err := full.WriteAt(make([]byte, 1<<20), 0)
-	wantIs(t, err, ErrNoSpace)
+	kit.Is(t, err, ErrNoSpace)
 	_, err = d.Lock(filepath.Join(ro, "LOCK"))
-	wantIs(t, err, syscall.EROFS)
+	kit.Is(t, err, syscall.EROFS)
 	want := func(held bool) {
 		t.Helper()
 		for _, dir := range []string{rw, ro} {

@@ -40,8 +40,8 @@ func testPebbleAdaptor(t *testing.T, v FS) {
 		t.Fatalf("stat %v", st)
 	}
 	kit.Check(t, p.Link("/a/b/f", "/a/b/g"))
-	wantIs(t, p.Link("/a/b/f", "/a/b/g"), fs.ErrExist)
-	wantIs(t, p.Link("/a/b/missing", "/a/b/h"), fs.ErrNotExist)
+	kit.Is(t, p.Link("/a/b/f", "/a/b/g"), fs.ErrExist)
+	kit.Is(t, p.Link("/a/b/missing", "/a/b/h"), fs.ErrNotExist)
 	if p.Link("/a/b", "/a/d") == nil {
 		t.Fatal("a directory has two names")
 	}
@@ -78,7 +78,7 @@ func testPebbleAdaptor(t *testing.T, v FS) {
 		t.Fatalf("stat of the directory %v", st)
 	}
 	_, err := d.Read(buf)
-	wantIs(t, err, syscall.EISDIR)
+	kit.Is(t, err, syscall.EISDIR)
 	kit.Check(t, d.Close())
 	l := kit.Must(p.Lock("/a/LOCK"))(t)
 	if _, err := v.Lock("/a/LOCK"); !errors.As(err, new(*LockedError)) {
@@ -89,7 +89,7 @@ func testPebbleAdaptor(t *testing.T, v FS) {
 		s.SetFree(10)
 		f = kit.Must(p.Create("/a/full", pebblevfs.WriteCategoryUnspecified))(t)
 		_, err := f.Write(make([]byte, 11))
-		wantIs(t, err, syscall.ENOSPC) // what pebble's OnDiskFull looks for
+		kit.Is(t, err, syscall.ENOSPC) // what pebble's OnDiskFull looks for
 		kit.Check(t, f.Close())
 	}
 	kit.Check(t, p.RemoveAll("/a"))

@@ -22,7 +22,7 @@ func testReadOnlyView(t *testing.T, v FS, dir string) {
 	ro := ReadOnly(v)
 	refused := func(name string, err error) {
 		t.Helper()
-		wantIs(t, err, fs.ErrPermission)
+		kit.Is(t, err, fs.ErrPermission)
 		if pe, ok := err.(*fs.PathError); !ok || pe.Path != name {
 			t.Fatalf("error %v does not say that it is about %s", err, name)
 		}

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -127,6 +128,16 @@ func (s *Sim) Inject(rule func(Op) error) {
 		return
 	}
 	s.rule.Store(&rule)
+}
+
+// Failing returns a rule for Inject, by which the operations of a kind fail with err if their name contains part.
+func Failing(kind OpKind, part string, err error) func(Op) error {
+	return func(op Op) error {
+		if op.Kind == kind && strings.Contains(op.Name, part) {
+			return err
+		}
+		return nil
+	}
 }
 
 // Halt makes every later change fail with err and without any effect, so that Cut and Crash show this moment from now

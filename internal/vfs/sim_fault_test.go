@@ -25,7 +25,7 @@ func TestSimFailedSyncLosesWhatItShouldHaveWritten(t *testing.T) {
 		}
 		return nil
 	})
-	wantIs(t, f.Sync(), errInjected)
+	kit.Is(t, f.Sync(), errInjected)
 	s.Inject(nil)
 	kit.Check(t, f.Sync())
 	want := func(what, got, pattern string) {
@@ -72,7 +72,7 @@ func TestSimInjection(t *testing.T) {
 	_, cerr := s.Create("d/g", 0)
 	for _, err := range []error{werr, rerr, winErr, cerr, s.Mkdir("e"), s.Rename("d/f", "d/h"), s.Remove("d/f"),
 		s.SyncDir("d"), f.Reserve(9), f.Truncate(1), f.Sync()} {
-		wantIs(t, err, errInjected)
+		kit.Is(t, err, errInjected)
 	}
 	want := []string{"write d/f 2+2", "read d/f 0+1", "window d/f 0+2", "create d/g", "mkdir e", "rename d/f d/h",
 		"remove d/f", "syncdir d", "reserve d/f 9", "truncate d/f 1", "sync d/f"}
@@ -84,7 +84,7 @@ func TestSimInjection(t *testing.T) {
 	}
 	fail = func(Op) error { return Torn{2, errInjected} }
 	n, err := f.WriteAt([]byte("abcd"), 1)
-	wantIs(t, err, errInjected)
+	kit.Is(t, err, errInjected)
 	fail = func(Op) error { return nil }
 	if got := get(t, s, "d/f"); n != 2 || got != "0ab3" {
 		t.Fatalf("a torn write of %d bytes left %q", n, got)
@@ -97,9 +97,9 @@ func TestSimFullDisk(t *testing.T) {
 	f := kit.Must(s.Create("f", 0))(t)
 	kit.Check(t, f.Reserve(1000))
 	s.SetFree(500)
-	wantIs(t, f.Reserve(1501), ErrNoSpace)
+	kit.Is(t, f.Reserve(1501), ErrNoSpace)
 	_, err := f.WriteAt(make([]byte, 1501), 0)
-	wantIs(t, err, ErrNoSpace)
+	kit.Is(t, err, ErrNoSpace)
 	if f.Size() != 1000 {
 		t.Fatalf("size %d after a failed Reserve", f.Size())
 	}
@@ -108,7 +108,7 @@ func TestSimFullDisk(t *testing.T) {
 	if free, total, _ := s.Free(""); free != 0 || total != 1500 {
 		t.Fatalf("free %d of %d", free, total)
 	}
-	wantIs(t, kit.Must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
+	kit.Is(t, kit.Must(s.Cut(Cut{Keep: 1}).Open("f", 0))(t).Reserve(1501), ErrNoSpace)
 	kit.Check(t, s.Remove("f"))
 	if free, _, _ := s.Free(""); free != 0 {
 		t.Fatalf("free %d while the file is open", free)

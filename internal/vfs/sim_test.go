@@ -416,7 +416,7 @@ func TestSimTraceAndHook(t *testing.T) {
 	kit.Check(t, f.Truncate(512))
 	get(t, s, "d/y")
 	kit.Check(t, s.Remove("d/y"))
-	wantIs(t, s.Remove("d/y"), fs.ErrNotExist)
+	kit.Is(t, s.Remove("d/y"), fs.ErrNotExist)
 	want := []string{"mkdir d", "create d/x", "reserve d/x 1048576", "write d/x 0+512", "sync d/x", "syncdir d",
 		"rename d/x d/y", "truncate d/y 512", "remove d/y", "remove d/y: remove d/y: file does not exist"}
 	if got := s.Trace(); !slices.Equal(got, want) {

@@ -56,7 +56,7 @@ func testModTime(t *testing.T, v FS, dir string) {
 		t.Fatalf("after the rename %v", got)
 	}
 	kit.Check(t, v.SetModTime(dir, old)) // no effect that can be seen
-	wantIs(t, v.SetModTime(path.Join(dir, "missing"), old), fs.ErrNotExist)
+	kit.Is(t, v.SetModTime(path.Join(dir, "missing"), old), fs.ErrNotExist)
 }
 
 func testLock(t *testing.T, v FS, dir string) {

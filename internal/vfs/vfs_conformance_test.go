@@ -2,7 +2,6 @@ package vfs
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"io/fs"
 	"math/rand/v2"
@@ -60,13 +59,6 @@ func testFS(t *testing.T, v FS, dir string) {
 	}
 }
 
-func wantIs(t testing.TB, err, target error) {
-	t.Helper()
-	if !errors.Is(err, target) {
-		t.Fatalf("error %v, want one that is %v", err, target)
-	}
-}
-
 // put creates a file with the given content.
 func put(t testing.TB, v FS, name, content string) {
 	t.Helper()
@@ -89,9 +81,7 @@ func window(t testing.TB, f File, off int64, n int) []byte {
 	var buf []byte
 	w := bytes.Clone(kit.Must(f.Window(off, n, &buf))(t))
 	r := make([]byte, n)
-	if _, err := f.ReadAt(r, off); err != nil {
-		t.Fatal(err)
-	}
+	kit.Must(f.ReadAt(r, off))(t)
 	if !bytes.Equal(w, r) {
 		t.Fatalf("Window and ReadAt differ in %d bytes at %d of %s", n, off, f.Name())
 	}
@@ -128,25 +118,25 @@ func testNames(t *testing.T, v FS, dir string) {
 	missing := path.Join(dir, "missing")
 	nested := path.Join(missing, "x")
 	_, err := v.Create(path.Join(dir, "a"), 0)
-	wantIs(t, err, fs.ErrExist)
-	wantIs(t, v.Mkdir(path.Join(dir, "a")), fs.ErrExist)
-	wantIs(t, v.Mkdir(path.Join(dir, "b0")), fs.ErrExist)
+	kit.Is(t, err, fs.ErrExist)
+	kit.Is(t, v.Mkdir(path.Join(dir, "a")), fs.ErrExist)
+	kit.Is(t, v.Mkdir(path.Join(dir, "b0")), fs.ErrExist)
 	_, err = v.Create(nested, 0)
-	wantIs(t, err, fs.ErrNotExist)
-	wantIs(t, v.Mkdir(nested), fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
+	kit.Is(t, v.Mkdir(nested), fs.ErrNotExist)
 	_, err = v.Open(missing, 0)
-	wantIs(t, err, fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
 	_, err = v.OpenRead(missing)
-	wantIs(t, err, fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
 	_, err = v.Stat(missing)
-	wantIs(t, err, fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
 	_, err = v.List(missing)
-	wantIs(t, err, fs.ErrNotExist)
-	wantIs(t, v.SyncDir(missing), fs.ErrNotExist)
-	wantIs(t, v.Remove(missing), fs.ErrNotExist)
-	wantIs(t, v.Rename(missing, path.Join(dir, "d")), fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
+	kit.Is(t, v.SyncDir(missing), fs.ErrNotExist)
+	kit.Is(t, v.Remove(missing), fs.ErrNotExist)
+	kit.Is(t, v.Rename(missing, path.Join(dir, "d")), fs.ErrNotExist)
 	_, err = v.Lock(nested)
-	wantIs(t, err, fs.ErrNotExist)
+	kit.Is(t, err, fs.ErrNotExist)
 	for _, open := range []func() (File, error){
 		func() (File, error) { return v.OpenRead(path.Join(dir, "b0")) },
 		func() (File, error) { return v.Open(path.Join(dir, "b0"), 0) },
@@ -181,7 +171,7 @@ func testRename(t *testing.T, v FS, dir string) {
 	}
 	kit.Check(t, v.Mkdir(sub))
 	put(t, v, a, "a")
-	wantIs(t, v.Rename(a, sub), fs.ErrExist)
+	kit.Is(t, v.Rename(a, sub), fs.ErrExist)
 	if err := v.Rename(sub, path.Join(sub, "self")); err == nil {
 		t.Fatal("a directory was moved into itself")
 	}
@@ -193,7 +183,7 @@ func testRemove(t *testing.T, v FS, dir string) {
 	put(t, v, a, "content")
 	f := kit.Must(v.Open(a, 1<<20))(t)
 	kit.Check(t, RemoveOpen(v, a, dir))
-	wantIs(t, RemoveOpen(v, a, dir), fs.ErrNotExist)
+	kit.Is(t, RemoveOpen(v, a, dir), fs.ErrNotExist)
 	put(t, v, a, "another")
 	if got := string(window(t, f, 0, 7)); got != "content" {
 		t.Fatalf("the removed file holds %q", got)
@@ -229,7 +219,7 @@ func testReadWrite(t *testing.T, v FS, dir string) {
 	var buf []byte
 	for _, r := range []struct{ off, n int }{{0, 11}, {11, 0}, {8, 3}, {-1, 1}, {0, -1}, {20, 1}} {
 		_, err := f.Window(int64(r.off), r.n, &buf)
-		wantIs(t, err, io.ErrUnexpectedEOF)
+		kit.Is(t, err, io.ErrUnexpectedEOF)
 	}
 	if w := kit.Must(f.Window(10, 0, &buf))(t); len(w) != 0 {
 		t.Fatal("an empty window is not empty")

@@ -44,8 +44,7 @@ func armTracked(w *Wheel, begin time.Time, now, delay time.Duration) *trackedTim
 func checkFired(t *testing.T, begin time.Time, shots []*trackedTimer) {
 	t.Helper()
 	last := slices.MaxFunc(shots, func(a, b *trackedTimer) int { return cmp.Compare(a.want, b.want) }).want
-	time.Sleep(time.Until(begin.Add(2*last + time.Hour)))
-	synctest.Wait()
+	kit.Advance(time.Until(begin.Add(2*last + time.Hour)))
 	for _, s := range shots {
 		if n, at := s.firings.Load(), time.Duration(s.at.Load()); n != 1 || at != s.want {
 			t.Fatalf("a timer of %v for %v fired %d times, the last time at %v", s.delay, s.want, n, at)

@@ -15,16 +15,16 @@ import (
 // administer checks the admin calls on group g. Its one member reads the topics t and missing, and commits nothing.
 func administer(t *testing.T, c stream.Client, leave func()) {
 	ctx, a, at := t.Context(), c.Admin(), tp("t", 0)
-	eventually(t, "the member has its partition", func() bool {
+	kit.Await(t, hang, "the member has its partition", func() bool {
 		gs := kit.Must(a.Groups(ctx))(t)
 		return len(gs) == 1 && gs[0].State == "Stable" && len(gs[0].Members[0].Assignment) == 1
 	})
 	requireExplained(t, c, "g", tp("missing", 0), "no topic")
 	_, err := a.ResetOffsets(ctx, "g", stream.ToShift(0))
-	is(t, "ResetOffsets", err, stream.ErrGroupNotEmpty)
-	is(t, "SetOffsets", a.SetOffsets(ctx, "g", stream.Offsets{at: {}}), stream.ErrGroupNotEmpty)
-	is(t, "DeleteOffsets", a.DeleteOffsets(ctx, "g", at), stream.ErrGroupSubscribed)
-	is(t, "DeleteGroup", a.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
+	kit.ErrorOf(t, "ResetOffsets", err, stream.ErrGroupNotEmpty)
+	kit.ErrorOf(t, "SetOffsets", a.SetOffsets(ctx, "g", stream.Offsets{at: {}}), stream.ErrGroupNotEmpty)
+	kit.ErrorOf(t, "DeleteOffsets", a.DeleteOffsets(ctx, "g", at), stream.ErrGroupSubscribed)
+	kit.ErrorOf(t, "DeleteGroup", a.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 	leave()
 	kit.Check(t, a.SetOffsets(ctx, "g", stream.Offsets{at: {}}))
 	requireExplained(t, c, "g", at, "no member")
@@ -35,8 +35,8 @@ func administer(t *testing.T, c stream.Client, leave func()) {
 	}
 	for _, name := range []string{"g", strings.Repeat("g", 40_000)} {
 		_, err = a.Groups(ctx, name)
-		is(t, "Groups", err, stream.ErrUnknownGroup)
-		is(t, "DeleteGroup", a.DeleteGroup(ctx, name), stream.ErrUnknownGroup)
+		kit.ErrorOf(t, "Groups", err, stream.ErrUnknownGroup)
+		kit.ErrorOf(t, "DeleteGroup", a.DeleteGroup(ctx, name), stream.ErrUnknownGroup)
 	}
 }
 

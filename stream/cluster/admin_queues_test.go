@@ -44,12 +44,12 @@ func TestQueueAdmin(t *testing.T) {
 		kit.Eq(t, "queue", []any{i.Topics, i.Open, i.MaxAttempts, i.Lease, i.Ready, i.InWork, len(i.Partitions)},
 			[]any{cfg.Topics, 1, 3, cfg.Lease, int64(2), int64(1), 2})
 		requireExplained(t, c, cfg.Group, tp("missing", 0), "no topic")
-		is(t, "delete while open", a.DeleteGroup(ctx, cfg.Group), stream.ErrGroupNotEmpty)
-		is(t, "set while open", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {}}), stream.ErrGroupNotEmpty)
+		kit.ErrorOf(t, "delete while open", a.DeleteGroup(ctx, cfg.Group), stream.ErrGroupNotEmpty)
+		kit.ErrorOf(t, "set while open", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {}}), stream.ErrGroupNotEmpty)
 		kit.Check(t, q.Close(ctx))
 		requireExplained(t, c, cfg.Group, at, "no worker")
 
-		is(t, "past the end", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {Offset: 6}}), stream.ErrOffsetOutOfRange)
+		kit.ErrorOf(t, "past the end", a.SetOffsets(ctx, cfg.Group, stream.Offsets{at: {Offset: 6}}), stream.ErrOffsetOutOfRange)
 		kit.Must(a.ResetOffsets(ctx, cfg.Group, stream.ToShift(1)))(t)
 		kit.Eq(t, "ready", kit.Must(a.Groups(ctx, cfg.Group))(t)[0].Queue.Ready, 3)
 		q = kit.Must(c.NewQueue(ctx, cfg))(t)
@@ -57,7 +57,7 @@ func TestQueueAdmin(t *testing.T) {
 		kit.Check(t, q.Close(ctx))
 		kit.Check(t, a.DeleteGroup(ctx, cfg.Group))
 		_, err := a.Groups(ctx, cfg.Group)
-		is(t, "deleted", err, stream.ErrUnknownGroup)
+		kit.ErrorOf(t, "deleted", err, stream.ErrUnknownGroup)
 		receive(t, kit.Must(c.NewQueue(ctx, cfg))(t), "0", 1)
 	})
 }
@@ -72,6 +72,6 @@ func TestGroupIsNotMovedOntoAQueue(t *testing.T) {
 		create(t, e, "t", 1)
 		kit.Check(t, e.Admin().SetOffsets(ctx, "taken", stream.Offsets{tp("t", 0): {}}))
 		_, err := cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true})
-		is(t, "Move", err, stream.ErrInconsistentProtocol)
+		kit.ErrorOf(t, "Move", err, stream.ErrInconsistentProtocol)
 	})
 }

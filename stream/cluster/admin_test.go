@@ -48,10 +48,10 @@ func scenarioHanging(t *testing.T, c stream.Client, _ func() stream.Client) {
 		found = found || p.ProducerID == ts[0].ProducerID
 	}
 	kit.Eq(t, "among the producers", found, true)
-	is(t, "of another producer", c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID+1), stream.ErrNoTxn)
+	kit.ErrorOf(t, "of another producer", c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID+1), stream.ErrNoTxn)
 	kit.Check(t, c.Admin().AbortTransaction(t.Context(), at, ts[0].ProducerID))
 	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, at)), numbers(0, 2))
-	is(t, "Commit", tx.Commit(t.Context()), errEnded(t))
+	kit.ErrorOf(t, "Commit", tx.Commit(t.Context()), errEnded(t))
 	_ = p.Close(t.Context())
 }
 
@@ -69,13 +69,13 @@ func scenarioAlter(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Eq(t, "config", config(), "1000")
 	kit.Check(t, a.AlterTopic(t.Context(), "t", nil, "max.message.bytes"))
 	kit.Eq(t, "config", config(), "")
-	is(t, "no topic", a.AlterTopic(t.Context(), "missing", map[string]string{"max.message.bytes": "1000"}),
+	kit.ErrorOf(t, "no topic", a.AlterTopic(t.Context(), "missing", map[string]string{"max.message.bytes": "1000"}),
 		stream.ErrUnknownTopic)
 
 	fill(t, c, tp("t", 0), 0, 10)
 	kit.Check(t, a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 6}))
 	kit.Eq(t, "start", kit.Must(a.StartOffsets(t.Context(), tp("t", 0)))(t)[tp("t", 0)].Offset, int64(6))
-	is(t, "behind the end", a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 11}),
+	kit.ErrorOf(t, "behind the end", a.DeleteRecords(t.Context(), map[stream.TopicPartition]int64{tp("t", 0): 11}),
 		stream.ErrOffsetOutOfRange)
 	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	kit.Check(t, co.Assign(tp("t", 0)))
@@ -128,11 +128,11 @@ func scenarioClose(t *testing.T, c stream.Client, dial func() stream.Client) {
 	kit.Check(t, other.Close())
 	kit.Eq(t, "callbacks, failures", []int32{ran.Load(), failed.Load()}, []int32{n, 0})
 	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
-	is(t, "producer", err, stream.ErrClosed)
+	kit.ErrorOf(t, "producer", err, stream.ErrClosed)
 	_, err = co.Poll(t.Context(), 1)
-	is(t, "consumer", err, stream.ErrClosed)
+	kit.ErrorOf(t, "consumer", err, stream.ErrClosed)
 	_, err = other.NewProducer(t.Context(), stream.ProducerConfig{})
-	is(t, "client", err, stream.ErrClosed)
+	kit.ErrorOf(t, "client", err, stream.ErrClosed)
 	kit.Check(t, other.Close())
 }
 
@@ -175,7 +175,7 @@ func TestHealth(t *testing.T) {
 		})
 		kit.Eq(t, "one", kit.Must(c.Admin().Health(t.Context(), tp("t", 1)))(t), all[1:2])
 		_, err := c.Admin().Health(t.Context(), tp("t", 2))
-		is(t, "unknown", err, stream.ErrUnknownTopic)
+		kit.ErrorOf(t, "unknown", err, stream.ErrUnknownTopic)
 	}
 	everywhere(t, scenarioHealth)
 	t.Run("no leader", func(t *testing.T) {
@@ -187,8 +187,8 @@ func TestHealth(t *testing.T) {
 			hs := kit.Must(c.Admin().Health(t.Context()))(t)
 			kit.Eq(t, "states", []stream.PartitionState{hs[0].State, hs[1].State},
 				[]stream.PartitionState{stream.PartitionOK, stream.PartitionFailed})
-			is(t, "why", hs[1].Err, stream.ErrPartitionFailed)
-			is(t, "why", hs[1].Err, kerr.LeaderNotAvailable)
+			kit.ErrorOf(t, "why", hs[1].Err, stream.ErrPartitionFailed)
+			kit.ErrorOf(t, "why", hs[1].Err, kerr.LeaderNotAvailable)
 		})
 	})
 }

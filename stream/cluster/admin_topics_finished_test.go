@@ -19,13 +19,13 @@ func TestDeleteFinishedIsUnsupported(t *testing.T) {
 		ctx, admin := t.Context(), c.Admin()
 		want := either(c, nil, stream.ErrUnsupported)
 		on, off := map[string]string{deleteFinished: "true"}, map[string]string{deleteFinished: "false"}
-		is(t, "CreateTopic", admin.CreateTopic(ctx, "field", stream.TopicConfig{DeleteFinished: true}), want)
-		is(t, "by name", admin.CreateTopic(ctx, "name", stream.TopicConfig{Config: on}), want)
+		kit.ErrorOf(t, "CreateTopic", admin.CreateTopic(ctx, "field", stream.TopicConfig{DeleteFinished: true}), want)
+		kit.ErrorOf(t, "by name", admin.CreateTopic(ctx, "name", stream.TopicConfig{Config: on}), want)
 
 		kit.Check(t, admin.CreateTopic(ctx, "t", stream.TopicConfig{Config: off}))
 		_, err := admin.EnsureTopic(ctx, "t", stream.TopicConfig{DeleteFinished: true})
-		is(t, "EnsureTopic", err, want)
-		is(t, "AlterTopic", admin.AlterTopic(ctx, "t", on), want)
+		kit.ErrorOf(t, "EnsureTopic", err, want)
+		kit.ErrorOf(t, "AlterTopic", admin.AlterTopic(ctx, "t", on), want)
 		kit.Check(t, errors.Join(admin.AlterTopic(ctx, "t", off), admin.AlterTopic(ctx, "t", nil, deleteFinished)))
 	})
 }
@@ -46,7 +46,7 @@ func TestMoveWithoutFinishedRecords(t *testing.T) {
 		}
 		kit.Check(t, q.Close(ctx))
 		kit.Check(t, e.Admin().AlterTopic(ctx, "swept", map[string]string{deleteFinished: "true"}))
-		eventually(t, "the sweep", func() bool { return len(drain(t, e, stream.ReadUncommitted, at)) == 2 })
+		kit.Await(t, hang, "the sweep", func() bool { return len(drain(t, e, stream.ReadUncommitted, at)) == 2 })
 
 		info := kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{}))(t)
 		kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, at)), []string{"dead", "last"})

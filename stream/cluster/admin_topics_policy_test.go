@@ -127,14 +127,14 @@ func testPolicies(t *testing.T, seeds []string, dial dialFunc) {
 		kit.Must(produceAll(t, e, producerKinds["named"], padded(topic, producerKinds["named"], 0, 1)))(t)
 	}
 	info, err := cluster.Move(ctx, e, c, cluster.MoveOptions{})
-	is(t, "the move", err, stream.ErrUnsupported)
+	kit.ErrorOf(t, "the move", err, stream.ErrUnsupported)
 	for _, want := range []string{"topic compacted", "cleanup.policy"} {
 		kit.Eq(t, err.Error(), strings.Contains(err.Error(), want), true)
 	}
 	kit.Eq(t, "copied", info.Copied, 0)
 	kit.Eq(t, "a check changes nothing", kit.Must(c.Admin().Topics(ctx, "expiring"))(t)[0].Config["retention.ms"], "")
 	_, err = c.Admin().Topics(ctx, sequenceStore.Topic)
-	is(t, "a check creates nothing", err, stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "a check creates nothing", err, stream.ErrUnknownTopic)
 
 	info = kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Topics: []string{"expiring"}, Switch: true}))(t)
 	kit.Eq(t, "records, named producers", []any{info.Records, info.Producers}, []any{1, 1})
@@ -161,7 +161,7 @@ func TestEmptyTopicDefault(t *testing.T) {
 		refuseTopics(k, kerr.PolicyViolation, func(name, _ string) bool { return name == "retention.bytes" })
 		o := cluster.Options{Dial: dial}
 		err := connect(t, k.ListenAddrs(), o).Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{})
-		is(t, "with the engine's retention", err, stream.ErrUnsupported)
+		kit.ErrorOf(t, "with the engine's retention", err, stream.ErrUnsupported)
 		o.TopicDefaults = map[string]string{"retention.bytes": ""}
 		create(t, connect(t, k.ListenAddrs(), o), "t", 1)
 	})

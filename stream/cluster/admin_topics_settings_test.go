@@ -44,7 +44,7 @@ func TestLinger(t *testing.T) {
 		kit.Eq(t, "before Flush", len(drain(t, c, stream.ReadUncommitted, tp("t", 0))), 0)
 		cancel()
 		kit.Check(t, p.Flush(t.Context()))
-		is(t, "canceled", got[1].Err, context.Canceled)
+		kit.ErrorOf(t, "canceled", got[1].Err, context.Canceled)
 		kit.Eq(t, "offset", got[2].Receipt.Offset, 1)
 		kit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"a", "c"})
 	})
@@ -75,7 +75,7 @@ func TestInterceptors(t *testing.T) {
 		co := newConsumer(t, c, cfg)
 		rs := gather(t, co, 2)
 		kit.Eq(t, "record", []any{string(rs[0].Value), rs[0].Offset}, []any{"sent", 99})
-		eventually(t, "a poll commits", func() bool {
+		kit.Await(t, hang, "a poll commits", func() bool {
 			kit.Must(co.Poll(t.Context(), 0))(t)
 			return i.committed.Load() == 2
 		})
@@ -118,18 +118,18 @@ func TestOffsetErrors(t *testing.T) {
 		gather(t, co, 3)
 		for _, offset := range []int64{-5, 6} {
 			o := stream.Offsets{at: {Offset: offset}}
-			is(t, "commit", co.CommitOffsets(ctx, o), stream.ErrOffsetOutOfRange)
-			is(t, "SetOffsets", a.SetOffsets(ctx, "h", o), stream.ErrOffsetOutOfRange)
+			kit.ErrorOf(t, "commit", co.CommitOffsets(ctx, o), stream.ErrOffsetOutOfRange)
+			kit.ErrorOf(t, "SetOffsets", a.SetOffsets(ctx, "h", o), stream.ErrOffsetOutOfRange)
 			tx := kit.Must(p.Begin(ctx))(t)
-			is(t, "SendOffsets", tx.SendOffsets(ctx, co.Group(), o), stream.ErrOffsetOutOfRange)
+			kit.ErrorOf(t, "SendOffsets", tx.SendOffsets(ctx, co.Group(), o), stream.ErrOffsetOutOfRange)
 			kit.Check(t, tx.Abort(ctx))
 		}
 		kit.Check(t, co.Commit(ctx))
-		is(t, "DeleteGroup", a.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
-		is(t, "DeleteOffsets", a.DeleteOffsets(ctx, "g", at), stream.ErrGroupSubscribed)
-		is(t, "DeleteGroup", a.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup)
+		kit.ErrorOf(t, "DeleteGroup", a.DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
+		kit.ErrorOf(t, "DeleteOffsets", a.DeleteOffsets(ctx, "g", at), stream.ErrGroupSubscribed)
+		kit.ErrorOf(t, "DeleteGroup", a.DeleteGroup(ctx, "none"), stream.ErrUnknownGroup)
 		_, err := a.Groups(ctx, "none")
-		is(t, "Groups", err, stream.ErrUnknownGroup)
+		kit.ErrorOf(t, "Groups", err, stream.ErrUnknownGroup)
 		kit.Check(t, co.Close(ctx))
 		var got []int64
 		for _, to := range []stream.OffsetSpec{stream.ToShift(-1), stream.ToOffset(99), stream.ToTime(time.Time{})} {
@@ -150,16 +150,16 @@ func TestTopicSettings(t *testing.T) {
 			PartitionsAdded: 1, Settings: []stream.SettingChange{{Name: "retention.ms", New: "3600000"}},
 		})
 		kit.Eq(t, "again", kit.Must(a.EnsureTopic(ctx, "t", cfg))(t).Changed(), false)
-		is(t, "as many partitions", a.AddPartitions(ctx, "t", 2), stream.ErrInvalidPartitions)
+		kit.ErrorOf(t, "as many partitions", a.AddPartitions(ctx, "t", 2), stream.ErrInvalidPartitions)
 		mixed := map[string]string{"segment.ms": "100000", "no.such": "1"}
-		is(t, "one bad setting", a.AlterTopic(ctx, "t", mixed), stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "one bad setting", a.AlterTopic(ctx, "t", mixed), stream.ErrInvalidConfig)
 		kit.Check(t, a.AlterTopic(ctx, "t", nil, "retention.ms"))
 		kit.Eq(t, "settings", kit.Must(a.Topics(ctx, "t"))(t)[0].Config,
 			map[string]string{"cleanup.policy": "compact"})
 		out, _ := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}).ProduceAll(ctx,
 			[]stream.Record{{Topic: "t"}, {Topic: "t", Key: []byte("k"), Timestamp: time.Now().Add(48 * time.Hour)}}, nil)
-		is(t, "no key", out[0].Err, stream.ErrInvalidRecord)
-		is(t, "two days ahead", out[1].Err, nil)
+		kit.ErrorOf(t, "no key", out[0].Err, stream.ErrInvalidRecord)
+		kit.ErrorOf(t, "two days ahead", out[1].Err, nil)
 	})
 }
 
@@ -169,16 +169,16 @@ func TestRefusals(t *testing.T) {
 		ctx, a := t.Context(), c.Admin()
 		kit.Check(t, a.CreateTopic(ctx, "a.b", stream.TopicConfig{Cleanup: stream.CleanupCompact}))
 		_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Visibility: stream.Durable})
-		is(t, "Durable", err, either(c, nil, stream.ErrUnsupported))
+		kit.ErrorOf(t, "Durable", err, either(c, nil, stream.ErrUnsupported))
 		_, err = c.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", Topics: []string{"a.b"}, SessionTimeout: time.Second})
-		is(t, "a short session", err, either(c, nil, stream.ErrInvalidConfig))
+		kit.ErrorOf(t, "a short session", err, either(c, nil, stream.ErrInvalidConfig))
 		if on(t, "kafka") {
-			is(t, "a_b", a.CreateTopic(ctx, "a_b", stream.TopicConfig{}), stream.ErrInvalidTopic)
+			kit.ErrorOf(t, "a_b", a.CreateTopic(ctx, "a_b", stream.TopicConfig{}), stream.ErrInvalidTopic)
 			if !onKafka3(t) { // which takes any size
-				is(t, "segments", a.CreateTopic(ctx, "s", stream.TopicConfig{SegmentBytes: 1024}), stream.ErrInvalidConfig)
+				kit.ErrorOf(t, "segments", a.CreateTopic(ctx, "s", stream.TopicConfig{SegmentBytes: 1024}), stream.ErrInvalidConfig)
 			}
 			before := map[stream.TopicPartition]int64{tp("a.b", 0): -1}
-			is(t, "DeleteRecords", a.DeleteRecords(ctx, before), stream.ErrUnsupported)
+			kit.ErrorOf(t, "DeleteRecords", a.DeleteRecords(ctx, before), stream.ErrUnsupported)
 		}
 	})
 }

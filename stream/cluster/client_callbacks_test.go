@@ -22,21 +22,6 @@ func inVirtualTime(t *testing.T, s scenario) {
 	})
 }
 
-// within fails the test unless call returns within limit.
-func within(t *testing.T, what string, limit time.Duration, call func()) {
-	t.Helper()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		call()
-	}()
-	select {
-	case <-done:
-	case <-time.After(limit):
-		t.Fatalf("%s has not returned after %v", what, limit)
-	}
-}
-
 func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
@@ -100,7 +85,7 @@ func startCallbackProgram(t *testing.T, c stream.Client, place string, fn func(*
 		Listener: h, Interceptors: []stream.ConsumerInterceptor{h},
 	})
 	go p.run(t.Context(), h)
-	within(t, "the program", hang, func() { <-p.reached })
+	kit.Returns(t, hang, "the program", func() { <-p.reached })
 	return p
 }
 
@@ -141,14 +126,14 @@ func TestBlockedCallbackHoldsUpNoCall(t *testing.T) {
 		p := startCallbackProgram(t, c, place, func(*callbackProgram) { <-t.Context().Done() })
 		const limit = 5 * time.Second
 		for range 5 { // some of them come when an automatic commit is due
-			within(t, "Poll", limit, func() { _, _ = p.consumer.Poll(context.Background(), 1) })
+			kit.Returns(t, limit, "Poll", func() { _, _ = p.consumer.Poll(context.Background(), 1) })
 		}
-		within(t, "Commit", limit, func() { _ = p.consumer.Commit(shortContext(t)) })
-		within(t, "Subscribe", 6*time.Minute, func() { _ = p.consumer.Subscribe("t") })
-		within(t, "Unsubscribe", 6*time.Minute, func() { _ = p.consumer.Unsubscribe() })
-		within(t, "Flush", limit, func() { _ = p.producer.Flush(shortContext(t)) })
-		within(t, "Producer.Close", limit, func() { _ = p.producer.Close(shortContext(t)) })
-		within(t, "Consumer.Close", limit, func() { _ = p.consumer.Close(shortContext(t)) })
+		kit.Returns(t, limit, "Commit", func() { _ = p.consumer.Commit(shortContext(t)) })
+		kit.Returns(t, 6*time.Minute, "Subscribe", func() { _ = p.consumer.Subscribe("t") })
+		kit.Returns(t, 6*time.Minute, "Unsubscribe", func() { _ = p.consumer.Unsubscribe() })
+		kit.Returns(t, limit, "Flush", func() { _ = p.producer.Flush(shortContext(t)) })
+		kit.Returns(t, limit, "Producer.Close", func() { _ = p.producer.Close(shortContext(t)) })
+		kit.Returns(t, limit, "Consumer.Close", func() { _ = p.consumer.Close(shortContext(t)) })
 	})
 }
 
@@ -156,7 +141,7 @@ func TestBlockedCallbackHoldsUpNoCall(t *testing.T) {
 func TestBlockedCallbackHoldsUpNoClose(t *testing.T) {
 	atEachCallbackPlace(t, func(t *testing.T, c stream.Client, place string) {
 		startCallbackProgram(t, c, place, func(*callbackProgram) { <-t.Context().Done() })
-		within(t, "Close", closeLimit, func() { _ = c.Close() })
+		kit.Returns(t, closeLimit, "Close", func() { _ = c.Close() })
 	})
 	t.Run("Revoked in Close", func(t *testing.T) {
 		inVirtualTime(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
@@ -167,8 +152,8 @@ func TestBlockedCallbackHoldsUpNoClose(t *testing.T) {
 				Listener: hooks{"Revoked", func() { <-t.Context().Done() }},
 			}), 1)
 			var err error
-			within(t, "Close", closeLimit, func() { err = c.Close() })
-			is(t, "Close", err, stream.ErrTimeout)
+			kit.Returns(t, closeLimit, "Close", func() { err = c.Close() })
+			kit.ErrorOf(t, "Close", err, stream.ErrTimeout)
 		})
 	})
 }
@@ -186,8 +171,8 @@ func TestCallbackThatClosesOrExits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			atEachCallbackPlace(t, func(t *testing.T, c stream.Client, place string) {
 				p := startCallbackProgram(t, c, place, act)
-				within(t, "the callback", 10*time.Second, func() { <-p.returned })
-				within(t, "Close", 10*time.Second, func() { _ = c.Close() })
+				kit.Returns(t, 10*time.Second, "the callback", func() { <-p.returned })
+				kit.Returns(t, 10*time.Second, "Close", func() { _ = c.Close() })
 			})
 		})
 	}
@@ -213,11 +198,11 @@ func TestProducerClosedByItsCallback(t *testing.T) {
 			})
 		}
 		close(produced)
-		within(t, "the callbacks", hang, callbacks.Wait)
-		is(t, "Flush", flushErr, stream.ErrUnsupported)
+		kit.Returns(t, hang, "the callbacks", callbacks.Wait)
+		kit.ErrorOf(t, "Flush", flushErr, stream.ErrUnsupported)
 		kit.Check(t, closeErr)
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
-		is(t, "a later record", err, stream.ErrClosed)
+		kit.ErrorOf(t, "a later record", err, stream.ErrClosed)
 		kit.Eq(t, "records", len(drain(t, c, stream.ReadUncommitted, tp("t", 0))), 10)
 	})
 }

@@ -93,7 +93,7 @@ func TestLeadersAreElected(t *testing.T) {
 // makeLeader makes one of three brokers the leader of all partitions.
 func makeLeader(t *testing.T, id int32) {
 	cl := franz(t)
-	eventually(t, "the leaders have moved", func() bool {
+	kit.Await(t, hang, "the leaders have moved", func() bool {
 		req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 		for _, topic := range kit.Must(kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl))(t).Topics {
 			moves := kmsg.AlterPartitionAssignmentsRequestTopic{Topic: *topic.Topic}
@@ -209,11 +209,11 @@ func TestCommitInDoubt(t *testing.T) {
 			kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			lossy.Store(true)
-			is(t, "Commit", tx.Commit(ctx), stream.ErrOutcomeUnknown)
+			kit.ErrorOf(t, "Commit", tx.Commit(ctx), stream.ErrOutcomeUnknown)
 			lossy.Store(false)
 			cancel()
 			if abort {
-				is(t, "Abort", tx.Abort(t.Context()), stream.ErrInvalidTxnState)
+				kit.ErrorOf(t, "Abort", tx.Abort(t.Context()), stream.ErrInvalidTxnState)
 			} else {
 				kit.Check(t, tx.Commit(t.Context()))
 			}

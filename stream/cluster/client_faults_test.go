@@ -56,8 +56,8 @@ func TestContextBoundsItsCall(t *testing.T) {
 			cancel()
 		}()
 		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte("on its way")})
-		is(t, "ProduceSync", err, context.Canceled)
-		is(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
+		kit.ErrorOf(t, "ProduceSync", err, context.Canceled)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
 		kit.Eq(t, "retriable", stream.IsRetriable(err), false)
 		release()
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("the next")}))(t)
@@ -79,12 +79,12 @@ func TestCloseCutsShort(t *testing.T) {
 		<-arrived
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		is(t, "Close", p.Close(ctx), stream.ErrClosed)
+		kit.ErrorOf(t, "Close", p.Close(ctx), stream.ErrClosed)
 		kit.Eq(t, "callbacks", len(errs), 3)
 		for _, err := range errs {
-			is(t, "callback", err, stream.ErrClosed)
+			kit.ErrorOf(t, "callback", err, stream.ErrClosed)
 		}
-		is(t, "the record in flight", errs[0], stream.ErrOutcomeUnknown)
+		kit.ErrorOf(t, "the record in flight", errs[0], stream.ErrOutcomeUnknown)
 	})
 }
 
@@ -107,7 +107,7 @@ func TestDeliveryTimeout(t *testing.T) {
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1})
 		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
-		is(t, "ProduceSync", err, stream.ErrTimeout)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrTimeout)
 		kit.Eq(t, "retriable", stream.IsRetriable(err), true)
 		h.Remove()
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("again")}))(t)
@@ -173,7 +173,7 @@ func TestCommitErrors(t *testing.T) {
 		} {
 			k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: f.code})
 			err := co.Commit(t.Context())
-			is(t, "Commit", err, f.kind)
+			kit.ErrorOf(t, "Commit", err, f.kind)
 			kit.Eq(t, f.code.Message+" is retriable", stream.IsRetriable(err), f.retriable)
 			kit.Eq(t, "committed", len(kit.Must(co.Committed(t.Context()))(t)), 0)
 		}
@@ -191,7 +191,7 @@ func TestBufferFull(t *testing.T) {
 		p.Produce(t.Context(), r, nil)
 		<-arrived
 		_, err := p.ProduceSync(t.Context(), r)
-		is(t, "ProduceSync", err, stream.ErrBufferFull)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrBufferFull)
 		release()
 		kit.Must(p.ProduceSync(t.Context(), r))(t)
 		m := p.Metrics()
@@ -205,7 +205,7 @@ func TestBatchAfterUnknownOutcome(t *testing.T) {
 		_, release := holdProduce(k)
 		p := newProducer(t, c, stream.ProducerConfig{DeliveryTimeout: time.Second, Partitioner: stream.ManualPartitioner()})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("0")})
-		is(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrOutcomeUnknown)
 		release()
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte("1")}))(t)
 		kit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, 2))
@@ -221,7 +221,7 @@ func TestSequenceRolledBack(t *testing.T) {
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 1}))(t)
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "t", Err: kerr.NotEnoughReplicas, Count: -1})
 		_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 2})
-		is(t, "ProduceSync", err, stream.ErrTimeout)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrTimeout)
 		h.Remove()
 		kit.Eq(t, "last sequence", kit.Must(p.LastSequence(t.Context(), tp("t", 0)))(t), 1)
 	})

@@ -27,7 +27,7 @@ func franz(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 // awaitReplicas waits until every partition has all its replicas in sync.
 func awaitReplicas(t *testing.T) {
 	cl := franz(t)
-	eventually(t, "the replicas are in sync", func() bool {
+	kit.Await(t, hang, "the replicas are in sync", func() bool {
 		for _, topic := range kit.Must(kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl))(t).Topics {
 			for _, p := range topic.Partitions {
 				if len(p.ISR) < len(p.Replicas) {
@@ -59,7 +59,7 @@ func forgetProducers(t *testing.T, c stream.Client) {
 	}
 	expireAfter("500")
 	defer expireAfter("86400000")
-	eventually(t, "the producer ids expire", func() bool {
+	kit.Await(t, hang, "the producer ids expire", func() bool {
 		return len(kit.Must(c.Admin().Producers(t.Context(), tp("t", 0), sequenceStore))(t)) == 0
 	})
 }
@@ -72,7 +72,7 @@ func compactSequences(t *testing.T, c stream.Client, key string) {
 	kit.Check(t, c.Admin().AlterTopic(t.Context(), sequenceStore.Topic, eager))
 	create(t, c, "other", 1)
 	p, r := newProducer(t, c, stream.ProducerConfig{Name: "other"}), &stream.Record{Topic: "other"}
-	eventually(t, "the sequences are compacted", func() bool {
+	kit.Await(t, hang, "the sequences are compacted", func() bool {
 		r.Sequence++
 		kit.Must(p.ProduceSync(t.Context(), r))(t)
 		return len(slices.DeleteFunc(drain(t, c, stream.ReadUncommitted, sequenceStore), func(r stream.Record) bool {
@@ -113,12 +113,12 @@ func TestLongRest(t *testing.T) {
 			<-time.After(30 * time.Second) // the rest of the minute is less than a hang
 		}
 		if *offsetsExpire {
-			eventually(t, "the offsets expire", func() bool {
+			kit.Await(t, hang, "the offsets expire", func() bool {
 				_, err := c.Admin().Groups(ctx, "g")
 				return errors.Is(err, stream.ErrUnknownGroup)
 			})
 		}
-		eventually(t, "the transactional ids expire", func() bool {
+		kit.Await(t, hang, "the transactional ids expire", func() bool {
 			return txnOf(t, c, "idle").State == "" && txnOf(t, c, "runnel.name.idle").State == ""
 		})
 		kit.Eq(t, "duplicate", kit.Must(older.ProduceSync(ctx, r))(t).Duplicate, true)
@@ -136,7 +136,7 @@ func TestNewGroupProtocol(t *testing.T) {
 		needKafka4(t)
 		create(t, c, "t", 2)
 		franz(t, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ServerSideBalancer())
-		eventually(t, "the group is described", func() bool {
+		kit.Await(t, hang, "the group is described", func() bool {
 			gs, err := c.Admin().Groups(t.Context(), "g")
 			return err == nil && gs[0].Assignor == "uniform" && len(gs[0].Lag) == 2
 		})

@@ -19,10 +19,10 @@ import (
 
 // onBothClients runs a scenario in virtual time on the engine and on a cluster. Topic t has one partition, with the
 // records "0" and "1".
-func onBothClients(t *testing.T, s func(t *testing.T, c stream.Client, log *queueLog)) {
+func onBothClients(t *testing.T, s func(t *testing.T, c stream.Client, log *kit.Log)) {
 	run := func(t *testing.T, open func(*slog.Logger) stream.Client) {
-		log := &queueLog{}
-		c := open(log.logger())
+		log := &kit.Log{}
+		c := open(log.Logger())
 		create(t, c, "t", 1)
 		fill(t, c, tp("t", 0), 0, 2)
 		s(t, c, log)
@@ -64,7 +64,7 @@ func TestClientsRetryBackOffAndStopAlike(t *testing.T) {
 	t.Run("Run", func(t *testing.T) { onBothClients(t, handlerRetriesAndStops) })
 }
 
-func processRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
+func processRetriesAndStops(t *testing.T, c stream.Client, log *kit.Log) {
 	ctx, stop := context.WithTimeout(t.Context(), hang)
 	defer stop()
 	seen := timeline{precision: 100 * time.Millisecond}
@@ -89,13 +89,13 @@ func processRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
 	})
 	seen.note("returns")
 
-	is(t, "Process", err, context.Canceled)
-	is(t, "Process", err, stream.ErrTimeout)
+	kit.ErrorOf(t, "Process", err, context.Canceled)
+	kit.ErrorOf(t, "Process", err, stream.ErrTimeout)
 	kit.Eq(t, "timeline", seen.events, []string{
 		"record 0", "+100ms record 0", "+200ms record 0", "+400ms record 0", "+800ms record 0", "+1s record 0",
 		"+1s record 0", "+0s record 1", "+100ms record 1", "+3s context ends", "+0s returns",
 	})
-	kit.Eq(t, "warnings", log.count("will retry in a new transaction"), 7)
+	kit.Eq(t, "warnings", log.Count("will retry in a new transaction"), 7)
 }
 
 // panickingError is an error whose text cannot be read.
@@ -103,7 +103,7 @@ type panickingError struct{}
 
 func (panickingError) Error() string { panic("no text") }
 
-func handlerRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
+func handlerRetriesAndStops(t *testing.T, c stream.Client, log *kit.Log) {
 	ctx, stop := context.WithTimeout(t.Context(), hang)
 	defer stop()
 	q := kit.Must(c.NewQueue(ctx, stream.QueueConfig{
@@ -153,35 +153,35 @@ func handlerRetriesAndStops(t *testing.T, c stream.Client, log *queueLog) {
 		"attempt 1", "+1s attempt 2", "+2s attempt 3", "+3s attempt 4", "+4s attempt 5", "+20s context ends",
 		"+7s attempt 6", "+3s context ends", "+0s returns context canceled",
 	})
-	kit.Eq(t, "logged panics", log.count("queue handler panicked or exited"), 3)
+	kit.Eq(t, "logged panics", log.Count("queue handler panicked or exited"), 3)
 	receive(t, q, "0", either(c, 6, 7)) // on a cluster, the stop uses the attempt
 }
 
 // A producer warns once of a Record.Partition that it does not follow, unless the record is a forwarded one.
 func TestClientsWarnOfAnIgnoredPartition(t *testing.T) {
-	onBothClients(t, func(t *testing.T, c stream.Client, log *queueLog) {
+	onBothClients(t, func(t *testing.T, c stream.Client, log *kit.Log) {
 		const warning = "Record.Partition is ignored"
 		ctx := t.Context()
 		create(t, c, "wide", 3)
 		fill(t, c, tp("wide", 2), 0, 2)
-		kit.Eq(t, "warnings with ManualPartitioner", log.count(warning), 0)
+		kit.Eq(t, "warnings with ManualPartitioner", log.Count(warning), 0)
 
 		p := newProducer(t, c, stream.ProducerConfig{})
 		for _, r := range drain(t, c, stream.ReadUncommitted, tp("wide", 2)) {
 			r.Topic = "t"
 			kit.Must(p.ProduceSync(ctx, &r))(t)
 		}
-		kit.Eq(t, "warnings for forwarded records", log.count(warning), 0)
+		kit.Eq(t, "warnings for forwarded records", log.Count(warning), 0)
 
 		r := stream.Record{Topic: "t", Partition: 2}
 		for range 2 {
 			receipt := kit.Must(p.ProduceSync(ctx, &r))(t)
 			kit.Eq(t, "partition", receipt.Partition, 0)
 		}
-		kit.Eq(t, "warnings after ProduceSync", log.count(warning), 1)
+		kit.Eq(t, "warnings after ProduceSync", log.Count(warning), 1)
 		kit.Must(newProducer(t, c, stream.ProducerConfig{}).ProduceAll(ctx, []stream.Record{{Topic: "t"}, r}, nil))(t)
-		kit.Eq(t, "warnings after ProduceAll", log.count(warning), 2)
+		kit.Eq(t, "warnings after ProduceAll", log.Count(warning), 2)
 		newProducer(t, c, stream.ProducerConfig{}).Produce(ctx, &r, nil)
-		kit.Eq(t, "warnings after Produce", log.count(warning), 3)
+		kit.Eq(t, "warnings after Produce", log.Count(warning), 3)
 	})
 }

@@ -24,7 +24,7 @@ func callWithoutContext[T any](t *testing.T, value T, last ...string) {
 		if method.Type().IsVariadic() {
 			args = args[:len(args)-1]
 		}
-		within(t, name, hang, func() {
+		kit.Returns(t, hang, name, func() {
 			defer func() {
 				if v := recover(); v != nil {
 					t.Errorf("%s panics: %v", name, v)
@@ -91,9 +91,9 @@ func TestNilRecord(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		p := newProducer(t, c, stream.ProducerConfig{Interceptors: []stream.ProducerInterceptor{hooks{}}})
 		_, err := p.ProduceSync(t.Context(), nil)
-		is(t, "ProduceSync", err, stream.ErrInvalidRecord)
+		kit.ErrorOf(t, "ProduceSync", err, stream.ErrInvalidRecord)
 		result := make(chan error, 1)
 		p.Produce(t.Context(), nil, func(_ stream.Receipt, err error) { result <- err })
-		is(t, "Produce", <-result, stream.ErrInvalidRecord)
+		kit.ErrorOf(t, "Produce", <-result, stream.ErrInvalidRecord)
 	})
 }

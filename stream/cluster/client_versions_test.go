@@ -52,7 +52,7 @@ func errEnded(t *testing.T) error {
 func endWithoutQueues(t *testing.T, c stream.Client) {
 	if on(t, "kafka") && !kafkaHasQueues() {
 		_, err := c.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}})
-		is(t, "NewQueue", err, stream.ErrUnsupported)
+		kit.ErrorOf(t, "NewQueue", err, stream.ErrUnsupported)
 		t.Skip(err)
 	}
 }
@@ -86,12 +86,12 @@ func TestOldestKafka(t *testing.T) {
 		kit.Check(t, co.Commit(ctx))
 		kit.Eq(t, "groups", len(kit.Must(c.Admin().Groups(ctx))(t)), 1)
 		_, err := c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}})
-		is(t, "NewQueue", err, stream.ErrUnsupported)
+		kit.ErrorOf(t, "NewQueue", err, stream.ErrUnsupported)
 
 		// A limit that the program asks for is not dropped in silence.
 		o := cluster.Options{Dial: dial, TopicDefaults: map[string]string{"message.timestamp.after.max.ms": "1000"}}
 		err = connect(t, k.ListenAddrs(), o).Admin().CreateTopic(ctx, "u", stream.TopicConfig{})
-		is(t, "a setting of Kafka 3.6", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "a setting of Kafka 3.6", err, stream.ErrInvalidConfig)
 	}, kfake.MaxVersions(kversion.V3_5_0()))
 }
 
@@ -144,10 +144,10 @@ func TestOlderBrokers(t *testing.T) {
 				kit.Check(t, c.Admin().DeleteTopic(ctx, "later"))
 
 				_, err := c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"t"}})
-				is(t, "NewQueue", err, stream.ErrUnsupported)
+				kit.ErrorOf(t, "NewQueue", err, stream.ErrUnsupported)
 				if !versions.HasKey(kmsg.ListTransactions.Int16()) {
 					_, err = c.Admin().Transactions(ctx)
-					is(t, "Transactions", err, stream.ErrUnsupported)
+					kit.ErrorOf(t, "Transactions", err, stream.ErrUnsupported)
 				}
 				kit.Must(c.Admin().Explain(ctx, "g"))(t)
 			}, kfake.MaxVersions(versions))
@@ -165,12 +165,12 @@ func TestEpochsOnAnOlderBroker(t *testing.T) {
 		k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.AddOffsetsToTxn}, Err: kerr.GroupAuthorizationFailed, Count: 1})
 		tx := begin(t, p)
 		err := tx.SendOffsets(ctx, stream.GroupMetadata{Group: "g", Generation: -1}, stream.Offsets{tp("t", 0): {}})
-		is(t, "SendOffsets", err, cluster.ErrAccessDenied)
+		kit.ErrorOf(t, "SendOffsets", err, cluster.ErrAccessDenied)
 		kit.Check(t, tx.Abort(ctx))
 		kit.Check(t, begin(t, p).Commit(ctx))
 
 		newProducer(t, c, cfg)
 		_, err = kit.Must(p.Begin(ctx))(t).ProduceSync(ctx, &stream.Record{Topic: "t"})
-		is(t, "the old instance", err, stream.ErrFenced)
+		kit.ErrorOf(t, "the old instance", err, stream.ErrFenced)
 	}, kfake.MaxVersions(kversion.V2_8_0()))
 }

@@ -234,7 +234,7 @@ func (b *secureBroker) grantOnly(t *testing.T, rights []string) {
 			ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Principal: user,
 			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
 		}
-		eventually(t, "the ACLs apply", func() bool {
+		kit.Await(t, hang, "the ACLs apply", func() bool {
 			found := 0
 			for _, r := range kit.Must(find.RequestWith(t.Context(), b.admin))(t).Resources {
 				found += len(r.ACLs)

@@ -117,7 +117,7 @@ func (b *secureBroker) allow(t *testing.T, kind kmsg.ACLResourceType, name strin
 			ResourceType: kind, ResourceName: &name, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
 			Operation: op, PermissionType: kmsg.ACLPermissionTypeAllow,
 		}
-		eventually(t, "the ACL applies", func() bool {
+		kit.Await(t, hang, "the ACL applies", func() bool {
 			return len(kit.Must(find.RequestWith(t.Context(), b.admin))(t).Resources) > 0
 		})
 	}
@@ -152,7 +152,7 @@ func TestSecureBroker(t *testing.T) {
 			fill(t, c, tp(name, 0), 0, 3)
 			kit.Eq(t, "records", values(drain(t, c, stream.ReadCommitted, tp(name, 0))), numbers(0, 3))
 			_, err := cluster.Connect(t.Context(), b.seeds, &cluster.Options{TLS: b.tls, SASL: s.wrong})
-			is(t, "wrong credentials", err, cluster.ErrAccessDenied)
+			kit.ErrorOf(t, "wrong credentials", err, cluster.ErrAccessDenied)
 		})
 	}
 	t.Run("a lease outlives its token", func(t *testing.T) {
@@ -220,13 +220,13 @@ func (b *secureBroker) testACLs(t *testing.T) {
 		b.allow(t, group, "q", op)
 	}
 	q := kit.Must(c.NewQueue(ctx, cfg))(t)
-	eventually(t, "Receive names the refusal", func() bool {
+	kit.Await(t, hang, "Receive names the refusal", func() bool {
 		return errors.Is(tryReceive(t, q), cluster.ErrAccessDenied)
 	})
 	denied(c.NewConsumer(ctx, memberConfig()))
 	b.allow(t, group, "g", read)
 	co := newConsumer(t, c, memberConfig())
-	eventually(t, "Poll names the refusal", func() bool {
+	kit.Await(t, hang, "Poll names the refusal", func() bool {
 		_, err := co.Poll(ctx, 1)
 		return errors.Is(err, cluster.ErrAccessDenied)
 	})

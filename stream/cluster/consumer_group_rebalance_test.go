@@ -41,7 +41,7 @@ func memberConfig() stream.ConsumerConfig {
 // share polls until each consumer has n partitions, and returns what they read meanwhile.
 func share(t *testing.T, n int, cs ...stream.Consumer) (rs []stream.Record) {
 	t.Helper()
-	eventually(t, "the partitions are shared", func() bool {
+	kit.Await(t, hang, "the partitions are shared", func() bool {
 		for _, co := range cs {
 			rs = append(rs, kit.Must(co.Poll(t.Context(), 0))(t)...)
 		}
@@ -55,7 +55,7 @@ func share(t *testing.T, n int, cs ...stream.Consumer) (rs []stream.Record) {
 // pollError polls until a poll fails.
 func pollError(t *testing.T, co stream.Consumer) (err error) {
 	t.Helper()
-	eventually(t, "a poll fails", func() bool {
+	kit.Await(t, hang, "a poll fails", func() bool {
 		_, err = co.Poll(t.Context(), 0)
 		return err != nil
 	})
@@ -86,7 +86,7 @@ func TestAssignorsAndListeners(t *testing.T) {
 			kit.Eq(t, "records read twice", len(share(t, 1, one, two)), 0)
 			other := two.Assignment()[0]
 			kit.Eq(t, "position", kit.Must(two.Position(other))(t), 2)
-			is(t, "another's partition", one.CommitOffsets(t.Context(), stream.Offsets{other: {}}), stream.ErrNotAssigned)
+			kit.ErrorOf(t, "another's partition", one.CommitOffsets(t.Context(), stream.Offsets{other: {}}), stream.ErrNotAssigned)
 			g := kit.Must(c.Admin().Groups(t.Context(), cfg.Group))(t)[0]
 			kit.Eq(t, "group", []any{g.Assignor, len(g.Members), len(g.Members[0].Assignment)}, []any{a.Name(), 2, 1})
 			kit.Check(t, errors.Join(one.Close(t.Context()), two.Close(t.Context())))
@@ -108,11 +108,11 @@ func TestMaxPollInterval(t *testing.T) {
 		cfg.Listener, cfg.MaxPollInterval = l, 2*time.Second
 		co := newConsumer(t, c, cfg)
 		rs := gather(t, co, 2)
-		eventually(t, "the member is removed", func() bool {
+		kit.Await(t, hang, "the member is removed", func() bool {
 			gs, err := c.Admin().Groups(t.Context(), "g") // Kafka deletes a group without members and offsets
 			return errors.Is(err, stream.ErrUnknownGroup) || err == nil && len(gs[0].Members) == 0
 		})
-		is(t, "commit", co.CommitRecords(t.Context(), rs...), stream.ErrUnknownMember)
+		kit.ErrorOf(t, "commit", co.CommitRecords(t.Context(), rs...), stream.ErrUnknownMember)
 		late, ok := errors.AsType[*stream.PollTimeoutError](pollError(t, co))
 		kit.Eq(t, "timeout at the last record", ok && late.Offset == 1, true)
 		kit.Eq(t, "again", values(gather(t, co, 2)), numbers(0, 2))
@@ -136,9 +136,9 @@ func TestStaticMember(t *testing.T) {
 			kit.Eq(t, "generation", second.Group().Generation, generation)
 		}
 		third := newConsumer(t, dial(), cfg)
-		is(t, "replaced", pollError(t, second), stream.ErrFenced)
+		kit.ErrorOf(t, "replaced", pollError(t, second), stream.ErrFenced)
 		kit.Check(t, third.Unsubscribe())
-		is(t, "still", pollError(t, second), stream.ErrFenced)
+		kit.ErrorOf(t, "still", pollError(t, second), stream.ErrFenced)
 		kit.Eq(t, "partitions", len(second.Assignment()), 0)
 	})
 }
@@ -192,14 +192,14 @@ func TestTopicCreatedAgain(t *testing.T) {
 		write("old")
 		gather(t, member, 2)
 		kit.Check(t, other.Admin().DeleteTopic(ctx, "t"))
-		is(t, "reader", pollError(t, direct), stream.ErrUnknownTopic)
+		kit.ErrorOf(t, "reader", pollError(t, direct), stream.ErrUnknownTopic)
 		create(t, other, "t", 1)
 		write("new")
 		kit.Eq(t, "records", values(gather(t, member, 2)), []string{"new", "new"})
 		kit.Check(t, member.Close(ctx))
 		kit.Check(t, other.Admin().DeleteTopic(ctx, "t"))
 		_, err := plain.ProduceSync(ctx, &stream.Record{Topic: "t"})
-		is(t, "writer", err, stream.ErrUnknownTopic)
+		kit.ErrorOf(t, "writer", err, stream.ErrUnknownTopic)
 	})
 }
 
@@ -225,14 +225,14 @@ func startProcess(
 	go func() { ended <- c.Process(ctx, cfg, fn) }()
 	return func() {
 		cancel()
-		is(t, "Process", <-ended, context.Canceled)
+		kit.ErrorOf(t, "Process", <-ended, context.Canceled)
 	}
 }
 
 // requireCopied waits until group g has read all of the partitions, and checks that out has 0 to n-1 once each.
 func requireCopied(t *testing.T, c stream.Client, partitions, n int) {
 	t.Helper()
-	eventually(t, "the group has caught up", func() bool {
+	kit.Await(t, hang, "the group has caught up", func() bool {
 		gs, _ := c.Admin().Groups(t.Context(), "g")
 		done := 0
 		for _, g := range gs {
@@ -281,7 +281,7 @@ func TestProcessDrains(t *testing.T) {
 			cfg := copyConfig("a")
 			cfg.DrainTimeout = timeout
 			ctx, cancel := context.WithCancel(t.Context())
-			is(t, "Process", c.Process(ctx, cfg, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+			kit.ErrorOf(t, "Process", c.Process(ctx, cfg, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 				cancel()
 				return copyRecords(ctx, tx, rs)
 			}), context.Canceled)

@@ -20,8 +20,8 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Check(t, a.SetOffsets(t.Context(), "g", stream.Offsets{
 		tp("t", 0): {Offset: 8, LeaderEpoch: -1, Metadata: "moved"}, tp("t", 1): {Offset: 9, LeaderEpoch: -1},
 	}))
-	is(t, "unknown partition", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 2): {}}), stream.ErrUnknownTopic)
-	is(t, "no name", a.SetOffsets(t.Context(), "", stream.Offsets{tp("t", 0): {}}), stream.ErrInvalidGroup)
+	kit.ErrorOf(t, "unknown partition", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 2): {}}), stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "no name", a.SetOffsets(t.Context(), "", stream.Offsets{tp("t", 0): {}}), stream.ErrInvalidGroup)
 	gs := kit.Must(a.Groups(t.Context()))(t)
 	kit.Eq(t, "groups", len(gs), 1)
 	kit.Eq(t, "group", []any{gs[0].Group, gs[0].State, gs[0].Offsets[tp("t", 0)]}, []any{
@@ -31,7 +31,7 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest})
 	kit.Eq(t, "records", len(gather(t, co, 3)), 3)
 	kit.Eq(t, "state", kit.Must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
-	is(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}),
+	kit.ErrorOf(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}),
 		stream.ErrGroupNotEmpty)
 	kit.Check(t, co.Close(t.Context()))
 

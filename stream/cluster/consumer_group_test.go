@@ -20,10 +20,7 @@ func connectSlow(t *testing.T, b *streamtest.KafkaBroker, kind kmsg.Key) (c stre
 	var armed atomic.Bool
 	return connectLossy(t, b, func(key int32) bool {
 		if key == int32(kind) && armed.Swap(false) {
-			select {
-			case <-time.After(time.Second):
-			case <-t.Context().Done():
-			}
+			kit.Pause(t.Context(), time.Second)
 		}
 		return false
 	}), func() { armed.Store(true) }
@@ -56,7 +53,7 @@ func TestCloseDuringFirstJoin(t *testing.T) {
 		brief := newConsumer(t, c, cfg)
 		synctest.Wait()
 		kit.Check(t, brief.Close(t.Context()))
-		within(t, "the next rebalance", 20*time.Second, func() { share(t, 1, first, newConsumer(t, c, cfg)) })
+		kit.Returns(t, 20*time.Second, "the next rebalance", func() { share(t, 1, first, newConsumer(t, c, cfg)) })
 	})
 }
 
@@ -107,7 +104,7 @@ func TestSessionEndsInOutage(t *testing.T) {
 		cfg.SessionTimeout = 6 * time.Second
 		co := newConsumer(t, c, cfg)
 		h := k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
-		eventually(t, "the partitions are lost", func() bool { return len(co.Assignment()) == 0 })
+		kit.Await(t, hang, "the partitions are lost", func() bool { return len(co.Assignment()) == 0 })
 		h.Remove()
 		share(t, 2, co)
 	})

@@ -32,7 +32,7 @@ func onClusters(t *testing.T, fn func(t *testing.T, p protocol, c stream.Client,
 // classic protocol on Kafka 3.
 func awaitJoin(t *testing.T, newcomer, member stream.Consumer, before stream.GroupMetadata) {
 	t.Helper()
-	eventually(t, "the generation has risen", func() bool {
+	kit.Await(t, hang, "the generation has risen", func() bool {
 		kit.Must(newcomer.Poll(t.Context(), 0))(t)
 		return member.Group().Generation > before.Generation
 	})
@@ -75,7 +75,7 @@ func TestSendOffsetsAfterThePartitionHasMoved(t *testing.T) {
 		requireRefused := func(when string) {
 			for _, writer := range []stream.Client{c, dial()} {
 				tx := begin(t, newProducer(t, writer, stream.ProducerConfig{TransactionalID: "refused"}))
-				is(t, when, tx.SendOffsets(t.Context(), before, moved), stream.ErrTxnAborted)
+				kit.ErrorOf(t, when, tx.SendOffsets(t.Context(), before, moved), stream.ErrTxnAborted)
 				kit.Check(t, tx.Abort(t.Context()))
 			}
 		}
@@ -105,17 +105,17 @@ func TestSendOffsetsForAMemberOfAnotherProcess(t *testing.T) {
 		share(t, 1, co, other)
 		moved := other.Assignment()[0]
 		kit.Check(t, send(co.Assignment()[0]))
-		is(t, "while the other has it", send(moved), stream.ErrTxnAborted)
+		kit.ErrorOf(t, "while the other has it", send(moved), stream.ErrTxnAborted)
 		kit.Check(t, other.Close(t.Context()))
 		share(t, 2, co)
-		is(t, "when it is back", send(moved), stream.ErrTxnAborted)
+		kit.ErrorOf(t, "when it is back", send(moved), stream.ErrTxnAborted)
 
 		back := co.Group()
 		create(t, c, "u", 1)
 		unrelated := p.config()
 		unrelated.Topics = []string{"u"}
 		awaitJoin(t, newConsumer(t, c, unrelated), co, back)
-		is(t, "a rebalance later", send(moved), stream.ErrTxnAborted)
+		kit.ErrorOf(t, "a rebalance later", send(moved), stream.ErrTxnAborted)
 	})
 }
 
@@ -198,7 +198,7 @@ func TestSendOffsetsForAnEagerMemberOfAnotherProcess(t *testing.T) {
 		share(t, 1, co, newConsumer(t, c, config))
 		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "remote"}))
 		err := tx.SendOffsets(t.Context(), before, stream.Offsets{co.Assignment()[0]: {}})
-		is(t, "SendOffsets", err, stream.ErrIllegalGeneration)
+		kit.ErrorOf(t, "SendOffsets", err, stream.ErrIllegalGeneration)
 	})
 }
 
@@ -211,10 +211,10 @@ func TestSendOffsetsRefusedInItsOwnGeneration(t *testing.T) {
 			k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Err: kerr.IllegalGeneration, Count: -1})
 			tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}))
 			var err error
-			within(t, "SendOffsets", time.Minute, func() {
+			kit.Returns(t, time.Minute, "SendOffsets", func() {
 				err = tx.SendOffsets(t.Context(), co.Group(), stream.Offsets{tp("t", 0): {}})
 			})
-			is(t, p.name, err, stream.ErrIllegalGeneration)
+			kit.ErrorOf(t, p.name, err, stream.ErrIllegalGeneration)
 		})
 	}
 }

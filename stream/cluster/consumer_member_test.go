@@ -355,7 +355,7 @@ func TestFencedWhileOwingPartitions(t *testing.T) {
 		successor := newConsumer(t, c, cfg)
 		time.Sleep(5 * time.Second)
 		_, err := busy.Poll(t.Context(), 0)
-		is(t, "the older instance", err, stream.ErrFenced)
+		kit.ErrorOf(t, "the older instance", err, stream.ErrFenced)
 		kit.Check(t, other.Close(t.Context()))
 		share(t, 2, successor)
 	})

@@ -29,11 +29,11 @@ func TestMemberJoinsBeforeItsTopicExists(t *testing.T) {
 			everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
 				ctx, observer := t.Context(), dial()
 				co := newConsumer(t, c, p.config())
-				eventually(t, "it has joined", func() bool { return co.Group().MemberID != "" })
+				kit.Await(t, hang, "it has joined", func() bool { return co.Group().MemberID != "" })
 				kit.Eq(t, "members", memberIDs(t, observer), []string{co.Group().MemberID})
-				is(t, "DeleteGroup", observer.Admin().DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
+				kit.ErrorOf(t, "DeleteGroup", observer.Admin().DeleteGroup(ctx, "g"), stream.ErrGroupNotEmpty)
 				requireMissing := func(topic string) {
-					eventually(t, "Explain names "+topic, func() bool {
+					kit.Await(t, hang, "Explain names "+topic, func() bool {
 						kit.Must(co.Poll(ctx, 0))(t)
 						why := kit.Must(observer.Admin().Explain(ctx, "g"))(t)
 						return len(why) == 1 && why[0].Topic == topic && strings.Contains(why[0].Text, "no topic")
@@ -61,7 +61,7 @@ func TestMemberWithoutATopicLeads(t *testing.T) {
 		leader := newConsumer(t, c, cfg)
 		worker := newConsumer(t, c, p.config())
 		awaitPartitions := func(n int) {
-			eventually(t, "the worker has all partitions", func() bool {
+			kit.Await(t, hang, "the worker has all partitions", func() bool {
 				kit.Must(leader.Poll(t.Context(), 0))(t)
 				kit.Must(worker.Poll(t.Context(), 0))(t)
 				return len(worker.Assignment()) == n
@@ -82,7 +82,7 @@ func TestMemberWithoutATopicIsFenced(t *testing.T) {
 		cfg := memberConfig()
 		cfg.InstanceID = "i"
 		older, newer := newConsumer(t, c, cfg), newConsumer(t, c, cfg)
-		is(t, "the older instance", pollError(t, older), stream.ErrFenced)
+		kit.ErrorOf(t, "the older instance", pollError(t, older), stream.ErrFenced)
 		create(t, c, "t", 1)
 		share(t, 1, newer)
 		kit.Check(t, newer.Unsubscribe())

@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"testing"
 	"time"
 
@@ -105,16 +104,10 @@ func TestPollKeepsLittleOfALargeResponse(t *testing.T) {
 		for range 30 {
 			kit.Must(p.ProduceSync(t.Context(), &record))(t)
 		}
-		heap := func() int64 {
-			runtime.GC()
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc)
-		}
-		before := heap()
+		before := kit.LiveHeap()
 		co := newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest, MaxBytes: 1 << 20})
 		gather(t, co, 1)
-		if kept := heap() - before; kept > 20<<20 {
+		if kept := kit.LiveHeap() - before; kept > 20<<20 {
 			t.Errorf("the consumer keeps %d MiB", kept>>20)
 		}
 		kit.Eq(t, "the last offset", gather(t, co, 29)[28].Offset, 29)

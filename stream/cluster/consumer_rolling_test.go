@@ -111,7 +111,7 @@ func (d *deployment) roll(t *testing.T) {
 		g := d.awaitBalance(t, len(running))
 		t.Logf("after %s the assignor is %s", step, g.Assignor)
 		first := d.written
-		eventually(t, fmt.Sprint("all members work after ", step), func() bool {
+		kit.Await(t, hang, fmt.Sprint("all members work after ", step), func() bool {
 			d.write(t)
 			return len(d.requireCopied(t, first)) == len(running)
 		})
@@ -154,7 +154,7 @@ func (d *deployment) write(t *testing.T) {
 
 // awaitBalance waits until the group has so many members, with equal shares.
 func (d *deployment) awaitBalance(t *testing.T, members int) (g stream.GroupInfo) {
-	eventually(t, fmt.Sprintf("%d members share the partitions", members), func() bool {
+	kit.Await(t, hang, fmt.Sprintf("%d members share the partitions", members), func() bool {
 		gs, err := d.client.Admin().Groups(t.Context(), d.name)
 		if err != nil {
 			return false
@@ -169,7 +169,7 @@ func (d *deployment) awaitBalance(t *testing.T, members int) (g stream.GroupInfo
 // requireCopied waits until all records are in the output, once each. It returns the copiers from first on.
 func (d *deployment) requireCopied(t *testing.T, first int) map[string]bool {
 	var out []stream.Record
-	eventually(t, "all records are copied", func() bool {
+	kit.Await(t, hang, "all records are copied", func() bool {
 		out = drain(t, d.client, stream.ReadCommitted, tp(d.name+"-out", 0))
 		return len(out) >= d.written
 	})

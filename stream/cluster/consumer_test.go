@@ -52,7 +52,7 @@ func scenarioCommitAndResume(t *testing.T, c stream.Client, dial func() stream.C
 	kit.Eq(t, "CommitRecords", kit.Must(third.Committed(t.Context()))(t)[tp("t", 0)].Offset, 21)
 	kit.Check(t, third.Close(t.Context()))
 	_, err := third.Poll(t.Context(), 1)
-	is(t, "closed", err, stream.ErrClosed)
+	kit.ErrorOf(t, "closed", err, stream.ErrClosed)
 }
 
 // newResumed returns c. Pausing and resuming changes nothing.
@@ -137,10 +137,10 @@ func scenarioSeek(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Check(t, p.Close(t.Context()))
 	even, odd := tp("t", 0), tp("t", 1)
 	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest})
-	is(t, "not assigned", co.Seek(even, 0), stream.ErrNotAssigned)
+	kit.ErrorOf(t, "not assigned", co.Seek(even, 0), stream.ErrNotAssigned)
 	_, err := co.Poll(t.Context(), 1)
-	is(t, "no subscription", err, stream.ErrNoSubscription)
-	is(t, "unknown partition", co.Assign(tp("t", 2)), stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "no subscription", err, stream.ErrNoSubscription)
+	kit.ErrorOf(t, "unknown partition", co.Assign(tp("t", 2)), stream.ErrUnknownTopic)
 	kit.Check(t, co.Assign(even))
 	kit.Eq(t, "position at first", kit.Must(co.Position(even))(t), int64(0))
 	kit.Check(t, co.Seek(even, 7))
@@ -206,14 +206,13 @@ func scenarioPollWaits(t *testing.T, c stream.Client, _ func() stream.Client) {
 	co := newConsumer(t, c, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: 20 * time.Millisecond})
 	kit.Check(t, co.Assign(tp("t", 0)))
 	for range 3 {
-		rs, err := co.Poll(t.Context(), 1)
-		kit.Check(t, err)
+		rs := kit.Must(co.Poll(t.Context(), 1))(t)
 		kit.Eq(t, "records of an empty topic", len(rs), 0)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := co.Poll(ctx, 1)
-	is(t, "ended context", err, context.Canceled)
+	kit.ErrorOf(t, "ended context", err, context.Canceled)
 	fill(t, c, tp("t", 0), 0, 1)
 	kit.Eq(t, "records", values(gather(t, co, 1)), []string{"0"})
 	kit.Check(t, co.Close(t.Context()))
@@ -228,7 +227,7 @@ func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
 	co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Reset: stream.ResetNone, ManualCommit: true})
 	kit.Check(t, co.Assign(tp("t", 0)))
 	_, err := co.Poll(t.Context(), 1)
-	is(t, "nothing committed", err, stream.ErrNoOffset)
+	kit.ErrorOf(t, "nothing committed", err, stream.ErrNoOffset)
 	kit.Check(t, co.Seek(tp("t", 0), 3))
 	kit.Eq(t, "after Seek", values(gather(t, co, 1)), []string{"3"})
 	kit.Check(t, co.Commit(t.Context())) // as a non-member: the group is empty
@@ -238,7 +237,7 @@ func scenarioResetNone(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Check(t, co.Close(t.Context()))
 	co = newConsumer(t, c, stream.ConsumerConfig{Group: "new", Topics: []string{"t"}, Reset: stream.ResetNone, MaxWait: hang})
 	_, err = co.Poll(t.Context(), 1)
-	is(t, "nothing committed by the group", err, stream.ErrNoOffset)
+	kit.ErrorOf(t, "nothing committed by the group", err, stream.ErrNoOffset)
 	kit.Check(t, co.Close(t.Context()))
 }
 
@@ -266,10 +265,10 @@ func TestTopics(t *testing.T) { everywhere(t, scenarioTopics) }
 
 func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {
 	a := c.Admin()
-	is(t, "name", a.CreateTopic(t.Context(), "no/name", stream.TopicConfig{}), stream.ErrInvalidTopic)
-	is(t, "partitions", a.CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: -1}), stream.ErrInvalidPartitions)
+	kit.ErrorOf(t, "name", a.CreateTopic(t.Context(), "no/name", stream.TopicConfig{}), stream.ErrInvalidTopic)
+	kit.ErrorOf(t, "partitions", a.CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: -1}), stream.ErrInvalidPartitions)
 	create(t, c, "t", 2)
-	is(t, "again", a.CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrTopicExists)
+	kit.ErrorOf(t, "again", a.CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrTopicExists)
 	create(t, c, "a", 1)
 	var names []string
 	for _, i := range kit.Must(a.Topics(t.Context()))(t) {
@@ -280,7 +279,7 @@ func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Eq(t, "partitions", before.Partitions, 2)
 	kit.Check(t, a.AddPartitions(t.Context(), "t", 4))
 	kit.Eq(t, "partitions", kit.Must(a.Topics(t.Context(), "t"))(t)[0].Partitions, 4)
-	is(t, "fewer", a.AddPartitions(t.Context(), "t", 1), stream.ErrInvalidPartitions)
+	kit.ErrorOf(t, "fewer", a.AddPartitions(t.Context(), "t", 1), stream.ErrInvalidPartitions)
 	fill(t, c, tp("t", 3), 0, 3)
 	fill(t, c, tp("t", 3), 3, 4)
 	start, end := kit.Must(a.StartOffsets(t.Context(), tp("t", 3)))(t), kit.Must(a.EndOffsets(t.Context(),
@@ -292,12 +291,12 @@ func scenarioTopics(t *testing.T, c stream.Client, _ func() stream.Client) {
 	early := kit.Must(a.OffsetsForTime(t.Context(), time.UnixMilli(1), tp("t", 3), tp("t", 0)))(t)
 	kit.Eq(t, "offsets of the past", slices.Collect(maps.Keys(early)), []stream.TopicPartition{tp("t", 3)})
 	_, err := a.EndOffsets(t.Context(), tp("missing", 0))
-	is(t, "missing", err, stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "missing", err, stream.ErrUnknownTopic)
 
 	kit.Check(t, a.DeleteTopic(t.Context(), "t"))
-	is(t, "deleted already", a.DeleteTopic(t.Context(), "t"), stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "deleted already", a.DeleteTopic(t.Context(), "t"), stream.ErrUnknownTopic)
 	_, err = a.Topics(t.Context(), "t")
-	is(t, "deleted", err, stream.ErrUnknownTopic)
+	kit.ErrorOf(t, "deleted", err, stream.ErrUnknownTopic)
 	create(t, c, "t", 1)
 	if kit.Must(a.Topics(t.Context(), "t"))(t)[0].ID == before.ID {
 		t.Fatal("a topic's second life has the ID of the first")

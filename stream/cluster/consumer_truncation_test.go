@@ -61,7 +61,7 @@ func TestLostTail(t *testing.T) {
 				kit.Eq(t, "records", values(got), numbers(3, end))
 				synctest.Wait()
 				kit.Eq(t, "log messages", losses.Load(), 1)
-				is(t, "a lost record", co.CommitRecords(t.Context(), read[3]), stream.ErrOffsetOutOfRange)
+				kit.ErrorOf(t, "a lost record", co.CommitRecords(t.Context(), read[3]), stream.ErrOffsetOutOfRange)
 				kit.Check(t, co.CommitRecords(t.Context(), read[2], got[0]))
 			})
 		})

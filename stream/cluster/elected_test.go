@@ -1,8 +1,6 @@
 package cluster_test
 
 import (
-	"errors"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,9 +19,7 @@ import (
 func TestFullQueuesRefuseAnOlderRunnel(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		_, err := cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{FullQueues: true, Dial: dial})
-		if !errors.Is(err, stream.ErrUnsupported) || !strings.Contains(err.Error(), "older Runnel") {
-			t.Fatalf("got %v", err)
-		}
+		kit.Says(t, err, stream.ErrUnsupported, "older Runnel")
 	}, kfake.ClusterID("UnVubmVsLWVtYmVkZGVkAA"))
 }
 

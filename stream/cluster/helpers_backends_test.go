@@ -165,7 +165,7 @@ func onKafka(t *testing.T, s scenario) {
 		}
 		a := connect(t, kafka.Addrs, cluster.Options{}).Admin()
 		for _, g := range kit.Must(a.Groups(t.Context()))(t) {
-			eventually(t, "the last scenario's group is empty", func() bool {
+			kit.Await(t, hang, "the last scenario's group is empty", func() bool {
 				return !errors.Is(a.DeleteGroup(t.Context(), g.Group), stream.ErrGroupNotEmpty)
 			})
 		}
@@ -196,14 +196,4 @@ func either[T any](c stream.Client, engine, cluster T) T {
 		return engine
 	}
 	return cluster
-}
-
-// eventually repeats a check until it holds.
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for start := time.Now(); !holds(); <-time.After(50 * time.Millisecond) {
-		if time.Since(start) > hang {
-			t.Fatalf("still waiting until %s", what)
-		}
-	}
 }

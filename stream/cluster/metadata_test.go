@@ -56,10 +56,10 @@ func TestCommitAfterTopicCreatedAgain(t *testing.T) {
 			return nil
 		})
 		if !errors.Is(err, errBoom) {
-			is(t, "Process", err, stream.ErrUnknownTopic)
+			kit.ErrorOf(t, "Process", err, stream.ErrUnknownTopic)
 		}
 		if err := co.Commit(ctx); err != nil {
-			is(t, "Commit", err, stream.ErrUnknownTopic)
+			kit.ErrorOf(t, "Commit", err, stream.ErrUnknownTopic)
 		}
 		kit.Check(t, co.Close(ctx))
 		for _, group := range []string{"g", "h"} {
@@ -92,7 +92,7 @@ func TestProduceWithoutMetadata(t *testing.T) {
 			down.Store(true)
 			out, _ := p.ProduceAll(t.Context(), []stream.Record{{Topic: "t"}, {Topic: "t"}}, nil)
 			down.Store(false)
-			is(t, "the second record", out[1].Err, stream.ErrTimeout)
+			kit.ErrorOf(t, "the second record", out[1].Err, stream.ErrTimeout)
 			kit.Eq(t, "time", time.Since(start), limit)
 		}
 	})

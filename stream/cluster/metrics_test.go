@@ -27,7 +27,7 @@ func TestClientMetrics(t *testing.T) {
 		kit.Check(t, q.Reject(ctx, nil, receive(t, q, "1", 1)))
 		kit.Check(t, q.Release(ctx, time.Hour, receive(t, q, "2", 1)))
 		receive(t, q, "3", 1)
-		eventually(t, "the backlog is known", func() bool { return c.Metrics().Queues[cfg.Group].Ready == 2 })
+		kit.Await(t, hang, "the backlog is known", func() bool { return c.Metrics().Queues[cfg.Group].Ready == 2 })
 		m := c.Metrics()
 		p, s := m.Producers[""], m.Queues[cfg.Group]
 		kit.Eq(t, "producers", []int64{m.AppendedRecords, p.Records, p.BufferMemory}, []int64{6, 6, 0})

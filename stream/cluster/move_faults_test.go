@@ -109,7 +109,7 @@ func TestMoveLosesAResponse(t *testing.T) {
 func TestMoveSuspended(t *testing.T) {
 	onFaultyMoves(t, func(m *faultyMove) {
 		m.write("1st value")
-		is(m.T, "the suspended run", m.move(false, func(c net.Conn, request []byte) (int, error) {
+		kit.ErrorOf(m.T, "the suspended run", m.move(false, func(c net.Conn, request []byte) (int, error) {
 			if err := m.move(true, nil); err != nil {
 				m.Error(err)
 			}
@@ -149,7 +149,7 @@ func TestMoveWaitsForARaisedLimit(t *testing.T) {
 			fill(t, e, tp("t", 0), 0, 3)
 			k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "t", Err: kerr.MessageTooLarge, Count: refusals})
 			_, err := cluster.Move(t.Context(), e, c, cluster.MoveOptions{})
-			is(t, "Move", err, want)
+			kit.ErrorOf(t, "Move", err, want)
 			if want == nil {
 				kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, 3))
 			}

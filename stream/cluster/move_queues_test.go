@@ -162,7 +162,7 @@ func TestMoveFullQueueThatOwesADeadLetter(t *testing.T) {
 		config.DeadLetter = "letters"
 		q := kit.Must(e.NewQueue(ctx, config))(t)
 		kit.Check(t, e.Admin().DeleteTopic(ctx, "letters"))
-		is(t, "Reject", q.Reject(ctx, nil, kit.Must(q.Receive(ctx, 1))(t)...), stream.ErrUnknownTopic)
+		kit.ErrorOf(t, "Reject", q.Reject(ctx, nil, kit.Must(q.Receive(ctx, 1))(t)...), stream.ErrUnknownTopic)
 		kit.Check(t, q.Close(ctx))
 
 		kit.Must(cluster.Move(ctx, e, c, fullSwitch))(t)
@@ -266,7 +266,7 @@ func TestMoveKeepsHeaders(t *testing.T) {
 		}
 		processing, cancel := context.WithCancel(ctx)
 		defer cancel()
-		is(t, "Process", c.Process(processing, process, func(_ context.Context, _ stream.Txn, rs []stream.Record) error {
+		kit.ErrorOf(t, "Process", c.Process(processing, process, func(_ context.Context, _ stream.Txn, rs []stream.Record) error {
 			requireHeaders("Process", rs)
 			cancel()
 			return nil

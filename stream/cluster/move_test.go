@@ -96,9 +96,9 @@ func TestMoveFences(t *testing.T) {
 		current := open()
 		<-time.After(1100 * time.Millisecond) // the lease
 		for range 2 {
-			is(t, "late batch", write(old, 1, "late"), stream.ErrFenced)
+			kit.ErrorOf(t, "late batch", write(old, 1, "late"), stream.ErrFenced)
 		}
-		is(t, "late fence", old.Fence(ctx, tps), stream.ErrFenced)
+		kit.ErrorOf(t, "late fence", old.Fence(ctx, tps), stream.ErrFenced)
 		kit.Check(t, write(current, 0, "new"))
 		kit.Eq(t, "records", values(drain(t, c, stream.ReadUncommitted, tps...)), []string{"old", "new"})
 	})
@@ -126,7 +126,7 @@ func TestMoveQueue(t *testing.T) {
 			kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, SkipQueues: true}))(t)
 			return
 		}
-		is(t, "with a scheduled job", err, cluster.ErrMoveQueueLoss)
+		kit.ErrorOf(t, "with a scheduled job", err, cluster.ErrMoveQueueLoss)
 		kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, AcceptQueueLoss: true}))(t)
 		first := kit.Must(kit.Must(c.NewQueue(ctx, config))(t).Receive(ctx, 1))(t)[0]
 		kit.Eq(t, "first job", []any{string(first.Value), first.ID, first.Headers}, []any{"open", "a", headers})

@@ -28,20 +28,20 @@ func TestConnectErrors(t *testing.T) {
 		o := cluster.Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errBoom }}
 		for _, seeds := range [][]string{nil, {""}, {"host:port"}, {"a:1,b:1"}, {" a:1"}, {"SSL://a:1"}} {
 			_, err := cluster.Connect(t.Context(), seeds, &o)
-			is(t, "seeds", err, stream.ErrInvalidConfig)
+			kit.ErrorOf(t, "seeds", err, stream.ErrInvalidConfig)
 		}
 		_, err := cluster.Connect(t.Context(), []string{"host:1"}, &o)
-		is(t, "no broker", err, errBoom)
+		kit.ErrorOf(t, "no broker", err, errBoom)
 		o.RequestTimeout = -1
 		_, err = cluster.Connect(t.Context(), []string{"host:1"}, &o)
-		is(t, "options", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "options", err, stream.ErrInvalidConfig)
 
 		b := streamtest.Kafka(t)
 		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, RequestTimeout: time.Second})
 		kit.Check(t, b.Engine.Close())
 		_, err = c.Admin().Topics(t.Context())
-		is(t, "outage", err, stream.ErrTimeout)
-		is(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
+		kit.ErrorOf(t, "outage", err, stream.ErrTimeout)
+		kit.ErrorOf(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 	})
 }
 
@@ -91,7 +91,7 @@ func TestOAuthBearer(t *testing.T) {
 		}
 		create(t, connect(t, k.ListenAddrs(), with("right")), "t", 1)
 		_, err := cluster.Connect(t.Context(), k.ListenAddrs(), new(with("wrong")))
-		is(t, "a wrong token", err, cluster.ErrAccessDenied)
+		kit.ErrorOf(t, "a wrong token", err, cluster.ErrAccessDenied)
 		panics := cluster.OAuthBearer(func(context.Context) (string, error) { panic(errBoom) })
 		_, err = cluster.Connect(t.Context(), k.ListenAddrs(), &cluster.Options{Dial: dial, SASL: panics})
 		kit.Eq(t, "a panic is reported", strings.Contains(err.Error(), errBoom.Error()), true)
@@ -109,7 +109,7 @@ func TestOptions(t *testing.T) {
 		kit.Eq(t, "client id", kit.Must(c.Admin().Groups(t.Context()))(t)[0].Members[0].ClientID, "shop")
 		o.ReplicationFactor = 4
 		err := connect(t, k.ListenAddrs(), o).Admin().CreateTopic(t.Context(), "u", stream.TopicConfig{})
-		is(t, "more replicas than brokers", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "more replicas than brokers", err, stream.ErrInvalidConfig)
 	})
 }
 
@@ -117,7 +117,7 @@ func TestOptions(t *testing.T) {
 func TestSecurityOnAPlainListener(t *testing.T) {
 	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
 		_, err := cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{SASL: cluster.Plain("user", "right")})
-		is(t, "SASL", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "SASL", err, stream.ErrInvalidConfig)
 		_, err = cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{TLS: &tls.Config{}})
 		kit.Eq(t, err.Error(), strings.Contains(err.Error(), "listener uses TLS"), true)
 	})

@@ -50,8 +50,8 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	after := func(k int, then func(tx stream.Txn) error) func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 		runs = 0
 		return func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
-			is(t, "Commit inside", tx.Commit(ctx), stream.ErrUnsupported)
-			is(t, "Abort inside", tx.Abort(ctx), stream.ErrUnsupported)
+			kit.ErrorOf(t, "Commit inside", tx.Commit(ctx), stream.ErrUnsupported)
+			kit.ErrorOf(t, "Abort inside", tx.Abort(ctx), stream.ErrUnsupported)
 			if err := transform(ctx, tx, rs); err != nil {
 				return err
 			}
@@ -63,7 +63,7 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	}
 
 	// The transformation fails in its third run: Process returns that error, and nothing of the run is kept.
-	is(t, "first Process", c.Process(t.Context(), cfg, after(3, func(tx stream.Txn) error {
+	kit.ErrorOf(t, "first Process", c.Process(t.Context(), cfg, after(3, func(tx stream.Txn) error {
 		kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "all", Value: []byte("undone")}))(t)
 		return errBoom
 	})), errBoom)
@@ -73,7 +73,7 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 	err := crashed.Process(t.Context(), cfg, after(4, either(c, func(stream.Txn) error {
 		return newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}).Close(t.Context())
 	}, func(stream.Txn) error { return crashed.Close() })))
-	is(t, "Process that is cut short", err, either(c, stream.ErrFenced, stream.ErrClosed))
+	kit.ErrorOf(t, "Process that is cut short", err, either(c, stream.ErrFenced, stream.ErrClosed))
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -89,7 +89,7 @@ func scenarioExactlyOnce(t *testing.T, c stream.Client, dial func() stream.Clien
 		seen[r.Topic+" "+string(r.Value)]++
 	}
 	cancel()
-	is(t, "Process", <-ended, context.Canceled)
+	kit.ErrorOf(t, "Process", <-ended, context.Canceled)
 	rs := kit.Must(co.Poll(t.Context(), 0))(t)
 	kit.Eq(t, "records too many", values(rs), []string{})
 	kit.Check(t, co.Close(t.Context()))
@@ -124,6 +124,6 @@ func TestProcessReadsCommitted(t *testing.T) {
 			kit.Eq(t, "input", values(rs), numbers(0, 1))
 			return errBoom
 		})
-		is(t, "Process", err, errBoom)
+		kit.ErrorOf(t, "Process", err, errBoom)
 	})
 }

@@ -40,7 +40,7 @@ func TestProcessReportsOutcomes(t *testing.T) {
 			results = results[1:]
 			return result
 		})
-		is(t, "Process", err, errBoom)
+		kit.ErrorOf(t, "Process", err, errBoom)
 		kit.Eq(t, "calls", notes, []string{
 			"record 0", "OnCommit 1", "committed", "record 1", "aborted", "record 1", "OnCommit 2", "committed",
 			"record 2", "aborted",

@@ -43,7 +43,7 @@ func scenarioNamed(t *testing.T, c stream.Client, dial func() stream.Client) {
 	second := newProducer(t, dial(), stream.ProducerConfig{Name: "source"})
 	kit.Eq(t, "last sequence of the second", kit.Must(second.LastSequence(t.Context(), at))(t), int64(7))
 	_, err := first.ProduceSync(t.Context(), record(8))
-	is(t, "the first", err, stream.ErrFenced)
+	kit.ErrorOf(t, "the first", err, stream.ErrFenced)
 	if errors.Is(err, stream.ErrOutcomeUnknown) {
 		t.Fatalf("outcome unknown: %v", err)
 	}
@@ -78,10 +78,10 @@ func TestFailedSequence(t *testing.T) {
 		}
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		is(t, "too large", send(t.Context(), 1, 200), stream.ErrRecordTooLarge)
+		kit.ErrorOf(t, "too large", send(t.Context(), 1, 200), stream.ErrRecordTooLarge)
 		kit.Check(t, send(t.Context(), 2, 0))
-		is(t, "canceled", send(ended, 3, 0), context.Canceled)
-		is(t, "blocked", send(t.Context(), 4, 0), context.Canceled)
+		kit.ErrorOf(t, "canceled", send(ended, 3, 0), context.Canceled)
+		kit.ErrorOf(t, "blocked", send(t.Context(), 4, 0), context.Canceled)
 		for sequence := int64(3); sequence <= 5; sequence++ {
 			kit.Check(t, send(t.Context(), sequence, 0))
 		}
@@ -125,8 +125,7 @@ func TestFenceWithoutACallerIsLogged(t *testing.T) {
 		_, err := producers[0].ProduceSync(t.Context(), &stream.Record{Topic: "t", Sequence: 9})
 		kit.Eq(t, "is fenced", errors.Is(err, stream.ErrFenced), true)
 		producers[1].Produce(t.Context(), &stream.Record{Topic: "t", Sequence: 9}, nil)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		kit.Advance(time.Second)
 		kit.Eq(t, "messages", strings.Count(log.String(), "cannot write batch"), 1)
 	})
 }

@@ -41,7 +41,7 @@ func TestFencedProducerDoesNoHarm(t *testing.T) {
 				kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
 			}
 			_, err := late.ProduceSync(ctx, &stream.Record{Topic: "t"})
-			is(t, "the older instance", err, stream.ErrFenced)
+			kit.ErrorOf(t, "the older instance", err, stream.ErrFenced)
 			kit.Check(t, tx.Commit(ctx))
 			older = newer
 		}
@@ -64,9 +64,9 @@ func TestTakeOverFromBusyProducer(t *testing.T) {
 			}
 			ended <- err
 		}()
-		eventually(t, "it writes", func() bool { return older.Metrics().Records > 2 })
+		kit.Await(t, hang, "it writes", func() bool { return older.Metrics().Records > 2 })
 		last := kit.Must(newProducer(t, dial(), cfg).LastSequence(ctx, tp("t", 0)))(t)
-		is(t, "the older instance", <-ended, stream.ErrFenced)
+		kit.ErrorOf(t, "the older instance", <-ended, stream.ErrFenced)
 		kit.Eq(t, "records", len(drain(t, c, stream.ReadCommitted, tp("t", 0))), int(last))
 	})
 }
@@ -80,7 +80,7 @@ func changeEpoch(t *testing.T, c stream.Client, armed *atomic.Bool) {
 	create(t, c, "t", 1)
 	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "renewed"})
 	tx, stranger := begin(t, p), stream.GroupMetadata{Group: "none", MemberID: "m", Generation: 7}
-	is(t, "SendOffsets", tx.SendOffsets(t.Context(), stranger, stream.Offsets{tp("t", 0): {}}), stream.ErrTxnAborted)
+	kit.ErrorOf(t, "SendOffsets", tx.SendOffsets(t.Context(), stranger, stream.Offsets{tp("t", 0): {}}), stream.ErrTxnAborted)
 	kit.Check(t, tx.Abort(t.Context()))
 	armed.Store(true)
 	kit.Check(t, begin(t, p).Commit(t.Context()))
@@ -169,7 +169,7 @@ func TestCommitWithServerError(t *testing.T) {
 	onFaults(t, func(t *testing.T, k *kfake.Cluster, c stream.Client) {
 		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"}))
 		k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Err: kerr.UnknownServerError})
-		is(t, "Commit", tx.Commit(t.Context()), stream.ErrOutcomeUnknown)
+		kit.ErrorOf(t, "Commit", tx.Commit(t.Context()), stream.ErrOutcomeUnknown)
 		kit.Check(t, tx.Commit(t.Context()))
 	})
 }

@@ -143,10 +143,10 @@ func TestRefusesOneLargeRecord(t *testing.T) {
 				rs[7].Key = make([]byte, 5000)
 				rs[19].Key = rs[7].Key
 				results, err := produceAll(t, c, cfg, rs)
-				is(t, "the large record", results[7].Err, stream.ErrRecordTooLarge)
+				kit.ErrorOf(t, "the large record", results[7].Err, stream.ErrRecordTooLarge)
 				kit.Eq(t, "failures", failures(results), []int{7, 19})
 				if cfg.TransactionalID != "" {
-					is(t, "Commit", err, stream.ErrTxnAborted)
+					kit.ErrorOf(t, "Commit", err, stream.ErrTxnAborted)
 					results = nil
 				}
 				checkLog(t, c, rs, results)
@@ -166,7 +166,7 @@ func TestRefusedRecordHasNoDuplicate(t *testing.T) {
 		rs[1].Key = make([]byte, 5000)
 		rs[2].Sequence = rs[1].Sequence
 		results := kit.Must(produceAll(t, c, cfg, rs))(t)
-		is(t, "the second of that sequence", results[2].Err, stream.ErrStorage)
+		kit.ErrorOf(t, "the second of that sequence", results[2].Err, stream.ErrStorage)
 		checkLog(t, c, rs, results)
 	})
 }
@@ -182,7 +182,7 @@ func TestPieceFails(t *testing.T) {
 		})
 		p, rs := newProducer(t, c, producerKinds["plain"]), padded("t", stream.ProducerConfig{}, 0, 61)
 		results, err := p.ProduceAll(t.Context(), rs[:60], nil)
-		is(t, "the second piece", err, cluster.ErrAccessDenied)
+		kit.ErrorOf(t, "the second piece", err, cluster.ErrAccessDenied)
 		kit.Check(t, results[0].Err)
 		results = append(results, kit.Must(p.ProduceAll(t.Context(), rs[60:], nil))(t)...)
 		checkLog(t, c, rs, results)
@@ -209,7 +209,7 @@ func TestSplitsAfterDoubt(t *testing.T) {
 			if doubt == kerr.NotLeaderForPartition {
 				kit.Check(t, err)
 			} else {
-				is(t, "the batch was written", err, stream.ErrOutcomeUnknown)
+				kit.ErrorOf(t, "the batch was written", err, stream.ErrOutcomeUnknown)
 			}
 			kit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), numbers(0, 10))
 		})
@@ -231,7 +231,7 @@ func TestInvalidRecordsFailAlone(t *testing.T) {
 		kit.Check(t, other.Admin().AlterTopic(t.Context(), "t", rules))
 		awaitSettings(t, other, "t")
 		rest, err := p.ProduceAll(t.Context(), rs[1:], nil)
-		is(t, "no key", err, stream.ErrInvalidRecord)
+		kit.ErrorOf(t, "no key", err, stream.ErrInvalidRecord)
 		results = append(results, rest...)
 		kit.Eq(t, "failures", failures(results), []int{3, 70, 80})
 		checkLog(t, c, rs, results)
@@ -283,7 +283,7 @@ func TestProducerWaitsForARaisedLimit(t *testing.T) {
 			kit.Check(t, c.Admin().AlterTopic(t.Context(), "t", map[string]string{"max.message.bytes": "5000000"}))
 			k.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.MessageTooLarge, Count: refusals})
 			_, err := newProducer(t, c, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "t"})
-			is(t, "ProduceSync", err, want)
+			kit.ErrorOf(t, "ProduceSync", err, want)
 		})
 	}
 }

@@ -228,13 +228,13 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 		{Topic: "no/name"},
 		{Topic: "t", Timestamp: time.UnixMilli(-5)},
 	}, nil)
-	is(t, "the first error", err, stream.ErrRecordTooLarge)
+	kit.ErrorOf(t, "the first error", err, stream.ErrRecordTooLarge)
 	want := []error{
 		nil, stream.ErrRecordTooLarge, nil, nil, stream.ErrRecordTooLarge, stream.ErrUnknownTopic, stream.ErrUnknownTopic,
 		stream.ErrUnknownTopic, stream.ErrInvalidRecord,
 	}
 	for i := range want {
-		is(t, fmt.Sprintf("record %d", i), out[i].Err, want[i])
+		kit.ErrorOf(t, fmt.Sprintf("record %d", i), out[i].Err, want[i])
 		if errors.Is(out[i].Err, stream.ErrOutcomeUnknown) {
 			t.Errorf("record %d: outcome unknown: %v", i, out[i].Err)
 		}
@@ -244,13 +244,13 @@ func scenarioProduceErrors(t *testing.T, c stream.Client, _ func() stream.Client
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = p.ProduceSync(ended, &stream.Record{Topic: "t"})
-	is(t, "ended context", err, context.Canceled)
+	kit.ErrorOf(t, "ended context", err, context.Canceled)
 	_, err = p.LastSequence(t.Context(), tp("t", 0))
-	is(t, "LastSequence without a name", err, stream.ErrUnsupported)
+	kit.ErrorOf(t, "LastSequence without a name", err, stream.ErrUnsupported)
 	kit.Check(t, p.Close(t.Context()))
 	kit.Check(t, p.Close(t.Context()))
 	_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "t"})
-	is(t, "closed", err, stream.ErrClosed)
+	kit.ErrorOf(t, "closed", err, stream.ErrClosed)
 	kit.Eq(t, "fatal", stream.IsFatal(err), true)
 }
 

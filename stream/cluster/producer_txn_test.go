@@ -21,7 +21,7 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	both := []stream.TopicPartition{tp("a", 0), tp("b", 0)}
 	p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx"})
 	_, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-	is(t, "outside of a transaction", err, stream.ErrNoTxn)
+	kit.ErrorOf(t, "outside of a transaction", err, stream.ErrNoTxn)
 	write := func(tx stream.Txn, value string, offset int64) {
 		t.Helper()
 		kit.Must(tx.ProduceAll(t.Context(), []stream.Record{
@@ -43,10 +43,10 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	kit.Check(t, tx.Commit(t.Context()))
 	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, both...)), []string{"one", "one"})
 	kit.Eq(t, "offset", committed(), int64(1))
-	is(t, "Commit again", tx.Commit(t.Context()), stream.ErrTxnDone)
-	is(t, "Abort after", tx.Abort(t.Context()), stream.ErrTxnDone)
+	kit.ErrorOf(t, "Commit again", tx.Commit(t.Context()), stream.ErrTxnDone)
+	kit.ErrorOf(t, "Abort after", tx.Abort(t.Context()), stream.ErrTxnDone)
 	_, err = tx.ProduceSync(t.Context(), &stream.Record{Topic: "a"})
-	is(t, "Produce after", err, stream.ErrTxnDone)
+	kit.ErrorOf(t, "Produce after", err, stream.ErrTxnDone)
 
 	tx = kit.Must(p.Begin(t.Context()))(t)
 	write(tx, "two", 2)
@@ -73,7 +73,7 @@ func scenarioTransactions(t *testing.T, c stream.Client, dial func() stream.Clie
 	tx = kit.Must(p.Begin(t.Context()))(t)
 	write(tx, "three", 3)
 	next := newProducer(t, dial(), stream.ProducerConfig{TransactionalID: "tx"})
-	is(t, "the older instance", tx.Commit(t.Context()), stream.ErrFenced)
+	kit.ErrorOf(t, "the older instance", tx.Commit(t.Context()), stream.ErrFenced)
 	tx = kit.Must(next.Begin(t.Context()))(t)
 	write(tx, "four", 4)
 	kit.Check(t, tx.Commit(t.Context()))
@@ -115,7 +115,7 @@ func scenarioGeneration(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Check(t, pass(co.Group()))
 	old := co.Group()
 	old.Generation--
-	is(t, "an older generation", pass(old), stream.ErrIllegalGeneration)
+	kit.ErrorOf(t, "an older generation", pass(old), stream.ErrIllegalGeneration)
 	kit.Eq(t, "committed", kit.Must(co.Committed(t.Context()))(t)[tp("in", 0)].Offset, int64(2))
 	kit.Eq(t, "seen", values(drain(t, c, stream.ReadCommitted, tp("out", 0))), []string{"1"})
 	kit.Check(t, p.Close(t.Context()))
@@ -131,7 +131,7 @@ func TestAbortableTransactions(t *testing.T) {
 		p, want := newProducer(t, c, cfg), stream.ErrTxnAborted
 		expire := func(stream.Txn) {
 			want = errEnded(t)
-			eventually(t, "the transaction times out", func() bool { return txnOf(t, c, "late").Started.IsZero() })
+			kit.Await(t, hang, "the transaction times out", func() bool { return txnOf(t, c, "late").Started.IsZero() })
 		}
 		for _, spoil := range []func(stream.Txn){
 			func(tx stream.Txn) { tx.Produce(ctx, &stream.Record{Topic: "t", Timestamp: time.UnixMilli(-5)}, nil) },
@@ -139,15 +139,15 @@ func TestAbortableTransactions(t *testing.T) {
 			func(tx stream.Txn) {
 				expire(tx)
 				_, err := tx.ProduceSync(ctx, r)
-				is(t, "a late record", err, want)
+				kit.ErrorOf(t, "a late record", err, want)
 			},
 		} {
 			tx := kit.Must(p.Begin(ctx))(t)
 			_, err := p.Begin(ctx)
-			is(t, "a second transaction", err, stream.ErrInvalidTxnState)
+			kit.ErrorOf(t, "a second transaction", err, stream.ErrInvalidTxnState)
 			kit.Must(tx.ProduceSync(ctx, r))(t)
 			spoil(tx)
-			is(t, "Commit", tx.Commit(ctx), want)
+			kit.ErrorOf(t, "Commit", tx.Commit(ctx), want)
 			if want == stream.ErrFenced {
 				p = newProducer(t, c, cfg)
 			} else {
@@ -201,7 +201,7 @@ func TestMemberWaitsForTransaction(t *testing.T) {
 		co := newConsumer(t, c, memberConfig())
 		share(t, 1, co)
 		_, err := co.Position(at)
-		is(t, "Position", err, stream.ErrUnstableOffset)
+		kit.ErrorOf(t, "Position", err, stream.ErrUnstableOffset)
 		kit.Check(t, tx.Commit(ctx))
 		kit.Eq(t, "records", values(gather(t, co, 1)), numbers(2, 3))
 	})
@@ -215,6 +215,6 @@ func TestCanceledRecordFailsTransaction(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		tx.Produce(ctx, &stream.Record{Topic: "t"}, nil)
 		cancel()
-		is(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
+		kit.ErrorOf(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
 	})
 }

@@ -18,7 +18,7 @@ import (
 // unsupportedOnClusters fails the test unless err is nil on an engine, and otherwise ErrUnsupported with the cause.
 func unsupportedOnClusters(t *testing.T, c stream.Client, cause string, err error) {
 	t.Helper()
-	is(t, cause, err, either(c, nil, stream.ErrUnsupported))
+	kit.ErrorOf(t, cause, err, either(c, nil, stream.ErrUnsupported))
 	if err != nil && !strings.Contains(err.Error(), cause) {
 		t.Fatalf("%v does not name %s", err, cause)
 	}
@@ -181,11 +181,11 @@ func TestQueueOverrun(t *testing.T) {
 			return nil
 		})
 		metrics := func() stream.QueueMetrics { return c.Metrics().Queues[cfg.Group] }
-		eventually(t, "the handler is reported", func() bool { return metrics().Overrunning == 1 })
+		kit.Await(t, hang, "the handler is reported", func() bool { return metrics().Overrunning == 1 })
 		requireExplained(t, c, cfg.Group, tp("t", 0), "longer than MaxRunTime")
 		requireEmpty(t, q)
 		close(proceed)
-		eventually(t, "the job is accepted", func() bool { return metrics().Accepted == 1 })
+		kit.Await(t, hang, "the job is accepted", func() bool { return metrics().Accepted == 1 })
 		m := metrics()
 		kit.Eq(t, "counts", []int64{m.Delivered, m.Overruns, m.Overrunning, m.Expired}, []int64{1, 1, 0, 0})
 	})
@@ -199,7 +199,7 @@ func TestQueueRemovesATopic(t *testing.T) {
 		fill(t, c, tp("t", 0), 0, 1)
 		q := kit.Must(c.NewQueue(ctx, cfg))(t)
 		kit.Check(t, q.Accept(ctx, receive(t, q, "0", 1)))
-		is(t, "while it is open", c.Admin().DeleteOffsets(ctx, cfg.Group, tp("t", 0)), stream.ErrGroupSubscribed)
+		kit.ErrorOf(t, "while it is open", c.Admin().DeleteOffsets(ctx, cfg.Group, tp("t", 0)), stream.ErrGroupSubscribed)
 		kit.Check(t, q.Close(ctx))
 		kit.Check(t, c.Admin().DeleteOffsets(ctx, cfg.Group, tp("t", 0), tp("never", 0)))
 		receive(t, kit.Must(c.NewQueue(ctx, cfg))(t), "0", 1)
@@ -235,8 +235,8 @@ func TestQueueErrorsSayQueue(t *testing.T) {
 func TestQueueWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := streamtest.Kafka(t)
-		var log queueLog
-		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, Logger: log.logger()})
+		var log kit.Log
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, Logger: log.Logger()})
 		create(t, c, "t", 1)
 		fill(t, c, tp("t", 0), 0, 2)
 		cfg := stream.QueueConfig{Group: "q", Topics: []string{"t", "missing"}, Workers: 2, MaxRunTime: time.Second}
@@ -255,7 +255,7 @@ func TestQueueWarnings(t *testing.T) {
 		for _, text := range []string{
 			"does not exist", "topic=missing", "has not returned", "offset=1", "has changed", "MaxAttempts from 10 to 3",
 		} {
-			kit.Eq(t, "lines with "+text, log.count(text), 1)
+			kit.Eq(t, "lines with "+text, log.Count(text), 1)
 		}
 	})
 }

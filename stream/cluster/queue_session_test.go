@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -27,7 +26,7 @@ type fakeQueue struct {
 	cfg  stream.QueueConfig
 	k    *kfake.Cluster
 	c    stream.Client
-	log  queueLog
+	log  kit.Log
 	mute atomic.Bool // broker 1 gets no ShareFetch
 }
 
@@ -54,7 +53,7 @@ func onFakeQueue(t *testing.T, fn func(t *testing.T, q *fakeQueue)) {
 			}
 			return nc, err
 		}
-		q.c = connect(t, addrs, cluster.Options{Dial: muting, Logger: q.log.logger()})
+		q.c = connect(t, addrs, cluster.Options{Dial: muting, Logger: q.log.Logger()})
 		create(t, q.c, "t", 2)
 		for i := range int32(2) {
 			kit.Check(t, k.MoveTopicPartition("t", i, i))
@@ -110,9 +109,9 @@ func TestQueueReportsAProblemOnce(t *testing.T) {
 			Keys: []kmsg.Key{kmsg.ShareFetch}, Topic: "t", Partitions: []int32{1}, Err: kerr.KafkaStorageError, Count: -1,
 		})
 		for range 4 {
-			is(t, "Receive", tryReceive(t, q), stream.ErrPartitionFailed)
+			kit.ErrorOf(t, "Receive", tryReceive(t, q), stream.ErrPartitionFailed)
 		}
-		kit.Eq(t, "log lines", q.log.count("\n"), 1)
+		kit.Eq(t, "log lines", q.log.Count("\n"), 1)
 		fault.Remove()
 		kit.Eq(t, "afterwards", tryReceive(t, q), context.DeadlineExceeded)
 	})
@@ -133,7 +132,7 @@ func TestQueueLostLeaseStopsItsHandler(t *testing.T) {
 			cause = context.Cause(ctx)
 			return err
 		})
-		is(t, "the cause", cause, stream.ErrLeaseLost)
+		kit.ErrorOf(t, "the cause", cause, stream.ErrLeaseLost)
 	})
 }
 
@@ -149,7 +148,7 @@ func TestQueueLogsEveryDeath(t *testing.T) {
 			}
 		}
 		kit.Check(t, q.Close(t.Context()))
-		kit.Eq(t, "deaths", q.log.count("record is dead"), 2)
+		kit.Eq(t, "deaths", q.log.Count("record is dead"), 2)
 	})
 }
 
@@ -166,7 +165,7 @@ func TestQueueKeepsAnUnseenLastAttempt(t *testing.T) {
 			return nil, nil, false
 		})
 		_, err := q.Receive(ctx, 1)
-		is(t, "Receive", err, context.Canceled)
+		kit.ErrorOf(t, "Receive", err, context.Canceled)
 		<-time.After(31 * time.Second)
 		receive(t, q, "0", 2)
 	})
@@ -201,7 +200,7 @@ func TestQueueOnAnOldShareVersion(t *testing.T) {
 		})
 		q.cfg.DeadLetter = "dlq.t"
 		_, err := q.c.NewQueue(t.Context(), q.cfg)
-		is(t, "NewQueue", err, stream.ErrUnsupported)
+		kit.ErrorOf(t, "NewQueue", err, stream.ErrUnsupported)
 	})
 }
 
@@ -214,17 +213,11 @@ func TestQueueDeliveryOwnsItsBytes(t *testing.T) {
 			rs[i] = stream.Record{Topic: "t", Key: []byte("k"), Value: make([]byte, 8000)}
 		}
 		kit.Must(newProducer(t, q.c, stream.ProducerConfig{Linger: time.Second}).ProduceAll(t.Context(), rs, nil))(t)
-		heap := func() int64 {
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.ReadMemStats(&m)
-			return int64(m.HeapAlloc)
-		}
-		before := heap()
+		before := kit.LiveHeap()
 		for range rs {
 			kit.Must(q.Receive(t.Context(), 1))(t)
 		}
-		if grown := heap() - before; grown > 20<<20 {
+		if grown := kit.LiveHeap() - before; grown > 20<<20 {
 			t.Errorf("800 kB of records hold %d bytes", grown)
 		}
 	})
@@ -270,14 +263,14 @@ func TestQueueWhileBrokersAreKilled(t *testing.T) {
 		}
 		for id := range 3 {
 			add()
-			eventually(t, "jobs are in work", func() bool { return int(distinct.Load()) > jobs-2*perPartition })
+			kit.Await(t, hang, "jobs are in work", func() bool { return int(distinct.Load()) > jobs-2*perPartition })
 			kafka.Kill(id)
 			killed, open := time.Now(), jobs-int(distinct.Load())
 			add()
 			for n := distinct.Load(); int(n) < jobs; n = distinct.Load() {
-				eventually(t, fmt.Sprint("more than ", n, " jobs are done"), func() bool { return distinct.Load() > n })
+				kit.Await(t, hang, fmt.Sprint("more than ", n, " jobs are done"), func() bool { return distinct.Load() > n })
 			}
-			eventually(t, "all jobs are accepted", func() bool {
+			kit.Await(t, hang, "all jobs are accepted", func() bool {
 				gs, err := c.Admin().Groups(ctx, cfg.Group)
 				return err == nil && len(gs[0].Lag) == 3 && gs[0].Queue.Ready == 0 && gs[0].Queue.Open == 2
 			})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"runtime"
 	"slices"
 	"strings"
@@ -48,28 +47,8 @@ func tryReceive(t *testing.T, q stream.Queue) error {
 
 func requireEmpty(t *testing.T, q stream.Queue) {
 	t.Helper()
-	is(t, "an empty queue", tryReceive(t, q), context.DeadlineExceeded)
+	kit.ErrorOf(t, "an empty queue", tryReceive(t, q), context.DeadlineExceeded)
 }
-
-// queueLog collects what a client logs.
-type queueLog struct {
-	sync.Mutex
-	text strings.Builder
-}
-
-func (l *queueLog) Write(p []byte) (int, error) {
-	l.Lock()
-	defer l.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *queueLog) count(s string) int {
-	l.Lock()
-	defer l.Unlock()
-	return strings.Count(l.text.String(), s)
-}
-
-func (l *queueLog) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // A queue starts at the log start and skips aborted records. Acknowledgements hold for its successor, and delays are kept.
 func TestQueueAnswers(t *testing.T) {
@@ -83,7 +62,7 @@ func TestQueueAnswers(t *testing.T) {
 		q := kit.Must(c.NewQueue(ctx, cfg))(t)
 		d := receive(t, q, "0", 1)
 		kit.Check(t, q.Accept(ctx, d))
-		is(t, "a second ack", q.Accept(ctx, d), stream.ErrLeaseLost)
+		kit.ErrorOf(t, "a second ack", q.Accept(ctx, d), stream.ErrLeaseLost)
 		kit.Check(t, q.Reject(ctx, errBoom, receive(t, q, "1", 1)))
 		d, start := receive(t, q, "2", 1), time.Now()
 		kit.Check(t, q.Release(ctx, time.Second, d))
@@ -109,7 +88,7 @@ func TestQueueLeases(t *testing.T) {
 		kit.Check(t, q.Renew(t.Context(), kept))
 		receive(t, q, "1", 2)
 		requireEmpty(t, q)
-		is(t, "with a lost lease", q.Accept(t.Context(), kept, lost), stream.ErrLeaseLost)
+		kit.ErrorOf(t, "with a lost lease", q.Accept(t.Context(), kept, lost), stream.ErrLeaseLost)
 		kit.Check(t, q.Accept(t.Context(), kept))
 	})
 }
@@ -149,7 +128,7 @@ func TestQueueRun(t *testing.T) {
 			return nil
 		})
 		kit.Eq(t, "attempts", slices.Sorted(slices.Values(got)), want)
-		is(t, "Run", err, context.Canceled)
+		kit.ErrorOf(t, "Run", err, context.Canceled)
 		requireEmpty(t, q)
 	})
 }
@@ -162,7 +141,7 @@ func TestQueueRefusals(t *testing.T) {
 		for _, bad := range []stream.QueueConfig{{MaxAttempts: -1}, {Lease: time.Second}, {DeadLetter: "dlq.t"}} {
 			bad.Group, bad.Topics = cfg.Group, cfg.Topics
 			_, err := c.NewQueue(ctx, bad)
-			is(t, "NewQueue", err, either(c, nil, stream.ErrInvalidConfig))
+			kit.ErrorOf(t, "NewQueue", err, either(c, nil, stream.ErrInvalidConfig))
 		}
 		kit.Must(c.NewQueue(ctx, cfg))(t)
 		var errs []error
@@ -170,17 +149,17 @@ func TestQueueRefusals(t *testing.T) {
 		for _, err := range c.Admin().DeadLetters(ctx, cfg.Group) {
 			errs = append(errs, err)
 		}
-		is(t, "DeadLetters", errors.Join(errs...), either(c, nil, stream.ErrUnsupported))
+		kit.ErrorOf(t, "DeadLetters", errors.Join(errs...), either(c, nil, stream.ErrUnsupported))
 		if !on(t, "kfake") {
 			_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Group: cfg.Group, Topics: cfg.Topics})
-			is(t, "a queue's name", err, stream.ErrInconsistentProtocol)
+			kit.ErrorOf(t, "a queue's name", err, stream.ErrInconsistentProtocol)
 		}
 		//lint:ignore SA1019 deprecated calls have to keep working
 		_, err := c.Admin().Redrive(ctx, cfg.Group, nil)
-		is(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
+		kit.ErrorOf(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
 		cfg.Group = newConsumer(t, c, memberConfig()).Group().Group
 		_, err = c.NewQueue(ctx, cfg)
-		is(t, "a group's name", err, stream.ErrInconsistentProtocol)
+		kit.ErrorOf(t, "a group's name", err, stream.ErrInconsistentProtocol)
 	})
 }
 
@@ -196,7 +175,7 @@ func TestQueueDeadLetter(t *testing.T) {
 		fill(t, c, tp("t", 0), 0, 1)
 		cfg := stream.QueueConfig{Group: fmt.Sprint("q", time.Now().UnixNano()), Topics: []string{"t"}, DeadLetter: "dead"}
 		_, err := c.NewQueue(t.Context(), cfg)
-		is(t, "without the prefix", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "without the prefix", err, stream.ErrInvalidConfig)
 		cfg.DeadLetter = "dlq.t"
 		q := kit.Must(c.NewQueue(t.Context(), cfg))(t)
 		kit.Check(t, q.Reject(t.Context(), nil, receive(t, q, "0", 1)))
@@ -207,7 +186,7 @@ func TestQueueDeadLetter(t *testing.T) {
 		kit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: cfg.Group, Topics: []string{"dlq.u"}}))(t)
 		cfg.DeadLetter = "dlq.u"
 		_, err = c.NewQueue(t.Context(), cfg)
-		is(t, "a loop", err, stream.ErrInvalidConfig)
+		kit.ErrorOf(t, "a loop", err, stream.ErrInvalidConfig)
 	})
 }
 
@@ -216,8 +195,8 @@ func TestQueueWindow(t *testing.T) {
 	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*hang)
 		defer cancel()
-		var log queueLog
-		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.logger()})
+		var log kit.Log
+		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.Logger()})
 		create(t, c, "t", 1)
 		endWithoutQueues(t, c)
 		for i := 0; i < 3000; i += 500 {
@@ -233,8 +212,8 @@ func TestQueueWindow(t *testing.T) {
 		}
 		const want = "offsets from 2000 wait until offset 0 is finished"
 		requireExplained(t, c, cfg.Group, tp("t", 0), want)
-		eventually(t, "the cause is named", func() bool {
-			return strings.Contains(fmt.Sprint(tryReceive(t, q)), want) && log.count(want) > 0
+		kit.Await(t, hang, "the cause is named", func() bool {
+			return strings.Contains(fmt.Sprint(tryReceive(t, q)), want) && log.Count(want) > 0
 		})
 	})
 }

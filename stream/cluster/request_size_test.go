@@ -101,11 +101,11 @@ func TestRecordBeyondMaxRequestBytes(t *testing.T) {
 			kit.Eq(t, fmt.Sprint(err), strings.Contains(fmt.Sprint(err), "MaxRequestBytes"), true)
 			return err
 		}
-		is(t, "with the option", send(cluster.Options{MaxRequestBytes: 100_000}), stream.ErrRecordTooLarge)
-		is(t, "without", send(cluster.Options{}), stream.ErrTimeout)
+		kit.ErrorOf(t, "with the option", send(cluster.Options{MaxRequestBytes: 100_000}), stream.ErrRecordTooLarge)
+		kit.ErrorOf(t, "without", send(cluster.Options{}), stream.ErrTimeout)
 		for _, n := range []int{-1, 99_999, 1<<30 + 1} {
 			_, err := cluster.Connect(t.Context(), []string{"host:1"}, &cluster.Options{MaxRequestBytes: n})
-			is(t, "a bad value", err, stream.ErrInvalidConfig)
+			kit.ErrorOf(t, "a bad value", err, stream.ErrInvalidConfig)
 		}
 	})
 }

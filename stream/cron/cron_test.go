@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -31,10 +30,7 @@ type rig struct {
 	eng    *stream.Engine
 	client stream.Client
 	skew   atomic.Int64 // of the jobs' wall clock
-	mu     struct {
-		sync.Mutex
-		log strings.Builder
-	}
+	log    kit.Log
 }
 
 func withRig(t *testing.T, fn func(r *rig)) {
@@ -44,25 +40,10 @@ func withRig(t *testing.T, fn func(r *rig)) {
 	})
 }
 
-func (r *rig) Write(line []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.log.Write(line)
-}
-
-func (r *rig) requireLogged(text string) {
-	r.t.Helper()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !strings.Contains(r.mu.log.String(), text) {
-		r.t.Fatalf("%q is not in the log:\n%s", text, &r.mu.log)
-	}
-}
-
 func (r *rig) start(jobs ...cron.Job) (stop func()) {
 	client := r.client
 	config := cron.Config{
-		Jobs: jobs, Logger: slog.New(slog.NewTextHandler(r, nil)),
+		Jobs: jobs, Logger: r.log.Logger(),
 		WallClock: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
 	}
 	stop = streamtest.Go(r.t, func(ctx context.Context) error { return cron.Run(ctx, client, config) })
@@ -72,8 +53,7 @@ func (r *rig) start(jobs ...cron.Job) (stop func()) {
 
 func (r *rig) runFor(d time.Duration, jobs ...cron.Job) {
 	stop := r.start(jobs...)
-	time.Sleep(d)
-	synctest.Wait()
+	kit.Advance(d)
 	stop()
 }
 
@@ -126,7 +106,7 @@ func TestFirstStartAndMissedTicks(t *testing.T) {
 		time.Sleep(5 * day)
 		r.runFor(day, nightly)
 		r.requireTicks("2 03:00, 7 03:00, 8 03:00")
-		r.requireLogged("late job")
+		kit.Contains(r.t, r.log.String(), "late job")
 	})
 }
 
@@ -188,7 +168,7 @@ func TestClockSteps(t *testing.T) {
 		r.skew.Add(int64(-2 * day))
 		time.Sleep(2 * day)
 		r.requireTicks("4 03:00")
-		r.requireLogged("the clock has gone back")
+		kit.Contains(r.t, r.log.String(), "the clock has gone back")
 		time.Sleep(day)
 		r.requireTicks("4 03:00, 5 03:00")
 	})
@@ -206,7 +186,7 @@ func TestFullDisk(t *testing.T) {
 		lift()
 		time.Sleep(time.Minute)
 		r.requireTicks("1 01:00, 1 02:00, 1 05:00")
-		r.requireLogged(stream.ErrDiskFull.Error())
+		kit.Contains(r.t, r.log.String(), stream.ErrDiskFull.Error())
 	})
 }
 
@@ -215,10 +195,9 @@ func TestMissingTopicDelaysOnlyItsJob(t *testing.T) {
 		r.start(hourly, cron.Job{Name: "other", Schedule: "@hourly", Topic: "later"})
 		time.Sleep(150 * time.Minute)
 		r.requireTicks("1 01:00, 1 02:00")
-		r.requireLogged("cannot enqueue")
+		kit.Contains(r.t, r.log.String(), "cannot enqueue")
 		streamtest.CreateTopic(r.t, r.eng, "later", 1)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		kit.Advance(time.Minute)
 		kit.Eq(r.t, "jobs", len(streamtest.ReadAll(r.t, r.eng, "later")), 1)
 	})
 }

@@ -1,7 +1,6 @@
 package cron_test
 
 import (
-	"log/slog"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -74,7 +73,7 @@ func TestInstancesOnAClusterAreQuiet(t *testing.T) {
 		server := streamtest.Kafka(t)
 		streamtest.CreateTopic(t, server.Engine, "jobs", 2)
 		r := &rig{t: t}
-		o := &cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(r, nil))}
+		o := &cluster.Options{Dial: server.Dial, Logger: r.log.Logger()}
 		for range 2 {
 			client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, o))(t)
 			t.Cleanup(func() { kit.Check(t, client.Close()) })
@@ -85,8 +84,6 @@ func TestInstancesOnAClusterAreQuiet(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		r.requireTicks("1 00:01, 1 00:02, 1 00:03")
 
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		kit.Eq(t, "log", r.mu.log.String(), "")
+		kit.Eq(t, "log", r.log.String(), "")
 	})
 }

@@ -68,7 +68,7 @@ func TestSkipIfOpen(t *testing.T) {
 				time.Sleep(5 * time.Hour)
 				stopWork()
 				kit.Eq(r.t, "calls", strings.Join(calls, " "), "01 09 10 11 11 13")
-				r.requireLogged("the last one is ready")
+				kit.Contains(r.t, r.log.String(), "the last one is ready")
 			})
 		})
 	}
@@ -118,9 +118,9 @@ func TestSkipIfOpenWithoutAnAnswer(t *testing.T) {
 		job.SkipIfOpen = true
 
 		s, _ := r.schedule(job)
-		r.requireError(cron.Run(r.t.Context(), r.client, cron.Config{Jobs: []cron.Job{job}}), stream.ErrClosed, "hourly")
+		kit.Says(r.t, cron.Run(r.t.Context(), r.client, cron.Config{Jobs: []cron.Job{job}}), stream.ErrClosed, "hourly")
 		r.requireTicks("1 01:00, 1 01:00")
-		r.requireLogged("cannot enqueue")
+		kit.Contains(r.t, r.log.String(), "cannot enqueue")
 		kit.Eq(r.t, "jobs", describe(s.List(r.t.Context())), "default/hourly 1 02:00 +00")
 	})
 }
@@ -129,8 +129,8 @@ func TestSkipIfOpenOnACluster(t *testing.T) {
 	withCluster(t, func(r *rig) {
 		job := hourly
 		job.SkipIfOpen = true
-		r.requireError(r.open().Set(r.t.Context(), job), stream.ErrUnsupported, "SkipIfOpen")
-		r.requireError(cron.Run(r.t.Context(), r.client, cron.Config{Jobs: []cron.Job{job}}), stream.ErrUnsupported, "SkipIfOpen")
+		kit.Says(r.t, r.open().Set(r.t.Context(), job), stream.ErrUnsupported, "SkipIfOpen")
+		kit.Says(r.t, cron.Run(r.t.Context(), r.client, cron.Config{Jobs: []cron.Job{job}}), stream.ErrUnsupported, "SkipIfOpen")
 		kit.Eq(r.t, "hour of the error", time.Now().Hour(), 0)
 	})
 }
@@ -146,7 +146,7 @@ func TestMaxLateness(t *testing.T) {
 		time.Sleep(day + time.Second)
 		start(job)
 		r.requireTicks("1 03:00")
-		r.requireLogged("later than MaxLateness")
+		kit.Contains(r.t, r.log.String(), "later than MaxLateness")
 		time.Sleep(day)
 		r.requireTicks("1 03:00, 3 03:00")
 	})
@@ -155,12 +155,12 @@ func TestMaxLateness(t *testing.T) {
 func TestWarningsOfSurprises(t *testing.T) {
 	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
 		start(cron.Job{Name: "n", Schedule: "0 0 1-7 * */7", Topic: "jobs", Headers: []stream.Header{stream.JobID("n")}})
-		r.requireLogged("a crontab would need both")
-		r.requireLogged("the same JobID")
+		kit.Contains(r.t, r.log.String(), "a crontab would need both")
+		kit.Contains(r.t, r.log.String(), "the same JobID")
 	})
 	withRig(t, func(r *rig) {
 		r.start(cron.Job{Name: "n", Schedule: "@daily", Topic: "jobs", Key: []byte("ann")})
-		r.requireLogged("whatever its Key")
+		kit.Contains(r.t, r.log.String(), "whatever its Key")
 	})
 }
 
@@ -234,7 +234,7 @@ func TestSkipOnAFullDisk(t *testing.T) {
 		r.queue(stream.QueueConfig{Group: "pool"})
 		stop := start(job, cron.Job{Name: "late", Schedule: "@hourly", Topic: "missing", MaxLateness: time.Minute})
 		time.Sleep(90 * time.Minute)
-		r.requireLogged("later than MaxLateness")
+		kit.Contains(r.t, r.log.String(), "later than MaxLateness")
 		lift := streamtest.FillDisk(r.t, r.eng)
 		time.Sleep(time.Hour)
 		lift()

@@ -3,7 +3,6 @@ package cron_test
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -50,7 +49,7 @@ func TestFirstStartIsStoredAfterAFailure(t *testing.T) {
 		time.Sleep(day)
 		r.runFor(time.Minute, nightly)
 		r.requireTicks("2 03:00")
-		r.requireLogged("cannot enqueue")
+		kit.Contains(r.t, r.log.String(), "cannot enqueue")
 	})
 }
 
@@ -66,8 +65,7 @@ func TestAfterALongOutage(t *testing.T) {
 
 		fencing := kit.Must(r.eng.NewProducer(r.t.Context(), stream.ProducerConfig{Name: "cron.hourly"}))(r.t)
 		kit.Check(r.t, fencing.Close(r.t.Context()))
-		time.Sleep(time.Minute + time.Second)
-		synctest.Wait()
+		kit.Advance(time.Minute + time.Second)
 		kit.Eq(r.t, "jobs a second after the tick", len(streamtest.ReadAll(r.t, r.eng, "later")), 2)
 
 		stop()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"runtime"
 	"strings"
 	"sync"
@@ -27,7 +26,7 @@ func (r *rig) now() time.Time { return time.Now().Add(time.Duration(r.skew.Load(
 // open opens a scheduler and sets jobs.
 func (r *rig) open(jobs ...cron.Job) *cron.Scheduler {
 	r.t.Helper()
-	config := cron.SchedulerConfig{Logger: slog.New(slog.NewTextHandler(r, nil)), WallClock: r.now}
+	config := cron.SchedulerConfig{Logger: r.log.Logger(), WallClock: r.now}
 	s := kit.Must(cron.Open(r.t.Context(), r.client, config))(r.t)
 	r.t.Cleanup(func() { kit.Check(r.t, s.Close(r.t.Context())) })
 	kit.Check(r.t, s.Set(r.t.Context(), jobs...))
@@ -71,13 +70,6 @@ func (r *rig) count(topic string) int {
 	return len(streamtest.ReadAll(r.t, r.client, topic))
 }
 
-func (r *rig) requireError(err, want error, says string) {
-	r.t.Helper()
-	if !errors.Is(err, want) || !strings.Contains(err.Error(), says) {
-		r.t.Fatalf("got %v, want %v with %q", err, want, says)
-	}
-}
-
 // describe gives each job's scheduler, name and next tick, or the error.
 func describe(list iter.Seq2[cron.Status, error]) string {
 	var lines []string
@@ -116,7 +108,7 @@ func TestSetChangeAndRemoveWhileRunning(t *testing.T) {
 		kit.Check(r.t, s.Remove(ctx, job.Name, "unknown"))
 		time.Sleep(2 * time.Hour)
 		_, err := s.Get(ctx, job.Name)
-		r.requireError(err, stream.ErrUnknownJob, `"hourly"`)
+		kit.Says(r.t, err, stream.ErrUnknownJob, `"hourly"`)
 		kit.Check(r.t, s.Set(ctx, job))
 		time.Sleep(20 * time.Minute)
 		r.requireTicks("1 02:00, 1 03:00, 1 03:30, 1 04:05, 1 06:30")
@@ -178,8 +170,7 @@ func TestKeyChoosesThePartition(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.schedule(tenants(8)...)
 		for _, partitions := range []int{2, 5} {
-			time.Sleep(time.Hour)
-			synctest.Wait()
+			kit.Advance(time.Hour)
 			for _, record := range streamtest.ReadAll(r.t, r.eng, "jobs") {
 				if tick, _ := cron.Tick(record); tick.Equal(time.Now()) {
 					kit.Eq(r.t, "partition", record.Partition, stream.KeyPartitioner().Partition(&record, partitions))
@@ -209,20 +200,20 @@ func TestSetIsAllOrNothing(t *testing.T) {
 			job := nightly
 			job.Location = berlin
 			change(&job)
-			r.requireError(s.Set(ctx, hourly, job), stream.ErrInvalidConfig, says)
+			kit.Says(r.t, s.Set(ctx, hourly, job), stream.ErrInvalidConfig, says)
 		}
 		large := nightly
 		large.Value = make([]byte, 2<<20)
-		r.requireError(s.Set(ctx, hourly, large), stream.ErrRecordTooLarge, "")
+		kit.Says(r.t, s.Set(ctx, hourly, large), stream.ErrRecordTooLarge, "")
 		lift := streamtest.FillDisk(r.t, r.eng)
-		r.requireError(s.Set(ctx, hourly), stream.ErrDiskFull, "")
+		kit.Says(r.t, s.Set(ctx, hourly), stream.ErrDiskFull, "")
 		lift()
 		kit.Eq(r.t, "jobs", describe(s.List(ctx)), "")
 
 		streamtest.UnknownNextCommit(r.t, r.eng, true)
-		r.requireError(s.Set(ctx, hourly), stream.ErrOutcomeUnknown, "")
+		kit.Says(r.t, s.Set(ctx, hourly), stream.ErrOutcomeUnknown, "")
 		streamtest.FailNextCommit(r.t, r.eng)
-		r.requireError(s.Remove(ctx, hourly.Name), stream.ErrOutcomeUnknown, "")
+		kit.Says(r.t, s.Remove(ctx, hourly.Name), stream.ErrOutcomeUnknown, "")
 		streamtest.FenceNextTxn(r.t, r.eng)
 		kit.Check(r.t, s.Set(ctx, nightly))
 		kit.Eq(r.t, "seconds spent waiting for a transaction that was left open", time.Now().Second(), 0)
@@ -234,10 +225,10 @@ func TestOpenAndClose(t *testing.T) {
 	withRig(t, func(r *rig) {
 		ctx := r.t.Context()
 		_, err := cron.Open(ctx, nil, cron.SchedulerConfig{})
-		r.requireError(err, stream.ErrInvalidConfig, "nil")
+		kit.Says(r.t, err, stream.ErrInvalidConfig, "nil")
 		for _, name := range []string{"a/b", strings.Repeat("n", 33)} {
 			_, err = cron.Open(ctx, r.eng, cron.SchedulerConfig{Name: name})
-			r.requireError(err, stream.ErrInvalidConfig, name)
+			kit.Says(r.t, err, stream.ErrInvalidConfig, name)
 		}
 
 		ended := make(chan error)
@@ -245,8 +236,8 @@ func TestOpenAndClose(t *testing.T) {
 		go func() { ended <- s.Run(ctx) }()
 		synctest.Wait()
 		kit.Check(r.t, s.Close(ctx))
-		r.requireError(<-ended, stream.ErrClosed, "scheduler")
-		r.requireError(s.Set(ctx, nightly), stream.ErrClosed, "scheduler")
+		kit.Says(r.t, <-ended, stream.ErrClosed, "scheduler")
+		kit.Says(r.t, s.Set(ctx, nightly), stream.ErrClosed, "scheduler")
 		kit.Eq(r.t, "list", describe(s.List(ctx)), "error")
 		kit.Eq(r.t, "memory of open producers", r.eng.Metrics().Producers[""].BufferMemory, 0)
 
@@ -254,7 +245,7 @@ func TestOpenAndClose(t *testing.T) {
 		go func() { ended <- s.Run(ctx) }()
 		synctest.Wait()
 		kit.Check(r.t, r.eng.Close())
-		r.requireError(<-ended, stream.ErrClosed, "")
+		kit.Says(r.t, <-ended, stream.ErrClosed, "")
 		kit.Eq(r.t, "time until Run has returned", time.Now().Minute(), 0)
 	})
 }
@@ -336,7 +327,7 @@ func TestTopicOfTheSchedulerIsDeleted(t *testing.T) {
 		r.schedule()
 		kit.Check(r.t, r.eng.Admin().DeleteTopic(ctx, tableTopic))
 		time.Sleep(time.Minute)
-		r.requireLogged(stream.ErrUnknownTopic.Error())
+		kit.Contains(r.t, r.log.String(), stream.ErrUnknownTopic.Error())
 		other := r.open(hourly)
 		kit.Eq(r.t, "jobs", describe(idle.List(ctx)), "default/hourly 1 01:00 +00")
 		kit.Check(r.t, other.Set(ctx, nightly))
@@ -362,11 +353,10 @@ func TestFailingJobsDelayNoOthers(t *testing.T) {
 		s, _ := r.schedule(append(jobs, large, missing, removed)...)
 		time.Sleep(time.Hour)
 		kit.Eq(r.t, "jobs at the tick", r.count("jobs"), 10)
-		r.requireLogged("first=large")
+		kit.Contains(r.t, r.log.String(), "first=large")
 
 		lift := streamtest.TakeOffline(r.t, r.eng, "jobs", 1)
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		kit.Advance(time.Hour)
 		onTime := 0
 		for status, err := range s.List(ctx) {
 			kit.Check(r.t, err)
@@ -393,7 +383,7 @@ func TestSchedulerOnAFullDisk(t *testing.T) {
 		lift()
 		time.Sleep(time.Minute)
 		r.requireTicks("1 01:00, 1 03:00")
-		r.requireLogged(stream.ErrDiskFull.Error())
+		kit.Contains(r.t, r.log.String(), stream.ErrDiskFull.Error())
 	})
 }
 
@@ -432,7 +422,7 @@ func TestUnusableJobs(t *testing.T) {
 		s, _ := r.schedule(hourly)
 		time.Sleep(3 * time.Hour)
 		r.requireTicks("1 01:00, 1 02:00, 1 03:00")
-		r.requireLogged("time/tzdata")
+		kit.Contains(r.t, r.log.String(), "time/tzdata")
 		kit.Eq(r.t, "jobs", describe(s.List(ctx)), "default/hourly 1 04:00 +00, default/junk unusable, default/nightly unusable")
 		kit.Check(r.t, s.Set(ctx, abroad))
 		kit.Check(r.t, s.Remove(ctx, "junk"))
@@ -450,12 +440,12 @@ func TestDamagedTopicOfAScheduler(t *testing.T) {
 		lift := streamtest.FlipBit(r.t, r.eng, tableTopic, 0, 0)
 		open := r.eng.Metrics().Producers[""].BufferMemory
 		_, err := cron.Open(ctx, r.eng, cron.SchedulerConfig{})
-		r.requireError(err, stream.ErrCorrupt, "")
+		kit.Says(r.t, err, stream.ErrCorrupt, "")
 		kit.Eq(r.t, "memory of open producers", r.eng.Metrics().Producers[""].BufferMemory, open)
 		limited, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		for range 2 {
-			r.requireError(s.Set(limited, hourly), stream.ErrCorrupt, "")
+			kit.Says(r.t, s.Set(limited, hourly), stream.ErrCorrupt, "")
 		}
 		kit.Eq(r.t, "stored jobs", describe(cron.List(ctx, r.eng)), "error, other/nightly 1 03:00 +00")
 		lift()
@@ -471,7 +461,7 @@ func TestClockOfASchedulerWasAhead(t *testing.T) {
 		r.requireTicks("21 00:00")
 		r.skew.Store(0)
 		time.Sleep(2 * time.Hour)
-		r.requireLogged("the clock has gone back")
+		kit.Contains(r.t, r.log.String(), "the clock has gone back")
 		kit.Check(r.t, s.Remove(r.t.Context(), hourly.Name))
 		kit.Check(r.t, s.Set(r.t.Context(), hourly))
 		time.Sleep(time.Hour)
@@ -567,7 +557,7 @@ func TestContextEndsDuringAChange(t *testing.T) {
 		}
 		for _, second := range []int{1, 10} {
 			err := <-first
-			r.requireError(err, context.DeadlineExceeded, "")
+			kit.Says(r.t, err, context.DeadlineExceeded, "")
 			kit.Eq(r.t, "second of the error", time.Now().Second(), second)
 			kit.Eq(r.t, "outcome is unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
 		}
@@ -580,7 +570,7 @@ func TestContextEndsDuringAChange(t *testing.T) {
 			return time.Now()
 		}
 		other := kit.Must(cron.Open(ctx, r.eng, cron.SchedulerConfig{WallClock: cancelling}))(r.t)
-		r.requireError(other.Set(ctx, hourly), context.Canceled, "")
+		kit.Says(r.t, other.Set(ctx, hourly), context.Canceled, "")
 
 		kit.Check(r.t, s.Set(r.t.Context(), nightly))
 		kit.Eq(r.t, "jobs", describe(s.List(r.t.Context())), "default/nightly 1 03:00 +00")
@@ -609,8 +599,7 @@ func TestRetryOfAJob(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.schedule(cron.Job{Name: "missing", Schedule: "@hourly", Topic: "later"})
 		failedAfter := func(d time.Duration) int64 {
-			time.Sleep(d)
-			synctest.Wait()
+			kit.Advance(d)
 			return r.eng.Metrics().Producers[""].Failed
 		}
 		inTwoAttempts := failedAfter(time.Hour)

@@ -12,14 +12,12 @@ import (
 
 // takeLines returns the lines of the log that have a text, and empties the log.
 func (r *rig) takeLines(text string) (lines []string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for line := range strings.Lines(r.mu.log.String()) {
+	for line := range strings.Lines(r.log.String()) {
 		if strings.Contains(line, text) {
 			lines = append(lines, line)
 		}
 	}
-	r.mu.log.Reset()
+	r.log.Reset()
 	return lines
 }
 
@@ -29,8 +27,8 @@ func TestEachStartWarns(t *testing.T) {
 		odd := cron.Job{Name: "odd", Schedule: "0 0 */2 * MON", Topic: "jobs", Headers: []stream.Header{stream.JobID("odd")}}
 		for range 2 {
 			start(odd, nightly)()
-			r.requireLogged(`job=odd jobs=1 schedule="0 0 */2 * MON"`)
-			r.requireLogged("the same JobID")
+			kit.Contains(r.t, r.log.String(), `job=odd jobs=1 schedule="0 0 */2 * MON"`)
+			kit.Contains(r.t, r.log.String(), "the same JobID")
 			kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 2)
 		}
 	})
@@ -43,8 +41,8 @@ func TestWarningsOfManyJobsAreFew(t *testing.T) {
 			jobs[i].Schedule = fmt.Sprint(i%60, " 0 */2 * MON")
 		}
 		r.open(jobs...)
-		r.requireLogged("job=report/19 jobs=10")
-		r.requireLogged("further schedules")
+		kit.Contains(r.t, r.log.String(), "job=report/19 jobs=10")
+		kit.Contains(r.t, r.log.String(), "further schedules")
 		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 21)
 	})
 }

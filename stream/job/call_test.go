@@ -35,7 +35,7 @@ func TestStopsRepeatNoStep(t *testing.T) {
 			r.enqueue("a")
 			for range 3 {
 				r.run(handler)
-				pass(500 * time.Millisecond)
+				kit.Advance(500 * time.Millisecond)
 				began := time.Now()
 				r.stop()
 				kit.Eq(r, "time of the stop", time.Since(began).Round(100*time.Millisecond), 3500*time.Millisecond)
@@ -67,7 +67,7 @@ func TestStepIsRefusedBeforeItRunsAtTheLimitOfNotes(t *testing.T) {
 					}
 					return err
 				})
-				is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, name)
+				kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, name)
 				r.wantLog(1, "over half of its notes", "id=a")
 				r.retryAll(1)
 				r.wantJob("a", stream.JobDead, 1, "next round")

@@ -101,7 +101,7 @@ func TestGuideLaterAndRepeats(t *testing.T) {
 		moved, err := q.Jobs().Reschedule(ctx, stream.JobFilter{ID: "reminder-17"}, time.Now().Add(5*time.Hour))
 		check(err)
 		kit.Eq(r, "moved", moved, 1)
-		pass(day / 2)
+		kit.Advance(day / 2)
 		r.wantEvents("05:00:00 ann")
 
 		finished := stream.JobFilter{Kind: "mail", States: []stream.JobState{stream.JobFinished}}
@@ -127,9 +127,9 @@ func TestGuideDebounce(t *testing.T) {
 				stream.NotBefore(time.Now().Add(30*time.Second)), // 30 s after the last change,
 				stream.Replace(5*time.Minute))                    // but at most 5 minutes later than first planned
 			check(err)
-			pass(20 * time.Second)
+			kit.Advance(20 * time.Second)
 		}
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		r.wantEvents("00:05:30 ann 00:06:50 ann")
 	})
 }
@@ -154,7 +154,7 @@ func TestGuideResult(t *testing.T) {
 		file, err := job.Result[string](ctx, ticket) // waits, without polling
 		check(err)
 		kit.Eq(r, "file", file, "ann.pdf")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.wantEvents("00:00:00 annann.pdf")
 	})
 }
@@ -182,7 +182,7 @@ func TestGuideFairness(t *testing.T) {
 			enqueueCalls(r, q, fmt.Sprint(tenant), 40)
 		}
 		r.startQueue(q)
-		pass(1500 * time.Millisecond)
+		kit.Advance(1500 * time.Millisecond)
 
 		// Ahead of it are the 4 jobs of each busy tenant, and not their backlogs of 20 s.
 		start := time.Now()
@@ -211,7 +211,7 @@ func TestGuideRateForEachTenant(t *testing.T) {
 		})
 		r.startQueue(q)
 		last := enqueueCalls(r, q, "a:", 4)
-		pass(300 * time.Millisecond)
+		kit.Advance(300 * time.Millisecond)
 		enqueueCalls(r, q, "b:", 2)
 		check(last.Wait(ctx))
 		r.wantEvents("a:0s a:200ms b:300ms a:400ms b:500ms a:600ms")
@@ -240,7 +240,7 @@ func TestGuideDeadJobs(t *testing.T) {
 		eng := r.client
 		Mail.Handle(q, func(context.Context, *job.Job[Letter]) error { return errors.New("timeout") })
 		r.start()
-		is(r, kit.Must(Mail.Enqueue(ctx, q, Letter{}))(r).Wait(ctx), job.ErrDead, "timeout")
+		kit.Says(r, kit.Must(Mail.Enqueue(ctx, q, Letter{}))(r).Wait(ctx), job.ErrDead, "timeout")
 
 		m := eng.Metrics().Queues["jobs"]
 		fmt.Println(m.Ready, m.InWork, m.Waiting, m.Held, m.Scheduled, m.Dead) // Waiting: mostly for the end of a backoff
@@ -362,13 +362,13 @@ func TestGuideSteps(t *testing.T) {
 		r.start()
 		for _, id := range []string{"poor", "fine", "heavy", "slow"} {
 			kit.Must(Checkout.Enqueue(r.Context(), r.q, Order{ID: id}, stream.JobID(id)))(r)
-			pass(10 * time.Minute)
+			kit.Advance(10 * time.Minute)
 		}
 		r.wantResult("poor", "declined")
 		r.wantResult("fine", "parcel-fine")
 		r.wantResult("heavy", "refunded")
 		_, err := job.ResultOf[string](r.Context(), r.q, "slow")
-		is(r, err, job.ErrDead, "it may have had its effect")
+		kit.Says(r, err, job.ErrDead, "it may have had its effect")
 		r.wantEvents("00:00 charge poor 00:10 charge fine 00:20 charge heavy 00:30 charge slow 02:10 ship fine " +
 			"02:20 ship heavy 02:21 ship heavy 02:22 ship heavy 02:22 refund r-heavy 02:30 ship slow 02:31 ship slow 02:32 ship slow")
 	})
@@ -432,7 +432,7 @@ func TestGuideChildren(t *testing.T) {
 		})
 		r.start()
 		ticket := kit.Must(Album.Enqueue(ctx, q, []string{"a.jpg", "b.png"}))(r)
-		is(r, ticket.Wait(ctx), job.ErrDead, "photo b.png")
+		kit.Says(r, ticket.Wait(ctx), job.ErrDead, "photo b.png")
 
 		canReadPNG.Store(true)
 		kit.Eq(r, "revived", kit.Must(q.Jobs().RunNow(ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(r), 2)
@@ -447,7 +447,7 @@ func TestGuideProgress(t *testing.T) {
 			return stream.Snooze(time.Hour)
 		})
 		r.enqueue("export-7")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		percent, ok, err := job.ProgressOf[int](ctx, q, "export-7")
 		check(err)
 		kit.Eq(r, "progress", []any{percent, ok}, []any{40, true})

@@ -67,7 +67,7 @@ func (r *rig) Write(line []byte) (int, error) {
 // wantLog checks the number of lines that have all the texts.
 func (r *rig) wantLog(want int, texts ...string) {
 	r.Helper()
-	pass(time.Second)
+	kit.Advance(time.Second)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	got := 0
@@ -186,7 +186,7 @@ func (r *rig) squareOf(n int, headers ...stream.Header) stream.Record {
 
 // get lets a second pass first.
 func (r *rig) get(id string) stream.Job {
-	pass(time.Second)
+	kit.Advance(time.Second)
 	return kit.Must(r.q.Jobs().Get(r.Context(), id))(r)
 }
 
@@ -279,18 +279,6 @@ func sized[T any](r *rig, small, full T) T {
 		return full
 	}
 	return kit.Size(small, full)
-}
-
-func pass(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
-func is(t testing.TB, err, want error, text string) {
-	t.Helper()
-	if !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got %v, want %v with %q", err, want, text)
-	}
 }
 
 func errOf[T any](_ T, err error) error { return err }

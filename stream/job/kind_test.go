@@ -28,15 +28,15 @@ func TestRecord(t *testing.T) {
 		stream.Record{Headers: []stream.Header{named}})
 	kit.Eq(t, "the caller's header", options[2].Key, "spare")
 
-	is(t, errOf(flow.Record(nil, "")), stream.ErrInvalidConfig, "no Topic")
-	is(t, errOf(flow.Enqueue(t.Context(), nil, "")), stream.ErrInvalidConfig, "nil")
-	is(t, errOf(job.Kind[int]{Topic: "t"}.Record(nil, 0)), stream.ErrInvalidConfig, "Name")
-	is(t, errOf(job.Kind[float64]{Name: "k", Topic: "t"}.Record(nil, math.NaN())), stream.ErrInvalidRecord, "NaN")
-	is(t, errOf(kind.Record(nil, "", stream.JobID(strings.Repeat("x", 256)))), stream.ErrInvalidRecord, "256 bytes")
-	is(t, errOf(kind.Record(nil, "", stream.Replace(0))), stream.ErrInvalidRecord, "no stream.JobID")
+	kit.Says(t, errOf(flow.Record(nil, "")), stream.ErrInvalidConfig, "no Topic")
+	kit.Says(t, errOf(flow.Enqueue(t.Context(), nil, "")), stream.ErrInvalidConfig, "nil")
+	kit.Says(t, errOf(job.Kind[int]{Topic: "t"}.Record(nil, 0)), stream.ErrInvalidConfig, "Name")
+	kit.Says(t, errOf(job.Kind[float64]{Name: "k", Topic: "t"}.Record(nil, math.NaN())), stream.ErrInvalidRecord, "NaN")
+	kit.Says(t, errOf(kind.Record(nil, "", stream.JobID(strings.Repeat("x", 256)))), stream.ErrInvalidRecord, "256 bytes")
+	kit.Says(t, errOf(kind.Record(nil, "", stream.Replace(0))), stream.ErrInvalidRecord, "no stream.JobID")
 
 	type private struct{ to string }
-	is(t, errOf(job.Kind[private]{Name: "k", Topic: "t"}.Record(nil, private{"ann"})), stream.ErrInvalidRecord, "exported")
+	kit.Says(t, errOf(job.Kind[private]{Name: "k", Topic: "t"}.Record(nil, private{"ann"})), stream.ErrInvalidRecord, "exported")
 	kit.Must(job.Kind[struct{}]{Name: "k", Topic: "t"}.Record(nil, struct{}{}))(t)
 }
 
@@ -56,7 +56,7 @@ func TestKindsChooseTheirTopics(t *testing.T) {
 
 		streamtest.CreateTopic(r, r.client, "other", 1)
 		urgent.Topic = "other"
-		is(r, errOf(urgent.Enqueue(r.Context(), r.q, "")), stream.ErrInvalidConfig, `"other"`)
+		kit.Says(r, errOf(urgent.Enqueue(r.Context(), r.q, "")), stream.ErrInvalidConfig, `"other"`)
 	})
 }
 
@@ -65,7 +65,7 @@ func TestArgumentsThatDoNotDecodeAreRejected(t *testing.T) {
 		r.run(succeed)
 		ticket := kit.Must(job.Kind[int]{Name: "flow"}.Enqueue(r.Context(), r.q, 1, stream.JobID("a")))(r)
 		r.wantJob("a", stream.JobDead, 1, "do not decode")
-		is(r, ticket.Wait(r.Context()), job.ErrDead, `kind "flow"`)
+		kit.Says(r, ticket.Wait(r.Context()), job.ErrDead, `kind "flow"`)
 	})
 }
 
@@ -102,7 +102,7 @@ func TestLimitsOfAKind(t *testing.T) {
 				return errBroken
 			})
 			r.start()
-			is(r, r.enqueue(args).Wait(r.Context()), job.ErrDead, want.lastError)
+			kit.Says(r, r.enqueue(args).Wait(r.Context()), job.ErrDead, want.lastError)
 			r.wantEvents(want.starts)
 		})
 	}
@@ -120,21 +120,21 @@ func TestTickets(t *testing.T) {
 		r.run(succeed)
 		kit.Eq(r, "duplicate", kit.Must(job.Result[int](ctx, second))(r), 4)
 		kit.Eq(r, "plain", kit.Must(job.Result[int](ctx, plain))(r), 16)
-		is(r, cancelled.Wait(ctx), stream.ErrJobCancelled, "")
+		kit.Says(r, cancelled.Wait(ctx), stream.ErrJobCancelled, "")
 
 		r.powerCut()
 		r.run(succeed)
 		plain.Queue = r.q
 		kit.Eq(r, "after the crash", kit.Must(job.Result[int](ctx, plain))(r), 16)
-		is(r, errOf(job.Result[string](ctx, plain)), job.ErrWrongType, "has succeeded")
-		is(r, errOf(job.Result[int](ctx, r.enqueue("none"))), job.ErrWrongType, "no value")
+		kit.Says(r, errOf(job.Result[string](ctx, plain)), job.ErrWrongType, "has succeeded")
+		kit.Says(r, errOf(job.Result[int](ctx, r.enqueue("none"))), job.ErrWrongType, "no value")
 		kit.Eq(r, "no result", kit.Must(job.ResultOf[*int](ctx, r.q, "none"))(r), nil)
-		is(r, errOf(job.ResultOf[int](ctx, r.q, "")), stream.ErrUnknownJob, "empty")
-		is(r, job.Ticket{}.Wait(ctx), stream.ErrInvalidConfig, "no Queue")
+		kit.Says(r, errOf(job.ResultOf[int](ctx, r.q, "")), stream.ErrUnknownJob, "empty")
+		kit.Says(r, job.Ticket{}.Wait(ctx), stream.ErrInvalidConfig, "no Queue")
 
 		impatient, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		is(r, r.enqueue("late", stream.NotBefore(time.Now().Add(day))).Wait(impatient), context.DeadlineExceeded, "")
+		kit.Says(r, r.enqueue("late", stream.NotBefore(time.Now().Add(day))).Wait(impatient), context.DeadlineExceeded, "")
 	})
 }
 
@@ -143,8 +143,8 @@ func TestEnqueueOnAFullDisk(t *testing.T) {
 		ctx := r.Context()
 		r.enqueue("a")
 		streamtest.FillDisk(r, r.eng)
-		is(r, errOf(square.Enqueue(ctx, r.q, 1)), stream.ErrDiskFull, "disk is full")
-		is(r, errOf(square.Enqueue(ctx, r.q, 1, stream.JobID("b"))), stream.ErrDiskFull, "disk is full")
+		kit.Says(r, errOf(square.Enqueue(ctx, r.q, 1)), stream.ErrDiskFull, "disk is full")
+		kit.Says(r, errOf(square.Enqueue(ctx, r.q, 1, stream.JobID("b"))), stream.ErrDiskFull, "disk is full")
 	})
 }
 
@@ -176,7 +176,7 @@ func TestFinishEnqueuesTheNextRound(t *testing.T) {
 			return j.Finish(ctx, nil, next)
 		})
 		r.enqueue("a")
-		pass(3 * time.Hour)
+		kit.Advance(3 * time.Hour)
 		r.wantEvents("a a+ a++")
 	})
 }

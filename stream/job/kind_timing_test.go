@@ -77,5 +77,5 @@ func measure(b *testing.B, enqueue func() error, run func(ctx context.Context, h
 	})
 	callers.Wait()
 	b.StopTimer()
-	is(b, err, context.Canceled, "")
+	kit.Says(b, err, context.Canceled, "")
 }

@@ -45,7 +45,7 @@ func TestProgressAfterAStepThatWasRepeated(t *testing.T) {
 			return cmp.Or(job.Progress(ctx, 50), stream.Suspend(time.Time{}))
 		})
 		r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		percent, _, err := job.ProgressOf[int](r.Context(), r.q, "a")
 		kit.Check(r, err)
 		kit.Eq(r, "progress", percent, 50)

@@ -117,7 +117,7 @@ func (d *smallDisk) run() {
 
 func (d *smallDisk) wantDrained() {
 	d.Helper()
-	pass(2 * time.Minute)
+	kit.Advance(2 * time.Minute)
 	kit.Eq(d, "jobs that have run", d.handled.Load(), int64(d.sent))
 }
 
@@ -204,7 +204,7 @@ func TestHistoryGivesWayToASteadyProducer(t *testing.T) {
 		}
 		if kept > 0 && !d.hasIDs {
 			ctx := d.Context()
-			is(d, tickets[d.sent-kept-1].Wait(ctx), stream.ErrUnknownJob, "")
+			kit.Says(d, tickets[d.sent-kept-1].Wait(ctx), stream.ErrUnknownJob, "")
 			kit.Check(d, tickets[d.sent-kept].Wait(ctx))
 		}
 	})
@@ -214,7 +214,7 @@ func TestHistoryGivesWayToASteadyProducer(t *testing.T) {
 func (d *smallDisk) work(jobs int) (tickets []job.Ticket) {
 	for range jobs {
 		tickets = append(tickets, kit.Must(d.enqueue())(d))
-		pass(time.Millisecond)
+		kit.Advance(time.Millisecond)
 	}
 	return tickets
 }
@@ -227,14 +227,14 @@ func TestHistoryGivesWayToARefusedAppend(t *testing.T) {
 		kit.Check(d, d.open[1].Close(d.Context()))
 		d.open = d.open[:1]
 		d.disk.SetFree(1 << 20)
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		kit.Eq(d, "warnings without work", len(d.warnings), 0)
 
 		d.argBytes = 900_000
-		is(d, errOf(d.enqueue()), stream.ErrDiskFull, "")
-		pass(time.Second)
+		kit.Says(d, errOf(d.enqueue()), stream.ErrDiskFull, "")
+		kit.Advance(time.Second)
 		d.open = append(d.open, kit.Must(job.Open(d.Context(), d.eng, job.Config{Name: "jobs1"}))(d))
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		kept := d.history()
 		kit.Eq(d, "a part of the history is left", 0 < kept && kept < len(tickets), true)
 		for n, q := range d.open {
@@ -261,12 +261,12 @@ func TestHistoryOnADiskThatOthersHaveFilled(t *testing.T) {
 			d.disk.SetFree(c.free)
 			d.run()
 			d.wantDrained()
-			is(d, errOf(blob.Enqueue(d.Context(), d.open[0], noise(900_000))), stream.ErrDiskFull, "")
-			pass(time.Minute)
+			kit.Says(d, errOf(blob.Enqueue(d.Context(), d.open[0], noise(900_000))), stream.ErrDiskFull, "")
+			kit.Advance(time.Minute)
 			kit.Eq(d, "the history is whole", d.history() == d.sent, c.isKept)
 
 			d.disk.SetFree(1 << 30)
-			pass(time.Second)
+			kit.Advance(time.Second)
 			kit.Check(d, d.work(1)[0].Wait(d.Context()))
 		})
 	}

@@ -11,7 +11,7 @@ import (
 
 func (r *rig) wantPerKey(want int) {
 	r.Helper()
-	pass(time.Second)
+	kit.Advance(time.Second)
 	kit.Eq(r, "PerKey", kit.Must(r.client.Admin().Groups(r.Context(), "jobs"))(r)[0].Queue.PerKey, want)
 }
 

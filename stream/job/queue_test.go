@@ -26,13 +26,13 @@ func TestOpenRefusesBadSettings(t *testing.T) {
 		"has a Name":       {Name: "a", Producer: stream.ProducerConfig{Name: "n"}},
 		"AcksNone":         {Name: "a", Producer: stream.ProducerConfig{Acks: stream.AcksNone}},
 	} {
-		is(t, errOf(job.Open(t.Context(), eng, config)), stream.ErrInvalidConfig, text)
+		kit.Says(t, errOf(job.Open(t.Context(), eng, config)), stream.ErrInvalidConfig, text)
 	}
-	is(t, errOf(job.Open(t.Context(), nil, job.Config{Name: "a"})), stream.ErrInvalidConfig, "nil")
+	kit.Says(t, errOf(job.Open(t.Context(), nil, job.Config{Name: "a"})), stream.ErrInvalidConfig, "nil")
 	kit.Eq(t, "topics", len(kit.Must(eng.Admin().Topics(t.Context()))(t)), 0)
 
 	missing := job.Config{Name: "a", Queue: stream.QueueConfig{DeadLetter: "dead"}}
-	is(t, errOf(job.Open(t.Context(), eng, missing)), stream.ErrUnknownTopic, "dead")
+	kit.Says(t, errOf(job.Open(t.Context(), eng, missing)), stream.ErrUnknownTopic, "dead")
 }
 
 func TestOnlyNewTopicsDeleteFinishedRecords(t *testing.T) {
@@ -44,7 +44,7 @@ func TestOnlyNewTopicsDeleteFinishedRecords(t *testing.T) {
 			q := kit.Must(job.Open(t.Context(), eng, config))(t)
 			kit.Check(t, q.Close(t.Context()))
 			kit.Check(t, q.Close(t.Context()))
-			is(t, errOf(flow.Enqueue(t.Context(), q, "")), stream.ErrClosed, "")
+			kit.Says(t, errOf(flow.Enqueue(t.Context(), q, "")), stream.ErrClosed, "")
 			topic := kit.Must(eng.Admin().Topics(t.Context(), name))(t)[0]
 			kit.Eq(t, name, topic.Config["runnel.delete.finished"], want)
 			kit.Eq(t, "partitions", topic.Partitions, 3)
@@ -58,11 +58,11 @@ func TestHistoryLastsADayByDefault(t *testing.T) {
 			r.run(succeed)
 			ticket := r.enqueue("a")
 			if lasts > 0 {
-				pass(lasts - time.Hour)
+				kit.Advance(lasts - time.Hour)
 				kit.Check(r, ticket.Wait(r.Context()))
 			}
-			pass(3 * time.Hour)
-			is(r, ticket.Wait(r.Context()), stream.ErrUnknownJob, "")
+			kit.Advance(3 * time.Hour)
+			kit.Says(r, ticket.Wait(r.Context()), stream.ErrUnknownJob, "")
 		})
 	}
 }
@@ -77,7 +77,7 @@ func TestRunReportsMistakesOfHandle(t *testing.T) {
 		kit.Check(t, q.Close(t.Context()))
 		return q.Run(t.Context())
 	}
-	is(t, run(open()), stream.ErrInvalidConfig, "no handler")
+	kit.Says(t, run(open()), stream.ErrInvalidConfig, "no handler")
 	for text, kind := range map[string]job.Kind[string]{
 		"two handlers":                  flow,
 		"has 0 bytes":                   {},
@@ -89,11 +89,11 @@ func TestRunReportsMistakesOfHandle(t *testing.T) {
 		q := open()
 		flow.Handle(q, succeed)
 		kind.Handle(q, succeed)
-		is(t, run(q), stream.ErrInvalidConfig, text)
+		kit.Says(t, run(q), stream.ErrInvalidConfig, text)
 	}
 	q := open()
 	flow.Handle(q, nil)
-	is(t, run(q), stream.ErrInvalidConfig, "is nil")
+	kit.Says(t, run(q), stream.ErrInvalidConfig, "is nil")
 }
 
 func TestUnknownKindOutlastsARollback(t *testing.T) {
@@ -127,13 +127,13 @@ func TestOnACluster(t *testing.T) {
 		client := kit.Must(cluster.Connect(ctx, []string{broker.Addr}, &cluster.Options{Dial: broker.Dial}))(t)
 		t.Cleanup(func() { kit.Check(t, client.Close()) })
 		withHistory := job.Config{Name: "jobs", Queue: stream.QueueConfig{KeepFinished: day}}
-		is(t, errOf(job.Open(ctx, client, withHistory)), stream.ErrUnsupported, "KeepFinished")
+		kit.Says(t, errOf(job.Open(ctx, client, withHistory)), stream.ErrUnsupported, "KeepFinished")
 
 		quiet := job.Config{Name: "jobs", Logger: slog.New(slog.DiscardHandler)}
 		q := kit.Must(job.Open(ctx, client, quiet))(t)
 		job.Kind[string]{Name: "patient", MaxAttempts: 11}.Handle(q, succeed)
 		kit.Check(t, q.Close(ctx))
-		is(t, q.Run(ctx), stream.ErrInvalidConfig, "raise Config.Queue.MaxAttempts")
+		kit.Says(t, q.Run(ctx), stream.ErrInvalidConfig, "raise Config.Queue.MaxAttempts")
 
 		q = kit.Must(job.Open(ctx, client, quiet))(t)
 		flow.Handle(q, func(ctx ctxType, j *textJob) error {
@@ -161,9 +161,9 @@ func TestOnACluster(t *testing.T) {
 		streamtest.Go(t, q.Run)
 		for _, args := range []string{"plain", "step", "sleep", "await", "all", "finish", "progress"} {
 			ticket := kit.Must(flow.Enqueue(ctx, q, args))(t)
-			is(t, ticket.Wait(ctx), stream.ErrUnsupported, "")
+			kit.Says(t, ticket.Wait(ctx), stream.ErrUnsupported, "")
 		}
-		is(t, errOf(flow.Enqueue(ctx, q, "", stream.JobID("a"))), stream.ErrUnsupported, "")
+		kit.Says(t, errOf(flow.Enqueue(ctx, q, "", stream.JobID("a"))), stream.ErrUnsupported, "")
 		streamtest.WaitCaughtUp(t, broker.Engine, "jobs")
 
 		var dead []string
@@ -185,6 +185,6 @@ func (withoutProducers) NewProducer(ctxType, stream.ProducerConfig) (stream.Prod
 
 func TestFailedOpenLeavesNoQueueOpen(t *testing.T) {
 	eng := streamtest.New(t)
-	is(t, errOf(job.Open(t.Context(), withoutProducers{eng}, job.Config{Name: "jobs"})), errBroken, "")
+	kit.Says(t, errOf(job.Open(t.Context(), withoutProducers{eng}, job.Config{Name: "jobs"})), errBroken, "")
 	kit.Check(t, eng.Admin().DeleteGroup(t.Context(), "jobs"))
 }

@@ -35,12 +35,12 @@ func TestFinishWaitsForRoom(t *testing.T) {
 			running.Add(-1)
 			return err
 		})
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		r.wantJob("plain", stream.JobFinished, 1, "")
 		r.wantJob("4", stream.JobInWork, 1, "")
 
 		lift()
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		r.wantJob("4", stream.JobFinished, 1, "")
 		kit.Eq(r, "mails", r.count("mail"), 5)
 		kit.Eq(r, "handlers at a time", most.Load(), 1)
@@ -59,11 +59,11 @@ func TestFullDiskUsesNoAttempt(t *testing.T) {
 		})
 		square.Handle(r.q, func(ctx ctxType, j *job.Job[int]) error { return j.Finish(ctx, 0) })
 		r.start()
-		pass(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 		r.wantJob("0", stream.JobRetrying, 0, "disk is full")
 
 		lift()
-		pass(5 * time.Minute)
+		kit.Advance(5 * time.Minute)
 		r.wantJob("0", stream.JobFinished, 1, "")
 		kit.Eq(r, "calls of the step", r.count("0"), 1)
 	})

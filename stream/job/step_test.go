@@ -34,7 +34,7 @@ func TestStepsOutlastFailuresCrashesAndDeath(t *testing.T) {
 			}
 		}
 		r.run(handler(errBroken))
-		is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, `step "mail": broken`)
+		kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, `step "mail": broken`)
 		r.powerCut()
 		r.run(handler(nil))
 		kit.Must(r.q.Jobs().RunNow(r.Context(), stream.JobFilter{ID: "a"}))(r)
@@ -165,7 +165,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 		}
 		r.run(old)
 		r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.powerCut()
 		r.run(func(ctx ctxType, _ *textJob) error {
 			if _, err := job.Step(ctx, "charge", value(payment{1})); !errors.Is(err, job.ErrWrongType) {
@@ -173,7 +173,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 			}
 			return nil
 		})
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		r.wantJob("a", stream.JobRetrying, 1, `step "charge": wrong type: the stored value does not fit job_test.payment`)
 		r.powerCut()
 		r.run(old)
@@ -208,7 +208,7 @@ func TestWorkIsSavedAfterTheContextHasEnded(t *testing.T) {
 			r.start()
 			r.enqueue("a")
 			if end == "drain" {
-				pass(time.Second)
+				kit.Advance(time.Second)
 				r.stop()
 				r.start()
 			}
@@ -233,7 +233,7 @@ func TestStepThatIsNotSavedFailsTheAttempt(t *testing.T) {
 			return j.Finish(ctx, "done")
 		})
 		r.enqueue("a")
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		r.wantResult("a", "done")
 		r.wantEvents("true false")
 	})
@@ -251,11 +251,11 @@ func TestCancelAndReplaceStopAWorkflow(t *testing.T) {
 		})
 		r.enqueue("replaced")
 		cancelled := r.enqueue("cancelled")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Must(r.q.Jobs().Cancel(r.Context(), stream.JobFilter{ID: "cancelled"}))(r)
 		kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID("replaced"), stream.Replace(0)))(r)
 		r.wantResult("replaced", "new")
-		is(r, cancelled.Wait(r.Context()), stream.ErrJobCancelled, "")
+		kit.Says(r, cancelled.Wait(r.Context()), stream.ErrJobCancelled, "")
 		r.wantEvents("new")
 	})
 }
@@ -281,16 +281,16 @@ func TestProgress(t *testing.T) {
 			}
 			return nil
 		})
-		pass(time.Second)
+		kit.Advance(time.Second)
 		wantProgress(50, true)
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		wantProgress(100, true)
 		_, _, err := job.ProgressOf[string](ctx, r.q, "a")
-		is(r, err, job.ErrWrongType, "string")
-		pass(time.Minute)
+		kit.Says(r, err, job.ErrWrongType, "string")
+		kit.Advance(time.Minute)
 		r.wantJob("a", stream.JobFinished, 1, "")
 		_, _, err = job.ProgressOf[int](ctx, r.q, "a")
-		is(r, err, stream.ErrUnknownJob, "finished")
+		kit.Says(r, err, stream.ErrUnknownJob, "finished")
 	})
 }
 
@@ -300,6 +300,6 @@ func TestCallsOutsideAHandler(t *testing.T) {
 		errOf(job.Step(ctx, "a", value(1))), job.Sleep(ctx, "a", 0), errOf(job.Await[int](ctx, "a", 0)),
 		errOf(job.All[int](ctx, "a")), job.Progress(ctx, 1),
 	} {
-		is(t, err, stream.ErrInvalidConfig, "not that of a handler")
+		kit.Says(t, err, stream.ErrInvalidConfig, "not that of a handler")
 	}
 }

@@ -26,7 +26,7 @@ func (r *rig) wantUnknown(t job.Ticket) {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
 	defer cancel()
-	is(r, errOf(job.Result[string](ctx, r.stored(t))), stream.ErrUnknownJob, "")
+	kit.Says(r, errOf(job.Result[string](ctx, r.stored(t))), stream.ErrUnknownJob, "")
 }
 
 // All records have the same places and the same time as those of the first topic (G22).
@@ -59,14 +59,14 @@ func TestTicketsOnceTheRecordsHaveLeftTheLog(t *testing.T) {
 		ann := kit.Must(flow.Enqueue(r.Context(), r.q, "ann"))(r)
 		kit.Check(r, r.q.Close(r.Context()))
 		kit.Check(r, r.client.Admin().DeleteTopic(r.Context(), "jobs"))
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		r.open()
 		bob := kit.Must(flow.Enqueue(r.Context(), r.q, "bob"))(r)
-		pass(time.Second)
+		kit.Advance(time.Second)
 		cem := kit.Must(flow.Enqueue(r.Context(), r.q, "cem"))(r)
 		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, j.Args) })
 		for range 20 {
-			pass(time.Hour)
+			kit.Advance(time.Hour)
 			r.wantUnknown(ann)
 			kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), bob))(r), "bob")
 			kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), cem))(r), "cem")
@@ -92,12 +92,12 @@ func TestForgottenResultIsNoEmptyOne(t *testing.T) {
 	withRig(t, job.Config{Queue: stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Minute}}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, []string{j.Args}) })
 		kit.Eq(r, "result", kit.Must(job.Result[[]string](r.Context(), r.enqueue("a")))(r), []string{"a"})
-		pass(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 
 		repeat := r.enqueue("a")
 		kit.Eq(r, "it is a duplicate", repeat.Duplicate, true)
-		is(r, errOf(job.Result[[]string](r.Context(), repeat)), stream.ErrUnknownJob, "left the history")
-		is(r, errOf(job.ResultOf[*string](r.Context(), r.q, "a")), stream.ErrUnknownJob, "left the history")
+		kit.Says(r, errOf(job.Result[[]string](r.Context(), repeat)), stream.ErrUnknownJob, "left the history")
+		kit.Says(r, errOf(job.ResultOf[*string](r.Context(), r.q, "a")), stream.ErrUnknownJob, "left the history")
 		kit.Check(r, repeat.Wait(r.Context())) // the success is still known
 	})
 }
@@ -157,9 +157,9 @@ func TestWorkersThatAllWaitGetGoing(t *testing.T) {
 			r.enqueue(fmt.Sprint(i))
 		}
 		r.run(r.waitingHandler)
-		pass(8 * time.Second)
+		kit.Advance(8 * time.Second)
 		r.wantLog(0, "job is dead")
-		pass(3 * time.Second)
+		kit.Advance(3 * time.Second)
 
 		outcomes := map[stream.JobOutcome]int{}
 		for j, err := range r.q.Jobs().List(r.Context(), stream.JobFilter{Kind: "flow", States: []stream.JobState{stream.JobDead, stream.JobFinished}}) {
@@ -179,7 +179,7 @@ func TestHandlerMayWaitWhileAnyWorkerCanGoOn(t *testing.T) {
 			return kit.Must(job.Kind[int]{Name: "slow"}.Enqueue(ctx, r.q, 1, stream.NotBefore(time.Now().Add(time.Minute))))(r).Wait(ctx)
 		})
 		ticket := r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 
 		other := kit.Must(job.Open(r.Context(), r.client, r.config))(r)
 		job.Kind[int]{Name: "slow"}.Handle(other, func(ctxType, *job.Job[int]) error {
@@ -198,9 +198,9 @@ func TestTicketOfADeadJobWhoseSuccessorIsForgotten(t *testing.T) {
 			return map[bool]error{true: stream.Reject(errBroken)}[j.Offset == 0]
 		})
 		dead := r.enqueue("a")
-		is(r, dead.Wait(r.Context()), job.ErrDead, "broken")
+		kit.Says(r, dead.Wait(r.Context()), job.ErrDead, "broken")
 		r.enqueue("a", stream.Replace(0))
-		pass(2 * time.Minute)
+		kit.Advance(2 * time.Minute)
 		r.retryAll(0)
 		r.wantLog(1, "finished as replaced", "id=a")
 

@@ -43,7 +43,7 @@ func TestTryOnAFailingDisk(t *testing.T) {
 					return err
 				})
 				r.enqueue("a")
-				pass(time.Hour)
+				kit.Advance(time.Hour)
 				r.wantEvents(want)
 			})
 		})
@@ -112,7 +112,7 @@ func TestWaitForAJobThatHasLeftTheHistory(t *testing.T) {
 	withDaysRig(t, job.Config{Queue: stream.QueueConfig{DedupWindow: 7 * day}}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, "done") })
 		ticket := r.enqueue("a")
-		pass(2 * day)
+		kit.Advance(2 * day)
 		kit.Check(r, ticket.Wait(r.Context()))
 		r.wantUnknown(ticket)
 	})

@@ -57,7 +57,7 @@ func TestDeclinedCardStaysDeclined(t *testing.T) {
 		}
 		r.run(pay)
 		r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.powerCut()
 		r.run(pay)
 
@@ -99,7 +99,7 @@ func TestTryWaitsWithoutAWorkerAndKeepsItsSlot(t *testing.T) {
 
 		r.wantJob("a1", stream.JobRetrying, 0, `step "a1", attempt 1: broken`)
 		r.wantEvents("a1 b1")
-		pass(time.Minute) // the queue's backoff
+		kit.Advance(time.Minute) // the queue's backoff
 		r.wantEvents("a1 b1 a1")
 		r.runNow(stream.JobFilter{ID: "a1"}, 1)
 		r.wantJob("a2", stream.JobFinished, 1, "")
@@ -186,7 +186,7 @@ func TestCrashLeavesAStepInDoubt(t *testing.T) {
 			}
 			r.run(handler)
 			r.enqueue("a")
-			pass(time.Second)
+			kit.Advance(time.Second)
 			r.powerCut()
 			r.run(handler)
 
@@ -238,7 +238,7 @@ func TestStepStaysFailedAfterARefundByAChild(t *testing.T) {
 		})
 		square.Handle(r.q, func(ctxType, *job.Job[int]) error { return nil })
 		r.start()
-		is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "may have had its effect")
+		kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "may have had its effect")
 		r.retryAll(1)
 		r.wantJob("a", stream.JobDead, 1, "ship")
 		r.wantEvents("ship")
@@ -249,9 +249,9 @@ func TestRescheduleMovesTheRetryOfAStep(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, _ *textJob) error { return errOf(r.try(ctx, "s", job.Retry{}, failFirst(1))) })
 		r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		kit.Must(r.q.Jobs().Reschedule(r.Context(), stream.JobFilter{ID: "a"}, time.Now().Add(time.Second)))(r)
-		pass(2 * time.Second)
+		kit.Advance(2 * time.Second)
 		r.wantEvents("s s")
 	})
 }
@@ -268,7 +268,7 @@ func TestStepBecomesATry(t *testing.T) {
 			return job.Sleep(ctx, "grace", time.Minute)
 		})
 		r.enqueue("a")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.deploy()
 		r.run(func(ctx ctxType, j *textJob) error {
 			receipt, err := job.Try(ctx, "charge", once, value(after{"new", 1}))
@@ -304,7 +304,7 @@ func TestTokens(t *testing.T) {
 		r.run(handler)
 		for range 2 { // the second has the same id and the same arguments
 			ticket := r.enqueue("a")
-			pass(time.Second)
+			kit.Advance(time.Second)
 			r.powerCut()
 			r.run(handler)
 			kit.Check(r, r.stored(ticket).Wait(r.Context()))

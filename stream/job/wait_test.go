@@ -34,7 +34,7 @@ func TestWorkflowOfThreeDays(t *testing.T) {
 		r.run(handler)
 		r.enqueue("a")
 		for range 3 {
-			pass(day)
+			kit.Advance(day)
 			r.powerCut()
 			r.run(handler)
 		}
@@ -108,23 +108,23 @@ func TestAwait(t *testing.T) {
 			return j.Finish(ctx, answer)
 		})
 		r.wantJob("wrong", stream.JobRetrying, 1, `await "answer": wrong type`)
-		is(r, anonymous.Wait(ctx), job.ErrDead, "without a stream.JobID")
+		kit.Says(r, anonymous.Wait(ctx), job.ErrDead, "without a stream.JobID")
 
-		pass(30 * time.Minute)
+		kit.Advance(30 * time.Minute)
 		kit.Check(r, job.Signal(ctx, r.q, "late", "other", "this does not move the deadline"))
-		pass(31 * time.Minute)
+		kit.Advance(31 * time.Minute)
 		kit.Check(r, job.Signal(ctx, r.q, "late", "answer", "too late"))
 		r.wantResult("late", "timeout")
 		r.wantResult("early", "first")
 		r.wantResult("never", "timeout")
-		pass(sized(r, 3*time.Hour, 3*day))
+		kit.Advance(sized(r, 3*time.Hour, 3*day))
 		kit.Check(r, job.Signal(ctx, r.q, "unlimited", "answer", "at last"))
 		r.wantResult("unlimited", "at last")
 
-		is(r, job.Signal(ctx, r.q, "unlimited", "answer", 1), stream.ErrUnknownJob, "finished")
-		is(r, job.Signal(ctx, r.q, "", "answer", 1), stream.ErrUnknownJob, "empty")
-		is(r, job.Signal(ctx, nil, "wrong", "answer", 1), stream.ErrInvalidConfig, "nil")
-		is(r, job.Signal(ctx, r.q, "wrong", "other", make(chan int)), stream.ErrInvalidRecord, "no JSON form")
+		kit.Says(r, job.Signal(ctx, r.q, "unlimited", "answer", 1), stream.ErrUnknownJob, "finished")
+		kit.Says(r, job.Signal(ctx, r.q, "", "answer", 1), stream.ErrUnknownJob, "empty")
+		kit.Says(r, job.Signal(ctx, nil, "wrong", "answer", 1), stream.ErrInvalidConfig, "nil")
+		kit.Says(r, job.Signal(ctx, r.q, "wrong", "other", make(chan int)), stream.ErrInvalidRecord, "no JSON form")
 	})
 }
 
@@ -164,20 +164,20 @@ func TestAllReportsEveryEnd(t *testing.T) {
 			return err
 		})
 		r.enqueue("a")
-		pass(90 * time.Minute)
+		kit.Advance(90 * time.Minute)
 		kit.Must(r.q.Jobs().Cancel(ctx, stream.JobFilter{ID: "cancelled"}))(r)
 		kit.Must(square.Enqueue(ctx, r.q, 1, stream.JobID("replaced"), stream.Replace(0)))(r)
 		kit.Check(r, r.client.Admin().DeleteTopic(ctx, "doomed"))
-		pass(time.Hour)
+		kit.Advance(time.Hour)
 		r.wantJob("a", stream.JobFinished, 1, "")
 
 		outcomes := <-ended
 		kit.Eq(r, "success", outcomes[0], job.Outcome[int]{Result: 9})
-		is(r, outcomes[1].Err, job.ErrDead, `"some/00001": the job is dead: broken`)
-		is(r, outcomes[2].Err, stream.ErrJobCancelled, `"cancelled"`)
-		is(r, outcomes[3].Err, stream.ErrJobCancelled, `"replaced"`)
-		is(r, outcomes[4].Err, stream.ErrUnknownJob, `"duplicate"`)
-		is(r, outcomes[5].Err, stream.ErrUnknownJob, `"removed"`)
+		kit.Says(r, outcomes[1].Err, job.ErrDead, `"some/00001": the job is dead: broken`)
+		kit.Says(r, outcomes[2].Err, stream.ErrJobCancelled, `"cancelled"`)
+		kit.Says(r, outcomes[3].Err, stream.ErrJobCancelled, `"replaced"`)
+		kit.Says(r, outcomes[4].Err, stream.ErrUnknownJob, `"duplicate"`)
+		kit.Says(r, outcomes[5].Err, stream.ErrUnknownJob, `"removed"`)
 	})
 }
 
@@ -335,12 +335,12 @@ func TestParentAndChildAreRevivedInTurn(t *testing.T) {
 			}
 			return j.Finish(ctx, outcomes[0].Result)
 		})
-		is(r, r.enqueue("parent").Wait(r.Context()), job.ErrDead, "broken")
+		kit.Says(r, r.enqueue("parent").Wait(r.Context()), job.ErrDead, "broken")
 		isRepaired = true
 		for _, id := range []string{"child", "parent"} {
 			kit.Must(r.q.Jobs().RunNow(r.Context(), stream.JobFilter{ID: id}))(r)
 			r.wantResult(id, "repaired")
-			pass(time.Second)
+			kit.Advance(time.Second)
 		}
 	})
 }
@@ -370,7 +370,7 @@ func TestSignalThatCannotBeReadIsNotAMissingOne(t *testing.T) {
 			return nil
 		})
 		r.enqueue("a")
-		is(r, <-errs, stream.ErrLeaseLost, "")
+		kit.Says(r, <-errs, stream.ErrLeaseLost, "")
 	})
 }
 
@@ -386,7 +386,7 @@ func TestSignalAfterTheDeadlineDoesNotCount(t *testing.T) {
 		r.run(handler)
 		r.enqueue("in time")
 		r.enqueue("late")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.deploy() // no worker is there until both signals are
 
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
@@ -394,7 +394,7 @@ func TestSignalAfterTheDeadlineDoesNotCount(t *testing.T) {
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "cem"))
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "aproval", "ann"))
 		r.wantLog(1, "signal is dropped", `id="in time"`, "signal=approval")
-		pass(time.Minute)
+		kit.Advance(time.Minute)
 		kit.Check(r, job.Signal(r.Context(), r.q, "late", "approval", "bob"))
 		r.run(handler)
 
@@ -419,7 +419,7 @@ func TestSleepStaysOverWhenTheClockIsSetBack(t *testing.T) {
 				return cmp.Or(err, j.Finish(ctx, answer))
 			})
 			r.enqueue("a")
-			pass(time.Minute)
+			kit.Advance(time.Minute)
 			skew.Store(int64(-time.Hour))
 			kit.Check(r, job.Signal(r.Context(), r.q, "a", "approval", "ann"))
 			r.wantJob("a", stream.JobFinished, 1, "")
@@ -468,14 +468,14 @@ func TestFamilyComesBackInAnyOrder(t *testing.T) {
 				var isBroken atomic.Bool
 				isBroken.Store(true)
 				r.run(r.family(&isBroken))
-				is(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "broken")
+				kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, "broken")
 				revive(r)
-				pass(5 * time.Second)
+				kit.Advance(5 * time.Second)
 				r.wantJob("a", stream.JobDead, 1, "broken")
 
 				isBroken.Store(false)
 				revive(r)
-				pass(5 * time.Second)
+				kit.Advance(5 * time.Second)
 				r.wantJob("a", stream.JobFinished, 1, "")
 			})
 		})
@@ -500,10 +500,10 @@ func TestOpenParentKeepsTheDeathOfItsChild(t *testing.T) {
 			return nil
 		})
 		parent := r.enqueue("parent")
-		pass(time.Second)
+		kit.Advance(time.Second)
 		r.retryAll(1)
 		r.wantJob("child", stream.JobFinished, 1, "")
-		is(r, parent.Wait(r.Context()), job.ErrDead, "broken")
+		kit.Says(r, parent.Wait(r.Context()), job.ErrDead, "broken")
 		r.retryAll(1)
 		r.wantJob("parent", stream.JobFinished, 1, "")
 	})

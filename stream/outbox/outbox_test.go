@@ -1,9 +1,7 @@
 package outbox
 
 import (
-	"errors"
 	"math"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,13 +10,6 @@ import (
 )
 
 // The tests that need a database are in the module stream/outbox/drivers.
-
-func wantError(t *testing.T, err, kind error, text string) {
-	t.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v, want %v with %q", err, kind, text)
-	}
-}
 
 func TestEveryCallReportsAnInvalidConfig(t *testing.T) {
 	for text, c := range map[string]Config{
@@ -36,7 +27,7 @@ func TestEveryCallReportsAnInvalidConfig(t *testing.T) {
 		_, _, statementErr := box.Statement()
 		_, onceErr := box.Once(t.Context(), nil, &stream.Delivery{})
 		for _, err := range []error{statementErr, onceErr, box.Add(t.Context(), nil), box.Run(t.Context(), nil)} {
-			wantError(t, err, stream.ErrInvalidConfig, text)
+			kit.Says(t, err, stream.ErrInvalidConfig, text)
 		}
 	}
 	forEver := Config{Keep: math.MaxInt64}
@@ -56,14 +47,14 @@ func TestBadArgumentsAreErrors(t *testing.T) {
 		{stream.Record{Topic: "mail", Timestamp: time.Unix(math.MaxInt64/500, 0)}, stream.ErrInvalidRecord},
 		{stream.Record{Topic: "mail", Value: make([]byte, 1<<20)}, stream.ErrRecordTooLarge},
 	} {
-		wantError(t, box.Add(t.Context(), nil, good, tc.record), tc.kind, "record 1")
+		kit.Says(t, box.Add(t.Context(), nil, good, tc.record), tc.kind, "record 1")
 	}
-	wantError(t, box.Add(t.Context(), nil, good), stream.ErrInvalidConfig, "transaction is nil")
-	wantError(t, box.Run(t.Context(), nil), stream.ErrInvalidConfig, "needs a database")
+	kit.Says(t, box.Add(t.Context(), nil, good), stream.ErrInvalidConfig, "transaction is nil")
+	kit.Says(t, box.Run(t.Context(), nil), stream.ErrInvalidConfig, "needs a database")
 	_, err := box.Once(t.Context(), nil, &stream.Delivery{})
-	wantError(t, err, stream.ErrInvalidConfig, "transaction is nil")
+	kit.Says(t, err, stream.ErrInvalidConfig, "transaction is nil")
 	_, err = box.Once(t.Context(), nil, nil)
-	wantError(t, err, stream.ErrInvalidRecord, "delivery is nil")
+	kit.Says(t, err, stream.ErrInvalidRecord, "delivery is nil")
 	_, _, err = box.Statement(make([]stream.Record, maxStatementRecords+1)...)
-	wantError(t, err, stream.ErrInvalidConfig, "10001")
+	kit.Says(t, err, stream.ErrInvalidConfig, "10001")
 }

@@ -86,7 +86,7 @@ func TestDirCreatesPrivateFiles(t *testing.T) {
 	kit.Eq(t, "objects", names(t, store), nil)
 	kit.Check(t, store.Delete(t.Context(), "a/b"))
 	_, err := os.Stat(outer)
-	wantError(t, err, fs.ErrNotExist, "")
+	kit.Says(t, err, fs.ErrNotExist, "")
 
 	kit.Check(t, store.Create(t.Context(), "a/b", []byte("secret")))
 	kit.Check(t, filepath.Walk(outer, func(name string, info fs.FileInfo, err error) error {
@@ -104,9 +104,9 @@ func TestDirNoticesThatItHasDisappeared(t *testing.T) {
 	kit.Check(t, store.Create(t.Context(), "a", nil))
 	kit.Check(t, os.Rename(root, root+"-away"))
 	_, err := store.Get(t.Context(), "a")
-	wantError(t, err, kafka.ErrStorage, "has disappeared")
+	kit.Says(t, err, kafka.ErrStorage, "has disappeared")
 	kit.Eq(t, "matches ErrNotExist", errors.Is(err, fs.ErrNotExist), false)
-	wantError(t, store.Create(t.Context(), "b", nil), kafka.ErrStorage, "has disappeared")
+	kit.Says(t, store.Create(t.Context(), "b", nil), kafka.ErrStorage, "has disappeared")
 
 	kit.Check(t, os.Rename(root+"-away", root))
 	kit.Eq(t, "objects", names(t, store), []string{"a"})
@@ -119,9 +119,9 @@ func TestDirNoticesAnEmptyMountPoint(t *testing.T) {
 	kit.Check(t, store.Create(t.Context(), "a/1", nil))
 	kit.Check(t, os.Rename(root, root+"-away"))
 	kit.Check(t, os.Mkdir(root, 0o700))
-	wantError(t, store.Create(t.Context(), "a/2", nil), kafka.ErrStorage, "has disappeared")
+	kit.Says(t, store.Create(t.Context(), "a/2", nil), kafka.ErrStorage, "has disappeared")
 	_, err := store.Get(t.Context(), "a/1")
-	wantError(t, err, kafka.ErrStorage, "has disappeared")
+	kit.Says(t, err, kafka.ErrStorage, "has disappeared")
 
 	kit.Check(t, os.Remove(root))
 	kit.Check(t, os.Rename(root+"-away", root))
@@ -140,8 +140,8 @@ func TestDirWithForeignFiles(t *testing.T) {
 	kit.Eq(t, "objects", names(t, store), []string{"a/b", "huge"})
 
 	_, err := store.Get(t.Context(), "huge")
-	wantError(t, err, kafka.ErrCorrupt, "object huge is larger")
-	wantError(t, store.Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "is a directory")
-	wantError(t, Dir(filepath.Join(root, "huge")).Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "not a directory")
-	wantError(t, Dir("").Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "is empty")
+	kit.Says(t, err, kafka.ErrCorrupt, "object huge is larger")
+	kit.Says(t, store.Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "is a directory")
+	kit.Says(t, Dir(filepath.Join(root, "huge")).Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "not a directory")
+	kit.Says(t, Dir("").Create(t.Context(), "a", nil), kafka.ErrInvalidConfig, "is empty")
 }

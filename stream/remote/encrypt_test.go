@@ -69,33 +69,33 @@ func TestEncryptSealsWithTheFirstKey(t *testing.T) {
 func TestEncryptNamesTheCause(t *testing.T) {
 	sample := kit.Must(os.ReadFile(sampleFile))(t)
 	_, err := open(t, sampleName, sample, otherKey)
-	wantError(t, err, kafka.ErrCorrupt, "wrong key")
+	kit.Says(t, err, kafka.ErrCorrupt, "wrong key")
 	_, err = open(t, "increments/2", sample, sampleKey)
-	wantError(t, err, kafka.ErrCorrupt, "another name")
+	kit.Says(t, err, kafka.ErrCorrupt, "another name")
 	_, err = open(t, sampleName, []byte(sampleText), sampleKey)
-	wantError(t, err, kafka.ErrCorrupt, "not encrypted")
+	kit.Says(t, err, kafka.ErrCorrupt, "not encrypted")
 	for i := range sample {
 		flipped := bytes.Clone(sample)
 		flipped[i] ^= 1
 		for _, damaged := range [][]byte{flipped, sample[:i]} {
 			_, err = open(t, sampleName, damaged, sampleKey)
-			wantError(t, err, kafka.ErrCorrupt, "is damaged")
+			kit.Says(t, err, kafka.ErrCorrupt, "is damaged")
 		}
 	}
 
 	sample[versionAt]++
 	binary.BigEndian.PutUint32(sample[crcAt:], headerCRC(sample))
 	_, err = open(t, sampleName, sample, sampleKey)
-	wantError(t, err, kafka.ErrUnsupported, "version 2")
+	kit.Says(t, err, kafka.ErrUnsupported, "version 2")
 }
 
 func TestEncryptRefusesBadArguments(t *testing.T) {
 	_, err := Encrypt(&slot{}, sampleKey[:16])
-	wantError(t, err, kafka.ErrInvalidConfig, "the key has 16 bytes")
+	kit.Says(t, err, kafka.ErrInvalidConfig, "the key has 16 bytes")
 	_, err = Encrypt(&slot{}, sampleKey, otherKey, nil)
-	wantError(t, err, kafka.ErrInvalidConfig, "older key 2 has 0 bytes")
+	kit.Says(t, err, kafka.ErrInvalidConfig, "older key 2 has 0 bytes")
 	_, err = Encrypt(nil, sampleKey)
-	wantError(t, err, kafka.ErrInvalidConfig, "is nil")
+	kit.Says(t, err, kafka.ErrInvalidConfig, "is nil")
 }
 
 // No bytes but the sample's open, even with a right CRC, and any bytes can be sealed and opened again.

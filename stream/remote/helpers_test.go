@@ -1,9 +1,7 @@
 package remote
 
 import (
-	"errors"
 	"os"
-	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -24,11 +22,4 @@ func names(t *testing.T, store Store) (names []string) {
 		names = append(names, o.Name)
 	}
 	return names
-}
-
-func wantError(t *testing.T, err, kind error, text string) {
-	t.Helper()
-	if !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got the error %q, want %q with %q", err, kind, text)
-	}
 }

@@ -34,7 +34,7 @@ func TestWhatSurvivesACrash(t *testing.T) {
 			func(_ stream.Receipt, err error) { outcome <- err })
 
 		f.eng = streamtest.Restart(f, f.eng)
-		f.is(<-outcome, stream.ErrClosed)
+		kit.Is(f, <-outcome, stream.ErrClosed)
 		f.polls(f.member(), "synced", "written")
 		kit.Eq(f, "attempt", kit.Must(f.queue().Receive(f.ctx, 1))(f)[0].Attempt, 2)
 		streamtest.ProduceRecords(f, f.eng, "out", written)

@@ -23,7 +23,7 @@ func TestFailNextCommit(t *testing.T) {
 		c, tx := f.member(), f.begin("out", "b")
 		f.polls(c, "a")
 		for _, err := range []error{c.Commit(f.ctx), tx.Commit(f.ctx)} {
-			f.is(err, stream.ErrMetaFailed)
+			kit.Is(f, err, stream.ErrMetaFailed)
 			kit.Eq(f, "retriable", stream.IsRetriable(err), true)
 		}
 		kit.Eq(f, "offsets", len(kit.Must(c.Committed(f.ctx))(f)), 0)
@@ -40,7 +40,7 @@ func TestUnknownNextCommit(t *testing.T) {
 		inBothTimes(t, func(f *fixture) {
 			unknown := func(commit func(context.Context) error) {
 				streamtest.UnknownNextCommit(f, f.eng, applied)
-				f.is(commit(f.ctx), stream.ErrMetaFailed, stream.ErrOutcomeUnknown)
+				kit.Is(f, commit(f.ctx), stream.ErrMetaFailed, stream.ErrOutcomeUnknown)
 			}
 			streamtest.Produce(f, f.eng, "in", "a")
 			c := f.member()
@@ -65,8 +65,8 @@ func TestFenceNextTxn(t *testing.T) {
 		streamtest.FenceNextTxn(f, f.eng)
 		f.ok(f.eng.Admin().SetOffsets(f.ctx, "g", stream.Offsets{in0: {}}))
 		tx := f.begin("out", "zombie")
-		f.is(tx.Commit(f.ctx), stream.ErrFenced)
-		f.is(tx.Commit(f.ctx), stream.ErrFenced)
+		kit.Is(f, tx.Commit(f.ctx), stream.ErrFenced)
+		kit.Is(f, tx.Commit(f.ctx), stream.ErrFenced)
 		f.ok(f.begin("out", "a").Commit(f.ctx))
 		f.holds("out", "a")
 	})
@@ -85,7 +85,7 @@ func TestSlowRecordTakesItsTime(t *testing.T) {
 				kit.Eq(f, "delay", time.Since(began), want)
 			}
 			streamtest.SlowRecord(f, f.eng, "in", 1, time.Hour)
-			f.is(f.send(p, "in", "late"), stream.ErrTimeout)
+			kit.Is(f, f.send(p, "in", "late"), stream.ErrTimeout)
 			f.holds("in", "x", "x", "x", "x")
 		})
 	}
@@ -100,7 +100,7 @@ func TestSlowRecordKeepsOrder(t *testing.T) {
 		cancel()
 		for _, v := range []string{"a", "b"} {
 			p.Produce(f.ctx, &stream.Record{Topic: "in", Value: []byte(v)}, nil)
-			f.is(p.Flush(ended), context.Canceled)
+			kit.Is(f, p.Flush(ended), context.Canceled)
 		}
 		streamtest.Produce(f, f.eng, "in", "other")
 		lift()
@@ -115,8 +115,8 @@ func TestFillDisk(t *testing.T) {
 		streamtest.Produce(f, f.eng, "in", "a")
 		p, tx := f.producer(stream.ProducerConfig{}), f.begin("in", "b")
 		lift := streamtest.FillDisk(f, f.eng)
-		f.is(f.send(p, "in", "x"), stream.ErrDiskFull)
-		f.is(f.send(p, "out", "x"), stream.ErrDiskFull)
+		kit.Is(f, f.send(p, "in", "x"), stream.ErrDiskFull)
+		kit.Is(f, f.send(p, "out", "x"), stream.ErrDiskFull)
 		f.stateIs(stream.PartitionDiskFull)
 		f.ok(tx.Commit(f.ctx))
 		f.holds("in", "a", "b")
@@ -140,7 +140,7 @@ func TestFailNextSync(t *testing.T) {
 			lift := streamtest.FailNextSync(f, f.eng, "in")
 			f.ok(f.send(p, "out", "x"))
 			streamtest.ProduceRecords(f, f.eng, "in", stream.Record{Acks: stream.AcksWritten})
-			f.is(f.send(p, "in", "x"), stream.ErrPartitionFailed, stream.ErrOutcomeUnknown)
+			kit.Is(f, f.send(p, "in", "x"), stream.ErrPartitionFailed, stream.ErrOutcomeUnknown)
 			lift()
 			f.ok(f.send(p, "in", v))
 		}
@@ -160,7 +160,7 @@ func TestFailMetadata(t *testing.T) {
 		want := errors.Join(c.Commit(f.ctx), c.Commit(f.ctx)).Error()
 		lift := streamtest.FailMetadata(f, f.eng)
 		kit.Eq(f, "errors", errors.Join(c.Commit(f.ctx), c.Commit(f.ctx)).Error(), want)
-		f.is(q.Accept(f.ctx, ds...), stream.ErrMetaFailed)
+		kit.Is(f, q.Accept(f.ctx, ds...), stream.ErrMetaFailed)
 		streamtest.Produce(f, f.eng, "in", "b")
 		lift()
 		f.ok(c.Commit(f.ctx))
@@ -193,7 +193,7 @@ func TestFailMetadataIsLiftedDuringAWrite(t *testing.T) {
 			t.Error("lift has returned, and the store has yet to fail")
 		}
 	}))
-	f.is(c.Commit(f.ctx), stream.ErrMetaFailed)
+	kit.Is(f, c.Commit(f.ctx), stream.ErrMetaFailed)
 	<-lifted
 	f.ok(c.Commit(f.ctx))
 }
@@ -216,7 +216,7 @@ func TestTakeOffline(t *testing.T) {
 			lift := streamtest.TakeOffline(f, f.eng, "in", 0)
 			streamtest.TakeOffline(f, f.eng, "in", 0)()
 			f.stateIs(stream.PartitionFailed)
-			f.is(f.send(p, "in", "x"), stream.ErrPartitionFailed)
+			kit.Is(f, f.send(p, "in", "x"), stream.ErrPartitionFailed)
 			f.ok(f.send(p, "out", "x"))
 			if have != nil {
 				f.polls(f.member(), have...)
@@ -265,8 +265,8 @@ func TestFaultsOutlastACrash(t *testing.T) {
 		streamtest.TakeOffline(f, f.eng, "in", 0)
 		f.eng = streamtest.PowerCut(f, f.eng)
 		p := f.producer(stream.ProducerConfig{})
-		f.is(f.send(p, "in", "x"), stream.ErrPartitionFailed)
-		f.is(f.send(p, "out", "x"), stream.ErrDiskFull)
+		kit.Is(f, f.send(p, "in", "x"), stream.ErrPartitionFailed)
+		kit.Is(f, f.send(p, "out", "x"), stream.ErrDiskFull)
 		lift()
 		f.ok(f.send(p, "out", "a"))
 		streamtest.SlowRecord(f, f.eng, "out", 1, time.Hour)
@@ -369,9 +369,7 @@ func TestFlipBitOfAJournalledRecord(t *testing.T) {
 		kit.Check(f, tx.Commit(f.ctx))
 		streamtest.FlipBit(f, f.eng, "in", 0, 0)
 		f.eng = streamtest.PowerCut(f, f.eng)
-		if err := errorOf(f.member().Poll(f.ctx, 0)); !errors.Is(err, stream.ErrCorrupt) {
-			f.Fatal(err)
-		}
+		kit.Is(f, errorOf(f.member().Poll(f.ctx, 0)), stream.ErrCorrupt)
 	})
 }
 
@@ -384,7 +382,7 @@ func TestFlipBitReachesAnOpenQueue(t *testing.T) {
 		lift := streamtest.FlipBit(f, f.eng, "in", 0, 0)
 		ctx, cancel := context.WithTimeout(f.ctx, time.Second)
 		defer cancel()
-		f.is(errorOf(q.Receive(ctx, 1)), stream.ErrCorrupt)
+		kit.Is(f, errorOf(q.Receive(ctx, 1)), stream.ErrCorrupt)
 		lift()
 		kit.Eq(f, "value", string(kit.Must(q.Receive(f.ctx, 1))(f)[0].Value), "a")
 	})

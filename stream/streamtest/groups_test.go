@@ -59,7 +59,7 @@ func TestEvict(t *testing.T) {
 			c := f.consumer(stream.ConsumerConfig{Listener: &heard, InstanceID: instance})
 			f.polls(c, "a")
 			streamtest.Evict(f, f.eng, "g", c.Group().MemberID)
-			f.is(c.Commit(f.ctx), stream.ErrUnknownMember)
+			kit.Is(f, c.Commit(f.ctx), stream.ErrUnknownMember)
 			kit.Eq(f, "timeout", errors.As(errorOf(c.Poll(f.ctx, 1)), new(*stream.PollTimeoutError)), true)
 			f.polls(c, "a")
 			kit.Eq(f, "listener", heard.text, "assigned lost assigned ")

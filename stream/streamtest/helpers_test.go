@@ -2,7 +2,6 @@ package streamtest_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"strings"
@@ -51,15 +50,6 @@ func inBothTimes(t *testing.T, fn func(f *fixture)) {
 func (f *fixture) ok(err error) {
 	f.Helper()
 	kit.Check(f, err)
-}
-
-func (f *fixture) is(err error, kinds ...error) {
-	f.Helper()
-	for _, kind := range kinds {
-		if !errors.Is(err, kind) {
-			f.Fatalf("got %v, want %v", err, kind)
-		}
-	}
 }
 
 func errorOf[T any](_ T, err error) error { return err }

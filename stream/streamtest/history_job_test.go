@@ -67,9 +67,7 @@ func TestWorkflowOfThreeDays(t *testing.T) {
 
 		time.Sleep(72 * time.Hour)
 		streamtest.WaitCaughtUp(t, c, "orders") // the job now waits for its approval
-		if err := job.Signal(ctx, q, "order-1", "approval", true); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, job.Signal(ctx, q, "order-1", "approval", true))
 		streamtest.WaitCaughtUp(t, c, "orders")
 
 		kit.Eq(t, "shipped", len(streamtest.ReadAll(t, c, "shipped")), 1)

@@ -202,9 +202,7 @@ func useEverything(t *testing.T, c stream.Client) {
 				return nil
 			})
 		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatal(err)
-		}
+		kit.Is(t, err, context.DeadlineExceeded)
 	}
 	q := kit.Must(c.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"in"}}))(t)
 	first := kit.Must(q.Receive(ctx, 1))(t)

@@ -1,13 +1,13 @@
 package streamtest_test
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	_ "github.com/runnelmq/runnel/internal/test/kit" // accepts -long
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -34,13 +34,9 @@ func (r *recorder) finish() {
 func TestNewClosesTheEngineWithTheTest(t *testing.T) {
 	r := &recorder{TB: t}
 	eng := streamtest.New(r)
-	if err := eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{}))
 	r.finish()
-	if err := eng.Admin().CreateTopic(t.Context(), "b", stream.TopicConfig{}); !errors.Is(err, stream.ErrClosed) {
-		t.Fatalf("after the test: %v", err)
-	}
+	kit.ErrorOf(t, "after the test", eng.Admin().CreateTopic(t.Context(), "b", stream.TopicConfig{}), stream.ErrClosed)
 	goleak.VerifyNone(t)
 	if r.errors != 0 {
 		t.Fatalf("%d errors", r.errors)
@@ -53,10 +49,7 @@ func TestNewFailsTheTestWhenCloseFails(t *testing.T) {
 		eng := streamtest.New(r, streamtest.WithOptions(stream.Options{
 			CloseTimeout: time.Second, AutoCreate: &stream.TopicConfig{},
 		}))
-		p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		p := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{}))(t)
 		// Close reports that it gave up waiting for this promise.
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(stream.Receipt, error) { time.Sleep(time.Minute) })
 		r.finish()
@@ -75,13 +68,9 @@ func TestRunTwiceInVirtualTime(t *testing.T) {
 			if virtual := time.Now(); virtual.After(begin) {
 				t.Fatalf("%v is not the bubble's clock", virtual)
 			}
-			if err := eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{}); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{}))
 			c, err := eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"a"}, MaxWait: time.Hour})
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			before := time.Now()
 			if rs, err := c.Poll(t.Context(), 1); len(rs) != 0 || err != nil {
 				t.Fatal(rs, err)

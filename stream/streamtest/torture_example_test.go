@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -83,12 +84,8 @@ func TestHistoryExample(t *testing.T) {
 	eng := streamtest.New(t, withAnyTopic)
 	var h streamtest.History
 	for range 2 {
-		if err := placeOrders(t.Context(), h.Wrap(eng)); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, placeOrders(t.Context(), h.Wrap(eng)))
 		eng = streamtest.Restart(t, eng)
 	}
-	if err := h.Check(t.Context(), eng, streamtest.NoDuplicates("orders")); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, h.Check(t.Context(), eng, streamtest.NoDuplicates("orders")))
 }

@@ -30,16 +30,13 @@ func inGroup(group string) watermill.SubscriberConfig {
 }
 
 func subscriber(t *testing.T, eng stream.Client, c watermill.SubscriberConfig) *watermill.Subscriber {
-	s, err := watermill.NewSubscriber(eng, c)
-	kit.Check(t, err)
+	s := kit.Must(watermill.NewSubscriber(eng, c))(t)
 	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
 
 func subscribe(t *testing.T, s *watermill.Subscriber) <-chan *message.Message {
-	ms, err := s.Subscribe(t.Context(), "t")
-	kit.Check(t, err)
-	return ms
+	return kit.Must(s.Subscribe(t.Context(), "t"))(t)
 }
 
 // publisher uses payloads as keys.
@@ -85,8 +82,7 @@ func TestOnlyAcknowledgedMessagesAreCommitted(t *testing.T) {
 
 func endAndResume(t *testing.T, how string) {
 	dir, want := t.TempDir(), "b"
-	eng, err := stream.Open(dir, nil)
-	kit.Check(t, err)
+	eng := kit.Must(stream.Open(dir, nil))(t)
 	kit.Check(t, publisher(t, eng).Publish("t", msg("a"), msg("b"), msg("c")))
 	s := subscriber(t, eng, inGroup("g"))
 	ms := subscribe(t, s)
@@ -103,8 +99,7 @@ func endAndResume(t *testing.T, how string) {
 	}
 	kit.Check(t, errors.Join(s.Close(), eng.Close()))
 
-	eng, err = stream.Open(dir, nil)
-	kit.Check(t, err)
+	eng = kit.Must(stream.Open(dir, nil))(t)
 	defer eng.Close()
 	kit.Eq(t, "first message after the restart", (<-subscribe(t, subscriber(t, eng, inGroup("g")))).UUID, want)
 }

@@ -126,16 +126,6 @@ func mailJob(id string) stream.Record {
 	return stream.Record{Topic: "emails", Value: []byte(id), Headers: []stream.Header{stream.JobID(id)}}
 }
 
-func receive[T any](t *testing.T, what string, c <-chan T) (value T) {
-	t.Helper()
-	select {
-	case value = <-c:
-	case <-time.After(hangLimit):
-		t.Fatalf("waited in vain for %s", what)
-	}
-	return value
-}
-
 func findsARecord(s *scene) {
 	const value = `{"item":"Green Tea","cups":2}`
 	s.produce(stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte(value)})
@@ -226,7 +216,7 @@ func changesJobs(s *scene) {
 	kit.Eq(s.t, "jobs that ran before the answer", len(handled), 0)
 	s.follow("form button", "Run 2 jobs now")
 	s.see("#outcome", "2 jobs can run now.")
-	ran := map[string]bool{receive(s.t, "a job", handled): true, receive(s.t, "another job", handled): true}
+	ran := map[string]bool{kit.Receive(s.t, hangLimit, "a job", handled): true, kit.Receive(s.t, hangLimit, "another job", handled): true}
 	kit.Eq(s.t, "jobs that ran", ran, map[string]bool{"ann": true, "bob": true})
 
 	s.follow("#jobs a", "Cancel")
@@ -243,7 +233,7 @@ func changesJobs(s *scene) {
 	s.see("form", "1 waiting job")
 	kit.Eq(s.t, "jobs that ran in the pause", len(handled), 0)
 	s.follow("form button", "Resume the queue")
-	kit.Eq(s.t, "the job after the pause", receive(s.t, "a job", handled), "joe")
+	kit.Eq(s.t, "the job after the pause", kit.Receive(s.t, hangLimit, "a job", handled), "joe")
 }
 
 // The password is in the address, since a headless browser has no dialog for it.
@@ -437,7 +427,7 @@ func stopsASearch(s *scene, stop func()) {
 	s.open(s.origin + "?topic=orders")
 	s.fill("text", "tea")
 	s.click("form button", "Search")
-	receive(s.t, "the search", hangs)
+	kit.Receive(s.t, hangLimit, "the search", hangs)
 	s.see("#results .record", "new tea")
 	s.see("[role=status]", "Found 1 record")
 	s.see(".stop", "Stop")
@@ -445,7 +435,7 @@ func stopsASearch(s *scene, stop func()) {
 
 	s.mark()
 	stop()
-	receive(s.t, "the end of the request", ended)
+	kit.Receive(s.t, hangLimit, "the end of the request", ended)
 	s.see("[role=status]", "Stopped.")
 	release()
 	s.see(".record", "new tea")

@@ -5,7 +5,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,7 +23,7 @@ type rig struct {
 	s      *Server
 	eng    *stream.Engine
 	id     [16]byte
-	logged *rigLog
+	logged *kit.Log
 }
 
 type rigConfig struct {
@@ -36,26 +35,9 @@ type rigConfig struct {
 	cleanInterval time.Duration
 }
 
-type rigLog struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (l *rigLog) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(p)
-}
-
-func (l *rigLog) count(s string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return bytes.Count(l.buf.Bytes(), []byte(s))
-}
-
 func newRig(t testing.TB, c rigConfig) *rig {
 	t.Helper()
-	r := &rig{logged: new(rigLog), rawClient: &rawClient{t: t}}
+	r := &rig{logged: new(kit.Log), rawClient: &rawClient{t: t}}
 	o := &stream.Options{Logger: slog.New(slog.NewTextHandler(r.logged, nil)), SyncInterval: time.Hour}
 	o.CleanInterval = c.cleanInterval
 	var eng *stream.Engine
@@ -70,8 +52,8 @@ func newRig(t testing.TB, c rigConfig) *rig {
 	}
 	t.Cleanup(func() {
 		_ = eng.Close() // some tests break the disk
-		if r.logged.count("panicked") > 0 {
-			t.Error(&r.logged.buf)
+		if r.logged.Count("panicked") > 0 {
+			t.Error(r.logged)
 		}
 	})
 	r.eng = eng

@@ -82,6 +82,6 @@ func TestTLS(t *testing.T) {
 		time.Sleep(time.Minute)
 		kit.Check(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 		kit.Eq(t, "records", client.PollFetches(t.Context()).NumRecords(), 1)
-		kit.Eq(t, "warnings", r.logged.count("WARN"), 1)
+		kit.Eq(t, "warnings", r.logged.Count("WARN"), 1)
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"math"
 	"net"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,14 +59,6 @@ func TestEngineCloseEndsConnections(t *testing.T) {
 	})
 }
 
-func liveMemory() int64 {
-	runtime.GC()
-	runtime.GC() // empties the pools
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // 10 000 broken connections leave no memory behind and do not flood the log. Another client is served meanwhile.
 func TestBrokenConnections(t *testing.T) {
 	run := func(t *testing.T, tcp bool) {
@@ -101,15 +92,15 @@ func TestBrokenConnections(t *testing.T) {
 			}
 		}
 		round()
-		before := liveMemory()
+		before := kit.LiveHeap()
 		for range kit.Size(3, 40) {
 			round()
 		}
-		grown := liveMemory() - before
+		grown := kit.LiveHeap() - before
 		t.Logf("TCP %v: the heap grew by %d bytes", tcp, grown)
 		kit.Check(t, r.s.Close())
 		kit.Eq(t, "reserved bytes", r.s.requestMemory.used+r.s.decodeMemory.used+r.s.fetchMemory.used, 0)
-		if n := r.logged.count("WARN"); grown > 1<<20 || n > 100 {
+		if n := r.logged.Count("WARN"); grown > 1<<20 || n > 100 {
 			t.Fatalf("%d bytes more, %d warnings", grown, n)
 		}
 	}

@@ -127,7 +127,7 @@ func TestShareGroupStart(t *testing.T) {
 			r.worker("first").join()
 			r.enqueue(1)
 			kit.Eq(t, fmt.Sprint(c), r.worker("second").join().take(10), c.want)
-			kit.Eq(t, "it warns", r.logged.count("skips the records") == 1, c.reset == "" && !c.byProgram)
+			kit.Eq(t, "it warns", r.logged.Count("skips the records") == 1, c.reset == "" && !c.byProgram)
 		})
 	}
 }
@@ -188,12 +188,7 @@ func TestTopicIsReplacedWhileOffsetsAreAltered(t *testing.T) {
 // failSyncs makes the syncs of the files fail whose paths have that part.
 func (r *rig) failSyncs(sim *vfs.Sim, part string) {
 	internals.Broker(r.eng).Injection.SuspendJournal(true)
-	sim.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpSync && strings.Contains(op.Name, part) {
-			return syscall.EIO
-		}
-		return nil
-	})
+	sim.Inject(vfs.Failing(vfs.OpSync, part, syscall.EIO))
 }
 
 // A group does not begin at an end that the log cannot make durable. It would skip the records that get those offsets.

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,12 +18,7 @@ func (s *site) rig() *rig { return &rig{rawClient: s.raw, s: s.server.Load()} }
 
 // failPartition makes syncs of partition 0 fail for a while, and waits until it is reopened.
 func (s *site) failPartition() {
-	s.disk.Inject(func(op vfs.Op) error {
-		if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/t-0/") {
-			return errors.New("broken disk")
-		}
-		return nil
-	})
+	s.disk.Inject(vfs.Failing(vfs.OpSync, "/t-0/", errors.New("broken disk")))
 	s.write(1)
 	time.Sleep(2 * time.Second)
 	s.disk.Inject(nil)

@@ -57,7 +57,7 @@ func TestVerifyKeyed(t *testing.T) {
 	} {
 		tr, partitions := keyedTrial("P5/64/p16", records)
 		spoil(partitions)
-		wantText(t, fmt.Sprint(tr.verifyKeyed([]int{records})), want)
+		kit.Contains(t, fmt.Sprint(tr.verifyKeyed([]int{records})), want)
 	}
 }
 
@@ -67,5 +67,5 @@ func TestCrashKeepsAcknowledged(t *testing.T) {
 	tr.Acknowledged = []int{39}
 	kit.Check(t, tr.openCrashed())
 	tr.Acknowledged = []int{41}
-	wantText(t, fmt.Sprint(tr.openCrashed()), "41 were acknowledged")
+	kit.Contains(t, fmt.Sprint(tr.openCrashed()), "41 were acknowledged")
 }

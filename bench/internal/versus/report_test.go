@@ -38,8 +38,8 @@ func TestComparison(t *testing.T) {
 		}}
 		kit.Eq(t, "comparison", r.comparison(), c.want)
 		rep := report{Results: []result{r}}
-		wantText(t, rep.markdown(), c.want, "failed")
-		wantText(t, fmt.Sprint(rep.failures()), "broken: lost a record")
+		kit.Contains(t, rep.markdown(), c.want, "failed")
+		kit.Contains(t, fmt.Sprint(rep.failures()), "broken: lost a record")
 	}
 }
 

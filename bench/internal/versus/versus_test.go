@@ -31,28 +31,19 @@ func runProgram(t *testing.T, wantStatus int, args ...string) (stdout, stderr st
 	return out.String(), errs.String()
 }
 
-func wantText(t *testing.T, text string, parts ...string) {
-	t.Helper()
-	for _, part := range parts {
-		if !strings.Contains(text, part) {
-			t.Errorf("no %q in:\n%s", part, text)
-		}
-	}
-}
-
 // A run with real children and kills leaves no files, and its JSON is enough for the tables and well-formed charts.
 func TestRun(t *testing.T) {
 	dir, charts, file := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "results")
 	out, progress := runProgram(t, 0, "-dir", dir, "-json", "-run", "^P(5/1|7|11)$", "-systems", "^Runnel$|machine",
 		"-rounds", "2", "-time", "1ms", "-sustain", "0", "-records", "100", "-log", "100kB")
-	wantText(t, progress, "[3/3")
+	kit.Contains(t, progress, "[3/3")
 	kit.Eq(t, "files left", len(kit.Must(os.ReadDir(dir))(t)), 0)
 	kit.Check(t, os.WriteFile(file, []byte(out), 0o666))
 	out, _ = runProgram(t, 0, "-from", file, "-charts", charts)
-	wantText(t, out, "| produce and wait, 1 caller", "| synced", "| P5/1", "1 KiB, written (P11)")
+	kit.Contains(t, out, "| produce and wait, 1 caller", "| synced", "| P5/1", "1 KiB, written (P11)")
 	svg := kit.Must(os.ReadFile(filepath.Join(charts, "synced.svg")))(t)
 	kit.Check(t, xml.Unmarshal(svg, new(struct{})))
-	wantText(t, string(svg), ">Runnel<", ">machine<")
+	kit.Contains(t, string(svg), ">Runnel<", ">machine<")
 	kit.Eq(t, "NaN in the chart", bytes.Contains(svg, []byte("NaN")), false)
 }
 
@@ -64,7 +55,7 @@ func TestBadArguments(t *testing.T) {
 		"-compare a,b -cpuprofile x": "cannot write a profile",
 	} {
 		_, stderr := runProgram(t, 2, strings.Fields(args)...)
-		wantText(t, stderr, want)
+		kit.Contains(t, stderr, want)
 	}
 }
 
@@ -75,5 +66,5 @@ func TestFreeSpace(t *testing.T) {
 	if _, known := machine.FreeSpace(o.dir); !known {
 		t.Skip("free space is not known here")
 	}
-	wantText(t, fmt.Sprint(o.checkSpace()), "growth/log/large needs")
+	kit.Contains(t, fmt.Sprint(o.checkSpace()), "growth/log/large needs")
 }

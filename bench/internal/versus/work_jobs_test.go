@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/bench/store"
 	"github.com/runnelmq/runnel/bench/systems/runnel"
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // faultyQueue applies a fault to every job.
@@ -39,7 +40,7 @@ func TestVerifierCatchesFaultyJobs(t *testing.T) {
 				q.Queue, err = runnel.OpenQueue(ctx, c)
 				return q, err
 			}
-			wantText(t, fmt.Sprint(Try(t.Context(), System{OpenQueue: open}, "jobs/idle", t.TempDir())), want)
+			kit.Contains(t, fmt.Sprint(Try(t.Context(), System{OpenQueue: open}, "jobs/idle", t.TempDir())), want)
 		})
 	}
 }

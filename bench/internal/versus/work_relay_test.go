@@ -11,5 +11,5 @@ import (
 func TestVerifyOffsets(t *testing.T) {
 	tr := tinyTrial("commit/async", t.TempDir())
 	kit.Check(t, tr.runHere(t.Context(), System{}))
-	wantText(t, fmt.Sprint(tr.verifyOffsets(t.Context(), []int{1 << 30})), "the offset of input")
+	kit.Contains(t, fmt.Sprint(tr.verifyOffsets(t.Context(), []int{1 << 30})), "the offset of input")
 }

@@ -235,23 +235,15 @@ func (b *budgetLoad) consume(ctx context.Context, config stream.ConsumerConfig, 
 // check reads everything from the start.
 func (b *budgetLoad) check(ctx context.Context) {
 	b.t.Helper()
-	starts, err := b.eng.Admin().StartOffsets(ctx, b.tps...)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	starts := kit.Must(b.eng.Admin().StartOffsets(ctx, b.tps...))(b.t)
 	c, err := b.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1})
 	if err == nil {
 		err = c.Assign(b.tps...)
 	}
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	kit.Check(b.t, err)
 	have := map[stream.TopicPartition][]int64{}
 	for {
-		rs, err := c.Poll(ctx, 0)
-		if err != nil {
-			b.t.Fatal(err)
-		}
+		rs := kit.Must(c.Poll(ctx, 0))(b.t)
 		if len(rs) == 0 {
 			break
 		}
@@ -260,9 +252,7 @@ func (b *budgetLoad) check(ctx context.Context) {
 			if h := have[tp]; len(h) > 0 {
 				last = h[len(h)-1]
 			}
-			if err := b.read(&rs[i], last); err != nil {
-				b.t.Fatal(err)
-			}
+			kit.Check(b.t, b.read(&rs[i], last))
 			have[tp] = append(have[tp], rs[i].Offset)
 		}
 	}
@@ -288,14 +278,9 @@ func (b *budgetLoad) check(ctx context.Context) {
 
 // committed checks what the group has committed.
 func (b *budgetLoad) committed(ctx context.Context) {
-	c, err := b.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", ManualCommit: true, MaxWait: -1})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	c := kit.Must(b.eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", ManualCommit: true, MaxWait: -1}))(b.t)
 	got, err := c.Committed(ctx, b.tps...)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	kit.Check(b.t, err)
 	for _, tp := range b.tps {
 		if got[tp].Offset != b.sent[tp].Load() {
 			b.t.Errorf("E3: %v: %d is committed, want %d", tp, got[tp].Offset, b.sent[tp].Load())
@@ -337,9 +322,7 @@ func (b *budgetLoad) countOpen() {
 func fastTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(fastDir(), "runnel-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	t.Cleanup(func() {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)
@@ -394,9 +377,7 @@ func TestFewMappings(t *testing.T) {
 	cmd := childCommand(t, nil, fastTempDir(t))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	look := time.NewTicker(100 * time.Millisecond)
@@ -444,9 +425,7 @@ func setFewMaps(t *testing.T) {
 	if err == nil {
 		err = restore.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	t.Cleanup(func() {
 		in.Close()
 		err := restore.Wait()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -17,9 +18,7 @@ func TestCacheIDChangesWithTheMount(t *testing.T) {
 			if before == "" {
 				t.Skip("this kernel has no cache id")
 			}
-			if err := errors.Join(m.Unmount(), m.Mount()); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, errors.Join(m.Unmount(), m.Mount()))
 			if after := disk.CacheID(m.Dir); after == before {
 				t.Fatalf("it is still %q", after)
 			}

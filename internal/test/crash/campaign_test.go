@@ -47,9 +47,7 @@ func runCampaign(t *testing.T, c Campaign) CampaignStats {
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f cuts/s", s, float64(s.Cuts)/time.Since(begin).Seconds())
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	return s
 }
 
@@ -58,11 +56,6 @@ func TestReplay(t *testing.T) {
 	if *replay == "" {
 		t.Skip("no -replay")
 	}
-	b, err := os.ReadFile(*replay)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := Replay(b); err != nil {
-		t.Fatal(err)
-	}
+	b := kit.Must(os.ReadFile(*replay))(t)
+	kit.Check(t, Replay(b))
 }

@@ -155,8 +155,7 @@ func (w *cronWorld) settle() {
 	}
 	time.Sleep(w.upTo(cronPeriod))
 	owed := w.now().Truncate(cronPeriod)
-	time.Sleep(5 * time.Minute)
-	synctest.Wait()
+	kit.Advance(5 * time.Minute)
 	w.notePeak()
 
 	var ticks []time.Time

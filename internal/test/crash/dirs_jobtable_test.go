@@ -88,9 +88,7 @@ func fillOldCheckpoint(t *testing.T, eng *stream.Engine) {
 		q.Accept(ctx, ds[0]), q.Reject(ctx, errors.New("no such user"), ds[1]), q.Release(ctx, oldDelay, ds[3]),
 	))
 	kit.Check(t, eng.Admin().DeleteTopic(ctx, oldCopies))
-	if err := q.Reject(ctx, errors.New("no such file"), ds[2]); !errors.Is(err, stream.ErrUnknownTopic) {
-		t.Fatalf("the copy did not fail: %v", err)
-	}
+	kit.ErrorOf(t, "the copy did not fail", q.Reject(ctx, errors.New("no such file"), ds[2]), stream.ErrUnknownTopic)
 
 	produceOldJobs(t, eng,
 		oldJob(0, "", ""), oldJob(0, "", ""), oldJob(0, "", ""), oldJob(0, "", ""), oldJob(0, "", "cancelled"),

@@ -21,6 +21,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -193,10 +194,7 @@ func openOld(t *testing.T, dir string, want map[string]oldPart, version string) 
 func wantCommit(t *testing.T, eng *stream.Engine) {
 	t.Helper()
 	ctx, tp := hangContext(t), part(viewKept, 0)
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: viewGroup, ManualCommit: true, MaxWait: -1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := kit.Must(eng.NewConsumer(ctx, stream.ConsumerConfig{Group: viewGroup, ManualCommit: true, MaxWait: -1}))(t)
 	got, err := c.Committed(ctx, tp)
 	if o, ok := got[tp]; err != nil || !ok || o.Offset != viewCommit {
 		t.Errorf("F15: the committed offset is %+v, %v", got, err)
@@ -210,9 +208,7 @@ func wantCommit(t *testing.T, eng *stream.Engine) {
 func appendToOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
 	ctx := hangContext(t)
 	named, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: oldName, Partitioner: stream.ManualPartitioner()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	if last, err := named.LastSequence(ctx, part(oldNamed, 0)); err != nil || last != oldLast {
 		t.Errorf("F15: the last sequence is %d, %v", last, err)
 	}
@@ -224,9 +220,7 @@ func appendToOld(t *testing.T, eng *stream.Engine, want map[string]oldPart) {
 		t.Error(err)
 	}
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, tp := range oldTPs() {
 		next := int64(0)
 		if rs := want[tp.String()].Records; len(rs) > 0 {
@@ -293,27 +287,16 @@ func makeOldDirs(t *testing.T, archive string) {
 	dirs := viewDirs(t, home, fillOld, fillOldMember, fillOldQueue, fillOldJobs)
 	dirs[oldBackup] = filepath.Join(home, oldBackup)
 	closed := openAt(t, dirs["closed"], stream.Options{ReadOnly: true})
-	if err := errors.Join(closed.Backup(t.Context(), dirs[oldBackup]), closed.Close()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, errors.Join(closed.Backup(t.Context(), dirs[oldBackup]), closed.Close()))
 	for how, dir := range dirs {
 		if how == "short" { // not created by an engine
-			if err := os.RemoveAll(dir); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, os.RemoveAll(dir))
 			continue
 		}
-		eng, err := stream.Open(dir, &stream.Options{ReadOnly: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := viewOf(t, eng); err != nil {
-			t.Fatal(err)
-		}
+		eng := kit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+		kit.Must(viewOf(t, eng))(t)
 		got, err := oldParts(hangContext(t), eng)
-		if err := errors.Join(err, eng.Close()); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, errors.Join(err, eng.Close()))
 		if n := len(got[oldPacked+"-0"].Records); n != 5*len(oldCodecs) || len(got[oldNamed+"-0"].Records) != oldLast {
 			t.Fatalf("%s: %v", how, got)
 		}
@@ -335,9 +318,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	if err == nil {
 		err = pack(home, archive)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 var oldCodecs = []batch.Codec{batch.Gzip, batch.Snappy, batch.LZ4, batch.Zstd}
@@ -347,32 +328,20 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 	ctx := hangContext(t)
 	createTopic(t, eng, oldNamed, stream.TopicConfig{})
 	createTopic(t, eng, oldPacked, stream.TopicConfig{})
-	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Name: oldName})
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Name: oldName}))(t)
 	for n := int64(1); n <= oldLast; n++ {
 		r := stream.Record{
 			Topic: oldNamed, Value: fmt.Appendf(nil, "number %d", n), Sequence: n,
 			Timestamp: time.UnixMilli(1_800_000_000_000 + n),
 			Headers:   []stream.Header{{Key: "h", Value: []byte{byte(n)}}},
 		}
-		if _, err := p.ProduceSync(ctx, &r); err != nil {
-			t.Fatal(err)
-		}
+		kit.Must(p.ProduceSync(ctx, &r))(t)
 	}
-	if err := p.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, p.Close(ctx))
 	tp := part(oldPacked, 0)
-	pt, err := internals.Broker(eng).Catalog.Partition(tp)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pt := kit.Must(internals.Broker(eng).Catalog.Partition(tp))(t)
 	life, err := pt.Log()
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, codec := range oldCodecs {
 		var b batch.Builder
 		b.Reset(nil)
@@ -384,13 +353,9 @@ func fillOld(t *testing.T, eng *stream.Engine) {
 		if err != nil || packed.Codec() != codec {
 			t.Fatalf("%v: %v", codec, err)
 		}
-		if _, err := life.Append(packed); err != nil {
-			t.Fatal(err)
-		}
+		kit.Must(life.Append(packed))(t)
 	}
-	if err := life.WaitDurable(ctx, life.EndOffset()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, life.WaitDurable(ctx, life.EndOffset()))
 }
 
 const archiveExt = ".tar.gz"

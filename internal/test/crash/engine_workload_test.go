@@ -20,16 +20,10 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 	disk := vfs.NewSim(1)
 	o := &stream.Options{FS: disk, MinFree: -1}
 	eng, err := stream.Open(engineDir, o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
 	produceTo(t, eng, "one")
-	if err := eng.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Close())
 
 	disk.SetTrace(true)
 	if eng, err = stream.Open(engineDir, o); err != nil {
@@ -39,9 +33,7 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 	produceTo(t, eng, "two")
 	trace := append(opened, disk.Trace()...)
 	disk.SetTrace(false)
-	if err := eng.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Close())
 
 	// The write must precede every partition operation and the return of Open.
 	touches := func(op string) bool { return strings.Contains(op, engineDir+"/topics/") }
@@ -67,13 +59,8 @@ func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 
 func produceTo(t *testing.T, eng *stream.Engine, value string) {
 	t.Helper()
-	p, err := eng.NewProducer(t.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(value)}); err != nil {
-		t.Fatal(err)
-	}
+	p := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{Acks: stream.AcksWritten}))(t)
+	kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Value: []byte(value)}))(t)
 }
 
 // Unsynced records that survive a kill and are then committed also survive a power cut. This holds even if the batch
@@ -84,34 +71,24 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 		disk := vfs.NewSim(1)
 		o := &stream.Options{FS: disk, MinFree: -1}
 		eng, err := stream.Open(engineDir, o)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{SegmentBytes: 1 << 10}); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
+		kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{SegmentBytes: 1 << 10}))
 		produceTo(t, eng, strings.Repeat("x", size))
 		killed := disk.Crash()
-		if err := eng.Close(); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, eng.Close())
 
 		if eng, err = stream.Open(engineDir, &stream.Options{FS: killed, MinFree: -1}); err != nil {
 			t.Fatal(err)
 		}
 		tp := stream.TopicPartition{Topic: "t"}
 		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		if err := errors.Join(c.Assign(tp),
 			c.CommitOffsets(ctx, stream.Offsets{tp: {Offset: 1, LeaderEpoch: -1}})); err != nil {
 			t.Fatalf("%d bytes: %v", size, err)
 		}
 		cut := killed.Cut(vfs.Cut{Keep: 0})
-		if err := errors.Join(c.Close(ctx), eng.Close()); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, errors.Join(c.Close(ctx), eng.Close()))
 
 		var events events
 		if eng, err = stream.Open(engineDir, &stream.Options{FS: cut, MinFree: -1, Events: stream.Events{

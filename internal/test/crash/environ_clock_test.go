@@ -41,9 +41,7 @@ func TestClockSteps(t *testing.T) {
 			eng = openAt(t, dir, o)
 		}
 		p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{Acks: stream.AcksWritten})
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		for range 700 {
 			clock.ms.Add([]int64{0, 1, 1000, hour, -hour}[r.IntN(5)])
 			rec := stream.Record{Topic: "t", Value: fill(r, r.IntN(60))}
@@ -62,9 +60,7 @@ func TestClockSteps(t *testing.T) {
 			want = append(want, at)
 		}
 		checkTimes(t, r, eng, tp, want)
-		if err := eng.Close(); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, eng.Close())
 	}
 }
 
@@ -111,9 +107,7 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 	p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{
 		Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for i := range int64(500) {
 		clock.ms.Add(hour - i%2*2*hour)
 		ahead := stream.Record{Topic: "t", Partition: 1}
@@ -121,9 +115,7 @@ func TestClockSwingsRollNoSegmentPerRecord(t *testing.T) {
 			ahead.Timestamp = clock.now().AddDate(1, 0, 0)
 		}
 		for _, rec := range []stream.Record{{Topic: "t"}, ahead} {
-			if _, err := p.ProduceSync(hangContext(t), &rec); err != nil {
-				t.Fatal(err)
-			}
+			kit.Must(p.ProduceSync(hangContext(t), &rec))(t)
 		}
 	}
 	for n := range int32(2) {
@@ -146,9 +138,7 @@ func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 	c, err := eng.NewConsumer(hangContext(t), stream.ConsumerConfig{
 		Topics: []string{"t"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: 5 * time.Millisecond,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	book := newLedger()
 	s := book.sender(t, eng, "clock", stream.AcksWritten)
 	for range 20 {

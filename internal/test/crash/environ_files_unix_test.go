@@ -52,16 +52,11 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, tp, 1)
 	}
 	if reopened { // all data is then below the recovery point
-		if err := eng.Close(); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, eng.Close())
 		eng = openAt(t, dir, stream.Options{MinFree: -1})
 	}
 	size := func() int64 {
-		got, err := readFrom(hangContext(t), eng, victim, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		got := kit.Must(readFrom(hangContext(t), eng, victim, 0))(t)
 		var n int64
 		for _, r := range got {
 			n += int64(len(r.Value))
@@ -112,9 +107,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 	if half {
 		to = size/2 + 100
 	}
-	if err := os.Truncate(firstSegment(dir, victim), to); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.Truncate(firstSegment(dir, victim), to))
 	// The writers do not know each other's partition.
 	writers := []*sender{
 		book.sender(t, eng, "writer, written", stream.AcksWritten),
@@ -210,9 +203,7 @@ func TestRemovedDirectory(t *testing.T) {
 	if err == nil {
 		err = c.Assign(part("t", 0))
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for {
 		os.RemoveAll(dir)
 		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {

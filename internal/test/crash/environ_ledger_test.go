@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -232,26 +233,16 @@ func readFrom(
 // save writes the ledger for another process.
 func (l *ledger) save(t *testing.T, name string) {
 	t.Helper()
-	f, err := os.Create(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := kit.Must(os.Create(name))(t)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := errors.Join(gob.NewEncoder(f).Encode(l), f.Close()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, errors.Join(gob.NewEncoder(f).Encode(l), f.Close()))
 }
 
 func loadLedger(t *testing.T, name string) *ledger {
 	t.Helper()
-	f, err := os.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := kit.Must(os.Open(name))(t)
 	l := newLedger()
-	if err := errors.Join(gob.NewDecoder(f).Decode(l), f.Close()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, errors.Join(gob.NewDecoder(f).Decode(l), f.Close()))
 	return l
 }

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,14 +19,10 @@ func TestFileSizeLimit(t *testing.T) {
 		return
 	}
 	var limit unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, unix.Getrlimit(unix.RLIMIT_FSIZE, &limit))
 	old := limit.Cur
 	limit.Cur = 300 << 10
-	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, unix.Setrlimit(unix.RLIMIT_FSIZE, &limit))
 	ctx := hangContext(t)
 	eng := openAt(t, args[0], stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
@@ -35,9 +32,7 @@ func TestFileSizeLimit(t *testing.T) {
 	if err == nil {
 		err = c.Assign(tps...)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	senders := []*sender{book.sender(t, eng, "synced", stream.AcksSynced), book.sender(t, eng, "written", stream.AcksWritten)}
 	for i, tp := range tps {
 		s, full := senders[i], 0
@@ -58,9 +53,7 @@ func TestFileSizeLimit(t *testing.T) {
 		}
 	}
 	limit.Cur = old
-	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, unix.Setrlimit(unix.RLIMIT_FSIZE, &limit))
 	for i, tp := range tps {
 		senders[i].sendAll(t, tp, 500)
 	}

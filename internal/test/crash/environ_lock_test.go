@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -39,9 +40,7 @@ func TestLockOfAnotherProcess(t *testing.T) {
 			}
 			dir := t.TempDir()
 			pid, kill := startHolder(t, dir)
-			if err := tc.harm(filepath.Join(dir, "LOCK")); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, tc.harm(filepath.Join(dir, "LOCK")))
 			for range 2 {
 				eng, err := stream.Open(dir, nil)
 				if err == nil {
@@ -81,17 +80,9 @@ func holdDirectory(t *testing.T, dir string) {
 func startHolder(t *testing.T, dir string) (pid int, kill func()) {
 	t.Helper()
 	cmd := childCommand(t, nil, dir)
-	stdin, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	stdin := kit.Must(cmd.StdinPipe())(t)
+	stdout := kit.Must(cmd.StdoutPipe())(t)
+	kit.Check(t, cmd.Start())
 	gone := false
 	kill = func() {
 		if gone {
@@ -131,9 +122,7 @@ func TestLockInThisProcess(t *testing.T) {
 			if runtime.GOOS == "windows" {
 				break // it keeps the name of an open file
 			}
-			if err := os.Remove(filepath.Join(dir, "LOCK")); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, os.Remove(filepath.Join(dir, "LOCK")))
 		}
 		_, err := stream.Open(name, nil)
 		var facts *vfs.LockedError

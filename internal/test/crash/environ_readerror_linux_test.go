@@ -47,9 +47,7 @@ func fillDevice(t *testing.T, dir, name string, partitions int32) {
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, part("t", p), 4000)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, part("t", p), 1)
 	}
-	if err := eng.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Close())
 	book.save(t, name)
 }
 
@@ -70,20 +68,14 @@ func readCutDevice(t *testing.T, dir, name, image string) {
 		}
 		// Read the active segment before the cut, because it may be anywhere on the device.
 		var base int64
-		if _, err := fmt.Sscanf(filepath.Base(files[last]), "%d.log", &base); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := readFrom(hangContext(t), eng, tp, base); err != nil {
-			t.Fatal(err)
-		}
+		kit.Must(fmt.Sscanf(filepath.Base(files[last]), "%d.log", &base))(t)
+		kit.Must(readFrom(hangContext(t), eng, tp, base))(t)
 	}
 	slices.SortFunc(tps, func(a, b stream.TopicPartition) int { return int(ends[a] - ends[b]) })
 	victim, others := tps[len(tps)-1], tps[:len(tps)-1]
 	cut := ends[others[len(others)-1]]
 	t.Logf("partitions end at %v of the device, which is cut at %d", ends, cut)
-	if err := os.Truncate(image, cut); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.Truncate(image, cut))
 
 	for range 2 {
 		got, err := readFrom(hangContext(t), eng, victim, 0)
@@ -120,10 +112,7 @@ func deviceEnd(t *testing.T, name string) int64 {
 		head, size = 32, 56     // of struct fiemap, and of an extent
 		extents    = 64
 	)
-	f, err := os.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := kit.Must(os.Open(name))(t)
 	defer f.Close()
 	b := make([]byte, head+extents*size)
 	binary.NativeEndian.PutUint64(b[8:], 1<<62) // length

@@ -21,9 +21,7 @@ func TestReadOnlyDirectory(t *testing.T) {
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{})
 	book.sender(t, eng, "first", stream.AcksSynced).sendAll(t, part("t", 0), 10)
-	if err := eng.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Close())
 	fails := func(why error, dirs ...string) {
 		t.Helper()
 		for _, dir := range dirs {
@@ -46,22 +44,16 @@ func TestReadOnlyDirectory(t *testing.T) {
 		}
 	}
 
-	if err := m.Remount(unix.MS_RDONLY); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Remount(unix.MS_RDONLY))
 	fails(unix.EROFS, dir, filepath.Join(m.Dir, "other"))
-	if err := m.Remount(0); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Remount(0))
 	opens("second")
 
 	if _, err := run("chattr", "-R", "+i", dir); err != nil {
 		t.Skip(err)
 	}
 	fails(os.ErrPermission, dir)
-	if _, err := run("chattr", "-R", "-i", dir); err != nil {
-		t.Fatal(err)
-	}
+	kit.Must(run("chattr", "-R", "-i", dir))(t)
 	opens("third")
 }
 
@@ -86,9 +78,7 @@ func TestFileSystemTurnsReadOnly(t *testing.T) {
 	}
 	dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
 	runInChild(t, "fail", dir, book, trigger)
-	if err := errors.Join(m.Unmount(), m.Mount()); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, errors.Join(m.Unmount(), m.Mount()))
 	runInChild(t, "after", dir, book)
 }
 
@@ -102,9 +92,7 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	if err == nil {
 		err = c.Assign(tps...)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	senders := []*sender{book.sender(t, eng, "synced", stream.AcksSynced), book.sender(t, eng, "written", stream.AcksWritten)}
 	for _, s := range senders {
 		for _, tp := range tps {
@@ -114,9 +102,7 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	senders[0].sendAll(t, tps[1], 1)
 	senders[0].sendAll(t, tps[0], 1)
 
-	if err := os.WriteFile(trigger, []byte("1"), 0); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.WriteFile(trigger, []byte("1"), 0))
 	failed := []error{stream.ErrPartitionFailed, stream.ErrMetaFailed}
 	for i, s := range senders {
 		// For records that are only written, the background sync is the first to see the failure.

@@ -26,9 +26,7 @@ func TestSyncsOfAPartitionFail(t *testing.T) {
 			for p := range int32(2) {
 				book.sender(t, eng, "fill", stream.AcksSynced).sendAll(t, part("t", p), 20)
 			}
-			if err := eng.Close(); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, eng.Close())
 			book.save(t, name)
 		case "fail":
 			failSyncs(t, dir, name)

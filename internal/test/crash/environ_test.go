@@ -36,10 +36,7 @@ func childArgs() []string {
 // childCommand returns a command that reruns the calling test in a child with arguments. wrap is a command prefix.
 func childCommand(t *testing.T, wrap []string, args ...string) *exec.Cmd {
 	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	self := kit.Must(os.Executable())(t)
 	names := strings.Split(t.Name(), "/")
 	for i, name := range names {
 		names[i] = "^" + regexp.QuoteMeta(name) + "$"

@@ -36,10 +36,7 @@ func TestFailingDevice(t *testing.T) {
 					afterFailure(t, args[1], args[2])
 					return
 				}
-				seed, err := strconv.ParseUint(args[4], 10, 64)
-				if err != nil {
-					t.Fatal(err)
-				}
+				seed := kit.Must(strconv.ParseUint(args[4], 10, 64))(t)
 				exhaustDevice(t, args[1], args[2], args[3], random(seed, 23))
 				return
 			}
@@ -61,18 +58,14 @@ func failDevice(t *testing.T, fs FileSystem, seed uint64) {
 			limitToOnePage(t, m.Device)
 			dir, book := filepath.Join(m.Dir, "data"), filepath.Join(t.TempDir(), "book")
 			runInChild(t, "fail", dir, book, ground.Dir, strconv.FormatUint(seed, 10))
-			if err := errors.Join(m.Unmount(), m.Mount()); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, errors.Join(m.Unmount(), m.Mount()))
 			runInChild(t, "after", dir, book)
 		}
 	}
 	if errors.Is(err, ErrNoMount) {
 		t.Skip(err)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 // limitToOnePage limits a loop device to one page per request. Otherwise it reports success for a longer write of which
@@ -109,9 +102,7 @@ func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	if err == nil {
 		err = durable.Assign(tps...)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	var senders []*sender
 	for i, acks := range []stream.Acks{stream.AcksSynced, stream.AcksSynced, stream.AcksWritten} {
 		senders = append(senders, book.sender(t, eng, "sender"+strconv.Itoa(i), acks))
@@ -167,13 +158,9 @@ func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	}
 	t.Logf("failed after %d bursts", bursts-after)
 
-	if err := unix.Mount("", ground, "", unix.MS_REMOUNT, fmt.Sprintf("size=%d", grownDevice)); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, unix.Mount("", ground, "", unix.MS_REMOUNT, fmt.Sprintf("size=%d", grownDevice)))
 	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, unix.Statfs(dir, &st))
 	if err := syncs(dir); err != nil || st.Flags&unix.ST_RDONLY != 0 {
 		t.Logf("nothing can come back before the file system is mounted again (%v)", err)
 	} else {

@@ -29,10 +29,7 @@ func TestFullDisk(t *testing.T) {
 		for _, reserve := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s,reserve=%t", fs.Type, reserve), func(t *testing.T) {
 				if args := childArgs(); args != nil {
-					seed, err := strconv.ParseUint(args[1], 10, 64)
-					if err != nil {
-						t.Fatal(err)
-					}
+					seed := kit.Must(strconv.ParseUint(args[1], 10, 64))(t)
 					fillAtRandom(t, args[0], random(seed, 21), reserve)
 					return
 				}
@@ -41,9 +38,7 @@ func TestFullDisk(t *testing.T) {
 				for round := range environ() {
 					dir := filepath.Join(m.Dir, strconv.Itoa(round))
 					runInChild(t, dir, strconv.FormatUint(first+uint64(round), 10))
-					if err := os.RemoveAll(dir); err != nil {
-						t.Fatal(err)
-					}
+					kit.Check(t, os.RemoveAll(dir))
 				}
 			})
 		}
@@ -69,9 +64,7 @@ type fullDisk struct {
 }
 
 func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.Mkdir(dir, 0o755))
 	d := &fullDisk{
 		t: t, dir: filepath.Join(dir, "data"), reserve: reserve, book: newLedger(), commits: map[stream.TopicPartition]int64{},
 	}
@@ -128,9 +121,7 @@ func (d *fullDisk) start(life string) {
 	if err == nil {
 		err = c.Assign(d.tps...)
 	}
-	if err != nil {
-		d.t.Fatal(err)
-	}
+	kit.Check(d.t, err)
 	d.group = c
 }
 
@@ -289,10 +280,7 @@ type filler struct {
 
 func newFiller(t *testing.T, name string, reserve bool) *filler {
 	t.Helper()
-	f, err := os.Create(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := kit.Must(os.Create(name))(t)
 	t.Cleanup(func() { f.Close() })
 	x := &filler{t: t, f: f, reserve: reserve}
 	_, x.total = x.free()
@@ -301,9 +289,7 @@ func newFiller(t *testing.T, name string, reserve bool) *filler {
 
 func (x *filler) free() (free, total int64) {
 	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(x.f.Fd()), &st); err != nil {
-		x.t.Fatal(err)
-	}
+	kit.Check(x.t, unix.Fstatfs(int(x.f.Fd()), &st))
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize)
 }
 

@@ -88,8 +88,7 @@ func (h gcHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*vfs.
 		images = append(images, sim.Cut(vfs.Cut{Seed: seed + uint64(op.N), Keep: -1}))
 	})
 	kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", map[string]string{"runnel.delete.finished": "true"}))
-	time.Sleep(3 * time.Minute)
-	synctest.Wait()
+	kit.Advance(3 * time.Minute)
 	sim.OnOp(nil)
 	kit.Check(t, eng.Verify(ctx, func(d *stream.CorruptError) { t.Errorf("A15: after garbage collection: %v", d) }))
 	return images

@@ -94,8 +94,7 @@ func cleanAbortedTransactions(t *testing.T, policy map[string]string, seed uint6
 	synctest.Wait()
 	return crashImages(sim, seed, func() {
 		kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", policy))
-		time.Sleep(3 * time.Minute)
-		synctest.Wait()
+		kit.Advance(3 * time.Minute)
 	})
 }
 

@@ -8,33 +8,24 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // A member of an old generation can neither commit in a partition that has moved nor send heartbeats. (E2)
 func TestOldGenerationsAreRefused(t *testing.T) {
 	eng, err := stream.OpenMemory(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer eng.Close()
 	ctx := t.Context()
-	if err := eng.Admin().CreateTopic(ctx, "topic", stream.TopicConfig{Partitions: 2}); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "topic", stream.TopicConfig{Partitions: 2}))
 	join := func() stream.Consumer {
-		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "group", Topics: []string{"topic"}, MaxWait: -1})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return c
+		return kit.Must(eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "group", Topics: []string{"topic"}, MaxWait: -1}))(t)
 	}
 	poll := func(cs ...stream.Consumer) {
 		for range 4 { // each member handles the rebalances that the others caused
 			for _, c := range cs {
-				if _, err := c.Poll(ctx, 1); err != nil {
-					t.Fatal(err)
-				}
+				kit.Must(c.Poll(ctx, 1))(t)
 			}
 		}
 	}
@@ -50,9 +41,7 @@ func TestOldGenerationsAreRefused(t *testing.T) {
 	}
 	b := internals.Broker(eng)
 	p, err := b.Catalog.Partition(second.Assignment()[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	id := group.Identity{Group: "group", MemberID: old.MemberID, Generation: old.Generation}
 	if err := b.Offsets.CommitOffsets(ctx, id, []broker.Commit{{Partition: p}}); !errors.Is(err, stream.ErrIllegalGeneration) {
 		t.Errorf("E2: a commit of generation %d: %v", old.Generation, err)

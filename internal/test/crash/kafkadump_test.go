@@ -167,20 +167,13 @@ func TestKafkaDumpNoticesDamage(t *testing.T) {
 				t.Fatal(names, err)
 			}
 			name := names[len(names)/2]
-			whole, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(name, d.harm(bytes.Clone(whole)), 0o644); err != nil {
-				t.Fatal(err)
-			}
+			whole := kit.Must(os.ReadFile(name))(t)
+			kit.Check(t, os.WriteFile(name, d.harm(bytes.Clone(whole)), 0o644))
 			out := runKafkaDump(t, dir, 1)
 			if !bytes.Contains(out, []byte(d.says)) {
 				t.Errorf("it does not say %q", d.says)
 			}
-			if err := os.WriteFile(name, whole, 0o644); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, os.WriteFile(name, whole, 0o644))
 		})
 	}
 	runKafkaDump(t, dir, 0)
@@ -208,9 +201,7 @@ func dumpDir(t *testing.T, name string) string {
 		return filepath.Join(t.TempDir(), name)
 	}
 	dir, err := filepath.Abs(filepath.Join(*kafkaDumpKeep, name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("%s is there already (%v)", dir, err)
 	}
@@ -249,9 +240,7 @@ func writeDumpTopics(t *testing.T, r *rand.Rand, dir string, part int, topics ..
 	eng, err := stream.Open(dir, &stream.Options{CleanRate: -1, Events: stream.Events{
 		Compacted: func(tp stream.TopicPartition, _, _, _, _ int64) { compacted <- tp.Topic },
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer func() {
 		if err := eng.Close(); err != nil {
 			t.Error(err)

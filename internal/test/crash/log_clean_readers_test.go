@@ -99,9 +99,7 @@ func TestReadersOfSegmentsThatAreTakenAway(t *testing.T) {
 				o := s.options(ground.fs, &st.st, m)
 				o.Dir, o.Quarantine, o.Checkpoints = ground.dir+"/t-0", ground.dir+"/q", st
 				l, err := log.Open(o)
-				if err != nil {
-					t.Fatal(err)
-				}
+				kit.Check(t, err)
 				x := &removalRun{log: l, batches: ground.batches, read: &read}
 				if err := x.run(start + uint64(round)); err != nil {
 					t.Fatalf("seed %d, round %d: B1: %v", start, round, err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/stream"
@@ -31,9 +32,7 @@ type tracer struct {
 
 func newTracer(t *testing.T) *tracer {
 	x := &tracer{disk: vfs.NewSim(1), st: &store{}, shape: shape{SegmentBytes: 1000, IndexInterval: 400}}
-	if err := x.disk.Mkdir(root); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, x.disk.Mkdir(root))
 	x.open(t)
 	return x
 }
@@ -53,9 +52,7 @@ func (x *tracer) append(t *testing.T, n int) {
 		b := build(record{
 			key: []byte{byte('a' + end%3)}, value: make([]byte, 300), timestamp: earliest + end,
 		}, batch.NoProducer())
-		if _, err := x.log.Append(b); err != nil {
-			t.Fatal(err)
-		}
+		kit.Must(x.log.Append(b))(t)
 	}
 }
 
@@ -77,9 +74,7 @@ func (x *tracer) trace(t *testing.T, fn func() error) {
 	err := fn()
 	x.disk.OnOp(nil)
 	x.st.reached = nil
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 // Disk operations keep their order: a change is synced before anything relies on it. (A10)
@@ -114,9 +109,7 @@ func TestTraces(t *testing.T) {
 		},
 		"compact-several-into-one": func(t *testing.T, x *tracer) {
 			x.append(t, 9)
-			if err := x.compact(); err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, x.compact())
 			x.append(t, 2)
 			x.trace(t, func() error { return x.compact() })
 		},
@@ -153,9 +146,7 @@ func (x *tracer) stopAt(t *testing.T, op string) {
 			left = x.disk.Crash()
 		}
 	})
-	if err := x.compact(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, x.compact())
 	x.disk.OnOp(nil)
 	x.log.Abandon()
 	if left == nil {
@@ -172,15 +163,10 @@ func goldenTrace(t *testing.T, name string, lines []string) {
 	got = strings.NewReplacer("d/t-0/", "", "d/t-0", ".", strings.Repeat("0", 17), "").Replace(got)
 	file := filepath.Join("testdata", "traces", name+".txt")
 	if *rewrite {
-		if err := os.WriteFile(file, []byte(got), 0o666); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, os.WriteFile(file, []byte(got), 0o666))
 		return
 	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := kit.Must(os.ReadFile(file))(t)
 	if got == string(want) {
 		return
 	}
@@ -202,17 +188,13 @@ func TestTraceOfADeletion(t *testing.T) {
 	disk := vfs.NewSim(1)
 	// A background sync would show in the trace.
 	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	defer func() {
 		if err := eng.Close(); err != nil {
 			t.Error(err)
 		}
 	}()
-	if err := eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
 	produceTo(t, eng, "one")
 	var lines []string
 	random := regexp.MustCompile("[0-9a-f]{32}")
@@ -225,9 +207,7 @@ func TestTraceOfADeletion(t *testing.T) {
 			lines = append(lines, "sync the metadata store's log")
 		}
 	})
-	if err := eng.Admin().DeleteTopic(ctx, "t"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Admin().DeleteTopic(ctx, "t"))
 	disk.OnOp(nil)
 	goldenTrace(t, "delete-topic", lines)
 }

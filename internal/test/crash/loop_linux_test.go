@@ -44,9 +44,7 @@ func powerCutLoop(t *testing.T, all int, env string) {
 				t.Skip(err)
 			}
 			t.Logf("%+v, %.1f cuts/s", s, float64(s.Rounds)/time.Since(begin).Seconds())
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			wantJournals(t, s)
 		})
 	}

@@ -40,10 +40,7 @@ func wantJournals(t *testing.T, s LoopStats) {
 
 // killDir returns a directory for a kill loop. It is kept for inspection if the test fails.
 func killDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "runnel-kill-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := kit.Must(os.MkdirTemp("", "runnel-kill-"))(t)
 	t.Cleanup(func() {
 		if !t.Failed() {
 			os.RemoveAll(dir)

@@ -23,9 +23,7 @@ func TestMountsLoseWhatIsNotSynced(t *testing.T) {
 			if errors.Is(err, ErrNoMount) {
 				t.Skip(err)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 			checkCut(t, m)
 			device := m.Device
 			if err := m.Close(); err != nil {
@@ -93,9 +91,7 @@ func TestMountTmpfs(t *testing.T) {
 	if err := os.WriteFile(name, make([]byte, 2<<20), 0o644); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("2 MiB to a tmpfs of 1 MiB: %v", err)
 	}
-	if err := m.Remount(unix.MS_RDONLY); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Remount(unix.MS_RDONLY))
 	if err := os.WriteFile(name, nil, 0o644); !errors.Is(err, unix.EROFS) {
 		t.Errorf("writing to what is read-only: %v", err)
 	}

@@ -22,9 +22,7 @@ func TestMutations(t *testing.T) {
 	begin := time.Now()
 	s, err := c.Run(t.Context())
 	t.Logf("%v\n%.0f mutations/s", s, float64(s.Mutations)/time.Since(begin).Seconds())
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 // Damage to an index or snapshot changes no answer of the log. This includes a snapshot under another snapshot's name.
@@ -34,9 +32,7 @@ func TestHintMutations(t *testing.T) {
 	begin := time.Now()
 	s, err := c.Run()
 	t.Logf("%+v, %.0f mutations/s", s, float64(s.Mutations)/time.Since(begin).Seconds())
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 // A change to any byte of a batch header is detected or invisible to readers: below the recovery point, above it, and
@@ -44,9 +40,7 @@ func TestHintMutations(t *testing.T) {
 func TestEveryHeaderByte(t *testing.T) {
 	start := kit.Seed(t)
 	goldens, err := makeGoldens(t.Context(), start)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	s := MutationStats{Outcomes: map[string]map[string]int{}, Notes: map[string]map[string]int{}}
 	r := random(start, 22)
 	c := MutationCampaign{Images: *images}
@@ -70,9 +64,7 @@ func TestEveryHeaderByte(t *testing.T) {
 // A saved mutation image replays exactly: it fails in the same way with a wrong model, and passes with a correct one.
 func TestMutationImageReplays(t *testing.T) {
 	goldens, err := makeGoldens(t.Context(), kit.Seed(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, wrong := range []bool{false, true} {
 		g := *goldens[0]
 		im := &mutationImage{Golden: &g, Mutation: mutation{Op: opDelete}, disk: g.disk}
@@ -86,14 +78,9 @@ func TestMutationImageReplays(t *testing.T) {
 			w.part(w.partitions()[0]).Sent = w.part(w.partitions()[0]).Sent[1:]
 			g.Want = w
 		}
-		name, err := im.save(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
+		name := kit.Must(im.save(t.TempDir()))(t)
 		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		if err := Replay(b); (err != nil) != wrong || wrong && !strings.HasPrefix(err.Error(), "A3") {
 			t.Errorf("with a wrong model %t: %v", wrong, err)
 		}

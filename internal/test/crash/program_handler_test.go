@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
@@ -198,7 +199,7 @@ func (a *flowAttempt) step(ctx context.Context, c *flowCall) (string, error) {
 	if reply == replyLost {
 		<-ctx.Done()
 	}
-	if c.duration > 0 && !pause(ctx, c.duration) || reply == replyLost {
+	if c.duration > 0 && !kit.Pause(ctx, c.duration) || reply == replyLost {
 		return "", ctx.Err()
 	}
 	err := errors.New(string(reply))

@@ -133,7 +133,7 @@ func (op *flowOperator) act() {
 		ticket := pickFrom(r, op.tickets...)
 		op.leftovers.Go(func() { _ = p.redeem(p.ctx, ticket) })
 	}
-	pause(op.process.ctx, pickFrom(r, 0, flowTicks(r, 1, 8)))
+	kit.Pause(op.process.ctx, pickFrom(r, 0, flowTicks(r, 1, 8)))
 }
 
 func isUnderWay(events flowEvents) bool { return events.has(jobStarts) && !events.has(finishBegins) }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,7 +20,7 @@ func (b *queueBoot) produce(r *rand.Rand) {
 		config.TransactionalID, config.TransactionTimeout = fmt.Sprint(r.Uint64()), queueTxnTimeout
 	}
 	p, err := b.eng.NewProducer(b.ctx, config)
-	for n := between(r, 1, 5); err == nil && n > 0 && pause(b.ctx, ticks(r, 0, 20)); n-- {
+	for n := between(r, 1, 5); err == nil && n > 0 && kit.Pause(b.ctx, ticks(r, 0, 20)); n-- {
 		if config.TransactionalID == "" {
 			_, err = b.send(r, p, false)
 		} else {
@@ -73,7 +74,7 @@ func (b *queueBoot) transact(r *rand.Rand, p stream.Producer) error {
 	if err != nil {
 		return err
 	}
-	pause(b.ctx, ticks(r, 0, 20))
+	kit.Pause(b.ctx, ticks(r, 0, 20))
 	if chance(r, 0.3) {
 		return tx.Abort(b.ctx)
 	}
@@ -86,7 +87,7 @@ func (b *queueBoot) transact(r *rand.Rand, p stream.Producer) error {
 
 // operate steps the wall clock and redrives dead records.
 func (b *queueBoot) operate(r *rand.Rand) {
-	for n := r.IntN(5); n > 0 && pause(b.ctx, ticks(r, 0, 50)); n-- {
+	for n := r.IntN(5); n > 0 && kit.Pause(b.ctx, ticks(r, 0, 50)); n-- {
 		if chance(r, 0.6) {
 			b.redrive(r)
 			continue
@@ -142,7 +143,7 @@ type queueWorker struct {
 
 // work opens, uses and closes Queue values until the engine ends. Later ones stay open longer.
 func (b *queueBoot) work(r *rand.Rand) {
-	for n := 1; pause(b.ctx, ticks(r, 0, 5*min(n, 5))); n++ {
+	for n := 1; kit.Pause(b.ctx, ticks(r, 0, 5*min(n, 5))); n++ {
 		w := &queueWorker{queueBoot: b, r: random(r.Uint64(), 0)}
 		backoff := ticks(r, 0, 10)
 		w.config = stream.QueueConfig{
@@ -235,7 +236,7 @@ func (w *queueWorker) runFor(d time.Duration) {
 			})
 		}
 	}()
-	pause(ctx, d)
+	kit.Pause(ctx, d)
 	w.observe(func(m *queueModel) { m.onStop(&w.queueHolder, w.config.DrainTimeout) })
 	if !byClose {
 		cancel()
@@ -265,7 +266,7 @@ func (w *queueWorker) handle(ctx context.Context, d *stream.Delivery) error {
 	if exit {
 		reason = ""
 	}
-	pause(w.ctx, work)
+	kit.Pause(w.ctx, work)
 	w.observe(func(m *queueModel) {
 		late := time.Now().After(l.deadline)
 		if m.holds(l) && time.Now().Before(l.deadline) && ctx.Err() != nil || late && ctx.Err() == nil {
@@ -303,7 +304,7 @@ func (w *queueWorker) receiveFor(d time.Duration) {
 		}) || ls == nil {
 			break
 		}
-		for len(ds) > 0 && !chance(w.r, 0.05) && pause(ctx, w.drawWork(w.lease)) {
+		for len(ds) > 0 && !chance(w.r, 0.05) && kit.Pause(ctx, w.drawWork(w.lease)) {
 			n := between(w.r, 1, len(ds))
 			if chance(w.r, 0.2) {
 				w.renew(ds[:n], ls[:n])

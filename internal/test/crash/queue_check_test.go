@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -44,7 +45,7 @@ func isFinished(s stream.QueueStats) bool { return s.Ready+s.InWork+s.Waiting+s.
 func awaitQueue(
 	ctx context.Context, eng *stream.Engine, done func(stream.QueueStats) bool, every, limit time.Duration,
 ) error {
-	for begin := time.Now(); pause(ctx, every); {
+	for begin := time.Now(); kit.Pause(ctx, every); {
 		gs, err := eng.Admin().Groups(ctx, queueName)
 		if err == nil {
 			s := gs[0].Queue.QueueStats
@@ -59,18 +60,6 @@ func awaitQueue(
 		}
 	}
 	return ctx.Err()
-}
-
-// pause waits for d, and reports whether ctx is still live.
-func pause(ctx context.Context, d time.Duration) bool {
-	if d <= 0 { // no timer that is due: see "Timers in virtual time" in docs/dev/testing.md
-		return ctx.Err() == nil
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // checkView compares a view with the model. If the queue is idle, every record must be accepted or dead.

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -23,9 +24,9 @@ func (b *jobsBoot) act() {
 	case n < 25:
 		b.enqueue()
 	case n < 38:
-		pause(b.ctx, ticks(b.r, 1, []int{5, 30, 150}[b.r.IntN(3)]))
+		kit.Pause(b.ctx, ticks(b.r, 1, []int{5, 30, 150}[b.r.IntN(3)]))
 	case n < 40:
-		pause(b.ctx, ticks(b.r, 500, 9000)) // for the cleaner
+		kit.Pause(b.ctx, ticks(b.r, 500, 9000)) // for the cleaner
 	case n < 63 && !chance(b.r, b.lookups):
 		b.delayReading()
 	case n < 50:
@@ -126,7 +127,7 @@ func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
 	if j == nil {
 		return nil
 	}
-	pause(b.ctx, work)
+	kit.Pause(b.ctx, work)
 	var a jobAck
 	b.update(func(m *jobsModel) {
 		if j.cancelled && ctx.Err() == nil {

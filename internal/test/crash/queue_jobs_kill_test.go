@@ -48,7 +48,7 @@ func jobsKillWorkload(base *child, r *rand.Rand) error {
 		if string(d.Value) == "flaky" && d.Attempt == 1 {
 			return errors.New("flaky")
 		}
-		pause(ctx, time.Duration(d.Offset%3)*time.Millisecond)
+		kit.Pause(ctx, time.Duration(d.Offset%3)*time.Millisecond)
 		return nil
 	})
 

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -104,7 +105,7 @@ func (b *jobsBoot) enqueue() {
 	}
 	if tx := b.begin(b.txn); tx != nil {
 		_, _, err := b.sendBurst(tx)
-		pause(b.ctx, ticks(b.r, -5, 5))
+		kit.Pause(b.ctx, ticks(b.r, -5, 5))
 		b.endTxn(tx, err)
 	}
 }
@@ -125,7 +126,7 @@ func (b *jobsBoot) repeatUnread() {
 	b.repeating = true
 	b.enqueue()
 	b.repeating = false
-	pause(b.ctx, b.m.config.DedupWindow%time.Hour+ticks(b.r, -20, 50))
+	kit.Pause(b.ctx, b.m.config.DedupWindow%time.Hour+ticks(b.r, -20, 50))
 }
 
 // begin returns nil after a failure.

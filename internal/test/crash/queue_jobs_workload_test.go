@@ -256,7 +256,7 @@ func (b *jobsBoot) closeQueue() bool {
 // heal ends the fault, and waits until partitions and the store have recovered.
 func (b *jobsBoot) heal() {
 	b.fault.disable()
-	if pause(b.ctx, 10*queueTxnTimeout) && b.openProducers() {
+	if kit.Pause(b.ctx, 10*queueTxnTimeout) && b.openProducers() {
 		b.healed = true
 	}
 }
@@ -279,13 +279,13 @@ func (b *jobsBoot) finish() {
 			return
 		}
 		if b.deleteFinished {
-			pause(b.ctx, 2*time.Minute)
+			kit.Pause(b.ctx, 2*time.Minute)
 		}
 		if !b.audit() {
 			b.audit()
 		}
 		b.stepClock(1000 * time.Hour)
-		pause(b.ctx, 2*time.Second)
+		kit.Pause(b.ctx, 2*time.Second)
 	}
 	starts, err := b.eng.Admin().StartOffsets(b.ctx, queueParts[0])
 	b.succeeded("start offsets", err)

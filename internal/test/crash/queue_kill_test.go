@@ -185,7 +185,7 @@ func queueKillWorkload(base *child, r *rand.Rand) error {
 		case value == "failing", value == "flaky" && d.Attempt == 1:
 			return errors.New(value)
 		case value == "slow":
-			pause(ctx, 5*time.Millisecond)
+			kit.Pause(ctx, 5*time.Millisecond)
 		}
 		return nil
 	})

@@ -233,14 +233,14 @@ func (b *queueBoot) run(load bool) (idle bool) {
 	if load {
 		start(&clients, between(b.r, 0, 3), b.produce)
 		start(&clients, 1, b.operate)
-		pause(b.ctx, ticks(b.r, 1, 200))
+		kit.Pause(b.ctx, ticks(b.r, 1, 200))
 	}
 	if !load || chance(b.r, 0.4) {
 		faulty := b.fault.At > 0
 		b.fault.disable()
 		clients.Wait()
 		if faulty {
-			pause(b.ctx, 10*queueTxnTimeout) // failed partitions recover, and abandoned transactions end
+			kit.Pause(b.ctx, 10*queueTxnTimeout) // failed partitions recover, and abandoned transactions end
 		}
 		idle = b.check(true)
 	}

@@ -69,22 +69,16 @@ func TestReadOnlyMount(t *testing.T) {
 	dirs := viewDirs(t, m.Dir)
 	dirs["power cut"] = cut
 	torn := filepath.Join(m.Dir, "torn")
-	if err := os.CopyFS(torn, os.DirFS(dirs["killed"])); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.CopyFS(torn, os.DirFS(dirs["killed"])))
 	tearTails(t, torn)
 	dirs["torn"] = torn
 
-	if err := m.Remount(unix.MS_RDONLY); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Remount(unix.MS_RDONLY))
 	saw := map[string]view{}
 	for _, how := range slices.Sorted(maps.Keys(dirs)) {
 		t.Run(how, func(t *testing.T) { saw[how] = viewReadOnly(t, dirs[how]) })
 	}
-	if err := m.Remount(0); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Remount(0))
 	t.Run("full", func(t *testing.T) {
 		filler := filepath.Join(m.Dir, "filler")
 		fillUp(t, filler)
@@ -115,18 +109,14 @@ func TestReadOnlyUser(t *testing.T) {
 	}
 	home := fastTempDir(t)
 	dirs := viewDirs(t, home)
-	if err := os.Chmod(home, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, os.Chmod(home, 0o755))
 	runInChild(t, slices.Collect(maps.Values(dirs))...)
 }
 
 // asUnprivileged reads directories as an unprivileged user.
 func asUnprivileged(t *testing.T, dirs []string) {
 	const unprivileged = 65534
-	if err := errors.Join(syscall.Setgid(unprivileged), syscall.Setuid(unprivileged)); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, errors.Join(syscall.Setgid(unprivileged), syscall.Setuid(unprivileged)))
 	for _, dir := range dirs {
 		if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o644); !errors.Is(err, os.ErrPermission) {
 			t.Fatalf("a file in %s: %v", dir, err)
@@ -148,28 +138,18 @@ func cutForView(t *testing.T, m *Mount) string {
 	fillForViews(t, eng)
 	ctx := hangContext(t)
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for offset := int64(viewRecords); offset < viewRecords+8; offset++ {
 		for _, tp := range viewTPs() {
-			if _, err := p.ProduceSync(ctx, viewRecord(tp, offset)); err != nil {
-				t.Fatal(err)
-			}
+			kit.Must(p.ProduceSync(ctx, viewRecord(tp, offset)))(t)
 		}
 	}
-	if _, err := m.writeBack(r); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.Cut(CutAtOnce); err != nil {
-		t.Fatal(err)
-	}
+	kit.Must(m.writeBack(r))(t)
+	kit.Check(t, m.Cut(CutAtOnce))
 	if err := eng.Close(); err == nil {
 		t.Error("F4: closed without a disk")
 	}
-	if err := m.Reboot(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, m.Reboot())
 	return dir
 }
 
@@ -182,18 +162,13 @@ func tearTails(t *testing.T, dir string) {
 			t.Fatalf("%v: %v", tp, err)
 		}
 		last := logs[len(logs)-1]
-		text, err := os.ReadFile(last)
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := kit.Must(os.ReadFile(last))(t)
 		end := len(text)
 		for end > 0 && text[end-1] == 0 {
 			end--
 		}
 		copy(text[end:], text[:end/2+20])
-		if err := os.WriteFile(last, text, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, os.WriteFile(last, text, 0o644))
 	}
 }
 
@@ -201,18 +176,12 @@ func tearTails(t *testing.T, dir string) {
 func fillUp(t *testing.T, name string) {
 	t.Helper()
 	f, err := os.Create(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for chunk := make([]byte, 1<<20); len(chunk) > 0; {
 		if _, err := f.Write(chunk); err != nil {
-			if !errors.Is(err, unix.ENOSPC) {
-				t.Fatal(err)
-			}
+			kit.Is(t, err, unix.ENOSPC)
 			chunk = chunk[:len(chunk)/2]
 		}
 	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, f.Close())
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -88,9 +89,7 @@ func fillForViews(t *testing.T, eng *stream.Engine) {
 	if err == nil {
 		err = eng.Admin().DeleteTopic(ctx, "gone")
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 }
 
 // sendView appends the records of an offset range, a few at a time. Syncing the last one makes all durable.
@@ -98,9 +97,7 @@ func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, 
 	t.Helper()
 	ctx := hangContext(t)
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for offset := from; offset < to; offset++ {
 		r := viewRecord(tp, offset)
 		if offset == to-1 {
@@ -110,9 +107,7 @@ func sendView(t *testing.T, eng *stream.Engine, tp stream.TopicPartition, from, 
 			t.Fatalf("record %d of %v got %+v, %v", offset, tp, rc, err)
 		}
 	}
-	if err := p.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, p.Close(ctx))
 }
 
 // compactForViews compacts viewCompacted, once.
@@ -129,9 +124,7 @@ func compactForViews(t *testing.T, eng *stream.Engine, compacted chan struct{}) 
 	case <-ctx.Done():
 		t.Fatal("nothing is compacted")
 	}
-	if err := eng.Admin().AlterTopic(ctx, viewCompacted, nil, "cleanup.policy"); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Admin().AlterTopic(ctx, viewCompacted, nil, "cleanup.policy"))
 }
 
 // A notifyFS reports every rename and removal before it happens.
@@ -196,9 +189,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 	}
 	leave("killed", live)
 	compactForViews(t, eng, compacted)
-	if err := eng.Close(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, eng.Close())
 	leave("short", dirs["swapping"])
 	for how, ext := range map[string]string{
 		"written": ".cleaned", "swapping": ".swap", "swapped": ".swap", "short": ".swap",
@@ -212,9 +203,7 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 			if err == nil {
 				err = os.Truncate(left[0], 12+int64(binary.BigEndian.Uint32(text[8:])))
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			kit.Check(t, err)
 		}
 	}
 	return dirs
@@ -334,8 +323,6 @@ func describeTree(t *testing.T, dir string) string {
 		fmt.Fprintf(&b, "%x\n", sha256.Sum256(text))
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	return b.String()
 }

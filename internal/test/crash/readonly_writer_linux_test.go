@@ -43,18 +43,14 @@ func TestReadOnlyBesideAWriter(t *testing.T) {
 		return
 	}
 	d, err := time.ParseDuration(args[1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), d+hang)
 	defer cancel()
 	eng := openAt(t, args[0], stream.Options{MinFree: -1, CleanInterval: 5 * time.Millisecond, CleanRate: -1})
 	b := &sharedDir{t: t, dir: args[0], eng: eng}
 	for name, c := range besideTopics {
 		createTopic(t, eng, name, c)
-		if err := b.first(ctx, name); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, b.first(ctx, name))
 	}
 	start := kit.Seed(t)
 	b.until = time.Now().Add(d)

@@ -624,12 +624,7 @@ var recoveryScripts = []recoveryScript{
 		if err := errors.Join(s.open(0), s.append(0, 2, 300), s.wait(0), s.append(0, 4, 600)); err != nil {
 			return err
 		}
-		s.disk.Inject(func(op vfs.Op) error {
-			if op.Kind == vfs.OpSync {
-				return errors.New("bad sector")
-			}
-			return nil
-		})
+		s.disk.Inject(vfs.Failing(vfs.OpSync, "", errors.New("bad sector")))
 		err := s.wait(0)
 		s.disk.Inject(nil)
 		if err == nil {

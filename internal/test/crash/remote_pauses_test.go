@@ -159,10 +159,7 @@ func (r *relay) start(n int) {
 			r.mu.Lock()
 			term.confirmed = append(term.confirmed, note)
 			r.mu.Unlock()
-			select {
-			case <-time.After(relayLease / 20 << i):
-			case <-in.ctx.Done():
-			}
+			kit.Pause(in.ctx, relayLease/20<<i)
 		}
 	}()
 }

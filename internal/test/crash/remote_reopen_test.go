@@ -41,7 +41,7 @@ func TestRemoteReopensItsDirectory(t *testing.T) {
 		"store down": func(s *site, in *instance) *vfs.Sim {
 			in = change(s.startCutOff(in.close(), stream.Remote{}).opensWithin(5 * time.Second))
 			time.Sleep(time.Minute)
-			requireKind(s.t, "the error in the metrics", in.eng.Metrics().Remote.Err, memstore.ErrDown)
+			kit.ErrorOf(s.t, "the error in the metrics", in.eng.Metrics().Remote.Err, memstore.ErrDown)
 			in.view.SetDown(false)
 			kit.Check(s.t, in.waitRemote())
 			return in.close()
@@ -101,7 +101,7 @@ func TestRemoteOpenNeedsTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withSite(t, func(t *testing.T, s *site) {
 				in := start(s, s.firstWriter(stream.Remote{}))
-				requireKind(t, "Open", in.result(remoteLease), memstore.ErrDown)
+				kit.ErrorOf(t, "Open", in.result(remoteLease), memstore.ErrDown)
 			})
 		})
 	}
@@ -146,7 +146,7 @@ func TestRemoteFirstUploadInterrupted(t *testing.T) {
 		first.view.Inject(onCreates("increments/00000000000000000002", memstore.Fault{Err: memstore.ErrInjected}))
 		disk := first.open().kill()
 
-		requireKind(t, "R6: Open", s.instance(stream.Remote{Rank: 1}).start().result(takeoverTime), stream.ErrCorrupt)
+		kit.ErrorOf(t, "R6: Open", s.instance(stream.Remote{Rank: 1}).start().result(takeoverTime), stream.ErrCorrupt)
 		s.instanceOn(disk, stream.Remote{}).start().opensWithin(time.Second).close()
 		kit.Eq(t, "notes", s.storedNotes(), []int64{1})
 	})

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -74,7 +73,7 @@ type instance struct {
 	disk    *vfs.Sim
 	view    *memstore.View
 	options stream.Options
-	log     logText
+	log     kit.Log
 
 	ctx       context.Context // ends with the process
 	cancel    context.CancelFunc
@@ -82,24 +81,6 @@ type instance struct {
 	eng       *stream.Engine
 	err       error
 	takenOver chan bool
-}
-
-// logText collects the lines of a logger.
-type logText struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logText) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logText) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // instance prepares a process with an empty disk.
@@ -131,11 +112,7 @@ func (in *instance) start() *instance {
 // result waits until OpenContext has returned.
 func (in *instance) result(limit time.Duration) error {
 	in.t.Helper()
-	select {
-	case <-in.returned:
-	case <-time.After(limit):
-		in.t.Fatalf("Open has not returned after %v", limit)
-	}
+	kit.Receive(in.t, limit, "Open", in.returned)
 	return in.err
 }
 
@@ -169,12 +146,7 @@ func (in *instance) holdsLease() bool {
 // awaitTakeover returns the argument of Events.TakenOver.
 func (in *instance) awaitTakeover(limit time.Duration) (handedOver bool) {
 	in.t.Helper()
-	select {
-	case handedOver = <-in.takenOver:
-	case <-time.After(limit):
-		in.t.Fatalf("R4: the former writer is still open after %v", limit)
-	}
-	return handedOver
+	return kit.Receive(in.t, limit, "R4: the end of the former writer", in.takenOver)
 }
 
 // kill ends the process, and returns the disk that it leaves.
@@ -297,9 +269,4 @@ func encrypted(t *testing.T, store remote.Store, keys ...byte) remote.Store {
 }
 
 // refuseLinks is a rule for a disk without hard links.
-func refuseLinks(op vfs.Op) error {
-	if op.Kind == vfs.OpLink {
-		return errors.ErrUnsupported
-	}
-	return nil
-}
+var refuseLinks = vfs.Failing(vfs.OpLink, "", errors.ErrUnsupported)

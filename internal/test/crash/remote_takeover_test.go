@@ -49,13 +49,6 @@ func (in *instance) keepsWaiting(d time.Duration) {
 	}
 }
 
-func requireKind(t *testing.T, what string, err, kind error) {
-	t.Helper()
-	if !errors.Is(err, kind) {
-		t.Fatalf("%s: %v, want %v", what, err, kind)
-	}
-}
-
 // Each deploy of higher rank has all data within three seconds of its start, whenever that is. (R2, R5)
 func TestRemoteHandsOverByRank(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
@@ -71,7 +64,7 @@ func TestRemoteHandsOverByRank(t *testing.T) {
 			next.start().opensWithin(handoverTime)
 
 			kit.Eq(t, "handed over", writer.awaitTakeover(time.Second), true)
-			requireKind(t, "a write after the handover", writer.write(99), stream.ErrClosed)
+			kit.ErrorOf(t, "a write after the handover", writer.write(99), stream.ErrClosed)
 			kit.Eq(t, "R5: notes", next.notes(), want)
 			writer = next
 		}
@@ -164,16 +157,16 @@ func TestRemoteStandbyGivesUp(t *testing.T) {
 			in.options.LockTimeout = d
 			return in
 		}
-		requireKind(t, "no LockTimeout", withTimeout(0).start().result(remoteLease/2), stream.ErrLocked)
-		requireKind(t, "LockTimeout", withTimeout(remoteLease+time.Second).standBy().result(2*time.Second), stream.ErrLocked)
+		kit.ErrorOf(t, "no LockTimeout", withTimeout(0).start().result(remoteLease/2), stream.ErrLocked)
+		kit.ErrorOf(t, "LockTimeout", withTimeout(remoteLease+time.Second).standBy().result(2*time.Second), stream.ErrLocked)
 
 		cancelled := withTimeout(standByForever).standBy()
 		cancelled.cancel()
-		requireKind(t, "cancelled", cancelled.result(time.Millisecond), context.Canceled)
+		kit.ErrorOf(t, "cancelled", cancelled.result(time.Millisecond), context.Canceled)
 
 		cutOff := withTimeout(2 * remoteLease).standBy()
 		cutOff.view.SetDown(true)
-		requireKind(t, "cut off", cutOff.result(2*remoteLease), memstore.ErrDown)
+		kit.ErrorOf(t, "cut off", cutOff.result(2*remoteLease), memstore.ErrDown)
 		kit.Eq(t, "lines about the outage", strings.Count(cutOff.log.String(), "cannot use the remote store"), 1)
 
 		kit.Check(t, writer.confirm(2))
@@ -279,7 +272,7 @@ func TestRemoteWriterCutOff(t *testing.T) {
 			kit.Check(t, errors.Join(writer.write(10+round), successor.confirm(20+round)))
 
 			writer.view.SetDown(false)
-			requireKind(t, "R5: WaitRemote", writer.waitRemote(), stream.ErrClosed)
+			kit.ErrorOf(t, "R5: WaitRemote", writer.waitRemote(), stream.ErrClosed)
 			kit.Eq(t, "handed over", writer.awaitTakeover(time.Second), false)
 			successor.close()
 
@@ -372,7 +365,7 @@ func TestRemoteWriterWithAStuckDisk(t *testing.T) {
 			disk.nextStall.Store(int64(3 * remoteLease))
 			go writer.write(2)
 			time.Sleep(remoteLease + takeoverTime)
-			requireKind(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrStorage)
+			kit.ErrorOf(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrStorage)
 			kit.Eq(t, "the standby has taken over", standby.hasOpened(), isSync)
 			time.Sleep(remoteLease)
 			kit.Check(t, writer.eng.Metrics().Remote.Err)
@@ -404,7 +397,7 @@ func TestRemoteStandbyFailsAfterItsClaim(t *testing.T) {
 			}
 		})
 		writer.close()
-		requireKind(t, "Open", standby.result(handoverTime), syscall.EIO)
+		kit.ErrorOf(t, "Open", standby.result(handoverTime), syscall.EIO)
 		next := s.instanceOn(standby.disk.Crash(), stream.Remote{Sync: true}).start()
 		kit.Eq(t, "R5: notes", next.opensWithin(takeoverTime).notes(), []int64{1})
 	})

@@ -143,7 +143,7 @@ func TestRemoteDropsACaptureOfFailedMetadata(t *testing.T) {
 			_ = writer.eng.Admin().CreateTopic(t.Context(), "other", stream.TopicConfig{}) // it makes the store fail
 			if isLasting {
 				time.Sleep(2 * time.Second)
-				requireKind(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrMetaFailed)
+				kit.ErrorOf(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrMetaFailed)
 			}
 			writer.disk.Inject(nil)
 			s.requireCopy(writer)
@@ -229,7 +229,7 @@ func TestRemoteStopsAtDamage(t *testing.T) {
 		kit.Check(t, errors.Join(writer.write(2), writer.write(3)))
 		kit.Check(t, writer.disk.FlipBit(path.Join(engineDir, datadir.Topics, "notes-0/00000000000000000000.log"), 500))
 		time.Sleep(5 * time.Second)
-		requireKind(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrCorrupt)
+		kit.ErrorOf(t, "the error in the metrics", writer.eng.Metrics().Remote.Err, stream.ErrCorrupt)
 		kit.Eq(t, "R1: notes", s.storedNotes(), []int64{1})
 
 		kit.Check(t, writer.eng.SkipCorrupt(t.Context(), stream.TopicPartition{Topic: "notes"}, 1, 2))
@@ -289,13 +289,8 @@ func TestRemoteStoreThatNeverReturns(t *testing.T) {
 
 		closed := make(chan error, 1)
 		go func() { closed <- writer.eng.Close() }()
-		select {
-		case err := <-closed:
-			requireKind(t, "Close", err, stream.ErrTimeout)
-		case <-time.After(time.Minute):
-			t.Fatal("F1: Close hangs")
-		}
+		kit.Is(t, kit.Receive(t, time.Minute, "F1: Close", closed), stream.ErrTimeout)
 		standby.cancel()
-		requireKind(t, "OpenContext", standby.result(2*time.Second), standby.ctx.Err())
+		kit.ErrorOf(t, "OpenContext", standby.result(2*time.Second), standby.ctx.Err())
 	})
 }

@@ -34,10 +34,7 @@ func TestSoak(t *testing.T) {
 	for _, fs := range []FileSystem{Tmpfs(64 << 20), FileSystems()[0]} {
 		t.Run(fs.Type, func(t *testing.T) {
 			if args := childArgs(); args != nil {
-				seed, err := strconv.ParseUint(args[1], 10, 64)
-				if err != nil {
-					t.Fatal(err)
-				}
+				seed := kit.Must(strconv.ParseUint(args[1], 10, 64))(t)
 				soakAt(t, args[0], random(seed, 31))
 				return
 			}
@@ -61,13 +58,9 @@ func soakChild(t *testing.T, dir string, seed uint64) {
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	cmd.Stderr = cmd.Stdout
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, cmd.Start())
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		t.Log(lines.Text())
 	}

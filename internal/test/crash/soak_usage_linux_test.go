@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,9 +27,7 @@ func (s *soaker) check(ctx context.Context) {
 		if err != nil {
 			s.t.Fatalf("A1: %v: %v", tp, err)
 		}
-		if err := s.book.checkPartition(tp, got, end); err != nil {
-			s.t.Fatal(err)
-		}
+		kit.Check(s.t, s.book.checkPartition(tp, got, end))
 	}
 }
 
@@ -138,17 +137,9 @@ type soakUsage struct {
 	rows             int
 }
 
-func heapNow() int64 {
-	runtime.GC()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc) >> 10
-}
-
 // open measures the process while the engine is open and idle.
 func (f *soakUsage) open(s *soaker) {
-	f.now = soakRow{heapNow(), procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))),
+	f.now = soakRow{kit.LiveHeap() >> 10, procStatus(s.t, "RssAnon"), procStatus(s.t, "VmRSS"), int64(len(openFiles(s.t, ""))),
 		int64(len(mappings(s.t, ""))),
 		int64(runtime.NumGoroutine()), diskUse(s.t, s.dir)}
 }
@@ -162,7 +153,7 @@ func (f *soakUsage) closed(s *soaker) {
 	if left := mappings(s.t, s.dir); len(left) > 0 {
 		s.t.Errorf("B1: the engine is closed, and these files are mapped: %v", left)
 	}
-	f.now[len(f.now)-1] = heapNow()
+	f.now[len(f.now)-1] = kit.LiveHeap() >> 10
 	if f.rows == 0 {
 		f.first, f.max, f.begin = f.now, f.now, time.Now()
 	}
@@ -194,24 +185,15 @@ func (r soakRow) String() string {
 
 // procStatus is a line of /proc/self/status, in KiB.
 func procStatus(t *testing.T, key string) int64 {
-	b, err := os.ReadFile("/proc/self/status")
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := kit.Must(os.ReadFile("/proc/self/status"))(t)
 	_, rest, _ := strings.Cut(string(b), key+":")
-	n, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
+	return kit.Must(strconv.ParseInt(strings.Fields(rest)[0], 10, 64))(t)
 }
 
 // openFiles are the files that this process has open at or below dir; "": all.
 func openFiles(t *testing.T, dir string) (names []string) {
 	fds, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, fd := range fds {
 		name, err := os.Readlink(filepath.Join("/proc/self/fd", fd.Name()))
 		if err == nil && strings.HasPrefix(name, dir) {
@@ -223,10 +205,7 @@ func openFiles(t *testing.T, dir string) (names []string) {
 
 // mappings are the lines of /proc/self/maps with files at or below dir; "": all.
 func mappings(t *testing.T, dir string) (lines []string) {
-	b, err := os.ReadFile("/proc/self/maps")
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := kit.Must(os.ReadFile("/proc/self/maps"))(t)
 	for line := range strings.Lines(string(b)) {
 		if strings.Contains(line, dir) {
 			lines = append(lines, line)

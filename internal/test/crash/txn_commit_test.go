@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -19,26 +20,17 @@ import (
 func TestOrderOfACommit(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
+	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour}))(t)
 	defer eng.Close()
 	internals.Broker(eng).Injection.SuspendJournal(true)
 	for name, n := range map[string]int{"a": 2, "b": 1} {
-		if err := eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: n}); err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Partitions: n}))
 	}
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "id", Partitioner: stream.ManualPartitioner()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, before := range []string{"", "the markers of the one before and "} {
 		tx, err := p.Begin(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		for _, tp := range txnParts {
 			if _, err := tx.ProduceSync(ctx, &stream.Record{
 				Topic: tp.Topic, Partition: tp.Partition, Value: []byte("v"),
@@ -57,9 +49,7 @@ func TestOrderOfACommit(t *testing.T) {
 		})
 		err = tx.Commit(ctx)
 		disk.OnOp(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 		mu.Lock()
 		got := slices.Clone(steps)
 		mu.Unlock()

@@ -472,9 +472,7 @@ func lostMarker(t *testing.T, first, second bool) {
 	ctx := t.Context()
 	check := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		kit.Check(t, err)
 	}
 	disk := vfs.NewSim(1)
 	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})

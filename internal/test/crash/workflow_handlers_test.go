@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -37,7 +38,7 @@ func (b *workflowBoot) dawdle(ctx context.Context) error {
 		delay = ticks(b.ackRand, 0, 2)
 		fails = !b.finishing && chance(b.ackRand, 0.1)
 	})
-	if !pause(ctx, delay) || fails {
+	if !kit.Pause(ctx, delay) || fails {
 		return errWorkflowFails
 	}
 	return nil
@@ -230,6 +231,6 @@ func (b *workflowBoot) runDocument(ctx context.Context, d *stream.Delivery, name
 		doc.ran = max(doc.ran, version)
 	})
 	defer b.update(func(m *workflowModel) { m.documents[d.ID].running-- })
-	pause(ctx, 3*queueTick)
+	kit.Pause(ctx, 3*queueTick)
 	return b.dawdle(ctx)
 }

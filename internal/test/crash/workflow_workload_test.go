@@ -117,11 +117,11 @@ func (b *workflowBoot) run(load bool) {
 		return
 	}
 
-	for n := between(b.r, 5, 40); n > 0 && pause(b.ctx, ticks(b.r, 0, 3)); n-- {
+	for n := between(b.r, 5, 40); n > 0 && kit.Pause(b.ctx, ticks(b.r, 0, 3)); n-- {
 		b.act()
 		if b.fault.hit() && chance(b.r, 0.2) {
 			b.fault.disable()
-			pause(b.ctx, 10*queueTxnTimeout)
+			kit.Pause(b.ctx, 10*queueTxnTimeout)
 		}
 	}
 	if b.ctx.Err() == nil && chance(b.r, 0.3) {

@@ -3,7 +3,6 @@
 package fleet
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"log"
@@ -118,23 +117,13 @@ func (f *fleet) noteKeeper(p *process) {
 	f.terms.Add(1)
 }
 
-func (f *fleet) await(what string, isReached func() bool) {
-	ctx, cancel := context.WithTimeout(f.Context(), hangTime)
-	defer cancel()
-	for !isReached() {
-		if !pause(ctx, retryPause) {
-			f.Fatalf("%s has not come within %v", what, hangTime)
-		}
-	}
-}
-
 // awaitWork waits until all instances are ready, and then for a few hundred jobs.
 func (f *fleet) awaitWork() {
 	for _, p := range f.instances {
 		p.awaitReady()
 	}
 	goal := f.count(accepted) + 100 + f.random.IntN(400)
-	f.await("further work", func() bool { return f.count(accepted) >= goal })
+	kit.Await(f, hangTime, "further work", func() bool { return f.count(accepted) >= goal })
 }
 
 func (f *fleet) startServer() {
@@ -172,11 +161,11 @@ func (f *fleet) drain() *history {
 	f.loadEnded = time.Now()
 	for _, p := range f.instances {
 		p.signal(syscall.SIGUSR1)
-		f.await("the end of the load", p.hasNoLoad.Load)
+		kit.Await(f, hangTime, "the end of the load", p.hasNoLoad.Load)
 	}
 	client := kit.Must(f.template.connect(f.Context()))(f)
 	defer client.Close()
-	f.await("the end of the last job", func() bool {
+	kit.Await(f, hangTime, "the end of the last job", func() bool {
 		for range stream.JobsOf(client, queueName).List(f.Context(), stream.JobFilter{}) {
 			return false
 		}

@@ -90,11 +90,11 @@ func (p *process) note(kind eventKind) {
 	p.fleet.record(event{Kind: kind, Time: time.Now(), Process: p.Name})
 }
 
-func (p *process) awaitReady() { p.fleet.await("the start of "+p.Name, p.isReady.Load) }
+func (p *process) awaitReady() { kit.Await(p.fleet, hangTime, "the start of "+p.Name, p.isReady.Load) }
 
 func (p *process) stop() {
 	p.signal(syscall.SIGTERM)
-	p.fleet.await("the end of "+p.Name, p.hasExited.Load)
+	kit.Await(p.fleet, hangTime, "the end of "+p.Name, p.hasExited.Load)
 	if err := p.wait(); err != nil {
 		p.fleet.Errorf("%s has not stopped cleanly: %v", p.Name, err)
 	}
@@ -109,7 +109,7 @@ func (p *process) kill() {
 func (p *process) freeze(d time.Duration) {
 	p.note(frozen)
 	p.signal(syscall.SIGSTOP)
-	pause(p.fleet.Context(), d)
+	kit.Pause(p.fleet.Context(), d)
 	p.signal(syscall.SIGCONT)
 	p.note(thawed)
 }

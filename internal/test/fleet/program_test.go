@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/wire"
@@ -85,19 +86,10 @@ func report(e event) {
 	}
 }
 
-// pause reports whether d has passed before the end of ctx.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
 // persist reports whether step has succeeded before the end of ctx.
 func persist(ctx context.Context, what string, step func() error) bool {
 	for err := step(); err != nil; err = step() {
-		if !pause(ctx, retryPause) {
+		if !kit.Pause(ctx, retryPause) {
 			return false
 		}
 		slog.Warn("repeating "+what, "error", err)
@@ -189,7 +181,7 @@ func (in *instance) open(ctx context.Context) (err error) {
 func (in *instance) enqueueJobs(ctx context.Context, caller int) {
 	random := rand.New(rand.NewPCG(in.Seed, uint64(caller)))
 	var sent []job
-	for pause(ctx, callerPause) {
+	for kit.Pause(ctx, callerPause) {
 		j := in.newJob(random, fmt.Sprintf("%s-%d-%d", in.Name, caller, len(sent)))
 		if len(sent) > 0 && random.IntN(10) == 0 {
 			j = sent[random.IntN(len(sent))]
@@ -240,7 +232,7 @@ func (in *instance) handle(ctx context.Context, d *stream.Delivery) error {
 	in.attempts.Store(place{d.Partition, d.Offset}, name)
 	report(event{Kind: started, Attempt: name, Job: j})
 	switch {
-	case !pause(ctx, j.Work):
+	case !kit.Pause(ctx, j.Work):
 		report(event{Kind: interrupted, Attempt: name})
 		return ctx.Err()
 	case j.FailsOnce && d.Attempt == 1:

@@ -1,14 +1,16 @@
 package kit
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 )
 
 // Check ends the test if err is not nil.
 func Check(t testing.TB, err error) {
-	t.Helper()
 	if err != nil {
+		t.Helper()
 		t.Fatal(err)
 	}
 }
@@ -19,6 +21,42 @@ func Must[T any](v T, err error) func(t testing.TB) T {
 		t.Helper()
 		Check(t, err)
 		return v
+	}
+}
+
+// Is ends the test unless err matches each of the kinds, by [errors.Is]. Only nil matches the kind nil.
+func Is(t testing.TB, err, kind error, more ...error) {
+	t.Helper()
+	for _, want := range append([]error{kind}, more...) {
+		if !errors.Is(err, want) {
+			t.Fatalf("got the error %v, want %v", err, want)
+		}
+	}
+}
+
+// ErrorOf is like [Is], and its failure says what has returned the error.
+func ErrorOf(t testing.TB, what string, err, kind error) {
+	t.Helper()
+	if !errors.Is(err, kind) {
+		t.Fatalf("%s: got the error %v, want %v", what, err, kind)
+	}
+}
+
+// Says ends the test unless err matches kind, and its message contains text.
+func Says(t testing.TB, err, kind error, text string) {
+	t.Helper()
+	if err == nil || !errors.Is(err, kind) || !strings.Contains(err.Error(), text) {
+		t.Fatalf("got the error %v, want %v with %q", err, kind, text)
+	}
+}
+
+// Contains ends the test unless text contains each of the parts.
+func Contains(t testing.TB, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Fatalf("%q is missing from:\n%s", part, text)
+		}
 	}
 }
 

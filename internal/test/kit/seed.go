@@ -33,3 +33,19 @@ func Rand(t testing.TB) *rand.Rand {
 	t.Helper()
 	return rand.New(rand.NewPCG(Seed(t), 0))
 }
+
+// EachSeed calls fn with the generators of so many seeds, from -seed or 1 on, and logs the seed of a failure.
+func EachSeed(t *testing.T, seeds int, fn func(t *testing.T, r *rand.Rand)) {
+	s := SeedOr(1)
+	defer func() {
+		if t.Failed() {
+			t.Logf("seed %d: repeat with -seed %d -scale 0", s, s)
+		}
+	}()
+	for end := s + uint64(seeds); s < end; s++ {
+		fn(t, rand.New(rand.NewPCG(s, 0)))
+		if t.Failed() {
+			return
+		}
+	}
+}

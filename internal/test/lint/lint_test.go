@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // The tree as it stands keeps to the layers and the rules.
@@ -15,10 +17,7 @@ func TestTree(t *testing.T) {
 	sources := readTree(t)
 	acceptsLong := map[string]bool{"internal/test/kit": true} // by package with tests
 	for name, src := range sources {
-		findings, err := check(name, src)
-		if err != nil {
-			t.Fatal(err)
-		}
+		findings := kit.Must(check(name, src))(t)
 		for _, f := range findings {
 			t.Error(f)
 		}
@@ -65,9 +64,7 @@ func readTree(t *testing.T) map[string]string {
 		sources[rel] = string(src)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	for _, name := range []string{"internal/test/lint/doc.go", "internal/wheel/wheel.go"} {
 		if sources[name] == "" {
 			t.Errorf("%s was not read", name)

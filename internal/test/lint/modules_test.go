@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // checkInstalledModules finds imports of internal packages in the modules below stream, which users install. The go
@@ -28,22 +30,14 @@ func checkInstalledModules(t *testing.T, root fs.FS) (modules int, findings []st
 			return err
 		})
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kit.Check(t, err)
 	return modules, findings
 }
 
 // uncoveredImports reports the packages of the engine that a file imports, and that the promises to users do not cover.
 func uncoveredImports(t *testing.T, root fs.FS, name string) (findings []string) {
-	src, err := fs.ReadFile(root, name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f, err := parser.ParseFile(token.NewFileSet(), name, src, parser.ImportsOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
+	src := kit.Must(fs.ReadFile(root, name))(t)
+	f := kit.Must(parser.ParseFile(token.NewFileSet(), name, src, parser.ImportsOnly))(t)
 	for _, spec := range f.Imports {
 		imported, _ := strconv.Unquote(spec.Path.Value)
 		if pkg, ours := strings.CutPrefix(imported, module+"/"); ours && !within(pkg, "stream") {

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // A pkg is a package whose own names are resolved. Imports are not loaded: the rules need only their paths.
@@ -33,10 +35,7 @@ func checkPackages(t *testing.T, sources map[string]string) (findings []string) 
 func loadPackages(t *testing.T, sources map[string]string) (packages []*pkg) {
 	fset, files := token.NewFileSet(), map[string][]*ast.File{}
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
-		f, err := parser.ParseFile(fset, name, sources[name], parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		f := kit.Must(parser.ParseFile(fset, name, sources[name], parser.SkipObjectResolution))(t)
 		id := path.Join(path.Dir(name), f.Name.Name)
 		files[id] = append(files[id], f)
 	}
@@ -104,7 +103,8 @@ func (p *pkg) usesOfTests() map[*ast.Ident]map[string]bool {
 func (p *pkg) checkSleeps() (findings []string) {
 	for test, used := range p.usesOfTests() {
 		tortures := used["streamtest.Torture"] || used["streamtest.TortureReport"]
-		if used["time.Sleep"] && !used["synctest.Test"] && !used["streamtest.Run"] && !tortures {
+		sleeps := used["time.Sleep"] || used["kit.Advance"]
+		if sleeps && !used["synctest.Test"] && !used["streamtest.Run"] && !tortures {
 			findings = append(findings, fmt.Sprintf("%v: %s sleeps: wait for the event, or use virtual time",
 				p.fset.Position(test.Pos()), test.Name))
 		}

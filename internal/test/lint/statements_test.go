@@ -5,6 +5,8 @@ import (
 	"go/types"
 	"strings"
 	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // checkHeaders refuses a statement in the header of an if or a switch unless it sets something that is then tested. A
@@ -84,10 +86,7 @@ func TestHeaderRule(t *testing.T) {
 		"if v := f(); ok {":                 true,
 		"switch f(); kind {":                true,
 	} {
-		findings, err := check("log/a.go", "package log\nfunc _() {\n"+header+"\n}\n}")
-		if err != nil {
-			t.Fatal(err)
-		}
+		findings := kit.Must(check("log/a.go", "package log\nfunc _() {\n"+header+"\n}\n}"))(t)
 		if got := strings.Contains(strings.Join(findings, ""), "side effect"); got != refused {
 			t.Errorf("%s: refused is %v, want %v", header, got, refused)
 		}
@@ -100,10 +99,7 @@ func TestAssignmentRule(t *testing.T) {
 		"a, b, c := f()":     false,
 		"a, b, c := 1, 2, 3": true,
 	} {
-		findings, err := check("log/a.go", "package log\nfunc _() {\n"+statement+"\n}")
-		if err != nil {
-			t.Fatal(err)
-		}
+		findings := kit.Must(check("log/a.go", "package log\nfunc _() {\n"+statement+"\n}"))(t)
 		if got := len(findings) > 0; got != refused {
 			t.Errorf("%s: refused is %v, want %v", statement, got, refused)
 		}

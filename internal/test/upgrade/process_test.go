@@ -205,7 +205,7 @@ func (p *process) list(id string) []Job {
 // awaitJob waits until the last job of an id is as wanted.
 func (p *process) awaitJob(id string, isWanted func(Job) bool) {
 	p.site.Helper()
-	p.site.await("the next state of "+id, func() bool {
+	kit.Await(p.site, hangTime, "the next state of "+id, func() bool {
 		jobs := p.list(id)
 		return len(jobs) > 0 && isWanted(jobs[len(jobs)-1])
 	})

@@ -20,8 +20,7 @@ import (
 )
 
 const (
-	hangTime     = 2 * time.Minute
-	pollInterval = 50 * time.Millisecond
+	hangTime = 2 * time.Minute
 )
 
 // site is one queue with an instance of each version, on a server or on Kafka.
@@ -72,15 +71,6 @@ func newSite(t *testing.T, p programs, kafka []string) *site {
 	return s
 }
 
-func (s *site) await(what string, isReached func() bool) {
-	s.Helper()
-	for end := time.Now().Add(hangTime); !isReached(); <-time.After(pollInterval) {
-		if time.Now().After(end) {
-			s.Fatalf("%s has not come within %v", what, hangTime)
-		}
-	}
-}
-
 // passTo gives the queue a keeper of that version, without a kill. Afterwards both instances are running.
 func (s *site) passTo(v version) {
 	s.Helper()
@@ -91,7 +81,7 @@ func (s *site) passTo(v version) {
 	} else {
 		s.startInstance(v)
 		s.stopInstance(v.other())
-		s.await("the election", s.instances[v].isKeeper.Load)
+		kit.Await(s, hangTime, "the election", s.instances[v].isKeeper.Load)
 	}
 	s.keeper = v
 	s.startInstance(v)
@@ -145,7 +135,7 @@ func (s *site) work(workers ...version) {
 // end checks that no job is left and that the keeper is still the chosen one, and stops all processes.
 func (s *site) end() {
 	s.Helper()
-	s.await("the end of all jobs", func() bool { return len(s.instances[s.keeper].list("")) == 0 })
+	kit.Await(s, hangTime, "the end of all jobs", func() bool { return len(s.instances[s.keeper].list("")) == 0 })
 	s.wantKeeper()
 	s.stopInstance(s.keeper.other())
 	s.stopInstance(s.keeper)

@@ -129,7 +129,7 @@ func releaseReadsAnnouncement(s *site) {
 	s.instances[released].signal(id, "go")
 	s.passTo(checkout)
 	s.work(checkout)
-	s.await("the last step", func() bool {
+	kit.Await(s, hangTime, "the last step", func() bool {
 		return slices.ContainsFunc(s.effects(), func(e Effect) bool { return e.Step == "charge" })
 	})
 	s.instances[checkout].wantResult(first, "<b>second</b> signalled")

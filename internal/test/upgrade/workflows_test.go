@@ -109,7 +109,7 @@ func pollStory(p *process, id string, want tally) func(*process) {
 	p.awaitJob(id, awaitsSignal)
 	return func(p *process) {
 		p.signal(id, "go")
-		p.site.await("the last round of "+id, func() bool { return call[string](p, "ResultOf", id) == "iii" })
+		kit.Await(p.site, hangTime, "the last round of "+id, func() bool { return call[string](p, "ResultOf", id) == "iii" })
 		p.wantResult(first, "i")
 	}
 }

@@ -31,15 +31,8 @@ func (p *pair) failSwitchAt(call string) {
 		return nil
 	}
 	_, err := p.move(fullSwitch)
-	p.requireError(err, errInjected, "")
+	kit.Says(p, err, errInjected, "")
 	p.dst.hook = func(string) error { return nil }
-}
-
-func (p *pair) requireError(err, want error, text string) {
-	p.Helper()
-	if !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
-		p.Fatalf("got %v, want %v with %q", err, want, text)
-	}
 }
 
 // movedJobs describes the target's unfinished jobs.
@@ -114,7 +107,7 @@ func TestFullQueueRefusals(t *testing.T) {
 				o := fullSwitch
 				c.arrange(p, &o)
 				_, err := p.move(o)
-				p.requireError(err, c.want, c.text)
+				kit.Says(p, err, c.want, c.text)
 				for _, topic := range kit.Must(p.dst.Admin().Topics(p.ctx))(p) {
 					kit.Eq(p, "retention", topic.Config["retention.ms"], "-1")
 				}
@@ -227,7 +220,7 @@ func TestFullQueueFindsACancelledJobInWork(t *testing.T) {
 		kit.Must(p.src.Jobs("q").Cancel(p.ctx, stream.JobFilter{ID: "a"}))(p)
 		p.finishFull()
 		_, err := p.dst.Jobs("q").WaitFor(p.ctx, ticket)
-		p.requireError(err, stream.ErrJobCancelled, "offset 0")
+		kit.Says(p, err, stream.ErrJobCancelled, "offset 0")
 	})
 }
 
@@ -244,7 +237,7 @@ func TestFullQueueEndsAJobWithoutARecord(t *testing.T) {
 			child := stream.Record{Topic: "t", Key: []byte("k"), Headers: []stream.Header{stream.Child("c")}}
 			return errors.Join(d.Save(ctx, "children", nil, child), stream.Suspend(time.Now().Add(time.Hour)))
 		})
-		p.requireError(errors.Join(err, q.Close(p.ctx)), context.Canceled, "")
+		kit.Says(p, errors.Join(err, q.Close(p.ctx)), context.Canceled, "")
 		p.enqueue()
 		p.takeRemotely()
 		p.deleteBefore(p.src, 1)
@@ -261,7 +254,7 @@ func TestFullQueueMovesALateDeadLetter(t *testing.T) {
 		q := p.queueWith(stream.QueueConfig{DeadLetter: "dead"})
 		kit.Check(p, p.src.Admin().DeleteTopic(p.ctx, "dead"))
 		p.enqueue()
-		p.requireError(q.Reject(p.ctx, errInjected, kit.Must(q.Receive(p.ctx, 1))(p)...), stream.ErrUnknownTopic, "")
+		kit.Says(p, q.Reject(p.ctx, errInjected, kit.Must(q.Receive(p.ctx, 1))(p)...), stream.ErrUnknownTopic, "")
 		kit.Eq(p, "notes", kit.Must(p.move(Options{FullQueues: true}))(p).Notes,
 			[]string{"queue q: its dead-letter topic dead does not move with it, and has to exist on the cluster"})
 		kit.Check(p, q.Close(p.ctx))

@@ -41,9 +41,7 @@ func TestConsumeFollowsChanges(t *testing.T) {
 			}
 			return nil
 		})
-		if !errors.Is(err, stream.ErrUnknownTopic) {
-			t.Fatal(err)
-		}
+		kit.Is(t, err, stream.ErrUnknownTopic)
 		want := noteList{"t-0: offsets 1000 to 1899 were removed before they were read"}
 		kit.Eq(t, "notes", *target.observer.(*noteList), want)
 	})
@@ -136,8 +134,7 @@ func TestConsumeFollowsBesideAProgram(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				kit.Check(t, program.Admin().AddPartitions(t.Context(), "t", 6))
 				produceTo(t, program, Record{Partition: 5})
-				partitions, err := wait()
-				kit.Check(t, err)
+				partitions := kit.Must(wait())(t)
 				kit.Eq(t, "the partitions of the records", partitions, c.want)
 			})
 		})
@@ -168,9 +165,7 @@ func TestConsumeFollowsTopicsBesideAProgram(t *testing.T) {
 		produceTo(t, program, Record{Partition: 1})
 		partitions, err := wait()
 		kit.Eq(t, "the partitions of the records", partitions, "0")
-		if !errors.Is(err, stream.ErrUnknownTopic) {
-			t.Fatalf("after the topic was replaced: %v", err)
-		}
+		kit.ErrorOf(t, "after the topic was replaced", err, stream.ErrUnknownTopic)
 	})
 }
 

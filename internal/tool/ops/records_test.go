@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
@@ -32,8 +31,7 @@ func TestShiftAgreesWithConsumer(t *testing.T) {
 				kit.Check(t, tx.Commit(ctx))
 			}
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		kit.Advance(time.Minute)
 		for _, committed := range []bool{false, true} {
 			var offsets []int64
 			req := ConsumeRequest{Topic: "t", Committed: committed}

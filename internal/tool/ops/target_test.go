@@ -1,10 +1,8 @@
 package ops
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -36,7 +34,5 @@ func TestOpenPointsToRepair(t *testing.T) {
 	kit.Check(t, kit.Must(stream.Open(dir, nil))(t).Close())
 	kit.Check(t, os.RemoveAll(filepath.Join(dir, "meta")))
 	_, err := Open(t.Context(), dir, ReadLogs, Options{})
-	if !errors.Is(err, stream.ErrCorrupt) || !strings.Contains(err.Error(), "runnel repair") {
-		t.Fatal(err)
-	}
+	kit.Says(t, err, stream.ErrCorrupt, "runnel repair")
 }

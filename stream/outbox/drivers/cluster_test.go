@@ -88,13 +88,13 @@ func clusterScenario(w *world) {
 	kit.Eq(w.t, "rows with an id", w.count("error LIKE '%runnel.id%'"), 1)
 
 	streamtest.CreateTopic(w.t, w.client, "late", 1)
-	await(w.t, "the row of the new topic", func() bool { return w.count("session IS NULL") == 1 })
+	kit.Await(w.t, hang, "the row of the new topic", func() bool { return w.count("session IS NULL") == 1 })
 	streamtest.RequireValues(w.t, streamtest.ReadAll(w.t, w.client, "late"), "waited")
 
 	old := w.relay
 	defer old.stop()
 	w.start()
-	await(w.t, "the end of the old relay", func() bool {
+	kit.Await(w.t, hang, "the end of the old relay", func() bool {
 		w.addRecords(stream.Record{Topic: "probes"})
 		old.Notify()
 		return old.ended() || w.relay.ended()

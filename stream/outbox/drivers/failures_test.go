@@ -134,7 +134,7 @@ func TestLargeRows(t *testing.T) {
 		values = append(values, numbered("small", 100)...)
 		w.add(values...)
 		w.start()
-		await(w.t, "the pending rows", func() bool { return w.count(pending) == 0 })
+		kit.Await(w.t, hang, "the pending rows", func() bool { return w.count(pending) == 0 })
 		w.want(values...)
 		kit.Eq(w.t, "rows in the first list", w.count("list = 1"), 9)
 		kit.Eq(w.t, "rows in the second list", w.count("list = 2"), 18)

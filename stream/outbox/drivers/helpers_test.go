@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,7 +42,7 @@ type world struct {
 	database
 	db     *sql.DB // its statements pass through hook
 	config outbox.Config
-	log    logBuffer
+	log    kit.Log
 	eng    *stream.Engine
 	client stream.Client // if not nil, the relay uses it in place of eng
 
@@ -174,24 +173,11 @@ func (w *world) stop() {
 // awaitEnd waits for the relay to return an error of this kind.
 func (w *world) awaitEnd(kind error) {
 	w.t.Helper()
-	await(w.t, "the end of the relay", w.relay.ended)
+	kit.Await(w.t, hang, "the end of the relay", w.relay.ended)
 	if !errors.Is(w.relay.err, kind) {
 		w.t.Errorf("the relay returned %v, want %v", w.relay.err, kind)
 	}
 	w.relay = nil
-}
-
-func await(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(hang)
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("hang: waiting for %s", what)
-		}
-		<-ticker.C
-	}
 }
 
 // awaitNone waits until no row matches a condition, or the relay has ended. Each step of the lowest id starts a new
@@ -204,7 +190,7 @@ func (w *world) awaitNone(condition string) {
 		return id
 	}
 	for id := lowest(); id != 0 && !w.relay.ended(); id = lowest() {
-		await(w.t, "the rows with "+condition, func() bool { return w.relay.ended() || lowest() != id })
+		kit.Await(w.t, hang, "the rows with "+condition, func() bool { return w.relay.ended() || lowest() != id })
 	}
 }
 
@@ -316,27 +302,9 @@ func (w *world) handleAll() (values []string) {
 	return values
 }
 
-type logBuffer struct {
-	mu   sync.Mutex
-	text []byte
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.text = append(b.text, p...)
-	return len(p), nil
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return string(b.text)
-}
-
 func (w *world) wantLogged(text string) {
 	w.t.Helper()
-	await(w.t, "the log to say "+text, func() bool { return strings.Contains(w.log.String(), text) })
+	kit.Await(w.t, hang, "the log to say "+text, func() bool { return strings.Contains(w.log.String(), text) })
 }
 
 // column returns the sorted column value of one of the application's tables.

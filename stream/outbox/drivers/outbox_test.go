@@ -55,7 +55,7 @@ func TestOnceWaitsForAnOpenTransaction(t *testing.T) {
 			first, err = w.box().Once(t.Context(), late, d)
 			done <- err
 		}()
-		await(t, "the lock", w.waitsForLock)
+		kit.Await(t, hang, "the lock", w.waitsForLock)
 		if commits {
 			kit.Check(t, early.Commit())
 		} else {

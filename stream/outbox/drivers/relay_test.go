@@ -62,7 +62,7 @@ func TestRowsThatCommitOutOfOrder(t *testing.T) {
 	kit.Check(t, second.Commit())
 	w.add("fourth")
 	w.relay.Notify()
-	await(t, "the fourth row", func() bool { return w.count(pending+" AND id > 2") == 0 })
+	kit.Await(t, hang, "the fourth row", func() bool { return w.count(pending+" AND id > 2") == 0 })
 	w.want("third", "second", "fourth")
 
 	// The late row comes before the rows of a list that is not marked yet.

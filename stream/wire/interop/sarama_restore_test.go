@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/IBM/sarama"
 
@@ -70,19 +69,9 @@ func (b *restoredBroker) write(prefix string, n int) {
 	}
 }
 
-// await returns once the condition holds.
-func (b *restoredBroker) await(what string, holds func() bool) {
-	b.t.Helper()
-	for deadline := time.Now().Add(*patience); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.t.Fatal("gave up waiting: ", what)
-		}
-	}
-}
-
 func (b *restoredBroker) awaitCommit(offset int64) {
 	b.t.Helper()
-	b.await("the commit", func() bool {
+	kit.Await(b.t, *patience, "the commit", func() bool {
 		gs, err := b.eng.Admin().Groups(b.t.Context(), "g")
 		return err == nil && gs[0].Offsets[stream.TopicPartition{Topic: "t"}].Offset == offset
 	})
