@@ -97,10 +97,8 @@ func (s *shop) putReport(ctx context.Context, r *http.Request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return "scheduled", s.reports.Set(ctx, cron.Job{
-		Name: email, Schedule: r.FormValue("schedule"), SkipIfOpen: true,
-		Topic: record.Topic, Value: record.Value, Headers: record.Headers,
-	})
+	recurring := cron.Job{Name: email, Schedule: r.FormValue("schedule"), SkipIfOpen: true}
+	return "scheduled", s.reports.Set(ctx, recurring.WithRecord(record))
 }
 
 func (s *shop) deleteReport(ctx context.Context, r *http.Request) (string, error) {

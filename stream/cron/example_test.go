@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
 func check(err error) {
@@ -17,33 +18,33 @@ func check(err error) {
 	}
 }
 
+// Report is the job that mails a report to an address.
+var Report = job.Kind[string]{Name: "report", Key: func(to string) string { return to }}
+
 // This example is compiled but not run: it would wait for the night.
 func Example() {
 	ctx := context.Background()
 	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
-	_, err = eng.Admin().EnsureTopic(ctx, "chores", stream.TopicConfig{})
-	check(err)
-
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	check(err)
-	go func() {
-		err := cron.Run(ctx, eng, cron.Config{Jobs: []cron.Job{
-			{Name: "report", Schedule: "30 2 * * MON-FRI", Location: berlin, Topic: "chores"},
-			{Name: "sweep", Schedule: "@every 10m", Topic: "chores"},
-		}})
-		log.Print("recurring jobs have stopped: ", err)
-	}()
 
-	q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "chores", Topics: []string{"chores"}})
+	q, err := job.Open(ctx, eng, job.Config{Name: "chores"})
 	check(err)
-	err = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
-		tick, _ := cron.Tick(d.Record)
-		fmt.Printf("%s for %v\n", d.Key, tick) // the key is the job's name
+	Report.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
+		tick, _ := cron.Tick(j.Record)
+		fmt.Printf("report to %s for %v\n", j.Args, tick)
 		return nil
 	})
+
+	record, err := Report.Record(q, "sales@example.com")
 	check(err)
+	nightly := cron.Job{Name: "sales", Schedule: "30 2 * * MON-FRI", Location: berlin}.WithRecord(record)
+	go func() {
+		log.Print("recurring jobs have stopped: ", cron.Run(ctx, eng, cron.Config{Jobs: []cron.Job{nightly}}))
+	}()
+	check(q.Run(ctx))
 }
 
 func ExampleScheduler() {
@@ -51,6 +52,8 @@ func ExampleScheduler() {
 	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
+	q, err := job.Open(ctx, eng, job.Config{Name: "chores"})
+	check(err)
 
 	s, err := cron.Open(ctx, eng, cron.SchedulerConfig{Name: "tenants"})
 	check(err)
@@ -58,11 +61,10 @@ func ExampleScheduler() {
 	go func() { log.Print("recurring jobs have stopped: ", s.Run(ctx)) }()
 
 	// When a tenant signs up, or chooses another time:
-	err = s.Set(ctx, cron.Job{
-		Name: "report/ann", Schedule: "0 3 * * *", Topic: "chores", Key: []byte("ann"),
-		SkipIfOpen: true, MaxLateness: 6 * time.Hour,
-	})
+	record, err := Report.Record(q, "ann@example.com")
 	check(err)
+	nightly := cron.Job{Name: "report/ann", Schedule: "0 3 * * *", SkipIfOpen: true, MaxLateness: 6 * time.Hour}
+	check(s.Set(ctx, nightly.WithRecord(record)))
 	status, err := s.Get(ctx, "report/ann")
 	check(err)
 	fmt.Println("the next report is at", status.Next.Format("15:04 MST"))

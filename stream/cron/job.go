@@ -10,8 +10,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Job is a record that is produced at each tick of a schedule. Its bytes must not change until Run or Scheduler.Set
-// returns.
+// Job is a record that is produced at each tick of a schedule. [Job.WithRecord] takes that record from a kind of package
+// stream/job. Its bytes must not change until Run or Scheduler.Set returns.
 type Job struct {
 	// Name identifies the job across restarts and instances, in up to 200 bytes. Under a new name it is a new job.
 	Name string
@@ -36,6 +36,26 @@ type Job struct {
 	// MaxLateness skips a tick that cannot be enqueued within this time, counted in whole seconds; 0: no limit. It does
 	// not limit how long the record then waits in a queue.
 	MaxLateness time.Duration
+}
+
+// WithRecord returns j with the topic, key, value and headers of r, in place of its own. It shares their bytes. For a job of
+// package stream/job, pass the result of Kind.Record: each tick then runs the kind's handler, with the kind's attempts,
+// timeout and backoff.
+//
+// A record without a key gets Name as its key. The partition is chosen as for any Job, so neither r.Partition nor the
+// Partitioner of a queue's producer counts. Each tick has a timestamp of its own.
+//
+// All ticks have the same headers:
+//
+//   - With a stream.JobID, a tick is a duplicate while an earlier one is open, and for QueueConfig.DedupWindow after that.
+//     With stream.Replace too, it takes the place of the open one. SkipIfOpen cannot be combined with an id.
+//   - With stream.NotBefore, the ticks before that time all wait for it, and later ones do not wait.
+func (j Job) WithRecord(r stream.Record) Job {
+	j.Topic = r.Topic
+	j.Key = r.Key
+	j.Value = r.Value
+	j.Headers = r.Headers
+	return j
 }
 
 const (
@@ -70,6 +90,8 @@ func validateJobs(jobs []Job) error {
 }
 
 func isJobID(h stream.Header) bool { return h.Key == stream.HeaderJobID }
+
+func isReplace(h stream.Header) bool { return h.Key == stream.HeaderReplace }
 
 func (j Job) describe(err error) error { return fmt.Errorf("cron job %q: %w", j.Name, err) }
 

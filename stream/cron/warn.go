@@ -38,7 +38,7 @@ func warnOfJobs(logger *slog.Logger, jobs iter.Seq[Job], now int64) {
 		inOrder    []*jobGroup
 	)
 	for job := range jobs {
-		if slices.ContainsFunc(job.Headers, isJobID) {
+		if slices.ContainsFunc(job.Headers, isJobID) && !slices.ContainsFunc(job.Headers, isReplace) {
 			withID.add(job)
 		}
 		k := key{job.Schedule, zoneName(job.Location)}

@@ -46,3 +46,13 @@ func TestWarningsOfManyJobsAreFew(t *testing.T) {
 		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 21)
 	})
 }
+
+// A record with Replace is never a duplicate, so its id drops no tick.
+func TestIDWithReplaceGivesNoWarning(t *testing.T) {
+	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
+		replacing := hourly
+		replacing.Headers = []stream.Header{stream.JobID("hourly"), stream.Replace(0)}
+		start(replacing)()
+		kit.Eq(r.t, "warnings", len(r.takeLines("WARN")), 0)
+	})
+}

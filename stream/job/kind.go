@@ -41,8 +41,8 @@ func (k *Kind[A]) checkName() error {
 	return nil
 }
 
-// Record returns a job as a record, for Job.Finish, All, a transaction, package cron or package outbox. q gives the default
-// topic, and may be nil if the kind has a Topic. The record shares the values of the headers.
+// Record returns a job as a record, for Job.Finish, All, a transaction, cron.Job.WithRecord or package outbox. q gives the
+// default topic, and may be nil if the kind has a Topic. The record shares the values of the headers.
 //
 // Errors: stream.ErrInvalidConfig; stream.ErrInvalidRecord if the arguments do not encode, the id is too long, or
 // stream.Replace lacks an id.
