@@ -42,6 +42,7 @@ type Sender interface {
 	// r after it returns. It blocks for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends. If ctx ends
 	// before the record is appended to the log, the record fails. If an open queue cannot keep up with the records that
 	// have a JobID or NotBefore, each such record also waits up to 100 ms for that queue, unless MaxBlock is shorter.
+	// It can also wait for the disk: the call that fills a batch may write it, and syncs first if the segment is full.
 	// On a cluster, a topic's first record also waits for metadata, and a batch that has been sent cannot be recalled.
 	//
 	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. One
@@ -96,6 +97,10 @@ type Txn interface {
 	// later calls return ErrTxnDone. An error leaves the transaction open. After ErrTxnAborted, call Abort. After a
 	// retriable error (IsRetriable), a context error or ErrOutcomeUnknown, call Commit again; that also resolves an
 	// unknown outcome.
+	//
+	// A commit costs one sync, which concurrent transactions share, and one more for each partition that got over 64 KiB.
+	// It writes a marker into each of its partitions, which takes an offset but is never delivered. The records in a
+	// partition that is offline become visible when that is back.
 	Commit(ctx context.Context) error
 	// Abort discards the transaction. Records that have not been appended fail with ErrTxnAborted. An error leaves the
 	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState: an earlier
@@ -104,6 +109,16 @@ type Txn interface {
 }
 
 // Consumer reads records, in order within each partition.
+//
+// Automatic commits cover the records that are finished. A record of Records or Batches is finished when its loop body
+// is, and one of Poll at the next poll, or when the consumer or the engine closes.
+//
+// A rebalance takes a partition from a member at once if that waits for records, or is in a loop body with records of
+// other partitions. Otherwise it waits for the end of the body, or for the next Poll. So if records take long, use
+// Records, or Process with a small MaxRecords: the first member of a group owns all partitions, and with Poll the others
+// get none until it polls again. A member keeps all its partitions until the body ends if it has a Listener or
+// Interceptors, if it uses ManualCommit outside Process, or if the body calls Assignment. If the body calls Position or
+// seeks, the member keeps that one partition until the next poll.
 type Consumer interface {
 	// Poll returns up to max records. It blocks until a record is available, ConsumerConfig.MaxWait passes (no records
 	// and no error), or ctx ends (its error). A failed Poll moves no position. max below 1 means 500 (max.poll.records),

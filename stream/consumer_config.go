@@ -66,7 +66,9 @@ type ConsumerConfig struct {
 	Visibility Visibility
 	// Borrow returns records that alias the log's memory instead of copies. They, and the slice that Poll returns, are
 	// valid until the next poll, until the consumer or the engine closes, or until the partition is unassigned or its
-	// position is set. A poll then reads at most one batch from each partition.
+	// position is set. They also become invalid when the engine reopens a failed partition, and when another program
+	// truncates the file. Touching an invalid record can crash the process, so prefer Reuse. With Borrow, a poll reads at
+	// most one batch from each partition, and may skip checksums that were verified since Open.
 	Borrow bool
 	// Reuse copies records into memory that the consumer uses again, which spares the garbage collector. They, and the
 	// slice that Poll returns, are valid until the next poll. Later they may show other records' bytes, but touching them
@@ -85,8 +87,8 @@ type ConsumerConfig struct {
 	// interval late, so a removal can be that much late too. The interval also limits a listener call, an OnConsume
 	// call, and a call of an application's Assignor.
 	MaxPollInterval time.Duration
-	// SessionTimeout is how long a closed static member keeps its partitions (session.timeout.ms). The default is 45 s.
-	// Members need no heartbeats.
+	// SessionTimeout is how long a static member keeps its partitions after its Close, or after a restart of the engine
+	// (session.timeout.ms). The default is 45 s. Members need no heartbeats.
 	SessionTimeout time.Duration
 	// MaxWait is how long a poll waits for a record (fetch.max.wait.ms). The default is 500 ms. If it is negative, Poll
 	// and PollInto do not wait, and Records, Batches and Process use the default. Once a whole MaxWait has passed

@@ -45,9 +45,10 @@ type Events struct {
 	// Compacted: the records between offsets from and to were compacted together with the earlier ones. before and after
 	// are the old and new size in bytes of the replaced segments.
 	Compacted func(tp TopicPartition, from, to, before, after int64)
-	// ClockJumped: the wall clock has jumped ahead of elapsed time, or the directory was closed for more than a week,
-	// which looks the same. Until the engine has run for a day with the new time, segments that expire only because of
-	// the jump are deleted slowly: a tenth of a partition's segments every five minutes.
+	// ClockJumped: the wall clock has jumped ahead of elapsed time by more than an hour, as it may when a virtual machine
+	// resumes, or the directory was closed for more than a week, which looks the same. Until the engine has run for a day
+	// with the new time, added up over restarts, segments that expire only because of the jump are deleted slowly: a tenth
+	// of a partition's segments every five minutes.
 	ClockJumped func(by time.Duration)
 	// BatchesCut follows a TailCut that has cut whole batches, with their number and that of their records. Whole
 	// batches are cut if a power cut keeps a later page of the file and loses an earlier one, or if records that were

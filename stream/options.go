@@ -113,6 +113,8 @@ const (
 	// CleanupDelete removes records by age and size; off unless a retention is set.
 	CleanupDelete Cleanup = iota
 	// CleanupCompact keeps the last value of every key. Every record needs a key: others are ErrInvalidRecord.
+	// Compaction also removes aborted transactions. It skips the segment that is being written, and keeps the tombstones
+	// after a damaged segment, which may contain the values that they delete.
 	CleanupCompact
 	// CleanupCompactDelete does both.
 	CleanupCompactDelete
@@ -129,7 +131,9 @@ type TopicConfig struct {
 	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.
 	RetentionBytes int64
 	// Retention is the age at which a segment is deleted, counted from its highest timestamp; 0: no limit; at least 1 ms
-	// (retention.ms).
+	// (retention.ms). If that timestamp is missing or over an hour ahead, the file's modification time counts, so preserve
+	// those times when you copy files. If the clock is set back, the records from before stay longer. For a jump ahead,
+	// see Events.ClockJumped.
 	Retention time.Duration
 	// DeleteRetention is how long compaction keeps tombstones, from the pass that first meets them; 0: 24 h
 	// (delete.retention.ms). "0" in Config: not at all. It also applies to transaction markers whose records are gone.
@@ -137,16 +141,30 @@ type TopicConfig struct {
 	// MaxCompactionLag is the age at which a record is compacted, however little of the log is new; 0: no limit
 	// (max.compaction.lag.ms). So it bounds how long a value outlives its tombstone. It also caps segment.ms.
 	MaxCompactionLag time.Duration
-	// Cleanup says what is done with old records.
+	// Cleanup says what is done with old records (cleanup.policy).
 	Cleanup Cleanup
 	// DeleteFinished removes the records that every queue of the topic has finished and every group has committed
 	// (runnel.delete.finished). A group counts while it subscribes to the topic or has an offset in it. Open and dead
 	// jobs stay, with their offsets. Without a queue or group, nothing is removed. Retention and compaction still apply,
-	// and wait for no reader. A cluster without FullQueues returns ErrUnsupported.
+	// and wait for no reader. On a compacted topic, even a key's last value is removed. A cluster without FullQueues
+	// returns ErrUnsupported.
+	//
+	// Full segments at the start of the log are deleted once all their records are finished. A later one is rewritten, at
+	// Options.CleanRate, once a third of its bytes can go. After a minute in which nothing is appended and the slowest
+	// reader does not move, that also applies to the segment that is being written, and segments of up to 256 KiB are
+	// rewritten even for one record. Readers skip the holes, and lag counts only the records that are left.
+	//
+	// With a million waiting or dead jobs, a partition is checked only every 10 to 100 s. Nothing is removed from the start
+	// of an open transaction on, or while a reader's state cannot be read or saved. If a repair of the metadata may have
+	// lost a reader, the engine turns the setting off and logs a warning.
 	DeleteFinished bool
 	// Config has the rest, by Kafka's names: segment.ms, segment.index.bytes, index.interval.bytes, max.message.bytes,
 	// message.timestamp.type, min.compaction.lag.ms, min.cleanable.dirty.ratio, and those of the fields above. Do not
-	// give a setting both as a field and here.
+	// give a setting both as a field and here. These decide when records are removed:
+	//
+	//   - segment.ms is the age at which a new segment is started; the default is 7 days.
+	//   - min.cleanable.dirty.ratio is the share of new bytes that starts a compaction; the default is 0.5.
+	//   - min.compaction.lag.ms is the age below which a record is not compacted; the default is 0.
 	Config map[string]string
 }
 

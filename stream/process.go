@@ -19,7 +19,8 @@ import (
 // Process returns when ctx ends (its error), the engine closes (ErrClosed), another producer takes the transactional id
 // (ErrFenced), or an error is permanent, such as an error from fn or a damaged partition. Any other error aborts the
 // transaction, and the records of the partitions that the member still owns are read again. That includes an
-// eviction, a transaction timeout, and an error from fn for which IsRetriable is true.
+// eviction, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before that doubles from
+// 100 ms to 1 s.
 //
 // State in memory must follow the transactions: see ProcessConfig.OnTxnEnd.
 //

@@ -75,11 +75,13 @@ type QueueConfig struct {
 	// start.
 	Prioritize bool
 	// DedupWindow is how long the id of an accepted job is remembered, by Options.WallClock; 0: not at all. See JobID.
-	// An id that has expired only by a jump of that clock is remembered again if the clock is corrected within a day.
+	// An id that has expired only by a jump of that clock is remembered again if the clock is corrected within a day,
+	// unless another job has taken it.
 	DedupWindow time.Duration
 	// KeepDead is how long a dead job is kept before it is dismissed, by Options.WallClock; 0: for ever. A job that has
 	// expired only by a jump of that clock is out of sight, but is dismissed up to a day later. If the clock is corrected
-	// before that, the job is back.
+	// before that, the job is back. Meanwhile Engine.Compact keeps its record, and the count of dead jobs can be too high.
+	// The queue logs the jump. One that is opened after more than a week without a change takes that for a jump too.
 	KeepDead time.Duration
 	// FromGroup names a consumer group without members. A new queue starts at its committed offsets, if it has any. If it
 	// is the same name as Group, the consumer group becomes the queue, in one durable step. It has no effect on a queue

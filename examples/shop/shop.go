@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
 // Order stores an order. If it returns nil, the order is durable.
@@ -42,17 +43,22 @@ func Billing(c stream.Client, notify func()) func(context.Context) error {
 	}
 }
 
-// Shipping returns a service that works through the orders as a queue. It fails on an id that is not a number.
-func Shipping(c stream.Client) func(context.Context) error {
-	return func(ctx context.Context) error {
-		q, err := c.NewQueue(ctx, stream.QueueConfig{Group: "shipping", Topics: []string{"orders"}, DeadLetter: "dead"})
-		if err != nil {
-			return err
-		}
-		defer q.Close(context.WithoutCancel(ctx))
-		return q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
-			_, err := strconv.Atoi(string(d.Value))
-			return err
-		})
+// Ship is the job that sends the parcel of the order with an id.
+var Ship = job.Kind[string]{Name: "ship"}
+
+// OpenShipping returns the queue of Ship. Its handler fails on an id that is not a number, and the topic "dead" gets a copy
+// of each job that is given up.
+func OpenShipping(ctx context.Context, c stream.Client) (*job.Queue, error) {
+	if _, err := c.Admin().EnsureTopic(ctx, "dead", stream.TopicConfig{}); err != nil {
+		return nil, err
 	}
+	q, err := job.Open(ctx, c, job.Config{Name: "shipping", Queue: stream.QueueConfig{DeadLetter: "dead"}})
+	if err != nil {
+		return nil, err
+	}
+	Ship.Handle(q, func(_ context.Context, j *job.Job[string]) error {
+		_, err := strconv.Atoi(j.Args)
+		return err
+	})
+	return q, nil
 }

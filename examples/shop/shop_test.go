@@ -71,14 +71,21 @@ func TestOrderOnAFullDisk(t *testing.T) {
 	streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "orders"), "2")
 }
 
-// A record that always fails ends as a dead letter, and no other does.
-func TestPoisonRecord(t *testing.T) {
+// A job that always fails ends as a dead letter, and no other does.
+func TestPoisonJob(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		streamtest.CreateTopic(t, eng, "dead", 1)
-		streamtest.Produce(t, eng, "orders", "1", "not a number", "3")
-		streamtest.Go(t, shop.Shipping(eng))
+		q, err := shop.OpenShipping(t.Context(), eng)
+		if err != nil {
+			t.Fatal(err)
+		}
+		streamtest.Go(t, q.Run)
+		for _, order := range []string{"1", "not a number", "3"} {
+			if _, err := shop.Ship.Enqueue(t.Context(), q, order); err != nil {
+				t.Fatal(err)
+			}
+		}
 		streamtest.WaitCaughtUp(t, eng, "shipping") // ten attempts, about two hours of backoff
-		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "dead"), "not a number")
+		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "dead"), `"not a number"`)
 	})
 }
 

@@ -2,7 +2,6 @@ package otel_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 
@@ -10,6 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 	runnelotel "github.com/runnelmq/runnel/stream/otel"
 )
 
@@ -19,35 +19,33 @@ func check(err error) {
 	}
 }
 
+var Mail = job.Kind[string]{Name: "mail"}
+
 func Example() {
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
+	ctx := context.Background()
 	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
-	check(eng.Admin().CreateTopic(ctx, "orders", stream.TopicConfig{}))
 	provider := sdktrace.NewTracerProvider() // give it an exporter
 	ctx, request := provider.Tracer("shop").Start(ctx, "POST /orders")
 	defer request.End()
 
-	client := runnelotel.Wrap(eng, &runnelotel.Options{TracerProvider: provider})
-
-	p, err := client.NewProducer(ctx, stream.ProducerConfig{})
+	client := runnelotel.Wrap(eng, &runnelotel.Options{TracerProvider: provider}) // nil: the global providers
+	q, err := job.Open(ctx, client, job.Config{Name: "jobs"})
 	check(err)
-	_, err = p.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte("2 apples")}) // ctx has the request's span
-	check(err)
-
-	q, err := client.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"orders"}})
-	check(err)
-	err = q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
+	Mail.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
 		attempt := trace.SpanContextFromContext(ctx)
 		fmt.Println("same trace:", attempt.TraceID() == request.SpanContext().TraceID())
-		stop() // a service would keep running
 		return nil
 	})
-	if !errors.Is(err, context.Canceled) {
-		check(err)
-	}
+	ticket, err := Mail.Enqueue(ctx, q, "ann") // ctx has the request's span
+	check(err)
+
+	stopped := make(chan error)
+	go func() { stopped <- q.Run(context.Background()) }()
+	check(ticket.Wait(ctx))
+	check(q.Close(ctx))
+	<-stopped
 	// Output: same trace: true
 }
 

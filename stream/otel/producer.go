@@ -12,7 +12,7 @@ import (
 
 // NewProducer returns a producer that records a span "send TOPIC" for each record, until its acknowledgement, and puts
 // that span into the headers. The parent is the span of the call's context, or else the one that the headers name.
-// A job that enqueues itself begins a new trace; see NewQueue.
+// A job that enqueues itself begins a new trace; see NewQueue. Txn.Commit and Txn.Abort record the spans "commit" and "abort".
 func (c *Client) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
 	inner, err := c.inner.NewProducer(ctx, config)
 	if err != nil {

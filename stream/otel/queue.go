@@ -17,7 +17,13 @@ import (
 // Delivery.Save have no span of their own; in Run, the attempts at them are children of the attempt that made them.
 //
 // So that no trace grows without end, a new one begins, with a link to the old one, at each attempt after a Snooze, at
-// the send of a job that enqueues itself, and after about 16 jobs in a row that have each enqueued the next.
+// the send of a job that enqueues itself, and after about 16 jobs in a row that have each enqueued the next. A job enqueues
+// itself if the record has its topic and key, and either its value or a due time. The entry "runnel" in the header
+// tracestate counts the jobs in a row. A suspension begins no new trace. Nor does a snooze in a share group, where it uses
+// one of at most 10 attempts.
+//
+// After Receive, the records of Finish and Save are children of the span that sent the job, and no trace ends by itself.
+// There, as in a consumer, start a span with trace.WithNewRoot before you send a record that will come back to the same code.
 func (c *Client) NewQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
 	inner, err := c.inner.NewQueue(ctx, config)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 // transaction stays open. No other call fails, and there is no event; for an outage see FailMetadata.
 //
 // It hits a commit of offsets, even an automatic one or Admin.SetOffsets, or of a transaction. One with nothing to
-// commit does not count, nor does a queue's answer. Several faults for the next commit take one each, in order.
+// commit does not count, nor does a queue's answer, except for a Delivery.Finish or Delivery.Save that has records. Several
+// faults for the next commit take one each, in order.
 func FailNextCommit(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	return setFault(t, eng, failedCommit())

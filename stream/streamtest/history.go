@@ -46,7 +46,7 @@ func (h *History) AllowUnsyncedLoss() { h.h.AllowUnsyncedLoss() }
 //
 //   - loss: acknowledged records and commits are there, and no consumer has passed over a record;
 //   - order: a producer's records are stored in call order, and delivered in offset order; no job starts before its
-//     NotBefore, or with a PerKey of 1 after a later one of its key;
+//     NotBefore, or with a PerKey of 1 after a later one of its key, unless it was suspended;
 //   - duplication: no record is stored more often than it was sent, and no job is delivered again after it was
 //     accepted, or after the records of its Finish were committed;
 //   - wrong record: delivered records are those of the log;

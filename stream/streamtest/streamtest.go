@@ -7,7 +7,8 @@
 // package synctest).
 //
 // The engine is the one that stream.Open returns, on a simulated disk. So code behaves as it does on a real disk,
-// except that a sync costs nothing.
+// except that a sync costs nothing and no file is mapped. Code that keeps a record of ConsumerConfig.Borrow too long may
+// pass here, and crash on a real disk. Tests may run in parallel.
 //
 // # Helpers
 //
@@ -23,7 +24,7 @@
 // Options.Events or from a logger. Faults that are left are lifted before the engine is closed at the end of the test.
 //
 // Restart, PowerCut and LoseDisk crash an engine and return its successor. Torture crashes a whole program at random
-// moments, and History checks the calls on any client against the log; see docs/guides/torture.md.
+// moments, and History checks the calls on any client against the log.
 package streamtest
 
 import (
@@ -86,7 +87,12 @@ func newConfig(opts []Option) (c config) {
 // and every goroutine of the bubble has ended.
 //
 // Virtual time stands still while a goroutine waits for a socket or a mutex. After 30 real seconds of that, Run fails
-// the test and shows the goroutine. Use New for code that needs real I/O.
+// the test and shows the goroutine. Use New for code that needs real I/O. Call t.Parallel before Run, not inside it.
+//
+// A test may sleep for a year, because an idle engine of this package checks its clock less often in virtual time. So
+// TopicConfig.DeleteFinished may remove a record up to an hour late, such as that of a job that outlives KeepDead while
+// its queue is not open. In a bubble of your own, get the engine from New. One from stream.Open gives the same results,
+// but while a job is scheduled, its virtual year takes minutes.
 func Run(t *testing.T, fn func(t *testing.T, eng *stream.Engine), opts ...Option) {
 	t.Helper()
 	stall := inBubble(t, stallLimit, func(t *testing.T) {

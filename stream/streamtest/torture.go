@@ -28,8 +28,12 @@ import (
 //
 // The first run counts the steps, and crashes only after the workload has ended. No run has more than 5000 steps.
 //
-// A failure names the crash, the likely cause and a seed. With that seed in the environment variable
-// RUNNEL_TORTURE_SEED, all runs repeat that crash. The seed does not fix the order in which goroutines run.
+// A failure names the crash, a seed and the likely cause, which is a guess and never fails a run. With that seed in the
+// environment variable RUNNEL_TORTURE_SEED, all runs repeat that crash. The seed does not fix the order in which goroutines
+// run, the partitions of records without a key, or a queue's default backoff.
+//
+// A goroutine that ignores its context stays blocked after its run. If one spins, Torture prints the seed after a minute,
+// but cannot end the run.
 func Torture[S any](
 	t *testing.T, runs int,
 	workload func(t *Trial[S], c stream.Client) error, check func(t *Trial[S], c stream.Client, s *S), opts ...Option,
@@ -108,7 +112,8 @@ func (t *Trial[S]) LostPower() bool { return t.p.run.crash == powerCut || t.p.ru
 
 // Resume runs the workload again, on the recovered engine and the same state, as the restarted program would. It has no
 // crash, and returns when the workload has ended. If that fails, Resume ends the check. Only a check may call it.
-// Consumers that the workload leaves open are closed without a commit.
+// Consumers that the workload leaves open are closed without a commit. Resume fails after 200 000 records and calls of Do.
+// Since the workload runs twice, it should create its topics with EnsureTopic.
 func (t *Trial[S]) Resume() {
 	t.Helper()
 	if t.p.role != roleCheck {

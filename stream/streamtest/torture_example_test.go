@@ -2,10 +2,13 @@ package streamtest_test
 
 import (
 	"context"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -37,7 +40,39 @@ func writeInvoices(ctx context.Context, c stream.Client) error {
 	})
 }
 
-// The manual's first example of Torture passes.
+// The manual's example of Torture passes.
+func TestTortureExampleOfAJob(t *testing.T) {
+	runs := tortureRuns()
+	ship := job.Kind[string]{Name: "ship"}
+	config := job.Config{Name: "shipping", KeepRecords: true, Queue: stream.QueueConfig{DedupWindow: time.Hour}}
+	type database struct{ parcels []string } // the tokens of the jobs that have sent one
+
+	streamtest.Torture(t, runs, func(t *streamtest.Trial[database], c stream.Client) error {
+		q, err := job.Open(t.Context(), c, config)
+		if err != nil {
+			return err
+		}
+		ship.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
+			return t.Do(func(db *database) {
+				if !slices.Contains(db.parcels, j.Token()) {
+					db.parcels = append(db.parcels, j.Token())
+				}
+			})
+		})
+		if _, err := ship.Enqueue(t.Context(), q, "tea", stream.JobID("order-1")); err != nil {
+			return err
+		}
+		return q.Run(t.Context())
+	}, func(t *streamtest.Trial[database], c stream.Client, db *database) {
+		t.Resume() // the program starts again
+		t.Expect(streamtest.AtLeastOnce("shipping"))
+		if len(db.parcels) != 1 {
+			t.Errorf("%d parcels were sent", len(db.parcels))
+		}
+	})
+}
+
+// A consumer that commits after its work ships every order.
 func TestTortureExampleOfAConsumer(t *testing.T) {
 	runs := tortureRuns()
 	type database struct{ shipped [3]bool }
@@ -66,7 +101,7 @@ func TestTortureExampleOfAConsumer(t *testing.T) {
 	}, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
 }
 
-// The manual's example of rules passes.
+// Process writes each invoice once, and the rules say so.
 func TestTortureExampleOfRules(t *testing.T) {
 	runs := tortureRuns()
 	streamtest.Torture(t, runs, func(t *streamtest.Trial[any], c stream.Client) error {
@@ -79,7 +114,7 @@ func TestTortureExampleOfRules(t *testing.T) {
 	}, streamtest.WithOptions(stream.Options{AutoCreate: &stream.TopicConfig{}}))
 }
 
-// The manual's example of History passes.
+// A named producer sends nothing twice after a restart, and History says so.
 func TestHistoryExample(t *testing.T) {
 	eng := streamtest.New(t, withAnyTopic)
 	var h streamtest.History

@@ -75,6 +75,11 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 // handle partitions in parallel, subscribe several times with a Group. The receiver owns the messages. A record that
 // Watermill did not write has an empty UUID.
 //
+// With ResetLatest, a new group gets the messages that are published after the call. Subscribe does not wait to join the
+// group, so a router's handlers start together. It creates a missing topic. If it may not, it logs that and waits for the
+// topic. Later errors are logged too: a failed partition is tried again each second, and a damaged one waits for
+// stream.Engine.SkipCorrupt.
+//
 // A handler may take any time. If it takes more than a third of MaxPollInterval, a rebalance no longer waits for it. The
 // message's context then ends if its partition moves, and the new owner gets the message again.
 //

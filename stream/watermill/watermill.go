@@ -2,7 +2,9 @@
 // groups, keeps order within a partition, and delivers at least once.
 //
 // A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of
-// watermill-kafka's default marshaler.
+// watermill-kafka's default marshaler. A job's id and due time arrive as the metadata runnel.id and runnel.due, which a
+// cluster without FullQueues refuses in an output. On a cluster, a publisher needs the rights of a producer, and a
+// subscriber those of a consumer.
 package watermill
 
 import (
