@@ -45,7 +45,8 @@ type Queue interface {
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
 	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and
 	// max is capped at 10000. Call Accept, Release or Reject for each within QueueConfig.Lease. Errors: ErrClosed;
-	// ctx's, together with any error that keeps records from being delivered.
+	// ctx's, together with any error that keeps records from being delivered. With FullQueues it waits for a server that
+	// is away, as Run does, and returns ErrUnknownGroup if that comes back without the queue.
 	Receive(ctx context.Context, max int) ([]*Delivery, error)
 	// Accept finishes the records.
 	Accept(ctx context.Context, ds ...*Delivery) error

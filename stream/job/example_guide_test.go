@@ -262,19 +262,23 @@ func TestGuideDeadJobs(t *testing.T) {
 	})
 }
 
-func TestGuidePlainRecords(t *testing.T) {
+func TestGuideManyJobs(t *testing.T) {
 	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
-		streamtest.Produce(r, eng, "events", "a")
-		stopped := make(chan error, 1)
-		q, err := eng.NewQueue(ctx, stream.QueueConfig{Group: "pool", Topics: []string{"events"}, Workers: 8})
+		q, err := job.Open(ctx, eng, job.Config{Name: "jobs"})
 		check(err)
-		go func() {
-			stopped <- q.Run(ctx, func(ctx context.Context, d *stream.Delivery) error {
-				fmt.Printf("job %q, attempt %d\n", d.Value, d.Attempt)
-				return nil
-			})
-		}()
-		streamtest.WaitCaughtUp(r, eng, "pool")
+		var sent atomic.Int32
+		Mail.Handle(q, func(context.Context, *job.Job[Letter]) error {
+			sent.Add(1)
+			return nil
+		})
+		streamtest.Go(r, q.Run)
+
+		record, err := Mail.Record(q, Letter{To: "ann"})
+		check(err)
+		_, err = q.Producer().ProduceAll(ctx, []stream.Record{record, record}, nil)
+		check(err)
+		streamtest.WaitCaughtUp(r, eng, "jobs")
+		kit.Eq(r, "sent", sent.Load(), 2)
 	})
 }
 

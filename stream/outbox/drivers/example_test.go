@@ -8,8 +8,12 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/outbox"
 )
+
+// Ship is the job that ships an item.
+var Ship = job.Kind[string]{Name: "ship"}
 
 // This is the program of docs/guides/outbox.md.
 func Example() {
@@ -24,7 +28,8 @@ func Example() {
 	client, err := stream.OpenMemory(nil)
 	check(err)
 	defer client.Close()
-	check(client.Admin().CreateTopic(ctx, "shipping", stream.TopicConfig{}))
+	q, err := job.Open(ctx, client, job.Config{Name: "shipping"})
+	check(err)
 	stopped := make(chan error)
 
 	box := outbox.New(db, outbox.Config{Dialect: outbox.SQLite}) // or outbox.Postgres
@@ -32,23 +37,28 @@ func Example() {
 	check(err)
 	go func() { stopped <- box.Run(ctx, client) }()
 
-	check(order(ctx, db, box, "lamp"))
+	check(order(ctx, db, box, q, "lamp"))
 
-	queue, err := client.NewQueue(ctx, stream.QueueConfig{Group: "shippers", Topics: []string{"shipping"}})
-	check(err)
-	deliveries, err := queue.Receive(ctx, 1)
-	check(err)
-	for range 2 { // as after a crash between the commit and the acknowledgement
-		check(ship(ctx, db, box, deliveries[0]))
-	}
+	handled := make(chan struct{})
+	Ship.Handle(q, func(ctx context.Context, j *job.Job[string]) error {
+		defer close(handled)
+		for range 2 { // as after a crash between the commit and the acknowledgement
+			check(ship(ctx, db, box, j))
+		}
+		return nil
+	})
+	go func() { stopped <- q.Run(ctx) }()
+	<-handled
 	var shipped string
 	check(db.QueryRow("SELECT group_concat(item) FROM shipments").Scan(&shipped))
 	fmt.Println(shipped)
 
 	cancel()
 	fmt.Println(<-stopped)
+	fmt.Println(<-stopped)
 	// Output:
 	// lamp
+	// context canceled
 	// context canceled
 }
 
@@ -58,7 +68,11 @@ func check(err error) {
 	}
 }
 
-func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, item string) error {
+func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, q *job.Queue, item string) error {
+	record, err := Ship.Record(q, item)
+	if err != nil {
+		return err
+	}
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -67,24 +81,24 @@ func order(ctx context.Context, db *sql.DB, box *outbox.Outbox, item string) err
 	if _, err := tx.ExecContext(ctx, "INSERT INTO orders VALUES ($1)", item); err != nil {
 		return err
 	}
-	if err := box.Add(ctx, tx, stream.Record{Topic: "shipping", Value: []byte(item)}); err != nil {
+	if err := box.Add(ctx, tx, record); err != nil {
 		return err
 	}
 	defer box.Notify() // after the commit, so that the relay need not wait for its next poll
 	return tx.Commit()
 }
 
-func ship(ctx context.Context, db *sql.DB, box *outbox.Outbox, d *stream.Delivery) error {
+func ship(ctx context.Context, db *sql.DB, box *outbox.Outbox, j *job.Job[string]) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
-	first, err := box.Once(ctx, tx, d)
+	first, err := box.Once(ctx, tx, j.Delivery)
 	if err != nil || !first {
 		return err // nil if an earlier attempt has committed
 	}
-	if _, err := tx.ExecContext(ctx, "INSERT INTO shipments VALUES ($1)", string(d.Value)); err != nil {
+	if _, err := tx.ExecContext(ctx, "INSERT INTO shipments VALUES ($1)", j.Args); err != nil {
 		return err
 	}
 	return tx.Commit()

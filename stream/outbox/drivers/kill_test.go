@@ -276,8 +276,9 @@ type pgxApplication struct {
 
 func (a pgxApplication) order(ctx context.Context, value string) error {
 	defer a.box.Notify()
+	record := stream.Record{Topic: "jobs", Value: []byte(value)}
 	return pgx.BeginFunc(ctx, a.pool, func(tx pgx.Tx) error {
-		query, args, err := a.box.Statement(stream.Record{Topic: "jobs", Value: []byte(value)})
+		query, args, err := a.box.Statement(record)
 		if err != nil {
 			return err
 		}
