@@ -25,7 +25,7 @@ var (
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
 	quickKeys  = strings.Fields("P5/1 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
-	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64 P1 P7")
+	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64/typed P1 P7")
 )
 
 // ManualRows returns the values of -run for the two runs that ManualTables needs.

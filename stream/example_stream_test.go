@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The README shows this example.
+// A producer stores a record, and a consumer group reads it.
 func Example_stream() {
 	ctx := context.Background()
 	eng := memory()
