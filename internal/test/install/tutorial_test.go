@@ -13,39 +13,31 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The tutorial shows its programs whole, and they do what it says, through a kill.
+// The tutorial shows its program whole, and that does what it says, through a kill.
 func TestTutorial(t *testing.T) {
 	page := readFile(t, "docs/tutorial.md")
-	for _, file := range []string{
-		"first/main.go", "mailer/main.go", "mailer/api.go", "mailer/work.go", "mailer/work_test.go",
-	} {
-		_, code, _ := strings.Cut(readFile(t, "examples/tutorial/"+file), "package main\n")
+	for _, file := range []string{"main.go", "api.go", "work.go", "work_test.go"} {
+		_, code, _ := strings.Cut(readFile(t, "examples/tutorial/mailer/"+file), "package main\n")
 		if !strings.Contains(page, "```go\npackage main\n"+code+"```") {
 			t.Errorf("the tutorial does not show all of %s", file)
 		}
 	}
-	kit.LongOnly(t, "links and runs two programs")
+	kit.LongOnly(t, "links and runs a program")
 	dir := t.TempDir()
-	build := func(name string) string {
-		binary := filepath.Join(dir, name+".exe")
-		run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, "./examples/tutorial/"+name)
-		return binary
-	}
-	first, mailer := build("first"), build("mailer")
-	wantOutput(t, "stored at offset 0", dir, first)
-	wantOutput(t, "stored at offset 1", dir, first)
+	mailer := filepath.Join(dir, "mailer.exe")
+	run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", mailer, "./examples/tutorial/mailer")
 
 	s := startMailer(t, dir, mailer)
-	kit.Eq(t, "the answer", s.post("bob@example.com"), "queued as 2\n")
+	kit.Eq(t, "the answer", s.post("bob@example.com"), "queued as 0\n")
 	s.await(`sent "hello" to "bob@example.com"`)
 	hello := url.Values{"to": {"kim@example.com"}, "id": {"hello-kim"}}
-	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "queued as 3\n")
-	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "a duplicate of 3\n")
+	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "queued as 1\n")
+	kit.Eq(t, "the answer", s.call("POST", "/mails", hello), "a duplicate of 1\n")
 	kit.Eq(t, "the result", s.call("GET", "/jobs/hello-kim/result", nil), "delivered to kim@example.com\n")
 	reminder := url.Values{"to": {"kim@example.com"}, "id": {"remind-kim"}, "delay": {"2h"}}
 	s.call("POST", "/mails", reminder)
 	reminder.Set("replace", "yes")
-	kit.Eq(t, "the answer", s.call("POST", "/mails", reminder), "queued as 6\n")
+	kit.Eq(t, "the answer", s.call("POST", "/mails", reminder), "queued as 4\n")
 	kit.Eq(t, "the state", s.call("GET", "/jobs/remind-kim", nil), "scheduled\n")
 	kit.Eq(t, "the answer", s.call("DELETE", "/jobs/remind-kim", nil), "1 cancelled\n")
 	s.post("eve@example.com")
