@@ -67,7 +67,9 @@ func TestWorkflowOfThreeDays(t *testing.T) {
 
 		time.Sleep(72 * time.Hour)
 		streamtest.WaitCaughtUp(t, c, "orders") // the job now waits for its approval
-		kit.Check(t, job.Signal(ctx, q, "order-1", "approval", true))
+		if err := job.Signal(ctx, q, "order-1", "approval", true); err != nil {
+			t.Fatal(err)
+		}
 		streamtest.WaitCaughtUp(t, c, "orders")
 
 		kit.Eq(t, "shipped", len(streamtest.ReadAll(t, c, "shipped")), 1)
