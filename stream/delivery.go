@@ -96,7 +96,7 @@ func (d *Delivery) finish(ctx context.Context, result []byte, records []Record) 
 	nextRounds := d.prepareNextRounds(records)
 	if len(nextRounds) > 0 {
 		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
-		_, _ = d.lease.Queue().PlaceOf(ctx, d.lease.JobID()) // a partition that cannot be read must not end the chain
+		_, _ = queue.OfLease(d.lease).PlaceOf(ctx, d.lease.JobID()) // a partition that cannot be read must not end the chain
 		if err := kafka.ContextError(ctx); err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (d *Delivery) prepareNextRounds(records []Record) (indexes []int) {
 // isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
 func (d *Delivery) isNextRound(r *Record) bool {
 	id := d.lease.JobID()
-	return id != "" && r.jobID() == id && d.lease.Queue().CheckTopic(r.Topic) == nil
+	return id != "" && r.jobID() == id && queue.OfLease(d.lease).CheckTopic(r.Topic) == nil
 }
 
 // Save sets a note of the job and produces the next records, all or nothing, and returns when that is durable. A note

@@ -161,7 +161,7 @@ type localIntake struct {
 }
 
 func (in localIntake) watch(id string) (func(context.Context, queue.Place) (queue.Place, error), func()) {
-	watch := in.queue.WatchIntake(id)
+	watch := in.queue.WatchID(id)
 	return watch.JobOf, watch.Close
 }
 

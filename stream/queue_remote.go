@@ -63,7 +63,7 @@ func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options queue.Membe
 
 // DeliveryOf returns a delivery without a record, whose methods work on the lease. Package internals calls it.
 func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
-	name := lease.Queue().Name()
+	name := queue.OfLease(lease).Name()
 	return &Delivery{
 		Record: Record{Topic: lease.Topic, Partition: lease.Partition, Offset: lease.Offset},
 		ID:     lease.JobID(), Attempt: int(lease.Attempt), lease: lease,

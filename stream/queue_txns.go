@@ -232,7 +232,7 @@ func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 		}
 	}
 	if i := slices.IndexFunc(calls, func(c *txnCall) bool { return c.hasChildren }); i >= 0 {
-		return calls[i].lease.Queue().Flush(t.ctx)
+		return queue.OfLease(calls[i].lease).Flush(t.ctx)
 	}
 	return nil
 }

@@ -75,8 +75,8 @@
 //
 //	queue
 //	  queue.Coordinator.admin → Broker.lifecycle → group.mu       claiming a name
-//	  queue.Coordinator.admin → Queue.mu → Broker.lifecycle, Catalog.topics, Log.mu, meta
-//	  Queue.mu → watchers.mu → Queue.inbox
+//	  queue.Coordinator.admin → ledger.Mu → Broker.lifecycle, Catalog.topics, Log.mu, meta
+//	  ledger.Mu → watchers.mu → Queue.inbox
 //
 //	broker, group, txn
 //	  Broker.lifecycle → Catalog.admin → Catalog.topics
@@ -93,7 +93,7 @@
 //	log
 //	  Log.compactMu → Log.segmentsMu → Log.mu → segment.mu → FileBudget.mu
 //	  Log.compactMu → Broker.lifecycle → Log.segmentsMu           retention during a pause of compaction
-//	  Log.compactMu → Queue.mu → Log.segmentsMu                   GC asks a queue; a new queue waits for a swap
+//	  Log.compactMu → ledger.Mu → Log.segmentsMu                  GC asks a queue; a new queue waits for a swap
 //	  Log.segmentsMu → namedStates, NamedProducerState, meta      checkpoints before records are removed
 //	  Log.mu → Log.recoveryPoint → meta
 //	  Partition.mu → Log.staging → Journal.mu
@@ -124,7 +124,7 @@
 //   - txn.Coordinator.mu and txn.mu are never held during a call to a log or the store.
 //   - A metadata batch that is applied first and synced later holds Store.current for reading until the sync returns.
 //   - Queues use the store without Broker.lifecycle, and Close stops them before it takes that lock. The broker never
-//     takes Queue.mu under a lock of its own: it posts to Queue.inbox. Only the cleaner takes Log.compactMu.
+//     takes ledger.Mu under a lock of its own: it posts to Queue.inbox. Only the cleaner takes Log.compactMu.
 //   - A retrier runs its repair without retrier.mu, so a repair can be requested under any lock.
 //   - Calls that use the store hold Broker.lifecycle for reading, but not while they wait for a log's sync. Open and
 //     Close hold it for writing.

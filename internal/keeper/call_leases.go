@@ -134,7 +134,7 @@ type renewCall struct {
 func (r *renewCall) arguments(c *codec) {
 	c.text(&r.worker)
 	list(c, &r.reports, func(c *codec, report *queue.LeaseReport) {
-		c.leaseID(&report.LeaseID)
+		c.leaseID(&report.ID)
 		number(c, &report.Overran)
 	})
 	c.flag(&r.allOrNone)
@@ -182,7 +182,7 @@ type ackCall struct {
 
 func (a *ackCall) arguments(c *codec) {
 	list(c, &a.reports, func(c *codec, r *queue.LeaseReport) {
-		c.leaseID(&r.LeaseID)
+		c.leaseID(&r.ID)
 		number(c, &r.Overran)
 		number(c, &r.Type)
 		number(c, &r.Delay)

@@ -43,7 +43,7 @@ func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*s
 	}
 	request := ackCall{wait: untilConfirmed, reports: make([]queue.LeaseReport, len(leases))}
 	for i, l := range leases {
-		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: ack}
+		request.reports[i] = queue.LeaseReport{ID: l.id, Ack: ack}
 		if ack.Delay < 0 {
 			request.reports[i].Delay = w.backoff.Delay(l.attempt)
 		}
@@ -80,7 +80,7 @@ func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) er
 	}
 	for _, r := range reports {
 		if !r.Status.Holds() && !wasApplied {
-			return statusError(r.LeaseID, r.Status)
+			return statusError(r.ID, r.Status)
 		}
 	}
 	return nil
@@ -122,7 +122,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
 	request := detailedAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}}
 	for i, l := range leases {
-		request.reports[i] = queue.LeaseReport{LeaseID: l.id, Ack: *l.ack, Overran: l.overran}
+		request.reports[i] = queue.LeaseReport{ID: l.id, Ack: *l.ack, Overran: l.overran}
 	}
 	w.mu.Unlock()
 	if len(leases) == 0 && len(request.unanswered) == 0 {
@@ -133,7 +133,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	for i, r := range request.reports {
 		// A partition that stays unreadable must not hold up the others for ever.
 		if err == nil && r.Status == queue.LeaseUnreadable && leases[i].isInTime() {
-			err = kafka.OutcomeUnknown(statusError(r.LeaseID, r.Status))
+			err = kafka.OutcomeUnknown(statusError(r.ID, r.Status))
 		}
 	}
 	if errors.Is(err, kafka.ErrUnknownGroup) { // the queue has been deleted with its leases

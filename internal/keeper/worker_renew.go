@@ -124,7 +124,7 @@ func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
 				w.noteChange()
 			}
 		}
-		reports[i] = queue.LeaseReport{LeaseID: l.id, Overran: l.overran}
+		reports[i] = queue.LeaseReport{ID: l.id, Overran: l.overran}
 	}
 	w.mu.Unlock()
 
@@ -163,14 +163,14 @@ func (w *Worker) Renew(ctx context.Context, deliveries ...*stream.Delivery) erro
 	}
 	renew := renewCall{worker: w.id, allOrNone: true}
 	for _, l := range leases {
-		renew.reports = append(renew.reports, queue.LeaseReport{LeaseID: l.id})
+		renew.reports = append(renew.reports, queue.LeaseReport{ID: l.id})
 	}
 	sent := time.Now()
 	if err := w.inSession(ctx, func() error { return w.client.read(ctx, w.config.Group, &renew) }); err != nil {
 		return err
 	}
 	for _, report := range renew.reports {
-		if err := statusError(report.LeaseID, report.Status); err != nil {
+		if err := statusError(report.ID, report.Status); err != nil {
 			return err
 		}
 	}

@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -39,62 +36,39 @@ func (c *Coordinator) changeWhenIdle(ctx context.Context, name string, fn func()
 
 // AwaitAbsent does the waiting of SetOffsets and RemoveTopics, for a caller that keeps holders from joining during those.
 func (q *Queue) AwaitAbsent(ctx context.Context, topics []string) error {
-	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
-		if err := q.lock(); err != nil {
+	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
+		if err := q.ledger.Lock(); err != nil {
 			return err
 		}
-		defer q.unlockAndSave()
-		if q.checkNotOpenOn(topics) != nil {
+		defer q.ledger.UnlockAndSave()
+		if q.members.CheckNotOpenOn(topics) != nil {
 			return nil // the change itself says so
 		}
 		return q.checkNoHolder(topics)
 	})
 }
 
-// checkNotOpenOn returns an error if a member other than a session works on one of the topics.
-func (q *Queue) checkNotOpenOn(topics []string) error {
-	isNamed := func(name string) bool { return slices.Contains(topics, name) }
-	for m := range q.members {
-		if i := slices.IndexFunc(m.topicNames, isNamed); i >= 0 && !m.isSession() {
-			return kafka.QueueIsOpenOn(q.name, m.topicNames[i])
-		}
+// checkDeletable takes the lock.
+func (q *Queue) checkDeletable() error {
+	if err := q.ledger.Lock(); err != nil {
+		return err
 	}
-	return nil
+	defer q.ledger.UnlockAndSave()
+	return q.checkIdle()
 }
 
 // checkIdle returns an error while the queue is open, or an absent holder has a lease.
 func (q *Queue) checkIdle() error {
-	if q.memberCount() > 0 {
-		return kafka.QueueIsOpen(q.name)
+	if q.members.Count() > 0 {
+		return kafka.QueueIsOpen(q.ledger.Name)
 	}
-	return q.checkNoHolder(q.settings.Topics)
+	return q.checkNoHolder(q.ledger.Settings.Topics)
 }
 
 // checkNoHolder returns errAbsentHolder if a numbered lease holds in one of the topics, on which no member works.
 func (q *Queue) checkNoHolder(topics []string) error {
-	for name, t := range q.topics {
-		if slices.Contains(topics, name) {
-			q.resumeLeasesOf(t)
-		}
-	}
-	for _, l := range q.leases {
-		if l.number != 0 && q.now.Before(l.deadline) && !l.partition.deleted && slices.Contains(topics, l.Topic) {
-			return errAbsentHolder
-		}
+	if q.leases.HasNumberedIn(topics) {
+		return errAbsentHolder
 	}
 	return nil
-}
-
-// resumeLeasesOf recovers the partitions that have numbered leases of the last process. It passes over those that cannot be
-// read, since a new start is the way out of such damage.
-func (q *Queue) resumeLeasesOf(t *topic) {
-	for _, p := range q.usedPartitions(t) {
-		if p.isRecovered || p.load() != nil {
-			continue
-		}
-		inWork, _ := p.table.Scan(jobtable.InWork.Index(), jobtable.Start, math.MaxInt)
-		if slices.ContainsFunc(inWork, func(job jobtable.Job) bool { return job.Is(jobtable.Numbered) }) {
-			p.isUsable()
-		}
-	}
 }

@@ -2,84 +2,72 @@ package queue
 
 import (
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
-// This file joins transition to the table: it gathers the facts of an event, stores the result, and does what follows.
+// This file joins package rules to the table: it gathers the facts of an event, stores the result, and does what follows.
 
-// rules returns the partition's rules at the queue's current time.
-func (p *partition) rules() *rules {
-	return &rules{Queue: &p.queue.settings, wall: p.queue.now.wall, steady: p.steady()}
-}
-
-// apply has an event happen to part, which lies in the span old of the table. It returns the result. That may be only the
-// first job of part, since a slot is for one job. After an error nothing has changed. An event that ends an attempt needs
-// no read, and cannot fail.
-func (p *partition) apply(old, part jobtable.Job, e event) (jobtable.Job, error) {
+// Apply is the only way to change a job; see ledger.PartitionCore.
+func (p *partition) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error) {
 	job, err := p.decide(&old, part, &e)
 	if err != nil {
 		return job, err
 	}
-	if err := p.table.Put(old, job); err != nil {
+	if err := p.Table.Put(old, job); err != nil {
 		return job, err
 	}
 	p.follow(&old, &job, &e)
 	return job.AsStored(), nil
 }
 
-// applyToAll is apply until all of part has had the event.
-func (p *partition) applyToAll(old, part jobtable.Job, e event) error {
-	for {
-		job, err := p.apply(old, part, e)
-		if err != nil || job.End() == part.End() {
-			return err
-		}
-		old = old.Cut(job.End(), old.End())
-		part = part.Cut(job.End(), part.End())
-	}
-}
-
-// decide returns what apply stores. It changes no job.
-func (p *partition) decide(old *jobtable.Job, part jobtable.Job, e *event) (job jobtable.Job, err error) {
-	r := p.rules()
-	if e.kind.mayAdmit() {
-		e.isBehindTxn, err = p.isBehindTxn(part.Offset)
+// decide returns what Apply stores. It changes no job.
+func (p *partition) decide(old *jobtable.Job, part jobtable.Job, e *rules.Event) (job jobtable.Job, err error) {
+	r := p.Rules()
+	if e.Kind.MayAdmit() {
+		e.IsBehindTxn, err = p.IsBehindTxn(part.Offset)
 		if err != nil {
 			return job, err
 		}
 	}
-	job = transition(part, e, r)
+	job = rules.Transition(part, e, r)
 
 	if job.State == jobtable.Held {
-		isFree, err := p.hasSlotFor(old, &job)
+		isFree, err := keys.HasSlotFor(p.Partition, old, &job)
 		if err != nil {
 			return job, err
 		}
 		if isFree {
-			job = transition(job.First(), &event{kind: gotSlot, wasHeld: old.State == jobtable.Held}, r)
+			job = rules.Transition(job.First(), &rules.Event{Kind: rules.GotSlot, WasHeld: old.State == jobtable.Held}, r)
 		}
 	}
 	switch {
 	case job.State == jobtable.PoisonCandidate: // each is counted by itself
 		job = job.First()
-	case job.State == jobtable.Ready && job.ReadyBatch == 0 && e.kind == timeCame:
-		job.ReadyBatch = p.joinReadyBatch(p.dueTime(&job))
+	case job.State == jobtable.Ready && job.ReadyBatch == 0 && e.Kind == rules.TimeCame:
+		job.ReadyBatch = p.joinReadyBatch(p.DueTime(&job))
 	case job.State == jobtable.Ready && job.ReadyBatch == 0:
-		job.ReadyBatch = p.joinReadyBatch(r.wall)
+		job.ReadyBatch = p.joinReadyBatch(r.Wall)
 	}
 	return job, nil
 }
 
 // follow does what has to follow a change in the table. old has the status that the job had.
-func (p *partition) follow(old, job *jobtable.Job, e *event) {
+func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
-	q.spend(jobCost)
-	p.markUnsaved()
-	p.count(old, job, e)
-	if e.kind.isEdit() {
-		q.edits++
+	q.ledger.Spend(ledger.JobCost)
+	p.MarkUnsaved()
+	if hasDied := q.totals.Count(old, job, e); hasDied {
+		q.ledger.Logger.Warn("record is dead", "queue", q.ledger.Name, "partition", p.TP, "offset", job.Offset, "id", job.ID,
+			"attempts", job.Attempts, "reason", job.Reason)
+	}
+	if e.Kind.IsEdit() {
+		q.ledger.Edits++
 	}
 	p.trackCandidate(job)
-	p.trackOverdue(old, job)
+	keys.TrackOverdue(p.Partition, old, job)
 	p.followEnd(old, job, e)
 
 	switch job.State {
@@ -89,61 +77,78 @@ func (p *partition) follow(old, job *jobtable.Job, e *event) {
 		p.activate()
 		p.needsClassifying()
 	case jobtable.InWork:
-		if l := q.leases[leaseKey{p, job.Offset}]; l != nil {
-			l.job = *job
-			l.trackOverdue()
-			l.announceEnd()
-		}
+		q.leases.Follow(p.Partition, job)
 	case jobtable.CopyPending:
-		q.copyFrom(p)
+		q.copier.CopyFrom(p.Partition)
 	case jobtable.Scheduled, jobtable.Retrying, jobtable.Dead:
-		p.needsMaintenance() // for its timer
+		p.NeedsMaintenance() // for its timer
 	}
-	if old.Is(jobtable.HasSlot) && p.table.Spans(jobtable.FreedSlots) > 0 {
-		p.needsMaintenance()
+	if old.Is(jobtable.HasSlot) && p.Table.Spans(jobtable.FreedSlots) > 0 {
+		p.NeedsMaintenance()
 	}
 	if old.State == jobtable.Held && job.State == jobtable.Ready {
-		p.noteHoldEnd()
+		p.parts.holdEnds.Note(p.Partition, p.readyBatch.number, p.readyBatch.due)
 	}
 	// A job whose record has left the log has never been there, as far as its id goes. A replaced one passes its id on.
-	if old.ID != "" && old.IsOpen() && !job.IsOpen() && e.kind != recordRemoved && e.kind != replaced {
-		p.endID(old, e)
+	if old.ID != "" && old.IsOpen() && !job.IsOpen() && e.Kind != rules.RecordRemoved && e.Kind != rules.Replaced {
+		q.ids.End(p.Partition, old, e)
 	}
 }
 
-// count adds a change to the queue's counts, and logs a death.
-func (p *partition) count(old, job *jobtable.Job, e *event) {
+func (p *partition) trackCandidate(job *jobtable.Job) {
+	if isNew := p.queue.poison.Track(p.Partition, job); isNew {
+		p.queue.wake()
+	}
+}
+
+// followEnd follows any change of a job, and acts if that has ended it. It tells the history, the callers of Wait and the job's
+// parent without a read, so that an acknowledgement needs none.
+func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
-	c := &q.counts
-	n := job.Len()
-	if old.Is(jobtable.Cancelled) && !e.isCommitted {
+	outcome := rules.OutcomeOf(old, job, e)
+	if outcome == jobtable.NoOutcome {
 		return
 	}
+	ended := rules.EndOf(job, outcome, q.ledger.Now.Wall)
+	ended.Started = e.StartedAt
+	ended.RecordTime = e.RecordTime
+	hasEndedInWork := old.Is(jobtable.Cancelled) && outcome != jobtable.Succeeded
 	switch {
-	case e.isDuplicate:
-		c.Duplicates += n
-	case e.isSuperseded: // followEnd counts it
-	case e.kind == accepted:
-		c.Accepted += n
-	case e.isFailure() && job.IsOpen():
-		c.Released += n
-	case e.kind == snoozed:
-		c.Snoozed += n
-	case e.kind == suspended:
-		c.Suspended += n
-	case e.kind == ranNow && old.State.IsDead():
-		c.Redriven += n
-	case e.kind == dismissed:
-		c.Dismissed += n
-	case e.kind == cancelled:
-		c.Cancelled += n
+	case hasEndedInWork:
+		ended.Time = old.Time
+	case outcome == jobtable.Died:
+		ended.Value = []byte(job.Reason)
+		p.logUnseenDeath(job, e)
+	case outcome == jobtable.Succeeded:
+		ended.Value = e.Result
+		if e.Receipt != nil {
+			ended.Time = e.Receipt.Time
+		}
 	}
 
-	countsAsDead := func(s jobtable.State) bool { return s == jobtable.Dead || s == jobtable.CopyFailed }
-	if countsAsDead(job.State) && !countsAsDead(old.State) {
-		c.Died += n
-		q.logger.Warn("record is dead", "queue", q.name, "partition", p.tp, "offset", job.Offset, "id", job.ID,
-			"attempts", job.Attempts, "reason", job.Reason)
+	if outcome == jobtable.WasReplaced {
+		q.totals.Counts.Replaced++
+	}
+	q.history.Add(p.Partition, &ended)
+	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them
+		q.Waits.Tell(p.Partition, &ended, job.State)
+	}
+	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && outcome != jobtable.Died
+	if sabotage.On(sabotage.ChildUnreported) {
+		isReported = isReported && outcome != jobtable.Died
+	}
+	if isReported {
+		p.Table.AddReport(job.Offset, ended.End)
+		p.NeedsMaintenance()
+	}
+}
+
+// logUnseenDeath tells package job of a death that none of its handlers has caused. The queue's own logger gets all deaths.
+func (p *partition) logUnseenDeath(job *jobtable.Job, e *rules.Event) {
+	isHandlers := e.Kind == rules.Rejected || e.Kind == rules.Released && !rules.WasSilent(job)
+	if q := p.queue; q.hasJobLogger && !isHandlers {
+		q.ledger.Drops.Error("job is dead", "queue", q.ledger.Name, "id", job.ID, "partition", p.TP, "offset", job.Offset,
+			"error", job.Reason)
 	}
 }
 
@@ -161,15 +166,7 @@ const readyBatchSpan = 1000
 func (p *partition) joinReadyBatch(due int64) int64 {
 	b := &p.readyBatch
 	if b.number == 0 || max(due-b.due, b.due-due) >= readyBatchSpan {
-		*b = readyBatch{number: p.table.Sequence(), due: due}
+		*b = readyBatch{number: p.Table.Sequence(), due: due}
 	}
 	return b.number
-}
-
-// dueTime returns a job's timestamp, its due time or the end of its backoff, whichever is last, by the wall clock.
-func (p *partition) dueTime(job *jobtable.Job) int64 {
-	if job.RetryAt == 0 {
-		return job.Since
-	}
-	return max(job.Since, p.queue.now.wall-(p.steady()-job.RetryAt))
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
@@ -47,7 +49,7 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 2, func(f *fixture) {
 		leases := f.take("0/1", "1/1")
 		repair := f.failStore()
-		commit := kit.Must(f.member.Acknowledge(Ack{Lease: leases[1]}))(f)
+		commit := kit.Must(f.member.Acknowledge(lease.Ack{Lease: leases[1]}))(f)
 		f.wantError(commit.Wait(f.Context()), kafka.ErrOutcomeUnknown)
 
 		repair()
@@ -60,11 +62,11 @@ func TestAnswerOfAFailedCommitIsInTheNext(t *testing.T) {
 // The store's keys follow the open records, not the finished ones.
 func TestFinishedRecordsLeaveNoRuns(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 100, func(f *fixture) {
-		var acks []Ack
+		var acks []lease.Ack
 		for _, l := range f.acquireNow(100) {
-			answer := Ack{Lease: l}
+			answer := lease.Ack{Lease: l}
 			if 10 <= l.Offset && l.Offset < 20 {
-				answer.Type = Release
+				answer.Type = lease.Release
 			}
 			acks = append(acks, answer)
 		}
@@ -109,7 +111,7 @@ func TestAcknowledgementsOutliveACommitThatALogFails(t *testing.T) {
 			f.second.syncErr = errBroken
 		})
 		f.second.write(record{})
-		kit.Must(f.member.Acknowledge(Ack{Lease: leases[1]}))(f)
+		kit.Must(f.member.Acknowledge(lease.Ack{Lease: leases[1]}))(f)
 		f.wantDrained()
 
 		f.engine.change(func() { f.second.syncErr = nil })
@@ -120,7 +122,7 @@ func TestAcknowledgementsOutliveACommitThatALogFails(t *testing.T) {
 }
 
 func TestFailedStoreStopsClassifying(t *testing.T) {
-	withLimits(t, TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
+	withLimits(t, ledger.TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
 		repair := f.failStore()
 		f.log.add(distinctIDs(100)...)
 		time.Sleep(time.Minute)

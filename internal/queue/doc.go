@@ -1,5 +1,5 @@
 // Package queue hands each record of a queue's topics to one worker and keeps its state record by record. Kafka calls
-// this a share group (KIP-932). It works on offsets and raw batches, and sees logs through Host and Log.
+// this a share group (KIP-932). It works on offsets and raw batches, and sees logs through Host and ledger.Log.
 //
 //	record ---> duplicate: finished
 //	  |
@@ -17,25 +17,61 @@
 // makes it Scheduled. A crash makes a job in work Ready, and repeated crashes a PoisonCandidate. A job behind an open
 // transaction is Deferred until that ends.
 //
-// To follow a job from its record to its end, read these files in order:
+// # Where a change belongs
 //
-//   - classify.go reads the record, and ids.go says whether it is a duplicate.
-//   - transition.go has every change of state. apply.go stores the result in the partition's table (package jobtable).
-//   - maintenance.go ends the waits for a time, and keys.go those for a slot.
-//   - next.go chooses the job to start, and lease.go starts it and takes its acknowledgement.
-//   - dispatch.go does all that in rounds, and commit.go stores each round's changes with one sync.
+// This package loads the partitions and runs the rounds. All else is in its parts, the packages below this directory. A part
+// imports only parts that stand lower in this list, and internal/test/lint has the imports of each.
 //
-// The end of a job (end.go) goes to the history (history.go), to the callers of Wait (wait.go) and to its parent
-// (children.go). A handler can keep notes (notes.go), and commit records together with a note or the job's end (pin.go).
-// Stats (stats.go) and Scan (scan.go) read the jobs.
+//	operator    Cancel, RunNow, Reschedule, Signal and pauses
+//	wait        Wait, and its tickets
+//	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
+//	query       Get and Scan; it has no state
+//	member      the callers that ask for jobs: receivers, pools, remote workers and Kafka clients, with their requests
+//	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions
+//	ids         which job has an id, and its succession
+//	keys        the slots of keys, and their lines
+//	notes       a job's memory: steps, signals and children
+//	history     the finished jobs, and their room on the disk
+//	deadletter  the copies of dead jobs, and their goroutine
+//	poison      the jobs that may have crashed the process
+//	stats       totals, and the figures of a partition
+//	ledger      what all of these work on: settings, tables and logs, the lock, the time and the budget
+//	rules       pure functions from a job and an event to the next state
+//	records     batches and their cache; it knows no job
+//	clock       the monotonic clock and the wall clock
 //
-// The records of one id form a line of succession: replace.go passes the id on, successors.go orders the records that are
-// unread, and versions.go the dead jobs. cancel.go and revive.go have the calls of an operator.
+// A part is a plain value that is used under the queue's one lock. It owns its fields and the keys of its subject in the tables
+// (package jobtable). What it knows of one partition is in its own type Partition, which this package holds for it. A part
+// changes a job only by an event, which apply.go passes to package rules and then tells to the parts that follow changes. Where
+// a part needs this package, it declares an interface, and parts.go implements those.
 //
-// Invariants, of which invariants.go checks those that the state shows:
+// # A round
+//
+// The dispatcher serves the waiting requests in rounds (dispatch.go):
+//
+//  1. Classify (classify.go). It reads the new records below the durable end and the last stable offset, even while the queue is
+//     paused. Each record gets its first state, or is dropped as a duplicate.
+//  2. Maintain (maintenance.go). Scheduled jobs and retries that are due become ready, and each part does its tasks.
+//  3. Choose (choose.go, next.go). Poison candidates come first. Then topics and partitions take turns. A partition without a ready
+//     job is parked until its log or its timer wakes it. If it has records that are not durable yet, it stages them and offers them at
+//     once, or else starts a sync.
+//  4. Commit (commit.go). One synced batch stores the new attempts and all changes since the last commit. If it fails, the leases are
+//     undone, and the changes go into the next batch.
+//  5. Hand out. The leases start. The dispatcher waits for the workers to come back, for at most the time of the sync, so that quick
+//     jobs share the next round.
+//
+// An acknowledgement takes effect in memory, and waits up to ledger.CommitDelay to share the commit of the next attempt.
+//
+// Each of the first three steps has a budget, so the dispatcher keeps the lock only for milliseconds, and a queue can fall
+// behind its log. A call that needs an unread record then classifies it itself (package query), and producers wait for a round
+// (package intake). On a full disk the queue classifies little more than its workers need (space.go).
+//
+// # Invariants
+//
+// invariants.go checks those that the state shows.
 //
 //   - Results follow from the order in which records arrive and jobs change, never from how far the queue has read. The
-//     limits on the work of one round may delay a decision, but never change it (budget.go, arrivals.go, catchup.go).
+//     limits on the work of one round may delay a decision, but never change it.
 //   - Only records that are durable or staged in the journal have a state. The sync that stores the state of a staged
 //     record makes the record durable too. So the store never has the state of a record that its log can lose.
 //   - No job starts at or above the last stable offset.
@@ -46,19 +82,19 @@
 //     but none is lost.
 //   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
 //     lock does a bounded amount of work.
-//   - A numbered lease ends only by its holder or by its time, not with its member or this process (numbered.go).
+//   - A numbered lease ends only by its holder or by its time, not with its member or this process.
 //   - A pinned lease does not end. So a receipt in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken.
 //   - At most one open job has a given id, and the id leads to it.
 //   - A crash, or the silence of a remote member, makes a job dead only if the job had been delivered alone.
 //   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
 //     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
-//     Those are removed only by the trusted time (expiry.go), or when the history gives way on a full disk (history_shed.go).
+//     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.
 //
-// Goroutines: a queue has a dispatcher while it has members or work (dispatch.go), a copier while dead jobs lack their
-// copies (copier.go), and one for each log sync that it waits for. An idle queue without waiting jobs has no timer.
+// Goroutines: a queue has a dispatcher while it has members or work, a copier while dead jobs lack their copies, and one for each
+// log sync that it waits for. An idle queue without waiting jobs has no timer.
 //
-// Locks: Coordinator.admin, then Queue.mu, then whatever Host and Log take. Queue.mu is unlocked for the syncs of
-// rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves, so the
-// broker can notify under any lock.
+// Locks: Coordinator.admin, then the lock of the queue's ledger, then whatever Host and Log take. The queue's lock is released
+// for the syncs of rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves,
+// so the broker can notify under any lock.
 package queue

@@ -12,6 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/deadletter"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 var fakeTopics = []string{"jobs", "more"}
@@ -20,8 +22,8 @@ var fakeTopics = []string{"jobs", "more"}
 type fakeEngine struct {
 	mu      sync.Mutex // also guards the logs
 	logs    [][]*fakeLog
-	space   Space
-	copies  []Copy // in the dead-letter topic
+	space   ledger.Space
+	copies  []deadletter.Copy // in the dead-letter topic
 	copyErr error
 }
 
@@ -73,13 +75,13 @@ func (e *fakeEngine) Claim(_, _ string, _ meta.Queue, register func()) error {
 	return nil
 }
 
-func (e *fakeEngine) Log(id meta.PartitionID, wake func()) Log {
+func (e *fakeEngine) Log(id meta.PartitionID, wake func()) ledger.Log {
 	l := e.logOf(id)
 	e.change(func() { l.wake = wake })
 	return l
 }
 
-func (e *fakeEngine) Copy(_ string, copies []Copy) []error {
+func (e *fakeEngine) Copy(_ string, copies []deadletter.Copy) []error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.copyErr == nil {
@@ -88,7 +90,7 @@ func (e *fakeEngine) Copy(_ string, copies []Copy) []error {
 	return slices.Repeat([]error{e.copyErr}, len(copies))
 }
 
-func (e *fakeEngine) Space() Space {
+func (e *fakeEngine) Space() ledger.Space {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.space
@@ -103,8 +105,8 @@ type record struct {
 	replaces, isChild bool
 }
 
-// records returns n copies of r.
-func records(n int, r record) []record { return slices.Repeat([]record{r}, n) }
+// repeat returns n copies of r.
+func repeat(n int, r record) []record { return slices.Repeat([]record{r}, n) }
 
 // distinctIDs returns n records, each with an id of its own.
 func distinctIDs(n int) (rs []record) {
@@ -195,7 +197,7 @@ func (l *fakeLog) add(rs ...record) {
 // addInTxn is add in the producer's transaction, which it begins if needed.
 func (l *fakeLog) addInTxn(producerID int64, rs ...record) {
 	l.change(func() {
-		if !hasOpenTxn(l.openTxns, producerID, l.end) {
+		if !ledger.HasOpenTxn(l.openTxns, producerID, l.end) {
 			l.openTxns = append(l.openTxns, jobtable.OpenTxn{ProducerID: producerID, First: l.end})
 		}
 		l.appendBatch(batch.Stamp{ProducerID: producerID, Attributes: batch.AttrTransactional}, rs)
@@ -234,10 +236,10 @@ func (l *fakeLog) readCount() int {
 	return l.reads
 }
 
-func (l *fakeLog) Bounds() (Bounds, error) {
+func (l *fakeLog) Bounds() (ledger.Bounds, error) {
 	l.engine.mu.Lock()
 	defer l.engine.mu.Unlock()
-	b := Bounds{Start: l.start, Durable: l.durable, Stable: l.end, End: l.end, OpenedAt: l.openedAt, Epoch: l.epoch}
+	b := ledger.Bounds{Start: l.start, Durable: l.durable, Stable: l.end, End: l.end, OpenedAt: l.openedAt, Epoch: l.epoch}
 	if len(l.openTxns) > 0 {
 		b.Stable = l.openTxns[0].First
 	}

@@ -7,6 +7,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -15,21 +18,21 @@ var withID = record{id: "a"}
 // wantNoTraceOfIDs expects that marks and ended ids go once they can block no record.
 func (f *fixture) wantNoTraceOfIDs() {
 	f.Helper()
-	time.Sleep(f.settings.DedupWindow + 2*forgetSlack)
+	time.Sleep(f.settings.DedupWindow + 2*ledger.ForgetSlack)
 	kit.Eq(f, "marks, freed ids and accepted ids",
 		[]int64{f.entries(jobtable.Arrivals), f.entries(jobtable.FreedIDs), f.entries(jobtable.AcceptedIDs)}, []int64{0, 0, 0})
 }
 
 // The repeats are not durable, so the queue cannot have read them when the first job ends.
 func TestFreedIDBlocksWhatArrivedBefore(t *testing.T) {
-	for _, end := range []AckType{Accept, Reject} {
+	for _, end := range []lease.AckType{lease.Accept, lease.Reject} {
 		for _, restart := range []func(*fixture){func(*fixture) {}, (*fixture).crash, func(f *fixture) { f.reopen(0) }} {
 			withQueue(t, meta.Queue{Topics: fakeTopics}, 0, func(f *fixture) {
 				f.log.add(withID)
 				first := f.take("0/1")[0]
 				f.second.write(withID, record{})
 				f.more.write(withID)
-				f.answer(Ack{Lease: first, Type: end})
+				f.answer(lease.Ack{Lease: first, Type: end})
 				kit.Eq(f, "freed ids", f.entries(jobtable.FreedIDs), 1)
 
 				restart(f)
@@ -106,9 +109,9 @@ func TestWindowCountsUntilTheArrival(t *testing.T) {
 func TestRevivedJobYieldsToAnUnreadRecordWithItsID(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.log.add(withID)
-		f.answer(Ack{Lease: f.take("0/1")[0], Type: Reject})
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject})
 		f.second.write(record{}, withID)
-		kit.Eq(f, "revived", kit.Must(f.queue.RunNow(f.Context(), Filter{}))(f), 0)
+		kit.Eq(f, "revived", kit.Must(f.queue.RunNow(f.Context(), query.Filter{}))(f), 0)
 		f.wantDrained("jobs1:0/1", "jobs1:1/1")
 	})
 }
@@ -137,14 +140,14 @@ func (m *idModel) arrive(id string) {
 }
 
 // work starts up to n jobs, and ends each.
-func (m *idModel) work(n int, end AckType) {
+func (m *idModel) work(n int, end lease.AckType) {
 	for _, l := range m.acquireNow(n) {
-		kit.Eq(m, fmt.Sprintf("%s offset %d has an open id, %s", l.TopicPartition, l.Offset, l.id), m.open[l.id], true)
-		m.open[l.id] = end == Release
-		if end == Accept {
-			m.accepted[l.id] = time.Now()
+		kit.Eq(m, fmt.Sprintf("%s offset %d has an open id, %s", l.TopicPartition, l.Offset, l.JobID()), m.open[l.JobID()], true)
+		m.open[l.JobID()] = end == lease.Release
+		if end == lease.Accept {
+			m.accepted[l.JobID()] = time.Now()
 		}
-		m.answer(Ack{Lease: l, Type: end})
+		m.answer(lease.Ack{Lease: l, Type: end})
 	}
 }
 
@@ -179,9 +182,9 @@ func TestIDsAsAModel(t *testing.T) {
 				case n < 13:
 					commit(log)
 				case n < 18:
-					m.work(1+rng.IntN(2), AckType(rng.IntN(3)))
+					m.work(1+rng.IntN(2), lease.AckType(rng.IntN(3)))
 				case n < 20:
-					f.cancel(Filter{ID: r.id})
+					f.cancel(query.Filter{ID: r.id})
 					m.open[r.id] = false
 				case n < 23:
 					time.Sleep(7 * time.Second)
@@ -193,7 +196,7 @@ func TestIDsAsAModel(t *testing.T) {
 				commit(log)
 			}
 			for range 5 {
-				m.work(4, Accept)
+				m.work(4, lease.Accept)
 			}
 			for id, isOpen := range m.open {
 				kit.Eq(f, "id "+id+" has yet to run", isOpen, false)

@@ -6,31 +6,32 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // CheckInvariants returns an error if the queue breaks an invariant of the package doc. It reads all jobs, and is for
 // tests.
 func (q *Queue) CheckInvariants() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.checkInvariants(never)
+	q.ledger.Mu.Lock()
+	defer q.ledger.Mu.Unlock()
+	return q.checkInvariants(ledger.Never)
 }
 
 // checkInvariants checks partitions until they have that many spans together. It passes over those that it cannot read.
 func (q *Queue) checkInvariants(maxSpans int64) error {
 	openIDs := map[string]bool{}
-	for _, t := range q.topics {
-		for _, p := range t.partitions {
-			if !p.isRecovered {
+	for _, t := range q.ledger.Topics {
+		for _, p := range t.Partitions {
+			if !p.IsRecovered {
 				continue
 			}
-			maxSpans -= 1 + p.table.Spans(jobtable.ByOffset)
+			maxSpans -= 1 + p.Table.Spans(jobtable.ByOffset)
 			if maxSpans < 0 {
 				return nil
 			}
-			err := p.checkInvariants(openIDs)
+			err := own(p).checkInvariants(openIDs)
 			if err != nil && !errors.Is(err, kafka.ErrMetaFailed) && !errors.Is(err, kafka.ErrCorrupt) {
-				return fmt.Errorf("%s: %w", p.tp, err)
+				return fmt.Errorf("%s: %w", p.TP, err)
 			}
 		}
 	}
@@ -38,7 +39,7 @@ func (q *Queue) checkInvariants(maxSpans int64) error {
 }
 
 func (p *partition) checkInvariants(openIDs map[string]bool) error {
-	spans, err := p.table.Check()
+	spans, err := p.Table.Check()
 	if err != nil {
 		return err
 	}
@@ -47,12 +48,12 @@ func (p *partition) checkInvariants(openIDs map[string]bool) error {
 			return fmt.Errorf("%+v: %w", job, err)
 		}
 	}
-	for key, l := range p.queue.leases {
-		if key.partition != p {
+	for l := range p.queue.leases.All() {
+		if l.Key().Partition != p.Partition {
 			continue
 		}
-		if job, err := p.table.Get(l.Offset); err == nil && job != l.job {
-			return fmt.Errorf("a lease has %+v, and the table %+v", l.job, job)
+		if job, err := p.Table.Get(l.Offset); err == nil && job != *l.Job() {
+			return fmt.Errorf("a lease has %+v, and the table %+v", *l.Job(), job)
 		}
 	}
 	return nil
@@ -60,11 +61,11 @@ func (p *partition) checkInvariants(openIDs map[string]bool) error {
 
 func (p *partition) checkJob(job *jobtable.Job, openIDs map[string]bool) error {
 	q := p.queue
-	_, isCandidate := p.candidates[job.Offset]
+	_, isCandidate := q.poison.WaitingAt(p.Key(job.Offset))
 	switch {
-	case job.End() > p.table.Next():
-		return fmt.Errorf("it lies beyond %d", p.table.Next())
-	case job.State == jobtable.InWork && q.leases[leaseKey{p, job.Offset}] == nil:
+	case job.End() > p.Table.Next():
+		return fmt.Errorf("it lies beyond %d", p.Table.Next())
+	case job.State == jobtable.InWork && q.leases.At(p.Key(job.Offset)) == nil:
 		return errors.New("it has no lease")
 	case job.State == jobtable.PoisonCandidate && !isCandidate:
 		return errors.New("it is not among the poison candidates")
@@ -72,13 +73,9 @@ func (p *partition) checkJob(job *jobtable.Job, openIDs map[string]bool) error {
 		return errors.New("it has a slot")
 	}
 
-	if job.State == jobtable.Held && p.perKey == int64(q.settings.PerKey) {
-		queue, err := p.table.KeyQueue(job.Key)
-		if err != nil {
+	if job.State == jobtable.Held {
+		if err := p.parts.grouping.CheckHeld(job); err != nil {
 			return err
-		}
-		if q.hasFreeSlot(queue.Slots) || q.settings.PerKey == 0 {
-			return fmt.Errorf("it is held, and only %d slots are taken", queue.Slots)
 		}
 	}
 
@@ -89,8 +86,8 @@ func (p *partition) checkJob(job *jobtable.Job, openIDs map[string]bool) error {
 		return errors.New("another open job has its id")
 	}
 	openIDs[job.ID] = true
-	owner, _, err := p.topic.jobs.Owner(job.ID)
-	if err == nil && (!owner.IsOpen() || owner.Location != jobtable.Location{Partition: p.tp.Partition, Offset: job.Offset}) {
+	owner, _, err := p.Topic.Jobs.Owner(job.ID)
+	if err == nil && (!owner.IsOpen() || owner.Location != jobtable.Location{Partition: p.TP.Partition, Offset: job.Offset}) {
 		return fmt.Errorf("its id belongs to %+v", owner)
 	}
 	return err

@@ -10,7 +10,7 @@ const maxAssertedSpans = 512
 // assertInvariants panics if the queue breaks an invariant of the package doc.
 func (q *Queue) assertInvariants() {
 	if err := q.checkInvariants(maxAssertedSpans); err != nil && !q.hasTopicChangePending() {
-		panic(fmt.Sprintf("queue %q: %v", q.name, err))
+		panic(fmt.Sprintf("queue %q: %v", q.ledger.Name, err))
 	}
 }
 

@@ -6,6 +6,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -13,16 +16,16 @@ var keyA, keyB = record{key: "a"}, record{key: "b"}
 
 func TestSlotPassesOnWhenItsJobEnds(t *testing.T) {
 	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
-		f.log.add(append(records(50, keyA), keyB, record{}, record{})...)
+		f.log.add(append(repeat(50, keyA), keyB, record{}, record{})...)
 		leases := f.take("0/1", "50/1", "51/1", "52/1")
 		kit.Eq(f, "held spans", f.entries(jobtable.Held.Index()), 1)
 		f.accept(leases[1:]...)
 
-		f.answer(Ack{Lease: leases[0], Type: Release, Delay: time.Minute})
+		f.answer(lease.Ack{Lease: leases[0], Type: lease.Release, Delay: time.Minute})
 		f.crash()
-		f.answer(Ack{Lease: f.take("0/2")[0], Type: Reject})
+		f.answer(lease.Ack{Lease: f.take("0/2")[0], Type: lease.Reject})
 		running := f.take("1/1")
-		kit.Eq(f, "cancelled", f.cancel(Filter{Offset: new(int64(1))})+f.cancel(Filter{Offset: new(int64(2))}), 2)
+		kit.Eq(f, "cancelled", f.cancel(query.Filter{Offset: new(int64(1))})+f.cancel(query.Filter{Offset: new(int64(2))}), 2)
 		f.wantDrained()
 		f.accept(running...)
 		f.take("3/1")
@@ -33,7 +36,7 @@ func TestSlotPassesOnWhenItsJobEnds(t *testing.T) {
 func TestNewLimitAppliesToWaitingJobs(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.log.add(keyA, keyA, keyA, keyA, keyA, keyA, keyA)
-		f.find(Filter{})
+		f.find(query.Filter{})
 		setLimit := func(perKey int32) {
 			f.settings.PerKey = perKey
 			f.reopen(0)
@@ -55,7 +58,7 @@ func TestJobsThatAreDueTogetherKeepTheOrderOfTheirKey(t *testing.T) {
 		for i := range 8 {
 			f.log.add(record{key: "a", due: time.Minute - time.Duration(i)*time.Second})
 		}
-		f.find(Filter{})
+		f.find(query.Filter{})
 		f.reopen(time.Hour)
 		kit.Eq(f, "order", f.drain(), []string{"0/1", "1/1", "2/1", "3/1", "4/1", "5/1", "6/1", "7/1"})
 	})
@@ -64,7 +67,7 @@ func TestJobsThatAreDueTogetherKeepTheOrderOfTheirKey(t *testing.T) {
 // The clock jumps while a worker waits. Maintenance reaches the first due job of the key last. Jobs that are not due may
 // lie before it.
 func TestStartLooksForDueJobsOfItsKey(t *testing.T) {
-	for _, notDue := range []int64{0, maxScheduledBefore} {
+	for _, notDue := range []int64{0, keys.MaxScheduledBefore} {
 		withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {
 			for i := range notDue {
 				f.log.add(record{key: "a", due: time.Duration(10+i) * time.Hour})

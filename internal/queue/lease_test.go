@@ -6,6 +6,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -36,7 +38,7 @@ func TestAnswersWithALostLeaseChangeNothing(t *testing.T) {
 		lost := f.take("0/1")[0]
 		held := f.takeAfter(leaseTime, "0/2")[0]
 
-		_, err := f.member.Acknowledge(Ack{Lease: held}, Ack{Lease: lost})
+		_, err := f.member.Acknowledge(lease.Ack{Lease: held}, lease.Ack{Lease: lost})
 		f.wantError(err, kafka.ErrLeaseLost)
 		kit.Eq(f, "in work", f.describe().Partitions[0].InWork, 1)
 	})
@@ -44,11 +46,11 @@ func TestAnswersWithALostLeaseChangeNothing(t *testing.T) {
 
 func TestRetriesEndWithTheLastAttempt(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 2}, 1, func(f *fixture) {
-		f.answer(Ack{Lease: f.take("0/1")[0], Type: Return})
-		f.answer(Ack{Lease: f.take("0/1")[0], Type: Release, Delay: time.Minute})
-		last := f.takeAfter(time.Minute-commitDelay, "0/2")[0]
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Return})
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Release, Delay: time.Minute})
+		last := f.takeAfter(time.Minute-ledger.CommitDelay, "0/2")[0]
 
-		f.answer(Ack{Lease: last, Type: Release, Reason: "no route"})
+		f.answer(lease.Ack{Lease: last, Type: lease.Release, Reason: "no route"})
 		f.takeNothing()
 		kit.Eq(f, "dead", f.dead(), []string{"0: no route"})
 	})

@@ -6,76 +6,46 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
-// A partition's state comes into memory in three steps. Each can be repeated after an error.
-//
-//  1. load opens its table. That reads only the store, and is enough for metrics.
-//  2. attach opens its log, and fits the table to it.
-//  3. recoverLeases ends the attempts that were running when the last process ended, or resumes their leases.
+// A partition's state comes into memory in the three steps of ledger.PartitionCore: Load, Attach and Recover.
 
 // loadTopic opens the jobs of a topic, with the tables that have deltas.
-func (q *Queue) loadTopic(t *topic) error {
-	if t.jobs != nil {
+func (q *Queue) loadTopic(t *ledger.Topic) error {
+	if t.Jobs != nil {
 		return nil
 	}
-	t.jobs = q.store.NewJobTopic(t.id, q.name, q.limits.Table)
-	err := t.jobs.Replay(func(n int32) (*jobtable.Table, error) {
-		if int(n) >= len(t.partitions) {
+	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.ledger.Limits.Table)
+	err := t.Jobs.Replay(func(n int32) (*jobtable.Table, error) {
+		if int(n) >= len(t.Partitions) {
 			return nil, nil
 		}
-		p := t.partitions[n]
+		p := own(t.Partitions[n])
 		err := p.openTable()
-		return p.table, err
+		return p.Table, err
 	})
 	if err != nil {
-		t.unload()
+		q.unload(t)
 		return err
 	}
-	for _, p := range t.partitions {
-		if p.table != nil {
-			p.noteLoaded()
+	for _, p := range t.Partitions {
+		if p.Table != nil {
+			q.ids.NoteLoaded(p)
 		}
 	}
 	return nil
 }
 
-// load opens the partition's table.
-func (p *partition) load() error {
-	if p.table != nil {
-		return nil
-	}
-	if err := p.queue.loadTopic(p.topic); err != nil {
-		return err
-	}
-	if err := p.openTable(); err != nil {
-		return err
-	}
-	p.noteLoaded()
-	return nil
-}
-
-// noteLoaded follows the opening of a table and the replay of its deltas.
-func (p *partition) noteLoaded() {
-	p.noteMarks()
-	a := &p.queue.arrivals
-	if p.table.Spans(jobtable.AcceptedIDs) > 0 {
-		a.lastAccept = max(a.lastAccept, p.boundOfAccepts(a.lastCommit))
-	}
-}
-
-// boundOfAccepts returns a time of the wall clock, from this one on, after which no remembered id was accepted. The last
-// commit is not such a time if the clock had been set back before it.
-func (p *partition) boundOfAccepts(from int64) int64 {
-	for step := int64(1); ; step *= 2 {
-		later, err := p.table.Entries(jobtable.AcceptedIDs, jobtable.Entry{At: from + 1}, 1)
-		switch {
-		case err != nil || len(later) > 0 && later[0].At >= maxDueMillis:
-			return maxDueMillis
-		case len(later) == 0:
-			return from
-		}
-		from = later[0].At + step
+// unload undoes loadTopic. No partition of the topic may be attached.
+func (q *Queue) unload(t *ledger.Topic) {
+	t.Jobs = nil
+	for _, p := range t.Partitions {
+		p.Table = nil
+		q.ids.Unload(p)
 	}
 }
 
@@ -85,41 +55,46 @@ func (q *Queue) loadAllTables() {
 		return
 	}
 	q.hasAllTables = true
-	for _, t := range q.topics {
-		for _, p := range q.usedPartitions(t) {
-			_ = p.load() // whatever needs the partition gets the error
+	for _, t := range q.ledger.Topics {
+		for _, p := range q.ledger.UsedPartitions(t) {
+			_ = p.Load() // whatever needs the partition gets the error
 		}
 	}
 }
 
-// usedPartitions returns those of a topic that may have records.
-func (q *Queue) usedPartitions(t *topic) (used []*partition) {
-	for _, n := range q.host.Used(t.id) {
-		if int(n) < len(t.partitions) {
-			used = append(used, t.partitions[n])
-		}
+// Load opens the partition's table.
+func (p *partition) Load() error {
+	if p.Table != nil {
+		return nil
 	}
-	return used
+	if err := p.queue.loadTopic(p.Topic); err != nil {
+		return err
+	}
+	if err := p.openTable(); err != nil {
+		return err
+	}
+	p.queue.ids.NoteLoaded(p.Partition)
+	return nil
 }
 
 func (p *partition) openTable() error {
 	q := p.queue
-	if p.table != nil {
+	if p.Table != nil {
 		return nil
 	}
 	if p.isRestarting {
-		p.table = p.topic.jobs.Open(p.tp.Partition, 0, nil)
+		p.Table = p.Topic.Jobs.Open(p.TP.Partition, 0, nil)
 		return nil
 	}
-	lostFrom, isLost, err := q.store.JobsLost(p.id, q.name)
+	lostFrom, isLost, err := q.ledger.Store.JobsLost(p.ID, q.ledger.Name)
 	if err != nil {
 		return err
 	}
 	if isLost { // attach restarts it
-		p.table = p.topic.jobs.Open(p.tp.Partition, lostFrom, nil)
+		p.Table = p.Topic.Jobs.Open(p.TP.Partition, lostFrom, nil)
 		return nil
 	}
-	floor, runs, err := q.store.QueueState(p.id, q.name)
+	floor, runs, err := q.ledger.Store.QueueState(p.ID, q.ledger.Name)
 	if err != nil {
 		return err
 	}
@@ -128,16 +103,17 @@ func (p *partition) openTable() error {
 	if floor == nil {
 		floor = new(meta.QueueFloor)
 	}
-	p.table = p.topic.jobs.Open(p.tp.Partition, floor.Offset, floor.Jobs)
+	p.Table = p.Topic.Jobs.Open(p.TP.Partition, floor.Offset, floor.Jobs)
 	p.cleanedBefore = floor.Cleaned
-	p.perKey = 0
-	if floor.Jobs == nil && len(runs) == 0 {
-		p.perKey = int64(q.settings.PerKey) // an empty table needs no regrouping
-	}
-	p.regroupTo = regrouping
-	if floor.Jobs != nil {
+	var perKey int64
+	switch {
+	case floor.Jobs != nil:
+		perKey = floor.Jobs.PerKey
 		p.continueFrom(floor.Jobs)
+	case len(runs) == 0:
+		perKey = int64(q.ledger.Settings.PerKey) // an empty table needs no regrouping
 	}
+	p.parts.grouping = keys.NewGrouping(p.Partition, perKey)
 	p.migrate(runs)
 	return nil
 }
@@ -145,91 +121,36 @@ func (p *partition) openTable() error {
 // continueFrom takes over what the last process has kept in a table's summary.
 func (p *partition) continueFrom(summary *jobtable.Summary) {
 	q := p.queue
-	p.perKey = summary.PerKey
 	// A wall clock that was set back must not make a delay longer.
-	away := min(max(kafka.Elapsed(summary.Wall, q.now.wall), 0), maxDelay)
-	p.steadyShift = summary.Steady + away.Milliseconds() - q.now.elapsed
-
-	a := &q.arrivals
-	a.event = max(a.event, summary.Event)
-	a.seal()
-	p.storedEvent = summary.Event
-	a.lastCommit = max(a.lastCommit, summary.Wall)
+	away := min(max(kafka.Elapsed(summary.Wall, q.ledger.Now.Wall), 0), clock.MaxDelay)
+	p.SteadyShift = summary.Steady + away.Milliseconds() - q.ledger.Now.Elapsed
+	q.ledger.LastCommit = max(q.ledger.LastCommit, summary.Wall)
+	q.ids.ContinueFrom(p.Partition, summary)
 }
 
-// migrate moves the runs of an earlier version into the table. After a repair, they may overlap or leave gaps.
-func (p *partition) migrate(runs []meta.QueueRun) {
-	p.hasStoredRuns = len(runs) > 0
-	for _, run := range runs {
-		from := max(run.From, p.table.Next())
-		if gap := p.table.Next(); gap < from {
-			_ = p.table.Append(unclassifiedSpan(gap, from)) // no span of a run has a key, so none needs a read
-		}
-		switch {
-		case from >= run.To:
-		case run.State == meta.Finished:
-			p.table.SetNext(run.To)
-		default:
-			_ = p.table.Append(p.spanOfRun(from, &run))
-		}
-	}
-}
-
-func (p *partition) spanOfRun(from int64, run *meta.QueueRun) jobtable.Job {
-	span := unclassifiedSpan(from, run.To)
-	if run.RecordStatus == (meta.RecordStatus{}) {
-		return span
-	}
-	span.Attempts = run.Attempts
-	span.Crashes = run.Crashes
-	span.Time = run.Time
-	span.Reason = run.Reason
-	if run.Attempts > 0 {
-		span.Set(jobtable.Started)
-	}
-
-	switch run.State {
-	case meta.Dead:
-		span.State = jobtable.Dead
-	case meta.DeadLetterPending:
-		span.State = jobtable.CopyPending
-	case meta.InWork:
-		span.State = jobtable.InWork
-		if run.Crashes >= candidateAfter { // such a release ran every poison candidate alone
-			span.Set(jobtable.Alone)
-		}
-	default:
-		left := run.Delay - max(p.queue.now.wall-run.Time, 0)
-		span.State = jobtable.Retrying
-		span.RetryAt = p.steady() + min(left, maxDelay.Milliseconds())
-		span.Set(jobtable.Waited)
-	}
-	return span
-}
-
-// attach opens the log, and fits the table to it. Without a stored floor the queue begins at the log start, or at 0 in a
+// Attach opens the log, and fits the table to it. Without a stored floor the queue begins at the log start, or at 0 in a
 // partition that is younger than the queue: what has left that log was the queue's work.
-func (p *partition) attach() error {
-	if p.isAttached {
+func (p *partition) Attach() error {
+	if p.IsAttached {
 		return nil
 	}
 	q := p.queue
-	if err := p.readBounds(); err != nil { // first, since opening a log may set the floor back
+	if err := p.ReadBounds(); err != nil { // first, since opening a log may set the floor back
 		return err
 	}
-	wasLoaded := p.table != nil
-	if err := p.load(); err != nil {
+	wasLoaded := p.Table != nil
+	if err := p.Load(); err != nil {
 		return err
 	}
-	lostFrom, isLost, err := q.store.JobsLost(p.id, q.name)
+	lostFrom, isLost, err := q.ledger.Store.JobsLost(p.ID, q.ledger.Name)
 	if err != nil {
 		return err
 	}
 	if isLost {
-		p.restartAfterRepair(max(min(lostFrom, p.bounds.Stable), p.bounds.Start))
+		p.restartAfterRepair(max(min(lostFrom, p.Bounds.Stable), p.Bounds.Start))
 		return nil
 	}
-	end := min(p.table.Next(), p.bounds.End)
+	end := min(p.Table.Next(), p.Bounds.End)
 	if wasLoaded {
 		stored, err := p.storedNext()
 		if err != nil {
@@ -240,31 +161,31 @@ func (p *partition) attach() error {
 	if err := p.dropJobsFrom(end); err != nil {
 		return err
 	}
-	if err := p.applyReceipts(); err != nil {
+	if err := q.leases.ApplyReceipts(p.Partition); err != nil {
 		return err
 	}
 
-	p.duplicatesFrom = p.table.Next()
+	q.Intake.NoteAttached(p.Partition)
 	cleaned := p.cleanerPoint()
 	if p.isNew && p.predatesQueue {
-		p.table.SetNext(max(p.table.Next(), p.bounds.Start))
+		p.Table.SetNext(max(p.Table.Next(), p.Bounds.Start))
 		p.cleanedBefore = cleaned
 	}
 	if p.isNew || p.hasStoredRuns {
-		p.table.Touch()
-		p.markUnsaved()
+		p.Table.Touch()
+		p.MarkUnsaved()
 	}
 	p.noteCompaction(cleaned)
-	p.isAttached = true
+	p.IsAttached = true
 	p.activate()
-	p.needsMaintenance()
+	p.NeedsMaintenance()
 	p.needsClassifying()
 	return nil
 }
 
 // storedNext returns the offset up to which the store knows of the records now.
 func (p *partition) storedNext() (next int64, _ error) {
-	floor, runs, err := p.queue.store.QueueState(p.id, p.queue.name)
+	floor, runs, err := p.Queue.Store.QueueState(p.ID, p.Queue.Name)
 	if floor != nil {
 		next = floor.Next()
 	}
@@ -276,14 +197,14 @@ func (p *partition) storedNext() (next int64, _ error) {
 
 // cleanerPoint only refines the count of removed records, so the queue does without one that cannot be read.
 func (p *partition) cleanerPoint() int64 {
-	known, _ := p.queue.store.Partition(p.id)
+	known, _ := p.Queue.Store.Partition(p.ID)
 	return known.Cleaned
 }
 
 // dropJobsFrom forgets the jobs that have lost their records with the end of the log; see meta.Store.ClampQueues.
 func (p *partition) dropJobsFrom(end int64) error {
 	for {
-		spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: end}, p.queue.limits.Chunk)
+		spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: end}, p.Queue.Limits.Chunk)
 		if err != nil {
 			return err
 		}
@@ -293,35 +214,35 @@ func (p *partition) dropJobsFrom(end int64) error {
 		for _, span := range spans {
 			lost := span.Cut(end, span.End())
 			lost.State = jobtable.Finished
-			if err := p.table.Put(span, lost); err != nil {
+			if err := p.Table.Put(span, lost); err != nil {
 				return err
 			}
 		}
-		p.markUnsaved()
+		p.MarkUnsaved()
 	}
-	if end < p.table.Next() {
-		p.table.SetNext(end)
-		p.markUnsaved()
+	if end < p.Table.Next() {
+		p.Table.SetNext(end)
+		p.MarkUnsaved()
 	}
 
-	chunks := p.table.Spans(jobtable.History)
-	err := p.table.ForgetFrom(end)
-	if p.table.Spans(jobtable.History) != chunks {
-		p.markUnsaved()
+	chunks := p.Table.Spans(jobtable.History)
+	err := p.Table.ForgetFrom(end)
+	if p.Table.Spans(jobtable.History) != chunks {
+		p.MarkUnsaved()
 	}
 	return err
 }
 
-// recoverLeases gives the jobs their next states that were in work when the last process ended.
-func (p *partition) recoverLeases() error {
-	if p.isRecovered {
+// Recover gives the jobs their next states that were in work when the last process ended.
+func (p *partition) Recover() error {
+	if p.IsRecovered {
 		return nil
 	}
-	candidates, err := p.table.Scan(jobtable.PoisonCandidate.Index(), jobtable.Start, math.MaxInt)
+	candidates, err := p.Table.Scan(jobtable.PoisonCandidate.Index(), jobtable.Start, math.MaxInt)
 	if err != nil {
 		return err
 	}
-	inWork, err := p.table.Scan(jobtable.InWork.Index(), jobtable.Start, math.MaxInt)
+	inWork, err := p.Table.Scan(jobtable.InWork.Index(), jobtable.Start, math.MaxInt)
 	if err != nil {
 		return err
 	}
@@ -331,117 +252,26 @@ func (p *partition) recoverLeases() error {
 	}
 	for _, span := range inWork {
 		if span.Is(jobtable.Numbered) {
-			p.resumeLease(span)
+			p.queue.leases.Resume(p.Partition, span)
 			continue
 		}
-		if err := p.applyToAll(span, span, event{kind: crashed, reason: p.queue.crashReason(), doubt: doubtRaised}); err != nil {
+		crash := rules.Event{Kind: rules.Crashed, Reason: p.queue.crashReason(), Doubt: rules.DoubtRaised}
+		if err := p.ApplyToAll(span, span, crash); err != nil {
 			return err
 		}
 	}
-	p.isRecovered = true
-	if p.copiesOwed() > 0 {
-		p.queue.copyFrom(p)
+	p.IsRecovered = true
+	if p.CopiesOwed() > 0 {
+		p.queue.copier.CopyFrom(p.Partition)
 	}
 	return nil
 }
 
-// dropLostTable restarts an attached partition whose table a repair has marked.
-func (p *partition) dropLostTable() error {
-	from, isLost, err := p.queue.store.JobsLost(p.id, p.queue.name)
-	if isLost && err == nil {
-		floor, _ := p.table.Floor() // after an error it is only lower
-		p.restartAfterRepair(max(min(from, floor), p.bounds.Start))
+// crashReason is the reason of a job that has crashed the process while it ran alone. That is alone in its queue.
+func (q *Queue) crashReason() string {
+	if len(q.coordinator.Queues()) > 1 {
+		return "the process crashed during its last attempt; no other job of this queue was in work, but those of other " +
+			"queues may have been"
 	}
-	return err
-}
-
-// loadForRestart loads partitions on which restartAt is about to be called. It needs nothing of their stored state. After
-// an error, all are as they were.
-func loadForRestart(partitions []*partition) (err error) {
-	var unloaded []*partition
-	unloadedTopics := map[*topic]bool{}
-	for _, p := range partitions {
-		if p.table == nil {
-			p.isRestarting = true
-			unloaded = append(unloaded, p)
-		}
-		if p.topic.jobs == nil {
-			unloadedTopics[p.topic] = true
-		}
-	}
-	for _, p := range unloaded {
-		if err == nil {
-			err = p.load()
-		}
-	}
-
-	for _, p := range unloaded {
-		p.isRestarting = false
-		if err != nil {
-			p.table = nil // it lacks the stored jobs
-		}
-	}
-	if err != nil {
-		for t := range unloadedTopics {
-			t.unload() // the replay has left out the deltas of those tables
-		}
-	}
-	return err
-}
-
-// unload undoes loadTopic. No partition of the topic may be attached.
-func (t *topic) unload() {
-	t.jobs = nil
-	for _, p := range t.partitions {
-		p.table = nil
-		p.unloadSuccessors()
-		delete(p.queue.arrivals.marked, p)
-	}
-}
-
-// restartAt forgets all state of a loaded partition: the offsets below this one are finished, and the others have never
-// been read. Leases are lost.
-func (p *partition) restartAt(offset int64) {
-	p.table.Clear(offset)
-	p.restart()
-}
-
-// restartAfterRepair is restartAt, except that the jobs keep their notes and their parents.
-func (p *partition) restartAfterRepair(offset int64) {
-	p.table.ClearButNotes(offset)
-	p.restart()
-}
-
-// restart follows the clearing of the table.
-func (p *partition) restart() {
-	q := p.queue
-	p.restarts++
-	q.edits++
-	p.readAhead = readAhead{}
-	p.replacements = replaceSearch{}
-	p.unloadSuccessors()
-	p.withoutNotes = meta.Range{}
-	p.nextNote = ""
-	p.links = linkCursor{}
-	q.outdateWatches()
-	p.hasStoredRuns = true
-	p.isAttached = true
-	p.isRecovered = true
-	p.trimAt = 0
-	p.cleanedBefore = p.cleanerPoint()
-	p.failure = fault{}
-	p.tableFailure = fault{}
-	p.lastMark = jobtable.Arrival{}
-	p.noteMarks()
-	q.resumeWaitingForArrivals()
-	p.dropCandidates()
-	p.dropBatches()
-	for key, l := range q.leases {
-		if key.partition == p {
-			l.revoke()
-		}
-	}
-
-	p.markUnsaved()
-	p.resume()
+	return "the process crashed while only this record was in work"
 }

@@ -6,6 +6,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -13,8 +16,8 @@ import (
 func TestJobsBeyondTheLogEnd(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Ack{Lease: leases[0], Type: Reject, Reason: "bad"}, Ack{Lease: leases[1], Type: Reject},
-			Ack{Lease: leases[2], Type: Release, Delay: time.Hour})
+		f.answer(lease.Ack{Lease: leases[0], Type: lease.Reject, Reason: "bad"}, lease.Ack{Lease: leases[1], Type: lease.Reject},
+			lease.Ack{Lease: leases[2], Type: lease.Release, Delay: time.Hour})
 
 		f.coordinator.Close()
 		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}}, 1))(f)
@@ -28,7 +31,7 @@ func TestJobsBeyondTheLogEnd(t *testing.T) {
 func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.coordinator.Close()
-		f.log.add(records(12, record{})...)
+		f.log.add(repeat(12, record{})...)
 		p := meta.PartitionID{Topic: meta.TopicID{1}}
 		b := f.store.NewBatch()
 		b.SetQueueFloor(p, "q", meta.QueueFloor{Offset: 1})
@@ -57,13 +60,13 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		f.crash()
 		kit.Eq(f, "dead", f.dead(), []string{"6: bad"})
 		f.wantDrained("1/1", "4/2", "5/2", "8/1", "11/1")
-		f.takeAfter(15*time.Second-5*commitDelay, "7/3")
+		f.takeAfter(15*time.Second-5*ledger.CommitDelay, "7/3")
 	})
 }
 
 // A checkpoint also stores the tables that have not learnt yet that their logs have lost their ends.
 func TestLostEndOutlastsACheckpoint(t *testing.T) {
-	withLimits(t, DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
+	withLimits(t, ledger.DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
 		f.take("0/1")
 		f.second.add(record{}, record{})
 		f.accept(f.take("jobs1:0/1", "jobs1:1/1")[1])
@@ -72,7 +75,7 @@ func TestLostEndOutlastsACheckpoint(t *testing.T) {
 		f.close()
 		f.disk = image
 		f.start(false)
-		kit.Must(f.queue.Stats(FromStore))(f) // this loads the tables, and opens no log
+		kit.Must(f.queue.Stats(stats.FromStore))(f) // this loads the tables, and opens no log
 		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}, Partition: 1}, 1))(f)
 		f.close()
 		f.open()

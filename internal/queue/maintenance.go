@@ -1,69 +1,68 @@
 package queue
 
 import (
-	"time"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/history"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
 // task is one small step of the work that no caller asks for. It reports whether it had something to do.
-type task func(*partition) (worked bool, err error)
+type task func(*ledger.Partition) (worked bool, err error)
 
-// taskSet says which tasks are done.
-type taskSet int8
-
-const (
-	// tasksOfGet are those on which the state of any one job depends, except for its own time.
-	tasksOfGet taskSet = iota
-	// tasksOfScan are those on which the states of all jobs depend.
-	tasksOfScan
-	allTasks
-)
-
-func (set taskSet) tasks() []task {
-	switch set {
-	case tasksOfGet:
-		return []task{(*partition).dropTrimmed, (*partition).passOnSlot, (*partition).regroupSome, (*partition).dismissDead}
-	case tasksOfScan:
-		return append(tasksOfGet.tasks(), (*partition).releaseScheduled, (*partition).releaseRetry)
+// listTasks makes the list for each value of query.Tasks.
+func (q *Queue) listTasks() {
+	ofGet := []task{
+		func(p *ledger.Partition) (bool, error) { return own(p).dropTrimmed() },
+		keys.PassOnSlot,
+		func(p *ledger.Partition) (bool, error) { return own(p).parts.grouping.Regroup() },
+		dismissDead,
 	}
-	return append(tasksOfScan.tasks(), (*partition).passOnReport, (*partition).checkLink, (*partition).checkParent,
-		(*partition).forgetID, (*partition).forgetHistory, (*partition).indexKeys, (*partition).checkCompacted)
+	ofScan := slices.Concat(ofGet, []task{q.releaseScheduled, q.releaseRetry})
+	all := slices.Concat(ofScan, []task{
+		q.notes.PassOnReport, q.notes.CheckLink, q.notes.CheckParent, q.ids.ForgetExpired, history.ForgetExpired, indexKeys,
+		func(p *ledger.Partition) (bool, error) { return own(p).checkCompacted() },
+	})
+	q.tasks = [...][]task{query.TasksOfGet: ofGet, query.TasksOfScan: ofScan, query.AllTasks: all}
 }
 
-// needsMaintenance has the next round do the partition's tasks and set its timer.
-func (p *partition) needsMaintenance() { p.enlist(&p.queue.maintaining, &p.maintaining) }
+// NeedsMaintenance has the next round do the partition's tasks and set its timer.
+func (p *partition) NeedsMaintenance() { ledger.Enlist(&p.queue.maintaining, p, &p.maintaining) }
 
 // maintainAll maintains the partitions that need it. Those for which the budget does not last stay in the list.
 func (q *Queue) maintainAll() {
-	for turns := len(q.maintaining); turns > 0 && q.hasBudget(); turns-- {
+	for turns := len(q.maintaining); turns > 0 && q.ledger.HasBudget(); turns-- {
 		p := q.maintaining[0]
 		q.maintaining = q.maintaining[1:]
-		more := !p.deleted && p.maintain(allTasks) // it counts as listed meanwhile, so its own tasks do not add it again
+		more := !p.IsDeleted && p.maintain(query.AllTasks) // it counts as listed meanwhile, so its own tasks do not add it again
 		p.maintaining = false
 		if more {
-			p.needsMaintenance()
+			p.NeedsMaintenance()
 		}
 	}
 }
 
 // maintain does the tasks that are due, and sets the timer for the next. It reports whether the budget has ended it. The
 // tasks take turns, so that a long one delays no other.
-func (p *partition) maintain(set taskSet) (more bool) {
+func (p *partition) maintain(set query.Tasks) (more bool) {
 	q := p.queue
-	p.maintainedIn = q.turns
-	if !p.isUsable() {
+	p.maintainedIn = q.ledger.Turn
+	if !p.IsUsable() {
 		return false
 	}
-	defer p.reportRemoved()
+	defer p.ReportRemoved()
 
 	for {
 		idle := true
-		for _, task := range q.coordinator.tasks[set] {
-			worked, err := task(p)
+		for _, task := range q.tasks[set] {
+			worked, err := task(p.Partition)
 			if err != nil {
-				p.failTable(err)
+				p.FailTable(err)
 				return false
 			}
 			idle = idle && !worked
@@ -73,77 +72,53 @@ func (p *partition) maintain(set taskSet) (more bool) {
 			return false
 		}
 		p.activate() // it may have been parked because it did not know its next job yet
-		if !q.hasBudget() {
+		if !q.ledger.HasBudget() {
 			return true
 		}
 	}
 }
 
-// forgetSlack lets the ids that expire close together go with one commit.
-const forgetSlack = time.Second
-
 // arm sets the timer for the first thing that is due later. A queue that is not open does its tasks when it is asked.
 func (p *partition) arm() {
 	q := p.queue
-	if len(q.members) == 0 {
+	if !q.ledger.IsOpen {
 		return
 	}
-	if q.now.elapsed < p.tableFailure.retryAt {
-		p.wakeAt(p.tableFailure.retryAt)
+	if q.ledger.Now.Elapsed < p.TableFailure.RetryAt {
+		p.WakeAt(p.TableFailure.RetryAt)
 		return
 	}
 
-	at := min(p.nextStart(), p.historyExpiry())
-	if !p.awaitsArrivals {
-		at = min(at, p.firstKeptUntil(jobtable.AcceptedIDs, kafka.SaturatingAdd(q.settings.DedupWindow, forgetSlack)))
+	at := min(p.nextStart(), history.NextExpiry(p.Partition), q.ids.NextExpiry(p.Partition))
+	if q.ledger.Settings.KeepDead > 0 {
+		at = min(at, p.FirstKeptUntil(jobtable.Dead.Index(), q.ledger.Settings.KeepDead))
 	}
-	if q.settings.KeepDead > 0 {
-		at = min(at, p.firstKeptUntil(jobtable.Dead.Index(), q.settings.KeepDead))
+	if at != ledger.Never {
+		p.WakeAt(at)
 	}
-	if at != never {
-		p.wakeAt(at)
-	}
-	if p.table.Spans(jobtable.Scheduled.Index()) > 0 {
-		q.wallWatch.start(q.now)
+	if p.Table.Spans(jobtable.Scheduled.Index()) > 0 {
+		q.wallWatch.Start(q.ledger.Now)
 	}
 }
 
-// nextStart returns when the next scheduled or retrying job is due, by clock.elapsed; never if there is none.
+// nextStart returns when the next scheduled or retrying job is due, by Clock.Elapsed; never if there is none.
 func (p *partition) nextStart() int64 {
-	at := int64(never)
-	if first, ok, _ := p.table.FirstEntry(jobtable.Scheduled.Index()); ok {
-		at = p.queue.elapsedIn(kafka.Elapsed(p.queue.now.wall, first.At))
+	at := int64(ledger.Never)
+	if first, ok, _ := p.Table.FirstEntry(jobtable.Scheduled.Index()); ok {
+		at = p.Queue.ElapsedIn(kafka.Elapsed(p.Queue.Now.Wall, first.At))
 	}
-	if first, ok, _ := p.table.FirstEntry(jobtable.Retrying.Index()); ok {
-		at = min(at, max(first.At-p.steadyShift, p.queue.now.elapsed+1))
+	if first, ok, _ := p.Table.FirstEntry(jobtable.Retrying.Index()); ok {
+		at = min(at, max(first.At-p.SteadyShift, p.Queue.Now.Elapsed+1))
 	}
 	return at
 }
 
-// elapsedIn returns when a wait ends that begins now, by clock.elapsed. That is in the future.
-func (q *Queue) elapsedIn(wait time.Duration) int64 {
-	return q.now.elapsed + min(max(wait, time.Millisecond), maxDelay).Milliseconds()
+func (q *Queue) releaseScheduled(p *ledger.Partition) (worked bool, err error) {
+	return q.release(p, jobtable.Scheduled, max(q.ledger.Now.Wall, 0))
 }
 
-// applyToFirst has an event happen to the first span of a state, if its position in that index is not after now.
-func (p *partition) applyToFirst(state jobtable.State, now int64, kind eventKind) (worked bool, err error) {
-	first, ok, err := p.table.FirstEntry(state.Index())
-	if !ok || first.At > now {
-		return false, err
-	}
-	span, _, err := p.table.First(state.Index())
-	if err == nil {
-		_, err = p.apply(span, span, event{kind: kind})
-	}
-	return err == nil, err
-}
-
-func (p *partition) releaseScheduled() (worked bool, err error) {
-	return p.release(jobtable.Scheduled, max(p.queue.now.wall, 0))
-}
-
-func (p *partition) releaseRetry() (worked bool, err error) {
-	return p.release(jobtable.Retrying, p.steady())
+func (q *Queue) releaseRetry(p *ledger.Partition) (worked bool, err error) {
+	return q.release(p, jobtable.Retrying, p.Steady())
 }
 
 // While workers wait for a round, and have plentyReady jobs to choose from, a round releases only fewReleases more. The
@@ -153,26 +128,45 @@ const (
 	fewReleases = 32
 )
 
+// releaseLimit is how many of fewReleases are left in a turn. Other turns have no limit.
+type releaseLimit struct {
+	turn int64
+	left int
+}
+
 // release ends the wait of the first span of a state, if its time has come.
-func (p *partition) release(state jobtable.State, now int64) (worked bool, err error) {
-	q := p.queue
-	if q.releasesLeft <= 0 && p.table.Count(jobtable.Ready.Index()) >= plentyReady {
+func (q *Queue) release(p *ledger.Partition, state jobtable.State, now int64) (worked bool, err error) {
+	isSpent := q.releases.turn == q.ledger.Turn && q.releases.left <= 0
+	if isSpent && p.Table.Count(jobtable.Ready.Index()) >= plentyReady {
 		return false, nil // its timer goes on with the rest
 	}
-	worked, err = p.applyToFirst(state, now, timeCame)
+	worked, err = p.ApplyToFirst(state, now, rules.TimeCame)
 	if worked {
-		q.releasesLeft--
+		q.releases.left--
 	}
 	return worked, err
 }
 
-// indexKeys brings the table of an earlier version up to date.
-func (p *partition) indexKeys() (worked bool, err error) {
-	if p.table.HasKeyIndex() || p.queue.readOnly {
+// dismissDead removes the first dead jobs, if their time is over.
+func dismissDead(p *ledger.Partition) (worked bool, err error) {
+	keep := p.Queue.Settings.KeepDead
+	if keep == 0 {
 		return false, nil
 	}
-	chunk := p.queue.limits.Chunk
-	p.queue.spend(chunk * jobCost)
-	p.markUnsaved()
-	return true, p.table.IndexKeys(chunk)
+	first, ok, err := p.Table.FirstEntry(jobtable.Dead.Index())
+	if !ok || p.Queue.IsKept(first.At, keep) {
+		return false, err
+	}
+	return p.ApplyToFirst(jobtable.Dead, first.At, rules.Dismissed)
+}
+
+// indexKeys brings the table of an earlier version up to date.
+func indexKeys(p *ledger.Partition) (worked bool, err error) {
+	if p.Table.HasKeyIndex() || p.Queue.IsReadOnly {
+		return false, nil
+	}
+	chunk := p.Queue.Limits.Chunk
+	p.Queue.Spend(chunk * ledger.JobCost)
+	p.MarkUnsaved()
+	return true, p.Table.IndexKeys(chunk)
 }

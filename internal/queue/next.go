@@ -4,11 +4,18 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
 // candidate is a job that may start now.
 type candidate struct {
-	record Record
+	record records.Record
 	span   jobtable.Job // the job is the first of it
 }
 
@@ -29,39 +36,39 @@ func (p *partition) nextJob() (candidate, finding) {
 	if !p.isReady() {
 		return candidate{}, foundNone
 	}
-	defer p.reportRemoved()
+	defer p.ReportRemoved()
 	for {
 		c, result, err := p.findJob()
 		switch {
 		case err != nil:
-			p.failTable(err)
+			p.FailTable(err)
 			return candidate{}, foundNone
-		case result == changedJob && p.queue.hasBudget():
+		case result == changedJob && p.Queue.HasBudget():
 			continue
 		case result == changedJob || result == undecided:
-			p.wake()
+			p.Wake()
 			return candidate{}, undecided
 		}
 		return c, result
 	}
 }
 
-// isReady reports whether the partition can be used. Its tasks are done once while mu is held.
+// isReady reports whether the partition can be used. Its tasks are done once in a turn.
 func (p *partition) isReady() bool {
-	if p.maintainedIn != p.queue.turns && p.maintain(allTasks) {
-		p.needsMaintenance()
+	if p.maintainedIn != p.Queue.Turn && p.maintain(query.AllTasks) {
+		p.NeedsMaintenance()
 	}
-	if q := p.queue; q.awaitsRoom() {
-		p.wakeAt(q.now.elapsed + time.Second.Milliseconds())
+	if q := p.queue; q.history.AwaitsRoom() {
+		p.WakeAt(q.ledger.Now.Elapsed + time.Second.Milliseconds())
 		return false
 	}
-	return p.isUsable()
+	return p.IsUsable()
 }
 
 // findJob is one step of nextJob.
 func (p *partition) findJob() (_ candidate, _ finding, err error) {
 	// New records are read only now if they have just become deliverable, or if the round's budget has not reached them.
-	if p.table.Spans(jobtable.Fresh.Index()) == 0 && p.classifiedIn != p.queue.turns {
+	if p.Table.Spans(jobtable.Fresh.Index()) == 0 && p.classifiedIn != p.Queue.Turn {
 		p.classifyForWorker()
 	}
 	span, ok, err := p.firstWaiting()
@@ -70,19 +77,19 @@ func (p *partition) findJob() (_ candidate, _ finding, err error) {
 	}
 
 	// A record that is classified late must not be overtaken.
-	pending, isPending, err := p.nextPending(&goal{})
+	pending, isPending, err := p.NextPending(&ledger.Goal{})
 	if err != nil {
 		return candidate{}, foundNone, err
 	}
-	if ok && (!isPending || span.Offset < pending.Offset || p.failure.err != nil) {
+	if ok && (!isPending || span.Offset < pending.Offset || p.Failure.Err != nil) {
 		return p.prepareStart(span)
 	}
 
-	before := p.changes
+	before := p.Changes
 	hasMore := p.classifyForWorker()
-	hasMore = p.maintain(tasksOfScan) || hasMore
+	hasMore = p.maintain(query.TasksOfScan) || hasMore
 	switch {
-	case p.changes != before:
+	case p.Changes != before:
 		return candidate{}, changedJob, nil
 	case hasMore:
 		return candidate{}, undecided, nil
@@ -95,22 +102,22 @@ func (p *partition) findJob() (_ candidate, _ finding, err error) {
 // classifyForWorker is classify for a worker that has no other job. In the disk's reserve it makes only one step.
 func (p *partition) classifyForWorker() (more bool) {
 	q := p.queue
-	p.classifiedIn = q.turns
-	switch space := q.space(); {
-	case space == SpaceExhausted && !p.mayClassifyAhead():
-		p.wakeAt(q.now.elapsed + spaceCheckInterval.Milliseconds())
+	p.classifiedIn = q.ledger.Turn
+	switch space := q.ledger.Space(); {
+	case space == ledger.SpaceExhausted && !p.mayClassifyAhead():
+		p.WakeAt(q.ledger.Now.Elapsed + ledger.SpaceCheckInterval.Milliseconds())
 		return false
-	case space != SpaceAmple:
-		worked, err := p.classifyStep(&goal{end: p.limit})
+	case space != ledger.SpaceAmple:
+		worked, err := p.classifyStep(&ledger.Goal{End: p.Limit})
 		if err == nil {
-			err = p.dropArrivals()
+			err = q.ids.DropArrivals(p.Partition)
 		}
 		if err != nil {
-			p.failTable(err)
+			p.FailTable(err)
 		}
 		return worked && err == nil
 	}
-	return p.classify(&goal{end: p.limit})
+	return p.classify(&ledger.Goal{End: p.Limit})
 }
 
 // maxFreshInARow is how many fresh jobs may go before a ready one because their offsets are lower.
@@ -119,17 +126,17 @@ const maxFreshInARow = 16
 // firstWaiting returns the span whose first job starts next. Jobs that have not waited go in the order of the log. Those
 // that have take turns with them, so that neither starve the others.
 func (p *partition) firstWaiting() (_ jobtable.Job, ok bool, err error) {
-	fresh, hasFresh, err := p.table.First(jobtable.Fresh.Index())
+	fresh, hasFresh, err := p.Table.First(jobtable.Fresh.Index())
 	if err != nil {
 		return fresh, false, err
 	}
-	hasFresh = hasFresh && !p.awaitsRegrouping(&fresh)
-	if p.table.Spans(jobtable.Ready.Index()) == 0 {
+	hasFresh = hasFresh && !p.parts.grouping.HoldsBack(&fresh)
+	if p.Table.Spans(jobtable.Ready.Index()) == 0 {
 		return fresh, hasFresh, nil
 	}
 
-	ready, hasReady, err := p.table.First(jobtable.Ready.Index())
-	hasReady = hasReady && !p.awaitsRegrouping(&ready)
+	ready, hasReady, err := p.Table.First(jobtable.Ready.Index())
+	hasReady = hasReady && !p.parts.grouping.HoldsBack(&ready)
 	isFreshEarlier := fresh.Offset < ready.Offset && p.freshInARow < maxFreshInARow
 	if hasReady && (!hasFresh || !isFreshEarlier && !(p.waitedLast && ready.Is(jobtable.Waited))) {
 		return ready, true, nil
@@ -137,66 +144,115 @@ func (p *partition) firstWaiting() (_ jobtable.Job, ok bool, err error) {
 	return fresh, hasFresh && err == nil, err
 }
 
-// noteStarted follows the start of a job that had this status.
-func (p *partition) noteStarted(job *jobtable.Job) {
-	p.waitedLast = job.Is(jobtable.Waited)
+// start leases a job to the request.
+func (p *partition) start(r *member.Request, c *candidate, alone bool) {
+	p.waitedLast = c.span.Is(jobtable.Waited)
 	p.freshInARow++
-	if job.State != jobtable.Fresh {
+	if c.span.State != jobtable.Fresh {
 		p.freshInARow = 0
 	}
-	if job.ReadyBatch == p.readyBatch.number {
+	if c.span.ReadyBatch == p.readyBatch.number {
 		p.readyBatch = readyBatch{}
 	}
+	r.Lease(p.Partition, &c.span, &c.record, alone)
 }
 
 // prepareStart reads the record of the first job of a span that waits for a worker, unless that cannot start as it is.
 func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err error) {
 	q := p.queue
-	r := p.rules()
-	instead := func(part jobtable.Job, e event) (candidate, finding, error) {
-		_, err := p.apply(span, part, e)
+	r := p.Rules()
+	instead := func(part jobtable.Job, e rules.Event) (candidate, finding, error) {
+		_, err := p.Apply(span, part, e)
 		return candidate{}, changedJob, err
 	}
-	if r.isEarly(&span) {
-		return instead(span, event{kind: clockWentBack})
+	if r.IsEarly(&span) {
+		return instead(span, rules.Event{Kind: rules.ClockWentBack})
 	}
 	if p.readsAheadFor(&span) {
 		return candidate{}, changedJob, nil
 	}
 	if p.awaitsSuccession(&span) {
-		return instead(span, event{kind: postponed, retryAt: r.steady + successionPause.Milliseconds()})
+		return instead(span, rules.Event{Kind: rules.Postponed, RetryAt: r.Steady + successionPause.Milliseconds()})
 	}
-	if r.hasNoAttemptLeft(&span) && span.Crashes < candidateAfter {
-		return instead(span.First(), event{kind: attemptsLowered})
+	if r.HasNoAttemptLeft(&span) && span.Crashes < rules.CandidateAfter {
+		return instead(span.First(), rules.Event{Kind: rules.AttemptsLowered})
 	}
-	switch turn, err := p.turnOf(&span); {
-	case err != nil || turn == tryAgain:
+	switch turn, err := keys.TurnOf(p.Partition, &span); {
+	case err != nil || turn == keys.TryAgain:
 		return candidate{}, changedJob, err
-	case turn == notKnownYet:
+	case turn == keys.NotKnownYet:
 		return candidate{}, undecided, nil
-	case turn == mustRequeue:
-		return instead(span, event{kind: requeued})
+	case turn == keys.MustRequeue:
+		return instead(span, rules.Event{Kind: rules.Requeued})
 	}
 
-	rec, ok, gap, err := p.recordToStart(&span)
-	switch end := damageEnd(span.Offset, err); {
+	rec, ok, gap, err := p.RecordToStart(&span)
+	switch end := records.DamageEnd(span.Offset, err); {
 	case end > span.Offset:
 		return instead(span.Cut(span.Offset, end), p.damageEvent(err))
 	case err != nil:
 		return candidate{}, foundNone, err
 	case !ok:
-		return candidate{}, changedJob, p.dropRecords(span, span.Offset, gap.end, !gap.wasDamaged)
-	case span.Key == 0 && rec.Key != nil && q.settings.PerKey > 0: // it was in work or dead when PerKey was set
+		return candidate{}, changedJob, p.DropRecords(span, span.Offset, gap.End, !gap.WasDamaged)
+	case span.Key == 0 && rec.Key != nil && q.ledger.Settings.PerKey > 0: // it was in work or dead when PerKey was set
 		job := span.First()
-		job.Key = hashKey(rec.Key)
-		return instead(job, event{kind: requeued})
+		job.Key = keys.Hash(rec.Key)
+		return instead(job, rules.Event{Kind: rules.Requeued})
 	}
-	p.tableFailure = fault{}
+	p.TableFailure = clock.Fault{}
 	return candidate{rec, span}, foundJob, nil
 }
 
 // damageEvent notes damage, and returns the event that has its jobs wait, so that they hold up no others.
-func (p *partition) damageEvent(err error) event {
-	p.damage.note(err, p.queue.now.elapsed)
-	return event{kind: foundDamaged, retryAt: p.damage.retryAt + p.steadyShift}
+func (p *partition) damageEvent(err error) rules.Event {
+	p.damage.Note(err, p.Queue.Now.Elapsed)
+	return rules.Event{Kind: rules.FoundDamaged, RetryAt: p.damage.RetryAt + p.SteadyShift}
+}
+
+// successionPause is how long a job waits before it asks again whether it may start.
+const successionPause = time.Second
+
+// awaitsSuccession reports whether a job must not start, because an unread record has replaced it, or because the job that it has
+// replaced may still succeed.
+func (p *partition) awaitsSuccession(job *jobtable.Job) bool {
+	return job.ID != "" && (p.queue.ids.IsAnnounced(job.ID) || p.queue.leases.HasOverdue(job.ID))
+}
+
+// readAhead says how far a partition has been read for the jobs that wait for their replacements.
+type readAhead struct {
+	asOf int64 // all records that were deliverable at this time of the wall clock are classified
+	// The reading that is under way goes up to end, which the log had reached at the time began.
+	end, began int64
+}
+
+// readsAheadFor classifies some records that may replace a job before it starts, and reports whether it had to. Without
+// that, a queue with a backlog would run jobs that had been debounced in time.
+func (p *partition) readsAheadFor(job *jobtable.Job) bool {
+	if !job.Is(jobtable.Replaces) || job.Is(jobtable.Started) || job.NotBefore == 0 {
+		return false
+	}
+	r := &p.readAhead
+	now := p.Queue.Now.Wall
+	if max(r.asOf, r.began) > now { // the clock has been set back
+		*r = readAhead{}
+	}
+	for job.NotBefore > r.asOf && p.mayClassifyAhead() {
+		if r.end == 0 {
+			r.end = p.Limit
+			r.began = now
+		}
+		before := p.Changes
+		p.classify(&ledger.Goal{End: min(r.end, p.Limit)})
+		if p.Changes != before {
+			return true
+		}
+		if p.Failed() != nil {
+			return false // the job must not wait for records that cannot be read
+		}
+		*r = readAhead{asOf: r.began}
+		if r.asOf == now {
+			break
+		}
+	}
+	return false
 }

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -21,9 +24,9 @@ func TestUnsyncedRecordIsSyncedBeforeItsDelivery(t *testing.T) {
 func TestAttemptsAndDelaysSurviveAReopen(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Ack{Lease: leases[0]}, Ack{Lease: leases[1], Type: Release, Delay: time.Minute})
+		f.answer(lease.Ack{Lease: leases[0]}, lease.Ack{Lease: leases[1], Type: lease.Release, Delay: time.Minute})
 
-		f.reopen(50*time.Second - commitDelay)
+		f.reopen(50*time.Second - ledger.CommitDelay)
 		f.take("2/1")
 		f.takeAfter(10*time.Second, "1/2")
 	})
@@ -40,7 +43,7 @@ func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 		f.crash()
 		kit.Eq(f, "dead after a crash that it had not to itself", f.dead(), nil)
 
-		f.answer(Ack{Lease: f.take("1/3")[0]})
+		f.answer(lease.Ack{Lease: f.take("1/3")[0]})
 		f.take("0/4")
 		f.crash()
 		kit.Eq(f, "dead", f.dead(), []string{"0: the process crashed while only this record was in work"})
@@ -51,7 +54,7 @@ func TestCrashesCountAndSingleOutTheirCause(t *testing.T) {
 func TestRetentionReachesAnIdleQueue(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 5}, 3, func(f *fixture) {
 		leases := f.take("0/1", "1/1", "2/1")
-		f.answer(Ack{Lease: leases[0], Type: Reject}, Ack{Lease: leases[1]})
+		f.answer(lease.Ack{Lease: leases[0], Type: lease.Reject}, lease.Ack{Lease: leases[1]})
 		f.member.Leave()
 		time.Sleep(time.Second)
 
@@ -74,7 +77,7 @@ func TestRetentionDuringARead(t *testing.T) {
 		f.log.add(record{})
 		f.log.add(record{})
 		f.engine.change(func() { f.log.trimOnRead = 1 })
-		kit.Eq(f, "jobs", f.find(Filter{}), []string{"1 fresh"})
+		kit.Eq(f, "jobs", f.find(query.Filter{}), []string{"1 fresh"})
 		kit.Eq(f, "removed", f.describe().Counts.Removed, 1)
 	})
 }
@@ -96,7 +99,7 @@ func TestQueueTriesAFailedLogAgain(t *testing.T) {
 
 func TestRecordThatCannotBeReadAtItsStartIsTriedAgain(t *testing.T) {
 	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
-		f.find(Filter{})
+		f.find(query.Filter{})
 		f.log.failRead(0, errBroken)
 		f.reopen(0)
 		_, err := f.acquire(1, time.Minute)
@@ -108,7 +111,7 @@ func TestRecordThatCannotBeReadAtItsStartIsTriedAgain(t *testing.T) {
 
 // Partitions with unsynced records stay in the list for classifying. If none can be read, the dispatcher still sleeps.
 func TestUnreadablePartitionsAreTriedWithPauses(t *testing.T) {
-	withLimits(t, TinyLimits(1), meta.Queue{}, 0, func(f *fixture) {
+	withLimits(t, ledger.TinyLimits(1), meta.Queue{}, 0, func(f *fixture) {
 		f.close()
 		for _, l := range []*fakeLog{f.log, f.second} {
 			l.add(record{})
@@ -135,7 +138,7 @@ func TestUnreadablePartitionsAreTriedWithPauses(t *testing.T) {
 func TestLogThatCannotBeOpenedLosesNoJob(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.second.add(withID)
-		f.find(Filter{})
+		f.find(query.Filter{})
 		f.engine.change(func() { f.second.boundsErr = errBroken })
 		f.reopen(0)
 		f.log.add(withID)

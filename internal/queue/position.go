@@ -3,10 +3,11 @@ package queue
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // Start is the offset at which a queue begins in a partition. It has the topic's id, because the topic can be deleted and
@@ -17,13 +18,13 @@ type Start struct {
 }
 
 // isIn reports whether the offset was found in this partition, which may be nil.
-func (s Start) isIn(p *partition) bool { return p != nil && p.id.Topic == s.Topic }
+func (s Start) isIn(p *partition) bool { return p != nil && p.ID.Topic == s.Topic }
 
 // SetOffsets makes a queue without members start again at these offsets, durably and atomically. It forgets all its jobs
 // in those partitions, and takes topics that it does not have yet. The logs must be durable up to the offsets.
 // Errors: kafka.ErrGroupNotEmpty, ErrUnknownTopic.
 func (q *Queue) SetOffsets(ctx context.Context, offsets map[kafka.TopicPartition]Start) error {
-	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
+	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
 		if err := q.restartPartitions(offsets); err != nil {
 			return err
 		}
@@ -32,10 +33,10 @@ func (q *Queue) SetOffsets(ctx context.Context, offsets map[kafka.TopicPartition
 }
 
 func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error {
-	if err := q.lock(); err != nil {
+	if err := q.ledger.Lock(); err != nil {
 		return err
 	}
-	defer q.unlockAndSave()
+	defer q.ledger.UnlockAndSave()
 	if err := q.checkIdle(); err != nil {
 		return err
 	}
@@ -47,24 +48,24 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	for tp := range offsets {
 		names = append(names, tp.Topic)
 	}
-	q.endSessions(names)
+	q.members.EndSessions(names)
 	q.addTopics(names)
 	var partitions []*partition
-	restarted := map[*topic]int{}
+	restarted := map[*ledger.Topic]int{}
 	for tp, start := range offsets {
 		if !start.isIn(q.partition(tp)) {
 			return fmt.Errorf("%w: %s", kafka.ErrUnknownTopic, tp)
 		}
 		partitions = append(partitions, q.partition(tp))
-		restarted[q.topics[tp.Topic]]++
+		restarted[q.ledger.Topics[tp.Topic]]++
 	}
-	if err := loadForRestart(partitions); err != nil {
+	if err := q.loadForRestart(partitions); err != nil {
 		return err
 	}
 
 	for tp, start := range offsets {
 		p := q.partition(tp)
-		if copied, ok := p.log.(CopiedLog); ok {
+		if copied, ok := p.Log.(ledger.CopiedLog); ok {
 			if err := copied.RestartAt(start.Offset); err != nil {
 				return err
 			}
@@ -73,66 +74,91 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	}
 	q.noteLostChildren()
 	for t, count := range restarted {
-		if count == len(t.partitions) {
-			t.jobs.ClearIDs()
+		if count == len(t.Partitions) {
+			t.Jobs.ClearIDs()
 		}
 	}
 	return nil
 }
 
-// partition returns nil if the queue has no such partition.
-func (q *Queue) partition(tp kafka.TopicPartition) *partition {
-	t := q.topics[tp.Topic]
-	if t == nil || tp.Partition < 0 || int(tp.Partition) >= len(t.partitions) {
-		return nil
-	}
-	return t.partitions[tp.Partition]
-}
-
-// RemoveTopics durably takes topics out of the queue, with all their jobs. It passes over those that the queue does not
-// have. Errors: kafka.ErrGroupSubscribed if a member works on one.
-func (q *Queue) RemoveTopics(ctx context.Context, names []string) error {
-	return q.coordinator.changeWhenIdle(ctx, q.name, func() error {
-		if err := q.dropTopics(sortedSet(names)); err != nil {
-			return err
+// loadForRestart loads partitions on which restartAt is about to be called. It needs nothing of their stored state. After
+// an error, all are as they were.
+func (q *Queue) loadForRestart(partitions []*partition) (err error) {
+	var unloaded []*partition
+	unloadedTopics := map[*ledger.Topic]bool{}
+	for _, p := range partitions {
+		if p.Table == nil {
+			p.isRestarting = true
+			unloaded = append(unloaded, p)
 		}
-		return q.Flush(ctx)
-	})
-}
-
-func (q *Queue) dropTopics(names []string) error {
-	if err := q.lock(); err != nil {
-		return err
-	}
-	defer q.unlockAndSave()
-	isNamed := func(name string) bool { return slices.Contains(names, name) }
-	if err := q.checkNotOpenOn(names); err != nil {
-		return err
-	}
-	if err := q.checkNoHolder(names); err != nil {
-		return err
-	}
-	q.endSessions(names)
-
-	for _, name := range names {
-		t := q.topics[name]
-		if t == nil {
-			continue
+		if p.Topic.Jobs == nil {
+			unloadedTopics[p.Topic] = true
 		}
-		q.replaceTopic(name, nil)
-		q.removedTopics = append(q.removedTopics, t)
-		q.settingsUnsaved = true
 	}
-	q.settings.Topics = slices.DeleteFunc(slices.Clone(q.settings.Topics), isNamed)
-	q.coordinator.unfollow(q, names)
-	return nil
+	for _, p := range unloaded {
+		if err == nil {
+			err = p.Load()
+		}
+	}
+
+	for _, p := range unloaded {
+		p.isRestarting = false
+		if err != nil {
+			p.Table = nil // it lacks the stored jobs
+		}
+	}
+	if err != nil {
+		for t := range unloadedTopics {
+			q.unload(t) // the replay has left out the deltas of those tables
+		}
+	}
+	return err
 }
 
-// checkRemovalsStored returns an error while the store still has the state of a removed topic. If the topic were added
-// again now, that state would be loaded and then deleted.
-func (q *Queue) checkRemovalsStored() error {
-	if len(q.removedTopics) > 0 {
-		return fmt.Errorf("%w: queue %q has not stored the removal of a topic yet", kafka.ErrMetaFailed, q.name)
+// restartAt forgets all state of a loaded partition: the offsets below this one are finished, and the others have never
+// been read. Leases are lost.
+func (p *partition) restartAt(offset int64) {
+	p.Table.Clear(offset)
+	p.restart()
+}
+
+// restartAfterRepair is restartAt, except that the jobs keep their notes and their parents.
+func (p *partition) restartAfterRepair(offset int64) {
+	p.Table.ClearButNotes(offset)
+	p.restart()
+}
+
+// dropLostTable restarts an attached partition whose table a repair has marked.
+func (p *partition) dropLostTable() error {
+	from, isLost, err := p.Queue.Store.JobsLost(p.ID, p.Queue.Name)
+	if isLost && err == nil {
+		floor, _ := p.Table.Floor() // after an error it is only lower
+		p.restartAfterRepair(max(min(from, floor), p.Bounds.Start))
 	}
-	return nil
+	return err
+}
+
+// restart follows the clearing of the table.
+func (p *partition) restart() {
+	q := p.queue
+	p.Restarts++
+	p.IsAttached = true
+	p.IsRecovered = true
+	p.Failure = clock.Fault{}
+	p.TableFailure = clock.Fault{}
+	p.Records.Drop()
+	p.hasStoredRuns = true
+	p.cleanedBefore = p.cleanerPoint()
+	p.readAhead = readAhead{}
+	p.trimAt = 0
+
+	q.ledger.Edits++
+	q.ids.Restart(p.Partition)
+	q.notes.Restart(p.Partition)
+	q.Waits.Outdate()
+	q.poison.Drop(p.Partition)
+	q.leases.Revoke(p.Partition)
+
+	p.MarkUnsaved()
+	p.resume()
 }

@@ -15,6 +15,12 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -28,8 +34,8 @@ var jobs = kafka.TopicPartition{Topic: "jobs"}
 type fixture struct {
 	*testing.T
 	settings meta.Queue
-	options  MemberOptions
-	limits   Limits
+	options  member.Options
+	limits   ledger.Limits
 	engine   *fakeEngine
 	log      *fakeLog // partition 0 of "jobs"
 	second   *fakeLog // partition 1
@@ -47,14 +53,15 @@ type fixture struct {
 // withQueue runs a test in virtual time, with that many durable records in f.log. Limits change no result, so it runs
 // with tiny ones too.
 func withQueue(t *testing.T, settings meta.Queue, records int, test func(f *fixture)) {
-	for name, limits := range map[string]Limits{"default": DefaultLimits, "tiny1": TinyLimits(1), "tiny3": TinyLimits(3)} {
+	all := map[string]ledger.Limits{"default": ledger.DefaultLimits, "tiny1": ledger.TinyLimits(1), "tiny3": ledger.TinyLimits(3)}
+	for name, limits := range all {
 		t.Run(name, func(t *testing.T) { withLimits(t, limits, settings, records, test) })
 	}
 }
 
 // withLimits is withQueue for one set of limits. The queue works on "jobs" and has 5 attempts, unless the settings say
 // otherwise.
-func withLimits(t *testing.T, limits Limits, settings meta.Queue, records int, test func(f *fixture)) {
+func withLimits(t *testing.T, limits ledger.Limits, settings meta.Queue, records int, test func(f *fixture)) {
 	if settings.Topics == nil {
 		settings.Topics = []string{jobs.Topic}
 	}
@@ -133,17 +140,17 @@ func (f *fixture) crash() {
 	f.open()
 }
 
-func (f *fixture) acquire(max int, wait time.Duration) ([]*Lease, error) {
+func (f *fixture) acquire(max int, wait time.Duration) ([]*lease.Lease, error) {
 	ctx, cancel := context.WithTimeout(f.Context(), wait)
 	defer cancel()
 	return f.member.Acquire(ctx, max)
 }
 
 // acquireNow returns up to max jobs, as far as they can start without time passing.
-func (f *fixture) acquireNow(max int) (leases []*Lease) {
+func (f *fixture) acquireNow(max int) (leases []*lease.Lease) {
 	for len(leases) < max {
 		ctx, cancel := context.WithCancel(f.Context())
-		result := make(chan []*Lease)
+		result := make(chan []*lease.Lease)
 		go func() {
 			got, _ := f.member.Acquire(ctx, max-len(leases))
 			result <- got
@@ -160,7 +167,7 @@ func (f *fixture) acquireNow(max int) (leases []*Lease) {
 }
 
 // describeLeases returns each as "offset/attempt". One that is not in f.log has its partition in front.
-func describeLeases(leases []*Lease) (texts []string) {
+func describeLeases(leases []*lease.Lease) (texts []string) {
 	for _, l := range leases {
 		text := fmt.Sprintf("%d/%d", l.Offset, l.Attempt)
 		if l.TopicPartition != jobs {
@@ -172,7 +179,7 @@ func describeLeases(leases []*Lease) (texts []string) {
 }
 
 // take waits for a job, acquires all that it can get then, and expects these deliveries; see describeLeases.
-func (f *fixture) take(want ...string) []*Lease {
+func (f *fixture) take(want ...string) []*lease.Lease {
 	f.Helper()
 	leases := kit.Must(f.acquire(1000, time.Hour))(f)
 	leases = append(leases, f.acquireNow(1000)...)
@@ -196,7 +203,7 @@ func (f *fixture) wantDrained(want ...string) {
 }
 
 // takeAfter is take for deliveries that are due after that time.
-func (f *fixture) takeAfter(due time.Duration, want ...string) []*Lease {
+func (f *fixture) takeAfter(due time.Duration, want ...string) []*lease.Lease {
 	f.Helper()
 	began := time.Now()
 	leases := f.take(want...)
@@ -221,22 +228,22 @@ func (f *fixture) answer(acks ...Ack) {
 	kit.Check(f, commit.Wait(f.Context()))
 }
 
-func (f *fixture) accept(leases ...*Lease) {
+func (f *fixture) accept(leases ...*lease.Lease) {
 	f.Helper()
 	for _, l := range leases {
-		f.answer(Ack{Lease: l})
+		f.answer(lease.Ack{Lease: l})
 	}
 }
 
-func (f *fixture) cancel(filter Filter) int64 {
+func (f *fixture) cancel(filter query.Filter) int64 {
 	f.Helper()
 	return kit.Must(f.queue.Cancel(f.Context(), filter))(f)
 }
 
 // find returns the selected jobs, each as "offset state".
-func (f *fixture) find(filter Filter) (all []string) {
+func (f *fixture) find(filter query.Filter) (all []string) {
 	f.Helper()
-	for job, err := range f.queue.Scan(f.Context(), Query{Filter: filter}) {
+	for job, err := range f.queue.Scan(f.Context(), query.Query{Filter: filter}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprint(job.Record.Offset, " ", job.Status.State))
 	}
@@ -246,34 +253,34 @@ func (f *fixture) find(filter Filter) (all []string) {
 // inspect calls fn with the lock, once the queue has nothing to do. Unlike a call of the queue, it makes it read nothing.
 func inspect[T any](f *fixture, fn func(p *partition) T) T {
 	synctest.Wait()
-	f.queue.mu.Lock()
-	defer f.queue.mu.Unlock()
+	f.queue.ledger.Mu.Lock()
+	defer f.queue.ledger.Mu.Unlock()
 	return fn(f.queue.partition(jobs))
 }
 
 // classified returns the offset up to which the queue has read f.log.
 func (f *fixture) classified() int64 {
-	return inspect(f, func(p *partition) int64 { return p.table.Next() })
+	return inspect(f, func(p *partition) int64 { return p.Table.Next() })
 }
 
 // entries returns the number of entries of an index in all tables.
 func (f *fixture) entries(i jobtable.Index) int64 {
 	return inspect(f, func(*partition) (n int64) {
 		for _, p := range f.queue.partitions() {
-			if p.table != nil {
-				n += p.table.Spans(i)
+			if p.Table != nil {
+				n += p.Table.Spans(i)
 			}
 		}
 		return n
 	})
 }
 
-func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(FromLogs))(f) }
+func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(stats.FromLogs))(f) }
 
 // dead returns the dead records, each as "offset: reason".
 func (f *fixture) dead() (all []string) {
 	f.Helper()
-	for d, err := range f.queue.Scan(f.Context(), Query{Filter: Filter{States: DeadStates}}) {
+	for d, err := range f.queue.Scan(f.Context(), query.Query{Filter: query.Filter{States: rules.DeadStates}}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprintf("%d: %s", d.Record.Offset, d.Status.Reason))
 	}

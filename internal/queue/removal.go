@@ -2,17 +2,20 @@ package queue
 
 import (
 	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 )
 
 // Retention, DeleteRecords and compaction take records whatever their jobs' states. This file finishes those jobs.
 
 // dropTrimmed finishes the next jobs below the log start.
 func (p *partition) dropTrimmed() (worked bool, err error) {
-	start := p.bounds.Start
+	start := p.Bounds.Start
 	if p.trimAt >= start {
 		return false, nil
 	}
-	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: p.trimAt}, p.queue.limits.Chunk)
+	spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: p.trimAt}, p.Queue.Limits.Chunk)
 	if err != nil {
 		return false, err
 	}
@@ -20,7 +23,7 @@ func (p *partition) dropTrimmed() (worked bool, err error) {
 		if span.Offset >= start {
 			break
 		}
-		if err := p.dropRecords(span, span.Offset, start, true); err != nil {
+		if err := p.DropRecords(span, span.Offset, start, true); err != nil {
 			return false, err
 		}
 		p.trimAt = min(span.End(), start)
@@ -29,30 +32,14 @@ func (p *partition) dropTrimmed() (worked bool, err error) {
 		return true, nil
 	}
 
-	if next := p.table.Next(); next < start { // these have never been classified
-		p.removed += max(start-max(next, p.log.GCWatermark()), 0)
-		p.table.SetNext(start)
-		p.markUnsaved()
+	if next := p.Table.Next(); next < start { // these have never been classified
+		p.Removed += max(start-max(next, p.Log.GCWatermark()), 0)
+		p.Table.SetNext(start)
+		p.MarkUnsaved()
 	}
 	p.trimAt = start
 	p.needsClassifying() // the first transaction may be gone
-	return true, p.dropArrivals()
-}
-
-// dropRecords finishes the jobs of a span in [from, to), whose records have left the log. isReported is false for damage
-// that has been given up.
-func (p *partition) dropRecords(span jobtable.Job, from, to int64, isReported bool) error {
-	if span.Is(jobtable.Cancelled) {
-		return nil
-	}
-	part := span.Cut(from, to)
-	if _, err := p.apply(span, part, event{kind: recordRemoved}); err != nil {
-		return err
-	}
-	if isReported {
-		p.removed += part.Len()
-	}
-	return nil
+	return true, p.queue.ids.DropArrivals(p.Partition)
 }
 
 // noteCompaction has the jobs below an offset checked, since their records may have left the log. 0 says nothing.
@@ -60,7 +47,7 @@ func (p *partition) noteCompaction(below int64) {
 	if below > 0 {
 		p.compacted = max(p.compacted, below)
 		p.checkAt = 0
-		p.dropBatches()
+		p.Records.Drop()
 	}
 }
 
@@ -69,7 +56,7 @@ func (p *partition) checkCompacted() (worked bool, err error) {
 	if p.compacted == 0 {
 		return false, nil
 	}
-	spans, err := p.table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: p.checkAt}, p.queue.limits.Chunk)
+	spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: p.checkAt}, p.Queue.Limits.Chunk)
 	if err != nil {
 		return false, err
 	}
@@ -78,7 +65,7 @@ func (p *partition) checkCompacted() (worked bool, err error) {
 		return false, nil
 	}
 	for _, span := range spans {
-		if err := p.checkRecords(span); err != nil || p.checkAt < span.End() || !p.queue.hasBudget() {
+		if err := p.checkRecords(span); err != nil || p.checkAt < span.End() || !p.Queue.HasBudget() {
 			return err == nil, err
 		}
 	}
@@ -90,49 +77,49 @@ func (p *partition) checkCompacted() (worked bool, err error) {
 func (p *partition) checkRecords(span jobtable.Job) error {
 	q := p.queue
 	p.checkAt = max(p.checkAt, span.Offset)
-	if isUnread(&span) {
-		q.spend(recordCost)
+	if rules.IsUnread(&span) {
+		q.ledger.Spend(ledger.RecordCost)
 		p.checkAt = span.End()
 		if span.Is(jobtable.NeverRead) { // the damage may have been given up
-			return p.applyToAll(span, span, event{kind: ranNow})
+			return p.ApplyToAll(span, span, rules.Event{Kind: rules.RanNow})
 		}
 		return nil
 	}
 
 	for p.checkAt < min(span.End(), p.compacted) {
-		q.spend(recordCost)
+		q.ledger.Spend(ledger.RecordCost)
 		offset := p.checkAt
-		_, ok, gap, err := p.recordAt(offset)
+		_, ok, gap, err := p.RecordAt(offset)
 		switch {
 		case err != nil:
-			p.checkAt = max(damageEnd(offset, err), offset+1)
+			p.checkAt = max(records.DamageEnd(offset, err), offset+1)
 		case ok:
 			p.checkAt++
 		default:
-			p.checkAt = min(gap.end, span.End())
-			return p.dropRecords(span, offset, gap.end, !gap.wasDamaged)
+			p.checkAt = min(gap.End, span.End())
+			return p.DropRecords(span, offset, gap.End, !gap.WasDamaged)
 		}
-		if !q.hasBudget() {
+		if !q.ledger.HasBudget() {
 			break
 		}
 	}
 	return nil
 }
 
-// reportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
-func (p *partition) reportRemoved() {
+// ReportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
+func (p *partition) ReportRemoved() {
 	q := p.queue
-	n := p.removed
+	n := p.Removed
 	if n == 0 {
 		return
 	}
-	p.removed = 0
-	q.counts.Removed += n
-	q.commitWithin(commitDelay)
+	p.Removed = 0
+	q.totals.Counts.Removed += n
+	q.ledger.CommitWithin(ledger.CommitDelay)
 
-	q.logger.Warn("unfinished records of a queue were removed from the log", "queue", q.name, "partition", p.tp,
+	q.ledger.Logger.Warn("unfinished records of a queue were removed from the log", "queue", q.ledger.Name, "partition", p.TP,
 		"records", n)
-	if q.onRemoved != nil {
-		q.onRemoved(q.name, p.tp, n)
+	if onRemoved := q.coordinator.options.Removed; onRemoved != nil {
+		onRemoved(q.ledger.Name, p.TP, n)
 	}
 }

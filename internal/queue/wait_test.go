@@ -8,6 +8,10 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -15,7 +19,7 @@ import (
 func (f *fixture) waitForFirst(ctx context.Context) <-chan error {
 	result := make(chan error, 1)
 	go func() {
-		_, err := f.queue.Wait(ctx, Ticket{At: &Place{jobs, 0}})
+		_, err := f.queue.Wait(ctx, wait.Ticket{At: &ledger.Place{TopicPartition: jobs}})
 		result <- err
 	}()
 	synctest.Wait()
@@ -27,7 +31,7 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(f.Context(), time.Second)
 		defer cancel()
 		f.wantError(<-f.waitForFirst(ctx), context.DeadlineExceeded)
-		kit.Eq(f, "watches", len(f.queue.watches), 0)
+		kit.Eq(f, "watches", f.queue.Waits.Len(), 0)
 	})
 }
 
@@ -36,7 +40,7 @@ func TestWaitReturnsNoEndThatIsNotDurable(t *testing.T) {
 		l := f.take("0/1")[0]
 		result := f.waitForFirst(f.Context())
 		defer f.failStore()()
-		kit.Must(f.member.Acknowledge(Ack{Lease: l}))(f)
+		kit.Must(f.member.Acknowledge(lease.Ack{Lease: l}))(f)
 		f.wantError(<-result, kafka.ErrMetaFailed)
 	})
 }
@@ -54,7 +58,7 @@ func TestJobThatIsCancelledInWorkEndsAtOnce(t *testing.T) {
 	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
 		f.log.add(withID)
 		slow := f.take("0/1")
-		f.cancel(Filter{})
+		f.cancel(query.Filter{})
 		time.Sleep(time.Second)
 		f.log.add(withID)
 		f.wantDrained("1/1")

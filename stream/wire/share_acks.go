@@ -43,7 +43,7 @@ type appliedAcks struct {
 }
 
 func (c *conn) newAcknowledger(session *shareSession, epoch int32, mayRenew bool) *acknowledger {
-	settings, _ := session.jobs.Queue().Use()
+	settings, _ := session.queue.Use()
 	return &acknowledger{conn: c, session: session, settings: settings, mayRenew: mayRenew, isLast: epoch == closingEpoch}
 }
 
@@ -149,7 +149,7 @@ func (a *acknowledger) finish() error {
 		a.shareSessions.close(a.session)
 	}
 	for _, acks := range a.applied {
-		a.session.jobs.Queue().Hurry(acks.commit)
+		a.session.queue.Hurry(acks.commit)
 		if err := acks.commit.Wait(a.ctx); err != nil {
 			acks.report(refusef(kerr.KafkaStorageError, "%v", err))
 		}

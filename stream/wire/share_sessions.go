@@ -27,6 +27,7 @@ type shareSessions struct {
 // ends with the one that has opened it, unless its member's heartbeats keep it.
 type shareSession struct {
 	key            shareKey
+	queue          *queue.Queue
 	jobs           *queue.Session
 	isClusterQueue bool
 
@@ -94,8 +95,8 @@ func (c *conn) addShareSession(q *queue.Queue, key shareKey) (*shareSession, err
 	}
 
 	session := &shareSession{
-		key: key, jobs: jobs, isClusterQueue: c.isClusterQueue(key.member), owner: c, epoch: kafka.NextEpoch(openingEpoch),
-		partitions: sharePartitions{},
+		key: key, queue: q, jobs: jobs, isClusterQueue: c.isClusterQueue(key.member), owner: c,
+		epoch: kafka.NextEpoch(openingEpoch), partitions: sharePartitions{},
 	}
 	if sessions.all == nil {
 		sessions.all = map[shareKey]*shareSession{}

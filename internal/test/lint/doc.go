@@ -20,8 +20,9 @@
 //	    stream/cluster, stream/wire ─> internal/keeper
 //	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
-//	2   log  group  txn  internal/queue  internal/test/memstore
-//	1   index  internal/client  internal/queue/stall  internal/queue/succession
+//	2   log  group  txn  internal/test/memstore
+//	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says
+//	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather  internal/clockguard
 //	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity
@@ -48,7 +49,7 @@
 //	comments and messages use no words for persons
 //	testing.Short is not used; every package with tests imports internal/test/kit, which defines -long
 //	the examples are exempt from that, and import nothing internal, so that users can copy them
-//	a test file is named after a file of its package, or after a role such as helpers or example
+//	a test file is named after a file or a subdirectory of its package, or after a role such as helpers or example
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //
 // The modules below stream, which users install, import only stream and the packages below it, test files apart.

@@ -11,8 +11,8 @@ import (
 // roles are the names of test files that belong to a whole package.
 var roles = []string{"bench", "compat", "example", "fuzz", "helpers", "main", "norace", "race"}
 
-// checkTestNames requires that a test file is named after a file of its package or after a role, with or without a
-// suffix: the tests of queue.go are in queue_test.go and queue_scale_test.go. The packages in internal/test are exempt,
+// checkTestNames requires that a test file is named after a file or a subdirectory of its package or after a role, with or
+// without a suffix: the tests of queue.go are in queue_test.go and queue_scale_test.go. The packages in internal/test are exempt,
 // since they test other packages.
 func checkTestNames(sources map[string]string) (findings []string) {
 	subjects := map[string][]string{} // by directory
@@ -20,6 +20,7 @@ func checkTestNames(sources map[string]string) (findings []string) {
 		if !strings.HasSuffix(name, "_test.go") {
 			dir := path.Dir(name)
 			subjects[dir] = append(subjects[dir], strings.TrimSuffix(path.Base(name), ".go"))
+			subjects[path.Dir(dir)] = append(subjects[path.Dir(dir)], path.Base(dir))
 		}
 	}
 	for name := range sources {
@@ -44,6 +45,7 @@ func TestNameRule(t *testing.T) {
 		"log/append_test.go":       false,
 		"log/append_model_test.go": false,
 		"log/helpers_test.go":      false,
+		"log_test.go":              false,
 		"log/appendix_test.go":     true,
 		"index/append_test.go":     true,
 	} {

@@ -55,9 +55,6 @@ var layers = map[string]int{
 	"internal/datadir": 1,
 	"internal/journal": 1,
 
-	"internal/queue/stall":      1,
-	"internal/queue/succession": 1,
-
 	"internal/client": 1,
 	"stream/remote":   1,
 
@@ -65,7 +62,7 @@ var layers = map[string]int{
 	"group": 2,
 	"txn":   2,
 
-	"internal/queue": 2,
+	"internal/queue/…": 2,
 
 	"internal/test/memstore": 2,
 
@@ -107,6 +104,38 @@ var layers = map[string]int{
 	"internal/test/fleet":   program,
 	"internal/test/install": program,
 	"internal/test/upgrade": program,
+}
+
+// queueParts has the packages below internal/queue, each with the other parts that it may import. internal/queue imports all.
+var queueParts = map[string][]string{
+	"operator":   {"query", "lease", "ids", "notes", "stats", "ledger", "rules", "records"},
+	"wait":       {"query", "lease", "stall", "ledger", "rules", "records"},
+	"intake":     {"query", "ids", "ledger"},
+	"query":      {"ids", "keys", "notes", "deadletter", "ledger", "rules", "records"},
+	"member":     {"lease", "poison", "ledger", "rules", "records", "clock"},
+	"lease":      {"ids", "notes", "poison", "stats", "ledger", "rules", "records", "clock"},
+	"ids":        {"succession", "ledger", "rules", "records"},
+	"keys":       {"ledger", "rules", "records"},
+	"notes":      {"ledger", "rules"},
+	"history":    {"ledger", "rules"},
+	"deadletter": {"ledger", "rules", "records", "clock"},
+	"poison":     {"ledger", "rules"},
+	"stats":      {"ledger", "rules", "records"},
+	"ledger":     {"rules", "records", "clock"},
+	"rules":      nil,
+	"records":    nil,
+	"clock":      nil,
+	"stall":      nil,
+	"succession": nil,
+}
+
+// isQueueImport reports whether queueParts allows an import.
+func isQueueImport(from, to string) bool {
+	part, isPart := strings.CutPrefix(to, "internal/queue/")
+	if _, isListed := queueParts[part]; !isPart || !isListed {
+		return false
+	}
+	return from == "internal/queue" || slices.Contains(queueParts[strings.TrimPrefix(from, "internal/queue/")], part)
 }
 
 // sameLayer are the imports between packages on one layer.
@@ -292,7 +321,7 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 	case !ok:
 		f.report(spec.Pos(), "imports %s, which is in no layer", to)
 	case n < f.layer, to == f.pkg: // downwards; a test of the package's own surface
-	case slices.Contains(sameLayer[f.pkg], to):
+	case slices.Contains(sameLayer[f.pkg], to), isQueueImport(f.pkg, to):
 	case f.test && slices.Contains(helpers, to):
 	case f.test && f.pkg == "internal/replica" && n == f.layer: // its tests copy whole engines
 	case n == program && f.layer == program && programOf(f.pkg) == programOf(to):

@@ -1,0 +1,73 @@
+package deadletter
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// AwaitCopies waits until the copier has tried those of the jobs that need a copy. It returns the error of one that
+// still lacks it. It takes the lock.
+func (c *Copier) AwaitCopies(ctx context.Context, jobs []ledger.Key) error {
+	q := c.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	for len(jobs) > 0 {
+		p := jobs[0].Partition
+		job, _ := p.Table.GetSingle(jobs[0].Offset) // the Flush that follows reports a failed store
+		switch {
+		case p.IsDeleted || job.State != jobtable.CopyPending && job.State != jobtable.CopyFailed:
+			jobs = jobs[1:]
+		case c.stepDone == nil || job.State == jobtable.CopyFailed:
+			if err := cmp.Or(c.of(p).failure.Err, p.Obstacle(), q.Stopped); err != nil {
+				return fmt.Errorf("the dead record has no copy yet: %w", err)
+			}
+			return nil
+		default:
+			if err := c.awaitStep(ctx); err != nil {
+				return kafka.OutcomeUnknown(err)
+			}
+		}
+	}
+	return nil
+}
+
+// CatchUp waits until the copier has had a turn for the records that need a copy now, or ctx has ended. It takes the lock.
+func (c *Copier) CatchUp(ctx context.Context) {
+	c.queue.Mu.Lock()
+	defer c.queue.Mu.Unlock()
+	for i := 0; i < 2 && c.stepDone != nil; i++ { // the current step may have begun without them
+		_ = c.awaitStep(ctx)
+	}
+}
+
+// awaitStep releases the lock until the copier has ended its current step.
+func (c *Copier) awaitStep(ctx context.Context) error {
+	step := c.stepDone
+	c.Hurry()
+	c.queue.Mu.Unlock()
+	defer c.queue.Mu.Lock()
+	select {
+	case <-step:
+		return nil
+	case <-ctx.Done():
+		return kafka.ContextError(ctx)
+	}
+}
+
+// HasUntriedCopies reports whether the copier is at work, and has met no failure. It takes the lock.
+func (c *Copier) HasUntriedCopies() bool {
+	q := c.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	for _, p := range q.Partitions() {
+		if p.IsRecovered && p.CopiesOwed() > 0 && c.of(p).failure.Err == nil {
+			return c.stepDone != nil
+		}
+	}
+	return false
+}

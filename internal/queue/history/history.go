@@ -1,0 +1,175 @@
+// Package history lists a queue's finished jobs in its tables for KeepFinished, and has them give way when room is short.
+// Package query reads them.
+//
+// Only the host can measure the disk and free records, so it decides what gives way, and calls All.Shed. A queue tells the host
+// that its history grows, does not outrun it on a full disk, and reports what has gone.
+//
+// The package owns the history in the tables, and changes no job. All takes the locks of the queues; the rest needs that of its
+// own.
+package history
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+const (
+	// growthPerLook is how many bytes the history may gain until the disk is looked at again.
+	growthPerLook = 64 << 10
+	// growthPerGrant is how many it may gain while room is short, until jobs wait for GrantRoom.
+	growthPerGrant = 256 << 10
+	// GrantTimeout stands in for a grant as long as the disk is not exhausted, since the host may be busy with something else.
+	GrantTimeout = time.Second
+	// bytesPerEnd is about what the keys of a finished job take, besides its id, its reason and its result.
+	bytesPerEnd = 64
+
+	shedWarningInterval = time.Minute
+)
+
+// History is that of one queue.
+type History struct {
+	queue  *ledger.Queue
+	onGrow func() (isShort bool)
+	of     func(*ledger.Partition) *Partition
+
+	// Bytes that it has gained since the last look at the disk, and while room is short since the last grant.
+	sinceLook, sinceGrant int
+	lookedAt              int64 // by Clock.Elapsed
+	isOff                 bool  // it is empty, and stays so while the disk is exhausted
+
+	unreported int64 // jobs that have given way
+	isQuiet    bool  // warning is set, and none is logged before it fires
+	warning    wheel.Timer
+}
+
+// Partition is what has given way in one table since the store last compacted it.
+type Partition struct {
+	shedBytes int64
+	shedUntil int64 // when the last of those jobs has ended
+}
+
+// New returns the history of a queue. onGrow, unless nil, has the host look at its room, and runs with the queue locked. of
+// returns the same value for each call with one partition.
+func New(q *ledger.Queue, onGrow func() (isShort bool), of func(*ledger.Partition) *Partition) *History {
+	return &History{queue: q, onGrow: onGrow, of: of}
+}
+
+// Add lists jobs that have ended, if the history keeps their outcome.
+func (h *History) Add(p *ledger.Partition, ended *jobtable.Ended) {
+	q := p.Queue
+	if q.Settings.KeepFinished <= 0 || !rules.IsKeptInHistory(ended.Outcome) {
+		return
+	}
+	if p.Table.Spans(jobtable.HistoryByAge) == 0 {
+		p.NeedsMaintenance() // for its timer
+	}
+	h.isOff = h.isOff && q.Space() == ledger.SpaceExhausted
+	if h.isOff {
+		h.reportShed(ended.Followers + 1)
+		return
+	}
+	p.Table.AddToHistory(*ended)
+
+	h.sinceLook += bytesPerEnd + 2*len(ended.ID) + len(ended.Reason) + len(ended.Value)
+	isLookDue := h.sinceLook >= growthPerLook || q.Now.Elapsed >= h.lookedAt+ledger.SpaceCheckInterval.Milliseconds()
+	if !isLookDue || h.NeedsGrant() {
+		return
+	}
+	h.sinceGrant += h.sinceLook
+	h.sinceLook = 0
+	h.lookedAt = q.Now.Elapsed
+	if !h.askForRoom() {
+		h.sinceGrant = 0
+	}
+}
+
+// askForRoom reports whether the disk is short of room.
+func (h *History) askForRoom() (isShort bool) {
+	h.queue.OutdateSpace()
+	return h.onGrow != nil && h.onGrow() || h.queue.Space() == ledger.SpaceExhausted
+}
+
+// NeedsGrant reports whether the history has gained all that it may while room is short.
+func (h *History) NeedsGrant() bool {
+	return h.queue.Settings.KeepFinished > 0 && h.sinceGrant >= growthPerGrant
+}
+
+func (h *History) isGrantLate() bool {
+	return h.queue.Now.Elapsed >= h.lookedAt+GrantTimeout.Milliseconds()
+}
+
+// AwaitsRoom reports whether no job may start until the host has made room.
+func (h *History) AwaitsRoom() bool {
+	if h.NeedsGrant() && h.isGrantLate() && h.queue.Space() != ledger.SpaceExhausted {
+		h.sinceGrant = 0
+	}
+	return h.NeedsGrant()
+}
+
+// ErrNoRoom keeps jobs from starting on an exhausted disk whose host makes no room.
+var ErrNoRoom = fmt.Errorf("%w: the history has no room; free some space, or lower KeepFinished", kafka.ErrDiskFull)
+
+// CheckRoom returns an error if jobs have waited long for room.
+func (h *History) CheckRoom() error {
+	if h.isGrantLate() && h.AwaitsRoom() {
+		return ErrNoRoom
+	}
+	return nil
+}
+
+// GrantRoom follows the host's doing what it could. If the disk is still exhausted, the host must have shed all history, and the
+// queue keeps none until there is room.
+func (h *History) GrantRoom() {
+	h.queue.OutdateSpace()
+	h.sinceGrant = 0
+	h.isOff = h.queue.Space() == ledger.SpaceExhausted && len(h.partitions()) == 0
+}
+
+// partitions returns those that have a history.
+func (h *History) partitions() []*ledger.Partition {
+	q := h.queue
+	if q.Settings.KeepFinished > 0 {
+		q.LoadAllTables()
+	}
+	return slices.DeleteFunc(q.Partitions(), func(p *ledger.Partition) bool {
+		if p.Table == nil {
+			return true
+		}
+		_, ok, _ := p.Table.OldestInHistory()
+		return !ok
+	})
+}
+
+// reportShed logs that jobs have given way. Those that follow soon share the next warning.
+func (h *History) reportShed(jobs int64) {
+	q := h.queue
+	h.unreported += jobs
+	if h.isQuiet || h.unreported == 0 {
+		return
+	}
+	h.WarnOfShed()
+	h.isQuiet = true
+	h.warning.Init(func() {
+		q.Mu.Lock()
+		defer q.Mu.Unlock()
+		h.isQuiet = false
+		h.reportShed(0)
+	})
+	q.Clock.Schedule(&h.warning, shedWarningInterval)
+}
+
+// WarnOfShed logs the jobs that have given way since the last warning, if any.
+func (h *History) WarnOfShed() {
+	if h.unreported > 0 {
+		h.queue.Logger.Warn("the disk is short of room, so the oldest jobs have left the history before KeepFinished", "queue", h.queue.Name,
+			"jobs", h.unreported)
+		h.unreported = 0
+	}
+}

@@ -1,0 +1,248 @@
+package ids
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// To judge a record that it reads late, the queue has to know whether it arrived before an id became free. So it marks
+// how far each log reaches: before a job with an id ends, and after each append while accepted ids are remembered. Marks
+// are stored in the tables, and go once their records are classified. A queue that keeps up has none.
+
+// noTime is before all times.
+const noTime = math.MinInt64
+
+// arrivals is what a queue knows of its marks.
+type arrivals struct {
+	event  int64 // of the last mark; see jobtable.Arrival
+	sealed int64 // marks up to this event must not grow, since an id has been freed after them
+
+	unmarked []*ledger.Partition            // those that may have records that no mark covers
+	marked   map[*ledger.Partition]struct{} // those with marks
+	waiting  []*ledger.Partition            // those with ids that only marks keep
+
+	isWatching   bool  // see SetWatching
+	hasMarkedAll bool  // each partition has had its first mark, and has been watched since
+	hasMarkedAny bool  // each has had its first mark
+	markedAllIn  int64 // the turn in which each was last looked at
+
+	lastAccept int64 // no remembered id was accepted later, by the wall clock in ms
+
+	earliest   arrival // see earliestArrival
+	earliestIn int64   // the turn in which it was found
+}
+
+// arrival is when a record arrived.
+type arrival struct {
+	event int64 // of the first mark that covers it; never if none does
+	wall  int64 // ms
+}
+
+// seal returns the event for an id that becomes free now.
+func (a *arrivals) seal() int64 {
+	a.sealed = a.event
+	return a.event
+}
+
+// nextEvent numbers a mark. The wall clock keeps the numbers rising even if the tables with the last ones are gone.
+func (a *arrivals) nextEvent(wall int64) int64 {
+	a.event = max(a.event+1, min(wall, rules.MaxDueMillis>>10)<<10)
+	return a.event
+}
+
+// SetWatching says whether NoteChange is called after each append.
+func (r *Registry) SetWatching(on bool) {
+	r.arrivals.isWatching = on
+	r.arrivals.hasMarkedAll = false
+}
+
+// NoteChange says that a partition may have records that no mark covers.
+func (r *Registry) NoteChange(p *ledger.Partition) {
+	ledger.Enlist(&r.arrivals.unmarked, p, &r.of(p).isUnmarked)
+}
+
+// NeedsWatching reports whether the records that arrive have to be dated from now on, even if the queue is not open.
+func (r *Registry) NeedsWatching() bool { return r.arrivals.isWatching && r.remembersIDs() }
+
+// remembersIDs reports whether a record that arrives now may be a duplicate because of DedupWindow.
+func (r *Registry) remembersIDs() bool {
+	q := r.queue
+	if q.Settings.DedupWindow == 0 || q.IsReadOnly {
+		return false
+	}
+	q.LoadAllTables()
+	return r.arrivals.lastAccept != noTime && q.IsKept(r.arrivals.lastAccept, q.Settings.DedupWindow)
+}
+
+// NoteArrivals has marks cover all records whose produce or commit has returned, and that are not classified. A partition
+// that cannot be read gets none, so its records may be taken for new ones.
+func (r *Registry) NoteArrivals() {
+	q := r.queue
+	a := &r.arrivals
+	r.core.TakeWoken()
+	if !a.hasMarkedAll && a.markedAllIn != q.Turn {
+		a.markedAllIn = q.Turn
+		r.core.ReloadAllTables() // a partition that is not watched may have got its first records
+		for _, p := range q.Partitions() {
+			if p.Table != nil {
+				r.NoteChange(p)
+			}
+		}
+		a.hasMarkedAll = a.isWatching
+		a.hasMarkedAny = true
+	}
+
+	for _, p := range a.unmarked {
+		if !p.IsDeleted && p.Attach() == nil && p.Look() {
+			r.noteArrival(p)
+		}
+		r.of(p).isUnmarked = false // only now, since Attach may resume it
+	}
+	a.unmarked = a.unmarked[:0]
+}
+
+// noteFirstArrivals precedes the first use of ids. It has the records dated that the last process has left unmarked.
+func (r *Registry) noteFirstArrivals() {
+	if !r.arrivals.hasMarkedAny {
+		r.NoteArrivals()
+	}
+}
+
+func (r *Registry) noteArrival(p *ledger.Partition) {
+	q := p.Queue
+	unread, err := p.FirstUnclassified()
+	if err != nil {
+		p.FailTable(err)
+		return
+	}
+	b := &p.Bounds
+	if r.of(p).lastMark.End == 0 && unread < min(b.OpenedAt, b.End) {
+		began := r.core.BeganAt()
+		r.addMark(p, jobtable.Arrival{
+			End: b.OpenedAt, Epoch: b.Epoch, From: min(q.LastCommit, began), To: began, OpenTxns: p.Log.OpenTxns(),
+		})
+		r.arrivals.seal()
+	}
+	last := r.of(p).lastMark
+	if unread >= b.End || b.End == last.End && b.Epoch == last.Epoch {
+		return
+	}
+
+	mark := jobtable.Arrival{End: b.End, Epoch: b.Epoch, From: q.Now.Wall, To: q.Now.Wall}
+	if b.Stable < b.End {
+		mark.OpenTxns = p.Log.OpenTxns()
+	}
+	// A queue that is not open would otherwise store a mark for each append.
+	span := min(q.Settings.DedupWindow/10_000, time.Second).Milliseconds()
+	isRecent := last.To <= mark.To && mark.To-last.From <= span
+	if r.of(p).hasLastMark && last.Event > r.arrivals.sealed && isRecent && last.Epoch == mark.Epoch &&
+		slices.Equal(last.OpenTxns, mark.OpenTxns) {
+		p.Table.RemoveArrival(last.Entry())
+		mark.From = last.From
+	}
+	r.addMark(p, mark)
+}
+
+func (r *Registry) addMark(p *ledger.Partition, mark jobtable.Arrival) {
+	mark.Event = r.arrivals.nextEvent(p.Queue.Now.Wall)
+	p.Table.AddArrival(mark)
+	r.of(p).lastMark = mark
+	r.of(p).hasLastMark = true
+	p.MarkUnsaved()
+	r.noteMarks(p)
+}
+
+// noteMarks follows a change of the partition's marks.
+func (r *Registry) noteMarks(p *ledger.Partition) {
+	a := &r.arrivals
+	a.earliestIn = 0
+	if p.IsDeleted || p.Table.Spans(jobtable.Arrivals) == 0 {
+		delete(a.marked, p)
+		r.of(p).hasLastMark = false
+	} else {
+		a.marked[p] = struct{}{}
+	}
+}
+
+// DropArrivals removes the marks whose records are all classified.
+func (r *Registry) DropArrivals(p *ledger.Partition) error {
+	if p.Table.Spans(jobtable.Arrivals) == 0 {
+		return nil
+	}
+	unread, err := p.FirstUnclassified()
+	if err != nil {
+		return err
+	}
+	for {
+		// The end of a mark lies beyond that of the log if records have been lost.
+		first, ok, err := p.Table.FirstEntry(jobtable.Arrivals)
+		if !ok || unread < min(first.Offset, p.Bounds.End) {
+			return err
+		}
+		p.Table.RemoveArrival(first)
+		p.MarkUnsaved()
+		r.noteMarks(p)
+		r.resumeWaitingForArrivals()
+	}
+}
+
+// resumeWaitingForArrivals follows the removal of marks.
+func (r *Registry) resumeWaitingForArrivals() {
+	a := &r.arrivals
+	for _, p := range a.waiting {
+		r.of(p).awaitsArrivals = false
+		p.NeedsMaintenance()
+	}
+	a.waiting = a.waiting[:0]
+}
+
+// arrivalOf dates a record that is being classified.
+func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
+	b := rec.Batch
+	for from := jobtable.Start; ; {
+		mark, ok, err := p.Table.ArrivalFrom(from)
+		if !ok {
+			return arrival{ledger.Never, p.Queue.Now.Wall}, err
+		}
+		wasUncommitted := b.Transactional() && ledger.HasOpenTxn(mark.OpenTxns, b.ProducerID(), rec.Offset)
+		if rec.Offset >= mark.End || b.LeaderEpoch() > mark.Epoch || wasUncommitted {
+			p.Queue.Spend(ledger.RecordCost)
+			from = mark.Entry().Next()
+			continue
+		}
+
+		// A producer may set any timestamp. In doubt the record came late, so that it runs.
+		if mark.From <= rec.Timestamp && rec.Timestamp <= mark.To {
+			return arrival{mark.Event, rec.Timestamp}, nil
+		}
+		return arrival{mark.Event, mark.To}, nil
+	}
+}
+
+// earliestArrival returns a moment before which no marked record has arrived. Both fields are never without marks.
+func (r *Registry) earliestArrival() (arrival, error) {
+	a := &r.arrivals
+	r.noteFirstArrivals()
+	if a.earliestIn == r.queue.Turn {
+		return a.earliest, nil
+	}
+	earliest := arrival{ledger.Never, ledger.Never}
+	for p := range a.marked {
+		mark, ok, err := p.Table.ArrivalFrom(jobtable.Start)
+		if err != nil {
+			return earliest, err
+		}
+		if ok {
+			earliest = arrival{min(earliest.event, mark.Event), min(earliest.wall, mark.From)}
+		}
+	}
+	a.earliest = earliest
+	a.earliestIn = r.queue.Turn
+	return earliest, nil
+}

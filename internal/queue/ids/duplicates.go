@@ -1,0 +1,219 @@
+package ids
+
+import (
+	"bytes"
+	"iter"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// A record is a duplicate if, when it arrived, a job with its id was open or had been accepted within DedupWindow. The
+// queue may read it much later. So an id outlives its job for as long as records that arrived before are unread, and
+// arrivals.go knows when those arrived.
+
+// idOwner is the job that has an id, or has had it last.
+type idOwner struct {
+	jobtable.Owner
+	partition *ledger.Partition // attached
+}
+
+// ownersOf yields the owner of an id in each topic that has one. It ends after an error.
+func (r *Registry) ownersOf(id string) iter.Seq2[idOwner, error] {
+	return func(yield func(idOwner, error) bool) {
+		r.noteFirstArrivals()
+		for _, name := range r.queue.Settings.Topics {
+			t := r.queue.Topics[name]
+			if t == nil || len(t.Partitions) == 0 {
+				continue
+			}
+			owner, err := r.ownerIn(t, id)
+			if (owner.partition != nil || err != nil) && (!yield(owner, err) || err != nil) {
+				return
+			}
+		}
+	}
+}
+
+// ownerIn returns an owner without a partition if the topic has none.
+func (r *Registry) ownerIn(t *ledger.Topic, id string) (idOwner, error) {
+	if err := r.queue.LoadTopic(t); err != nil {
+		return idOwner{}, err
+	}
+	owner, found, err := t.Jobs.Owner(id)
+	if !found || int(owner.Partition) >= len(t.Partitions) {
+		return idOwner{}, err
+	}
+	p := t.Partitions[owner.Partition]
+	if p.IsAttached {
+		return idOwner{owner, p}, nil
+	}
+	if err := p.Attach(); err != nil {
+		return idOwner{}, err
+	}
+	return r.ownerIn(t, id) // attaching may have ended the job
+}
+
+// IsDuplicate reports whether another job blocks the id of a record. rec is nil for a dead job that would come back now. If
+// it is no duplicate, and will be open, the id is free for it afterwards.
+func (r *Registry) IsDuplicate(p *ledger.Partition, id string, rec *records.Record, willBeOpen bool) (bool, error) {
+	for owner, err := range r.ownersOf(id) {
+		if err != nil {
+			return false, err
+		}
+		other := owner.partition
+		isItself := rec != nil && other == p && owner.Offset == rec.Offset // it is read again after a rewind
+		if !isItself {
+			blocks, err := r.isBlockedBy(p, other, id, &owner.Owner, rec)
+			if blocks && rec != nil {
+				r.core.NoteDuplicate(id, p.Key(rec.Offset), other.Key(owner.Offset))
+			}
+			if blocks || err != nil {
+				return blocks, err
+			}
+		}
+		if !willBeOpen {
+			continue
+		}
+		if err := forget(other, id, owner.Owner); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// forget frees an id for its next job. It need not block earlier records any more, since that job does so.
+func forget(p *ledger.Partition, id string, owner jobtable.Owner) error {
+	p.MarkUnsaved()
+	return p.Table.Forget(id, owner)
+}
+
+// isBlockedBy reports whether the owner of an id, which is in the partition other, makes a record of p a duplicate.
+func (r *Registry) isBlockedBy(p, other *ledger.Partition, id string, owner *jobtable.Owner, rec *records.Record) (bool, error) {
+	q := p.Queue
+	if owner.IsOpen() {
+		return HasOpenJob(other, id, owner.Offset)
+	}
+
+	at := arrival{event: ledger.Never, wall: q.Now.Wall}
+	if rec != nil {
+		var err error
+		at, err = arrivalOf(p, rec)
+		if err != nil {
+			return false, err
+		}
+	}
+	isInWindow := owner.List == jobtable.AcceptedIDs && q.IsInWindow(owner.Time, at.wall)
+	return at.event <= owner.Event || isInWindow, nil
+}
+
+// HasOpenJob checks the owner of an id. The partition may have been restarted, or its first records removed.
+func HasOpenJob(p *ledger.Partition, id string, offset int64) (bool, error) {
+	job, err := p.Table.GetSingle(offset)
+	if !job.IsOpen() || job.ID != id {
+		return false, err
+	}
+	if p.Look() && offset < p.Bounds.Start { // maintenance would later free the id of another job
+		return false, p.DropRecords(job, offset, offset+1, true)
+	}
+	return true, nil
+}
+
+// LogIfOtherKind follows the finding of a duplicate. A repeat of the same job is expected, but two kinds with one id are a
+// mistake.
+func (r *Registry) LogIfOtherKind(id string, duplicate *records.Record) {
+	kind, _ := duplicate.Header(kafka.HeaderKind)
+	if len(kind) == 0 {
+		return
+	}
+	for owner, err := range r.ownersOf(id) {
+		if err != nil || !owner.partition.Look() {
+			return
+		}
+		rec, ok := owner.partition.KnownRecordAt(owner.Offset)
+		if !ok {
+			continue
+		}
+		if other, _ := rec.Header(kafka.HeaderKind); !bytes.Equal(other, kind) {
+			r.queue.Drops.Warn("job is dropped as a duplicate of a job of another kind; an id applies to all kinds", "queue", r.queue.Name,
+				"kind", rules.KindName(kind), "id", id, "other_kind", rules.KindName(other))
+		}
+		return
+	}
+}
+
+// End follows the end of an open job with an id. The table has freed the id.
+func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
+	q := p.Queue
+	if sabotage.On(sabotage.IDForgotten) {
+		return
+	}
+	owner := jobtable.Owner{Location: jobtable.Location{Offset: job.Offset}}
+	ended := q.Now.Wall
+	if e.Receipt == nil {
+		r.NoteArrivals()
+		owner.Event = r.arrivals.seal()
+	} else {
+		// Only the marks up to the table's last commit are known to be from before the end. In doubt a record runs.
+		owner.Event = r.of(p).storedEvent
+		ended = e.Receipt.Time
+	}
+
+	switch {
+	case e.Kind == rules.Accepted && q.Settings.DedupWindow > 0:
+		owner.List = jobtable.AcceptedIDs
+		owner.Time = ended
+		owner.Attempts = job.Attempts
+		r.arrivals.lastAccept = max(r.arrivals.lastAccept, ended)
+		p.NeedsMaintenance() // for its timer
+	case len(r.arrivals.marked) > 0:
+		owner.List = jobtable.FreedIDs
+		ledger.Enlist(&r.arrivals.waiting, p, &r.of(p).awaitsArrivals)
+	default:
+		return
+	}
+	p.Table.Remember(job.ID, owner)
+}
+
+// ForgetExpired removes one id that can block no record any more.
+func (r *Registry) ForgetExpired(p *ledger.Partition) (worked bool, err error) {
+	q := p.Queue
+	for _, list := range [...]jobtable.Index{jobtable.FreedIDs, jobtable.AcceptedIDs} {
+		first, ok, err := p.Table.FirstEntry(list)
+		if err != nil {
+			return false, err
+		}
+		if !ok || list == jobtable.AcceptedIDs && q.IsKept(first.At, q.Settings.DedupWindow) {
+			continue
+		}
+
+		earliest, err := r.earliestArrival()
+		if err != nil {
+			return false, err
+		}
+		mayBlock := earliest.event <= first.At
+		if list == jobtable.AcceptedIDs {
+			mayBlock = earliest.wall <= first.At || q.IsInWindow(first.At, earliest.wall)
+		}
+		if mayBlock {
+			ledger.Enlist(&r.arrivals.waiting, p, &r.of(p).awaitsArrivals)
+			continue
+		}
+		p.MarkUnsaved()
+		q.Spend(ledger.JobCost)
+		return true, p.Table.ForgetEntry(list, first)
+	}
+	return false, nil
+}
+
+// NextExpiry returns when ForgetExpired is next worth a commit, by Clock.Elapsed.
+func (r *Registry) NextExpiry(p *ledger.Partition) int64 {
+	if r.of(p).awaitsArrivals {
+		return ledger.Never
+	}
+	return p.FirstKeptUntil(jobtable.AcceptedIDs, kafka.SaturatingAdd(r.queue.Settings.DedupWindow, ledger.ForgetSlack))
+}

@@ -1,0 +1,126 @@
+// Package ids says which job has an id. At most one open job has a given id, and the id leads to it.
+//
+//   - duplicates.go drops a record whose id is taken. arrivals.go knows when records have arrived, so that this does not depend on when
+//     the queue reads them.
+//   - replace.go passes an id on to a record that replaces its job. successors.go orders such records while they are unread, and
+//     versions.go the dead jobs of an id.
+//
+// The package owns the remembered ids, the marks of arrivals and the successors in the tables. Of a job it changes only that it
+// is replaced or superseded. Everything in it needs the queue's lock.
+package ids
+
+import (
+	"cmp"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/succession"
+)
+
+// Core is what the package needs of package queue, beyond the ledger.
+type Core interface {
+	// BeganAt returns when this process came to serve queues, by the wall clock in ms.
+	BeganAt() int64
+	// TakeWoken has NoteChange called for the partitions whose logs are known to have changed.
+	TakeWoken()
+	// ReloadAllTables is LoadAllTables, also for the partitions that have had no records at its last call.
+	ReloadAllTables()
+	// NoteDuplicate follows the finding that a record is a duplicate of another job.
+	NoteDuplicate(id string, record, blocker ledger.Key)
+}
+
+// Registry knows the ids of one queue.
+type Registry struct {
+	queue *ledger.Queue
+	core  Core
+	of    func(*ledger.Partition) *Partition
+
+	arrivals         arrivals
+	lines            succession.Lines
+	hasAllSuccessors bool
+}
+
+// Partition is what a registry knows of one partition.
+type Partition struct {
+	// See arrivals.go.
+	lastMark       jobtable.Arrival
+	hasLastMark    bool  // the table still has it
+	storedEvent    int64 // jobtable.Summary.Event, as the last process has left it
+	isUnmarked     bool  // it is in arrivals.unmarked
+	awaitsArrivals bool  // it is in arrivals.waiting
+
+	// See replace.go and successors.go.
+	replacements replaceSearch
+	successors   *succession.Partition // nil until they are loaded
+	unreadAtOpen meta.Range            // the records that had come while the queue was closed
+}
+
+// New returns a registry. of returns the same value for each call with one partition.
+func New(q *ledger.Queue, core Core, of func(*ledger.Partition) *Partition) *Registry {
+	r := &Registry{queue: q, core: core, of: of}
+	r.arrivals = arrivals{marked: map[*ledger.Partition]struct{}{}, lastAccept: noTime}
+	return r
+}
+
+// NoteNewPartition follows the adding of a partition.
+func (r *Registry) NoteNewPartition() {
+	r.hasAllSuccessors = false
+	r.arrivals.hasMarkedAll = false
+}
+
+// ContinueFrom takes over what the last process has kept in a table's summary.
+func (r *Registry) ContinueFrom(p *ledger.Partition, summary *jobtable.Summary) {
+	r.arrivals.event = max(r.arrivals.event, summary.Event)
+	r.arrivals.seal()
+	r.of(p).storedEvent = summary.Event
+}
+
+// Event returns the value for the summaries of the tables.
+func (r *Registry) Event() int64 { return r.arrivals.event }
+
+// NoteLoaded follows the opening of a table and the replay of its deltas.
+func (r *Registry) NoteLoaded(p *ledger.Partition) {
+	r.noteMarks(p)
+	a := &r.arrivals
+	if p.Table.Spans(jobtable.AcceptedIDs) > 0 {
+		a.lastAccept = max(a.lastAccept, boundOfAccepts(p, p.Queue.LastCommit))
+	}
+}
+
+// boundOfAccepts returns a time of the wall clock, from this one on, after which no remembered id was accepted. The last
+// commit is not such a time if the clock had been set back before it.
+func boundOfAccepts(p *ledger.Partition, from int64) int64 {
+	for step := int64(1); ; step *= 2 {
+		later, err := p.Table.Entries(jobtable.AcceptedIDs, jobtable.Entry{At: from + 1}, 1)
+		switch {
+		case err != nil || len(later) > 0 && later[0].At >= rules.MaxDueMillis:
+			return rules.MaxDueMillis
+		case len(later) == 0:
+			return from
+		}
+		from = later[0].At + step
+	}
+}
+
+// NoteClassified follows a step of classifying. It drops what was kept only for the records that have been read.
+func (r *Registry) NoteClassified(p *ledger.Partition) error {
+	return cmp.Or(r.DropArrivals(p), r.dropReadSuccessors(p))
+}
+
+// Unload follows the closing of a table that has not been attached.
+func (r *Registry) Unload(p *ledger.Partition) {
+	r.unloadSuccessors(p)
+	delete(r.arrivals.marked, p)
+}
+
+// Restart follows the clearing of a table, or the deletion of its partition.
+func (r *Registry) Restart(p *ledger.Partition) {
+	own := r.of(p)
+	own.replacements = replaceSearch{}
+	own.lastMark = jobtable.Arrival{}
+	r.unloadSuccessors(p)
+	r.noteMarks(p)
+	r.resumeWaitingForArrivals()
+}

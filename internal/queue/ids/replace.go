@@ -1,0 +1,158 @@
+package ids
+
+import (
+	"bytes"
+
+	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// A record with kafka.HeaderReplace takes its id from the job that has it. That is decided when the record is classified,
+// so it holds for any producer, and one commit stores the end of the old job together with the new one.
+
+// Take frees the id for a job that replaces others, and gives the job what it inherits from them. isSuperseded says that the id
+// stays with a later record.
+func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Record) (isSuperseded bool, err error) {
+	r.LoadSuccessors()
+	if err := r.LoadSuccessorsOf(p); err != nil {
+		return false, err
+	}
+	expected := r.of(p).successors.At(job.Offset, job.ID)
+	if expected.IsSuperseded {
+		return true, nil
+	}
+	if !expected.IsNextRound {
+		r.lines.SupersedeNextRounds(job.ID)
+		if err := supersedeDead(p, job); err != nil {
+			return false, err
+		}
+	}
+
+	for owner, err := range r.ownersOf(job.ID) {
+		if err == nil && !isSuperseded {
+			isSuperseded, err = r.takeFrom(p, owner, job, rec, expected.IsNextRound)
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return isSuperseded, nil
+}
+
+// takeFrom is the part of Take for the owner in one topic.
+func (r *Registry) takeFrom(
+	p *ledger.Partition, owner idOwner, job *jobtable.Job, rec *records.Record, isNextRound bool,
+) (isSuperseded bool, err error) {
+	other := owner.partition
+	isOpen := false
+	if owner.IsOpen() && (other != p || owner.Offset != rec.Offset) {
+		if isOpen, err = HasOpenJob(other, job.ID, owner.Offset); err != nil {
+			return false, err
+		}
+	}
+	if !isOpen {
+		return false, forget(other, job.ID, owner.Owner)
+	}
+
+	old, err := other.Table.GetSingle(owner.Offset)
+	if err != nil {
+		return false, err
+	}
+	isLater := r.isReplacedBy(p, other, &old, rec)
+	if sabotage.On(sabotage.ReplaceDropped) {
+		isLater = isLater || old.State == jobtable.InWork
+	}
+	if isLater {
+		return true, nil
+	}
+
+	e := rules.Event{Kind: rules.Replaced}
+	heir := *job
+	if !isNextRound {
+		limit, _, _ := rules.ReplaceLimitOf(&rec.Record) // rules.JobOf has checked it
+		e.IsOverdue = rules.Debounce(&heir, &old, limit, rec.Timestamp, p.Queue.Now.Wall)
+	}
+	if other != p {
+		heir.ReadyBatch = 0 // each partition has a line of its own
+	}
+	if _, err := other.Apply(old, old, e); err != nil {
+		return false, err
+	}
+	*job = heir
+	return false, nil
+}
+
+// isReplacedBy reports whether an open job of the partition other is a later replacement than a record of p.
+func (r *Registry) isReplacedBy(p, other *ledger.Partition, open *jobtable.Job, rec *records.Record) bool {
+	if !open.Is(jobtable.Replaces) {
+		return false
+	}
+	if other == p {
+		return open.Offset > rec.Offset
+	}
+
+	// An open queue reads records as they come. Of those that came while it was closed, only the timestamps have the order.
+	if !r.cameWhileClosed(p, rec.Offset) || !r.cameWhileClosed(other, open.Offset) {
+		return false
+	}
+	rival, ok, _, _ := other.RecordAt(open.Offset)
+	return ok && rival.Timestamp > rec.Timestamp
+}
+
+func (r *Registry) cameWhileClosed(p *ledger.Partition, offset int64) bool {
+	unread := r.of(p).unreadAtOpen
+	return unread.From <= offset && offset < unread.To
+}
+
+// NoteUnreadAtOpen follows the joining of the queue's first member.
+func (r *Registry) NoteUnreadAtOpen(p *ledger.Partition) {
+	if p.IsUsable() {
+		r.of(p).unreadAtOpen = meta.Range{From: p.Table.Next(), To: p.Bounds.End}
+	}
+}
+
+// replaceSearch says what is known of the replacements among a partition's unread records. Looking at their headers
+// costs a small part of classifying them.
+type replaceSearch struct {
+	next int64 // the records below it have been looked at, or were classified
+	end  int64 // none of those from this offset on replaces a job
+}
+
+// SearchReplacements looks at the unread records below end, as far as the budget lasts. What it cannot read may replace.
+func (r *Registry) SearchReplacements(p *ledger.Partition, end int64) (isKnown, mayReplace bool) {
+	unread, err := p.FirstUnclassified()
+	if err != nil || p.IsDeleted {
+		return true, true
+	}
+	s := &r.of(p).replacements
+	for s.next = max(s.next, unread); s.next < end && s.end <= unread && p.Queue.HasBudget(); {
+		b, next, err := p.BatchAt(s.next)
+		if err != nil {
+			return true, true
+		}
+		if b != nil && hasReplacement(b.Batch) {
+			s.end = next
+		}
+		s.next = next
+	}
+	return s.next >= end || s.end > unread, s.end > unread
+}
+
+func hasReplacement(b batch.Batch) bool {
+	if !bytes.Contains(b, []byte(kafka.HeaderReplace)) {
+		return false
+	}
+	var r batch.Record
+	for it := b.Iter(); it.Next(&r); {
+		if _, ok := r.Header(kafka.HeaderReplace); ok {
+			return true
+		}
+	}
+	return false
+}

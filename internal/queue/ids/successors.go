@@ -1,0 +1,125 @@
+package ids
+
+import (
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// This file joins package succession to the tables and the logs.
+
+// IsAnnounced reports whether an unread record has replaced the job with an id, which must then not start.
+func (r *Registry) IsAnnounced(id string) bool {
+	r.LoadSuccessors()
+	return r.lines.IsAnnounced(id)
+}
+
+// LoadSuccessors brings those of all partitions into memory, with the next rounds that only a receipt knows of. A partition that
+// cannot be read holds up no other, and is tried again at the next call.
+func (r *Registry) LoadSuccessors() {
+	if r.hasAllSuccessors {
+		return
+	}
+	r.hasAllSuccessors = true
+	for _, t := range r.queue.Topics {
+		for _, p := range r.queue.UsedPartitions(t) {
+			err := r.LoadSuccessorsOf(p)
+			if err == nil && p.Table.Spans(jobtable.InWork.Index()) > 0 {
+				err = p.Attach()
+			}
+			r.hasAllSuccessors = r.hasAllSuccessors && err == nil
+		}
+	}
+}
+
+// LoadSuccessorsOf brings those of the partition into memory.
+func (r *Registry) LoadSuccessorsOf(p *ledger.Partition) error {
+	if r.of(p).successors != nil {
+		return nil
+	}
+	if err := p.Load(); err != nil {
+		return err
+	}
+	stored, err := p.Table.Successors()
+	if err == nil && len(stored) > 0 {
+		err = p.ReadBounds()
+	}
+	if err != nil {
+		return err
+	}
+
+	r.of(p).successors = r.lines.Open(successorStore{p}, stored)
+	if _, mayLag := p.Log.(ledger.CopiedLog); !mayLag && len(stored) > 0 && p.Restarts == 0 { // a power cut may have taken their records
+		r.of(p).successors.Remove(p.Bounds.OpenedAt, ledger.Never)
+	}
+	return nil
+}
+
+func (r *Registry) unloadSuccessors(p *ledger.Partition) {
+	if own := r.of(p); own.successors != nil {
+		own.successors.Close()
+		own.successors = nil
+	}
+	r.hasAllSuccessors = false
+}
+
+// successorStore implements succession.Store.
+type successorStore struct{ p *ledger.Partition }
+
+func (s successorStore) SetSuccessor(successor jobtable.Successor) {
+	s.p.Table.SetSuccessor(successor)
+	s.p.MarkUnsaved()
+}
+
+func (s successorStore) RemoveSuccessor(offset int64) {
+	s.p.Table.RemoveSuccessor(offset)
+	s.p.MarkUnsaved()
+}
+
+// DropSuccessors forgets those at the offsets [from, to), whose records have been read or will never be.
+func (r *Registry) DropSuccessors(p *ledger.Partition, from, to int64) {
+	if successors := r.of(p).successors; successors != nil {
+		successors.Remove(from, to)
+	}
+}
+
+// dropReadSuccessors follows the classifying. It removes those whose records were aborted, or have left the log.
+func (r *Registry) dropReadSuccessors(p *ledger.Partition) error {
+	successors := r.of(p).successors
+	if successors == nil || successors.IsEmpty() {
+		return nil
+	}
+	unread, err := p.FirstUnclassified()
+	if err == nil {
+		successors.Remove(0, unread)
+	}
+	return err
+}
+
+// ExpectNextRound notes that the record at an offset is the next round of a job.
+func (r *Registry) ExpectNextRound(p *ledger.Partition, offset int64, of *jobtable.Job) error {
+	if err := r.LoadSuccessorsOf(p); err != nil {
+		return err
+	}
+	hasLostID := of.Is(jobtable.Replaced) || r.lines.IsAnnounced(of.ID)
+	r.of(p).successors.Expect(jobtable.Successor{Offset: offset, ID: of.ID, IsNextRound: true, IsSuperseded: hasLostID})
+	return nil
+}
+
+// Announce follows the producing of a record that replaces the job with an id. LoadSuccessorsOf must have succeeded.
+func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error {
+	job, err := p.Table.Get(offset)
+	if err != nil {
+		return err
+	}
+	successors := r.of(p).successors
+	isPending := offset >= p.Table.Next() || rules.IsUnread(&job)
+	if isPending {
+		successors.Expect(jobtable.Successor{Offset: offset, ID: id})
+	}
+	// A record that has lost the id already is not the last, however late its announcement comes.
+	if isPending && !successors.At(offset, id).IsSuperseded || !isPending && job.IsOpen() {
+		successors.SupersedeEarlier(id)
+	}
+	return nil
+}

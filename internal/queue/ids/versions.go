@@ -1,0 +1,111 @@
+package ids
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// A dead job frees its id, so an id can have many dead jobs: its versions. They stay until they are dismissed, but only the last
+// may come back.
+
+// version is a dead job with an id.
+type version struct {
+	partition *ledger.Partition
+	job       jobtable.Job
+}
+
+// versionsOf returns the dead jobs of an id that are not known to be superseded, the oldest first.
+func versionsOf(q *ledger.Queue, id string) (versions []version, err error) {
+	q.LoadAllTables()
+	for _, name := range q.Settings.Topics {
+		if t := q.Topics[name]; t != nil && slices.ContainsFunc(t.Partitions, (*ledger.Partition).HasDead) {
+			if versions, err = appendVersions(t, versions, id); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	slices.Reverse(versions)
+	if slices.ContainsFunc(versions, func(v version) bool { return v.partition != versions[0].partition }) {
+		slices.SortStableFunc(versions, func(a, b version) int { return cmp.Compare(a.job.Time, b.job.Time) })
+	}
+	return versions, nil
+}
+
+// appendVersions appends those of a topic, the newest of a partition first.
+func appendVersions(t *ledger.Topic, versions []version, id string) ([]version, error) {
+	locations, err := t.Jobs.DeadWithID(id)
+	if err != nil {
+		return nil, err
+	}
+	settled := int32(-1) // a replacement has superseded all earlier versions in this partition
+	for _, at := range slices.Backward(locations) {
+		if at.Partition == settled || int(at.Partition) >= len(t.Partitions) {
+			continue
+		}
+		p := t.Partitions[at.Partition]
+		if err := p.Attach(); err != nil {
+			return nil, err
+		}
+		job, err := p.Table.GetSingle(at.Offset)
+		switch {
+		case err != nil:
+			return nil, err
+		case !job.State.IsDead() || job.ID != id:
+		case !job.Is(jobtable.Superseded):
+			versions = append(versions, version{p, job})
+		case job.Is(jobtable.Replaces):
+			settled = at.Partition
+		}
+	}
+	return versions, nil
+}
+
+func (v *version) supersede() error {
+	if sabotage.On(sabotage.OldVersionWins) {
+		return nil
+	}
+	_, err := v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Superseded})
+	return err
+}
+
+// supersedeDead follows the reading of a record that replaces the jobs of its id.
+func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
+	versions, err := versionsOf(p.Queue, replacement.ID)
+	for _, v := range versions {
+		if err == nil && (v.partition != p || v.job.Offset < replacement.Offset) {
+			err = v.supersede()
+		}
+	}
+	return err
+}
+
+// SupersedeEarlierVersions precedes the return of a dead job with an id. Of the versions that the call selects, only the last may
+// come back. Nor may one that a dead replacement follows, which 9c9eeab6 has not marked.
+func SupersedeEarlierVersions(q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool) error {
+	if job.Is(jobtable.Superseded) {
+		return nil
+	}
+	versions, err := versionsOf(q, job.ID)
+	if err != nil || len(versions) < 2 {
+		return err
+	}
+
+	hasLaterReplacement, hasLaterSelected := false, false
+	for _, v := range slices.Backward(versions) {
+		isSelected := selects(v.partition, v.job)
+		if hasLaterReplacement || hasLaterSelected && isSelected {
+			if err := v.supersede(); err != nil {
+				return err
+			}
+		}
+		hasLaterReplacement = hasLaterReplacement || v.job.Is(jobtable.Replaces)
+		hasLaterSelected = hasLaterSelected || isSelected
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package queue
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// freeIDBeforeARepeatIsRead leaves a mark for offset 0 of f.second, and an id that is kept for it.
+func (f *fixture) freeIDBeforeARepeatIsRead() {
+	f.log.add(withID)
+	first := f.take("0/1")
+	f.second.write(withID)
+	f.accept(first...)
+}
+
+func TestMarkDoesNotCoverTheSuccessorOfALostRecord(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.freeIDBeforeARepeatIsRead()
+		f.close()
+		*f.second = fakeLog{engine: f.engine, epoch: 1}
+		f.start(false)
+		f.second.add(withID)
+		f.join()
+		f.wantDrained("jobs1:0/1")
+		f.wantNoTraceOfIDs()
+	})
+}
+
+func TestMarksKeepTheirOrderWhenTheClockGoesBack(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.freeIDBeforeARepeatIsRead()
+		f.close()
+		f.skew.Store(-time.Hour.Milliseconds())
+		f.start(false)
+		f.log.add(withID)
+		f.join()
+		f.wantDrained("1/1")
+	})
+}
+
+// With so long a window, the records of one second share a mark.
+const longWindow = 100 * time.Hour
+
+func TestRecordsThatShareAMarkKeepTheirTimes(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: longWindow}, 0, func(f *fixture) {
+		f.log.add(withID, record{id: "b"})
+		f.wantDrained("0/1", "1/1")
+		time.Sleep(time.Minute)
+		f.log.add(record{id: "keeps the queue marking"})
+		f.wantDrained("2/1")
+		f.leave()
+
+		time.Sleep(longWindow - time.Minute - 200*time.Millisecond)
+		f.log.add(withID)
+		time.Sleep(400 * time.Millisecond)
+		f.log.add(record{id: "b"})
+		kit.Eq(f, "marks", f.entries(jobtable.Arrivals), 1)
+		f.join()
+		f.wantDrained("4/1")
+	})
+}
+
+func TestMarkDoesNotGrowAfterAnIDIsFreed(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: longWindow}, 0, func(f *fixture) {
+		f.log.add(withID, record{id: "b"})
+		leases := f.take("0/1", "1/1")
+		f.accept(leases[1])
+		f.log.write(withID)
+		f.answer(lease.Ack{Lease: leases[0], Type: lease.Reject})
+		f.log.write(record{})
+		synctest.Wait()
+		f.wantDrained("3/1")
+	})
+}
+
+func TestArrivalsAreDatedForAnIDThatWasAcceptedAfterTheLastCommit(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: time.Second}, 0, func(f *fixture) {
+		f.log.add(withID)
+		f.wantDrained("0/1")
+		f.skew.Store(-time.Minute.Milliseconds())
+		f.log.add(record{})
+		f.wantDrained("1/1")
+		f.close()
+
+		time.Sleep(time.Minute)
+		f.start(false)
+		f.log.add(withID)
+		time.Sleep(time.Minute)
+		f.join()
+		f.wantDrained()
+	})
+}

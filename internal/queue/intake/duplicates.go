@@ -1,0 +1,120 @@
+package intake
+
+import (
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// Watch learns which records with one id are duplicates. The tables do not keep that.
+type Watch struct {
+	intake   *Intake
+	id       string
+	blockers map[ledger.Place]ledger.Place // for each duplicate, the job that blocks its id
+}
+
+// WatchID precedes the producing of a record with an id. Close must follow.
+func (in *Intake) WatchID(id string) *Watch {
+	w := &Watch{intake: in, id: id, blockers: map[ledger.Place]ledger.Place{}}
+	in.queue.Mu.Lock()
+	defer in.queue.Mu.Unlock()
+	in.watches[id] = append(in.watches[id], w)
+	return w
+}
+
+// Close ends the watch.
+func (w *Watch) Close() {
+	in := w.intake
+	in.queue.Mu.Lock()
+	defer in.queue.Mu.Unlock()
+	in.watches[w.id] = slices.DeleteFunc(in.watches[w.id], func(other *Watch) bool { return other == w })
+	if len(in.watches[w.id]) == 0 {
+		delete(in.watches, w.id)
+	}
+}
+
+// JobOf has the queue read a record that has been stored. It returns the place of the job that blocks the record's id, or
+// else that of the record.
+func (w *Watch) JobOf(ctx context.Context, record ledger.Place) (job ledger.Place, err error) {
+	job = record
+	err = w.intake.reader.WithPartition(ctx, record, func(*ledger.Partition) error {
+		if blocker, ok := w.blockers[record]; ok {
+			job = blocker
+		}
+		return nil
+	})
+	return job, err
+}
+
+// NoteAttached says that the queue classifies a partition from here on. It needs the lock.
+func (in *Intake) NoteAttached(p *ledger.Partition) { in.of(p).duplicatesFrom = p.Table.Next() }
+
+// NoteDuplicate follows the classifying of a duplicate. It needs the lock.
+func (in *Intake) NoteDuplicate(id string, record, blocker ledger.Key) {
+	for _, w := range in.watches[id] {
+		w.blockers[record.Place()] = blocker.Place()
+	}
+
+	d := &in.duplicates
+	if !d.isWanted {
+		in.forgetDuplicate(record)
+		return
+	}
+	if len(d.records) == maxRecentDuplicates {
+		in.forgetDuplicate(d.records[0])
+		d.records = d.records[1:]
+	}
+	d.records = append(d.records, record)
+	d.blockers[record] = blocker
+}
+
+// maxRecentDuplicates is far more than arrive while a producer in another process makes one round trip.
+const maxRecentDuplicates = 4096
+
+// recentDuplicates spares a producer in another process a call of WatchID before each record.
+type recentDuplicates struct {
+	isWanted bool         // set by ExpectRemoteProducers
+	records  []ledger.Key // oldest first
+	blockers map[ledger.Key]ledger.Key
+}
+
+func (in *Intake) forgetDuplicate(record ledger.Key) {
+	delete(in.duplicates.blockers, record)
+	own := in.of(record.Partition)
+	own.duplicatesFrom = max(own.duplicatesFrom, record.Offset+1)
+}
+
+// ExpectRemoteProducers has the queue remember its last duplicates from now on, for JobOf.
+func (in *Intake) ExpectRemoteProducers() {
+	in.queue.Mu.Lock()
+	defer in.queue.Mu.Unlock()
+	if !in.duplicates.isWanted {
+		in.duplicates = recentDuplicates{isWanted: true, blockers: map[ledger.Key]ledger.Key{}}
+	}
+}
+
+// JobOf is Watch.JobOf for a record with this id that has just been stored without a watch. If the queue has been restarted
+// since, and the id's job has left it, the error is kafka.ErrUnknownJob.
+func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (job ledger.Place, err error) {
+	job = record
+	isKnown := false
+	err = in.reader.WithPartition(ctx, record, func(p *ledger.Partition) error {
+		blocker, isDuplicate := in.duplicates.blockers[p.Key(record.Offset)]
+		if isDuplicate {
+			job = blocker.Place()
+		}
+		isKnown = isDuplicate || record.Offset >= in.of(p).duplicatesFrom
+		return nil
+	})
+	if isKnown || err != nil {
+		return job, err
+	}
+
+	in.ExpectRemoteProducers()
+	owner, err := in.reader.Get(ctx, id)
+	if err != nil {
+		return record, err
+	}
+	return owner.Place(), nil
+}

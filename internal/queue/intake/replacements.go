@@ -1,0 +1,90 @@
+package intake
+
+import (
+	"context"
+	"errors"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
+)
+
+// ReadReplacements precedes the producing of a record that replaces a job. The queue reads those that other partitions have, so
+// that none of them can be taken for a later one. It waits for no transaction, and passes over what it cannot read.
+func (in *Intake) ReadReplacements(ctx context.Context) error {
+	q := in.queue
+	if copying, ok := q.Host.(ledger.CopyingHost); ok {
+		if err := copying.CatchUpToStable(ctx); err != nil {
+			return err
+		}
+	}
+	if err := q.LockWithin(ctx); err != nil {
+		return err
+	}
+	var catchUps []*query.CatchUp
+	for _, t := range q.Topics {
+		for _, p := range q.UsedPartitions(t) {
+			if p.IsUsable() && !p.HasRead(p.Bounds.Durable-1) {
+				catchUps = append(catchUps, in.reader.CatchUpTo(p, p.Bounds.Durable))
+			}
+		}
+	}
+	q.UnlockAndSave()
+
+	for _, c := range catchUps {
+		c.FinishIfReplacing(ctx)
+	}
+	return kafka.ContextError(ctx)
+}
+
+// HasOnePartition reports whether the log alone has the order of all records, so that ReadReplacements is needless.
+func (in *Intake) HasOnePartition() bool {
+	q := in.queue
+	if q.Lock() != nil {
+		return false
+	}
+	defer q.UnlockAndSave()
+	return len(q.Settings.Topics) == 1 && len(q.Topics[q.Settings.Topics[0]].Partitions) == 1
+}
+
+// Announce follows the producing of a record that replaces the job with an id. No earlier record of the id starts from now on.
+// It waits for no backlog and no transaction, but until that is durable.
+func (in *Intake) Announce(ctx context.Context, id string, record ledger.Place) error {
+	q := in.queue
+	if q.IsReadOnly {
+		return kafka.ErrReadOnly
+	}
+	err := in.announce(id, record)
+	if copying, ok := q.Host.(ledger.CopyingHost); ok && errors.Is(err, kafka.ErrUnknownJob) { // the partition is new
+		if err = copying.CatchUpToStable(ctx); err == nil {
+			err = in.announce(id, record)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return q.Flush(ctx)
+}
+
+func (in *Intake) announce(id string, record ledger.Place) error {
+	q := in.queue
+	if err := q.Lock(); err != nil {
+		return err
+	}
+	defer q.UnlockAndSave()
+	p := q.Partition(record.TopicPartition)
+	switch {
+	case p == nil || record.Offset < 0 || record.Offset >= jobtable.NoRecord || len(id) > jobtable.MaxID:
+		return q.UnknownPlace(record)
+	case !p.Refresh():
+		return p.Failed()
+	}
+	in.ids.LoadSuccessors()
+	if err := in.ids.LoadSuccessorsOf(p); err != nil {
+		return err
+	}
+
+	in.reader.CatchUpTo(p, min(record.Offset+1, p.Bounds.End)).Step()
+	return in.ids.Announce(p, id, record.Offset)
+}

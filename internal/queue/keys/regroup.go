@@ -1,0 +1,132 @@
+package keys
+
+import (
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// Grouping knows which value of PerKey the slots of a partition follow. When the setting changes, all jobs ask for their slots
+// again.
+type Grouping struct {
+	partition *ledger.Partition
+	perKey    int64 // see jobtable.Summary
+	to        int64 // the limit to which the slots are being brought
+	at        int64 // the offset at which that goes on
+}
+
+// regrouping stands for a limit while the slots follow none.
+const regrouping = -1
+
+// NewGrouping returns that of a partition whose table has just been opened, and whose slots follow a limit.
+func NewGrouping(p *ledger.Partition, perKey int64) Grouping {
+	return Grouping{partition: p, perKey: perKey, to: regrouping}
+}
+
+// PerKey returns the value for the table's summary.
+func (g *Grouping) PerKey() int64 { return g.perKey }
+
+// IsCurrent reports whether the slots are known to follow the queue's setting.
+func (g *Grouping) IsCurrent() bool { return g.perKey == int64(g.partition.Queue.Settings.PerKey) }
+
+// isUnderWay reports whether PerKey has changed, and not all jobs have asked for their slots again.
+func (g *Grouping) isUnderWay() bool {
+	if g.IsCurrent() {
+		return false
+	}
+	p := g.partition
+	limit := int64(p.Queue.Settings.PerKey)
+	if p.DueSpans()+p.Table.Spans(jobtable.Scheduled.Index()) == 0 {
+		g.perKey = limit // no job waits
+		g.to = regrouping
+		return false
+	}
+	if g.perKey != regrouping || g.to != limit {
+		g.perKey = regrouping
+		g.to = limit
+		g.at = 0
+	}
+	return true
+}
+
+// HoldsBack reports whether a job may not start, because it has not asked for its slot again.
+func (g *Grouping) HoldsBack(job *jobtable.Job) bool { return g.isUnderWay() && job.Offset >= g.at }
+
+// Regroup has the next jobs ask for their slots again, in the order of their offsets.
+func (g *Grouping) Regroup() (worked bool, err error) {
+	p := g.partition
+	if !g.isUnderWay() {
+		return false, nil
+	}
+	spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: g.at}, p.Queue.Limits.Chunk)
+	if err != nil {
+		return false, err
+	}
+	if len(spans) == 0 {
+		g.perKey = g.to
+		g.to = regrouping
+		p.Table.Touch()
+		p.MarkUnsaved()
+	}
+	// Each changes only its own span, so the rest of the list stays true.
+	for _, span := range spans {
+		if err := g.regroupSpan(span); err != nil || g.at < span.End() {
+			return err == nil, err
+		}
+	}
+	return true, nil
+}
+
+// regroupSpan moves on through a span, as far as one change or the budget takes it.
+func (g *Grouping) regroupSpan(span jobtable.Job) error {
+	p := g.partition
+	q := p.Queue
+	g.at = max(g.at, span.Offset)
+	if rules.IsUnread(&span) || span.State == jobtable.InWork || span.Key == 0 && q.Settings.PerKey == 0 {
+		q.Spend(ledger.RecordCost)
+		g.at = span.End()
+		return nil
+	}
+
+	part := span.Cut(g.at, span.End())
+	for part.Key == 0 { // the queue has not needed the keys so far
+		rec, ok, _, err := p.RecordAt(g.at)
+		if err != nil && records.DamageEnd(g.at, err) == g.at {
+			return err
+		}
+		if ok && rec.Key != nil {
+			part = span.Cut(rec.Offset, rec.Offset+1)
+			part.Key = Hash(rec.Key)
+			break
+		}
+		q.Spend(ledger.RecordCost)
+		g.at++
+		if g.at == span.End() || !q.HasBudget() {
+			return nil
+		}
+	}
+	job, err := p.Apply(span, part, rules.Event{Kind: rules.Requeued})
+	if err == nil {
+		g.at = job.End()
+	}
+	return err
+}
+
+// CheckHeld returns an error if a held job could have a slot.
+func (g *Grouping) CheckHeld(job *jobtable.Job) error {
+	if !g.IsCurrent() {
+		return nil
+	}
+	q := g.partition.Queue
+	queue, err := g.partition.Table.KeyQueue(job.Key)
+	if err != nil {
+		return err
+	}
+	if hasFreeSlot(q, queue.Slots) || q.Settings.PerKey == 0 {
+		return fmt.Errorf("it is held, and only %d slots are taken", queue.Slots)
+	}
+	return nil
+}

@@ -1,0 +1,150 @@
+package lease
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// A holder in another process fetches jobs in sets, ahead of its work. So if it leaves jobs without an acknowledgement, each
+// has used an attempt, though at most one is to blame. The last attempt is a trial, which the holder has alone. Only a job that
+// was alone dies of silence.
+
+// Holder is what the leases of one member have in common. The queue's lock guards it.
+type Holder struct {
+	MayFallSilent bool // it holds the jobs of another process
+	HasLeft       bool
+
+	inWork   int    // its leases
+	silences uint32 // its leases that have ended without an acknowledgement
+	trial    *Lease // its last job that it had to hold alone
+	renewal  renewal
+}
+
+// InWork returns the number of its leases.
+func (h *Holder) InWork() int { return h.inWork }
+
+// IsOnTrial reports whether it has a job that it must hold alone.
+func (h *Holder) IsOnTrial() bool { return h.trial != nil && !h.trial.ended && !h.trial.overrun }
+
+// NoteOrder follows Grant for a holder in another process. isStanding says that the holder waits for jobs at all times, so it may
+// have died before this one has reached it. It needs the lock.
+func (l *Lease) NoteOrder(isStanding bool) {
+	if l.number == 0 { // a crash of this process must not count against the job
+		l.apply(rules.Event{Kind: rules.DrainBegan})
+	}
+	if rules.WasSilent(&l.job) && l.partition.Rules().IsExhausted(l.Attempt) {
+		l.holder.trial = l
+		l.isTrial = true
+	}
+	l.isBlameless = isStanding && !l.isTrial
+}
+
+// IsTrial reports whether the job becomes dead if its holder falls silent while it has no other job. The holder should run
+// it alone.
+func (l *Lease) IsTrial() bool { return l.isTrial }
+
+// Holds reports whether a lease, which may be nil, has been handed out to the holder and has not run out.
+func (h *Holder) Holds(l *Lease) bool {
+	return l != nil && l.holder == h && l.handedOut && !l.hasRunOut()
+}
+
+// check returns an error unless l is a lease of this queue that still holds.
+func (s *Set) check(l *Lease, now time.Time) error {
+	switch {
+	case l == nil || l.set != s:
+		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, s.queue.Name)
+	case l.ended || l.pendingAck != nil || l.limit == nil && l.pins == 0 && !now.Before(l.deadline):
+		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
+	}
+	return nil
+}
+
+// Renew restarts all leases or none, and returns their deadlines. Errors: kafka.ErrLeaseLost, also with ErrJobCancelled;
+// ErrClosed. It takes the lock.
+func (s *Set) Renew(h *Holder, leases ...*Lease) ([]time.Time, error) {
+	now := time.Now()
+	s.queue.Mu.Lock()
+	defer s.queue.Mu.Unlock()
+	if h.HasLeft {
+		return nil, kafka.ErrClosed
+	}
+	for _, l := range leases {
+		if err := s.check(l, now); err != nil {
+			return nil, err
+		}
+		if l.Cancelled() {
+			return nil, fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, l.TopicPartition, l.Offset,
+				kafka.ErrJobCancelled)
+		}
+	}
+
+	deadlines := make([]time.Time, len(leases))
+	for i, l := range leases {
+		if l.limit == nil {
+			l.Extend(now)
+		}
+		deadlines[i] = l.deadline
+	}
+	return deadlines, nil
+}
+
+// Extend has the lease run out after the queue's lease time. Other queues call this the visibility timeout. It needs the lock.
+func (l *Lease) Extend(now time.Time) { l.extendBy(now, l.queue().Settings.Lease) }
+
+func (l *Lease) extendBy(now time.Time, d time.Duration) {
+	d = min(d, clock.MaxDelay)
+	if l.number != 0 && now.Add(d).Before(l.deadline) {
+		return // the lease time was lowered, and the holder may not learn of it
+	}
+	l.deadline = now.Add(d)
+	l.queue().Clock.Schedule(l.timer, d)
+}
+
+// expire runs on the lease's timer.
+func (l *Lease) expire() {
+	q := l.queue()
+	q.Mu.Lock()
+	defer q.Unlock()
+	q.Begin()
+	l.endIfLate()
+}
+
+// endIfLate fails the attempt if the lease has run out.
+func (l *Lease) endIfLate() {
+	q := l.queue()
+	if l.ended || q.Stopped != nil || l.limit != nil || l.pins > 0 || !l.hasRunOut() {
+		return
+	}
+	l.set.totals.Counts.Expired++
+	l.endSilently(rules.ReasonExpired)
+}
+
+// GiveBack returns the jobs of a holder that leaves, unless their leases are numbered.
+func (s *Set) GiveBack(h *Holder) {
+	s.giveBack(func(l *Lease) bool { return l.holder == h && l.number == 0 })
+}
+
+// Abandon fails the attempts of a holder that is gone.
+func (s *Set) Abandon(h *Holder) {
+	for _, l := range s.handedOut(func(l *Lease) bool { return l.holder == h }) {
+		l.endSilently(rules.ReasonGone)
+	}
+}
+
+// endSilently fails the attempt of a lease whose holder has said nothing.
+func (l *Lease) endSilently(reason string) {
+	spared := l.sharesBlame()
+	l.holder.silences++
+	l.End(Ack{Type: Release, Reason: reason, spared: spared, isSilent: true})
+}
+
+// sharesBlame reports whether another job of the holder may be why this one has no acknowledgement: one of the same set,
+// one that is still held, or one that has ended in silence while this one was waiting behind it.
+func (l *Lease) sharesBlame() bool {
+	h := l.holder
+	return h.MayFallSilent && (l.hasCompany || l.isBlameless || h.inWork > 1 || h.silences != l.silences)
+}

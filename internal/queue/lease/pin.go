@@ -1,0 +1,312 @@
+package lease
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// A handler can finish its job, or set a note, together with records that it produces. The caller of this package runs
+// the transaction, in these steps:
+//
+//  1. PinFinish or PinSave. From then on the job stays in work: whatever would end the lease waits.
+//  2. The records are appended. Pin.Link follows if some are children or next rounds.
+//  3. Pin.AddReceipt adds the effect on the job to the batch that commits the transaction. Only the dispatcher stores a job table,
+//     and only the transaction coordinator commits records, so this receipt joins the two.
+//  4. Pin.Resolve applies that effect in memory, and the next commit stores it and deletes the receipt. After a crash, ApplyReceipts
+//     does so instead, before the crash counts against any job.
+
+// MaxNextBytes limits one record of such a transaction, where its topic does not.
+const MaxNextBytes = 64 << 20
+
+// Pin is a change of a job that waits for the outcome of a transaction.
+type Pin struct {
+	lease    *Lease
+	receipt  jobtable.Receipt
+	children []notes.NewChild
+	position int64 // see client.Note
+}
+
+// Finish accepts the job with a result, and returns the commit that stores that, which starts at once. It copies the
+// result. It waits for the lease's pins. Errors: kafka.ErrLeaseLost, ErrClosed, ErrRecordTooLarge; ctx's.
+func (l *Lease) Finish(ctx context.Context, result []byte) (*ledger.Commit, error) {
+	if err := l.lockToFinish(ctx, result); err != nil {
+		return nil, err
+	}
+	q := l.queue()
+	defer q.Unlock()
+	l.End(Ack{Type: Accept, result: bytes.Clone(result)})
+	return q.CommitWithin(0), nil
+}
+
+// lockToFinish is lockForChange once the lease has no pins.
+func (l *Lease) lockToFinish(ctx context.Context, result []byte) error {
+	if err := notes.CheckValue("the result", result, notes.MaxValue); err != nil {
+		return err
+	}
+	for {
+		if err := l.lockForChange(); err != nil || l.pins == 0 {
+			return err
+		}
+		l.queue().Unlock()
+		if err := l.AwaitPins(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// PinFinish is Finish for a transaction. Resolve must follow.
+func (l *Lease) PinFinish(ctx context.Context, result []byte) (*Pin, error) {
+	if err := l.lockToFinish(ctx, result); err != nil {
+		return nil, err
+	}
+	defer l.queue().UnlockAndSave()
+	if l.cancelIfSwept() {
+		return nil, l.lostTo(kafka.ErrJobCancelled)
+	}
+	l.isFinishing = true
+	return l.pin(jobtable.Receipt{Finishes: true, Value: result}), nil
+}
+
+// PinSave is Save for a transaction. Resolve must follow. Further errors: kafka.ErrInvalidConfig for a child in a topic
+// of another queue.
+func (l *Lease) PinSave(n client.Note, children []notes.NewChild) (*Pin, error) {
+	if err := notes.Check("note", &n); err != nil {
+		return nil, err
+	}
+	if err := l.lockForChange(); err != nil {
+		return nil, err
+	}
+	defer l.queue().Unlock()
+	if err := notes.CheckSave(l.partition, &l.job, &n, children); err != nil {
+		return nil, err
+	}
+	pin := l.pin(jobtable.Receipt{Name: n.Name, Value: n.Value})
+	pin.position = n.Position
+	pin.children = children
+	return pin, nil
+}
+
+func (l *Lease) pin(r jobtable.Receipt) *Pin {
+	l.pins++
+	r.Offset = l.Offset
+	r.Serial = l.partition.Table.Sequence()
+	r.Time = l.queue().Now.Wall
+	r.Value = bytes.Clone(r.Value)
+	return &Pin{lease: l, receipt: r}
+}
+
+// Link says where the children of PinSave are, or the next rounds of PinFinish. After children, Queue.Flush must follow before
+// the transaction is committed, so that no child ends without its link.
+func (pin *Pin) Link(places []ledger.Place) error {
+	l := pin.lease
+	q := l.queue()
+	if err := q.Lock(); err != nil {
+		return err
+	}
+	defer q.Unlock()
+	pin.unlink() // the transaction is being tried again
+	for i, at := range places {
+		p := q.Partition(at.TopicPartition)
+		if p == nil {
+			return fmt.Errorf("%w: %s has left queue %q", kafka.ErrUnknownTopic, at.TopicPartition, q.Name)
+		}
+		if !p.IsUsable() {
+			return p.Failed()
+		}
+		if pin.receipt.Finishes {
+			l.set.ids.LoadSuccessors()
+			if err := l.set.ids.ExpectNextRound(p, at.Offset, &l.job); err != nil {
+				return err
+			}
+			pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Place: p.StoredPlace(at.Offset)})
+			continue
+		}
+
+		name := pin.children[i].Name
+		l.set.notes.Link(p, at.Offset, jobtable.Link{Parent: l.partition.StoredPlace(l.Offset), Name: name})
+		pin.receipt.Children = append(pin.receipt.Children, jobtable.NamedChild{Name: name, Place: p.StoredPlace(at.Offset)})
+	}
+	return nil
+}
+
+// unlink follows the abort of a transaction. The links of children go when the queue passes their offsets.
+func (pin *Pin) unlink() {
+	for _, c := range pin.receipt.Children {
+		if p := pin.lease.queue().PartitionAt(&c.Place); pin.receipt.Finishes && p != nil {
+			pin.lease.set.ids.DropSuccessors(p, c.Place.Offset, c.Place.Offset+1)
+		}
+	}
+	pin.receipt.Children = nil
+}
+
+// AddReceipt adds the change to the batch that commits the transaction. It needs no lock.
+func (pin *Pin) AddReceipt(b *meta.Batch) {
+	if sabotage.On(sabotage.ReceiptLost) {
+		return
+	}
+	b.SetJobReceipt(pin.lease.partition.ID, pin.lease.queue().Name, &pin.receipt)
+}
+
+// IsCommitted reads whether a transaction that has ended was committed. It needs no lock.
+func (pin *Pin) IsCommitted() (bool, error) {
+	q := pin.lease.queue()
+	return q.Store.HasJobReceipt(pin.lease.partition.ID, q.Name, &pin.receipt)
+}
+
+// SetInDoubt says that the outcome will not be known soon, so Drain does not wait for it.
+func (pin *Pin) SetInDoubt() {
+	q := pin.lease.queue()
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	pin.lease.isInDoubt = true
+	pin.lease.set.NotePinChange()
+}
+
+// Resolve applies the change if its transaction was committed, and ends the pin. After an error, the notes of the job
+// cannot be read for now, and the call has to be repeated.
+func (pin *Pin) Resolve(isCommitted bool) error {
+	l := pin.lease
+	p := l.partition
+	q := l.queue()
+	q.Mu.Lock()
+	defer q.UnlockAndSave()
+	q.Begin()
+
+	isKnown := !p.IsDeleted && !l.revoked
+	if isCommitted && isKnown && !pin.receipt.Finishes {
+		if err := notes.ApplySave(p, l.job, &pin.receipt, pin.position); err != nil {
+			return err
+		}
+	}
+	if !isCommitted {
+		pin.unlink()
+	}
+	l.pins--
+	if pin.receipt.Finishes {
+		l.isFinishing = false
+		if isCommitted {
+			l.End(Ack{Type: Accept, result: pin.receipt.Value, isCommitted: true})
+		}
+	}
+	if isCommitted && !p.IsDeleted {
+		p.Table.RemoveReceipt(&pin.receipt)
+		p.MarkUnsaved()
+	}
+	if l.pins == 0 {
+		l.unpin()
+	}
+	l.set.NotePinChange()
+	return nil
+}
+
+// unpin does what has waited for the last pin.
+func (l *Lease) unpin() {
+	l.isInDoubt = false
+	if l.isCancelPending {
+		l.withdraw()
+	}
+	l.announceEnd()
+	if l.pendingAck != nil {
+		l.End(*l.pendingAck)
+	}
+	l.endIfLate()
+}
+
+// NotePinChange wakes all that wait for a pin.
+func (s *Set) NotePinChange() {
+	if s.pinChanged != nil {
+		close(s.pinChanged)
+		s.pinChanged = nil
+	}
+	s.notes.NotePinChange()
+}
+
+// awaitPins waits until isPinned is false for these leases. It takes the lock.
+func (s *Set) awaitPins(ctx context.Context, leases []*Lease, isPinned func(*Lease) bool) error {
+	q := s.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	for slices.ContainsFunc(leases, isPinned) {
+		if err := cmp.Or(kafka.ContextError(ctx), q.Stopped); err != nil {
+			return err
+		}
+		if s.pinChanged == nil {
+			s.pinChanged = make(chan struct{})
+		}
+		changed := s.pinChanged
+		q.Mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		q.Mu.Lock()
+	}
+	return nil
+}
+
+// AwaitPins waits until no transaction is under way for the job. Errors: kafka.ErrClosed; ctx's.
+func (l *Lease) AwaitPins(ctx context.Context) error {
+	return l.set.awaitPins(ctx, []*Lease{l}, (*Lease).isPinned)
+}
+
+func (l *Lease) isPinned() bool { return l.pins > 0 }
+
+// AwaitPendingAcks waits for the transactions that keep acknowledgements from taking effect. It takes the lock.
+func (s *Set) AwaitPendingAcks(ctx context.Context) error {
+	s.queue.Mu.Lock()
+	pending := s.handedOut(func(l *Lease) bool { return l.pendingAck != nil })
+	s.queue.Mu.Unlock()
+	return s.awaitPins(ctx, pending, func(l *Lease) bool { return l.isPinned() && !l.isInDoubt })
+}
+
+// applyFinish applies the receipt of an earlier process that finishes its job.
+func (s *Set) applyFinish(p *ledger.Partition, job jobtable.Job, r *jobtable.Receipt) error {
+	for _, next := range r.Children {
+		if other := p.Queue.PartitionAt(&next.Place); other != nil {
+			if err := s.ids.ExpectNextRound(other, next.Place.Offset, &job); err != nil {
+				return err
+			}
+		}
+	}
+	_, err := p.Apply(job, job, rules.Event{Kind: rules.Accepted, Result: r.Value, IsCommitted: true, Receipt: r})
+	return err
+}
+
+// ApplyReceipts applies the transactions that the last process has committed, and whose effects it has not stored.
+func (s *Set) ApplyReceipts(p *ledger.Partition) error {
+	if p.Table.Spans(jobtable.InWork.Index()) == 0 {
+		return nil
+	}
+	receipts, err := p.Table.Receipts()
+	if err != nil {
+		return err
+	}
+	for _, r := range receipts {
+		job, err := p.Table.GetSingle(r.Offset)
+		switch {
+		case err != nil || job.State != jobtable.InWork:
+		case r.Finishes:
+			err = s.applyFinish(p, job, &r)
+		default:
+			err = notes.ApplySave(p, job, &r, 0)
+		}
+		if err != nil {
+			return err
+		}
+		p.Table.RemoveReceipt(&r)
+		p.MarkUnsaved()
+	}
+	return nil
+}

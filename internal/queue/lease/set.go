@@ -1,0 +1,175 @@
+// Package lease has the jobs that are in work, from their start to their acknowledgement. A job is in work exactly while it has a
+// lease, and the lease has the job's status, so an acknowledgement needs no read.
+//
+//   - lease.go and ack.go have the life of a lease, and holder.go how it runs out. The lease of a handler in this process does not run
+//     out; see overrun.go.
+//   - notes.go has what a handler does with its job's notes, and pin.go how it commits records together with them.
+//   - A numbered lease ends only by its holder or by its time, not with this process; see numbered.go.
+//   - cancel.go cancels jobs, which may be in work.
+//
+// The package owns the leases and the receipts in the tables. Package queue chooses the jobs, and package member has the callers that
+// ask for them. The methods of Lease and Pin take the queue's lock if they need it, and those of Set, Holder and RunLimit need
+// it, unless they say otherwise.
+package lease
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/poison"
+	"github.com/runnelmq/runnel/internal/queue/stats"
+)
+
+// Core is what the package needs of package queue, beyond the ledger.
+type Core interface {
+	// NoteLeaseEnd follows the end of a lease. mayUnblock says that a waiting request may get a job because of it.
+	NoteLeaseEnd(mayUnblock bool)
+	// AnnounceEnd tells the callers of Wait of a job that has ended while it is still in work.
+	AnnounceEnd(p *ledger.Partition, ended jobtable.Ended)
+}
+
+// Parts are the other parts of the queue that leases use.
+type Parts struct {
+	Core   Core
+	Notes  *notes.Book
+	IDs    *ids.Registry
+	Poison *poison.Candidates
+	Totals *stats.Totals
+}
+
+// Set is the leases of one queue.
+type Set struct {
+	queue  *ledger.Queue
+	core   Core
+	notes  *notes.Book
+	ids    *ids.Registry
+	poison *poison.Candidates
+	totals *stats.Totals
+
+	byKey   map[ledger.Key]*Lease
+	overdue map[string]*Lease // by id; their jobs have been replaced, and may still succeed
+	accepts []Ack             // see AddAccept
+	sweeps  []*Sweep
+
+	pinChanged chan struct{} // closed at the next change of a pin; nil: no call waits for that
+
+	// See numbered.go.
+	orphans     map[orphanKey]*Lease // among byKey
+	absent      Holder               // has the leases of the last process until they are renewed
+	storedLease time.Duration        // the longest lease that the last process may have left behind
+}
+
+// Init precedes all other calls.
+func (s *Set) Init(q *ledger.Queue, parts Parts) {
+	*s = Set{
+		queue: q, core: parts.Core, notes: parts.Notes, ids: parts.IDs, poison: parts.Poison, totals: parts.Totals,
+		byKey:       map[ledger.Key]*Lease{},
+		overdue:     map[string]*Lease{},
+		orphans:     map[orphanKey]*Lease{},
+		absent:      Holder{MayFallSilent: true, HasLeft: true},
+		storedLease: max(q.Settings.Lease, q.Settings.LongerLease),
+	}
+}
+
+// Len returns the number of leases.
+func (s *Set) Len() int { return len(s.byKey) }
+
+// At returns the lease of a job, or nil.
+func (s *Set) At(job ledger.Key) *Lease { return s.byKey[job] }
+
+// All yields the leases, in no order.
+func (s *Set) All() iter.Seq[*Lease] { return maps.Values(s.byKey) }
+
+// handedOut returns the chosen leases that have been handed out, by offset.
+func (s *Set) handedOut(chosen func(*Lease) bool) (leases []*Lease) {
+	for _, l := range s.byKey {
+		if l.handedOut && chosen(l) {
+			leases = append(leases, l)
+		}
+	}
+	slices.SortFunc(leases, func(a, b *Lease) int { return cmp.Compare(a.Offset, b.Offset) })
+	return leases
+}
+
+// HasOneThatEnds reports whether there is a lease other than those of handlers that overrun.
+func (s *Set) HasOneThatEnds() bool {
+	for _, l := range s.byKey {
+		if !l.overrun {
+			return true
+		}
+	}
+	return false
+}
+
+// HasOverdue reports whether the job that had an id has been replaced, and may still succeed.
+func (s *Set) HasOverdue(id string) bool { return s.overdue[id] != nil }
+
+// Follow follows any change of a job that leaves it in work.
+func (s *Set) Follow(p *ledger.Partition, job *jobtable.Job) {
+	if l := s.byKey[p.Key(job.Offset)]; l != nil {
+		l.job = *job
+		l.trackOverdue()
+		l.announceEnd()
+	}
+}
+
+// VoidSuspension implements notes.Leases.
+func (s *Set) VoidSuspension(job ledger.Key) {
+	if l := s.byKey[job]; l != nil {
+		l.isWoken = true
+	}
+}
+
+// IsPinned implements notes.Leases.
+func (s *Set) IsPinned(job ledger.Key) bool {
+	l := s.byKey[job]
+	return l != nil && l.isPinned()
+}
+
+// NoteLostChildren follows the loss of a partition's links. A handler may have asked for its children already, and be about to
+// suspend its job.
+func (s *Set) NoteLostChildren() {
+	for _, l := range s.byKey {
+		if l.partition.IsDeleted {
+			continue
+		}
+		if totals, err := notes.TotalsOf(l.partition, &l.job); totals.OpenChildren > 0 || err != nil {
+			l.isWoken = true
+		}
+	}
+}
+
+// Interrupt ends the contexts of all handlers.
+func (s *Set) Interrupt(cause error) {
+	for _, l := range s.byKey {
+		if interrupt := l.interrupt.Load(); interrupt != nil {
+			(*interrupt)(cause)
+		}
+	}
+}
+
+// Revoke ends the leases of a partition without an effect on their jobs.
+func (s *Set) Revoke(p *ledger.Partition) {
+	for key, l := range s.byKey {
+		if key.Partition == p {
+			l.revoked = true
+			l.End(Ack{Type: Return})
+		}
+	}
+}
+
+// StopTimers follows the stop of the queue. Numbered leases stay in work.
+func (s *Set) StopTimers() {
+	for _, l := range s.byKey {
+		if l.timer != nil {
+			s.queue.Clock.Cancel(l.timer)
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package ledger
+
+import "github.com/runnelmq/runnel/internal/jobtable"
+
+// Limits bound the memory of the queues, and how long one holds its lock. They change no result, only when it comes.
+type Limits struct {
+	Table jobtable.Limits
+	// Budget is the work that a holder of a queue's lock may do without handing out a job; see RecordCost.
+	Budget int
+	// Chunk is the number of spans that are read from a table at a time.
+	Chunk int
+	// CacheBytes is for the batches that all queues of an engine keep in memory.
+	CacheBytes int
+	// Credit is the number of records with an id or a due time by which producers may be ahead of an open queue.
+	Credit int64
+}
+
+// DefaultLimits keep a lock for some milliseconds, however many jobs come at once.
+var DefaultLimits = Limits{
+	Table: jobtable.DefaultLimits, Budget: 1024 * JobCost, Chunk: 256, CacheBytes: 32 << 20, Credit: 2048,
+}
+
+// TinyLimits returns limits of about that size, for tests. A short history then goes the ways of a long backlog.
+func TinyLimits(size int) Limits {
+	return Limits{
+		Table:  jobtable.Limits{HeadLength: size, YoungKeys: 4 * size, DeltaBytes: 64 * size},
+		Budget: size, Chunk: size, CacheBytes: size, Credit: int64(size),
+	}
+}
+
+// The costs that count against a budget.
+const (
+	RecordCost   = 1   // of a record that becomes part of a span
+	JobCost      = 128 // of a change in a table
+	bytesPerCost = 64  // of a batch that is read
+)
+
+// Spend counts work against the budget.
+func (q *Queue) Spend(cost int) { q.budget -= cost }
+
+// HasBudget reports whether more work may be done before the lock is released.
+func (q *Queue) HasBudget() bool { return q.budget > 0 }
+
+// RenewBudget gives the next step of a turn a whole budget.
+func (q *Queue) RenewBudget() { q.budget = q.Limits.Budget }
+
+// SetBudget takes the place of RenewBudget for a caller that has its own limit.
+func (q *Queue) SetBudget(budget int) { q.budget = budget }

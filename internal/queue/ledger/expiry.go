@@ -1,0 +1,137 @@
+package ledger
+
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/clockguard"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/vfs"
+)
+
+// Dead jobs, remembered ids and the history expire by the wall clock: from then on no call sees them. But they are removed
+// only by the trusted time, which leaves out a jump of that clock. So they are all back once a wrong clock is corrected.
+
+// ForgetSlack lets the ids that expire close together go with one commit.
+const ForgetSlack = time.Second
+
+// clockGuard knows how far a queue may trust the wall clock. Each queue has its own, since a keeper on Kafka inherits nothing but
+// the queue's state.
+type clockGuard struct {
+	clockguard.Detector
+	began      clockguard.Reading // when this process came to know the queue
+	stored     *clockguard.State  // see meta.Queue.Clock
+	observedIn int64              // the value of Queue.Turn at the last reading
+}
+
+func newClockGuard(now clock.Instant, stored *clockguard.State) clockGuard {
+	return clockGuard{began: readingOf(now), stored: stored, observedIn: -1}
+}
+
+func readingOf(now clock.Instant) clockguard.Reading {
+	return clockguard.Reading{Wall: now.Wall, At: now.Time, Asleep: vfs.Asleep()}
+}
+
+// resumeGuard continues from the last reading of an earlier process.
+func (q *Queue) resumeGuard() {
+	g := &q.guard
+	var last clockguard.State
+	if g.stored != nil {
+		last = *g.stored
+	} else {
+		q.LoadAllTables()
+		last.Wall = max(q.LastCommit, 0)
+	}
+	// Only the latest long pause is distrusted. Otherwise a program that runs once a month would never remove anything.
+	if kafka.Elapsed(last.Wall, g.began.Wall) > clockguard.MaxDowntime {
+		last.Ahead = 0
+	}
+	g.Resume(last, g.began)
+}
+
+// observeClock brings the guard up to this turn.
+func (q *Queue) observeClock() {
+	g := &q.guard
+	if g.observedIn == q.Turn {
+		return
+	}
+	g.observedIn = q.Turn
+	wasTrusted := g.Ahead == 0
+	if !g.HasResumed() {
+		q.resumeGuard()
+	}
+	if ahead := g.Observe(readingOf(q.Now)); ahead > 0 && wasTrusted && !q.IsReadOnly {
+		q.Logger.Warn("wall clock jumped forward, or the queue has rested for long; its expired jobs stay on the disk for now",
+			"queue", q.Name, "ahead", ahead)
+	}
+}
+
+// TrustedNow returns the time of the wall clock that has surely been reached.
+func (q *Queue) TrustedNow() int64 {
+	q.observeClock()
+	return clockguard.TrustedNow(q.Now.Wall, q.guard.Ahead)
+}
+
+// IsKept reports whether something that is kept for a duration, from a time of the wall clock on, may not be removed yet.
+func (q *Queue) IsKept(since int64, keep time.Duration) bool {
+	return keep > 0 && (kafka.Elapsed(since, q.Now.Wall) < keep || kafka.Elapsed(since, q.TrustedNow()) < keep)
+}
+
+// KeptUntil returns when IsKept may end, by Clock.Elapsed. That is in the future.
+func (q *Queue) KeptUntil(since int64, keep time.Duration) int64 {
+	if q.guard.Ahead > 0 {
+		q.observeClock()
+	}
+	now := clockguard.TrustedNow(q.Now.Wall, q.guard.Ahead)
+	wait := kafka.SaturatingAdd(kafka.Elapsed(now, since), keep)
+	if q.guard.Ahead > 0 {
+		wait = min(wait, q.guard.UntilTrusted())
+	}
+	return q.ElapsedIn(wait)
+}
+
+// FirstKeptUntil is KeptUntil for the first entry of an index, and never for an empty one.
+func (p *Partition) FirstKeptUntil(i jobtable.Index, keep time.Duration) int64 {
+	first, ok, _ := p.Table.FirstEntry(i)
+	if !ok {
+		return Never
+	}
+	return p.Queue.KeptUntil(first.At, keep)
+}
+
+// storedClockAge is how far the wall clock may move until a commit stores its reading again.
+const storedClockAge = time.Minute
+
+// UpdateStoredClock precedes a commit. The tables' summaries tell the next process the last reading, but not that it was
+// distrusted. So from the first jump on, the settings have the guard's state.
+func (q *Queue) UpdateStoredClock() {
+	g := &q.guard
+	if s := &q.Settings; s.KeepDead > 0 || s.DedupWindow > 0 || s.KeepFinished > 0 {
+		q.observeClock()
+		isFirstJump := g.stored == nil && g.Ahead > 0
+		if isFirstJump || g.stored != nil && kafka.Elapsed(g.stored.Wall, g.Wall).Abs() > storedClockAge {
+			g.stored = new(g.State)
+			q.AreSettingsUnsaved = true
+		}
+	}
+	q.Settings.Clock = g.stored
+}
+
+// HasExpired reports whether a job has been dead for KeepDead, and only waits for its removal.
+func (q *Queue) HasExpired(job *jobtable.Job) bool {
+	keep := q.Settings.KeepDead
+	return job.State == jobtable.Dead && keep > 0 && kafka.Elapsed(job.Time, q.Now.Wall) >= keep
+}
+
+// IsInWindow reports whether an id that was accepted at one time of the wall clock is remembered at another.
+func (q *Queue) IsInWindow(accepted, at int64) bool {
+	window := q.Settings.DedupWindow
+	return window > 0 && kafka.Elapsed(accepted, at) < window
+}
+
+// IsInHistory reports whether a job that has ended at that time of the wall clock is still listed.
+func (q *Queue) IsInHistory(ended int64) bool {
+	keep := q.Settings.KeepFinished
+	return keep > 0 && kafka.Elapsed(ended, q.Now.Wall) < keep
+}

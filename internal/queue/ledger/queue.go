@@ -1,0 +1,246 @@
+package ledger
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// Never is a time, or an offset, that does not come.
+const Never = math.MaxInt64
+
+// QueueCore is what the parts of a queue may ask of package queue.
+type QueueCore interface {
+	// Wake asks for a round. It needs no lock.
+	Wake()
+	// Update applies what has been posted to the queue without its lock. Lock calls it.
+	Update()
+	// LoadTopic opens the jobs of a topic.
+	LoadTopic(t *Topic) error
+	// LoadAllTables loads the partitions that may have records, as far as that is possible.
+	LoadAllTables()
+}
+
+// Config is what never changes in a queue.
+type Config struct {
+	QueueCore
+	Name       string
+	Clock      *clock.Clock
+	Store      *meta.Store
+	Host       Host
+	Fence      Fence // it may be nil
+	Logger     *slog.Logger
+	IsReadOnly bool
+	DueEpoch   int32 // see meta.Store.DueEpoch
+}
+
+// Queue is the ledger of one queue.
+type Queue struct {
+	Config
+	Goroutines sync.WaitGroup // a part starts its goroutines here
+
+	Mu      sync.Mutex // guards all below, the topics and partitions, and the state of all parts
+	Stopped error      // why the queue takes no more calls
+	Limits  Limits
+	Topics  map[string]*Topic
+	Records *records.Reader
+	IsOpen  bool // the queue has members; package member sets it
+
+	// Settings may be changed by a part, which then sets AreSettingsUnsaved.
+	Settings           meta.Queue
+	AreSettingsUnsaved bool
+
+	Now    clock.Instant // of the turn
+	Turn   int64         // calls of Begin
+	budget int
+
+	// Edits grows when a worker or another caller changes a job; see queue.Queue.Edits. A part raises it for a change that is no event.
+	Edits int64
+	// Drops is told, at a bounded rate, what a call drops although it succeeds.
+	Drops *slog.Logger
+	// LastCommit is the wall clock in ms at the last commit of an earlier process, as far as the loaded tables know it.
+	LastCommit int64
+
+	guard           clockGuard // see expiry.go
+	lastSpace       Space
+	spaceHoldsUntil int64 // by Clock.Elapsed
+
+	// See idle.go.
+	uses            int64 // reads of batches and changes of jobs
+	usesAtIdleTimer int64
+	idleTimer       wheel.Timer
+	idleTimerIsSet  bool
+
+	// See commit.go.
+	StoreFailure  clock.Fault
+	unsaved       []*Topic
+	nextCommit    *Commit       // nil: none is awaited
+	runningCommit *Commit       // nil: none is running
+	commitAt      time.Time     // when to commit even without a new lease; zero: no need
+	commitDelay   time.Duration // with which commitAt was set
+	commitTimer   wheel.Timer
+	// awaitsCommit says that commits keep failing though the store works: a log that must precede them has failed.
+	// Only the timer tries again, since leases that are made and returned would wake the dispatcher without end.
+	awaitsCommit bool
+}
+
+// Topic is a topic name that the queue works on.
+type Topic struct {
+	ID         meta.TopicID
+	Jobs       *jobtable.Topic // nil until it is loaded
+	Partitions []*Partition
+	IsDropped  bool // it is no longer the queue's
+
+	isUnsaved bool // it is in Queue.unsaved
+}
+
+// New returns a ledger without topics.
+func New(config Config, settings meta.Queue, limits Limits, cache *records.Cache) *Queue {
+	q := &Queue{
+		Config:     config,
+		Settings:   settings,
+		Limits:     limits,
+		Topics:     map[string]*Topic{},
+		Records:    records.NewReader(cache),
+		Drops:      client.SparingLogger(config.Logger),
+		LastCommit: math.MinInt64,
+		guard:      newClockGuard(config.Clock.Now(), settings.Clock),
+	}
+	q.commitTimer.Init(q.Wake)
+	q.idleTimer.Init(q.dropCachesIfIdle)
+	return q
+}
+
+// Lock takes Mu, begins a turn, and brings the queue up to date. After an error Mu is not held.
+func (q *Queue) Lock() error {
+	q.Mu.Lock()
+	if err := q.Stopped; err != nil {
+		q.Mu.Unlock()
+		return err
+	}
+	q.Begin()
+	q.Update()
+	return nil
+}
+
+// LockWithin is Lock, unless ctx has ended.
+func (q *Queue) LockWithin(ctx context.Context) error {
+	if err := kafka.ContextError(ctx); err != nil {
+		return err
+	}
+	return q.Lock()
+}
+
+// Begin follows the taking of Mu by code that reads or changes jobs, and starts its turn. All that is done in a turn has
+// one time, so a job that is not due for one step is not due for the next either.
+func (q *Queue) Begin() {
+	q.Now = q.Clock.Now()
+	q.Turn++
+	q.RenewBudget()
+	q.Records.Reset()
+}
+
+// Unlock releases the segments that were read, and Mu.
+func (q *Queue) Unlock() {
+	q.Records.Release()
+	q.armIdleTimer()
+	q.Mu.Unlock()
+}
+
+// UnlockAndSave is Unlock for a call that may have changed jobs on its way. A round stores them, and finds those that
+// are ready now.
+func (q *Queue) UnlockAndSave() {
+	if q.HasUnsaved() && !q.IsReadOnly {
+		q.CommitWithin(CommitDelay)
+	}
+	q.Unlock()
+}
+
+// UnlockAndBound is UnlockAndSave for a call that changes many jobs of a topic. It keeps pace with the store.
+func (q *Queue) UnlockAndBound(ctx context.Context, t *Topic) error {
+	isFull := t.Jobs != nil && t.Jobs.IsFull() && !q.IsReadOnly
+	q.UnlockAndSave()
+	if !isFull {
+		return nil
+	}
+	return kafka.Certain(q.Flush(ctx))
+}
+
+// ReadSettings returns the settings, which must not be changed. It takes Mu.
+func (q *Queue) ReadSettings() meta.Queue {
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	return q.Settings
+}
+
+// CheckSettingsKnown returns an error if damage has taken the settings. Only the program can store them again.
+func (q *Queue) CheckSettingsKnown() error {
+	if q.Settings.MaxAttempts == 0 {
+		return fmt.Errorf("%w: the settings of queue %q; open it to store them again", kafka.ErrCorrupt, q.Name)
+	}
+	return nil
+}
+
+// CheckTopic returns kafka.ErrInvalidConfig unless the queue works on the topic.
+func (q *Queue) CheckTopic(topic string) error {
+	if _, ok := slices.BinarySearch(q.Settings.Topics, topic); !ok {
+		return fmt.Errorf("%w: queue %q does not work on the topic %.300q", kafka.ErrInvalidConfig, q.Name, topic)
+	}
+	return nil
+}
+
+// Partitions returns all partitions, by topic and number.
+func (q *Queue) Partitions() (partitions []*Partition) {
+	for _, name := range q.Settings.Topics {
+		if t := q.Topics[name]; t != nil {
+			partitions = append(partitions, t.Partitions...)
+		}
+	}
+	return partitions
+}
+
+// UsedPartitions returns those of a topic that may have records.
+func (q *Queue) UsedPartitions(t *Topic) (used []*Partition) {
+	for _, n := range q.Host.Used(t.ID) {
+		if int(n) < len(t.Partitions) {
+			used = append(used, t.Partitions[n])
+		}
+	}
+	return used
+}
+
+// Partition returns nil if the queue has no such partition.
+func (q *Queue) Partition(tp kafka.TopicPartition) *Partition {
+	t := q.Topics[tp.Topic]
+	if t == nil || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
+		return nil
+	}
+	return t.Partitions[tp.Partition]
+}
+
+// PartitionAt returns nil if the queue has no such partition any more.
+func (q *Queue) PartitionAt(at *jobtable.Place) *Partition {
+	for _, t := range q.Topics {
+		if t.ID == meta.TopicID(at.Topic) && int(at.Partition) < len(t.Partitions) {
+			return t.Partitions[at.Partition]
+		}
+	}
+	return nil
+}
+
+// ElapsedIn returns when a wait ends that begins now, by Clock.Elapsed. That is in the future.
+func (q *Queue) ElapsedIn(wait time.Duration) int64 {
+	return q.Now.Elapsed + min(max(wait, time.Millisecond), clock.MaxDelay).Milliseconds()
+}

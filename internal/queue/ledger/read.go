@@ -1,0 +1,123 @@
+package ledger
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// Gap is offsets whose records have left the log.
+type Gap struct {
+	End        int64
+	WasDamaged bool // they have been given up
+}
+
+// RecordAt reads the record of a job. Without ok it has left the log, as have the others in the gap.
+func (p *Partition) RecordAt(offset int64) (rec records.Record, ok bool, _ Gap, err error) {
+	b, missing, err := p.batchOfJob(offset)
+	if b == nil {
+		return rec, false, missing, err
+	}
+	if b.Count() > 1 {
+		p.Records.Keep(b)
+	}
+	return p.recordIn(b, offset)
+}
+
+// KnownRecordAt is RecordAt for any offset, and for a caller that can do without the record.
+func (p *Partition) KnownRecordAt(offset int64) (_ records.Record, ok bool) {
+	if offset >= p.Table.Next() {
+		return records.Record{}, false
+	}
+	rec, ok, _, _ := p.RecordAt(offset)
+	return rec, ok
+}
+
+// RecordToStart is RecordAt for the first job of a span, which is about to start.
+func (p *Partition) RecordToStart(span *jobtable.Job) (rec records.Record, ok bool, _ Gap, err error) {
+	b, missing, err := p.batchOfJob(span.Offset)
+	if b == nil {
+		return rec, false, missing, err
+	}
+	switch {
+	case span.Attempts == 0 && span.Offset == b.LastOffset(): // most jobs start once, and in order
+		p.Records.Forget(b)
+	case span.State == jobtable.Ready && span.Followers == 0 && !b.WasCached():
+		p.Records.KeepUpcoming(b, span.Offset, p.countUpcoming(), p.listUpcoming)
+	case b.Count() > 1:
+		p.Records.Keep(b)
+	}
+	return p.recordIn(b, span.Offset)
+}
+
+// upcomingStates are those of the jobs that start after a wait, and so in any order. The first start first.
+var upcomingStates = [...]jobtable.State{jobtable.Ready, jobtable.Retrying, jobtable.Scheduled}
+
+func (p *Partition) countUpcoming() (n int64) {
+	for _, state := range upcomingStates {
+		n += p.Table.Count(state.Index())
+	}
+	return n
+}
+
+// listUpcoming returns the offsets of about n jobs, sorted. It is only a hint, so it ignores errors.
+func (p *Partition) listUpcoming(n int) (offsets []int64) {
+	for _, state := range upcomingStates {
+		entries, _ := p.Table.Entries(state.Index(), jobtable.Start, max(n-len(offsets), 1))
+		for _, e := range entries {
+			offsets = append(offsets, e.Offset)
+		}
+	}
+	slices.Sort(offsets)
+	return offsets
+}
+
+func (p *Partition) recordIn(b *records.Batch, offset int64) (rec records.Record, ok bool, _ Gap, _ error) {
+	rec = records.Record{TopicPartition: p.TP, Batch: b.Batch}
+	if !b.Find(offset, &rec.Record) {
+		return records.Record{}, false, Gap{End: b.LastOffset() + 1}, nil
+	}
+	return rec, rec.Offset == offset, Gap{End: rec.Offset}, nil
+}
+
+// batchOfJob is BatchAt for an offset that has been classified. Without a batch, it returns the gap or an error.
+func (p *Partition) batchOfJob(offset int64) (*records.Batch, Gap, error) {
+	if offset >= jobtable.NoRecord {
+		return nil, Gap{End: Never}, nil
+	}
+	if offset < p.Bounds.Start {
+		return nil, Gap{End: p.Bounds.Start}, nil
+	}
+	b, next, err := p.BatchAt(offset)
+	if errors.Is(err, kafka.ErrOffsetOutOfRange) && p.Refresh() && offset < p.Bounds.Start {
+		return nil, Gap{End: p.Bounds.Start}, nil
+	}
+	return b, Gap{End: next, WasDamaged: true}, err
+}
+
+// BatchAt is records.Partition.BatchAt within the budget.
+func (p *Partition) BatchAt(offset int64) (b *records.Batch, next int64, err error) {
+	q := p.Queue
+	q.uses++
+	// What has a state was durable, even if a log that has just recovered does not know that yet.
+	b, next, err = p.Records.BatchAt(offset, max(p.Limit, p.Table.Next(), offset+1))
+	switch {
+	case err != nil:
+		// A failed read uses no budget. If it used up the budget, the next round would begin at once, without the pause
+		// that has to follow a failure.
+	case b == nil:
+		q.Spend(RecordCost)
+	case !b.WasCached():
+		q.Spend(RecordCost + len(b.Batch)/bytesPerCost)
+	}
+	return b, next, err
+}
+
+// JobOf is rules.JobOf for a record of this queue.
+func (q *Queue) JobOf(rec *records.Record) (jobtable.Job, error) {
+	return rules.JobOf(&rec.Record, rec.Batch.LeaderEpoch() < q.DueEpoch)
+}

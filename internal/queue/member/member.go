@@ -1,0 +1,161 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/wheel"
+)
+
+// Options are the settings that belong to one member.
+type Options struct {
+	Rate       float64 // starts a second; 0: no limit
+	Prioritize bool    // its topics are served in their order, not in turn
+	FromGroup  string  // see queue.Host.Claim
+	// Backoff becomes that of the queue's remote members, also after the member has left.
+	Backoff *client.JobBackoff
+	// Drops, unless nil, becomes the logger that is told what the queue drops.
+	Drops *slog.Logger
+
+	// Remote, unless nil, describes a member in another process, which takes numbered leases.
+	Remote *Remote
+	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
+	Rejoins bool
+	// DefersSettings says that its settings replace those of an existing queue only when it first asks for a job.
+	DefersSettings bool
+}
+
+// Member takes jobs of some of a queue's topics. Its methods are safe for concurrent use.
+type Member struct {
+	set        *Set
+	holder     lease.Holder
+	topicNames []string        // distinct
+	topics     []*ledger.Topic // in the same order
+	turn       int             // index of the topic that is asked next
+	prioritize bool
+	pacer      client.Pacer
+	paceTimer  wheel.Timer
+	paceAt     time.Time // when that fires
+	draining   bool      // it acquires no more
+
+	deferred  *deferredSettings // nil once they are applied
+	remote    *Remote           // nil for a session, and for a member in this process
+	sessionOf string            // the remote member's id, if it is a Session's
+}
+
+// New returns a member that has yet to Enter.
+func (s *Set) New(topics []string, options Options) *Member {
+	m := &Member{set: s, prioritize: options.Prioritize, pacer: client.NewPacer(options.Rate), remote: options.Remote}
+	m.holder.MayFallSilent = options.Remote != nil
+	m.paceTimer.Init(s.queue.Wake)
+	m.topicNames = ledger.SortedSet(topics)
+	if m.prioritize {
+		slices.SortFunc(m.topicNames, func(a, b string) int { return slices.Index(topics, a) - slices.Index(topics, b) })
+	}
+	return m
+}
+
+// Topics returns the names of its topics, which must not be changed. It needs no lock.
+func (m *Member) Topics() []string { return m.topicNames }
+
+// SetEpoch changes the epoch with which a remote member is described.
+func (m *Member) SetEpoch(epoch int32) {
+	m.set.queue.Mu.Lock()
+	defer m.set.queue.Mu.Unlock()
+	m.remote.Epoch = epoch
+}
+
+// Acquire waits for up to max jobs and returns their leases, once their attempts are durable. It waits through storage
+// errors. Errors: kafka.ErrClosed; ctx's, together with any error that holds jobs back.
+func (m *Member) Acquire(ctx context.Context, max int) ([]*lease.Lease, error) {
+	r := m.newRequest(ctx, max)
+	m.set.queue.Mu.Lock()
+	return r.await()
+}
+
+// Take is Acquire for numbered leases. number is positive, and new for each call. The order needs no Partitions or Wait.
+func (m *Member) Take(ctx context.Context, number int64, o Order) ([]*lease.Lease, error) {
+	r := m.newRequest(ctx, o.MaxJobs)
+	r.terms.Number = number
+	r.order = &o
+	m.set.queue.Mu.Lock()
+	return r.await()
+}
+
+// Acknowledge is lease.Set.Acknowledge for this member.
+func (m *Member) Acknowledge(acks ...lease.Ack) (*ledger.Commit, error) {
+	return m.set.leases.Acknowledge(&m.holder, acks...)
+}
+
+// Renew is lease.Set.Renew for this member.
+func (m *Member) Renew(leases ...*lease.Lease) ([]time.Time, error) {
+	return m.set.leases.Renew(&m.holder, leases...)
+}
+
+// RenewNumbered is lease.Set.RenewNumbered for this member.
+func (m *Member) RenewNumbered(reports []lease.Report, allOrNone bool) (time.Duration, error) {
+	return m.set.leases.RenewNumbered(&m.holder, reports, allOrNone)
+}
+
+// worksOn reports whether the member takes jobs of the topic.
+func (m *Member) worksOn(t *ledger.Topic) bool { return slices.Contains(m.topics, t) }
+
+// obstacle returns an error that keeps jobs from the member, or nil.
+func (m *Member) obstacle() error {
+	q := m.set.queue
+	err := cmp.Or(q.StoreFailure.Err, q.CheckFence())
+	for _, t := range m.topics {
+		for _, p := range t.Partitions {
+			if err == nil {
+				err = p.Obstacle()
+			}
+		}
+	}
+	return err
+}
+
+// StopAcquiring makes waiting and later calls of Acquire return kafka.ErrClosed. Leases stay.
+func (m *Member) StopAcquiring() {
+	q := m.set.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	q.Begin()
+	m.stopAcquiring()
+}
+
+func (m *Member) stopAcquiring() {
+	m.draining = true
+	m.set.cancelRequests(func(r *Request) bool { return r.member == m })
+	m.set.queue.Clock.Cancel(&m.paceTimer)
+}
+
+// Leave ends the member's requests and returns its leases, unless they are numbered. A Flush makes that durable. It is
+// idempotent.
+func (m *Member) Leave() {
+	q := m.set.queue
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	if !m.holder.HasLeft {
+		q.Begin()
+		m.leave()
+	}
+}
+
+func (m *Member) leave() {
+	s := m.set
+	m.stopAcquiring()
+	m.holder.HasLeft = true
+	s.leases.GiveBack(&m.holder)
+	delete(s.members, m)
+	if m.isSession() {
+		s.sessions--
+	}
+	s.queue.IsOpen = len(s.members) > 0
+	s.core.NoteExit()
+}

@@ -1,0 +1,65 @@
+package notes
+
+import (
+	"cmp"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// A parent keeps the first end of each child, since its handler may have acted on that. The exception is a parent that has died
+// and is brought back: it sees once what has become of its dead children since. The two may be revived in any order.
+
+// keepSuccess follows the success of a child whose death an open parent has noted.
+func keepSuccess(p *ledger.Partition, parent *jobtable.Job, name string, success jobtable.End) error {
+	facts, err := p.Table.ChildFacts(parent.Offset, name)
+	if err != nil {
+		return err
+	}
+	facts.End = success
+	p.Table.SetChildFacts(parent.Offset, name, facts)
+	p.MarkUnsaved()
+	return nil
+}
+
+// refreshChild returns a dead child as it is now, if the parent has been revived since it last looked. After an error nothing has
+// changed.
+func refreshChild(p *ledger.Partition, parent *jobtable.Job, name string, child jobtable.Child) (jobtable.Child, error) {
+	if sabotage.On(sabotage.ChildStaysDead) {
+		return child, nil
+	}
+	totals, err := TotalsOf(p, parent)
+	if err != nil || totals.RevivedAt == 0 {
+		return child, err
+	}
+	facts, err := p.Table.ChildFacts(parent.Offset, name)
+	if err != nil || facts.CheckedAt >= totals.RevivedAt {
+		return child, err
+	}
+
+	if facts.Outcome == jobtable.Succeeded {
+		child.End = facts.End
+	} else if isAlive, err := isRevivedChild(p.Queue, &child.Place); err != nil {
+		return child, err
+	} else if isAlive {
+		child.End = jobtable.End{}
+		totals.OpenChildren++
+	}
+	p.Table.SetChildFacts(parent.Offset, name, jobtable.ChildFacts{CheckedAt: totals.RevivedAt})
+	return child, set(p, parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})
+}
+
+// isRevivedChild reports whether a child that had died is no longer dead, and has yet to report its end.
+func isRevivedChild(q *ledger.Queue, at *jobtable.Place) (bool, error) {
+	p := q.PartitionAt(at)
+	if p == nil {
+		return false, nil
+	}
+	if !p.IsUsable() {
+		return false, p.Failed()
+	}
+	job, jobErr := p.Table.GetSingle(at.Offset)
+	_, hasLink, linkErr := p.Table.Link(at.Offset)
+	return hasLink && !job.State.IsDead(), cmp.Or(jobErr, linkErr)
+}

@@ -1,0 +1,293 @@
+// Package notes keeps a job's memory. A note is a named value that stays with a job until that is finished. Handlers set notes
+// for their steps. A signal is a note from outside, and a parent has a note for each child (children.go).
+//
+// The package owns the notes, links and reports in the tables. Of a job it changes only that it has notes, and that it is woken.
+// Everything in it needs the queue's lock.
+package notes
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// The limits of notes and results.
+const (
+	MaxValue     = 64 << 10 // bytes of a note or a result
+	MaxNoteName  = 1024     // bytes
+	MaxNotes     = 10_000   // of a job's handler and its signals
+	MaxNoteBytes = 16 << 20 // of their names and values
+	MaxChildren  = 100_000  // of a job
+
+	// MaxStepValue takes the place of MaxValue for the note of a step; see client.Note.
+	MaxStepValue = 1 << 20
+	// stepAllowance multiplies the limits of a job for such a note. Its handler checks them before the step, and a step that has
+	// run must not be refused because others have run beside it.
+	stepAllowance = 2
+)
+
+// Leases is what the package needs of the jobs that are in work.
+type Leases interface {
+	// VoidSuspension voids the suspension with which the handler of a job, if there is one, is about to return.
+	VoidSuspension(job ledger.Key)
+	// IsPinned reports whether the handler of a job is committing a transaction.
+	IsPinned(job ledger.Key) bool
+}
+
+// Book keeps the notes of one queue.
+type Book struct {
+	leases       Leases
+	of           func(*ledger.Partition) *Partition
+	awaitingPins []*ledger.Partition // their reports wait for a pin
+}
+
+// Partition is what a book knows of one partition. The zero value is that of a table that has just been opened.
+type Partition struct {
+	withoutNotes meta.Range // see HasKeptNotes
+	nextNote     string     // where the removal of the notes of the oldest report goes on
+	links        linkCursor
+	parents      parentCursor
+	awaitsPin    bool // it is in Book.awaitingPins
+}
+
+// New returns a book. of returns the same value for each call with one partition.
+func New(leases Leases, of func(*ledger.Partition) *Partition) *Book {
+	return &Book{leases: leases, of: of}
+}
+
+// Restart follows the clearing of a partition's table.
+func (b *Book) Restart(p *ledger.Partition) {
+	own := b.of(p)
+	own.withoutNotes = meta.Range{}
+	own.nextNote = ""
+	own.links = linkCursor{}
+}
+
+// CheckValue returns kafka.ErrRecordTooLarge if a value has more bytes than the limit. It needs no lock.
+func CheckValue(what string, value []byte, limit int) error {
+	if len(value) > limit {
+		return fmt.Errorf("%w: %s has %d bytes, the limit is %d", kafka.ErrRecordTooLarge, what, len(value), limit)
+	}
+	return nil
+}
+
+func checkName(what, name string) error {
+	if name == "" || len(name) > MaxNoteName {
+		return fmt.Errorf("%w: the name of a %s has %d bytes, and needs 1 to %d", kafka.ErrInvalidRecord, what, len(name),
+			MaxNoteName)
+	}
+	return nil
+}
+
+// Check returns an error unless the name and the value of a note are within the limits. It needs no lock.
+func Check(what string, n *client.Note) error {
+	limit := MaxValue
+	if n.Position > 0 {
+		limit = MaxStepValue
+	}
+	if err := checkName(what, n.Name); err != nil || len(n.Value) <= limit {
+		return err
+	}
+	return CheckValue(fmt.Sprintf("the %s %.100q", what, n.Name), n.Value, limit)
+}
+
+// Get is Table.Note, without a read for a job that has no notes.
+func Get(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, name string) (_ []byte, found bool, _ error) {
+	if !job.Is(jobtable.HasNotes) {
+		return nil, false, nil
+	}
+	return p.Table.Note(job.Offset, kind, name)
+}
+
+// TotalsOf is Table.NoteTotals, without a read for a job that has no notes.
+func TotalsOf(p *ledger.Partition, job *jobtable.Job) (jobtable.NoteTotals, error) {
+	if !job.Is(jobtable.HasNotes) {
+		return jobtable.NoteTotals{}, nil
+	}
+	return p.Table.NoteTotals(job.Offset)
+}
+
+// totalsWith returns the totals that a job would have with a note.
+func totalsWith(p *ledger.Partition, job *jobtable.Job, n *jobtable.Note) (totals jobtable.NoteTotals, _ error) {
+	totals, totalsErr := TotalsOf(p, job)
+	old, found, err := Get(p, job, n.Kind, n.Name)
+	if !found {
+		totals.Notes++
+		totals.Bytes += int64(len(n.Name))
+	}
+	totals.Bytes += int64(len(n.Value) - len(old))
+	return totals, cmp.Or(totalsErr, err)
+}
+
+func checkTotals(totals *jobtable.NoteTotals, n *client.Note) error {
+	allowance := int64(1)
+	if n.Position > 0 {
+		allowance = stepAllowance
+	}
+	switch {
+	case totals.Notes > allowance*MaxNotes:
+		return fmt.Errorf("%w: with %.100q the job would have more than %d notes", kafka.ErrRecordTooLarge, n.Name, MaxNotes)
+	case totals.Bytes > allowance*MaxNoteBytes:
+		return fmt.Errorf("%w: with %.100q the notes of the job would have more than %d bytes", kafka.ErrRecordTooLarge, n.Name,
+			MaxNoteBytes)
+	case totals.Children > MaxChildren:
+		return fmt.Errorf("%w: the job would have more than %d children", kafka.ErrRecordTooLarge, MaxChildren)
+	}
+	return nil
+}
+
+// Add sets a note within the limits. It copies the value. After an error nothing has changed.
+func Add(p *ledger.Partition, job *jobtable.Job, kind jobtable.NoteKind, n *client.Note) error {
+	if p.Queue.Space() == ledger.SpaceExhausted { // the rest is for the store itself
+		return fmt.Errorf("%w: there is no room for the note %.100q", kafka.ErrDiskFull, n.Name)
+	}
+	note := jobtable.Note{Kind: kind, Name: n.Name, Value: bytes.Clone(n.Value)}
+	totals, err := totalsWith(p, job, &note)
+	if err := cmp.Or(err, checkTotals(&totals, n)); err != nil {
+		return err
+	}
+	totals.Reached = max(totals.Reached, n.Position)
+	p.Queue.Edits++
+	return set(p, job, totals, note)
+}
+
+// set stores notes with the totals that include them. After an error nothing has changed.
+func set(p *ledger.Partition, job *jobtable.Job, totals jobtable.NoteTotals, notes ...jobtable.Note) error {
+	if !job.Is(jobtable.HasNotes) {
+		changed, err := p.Apply(*job, *job, rules.Event{Kind: rules.Noted})
+		if err != nil {
+			return err
+		}
+		*job = changed
+	}
+	for _, n := range notes {
+		p.Table.SetNote(job.Offset, n)
+	}
+	p.Table.SetNoteTotals(job.Offset, totals)
+	p.MarkUnsaved()
+	return nil
+}
+
+// Recall reads a note by the name that a handler has for it. The facts are nil unless it is a signal that has some.
+func Recall(p *ledger.Partition, job *jobtable.Job, name string) (value []byte, found bool, _ *jobtable.SignalFacts, err error) {
+	signal, isSignal := strings.CutPrefix(name, kafka.SignalPrefix)
+	if !isSignal {
+		value, found, err = Get(p, job, jobtable.HandlerNote, name)
+		return value, found, nil, err
+	}
+
+	if value, found, err = Get(p, job, jobtable.SignalNote, signal); !found {
+		return nil, false, nil, err
+	}
+	facts, hasFacts, err := p.Table.SignalFacts(job.Offset, signal)
+	if !hasFacts {
+		return value, err == nil, nil, err
+	}
+	return value, true, &facts, nil
+}
+
+// MarkRead follows the reading of a signal by the job's handler.
+func MarkRead(p *ledger.Partition, job *jobtable.Job, facts jobtable.SignalFacts) {
+	if !facts.WasRead {
+		facts.WasRead = true
+		p.Table.SetSignalFacts(job.Offset, facts)
+		p.MarkUnsaved()
+	}
+}
+
+// Signal gives a job a note, unless it has a signal of that name, and wakes it.
+func (b *Book) Signal(p *ledger.Partition, job jobtable.Job, signal *client.Note) error {
+	q := p.Queue
+	if first, found, err := Get(p, &job, jobtable.SignalNote, signal.Name); found || err != nil {
+		if found && !bytes.Equal(first, signal.Value) {
+			q.Drops.Warn("signal is dropped, since the job has one of that name with another value", "queue", q.Name, "id", job.ID,
+				"signal", signal.Name)
+		}
+		return err
+	}
+	// Waking comes first: it does no harm if the note fails, and no commit falls between the two.
+	job, err := b.wake(p, job)
+	if err == nil {
+		err = Add(p, &job, jobtable.SignalNote, signal)
+	}
+	if err == nil {
+		p.Table.SetSignalFacts(job.Offset, jobtable.SignalFacts{Name: signal.Name, Time: q.Now.Wall, JobID: job.ID})
+	}
+	return err
+}
+
+// wake ends the suspension of a job, or voids the one with which its handler is about to return.
+func (b *Book) wake(p *ledger.Partition, job jobtable.Job) (jobtable.Job, error) {
+	if !sabotage.On(sabotage.SignalMissed) {
+		b.leases.VoidSuspension(p.Key(job.Offset))
+	}
+	if job.Is(jobtable.Numbered) { // its attempt may end in the next process
+		return p.Apply(job, job, rules.Event{Kind: rules.WokenInWork})
+	}
+	if !job.Is(jobtable.Suspended) {
+		return job, nil
+	}
+	p.Queue.Wake()
+	return p.Apply(job, job, rules.Event{Kind: rules.Woken})
+}
+
+// NoteHurry follows an operator's call that has ended the retry delay or the death of a job. The steps of a workflow have
+// attempts and delays of their own, which its handler renews by these times.
+func NoteHurry(p *ledger.Partition, old *jobtable.Job, totals jobtable.NoteTotals) {
+	if !old.Is(jobtable.HasNotes) || old.State != jobtable.Retrying && !old.State.IsDead() {
+		return
+	}
+	totals.HurriedAt = max(p.Queue.Now.Wall, totals.HurriedAt+1)
+	if old.State.IsDead() {
+		totals.RevivedAt = totals.HurriedAt
+	}
+	p.Table.SetNoteTotals(old.Offset, totals)
+}
+
+// HasKeptNotes reports whether a record that is being classified has notes already. It does after a repair has dropped
+// the table.
+func (b *Book) HasKeptNotes(p *ledger.Partition, offset int64) (bool, error) {
+	own := b.of(p)
+	if own.withoutNotes.From <= offset && offset < own.withoutNotes.To {
+		return false, nil
+	}
+	first, err := p.Table.FirstWithNotes(offset)
+	if err != nil {
+		return false, err
+	}
+	own.withoutNotes = meta.Range{From: offset, To: first}
+	return first == offset, nil
+}
+
+// remove removes some notes of a job that is finished, and reports whether none is left.
+func (b *Book) remove(p *ledger.Partition, offset int64) (isDone bool, err error) {
+	if job, err := p.Table.GetSingle(offset); err != nil || job.State != jobtable.Finished {
+		return err == nil, err // the log has lost its end, and this is another job
+	}
+	q := p.Queue
+	own := b.of(p)
+	next, unread, err := p.Table.RemoveNotes(offset, own.nextNote, q.Limits.Chunk)
+	logUnreadSignals(q, unread)
+	own.nextNote = next
+	if own.nextNote != "" {
+		q.Spend(q.Limits.Chunk * ledger.JobCost)
+	}
+	return own.nextNote == "" && err == nil, err
+}
+
+func logUnreadSignals(q *ledger.Queue, unread []jobtable.SignalFacts) {
+	for _, s := range unread {
+		q.Drops.Warn("job has ended without reading a signal", "queue", q.Name, "id", s.JobID, "signal", s.Name,
+			"came", time.UnixMilli(s.Time))
+	}
+}

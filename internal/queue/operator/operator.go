@@ -1,0 +1,148 @@
+// Package operator has the calls that change jobs from outside: Cancel, RunNow, Redrive, Reschedule, Signal and SetPaused. Each
+// selects its jobs through package query, and returns once the changes are durable.
+//
+// It has no state. The methods of Operator take the queue's lock.
+package operator
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/stats"
+)
+
+// Parts are the other parts of the queue that an operator uses.
+type Parts struct {
+	Reader *query.Reader
+	Leases *lease.Set
+	Notes  *notes.Book
+	IDs    *ids.Registry
+	Totals *stats.Totals
+}
+
+// Operator changes the jobs of one queue. Its methods are safe for concurrent use.
+type Operator struct {
+	queue  *ledger.Queue
+	reader *query.Reader
+	leases *lease.Set
+	notes  *notes.Book
+	ids    *ids.Registry
+	totals *stats.Totals
+}
+
+// New returns an operator.
+func New(q *ledger.Queue, parts Parts) *Operator {
+	return &Operator{queue: q, reader: parts.Reader, leases: parts.Leases, notes: parts.Notes, ids: parts.IDs, totals: parts.Totals}
+}
+
+// changeFunc changes part, which lies in a span of the table, and returns how many jobs count as changed.
+type changeFunc func(p *ledger.Partition, span, part jobtable.Job) (int64, error)
+
+// change applies fn to the selected jobs, durably, and returns how many it has changed. It goes on after what it cannot
+// read, and returns the first error.
+func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n int64, first error) {
+	if o.queue.IsReadOnly {
+		return 0, kafka.ErrReadOnly
+	}
+	apply := func(jobs []query.Job) {
+		for _, job := range jobs {
+			changed, err := changeSelected(&job, fn)
+			first = cmp.Or(first, err)
+			n += changed
+		}
+	}
+	for _, err := range o.reader.Chunks(ctx, &query.Query{Filter: f, NoRecords: true}, apply) {
+		first = cmp.Or(first, err)
+	}
+	if n == 0 && first != nil {
+		return 0, first
+	}
+	return n, cmp.Or(o.queue.Flush(ctx), first)
+}
+
+// changeSelected applies fn to a job that has been selected since the lock was taken.
+func changeSelected(job *query.Job, fn changeFunc) (int64, error) {
+	if job.Err != nil || job.Status.State == jobtable.Accepted {
+		return 0, job.Err
+	}
+	span, err := job.Span()
+	if err != nil {
+		return 0, err
+	}
+	return fn(job.Home, span, span.Cut(job.Status.Offset, job.Status.End()))
+}
+
+// selector returns a function that applies a filter to a single job. That needs the lock.
+func selector(f query.Filter) func(*ledger.Partition, jobtable.Job) bool {
+	all := &query.Query{Filter: f, NoRecords: true}
+	return func(p *ledger.Partition, job jobtable.Job) bool { return query.Selects(p, all, job) }
+}
+
+// Reschedule gives those of the selected jobs that wait a new due time.
+func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time) (int64, error) {
+	f.NarrowTo(slices.Concat(rules.ReadyStates, []jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.Retrying}))
+	e := rules.Event{Kind: rules.Rescheduled, Until: rules.DueMillis(at)}
+	return o.change(ctx, f, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+		if part.Is(jobtable.NeverRead) {
+			return 0, nil
+		}
+		totals, err := notes.TotalsOf(p, &part)
+		if err == nil {
+			err = p.ApplyToAll(span, part, e)
+		}
+		if err != nil {
+			return 0, err
+		}
+		notes.NoteHurry(p, &part, totals)
+		o.totals.Counts.Rescheduled += part.Len()
+		return part.Len(), nil
+	})
+}
+
+// Signal durably gives the job with an id a note, unless it has a signal of that name, and wakes it.
+// Errors: kafka.ErrUnknownJob; ErrInvalidRecord and ErrRecordTooLarge for the limits.
+func (o *Operator) Signal(ctx context.Context, id, name string, value []byte) error {
+	if o.queue.IsReadOnly {
+		return kafka.ErrReadOnly
+	}
+	signal := client.Note{Name: name, Value: value}
+	if err := notes.Check("signal", &signal); err != nil {
+		return err
+	}
+
+	err := o.reader.WithJob(ctx, id, func(p *ledger.Partition, job jobtable.Job) error { return o.notes.Signal(p, job, &signal) })
+	if err != nil {
+		return err
+	}
+	return o.queue.Flush(ctx)
+}
+
+// SetPaused durably stops or resumes the start of jobs.
+func (o *Operator) SetPaused(ctx context.Context, paused bool) error {
+	q := o.queue
+	if q.IsReadOnly {
+		return kafka.ErrReadOnly
+	}
+	if err := q.LockWithin(ctx); err != nil {
+		return err
+	}
+	if err := q.CheckSettingsKnown(); err != nil {
+		q.Unlock()
+		return err
+	}
+	q.Settings.Paused = paused
+	q.AreSettingsUnsaved = true
+	q.Unlock()
+	return q.Flush(ctx)
+}

@@ -1,0 +1,173 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// Revival is a running call of RunNow or Redrive.
+type Revival struct {
+	operator *Operator
+	selects  func(*ledger.Partition, jobtable.Job) bool
+	// parents come back last. Otherwise one could run, and die of a child that the call is about to bring back.
+	parents []deadParent
+}
+
+type deadParent struct {
+	query.Job
+	ancestors int
+}
+
+// RunNow makes those of the selected jobs ready that are scheduled, retrying or dead. A dead one begins with its first attempt
+// again. It is finished instead if a later job has taken its place, or if another job blocks its id.
+func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
+	f.NarrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, rules.DeadStates...))
+	o.classifyForRevival(ctx, &f)
+	r := Revival{operator: o, selects: selector(f)}
+	n, err := o.change(ctx, f, r.runOrDefer)
+	if len(r.parents) == 0 {
+		return n, err
+	}
+	more, parentsErr := r.reviveParents(ctx)
+	return n + more, cmp.Or(err, parentsErr)
+}
+
+// Redrive is RunNow for the dead jobs for which only is true; nil selects all. only is called without locks.
+func (o *Operator) Redrive(ctx context.Context, only func(query.Job) bool) (n int64, first error) {
+	dead := query.Filter{States: rules.DeadStates}
+	if only == nil || o.queue.IsReadOnly {
+		return o.RunNow(ctx, dead)
+	}
+
+	o.classifyForRevival(ctx, &dead)
+	var chosen []query.Job // all are chosen first, since only the last of an id may come back
+	isChosen := map[ledger.Place]bool{}
+	for job, err := range o.reader.Scan(ctx, query.Query{Filter: dead}) {
+		first = cmp.Or(first, err)
+		if err == nil && only(job) {
+			job.Record = records.Record{}
+			chosen = append(chosen, job)
+			isChosen[job.Place()] = true
+		}
+	}
+
+	r := Revival{operator: o, selects: func(p *ledger.Partition, job jobtable.Job) bool { return isChosen[p.Place(job.Offset)] }}
+	for i := range chosen {
+		changed, err := o.changeIfStillDead(ctx, &chosen[i], r.runOrDefer)
+		first = cmp.Or(first, err)
+		n += changed
+	}
+	more, err := r.reviveParents(ctx)
+	return n + more, cmp.Or(first, err)
+}
+
+// classifyForRevival precedes the return of dead jobs. A record with the same id that has arrived before, in any
+// partition, keeps that id.
+func (o *Operator) classifyForRevival(ctx context.Context, f *query.Filter) {
+	if o.queue.IsReadOnly || !f.Wants(jobtable.Dead) {
+		return
+	}
+	partitions, _ := o.reader.PartitionsOf(ctx, &query.Filter{}) // the call that follows reports the errors
+	for _, p := range partitions {
+		if f.ID != "" {
+			if isOpen, _ := o.reader.HasOpenJob(ctx, f.ID); isOpen {
+				return
+			}
+		}
+		_ = o.reader.BeginCatchUp(ctx, p, query.TasksOfGet).Finish(ctx)
+	}
+}
+
+// runOrDefer is a changeFunc.
+func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+	if !part.State.IsDead() {
+		return r.operator.runNow(p, span, part)
+	}
+	if part.ID != "" {
+		err := ids.SupersedeEarlierVersions(p.Queue, &part, r.selects)
+		if err == nil {
+			part, err = p.Table.GetSingle(part.Offset) // it may be superseded now
+		}
+		if err != nil {
+			return 0, err
+		}
+		span = part
+	}
+
+	totals, err := notes.TotalsOf(p, &part)
+	if err != nil {
+		return 0, err
+	}
+	if totals.Children == 0 {
+		return r.operator.runNow(p, span, part)
+	}
+	ancestors, err := notes.CountAncestors(p, part.Offset)
+	r.parents = append(r.parents, deadParent{query.Job{TopicPartition: p.TP, Status: part, Home: p}, ancestors})
+	return 0, err
+}
+
+// reviveParents brings each parent back after its descendants, and makes all changes durable.
+func (r *Revival) reviveParents(ctx context.Context) (n int64, first error) {
+	slices.SortStableFunc(r.parents, func(a, b deadParent) int { return b.ancestors - a.ancestors })
+	for i := range r.parents {
+		changed, err := r.operator.changeIfStillDead(ctx, &r.parents[i].Job, r.operator.runNow)
+		first = cmp.Or(first, err)
+		n += changed
+	}
+	return n, cmp.Or(first, r.operator.queue.Flush(ctx))
+}
+
+// changeIfStillDead applies fn to a job, unless that has changed since it was listed.
+func (o *Operator) changeIfStillDead(ctx context.Context, job *query.Job, fn changeFunc) (changed int64, err error) {
+	if err := o.queue.Lock(); err != nil {
+		return 0, err
+	}
+	span, ok, err := job.Home.StillDead(&job.Status)
+	if ok {
+		changed, err = fn(job.Home, span, span.Cut(job.Status.Offset, job.Status.End()))
+	}
+	return changed, cmp.Or(err, o.queue.UnlockAndBound(ctx, job.Home.Topic))
+}
+
+// runNow is a changeFunc.
+func (o *Operator) runNow(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+	if part.Is(jobtable.NeverRead) {
+		return 0, nil
+	}
+	e := rules.Event{Kind: rules.RanNow, IsSuperseded: part.State.IsDead() && part.Is(jobtable.Superseded)}
+	totals, err := notes.TotalsOf(p, &part)
+	if err == nil && part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
+		e.IsDuplicate, err = o.ids.IsDuplicate(p, part.ID, nil, true)
+	}
+	if err == nil {
+		err = p.ApplyToAll(span, part, e)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if e.IsDuplicate || e.IsSuperseded {
+		logNotRevived(p, &part, &e)
+		return 0, nil
+	}
+
+	notes.NoteHurry(p, &part, totals)
+	return part.Len(), nil
+}
+
+// logNotRevived follows a call of RunNow that has finished a dead job.
+func logNotRevived(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
+	message := "dead job is dropped as a duplicate, since another job has its id"
+	if e.IsSuperseded {
+		message = "dead job is finished as replaced, since a later job has had its id"
+	}
+	p.Queue.Drops.Warn(message, "queue", p.Queue.Name, "id", job.ID, "partition", p.TP, "offset", job.Offset, "reason", job.Reason)
+}

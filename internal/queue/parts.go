@@ -1,0 +1,122 @@
+package queue
+
+import (
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/deadletter"
+	"github.com/runnelmq/runnel/internal/queue/history"
+	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/intake"
+	"github.com/runnelmq/runnel/internal/queue/keys"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/queue/wait"
+)
+
+// This file joins the parts to each other and to the round. All that a part may ask of this package is here, and among the
+// exported methods of partition.
+
+func (q *Queue) addParts() {
+	c := q.coordinator
+	q.ids = ids.New(q.ledger, core{q}, idsOf)
+	q.notes = notes.New(&q.leases, notesOf)
+	q.history = history.New(q.ledger, c.options.HistoryGrew, historyOf)
+	q.copier = deadletter.New(q.ledger, c.options.Host.Copy, copierOf)
+	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Poison: &q.poison, Totals: &q.totals})
+	q.members = member.NewSet(q.ledger, core{q}, &q.leases, &q.poison)
+	q.throttle = intake.NewThrottle(q.wake, func() int64 { return c.limits().Credit })
+
+	q.Reader = query.New(q.ledger, core{q}, q.ids, q.copier)
+	q.Intake = intake.New(q.ledger, q.Reader, q.ids, intakeOf)
+	q.Waits = wait.New(q.ledger, q.Reader, &q.leases, q.members.OtherWorkers)
+	q.Operator = operator.New(q.ledger, operator.Parts{
+		Reader: q.Reader, Leases: &q.leases, Notes: q.notes, IDs: q.ids, Totals: &q.totals,
+	})
+}
+
+// partitionParts is what the parts know of one partition.
+type partitionParts struct {
+	ids      ids.Partition
+	notes    notes.Partition
+	history  history.Partition
+	copier   deadletter.Partition
+	intake   intake.Partition
+	grouping keys.Grouping
+	holdEnds stats.HoldEnds
+}
+
+func idsOf(p *ledger.Partition) *ids.Partition           { return &own(p).parts.ids }
+func notesOf(p *ledger.Partition) *notes.Partition       { return &own(p).parts.notes }
+func historyOf(p *ledger.Partition) *history.Partition   { return &own(p).parts.history }
+func copierOf(p *ledger.Partition) *deadletter.Partition { return &own(p).parts.copier }
+func intakeOf(p *ledger.Partition) *intake.Partition     { return &own(p).parts.intake }
+
+// own returns the partition that a ledger's belongs to, or nil for nil.
+func own(p *ledger.Partition) *partition {
+	if p == nil {
+		return nil
+	}
+	return p.PartitionCore.(*partition)
+}
+
+// OfLease returns the queue of a lease.
+func OfLease(l *lease.Lease) *Queue { return own(l.Key().Partition).queue }
+
+// core keeps what the parts may ask from the callers of Queue.
+type core struct{ q *Queue }
+
+// These implement ledger.QueueCore.
+
+func (c core) Wake()                           { c.q.wake() }
+func (c core) LoadTopic(t *ledger.Topic) error { return c.q.loadTopic(t) }
+func (c core) LoadAllTables()                  { c.q.loadAllTables() }
+
+func (c core) Update() {
+	c.q.takeInbox()
+	c.q.leases.ApplyAccepts()
+}
+
+// These implement ids.Core.
+
+func (c core) BeganAt() int64 { return c.q.coordinator.beganAt }
+func (c core) TakeWoken()     { c.q.takeWoken() }
+
+func (c core) ReloadAllTables() {
+	c.q.hasAllTables = false
+	c.q.loadAllTables()
+}
+
+func (c core) NoteDuplicate(id string, record, blocker ledger.Key) {
+	c.q.Intake.NoteDuplicate(id, record, blocker)
+}
+
+// These implement lease.Core.
+
+func (c core) NoteLeaseEnd(mayUnblock bool) {
+	c.q.Waits.NoteFreeWorker()
+	if mayUnblock {
+		c.q.members.WakeForRequests()
+	}
+}
+
+func (c core) AnnounceEnd(p *ledger.Partition, ended jobtable.Ended) {
+	c.q.Waits.Tell(p, &ended, jobtable.Finished)
+}
+
+// These implement member.Core.
+
+func (c core) NoteEntry()      { c.q.noteEntry() }
+func (c core) NoteExit()       { c.q.noteExit() }
+func (c core) NoteSettings()   { c.q.resumeAll() }
+func (c core) NoteFreeWorker() { c.q.Waits.NoteFreeWorker() }
+
+// These implement query.Round.
+
+func (core) Maintain(p *ledger.Partition, tasks query.Tasks) bool { return own(p).maintain(tasks) }
+func (core) Classify(p *ledger.Partition, g *ledger.Goal) bool    { return own(p).classify(g) }
+func (core) MayClassifyAhead(p *ledger.Partition) bool            { return own(p).mayClassifyAhead() }
+func (core) EndReadyBatch(p *ledger.Partition)                    { own(p).readyBatch = readyBatch{} }

@@ -1,0 +1,166 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// CatchUp brings one partition up to the moment at which it began.
+type CatchUp struct {
+	reader    *Reader
+	partition *ledger.Partition
+	tasks     Tasks
+	goal      ledger.Goal
+	isDone    bool
+	err       error
+}
+
+// CatchUpTo returns a catching up for TasksOfGet, up to an offset that the log has reached. It needs the lock.
+func (r *Reader) CatchUpTo(p *ledger.Partition, end int64) *CatchUp {
+	return &CatchUp{reader: r, partition: p, tasks: TasksOfGet, goal: p.GoalBehindTxns(end)}
+}
+
+// BeginCatchUp notes how far the log reaches, and makes that durable.
+func (r *Reader) BeginCatchUp(ctx context.Context, p *ledger.Partition, tasks Tasks) *CatchUp {
+	q := p.Queue
+	c := &CatchUp{reader: r, partition: p, tasks: tasks}
+	if c.err = q.LockWithin(ctx); c.err != nil {
+		c.isDone = true
+		return c
+	}
+	c.isDone = p.IsDeleted || !p.Refresh()
+	bounds := p.Bounds
+	c.goal = p.GoalBehindTxns(bounds.End)
+	c.err = p.Failure.Err
+	q.UnlockAndSave()
+
+	switch {
+	case c.isDone || bounds.Durable >= bounds.End:
+	case q.IsReadOnly:
+		c.goal.End = bounds.Durable
+	default:
+		c.err = p.Log.Sync(bounds.End)
+		c.isDone = c.err != nil
+	}
+	return c
+}
+
+// errReserve ends a call that would use up the disk's reserve.
+var errReserve = fmt.Errorf("%w: the queue reads its backlog only as workers need it, until there is space again",
+	kafka.ErrDiskFull)
+
+// maxReadOnlyKeys bounds the memory of a read-only queue, which cannot store what it classifies.
+const maxReadOnlyKeys = 2_000_000
+
+// Step does one budget of the work. It needs the lock.
+func (c *CatchUp) Step() {
+	p := c.partition
+	q := p.Queue
+	if c.isDone {
+		return
+	}
+	if p.IsDeleted {
+		c.isDone = true
+		return
+	}
+
+	more := c.reader.round.Maintain(p, c.tasks)
+	if !more && p.IsUsable() {
+		// A partition that has been reopened meanwhile may have lost its end.
+		c.goal.End = min(c.goal.End, max(p.Bounds.Durable, p.Staged))
+		if !c.reader.round.MayClassifyAhead(p) {
+			if unread, _ := p.FirstUnclassified(); unread < c.goal.End {
+				c.isDone = true
+				c.err = cmp.Or(q.StoreFailure.Err, errReserve)
+				return
+			}
+		}
+		before := p.Changes
+		more = c.reader.round.Classify(p, &c.goal) || p.Changes != before // what it has classified may have its tasks
+	}
+
+	c.err = p.Failed()
+	if q.IsReadOnly && p.Table != nil && p.Topic.Jobs.YoungKeys() > maxReadOnlyKeys {
+		c.err = fmt.Errorf("%w: too many jobs have come or become due since the queue last ran", kafka.ErrReadOnly)
+	}
+	c.isDone = !more || c.err != nil
+}
+
+// advance is Step with the lock. It waits for the store if too much is in memory.
+func (c *CatchUp) advance(ctx context.Context) {
+	q := c.partition.Queue
+	err := q.LockWithin(ctx)
+	if err == nil {
+		c.Step()
+		err = q.UnlockAndBound(ctx, c.partition.Topic)
+	}
+	if err != nil {
+		c.isDone = true
+		c.err = err
+	}
+}
+
+// Finish advances to the end, and returns the error. It takes the lock.
+func (c *CatchUp) Finish(ctx context.Context) error {
+	for !c.isDone {
+		c.advance(ctx)
+	}
+	return c.result()
+}
+
+// FinishIfReplacing is Finish, unless no record that is left can replace a job.
+func (c *CatchUp) FinishIfReplacing(ctx context.Context) {
+	p := c.partition
+	q := p.Queue
+	for !c.isDone {
+		if err := q.LockWithin(ctx); err != nil {
+			c.err = err
+			return
+		}
+		isKnown, mayReplace := c.reader.ids.SearchReplacements(p, c.goal.End)
+		q.Unlock()
+		if mayReplace {
+			_ = c.Finish(ctx) // the caller asks for the result
+		}
+		if isKnown {
+			return
+		}
+	}
+}
+
+// result returns the error, except that of a topic that has been deleted meanwhile: it has no jobs.
+func (c *CatchUp) result() error {
+	if errors.Is(c.err, kafka.ErrUnknownTopic) {
+		return nil
+	}
+	return c.err
+}
+
+// shortCatchUp is the budget of CatchUp. It is for some thousand jobs, whatever Limits says.
+const shortCatchUp = 4096 * ledger.JobCost
+
+// CatchUp is for callers that can wait only some milliseconds. It loads all partitions, and does a bounded amount of the
+// work that is due. It leaves out the records that are not durable.
+func (r *Reader) CatchUp() error {
+	q := r.queue
+	if err := q.Lock(); err != nil {
+		return err
+	}
+	defer q.UnlockAndSave()
+	q.SetBudget(shortCatchUp)
+	for _, p := range q.Partitions() {
+		if !p.IsUsable() {
+			continue
+		}
+		c := CatchUp{reader: r, partition: p, tasks: AllTasks, goal: p.GoalBehindTxns(p.Bounds.End)}
+		for !c.isDone && q.HasBudget() {
+			c.Step()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,70 @@
+package query
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// Filter selects jobs. Fields with the zero value select all.
+type Filter struct {
+	States    []jobtable.State // without it, accepted jobs are selected only by their ID
+	ID        string
+	Key       []byte
+	Topic     string
+	Partition *int32
+	Offset    *int64
+	Error     string // a part of the reason
+	ErrorKind string // see rules.KindOf
+	Kind      string // see kafka.HeaderKind
+}
+
+// NarrowTo has the filter select none but these states. It keeps the list.
+func (f *Filter) NarrowTo(states []jobtable.State) {
+	f.States = slices.DeleteFunc(states, func(state jobtable.State) bool { return !f.Wants(state) })
+	if len(f.States) == 0 {
+		f.States = []jobtable.State{jobtable.Finished} // none has it
+	}
+}
+
+// Wants reports whether the filter selects jobs in a state.
+func (f *Filter) Wants(state jobtable.State) bool {
+	switch {
+	case len(f.States) > 0:
+		return slices.Contains(f.States, state)
+	case state == jobtable.Accepted:
+		return f.ID != ""
+	}
+	return state != jobtable.Unclassified && state != jobtable.Uncommitted
+}
+
+func (f *Filter) wantsPartition(p *ledger.Partition) bool {
+	return (f.Topic == "" || f.Topic == p.TP.Topic) && (f.Partition == nil || *f.Partition == p.TP.Partition)
+}
+
+// wantsStatus applies all that needs no record. A cancelled job is finished, though it keeps its entry while it runs.
+func (f *Filter) wantsStatus(job *jobtable.Job) bool {
+	if job.Is(jobtable.Cancelled) {
+		return false
+	}
+	if f.ErrorKind != "" && (job.Attempts == 0 && !job.State.IsDead() || rules.KindOf(job.Reason) != f.ErrorKind) {
+		return false
+	}
+	hasOffset := f.Offset == nil || job.Offset <= *f.Offset && *f.Offset < job.End()
+	return f.Wants(job.State) && (f.ID == "" || f.ID == job.ID) && hasOffset && strings.Contains(job.Reason, f.Error)
+}
+
+func (f *Filter) wantsRecord(rec *records.Record) bool {
+	if f.Kind != "" {
+		if kind, _ := rec.Header(kafka.HeaderKind); string(kind) != f.Kind {
+			return false
+		}
+	}
+	return f.Key == nil || rec.Key != nil && bytes.Equal(f.Key, rec.Key)
+}

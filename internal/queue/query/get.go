@@ -1,0 +1,138 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// Get returns the job with an id: the open one, or else the one that has ended last. That is never a replaced one.
+// Errors: kafka.ErrUnknownJob.
+func (r *Reader) Get(ctx context.Context, id string) (Job, error) {
+	return r.GetBy(ctx, Query{Filter: Filter{ID: id}})
+}
+
+// GetBy is Get for a query with an id.
+func (r *Reader) GetBy(ctx context.Context, query Query) (Job, error) {
+	if query.ID == "" {
+		return Job{}, r.queue.UnknownID("")
+	}
+	query.Expected = 1
+	var dead *Job
+	var unreadable error
+scan:
+	for job, err := range r.Scan(ctx, query) {
+		switch {
+		case err != nil:
+			unreadable = errors.Join(unreadable, err)
+		case job.Status.State.IsDead():
+			if dead == nil || job.Status.Time >= dead.Status.Time {
+				dead = &job
+			}
+		case job.IsInHistory && dead != nil && dead.hasEndedAfter(&job):
+			break scan
+		case job.End.Outcome != jobtable.WasReplaced:
+			return job, nil
+		}
+	}
+	switch {
+	case unreadable != nil:
+		return Job{}, unreadable
+	case dead == nil:
+		return Job{}, r.queue.UnknownID(query.ID)
+	}
+	return *dead, nil
+}
+
+func (job *Job) hasEndedAfter(other *Job) bool {
+	if job.Status.Time == other.Status.Time && job.Home == other.Home {
+		return job.Status.Offset > other.Status.Offset
+	}
+	return job.Status.Time > other.Status.Time
+}
+
+// JobAt returns the job at an offset, without its record. id is that of the job, or "". Errors: kafka.ErrUnknownJob.
+func JobAt(p *ledger.Partition, offset int64, id string) (Job, error) {
+	span, err := p.Table.Get(offset)
+	if err != nil {
+		return Job{}, err
+	}
+	if span.State != jobtable.Finished && !p.Queue.HasExpired(&span) {
+		return Job{TopicPartition: p.TP, Status: span.Cut(offset, offset+1), Home: p}, nil
+	}
+	if job, ok, err := inHistory(p, offset); ok || err != nil {
+		return job, err
+	}
+
+	owner, ok, err := p.Topic.Jobs.Owner(id)
+	isThisJob := ok && owner.Location == jobtable.Location{Partition: p.TP.Partition, Offset: offset}
+	if err != nil || !isThisJob || owner.List != jobtable.AcceptedIDs || !p.Queue.IsInWindow(owner.Time, p.Queue.Now.Wall) {
+		return Job{}, cmp.Or(err, p.Queue.UnknownPlace(p.Place(offset)))
+	}
+	return Job{TopicPartition: p.TP, Status: owner.AcceptedJob(id), Home: p}, nil
+}
+
+// WithPartition calls fn with the lock, once the queue has read the record at a place.
+func (r *Reader) WithPartition(ctx context.Context, at ledger.Place, fn func(*ledger.Partition) error) error {
+	q := r.queue
+	if err := q.LockWithin(ctx); err != nil {
+		return err
+	}
+	p := q.Partition(at.TopicPartition)
+	if p != nil && at.Offset >= 0 && !p.HasRead(at.Offset) {
+		q.UnlockAndSave()
+		c := r.BeginCatchUp(ctx, p, TasksOfGet)
+		c.goal.End = min(c.goal.End-1, at.Offset) + 1
+		if err := c.Finish(ctx); err != nil {
+			return err
+		}
+		if err := q.LockWithin(ctx); err != nil {
+			return err
+		}
+	}
+	defer q.UnlockAndSave()
+	switch {
+	case p == nil || p.IsDeleted || at.Offset < 0:
+		return q.UnknownPlace(at)
+	case !p.IsUsable():
+		return p.Failed()
+	}
+	return fn(p)
+}
+
+// WithJob calls fn with the lock and with the job that has an id, if that is open or dead. Errors: kafka.ErrUnknownJob.
+func (r *Reader) WithJob(ctx context.Context, id string, fn func(*ledger.Partition, jobtable.Job) error) error {
+	for isDone := false; ; {
+		found, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+		if err != nil {
+			return err
+		}
+		if found.Status.State == jobtable.Accepted {
+			return fmt.Errorf("%w: it is finished", r.queue.UnknownID(id))
+		}
+		err = r.WithPartition(ctx, found.Place(), func(p *ledger.Partition) error {
+			job, err := p.Table.GetSingle(found.Status.Offset)
+			if err != nil || job.ID != id || job.Is(jobtable.Cancelled) {
+				return err // it has ended meanwhile, and another job may have the id
+			}
+			isDone = true
+			return fn(p, job)
+		})
+		if isDone || err != nil {
+			return err
+		}
+	}
+}
+
+// PlaceOf returns where the job with an id is, if that is open or dead. Errors: kafka.ErrUnknownJob.
+func (r *Reader) PlaceOf(ctx context.Context, id string) (at ledger.Place, err error) {
+	err = r.WithJob(ctx, id, func(p *ledger.Partition, job jobtable.Job) error {
+		at = p.Place(job.Offset)
+		return nil
+	})
+	return at, err
+}

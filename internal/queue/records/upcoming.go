@@ -1,0 +1,63 @@
+package records
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/batch"
+)
+
+// upcoming is the offsets that are read next out of order. Retries come in any order, so with more of them than the cache holds
+// batches, each would decompress a whole batch. The cache then keeps only the records at these offsets.
+type upcoming struct {
+	offsets []int64 // sorted
+	misses  int     // records that have been read since, and were not among them
+}
+
+// The bounds of upcoming: smaller batches are cheap to read again, and more offsets would take long to list.
+const (
+	minPartialRecords = 16
+	maxUpcoming       = 16384
+)
+
+// KeepUpcoming is Keep for a batch that has been read for one offset, while many other records wait to be read out of order.
+// list returns about n of their offsets, sorted: those that are needed first.
+func (p *Partition) KeepUpcoming(b *Batch, offset, waiting int64, list func(n int) []int64) {
+	room := int64(p.reader.cache.Limit()/2) * int64(b.Count()) / int64(len(b.Batch)) // in records
+	if b.Count() >= minPartialRecords && waiting >= room && p.upcoming.update(offset, room, list) {
+		b = p.upcomingOf(b)
+	}
+	p.Keep(b)
+}
+
+// update lists the offsets again once too many have been missed. It reports whether the list is fit for use.
+func (u *upcoming) update(offset, room int64, list func(n int) []int64) bool {
+	if _, isListed := slices.BinarySearch(u.offsets, offset); isListed {
+		return true
+	}
+	// A miss costs about as much as listing some thousand offsets.
+	u.misses++
+	if u.misses*1024 < len(u.offsets) {
+		return false
+	}
+	*u = upcoming{offsets: list(int(max(min(room, maxUpcoming), 1)))}
+	return true
+}
+
+// upcomingOf returns the part of a batch that is upcoming.
+func (p *Partition) upcomingOf(b *Batch) *Batch {
+	offsets := p.upcoming.offsets
+	from, _ := slices.BinarySearch(offsets, b.BaseOffset())
+	to, _ := slices.BinarySearch(offsets, b.LastOffset()+1)
+	wanted := offsets[from:to]
+	kept, _, err := p.reader.filter.Apply(b.Batch, func(r *batch.Record) bool {
+		_, isWanted := slices.BinarySearch(wanted, r.Offset)
+		return isWanted
+	}, -1)
+	if err != nil {
+		return b
+	}
+	partial := newBatch(p, bytes.Clone(kept))
+	partial.isPartial = true
+	return partial
+}

@@ -1,0 +1,130 @@
+package rules
+
+import "github.com/runnelmq/runnel/internal/jobtable"
+
+// EventKind is what can happen to a job. The comments name the states in which it happens.
+type EventKind int8
+
+const (
+	// In Unclassified: its record has been read.
+	Classified EventKind = iota
+	// In Scheduled and Retrying.
+	TimeCame
+	// In Deferred.
+	TxnEnded
+	// In Held.
+	GotSlot
+	// In any state that waits: it has to ask for a slot again, since PerKey has changed or an earlier job is held.
+	Requeued
+
+	// These happen in the states that wait for a worker, when a job is about to start.
+	Started
+	ClockWentBack
+	AttemptsLowered
+	Postponed    // its id is not its own yet, or not any more
+	FoundDamaged // also in Unclassified
+
+	// In a Scheduled job that is suspended: a signal has come, or its last child has ended.
+	Woken
+	// In any state that waits.
+	Rescheduled
+
+	// These happen in InWork.
+	Accepted
+	Released
+	Rejected
+	Snoozed
+	Suspended
+	Returned
+	Crashed
+	DrainBegan
+	Overran
+	WokenInWork
+
+	// In CopyPending and CopyFailed.
+	Copied
+	CopyFailed
+
+	// In Scheduled, Retrying and the dead states.
+	RanNow
+	// In the dead states: a later record of its id has taken its place.
+	Superseded
+
+	// In Dead, after KeepDead.
+	Dismissed
+	// These happen in any state.
+	Cancelled
+	Replaced
+	RecordRemoved
+	Noted
+)
+
+// MayAdmit reports whether the event can end a job's wait for a time, a transaction or a slot.
+func (k EventKind) MayAdmit() bool {
+	return k == Classified || k == TimeCame || k == TxnEnded || k == Requeued || k == RanNow || k == Woken || k == Rescheduled
+}
+
+// keepsLease reports whether the event can happen to a job in work without ending its attempt.
+func (k EventKind) keepsLease() bool {
+	return k == DrainBegan || k == Overran || k == WokenInWork || k == RecordRemoved || k == Noted || k == Replaced
+}
+
+// IsEdit reports whether the event counts for ledger.Queue.Edits. A release does not, since a lease that runs out ends with one.
+func (k EventKind) IsEdit() bool {
+	switch k {
+	case Started, Accepted, Rejected, Snoozed, Suspended, Rescheduled, RanNow, Cancelled:
+		return true
+	}
+	return false
+}
+
+// Event is what has happened to a job, with the facts that the job itself does not have.
+type Event struct {
+	Kind EventKind
+
+	IsDuplicate  bool // classified, RanNow: another job blocks its id
+	IsSuperseded bool // classified, RanNow: a later record has replaced it already
+	IsBehindTxn  bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
+	WasHeld      bool // GotSlot: it has really waited for the slot
+	IsAlone      bool // started: no other job of the queue runs beside it
+	IsSpared     bool // released: this does not use up its last attempt
+	IsExtended   bool // released: the job gets another attempt, whatever the queue's limit
+	IsCommitted  bool // accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
+	IsOverdue    bool // replaced: the limit of its debounce has run out
+
+	Doubt Doubt // where an attempt ends
+
+	Until      int64             // suspended, rescheduled; by the wall clock
+	StartedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
+	RecordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
+	Result     []byte            // accepted
+	Receipt    *jobtable.Receipt // accepted: it has happened in the last process
+
+	LeaseNumber int64 // started; 0: the lease ends with this process
+
+	RetryAt int64 // released, snoozed, postponed, FoundDamaged, CopyFailed; by the steady clock
+	// reason is the error of classified, released, rejected, snoozed and crashed, and a note to the reason for copied.
+	Reason string
+	Before WaitingStatus // returned
+}
+
+// IsFailure reports whether an attempt has failed. A snooze with a reason is the failure of a step, which has attempts of its
+// own.
+func (e *Event) IsFailure() bool { return e.Kind == Released || e.Kind == Snoozed && e.Reason != "" }
+
+// Doubt is what the end of an attempt says of the flag jobtable.Interrupted.
+type Doubt int8
+
+const (
+	DoubtStays Doubt = iota
+	DoubtRaised
+	DoubtSettled
+)
+
+// WaitingStatus is what the start of a job changes, and a return puts back.
+type WaitingStatus struct {
+	State      jobtable.State
+	Flags      jobtable.Flags
+	Attempts   int32
+	ReadyBatch int64
+}

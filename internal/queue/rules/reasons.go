@@ -1,0 +1,49 @@
+package rules
+
+import (
+	"cmp"
+	"strings"
+	"unicode"
+
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// MaxReason is the greatest length in bytes of the error text that a job keeps.
+const MaxReason = kafka.MaxReason
+
+// These are the reasons of attempts whose holders have said nothing.
+const (
+	ReasonExpired = "the lease ran out"
+	ReasonGone    = "the worker has left without an answer"
+)
+
+// WasSilent reports whether a job has last failed by silence.
+func WasSilent(job *jobtable.Job) bool {
+	return job.Reason == ReasonExpired || job.Reason == ReasonGone
+}
+
+// maxCodeLength is the length up to which a word with a digit is more likely a code, such as 503, than an id.
+const maxCodeLength = 3
+
+// KindOf returns a reason without the words that differ from job to job, such as ids, addresses and durations. Each
+// becomes "*". The result is never empty.
+func KindOf(reason string) string {
+	var kind strings.Builder
+	for rest := reason; rest != ""; {
+		word := rest[:len(rest)-len(strings.TrimLeftFunc(rest, isPartOfWord))]
+		afterWord := rest[len(word):]
+		rest = strings.TrimLeftFunc(afterWord, func(r rune) bool { return !isPartOfWord(r) })
+
+		if len(word) > maxCodeLength && strings.ContainsAny(word, "0123456789") || strings.Contains(word, "@") {
+			word = "*"
+		}
+		kind.WriteString(word)
+		kind.WriteString(afterWord[:len(afterWord)-len(rest)])
+	}
+	return cmp.Or(kind.String(), "*")
+}
+
+func isPartOfWord(r rune) bool {
+	return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.@", r)
+}

@@ -1,0 +1,351 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/sabotage"
+)
+
+// Rules is the settings and the time by which a transition is decided. Times are in ms.
+type Rules struct {
+	MaxAttempts   int32
+	PerKey        int32
+	HasDeadLetter bool
+	Wall          int64
+	Steady        int64 // see jobtable.Summary
+}
+
+// Transition returns the job after an event. It is the only code that gives a job a state.
+//
+// A job that needs a slot of its key becomes Held. If one is free, the caller follows with GotSlot at once.
+func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
+	if job.Is(jobtable.Cancelled) && !e.Kind.keepsLease() {
+		job.State = jobtable.Finished // its lease has ended
+		return job
+	}
+
+	switch e.Kind {
+	case Classified:
+		switch {
+		case e.IsDuplicate || e.IsSuperseded:
+			job.State = jobtable.Finished
+		case e.Reason != "":
+			r.giveUp(&job, e.Reason)
+		default:
+			r.admit(&job, e)
+		}
+	case TimeCame:
+		r.endWait(&job, e)
+	case TxnEnded:
+		r.admit(&job, e)
+	case GotSlot:
+		job.Set(jobtable.HasSlot)
+		if e.WasHeld {
+			job.Set(jobtable.Waited)
+		}
+		r.makeReady(&job)
+	case Requeued:
+		job.Clear(jobtable.HasSlot)
+		if job.IsOpen() && job.State != jobtable.Scheduled {
+			r.admit(&job, e)
+		}
+
+	case Woken:
+		job.NotBefore = 0
+		job.Since = r.Wall
+		r.admit(&job, e)
+	case Rescheduled:
+		job.NotBefore = e.Until
+		job.Since = max(e.Until, min(job.Since, r.Wall))
+		job.RetryAt = 0
+		r.admit(&job, e)
+
+	case Started:
+		job.State = jobtable.InWork
+		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
+		job.Set(jobtable.Started)
+		job.Clear(jobtable.Overdue)
+		if e.IsAlone {
+			job.Set(jobtable.Alone)
+		}
+		if e.LeaseNumber != 0 {
+			job.SetLeaseNumber(e.LeaseNumber)
+		}
+	case ClockWentBack:
+		r.schedule(&job)
+	case AttemptsLowered:
+		r.giveUp(&job, fmt.Sprintf("MaxAttempts was lowered to %d", r.MaxAttempts))
+	case Postponed:
+		job.State = jobtable.Retrying
+		job.RetryAt = e.RetryAt
+		job.Set(jobtable.Waited)
+	case FoundDamaged:
+		if job.State == jobtable.Unclassified || job.State == jobtable.Uncommitted {
+			job.Key = 0
+			job.Set(jobtable.NeverRead)
+		}
+		job.State = jobtable.Retrying
+		job.RetryAt = e.RetryAt
+		job.Set(jobtable.Unreadable)
+
+	case Accepted, Dismissed:
+		job.State = jobtable.Finished
+	case Released, Rejected, Snoozed:
+		r.endAttempt(&job, e)
+	case Suspended:
+		r.suspend(&job, e)
+	case Returned:
+		job.State = e.Before.State
+		job.Flags = e.Before.Flags | job.Flags&jobtable.HasNotes
+		job.Attempts = e.Before.Attempts
+		job.ReadyBatch = e.Before.ReadyBatch
+	case Crashed:
+		r.afterCrash(&job, e)
+	case DrainBegan:
+		job.Set(jobtable.Draining)
+	case WokenInWork:
+		job.Set(jobtable.Woken)
+	case Overran:
+		job.Clear(jobtable.Alone)
+
+	case Copied:
+		job.State = jobtable.Dead
+		job.Reason = kafka.Shorten(job.Reason, MaxReason-len(e.Reason)) + e.Reason
+	case CopyFailed:
+		job.State = jobtable.CopyFailed
+		job.RetryAt = e.RetryAt
+
+	case RanNow:
+		r.runNow(&job, e)
+	case Superseded:
+		job.Set(jobtable.Superseded)
+	case Cancelled:
+		r.withdraw(&job, jobtable.Cancelled)
+	case Replaced:
+		job.Clear(jobtable.Overdue)
+		if e.IsOverdue {
+			job.Set(jobtable.Overdue)
+		}
+		r.withdraw(&job, jobtable.Cancelled|jobtable.Replaced)
+	case RecordRemoved:
+		r.withdraw(&job, jobtable.Cancelled|jobtable.Removed)
+	case Noted:
+		job.Set(jobtable.HasNotes)
+	}
+	switch e.Doubt {
+	case DoubtRaised:
+		job.Set(jobtable.Interrupted)
+	case DoubtSettled:
+		job.Clear(jobtable.Interrupted)
+	}
+	if job.Is(jobtable.Numbered) && job.State != jobtable.InWork {
+		job.SetLeaseNumber(0)
+	}
+	return job
+}
+
+// withdraw finishes a job that has not succeeded. One in work gets the flags instead, and keeps its slot until its lease
+// ends.
+func (r Rules) withdraw(job *jobtable.Job, flags jobtable.Flags) {
+	if job.State == jobtable.InWork {
+		job.Set(flags)
+		job.Time = r.Wall
+	} else {
+		job.State = jobtable.Finished
+	}
+}
+
+// suspend has a job in work wait for a time or a note, without its slot. Maintenance ends a wait that is over already,
+// since taking a slot again needs a read.
+func (r Rules) suspend(job *jobtable.Job, e *Event) {
+	job.Crashes = 0
+	job.Attempts--
+	if r.HasNoAttemptLeft(job) { // see endAttempt
+		job.Attempts = r.MaxAttempts - 1
+	}
+	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.HasSlot)
+	job.Set(jobtable.Suspended | jobtable.Waited)
+	job.NotBefore = e.Until
+	job.Since = max(e.Until, r.Wall)
+	job.RetryAt = 0
+	job.State = jobtable.Scheduled
+}
+
+// IsEarly reports whether the job must not start yet.
+func (r Rules) IsEarly(job *jobtable.Job) bool {
+	if sabotage.On(sabotage.JobEarly) {
+		return false
+	}
+	return job.NotBefore > max(r.Wall, 0)
+}
+
+// IsLimited reports whether the job needs a slot.
+func (r Rules) IsLimited(job *jobtable.Job) bool { return job.Key != 0 && r.PerKey > 0 }
+
+// IsExhausted reports whether a job has had all its attempts.
+func (r Rules) IsExhausted(attempts int32) bool {
+	return r.MaxAttempts > 0 && attempts >= r.MaxAttempts
+}
+
+// HasNoAttemptLeft is IsExhausted for a job whose handler may have a higher limit. Crashes count against the queue's.
+func (r Rules) HasNoAttemptLeft(job *jobtable.Job) bool {
+	return r.IsExhausted(job.Attempts) && !job.Is(jobtable.Extended)
+}
+
+// admit has a job wait for the first thing that it still needs.
+func (r Rules) admit(job *jobtable.Job, e *Event) {
+	job.Clear(jobtable.Unreadable)
+	if r.IsEarly(job) {
+		r.schedule(job)
+		return
+	}
+	job.Clear(jobtable.Suspended)
+	switch {
+	case e.IsBehindTxn && !job.Is(jobtable.Started):
+		job.State = jobtable.Deferred
+		job.Clear(jobtable.HasSlot)
+	case r.IsLimited(job) && !job.Is(jobtable.HasSlot):
+		job.State = jobtable.Held
+	default:
+		r.makeReady(job)
+	}
+}
+
+// schedule has a job wait for its due time. One that has had an attempt keeps its slot.
+func (r Rules) schedule(job *jobtable.Job) {
+	if !job.Is(jobtable.Started) {
+		job.Clear(jobtable.HasSlot)
+	}
+	job.State = jobtable.Scheduled
+	job.Set(jobtable.Waited)
+	if sabotage.On(sabotage.JobLost) {
+		job.State = jobtable.Finished
+	}
+}
+
+// makeReady has a job that needs no further slot wait for its next attempt.
+func (r Rules) makeReady(job *jobtable.Job) {
+	if !job.Is(jobtable.Overdue) {
+		job.ReadyBatch = 0 // the partition gives a ready job its number
+	}
+	switch {
+	case job.RetryAt > r.Steady:
+		job.State = jobtable.Retrying
+		job.Set(jobtable.Waited)
+	case job.Crashes >= CandidateAfter:
+		job.State = jobtable.PoisonCandidate
+	case job.Is(jobtable.Waited | jobtable.Started):
+		job.State = jobtable.Ready
+	default:
+		job.State = jobtable.Fresh
+	}
+}
+
+// endWait follows the time for which a job has waited.
+func (r Rules) endWait(job *jobtable.Job, e *Event) {
+	if !job.Is(jobtable.NeverRead) {
+		r.admit(job, e)
+		return
+	}
+	job.State = jobtable.Unclassified
+	job.RetryAt = 0
+	job.Clear(jobtable.NeverRead | jobtable.Unreadable)
+}
+
+// endAttempt has a job that has not succeeded wait for its next attempt, or gives it up.
+func (r Rules) endAttempt(job *jobtable.Job, e *Event) {
+	job.Crashes = 0
+	job.Clear(jobtable.Alone | jobtable.Draining)
+	if e.Kind == Snoozed {
+		job.Attempts--
+	}
+	if e.Kind == Snoozed && !e.IsFailure() {
+		job.Set(jobtable.Snoozed)
+	}
+	switch {
+	case e.IsExtended:
+		job.Set(jobtable.Extended)
+	case e.Kind == Released && !e.IsSpared:
+		job.Clear(jobtable.Extended)
+	}
+	// A poison candidate may have had more than its share, so a snooze leaves it one attempt too.
+	if (e.IsSpared || e.Kind == Snoozed) && r.HasNoAttemptLeft(job) {
+		job.Attempts = r.MaxAttempts - 1
+	}
+	if e.Kind == Rejected || r.HasNoAttemptLeft(job) {
+		r.giveUp(job, cmp.Or(e.Reason, client.ReasonLastRelease))
+		return
+	}
+	if e.Kind == Released {
+		job.Time = r.Wall
+	}
+	if e.IsFailure() {
+		job.Reason = kafka.Shorten(e.Reason, MaxReason)
+	}
+	if sabotage.On(sabotage.KeyOutOfOrder) {
+		job.Clear(jobtable.HasSlot)
+	}
+	job.RetryAt = e.RetryAt
+	job.Set(jobtable.Waited)
+	r.makeReady(job)
+}
+
+// afterCrash gives a job its next state that was in work when the last process ended.
+func (r Rules) afterCrash(job *jobtable.Job, e *Event) {
+	wasAlone := job.Is(jobtable.Alone)
+	wasDraining := job.Is(jobtable.Draining)
+	job.Clear(jobtable.Alone | jobtable.Draining | jobtable.Waited)
+
+	switch {
+	case wasDraining:
+		job.Attempts--
+	case wasAlone && r.IsExhausted(job.Attempts):
+		r.giveUp(job, e.Reason)
+		return
+	default:
+		job.Crashes = min(job.Crashes+1, maxCrashes)
+		if r.IsExhausted(job.Attempts) { // it gets further attempts, since another job may have been the cause
+			job.Crashes = max(job.Crashes, CandidateAfter)
+		}
+	}
+	r.makeReady(job)
+}
+
+// giveUp makes a job dead. That frees its slot and its id.
+func (r Rules) giveUp(job *jobtable.Job, reason string) {
+	job.Clear(jobtable.HasSlot | jobtable.Unreadable | jobtable.Overdue | jobtable.Extended)
+	job.Time = r.Wall
+	job.Reason = kafka.Shorten(reason, MaxReason)
+	job.State = jobtable.Dead
+	if r.HasDeadLetter {
+		job.State = jobtable.CopyPending
+		job.RetryAt = 0
+	}
+}
+
+// runNow ends the wait of a job for a time. A dead one begins with its first attempt again.
+func (r Rules) runNow(job *jobtable.Job, e *Event) {
+	if e.IsDuplicate || e.IsSuperseded {
+		job.State = jobtable.Finished
+		return
+	}
+	if job.State.IsDead() {
+		job.Attempts = 0
+		job.Crashes = 0
+		job.Time = 0
+		job.Reason = ""
+		job.Clear(jobtable.Started | jobtable.Waited | jobtable.Snoozed)
+	}
+	job.NotBefore = 0
+	job.RetryAt = r.Steady // its wait for a worker counts from now
+	job.Since = min(job.Since, r.Wall)
+	r.endWait(job, e)
+	if job.State == jobtable.Fresh {
+		job.State = jobtable.Ready
+	}
+}

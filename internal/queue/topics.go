@@ -1,0 +1,178 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+)
+
+// partition returns nil if the queue has no such partition.
+func (q *Queue) partition(tp kafka.TopicPartition) *partition { return own(q.ledger.Partition(tp)) }
+
+// partitions returns all partitions, by topic and number.
+func (q *Queue) partitions() (partitions []*partition) {
+	for _, p := range q.ledger.Partitions() {
+		partitions = append(partitions, own(p))
+	}
+	return partitions
+}
+
+// resumeAll follows a change of the settings, since PerKey and the windows have their tasks.
+func (q *Queue) resumeAll() {
+	for _, p := range q.partitions() {
+		p.resume()
+	}
+}
+
+// addTopics makes the topics the queue's, as far as they are not.
+func (q *Queue) addTopics(names []string) {
+	known := q.ledger.Settings.Topics
+	q.ledger.Settings.Topics = ledger.SortedSet(known, names)
+	q.ledger.AreSettingsUnsaved = true
+
+	q.coordinator.follow(q, names) // before the topics are looked up, so that no change falls in between
+	q.wake()
+	q.resolveTopics(known)
+	for _, name := range names {
+		if _, isKnown := slices.BinarySearch(known, name); !isKnown {
+			for _, p := range q.ledger.Topics[name].Partitions {
+				p.IsUsable() // it gets its floor
+			}
+		}
+	}
+}
+
+// resolveTopics follows the creation and deletion of topics and partitions. It opens no log. Topics that are not in known,
+// which is sorted, have just been added to the queue.
+func (q *Queue) resolveTopics(known []string) {
+	for _, name := range q.ledger.Settings.Topics {
+		t := q.ledger.Topics[name]
+		if t == nil {
+			t = new(ledger.Topic)
+			q.ledger.Topics[name] = t
+			q.rotations[t] = new(rotation)
+		}
+
+		id, count := q.coordinator.options.Host.Topic(name)
+		if id != t.ID { // created, deleted, or both
+			q.replaceTopic(name, &ledger.Topic{ID: id})
+			t = q.ledger.Topics[name]
+		}
+
+		for i := int32(len(t.Partitions)); int(i) < count; i++ {
+			p := newPartition(q, t, kafka.TopicPartition{Topic: name, Partition: i})
+			if p == nil {
+				break // deleted meanwhile
+			}
+			_, isKnown := slices.BinarySearch(known, name)
+			p.predatesQueue = !isKnown
+			t.Partitions = append(t.Partitions, p.Partition)
+			q.hasAllTables = false
+			q.ids.NoteNewPartition()
+			if q.isWatching {
+				p.Log.Watch(true)
+				p.resume()
+			}
+		}
+	}
+}
+
+// replaceTopic gives a name to another topic, or to none. A commit that is running keeps the old one.
+func (q *Queue) replaceTopic(name string, t *ledger.Topic) {
+	old := q.ledger.Topics[name]
+	old.IsDropped = true
+	delete(q.rotations, old)
+	for _, p := range old.Partitions {
+		own(p).abandon()
+	}
+	if len(old.Partitions) > 0 {
+		q.noteLostChildren()
+		q.leases.NoteOrphans()
+	}
+	if t == nil {
+		delete(q.ledger.Topics, name)
+		return
+	}
+	q.ledger.Topics[name] = t
+	q.rotations[t] = new(rotation)
+	q.members.ReplaceTopic(old, t)
+}
+
+// noteLostChildren follows the loss of a partition's links.
+func (q *Queue) noteLostChildren() {
+	q.notes.NoteLostChildren(q.ledger)
+	q.leases.NoteLostChildren()
+}
+
+// updateWatch has the logs wake the partitions while the queue is open, or has to date the records that arrive.
+func (q *Queue) updateWatch() {
+	isOpen := q.ledger.IsOpen
+	q.throttle.SetOn(isOpen)
+	q.setWatch(q.ledger.Stopped == nil && (isOpen || q.ids.NeedsWatching()))
+}
+
+func (q *Queue) setWatch(on bool) {
+	if q.isWatching == on {
+		return
+	}
+	q.isWatching = on
+	q.post(func(in *inbox) bool {
+		in.isWatching = on
+		return false
+	})
+	q.ids.SetWatching(on)
+	for _, p := range q.ledger.Partitions() {
+		p.Log.Watch(on)
+	}
+}
+
+// RemoveTopics durably takes topics out of the queue, with all their jobs. It passes over those that the queue does not
+// have. Errors: kafka.ErrGroupSubscribed if a member works on one.
+func (q *Queue) RemoveTopics(ctx context.Context, names []string) error {
+	return q.coordinator.changeWhenIdle(ctx, q.ledger.Name, func() error {
+		if err := q.dropTopics(ledger.SortedSet(names)); err != nil {
+			return err
+		}
+		return q.Flush(ctx)
+	})
+}
+
+func (q *Queue) dropTopics(names []string) error {
+	if err := q.ledger.Lock(); err != nil {
+		return err
+	}
+	defer q.ledger.UnlockAndSave()
+	isNamed := func(name string) bool { return slices.Contains(names, name) }
+	if err := q.members.CheckNotOpenOn(names); err != nil {
+		return err
+	}
+	if err := q.checkNoHolder(names); err != nil {
+		return err
+	}
+	q.members.EndSessions(names)
+
+	for _, name := range names {
+		t := q.ledger.Topics[name]
+		if t == nil {
+			continue
+		}
+		q.replaceTopic(name, nil)
+		q.removedTopics = append(q.removedTopics, t)
+		q.ledger.AreSettingsUnsaved = true
+	}
+	q.ledger.Settings.Topics = slices.DeleteFunc(slices.Clone(q.ledger.Settings.Topics), isNamed)
+	q.coordinator.unfollow(q, names)
+	return nil
+}
+
+// checkRemovalsStored returns an error while the store still has the state of a removed topic. If the topic were added
+// again now, that state would be loaded and then deleted.
+func (q *Queue) checkRemovalsStored() error {
+	if len(q.removedTopics) > 0 {
+		return fmt.Errorf("%w: queue %q has not stored the removal of a topic yet", kafka.ErrMetaFailed, q.ledger.Name)
+	}
+	return nil
+}

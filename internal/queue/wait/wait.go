@@ -1,0 +1,266 @@
+package wait
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+)
+
+// call is a running call of Wait.
+type call struct {
+	waits   *Waits
+	watch   watch
+	handler *lease.Lease  // of the caller, if that is a handler of this queue
+	ticket  *Ticket       // nil unless it still waits for the record of a ticket
+	at      *ledger.Place // nil: it waits for the job that Get returns
+
+	isForTicket bool // so it must not go on to an unrelated job of the id
+}
+
+// Wait returns the job of a ticket once that is durably finished or dead. If a job with an id is replaced, Wait goes on with
+// its successor. Errors: kafka.ErrUnknownJob, ErrJobCancelled; ErrReadOnly for an open job; ErrInvalidConfig if ctx is a
+// handler's, and all workers wait like this one.
+func (ws *Waits) Wait(ctx context.Context, t Ticket) (query.Job, error) {
+	w := &call{waits: ws, watch: watch{key: watchKey{id: t.ID}}, at: t.At, isForTicket: t.At != nil}
+	if t.At != nil {
+		w.ticket = &t
+	}
+	if t.At != nil && t.ID == "" {
+		w.watch.key.at = *t.At
+	}
+	if l, ok := client.LeaseOf[*lease.Lease](ctx); ok && l.Key().Partition.Queue == ws.queue {
+		w.handler = l
+	}
+	ws.addWatch(&w.watch)
+	defer ws.removeWatch(&w.watch)
+
+	for {
+		job, hasEnded, err := w.awaitEnd(ctx)
+		switch {
+		case err != nil:
+			return query.Job{}, err
+		case !hasEnded:
+		case job.End.Outcome != jobtable.WasReplaced || t.ID == "":
+			return ws.completeWait(ctx, job)
+		default:
+			if err := w.followSuccessor(ctx, &job); err != nil {
+				return query.Job{}, err
+			}
+		}
+	}
+}
+
+// awaitEnd looks at the job once, and waits for its end. Without hasEnded, the caller has to look again.
+func (w *call) awaitEnd(ctx context.Context) (job query.Job, hasEnded bool, err error) {
+	q := w.waits.queue
+	job, err = w.look(ctx)
+	if err != nil && !errors.Is(err, kafka.ErrUnknownJob) || errors.Is(err, errOtherRecord) {
+		return job, false, err
+	}
+
+	q.Mu.Lock()
+	defer q.Mu.Unlock()
+	at := w.at
+	if err == nil && job.Status.IsOpen() {
+		at = new(job.Place())
+	} else if l := w.waits.leaseOfEnded(&w.watch, at, &job); l != nil && l.MaySucceed() {
+		at = new(l.Place())
+	} else if l != nil {
+		ended := rules.EndInWork(l.Job())
+		return query.FinishedJob(l.Key().Partition, &ended, jobtable.Finished), true, nil
+	} else if ended, ok := w.watch.take(at); ok {
+		return ended, true, nil
+	} else {
+		return job, true, err
+	}
+	if q.IsReadOnly {
+		return job, false, fmt.Errorf("%w: the job is open, and nothing runs it", kafka.ErrReadOnly)
+	}
+	return w.sleep(ctx, at)
+}
+
+// look returns the job as it is now.
+func (w *call) look(ctx context.Context) (query.Job, error) {
+	id := w.watch.key.id
+	if w.at == nil {
+		return w.waits.reader.GetBy(ctx, query.Query{Filter: query.Filter{ID: id}, NoRecords: true})
+	}
+
+	job, err := w.lookAtPlace(ctx)
+	if w.ticket == nil || w.ticket.Timestamp == 0 || id == "" || !errors.Is(err, kafka.ErrUnknownJob) {
+		return job, err
+	}
+	moved, isMoved, moveErr := w.waits.findMoved(ctx, w.ticket)
+	if !isMoved || moved == *w.at {
+		return job, cmp.Or(moveErr, err)
+	}
+	w.at = &moved
+	return w.lookAtPlace(ctx)
+}
+
+func (w *call) lookAtPlace(ctx context.Context) (job query.Job, err error) {
+	q := w.waits.queue
+	err = w.waits.reader.WithPartition(ctx, *w.at, func(p *ledger.Partition) error {
+		job, err = query.JobAt(p, w.at.Offset, w.watch.key.id)
+		if w.ticket != nil && !mayHold(p, w.ticket, w.at.Offset, &job) {
+			return fmt.Errorf("%w: %w", q.UnknownPlace(*w.at), errOtherRecord)
+		}
+		if err == nil && rules.IsUnread(&job.Status) {
+			w.waits.watchesOfUnread[&w.watch] = *w.at
+		}
+		return err
+	})
+	return job, err
+}
+
+// sleep is the part of awaitEnd for an open job. It releases the lock meanwhile.
+func (w *call) sleep(ctx context.Context, at *ledger.Place) (job query.Job, hasEnded bool, err error) {
+	q := w.waits.queue
+	if w.handler != nil {
+		w.waits.addHandlerWait(w.handler, &w.watch)
+		defer w.waits.stalls.Remove(&w.watch)
+	}
+
+	for {
+		if w.watch.isStale {
+			w.watch.isStale = false
+			return job, false, nil
+		}
+		if ended, ok := w.watch.take(at); ok {
+			return ended, true, nil
+		}
+		if w.watch.isStalled {
+			return job, false, w.waits.stallError()
+		}
+
+		q.Mu.Unlock()
+		select {
+		case <-w.watch.changed:
+		case <-ctx.Done():
+		}
+		q.Mu.Lock()
+		if err := kafka.ContextError(ctx); err != nil {
+			return job, false, err
+		}
+	}
+}
+
+// followSuccessor goes on from a job that was replaced to the first one after it that was not. The id may have had further jobs
+// since, such as next rounds.
+func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
+	q := w.waits.queue
+	var first *query.Job
+	consider := func(job query.Job) {
+		if job.End.Outcome != jobtable.WasReplaced && precedes(replaced, &job) && (first == nil || precedes(&job, first)) {
+			first = &job
+		}
+	}
+	for job, err := range w.waits.reader.Scan(ctx, query.Query{Filter: query.Filter{ID: w.watch.key.id}, NoRecords: true, Expected: 2}) {
+		if err != nil {
+			return err
+		}
+		if job.IsInHistory && job.Status.Time < replaced.Status.Time && !precedes(replaced, &job) {
+			break
+		}
+		consider(job)
+	}
+
+	if err := q.LockWithin(ctx); err != nil {
+		return err
+	}
+	defer q.UnlockAndSave()
+	for _, job := range w.watch.ended { // without a history, only the watch knows of them
+		consider(job)
+	}
+
+	if l := w.waits.leaseOfEnded(&w.watch, nil, &query.Job{}); l != nil { // it was cancelled in work, so no scan finds it
+		consider(query.Job{TopicPartition: l.TopicPartition, Status: l.Job().First(), Home: l.Key().Partition})
+	}
+
+	w.ticket = nil
+	w.at = nil
+	switch {
+	case first != nil && mayReplace(first):
+		w.at = new(first.Place())
+	case w.isForTicket:
+		return fmt.Errorf("%w: it was replaced, and its successor is forgotten", q.UnknownPlace(replaced.Place()))
+	}
+	return nil
+}
+
+// mayReplace is false for a job that is known to have taken its id from no other. It needs the lock.
+func mayReplace(job *query.Job) bool {
+	p := job.Home
+	if p.IsDeleted || !p.Look() {
+		return true
+	}
+	rec, ok := p.KnownRecordAt(job.Status.Offset)
+	if !ok {
+		return true
+	}
+	_, hasHeader := rec.Header(kafka.HeaderReplace)
+	return hasHeader
+}
+
+// precedes reports whether a job has had its id before another.
+func precedes(job, other *query.Job) bool {
+	switch {
+	case job.Home == other.Home:
+		return job.Status.Offset < other.Status.Offset
+	case job.Status.IsOpen() || other.Status.IsOpen():
+		return other.Status.IsOpen()
+	}
+	return job.Status.Time <= other.Status.Time
+}
+
+// leaseOfEnded returns the lease of the watched job if that is cancelled, replaced or removed, and its handler still runs.
+// Neither its id nor the history leads to such a job. known is the job that they do lead to, if any.
+func (ws *Waits) leaseOfEnded(w *watch, at *ledger.Place, known *query.Job) *lease.Lease {
+	if at != nil {
+		if l := ws.leases.At(ws.queue.Partition(at.TopicPartition).Key(at.Offset)); l != nil && l.Job().Is(jobtable.Cancelled) {
+			return l
+		}
+		return nil
+	}
+	for l := range ws.leases.All() {
+		isLast := !l.Job().Is(jobtable.Replaced) && (known.Home == nil || l.Job().Time > known.Status.Time)
+		if l.JobID() == w.key.id && l.Job().Is(jobtable.Cancelled) && isLast {
+			return l
+		}
+	}
+	return nil
+}
+
+// completeWait makes the end of a job durable, and adds the job's record.
+func (ws *Waits) completeWait(ctx context.Context, job query.Job) (query.Job, error) {
+	q := ws.queue
+	if err := q.Flush(ctx); err != nil {
+		return query.Job{}, kafka.Certain(err)
+	}
+	switch job.End.Outcome {
+	case jobtable.WasRemoved:
+		return query.Job{}, fmt.Errorf("%w: its record has left the log", q.UnknownPlace(job.Place()))
+	case jobtable.WasDuplicate:
+		return query.Job{}, fmt.Errorf("%w: it was a duplicate", q.UnknownPlace(job.Place()))
+	}
+
+	if err := q.LockWithin(ctx); err != nil {
+		return query.Job{}, err
+	}
+	defer q.Unlock()
+	job.AddRecord()
+	if job.End.Outcome == jobtable.WasCancelled || job.End.Outcome == jobtable.WasReplaced {
+		return job, fmt.Errorf("%w: %s offset %d in queue %q", kafka.ErrJobCancelled, job.TopicPartition, job.Status.Offset,
+			q.Name)
+	}
+	return job, nil
+}
