@@ -126,7 +126,7 @@ func (c *Coordinator) lockGroup(name string, create bool) (*group, error) {
 		if g == nil || err != nil {
 			return nil, err
 		}
-		if err := g.mu.lockUnlessDone(c.ctx); err != nil {
+		if err := g.mu.LockWithin(c.ctx); err != nil {
 			return nil, err
 		}
 		if !g.evicted {

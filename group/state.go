@@ -1,10 +1,10 @@
 package group
 
 import (
-	"context"
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -30,35 +30,13 @@ func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}[s]
 }
 
-// chanMutex is a mutex that may be held during a disk sync. Unlike with sync.Mutex, virtual time advances while a
-// goroutine waits for it.
-type chanMutex chan struct{}
-
-func (mu chanMutex) Lock()   { mu <- struct{}{} }
-func (mu chanMutex) Unlock() { <-mu }
-
-// lockUnlessDone is Lock, but waits only until ctx ends.
-func (mu chanMutex) lockUnlessDone(ctx context.Context) error {
-	select { // a free lock is taken even if ctx has ended
-	case mu <- struct{}{}:
-		return nil
-	default:
-	}
-	select {
-	case mu <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
-}
-
 // group is the in-memory state of one consumer group.
 type group struct {
 	registry *registry
 	options  *Options // the registry's
 	name     string
 
-	mu            chanMutex            // guards all that follows, and the members
+	mu            chans.Mutex          // guards all that follows, and the members
 	callbacks     []func()             // run after mu is released
 	evicted       bool                 // removed from the coordinator's map
 	state         State                // Empty or Stable in an incremental group
@@ -150,7 +128,7 @@ func newGroup(r *registry, name string) *group {
 		registry:      r,
 		options:       &r.options,
 		name:          name,
-		mu:            make(chanMutex, 1),
+		mu:            make(chans.Mutex, 1),
 		membersByID:   map[string]*member{},
 		staticMembers: map[string]*member{},
 		pendingIDs:    map[string]*deadline{},

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -238,7 +239,7 @@ func (c *consumer) close(ctx context.Context) error {
 		if c.insideCallback() { // the first Close waits for this callback
 			return nil
 		}
-		return cmp.Or(waitFor(ctx, c.ended), c.e.errIfKilled())
+		return cmp.Or(chans.Await(ctx, c.ended), c.e.errIfKilled())
 	}
 	defer close(c.ended)
 	c.mu.closing = true

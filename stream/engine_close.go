@@ -118,13 +118,3 @@ func flushAll(ctx context.Context, producers []*producer) {
 	}
 	all.Wait()
 }
-
-// waitFor waits for a Close that is already running.
-func waitFor(ctx context.Context, ended chan struct{}) error {
-	select {
-	case <-ended:
-		return nil
-	case <-ctx.Done():
-		return kafka.ContextError(ctx)
-	}
-}

@@ -9,13 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/runnelmq/runnel/txn"
-
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // producer implements Producer on an engine. A record of Produce or ProduceAll takes these steps:
@@ -164,7 +164,7 @@ func (p *producer) Flush(ctx context.Context) error {
 		return errInProduceCallback
 	}
 	if p.closed.Load() {
-		if err := waitFor(ctx, p.ended); err != nil {
+		if err := chans.Await(ctx, p.ended); err != nil {
 			return err
 		}
 	}
@@ -179,7 +179,7 @@ func (p *producer) flush(ctx context.Context) error {
 	if err := p.awaitBatches(ctx); err != nil {
 		return err
 	}
-	return waitFor(ctx, p.callbacks.done())
+	return chans.Await(ctx, p.callbacks.done())
 }
 
 // awaitBatches sends all buffered records and waits for their outcomes, but not for their callbacks.
@@ -218,7 +218,7 @@ func (p *producer) Close(ctx context.Context) error {
 	case first:
 		err = p.shutDown(ctx)
 	case !p.insideCallback():
-		err = waitFor(ctx, p.ended)
+		err = chans.Await(ctx, p.ended)
 	}
 	if !p.insideCallback() && !p.e.killed.Load() && !usercode.Await(ctx, p.callbacks.idle()) {
 		err = errors.Join(err, fmt.Errorf("%w: %w", kafka.ErrClosed, usercode.ErrBlocked))

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
-	"github.com/runnelmq/runnel/txn"
-
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/usercode"
+	"github.com/runnelmq/runnel/txn"
 )
 
 // transaction implements Txn. Its records take the producer's normal path, except that each partition is registered
@@ -344,7 +344,7 @@ func (tx *transaction) Abort(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	err := tx.abort(ctx)
 	if err == nil && !tx.p.insideCallback() {
-		_ = waitFor(ctx, tx.p.callbacks.done()) // the transaction has ended, and an error would say that it has not
+		_ = chans.Await(ctx, tx.p.callbacks.done()) // the transaction has ended, and an error would say that it has not
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -341,7 +342,7 @@ func (t *queueTxns) close(ctx context.Context) {
 	t.mu.Unlock()
 
 	defer t.cancel(kafka.ErrClosed)
-	if idle != nil && waitFor(ctx, idle) != nil {
+	if idle != nil && chans.Await(ctx, idle) != nil {
 		t.kill()
 		return
 	}

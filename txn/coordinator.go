@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -186,7 +187,7 @@ func (c *Coordinator) all() (ts []*txn) {
 
 // add creates the txn of an id. c.mu is held, or c is not shared yet.
 func (c *Coordinator) add(id string) *txn {
-	t := &txn{coordinator: c, options: &c.options, name: id, busy: make(chan struct{}, 1)}
+	t := &txn{coordinator: c, options: &c.options, name: id, busy: make(chans.Mutex, 1)}
 	t.timeoutTimer.Init(t.onTimeout)
 	t.finishTimer.Init(t.onFinishTimer)
 	c.mu.ids[id] = t

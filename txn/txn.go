@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/wheel"
@@ -37,9 +38,9 @@ var errEvicted = errors.New("transactional id was evicted from memory")
 // txn is a transactional id that is in use.
 type txn struct {
 	coordinator *Coordinator
-	options     *Options      // the coordinator's
-	name        string        // the transactional id
-	busy        chan struct{} // a lock that serializes calls; see exclusive
+	options     *Options    // the coordinator's
+	name        string      // the transactional id
+	busy        chans.Mutex // serializes calls; see exclusive
 
 	// Guarded by busy.
 	evicted bool          // removed from the coordinator's map
@@ -71,16 +72,10 @@ type txn struct {
 
 // exclusive calls fn with t.busy held.
 func (t *txn) exclusive(ctx context.Context, fn func() error) error {
-	select {
-	case t.busy <- struct{}{}:
-	default:
-		select {
-		case t.busy <- struct{}{}:
-		case <-ctx.Done():
-			return kafka.ContextError(ctx)
-		}
+	if err := t.busy.LockWithin(ctx); err != nil {
+		return err
 	}
-	defer func() { <-t.busy }()
+	defer t.busy.Unlock()
 	return fn()
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -127,12 +128,7 @@ func (c *cleaner) wakeFor(t *Topic) {
 	c.signal()
 }
 
-func (c *cleaner) signal() {
-	select {
-	case c.kick <- struct{}{}:
-	default:
-	}
-}
+func (c *cleaner) signal() { chans.Signal(c.kick) }
 
 // takeRequests returns the topics of the next round, by name, and whether they are all.
 func (c *cleaner) takeRequests() (topics []*Topic, all bool) {

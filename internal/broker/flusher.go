@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/wheel"
 )
 
@@ -76,12 +77,7 @@ func (f *flusher) stop() {
 }
 
 // wake starts a round at once.
-func (f *flusher) wake() {
-	select {
-	case f.kick <- struct{}{}:
-	default:
-	}
-}
+func (f *flusher) wake() { chans.Signal(f.kick) }
 
 // freeJournal starts a round at once that includes the postponed partitions.
 func (f *flusher) freeJournal() {

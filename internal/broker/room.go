@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -31,12 +32,7 @@ type roomRequests struct {
 	nextRefusal atomic.Int64  // when the next may ask, in ns
 }
 
-func (r *roomRequests) ask() {
-	select {
-	case r.signal <- struct{}{}:
-	default:
-	}
-}
+func (r *roomRequests) ask() { chans.Signal(r.signal) }
 
 func (r *roomRequests) askForAppend(bytes int64) {
 	if now := time.Now(); now.UnixNano() >= r.nextRefusal.Load() {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 // Waiter lets a reader wait for partitions: watch them, check each once more, then receive from C. It can be reused.
@@ -22,10 +24,7 @@ func (w *Waiter) Wake() {
 		w.notify()
 		return
 	}
-	select {
-	case w.C <- struct{}{}:
-	default:
-	}
+	chans.Signal(w.C)
 }
 
 // watchers holds the waiters for a change of a partition's end, its durable end, or the topics. Without waiters an

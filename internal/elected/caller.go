@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/tick"
@@ -47,7 +48,9 @@ func newCaller(ctx context.Context, s *site) *caller {
 	return c
 }
 
-func (c *caller) isOpen() bool { return c != nil && isClosed(c.established) && c.ctx.Err() == nil }
+func (c *caller) isOpen() bool {
+	return c != nil && chans.IsClosed(c.established) && c.ctx.Err() == nil
+}
 
 // run connects, and returns when the connection has ended. All connections of a link share the producer, so that no call
 // overtakes one of an earlier connection.
@@ -77,7 +80,7 @@ func (c *caller) post(m message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.out.add(m)
-	signal(c.sendNow)
+	chans.Signal(c.sendNow)
 }
 
 func (c *caller) send(producer stream.Producer) error {
@@ -132,7 +135,7 @@ func (c *caller) handleData(next segment, onEstablished func()) error {
 	messages, err := c.in.add(next)
 	for _, m := range messages {
 		switch {
-		case m.kind == messageHello && !isClosed(c.established):
+		case m.kind == messageHello && !chans.IsClosed(c.established):
 			if _, err := readHello(m.body); err != nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/statelog"
 	"github.com/runnelmq/runnel/stream"
@@ -72,7 +73,7 @@ func (c *candidate) run() {
 		} else if c.standing.Err() == nil {
 			failures++
 			l.noteFailure(fmt.Errorf("cannot join the queue's group: %w", err))
-			pause(c.standing, termBackoff.After(min(failures, 6)), nil)
+			chans.Sleep(c.standing, termBackoff.After(min(failures, 6)))
 		}
 	}
 
@@ -111,7 +112,7 @@ func (c *candidate) runGeneration() error {
 	if c.term != nil {
 		termEnded = c.term.ctx.Done()
 	}
-	for pause(c.standing, c.link.slowed(heartbeatInterval), termEnded) && !isClosed(termEnded) {
+	for chans.SleepUnless(c.standing, c.link.slowed(heartbeatInterval), termEnded) && !chans.IsClosed(termEnded) {
 		if c.member.Heartbeat(c.standing) != nil {
 			break
 		}
@@ -167,7 +168,7 @@ func (c *candidate) beginTerm() {
 	failures := c.failedTerms
 	c.terms.Go(func() {
 		defer t.close()
-		if failures > 0 && !pause(t.ctx, termBackoff.After(failures), nil) {
+		if failures > 0 && !chans.Sleep(t.ctx, termBackoff.After(failures)) {
 			return
 		}
 		t.run(func() { l.noteTerm(t) })
@@ -190,7 +191,7 @@ func (c *candidate) forgetEndedTerm() {
 	if c.term == nil || c.term.ctx.Err() == nil {
 		return
 	}
-	if isClosed(c.term.serving) && time.Since(c.termBegan) > healthyTerm+termBackoff.Longest {
+	if chans.IsClosed(c.term.serving) && time.Since(c.termBegan) > healthyTerm+termBackoff.Longest {
 		c.failedTerms = 0
 	}
 	if isFailure(context.Cause(c.term.ctx)) {
@@ -230,7 +231,7 @@ func (c *candidate) awaitSuccessor() {
 		if t.isServing() && t.writer.Confirm(ctx) != nil {
 			return
 		}
-		if g, err := t.Cluster.Group(ctx, t.queue); err != nil || g.Members == 0 || !pause(ctx, successorInterval, nil) {
+		if g, err := t.Cluster.Group(ctx, t.queue); err != nil || g.Members == 0 || !chans.Sleep(ctx, successorInterval) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -22,7 +23,7 @@ type feed struct {
 	removed  atomic.Int64  // offsets that have left their logs before they were copied
 
 	// turn is held to change the mirror's topics and the fields up to the next blank line.
-	turn        turn
+	turn        chans.Mutex
 	layout      map[string]Topic // that is being fetched; nil: none
 	stopFetches context.CancelFunc
 	fetches     sync.WaitGroup
@@ -37,9 +38,9 @@ func newFeed(t *term) (*feed, error) {
 	}
 	f := &feed{
 		term: t, fetcher: fetcher, isStale: make(chan struct{}, 1),
-		turn: make(turn, 1), stopFetches: func() {},
-		logEnds:    endsLook{isolation: stream.ReadUncommitted, looking: make(turn, 1)},
-		stableEnds: endsLook{isolation: stream.ReadCommitted, looking: make(turn, 1)},
+		turn: make(chans.Mutex, 1), stopFetches: func() {},
+		logEnds:    endsLook{isolation: stream.ReadUncommitted, looking: make(chans.Mutex, 1)},
+		stableEnds: endsLook{isolation: stream.ReadCommitted, looking: make(chans.Mutex, 1)},
 	}
 	t.onClose(func() {
 		f.stopFetching()
@@ -57,7 +58,7 @@ func (f *feed) run() {
 			t.Logger.Warn("cannot look up the topics of the queue; will retry", "queue", t.queue, "error", err)
 		}
 		wasFailing = err != nil
-		if !pause(t.ctx, t.MetadataMaxAge, f.isStale) {
+		if !chans.SleepUnless(t.ctx, t.MetadataMaxAge, f.isStale) {
 			return
 		}
 	}
@@ -70,10 +71,10 @@ func (f *feed) refresh(ctx context.Context) error {
 // change brings the mirror's topics up to date, and calls fn, which may make further topics the queue's. Those begin at the
 // offsets of from, or else at their log starts.
 func (f *feed) change(ctx context.Context, further []string, from stream.Offsets, fn func() error) error {
-	if err := f.turn.take(ctx); err != nil {
+	if err := f.turn.LockWithin(ctx); err != nil {
 		return err
 	}
-	defer f.turn.release()
+	defer f.turn.Unlock()
 	wanted := f.term.topics()
 	found, err := f.term.Cluster.Topics(ctx, append(append([]string{}, wanted...), further...))
 	if err != nil {
@@ -206,11 +207,11 @@ func (f *feed) RemoveTopics(ctx context.Context, q *queue.Queue, topics []string
 	if err := q.AwaitAbsent(ctx, topics); err != nil {
 		return err
 	}
-	if err := f.turn.take(ctx); err != nil {
+	if err := f.turn.LockWithin(ctx); err != nil {
 		return err
 	}
-	defer f.turn.release()
-	defer signal(f.isStale)
+	defer f.turn.Unlock()
+	defer chans.Signal(f.isStale)
 	return q.RemoveTopics(ctx, topics)
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -14,7 +15,7 @@ import (
 // endsLook lets callers share a look at the ends of the logs that has begun after their calls.
 type endsLook struct {
 	isolation stream.Isolation
-	looking   turn
+	looking   chans.Mutex
 	looks     atomic.Int64 // that have begun
 	lastLook  int64        // the one that has found ends
 	ends      stream.Offsets
@@ -42,10 +43,10 @@ func (f *feed) lookAtEnds(ctx context.Context, l *endsLook) (stream.Offsets, err
 	earlier := l.looks.Load()
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*f.term.Timeout, kafka.ErrTimeout) // in an outage, no look can be shared
 	defer cancel()
-	if err := l.looking.take(ctx); err != nil {
+	if err := l.looking.LockWithin(ctx); err != nil {
 		return nil, err
 	}
-	defer l.looking.release()
+	defer l.looking.Unlock()
 	if l.lastLook > earlier {
 		return l.ends, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,7 +28,7 @@ func (f *feed) copyFrom(ctx context.Context, leader int32, cursors []*Cursor) {
 			wait = left
 		}
 		if len(active) == 0 {
-			pause(ctx, wait, nil)
+			chans.Sleep(ctx, wait)
 			continue
 		}
 
@@ -48,7 +49,7 @@ func (f *feed) copyFrom(ctx context.Context, leader int32, cursors []*Cursor) {
 		if ctx.Err() == nil && slices.ContainsFunc(active, hasFailed) {
 			failures++
 			retryAt = time.Now().Add(retryBackoff.After(failures))
-			signal(f.isStale)
+			chans.Signal(f.isStale)
 		} else if len(active) == len(cursors) {
 			failures = 0
 		}

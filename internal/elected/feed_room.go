@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 const (
@@ -16,7 +18,7 @@ const (
 // too.
 func (f *feed) awaitRoom(ctx context.Context, cursors []*Cursor) {
 	t := f.term
-	for reclaimed := (time.Time{}); ctx.Err() == nil; pause(ctx, roomInterval, nil) {
+	for reclaimed := (time.Time{}); ctx.Err() == nil; chans.Sleep(ctx, roomInterval) {
 		if t.measureRoom().excess(feedLimit) <= 0 {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/statelog"
@@ -39,14 +40,13 @@ type link struct {
 		caller    *caller    // nil: connect does not run
 		failure   error      // the last reason why there is no keeper; nil once there is one
 		failures  int
-		changed   chan struct{} // closed at the next change of the above
+		changed   chans.Change // of the above
 	}
 }
 
 func newLink(s *site) *link {
 	l := &link{site: s}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.mu.changed = make(chan struct{})
 	return l
 }
 
@@ -55,8 +55,7 @@ func (l *link) update(change func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	change()
-	close(l.mu.changed)
-	l.mu.changed = make(chan struct{})
+	l.mu.changed.Broadcast()
 }
 
 func (l *link) noteTerm(t *term) {
@@ -161,7 +160,7 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (route,
 			l.running.Go(func() { l.runCaller(c) })
 		}
 
-		changed := l.mu.changed
+		changed := l.mu.changed.Next()
 		l.mu.Unlock()
 		select {
 		case <-changed:
@@ -182,7 +181,7 @@ func (l *link) runCaller(c *caller) {
 	err := context.Cause(c.ctx)
 	hasFailed := err != errKeeperChanged && err != errNoKeeper && l.ctx.Err() == nil
 	if hasFailed && !isFinal(err) {
-		pause(l.ctx, retryBackoff.Longest/4, nil)
+		chans.Sleep(l.ctx, retryBackoff.Longest/4)
 	}
 	l.update(func() {
 		l.mu.caller = nil

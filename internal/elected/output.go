@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -16,15 +17,15 @@ import (
 // output produces the records that a keeper writes to the user's topics: those of Finish and Save, and dead letters.
 type output struct {
 	term          *term
-	turn          turn            // held to use transactional
+	turn          chans.Mutex     // held to use transactional
 	transactional stream.Producer // nil until it is needed
 	deadLetters   stream.Producer // likewise; only the queue's copier uses it
 }
 
 // endEarlierTransaction aborts what the last keeper has left open, which would hold up the queue until its timeout.
 func (o *output) endEarlierTransaction() {
-	if o.turn.take(o.term.ctx) == nil {
-		defer o.turn.release()
+	if o.turn.LockWithin(o.term.ctx) == nil {
+		defer o.turn.Unlock()
 		_ = o.ensureTransactional() // a queue whose handlers produce nothing needs no right for it
 	}
 }
@@ -66,10 +67,10 @@ func (o *output) commit(records []stream.Record, link func([]stream.Result) erro
 		return kafka.ErrClosed
 	}
 	defer t.users.Done()
-	if err := o.turn.take(t.ctx); err != nil {
+	if err := o.turn.LockWithin(t.ctx); err != nil {
 		return err
 	}
-	defer o.turn.release()
+	defer o.turn.Unlock()
 
 	err := o.commitOnce(records, link, receipts)
 	for retries := 0; retries < maxFences && isFenced(err); retries++ {

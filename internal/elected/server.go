@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -159,7 +160,7 @@ func (s *server) tellClosed(id connID) {
 	if len(s.mu.closed) < maxConns {
 		s.mu.closed[id] = struct{}{}
 	}
-	signal(s.sendNow)
+	chans.Signal(s.sendNow)
 }
 
 // handleMessage needs mu.
@@ -226,7 +227,7 @@ func (s *server) reply(c *serverConn, m message) {
 	c.out.add(m)
 	s.mu.memory += messageHeader + len(m.body)
 	s.mu.unsent[c] = struct{}{}
-	signal(s.sendNow)
+	chans.Signal(s.sendNow)
 }
 
 // send announces the term, and then sends the replies. All that are ready share one confirmation.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -64,7 +65,7 @@ func (t *tail) next(ctx context.Context, isolation stream.Isolation) ([]stream.R
 			return nil, err
 		case time.Since(failingSince) > t.site.Timeout:
 			return nil, fmt.Errorf("%w: %v", kafka.ErrTimeout, err)
-		case !pause(ctx, retryBackoff.After(failures), nil):
+		case !chans.Sleep(ctx, retryBackoff.After(failures)):
 			return nil, kafka.ContextError(ctx)
 		}
 	}

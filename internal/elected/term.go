@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
@@ -48,7 +49,7 @@ type term struct {
 	historyGrew  chan struct{} // capacity 1
 	needsTrim    chan struct{} // capacity 1; signals a rewrite by reclaim
 	isShedding   atomic.Bool   // see boundHistory
-	rewriting    turn
+	rewriting    chans.Mutex
 
 	cleanups []func()
 	users    sync.WaitGroup // of the engine
@@ -56,11 +57,11 @@ type term struct {
 }
 
 func newTerm(ctx context.Context, s *site) *term {
-	t := &term{site: s, serving: make(chan struct{}), rewriting: make(turn, 1)}
+	t := &term{site: s, serving: make(chan struct{}), rewriting: make(chans.Mutex, 1)}
 	t.historyGrew = make(chan struct{}, 1)
 	t.needsTrim = make(chan struct{}, 1)
 	t.ctx, t.end = context.WithCancelCause(ctx)
-	t.output = &output{term: t, turn: make(turn, 1)}
+	t.output = &output{term: t, turn: make(chans.Mutex, 1)}
 	return t
 }
 
@@ -217,7 +218,7 @@ func (t *term) topics() []string {
 	return settings.Topics
 }
 
-func (t *term) isServing() bool { return t != nil && isClosed(t.serving) && t.ctx.Err() == nil }
+func (t *term) isServing() bool { return t != nil && chans.IsClosed(t.serving) && t.ctx.Err() == nil }
 
 // call is keeper.Transport.Call for the workers of this instance.
 func (t *term) call(ctx context.Context, request []byte) ([]byte, error) {

@@ -37,10 +37,10 @@ func (t *term) isCut() bool {
 
 // rewriteIf reports whether it has rewritten the state. A failure ends the term.
 func (t *term) rewriteIf(isNeeded func() bool) bool {
-	if t.rewriting.take(t.ctx) != nil {
+	if t.rewriting.LockWithin(t.ctx) != nil {
 		return false
 	}
-	defer t.rewriting.release()
+	defer t.rewriting.Unlock()
 	if !isNeeded() {
 		return false
 	}

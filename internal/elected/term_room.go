@@ -1,6 +1,10 @@
 package elected
 
-import "time"
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
+)
 
 const (
 	// unflushedBytes is what the store may have in memory, and not yet on its disk.
@@ -35,7 +39,7 @@ func (t *term) measureRoom() cacheRoom {
 
 // noteHistoryGrowth is queue.Options.HistoryGrew. Measuring waits for the disk, so that is left to boundHistory.
 func (t *term) noteHistoryGrowth() (isShort bool) {
-	signal(t.historyGrew)
+	chans.Signal(t.historyGrew)
 	return t.isShedding.Load()
 }
 
@@ -57,7 +61,7 @@ func (t *term) boundHistory() {
 			q.GrantRoom()
 		}
 		if t.measureRoom().excess(historyLimit) > 0 {
-			pause(t.ctx, shedPause, nil)
+			chans.Sleep(t.ctx, shedPause)
 		}
 	}
 }
@@ -72,7 +76,7 @@ func (t *term) reclaim(limit float64) {
 		return t.ctx.Err() == nil
 	})
 	if isRewritten {
-		signal(t.needsTrim)
+		chans.Signal(t.needsTrim)
 	}
 }
 

@@ -12,6 +12,8 @@ package gather
 import (
 	"runtime"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 // Many is the number of callers from which the leader sleeps instead of yielding. A goroutine that only yields keeps its
@@ -60,12 +62,7 @@ type Waiter struct {
 func NewWaiter() Waiter { return Waiter{wake: make(chan struct{}, 1)} }
 
 // Wake tells a sleeping leader that Callers.Pending may have changed. Any goroutine may call it, and it does not block.
-func (w *Waiter) Wake() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
+func (w *Waiter) Wake() { chans.Signal(w.wake) }
 
 // Wait returns when the callers have arrived, or when it no longer pays to wait for them.
 func (w *Waiter) Wait(c Callers) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -83,7 +84,7 @@ func (c *Client) repeat(ctx context.Context, queue string, request call, goesOn 
 		if !goesOn(s) {
 			return s.mayHaveRun, fmt.Errorf("%w: %v", kafka.ErrTimeout, kafka.Certain(err))
 		}
-		sleep(ctx, retryBackoff.After(failures))
+		chans.Sleep(ctx, retryBackoff.After(failures))
 		if ctx.Err() != nil {
 			return s.mayHaveRun, fmt.Errorf("%w; %v", kafka.ContextError(ctx), kafka.Certain(err))
 		}
@@ -106,14 +107,6 @@ func withDoubt(mayHaveRun bool, err error) error {
 		return kafka.OutcomeUnknown(err)
 	}
 	return err
-}
-
-// sleep waits for d, which is positive, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // randomNumber is positive. A counter would repeat itself after a restore, or in another worker.

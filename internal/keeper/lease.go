@@ -129,7 +129,7 @@ func (l *lease) stopHandler(cause error) {
 func (l *lease) end() {
 	l.ended = true
 	delete(l.worker.mu.leases, l)
-	l.worker.noteChange()
+	l.worker.mu.changed.Broadcast()
 }
 
 // beginEnding keeps a renewal from taking the lease for lost while a call ends it. It reports whether no other call does.
@@ -215,7 +215,7 @@ func (l *lease) endSave() {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	l.isSaving = false
-	l.worker.noteChange()
+	l.worker.mu.changed.Broadcast()
 }
 
 func (l *lease) Saved(name string) (value []byte, ok bool, err error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -108,7 +109,7 @@ func (s *Server) addSession(key sessionKey, member *queue.Member) error {
 	added := &session{member: member, interrupted: make(chan struct{}, 1)}
 	added.interrupt = func(cause error) {
 		if cause == kafka.ErrJobCancelled { // a worker learns of a fence by its renewals, which fail
-			signal(added.interrupted)
+			chans.Signal(added.interrupted)
 		}
 	}
 	s.mu.Lock()
@@ -202,13 +203,5 @@ func (s *Server) interruptCall(key exclusiveKey) {
 	if running != nil {
 		running.cancel()
 		<-running.ended
-	}
-}
-
-// signal wakes the goroutine that reads c, which has room for one value.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

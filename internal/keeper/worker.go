@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -53,7 +54,7 @@ type Worker struct {
 		unconfirmed int                 // acknowledgements and numbers, sent or not
 		unreported  int                 // confirmed accepts whose OnCommit has not returned
 		takes       int                 // calls of take that are running
-		changed     chan struct{}       // see awaitState; nil: no call waits
+		changed     chans.Change        // see awaitState
 		interrupts  int                 // counts the keeper's notices of cancelled jobs
 		renewal     alarm
 		expiry      alarm
@@ -82,7 +83,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 		return nil, err
 	}
 	w.mu.leases = map[*lease]struct{}{}
-	w.mu.renewal.ring = func() { signal(w.renewNow) }
+	w.mu.renewal.ring = func() { chans.Signal(w.renewNow) }
 	w.mu.expiry.ring = w.expireLeases
 	w.ctx, w.stop = context.WithCancel(context.Background())
 	w.serving, w.giveUp = context.WithCancelCause(context.Background())
@@ -116,8 +117,8 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 		return err
 	}
 	w.rejoins.Add(1)
-	w.noteRecovery()   // send may wait long for its reply
-	signal(w.renewNow) // the leases become the new session's
+	w.noteRecovery()         // send may wait long for its reply
+	chans.Signal(w.renewNow) // the leases become the new session's
 	return send()
 }
 
@@ -152,7 +153,7 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 		if !isHandover && !w.isFailing.Swap(true) {
 			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
 		}
-		sleep(ctx, retryBackoff.After(failures))
+		chans.Sleep(ctx, retryBackoff.After(failures))
 	}
 	return failure
 }
@@ -185,7 +186,7 @@ func (w *Worker) watch() {
 				w.mu.Lock()
 				w.mu.interrupts++
 				w.mu.Unlock()
-				signal(w.renewNow)
+				chans.Signal(w.renewNow)
 			}
 			return err
 		})
@@ -225,7 +226,7 @@ func (w *Worker) count(field *int, change int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	*field += change
-	w.noteChange()
+	w.mu.changed.Broadcast()
 }
 
 func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*lease, error) {
@@ -248,13 +249,13 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*lease, e
 	if errors.Is(err, kafka.ErrOutcomeUnknown) {
 		w.mu.unanswered = append(w.mu.unanswered, take.number)
 		w.mu.unconfirmed++
-		signal(w.sendNow)
+		chans.Signal(w.sendNow)
 	}
 	if err != nil || len(take.jobs) == 0 {
 		return nil, err
 	}
 	if w.mu.interrupts != interrupts { // the notice may have overtaken its job
-		signal(w.renewNow)
+		chans.Signal(w.renewNow)
 	}
 	return w.addLeases(&take, sent, r), nil
 }
@@ -278,7 +279,7 @@ func (w *Worker) interceptConsume(deliveries ...*stream.Delivery) {
 	client.InterceptDeliveries(w.client.logger, w.config.Interceptors, deliveries, recordOf)
 }
 
-// awaitState waits until isReached, which runs with mu held, reports true. noteChange has it asked again.
+// awaitState waits until isReached, which runs with mu held, reports true. It asks again after each broadcast of mu.changed.
 func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -286,10 +287,7 @@ func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
 		if err := kafka.ContextError(ctx); err != nil {
 			return err
 		}
-		if w.mu.changed == nil {
-			w.mu.changed = make(chan struct{})
-		}
-		changed := w.mu.changed
+		changed := w.mu.changed.Next()
 		w.mu.Unlock()
 		select {
 		case <-changed:
@@ -298,14 +296,6 @@ func (w *Worker) awaitState(ctx context.Context, isReached func() bool) error {
 		w.mu.Lock()
 	}
 	return nil
-}
-
-// noteChange needs mu.
-func (w *Worker) noteChange() {
-	if w.mu.changed != nil {
-		close(w.mu.changed)
-		w.mu.changed = nil
-	}
 }
 
 // leaveTime is how long Close tries to return jobs and to end the session after its context has ended. Both would expire.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -105,7 +106,7 @@ func (l *lease) ackLater(ack queue.Ack) {
 	l.ack = &ack
 	w.mu.unsent = append(w.mu.unsent, l)
 	w.mu.unconfirmed++
-	signal(w.sendNow)
+	chans.Signal(w.sendNow)
 }
 
 // sendAcks sends the oldest acknowledgements, and gives back the numbers of unanswered takes.
@@ -157,9 +158,9 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.unsent = slices.Delete(w.mu.unsent, 0, len(leases))
 	w.mu.unanswered = w.mu.unanswered[len(request.unanswered):]
 	w.mu.unconfirmed -= len(leases) + len(request.unanswered)
-	w.noteChange()
+	w.mu.changed.Broadcast()
 	if w.mu.unconfirmed > 0 {
-		signal(w.sendNow)
+		chans.Signal(w.sendNow)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (w *Worker) expireLeases() {
 			l.stopHandler(errNotRenewed)
 		case l.ack == nil:
 			delete(w.mu.leases, l) // a keeper that has restarted may still take its acknowledgement
-			w.noteChange()
+			w.mu.changed.Broadcast()
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
 			} else {
 				l.overran = w.config.MaxRunTime
 				overruns = append(overruns, l)
-				w.noteChange()
+				w.mu.changed.Broadcast()
 			}
 		}
 		reports[i] = queue.LeaseReport{ID: l.id, Overran: l.overran}

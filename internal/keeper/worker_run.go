@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -144,7 +145,7 @@ func (r *run) Finish(ctx context.Context) error {
 func (r *run) Acquire(context.Context) (*lease, error) {
 	for r.taking.Err() == nil {
 		r.free.Add(1)
-		signal(r.freed)
+		chans.Signal(r.freed)
 		select {
 		case l := <-r.ready:
 			if l.mayStart() {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -107,7 +108,7 @@ func (w *Writer) reconnect(ctx context.Context) error {
 			return err
 		}
 		w.health.set(storeFault, err)
-		sleep(ctx, w.o.Lease/retriesPerLease)
+		chans.Sleep(ctx, w.o.Lease/retriesPerLease)
 	}
 }
 
@@ -336,6 +337,6 @@ func (w *Writer) advanceHead(inc *increment, sent instant) error {
 		return nil
 	}
 	w.lease.renew(sent)
-	signal(w.appended)
+	chans.Signal(w.appended)
 	return nil
 }

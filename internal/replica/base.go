@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math"
 	"slices"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 var errBaseOutdated = errors.New("a capture has replaced all metadata while the base was built")
@@ -44,7 +46,7 @@ func (w *Writer) buildBase(isPurge bool) error {
 	}
 	// An older upload would lower the floor, and so keep dead objects until the next base.
 	for isPurge && w.firstUnnamedSerial() < b.floor.Number && w.working.Err() == nil {
-		sleep(w.working, w.o.Interval)
+		chans.Sleep(w.working, w.o.Interval)
 	}
 	if err := b.rewriteFiles(p); err != nil {
 		return err

@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 const (
@@ -55,7 +57,7 @@ func (l *changeLog) Record(changes []byte, minor bool) {
 	l.mu.bytes += len(changes)
 	if len(c.data) >= chunkBytes {
 		l.closeChunk()
-		signal(l.filled)
+		chans.Signal(l.filled)
 	}
 }
 

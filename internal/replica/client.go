@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream/remote"
 )
@@ -103,7 +104,7 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 		if p.patience > 0 && time.Since(firstFailure) >= p.patience {
 			return outageError{err}
 		}
-		sleep(ctx, pauses.After(failures))
+		chans.Sleep(ctx, pauses.After(failures))
 	}
 	return kafka.ContextError(ctx)
 }
@@ -154,19 +155,6 @@ func (c *client) attempt(
 	return true, limited.Err()
 }
 
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
 // tryCreate returns fs.ErrExist if the name is taken, be it by an earlier attempt of this call.
 func (c *client) tryCreate(ctx context.Context, p retryPolicy, name string, object []byte) error {
 	return c.do(ctx, p, "create "+name, fs.ErrExist, func(ctx context.Context) error {
@@ -206,7 +194,7 @@ func (c *client) compete(ctx context.Context, p retryPolicy, name string, object
 		if !errors.Is(err, fs.ErrNotExist) {
 			return bytes.Equal(stored, object), err
 		}
-		sleep(ctx, firstPause) // it has just been collected
+		chans.Sleep(ctx, firstPause) // it has just been collected
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/tick"
 )
 
@@ -54,9 +55,9 @@ func (m *maintenance) run() {
 			err = nil // the outage is known, and the increment that ends it starts the next step
 		}
 		w.health.set(baseFault, err)
-		signal(m.stepped)
+		chans.Signal(m.stepped)
 		if err != nil {
-			sleep(w.working, maintenanceInterval)
+			chans.Sleep(w.working, maintenanceInterval)
 		}
 		select {
 		case <-w.appended:
@@ -94,7 +95,7 @@ func (m *maintenance) collect() error {
 	}
 	m.collectAt = time.Now().Add(pause)
 	m.hasCollected.Store(true)
-	signal(m.stepped)
+	chans.Signal(m.stepped)
 	return nil
 }
 
@@ -128,7 +129,7 @@ func (m *maintenance) finishOverdue(timeout time.Duration) {
 	defer cancel()
 	for w.Metrics().Err == nil && (!m.hasCollected.Load() || m.baseIsDue(2)) {
 		m.hurry()
-		signal(w.appended)
+		chans.Signal(w.appended)
 		select {
 		case <-m.stepped:
 		case <-w.asked:

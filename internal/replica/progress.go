@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -20,14 +21,13 @@ type Progress struct {
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{} // closed and replaced when stored or ended changes
-		ended   error         // why the store gets nothing more
+		changed chans.Change // of stored or ended
+		ended   error        // why the store gets nothing more
 	}
 }
 
 func newProgress() *Progress {
 	p := &Progress{wanted: make(chan struct{}, 1)}
-	p.mu.changed = make(chan struct{})
 	return p
 }
 
@@ -42,7 +42,7 @@ func (p *Progress) Covers(t Ticket) bool { return p.stored.Load() >= int64(t) }
 func (p *Progress) Wait(ctx context.Context, t Ticket) error {
 	for !p.Covers(t) {
 		p.mu.Lock()
-		changed, ended := p.mu.changed, p.mu.ended
+		changed, ended := p.mu.changed.Next(), p.mu.ended
 		p.mu.Unlock()
 		if p.Covers(t) {
 			break
@@ -51,7 +51,7 @@ func (p *Progress) Wait(ctx context.Context, t Ticket) error {
 			return ended
 		}
 		if int64(t) > p.begun.Load() {
-			signal(p.wanted)
+			chans.Signal(p.wanted)
 		}
 		select {
 		case <-changed:
@@ -70,7 +70,7 @@ func (p *Progress) advance(t Ticket) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stored.Store(max(p.stored.Load(), int64(t)))
-	p.wakeWaiters()
+	p.mu.changed.Broadcast()
 }
 
 // end fails all waits that are not covered. The first cause is kept.
@@ -79,19 +79,6 @@ func (p *Progress) end(cause error) {
 	defer p.mu.Unlock()
 	if p.mu.ended == nil {
 		p.mu.ended = cause
-		p.wakeWaiters()
-	}
-}
-
-func (p *Progress) wakeWaiters() {
-	close(p.mu.changed)
-	p.mu.changed = make(chan struct{})
-}
-
-// signal wakes the goroutine that reads c, which has room for one value.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		p.mu.changed.Broadcast()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
@@ -73,7 +74,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 			return newWriter(s.o, s.follower.client, s.local), nil
 		}
 		s.reportOutage(err)
-		sleep(ctx, s.pollInterval())
+		chans.Sleep(ctx, s.pollInterval())
 		err = s.connect(ctx)
 	}
 	if err != nil {
@@ -98,7 +99,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 			s.beginSilence()
 			s.reportOutage(err)
 		}
-		sleep(ctx, s.pollInterval())
+		chans.Sleep(ctx, s.pollInterval())
 	}
 }
 

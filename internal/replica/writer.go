@@ -11,6 +11,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/log"
@@ -187,11 +188,11 @@ func (w *Writer) captureAll() {
 		}
 		switch {
 		case err != nil:
-			sleep(w.working, max(pause, w.o.Interval))
+			chans.Sleep(w.working, max(pause, w.o.Interval))
 		case sent:
-			sleepUnless(w.maintenance.unhurried, w.o.Interval-time.Since(began), w.hurry)
+			chans.SleepUnless(w.maintenance.unhurried, w.o.Interval-time.Since(began), w.hurry)
 		default:
-			sleepUnless(w.working, w.o.Interval, w.wanted)
+			chans.SleepUnless(w.working, w.o.Interval, w.wanted)
 		}
 	}
 }
@@ -199,20 +200,6 @@ func (w *Writer) captureAll() {
 // isEngineFault reports whether a capture has failed, and neither by the store nor by a deletion that has overtaken it.
 func isEngineFault(err error) bool {
 	return err != nil && !isOutage(err) && !errors.Is(err, errFileGone) && !errors.Is(err, kafka.ErrUnknownTopic)
-}
-
-// sleepUnless is a sleep that a signal ends early.
-func sleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	if d <= 0 {
-		return
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
 }
 
 func (w *Writer) compressChanges() {
@@ -233,10 +220,10 @@ func (w *Writer) sendHeartbeats() {
 		age, _ := w.lease.age()
 		switch {
 		case age < interval:
-			sleep(w.ctx, interval-age)
+			chans.Sleep(w.ctx, interval-age)
 		case w.o.Sync && !w.health.canCapture():
 			// Nothing can be acknowledged here, so a standby should take over.
-			sleep(w.ctx, w.o.Lease/handoverPolls)
+			chans.Sleep(w.ctx, w.o.Lease/handoverPolls)
 			w.lookForSuccessor()
 		default:
 			_ = w.heartbeat(interval) // it fails only once the writer has ended
@@ -250,7 +237,7 @@ func (w *Writer) awaitHandover() {
 		return
 	}
 	for {
-		sleep(w.working, w.o.Lease/handoverPolls)
+		chans.Sleep(w.working, w.o.Lease/handoverPolls)
 		request, err := w.readHandover()
 		if w.working.Err() != nil {
 			return
@@ -279,7 +266,7 @@ func (w *Writer) catchUp() bool {
 			return true // the copy has all that was acknowledged, and only the successor can go on
 		}
 		ticket := w.Ticket()
-		signal(w.hurry)
+		chans.Signal(w.hurry)
 		ctx, cancel := context.WithTimeout(w.working, catchUpTime)
 		err := w.Wait(ctx, ticket)
 		cancel()

@@ -3,6 +3,7 @@ package statelog
 import (
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,7 +19,7 @@ func (w *Writer) noteGrowth(changeBytes int64) {
 	w.mu.base.changeBytes += changeBytes
 	w.mu.Unlock()
 	if w.NeedsRewrite() {
-		signal(w.grown)
+		chans.Signal(w.grown)
 	}
 }
 

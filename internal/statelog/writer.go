@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
@@ -117,9 +118,9 @@ func (w *Writer) add(k kind, payload []byte) *commit {
 	}
 	last := &c.entries[len(c.entries)-1]
 	last.payload = append(last.payload, payload...)
-	signal(w.hasChanges)
+	chans.Signal(w.hasChanges)
 	if len(last.payload) >= entryBytes {
-		signal(w.isUrgent)
+		chans.Signal(w.isUrgent)
 	}
 	return c
 }
@@ -134,7 +135,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 }
 
 func (w *Writer) await(ctx context.Context, c *commit) error {
-	signal(w.isUrgent)
+	chans.Signal(w.isUrgent)
 	select {
 	case <-c.done:
 		return context.Cause(w.ctx) // a commit that was open when the writer stopped lacks the later changes
@@ -270,12 +271,4 @@ func (w *Writer) Decide(b *meta.Batch, produce func([]stream.Record) error, comm
 		w.stop(err) // the next reader finds out
 	}
 	return err
-}
-
-// signal wakes the goroutine that reads c, which has room for one value.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -7,6 +7,8 @@ package tick
 import (
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 // Ticker is safe for concurrent use.
@@ -35,10 +37,7 @@ func (t *Ticker) tick() {
 		return
 	}
 	t.timer.Reset(t.interval)
-	select {
-	case t.C <- struct{}{}:
-	default:
-	}
+	chans.Signal(t.C)
 }
 
 // Stop ends the ticks. It is called once.

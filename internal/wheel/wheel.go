@@ -5,6 +5,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 const (
@@ -243,12 +245,7 @@ func (w *Wheel) place(t *Timer) {
 }
 
 // notify wakes the clock.
-func (w *Wheel) notify() {
-	select {
-	case w.wake <- struct{}{}:
-	default: // it will wake already
-	}
-}
+func (w *Wheel) notify() { chans.Signal(w.wake) }
 
 // clock moves the buckets down as they begin. It is the one goroutine of an idle wheel; Close ends it.
 func (w *Wheel) clock() {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -103,7 +104,7 @@ func (c *conn) retry(ctx context.Context, attempt func(ctx context.Context) erro
 		if errors.Is(err, kerr.ConcurrentTransactions) {
 			failures = min(failures, 3) // a takeover must hit the pause between two transactions of the older instance
 		}
-		sleep(limited, backoff(failures))
+		chans.Sleep(limited, backoff(failures))
 	}
 
 	if ctx.Err() != nil {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -23,7 +24,7 @@ type consumer struct {
 	config    stream.ConsumerConfig
 	eager     bool // an assignor expects every member to give up all partitions before it joins
 	conn      *conn
-	turn      semaphore      // held to change the assignment, and by a poll except while it waits; taken before mu
+	turn      chans.Mutex    // held to change the assignment, and by a poll except while it waits; taken before mu
 	callback  usercode.Mark  // the holder of turn, while it is in a listener or in OnConsume
 	commits   usercode.Queue // sends the commits, one at a time and in order
 	callbacks usercode.Queue // tells of the commits' outcomes; it is separate, so that a slow callback holds up no commit
@@ -35,7 +36,7 @@ type consumer struct {
 		sync.Mutex
 		closing      bool                    // Close has begun
 		closed       bool                    // and has left the group
-		changed      signal                  // wakes polls
+		changed      chans.Change            // wakes polls
 		subscription *subscription           // nil: there is none, and no assignment
 		member       *member                 // nil outside the group
 		classic      bool                    // the next member speaks the classic protocol
@@ -86,7 +87,7 @@ func (c *clusterClient) NewConsumer(ctx context.Context, cfg stream.ConsumerConf
 			kafka.ErrUnsupported)
 	}
 
-	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(semaphore, 1), ended: make(chan struct{})}
+	co := &consumer{client: c, config: consumerDefaults(cfg), turn: make(chans.Mutex, 1), ended: make(chan struct{})}
 	co.mu.partitions = map[stream.TopicPartition]*partitionConsumer{}
 	co.eager = slices.ContainsFunc(cfg.Assignors, func(a stream.Assignor) bool { return !a.Cooperative() })
 	co.mu.classic = needsClassic(cfg)
@@ -117,7 +118,7 @@ func (c *consumer) withTurn(ctx context.Context, fn func() error) error {
 		defer c.mu.Unlock()
 		return fn()
 	}
-	if err := c.turn.acquire(ctx); err != nil {
+	if err := c.turn.LockWithin(ctx); err != nil {
 		return err
 	}
 	return c.finishTurn(fn)
@@ -125,7 +126,7 @@ func (c *consumer) withTurn(ctx context.Context, fn func() error) error {
 
 // finishTurn runs fn with mu held, and then releases the turn, which the caller has acquired.
 func (c *consumer) finishTurn(fn func() error) error {
-	defer c.turn.release()
+	defer c.turn.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fn()
@@ -152,7 +153,7 @@ func (c *consumer) callApplication(fn func()) {
 // report queues an error for a poll; mu is held.
 func (c *consumer) report(err error) {
 	c.mu.failures = append(c.mu.failures, err)
-	c.mu.changed.broadcast()
+	c.mu.changed.Broadcast()
 }
 
 func (c *consumer) Assignment() []stream.TopicPartition {
@@ -188,13 +189,13 @@ func (c *consumer) close(ctx context.Context) error {
 	c.mu.Lock()
 	closing := c.mu.closing
 	c.mu.closing = true
-	c.mu.changed.broadcast()
+	c.mu.changed.Broadcast()
 	c.mu.Unlock()
 	if closing && c.insideCallback() { // the first Close waits for this callback
 		return nil
 	}
 	if closing {
-		return await(ctx, c.ended)
+		return chans.Await(ctx, c.ended)
 	}
 	defer c.leaveAndFree() // even if the listener calls runtime.Goexit
 	err := c.withTurn(ctx, func() error {
@@ -227,8 +228,8 @@ func (c *consumer) leaveAndFree() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	for c.mu.watchers > 0 && ctx.Err() == nil {
-		changed := c.mu.changed.next()
-		c.unlocked(func() { _ = await(ctx, changed) })
+		changed := c.mu.changed.Next()
+		c.unlocked(func() { _ = chans.Await(ctx, changed) })
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -223,7 +224,7 @@ func (c *consumer) awaitRebalance(ctx context.Context, g stream.GroupMetadata, j
 		case m.classic:
 			return false
 		}
-		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
+		c.unlocked(func() { chans.Sleep(ctx, memberCheckInterval) })
 	}
 	return false
 }

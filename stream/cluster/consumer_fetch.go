@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -86,10 +87,10 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 			}
 		}
 		if rest := min(retryInterval, o.wait) - time.Since(start); !progress && rest > 0 { // errors come back at once
-			c.unlocked(func() { sleep(ctx, rest) })
+			c.unlocked(func() { chans.Sleep(ctx, rest) })
 		}
 		delete(c.mu.fetching, leader)
-		c.mu.changed.broadcast()
+		c.mu.changed.Broadcast()
 	}()
 }
 

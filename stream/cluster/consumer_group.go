@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -231,14 +232,14 @@ func (c *consumer) joinIfAlone(ctx context.Context) (err error) {
 	}()
 	// Kafka holds an empty group's first join for 3 s. A longer wait means that another member has come.
 	for deadline := time.Now().Add(5 * time.Second); ; {
-		changed := c.mu.changed.next()
+		changed := c.mu.changed.Next()
 		if err := c.pollCoordinator(ctx); err != nil {
 			return err
 		}
 		if !alone || c.hasJoined() || time.Until(deadline) <= 0 {
 			return nil
 		}
-		c.unlocked(func() { awaitFor(ctx, changed, min(time.Until(deadline), retryInterval)) })
+		c.unlocked(func() { chans.SleepUnless(ctx, min(time.Until(deadline), retryInterval), changed) })
 		if err := c.checkPollable(ctx); err != nil {
 			return err
 		}
@@ -301,7 +302,7 @@ func (c *consumer) notifyLost(context.Context) error {
 func (c *consumer) leave(announce bool) {
 	if m := c.mu.member; m != nil {
 		c.mu.member = nil
-		c.mu.changed.broadcast()
+		c.mu.changed.Broadcast()
 		m.end(announce)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -79,7 +80,7 @@ func (c *conn) renewRemoteIdentity(
 		case err != nil || !isMember:
 			return g, false
 		case owned.isRebalancing:
-			sleep(ctx, retryInterval)
+			chans.Sleep(ctx, retryInterval)
 		case owned.covers(g.Generation, partitionsOf(o)):
 			g.Generation = owned.generation
 			return g, true

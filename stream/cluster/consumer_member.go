@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -206,7 +207,7 @@ func (m *member) endJoin() {
 		m.joining = false
 		m.joins++
 	}
-	m.consumer.mu.changed.broadcast()
+	m.consumer.mu.changed.Broadcast()
 }
 
 // onRevoked waits until a poll has given up the partitions. The group hands them on when it returns.
@@ -225,8 +226,8 @@ func (m *member) onRevoked(_ context.Context, _ *kgo.Client, revoked map[string]
 
 	held := func(tp stream.TopicPartition) bool { return c.mu.partitions[tp] != nil }
 	for m.current() && m.ctx.Err() == nil && slices.ContainsFunc(tps, held) {
-		changed := c.mu.changed.next()
-		c.unlocked(func() { awaitFor(m.ctx, changed, m.heartbeatInterval()) })
+		changed := c.mu.changed.Next()
+		c.unlocked(func() { chans.SleepUnless(m.ctx, m.heartbeatInterval(), changed) })
 		if time.Since(m.lastHeard) > 4*m.heartbeatInterval() {
 			m.keepAlive()
 		}
@@ -326,7 +327,7 @@ func (m *member) fallBack() {
 	if m.current() {
 		c.mu.classic = true
 		c.mu.member = nil
-		c.mu.changed.broadcast()
+		c.mu.changed.Broadcast()
 	}
 }
 
@@ -350,7 +351,7 @@ func (m *member) watch() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for m.ctx.Err() == nil {
-		c.unlocked(func() { sleep(m.ctx, m.heartbeatInterval()) })
+		c.unlocked(func() { chans.Sleep(m.ctx, m.heartbeatInterval()) })
 		m.checkID()
 
 		// Time in a listener or in OnConsume counts towards MaxPollInterval, although a poll is running.
@@ -374,7 +375,7 @@ func (m *member) watch() {
 
 	c.unlocked(m.group.Close)
 	c.mu.watchers--
-	c.mu.changed.broadcast()
+	c.mu.changed.Broadcast()
 }
 
 // leaveTimeout limits leaving a group. Without that request the group waits for the session timeout.
@@ -388,7 +389,7 @@ func (m *member) end(announce bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	for announce && m.awaitsFirstAnswer() && ctx.Err() == nil {
-		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
+		c.unlocked(func() { chans.Sleep(ctx, memberCheckInterval) })
 	}
 	m.cancel()
 	id, _ := m.group.GroupMetadata()

@@ -112,7 +112,7 @@ func (c *consumer) clearFailure(pc *partitionConsumer) {
 		failure, ok := errors.AsType[*stream.PartitionError](err)
 		return ok && failure.TopicPartition == pc.tp
 	})
-	c.mu.changed.broadcast()
+	c.mu.changed.Broadcast()
 }
 
 // initPositions sets missing positions from the committed offsets or the reset policy. A partition whose offset a

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -59,7 +60,7 @@ func (m *member) endPlaceholder(announce bool) {
 
 	// Leaving must not overtake the first join, or the group would wait for a member that is gone.
 	for announce && p.id == "" && !p.settled && ctx.Err() == nil {
-		c.unlocked(func() { sleep(ctx, memberCheckInterval) })
+		c.unlocked(func() { chans.Sleep(ctx, memberCheckInterval) })
 	}
 	p.cancel()
 	m.counts = nil
@@ -74,7 +75,7 @@ func (p *placeholder) locked(fn func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fn()
-	c.mu.changed.broadcast()
+	c.mu.changed.Broadcast()
 }
 
 // run keeps the placeholder in the group until it is stopped or refused.
@@ -90,7 +91,7 @@ func (p *placeholder) run() {
 		} else if err != nil && !isAny(err, kafka.ErrRebalance, kafka.ErrIllegalGeneration, kafka.ErrTimeout) {
 			break
 		}
-		sleep(p.ctx, memberCheckInterval)
+		chans.Sleep(p.ctx, memberCheckInterval)
 	}
 
 	// The others must not wait for a member that sends no more heartbeats. An old instance has been replaced already.
@@ -199,7 +200,7 @@ func (p *placeholder) sendHeartbeats() error {
 	c := p.member.consumer
 	req := &kmsg.HeartbeatRequest{Group: c.config.Group, InstanceID: nullable(c.config.InstanceID)}
 	for {
-		sleep(p.ctx, p.member.heartbeatInterval())
+		chans.Sleep(p.ctx, p.member.heartbeatInterval())
 		var rejoin bool
 		p.locked(func() {
 			rejoin = p.rejoin

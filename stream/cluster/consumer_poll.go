@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -84,7 +85,7 @@ func (c *consumer) loop(ctx context.Context, call pollCall, yield func([]stream.
 			return
 		}
 		if err != nil {
-			sleep(ctx, retryInterval)
+			chans.Sleep(ctx, retryInterval)
 		}
 	}
 }
@@ -115,13 +116,13 @@ func (c *consumer) poll(ctx context.Context, call pollCall) ([]stream.Record, er
 		}
 
 		// Automatic commits and looks at the metadata fall due without a signal, so the wait is short.
-		awaitFor(ctx, call.changed, min(left, retryInterval))
+		chans.SleepUnless(ctx, min(left, retryInterval), call.changed)
 	}
 }
 
 // awaitTurn acquires the turn for a poll. After limit it gives up without an error if the holder is in a callback.
 func (c *consumer) awaitTurn(ctx context.Context, limit time.Duration) (bool, error) {
-	for !c.turn.tryAcquire() {
+	for !c.turn.TryLock() {
 		select {
 		case c.turn <- struct{}{}:
 			return true, nil
@@ -181,7 +182,7 @@ func (c *consumer) checkPollable(ctx context.Context) error {
 
 // pollOnce does the work that is due, and takes records if there are enough; turn and mu are held.
 func (c *consumer) pollOnce(ctx context.Context, call *pollCall) error {
-	call.changed = c.mu.changed.next()
+	call.changed = c.mu.changed.Next()
 	for _, step := range [...]func(context.Context) error{
 		c.notifyLost, c.followTopics, c.commitIfDue, c.pollCoordinator, c.initPositions,
 	} {

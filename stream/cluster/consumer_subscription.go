@@ -109,7 +109,7 @@ func (c *consumer) replace(ctx context.Context, s *subscription, tps []stream.To
 		dropped := without(partitionsOf(c.mu.partitions), keep)
 		c.logCommit(c.revoke(ctx, dropped))
 		c.mu.subscription = s
-		c.mu.changed.broadcast()
+		c.mu.changed.Broadcast()
 		if s != nil {
 			c.dropDeleted(s, false)
 		}

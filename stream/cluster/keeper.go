@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -50,7 +51,7 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 	_, err := link.connection(ctx)
 	// With a standby among the seeds, none may listen during a takeover.
 	for len(c.seeds) > 1 && errors.Is(err, keeper.ErrAway) && ctx.Err() == nil {
-		sleep(ctx, standbyPause)
+		chans.Sleep(ctx, standbyPause)
 		_, again := link.connection(ctx)
 		if ctx.Err() == nil {
 			err = again
@@ -81,12 +82,12 @@ type fullQueue struct {
 	*keeper.Worker
 	client  *clusterClient
 	name    string
-	closing semaphore
+	closing chans.Mutex
 	leave   func(context.Context) // see elected.Queues.Open; nil once it has been called, and on a Runnel
 }
 
 func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
-	q := &fullQueue{client: c, name: config.Group, closing: make(semaphore, 1)}
+	q := &fullQueue{client: c, name: config.Group, closing: make(chans.Mutex, 1)}
 	err := config.Validate()
 	if err == nil && c.elected != nil {
 		q.leave, err = c.elected.Open(ctx, config)
@@ -120,10 +121,10 @@ func (q *fullQueue) Close(ctx context.Context) error {
 }
 
 func (q *fullQueue) handOver(ctx context.Context, limit time.Duration) {
-	if q.closing.acquire(ctx) != nil {
+	if q.closing.LockWithin(ctx) != nil {
 		return
 	}
-	defer q.closing.release()
+	defer q.closing.Unlock()
 	if q.leave != nil {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 )
@@ -141,7 +142,7 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 				cancel()
 			}
 			for conns[i] == nil && ctx.Err() == nil { // a standby may take over while another seed is silent
-				sleep(ctx, standbyPause)
+				chans.Sleep(ctx, standbyPause)
 				conns[i], _ = l.connect(ctx, seed) // the first error says more than that of a cancelled dial
 			}
 			cancel()

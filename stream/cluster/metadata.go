@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -214,7 +215,7 @@ type cachedTopic struct {
 	batchBytes          *atomic.Int64 // at most maxBytes; less once the broker has refused a batch for its size
 	loaded              time.Time
 	refreshing          atomic.Bool
-	reloading           semaphore
+	reloading           chans.Mutex
 }
 
 // lowerBatchBytes makes the client's later batches no larger than n bytes.
@@ -234,7 +235,7 @@ func (c *clusterClient) cached(name string, now time.Time) *cachedTopic {
 	if now.Sub(t.loaded) > c.options.MetadataMaxAge && !t.refreshing.Swap(true) {
 		go func() {
 			if _, err := c.loadTopic(c.conn.Context(), name); err != nil {
-				sleep(c.conn.Context(), c.options.MetadataMaxAge)
+				chans.Sleep(c.conn.Context(), c.options.MetadataMaxAge)
 			}
 			t.refreshing.Store(false)
 		}()
@@ -245,10 +246,10 @@ func (c *clusterClient) cached(name string, now time.Time) *cachedTopic {
 // topicAfter returns an entry other than stale, which may be nil. Partitions that fail together share one request.
 func (c *clusterClient) topicAfter(ctx context.Context, name string, stale *cachedTopic) (*cachedTopic, error) {
 	if stale != nil {
-		if err := stale.reloading.acquire(ctx); err != nil {
+		if err := stale.reloading.LockWithin(ctx); err != nil {
 			return nil, err
 		}
-		defer stale.reloading.release()
+		defer stale.reloading.Unlock()
 	}
 
 	if t := c.cached(name, time.Now()); t != nil && t != stale {
@@ -285,7 +286,7 @@ func (c *clusterClient) loadTopic(ctx context.Context, name string) (*cachedTopi
 	t := &cachedTopic{
 		topicMetadata: m[name], maxBytes: int(min(limit("max.message.bytes"), limit("segment.bytes"), math.MaxInt32)),
 		compacted: strings.Contains(all["cleanup.policy"], "compact"), loaded: time.Now(),
-		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, reloading: make(semaphore, 1),
+		maxAhead: math.MaxInt64, maxBehind: math.MaxInt64, reloading: make(chans.Mutex, 1),
 	}
 
 	// With LogAppendTime the broker replaces the timestamps, and does not check them. Kafka 3.5 has one limit for both

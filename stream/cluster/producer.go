@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -45,8 +46,8 @@ type producer struct {
 		requests   map[int32][]*produceCall // by leader; present while a goroutine sends them
 		smallUntil time.Time                // see backlogRoom
 		txn        *transaction             // the open one of Begin
-		ready      signal                   // a batch has stopped lingering
-		freed      signal                   // buffer memory was released
+		ready      chans.Change             // a batch has stopped lingering
+		freed      chans.Change             // buffer memory was released
 		metrics    stream.ProducerMetrics
 	}
 }
@@ -90,7 +91,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 
 	p.requestRoom = c.options.requestRoom(id)
 	if id != "" {
-		p.session = &txnSession{producer: p, name: id, id: noProducerID, busy: make(semaphore, 1)}
+		p.session = &txnSession{producer: p, name: id, id: noProducerID, busy: make(chans.Mutex, 1)}
 	}
 	if p.conn, err = c.newConn(); err != nil {
 		return nil, err
@@ -176,7 +177,7 @@ func (s sender) ProduceAll(
 	p.stopLingering()
 	for i, at := range slots {
 		if at.batch != nil {
-			if err := await(ctx, at.batch.done); err != nil {
+			if err := chans.Await(ctx, at.batch.done); err != nil {
 				out[i].Err = kafka.OutcomeUnknown(err)
 			} else {
 				out[i] = at.batch.result(at.index)
@@ -201,7 +202,7 @@ func (p *producer) acknowledge(callback func(stream.Receipt, error), r stream.Re
 // awaitBatches sends the buffered records and waits for their outcomes, but not for their callbacks.
 func (p *producer) awaitBatches(ctx context.Context) error {
 	for _, b := range p.stopLingering() {
-		if err := await(ctx, b.done); err != nil {
+		if err := chans.Await(ctx, b.done); err != nil {
 			return err
 		}
 	}
@@ -240,7 +241,7 @@ func (p *producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	first, txn := !p.mu.closed, p.mu.txn
 	p.mu.closed = true
-	p.mu.freed.broadcast()
+	p.mu.freed.Broadcast()
 	p.mu.Unlock()
 	var err error
 	switch {
@@ -248,7 +249,7 @@ func (p *producer) Close(ctx context.Context) error {
 		defer p.client.unregister(p)
 		err = p.shutDown(ctx, txn)
 	case !p.insideCallback():
-		err = await(ctx, p.ended)
+		err = chans.Await(ctx, p.ended)
 	}
 
 	if !usercode.Await(ctx, p.callbacks.Done()) {

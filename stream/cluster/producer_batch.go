@@ -159,7 +159,7 @@ func (p *producer) finish(b *producerBatch, err error) {
 		p.runCallbacks(b, 0)
 	})
 	close(b.done)
-	p.mu.freed.broadcast()
+	p.mu.freed.Broadcast()
 }
 
 // tellsCallersOfFence reports whether the batch was fenced, and calls return that for all its records. Only the callers know

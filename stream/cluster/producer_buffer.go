@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -257,10 +258,10 @@ func (s sender) awaitMemory(ctx context.Context, size int) error {
 		if first {
 			m.Waits++
 		}
-		freed := p.mu.freed.next()
+		freed := p.mu.freed.Next()
 		start := time.Now()
 		p.mu.Unlock()
-		awaitFor(ctx, freed, p.config.MaxBlock-waited)
+		chans.SleepUnless(ctx, p.config.MaxBlock-waited, freed)
 		p.mu.Lock()
 		took := time.Since(start)
 		waited += took
@@ -309,7 +310,7 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 func (p *producer) markReady(b *producerBatch) {
 	if !b.ready {
 		b.ready = true
-		p.mu.ready.broadcast()
+		p.mu.ready.Broadcast()
 	}
 }
 
@@ -334,9 +335,9 @@ func (p *producer) stopLingering() (last []*producerBatch) {
 // linger waits until b is due. p.mu is held, and released meanwhile.
 func (p *producer) linger(b *producerBatch) {
 	for !b.ready && p.ctx.Err() == nil && time.Since(b.opened) < p.config.Linger {
-		ready := p.mu.ready.next()
+		ready := p.mu.ready.Next()
 		p.mu.Unlock()
-		awaitFor(p.ctx, ready, p.config.Linger-time.Since(b.opened))
+		chans.SleepUnless(p.ctx, p.config.Linger-time.Since(b.opened), ready)
 		p.mu.Lock()
 	}
 }

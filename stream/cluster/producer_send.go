@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/batch"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -176,7 +177,7 @@ func (d *delivery) run(ctx context.Context) error {
 			return err
 		}
 		last = err
-		sleep(ctx, pause)
+		chans.Sleep(ctx, pause)
 	}
 	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)
 }
@@ -297,7 +298,7 @@ func (p *producer) submit(ctx context.Context, leader int32, call *produceCall) 
 	if !running {
 		go p.sendRequests(leader)
 	}
-	if err = await(ctx, call.done); err == nil {
+	if err = chans.Await(ctx, call.done); err == nil {
 		return true, call.err
 	}
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -25,7 +26,7 @@ const (
 type sequences struct {
 	producer *producer
 
-	busy   semaphore                                // held during a round; guards the next three fields
+	busy   chans.Mutex                              // held during a round; guards the next three fields
 	last   map[stream.TopicPartition]storedSequence // nil: must be loaded
 	failed *transaction                             // of a round that may not have ended
 	store  partitionProducer
@@ -44,7 +45,7 @@ type gap struct {
 
 func newSequences(p *producer) *sequences {
 	return &sequences{
-		producer: p, busy: make(semaphore, 1), gaps: map[stream.TopicPartition]*gap{},
+		producer: p, busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
 		store: partitionProducer{tp: partition(sequencesTopic, 0)},
 	}
 }
@@ -64,10 +65,10 @@ func (p *producer) LastSequence(ctx context.Context, tp stream.TopicPartition) (
 	if err := p.awaitBatches(ctx); err != nil {
 		return 0, err
 	}
-	if err := s.busy.acquire(ctx); err != nil {
+	if err := s.busy.LockWithin(ctx); err != nil {
 		return 0, err
 	}
-	defer s.busy.release()
+	defer s.busy.Unlock()
 	if err := s.load(ctx); err != nil {
 		return 0, err
 	}
@@ -177,10 +178,10 @@ func roundError(ctx context.Context, err error) error {
 
 // writeRound writes the batches and their sequences atomically.
 func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) error {
-	if err := s.busy.acquire(ctx); err != nil {
+	if err := s.busy.LockWithin(ctx); err != nil {
 		return err
 	}
-	defer s.busy.release()
+	defer s.busy.Unlock()
 	if err := s.load(ctx); err != nil {
 		return err
 	}
@@ -323,6 +324,6 @@ func untilDecided(ctx context.Context, commit func(context.Context) error) error
 		if err := commit(ctx); ctx.Err() != nil || !kafka.IsRetriable(kafka.Certain(err)) {
 			return err
 		}
-		sleep(ctx, retryInterval)
+		chans.Sleep(ctx, retryInterval)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -97,7 +98,7 @@ type txnSession struct {
 	// network could become part of it.
 	stale atomic.Bool
 
-	busy semaphore // held during requests to the coordinator; guards id
+	busy chans.Mutex // held during requests to the coordinator; guards id
 	id   producerID
 }
 

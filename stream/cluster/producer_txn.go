@@ -26,7 +26,7 @@ type transaction struct {
 	done   bool  // it is committed or aborted
 	failed error // why it cannot commit
 
-	// The session's semaphore guards these.
+	// The session's lock guards these.
 	started    bool // the coordinator may know of it
 	partitions map[stream.TopicPartition]bool
 	lost       error // the coordinator has ended it
@@ -97,18 +97,18 @@ func (t *transaction) locked(fn func() error) error {
 	return fn()
 }
 
-// coordinate runs fn with the session's semaphore.
+// coordinate runs fn with the session's lock.
 func (t *transaction) coordinate(ctx context.Context, fn func(s *txnSession) error) error {
 	s := t.producer.session
-	if err := s.busy.acquire(ctx); err != nil {
+	if err := s.busy.LockWithin(ctx); err != nil {
 		return err
 	}
-	defer s.busy.release()
+	defer s.busy.Unlock()
 	return fn(s)
 }
 
 // explain replaces the error of a stale producer with its cause. Kafka has the same codes for a fenced producer and for
-// a transaction that timed out, but only the second gets a new epoch. The session's semaphore is held.
+// a transaction that timed out, but only the second gets a new epoch. The session's lock is held.
 func (t *transaction) explain(ctx context.Context, err error) error {
 	if !isStaleProducer(err) {
 		return err
@@ -145,7 +145,7 @@ func (t *transaction) batchFailed(ctx context.Context, err error) error {
 	return err
 }
 
-// extend runs a request that adds something to the transaction. The session's semaphore is held.
+// extend runs a request that adds something to the transaction. The session's lock is held.
 func (t *transaction) extend(ctx context.Context, request func() error) error {
 	s := t.producer.session
 	first := !t.started
@@ -347,7 +347,7 @@ func (t *transaction) Commit(ctx context.Context) error {
 	})
 }
 
-// commit ends a transaction whose batches are written. The session's semaphore is held.
+// commit ends a transaction whose batches are written. The session's lock is held.
 func (t *transaction) commit(ctx context.Context) error {
 	err := t.requestEnd(ctx, true)
 	if err == nil && t.started {
@@ -366,7 +366,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	return err
 }
 
-// requestEnd sends EndTxn, unless the coordinator has nothing to end. The session's semaphore is held.
+// requestEnd sends EndTxn, unless the coordinator has nothing to end. The session's lock is held.
 func (t *transaction) requestEnd(ctx context.Context, commit bool) error {
 	s := t.producer.session
 	if t.committed {
@@ -421,9 +421,9 @@ func (t *transaction) Abort(ctx context.Context) error {
 	return t.coordinate(ctx, func(*txnSession) error { return t.abort(ctx) })
 }
 
-// abort ends a transaction that has no batch in flight. The session's semaphore is held.
+// abort ends a transaction that has no batch in flight. The session's lock is held.
 func (t *transaction) abort(ctx context.Context) error {
-	if t.done { // written only with the semaphore held
+	if t.done { // written only with the lock held
 		return kafka.ErrTxnDone
 	}
 	if err := t.requestEnd(ctx, false); err != nil && !errors.Is(err, kafka.ErrTxnAborted) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -37,7 +38,7 @@ type queue struct {
 
 	mu struct {
 		sync.Mutex
-		changed    signal // wakes the sessions
+		changed    chans.Change // wakes the sessions
 		settings   shareSettings
 		partitions map[int32][]sharePartition // of all topics, by leader
 		assigned   map[sharePartition]bool
@@ -173,7 +174,7 @@ func (q *queue) acquire(ctx context.Context, n int, run *runDriver) (ls []*lease
 	defer q.mu.Unlock()
 	defer q.wakeCaller()
 	q.mu.wanted += n
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	for !q.mayStart() && ctx.Err() == nil && !q.life.IsClosing() {
 		q.awaitStart(ctx)
 	}
@@ -267,7 +268,7 @@ func (q *queue) withLeases(ctx context.Context, ds []*stream.Delivery, fn func(i
 	for i, l := range ls {
 		fn(i, l)
 	}
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	return nil
 }
 
@@ -339,7 +340,7 @@ var errSnoozed = errors.New("snoozed at its last attempt; on a cluster, a snooze
 // awaitAcks returns the first error of the leases' acknowledgements.
 func awaitAcks(ctx context.Context, ls []*lease) (first error) {
 	for _, l := range ls {
-		if err := await(ctx, l.done); err != nil {
+		if err := chans.Await(ctx, l.done); err != nil {
 			return kafka.OutcomeUnknown(err)
 		}
 		first = cmp.Or(first, l.err)
@@ -444,12 +445,12 @@ func (q *queue) Close(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	first := q.life.BeginClose()
 	q.mu.Lock()
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	q.mu.Unlock()
 	stopAborting := context.AfterFunc(ctx, q.life.Abort)
 	defer stopAborting()
 	if !first {
-		return await(ctx, q.ended)
+		return chans.Await(ctx, q.ended)
 	}
 	defer close(q.ended)
 	defer q.client.unregister(q)
@@ -466,7 +467,7 @@ func (q *queue) Close(ctx context.Context) error {
 	}
 
 	q.mu.stopping = true
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	q.mu.Unlock()
 	q.background.Wait()
 	q.flushEvents(ctx)

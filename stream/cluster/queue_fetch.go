@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -117,7 +118,7 @@ func (s *shareSession) fetch() (got bool) {
 	}
 	q.mu.Unlock()
 	if !got {
-		sleep(q.life.Closing, wait-time.Since(start)) // errors come back at once
+		chans.Sleep(q.life.Closing, wait-time.Since(start)) // errors come back at once
 	}
 	return got
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -48,7 +49,7 @@ func (m *shareMember) run(ctx context.Context) {
 func everySecond(ctx context.Context, fn func()) {
 	for pause := 20 * time.Millisecond; ctx.Err() == nil; pause = min(pause*3/2, time.Second) {
 		fn()
-		sleep(ctx, pause)
+		chans.Sleep(ctx, pause)
 	}
 }
 
@@ -125,7 +126,7 @@ func (m *shareMember) findLeaders(ctx context.Context) error {
 	q.mu.partitions = byLeader
 	q.mu.assigned = assigned
 	maps.DeleteFunc(q.mu.fetched, func(p sharePartition, _ fetchState) bool { return names[p.topicID] == "" })
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	return err
 }
 

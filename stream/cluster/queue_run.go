@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -56,7 +57,7 @@ func (d *runDriver) Limit(parent context.Context, l *lease) (context.Context, co
 		case <-ctx.Done():
 			d.queue.noteOverrun(l)
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				sleep(leased, client.OverrunGrace) // the handler's return ends this
+				chans.Sleep(leased, client.OverrunGrace) // the handler's return ends this
 				d.queue.logOverrun(l)
 			}
 		case <-l.done:
@@ -144,6 +145,6 @@ func (d *runDriver) releaseAll() (due []*lease) {
 			due = append(due, l)
 		}
 	}
-	q.mu.changed.broadcast()
+	q.mu.changed.Broadcast()
 	return due
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -59,9 +60,9 @@ func (s *shareSessions) run() {
 	q := s.queue
 	q.mu.Lock()
 	for s.startExchanges() || !q.mu.stopping {
-		changed := q.mu.changed.next()
+		changed := q.mu.changed.Next()
 		q.mu.Unlock()
-		awaitFor(context.Background(), changed, retryInterval)
+		chans.SleepUnless(context.Background(), retryInterval, changed)
 		q.mu.Lock()
 	}
 	q.mu.Unlock()
@@ -141,7 +142,7 @@ func (s *shareSessions) exchange(session *shareSession, acks []acknowledgement, 
 		s.passTurn()
 	}
 	session.busySince = time.Time{}
-	s.queue.mu.changed.broadcast()
+	s.queue.mu.changed.Broadcast()
 }
 
 // dueAcknowledgements returns the acknowledgements and renewals for the idle sessions, by leader.

@@ -1,9 +1,6 @@
 package cron
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // checkInterval is the longest wait between two looks at the wall clock. Timers do not follow its steps, and stand
 // still while the host sleeps.
@@ -35,17 +32,4 @@ func (c clock) until(instant int64, virtualTime bool) time.Duration {
 		return checkInterval
 	}
 	return min(left, checkInterval)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-	return ctx.Err()
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
@@ -74,8 +75,8 @@ func (r *runner) run(ctx context.Context) error {
 			r.logger.Warn("cron: cannot enqueue the job; trying again", "error", kafka.Printable(err.Error()))
 		}
 		r.backoff = sessionBackoff.Next(r.backoff)
-		if err := sleep(ctx, jitter(r.backoff)); err != nil {
-			return err
+		if !chans.Sleep(ctx, jitter(r.backoff)) {
+			return ctx.Err()
 		}
 	}
 }
@@ -187,8 +188,8 @@ func (r *runner) awaitTick(ctx context.Context) (int64, error) {
 			r.logger.Warn("cron: the clock has gone back, and the job waits for it; under a new name it would not",
 				"now", r.schedule.timeOf(now), "until", r.schedule.timeOf(next))
 		}
-		if err := sleep(ctx, r.clock.until(next, r.engine.inVirtualTime())); err != nil {
-			return 0, err
+		if !chans.Sleep(ctx, r.clock.until(next, r.engine.inVirtualTime())) {
+			return 0, ctx.Err()
 		}
 	}
 }

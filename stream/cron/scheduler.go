@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -52,8 +53,8 @@ type Scheduler struct {
 	engine localEngine
 	closed chan struct{}
 
-	// turn is a semaphore that guards the fields below. It is held across waits, so it cannot be a mutex.
-	turn      chan struct{}
+	// turn guards the fields below. It is held across waits.
+	turn      chans.Mutex
 	table     *table
 	producer  stream.Producer // nil after an error that leaves its state in doubt
 	postponed postponed
@@ -75,7 +76,7 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 	s := &Scheduler{
 		name: name, client: client, clock: clock{wall: c.WallClock},
 		logger: cmp.Or(c.Logger, slog.Default()).With("scheduler", name),
-		closed: make(chan struct{}), turn: make(chan struct{}, 1), table: newTable(client, name),
+		closed: make(chan struct{}), turn: make(chans.Mutex, 1), table: newTable(client, name),
 	}
 	s.drops.logger = s.logger
 	if _, err := client.Admin().EnsureTopic(ctx, s.topic(), tableConfig); err != nil {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -90,17 +91,12 @@ func (s *Scheduler) warnOfClock(now int64) {
 // watch signals each commit to the scheduler's topic, whichever instance has made it, until ctx ends. It also signals
 // its errors, which the next step then meets and reports.
 func (s *Scheduler) watch(ctx context.Context, changed chan<- struct{}) {
-	signal := func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}
+	signal := func() { chans.Signal(changed) }
 	for backoff := time.Duration(0); ctx.Err() == nil; {
 		s.watchUntilError(ctx, signal)
 		signal()
 		backoff = sessionBackoff.Next(backoff)
-		_ = sleep(ctx, backoff) // the loop's condition sees the error
+		chans.Sleep(ctx, backoff)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -22,24 +23,16 @@ const (
 // rivalBackoff gives the pauses of an instance that another one has fenced. They grow until the other can finish.
 var rivalBackoff = kafka.Backoff{First: 20 * time.Millisecond, Longest: 10 * time.Second}
 
-// inTurn calls fn with the semaphore held.
+// inTurn calls fn with turn held.
 func (s *Scheduler) inTurn(ctx context.Context, fn func() error) error {
-	select {
-	case s.turn <- struct{}{}:
-	default: // Close is to work with a context that has ended, if it need not wait
-		select {
-		case s.turn <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if s.turn.LockWithin(ctx) != nil {
+		return ctx.Err()
 	}
-	defer func() { <-s.turn }()
-	select {
-	case <-s.closed:
+	defer s.turn.Unlock()
+	if chans.IsClosed(s.closed) {
 		return fmt.Errorf("the scheduler %q: %w", s.name, stream.ErrClosed)
-	default:
-		return fn()
 	}
+	return fn()
 }
 
 // view calls look with a table that is up to date. It fences no other instance, unless that one holds up the reading.
@@ -67,8 +60,8 @@ func (s *Scheduler) update(ctx context.Context, change func() error) error {
 		if !isRivalry(err) {
 			return err
 		}
-		if err := sleep(ctx, jitter(rivalBackoff.After(attempt))); err != nil {
-			return err
+		if !chans.Sleep(ctx, jitter(rivalBackoff.After(attempt))) {
+			return ctx.Err()
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -63,8 +64,8 @@ func (r *reader) readTo(ctx context.Context, end int64, each func(stream.Record)
 		if time.Since(movedAt) >= stallTimeout {
 			return errStalled
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return err
+		if !chans.Sleep(ctx, pollInterval) {
+			return ctx.Err()
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -109,12 +110,7 @@ func (o *Outbox) insertArgs(records []stream.Record) ([]any, error) {
 
 // Notify makes the relay of this Outbox look for rows at once, instead of at its next poll. Call it after the commit.
 // It never blocks.
-func (o *Outbox) Notify() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
-}
+func (o *Outbox) Notify() { chans.Signal(o.wake) }
 
 // Once notes the job of d in tx, and reports whether this is the first time. If it is not, an earlier transaction with
 // the job has committed, and the handler should return without its change. If such a transaction is still open, Once

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/sabotage"
@@ -82,22 +83,10 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 			pause = 0
 		}
 		pause = kafka.StorageBackoff.Next(pause)
-		if err := wait(ctx, pause, nil); err != nil {
-			return err
+		if !chans.Sleep(ctx, pause) {
+			return ctx.Err()
 		}
 	}
-}
-
-// wait returns after d, or earlier if wake has a value. Its error is that of ctx.
-func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	case <-wake:
-	}
-	return ctx.Err()
 }
 
 // session relays rows with one producer, until the first error. Only the goroutine of Run uses it.
@@ -155,8 +144,8 @@ func (s *session) run(ctx context.Context) error {
 		if s.pruning {
 			pause = min(pause, prunePause)
 		}
-		if err := wait(ctx, pause, s.wake); err != nil {
-			return err
+		if !chans.SleepUnless(ctx, pause, s.wake) {
+			return ctx.Err()
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/test/history"
 )
 
@@ -88,12 +89,7 @@ func (p *program) setIdleTimeout(d time.Duration) {
 	p.notify()
 }
 
-func (p *program) notify() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
+func (p *program) notify() { chans.Signal(p.wake) }
 
 func (p *program) abort() {
 	p.aborted.Store(true)

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/keeper"
 )
 
@@ -160,7 +161,7 @@ func (c *conn) sitOut(d time.Duration) {
 	end := time.Now().Add(d)
 	c.readWithin(d)
 	if _, err := c.in.Peek(1); err == nil {
-		sleep(c.ctx, time.Until(end))
+		chans.Sleep(c.ctx, time.Until(end))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/log"
 )
@@ -69,7 +70,7 @@ func (c *conn) paceFailures(size int) {
 	again := f.failed
 	f.failed = size == 0 && slices.ContainsFunc(f.answered, func(p *fetchPartition) bool { return p.err != nil })
 	if again && f.failed {
-		sleep(c.ctx, min(failurePause, time.Duration(f.req.MaxWaitMillis)*time.Millisecond))
+		chans.Sleep(c.ctx, min(failurePause, time.Duration(f.req.MaxWaitMillis)*time.Millisecond))
 	}
 }
 

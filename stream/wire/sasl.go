@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 // authState says what a connection has to send next.
@@ -62,7 +64,7 @@ func (c *conn) checkToken(token []byte) bool {
 	c.auth = authFailed
 	f := strings.SplitN(string(token), "\x00", 4)
 	if len(f) != 3 || f[1] == "" || f[2] == "" || f[0] != "" && f[0] != f[1] || !c.o.Authenticate(f[1], f[2]) {
-		sleep(c.ctx, failedAuthenticationDelay)
+		chans.Sleep(c.ctx, failedAuthenticationDelay)
 		return false
 	}
 	c.auth = authenticated

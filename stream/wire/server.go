@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
@@ -194,7 +195,7 @@ func (s *Server) accept() {
 		}
 		s.warn("cannot accept a connection; will retry", "error", err)
 		backoff = min(2*backoff+5*time.Millisecond, time.Second)
-		sleep(s.ctx, backoff)
+		chans.Sleep(s.ctx, backoff)
 	}
 }
 
@@ -265,16 +266,5 @@ func (s *Server) warn(msg string, args ...any) {
 	}
 	if w.n++; w.n <= 20 {
 		s.log.Warn(msg, args...)
-	}
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 { // under synctest, a timer that is already due can crash the race detector
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

@@ -26,7 +26,7 @@
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather  internal/clockguard
 //	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity
-//	    internal/kafka  internal/test/kit             base
+//	    internal/chans ─> internal/kafka  internal/test/kit    base
 //
 // The rules, test files apart:
 //

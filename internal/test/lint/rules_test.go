@@ -29,6 +29,7 @@ const (
 // layers says which layer a package is in. A directory of the form "x/…" places all packages at and below x.
 var layers = map[string]int{
 	"internal/kafka":    base,
+	"internal/chans":    base,
 	"internal/sabotage": base,
 	"internal/test/kit": base,
 
@@ -140,6 +141,7 @@ func isQueueImport(from, to string) bool {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
+	"internal/chans":   {"internal/kafka"},
 	"internal/meta":    {"internal/journal"},
 	"internal/journal": {"internal/datadir"},
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/chans"
 )
 
 // watch tells a waiting request that another one may have changed its response.
@@ -15,12 +17,7 @@ type watch struct {
 	changed chan struct{}
 }
 
-func (w *watch) wake() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
-}
+func (w *watch) wake() { chans.Signal(w.changed) }
 
 // watch signals new records in these topics, and each change that is no new record.
 func (b *Bridge) watch(topics []kmsg.FetchRequestTopic) (changed <-chan struct{}, stop func()) {

@@ -1,0 +1,32 @@
+package elected
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/stream"
+)
+
+// within returns a context that also ends with another.
+func within(ctx, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	detach := context.AfterFunc(other, cancel)
+	return ctx, func() {
+		detach()
+		cancel()
+	}
+}
+
+// farewellTime limits a request that only saves the others from waiting for a timeout.
+const farewellTime = time.Second
+
+func farewell() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), farewellTime)
+}
+
+// closeProducer is for a producer on whose last records nothing depends.
+func closeProducer(p stream.Producer) {
+	ctx, cancel := farewell()
+	defer cancel()
+	_ = p.Close(ctx)
+}
