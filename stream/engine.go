@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -168,7 +169,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,
-		CloseTimeout: o.CloseTimeout, Remote: o.remoteSettings(),
+		CloseTimeout: o.CloseTimeout, Remote: o.remoteSettings(), Hosting: hidden.Of(&o).Hosting,
 	})
 	if err != nil {
 		return nil, err

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
@@ -73,6 +75,18 @@ type Options struct {
 	WallClock func() time.Time
 	// Remote keeps a copy of the engine in an object store; nil: none.
 	Remote *Remote
+
+	cachePart
+}
+
+type cachePart = hidden.Part[cacheOptions]
+
+// cacheOptions make an engine the cache of a queue on Kafka. Package elected sets them.
+type cacheOptions struct {
+	Hosting *broker.Hosting
+	// Commit runs the transactions of Delivery.Finish and Save. It produces the records, calls link with their results, and commits
+	// them together with the receipts. After an error, either nothing has happened, or nothing that the engine does counts any more.
+	Commit func(records []Record, link func([]Result) error, receipts func(*meta.Batch)) error
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 )
 
@@ -86,10 +85,3 @@ func (admin) SaveNote(ctx context.Context, d *Delivery, note client.Note, next [
 // TicketOf and HasFullQueues do so for package job.
 func (admin) TicketOf(p Producer, r *Record, receipt Receipt) Ticket { return ticketOf(p, r, receipt) }
 func (admin) HasFullQueues(j *Jobs) bool                             { return j.engine != nil || j.remote != nil }
-
-// clusterTxn produces records, calls link with their results, and commits them together with the receipts. After an error,
-// either nothing has happened, or nothing that the engine does counts any more.
-type clusterTxn = func(records []Record, link func([]Result) error, receipts func(*meta.Batch)) error
-
-// CommitOnCluster has a queue's records of Finish and Save go to a cluster. Package internals calls it before the queue is used.
-func (a admin) CommitOnCluster(queue string, commit clusterTxn) { a.e.txnsOf(queue).onCluster = commit }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -25,8 +26,6 @@ type queueTxns struct {
 	queue  string
 	ctx    context.Context // ends when the engine stops waiting for it
 	cancel context.CancelCauseFunc
-	// onCluster, unless nil, runs the transactions in place of the engine.
-	onCluster clusterTxn
 
 	mu struct {
 		sync.Mutex
@@ -116,7 +115,7 @@ func (t *queueTxns) run() {
 
 // commit answers the calls. One that fails does not take the others with it.
 func (t *queueTxns) commit(calls []*txnCall) {
-	if t.onCluster != nil {
+	if t.engine.b.IsCache() {
 		t.commitOnCluster(calls)
 		return
 	}
@@ -160,7 +159,8 @@ func (t *queueTxns) commitHalves(calls []*txnCall, failure error) {
 }
 
 func (t *queueTxns) commitOnCluster(calls []*txnCall) {
-	err := t.onCluster(recordsOf(calls), func(results []Result) error { return t.link(calls, results) }, receiptsOf(calls))
+	link := func(results []Result) error { return t.link(calls, results) }
+	err := hidden.Of(&t.engine.o).Commit(recordsOf(calls), link, receiptsOf(calls))
 	if err == nil || errors.Is(err, kafka.ErrTimeout) { // in an outage, each half would wait as long again
 		t.resolve(calls, err)
 		return

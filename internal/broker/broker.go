@@ -41,10 +41,10 @@ type Options struct {
 	Events          Events
 	AutoCreate      *TopicTemplate    // nil: topics are not created on first use
 	Remote          *replica.Settings // nil: no remote copy
+	Hosting         *Hosting          // nil: the broker is not the cache of a queue
 
-	hosting *Hosting    // see WithHosting
-	staged  []string    // see datadir.Dir.Staged
-	pace    func(n int) // becomes log.Options.Pace
+	staged []string    // see datadir.Dir.Staged
+	pace   func(n int) // becomes log.Options.Pace
 }
 
 // maxSyncs is how many syncs of an engine run at once: more do not make a disk faster.
@@ -140,7 +140,6 @@ func OpenContext(ctx context.Context, o Options) (*Broker, error) {
 	if o.ReadOnly {
 		return openReadOnly(o)
 	}
-	o.hosting, _ = ctx.Value(hostingKey{}).(*Hosting)
 	b, err := openForWriting(ctx, o)
 	if err != nil {
 		return nil, err

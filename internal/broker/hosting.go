@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"context"
-
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 )
@@ -16,19 +14,12 @@ type Hosting struct {
 	Store       *meta.Store   // set by Open
 }
 
-type hostingKey struct{}
-
-// WithHosting returns a context for OpenContext, which passes through package stream without a public name.
-func WithHosting(ctx context.Context, h *Hosting) context.Context {
-	return context.WithValue(ctx, hostingKey{}, h)
-}
-
-// IsCache reports whether the broker was opened WithHosting.
-func (b *Broker) IsCache() bool { return b.o.hosting != nil }
+// IsCache reports whether the broker has Options.Hosting.
+func (b *Broker) IsCache() bool { return b.o.Hosting != nil }
 
 func (b *Broker) storeRecorder() meta.Recorder {
 	if b.IsCache() {
-		return b.o.hosting.Recorder
+		return b.o.Hosting.Recorder
 	}
 	return b.Remote.recorder()
 }

@@ -32,7 +32,7 @@ func (qa *QueueAdmin) openQueues() error {
 	}
 	var host queue.Host = queueHost{qa.b}
 	historyGrew := qa.b.noteHistoryGrowth
-	if hosting := qa.b.o.hosting; hosting != nil {
+	if hosting := qa.b.o.Hosting; hosting != nil {
 		hosting.Store = qa.b.meta
 		host = hosting.Host
 		historyGrew = hosting.HistoryGrew

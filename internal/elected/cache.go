@@ -1,7 +1,6 @@
 package elected
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
@@ -84,12 +84,14 @@ func (d *cacheDir) remove() (err error) {
 	return err
 }
 
-func (o *Options) openCache(ctx context.Context, d *cacheDir, hosting *broker.Hosting) (*stream.Engine, error) {
-	options := &stream.Options{Logger: o.Logger, WallClock: o.WallClock, MinFree: -1, CleanInterval: o.slowed(maintenanceInterval)}
+func (t *term) openCache(d *cacheDir, hosting *broker.Hosting) (*stream.Engine, error) {
+	options := &stream.Options{Logger: t.Logger, WallClock: t.WallClock, MinFree: -1, CleanInterval: t.slowed(maintenanceInterval)}
 	internals.SetFS(options, d.fs)
-	engine, err := stream.OpenContext(broker.WithHosting(ctx, hosting), path.Join(d.path, cacheEngine), options)
+	hidden.Of(options).Hosting = hosting
+	hidden.Of(options).Commit = t.output.commit
+	engine, err := stream.OpenContext(t.ctx, path.Join(d.path, cacheEngine), options)
 	if err != nil {
-		return nil, o.cacheError(err)
+		return nil, t.cacheError(err)
 	}
 	return engine, nil
 }

@@ -134,7 +134,8 @@ func (r *rig) connect() *instance {
 	if tuning.FS == nil {
 		tuning.FS = vfs.NewMemory()
 	}
-	in.Client = kit.Must(cluster.Connect(elected.WithTuning(r.ctx, tuning), []string{"kafka:9092"}, o))(r)
+	tuning.Apply(o)
+	in.Client = kit.Must(cluster.Connect(r.ctx, []string{"kafka:9092"}, o))(r)
 	in.jobs = stream.JobsOf(in.Client, "q")
 	r.Cleanup(func() { _ = in.Close() })
 	return in

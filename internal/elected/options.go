@@ -1,10 +1,10 @@
 package elected
 
 import (
-	"context"
 	"log/slog"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -47,20 +47,10 @@ const (
 
 const defaultRewriteBytes = 16 << 20
 
-func (t *Tuning) slowed(d time.Duration) time.Duration { return d * time.Duration(max(t.Slowdown, 1)) }
+func (t Tuning) slowed(d time.Duration) time.Duration { return d * time.Duration(max(t.Slowdown, 1)) }
 
-type tuningKey struct{}
-
-// WithTuning returns a context for cluster.Connect. The client then takes any server for Kafka, also a Runnel.
-func WithTuning(ctx context.Context, t Tuning) context.Context {
-	return context.WithValue(ctx, tuningKey{}, t)
-}
-
-// TuningOf returns the argument of WithTuning.
-func TuningOf(ctx context.Context) (_ Tuning, ok bool) {
-	t, ok := ctx.Value(tuningKey{}).(Tuning)
-	return t, ok
-}
+// Apply tunes a *cluster.Options. Its client then takes any server for Kafka, also a Runnel.
+func (t Tuning) Apply(options hidden.Holder[*Tuning]) { *hidden.Of(options) = &t }
 
 // retryBackoff follows a failed request. Most only say that a leader has moved.
 var retryBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: time.Second}

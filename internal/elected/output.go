@@ -60,7 +60,7 @@ func (p statePartitioner) Partition(r *stream.Record, partitions int) int32 {
 	return p.others.Partition(r, partitions)
 }
 
-// commit is the argument of internals.Queues.CommitOnCluster.
+// commit runs a transaction of the cache; see cacheOptions in package stream.
 func (o *output) commit(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
 	t := o.term
 	if !t.enter() {

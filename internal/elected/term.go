@@ -124,7 +124,7 @@ func (t *term) openEngine() (err error) {
 		}
 	})
 	hosting := &broker.Hosting{Host: host{&t.mirror, t.output}, Recorder: t.writer, HistoryGrew: t.noteHistoryGrowth}
-	if t.engine, err = t.openCache(t.ctx, dir, hosting); err != nil {
+	if t.engine, err = t.openCache(dir, hosting); err != nil {
 		return err
 	}
 	t.onClose(func() { _ = t.engine.Close() }) // nothing in it has to last
@@ -159,7 +159,6 @@ func (t *term) startQueue() (err error) {
 	if t.OnTerm != nil {
 		t.OnTerm(t.queue, t.engine)
 	}
-	internals.QueuesOf(t.engine).CommitOnCluster(t.queue, t.output.commit)
 	if err := t.mirror.Load(t.store); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -65,7 +64,6 @@ type Queues interface {
 	SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error
 	TicketOf(p stream.Producer, r *stream.Record, receipt stream.Receipt) stream.Ticket
 	HasFullQueues(j *stream.Jobs) bool
-	CommitOnCluster(queue string, commit func([]stream.Record, func([]stream.Result) error, func(*meta.Batch)) error)
 }
 
 // QueuesOf returns the Queues of an engine.

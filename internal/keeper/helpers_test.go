@@ -130,11 +130,11 @@ type instance struct {
 
 func (s *site) connect() *instance {
 	in := &instance{site: s}
-	ctx := s.Context()
+	o := &cluster.Options{Dial: in.dial, FullQueues: true}
 	if s.isKafka {
-		ctx = elected.WithTuning(ctx, elected.Tuning{FS: vfs.NewMemory(), RewriteBytes: 4 << 10, OnTerm: in.noteTerm})
+		elected.Tuning{FS: vfs.NewMemory(), RewriteBytes: 4 << 10, OnTerm: in.noteTerm}.Apply(o)
 	}
-	in.Client = kit.Must(cluster.Connect(ctx, []string{"runnel:9092"}, &cluster.Options{Dial: in.dial, FullQueues: true}))(s)
+	in.Client = kit.Must(cluster.Connect(s.Context(), []string{"runnel:9092"}, o))(s)
 	s.Cleanup(func() { _ = in.Close() })
 	return in
 }

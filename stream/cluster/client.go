@@ -18,6 +18,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -43,7 +44,7 @@ func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, er
 	}
 
 	c := newClient(seeds, full)
-	if tuning, _ := elected.TuningOf(ctx); tuning.Slowdown > 1 {
+	if tuning := *hidden.Of(&full); tuning != nil && tuning.Slowdown > 1 {
 		c.connOptions = []kgo.Opt{kgo.ConnIdleTimeout(15 * time.Minute)} // or each slowed heartbeat would connect anew
 	}
 	c.options.Logger = usercode.Logger(full.Logger.Handler(), &c.logs)

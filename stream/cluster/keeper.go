@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/datadir"
 	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -25,8 +26,8 @@ import (
 
 // connectFullQueues finds out which of the two it is.
 func (c *clusterClient) connectFullQueues(ctx context.Context) error {
-	tuning, isTuned := elected.TuningOf(ctx)
-	if !isTuned {
+	tuning := *hidden.Of(&c.options)
+	if tuning == nil {
 		if err := c.connectToRunnel(ctx); !errors.Is(err, errNoQueueCalls) {
 			return err
 		}
@@ -34,12 +35,12 @@ func (c *clusterClient) connectFullQueues(ctx context.Context) error {
 	if err := c.ping(ctx); err != nil {
 		return err
 	}
-	if !isTuned {
+	if tuning == nil {
 		if err := c.refuseOlderRunnel(ctx); err != nil {
 			return err
 		}
 	}
-	c.elected = c.newElected(tuning)
+	c.elected = c.newElected(*cmp.Or(tuning, &elected.Tuning{}))
 	c.keeper = keeper.NewClient(c.elected, c.options.Logger, c.options.RequestTimeout)
 	return nil
 }

@@ -32,9 +32,9 @@ var (
 
 // connectForImport returns a client that takes the server for Kafka.
 func connectForImport(t *testing.T, b *streamtest.KafkaBroker) stream.Client {
-	ctx := elected.WithTuning(t.Context(), elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60})
 	o := cluster.Options{Dial: b.Dial, FullQueues: true, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
-	c := kit.Must(cluster.Connect(ctx, []string{b.Addr}, &o))(t)
+	elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60}.Apply(&o)
+	c := kit.Must(cluster.Connect(t.Context(), []string{b.Addr}, &o))(t)
 	t.Cleanup(func() { kit.Check(t, c.Close()) })
 	return c
 }

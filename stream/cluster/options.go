@@ -19,6 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -70,7 +72,11 @@ type Options struct {
 	MetadataMaxAge time.Duration
 	// Logger receives the errors that no call can return. Default: they are discarded.
 	Logger *slog.Logger
+
+	tuningPart
 }
+
+type tuningPart = hidden.Part[*elected.Tuning] // nil except in tests
 
 // SASL is a mechanism with its credentials. The zero value does not authenticate.
 type SASL struct{ mechanism sasl.Mechanism }

@@ -102,9 +102,9 @@ func TestOnceAfterAMove(t *testing.T) {
 // connectToCluster returns the client of a new server. With full queues, it takes that for Kafka.
 func connectToCluster(t *testing.T, fullQueues bool) stream.Client {
 	b := streamtest.Kafka(t)
-	ctx := elected.WithTuning(t.Context(), elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60})
 	o := cluster.Options{Dial: b.Dial, FullQueues: fullQueues, Logger: slog.New(slog.DiscardHandler)}
-	c := kit.Must(cluster.Connect(ctx, []string{b.Addr}, &o))(t)
+	elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60}.Apply(&o)
+	c := kit.Must(cluster.Connect(t.Context(), []string{b.Addr}, &o))(t)
 	t.Cleanup(func() { kit.Check(t, c.Close()) })
 	return c
 }

@@ -48,7 +48,8 @@ func (c *Cluster) newInstance(clientID string) *instance {
 		tuning.OnTerm = func(queue string, _ *stream.Engine) { c.t.Errorf("the worker has become the keeper of %q", queue) }
 	}
 	o := &cluster.Options{ClientID: clientID, Dial: in.dial, FullQueues: true, MetadataMaxAge: time.Hour, Logger: c.options.Logger}
-	in.Client = kit.Must(cluster.Connect(elected.WithTuning(c.t.Context(), tuning), []string{seed}, o))(c.t)
+	tuning.Apply(o)
+	in.Client = kit.Must(cluster.Connect(c.t.Context(), []string{seed}, o))(c.t)
 	return in
 }
 

@@ -25,7 +25,7 @@
 //	1   index  internal/client
 //	    internal/meta ─> internal/journal ─> internal/datadir
 //	0   internal/vfs  internal/batch  internal/wheel  internal/tick  internal/jobtable  internal/gather  internal/clockguard
-//	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity
+//	    internal/usercode  internal/tool/stats  internal/tool/notation  internal/object  internal/identity  internal/hidden
 //	    internal/chans ─> internal/kafka  internal/test/kit    base
 //
 // The rules, test files apart:

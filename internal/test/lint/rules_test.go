@@ -50,6 +50,7 @@ var layers = map[string]int{
 	"internal/jobtable": 0,
 	"internal/object":   0,
 	"internal/identity": 0,
+	"internal/hidden":   0,
 
 	"index":            1,
 	"internal/meta":    1,

@@ -18,9 +18,9 @@ func TestFullQueuesAsAModelOnTheWire(t *testing.T) {
 	kit.LongOnly(t, "repeats the model at several times its cost")
 	move.RunQueueModel(t, kit.Rounds(1, 1), func(t *testing.T) stream.Client {
 		b := streamtest.Kafka(t)
-		ctx := elected.WithTuning(t.Context(), elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60})
 		o := cluster.Options{Dial: b.Dial, FullQueues: true, Logger: slog.New(slog.DiscardHandler)}
-		c := kit.Must(cluster.Connect(ctx, []string{b.Addr}, &o))(t)
+		elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60}.Apply(&o)
+		c := kit.Must(cluster.Connect(t.Context(), []string{b.Addr}, &o))(t)
 		t.Cleanup(func() { kit.Check(t, c.Close()) })
 		return c
 	})

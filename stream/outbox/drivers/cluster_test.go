@@ -3,12 +3,12 @@
 package drivers
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/elected"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
@@ -19,20 +19,20 @@ import (
 // The client of a cluster talks Kafka's protocol, here to an engine.
 func TestClusterClient(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(w.t.Context(), cluster.Options{})
+		w.connect(cluster.Options{})
 		clusterScenario(w)
 	})
 }
 
 // connect gives the world a new engine, and a client that reaches it by Kafka's protocol.
-func (w *world) connect(ctx context.Context, options cluster.Options) {
+func (w *world) connect(options cluster.Options) {
 	broker := streamtest.Kafka(w.t)
 	w.eng = broker.Engine
 	streamtest.CreateTopic(w.t, w.eng, topic, 1)
 	streamtest.CreateTopic(w.t, w.eng, "probes", 1)
 	options.Dial = broker.Dial
 	options.Logger = discard
-	client := kit.Must(cluster.Connect(ctx, []string{broker.Addr}, &options))(w.t)
+	client := kit.Must(cluster.Connect(w.t.Context(), []string{broker.Addr}, &options))(w.t)
 	w.t.Cleanup(func() { _ = client.Close() })
 	w.client = client
 }
@@ -40,7 +40,7 @@ func (w *world) connect(ctx context.Context, options cluster.Options) {
 // With FullQueues, rows keep their ids and due times, and a relay that starts again repeats none.
 func TestFullQueues(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(w.t.Context(), cluster.Options{FullQueues: true})
+		w.connect(cluster.Options{FullQueues: true})
 		fullQueueScenario(w)
 	})
 }
@@ -48,7 +48,9 @@ func TestFullQueues(t *testing.T) {
 // The same holds if the client takes the server for Kafka, and is elected to run the queue.
 func TestElectedKeeper(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(elected.WithTuning(w.t.Context(), elected.Tuning{}), cluster.Options{FullQueues: true, CacheDir: w.t.TempDir()})
+		options := cluster.Options{FullQueues: true, CacheDir: w.t.TempDir()}
+		elected.Tuning{}.Apply(&options)
+		w.connect(options)
 		fullQueueScenario(w)
 	})
 }
