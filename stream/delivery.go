@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -30,11 +32,19 @@ type Delivery struct {
 	// the job's. An interceptor sets it before the handler runs.
 	NextTrace []Header
 
-	origin deliveryOrigin
-	lease  *queue.Lease
-	queue  *queueClient
-	remote remoteAttempt // in place of those two, if the queue runs in another process
+	deliveryPart
 }
+
+type deliveryPart = hidden.Part[deliveryInside]
+
+// deliveryInside is what the other packages of this module can reach of a Delivery.
+// It is zero if the application has made the delivery.
+type deliveryInside struct {
+	Attempt attempt // nil for a share group
+	origin  deliveryOrigin
+}
+
+type attempt = door.Attempt[Record, ChildJob]
 
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
@@ -52,10 +62,15 @@ const SignalPrefix = kafka.SignalPrefix
 
 var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
 
-func (d *Delivery) isRemote() bool { return d != nil && d.remote != nil }
+func (d *Delivery) attempt() attempt {
+	if d == nil {
+		return nil
+	}
+	return hidden.Of(d).Attempt
+}
 
 func (d *Delivery) check(ctx context.Context) error {
-	if d.leaseOrNil() == nil && !d.isRemote() {
+	if d.attempt() == nil {
 		return errNoEngine
 	}
 	return kafka.ContextError(ctx)
@@ -82,61 +97,7 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 	}
 	records := d.copyNext(next)
 	d.passOnToken("", records)
-	if d.isRemote() {
-		return d.remote.Finish(ctx, result, records)
-	}
-	if err := d.finish(ctx, result, records); err != nil {
-		return err
-	}
-	d.queue.interceptAccept(d.lease)
-	return nil
-}
-
-func (d *Delivery) finish(ctx context.Context, result []byte, records []Record) (err error) {
-	nextRounds := d.prepareNextRounds(records)
-	if len(nextRounds) > 0 {
-		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
-		_, _ = queue.OfLease(d.lease).PlaceOf(ctx, d.lease.JobID()) // a partition that cannot be read must not end the chain
-		if err := kafka.ContextError(ctx); err != nil {
-			return err
-		}
-	}
-	observed := d.observe(true, records)
-	defer func() { observed.returned(err) }()
-	if len(records) == 0 {
-		commit, err := d.lease.Finish(ctx, result)
-		if err != nil {
-			return err
-		}
-		return d.queue.engine.confirm(ctx, commit.Wait(ctx))
-	}
-
-	pin, err := d.lease.PinFinish(ctx, result)
-	if err != nil {
-		return err
-	}
-	return d.queue.txns.call(ctx, &txnCall{lease: d.lease, pin: pin, records: records, linked: nextRounds, observed: observed})
-}
-
-// prepareNextRounds lets the records with the job's own id take that over, and returns their indexes.
-func (d *Delivery) prepareNextRounds(records []Record) (indexes []int) {
-	for i := range records {
-		r := &records[i]
-		if !d.isNextRound(r) {
-			continue
-		}
-		indexes = append(indexes, i)
-		if !r.hasHeader(HeaderReplace) {
-			r.Headers = append(r.Headers, Replace(0))
-		}
-	}
-	return indexes
-}
-
-// isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
-func (d *Delivery) isNextRound(r *Record) bool {
-	id := d.lease.JobID()
-	return id != "" && r.jobID() == id && queue.OfLease(d.lease).CheckTopic(r.Topic) == nil
+	return d.attempt().Finish(ctx, result, records)
 }
 
 // Save sets a note of the job and produces the next records, all or nothing, and returns when that is durable. A note
@@ -152,7 +113,12 @@ func (d *Delivery) Save(ctx context.Context, name string, value []byte, next ...
 	return d.save(usercode.OrBackground(ctx), client.Note{Name: name, Value: value}, next)
 }
 
-func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) (err error) {
+// SaveNote is Save for the note of a workflow's call.
+func (*deliveryInside) SaveNote(ctx context.Context, d *Delivery, note client.Note, next []Record) error {
+	return d.save(ctx, note, next)
+}
+
+func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) error {
 	name := note.Name
 	if err := d.check(ctx); err != nil {
 		return err
@@ -169,79 +135,40 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) (e
 			d.passOnToken(name, records)
 		}
 	}
-	if d.isRemote() {
-		return d.remote.Save(ctx, note, records)
-	}
-	observed := d.observe(false, records)
-	defer func() { observed.returned(err) }()
-
-	if len(records) == 0 {
-		commit, err := d.lease.Save(note)
-		if err != nil {
-			return err
-		}
-		return d.queue.engine.confirm(ctx, commit.Wait(ctx))
-	}
-
-	call := &txnCall{lease: d.lease, records: records, observed: observed}
-	var children []queue.NewChild
-	for i, r := range call.records {
-		if name, ok := r.header(HeaderChild); ok {
-			call.linked = append(call.linked, i)
-			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
-		}
-	}
-	call.hasChildren = len(children) > 0
-	if call.pin, err = d.lease.PinSave(note, children); err != nil {
-		return err
-	}
-	return d.queue.txns.call(ctx, call)
+	return d.attempt().Save(ctx, note, records)
 }
 
 // Saved returns a note of the job, which belongs to the caller. For a signal, put SignalPrefix before its name.
 func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
-	if d.isRemote() {
-		return d.remote.Saved(name)
-	}
-	if d.leaseOrNil() == nil {
+	if d.attempt() == nil {
 		return nil, false, errNoEngine
 	}
-	return d.lease.Note(name)
+	return d.attempt().Saved(name)
 }
 
-// recall is Saved for package job.
-func (d *Delivery) recall(names []string) (client.Memory, error) {
-	if d.isRemote() {
-		return d.remote.Recall(names)
-	}
-	if d.leaseOrNil() == nil {
+// Recall is that of door.Attempt, for package job.
+func (in *deliveryInside) Recall(names []string) (client.Memory, error) {
+	if in.Attempt == nil {
 		return client.Memory{}, errNoEngine
 	}
-	return d.lease.Recall(names)
+	return in.Attempt.Recall(names)
 }
 
 // Child returns the child that Save has given the job under this name.
 func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
-	if d.isRemote() {
-		return d.remote.Child(name)
-	}
-	if d.leaseOrNil() == nil {
+	if d.attempt() == nil {
 		return ChildJob{}, false, errNoEngine
 	}
-	found, ok, err := d.lease.Child(name)
-	return newChildJob(&found), ok, err
+	return d.attempt().Child(name)
 }
 
 // Now returns the time by Options.WallClock, which is the clock of NotBefore and Suspend. On a cluster without
 // FullQueues it is time.Now.
 func (d *Delivery) Now() time.Time {
-	if d.isRemote() {
-		return d.remote.Now()
-	}
-	if d.leaseOrNil() == nil {
+	if d.attempt() == nil {
 		return time.Now()
 	}
-	return time.UnixMilli(d.queue.engine.b.NowMillis())
+	return d.attempt().Now()
 }
 
 // Suspend returns the error with which a handler of Queue.Run has its job wait without a worker: until that time by

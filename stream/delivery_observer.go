@@ -15,9 +15,9 @@ type observedCall struct {
 	onReturned   []func(error)
 }
 
-func (d *Delivery) observe(isFinish bool, records []Record) (o observedCall) {
-	for _, observer := range d.queue.engine.b.Injection.JobObservers() {
-		committing, returned := observer.(jobCallObserver).ObserveJobCall(d.queue.config.Group, d, isFinish, records)
+func (a *engineAttempt) observe(isFinish bool, records []Record) (o observedCall) {
+	for _, observer := range a.queue.engine.b.Injection.JobObservers() {
+		committing, returned := observer.(jobCallObserver).ObserveJobCall(a.queue.config.Group, &a.delivery, isFinish, records)
 		o.onCommitting = append(o.onCommitting, committing)
 		o.onReturned = append(o.onReturned, returned)
 	}

@@ -1,18 +1,21 @@
 package stream
 
-import "github.com/runnelmq/runnel/internal/identity"
+import (
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/identity"
+)
 
-// deliveryOrigin is what a delivery stands for, whatever becomes of its fields. It is zero if the application has made the
-// delivery.
+// deliveryOrigin is what a delivery stands for, whatever becomes of its fields.
 type deliveryOrigin struct {
 	queue  string
 	record identity.Record
 	offset int64 // the record's present one
 }
 
-// identify is the first call for a delivery of a queue. Interceptors and handlers get the record as it was before any move.
-func (d *Delivery) identify(queue string) {
-	d.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
+// Bind is the first call for a delivery of a queue. Interceptors and handlers get the record as it was before any move.
+func (in *deliveryInside) Bind(d *Delivery, queue string, a attempt) {
+	in.Attempt = a
+	in.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
 }
 
 // cutOrigin removes the header that a move has added, and returns the record's identity.
@@ -31,17 +34,18 @@ func (d *Delivery) Token() string {
 	if d == nil {
 		return ""
 	}
-	if d.origin.queue == "" {
+	origin := &hidden.Of(d).origin
+	if origin.queue == "" {
 		made := d.Record
 		return new(made.cutOrigin()).Token("")
 	}
-	return d.origin.record.Token(d.origin.queue)
+	return origin.record.Token(origin.queue)
 }
 
-// firstOffset returns the offset that the record had before any move.
-func (d *Delivery) firstOffset() int64 {
-	if d.origin.queue != "" && d.Offset == d.origin.offset {
-		return d.origin.record.Offset
+// FirstOffset returns the offset that the record had before any move.
+func (in *deliveryInside) FirstOffset(d *Delivery) int64 {
+	if in.origin.queue != "" && d.Offset == in.origin.offset {
+		return in.origin.record.Offset
 	}
 	first, _ := identity.CutOrigin(d.Headers, d.Offset)
 	return first

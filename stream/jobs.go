@@ -9,7 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -201,9 +202,13 @@ type JobFilter struct {
 	Kind string
 }
 
-func (f *JobFilter) isEmpty() bool {
-	return len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
+func (f *JobFilter) checkForChange() error {
+	isEmpty := len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
 		f.Error == "" && f.ErrorKind == "" && f.Kind == ""
+	if isEmpty && !f.All {
+		return fmt.Errorf("%w: the JobFilter is empty; set All to change all jobs", kafka.ErrInvalidConfig)
+	}
+	return nil
 }
 
 func (f *JobFilter) toQueue() (queue.Filter, error) {
@@ -230,13 +235,26 @@ func (f *JobFilter) toQueue() (queue.Filter, error) {
 // ErrClosed; ctx's. Those that change jobs also return ErrReadOnly and ErrOutcomeUnknown. After ErrOutcomeUnknown the
 // change is in effect in this process, and is stored as soon as possible.
 type Jobs struct {
-	engine *Engine
-	remote remoteJobs // in place of engine, if the queue runs in another process
-	queue  string
+	jobsPart
+	queue string
+}
+
+type jobsPart = hidden.Part[jobsInside]
+
+// jobsInside is what the other packages of this module can reach of a Jobs.
+type jobsInside struct {
+	Backend backend // nil for a share group
+}
+
+// newJobs takes any Admin. Those of an engine and of cluster.Options.FullQueues are backends.
+func newJobs(a Admin, queue string) *Jobs {
+	j := &Jobs{queue: queue}
+	hidden.Of(j).Backend, _ = a.(backend)
+	return j
 }
 
 // Jobs returns the jobs of the queue with this QueueConfig.Group. JobsOf does so for any client.
-func (e *Engine) Jobs(queue string) *Jobs { return &Jobs{engine: e, queue: queue} }
+func (e *Engine) Jobs(queue string) *Jobs { return newJobs(admin{e}, queue) }
 
 // JobsOf is Engine.Jobs for any client. It asks a client that wraps another for a method Jobs like the engine's, and
 // otherwise finds the engine through Admin. For a cluster without cluster.Options.FullQueues, all calls of the result
@@ -245,77 +263,37 @@ func JobsOf(c Client, queue string) *Jobs {
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)
 	}
-	switch a := c.Admin().(type) {
-	case admin:
-		return a.e.Jobs(queue)
-	case remoteJobs:
-		return &Jobs{remote: a, queue: queue}
-	}
-	return &Jobs{queue: queue}
+	return newJobs(c.Admin(), queue)
 }
 
-func (j *Jobs) find(ctx context.Context) (*queue.Queue, error) {
-	if j.engine == nil {
-		return nil, fmt.Errorf("%w: the jobs of queue %q need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported, j.queue)
+func (j *Jobs) backend() backend { return hidden.Of(j).Backend }
+
+// check returns an error unless there is a backend.
+func (j *Jobs) check() error {
+	if j.backend() == nil {
+		return fmt.Errorf("%w: the jobs of queue %q need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported, j.queue)
 	}
-	return admin{j.engine}.queue(ctx, j.queue)
+	return nil
 }
 
 // Get returns the job with this id: the open one, else the one that was accepted within QueueConfig.DedupWindow, else
 // the one that ended last among those that are dead or in the history. It never returns a replaced job.
 // Errors: ErrUnknownJob.
 func (j *Jobs) Get(ctx context.Context, id string) (Job, error) {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.GetJob(ctx, j.queue, id)
-	}
-	if id == "" {
-		return Job{}, fmt.Errorf("%w: %q in queue %q", kafka.ErrUnknownJob, id, j.queue)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return Job{}, err
 	}
-	found, err := q.Get(ctx, id)
-	if err != nil {
-		return Job{}, err
-	}
-	return newJob(&found), nil
+	return j.backend().GetJob(usercode.OrBackground(ctx), j.queue, id)
 }
 
 // List yields the selected jobs by topic, partition and offset. The jobs of the history come last, the newest first.
 // Without a history, the finished jobs of a partition follow its others. List yields an error for what it cannot read, and
 // goes on. Its memory does not grow with the number of jobs.
 func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.ListJobs(ctx, j.queue, f)
+	if err := j.check(); err != nil {
+		return func(yield func(Job, error) bool) { yield(Job{}, err) }
 	}
-	return func(yield func(Job, error) bool) {
-		q, filter, err := j.resolve(ctx, &f)
-		if err != nil {
-			yield(Job{}, err)
-			return
-		}
-		for found, err := range q.Scan(ctx, queue.Query{Filter: filter}) {
-			var job Job
-			if err == nil {
-				job = newJob(&found)
-			}
-			if !yield(job, err) {
-				return
-			}
-		}
-	}
-}
-
-func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.Filter, error) {
-	filter, err := f.toQueue()
-	if err != nil {
-		return nil, filter, err
-	}
-	q, err := j.find(ctx)
-	return q, filter, err
+	return j.backend().ListJobs(usercode.OrBackground(ctx), j.queue, f)
 }
 
 // Cancel durably finishes the selected jobs, and returns their number, also with an error. That includes dead jobs, so
@@ -325,7 +303,7 @@ func (j *Jobs) resolve(ctx context.Context, f *JobFilter) (*queue.Queue, queue.F
 // escape by finishing with its next round during the call. Errors: ErrInvalidConfig
 // for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, client.Cancel, f, time.Time{})
+	return j.change(ctx, door.Cancel, f, time.Time{})
 }
 
 // RunNow durably ends the wait of the selected jobs that are scheduled, retrying or dead, and returns their number, also
@@ -334,38 +312,21 @@ func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 // that has the header Replace. One whose id an open job blocks is finished as a duplicate. Those two are logged, and not counted.
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {
-	return j.change(ctx, client.RunNow, f, time.Time{})
+	return j.change(ctx, door.RunNow, f, time.Time{})
 }
 
 // Reschedule durably gives a new due time to the selected jobs that are ready, scheduled, held or retrying, and returns
 // their number, also with an error. No crash loses a job. One that has had an attempt keeps its slot (see
 // QueueConfig.PerKey). Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Reschedule(ctx context.Context, f JobFilter, at time.Time) (int, error) {
-	return j.change(ctx, client.Reschedule, f, at)
+	return j.change(ctx, door.Reschedule, f, at)
 }
 
-func (j *Jobs) change(ctx context.Context, change client.JobChange, f JobFilter, at time.Time) (int, error) {
-	ctx = usercode.OrBackground(ctx)
-	if f.isEmpty() && !f.All {
-		return 0, fmt.Errorf("%w: the JobFilter is empty; set All to change all jobs", kafka.ErrInvalidConfig)
-	}
-	if j.remote != nil {
-		return j.remote.ChangeJobs(ctx, j.queue, change, f, at)
-	}
-	q, filter, err := j.resolve(ctx, &f)
-	if err != nil {
+func (j *Jobs) change(ctx context.Context, change door.Change, f JobFilter, at time.Time) (int, error) {
+	if err := cmp.Or(f.checkForChange(), j.check()); err != nil {
 		return 0, err
 	}
-	var n int64
-	switch change {
-	case client.Cancel:
-		n, err = q.Cancel(ctx, filter)
-	case client.RunNow:
-		n, err = q.RunNow(ctx, filter)
-	case client.Reschedule:
-		n, err = q.Reschedule(ctx, filter, at)
-	}
-	return j.engine.confirmCount(ctx, n, err)
+	return j.backend().ChangeJobs(usercode.OrBackground(ctx), j.queue, change, f, at)
 }
 
 // Pause durably stops the start of jobs until Resume, also over restarts. Running jobs finish.
@@ -375,13 +336,8 @@ func (j *Jobs) Pause(ctx context.Context) error { return j.setPaused(ctx, true) 
 func (j *Jobs) Resume(ctx context.Context) error { return j.setPaused(ctx, false) }
 
 func (j *Jobs) setPaused(ctx context.Context, paused bool) error {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.PauseJobs(ctx, j.queue, paused)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return err
 	}
-	return j.engine.confirm(ctx, q.SetPaused(ctx, paused))
+	return j.backend().PauseJobs(usercode.OrBackground(ctx), j.queue, paused)
 }

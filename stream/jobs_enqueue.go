@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -43,6 +43,11 @@ type literalProducer interface{ IsLiteral() bool }
 // IsLiteral implements literalProducer.
 func (p *producer) IsLiteral() bool { return len(p.c.Interceptors) == 0 }
 
+// TicketOf lets package job spare the call of the backend for a record without an id.
+func (*jobsInside) TicketOf(p Producer, r *Record, receipt Receipt) Ticket {
+	return ticketOf(p, r, receipt)
+}
+
 func ticketOf(p Producer, r *Record, receipt Receipt) Ticket {
 	kind, _ := r.header(HeaderKind)
 	t := Ticket{Topic: receipt.Topic, Partition: receipt.Partition, Offset: receipt.Offset, ID: r.jobID(), Kind: string(kind)}
@@ -68,7 +73,10 @@ func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, erro
 	if r == nil {
 		return Ticket{}, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}
-	in, err := j.openIntake(ctx, r.Topic)
+	if err := j.check(); err != nil {
+		return Ticket{}, err
+	}
+	in, err := j.backend().OpenIntake(ctx, j.queue, r.Topic)
 	switch {
 	case err != nil:
 		return Ticket{}, err
@@ -91,8 +99,8 @@ func produceJob(ctx context.Context, p Producer, r *Record) (Ticket, error) {
 	return ticketOf(p, r, receipt), nil
 }
 
-func enqueueUnique(ctx context.Context, in intake, p Producer, r *Record) (Ticket, error) {
-	jobOf, stop := in.watch(r.jobID())
+func enqueueUnique(ctx context.Context, in door.Intake, p Producer, r *Record) (Ticket, error) {
+	jobOf, stop := in.Watch(r.jobID())
 	defer stop()
 	t, err := produceJob(ctx, p, r)
 	if err != nil {
@@ -106,7 +114,7 @@ func enqueueUnique(ctx context.Context, in intake, p Producer, r *Record) (Ticke
 		return t, nil
 	}
 
-	other, _ := in.ticketAt(ctx, job) // the place and the id are a valid ticket too
+	other, _ := in.TicketAt(ctx, job) // the place and the id are a valid ticket too
 	return Ticket{
 		Topic: job.Topic, Partition: job.Partition, Offset: job.Offset, ID: t.ID, Duplicate: true,
 		Kind: other.Kind, UnixMilli: other.Timestamp, Checksum: other.Checksum,
@@ -117,67 +125,20 @@ func enqueueUnique(ctx context.Context, in intake, p Producer, r *Record) (Ticke
 // released programs count on that.
 const maxSuccessionWait = 3 * time.Second
 
-func enqueueReplacement(ctx context.Context, in intake, p Producer, r *Record) (Ticket, error) {
+func enqueueReplacement(ctx context.Context, in door.Intake, p Producer, r *Record) (Ticket, error) {
 	limit := maxSuccessionWait
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/4)
 	}
 	before, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_ = in.readReplacements(before) // the announcement orders the records of Enqueue without it
+	_ = in.ReadReplacements(before) // the announcement orders the records of Enqueue without it
 
 	t, err := produceJob(ctx, p, r)
 	if err == nil {
 		after, cancel := context.WithTimeout(ctx, maxSuccessionWait)
 		defer cancel()
-		in.announce(after, t.ID, t.place())
+		in.Announce(after, t.ID, t.place())
 	}
 	return t, err
-}
-
-// intake is what Enqueue needs of a queue; see the methods of queue.Queue.
-type intake interface {
-	watch(id string) (jobOf func(context.Context, queue.Place) (queue.Place, error), stop func())
-	ticketAt(ctx context.Context, at queue.Place) (queue.Ticket, error)
-	readReplacements(ctx context.Context) error
-	announce(ctx context.Context, id string, record queue.Place) // it logs its failure
-}
-
-// openIntake also checks the topic.
-func (j *Jobs) openIntake(ctx context.Context, topic string) (intake, error) {
-	if j.remote != nil {
-		return remoteIntake{j}, j.remote.CheckJobTopic(ctx, j.queue, topic)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return localIntake{j.engine, q}, q.CheckTopic(topic)
-}
-
-type localIntake struct {
-	engine *Engine
-	queue  *queue.Queue
-}
-
-func (in localIntake) watch(id string) (func(context.Context, queue.Place) (queue.Place, error), func()) {
-	watch := in.queue.WatchID(id)
-	return watch.JobOf, watch.Close
-}
-
-func (in localIntake) ticketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
-	return in.queue.TicketAt(ctx, at)
-}
-
-func (in localIntake) readReplacements(ctx context.Context) error {
-	if in.queue.HasOnePartition() {
-		return nil
-	}
-	return in.queue.ReadReplacements(ctx)
-}
-
-func (in localIntake) announce(ctx context.Context, id string, record queue.Place) {
-	if err := in.queue.Announce(ctx, id, record); err != nil {
-		in.engine.o.Logger.Warn(client.WarnUnannounced, "queue", in.queue.Name(), "id", id, "error", err)
-	}
 }

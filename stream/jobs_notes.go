@@ -83,77 +83,33 @@ func newChildJob(c *queue.Child) ChildJob {
 //
 // Errors: ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
 func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.SignalJob(ctx, j.queue, id, name, value)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return err
 	}
-	return j.engine.confirm(ctx, q.Signal(ctx, id, name, value))
+	return j.backend().SignalJob(usercode.OrBackground(ctx), j.queue, id, name, value)
 }
 
 // Notes returns the notes of the open or dead job with this id. The names of its signals begin with SignalPrefix.
 // Errors: ErrUnknownJob.
 func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.JobNotes(ctx, j.queue, id, nil)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return nil, err
 	}
-	at, err := q.PlaceOf(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	return notesAt(ctx, q, at)
+	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, id, nil)
 }
 
 // NotesOf is Notes for the job with that Topic, Partition and Offset, with or without an id. A finished job has none.
 func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.JobNotes(ctx, j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return nil, err
 	}
-	return notesAt(ctx, q, placeOf(job.Topic, job.Partition, job.Offset))
-}
-
-func notesAt(ctx context.Context, q *queue.Queue, at queue.Place) (map[string][]byte, error) {
-	notes := map[string][]byte{}
-	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
-		for n, err := range q.Notes(ctx, at, kind, "") {
-			if err != nil {
-				return nil, err
-			}
-			notes[prefix+n.Name] = n.Value
-		}
-	}
-	return notes, nil
+	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
 }
 
 // ChildrenOf yields the children of the job with that Topic, Partition and Offset, by name. A finished job has none.
 func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, error] {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.JobChildren(ctx, j.queue, placeOf(job.Topic, job.Partition, job.Offset))
+	if err := j.check(); err != nil {
+		return func(yield func(ChildJob, error) bool) { yield(ChildJob{}, err) }
 	}
-	return func(yield func(ChildJob, error) bool) {
-		q, err := j.find(ctx)
-		if err != nil {
-			yield(ChildJob{}, err)
-			return
-		}
-		for child, err := range q.Children(ctx, placeOf(job.Topic, job.Partition, job.Offset), "") {
-			if !yield(newChildJob(&child), err) {
-				return
-			}
-		}
-	}
+	return j.backend().ListChildren(usercode.OrBackground(ctx), j.queue, placeOf(job.Topic, job.Partition, job.Offset), "")
 }

@@ -3,7 +3,6 @@ package stream
 import (
 	"context"
 
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
@@ -28,20 +27,8 @@ func (j *Jobs) WaitFor(ctx context.Context, t Ticket) (Job, error) {
 }
 
 func (j *Jobs) wait(ctx context.Context, t queue.Ticket) (Job, error) {
-	ctx = usercode.OrBackground(ctx)
-	if j.remote != nil {
-		return j.remote.WaitForJob(ctx, j.queue, t)
-	}
-	q, err := j.find(ctx)
-	if err != nil {
+	if err := j.check(); err != nil {
 		return Job{}, err
 	}
-	found, err := q.Wait(ctx, t)
-	if found.Topic == "" {
-		return Job{}, err
-	}
-	if err := j.engine.b.Remote.Await(ctx); err != nil {
-		return Job{}, kafka.Certain(err) // the call has changed nothing
-	}
-	return newJob(&found), err
+	return j.backend().WaitForJob(usercode.OrBackground(ctx), j.queue, t)
 }

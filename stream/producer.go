@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/txn"
@@ -81,7 +82,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	client.AnswerProbe(ctx, e)
+	door.AnswerProbe(ctx, admin{e})
 	syncTimeout := c.DeliveryTimeout > 0
 	ackers := maxAckers
 	if e.b.Remote.Syncs() {

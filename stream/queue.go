@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -84,7 +86,9 @@ type queueClient struct {
 func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
-	member, err := e.joinQueue(ctx, &c, queue.MemberOptions{Backoff: &backoff, DefersSettings: client.DefersSettings(ctx)})
+	opening := door.OpeningOf(ctx)
+	options := queue.MemberOptions{Backoff: &backoff, DefersSettings: opening.DefersSettings, Drops: opening.Drops}
+	member, err := e.joinQueue(ctx, &c, options)
 	if err != nil {
 		return nil, err
 	}
@@ -111,8 +115,10 @@ func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options queue.Me
 	options.Rate = c.Rate
 	options.Prioritize = c.Prioritize
 	options.FromGroup = c.FromGroup
-	if logger := client.JobLogger(ctx); logger != nil && !e.o.Logger.Enabled(ctx, slog.LevelWarn) {
-		options.Drops = usercode.Logger(escapingHandler{logger.Handler()}, e.logs)
+	if options.Drops != nil && !e.o.Logger.Enabled(ctx, slog.LevelWarn) {
+		options.Drops = usercode.Logger(escapingHandler{options.Drops.Handler()}, e.logs)
+	} else {
+		options.Drops = nil
 	}
 	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
 	if err != nil {
@@ -178,12 +184,11 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 
 // newDelivery takes the record out of a lease, so it is called once for each.
 func (q *queueClient) newDelivery(lease *queue.Lease) *Delivery {
-	record := lease.TakeRecord()
-	d := &Delivery{
-		Record: ownRecord(record), ID: lease.JobID(), Attempt: int(lease.Attempt), Deadline: lease.FirstDeadline,
-		Snoozed: lease.HasSnoozed(), lease: lease, queue: q,
-	}
-	d.identify(q.config.Group)
+	attempt := q.newAttempt(lease, ownRecord(lease.TakeRecord()))
+	d := &attempt.delivery
+	d.Deadline = lease.FirstDeadline
+	d.Snoozed = lease.HasSnoozed()
+	hidden.Of(d).Bind(d, q.config.Group, attempt)
 	return d
 }
 
@@ -214,21 +219,13 @@ func ownRecord(r *queue.Record) Record {
 	return out
 }
 
-// leaseOrNil lets the queue refuse a nil delivery like any other that it has not made.
-func (d *Delivery) leaseOrNil() *queue.Lease {
-	if d == nil {
-		return nil
-	}
-	return d.lease
-}
-
 func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
 	if err := q.acknowledge(ctx, queue.Ack{Type: queue.Accept}, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {
-		q.interceptAccept(d.lease)
+		q.interceptAccept(leaseOf(d))
 	}
 	return nil
 }
@@ -250,7 +247,7 @@ func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delive
 	}
 	acks := make([]queue.Ack, len(ds))
 	for i, d := range ds {
-		a.Lease = d.leaseOrNil()
+		a.Lease = leaseOf(d)
 		acks[i] = a
 		if a.Delay < 0 && a.Lease != nil {
 			acks[i].Delay = q.backoff.Delay(int(a.Lease.Attempt))
@@ -285,7 +282,7 @@ func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
 	}
 	leases := make([]*queue.Lease, len(ds))
 	for i, d := range ds {
-		leases[i] = d.leaseOrNil()
+		leases[i] = leaseOf(d)
 	}
 	deadlines, err := q.member.Renew(leases...)
 	for i, t := range deadlines {

@@ -203,19 +203,24 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 	return out, nil
 }
 
+// newQueueInfo leaves out the counts.
+func newQueueInfo(settings *meta.Queue, members int, clients []queue.MemberDescription) QueueInfo {
+	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: members, Paused: settings.Paused}
+	meta.CopyQueueSettings(&info, settings)
+	for _, m := range clients {
+		info.Clients = append(info.Clients, QueueClient{m.Remote.ID, m.Remote.ClientID, m.Remote.Host, m.InWork})
+	}
+	return info
+}
+
 func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 	g := GroupInfo{Group: name, State: group.Empty.String(), Offsets: Offsets{}, Lag: map[TopicPartition]Lag{}}
 	if d.Members > 0 {
 		g.State = group.Stable.String()
 	}
-	g.Queue = &QueueInfo{
-		QueueStats: a.e.queueStats(d.Partitions...), Partitions: map[TopicPartition]QueueStats{},
-		Topics: slices.Clone(d.Settings.Topics), Open: d.Members, Paused: d.Settings.Paused,
-	}
-	meta.CopyQueueSettings(g.Queue, &d.Settings)
-	for _, m := range d.RemoteMembers {
-		g.Queue.Clients = append(g.Queue.Clients, QueueClient{m.Remote.ID, m.Remote.ClientID, m.Remote.Host, m.InWork})
-	}
+	g.Queue = new(newQueueInfo(&d.Settings, d.Members, d.RemoteMembers))
+	g.Queue.QueueStats = a.e.queueStats(d.Partitions...)
+	g.Queue.Partitions = map[TopicPartition]QueueStats{}
 	for _, p := range d.Partitions {
 		if p.Floor >= 0 {
 			s := a.e.queueStats(p)

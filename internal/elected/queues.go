@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/stream"
@@ -108,7 +109,7 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 // Open precedes the opening of a worker with a valid configuration. It creates the queue's topics if it is new, makes the client
 // a candidate, and waits until the queue has a keeper, however long that reads. leave follows the worker's Close, once. If the
 // client is the keeper then, it serves until a successor has taken over or that context ends.
-func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave func(context.Context), err error) {
+func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening door.Opening) (leave func(context.Context), err error) {
 	l, err := qs.use(config.Group)
 	if err != nil {
 		return nil, err
@@ -117,9 +118,12 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave fu
 		qs.release(l)
 		return nil, err
 	}
+	if opening.Drops != nil {
+		l.drops.Store(opening.Drops)
+	}
 	l.update(func() {
 		l.mu.open++
-		l.mu.isWorker = l.mu.isWorker || !client.DefersSettings(ctx)
+		l.mu.isWorker = l.mu.isWorker || !opening.DefersSettings
 		l.stand()
 	})
 	leave = func(ctx context.Context) {
@@ -140,7 +144,7 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave fu
 	return leave, nil
 }
 
-// NoteWorker says that the client runs jobs of a queue that it has opened. Open assumes so, except with client.DeferSettings.
+// NoteWorker says that the client runs jobs of a queue that it has opened. Open assumes so, unless the settings are deferred.
 // The next election prefers such a client.
 func (qs *Queues) NoteWorker(queue string) {
 	l, err := qs.use(queue)

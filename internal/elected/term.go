@@ -227,7 +227,7 @@ func (t *term) call(ctx context.Context, request []byte) ([]byte, error) {
 	defer t.users.Done()
 	serving, cancel := within(ctx, t.ctx)
 	defer cancel()
-	reply, err := t.keeper.Serve(serving, keeper.Peer{ClientID: t.ClientID}, request)
+	reply, err := t.keeper.Serve(serving, keeper.Peer{ClientID: t.ClientID, Drops: t.drops.Load()}, request)
 	if err != nil {
 		return nil, err
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -27,6 +29,7 @@ type site struct {
 	queue                 string // also the name of its group
 	state, calls, replies string // its topics
 	transactionalID       string
+	drops                 atomic.Pointer[slog.Logger] // the last of a door.Opening
 }
 
 func newSite(o *Options, queue string) *site {

@@ -3,12 +3,12 @@ package internals
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -35,63 +35,25 @@ func ResolveOffset(
 	return s.Resolve(committed, start, end, atTime)
 }
 
-// FindOpenJob is client.JobFinder.FindOpen for an engine.
-func FindOpenJob(ctx context.Context, eng *stream.Engine, topic, id string) (queue, state string, err error) {
-	for _, q := range Broker(eng).Queues().QueuesOf(topic) {
-		found, err := eng.Jobs(q.Name()).Get(ctx, id)
-		switch {
-		case errors.Is(err, stream.ErrUnknownJob), errors.Is(err, stream.ErrUnknownGroup): // finished, or the queue is gone
-		case err != nil:
-			return "", "", err
-		case found.Ended.IsZero():
-			return q.Name(), found.State.String(), nil
-		}
-	}
-	return "", "", nil
-}
+// The interfaces of package door, with the types of package stream.
+type (
+	Backend = door.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]
+	Attempt = door.Attempt[stream.Record, stream.ChildJob]
+	Host    = door.Host[stream.QueueConfig, stream.Delivery]
+)
 
-// RemoteAttempt stands behind a delivery whose queue runs in another process.
-type RemoteAttempt = client.RemoteAttempt[stream.Record, stream.ChildJob]
+// BackendOf returns the backend of a client, even of one that is wrapped. It is nil for a cluster without FullQueues.
+func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, "")).Backend }
 
-// Queues has what the packages keeper, elected and job need of package stream. See the methods in stream/queue_remote.go.
-type Queues interface {
-	JoinQueue(ctx context.Context, c stream.QueueConfig, options queue.MemberOptions) (*queue.Member, error)
-	DeliveryOf(lease *queue.Lease) *stream.Delivery
-	RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt
-	Identify(d *stream.Delivery, queue string)
-	FirstOffsetOf(d *stream.Delivery) int64
-	Recall(d *stream.Delivery, names []string) (client.Memory, error)
-	SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error
-	TicketOf(p stream.Producer, r *stream.Record, receipt stream.Receipt) stream.Ticket
-	HasFullQueues(j *stream.Jobs) bool
-}
+// HostOf returns the Host of an engine.
+func HostOf(eng *stream.Engine) Host { return BackendOf(eng).(Host) }
 
-// QueuesOf returns the Queues of an engine.
-func QueuesOf(eng *stream.Engine) Queues { return eng.Admin().(Queues) }
-
-// RemoteAttemptOf returns the field of a delivery that makes it one of a queue in another process.
-func RemoteAttemptOf(d *stream.Delivery) *RemoteAttempt { return QueuesOf(nil).RemoteAttemptOf(d) }
-
-// Identify gives a delivery that has just been made from a record its Token.
-func Identify(d *stream.Delivery, queue string) { QueuesOf(nil).Identify(d, queue) }
-
-// FirstOffsetOf returns the offset that the record of a delivery had before any move.
-func FirstOffsetOf(d *stream.Delivery) int64 { return QueuesOf(nil).FirstOffsetOf(d) }
-
-// Recall is Delivery.Saved for several notes, and says what a workflow has to know of its job. It marks no signal as read.
+// Recall is that of a delivery's Attempt.
 func Recall(d *stream.Delivery, names ...string) (client.Memory, error) {
-	return QueuesOf(nil).Recall(d, names)
+	return hidden.Of(d).Recall(names)
 }
 
 // SaveNote is Delivery.Save for the note of a workflow's call.
 func SaveNote(ctx context.Context, d *stream.Delivery, note client.Note, next []stream.Record) error {
-	return QueuesOf(nil).SaveNote(ctx, d, note, next)
+	return hidden.Of(d).SaveNote(ctx, d, note, next)
 }
-
-// TicketOf returns the ticket of a record that a producer has stored.
-func TicketOf(p stream.Producer, r *stream.Record, receipt stream.Receipt) stream.Ticket {
-	return QueuesOf(nil).TicketOf(p, r, receipt)
-}
-
-// HasFullQueues reports whether a queue is more than a share group.
-func HasFullQueues(j *stream.Jobs) bool { return QueuesOf(nil).HasFullQueues(j) }

@@ -41,7 +41,7 @@ func (in *incoming) delivery(id queue.LeaseID) (*stream.Delivery, error) {
 	if !status.Holds() {
 		return nil, statusError(id, status)
 	}
-	return internals.QueuesOf(in.engine).DeliveryOf(lease), nil
+	return in.host.DeliveryOf(lease), nil
 }
 
 // settle waits for what earlier calls have begun with a lease, until it is durable. It returns the lease's status after that.

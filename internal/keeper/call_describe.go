@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -24,6 +25,12 @@ func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupI
 		g.Lag[p.name] = p.lag
 	}
 	return g, nil
+}
+
+// PeekQueue implements door.Backend.
+func (c *Client) PeekQueue(ctx context.Context, queue string) (stream.QueueInfo, error) {
+	g, err := c.DescribeQueue(ctx, queue)
+	return *cmp.Or(g.Queue, &stream.QueueInfo{}), err
 }
 
 type describeCall struct {

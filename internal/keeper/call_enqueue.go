@@ -6,11 +6,21 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 )
 
-// The calls in this file serve stream.Jobs.Enqueue.
+// intake implements door.Intake with the calls in this file.
+type intake struct {
+	client *Client
+	queue  string
+}
+
+// OpenIntake implements door.Backend.
+func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (door.Intake, error) {
+	return intake{c, queue}, c.checkTopic(ctx, queue, topic)
+}
 
 // topicCheckAge is how long a client relies on the keeper's word that a topic is a queue's. It goes on doing so if the keeper
 // takes longer than topicRecheckTime to repeat it.
@@ -19,8 +29,8 @@ const (
 	topicRecheckTime = 250 * time.Millisecond
 )
 
-// CheckJobTopic returns an error unless the queue works on the topic.
-func (c *Client) CheckJobTopic(ctx context.Context, queue, topic string) error {
+// checkTopic returns an error unless the queue works on the topic.
+func (c *Client) checkTopic(ctx context.Context, queue, topic string) error {
 	key := [2]string{queue, topic}
 	at, wasChecked := c.checkedTopics.Load(key)
 	if wasChecked && time.Since(at.(time.Time)) < topicCheckAge {
@@ -56,13 +66,14 @@ func (t *checkTopicCall) serve(_ context.Context, in *incoming) error {
 	return q.CheckTopic(t.topic)
 }
 
-// JobOfRecord is queue.Queue.JobOf. With an error it returns the record's place.
-func (c *Client) JobOfRecord(ctx context.Context, queue, id string, record queue.Place) (queue.Place, error) {
-	request := jobOfCall{id: id, record: record}
-	if err := c.read(ctx, queue, &request); err != nil {
-		return record, err
+// Watch sends nothing, since the keeper remembers its last duplicates.
+func (in intake) Watch(id string) (jobOf func(context.Context, queue.Place) (queue.Place, error), stop func()) {
+	jobOf = func(ctx context.Context, record queue.Place) (queue.Place, error) {
+		request := jobOfCall{id: id, record: record}
+		err := in.client.read(ctx, in.queue, &request)
+		return request.job, err
 	}
-	return request.job, nil
+	return jobOf, func() {}
 }
 
 type jobOfCall struct {
@@ -87,10 +98,9 @@ func (j *jobOfCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// TicketAt is queue.Queue.TicketAt.
-func (c *Client) TicketAt(ctx context.Context, queue string, at queue.Place) (queue.Ticket, error) {
+func (in intake) TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
 	request := ticketCall{at: at}
-	err := c.read(ctx, queue, &request)
+	err := in.client.read(ctx, in.queue, &request)
 	return request.ticket, err
 }
 
@@ -118,12 +128,12 @@ func (t *ticketCall) serve(ctx context.Context, in *incoming) error {
 	return err
 }
 
-// ReadReplacements is queue.Queue.ReadReplacements. It spares the round trip if the queue had one partition at the last look.
-func (c *Client) ReadReplacements(ctx context.Context, queue string) error {
-	if hasOne, _ := c.onePartition.Load(queue); hasOne == true {
+// ReadReplacements spares the round trip if the queue had one partition at the last look.
+func (in intake) ReadReplacements(ctx context.Context) error {
+	if hasOne, _ := in.client.onePartition.Load(in.queue); hasOne == true {
 		return nil
 	}
-	return c.read(ctx, queue, &readReplacementsCall{})
+	return in.client.read(ctx, in.queue, &readReplacementsCall{})
 }
 
 type readReplacementsCall struct{ noResults }
@@ -138,14 +148,15 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 	return q.ReadReplacements(ctx)
 }
 
-// AnnounceReplacement is queue.Queue.Announce, and logs its failure. A keeper of 9c9eeab6 finds the record by itself, in time.
-func (c *Client) AnnounceReplacement(ctx context.Context, queue, id string, record queue.Place) {
+// Announce ignores the refusal of a keeper of 9c9eeab6, which finds the record by itself, in time.
+func (in intake) Announce(ctx context.Context, id string, record queue.Place) {
+	c := in.client
 	request := announceCall{id: id, record: record}
-	switch err := c.write(ctx, queue, &request, c.isBrief); {
+	switch err := c.write(ctx, in.queue, &request, c.isBrief); {
 	case err == nil:
-		c.onePartition.Store(queue, request.hasOnePartition)
+		c.onePartition.Store(in.queue, request.hasOnePartition)
 	case !errors.Is(err, kafka.ErrUnsupported):
-		c.logger.Warn(client.WarnUnannounced, "queue", queue, "id", id, "error", err)
+		c.logger.Warn(client.WarnUnannounced, "queue", in.queue, "id", id, "error", err)
 	}
 }
 

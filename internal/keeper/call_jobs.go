@@ -3,15 +3,21 @@ package keeper
 import (
 	"cmp"
 	"context"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The calls in this file are the methods of stream.Jobs, which finds the client's methods through an Admin that embeds them.
+// The calls in this file are methods of door.Backend. The Admin of a cluster embeds the Client, and adds the few that it lacks.
 
 // jobArguments names a job by its id, its place, or both.
 type jobArguments struct {
@@ -22,10 +28,6 @@ type jobArguments struct {
 func (j *jobArguments) arguments(c *codec) {
 	c.text(&j.id)
 	optional(c, &j.at, (*codec).place)
-}
-
-func jobAt(at *queue.Place) stream.Job {
-	return stream.Job{Record: stream.Record{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}}
 }
 
 // GetJob is stream.Jobs.Get.
@@ -45,7 +47,7 @@ func (g *getCall) arguments(c *codec) { c.text(&g.id) }
 func (g *getCall) results(c *codec)   { c.job(&g.job) }
 
 func (g *getCall) serve(ctx context.Context, in *incoming) (err error) {
-	g.job, err = in.jobs().Get(ctx, g.id)
+	g.job, err = in.backend.GetJob(ctx, in.queueName, g.id)
 	return err
 }
 
@@ -88,7 +90,7 @@ func (p *pageCall) results(c *codec) {
 }
 
 func (p *pageCall) serve(ctx context.Context, in *incoming) (err error) {
-	p.jobs, p.next, err = in.jobs().Page(ctx, p.state, p.from, min(p.limit, maxPageJobs))
+	p.jobs, p.next, err = in.backend.PageJobs(ctx, in.queueName, p.state, p.from, min(p.limit, maxPageJobs))
 	return err
 }
 
@@ -115,14 +117,14 @@ func (d *countDeadCall) results(c *codec) {
 }
 
 func (d *countDeadCall) serve(ctx context.Context, in *incoming) (err error) {
-	d.counts, err = in.jobs().CountDead(ctx, d.limit)
+	d.counts, err = in.backend.CountDeadJobs(ctx, in.queueName, d.limit)
 	return err
 }
 
 // ChangeJobs is stream.Jobs.Cancel, RunNow or Reschedule. A second copy could select other jobs, so a call without a reply
 // is not repeated.
 func (c *Client) ChangeJobs(
-	ctx context.Context, queue string, change client.JobChange, f stream.JobFilter, at time.Time,
+	ctx context.Context, queue string, change door.Change, f stream.JobFilter, at time.Time,
 ) (int, error) {
 	request := changeCall{change: change, filter: f, at: at}
 	err := c.write(ctx, queue, &request, func(s stall) bool { return request.changed == 0 && c.unlessSent(s) })
@@ -130,7 +132,7 @@ func (c *Client) ChangeJobs(
 }
 
 type changeCall struct {
-	change client.JobChange
+	change door.Change
 	filter stream.JobFilter
 	at     time.Time
 
@@ -146,16 +148,10 @@ func (h *changeCall) arguments(c *codec) {
 func (h *changeCall) results(c *codec) { number(c, &h.changed) }
 
 func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
-	switch h.change {
-	case client.Cancel:
-		h.changed, err = in.jobs().Cancel(ctx, h.filter)
-	case client.RunNow:
-		h.changed, err = in.jobs().RunNow(ctx, h.filter)
-	case client.Reschedule:
-		h.changed, err = in.jobs().Reschedule(ctx, h.filter, h.at)
-	default:
-		err = errMalformed
+	if h.change < door.Cancel || h.change > door.Reschedule {
+		return errMalformed
 	}
+	h.changed, err = in.backend.ChangeJobs(ctx, in.queueName, h.change, h.filter, h.at)
 	return err
 }
 
@@ -172,10 +168,7 @@ type pauseCall struct {
 func (p *pauseCall) arguments(c *codec) { c.flag(&p.paused) }
 
 func (p *pauseCall) serve(ctx context.Context, in *incoming) error {
-	if p.paused {
-		return in.jobs().Pause(ctx)
-	}
-	return in.jobs().Resume(ctx)
+	return in.backend.PauseJobs(ctx, in.queueName, p.paused)
 }
 
 // SignalJob is stream.Jobs.Signal. A second copy could reach the next job with this id.
@@ -196,7 +189,7 @@ func (s *signalCall) arguments(c *codec) {
 }
 
 func (s *signalCall) serve(ctx context.Context, in *incoming) error {
-	return in.jobs().Signal(ctx, s.id, s.name, s.value)
+	return in.backend.SignalJob(ctx, in.queueName, s.id, s.name, s.value)
 }
 
 // JobNotes is stream.Jobs.Notes, or with a place NotesOf.
@@ -212,6 +205,24 @@ func (c *Client) JobNotes(ctx context.Context, queue, id string, at *queue.Place
 	return notes, nil
 }
 
+// ListNotes implements door.Backend. The keeper sends all notes of the job.
+func (c *Client) ListNotes(
+	ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, first string,
+) iter.Seq2[client.Note, error] {
+	return func(yield func(client.Note, error) bool) {
+		notes, err := c.JobNotes(ctx, queue, "", &at)
+		if err != nil {
+			yield(client.Note{}, err)
+		}
+		for _, key := range slices.Sorted(maps.Keys(notes)) {
+			name, isSignal := strings.CutPrefix(key, kafka.SignalPrefix)
+			if isSignal == (kind == jobtable.SignalNote) && name >= first && !yield(client.Note{Name: name, Value: notes[key]}, nil) {
+				return
+			}
+		}
+	}
+}
+
 type notesCall struct {
 	jobArguments
 
@@ -220,21 +231,16 @@ type notesCall struct {
 
 func (n *notesCall) results(c *codec) { list(c, &n.notes, (*codec).header) }
 
-func (n *notesCall) serve(ctx context.Context, in *incoming) (err error) {
-	var notes map[string][]byte
-	if n.at == nil {
-		notes, err = in.jobs().Notes(ctx, n.id)
-	} else {
-		notes, err = in.jobs().NotesOf(ctx, jobAt(n.at))
-	}
+func (n *notesCall) serve(ctx context.Context, in *incoming) error {
+	notes, err := in.backend.JobNotes(ctx, in.queueName, n.id, n.at)
 	for name, value := range notes {
 		n.notes = append(n.notes, stream.Header{Key: name, Value: value})
 	}
 	return err
 }
 
-// FindOpenJob is client.JobFinder.FindOpen. Where each queue has its own keeper, it asks that of the queue keeperOf.
-func (c *Client) FindOpenJob(ctx context.Context, keeperOf, topic, id string) (queue, state string, err error) {
+// FindOpenJobAt is door.Finder for one keeper. Where each queue has its own, it asks that of the queue keeperOf.
+func (c *Client) FindOpenJobAt(ctx context.Context, keeperOf, topic, id string) (queue, state string, err error) {
 	find := findOpenCall{topic: topic, id: id}
 	err = c.read(ctx, keeperOf, &find)
 	return find.queue, find.state, err
@@ -257,6 +263,6 @@ func (f *findOpenCall) results(c *codec) {
 }
 
 func (f *findOpenCall) serve(ctx context.Context, in *incoming) (err error) {
-	f.queue, f.state, err = internals.FindOpenJob(ctx, in.engine, f.topic, f.id)
+	f.queue, f.state, err = in.backend.FindOpenJob(ctx, f.topic, f.id)
 	return err
 }

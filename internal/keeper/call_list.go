@@ -16,11 +16,28 @@ func (c *Client) ListJobs(ctx context.Context, queue string, f stream.JobFilter)
 	}
 }
 
-// JobChildren is stream.Jobs.ChildrenOf.
-func (c *Client) JobChildren(ctx context.Context, queue string, at queue.Place) iter.Seq2[stream.ChildJob, error] {
+// ListChildren implements door.Backend. The keeper also sends the children before first.
+func (c *Client) ListChildren(ctx context.Context, queue string, parent queue.Place, first string) iter.Seq2[stream.ChildJob, error] {
 	return func(yield func(stream.ChildJob, error) bool) {
-		c.list(ctx, queue, listCall{parent: &at}, func(i listItem) bool { return yield(i.child, i.err) })
+		c.list(ctx, queue, listCall{parent: &parent}, func(i listItem) bool {
+			isSkipped := i.err == nil && i.child.Name < first
+			return isSkipped || yield(i.child, i.err)
+		})
 	}
+}
+
+// CountChildren implements door.Backend. It reads all children.
+func (c *Client) CountChildren(ctx context.Context, queue string, parent queue.Place) (all, open int64, _ error) {
+	for child, err := range c.ListChildren(ctx, queue, parent, "") {
+		if err != nil {
+			return 0, 0, err
+		}
+		all++
+		if child.Outcome == 0 {
+			open++
+		}
+	}
+	return all, open, nil
 }
 
 // closeCursorTime is how long a list waits to free its cursor, which otherwise expires.
@@ -98,7 +115,7 @@ func (l *listCall) serve(ctx context.Context, in *incoming) (err error) {
 		if _, err := in.queue(); err != nil {
 			return err
 		}
-		if err := in.cursors.open(l.cursor, l.items(in.jobs())); err != nil {
+		if err := in.cursors.open(l.cursor, l.items(in)); err != nil {
 			return err
 		}
 	}
@@ -106,13 +123,14 @@ func (l *listCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-func (l *listCall) items(jobs *stream.Jobs) source {
+func (l *listCall) items(in *incoming) source {
 	return func(ctx context.Context, yield func(listItem) bool) {
 		if l.parent == nil {
-			jobs.List(ctx, l.filter)(func(j stream.Job, err error) bool { return yield(listItem{job: j, err: err}) })
+			jobs := in.backend.ListJobs(ctx, in.queueName, l.filter)
+			jobs(func(j stream.Job, err error) bool { return yield(listItem{job: j, err: err}) })
 			return
 		}
-		children := jobs.ChildrenOf(ctx, jobAt(l.parent))
+		children := in.backend.ListChildren(ctx, in.queueName, *l.parent, "")
 		children(func(c stream.ChildJob, err error) bool { return yield(listItem{child: c, err: err}) })
 	}
 }

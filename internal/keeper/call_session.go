@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -102,9 +101,9 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 	}
 	options := queue.MemberOptions{
 		Remote:  &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
-		Rejoins: o.rejoins, DefersSettings: o.defersSettings,
+		Rejoins: o.rejoins, DefersSettings: o.defersSettings, Drops: in.Drops,
 	}
-	member, err := internals.QueuesOf(in.engine).JoinQueue(ctx, o.config, options)
+	member, err := in.host.JoinQueue(ctx, o.config, options)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -71,7 +72,7 @@ func sampleCalls() []call {
 		&listCall{cursor: 1, filter: filter, page: page{[]listItem{{job: job}}, true}},
 		&pageCall{stream.JobDead, "from", 1, []stream.Job{job}, "next"},
 		&countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
-		&changeCall{client.Reschedule, filter, at, 1},
+		&changeCall{door.Reschedule, filter, at, 1},
 		&pauseCall{paused: true},
 		&signalCall{id: "id", name: "n", value: []byte("v")},
 		&notesCall{jobArguments{"id", &place}, headers},

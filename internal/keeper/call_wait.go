@@ -48,20 +48,8 @@ type waitCall struct {
 
 func (w *waitCall) results(c *codec) { c.job(&w.job) }
 
-func (w *waitCall) serve(ctx context.Context, in *incoming) error {
-	return w.serveFor(ctx, in, stream.Ticket{})
-}
-
-// serveFor completes the ticket, if the call has a place.
-func (w *waitCall) serveFor(ctx context.Context, in *incoming, t stream.Ticket) (err error) {
-	if w.at == nil {
-		w.job, err = in.jobs().Wait(ctx, w.id)
-		return err
-	}
-	t.Topic, t.Partition = w.at.Topic, w.at.Partition
-	t.Offset = w.at.Offset
-	t.ID = w.id
-	w.job, err = in.jobs().WaitFor(ctx, t)
+func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
+	w.job, err = in.backend.WaitForJob(ctx, in.queueName, queue.Ticket{ID: w.id, At: w.at})
 	return err
 }
 
@@ -81,11 +69,13 @@ func (w *waitForTicketCall) arguments(c *codec) {
 	optional(c, &w.handler, (*codec).leaseID)
 }
 
-func (w *waitForTicketCall) serve(ctx context.Context, in *incoming) error {
+func (w *waitForTicketCall) serve(ctx context.Context, in *incoming) (err error) {
 	if q, err := in.queue(); err == nil && w.handler != nil {
 		if lease, _, _ := q.FindLease(*w.handler); lease != nil {
 			ctx = client.WithLease(ctx, lease)
 		}
 	}
-	return w.serveFor(ctx, in, stream.Ticket{UnixMilli: w.timestamp, Checksum: uint32(w.checksum)})
+	t := queue.Ticket{ID: w.id, At: w.at, Timestamp: w.timestamp, Checksum: uint32(w.checksum)}
+	w.job, err = in.backend.WaitForJob(ctx, in.queueName, t)
+	return err
 }

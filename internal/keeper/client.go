@@ -20,7 +20,7 @@ type Client struct {
 	logger    *slog.Logger
 	timeout   time.Duration
 
-	checkedTopics sync.Map // from a queue and a topic to the time.Time of CheckJobTopic
+	checkedTopics sync.Map // from a queue and a topic to the time.Time of checkTopic
 	onePartition  sync.Map // from a queue to the bool of its last announceCall
 }
 

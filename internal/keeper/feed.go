@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
@@ -48,7 +48,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall:
 		err = in.feed.CatchUp(ctx)
 	case *changeCall:
-		if r.change != client.Cancel { // that one catches up by itself, once no job can escape it
+		if r.change != door.Cancel { // that one catches up by itself, once no job can escape it
 			err = in.feed.CatchUp(ctx)
 		}
 	case *listCall:

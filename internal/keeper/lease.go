@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// lease is a worker's view of one attempt. It implements internals.RemoteAttempt.
+// lease is a worker's view of one attempt. It implements door.Attempt.
 type lease struct {
 	worker      *Worker
 	run         *run // nil: it is from Receive, and only Renew renews it
@@ -53,8 +53,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
 			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
 		}
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
-		*internals.RemoteAttemptOf(l.delivery) = l
-		internals.Identify(l.delivery, w.config.Group)
+		hidden.Of(l.delivery).Bind(l.delivery, w.config.Group, l)
 		w.mu.leases[l] = struct{}{}
 		leases[i] = l
 	}
@@ -83,7 +82,7 @@ func (w *Worker) leasesOf(ctx context.Context, deliveries []*stream.Delivery) ([
 	leases := make([]*lease, len(deliveries))
 	for i, d := range deliveries {
 		if d != nil {
-			leases[i], _ = (*internals.RemoteAttemptOf(d)).(*lease)
+			leases[i], _ = hidden.Of(d).Attempt.(*lease)
 		}
 		l := leases[i]
 		if l == nil || l.worker.config.Group != w.config.Group {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -26,6 +27,8 @@ const (
 // Server serves the queues of an engine to other processes. It is safe for concurrent use.
 type Server struct {
 	engine  *stream.Engine
+	backend internals.Backend
+	host    internals.Host
 	broker  *broker.Broker
 	feed    Feed // nil if the engine has the topics
 	slowed  func(time.Duration) time.Duration
@@ -39,15 +42,18 @@ type Server struct {
 
 // NewServer returns a server, which has no goroutine or timer until it gets a call.
 func NewServer(engine *stream.Engine) *Server {
-	s := &Server{engine: engine, broker: internals.Broker(engine)}
+	s := &Server{engine: engine, backend: internals.BackendOf(engine), host: internals.HostOf(engine), broker: internals.Broker(engine)}
 	s.slowed = func(d time.Duration) time.Duration { return d }
 	s.mu.sessions = map[sessionKey]*session{}
 	s.mu.running = map[exclusiveKey]*exclusiveCall{}
 	return s
 }
 
-// Peer describes where a call comes from, for the descriptions of a queue.
-type Peer struct{ ClientID, Host string }
+// Peer describes where a call comes from.
+type Peer struct {
+	ClientID, Host string       // for the descriptions of a queue
+	Drops          *slog.Logger // see door.Opening; nil for another process
+}
 
 // incoming is the surroundings of a call that is being served.
 type incoming struct {
@@ -59,7 +65,6 @@ type incoming struct {
 }
 
 func (in *incoming) queue() (*queue.Queue, error) { return in.broker.QueueAdmin.Queue(in.queueName) }
-func (in *incoming) jobs() *stream.Jobs           { return in.engine.Jobs(in.queueName) }
 
 // Serve does a call, which may wait until ctx ends, and returns the reply. It keeps the request. An error says that the
 // request is none of a worker.

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -26,7 +26,6 @@ type Worker struct {
 	config  stream.QueueConfig
 	life    *client.QueueLife
 	backoff client.JobBackoff
-	drops   *slog.Logger // see client.WithJobLogger
 
 	ctx  context.Context // ends its goroutines
 	stop context.CancelFunc
@@ -44,7 +43,7 @@ type Worker struct {
 	isFailing  atomic.Bool    // the log has told of a failure, and not of its end
 	rejoins    atomic.Int64   // how often it has opened its session again
 
-	defersSettings atomic.Bool // see client.DeferSettings
+	defersSettings atomic.Bool // see door.Opening
 
 	mu struct {
 		sync.Mutex
@@ -62,7 +61,7 @@ type Worker struct {
 }
 
 // NewWorker is stream.Client.NewQueue.
-func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Worker, error) {
+func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, opening door.Opening) (*Worker, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
@@ -74,11 +73,11 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig) (*Wor
 	config.Interceptors = slices.Clone(config.Interceptors)
 
 	w := &Worker{
-		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(), drops: client.JobLogger(ctx),
+		client: c, id: rand.Text(), config: config, life: client.NewQueueLife(),
 		backoff: client.JobBackoff{Custom: config.Backoff, Logger: c.logger, Queue: config.Group},
 		closed:  make(chan struct{}), renewNow: make(chan struct{}, 1), sendNow: make(chan struct{}, 1),
 	}
-	w.defersSettings.Store(client.DefersSettings(ctx))
+	w.defersSettings.Store(opening.DefersSettings)
 	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
 		return nil, err
 	}
@@ -108,7 +107,7 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
 		return err
 	}
-	err := w.client.read(client.WithJobLogger(ctx, w.drops), w.config.Group, w.openCall(true))
+	err := w.client.read(ctx, w.config.Group, w.openCall(true))
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		// A new queue would run all records of its topics again.
 		w.giveUp(fmt.Errorf("%w; it was deleted, or the server has lost its data", err))

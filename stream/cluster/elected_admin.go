@@ -143,15 +143,13 @@ func (a electedAdmin) DeleteOffsets(ctx context.Context, group string, tps ...st
 	return a.admin.DeleteOffsets(ctx, group, tps...)
 }
 
-// findOpenJob is client.JobFinder.FindOpen.
-func (c *clusterClient) findOpenJob(ctx context.Context, topic, id string) (queue, state string, err error) {
-	if c.elected == nil {
-		return c.keeper.FindOpenJob(ctx, "", topic, id)
-	}
-	names, err := c.elected.Names(ctx)
+func (a electedAdmin) QueueNames(ctx context.Context) ([]string, error) { return a.queues.Names(ctx) }
+
+func (a electedAdmin) FindOpenJob(ctx context.Context, topic, id string) (queue, state string, err error) {
+	names, err := a.queues.Names(ctx)
 	for i := 0; i < len(names) && queue == "" && err == nil; i++ {
-		if c.elected.MayWorkOn(ctx, names[i], topic) {
-			queue, state, err = c.keeper.FindOpenJob(ctx, names[i], topic, id)
+		if a.queues.MayWorkOn(ctx, names[i], topic) {
+			queue, state, err = a.FindOpenJobAt(ctx, names[i], topic, id)
 		}
 		if isAny(err, kafka.ErrUnknownGroup, ErrAccessDenied) { // deleted, or another tenant's
 			err = nil

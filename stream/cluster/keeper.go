@@ -13,8 +13,10 @@ import (
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/datadir"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/elected"
 	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/keeper"
 	"github.com/runnelmq/runnel/internal/usercode"
@@ -89,12 +91,13 @@ type fullQueue struct {
 
 func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
 	q := &fullQueue{client: c, name: config.Group, closing: make(chans.Mutex, 1)}
+	opening := door.OpeningOf(ctx)
 	err := config.Validate()
 	if err == nil && c.elected != nil {
-		q.leave, err = c.elected.Open(ctx, config)
+		q.leave, err = c.elected.Open(ctx, config, opening)
 	}
 	if err == nil {
-		q.Worker, err = c.keeper.NewWorker(ctx, config)
+		q.Worker, err = c.keeper.NewWorker(ctx, config, opening)
 	}
 	if err != nil {
 		q.handOver(ctx, c.options.RequestTimeout)
@@ -137,10 +140,26 @@ func (q *fullQueue) handOver(ctx context.Context, limit time.Duration) {
 // insideCallback is false, because Close waits for a handler no longer than DrainTimeout.
 func (q *fullQueue) insideCallback() bool { return false }
 
-// fullAdmin asks the keeper about queues. stream.JobsOf finds the methods of keeper.Client in it.
+// fullAdmin asks the keeper about queues. It is the client's door.Backend.
 type fullAdmin struct {
 	admin
 	*keeper.Client
+}
+
+var _ internals.Backend = fullAdmin{}
+
+func (a fullAdmin) QueueNames(ctx context.Context) (names []string, _ error) {
+	groups, err := a.admin.Groups(ctx)
+	for _, g := range groups {
+		if g.Queue != nil {
+			names = append(names, g.Group)
+		}
+	}
+	return names, err
+}
+
+func (a fullAdmin) FindOpenJob(ctx context.Context, topic, id string) (queue, state string, err error) {
+	return a.FindOpenJobAt(ctx, "", topic, id)
 }
 
 func (a fullAdmin) Groups(ctx context.Context, names ...string) ([]stream.GroupInfo, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -69,8 +70,8 @@ func producerDefaults(c stream.ProducerConfig) stream.ProducerConfig {
 
 func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConfig) (stream.Producer, error) {
 	ctx = usercode.OrBackground(ctx)
-	if c.keeper != nil {
-		client.AnswerProbe(ctx, &client.JobFinder{FindOpen: c.findOpenJob})
+	if backend, ok := c.Admin().(door.Finder); ok {
+		door.AnswerProbe(ctx, backend)
 	}
 	err := errors.Join(cfg.Validate(), checkLength("Name or TransactionalID", cfg.Name, cfg.TransactionalID))
 	if err != nil {

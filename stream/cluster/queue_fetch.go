@@ -14,7 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -197,7 +197,7 @@ func (q *queue) onAcquired(leader int32, at sharePartition, p *kmsg.ShareFetchRe
 			case found:
 				l.delivery = &stream.Delivery{Record: ownRecord(read.Records[i]), Attempt: l.attempt}
 				l.delivery.ID = jobID(l.delivery.Headers)
-				internals.Identify(l.delivery, q.config.Group)
+				hidden.Of(l.delivery).Bind(l.delivery, q.config.Group, nil)
 				l.leaderEpoch = l.delivery.LeaderEpoch
 				q.mu.ready = append(q.mu.ready, l)
 				if !q.isLastAttempt(l) { // its caller may have left

@@ -48,7 +48,7 @@ type runner struct {
 	logger   *slog.Logger
 	drops    *dropLog
 
-	engine    localEngine
+	probe     probe
 	producer  stream.Producer // of the current session
 	began     int64           // when run was called
 	done      int64           // no tick up to this instant is owed; 0 until the first start is known
@@ -86,11 +86,11 @@ func (r *runner) run(ctx context.Context) error {
 func (r *runner) session(ctx context.Context) error {
 	config := stream.ProducerConfig{Name: namePrefix + r.job.Name, Partitioner: stream.ManualPartitioner()}
 	var err error
-	if r.producer, err = r.engine.newProducer(ctx, r.client, config); err != nil {
+	if r.producer, err = r.probe.newProducer(ctx, r.client, config); err != nil {
 		return err
 	}
 	defer closeSoon(ctx, r.producer.Close) // a tick that it still holds is sent again by the next session
-	if err := r.engine.checkSupport(r.job); err != nil {
+	if err := r.probe.checkSupport(r.job); err != nil {
 		return err
 	}
 	if err := r.resume(ctx); err != nil {
@@ -188,7 +188,7 @@ func (r *runner) awaitTick(ctx context.Context) (int64, error) {
 			r.logger.Warn("cron: the clock has gone back, and the job waits for it; under a new name it would not",
 				"now", r.schedule.timeOf(now), "until", r.schedule.timeOf(next))
 		}
-		if !chans.Sleep(ctx, r.clock.until(next, r.engine.inVirtualTime())) {
+		if !chans.Sleep(ctx, r.clock.until(next, r.probe.inVirtualTime())) {
 			return 0, ctx.Err()
 		}
 	}
@@ -206,7 +206,7 @@ func (r *runner) handle(ctx context.Context, tick int64) error {
 	if tick <= last { // it is there, and sending it again only waits until it is durable
 		return r.enqueue(ctx, tick)
 	}
-	reason, err := r.engine.reasonToSkip(ctx, r.job, "", last, tick, r.clock.now())
+	reason, err := r.probe.reasonToSkip(ctx, r.job, "", last, tick, r.clock.now())
 	if err != nil {
 		return err
 	}

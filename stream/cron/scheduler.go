@@ -50,7 +50,7 @@ type Scheduler struct {
 	clock  clock
 	logger *slog.Logger
 	drops  dropLog
-	engine localEngine
+	probe  probe
 	closed chan struct{}
 
 	// turn guards the fields below. It is held across waits.
@@ -176,7 +176,7 @@ func (s *Scheduler) checkJob(job Job) error {
 	if _, err := s.table.zones.load(zone); err != nil {
 		return job.describe(err)
 	}
-	if err := s.engine.checkSupport(job); err != nil {
+	if err := s.probe.checkSupport(job); err != nil {
 		return job.describe(err)
 	}
 	return nil

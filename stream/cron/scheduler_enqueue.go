@@ -120,7 +120,7 @@ func (s *Scheduler) prepare(ctx context.Context, e *entry, now int64) (dueTick, 
 	t := dueTick{entry: e, tick: e.schedule.latest(e.next, now)}
 	t.record = job.record(s.name, t.tick)
 	var err error
-	t.skipReason, err = s.engine.reasonToSkip(ctx, job, s.name, e.last, t.tick, now)
+	t.skipReason, err = s.probe.reasonToSkip(ctx, job, s.name, e.last, t.tick, now)
 	return t, err
 }
 

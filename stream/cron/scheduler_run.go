@@ -67,7 +67,7 @@ func (s *Scheduler) step(ctx context.Context) (wait time.Duration, err error) {
 	var isDue bool
 	err = s.view(ctx, func() {
 		s.retryPostponed()
-		wait = s.clock.until(s.table.due.next(), s.engine.inVirtualTime())
+		wait = s.clock.until(s.table.due.next(), s.probe.inVirtualTime())
 		wait = s.postponed.shorten(wait)
 		now := s.clock.now()
 		isDue = s.table.due.next() <= now

@@ -80,7 +80,7 @@ func (s *Scheduler) tryUpdate(ctx context.Context, change func() error) error {
 	return s.inTurn(ctx, func() error {
 		if s.producer == nil {
 			config := stream.ProducerConfig{TransactionalID: s.topic(), DeliveryTimeout: deliveryTimeout}
-			producer, err := s.engine.newProducer(ctx, s.client, config)
+			producer, err := s.probe.newProducer(ctx, s.client, config)
 			if err != nil {
 				return err
 			}

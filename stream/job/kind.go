@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -126,7 +126,7 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 	if err != nil {
 		return Ticket{}, err
 	}
-	return Ticket{internals.TicketOf(q.producer, &r, at), q}, nil
+	return Ticket{hidden.Of(q.jobs).TicketOf(q.producer, &r, at), q}, nil
 }
 
 // Handle has Queue.Run call fn for the jobs of this kind. What fn returns means the same as in stream.Queue.Run: nil
@@ -155,7 +155,7 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 		return invalid("the handler of kind %q is nil", k.Name)
 	case k.MaxAttempts < 0 || k.Timeout < 0:
 		return invalid("kind %q has a negative MaxAttempts or Timeout", k.Name)
-	case q.exceedsMaxAttempts(k.MaxAttempts) && !internals.HasFullQueues(q.jobs):
+	case q.exceedsMaxAttempts(k.MaxAttempts) && hidden.Of(q.jobs).Backend == nil:
 		return invalid("kind %q has %d attempts; raise Config.Queue.MaxAttempts, which is %d", k.Name, k.MaxAttempts,
 			limits.MaxAttempts)
 	case k.Timeout > limits.MaxRunTime:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -125,7 +126,8 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	if q.queue, err = newQueue(client.WithJobLogger(client.DeferSettings(ctx), logger), c, &config); err != nil {
+	opening := door.Opening{DefersSettings: true, Drops: logger}
+	if q.queue, err = newQueue(door.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
 	}
 	if q.producer, err = c.NewProducer(ctx, config.Producer); err != nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/chans"
+	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/identity"
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -157,6 +157,6 @@ func (o *Outbox) Scope(name string) *Outbox {
 // onceKey identifies a job by the fields of its delivery, which the caller may have made from a consumer's record.
 func onceKey(scope string, d *stream.Delivery) string {
 	tp := stream.TopicPartition{Topic: d.Topic, Partition: d.Partition}
-	record := identity.Of(tp, internals.FirstOffsetOf(d), d.Timestamp.UnixMilli(), nil, nil, d.Headers)
+	record := identity.Of(tp, hidden.Of(d).FirstOffset(d), d.Timestamp.UnixMilli(), nil, nil, d.Headers)
 	return fmt.Sprintf("%+q %s", scope, record.Name())
 }

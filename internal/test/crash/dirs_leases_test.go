@@ -28,7 +28,7 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 	produceOldJobs(t, eng, oldJob(0, "key", "in work"))
 	config := stream.QueueConfig{Group: oldLeases, Topics: []string{oldTasks}, PerKey: 1, Lease: time.Hour}
 	options := queue.MemberOptions{Remote: &queue.Remote{ID: "worker"}}
-	member := kit.Must(internals.QueuesOf(eng).JoinQueue(t.Context(), config, options))(t)
+	member := kit.Must(internals.HostOf(eng).JoinQueue(t.Context(), config, options))(t)
 	kit.Must(member.Take(t.Context(), oldLeaseNumber, queue.Order{MaxJobs: 1}))(t)
 	config.Lease = time.Minute // so the settings have to keep the longer one
 	kit.Must(eng.NewQueue(t.Context(), config))(t)

@@ -20,6 +20,7 @@
 //	    stream/cluster, stream/wire ─> internal/keeper
 //	    stream/cluster ─> internal/elected ─> internal/keeper, internal/mirror, internal/statelog
 //	3   internal/internals ─> stream ─> internal/broker ─> internal/replica ─> internal/backup
+//	    internal/internals, stream ─> internal/door
 //	2   log  group  txn  internal/test/memstore
 //	    internal/queue ─> its parts, which import each other as queueParts in rules_test.go says
 //	1   index  internal/client

@@ -69,6 +69,7 @@ var layers = map[string]int{
 	"internal/test/memstore": 2,
 
 	"internal/internals": 3,
+	"internal/door":      3,
 	"internal/backup":    3,
 	"internal/replica":   3,
 	"internal/broker":    3,
@@ -146,8 +147,8 @@ var sameLayer = map[string][]string{
 	"internal/meta":    {"internal/journal"},
 	"internal/journal": {"internal/datadir"},
 
-	"stream":              {"internal/broker", "internal/backup", "internal/replica"},
-	"internal/internals":  {"stream", "internal/broker"},
+	"stream":              {"internal/broker", "internal/backup", "internal/replica", "internal/door"},
+	"internal/internals":  {"stream", "internal/broker", "internal/door"},
 	"internal/broker":     {"internal/backup", "internal/replica"},
 	"internal/replica":    {"internal/backup"},
 	"internal/test/crash": {"internal/tool/offline"},

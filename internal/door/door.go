@@ -1,0 +1,134 @@
+// Package door declares all that package stream and the tools may ask of a backend, which is whatever runs a queue. It is not for
+// users, so its interfaces may gain methods.
+//
+//	the backend                  Backend                   Attempt               stream.Queue
+//	an engine                    its Admin                 stream.engineAttempt  stream.queueClient
+//	a Runnel server              cluster.fullAdmin         keeper.lease          keeper.Worker
+//	an elected keeper on Kafka   cluster.electedAdmin      keeper.lease          keeper.Worker
+//
+// stream.Jobs and stream.Delivery do what is the same everywhere, and pass the rest to a Backend or an Attempt. A stream.Queue is the
+// backend's own value, with the loop of client.QueueRun. The last two backends send each call to a keeper, which passes it to the
+// Backend of its engine. A share group has no Backend and no Attempt.
+//
+// Local and Host are optional, and only an engine has them. Code that uses Local has to work without it.
+//
+// The public types are type parameters, because this package lies below package stream. Package internals names the instances.
+//
+// # Invariants
+//
+//   - Each method has the effects and the errors of the public method that it names, on every backend.
+//   - All methods are safe for concurrent use, and keep none of their arguments. A context is never nil.
+//   - An engine checks its arguments, since they may come from another process.
+//
+// # Adding a method
+//
+// Implement it in stream/backend*.go and, with a call, in package keeper. TestDoor in package stream fails until it has a case.
+package door
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// Backend has the queues of one client, by name. Most methods are those of stream.Jobs.
+type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] interface {
+	Finder
+	// QueueNames returns the names of all queues, sorted.
+	QueueNames(ctx context.Context) ([]string, error)
+	// PeekQueue returns a queue's topics, settings and members. Only a Local leaves out the counts, since it would read logs.
+	PeekQueue(ctx context.Context, queue string) (QueueInfo, error)
+	// PauseJobs is Pause or Resume.
+	PauseJobs(ctx context.Context, queue string, paused bool) error
+	// OpenIntake begins an Enqueue. Errors: kafka.ErrInvalidConfig unless the queue works on the topic.
+	OpenIntake(ctx context.Context, queue, topic string) (Intake, error)
+
+	GetJob(ctx context.Context, queue, id string) (Job, error)
+	// WaitForJob is Wait, or with a place in the ticket WaitFor.
+	WaitForJob(ctx context.Context, queue string, t queue.Ticket) (Job, error)
+	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
+	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
+	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
+	// ChangeJobs is Cancel, RunNow or Reschedule. Only the last has a time.
+	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
+	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
+
+	// JobNotes is Notes, or with a place NotesOf.
+	JobNotes(ctx context.Context, queue, id string, at *queue.Place) (map[string][]byte, error)
+	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
+	ListNotes(ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
+	// ListChildren is ChildrenOf from the name first on.
+	ListChildren(ctx context.Context, queue string, parent queue.Place, first string) iter.Seq2[ChildJob, error]
+	// CountChildren returns how many children a job has, and how many of those have not ended.
+	CountChildren(ctx context.Context, queue string, parent queue.Place) (all, open int64, err error)
+}
+
+// Finder is the part of a Backend that recurring jobs need.
+type Finder interface {
+	// FindOpenJob returns a queue of the topic in which the job with this id is open, and the job's state there, or else "".
+	FindOpenJob(ctx context.Context, topic, id string) (queue, state string, err error)
+}
+
+// Change is what ChangeJobs does to the jobs that it selects.
+type Change int8
+
+// The numbers are sent to other processes.
+const (
+	Cancel     Change = 1
+	RunNow     Change = 2
+	Reschedule Change = 3
+)
+
+// Intake is what one call of stream.Jobs.Enqueue asks of its queue, before and after it produces the record.
+type Intake interface {
+	// Watch precedes the producing of a record with an id, and stop follows. jobOf returns the place of the job that blocks the
+	// record's id, or else that of the record.
+	Watch(id string) (jobOf func(ctx context.Context, record queue.Place) (queue.Place, error), stop func())
+	// TicketAt returns the kind, the timestamp and the checksum of a job, as far as its record is still there.
+	TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error)
+	// ReadReplacements precedes a record with the header Replace. It has the queue read the earlier ones in other partitions.
+	ReadReplacements(ctx context.Context) error
+	// Announce follows that record. No earlier record of the id starts from then on. It logs its failure.
+	Announce(ctx context.Context, id string, record queue.Place)
+}
+
+// Attempt has the methods of a stream.Delivery. The records of Finish and Save are complete, and belong to the attempt.
+type Attempt[Record, ChildJob any] interface {
+	Finish(ctx context.Context, result []byte, next []Record) error
+	Save(ctx context.Context, note client.Note, next []Record) error
+	Saved(name string) (value []byte, ok bool, err error)
+	// Recall is Saved for several notes, and says what a workflow has to know of its job. It marks no signal as read.
+	Recall(names []string) (client.Memory, error)
+	Child(name string) (child ChildJob, ok bool, err error)
+	Now() time.Time
+}
+
+// Local is what a Backend knows only if it runs the queues in this process.
+type Local interface {
+	// WallClock returns the time by which jobs fall due.
+	WallClock() time.Time
+	// InVirtualTime reports whether package streamtest runs the engine in virtual time.
+	InVirtualTime() bool
+	// ReadAhead has a queue read a few thousand new records, so that the metrics do not count scheduled or held jobs as ready.
+	ReadAhead(queue string) error
+	// TopicUse also counts the jobs of partitions whose logs cannot be read, which Admin.Groups leaves out.
+	TopicUse(queue, topic string) (TopicUse, error)
+}
+
+// TopicUse is what a queue has in one of its topics.
+type TopicUse struct {
+	IsOpen             bool // a member works on the topic, or waits for it
+	OpenJobs, DeadJobs int64
+}
+
+// Host is what a keeper needs of its engine, beyond the Backend, to serve workers in other processes.
+type Host[QueueConfig, Delivery any] interface {
+	// JoinQueue is NewQueue for such a worker.
+	JoinQueue(ctx context.Context, c QueueConfig, options queue.MemberOptions) (*queue.Member, error)
+	// DeliveryOf returns a delivery without a record, whose methods work on the lease.
+	DeliveryOf(lease *queue.Lease) *Delivery
+}

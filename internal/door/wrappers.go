@@ -1,0 +1,45 @@
+package door
+
+import (
+	"context"
+	"log/slog"
+)
+
+// The packages job and cron get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may build
+// a configuration anew, but it passes the context on. So these two values travel in one, as far as the client's own method.
+
+// Opening is what package job asks of NewQueue beyond the configuration. Share groups ignore it.
+type Opening struct {
+	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
+	DefersSettings bool
+	// Drops, unless nil, is told what the queue drops, if that runs in this process and its client has no logger.
+	Drops *slog.Logger
+}
+
+type openingKey struct{}
+
+// WithOpening returns a context for NewQueue.
+func WithOpening(ctx context.Context, o Opening) context.Context {
+	return context.WithValue(ctx, openingKey{}, o)
+}
+
+// OpeningOf returns the argument of WithOpening, or the zero value.
+func OpeningOf(ctx context.Context) Opening {
+	o, _ := ctx.Value(openingKey{}).(Opening)
+	return o
+}
+
+type probeKey struct{}
+
+// WithProbe returns a context for NewProducer. If the call reaches a client with a Backend, that calls found before it returns.
+// Asking Client.Admin instead would break a fake that does not have it.
+func WithProbe(ctx context.Context, found func(Finder)) context.Context {
+	return context.WithValue(ctx, probeKey{}, found)
+}
+
+// AnswerProbe passes a Backend to the function of WithProbe, if ctx has one.
+func AnswerProbe(ctx context.Context, backend Finder) {
+	if found, ok := ctx.Value(probeKey{}).(func(Finder)); ok {
+		found(backend)
+	}
+}

@@ -1,0 +1,123 @@
+package stream
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/hidden"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// An engine's Admin is its door.Backend. This file has the methods for whole queues, and the optional parts of the door.
+
+type backend = door.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount]
+
+var _ interface {
+	backend
+	door.Local
+	door.Host[QueueConfig, Delivery]
+} = admin{}
+
+func (a admin) QueueNames(context.Context) (names []string, _ error) {
+	for _, q := range a.e.b.Queues().Queues() {
+		names = append(names, q.Name())
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+func (a admin) PeekQueue(ctx context.Context, name string) (QueueInfo, error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	settings, members := q.Use()
+	return newQueueInfo(&settings, members, q.RemoteMembers()), nil
+}
+
+func (a admin) PauseJobs(ctx context.Context, name string, paused bool) error {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return err
+	}
+	return a.e.confirm(ctx, q.SetPaused(ctx, paused))
+}
+
+func (a admin) OpenIntake(ctx context.Context, name, topic string) (door.Intake, error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return engineIntake{a.e, q}, q.CheckTopic(topic)
+}
+
+// engineIntake implements door.Intake.
+type engineIntake struct {
+	engine *Engine
+	queue  *queue.Queue
+}
+
+func (in engineIntake) Watch(id string) (func(context.Context, queue.Place) (queue.Place, error), func()) {
+	watch := in.queue.WatchID(id)
+	return watch.JobOf, watch.Close
+}
+
+func (in engineIntake) TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
+	return in.queue.TicketAt(ctx, at)
+}
+
+func (in engineIntake) ReadReplacements(ctx context.Context) error {
+	if in.queue.HasOnePartition() {
+		return nil
+	}
+	return in.queue.ReadReplacements(ctx)
+}
+
+func (in engineIntake) Announce(ctx context.Context, id string, record queue.Place) {
+	if err := in.queue.Announce(ctx, id, record); err != nil {
+		in.engine.o.Logger.Warn(client.WarnUnannounced, "queue", in.queue.Name(), "id", id, "error", err)
+	}
+}
+
+func (a admin) WallClock() time.Time { return time.UnixMilli(a.e.b.NowMillis()) }
+func (a admin) InVirtualTime() bool  { return a.e.b.Injection.VirtualTime.Load() }
+
+func (a admin) ReadAhead(name string) error {
+	q, err := a.e.b.QueueAdmin.Queue(name)
+	if err != nil {
+		return err
+	}
+	return q.CatchUp()
+}
+
+func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
+	q, err := a.e.b.QueueAdmin.Queue(name)
+	if err != nil {
+		return door.TopicUse{}, err
+	}
+	d, err := q.Stats(queue.FromLogs)
+	use := door.TopicUse{IsOpen: slices.Contains(d.Missing, topic)}
+	for _, p := range d.Partitions {
+		if p.Topic == topic {
+			use.IsOpen = use.IsOpen || p.Members > 0
+			use.OpenJobs += p.Ready + p.Scheduled + p.Held + p.InWork + p.Waiting
+			use.DeadJobs += p.Dead
+		}
+	}
+	return use, err
+}
+
+func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options queue.MemberOptions) (*queue.Member, error) {
+	return a.e.joinQueue(ctx, &c, options)
+}
+
+func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
+	name := queue.OfLease(lease).Name()
+	q := &queueClient{engine: a.e, config: QueueConfig{Group: name}, txns: a.e.txnsOf(name)}
+	attempt := q.newAttempt(lease, Record{Topic: lease.Topic, Partition: lease.Partition, Offset: lease.Offset})
+	hidden.Of(&attempt.delivery).Attempt = attempt
+	return &attempt.delivery
+}

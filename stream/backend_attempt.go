@@ -1,0 +1,122 @@
+package stream
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// engineAttempt implements door.Attempt on an engine. It contains its delivery, so that a job costs one allocation for both.
+type engineAttempt struct {
+	delivery Delivery
+	lease    *queue.Lease
+	queue    *queueClient
+}
+
+func (q *queueClient) newAttempt(lease *queue.Lease, r Record) *engineAttempt {
+	return &engineAttempt{delivery: Delivery{Record: r, ID: lease.JobID(), Attempt: int(lease.Attempt)}, lease: lease, queue: q}
+}
+
+// leaseOf returns nil for a delivery that no engine has made. A queue refuses that like any other that is not its own.
+func leaseOf(d *Delivery) *queue.Lease {
+	if a, ok := d.attempt().(*engineAttempt); ok {
+		return a.lease
+	}
+	return nil
+}
+
+func (a *engineAttempt) Finish(ctx context.Context, result []byte, records []Record) error {
+	if err := a.finish(ctx, result, records); err != nil {
+		return err
+	}
+	a.queue.interceptAccept(a.lease)
+	return nil
+}
+
+func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Record) (err error) {
+	nextRounds := a.prepareNextRounds(records)
+	if len(nextRounds) > 0 {
+		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
+		_, _ = queue.OfLease(a.lease).PlaceOf(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
+		if err := kafka.ContextError(ctx); err != nil {
+			return err
+		}
+	}
+	observed := a.observe(true, records)
+	defer func() { observed.returned(err) }()
+	if len(records) == 0 {
+		commit, err := a.lease.Finish(ctx, result)
+		if err != nil {
+			return err
+		}
+		return a.queue.engine.confirm(ctx, commit.Wait(ctx))
+	}
+
+	pin, err := a.lease.PinFinish(ctx, result)
+	if err != nil {
+		return err
+	}
+	return a.queue.txns.call(ctx, &txnCall{lease: a.lease, pin: pin, records: records, linked: nextRounds, observed: observed})
+}
+
+// prepareNextRounds lets the records with the job's own id take that over, and returns their indexes.
+func (a *engineAttempt) prepareNextRounds(records []Record) (indexes []int) {
+	for i := range records {
+		r := &records[i]
+		if !a.isNextRound(r) {
+			continue
+		}
+		indexes = append(indexes, i)
+		if !r.hasHeader(HeaderReplace) {
+			r.Headers = append(r.Headers, Replace(0))
+		}
+	}
+	return indexes
+}
+
+// isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
+func (a *engineAttempt) isNextRound(r *Record) bool {
+	id := a.lease.JobID()
+	return id != "" && r.jobID() == id && queue.OfLease(a.lease).CheckTopic(r.Topic) == nil
+}
+
+func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Record) (err error) {
+	observed := a.observe(false, records)
+	defer func() { observed.returned(err) }()
+
+	if len(records) == 0 {
+		commit, err := a.lease.Save(note)
+		if err != nil {
+			return err
+		}
+		return a.queue.engine.confirm(ctx, commit.Wait(ctx))
+	}
+
+	call := &txnCall{lease: a.lease, records: records, observed: observed}
+	var children []queue.NewChild
+	for i, r := range call.records {
+		if name, ok := r.header(HeaderChild); ok {
+			call.linked = append(call.linked, i)
+			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
+		}
+	}
+	call.hasChildren = len(children) > 0
+	if call.pin, err = a.lease.PinSave(note, children); err != nil {
+		return err
+	}
+	return a.queue.txns.call(ctx, call)
+}
+
+func (a *engineAttempt) Saved(name string) ([]byte, bool, error) { return a.lease.Note(name) }
+
+func (a *engineAttempt) Recall(names []string) (client.Memory, error) { return a.lease.Recall(names) }
+
+func (a *engineAttempt) Child(name string) (ChildJob, bool, error) {
+	found, ok, err := a.lease.Child(name)
+	return newChildJob(&found), ok, err
+}
+
+func (a *engineAttempt) Now() time.Time { return admin{a.queue.engine}.WallClock() }

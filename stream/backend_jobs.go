@@ -1,0 +1,238 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/jobtable"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
+)
+
+// This file has the methods of an engine's door.Backend that find and change jobs.
+
+func (a admin) GetJob(ctx context.Context, name, id string) (Job, error) {
+	if id == "" {
+		return Job{}, fmt.Errorf("%w: %q in queue %q", kafka.ErrUnknownJob, id, name)
+	}
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return Job{}, err
+	}
+	found, err := q.Get(ctx, id)
+	if err != nil {
+		return Job{}, err
+	}
+	return newJob(&found), nil
+}
+
+func (a admin) FindOpenJob(ctx context.Context, topic, id string) (name, state string, err error) {
+	for _, q := range a.e.b.Queues().QueuesOf(topic) {
+		found, err := a.GetJob(ctx, q.Name(), id)
+		switch {
+		case errors.Is(err, ErrUnknownJob), errors.Is(err, ErrUnknownGroup): // finished, or the queue is gone
+		case err != nil:
+			return "", "", err
+		case found.Ended.IsZero():
+			return q.Name(), found.State.String(), nil
+		}
+	}
+	return "", "", nil
+}
+
+func (a admin) WaitForJob(ctx context.Context, name string, t queue.Ticket) (Job, error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return Job{}, err
+	}
+	found, err := q.Wait(ctx, t)
+	if found.Topic == "" {
+		return Job{}, err
+	}
+	if err := a.e.b.Remote.Await(ctx); err != nil {
+		return Job{}, kafka.Certain(err) // the call has changed nothing
+	}
+	return newJob(&found), err
+}
+
+// selection returns a queue, and a filter in its terms.
+func (a admin) selection(ctx context.Context, name string, f *JobFilter) (*queue.Queue, queue.Filter, error) {
+	filter, err := f.toQueue()
+	if err != nil {
+		return nil, filter, err
+	}
+	q, err := a.queue(ctx, name)
+	return q, filter, err
+}
+
+func (a admin) ListJobs(ctx context.Context, name string, f JobFilter) iter.Seq2[Job, error] {
+	return func(yield func(Job, error) bool) {
+		q, filter, err := a.selection(ctx, name, &f)
+		if err != nil {
+			yield(Job{}, err)
+			return
+		}
+		for found, err := range q.Scan(ctx, queue.Query{Filter: filter}) {
+			var job Job
+			if err == nil {
+				job = newJob(&found)
+			}
+			if !yield(job, err) {
+				return
+			}
+		}
+	}
+}
+
+// cursorFormat is the text of a queue.Position. A topic's name has no space.
+const cursorFormat = "%d %d %d %d %s"
+
+func (a admin) PageJobs(ctx context.Context, name string, state JobState, from string, limit int) (jobs []Job, next string, err error) {
+	if err := checkJobLimit(limit); err != nil {
+		return nil, "", err
+	}
+	var at queue.Position
+	if from != "" {
+		_, err := fmt.Sscanf(from, cursorFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
+		if err != nil || at.Offset < 0 {
+			return nil, "", fmt.Errorf("%w: %.60q is not the start of a page of jobs", kafka.ErrInvalidConfig, from)
+		}
+	}
+	q, filter, err := a.selection(ctx, name, &JobFilter{States: []JobState{state}})
+	if err != nil {
+		return nil, "", err
+	}
+
+	query := queue.Query{Filter: filter, Order: queue.ByState, From: at, Expected: limit + 1}
+	for found, unreadable := range q.Scan(ctx, query) {
+		if unreadable != nil {
+			err = cmp.Or(err, unreadable)
+			continue
+		}
+		if len(jobs) == limit {
+			at = found.Position
+			return jobs, fmt.Sprintf(cursorFormat, at.List, at.At, at.Offset, at.Partition, at.Topic), err
+		}
+		jobs = append(jobs, newJob(&found))
+	}
+	return jobs, "", err
+}
+
+func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]DeadCount, error) {
+	if err := checkJobLimit(limit); err != nil {
+		return nil, err
+	}
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	jobs := map[string]int{}
+	query := queue.Query{Filter: deadJobs, Order: queue.ByState, NoRecords: true, Sample: limit}
+	for job, err := range q.Scan(ctx, query) {
+		if err != nil {
+			return nil, err
+		}
+		jobs[queue.KindOf(job.Status.Reason)] += int(job.Status.Len())
+	}
+
+	var counts []DeadCount
+	for kind, n := range jobs {
+		counts = append(counts, DeadCount{kind, n})
+	}
+	slices.SortFunc(counts, func(a, b DeadCount) int {
+		return cmp.Or(cmp.Compare(b.Jobs, a.Jobs), strings.Compare(a.ErrorKind, b.ErrorKind))
+	})
+	return counts, nil
+}
+
+func (a admin) ChangeJobs(ctx context.Context, name string, change door.Change, f JobFilter, at time.Time) (int, error) {
+	if err := f.checkForChange(); err != nil {
+		return 0, err
+	}
+	q, filter, err := a.selection(ctx, name, &f)
+	if err != nil {
+		return 0, err
+	}
+	var n int64
+	switch change {
+	case door.Cancel:
+		n, err = q.Cancel(ctx, filter)
+	case door.RunNow:
+		n, err = q.RunNow(ctx, filter)
+	case door.Reschedule:
+		n, err = q.Reschedule(ctx, filter, at)
+	}
+	return a.e.confirmCount(ctx, n, err)
+}
+
+func (a admin) SignalJob(ctx context.Context, queueName, id, name string, value []byte) error {
+	q, err := a.queue(ctx, queueName)
+	if err != nil {
+		return err
+	}
+	return a.e.confirm(ctx, q.Signal(ctx, id, name, value))
+}
+
+func (a admin) JobNotes(ctx context.Context, name, id string, at *queue.Place) (map[string][]byte, error) {
+	q, err := a.queue(ctx, name)
+	if err == nil && at == nil {
+		at = new(queue.Place)
+		*at, err = q.PlaceOf(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	notes := map[string][]byte{}
+	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
+		for n, err := range q.Notes(ctx, *at, kind, "") {
+			if err != nil {
+				return nil, err
+			}
+			notes[prefix+n.Name] = n.Value
+		}
+	}
+	return notes, nil
+}
+
+func (a admin) ListNotes(
+	ctx context.Context, name string, at queue.Place, kind jobtable.NoteKind, first string,
+) iter.Seq2[client.Note, error] {
+	return func(yield func(client.Note, error) bool) {
+		q, err := a.queue(ctx, name)
+		if err != nil {
+			yield(client.Note{}, err)
+			return
+		}
+		q.Notes(ctx, at, kind, first)(func(n jobtable.Note, err error) bool {
+			return yield(client.Note{Name: n.Name, Value: n.Value}, err)
+		})
+	}
+}
+
+func (a admin) ListChildren(ctx context.Context, name string, parent queue.Place, first string) iter.Seq2[ChildJob, error] {
+	return func(yield func(ChildJob, error) bool) {
+		q, err := a.queue(ctx, name)
+		if err != nil {
+			yield(ChildJob{}, err)
+			return
+		}
+		q.Children(ctx, parent, first)(func(c queue.Child, err error) bool { return yield(newChildJob(&c), err) })
+	}
+}
+
+func (a admin) CountChildren(ctx context.Context, name string, parent queue.Place) (all, open int64, err error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return 0, 0, err
+	}
+	totals, err := q.NoteTotals(ctx, parent)
+	return totals.Children, totals.OpenChildren, err
+}

@@ -1,0 +1,52 @@
+package cron
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// probe finds the backend behind a client, however that is wrapped.
+type probe struct {
+	found atomic.Pointer[door.Finder] // nil until a producer has been opened, and on a cluster without full queues
+}
+
+// newProducer opens a producer, and notes which backend has answered.
+func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
+	return c.NewProducer(door.WithProbe(ctx, func(backend door.Finder) { p.found.Store(&backend) }), config)
+}
+
+func (p *probe) backend() door.Finder { return *cmp.Or(p.found.Load(), new(door.Finder)) }
+
+// inVirtualTime reports whether streamtest runs the engine in virtual time.
+func (p *probe) inVirtualTime() bool {
+	local, ok := p.backend().(door.Local)
+	return ok && local.InVirtualTime()
+}
+
+// checkSupport returns an error if the job needs a backend, and there is none.
+func (p *probe) checkSupport(job Job) error {
+	if job.SkipIfOpen && p.backend() == nil {
+		return fmt.Errorf("%w: SkipIfOpen needs an engine in this process, or cluster.Options.FullQueues", stream.ErrUnsupported)
+	}
+	return nil
+}
+
+// reasonToSkip says why a tick is not to be enqueued, or returns "". last is the job's last enqueued tick, or 0.
+func (p *probe) reasonToSkip(ctx context.Context, job Job, scheduler string, last, tick, now int64) (string, error) {
+	if job.isTooLate(tick, now) {
+		return "it is later than MaxLateness", nil
+	}
+	if err := p.checkSupport(job); err != nil || !job.SkipIfOpen || last == 0 {
+		return "", err
+	}
+	queue, state, err := p.backend().FindOpenJob(ctx, job.Topic, job.id(scheduler, last))
+	if queue == "" {
+		return "", err
+	}
+	return fmt.Sprintf("the last one is %s in the queue %q", state, queue), nil
+}
