@@ -20,11 +20,10 @@ var (
 	errNoKeeper      = errors.New("no instance answers for the queue")
 )
 
-// caller is the client's end of one connection to a keeper in another instance. It is safe for concurrent use.
+// caller is the keeper.Carrier of one connection to a keeper in another instance. It is safe for concurrent use.
 type caller struct {
 	*site
-	ctx         context.Context // its cause is why the connection has ended
-	fail        context.CancelCauseFunc
+	*keeper.Caller
 	established chan struct{}
 	sendNow     chan struct{}
 
@@ -35,21 +34,18 @@ type caller struct {
 
 	mu struct {
 		sync.Mutex
-		out     outStream
-		lastID  int64
-		waiting map[int64]chan message
+		out outStream
 	}
 }
 
 func newCaller(ctx context.Context, s *site) *caller {
 	c := &caller{site: s, established: make(chan struct{}), sendNow: make(chan struct{}, 1), term: -1}
-	c.ctx, c.fail = context.WithCancelCause(ctx)
-	c.mu.waiting = map[int64]chan message{}
+	c.Caller = keeper.NewCaller(ctx, c)
 	return c
 }
 
 func (c *caller) isOpen() bool {
-	return c != nil && chans.IsClosed(c.established) && c.ctx.Err() == nil
+	return c != nil && chans.IsClosed(c.established) && c.Ctx.Err() == nil
 }
 
 // run connects, and returns when the connection has ended. All connections of a link share the producer, so that no call
@@ -57,23 +53,23 @@ func (c *caller) isOpen() bool {
 func (c *caller) run(producer stream.Producer, onEstablished func()) error {
 	partition := rand.Int32N(replyPartitions)
 	c.id = connID(partition)<<connPartitionShift | connID(rand.Int64N(1<<connPartitionShift))
-	replies, err := c.newTailAtEnd(c.ctx, stream.TopicPartition{Topic: c.replies, Partition: partition})
+	replies, err := c.newTailAtEnd(c.Ctx, stream.TopicPartition{Topic: c.replies, Partition: partition})
 	if err != nil {
-		c.fail(err)
-		return context.Cause(c.ctx)
+		c.Fail(err)
+		return context.Cause(c.Ctx)
 	}
 	defer replies.fetcher.Close()
 
 	c.post(hello(0, c.ClientID))
 	var sending sync.WaitGroup
-	sending.Go(func() { c.fail(c.send(producer)) })
-	c.fail(c.receive(replies, onEstablished))
+	sending.Go(func() { c.Fail(c.send(producer)) })
+	c.Fail(c.receive(replies, onEstablished))
 	sending.Wait()
 
 	ctx, cancel := farewell()
 	defer cancel()
 	_, _ = producer.ProduceSync(ctx, new(segment{kind: segmentClose, conn: c.id}.record(c.calls, 0)))
-	return context.Cause(c.ctx)
+	return context.Cause(c.Ctx)
 }
 
 func (c *caller) post(m message) {
@@ -91,7 +87,7 @@ func (c *caller) send(producer stream.Producer) error {
 		case <-c.sendNow:
 		case <-pings.C:
 			c.post(message{kind: messagePing})
-		case <-c.ctx.Done():
+		case <-c.Ctx.Done():
 			return nil
 		}
 		c.mu.Lock()
@@ -101,17 +97,17 @@ func (c *caller) send(producer stream.Producer) error {
 		for i, next := range segments {
 			records[i] = next.record(c.calls, 0)
 		}
-		if _, err := producer.ProduceAll(c.ctx, records, nil); err != nil {
+		if _, err := producer.ProduceAll(c.Ctx, records, nil); err != nil {
 			return fmt.Errorf("cannot write to %s: %w", c.calls, kafka.Certain(err))
 		}
 	}
 }
 
 func (c *caller) receive(replies *tail, onEstablished func()) error {
-	silence := time.AfterFunc(c.slowed(maxSilence), func() { c.fail(errNoKeeper) })
+	silence := time.AfterFunc(c.slowed(maxSilence), func() { c.Fail(errNoKeeper) })
 	defer silence.Stop()
 	for {
-		records, err := replies.next(c.ctx, stream.ReadUncommitted)
+		records, err := replies.next(c.Ctx, stream.ReadUncommitted)
 		if err != nil {
 			return fmt.Errorf("cannot read %s: %w", c.replies, err)
 		}
@@ -143,46 +139,19 @@ func (c *caller) handleData(next segment, onEstablished func()) error {
 			close(c.established)
 			onEstablished()
 		case m.kind == messageCall, m.kind == messageBusy, m.kind == messageRefuse:
-			if waiting := c.forget(m.id); waiting != nil {
-				waiting <- m
-			}
+			reply, err := m.reply()
+			c.Answer(int32(m.id), reply, err)
 		}
 	}
 	return err
 }
 
-func (c *caller) forget(id int64) chan message {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	waiting := c.mu.waiting[id]
-	delete(c.mu.waiting, id)
-	return waiting
+func (c *caller) SendCall(_ context.Context, id int32, request []byte) error {
+	c.post(message{messageCall, int64(id), request})
+	return nil
 }
 
-// call is keeper.Transport.Call.
-func (c *caller) call(ctx context.Context, request []byte) ([]byte, error) {
-	answer := make(chan message, 1)
-	c.mu.Lock()
-	c.mu.lastID++
-	id := c.mu.lastID
-	c.mu.waiting[id] = answer
-	c.mu.Unlock()
-	c.post(message{messageCall, id, request})
-
-	select {
-	case m := <-answer:
-		return m.reply()
-	case <-c.ctx.Done():
-		if len(answer) > 0 { // it has come just before the end
-			return (<-answer).reply()
-		}
-		return nil, kafka.OutcomeUnknown(fmt.Errorf("%w: %v", keeper.ErrAway, context.Cause(c.ctx)))
-	case <-ctx.Done():
-		c.forget(id)
-		c.post(message{kind: messageCancel, id: id})
-		return nil, kafka.OutcomeUnknown(kafka.ContextError(ctx))
-	}
-}
+func (c *caller) SendCancel(id int32) { c.post(message{kind: messageCancel, id: int64(id)}) }
 
 func (m message) reply() ([]byte, error) {
 	switch m.kind {

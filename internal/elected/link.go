@@ -62,7 +62,7 @@ func (l *link) noteTerm(t *term) {
 	l.update(func() {
 		l.mu.term = t
 		if l.mu.caller != nil {
-			l.mu.caller.fail(errKeeperChanged)
+			l.mu.caller.Fail(errKeeperChanged)
 		}
 		l.mu.failure = nil
 	})
@@ -78,7 +78,7 @@ func (l *link) noteFailure(err error) {
 	l.update(func() {
 		l.setFailure(err)
 		if isDismissed && l.mu.caller != nil { // the next call stands in again
-			l.mu.caller.fail(errNoKeeper)
+			l.mu.caller.Fail(errNoKeeper)
 		}
 	})
 }
@@ -94,17 +94,12 @@ func (l *link) setFailure(err error) {
 	l.mu.failures++
 }
 
-// route is a term or a caller.
-type route interface {
-	call(ctx context.Context, request []byte) ([]byte, error)
-}
-
 func (l *link) call(ctx context.Context, request []byte) ([]byte, error) {
 	l.mu.Lock()
 	r := l.currentRoute()
 	l.mu.Unlock()
 	if r != nil {
-		return r.call(ctx, request)
+		return r.Call(ctx, request)
 	}
 
 	limited, cancel := context.WithTimeout(ctx, min(routeTime, l.Timeout))
@@ -112,7 +107,7 @@ func (l *link) call(ctx context.Context, request []byte) ([]byte, error) {
 	r, err := l.awaitRoute(limited, isFinal)
 	switch {
 	case r != nil:
-		return r.call(ctx, request)
+		return r.Call(ctx, request)
 	case ctx.Err() != nil:
 		return nil, kafka.ContextError(ctx)
 	case errors.Is(err, statelog.ErrIncomplete):
@@ -132,8 +127,8 @@ type deletedError struct{ error }
 
 func (e deletedError) Unwrap() []error { return []error{e.error, keeper.ErrLost} }
 
-// currentRoute returns nil if there is none. It needs mu.
-func (l *link) currentRoute() route {
+// currentRoute returns a term or a caller, or else nil. It needs mu.
+func (l *link) currentRoute() keeper.Transport {
 	switch {
 	case l.mu.term.isServing():
 		return l.mu.term
@@ -144,7 +139,7 @@ func (l *link) currentRoute() route {
 }
 
 // awaitRoute waits for a keeper, or for a new failure at which givesUp. At the end of ctx it returns the last failure.
-func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (route, error) {
+func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (keeper.Transport, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for seen := l.mu.failures; ; seen = l.mu.failures {
@@ -177,8 +172,8 @@ func (l *link) awaitRoute(ctx context.Context, givesUp func(error) bool) (route,
 }
 
 func (l *link) runCaller(c *caller) {
-	c.fail(l.connect(c))
-	err := context.Cause(c.ctx)
+	c.Fail(l.connect(c))
+	err := context.Cause(c.Ctx)
 	hasFailed := err != errKeeperChanged && err != errNoKeeper && l.ctx.Err() == nil
 	if hasFailed && !isFinal(err) {
 		chans.Sleep(l.ctx, retryBackoff.Longest/4)
@@ -193,12 +188,12 @@ func (l *link) runCaller(c *caller) {
 
 // connect returns when the connection has ended.
 func (l *link) connect(c *caller) (err error) {
-	if err := l.checkExists(c.ctx); err != nil {
+	if err := l.checkExists(c.Ctx); err != nil {
 		return err
 	}
-	l.standInIfNeeded(c.ctx)
+	l.standInIfNeeded(c.Ctx)
 	if l.producer == nil {
-		if l.producer, err = l.newProducer(c.ctx); err != nil {
+		if l.producer, err = l.newProducer(c.Ctx); err != nil {
 			return err
 		}
 	}

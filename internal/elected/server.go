@@ -43,7 +43,9 @@ type serverConn struct {
 	in      inStream
 	out     outStream
 	silence *time.Timer
-	calls   map[int64]context.CancelFunc
+	calls   keeper.Callee
+	ctx     context.Context // ends when it is dropped
+	cancel  context.CancelFunc
 }
 
 func (t *term) openServer() error {
@@ -129,7 +131,8 @@ func (s *server) handleSegment(next segment) {
 
 // accept needs mu.
 func (s *server) accept(id connID) *serverConn {
-	c := &serverConn{id: id, calls: map[int64]context.CancelFunc{}}
+	c := &serverConn{id: id}
+	c.ctx, c.cancel = context.WithCancel(s.term.ctx)
 	c.silence = time.AfterFunc(s.term.slowed(maxSilence), func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -145,9 +148,7 @@ func (s *server) drop(c *serverConn) {
 		return
 	}
 	c.silence.Stop()
-	for _, cancel := range c.calls {
-		cancel()
-	}
+	c.cancel()
 	s.mu.incomplete -= len(c.in.incomplete)
 	s.mu.memory -= len(c.out.unsent)
 	delete(s.mu.conns, c.id)
@@ -172,9 +173,7 @@ func (s *server) handleMessage(c *serverConn, m message) {
 	case messagePing:
 		s.reply(c, message{kind: messagePing})
 	case messageCancel:
-		if cancel := c.calls[m.id]; cancel != nil {
-			cancel()
-		}
+		c.calls.Cancel(m.id)
 	case messageCall:
 		s.beginCall(c, m)
 	}
@@ -188,21 +187,19 @@ func (s *server) beginCall(c *serverConn, call message) {
 	if keeper.IsPatient(call.body) || len(call.body) > segmentBytes {
 		limit /= 2
 	}
-	if s.mu.memory+memory > limit || c.calls[call.id] != nil {
+	if s.mu.memory+memory > limit || c.calls.IsRunning(call.id) {
 		s.reply(c, message{kind: messageBusy, id: call.id})
 		return
 	}
 
-	ctx, cancel := context.WithCancel(s.term.ctx)
-	c.calls[call.id] = cancel
+	ctx, end := c.calls.Begin(c.ctx, call.id)
 	s.mu.memory += memory
 	peer := c.peer
 	s.term.spawn(func() {
-		defer cancel()
 		reply := s.serve(ctx, peer, call)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(c.calls, call.id)
+		defer end()
 		s.mu.memory -= memory
 		if ctx.Err() == nil {
 			s.reply(c, reply)

@@ -219,8 +219,8 @@ func (t *term) topics() []string {
 
 func (t *term) isServing() bool { return t != nil && chans.IsClosed(t.serving) && t.ctx.Err() == nil }
 
-// call is keeper.Transport.Call for the workers of this instance.
-func (t *term) call(ctx context.Context, request []byte) ([]byte, error) {
+// Call implements keeper.Transport for the workers of this instance.
+func (t *term) Call(ctx context.Context, request []byte) ([]byte, error) {
 	if !t.enter() {
 		return nil, t.away()
 	}

@@ -2,9 +2,8 @@
 // internal/queue, so there is one set of rules. A worker is a stream.Queue value in another process.
 //
 // Server is the keeper's end, and Client the other. Both exchange calls as bytes, and know no network: stream/wire and
-// stream/cluster carry the calls (transport.go), or on Kafka package elected.
-// Each call is one type, which describes its bytes and serves itself
-// (call_*.go).
+// stream/cluster carry the calls (transport.go), or on Kafka package elected. Either way many calls share a connection (mux.go).
+// Each call is one type, which describes its bytes and serves itself (call_*.go).
 //
 // # A job's way
 //

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -29,9 +28,11 @@ const (
 	callBuffer     = 64 << 10
 )
 
-// keeperConn is a connection to a Runnel on which many calls of queues run at a time. franz-go sends only Kafka's requests,
+// keeperConn is the keeper.Carrier of the calls of queues on a connection to a Runnel. franz-go sends only Kafka's requests,
 // and waits for their responses in order. One goroutine writes, and one reads.
 type keeperConn struct {
+	*keeper.Caller
+	frames   chan []byte // to write
 	nc       net.Conn
 	in       *bufio.Reader
 	address  string
@@ -39,15 +40,6 @@ type keeperConn struct {
 	// The handshake sets these.
 	version         int16
 	maxRequestBytes int
-
-	ctx    context.Context // its cause is why the connection has ended
-	fail   context.CancelCauseFunc
-	frames chan []byte // to write
-	mu     struct {
-		sync.Mutex
-		lastID  int32
-		waiting map[int32]chan []byte
-	}
 }
 
 // frame returns a private request.
@@ -93,12 +85,11 @@ func (k *keeperConn) readResponses() {
 	for {
 		id, body, err := k.readResponse()
 		if err != nil {
-			k.fail(err)
+			k.Fail(err)
 			return
 		}
-		if waiting := k.forget(id); waiting != nil {
-			waiting <- body
-		}
+		reply, err := replyIn(body)
+		k.Answer(id, reply, err)
 	}
 }
 
@@ -112,7 +103,7 @@ func (k *keeperConn) writeFrames() {
 		case frame = <-k.frames:
 		case <-pings.C:
 			frame = k.frame(0, keeper.RequestPing, nil)
-		case <-k.ctx.Done():
+		case <-k.Ctx.Done():
 			return
 		}
 		_, err := out.Write(frame)
@@ -120,66 +111,32 @@ func (k *keeperConn) writeFrames() {
 			err = out.Flush()
 		}
 		if err != nil {
-			k.fail(err)
+			k.Fail(err)
 		}
 	}
 }
 
-// expect returns a free correlation id, and where its response will arrive. Pings have the id 0.
-func (k *keeperConn) expect() (id int32, response chan []byte) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.mu.lastID++
-	for k.mu.lastID == 0 || k.mu.waiting[k.mu.lastID] != nil {
-		k.mu.lastID++
-	}
-	response = make(chan []byte, 1)
-	k.mu.waiting[k.mu.lastID] = response
-	return k.mu.lastID, response
-}
-
-func (k *keeperConn) forget(id int32) chan []byte {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	waiting := k.mu.waiting[id]
-	delete(k.mu.waiting, id)
-	return waiting
-}
-
-// lost returns the error of a call on a connection that has ended.
-func (k *keeperConn) lost() error {
-	cause := context.Cause(k.ctx)
-	if cause == kafka.ErrClosed {
-		return cause
-	}
-	return fmt.Errorf("%w: %v", keeper.ErrAway, cause)
-}
-
-// call is keeper.Transport.Call.
-func (k *keeperConn) call(ctx context.Context, request []byte) ([]byte, error) {
-	id, response := k.expect()
-	defer k.forget(id)
+func (k *keeperConn) SendCall(ctx context.Context, id int32, request []byte) error {
 	frame := k.frame(id, keeper.RequestCall, request)
 	if len(frame)-4 > k.maxRequestBytes {
-		return nil, fmt.Errorf("%w: the call has %d bytes, and the server's MaxRequestBytes is %d", kafka.ErrRecordTooLarge,
+		return fmt.Errorf("%w: the call has %d bytes, and the server's MaxRequestBytes is %d", kafka.ErrRecordTooLarge,
 			len(frame)-4, k.maxRequestBytes)
 	}
+	return k.send(ctx, frame)
+}
+
+func (k *keeperConn) SendCancel(id int32) {
+	go k.send(k.Ctx, k.frame(id, keeper.RequestCancel, nil)) // the connection may be congested
+}
+
+func (k *keeperConn) send(ctx context.Context, frame []byte) error {
 	select {
 	case k.frames <- frame:
-	case <-k.ctx.Done():
-		return nil, k.lost()
+		return nil
+	case <-k.Ctx.Done():
+		return k.Lost()
 	case <-ctx.Done():
-		return nil, kafka.ContextError(ctx)
-	}
-
-	select {
-	case body := <-response:
-		return replyIn(body)
-	case <-k.ctx.Done():
-		return nil, kafka.OutcomeUnknown(k.lost())
-	case <-ctx.Done():
-		go k.cancel(id) // the connection may be congested
-		return nil, kafka.OutcomeUnknown(kafka.ContextError(ctx))
+		return kafka.ContextError(ctx)
 	}
 }
 
@@ -193,11 +150,4 @@ func replyIn(response []byte) ([]byte, error) {
 		return nil, errServerBusy
 	}
 	return nil, kafka.OutcomeUnknown(errServerBusy)
-}
-
-func (k *keeperConn) cancel(id int32) {
-	select {
-	case k.frames <- k.frame(id, keeper.RequestCancel, nil):
-	case <-k.ctx.Done():
-	}
 }

@@ -48,7 +48,7 @@ type connecting struct {
 func (c *connecting) hasFailed() bool {
 	select {
 	case <-c.done:
-		return c.err != nil || c.conn.ctx.Err() != nil
+		return c.err != nil || c.conn.Ctx.Err() != nil
 	default:
 		return false
 	}
@@ -72,7 +72,7 @@ func (l *keeperLink) Call(ctx context.Context, request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return conn.call(ctx, request)
+	return conn.Call(ctx, request)
 }
 
 // connection returns the open connection, or opens one.
@@ -109,7 +109,7 @@ func (l *keeperLink) dial(ctx context.Context, network, _ string) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	return tiedConn{nc, context.AfterFunc(leader.ctx, func() { _ = nc.Close() })}, nil
+	return tiedConn{nc, context.AfterFunc(leader.Ctx, func() { _ = nc.Close() })}, nil
 }
 
 type tiedConn struct {
@@ -159,7 +159,7 @@ func (l *keeperLink) connectToAny(attempt *connecting) {
 		return
 	}
 	for _, spare := range conns[1:] {
-		spare.fail(nil)
+		spare.Fail(nil)
 	}
 	attempt.conn = conns[0]
 	l.running.Go(attempt.conn.readResponses)
@@ -174,17 +174,16 @@ func (l *keeperLink) connect(ctx context.Context, address string) (*keeperConn, 
 	}
 	k := &keeperConn{nc: nc, address: address, clientID: l.options.ClientID, frames: make(chan []byte, maxUnsentCalls)}
 	k.in = bufio.NewReaderSize(k, callBuffer)
-	k.mu.waiting = map[int32]chan []byte{}
-	k.ctx, k.fail = context.WithCancelCause(l.ctx)
-	context.AfterFunc(k.ctx, func() { _ = nc.Close() })
+	k.Caller = keeper.NewCaller(l.ctx, k)
+	context.AfterFunc(k.Ctx, func() { _ = nc.Close() })
 
-	detach := context.AfterFunc(ctx, func() { k.fail(ctx.Err()) })
+	detach := context.AfterFunc(ctx, func() { k.Fail(ctx.Err()) })
 	err = k.shakeHands(ctx, address, l.options.SASL.mechanism)
 	if !detach() {
 		err = ctx.Err()
 	}
 	if err != nil {
-		k.fail(err)
+		k.Fail(err)
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
 	return k, nil

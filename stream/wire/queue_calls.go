@@ -2,7 +2,6 @@ package wire
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -16,7 +15,7 @@ import (
 type queueCalls struct {
 	*conn
 	responses chan callResponse
-	cancels   sync.Map // from the correlation id of a running call to its *context.CancelFunc
+	callee    keeper.Callee
 	calls     sync.WaitGroup
 }
 
@@ -53,9 +52,7 @@ func (c *conn) queueCall(h header, body []byte) error {
 	case keeper.RequestCall:
 		q.start(h.id, body[1:])
 	case keeper.RequestCancel:
-		if cancel, ok := q.cancels.Load(h.id); ok {
-			(*cancel.(*context.CancelFunc))()
-		}
+		q.callee.Cancel(int64(h.id))
 	case keeper.RequestPing:
 		limit := binary.BigEndian.AppendUint32(nil, uint32(min(c.o.MaxRequestBytes, math.MaxInt32)))
 		q.responses <- callResponse{id: h.id, status: keeper.ResponseReply, reply: limit}
@@ -75,13 +72,11 @@ func (q *queueCalls) start(id int32, request []byte) {
 	}
 	request = bytes.Clone(request)
 	from := keeper.Peer{ClientID: q.clientID, Host: q.clientHost}
-	ctx, cancel := context.WithCancel(q.ctx)
-	q.cancels.Store(id, &cancel)
+	ctx, end := q.callee.Begin(q.ctx, int64(id))
 	q.calls.Go(func() {
 		response := callResponse{id: id, status: keeper.ResponseReply, memory: memory}
 		defer func() { q.responses <- response }()
-		defer q.cancels.CompareAndDelete(id, &cancel)
-		defer cancel()
+		defer end()
 		defer q.catchPanic()
 
 		var err error
