@@ -207,7 +207,7 @@ func (s *server) serveClients(eng *stream.Engine, takenOver <-chan bool) error {
 	started := map[string]string{"address": s.kafka.Addr().String()}
 	text := "listening on " + started["address"]
 	if s.page != nil {
-		address, stop := s.servePage(s.page, s.dir, pages.UseEngine(eng), s.flags.page)
+		address, stop := s.servePage(s.page, s.dir, pages.UseClient(eng), s.flags.page)
 		defer stop()
 		started["url"] = address
 		text += "; the page is at " + address

@@ -67,7 +67,7 @@ func Handler(eng *stream.Engine, o *Options) http.Handler {
 		warnOfNoPassword(logger)
 	}
 	return pages.New(pages.Config{
-		Use: pages.UseEngine(eng), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
+		Use: pages.UseClient(eng), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
 		AllowRemote: o.AllowRemote, Authenticate: o.Authenticate, TrustedOrigins: o.TrustedOrigins,
 		Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
 	})

@@ -144,7 +144,7 @@ func (r *topicReader) partitions(t *broker.Topic) (ps []*broker.Partition, _ err
 func (r *topicReader) spans(ctx context.Context, ps []*broker.Partition) (spans []span, err error) {
 	committed := map[*broker.Partition]int64{}
 	if r.req.Group != "" {
-		if _, err := (GroupRequest{Group: r.req.Group}).names(r.e); err != nil {
+		if _, err := consumerGroupNames(r.e, string(r.req.Group)); err != nil {
 			return nil, err
 		}
 		group, err := internals.Broker(r.e).GroupAdmin.DescribeGroup(string(r.req.Group))

@@ -18,7 +18,7 @@ import (
 
 func produceTo(t *testing.T, e *stream.Engine, records ...Record) {
 	req := ProduceRequest{Topic: "t", Records: records}
-	kit.Check(t, Produce.Run(t.Context(), &Target{engine: e}, req, func(Produced) error { return nil }))
+	kit.Check(t, Produce.Run(t.Context(), &Target{client: e}, req, func(Produced) error { return nil }))
 }
 
 // A follower may pause for long. It says what was removed meanwhile, finds new partitions, and ends with its topic.
@@ -54,7 +54,7 @@ func TestConsumeLastKeepsOrder(t *testing.T) {
 	produceTo(t, e, Record{Timestamp: 2}, Record{Timestamp: 9}, Record{Timestamp: 1}, Record{Partition: 1, Timestamp: 5})
 	var times []int64
 	req := ConsumeRequest{Topic: "t", Last: new(int64(3))}
-	kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+	kit.Check(t, Consume.Run(t.Context(), &Target{client: e}, req, func(rs []Record) error {
 		for _, r := range rs {
 			times = append(times, r.Timestamp)
 		}
@@ -73,7 +73,7 @@ func TestConsumeLastReadsInBulk(t *testing.T) {
 	}
 	produceTo(t, e, all...)
 	results, req := 0, ConsumeRequest{Topic: "t", Last: new(int64(140)), Max: new(int64(130))}
-	kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+	kit.Check(t, Consume.Run(t.Context(), &Target{client: e}, req, func(rs []Record) error {
 		got, results = append(got, rs...), results+1
 		return nil
 	}))
@@ -88,7 +88,7 @@ func TestConsumeFollowsUnusedPartitions(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { produceTo(t, e, Record{Partition: 7}) })
 		var partitions []int32
 		req := ConsumeRequest{Topic: "t", Follow: true, Last: new(int64(0)), Max: new(int64(2))}
-		kit.Check(t, Consume.Run(t.Context(), &Target{engine: e}, req, func(rs []Record) error {
+		kit.Check(t, Consume.Run(t.Context(), &Target{client: e}, req, func(rs []Record) error {
 			if len(rs) > 0 {
 				partitions = append(partitions, rs[0].Partition)
 				produceTo(t, e, Record{Partition: 9})
@@ -181,7 +181,7 @@ func startFollower(t *testing.T, e *stream.Engine, partition *int32) (wait func(
 	var partitions []string
 	done := make(chan error)
 	go func() {
-		done <- Consume.Run(t.Context(), &Target{engine: e, observer: new(noteList)}, req, func(rs []Record) error {
+		done <- Consume.Run(t.Context(), &Target{client: e, observer: new(noteList)}, req, func(rs []Record) error {
 			for _, r := range rs {
 				partitions = append(partitions, fmt.Sprint(r.Partition))
 			}

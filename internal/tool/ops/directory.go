@@ -78,7 +78,7 @@ func (d *Directory) Use(ctx context.Context, access Access, o Observer, fn func(
 	defer d.unref(shared)
 	t := *shared.target
 	t.observer = o
-	if access == ReadAll && t.engine != nil && internals.Broker(t.engine).LockedByOther() {
+	if access == ReadAll && t.Engine() != nil && internals.Broker(t.Engine()).LockedByOther() {
 		_, pid := lockHolder(d.path)
 		return &lockedError{d.path, pid, errNoSocket}
 	}
@@ -104,7 +104,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 		return nil, err
 	}
 	s := &sharedTarget{target: t, opened: time.Now(), program: program, users: 1}
-	if t.engine != nil {
+	if t.Engine() != nil {
 		s.idle = time.AfterFunc(idleLifetime, func() { d.expire(s) })
 		d.current = s
 	}
@@ -112,7 +112,7 @@ func (d *Directory) acquire(ctx context.Context, o Options) (*sharedTarget, erro
 }
 
 func (s *sharedTarget) isUpToDate() bool {
-	b := internals.Broker(s.target.engine)
+	b := internals.Broker(s.target.Engine())
 	if b.LockedByOther() {
 		return s.program.isRunning && time.Since(s.opened) < besideLifetime
 	}

@@ -14,12 +14,12 @@ import (
 
 // The operations on consumer groups. All but DescribeGroups serve queues too.
 var (
-	GroupNames     = define("groups.names", ReadAll, groupNames)
+	GroupNames     = defineOnBackend("groups.names", ReadAll, groupNames)
 	DescribeGroups = define("groups.describe", ReadAll, describeGroups)
-	ExplainGroups  = define("groups.explain", ReadAll, explainGroups)
-	DeleteGroup    = define("groups.delete", Write, groupDeleter{execute: true}.run)
+	ExplainGroups  = defineOnBackend("groups.explain", ReadAll, explainGroups)
+	DeleteGroup    = defineOnBackend("groups.delete", Write, groupDeleter{execute: true}.run)
 	// PlanDeleteGroup only says what DeleteGroup would destroy.
-	PlanDeleteGroup = define("groups.plan_delete", ReadAll, groupDeleter{}.run)
+	PlanDeleteGroup = defineOnBackend("groups.plan_delete", ReadAll, groupDeleter{}.run)
 )
 
 // GroupRequest selects a consumer group or a queue; without a name, all of that kind.
@@ -29,40 +29,36 @@ type GroupRequest struct {
 }
 
 // names returns the selected names, sorted. It opens no log.
-func (req GroupRequest) names(e *stream.Engine) (names []string, err error) {
-	b, name := internals.Broker(e), string(req.Group)
-	switch {
-	case name != "" && req.Queue:
-		_, err = b.QueueAdmin.Queue(name)
+func (req GroupRequest) names(ctx context.Context, b backend) ([]string, error) {
+	switch name := string(req.Group); {
+	case req.Queue && name != "":
+		_, err := b.PeekQueue(ctx, name)
 		return []string{name}, err
-	case name != "" && b.Queues().Has(name):
-		return nil, fmt.Errorf("%s is a queue; see 'runnel queues --help'", kafka.Printable(name))
-	case name != "":
-		return []string{name}, nil
 	case req.Queue:
-		for _, q := range b.Queues().Queues() {
-			names = append(names, q.Name())
-		}
-		slices.Sort(names)
-		return names, nil
+		return b.QueueNames(ctx)
+	case b.engine == nil:
+		return nil, errNeedsEngine
 	}
-	groups, err := b.GroupAdmin.DescribeGroups()
+	return consumerGroupNames(b.engine, string(req.Group))
+}
+
+// consumerGroupNames returns the name, unless that is a queue's, or without a name those of all consumer groups.
+func consumerGroupNames(e *stream.Engine, name string) (names []string, _ error) {
+	if internals.Broker(e).Queues().Has(name) {
+		return nil, fmt.Errorf("%s is a queue; see 'runnel queues --help'", kafka.Printable(name))
+	}
+	if name != "" {
+		return []string{name}, nil
+	}
+	groups, err := internals.Broker(e).GroupAdmin.DescribeGroups()
 	for _, g := range groups {
 		names = append(names, g.Group)
 	}
 	return names, err
 }
 
-func (req GroupRequest) describe(ctx context.Context, e *stream.Engine) ([]stream.GroupInfo, error) {
-	names, err := req.names(e)
-	if err != nil || len(names) == 0 {
-		return nil, err
-	}
-	return e.Admin().Groups(ctx, names...)
-}
-
-func groupNames(_ context.Context, e *stream.Engine, req GroupRequest, out Out[Text]) error {
-	names, err := req.names(e)
+func groupNames(ctx context.Context, b backend, req GroupRequest, out Out[Text]) error {
+	names, err := req.names(ctx, b)
 	for i := 0; err == nil && i < len(names); i++ {
 		err = out.Send(Text(names[i]))
 	}
@@ -100,7 +96,7 @@ type GroupPartition struct {
 }
 
 func describeGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Group]) error {
-	names, err := req.names(e)
+	names, err := consumerGroupNames(e, string(req.Group))
 	if err != nil || len(names) == 0 {
 		return err
 	}
@@ -240,15 +236,15 @@ func explanationOf(group string, x stream.Explanation) Explanation {
 	return Explanation{Text(group), x.Topic, x.Partition, Text(x.Member), x.Text}
 }
 
-func explainGroups(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Explanation]) error {
-	req.Queue = req.Queue || internals.Broker(e).Queues().Has(string(req.Group))
-	names, err := req.names(e)
+func explainGroups(ctx context.Context, b backend, req GroupRequest, out Out[Explanation]) error {
+	req.Queue = req.Queue || b.hasQueue(ctx, req.Group)
+	names, err := req.names(ctx, b)
 	if err != nil {
 		return err
 	}
 	var failed failures
 	for _, name := range names {
-		xs, err := e.Admin().Explain(ctx, name)
+		xs, err := b.client.Admin().Explain(ctx, name)
 		failed.add(err)
 		if err == nil && len(xs) == 0 {
 			out.Notef("%s has no assigned partitions and no committed offsets", kafka.Printable(name))

@@ -3,10 +3,10 @@ package ops
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,13 +19,13 @@ type GroupChanged struct {
 // groupDeleter says what the deletion of a group or a queue destroys, and then deletes it if execute is set.
 type groupDeleter struct{ execute bool }
 
-func (d groupDeleter) run(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[GroupChanged]) error {
+func (d groupDeleter) run(ctx context.Context, b backend, req GroupRequest, out Out[GroupChanged]) error {
 	name := string(req.Group)
-	if _, err := req.names(e); err != nil {
+	if _, err := req.names(ctx, b); err != nil {
 		return err
 	}
 	// A group that cannot be described may still be deleted, so only a dry run returns this error.
-	err := noteForgotten(ctx, e, name, out)
+	err := noteForgotten(ctx, b, name, out)
 	if !d.execute && err != nil {
 		return err
 	}
@@ -33,19 +33,19 @@ func (d groupDeleter) run(ctx context.Context, e *stream.Engine, req GroupReques
 		return out.Send(GroupChanged{req.Group, "unchanged"})
 	}
 	if !out.inProgram() {
-		if err := removeStoredMembers(e, name); err != nil {
+		if err := removeStoredMembers(b.engine, name); err != nil {
 			return err
 		}
 	}
-	if err := e.Admin().DeleteGroup(ctx, name); err != nil {
+	if err := b.client.Admin().DeleteGroup(ctx, name); err != nil {
 		return err
 	}
 	return out.Send(GroupChanged{req.Group, "deleted"})
 }
 
 // noteForgotten says what a group or a queue knows that its deletion destroys. It fails for one that is in use.
-func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[GroupChanged]) error {
-	infos, err := e.Admin().Groups(ctx, name)
+func noteForgotten(ctx context.Context, b backend, name string, out Out[GroupChanged]) error {
+	infos, err := b.client.Admin().Groups(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -60,15 +60,12 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 	if q != nil {
 		out.Notef("deleting %s forgets %s and %s; their records stay, and a new queue of this name delivers all records again",
 			printable, count(openJobs(q.QueueStats), "open job"), count(q.Dead, "dead letter"))
-		if stored, err := internals.Broker(e).QueueAdmin.Queue(name); err == nil {
-			settings, _ := stored.Use()
-			noteHistory(out, name, &settings, "")
-		}
+		noteHistory(out, name, q.KeepFinished, "")
 		return nil
 	}
 	if len(info.Offsets) > 0 {
 		text := fmt.Sprintf("deleting %s forgets its offsets in %s", printable, count(len(info.Offsets), "partition"))
-		if lag := totalLag(ctx, e, name, out); lag != nil {
+		if lag := totalLag(ctx, b.engine, name, out); lag != nil {
 			text += ", with " + count(*lag, "unread record") + " behind them"
 		}
 		out.Notef("%s; a new group of this name starts where its reset policy says", text)
@@ -77,8 +74,8 @@ func noteForgotten(ctx context.Context, e *stream.Engine, name string, out Out[G
 }
 
 // noteHistory says that a queue forgets its history, if it has one. where is "" for all of it, or names a part.
-func noteHistory(o Observer, queue string, settings *meta.Queue, where string) {
-	if settings.KeepFinished > 0 {
+func noteHistory(o Observer, queue string, keepFinished time.Duration, where string) {
+	if keepFinished > 0 {
 		o.Notef("queue %s also forgets its history of finished jobs%s, with their results", kafka.Printable(queue), where)
 	}
 }

@@ -1,21 +1,21 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // RemoveTopic deletes a group's offsets in a topic, or takes the topic out of a queue. PlanRemoveTopic only says what
 // that destroys.
 var (
-	RemoveTopic     = define("groups.remove_topic", Write, topicRemover{execute: true}.run)
-	PlanRemoveTopic = define("groups.plan_remove_topic", ReadAll, topicRemover{}.run)
+	RemoveTopic     = defineOnBackend("groups.remove_topic", Write, topicRemover{execute: true}.run)
+	PlanRemoveTopic = defineOnBackend("groups.plan_remove_topic", ReadAll, topicRemover{}.run)
 )
 
 // RemoveTopicRequest names a group or a queue, and one of its topics.
@@ -34,19 +34,19 @@ type TopicRemoved struct {
 
 type topicRemover struct{ execute bool }
 
-func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopicRequest, out Out[TopicRemoved]) error {
+func (r topicRemover) run(ctx context.Context, b backend, req RemoveTopicRequest, out Out[TopicRemoved]) error {
 	name := string(req.Group)
-	isQueue := req.Queue || internals.Broker(e).Queues().Has(name)
+	isQueue := req.Queue || b.hasQueue(ctx, req.Group)
 	survey := req.surveyGroup
 	if isQueue {
 		survey = req.surveyQueue
 	}
-	tps, err := survey(e, out)
+	tps, err := survey(ctx, b, out)
 	if err == nil && r.execute && !isQueue && !out.inProgram() {
-		err = removeStoredMembers(e, name)
+		err = removeStoredMembers(b.engine, name)
 	}
 	if err == nil && r.execute {
-		err = e.Admin().DeleteOffsets(ctx, name, tps...)
+		err = b.client.Admin().DeleteOffsets(ctx, name, tps...)
 	}
 	if err != nil {
 		return err
@@ -55,44 +55,34 @@ func (r topicRemover) run(ctx context.Context, e *stream.Engine, req RemoveTopic
 }
 
 // surveyQueue says what the queue loses, and returns the argument for DeleteOffsets. The topic need not exist any more.
-func (req RemoveTopicRequest) surveyQueue(e *stream.Engine, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
+func (req RemoveTopicRequest) surveyQueue(ctx context.Context, b backend, out Out[TopicRemoved]) ([]stream.TopicPartition, error) {
 	name := string(req.Group)
-	q, err := internals.Broker(e).QueueAdmin.Queue(name)
+	info, err := b.PeekQueue(ctx, name)
+	if err != nil || !slices.Contains(info.Topics, req.Topic) {
+		return nil, cmp.Or(err, notItsTopic(name, req.Topic))
+	}
+	use, err := b.topicUse(name, req.Topic, &info)
 	if err != nil {
 		return nil, err
 	}
-	d, err := q.Stats(queue.FromLogs)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.Contains(d.Settings.Topics, req.Topic) {
-		return nil, notItsTopic(name, req.Topic)
-	}
-
-	inUse := slices.Contains(d.Missing, req.Topic)
-	var open, dead int64
-	for _, p := range d.Partitions {
-		if p.Topic == req.Topic {
-			inUse = inUse || p.Members > 0
-			open += p.Ready + p.Scheduled + p.Held + p.InWork + p.Waiting
-			dead += p.Dead
-		}
-	}
-	if inUse {
+	if use.IsOpen {
 		return nil, fmt.Errorf("%w; take the topic out of its Topics first", kafka.QueueIsOpenOn(name, req.Topic))
 	}
 	out.Notef("removing %s makes %s forget %s and %s; their records stay, and if the queue gets the topic again, it "+
-		"delivers all of them", req.Topic, kafka.Printable(name), count(open, "open job"), count(dead, "dead letter"))
-	noteHistory(out, name, &d.Settings, " in "+req.Topic)
+		"delivers all of them", req.Topic, kafka.Printable(name), count(use.OpenJobs, "open job"), count(use.DeadJobs, "dead letter"))
+	noteHistory(out, name, info.KeepFinished, " in "+req.Topic)
 	return []stream.TopicPartition{{Topic: req.Topic}}, nil
 }
 
 // surveyGroup is surveyQueue for a consumer group.
 func (req RemoveTopicRequest) surveyGroup(
-	e *stream.Engine, out Out[TopicRemoved],
+	_ context.Context, b backend, out Out[TopicRemoved],
 ) (tps []stream.TopicPartition, _ error) {
+	if b.engine == nil {
+		return nil, errNeedsEngine
+	}
 	name := string(req.Group)
-	d, err := internals.Broker(e).GroupAdmin.DescribeGroup(name)
+	d, err := internals.Broker(b.engine).GroupAdmin.DescribeGroup(name)
 	if err != nil {
 		return nil, err
 	}

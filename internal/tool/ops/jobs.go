@@ -9,24 +9,22 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // The operations on the jobs of a queue. Those that change jobs send their result also before an error. The plans
 // only say which jobs would change.
 var (
-	ListJobs           = define("queues.jobs", ReadAll, listJobs)
-	ListHistory        = define("queues.history", ReadAll, listHistory)
-	CancelJobs         = define("queues.cancel", Write, cancellation.execute)
-	PlanCancelJobs     = define("queues.plan_cancel", ReadAll, cancellation.plan)
-	RunJobsNow         = define("queues.run_now", Write, hastening.execute)
-	PlanRunJobsNow     = define("queues.plan_run_now", ReadAll, hastening.plan)
-	RescheduleJobs     = define("queues.reschedule", Write, rescheduling.execute)
-	PlanRescheduleJobs = define("queues.plan_reschedule", ReadAll, rescheduling.plan)
-	PauseQueue         = define("queues.pause", Write, pauseQueue)
+	ListJobs           = defineOnBackend("queues.jobs", ReadAll, listJobs)
+	ListHistory        = defineOnBackend("queues.history", ReadAll, listHistory)
+	CancelJobs         = defineOnBackend("queues.cancel", Write, cancellation.execute)
+	PlanCancelJobs     = defineOnBackend("queues.plan_cancel", ReadAll, cancellation.plan)
+	RunJobsNow         = defineOnBackend("queues.run_now", Write, hastening.execute)
+	PlanRunJobsNow     = defineOnBackend("queues.plan_run_now", ReadAll, hastening.plan)
+	RescheduleJobs     = defineOnBackend("queues.reschedule", Write, rescheduling.execute)
+	PlanRescheduleJobs = defineOnBackend("queues.plan_reschedule", ReadAll, rescheduling.plan)
+	PauseQueue         = defineOnBackend("queues.pause", Write, pauseQueue)
 )
 
 // JobRequest selects jobs of a queue; see stream.JobFilter.
@@ -57,17 +55,12 @@ func (req JobRequest) filter() stream.JobFilter {
 }
 
 // jobs returns the queue's jobs. It refuses a topic that the queue does not have, which would look like one without jobs.
-func (req JobRequest) jobs(e *stream.Engine) (*stream.Jobs, error) {
-	name := string(req.Group)
-	q, err := internals.Broker(e).QueueAdmin.Queue(name)
-	if err != nil || req.Topic == "" {
-		return e.Jobs(name), err
+func (req JobRequest) jobs(ctx context.Context, b backend) (*stream.Jobs, error) {
+	info, err := b.PeekQueue(ctx, string(req.Group))
+	if err == nil && req.Topic != "" && !slices.Contains(info.Topics, req.Topic) {
+		err = notItsTopic(string(req.Group), req.Topic)
 	}
-	d, err := q.Stats(queue.FromLogs)
-	if err == nil && !slices.Contains(d.Settings.Topics, req.Topic) {
-		err = notItsTopic(name, req.Topic)
-	}
-	return e.Jobs(name), err
+	return b.jobs(req.Group), err
 }
 
 func notItsTopic(queue, topic string) error {
@@ -122,8 +115,8 @@ func jobOf(j *stream.Job) Job {
 	}
 }
 
-func listJobs(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job]) error {
-	jobs, err := req.jobs(e)
+func listJobs(ctx context.Context, b backend, req JobRequest, out Out[Job]) error {
+	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -147,16 +140,16 @@ func listJobs(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job
 }
 
 // listHistory is listJobs for the finished jobs. It refuses a queue without a history, which would look like an idle one.
-func listHistory(ctx context.Context, e *stream.Engine, req JobRequest, out Out[Job]) error {
-	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+func listHistory(ctx context.Context, b backend, req JobRequest, out Out[Job]) error {
+	info, err := b.PeekQueue(ctx, string(req.Group))
 	if err != nil {
 		return err
 	}
-	if settings, _ := q.Use(); settings.KeepFinished == 0 {
-		return fmt.Errorf("queue %s keeps no history; open it with QueueConfig.KeepFinished", kafka.Printable(q.Name()))
+	if info.KeepFinished == 0 {
+		return fmt.Errorf("queue %s keeps no history; open it with QueueConfig.KeepFinished", kafka.Printable(string(req.Group)))
 	}
 	req.States = []stream.JobState{stream.JobFinished}
-	return listJobs(ctx, e, req, out)
+	return listJobs(ctx, b, req, out)
 }
 
 // JobsChanged is the result of CancelJobs, RunJobsNow, RescheduleJobs and their plans.
@@ -231,8 +224,8 @@ func (c jobChange) survey(ctx context.Context, jobs *stream.Jobs, req JobRequest
 	return sum, failed.err()
 }
 
-func (c jobChange) plan(ctx context.Context, e *stream.Engine, req JobRequest, out Out[JobsChanged]) error {
-	jobs, err := req.jobs(e)
+func (c jobChange) plan(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
+	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -243,8 +236,8 @@ func (c jobChange) plan(ctx context.Context, e *stream.Engine, req JobRequest, o
 	return out.Send(JobsChanged{Group: req.Group, Jobs: n})
 }
 
-func (c jobChange) execute(ctx context.Context, e *stream.Engine, req JobRequest, out Out[JobsChanged]) error {
-	jobs, err := req.jobs(e)
+func (c jobChange) execute(ctx context.Context, b backend, req JobRequest, out Out[JobsChanged]) error {
+	jobs, err := req.jobs(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -262,13 +255,8 @@ type QueuePause struct {
 	Paused bool `json:"paused"` // false resumes
 }
 
-func pauseQueue(ctx context.Context, e *stream.Engine, req QueuePause, out Out[QueuePause]) error {
-	jobs := e.Jobs(string(req.Group))
-	change := jobs.Resume
-	if req.Paused {
-		change = jobs.Pause
-	}
-	if err := change(ctx); err != nil {
+func pauseQueue(ctx context.Context, b backend, req QueuePause, out Out[QueuePause]) error {
+	if err := b.PauseJobs(ctx, string(req.Group), req.Paused); err != nil {
 		return err
 	}
 	return out.Send(req)

@@ -10,9 +10,9 @@ import (
 // Operations on a queue whose cost does not grow with its jobs.
 var (
 	// PageJobs is stream.Jobs.Page. It sends its result also before an error.
-	PageJobs = define("queues.page", ReadAll, pageJobs)
+	PageJobs = defineOnBackend("queues.page", ReadAll, pageJobs)
 	// CountDeadJobs is stream.Jobs.CountDead.
-	CountDeadJobs = define("queues.count_dead", ReadAll, countDeadJobs)
+	CountDeadJobs = defineOnBackend("queues.count_dead", ReadAll, countDeadJobs)
 )
 
 // JobPageRequest has the arguments of PageJobs. CountDeadJobs needs only Group and Limit.
@@ -29,8 +29,8 @@ type JobPage struct {
 	Next string `json:"next,omitzero"`
 }
 
-func pageJobs(ctx context.Context, e *stream.Engine, req JobPageRequest, out Out[JobPage]) error {
-	jobs, next, err := e.Jobs(string(req.Group)).Page(ctx, req.State, req.From, req.Limit)
+func pageJobs(ctx context.Context, b backend, req JobPageRequest, out Out[JobPage]) error {
+	jobs, next, err := b.jobs(req.Group).Page(ctx, req.State, req.From, req.Limit)
 	page := JobPage{Next: next}
 	for i := range jobs {
 		page.Jobs = append(page.Jobs, jobOf(&jobs[i]))
@@ -44,8 +44,8 @@ type DeadCount struct {
 	Jobs      int  `json:"jobs"`
 }
 
-func countDeadJobs(ctx context.Context, e *stream.Engine, req JobPageRequest, out Out[[]DeadCount]) error {
-	found, err := e.Jobs(string(req.Group)).CountDead(ctx, req.Limit)
+func countDeadJobs(ctx context.Context, b backend, req JobPageRequest, out Out[[]DeadCount]) error {
+	found, err := b.jobs(req.Group).CountDead(ctx, req.Limit)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -17,9 +17,9 @@ import (
 // The operations on one job.
 var (
 	// ShowJob sends the job, and then its notes, its signals and its children, each in the order of their names.
-	ShowJob = define("queues.show", ReadAll, showJob)
+	ShowJob = defineOnBackend("queues.show", ReadAll, showJob)
 	// SignalJob is stream.Jobs.Signal.
-	SignalJob = define("queues.signal", Write, signalJob)
+	SignalJob = defineOnBackend("queues.signal", Write, signalJob)
 )
 
 // ShowJobRequest names a job by its ID, or else by its topic, partition and offset.
@@ -86,24 +86,13 @@ type Child struct {
 	Error     string            `json:"error,omitzero"`
 }
 
-func childOf(c *queue.Child) *Child {
-	child := &Child{
-		Name: Text(c.Name), Topic: c.Topic, Partition: c.Partition, Offset: c.Offset, Outcome: stream.JobOutcome(c.Outcome),
-	}
-	if child.Outcome == stream.JobDied {
-		child.Error = string(c.Value)
-	} else {
-		child.Result = c.Value
-	}
-	return child
-}
-
-func showJob(ctx context.Context, e *stream.Engine, req ShowJobRequest, out Out[JobPart]) error {
-	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart]) error {
+	name := string(req.Group)
+	info, err := b.PeekQueue(ctx, name)
 	if err != nil {
 		return err
 	}
-	job, err := req.find(ctx, e.Jobs(q.Name()), q)
+	job, err := req.find(ctx, b.jobs(req.Group), info.KeepFinished > 0)
 	if err != nil {
 		return err
 	}
@@ -113,26 +102,34 @@ func showJob(ctx context.Context, e *stream.Engine, req ShowJobRequest, out Out[
 	}
 
 	at := placeOf(&job)
-	totals, err := q.NoteTotals(ctx, at)
-	if err != nil {
+	if details.Children, details.OpenChildren, err = b.CountChildren(ctx, name, at); err != nil {
 		return err
 	}
-	details.Children = totals.Children
-	details.OpenChildren = totals.OpenChildren
-	if details.Progress, _, err = q.Note(ctx, at, jobtable.HandlerNote, progressNote); err != nil {
+	if details.Progress, _, err = b.note(ctx, name, at, jobtable.HandlerNote, progressNote); err != nil {
 		return err
 	}
 	if err := out.Send(JobPart{Job: details}); err != nil {
 		return err
 	}
-	return req.sendLists(ctx, q, at, out)
+	return req.sendLists(ctx, b, at, out)
+}
+
+// note returns one note or signal of a job.
+func (b backend) note(ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, name string) ([]byte, bool, error) {
+	for n, err := range b.ListNotes(ctx, queue, at, kind, name) {
+		if err != nil || n.Name != name {
+			return nil, false, err
+		}
+		return n.Value, true, nil
+	}
+	return nil, false, nil
 }
 
 func placeOf(job *stream.Job) queue.Place {
 	return queue.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
 }
 
-func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, q *queue.Queue) (stream.Job, error) {
+func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, hasHistory bool) (stream.Job, error) {
 	if req.ID != "" {
 		return jobs.Get(ctx, string(req.ID))
 	}
@@ -144,34 +141,34 @@ func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, q *queue.
 		return job, err
 	}
 	// Without a history, finished jobs are stored by their ids, and a search by offset would read them all.
-	if settings, _ := q.Use(); settings.KeepFinished > 0 {
+	if hasHistory {
 		filter.States = []stream.JobState{stream.JobFinished}
 		for job, err := range jobs.List(ctx, filter) {
 			return job, err
 		}
 	}
 	return stream.Job{}, fmt.Errorf("%w: queue %s has none at offset %d of %s-%d, and none in a history",
-		stream.ErrUnknownJob, kafka.Printable(q.Name()), req.Offset, kafka.Printable(req.Topic), req.Partition)
+		stream.ErrUnknownJob, kafka.Printable(string(req.Group)), req.Offset, kafka.Printable(req.Topic), req.Partition)
 }
 
-func (req ShowJobRequest) sendLists(ctx context.Context, q *queue.Queue, at queue.Place, out Out[JobPart]) error {
-	notes := q.Notes(ctx, at, jobtable.HandlerNote, string(req.NotesFrom))
-	err := sendList(notes, req.Limit, out, func(n jobtable.Note) (_ JobPart, isWanted bool) {
+func (req ShowJobRequest) sendLists(ctx context.Context, b backend, at queue.Place, out Out[JobPart]) error {
+	notes := b.ListNotes(ctx, string(req.Group), at, jobtable.HandlerNote, string(req.NotesFrom))
+	err := sendList(notes, req.Limit, out, func(n client.Note) (_ JobPart, isWanted bool) {
 		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != progressNote
 	})
 	if err != nil {
 		return err
 	}
-	signals := q.Notes(ctx, at, jobtable.SignalNote, string(req.SignalsFrom))
-	err = sendList(signals, req.Limit, out, func(n jobtable.Note) (_ JobPart, isWanted bool) {
+	signals := b.ListNotes(ctx, string(req.Group), at, jobtable.SignalNote, string(req.SignalsFrom))
+	err = sendList(signals, req.Limit, out, func(n client.Note) (_ JobPart, isWanted bool) {
 		return JobPart{Signal: &Note{Text(n.Name), n.Value}}, true
 	})
 	if err != nil {
 		return err
 	}
-	children := q.Children(ctx, at, string(req.ChildrenFrom))
-	return sendList(children, req.Limit, out, func(c queue.Child) (_ JobPart, isWanted bool) {
-		return JobPart{Child: childOf(&c)}, true
+	children := b.ListChildren(ctx, string(req.Group), at, string(req.ChildrenFrom))
+	return sendList(children, req.Limit, out, func(c stream.ChildJob) (_ JobPart, isWanted bool) {
+		return JobPart{Child: &Child{Text(c.Name), c.Topic, c.Partition, c.Offset, c.Outcome, c.Result, c.Error}}, true
 	})
 }
 
@@ -218,12 +215,11 @@ type Signalled struct {
 	IsRepeat bool `json:"repeat"`
 }
 
-func signalJob(ctx context.Context, e *stream.Engine, req SignalRequest, out Out[Signalled]) error {
-	q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Group))
+func signalJob(ctx context.Context, b backend, req SignalRequest, out Out[Signalled]) error {
+	jobs, err := JobRequest{Group: req.Group}.jobs(ctx, b)
 	if err != nil {
 		return err
 	}
-	jobs := e.Jobs(q.Name())
 	job, err := jobs.Get(ctx, string(req.ID))
 	if err != nil {
 		return err
@@ -237,7 +233,7 @@ func signalJob(ctx context.Context, e *stream.Engine, req SignalRequest, out Out
 			"--raw sends the value as it is", stream.ErrInvalidRecord)
 	}
 
-	_, isRepeat, err := q.Note(ctx, placeOf(&job), jobtable.SignalNote, string(req.Name))
+	_, isRepeat, err := b.note(ctx, string(req.Group), placeOf(&job), jobtable.SignalNote, string(req.Name))
 	if err != nil {
 		return err
 	}

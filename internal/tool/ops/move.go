@@ -38,8 +38,8 @@ func answer[Request, Result any](
 
 // MoveSource returns the directory as the source of a move.
 func (t *Target) MoveSource() move.Source {
-	if t.engine != nil {
-		return move.Local{Engine: t.engine}
+	if t.Engine() != nil {
+		return move.Local{Engine: t.Engine()}
 	}
 	return remoteSource{t}
 }

@@ -1,6 +1,8 @@
-// Package ops holds the operations of the command and the page. Each is written once, against a *stream.Engine. It
-// runs on an engine that the command has opened, or inside the program that owns the directory: for stream/web, or through
-// the socket of stream/inspect. That program links this package, so nothing here parses flags or prints.
+// Package ops holds the operations of the command and the page. Each is written once. It runs on an engine that the command has
+// opened, or inside the program that owns the directory: for stream/web, or through the socket of stream/inspect. That program
+// links this package, so nothing here parses flags or prints.
+//
+// The operations on queues, jobs and schedules use package door, and so also run on a client of a cluster (backend.go).
 //
 // An operation takes one request and sends any number of results. Both cross the socket as JSON:
 //
@@ -65,22 +67,34 @@ func (o Out[Result]) inProgram() bool {
 	return false
 }
 
-// programObserver marks the Observer of a Target that is the program's own engine.
+// programObserver marks the Observer of a Target that is the program's own client.
 type programObserver struct{ Observer }
 
 // Op is an operation.
 type Op[Request, Result any] struct {
 	Access Access
 	name   string
-	fn     func(context.Context, *stream.Engine, Request, Out[Result]) error
+	fn     func(context.Context, backend, Request, Out[Result]) error
 }
 
 // handlers are the operations by name, as the server calls them.
 var handlers = map[string]func(context.Context, *stream.Engine, []byte, *replier) error{}
 
-// define registers an operation. fn must validate its request, and return soon after its context ends.
+// define is defineOnBackend for an operation that needs an engine.
 func define[Request, Result any](
 	name string, access Access, fn func(context.Context, *stream.Engine, Request, Out[Result]) error,
+) Op[Request, Result] {
+	return defineOnBackend(name, access, func(ctx context.Context, b backend, req Request, out Out[Result]) error {
+		if b.engine == nil {
+			return errNeedsEngine
+		}
+		return fn(ctx, b.engine, req, out)
+	})
+}
+
+// defineOnBackend registers an operation. fn must validate its request, and return soon after its context ends.
+func defineOnBackend[Request, Result any](
+	name string, access Access, fn func(context.Context, backend, Request, Out[Result]) error,
 ) Op[Request, Result] {
 	op := Op[Request, Result]{access, name, fn}
 	handlers[name] = func(ctx context.Context, e *stream.Engine, body []byte, r *replier) error {
@@ -99,19 +113,23 @@ func define[Request, Result any](
 // Run runs the operation and calls each for every result. An error from each ends the operation and is returned.
 // Errors that cross the socket keep their text, and still match the sentinels listed in errorKinds.
 func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, each func(Result) error) error {
-	if t.engine != nil {
-		return op.runOn(ctx, t.engine, req, t.observer, each)
+	if t.client != nil {
+		return op.runOn(ctx, t.client, req, t.observer, each)
 	}
 	return callRemote(ctx, t, op.name, req, each)
 }
 
 func (op Op[Request, Result]) runOn(
-	ctx context.Context, e *stream.Engine, req Request, o Observer, each func(Result) error,
+	ctx context.Context, c stream.Client, req Request, o Observer, each func(Result) error,
 ) error {
+	b, err := backendOf(c)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var sendErr error
-	err := op.fn(ctx, e, req, Out[Result]{o, func(res Result) error {
+	err = op.fn(ctx, b, req, Out[Result]{o, func(res Result) error {
 		if sendErr == nil {
 			if sendErr = each(res); sendErr != nil {
 				cancel()

@@ -2,16 +2,16 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ShowOverview sums up a directory from its metrics, so it reads no log.
-var ShowOverview = define("overview", ReadLogs, showOverview)
+// ShowOverview sums up a directory from its metrics, so it reads no log. Of a cluster it has only the queues.
+var ShowOverview = defineOnBackend("overview", ReadLogs, showOverview)
 
 // OverviewRequest can name a queue that first reads some new records, so that those that are scheduled or held do not count
 // as ready.
@@ -68,16 +68,16 @@ type QueueSummary struct {
 // Backlog counts the jobs that are due and neither finished nor dead.
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
-func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, out Out[Overview]) error {
+func showOverview(ctx context.Context, b backend, req OverviewRequest, out Out[Overview]) error {
+	e := b.engine
+	if e == nil {
+		return showQueuesOnly(ctx, b, out)
+	}
 	if _, err := internals.Broker(e).Catalog.Topics(); err != nil { // a closed engine still has metrics
 		return err
 	}
 	if req.Queue != "" {
-		q, err := internals.Broker(e).QueueAdmin.Queue(string(req.Queue))
-		if err == nil {
-			err = q.CatchUp()
-		}
-		if err != nil {
+		if err := b.local.ReadAhead(string(req.Queue)); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		out.Notef("some figures are missing: %v", m.Err)
 	}
 	o := Overview{
-		Now: internals.Broker(e).NowMillis(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
+		Now: b.now().UnixMilli(), Running: out.inProgram(), LogsOnly: internals.Broker(e).LockedByOther(),
 		Partitions: m.Partitions, DiskBytes: m.DiskBytes, FreeBytes: m.FreeBytes, CapacityBytes: m.CapacityBytes,
 		Appended: m.AppendedRecords, Remote: remoteStatusOf(m.Remote),
 	}
@@ -99,20 +99,15 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		o.Groups = append(o.Groups, GroupSummary{Text(name), topics, g.Members, g.Lag, g.LagTime.Milliseconds()})
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Queues)) {
-		q := internals.Broker(e).Queues().Queue(name)
-		if q == nil {
+		info, err := b.PeekQueue(ctx, name)
+		if errors.Is(err, stream.ErrUnknownGroup) {
 			continue // deleted meanwhile
 		}
-		metrics := m.Queues[name]
-		s, members := q.Use()
-		info := stream.QueueInfo{QueueStats: metrics.QueueStats, Paused: metrics.Paused, Topics: s.Topics, Open: members}
-		meta.CopyQueueSettings(&info, &s)
-		for _, m := range q.RemoteMembers() {
-			info.Clients = append(info.Clients, stream.QueueClient{
-				MemberID: m.Remote.ID, ClientID: m.Remote.ClientID, Host: m.Remote.Host, InWork: m.InWork,
-			})
+		if err != nil {
+			return err
 		}
-		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), metrics.Accepted})
+		info.QueueStats = m.Queues[name].QueueStats
+		o.Queues = append(o.Queues, QueueSummary{queueOf(name, &info), m.Queues[name].Accepted})
 	}
 
 	for state, n := range m.PartitionStates {
@@ -125,6 +120,18 @@ func showOverview(ctx context.Context, e *stream.Engine, req OverviewRequest, ou
 		if o.Troubles, err = troubles(ctx, e); err != nil {
 			return err
 		}
+	}
+	return out.Send(o)
+}
+
+func showQueuesOnly(ctx context.Context, b backend, out Out[Overview]) error {
+	queues, err := describeQueues(ctx, b, "")
+	if err != nil {
+		return err
+	}
+	o := Overview{Now: b.now().UnixMilli(), Running: true}
+	for _, q := range queues {
+		o.Queues = append(o.Queues, QueueSummary{Queue: q})
 	}
 	return out.Send(o)
 }

@@ -11,9 +11,9 @@ import (
 
 // The operations on queues. Redrive sends its result also before an error.
 var (
-	ListQueues  = define("queues.list", ReadAll, listQueues)
-	DeadLetters = define("queues.dead_letters", ReadAll, deadLetters)
-	Redrive     = define("queues.redrive", Write, redrive)
+	ListQueues  = defineOnBackend("queues.list", ReadAll, listQueues)
+	DeadLetters = defineOnBackend("queues.dead_letters", ReadAll, deadLetters)
+	Redrive     = defineOnBackend("queues.redrive", Write, redrive)
 )
 
 // Queue describes a queue; see stream.QueueInfo.
@@ -84,15 +84,27 @@ func openJobs(s stream.QueueStats) int64 {
 	return s.Ready + s.Scheduled + s.Held + s.InWork + s.Waiting
 }
 
-func listQueues(ctx context.Context, e *stream.Engine, req GroupRequest, out Out[Queue]) error {
-	req.Queue = true
-	infos, err := req.describe(ctx, e)
-	for _, info := range infos {
-		if q := info.Queue; q != nil && err == nil {
-			err = out.Send(queueOf(info.Group, q))
-		}
+func listQueues(ctx context.Context, b backend, req GroupRequest, out Out[Queue]) error {
+	queues, err := describeQueues(ctx, b, req.Group)
+	for i := 0; err == nil && i < len(queues); i++ {
+		err = out.Send(queues[i])
 	}
 	return err
+}
+
+// describeQueues returns the queue with this name, or without a name all.
+func describeQueues(ctx context.Context, b backend, name Text) (queues []Queue, _ error) {
+	names, err := GroupRequest{Group: name, Queue: true}.names(ctx, b)
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	infos, err := b.client.Admin().Groups(ctx, names...)
+	for _, info := range infos {
+		if info.Queue != nil {
+			queues = append(queues, queueOf(info.Group, info.Queue))
+		}
+	}
+	return queues, err
 }
 
 // DeadRequest selects the dead records of a queue that match all the fields that are set.
@@ -120,9 +132,9 @@ type DeadLetter struct {
 	Attempts int    `json:"attempts"`
 }
 
-func deadLetters(ctx context.Context, e *stream.Engine, req DeadRequest, out Out[DeadLetter]) error {
+func deadLetters(ctx context.Context, b backend, req DeadRequest, out Out[DeadLetter]) error {
 	var failed failures
-	for d, err := range e.Jobs(string(req.Group)).List(ctx, req.filter()) {
+	for d, err := range b.jobs(req.Group).List(ctx, req.filter()) {
 		failed.add(err)
 		if err != nil {
 			continue
@@ -140,8 +152,8 @@ type Redriven struct {
 	Records int  `json:"redriven"`
 }
 
-func redrive(ctx context.Context, e *stream.Engine, req DeadRequest, out Out[Redriven]) error {
-	n, err := e.Jobs(string(req.Group)).RunNow(ctx, req.filter())
+func redrive(ctx context.Context, b backend, req DeadRequest, out Out[Redriven]) error {
+	n, err := b.jobs(req.Group).RunNow(ctx, req.filter())
 	if err != nil && n == 0 {
 		return err
 	}

@@ -76,7 +76,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 	}
 	noteQueueMoves(out, name, d.Settings, moves)
 	if slices.ContainsFunc(moves, func(m OffsetReset) bool { return m.Old != nil }) {
-		noteHistory(out, name, &d.Settings, " in these partitions")
+		noteHistory(out, name, d.Settings.KeepFinished, " in these partitions")
 	}
 	if withNotes > 0 {
 		out.Notef("with these offsets %s forgets the steps, signals and children of %s", kafka.Printable(name), count(withNotes, "job"))

@@ -35,7 +35,7 @@ func TestShiftAgreesWithConsumer(t *testing.T) {
 		for _, committed := range []bool{false, true} {
 			var offsets []int64
 			req := ConsumeRequest{Topic: "t", Committed: committed}
-			kit.Check(t, Consume.Run(ctx, &Target{engine: e}, req, func(records []Record) error {
+			kit.Check(t, Consume.Run(ctx, &Target{client: e}, req, func(records []Record) error {
 				for _, r := range records {
 					offsets = append(offsets, r.Offset)
 				}

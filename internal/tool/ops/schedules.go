@@ -6,13 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 )
 
 // ListSchedules is cron.List. It reads committed records, and so needs the metadata.
-var ListSchedules = define("schedules.list", ReadAll, listSchedules)
+var ListSchedules = defineOnBackend("schedules.list", ReadAll, listSchedules)
 
 // SchedulesRequest selects recurring jobs.
 type SchedulesRequest struct {
@@ -34,12 +33,16 @@ type Schedule struct {
 // overdueAfter is how late a tick has to be to count as a problem. A scheduler reads the clock once a minute.
 const overdueAfter = 2 * time.Minute
 
-func listSchedules(ctx context.Context, e *stream.Engine, req SchedulesRequest, out Out[Schedule]) error {
+func listSchedules(ctx context.Context, b backend, req SchedulesRequest, out Out[Schedule]) error {
 	filter := strings.ToLower(string(req.Filter))
-	now := time.UnixMilli(internals.Broker(e).NowMillis())
-	producers := e.Metrics().Producers
+	now := b.now()
+	var producers map[string]stream.ProducerMetrics
+	seesProducers := b.engine != nil && out.inProgram()
+	if seesProducers {
+		producers = b.engine.Metrics().Producers
+	}
 	var unreadable error
-	for status, err := range cron.List(ctx, e) {
+	for status, err := range cron.List(ctx, b.client) {
 		if err != nil {
 			unreadable = errors.Join(unreadable, err)
 			continue
@@ -53,7 +56,7 @@ func listSchedules(ctx context.Context, e *stream.Engine, req SchedulesRequest, 
 		switch {
 		case status.Err != nil:
 			s.Problem = Text(status.Err.Error())
-		case status.Scheduler == "" && out.inProgram() && !isOpen:
+		case status.Scheduler == "" && seesProducers && !isOpen:
 			s.Next, s.Problem = nil, "not running"
 		case status.Scheduler != "" && now.Sub(status.Next) > overdueAfter:
 			s.Problem = "overdue"

@@ -17,10 +17,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Target is where operations run: an engine in this process, or the socket of a running program.
+// Target is where operations run: an engine or a client in this process, or the socket of a running program.
 type Target struct {
-	engine   *stream.Engine           // nil with a socket
-	dial     func() (net.Conn, error) // nil with an engine
+	client   stream.Client            // nil with a socket
+	dial     func() (net.Conn, error) // nil with a client
 	observer Observer
 }
 
@@ -68,12 +68,14 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	}
 	o.Engine.ReadOnly = access < Write
 	o.Engine.CleanInterval = broker.NoCleaning // the command may be about to raise a retention
-	if t.engine, err = stream.Open(dir, &o.Engine); errors.Is(err, stream.ErrCorrupt) {
+	engine, err := stream.Open(dir, &o.Engine)
+	if errors.Is(err, stream.ErrCorrupt) {
 		return nil, fmt.Errorf("%w; 'runnel repair' shows what can be done, and 'runnel dump' still reads records", err)
 	} else if err != nil {
 		return nil, err
 	}
-	if internals.Broker(t.engine).LockedByOther() {
+	t.client = engine
+	if internals.Broker(engine).LockedByOther() {
 		if access != ReadLogs { // the program has just started
 			return nil, errors.Join(locked, t.Close())
 		}
@@ -83,20 +85,23 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	return t, nil
 }
 
-// InProgram returns a target for the program's own engine. Do not close it.
-func InProgram(e *stream.Engine, o Observer) *Target {
-	return &Target{engine: e, observer: programObserver{o}}
+// InProgram returns a target for the program's own engine, or for its client of a cluster with FullQueues. Do not close it.
+func InProgram(c stream.Client, o Observer) *Target {
+	return &Target{client: c, observer: programObserver{o}}
 }
 
 // Engine returns the engine that Open has opened, or nil if operations go through a socket.
-func (t *Target) Engine() *stream.Engine { return t.engine }
+func (t *Target) Engine() *stream.Engine {
+	engine, _ := t.client.(*stream.Engine)
+	return engine
+}
 
 // Close closes the engine that Open has opened.
 func (t *Target) Close() error {
-	if t.engine == nil {
+	if t.client == nil {
 		return nil
 	}
-	return t.engine.Close()
+	return t.client.Close()
 }
 
 // CheckDir reports whether dir is a data directory that this process should open with the given access.

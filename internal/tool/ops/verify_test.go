@@ -26,7 +26,7 @@ func TestVerifyTornSnapshot(t *testing.T) {
 		kit.Must(f.WriteAt([]byte(content), 0))(t)
 		kit.Check(t, errors.Join(f.Truncate(int64(len(content))), f.Close()))
 		var damage []bool
-		kit.Check(t, Verify.Run(t.Context(), &Target{engine: e}, struct{}{}, func(f Finding) error {
+		kit.Check(t, Verify.Run(t.Context(), &Target{client: e}, struct{}{}, func(f Finding) error {
 			damage = append(damage, f.Damage)
 			return nil
 		}))

@@ -54,10 +54,10 @@ func New(c Config) *Site {
 	return s
 }
 
-// UseEngine returns the Config.Use for an engine of this process.
-func UseEngine(eng *stream.Engine) UseFunc {
+// UseClient returns the Config.Use for an engine of this process, or for a client of a cluster; see ops.InProgram.
+func UseClient(c stream.Client) UseFunc {
 	return func(_ context.Context, _ ops.Access, o ops.Observer, fn func(*ops.Target) error) error {
-		return fn(ops.InProgram(eng, o))
+		return fn(ops.InProgram(c, o))
 	}
 }
 

@@ -1,0 +1,62 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/door"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// backend is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster with FullQueues.
+type backend struct {
+	internals.Backend
+	client stream.Client
+
+	// These are nil for a cluster. An operation leaves out what only they know, or returns errNeedsEngine.
+	local  door.Local
+	engine *stream.Engine // for topics and consumer groups
+}
+
+var errNeedsEngine = fmt.Errorf("%w: this needs a data directory, or the program that has it open", stream.ErrUnsupported)
+
+func backendOf(c stream.Client) (backend, error) {
+	b := backend{Backend: internals.BackendOf(c), client: c}
+	if b.Backend == nil {
+		return b, fmt.Errorf("%w: the client has no full queues", stream.ErrUnsupported)
+	}
+	b.local, _ = b.Backend.(door.Local)
+	b.engine, _ = c.(*stream.Engine)
+	return b, nil
+}
+
+func (b backend) jobs(queue Text) *stream.Jobs { return stream.JobsOf(b.client, string(queue)) }
+
+func (b backend) hasQueue(ctx context.Context, name Text) bool {
+	_, err := b.PeekQueue(ctx, string(name))
+	return err == nil
+}
+
+// now returns the time by which jobs fall due. For a cluster, this machine's clock has to do.
+func (b backend) now() time.Time {
+	if b.local != nil {
+		return b.local.WallClock()
+	}
+	return time.Now()
+}
+
+// topicUse has only the counts for a cluster, which come with the result of PeekQueue there.
+func (b backend) topicUse(queue, topic string, peeked *stream.QueueInfo) (use door.TopicUse, _ error) {
+	if b.local != nil {
+		return b.local.TopicUse(queue, topic)
+	}
+	for tp, stats := range peeked.Partitions {
+		if tp.Topic == topic {
+			use.OpenJobs += openJobs(stats)
+			use.DeadJobs += stats.Dead
+		}
+	}
+	return use, nil
+}
