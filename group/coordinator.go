@@ -17,11 +17,11 @@ import (
 
 // Limits for classic members. The values are Kafka's defaults.
 const (
-	// MinSessionTimeout and MaxSessionTimeout bound the session timeout of a remote member (group.min.session.timeout.ms,
+	// MinSessionTimeout and MaxSessionTimeout bound the session timeout of an external member (group.min.session.timeout.ms,
 	// group.max.session.timeout.ms).
 	MinSessionTimeout = 6 * time.Second
 	MaxSessionTimeout = 30 * time.Minute
-	// newMemberTimeout is how long a remote member may wait in Join for its first generation.
+	// newMemberTimeout is how long an external member may wait in Join for its first generation.
 	newMemberTimeout = 5 * time.Minute
 )
 

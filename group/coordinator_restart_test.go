@@ -18,7 +18,7 @@ func eachStop(t *testing.T, fn func(t *testing.T, how stop)) {
 	}
 }
 
-// Remote members of a stable group keep their heartbeats, commits and assignments across a restart. Their session
+// External members of a stable group keep their heartbeats, commits and assignments across a restart. Their session
 // timeouts start over (E2).
 func TestRestartOfRemoteMembers(t *testing.T) {
 	eachStop(t, func(t *testing.T, how stop) {

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// A silent remote member is removed exactly at its session timeout, and the others are told. Every heartbeat, join,
+// A silent external member is removed exactly at its session timeout, and the others are told. Every heartbeat, join,
 // sync and commit renews the session (E2, E6).
 func TestSessionTimeout(t *testing.T) {
 	signs := map[string]func(b *fixture, a *actor){
@@ -37,7 +37,7 @@ func TestSessionTimeout(t *testing.T) {
 	}
 }
 
-// A remote member that joins its first generation but does not sync is removed at its session timeout, if that comes
+// An external member that joins its first generation but does not sync is removed at its session timeout, if that comes
 // before the rebalance timeout (E6).
 func TestSessionBeginsWithTheGeneration(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
@@ -260,7 +260,7 @@ func TestInitialDelay(t *testing.T) {
 	})
 }
 
-// A new remote member expires after five minutes in Join, even if it repeats the request.
+// A new external member expires after five minutes in Join, even if it repeats the request.
 func TestNewMemberExpiresInJoin(t *testing.T) {
 	for name, twice := range map[string]bool{"once": false, "twice": true} {
 		t.Run(name, func(t *testing.T) {

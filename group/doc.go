@@ -26,7 +26,7 @@
 // towards it (reconcile.go), and saves the group (store.go). If the save fails, the member keeps what it has and repeats
 // the heartbeat. busy.go and reassign.go keep partitions from waiting for a member that is not polling.
 //
-// Remote members are Kafka clients. They send heartbeats all the time, and are removed after a session timeout without
+// External members are Kafka clients. They send heartbeats all the time, and are removed after a session timeout without
 // one. Local members run in this process. They send a heartbeat only when they are notified or have changed, and the
 // consumer's poll timeout detects one that is stuck.
 //

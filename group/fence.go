@@ -23,13 +23,13 @@ type Identity struct {
 // partition until it has given it up, with any epoch since it got it.
 //
 // Errors: fn's; kafka.ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalance (the next generation has
-// started but has no assignment yet), ErrClosed. A remote member that sends ConsumerHeartbeat gets ErrStaleEpoch in
+// started but has no assignment yet), ErrClosed. An external member that sends ConsumerHeartbeat gets ErrStaleEpoch in
 // place of ErrIllegalGeneration.
 func (c *Coordinator) Fence(id Identity, tps []kafka.TopicPartition, fn func() error) error {
 	return c.fence(id, tps, false, fn)
 }
 
-// FenceRemoteTxn is Fence for offsets in a remote producer's transaction, with Kafka's weaker checks. The generation
+// FenceRemoteTxn is Fence for offsets in an external producer's transaction, with Kafka's weaker checks. The generation
 // need not have its assignment yet. A caller without a member id may commit even if the group has members, because
 // older clients cannot send one (KIP-447). An empty group takes generation -1 under any member id, because librdkafka
 // has an id even if it never joins (KIP-848). It never returns ErrStaleEpoch.
@@ -37,9 +37,9 @@ func (c *Coordinator) FenceRemoteTxn(id Identity, tps []kafka.TopicPartition, fn
 	return c.fence(id, tps, true, fn)
 }
 
-func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn bool, fn func() error) error {
+func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, externalTxn bool, fn func() error) error {
 	// An outsider commits without being a member, as a consumer that assigns its own partitions does.
-	outsider := id.Generation < 0 && (id.MemberID == "" || remoteTxn)
+	outsider := id.Generation < 0 && (id.MemberID == "" || externalTxn)
 	g, err := c.lockGroup(id.Group, outsider)
 	if g == nil {
 		return cmp.Or(err, unknownMember(id.MemberID))
@@ -50,7 +50,7 @@ func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn b
 	if hasMembers && id.MemberID != "" {
 		outsider = false // its id is checked like any member's
 	}
-	mayBypassMembers := remoteTxn && id.InstanceID == ""
+	mayBypassMembers := externalTxn && id.InstanceID == ""
 	switch {
 	case outsider && hasMembers && !mayBypassMembers:
 		return fmt.Errorf("%w: the group has members, and the caller is not one of them", kafka.ErrUnknownMember)
@@ -58,9 +58,9 @@ func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn b
 		defer g.evictIfEmpty()
 		err = g.checkName()
 	case g.incremental:
-		err = g.checkOwner(id, tps, remoteTxn)
+		err = g.checkOwner(id, tps, externalTxn)
 	default:
-		err = g.checkClassicCommit(id, remoteTxn)
+		err = g.checkClassicCommit(id, externalTxn)
 	}
 	if err != nil {
 		return err
@@ -69,12 +69,12 @@ func (c *Coordinator) fence(id Identity, tps []kafka.TopicPartition, remoteTxn b
 }
 
 // checkClassicCommit checks a commit in a classic group. As in Kafka, a commit also counts as a heartbeat.
-func (g *group) checkClassicCommit(id Identity, remoteTxn bool) error {
+func (g *group) checkClassicCommit(id Identity, externalTxn bool) error {
 	m, err := g.validateMember(id)
 	if err != nil {
 		return err
 	}
-	if g.state == CompletingRebalance && !remoteTxn {
+	if g.state == CompletingRebalance && !externalTxn {
 		return kafka.ErrRebalance
 	}
 	g.renewSession(m)
@@ -82,8 +82,8 @@ func (g *group) checkClassicCommit(id Identity, remoteTxn bool) error {
 }
 
 // checkOwner checks a commit in an incremental group. Kafka lets a member commit in any partition, and some programs do.
-// So a remote member may also commit where no other member is or will be the owner.
-func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bool) error {
+// So an external member may also commit where no other member is or will be the owner.
+func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, externalTxn bool) error {
 	m, err := g.identify(id)
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (g *group) checkOwner(id Identity, tps []kafka.TopicPartition, remoteTxn bo
 	}
 
 	stale := kafka.ErrIllegalGeneration
-	if m.kind == kindRemote && !remoteTxn {
+	if m.kind == kindExternal && !externalTxn {
 		stale = kafka.ErrStaleEpoch
 	}
 	if id.Generation > m.epoch || id.Generation < JoinEpoch {

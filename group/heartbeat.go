@@ -24,10 +24,10 @@ type HeartbeatRequest struct {
 	Identity
 	ClientID, Host, Rack string
 	SessionTimeout       time.Duration
-	RebalanceTimeout     time.Duration // how long a remote member may take to give up partitions
+	RebalanceTimeout     time.Duration // how long an external member may take to give up partitions
 	Topics               []string
 	Regexp               *string // RE2, matched against whole topic names; "": none
-	ServerAssignor       string  // a remote member's vote: "uniform" or "range"
+	ServerAssignor       string  // an external member's vote: "uniform" or "range"
 	Owned                []kafka.TopicPartition
 	MaxSize              int    // if not 0, replaces that of Options
 	Local                *Local // set by a member in this process, except in a leave
@@ -131,7 +131,7 @@ func (g *group) joinByHeartbeat(req *HeartbeatRequest) (*member, error) {
 	if err := g.checkName(); err != nil {
 		return nil, err
 	}
-	joinsAs := kindRemote
+	joinsAs := kindExternal
 	if req.Local != nil {
 		joinsAs = kindLocal
 	}
@@ -142,9 +142,9 @@ func (g *group) joinByHeartbeat(req *HeartbeatRequest) (*member, error) {
 	}
 	if m == nil {
 		m = g.byInstance(req.InstanceID)
-		// A remote instance must wait until the earlier one has left (KIP-848). A local one fences it, and so does any
+		// An external instance must wait until the earlier one has left (KIP-848). A local one fences it, and so does any
 		// instance that replaces a classic one.
-		if m != nil && joinsAs == kindRemote && m.kind != kindClassic && !m.away {
+		if m != nil && joinsAs == kindExternal && m.kind != kindClassic && !m.away {
 			return nil, fmt.Errorf("%w: %s", kafka.ErrUnreleasedInstance, kafka.Printable(m.instanceID))
 		}
 	}
@@ -248,7 +248,7 @@ func (g *group) applyHeartbeat(m *member, req *HeartbeatRequest, pattern *regexp
 		m.pattern = pattern
 		changed = true
 	}
-	if m.kind == kindRemote && req.ServerAssignor != "" && m.protocol(req.ServerAssignor) == nil {
+	if m.kind == kindExternal && req.ServerAssignor != "" && m.protocol(req.ServerAssignor) == nil {
 		m.protocols = []Protocol{{Name: req.ServerAssignor}}
 		changed = true
 	}
@@ -312,7 +312,7 @@ func (g *group) leaveOrDetach(m *member, detach bool) {
 
 	m.away = true
 	g.mayBeBusy = true
-	if m.kind == kindRemote { // a local member is away after a restart anyway
+	if m.kind == kindExternal { // a local member is away after a restart anyway
 		g.markChanged(m)
 	}
 	g.abandonAssignor(m)

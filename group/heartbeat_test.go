@@ -47,7 +47,7 @@ func TestHeartbeatAdmission(t *testing.T) {
 	})
 }
 
-// A remote member that keeps a partition is removed at its rebalance timeout. The time does not count while a failing
+// An external member that keeps a partition is removed at its rebalance timeout. The time does not count while a failing
 // store keeps the coordinator from telling it (E6).
 func TestRevocationTimeout(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {

@@ -85,7 +85,7 @@ type peer struct {
 	name, instance string
 	style          style
 	topics         []string
-	regexp, vote   string     // of a remote peer
+	regexp, vote   string     // of an external peer
 	assignors      []Assignor // of a local peer
 	deaf           bool       // responses get lost
 

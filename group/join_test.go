@@ -297,7 +297,7 @@ func TestGenerationsRise(t *testing.T) {
 	})
 }
 
-// A new remote member gets an id to join with, valid for its session timeout. A rebalance waits for it as for a member;
+// A new external member gets an id to join with, valid for its session timeout. A rebalance waits for it as for a member;
 // a stable group is unaffected.
 func TestPendingMember(t *testing.T) {
 	pend := func(b *fixture) *actor {

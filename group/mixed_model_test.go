@@ -317,7 +317,7 @@ func (h *mixedHistory) noteChange(d Description) {
 }
 
 func (h *mixedHistory) checkCommits(d Description, tp kafka.TopicPartition, reader *peer) {
-	// Remote members may commit in a partition that the group has no use for.
+	// External members may commit in a partition that the group has no use for.
 	used := slices.ContainsFunc(d.Members, func(m MemberDescription) bool { return slices.Contains(m.Target, tp) })
 	owner := reader
 	for _, p := range h.peers {

@@ -20,7 +20,7 @@ type progress struct {
 
 	mustBeTold bool // owned has changed since the last response
 	requests   int  // counts its requests that report partitions, to notice one that was overtaken
-	// revokeTimer limits the time in which a remote member gives up partitions. A local one has its poll timeout.
+	// revokeTimer limits the time in which an external member gives up partitions. A local one has its poll timeout.
 	revokeTimer deadline
 }
 
@@ -138,7 +138,7 @@ func (g *group) reconcile(m *member, owned []kafka.TopicPartition) {
 	g.compareWithTarget(m)
 }
 
-// revoke marks the surplus of m as being revoked, and unassigns the part of it that is no longer in owned. A remote
+// revoke marks the surplus of m as being revoked, and unassigns the part of it that is no longer in owned. An external
 // member has its rebalance timeout for the rest.
 func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 	var givenUp []kafka.TopicPartition

@@ -78,9 +78,9 @@ type group struct {
 type kind int8
 
 const (
-	kindClassic kind = iota // Join, Sync and Heartbeat, from another process
-	kindRemote              // ConsumerHeartbeat, from another process
-	kindLocal               // ConsumerHeartbeat, from this process
+	kindClassic  kind = iota // Join, Sync and Heartbeat, from another process
+	kindExternal             // ConsumerHeartbeat, from another process
+	kindLocal                // ConsumerHeartbeat, from this process
 )
 
 // member is a member of a group.

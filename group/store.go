@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// This file keeps groups over a restart. It stores every member that can outlive the process: remote members, classic
+// This file keeps groups over a restart. It stores every member that can outlive the process: external members, classic
 // ones, and static local ones, which come back under their instance id.
 
 // epochReserve is how many epochs one write sets aside, so that transient members come and go without the disk. A
@@ -230,14 +230,14 @@ func (g *group) loadMember(storedGroup *meta.Group, stored meta.GroupMember) *me
 	if stored.Local {
 		m.kind = kindLocal
 	} else if storedGroup.Incremental && !stored.Classic {
-		m.kind = kindRemote
+		m.kind = kindExternal
 		m.away = stored.Away
 	}
 
 	for _, name := range stored.Protocols {
 		m.protocols = append(m.protocols, Protocol{Name: string(name), Metadata: stored.Metadata})
 	}
-	if len(m.protocols) == 0 && m.kind != kindRemote {
+	if len(m.protocols) == 0 && m.kind != kindExternal {
 		m.protocols = []Protocol{{Name: storedGroup.Protocol, Metadata: stored.Metadata}}
 	}
 

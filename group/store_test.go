@@ -27,7 +27,7 @@ func TestEpochsRiseAcrossCuts(t *testing.T) {
 	})
 }
 
-// A static local member of an earlier version gets its partitions back, and a remote member beside it notices nothing.
+// A static local member of an earlier version gets its partitions back, and an external member beside it notices nothing.
 func TestOldRecordWithAStaticLocalMember(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {
 		s, c := b.peer("s", cooperative).static(), b.peer("c", cooperative)

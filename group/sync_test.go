@@ -205,7 +205,7 @@ func TestFenceWithoutMember(t *testing.T) {
 	}
 }
 
-// A remote transaction may commit offsets without a member id, as older clients do, and from the start of a generation.
+// An external transaction may commit offsets without a member id, as older clients do, and from the start of a generation.
 // A caller that does send an identity is checked (E2).
 func TestFenceOfRemoteTransactions(t *testing.T) {
 	for _, state := range []State{Dead, Empty, PreparingRebalance, CompletingRebalance, Stable} {

@@ -43,7 +43,7 @@ func TestRequestOvertakenDuringAssign(t *testing.T) {
 	})
 }
 
-// An assignor that hangs in a remote member's request stops holding up the group when its own member leaves. Its late
+// An assignor that hangs in an external member's request stops holding up the group when its own member leaves. Its late
 // result changes nothing, even if the group is classic by then (E6).
 func TestAssignorOutlivesItsMember(t *testing.T) {
 	bubble(t, Options{}, func(b *fixture) {

@@ -30,7 +30,7 @@ type Topic struct {
 // interest is what a member of an incremental group subscribes to.
 type interest struct {
 	namedTopics []string       // sorted
-	pattern     *regexp.Regexp // of a remote member; a local one resolves its own
+	pattern     *regexp.Regexp // of an external member; a local one resolves its own
 	topics      []string       // named and matching ones, sorted
 }
 

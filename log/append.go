@@ -23,7 +23,7 @@ type Appended struct {
 }
 
 // Append sets the next offsets and the log's leader epoch in b, copies it into the active segment and publishes it. It
-// does not keep b. The caller validates batches of remote clients first.
+// does not keep b. The caller validates batches of Kafka clients first.
 //
 // An error means that nothing was appended, unless it matches kafka.ErrOutcomeUnknown. Errors of the producer are
 // kafka.ErrOutOfOrderSequence, kafka.ErrFenced and those of Options.MayBegin. kafka.ErrDiskFull ends when there is

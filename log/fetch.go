@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/vfs"
 )
 
-// FetchRequest asks for batches as they are stored, on behalf of a remote reader.
+// FetchRequest asks for batches as they are stored, on behalf of a Kafka client.
 type FetchRequest struct {
 	From, Limit int64 // offsets; Limit is exclusive
 	MaxBytes    int

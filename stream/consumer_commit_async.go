@@ -77,9 +77,9 @@ func (c *consumer) runAsyncCommits() {
 func (c *consumer) reportAsyncCommit(a *asyncCommit) {
 	callbacks := &c.commitQueue.callbacks
 	isIntercepted := a.err == nil && len(c.c.Interceptors) > 0
-	if ticket := c.e.b.Remote.Ticket(); ticket != 0 && a.err == nil && (isIntercepted || a.done != nil) {
+	if barrier := c.e.b.Remote.Barrier(); barrier != 0 && a.err == nil && (isIntercepted || a.done != nil) {
 		callbacks.Add(func() {
-			if err := c.e.b.Remote.Wait(context.Background(), ticket); err != nil {
+			if err := c.e.b.Remote.Wait(context.Background(), barrier); err != nil {
 				a.err = kafka.OutcomeUnknown(err)
 			}
 		})

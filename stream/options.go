@@ -85,8 +85,8 @@ type cachePart = hidden.Part[cacheOptions]
 type cacheOptions struct {
 	Hosting *broker.Hosting
 	// Commit runs the transactions of Delivery.Finish and Save. It produces the records, calls link with their results, and commits
-	// them together with the receipts. After an error, either nothing has happened, or nothing that the engine does counts any more.
-	Commit func(records []Record, link func([]Result) error, receipts func(*meta.Batch)) error
+	// them together with the vouchers. After an error, either nothing has happened, or nothing that the engine does counts any more.
+	Commit func(records []Record, link func([]Result) error, vouchers func(*meta.Batch)) error
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig.

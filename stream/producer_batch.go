@@ -64,7 +64,7 @@ type producerBatch struct {
 	unsynced int64 // its part of producer.unsynced
 	upto     int64 // the log must be synced up to here before the callbacks run; 0: no wait
 
-	ticket replica.Ticket // unless upto is 0, the remote store must have these writes too
+	barrier replica.Barrier // unless upto is 0, the remote store must have these writes too
 }
 
 // count is the number of records.

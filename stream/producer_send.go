@@ -138,7 +138,7 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		// The original of a duplicate may have been written with weaker Acks, so wait for it too.
 		b.upto = max(b.upto, pp.mu.state.NextOffset())
 	}
-	b.ticket = p.e.b.Remote.Ticket()
+	b.barrier = p.e.b.Remote.Barrier()
 	return nil
 }
 
@@ -380,7 +380,7 @@ func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 
 // isDurable reports whether a batch that waits for a sync can be acknowledged.
 func (p *producer) isDurable(b *producerBatch) bool {
-	return b.log.DurableEnd() >= b.upto && p.e.b.Remote.Covers(b.ticket)
+	return b.log.DurableEnd() >= b.upto && p.e.b.Remote.Covers(b.barrier)
 }
 
 // A producer writes in bulk if it is this many bytes ahead of the disk: in all, and for each partition that waits.
@@ -414,13 +414,13 @@ func (p *producer) awaitSync(pp *partitionProducer) {
 	if a.inflight.len() > 0 {
 		first := a.inflight.all()[0]
 		handle, upto := first.log, first.upto
-		ticket := first.ticket
+		barrier := first.barrier
 		wait := handle.WaitDurable
 		if p.inBulk(first) {
 			wait = handle.WaitSynced // its bytes are not written twice
 		}
 		pp.mu.Unlock()
-		err := p.e.b.Remote.Wait(p.ctx, ticket)
+		err := p.e.b.Remote.Wait(p.ctx, barrier)
 		if err == nil {
 			err = wait(p.ctx, upto)
 		}

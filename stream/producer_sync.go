@@ -177,7 +177,7 @@ func (p *producer) waitDurable(ctx context.Context, handle *broker.LogHandle, up
 	p.e.b.Wheel().Schedule(timeout, p.c.DeliveryTimeout)
 	defer p.e.b.Wheel().Cancel(timeout)
 	remote := p.e.b.Remote
-	err := remote.Wait(bounded, remote.Ticket())
+	err := remote.Wait(bounded, remote.Barrier())
 	if err == nil {
 		err = handle.WaitDurable(bounded, upto)
 	}

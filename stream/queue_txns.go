@@ -135,7 +135,7 @@ func (t *queueTxns) commit(calls []*txnCall) {
 		c.observed.committing(c.produced)
 	}
 	tx.skipsRemote = true // each call waits by itself, while the next transaction runs
-	tx.alsoWrite = receiptsOf(calls)
+	tx.alsoWrite = vouchersOf(calls)
 	switch err := tx.commit(t.ctx); {
 	case errors.Is(err, kafka.ErrOutcomeUnknown):
 		t.resolveDoubt(tx, calls, err)
@@ -160,7 +160,7 @@ func (t *queueTxns) commitHalves(calls []*txnCall, failure error) {
 
 func (t *queueTxns) commitOnCluster(calls []*txnCall) {
 	link := func(results []Result) error { return t.link(calls, results) }
-	err := hidden.Of(&t.engine.o).Commit(recordsOf(calls), link, receiptsOf(calls))
+	err := hidden.Of(&t.engine.o).Commit(recordsOf(calls), link, vouchersOf(calls))
 	if err == nil || errors.Is(err, kafka.ErrTimeout) { // in an outage, each half would wait as long again
 		t.resolve(calls, err)
 		return
@@ -175,7 +175,7 @@ func recordsOf(calls []*txnCall) (records []Record) {
 	return records
 }
 
-func receiptsOf(calls []*txnCall) func(*meta.Batch) {
+func vouchersOf(calls []*txnCall) func(*meta.Batch) {
 	return func(b *meta.Batch) {
 		for _, c := range calls {
 			c.pin.AddReceipt(b)
@@ -265,7 +265,7 @@ func (t *queueTxns) resolveDoubt(tx *transaction, calls []*txnCall, cause error)
 		hasEnded := err == nil || errors.Is(err, kafka.ErrInvalidTxnState) || errors.Is(err, kafka.ErrTxnDone) ||
 			errors.Is(err, kafka.ErrFenced)
 		if hasEnded {
-			isCommitted, err = hasReceipt(calls)
+			isCommitted, err = hasVoucher(calls)
 		}
 		return err
 	})
@@ -280,8 +280,8 @@ func (t *queueTxns) resolveDoubt(tx *transaction, calls []*txnCall, cause error)
 	}
 }
 
-// hasReceipt reports whether the store has the receipt of one of the calls. Those of a deleted topic are gone.
-func hasReceipt(calls []*txnCall) (bool, error) {
+// hasVoucher reports whether the store has the voucher of one of the calls. Those of a deleted topic are gone.
+func hasVoucher(calls []*txnCall) (bool, error) {
 	for _, c := range calls {
 		if found, err := c.pin.IsCommitted(); found || err != nil {
 			return found, err

@@ -128,7 +128,7 @@ func (e *Engine) WaitRemote(ctx context.Context) error {
 	if writer == nil {
 		return fmt.Errorf("%w: the engine has no Options.Remote", kafka.ErrInvalidConfig)
 	}
-	return e.b.Remote.Wait(usercode.OrBackground(ctx), writer.Ticket())
+	return e.b.Remote.Wait(usercode.OrBackground(ctx), writer.Barrier())
 }
 
 // confirm ends a call whose change is durable unless it has failed with err. With Remote.Sync, it waits until the store has

@@ -157,7 +157,7 @@ func (c *Coordinator) Close(ctx context.Context) {
 				return err
 			}
 			t.stopTimers()
-			if t.state() == Ongoing && !t.remote {
+			if t.state() == Ongoing && !t.external {
 				if err := t.abort(ctx); err != nil {
 					return err
 				}
@@ -316,7 +316,7 @@ func (c *Coordinator) Init(ctx context.Context, req InitRequest) (p Producer, er
 	err = c.withTxn(ctx, req.ID, true, func(t *txn) error {
 		if p, err = t.init(ctx, req.Timeout, req.Own); err == nil {
 			t.inUse = req.Local
-			t.remote = !req.Local
+			t.external = !req.Local
 		} else if t.state() == none && t.inDoubt == nil {
 			t.evict()
 		}

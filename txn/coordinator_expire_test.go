@@ -36,7 +36,7 @@ func (b *fixture) expire(left bool, want ...string) {
 func TestExpire(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		b.expire(false)
-		idle, used := b.remote("idle").mustInit(), b.remote("used").mustInit()
+		idle, used := b.external("idle").mustInit(), b.external("used").mustInit()
 		kit.Advance(Expiry / 2)
 		used.wrote("a", p0)
 		used.commit()
@@ -81,7 +81,7 @@ func TestExpireInUse(t *testing.T) {
 // Expire keeps an id whose transaction has only offsets, which are not stored yet. They are released when it ends.
 func TestExpireWithOffsets(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").mustInit()
+		p := b.external("x").mustInit()
 		kit.Advance(Expiry + moment)
 		p.offsets("g", p2, 7)
 		kit.Must(b.c.Expire(context.Background()))(b)
@@ -96,7 +96,7 @@ func TestExpireWithOffsets(t *testing.T) {
 func TestExpireInDoubt(t *testing.T) {
 	for _, h := range hows {
 		bubble(t, func(b *fixture) {
-			p := b.remote("x").mustInit()
+			p := b.external("x").mustInit()
 			was := p.now
 			kit.Advance(Expiry + moment)
 			b.failNextWrite(h, func() error { _, err := b.c.Expire(context.Background()); return err })
@@ -122,7 +122,7 @@ func TestExpireInDoubt(t *testing.T) {
 func TestInitOfAnExpiredProducer(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		first := b.local("first").mustInit() // the first of all producer ids
-		p := b.remote("x").mustInit()
+		p := b.external("x").mustInit()
 		old := p.now
 		kit.Advance(Expiry + moment)
 		b.expire(true, "first")
@@ -151,8 +151,8 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(b *fixture) {
-				b.remote("idle").mustInit()
-				p := b.remote("used").mustInit()
+				b.external("idle").mustInit()
+				p := b.external("used").mustInit()
 				kit.Advance(Expiry + moment)
 				var left bool
 				done := make(chan error, 1)
@@ -181,7 +181,7 @@ func TestExpireKeepsAnIDThatIsUsedMeanwhile(t *testing.T) {
 // Expire keeps an id whose transaction is open only in memory, because the store was down when it began.
 func TestExpireKeepsAnUnrecordedTransaction(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").mustInit()
+		p := b.external("x").mustInit()
 		kit.Advance(Expiry + moment)
 		b.failStore()
 		kit.Is(b, p.add(p0), kafka.ErrMetaFailed)

@@ -179,7 +179,7 @@ func TestReorderedMessages(t *testing.T) {
 		for s := range uint64(n) {
 			rng := rand.New(rand.NewPCG(first, s))
 			id := fmt.Sprint("x", s)
-			p := []*producer{b.local(id), b.remote(id), b.remote(id).keepingEpoch()}[rng.IntN(3)].mustInit()
+			p := []*producer{b.local(id), b.external(id), b.external(id).keepingEpoch()}[rng.IntN(3)].mustInit()
 			m := newModel(p)
 			wild := rng.IntN(2) == 0
 			order := sent(rng, wild)

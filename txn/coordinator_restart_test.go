@@ -106,14 +106,14 @@ var scripts = []script{
 		kit.Advance(2 * finishAfter)
 	}},
 	{"of a remote producer", func(s *play) {
-		p := s.began(s.b.remote("f"))
+		p := s.began(s.b.external("f"))
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p2)
 		s.write(p, "t3", p1, p2)
 		kit.Advance(timeout + 2*finishAfter)
 	}},
 	{"of one that keeps its epoch", func(s *play) {
-		p := s.began(s.b.remote("f").keepingEpoch())
+		p := s.began(s.b.external("f").keepingEpoch())
 		s.txn(p, "t1", 1, true, p0, p1)
 		s.txn(p, "t2", 2, false, p0, p1)
 		s.txn(p, "t3", 3, true, p0, p1)
@@ -124,10 +124,10 @@ var scripts = []script{
 		p = s.began(s.b.local("n"))
 		s.txn(p, "t2", 2, true, p0, p1)
 		kit.Check(s.b, p.leave())
-		s.txn(s.began(s.b.remote("n")), "t3", 3, true, p0, p1)
+		s.txn(s.began(s.b.external("n")), "t3", 3, true, p0, p1)
 	}},
 	{"two", func(s *play) {
-		p, q := s.began(s.b.local("n")), s.began(s.b.remote("f"))
+		p, q := s.began(s.b.local("n")), s.began(s.b.external("f"))
 		s.write(p, "t1", p0, p1)
 		s.write(q, "t2", p0, p1)
 		s.txn(p, "t1", 1, true, p2)
@@ -158,7 +158,7 @@ func record(t *testing.T, sc script, share float64, seed uint64) (images []image
 
 // Transactions survive a crash after any operation, with any share of unsynced data. Each has the outcome reported to
 // its producer, in all partitions and for its offsets. After the restart decided transactions finish, open local ones
-// are aborted at once, and remote ones continue. No epoch is issued twice (D1, D3, D5).
+// are aborted at once, and external ones continue. No epoch is issued twice (D1, D3, D5).
 func TestStopAnywhere(t *testing.T) {
 	first := kit.Seed(t)
 	for _, sc := range scripts {
@@ -198,28 +198,28 @@ func bubbleOf(t *testing.T, im image, fn func(b *fixture)) {
 
 func (b *fixture) recovers(im image) {
 	b.Helper()
-	remote := map[string]Description{}
+	external := map[string]Description{}
 	ds := kit.Must(b.c.List())(b)
 	for _, d := range ds {
 		if d.State == Ongoing {
-			remote[d.ID] = d
+			external[d.ID] = d
 		}
 	}
 	kit.Advance(2 * finishAfter)
 	for p := range b.logs.logs {
 		b.logs.at(p, func(l *fakeLog) {
 			for _, prod := range l.openTxns() {
-				if d, ok := remote[b.c.Owner(prod)]; !ok || d.Producer != prod {
+				if d, ok := external[b.c.Owner(prod)]; !ok || d.Producer != prod {
 					b.Errorf("%v is open in %v", prod, p)
 				}
 			}
 		})
 	}
-	for _, d := range remote { // it goes on, if it has heard that it may
+	for _, d := range external { // it goes on, if it has heard that it may
 		if im.had[d.ID] != d.Producer || d.ID != "f" {
 			continue
 		}
-		p := b.remote(d.ID)
+		p := b.external(d.ID)
 		p.now = d.Producer
 		kit.Check(b, p.add(p0))
 	}
@@ -247,7 +247,7 @@ func (b *fixture) recovers(im image) {
 	if got := b.offsetOf("g", p2); got > newest || got < im.offset {
 		b.Errorf("the group has offset %d, the newest commit is %d, and it was told of %d", got, newest, im.offset)
 	}
-	for _, kind := range []*producer{b.local("n"), b.remote("f")} {
+	for _, kind := range []*producer{b.local("n"), b.external("f")} {
 		kind.mustInit()
 		if had, ok := im.had[kind.id]; ok && (kind.now.ID < had.ID || kind.now.ID == had.ID && kind.now.Epoch <= had.Epoch) {
 			b.Errorf("%s: %v was handed out, and now %v", kind.id, had, kind.now)
@@ -339,7 +339,7 @@ func TestStopOftenAtRandom(t *testing.T) {
 			told := map[string]outcome{}
 			n := 0
 			for range 15 {
-				ps := []*producer{b.local("n"), b.remote("f"), b.local("m"), b.remote("k").keepingEpoch()}
+				ps := []*producer{b.local("n"), b.external("f"), b.local("m"), b.external("k").keepingEpoch()}
 				writes := map[*producer][]string{}
 				for _, p := range ps {
 					p.mustInit()

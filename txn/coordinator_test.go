@@ -146,7 +146,7 @@ func TestInitTimeouts(t *testing.T) {
 // Calls with an unknown id, another producer id or a future epoch change nothing (D4).
 func TestStrangers(t *testing.T) {
 	eachKind(t, func(b *fixture, p *producer) {
-		other := b.remote("y").mustInit()
+		other := b.external("y").mustInit()
 		ghost := b.local("unknown")
 		ghost.now = other.now
 		for range 2 { // the first call leaves nothing
@@ -271,7 +271,7 @@ func TestEpochsRunOutOfInit(t *testing.T) {
 	} {
 		bubble(t, func(b *fixture) {
 			last := b.storeEpoch("x", epoch)
-			p := b.remote("x").keepingEpoch().mustInit()
+			p := b.external("x").keepingEpoch().mustInit()
 			if same && p.now != last.later(1) || !same && (p.now.ID == last.ID || p.now.Epoch != 0) {
 				b.Fatalf("%v after %v", p.now, last)
 			}
@@ -330,11 +330,11 @@ func TestInstancesComeAndGoAtOnce(t *testing.T) {
 	})
 }
 
-// Close aborts open local transactions, leaves remote ones open and finishes decided ones. Later calls are refused
+// Close aborts open local transactions, leaves external ones open and finishes decided ones. Later calls are refused
 // (F1).
 func TestClose(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		n, f, d := b.local("n").mustInit(), b.remote("f").mustInit(), b.local("d").mustInit()
+		n, f, d := b.local("n").mustInit(), b.external("f").mustInit(), b.local("d").mustInit()
 		n.wrote("n", p0)
 		n.offsets("g", p2, 1)
 		f.wrote("f", p0, p1)

@@ -296,7 +296,7 @@ func (t *txn) neededEnds() (ends []logEnd, err error) {
 		}
 		ends = append(ends, logEnd{current, current.EndOffset()})
 	}
-	if t.remote {
+	if t.external {
 		return ends, nil // its offsets were stored when it added them
 	}
 	// These records were durable or staged when the offsets were added, so any later opening of their log has them.

@@ -95,7 +95,7 @@ func TestCommitInDoubt(t *testing.T) {
 					b.c.Close(bg)
 					b.crash()
 					b.start()
-					if !h.landed { // a remote producer's records may be lost, since there is no clean mark
+					if !h.landed { // an external producer's records may be lost, since there is no clean mark
 						b.wantOutcome("a", aborted, p0, p1)
 					}
 				}
@@ -191,7 +191,7 @@ func TestInitInDoubt(t *testing.T) {
 	})
 }
 
-// Partitions that cannot be stored do not join a remote producer's transaction. Once the call succeeds, the transaction
+// Partitions that cannot be stored do not join an external producer's transaction. Once the call succeeds, the transaction
 // ends in them even after a restart (D1).
 func TestPartitionsInDoubt(t *testing.T) {
 	eachDoubt(t, func(b *fixture, p *producer, h writeOutcome) {
@@ -216,7 +216,7 @@ func TestPartitionsInDoubt(t *testing.T) {
 // one's record (D5).
 func TestCommitInDoubtIsNotTheOneBefore(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").keepingEpoch().mustInit()
+		p := b.external("x").keepingEpoch().mustInit()
 		p.wrote("a", p0)
 		p.commit()
 		before, _, err := b.store.Txn("x")

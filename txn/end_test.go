@@ -97,7 +97,7 @@ store sync
 mark p1 producer 0 epoch 1 commit=false as 2`,
 			finish: `durable p1 4`, // what it writes to the store is written with the next
 		}, {
-			name: "remote", make: func(b *fixture) *producer { return b.remote("x") },
+			name: "remote", make: func(b *fixture) *producer { return b.external("x") },
 			begin: `store write
 store sync
 append p0 producer 0 epoch 0
@@ -345,7 +345,7 @@ func TestEndComesLate(t *testing.T) {
 // A late abort of an empty transaction does not affect the next one (D4).
 func TestEndOfNothingComesLate(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").mustInit()
+		p := b.external("x").mustInit()
 		first := p.now
 		p.abort() // sent twice
 		p.wrote("a", p0, p1)
@@ -422,11 +422,11 @@ func TestCommitIsNotTriedAgain(t *testing.T) {
 	})
 }
 
-// A remote transaction that survived a restart cannot commit if one of its partitions fails afterwards (D1).
+// An external transaction that survived a restart cannot commit if one of its partitions fails afterwards (D1).
 func TestLogWasReopenedSinceTheRestart(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		bubble(t, func(b *fixture) {
-			p := b.remote("x").mustInit()
+			p := b.external("x").mustInit()
 			p.wrote("a", p0, p1)
 			b.restart(inOrder)
 			if again {
@@ -443,10 +443,10 @@ func TestLogWasReopenedSinceTheRestart(t *testing.T) {
 	}
 }
 
-// A remote transaction cannot commit after a power loss took its acknowledged records (D1).
+// An external transaction cannot commit after a power loss took its acknowledged records (D1).
 func TestRecordsAreLostWithThePower(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").mustInit()
+		p := b.external("x").mustInit()
 		p.wrote("a", p0, p1)
 		b.restart(power)
 		if err := p.end(true); err == nil && len(b.logs.outcomes(p0)) == 0 {

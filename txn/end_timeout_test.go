@@ -119,7 +119,7 @@ func TestTimeoutRacesEnd(t *testing.T) {
 	bubble(t, func(b *fixture) {
 		saw := map[bool]int{}
 		for i := range 300 {
-			for _, p := range []*producer{b.local("x"), b.remote("y"), b.remote("z").keepingEpoch()} {
+			for _, p := range []*producer{b.local("x"), b.external("y"), b.external("z").keepingEpoch()} {
 				p.mustInit()
 				value := p.id + time.Duration(i).String()
 				p.wrote(value, p0, p1)

@@ -201,7 +201,7 @@ type producer struct {
 func (b *fixture) local(id string) *producer {
 	return &producer{b: b, id: id, local: true, timeout: timeout}
 }
-func (b *fixture) remote(id string) *producer { return &producer{b: b, id: id, timeout: timeout} }
+func (b *fixture) external(id string) *producer { return &producer{b: b, id: id, timeout: timeout} }
 
 // keepingEpoch switches the producer to an older protocol, which keeps the epoch.
 func (p *producer) keepingEpoch() *producer {
@@ -687,8 +687,8 @@ func eachKind(t *testing.T, fn func(b *fixture, p *producer)) {
 	t.Helper()
 	for name, make := range map[string]func(b *fixture) *producer{
 		"local":               func(b *fixture) *producer { return b.local("x") },
-		"remote":              func(b *fixture) *producer { return b.remote("x") },
-		"remote, keeps epoch": func(b *fixture) *producer { return b.remote("x").keepingEpoch() },
+		"remote":              func(b *fixture) *producer { return b.external("x") },
+		"remote, keeps epoch": func(b *fixture) *producer { return b.external("x").keepingEpoch() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(b *fixture) { fn(b, make(b)) })

@@ -160,7 +160,7 @@ func (t *txn) flushMarkers(ctx context.Context) error {
 	t.writeMarkers()
 
 	var slow context.Context
-	if t.remote { // the next transaction may need it to be durable
+	if t.external { // the next transaction may need it to be durable
 		probe, cancel := t.withTimeout(ctx, probeTimeout)
 		defer cancel()
 		slow = probe
@@ -177,7 +177,7 @@ func (t *txn) flushMarkers(ctx context.Context) error {
 // producer keeps its epoch they must be durable: rewritten later, they would end the new transaction.
 func (t *txn) requireMarkers(ctx context.Context, p meta.PartitionID) error {
 	waits := func(m pendingMarker) bool {
-		return m.partition == p && (m.wait == nil || t.remote || m.end.MarkerEpoch == m.end.Epoch)
+		return m.partition == p && (m.wait == nil || t.external || m.end.MarkerEpoch == m.end.Epoch)
 	}
 	if slices.ContainsFunc(t.markers, waits) {
 		if err := t.flushMarkers(ctx); err != nil {

@@ -245,7 +245,7 @@ func TestStray(t *testing.T) {
 // An orphan is not aborted if it gains an owner before its marker is written (D3).
 func TestOrphanHasAnOwnerAgain(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		p := b.remote("x").keepingEpoch().mustInit()
+		p := b.external("x").keepingEpoch().mustInit()
 		b.logs.setHook(func(string) error { return kafka.ErrPartitionFailed })
 		b.c.AbortOrphan(p0, p.now)
 		kit.Advance(time.Minute)
@@ -263,7 +263,7 @@ func TestOrphanHasAnOwnerAgain(t *testing.T) {
 // rewritten late, it would keep the next transaction open forever (D3).
 func TestMarkerThatKeepsTheEpochIsWaitedFor(t *testing.T) {
 	bubble(t, func(b *fixture) {
-		old := b.remote("x").keepingEpoch().mustInit()
+		old := b.external("x").keepingEpoch().mustInit()
 		old.wrote("old", p0)
 		letGo := b.logs.hold(p0)
 		old.abort()

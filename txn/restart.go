@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/meta"
 )
 
-// This file decides what becomes of remote producers and their open transactions when the process starts again.
+// This file decides what becomes of external producers and their open transactions when the process starts again.
 
 // ErrRecordsLost is matched, beside kafka.ErrTxnAborted, if a transaction was aborted because it may have lost records.
 // Its producer is not fenced: it aborts, and goes on.
@@ -60,13 +60,13 @@ func (t *txn) abortAsLost(ctx context.Context, cause error) error {
 	return t.abort(ctx)
 }
 
-// AbortCut aborts the open transactions of remote producers that include a partition, and for which cut is true. Call
+// AbortCut aborts the open transactions of external producers that include a partition, and for which cut is true. Call
 // it before records of that partition are given up. One from before the restart is aborted in any case: if its first
 // batch is damaged, the log does not know where it began.
 func (c *Coordinator) AbortCut(ctx context.Context, part meta.PartitionID, cut func(Producer) bool) error {
 	for _, t := range c.all() {
 		err := t.exclusive(ctx, func() error {
-			if t.evicted || !t.remote || c.Verify(part, t.current()) != nil {
+			if t.evicted || !t.external || c.Verify(part, t.current()) != nil {
 				return nil
 			}
 			if !t.resumed && !cut(t.current()) {
@@ -133,6 +133,6 @@ func (t *txn) endAfterRestore(ctx context.Context, req EndRequest) (next Produce
 	if t.state() == none {
 		timeout = MaxTimeout // only Init tells the producer's own, and a shorter one could abort all its work
 	}
-	t.remote = true
+	t.external = true
 	return t.init(ctx, timeout, &req.Producer)
 }

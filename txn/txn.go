@@ -43,11 +43,11 @@ type txn struct {
 	busy        chans.Mutex // serializes calls; see exclusive
 
 	// Guarded by busy.
-	evicted bool          // removed from the coordinator's map
-	inDoubt *meta.Txn     // a store write with unknown outcome, or nil
-	inUse   bool          // a local producer has the id
-	remote  bool          // the producer may outlive the process
-	backoff time.Duration // the last delay of retryFinish
+	evicted  bool          // removed from the coordinator's map
+	inDoubt  *meta.Txn     // a store write with unknown outcome, or nil
+	inUse    bool          // a local producer has the id
+	external bool          // the producer may outlive the process
+	backoff  time.Duration // the last delay of retryFinish
 	// logs holds the handle of each log from when its partition was added. For a transaction loaded from the store it is
 	// nil until resume.
 	logs       map[meta.PartitionID]Log
@@ -98,7 +98,7 @@ func (t *txn) load(stored meta.Txn) {
 	defer t.mu.Unlock()
 	t.mu.stored = stored
 	t.mu.state = State(stored.State)
-	t.remote = true // until a local producer calls Init
+	t.external = true // until a local producer calls Init
 	for _, u := range stored.Unfinished {
 		t.markers = append(t.markers, markersOf(u.TxnEnd, u.Partitions)...)
 		t.coordinator.setOwnerLocked(u.ProducerID, t)
@@ -239,7 +239,7 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p Producer, 
 	return c.addPartitions(ctx, id, p, parts, false)
 }
 
-// AddSyncedPartitions is AddPartitions for a caller that acknowledges records only once they are durable. A remote
+// AddSyncedPartitions is AddPartitions for a caller that acknowledges records only once they are durable. An external
 // producer's transaction can commit after a crash unless AddPartitions was called for it. So call that before the first
 // record that is acknowledged earlier; it need not name a partition.
 func (c *Coordinator) AddSyncedPartitions(ctx context.Context, id string, p Producer, parts ...meta.PartitionID) error {
@@ -292,10 +292,10 @@ func (c *Coordinator) addPartitions(
 	})
 }
 
-// saveOngoing stores the partitions and offsets of a remote producer's open transaction. Once it has been saved
+// saveOngoing stores the partitions and offsets of an external producer's open transaction. Once it has been saved
 // without synced, it stays so.
 func (t *txn) saveOngoing(parts []meta.PartitionID, synced bool) error {
-	if !t.remote {
+	if !t.external {
 		return nil
 	}
 
@@ -322,20 +322,20 @@ func (t *txn) saveOngoing(parts []meta.PartitionID, synced bool) error {
 }
 
 // CommitOffsets adds a group's offsets to the transaction. The logs must be durable up to them. fence calls hold if the
-// caller may commit for the group now (see group.Coordinator.Fence); remote tells it that the producer is outside this
+// caller may commit for the group now (see group.Coordinator.Fence); external tells it that the producer is outside this
 // process. The offsets are then Pending until the transaction is decided.
 //
 // Errors: those of AddPartitions; fence's.
 func (c *Coordinator) CommitOffsets(
 	ctx context.Context, id string, p Producer, group string, offsets map[meta.PartitionID]meta.Offset,
-	fence func(remote bool, hold func() error) error,
+	fence func(external bool, hold func() error) error,
 ) error {
 	return c.withProducer(ctx, id, p, func(t *txn) error {
 		if err := t.checkProducer(p); err != nil {
 			return err
 		}
 		t.begin()
-		if err := fence(t.remote, func() error {
+		if err := fence(t.external, func() error {
 			t.markPendingOffsets(group, offsets)
 			return nil
 		}); err != nil {

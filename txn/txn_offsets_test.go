@@ -117,7 +117,7 @@ func TestOffsetsAreFenced(t *testing.T) {
 func TestOffsetOfTwo(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		bubble(t, func(b *fixture) {
-			x, y := b.local("x").mustInit(), b.remote("y").mustInit()
+			x, y := b.local("x").mustInit(), b.external("y").mustInit()
 			x.offsets("g", p2, 1)
 			y.offsets("g", p2, 2)
 			b.wantPending("g", p2, "x")
@@ -161,7 +161,7 @@ func TestOffsetOfPartitionThatFailed(t *testing.T) {
 	})
 }
 
-// A restart discards a local producer's pending offsets. A remote producer's stay pending if it can go on (D5).
+// A restart discards a local producer's pending offsets. An external producer's stay pending if it can go on (D5).
 func TestOffsetsAfterRestart(t *testing.T) {
 	for _, how := range losses {
 		eachKind(t, func(b *fixture, p *producer) {
@@ -179,12 +179,12 @@ func TestOffsetsAfterRestart(t *testing.T) {
 	}
 }
 
-// A remote transaction that survives a restart keeps its offsets or cannot commit. It never commits without them (D5).
+// An external transaction that survives a restart keeps its offsets or cannot commit. It never commits without them (D5).
 func TestOffsetsOutliveTheProcess(t *testing.T) {
 	for _, how := range losses {
 		for _, records := range []bool{false, true} {
 			bubble(t, func(b *fixture) {
-				p := b.remote("x").mustInit()
+				p := b.external("x").mustInit()
 				if records {
 					p.wrote("a", p0)
 				}

@@ -58,7 +58,7 @@ func (a *app) storeCommand(name, help, example string, fn func(remote.Store) err
 	return c
 }
 
-// remoteListing is the result of remote list; see replica.History.
+// remoteListing is the result of remote list; see replica.Summary.
 type remoteListing struct {
 	Engine      string `json:"engine"`
 	From        string `json:"from"`

@@ -51,7 +51,7 @@ func (d *Decompressor) unsnappy(dst, src []byte, limit int) ([]byte, error) {
 		return dst, errXerial
 	}
 	end := len(dst) + limit
-	dst = grow(dst, len(dst)+min(claimedSize(src[xerialSize:]), limit))
+	dst = grow(dst, len(dst)+min(statedSize(src[xerialSize:]), limit))
 	for src = src[xerialSize:]; len(src) > 0; {
 		if len(src) < 4 {
 			return dst, errXerial
@@ -96,8 +96,8 @@ func (d *Decompressor) unsnappyBlock(dst, src []byte, limit int) ([]byte, error)
 	return dst[:at+n], nil
 }
 
-// claimedSize adds up the decoded sizes of framed blocks, up to the first that is not valid.
-func claimedSize(blocks []byte) (total int) {
+// statedSize adds up the decoded sizes of framed blocks, up to the first that is not valid.
+func statedSize(blocks []byte) (total int) {
 	for len(blocks) >= 4 {
 		size := binary.BigEndian.Uint32(blocks)
 		blocks = blocks[4:]

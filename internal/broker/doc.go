@@ -55,7 +55,7 @@
 //
 // With Remote.Sync, a call waits for the object store at the edge of the API, under no lock (remote_sync.go). The durable
 // end stays a matter of the disk, since the copy waits for it. So each call that promises durability needs a wait of its
-// own. A produced batch takes a Remote.Ticket when it is appended, and its acker waits until an upload covers that.
+// own. A produced batch takes a Remote.Barrier when it is appended, and its acker waits until an upload covers that.
 //
 // # Goroutines
 //

@@ -210,7 +210,7 @@ func (ga *GroupAdmin) DeleteGroup(name string) error {
 // log to set an unused partition to its start.
 func (of *Offsets) SetOffsets(ctx context.Context, name string, cs []Commit) error {
 	for i, c := range cs {
-		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.Remote
+		plainStart := c.Offset == 0 && c.Metadata == "" && c.Log == nil && !c.External
 		cs[i].needsNoLog = plainStart && c.Partition.t.UsedPartition(c.Partition.tp.Partition) == nil
 	}
 	return notEmpty(name, of.CommitOffsets(ctx, group.Identity{Group: name, Generation: -1}, cs))

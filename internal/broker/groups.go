@@ -56,9 +56,9 @@ type Commit struct {
 	EpochUnset  bool  // see meta.UnsetEpoch
 	Metadata    string
 	Log         *LogHandle // the handle that the offset was read through; nil: the current one
-	// Remote accepts any offset, as Kafka does, but see lowerIfLost. One past the log end is kept until the log is next
+	// External accepts any offset, as Kafka does, but see lowerIfLost. One past the log end is kept until the log is next
 	// opened. A negative one removes the committed offset, and has no effect in a transaction.
-	Remote bool
+	External bool
 
 	needsNoLog bool           // the offset is 0 in an unused partition: valid and durable whatever is appended
 	condition  meta.Condition // set by PrepareLogs if the log is only staged up to the offset
@@ -70,7 +70,7 @@ const MaxMetadata = 4096
 // CommitOffsets commits a group's offsets durably and atomically. The logs are durable up to them no later, so a
 // committed offset is never ahead of its log. An offset outside the log is kafka.ErrOffsetOutOfRange. It refuses a
 // member that is not the owner, and a non-member if the group has members; see group.Coordinator.Fence. See
-// Commit.Remote for the offsets of Kafka clients.
+// Commit.External for the offsets of Kafka clients.
 func (of *Offsets) CommitOffsets(ctx context.Context, id group.Identity, cs []Commit) error {
 	if err := of.checkCommits(ctx, id, cs); err != nil || len(cs) == 0 {
 		return err
@@ -130,7 +130,7 @@ func (of *Offsets) checkCommits(ctx context.Context, id group.Identity, cs []Com
 	}
 	for i := range cs {
 		err := cs[i].check()
-		if err == nil && cs[i].Remote {
+		if err == nil && cs[i].External {
 			err = of.lowerIfLost(ctx, id, &cs[i])
 		}
 		if err != nil {
@@ -209,7 +209,7 @@ func (c *Commit) bindLog() error {
 
 // neededEnd is the offset up to which the log must be durable. c is bound to its log.
 func (c *Commit) neededEnd() int64 {
-	if c.Remote {
+	if c.External {
 		return min(c.Offset, c.Log.EndOffset())
 	}
 	return c.Offset
@@ -228,7 +228,7 @@ func (c *Commit) check() error {
 			c.Partition.tp, kafka.ErrMetadataTooLarge, len(c.Metadata), MaxMetadata)
 	}
 	end := c.Log.EndOffset()
-	if c.Remote {
+	if c.External {
 		return nil
 	}
 	if c.Offset < 0 || c.Offset > end {

@@ -84,7 +84,7 @@ func (of *Offsets) expelIfAhead(ctx context.Context, id group.Identity, cs []Com
 	}
 	groups := of.b.groups.WithContext(ctx)
 	for _, c := range cs {
-		if !c.Remote || max(c.LeaderEpoch, 0) >= c.Partition.leaderEpoch() {
+		if !c.External || max(c.LeaderEpoch, 0) >= c.Partition.leaderEpoch() {
 			continue
 		}
 		loss, err := c.Partition.lastLoss()

@@ -17,12 +17,12 @@ import (
 
 // Remote is a broker's remote copy. Its methods also work on a broker that has none.
 type Remote struct {
-	b      *Broker
-	writer *replica.Writer // nil without Options.Remote
-	syncs  bool
-	lease  struct {
+	b         *Broker
+	writer    *replica.Writer // nil without Options.Remote
+	syncs     bool
+	assurance struct {
 		sync.Mutex
-		ctx context.Context // ends when the writer's lease does; only set if syncs
+		ctx context.Context // ends when the writer's assurance does; only set if syncs
 		end context.CancelCauseFunc
 	}
 }
@@ -30,7 +30,7 @@ type Remote struct {
 // Writer returns the writer of the copy, or nil.
 func (r *Remote) Writer() *replica.Writer { return r.writer }
 
-// Abandon stops all requests to the store, as a kill would.
+// Abandon stops all requests to the object store, as a kill would.
 func (r *Remote) Abandon() {
 	if r.writer != nil {
 		r.writer.Abandon()
@@ -95,8 +95,8 @@ func (r *Remote) rewritten() func(log.ImageFile) (done func()) {
 
 func (r *Remote) start() {
 	if r.syncs {
-		r.onLeaseChange(true)
-		r.writer.OnLeaseChange(r.onLeaseChange)
+		r.onAssuranceChange(true)
+		r.writer.OnAssuranceChange(r.onAssuranceChange)
 	}
 	if r.writer != nil {
 		r.writer.Start(remoteSource{backupSource{r.b}})

@@ -8,23 +8,23 @@ import (
 	"github.com/runnelmq/runnel/internal/replica"
 )
 
-// Syncs reports whether acknowledgements wait for the store.
+// Syncs reports whether acknowledgements wait for the object store.
 func (r *Remote) Syncs() bool { return r.syncs }
 
-// Ticket returns what an acknowledgement of the writes that are visible now has to wait for. It is 0 unless Syncs.
-func (r *Remote) Ticket() replica.Ticket {
+// Barrier returns what an acknowledgement of the writes that are visible now has to wait for. It is 0 unless Syncs.
+func (r *Remote) Barrier() replica.Barrier {
 	if !r.syncs {
 		return 0
 	}
-	return r.writer.Ticket()
+	return r.writer.Barrier()
 }
 
 // Covers reports whether Wait would return nil at once.
-func (r *Remote) Covers(t replica.Ticket) bool { return t == 0 || r.writer.Covers(t) }
+func (r *Remote) Covers(t replica.Barrier) bool { return t == 0 || r.writer.Covers(t) }
 
-// Wait waits until the store has the writes of a ticket. That syncs their logs too, but a log that has failed meanwhile may
+// Wait waits until the object store has the writes of a barrier. That syncs their logs too, but a log that has failed meanwhile may
 // have lost them, so the caller asks the log afterwards. It must hold no lock, and must not be within beginCall.
-func (r *Remote) Wait(ctx context.Context, t replica.Ticket) error {
+func (r *Remote) Wait(ctx context.Context, t replica.Barrier) error {
 	if t == 0 {
 		return nil
 	}
@@ -47,30 +47,30 @@ func (r *Remote) Explain(err error) error {
 
 // Await is Wait for the changes that are durable now. An error matches kafka.ErrOutcomeUnknown.
 func (r *Remote) Await(ctx context.Context) error {
-	if err := r.Wait(ctx, r.Ticket()); err != nil {
+	if err := r.Wait(ctx, r.Barrier()); err != nil {
 		return kafka.OutcomeUnknown(err)
 	}
 	return nil
 }
 
-var errLeaseOver = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
+var errNotAssured = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
 	"take over", kafka.ErrLeaseLost)
 
 // CheckLease implements queue.Fence. Without Syncs it returns nil.
 func (r *Remote) CheckLease() error {
-	if r.syncs && !r.writer.HoldsLease() {
-		return r.Explain(errLeaseOver)
+	if r.syncs && !r.writer.IsAssured() {
+		return r.Explain(errNotAssured)
 	}
 	return nil
 }
 
-// ConfirmAttempts implements queue.Fence. For a while after the last writer has died, attempts wait for the store, so that
+// ConfirmAttempts implements queue.Fence. For a while after the last writer has died, attempts wait for the object store, so that
 // a job which kills machines uses them up.
 func (r *Remote) ConfirmAttempts() error {
 	if r.writer.HasJustSeized() {
-		r.lease.Lock()
-		ctx := r.lease.ctx
-		r.lease.Unlock()
+		r.assurance.Lock()
+		ctx := r.assurance.ctx
+		r.assurance.Unlock()
 		if err := r.Await(ctx); err != nil {
 			return err
 		}
@@ -78,13 +78,13 @@ func (r *Remote) ConfirmAttempts() error {
 	return r.CheckLease()
 }
 
-func (r *Remote) onLeaseChange(held bool) {
-	r.lease.Lock()
+func (r *Remote) onAssuranceChange(held bool) {
+	r.assurance.Lock()
 	if !held {
-		r.lease.end(errLeaseOver)
-	} else if r.lease.ctx == nil || r.lease.ctx.Err() != nil {
-		r.lease.ctx, r.lease.end = context.WithCancelCause(context.Background())
+		r.assurance.end(errNotAssured)
+	} else if r.assurance.ctx == nil || r.assurance.ctx.Err() != nil {
+		r.assurance.ctx, r.assurance.end = context.WithCancelCause(context.Background())
 	}
-	r.lease.Unlock()
+	r.assurance.Unlock()
 	r.b.queues.FenceChanged()
 }

@@ -193,7 +193,7 @@ func (ts *Transactions) CommitOffsetsInTxn(
 	}
 	// A Kafka client's offsets are stored at once. Those of a local producer wait for the decision, and so can their logs.
 	for _, c := range cs {
-		if c.Remote && c.condition != nil {
+		if c.External && c.condition != nil {
 			if err := c.Log.WaitDurable(ctx, c.neededEnd()); err != nil {
 				return err
 			}

@@ -53,11 +53,11 @@ type Process struct {
 	OnTxnEnd     func(TxnOutcome) // may be nil
 	// Permanent lists errors of this backend that no retry cures, beside those of all backends.
 	Permanent []error
-	// Remote says that the coordinator may be out of reach for hours, or answer with errors that this client does not
+	// IsOnCluster says that the coordinator may be out of reach for hours, or answer with errors that this client does not
 	// know. The loop then waits for it only where another attempt can follow.
-	Remote bool
-	Logger *slog.Logger
-	ID     string // the transactional id, for the log
+	IsOnCluster bool
+	Logger      *slog.Logger
+	ID          string // the transactional id, for the log
 
 	failures int        // since the last commit
 	outcome  TxnOutcome // of the running transaction
@@ -137,7 +137,7 @@ func (p *Process) runTxn(ctx, txnCtx context.Context) (failure, err error) {
 	if p.DrainTimeout > 0 && ctx.Err() != nil { // the caller must learn that the drain has failed
 		return nil, errors.Join(ctx.Err(), cmp.Or(context.Cause(txnCtx), failure))
 	}
-	if p.Remote && !p.canRetry(failure) { // closing the producer aborts, within a time limit
+	if p.IsOnCluster && !p.canRetry(failure) { // closing the producer aborts, within a time limit
 		return failure, nil
 	}
 	if err := p.abort(ctx); err != nil {
@@ -202,7 +202,7 @@ func (p *Process) abortOnce(ctx context.Context) error {
 
 // isShutOut reports whether the producer can never learn an outcome that is unknown, so that asking again is useless.
 func (p *Process) isShutOut(err error) bool {
-	strangeAnswer := p.Remote && !kafka.IsRetriable(kafka.Certain(err))
+	strangeAnswer := p.IsOnCluster && !kafka.IsRetriable(kafka.Certain(err))
 	return strangeAnswer || errors.Is(err, kafka.ErrFenced) || isAny(err, p.Permanent...)
 }
 

@@ -114,7 +114,7 @@ func TestProcessDoesNotWaitInVainForACluster(t *testing.T) {
 		"begin fn commit abort abort": {"commit": strange, "abort": strange},
 	} {
 		driver := &script{errs: errs}
-		p := Process{Driver: driver, Remote: true, Logger: discard}
+		p := Process{Driver: driver, IsOnCluster: true, Logger: discard}
 		if err := p.Run(t.Context()); !errors.Is(err, errBoom) {
 			t.Errorf("Run returned %v, want %v", err, errBoom)
 		}

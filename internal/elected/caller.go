@@ -68,7 +68,7 @@ func (c *caller) run(producer stream.Producer, onEstablished func()) error {
 
 	ctx, cancel := farewell()
 	defer cancel()
-	_, _ = producer.ProduceSync(ctx, new(segment{kind: segmentClose, conn: c.id}.record(c.calls, 0)))
+	_, _ = producer.ProduceSync(ctx, new(packet{kind: packetClose, conn: c.id}.record(c.calls, 0)))
 	return context.Cause(c.Ctx)
 }
 
@@ -91,10 +91,10 @@ func (c *caller) send(producer stream.Producer) error {
 			return nil
 		}
 		c.mu.Lock()
-		segments := c.mu.out.take(c.id)
+		packets := c.mu.out.take(c.id)
 		c.mu.Unlock()
-		records := make([]stream.Record, len(segments))
-		for i, next := range segments {
+		records := make([]stream.Record, len(packets))
+		for i, next := range packets {
 			records[i] = next.record(c.calls, 0)
 		}
 		if _, err := producer.ProduceAll(c.Ctx, records, nil); err != nil {
@@ -112,12 +112,12 @@ func (c *caller) receive(replies *tail, onEstablished func()) error {
 			return fmt.Errorf("cannot read %s: %w", c.replies, err)
 		}
 		for _, r := range records {
-			switch next := decodeSegment(r.Value); {
-			case next.kind == segmentAnnounce && next.number > c.term:
+			switch next := decodePacket(r.Value); {
+			case next.kind == packetAnnounce && next.number > c.term:
 				return errKeeperChanged
-			case next.kind == segmentClose && next.conn == c.id && next.number >= c.term:
+			case next.kind == packetClose && next.conn == c.id && next.number >= c.term:
 				return errKeeperChanged
-			case next.kind == segmentData && next.conn == c.id:
+			case next.kind == packetData && next.conn == c.id:
 				silence.Reset(c.slowed(maxSilence))
 				if err := c.handleData(next, onEstablished); err != nil {
 					return err
@@ -127,7 +127,7 @@ func (c *caller) receive(replies *tail, onEstablished func()) error {
 	}
 }
 
-func (c *caller) handleData(next segment, onEstablished func()) error {
+func (c *caller) handleData(next packet, onEstablished func()) error {
 	messages, err := c.in.add(next)
 	for _, m := range messages {
 		switch {

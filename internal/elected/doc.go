@@ -8,7 +8,7 @@
 // Queues belongs to a client, and has a link for each queue in use (link.go). A link is a candidate in the Kafka group of the
 // queue's name (candidate.go). The one that the group chooses begins a term (term.go): it fills a cache from the state topic,
 // claims that topic, and serves until another instance claims it. The cache is an engine without topics (cache.go). Calls and
-// replies travel on connections, which are sequences of records (segment.go). The keeper's own calls take a shortcut.
+// replies travel on connections, which are sequences of records (packet.go). The keeper's own calls take a shortcut.
 //
 // # Invariants
 //

@@ -61,7 +61,7 @@ func (p statePartitioner) Partition(r *stream.Record, partitions int) int32 {
 }
 
 // commit runs a transaction of the cache; see cacheOptions in package stream.
-func (o *output) commit(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
+func (o *output) commit(records []stream.Record, link func([]stream.Result) error, vouchers func(*meta.Batch)) error {
 	t := o.term
 	if !t.enter() {
 		return kafka.ErrClosed
@@ -72,9 +72,9 @@ func (o *output) commit(records []stream.Record, link func([]stream.Result) erro
 	}
 	defer o.turn.Unlock()
 
-	err := o.commitOnce(records, link, receipts)
+	err := o.commitOnce(records, link, vouchers)
 	for retries := 0; retries < maxFences && isFenced(err); retries++ {
-		err = o.commitOnce(records, link, receipts)
+		err = o.commitOnce(records, link, vouchers)
 	}
 	return kafka.Certain(err)
 }
@@ -87,7 +87,7 @@ func isFenced(err error) bool {
 	return errors.Is(err, kafka.ErrFenced) || errors.Is(err, kafka.ErrTxnAborted)
 }
 
-func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) error, receipts func(*meta.Batch)) error {
+func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) error, vouchers func(*meta.Batch)) error {
 	t := o.term
 	tx, err := o.begin()
 	if err != nil {
@@ -101,7 +101,7 @@ func (o *output) commitOnce(records []stream.Record, link func([]stream.Result) 
 		err = link(results)
 	}
 	if err == nil {
-		err = o.decide(tx, receipts)
+		err = o.decide(tx, vouchers)
 	}
 	if err != nil && t.ctx.Err() == nil && (tx.Abort(t.ctx) != nil || isFenced(err)) {
 		o.dropTransactional()
@@ -126,10 +126,10 @@ func (o *output) begin() (stream.Txn, error) {
 	return tx, err
 }
 
-func (o *output) decide(tx stream.Txn, receipts func(*meta.Batch)) error {
+func (o *output) decide(tx stream.Txn, vouchers func(*meta.Batch)) error {
 	t := o.term
 	b := t.store.NewBatch()
-	receipts(b)
+	vouchers(b)
 	produce := func(decision []stream.Record) error {
 		_, err := tx.ProduceAll(t.ctx, t.toState(decision), nil)
 		return err

@@ -93,19 +93,19 @@ func (s *server) receive() error {
 		}
 		s.mu.Lock()
 		for _, r := range records {
-			s.handleSegment(decodeSegment(r.Value))
+			s.handlePacket(decodePacket(r.Value))
 		}
 		s.mu.Unlock()
 	}
 }
 
-// handleSegment needs mu.
-func (s *server) handleSegment(next segment) {
+// handlePacket needs mu.
+func (s *server) handlePacket(next packet) {
 	c := s.mu.conns[next.conn]
-	if next.kind == segmentClose && c != nil {
+	if next.kind == packetClose && c != nil {
 		s.drop(c)
 	}
-	if next.kind != segmentData || next.conn.partition() >= s.partitions {
+	if next.kind != packetData || next.conn.partition() >= s.partitions {
 		return
 	}
 	if c == nil && (next.number != 0 || len(s.mu.conns) >= maxConns) {
@@ -184,7 +184,7 @@ func (s *server) beginCall(c *serverConn, call message) {
 	// Half of the memory is kept for short and small calls, so that leases are still renewed.
 	memory := min(keeper.Memory(len(call.body)), callMemory/4)
 	limit := callMemory
-	if keeper.IsPatient(call.body) || len(call.body) > segmentBytes {
+	if keeper.IsPatient(call.body) || len(call.body) > packetBytes {
 		limit /= 2
 	}
 	if s.mu.memory+memory > limit || c.calls.IsRunning(call.id) {
@@ -232,7 +232,7 @@ func (s *server) send() error {
 	t := s.term
 	var records []stream.Record
 	for n := range s.partitions {
-		records = append(records, segment{kind: segmentAnnounce, number: t.claim.Number}.record(t.replies, n))
+		records = append(records, packet{kind: packetAnnounce, number: t.claim.Number}.record(t.replies, n))
 	}
 	for memory := 0; ; records, memory = s.takeRecords() {
 		if len(records) > 0 {
@@ -265,17 +265,17 @@ func (s *server) checkSent(_ stream.Receipt, err error) {
 func (s *server) takeRecords() (records []stream.Record, memory int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var segments []segment
+	var packets []packet
 	for c := range s.mu.unsent {
 		memory += len(c.out.unsent)
-		segments = append(segments, c.out.take(c.id)...)
+		packets = append(packets, c.out.take(c.id)...)
 	}
 	for id := range s.mu.closed {
-		segments = append(segments, segment{kind: segmentClose, conn: id, number: s.term.claim.Number})
+		packets = append(packets, packet{kind: packetClose, conn: id, number: s.term.claim.Number})
 	}
 	clear(s.mu.unsent)
 	clear(s.mu.closed)
-	for _, next := range segments {
+	for _, next := range packets {
 		records = append(records, next.record(s.term.replies, next.conn.partition()))
 	}
 	return records, memory

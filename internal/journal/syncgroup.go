@@ -64,7 +64,7 @@ func (g *SyncGroup) Wait(ctx context.Context) error {
 	g.Join()
 	g.waiting.Add(1)
 	defer g.leave()
-	if g.claimLead() {
+	if g.takeLead() {
 		if ctx.Done() == nil {
 			g.lead()
 		} else {
@@ -86,8 +86,8 @@ func (g *SyncGroup) leave() {
 	}
 }
 
-// claimLead reports whether the caller has to lead the sync group.
-func (g *SyncGroup) claimLead() bool {
+// takeLead reports whether the caller has to lead the sync group.
+func (g *SyncGroup) takeLead() bool {
 	j := g.j
 	j.mu.Lock()
 	defer j.mu.Unlock()

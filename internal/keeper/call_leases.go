@@ -104,7 +104,7 @@ func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 }
 
 // grantFor returns the time that the worker may count on. A standby knows only of the attempts that the remote store has.
-// Waiting for the store would slow down every job, so a worker that renews gets a lease that ends before any takeover.
+// Waiting for the object store would slow down every job, so a worker that renews gets a lease that ends before any takeover.
 func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Time) (time.Duration, error) {
 	remote := in.broker.Remote
 	grant := deadline.Sub(in.arrived)
@@ -112,7 +112,7 @@ func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Tim
 		return grant, remote.Await(ctx)
 	}
 	t.isProvisional = true
-	return min(grant, time.Since(in.arrived)+remote.Writer().LeaseLeft()), nil
+	return min(grant, time.Since(in.arrived)+remote.Writer().AssuranceLeft()), nil
 }
 
 // statuses describes the results of a call with reports.

@@ -72,7 +72,7 @@ func (s *Store) MarkOpen() (clean bool, incarnation int32, err error) {
 		b.set(keyDueEpoch, binary.BigEndian.AppendUint32(nil, uint32(dueEpoch)))
 	}
 	s.dueEpoch.Store(dueEpoch)
-	s.unclaimedID.Store(nextID)
+	s.unreservedID.Store(nextID)
 	s.markedOpen.Store(true)
 	b.set(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
 	b.set(keyCacheID, []byte(s.o.CacheID))
@@ -180,19 +180,19 @@ func encodeClock(c Clock) []byte {
 // copied from a broker stay below it.
 const firstProducerID = 1 << 40
 
-// nextProducerID reads the first producer id that has not been claimed.
+// nextProducerID reads the first producer id that has not been reserved.
 func (s *Store) nextProducerID() (id int64, err error) {
 	_, err = s.get(keyProducerID, func(v []byte) (err error) {
 		id, err = getInt64("producer-id", v)
 		return err
 	})
 	if isLost(err) && s.markedOpen.Load() {
-		return s.unclaimedID.Load(), nil
+		return s.unreservedID.Load(), nil
 	}
 	return id, err
 }
 
-// idBlock is how many producer ids are claimed at a time.
+// idBlock is how many producer ids are reserved at a time.
 const idBlock = 1000
 
 // ProducerIDs allocates producer ids that are unique within a store. Safe for concurrent use.
@@ -200,14 +200,14 @@ type ProducerIDs struct {
 	s  *Store
 	mu struct {
 		sync.Mutex
-		next, end int64 // claimed and not handed out: [next, end)
+		next, end int64 // reserved and not handed out: [next, end)
 	}
 }
 
 // ProducerIDs returns the allocator; a store has one.
 func (s *Store) ProducerIDs() *ProducerIDs { return &ProducerIDs{s: s} }
 
-// Next returns an id that was never returned before, even across restarts. A block of ids is claimed durably before its
+// Next returns an id that was never returned before, even across restarts. A block of ids is reserved durably before its
 // first id is used.
 func (p *ProducerIDs) Next() (int64, error) {
 	p.mu.Lock()
@@ -217,7 +217,7 @@ func (p *ProducerIDs) Next() (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		p.s.unclaimedID.Store(first + idBlock)
+		p.s.unreservedID.Store(first + idBlock)
 		if err := p.s.set(keyProducerID, putInt64(first+idBlock), true); err != nil {
 			return 0, err
 		}

@@ -84,7 +84,7 @@ func (r *Repair) Restore(incarnation int32, topics []Topic) error {
 		return nil
 	}
 	r.propose(keyIncarnation, binary.BigEndian.AppendUint32(nil, uint32(incarnation)))
-	r.propose(keyProducerID, putInt64(r.s.unclaimedID.Load()))
+	r.propose(keyProducerID, putInt64(r.s.unreservedID.Load()))
 	r.propose(keyDueEpoch, binary.BigEndian.AppendUint32(nil, uint32(r.s.dueEpoch.Load())))
 	r.propose(keyClock, encodeClock(lostClock))
 	for _, t := range topics {

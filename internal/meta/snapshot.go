@@ -140,7 +140,7 @@ func (s *Store) markAsCopy(taken time.Time) error {
 	if err != nil {
 		return err
 	}
-	// The original goes on issuing ids, and remote producers keep them across a restore.
+	// The original goes on issuing ids, and external producers keep them across a restore.
 	if err := s.set(keyProducerID, putInt64(next+idMargin), false); err != nil {
 		return err
 	}

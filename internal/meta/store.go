@@ -70,10 +70,10 @@ type Store struct {
 	// endCompact wakes the last call of Compact, which holds current.
 	endCompact atomic.Pointer[func()]
 
-	reopenings  atomic.Int64
-	markedOpen  atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
-	unclaimedID atomic.Int64 // no producer id from here on has been handed out
-	dueEpoch    atomic.Int32 // as of MarkOpen, for Repair.Restore
+	reopenings   atomic.Int64
+	markedOpen   atomic.Bool  // MarkOpen has read the keys that an engine cannot start without
+	unreservedID atomic.Int64 // no producer id from here on has been handed out
+	dueEpoch     atomic.Int32 // as of MarkOpen, for Repair.Restore
 
 	offsetIndex offsetIndex
 	journalling journalling

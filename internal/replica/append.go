@@ -39,7 +39,7 @@ func (w *Writer) claim(ctx context.Context, c chain) error {
 		h.Incomplete = !isDownload
 	}
 
-	sent := w.lease.now()
+	sent := w.assurance.now()
 	inc, err := w.createClaim(ctx, &h)
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (w *Writer) claim(ctx context.Context, c chain) error {
 	if (isDownload || isReleasedByOwn) && w.src == nil && previous.Version != (meta.Version{}) {
 		w.changes.restart()
 	}
-	w.lease.renew(sent)
+	w.assurance.renew(sent)
 	close(w.claimed)
 	w.heartbeats.Go(w.sendHeartbeats)
 	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync)
@@ -90,7 +90,7 @@ func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error)
 	if len(bases) > 0 {
 		return nil, errVoidClaim
 	}
-	if h.Number == 1 { // the history begins here
+	if h.Number == 1 { // the copy's past begins here
 		pointer := basePointer{number: 1, asOf: h.AsOf}
 		if err := w.client.create(ctx, patiently, pointer.name(), newObject(kindBase, nil)); err != nil {
 			return nil, err
@@ -99,7 +99,7 @@ func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error)
 	return decodeIncrement(h.Number, object)
 }
 
-// reconnect claims the copy for an engine that has opened while the store was down. It tries until ctx ends or the writer
+// reconnect claims the copy for an engine that has opened while the object store was down. It tries until ctx ends or the writer
 // is fenced.
 func (w *Writer) reconnect(ctx context.Context) error {
 	for {
@@ -185,7 +185,7 @@ func (w *Writer) withTurn(fn func(d *draft) error) error {
 // heartbeat appends an empty increment, unless another was sent within the interval.
 func (w *Writer) heartbeat(interval time.Duration) error {
 	return w.withTurn(func(d *draft) error {
-		if age, _ := w.lease.age(); age < interval {
+		if age, _ := w.assurance.age(); age < interval {
 			return nil
 		}
 		return w.append(d)
@@ -228,7 +228,7 @@ func (w *Writer) attach(d *draft, text []byte) ([]extent, error) {
 
 // append creates an increment, and makes it the head. The caller has the turn.
 //
-// An attempt that fails may still take effect, so append repeats the same bytes until the store has decided. Once it has
+// An attempt that fails may still take effect, so append repeats the same bytes until the object store has decided. Once it has
 // made an attempt, it fails only when the writer has ended.
 func (w *Writer) append(d *draft) (err error) {
 	if d.changes != nil {
@@ -247,9 +247,9 @@ func (w *Writer) append(d *draft) (err error) {
 	}
 
 	if d.Released {
-		w.lease.renew(instant{}) // a standby may claim before the response is back
+		w.assurance.renew(instant{}) // a standby may claim before the response is back
 	}
-	sent := w.lease.now()
+	sent := w.assurance.now()
 	won, err := w.createIncrement(incrementName(d.Number), object)
 	if err != nil {
 		return err
@@ -263,10 +263,10 @@ func (w *Writer) append(d *draft) (err error) {
 	return w.advanceHead(inc, sent)
 }
 
-// createIncrement reports whether the store has these bytes under the name. It tries until it knows, or the writer ends.
+// createIncrement reports whether the object store has these bytes under the name. It tries until it knows, or the writer ends.
 //
 // The timeouts of its attempts grow, since the link may be slow. But an attempt that an outage has swallowed must not keep
-// the writer silent while a standby reaches the store again. So short attempts run beside the long ones.
+// the writer silent while a standby reaches the object store again. So short attempts run beside the long ones.
 func (w *Writer) createIncrement(name string, object []byte) (won bool, err error) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
@@ -304,7 +304,7 @@ func (w *Writer) createIncrement(name string, object []byte) (won bool, err erro
 	return <-decisions, nil
 }
 
-// asStored returns the draft as a reader will see it. So no increment that a reader would refuse reaches the store.
+// asStored returns the draft as a reader will see it. So no increment that a reader would refuse reaches the object store.
 func (d *draft) asStored(object []byte) (*increment, error) {
 	inc, err := decodeIncrement(d.Number, object)
 	if err == nil && d.changes != nil {
@@ -336,7 +336,7 @@ func (w *Writer) advanceHead(inc *increment, sent instant) error {
 		w.cancel(nil) // no heartbeat may follow
 		return nil
 	}
-	w.lease.renew(sent)
+	w.assurance.renew(sent)
 	chans.Signal(w.appended)
 	return nil
 }

@@ -36,12 +36,12 @@ func (w *Writer) buildBase(isPurge bool) error {
 	if err != nil {
 		return err
 	}
-	ticket := w.Ticket()
+	barrier := w.Barrier()
 	if err := w.uploadSnapshot(p, &b.snapshot, snapshot); err != nil {
 		return err
 	}
 	// The snapshot may be ahead of the copy. The metadata fits the logs again once a later capture is stored.
-	if err := w.Wait(w.working, ticket); err != nil {
+	if err := w.Wait(w.working, barrier); err != nil {
 		return err
 	}
 	// An older upload would lower the floor, and so keep dead objects until the next base.

@@ -23,9 +23,9 @@ type shippedLog struct {
 
 // capture is one instant of the engine on its way into an increment.
 type capture struct {
-	w      *Writer
-	ticket Ticket
-	asOf   int64 // ms
+	w       *Writer
+	barrier Barrier
+	asOf    int64 // ms
 
 	snapshot *meta.Snapshot // nil if the copy has the metadata up to chunks
 	chunks   []*chunk
@@ -51,7 +51,7 @@ type capturedLog struct {
 // last capture.
 func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	began := time.Now()
-	c := &capture{w: w, ticket: w.begin(), asOf: w.o.Now(), changed: map[Log]*capturedLog{}}
+	c := &capture{w: w, barrier: w.begin(), asOf: w.o.Now(), changed: map[Log]*capturedLog{}}
 	if closeLogs != nil || w.hasChanges() {
 		sent = true
 		if err := c.send(closeLogs); err != nil {
@@ -60,8 +60,8 @@ func (w *Writer) capture(closeLogs func() error) (sent bool, err error) {
 	}
 	w.confirmed.Store(c.asOf)
 	w.health.setCurrent(began)
-	w.dropUploads(c.ticket)
-	w.advance(c.ticket)
+	w.dropUploads(c.barrier)
+	w.advance(c.barrier)
 	return sent, nil
 }
 
@@ -297,7 +297,9 @@ func (c *capture) syncMetadata(closeLogs func() error) (err error) {
 	return nil
 }
 
-func (c *capture) version() meta.Version { return meta.Version{Run: c.w.run, Capture: int64(c.ticket)} }
+func (c *capture) version() meta.Version {
+	return meta.Version{Run: c.w.run, Capture: int64(c.barrier)}
+}
 
 // changes returns the contents of the increment, once the packer has stored all bytes.
 func (c *capture) changes(p *packer, metadata *blob) *changes {
@@ -329,7 +331,7 @@ func (c *capture) changes(p *packer, metadata *blob) *changes {
 func (c *capture) commit(all *changes, inline []byte, isLast bool) error {
 	w := c.w
 	if sabotage.On(sabotage.RemoteAckEarly) {
-		w.advance(c.ticket)
+		w.advance(c.barrier)
 	}
 	err := w.withTurn(func(d *draft) error {
 		d.changes = all

@@ -4,13 +4,13 @@ import "time"
 
 // chain is the state of a copy after an increment.
 type chain struct {
-	head     header // zero if the store is empty
+	head     header // zero if the object store is empty
 	digest   string // of the head
 	manifest *manifest
 
 	// What decides when the next base is due.
 	weight, baseWeight int64
-	base               basePointer // the last one, without the store's time
+	base               basePointer // the last one, without the object store's time
 	steppedBack        bool        // the writer's clock has gone back since, so that a search by time needs a new start
 	resets             int         // of the metadata stream
 }

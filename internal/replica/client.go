@@ -18,9 +18,9 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// client calls a store. It counts, limits and repeats the calls.
+// client calls an object store. It counts, limits and repeats the calls.
 type client struct {
-	store remote.Store
+	objects remote.Store
 
 	creates, gets, lists, deletes atomic.Int64
 	sent, received, failures      atomic.Int64
@@ -109,13 +109,13 @@ func (c *client) do(ctx context.Context, p retryPolicy, what string, expected er
 	return kafka.ContextError(ctx)
 }
 
-// cancelGrace is how long a call of the store may go on after its context has ended.
+// cancelGrace is how long a call of the object store may go on after its context has ended.
 const cancelGrace = time.Second
 
 // maxAbandoned is the number of abandoned calls from which no more are begun. Each may hold a thread and an object.
 const maxAbandoned = 32
 
-// attempt makes one call. A store may be the application's code: its panic must not end the process, and if it ignores its
+// attempt makes one call. An object store may be the application's code: its panic must not end the process, and if it ignores its
 // context, Open and Close must still return. So after an error the call may still be running, with a context that has ended.
 func (c *client) attempt(
 	ctx context.Context, timeout time.Duration, call func(context.Context) error,
@@ -160,7 +160,7 @@ func (c *client) tryCreate(ctx context.Context, p retryPolicy, name string, obje
 	return c.do(ctx, p, "create "+name, fs.ErrExist, func(ctx context.Context) error {
 		c.creates.Add(1)
 		c.sent.Add(int64(len(object)))
-		return c.store.Create(ctx, name, object)
+		return c.objects.Create(ctx, name, object)
 	})
 }
 
@@ -172,7 +172,7 @@ func (c *client) create(ctx context.Context, p retryPolicy, name string, object 
 	return nil
 }
 
-// compete stores an object whose name another instance may take first, and reports whether the store has these bytes.
+// compete stores an object whose name another instance may take first, and reports whether the object store has these bytes.
 func (c *client) compete(ctx context.Context, p retryPolicy, name string, object []byte) (won bool, err error) {
 	reading := p
 	if p.failed != nil {
@@ -203,7 +203,7 @@ func (c *client) get(ctx context.Context, p retryPolicy, name string) ([]byte, e
 	var found atomic.Pointer[[]byte] // an abandoned attempt may still set it, to the same bytes
 	err := c.do(ctx, p, "get "+name, fs.ErrNotExist, func(ctx context.Context) error {
 		c.gets.Add(1)
-		object, err := c.store.Get(ctx, name)
+		object, err := c.objects.Get(ctx, name)
 		if err == nil {
 			found.Store(&object)
 		}
@@ -235,7 +235,7 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 		mu.Lock()
 		from := after
 		mu.Unlock()
-		for o, err := range c.store.List(ctx, prefix, from) {
+		for o, err := range c.objects.List(ctx, prefix, from) {
 			if err != nil || before != "" && o.Name >= before {
 				return err
 			}
@@ -254,7 +254,7 @@ func (c *client) list(ctx context.Context, p retryPolicy, prefix, after, before 
 func (c *client) delete(ctx context.Context, p retryPolicy, name string) error {
 	err := c.do(ctx, p, "delete "+name, fs.ErrNotExist, func(ctx context.Context) error {
 		c.deletes.Add(1)
-		return c.store.Delete(ctx, name)
+		return c.objects.Delete(ctx, name)
 	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -279,7 +279,7 @@ func (c *client) listIDs(ctx context.Context, prefix, after, before string) (ids
 	return ids, err
 }
 
-// probe creates one new name from several goroutines at once, and deletes it. More than one success shows a store that
+// probe creates one new name from several goroutines at once, and deletes it. More than one success shows an object store that
 // would let two engines write.
 func (c *client) probe(ctx context.Context, contenders int) error {
 	name := prefixProbes + randomID()

@@ -62,10 +62,10 @@ func (w *Writer) addMissingPointer(ctx context.Context, bases []basePointer) err
 	return w.createPointer(ctx, last)
 }
 
-// maxHeadAge is how far storeTime may be behind, however long the lease is.
+// maxHeadAge is how far storeTime may be behind, however long the takeover delay is.
 const maxHeadAge = time.Minute
 
-// storeTime returns when the store has got the head, by its own clock. The writer's may be wrong. The time is zero if a
+// storeTime returns when the object store has got the head, by its own clock. The writer's may be wrong. The time is zero if a
 // successor has collected the head.
 func (w *Writer) storeTime(ctx context.Context) (time.Time, error) {
 	if w.health.get(captureFault) == nil { // otherwise a standby may be meant to take over

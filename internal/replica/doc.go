@@ -18,7 +18,7 @@
 //  2. Increments form one chain. Clocks decide when to claim, and never which claim has won: only Store.Create does.
 //  3. All that an increment names exists before it. An object that a manifest has dropped is never named again.
 //  4. A fenced writer's next name is that of its successor's claim, and claims are never deleted.
-//  5. Progress covers a ticket only once the chain has its writes, so every successor has them.
+//  5. Progress covers a barrier only once the chain has its writes, so every successor has them.
 //  6. A restored directory is whole, or cannot be opened.
 //
 // # Writing
@@ -39,8 +39,8 @@
 // # Opening
 //
 // Acquire (standby.go) reads the chain (follower.go), compares it with the directory (directory.go), and downloads what that
-// lacks (download.go). It follows the chain until the writer has released it or has been silent for its lease, and then
+// lacks (download.go). It follows the chain until the writer has released it or has been silent for its takeover delay, and then
 // claims it.
 //
-// Not guaranteed: without Options.Sync, a writer that cannot reach the store goes on, also after another has taken over.
+// Not guaranteed: without Options.Sync, a writer that cannot reach the object store goes on, also after another has taken over.
 package replica

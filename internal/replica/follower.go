@@ -8,11 +8,11 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// follower reads a chain from the store. It is not safe for concurrent use.
+// follower reads a chain from the object store. It is not safe for concurrent use.
 type follower struct {
 	reader
 	chain
-	pointers []basePointer // the history when it began
+	pointers []basePointer // the bases when it began
 	start    int64         // the base at which it has begun
 	// until is the last header.AsOf that it accepts; 0: any. stopped says that it has met a later one.
 	until       int64
@@ -22,7 +22,7 @@ type follower struct {
 	extended func(*increment) error
 }
 
-// open reads the chain from a base on: the newest, or the one for until. The head of an empty store is zero.
+// open reads the chain from a base on: the newest, or the one for until. The head of an empty object store is zero.
 func (f *follower) open(ctx context.Context) error {
 	for {
 		if err := f.tryOpen(ctx); !f.isOvertaken(ctx, err) {
@@ -33,7 +33,7 @@ func (f *follower) open(ctx context.Context) error {
 
 func (f *follower) tryOpen(ctx context.Context) (err error) {
 	*f = follower{reader: reader{client: f.client}, until: f.until}
-	if f.pointers, err = f.history(ctx); err != nil {
+	if f.pointers, err = f.pointersToBases(ctx); err != nil {
 		return err
 	}
 	if len(f.pointers) == 0 {
@@ -45,7 +45,7 @@ func (f *follower) tryOpen(ctx context.Context) (err error) {
 		index, f.stopsAtStep = baseFor(f.pointers, f.until)
 	}
 	if index < 0 {
-		return errBeforeHistory(f.until, f.pointers[0].asOf)
+		return errBeforePast(f.until, f.pointers[0].asOf)
 	}
 
 	err = f.readFrom(ctx, f.pointers[index].number)

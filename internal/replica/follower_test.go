@@ -22,7 +22,7 @@ import (
 )
 
 func follow(store remote.Store) (*follower, error) {
-	f := &follower{reader: reader{client: &client{store: store}}}
+	f := &follower{reader: reader{client: &client{objects: store}}}
 	return f, f.open(context.Background())
 }
 
@@ -188,7 +188,7 @@ func TestExtentsShareARequest(t *testing.T) {
 	f := newForgery()
 	extents := inlineExtent([]byte("abc"))
 	extents[0].objectID = objectID{Term: 1, Number: 1}
-	r := reader{client: &client{store: f}}
+	r := reader{client: &client{objects: f}}
 	read := kit.Must(io.ReadAll(r.readExtents(t.Context(), slices.Repeat(extents, 100), nil)))(t)
 	kit.Eq(t, "bytes", string(read), strings.Repeat("abc", 100))
 	kit.Eq(t, "gets", f.Counts().Gets, 1)

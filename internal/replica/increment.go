@@ -48,8 +48,8 @@ type header struct {
 	Manifest []extent `json:"manifest,omitempty"`
 }
 
-func (h *header) isClaim() bool        { return h.Term == h.Number }
-func (h *header) lease() time.Duration { return time.Duration(h.Lease) * time.Millisecond }
+func (h *header) isClaim() bool                { return h.Term == h.Number }
+func (h *header) takeoverDelay() time.Duration { return time.Duration(h.Lease) * time.Millisecond }
 
 // MaxLease limits Options.Lease.
 const MaxLease = 24 * time.Hour

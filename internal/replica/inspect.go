@@ -7,8 +7,8 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// History describes a copy.
-type History struct {
+// Summary describes a copy.
+type Summary struct {
 	Engine   string
 	From, To time.Time // any time between them can be restored
 
@@ -22,7 +22,7 @@ type History struct {
 	Partitions, Files int
 	Bytes             int64
 
-	// All that the store has under its prefix.
+	// All that the object store has under its prefix.
 	Objects     int
 	StoredBytes int64
 
@@ -35,23 +35,23 @@ type BaseInfo struct {
 	Time      time.Time
 }
 
-// List describes the copy in a store. Errors: kafka.ErrInvalidConfig for an empty store; those of RestoreTo.
-func List(ctx context.Context, store remote.Store) (History, error) {
-	f := &follower{reader: reader{client: &client{store: store}}}
+// List describes the copy in an object store. Errors: kafka.ErrInvalidConfig for an empty object store; those of RestoreTo.
+func List(ctx context.Context, store remote.Store) (Summary, error) {
+	f := &follower{reader: reader{client: &client{objects: store}}}
 	if err := f.open(ctx); err != nil {
-		return History{}, err
+		return Summary{}, err
 	}
 	head := &f.head
 	if head.Number == 0 {
-		return History{}, errEmptyStore
+		return Summary{}, errEmptyStore
 	}
 	if head.Incomplete {
-		return History{}, errIncomplete
+		return Summary{}, errIncomplete
 	}
-	h := History{
+	h := Summary{
 		Engine: head.Engine, From: time.UnixMilli(f.firstTime(ctx)), To: time.UnixMilli(head.AsOf),
 		Increment: head.Number, Term: head.Term, Rank: head.Rank, Released: head.Released, Sync: head.Sync,
-		Lease: head.lease(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
+		Lease: head.takeoverDelay(), Written: time.UnixMilli(head.Written), Partitions: len(f.manifest.Logs),
 	}
 	for _, l := range f.manifest.Logs {
 		h.Files += len(l.Files)
@@ -72,7 +72,7 @@ func List(ctx context.Context, store remote.Store) (History, error) {
 	return h, err
 }
 
-// firstTime returns the start of the history in ms. A copy of existing data has none until its first upload has ended.
+// firstTime returns the start of the copy's past in ms. A copy of existing data has none until its first upload has ended.
 func (f *follower) firstTime(ctx context.Context) int64 {
 	oldest := f.pointers[0]
 	for number := int64(1); oldest.number == 1; number++ {

@@ -18,8 +18,8 @@ type listing interface {
 	adopt(number int64) error
 }
 
-// A few compressed bytes can stand for gigabytes, so a listing may only cost memory in proportion to its size in the store. Real
-// ones cost about a third of that limit.
+// A few compressed bytes can stand for gigabytes, so a listing may only cost memory in proportion to its size in the object store.
+// Real ones cost about a third of that limit.
 const (
 	freeListingCost = 1 << 20
 	costPerByte     = 64
@@ -64,7 +64,7 @@ func (r *reader) load(ctx context.Context, inc *increment) error {
 }
 
 func loadListing[T listing](ctx context.Context, r *reader, inc *increment, extents []extent, into T) error {
-	// Only bytes that the store really has count, and each only once.
+	// Only bytes that the object store really has count, and each only once.
 	seen := map[objectID]bool{}
 	for _, e := range extents {
 		if seen[e.objectID] {

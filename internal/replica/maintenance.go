@@ -20,7 +20,7 @@ const (
 	maintenanceInterval = time.Minute
 )
 
-// maintenance builds a writer's bases, and collects what the history no longer needs.
+// maintenance builds a writer's bases, and collects what the copy's past no longer needs.
 type maintenance struct {
 	w            *Writer
 	collectAt    time.Time     // when the next collection is due
@@ -40,7 +40,7 @@ func newMaintenance(w *Writer) *maintenance {
 
 func (m *maintenance) run() {
 	w := m.w
-	const firstCapture Ticket = 1
+	const firstCapture Barrier = 1
 	if w.Wait(w.working, firstCapture) != nil {
 		return
 	}

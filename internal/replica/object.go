@@ -75,7 +75,7 @@ func parseObjectName(name string) (id objectID, ok bool) {
 type basePointer struct {
 	number  int64
 	asOf    int64     // ms; see header.AsOf
-	created time.Time // by the store's clock
+	created time.Time // by the object store's clock
 }
 
 func (p basePointer) name() string { return fmt.Sprintf("%s%020d-%d", prefixBases, p.number, p.asOf) }

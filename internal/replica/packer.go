@@ -162,7 +162,7 @@ func (p *packer) upload(id objectID, object []byte) error {
 		return p.mayGoOn()
 	}
 	isStored, err := p.w.client.compete(p.ctx, policy, id.name(), object)
-	if err == nil && !isStored { // the store has lost the claim of an earlier writer, which had the same term
+	if err == nil && !isStored { // the object store has lost the claim of an earlier writer, which had the same term
 		return damaged(id.name(), "it exists already, with other bytes")
 	}
 	return err
@@ -175,7 +175,7 @@ func (p *packer) mayGoOn() error {
 	return p.check()
 }
 
-// flush waits until the store has all that was added.
+// flush waits until the object store has all that was added.
 func (p *packer) flush() error {
 	for _, f := range []*filling{&p.lasting, &p.temporary} {
 		if err := p.send(f); err != nil {
@@ -200,7 +200,7 @@ func (p *packer) flushOrInline(limit int) (inline []byte, err error) {
 	return inline, p.flush()
 }
 
-// stored returns the first extents of a blob, as far as they are in the store or inline.
+// stored returns the first extents of a blob, as far as they are in the object store or inline.
 func (p *packer) stored(b *blob) (extents []extent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

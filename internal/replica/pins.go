@@ -187,7 +187,7 @@ func (c *capture) secure(f *capturedFile) (err error) {
 
 var errFileGone = errors.New("the log has given up a file before its upload")
 
-// fileReader reads a captured file from the disk. It holds nothing between two reads, so the log never waits for the store.
+// fileReader reads a captured file from the disk. It holds nothing between two reads, so the log never waits for the object store.
 // Even an open file would be too much, since Windows cannot replace it.
 type fileReader struct {
 	w    *Writer

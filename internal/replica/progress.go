@@ -9,20 +9,20 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Ticket stands for all that was written before it was taken. It is the serial of the first capture that is sure to see
-// those writes. The zero Ticket stands for nothing.
-type Ticket int64
+// Barrier stands for all that was written before it was taken. It is the serial of the first capture that is sure to see
+// those writes. The zero Barrier stands for nothing.
+type Barrier int64
 
-// Progress says which writes are in the store. It is safe for concurrent use.
+// Progress says which writes are in the object store. It is safe for concurrent use.
 type Progress struct {
 	begun  atomic.Int64  // the serial of the last capture that has begun
-	stored atomic.Int64  // the serial of the last capture that the store has
+	stored atomic.Int64  // the serial of the last capture that the object store has
 	wanted chan struct{} // signals that a caller waits
 
 	mu struct {
 		sync.Mutex
 		changed chans.Change // of stored or ended
-		ended   error        // why the store gets nothing more
+		ended   error        // why the object store gets nothing more
 	}
 }
 
@@ -31,15 +31,15 @@ func newProgress() *Progress {
 	return p
 }
 
-// Ticket returns the ticket for the appends and metadata writes that are visible now, whether they are synced or not.
-func (p *Progress) Ticket() Ticket { return Ticket(p.begun.Load() + 1) }
+// Barrier returns the barrier for the appends and metadata writes that are visible now, whether they are synced or not.
+func (p *Progress) Barrier() Barrier { return Barrier(p.begun.Load() + 1) }
 
-// Covers reports whether the store has the writes of a ticket.
-func (p *Progress) Covers(t Ticket) bool { return p.stored.Load() >= int64(t) }
+// Covers reports whether the object store has the writes of a barrier.
+func (p *Progress) Covers(t Barrier) bool { return p.stored.Load() >= int64(t) }
 
-// Wait waits until the store has the writes of a ticket. Errors: ctx's; kafka.ErrClosed if the engine has closed or
+// Wait waits until the object store has the writes of a barrier. Errors: ctx's; kafka.ErrClosed if the engine has closed or
 // another has taken over.
-func (p *Progress) Wait(ctx context.Context, t Ticket) error {
+func (p *Progress) Wait(ctx context.Context, t Barrier) error {
 	for !p.Covers(t) {
 		p.mu.Lock()
 		changed, ended := p.mu.changed.Next(), p.mu.ended
@@ -62,11 +62,11 @@ func (p *Progress) Wait(ctx context.Context, t Ticket) error {
 	return nil
 }
 
-// begin returns the ticket that a capture covers if it looks at the engine from now on.
-func (p *Progress) begin() Ticket { return Ticket(p.begun.Add(1)) }
+// begin returns the barrier that a capture covers if it looks at the engine from now on.
+func (p *Progress) begin() Barrier { return Barrier(p.begun.Add(1)) }
 
-// advance notes that the store has the writes of a ticket.
-func (p *Progress) advance(t Ticket) {
+// advance notes that the object store has the writes of a barrier.
+func (p *Progress) advance(t Barrier) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stored.Store(max(p.stored.Load(), int64(t)))

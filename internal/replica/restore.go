@@ -29,14 +29,14 @@ type RestoreOptions struct {
 type Restored struct {
 	Time               time.Time // of the state
 	Topics, Partitions int
-	Bytes, Metadata    int64 // of the logs' files, and of the metadata as the store has it
+	Bytes, Metadata    int64 // of the logs' files, and of the metadata as the object store has it
 }
 
 var errEmptyStore = fmt.Errorf("%w: the store has no remote copy under this prefix", kafka.ErrInvalidConfig)
 
-// RestoreTo creates a data directory from a copy, and only reads the store. See stream.RestoreRemote.
+// RestoreTo creates a data directory from a copy, and only reads the object store. See stream.RestoreRemote.
 func RestoreTo(ctx context.Context, o RestoreOptions) (Restored, error) {
-	f := &follower{reader: reader{client: &client{store: o.Store}}}
+	f := &follower{reader: reader{client: &client{objects: o.Store}}}
 	if !o.At.IsZero() {
 		f.until = max(kafka.Millis(o.At), 1)
 	}

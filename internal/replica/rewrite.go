@@ -44,14 +44,14 @@ func (r *rewrite) lifetime() lifetime {
 	return untilDeleted
 }
 
-// rewriteFiles sends the extents again that make a restore slow, or keep dead bytes in the store.
+// rewriteFiles sends the extents again that make a restore slow, or keep dead bytes in the object store.
 func (b *base) rewriteFiles(p *packer) error {
 	b.w.state.Lock()
 	m := b.w.state.manifest.clone()
 	b.w.state.Unlock()
 
 	planned := planRewrites(m, b.isPurge)
-	source := &rewriteSource{w: b.w, store: reader{client: b.w.client}}
+	source := &rewriteSource{w: b.w, uploaded: reader{client: b.w.client}}
 	for lifetime := range lifetimes {
 		for _, r := range planned {
 			if r.lifetime() != lifetime {
@@ -150,12 +150,12 @@ func (r rewriteRule) choose(extents []extent) []bool {
 	return chosen
 }
 
-// rewriteSource gets the bytes of extents from the disk, or else from the store. The disk lacks the indexes of an active
+// rewriteSource gets the bytes of extents from the disk, or else from the object store. The disk lacks the indexes of an active
 // segment, and may have damaged any file.
 type rewriteSource struct {
-	w     *Writer
-	store reader
-	buf   []byte
+	w        *Writer
+	uploaded reader
+	buf      []byte
 }
 
 // read returns the bytes of a run's i-th extent, which are valid until the next call. It returns nil and no error if the file
@@ -173,9 +173,9 @@ func (s *rewriteSource) read(r *rewrite, i int, position int64) ([]byte, error) 
 		return nil, nil
 	}
 
-	data, err := s.store.body(s.w.working, e.objectID)
+	data, err := s.uploaded.body(s.w.working, e.objectID)
 	if err == nil {
-		s.store.remember(e.objectID, data)
+		s.uploaded.remember(e.objectID, data)
 		data, err = e.in(data)
 	}
 	if errors.Is(err, kafka.ErrCorrupt) {

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// contenders is how many requests race for one name, to test the store.
+	// contenders is how many requests race for one name, to test the object store.
 	contenders = 4
-	// slowProbe is the duration from which that race proves nothing against the store: this process may have been paused, and
+	// slowProbe is the duration from which that race proves nothing against the object store: this process may have been paused, and
 	// the writer may have collected the name between two requests.
 	slowProbe = time.Second
 	// pollsPerLease is how often a standby looks for the next increment: each second, by default.
 	pollsPerLease = 30
-	// outageLeases is for how many leases at most the last writer waits for the store, before it opens without it.
+	// outageLeases is for how many takeover delays at most the last writer waits for the object store, before it opens without it.
 	outageLeases = 3
 	// handoverPoll is the longest time between two looks after it has asked for a handover.
 	handoverPoll = 100 * time.Millisecond
@@ -39,7 +39,7 @@ type standby struct {
 	isLoaded bool      // the follower has read the chain
 
 	began    time.Time
-	heardAt  time.Time // since then the head has not moved, and the store has answered
+	heardAt  time.Time // since then the head has not moved, and the object store has answered
 	probedAt time.Time // when a write has succeeded during this silence; zero: none has
 	hasHeard bool      // the head has moved
 	askedIn  int64     // the term whose writer it has asked to hand over
@@ -51,7 +51,7 @@ type standby struct {
 // Acquire makes the directory hold the newest state of the copy, and returns once this instance is its writer. The caller
 // then opens the directory with Writer.Recorder, and calls Start or Abandon. The errors are those of stream.OpenContext.
 func Acquire(ctx context.Context, o Options) (*Writer, error) {
-	s := &standby{o: &o, follower: &follower{reader: reader{client: &client{store: o.Store}}}, began: time.Now()}
+	s := &standby{o: &o, follower: &follower{reader: reader{client: &client{objects: o.Store}}}, began: time.Now()}
 	w, err := s.acquire(ctx)
 	if s.download != nil {
 		s.download.abandon()
@@ -95,7 +95,7 @@ func (s *standby) acquire(ctx context.Context) (w *Writer, err error) {
 		case !isOutage(err) || s.hasTimedOut() && time.Since(answeredAt) >= s.o.Lease:
 			return nil, err
 		default:
-			// The writer has not reached the store either, and must get its whole lease once that is back.
+			// The writer has not reached the object store either, and must get its whole takeover delay once that is back.
 			s.beginSilence()
 			s.reportOutage(err)
 		}
@@ -119,7 +119,7 @@ func (s *standby) mayBeLastWriter() bool {
 	return !s.isLoaded || s.local.isWriterOf(&s.follower.head)
 }
 
-// connect reads the chain, and tests the store.
+// connect reads the chain, and tests the object store.
 func (s *standby) connect(ctx context.Context) error {
 	if err := s.load(ctx); err != nil {
 		return err
@@ -252,7 +252,7 @@ func (s *standby) vacateDirectory(ctx context.Context) error {
 }
 
 // isDirectoryContinued reports whether the next writer has claimed exactly the state that the directory still has. A
-// confirmed release would prove less, since the store may have lost it afterwards.
+// confirmed release would prove less, since the object store may have lost it afterwards.
 func (s *standby) isDirectoryContinued(ctx context.Context) (bool, error) {
 	lineage, claims := s.local.lineage, s.follower.manifest.Claims
 	own := slices.Index(claims, lineage.Term)
@@ -279,21 +279,21 @@ func (s *standby) reportProgress() func(done, total int64) {
 	}
 }
 
-// isFree reports whether the head's writer is known to have ended, or has been silent for its lease.
+// isFree reports whether the head's writer is known to have ended, or has been silent for its takeover delay.
 func (s *standby) isFree(ctx context.Context) (bool, error) {
 	head := &s.follower.head
 	silence := time.Since(s.heardAt)
 	switch {
 	case head.Successor != nil && *head.Successor > s.o.Rank:
-		return silence >= head.lease()/heartbeatsPerLease, nil // the standby that has asked goes first
+		return silence >= head.takeoverDelay()/heartbeatsPerLease, nil // the standby that has asked goes first
 	case head.Number == 0 || head.Released || s.local.isWriterOf(head) || isWriterKilled(ctx):
 		return true, nil
 	case !s.probedAt.IsZero():
-		return silence >= head.lease() && time.Since(s.probedAt) >= head.lease()/2, nil
-	case silence < head.lease()*2/5:
+		return silence >= head.takeoverDelay() && time.Since(s.probedAt) >= head.takeoverDelay()/2, nil
+	case silence < head.takeoverDelay()*2/5:
 		return false, nil // a heartbeat is not overdue yet
 	}
-	// If the store only serves reads, the silence is not the writer's fault.
+	// If the object store only serves reads, the silence is not the writer's fault.
 	err := s.follower.probe(ctx, 1)
 	if err == nil {
 		s.probedAt = time.Now()
@@ -307,7 +307,7 @@ func (s *standby) wait(ctx context.Context) error {
 	if s.toldOf != head.Term {
 		s.toldOf = head.Term
 		s.o.Logger.Info("standing by until the writer of the remote copy closes or falls silent",
-			"term", head.Term, "rank", head.Rank, "lease", head.lease())
+			"term", head.Term, "rank", head.Rank, "lease", head.takeoverDelay())
 	}
 	if head.Released {
 		return nil

@@ -18,12 +18,12 @@ import (
 // readBytes is how much of a file is read at a time.
 const readBytes = 256 << 10
 
-// upload is bytes of a segment that are in the store, and that no increment names yet.
+// upload is bytes of a segment that are in the object store, and that no increment names yet.
 type upload struct {
 	from    int64 // their position in the segment
 	extents []extent
-	first   int64  // no data object of it has a lower serial
-	until   Ticket // it is of no use once this capture is stored
+	first   int64   // no data object of it has a lower serial
+	until   Barrier // it is of no use once this capture is stored
 }
 
 func (w *Writer) setUpload(id log.SegmentID, u *upload) {
@@ -32,7 +32,7 @@ func (w *Writer) setUpload(id log.SegmentID, u *upload) {
 	w.uploads.of[id] = u
 }
 
-func (w *Writer) dropUploads(stored Ticket) {
+func (w *Writer) dropUploads(stored Barrier) {
 	w.uploads.Lock()
 	defer w.uploads.Unlock()
 	for id, u := range w.uploads.of {
@@ -42,7 +42,7 @@ func (w *Writer) dropUploads(stored Ticket) {
 	}
 }
 
-// uploadedFor returns the extents that the store has of a segment from f.kept on.
+// uploadedFor returns the extents that the object store has of a segment from f.kept on.
 func (w *Writer) uploadedFor(f *capturedFile) []extent {
 	w.uploads.Lock()
 	defer w.uploads.Unlock()
@@ -54,7 +54,7 @@ func (w *Writer) uploadedFor(f *capturedFile) []extent {
 }
 
 // UploadAhead sends a rewritten segment before it replaces others, so that no capture has to wait for it. The caller calls
-// done after the swap. If the store fails, a capture sends the rest later.
+// done after the swap. If the object store fails, a capture sends the rest later.
 func (w *Writer) UploadAhead(ctx context.Context, f log.ImageFile) (done func()) {
 	if f.Size <= maxTailBytes || !w.isClaimed() || w.health.get(storeFault) != nil {
 		return func() {}
@@ -74,7 +74,7 @@ func (w *Writer) UploadAhead(ctx context.Context, f log.ImageFile) (done func())
 
 	extents := p.stored(&b)
 	w.setUpload(f.Segment, &upload{extents: extents, first: first, until: math.MaxInt64})
-	return func() { w.setUpload(f.Segment, &upload{extents: extents, first: first, until: w.Ticket()}) }
+	return func() { w.setUpload(f.Segment, &upload{extents: extents, first: first, until: w.Barrier()}) }
 }
 
 // keepUploads lets the next capture reuse what one that has failed has stored of its segments.
@@ -88,7 +88,7 @@ func (c *capture) keepUploads(p *packer, failure *error) {
 			extents := slices.Concat(f.uploaded, p.stored(&f.blob))
 			isInline := len(extents) > 0 && extents[len(extents)-1].Term == 0
 			if f.IsSegment() && len(extents) > 0 && !isInline {
-				c.w.setUpload(f.Segment, &upload{from: f.kept, extents: extents, first: extents[0].Number, until: c.ticket + 1})
+				c.w.setUpload(f.Segment, &upload{from: f.kept, extents: extents, first: extents[0].Number, until: c.barrier + 1})
 			}
 		}
 	}

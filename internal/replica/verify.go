@@ -17,10 +17,10 @@ type Verified struct {
 	Bytes   int64
 }
 
-// Verify reads every object that a restore to any time in the history could need, and calls report with each damage, which
+// Verify reads every object that a restore to any time in the copy's past could need, and calls report with each damage, which
 // matches kafka.ErrCorrupt. An error means that the check is incomplete; see List.
 func Verify(ctx context.Context, store remote.Store, report func(damage error)) (Verified, error) {
-	v := &verifier{client: &client{store: store}, report: report, checked: map[extent]bool{}, failed: map[objectID]bool{}}
+	v := &verifier{client: &client{objects: store}, report: report, checked: map[extent]bool{}, failed: map[objectID]bool{}}
 	err := v.run(ctx)
 	return Verified{Objects: int(v.gets.Load()), Bytes: v.received.Load()}, err
 }
@@ -34,7 +34,7 @@ type verifier struct {
 }
 
 func (v *verifier) run(ctx context.Context) error {
-	bases, err := v.history(ctx)
+	bases, err := v.pointersToBases(ctx)
 	if err != nil {
 		return err
 	}
@@ -66,9 +66,9 @@ func (v *verifier) run(ctx context.Context) error {
 	return nil
 }
 
-// isCollected reports whether the history has moved past an increment meanwhile.
+// isCollected reports whether an increment has left the copy's past meanwhile.
 func (v *verifier) isCollected(ctx context.Context, number int64) bool {
-	bases, _ := v.history(ctx) // after an error, the damage is reported
+	bases, _ := v.pointersToBases(ctx) // after an error, the damage is reported
 	return len(bases) > 0 && bases[0].number > number
 }
 

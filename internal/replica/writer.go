@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// Fractions of the lease.
+// Fractions of the takeover delay.
 const (
 	heartbeatsPerLease = 3
 	retriesPerLease    = 6 // at least
@@ -27,24 +27,24 @@ const (
 // ErrFenced is the cause of the errors of a writer whose copy another instance has claimed.
 var ErrFenced = fmt.Errorf("%w: another instance has taken over the remote copy", kafka.ErrClosed)
 
-// Writer sends an engine's changes to the store. Its methods are safe for concurrent use.
+// Writer sends an engine's changes to the object store. Its methods are safe for concurrent use.
 //
 // Its goroutines send heartbeats from the claim on. After Start they also capture the engine, compress changes of the
 // metadata, build bases, and look for a request to hand over.
 type Writer struct {
 	*Progress
-	o       *Options
-	client  *client
-	local   local // the directory as Acquire has left it
-	run     string
-	encoder *zstd.Encoder
-	changes changeLog
-	health  health
-	lease   lease
-	buffers sync.Pool // of *objectBuffer
-	src     Source    // set by Start
+	o         *Options
+	client    *client
+	local     local // the directory as Acquire has left it
+	run       string
+	encoder   *zstd.Encoder
+	changes   changeLog
+	health    health
+	assurance assurance
+	buffers   sync.Pool // of *objectBuffer
+	src       Source    // set by Start
 
-	ctx        context.Context // ends when the store gets nothing more
+	ctx        context.Context // ends when the object store gets nothing more
 	cancel     context.CancelCauseFunc
 	working    context.Context // ends earlier, when the last capture is due
 	stopWork   context.CancelFunc
@@ -98,8 +98,8 @@ func newWriter(o *Options, c *client, l local) *Writer {
 	w.changes.filled = make(chan struct{}, 1)
 	w.health.logger = o.Logger
 	w.health.setCurrent(time.Now())
-	w.lease.length = o.Lease
-	w.lease.asleep = o.Asleep
+	w.assurance.length = o.Lease
+	w.assurance.asleep = o.Asleep
 	w.uploads.of = map[log.SegmentID]*upload{}
 	w.ctx, w.cancel = context.WithCancelCause(context.Background())
 	w.working, w.stopWork = context.WithCancel(w.ctx)
@@ -125,22 +125,22 @@ func (w *Writer) Fenced() <-chan struct{} { return w.fenced }
 // Asked is closed when a standby of higher rank has asked the writer to hand over.
 func (w *Writer) Asked() <-chan struct{} { return w.asked }
 
-// HasReleased reports whether the store has the writer's last increment.
+// HasReleased reports whether the object store has the writer's last increment.
 func (w *Writer) HasReleased() bool {
 	head, _ := w.current()
 	return head.Released
 }
 
-// LeaseLeft returns for how long HoldsLease stays true if the store confirms nothing more.
-func (w *Writer) LeaseLeft() time.Duration { return w.lease.left() }
+// AssuranceLeft returns for how long IsAssured stays true if the object store confirms nothing more.
+func (w *Writer) AssuranceLeft() time.Duration { return w.assurance.left() }
 
-// HoldsLease reports whether no standby can have taken over yet.
-func (w *Writer) HoldsLease() bool { return w.lease.left() > 0 }
+// IsAssured reports whether no standby can have taken over yet.
+func (w *Writer) IsAssured() bool { return w.assurance.left() > 0 }
 
-// OnLeaseChange sets the one function that is called when HoldsLease changes. It must not wait for the store.
-func (w *Writer) OnLeaseChange(listener func(held bool)) { w.lease.listen(listener) }
+// OnAssuranceChange sets the one function that is called when IsAssured changes. It must not wait for the object store.
+func (w *Writer) OnAssuranceChange(listener func(held bool)) { w.assurance.listen(listener) }
 
-// HasJustSeized reports whether less than a lease has passed since the writer replaced one that had fallen silent.
+// HasJustSeized reports whether less than a takeover delay has passed since the writer replaced one that had fallen silent.
 func (w *Writer) HasJustSeized() bool {
 	return w.isClaimed() && !w.seizedAt.IsZero() && time.Since(w.seizedAt) < w.o.Lease
 }
@@ -197,7 +197,7 @@ func (w *Writer) captureAll() {
 	}
 }
 
-// isEngineFault reports whether a capture has failed, and neither by the store nor by a deletion that has overtaken it.
+// isEngineFault reports whether a capture has failed, and neither by the object store nor by a deletion that has overtaken it.
 func isEngineFault(err error) bool {
 	return err != nil && !isOutage(err) && !errors.Is(err, errFileGone) && !errors.Is(err, kafka.ErrUnknownTopic)
 }
@@ -213,11 +213,11 @@ func (w *Writer) compressChanges() {
 	}
 }
 
-// sendHeartbeats keeps the lease while no other increment does.
+// sendHeartbeats keeps the assurance while no other increment does.
 func (w *Writer) sendHeartbeats() {
 	interval := w.o.Lease / heartbeatsPerLease
 	for w.ctx.Err() == nil {
-		age, _ := w.lease.age()
+		age, _ := w.assurance.age()
 		switch {
 		case age < interval:
 			chans.Sleep(w.ctx, interval-age)
@@ -242,7 +242,7 @@ func (w *Writer) awaitHandover() {
 		if w.working.Err() != nil {
 			return
 		}
-		if err != nil { // most often fs.ErrNotExist; the heartbeats report a store that fails
+		if err != nil { // most often fs.ErrNotExist; the heartbeats report an object store that fails
 			continue
 		}
 		if request.Rank > w.o.Rank && w.catchUp() {
@@ -254,7 +254,7 @@ func (w *Writer) awaitHandover() {
 	}
 }
 
-// catchUpTime is how soon the store must have all writes for the copy to count as caught up. The last capture then has only
+// catchUpTime is how soon the object store must have all writes for the copy to count as caught up. The last capture then has only
 // the writes of that time to send.
 const catchUpTime = 10 * time.Second
 
@@ -265,10 +265,10 @@ func (w *Writer) catchUp() bool {
 		if w.o.Sync && !w.health.canCapture() {
 			return true // the copy has all that was acknowledged, and only the successor can go on
 		}
-		ticket := w.Ticket()
+		barrier := w.Barrier()
 		chans.Signal(w.hurry)
 		ctx, cancel := context.WithTimeout(w.working, catchUpTime)
-		err := w.Wait(ctx, ticket)
+		err := w.Wait(ctx, barrier)
 		cancel()
 		if err == nil || w.working.Err() != nil {
 			return err == nil
@@ -329,7 +329,7 @@ func (w *Writer) Release(timeout time.Duration, closeLogs func() error) error {
 	return fmt.Errorf("the remote copy may lack the last changes: %w", err)
 }
 
-// noteReplacement keeps a directory that has a successor from opening while the store is down.
+// noteReplacement keeps a directory that has a successor from opening while the object store is down.
 func (w *Writer) noteReplacement() {
 	select {
 	case <-w.asked:
@@ -352,12 +352,12 @@ func (w *Writer) Abandon() {
 	w.end(kafka.ErrClosed)
 	w.workers.Wait()
 	w.heartbeats.Wait()
-	w.lease.renew(instant{}) // an increment that was on its way may have renewed it
+	w.assurance.renew(instant{}) // an increment that was on its way may have renewed it
 }
 
 // end stops all requests, and fails all waits.
 func (w *Writer) end(cause error) {
 	w.cancel(cause)
 	w.Progress.end(cause)
-	w.lease.renew(instant{})
+	w.assurance.renew(instant{})
 }

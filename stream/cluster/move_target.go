@@ -139,7 +139,7 @@ func (m *moveTarget) changes(
 // CheckSequences creates nothing, since the source may have no named producers.
 func (m *moveTarget) CheckSequences(ctx context.Context) error {
 	s := newSequences(m.producer)
-	_, err := m.producer.conn.lookup(ctx, s.store.tp)
+	_, err := m.producer.conn.lookup(ctx, s.sequences.tp)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		return m.producer.client.admin().createSequencesTopic(ctx, validate)
 	} else if err != nil {
@@ -151,7 +151,7 @@ func (m *moveTarget) CheckSequences(ctx context.Context) error {
 // SetSequences writes named producers' sequences to sequencesTopic, where they look for them on the cluster.
 func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[stream.TopicPartition]int64) error {
 	s := newSequences(m.producer)
-	store, stamp := s.store.tp, m.Stamp()
+	store, stamp := s.sequences.tp, m.Stamp()
 	if err := s.ensureTopic(ctx); err != nil {
 		return err
 	}

@@ -39,9 +39,9 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 
 	loop := client.Process{
 		Driver: driver, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
-		Permanent: []error{ErrAccessDenied, kafka.ErrUnsupported},
-		Remote:    true,
-		Logger:    c.options.Logger, ID: kafka.Printable(cfg.Producer.TransactionalID),
+		Permanent:   []error{ErrAccessDenied, kafka.ErrUnsupported},
+		IsOnCluster: true,
+		Logger:      c.options.Logger, ID: kafka.Printable(cfg.Producer.TransactionalID),
 	}
 	return loop.Run(ctx)
 }

@@ -26,10 +26,10 @@ const (
 type sequences struct {
 	producer *producer
 
-	busy   chans.Mutex                              // held during a round; guards the next three fields
-	last   map[stream.TopicPartition]storedSequence // nil: must be loaded
-	failed *transaction                             // of a round that may not have ended
-	store  partitionProducer
+	busy      chans.Mutex                              // held during a round; guards the next three fields
+	last      map[stream.TopicPartition]storedSequence // nil: must be loaded
+	failed    *transaction                             // of a round that may not have ended
+	sequences partitionProducer
 
 	// The producer's lock guards these.
 	queue    []*producerBatch
@@ -46,7 +46,7 @@ type gap struct {
 func newSequences(p *producer) *sequences {
 	return &sequences{
 		producer: p, busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
-		store: partitionProducer{tp: partition(sequencesTopic, 0)},
+		sequences: partitionProducer{tp: partition(sequencesTopic, 0)},
 	}
 }
 
@@ -199,7 +199,7 @@ func (s *sequences) writeRound(ctx context.Context, round []*producerBatch) erro
 	t := s.producer.newTransaction()
 	tps = slices.DeleteFunc(tps, func(tp stream.TopicPartition) bool { return m.check(tp) != nil })
 	before := s.producer.session.id
-	id, err := t.addPartitions(ctx, append(tps, s.store.tp)...)
+	id, err := t.addPartitions(ctx, append(tps, s.sequences.tp)...)
 	if err == nil && id.id != before.id { // the id had expired, so another instance may have written unnoticed
 		err = s.read(ctx)
 	}

@@ -62,7 +62,7 @@ func (s *sequences) encode(name string, next map[stream.TopicPartition]storedSeq
 	var b *producerBatch
 	for tp, stored := range next {
 		if b == nil || b.builder.Len() > 64<<10 {
-			b = &producerBatch{partition: &s.store, opened: time.Now(), dropped: map[int]error{}}
+			b = &producerBatch{partition: &s.sequences, opened: time.Now(), dropped: map[int]error{}}
 			b.builder.Reset(nil)
 			batches = append(batches, b)
 		}
@@ -117,7 +117,7 @@ func (a admin) createSequencesTopic(ctx context.Context, mode changeMode) error 
 // ensureTopic creates sequencesTopic if it is missing, and refuses one whose records would expire.
 func (s *sequences) ensureTopic(ctx context.Context) error {
 	a := s.producer.client.admin()
-	_, err := a.conn.lookup(ctx, s.store.tp)
+	_, err := a.conn.lookup(ctx, s.sequences.tp)
 	if errors.Is(err, kafka.ErrUnknownTopic) {
 		err = a.createSequencesTopic(ctx, apply)
 	}
@@ -138,8 +138,8 @@ func (s *sequences) ensureTopic(ctx context.Context) error {
 // read follows the transaction markers itself. ReadCommitted would stop at the open transaction of any other name.
 func (s *sequences) read(ctx context.Context) error {
 	c := s.producer.client
-	store := s.store.tp
-	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, []stream.TopicPartition{store})
+	tp := s.sequences.tp
+	starts, ends, err := c.conn.bounds(ctx, stream.ReadUncommitted, []stream.TopicPartition{tp})
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func (s *sequences) read(ctx context.Context) error {
 	open := map[int64]table{}
 	var damage error
 	o := fetchOptions{markers: true, maxBytes: partitionFetchBytes}
-	err = c.scan(ctx, store, starts[store].Offset, ends[store].Offset, o, func(r *kgo.Record) bool {
+	err = c.scan(ctx, tp, starts[tp].Offset, ends[tp].Offset, o, func(r *kgo.Record) bool {
 		if r.Attrs.IsControl() {
 			if len(r.Key) >= 4 && slices.Equal(r.Key[2:4], []byte{0, 1}) { // a commit
 				maps.Copy(last, open[r.ProducerID])

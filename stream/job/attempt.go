@@ -23,7 +23,7 @@ type attempt struct {
 
 	mu struct {
 		sync.Mutex
-		notes      map[string]bool // those that a call has claimed
+		notes      map[string]bool // those that a call has reserved
 		calls      int64           // that have begun
 		isLive     bool            // a call has lacked its note or saved one, so the replay is over
 		memory     *client.Memory  // of the first call; nil before that

@@ -29,7 +29,7 @@ type call struct {
 	related client.RecalledNote // see begin
 }
 
-// begin claims the note of a call, and reads it. If related is not "", it also reads the note with that prefix and the same name.
+// begin reserves the note of a call, and reads it. If related is not "", it also reads the note with that prefix and the same name.
 func begin(ctx context.Context, verb, name, related string) (*call, error) {
 	a, err := attemptOf(ctx)
 	if err != nil {
@@ -42,7 +42,7 @@ func begin(ctx context.Context, verb, name, related string) (*call, error) {
 	if name == "" || len(name) > maxName {
 		return nil, c.fail(fmt.Errorf("%w: the name has %d bytes, and needs 1 to %d", stream.ErrInvalidRecord, len(name), maxName))
 	}
-	if !c.claim() {
+	if !c.reserve() {
 		return nil, c.fail(invalid("the name is used twice in one attempt"))
 	}
 
@@ -60,9 +60,9 @@ func begin(ctx context.Context, verb, name, related string) (*call, error) {
 
 func (c *call) note() string { return c.verb + ":" + c.name }
 
-// claim reports whether the note was free. A replay leaves out the calls inside a step, and the repeats of a Step that
+// reserve reports whether the note was free. A replay leaves out the calls inside a step, and the repeats of a Step that
 // has failed, so those get no position of their own.
-func (c *call) claim() bool {
+func (c *call) reserve() bool {
 	c.warnIfStepFailed(c.note())
 	c.mu.Lock()
 	defer c.mu.Unlock()

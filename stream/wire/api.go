@@ -27,7 +27,7 @@ func handler[Q kmsg.Request, R kmsg.Response](oldest, newest int16, fn func(c *c
 	}}
 }
 
-// durable marks an API whose response promises that a change is durable. With stream.Remote.Sync, it waits for the store.
+// durable marks an API whose response promises that a change is durable. With stream.Remote.Sync, it waits for the object store.
 func durable(a api) api {
 	handle := a.handle
 	a.handle = func(c *conn, req kmsg.Request, resp kmsg.Response) {

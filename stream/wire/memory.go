@@ -7,8 +7,8 @@ import (
 )
 
 // budget limits the bytes that connections hold together. Whatever fits goes first, so a huge request that waits does
-// not hold up ordinary ones. A claim must leave eight times its bytes free, or a quarter of the size. So a few clients
-// that stall with huge claims leave room for ordinary ones.
+// not hold up ordinary ones. A reservation must leave eight times its bytes free, or a quarter of the size. So a few clients
+// that stall with huge reservations leave room for ordinary ones.
 type budget struct {
 	size  int
 	mu    sync.Mutex
@@ -16,7 +16,7 @@ type budget struct {
 	freed chan struct{} // closed by the next call of free; nil without waiters
 }
 
-// counted limits a claim to what fits into an unused budget.
+// counted limits a reservation to what fits into an unused budget.
 func (b *budget) counted(n int) int { return min(n, b.size-b.size/4) }
 
 // scarce reports whether more than half is taken.

@@ -41,7 +41,7 @@ func (s *commitSet) add(o broker.Commit, err error, code *int16) {
 	if s.offsets == nil {
 		s.offsets = map[*broker.Partition]broker.Commit{}
 	}
-	o.Remote = true
+	o.External = true
 	s.offsets[o.Partition], s.codes = o, append(s.codes, code)
 }
 

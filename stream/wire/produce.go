@@ -35,9 +35,9 @@ type produceCall struct {
 
 	waitedForQueues time.Duration
 
-	// With stream.Remote.Sync, the store stands for Kafka's replicas.
-	timeout  time.Duration  // of the wait for them
-	ticket   replica.Ticket // 0: the answer does not wait
+	// With stream.Remote.Sync, the object store stands for Kafka's replicas.
+	timeout  time.Duration   // of the wait for them
+	barrier  replica.Barrier // 0: the answer does not wait
 	deadline time.Time
 }
 
@@ -81,7 +81,7 @@ func (p *produceCall) decode(h header, body []byte) error {
 	}
 	p.acks = d.Int16()
 	p.timeout = time.Duration(d.Int32()) * time.Millisecond
-	p.ticket = 0
+	p.barrier = 0
 	topics := d.length()
 	for i := 0; i < topics && d.Ok(); i++ {
 		p.resp.Topics = slices.Grow(p.resp.Topics, 1)[:i+1]
@@ -151,7 +151,7 @@ func (c *conn) produce(h header, body []byte) error {
 		return failure // as in Kafka: only a closed connection makes such a client refresh its metadata
 	}
 	if c.syncsFirst(p) && c.b.Remote.Syncs() && slices.ContainsFunc(p.batches, producedBatch.isUnsynced) {
-		p.ticket = c.b.Remote.Ticket()
+		p.barrier = c.b.Remote.Barrier()
 		p.deadline = time.Now().Add(min(max(p.timeout, minRemoteWait), c.o.IdleTimeout))
 	}
 	return c.acknowledge(p)

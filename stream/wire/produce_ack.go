@@ -33,7 +33,7 @@ type acker struct {
 // acknowledge answers p after the earlier calls, and after the syncs that it needs.
 func (c *conn) acknowledge(p *produceCall) error {
 	a := &c.acker
-	if a.backlog.Load() == 0 && p.ticket == 0 && (!c.syncsFirst(p) || a.quick.Load()) {
+	if a.backlog.Load() == 0 && p.barrier == 0 && (!c.syncsFirst(p) || a.quick.Load()) {
 		p.stage()
 		for i := range p.batches {
 			c.awaitSync(p, &p.batches[i])
@@ -116,13 +116,13 @@ func (c *conn) writeAnswers() {
 
 // awaitRemote returns when the remote store has the batches of p, or they have failed.
 func (c *conn) awaitRemote(p *produceCall) {
-	if c.b.Remote.Covers(p.ticket) {
+	if c.b.Remote.Covers(p.barrier) {
 		return
 	}
 	c.writeAnswers() // those of earlier calls need not wait for this upload
 	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
 	defer cancel()
-	if c.b.Remote.Wait(ctx, p.ticket) == nil {
+	if c.b.Remote.Wait(ctx, p.barrier) == nil {
 		return
 	}
 	for i := range p.batches {

@@ -140,7 +140,7 @@ func (in *instance) hasOpened() bool { return in.hasReturned() && in.err == nil 
 
 // holdsLease reports whether the instance is sure that it is the only writer.
 func (in *instance) holdsLease() bool {
-	return in.hasOpened() && internals.Broker(in.eng).Remote.Writer().HoldsLease()
+	return in.hasOpened() && internals.Broker(in.eng).Remote.Writer().IsAssured()
 }
 
 // awaitTakeover returns the argument of Events.TakenOver.

@@ -196,16 +196,16 @@ func (s *Snapshot) readLogs(ctx context.Context, c stream.Client) error {
 	return err
 }
 
-// A remote consumer's position need not pass the markers at the end of a log. It counts as being at the end after
-// quietPolls empty polls of remoteWait.
-const remoteWait, quietPolls = 100 * time.Millisecond, 20
+// On a cluster, a consumer's position need not pass the markers at the end of a log. It counts as being at the end after
+// quietPolls empty polls of clusterWait.
+const clusterWait, quietPolls = 100 * time.Millisecond, 20
 
 // scan reads all partitions up to their ends.
 func (s *Snapshot) scan(ctx context.Context, c stream.Client, level stream.Isolation, fn func(*stream.Record)) error {
 	config := stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: level, MaxWait: -1}
 	patience := 1 // empty polls in a row
 	if _, local := c.(*stream.Engine); !local {
-		config.MaxWait = remoteWait
+		config.MaxWait = clusterWait
 		patience = quietPolls
 	}
 	consumer, err := c.NewConsumer(ctx, config)

@@ -60,7 +60,7 @@ func (r *run) copyAll(ctx context.Context, parts []*partition) error {
 	}
 
 	return eachPartition(ctx, parts, func(ctx context.Context, p *partition) error {
-		err := r.checkHistory(ctx, p)
+		err := r.checkSource(ctx, p)
 		if err == nil {
 			err = r.copyPartition(ctx, p)
 		}
@@ -146,8 +146,8 @@ func (r *run) readCopy(ctx context.Context, p *partition, from, base int64) (*Ch
 	return chunk, err
 }
 
-// checkHistory refuses a source that lacks what has been copied. A restored backup has the same topic ids.
-func (r *run) checkHistory(ctx context.Context, p *partition) error {
+// checkSource refuses a source that lacks what has been copied. A restored backup has the same topic ids.
+func (r *run) checkSource(ctx context.Context, p *partition) error {
 	const cause = "it may be a restored backup"
 	if p.source.End < p.nextOffset() {
 		return conflictf("the source ends at offset %d, but was copied up to %d: %s", p.source.End, p.nextOffset(), cause)

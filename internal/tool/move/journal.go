@@ -21,12 +21,12 @@ var journalPartition = stream.TopicPartition{Topic: JournalTopic}
 
 // The kinds of entry. An unknown kind is an error, so a later version can lock this one out.
 const (
-	opClaim         = "claim"    // the topic was empty, and now belongs to the source topic
+	opDedicate      = "claim"    // the topic was empty, and now belongs to the source topic
 	opSettings      = "settings" // the topic has got the source's settings with these Names
 	opChunk         = "chunk"    // Span is about to be written at Offset, with Stamp; see placedSpan for Origins
 	opVerified      = "verified" // Chunks were read back, up to Offset; with Dropped, the last has not arrived
 	opAdopt         = "adopt"    // the partition was read back up to Offset, and Rival has arrived
-	opBaseline      = "baseline" // see history.baseline
+	opBaseline      = "baseline" // see shipment.baseline
 	opRestart       = "restart"  // the partition is copied again; the switch deletes the first copy
 	opImport        = "import"   // Queue, whose topics have these Names, is about to be imported
 	opFinalSettings = "release"  // the topic is about to get its retention and compaction
@@ -73,16 +73,16 @@ func (t *topicState) partition(n int32) *partitionState {
 
 // partitionState is what the journal says of a partition. One goroutine at a time works on it.
 type partitionState struct {
-	history
+	shipment
 	verifiedChunks int   // chunks that have been read back
 	checkedOffset  int64 // the target offset that reading back has reached
 	// rivals are the histories whose last chunk may still arrive at checkedOffset. These chunks share a stamp.
-	rivals    []history
+	rivals    []shipment
 	contested bool // it has had rivals, so a suspended run may hold a batch for it
 }
 
-// history is what has been sent to a partition.
-type history struct {
+// shipment is what has been sent to a partition.
+type shipment struct {
 	chunks     []placedSpan
 	restarted  bool  // an abandoned copy precedes the chunks
 	stamp      Stamp // of the last batch
@@ -91,7 +91,7 @@ type history struct {
 	baseline Cleaner
 }
 
-func (h *history) last() *placedSpan { return &h.chunks[len(h.chunks)-1] }
+func (h *shipment) last() *placedSpan { return &h.chunks[len(h.chunks)-1] }
 
 // placedSpan is a span whose records have consecutive target offsets from base.
 type placedSpan struct {
@@ -120,7 +120,7 @@ func (p *partitionState) nextStamp(first Stamp) Stamp {
 func (p *partitionState) markVerified(chunks int, offset int64) {
 	p.verifiedChunks = chunks
 	p.checkedOffset = offset
-	p.rivals = slices.DeleteFunc(p.rivals, func(h history) bool { return h.last().base < offset })
+	p.rivals = slices.DeleteFunc(p.rivals, func(h shipment) bool { return h.last().base < offset })
 }
 
 // nextOffset returns the source offset at which copying continues.
@@ -211,7 +211,7 @@ func (j *journal) replay(offset int64, value []byte) error {
 
 // apply changes the state as an entry says. It refuses one that does not fit the state.
 func (j *journal) apply(e entry) error {
-	if e.Op == opClaim {
+	if e.Op == opDedicate {
 		j.topics[e.Topic] = &topicState{sourceID: e.SourceID, targetID: e.TargetID, partitions: map[int32]*partitionState{}}
 		return nil
 	}
@@ -232,14 +232,14 @@ func (j *journal) apply(e entry) error {
 			p.stampCount = e.Span.Count
 		}
 	case e.Op == opVerified && e.Dropped && p.verifiedChunks < len(p.chunks):
-		p.rivals = append(p.rivals, p.history)
+		p.rivals = append(p.rivals, p.shipment)
 		p.contested = true
 		p.chunks = slices.Clip(p.chunks[:len(p.chunks)-1])
 		p.markVerified(len(p.chunks), e.Offset)
 	case e.Op == opVerified && p.verifiedChunks <= e.Chunks && e.Chunks <= len(p.chunks):
 		p.markVerified(e.Chunks, e.Offset)
 	case e.Op == opAdopt && 0 <= e.Rival && e.Rival < len(p.rivals):
-		p.history = p.rivals[e.Rival]
+		p.shipment = p.rivals[e.Rival]
 		p.markVerified(len(p.chunks), e.Offset)
 	case e.Op == opSettings:
 		t.settings = e.Names

@@ -98,7 +98,7 @@ func (c *Chunk) addOrigins(base int64, limit int) error {
 	}
 
 	out.Batch = copies.Seal(batch.NoProducer())
-	out.Span = span.finish(next, source) // checkHistory compares Last with the source
+	out.Span = span.finish(next, source) // checkSource compares Last with the source
 	out.Sum = checksum(out.Batch)
 	c.Free()
 	*c = out

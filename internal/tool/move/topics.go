@@ -172,7 +172,7 @@ func eachTopic(ctx context.Context, topics []*topic, fn func(context.Context, *t
 	})
 }
 
-// inspect refuses a target topic that the move must not write to. It sets t.topicState if the topic is claimed.
+// inspect refuses a target topic that the move must not write to. It sets t.topicState if the topic is dedicated.
 func (r *run) inspect(ctx context.Context, t *topic) error {
 	infos, err := r.admin.Topics(ctx, t.Name)
 	if errors.Is(err, stream.ErrUnknownTopic) {
@@ -183,13 +183,13 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 
 	info := infos[0]
 	state := r.journal.topics[t.Name]
-	claimed := state != nil && state.targetID == info.ID
+	dedicated := state != nil && state.targetID == info.ID
 	switch policy := info.Config["cleanup.policy"]; {
 	case info.ID == t.ID:
 		return fmt.Errorf("%w: the cluster serves the source's own topic", stream.ErrInvalidConfig)
-	case claimed && state.sourceID != t.ID:
+	case dedicated && state.sourceID != t.ID:
 		return conflictf("the cluster's topic is the copy of another directory's, or of one that has been deleted")
-	case claimed && state.switched:
+	case dedicated && state.switched:
 		for n, p := range t.Partitions {
 			if next := state.partition(int32(n)).nextOffset(); p.End > next {
 				return fmt.Errorf("%w: the source was written to after the switch; partition %d from offset %d is not moved",
@@ -198,7 +198,7 @@ func (r *run) inspect(ctx context.Context, t *topic) error {
 		}
 	case info.Partitions > len(t.Partitions):
 		return conflictf("it has %d partitions on the cluster, and %d at the source", info.Partitions, len(t.Partitions))
-	case !claimed:
+	case !dedicated:
 		return r.checkEmpty(ctx, partitionsOf(t.Name, info.Partitions))
 	case !state.hasFinalSettings && policy != "" && policy != "delete":
 		return conflictf("its cleanup.policy on the cluster was changed to %s during the move", policy)
@@ -218,7 +218,7 @@ func (r *run) checkEmpty(ctx context.Context, tps []stream.TopicPartition) error
 	return err
 }
 
-// stage creates or adjusts the target topic, and claims it.
+// stage creates or adjusts the target topic, and dedicates it to its source.
 func (r *run) stage(ctx context.Context, t *topic) error {
 	config := stream.TopicConfig{Partitions: len(t.Partitions), Config: r.limits.stagedSettings(t.Config, 0)}
 	settings := entry{Op: opSettings, Topic: t.Name, Names: slices.Sorted(maps.Keys(t.Config))}
@@ -242,7 +242,7 @@ func (r *run) stage(ctx context.Context, t *topic) error {
 	if err != nil {
 		return err
 	}
-	return r.journal.write(ctx, entry{Op: opClaim, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID}, settings)
+	return r.journal.write(ctx, entry{Op: opDedicate, Topic: t.Name, SourceID: t.ID, TargetID: infos[0].ID}, settings)
 }
 
 // restage follows a source that has gained or dropped settings.

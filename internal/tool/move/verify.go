@@ -64,7 +64,7 @@ func (r *run) comparison(p *partition, resuming bool) func(context.Context) (ent
 				want = want[1:]
 				return nil
 			}
-			if i := slices.IndexFunc(rivals, func(h history) bool { return h.last().matches(b) }); i >= 0 {
+			if i := slices.IndexFunc(rivals, func(h shipment) bool { return h.last().matches(b) }); i >= 0 {
 				e.Op = opAdopt
 				e.Rival = i
 				want = nil

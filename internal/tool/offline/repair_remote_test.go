@@ -25,7 +25,7 @@ func TestOffsetPastTheEnd(t *testing.T) {
 	d.engine(func(e *stream.Engine) {
 		d.produce(e, "a")
 		kit.Check(t, internals.Broker(e).Offsets.CommitOffsets(t.Context(), group.Identity{Group: "g", Generation: -1},
-			[]broker.Commit{{Partition: d.partition(e, 0), Offset: 99, LeaderEpoch: -1, Remote: true}}))
+			[]broker.Commit{{Partition: d.partition(e, 0), Offset: 99, LeaderEpoch: -1, External: true}}))
 		killed.Sim = d.Crash()
 	})
 	for _, d := range []disk{d, killed} {
@@ -129,7 +129,7 @@ func TestLateCommitAfterRepair(t *testing.T) {
 	d.engine(func(e *stream.Engine) {
 		p := d.partition(e, 0)
 		d.appendAs(p, plain)
-		late := []broker.Commit{{Partition: p, Offset: end + 1, Remote: true}}
+		late := []broker.Commit{{Partition: p, Offset: end + 1, External: true}}
 		kit.Check(t, internals.Broker(e).Offsets.SetOffsets(ctx, "g", late))
 		o, _, err := internals.Broker(e).Offsets.CommittedOffset("g", p)
 		kit.Check(t, err)

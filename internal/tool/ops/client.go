@@ -54,8 +54,8 @@ func versionError(server, client int) error {
 		stream.ErrUnsupported, server, client)
 }
 
-// callRemote runs an operation through the socket.
-func callRemote[Result any](ctx context.Context, t *Target, op string, req any, each func(Result) error) error {
+// callSocket runs an operation through the socket.
+func callSocket[Result any](ctx context.Context, t *Target, op string, req any, each func(Result) error) error {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return err

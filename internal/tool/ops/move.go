@@ -41,22 +41,22 @@ func (t *Target) MoveSource() move.Source {
 	if t.Engine() != nil {
 		return move.Local{Engine: t.Engine()}
 	}
-	return remoteSource{t}
+	return socketSource{t}
 }
 
-type remoteSource struct{ t *Target }
+type socketSource struct{ t *Target }
 
-func (s remoteSource) Describe(ctx context.Context, topics []string) (out move.Snapshot, err error) {
+func (s socketSource) Describe(ctx context.Context, topics []string) (out move.Snapshot, err error) {
 	err = moveDescribe.Run(ctx, s.t, TopicsRequest{Topics: topics}, func(r move.Snapshot) error { out = r; return nil })
 	return out, err
 }
 
-func (s remoteSource) Read(ctx context.Context, req move.ReadRequest) (out *move.Chunk, err error) {
+func (s socketSource) Read(ctx context.Context, req move.ReadRequest) (out *move.Chunk, err error) {
 	err = moveRead.Run(ctx, s.t, req, func(r *move.Chunk) error { out = r; return nil })
 	return out, err
 }
 
-func (s remoteSource) Queues(ctx context.Context, topics []string) (out []move.Queue, err error) {
+func (s socketSource) Queues(ctx context.Context, topics []string) (out []move.Queue, err error) {
 	err = moveQueues.Run(ctx, s.t, TopicsRequest{Topics: topics}, func(r []move.Queue) error { out = r; return nil })
 	return out, err
 }

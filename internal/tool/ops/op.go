@@ -116,7 +116,7 @@ func (op Op[Request, Result]) Run(ctx context.Context, t *Target, req Request, e
 	if t.client != nil {
 		return op.runOn(ctx, t.client, req, t.observer, each)
 	}
-	return callRemote(ctx, t, op.name, req, each)
+	return callSocket(ctx, t, op.name, req, each)
 }
 
 func (op Op[Request, Result]) runOn(

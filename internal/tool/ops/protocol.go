@@ -34,13 +34,13 @@ type request struct {
 }
 
 type replyOf[Result any] struct {
-	Version  int          `json:"version,omitzero"`
-	Result   Result       `json:"result,omitzero"`
-	Bytes    uint32       `json:"bytes,omitzero"`
-	Progress *Progress    `json:"progress,omitzero"`
-	Note     Text         `json:"note,omitzero"`
-	Done     bool         `json:"done,omitzero"`
-	Error    *remoteError `json:"error,omitzero"`
+	Version  int        `json:"version,omitzero"`
+	Result   Result     `json:"result,omitzero"`
+	Bytes    uint32     `json:"bytes,omitzero"`
+	Progress *Progress  `json:"progress,omitzero"`
+	Note     Text       `json:"note,omitzero"`
+	Done     bool       `json:"done,omitzero"`
+	Error    *sentError `json:"error,omitzero"`
 }
 
 type reply = replyOf[any]
@@ -70,16 +70,16 @@ var errorKinds = map[string]error{
 	"unsupported":     stream.ErrUnsupported,
 }
 
-type remoteError struct {
+type sentError struct {
 	Message Text     `json:"message"`
 	Kinds   []string `json:"kinds,omitzero"`
 }
 
-func toRemote(err error) *remoteError {
+func newSentError(err error) *sentError {
 	if err == nil {
 		return nil
 	}
-	r := &remoteError{Message: Text(err.Error())}
+	r := &sentError{Message: Text(err.Error())}
 	for name, kind := range errorKinds {
 		if errors.Is(err, kind) {
 			r.Kinds = append(r.Kinds, name)
@@ -88,8 +88,8 @@ func toRemote(err error) *remoteError {
 	return r
 }
 
-func (e *remoteError) Error() string { return string(e.Message) }
+func (e *sentError) Error() string { return string(e.Message) }
 
-func (e *remoteError) Is(target error) bool {
+func (e *sentError) Is(target error) bool {
 	return slices.ContainsFunc(e.Kinds, func(name string) bool { return errorKinds[name] == target })
 }

@@ -82,7 +82,7 @@ func (s *Server) accept(ctx context.Context) {
 		default:
 			busy := fmt.Errorf("the program is already serving %d commands", maxConnections)
 			r := replier{conn: c, timeout: farewellTimeout}
-			_ = r.send(reply{Version: protocolVersion, Error: toRemote(busy)})
+			_ = r.send(reply{Version: protocolVersion, Error: newSentError(busy)})
 			c.Close()
 		}
 	}
@@ -114,7 +114,7 @@ func (s *Server) serve(ctx context.Context, c net.Conn) {
 	if err != nil && ctx.Err() != nil && !errors.Is(err, stream.ErrOutcomeUnknown) {
 		err = fmt.Errorf("the running program has %w its engine", stream.ErrClosed)
 	}
-	_ = r.send(reply{Done: true, Error: toRemote(err)})
+	_ = r.send(reply{Done: true, Error: newSentError(err)})
 }
 
 func readRequest(r io.Reader) (req request, err error) {

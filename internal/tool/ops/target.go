@@ -50,10 +50,10 @@ func Open(ctx context.Context, dir string, access Access, o Options) (*Target, e
 	if o.NoSocket {
 		why = errors.New("--no-socket is set")
 	} else if held {
-		remote := &Target{observer: o.Observer, dial: func() (net.Conn, error) { return dialSocket(abs) }}
+		socket := &Target{observer: o.Observer, dial: func() (net.Conn, error) { return dialSocket(abs) }}
 		var c net.Conn
-		if c, _, why = remote.connect(ctx); why == nil {
-			return remote, c.Close()
+		if c, _, why = socket.connect(ctx); why == nil {
+			return socket, c.Close()
 		}
 	}
 	if err := ctx.Err(); err != nil {

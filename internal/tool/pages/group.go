@@ -58,7 +58,7 @@ func (v *visit) showGroup() error {
 	}
 	s.Status = groupStatus(s.Summary, o.Running)
 	if o.Running {
-		s.Chart = new(newChart("Lag over time", "records", v.site.history.backlogOf(name)))
+		s.Chart = new(newChart("Lag over time", "records", v.site.trends.backlogOf(name)))
 	}
 	s.addRows(g)
 	return v.renderLive("group", s)

@@ -61,7 +61,7 @@ func queueStatus(q ops.Queue, isRunning bool) status {
 
 func (v *visit) tablesOf(groups []ops.GroupSummary, queues []ops.QueueSummary, topics []ops.TopicSummary) tables {
 	t := tables{Topics: topics}
-	trend := func(name ops.Text) chart { return newChart("", "", v.site.history.backlogOf(name)) }
+	trend := func(name ops.Text) chart { return newChart("", "", v.site.trends.backlogOf(name)) }
 	for _, g := range groups {
 		t.Groups = append(t.Groups, groupRow{g, groupStatus(g, v.overview.Running), trend(g.Group)})
 	}
@@ -126,7 +126,7 @@ func (v *visit) showOverview() error {
 	}
 
 	if o.Running {
-		h := &v.site.history
+		h := &v.site.trends
 		s.Charts = []chart{
 			newChart("Written", "records/s", h.rates(func(s *sample) (int64, bool) { return s.appended, true })),
 			newChart("Lag of groups", "records", h.levels(func(s *sample) (int64, bool) { return s.groups.backlog, true })),

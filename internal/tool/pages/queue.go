@@ -91,7 +91,7 @@ func (v *visit) showQueue() error {
 		s.Pause = action{"Resume", link("queue", s.Title, "change", "resume")}
 	}
 	if o.Running {
-		h := &v.site.history
+		h := &v.site.trends
 		s.Charts = []chart{newChart("Backlog", "jobs", h.backlogOf(name)), newChart("Finished", "jobs/s", h.rateOf(name))}
 	}
 	v.addTabs(s)

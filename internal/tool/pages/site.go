@@ -42,7 +42,7 @@ type Site struct {
 	config        Config
 	origins       http.CrossOriginProtection
 	invalidOrigin error // of Config.TrustedOrigins
-	history       history
+	trends        trends
 	searches      chan struct{} // has one element for each that runs
 }
 

@@ -116,7 +116,7 @@ func (v *visit) loadOverview() (*ops.Overview, error) {
 			return nil, err
 		}
 		v.overview = &o
-		v.site.history.add(&o, v.began, time.Now())
+		v.site.trends.add(&o, v.began, time.Now())
 	}
 	return v.overview, nil
 }

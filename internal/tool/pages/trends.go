@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	historySpan = 5 * time.Minute
+	trendSpan = 5 * time.Minute
 	// longestGap is the time without a sample across which a line would make things up, unless refreshes are that slow.
 	longestGap = time.Minute
 	// sampleSpacing is a little below shortestRefresh. Closer samples, from several tabs, would only make rates noisy.
 	sampleSpacing = 900 * time.Millisecond
-	// maxFollowed bounds the groups and queues that have a history of their own.
+	// maxFollowed bounds the groups and queues that have a trend of their own.
 	maxFollowed = 500
 )
 
-// history has the samples behind the charts. It grows only while a page is open.
-type history struct {
+// trends has the samples behind the charts. It grows only while a page is open.
+type trends struct {
 	mu      sync.Mutex
 	samples []sample
 }
@@ -37,7 +37,7 @@ type sample struct {
 type reading struct{ backlog, accepted int64 }
 
 // add notes figures that were taken between began and now.
-func (h *history) add(o *ops.Overview, began, now time.Time) {
+func (h *trends) add(o *ops.Overview, began, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !o.Running {
@@ -54,7 +54,7 @@ func (h *history) add(o *ops.Overview, began, now time.Time) {
 			h.samples = nil
 		}
 	}
-	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > historySpan })
+	h.samples = slices.DeleteFunc(h.samples, func(s sample) bool { return now.Sub(s.at) > trendSpan })
 
 	s := sample{at: now, appended: o.Appended, byName: map[string]reading{}}
 	note := func(total *reading, name ops.Text, r reading) {
@@ -80,7 +80,7 @@ type point struct {
 }
 
 // levels returns a figure of each sample that has it.
-func (h *history) levels(figure func(*sample) (value int64, ok bool)) (points []point) {
+func (h *trends) levels(figure func(*sample) (value int64, ok bool)) (points []point) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i := range h.samples {
@@ -92,7 +92,7 @@ func (h *history) levels(figure func(*sample) (value int64, ok bool)) (points []
 }
 
 // rates returns by how much a counter has grown in a second, from each sample to the next.
-func (h *history) rates(counter func(*sample) (value int64, ok bool)) (points []point) {
+func (h *trends) rates(counter func(*sample) (value int64, ok bool)) (points []point) {
 	levels := h.levels(counter)
 	for i := 1; i < len(levels); i++ {
 		growth := max(levels[i].value-levels[i-1].value, 0)
@@ -101,14 +101,14 @@ func (h *history) rates(counter func(*sample) (value int64, ok bool)) (points []
 	return points
 }
 
-func (h *history) backlogOf(name ops.Text) []point {
+func (h *trends) backlogOf(name ops.Text) []point {
 	return h.levels(func(s *sample) (int64, bool) {
 		r, ok := s.byName[string(name)]
 		return r.backlog, ok
 	})
 }
 
-func (h *history) rateOf(queue ops.Text) []point {
+func (h *trends) rateOf(queue ops.Text) []point {
 	return h.rates(func(s *sample) (int64, bool) {
 		r, ok := s.byName[string(queue)]
 		return r.accepted, ok

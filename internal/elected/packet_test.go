@@ -12,7 +12,7 @@ import (
 )
 
 // Instances of two releases work together during a deploy.
-func TestSegmentsKeepTheirBytes(t *testing.T) {
+func TestPacketsKeepTheirBytes(t *testing.T) {
 	out := outStream{next: 3}
 	out.add(message{messageCall, 4, []byte("c")})
 	kit.Eq(t, "bytes", hex.EncodeToString(out.take(7<<connPartitionShift | 2)[0].record("", 0).Value),
@@ -23,31 +23,31 @@ func TestSegmentsKeepTheirBytes(t *testing.T) {
 	kit.Eq(t, "one that has only those is refused", errors.Is(err, kafka.ErrUnsupported), true)
 }
 
-func TestLostAndRepeatedSegments(t *testing.T) {
+func TestLostAndRepeatedPackets(t *testing.T) {
 	var out outStream
 	var in inStream
 	out.add(message{kind: messagePing})
-	out.add(message{messageCall, 1, make([]byte, 2*segmentBytes)})
-	segments := out.take(1)
-	kit.Eq(t, "messages", len(kit.Must(in.add(segments[0]))(t)), 1)
-	kit.Eq(t, "repeated messages", len(kit.Must(in.add(segments[0]))(t)), 0)
-	_, err := in.add(segments[2])
-	kit.Eq(t, "error", err, errLostSegment)
+	out.add(message{messageCall, 1, make([]byte, 2*packetBytes)})
+	packets := out.take(1)
+	kit.Eq(t, "messages", len(kit.Must(in.add(packets[0]))(t)), 1)
+	kit.Eq(t, "repeated messages", len(kit.Must(in.add(packets[0]))(t)), 0)
+	_, err := in.add(packets[2])
+	kit.Eq(t, "error", err, errLostPacket)
 }
 
 // However a stream is cut, its messages and its rest are the stream.
-func FuzzSegments(f *testing.F) {
+func FuzzPackets(f *testing.F) {
 	var sample outStream
 	sample.add(hello(0, "id"))
 	sample.add(message{messageCall, 1, []byte("call")})
 	f.Add(sample.unsent, uint8(4))
 	f.Fuzz(func(t *testing.T, data []byte, size uint8) {
-		decodeSegment(data)
+		decodePacket(data)
 		var in inStream
 		var again outStream
 		for part := range slices.Chunk(data, int(size)+1) {
-			sent := segment{segmentData, 1, in.next, part}.record("", 0)
-			for _, m := range kit.Must(in.add(decodeSegment(sent.Value)))(t) {
+			sent := packet{packetData, 1, in.next, part}.record("", 0)
+			for _, m := range kit.Must(in.add(decodePacket(sent.Value)))(t) {
 				_, _ = readHello(m.body)
 				again.add(m)
 			}

@@ -10,18 +10,18 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A connection is two streams of messages. Each stream is cut into numbered segments, which are the values of records. So many
+// A connection is two streams of messages. Each stream is cut into numbered packets, which are the values of records. So many
 // small messages share a record, a large one fits any topic, and both ends notice a record that the cluster has lost.
 //
-//	segment: kind u8, connection u64, number i64, bytes
+//	packet: kind u8, connection u64, number i64, bytes
 //	message: kind u8, id u64, length u32, bytes
 //
 // Both ends ignore kinds that they do not know. The numbers are sent.
 const (
-	segmentData  byte = 1 // the one with the number 0 opens a connection
-	segmentClose byte = 2 // a keeper's has its term as the number
+	packetData  byte = 1 // the one with the number 0 opens a connection
+	packetClose byte = 2 // a keeper's has its term as the number
 	// A new keeper sends this to all partitions, with its term as the number. It closes all other connections.
-	segmentAnnounce byte = 3
+	packetAnnounce byte = 3
 
 	messageHello  byte = 1 // the oldest and the newest version of the calls as i16, and the client's id; the keeper's id is its term
 	messagePing   byte = 2
@@ -32,10 +32,10 @@ const (
 )
 
 const (
-	segmentHeader = 17
+	packetHeader  = 17
 	messageHeader = 13
-	// segmentBytes fits into the smallest request that a client can be limited to.
-	segmentBytes = 64 << 10
+	// packetBytes fits into the smallest request that a client can be limited to.
+	packetBytes = 64 << 10
 	// maxCallBytes is Kafka's default limit for a request.
 	maxCallBytes = 100 << 20
 )
@@ -47,28 +47,28 @@ const connPartitionShift = 48
 
 func (id connID) partition() int32 { return int32(id >> connPartitionShift) }
 
-type segment struct {
+type packet struct {
 	kind   byte
 	conn   connID
 	number int64
 	bytes  []byte
 }
 
-func (s segment) record(topic string, partition int32) stream.Record {
-	value := append(make([]byte, 0, segmentHeader+len(s.bytes)), s.kind)
+func (s packet) record(topic string, partition int32) stream.Record {
+	value := append(make([]byte, 0, packetHeader+len(s.bytes)), s.kind)
 	value = binary.BigEndian.AppendUint64(value, uint64(s.conn))
 	value = binary.BigEndian.AppendUint64(value, uint64(s.number))
 	return stream.Record{Topic: topic, Partition: partition, Value: append(value, s.bytes...)}
 }
 
-// decodeSegment returns the zero segment for a value that is none. The result shares the value's bytes.
-func decodeSegment(value []byte) segment {
-	if len(value) < segmentHeader {
-		return segment{}
+// decodePacket returns the zero packet for a value that is none. The result shares the value's bytes.
+func decodePacket(value []byte) packet {
+	if len(value) < packetHeader {
+		return packet{}
 	}
-	return segment{
+	return packet{
 		kind: value[0], conn: connID(binary.BigEndian.Uint64(value[1:])), number: int64(binary.BigEndian.Uint64(value[9:])),
-		bytes: value[segmentHeader:],
+		bytes: value[packetHeader:],
 	}
 }
 
@@ -106,31 +106,31 @@ func (o *outStream) add(m message) {
 	o.unsent = append(o.unsent, m.body...)
 }
 
-// take returns the segments of all messages so far.
-func (o *outStream) take(conn connID) (segments []segment) {
-	for part := range slices.Chunk(o.unsent, segmentBytes) {
-		segments = append(segments, segment{segmentData, conn, o.next, part})
+// take returns the packets of all messages so far.
+func (o *outStream) take(conn connID) (packets []packet) {
+	for part := range slices.Chunk(o.unsent, packetBytes) {
+		packets = append(packets, packet{packetData, conn, o.next, part})
 		o.next++
 	}
 	o.unsent = nil
-	return segments
+	return packets
 }
 
-// inStream joins segments.
+// inStream joins packets.
 type inStream struct {
 	next       int64
 	incomplete []byte
 }
 
-var errLostSegment = errors.New("the cluster has lost a part of a call or a reply")
+var errLostPacket = errors.New("the cluster has lost a part of a call or a reply")
 
-// add returns the messages that a segment completes. They belong to the caller.
-func (in *inStream) add(s segment) (messages []message, _ error) {
+// add returns the messages that a packet completes. They belong to the caller.
+func (in *inStream) add(s packet) (messages []message, _ error) {
 	if s.number < in.next {
 		return nil, nil
 	}
 	if s.number > in.next {
-		return nil, errLostSegment
+		return nil, errLostPacket
 	}
 	in.next++
 	rest := append(in.incomplete, s.bytes...)

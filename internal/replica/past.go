@@ -13,8 +13,8 @@ import (
 // MinKeep is the least Options.Keep.
 const MinKeep = time.Hour
 
-// history returns the bases at which a reader can start, oldest first. An empty store has none.
-func (c *client) history(ctx context.Context) ([]basePointer, error) {
+// pointersToBases returns the bases at which a reader can start, oldest first. An empty object store has none.
+func (c *client) pointersToBases(ctx context.Context) ([]basePointer, error) {
 	bases, err := c.bases(ctx, briefly, 0)
 	if err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func (c *client) history(ctx context.Context) ([]basePointer, error) {
 	return bases, nil
 }
 
-// searchBase finds the newest base of a store without pointers. Its first writer has not got that far, or they are lost.
+// searchBase finds the newest base of an object store without pointers. Its first writer has not got that far, or they are lost.
 func (c *client) searchBase(ctx context.Context) ([]basePointer, error) {
 	data, err := c.listIDs(ctx, prefixData, "", "") // first, since a new writer creates them last
 	if err != nil {
@@ -58,7 +58,7 @@ func (c *client) searchBase(ctx context.Context) ([]basePointer, error) {
 
 // baseFor returns the index of the base from which a reader reaches a time, or -1 if the time lies before all.
 //
-// A writer builds a base when its clock has gone back, so times rise from one base to the next. The store's clock tells for how
+// A writer builds a base when its clock has gone back, so times rise from one base to the next. The object store's clock tells for how
 // long. If the writer's has shown the time twice, the first counts, and isBeforeStep is set.
 func baseFor(bases []basePointer, wanted int64) (index int, isBeforeStep bool) {
 	index = -1
@@ -81,7 +81,7 @@ func baseFor(bases []basePointer, wanted int64) (index int, isBeforeStep bool) {
 	return index, false
 }
 
-func errBeforeHistory(wanted, first int64) error {
+func errBeforePast(wanted, first int64) error {
 	return fmt.Errorf("%w: the remote copy has nothing of %s; its history begins at %s",
 		kafka.ErrInvalidConfig, formatTime(wanted), formatTime(first))
 }
@@ -106,7 +106,7 @@ func (f *follower) explain(err error, next *increment) error {
 	return fmt.Errorf("%w; the last good time is %s", err, formatTime(good))
 }
 
-// explainObject is explain for damage in an object that the first base or the manifest needs. It reads back through the history,
+// explainObject is explain for damage in an object that the first base or the manifest needs. It reads back through the copy's past,
 // to the increment that has first named the object.
 func (f *follower) explainObject(ctx context.Context, damage error) error {
 	failed, ok := errors.AsType[objectError](damage)
