@@ -295,6 +295,10 @@ type Admin interface {
 	// Health returns the last known state of partitions, without opening or reading them. Without tps it lists all
 	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A
 	// partition given in tps has one entry: the live topic's, if there is one.
+	//
+	// While an engine's metadata store has failed, the list of all partitions ends with an entry for the store. It has
+	// the topic "", the partition -1, the state PartitionFailed, and an Err that matches ErrMetaFailed. The entry goes
+	// when the engine has reopened the store.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)
 }
 
@@ -323,7 +327,7 @@ const (
 	PartitionDeleting = kafka.PartitionDeleting
 )
 
-// PartitionHealth is the state of a partition.
+// PartitionHealth is the state of a partition, or of a failed metadata store if Topic is "".
 type PartitionHealth struct {
 	TopicPartition
 	State PartitionState

@@ -3,6 +3,8 @@ package stream_test
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"syscall"
@@ -205,6 +207,44 @@ func TestMetadataStoreComesBack(t *testing.T) {
 		kit.Check(t, c.Commit(ctx))
 		kit.Eq(t, "committed", kit.Must(c.Committed(ctx, tp("a", 0)))(t)[tp("a", 0)].Offset, 12)
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}))
+	})
+}
+
+// While the metadata store has failed, the list of all partitions ends with an entry for it. The metrics count that entry,
+// and the manual's health check fails. All three are well again once the engine has reopened the store.
+func TestHealthIncludesTheMetadataStore(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {
+		ctx := t.Context()
+		create(t, eng, "a", 1)
+		partition := stream.PartitionHealth{TopicPartition: tp("a", 0), State: stream.PartitionOK}
+		probe := func() int {
+			response := httptest.NewRecorder()
+			healthCheck(eng).ServeHTTP(response, httptest.NewRequest("GET", "/healthz", nil))
+			return response.Code
+		}
+
+		failing(eng, sim, "/meta/", vfs.OpSync, vfs.OpCreate)
+		kit.Is(t, eng.Admin().CreateTopic(ctx, "b", stream.TopicConfig{}), stream.ErrMetaFailed)
+		for range 10 { // the engine's attempts to reopen the store fail meanwhile
+			all := kit.Must(eng.Admin().Health(ctx))(t)
+			kit.Eq(t, "entries", len(all), 2)
+			kit.Eq(t, "the partition", all[0], partition)
+			kit.Eq(t, "the store's name", all[1].TopicPartition, tp("", -1))
+			kit.Eq(t, "the store's state", all[1].State, stream.PartitionFailed)
+			kit.Is(t, all[1].Err, stream.ErrMetaFailed, syscall.EIO)
+			kit.Eq(t, "the partition by its name", health(t, eng, tp("a", 0)), partition)
+			kit.Eq(t, "failed in the metrics", eng.Metrics().PartitionStates[stream.PartitionFailed], 1)
+			kit.Eq(t, "the health check", probe(), http.StatusServiceUnavailable)
+			time.Sleep(10 * time.Second)
+		}
+
+		sim.Inject(nil)
+		time.Sleep(10 * time.Second)
+		for _, h := range kit.Must(eng.Admin().Health(ctx))(t) {
+			kit.Eq(t, "the state of "+h.String(), h.State, stream.PartitionOK)
+		}
+		kit.Eq(t, "failed in the metrics", eng.Metrics().PartitionStates[stream.PartitionFailed], 0)
+		kit.Eq(t, "the health check", probe(), http.StatusOK)
 	})
 }
 

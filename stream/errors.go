@@ -67,7 +67,7 @@ var (
 	// again; see Admin.Health.
 	ErrPartitionFailed error = kafka.ErrPartitionFailed
 	// ErrMetaFailed: a storage error has stopped the metadata store. The engine reopens it when the disk works again; see
-	// Events.MetaFailed.
+	// Events.MetaFailed and Admin.Health.
 	ErrMetaFailed error = kafka.ErrMetaFailed
 	// ErrStorage: the disk could not be read or written; the message says where. Other data stays readable.
 	ErrStorage error = kafka.ErrStorage

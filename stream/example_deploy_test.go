@@ -59,7 +59,7 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 	return errors.Join(err, server.Shutdown(shutdown))
 }
 
-// healthCheck answers 503 while a partition cannot store records.
+// healthCheck answers 503 while a partition cannot store records, or the metadata store has failed.
 func healthCheck(eng *stream.Engine) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		partitions, err := eng.Admin().Health(r.Context())

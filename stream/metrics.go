@@ -20,7 +20,8 @@ type Metrics struct {
 	SyncTime time.Duration
 	// SyncTimes has the duration of each of those syncs.
 	SyncTimes Histogram
-	// PartitionStates counts the partitions in each state, as Admin.Health knows them.
+	// PartitionStates counts the partitions in each state, as Admin.Health lists them. So a failed metadata store
+	// counts as one in PartitionFailed.
 	PartitionStates map[PartitionState]int
 	// DiskBytes is the size of all topics, the metadata store and the journal. Indexes, reserved space and the quarantine
 	// do not count. FreeBytes and CapacityBytes are those of the file system; both are 0 if it does not tell.

@@ -24,6 +24,9 @@ func (e *Engine) measureDisk(m *Metrics) error {
 		PartitionOK: 0, PartitionDiskFull: 0, PartitionDamaged: 0, PartitionFailed: 0,
 		PartitionDeleting: len(e.b.Catalog.FailedDeletions()),
 	}
+	if e.b.MetaFailure() != nil {
+		m.PartitionStates[PartitionFailed]++
+	}
 	m.ByTopic = make(map[string]TopicMetrics, len(topics))
 	for _, t := range topics {
 		bytes, unknown := t.Measure(m.PartitionStates)

@@ -180,7 +180,9 @@ func (m Metrics) fileSystemRows() []metricRow {
 }
 
 func stateRows(partitions int) []metricRow {
-	return []metricRow{gauge("partitions_by_state", "Partitions in a state.", float64(partitions))}
+	return []metricRow{
+		gauge("partitions_by_state", "Partitions in a state. A failed metadata store counts as one.", float64(partitions)),
+	}
 }
 
 // The kinds of requests have no label, since a new label could collide with one that a program gives to its collector.

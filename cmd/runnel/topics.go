@@ -44,7 +44,8 @@ func topicsDescribe(a *app) *cobra.Command {
 	var req ops.TopicsRequest
 	c := dirCommand("describe", `Show each partition's offsets, size and state
 
-The state is what is known without reading the records. 'runnel verify' reads them.`,
+The state is what is known without reading the records. 'runnel verify' reads them.
+A partition that is not ok makes the command fail. Without --topic, so does a failed metadata store.`,
 		"runnel topics describe ./data --topic orders",
 		func(dir string) error {
 			table := a.out.table("TOPIC", "PARTITION", "LOG-START-OFFSET", "LOG-END-OFFSET", "SIZE", "STATE")

@@ -67,6 +67,7 @@ groups:
         annotations:
           summary: 'Records of producer "{{ $labels.producer }}" keep failing'
 
+      # A failed metadata store counts as one failed partition.
       - alert: RunnelPartitionsUnhealthy
         expr: last_over_time(runnel_partitions_by_state{state!="ok"}[3m]) > 0
         for: 1m

@@ -115,6 +115,9 @@ func (p *Partition) Health() (kafka.PartitionState, error) {
 	return kafka.PartitionState(p.state.Load()), p.health.err
 }
 
+// MetaFailure returns why the metadata store is offline, which matches kafka.ErrMetaFailed, or nil if it works.
+func (b *Broker) MetaFailure() error { return b.meta.Err() }
+
 // hasSpace reports whether writing n bytes would leave the reserve free.
 func (b *Broker) hasSpace(n int64) bool {
 	free, _, err := b.o.FS.Free(b.o.Dir)

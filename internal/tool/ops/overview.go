@@ -31,8 +31,8 @@ type Overview struct {
 	CapacityBytes int64 `json:"capacity_bytes"` // 0: unknown
 	Appended      int64 `json:"appended"`       // records, since the program opened the engine
 
-	Unhealthy int         `json:"unhealthy"`         // partitions
-	Troubles  []Partition `json:"troubles,omitzero"` // the first maxTroubles of them, without figures
+	Unhealthy int         `json:"unhealthy"`         // partitions, and a failed metadata store
+	Troubles  []Partition `json:"troubles,omitzero"` // the first maxTroubles of them, without figures; the store has no topic
 
 	Remote *RemoteStatus `json:"remote,omitzero"` // nil unless a running program keeps a remote copy
 
@@ -138,6 +138,10 @@ func showQueuesOnly(ctx context.Context, b backend, out Out[Overview]) error {
 
 func troubles(ctx context.Context, e *stream.Engine) (found []Partition, _ error) {
 	all, err := e.Admin().Health(ctx)
+	if last := len(all) - 1; last >= 0 && all[last].Topic == "" {
+		// The metadata store comes first, since a bad disk can fail more partitions than are shown.
+		all = slices.Concat(all[last:], all[:last])
+	}
 	for _, h := range all {
 		if h.Err != nil && len(found) < maxTroubles {
 			found = append(found, Partition{

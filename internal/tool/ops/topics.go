@@ -80,6 +80,9 @@ func describeTopics(ctx context.Context, e *stream.Engine, req TopicsRequest, ou
 		progress.Total += int64(t.PartitionCount())
 	}
 	var failed failures
+	if len(req.Topics) == 0 { // as in Admin.Health
+		failed.add(internals.Broker(e).MetaFailure())
+	}
 	for _, t := range topics {
 		from, to := req.Window.bounds(t.PartitionCount())
 		for n := int32(from); n < int32(to); n++ {
