@@ -22,7 +22,11 @@ func (a *app) backupCommand() *cobra.Command {
 BACKUP must be missing, empty, or an older backup of DIR. An interrupted update keeps the older one.
 An update reads only what has changed. Use --reread now and then, to notice a disk that has gone bad.
 A running program writes the backup itself, with its own permissions, at 128 MiB/s by default.
-On the same file system, sealed segments are hard links, which do not protect against a bad disk.`,
+On the same file system, sealed segments are hard links, which do not protect against a bad disk.
+On a file system without hard links, each update copies everything again.
+
+Any tool may copy a backup while no update runs. Keep the modification times, which retention may use.
+If the backup's file BACKUP has no lines that start with "file", an older version wrote it: use rsync --delete.`,
 		"runnel backup ./data /mnt/backups/data\nrunnel backup ./data /mnt/backups/data --throttle 20MiB",
 		func(dir string) error {
 			return run(a, dir, ops.Backup, req, func(r ops.Copied) error { return a.showCopied("backed up", r) })

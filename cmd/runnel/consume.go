@@ -30,7 +30,9 @@ It prints the records that exist now, one partition after the other. --follow al
 It joins no group and commits nothing. It passes over damage, and then exits with status 1.
 
 Each line is a value. \N is null, and text that is empty or unsafe is quoted as in a shell: $'a\nb'.
---json prints whole records. 'runnel produce' reads both forms back.`,
+--json prints whole records. 'runnel produce' reads both forms back, but of the --print flags only --print-key.
+
+--last merges the partitions by timestamp, for at most 100000 records. It does not count markers of transactions.`,
 		`runnel consume ./data --topic orders --last 10
 runnel consume ./data --topic orders --since 15m --follow --print-key
 runnel consume ./data --topic orders --partition 2 --offset 1500 --max-messages 1 --json`, r.run)

@@ -31,7 +31,11 @@ type groupKind struct {
 var (
 	consumerGroups = groupKind{
 		noun: "group", example: "billing",
-		resetHelp: "Move the committed offsets of a group without members",
+		resetHelp: `Move the committed offsets of a group without members
+
+--shift-by counts records, not offsets, so 1 skips the record that 'runnel consume --from-group' prints first.
+If the group reads only committed records, give both commands --isolation-level read_committed.
+A closed directory may still list Kafka clients and static members of its last run. --execute removes them.`,
 		resetExample: `runnel groups reset ./data --group billing --all-topics --to-earliest --execute
 runnel groups reset ./data --group billing --topic orders:3 --shift-by 1 --execute   # skip one record
 runnel groups reset ./data --group billing --topic orders --by-duration 2h`,
@@ -84,7 +88,8 @@ func groupsDescribe(a *app) *cobra.Command {
 	c := dirCommand("describe", `Show committed offsets and lag by partition
 
 It covers all partitions of the topics in which the group has a member or a committed offset.
-Without an offset, lag counts from the log start.`,
+Without an offset, lag counts from the log start. Markers of transactions and the gaps of compaction do not count.
+In a topic with more than 10000 partitions, those that were never written to are left out.`,
 		`runnel groups describe ./data --group billing
 runnel groups describe ./data --group billing --members`,
 		func(dir string) error {
@@ -193,7 +198,10 @@ func groupsReset(a *app, k groupKind) *cobra.Command {
 	var execute, earliest, latest bool
 	c := dirCommand("reset", k.resetHelp+`
 
-Without --execute it only shows the new offsets. A position outside a log becomes its start or end.`,
+Without --execute it only shows the new offsets. A position outside a log becomes its start or end.
+--all-topics covers all partitions of those topics, but with --shift-by only the offsets that exist.
+In a topic with more than 100000 partitions, those that were never written to move only if --topic has their numbers.
+A reset that would move nothing fails.`,
 		k.resetExample,
 		func(dir string) error {
 			if earliest {

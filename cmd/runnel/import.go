@@ -30,8 +30,19 @@ func importCommand(a *app) *cobra.Command {
 		Long: `Import partition directories copied from a Kafka broker
 
 SOURCE is a partition's directory, or one that holds them, such as the broker's log.dirs. It is only read.
-DIR is created if it is missing. Each topic is imported whole or not at all, and keeps its offsets.
-The topics have no retention. Open transactions are aborted.`,
+Name several to combine disks or brokers, with one replica of each partition.
+DIR is created if it is missing, must not be open in a program, and needs as much space as the segments.
+Each topic is imported whole or not at all. The command stops at the first that fails, and imports none if one exists.
+
+Offsets, timestamps, keys, values, headers and compression stay, also of records that were not replicated yet.
+The file log-start-offset-checkpoint gives the log start, or else the first segment does. Leader epochs become 0, and
+producer ids may change. Settings, committed offsets, internal topics and tiered storage are not imported, so the topics
+have no retention and no compaction. A half-written last batch is left out (TORN). Gaps from compaction stay (GAPS).
+A transaction without a marker is aborted, even if another partition has its commit marker (OPEN-TXNS).
+
+It refuses the message formats from before Kafka 0.11: remove those segments from the copy. It refuses damage before
+the last batch: copy another replica. It refuses overlapping segments and an index without its segment: copy again.
+You may leave out a log's oldest or newest segments, but none in between, since that looks like a gap from compaction.`,
 		Example: `  runnel import ./data ./kafka-logs
   runnel import ./data ./copy/orders-0 ./copy/orders-7 --as orders-prod --partitions 12`,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),

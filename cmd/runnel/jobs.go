@@ -176,6 +176,9 @@ runnel queues reschedule ./data --group mail --kind digest --delay 2h`)
 	return c
 }
 
+const filtersHelp = `It changes the jobs that match all the given filters, and succeeds also if none does.
+'runnel queues jobs' with the same filters lists them.`
+
 // jobChange is what differs between the commands that change the selected jobs.
 type jobChange struct {
 	name, outcome string
@@ -187,7 +190,7 @@ func (change jobChange) command(a *app, help, example string) *cobra.Command {
 	var req ops.JobRequest
 	var dryRun bool
 	var c *cobra.Command
-	c = dirCommand(change.name, help+"\n'runnel queues jobs' with the same filters lists the jobs.", example,
+	c = dirCommand(change.name, help+"\n"+filtersHelp, example,
 		func(dir string) error {
 			switch filtered := slices.ContainsFunc(jobFilters, c.Flags().Changed); {
 			case !filtered && !req.All:

@@ -19,7 +19,8 @@ func perfCommand(a *app) *cobra.Command {
 		Use: "perf", Short: "Measure throughput and latency",
 		Long: `Measure throughput and latency
 
-If a program has the directory open, the measurement runs inside it, and competes with its work.`,
+If a program has the directory open, the measurement runs inside it, and competes with its work.
+Sizes count keys and values before compression. Percentiles cover every record, and are up to 1/64 too high.`,
 		Example: `  runnel perf produce ./scratch --topic test --num-records 1000000
   runnel perf consume ./scratch --topic test
   runnel perf e2e ./scratch --topic test`,
@@ -34,7 +35,8 @@ func perfProduceCommand(a *app) *cobra.Command {
 	c := dirCommand("produce", `Measure a producer, like kafka-producer-perf-test
 
 Values are random capital letters. Latency runs from the call to the acknowledgement.
-A missing directory or topic is created. The records stay, so use a topic of its own.`,
+Without --throughput the producer's buffer can fill, and latency then includes the time spent there.
+A missing directory or topic is created. The records stay, so a topic with other records is refused.`,
 		`runnel perf produce ./scratch --topic test --num-records 1000000 --record-size 100
 runnel perf produce ./scratch --topic test --throughput 50000 --producer-props acks=1`,
 		func(dir string) error { return a.measure(dir, ops.PerfProduce, req, "sent") })
@@ -71,7 +73,7 @@ func perfEndToEndCommand(a *app) *cobra.Command {
 	c := dirCommand("e2e", `Measure the latency from producer to consumer, like kafka-e2e-latency
 
 It sends one record at a time, waits for the acknowledgement, and then reads and compares it.
-A missing directory or topic is created. The records stay, so use a topic of its own.`,
+A missing directory or topic is created. The records stay, so a topic with other records is refused.`,
 		"runnel perf e2e ./scratch --topic test --num-records 10000 --acks 1",
 		func(dir string) error { return a.measure(dir, ops.PerfEndToEnd, req, "sent and read") })
 	perfWriteFlags(c, &req, 10_000)

@@ -36,16 +36,7 @@ type consoleProducer struct {
 func produceCommand(a *app) *cobra.Command {
 	p := &consoleProducer{a: a}
 	var c *cobra.Command
-	c = dirCommand("produce", `Append records from standard input
-
-Each line is a value, or with --parse-key a key and a value. \N is null, and $'a\nb' is quoted as in a shell.
-With --json each line is an object with value, and optionally key, headers, timestamp, partition, job_id, job_kind
-and due.
-With --format csv each row below the header becomes a JSON object, with a string for each column.
-
-An id, a due time and a kind are headers that only queues act on.
-
-It stops at the first bad line. The records before it are stored and synced.`,
+	c = dirCommand("produce", produceHelp,
 		`echo hello | runnel produce ./data --topic orders
 runnel produce ./data --topic prices --parse-key --key-separator : < prices.txt
 runnel produce ./data --topic customers --format csv --key-column id < customers.csv

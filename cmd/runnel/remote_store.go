@@ -29,7 +29,8 @@ const (
 
 const storeHelp = `URL is s3://name/prefix or file:///path. For another service than Amazon's, add ?endpoint=https://host:port.
 Credentials come from $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY, from ~/.aws, or from the machine's role.
-Keys for encryption come from --remote-key-file or $` + keyVariable + `: 64 hexadecimal digits each, the newest first.`
+Keys for encryption come from --remote-key-file or $` + keyVariable + `: 64 hexadecimal digits each, the newest first.
+White space or commas separate them. The first encrypts, and all decrypt. An empty file or variable is an error.`
 
 var (
 	// A scheme has at least two letters, since C://data is a path on Windows.

@@ -24,7 +24,8 @@ func (a *app) restoreCommand() *cobra.Command {
 	c := dirCommand("restore", `Create a data directory from a backup or a remote copy
 
 BACKUP is the directory of a backup, or the URL of a remote copy. It is not changed.
-DIR must be missing or empty. Run the command as the user that will open DIR.
+DIR must be missing or empty. Run the command as the user that will open DIR. Run it again if it was interrupted.
+If a file of a backup is missing or differs, copy the backup again, or let 'runnel repair' keep what is valid.
 
 `+storeHelp,
 		"runnel restore /mnt/backups/data ./data\nrunnel restore s3://backups/shop ./data --at 2026-03-01T03:00:00Z",

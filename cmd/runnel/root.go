@@ -20,9 +20,19 @@ func (a *app) rootCommand() *cobra.Command {
 		Long: `Look inside a Runnel data directory, and change it.
 
 If a program has the directory open and calls inspect.Serve, commands ask that program.
-If it does not call it, only topics and records can be read.
+If it does not call it, or does not answer in 3 s, only topics and records can be read.
+To change a closed directory, a command locks it and recovers it, but runs no retention and no compaction.
+It refuses to change a backup, and to change another user's directory as root.
 
-Exit status: 0 for success, 1 if damage was found, 2 for other errors.`,
+The name of a topic or group may follow DIR in place of its flag. Kafka's spelling works too: topics DIR --describe.
+A duration is written like 90m, 2d or PT1H30M. A time is ISO 8601, in UTC unless it has a zone, or milliseconds
+since 1970. A number that looks like seconds, microseconds or a date is an error.
+
+With --json, an unknown figure is null, and a name that is not UTF-8 is {"base64": "…"}. Notes and errors go to
+standard error, as {"note": "…"} and {"error": "…"}.
+
+Exit status: 0 for success, 1 if damage was found, 2 for other errors, 130 after Ctrl-C or SIGTERM, and 141 if the
+reader of the output has gone. A second signal kills the command.`,
 		Example: `  runnel topics ./data                             # which topics are there?
   runnel groups describe ./data --group billing    # how far behind is the group?
   runnel consume ./data --topic orders --last 10   # what are the last ten records?

@@ -42,8 +42,20 @@ func serveCommand(a *app) *cobra.Command {
 The directory is created if it is missing. Other runnel commands work on it meanwhile.
 There are no ACLs: every client that is let in can read, write and delete everything.
 
+--monitor shows the names of topics, groups and queues to every client of its port: TLS and SASL do not apply there.
+--allow-remote permits an address beyond loopback for both --listen and --monitor.
+
 With --remote, it stands by for as long as another instance writes to the copy, and refuses connections meanwhile.
-When another instance takes over, the exit status is 0 after a handover, and otherwise 2.
+Its ports must be free from the start. If your platform stops the old instance only when the new one is ready, give
+each deploy a higher --remote-rank, such as its Unix time. --remote-lease is from 1s to 24h, and --remote-keep at least 1h.
+Give all instances the address of their load balancer with --advertise. If that accepts and closes connections during a
+takeover, franz-go needs its option AlwaysRetryEOF. Members of groups keep their partitions only through a handover.
+A standby's directory cannot be read. A change to the writer's closed directory reaches the copy at the next start,
+unless another instance has written there meanwhile.
+
+Exit status: 0 after Ctrl-C, SIGTERM or a handover; 2 if its last changes did not reach the copy, or if another
+instance has taken over without a handover.
+
 `+storeHelp,
 		"runnel serve ./data\n"+
 			"runnel serve ./data --remote s3://backups/shop --remote-sync\n"+

@@ -90,7 +90,9 @@ func topicsAlter(a *app) *cobra.Command {
 	var ifExists, dryRun bool
 	c := dirCommand("alter", `Change a topic's settings, or add partitions
 
-It says how many records, open jobs and dead letters a shorter retention or compaction removes.`,
+It says how many records, open jobs and dead letters a shorter retention, compaction or --delete-finished
+removes, and what each group and queue loses. For compaction it examines at most a million records or 1 GiB.
+With --json, the field removes has the sums.`,
 		`runnel topics alter ./data --topic orders --config retention.ms=86400000
 runnel topics alter ./data --topic orders --partitions 8 --delete-config retention.ms`,
 		func(dir string) error {
@@ -113,7 +115,9 @@ runnel topics alter ./data --topic orders --partitions 8 --delete-config retenti
 func topicsDelete(a *app) *cobra.Command {
 	var req ops.TopicChange
 	var ifExists, dryRun bool
-	c := dirCommand("delete", "Delete a topic, with its records and committed offsets",
+	c := dirCommand("delete", `Delete a topic, with its records and committed offsets
+
+It does not ask, and cannot be undone. It says what each group and queue loses.`,
 		"runnel topics delete ./data --topic orders",
 		func(dir string) error {
 			op := ops.DeleteTopic

@@ -22,6 +22,7 @@ func verifyCommand(a *app) *cobra.Command {
 	return dirCommand("verify", `Read everything and report damage
 
 It changes nothing. What a crash can leave is a note, not damage.
+Beside a running program it checks less, and needs inspect.Serve for the metadata.
 Exit status: 0 without damage, 1 with damage, 2 if the check is incomplete.`,
 		"runnel verify ./data",
 		func(dir string) error {
@@ -50,12 +51,36 @@ func (a *app) verifyRunning(dir string) (s offline.Summary, err error) {
 	return s, err
 }
 
+const repairHelp = `Show how damage would be repaired; with --apply, repair it
+
+Stop the program first. No file is changed in place: each that is replaced or removed is kept in DIR/repair, with a
+report. That needs free space for the segments that change and for a copy of the metadata; without it nothing changes.
+Run an interrupted repair again. A repaired backup is a data directory, which later backups do not update.
+
+Records:
+  The offsets of damaged or missing records become a gap, and other records keep theirs. A named producer does not
+  fill the gap. If the end of a log is lost, new records go on from the old end, or 2^31 offsets later if that is unknown.
+  A transaction that may have lost its end is aborted, unless there is proof of its commit.
+  A batch's header is restored if the checksum confirms it, and an index is written again.
+  A renamed segment or directory is renamed back if its name is certain, and otherwise set aside.
+
+The quarantine:
+  Whole batches in DIR/quarantine go back to their offsets. If newer records may have taken those, the records that
+  are known to be committed go to a new topic, such as orders.recovered1. 'runnel dump' shows the others.
+
+Metadata:
+  A new store gets the newest readable value of each key.
+  A topic without readable settings gets the defaults, and partitions up to the last that has a directory.
+  --delete-finished is turned off, since a group or queue that needs the records may be forgotten.
+  Deleted records may return if their segment still exists.
+  Committed offsets and the sequences of named producers are the last readable ones, or none.
+  Jobs that are not known to be finished run again, dead ones too. If a partition had jobs that were waiting, were
+  dead or had an id, all its records run again from the first such job.
+  Members of groups and transactional ids are forgotten, and Kafka clients go on as after a restore.`
+
 func repairCommand(a *app) *cobra.Command {
 	var apply bool
-	c := dirCommand("repair", `Show how damage would be repaired; with --apply, repair it
-
-Stop the program first. Undamaged records keep their offsets, and whole batches in the quarantine are recovered.
-Every file that is replaced or removed is kept in DIR/repair. Run an interrupted repair again.`,
+	c := dirCommand("repair", repairHelp,
 		"runnel repair ./data\nrunnel repair ./data --apply",
 		func(dir string) error {
 			tool := offline.Check

@@ -42,7 +42,8 @@ func webCommand(a *app) *cobra.Command {
 	c := dirCommand("web", `Show the directory in the browser until interrupted
 
 The page is served on loopback, at an address with a random token. Programs can start and stop meanwhile.
-From another machine, forward the port: ssh -L 7070:127.0.0.1:7070 HOST`,
+From another machine, forward the port: ssh -L 7070:127.0.0.1:7070 HOST
+A proxy needs --trusted-origin, and must ask for exactly the path of the printed address.`,
 		"runnel web ./data\nrunnel web ./data --listen 127.0.0.1:7070 --allow-changes",
 		func(dir string) error { return a.web(dir, f) })
 	c.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "the loopback `host:port` to listen on; port 0 picks a free one")

@@ -1,0 +1,43 @@
+package main
+
+// produceHelp is the only description of the input formats that users have.
+const produceHelp = `Append records from standard input
+
+The topic must exist. The command stops at the first bad line, and the records before it are stored and synced.
+It prints a note if it stores input that looks like a mistake, such as JSON that spans lines.
+A record must fit the topic's max.message.bytes, 1 MiB by default. A line can never exceed 64 MiB, nor a record
+about 22 MiB if it goes to a running program.
+
+Lines (the default):
+  Each line is a value, or with --parse-key a key, a tab and a value. Text is taken literally, with two exceptions:
+  \N is null, and $'two\nlines\xff' is quoted as in a shell. A separator inside double quotes needs --format csv.
+  A byte order mark, a CR before the LF and empty last lines are dropped. Other empty lines are empty values, and are
+  skipped with keys or JSON. UTF-16 with a byte order mark is stored as UTF-8. UTF-32, UTF-16 without the mark, and
+  lines that end in CR only are errors. Other bytes that are not UTF-8 are kept, unless --encoding converts them.
+  --raw turns all this off.
+
+JSON (--json, or --format json):
+  Each line is an object, as 'runnel consume --json' and 'runnel queues jobs --json' print it:
+    value, key        a string, null, or {"base64": "…"}; other JSON is stored as its own text. value is required
+    headers           [{"key": "name", "value": "text"}], or {"name": "text"}
+    timestamp         a time, by default now. A number is in milliseconds, between the years 1973 and 2286
+    partition         by default chosen by the key. --partition -1 copies into a topic with another partition count
+    job_id, job_kind  written like a key
+    due               written like the timestamp
+  The other fields that those commands print are ignored. Any further field is an error.
+
+CSV (--format csv):
+  Each row becomes a JSON object with a string for each column, such as {"id":"7","name":"Smith, Ann"}.
+  The key's column stays in the object, and an empty cell in it gives no key. Flags name columns in any case.
+  The delimiter (, ; | or a tab, or a first line sep=;) and the header are guessed from the first 20 rows, so nothing
+  is stored until those have arrived. If they are ambiguous, the error names the flag that decides.
+  A title above the header, empty rows, empty last columns and a repeated header are left out. A total, a footer or a
+  second table is stored like any other row. A column without a name is named by its position, such as column1.
+  Too many or too few cells, a name twice, an open quote, and text that is neither UTF-8 nor UTF-16 with a byte order
+  mark are errors; --encoding converts such text.
+
+Jobs:
+  An id of up to 255 bytes, a due time, a kind and --replace are the headers runnel.id, runnel.due, runnel.kind and
+  runnel.replace, on which only queues act. The flags override the input, and an empty id in the input is none.
+  A duplicate is stored like any record, and the queue drops it. With --replace each record needs an id, which is
+  also its key if it has none.`
