@@ -58,6 +58,11 @@ const defaultBackupRate = 128 << 20
 // as the data directory. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls take turns, and
 // Close cancels them.
 //
+// A backup leaves out quarantine/, directories that belong to no topic, and files that Runnel did not write. Owners and
+// access control lists are not copied. On the engine's file system it leaves twice Options.MinFree for appends.
+// Retention, compaction and deletions may wait for it. After the source has crashed, been restored or been moved, the
+// next update has to compare more bytes.
+//
 // Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
 // opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
 // ErrCorrupt for damage that has not been skipped; ErrDiskFull; ErrPartitionFailed; ErrMetaFailed; ErrStorage;
@@ -81,6 +86,9 @@ func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (B
 // interrupted Restore, which Open refuses. The backup is not changed, and may be on a read-only file system. Any closed
 // data directory can serve as one. Of a backup, only the files that it lists are restored; one that is missing or has
 // another checksum is ErrCorrupt.
+//
+// Open also takes a backup, which saves the copying. It moves files that are not listed to backup.extra/, and turns the
+// backup into a data directory, which Engine.Backup no longer updates.
 //
 // Errors: those of Open for the backup, and those of Engine.Backup.
 func Restore(ctx context.Context, backup, dir string, o BackupOptions) (info BackupInfo, err error) {

@@ -64,10 +64,29 @@ var (
 	// again when there is space.
 	ErrDiskFull error = kafka.ErrDiskFull
 	// ErrPartitionFailed: a storage error has taken the partition offline. The engine reopens it when the disk works
-	// again; see Admin.Health.
+	// again; see Admin.Health. Until then:
+	//
+	//   - Producing, LastSequence and DeleteRecords return this error. So do reads and commits beyond the synced records,
+	//     while automatic commits wait. Retention and compaction wait too.
+	//   - Txn.Commit returns ErrTxnAborted if the transaction wrote to the partition, and the next transaction gets
+	//     ErrConcurrentTransactions for it.
+	//   - Engine.Close returns this error, and the next Open recovers.
+	//   - Records that were synced only in the journal may be unreadable. If the journal fails as well, a commit that
+	//     relies on them also fails the metadata store.
+	//   - If it was the first sync after a crash that failed, no record can be read. The engine must then wait for all
+	//     readers of the last segment, so a consumer that neither polls nor closes keeps the partition offline.
+	//
+	// The reopened partition may lack unsynced records. A manual commit of their offsets gives ErrOffsetOutOfRange.
 	ErrPartitionFailed error = kafka.ErrPartitionFailed
 	// ErrMetaFailed: a storage error has stopped the metadata store. The engine reopens it when the disk works again; see
-	// Events.MetaFailed and Admin.Health.
+	// Events.MetaFailed and Admin.Health. Until then queues deliver nothing, retention waits, and these return this error:
+	//
+	//   - commits, reading committed offsets, and joining an empty group;
+	//   - changes of topics, and DeleteRecords;
+	//   - new named producers, and other new producers once the ids that the engine had reserved are used up;
+	//   - a partition's first use or first append since Open, and appends that need a new segment.
+	//
+	// A failed automatic commit does not fail the poll.
 	ErrMetaFailed error = kafka.ErrMetaFailed
 	// ErrStorage: the disk could not be read or written; the message says where. Other data stays readable.
 	ErrStorage error = kafka.ErrStorage

@@ -19,7 +19,8 @@ type Events struct {
 	// it, including reserved space, were moved to the file quarantine, which is "" if a failing disk prevented the copy.
 	// If they include whole batches, the file name ("….12-batches.tail") and BatchesCut say how many.
 	TailCut func(tp TopicPartition, end, n int64, quarantine string)
-	// IndexRebuilt: a missing or invalid index was rebuilt from the log.
+	// IndexRebuilt: a missing or invalid index was rebuilt from the log. That alone loses no record; Engine.Verify tells
+	// whether the records are damaged too.
 	IndexRebuilt func(tp TopicPartition, baseOffset int64, reason error)
 	// PartitionState: a partition's state has changed. err is the cause, nil with PartitionOK. See Admin.Health.
 	PartitionState func(tp TopicPartition, s PartitionState, err error)

@@ -49,6 +49,14 @@ type Options struct {
 	// 64 MiB and 5 % of the file system; negative: no minimum. Queues need space to work off a backlog of jobs with ids
 	// or due times, so appends leave that free too: about 256 bytes for each job, up to about 150 MB for a partition.
 	// MinFree has no effect on a file system that cannot report its free space.
+	// While only the reserve is left, a call of Jobs that would have to read far ahead returns ErrDiskFull.
+	//
+	// The oldest history of the queues gives way when a job ends, or an append or a step is refused, while room is short.
+	// It is short within half of MinFree, at most 32 MiB, of the reserve, or of the room in which the metadata store
+	// compacts itself, which is its size up to 96 MiB. Enough goes to be twice that margin away. A history that is too
+	// small to help stays, until jobs wait for its room.
+	//
+	// With a negative MinFree the history never gives way, and a full disk can fail the metadata store.
 	MinFree int64
 	// CleanInterval is the time between checks for retention and compaction work; 0: 30 s
 	// (log.retention.check.interval.ms, log.cleaner.backoff.ms). A full segment also triggers a check.
@@ -139,7 +147,8 @@ type TopicConfig struct {
 	// Partitions is the number of partitions; 0: 1 (num.partitions).
 	Partitions int
 	// SegmentBytes is the size at which a segment file is full; 0: 1 GiB, or 64 MiB with DeleteFinished; at least
-	// 1 KiB, at most 2 GiB - 1 (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB.
+	// 1 KiB, at most 2 GiB - 1 (segment.bytes). A cluster returns ErrInvalidConfig below 1 MiB. On a disk below 2 GiB,
+	// the default with DeleteFinished is a 32nd of the disk, since space is freed by segments.
 	SegmentBytes int64
 	// RetentionBytes is the partition size in bytes above which the oldest segments are deleted; 0: no limit
 	// (retention.bytes). Only whole segments are deleted, and never so many that the size falls below it.
@@ -153,7 +162,9 @@ type TopicConfig struct {
 	// (delete.retention.ms). "0" in Config: not at all. It also applies to transaction markers whose records are gone.
 	DeleteRetention time.Duration
 	// MaxCompactionLag is the age at which a record is compacted, however little of the log is new; 0: no limit
-	// (max.compaction.lag.ms). So it bounds how long a value outlives its tombstone. It also caps segment.ms.
+	// (max.compaction.lag.ms). So it bounds how long a value outlives its tombstone. It also caps segment.ms. The compaction
+	// itself takes further time. For a timestamp in the far future, the segment's modification time counts. On a cluster
+	// the limit applies only while the partition gets new records.
 	MaxCompactionLag time.Duration
 	// Cleanup says what is done with old records (cleanup.policy).
 	Cleanup Cleanup

@@ -91,7 +91,8 @@ type QueueConfig struct {
 	// Options.WallClock; 0: there is no history. Jobs lists it there with its record, its times and its result, so
 	// TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It
 	// outlasts a jump of the clock as dead jobs do. When the disk is short of room, the oldest jobs leave it early, and the
-	// log says how many.
+	// log says how many; see Options.MinFree. On Kafka they do so when the keeper's cache has a third of its room and no
+	// job is ready, or when results take it to 40 %.
 	KeepFinished time.Duration
 }
 

@@ -23,7 +23,10 @@ import (
 //
 // The socket is inspect.sock in the data directory. If that path is too long, or the file system cannot hold a private
 // socket, it lies in a private directory under os.TempDir or /tmp, and the file inspect.path in the data directory
-// names it. A socket left by a killed process is replaced.
+// names it, so the command must see the same temporary directory. A socket left by a killed process is replaced.
+//
+// It serves 16 commands at once. One that reads no output for a minute is disconnected, except for the long listings
+// that are read in pagers. The command may be of another version; operations and options that are unknown are refused.
 //
 // Errors: stream.ErrUnsupported for a read-only or in-memory engine, and on Windows; stream.ErrInvalidConfig if the
 // engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.

@@ -49,13 +49,22 @@ type Options struct {
 	Hide func(r *stream.Record)
 
 	// SearchBytes and SearchTime end a search for records, which the visitor can then continue. SearchTime also ends one
-	// for jobs. The defaults are 1 GiB, counted after decompression, and 20 s. At most two searches run at a time.
+	// for jobs. The defaults are 1 GiB, counted after decompression, and 20 s. A search also ends after 100 results. Each keeps
+	// a core busy, and at most two run at a time. A search for jobs by key or kind reads all open and dead ones.
 	SearchBytes int64
 	SearchTime  time.Duration
 }
 
 // Handler returns the page of an engine. o may be nil. The handler ignores the request's path, so it works under any prefix,
 // with or without http.StripPrefix. It needs no Close; once the engine is closed, it answers 503.
+//
+// An open page refreshes at most once a second, and waits a hundred times as long as its last refresh took. A hidden tab
+// does not refresh. A screen takes longer the more partitions it covers. The live tail shows the newest 25 records at
+// each refresh, so it skips records of a busy topic. Lists and searches include the records of aborted and open
+// transactions. Dead jobs are grouped by error among the 1000 that died first, but a change applies to all with that error.
+//
+// Changes are POSTs, and are refused from another origin. The page cannot be framed, and runs no script but its own. It
+// takes no header, such as X-Forwarded-User, as proof of a login.
 //
 // If o has no Authenticate, Handler logs one warning: to the engine's Logger, or to slog.Default if that is silent.
 func Handler(eng *stream.Engine, o *Options) http.Handler {
