@@ -16,9 +16,14 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
 )
 
-type mailHandler = func(context.Context, *stream.Delivery) error
+type Letter struct{ To string }
+
+var Mail = job.Kind[Letter]{Name: "mail"}
+
+type mailHandler = func(context.Context, *job.Job[Letter]) error
 
 // runMailer is the service of docs/operating/deploy.md. It returns nil after an orderly stop.
 func runMailer(ctx context.Context, dir, address string, send mailHandler) (err error) {
@@ -32,15 +37,12 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	if _, err := eng.Admin().EnsureTopic(ctx, "mails", stream.TopicConfig{}); err != nil {
-		return err
-	}
-	q, err := eng.NewQueue(ctx, stream.QueueConfig{
-		Group: "mailer", Topics: []string{"mails"}, Workers: 8, DrainTimeout: 30 * time.Second,
-	})
+	q, err := job.Open(ctx, eng, job.Config{Name: "mail", Workers: 8})
 	if err != nil {
 		return err
 	}
+	Mail.Handle(q, send)
+
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
@@ -50,7 +52,7 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	go server.Serve(listener)
 
-	err = q.Run(ctx, send) // returns after the signal, when the running jobs have ended
+	err = q.Run(ctx) // returns after the signal, when the running jobs have ended
 	if errors.Is(err, context.Canceled) {
 		err = nil
 	}
@@ -86,7 +88,7 @@ func Example_gracefulStop() {
 	}
 	defer os.RemoveAll(dir)
 
-	eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{}})
+	eng, err := stream.Open(dir, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -94,14 +96,14 @@ func Example_gracefulStop() {
 		log.Fatal(err)
 	}
 
-	err = runMailer(ctx, dir, "127.0.0.1:0", func(ctx context.Context, d *stream.Delivery) error {
+	err = runMailer(ctx, dir, "127.0.0.1:0", func(ctx context.Context, j *job.Job[Letter]) error {
 		stop() // as SIGTERM does
-		fmt.Printf("sending %q, interrupted: %v\n", d.Value, ctx.Err() != nil)
+		fmt.Printf("sending to %s, interrupted: %v\n", j.Args.To, ctx.Err() != nil)
 		return nil
 	})
 	fmt.Println("stopped with", err)
 	// Output:
-	// sending "hello", interrupted: false
+	// sending to ann, interrupted: false
 	// stopped with <nil>
 }
 
@@ -114,7 +116,7 @@ func Example_healthCheck() {
 	defer os.RemoveAll(dir)
 
 	// No disk has this much free space, so every record is refused.
-	eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{}, MinFree: math.MaxInt64 / 2})
+	eng, err := stream.Open(dir, &stream.Options{MinFree: math.MaxInt64 / 2})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -136,10 +138,10 @@ func Example_healthCheck() {
 
 func enqueueMail(eng *stream.Engine) error {
 	ctx := context.Background()
-	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
+	q, err := job.Open(ctx, eng, job.Config{Name: "mail"})
 	if err != nil {
 		return err
 	}
-	_, err = p.ProduceSync(ctx, &stream.Record{Topic: "mails", Value: []byte("hello")})
-	return errors.Join(err, p.Close(ctx))
+	_, err = Mail.Enqueue(ctx, q, Letter{To: "ann"})
+	return errors.Join(err, q.Close(ctx))
 }
