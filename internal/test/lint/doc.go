@@ -36,6 +36,7 @@
 //	                files are used by internal/vfs only
 //	layers 0 to 4   the standard log is not imported, os.Exit is not called
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
+//	queue's parts   set only the fields of the ledger that ledger_test.go lists
 //	everywhere      no statement assigns three or more values
 //	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients, bench/wire and
 //	                internal/test only

@@ -249,6 +249,7 @@ func check(name string, src any) ([]string, error) {
 	f.checkWords()
 	f.checkHeaders()
 	f.checkAssignments()
+	f.checkLedger()
 	return f.findings, nil
 }
 
