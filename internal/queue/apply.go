@@ -4,8 +4,8 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
-	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // This file joins package rules to the table: it gathers the facts of an event, stores the result, and does what follows.
@@ -133,14 +133,7 @@ func (p *partition) followEnd(old, job *jobtable.Job, e *rules.Event) {
 	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them
 		q.Waits.Tell(p.Partition, &ended, job.State)
 	}
-	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && outcome != jobtable.Died
-	if sabotage.On(sabotage.ChildUnreported) {
-		isReported = isReported && outcome != jobtable.Died
-	}
-	if isReported {
-		p.Table.AddReport(job.Offset, ended.End)
-		p.NeedsMaintenance()
-	}
+	notes.ReportEnd(p.Partition, job, ended.End)
 }
 
 // logUnseenDeath tells package job of a death that none of its handlers has caused. The queue's own logger gets all deaths.

@@ -90,7 +90,7 @@ func (p *partition) openTable() error {
 	if err != nil {
 		return err
 	}
-	if isLost { // attach restarts it
+	if isLost { // Attach restarts it
 		p.Table = p.Topic.Jobs.Open(p.TP.Partition, lostFrom, nil)
 		return nil
 	}

@@ -52,7 +52,7 @@ type Lease struct {
 	startedAt      int64             // when it was handed out, by the wall clock
 	recordTime     int64             // the timestamp of its record; 0 while it lacks facts
 	kind           *stats.KindCounts // nil: its record has none
-	isWoken        bool              // see wake
+	isWoken        bool              // see Set.VoidSuspension
 	isEndAnnounced bool              // see announceEnd
 	lacksFacts     bool              // see completeResumed
 
@@ -166,7 +166,7 @@ func (l *Lease) cancel() {
 // Job returns the job as the table has it, which must not be changed. It needs the lock.
 func (l *Lease) Job() *jobtable.Job { return &l.job }
 
-// HasEnded needs the lock.
+// HasEnded reports whether the job has left this lease. It needs the lock.
 func (l *Lease) HasEnded() bool { return l.ended }
 
 // MaySucceed reports whether the job can succeed even if it has the flag Cancelled. It needs the lock.

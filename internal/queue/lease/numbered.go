@@ -25,7 +25,7 @@ type ID struct {
 	Started int64
 }
 
-// Status says what a LeaseID stands for. The numbers are sent to other processes.
+// Status says what an ID stands for. The numbers are sent to other processes.
 type Status int8
 
 const (
@@ -37,7 +37,7 @@ const (
 	Cancelled Status = 2
 	// Ended has been acknowledged, has run out, or has never been stored.
 	Ended Status = 3
-	// Finished is LeaseEnded for a job that is known to be finished.
+	// Finished is Ended for a job that is known to be finished.
 	Finished Status = 4
 )
 

@@ -4,6 +4,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/sabotage"
 )
 
 // A parent has a note for each child, and each child has a link to its parent. The end of a child leaves a report in its
@@ -21,6 +22,18 @@ func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable
 	}
 	child, err := jobtable.DecodeChild(value)
 	return child, err == nil, err
+}
+
+// ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads nothing.
+func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
+	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died
+	if sabotage.On(sabotage.ChildUnreported) {
+		isReported = isReported && end.Outcome != jobtable.Died
+	}
+	if isReported {
+		p.Table.AddReport(job.Offset, end)
+		p.NeedsMaintenance()
+	}
 }
 
 // PassOnReport does one step for the oldest report: it tells the parent, or removes notes.
