@@ -10,8 +10,8 @@ import (
 
 // This file joins package rules to the table: it gathers the facts of an event, stores the result, and does what follows.
 
-// Apply is the only way to change a job; see ledger.PartitionCore.
-func (p *partition) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error) {
+// apply is the only way to change a job; see ledger.PartitionCore.
+func (p *partition) apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error) {
 	job, err := p.decide(&old, part, &e)
 	if err != nil {
 		return job, err
@@ -23,7 +23,7 @@ func (p *partition) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, 
 	return job.AsStored(), nil
 }
 
-// decide returns what Apply stores. It changes no job.
+// decide returns what apply stores. It changes no job.
 func (p *partition) decide(old *jobtable.Job, part jobtable.Job, e *rules.Event) (job jobtable.Job, err error) {
 	r := p.Rules()
 	if e.Kind.MayAdmit() {
@@ -81,10 +81,10 @@ func (p *partition) follow(old, job *jobtable.Job, e *rules.Event) {
 	case jobtable.CopyPending:
 		q.copier.CopyFrom(p.Partition)
 	case jobtable.Scheduled, jobtable.Retrying, jobtable.Dead:
-		p.NeedsMaintenance() // for its timer
+		p.needsMaintenance() // for its timer
 	}
 	if old.Is(jobtable.HasSlot) && p.Table.Spans(jobtable.FreedSlots) > 0 {
-		p.NeedsMaintenance()
+		p.needsMaintenance()
 	}
 	if old.State == jobtable.Held && job.State == jobtable.Ready {
 		p.parts.holdEnds.Note(p.Partition, p.readyBatch.number, p.readyBatch.due)

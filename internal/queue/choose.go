@@ -98,7 +98,7 @@ func (q *Queue) assignCandidates() {
 
 // startCandidate leases a poison candidate to the request, and reports whether it could.
 func (p *partition) startCandidate(r *member.Request, job jobtable.Job, alone bool) bool {
-	defer p.ReportRemoved()
+	defer p.reportRemoved()
 	c, result, err := p.prepareStart(job)
 	switch {
 	case err != nil:

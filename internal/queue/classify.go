@@ -48,9 +48,9 @@ func (q *Queue) classifyAll(hurry bool) (more bool) {
 // classify works towards the goal, and reports whether the budget has ended it. It makes a step even without a budget.
 // An error becomes the partition's failure.
 func (p *partition) classify(g *ledger.Goal) (more bool) {
-	defer p.ReportRemoved()
+	defer p.reportRemoved()
 	if p.queue.notes.MayHaveLinksBelow(p.Partition, g.End) {
-		p.NeedsMaintenance() // for CheckLink
+		p.needsMaintenance() // for CheckLink
 	}
 	for more = true; more; {
 		var err error
@@ -76,7 +76,7 @@ func (p *partition) classifyStep(g *ledger.Goal) (worked bool, err error) {
 	case err != nil:
 		return false, err
 	case ok && pending.State == jobtable.Deferred:
-		_, err := p.Apply(pending, pending, rules.Event{Kind: rules.TxnEnded})
+		_, err := p.apply(pending, pending, rules.Event{Kind: rules.TxnEnded})
 		return err == nil, err
 	case ok:
 		return p.classifyRange(g, pending, pending.Offset, pending.End())

@@ -111,7 +111,7 @@ func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {
 		floor.Jobs.Event = q.ids.Event()
 	}
 	if !p.IsAttached && floor.Jobs != nil {
-		// Its log may have lost its end, of which only the store knows until Attach.
+		// Its log may have lost its end, of which only the store knows until attach.
 		if next, err := p.storedNext(); err == nil {
 			floor.Offset = min(floor.Offset, next)
 			floor.Jobs.Next = min(floor.Jobs.Next, next)

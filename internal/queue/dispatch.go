@@ -21,7 +21,7 @@ func (q *Queue) dispatch() {
 // round classifies new records, does the maintenance, and gives jobs to the waiting requests. It stores their attempts and
 // all other changes with one sync, and then hands them out. It reports whether the queue has members.
 func (q *Queue) round() (hasMembers bool) {
-	q.ledger.Mu.Lock()
+	q.ledger.Mu.Lock() // Lock would apply the workers' accepts, which have to follow the classifying
 	if q.ledger.Stopped != nil {
 		q.ledger.Mu.Unlock()
 		return false

@@ -19,19 +19,20 @@
 //
 // # Where a change belongs
 //
-// This package loads the partitions and runs the rounds. All else is in its parts, the packages below this directory. A part
-// imports only parts that stand lower in this list, and internal/test/lint has the imports of each.
+// This package follows a queue's topics, lets members join, loads the partitions and runs the rounds. All else is in its parts,
+// the packages below this directory. A part imports only parts that stand lower in this list; internal/test/lint has the
+// imports of each.
 //
 //	operator    Cancel, RunNow, Reschedule, Signal and pauses
-//	wait        Wait, and its tickets
+//	wait        Wait, and its tickets; package stall notices that all workers wait
 //	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
 //	query       Get and Scan; it has no state
-//	member      the callers that ask for jobs: receivers, pools, remote workers and Kafka clients, with their requests
+//	member      the callers that ask for jobs: receivers, pools, remote workers and Kafka clients, with their requests and rates
 //	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions
-//	ids         which job has an id, and its succession
-//	keys        the slots of keys, and their lines
-//	notes       a job's memory: steps, signals and children
-//	history     the finished jobs, and their room on the disk
+//	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
+//	keys        what a key allows: its slots, and the line for them
+//	notes       what an unfinished job remembers: steps, signals and children
+//	history     what is kept of finished jobs, and its room on the disk
 //	deadletter  the copies of dead jobs, and their goroutine
 //	poison      the jobs that may have crashed the process
 //	stats       totals, and the figures of a partition
@@ -40,10 +41,13 @@
 //	records     batches and their cache; it knows no job
 //	clock       the monotonic clock and the wall clock
 //
-// A part is a plain value that is used under the queue's one lock. It owns its fields and the keys of its subject in the tables
-// (package jobtable). What it knows of one partition is in its own type Partition, which this package holds for it. A part
-// changes a job only by an event, which apply.go passes to package rules and then tells to the parts that follow changes. Where
-// a part needs this package, it declares an interface, and parts.go implements those.
+// A part is a plain value that is used under the queue's one lock. It owns its unexported fields and the keys of its subject in
+// the tables (package jobtable). It changes a job only by an event, which apply.go passes to package rules. Where it needs this
+// package, it declares an interface, which parts.go implements.
+//
+// A new part is made in addParts, and keeps its state for a partition in partitionParts. It learns of changes in
+// partition.follow, can keep a job from starting in prepareStart, has its tasks in listTasks and its timer in arm, and is reset
+// in restart and abandon.
 //
 // # A round
 //

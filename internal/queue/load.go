@@ -57,13 +57,13 @@ func (q *Queue) loadAllTables() {
 	q.hasAllTables = true
 	for _, t := range q.ledger.Topics {
 		for _, p := range q.ledger.UsedPartitions(t) {
-			_ = p.Load() // whatever needs the partition gets the error
+			_ = own(p).load() // whatever needs the partition gets the error
 		}
 	}
 }
 
-// Load opens the partition's table.
-func (p *partition) Load() error {
+// load opens the partition's table.
+func (p *partition) load() error {
 	if p.Table != nil {
 		return nil
 	}
@@ -90,7 +90,7 @@ func (p *partition) openTable() error {
 	if err != nil {
 		return err
 	}
-	if isLost { // Attach restarts it
+	if isLost { // attach restarts it
 		p.Table = p.Topic.Jobs.Open(p.TP.Partition, lostFrom, nil)
 		return nil
 	}
@@ -128,9 +128,9 @@ func (p *partition) continueFrom(summary *jobtable.Summary) {
 	q.ids.ContinueFrom(p.Partition, summary)
 }
 
-// Attach opens the log, and fits the table to it. Without a stored floor the queue begins at the log start, or at 0 in a
+// attach opens the log, and fits the table to it. Without a stored floor the queue begins at the log start, or at 0 in a
 // partition that is younger than the queue: what has left that log was the queue's work.
-func (p *partition) Attach() error {
+func (p *partition) attach() error {
 	if p.IsAttached {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (p *partition) Attach() error {
 		return err
 	}
 	wasLoaded := p.Table != nil
-	if err := p.Load(); err != nil {
+	if err := p.load(); err != nil {
 		return err
 	}
 	lostFrom, isLost, err := q.ledger.Store.JobsLost(p.ID, q.ledger.Name)
@@ -178,7 +178,7 @@ func (p *partition) Attach() error {
 	p.noteCompaction(cleaned)
 	p.IsAttached = true
 	p.activate()
-	p.NeedsMaintenance()
+	p.needsMaintenance()
 	p.needsClassifying()
 	return nil
 }
@@ -233,8 +233,8 @@ func (p *partition) dropJobsFrom(end int64) error {
 	return err
 }
 
-// Recover gives the jobs their next states that were in work when the last process ended.
-func (p *partition) Recover() error {
+// recoverLeases gives the jobs their next states that were in work when the last process ended.
+func (p *partition) recoverLeases() error {
 	if p.IsRecovered {
 		return nil
 	}

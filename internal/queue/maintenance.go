@@ -31,8 +31,8 @@ func (q *Queue) listTasks() {
 	q.tasks = [...][]task{query.TasksOfGet: ofGet, query.TasksOfScan: ofScan, query.AllTasks: all}
 }
 
-// NeedsMaintenance has the next round do the partition's tasks and set its timer.
-func (p *partition) NeedsMaintenance() { ledger.Enlist(&p.queue.maintaining, p, &p.maintaining) }
+// needsMaintenance has the next round do the partition's tasks and set its timer.
+func (p *partition) needsMaintenance() { ledger.Enlist(&p.queue.maintaining, p, &p.maintaining) }
 
 // maintainAll maintains the partitions that need it. Those for which the budget does not last stay in the list.
 func (q *Queue) maintainAll() {
@@ -42,7 +42,7 @@ func (q *Queue) maintainAll() {
 		more := !p.IsDeleted && p.maintain(query.AllTasks) // it counts as listed meanwhile, so its own tasks do not add it again
 		p.maintaining = false
 		if more {
-			p.NeedsMaintenance()
+			p.needsMaintenance()
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (p *partition) maintain(set query.Tasks) (more bool) {
 	if !p.IsUsable() {
 		return false
 	}
-	defer p.ReportRemoved()
+	defer p.reportRemoved()
 
 	for {
 		idle := true
@@ -101,7 +101,7 @@ func (p *partition) arm() {
 	}
 }
 
-// nextStart returns when the next scheduled or retrying job is due, by Clock.Elapsed; never if there is none.
+// nextStart returns when the next scheduled or retrying job is due, by Clock.Elapsed; ledger.Never if there is none.
 func (p *partition) nextStart() int64 {
 	at := int64(ledger.Never)
 	if first, ok, _ := p.Table.FirstEntry(jobtable.Scheduled.Index()); ok {

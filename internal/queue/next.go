@@ -36,7 +36,7 @@ func (p *partition) nextJob() (candidate, finding) {
 	if !p.isReady() {
 		return candidate{}, foundNone
 	}
-	defer p.ReportRemoved()
+	defer p.reportRemoved()
 	for {
 		c, result, err := p.findJob()
 		switch {
@@ -46,7 +46,7 @@ func (p *partition) nextJob() (candidate, finding) {
 		case result == changedJob && p.Queue.HasBudget():
 			continue
 		case result == changedJob || result == undecided:
-			p.Wake()
+			p.wake()
 			return candidate{}, undecided
 		}
 		return c, result
@@ -56,7 +56,7 @@ func (p *partition) nextJob() (candidate, finding) {
 // isReady reports whether the partition can be used. Its tasks are done once in a turn.
 func (p *partition) isReady() bool {
 	if p.maintainedIn != p.Queue.Turn && p.maintain(query.AllTasks) {
-		p.NeedsMaintenance()
+		p.needsMaintenance()
 	}
 	if q := p.queue; q.history.AwaitsRoom() {
 		p.WakeAt(q.ledger.Now.Elapsed + time.Second.Milliseconds())
@@ -162,7 +162,7 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	q := p.queue
 	r := p.Rules()
 	instead := func(part jobtable.Job, e rules.Event) (candidate, finding, error) {
-		_, err := p.Apply(span, part, e)
+		_, err := p.apply(span, part, e)
 		return candidate{}, changedJob, err
 	}
 	if r.IsEarly(&span) {

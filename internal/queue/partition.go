@@ -13,7 +13,7 @@ import (
 )
 
 // partition is a queue's state in one partition. It is active, and has turns to deliver, or it is parked until its log or its
-// timer wakes it. The queue's lock guards it. Its exported methods are those of ledger.PartitionCore.
+// timer wakes it. The queue's lock guards it.
 type partition struct {
 	*ledger.Partition
 	queue *Queue
@@ -55,9 +55,9 @@ type partition struct {
 func newPartition(q *Queue, t *ledger.Topic, tp kafka.TopicPartition) *partition {
 	p := &partition{queue: q, rotation: q.rotations[t]}
 	p.Partition = &ledger.Partition{
-		PartitionCore: p, Queue: q.ledger, Topic: t, TP: tp, ID: meta.PartitionID{Topic: t.ID, Partition: tp.Partition},
+		PartitionCore: partitionCore{p}, Queue: q.ledger, Topic: t, TP: tp, ID: meta.PartitionID{Topic: t.ID, Partition: tp.Partition},
 	}
-	if p.Log = q.coordinator.options.Host.Log(p.ID, p.Wake); p.Log == nil {
+	if p.Log = q.coordinator.options.Host.Log(p.ID, p.wake); p.Log == nil {
 		return nil
 	}
 	p.Init()
@@ -65,8 +65,8 @@ func newPartition(q *Queue, t *ledger.Topic, tp kafka.TopicPartition) *partition
 	return p
 }
 
-// Wake has the dispatcher resume the partition. It needs no lock.
-func (p *partition) Wake() {
+// wake has the dispatcher resume the partition. It needs no lock.
+func (p *partition) wake() {
 	if !p.woken.Swap(true) {
 		p.queue.post(func(in *inbox) bool {
 			in.woken = append(in.woken, p)
@@ -83,7 +83,7 @@ func (p *partition) resume() {
 	q := p.queue
 	p.OutdateBounds()
 	p.activate()
-	p.NeedsMaintenance()
+	p.needsMaintenance()
 	p.needsClassifying()
 	q.ids.NoteChange(p.Partition)
 	if p.IsRecovered && p.CopiesOwed() > 0 {
@@ -151,7 +151,7 @@ func (p *partition) startSync() {
 		defer p.Queue.Mu.Unlock()
 		p.syncing = false
 		if err == nil {
-			p.Wake()
+			p.wake()
 		} else {
 			// The partition reports its failure itself, and may have been reopened already.
 			p.WakeAt(p.Queue.Clock.Elapsed() + kafka.StorageBackoff.First.Milliseconds())
@@ -159,8 +159,8 @@ func (p *partition) startSync() {
 	})
 }
 
-// Obstacle returns an error that holds jobs of the partition back, or nil.
-func (p *partition) Obstacle() error {
+// obstacle returns an error that holds jobs of the partition back, or nil.
+func (p *partition) obstacle() error {
 	if err := cmp.Or(p.Failed(), p.queue.history.CheckRoom()); err != nil || p.damage.Err == nil {
 		return err
 	}

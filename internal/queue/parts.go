@@ -13,12 +13,12 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/operator"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
-// This file joins the parts to each other and to the round. All that a part may ask of this package is here, and among the
-// exported methods of partition.
+// This file joins the parts to each other and to the round. All that a part may ask of this package is here.
 
 func (q *Queue) addParts() {
 	c := q.coordinator
@@ -60,13 +60,29 @@ func own(p *ledger.Partition) *partition {
 	if p == nil {
 		return nil
 	}
-	return p.PartitionCore.(*partition)
+	return p.PartitionCore.(partitionCore).p
 }
 
 // OfLease returns the queue of a lease.
 func OfLease(l *lease.Lease) *Queue { return own(l.Key().Partition).queue }
 
-// core keeps what the parts may ask from the callers of Queue.
+// partitionCore implements ledger.PartitionCore. A partition embeds that interface, so if it implemented it itself, a missing
+// method would compile and call itself without end.
+type partitionCore struct{ p *partition }
+
+func (c partitionCore) Apply(old, part jobtable.Job, e rules.Event) (jobtable.Job, error) {
+	return c.p.apply(old, part, e)
+}
+
+func (c partitionCore) Load() error       { return c.p.load() }
+func (c partitionCore) Attach() error     { return c.p.attach() }
+func (c partitionCore) Recover() error    { return c.p.recoverLeases() }
+func (c partitionCore) Wake()             { c.p.wake() }
+func (c partitionCore) NeedsMaintenance() { c.p.needsMaintenance() }
+func (c partitionCore) ReportRemoved()    { c.p.reportRemoved() }
+func (c partitionCore) Obstacle() error   { return c.p.obstacle() }
+
+// core has what the parts may ask of a queue. It is a type of its own, so that the callers of Queue do not see these methods.
 type core struct{ q *Queue }
 
 // These implement ledger.QueueCore.
@@ -117,6 +133,10 @@ func (c core) NoteFreeWorker() { c.q.Waits.NoteFreeWorker() }
 // These implement query.Round.
 
 func (core) Maintain(p *ledger.Partition, tasks query.Tasks) bool { return own(p).maintain(tasks) }
-func (core) Classify(p *ledger.Partition, g *ledger.Goal) bool    { return own(p).classify(g) }
 func (core) MayClassifyAhead(p *ledger.Partition) bool            { return own(p).mayClassifyAhead() }
 func (core) EndReadyBatch(p *ledger.Partition)                    { own(p).readyBatch = readyBatch{} }
+
+func (core) Classify(p *ledger.Partition, g ledger.Goal) (ledger.Goal, bool) {
+	more := own(p).classify(&g)
+	return g, more
+}

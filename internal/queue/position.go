@@ -97,7 +97,7 @@ func (q *Queue) loadForRestart(partitions []*partition) (err error) {
 	}
 	for _, p := range unloaded {
 		if err == nil {
-			err = p.Load()
+			err = p.load()
 		}
 	}
 

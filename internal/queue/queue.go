@@ -33,7 +33,7 @@ type Queue struct {
 
 	coordinator *Coordinator
 	inbox       inbox
-	ledger      *ledger.Queue // its lock guards all below
+	ledger      *ledger.Queue // its lock guards all below, except the throttle
 
 	// The other parts; see parts.go.
 	members  *member.Set
@@ -163,7 +163,7 @@ func (q *Queue) rewrite() (err error) {
 			p.Table.Touch()
 			p.MarkUnsaved()
 		}
-		p.Wake()
+		p.wake()
 	}
 	return err
 }

@@ -106,8 +106,8 @@ func (p *partition) checkRecords(span jobtable.Job) error {
 	return nil
 }
 
-// ReportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
-func (p *partition) ReportRemoved() {
+// reportRemoved tells the counts, the logger and the application of unfinished records that have left the log.
+func (p *partition) reportRemoved() {
 	q := p.queue
 	n := p.Removed
 	if n == 0 {

@@ -84,7 +84,7 @@ func (q *Queue) statsOfTables(source stats.Source) (s Stats, first error) {
 func (p *partition) stats(source stats.Source) (stats.Partition, error) {
 	d, err := stats.Read(p.Partition, source, p.parts.holdEnds)
 	d.Regrouping = d.HasTable() && !p.parts.grouping.IsCurrent()
-	d.Err = cmp.Or(p.Obstacle(), err, p.Queue.StoreFailure.Err)
+	d.Err = cmp.Or(p.obstacle(), err, p.Queue.StoreFailure.Err)
 	if d.CopiesOwed > 0 {
 		d.CopyErr = p.queue.copier.Err(p.Partition)
 	}
@@ -103,7 +103,7 @@ func (q *Queue) endDueWaits() {
 			}
 		}
 		if p.Changes != before && !q.ledger.IsReadOnly {
-			p.NeedsMaintenance()
+			own(p).needsMaintenance()
 			q.ledger.CommitWithin(ledger.CommitDelay)
 		}
 	}

@@ -13,9 +13,11 @@ import (
 func (q *Queue) partition(tp kafka.TopicPartition) *partition { return own(q.ledger.Partition(tp)) }
 
 // partitions returns all partitions, by topic and number.
-func (q *Queue) partitions() (partitions []*partition) {
-	for _, p := range q.ledger.Partitions() {
-		partitions = append(partitions, own(p))
+func (q *Queue) partitions() []*partition {
+	all := q.ledger.Partitions()
+	partitions := make([]*partition, len(all))
+	for i, p := range all {
+		partitions[i] = own(p)
 	}
 	return partitions
 }

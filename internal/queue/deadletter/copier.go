@@ -1,7 +1,8 @@
 // Package deadletter copies dead jobs to a queue's dead-letter topic. That has a goroutine of its own while jobs lack their
 // copies, so that deliveries do not wait for that topic.
 //
-// Of a job, the package changes only whether it has its copy. Its methods need the queue's lock, unless they say otherwise.
+// The package records whether a job has its copy, and finishes one whose record has left the log. Its methods need the queue's
+// lock, unless they say otherwise.
 package deadletter
 
 import (

@@ -40,7 +40,7 @@ type arrivals struct {
 
 // arrival is when a record arrived.
 type arrival struct {
-	event int64 // of the first mark that covers it; never if none does
+	event int64 // of the first mark that covers it; ledger.Never if none does
 	wall  int64 // ms
 }
 
@@ -225,7 +225,7 @@ func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
 	}
 }
 
-// earliestArrival returns a moment before which no marked record has arrived. Both fields are never without marks.
+// earliestArrival returns a moment before which no marked record has arrived. Both fields are ledger.Never without marks.
 func (r *Registry) earliestArrival() (arrival, error) {
 	a := &r.arrivals
 	r.noteFirstArrivals()

@@ -5,8 +5,8 @@
 //   - replace.go passes an id on to a record that replaces its job. successors.go orders such records while they are unread, and
 //     versions.go the dead jobs of an id.
 //
-// The package owns the remembered ids, the marks of arrivals and the successors in the tables. Of a job it changes only that it
-// is replaced or superseded. Everything in it needs the queue's lock.
+// The package owns the remembered ids, the marks of arrivals and the successors in the tables. It marks jobs as replaced or
+// superseded, and finishes an owner whose record has left the log. Everything in it needs the queue's lock.
 package ids
 
 import (

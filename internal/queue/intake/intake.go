@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/query"
 )
 
-// Intake serves the producers of one queue. Its methods are safe for concurrent use.
+// Intake serves the producers of one queue. Its methods are safe for concurrent use, except those that need the lock.
 type Intake struct {
 	queue  *ledger.Queue
 	reader *query.Reader

@@ -17,7 +17,7 @@ import (
 // A Queue value in another process takes numbered leases. The number is stored with the attempt, so such a lease outlives its
 // member and this process. Only its holder or its timer ends it. The rules of holder.go for silent workers apply.
 
-// ID names a numbered lease. The leases of one call of Take share their number.
+// ID names a numbered lease. The leases of one call of member.Member.Take share their number.
 type ID struct {
 	ledger.Place
 	Number int64
@@ -281,7 +281,8 @@ func (s *Set) AcknowledgeNumbered(reports []Report, allOrNone bool) (*ledger.Com
 	return q.CommitWithin(0), nil // the holder's next acknowledgements wait for it
 }
 
-// ReturnNumbered gives back the jobs of calls of Take whose results have not reached their holder. It takes the lock.
+// ReturnNumbered gives back the jobs of calls of member.Member.Take whose results have not reached their holder. It takes the
+// lock.
 func (s *Set) ReturnNumbered(numbers map[int64]bool) error {
 	q := s.queue
 	if err := q.Lock(); err != nil {

@@ -107,8 +107,8 @@ func (l *Lease) pin(r jobtable.Receipt) *Pin {
 	return &Pin{lease: l, receipt: r}
 }
 
-// Link says where the children of PinSave are, or the next rounds of PinFinish. After children, Queue.Flush must follow before
-// the transaction is committed, so that no child ends without its link.
+// Link says where the children of PinSave are, or the next rounds of PinFinish. After children, queue.Queue.Flush must follow
+// before the transaction is committed, so that no child ends without its link.
 func (pin *Pin) Link(places []ledger.Place) error {
 	l := pin.lease
 	q := l.queue()
@@ -165,7 +165,7 @@ func (pin *Pin) IsCommitted() (bool, error) {
 	return q.Store.HasJobReceipt(pin.lease.partition.ID, q.Name, &pin.receipt)
 }
 
-// SetInDoubt says that the outcome will not be known soon, so Drain does not wait for it.
+// SetInDoubt says that the outcome will not be known soon, so queue.Queue.Drain does not wait for it.
 func (pin *Pin) SetInDoubt() {
 	q := pin.lease.queue()
 	q.Mu.Lock()

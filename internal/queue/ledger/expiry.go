@@ -91,7 +91,7 @@ func (q *Queue) KeptUntil(since int64, keep time.Duration) int64 {
 	return q.ElapsedIn(wait)
 }
 
-// FirstKeptUntil is KeptUntil for the first entry of an index, and never for an empty one.
+// FirstKeptUntil is KeptUntil for the first entry of an index, and Never for an empty one.
 func (p *Partition) FirstKeptUntil(i jobtable.Index, keep time.Duration) int64 {
 	first, ok, _ := p.Table.FirstEntry(i)
 	if !ok {

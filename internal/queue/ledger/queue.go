@@ -25,7 +25,7 @@ const Never = math.MaxInt64
 type QueueCore interface {
 	// Wake asks for a round. It needs no lock.
 	Wake()
-	// Update applies what has been posted to the queue without its lock. Lock calls it.
+	// Update applies the notifications and the workers' accepts. Lock calls it.
 	Update()
 	// LoadTopic opens the jobs of a topic.
 	LoadTopic(t *Topic) error
@@ -51,12 +51,12 @@ type Queue struct {
 	Config
 	Goroutines sync.WaitGroup // a part starts its goroutines here
 
-	Mu      sync.Mutex // guards all below, the topics and partitions, and the state of all parts
+	Mu      sync.Mutex // guards all below, the topics and partitions, and the state of the parts
 	Stopped error      // why the queue takes no more calls
 	Limits  Limits
 	Topics  map[string]*Topic
 	Records *records.Reader
-	IsOpen  bool // the queue has members; package member sets it
+	IsOpen  bool // the queue has a member or a session; package member sets it
 
 	// Settings may be changed by a part, which then sets AreSettingsUnsaved.
 	Settings           meta.Queue

@@ -9,7 +9,7 @@ import (
 // Goal says up to where a partition is classified.
 type Goal struct {
 	End int64
-	// A goal beyond the last stable offset has the transactions that were open once the log had reached end. Their
+	// A goal beyond the last stable offset has the transactions that were open once the log had reached End. Their
 	// records become Uncommitted, and the jobs behind them Deferred.
 	passesTxns bool
 	OpenTxns   []jobtable.OpenTxn

@@ -25,8 +25,8 @@ func (s *Set) NewRemote(topics []string, remote *Remote) *Member {
 	return m
 }
 
-// Session holds the jobs of a remote member, and knows them by their offsets. Kafka calls it a share session. It does not
-// keep the queue open: a change that needs a queue without members ends it. Its methods are safe for concurrent use, and
+// Session holds the jobs of a remote member, and knows them by their offsets. Kafka calls it a share session. A change that
+// needs a queue without members ends it. Its methods are safe for concurrent use, and
 // return kafka.ErrClosed after its end.
 type Session struct{ member *Member }
 

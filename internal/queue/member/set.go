@@ -63,7 +63,7 @@ func NewSet(q *ledger.Queue, core Core, leases *lease.Set, candidates *poison.Ca
 // Len returns the number of members, with the sessions.
 func (s *Set) Len() int { return len(s.members) }
 
-// Count returns the number of members that keep the queue open. Sessions do not.
+// Count returns the number of members without the sessions.
 func (s *Set) Count() int { return len(s.members) - s.sessions }
 
 // OtherWorkers returns the number of workers that may be without a lease. A Kafka client's handlers are never seen to wait.

@@ -24,7 +24,8 @@ func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable
 	return child, err == nil, err
 }
 
-// ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads nothing.
+// ReportEnd follows the end of a job. It leaves a report if the job has a parent, or notes that are no longer needed. It reads
+// nothing.
 func ReportEnd(p *ledger.Partition, job *jobtable.Job, end jobtable.End) {
 	isReported := job.Is(jobtable.IsChild) || job.Is(jobtable.HasNotes) && end.Outcome != jobtable.Died
 	if sabotage.On(sabotage.ChildUnreported) {
@@ -138,7 +139,7 @@ func (b *Book) endChild(p *ledger.Partition, parent jobtable.Job, name string, c
 // linkCursor goes through the links of a partition behind the classifying.
 type linkCursor struct {
 	offset  int64 // no link below it has to be checked
-	isExact bool  // a link is there, unless the offset is never
+	isExact bool  // a link is there, unless the offset is ledger.Never
 }
 
 // MayHaveLinksBelow reports whether CheckLink has to look at the records below an offset, once they are classified.

@@ -12,7 +12,7 @@ import (
 
 // parentCursor goes through the children of the jobs that are suspended without a deadline.
 type parentCursor struct {
-	offset int64  // of the next job; never at the end
+	offset int64  // of the next job; ledger.Never at the end
 	child  string // the name at which it goes on in that job
 }
 

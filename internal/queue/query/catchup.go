@@ -81,7 +81,8 @@ func (c *CatchUp) Step() {
 			}
 		}
 		before := p.Changes
-		more = c.reader.round.Classify(p, &c.goal) || p.Changes != before // what it has classified may have its tasks
+		c.goal, more = c.reader.round.Classify(p, c.goal)
+		more = more || p.Changes != before // what it has classified may have its tasks
 	}
 
 	c.err = p.Failed()
@@ -141,7 +142,7 @@ func (c *CatchUp) result() error {
 	return c.err
 }
 
-// shortCatchUp is the budget of CatchUp. It is for some thousand jobs, whatever Limits says.
+// shortCatchUp is the budget of Reader.CatchUp. It is for some thousand jobs, whatever Limits says.
 const shortCatchUp = 4096 * ledger.JobCost
 
 // CatchUp is for callers that can wait only some milliseconds. It loads all partitions, and does a bounded amount of the

@@ -55,7 +55,7 @@ func FinishedJob(p *ledger.Partition, e *jobtable.Ended, state jobtable.State) J
 }
 
 // AddRecord completes a job that has ended. Its outcome holds without the record, so one that cannot be read leaves only its
-// place.
+// place. It needs the lock.
 func (job *Job) AddRecord() {
 	s := newSelector(job.Home, &Query{})
 	if job.Home.IsDeleted || !s.readRecord(job) || job.Err != nil {

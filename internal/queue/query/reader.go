@@ -19,8 +19,8 @@ import (
 type Round interface {
 	// Maintain does the tasks that are due, and reports whether the budget has ended it.
 	Maintain(p *ledger.Partition, tasks Tasks) (more bool)
-	// Classify works towards the goal, and reports whether the budget has ended it.
-	Classify(p *ledger.Partition, g *ledger.Goal) (more bool)
+	// Classify works towards the goal, and reports whether the budget has ended it. rest is the goal for the next call.
+	Classify(p *ledger.Partition, g ledger.Goal) (rest ledger.Goal, more bool)
 	// MayClassifyAhead reports whether the disk has room for records that no worker needs now.
 	MayClassifyAhead(p *ledger.Partition) bool
 	// EndReadyBatch has the jobs that become ready from now on get a new number; see jobtable.Job.ReadyBatch.
@@ -39,7 +39,7 @@ const (
 	AllTasks
 )
 
-// Reader reads the jobs of one queue. Its methods are safe for concurrent use.
+// Reader reads the jobs of one queue. Its methods are safe for concurrent use, except CatchUpTo, which needs the lock.
 type Reader struct {
 	queue  *ledger.Queue
 	round  Round

@@ -20,7 +20,7 @@ const (
 	// follows all partitions. It covers every job whose produce or commit has returned.
 	ByOffset ScanOrder = iota
 	// ByState follows the indexes of the filter's states; see Position. Its cost depends only on the number of jobs that
-	// are yielded and on that of the partitions, so it covers only what CatchUp reaches.
+	// are yielded and on that of the partitions, so it covers only what Reader.CatchUp reaches.
 	ByState
 )
 

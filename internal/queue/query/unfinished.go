@@ -149,7 +149,7 @@ func addUnfinished(p *ledger.Partition, u *Unfinished, from int64) (next int64, 
 	return next, err
 }
 
-// addHistory adds the next offsets of finished jobs that are still kept, and returns the offset to go on at, or never.
+// addHistory adds the next offsets of finished jobs that are still kept, and returns the offset to go on at, or ledger.Never.
 // The records that the queue has read within KeepFinished are all needed, so only stragglers from before are looked up.
 func addHistory(p *ledger.Partition, u *Unfinished, from int64) (next int64, err error) {
 	q := p.Queue

@@ -23,9 +23,11 @@ const (
 // KeepUpcoming is Keep for a batch that has been read for one offset, while many other records wait to be read out of order.
 // list returns about n of their offsets, sorted: those that are needed first.
 func (p *Partition) KeepUpcoming(b *Batch, offset, waiting int64, list func(n int) []int64) {
-	room := int64(p.reader.cache.Limit()/2) * int64(b.Count()) / int64(len(b.Batch)) // in records
-	if b.Count() >= minPartialRecords && waiting >= room && p.upcoming.update(offset, room, list) {
-		b = p.upcomingOf(b)
+	if b.Count() >= minPartialRecords {
+		room := int64(p.reader.cache.Limit()/2) * int64(b.Count()) / int64(len(b.Batch)) // in records
+		if waiting >= room && p.upcoming.update(offset, room, list) {
+			b = p.upcomingOf(b)
+		}
 	}
 	p.Keep(b)
 }

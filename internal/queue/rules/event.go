@@ -82,30 +82,30 @@ func (k EventKind) IsEdit() bool {
 type Event struct {
 	Kind EventKind
 
-	IsDuplicate  bool // classified, RanNow: another job blocks its id
-	IsSuperseded bool // classified, RanNow: a later record has replaced it already
+	IsDuplicate  bool // Classified, RanNow: another job blocks its id
+	IsSuperseded bool // Classified, RanNow: a later record has replaced it already
 	IsBehindTxn  bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
 	WasHeld      bool // GotSlot: it has really waited for the slot
-	IsAlone      bool // started: no other job of the queue runs beside it
-	IsSpared     bool // released: this does not use up its last attempt
-	IsExtended   bool // released: the job gets another attempt, whatever the queue's limit
-	IsCommitted  bool // accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
-	IsOverdue    bool // replaced: the limit of its debounce has run out
+	IsAlone      bool // Started: no other job of the queue runs beside it
+	IsSpared     bool // Released: this does not use up its last attempt
+	IsExtended   bool // Released: the job gets another attempt, whatever the queue's limit
+	IsCommitted  bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
+	IsOverdue    bool // Replaced: the limit of its debounce has run out
 
 	Doubt Doubt // where an attempt ends
 
-	Until      int64             // suspended, rescheduled; by the wall clock
+	Until      int64             // Suspended, Rescheduled; by the wall clock
 	StartedAt  int64             // of the attempt that ends, by the wall clock; 0 if there is none
 	RecordTime int64             // where an attempt ends: the timestamp of the record; 0 if it is not known
-	Result     []byte            // accepted
-	Receipt    *jobtable.Receipt // accepted: it has happened in the last process
+	Result     []byte            // Accepted
+	Receipt    *jobtable.Receipt // Accepted: it has happened in the last process
 
-	LeaseNumber int64 // started; 0: the lease ends with this process
+	LeaseNumber int64 // Started; 0: the lease ends with this process
 
-	RetryAt int64 // released, snoozed, postponed, FoundDamaged, CopyFailed; by the steady clock
-	// reason is the error of classified, released, rejected, snoozed and crashed, and a note to the reason for copied.
+	RetryAt int64 // Released, Snoozed, Postponed, FoundDamaged, CopyFailed; by the steady clock
+	// Reason is the error of Classified, Released, Rejected, Snoozed and Crashed, and a note to the reason for Copied.
 	Reason string
-	Before WaitingStatus // returned
+	Before WaitingStatus // Returned
 }
 
 // IsFailure reports whether an attempt has failed. A snooze with a reason is the failure of a step, which has attempts of its

@@ -56,7 +56,7 @@ type Overrun struct {
 	Running time.Duration
 }
 
-// Source says where Stats gets its figures.
+// Source says where Read gets its figures.
 type Source int8
 
 const (
@@ -152,7 +152,7 @@ func findTimes(p *ledger.Partition, d *Partition) error {
 // dueJobs is the jobs of a state whose time has come.
 type dueJobs struct {
 	jobs        int64
-	first, next int64 // the times of the first of them, and of the first job after them; never if there is none
+	first, next int64 // the times of the first of them, and of the first job after them; ledger.Never if there is none
 }
 
 // maxDueSpans is how many spans of a state count as due before maintenance has reached them.
