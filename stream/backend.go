@@ -9,6 +9,11 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/stats"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
 // An engine's Admin is its door.Backend. This file has the methods for whole queues, and the optional parts of the door.
@@ -43,7 +48,7 @@ func (a admin) PauseJobs(ctx context.Context, name string, paused bool) error {
 	if err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, q.SetPaused(ctx, paused))
+	return a.e.confirm(ctx, q.Operator.SetPaused(ctx, paused))
 }
 
 func (a admin) OpenIntake(ctx context.Context, name, topic string) (door.Intake, error) {
@@ -51,7 +56,7 @@ func (a admin) OpenIntake(ctx context.Context, name, topic string) (door.Intake,
 	if err != nil {
 		return nil, err
 	}
-	return engineIntake{a.e, q}, q.CheckTopic(topic)
+	return engineIntake{a.e, q}, q.Intake.CheckTopic(topic)
 }
 
 // engineIntake implements door.Intake.
@@ -60,24 +65,24 @@ type engineIntake struct {
 	queue  *queue.Queue
 }
 
-func (in engineIntake) Watch(id string) (func(context.Context, queue.Place) (queue.Place, error), func()) {
-	watch := in.queue.WatchID(id)
+func (in engineIntake) Watch(id string) (func(context.Context, ledger.Place) (ledger.Place, error), func()) {
+	watch := in.queue.Intake.WatchID(id)
 	return watch.JobOf, watch.Close
 }
 
-func (in engineIntake) TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
-	return in.queue.TicketAt(ctx, at)
+func (in engineIntake) TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, error) {
+	return in.queue.Waits.TicketAt(ctx, at)
 }
 
 func (in engineIntake) ReadReplacements(ctx context.Context) error {
-	if in.queue.HasOnePartition() {
+	if in.queue.Intake.HasOnePartition() {
 		return nil
 	}
-	return in.queue.ReadReplacements(ctx)
+	return in.queue.Intake.ReadReplacements(ctx)
 }
 
-func (in engineIntake) Announce(ctx context.Context, id string, record queue.Place) {
-	if err := in.queue.Announce(ctx, id, record); err != nil {
+func (in engineIntake) Announce(ctx context.Context, id string, record ledger.Place) {
+	if err := in.queue.Intake.Announce(ctx, id, record); err != nil {
 		in.engine.o.Logger.Warn(client.WarnUnannounced, "queue", in.queue.Name(), "id", id, "error", err)
 	}
 }
@@ -90,7 +95,7 @@ func (a admin) ReadAhead(name string) error {
 	if err != nil {
 		return err
 	}
-	return q.CatchUp()
+	return q.Reader.CatchUp()
 }
 
 func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
@@ -98,7 +103,7 @@ func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
 	if err != nil {
 		return door.TopicUse{}, err
 	}
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	use := door.TopicUse{IsOpen: slices.Contains(d.Missing, topic)}
 	for _, p := range d.Partitions {
 		if p.Topic == topic {
@@ -110,11 +115,11 @@ func (a admin) TopicUse(name, topic string) (door.TopicUse, error) {
 	return use, err
 }
 
-func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options queue.MemberOptions) (*queue.Member, error) {
+func (a admin) JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error) {
 	return a.e.joinQueue(ctx, &c, options)
 }
 
-func (a admin) DeliveryOf(lease *queue.Lease) *Delivery {
+func (a admin) DeliveryOf(lease *lease.Lease) *Delivery {
 	name := queue.OfLease(lease).Name()
 	q := &queueClient{engine: a.e, config: QueueConfig{Group: name}, txns: a.e.txnsOf(name)}
 	attempt := q.newAttempt(lease, Record{Topic: lease.Topic, Partition: lease.Partition, Offset: lease.Offset})

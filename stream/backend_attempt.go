@@ -7,21 +7,23 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 )
 
 // engineAttempt implements door.Attempt on an engine. It contains its delivery, so that a job costs one allocation for both.
 type engineAttempt struct {
 	delivery Delivery
-	lease    *queue.Lease
+	lease    *lease.Lease
 	queue    *queueClient
 }
 
-func (q *queueClient) newAttempt(lease *queue.Lease, r Record) *engineAttempt {
+func (q *queueClient) newAttempt(lease *lease.Lease, r Record) *engineAttempt {
 	return &engineAttempt{delivery: Delivery{Record: r, ID: lease.JobID(), Attempt: int(lease.Attempt)}, lease: lease, queue: q}
 }
 
 // leaseOf returns nil for a delivery that no engine has made. A queue refuses that like any other that is not its own.
-func leaseOf(d *Delivery) *queue.Lease {
+func leaseOf(d *Delivery) *lease.Lease {
 	if a, ok := d.attempt().(*engineAttempt); ok {
 		return a.lease
 	}
@@ -40,7 +42,7 @@ func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Rec
 	nextRounds := a.prepareNextRounds(records)
 	if len(nextRounds) > 0 {
 		// A record that has replaced the job may be unread. The lookup has the queue read it, so that the job is not finished.
-		_, _ = queue.OfLease(a.lease).PlaceOf(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
+		_, _ = queue.OfLease(a.lease).Reader.PlaceOf(ctx, a.lease.JobID()) // a partition that cannot be read must not end the chain
 		if err := kafka.ContextError(ctx); err != nil {
 			return err
 		}
@@ -80,7 +82,7 @@ func (a *engineAttempt) prepareNextRounds(records []Record) (indexes []int) {
 // isNextRound reports whether a record goes to the queue of the job that produces it, under the same id.
 func (a *engineAttempt) isNextRound(r *Record) bool {
 	id := a.lease.JobID()
-	return id != "" && r.jobID() == id && queue.OfLease(a.lease).CheckTopic(r.Topic) == nil
+	return id != "" && r.jobID() == id && queue.OfLease(a.lease).Intake.CheckTopic(r.Topic) == nil
 }
 
 func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Record) (err error) {
@@ -96,11 +98,11 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 	}
 
 	call := &txnCall{lease: a.lease, records: records, observed: observed}
-	var children []queue.NewChild
+	var children []notes.NewChild
 	for i, r := range call.records {
 		if name, ok := r.header(HeaderChild); ok {
 			call.linked = append(call.linked, i)
-			children = append(children, queue.NewChild{Name: string(name), Topic: r.Topic})
+			children = append(children, notes.NewChild{Name: string(name), Topic: r.Topic})
 		}
 	}
 	call.hasChildren = len(children) > 0

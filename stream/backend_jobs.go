@@ -15,6 +15,11 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
 // This file has the methods of an engine's door.Backend that find and change jobs.
@@ -27,7 +32,7 @@ func (a admin) GetJob(ctx context.Context, name, id string) (Job, error) {
 	if err != nil {
 		return Job{}, err
 	}
-	found, err := q.Get(ctx, id)
+	found, err := q.Reader.Get(ctx, id)
 	if err != nil {
 		return Job{}, err
 	}
@@ -48,12 +53,12 @@ func (a admin) FindOpenJob(ctx context.Context, topic, id string) (name, state s
 	return "", "", nil
 }
 
-func (a admin) WaitForJob(ctx context.Context, name string, t queue.Ticket) (Job, error) {
+func (a admin) WaitForJob(ctx context.Context, name string, t wait.Ticket) (Job, error) {
 	q, err := a.queue(ctx, name)
 	if err != nil {
 		return Job{}, err
 	}
-	found, err := q.Wait(ctx, t)
+	found, err := q.Waits.Wait(ctx, t)
 	if found.Topic == "" {
 		return Job{}, err
 	}
@@ -64,7 +69,7 @@ func (a admin) WaitForJob(ctx context.Context, name string, t queue.Ticket) (Job
 }
 
 // selection returns a queue, and a filter in its terms.
-func (a admin) selection(ctx context.Context, name string, f *JobFilter) (*queue.Queue, queue.Filter, error) {
+func (a admin) selection(ctx context.Context, name string, f *JobFilter) (*queue.Queue, query.Filter, error) {
 	filter, err := f.toQueue()
 	if err != nil {
 		return nil, filter, err
@@ -80,7 +85,7 @@ func (a admin) ListJobs(ctx context.Context, name string, f JobFilter) iter.Seq2
 			yield(Job{}, err)
 			return
 		}
-		for found, err := range q.Scan(ctx, queue.Query{Filter: filter}) {
+		for found, err := range q.Reader.Scan(ctx, query.Query{Filter: filter}) {
 			var job Job
 			if err == nil {
 				job = newJob(&found)
@@ -92,14 +97,14 @@ func (a admin) ListJobs(ctx context.Context, name string, f JobFilter) iter.Seq2
 	}
 }
 
-// cursorFormat is the text of a queue.Position. A topic's name has no space.
+// cursorFormat is the text of a query.Position. A topic's name has no space.
 const cursorFormat = "%d %d %d %d %s"
 
 func (a admin) PageJobs(ctx context.Context, name string, state JobState, from string, limit int) (jobs []Job, next string, err error) {
 	if err := checkJobLimit(limit); err != nil {
 		return nil, "", err
 	}
-	var at queue.Position
+	var at query.Position
 	if from != "" {
 		_, err := fmt.Sscanf(from, cursorFormat, &at.List, &at.At, &at.Offset, &at.Partition, &at.Topic)
 		if err != nil || at.Offset < 0 {
@@ -111,8 +116,8 @@ func (a admin) PageJobs(ctx context.Context, name string, state JobState, from s
 		return nil, "", err
 	}
 
-	query := queue.Query{Filter: filter, Order: queue.ByState, From: at, Expected: limit + 1}
-	for found, unreadable := range q.Scan(ctx, query) {
+	query := query.Query{Filter: filter, Order: query.ByState, From: at, Expected: limit + 1}
+	for found, unreadable := range q.Reader.Scan(ctx, query) {
 		if unreadable != nil {
 			err = cmp.Or(err, unreadable)
 			continue
@@ -135,12 +140,12 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]Dea
 		return nil, err
 	}
 	jobs := map[string]int{}
-	query := queue.Query{Filter: deadJobs, Order: queue.ByState, NoRecords: true, Sample: limit}
-	for job, err := range q.Scan(ctx, query) {
+	query := query.Query{Filter: deadJobs, Order: query.ByState, NoRecords: true, Sample: limit}
+	for job, err := range q.Reader.Scan(ctx, query) {
 		if err != nil {
 			return nil, err
 		}
-		jobs[queue.KindOf(job.Status.Reason)] += int(job.Status.Len())
+		jobs[rules.KindOf(job.Status.Reason)] += int(job.Status.Len())
 	}
 
 	var counts []DeadCount
@@ -164,11 +169,11 @@ func (a admin) ChangeJobs(ctx context.Context, name string, change door.Change, 
 	var n int64
 	switch change {
 	case door.Cancel:
-		n, err = q.Cancel(ctx, filter)
+		n, err = q.Operator.Cancel(ctx, filter)
 	case door.RunNow:
-		n, err = q.RunNow(ctx, filter)
+		n, err = q.Operator.RunNow(ctx, filter)
 	case door.Reschedule:
-		n, err = q.Reschedule(ctx, filter, at)
+		n, err = q.Operator.Reschedule(ctx, filter, at)
 	}
 	return a.e.confirmCount(ctx, n, err)
 }
@@ -178,21 +183,21 @@ func (a admin) SignalJob(ctx context.Context, queueName, id, name string, value 
 	if err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, q.Signal(ctx, id, name, value))
+	return a.e.confirm(ctx, q.Operator.Signal(ctx, id, name, value))
 }
 
-func (a admin) JobNotes(ctx context.Context, name, id string, at *queue.Place) (map[string][]byte, error) {
+func (a admin) JobNotes(ctx context.Context, name, id string, at *ledger.Place) (map[string][]byte, error) {
 	q, err := a.queue(ctx, name)
 	if err == nil && at == nil {
-		at = new(queue.Place)
-		*at, err = q.PlaceOf(ctx, id)
+		at = new(ledger.Place)
+		*at, err = q.Reader.PlaceOf(ctx, id)
 	}
 	if err != nil {
 		return nil, err
 	}
 	notes := map[string][]byte{}
 	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
-		for n, err := range q.Notes(ctx, *at, kind, "") {
+		for n, err := range q.Reader.Notes(ctx, *at, kind, "") {
 			if err != nil {
 				return nil, err
 			}
@@ -203,7 +208,7 @@ func (a admin) JobNotes(ctx context.Context, name, id string, at *queue.Place) (
 }
 
 func (a admin) ListNotes(
-	ctx context.Context, name string, at queue.Place, kind jobtable.NoteKind, first string,
+	ctx context.Context, name string, at ledger.Place, kind jobtable.NoteKind, first string,
 ) iter.Seq2[client.Note, error] {
 	return func(yield func(client.Note, error) bool) {
 		q, err := a.queue(ctx, name)
@@ -211,28 +216,28 @@ func (a admin) ListNotes(
 			yield(client.Note{}, err)
 			return
 		}
-		q.Notes(ctx, at, kind, first)(func(n jobtable.Note, err error) bool {
+		q.Reader.Notes(ctx, at, kind, first)(func(n jobtable.Note, err error) bool {
 			return yield(client.Note{Name: n.Name, Value: n.Value}, err)
 		})
 	}
 }
 
-func (a admin) ListChildren(ctx context.Context, name string, parent queue.Place, first string) iter.Seq2[ChildJob, error] {
+func (a admin) ListChildren(ctx context.Context, name string, parent ledger.Place, first string) iter.Seq2[ChildJob, error] {
 	return func(yield func(ChildJob, error) bool) {
 		q, err := a.queue(ctx, name)
 		if err != nil {
 			yield(ChildJob{}, err)
 			return
 		}
-		q.Children(ctx, parent, first)(func(c queue.Child, err error) bool { return yield(newChildJob(&c), err) })
+		q.Reader.Children(ctx, parent, first)(func(c notes.Child, err error) bool { return yield(newChildJob(&c), err) })
 	}
 }
 
-func (a admin) CountChildren(ctx context.Context, name string, parent queue.Place) (all, open int64, err error) {
+func (a admin) CountChildren(ctx context.Context, name string, parent ledger.Place) (all, open int64, err error) {
 	q, err := a.queue(ctx, name)
 	if err != nil {
 		return 0, 0, err
 	}
-	totals, err := q.NoteTotals(ctx, parent)
+	totals, err := q.Reader.NoteTotals(ctx, parent)
 	return totals.Children, totals.OpenChildren, err
 }

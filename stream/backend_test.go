@@ -16,7 +16,9 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/jobtable"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -100,7 +102,7 @@ func TestDoor(t *testing.T) {
 		kit.Eq(t, "page", fmt.Sprint(len(page), next != "", err), "1 true <nil>")
 
 		r.ok(attempt.Finish(ctx, []byte("done"), nil))
-		kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", queue.Ticket{At: &parent}))(t).Result), "done")
+		kit.Eq(t, "result", string(kit.Must(backend.WaitForJob(ctx, "q", wait.Ticket{At: &parent}))(t).Result), "done")
 
 		local, isLocal := backend.(door.Local)
 		host, isHost := backend.(door.Host[stream.QueueConfig, stream.Delivery])
@@ -112,9 +114,9 @@ func TestDoor(t *testing.T) {
 }
 
 // enqueueThroughDoor stores the job "p", a duplicate and a replacement. It returns the place of the last.
-func enqueueThroughDoor(r *queueRig, intake door.Intake) queue.Place {
+func enqueueThroughDoor(r *queueRig, intake door.Intake) ledger.Place {
 	t, ctx := r.t, r.ctx
-	at := func(offset int64) queue.Place { return queue.Place{TopicPartition: jobs0, Offset: offset} }
+	at := func(offset int64) ledger.Place { return ledger.Place{TopicPartition: jobs0, Offset: offset} }
 	jobOf, stop := intake.Watch("p")
 	defer stop()
 	r.enqueue("", "old", stream.JobID("p"), stream.Header{Key: stream.HeaderKind, Value: []byte("mail")})
@@ -135,7 +137,7 @@ func checkOptionalParts(r *queueRig, local door.Local, host door.Host[stream.Que
 	r.ok(local.ReadAhead("q"))
 	kit.Eq(t, "topic", kit.Must(local.TopicUse("q", "jobs"))(t), door.TopicUse{IsOpen: true, OpenJobs: 2})
 
-	member := kit.Must(host.JoinQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}, queue.MemberOptions{}))(t)
+	member := kit.Must(host.JoinQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}}, member.Options{}))(t)
 	defer member.Leave()
 	r.ok(host.DeliveryOf(kit.Must(member.Acquire(ctx, 1))(t)[0]).Finish(ctx, nil))
 	r.counts(1, 0, 0, 0)

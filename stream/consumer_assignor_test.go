@@ -21,7 +21,7 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 12)
 		both := []stream.Assignor{stream.CooperativeStickyAssignor(), stream.RoundRobinAssignor(), stream.RangeAssignor()}
-		ms := []*member{
+		ms := []*groupMember{
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both}),
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both[:2]}),
 			newMember(t, eng, stream.ConsumerConfig{Assignors: both}),
@@ -44,7 +44,7 @@ func TestMembersWithDifferentAssignorsAgree(t *testing.T) {
 		}
 		kit.Check(t, ms[1].Close(t.Context()))
 		kit.Check(t, late.Close(t.Context()))
-		ms = []*member{ms[0], ms[2]}
+		ms = []*groupMember{ms[0], ms[2]}
 		pollUntilStable(t, eng, ms...)
 		ms = append(ms, stranger) // now all members share an assignor
 		pollUntilStable(t, eng, ms...)
@@ -72,7 +72,7 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 			{stream.CooperativeStickyAssignor()},
 		}
 		var all []stream.Record
-		ms := make([]*member, 4)
+		ms := make([]*groupMember, 4)
 		start := func(i int, as []stream.Assignor) {
 			ms[i] = newMember(t, eng, stream.ConsumerConfig{Assignors: as})
 			ms[i].all = &all
@@ -131,7 +131,7 @@ func TestOwnAssignorGivesAPartitionToSeveralMembers(t *testing.T) {
 						}
 						return out
 					}}
-				var ms []*member
+				var ms []*groupMember
 				for i := range 3 {
 					ms = append(ms, newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{all}, ManualCommit: true}))
 					pollUntilStable(t, eng, ms...)
@@ -177,7 +177,7 @@ func TestOwnAssignorThatAnswersNonsense(t *testing.T) {
 				kit.Eq(t, "explained", explained(t, eng, tp("a", 0), nil), "no member has it; caught up")
 				better := newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 				pollUntilStable(t, eng, m, better)
-				owners(t, []*member{m, better}, 1, 1)
+				owners(t, []*groupMember{m, better}, 1, 1)
 			})
 		})
 	}
@@ -197,7 +197,7 @@ func TestAssignorThatPanics(t *testing.T) {
 			return stream.CooperativeStickyAssignor().Assign(ms, partitions)
 		}}
 		c := stream.ConsumerConfig{Assignors: []stream.Assignor{own}}
-		ms := []*member{newMember(t, eng, c), newMember(t, eng, c)}
+		ms := []*groupMember{newMember(t, eng, c), newMember(t, eng, c)}
 		failed := 0
 		for range 4 {
 			for _, m := range ms {
@@ -287,7 +287,7 @@ func TestMemberWhoseAssignorFailsIsOut(t *testing.T) {
 				kit.Eq(t, "read by the member without partitions", values(rs), []string{})
 				kit.Eq(t, "heard", failing.listenerEvents(), []string{"lost [a-0 a-1 a-2 a-3]"})
 				pollUntilStable(t, eng, failing, other)
-				owners(t, []*member{failing, other}, 2, 2)
+				owners(t, []*groupMember{failing, other}, 2, 2)
 			})
 		})
 	}
@@ -299,11 +299,11 @@ func TestStickyMembersKeepWhatTheyHadAcrossRebalances(t *testing.T) {
 		t.Run(fmt.Sprint("overtaken ", overtaken, " times"), func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 60)
-				sticky := func() *member {
+				sticky := func() *groupMember {
 					return newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.StickyAssignor()}})
 				}
-				ms := []*member{sticky(), sticky()}
-				var leave []*member
+				ms := []*groupMember{sticky(), sticky()}
+				var leave []*groupMember
 				for range overtaken {
 					leave = append(leave, sticky())
 				}

@@ -137,13 +137,13 @@ func TestCommitKeepsItsPlaceBetweenAsynchronousOnes(t *testing.T) {
 
 // An automatic commit that waits for the disk does not rewind an explicit commit made meanwhile (E4).
 func TestAutomaticCommitOnItsWayDoesNotGoBack(t *testing.T) {
-	for name, commit := range map[string]func(t *testing.T, m *member) (ended chan error){
-		"CommitAsync": func(_ *testing.T, m *member) chan error {
+	for name, commit := range map[string]func(t *testing.T, m *groupMember) (ended chan error){
+		"CommitAsync": func(_ *testing.T, m *groupMember) chan error {
 			ended := make(chan error, 1)
 			m.CommitAsync(at(8), func(_ stream.Offsets, err error) { ended <- err })
 			return ended
 		},
-		"CommitOffsets": func(t *testing.T, m *member) chan error {
+		"CommitOffsets": func(t *testing.T, m *groupMember) chan error {
 			ended := make(chan error, 1)
 			go func() { ended <- m.CommitOffsets(t.Context(), at(8)) }()
 			return ended

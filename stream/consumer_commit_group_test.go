@@ -55,7 +55,7 @@ func TestAutomaticCommitsRiseAcrossRebalances(t *testing.T) {
 						last[p] = o.Offset
 					}
 				}
-				ms := []*member{newMember(t, eng, c)}
+				ms := []*groupMember{newMember(t, eng, c)}
 				for round := range 12 {
 					for _, m := range ms {
 						for range 3 {
@@ -148,7 +148,7 @@ func TestRevokeWhileAnAsynchronousCommitIsUnderWay(t *testing.T) {
 				b.all = &all
 				time.AfterFunc(time.Second, release)
 				pollUntilStable(t, eng, a, b)
-				owners(t, []*member{a, b}, 1, 1)
+				owners(t, []*groupMember{a, b}, 1, 1)
 				synctest.Wait()
 				kit.Eq(t, "answers", said.said(), []string{"1 6 <nil>"})
 				for p, vs := range byPartition(all) {
@@ -183,7 +183,7 @@ func TestRebalanceWhileACommitWaitsForTheDisk(t *testing.T) {
 				synctest.Wait()
 				b := newMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
 				wantDuration(t, "rebalance", 0, func() { pollUntilStable(t, eng, a, b) })
-				owners(t, []*member{a, b}, 1, 1)
+				owners(t, []*groupMember{a, b}, 1, 1)
 				p := b.Assignment()[0]
 				kit.Check(t, b.CommitOffsets(t.Context(), stream.Offsets{p: {}})) // needs no log sync
 				release()
@@ -305,7 +305,7 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 				}
 				release()
 				pollUntilStable(t, eng, a, b)
-				owners(t, []*member{a, b}, 1, 1)
+				owners(t, []*groupMember{a, b}, 1, 1)
 				for p, vs := range byPartition(all) {
 					kit.Eq(t, p.String(), vs, numbers(0, 10))
 				}

@@ -346,12 +346,12 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 // A commit interrupted by a store failure may have taken effect. Automatic commits do not rewind it after the store
 // recovers (E4).
 func TestAutomaticCommitDoesNotGoBackBehindAnUnknownOne(t *testing.T) {
-	for name, commit := range map[string]func(t *testing.T, m *member) error{
-		"Commit": func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
-		"CommitOffsets": func(t *testing.T, m *member) error {
+	for name, commit := range map[string]func(t *testing.T, m *groupMember) error{
+		"Commit": func(t *testing.T, m *groupMember) error { return m.Commit(t.Context()) },
+		"CommitOffsets": func(t *testing.T, m *groupMember) error {
 			return m.CommitOffsets(t.Context(), stream.Offsets{tp("a", 0): {Offset: 8}})
 		},
-		"CommitAsync": func(_ *testing.T, m *member) error {
+		"CommitAsync": func(_ *testing.T, m *groupMember) error {
 			done := make(chan error, 1)
 			m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
 			return <-done
@@ -431,14 +431,14 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 }
 
 // commits lists the triggers of an automatic commit.
-var commits = map[string]func(t *testing.T, eng *stream.Engine, m *member){
-	"interval": func(t *testing.T, eng *stream.Engine, m *member) {
+var commits = map[string]func(t *testing.T, eng *stream.Engine, m *groupMember){
+	"interval": func(t *testing.T, eng *stream.Engine, m *groupMember) {
 		time.Sleep(time.Minute)
 		m.pollOnce(t)
 	},
-	"Close":       func(t *testing.T, eng *stream.Engine, m *member) { kit.Check(t, m.Close(t.Context())) },
-	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *member) { kit.Check(t, m.Unsubscribe()) },
-	"rebalance": func(t *testing.T, eng *stream.Engine, m *member) {
+	"Close":       func(t *testing.T, eng *stream.Engine, m *groupMember) { kit.Check(t, m.Close(t.Context())) },
+	"Unsubscribe": func(t *testing.T, eng *stream.Engine, m *groupMember) { kit.Check(t, m.Unsubscribe()) },
+	"rebalance": func(t *testing.T, eng *stream.Engine, m *groupMember) {
 		newMember(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}})
 		_, _ = m.Poll(t.Context(), 1) // revokes all; hits the damage again if it gets that partition back
 	},
@@ -646,7 +646,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 			}
 			eng := kit.Must(stream.Open("/data", &o))(t)
 			create(t, eng, "a", 2)
-			ms := []*member{
+			ms := []*groupMember{
 				newMember(t, eng, stream.ConsumerConfig{CommitInterval: time.Millisecond}),
 				newMember(t, eng, stream.ConsumerConfig{ManualCommit: true}),
 			}

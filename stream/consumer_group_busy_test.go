@@ -17,7 +17,7 @@ import (
 )
 
 // work runs a Records loop of a new member of group "g" until the test ends.
-func work(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig, body func(stream.Consumer, stream.Record)) *member {
+func work(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig, body func(stream.Consumer, stream.Record)) *groupMember {
 	c.MaxPollInterval = 2 * time.Hour
 	m := newMember(t, eng, c)
 	go func() {
@@ -40,7 +40,7 @@ func busyGroup(t testing.TB, eng *stream.Engine, n int) {
 	create(t, eng, "a", 4*n)
 	create(t, eng, "b", 1)
 	fill(t, eng, tp("b", 0), 0, 1)
-	var ms []*member
+	var ms []*groupMember
 	for range n {
 		ms = append(ms, newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: 2 * time.Hour}))
 	}
@@ -134,7 +134,7 @@ func TestLongJobHoldsUpOnlyItsPartition(t *testing.T) {
 // partition waits for it, and since when.
 func TestBusyMemberKeepsWhatItMayRelyOn(t *testing.T) {
 	for name, c := range map[string]stream.ConsumerConfig{
-		"manual commits": {ManualCommit: true}, "listener": {Listener: &member{}}, "Assignment": {},
+		"manual commits": {ManualCommit: true}, "listener": {Listener: &groupMember{}}, "Assignment": {},
 		"interceptor": {Interceptors: []stream.ConsumerInterceptor{onEachFetch(func() {})}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 			create(t, eng, "a", 6)
 			busy, gone := newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})
 			ready := work(t, eng, stream.ConsumerConfig{}, nil)
-			settle := func(ms ...*member) {
+			settle := func(ms ...*groupMember) {
 				for range 3 {
 					for _, m := range ms {
 						m.pollOnce(t)
@@ -197,7 +197,7 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 			kit.Advance(wait)
 			kit.Eq(t, "partitions of the polling member", len(ready.Assignment()), 4)
 			settle(busy)
-			owners(t, []*member{busy, ready}, 3, 3)
+			owners(t, []*groupMember{busy, ready}, 3, 3)
 		})
 	}
 }
@@ -206,7 +206,7 @@ func TestOrphansDoNotWaitForABusyMember(t *testing.T) {
 func TestJoinTakesFromMembersThatPoll(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 20)
-		var ms []*member
+		var ms []*groupMember
 		for i := range 10 {
 			ms = append(ms, newMember(t, eng, stream.ConsumerConfig{InstanceID: fmt.Sprint(i)}))
 		}
@@ -215,7 +215,7 @@ func TestJoinTakesFromMembersThatPoll(t *testing.T) {
 		ms[4].pollOnce(t)
 		late := newMember(t, eng, stream.ConsumerConfig{})
 		pollUntilStable(t, eng, ms[4], late)
-		owners(t, []*member{ms[4], late}, 1, 1)
+		owners(t, []*groupMember{ms[4], late}, 1, 1)
 	})
 }
 
@@ -223,7 +223,7 @@ func TestJoinTakesFromMembersThatPoll(t *testing.T) {
 func TestJoinMovesOnlyItsShare(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 505)
-		var ms []*member
+		var ms []*groupMember
 		for range 101 {
 			ms = append(ms, newListener(t, eng, stream.ConsumerConfig{Assignors: []stream.Assignor{stream.UniformAssignor()}}))
 		}
@@ -280,7 +280,7 @@ func TestAssignorThatHangs(t *testing.T) {
 		synctest.Wait()
 		kit.Eq(t, "committed", committed(t, a, tp("a", 0)), 1)
 		time.Sleep(limit + time.Second)
-		owners(t, []*member{a, b}, 1, 1)
+		owners(t, []*groupMember{a, b}, 1, 1)
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A member is a consumer of topic "a" in group "g". It keeps the records it reads and its listener's events.
-type member struct {
+// A groupMember is a consumer of topic "a" in group "g". It keeps the records it reads and its listener's events.
+type groupMember struct {
 	stream.Consumer
 	mu   sync.Mutex
 	got  []stream.Record
@@ -24,24 +24,24 @@ type member struct {
 
 // newMember returns a member whose polls do not wait unless c sets MaxWait. With a listener, it joins at its first
 // poll.
-func newMember(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *member {
+func newMember(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *groupMember {
 	t.Helper()
-	m := &member{}
+	m := &groupMember{}
 	m.open(t, eng, c)
 	return m
 }
 
 // newListener is newMember with a listener.
-func newListener(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *member {
+func newListener(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) *groupMember {
 	t.Helper()
-	m := &member{}
+	m := &groupMember{}
 	c.Listener = m
 	m.open(t, eng, c)
 	t.Cleanup(func() { m.on = nil }) // before the engine closes
 	return m
 }
 
-func (m *member) open(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) {
+func (m *groupMember) open(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig) {
 	t.Helper()
 	c.Group = "g"
 	if c.Topics == nil {
@@ -58,7 +58,7 @@ func (m *member) open(t testing.TB, eng *stream.Engine, c stream.ConsumerConfig)
 // fromTheEnd selects ResetLatest for a member, because here the zero value means ResetEarliest.
 const fromTheEnd stream.Reset = 100
 
-func (m *member) heard(what string, tps []stream.TopicPartition) {
+func (m *groupMember) heard(what string, tps []stream.TopicPartition) {
 	m.mu.Lock()
 	m.told = append(m.told, fmt.Sprint(what, " ", tps))
 	m.mu.Unlock()
@@ -67,12 +67,12 @@ func (m *member) heard(what string, tps []stream.TopicPartition) {
 	}
 }
 
-func (m *member) Assigned(tps []stream.TopicPartition) { m.heard("assigned", tps) }
-func (m *member) Revoked(tps []stream.TopicPartition)  { m.heard("revoked", tps) }
-func (m *member) Lost(tps []stream.TopicPartition)     { m.heard("lost", tps) }
+func (m *groupMember) Assigned(tps []stream.TopicPartition) { m.heard("assigned", tps) }
+func (m *groupMember) Revoked(tps []stream.TopicPartition)  { m.heard("revoked", tps) }
+func (m *groupMember) Lost(tps []stream.TopicPartition)     { m.heard("lost", tps) }
 
 // listenerEvents returns the listener's events since the last call.
-func (m *member) listenerEvents() []string {
+func (m *groupMember) listenerEvents() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	told := m.told
@@ -81,7 +81,7 @@ func (m *member) listenerEvents() []string {
 }
 
 // pollOnce polls once.
-func (m *member) pollOnce(t testing.TB) []stream.Record {
+func (m *groupMember) pollOnce(t testing.TB) []stream.Record {
 	t.Helper()
 	rs := kit.Must(m.Poll(t.Context(), 0))(t)
 	m.mu.Lock()
@@ -94,7 +94,7 @@ func (m *member) pollOnce(t testing.TB) []stream.Record {
 }
 
 // read returns the values that the member has read since the last call.
-func (m *member) read() []string {
+func (m *groupMember) read() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	vs := values(m.got)
@@ -103,7 +103,7 @@ func (m *member) read() []string {
 }
 
 // pollUntilStable has members poll in turn until the group is stable and nothing changes any more.
-func pollUntilStable(t testing.TB, eng *stream.Engine, ms ...*member) {
+func pollUntilStable(t testing.TB, eng *stream.Engine, ms ...*groupMember) {
 	t.Helper()
 	before := ""
 	for range 30 {
@@ -131,9 +131,9 @@ func groupOf(t testing.TB, eng *stream.Engine) stream.GroupInfo {
 
 // owners returns the owner of each partition. It fails the test if a partition has two, or if a member's share is not
 // between least and most.
-func owners(t testing.TB, ms []*member, least, most int) map[stream.TopicPartition]*member {
+func owners(t testing.TB, ms []*groupMember, least, most int) map[stream.TopicPartition]*groupMember {
 	t.Helper()
-	out := map[stream.TopicPartition]*member{}
+	out := map[stream.TopicPartition]*groupMember{}
 	for i, m := range ms {
 		tps := m.Assignment()
 		if n := len(tps); n < least || n > most {

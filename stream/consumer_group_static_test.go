@@ -17,10 +17,10 @@ func TestStaticMemberComesBack(t *testing.T) {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 4)
-				static := func(id string) *member {
+				static := func(id string) *groupMember {
 					return newListener(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
-				ms := []*member{static("x"), static("y")}
+				ms := []*groupMember{static("x"), static("y")}
 				pollUntilStable(t, g.eng, ms...)
 				for round := range 3 {
 					for i, id := range []string{"x", "y"} {
@@ -73,7 +73,7 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 4)
-				static := func(id string) *member {
+				static := func(id string) *groupMember {
 					return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
 				x, y := static("x"), static("y")
@@ -93,7 +93,7 @@ func TestStaticMemberThatStaysAway(t *testing.T) {
 				kit.Eq(t, "after", len(x.Assignment()), 4)
 				y = static("y")
 				pollUntilStable(t, g.eng, x, y)
-				owners(t, []*member{x, y}, 2, 2)
+				owners(t, []*groupMember{x, y}, 2, 2)
 			})
 		})
 	}
@@ -162,7 +162,7 @@ func TestStaticMemberThatIsBackSeesNewPartitions(t *testing.T) {
 		t.Run(fmt.Sprint("engine restarted ", restart), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, g *timedDir) {
 				create(t, g.eng, "a", 1)
-				static := func(id string) *member {
+				static := func(id string) *groupMember {
 					return newMember(t, g.eng, stream.ConsumerConfig{InstanceID: id, SessionTimeout: time.Minute})
 				}
 				first, other := static("first"), static("other")
@@ -179,7 +179,7 @@ func TestStaticMemberThatIsBackSeesNewPartitions(t *testing.T) {
 				kit.Eq(t, "generation", groupOf(t, g.eng).Generation, generation)
 				kit.Check(t, g.eng.Admin().AddPartitions(t.Context(), "a", 4))
 				pollUntilStable(t, g.eng, first, other)
-				owners(t, []*member{first, other}, 2, 2)
+				owners(t, []*groupMember{first, other}, 2, 2)
 			})
 		})
 	}
@@ -210,7 +210,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 				inVirtualTime(t, func(t *testing.T, g *timedDir) {
 					create(t, g.eng, "a", 2)
 					create(t, g.eng, "b", 1)
-					static := func(id string, topics ...string) *member {
+					static := func(id string, topics ...string) *groupMember {
 						return newMember(t, g.eng, stream.ConsumerConfig{
 							InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: fromTheEnd, ManualCommit: true,
 						})
@@ -236,7 +236,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					first = static("x", "a")
 					first.pollOnce(t)
 					pollUntilStable(t, g.eng, first, other)
-					ms := []*member{first, other}
+					ms := []*groupMember{first, other}
 					time.Sleep(time.Minute)
 					pollUntilStable(t, g.eng, ms...)
 					after := groupOf(t, g.eng)

@@ -72,7 +72,7 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 			a.pollOnce(t)
 			b.pollOnce(t)
 		}
-		kit.Eq(t, "owned by the others", len(owners(t, []*member{a, b}, 2, 2)), 4)
+		kit.Eq(t, "owned by the others", len(owners(t, []*groupMember{a, b}, 2, 2)), 4)
 		_, err := late.Poll(t.Context(), 1)
 		kit.Is(t, err, stream.ErrTimeout)
 		for range 4 {
@@ -82,7 +82,7 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 		a.listenerEvents()
 		b.listenerEvents()
 		pollUntilStable(t, eng, late, a, b)
-		owners(t, []*member{late, a, b}, 1, 2)
+		owners(t, []*groupMember{late, a, b}, 1, 2)
 		kit.Eq(t, "revoked partitions", len(a.listenerEvents())+len(b.listenerEvents()), 1)
 	})
 }
@@ -95,7 +95,7 @@ func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				create(t, eng, "a", 1)
 				fill(t, eng, tp("a", 0), 0, 1)
-				ms := []*member{}
+				ms := []*groupMember{}
 				for n := int32(1); n < 8; n++ {
 					if n < 5 {
 						ms = append(ms, newMember(t, eng, stream.ConsumerConfig{Reset: reset}))
@@ -152,7 +152,7 @@ func TestMatchingTopicsJoin(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a1", 2)
 		create(t, eng, "b1", 2)
-		var ms []*member
+		var ms []*groupMember
 		for range 2 {
 			c := newMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: fromTheEnd})
 			kit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
@@ -183,7 +183,7 @@ func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
 					create(t, eng, "a", 2)
 					create(t, eng, "b", 2)
 					c := stream.ConsumerConfig{Topics: []string{"a", "b"}, Reset: reset}
-					ms := []*member{newListener(t, eng, c), newListener(t, eng, c)}
+					ms := []*groupMember{newListener(t, eng, c), newListener(t, eng, c)}
 					pollUntilStable(t, eng, ms...)
 					for _, p := range append(partitionsOf("a", 0, 2), partitionsOf("b", 0, 2)...) {
 						fill(t, eng, p, 0, 5)
@@ -330,7 +330,7 @@ func TestLatestOfATopicThatWasThere(t *testing.T) {
 // Close never hangs, whether called from the listener, from a loop body, twice, concurrently or during a rebalance.
 // Afterwards the other members own the partitions (F1).
 func TestCloseFromAnywhere(t *testing.T) {
-	loop := func(t *testing.T, m *member) {
+	loop := func(t *testing.T, m *groupMember) {
 		var errs []error
 		for _, err := range m.Records(t.Context()) {
 			if err != nil {
@@ -342,7 +342,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 		}
 		kit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
-	batches := func(t *testing.T, m *member) {
+	batches := func(t *testing.T, m *groupMember) {
 		var errs []error
 		for _, err := range m.Batches(t.Context(), 2, time.Second) {
 			if err != nil {
@@ -353,8 +353,8 @@ func TestCloseFromAnywhere(t *testing.T) {
 		}
 		kit.Eq(t, "errors", errs, []error{stream.ErrClosed})
 	}
-	from := func(when string) func(t *testing.T, m *member) {
-		return func(t *testing.T, m *member) {
+	from := func(when string) func(t *testing.T, m *groupMember) {
+		return func(t *testing.T, m *groupMember) {
 			closed := 0
 			m.on = func(what string, _ []stream.TopicPartition) {
 				if what == when {
@@ -378,7 +378,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 			}
 		}
 	}
-	many := func(t *testing.T, m *member) {
+	many := func(t *testing.T, m *groupMember) {
 		m.pollOnce(t)
 		var wg sync.WaitGroup
 		for range 5 {
@@ -386,7 +386,7 @@ func TestCloseFromAnywhere(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	for name, closing := range map[string]func(t *testing.T, m *member){
+	for name, closing := range map[string]func(t *testing.T, m *groupMember){
 		"loop": loop, "batches": batches, "Assigned": from("assigned"), "Revoked": from("revoked"), "many": many,
 	} {
 		for _, rebalance := range []bool{false, true} {
@@ -640,7 +640,7 @@ func TestMembersSharePartitions(t *testing.T) {
 					create(t, eng, "a", 100)
 					c := stream.ConsumerConfig{Assignors: []stream.Assignor{assignor()}, MaxPollInterval: time.Minute}
 					begin := time.Now()
-					var ms []*member
+					var ms []*groupMember
 					shared := func() {
 						t.Helper()
 						pollUntilStable(t, eng, ms...)
@@ -680,7 +680,7 @@ func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 100)
 		var wg sync.WaitGroup
-		run := func(m *member) {
+		run := func(m *groupMember) {
 			wg.Go(func() {
 				for {
 					rs, err := m.Poll(t.Context(), 0)
@@ -695,7 +695,7 @@ func TestWaitingMembersRebalanceAtOnce(t *testing.T) {
 			})
 		}
 		begin := time.Now()
-		var ms []*member
+		var ms []*groupMember
 		for range 100 {
 			m := newMember(t, eng, stream.ConsumerConfig{MaxWait: forever})
 			ms = append(ms, m)

@@ -75,7 +75,7 @@ func TestMemberWhoseInterceptorHangsIsOut(t *testing.T) {
 				}
 				slow.takes = 0
 				pollUntilStable(t, eng, m, other)
-				owners(t, []*member{m, other}, 1, 1)
+				owners(t, []*groupMember{m, other}, 1, 1)
 			})
 		})
 	}
@@ -147,9 +147,9 @@ func TestInterceptorsMayUseTheirConsumer(t *testing.T) {
 // Interceptors run in order and change the returned records, but not positions or automatic commits. A panic in one is
 // contained.
 func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
-	for name, read := range map[string]func(t *testing.T, m *member) []stream.Record{
-		"Poll": func(t *testing.T, m *member) []stream.Record { return kit.Must(m.Poll(t.Context(), 0))(t) },
-		"Records": func(t *testing.T, m *member) (rs []stream.Record) {
+	for name, read := range map[string]func(t *testing.T, m *groupMember) []stream.Record{
+		"Poll": func(t *testing.T, m *groupMember) []stream.Record { return kit.Must(m.Poll(t.Context(), 0))(t) },
+		"Records": func(t *testing.T, m *groupMember) (rs []stream.Record) {
 			for r, err := range m.Records(t.Context()) {
 				kit.Check(t, err)
 				if rs = append(rs, r); len(rs) == 3 {
@@ -159,7 +159,7 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 			}
 			return rs
 		},
-		"Batches": func(t *testing.T, m *member) (rs []stream.Record) {
+		"Batches": func(t *testing.T, m *groupMember) (rs []stream.Record) {
 			for b, err := range m.Batches(t.Context(), 3, 0) {
 				kit.Check(t, err)
 				kit.Check(t, m.Commit(t.Context()))

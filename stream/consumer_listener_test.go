@@ -92,7 +92,7 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 			turn()
 			b.pollOnce(t)
 		}
-		owners(t, []*member{a, b}, 1, 1)
+		owners(t, []*groupMember{a, b}, 1, 1)
 		kit.Check(t, b.Close(t.Context()))
 		synctest.Wait()
 		turn()
@@ -103,10 +103,10 @@ func TestListenerIsCalledByTheGoroutineThatPolls(t *testing.T) {
 // A commit inside Revoked works, and the next owner continues exactly there (E2, E5).
 func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 	for name, assignor := range assignors {
-		for how, commit := range map[string]func(t *testing.T, m *member) error{
-			"Commit":        func(t *testing.T, m *member) error { return m.Commit(t.Context()) },
-			"CommitRecords": func(t *testing.T, m *member) error { return m.CommitRecords(t.Context(), ownedRecords(m)...) },
-			"CommitAsync": func(t *testing.T, m *member) error {
+		for how, commit := range map[string]func(t *testing.T, m *groupMember) error{
+			"Commit":        func(t *testing.T, m *groupMember) error { return m.Commit(t.Context()) },
+			"CommitRecords": func(t *testing.T, m *groupMember) error { return m.CommitRecords(t.Context(), ownedRecords(m)...) },
+			"CommitAsync": func(t *testing.T, m *groupMember) error {
 				done := make(chan error, 1)
 				m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
 				return <-done
@@ -124,7 +124,7 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 					a, b := newListener(t, eng, c), newListener(t, eng, c)
 					a.all, b.all = &all, &all
 					revoked := 0
-					for _, m := range []*member{a, b} {
+					for _, m := range []*groupMember{a, b} {
 						m.on = func(what string, tps []stream.TopicPartition) {
 							if what != "revoked" {
 								return
@@ -160,7 +160,7 @@ func TestCommitInRevokedCoversWhatIsHandedOver(t *testing.T) {
 }
 
 // ownedRecords returns the records that a member has read from its current partitions.
-func ownedRecords(m *member) (rs []stream.Record) {
+func ownedRecords(m *groupMember) (rs []stream.Record) {
 	for _, r := range m.got {
 		if slices.Contains(m.Assignment(), tp(r.Topic, r.Partition)) {
 			rs = append(rs, r)
@@ -197,7 +197,7 @@ func TestCooperativeMembersReadOnDuringARebalance(t *testing.T) {
 		goesOn("PreparingRebalance") // waits for the slow one
 		slow.pollOnce(t)
 		goesOn("CompletingRebalance") // waits for the late one
-		ms := []*member{slow, a, late}
+		ms := []*groupMember{slow, a, late}
 		pollUntilStable(t, eng, ms...)
 		owners(t, ms, 3, 3)
 		for _, m := range ms {
@@ -215,13 +215,13 @@ func TestListenerThatPanics(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 2)
 		a, b := newListener(t, eng, stream.ConsumerConfig{}), newListener(t, eng, stream.ConsumerConfig{})
-		for _, m := range []*member{a, b} {
+		for _, m := range []*groupMember{a, b} {
 			m.on = func(what string, _ []stream.TopicPartition) { panic(what) }
 		}
 		fill(t, eng, tp("a", 0), 0, 3)
 		pollUntilStable(t, eng, a)
 		pollUntilStable(t, eng, a, b)
-		owners(t, []*member{a, b}, 1, 1)
+		owners(t, []*groupMember{a, b}, 1, 1)
 		kit.Eq(t, "read", a.read(), numbers(0, 3))
 		kit.Check(t, a.Unsubscribe())
 		kit.Check(t, a.Close(t.Context()))
@@ -232,11 +232,11 @@ func TestListenerThatPanics(t *testing.T) {
 
 // Poll and the iterators fail immediately inside a listener, whichever call invoked it. Other calls work.
 func TestListenerDoesNotPoll(t *testing.T) {
-	for name, call := range map[string]func(t *testing.T, m *member) error{
-		"Unsubscribe": func(t *testing.T, m *member) error { return m.Unsubscribe() },
-		"Assign":      func(t *testing.T, m *member) error { return m.Assign(tp("a", 0)) },
-		"Close":       func(t *testing.T, m *member) error { return m.Close(t.Context()) },
-		"Subscribe":   func(t *testing.T, m *member) error { return m.Subscribe("b") },
+	for name, call := range map[string]func(t *testing.T, m *groupMember) error{
+		"Unsubscribe": func(t *testing.T, m *groupMember) error { return m.Unsubscribe() },
+		"Assign":      func(t *testing.T, m *groupMember) error { return m.Assign(tp("a", 0)) },
+		"Close":       func(t *testing.T, m *groupMember) error { return m.Close(t.Context()) },
+		"Subscribe":   func(t *testing.T, m *groupMember) error { return m.Subscribe("b") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -285,10 +285,10 @@ func TestListenerDoesNotPoll(t *testing.T) {
 
 // A listener may change the subscription. It is called once for a change, and not for the change that it makes itself.
 func TestListenerChangesTheSubscription(t *testing.T) {
-	for name, call := range map[string]func(m *member) error{
-		"Unsubscribe": func(m *member) error { return m.Unsubscribe() },
-		"Assign":      func(m *member) error { return m.Assign(tp("a", 0)) },
-		"Subscribe":   func(m *member) error { return m.Subscribe("b") },
+	for name, call := range map[string]func(m *groupMember) error{
+		"Unsubscribe": func(m *groupMember) error { return m.Unsubscribe() },
+		"Assign":      func(m *groupMember) error { return m.Assign(tp("a", 0)) },
+		"Subscribe":   func(m *groupMember) error { return m.Subscribe("b") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -315,9 +315,9 @@ func TestListenerChangesTheSubscription(t *testing.T) {
 func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		create(t, eng, "a", 1)
-		for _, end := range []func(m *member) error{
-			func(m *member) error { return m.Close(t.Context()) },
-			func(m *member) error { return errors.Join(m.Unsubscribe(), m.Close(t.Context())) },
+		for _, end := range []func(m *groupMember) error{
+			func(m *groupMember) error { return m.Close(t.Context()) },
+			func(m *groupMember) error { return errors.Join(m.Unsubscribe(), m.Close(t.Context())) },
 		} {
 			m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit})
 			m.pollOnce(t)
@@ -331,7 +331,7 @@ func TestClosingConsumerHearsWhatItHasLost(t *testing.T) {
 // A busyMember is a member whose listener is slow for one kind of event, and then commits if partitions are removed. It
 // records the events of each partition.
 type busyMember struct {
-	*member
+	*groupMember
 	event   string // the slow event
 	entered chan struct{}
 	life    map[stream.TopicPartition][]string
@@ -344,12 +344,12 @@ const atIt = 10 * time.Second // how long a busy member's listener takes
 // newBusy returns a busy member. While its listener runs, other must own none of the partitions being removed. The
 // listener calls within at its end.
 func newBusy(
-	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *member,
+	t *testing.T, eng *stream.Engine, event string, assignor stream.Assignor, other *groupMember,
 	within func(t *testing.T, b *busyMember),
 ) *busyMember {
 	b := &busyMember{event: event, entered: make(chan struct{}), life: map[stream.TopicPartition][]string{}}
 	first := true
-	b.member = newListener(t, eng, stream.ConsumerConfig{
+	b.groupMember = newListener(t, eng, stream.ConsumerConfig{
 		Assignors: []stream.Assignor{assignor}, ManualCommit: true, MaxPollInterval: limit,
 	})
 	b.on = func(what string, tps []stream.TopicPartition) {
@@ -484,7 +484,7 @@ func onBusy(
 					kit.Check(t, b.poll(t))
 					synctest.Wait()
 				}
-				owners(t, []*member{b.member, other}, 2, 2)
+				owners(t, []*groupMember{b.groupMember, other}, 2, 2)
 				kit.Check(t, b.Commit(t.Context()))
 				return
 			}
@@ -591,7 +591,7 @@ func TestEagerMemberRewindsOnlyInANewGeneration(t *testing.T) {
 		c := stream.ConsumerConfig{Assignors: []stream.Assignor{stream.RangeAssignor()}, ManualCommit: true}
 		busy := newMember(t, eng, c)
 		var h streamtest.History
-		c.Group, c.Topics, c.Reset, c.Listener = "g", []string{"a", "b"}, stream.ResetEarliest, &member{}
+		c.Group, c.Topics, c.Reset, c.Listener = "g", []string{"a", "b"}, stream.ResetEarliest, &groupMember{}
 		m := kit.Must(h.Wrap(eng).NewConsumer(t.Context(), c))(t)
 		kit.Eq(t, "read", poll(t, m, 10), numbers(0, 1))
 		fill(t, eng, tp("b", 0), 1, 2)

@@ -16,20 +16,20 @@ const limit = 16 * time.Second // MaxPollInterval in these tests
 
 // A handler fetches and processes the first two records of a-0. It returns how long after the limit the group may
 // notice the timeout.
-type handler func(t *testing.T, m *member, work func(rs []stream.Record)) (late time.Duration)
+type handler func(t *testing.T, m *groupMember, work func(rs []stream.Record)) (late time.Duration)
 
 var handlers = map[string]handler{
-	"Poll": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
+	"Poll": func(t *testing.T, m *groupMember, work func([]stream.Record)) time.Duration {
 		work(kit.Must(m.Poll(t.Context(), 2))(t))
 		return 0
 	},
-	"PollInto": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
+	"PollInto": func(t *testing.T, m *groupMember, work func([]stream.Record)) time.Duration {
 		rs := make([]stream.Record, 2)
 		kit.Eq(t, "polled", kit.Must(m.PollInto(t.Context(), rs))(t), 2)
 		work(rs)
 		return 0
 	},
-	"Records": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
+	"Records": func(t *testing.T, m *groupMember, work func([]stream.Record)) time.Duration {
 		for r, err := range m.Records(t.Context()) {
 			kit.Check(t, err)
 			if r.Offset == 1 { // the first one has been processed in no time
@@ -39,7 +39,7 @@ var handlers = map[string]handler{
 		}
 		return limit / 8
 	},
-	"Batches": func(t *testing.T, m *member, work func([]stream.Record)) time.Duration {
+	"Batches": func(t *testing.T, m *groupMember, work func([]stream.Record)) time.Duration {
 		for rs, err := range m.Batches(t.Context(), 2, 0) {
 			kit.Check(t, err)
 			work(rs)
@@ -66,7 +66,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 					slow.listenerEvents()
 					id := slow.Group().MemberID
 					c.MaxWait = forever
-					var other *member
+					var other *groupMember
 					defer func() { kit.Check(t, other.Close(context.Background())) }()
 					// The other member gets nothing until the slow one is evicted.
 					var out time.Duration
@@ -127,7 +127,7 @@ func TestMemberThatDoesNotPollIsOut(t *testing.T) {
 }
 
 // pollAll polls until the member is closed.
-func (m *member) pollAll(t *testing.T) {
+func (m *groupMember) pollAll(t *testing.T) {
 	for {
 		rs, err := m.Poll(context.Background(), 0)
 		if err != nil {
@@ -221,20 +221,20 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 // seek.
 func TestPollTimeoutNamesTheLastRecord(t *testing.T) {
 	for name, tc := range map[string]struct {
-		prepare func(t *testing.T, eng *stream.Engine, m *member)
+		prepare func(t *testing.T, eng *stream.Engine, m *groupMember)
 		want    stream.PollTimeoutError
 	}{
-		"nothing": {func(t *testing.T, eng *stream.Engine, m *member) { m.pollOnce(t) }, stream.PollTimeoutError{Offset: -1}},
-		"an empty partition": {func(t *testing.T, eng *stream.Engine, m *member) {
+		"nothing": {func(t *testing.T, eng *stream.Engine, m *groupMember) { m.pollOnce(t) }, stream.PollTimeoutError{Offset: -1}},
+		"an empty partition": {func(t *testing.T, eng *stream.Engine, m *groupMember) {
 			fill(t, eng, tp("a", 1), 0, 3)
 			m.pollOnce(t)
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 1), Offset: 2}},
-		"an empty poll later": {func(t *testing.T, eng *stream.Engine, m *member) {
+		"an empty poll later": {func(t *testing.T, eng *stream.Engine, m *groupMember) {
 			fill(t, eng, tp("a", 2), 0, 3)
 			m.pollOnce(t)
 			m.pollOnce(t)
 		}, stream.PollTimeoutError{TopicPartition: tp("a", 2), Offset: 2}},
-		"Seek": {func(t *testing.T, eng *stream.Engine, m *member) {
+		"Seek": {func(t *testing.T, eng *stream.Engine, m *groupMember) {
 			fill(t, eng, tp("a", 2), 0, 3)
 			m.pollOnce(t)
 			kit.Check(t, m.Seek(tp("a", 2), 0))
@@ -296,7 +296,7 @@ func TestJoinWaitsForAMemberAtWorkAtMostItsInterval(t *testing.T) {
 					}
 					<-done
 					pollUntilStable(t, eng, a, b)
-					owners(t, []*member{a, b}, 1, 1)
+					owners(t, []*groupMember{a, b}, 1, 1)
 				})
 			})
 		}
@@ -341,7 +341,7 @@ func TestLoopThatStopsIsOut(t *testing.T) {
 		create(t, eng, "a", 2)
 		fill(t, eng, tp("a", 0), 0, 100)
 		m := newListener(t, eng, stream.ConsumerConfig{MaxPollInterval: limit, MaxWait: time.Second})
-		other := &member{}
+		other := &groupMember{}
 		n := 0
 		ctx, cancel := context.WithTimeout(t.Context(), 10*limit)
 		defer cancel()

@@ -189,7 +189,7 @@ func TestBatchOfAPartitionThatIsGivenUp(t *testing.T) {
 		fill(t, eng, tp("a", 0), 0, 3)
 		fill(t, eng, tp("a", 1), 0, 3)
 		a := newMember(t, eng, stream.ConsumerConfig{MaxWait: time.Minute})
-		late := make(chan *member, 1)
+		late := make(chan *groupMember, 1)
 		time.AfterFunc(time.Second, func() { late <- newMember(t, eng, stream.ConsumerConfig{}) })
 		for rs, err := range a.Batches(t.Context(), 99, 5*time.Second) {
 			kit.Check(t, err)

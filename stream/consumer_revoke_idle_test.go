@@ -14,7 +14,7 @@ import (
 )
 
 // duringRelease calls body in a loop body for a-1, while the commit that releases a-0 waits for a sync.
-func duringRelease(t *testing.T, syncTime time.Duration, body func(t *testing.T, eng *stream.Engine, m, next *member)) {
+func duringRelease(t *testing.T, syncTime time.Duration, body func(t *testing.T, eng *stream.Engine, m, next *groupMember)) {
 	onSlowDisk(t, 2, func(t *testing.T, d *slowDisk, eng *stream.Engine) {
 		fill(t, eng, tp("a", 0), 0, 1)
 		fill(t, eng, tp("a", 1), 0, 1)
@@ -36,21 +36,21 @@ func duringRelease(t *testing.T, syncTime time.Duration, body func(t *testing.T,
 func TestCallsDuringARelease(t *testing.T) {
 	ctx := context.Background()
 	for name, tc := range map[string]struct {
-		call      func(m *member) error
+		call      func(m *groupMember) error
 		committed int64
 	}{
-		"Commit": {func(m *member) error { return m.Commit(ctx) }, 1},
-		"CommitAsync": {func(m *member) error {
+		"Commit": {func(m *groupMember) error { return m.Commit(ctx) }, 1},
+		"CommitAsync": {func(m *groupMember) error {
 			done := make(chan error)
 			m.CommitAsync(nil, func(_ stream.Offsets, err error) { done <- err })
 			return <-done
 		}, 1},
-		"Close":       {func(m *member) error { return m.Close(ctx) }, 0},
-		"Subscribe":   {func(m *member) error { return m.Subscribe("a") }, 0},
-		"Unsubscribe": {(*member).Unsubscribe, 0},
+		"Close":       {func(m *groupMember) error { return m.Close(ctx) }, 0},
+		"Subscribe":   {func(m *groupMember) error { return m.Subscribe("a") }, 0},
+		"Unsubscribe": {(*groupMember).Unsubscribe, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
+			duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *groupMember) {
 				kit.Check(t, tc.call(m))
 				synctest.Wait()
 				kit.Eq(t, "committed", groupOf(t, eng).Offsets[tp("a", 1)].Offset, tc.committed)
@@ -63,7 +63,7 @@ func TestCallsDuringARelease(t *testing.T) {
 
 // A member that is evicted during a release neither commits nor disturbs the next owner.
 func TestEvictionDuringARelease(t *testing.T) {
-	duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *member) {
+	duringRelease(t, time.Second, func(t *testing.T, eng *stream.Engine, m, next *groupMember) {
 		streamtest.Evict(t, eng, "g", m.Group().MemberID)
 		kit.Eq(t, "read", len(next.pollOnce(t)), 2)
 		time.Sleep(2 * time.Second)
@@ -74,14 +74,14 @@ func TestEvictionDuringARelease(t *testing.T) {
 
 // A poll that waits for a release on a slow disk counts as polling.
 func TestPollThatWaitsForAReleaseIsNotLate(t *testing.T) {
-	duringRelease(t, 2*limit, func(t *testing.T, _ *stream.Engine, m, _ *member) { m.pollOnce(t) })
+	duringRelease(t, 2*limit, func(t *testing.T, _ *stream.Engine, m, _ *groupMember) { m.pollOnce(t) })
 }
 
 // A partition whose position the loop body has read or set stays, and that position is not committed meanwhile.
 func TestReleaseLeavesWhatTheBodySeeksIn(t *testing.T) {
-	for name, touch := range map[string]func(m *member) error{
-		"SeekToEnd": func(m *member) error { return m.SeekToEnd(tp("a", 1)) },
-		"Position":  func(m *member) error { _, err := m.Position(tp("a", 1)); return err },
+	for name, touch := range map[string]func(m *groupMember) error{
+		"SeekToEnd": func(m *groupMember) error { return m.SeekToEnd(tp("a", 1)) },
+		"Position":  func(m *groupMember) error { _, err := m.Position(tp("a", 1)); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {

@@ -198,7 +198,7 @@ func TestWaitingPollLetsTheSubscriptionChange(t *testing.T) {
 // A member evicted for not polling gets the error once, from its next poll, however often it subscribes in between. Its
 // records in progress belong to another member.
 func TestSubscribeKeepsAnEvictionForThePoll(t *testing.T) {
-	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *member{
+	for name, open := range map[string]func(testing.TB, *stream.Engine, stream.ConsumerConfig) *groupMember{
 		"without a listener": newMember, "with a listener": newListener,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -49,12 +49,12 @@ type attempt = door.Attempt[Record, ChildJob]
 // The limits of results and notes. A call that would exceed one returns ErrRecordTooLarge, and changes nothing.
 const (
 	// MaxJobValue is the greatest size in bytes of a result, a note or a signal. A step of package job may save 1 MiB.
-	MaxJobValue = queue.MaxValue
+	MaxJobValue = notes.MaxValue
 	// MaxJobNotes is the most notes and signals that a job can have, and MaxJobNoteBytes the size of their names and
 	// values together.
-	MaxJobNotes, MaxJobNoteBytes = queue.MaxNotes, queue.MaxNoteBytes
+	MaxJobNotes, MaxJobNoteBytes = notes.MaxNotes, notes.MaxNoteBytes
 	// MaxJobChildren is the most children that a job can have.
-	MaxJobChildren = queue.MaxChildren
+	MaxJobChildren = notes.MaxChildren
 )
 
 // SignalPrefix and a signal's name are the name of the note that Jobs.Signal sets.

@@ -19,31 +19,31 @@ import (
 // duration.
 func TestExplainSaysWhy(t *testing.T) {
 	for name, tc := range map[string]struct {
-		act  func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer // names of members other than "m"
+		act  func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer // names of members other than "m"
 		want string
 	}{
-		"caught up": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"caught up": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			m.pollOnce(t)
 			time.Sleep(time.Second)
 			return nil
 		}, "member m is caught up at offset 5"},
-		"behind": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"behind": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			_ = kit.Must(m.Poll(t.Context(), 2))(t)
 			time.Sleep(1500 * time.Millisecond)
 			return nil
 		}, "member m is at offset 2 and has not asked for more (last poll 1.5s ago, limit 16s); 3 records wait, the first for 1.5s"},
-		"never polled": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"never polled": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			time.Sleep(2 * time.Second)
 			return nil
 		}, "member m is at offset 0 and has not asked for more (last poll 2s ago, limit 16s); 5 records wait, the first for 2s"},
-		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"given and not taken": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			y := newMember(t, eng, stream.ConsumerConfig{MaxPollInterval: time.Minute})
 			time.Sleep(time.Second)
 			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(2 * time.Second)
 			return map[string]stream.Consumer{"y": y}
 		}, "it has waited 2s for member y (last poll 3s ago, limit 1m0s) to take it; 5 records wait, the first for 3s"},
-		"paused": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"paused": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			_ = kit.Must(m.Poll(t.Context(), 1))(t)
 			m.Pause(tp("a", 0))
 			time.Sleep(3 * time.Second)
@@ -51,20 +51,20 @@ func TestExplainSaysWhy(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
-		"no member": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"no member": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			_ = kit.Must(m.Poll(t.Context(), 2))(t)
 			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Minute)
 			return nil
 		}, "the group has no member; 3 records wait, the first for 1m0s"},
-		"unassigned": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"unassigned": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			_ = kit.Must(m.Poll(t.Context(), 2))(t)
 			kit.Check(t, m.Commit(t.Context()))
 			kit.Check(t, m.Subscribe("b"))
 			m.pollOnce(t)
 			return nil
 		}, "no member has it; 3 records wait, the first for 0s"},
-		"static": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"static": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Second)
 			m.Consumer = newConsumer(t, eng, stream.ConsumerConfig{
@@ -74,7 +74,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		}, "static member * has closed and has not come back; 5 records wait, the first for 2s"},
-		"reading": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"reading": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			ctx, cancel := context.WithCancel(t.Context())
 			kit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{MinBytes: 1 << 20, MaxWait: forever})
@@ -87,7 +87,7 @@ func TestExplainSaysWhy(t *testing.T) {
 			time.Sleep(time.Second)
 			return map[string]stream.Consumer{"x": x}
 		}, "member x is reading at offset 0; 5 records wait, the first for 1s"},
-		"stopped": {func(t *testing.T, eng *stream.Engine, m *member) map[string]stream.Consumer {
+		"stopped": {func(t *testing.T, eng *stream.Engine, m *groupMember) map[string]stream.Consumer {
 			kit.Check(t, m.Close(t.Context()))
 			x := newMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetNone})
 			_, err := x.Poll(t.Context(), 1)
@@ -155,7 +155,7 @@ func TestExplainNamesEveryPartition(t *testing.T) {
 		create(t, eng, "a", 11)
 		create(t, eng, "b", 2)
 		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{tp("b", 1): {}}))
-		ms := []*member{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
+		ms := []*groupMember{newMember(t, eng, stream.ConsumerConfig{}), newMember(t, eng, stream.ConsumerConfig{})}
 		pollUntilStable(t, eng, ms...)
 		var got []stream.TopicPartition
 		owner := owners(t, ms, 5, 6)
@@ -221,7 +221,7 @@ func TestExplainHeldReaders(t *testing.T) {
 		put(t, tx, tp("a", 0), "open")
 		fill(t, eng, tp("a", 0), 3, 5)
 		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", offsetAt(tp("a", 0), 0)))
-		say := func(when string, m *member, want ...string) {
+		say := func(when string, m *groupMember, want ...string) {
 			t.Helper()
 			text := explained(t, eng, tp("a", 0), map[string]stream.Consumer{"m": m})
 			for _, w := range want {
@@ -230,7 +230,7 @@ func TestExplainHeldReaders(t *testing.T) {
 				}
 			}
 		}
-		nonMember := &member{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
+		nonMember := &groupMember{Consumer: newConsumer(t, eng, stream.ConsumerConfig{Group: "g"})}
 		say("without members", nonMember, "no member", "at offset 2 by the open transaction payments of producer")
 		m := newMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadCommitted, ManualCommit: true})
 		kit.Eq(t, "polled", values(m.pollOnce(t)), numbers(0, 2))

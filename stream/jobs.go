@@ -14,7 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -88,12 +89,12 @@ var jobStates = [...]struct {
 	name   string
 	stored []jobtable.State
 }{
-	JobReady:     {"ready", queue.ReadyStates},
+	JobReady:     {"ready", rules.ReadyStates},
 	JobScheduled: {"scheduled", []jobtable.State{jobtable.Scheduled}},
 	JobHeld:      {"held", []jobtable.State{jobtable.Held}},
 	JobInWork:    {"in-work", []jobtable.State{jobtable.InWork}},
 	JobRetrying:  {"retrying", []jobtable.State{jobtable.Retrying}},
-	JobDead:      {"dead", queue.DeadStates},
+	JobDead:      {"dead", rules.DeadStates},
 	JobFinished:  {"finished", []jobtable.State{jobtable.Accepted}},
 }
 
@@ -150,7 +151,7 @@ type Job struct {
 	ResultForgotten bool `json:",omitzero"`
 }
 
-func newJob(j *queue.Job) Job {
+func newJob(j *query.Job) Job {
 	status := &j.Status
 	job := Job{ID: status.ID, Attempts: int(status.Attempts), LastError: status.Reason}
 	job.Record = Record{Topic: j.Record.Topic, Partition: j.Record.Partition, Offset: status.Offset, LeaderEpoch: -1}
@@ -211,8 +212,8 @@ func (f *JobFilter) checkForChange() error {
 	return nil
 }
 
-func (f *JobFilter) toQueue() (queue.Filter, error) {
-	out := queue.Filter{
+func (f *JobFilter) toQueue() (query.Filter, error) {
+	out := query.Filter{
 		ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error,
 		ErrorKind: f.ErrorKind, Kind: f.Kind,
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/identity"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -31,10 +31,10 @@ type Ticket struct {
 	Checksum  uint32
 }
 
-func (t *Ticket) place() queue.Place { return placeOf(t.Topic, t.Partition, t.Offset) }
+func (t *Ticket) place() ledger.Place { return placeOf(t.Topic, t.Partition, t.Offset) }
 
-func placeOf(topic string, partition int32, offset int64) queue.Place {
-	return queue.Place{TopicPartition: TopicPartition{Topic: topic, Partition: partition}, Offset: offset}
+func placeOf(topic string, partition int32, offset int64) ledger.Place {
+	return ledger.Place{TopicPartition: TopicPartition{Topic: topic, Partition: partition}, Offset: offset}
 }
 
 // literalProducer is a Producer that knows whether it stores keys and values as it gets them. A wrapper may encrypt them.

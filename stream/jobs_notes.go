@@ -7,7 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -67,7 +67,7 @@ type ChildJob struct {
 	Error     string     // why it has died
 }
 
-func newChildJob(c *queue.Child) ChildJob {
+func newChildJob(c *notes.Child) ChildJob {
 	child := ChildJob{Name: c.Name, Topic: c.Topic, Partition: c.Partition, Offset: c.Offset, Outcome: JobOutcome(c.Outcome)}
 	if child.Outcome == JobDied {
 		child.Error = string(c.Value)

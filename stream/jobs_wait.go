@@ -3,7 +3,7 @@ package stream
 import (
 	"context"
 
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -17,16 +17,16 @@ import (
 // no history (see QueueConfig.KeepFinished), and for one whose record leaves the log. If only its id is still remembered, the
 // job has ResultForgotten.
 func (j *Jobs) Wait(ctx context.Context, id string) (Job, error) {
-	return j.wait(ctx, queue.Ticket{ID: id})
+	return j.wait(ctx, wait.Ticket{ID: id})
 }
 
 // WaitFor is Wait for the job of a ticket, with or without an id. It also returns ErrUnknownJob if another record has the
 // ticket's place, and for a record that is aborted or turns out to be a duplicate.
 func (j *Jobs) WaitFor(ctx context.Context, t Ticket) (Job, error) {
-	return j.wait(ctx, queue.Ticket{ID: t.ID, At: new(t.place()), Timestamp: t.UnixMilli, Checksum: t.Checksum})
+	return j.wait(ctx, wait.Ticket{ID: t.ID, At: new(t.place()), Timestamp: t.UnixMilli, Checksum: t.Checksum})
 }
 
-func (j *Jobs) wait(ctx context.Context, t queue.Ticket) (Job, error) {
+func (j *Jobs) wait(ctx context.Context, t wait.Ticket) (Job, error) {
 	if err := j.check(); err != nil {
 		return Job{}, err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/intake"
 )
 
 // topicProducer holds one producer's state for one topic.
@@ -233,7 +233,7 @@ func (p *producer) keepPaceWithQueues(ctx context.Context, pp *partitionProducer
 		tx.countJob(r.Topic)
 		return
 	}
-	if p.c.MaxBlock >= queue.MaxThrottleWait {
+	if p.c.MaxBlock >= intake.MaxThrottleWait {
 		p.e.b.Queues().Throttle(ctx, r.Topic, 1)
 	}
 }

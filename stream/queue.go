@@ -16,6 +16,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -87,7 +90,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
 	opening := door.OpeningOf(ctx)
-	options := queue.MemberOptions{Backoff: &backoff, DefersSettings: opening.DefersSettings, Drops: opening.Drops}
+	options := member.Options{Backoff: &backoff, DefersSettings: opening.DefersSettings, Drops: opening.Drops}
 	member, err := e.joinQueue(ctx, &c, options)
 	if err != nil {
 		return nil, err
@@ -104,7 +107,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 }
 
 // joinQueue checks c and fills in its defaults. It completes the options from c.
-func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options queue.MemberOptions) (*queue.Member, error) {
+func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options member.Options) (*queue.Member, error) {
 	if err := e.checkQueue(ctx, c); err != nil {
 		return nil, err
 	}
@@ -183,7 +186,7 @@ func (q *queueClient) Receive(ctx context.Context, max int) ([]*Delivery, error)
 }
 
 // newDelivery takes the record out of a lease, so it is called once for each.
-func (q *queueClient) newDelivery(lease *queue.Lease) *Delivery {
+func (q *queueClient) newDelivery(lease *lease.Lease) *Delivery {
 	attempt := q.newAttempt(lease, ownRecord(lease.TakeRecord()))
 	d := &attempt.delivery
 	d.Deadline = lease.FirstDeadline
@@ -193,7 +196,7 @@ func (q *queueClient) newDelivery(lease *queue.Lease) *Delivery {
 }
 
 // ownRecord copies a record out of its batch, which later attempts read again.
-func ownRecord(r *queue.Record) Record {
+func ownRecord(r *records.Record) Record {
 	out := Record{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.Batch.LeaderEpoch(),
 		Timestamp: time.UnixMilli(r.Timestamp), Headers: r.AppendHeaders(nil),
@@ -221,7 +224,7 @@ func ownRecord(r *queue.Record) Record {
 
 func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := q.acknowledge(ctx, queue.Ack{Type: queue.Accept}, ds); err != nil {
+	if err := q.acknowledge(ctx, lease.Ack{Type: lease.Accept}, ds); err != nil {
 		return err
 	}
 	for _, d := range ds {
@@ -232,20 +235,20 @@ func (q *queueClient) Accept(ctx context.Context, ds ...*Delivery) error {
 
 func (q *queueClient) Release(ctx context.Context, after time.Duration, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.acknowledge(ctx, queue.Ack{Type: queue.Release, Delay: after}, ds)
+	return q.acknowledge(ctx, lease.Ack{Type: lease.Release, Delay: after}, ds)
 }
 
 func (q *queueClient) Reject(ctx context.Context, reason error, ds ...*Delivery) error {
 	ctx = usercode.OrBackground(ctx)
-	return q.acknowledge(ctx, queue.Ack{Type: queue.Reject, Reason: Reject(reason).Error()}, ds)
+	return q.acknowledge(ctx, lease.Ack{Type: lease.Reject, Reason: Reject(reason).Error()}, ds)
 }
 
 // acknowledge gives all deliveries the same acknowledgement, and waits until it is durable.
-func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delivery) error {
+func (q *queueClient) acknowledge(ctx context.Context, a lease.Ack, ds []*Delivery) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	acks := make([]queue.Ack, len(ds))
+	acks := make([]lease.Ack, len(ds))
 	for i, d := range ds {
 		a.Lease = leaseOf(d)
 		acks[i] = a
@@ -267,7 +270,7 @@ func (q *queueClient) acknowledge(ctx context.Context, a queue.Ack, ds []*Delive
 
 	// Only an accept cannot make a record dead, which takes a copy in the dead-letter topic.
 	shared := q.member.Queue()
-	if a.Type == queue.Accept && commit != nil {
+	if a.Type == lease.Accept && commit != nil {
 		shared.Hurry(commit)
 		return q.engine.confirm(ctx, commit.Wait(ctx))
 	}
@@ -280,7 +283,7 @@ func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
-	leases := make([]*queue.Lease, len(ds))
+	leases := make([]*lease.Lease, len(ds))
 	for i, d := range ds {
 		leases[i] = leaseOf(d)
 	}

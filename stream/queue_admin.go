@@ -12,6 +12,10 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -92,7 +96,7 @@ func earlier(t time.Time, millis int64) time.Time {
 }
 
 // queueStats sums up partitions.
-func (e *Engine) queueStats(ps ...queue.PartitionStats) (s QueueStats) {
+func (e *Engine) queueStats(ps ...stats.Partition) (s QueueStats) {
 	now := time.UnixMilli(e.b.NowMillis())
 	for _, p := range ps {
 		s.Ready += p.Ready
@@ -112,9 +116,9 @@ func (e *Engine) queueStats(ps ...queue.PartitionStats) (s QueueStats) {
 	return s
 }
 
-var deadJobs = queue.Filter{States: queue.DeadStates}
+var deadJobs = query.Filter{States: rules.DeadStates}
 
-func newDeadLetter(d *queue.Job) DeadLetter {
+func newDeadLetter(d *query.Job) DeadLetter {
 	return DeadLetter{newJob(d).Record, d.Status.Reason, time.UnixMilli(d.Status.Time), int(d.Status.Attempts)}
 }
 
@@ -133,7 +137,7 @@ func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLette
 			yield(DeadLetter{}, err)
 			return
 		}
-		for d, err := range q.Scan(ctx, queue.Query{Filter: deadJobs}) {
+		for d, err := range q.Reader.Scan(ctx, query.Query{Filter: deadJobs}) {
 			var letter DeadLetter
 			if err == nil {
 				letter = newDeadLetter(&d)
@@ -151,11 +155,11 @@ func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) b
 	if err != nil {
 		return 0, err
 	}
-	var filter func(queue.Job) bool
+	var filter func(query.Job) bool
 	if only != nil {
-		filter = func(d queue.Job) bool { return only(newDeadLetter(&d)) }
+		filter = func(d query.Job) bool { return only(newDeadLetter(&d)) }
 	}
-	n, err := q.Redrive(ctx, filter)
+	n, err := q.Operator.Redrive(ctx, filter)
 	return a.e.confirmCount(ctx, n, err)
 }
 
@@ -171,7 +175,7 @@ func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error)
 		}
 		if q := a.e.b.Queues().Queue(name); q != nil {
 			// An error means that the queue is deleted or the engine closed. consumerGroups reports both.
-			if d, err := q.Stats(queue.FromLogs); err == nil {
+			if d, err := q.Stats(stats.FromLogs); err == nil {
 				out[i] = a.queueInfo(name, d)
 				continue
 			}
@@ -195,7 +199,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if d, err := q.Stats(queue.FromLogs); err == nil { // or it has been deleted meanwhile
+		if d, err := q.Stats(stats.FromLogs); err == nil { // or it has been deleted meanwhile
 			out = append(out, a.queueInfo(q.Name(), d))
 		}
 	}
@@ -204,7 +208,7 @@ func (a admin) allGroups(ctx context.Context) ([]GroupInfo, error) {
 }
 
 // newQueueInfo leaves out the counts.
-func newQueueInfo(settings *meta.Queue, members int, clients []queue.MemberDescription) QueueInfo {
+func newQueueInfo(settings *meta.Queue, members int, clients []member.Description) QueueInfo {
 	info := QueueInfo{Topics: slices.Clone(settings.Topics), Open: members, Paused: settings.Paused}
 	meta.CopyQueueSettings(&info, settings)
 	for _, m := range clients {
@@ -234,7 +238,7 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 
 // explainQueue is Explain for a queue.
 func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}
@@ -248,7 +252,7 @@ func (a admin) explainQueue(q *queue.Queue, wanted func(TopicPartition) bool) (o
 }
 
 // explainQueuePartition gives the causes that apply, most severe first, and then the figures.
-func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) string {
+func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 	if d.Floor < 0 {
 		return fmt.Sprintf("the queue cannot read the partition: %v", d.Err)
 	}
@@ -313,8 +317,8 @@ func (a admin) explainQueuePartition(q *queue.Stats, d queue.PartitionStats) str
 }
 
 // explainRemoteMembers names the Kafka client on the topic that holds the most jobs. It returns "" if there is none.
-func explainRemoteMembers(members []queue.MemberDescription, topic string) string {
-	var busiest queue.MemberDescription
+func explainRemoteMembers(members []member.Description, topic string) string {
+	var busiest member.Description
 	count := 0
 	for _, m := range members {
 		if !slices.Contains(m.Topics, topic) {
@@ -352,7 +356,7 @@ func until(first time.Time, jobs int64) string {
 }
 
 // explainOverruns names the first of them.
-func explainOverruns(overruns []queue.Overrun) string {
+func explainOverruns(overruns []stats.Overrun) string {
 	text := fmt.Sprintf("the handler of offset %d has run for %v, longer than MaxRunTime", overruns[0].Offset,
 		overruns[0].Running.Round(time.Millisecond))
 	if len(overruns) > 1 {

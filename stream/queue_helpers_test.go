@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -66,7 +66,7 @@ func (r *queueRig) metrics() stream.QueueMetrics { return r.allMetrics().Queues[
 func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 	r.t.Helper()
 	if q := r.keeper().Broker().Queues().Queue("q"); q != nil {
-		_, _ = q.Stats(queue.FromLogs) // a closed engine has no counts either
+		_, _ = q.Stats(stats.FromLogs) // a closed engine has no counts either
 	}
 	m := r.metrics()
 	kit.Eq(r.t, "ready, in work, waiting, dead",

@@ -4,8 +4,7 @@ import (
 	"context"
 
 	"github.com/runnelmq/runnel/internal/client"
-
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 )
 
 // HandlerInterceptor is an interceptor in QueueConfig.Interceptors that also surrounds the handler of Queue.Run, as a
@@ -25,7 +24,7 @@ func (q *queueClient) interceptConsume(deliveries ...*Delivery) {
 }
 
 // interceptAccept calls OnCommit for an accept that is durable. Each interceptor gets a map of its own.
-func (q *queueClient) interceptAccept(lease *queue.Lease) {
+func (q *queueClient) interceptAccept(lease *lease.Lease) {
 	if lease.Cancelled() {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
 // QueueMetrics holds a queue's state, and its counters since the engine was opened or the queue created. While the queue
@@ -55,7 +56,7 @@ type KindMetrics struct {
 }
 
 // addKinds adds the kinds of a queue to Metrics.JobKinds.
-func (m *Metrics) addKinds(name string, kinds map[string]queue.KindCounts) {
+func (m *Metrics) addKinds(name string, kinds map[string]stats.KindCounts) {
 	if len(kinds) == 0 {
 		return
 	}
@@ -74,7 +75,7 @@ func (e *Engine) measureQueues(m *Metrics) (err error) {
 		if m.Queues == nil {
 			m.Queues = map[string]QueueMetrics{}
 		}
-		d, unknown := q.Stats(queue.FromStore)    // a closed engine still has the counters
+		d, unknown := q.Stats(stats.FromStore)    // a closed engine still has the counters
 		if !errors.Is(unknown, ErrUnknownGroup) { // deleted meanwhile
 			err = cmp.Or(err, unknown)
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
 // setQueueOffsets is SetOffsets for a queue.
@@ -18,7 +19,7 @@ func (a admin) setQueueOffsets(ctx context.Context, q *queue.Queue, o Offsets) e
 
 // queueOffsets returns the floors of a queue that is not open. One that cannot be read is -1.
 func queueOffsets(q *queue.Queue) (map[TopicPartition]int64, error) {
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	if err != nil {
 		return nil, err
 	}

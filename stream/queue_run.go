@@ -7,7 +7,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/usercode"
 )
 
@@ -72,7 +73,7 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 	driver := &runDriver{queueClient: q, pool: q.member.NewPool(q.config.MaxRunTime)}
 	// Each worker has one accept that is durable, and one that waits for the commit of its next attempt.
 	driver.commits = make(chan struct{}, 2*q.config.Workers)
-	driver.run = client.QueueRun[*queue.Lease, *Delivery]{
+	driver.run = client.QueueRun[*lease.Lease, *Delivery]{
 		Driver: driver, Life: q.life, Handler: fn,
 		Interceptors: client.HandlerInterceptors[*Delivery](q.config.Interceptors),
 		Workers:      q.config.Workers, DrainTimeout: q.config.DrainTimeout, Backoff: &q.backoff,
@@ -84,22 +85,22 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 // runDriver implements client.QueueDriver on an engine, for one call of Run. The loop is in internal/client.
 type runDriver struct {
 	*queueClient
-	run     client.QueueRun[*queue.Lease, *Delivery]
-	pool    *queue.Pool
+	run     client.QueueRun[*lease.Lease, *Delivery]
+	pool    *member.Pool
 	commits chan struct{} // a semaphore for the accepts whose OnCommit has not returned
 }
 
-func (d *runDriver) NewWorker() client.QueueWorker[*queue.Lease] {
+func (d *runDriver) NewWorker() client.QueueWorker[*lease.Lease] {
 	return &runWorker{driver: d, worker: d.pool.NewWorker()}
 }
 
-func (d *runDriver) Job(lease *queue.Lease) client.Job {
+func (d *runDriver) Job(lease *lease.Lease) client.Job {
 	return client.Job{Partition: lease.TopicPartition, Offset: lease.Offset, Attempt: int(lease.Attempt)}
 }
 
-func (d *runDriver) ContextOf(lease *queue.Lease) *client.HandlerContext { return &lease.Handler }
+func (d *runDriver) ContextOf(lease *lease.Lease) *client.HandlerContext { return &lease.Handler }
 
-func (d *runDriver) Deliver(lease *queue.Lease) *Delivery {
+func (d *runDriver) Deliver(lease *lease.Lease) *Delivery {
 	delivery := d.newDelivery(lease)
 	d.interceptConsume(delivery)
 	return delivery
@@ -115,14 +116,14 @@ func (d *runDriver) Finish(ctx context.Context) error {
 // runWorker implements client.QueueWorker on an engine.
 type runWorker struct {
 	driver *runDriver
-	worker *queue.Worker
+	worker *member.Worker
 	// scope is the parent of its handlers' contexts, until the queue ends it with interrupt. One for each job would cost
 	// more, and all workers would compete for the lock of the context above.
 	scope     context.Context
 	interrupt *context.CancelCauseFunc
 }
 
-func (w *runWorker) Acquire(ctx context.Context) (*queue.Lease, error) {
+func (w *runWorker) Acquire(ctx context.Context) (*lease.Lease, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -130,7 +131,7 @@ func (w *runWorker) Acquire(ctx context.Context) (*queue.Lease, error) {
 }
 
 // Limit only ends the context. The pool reports a handler that goes on.
-func (w *runWorker) Limit(parent context.Context, lease *queue.Lease) (context.Context, context.CancelFunc) {
+func (w *runWorker) Limit(parent context.Context, lease *lease.Lease) (context.Context, context.CancelFunc) {
 	if w.scope == nil || w.scope.Err() != nil {
 		w.interrupt = new(context.CancelCauseFunc)
 		w.scope, *w.interrupt = context.WithCancelCause(parent)
@@ -139,17 +140,17 @@ func (w *runWorker) Limit(parent context.Context, lease *queue.Lease) (context.C
 	return context.WithDeadline(w.scope, lease.FirstDeadline)
 }
 
-func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
+func (w *runWorker) Acknowledge(l *lease.Lease, ack client.Ack) {
 	d := w.driver
 	if w.wasFenced() { // the handler was cut short, so its result says nothing about the job
 		ack = client.Ack{Type: client.Return}
 	}
 	if ack.Type == client.Accept && len(d.config.Interceptors) == 0 {
-		w.worker.AcceptWithNext(lease)
+		w.worker.AcceptWithNext(l)
 		return
 	}
-	a := queue.AckOf(ack)
-	a.Lease = lease
+	a := lease.AckOf(ack)
+	a.Lease = l
 	commit, err := d.member.Acknowledge(a)
 	// After an error Run has stopped, or the handler has acknowledged it by itself.
 	if commit == nil || err != nil || ack.Type != client.Accept {
@@ -161,7 +162,7 @@ func (w *runWorker) Acknowledge(lease *queue.Lease, ack client.Ack) {
 	d.run.Go(func() {
 		defer func() { <-d.commits }()
 		if commit.Wait(d.life.Aborted) == nil {
-			d.interceptAccept(lease)
+			d.interceptAccept(l)
 		}
 	})
 }

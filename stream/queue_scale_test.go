@@ -15,7 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -216,7 +216,7 @@ func BenchmarkQueueStop(b *testing.B) {
 		ctx, cancel := context.WithCancel(b.Context())
 		var run sync.WaitGroup
 		run.Go(func() { _ = q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil }) })
-		for kit.Must(eng.Broker().Queues().Queue("q").Stats(queue.FromStore))(b).Partitions[0].Requests < c.Workers {
+		for kit.Must(eng.Broker().Queues().Queue("q").Stats(stats.FromStore))(b).Partitions[0].Requests < c.Workers {
 			runtime.Gosched()
 		}
 		b.StartTimer()

@@ -14,6 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // queueTxnPrefix begins the transactional id of a queue. Its name follows.
@@ -39,8 +41,8 @@ type queueTxns struct {
 
 // txnCall is one call of Finish or Save.
 type txnCall struct {
-	lease       *queue.Lease
-	pin         *queue.Pin
+	lease       *lease.Lease
+	pin         *lease.Pin
 	records     []Record
 	linked      []int // the indexes of the records that are children or next rounds
 	hasChildren bool
@@ -191,7 +193,7 @@ func (t *queueTxns) begin() (*transaction, error) {
 	if p == nil {
 		var err error
 		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
-			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: queue.MaxNextBytes, BufferMemory: 2 * queue.MaxNextBytes,
+			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
 			Partitioner: &nextPartitioner{},
 		})
 		if err != nil {
@@ -219,7 +221,7 @@ func (t *queueTxns) produce(tx *transaction, calls []*txnCall) error {
 
 func (t *queueTxns) link(calls []*txnCall, results []Result) error {
 	for _, c := range calls {
-		var places []queue.Place
+		var places []ledger.Place
 		for _, i := range c.linked {
 			at := results[i].Receipt
 			places = append(places, placeOf(at.Topic, at.Partition, at.Offset))

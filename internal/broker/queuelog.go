@@ -9,12 +9,12 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/log"
 )
 
-// queueLog implements queue.Log. A queue reads only durable and staged records, so its offsets hold in every later
+// queueLog implements ledger.Log. A queue reads only durable and staged records, so its offsets hold in every later
 // LogHandle.
 type queueLog struct {
 	partition *Partition
@@ -24,13 +24,13 @@ type queueLog struct {
 	committedReader // its cursor is nil after Release
 }
 
-func (r *queueLog) Bounds() (queue.Bounds, error) {
+func (r *queueLog) Bounds() (ledger.Bounds, error) {
 	if r.partition.t.Deleted() {
-		return queue.Bounds{}, r.partition.DeletedError()
+		return ledger.Bounds{}, r.partition.DeletedError()
 	}
 	f, err := r.partition.Log()
 	if err != nil {
-		return queue.Bounds{}, err
+		return ledger.Bounds{}, err
 	}
 	if r.handle == nil {
 		r.partition.AdmitReader()
@@ -40,7 +40,7 @@ func (r *queueLog) Bounds() (queue.Bounds, error) {
 		r.handle = f
 		r.aborts = log.AbortFilter{}
 	}
-	b := queue.Bounds{OpenedAt: f.epochStarts[0].offset, Epoch: f.epoch}
+	b := ledger.Bounds{OpenedAt: f.epochStarts[0].offset, Epoch: f.epoch}
 	b.Start, b.End, b.Durable = f.Bounds()
 	b.Stable = f.LastStableOffset()
 	b.End = max(b.End, b.Stable, b.Durable) // the log may have grown between the reads

@@ -13,6 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/deadletter"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // Calls of a queue do not hold Broker.lifecycle: they open logs, which takes it. Close stops the queues first instead.
@@ -26,7 +28,7 @@ func (qa *QueueAdmin) openQueues() error {
 	if err != nil {
 		return err
 	}
-	var fence queue.Fence
+	var fence ledger.Fence
 	if qa.b.Remote.Syncs() {
 		fence = qa.b.Remote
 	}
@@ -114,7 +116,7 @@ func (h queueHost) Topic(name string) (meta.TopicID, int) {
 	return t.ID(), t.PartitionCount()
 }
 
-func (h queueHost) Log(id meta.PartitionID, wake func()) queue.Log {
+func (h queueHost) Log(id meta.PartitionID, wake func()) ledger.Log {
 	p := h.b.Catalog.partition(id)
 	if p == nil {
 		return nil
@@ -250,7 +252,7 @@ func (qa *QueueAdmin) SetQueueOffsets(ctx context.Context, q *queue.Queue, commi
 	return err
 }
 
-func (h queueHost) Copy(topic string, cs []queue.Copy) []error {
+func (h queueHost) Copy(topic string, cs []deadletter.Copy) []error {
 	t, err := h.b.Catalog.Topic(topic)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(cs))
@@ -275,7 +277,7 @@ func (h queueHost) Copy(topic string, cs []queue.Copy) []error {
 }
 
 // appendCopy appends c to the partition with the original's number, modulo the number of partitions.
-func (h queueHost) appendCopy(t *Topic, c queue.Copy) (*LogHandle, error) {
+func (h queueHost) appendCopy(t *Topic, c deadletter.Copy) (*LogHandle, error) {
 	var b batch.Builder
 	b.Reset(nil)
 	now := max(h.b.clock.millis(), 0)

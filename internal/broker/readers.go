@@ -22,7 +22,7 @@ type Reader struct {
 	Finished    []meta.Range // and these for its history
 	Uncommitted bool         // the group has no offset in the partition
 
-	spans int64 // see queue.Unfinished
+	spans int64 // see query.Unfinished
 }
 
 // String names the reader for a message.
@@ -134,7 +134,7 @@ func (r Readers) Of(p *Partition) ([]Reader, error) {
 		all = append(all, Reader{Name: name, From: offset, Uncommitted: !committed})
 	}
 	for _, q := range r.queues {
-		u, err := q.Unfinished(p.tp)
+		u, err := q.Reader.Unfinished(p.tp)
 		if err != nil {
 			return nil, fmt.Errorf("queue %s: %w", kafka.Printable(q.Name()), err)
 		}

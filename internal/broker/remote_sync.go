@@ -56,7 +56,7 @@ func (r *Remote) Await(ctx context.Context) error {
 var errNotAssured = fmt.Errorf("%w: the remote store has not confirmed this instance within Remote.Lease, so a standby may "+
 	"take over", kafka.ErrLeaseLost)
 
-// CheckLease implements queue.Fence. Without Syncs it returns nil.
+// CheckLease implements ledger.Fence. Without Syncs it returns nil.
 func (r *Remote) CheckLease() error {
 	if r.syncs && !r.writer.IsAssured() {
 		return r.Explain(errNotAssured)
@@ -64,7 +64,7 @@ func (r *Remote) CheckLease() error {
 	return nil
 }
 
-// ConfirmAttempts implements queue.Fence. For a while after the last writer has died, attempts wait for the object store, so that
+// ConfirmAttempts implements ledger.Fence. For a while after the last writer has died, attempts wait for the object store, so that
 // a job which kills machines uses them up.
 func (r *Remote) ConfirmAttempts() error {
 	if r.writer.HasJustSeized() {

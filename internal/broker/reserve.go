@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // Working off jobs with ids or due times makes the store grow before GC frees their records. So appends leave room for
@@ -67,18 +67,18 @@ func (b *Broker) reserve() int64 {
 	return b.o.MinFree + collected + min(kept, maxUntilGC)
 }
 
-// exhaustedBelow returns the bytes that must be free, or the space is queue.SpaceExhausted.
+// exhaustedBelow returns the bytes that must be free, or the space is ledger.SpaceExhausted.
 func (b *Broker) exhaustedBelow() int64 { return min(b.o.MinFree/4, storeRoom) }
 
 // Space also has the cleaner collect garbage each second while the disk is full, since the queue is using up the reserve.
-func (h queueHost) Space() queue.Space {
+func (h queueHost) Space() ledger.Space {
 	b := h.b
 	if b.o.MinFree <= 0 || b.o.ReadOnly {
-		return queue.SpaceAmple
+		return ledger.SpaceAmple
 	}
 	free, _, err := b.o.FS.Free(b.o.Dir)
 	if err != nil || free >= b.reserve() {
-		return queue.SpaceAmple
+		return ledger.SpaceAmple
 	}
 
 	now := time.Now()
@@ -88,7 +88,7 @@ func (h queueHost) Space() queue.Space {
 	}
 	if free < b.exhaustedBelow() {
 		b.cleaner.room.ask() // notes are refused now
-		return queue.SpaceExhausted
+		return ledger.SpaceExhausted
 	}
-	return queue.SpaceInReserve
+	return ledger.SpaceInReserve
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/history"
 )
 
 // When work finds the disk short of room, the cleaner has the oldest history of the queues give way, and frees its records and
@@ -116,7 +116,7 @@ func (r *room) toFree(need roomNeed) int64 { return r.lacks(need) + 2*r.margin()
 type roomMaker struct {
 	c       *cleaner
 	room    room // as last measured
-	history *queue.History
+	history *history.All
 	holding []*Partition // those that lose records as the history gives way
 }
 

@@ -3,8 +3,8 @@
 //
 //	the backend                  Backend                   Attempt               stream.Queue
 //	an engine                    its Admin                 stream.engineAttempt  stream.queueClient
-//	a Runnel server              cluster.fullAdmin         keeper.lease          keeper.Worker
-//	an elected keeper on Kafka   cluster.electedAdmin      keeper.lease          keeper.Worker
+//	a Runnel server              cluster.fullAdmin         keeper.heldJob        keeper.Worker
+//	an elected keeper on Kafka   cluster.electedAdmin      keeper.heldJob        keeper.Worker
 //
 // stream.Jobs and stream.Delivery do what is the same everywhere, and pass the rest to a Backend or an Attempt. A stream.Queue is the
 // backend's own value, with the loop of client.QueueRun. The last two backends send each call to a keeper, which passes it to the
@@ -33,6 +33,10 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
 // Backend has the queues of one client, by name. Most methods are those of stream.Jobs.
@@ -49,7 +53,7 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 
 	GetJob(ctx context.Context, queue, id string) (Job, error)
 	// WaitForJob is Wait, or with a place in the ticket WaitFor.
-	WaitForJob(ctx context.Context, queue string, t queue.Ticket) (Job, error)
+	WaitForJob(ctx context.Context, queue string, t wait.Ticket) (Job, error)
 	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
 	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
@@ -58,13 +62,13 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
 
 	// JobNotes is Notes, or with a place NotesOf.
-	JobNotes(ctx context.Context, queue, id string, at *queue.Place) (map[string][]byte, error)
+	JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error)
 	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
-	ListNotes(ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
+	ListNotes(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
 	// ListChildren is ChildrenOf from the name first on.
-	ListChildren(ctx context.Context, queue string, parent queue.Place, first string) iter.Seq2[ChildJob, error]
+	ListChildren(ctx context.Context, queue string, parent ledger.Place, first string) iter.Seq2[ChildJob, error]
 	// CountChildren returns how many children a job has, and how many of those have not ended.
-	CountChildren(ctx context.Context, queue string, parent queue.Place) (all, open int64, err error)
+	CountChildren(ctx context.Context, queue string, parent ledger.Place) (all, open int64, err error)
 }
 
 // Finder is the part of a Backend that recurring jobs need.
@@ -87,13 +91,13 @@ const (
 type Intake interface {
 	// Watch precedes the producing of a record with an id, and stop follows. jobOf returns the place of the job that blocks the
 	// record's id, or else that of the record.
-	Watch(id string) (jobOf func(ctx context.Context, record queue.Place) (queue.Place, error), stop func())
+	Watch(id string) (jobOf func(ctx context.Context, record ledger.Place) (ledger.Place, error), stop func())
 	// TicketAt returns the kind, the timestamp and the checksum of a job, as far as its record is still there.
-	TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error)
+	TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, error)
 	// ReadReplacements precedes a record with the header Replace. It has the queue read the earlier ones in other partitions.
 	ReadReplacements(ctx context.Context) error
 	// Announce follows that record. No earlier record of the id starts from then on. It logs its failure.
-	Announce(ctx context.Context, id string, record queue.Place)
+	Announce(ctx context.Context, id string, record ledger.Place)
 }
 
 // Attempt has the methods of a stream.Delivery. The records of Finish and Save are complete, and belong to the attempt.
@@ -128,7 +132,7 @@ type TopicUse struct {
 // Host is what a keeper needs of its engine, beyond the Backend, to serve workers in other processes.
 type Host[QueueConfig, Delivery any] interface {
 	// JoinQueue is NewQueue for such a worker.
-	JoinQueue(ctx context.Context, c QueueConfig, options queue.MemberOptions) (*queue.Member, error)
+	JoinQueue(ctx context.Context, c QueueConfig, options member.Options) (*queue.Member, error)
 	// DeliveryOf returns a delivery without a record, whose methods work on the lease.
-	DeliveryOf(lease *queue.Lease) *Delivery
+	DeliveryOf(lease *lease.Lease) *Delivery
 }

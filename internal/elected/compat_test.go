@@ -11,7 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -48,7 +48,7 @@ func writeSample(r *rig) {
 	r.ok(os.WriteFile(filepath.Join("testdata", *newSample+".gz"), image.Bytes(), 0o644))
 }
 
-var largeStep = client.Note{Name: "step", Value: make([]byte, queue.MaxStepValue), Position: 3}
+var largeStep = client.Note{Name: "step", Value: make([]byte, notes.MaxStepValue), Position: 3}
 
 // addSuccession adds what the sample v1 lacks: a decision with a next round, the facts of a signal, a large step with the
 // longer totals, and a superseded job.

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -183,7 +184,7 @@ func (f *feed) Follow(ctx context.Context, config stream.QueueConfig, join func(
 	return f.change(ctx, config.Topics, from.Offsets, join)
 }
 
-func (f *feed) SetOffsets(ctx context.Context, q *queue.Queue, starts []queue.Place) error {
+func (f *feed) SetOffsets(ctx context.Context, q *queue.Queue, starts []ledger.Place) error {
 	if err := q.AwaitAbsent(ctx, f.term.topics()); err != nil {
 		return err
 	}

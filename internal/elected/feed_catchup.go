@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -67,7 +67,7 @@ func (f *feed) lookAtEnds(ctx context.Context, l *endsLook) (stream.Offsets, err
 	return ends, err
 }
 
-func (f *feed) Reach(ctx context.Context, record queue.Place) error {
+func (f *feed) Reach(ctx context.Context, record ledger.Place) error {
 	if f.term.mirror.Partition(record.TopicPartition) == nil {
 		return f.CatchUp(ctx)
 	}

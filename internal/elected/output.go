@@ -10,7 +10,8 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/deadletter"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -40,7 +41,7 @@ func (o *output) ensureTransactional() (err error) {
 func (o *output) newProducer(transactionalID string, partitioner stream.Partitioner) (stream.Producer, error) {
 	return o.term.Cluster.NewProducer(o.term.ctx, stream.ProducerConfig{
 		TransactionalID: transactionalID, Partitioner: partitioner, DeliveryTimeout: o.term.Timeout,
-		MaxMessageBytes: queue.MaxNextBytes, BufferMemory: 2 * queue.MaxNextBytes,
+		MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
 	})
 }
 
@@ -143,7 +144,7 @@ func (o *output) dropTransactional() {
 }
 
 // Copy implements queue.Host.
-func (o *output) Copy(topic string, copies []queue.Copy) []error {
+func (o *output) Copy(topic string, copies []deadletter.Copy) []error {
 	ctx := o.term.ctx
 	partitions, err := o.prepareCopies(ctx, topic)
 	errs := slices.Repeat([]error{err}, len(copies))

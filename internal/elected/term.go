@@ -102,7 +102,7 @@ type host struct {
 	*output
 }
 
-// CatchUp and CatchUpToStable implement queue.CopyingHost.
+// CatchUp and CatchUpToStable implement ledger.CopyingHost.
 func (h host) CatchUp(ctx context.Context) error         { return h.term.feed.CatchUp(ctx) }
 func (h host) CatchUpToStable(ctx context.Context) error { return h.term.feed.catchUpToStable(ctx) }
 
@@ -200,7 +200,7 @@ func (t *term) loadQueue() error {
 		return err
 	}
 	if q := t.coordinator().Queue(t.queue); q != nil {
-		q.ExpectRemoteProducers()
+		q.Intake.ExpectRemoteProducers()
 	}
 	return nil
 }

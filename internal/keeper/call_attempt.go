@@ -9,27 +9,27 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // The calls in this file are the methods of stream.Delivery.
 
 // statusError returns the error of a call that needs a lease which holds, and whose job is not cancelled.
-func statusError(id queue.LeaseID, status queue.LeaseStatus) error {
+func statusError(id lease.ID, status lease.Status) error {
 	switch status {
-	case queue.LeaseHeld:
+	case lease.Held:
 		return nil
-	case queue.LeaseUnreadable:
+	case lease.Unreadable:
 		return fmt.Errorf("%w: the queue cannot read its jobs in %s", kafka.ErrStorage, id.TopicPartition)
-	case queue.LeaseCancelled:
+	case lease.Cancelled:
 		return fmt.Errorf("%w: %s offset %d: %w", kafka.ErrLeaseLost, id.TopicPartition, id.Offset, kafka.ErrJobCancelled)
 	}
 	return fmt.Errorf("%w: %s offset %d", kafka.ErrLeaseLost, id.TopicPartition, id.Offset)
 }
 
 // delivery returns the keeper's own delivery for a lease.
-func (in *incoming) delivery(id queue.LeaseID) (*stream.Delivery, error) {
+func (in *incoming) delivery(id lease.ID) (*stream.Delivery, error) {
 	q, err := in.queue()
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (in *incoming) delivery(id queue.LeaseID) (*stream.Delivery, error) {
 }
 
 // settle waits for what earlier calls have begun with a lease, until it is durable. It returns the lease's status after that.
-func (in *incoming) settle(ctx context.Context, id queue.LeaseID) (queue.LeaseStatus, error) {
+func (in *incoming) settle(ctx context.Context, id lease.ID) (lease.Status, error) {
 	q, err := in.queue()
 	if err != nil {
 		return 0, err
@@ -66,7 +66,7 @@ func (in *incoming) settle(ctx context.Context, id queue.LeaseID) (queue.LeaseSt
 }
 
 type finishCall struct {
-	lease   queue.LeaseID
+	lease   lease.ID
 	result  []byte
 	records []stream.Record
 
@@ -95,12 +95,12 @@ func (f *finishCall) serve(ctx context.Context, in *incoming) error {
 	if unsettled != nil {
 		return unsettled
 	}
-	f.wasFinished = status == queue.LeaseFinished
+	f.wasFinished = status == lease.Finished
 	return err
 }
 
 type saveCall struct {
-	lease   queue.LeaseID
+	lease   lease.ID
 	name    string
 	value   []byte
 	records []stream.Record
@@ -163,7 +163,7 @@ func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
 
 // noteArguments names a note or a child.
 type noteArguments struct {
-	lease queue.LeaseID
+	lease lease.ID
 	name  string
 }
 
@@ -196,7 +196,7 @@ func (s *savedCall) serve(_ context.Context, in *incoming) error {
 const maxRecalled = 8
 
 type recallCall struct {
-	lease queue.LeaseID
+	lease lease.ID
 	names []string
 
 	memory client.Memory

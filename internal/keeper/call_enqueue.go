@@ -8,7 +8,8 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 )
 
 // intake implements door.Intake with the calls in this file.
@@ -62,13 +63,13 @@ func (t *checkTopicCall) serve(_ context.Context, in *incoming) error {
 	if err != nil {
 		return err
 	}
-	q.ExpectRemoteProducers()
-	return q.CheckTopic(t.topic)
+	q.Intake.ExpectRemoteProducers()
+	return q.Intake.CheckTopic(t.topic)
 }
 
 // Watch sends nothing, since the keeper remembers its last duplicates.
-func (in intake) Watch(id string) (jobOf func(context.Context, queue.Place) (queue.Place, error), stop func()) {
-	jobOf = func(ctx context.Context, record queue.Place) (queue.Place, error) {
+func (in intake) Watch(id string) (jobOf func(context.Context, ledger.Place) (ledger.Place, error), stop func()) {
+	jobOf = func(ctx context.Context, record ledger.Place) (ledger.Place, error) {
 		request := jobOfCall{id: id, record: record}
 		err := in.client.read(ctx, in.queue, &request)
 		return request.job, err
@@ -78,9 +79,9 @@ func (in intake) Watch(id string) (jobOf func(context.Context, queue.Place) (que
 
 type jobOfCall struct {
 	id     string
-	record queue.Place
+	record ledger.Place
 
-	job queue.Place
+	job ledger.Place
 }
 
 func (j *jobOfCall) arguments(c *codec) {
@@ -93,21 +94,21 @@ func (j *jobOfCall) results(c *codec) { c.place(&j.job) }
 func (j *jobOfCall) serve(ctx context.Context, in *incoming) error {
 	q, err := in.queue()
 	if err == nil {
-		j.job, err = q.JobOf(ctx, j.id, j.record)
+		j.job, err = q.Intake.JobOf(ctx, j.id, j.record)
 	}
 	return err
 }
 
-func (in intake) TicketAt(ctx context.Context, at queue.Place) (queue.Ticket, error) {
+func (in intake) TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, error) {
 	request := ticketCall{at: at}
 	err := in.client.read(ctx, in.queue, &request)
 	return request.ticket, err
 }
 
 type ticketCall struct {
-	at queue.Place
+	at ledger.Place
 
-	ticket queue.Ticket // without its id and its place
+	ticket wait.Ticket // without its id and its place
 }
 
 func (t *ticketCall) arguments(c *codec) { c.place(&t.at) }
@@ -123,7 +124,7 @@ func (t *ticketCall) results(c *codec) {
 func (t *ticketCall) serve(ctx context.Context, in *incoming) error {
 	q, err := in.queue()
 	if err == nil {
-		t.ticket, err = q.TicketAt(ctx, t.at)
+		t.ticket, err = q.Waits.TicketAt(ctx, t.at)
 	}
 	return err
 }
@@ -145,11 +146,11 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 	if err != nil {
 		return err
 	}
-	return q.ReadReplacements(ctx)
+	return q.Intake.ReadReplacements(ctx)
 }
 
 // Announce ignores the refusal of a keeper of 9c9eeab6, which finds the record by itself, in time.
-func (in intake) Announce(ctx context.Context, id string, record queue.Place) {
+func (in intake) Announce(ctx context.Context, id string, record ledger.Place) {
 	c := in.client
 	request := announceCall{id: id, record: record}
 	switch err := c.write(ctx, in.queue, &request, c.isBrief); {
@@ -162,7 +163,7 @@ func (in intake) Announce(ctx context.Context, id string, record queue.Place) {
 
 type announceCall struct {
 	id     string
-	record queue.Place
+	record ledger.Place
 
 	hasOnePartition bool
 }
@@ -179,6 +180,6 @@ func (a *announceCall) serve(ctx context.Context, in *incoming) error {
 	if err != nil {
 		return err
 	}
-	a.hasOnePartition = q.HasOnePartition()
-	return q.Announce(ctx, a.id, a.record)
+	a.hasOnePartition = q.Intake.HasOnePartition()
+	return q.Intake.Announce(ctx, a.id, a.record)
 }

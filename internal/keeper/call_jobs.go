@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -22,7 +22,7 @@ import (
 // jobArguments names a job by its id, its place, or both.
 type jobArguments struct {
 	id string
-	at *queue.Place
+	at *ledger.Place
 }
 
 func (j *jobArguments) arguments(c *codec) {
@@ -193,7 +193,7 @@ func (s *signalCall) serve(ctx context.Context, in *incoming) error {
 }
 
 // JobNotes is stream.Jobs.Notes, or with a place NotesOf.
-func (c *Client) JobNotes(ctx context.Context, queue, id string, at *queue.Place) (map[string][]byte, error) {
+func (c *Client) JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error) {
 	request := notesCall{jobArguments: jobArguments{id, at}}
 	if err := c.read(ctx, queue, &request); err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func (c *Client) JobNotes(ctx context.Context, queue, id string, at *queue.Place
 
 // ListNotes implements door.Backend. The keeper sends all notes of the job.
 func (c *Client) ListNotes(
-	ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, first string,
+	ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string,
 ) iter.Seq2[client.Note, error] {
 	return func(yield func(client.Note, error) bool) {
 		notes, err := c.JobNotes(ctx, queue, "", &at)

@@ -9,6 +9,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -39,7 +41,7 @@ type takenJob struct {
 	id         string
 	attempt    int
 	hasSnoozed bool
-	isTrial    bool // see queue.Lease.IsTrial
+	isTrial    bool // see lease.Lease.IsTrial
 }
 
 func (t *takeCall) arguments(c *codec) {
@@ -64,18 +66,18 @@ func (t *takeCall) results(c *codec) {
 	c.flag(&t.isProvisional)
 }
 
-func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: queue.LeaseID{Number: number}} }
+func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: lease.ID{Number: number}} }
 
 func (t *takeCall) serve(ctx context.Context, in *incoming) error {
 	session, err := in.session(t.worker)
 	if err != nil {
 		return err
 	}
-	var leases []*queue.Lease
+	var leases []*lease.Lease
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, in.slowed(takeTime))
 		defer cancel()
-		order := queue.Order{MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, IsStanding: !t.needsWholeLease}
+		order := member.Order{MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, IsStanding: !t.needsWholeLease}
 		leases, err = session.member.Take(ctx, t.number, order)
 		return err
 	})
@@ -116,7 +118,7 @@ func (t *takeCall) grantFor(ctx context.Context, in *incoming, deadline time.Tim
 }
 
 // statuses describes the results of a call with reports.
-func (c *codec) statuses(reports []queue.LeaseReport) {
+func (c *codec) statuses(reports []lease.Report) {
 	for i := range reports {
 		number(c, &reports[i].Status)
 	}
@@ -125,7 +127,7 @@ func (c *codec) statuses(reports []queue.LeaseReport) {
 // renewCall restarts leases.
 type renewCall struct {
 	worker    string
-	reports   []queue.LeaseReport
+	reports   []lease.Report
 	allOrNone bool
 
 	grant time.Duration
@@ -133,7 +135,7 @@ type renewCall struct {
 
 func (r *renewCall) arguments(c *codec) {
 	c.text(&r.worker)
-	list(c, &r.reports, func(c *codec, report *queue.LeaseReport) {
+	list(c, &r.reports, func(c *codec, report *lease.Report) {
 		c.leaseID(&report.ID)
 		number(c, &report.Overran)
 	})
@@ -154,7 +156,7 @@ func (r *renewCall) serve(ctx context.Context, in *incoming) error {
 		return fmt.Errorf("%w: %v", ErrAway, err) // it is closing or fenced, so another keeper may follow
 	}
 	for _, report := range r.reports {
-		if report.Status == queue.LeaseHeld {
+		if report.Status == lease.Held {
 			report.Lease.InterruptWith(&session.interrupt)
 		}
 	}
@@ -175,18 +177,18 @@ const (
 
 // ackCall ends leases. It needs no session.
 type ackCall struct {
-	reports    []queue.LeaseReport
+	reports    []lease.Report
 	unanswered []int64 // the numbers of takes whose replies have not arrived
 	wait       ackWait
 }
 
 func (a *ackCall) arguments(c *codec) {
-	list(c, &a.reports, func(c *codec, r *queue.LeaseReport) {
+	list(c, &a.reports, func(c *codec, r *lease.Report) {
 		c.leaseID(&r.ID)
 		number(c, &r.Overran)
 		number(c, &r.Type)
 		number(c, &r.Delay)
-		c.require(queue.Accept <= r.Type && r.Type <= queue.Suspend && r.Delay >= 0)
+		c.require(lease.Accept <= r.Type && r.Type <= lease.Suspend && r.Delay >= 0)
 		c.text(&r.Reason)
 		c.time(&r.Until)
 	})
@@ -225,7 +227,7 @@ func (a *ackCall) serve(ctx context.Context, in *incoming) error {
 	return errors.Join(copyErr, err)
 }
 
-// detailedAckCall has the rest of the queue.Ack of each report.
+// detailedAckCall has the rest of the lease.Ack of each report.
 type detailedAckCall struct{ ackCall }
 
 func (a *detailedAckCall) older() call { return &a.ackCall }
@@ -240,7 +242,7 @@ func (a *detailedAckCall) arguments(c *codec) {
 
 // simplest returns the call that any keeper knows, if that can say the same.
 func (a *detailedAckCall) simplest() call {
-	if slices.ContainsFunc(a.reports, func(r queue.LeaseReport) bool { return r.Extends || r.IsOrderly }) {
+	if slices.ContainsFunc(a.reports, func(r lease.Report) bool { return r.Extends || r.IsOrderly }) {
 		return a
 	}
 	return a.older()
@@ -260,7 +262,7 @@ func (a *ackCall) returnUnanswered(in *incoming, q *queue.Queue) error {
 
 // awaitEnds waits for the transactions that pin the leases, and for the copies of the jobs that have died.
 func (a *ackCall) awaitEnds(ctx context.Context, q *queue.Queue) error {
-	var failed []queue.Ack
+	var failed []lease.Ack
 	for _, r := range a.reports {
 		if r.Lease == nil {
 			continue
@@ -268,7 +270,7 @@ func (a *ackCall) awaitEnds(ctx context.Context, q *queue.Queue) error {
 		if err := r.Lease.AwaitPins(ctx); err != nil {
 			return err
 		}
-		if r.Type != queue.Accept {
+		if r.Type != lease.Accept {
 			failed = append(failed, r.Ack)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -17,7 +17,7 @@ func (c *Client) ListJobs(ctx context.Context, queue string, f stream.JobFilter)
 }
 
 // ListChildren implements door.Backend. The keeper also sends the children before first.
-func (c *Client) ListChildren(ctx context.Context, queue string, parent queue.Place, first string) iter.Seq2[stream.ChildJob, error] {
+func (c *Client) ListChildren(ctx context.Context, queue string, parent ledger.Place, first string) iter.Seq2[stream.ChildJob, error] {
 	return func(yield func(stream.ChildJob, error) bool) {
 		c.list(ctx, queue, listCall{parent: &parent}, func(i listItem) bool {
 			isSkipped := i.err == nil && i.child.Name < first
@@ -27,7 +27,7 @@ func (c *Client) ListChildren(ctx context.Context, queue string, parent queue.Pl
 }
 
 // CountChildren implements door.Backend. It reads all children.
-func (c *Client) CountChildren(ctx context.Context, queue string, parent queue.Place) (all, open int64, _ error) {
+func (c *Client) CountChildren(ctx context.Context, queue string, parent ledger.Place) (all, open int64, _ error) {
 	for child, err := range c.ListChildren(ctx, queue, parent, "") {
 		if err != nil {
 			return 0, 0, err
@@ -71,7 +71,7 @@ type listCall struct {
 	cursor int64
 	serial int
 	filter stream.JobFilter
-	parent *queue.Place
+	parent *ledger.Place
 
 	page page
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -65,7 +65,7 @@ const (
 // openCall opens a session.
 type openCall struct {
 	worker         string
-	rejoins        bool // see queue.MemberOptions
+	rejoins        bool // see member.Options
 	defersSettings bool
 	config         stream.QueueConfig
 	settings       []setting
@@ -99,15 +99,15 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 		stored, _ := q.Use()
 		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
 	}
-	options := queue.MemberOptions{
-		Remote:  &queue.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
+	options := member.Options{
+		Remote:  &member.Remote{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
 		Rejoins: o.rejoins, DefersSettings: o.defersSettings, Drops: in.Drops,
 	}
 	member, err := in.host.JoinQueue(ctx, o.config, options)
 	if err != nil {
 		return err
 	}
-	member.Queue().ExpectRemoteProducers()
+	member.Queue().Intake.ExpectRemoteProducers()
 	return in.addSession(sessionKey{in.queueName, o.worker}, member)
 }
 

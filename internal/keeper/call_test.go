@@ -16,7 +16,9 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,8 +28,8 @@ var rewrite = flag.Bool("rewrite", false, "rewrite testdata/calls.golden")
 // sampleCalls returns a call of each kind, with all its arguments and results.
 func sampleCalls() []call {
 	at := time.Unix(1_800_000_000, 5)
-	place := queue.Place{TopicPartition: kafka.TopicPartition{Topic: "t", Partition: 1}, Offset: 2}
-	id := queue.LeaseID{Place: place, Number: 3, Started: 4}
+	place := ledger.Place{TopicPartition: kafka.TopicPartition{Topic: "t", Partition: 1}, Offset: 2}
+	id := lease.ID{Place: place, Number: 3, Started: 4}
 	headers := []stream.Header{{Key: "\xff", Value: []byte{}}, {Key: "h"}}
 	record := stream.Record{Topic: "t", Partition: 1, Offset: 2, LeaderEpoch: 3, Timestamp: at, Value: []byte("v"), Headers: headers}
 	records := []stream.Record{record}
@@ -54,15 +56,15 @@ func sampleCalls() []call {
 		Notes: []client.RecalledNote{{Value: []byte("v"), Time: 1}}, Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
 		WasInterrupted: true,
 	}
-	ack := queue.Ack{Type: queue.Suspend, Delay: 4, Reason: "e", Until: at}
+	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at}
 	return []call{
 		&openCall{worker: "w", rejoins: true, defersSettings: true, config: config, settings: settings},
 		&watchCall{"w", true},
 		&leaveCall{worker: "w"},
 		&adoptCall{worker: "w"},
 		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true}}, time.Second, 5, true},
-		&renewCall{"w", []queue.LeaseReport{{ID: id, Overran: 4, Status: queue.LeaseCancelled}}, true, time.Second},
-		&ackCall{[]queue.LeaseReport{{ID: id, Ack: ack, Overran: 5, Status: queue.LeaseEnded}}, []int64{6}, untilDrained},
+		&renewCall{"w", []lease.Report{{ID: id, Overran: 4, Status: lease.Cancelled}}, true, time.Second},
+		&ackCall{[]lease.Report{{ID: id, Ack: ack, Overran: 5, Status: lease.Ended}}, []int64{6}, untilDrained},
 		&finishCall{id, []byte("r"), records, true},
 		&saveCall{lease: id, name: "n", value: []byte("v"), records: records, changesNote: true},
 		&savedCall{noteArguments{id, "n"}, []byte("v"), true},
@@ -81,12 +83,12 @@ func sampleCalls() []call {
 		&findOpenCall{"t", "id", "q", "held"},
 		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
 		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
-		&offsetsCall{starts: []queue.Place{place}, removed: []string{"t"}},
-		&detailedAckCall{ackCall{reports: []queue.LeaseReport{{ID: id, Ack: queue.Ack{Extends: true, IsOrderly: true}}}}},
+		&offsetsCall{starts: []ledger.Place{place}, removed: []string{"t"}},
+		&detailedAckCall{ackCall{reports: []lease.Report{{ID: id, Ack: lease.Ack{Extends: true, IsOrderly: true}}}}},
 		&saveStepCall{saveCall{lease: id, name: "n", value: []byte("v")}, 5, true},
 		&recallCall{id, []string{"n"}, memory},
 		&waitForTicketCall{waitCall{jobArguments{"id", &place}, job}, 5, math.MaxUint32, &id},
-		&ticketCall{place, queue.Ticket{Kind: "k", Timestamp: 5, Checksum: math.MaxUint32}},
+		&ticketCall{place, wait.Ticket{Kind: "k", Timestamp: 5, Checksum: math.MaxUint32}},
 		&readReplacementsCall{},
 		&announceCall{"id", place, true},
 	}

@@ -6,17 +6,18 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/sabotage"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // WaitForJob is stream.Jobs.Wait, or with a place WaitFor. It waits through an outage of any length.
-func (c *Client) WaitForJob(ctx context.Context, queue string, t queue.Ticket) (stream.Job, error) {
+func (c *Client) WaitForJob(ctx context.Context, queue string, t wait.Ticket) (stream.Job, error) {
 	wait := waitForTicketCall{
 		waitCall: waitCall{jobArguments: jobArguments{t.ID, t.At}}, timestamp: t.Timestamp, checksum: int64(t.Checksum),
 	}
-	if l, ok := client.LeaseOf[*lease](ctx); ok && l.worker.config.Group == queue {
+	if l, ok := client.LeaseOf[*heldJob](ctx); ok && l.worker.config.Group == queue {
 		wait.handler = &l.id
 	}
 	_, err := c.repeat(ctx, queue, &wait, forEver)
@@ -29,7 +30,7 @@ func (c *Client) WaitForJob(ctx context.Context, queue string, t queue.Ticket) (
 }
 
 // isJobOf reports whether a job can be that of a ticket, or its successor.
-func isJobOf(t *queue.Ticket, job *stream.Job) bool {
+func isJobOf(t *wait.Ticket, job *stream.Job) bool {
 	if sabotage.On(sabotage.TicketUnchecked) {
 		return true
 	}
@@ -49,7 +50,7 @@ type waitCall struct {
 func (w *waitCall) results(c *codec) { c.job(&w.job) }
 
 func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
-	w.job, err = in.backend.WaitForJob(ctx, in.queueName, queue.Ticket{ID: w.id, At: w.at})
+	w.job, err = in.backend.WaitForJob(ctx, in.queueName, wait.Ticket{ID: w.id, At: w.at})
 	return err
 }
 
@@ -57,7 +58,7 @@ func (w *waitCall) serve(ctx context.Context, in *incoming) (err error) {
 type waitForTicketCall struct {
 	waitCall
 	timestamp, checksum int64
-	handler             *queue.LeaseID
+	handler             *lease.ID
 }
 
 func (w *waitForTicketCall) older() call { return &w.waitCall }
@@ -75,7 +76,7 @@ func (w *waitForTicketCall) serve(ctx context.Context, in *incoming) (err error)
 			ctx = client.WithLease(ctx, lease)
 		}
 	}
-	t := queue.Ticket{ID: w.id, At: w.at, Timestamp: w.timestamp, Checksum: uint32(w.checksum)}
+	t := wait.Ticket{ID: w.id, At: w.at, Timestamp: w.timestamp, Checksum: uint32(w.checksum)}
 	w.job, err = in.backend.WaitForJob(ctx, in.queueName, t)
 	return err
 }

@@ -5,7 +5,8 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -14,12 +15,12 @@ func (c *codec) partition(tp *kafka.TopicPartition) {
 	number(c, &tp.Partition)
 }
 
-func (c *codec) place(p *queue.Place) {
+func (c *codec) place(p *ledger.Place) {
 	c.partition(&p.TopicPartition)
 	number(c, &p.Offset)
 }
 
-func (c *codec) leaseID(id *queue.LeaseID) {
+func (c *codec) leaseID(id *lease.ID) {
 	c.place(&id.Place)
 	number(c, &id.Number)
 	number(c, &id.Started)

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/door"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,9 +20,9 @@ type Feed interface {
 	// CatchUp waits until the queue can see all records that were stored before the call, and Reach until it can see one.
 	// Errors: kafka.ErrTimeout if the copy stands still.
 	CatchUp(ctx context.Context) error
-	Reach(ctx context.Context, record queue.Place) error
+	Reach(ctx context.Context, record ledger.Place) error
 	// SetOffsets and RemoveTopics are those of queue.Queue.
-	SetOffsets(ctx context.Context, q *queue.Queue, starts []queue.Place) error
+	SetOffsets(ctx context.Context, q *queue.Queue, starts []ledger.Place) error
 	RemoveTopics(ctx context.Context, q *queue.Queue, topics []string) error
 }
 
@@ -92,7 +93,7 @@ func (in *incoming) awaitReplacements(ctx context.Context, id string, next []str
 func (c *Client) SetQueueOffsets(ctx context.Context, name string, offsets stream.Offsets) error {
 	var request offsetsCall
 	for tp, at := range offsets {
-		request.starts = append(request.starts, queue.Place{TopicPartition: tp, Offset: at.Offset})
+		request.starts = append(request.starts, ledger.Place{TopicPartition: tp, Offset: at.Offset})
 	}
 	return c.write(ctx, name, &request, c.unlessSent)
 }
@@ -104,13 +105,13 @@ func (c *Client) RemoveQueueTopics(ctx context.Context, name string, topics []st
 
 // offsetsCall sets offsets, or else removes topics. A Runnel has Kafka's requests for both.
 type offsetsCall struct {
-	starts  []queue.Place
+	starts  []ledger.Place
 	removed []string
 	noResults
 }
 
 func (o *offsetsCall) arguments(c *codec) {
-	list(c, &o.starts, func(c *codec, start *queue.Place) {
+	list(c, &o.starts, func(c *codec, start *ledger.Place) {
 		c.place(start)
 		c.require(start.Offset >= 0)
 	})

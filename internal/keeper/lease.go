@@ -10,15 +10,16 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// lease is a worker's view of one attempt. It implements door.Attempt.
-type lease struct {
+// heldJob is a worker's view of one attempt. It implements door.Attempt.
+type heldJob struct {
 	worker      *Worker
 	run         *run // nil: it is from Receive, and only Renew renews it
-	id          queue.LeaseID
+	id          lease.ID
 	attempt     int
 	leaderEpoch int32
 	isTrial     bool
@@ -32,24 +33,24 @@ type lease struct {
 	// Worker.mu guards the rest.
 	until     time.Time               // it holds until then
 	limit     time.Time               // the end of its handler's MaxRunTime; zero: no handler runs
-	overran   time.Duration           // see queue.LeaseReport
+	overran   time.Duration           // see lease.Report
 	cause     error                   // why its handler must stop; nil: it need not
 	interrupt context.CancelCauseFunc // of its handler's context, or nil
-	ack       *queue.Ack              // nil unless the worker's goroutine has to send it
+	ack       *lease.Ack              // nil unless the worker's goroutine has to send it
 	isSaving  bool                    // a Save with records runs
 	ending    int                     // running calls that end it
 	ended     bool                    // the keeper no longer has it
 }
 
 // addLeases follows a take that was sent at the given time. It needs mu.
-func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
+func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	now := time.Now()
-	leases := make([]*lease, len(take.jobs))
+	leases := make([]*heldJob, len(take.jobs))
 	for i, j := range take.jobs {
 		tp := kafka.TopicPartition{Topic: j.record.Topic, Partition: j.record.Partition}
-		l := &lease{
+		l := &heldJob{
 			worker: w, run: r, attempt: j.attempt, leaderEpoch: j.record.LeaderEpoch, isTrial: j.isTrial,
-			id:   queue.LeaseID{Place: queue.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
+			id:   lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: j.record.Offset}, Number: take.number, Started: take.now},
 			wall: time.UnixMilli(take.now), takenAt: now, until: sent.Add(take.grant),
 		}
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
@@ -65,24 +66,24 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*lease {
 }
 
 // takeDelivery returns the delivery, once. From then on the lease does not keep the record in memory.
-func (l *lease) takeDelivery() *stream.Delivery {
+func (l *heldJob) takeDelivery() *stream.Delivery {
 	d := l.delivery
 	l.delivery = nil
 	return d
 }
 
 // leasesOf returns the leases of deliveries. Any worker of the queue may have received them.
-func (w *Worker) leasesOf(ctx context.Context, deliveries []*stream.Delivery) ([]*lease, error) {
+func (w *Worker) leasesOf(ctx context.Context, deliveries []*stream.Delivery) ([]*heldJob, error) {
 	if err := kafka.ContextError(ctx); err != nil {
 		return nil, err
 	}
 	if w.ctx.Err() != nil {
 		return nil, kafka.ErrClosed
 	}
-	leases := make([]*lease, len(deliveries))
+	leases := make([]*heldJob, len(deliveries))
 	for i, d := range deliveries {
 		if d != nil {
-			leases[i], _ = hidden.Of(d).Attempt.(*lease)
+			leases[i], _ = hidden.Of(d).Attempt.(*heldJob)
 		}
 		l := leases[i]
 		if l == nil || l.worker.config.Group != w.config.Group {
@@ -95,27 +96,27 @@ func (w *Worker) leasesOf(ctx context.Context, deliveries []*stream.Delivery) ([
 	return leases, nil
 }
 
-func (l *lease) lost() error { return statusError(l.id, queue.LeaseEnded) }
+func (l *heldJob) lost() error { return statusError(l.id, lease.Ended) }
 
 // isOver reports whether the lease has been acknowledged or is known to be lost. It takes mu.
-func (l *lease) isOver() bool {
+func (l *heldJob) isOver() bool {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	return l.ended || l.ack != nil
 }
 
 // isInTime reports whether the lease cannot have run out yet. It takes mu.
-func (l *lease) isInTime() bool {
+func (l *heldJob) isInTime() bool {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	return time.Now().Before(l.until)
 }
 
 // whileInTime is the patience of a call that needs the lease.
-func (l *lease) whileInTime(stall) bool { return l.isInTime() }
+func (l *heldJob) whileInTime(stall) bool { return l.isInTime() }
 
 // stopHandler ends the context of the handler, also of one that starts later. It needs mu.
-func (l *lease) stopHandler(cause error) {
+func (l *heldJob) stopHandler(cause error) {
 	if l.cause == nil {
 		l.cause = cause
 	}
@@ -125,21 +126,21 @@ func (l *lease) stopHandler(cause error) {
 }
 
 // end notes that the keeper no longer has the lease. It needs mu.
-func (l *lease) end() {
+func (l *heldJob) end() {
 	l.ended = true
 	delete(l.worker.mu.leases, l)
 	l.worker.mu.changed.Broadcast()
 }
 
 // beginEnding keeps a renewal from taking the lease for lost while a call ends it. It reports whether no other call does.
-func (l *lease) beginEnding() (isFirst bool) {
+func (l *heldJob) beginEnding() (isFirst bool) {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	l.ending++
 	return l.ending == 1
 }
 
-func (l *lease) finishEnding(hasEnded bool) {
+func (l *heldJob) finishEnding(hasEnded bool) {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	l.ending--
@@ -149,7 +150,7 @@ func (l *lease) finishEnding(hasEnded bool) {
 }
 
 // interceptAccept calls OnCommit for an accept that is durable. Each interceptor gets a map of its own.
-func (l *lease) interceptAccept() {
+func (l *heldJob) interceptAccept() {
 	for _, interceptor := range l.worker.config.Interceptors {
 		after := stream.Offsets{l.id.TopicPartition: {Offset: l.id.Offset + 1, LeaderEpoch: l.leaderEpoch}}
 		client.CallRecovering(l.worker.client.logger, func() { interceptor.OnCommit(after) })
@@ -157,7 +158,7 @@ func (l *lease) interceptAccept() {
 }
 
 // send is Client.repeat for a method of the delivery.
-func (l *lease) send(ctx context.Context, request call, goesOn patience) (mayHaveRun bool, err error) {
+func (l *heldJob) send(ctx context.Context, request call, goesOn patience) (mayHaveRun bool, err error) {
 	w := l.worker
 	switch {
 	case w.ctx.Err() != nil:
@@ -168,7 +169,7 @@ func (l *lease) send(ctx context.Context, request call, goesOn patience) (mayHav
 	return w.client.repeat(ctx, w.config.Group, request, goesOn)
 }
 
-func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record) error {
+func (l *heldJob) Finish(ctx context.Context, result []byte, next []stream.Record) error {
 	isFirst := l.beginEnding()
 	finish := finishCall{lease: l.id, result: result, records: next}
 	mayHaveRun, err := l.send(ctx, &finish, l.whileInTime)
@@ -182,7 +183,7 @@ func (l *lease) Finish(ctx context.Context, result []byte, next []stream.Record)
 	return withDoubt(mayHaveRun, err)
 }
 
-func (l *lease) Save(ctx context.Context, note client.Note, next []stream.Record) error {
+func (l *heldJob) Save(ctx context.Context, note client.Note, next []stream.Record) error {
 	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note.Position, note.SettlesDoubt}
 	request := call(&save)
 	if note.Position == 0 {
@@ -204,26 +205,26 @@ func (l *lease) Save(ctx context.Context, note client.Note, next []stream.Record
 }
 
 // tryBeginSave lets calls with records take turns, or the keeper would take one for a copy of another. It needs mu.
-func (l *lease) tryBeginSave() bool {
+func (l *heldJob) tryBeginSave() bool {
 	wasSaving := l.isSaving
 	l.isSaving = true
 	return !wasSaving
 }
 
-func (l *lease) endSave() {
+func (l *heldJob) endSave() {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	l.isSaving = false
 	l.worker.mu.changed.Broadcast()
 }
 
-func (l *lease) Saved(name string) (value []byte, ok bool, err error) {
+func (l *heldJob) Saved(name string) (value []byte, ok bool, err error) {
 	saved := savedCall{noteArguments: noteArguments{l.id, name}}
 	_, err = l.send(l.worker.ctx, &saved, l.whileInTime)
 	return saved.value, saved.ok, err
 }
 
-func (l *lease) Recall(names []string) (client.Memory, error) {
+func (l *heldJob) Recall(names []string) (client.Memory, error) {
 	recall := recallCall{lease: l.id, names: names}
 	switch _, err := l.send(l.worker.ctx, &recall, l.whileInTime); {
 	case errors.Is(err, kafka.ErrUnsupported):
@@ -237,7 +238,7 @@ func (l *lease) Recall(names []string) (client.Memory, error) {
 }
 
 // recallFromOlderKeeper has to take each attempt after the first for one that follows a crash.
-func (l *lease) recallFromOlderKeeper(names []string) (client.Memory, error) {
+func (l *heldJob) recallFromOlderKeeper(names []string) (client.Memory, error) {
 	memory := client.Memory{Count: client.UnknownCount, WasInterrupted: l.attempt > 1}
 	for _, name := range names {
 		value, ok, err := l.Saved(name)
@@ -249,11 +250,13 @@ func (l *lease) recallFromOlderKeeper(names []string) (client.Memory, error) {
 	return memory, nil
 }
 
-func (l *lease) Child(name string) (child stream.ChildJob, ok bool, err error) {
+func (l *heldJob) Child(name string) (child stream.ChildJob, ok bool, err error) {
 	request := childCall{noteArguments: noteArguments{l.id, name}}
 	_, err = l.send(l.worker.ctx, &request, l.whileInTime)
 	return request.child, request.ok, err
 }
 
 // Now follows the keeper's clock, which decides when a suspended job wakes.
-func (l *lease) Now() time.Time { return l.wall.Add(time.Since(l.takenAt)).Truncate(time.Millisecond) }
+func (l *heldJob) Now() time.Time {
+	return l.wall.Add(time.Since(l.takenAt)).Truncate(time.Millisecond)
+}

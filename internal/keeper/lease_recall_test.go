@@ -9,6 +9,6 @@ import (
 
 // With a count of 0, package job would not look for the failures of steps.
 func TestOlderKeeperLeavesTheCountOfNotesOpen(t *testing.T) {
-	memory := kit.Must(new(lease).recallFromOlderKeeper(nil))(t)
+	memory := kit.Must(new(heldJob).recallFromOlderKeeper(nil))(t)
 	kit.Eq(t, "count", memory.Count, client.UnknownCount)
 }

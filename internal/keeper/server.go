@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -159,7 +160,7 @@ func (in *incoming) session(worker string) (*session, error) {
 
 // exclusiveKey names a take by its number, or a note by its lease and its name.
 type exclusiveKey struct {
-	lease queue.LeaseID
+	lease lease.ID
 	note  string
 }
 

@@ -47,14 +47,14 @@ type Worker struct {
 
 	mu struct {
 		sync.Mutex
-		leases      map[*lease]struct{} // that the keeper may hold for this worker
-		unsent      []*lease            // their acknowledgements wait for the next call
-		unanswered  []int64             // see ackCall
-		unconfirmed int                 // acknowledgements and numbers, sent or not
-		unreported  int                 // confirmed accepts whose OnCommit has not returned
-		takes       int                 // calls of take that are running
-		changed     chans.Change        // see awaitState
-		interrupts  int                 // counts the keeper's notices of cancelled jobs
+		leases      map[*heldJob]struct{} // that the keeper may hold for this worker
+		unsent      []*heldJob            // their acknowledgements wait for the next call
+		unanswered  []int64               // see ackCall
+		unconfirmed int                   // acknowledgements and numbers, sent or not
+		unreported  int                   // confirmed accepts whose OnCommit has not returned
+		takes       int                   // calls of take that are running
+		changed     chans.Change          // see awaitState
+		interrupts  int                   // counts the keeper's notices of cancelled jobs
 		renewal     alarm
 		expiry      alarm
 	}
@@ -81,7 +81,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
 		return nil, err
 	}
-	w.mu.leases = map[*lease]struct{}{}
+	w.mu.leases = map[*heldJob]struct{}{}
 	w.mu.renewal.ring = func() { chans.Signal(w.renewNow) }
 	w.mu.expiry.ring = w.expireLeases
 	w.ctx, w.stop = context.WithCancel(context.Background())
@@ -193,7 +193,7 @@ func (w *Worker) watch() {
 }
 
 // take waits for up to maxJobs jobs, through any outage. r is nil for Receive. Errors: kafka.ErrClosed, ErrUnknownGroup; ctx's.
-func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*lease, err error) {
+func (w *Worker) take(ctx context.Context, maxJobs int, r *run) (leases []*heldJob, err error) {
 	w.count(&w.mu.takes, 1)
 	defer w.count(&w.mu.takes, -1)
 	taking, cancel := context.WithCancel(ctx)
@@ -228,7 +228,7 @@ func (w *Worker) count(field *int, change int) {
 	w.mu.changed.Broadcast()
 }
 
-func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*lease, error) {
+func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob, error) {
 	if w.defersSettings.Load() {
 		if err := w.tryInSession(ctx, &adoptCall{worker: w.id}); err != nil {
 			return nil, err
@@ -313,7 +313,7 @@ func (w *Worker) Close(ctx context.Context) error {
 	defer close(w.closed)
 	w.life.AwaitRuns()
 	_ = w.awaitState(context.Background(), func() bool { return w.mu.takes == 0 }) // giveUp has ended them
-	err := w.drain(w.life.Aborted, func(*lease) bool { return true })
+	err := w.drain(w.life.Aborted, func(*heldJob) bool { return true })
 
 	last, cancel := context.WithTimeout(context.Background(), leaveTime)
 	defer cancel()

@@ -9,7 +9,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -19,32 +20,32 @@ const maxReports = 512
 
 // Accept implements stream.Queue.
 func (w *Worker) Accept(ctx context.Context, deliveries ...*stream.Delivery) error {
-	return w.acknowledge(ctx, queue.Ack{Type: queue.Accept}, deliveries)
+	return w.acknowledge(ctx, lease.Ack{Type: lease.Accept}, deliveries)
 }
 
 // Release implements stream.Queue.
 func (w *Worker) Release(ctx context.Context, after time.Duration, deliveries ...*stream.Delivery) error {
-	return w.acknowledge(ctx, queue.Ack{Type: queue.Release, Delay: after}, deliveries)
+	return w.acknowledge(ctx, lease.Ack{Type: lease.Release, Delay: after}, deliveries)
 }
 
 // Reject implements stream.Queue.
 func (w *Worker) Reject(ctx context.Context, reason error, deliveries ...*stream.Delivery) error {
-	return w.acknowledge(ctx, queue.Ack{Type: queue.Reject, Reason: clip(kafka.Reject(reason).Error())}, deliveries)
+	return w.acknowledge(ctx, lease.Ack{Type: lease.Reject, Reason: clip(kafka.Reject(reason).Error())}, deliveries)
 }
 
 // clip drops the part of a reason that the keeper would drop, but lets it see that there was more.
-func clip(reason string) string { return reason[:min(len(reason), queue.MaxReason+1)] }
+func clip(reason string) string { return reason[:min(len(reason), rules.MaxReason+1)] }
 
 // acknowledge gives all deliveries the same acknowledgement, and waits until it is durable.
-func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*stream.Delivery) error {
+func (w *Worker) acknowledge(ctx context.Context, ack lease.Ack, deliveries []*stream.Delivery) error {
 	ctx = usercode.OrBackground(ctx)
 	leases, err := w.leasesOf(ctx, deliveries)
 	if err != nil {
 		return err
 	}
-	request := ackCall{wait: untilConfirmed, reports: make([]queue.LeaseReport, len(leases))}
+	request := ackCall{wait: untilConfirmed, reports: make([]lease.Report, len(leases))}
 	for i, l := range leases {
-		request.reports[i] = queue.LeaseReport{ID: l.id, Ack: ack}
+		request.reports[i] = lease.Report{ID: l.id, Ack: ack}
 		if ack.Delay < 0 {
 			request.reports[i].Delay = w.backoff.Delay(l.attempt)
 		}
@@ -66,7 +67,7 @@ func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*s
 		err = refusal
 	}
 	for i, l := range leases {
-		if err == nil && ack.Type == queue.Accept && request.reports[i].Status != queue.LeaseCancelled {
+		if err == nil && ack.Type == lease.Accept && request.reports[i].Status != lease.Cancelled {
 			l.interceptAccept()
 		}
 	}
@@ -74,7 +75,7 @@ func (w *Worker) acknowledge(ctx context.Context, ack queue.Ack, deliveries []*s
 }
 
 // refusalOf returns nil if the keeper has applied all reports, in this call or in an earlier copy of it.
-func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) error {
+func refusalOf(reports []lease.Report, leases []*heldJob, mayHaveRun bool) error {
 	wasApplied := mayHaveRun
 	for i, l := range leases {
 		wasApplied = wasApplied && looksApplied(reports[i]) && l.isInTime()
@@ -88,12 +89,12 @@ func refusalOf(reports []queue.LeaseReport, leases []*lease, mayHaveRun bool) er
 }
 
 // looksApplied reports whether the keeper is in the state that an acknowledgement would have left.
-func looksApplied(r queue.LeaseReport) bool {
-	return r.Status == queue.LeaseFinished || r.Status == queue.LeaseEnded && r.Type != queue.Accept
+func looksApplied(r lease.Report) bool {
+	return r.Status == lease.Finished || r.Status == lease.Ended && r.Type != lease.Accept
 }
 
 // ackLater has the worker's goroutine send an acknowledgement, unless the lease has one. It takes mu.
-func (l *lease) ackLater(ack queue.Ack) {
+func (l *heldJob) ackLater(ack lease.Ack) {
 	w := l.worker
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,9 +122,9 @@ func (w *Worker) sendAcks() error {
 func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.Lock()
 	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
-	request := detailedAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]queue.LeaseReport, len(leases))}}
+	request := detailedAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]lease.Report, len(leases))}}
 	for i, l := range leases {
-		request.reports[i] = queue.LeaseReport{ID: l.id, Ack: *l.ack, Overran: l.overran}
+		request.reports[i] = lease.Report{ID: l.id, Ack: *l.ack, Overran: l.overran}
 	}
 	w.mu.Unlock()
 	if len(leases) == 0 && len(request.unanswered) == 0 {
@@ -133,7 +134,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 	err := w.client.try(w.ctx, w.config.Group, request.simplest())
 	for i, r := range request.reports {
 		// A partition that stays unreadable must not hold up the others for ever.
-		if err == nil && r.Status == queue.LeaseUnreadable && leases[i].isInTime() {
+		if err == nil && r.Status == lease.Unreadable && leases[i].isInTime() {
 			err = kafka.OutcomeUnknown(statusError(r.ID, r.Status))
 		}
 	}
@@ -166,11 +167,11 @@ func (w *Worker) sendOldestAcks(limit int) error {
 }
 
 // followAck tells the interceptors or the log what has become of an accept.
-func (l *lease) followAck(status queue.LeaseStatus) {
+func (l *heldJob) followAck(status lease.Status) {
 	w := l.worker
-	isApplied := status == queue.LeaseHeld || status == queue.LeaseFinished && l.isResent && l.isInTime()
+	isApplied := status == lease.Held || status == lease.Finished && l.isResent && l.isInTime()
 	switch {
-	case l.ack.Type != queue.Accept || status == queue.LeaseCancelled:
+	case l.ack.Type != lease.Accept || status == lease.Cancelled:
 	case !isApplied:
 		w.client.logger.Warn("the server has not confirmed the success of a job, so it may run again", "queue", w.config.Group,
 			"partition", l.id.TopicPartition, "offset", l.id.Offset, "attempt", l.attempt)
@@ -185,8 +186,8 @@ func (l *lease) followAck(status queue.LeaseStatus) {
 
 // drain returns the jobs of the chosen leases that have no acknowledgement, and waits until all acknowledgements so far are
 // durable. It gives up after the client's timeout, so that an outage cannot keep a program from stopping.
-func (w *Worker) drain(ctx context.Context, chosen func(*lease) bool) error {
-	var leases []*lease
+func (w *Worker) drain(ctx context.Context, chosen func(*heldJob) bool) error {
+	var leases []*heldJob
 	w.mu.Lock()
 	for l := range w.mu.leases {
 		if chosen(l) {
@@ -195,14 +196,14 @@ func (w *Worker) drain(ctx context.Context, chosen func(*lease) bool) error {
 	}
 	w.mu.Unlock()
 	for _, l := range leases {
-		l.ackLater(queue.Ack{Type: queue.Return})
+		l.ackLater(lease.Ack{Type: lease.Return})
 	}
 
 	limited, cancel := context.WithTimeout(ctx, w.client.timeout)
 	defer cancel()
 	defer context.AfterFunc(w.lost, cancel)()
 	err := w.awaitState(limited, func() bool {
-		leases = slices.DeleteFunc(leases, func(l *lease) bool { return l.ended })
+		leases = slices.DeleteFunc(leases, func(l *heldJob) bool { return l.ended })
 		return len(leases) == 0 && len(w.mu.unanswered) == 0
 	})
 	if err == nil {

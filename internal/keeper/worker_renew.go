@@ -8,7 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -43,7 +43,7 @@ func (a *alarm) clear() {
 }
 
 // setAlarms has the lease renewed, and ended if that fails. It needs mu.
-func (l *lease) setAlarms(now time.Time) {
+func (l *heldJob) setAlarms(now time.Time) {
 	w := l.worker
 	if l.cause == nil {
 		w.mu.expiry.ringBy(l.until)
@@ -97,7 +97,7 @@ func (w *Worker) renewLeases() error {
 	return nil
 }
 
-func (w *Worker) leasesToRenew() (leases []*lease) {
+func (w *Worker) leasesToRenew() (leases []*heldJob) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.renewal.clear()
@@ -110,9 +110,9 @@ func (w *Worker) leasesToRenew() (leases []*lease) {
 }
 
 // renewalReports also logs the handlers that have not heeded MaxRunTime.
-func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
-	reports := make([]queue.LeaseReport, len(leases))
-	var overruns []*lease
+func (w *Worker) renewalReports(leases []*heldJob) []lease.Report {
+	reports := make([]lease.Report, len(leases))
+	var overruns []*heldJob
 	w.mu.Lock()
 	for i, l := range leases {
 		if l.ack == nil && l.overran == 0 && !l.limit.IsZero() {
@@ -124,7 +124,7 @@ func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
 				w.mu.changed.Broadcast()
 			}
 		}
-		reports[i] = queue.LeaseReport{ID: l.id, Overran: l.overran}
+		reports[i] = lease.Report{ID: l.id, Overran: l.overran}
 	}
 	w.mu.Unlock()
 
@@ -136,7 +136,7 @@ func (w *Worker) renewalReports(leases []*lease) []queue.LeaseReport {
 }
 
 // noteRenewal needs mu.
-func (l *lease) noteRenewal(status queue.LeaseStatus, until time.Time) {
+func (l *heldJob) noteRenewal(status lease.Status, until time.Time) {
 	switch {
 	case l.ended:
 		return
@@ -144,7 +144,7 @@ func (l *lease) noteRenewal(status queue.LeaseStatus, until time.Time) {
 		l.stopHandler(l.lost())
 		l.end()
 		return
-	case status == queue.LeaseCancelled:
+	case status == lease.Cancelled:
 		l.stopHandler(kafka.ErrJobCancelled)
 	}
 	if status.Holds() { // a shorter time counts too: the queue may have restarted with a lower Lease
@@ -163,7 +163,7 @@ func (w *Worker) Renew(ctx context.Context, deliveries ...*stream.Delivery) erro
 	}
 	renew := renewCall{worker: w.id, allOrNone: true}
 	for _, l := range leases {
-		renew.reports = append(renew.reports, queue.LeaseReport{ID: l.id})
+		renew.reports = append(renew.reports, lease.Report{ID: l.id})
 	}
 	sent := time.Now()
 	if err := w.inSession(ctx, func() error { return w.client.read(ctx, w.config.Group, &renew) }); err != nil {
@@ -177,7 +177,7 @@ func (w *Worker) Renew(ctx context.Context, deliveries ...*stream.Delivery) erro
 
 	for i, l := range leases {
 		l.worker.mu.Lock()
-		l.noteRenewal(queue.LeaseHeld, sent.Add(renew.grant))
+		l.noteRenewal(lease.Held, sent.Add(renew.grant))
 		if l.run == nil {
 			deliveries[i].Deadline = l.until
 		}

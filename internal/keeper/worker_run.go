@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,14 +23,14 @@ type run struct {
 
 	free  atomic.Int64  // handlers that wait, and for which no job has been taken
 	freed chan struct{} // signals that free has risen
-	ready chan *lease   // has room for a job for each handler
+	ready chan *heldJob // has room for a job for each handler
 }
 
 // Run implements stream.Queue.
 func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
 	ctx, cancel := context.WithCancelCause(usercode.OrBackground(ctx))
 	defer cancel(nil)
-	r := &run{worker: w, ended: make(chan struct{}), freed: make(chan struct{}, 1), ready: make(chan *lease, w.config.Workers)}
+	r := &run{worker: w, ended: make(chan struct{}), freed: make(chan struct{}, 1), ready: make(chan *heldJob, w.config.Workers)}
 	r.taking, r.stop = context.WithCancel(ctx)
 	go func() {
 		defer close(r.ended)
@@ -40,7 +40,7 @@ func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream
 	}()
 	defer r.Drain()
 
-	loop := client.QueueRun[*lease, *stream.Delivery]{
+	loop := client.QueueRun[*heldJob, *stream.Delivery]{
 		Driver: r, Life: w.life, Handler: fn,
 		Interceptors: client.HandlerInterceptors[*stream.Delivery](w.config.Interceptors),
 		Workers:      w.config.Workers, DrainTimeout: w.config.DrainTimeout, Backoff: &w.backoff,
@@ -70,7 +70,7 @@ func (r *run) takeJobs() error {
 			select {
 			case r.ready <- l:
 			case <-r.taking.Done(): // there are more handlers than Workers while some stand aside
-				l.ackLater(queue.Ack{Type: queue.Return})
+				l.ackLater(lease.Ack{Type: lease.Return})
 			}
 		}
 	}
@@ -81,7 +81,7 @@ const maxTrialWait = 30 * time.Second
 
 // awaitAlone lets the other jobs end before a trial. No job starts meanwhile, so it does not wait for long ones. The keeper
 // blames no job that has had company.
-func (r *run) awaitAlone(trial *lease) {
+func (r *run) awaitAlone(trial *heldJob) {
 	ctx, cancel := context.WithTimeout(r.taking, maxTrialWait)
 	defer cancel()
 	_ = r.worker.awaitState(ctx, trial.isAlone)
@@ -101,7 +101,7 @@ func (r *run) awaitFreeHandler() bool {
 }
 
 // isAlone reports whether the worker has no other job that can be expected to end. It needs mu.
-func (l *lease) isAlone() bool {
+func (l *heldJob) isAlone() bool {
 	for other := range l.worker.mu.leases {
 		if !other.isTrial && other.overran == 0 {
 			return false
@@ -110,15 +110,15 @@ func (l *lease) isAlone() bool {
 	return true
 }
 
-func (r *run) NewWorker() client.QueueWorker[*lease] { return r }
+func (r *run) NewWorker() client.QueueWorker[*heldJob] { return r }
 
-func (r *run) Job(l *lease) client.Job {
+func (r *run) Job(l *heldJob) client.Job {
 	return client.Job{Partition: l.id.TopicPartition, Offset: l.id.Offset, Attempt: l.attempt}
 }
 
-func (r *run) ContextOf(l *lease) *client.HandlerContext { return &l.handler }
+func (r *run) ContextOf(l *heldJob) *client.HandlerContext { return &l.handler }
 
-func (r *run) Deliver(l *lease) *stream.Delivery {
+func (r *run) Deliver(l *heldJob) *stream.Delivery {
 	d := l.takeDelivery()
 	r.worker.interceptConsume(d)
 	return d
@@ -131,7 +131,7 @@ func (r *run) Drain() {
 	for {
 		select {
 		case l := <-r.ready:
-			l.ackLater(queue.Ack{Type: queue.Return})
+			l.ackLater(lease.Ack{Type: lease.Return})
 		default:
 			return
 		}
@@ -139,10 +139,10 @@ func (r *run) Drain() {
 }
 
 func (r *run) Finish(ctx context.Context) error {
-	return r.worker.drain(ctx, func(l *lease) bool { return l.run == r })
+	return r.worker.drain(ctx, func(l *heldJob) bool { return l.run == r })
 }
 
-func (r *run) Acquire(context.Context) (*lease, error) {
+func (r *run) Acquire(context.Context) (*heldJob, error) {
 	for r.taking.Err() == nil {
 		r.free.Add(1)
 		chans.Signal(r.freed)
@@ -151,7 +151,7 @@ func (r *run) Acquire(context.Context) (*lease, error) {
 			if l.mayStart() {
 				return l, nil
 			}
-			l.ackLater(queue.Ack{Type: queue.Return})
+			l.ackLater(lease.Ack{Type: lease.Return})
 		case <-r.taking.Done():
 		}
 	}
@@ -159,13 +159,13 @@ func (r *run) Acquire(context.Context) (*lease, error) {
 }
 
 // mayStart asks the clock itself, since the timers of a process that was frozen are late. It takes mu.
-func (l *lease) mayStart() bool {
+func (l *heldJob) mayStart() bool {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	return l.cause == nil && time.Now().Before(l.until)
 }
 
-func (r *run) Limit(parent context.Context, l *lease) (context.Context, context.CancelFunc) {
+func (r *run) Limit(parent context.Context, l *heldJob) (context.Context, context.CancelFunc) {
 	w := r.worker
 	limit := time.Now().Add(w.config.MaxRunTime)
 	l.delivery.Deadline = limit
@@ -186,14 +186,14 @@ func (r *run) Limit(parent context.Context, l *lease) (context.Context, context.
 	}
 }
 
-func (r *run) Acknowledge(l *lease, result client.Ack) {
-	ack := queue.AckOf(result)
+func (r *run) Acknowledge(l *heldJob, result client.Ack) {
+	ack := lease.AckOf(result)
 	ack.Reason = clip(ack.Reason)
 	r.worker.mu.Lock()
-	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || ack.Type != queue.Accept && !time.Now().Before(l.until)
+	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || ack.Type != lease.Accept && !time.Now().Before(l.until)
 	r.worker.mu.Unlock()
 	if wasCutShort { // its result says nothing about the job
-		ack = queue.Ack{Type: queue.Return}
+		ack = lease.Ack{Type: lease.Return}
 	}
 	l.ackLater(ack)
 }

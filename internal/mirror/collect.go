@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/query"
 )
 
 const copiesPerStep = 256
@@ -27,7 +28,7 @@ func (p *Partition) collect(ctx context.Context, q *queue.Queue, pace func(conte
 	p.mu.Lock()
 	restarts := p.mu.restarts
 	p.mu.Unlock()
-	needed, err := q.Unfinished(p.TopicPartition)
+	needed, err := q.Reader.Unfinished(p.TopicPartition)
 	if err == nil {
 		err = q.Flush(ctx)
 	}
@@ -47,7 +48,7 @@ func (p *Partition) collect(ctx context.Context, q *queue.Queue, pace func(conte
 }
 
 // addRemovals looks at the next copies from an offset on, and returns the offset after them.
-func (p *Partition) addRemovals(b *meta.Batch, needed *queue.Unfinished, from int64) (next int64, err error) {
+func (p *Partition) addRemovals(b *meta.Batch, needed *query.Unfinished, from int64) (next int64, err error) {
 	isNeeded := func(r *batch.Record) bool {
 		return r.Offset >= needed.Next || covers(needed.Open, r.Offset) || covers(needed.Dead, r.Offset) ||
 			covers(needed.Finished, r.Offset)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // Mirror has the methods of queue.Host, except for Copy. Its zero value has no topics. It is safe for concurrent use, but only one
@@ -161,7 +161,7 @@ func (m *Mirror) Topic(name string) (meta.TopicID, int) {
 }
 
 // Log implements queue.Host.
-func (m *Mirror) Log(id meta.PartitionID, wake func()) queue.Log {
+func (m *Mirror) Log(id meta.PartitionID, wake func()) ledger.Log {
 	p := numbered(m.withID(id.Topic), id.Partition)
 	if p == nil {
 		return nil
@@ -193,4 +193,4 @@ func (m *Mirror) Claim(_, _ string, _ meta.Queue, register func()) error {
 }
 
 // Space implements queue.Host. The caller of Append leaves room for the jobs of its records.
-func (m *Mirror) Space() queue.Space { return queue.SpaceAmple }
+func (m *Mirror) Space() ledger.Space { return ledger.SpaceAmple }

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
 
 // reader is the queue's view of a partition. The copies are committed and share the queue's store, so nothing is ever waited for.
@@ -16,7 +16,7 @@ type reader struct {
 	wake func()
 }
 
-var _ queue.CopiedLog = (*reader)(nil)
+var _ ledger.CopiedLog = (*reader)(nil)
 
 func (r *reader) OpenTxns() []jobtable.OpenTxn         { return nil }
 func (r *reader) NoteJobs()                            {}
@@ -27,11 +27,11 @@ func (r *reader) Precede(int64) (meta.Condition, bool) { return nil, false }
 // GCWatermark covers all offsets, because only finished records leave the copy.
 func (r *reader) GCWatermark() int64 { return math.MaxInt64 }
 
-func (r *reader) Bounds() (queue.Bounds, error) {
+func (r *reader) Bounds() (ledger.Bounds, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := r.mu.at
-	return queue.Bounds{
+	return ledger.Bounds{
 		Start: at.Start, Durable: at.End, Stable: at.End, End: at.End, OpenedAt: min(r.mu.openedAt, at.End), Epoch: max(at.Epoch, 0),
 	}, r.check()
 }

@@ -90,14 +90,14 @@ func TestPauseOfAFailedCommitIsInTheNext(t *testing.T) {
 		_, err := f.acquire(1, time.Minute)
 		f.wantError(err, errBroken)
 		kit.Eq(f, "commits have backed off", f.describe().Counts.Syncs < 100, true)
-		f.wantError(f.queue.SetPaused(f.Context(), true), errBroken)
+		f.wantError(f.queue.Operator.SetPaused(f.Context(), true), errBroken)
 
 		f.engine.change(func() { f.log.syncErr = nil })
 		time.Sleep(2 * time.Second)
 		kit.Eq(f, "durable end", kit.Must(f.log.Bounds())(f).Durable, 1)
 		f.crash()
 		f.takeNothing()
-		kit.Check(f, f.queue.SetPaused(f.Context(), false))
+		kit.Check(f, f.queue.Operator.SetPaused(f.Context(), false))
 		f.take("0/1")
 	})
 }

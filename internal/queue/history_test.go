@@ -20,12 +20,12 @@ func TestUnfinishedLooksUpOnlyTheStragglersOfTheHistory(t *testing.T) {
 			f.drain()
 		}
 
-		u := kit.Must(f.queue.Unfinished(jobs))(f)
+		u := kit.Must(f.queue.Reader.Unfinished(jobs))(f)
 		kit.Eq(f, "records of the history", u.Finished, []meta.Range{{From: 1, To: 2}, {From: 3, To: 103}})
 		kit.Eq(f, "spans that were read", u.Spans, 1)
 
 		f.leave()
 		time.Sleep(time.Hour)
-		kit.Eq(f, "records after KeepFinished", kit.Must(f.queue.Unfinished(jobs))(f).Finished, nil)
+		kit.Eq(f, "records after KeepFinished", kit.Must(f.queue.Reader.Unfinished(jobs))(f).Finished, nil)
 	})
 }

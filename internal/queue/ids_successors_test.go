@@ -99,7 +99,7 @@ func TestAnnouncedReplacementHoldsBackItsID(t *testing.T) {
 		f.log.add(withID)
 		f.log.add(distinctIDs(50)...)
 		f.log.add(replacement)
-		kit.Check(f, f.queue.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 51}))
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 51}))
 		kit.Eq(f, "the backlog is unread", f.classified() < 10, true)
 
 		f.crash()
@@ -115,7 +115,7 @@ func TestLostReplacementHoldsBackNothing(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.leave()
 		f.log.add(withID)
-		kit.Check(f, f.queue.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 1}))
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 1}))
 		f.crash()
 		f.wantDrained("0/1")
 	})

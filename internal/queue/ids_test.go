@@ -111,7 +111,7 @@ func TestRevivedJobYieldsToAnUnreadRecordWithItsID(t *testing.T) {
 		f.log.add(withID)
 		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject})
 		f.second.write(record{}, withID)
-		kit.Eq(f, "revived", kit.Must(f.queue.RunNow(f.Context(), query.Filter{}))(f), 0)
+		kit.Eq(f, "revived", kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f), 0)
 		f.wantDrained("jobs1:0/1", "jobs1:1/1")
 	})
 }

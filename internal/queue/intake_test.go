@@ -13,7 +13,7 @@ import (
 
 func TestProducerStaysCloseToAnOpenQueue(t *testing.T) {
 	withLimits(t, ledger.TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
-		kit.Check(f, f.queue.SetPaused(f.Context(), true))
+		kit.Check(f, f.queue.Operator.SetPaused(f.Context(), true))
 		f.log.change(func() { f.log.syncTime = time.Millisecond })
 		began := time.Now()
 		for written, r := range distinctIDs(100) {

@@ -129,7 +129,7 @@ func TestSaveIsAppliedOnceTheNotesCanBeRead(t *testing.T) {
 		pin := kit.Must(l.PinSave(note("second", "done"), nil))(f)
 		f.decide(pin)
 		repair := f.failStore()
-		f.wantError(f.queue.SetPaused(f.Context(), false), kafka.ErrMetaFailed)
+		f.wantError(f.queue.Operator.SetPaused(f.Context(), false), kafka.ErrMetaFailed)
 		f.wantError(pin.Resolve(true), kafka.ErrMetaFailed)
 		repair()
 		kit.Check(f, pin.Resolve(true))
@@ -157,7 +157,7 @@ func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
 			next := f.take("1/1")
 			result := make(chan string, 1)
 			go func() {
-				job, _ := f.queue.Wait(f.Context(), wait.Ticket{ID: withID.id, At: &ledger.Place{TopicPartition: jobs, Offset: 0}})
+				job, _ := f.queue.Waits.Wait(f.Context(), wait.Ticket{ID: withID.id, At: &ledger.Place{TopicPartition: jobs, Offset: 0}})
 				result <- fmt.Sprintf("%d %s", job.Status.Offset, job.End.Value)
 			}()
 			synctest.Wait()
@@ -327,7 +327,7 @@ func TestNextRoundLosesAfterAScanHasPassedIt(t *testing.T) {
 		f.log.add(record{id: "a", replaces: true})
 		f.log.addInTxn(1, record{id: "a", replaces: true})
 		kit.Check(f, pin.Link([]ledger.Place{{TopicPartition: jobs, Offset: 2}}))
-		for _, err := range f.queue.Scan(f.Context(), query.Query{}) {
+		for _, err := range f.queue.Reader.Scan(f.Context(), query.Query{}) {
 			kit.Check(f, err)
 		}
 		f.log.commit(1)

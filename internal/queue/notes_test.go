@@ -36,7 +36,7 @@ func withChild(t *testing.T, prepare func(f *fixture), test func(f *fixture, par
 func TestFirstEndOfAChildStands(t *testing.T) {
 	withChild(t, nil, func(f *fixture, parent *lease.Lease) {
 		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject})
-		kit.Must(f.queue.RunNow(f.Context(), query.Filter{}))(f)
+		kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
 		f.wantDrained("0/1")
 		kit.Eq(f, "outcome", f.outcomeOfChild(parent), jobtable.Died)
 	})

@@ -14,7 +14,7 @@ func TestRedriveDurablyResetsTheChosenRecords(t *testing.T) {
 		for _, l := range f.take("0/1", "1/1") {
 			f.answer(lease.Ack{Lease: l, Type: lease.Release, Reason: "bad"})
 		}
-		revived := kit.Must(f.queue.Redrive(f.Context(), func(d query.Job) bool { return d.Record.Offset == 1 }))(f)
+		revived := kit.Must(f.queue.Operator.Redrive(f.Context(), func(d query.Job) bool { return d.Record.Offset == 1 }))(f)
 		kit.Eq(f, "revived", revived, 1)
 
 		f.crash()

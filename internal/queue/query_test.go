@@ -59,7 +59,7 @@ func TestLookupReportsWhatItCannotRead(t *testing.T) {
 			fail(f.log, errBroken)
 			f.log.write(withID, record{})
 			for _, filter := range []query.Filter{{ID: "a"}, {}} {
-				_, err := f.queue.Cancel(f.Context(), filter)
+				_, err := f.queue.Operator.Cancel(f.Context(), filter)
 				f.wantError(err, errBroken)
 			}
 			time.AfterFunc(time.Minute, func() { fail(f.log, nil) })

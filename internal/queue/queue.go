@@ -26,10 +26,10 @@ import (
 // of its ledger, unless they take it.
 type Queue struct {
 	// These parts have the calls for jobs.
-	*query.Reader
-	*operator.Operator
-	*wait.Waits
-	*intake.Intake
+	Reader   *query.Reader
+	Operator *operator.Operator
+	Waits    *wait.Waits
+	Intake   *intake.Intake
 
 	coordinator *Coordinator
 	inbox       inbox

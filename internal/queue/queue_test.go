@@ -222,7 +222,7 @@ func (f *fixture) takeNothing() {
 }
 
 // answer gives the acknowledgements, and waits until they are durable.
-func (f *fixture) answer(acks ...Ack) {
+func (f *fixture) answer(acks ...lease.Ack) {
 	f.Helper()
 	commit := kit.Must(f.member.Acknowledge(acks...))(f)
 	kit.Check(f, commit.Wait(f.Context()))
@@ -237,13 +237,13 @@ func (f *fixture) accept(leases ...*lease.Lease) {
 
 func (f *fixture) cancel(filter query.Filter) int64 {
 	f.Helper()
-	return kit.Must(f.queue.Cancel(f.Context(), filter))(f)
+	return kit.Must(f.queue.Operator.Cancel(f.Context(), filter))(f)
 }
 
 // find returns the selected jobs, each as "offset state".
 func (f *fixture) find(filter query.Filter) (all []string) {
 	f.Helper()
-	for job, err := range f.queue.Scan(f.Context(), query.Query{Filter: filter}) {
+	for job, err := range f.queue.Reader.Scan(f.Context(), query.Query{Filter: filter}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprint(job.Record.Offset, " ", job.Status.State))
 	}
@@ -280,7 +280,7 @@ func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(stats.FromLog
 // dead returns the dead records, each as "offset: reason".
 func (f *fixture) dead() (all []string) {
 	f.Helper()
-	for d, err := range f.queue.Scan(f.Context(), query.Query{Filter: query.Filter{States: rules.DeadStates}}) {
+	for d, err := range f.queue.Reader.Scan(f.Context(), query.Query{Filter: query.Filter{States: rules.DeadStates}}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprintf("%d: %s", d.Record.Offset, d.Status.Reason))
 	}

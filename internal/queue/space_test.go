@@ -26,7 +26,7 @@ func TestClassifyingFollowsTheSpace(t *testing.T) {
 		f.setSpace(ledger.SpaceInReserve)
 		f.log.add(distinctIDs(backlog)...)
 		kit.Eq(f, "small tables that are classified without a worker", f.classified()/smallTable, 1)
-		_, err := f.queue.Cancel(f.Context(), query.Filter{ID: "none"})
+		_, err := f.queue.Operator.Cancel(f.Context(), query.Filter{ID: "none"})
 		f.wantError(err, kafka.ErrDiskFull)
 		kit.Eq(f, "a job that is known", f.find(query.Filter{ID: "id 0"}), []string{"0 fresh"})
 

@@ -19,7 +19,7 @@ import (
 func (f *fixture) waitForFirst(ctx context.Context) <-chan error {
 	result := make(chan error, 1)
 	go func() {
-		_, err := f.queue.Wait(ctx, wait.Ticket{At: &ledger.Place{TopicPartition: jobs}})
+		_, err := f.queue.Waits.Wait(ctx, wait.Ticket{At: &ledger.Place{TopicPartition: jobs}})
 		result <- err
 	}()
 	synctest.Wait()
@@ -64,6 +64,6 @@ func TestJobThatIsCancelledInWorkEndsAtOnce(t *testing.T) {
 		f.wantDrained("1/1")
 		time.Sleep(time.Second)
 		f.accept(slow...)
-		kit.Eq(f, "the last job", kit.Must(f.queue.Get(f.Context(), withID.id))(f).Status.Offset, 1)
+		kit.Eq(f, "the last job", kit.Must(f.queue.Reader.Get(f.Context(), withID.id))(f).Status.Offset, 1)
 	})
 }

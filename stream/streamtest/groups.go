@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -217,7 +217,7 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 	if err != nil {
 		return err
 	}
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	for _, p := range d.Partitions {
 		if slices.Contains(tps, p.TopicPartition) {
 			err = errors.Join(err, p.Err) // the counts leave out what cannot be read

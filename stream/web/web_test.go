@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -58,7 +59,7 @@ func TestQueueShowsKafkaClients(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		killJobs(t, eng, "q", "t")
-		remote := queue.Remote{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
+		remote := member.Remote{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
 		kit.Must(internals.Broker(eng).Queues().Queue("q").JoinRemote(t.Context(), queue.RemoteJoin{Remote: remote}))(t)
 		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Kafka clients", "mailer")
 	})

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -21,7 +21,7 @@ import (
 func TestOnlyProducersOfJobsWaitForAQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, rigConfig{sim: vfs.NewSim(1)})
-		internals.Broker(r.eng).Queues().SetLimits(queue.TinyLimits(3))
+		internals.Broker(r.eng).Queues().SetLimits(ledger.TinyLimits(3))
 		r.openQueue(stream.QueueConfig{})
 		synctest.Wait()
 		produce := func(n int, header string) (duplicates int64) {
@@ -68,7 +68,7 @@ func (s *site) newQueue(window time.Duration) stream.Queue {
 func TestCommitWaitsForAQueue(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		const repeats = 2000
-		internals.Broker(s.eng).Queues().SetLimits(queue.TinyLimits(3))
+		internals.Broker(s.eng).Queues().SetLimits(ledger.TinyLimits(3))
 		s.newQueue(0)
 		p := s.produceJobsInTxn(repeats)
 		s.is("commit", s.endTxn(0, p, true).ErrorCode, nil)

@@ -10,7 +10,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
 // The types of an acknowledgement.
@@ -38,7 +40,7 @@ type acknowledger struct {
 
 // appliedAcks is the acknowledgements of a partition that hold, and are not yet known to be durable.
 type appliedAcks struct {
-	commit *queue.Commit
+	commit *ledger.Commit
 	report func(error)
 }
 
@@ -59,7 +61,7 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 		report(err)
 		return
 	}
-	isReturn := func(ack queue.RangeAck) bool { return !ack.Renew && ack.Type == queue.Return }
+	isReturn := func(ack member.RangeAck) bool { return !ack.Renew && ack.Type == lease.Return }
 	acks = slices.DeleteFunc(acks, isReturn) // the end of the session decides about those
 	commit, err := a.session.jobs.Acknowledge(tp, acks)
 	switch {
@@ -70,14 +72,14 @@ func (a *acknowledger) apply(topic [16]byte, n int32, batches []ackBatch, report
 	case commit != nil:
 		a.applied = append(a.applied, appliedAcks{commit, report})
 		a.shareSessions.noteUse(a.session)
-		if slices.ContainsFunc(acks, func(ack queue.RangeAck) bool { return !ack.Renew }) {
+		if slices.ContainsFunc(acks, func(ack member.RangeAck) bool { return !ack.Renew }) {
 			a.session.hasAcknowledged.Store(true)
 		}
 	}
 }
 
 // parse checks the batches. One has a type for each offset, or one for all.
-func (a *acknowledger) parse(batches []ackBatch) (acks []queue.RangeAck, err error) {
+func (a *acknowledger) parse(batches []ackBatch) (acks []member.RangeAck, err error) {
 	previous := int64(-1)
 	for _, b := range batches {
 		types := int64(len(b.AcknowledgeTypes))
@@ -105,20 +107,20 @@ func (a *acknowledger) parse(batches []ackBatch) (acks []queue.RangeAck, err err
 	return acks, nil
 }
 
-func (a *acknowledger) meaningOf(kind int8) (ack queue.RangeAck, err error) {
+func (a *acknowledger) meaningOf(kind int8) (ack member.RangeAck, err error) {
 	switch kind {
 	case ackAccept:
-		ack.Type = queue.Accept
+		ack.Type = lease.Accept
 	case ackRelease:
 		ack.Type = a.typeOfRelease()
 		ack.Reason = "released by a Kafka client"
 		// A client that closes may release jobs that it has only fetched ahead, and those have not failed.
 		ack.BacksOff = !a.isLast && !a.session.isClusterQueue
 	case ackReject:
-		ack.Type = queue.Reject
+		ack.Type = lease.Reject
 		ack.Reason = "rejected by a Kafka client"
 	case ackGap: // only records are handed out, so this one must not vanish
-		ack.Type = queue.Reject
+		ack.Type = lease.Reject
 		ack.Reason = "a Kafka client has found no record at this offset"
 	case ackRenew:
 		ack.Renew = true
@@ -133,13 +135,13 @@ func (a *acknowledger) meaningOf(kind int8) (ack queue.RangeAck, err error) {
 	return ack, err
 }
 
-// typeOfRelease is queue.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
+// typeOfRelease is lease.Return if franz-go is closing. It then releases the jobs that it has fetched ahead, which no
 // worker has seen. apply leaves those to the end of the session, as Java's client does by itself.
-func (a *acknowledger) typeOfRelease() queue.AckType {
+func (a *acknowledger) typeOfRelease() lease.AckType {
 	if a.isLast && a.software == franzGo {
-		return queue.Return
+		return lease.Return
 	}
-	return queue.Release
+	return lease.Release
 }
 
 // finish waits until the acknowledgements are durable, and closes the session if that is due. Its error is for the

@@ -14,6 +14,8 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 )
 
 // shareType is a share group's type, and its protocol type.
@@ -66,7 +68,7 @@ func (c *conn) shareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kms
 }
 
 // describedShareMember also shows the program's own Queue values, which it numbers by their places in the list.
-func (c *conn) describedShareMember(m queue.MemberDescription, place int) kmsg.ShareGroupDescribeResponseGroupMember {
+func (c *conn) describedShareMember(m member.Description, place int) kmsg.ShareGroupDescribeResponseGroupMember {
 	out := kmsg.ShareGroupDescribeResponseGroupMember{
 		MemberID: m.Remote.ID, RackID: orNull(m.Remote.Rack), MemberEpoch: m.Remote.Epoch, ClientID: m.Remote.ClientID,
 		ClientHost: m.Remote.Host, SubscribedTopicNames: m.Topics,
@@ -113,15 +115,15 @@ func (c *conn) shareOffsets(
 ) (topics []kmsg.DescribeShareGroupOffsetsResponseGroupTopic, err error) {
 	var d queue.Stats
 	if q := c.b.Queues().Queue(asked.GroupID); q != nil {
-		if d, err = q.Stats(queue.FromLogs); err != nil {
+		if d, err = q.Stats(stats.FromLogs); err != nil {
 			return nil, err
 		}
 	}
-	known := map[string]map[int32]*queue.PartitionStats{}
+	known := map[string]map[int32]*stats.Partition{}
 	var all []kmsg.DescribeShareGroupOffsetsRequestGroupTopic
 	for i, p := range d.Partitions {
 		if known[p.Topic] == nil {
-			known[p.Topic] = map[int32]*queue.PartitionStats{}
+			known[p.Topic] = map[int32]*stats.Partition{}
 			all = append(all, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: p.Topic})
 		}
 		known[p.Topic][p.Partition] = &d.Partitions[i]
@@ -144,7 +146,7 @@ func (c *conn) shareOffsets(
 }
 
 // shareOffset describes a partition. d is nil if the queue does not have it.
-func shareOffset(n int32, d *queue.PartitionStats) kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition {
+func shareOffset(n int32, d *stats.Partition) kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition {
 	out := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{Partition: n, StartOffset: -1, Lag: -1}
 	switch {
 	case d == nil:

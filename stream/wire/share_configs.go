@@ -15,7 +15,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
 )
 
 // groupSetting is one of Kafka's settings of a share group, or the engine's own.
@@ -40,7 +40,7 @@ const (
 var groupSettings = withQueueSettings(map[string]groupSetting{
 	runTimeSetting: {
 		kind: aLong, standard: "0", valid: numberIn(0, meta.MaxMillis),
-		get: func(q meta.Queue) string { return fmt.Sprint(queue.MaxRunTime(q).Milliseconds()) },
+		get: func(q meta.Queue) string { return fmt.Sprint(lease.MaxRunTime(q).Milliseconds()) },
 		set: func(q *meta.Queue, v string) {
 			if q.MaxRunTime = millisOf(v); q.MaxRunTime == 0 && !q.RemoteOnly {
 				q.MaxRunTime = -1 // 0 would stand for the default

@@ -12,7 +12,9 @@ import (
 
 	"github.com/runnelmq/runnel/internal/batch"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/records"
 )
 
 const (
@@ -90,9 +92,9 @@ func (c *conn) fetchJobs(req *kmsg.ShareFetchRequest, resp *kmsg.ShareFetchRespo
 	acks := c.newAcknowledger(session, req.ShareSessionEpoch, req.IsRenewAck)
 	acks.applyAll(req, out)
 
-	var leases []*queue.Lease
+	var leases []*lease.Lease
 	if !acks.isLast {
-		order := queue.Order{Partitions: c.updatePartitions(session, req, out)}
+		order := member.Order{Partitions: c.updatePartitions(session, req, out)}
 		if req.MaxRecords > 0 && !acks.hasEnded {
 			order.MaxJobs = int(req.MaxRecords)
 			order.MaxBytes = c.shareBytes(req)
@@ -183,11 +185,11 @@ func (c *conn) shareWait(session *shareSession, req *kmsg.ShareFetchRequest, out
 }
 
 // addJobs puts the jobs into the response, and returns the client's pause in ms.
-func (c *conn) addJobs(out *shareResponse, leases []*queue.Lease) (throttle int32, err error) {
-	slices.SortFunc(leases, func(a, b *queue.Lease) int {
+func (c *conn) addJobs(out *shareResponse, leases []*lease.Lease) (throttle int32, err error) {
+	slices.SortFunc(leases, func(a, b *lease.Lease) int {
 		return cmp.Or(a.TopicPartition.Compare(b.TopicPartition), cmp.Compare(a.Offset, b.Offset))
 	})
-	records := make([]*queue.Record, len(leases))
+	records := make([]*records.Record, len(leases))
 	size := 0
 	for i, l := range leases {
 		records[i] = l.TakeRecord()
@@ -218,7 +220,7 @@ func (c *conn) addJobs(out *shareResponse, leases []*queue.Lease) (throttle int3
 }
 
 // neighbours returns how many of the first records follow each other in one stored batch.
-func neighbours(records []*queue.Record) int {
+func neighbours(records []*records.Record) int {
 	first := records[0]
 	for i, r := range records {
 		follows := r.TopicPartition == first.TopicPartition && r.Offset == first.Offset+int64(i)
@@ -231,7 +233,7 @@ func neighbours(records []*queue.Record) int {
 
 // batchOf returns an uncompressed batch of neighbours, in the builder's memory. Kafka sends the stored batch, however
 // few of its records are acquired.
-func batchOf(builder *batch.Builder, records []*queue.Record) batch.Batch {
+func batchOf(builder *batch.Builder, records []*records.Record) batch.Batch {
 	builder.Reset(builder.Buffer(maxShareBytes))
 	for _, r := range records {
 		builder.AppendRecord(&r.Record, math.MaxInt32)
@@ -245,7 +247,7 @@ func batchOf(builder *batch.Builder, records []*queue.Record) batch.Batch {
 }
 
 // addAcquired adds a job to the partition's ranges, each of which has one delivery count.
-func addAcquired(p *sharedPartition, l *queue.Lease) {
+func addAcquired(p *sharedPartition, l *lease.Lease) {
 	count := int16(min(l.Attempt, math.MaxInt16))
 	if n := len(p.AcquiredRecords); n > 0 {
 		if last := &p.AcquiredRecords[n-1]; last.LastOffset+1 == l.Offset && last.DeliveryCount == count {

@@ -9,7 +9,7 @@ import (
 // A client sends its heartbeats in the background, on a connection of their own. They show that its worker is alive while
 // the share session is silent, because the worker is busy with a job:
 //
-//   - They renew the session's leases; see queue.Session.Heartbeat.
+//   - They renew the session's leases; see member.Session.Heartbeat.
 //   - They keep a session whose connection has ended. franz-go closes one that has been idle for 30 s, and goes on with
 //     the same session on a new one.
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
 // A share group (KIP-932) is one of the engine's queues, and its members are that queue's remote members.
@@ -197,7 +198,7 @@ func (c *conn) subscribe(key shareKey, req *kmsg.ShareGroupHeartbeatRequest) err
 	})
 	slices.Sort(topics)
 	topics = slices.Compact(topics)
-	remote := queue.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
+	remote := member.Remote{ID: key.member, ClientID: c.memberName(), Host: c.clientHost, Rack: orEmpty(req.RackID)}
 
 	members := &c.shareMembers
 	members.mu.Lock()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 )
 
 // maxShareSessions limits a server's share sessions (group.share.max.share.sessions).
@@ -28,7 +29,7 @@ type shareSessions struct {
 type shareSession struct {
 	key            shareKey
 	queue          *queue.Queue
-	jobs           *queue.Session
+	jobs           *member.Session
 	isClusterQueue bool
 
 	hasAcknowledged atomic.Bool // its worker has accepted, rejected or released a job

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/lease"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,9 +29,9 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 	createTopic(t, eng, oldTasks, stream.TopicConfig{})
 	produceOldJobs(t, eng, oldJob(0, "key", "in work"))
 	config := stream.QueueConfig{Group: oldLeases, Topics: []string{oldTasks}, PerKey: 1, Lease: time.Hour}
-	options := queue.MemberOptions{Remote: &queue.Remote{ID: "worker"}}
-	member := kit.Must(internals.HostOf(eng).JoinQueue(t.Context(), config, options))(t)
-	kit.Must(member.Take(t.Context(), oldLeaseNumber, queue.Order{MaxJobs: 1}))(t)
+	options := member.Options{Remote: &member.Remote{ID: "worker"}}
+	worker := kit.Must(internals.HostOf(eng).JoinQueue(t.Context(), config, options))(t)
+	kit.Must(worker.Take(t.Context(), oldLeaseNumber, member.Order{MaxJobs: 1}))(t)
 	config.Lease = time.Minute // so the settings have to keep the longer one
 	kit.Must(eng.NewQueue(t.Context(), config))(t)
 	kit.Check(t, errors.Join(CopyLiveDir(filepath.Join(home, "killed"), closed), eng.Close()))
@@ -39,11 +41,11 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 func openOldLeases(t *testing.T, home string) {
 	for _, name := range []string{"closed", "killed"} {
 		eng := openAt(t, filepath.Join(home, name), stream.Options{MinFree: -1})
-		id := queue.LeaseID{Place: queue.Place{TopicPartition: part(oldTasks, 0)}, Number: oldLeaseNumber}
+		id := lease.ID{Place: ledger.Place{TopicPartition: part(oldTasks, 0)}, Number: oldLeaseNumber}
 		_, status, err := internals.Broker(eng).Queues().Queue(oldLeases).FindLease(id)
 		settings, _ := internals.Broker(eng).Queues().Queue(oldLeases).Use()
 		kit.Check(t, errors.Join(err, eng.Close()))
 		kit.Eq(t, "F15: it has its time", max(settings.Lease, settings.LongerLease) > 30*time.Minute, true)
-		kit.Eq(t, "F15: the lease of the "+name+" engine", status, queue.LeaseHeld)
+		kit.Eq(t, "F15: the lease of the "+name+" engine", status, lease.Held)
 	}
 }

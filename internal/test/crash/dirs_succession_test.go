@@ -12,7 +12,9 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,7 +28,7 @@ const (
 
 var (
 	oldSuccessionConfig = stream.QueueConfig{Group: oldTasks, Topics: []string{oldTasks}, PerKey: 1, MaxAttempts: 1}
-	oldLargeStep        = client.Note{Name: "step", Value: make([]byte, queue.MaxStepValue), Position: 3}
+	oldLargeStep        = client.Note{Name: "step", Value: make([]byte, notes.MaxStepValue), Position: 3}
 )
 
 // successionDir is an engine with the queue of oldSuccession.
@@ -41,7 +43,7 @@ type successionDir struct {
 func openSuccessionDir(t *testing.T, dir string) *successionDir {
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
 	t.Cleanup(func() { kit.Check(t, eng.Close()) })
-	internals.Broker(eng).Queues().SetLimits(queue.TinyLimits(1))
+	internals.Broker(eng).Queues().SetLimits(ledger.TinyLimits(1))
 	return &successionDir{t, hangContext(t), eng, eng.Jobs(oldTasks)}
 }
 
@@ -149,7 +151,7 @@ func openOldSuccession(t *testing.T, dir string) {
 	})
 
 	var flagged []string
-	for job, err := range internals.Broker(s.eng).Queues().Queue(oldTasks).Scan(s.ctx, queue.Query{}) {
+	for job, err := range internals.Broker(s.eng).Queues().Queue(oldTasks).Reader.Scan(s.ctx, query.Query{}) {
 		kit.Check(t, err)
 		for bit := 20; bit <= 23; bit++ {
 			if job.Status.Is(jobtable.Flags(1) << bit) {

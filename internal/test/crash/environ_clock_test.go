@@ -139,7 +139,7 @@ func TestTimersDoNotFollowTheWallClock(t *testing.T) {
 		Topics: []string{"t"}, Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: 5 * time.Millisecond,
 	})
 	kit.Check(t, err)
-	book := newLedger()
+	book := newBook()
 	s := book.sender(t, eng, "clock", stream.AcksWritten)
 	for range 20 {
 		if rs, err := c.Poll(hangContext(t), 1); err != nil || len(rs) != 0 {

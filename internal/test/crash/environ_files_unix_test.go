@@ -46,7 +46,7 @@ func truncateUnderReaders(t *testing.T, dir string, reopened, half bool) {
 	victim, other := part("t", 0), part("t", 1)
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
-	book := newLedger()
+	book := newBook()
 	for _, tp := range []stream.TopicPartition{victim, other} {
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, tp, 1500)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, tp, 1)
@@ -195,7 +195,7 @@ func TestRemovedDirectory(t *testing.T) {
 	dir := args[0]
 	eng := openAt(t, dir, stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 3, SegmentBytes: 64 << 10})
-	book := newLedger()
+	book := newBook()
 	s := book.sender(t, eng, "fill", stream.AcksSynced)
 	s.sendAll(t, part("t", 0), 300)
 	s.sendAll(t, part("t", 1), 1)
@@ -258,7 +258,7 @@ func TestRemovedDirectory(t *testing.T) {
 
 	eng = openAt(t, dir, stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{})
-	again := newLedger()
+	again := newBook()
 	again.sender(t, eng, "again", stream.AcksSynced).sendAll(t, part("t", 0), 10)
 	again.verify(t, eng, false, part("t", 0))
 	if err := eng.Close(); err != nil {

@@ -26,7 +26,7 @@ func TestFileSizeLimit(t *testing.T) {
 	ctx := hangContext(t)
 	eng := openAt(t, args[0], stream.Options{MinFree: -1})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
-	book := newLedger()
+	book := newBook()
 	tps := []stream.TopicPartition{part("t", 0), part("t", 1)}
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", ManualCommit: true})
 	if err == nil {

@@ -55,7 +55,7 @@ func TestLockOfAnotherProcess(t *testing.T) {
 			}
 			kill()
 			eng := openAt(t, dir, stream.Options{})
-			book := newLedger()
+			book := newBook()
 			book.sender(t, eng, "next", stream.AcksSynced).sendAll(t, part("t", 0), 1)
 			if got, err := readFrom(hangContext(t), eng, part("t", 0), 0); err != nil || len(got) != 2 {
 				t.Errorf("A1: %d records, %v", len(got), err)
@@ -71,7 +71,7 @@ func TestLockOfAnotherProcess(t *testing.T) {
 func holdDirectory(t *testing.T, dir string) {
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{})
-	newLedger().sender(t, eng, "holder", stream.AcksSynced).sendAll(t, part("t", 0), 1)
+	newBook().sender(t, eng, "holder", stream.AcksSynced).sendAll(t, part("t", 0), 1)
 	fmt.Printf("\nheld\n")
 	io.Copy(io.Discard, os.Stdin)
 }
@@ -115,7 +115,7 @@ func TestLockInThisProcess(t *testing.T) {
 	}
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{})
-	book := newLedger()
+	book := newBook()
 	s := book.sender(t, eng, "first", stream.AcksSynced)
 	for i, name := range []string{dir, link, dir + string(filepath.Separator) + ".", dir} {
 		if i == 3 {

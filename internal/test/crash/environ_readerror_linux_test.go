@@ -42,7 +42,7 @@ func TestUnreadableDevice(t *testing.T) {
 func fillDevice(t *testing.T, dir, name string, partitions int32) {
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: int(partitions), SegmentBytes: 512 << 10})
-	book := newLedger()
+	book := newBook()
 	for p := range partitions { // sequentially, to get this order on the device
 		book.sender(t, eng, "fill", stream.AcksWritten).sendAll(t, part("t", p), 4000)
 		book.sender(t, eng, "synced", stream.AcksSynced).sendAll(t, part("t", p), 1)
@@ -52,7 +52,7 @@ func fillDevice(t *testing.T, dir, name string, partitions int32) {
 }
 
 func readCutDevice(t *testing.T, dir, name, image string) {
-	book := loadLedger(t, name)
+	book := loadBook(t, name)
 	eng := openAt(t, dir, stream.Options{})
 	var tps []stream.TopicPartition
 	ends := map[stream.TopicPartition]int64{} // of sealed segments, on the device

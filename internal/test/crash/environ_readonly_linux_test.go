@@ -17,7 +17,7 @@ func TestReadOnlyDirectory(t *testing.T) {
 	kit.LongOnly(t, "mounts file systems")
 	m := NewMount(t, fastDir(), FileSystems()[0])
 	dir := filepath.Join(m.Dir, "data")
-	book := newLedger()
+	book := newBook()
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{})
 	book.sender(t, eng, "first", stream.AcksSynced).sendAll(t, part("t", 0), 10)
@@ -86,7 +86,7 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 	ctx := t.Context()
 	eng := openAt(t, dir, stream.Options{})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
-	book := newLedger()
+	book := newBook()
 	tps := []stream.TopicPartition{part("t", 0), part("t", 1)}
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "g", ManualCommit: true})
 	if err == nil {
@@ -129,14 +129,14 @@ func turnReadOnly(t *testing.T, dir, name, trigger string) {
 // afterFailure opens the directory once the file system works again. All durable data must be present, and the engine
 // must be usable.
 func afterFailure(t *testing.T, dir, name string) {
-	book := loadLedger(t, name)
+	book := loadBook(t, name)
 	eng := openAt(t, dir, stream.Options{})
 	var tps []stream.TopicPartition
 	for tp := range book.Acked {
 		tps = append(tps, tp)
 	}
 	book.verify(t, eng, true, tps...)
-	after := newLedger()
+	after := newBook()
 	for _, tp := range tps {
 		after.sender(t, eng, "after", stream.AcksSynced).sendAll(t, tp, 10)
 	}

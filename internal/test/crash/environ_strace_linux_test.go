@@ -20,7 +20,7 @@ func TestSyncsOfAPartitionFail(t *testing.T) {
 		dir, name := args[1], args[2]
 		switch args[0] {
 		case "fill":
-			book := newLedger()
+			book := newBook()
 			eng := openAt(t, dir, stream.Options{})
 			createTopic(t, eng, "t", stream.TopicConfig{Partitions: 2})
 			for p := range int32(2) {
@@ -44,7 +44,7 @@ func TestSyncsOfAPartitionFail(t *testing.T) {
 }
 
 func failSyncs(t *testing.T, dir, name string) {
-	book := loadLedger(t, name)
+	book := loadBook(t, name)
 	eng := openAt(t, dir, stream.Options{})
 	ctx := hangContext(t)
 	synced := book.sender(t, eng, "synced", stream.AcksSynced)
@@ -91,7 +91,7 @@ func TestAllSyncsFail(t *testing.T) {
 }
 
 func workWithoutSyncs(t *testing.T, dir, name string) {
-	book := newLedger()
+	book := newBook()
 	defer book.save(t, name)
 	eng, err := stream.Open(dir, nil)
 	if err != nil {

@@ -94,7 +94,7 @@ func exhaustDevice(t *testing.T, dir, name, ground string, r *rand.Rand) {
 	ctx := t.Context()
 	eng := openAt(t, dir, stream.Options{SyncInterval: time.Duration(between(r, 1, 50)) * time.Millisecond})
 	createTopic(t, eng, "t", stream.TopicConfig{Partitions: 3, SegmentBytes: int64(between(r, 1, 16)) << 20})
-	book := newLedger()
+	book := newBook()
 	tps := []stream.TopicPartition{part("t", 0), part("t", 1), part("t", 2)}
 	durable, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Reset: stream.ResetEarliest, Visibility: stream.Durable, MaxWait: -1,

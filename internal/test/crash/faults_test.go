@@ -190,7 +190,7 @@ type ledgerRecord struct {
 }
 
 // A faultLedger records the results that clients got from an engine with a failing disk. A failed partition may lose
-// unsynced records and reuse their offsets, so the ledger identifies records by their contents.
+// unsynced records and reuse their offsets, so the book identifies records by their contents.
 type faultLedger struct {
 	mu struct {
 		sync.Mutex

@@ -53,7 +53,7 @@ type fullDisk struct {
 	dir     string
 	reserve bool
 	eng     *stream.Engine
-	book    *ledger
+	book    *book
 	tps     []stream.TopicPartition
 	senders []*sender
 	group   stream.Consumer
@@ -66,7 +66,7 @@ type fullDisk struct {
 func fillAtRandom(t *testing.T, dir string, r *rand.Rand, reserve bool) {
 	kit.Check(t, os.Mkdir(dir, 0o755))
 	d := &fullDisk{
-		t: t, dir: filepath.Join(dir, "data"), reserve: reserve, book: newLedger(), commits: map[stream.TopicPartition]int64{},
+		t: t, dir: filepath.Join(dir, "data"), reserve: reserve, book: newBook(), commits: map[stream.TopicPartition]int64{},
 	}
 	d.open()
 	createTopic(t, d.eng, "t", stream.TopicConfig{Partitions: fullDiskPartitions, SegmentBytes: 128 << 10})

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/vfs"
 	"github.com/runnelmq/runnel/stream"
@@ -75,7 +75,7 @@ func drawTiny(seed uint64) int { return []int{0, 0, 0, 1, 2, 3}[random(seed, 22)
 // of a long backlog. With 0 they keep their sizes.
 func shrinkQueues(eng *stream.Engine, tiny int) {
 	if tiny > 0 {
-		internals.Broker(eng).Queues().SetLimits(queue.TinyLimits(tiny))
+		internals.Broker(eng).Queues().SetLimits(ledger.TinyLimits(tiny))
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	jobs "github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -51,7 +51,7 @@ type Snapshot struct {
 	partitions map[stream.TopicPartition]*partition
 	offsets    map[string]stream.Offsets
 	queues     map[string]*queueSnapshot // those that a rule names, on an engine
-	counts     map[string]jobs.Counts    // by queue; see countJobs
+	counts     map[string]stats.Counts   // by queue; see countJobs
 }
 
 // at returns the record at p, or nil.

@@ -6,7 +6,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/jobtable"
-	jobs "github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,7 +26,7 @@ func readQueue(ctx context.Context, b *broker.Broker, name string, info *stream.
 	if err != nil {
 		return nil, err
 	}
-	for job, err := range q.Scan(ctx, jobs.Query{}) {
+	for job, err := range q.Reader.Scan(ctx, query.Query{}) {
 		if err != nil {
 			return nil, err
 		}
@@ -41,7 +42,7 @@ func readQueue(ctx context.Context, b *broker.Broker, name string, info *stream.
 
 // countJobs sums up what a queue has done without a delivery, on all engines of the history. An engine counts a change
 // before it is durable, and keeps the count when it crashes, so the sums are upper bounds.
-func (h *History) countJobs(name string) (sum jobs.Counts) {
+func (h *History) countJobs(name string) (sum stats.Counts) {
 	var engines []*broker.Broker
 	h.note(func(tick) { engines = slices.Clone(h.engines) })
 	for _, b := range engines {
@@ -49,7 +50,7 @@ func (h *History) countJobs(name string) (sum jobs.Counts) {
 		if q == nil {
 			continue
 		}
-		d, _ := q.Stats(jobs.FromStore) // a closed engine still has the counts
+		d, _ := q.Stats(stats.FromStore) // a closed engine still has the counts
 		sum.Duplicates += d.Counts.Duplicates
 		sum.Cancelled += d.Counts.Cancelled
 		sum.Replaced += d.Counts.Replaced
@@ -66,8 +67,8 @@ func dueTime(b *broker.Broker, name string, p position) int64 {
 	if err != nil {
 		return 0
 	}
-	only := jobs.Filter{Topic: p.Topic, Partition: &p.Partition, Offset: &p.offset}
-	for job, err := range q.Scan(context.Background(), jobs.Query{Filter: only}) {
+	only := query.Filter{Topic: p.Topic, Partition: &p.Partition, Offset: &p.offset}
+	for job, err := range q.Reader.Scan(context.Background(), query.Query{Filter: only}) {
 		if err == nil {
 			return job.Due
 		}

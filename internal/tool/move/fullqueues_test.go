@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/meta"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -185,10 +185,10 @@ func TestFullQueueKeepsJobsWithoutRecords(t *testing.T) {
 // takeRemotely leaves the next job with a worker in another process that is gone.
 func (p *pair) takeRemotely() {
 	queues := internals.Broker(p.src).Queues()
-	options := queue.MemberOptions{Remote: &queue.Remote{}, Rejoins: true}
-	member := kit.Must(queues.Join(p.ctx, "q", meta.Queue{Topics: []string{"t"}}, options))(p)
-	kit.Must(member.Take(p.ctx, 1, queue.Order{MaxJobs: 1, MaxBytes: 1}))(p)
-	member.Leave()
+	options := member.Options{Remote: &member.Remote{}, Rejoins: true}
+	worker := kit.Must(queues.Join(p.ctx, "q", meta.Queue{Topics: []string{"t"}}, options))(p)
+	kit.Must(worker.Take(p.ctx, 1, member.Order{MaxJobs: 1, MaxBytes: 1}))(p)
+	worker.Leave()
 }
 
 // The job of a remote worker keeps the slot of its key for one more lease.

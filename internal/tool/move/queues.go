@@ -13,6 +13,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -57,7 +59,7 @@ func (s Local) Queues(ctx context.Context, topics []string) (out []Queue, err er
 
 // surveyQueue returns nil if the queue reads none of the topics.
 func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string) (*Queue, error) {
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	topics = slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return !slices.Contains(d.Settings.Topics, t) })
 	if err != nil || len(topics) == 0 {
 		return nil, err
@@ -71,8 +73,8 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 	slices.Sort(out.Settings)
 
 	for _, topic := range topics {
-		remembered := queue.Filter{Topic: topic, States: []jobtable.State{jobtable.Accepted}}
-		for _, err := range q.Scan(ctx, queue.Query{Filter: remembered, NoHistory: true}) { // this reads the new records
+		remembered := query.Filter{Topic: topic, States: []jobtable.State{jobtable.Accepted}}
+		for _, err := range q.Reader.Scan(ctx, query.Query{Filter: remembered, NoHistory: true}) { // this reads the new records
 			if err != nil {
 				return nil, err
 			}
@@ -84,7 +86,7 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 		}
 	}
 
-	if d, err = q.Stats(queue.FromLogs); err != nil {
+	if d, err = q.Stats(stats.FromLogs); err != nil {
 		return nil, err
 	}
 	for _, p := range d.Partitions {
@@ -106,7 +108,7 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 
 // countWorkflows adds the open jobs of a topic that have notes or a parent, or that replace others.
 func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic string) error {
-	for job, err := range q.Scan(ctx, queue.Query{Filter: queue.Filter{Topic: topic}, NoRecords: true}) {
+	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{Topic: topic}, NoRecords: true}) {
 		if err != nil {
 			return err
 		}
@@ -127,20 +129,20 @@ func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic stri
 	return nil
 }
 
-func openJobs(p *queue.PartitionStats) int64 {
+func openJobs(p *stats.Partition) int64 {
 	return p.Ready + p.InWork + p.Waiting + p.Scheduled + p.Held
 }
 
 // countRepeated counts the records between a partition's open jobs, and behind them. It takes all its figures from one
 // list of those jobs, so that a running queue does not distort it.
-func (s Local) countRepeated(q *queue.Queue, p *queue.PartitionStats) (repeated int64, _ error) {
+func (s Local) countRepeated(q *queue.Queue, p *stats.Partition) (repeated int64, _ error) {
 	if p.Floor < 0 {
 		return 0, about("cannot read its state", cmp.Or(p.Err, stream.ErrCorrupt))
 	}
 	if openJobs(p) == 0 {
 		return 0, nil
 	}
-	unfinished, err := q.Unfinished(p.TopicPartition)
+	unfinished, err := q.Reader.Unfinished(p.TopicPartition)
 	if err != nil {
 		return 0, err
 	}

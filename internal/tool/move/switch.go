@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -270,7 +270,7 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 	if err != nil {
 		return err
 	}
-	described, err := q.Stats(queue.FromLogs)
+	described, err := q.Stats(stats.FromLogs)
 	position := queuePosition{start: stream.Offsets{}}
 	for _, p := range described.Partitions {
 		switch {
@@ -281,7 +281,7 @@ func (s Local) addQueue(at positions, name string, byName map[stream.TopicPartit
 		case p.Members > 0:
 			return errQueueOpen
 		}
-		unfinished, err := q.Unfinished(p.TopicPartition)
+		unfinished, err := q.Reader.Unfinished(p.TopicPartition)
 		if err != nil {
 			return about("cannot read its state", err)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/jobtable"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -115,7 +115,7 @@ func showJob(ctx context.Context, b backend, req ShowJobRequest, out Out[JobPart
 }
 
 // note returns one note or signal of a job.
-func (b backend) note(ctx context.Context, queue string, at queue.Place, kind jobtable.NoteKind, name string) ([]byte, bool, error) {
+func (b backend) note(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, name string) ([]byte, bool, error) {
 	for n, err := range b.ListNotes(ctx, queue, at, kind, name) {
 		if err != nil || n.Name != name {
 			return nil, false, err
@@ -125,8 +125,8 @@ func (b backend) note(ctx context.Context, queue string, at queue.Place, kind jo
 	return nil, false, nil
 }
 
-func placeOf(job *stream.Job) queue.Place {
-	return queue.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
+func placeOf(job *stream.Job) ledger.Place {
+	return ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
 }
 
 func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, hasHistory bool) (stream.Job, error) {
@@ -151,7 +151,7 @@ func (req ShowJobRequest) find(ctx context.Context, jobs *stream.Jobs, hasHistor
 		stream.ErrUnknownJob, kafka.Printable(string(req.Group)), req.Offset, kafka.Printable(req.Topic), req.Partition)
 }
 
-func (req ShowJobRequest) sendLists(ctx context.Context, b backend, at queue.Place, out Out[JobPart]) error {
+func (req ShowJobRequest) sendLists(ctx context.Context, b backend, at ledger.Place, out Out[JobPart]) error {
 	notes := b.ListNotes(ctx, string(req.Group), at, jobtable.HandlerNote, string(req.NotesFrom))
 	err := sendList(notes, req.Limit, out, func(n client.Note) (_ JobPart, isWanted bool) {
 		return JobPart{Note: &Note{Text(n.Name), n.Value}}, n.Name != progressNote

@@ -13,6 +13,9 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/meta"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/queue/rules"
+	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,7 +35,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 	if err != nil {
 		return err
 	}
-	d, err := q.Stats(queue.FromLogs)
+	d, err := q.Stats(stats.FromLogs)
 	if err != nil {
 		return err
 	}
@@ -40,7 +43,7 @@ func (r offsetResetter) resetQueue(ctx context.Context, e *stream.Engine, req Re
 		return kafka.QueueIsOpen(name)
 	}
 
-	has := map[stream.TopicPartition]queue.PartitionStats{}
+	has := map[stream.TopicPartition]stats.Partition{}
 	for _, p := range d.Partitions {
 		has[p.TopicPartition] = p
 	}
@@ -92,9 +95,9 @@ func countWithNotes(ctx context.Context, q *queue.Queue, partitions []*broker.Pa
 		isReset[p.TopicPartition()] = true
 	}
 	// A record that the queue has not read yet has no notes, so the order by state spares reading a backlog.
-	states := slices.Concat(queue.ReadyStates, queue.DeadStates,
+	states := slices.Concat(rules.ReadyStates, rules.DeadStates,
 		[]jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.InWork, jobtable.Retrying})
-	for job, err := range q.Scan(ctx, queue.Query{Filter: queue.Filter{States: states}, Order: queue.ByState, NoRecords: true}) {
+	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{States: states}, Order: query.ByState, NoRecords: true}) {
 		if err == nil && isReset[job.TopicPartition] && job.Status.Is(jobtable.HasNotes) {
 			jobs += job.Status.Len()
 		}
@@ -107,7 +110,7 @@ func surveyReset(q *queue.Queue, p *broker.Partition, to int64) (*JobsReset, err
 	if p.Topic().UsedPartition(p.TopicPartition().Partition) == nil { // an open log would take memory
 		return &JobsReset{}, nil
 	}
-	unfinished, err := q.Unfinished(p.TopicPartition())
+	unfinished, err := q.Reader.Unfinished(p.TopicPartition())
 	if err != nil {
 		return nil, err
 	}

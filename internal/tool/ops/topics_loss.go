@@ -194,7 +194,7 @@ func (s *lossSurvey) addPartition(
 		errs = append(errs, s.unread[group].addFrom(offsets[p], records, d))
 	}
 	for _, q := range queues {
-		unfinished, err := q.Unfinished(p.TopicPartition())
+		unfinished, err := q.Reader.Unfinished(p.TopicPartition())
 		if err == nil {
 			s.dead[q.Name()].addRanges(unfinished.Dead, d)
 			s.history[q.Name()].addRanges(unfinished.Finished, d)

@@ -20,28 +20,28 @@ type entry struct {
 	Synced bool
 }
 
-// A ledger records what was sent and the results, and compares them with the log. Values derive from a recordID, so any
+// A book records what was sent and the results, and compares them with the log. Values derive from a recordID, so any
 // reader can verify them. Safe for concurrent use.
-type ledger struct {
+type book struct {
 	mu      sync.Mutex
 	Acked   map[stream.TopicPartition]map[int64]entry
 	Refused map[string]string // ids of refused records, with the reason
 }
 
-func newLedger() *ledger {
-	return &ledger{Acked: map[stream.TopicPartition]map[int64]entry{}, Refused: map[string]string{}}
+func newBook() *book {
+	return &book{Acked: map[stream.TopicPartition]map[int64]entry{}, Refused: map[string]string{}}
 }
 
-// A sender sends its own records one at a time and adds them to a ledger.
+// A sender sends its own records one at a time and adds them to a book.
 type sender struct {
-	book   *ledger
+	book   *book
 	p      stream.Producer
 	name   string
 	acks   stream.Acks
 	number int64
 }
 
-func (l *ledger) sender(t *testing.T, eng *stream.Engine, name string, acks stream.Acks) *sender {
+func (l *book) sender(t *testing.T, eng *stream.Engine, name string, acks stream.Acks) *sender {
 	t.Helper()
 	p, err := eng.NewProducer(hangContext(t), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 	if err != nil {
@@ -87,7 +87,7 @@ func (s *sender) next(tp stream.TopicPartition) (recordID, *stream.Record) {
 	return id, &stream.Record{Topic: tp.Topic, Partition: tp.Partition, Key: []byte(s.name), Value: id.value(), Acks: s.acks}
 }
 
-// note adds a record's result to the ledger.
+// note adds a record's result to the book.
 func (s *sender) note(id recordID, r *stream.Record, rc stream.Receipt, err error) (stream.Receipt, error) {
 	tp := part(r.Topic, r.Partition)
 	l := s.book
@@ -121,7 +121,7 @@ func (s *sender) sendAll(t *testing.T, tp stream.TopicPartition, n int) {
 }
 
 // markDurable treats the records that the engine reports as durable as acknowledged.
-func (l *ledger) markDurable(t *testing.T, rs []stream.Record) {
+func (l *book) markDurable(t *testing.T, rs []stream.Record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range rs {
@@ -137,9 +137,9 @@ func (l *ledger) markDurable(t *testing.T, rs []stream.Record) {
 	}
 }
 
-// verify compares a whole partition with the ledger. With lossy, a suffix that was not acknowledged as synced may be
+// verify compares a whole partition with the book. With lossy, a suffix that was not acknowledged as synced may be
 // lost and its offsets reused, and a failed partition is read up to its durable end.
-func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...stream.TopicPartition) {
+func (l *book) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...stream.TopicPartition) {
 	t.Helper()
 	for _, tp := range tps {
 		got, err := readFrom(hangContext(t), eng, tp, 0)
@@ -153,7 +153,7 @@ func (l *ledger) verify(t *testing.T, eng *stream.Engine, lossy bool, tps ...str
 	}
 }
 
-func (l *ledger) compare(tp stream.TopicPartition, got []stream.Record, lossy bool) error {
+func (l *book) compare(tp stream.TopicPartition, got []stream.Record, lossy bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[recordID]int64{}
@@ -230,8 +230,8 @@ func readFrom(
 	return got, nil
 }
 
-// save writes the ledger for another process.
-func (l *ledger) save(t *testing.T, name string) {
+// save writes the book for another process.
+func (l *book) save(t *testing.T, name string) {
 	t.Helper()
 	f := kit.Must(os.Create(name))(t)
 	l.mu.Lock()
@@ -239,10 +239,10 @@ func (l *ledger) save(t *testing.T, name string) {
 	kit.Check(t, errors.Join(gob.NewEncoder(f).Encode(l), f.Close()))
 }
 
-func loadLedger(t *testing.T, name string) *ledger {
+func loadBook(t *testing.T, name string) *book {
 	t.Helper()
 	f := kit.Must(os.Open(name))(t)
-	l := newLedger()
+	l := newBook()
 	kit.Check(t, errors.Join(gob.NewDecoder(f).Decode(l), f.Close()))
 	return l
 }
