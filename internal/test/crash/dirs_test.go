@@ -2,6 +2,7 @@ package crash
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -442,6 +443,25 @@ func unpackFile(r io.Reader, h *tar.Header, name string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, r)
-	return errors.Join(err, f.Close(), os.Chtimes(name, h.ModTime, h.ModTime))
+	return errors.Join(f.Truncate(h.Size), copySparsely(f, r), f.Close(), os.Chtimes(name, h.ModTime, h.ModTime))
+}
+
+// copySparsely leaves holes for blocks of zeros. The directory of a killed engine consists mostly of reserved space.
+func copySparsely(to io.WriterAt, from io.Reader) error {
+	var block, zeros [16 << 10]byte
+	for at := int64(0); ; at += int64(len(block)) {
+		n, err := io.ReadFull(from, block[:])
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
+			return err
+		}
+		if bytes.Equal(block[:n], zeros[:n]) {
+			continue
+		}
+		if _, err := to.WriteAt(block[:n], at); err != nil {
+			return err
+		}
+	}
 }
