@@ -171,13 +171,18 @@ func (m *Mount) Unmount() error {
 		err := unix.Unmount(m.Dir, 0)
 		if err == nil {
 			m.mounted = false
-			return nil
+			return m.unmountCopies()
 		}
 		if !errors.Is(err, unix.EBUSY) || time.Since(begin) > unmountWait {
 			return fmt.Errorf("unmount %s: %w", m.fs.Name, err)
 		}
 	}
 }
+
+// unmountCopies ends the copies of the mount in namespaces that other processes have made meanwhile. One of them would keep
+// the file system alive, and the next Mount would get it back as it is: with its page cache, and shut down after a cut.
+// Linux unmounts a directory in all namespaces when it is removed.
+func (m *Mount) unmountCopies() error { return errors.Join(os.Remove(m.Dir), os.Mkdir(m.Dir, 0o755)) }
 
 // Close removes the file system and its image. If it is in use, Close returns an error and unmounts it lazily.
 func (m *Mount) Close() error {

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -41,6 +43,21 @@ func TestMountsLoseWhatIsNotSynced(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A file system comes back from a power cut although another process has a copy of its mount, as a container does that
+// has started meanwhile.
+func TestRebootBesideAMountNamespace(t *testing.T) {
+	m := NewMount(t, fastDir(), FileSystems()[0])
+	other := exec.Command("cat")
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
+	input := kit.Must(other.StdinPipe())(t)
+	kit.Check(t, other.Start())
+	defer func() { kit.Check(t, errors.Join(input.Close(), other.Wait())) }()
+
+	kit.Check(t, m.Cut(CutAtOnce))
+	kit.Check(t, m.Reboot())
+	kit.Check(t, os.WriteFile(filepath.Join(m.Dir, "file"), nil, 0o644))
 }
 
 func checkCut(t *testing.T, m *Mount) {
