@@ -245,9 +245,19 @@ func TestCompactRemovesAVoidJournal(t *testing.T) {
 	})
 }
 
-// MaxCompactionLag bounds the life of a deleted value, even if the records claim to be from the far future. (A12)
+// MaxCompactionLag bounds the life of a deleted value, even if the records claim to be from the far future. Their
+// age then counts from when the cleaner sees them, and a cleaner that has found the log empty looks again after 5 minutes. (A12)
 func TestMaxCompactionLagErasesAValue(t *testing.T) {
-	for _, ahead := range []time.Duration{0, 1000 * time.Hour} {
+	for _, c := range []struct {
+		ahead        time.Duration
+		isFoundEmpty bool
+		within       time.Duration
+	}{
+		{0, false, 62 * time.Minute},
+		{0, true, 62 * time.Minute},
+		{1000 * time.Hour, false, 62 * time.Minute},
+		{1000 * time.Hour, true, 67 * time.Minute},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, sim := t.Context(), vfs.NewSim(1)
 			eng := openOn(t, sim)
@@ -256,13 +266,19 @@ func TestMaxCompactionLagErasesAValue(t *testing.T) {
 				Cleanup: stream.CleanupCompact, MaxCompactionLag: time.Hour,
 				Config: map[string]string{"min.cleanable.dirty.ratio": "1"},
 			}))
+			synctest.Wait() // the round for the new topic skips its partition, which is not in use yet
+			if c.isFoundEmpty {
+				endOf(t, eng, tp("a", 0))
+				time.Sleep(time.Minute)
+				synctest.Wait()
+			}
 			p := newProducer(t, eng, stream.ProducerConfig{})
 			for _, value := range [][]byte{[]byte(secret), nil} {
-				r := &stream.Record{Topic: "a", Key: []byte("ann"), Value: value, Timestamp: time.Now().Add(ahead)}
+				r := &stream.Record{Topic: "a", Key: []byte("ann"), Value: value, Timestamp: time.Now().Add(c.ahead)}
 				kit.Must(p.ProduceSync(ctx, r))(t)
 			}
 			kit.Advance(67 * time.Minute) // a cleaner that has just found the log empty looks again after 5 minutes
-			kit.Eq(t, fmt.Sprint("files, with timestamps ahead by ", ahead), filesWith(t, sim, "/data", secret), nil)
+			kit.Eq(t, fmt.Sprintf("files with %+v", c), filesWith(t, sim, "/data", secret), nil)
 		})
 	}
 }
