@@ -60,6 +60,9 @@ func (c *consumer) pollCoordinator(ctx context.Context) error {
 		if step == nil || err != nil {
 			return err
 		}
+		if hook := c.e.b.Injection.BeforeGroupStep; hook != nil {
+			hook()
+		}
 		if err := step(ctx); err != nil {
 			return err
 		}

@@ -16,6 +16,9 @@ type Injection struct {
 	Faults   Faults  // nil until a fault is injected
 	Injector any     // the state of the code that injects faults; nil in an ordinary engine
 
+	// BeforeGroupStep is called, if set, between a poll's choice of a step in its group and that step. No lock is held.
+	BeforeGroupStep func()
+
 	// VirtualTime says that the engine runs in a testing/synctest bubble. It then sets no timers only to watch the wall
 	// clock, and skips the cleaner's idle ticks. That changes no result, only the real time that a long sleep takes.
 	VirtualTime atomic.Bool

@@ -21,6 +21,9 @@ func TestTree(t *testing.T) {
 		for _, f := range findings {
 			t.Error(f)
 		}
+		if path.Dir(name) == "stream" && strings.HasSuffix(name, "_test.go") && !strings.Contains(src, "package stream_test") {
+			t.Errorf("%s: use package stream_test, or go test compiles stream and all that imports it twice", name)
+		}
 		if pkg := path.Dir(name); strings.HasSuffix(name, "_test.go") && !within(pkg, "examples") {
 			acceptsLong[pkg] = acceptsLong[pkg] || strings.Contains(src, `"`+kitPath+`"`)
 		}
