@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 	"path"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,9 +24,6 @@ func TestMain(m *testing.M) {
 	vfs.SkipSyncs(kit.ShortForm())
 	if dir := os.Getenv(lockChild); dir != "" {
 		holdEngine(dir)
-	}
-	if kit.ShortForm() {
-		debug.SetGCPercent(400) // the heap is small, so at the default the collector takes a third of the time
 	}
 	goleak.VerifyTestMain(backend.Main{M: m})
 }

@@ -4,10 +4,9 @@
 //
 //	go test ./...
 //
-// It takes about a minute on two cores and is the same for root and an ordinary user. It needs no mounts, no tools
-// but Go, no network, and no particular kernel or file system. It asserts nothing about real time, except that a call
-// that takes a minute counts as a hang. The long form has more rounds, and adds the tests that need any of these.
-// In both forms, -scale multiplies the number of rounds:
+// It is the same for root and an ordinary user. It needs no mounts, no tools but Go, no network, and no particular kernel
+// or file system. It asserts nothing about real time, except that a call that takes a minute counts as a hang. The long
+// form has more rounds, and adds the tests that need any of these. In both forms, -scale multiplies the number of rounds:
 //
 //	go test -timeout 0 ./log -long -scale 10
 //
