@@ -53,9 +53,18 @@ const (
 	seesPastTxns         exemption = "on Kafka, the queue sees nothing behind an open transaction"
 )
 
+// each is backend.Each for a scenario with this exemption.
+func (why exemption) each(t *testing.T, fn func(t *testing.T, kind backend.Kind)) {
+	if why == countsMemory {
+		backend.EachAlone(t, fn)
+	} else {
+		backend.Each(t, fn)
+	}
+}
+
 // withRunnelRig is withQueueRig for what holds only if a Runnel runs the queue.
 func withRunnelRig(t *testing.T, why exemption, records int, fn func(t *testing.T, r *queueRig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	why.each(t, func(t *testing.T, kind backend.Kind) {
 		if kind.IsElected() {
 			t.Skip(why)
 		}
@@ -65,7 +74,7 @@ func withRunnelRig(t *testing.T, why exemption, records int, fn func(t *testing.
 
 // withEngineRig is withQueueRig for what holds only if the handlers run in the engine's process.
 func withEngineRig(t *testing.T, why exemption, records int, fn func(t *testing.T, r *queueRig)) {
-	backend.Each(t, func(t *testing.T, kind backend.Kind) {
+	why.each(t, func(t *testing.T, kind backend.Kind) {
 		if kind != backend.Engine {
 			t.Skip(why)
 		}

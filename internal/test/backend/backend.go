@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 )
 
@@ -34,8 +35,22 @@ var (
 	broker *realkafka.Cluster // nil without -kafka
 )
 
-// Each runs fn in a subtest for each kind. That of Kafka exists only with -kafka.
+// Each runs fn in a subtest for each kind. That of Kafka exists only with -kafka. The subtests run in turn, but from this
+// call on t is a parallel test. The short form skips two in three of the remote ones: see kit.Sample.
 func Each(t *testing.T, fn func(t *testing.T, kind Kind)) {
+	if broker == nil { // it serves one scenario at a time
+		kit.Parallel(t)
+	}
+	EachAlone(t, func(t *testing.T, kind Kind) {
+		if kind == Worker || kind == Elected {
+			kit.Sample(t, 3)
+		}
+		fn(t, kind)
+	})
+}
+
+// EachAlone is Each for a scenario that counts the memory of the process. No other test runs beside it, and no subtest is skipped.
+func EachAlone(t *testing.T, fn func(t *testing.T, kind Kind)) {
 	kinds := []Kind{Engine, Worker, Elected}
 	if broker != nil {
 		kinds = append(kinds, Kafka)
