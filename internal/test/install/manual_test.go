@@ -96,7 +96,8 @@ func TestManualLinksResolve(t *testing.T) {
 	}
 }
 
-// Every page that code, a help text or an error names exists.
+// Every page that code, a help text or an error names exists. Since this test reads all Go files, a change to the library
+// also invalidates the cached results of the others.
 func TestPagesNamedInCodeExist(t *testing.T) {
 	for _, file := range findFiles(t, ".", ".go") {
 		for _, page := range pageName.FindAllString(readFile(t, file), -1) {

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	_ "github.com/runnelmq/runnel/stream" // a change to the library invalidates the cached test result
 )
 
 const (

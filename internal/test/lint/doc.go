@@ -8,7 +8,7 @@
 // The tests of internal/replica may import all of their own layer.
 //
 //	5   cmd/…  bench/…  examples/…                    programs; packages of one program may import each other
-//	    internal/test/lint  internal/test/install  internal/test/fleet  internal/test/upgrade
+//	    internal/test/lint  internal/test/install  internal/test/fleet  internal/test/small  internal/test/upgrade
 //	4   stream/streamtest ─> stream/wire, internal/test/history
 //	    stream/inspect ─> internal/tool/ops ─> internal/tool/move, stream/cron
 //	    stream/web ─> internal/tool/pages ─> internal/tool/ops
@@ -51,6 +51,7 @@
 //	comments and messages use no words for persons
 //	testing.Short is not used; every package with tests imports internal/test/kit, which defines -long
 //	the examples are exempt from that, and import nothing internal, so that users can copy them
+//	the tests of stream are in package stream_test, so that the packages that import stream are compiled once
 //	a test file is named after a file or a subdirectory of its package, or after a role such as helpers or example
 //	os, time and path/filepath are not imported by dot, since the rules above go by the name
 //

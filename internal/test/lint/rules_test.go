@@ -106,6 +106,7 @@ var layers = map[string]int{
 
 	"internal/test/fleet":   program,
 	"internal/test/install": program,
+	"internal/test/small":   program,
 	"internal/test/upgrade": program,
 }
 

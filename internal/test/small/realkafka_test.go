@@ -1,4 +1,4 @@
-package realkafka_test
+package small
 
 import (
 	"flag"

@@ -1,4 +1,4 @@
-package inspect_test
+package small
 
 import (
 	"errors"
@@ -14,8 +14,11 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
+// The released names, with their types. Programs depend on them: add, never change.
+var _ func(*stream.Engine) error = inspect.Serve
+
 // Serve refuses engines that do not own a directory. The socket and its goroutines end with the engine.
-func TestServe(t *testing.T) {
+func TestInspectServe(t *testing.T) {
 	refuses := func(e *stream.Engine, want error) {
 		t.Helper()
 		if err := inspect.Serve(e); !errors.Is(err, want) {

@@ -1,4 +1,4 @@
-package memstore
+package small
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
@@ -21,10 +22,10 @@ func names(t *testing.T, s remote.Store, prefix, after string) (found []string) 
 }
 
 // A store keeps the contract of remote.Store, and a clone keeps what the store had.
-func TestStoreAndClone(t *testing.T) {
-	s := New()
+func TestMemstoreAndClone(t *testing.T) {
+	s := memstore.New()
 	var sizes []int
-	s.OnChange(func(Change) { sizes = append(sizes, len(s.Clone().Objects(""))) })
+	s.OnChange(func(memstore.Change) { sizes = append(sizes, len(s.Clone().Objects(""))) })
 	for _, name := range []string{"a/2", "b", "a/1"} {
 		kit.Check(t, s.Create(t.Context(), name, []byte(name)))
 	}
@@ -33,35 +34,35 @@ func TestStoreAndClone(t *testing.T) {
 	kit.Eq(t, "listed after", names(t, s, "", "a/1"), []string{"a/2", "b"})
 
 	clone := s.Clone()
-	s.Damage("b", FlipBit)
+	s.Damage("b", memstore.FlipBit)
 	kit.Check(t, s.Delete(t.Context(), "a/1"))
 	_, err := s.Get(t.Context(), "a/1")
 	kit.Eq(t, "missing", errors.Is(err, fs.ErrNotExist), true)
 	kit.Eq(t, "damaged", string(s.Bytes("b")), "c")
 	kit.Eq(t, "the clone's", string(clone.Bytes("b"))+string(clone.Bytes("a/1")), "ba/1")
 	kit.Eq(t, "objects at each change", sizes, []int{1, 2, 3, 2})
-	kit.Eq(t, "counts", s.Counts(), Counts{Creates: 4, Gets: 1, Lists: 2, Deletes: 1, BytesIn: 7})
+	kit.Eq(t, "counts", s.Counts(), memstore.Counts{Creates: 4, Gets: 1, Lists: 2, Deletes: 1, BytesIn: 7})
 }
 
 // Each fault has the effect that it names, at the time that it names.
-func TestFaults(t *testing.T) {
+func TestMemstoreFaults(t *testing.T) {
 	for name, c := range map[string]struct {
-		fault       Fault
+		fault       memstore.Fault
 		err         error
 		now, atLast bool // whether the object exists
 	}{
-		"none":          {Fault{}, nil, true, true},
-		"failed":        {Fault{Err: ErrInjected}, ErrInjected, false, false},
-		"lost response": {Fault{Err: ErrInjected, Applied: true}, ErrInjected, true, true},
-		"late":          {Fault{Err: ErrInjected, Late: time.Hour}, ErrInjected, false, true},
-		"twice":         {Fault{Twice: true}, fs.ErrExist, true, true},
-		"slow request":  {Fault{Delay: time.Hour}, context.DeadlineExceeded, false, false},
-		"slow response": {Fault{ResponseDelay: time.Hour}, context.DeadlineExceeded, true, true},
+		"none":          {memstore.Fault{}, nil, true, true},
+		"failed":        {memstore.Fault{Err: memstore.ErrInjected}, memstore.ErrInjected, false, false},
+		"lost response": {memstore.Fault{Err: memstore.ErrInjected, Applied: true}, memstore.ErrInjected, true, true},
+		"late":          {memstore.Fault{Err: memstore.ErrInjected, Late: time.Hour}, memstore.ErrInjected, false, true},
+		"twice":         {memstore.Fault{Twice: true}, fs.ErrExist, true, true},
+		"slow request":  {memstore.Fault{Delay: time.Hour}, context.DeadlineExceeded, false, false},
+		"slow response": {memstore.Fault{ResponseDelay: time.Hour}, context.DeadlineExceeded, true, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := New()
+			s := memstore.New()
 			v := s.View()
-			v.Inject(func(Request) Fault { return c.fault })
+			v.Inject(func(memstore.Request) memstore.Fault { return c.fault })
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			kit.Eq(t, name+": the error", errors.Is(v.Create(ctx, "a", []byte("x")), c.err), true)
@@ -73,10 +74,10 @@ func TestFaults(t *testing.T) {
 }
 
 // A pause holds all requests of its view beyond their deadlines, and no request of another view.
-func TestPause(t *testing.T) {
-	for moment, stored := range map[Moment][]string{Before: nil, After: {"a"}} {
+func TestMemstorePause(t *testing.T) {
+	for moment, stored := range map[memstore.Moment][]string{memstore.Before: nil, memstore.After: {"a"}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := New()
+			s := memstore.New()
 			v := s.View()
 			pause := v.PauseAt(1, moment)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
