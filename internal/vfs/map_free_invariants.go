@@ -1,4 +1,4 @@
-//go:build invariants && !windows
+//go:build (invariants || sabotage) && !windows
 
 package vfs
 

@@ -1,4 +1,4 @@
-//go:build invariants && linux
+//go:build (invariants || sabotage) && linux
 
 package vfs
 

@@ -41,10 +41,11 @@ func Slow(t testing.TB) {
 	}
 }
 
-// CountsCosts skips a test of allocations or reads under the build tag invariants, whose assertions have their own.
+// CountsCosts skips a test of allocations or reads in a build with assertions, which have their own.
 func CountsCosts(t testing.TB) {
 	t.Helper()
-	if slices.Contains(strings.Split(buildSetting("-tags"), ","), "invariants") {
+	tags := strings.Split(buildSetting("-tags"), ",")
+	if slices.Contains(tags, "invariants") || slices.Contains(tags, "sabotage") {
 		t.Skip("the assertions of the tag invariants would be counted")
 	}
 }
