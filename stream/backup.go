@@ -61,7 +61,7 @@ const defaultBackupRate = 128 << 20
 // A backup leaves out quarantine/, directories that belong to no topic, and files that Runnel did not write. Owners and
 // access control lists are not copied. On the engine's file system it leaves twice Options.MinFree for appends.
 // Retention, compaction and deletions may wait for it. After the source has crashed, been restored or been moved, the
-// next update has to compare more bytes.
+// next update has to compare more bytes. A restored engine may update the backup of the engine that it was restored from.
 //
 // Errors: ErrInvalidConfig if dir holds something else, lies inside the data directory, or is a backup that has been
 // opened for writing; ErrLocked if dir is in use, or if this engine is read-only and another has opened its directory;
@@ -88,7 +88,8 @@ func (e *Engine) BackupWith(ctx context.Context, dir string, o BackupOptions) (B
 // another checksum is ErrCorrupt.
 //
 // Open also takes a backup, which saves the copying. It moves files that are not listed to backup.extra/, and turns the
-// backup into a data directory, which Engine.Backup no longer updates.
+// backup into a data directory, which Engine.Backup no longer updates. Retention then applies at once, and may delete the
+// records of an old backup, so look into one with Options.ReadOnly.
 //
 // Errors: those of Open for the backup, and those of Engine.Backup.
 func Restore(ctx context.Context, backup, dir string, o BackupOptions) (info BackupInfo, err error) {

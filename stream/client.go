@@ -99,8 +99,8 @@ type Txn interface {
 	// unknown outcome.
 	//
 	// A commit costs one sync, which concurrent transactions share, and one more for each partition that got over 64 KiB.
-	// It writes a marker into each of its partitions, which takes an offset but is never delivered. The records in a
-	// partition that is offline become visible when that is back.
+	// It writes a marker into each of its partitions, which takes an offset but is never delivered. If a partition fails
+	// before the commit is decided, the error is ErrTxnAborted. If it fails later, its records become visible when it is back.
 	Commit(ctx context.Context) error
 	// Abort discards the transaction. Records that have not been appended fail with ErrTxnAborted. An error leaves the
 	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState: an earlier

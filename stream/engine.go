@@ -281,9 +281,6 @@ func (e *Engine) SkipCorrupt(ctx context.Context, tp TopicPartition, from, to in
 //     remain, it may be ahead of them.
 //   - After a kill during a failing sync, the unsynced records that were lost are reported as damage.
 //
-// Verify does not notice the loss of the metadata store's last write in a crash. If that write created a topic, the
-// engine sets the topic's directories aside, and never deletes them.
-//
 // Verify logs every file in quarantine/, and reports those that hold whole batches: see ErrQuarantined.
 func (e *Engine) Verify(ctx context.Context, report func(*CorruptError)) error {
 	ctx = usercode.OrBackground(ctx)

@@ -42,7 +42,8 @@ A transaction without a marker is aborted, even if another partition has its com
 
 It refuses the message formats from before Kafka 0.11: remove those segments from the copy. It refuses damage before
 the last batch: copy another replica. It refuses overlapping segments and an index without its segment: copy again.
-You may leave out a log's oldest or newest segments, but none in between, since that looks like a gap from compaction.`,
+You may leave out a log's oldest or newest segments, but none in between: that looks like a gap from compaction, and
+loses the markers of transactions in it. The new files are no more widely readable than their sources.`,
 		Example: `  runnel import ./data ./kafka-logs
   runnel import ./data ./copy/orders-0 ./copy/orders-7 --as orders-prod --partitions 12`,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),

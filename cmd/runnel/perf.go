@@ -36,7 +36,7 @@ func perfProduceCommand(a *app) *cobra.Command {
 
 Values are random capital letters. Latency runs from the call to the acknowledgement.
 Without --throughput the producer's buffer can fill, and latency then includes the time spent there.
-A missing directory or topic is created. The records stay, so a topic with other records is refused.`,
+A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.`,
 		`runnel perf produce ./scratch --topic test --num-records 1000000 --record-size 100
 runnel perf produce ./scratch --topic test --throughput 50000 --producer-props acks=1`,
 		func(dir string) error { return a.measure(dir, ops.PerfProduce, req, "sent") })
@@ -73,7 +73,7 @@ func perfEndToEndCommand(a *app) *cobra.Command {
 	c := dirCommand("e2e", `Measure the latency from producer to consumer, like kafka-e2e-latency
 
 It sends one record at a time, waits for the acknowledgement, and then reads and compares it.
-A missing directory or topic is created. The records stay, so a topic with other records is refused.`,
+A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.`,
 		"runnel perf e2e ./scratch --topic test --num-records 10000 --acks 1",
 		func(dir string) error { return a.measure(dir, ops.PerfEndToEnd, req, "sent and read") })
 	perfWriteFlags(c, &req, 10_000)

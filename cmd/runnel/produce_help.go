@@ -28,7 +28,7 @@ JSON (--json, or --format json):
 
 CSV (--format csv):
   Each row becomes a JSON object with a string for each column, such as {"id":"7","name":"Smith, Ann"}.
-  The key's column stays in the object, and an empty cell in it gives no key. Flags name columns in any case.
+  The key's column stays in the object, and an empty cell in it gives no key. Flags ignore the case of a column's name.
   The delimiter (, ; | or a tab, or a first line sep=;) and the header are guessed from the first 20 rows, so nothing
   is stored until those have arrived. If they are ambiguous, the error names the flag that decides.
   A title above the header, empty rows, empty last columns and a repeated header are left out. A total, a footer or a

@@ -76,7 +76,7 @@
 //   - The delivery limit may be as low as 1, and the lock duration as short as 1 ms. The dead-letter topic may be any
 //     that exists and that no member reads.
 //   - share.isolation.level, share.assignment.interval.ms, share.partition.max.record.locks and
-//     errors.deadletterqueue.copy.record.enable are stored and shown, but have no effect.
+//     errors.deadletterqueue.copy.record.enable are stored and shown, but have no effect. A dead letter always has the record.
 //   - The ids of a group and a member have at most 255 bytes of UTF-8. Clients can add 1000 topics to a group.
 //   - A queue of stream/cluster renews its locks and waits out its backoff by itself. The server recognizes such a
 //     client, and treats its releases, heartbeats and connections as Kafka does.
