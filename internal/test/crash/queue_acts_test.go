@@ -14,7 +14,7 @@ import (
 )
 
 // produce sends bursts of jobs, with or without transactions. It stops at the first error.
-func (b *queueBoot) produce(r *rand.Rand) {
+func (b *recordsBoot) produce(r *rand.Rand) {
 	config := stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}
 	if chance(r, 0.4) {
 		config.TransactionalID, config.TransactionTimeout = fmt.Sprint(r.Uint64()), queueTxnTimeout
@@ -30,14 +30,14 @@ func (b *queueBoot) produce(r *rand.Rand) {
 	b.succeeded("produce", err, stream.ErrTxnAborted, stream.ErrConcurrentTransactions)
 }
 
-func (b *queueBoot) send(r *rand.Rand, s stream.Sender, inTxn bool) (jobs []*queueJob, err error) {
+func (b *recordsBoot) send(r *rand.Rand, s stream.Sender, inTxn bool) (jobs []*queueJob, err error) {
 	acks := []stream.Acks{stream.AcksWritten, stream.AcksSynced}[r.IntN(2)]
 	var rs []stream.Record
 	if !b.observe(func(m *queueModel) {
 		for range between(r, 1, 8) {
 			j := &queueJob{id: fmt.Sprint("job ", len(m.jobs)), committed: !inTxn, used: 1}
-			if j.poison = b.poisons > 0 && chance(r, 0.05); j.poison {
-				b.poisons--
+			if j.poison = m.poisons > 0 && chance(r, 0.05); j.poison {
+				m.poisons--
 			}
 			tp, id := queueParts[r.IntN(len(queueParts))], []byte(j.id)
 			m.note(j, "sent to %v (acks: %v, transaction: %t)", tp, acks, inTxn)
@@ -57,7 +57,7 @@ func (b *queueBoot) send(r *rand.Rand, s stream.Sender, inTxn bool) (jobs []*que
 	return jobs, err
 }
 
-func (b *queueBoot) updateJobs(jobs []*queueJob, f func(*queueJob)) {
+func (b *recordsBoot) updateJobs(jobs []*queueJob, f func(*queueJob)) {
 	b.observe(func(*queueModel) {
 		for _, j := range jobs {
 			f(j)
@@ -65,7 +65,7 @@ func (b *queueBoot) updateJobs(jobs []*queueJob, f func(*queueJob)) {
 	})
 }
 
-func (b *queueBoot) transact(r *rand.Rand, p stream.Producer) error {
+func (b *recordsBoot) transact(r *rand.Rand, p stream.Producer) error {
 	tx, err := p.Begin(b.ctx)
 	if err != nil {
 		return err
@@ -86,21 +86,21 @@ func (b *queueBoot) transact(r *rand.Rand, p stream.Producer) error {
 }
 
 // operate steps the wall clock and redrives dead records.
-func (b *queueBoot) operate(r *rand.Rand) {
+func (b *recordsBoot) operate(r *rand.Rand) {
 	for n := r.IntN(5); n > 0 && kit.Pause(b.ctx, ticks(r, 0, 50)); n-- {
 		if chance(r, 0.6) {
 			b.redrive(r)
 			continue
 		}
 		b.observe(func(m *queueModel) {
-			m.stats.ClockSteps++
+			b.boots.ClockSteps++
 			m.lastStep = time.Now()
 			b.skew.Store(int64(ticks(r, -100, 100)) * []int64{1, 24 * 3600}[r.IntN(2)])
 		})
 	}
 }
 
-func (b *queueBoot) redrive(r *rand.Rand) {
+func (b *recordsBoot) redrive(r *rand.Rand) {
 	var chosen []*queueJob
 	//lint:ignore SA1019 deprecated calls have to keep working
 	n, err := b.eng.Admin().Redrive(b.ctx, queueName, func(d stream.DeadLetter) (yes bool) {
@@ -134,7 +134,7 @@ func (b *queueBoot) redrive(r *rand.Rand) {
 
 // A queueWorker uses one Queue value, through either Run or Receive.
 type queueWorker struct {
-	*queueBoot
+	*recordsBoot
 	queueHolder
 	r      *rand.Rand // under Run, guarded by mu
 	q      stream.Queue
@@ -142,12 +142,12 @@ type queueWorker struct {
 }
 
 // work opens, uses and closes Queue values until the engine ends. Later ones stay open longer.
-func (b *queueBoot) work(r *rand.Rand) {
+func (b *recordsBoot) work(r *rand.Rand) {
 	for n := 1; kit.Pause(b.ctx, ticks(r, 0, 5*min(n, 5))); n++ {
-		w := &queueWorker{queueBoot: b, r: random(r.Uint64(), 0)}
+		w := &queueWorker{recordsBoot: b, r: random(r.Uint64(), 0)}
 		backoff := ticks(r, 0, 10)
 		w.config = stream.QueueConfig{
-			Group: queueName, Topics: []string{"a", "b"}, MaxAttempts: b.model.maxAttempts, DeadLetter: b.deadLetter,
+			Group: queueName, Topics: []string{"a", "b"}, MaxAttempts: b.model.maxAttempts, DeadLetter: b.model.deadLetter,
 			Workers: between(r, 1, 5), Lease: b.lease, MaxRunTime: ticks(r, 5, 40), DrainTimeout: ticks(r, 1, 10),
 			Backoff:      func(attempt int) time.Duration { return time.Duration(attempt) * backoff },
 			Interceptors: []stream.ConsumerInterceptor{w},
@@ -386,15 +386,7 @@ func (w *queueWorker) answer(ds []*stream.Delivery, ls []*queueLease) {
 			l.calling = true
 		}
 	})
-	var err error
-	switch a {
-	case ackAccept:
-		err = w.q.Accept(w.ctx, ds...)
-	case ackRelease:
-		err = w.q.Release(w.ctx, after, ds...)
-	case ackReject:
-		err = w.q.Reject(w.ctx, errors.New(reason), ds...)
-	}
+	err := jobAck{a, after, reason}.send(w.ctx, w.q, ds)
 	w.succeeded(string(a), err, stream.ErrLeaseLost)
 	w.observe(func(m *queueModel) {
 		refused := w.refused(ls[0], hold, lost, err)

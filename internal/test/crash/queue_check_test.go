@@ -63,7 +63,7 @@ func awaitQueue(
 }
 
 // checkView compares a view with the model. If the queue is idle, every record must be accepted or dead.
-func (m *queueModel) checkView(v queueView, copies, idle bool) {
+func (m *queueModel) checkView(v queueView, idle bool) {
 	stored := map[*queueJob]queuePosition{}
 	for _, tp := range queueParts {
 		for _, r := range v.records[tp] {
@@ -86,7 +86,7 @@ func (m *queueModel) checkView(v queueView, copies, idle bool) {
 			m.failJob(j, "G1: listed twice")
 		}
 		dead[j] = true
-		if copies && !copied[queueCopy{j, fmt.Sprint(d.Attempts), d.Reason}] {
+		if m.deadLetter != "" && !copied[queueCopy{j, fmt.Sprint(d.Attempts), d.Reason}] {
 			m.failJob(j, "G7: dead without a copy")
 		}
 	}

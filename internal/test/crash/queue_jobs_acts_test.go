@@ -14,7 +14,7 @@ import (
 
 // act makes one random call.
 func (b *jobsBoot) act() {
-	if tx := b.m.longTxn; tx != nil && time.Since(tx.began) > longTxnTimeout/2 {
+	if tx := b.model.longTxn; tx != nil && time.Since(tx.began) > longTxnTimeout/2 {
 		b.endLongTxn(nil)
 		return
 	}
@@ -38,7 +38,7 @@ func (b *jobsBoot) act() {
 	case n < 69:
 		b.stepClock(ticks(b.r, -200, 200) * []time.Duration{1, 1, 3600}[b.r.IntN(3)])
 	case n < 72:
-		b.setPaused(!b.m.mayBePaused && chance(b.r, 0.5))
+		b.setPaused(!b.model.mayBePaused && chance(b.r, 0.5))
 	case n < 74:
 		b.deleteRecords()
 	case b.q == nil:
@@ -75,8 +75,8 @@ func (b *jobsBoot) delayReading() {
 
 func (b *jobsBoot) stepClock(d time.Duration) {
 	synctest.Wait()
-	b.update(func(m *jobsModel) {
-		m.stats.ClockSteps++
+	b.observe(func(m *jobsModel) {
+		b.boots.ClockSteps++
 		m.beforeStep(d)
 		b.skew.Add(int64(d))
 		m.findBlockers()
@@ -113,7 +113,7 @@ func (b *jobsBoot) startRun() {
 func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
 	var j *jobModel
 	var work time.Duration
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		if errors.Is(context.Cause(ctx), stream.ErrJobCancelled) { // between its lease and this call
 			if j := m.jobOf(&d.Record); j != nil && !j.wasDoomed {
 				m.failJobs("G11: its context says that it is cancelled", j)
@@ -129,7 +129,7 @@ func (b *jobsBoot) handle(ctx context.Context, d *stream.Delivery) error {
 	}
 	kit.Pause(b.ctx, work)
 	var a jobAck
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		if j.cancelled && ctx.Err() == nil {
 			m.failJobs("G11: cancelled, but its context goes on", j)
 		}
@@ -153,7 +153,7 @@ func (b *jobsBoot) receive() {
 	defer cancel()
 	ds, err := b.q.Receive(ctx, between(b.r, 1, b.burst))
 	b.succeeded("receive", err, context.DeadlineExceeded)
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		for _, d := range ds {
 			if m.onStart(d) != nil {
 				b.hand = append(b.hand, d)
@@ -171,7 +171,7 @@ func (b *jobsBoot) answer() {
 	var ds []*stream.Delivery
 	var jobs []*jobModel
 	var mayBeGone bool
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		for a = b.drawAck(); a.kind == ackSnooze; {
 			a = b.drawAck()
 		}
@@ -190,19 +190,11 @@ func (b *jobsBoot) answer() {
 			m.onAnswer(j, a)
 		}
 	})
-	var err error
-	switch a.kind {
-	case ackAccept:
-		err = b.q.Accept(b.ctx, ds...)
-	case ackRelease:
-		err = b.q.Release(b.ctx, a.delay, ds...)
-	case ackReject:
-		err = b.q.Reject(b.ctx, errors.New(a.reason), ds...)
-	}
+	err := a.send(b.ctx, b.q, ds)
 	if mayBeGone && errors.Is(err, stream.ErrLeaseLost) || !b.succeeded(string(a.kind), err) {
 		return
 	}
-	b.update(func(*jobsModel) {
+	b.observe(func(*jobsModel) {
 		for _, j := range jobs {
 			if a.kind != ackRelease {
 				j.stored = j.now
@@ -215,10 +207,10 @@ func (b *jobsBoot) answer() {
 // drawFilter returns a filter that is likely to select something.
 func (b *jobsBoot) drawFilter() (f stream.JobFilter) {
 	f.All = true
-	if len(b.m.all) == 0 {
+	if len(b.model.all) == 0 {
 		return f
 	}
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		j := m.all[len(m.all)-1-b.r.IntN(min(len(m.all), 3*b.burst))]
 		switch n := b.r.IntN(10); {
 		case n < 3 && j.id != "":
@@ -248,7 +240,7 @@ func (b *jobsBoot) selectJobs() (f stream.JobFilter, jobs []*jobModel, must func
 	// The change itself moves the other states on.
 	isSteady := func(s stream.JobState) bool { return s == stream.JobScheduled || s == stream.JobDead }
 	steady := !slices.ContainsFunc(f.States, func(s stream.JobState) bool { return !isSteady(s) })
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		for _, j := range m.all {
 			other := f.States != nil && !slices.Contains(f.States, j.shown) && (steady || isSteady(j.shown))
 			if j.matches(&f) && j.now.has(fateOpen|fateDead) && (!other || b.fault.At > 0) {
@@ -271,7 +263,7 @@ func (b *jobsBoot) cancelJobs() {
 	defer b.checkPrompt("Cancel", time.Now())
 	f, jobs, must := b.selectJobs()
 	found := map[*jobModel]bool{}
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		for _, j := range jobs {
 			found[j] = m.isCertainly(j, fateOpen|fateDead)
 			m.doom(j, fmt.Sprint("Cancel", f.States))
@@ -283,7 +275,7 @@ func (b *jobsBoot) cancelJobs() {
 		return
 	}
 	synctest.Wait() // for handlers that were about to start
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		m.counts.Cancelled += n
 		least := 0
 		for _, j := range jobs {
@@ -318,7 +310,7 @@ func (b *jobsBoot) runNow() {
 	f, jobs, must := b.selectJobs()
 	early := map[*jobModel]bool{}  // certainly scheduled
 	wasDead := map[*jobModel]int{} // with the length of its trace, which a start extends
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		for _, j := range jobs {
 			dead := m.isCertainly(j, fateDead)
 			early[j] = m.isCertainly(j, fateOpen) && !j.mayHaveStarted && j.due.After(later(j.peakSinceSent, m.wall()))
@@ -333,7 +325,7 @@ func (b *jobsBoot) runNow() {
 	n, err := b.jobs.RunNow(b.ctx, f)
 	ok := b.succeeded("run now", err)
 	synctest.Wait() // for handlers that were about to start
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		m.hurrying = nil
 		if !ok {
 			return
@@ -358,10 +350,10 @@ func (b *jobsBoot) setPaused(paused bool) {
 	if paused {
 		call = b.jobs.Pause
 	}
-	b.update(func(m *jobsModel) { m.paused, m.mayBePaused = m.paused && paused, m.mayBePaused || paused })
+	b.observe(func(m *jobsModel) { m.paused, m.mayBePaused = m.paused && paused, m.mayBePaused || paused })
 	if b.succeeded("pause", call(b.ctx)) {
 		synctest.Wait()
-		b.update(func(m *jobsModel) { m.paused, m.mayBePaused = paused, paused })
+		b.observe(func(m *jobsModel) { m.paused, m.mayBePaused = paused, paused })
 	}
 }
 
@@ -369,7 +361,7 @@ func (b *jobsBoot) setPaused(paused bool) {
 func (b *jobsBoot) deleteRecords() {
 	tp := queueParts[2]
 	var end int64
-	if b.isShaky() || !b.update(func(m *jobsModel) {
+	if b.isShaky() || !b.observe(func(m *jobsModel) {
 		for _, j := range m.all {
 			if j.TopicPartition == tp && j.durable && !m.isBehindTxn(j) && chance(b.r, 2/float64(b.burst)) {
 				end = j.offset + 1

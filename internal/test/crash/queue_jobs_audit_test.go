@@ -34,8 +34,8 @@ func (b *jobsBoot) list(f stream.JobFilter) (jobs []stream.Job, err error) {
 
 func (b *jobsBoot) view() (v jobsView, err error) {
 	v.byID, v.filter = map[string]stream.Job{}, b.drawFilter()
-	for range min(len(b.m.all), 6) {
-		id := b.m.all[b.r.IntN(len(b.m.all))].id
+	for range min(len(b.model.all), 6) {
+		id := b.model.all[b.r.IntN(len(b.model.all))].id
 		if v.byID[id], err = b.jobs.Get(b.ctx, id); err != nil && !errors.Is(err, stream.ErrUnknownJob) {
 			return v, err
 		}
@@ -66,15 +66,15 @@ func (b *jobsBoot) audit() (done bool) {
 	}
 	synctest.Wait()
 	begin, events := time.Now(), 0
-	b.observe(func(*queueModel) { events = b.m.events })
+	b.observe(func(*jobsModel) { events = b.model.events })
 	v, err := b.view()
 	synctest.Wait()
 	if !b.succeeded("list", err) || b.isShaky() {
 		return false
 	}
-	b.observe(func(*queueModel) {
-		if done = time.Now().Equal(begin) && events == b.m.events; done {
-			b.m.checkView(&v, b.fault.hit())
+	b.observe(func(*jobsModel) {
+		if done = time.Now().Equal(begin) && events == b.model.events; done {
+			b.model.checkView(&v, b.fault.hit())
 			b.checkProgress(&v)
 		}
 	})
@@ -85,14 +85,14 @@ func (b *jobsBoot) audit() (done bool) {
 func (b *jobsBoot) checkInvariants() {
 	if q := internals.Broker(b.eng).Queues().Queue(queueName); q != nil {
 		if err := q.CheckInvariants(); err != nil {
-			b.observe(func(m *queueModel) { m.fail("%w", err) })
+			b.fail("%w", err)
 		}
 	}
 }
 
 // checkProgress checks that no job waits beside a free worker. A poison candidate may wait for other jobs.
 func (b *jobsBoot) checkProgress(v *jobsView) {
-	m := b.m
+	m := b.model
 	idle := m.running == 0 && len(b.hand) == 0
 	if b.stopRun == nil || m.mayBePaused || m.running == m.config.Workers || m.crashed && !idle {
 		return

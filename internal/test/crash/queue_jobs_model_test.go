@@ -34,10 +34,10 @@ func (f fates) String() string {
 // A jobsModel is the model of due times, ids, keys and the calls of stream.Jobs. It does not know when the queue reads a
 // record, or what a crash undoes, so it keeps for each job what is possible. Deliveries and listings narrow that down.
 type jobsModel struct {
-	*queueModel // for its failure and its count of starts
-	config      stream.QueueConfig
-	wall        func() time.Time
-	retention   bool // it removes records of topic "b" at any time
+	*verdict
+	config    stream.QueueConfig
+	wall      func() time.Time
+	retention bool // it removes records of topic "b" at any time
 
 	all   []*jobModel
 	byID  map[string][]*jobModel
@@ -156,6 +156,10 @@ func later(a, b time.Time) time.Time {
 // hasPassed reports whether the wall clock has at some time been d past the end of j.
 func (m *jobsModel) hasPassed(j *jobModel, d time.Duration) bool {
 	return !later(j.peakLast, m.wall()).Before(j.ended.Add(d))
+}
+
+func (m *jobsModel) exhausted(attempts int) bool {
+	return m.config.MaxAttempts > 0 && attempts >= m.config.MaxAttempts
 }
 
 func (m *jobsModel) mayBeRemoved(j *jobModel) bool { return m.retention && j.Topic == "b" }
@@ -317,15 +321,6 @@ func (m *jobsModel) checkKey(j *jobModel) {
 	}
 }
 
-// A jobAck is what a handler or the caller of Receive says.
-type jobAck struct {
-	kind   queueAckType
-	delay  time.Duration
-	reason string
-}
-
-const ackSnooze queueAckType = "snooze"
-
 // onAnswer records an answer that takes effect, unless the job has been dropped.
 func (m *jobsModel) onAnswer(j *jobModel, a jobAck) {
 	m.events++
@@ -339,7 +334,7 @@ func (m *jobsModel) onAnswer(j *jobModel, a jobAck) {
 	case a.kind == ackAccept:
 		fate = fateAccepted
 	case a.kind == ackSnooze && m.exhausted(j.lastAttempt-1): // a poison candidate: it keeps one attempt
-		j.fewest, j.most = m.maxAttempts-1, m.maxAttempts-1
+		j.fewest, j.most = m.config.MaxAttempts-1, m.config.MaxAttempts-1
 	case a.kind == ackSnooze:
 		j.fewest, j.most = j.lastAttempt-1, j.lastAttempt-1
 	case a.kind == ackReject || m.exhausted(j.lastAttempt):

@@ -126,7 +126,7 @@ func (b *jobsBoot) repeatUnread() {
 	b.repeating = true
 	b.enqueue()
 	b.repeating = false
-	kit.Pause(b.ctx, b.m.config.DedupWindow%time.Hour+ticks(b.r, -20, 50))
+	kit.Pause(b.ctx, b.model.config.DedupWindow%time.Hour+ticks(b.r, -20, 50))
 }
 
 // begin returns nil after a failure.
@@ -135,7 +135,7 @@ func (b *jobsBoot) begin(p stream.Producer) *jobsTxn {
 	if !b.succeededUnlessShaky("begin", err) {
 		return nil
 	}
-	return &jobsTxn{Txn: tx, firstJob: len(b.m.all)}
+	return &jobsTxn{Txn: tx, firstJob: len(b.model.all)}
 }
 
 // sendBurst produces a burst of jobs, in tx unless that is nil.
@@ -146,7 +146,7 @@ func (b *jobsBoot) sendBurst(tx *jobsTxn) (jobs []*jobModel, acks stream.Acks, e
 	}
 	acks = []stream.Acks{stream.AcksWritten, stream.AcksSynced}[b.r.IntN(2)]
 	var rs []stream.Record
-	if !b.update(func(m *jobsModel) {
+	if !b.observe(func(m *jobsModel) {
 		jobs, rs = b.drawJobs(m, tx, acks)
 		if tx == nil {
 			m.onArrive(jobs)
@@ -172,7 +172,7 @@ func (b *jobsBoot) endTxn(tx *jobsTxn, produceErr error) {
 		return
 	}
 	synctest.Wait() // the queue takes the answers that the model has recorded
-	if b.update(func(m *jobsModel) { m.onArrive(tx.jobs) }) {
+	if b.observe(func(m *jobsModel) { m.onArrive(tx.jobs) }) {
 		b.acknowledge(tx.jobs, true, tx.Commit(b.ctx))
 	}
 }
@@ -180,7 +180,7 @@ func (b *jobsBoot) endTxn(tx *jobsTxn, produceErr error) {
 // acknowledge records the result of the produce or the commit with which jobs arrive.
 func (b *jobsBoot) acknowledge(jobs []*jobModel, isDurable bool, err error) {
 	ok := b.succeededUnlessShaky("produce", err)
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		if ok {
 			for _, j := range jobs {
 				j.offset, j.sent, j.durable = j.receipt, true, j.durable || isDurable
@@ -200,7 +200,7 @@ func (b *jobsBoot) succeededUnlessShaky(call string, err error) bool {
 
 // advanceLongTxn begins the long transaction, adds jobs to it, or ends it.
 func (b *jobsBoot) advanceLongTxn() {
-	tx := b.m.longTxn
+	tx := b.model.longTxn
 	if tx != nil && chance(b.r, 0.7) {
 		b.endLongTxn(nil)
 		return
@@ -216,7 +216,7 @@ func (b *jobsBoot) advanceLongTxn() {
 		healed := b.healed
 		tx.began, tx.firstIn = time.Now(), map[stream.TopicPartition]int{}
 		tx.isSound = func() bool { return healed || !b.fault.hit() }
-		if !b.update(func(m *jobsModel) { m.longTxn = tx }) {
+		if !b.observe(func(m *jobsModel) { m.longTxn = tx }) {
 			return
 		}
 	}
@@ -225,7 +225,7 @@ func (b *jobsBoot) advanceLongTxn() {
 		b.endLongTxn(err)
 		return
 	}
-	b.update(func(*jobsModel) {
+	b.observe(func(*jobsModel) {
 		for _, j := range jobs {
 			if _, ok := tx.firstIn[j.TopicPartition]; !ok {
 				tx.firstIn[j.TopicPartition] = j.number
@@ -235,15 +235,15 @@ func (b *jobsBoot) advanceLongTxn() {
 }
 
 func (b *jobsBoot) endLongTxn(produceErr error) {
-	tx := b.m.longTxn
-	if b.update(func(m *jobsModel) { m.longTxn = nil }) {
+	tx := b.model.longTxn
+	if b.observe(func(m *jobsModel) { m.longTxn = nil }) {
 		b.endTxn(tx, produceErr)
 	}
 }
 
 // checkPrompt follows a call of Jobs. One that waits for the long transaction returns only when that has timed out.
 func (b *jobsBoot) checkPrompt(call string, begin time.Time) {
-	b.update(func(m *jobsModel) {
+	b.observe(func(m *jobsModel) {
 		if m.longTxn != nil && m.longTxn.isSound() && time.Since(begin) > time.Minute {
 			m.fail("G12: %s has taken %v beside an open transaction", call, time.Since(begin))
 		}

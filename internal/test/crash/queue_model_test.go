@@ -11,20 +11,17 @@ import (
 // A queueModel holds what a queue's callers have asked for and seen, and checks each new observation against it.
 // Requests are recorded before the call and results after it. It is not safe for concurrent use.
 type queueModel struct {
-	maxAttempts int // negative: no limit
+	*verdict
+	maxAttempts int    // negative: no limit
+	deadLetter  string // the topic, or ""
+	poisons     int    // left to produce
 	jobs        map[string]*queueJob
 	at          map[queuePosition]*queueJob // the jobs that have been delivered
-	boot        int                         // counts the starts of the engine
-	lastStep    time.Time                   // of the wall clock
 	stats       *queueStats
-	err         error // the first mismatch
 }
 
 // queueStats counts what a campaign has exercised.
-type queueStats struct {
-	Jobs, Deliveries, Extra, Late, Returned, Dead, Redriven int
-	Kills, Cuts, Faults, ClockSteps                         int
-}
+type queueStats struct{ Jobs, Deliveries, Extra, Late, Returned, Dead, Redriven int }
 
 type queuePosition struct {
 	stream.TopicPartition
@@ -50,14 +47,6 @@ type queueJob struct {
 	redriven bool        // a redrive may have taken effect since last
 	trace    []string
 }
-
-type queueAckType string
-
-const (
-	ackAccept  queueAckType = "accept"
-	ackRelease queueAckType = "release"
-	ackReject  queueAckType = "reject"
-)
 
 // A queueHolder is the model of a Queue value.
 type queueHolder struct {
@@ -92,12 +81,6 @@ func (l *queueLease) lasts() bool { return l.holder.runs || time.Now().Before(l.
 func (m *queueModel) note(j *queueJob, format string, args ...any) {
 	prefix := fmt.Sprintf("\n\t%s, start %d: ", time.Now().Format("04:05.000"), m.boot)
 	j.trace = append(j.trace, prefix+fmt.Sprintf(format, args...))
-}
-
-func (m *queueModel) fail(format string, args ...any) {
-	if m.err == nil {
-		m.err = fmt.Errorf(format, args...)
-	}
 }
 
 func (m *queueModel) failJob(j *queueJob, format string, args ...any) {
@@ -245,6 +228,13 @@ func (m *queueModel) onStopped(h *queueHolder) {
 	}
 }
 
+func (m *queueModel) onCrash(how string, isSoundKill bool) {
+	if isSoundKill {
+		m.onKillInDrain()
+	}
+	m.onEnd(how, false)
+}
+
 // onKillInDrain records a kill on a healthy disk. It uses no attempt of a handler whose Run has begun to stop,
 // unless the handler had overrun by then.
 func (m *queueModel) onKillInDrain() {
@@ -279,7 +269,6 @@ func (m *queueModel) onEnd(how string, clean bool) {
 			j.mayCopy = j.mayCopy || m.maxAttempts > 0 && j.used>>m.maxAttempts != 0
 		}
 	}
-	m.boot++
 }
 
 // onDeadLetter checks that a job may be dead, with this reason and number of attempts. It returns the job or nil.

@@ -16,7 +16,7 @@ var errWorkflowFails = errors.New("the handler fails")
 // handle runs a job of any kind. The value of its record is its name.
 func (b *workflowBoot) handle(ctx context.Context, d *stream.Delivery) error {
 	name := string(d.Value)
-	if !b.update(func(m *workflowModel) { m.onStart(name + "/end") }) {
+	if !b.observe(func(m *workflowModel) { m.onStart(name + "/end") }) {
 		return errWorkflowFails
 	}
 	switch name[0] {
@@ -34,7 +34,7 @@ func (b *workflowBoot) handle(ctx context.Context, d *stream.Delivery) error {
 func (b *workflowBoot) dawdle(ctx context.Context) error {
 	var delay time.Duration
 	fails := true
-	b.update(func(*workflowModel) {
+	b.observe(func(*workflowModel) {
 		delay = ticks(b.ackRand, 0, 2)
 		fails = !b.finishing && chance(b.ackRand, 0.1)
 	})
@@ -47,7 +47,7 @@ func (b *workflowBoot) dawdle(ctx context.Context) error {
 // apply makes one try of an effect. call gets the token, and the effect's record if it has one.
 func (b *workflowBoot) apply(name string, hasRecord bool, call func(token []byte, next []stream.Record) error) error {
 	var token string
-	if !b.update(func(m *workflowModel) { token = m.try(name, hasRecord) }) {
+	if !b.observe(func(m *workflowModel) { token = m.try(name, hasRecord) }) {
 		return errWorkflowFails
 	}
 	var next []stream.Record
@@ -57,7 +57,7 @@ func (b *workflowBoot) apply(name string, hasRecord bool, call func(token []byte
 
 	err := call([]byte(token), next)
 	if b.succeededInHandler(name, err) {
-		b.update(func(m *workflowModel) {
+		b.observe(func(m *workflowModel) {
 			m.know(name, token, "its call")
 			b.maybeCrash("after " + token)
 		})
@@ -67,7 +67,7 @@ func (b *workflowBoot) apply(name string, hasRecord bool, call func(token []byte
 
 func (b *workflowBoot) succeededInHandler(call string, err error) bool {
 	if errors.Is(err, stream.ErrOutcomeUnknown) {
-		b.update(func(m *workflowModel) { m.counts.Unknown++ })
+		b.observe(func(m *workflowModel) { m.counts.Unknown++ })
 	}
 	allowed := []error{context.Canceled, stream.ErrLeaseLost, stream.ErrClosed}
 	if b.fault.hit() { // an offline partition may lack the marker of the last transaction
@@ -82,7 +82,7 @@ func (b *workflowBoot) step(ctx context.Context, d *stream.Delivery, name string
 	if !b.succeededInHandler("saved", err) {
 		return err
 	}
-	b.update(func(m *workflowModel) { m.onSaved(name, string(token), found) })
+	b.observe(func(m *workflowModel) { m.onSaved(name, string(token), found) })
 	if found {
 		return nil
 	}
@@ -105,13 +105,13 @@ func (b *workflowBoot) suspend(ctx context.Context) error {
 	if err := b.dawdle(ctx); err != nil {
 		return err
 	}
-	b.update(func(m *workflowModel) { m.counts.Suspends++ })
+	b.observe(func(m *workflowModel) { m.counts.Suspends++ })
 	return stream.Suspend(time.Time{})
 }
 
 func (b *workflowBoot) runWorkflow(ctx context.Context, d *stream.Delivery, id string) error {
 	var w modelWorkflow
-	if !b.update(func(m *workflowModel) {
+	if !b.observe(func(m *workflowModel) {
 		m.workflows[id].exists = true
 		w = *m.workflows[id]
 	}) {
@@ -128,7 +128,7 @@ func (b *workflowBoot) runWorkflow(ctx context.Context, d *stream.Delivery, id s
 		return err
 	}
 	if !isSignalled && w.isSignalled {
-		b.update(func(m *workflowModel) { m.fail("G16: the signal of %s is lost", id) })
+		b.fail("G16: the signal of %s is lost", id)
 	}
 	if !isSignalled {
 		return b.suspend(ctx)
@@ -164,7 +164,7 @@ func (b *workflowBoot) awaitChildren(ctx context.Context, d *stream.Delivery, n 
 		case !b.succeededInHandler("child", err):
 			return err
 		case !found:
-			b.update(func(m *workflowModel) { m.fail("G17: %s is unknown to its parent", name) })
+			b.fail("G17: %s is unknown to its parent", name)
 		case child.Outcome == 0:
 			return b.suspend(ctx)
 		}
@@ -180,7 +180,7 @@ func (b *workflowBoot) awaitChildren(ctx context.Context, d *stream.Delivery, n 
 		if !b.succeededInHandler("child", err) {
 			return err
 		}
-		b.update(func(m *workflowModel) {
+		b.observe(func(m *workflowModel) {
 			m.counts.Children++
 			m.onChild(name+"/end", child)
 		})
@@ -189,7 +189,7 @@ func (b *workflowBoot) awaitChildren(ctx context.Context, d *stream.Delivery, n 
 }
 
 func (b *workflowBoot) runChild(ctx context.Context, d *stream.Delivery, name string) error {
-	b.update(func(*workflowModel) {
+	b.observe(func(*workflowModel) {
 		if d.ID != "" && !b.finishing && !b.closing && chance(b.ackRand, 0.3) { // it races with Finish
 			b.background.Go(func() { b.cancelChild(name) })
 		}
@@ -210,7 +210,7 @@ func pollerRecord(id string, round int) stream.Record {
 }
 
 func (b *workflowBoot) runPoller(ctx context.Context, d *stream.Delivery, name string) error {
-	b.update(func(m *workflowModel) { m.pollers[d.ID] = true })
+	b.observe(func(m *workflowModel) { m.pollers[d.ID] = true })
 	if err := b.dawdle(ctx); err != nil {
 		return err
 	}
@@ -223,14 +223,14 @@ func (b *workflowBoot) runPoller(ctx context.Context, d *stream.Delivery, name s
 
 func (b *workflowBoot) runDocument(ctx context.Context, d *stream.Delivery, name string) error {
 	version, _ := strconv.Atoi(name[len(d.ID)+1:])
-	b.update(func(m *workflowModel) {
+	b.observe(func(m *workflowModel) {
 		doc := m.documents[d.ID]
 		if doc.running++; doc.running > 1 && b.config.PerKey == 1 && !b.isStopping {
 			m.fail("G18: two versions of %s run at a time", d.ID)
 		}
 		doc.ran = max(doc.ran, version)
 	})
-	defer b.update(func(m *workflowModel) { m.documents[d.ID].running-- })
+	defer b.observe(func(m *workflowModel) { m.documents[d.ID].running-- })
 	kit.Pause(ctx, 3*queueTick)
 	return b.dawdle(ctx)
 }

@@ -36,7 +36,7 @@ const pollerRounds = 4
 
 // workflowModel is what the callers have been told. queueHistory.mu guards it.
 type workflowModel struct {
-	*queueModel
+	*verdict
 	effects   map[string]*effect
 	workflows map[string]*modelWorkflow
 	documents map[string]*modelDocument

@@ -1,13 +1,11 @@
 package crash
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"runtime"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,28 +18,16 @@ import (
 
 // Finish and Save are all or nothing, no step or signal is lost, no parent waits for ever, and the last Replace runs:
 // through kills, power cuts, failing operations, drains and tiny budgets. (G14 to G19)
-func TestWorkflowsAsAModel(t *testing.T) {
-	var stats queueStats
-	var counts workflowStats
-	c := Campaign{Seed: kit.Seed(t), Histories: kit.Rounds(5, 100), Workload: func(h *history) (err error) {
-		synctest.Test(t, func(*testing.T) { err = playWorkflows(h, &stats, &counts) })
-		return err
-	}}
-	s, err := c.Run()
-	t.Logf("%d histories, %d operations, %d kills, %d cuts, %d faults, %+v", s.Histories, s.Ops, stats.Kills, stats.Cuts,
-		stats.Faults, counts)
-	kit.Check(t, err)
-}
+func TestWorkflowsAsAModel(t *testing.T) { runQueueCampaign(t, kit.Rounds(5, 100), playWorkflows) }
 
 // wholeHistory is a KeepFinished that outlasts a history of the model.
 const wholeHistory = 1000 * time.Hour
 
 // playWorkflows runs some engines under random load, and then one that finishes all jobs.
-func playWorkflows(base *history, stats *queueStats, counts *workflowStats) error {
-	r := random(base.seed, 23)
-	h := &queueHistory{history: base, r: r, tiny: drawTiny(base.seed), next: newDisk(base.seed), model: queueModel{stats: stats}}
+func playWorkflows(h *queueHistory, counts *workflowStats) error {
+	r := h.r
 	m := &workflowModel{
-		queueModel: &h.model, counts: counts, effects: map[string]*effect{}, workflows: map[string]*modelWorkflow{},
+		verdict: &h.verdict, counts: counts, effects: map[string]*effect{}, workflows: map[string]*modelWorkflow{},
 		documents: map[string]*modelDocument{}, pollers: map[string]bool{},
 	}
 	config := stream.QueueConfig{
@@ -50,65 +36,35 @@ func playWorkflows(base *history, stats *queueStats, counts *workflowStats) erro
 		DedupWindow:  []time.Duration{0, time.Hour}[r.IntN(2)],
 		KeepFinished: []time.Duration{0, 20 * queueTick, wholeHistory, wholeHistory}[r.IntN(4)],
 	}
-	loaded := between(r, 2, 6)
-	for i := 0; i <= loaded && m.err == nil; i++ {
-		b := &workflowBoot{queueBoot: &queueBoot{queueHistory: h, disk: h.next, r: random(h.seed, uint64(100+i))}, m: m}
-		b.config = config
+	return playBoots(h, m, between(r, 2, 6), 50, func(base *queueBoot[*workflowModel], load bool) bool {
+		b := &workflowBoot{queueBoot: base, config: config, finishing: !load}
 		b.config.Workers = between(r, 1, 8)
 		b.config.DrainTimeout = ticks(r, 1, 4)
-		b.run(i < loaded)
-		time.Sleep(ticks(r, 0, 50))
-	}
-	return m.err
+		b.run(load)
+		return true
+	})
 }
 
 // A workflowBoot is a queueBoot in which one goroutine makes one call after the other, beside the handlers of Run.
 type workflowBoot struct {
-	*queueBoot
-	m      *workflowModel
+	*queueBoot[*workflowModel]
 	config stream.QueueConfig
 
-	jobs       *stream.Jobs
-	queue      stream.Queue
-	producer   stream.Producer
-	background sync.WaitGroup
+	jobs     *stream.Jobs
+	queue    stream.Queue
+	producer stream.Producer
 
 	// Guarded by mu.
-	ackRand    *rand.Rand
 	finishing  bool // no handler fails by chance
 	isStopping bool // a Run has stopped, and may have left handlers behind
 }
 
-// update calls f under the model's lock, unless the boot has ended. It reports whether the boot goes on.
-func (b *workflowBoot) update(f func(m *workflowModel)) bool {
-	return b.observe(func(*queueModel) { f(b.m) })
-}
-
 func (b *workflowBoot) run(load bool) {
-	b.ctx, b.cancel = context.WithCancel(context.Background())
-	b.crashRand = random(b.r.Uint64(), 0)
-	b.ackRand = random(b.r.Uint64(), 0)
-	b.finishing = !load
-	b.prepareDisk(load)
-	b.update(func(m *workflowModel) {
-		if b.crashInOps > 0 { // most operations of a short boot would be those of Open
-			b.crashInOps += between(b.r, 0, 200)
-		}
-		for _, d := range m.documents {
-			d.running = 0
-		}
-	})
-	defer func() {
-		b.observe(func(*queueModel) { b.crash("at the end") })
-		b.fault.disable()
-		if b.eng != nil {
-			b.eng.Close() // on the old disk
-		}
-		b.background.Wait()
-		if b.fault.hit() {
-			b.model.stats.Faults++
-		}
-	}()
+	b.postponeCrash(200)
+	for _, d := range b.model.documents {
+		d.running = 0
+	}
+	defer b.shutDown()
 	if !b.open() || !b.openClients() {
 		return
 	}
@@ -121,7 +77,7 @@ func (b *workflowBoot) run(load bool) {
 		b.act()
 		if b.fault.hit() && chance(b.r, 0.2) {
 			b.fault.disable()
-			kit.Pause(b.ctx, 10*queueTxnTimeout)
+			b.awaitRecovery()
 		}
 	}
 	if b.ctx.Err() == nil && chance(b.r, 0.3) {
@@ -139,7 +95,7 @@ func (b *workflowBoot) openClients() bool {
 func (b *workflowBoot) openQueue() bool {
 	q, err := b.eng.NewQueue(b.ctx, b.config)
 	if !b.succeeded("new queue", err) {
-		return b.observe(func(*queueModel) { b.crash("without a queue") })
+		return b.crashNow("without a queue")
 	}
 	b.queue = q
 	b.background.Go(func() { _ = q.Run(b.ctx, b.handle) })
@@ -147,15 +103,12 @@ func (b *workflowBoot) openQueue() bool {
 }
 
 func (b *workflowBoot) closeCleanly() {
-	b.observe(func(*queueModel) {
+	b.observe(func(*workflowModel) {
 		b.closing = true
 		b.isStopping = true
 	})
 	if b.succeeded("close", b.eng.Close()) {
-		b.observe(func(*queueModel) {
-			b.next = b.disk.Cut(vfs.Cut{})
-			b.ended = true
-		})
+		b.observe(func(*workflowModel) { b.leave(b.disk.Cut(vfs.Cut{})) })
 	}
 }
 
@@ -174,7 +127,7 @@ func (b *workflowBoot) act() {
 		_, err := b.jobs.Reschedule(b.ctx, stream.JobFilter{ID: "d0"}, time.Now().Add(ticks(b.r, 0, 20)))
 		b.succeeded("reschedule", err)
 	case n < 78:
-		b.observe(func(*queueModel) { b.isStopping = true })
+		b.observe(func(*workflowModel) { b.isStopping = true })
 		b.succeeded("close queue", b.queue.Close(b.ctx))
 		b.openQueue()
 	default:
@@ -185,7 +138,7 @@ func (b *workflowBoot) act() {
 // pickWorkflow returns one of the last workflows, or "".
 func (b *workflowBoot) pickWorkflow() (id string) {
 	back := b.r.IntN(4)
-	b.update(func(m *workflowModel) {
+	b.observe(func(m *workflowModel) {
 		if n := len(m.workflows); n > 0 {
 			id = fmt.Sprint("w", max(n-1-back, 0))
 		}
@@ -196,14 +149,14 @@ func (b *workflowBoot) pickWorkflow() (id string) {
 // send produces a record, and calls acknowledged if that succeeds.
 func (b *workflowBoot) send(r stream.Record, acknowledged func(m *workflowModel)) {
 	if _, err := b.jobs.Enqueue(b.ctx, b.producer, &r); b.succeeded("enqueue", err) {
-		b.update(acknowledged)
+		b.observe(acknowledged)
 	}
 }
 
 func (b *workflowBoot) startWorkflow() {
 	w := &modelWorkflow{steps: b.r.IntN(4), children: b.r.IntN(6)}
 	var id string
-	if !b.update(func(m *workflowModel) {
+	if !b.observe(func(m *workflowModel) {
 		id = fmt.Sprint("w", len(m.workflows))
 		m.workflows[id] = w
 		m.counts.Workflows++
@@ -219,7 +172,7 @@ func (b *workflowBoot) startWorkflow() {
 
 func (b *workflowBoot) startPoller() {
 	var id string
-	if b.update(func(m *workflowModel) {
+	if b.observe(func(m *workflowModel) {
 		id = fmt.Sprint("p", len(m.pollers))
 		m.pollers[id] = false
 	}) {
@@ -229,7 +182,7 @@ func (b *workflowBoot) startPoller() {
 
 func (b *workflowBoot) replace(id string) {
 	var version int
-	if !b.update(func(m *workflowModel) {
+	if !b.observe(func(m *workflowModel) {
 		if m.documents[id] == nil {
 			m.documents[id] = new(modelDocument)
 		}
@@ -247,7 +200,7 @@ func (b *workflowBoot) replace(id string) {
 
 func (b *workflowBoot) signal(id string) {
 	if b.succeeded("signal", b.jobs.Signal(b.ctx, id, "go", nil), stream.ErrUnknownJob) {
-		b.update(func(m *workflowModel) {
+		b.observe(func(m *workflowModel) {
 			m.workflows[id].isSignalled = true
 			b.maybeCrash("after the signal of " + id)
 		})
@@ -260,7 +213,7 @@ func (b *workflowBoot) cancelChild(name string) {
 	}
 	n, err := b.jobs.Cancel(b.ctx, stream.JobFilter{ID: name})
 	if b.succeeded("cancel", err) && n > 0 {
-		b.update(func(m *workflowModel) { m.onCancelled(name + "/end") })
+		b.observe(func(m *workflowModel) { m.onCancelled(name + "/end") })
 	}
 }
 
@@ -268,7 +221,7 @@ func (b *workflowBoot) wait(id string) {
 	job, err := b.jobs.Wait(b.ctx, id)
 	// A job that only DedupWindow remembers has no result.
 	if b.succeeded("wait", err, stream.ErrUnknownJob) && job.Result != nil {
-		b.update(func(m *workflowModel) {
+		b.observe(func(m *workflowModel) {
 			m.counts.Waits++
 			m.know(id+"/end", string(job.Result), "Wait")
 			b.maybeCrash("after the wait for " + id)
@@ -279,7 +232,7 @@ func (b *workflowBoot) wait(id string) {
 // finish sends the signals that are missing, and waits until no job is open.
 func (b *workflowBoot) finish() {
 	var unsignalled []string
-	b.update(func(m *workflowModel) {
+	b.observe(func(m *workflowModel) {
 		for _, id := range slices.Sorted(maps.Keys(m.workflows)) {
 			if !m.workflows[id].isSignalled {
 				unsignalled = append(unsignalled, id)
@@ -290,7 +243,7 @@ func (b *workflowBoot) finish() {
 		b.signal(id)
 	}
 	if err := awaitQueue(b.ctx, b.eng, isFinished, time.Second, 2*time.Minute); err != nil {
-		b.observe(func(m *queueModel) { m.fail("G16/G17: a job waits for ever: %w", err) })
+		b.fail("G16/G17: a job waits for ever: %w", err)
 		return
 	}
 
@@ -303,5 +256,5 @@ func (b *workflowBoot) finish() {
 		}
 	}
 	b.succeeded("invariants", internals.Broker(b.eng).Queues().Queue(queueName).CheckInvariants())
-	b.update(func(m *workflowModel) { m.checkEnd(v.records[queueCopies], history) })
+	b.observe(func(m *workflowModel) { m.checkEnd(v.records[queueCopies], history) })
 }
