@@ -43,6 +43,7 @@ func TestTopicsAreCreatedDescribedAndKept(t *testing.T) {
 		_, err := eng.Admin().Topics(ctx, "a", "c")
 		kit.Is(t, err, stream.ErrUnknownTopic)
 		eng = g.reopen()
+		before[1].Config = nil // a topic without settings has an empty map only in the engine that created it
 		kit.Eq(t, "topics after reopening", kit.Must(eng.Admin().Topics(ctx))(t), before)
 	})
 }

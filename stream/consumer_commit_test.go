@@ -420,7 +420,7 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				kit.Eq(t, "offset after the lost commit", committed(t, m, tp("a", 0)), 2)
 				if then == "poll" {
-					kit.Eq(t, "polled", poll(t, m, 1), nil)
+					kit.Eq(t, "polled", poll(t, m, 1), []string{})
 				} else {
 					kit.Check(t, m.Close(t.Context()))
 				}
@@ -478,7 +478,7 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				w.write(good, 20, 30)
 				m.pollOnce(t)
 				kit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
-				kit.Eq(t, "committed before", groupOf(t, eng).Offsets, nil)
+				kit.Eq(t, "committed before", groupOf(t, eng).Offsets, stream.Offsets{})
 				commit(t, eng, m)
 				for p, want := range map[stream.TopicPartition]int64{damaged: 37, paused: 20, good: 30} {
 					kit.Eq(t, p.String(), groupOf(t, eng).Offsets[p].Offset, want)

@@ -407,7 +407,7 @@ func TestEngineClosedByAPanic(t *testing.T) {
 			panic("a bug")
 		}()
 		kit.Eq(t, "the second run", poll(t, newConsumer(t, g.reopen(), config), 100), numbers(0, 100))
-		kit.Eq(t, "after an orderly Close", poll(t, newConsumer(t, g.reopen(), config), 100), nil)
+		kit.Eq(t, "after an orderly Close", poll(t, newConsumer(t, g.reopen(), config), 100), []string{})
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -70,7 +71,7 @@ func (s *cleanerEvents) events() stream.Events {
 func (s *cleanerEvents) removals() []removal {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]removal{}, s.removed...)
+	return slices.Clone(s.removed)
 }
 
 func (s *cleanerEvents) compactions() []pass {
@@ -82,7 +83,7 @@ func (s *cleanerEvents) compactions() []pass {
 func (s *cleanerEvents) damages() []*stream.CorruptError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]*stream.CorruptError{}, s.corrupt...)
+	return slices.Clone(s.corrupt)
 }
 
 // A timedDir is a directory in virtual time with an adjustable wall clock. Its engine can be reopened repeatedly.

@@ -93,7 +93,7 @@ func TestZombieDoesNothing(t *testing.T) {
 			before = after
 			everything("after the newer one's transaction")
 			kit.Check(t, old.Close(t.Context()))
-			_ = old.Flush(t.Context())
+			kit.Check(t, old.Flush(t.Context()))
 			kit.Eq(t, "seen in the end", seen(t, eng, stream.ReadCommitted, both...), after)
 			wantNextTxnCommits(t, eng, next, both...)
 			kit.Check(t, next.Close(t.Context()))

@@ -65,7 +65,7 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				eng := g.open(func(o *stream.Options) { o.SyncInterval = forever })
 				create(t, eng, "a", 2)
 				p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.Acks, c.Compression = acks, codec })
-				var want []string
+				want := []string{}
 				for n := range turns { // the last one commits; no sync follows it, and none precedes the first
 					tx := begin(t, p)
 					for k := range 20 {

@@ -110,7 +110,7 @@ func TestLateSendsRaceTheTimeout(t *testing.T) {
 				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 					create(t, eng, "a", 2)
 					p := txnProducer(t, eng, "x", func(c *stream.ProducerConfig) { c.TransactionTimeout = timeout })
-					var want []string
+					want := []string{}
 					for n := range 20 {
 						began := time.Now()
 						tx := begin(t, p)

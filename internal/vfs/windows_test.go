@@ -55,10 +55,10 @@ func TestRemoveTreeWithOpenFiles(t *testing.T) {
 			if sim, ok := disk.(*Sim); ok {
 				crashed := sim.Crash()
 				RemoveLeftovers(crashed, root)
-				kit.Eq(t, "left after a crash", kit.Must(crashed.List(root))(t), nil)
+				kit.Eq(t, "left after a crash", kit.Must(crashed.List(root))(t), []Info{})
 			}
 			kit.Check(t, f.Close())
-			kit.Eq(t, "left", kit.Must(disk.List(root))(t), nil)
+			kit.Eq(t, "left", kit.Must(disk.List(root))(t), []Info{})
 		})
 	}
 }

@@ -88,7 +88,7 @@ func TestResetLatestCountsFromTheSubscription(t *testing.T) {
 			}
 			kit.Check(t, owner.Close(t.Context()))
 			for range 10 {
-				kit.Eq(t, "old records", values(kit.Must(next.Poll(t.Context(), 10))(t)), nil)
+				kit.Eq(t, "old records", values(kit.Must(next.Poll(t.Context(), 10))(t)), []string{})
 			}
 			kit.Eq(t, "assignment", next.Assignment(), []stream.TopicPartition{tp("t", 0)})
 		})

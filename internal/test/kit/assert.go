@@ -3,6 +3,7 @@ package kit
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -60,10 +61,47 @@ func Contains(t testing.TB, text string, parts ...string) {
 	}
 }
 
-// Eq ends the test unless got and want print the same with %+v. So a nil slice equals an empty one.
+// Eq ends the test unless got and want print the same with %+v, and neither has a nil slice or map where the other has
+// an empty one.
 func Eq[T any](t testing.TB, what string, got, want T) {
 	t.Helper()
 	if g, w := fmt.Sprintf("%+v", got), fmt.Sprintf("%+v", want); g != w {
 		t.Fatalf("%s: got %s, want %s", what, g, w)
 	}
+	if differInNil(reflect.Indirect(reflect.ValueOf(got)), reflect.Indirect(reflect.ValueOf(want))) {
+		t.Fatalf("%s: nil differs from empty: got %#v, want %#v", what, got, want)
+	}
+}
+
+// differInNil reports whether a slice or a map is nil in only one of two values. Like %+v, it follows no pointers in them.
+func differInNil(a, b reflect.Value) bool {
+	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
+		return false
+	}
+	if (a.Kind() == reflect.Slice || a.Kind() == reflect.Map) && a.IsNil() != b.IsNil() {
+		return true
+	}
+	switch a.Kind() {
+	case reflect.Interface:
+		return differInNil(a.Elem(), b.Elem())
+	case reflect.Slice, reflect.Array:
+		for i := range min(a.Len(), b.Len()) {
+			if differInNil(a.Index(i), b.Index(i)) {
+				return true
+			}
+		}
+	case reflect.Struct:
+		for i := range a.NumField() {
+			if differInNil(a.Field(i), b.Field(i)) {
+				return true
+			}
+		}
+	case reflect.Map:
+		for key, value := range a.Seq2() {
+			if differInNil(value, b.MapIndex(key)) {
+				return true
+			}
+		}
+	}
+	return false
 }

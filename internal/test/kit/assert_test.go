@@ -57,6 +57,24 @@ func TestErrorAssertions(t *testing.T) {
 	}
 }
 
+// A record with an empty value is no tombstone, so Eq tells nil from empty, however deep it lies.
+func TestEqTellsNilFromEmpty(t *testing.T) {
+	type record struct{ value []byte }
+	for _, c := range [][2]any{
+		{[]byte(nil), []byte{}},
+		{map[int]int(nil), map[int]int{}},
+		{[]record{{nil}}, []record{{[]byte{}}}},
+		{&record{nil}, &record{[]byte{}}},
+		{map[int]any{1: record{nil}}, map[int]any{1: record{[]byte{}}}},
+	} {
+		for i, got := range c {
+			for j, want := range c {
+				Eq(t, fmt.Sprintf("%#v against %#v fails", got, want), fails(t, func(t testing.TB) { Eq(t, "", got, want) }), i != j)
+			}
+		}
+	}
+}
+
 // A wait returns once it is over, and fails at a hang.
 func TestWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

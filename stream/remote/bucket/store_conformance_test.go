@@ -118,9 +118,12 @@ func conformListing(t *testing.T, open opener) {
 	}
 	for _, prefix := range []string{"", "a", "a/", "a/1", "b", "c/", "../"} {
 		for _, after := range []string{"", "a", "a/", "a/1/x", "a/11", "b"} {
-			want := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-				return !strings.HasPrefix(name, prefix) || name <= after
-			})
+			var want []string
+			for _, name := range names {
+				if strings.HasPrefix(name, prefix) && name > after {
+					want = append(want, name)
+				}
+			}
 			kit.Eq(t, fmt.Sprintf("List(%q, %q)", prefix, after), kit.Must(list(t, store, prefix, after))(t), want)
 		}
 	}
