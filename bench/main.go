@@ -1,6 +1,6 @@
 // Bench measures Runnel beside what the machine itself can do.
 //
-//	go run ./bench                       all rows but those of growth and the size of a program, as Markdown tables
+//	go run ./bench                       most rows, as Markdown tables
 //	go run ./bench -run '^P1$' -json     one of them, as a line of JSON
 //	go run ./bench -run '^P1$' -cpuprofile cpu.out
 //
@@ -13,7 +13,8 @@
 // except those that need a kill, which the profile leaves out.
 //
 // The rows are defined in internal/catalog, and internal/versus measures them. The module in peers is the same runner
-// with other systems added, and the program in figures makes the figures of the manual.
+// with other systems added, also for the suites clients/, workers/ and remote/. The program in figures
+// makes the figures of the manual.
 //
 // # Method
 //
@@ -27,8 +28,6 @@
 // In the output, Flushes are those of the device, for all processes, and Verified counts the records that were read back.
 // The runner can count syncs only as root, with tracefs mounted, and its count of the disk's bytes includes what other
 // programs write. The script on-ext4 takes care of both. Its loop device adds to the time of each sync.
-//
-// Kafka does not sync before it acknowledges, so the comparable setting of Runnel is wire.Options.AckBeforeSync.
 //
 // # Go benchmarks
 //

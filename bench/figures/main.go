@@ -6,8 +6,8 @@
 //	go run ./bench/figures -tiny          try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR      rewrite the pages from the results of an earlier run
 //
-// A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The other programs of this
-// directory and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
+// A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
+// bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
 package main
 
 import (
@@ -92,11 +92,9 @@ func readPages() (texts []string, _ error) {
 
 // allTables returns the tables as Markdown, by the names of their marks.
 func allTables(results string) (map[string]string, error) {
-	tables, err := versus.ManualTables(filepath.Join(results, diskFile), filepath.Join(results, memoryFile))
+	file := func(name string) string { return filepath.Join(results, name) }
+	tables, err := versus.ManualTables(file(diskFile), file(memoryFile), file(clientFile))
 	if err != nil {
-		return nil, err
-	}
-	if tables["clients"], err = clientTable(filepath.Join(results, wireFile)); err != nil {
 		return nil, err
 	}
 	benchmarks, err := readBenchmarks(results)

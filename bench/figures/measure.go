@@ -18,7 +18,7 @@ import (
 const (
 	diskFile        = "disk.json"
 	memoryFile      = "memory.json"
-	wireFile        = "wire.json"
+	clientFile      = "clients.json"
 	benchmarkSuffix = ".txt"
 )
 
@@ -60,7 +60,6 @@ func measure(ctx context.Context, postgres string, tiny bool) (results string, e
 func builds(programs string) []step {
 	return []step{
 		{dir: peersDir, command: []string{"go", "build", "-o", programs, "."}},
-		{command: []string{"go", "build", "-o", programs, "./bench/wire"}},
 		{command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "./stream", "./stream/streamtest"}},
 		{dir: "stream/otel", command: []string{"go", "test", "-vet=off", "-c", "-o", programs, "."}},
 	}
@@ -82,7 +81,7 @@ func measurements(root, programs, postgres string, tiny bool) []step {
 	benchmark := func(program string, args ...string) []string {
 		return append([]string{filepath.Join(programs, program+".test"), "-test.run", "^$"}, args...)
 	}
-	onDisk, inMemory := versus.ManualRows()
+	onDisk, inMemory, clients := versus.ManualRows()
 	return []step{
 		{peersDir, diskFile, slices.Concat([]string{onExt4, size("10", "2")}, peers, []string{"-postgres", postgres, "-run", onDisk})},
 		{peersDir, memoryFile, slices.Concat(
@@ -95,10 +94,7 @@ func measurements(root, programs, postgres string, tiny bool) []step {
 			benchmark("stream", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
 				"-test.bench", backlogBenchmarks(size("1M", "10k"))),
 		)},
-		{"", wireFile, []string{
-			filepath.Join(programs, "wire"), "-json", "-brokers", "^(runnel|kfake)/(pipe|tcp)$",
-			"-n", size("1", "0.001"), "-rounds", size("7", "1"),
-		}},
+		{peersDir, clientFile, slices.Concat(peers, []string{"-run", clients, "-rounds", size("7", "1")})},
 		{"stream/otel", "tracing" + benchmarkSuffix, benchmark("otel",
 			"-test.bench", "Overhead", "-test.benchtime", size("100000x", "100x"), "-test.count", size("3", "1"))},
 		{"stream/streamtest", "testing" + benchmarkSuffix, benchmark("streamtest",

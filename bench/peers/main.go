@@ -1,7 +1,7 @@
 // Peers measures Runnel beside the systems that a Go program would use instead, and how its cost grows. It is a module
 // of its own, so that programs that embed Runnel never download those systems.
 //
-//	go run -C bench/peers .                          all rows but growth/group, as Markdown tables
+//	go run -C bench/peers .                          all rows but growth/group and the suites, as Markdown tables
 //	go run -C bench/peers . -short                   the main rows, in about a minute
 //	go run -C bench/peers . -reach -rounds 5         the rows that show how far one sync reaches
 //	bench/on-ext4 8 go run -C bench/peers .          on ext4 with its journal, with a count of syncs; needs root
@@ -11,7 +11,16 @@
 //	go run -C bench/peers . -compare main,HEAD       Runnel at two commits, taking turns
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also the outbox on a PostgreSQL server
-//	go run -C bench/peers ./workers -postgres URL    workers in other processes, beside River
+//
+// Three suites have systems of their own, and run only if -run selects them:
+//
+//	go run -C bench/peers . -run ^clients/   franz-go on Runnel and on kfake; with -kafka, also on that broker
+//	go run -C bench/peers . -run ^workers/   workers with FullQueues; with -kafka also there, with -postgres beside River
+//	go run -C bench/peers . -run ^remote/    the remote copy beside Litestream
+//
+// The last needs the programs minio, litestream and sqlite3 on the PATH; with -systems Runnel, only the first. MinIO keeps
+// its objects in $TMPDIR. If that is on the disk of -dir, their syncs delay each other. -compare leaves out these rows,
+// and workers/kill and workers/deploy.
 //
 // This module has only the adapters of those systems. The rows are in bench/internal/catalog, and
 // bench/internal/versus measures them.

@@ -2,13 +2,18 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
+
+var withMinIO = flag.Bool("minio", false, "run the rows remote/, with the programs minio, litestream and sqlite3 of the PATH")
 
 func TestMain(m *testing.M) {
 	versus.RunTrialIfChild(peers)
@@ -38,4 +43,23 @@ func TestRun(t *testing.T) {
 		t.Fatalf("exit status %d\n%s", status, &stderr)
 	}
 	kit.Eq(t, "bbolt is the best alternative", strings.Contains(stdout.String(), "(bbolt)"), true)
+}
+
+// Every row of the remote copy runs and leaves no files, and each of its figures is in some table.
+func TestRemoteRows(t *testing.T) {
+	if !*withMinIO {
+		t.Skip("needs -minio")
+	}
+	dir := t.TempDir()
+	args := []string{"-dir", dir, "-run", "^remote/", "-rounds", "1", "-time", "15ms", "-log", "10MB", "-records", "10000"}
+	var stdout, stderr strings.Builder
+	if status := versus.Run(t.Context(), peers, args, &stdout, &stderr); status != 0 {
+		t.Fatalf("exit status %d\n%s", status, &stderr)
+	}
+	t.Log(&stdout)
+	first := slices.IndexFunc(harness.Columns, func(c harness.Column) bool { return c.Metric == harness.CPUPerRecord })
+	for _, column := range harness.Columns[first:] {
+		kit.Eq(t, column.Title, strings.Contains(stdout.String(), column.Title), true)
+	}
+	kit.Eq(t, "files left", len(kit.Must(os.ReadDir(dir))(t)), 0)
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/versus"
 	"github.com/runnelmq/runnel/bench/peers/systems/bbolt"
@@ -20,8 +22,11 @@ import (
 
 const adapters = "github.com/runnelmq/runnel/bench/peers/systems/"
 
-// peers are the other systems. Their order decides their colours in the charts.
-var peers = []versus.System{
+// peers are all systems beside those of the program bench. Their order decides their colours in the charts.
+var peers = slices.Concat(alternatives, brokers, recentSystems)
+
+// alternatives take part in the rows that are in no suite.
+var alternatives = []versus.System{
 	{
 		Name: "bbolt", Package: adapters + "bbolt",
 		Module: "go.etcd.io/bbolt", Open: bbolt.Open,
@@ -101,13 +106,46 @@ var peers = []versus.System{
 			"one connection), or on PostgreSQL with a connection for each caller.",
 	},
 	{
-		Name: "Runnel, wire", Own: true, Open: runnelwire.Open, Wire: true,
+		Name: "Runnel, wire", Role: versus.Subject, Open: runnelwire.Open, Wire: true,
 		Only: func(r catalog.Row) bool { return r.Kind == catalog.Requests },
 		How:  "`stream/wire` with default settings; franz-go over pipes, `acks=all`, no compression.",
 	},
 	{
-		Name: "Runnel, outbox", Own: true, OpenInDatabase: runneloutbox.OpenQueue,
+		Name: "Runnel, outbox", Role: versus.Subject, OpenInDatabase: runneloutbox.OpenQueue,
 		How: "`stream/outbox` with default settings and `Notify`, on the same database and connections as River. " +
 			"A transaction inserts one row of the application and one job. Handlers do not call `Once`.",
+	},
+}
+
+func inProcess(r catalog.Row) bool { return r.Transport != store.Server }
+func asServer(r catalog.Row) bool  { return r.Transport == store.Server }
+
+// brokers are the systems of the suite catalog.Clients.
+var brokers = []versus.System{
+	{
+		Name: "Runnel, in memory", Role: versus.Subject, Suite: catalog.Clients, Only: inProcess, Open: runnelwire.OpenInMemory,
+		How: "`stream/wire` with default settings, on `OpenMemory`.",
+	},
+	{
+		Name: "kfake, in memory", Suite: catalog.Clients, Only: inProcess, Open: kafka.OpenInMemory,
+		How: "One broker with default settings.",
+	},
+	{
+		Name: "least broker", Role: versus.Limit, Suite: catalog.Clients, Only: inProcess, Open: kafka.OpenLeast,
+		How: "It checks nothing, and shows what the client and the transport allow.",
+	},
+	{
+		Name: "Runnel, written server", Role: versus.Subject, Suite: catalog.Clients, Only: asServer,
+		Open: runnelwire.OpenServer("written"), RunIfChild: runnelwire.ServeIfChild,
+		How: "With `AckBeforeSync`, which is what Kafka does.",
+	},
+	{
+		Name: "Runnel, synced server", Role: versus.Variant, Suite: catalog.Clients, Only: asServer,
+		Open: runnelwire.OpenServer("synced"), RunIfChild: runnelwire.ServeIfChild,
+		How: "With default settings, so it syncs before it acknowledges.",
+	},
+	{
+		Name: "Kafka, written server", Suite: catalog.Clients, Only: asServer, Open: kafka.OpenRemote, Remove: kafka.RemoveRemote,
+		How: "One replica. Warm up its JVM with some rounds first.",
 	},
 }

@@ -22,6 +22,18 @@ type Queue interface {
 	Close() error
 }
 
+// Instances spread the workers of a queue over clients, which connect as other processes would. Such a queue takes the
+// start of a job, of KeySize bytes, for its id.
+type Instances struct {
+	Count        int  `json:"count"`
+	Workers      int  `json:"workers"`                 // of each
+	CallersApart bool `json:"callers_apart,omitempty"` // they share a further client; otherwise all instances enqueue
+	OnlyLast     bool `json:"only_last,omitempty"`     // the others are idle, so that no job takes the keeper's shortcut
+}
+
+// ErrDuplicate is the result of Enqueue for a job whose id a queue with Instances has seen.
+var ErrDuplicate = errors.New("the job is a duplicate")
+
 // Style says what the handler of a job does before the job counts as done. The zero value is a plain job.
 type Style string
 
@@ -59,5 +71,5 @@ func Workers(ctx context.Context, n int, step func(ctx context.Context) error) e
 	return cmp.Or(errs...)
 }
 
-// MaxBacklog is the most jobs that a workload lets wait for a worker.
+// MaxBacklog is the most jobs that a workload lets wait for a worker, unless its row says otherwise.
 const MaxBacklog = 256

@@ -3,8 +3,11 @@ package store
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
+	"fmt"
 	"math"
+	"time"
 )
 
 // KeySize is the size of every key in bytes. Systems without keys store the key in front of the value.
@@ -27,7 +30,22 @@ type Config struct {
 	MaxRecords int    // the most that a partition will get
 	Address    string // of a server, for a system that is not embedded
 	Database   string // SQLite or PostgreSQL: a queue enqueues each job in a transaction that also inserts a row
+	Transport  Transport
+	Instances  Instances
 }
+
+// Name returns the name of the topic or the queue on a server. It is derived from Dir.
+func (c Config) Name() string { return fmt.Sprintf("runnel-peers-%.8x", sha256.Sum256([]byte(c.Dir))) }
+
+// A Transport says how a Kafka client reaches its broker.
+type Transport string
+
+// The transports.
+const (
+	Pipe   Transport = "pipe"   // a connection in memory
+	TCP    Transport = "tcp"    // loopback, within the process
+	Server Transport = "server" // TCP to another process
+)
 
 // The values of Config.Database. PostgreSQL is the server at Config.Address.
 const (
@@ -71,6 +89,8 @@ type Writer interface {
 type Requester interface {
 	// Requests returns the number of Produce requests that its clients have sent.
 	Requests() int64
+	// FirstFetch returns when the first Fetch request was sent. Call it only after that.
+	FirstFetch() time.Time
 }
 
 // PartitionOf returns the partition that Kafka's default partitioner chooses for a key of KeySize bytes. Runnel

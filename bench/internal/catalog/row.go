@@ -7,7 +7,9 @@ package catalog
 
 import (
 	"strings"
+	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/store"
 )
 
@@ -37,6 +39,19 @@ const (
 	Txn          Kind = "txn"           // commit transactions
 	Process      Kind = "process"       // copy a topic exactly once
 	Embed        Kind = "embed"         // build and start a minimal program
+	Fetch        Kind = "fetch"         // a Kafka consumer reads what was just written
+	RoundTrip    Kind = "round trip"    // one record at a time, until it is acknowledged and a consumer has it
+	Scripted     Kind = "scripted"      // the system knows the work by the row's name
+)
+
+// A Suite is a family of rows that has systems of its own. The zero value is that of the embedded logs and queues.
+type Suite string
+
+// The suites.
+const (
+	Clients Suite = "clients" // franz-go talks to a broker
+	Workers Suite = "workers" // the workers of a queue are spread over instances
+	Remote  Suite = "remote"  // a copy is kept in an object store
 )
 
 // A Step is what a worker of a Relay row does with the records of one poll.
@@ -69,6 +84,13 @@ type Row struct {
 	Style      store.Style `json:"style,omitempty"`     // of the jobs; Database is then for the systems that need one
 	OneGroup   bool        `json:"one_group,omitempty"` // the clients commit through one consumer
 
+	Suite     Suite           `json:"suite,omitempty"`
+	Transport store.Transport `json:"transport,omitempty"` // to the broker
+	Instances store.Instances `json:"instances,omitzero"`
+	JobTime   time.Duration   `json:"job_ns,omitempty"`   // that a handler takes
+	Backlog   int             `json:"backlog,omitempty"`  // the most jobs that wait; default store.MaxBacklog
+	Headline  harness.Metric  `json:"headline,omitempty"` // the figure by which the systems of a Scripted row are ranked
+
 	RatioTo string `json:"-"` // an earlier row whose rate this one is compared with
 	Timed   Timed  `json:"-"`
 }
@@ -89,10 +111,12 @@ func (r Row) Growth() bool { return strings.HasPrefix(r.Name, "growth/") }
 // Reads reports whether the row only reads the log of one partition that such rows share.
 func (r Row) Reads() bool { return r.Kind == Scan || r.Kind == Random }
 
-// Durability is "synced", "written", or "" for a row that times no writing of records.
+// Durability is "synced", "written", or "" for a row of a suite, or one that times no writing of records.
 func (r Row) Durability() string {
 	switch {
 	case r.Reads() || r.Kind == GroupScan || r.Kind == Embed || r.Kind == Join || r.Kind == Leave:
+		return ""
+	case r.Suite != "": // each system says what it promises
 		return ""
 	case r.Synced:
 		return "synced"

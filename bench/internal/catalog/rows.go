@@ -25,6 +25,7 @@ func Rows(sizes Sizes) []Row {
 	rows := slices.Concat(
 		producing(), spread(), relays(), requests(), jobs(), workflows(), outboxes(),
 		consuming(sizes), groups(), transactions(), scaling(sizes),
+		inSuite(Clients, kafkaClients(sizes)), inSuite(Workers, workers(sizes)), inSuite(Remote, remoteCopy(sizes)),
 	)
 	for i := range rows {
 		r := &rows[i]

@@ -39,6 +39,28 @@ const (
 	Verified      Metric = "records_verified"
 )
 
+// The metrics of the remote copy.
+const (
+	CPUPerRecord  Metric = "cpu_ns"
+	WritesPerHour Metric = "put_or_list_per_hour"
+	ReadsPerHour  Metric = "get_per_hour"
+	SentPerByte   Metric = "sent_ratio"
+	RestoreTime   Metric = "restore_ns"
+	RestoreCPU    Metric = "restore_cpu_ns"
+	DownloadTime  Metric = "download_ns"
+	DownloadShare Metric = "download_ratio"
+	FillTime      Metric = "fill_ns"
+	FillMemory    Metric = "fill_memory_bytes"
+	CatchUpTime   Metric = "catch_up_ns"
+	CrashGap      Metric = "crash_gap_ns"
+	CrashCopyTime Metric = "crash_copy_ns"
+	CrashMemory   Metric = "crash_memory_bytes"
+	StandbyTime   Metric = "standby_ns"
+	StandbyMemory Metric = "standby_memory_bytes"
+	HandoverGap   Metric = "handover_gap_ns"
+	KillGap       Metric = "kill_gap_ns"
+)
+
 // A Column is a metric as tables show it.
 type Column struct {
 	Metric Metric
@@ -69,6 +91,24 @@ var Columns = []Column{
 	{OpenFiles, "Open files"},
 	{DiskFiles, "Files on disk"},
 	{Goroutines, "Goroutines"},
+	{CPUPerRecord, "CPU per record"},
+	{WritesPerHour, "PUT, POST or LIST an hour"},
+	{ReadsPerHour, "GET or HEAD an hour"},
+	{SentPerByte, "Sent per byte"},
+	{RestoreTime, "Restore"},
+	{RestoreCPU, "CPU of the restore"},
+	{DownloadTime, "Plain download"},
+	{DownloadShare, "Share of the download's rate"},
+	{FillTime, "Writing"},
+	{CatchUpTime, "Then, until the store has all"},
+	{FillMemory, "Peak memory of the writer"},
+	{CrashGap, "Kill, disk kept: gap"},
+	{CrashCopyTime, "Kill, disk kept: until the store has all"},
+	{CrashMemory, "Kill, disk kept: peak memory"},
+	{StandbyTime, "Empty disk: until it stands by"},
+	{StandbyMemory, "Empty disk: peak memory"},
+	{HandoverGap, "Handover: gap"},
+	{KillGap, "Kill, with a standby: gap"},
 	{Verified, "Verified"},
 }
 
@@ -84,7 +124,7 @@ func (m Metric) Format(value float64) string {
 		return FormatBytes(value)
 	case m == Syncs || m == Flushes:
 		return formatShare(value)
-	case m == DiskPerByte || strings.HasSuffix(name, "_per_record"):
+	case m == DiskPerByte || strings.HasSuffix(name, "_ratio") || strings.HasSuffix(name, "_per_record"):
 		return fmt.Sprintf("%.2f", value)
 	}
 	return FormatCount(value)
@@ -96,14 +136,6 @@ func formatShare(value float64) string {
 		return "1 in " + FormatCount(math.Round(1/value))
 	}
 	return fmt.Sprintf("%.3g", value)
-}
-
-// Speedup returns how many times better one value of the metric is than another. Only for a rate is more better.
-func (m Metric) Speedup(value, other float64) float64 {
-	if m == Rate {
-		return value / other
-	}
-	return other / value
 }
 
 // FormatBytes shows a size in binary units.

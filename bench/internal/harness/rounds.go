@@ -3,7 +3,6 @@ package harness
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"runtime/pprof"
 	"sync"
 )
@@ -21,24 +20,15 @@ type Outcome struct {
 	Err    error
 }
 
-// Rounds says how the sides of a row take turns. Turns spread the machine's changes of speed over all sides.
-type Rounds struct {
-	Count     int  // of the rounds that are kept
-	WarmUp    int  // rounds before them, which are discarded
-	Rotate    bool // each round begins with the next side; otherwise a side may use what the one before has left
-	KeepGoing bool // a side that fails drops out, with its error in its outcome; otherwise Run fails
-}
-
-// Run returns the outcome of each side. It fails if ctx ends. In a CPU profile, the turns have the labels workload
-// and side.
-func (r Rounds) Run(ctx context.Context, workload string, sides []Side) ([]Outcome, error) {
+// Rounds lets the sides of a row take turns, which spreads the machine's changes of speed over all of them. Each round
+// begins with the next side. A side that fails drops out, with its error in its outcome. Rounds fails if ctx ends.
+//
+// In a CPU profile, the turns have the labels workload and side.
+func Rounds(ctx context.Context, count int, workload string, sides []Side) ([]Outcome, error) {
 	outcomes := make([]Outcome, len(sides))
-	for round := range r.WarmUp + r.Count {
+	for round := range count {
 		for turn := range sides {
-			i := turn
-			if r.Rotate {
-				i = (turn + round) % len(sides)
-			}
+			i := (turn + round) % len(sides)
 			if outcomes[i].Err != nil {
 				continue
 			}
@@ -46,11 +36,9 @@ func (r Rounds) Run(ctx context.Context, workload string, sides []Side) ([]Outco
 			switch {
 			case ctx.Err() != nil:
 				return nil, context.Cause(ctx)
-			case err != nil && !r.KeepGoing:
-				return nil, fmt.Errorf("round %d, %s: %w", round+1, sides[i].Label, err)
 			case err != nil:
 				outcomes[i] = Outcome{Err: err}
-			case round >= r.WarmUp:
+			default:
 				outcomes[i].Series = append(outcomes[i].Series, sample)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// Sides rotate, warm-up rounds do not count, and a side that fails drops out without figures.
+// Sides rotate, and a side that fails drops out without figures.
 func TestRounds(t *testing.T) {
 	turns := ""
 	failed := errors.New("failed")
@@ -22,10 +22,8 @@ func TestRounds(t *testing.T) {
 		}}
 	}
 	sides := []Side{side("a"), side("b"), side("c")}
-	outcomes := kit.Must(Rounds{Count: 3, WarmUp: 1, Rotate: true, KeepGoing: true}.Run(t.Context(), "row", sides))(t)
+	outcomes := kit.Must(Rounds(t.Context(), 4, "row", sides))(t)
 	kit.Eq(t, "turns", turns, "abc"+"bca"+"cab"+"ab")
-	kit.Eq(t, "the turns of a", outcomes[0].Series.Values(Rate), []float64{6, 8, 10})
+	kit.Eq(t, "the turns of a", outcomes[0].Series.Values(Rate), []float64{1, 6, 8, 10})
 	kit.Eq(t, "the outcome of c", outcomes[2], Outcome{Err: failed})
-	_, err := Rounds{Count: 1}.Run(t.Context(), "row", sides)
-	kit.Eq(t, "without KeepGoing", errors.Is(err, failed), true)
 }

@@ -10,7 +10,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
@@ -32,6 +31,11 @@ type outcome struct {
 // RunTrialIfChild does not return in a process that Run has started. Such a child prints its outcome and waits to be
 // killed. It exits if its parent is gone.
 func RunTrialIfChild(peers []System) {
+	for _, s := range peers {
+		if s.RunIfChild != nil {
+			s.RunIfChild()
+		}
+	}
 	spec := os.Getenv(trialVariable)
 	if spec == "" {
 		return
@@ -43,9 +47,12 @@ func RunTrialIfChild(peers []System) {
 		var t trial
 		err := json.Unmarshal([]byte(spec), &t)
 		if err == nil {
-			systems := withOwnSystems(peers)
-			i := slices.IndexFunc(systems, func(s System) bool { return s.Name == t.System })
-			err = t.run(ctx, systems[i])
+			err = errors.ErrUnsupported // the build for an old commit lacks some systems
+			for _, s := range withOwnSystems(peers) {
+				if s.Name == t.System {
+					err = t.run(ctx, s)
+				}
+			}
 		}
 		if err == nil && (t.Reads() || t.Kind == kindFill) { // the log is used again
 			err = t.close()

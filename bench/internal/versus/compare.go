@@ -11,6 +11,16 @@ import (
 	"strings"
 )
 
+// features are what an old commit may lack: it has one if a directory contains some code. A build tag leaves out the
+// adapters that need it.
+var features = []struct{ dir, code, tagWithout string }{
+	{"stream", "NewQueue(", "noqueue"},
+	{"stream/job", "package job", "nojob"},
+	{"stream/job", "func Try[", "notry"},
+	{"stream/outbox", "package outbox", "nooutbox"},
+	{"stream/cluster", "FullQueues", "nofullqueues"},
+}
+
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.
 func (r *runner) addCommits(ctx context.Context) error {
 	repo, err := command(ctx, "", "git", "rev-parse", "--show-toplevel")
@@ -31,15 +41,9 @@ func (r *runner) addCommits(ctx context.Context) error {
 		}
 		source, program := filepath.Join(tree, "bench", "peers"), tree+".exe"
 		tags := ""
-		if _, err := command(ctx, repo, "git", "grep", "-q", "NewQueue(", hash, "--", "stream"); err != nil {
-			tags = "noqueue"
-		}
-		if _, err := command(ctx, repo, "git", "grep", "-qF", "func Try[", hash, "--", "stream/job"); err != nil {
-			tags += ",notry"
-		}
-		for _, name := range []string{"job", "outbox"} {
-			if _, err := os.Stat(filepath.Join(tree, "stream", name)); err != nil {
-				tags += ",no" + name
+		for _, feature := range features {
+			if _, err := command(ctx, repo, "git", "grep", "-qF", feature.code, hash, "--", feature.dir); err != nil {
+				tags += "," + feature.tagWithout
 			}
 		}
 		_, err = command(ctx, source, "go", "build", "-tags", tags, "-mod=mod", "-buildvcs=false", "-o", program)
@@ -48,11 +52,11 @@ func (r *runner) addCommits(ctx context.Context) error {
 		}
 		for _, s := range r.systems {
 			c := &contender{
-				System: s, label: s.Name + " " + age + " " + hash, rank: s.role,
+				System: s, label: s.Name + " " + age + " " + hash, rank: s.Role,
 				program: program, tags: tags, source: source,
 			}
-			if i == 0 && s.role == roleSubject {
-				c.rank = rolePeer
+			if i == 0 && s.Role == Subject {
+				c.rank = Peer
 			}
 			r.contenders = append(r.contenders, c)
 		}

@@ -51,7 +51,7 @@ type lineFigures struct {
 func (rep *report) writeLines(w io.Writer) error {
 	rates := map[string]float64{}
 	for _, r := range rep.Results {
-		if r.score(r.best(roleSubject)) == 0 {
+		if r.score(r.best(Subject)) == 0 {
 			continue
 		}
 		l := r.line()
@@ -69,7 +69,7 @@ func (rep *report) writeLines(w io.Writer) error {
 }
 
 func (r result) line() line {
-	subject := r.best(roleSubject)
+	subject := r.best(Subject)
 	records := int(math.Round(subject.Median[harness.Rate] * subject.Median[harness.Seconds]))
 	l := line{
 		Name: r.Name, Description: r.Title, Acks: r.Durability(), Records: records,
@@ -88,13 +88,13 @@ func (r result) line() line {
 		l.RatioOf = "p50"
 	}
 	for _, e := range r.ranked() {
-		if e.Role == roleLimit && r.score(e) > 0 {
+		if e.Role == Limit && r.score(e) > 0 {
 			l.Limits = append(l.Limits, e.lineFigures(records))
 		}
 	}
 	if len(l.Limits) > 0 {
 		l.LimitMedian = l.Limits[0].Median
-		l.Ratio = r.score(subject) / r.score(r.best(roleLimit))
+		l.Ratio = r.score(subject) / r.score(r.best(Limit))
 	}
 	return l
 }

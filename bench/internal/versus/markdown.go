@@ -23,7 +23,9 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 ` + harness.CountsLegend + `- Disk includes what is written after the clock stops. Per byte is for each byte of keys and values, from open to close.
 - Open lasts until the last record is read; after a kill of callers, one of each partition.
 - Setup is opening, creating the files and warming up.
-- Jobs come from as many producers as there are workers. Each producer waits for each enqueue.
+- Jobs come from as many producers as there are workers, and in workers/ from 256. Each producer waits for each enqueue.
+- In clients/, franz-go has one partition, acks=all, idempotence and no compression. Consuming counts from the first Fetch.
+- A gap is the time from the last acknowledged write of one instance to the first of the next. CPU leaves out MinIO.
 - Memory is resident memory without mapped files.
 `
 
@@ -83,11 +85,11 @@ func (rep *report) summary() *harness.Table {
 		if other == "" && r.Growth() {
 			continue
 		}
-		subject := r.best(roleSubject)
+		subject := r.best(Subject)
 		counts := subject.Median
 		table.Add(r.Title, r.Durability(), r.figure(subject),
 			counts.Show(harness.Syncs), counts.Show(harness.Flushes), counts.Show(harness.DiskPerRecord),
-			r.figure(r.best(roleLimit)), other, r.comparison(), r.Name)
+			r.figure(r.best(Limit)), other, r.comparison(), r.Name)
 	}
 	return table
 }

@@ -21,7 +21,7 @@ import (
 type contender struct {
 	System
 	label   string
-	rank    role   // in this run; the old commit of a comparison is a peer
+	rank    Role   // in this run; the old commit of a comparison is a peer
 	program string // runs its trials
 	source  string // the directory of this module; "": the current one
 	tags    string // for builds in source
@@ -77,7 +77,7 @@ func measureAll(ctx context.Context, o *options, rep *report, progress io.Writer
 		elapsed := time.Since(begin).Round(time.Second)
 		fmt.Fprintf(progress, "[%d/%d %v] %s (%s) ", i+1, len(o.rows), elapsed, row.Title, row.Name)
 		res, err := r.measure(ctx, row)
-		fmt.Fprintln(progress, "", res.figure(res.best(roleSubject)), res.comparison())
+		fmt.Fprintln(progress, "", res.figure(res.best(Subject)), res.comparison())
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (r *runner) addContenders(ctx context.Context) error {
 	}
 	program, err := os.Executable()
 	for _, s := range r.systems {
-		r.contenders = append(r.contenders, &contender{System: s, label: s.Name, rank: s.role, program: program})
+		r.contenders = append(r.contenders, &contender{System: s, label: s.Name, rank: s.Role, program: program})
 	}
 	return err
 }
@@ -100,10 +100,10 @@ func (r *runner) addContenders(ctx context.Context) error {
 // newTrial limits the bytes by the time, since the machine's loops and the relays prepare their files for that much.
 func (o *options) newTrial(r row, s System) trial {
 	t := trial{row: r, System: s.Name, Address: o.kafka, Time: o.time * time.Duration(max(r.Timed.TimeFactor, 1))}
-	if r.Database == store.PostgreSQL {
+	if r.Database == store.PostgreSQL || s.Postgres {
 		t.Address = o.postgres
 	}
-	if r.Timed.Sustained && s.role == roleSubject {
+	if r.Timed.Sustained && s.Role == Subject {
 		t.Time = max(t.Time, o.sustain)
 	}
 	t.CountAll = (r.Synced || r.Timed.Reach) && !s.remote()
@@ -132,7 +132,7 @@ func (o *options) checkSpace() error {
 			kept = log * int64(len(o.systems))
 			log = 0
 		}
-		longest := o.newTrial(r, System{role: roleSubject})
+		longest := o.newTrial(r, System{Role: Subject})
 		if need := kept + log + 3*int64(longest.MaxBytes); known && need > free {
 			return fmt.Errorf("%s needs %v in %s, but only %v are free", r.Name, byteSize(need), o.dir, byteSize(free))
 		}
@@ -172,9 +172,9 @@ func (r *runner) measure(ctx context.Context, row row) (result, error) {
 }
 
 func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([]harness.Outcome, error) {
-	rounds := harness.Rounds{Count: r.rounds, Rotate: true, KeepGoing: true}
+	rounds := r.rounds
 	if row.Timed.Once {
-		rounds.Count = 1
+		rounds = 1
 	}
 	var sides []harness.Side
 	for _, c := range taking {
@@ -183,6 +183,8 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 				switch row.Kind {
 				case catalog.Embed:
 					sample, err = measureEmbedding(ctx, c, t)
+				case catalog.Scripted:
+					sample, err = c.Script(ctx, row.Row, store.Config{Dir: t.Dir, Address: t.Address}, t.Time)
 				case catalog.Crash:
 					sample, err = t.spawnCrash(ctx, c.program)
 				default:
@@ -193,7 +195,7 @@ func (r *runner) takeTurns(ctx context.Context, taking []*contender, row row) ([
 			return sample, err
 		}})
 	}
-	return rounds.Run(ctx, row.Name, sides)
+	return harness.Rounds(ctx, rounds, row.Name, sides)
 }
 
 // runTrial runs a trial in a child, or in this process if that is being profiled.

@@ -64,8 +64,9 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	fs.DurationVar(&o.time, "time", 200*time.Millisecond, "`duration` of one measurement")
 	fs.DurationVar(&o.sustain, "sustain", 1200*time.Millisecond,
 		"least `duration` for Runnel in rows of synced calls, so that they include its background sync")
-	fs.IntVar(&o.records, "records", 1_000_000, "`number` of records in the log that is read (P7, P8, P10, and their groups)")
-	fs.Var(&o.log, "log", "`size` of the log that is opened after a kill (P11, growth/log/small)")
+	fs.IntVar(&o.records, "records", 1_000_000,
+		"`number` of records in the log that is read (P7, P8, P10, and their groups); the sizes in the suites follow it")
+	fs.Var(&o.log, "log", "`size` of the log that is opened after a kill (P11, growth/log/small), or copied (remote/)")
 	fs.Var(&o.largeLog, "large-log", "`size` of the large log that is opened after a kill (growth/log/large)")
 	factor := fs.Float64("n", 1, "`factor` for -time, -sustain, -records, -log and -large-log")
 	fs.BoolVar(&o.short, "short", false, "only the main rows, with smaller defaults")
@@ -93,7 +94,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 		fs.PrintDefaults()
 		fmt.Fprintln(stderr, "rows:")
 		for _, r := range allRows(o) {
-			fmt.Fprintf(stderr, "  %-24s %s\n", r.Name, r.Title)
+			fmt.Fprintf(stderr, "  %-28s %s\n", r.Name, r.Title)
 		}
 		fmt.Fprintln(stderr, "systems:")
 		for _, s := range systems {
@@ -155,8 +156,8 @@ func (o *options) profiling() bool { return o.profiles != harness.Profiles{} }
 
 func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp) {
 	for _, s := range systems {
-		if systemNames.MatchString(s.Name) && (!s.remote() || o.kafka != "") &&
-			(o.commits == nil || s.role == roleSubject || s.role == roleVariant) {
+		if systemNames.MatchString(s.Name) && (!s.remote() || o.kafka != "") && (!s.Postgres || o.postgres != "") &&
+			(o.commits == nil || s.Role == Subject || s.Role == Variant) {
 			o.systems = append(o.systems, s)
 		}
 	}
@@ -168,11 +169,16 @@ func (o *options) choose(systems []System, rowNames, systemNames *regexp.Regexp)
 		if rowNames.String() != "" {
 			chosen = rowNames.MatchString(r.Name)
 		}
-		if r.Database == store.PostgreSQL && o.postgres == "" {
+		if r.Database == store.PostgreSQL && o.postgres == "" || r.Kind == catalog.Scripted && o.commits != nil {
 			chosen = false
 		}
 		if chosen && slices.ContainsFunc(o.systems, r.takes) {
 			o.rows = append(o.rows, r)
 		}
+	}
+	if len(o.rows) > 0 {
+		o.systems = slices.DeleteFunc(o.systems, func(s System) bool {
+			return !slices.ContainsFunc(o.rows, func(r row) bool { return r.takes(s) })
+		})
 	}
 }

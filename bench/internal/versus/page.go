@@ -28,10 +28,27 @@ var (
 	readmeKeys = strings.Fields("P5/1 P5/64/p16 jobs/64/typed P1 P7")
 )
 
-// ManualRows returns the values of -run for the two runs that ManualTables needs.
-func ManualRows() (onDisk, inMemory string) {
+// clientLines are the lines of the manual's table of Kafka clients. Each has a row on pipes and one on TCP.
+var clientLines = []struct{ title, key string }{
+	{"produce, 100 B", "produce/100B"},
+	{"consume, 100 B", "consume/100B"},
+	{"produce, 1 KiB", "produce/1KiB"},
+	{"consume, 1 KiB", "consume/1KiB"},
+	{"produce one at a time", "calls"},
+	{"end to end, median", "trip"},
+}
+
+func clientKeys() (keys []string) {
+	for _, line := range clientLines {
+		keys = append(keys, "clients/pipe/"+line.key, "clients/tcp/"+line.key)
+	}
+	return keys
+}
+
+// ManualRows returns the values of -run for the three runs that ManualTables needs.
+func ManualRows() (onDisk, inMemory, clients string) {
 	pattern := func(keys []string) string { return "^(" + strings.Join(keys, "|") + ")$" }
-	return pattern(slices.Concat(diskKeys(), postgresKeys)), pattern(quickKeys)
+	return pattern(slices.Concat(diskKeys(), postgresKeys)), pattern(quickKeys), pattern(clientKeys())
 }
 
 // diskKeys returns the rows that a run on the disk must have.
@@ -39,14 +56,15 @@ func diskKeys() []string {
 	return slices.Concat(syncedKeys, writtenKeys, readKeys, jobKeys, workflowKeys, growthKeys, []string{"embed"})
 }
 
-// ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads two files of -json, from
-// a disk and from an image in memory. It fails if a row is missing, or if a system has failed.
-func ManualTables(diskFile, memoryFile string) (map[string]string, error) {
-	var disk, memory report
-	if err := errors.Join(disk.load(diskFile), memory.load(memoryFile)); err != nil {
+// ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads three files of -json: from
+// a disk, from an image in memory, and of the Kafka clients. It fails if a row is missing, or if a system has failed.
+func ManualTables(diskFile, memoryFile, clientFile string) (map[string]string, error) {
+	var disk, memory, clients report
+	if err := errors.Join(disk.load(diskFile), memory.load(memoryFile), clients.load(clientFile)); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys)); err != nil {
+	err := errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys), clients.checkComplete(clientKeys()))
+	if err != nil {
 		return nil, err
 	}
 	growth := []harness.Metric{harness.PerRecord, harness.OpenTime, harness.Memory, harness.OpenFiles}
@@ -58,6 +76,7 @@ func ManualTables(diskFile, memoryFile string) (map[string]string, error) {
 		"jobs":      disk.jobTable(),
 		"workflows": disk.workflowTable(),
 		"quick":     quickTable(&disk, &memory),
+		"clients":   clients.clientTable(),
 		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
 		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
@@ -67,7 +86,7 @@ func ManualTables(diskFile, memoryFile string) (map[string]string, error) {
 
 func (rep *report) checkComplete(keys []string) error {
 	for _, key := range keys {
-		if r := rep.row(key); r.score(r.best(roleSubject)) == 0 {
+		if r := rep.row(key); r.score(r.best(Subject)) == 0 {
 			return errors.Join(fmt.Errorf("the results have no figure of Runnel in the row %s", key), rep.failures())
 		}
 	}
@@ -86,8 +105,8 @@ func (rep *report) row(key string) result {
 
 // subjectFigure is Runnel's figure, with a mark if its rounds overlap with those of the best alternative.
 func (r result) subjectFigure() string {
-	subject := r.best(roleSubject)
-	if subject.Rounds.Overlaps(r.best(rolePeer).Rounds, r.headline()) {
+	subject := r.best(Subject)
+	if subject.Rounds.Overlaps(r.best(Peer).Rounds, r.headline()) {
 		return r.figure(subject) + ` \*`
 	}
 	return r.figure(subject)
@@ -95,7 +114,7 @@ func (r result) subjectFigure() string {
 
 // alternative is the best peer's figure with its name, and with its durability if that is not the row's.
 func (r result) alternative() string {
-	peer := r.best(rolePeer)
+	peer := r.best(Peer)
 	switch {
 	case r.figure(peer) == "":
 		return ""
@@ -107,7 +126,7 @@ func (r result) alternative() string {
 
 // ratio is Runnel's speed divided by that of the best alternative.
 func (r result) ratio() string {
-	return fmt.Sprintf("%.2f", r.score(r.best(roleSubject))/r.score(r.best(rolePeer)))
+	return fmt.Sprintf("%.2f", r.score(r.best(Subject))/r.score(r.best(Peer)))
 }
 
 func (rep *report) machineTable() string {
@@ -135,7 +154,7 @@ func (rep *report) workflowTable() string {
 	table := harness.Table{Head: []string{"Work", "Runnel", "Alternative", "Syncs each", "Key"}}
 	for _, key := range slices.Concat(workflowKeys, postgresKeys) {
 		if r := rep.row(key); r.Name != "" {
-			table.Add(r.Title, r.subjectFigure(), r.alternative(), r.best(roleSubject).Median.Show(harness.Syncs), key)
+			table.Add(r.Title, r.subjectFigure(), r.alternative(), r.best(Subject).Median.Show(harness.Syncs), key)
 		}
 	}
 	return table.Compact()
@@ -146,8 +165,8 @@ func (rep *report) beside(keys []string) string {
 	table := harness.Table{Head: []string{"Work", "Runnel", "Best alternative", "Machine", "Syncs each", "Key"}}
 	for _, key := range keys {
 		r := rep.row(key)
-		syncs := r.best(roleSubject).Median.Show(harness.Syncs)
-		table.Add(r.Title, r.subjectFigure(), r.alternative(), r.figure(r.best(roleLimit)), syncs, key)
+		syncs := r.best(Subject).Median.Show(harness.Syncs)
+		table.Add(r.Title, r.subjectFigure(), r.alternative(), r.figure(r.best(Limit)), syncs, key)
 	}
 	return table.Compact()
 }
@@ -170,13 +189,22 @@ func (rep *report) jobTable() string {
 	return table.Compact()
 }
 
+func (rep *report) clientTable() string {
+	table := harness.Table{Head: []string{"Work", "Runnel, in memory", "kfake, in memory", "Runnel, TCP", "kfake, TCP"}}
+	for _, line := range clientLines {
+		pipe, tcp := rep.row("clients/pipe/"+line.key), rep.row("clients/tcp/"+line.key)
+		table.Add(line.title, pipe.subjectFigure(), pipe.figure(pipe.best(Peer)), tcp.subjectFigure(), tcp.figure(tcp.best(Peer)))
+	}
+	return table.Compact()
+}
+
 func quickTable(disk, memory *report) string {
 	table := harness.Table{
 		Head: []string{"Work", "Runnel", "Best alternative", "Machine", "Ratio", "Ratio on the disk", "Key"},
 	}
 	for _, key := range quickKeys {
 		r := memory.row(key)
-		limit := r.figure(r.best(roleLimit))
+		limit := r.figure(r.best(Limit))
 		table.Add(r.Title, r.subjectFigure(), r.alternative(), limit, r.ratio(), disk.row(key).ratio(), key)
 	}
 	return table.Compact()
@@ -186,7 +214,7 @@ func (rep *report) readmeTable() string {
 	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative"}}
 	for _, key := range readmeKeys {
 		r := rep.row(key)
-		table.Add(r.Title, r.Durability(), r.figure(r.best(roleSubject)), r.alternative())
+		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative())
 	}
 	e := rep.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
@@ -207,7 +235,7 @@ func (rep *report) byRow(keys []string, metrics []harness.Metric) string {
 	table := metricTable("Work", metrics)
 	for _, key := range keys {
 		r := rep.row(key)
-		table.Add(r.best(roleSubject).line(r.Title, metrics)...)
+		table.Add(r.best(Subject).line(r.Title, metrics)...)
 	}
 	return table.Compact()
 }

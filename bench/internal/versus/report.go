@@ -42,7 +42,7 @@ type result struct {
 // An entry is one system in a row. It has figures or an error.
 type entry struct {
 	System     string         `json:"system"`
-	Role       role           `json:"role"`
+	Role       Role           `json:"role"`
 	Durability string         `json:"durability,omitempty"`
 	Median     harness.Sample `json:"median,omitempty"`
 	Rounds     harness.Series `json:"rounds,omitempty"`
@@ -105,7 +105,7 @@ func (r result) ranked() []entry {
 }
 
 // best returns the best entry of a role, or the zero entry.
-func (r result) best(role role) entry {
+func (r result) best(role Role) entry {
 	for _, e := range r.ranked() {
 		if e.Role == role {
 			return e
@@ -125,7 +125,7 @@ func (e entry) show(m harness.Metric) string {
 
 // comparison says how far the subject is ahead of the best peer, or behind it.
 func (r result) comparison() string {
-	subject, peer := r.best(roleSubject), r.best(rolePeer)
+	subject, peer := r.best(Subject), r.best(Peer)
 	if r.score(subject) == 0 || r.score(peer) == 0 {
 		return ""
 	}

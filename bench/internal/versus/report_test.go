@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-func measured(name string, role role, rounds ...float64) entry {
+func measured(name string, role Role, rounds ...float64) entry {
 	e := entry{System: name, Role: role}
 	for _, v := range rounds {
 		e.Rounds = append(e.Rounds, harness.Sample{harness.Rate: v, harness.P50: v})
@@ -33,8 +33,8 @@ func TestComparison(t *testing.T) {
 		{catalog.Bulk, []float64{90, 19, 22}, "1.10× ahead (rounds overlap)"},
 	} {
 		r := result{row{catalog.Row{Kind: c.kind}}, []entry{
-			{System: "broken", Role: rolePeer, Error: "lost a record"}, measured("Runnel", roleSubject, c.runnel...),
-			measured("a", rolePeer, 10), measured("b", rolePeer, 20), measured("machine", roleLimit, 1000),
+			{System: "broken", Role: Peer, Error: "lost a record"}, measured("Runnel", Subject, c.runnel...),
+			measured("a", Peer, 10), measured("b", Peer, 20), measured("machine", Limit, 1000),
 		}}
 		kit.Eq(t, "comparison", r.comparison(), c.want)
 		rep := report{Results: []result{r}}

@@ -32,6 +32,8 @@ func allRows(o *options) []row {
 // takes reports whether a system takes part in the row.
 func (r row) takes(s System) bool {
 	switch {
+	case r.Suite != "" || s.Suite != "":
+		return r.Suite == s.Suite && (s.Only == nil || s.Only(r.Row))
 	case r.Kind == catalog.Requests:
 		return s.Wire
 	case r.Style != "":
@@ -39,9 +41,9 @@ func (r row) takes(s System) bool {
 	case r.Database != "":
 		return s.OpenInDatabase != nil
 	case r.OnlyRunnel():
-		return s.role == roleSubject && !s.Wire && s.Open != nil
+		return s.Role == Subject && !s.Wire && s.Open != nil
 	case r.Kind == catalog.Jobs || r.Kind == catalog.IdleJob:
-		return s.OpenQueue != nil || s.role == roleLimit && s.Only(r.Row)
+		return s.OpenQueue != nil || s.Role == Limit && s.Only(r.Row)
 	case (r.Topics || r.Kind == catalog.Crash) && !s.Shares:
 		return false
 	}
@@ -51,7 +53,9 @@ func (r row) takes(s System) bool {
 // headline returns the figure by which systems are ranked.
 func (r row) headline() harness.Metric {
 	switch r.Kind {
-	case catalog.Transit, catalog.GroupTransit, catalog.IdleJob:
+	case catalog.Scripted:
+		return r.Headline
+	case catalog.Transit, catalog.GroupTransit, catalog.RoundTrip, catalog.IdleJob:
 		return harness.P50
 	case catalog.Reopen, catalog.Crash:
 		return harness.OpenTime

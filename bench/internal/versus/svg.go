@@ -24,7 +24,7 @@ type panel struct {
 
 type point struct {
 	system string
-	role   role
+	role   Role
 	place  int // of the system among all that the program knows
 	x, y   float64
 	label  string // of x
@@ -40,9 +40,9 @@ var palette = []string{
 // style returns a line's colour, which is the same in all charts, and its other attributes.
 func (p point) style() (colour, attributes string) {
 	switch p.role {
-	case roleSubject:
+	case Subject:
 		return "#e5532b", `stroke-width="3.5"`
-	case roleLimit:
+	case Limit:
 		return ink, `stroke-width="1.5" stroke-dasharray="5 4"`
 	}
 	return palette[p.place%len(palette)], `stroke-width="1.5"`
@@ -123,7 +123,7 @@ func (p panel) draw(w io.Writer, width float64) {
 	labelAt := 0.0
 	for i, name := range names {
 		last := end(name)
-		if len(lines[name]) == 1 && last.role == roleLimit && last.x != p.points[len(p.points)-1].x {
+		if len(lines[name]) == 1 && last.role == Limit && last.x != p.points[len(p.points)-1].x {
 			continue
 		}
 		colour, attributes := last.style()

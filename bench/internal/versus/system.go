@@ -1,11 +1,14 @@
 package versus
 
 import (
+	"cmp"
 	"context"
 	"runtime/debug"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
+	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/store"
 	"github.com/runnelmq/runnel/bench/systems/channel"
 	"github.com/runnelmq/runnel/bench/systems/limit"
@@ -13,14 +16,15 @@ import (
 	"github.com/runnelmq/runnel/bench/systems/runneljob"
 )
 
-// A role is a system's place in the summary.
-type role string
+// A Role is a system's place in the summary.
+type Role string
 
+// The roles.
 const (
-	roleSubject role = "subject" // is compared with the others
-	roleVariant role = "variant" // the subject with another setting; not in the summary
-	roleLimit   role = "limit"   // what the machine can do
-	rolePeer    role = "peer"    // an alternative
+	Subject Role = "subject" // is compared with the others
+	Variant Role = "variant" // a system with another setting; not in the summary
+	Limit   Role = "limit"   // what the machine can do
+	Peer    Role = "peer"    // an alternative
 )
 
 // A System is something that is measured.
@@ -30,7 +34,7 @@ type System struct {
 	Module  string // its version is reported
 	How     string // its settings, in sentences
 	Written string // its durability in written rows, if that differs
-	Own     bool   // it is Runnel behind another interface, and no alternative
+	Role    Role   // "" means Peer
 	Wire    bool   // its Log is a store.Requester
 	Shares  bool   // its callers share syncs; only such systems take part with many topics, and in the kill of callers
 
@@ -40,9 +44,15 @@ type System struct {
 	OpenStyled     store.OpenQueue // for the jobs of Styles
 	Styles         []store.Style
 	Remove         func(context.Context, store.Config) error // deletes what Open left on a server; nil: it is embedded
-	Only           func(catalog.Row) bool                    // the rows of a log that it takes part in; nil: all
+	Only           func(catalog.Row) bool                    // the rows of a log or a suite that it takes part in; nil: all
 
-	role role
+	Suite    catalog.Suite // it takes part in the rows of this suite, and in no others
+	Postgres bool          // it needs the server of -postgres in each of its rows
+	// Script does a row of the kind catalog.Scripted, in which the clock runs for d, and verifies it. It runs in the
+	// runner's process, so that it can stop its servers after an interrupt.
+	Script func(ctx context.Context, r catalog.Row, c store.Config, d time.Duration) (harness.Sample, error)
+	// RunIfChild does not return in a process that the system itself has started; nil: it starts none.
+	RunIfChild func()
 }
 
 func (s System) remote() bool { return s.Remove != nil }
@@ -51,10 +61,7 @@ func (s System) remote() bool { return s.Remove != nil }
 func withOwnSystems(peers []System) []System {
 	all := slices.Clone(ownSystems)
 	for _, peer := range peers {
-		peer.role = rolePeer
-		if peer.Own {
-			peer.role = roleSubject
-		}
+		peer.Role = cmp.Or(peer.Role, Peer)
 		all = append(all, peer)
 	}
 	return all
@@ -68,7 +75,7 @@ const (
 // consumerMode is Runnel in the row of borrowed reads, with another bool field of ConsumerConfig than Borrow.
 func consumerMode(field string) System {
 	return System{
-		Name: "Runnel, " + field, role: roleVariant, Open: runnel.OpenWith(field),
+		Name: "Runnel, " + field, Role: Variant, Open: runnel.OpenWith(field),
 		Only: func(r catalog.Row) bool { return r.Borrow }, How: "Consumers set `" + field + "`.",
 	}
 }
@@ -76,7 +83,7 @@ func consumerMode(field string) System {
 // ownSystems are Runnel and what the machine can do.
 var ownSystems = []System{
 	{
-		Name: "Runnel", Package: ownPackages + "runnel", role: roleSubject, Open: runnel.Open, OpenQueue: runnel.OpenQueue,
+		Name: "Runnel", Package: ownPackages + "runnel", Role: Subject, Open: runnel.Open, OpenQueue: runnel.OpenQueue,
 		OpenStyled: runneljob.OpenQueue, Styles: []store.Style{store.Typed, store.Chain, store.AtomicChain, store.Steps},
 		Shares: true,
 		How: "Default settings and polls of 500 records. Written: `AcksWritten`. Jobs: `Queue.Run`, which syncs " +
@@ -85,7 +92,7 @@ var ownSystems = []System{
 	},
 	consumerMode("Reuse"),
 	{
-		Name: "machine", role: roleLimit, Open: limit.Open,
+		Name: "machine", Role: Limit, Open: limit.Open,
 		Only: func(r catalog.Row) bool {
 			return r.Reads() || r.Kind == catalog.Calls && r.Partitions == 1 || r.Kind == catalog.IdleJob ||
 				r.Kind == catalog.Bulk && r.Partitions == r.Clients
@@ -95,7 +102,7 @@ var ownSystems = []System{
 			"A random read is a lookup and a copy. For an idle worker it is one sync.",
 	},
 	{
-		Name: "Go channel", Package: ownPackages + "channel", role: roleLimit, Open: channel.Open, Written: "memory only",
+		Name: "Go channel", Package: ownPackages + "channel", Role: Limit, Open: channel.Open, Written: "memory only",
 		Only: func(r catalog.Row) bool { return r.Kind == catalog.Transit || r.Kind == catalog.Embed },
 		How:  "A buffered channel of copies. It is the limit of the delay to a consumer, and the empty program.",
 	},

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,9 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 	t.gen = dataset.NewGenerator(t.Size)
 	t.sample = harness.Sample{}
 	t.begun = time.Now()
+	if t.Suite == catalog.Clients {
+		defer runtime.KeepAlive(make([]byte, clientBallast))
+	}
 	switch t.Kind {
 	case catalog.Jobs, catalog.IdleJob:
 		return t.jobs(ctx)
@@ -99,6 +103,10 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 		return t.random()
 	case catalog.Transit:
 		return t.transit(ctx)
+	case catalog.Fetch:
+		return t.fetch()
+	case catalog.RoundTrip:
+		return t.roundTrips(ctx)
 	case catalog.Reopen:
 		return t.reopen()
 	}
@@ -130,10 +138,11 @@ func (t *trial) config() store.Config {
 	c := store.Config{
 		Dir: t.Dir, Address: t.Address, Partitions: t.Partitions, ValueSize: t.Size, Synced: t.Synced, Borrow: t.Borrow,
 		Topics: t.Topics, Tracked: t.Tracked, Database: t.Database, Style: t.Style,
+		Transport: t.Transport, Instances: t.Instances,
 		MaxRecords: cmp.Or(t.Records, t.maxRecords()),
 	}
 	switch t.Kind {
-	case catalog.Calls, catalog.Transit, kindVictim:
+	case catalog.Calls, catalog.Transit, catalog.RoundTrip, kindVictim:
 		c.Callers = t.Clients
 	}
 	return c

@@ -2,6 +2,7 @@ package versus
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -115,10 +116,11 @@ func (t *trial) jobs(ctx context.Context) error {
 // idlePause lets the accept of the previous job finish. It varies, so that jobs do not fall in step with polls.
 func idlePause() { time.Sleep(2*time.Millisecond + rand.N(10*time.Millisecond)) }
 
-// work has as many producers as workers. The clock runs until the last accept is durable. In an idle row there is one job
+// work has a producer for each client. The clock runs until the last accept is durable. In an idle row there is one job
 // at a time, timed from the call of Enqueue to the handler.
 func (t *trial) work(ctx context.Context, q store.Queue) error {
-	l := &ledger{gen: t.gen, backlog: make(chan struct{}, store.MaxBacklog), open: map[[store.KeySize]byte]time.Time{}}
+	backlog := make(chan struct{}, cmp.Or(t.Backlog, store.MaxBacklog))
+	l := &ledger{gen: t.gen, backlog: backlog, open: map[[store.KeySize]byte]time.Time{}}
 	ctx, cancel := context.WithCancelCause(ctx)
 	working, stop := context.WithCancel(ctx)
 	var workers sync.WaitGroup
@@ -131,7 +133,10 @@ func (t *trial) work(ctx context.Context, q store.Queue) error {
 		}
 	}
 	workers.Go(func() {
-		failOn(q.Work(working, func(job []byte) { failOn(store.Visit(l.handle).Joined(job, 0)) }))
+		failOn(q.Work(working, func(job []byte) {
+			time.Sleep(t.JobTime)
+			failOn(store.Visit(l.handle).Joined(job, 0))
+		}))
 	})
 	failOn(l.enqueue(ctx, q)) // the first job creates files and connections
 	failOn(l.drain(ctx))
@@ -159,6 +164,19 @@ func (t *trial) work(ctx context.Context, q store.Queue) error {
 		delete(t.sample, harness.Rate) // the pauses decide it
 	}
 	t.sample[harness.Verified] = float64(len(l.took))
+	if t.Suite == catalog.Workers {
+		return t.repeatFirstJob(q)
+	}
+	return nil
+}
+
+// repeatFirstJob shows that a queue has done the work of remembering ids.
+func (t *trial) repeatFirstJob(q store.Queue) error {
+	var key [store.KeySize]byte
+	t.gen.Key(&key, 0, 0)
+	if err := q.Enqueue(store.Join(key[:], t.gen.Value(0, 0))); !errors.Is(err, store.ErrDuplicate) {
+		return errors.Join(errors.New("the id of the first job has been forgotten"), err)
+	}
 	return nil
 }
 

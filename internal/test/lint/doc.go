@@ -38,8 +38,7 @@
 //	layers 0 to 4   the AWS SDK is imported by stream/remote/bucket and internal/test/realminio only
 //	queue's parts   set only the fields of the ledger that ledger_test.go lists
 //	everywhere      no statement assigns three or more values
-//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients, bench/wire and
-//	                internal/test only
+//	everywhere      franz-go is imported by stream/wire, stream/cluster, examples/kafka_clients and internal/test only
 //	everywhere      internal/test/kit is imported by internal/test/crash and internal/test/backend only
 //
 // The rules for all files:

@@ -311,7 +311,7 @@ func (f *file) checkImport(spec *ast.ImportSpec, imp, name string) {
 		f.report(spec.Pos(), "the standard log is for programs: a library takes a *slog.Logger")
 	}
 	if within(imp, "github.com/twmb/franz-go") && f.pkg != "stream/wire" && f.pkg != "stream/cluster" &&
-		f.pkg != "examples/kafka_clients" && f.pkg != "bench/wire" && !within(f.pkg, "internal/test") {
+		f.pkg != "examples/kafka_clients" && !within(f.pkg, "internal/test") {
 		f.report(spec.Pos(), "franz-go is for stream/wire and stream/cluster")
 	}
 	if within(imp, "github.com/aws") && f.layer <= adapters && f.pkg != "stream/remote/bucket" &&

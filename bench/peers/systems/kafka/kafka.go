@@ -3,8 +3,7 @@ package kafka
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,9 @@ import (
 	"github.com/runnelmq/runnel/bench/store"
 )
 
+// localTopic is the topic on a broker of the trial's own.
+const localTopic = "bench"
+
 type log struct {
 	ctx        context.Context
 	topic      string
@@ -27,46 +29,64 @@ type log struct {
 	requests   requestCounter
 }
 
-// requestCounter is a hook that counts Produce requests.
-type requestCounter struct{ atomic.Int64 }
+// requestCounter is a hook that counts Produce requests, and notes the time of the first Fetch.
+type requestCounter struct {
+	produced   atomic.Int64
+	firstFetch atomic.Pointer[time.Time]
+}
 
 func (c *requestCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	if kmsg.Key(key) == kmsg.Produce {
-		c.Add(1)
+	switch kmsg.Key(key) {
+	case kmsg.Produce:
+		c.produced.Add(1)
+	case kmsg.Fetch:
+		c.firstFetch.CompareAndSwap(nil, new(time.Now()))
 	}
 }
 
 // Open is a store.Open of kfake, with its data on disk and pipes instead of sockets.
 func Open(ctx context.Context, c store.Config) (store.Log, error) {
-	var pipes kfake.VirtualNetwork
-	options := []kfake.Opt{kfake.NumBrokers(1), kfake.DataDir(c.Dir), kfake.ListenFn(pipes.Listen)}
+	options := []kfake.Opt{kfake.DataDir(c.Dir)}
 	if c.Synced {
 		options = append(options, kfake.SyncWrites())
 	}
-	cluster, err := kfake.NewCluster(options...)
+	return openFake(ctx, c, options...)
+}
+
+// OpenInMemory is a store.Open of kfake without files.
+func OpenInMemory(ctx context.Context, c store.Config) (store.Log, error) { return openFake(ctx, c) }
+
+func openFake(ctx context.Context, c store.Config, options ...kfake.Opt) (store.Log, error) {
+	listen, dialer := network(c.Transport)
+	cluster, err := kfake.NewCluster(append(options, kfake.NumBrokers(1), kfake.ListenFn(listen))...)
 	if err != nil {
 		return nil, err
 	}
-	return OpenLocal(ctx, c, cluster.Close, kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.Dialer(pipes.DialContext))
+	return OpenLocal(ctx, c, cluster.Close, kgo.SeedBrokers(cluster.ListenAddrs()...), dialer)
 }
 
-// OpenLocal opens a topic of a broker in this process, which the options reach. Closing the log, or an error, calls stop.
+// network returns how a broker listens, and how its clients reach it: through pipes, unless the transport is TCP.
+func network(t store.Transport) (listen func(network, address string) (net.Listener, error), dialer kgo.Opt) {
+	if t == store.TCP {
+		return net.Listen, kgo.Dialer(nil)
+	}
+	var pipes kfake.VirtualNetwork
+	return pipes.Listen, kgo.Dialer(pipes.DialContext)
+}
+
+// OpenLocal opens a topic of a broker of the trial's own, which the options reach. Closing the log, or an error, calls stop.
 func OpenLocal(ctx context.Context, c store.Config, stop func(), options ...kgo.Opt) (store.Log, error) {
-	l := &log{ctx: ctx, topic: "bench", closes: []func(){stop}}
+	l := &log{ctx: ctx, topic: localTopic, closes: []func(){stop}}
 	return l.open(c, nil, options...)
 }
 
-// OpenRemote is a store.Open of a topic at Config.Address. Its name is derived from Config.Dir.
+// OpenRemote is a store.Open of the topic Config.Name at Config.Address.
 func OpenRemote(ctx context.Context, c store.Config) (store.Log, error) {
 	settings := []kmsg.CreateTopicsRequestTopicConfig{{Name: "file.delete.delay.ms", Value: new("0")}}
 	if c.Synced {
 		settings = append(settings, kmsg.CreateTopicsRequestTopicConfig{Name: "flush.messages", Value: new("1")})
 	}
-	return (&log{ctx: ctx, topic: remoteTopic(c)}).open(c, settings, kgo.SeedBrokers(c.Address))
-}
-
-func remoteTopic(c store.Config) string {
-	return fmt.Sprintf("runnel-peers-%.8x", sha256.Sum256([]byte(c.Dir)))
+	return (&log{ctx: ctx, topic: c.Name()}).open(c, settings, kgo.SeedBrokers(c.Address))
 }
 
 // RemoveRemote deletes the topic of OpenRemote, if it exists.
@@ -76,7 +96,7 @@ func RemoveRemote(ctx context.Context, c store.Config) error {
 		return err
 	}
 	defer client.Close()
-	topic, req := remoteTopic(c), kmsg.NewPtrDeleteTopicsRequest()
+	topic, req := c.Name(), kmsg.NewPtrDeleteTopicsRequest()
 	req.TopicNames, req.Topics = []string{topic}, []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}
 	resp, err := req.RequestWith(ctx, client)
 	if err != nil || resp.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code {
@@ -130,7 +150,9 @@ func (l *log) Close() error {
 	return nil
 }
 
-func (l *log) Requests() int64 { return l.requests.Load() }
+func (l *log) Requests() int64 { return l.requests.produced.Load() }
+
+func (l *log) FirstFetch() time.Time { return *l.requests.firstFetch.Load() }
 
 func (l *log) Append(key, value []byte) error {
 	r := &kgo.Record{Partition: int32(store.PartitionOf(key, l.partitions)), Key: key, Value: value}

@@ -71,17 +71,10 @@ func (p *Pool) Order(ctx context.Context, enqueue func(pgx.Tx) error) error {
 }
 
 // Close closes the pool. A trial opens its queue twice, so the second pool drops the schema.
-func (p *Pool) Close() error {
+func (p *Pool) Close() (err error) {
 	if p.reopened {
-		return p.Drop()
+		_, err = p.Exec(context.Background(), "drop schema "+p.schema+" cascade")
 	}
-	p.Pool.Close()
-	return nil
-}
-
-// Drop drops the schema, and closes the pool.
-func (p *Pool) Drop() error {
-	_, err := p.Exec(context.Background(), "drop schema "+p.schema+" cascade")
 	p.Pool.Close()
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/riverqueue/river"
 	"github.com/riverqueue/river/riverdriver"
@@ -51,26 +52,35 @@ func openSQLite(ctx context.Context, c store.Config) (*queue, error) {
 	return q, nil
 }
 
-func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int) error {
-	w.ctx = ctx
-	silent := slog.New(slog.DiscardHandler)
+var silent = slog.New(slog.DiscardHandler)
+
+func migrate[Tx any](ctx context.Context, driver riverdriver.Driver[Tx]) error {
 	migrator, err := rivermigrate.New(driver, &rivermigrate.Config{Logger: silent})
 	if err != nil {
 		return err
 	}
-	if _, err := migrator.Migrate(w.ctx, rivermigrate.DirectionUp, nil); err != nil {
+	_, err = migrator.Migrate(ctx, rivermigrate.DirectionUp, nil)
+	return err
+}
+
+func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int) error {
+	if err := migrate(ctx, driver); err != nil {
 		return err
 	}
+	// The cooldown limits the throughput, and on SQLite the poll interval decides the delay.
+	return w.connect(ctx, driver, count, river.FetchCooldownMin, river.FetchPollIntervalMin)
+}
+
+func (w *workers[Tx]) connect(ctx context.Context, driver riverdriver.Driver[Tx], count int, cooldown, poll time.Duration) (err error) {
+	w.ctx = ctx
 	kinds := river.NewWorkers()
 	river.AddWorker(kinds, river.WorkFunc(func(_ context.Context, job *river.Job[jobArgs]) error {
 		w.handle(job.Args.Data)
 		return nil
 	}))
 	w.client, err = river.NewClient(driver, &river.Config{
-		Logger: silent, Workers: kinds,
+		Logger: silent, Workers: kinds, FetchCooldown: cooldown, FetchPollInterval: poll,
 		Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: count}},
-		// The cooldown limits the throughput, and on SQLite the poll interval decides the delay.
-		FetchCooldown: river.FetchCooldownMin, FetchPollInterval: river.FetchPollIntervalMin,
 	})
 	return err
 }

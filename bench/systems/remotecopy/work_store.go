@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"errors"
@@ -21,6 +21,8 @@ import (
 const (
 	// settleTime lets a system begin its copy, or send its last changes unasked. Both send once a second.
 	settleTime = 3 * time.Second
+	// putDelay is added to each PUT in trickle and acknowledge, as a distant store would.
+	putDelay = 50 * time.Millisecond
 	// trickleInterval is the time between two writes.
 	trickleInterval = 10 * time.Millisecond
 	// maxRestores limits the commits of which trickle takes delays. Litestream keeps them for five minutes.
@@ -49,10 +51,8 @@ func (t *trial) openSettled() (database, error) {
 // payload returns the bytes of the keys and values of n records.
 func (t *trial) payload(n int) int64 { return int64(n) * int64(dataset.KeySize+t.gen.Size) }
 
-func (t *trial) bulkSize() int { return int(int64(t.megabytes) * 1e6 / t.payload(1)) }
-
 func trickle(t *trial) (harness.Sample, error) {
-	t.meter.putDelay.Store(int64(t.put))
+	t.meter.putDelay.Store(int64(putDelay))
 	db, err := t.openSettled()
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func trickle(t *trial) (harness.Sample, error) {
 	if err := t.sleep(settleTime); err != nil {
 		return nil, err
 	}
-	s.SetRatio(sentPerByte, t.meter.sentSince(begin), t.payload(len(acked)-1))
+	s.SetRatio(harness.SentPerByte, t.meter.sentSince(begin), t.payload(len(acked)-1))
 	if err := t.closeAndVerify(db); err != nil {
 		return nil, err
 	}
@@ -136,14 +136,14 @@ func idle(t *trial) (harness.Sample, error) {
 	return s, t.closeAndVerify(db)
 }
 
-// writeBulk writes -mb to a new database, lets that rest, and closes it.
+// writeBulk writes the row's records to a new database, lets that rest, and closes it.
 func (t *trial) writeBulk(rest time.Duration) error {
 	db, err := t.openSettled()
 	if err != nil {
 		return err
 	}
-	for err == nil && t.sent[0] < t.bulkSize() {
-		err = t.write(db, 0, min(bulkRecords, t.bulkSize()-t.sent[0]))
+	for err == nil && t.sent[0] < t.row.Records {
+		err = t.write(db, 0, min(bulkRecords, t.row.Records-t.sent[0]))
 	}
 	if err == nil {
 		err = t.sleep(rest)
@@ -157,7 +157,7 @@ func bulk(t *trial) (harness.Sample, error) {
 		return nil, err
 	}
 	s := harness.Sample{}
-	s.SetRatio(sentPerByte, t.meter.sentSince(time.Time{}), t.payload(t.sent[0]))
+	s.SetRatio(harness.SentPerByte, t.meter.sentSince(time.Time{}), t.payload(t.sent[0]))
 	return s, t.verify()
 }
 
@@ -170,14 +170,14 @@ func restore(t *trial) (harness.Sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := harness.Sample{restoreTime: float64(time.Since(begin)), restoreCPU: float64(cpu)}
-	if t.side == runnelCopied {
+	s := harness.Sample{harness.RestoreTime: float64(time.Since(begin)), harness.RestoreCPU: float64(cpu)}
+	if t.Side == Runnel {
 		perByte, err := t.download()
 		if err != nil {
 			return nil, err
 		}
-		s[downloadTime] = perByte * float64(t.payload(t.sent[0]))
-		s[downloadShare] = s[downloadTime] / s[restoreTime]
+		s[harness.DownloadTime] = perByte * float64(t.payload(t.sent[0]))
+		s[harness.DownloadShare] = s[harness.DownloadTime] / s[harness.RestoreTime]
 	}
 	return s, t.verifyDirectory(t.path(restored))
 }

@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"bufio"
@@ -70,7 +70,7 @@ func (sqlite) open(t *trial, dir string) (_ database, err error) {
 	}
 
 	config := fmt.Appendf(nil, litestreamConfig,
-		databaseIn(dir), t.endpoint, realminio.Bucket, t.prefix, realminio.AccessKey, realminio.SecretKey)
+		databaseIn(dir), t.endpoint, realminio.Bucket, objectPrefix, realminio.AccessKey, realminio.SecretKey)
 	if err := os.WriteFile(t.path("litestream.yml"), config, 0o600); err != nil {
 		return nil, err
 	}

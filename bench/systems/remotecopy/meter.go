@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"net/http"
@@ -67,13 +67,13 @@ func (m *meter) since(begin time.Time) []request {
 // setRequests sets the rates of requests since a time, in the two classes of S3's prices. DELETE is free.
 func (m *meter) setRequests(s harness.Sample, begin time.Time) {
 	each := 1 / time.Since(begin).Hours()
-	s[writesPerHour], s[readsPerHour] = 0, 0
+	s[harness.WritesPerHour], s[harness.ReadsPerHour] = 0, 0
 	for _, r := range m.since(begin) {
 		switch {
 		case r.isList || r.method == http.MethodPut || r.method == http.MethodPost:
-			s[writesPerHour] += each
+			s[harness.WritesPerHour] += each
 		case r.method != http.MethodDelete:
-			s[readsPerHour] += each
+			s[harness.ReadsPerHour] += each
 		}
 	}
 }

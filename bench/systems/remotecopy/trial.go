@@ -1,21 +1,18 @@
-package main
+package remotecopy
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/dataset"
-	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/internal/test/realminio"
 )
 
-// A system stores the records of a trial in a directory, and may copy them to the trial's prefix.
+// A system stores the records of a trial in a directory, and may copy them to the trial's store.
 type system interface {
 	open(t *trial, dir string) (database, error)
 	// isCommit reports whether creating an object adds a state that can be restored.
@@ -38,41 +35,26 @@ type database interface {
 
 // A trial is one turn of a side.
 type trial struct {
-	options
-	side
-	ctx              context.Context
-	endpoint, prefix string
-	meter            *meter // nil unless the row is metered
-	gen              *dataset.Generator
-	sent             []int // records, by shard
+	Side
+	ctx      context.Context
+	row      catalog.Row
+	dir      string
+	time     time.Duration
+	endpoint string
+	meter    *meter // nil unless the row is metered
+	gen      *dataset.Generator
+	sent     []int // records, by shard
 }
 
-func runTrial(ctx context.Context, o options, server *realminio.Server, r row, s side) (_ harness.Sample, err error) {
-	ctx, cancel := context.WithCancel(ctx) // it ends the processes that a failure leaves
-	defer cancel()
-	t := &trial{
-		options: o, side: s, ctx: ctx, endpoint: server.Endpoint(), prefix: strings.ToLower(rand.Text()),
-		gen: dataset.NewGenerator(r.valueSize), sent: []int{0},
-	}
-	if t.dir, err = os.MkdirTemp(o.dir, "runnel-bench-"); err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(t.dir)
-	defer func() { err = errors.Join(err, server.Remove(context.WithoutCancel(ctx), t.prefix)) }()
-	if r.metered {
-		t.meter = newMeter(server.Addr)
-		defer t.meter.Close()
-		t.endpoint = t.meter.URL
-	}
-	return r.measure(t)
-}
+// objectPrefix is that of all objects in the store.
+const objectPrefix = "bench"
 
 // url returns the URL of the trial's store, or "" if the side has no copy.
 func (t *trial) url() string {
 	if !t.copied {
 		return ""
 	}
-	return fmt.Sprintf("s3://%s/%s?endpoint=%s", realminio.Bucket, t.prefix, t.endpoint)
+	return fmt.Sprintf("s3://%s/%s?endpoint=%s", realminio.Bucket, objectPrefix, t.endpoint)
 }
 
 func (t *trial) path(name string) string { return filepath.Join(t.dir, name) }

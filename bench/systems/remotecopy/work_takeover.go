@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"errors"
@@ -12,12 +12,11 @@ import (
 // These rows have a process for each instance. A gap is the time from the last acknowledged write of one instance to the
 // first of the next.
 
-func takeoverEmpty(t *trial) (harness.Sample, error)   { return t.takeover(0, 0) }
-func takeoverJobs(t *trial) (harness.Sample, error)    { return t.takeover(t.jobs, t.jobs) }
-func takeoverRecords(t *trial) (harness.Sample, error) { return t.takeover(t.bulkSize(), 0) }
+func takeoverJobs(t *trial) (harness.Sample, error)    { return t.takeover(t.row.Records, t.row.Records) }
+func takeoverRecords(t *trial) (harness.Sample, error) { return t.takeover(t.row.Records, 0) }
 
 func (t *trial) instance(dir string, rank int64, jobs int) instance {
-	return instance{Dir: t.path(dir), URL: t.url(), Rank: rank, Lease: t.lease, ValueSize: t.gen.Size, Jobs: jobs}
+	return instance{Dir: t.path(dir), URL: t.url(), Rank: rank, Lease: t.time, ValueSize: t.gen.Size, Jobs: jobs}
 }
 
 // startUntil starts an instance, and waits for messages in its log.
@@ -44,17 +43,17 @@ func (t *trial) takeover(records, jobs int) (harness.Sample, error) {
 		return nil, err
 	}
 	first.kill()
-	s[fillTime] = between(first.first(opened).Time, first.first(filled).Time)
-	s[catchUpTime] = between(first.first(filled).Time, first.first(stored).Time)
-	s[fillMemory] = float64(first.peakMemory.Load())
+	s[harness.FillTime] = between(first.first(opened).Time, first.first(filled).Time)
+	s[harness.CatchUpTime] = between(first.first(filled).Time, first.first(stored).Time)
+	s[harness.FillMemory] = float64(first.peakMemory.Load())
 
 	restarted, err := t.startUntil(t.instance(original, 0, jobs), stored, ticked)
 	if err != nil {
 		return nil, err
 	}
-	s[crashGap] = gap(first, restarted)
-	s[crashCopyTime] = between(restarted.started, restarted.first(stored).Time)
-	s[crashMemory] = float64(restarted.peakMemory.Load())
+	s[harness.CrashGap] = gap(first, restarted)
+	s[harness.CrashCopyTime] = between(restarted.started, restarted.first(stored).Time)
+	s[harness.CrashMemory] = float64(restarted.peakMemory.Load())
 
 	newer, err := t.startUntil(t.instance("newer", 1, jobs), standingBy, stored, ticked)
 	if err != nil {
@@ -66,9 +65,9 @@ func (t *trial) takeover(records, jobs int) (harness.Sample, error) {
 	if last, next := restarted.last(ticked).Offset, newer.first(ticked).Offset; next <= last {
 		return nil, fmt.Errorf("the handover has lost the ticks from %d to %d", next, last)
 	}
-	s[standbyTime] = between(newer.started, newer.first(standingBy).Time)
-	s[standbyMemory] = float64(newer.peakMemory.Load())
-	s[handoverGap] = gap(restarted, newer)
+	s[harness.StandbyTime] = between(newer.started, newer.first(standingBy).Time)
+	s[harness.StandbyMemory] = float64(newer.peakMemory.Load())
+	s[harness.HandoverGap] = gap(restarted, newer)
 
 	standby, err := t.startUntil(t.instance("standby", 1, jobs), standingBy)
 	if err != nil {
@@ -78,15 +77,15 @@ func (t *trial) takeover(records, jobs int) (harness.Sample, error) {
 	if err := errors.Join(standby.await(ticked), standby.stop()); err != nil {
 		return nil, err
 	}
-	s[killGap] = gap(newer, standby)
+	s[harness.KillGap] = gap(newer, standby)
 	return s, t.verifyDirectory(t.path("standby"))
 }
 
-// outage stands for a long one by the number of its changes: six hours of 100 jobs a second are -jobs 2160000.
+// outage stands for a long one by the number of its changes: six hours of 100 jobs a second are -records 2160000.
 func outage(t *trial) (harness.Sample, error) {
-	t.sent[0] = t.jobs
-	filling := t.instance(original, 0, t.jobs)
-	filling.Fill = t.jobs
+	t.sent[0] = t.row.Records
+	filling := t.instance(original, 0, t.row.Records)
+	filling.Fill = t.row.Records
 	writer, err := t.startUntil(filling, opened)
 	if err != nil {
 		return nil, err
@@ -101,14 +100,14 @@ func outage(t *trial) (harness.Sample, error) {
 	}
 
 	s := harness.Sample{
-		fillTime:   between(writer.first(opened).Time, writer.first(filled).Time),
-		fillMemory: float64(writer.peakMemory.Load()),
+		harness.FillTime:   between(writer.first(opened).Time, writer.first(filled).Time),
+		harness.FillMemory: float64(writer.peakMemory.Load()),
 	}
 	if !t.copied {
 		return s, t.verify()
 	}
-	s[catchUpTime] = between(writer.first(filled).Time, writer.first(stored).Time)
-	successor, err := t.startUntil(t.instance(restored, 0, t.jobs), filled) // it counts the jobs
+	s[harness.CatchUpTime] = between(writer.first(filled).Time, writer.first(stored).Time)
+	successor, err := t.startUntil(t.instance(restored, 0, t.row.Records), filled) // it counts the jobs
 	if err != nil {
 		return nil, err
 	}

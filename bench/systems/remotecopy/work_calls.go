@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"errors"
@@ -12,14 +12,13 @@ import (
 // These rows measure what the copy costs the callers.
 
 const (
-	syncCallers = 256
 	// pauseInterval is Remote.Interval in the rows of pauses. It is a tenth of the default, to see more captures.
 	pauseInterval = 100 * time.Millisecond
 	// appendInterval is the time between two appends there, and so the shortest pause that is sure to be seen.
 	appendInterval = 50 * time.Microsecond
 )
 
-// callAndWait has a caller for each shard write single records for -time. It returns the time of each call.
+// callAndWait has a caller for each shard write single records for the trial's time. It returns the time of each call.
 func (t *trial) callAndWait(db database) ([]time.Duration, error) {
 	end := time.Now().Add(t.time)
 	took := make([][]time.Duration, len(t.sent))
@@ -35,32 +34,28 @@ func (t *trial) callAndWait(db database) ([]time.Duration, error) {
 	return slices.Concat(took...), err
 }
 
-func synced(callers int) func(*trial) (harness.Sample, error) {
-	return func(t *trial) (harness.Sample, error) {
-		t.sent = make([]int, callers)
-		db, err := t.openSettled()
-		if err != nil {
-			return nil, err
-		}
-		defer db.close()
-
-		watch := harness.Start(harness.Counters{Dir: t.dir, Settle: true})
-		before := db.cpu()
-		took, err := t.callAndWait(db)
-		if err != nil {
-			return nil, err
-		}
-		s := harness.Sample{}
-		s.SetRate(len(took), time.Since(watch.Begin))
-		s.SetRatio(cpuPerRecord, int64(db.cpu()-before), int64(len(took)))
-		s.SetLatencies(took)
-		return s, t.closeAndVerify(db)
+func synced(t *trial) (harness.Sample, error) {
+	db, err := t.openSettled()
+	if err != nil {
+		return nil, err
 	}
+	defer db.close()
+
+	watch := harness.Start(harness.Counters{Dir: t.dir, Settle: true})
+	before := db.cpu()
+	took, err := t.callAndWait(db)
+	if err != nil {
+		return nil, err
+	}
+	s := harness.Sample{}
+	s.SetRate(len(took), time.Since(watch.Begin))
+	s.SetRatio(harness.CPUPerRecord, int64(db.cpu()-before), int64(len(took)))
+	s.SetLatencies(took)
+	return s, t.closeAndVerify(db)
 }
 
 func acknowledge(t *trial) (harness.Sample, error) {
-	t.meter.putDelay.Store(int64(t.put))
-	t.sent = make([]int, syncCallers)
+	t.meter.putDelay.Store(int64(putDelay))
 	e, err := openEngine(t.ctx, t.path(original), t.url(), t.gen, stream.Options{Remote: &stream.Remote{Sync: true}})
 	if err != nil {
 		return nil, err
@@ -82,7 +77,6 @@ func acknowledge(t *trial) (harness.Sample, error) {
 // pause appends without syncs, so that a slow call has waited for the engine or for a core, and not for the disk.
 func pause(toAll bool) func(*trial) (harness.Sample, error) {
 	return func(t *trial) (harness.Sample, error) {
-		t.sent = make([]int, t.partitions)
 		o := stream.Options{Remote: &stream.Remote{Interval: pauseInterval}}
 		e, err := openEngine(t.ctx, t.path(original), t.url(), t.gen, o)
 		if err != nil {
@@ -105,7 +99,7 @@ func pause(toAll bool) func(*trial) (harness.Sample, error) {
 				for time.Since(begin) < appendInterval { // a sleep would take far longer
 				}
 				if toAll {
-					partition = (partition + 1) % t.partitions
+					partition = (partition + 1) % t.row.Partitions
 				}
 			}
 		}
@@ -117,8 +111,8 @@ func pause(toAll bool) func(*trial) (harness.Sample, error) {
 
 // startPartitions gives each shard a partition with a record.
 func (t *trial) startPartitions(e *engine) error {
-	_, err := e.Admin().EnsureTopic(t.ctx, topic, stream.TopicConfig{Partitions: t.partitions})
-	for partition := 0; partition < t.partitions && err == nil; partition++ {
+	_, err := e.Admin().EnsureTopic(t.ctx, topic, stream.TopicConfig{Partitions: t.row.Partitions})
+	for partition := 0; partition < t.row.Partitions && err == nil; partition++ {
 		err = t.append(e, partition)
 	}
 	if err == nil && t.copied {

@@ -1,4 +1,4 @@
-package main
+package remotecopy
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -44,21 +45,24 @@ const (
 	ticked     = "instance ticked"
 )
 
-// runInstanceIfChild does not return in a child.
-func runInstanceIfChild() {
+// RunInstanceIfChild does not return in the process of an instance.
+func RunInstanceIfChild() {
 	if len(os.Args) != 3 || os.Args[1] != childArg {
 		return
 	}
 	var in instance
 	if err := json.Unmarshal([]byte(os.Args[2]), &in); err != nil {
-		exit(err)
+		log.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		cancel()
 	}()
-	exit(in.run(ctx, slog.New(slog.NewJSONHandler(os.Stdout, nil))))
+	if err := in.run(ctx, slog.New(slog.NewJSONHandler(os.Stdout, nil))); err != nil {
+		log.Fatal(err)
+	}
+	os.Exit(0)
 }
 
 func (in instance) run(ctx context.Context, logger *slog.Logger) (err error) {

@@ -1,0 +1,118 @@
+package catalog
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/runnelmq/runnel/bench/internal/dataset"
+	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/bench/store"
+)
+
+// inSuite puts the suite's name before each key. The rows take long or need servers, so they run only on demand.
+func inSuite(suite Suite, rows []Row) []Row {
+	for i := range rows {
+		r := &rows[i]
+		r.Suite = suite
+		r.Name = fmt.Sprint(suite, "/", r.Name)
+		r.Timed.OnDemand = true
+	}
+	return rows
+}
+
+// kafkaClients pairs like with like. On pipes and on TCP, a broker keeps its data in memory and shares the client's
+// process. A server has files and a process of its own.
+func kafkaClients(sizes Sizes) (rows []Row) {
+	work := []Row{
+		{Name: "produce/100B", Title: "produce in bulk", Kind: Bulk},
+		{Name: "consume/100B", Title: "consume", Kind: Fetch, Records: max(sizes.Records/10*3, 1)},
+		{Name: "produce/1KiB", Title: "produce in bulk, values of 1 KiB", Kind: Bulk, Size: 1 << 10},
+		{Name: "consume/1KiB", Title: "consume, values of 1 KiB", Kind: Fetch, Size: 1 << 10, Records: max(sizes.Records/20, 1)},
+		{Name: "calls", Title: "produce one at a time", Kind: Calls},
+		{Name: "trip", Title: "end to end, one at a time", Kind: RoundTrip},
+	}
+	for _, transport := range []store.Transport{store.Pipe, store.TCP, store.Server} {
+		for _, r := range work {
+			r.Name = fmt.Sprint(transport, "/", r.Name)
+			r.Title = fmt.Sprintf("franz-go, %s: %s", transport, r.Title)
+			r.Transport = transport
+			rows = append(rows, r)
+		}
+	}
+	return rows
+}
+
+// workers has 256 callers, whatever the number of workers. Each job has an id and a key.
+func workers(sizes Sizes) []Row {
+	busy := func(name, title string, in store.Instances) Row {
+		return Row{
+			Name: name, Title: title, Kind: Jobs, Synced: true, Clients: 256, Instances: in, Backlog: 100_000,
+			Timed: Timed{TimeFactor: 15},
+		}
+	}
+	takeover := func(name, title string) Row {
+		return Row{
+			Name: name, Title: fmt.Sprintf("pause when the keeper of %s scheduled jobs is %s", count(sizes.Records), title),
+			Kind: Scripted, Headline: harness.Slowest, Records: sizes.Records,
+		}
+	}
+	rows := []Row{
+		busy("1", "enqueue and run jobs, 1 instance with 256 workers", store.Instances{Count: 1, Workers: 256}),
+		busy("4", "enqueue and run jobs, 4 instances with 64 workers each", store.Instances{Count: 4, Workers: 64}),
+		busy("apart", "run the jobs of another client, 4 instances with 64 workers each",
+			store.Instances{Count: 4, Workers: 64, CallersApart: true}),
+		{
+			Name: "idle", Title: "delay of a job to an idle instance", Kind: IdleJob, Synced: true,
+			Instances: store.Instances{Count: 2, Workers: 8, OnlyLast: true}, Timed: Timed{TimeFactor: 10},
+		},
+	}
+	for _, n := range []int{1, 2, 4, 8} {
+		slow := busy(fmt.Sprint("slow/", n), fmt.Sprintf("jobs of 20 ms, %d × 16 workers", n), store.Instances{Count: n, Workers: 16})
+		slow.JobTime = 20 * time.Millisecond
+		slow.Backlog = 1600 * n // the work of two seconds
+		rows = append(rows, slow)
+	}
+	return append(rows, takeover("kill", "killed"), takeover("deploy", "deployed"))
+}
+
+// remoteCopy has the times of the manual if -time has its default. In outage and takeover, the time is Remote.Lease.
+func remoteCopy(sizes Sizes) []Row {
+	row := func(name, title string, headline harness.Metric, seconds int) Row {
+		return Row{Name: name, Title: title, Kind: Scripted, Headline: headline, Timed: Timed{TimeFactor: 5 * seconds}}
+	}
+	ofBytes := func(bytes int64, r Row) Row {
+		r.Title = fmt.Sprintf(r.Title, humanize.Bytes(uint64(bytes))+" in values of 1 KiB")
+		r.Size = 1 << 10
+		r.Records = int(bytes / (1<<10 + dataset.KeySize))
+		return r
+	}
+	ofJobs := func(r Row) Row {
+		r.Title = fmt.Sprintf(r.Title, count(sizes.Records)+" jobs with ids")
+		r.Records = sizes.Records
+		return r
+	}
+	synced := row("synced/%s", "write and wait, %s", harness.Rate, 4)
+	acknowledge := row("acknowledge", "write and wait for the store, with Remote.Sync, 256 callers", harness.P50, 10)
+	acknowledge.Clients = 256
+	pause := func(name, where string) Row {
+		partitions := max(sizes.Records/500, 1)
+		r := row(name, fmt.Sprintf("the slowest append in each 100 ms, to %s %d partitions", where, partitions), harness.P50, 10)
+		r.Partitions = partitions
+		return r
+	}
+	return append(across(synced, clients("caller"), 1, 64),
+		row("trickle", "delay to the store at 100 synced writes a second", harness.P50, 60),
+		row("idle", "requests to the store without writes", harness.WritesPerHour, 90),
+		ofBytes(sizes.Log/5, row("bulk", "bytes sent for %s, with a rest", harness.SentPerByte, 35)),
+		ofBytes(sizes.Log/2, row("restore", "restore %s", harness.RestoreTime, 0)),
+		acknowledge, pause("pause/one", "one of"), pause("pause/all", "each of"),
+		ofJobs(row("outage", "schedule %s while the store is down", harness.FillTime, 30)),
+		row("takeover/empty", "kills and a handover", harness.HandoverGap, 30),
+		ofJobs(row("takeover/jobs", "kills and a handover, with %s", harness.HandoverGap, 30)),
+		ofBytes(sizes.Log, row("takeover/records", "kills and a handover, with %s", harness.HandoverGap, 30)),
+	)
+}
+
+func count(n int) string { return humanize.Comma(int64(n)) }
