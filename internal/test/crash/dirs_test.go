@@ -251,32 +251,16 @@ func oldParts(ctx context.Context, eng *stream.Engine) (map[string]oldPart, erro
 		return all, err
 	}
 	for _, tp := range oldTPs() {
-		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1})
-		if err == nil {
-			err = c.Assign(tp)
-		}
+		got, _, err := drain(ctx, eng, []stream.TopicPartition{tp}, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 		if err != nil {
 			return all, err
 		}
 		p := oldPart{Start: starts[tp].Offset}
-		for {
-			rs, err := c.Poll(ctx, 0)
-			if err != nil {
-				return all, errors.Join(err, c.Close(ctx))
-			}
-			if len(rs) == 0 {
-				break
-			}
-			for i := range rs {
-				r := &rs[i]
-				h := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.Key, r.Value, r.Headers))
-				p.Records = append(p.Records, oldRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Key), fmt.Sprintf("%x", h[:8])})
-			}
+		for _, r := range got[tp] {
+			h := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.Key, r.Value, r.Headers))
+			p.Records = append(p.Records, oldRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Key), fmt.Sprintf("%x", h[:8])})
 		}
 		all[tp.String()] = p
-		if err := c.Close(ctx); err != nil {
-			return all, err
-		}
 	}
 	return all, nil
 }

@@ -135,38 +135,6 @@ func (w *engineModel) verifyRecords(
 	return nil
 }
 
-// readAll reads partitions from the start and expects exactly n records.
-func readAll(
-	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, n int,
-) (got map[stream.TopicPartition][]stream.Record, err error) {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
-	if err != nil {
-		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
-	}
-	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	if err := errors.Join(c.Assign(tps...), c.SeekToStart()); err != nil {
-		return nil, fmt.Errorf("A1/A2: assign: %w", err)
-	}
-	got = map[stream.TopicPartition][]stream.Record{}
-	for {
-		rs, err := c.Poll(ctx, 0)
-		if err != nil {
-			return nil, fmt.Errorf("A1/A2: poll: %w", err)
-		}
-		for _, r := range rs {
-			tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-			got[tp] = append(got[tp], r)
-		}
-		if n -= len(rs); len(rs) == 0 || n < 0 {
-			break
-		}
-	}
-	if n != 0 {
-		return nil, fmt.Errorf("A3: there are %d records less than the end offsets say", n)
-	}
-	return got, nil
-}
-
 // verifyOffsets checks the group's offsets. (E3)
 func (w *engineModel) verifyOffsets(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition) (err error) {
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: engineGroup, ManualCommit: true, MaxWait: -1})

@@ -33,8 +33,10 @@ func (x *engineFaultRun) awaitRecovery(ctx context.Context) error {
 }
 
 // checkAfterFault ends the fault and checks that the engine works and has all data: now, after a power cut, and after
-// Close and Open.
-func (x *engineFaultRun) checkAfterFault(ctx context.Context) error {
+// Close and Open. use makes calls that must not fail, and check is told whether the power was cut.
+func (x *engineFaultRun) checkAfterFault(
+	ctx context.Context, use func(context.Context) error, check func(ctx context.Context, cut bool) error, closeEngine func() error,
+) error {
 	x.fault.disable()
 	x.step = "healed"
 	if err := x.awaitRecovery(ctx); err != nil {
@@ -43,20 +45,17 @@ func (x *engineFaultRun) checkAfterFault(ctx context.Context) error {
 	x.mu.Lock()
 	x.mu.clean = true
 	x.mu.Unlock()
-	if err := x.use(ctx); err != nil {
-		return err
-	}
-	if err := x.check(ctx, false); err != nil {
+	if err := errors.Join(use(ctx), check(ctx, false)); err != nil {
 		return err
 	}
 	x.step = "healed, power cut"
 	cut := x.disk.Cut(vfs.Cut{Seed: x.seed, Keep: float64(x.seed%3) / 2})
 	disk := x.disk
-	if err := x.closeEngine(); err != nil {
+	if err := closeEngine(); err != nil {
 		return err
 	}
 	x.disk = cut
-	if err := errors.Join(x.open(ctx), x.check(ctx, true), x.closeEngine()); err != nil {
+	if err := errors.Join(x.open(ctx), check(ctx, true), closeEngine()); err != nil {
 		return err
 	}
 	x.step = "healed, close and open"
@@ -64,7 +63,7 @@ func (x *engineFaultRun) checkAfterFault(ctx context.Context) error {
 	if err := x.open(ctx); err != nil {
 		return err
 	}
-	return errors.Join(x.check(ctx, false), x.use(ctx), x.check(ctx, false))
+	return errors.Join(check(ctx, false), use(ctx), check(ctx, false))
 }
 
 // use makes every kind of call once. None may fail.

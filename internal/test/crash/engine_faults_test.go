@@ -43,7 +43,7 @@ func runEngineFaults(t *testing.T, runs int, load bool) {
 	n, histories, failed := 0, 0, 0
 	for seed := start; n < runs; seed++ {
 		dry := &engineFaultRun{seed: seed, load: load}
-		if err := dry.bubble(t); err != nil {
+		if err := dry.bubble(t, dry.play); err != nil {
 			t.Fatalf("seed %d, nothing fails: %v", seed, err)
 		}
 		ops := dry.fault.count()
@@ -62,7 +62,7 @@ func runEngineFaults(t *testing.T, runs int, load bool) {
 				if n++; *faultRun > 0 && n != *faultRun {
 					continue
 				}
-				err := x.bubble(t)
+				err := x.bubble(t, x.play)
 				if x.fault.hit() {
 					failed++
 				}
@@ -117,10 +117,10 @@ const (
 
 var faultParts = []stream.TopicPartition{{Topic: faultTopicA}, {Topic: faultTopicA, Partition: 1}, {Topic: faultTopicB}}
 
-// bubble runs the history in virtual time: probes, retries and background syncs happen when all goroutines are blocked.
-func (x *engineFaultRun) bubble(t *testing.T) (err error) {
+// bubble runs a history in virtual time: probes, retries and background syncs happen when all goroutines are blocked.
+func (x *engineFaultRun) bubble(t *testing.T, play func(context.Context) error) (err error) {
 	defer sizeJournal(x.seed)()
-	synctest.Test(t, func(t *testing.T) { err = catchPanic(func() error { return x.play(t.Context()) }) })
+	synctest.Test(t, func(t *testing.T) { err = catchPanic(func() error { return play(t.Context()) }) })
 	return err
 }
 
@@ -164,7 +164,7 @@ func (x *engineFaultRun) play(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(x.checkAfterFault(ctx), x.led.err())
+	return errors.Join(x.checkAfterFault(ctx, x.use, x.check, x.closeEngine), x.led.err())
 }
 
 func inMeta(name string) bool { return (&fault{Path: "/meta/"}).matches(name) }

@@ -2,7 +2,6 @@ package crash
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -191,39 +190,4 @@ func (p *partitionModel) checkKeys(tp stream.TopicPartition, rs []stream.Record,
 		}
 	}
 	return nil
-}
-
-// readToEnds reads partitions to their ends. If the log start overtakes it, it continues from there.
-func readToEnds(
-	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets,
-) (got map[stream.TopicPartition][]stream.Record, err error) {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: -1})
-	if err != nil {
-		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
-	}
-	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	if err := errors.Join(c.Assign(tps...), c.SeekToStart()); err != nil {
-		return nil, fmt.Errorf("A1/A2: assign: %w", err)
-	}
-	got = map[stream.TopicPartition][]stream.Record{}
-	for {
-		rs, err := c.Poll(ctx, 0)
-		if err != nil {
-			return nil, fmt.Errorf("A1/A2: poll: %w", err)
-		}
-		if len(rs) == 0 {
-			break
-		}
-		for _, r := range rs {
-			tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-			got[tp] = append(got[tp], r)
-		}
-	}
-	for _, tp := range tps {
-		if at, err := c.Position(tp); err != nil || at != ends[tp].Offset {
-			return nil, fmt.Errorf("A3: nothing comes of %v any more at %d, which ends at %d, error %v",
-				tp, at, ends[tp].Offset, err)
-		}
-	}
-	return got, nil
 }

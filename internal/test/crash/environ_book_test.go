@@ -208,26 +208,11 @@ func readFrom(
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	if err := errors.Join(c.Assign(tp), c.Seek(tp, from)); err != nil {
-		return nil, fmt.Errorf("assign: %w", err)
-	}
-	for at := from; at < ends[tp].Offset; {
-		rs, err := c.Poll(ctx, 0)
-		if err != nil {
-			return got, fmt.Errorf("poll at %d: %w", at, err)
-		}
-		if len(rs) == 0 {
-			return got, fmt.Errorf("A3: nothing at %d, the log ends at %d", at, ends[tp].Offset)
-		}
-		for i := range rs {
-			if rs[i].Offset != at {
-				return got, fmt.Errorf("A5: offset %d follows %d", rs[i].Offset, at-1)
-			}
-			at++
-		}
-		got = append(got, rs...)
-	}
-	return got, nil
+	err = readRange(ctx, c, tp, from, ends[tp].Offset, func(r *stream.Record) error {
+		got = append(got, *r)
+		return nil
+	})
+	return got, err
 }
 
 // save writes the book for another process.

@@ -120,41 +120,33 @@ func (s *killModel) checkPartition(ctx context.Context, eng *stream.Engine, c st
 	if full {
 		from = 0
 	}
-	if err := errors.Join(c.Assign(tp), c.Seek(tp, from)); err != nil {
-		return fmt.Errorf("A1: assign: %w", err)
+	if err := readRange(ctx, c, tp, from, end, p.checkRecord); err != nil {
+		return err
 	}
-	for at := from; at < end; {
-		rs, err := c.Poll(ctx, 1000)
-		if err != nil {
-			return fmt.Errorf("A1: poll at %d: %w", at, err)
-		}
-		if len(rs) == 0 {
-			return fmt.Errorf("A3: nothing at %d, the log ends at %d", at, end)
-		}
-		for j := range rs {
-			if err := p.checkRecord(&rs[j], at); err != nil {
-				return fmt.Errorf("offset %d: %w", at, err)
-			}
-			at++
-		}
-		s.stats.Records += len(rs)
-	}
+	s.stats.Records += int(end - from)
 	clear(p.acked)
+	p.commit, err = checkClients(ctx, eng, c, tp, p.commit, end, p.last)
+	return err
+}
 
+// checkClients checks the group's offset in a partition, which it returns, and the sequences of the named producers.
+func checkClients(
+	ctx context.Context, eng *stream.Engine, c stream.Consumer, tp stream.TopicPartition, acked, end int64, last map[string]recordID,
+) (committed int64, _ error) {
 	got, err := c.Committed(ctx, tp)
 	if err != nil {
-		return fmt.Errorf("E3: committed: %w", err)
+		return 0, fmt.Errorf("E3: committed: %w", err)
 	}
-	if is := got[tp].Offset; is < p.commit || is > end {
-		return fmt.Errorf("E3: committed offset is %d, acknowledged was %d, the log ends at %d", is, p.commit, end)
+	committed = got[tp].Offset
+	if committed < acked || committed > end {
+		return 0, fmt.Errorf("E3: committed offset is %d, acknowledged was %d, the log ends at %d", committed, acked, end)
 	}
-	p.commit = got[tp].Offset
 	for _, name := range producerNames {
-		if err := checkKillSequence(ctx, eng, name, tp, p.last[name].number); err != nil {
-			return err
+		if err := checkKillSequence(ctx, eng, name, tp, last[name].number); err != nil {
+			return 0, err
 		}
 	}
-	return nil
+	return committed, nil
 }
 
 // checkKillSequence checks that LastSequence matches a named producer's last record in the log. (C1)
@@ -174,10 +166,8 @@ func checkKillSequence(
 }
 
 // checkRecord checks one record.
-func (p *killPartition) checkRecord(r *stream.Record, at int64) error {
-	if r.Offset != at {
-		return fmt.Errorf("A5: the record is at offset %d", r.Offset)
-	}
+func (p *killPartition) checkRecord(r *stream.Record) error {
+	at := r.Offset
 	h := hashRecord(r.Key, r.Value)
 	if at < int64(len(p.hashes)) {
 		if p.hashes[at] != h {

@@ -32,7 +32,7 @@ func TestCleaningSurvivesFailingOperations(t *testing.T) {
 		}
 		for _, what := range []string{"compact", "trim", "retain", "open"} {
 			dry := p.run(what, 0, faultOnce, 0)
-			if err := dry.contained(); err != nil {
+			if err := watch(dry.play); err != nil {
 				t.Fatalf("seed %d, %s, nothing fails: %v", seed, what, err)
 			}
 			stride := kit.Size(9, 1)
@@ -43,7 +43,7 @@ func TestCleaningSurvivesFailingOperations(t *testing.T) {
 							continue
 						}
 						x := p.run(what, at, mode, errno)
-						if err := x.contained(); err != nil {
+						if err := watch(x.play); err != nil {
 							t.Fatalf("seed %d, %s, %v: %s: %v", seed, what, &x.fault, x.step, err)
 						}
 						runs++
@@ -156,18 +156,6 @@ func (p *cleanPlan) run(what string, at int, mode faultMode, errno syscall.Errno
 		x.want.beginPass(activeBase(p.disk, partitionDir(0)), earliest+1000, time.Hour)
 	}
 	return x
-}
-
-// contained performs the run and reports a hang or a panic.
-func (x *cleanFaultRun) contained() error {
-	done := make(chan error, 1)
-	go func() { done <- catchPanic(x.play) }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(hang):
-		return errors.New("it hangs")
-	}
 }
 
 func (x *cleanFaultRun) play() error {

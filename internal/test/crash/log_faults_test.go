@@ -28,7 +28,7 @@ func TestLogSurvivesFailingOperations(t *testing.T) {
 	runs := 0
 	for seed := start; seed < start+uint64(logFaults()); seed++ {
 		dry := &logFaultRun{seed: seed}
-		if err := dry.run(); err != nil {
+		if err := watch(dry.play); err != nil {
 			t.Fatalf("seed %d, nothing fails: %v", seed, err)
 		}
 		ops := dry.fault.count()
@@ -39,7 +39,7 @@ func TestLogSurvivesFailingOperations(t *testing.T) {
 						continue
 					}
 					x := &logFaultRun{seed: seed, fault: fault{At: at, Mode: mode, Err: errno, Free: int64(at * 97 % 3000)}}
-					if err := x.watched(); err != nil {
+					if err := watch(x.play); err != nil {
 						t.Fatalf("seed %d, %v: %s: %v", seed, &x.fault, x.step, err)
 					}
 					runs++
@@ -66,10 +66,10 @@ type logFaultRun struct {
 	late  []*recoveryImage
 }
 
-// watched runs the history and reports a hang.
-func (x *logFaultRun) watched() error {
+// watch plays a history, and reports a hang or a panic.
+func watch(play func() error) error {
 	done := make(chan error, 1)
-	go func() { done <- x.run() }()
+	go func() { done <- catchPanic(play) }()
 	select {
 	case err := <-done:
 		return err
@@ -77,8 +77,6 @@ func (x *logFaultRun) watched() error {
 		return errors.New("it hangs")
 	}
 }
-
-func (x *logFaultRun) run() error { return catchPanic(x.play) }
 
 func (x *logFaultRun) play() error {
 	x.r = random(x.seed, 10)

@@ -277,48 +277,18 @@ func (w *cutModel) checkPart(ctx context.Context, eng *stream.Engine, c stream.C
 	if full {
 		from = 0
 	}
-	if err := errors.Join(c.Assign(tp), c.Seek(tp, from)); err != nil {
-		return fmt.Errorf("A2: assign: %w", err)
+	if err := readRange(ctx, c, tp, from, end, func(r *stream.Record) error { return p.read(r, i) }); err != nil {
+		return err
 	}
-	for at := from; at < end; {
-		rs, err := c.Poll(ctx, 1000)
-		if err != nil {
-			return fmt.Errorf("A2: poll at %d: %w", at, err)
-		}
-		if len(rs) == 0 {
-			return fmt.Errorf("A3: nothing at %d, the log ends at %d", at, end)
-		}
-		for j := range rs {
-			if err := p.read(&rs[j], i, at); err != nil {
-				return fmt.Errorf("offset %d of %d: %w", at, end, err)
-			}
-			at++
-		}
-		w.stats.Records += len(rs)
-	}
+	w.stats.Records += int(end - from)
 	clear(p.acked)
-
-	got, err := c.Committed(ctx, tp)
-	if err != nil {
-		return fmt.Errorf("E3: committed: %w", err)
-	}
-	if is := got[tp].Offset; is < p.commit || is > end {
-		return fmt.Errorf("E3: committed offset is %d, acknowledged was %d, the log ends at %d", is, p.commit, end)
-	}
-	p.commit = got[tp].Offset
-	for _, name := range producerNames {
-		if err := checkKillSequence(ctx, eng, name, tp, p.last[name].number); err != nil {
-			return err
-		}
-	}
-	return nil
+	p.commit, err = checkClients(ctx, eng, c, tp, p.commit, end, p.last)
+	return err
 }
 
 // read compares one record.
-func (p *cutPart) read(r *stream.Record, partition int32, at int64) error {
-	if r.Offset != at {
-		return fmt.Errorf("A5: the record is at offset %d", r.Offset)
-	}
+func (p *cutPart) read(r *stream.Record, partition int32) error {
+	at := r.Offset
 	h := hashRecord(r.Key, r.Value)
 	if at < int64(len(p.seen)) {
 		if p.seen[at] != h {

@@ -33,7 +33,7 @@ func TestTransactionsSurviveFailingOperations(t *testing.T) {
 	var refused, unknown, committed int
 	for seed := start; n < txnFaults(); seed++ {
 		dry := &txnFaultPlay{engineFaultRun: &engineFaultRun{seed: seed}}
-		if err := dry.bubble(t); err != nil {
+		if err := dry.bubble(t, dry.play); err != nil {
 			t.Fatalf("seed %d, nothing fails: %v", seed, err)
 		}
 		for i := 0; i < 60 && n < txnFaults(); i++ {
@@ -41,7 +41,7 @@ func TestTransactionsSurviveFailingOperations(t *testing.T) {
 			if n++; *txnFaultRun > 0 && n != *txnFaultRun {
 				continue
 			}
-			err := x.bubble(t)
+			err := x.bubble(t, x.play)
 			if x.fault.hit() {
 				failed++
 			}
@@ -100,12 +100,6 @@ func (x *txnFaultPlay) withFault(r *rand.Rand) *txnFaultPlay {
 	return next
 }
 
-func (x *txnFaultPlay) bubble(t *testing.T) (err error) {
-	defer sizeJournal(x.seed)()
-	synctest.Test(t, func(t *testing.T) { err = catchPanic(func() error { return x.play(t.Context()) }) })
-	return err
-}
-
 func (x *txnFaultPlay) play(ctx context.Context) (err error) {
 	x.r = random(x.seed, 13)
 	x.led = newFaultLedger()
@@ -140,7 +134,7 @@ func (x *txnFaultPlay) play(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return errors.Join(x.checkAfterFault(ctx), x.led.err())
+	return errors.Join(x.checkAfterFault(ctx, x.use, x.check, x.shut), x.led.err())
 }
 
 // shut closes the engine, which ends open transactions.
@@ -316,38 +310,6 @@ func (x *txnFaultPlay) abort(ctx context.Context, id string, tx stream.Txn, t *f
 	return errors.New("D3: the disk works again, and the abort gets no answer")
 }
 
-// checkAfterFault ends the fault and checks that transactions work and match their results: now, after a power cut, and
-// after Close and Open.
-func (x *txnFaultPlay) checkAfterFault(ctx context.Context) error {
-	x.fault.disable()
-	x.step = "healed"
-	if err := x.awaitRecovery(ctx); err != nil {
-		return err
-	}
-	x.mu.Lock()
-	x.mu.clean = true
-	x.mu.Unlock()
-	if err := errors.Join(x.use(ctx), x.check(ctx)); err != nil {
-		return err
-	}
-	x.step = "healed, power cut"
-	cut := x.disk.Cut(vfs.Cut{Seed: x.seed, Keep: float64(x.seed%3) / 2})
-	disk := x.disk
-	if err := x.shut(); err != nil {
-		return err
-	}
-	x.disk = cut
-	if err := errors.Join(x.open(ctx), x.check(ctx), x.shut()); err != nil {
-		return err
-	}
-	x.step = "healed, close and open"
-	x.disk = disk
-	if err := x.open(ctx); err != nil {
-		return err
-	}
-	return errors.Join(x.check(ctx), x.use(ctx), x.check(ctx))
-}
-
 // use commits once more for every id, with a new producer. The only error allowed is that the previous transaction is
 // still ending.
 func (x *txnFaultPlay) use(ctx context.Context) error {
@@ -390,8 +352,8 @@ func (x *txnFaultPlay) retryWhileEnding(call func() error) (err error) {
 	return err
 }
 
-// check compares what readers see with the reported results.
-func (x *txnFaultPlay) check(ctx context.Context) error {
+// check compares what readers see with the reported results, which a power cut must not change.
+func (x *txnFaultPlay) check(ctx context.Context, _ bool) error {
 	var got map[stream.TopicPartition][]stream.Record
 	for range faultPatience / time.Second {
 		ends, err := x.eng.Admin().EndOffsets(ctx, faultParts...)

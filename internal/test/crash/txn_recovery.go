@@ -57,41 +57,6 @@ func (w *txnModel) verify(ctx context.Context, eng *stream.Engine, _ bool) error
 	return w.verifyIDs(ctx, eng)
 }
 
-// readAs reads partitions. No transaction is open, so the reader must reach the log end. (D3)
-func readAs(
-	ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets, as stream.Isolation,
-) (got map[stream.TopicPartition][]stream.Record, err error) {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: as, MaxWait: -1})
-	if err != nil {
-		return nil, fmt.Errorf("A1/A2: consumer: %w", err)
-	}
-	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	if err := errors.Join(c.Assign(tps...), c.SeekToStart()); err != nil {
-		return nil, fmt.Errorf("A1/A2: assign: %w", err)
-	}
-	got = map[stream.TopicPartition][]stream.Record{}
-	for {
-		rs, err := c.Poll(ctx, 0)
-		if err != nil {
-			return nil, fmt.Errorf("A1/A2: poll: %w", err)
-		}
-		if len(rs) == 0 {
-			break
-		}
-		for _, r := range rs {
-			tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-			got[tp] = append(got[tp], r)
-		}
-	}
-	for _, tp := range tps {
-		if at, err := c.Position(tp); err != nil || at != ends[tp].Offset {
-			return nil, fmt.Errorf("D3: a reader (isolation %v) of %v comes to %d, the log ends at %d, error %v",
-				as, tp, at, ends[tp].Offset, err)
-		}
-	}
-	return got, nil
-}
-
 // verifyMoves checks that exactly the visible transactions have moved the offsets. For a transaction without records,
 // the offsets decide whether it is visible. (D5)
 func (w *txnModel) verifyMoves(ctx context.Context, eng *stream.Engine, visible []bool) error {
