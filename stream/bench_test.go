@@ -10,9 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,100 +36,6 @@ func BenchmarkOpenMemory(b *testing.B) {
 	}
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Nanoseconds()), "ns/open-p50")
-}
-
-// benchmarked opens an engine on disk or in memory, with a topic "a" of one partition.
-func benchmarked(b *testing.B, ground string) (eng *stream.Engine) {
-	var err error
-	if ground == "disk" {
-		eng, err = stream.Open(b.TempDir(), nil)
-	} else {
-		eng, err = stream.OpenMemory(nil)
-	}
-	kit.Check(b, err)
-	create(b, eng, "a", 1)
-	return eng
-}
-
-// BenchmarkProduceSync sends one record at a time, AcksWritten.
-func BenchmarkProduceSync(b *testing.B) {
-	for _, ground := range []string{"disk", "memory"} {
-		b.Run(ground, func(b *testing.B) {
-			eng := benchmarked(b, ground)
-			defer eng.Close()
-			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			kit.Check(b, err)
-			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
-			b.ReportAllocs()
-			for b.Loop() {
-				if _, err := p.ProduceSync(b.Context(), r); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}
-
-// BenchmarkProduce sends records of 100 bytes by Produce, AcksWritten, and waits for all of them.
-func BenchmarkProduce(b *testing.B) {
-	for _, ground := range []string{"disk", "memory"} {
-		b.Run(ground, func(b *testing.B) {
-			eng := benchmarked(b, ground)
-			defer eng.Close()
-			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{
-				Acks: stream.AcksWritten, Partitioner: stream.ManualPartitioner(),
-			})
-			kit.Check(b, err)
-			r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
-			acked := 0
-			promise := func(_ stream.Receipt, err error) {
-				if err == nil {
-					acked++
-				}
-			}
-			ctx := context.Background()
-			b.ReportAllocs()
-			n := 0
-			for b.Loop() {
-				p.Produce(ctx, r, promise)
-				n++
-			}
-			kit.Check(b, p.Flush(ctx))
-			if acked != n {
-				b.Fatalf("%d of %d", acked, n)
-			}
-		})
-	}
-}
-
-// BenchmarkProduceSynced has callers send one record at a time, AcksSynced: their syncs are shared.
-func BenchmarkProduceSynced(b *testing.B) {
-	for _, callers := range []int{1, 16, 64} {
-		b.Run(strconv.Itoa(callers), func(b *testing.B) {
-			eng, err := stream.Open(b.TempDir(), nil)
-			kit.Check(b, err)
-			defer eng.Close()
-			create(b, eng, "a", 1)
-			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{})
-			kit.Check(b, err)
-			var left atomic.Int64
-			left.Store(int64(b.N))
-			var wg sync.WaitGroup
-			b.ResetTimer()
-			for range callers {
-				wg.Go(func() {
-					r := &stream.Record{Topic: "a", Key: make([]byte, 16), Value: make([]byte, 100)}
-					for left.Add(-1) >= 0 {
-						if _, err := p.ProduceSync(context.Background(), r); err != nil {
-							b.Error(err)
-							return
-						}
-					}
-				})
-			}
-			wg.Wait()
-		})
-	}
 }
 
 var (
@@ -367,64 +271,6 @@ func textLike(n int) [][]byte {
 	return values
 }
 
-var randomBytes = flag.Int64("randombytes", 1<<30, "bytes of the log that BenchmarkReadRandom reads from")
-
-// BenchmarkReadRandom reads and checks one random record with Seek and PollInto. The log has 1 GiB, with 16-byte keys
-// and 100-byte values, and has been read once before. Its batches come from an asynchronous producer or have 16 KiB.
-func BenchmarkReadRandom(b *testing.B) {
-	for _, fill := range []struct {
-		name string
-		fn   func(b *testing.B, p stream.Producer) (total int64)
-	}{{"async", fillAsync}, {"16KiB", fillAll}} {
-		b.Run(fill.name, func(b *testing.B) {
-			eng, err := stream.Open(b.TempDir(), nil)
-			kit.Check(b, err)
-			defer eng.Close()
-			create(b, eng, "a", 1)
-			p, err := eng.NewProducer(b.Context(), stream.ProducerConfig{Acks: stream.AcksWritten})
-			kit.Check(b, err)
-			total := fill.fn(b, p)
-			kit.Check(b, p.Close(b.Context()))
-			readRandom(b, eng, total)
-		})
-	}
-}
-
-func readRandom(b *testing.B, eng *stream.Engine, total int64) {
-	for _, borrow := range []bool{false, true} {
-		b.Run(fmt.Sprintf("borrow=%t", borrow), func(b *testing.B) {
-			c, err := eng.NewConsumer(b.Context(), stream.ConsumerConfig{Borrow: borrow})
-			kit.Check(b, err)
-			defer c.Close(b.Context())
-			tp := stream.TopicPartition{Topic: "a"}
-			kit.Check(b, c.Assign(tp))
-			readEverything(b, c, tp, total)
-			r := rand.New(rand.NewPCG(1, 1))
-			var one [1]stream.Record
-			var key, value []byte
-			took := make([]time.Duration, 0, 1<<20)
-			b.ReportAllocs()
-			for b.Loop() {
-				at := r.Int64N(total)
-				begin := time.Now()
-				err := c.Seek(tp, at)
-				n, err2 := c.PollInto(b.Context(), one[:])
-				t := time.Since(begin)
-				if len(took) < cap(took) {
-					took = append(took, t)
-				}
-				key, value = randomRecord(key, value, at)
-				if err != nil || err2 != nil || n != 1 || !bytes.Equal(one[0].Key, key) || !bytes.Equal(one[0].Value, value) {
-					b.Fatalf("offset %d: %d records, %v, %v", at, n, err, err2)
-				}
-			}
-			slices.Sort(took)
-			b.ReportMetric(float64(quantile(took, 0.5).Nanoseconds())/1e3, "µs-p50")
-			b.ReportMetric(float64(quantile(took, 0.99).Nanoseconds())/1e3, "µs-p99")
-		})
-	}
-}
-
 // quantile returns a quantile of sorted durations.
 func quantile(sorted []time.Duration, q float64) time.Duration {
 	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
@@ -436,52 +282,4 @@ func randomRecord(key, value []byte, at int64) (k, v []byte) {
 	key = fmt.Appendf(key[:0], "%016x", at)
 	value = append(binary.BigEndian.AppendUint64(value[:0], uint64(at)), text[:92]...)
 	return key, value
-}
-
-// fillAll writes the log in batches that are full, and returns how many records it has.
-func fillAll(b *testing.B, p stream.Producer) (total int64) {
-	rs := make([]stream.Record, 1000)
-	var out []stream.Result
-	for total*(16+100) < *randomBytes {
-		for i := range rs {
-			key, value := randomRecord(rs[i].Key, rs[i].Value, total+int64(i))
-			rs[i] = stream.Record{Topic: "a", Key: key, Value: value}
-		}
-		var err error
-		out, err = p.ProduceAll(b.Context(), rs, out)
-		kit.Check(b, err)
-		total += int64(len(rs))
-	}
-	return total
-}
-
-// fillAsync writes the log record by record.
-func fillAsync(b *testing.B, p stream.Producer) (total int64) {
-	var failed atomic.Pointer[error]
-	promise := func(_ stream.Receipt, err error) {
-		if err != nil {
-			failed.CompareAndSwap(nil, &err)
-		}
-	}
-	r := &stream.Record{Topic: "a"}
-	for ; total*(16+100) < *randomBytes; total++ {
-		r.Key, r.Value = randomRecord(r.Key, r.Value, total)
-		p.Produce(b.Context(), r, promise)
-	}
-	kit.Check(b, p.Flush(b.Context()))
-	if err := failed.Load(); err != nil {
-		b.Fatal(*err)
-	}
-	return total
-}
-
-// readEverything reads the log once, so that it is in memory.
-func readEverything(b *testing.B, c stream.Consumer, tp stream.TopicPartition, total int64) {
-	kit.Check(b, c.Seek(tp, 0))
-	rs := make([]stream.Record, 1000)
-	for n := int64(0); n < total; {
-		k, err := c.PollInto(b.Context(), rs)
-		kit.Check(b, err)
-		n += int64(k)
-	}
 }
