@@ -203,13 +203,13 @@ func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 			out = append(out, health)
 		}
 	}
-	deleting := a.e.b.Catalog.FailedDeletions()
-	for _, tp := range slices.SortedFunc(maps.Keys(deleting), TopicPartition.Compare) {
-		out = append(out, PartitionHealth{tp, PartitionDeleting, deleting[tp]})
-	}
 	// The store is an entry and not the call's error, since a program may exit on an error while the store recovers.
 	if err := a.e.b.MetaFailure(); err != nil {
 		out = append(out, PartitionHealth{TopicPartition{Partition: -1}, PartitionFailed, err})
+	}
+	deleting := a.e.b.Catalog.FailedDeletions()
+	for _, tp := range slices.SortedFunc(maps.Keys(deleting), TopicPartition.Compare) {
+		out = append(out, PartitionHealth{tp, PartitionDeleting, deleting[tp]})
 	}
 	return out, nil
 }

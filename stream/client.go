@@ -296,7 +296,7 @@ type Admin interface {
 	// partitions, with those in PartitionDeleting last, so a name appears twice if its topic was created again. A
 	// partition given in tps has one entry: the live topic's, if there is one.
 	//
-	// While an engine's metadata store has failed, the list of all partitions ends with an entry for the store. It has
+	// While an engine's metadata store has failed, an entry for the store follows the live partitions in that list. It has
 	// the topic "", the partition -1, the state PartitionFailed, and an Err that matches ErrMetaFailed. The entry goes
 	// when the engine has reopened the store.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)

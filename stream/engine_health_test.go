@@ -210,7 +210,7 @@ func TestMetadataStoreComesBack(t *testing.T) {
 	})
 }
 
-// While the metadata store has failed, the list of all partitions ends with an entry for it. The metrics count that entry,
+// While the metadata store has failed, the list of all partitions has an entry for it. The metrics count that entry,
 // and the manual's health check fails. All three are well again once the engine has reopened the store.
 func TestHealthIncludesTheMetadataStore(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *states) {

@@ -138,9 +138,9 @@ func showQueuesOnly(ctx context.Context, b backend, out Out[Overview]) error {
 
 func troubles(ctx context.Context, e *stream.Engine) (found []Partition, _ error) {
 	all, err := e.Admin().Health(ctx)
-	if last := len(all) - 1; last >= 0 && all[last].Topic == "" {
+	if i := slices.IndexFunc(all, func(h stream.PartitionHealth) bool { return h.Topic == "" }); i >= 0 {
 		// The metadata store comes first, since a bad disk can fail more partitions than are shown.
-		all = slices.Concat(all[last:], all[:last])
+		all = slices.Concat(all[i:i+1], all[:i], all[i+1:])
 	}
 	for _, h := range all {
 		if h.Err != nil && len(found) < maxTroubles {
