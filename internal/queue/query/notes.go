@@ -11,19 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/notes"
 )
 
-// Note returns a copy of one note of the job at a place. Errors: kafka.ErrUnknownJob for a place outside the queue.
-func (r *Reader) Note(ctx context.Context, at ledger.Place, kind jobtable.NoteKind, name string) (value []byte, found bool, err error) {
-	err = r.WithPartition(ctx, at, func(p *ledger.Partition) error {
-		job, err := p.Table.GetSingle(at.Offset)
-		if err == nil {
-			value, found, err = notes.Get(p, &job, kind, name)
-		}
-		return err
-	})
-	return value, found, err
-}
-
-// NoteTotals counts the notes and children of the job at a place. Errors: as for Note.
+// NoteTotals counts the notes and children of the job at a place. Errors: kafka.ErrUnknownJob for a place outside the queue.
 func (r *Reader) NoteTotals(ctx context.Context, at ledger.Place) (totals jobtable.NoteTotals, err error) {
 	err = r.WithPartition(ctx, at, func(p *ledger.Partition) error {
 		job, err := p.Table.GetSingle(at.Offset)
