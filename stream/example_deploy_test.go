@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/inspect"
 	"github.com/runnelmq/runnel/stream/job"
 )
 
@@ -32,6 +33,9 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 		return err
 	}
 	defer func() { err = errors.Join(err, eng.Close()) }()
+	if err := inspect.Serve(eng); err != nil {
+		slog.Warn("the runnel command cannot work beside this service", "error", err)
+	}
 
 	// Catch signals only now, so that they still end a process that waits in Open.
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

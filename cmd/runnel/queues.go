@@ -150,7 +150,8 @@ func queuesRedrive(a *app) *cobra.Command {
 	var req ops.DeadRequest
 	c := dirCommand("redrive", `Have dead records delivered again
 
-'runnel queues dead-letters' with the same flags shows which records these are.`,
+'runnel queues dead-letters' with the same flags shows which records these are. 'runnel queues run-now --state dead'
+does the same, and can also select by id or key.`,
 		`runnel queues redrive ./data --group mail
 runnel queues redrive ./data --group mail --topic orders --partition 0 --offset 17`,
 		func(dir string) error {

@@ -3,7 +3,7 @@
 //
 // The layers. A package may import the module's packages on lower layers and the base. Imports within one layer, and
 // the packages of each, are listed in rules_test.go; a package that is not listed there is an error. Test files may
-// import stream/streamtest, stream/cluster, stream/cron, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
+// import stream/streamtest, stream/cluster, stream/cron, stream/inspect, stream/job, stream/remote/bucket, stream/wire, and backend, crash, memstore,
 // realkafka and realminio of internal/test, and internal/elected, from any layer.
 // The tests of internal/replica may import all of their own layer.
 //

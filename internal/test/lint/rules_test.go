@@ -171,7 +171,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backend",
 	"internal/test/crash", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
-	"internal/elected",
+	"internal/elected", "stream/inspect",
 }
 
 // fileFuncs are the functions that touch files.
